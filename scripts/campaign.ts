@@ -8,7 +8,7 @@ import { existsSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { cpus, loadavg, tmpdir, totalmem } from "node:os";
 import { join } from "node:path";
-import { LAYOUTS, type Layout } from "../src/engine/node/log/layout.ts";
+import { PROCESS_LAYOUTS, type ProcessLayout } from "../src/engine/node/log/layout.ts";
 import { backupCampaigns } from "../test/backup/campaigns.ts";
 import { plansCampaign } from "../test/capture/plans-run.ts";
 import { writeReport } from "../test/compare/report.ts";
@@ -395,8 +395,8 @@ async function mergeGrid(): Promise<Outcome> {
 }
 
 async function mergeKill(words: readonly string[]): Promise<Outcome> {
-  const layouts = LAYOUTS.filter((each) => each === (words[2] ?? each));
-  const says = layouts.length === 0 ? [`the layouts are ${LAYOUTS.join(" and ")}`] : [];
+  const layouts = PROCESS_LAYOUTS.filter((each) => each === (words[2] ?? each));
+  const says = layouts.length === 0 ? [`the layouts are ${PROCESS_LAYOUTS.join(" and ")}`] : [];
   let isOk = layouts.length > 0;
   for (const layout of layouts) {
     const outcome = await mergeKillIn(layout, words);
@@ -406,7 +406,10 @@ async function mergeKill(words: readonly string[]): Promise<Outcome> {
   return { isOk, says };
 }
 
-async function mergeKillIn(processes: Layout, [count, seed]: readonly string[]): Promise<Outcome> {
+async function mergeKillIn(
+  processes: ProcessLayout,
+  [count, seed]: readonly string[],
+): Promise<Outcome> {
   const points = planKills(Number(count ?? KILLS), Number(seed ?? KILL_SEED));
   const tally = new Map<string, number>();
   let [point, done, slowestMs]: [KillPoint | null, number, number] = [null, 0, 0];

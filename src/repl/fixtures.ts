@@ -14,7 +14,7 @@ import tableFour from "../../fixtures/clusters/table-four.toml";
 import volumeThree from "../../fixtures/clusters/volume-three.toml";
 import { EngineError } from "../engine/base/errors.ts";
 import { nearestWord } from "../engine/base/nearest.ts";
-import { badLine, keyIn } from "../engine/node/config/toml-section.ts";
+import { tomlErrorLine, tomlKeyIn } from "../engine/node/config/toml-section.ts";
 import { FIXTURE_LIMIT, readText } from "../engine/node/os/read-whole.ts";
 import { type Area, verbKeysOf } from "../engine/sim/scenario/area.ts";
 import { printCalls, type VerbCall } from "../engine/sim/scenario/grammar.ts";
@@ -82,7 +82,7 @@ function parseToml(name: string, text: string): Table {
     return { ...Bun.TOML.parse(text) };
   } catch (cause) {
     const what = cause instanceof Error ? cause.message : "not TOML";
-    throw new EngineError("PARSE", `fixture ${name}:${badLine(text)}: ${what}`, { cause });
+    throw new EngineError("PARSE", `fixture ${name}:${tomlErrorLine(text)}: ${what}`, { cause });
   }
 }
 
@@ -100,7 +100,7 @@ function refusalOf(area: Area, words: VerbCall): string | null {
 /** `source` is the text of a user's file. */
 function fixtureOf(name: string, table: Table, areas: readonly Area[], source = ""): Fixture {
   const refuse = (key: string | undefined, what: string): EngineError => {
-    const line = source.split("\n").findIndex((each) => keyIn(each) === key) + 1;
+    const line = source.split("\n").findIndex((each) => tomlKeyIn(each) === key) + 1;
     return new EngineError("PARSE", `fixture ${name}${line === 0 ? "" : `:${line}`}: ${what}`);
   };
   const { area: wanted, about = "", try: suggestions = [], ...settings } = table;

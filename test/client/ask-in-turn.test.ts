@@ -3,7 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import { requestCluster } from "../../src/engine/client/ask-in-turn.ts";
 import { requestKv } from "../../src/engine/client/kv.ts";
 import { VolumeClient } from "../../src/engine/client/volume.ts";
-import { askNode } from "../../src/engine/node/http/ask-node.ts";
+import { callAdminPort } from "../../src/engine/node/http/admin-client.ts";
 import { OlderRelease } from "../../src/engine/operations/admin-calls.ts";
 import { statusOf } from "../admin/made-up.ts";
 import { answer, clusterOf, FakeNode } from "../cmd/fake-node.ts";
@@ -26,7 +26,7 @@ test("a write whose connection breaks is sent once and has an unknown outcome, a
       using second = new FakeNode("b", () => answer("{}", { "x-cairn-version": 9 }));
       const cluster = clusterOf(first, second);
       await Promise.all(
-        Array.from({ length: 4 }, () => askNode(first.client, "GET /health", TIMEOUT_MS)),
+        Array.from({ length: 4 }, () => callAdminPort(first.client, "GET /health", TIMEOUT_MS)),
       ); // connections that may be used again
       const done =
         method === "POST"
@@ -65,7 +65,7 @@ test.each([
   [{ paxos: { leaving: undefined } }, 'the field "paxos.leaving" is missing'],
 ])("a status with %j is no answer", async (changes, fault) => {
   using node = new FakeNode("a", () => answer(JSON.stringify(statusOf("a", changes))));
-  await expect(askNode(node.client, "GET /status", TIMEOUT_MS)).rejects.toMatchObject({
+  await expect(callAdminPort(node.client, "GET /status", TIMEOUT_MS)).rejects.toMatchObject({
     code: "UNAVAILABLE",
     message: expect.stringContaining(fault),
   });
@@ -75,7 +75,7 @@ test("the status of every release is an answer, and keeps the fields that a late
   for (const release of [1, 2, 3]) {
     const status = statusOf("a", { later: true }, release);
     using node = new FakeNode("a", () => answer(JSON.stringify(status)));
-    expect<object>(await askNode(node.client, "GET /status", TIMEOUT_MS)).toEqual(status);
+    expect<object>(await callAdminPort(node.client, "GET /status", TIMEOUT_MS)).toEqual(status);
   }
 });
 
@@ -90,7 +90,7 @@ test.each([
   const refusal = answer(JSON.stringify({ error: { code: "NOT_FOUND", message } }), headers);
   using old = new FakeNode("a", () => refusal);
   using next = new FakeNode("b", () => answer('{"volumes":[]}'));
-  const error = await askNode(old.client, "GET /volumes", TIMEOUT_MS).catch((error) => error);
+  const error = await callAdminPort(old.client, "GET /volumes", TIMEOUT_MS).catch((error) => error);
   const listed = await new VolumeClient(clusterOf(old, next), TIMEOUT_MS).list().catch(() => null);
   expect([error instanceof OlderRelease, listed]).toEqual([isOlder, isOlder ? [] : null]);
 });

@@ -14,7 +14,7 @@ import { openTarget } from "../../src/engine/client/target/open-target.ts";
 import type { StorageTarget } from "../../src/engine/client/target/target.ts";
 import { signCheckpoint } from "../../src/engine/log/format/checkpoint.ts";
 import { cosign } from "../../src/engine/log/format/cosignature.ts";
-import { parseTarget, readPublish } from "../../src/engine/node/config/publish-config.ts";
+import { parseTarget, readPublishConfig } from "../../src/engine/node/config/publish-config.ts";
 import { TomlFile } from "../../src/engine/node/config/toml-section.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 import { type Files, filesOf, headOf, LOG_KEY } from "../log/format/log-files.ts";
@@ -302,6 +302,8 @@ describe("settings", () => {
     ['publish.endpoint = "https://key:secret@host"', 'publish.endpoint is "…"'],
   ])("%s is refused", (text, message) => {
     const { root } = new TomlFile("config.toml", text);
-    expect(() => readPublish("/", root.table("merge"), root.table("publish"))).toThrow(message);
+    expect(() => readPublishConfig("/", root.table("merge"), root.table("publish"))).toThrow(
+      message,
+    );
   });
 });

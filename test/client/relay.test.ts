@@ -13,12 +13,12 @@ import { type HttpHandler, jsonAnswer } from "../../src/engine/http/types.ts";
 import type { NodeConfig } from "../../src/engine/node/config/config.ts";
 import type { TlsFiles } from "../../src/engine/node/config/security-config.ts";
 import { withRelay } from "../../src/engine/node/daemon/relay-route.ts";
-import { askNode } from "../../src/engine/node/http/ask-node.ts";
+import { callAdminPort } from "../../src/engine/node/http/admin-client.ts";
 import { readCertificate } from "../../src/engine/node/http/certificate.ts";
 import { fetchNode, trustCluster } from "../../src/engine/node/http/fetch-node.ts";
 import { fingerprintOf, withFingerprint } from "../../src/engine/node/http/fingerprint.ts";
 import { HTTP_LIMITS, type HttpServer, listenHttp } from "../../src/engine/node/http/server.ts";
-import { UNLIMITED } from "../../src/engine/node/os/descriptors.ts";
+import { UNLIMITED_SLOTS } from "../../src/engine/node/os/descriptors.ts";
 import { emptyFolder, shell } from "../cli/run-cairn.ts";
 import { eventually } from "../cluster/eventually.ts";
 
@@ -82,7 +82,7 @@ async function twoNodes({ clusterId = 1, tls = null as TlsFiles | null, slotsMax
       };
       const handle = withFingerprint(node, port === "admin" ? withRelay(node, slots, echo) : echo);
       const own = tls?.clientCaPorts.includes(port) ? certificate!.mutual! : certificate;
-      const entrance = { slots: UNLIMITED, certificate: () => own };
+      const entrance = { slots: UNLIMITED_SLOTS, certificate: () => own };
       const server = await listenHttp(endpoint(), handle, HTTP_LIMITS, entrance);
       self[port].port = server.port;
       servers.push(server);
@@ -164,7 +164,7 @@ test("a write that no node received is unavailable, and not of unknown outcome",
   // A label of over 63 characters fails without a question to any name server.
   for (const admin of [relayed, nodes.url("b", "admin"), `http://${"b".repeat(64)}.invalid:1`])
     await expect(
-      askNode({ id: "b", admin, token: "admin" }, "POST /drain", 10_000),
+      callAdminPort({ id: "b", admin, token: "admin" }, "POST /drain", 10_000),
     ).rejects.toMatchObject({ code: "UNAVAILABLE" });
 });
 
@@ -210,7 +210,7 @@ test("an inner address that never answers is given up", async () => {
 test("a request for the node that answered first finds it, wherever a load balancer sends it", async () => {
   await using nodes = await twoNodes();
   const [first] = (await discoverCluster(nodes.given)).nodes;
-  await askNode({ ...first!, admin: nodes.url("b", "admin") }, "POST /drain", 10_000);
+  await callAdminPort({ ...first!, admin: nodes.url("b", "admin") }, "POST /drain", 10_000);
   expect(nodes.heard.pop()).toMatchObject({ at: "a admin", target: "/drain" });
 });
 

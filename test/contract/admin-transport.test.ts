@@ -3,7 +3,7 @@ import { describe, expect, test } from "bun:test";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { Future, type Task, toPromise } from "../../src/engine/host/task.ts";
-import { ADMIN_PORTS } from "../../src/engine/node/task-deps.ts";
+import { REAL_ADMIN_DEPS } from "../../src/engine/node/task-deps.ts";
 import type { AdminNode } from "../../src/engine/operations/admin-calls.ts";
 import type { AdminDeps } from "../../src/engine/operations/deps.ts";
 import { attempt } from "../../src/engine/operations/tasks.ts";
@@ -40,7 +40,7 @@ const real: Driver = async (handler, call, timeoutMs) => {
   });
   const node = { id: "a", admin: `http://127.0.0.1:${server.port}`, token: null };
   if (handler === null) await server.stop(true);
-  return toPromise(attempt(call(ADMIN_PORTS, node, timeoutMs))).finally(
+  return toPromise(attempt(call(REAL_ADMIN_DEPS, node, timeoutMs))).finally(
     () => void server.stop(true),
   );
 };

@@ -11,7 +11,7 @@ import { nextBelow, type Prng, prng } from "../../src/engine/base/prng.ts";
 import { bundleOf } from "../../src/engine/log/format/entry.ts";
 import { LARGE_COUNT } from "../../src/engine/log/merge/config.ts";
 import { daemonEnvironment } from "../../src/engine/node/os/self.ts";
-import { recovered } from "../../src/engine/node/store/journal-files.ts";
+import { recoverJournal } from "../../src/engine/node/store/journal-files.ts";
 import { digestSnapshot } from "../../src/engine/store/diff.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { awaitBundleFormat } from "../cluster/log-format.ts";
@@ -91,7 +91,7 @@ export async function runFlips(
 function placeIn(dir: string, part: Flip["part"], rng: Prng) {
   const isAnywhere = nextBelow(rng, 2) === 0;
   if (part === "journal") {
-    const { current, end } = recovered(join(dir, "accepts"));
+    const { current, end } = recoverJournal(join(dir, "accepts"));
     const at = end - 1 - nextBelow(rng, isAnywhere ? end : Math.min(end, 256));
     return {
       path: join(dir, `accepts.${current}`),

@@ -1,15 +1,15 @@
 import { afterEach, beforeEach, expect, jest, test } from "bun:test";
-import { Changes, type Sample } from "../../src/engine/node/events/changes.ts";
+import { StateChangeLogger, type StateSample } from "../../src/engine/node/events/changes.ts";
 import {
   EventLog,
   type EventLogOptions,
+  REPEAT_WINDOW_MS,
   REPEATS_MAX,
-  WINDOW_MS,
 } from "../../src/engine/node/events/event-log.ts";
-import { Marks } from "../../src/engine/node/events/marks.ts";
+import { MarkRecorder } from "../../src/engine/node/events/marks.ts";
 import { logMergeLine } from "../../src/engine/node/events/merge-lines.ts";
-import { LoopTrouble } from "../../src/engine/node/log/loop-trouble.ts";
-import { nodeLine } from "../../src/engine/node/up/node-lines.ts";
+import { MergeWarnings } from "../../src/engine/node/log/loop-trouble.ts";
+import { formatNodeLine } from "../../src/engine/node/up/node-lines.ts";
 import { emptyCollect } from "../../src/engine/s3/chunks/garbage/collector.ts";
 
 beforeEach(() => jest.useFakeTimers());
@@ -64,7 +64,7 @@ test("repeats are held back for each subject, and counted when the window ends",
     "WARN peer lost peer=b n=5",
     "WARN peer lost peer=c",
   ]);
-  jest.advanceTimersByTime(WINDOW_MS);
+  jest.advanceTimersByTime(REPEAT_WINDOW_MS);
   events.warn("peer lost", { peer: "b" });
   expect(taken()).toEqual(["WARN peer lost peer=b n=100 repeats=95", "WARN peer lost peer=b"]);
 });
@@ -79,7 +79,7 @@ test("a flood of different events is bounded too", () => {
 
 test("marks become events, with the volume as their subject", () => {
   const { events, taken } = open();
-  const marks = new Marks(events);
+  const marks = new MarkRecorder(events);
   marks.mark("paxos.late-ack");
   marks.mark("volume.mirror-stale", "vol0: c is stale from 1.2: gone");
   marks.mark("table.bad-copy", "the copy of 1.2 is damaged or missing");
@@ -91,7 +91,7 @@ test("marks become events, with the volume as their subject", () => {
 
 test("the lines of the merge loop become events", () => {
   const { events, taken } = open();
-  logMergeLine(events, new LoopTrouble().lasts("queue", 31_000));
+  logMergeLine(events, new MergeWarnings().lasts("queue", 31_000));
   logMergeLine(events, "merge backup.c: recovered after 20 s");
   logMergeLine(events, "error[STORE_FULL]: no room");
   expect(taken()).toEqual([
@@ -104,19 +104,21 @@ test("the lines of the merge loop become events", () => {
 test("up adds the node's name, filters by level, and always shows a node's error", () => {
   const line = '{"time":"T","level":"info","message":"peer back","peer":"b"}';
   const error = "error[FAILED]: why";
-  expect(nodeLine({ level: "info", format: "text" }, "a", line)).toBe(
+  expect(formatNodeLine({ level: "info", format: "text" }, "a", line)).toBe(
     "T INFO peer back node=a peer=b",
   );
-  expect(nodeLine({ level: "warn", format: "text" }, "a", line)).toBeNull();
-  expect(nodeLine({ level: "error", format: "text" }, "a", error)).toBe(`a: ${error}`);
-  expect(JSON.parse(nodeLine({ level: "error", format: "json" }, "a", error)!)).toMatchObject({
-    level: "error",
-    message: error,
-    node: "a",
-  });
+  expect(formatNodeLine({ level: "warn", format: "text" }, "a", line)).toBeNull();
+  expect(formatNodeLine({ level: "error", format: "text" }, "a", error)).toBe(`a: ${error}`);
+  expect(JSON.parse(formatNodeLine({ level: "error", format: "json" }, "a", error)!)).toMatchObject(
+    {
+      level: "error",
+      message: error,
+      node: "a",
+    },
+  );
 });
 
-const HEALTHY: Sample = {
+const HEALTHY: StateSample = {
   members: ["a", "b", "c"],
   down: [],
   leader: "a",
@@ -131,9 +133,9 @@ const HEALTHY: Sample = {
 };
 
 /** Returns a function that holds a state for some seconds, and returns what was logged. */
-function watch(): (seconds: number, state?: Partial<Sample>) => string[] {
+function watch(): (seconds: number, state?: Partial<StateSample>) => string[] {
   const { events, taken } = open();
-  const changes = new Changes(events);
+  const changes = new StateChangeLogger(events);
   let monotonicMs = 0;
   return (seconds, state = {}) => {
     for (const untilMs = monotonicMs + seconds * 1_000; monotonicMs < untilMs; monotonicMs += 500)

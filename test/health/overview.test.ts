@@ -7,23 +7,23 @@ import { type Overview, unevenVotes, ZONE_SERVICES } from "../../src/engine/heal
 import { LOG_PRIMARY, LOG_SECONDARIES } from "../../src/engine/health/quorums.ts";
 import { toPromise } from "../../src/engine/host/task.ts";
 import { METRICS, metricsText } from "../../src/engine/http/metrics.ts";
-import { Sampler, type SamplerOptions } from "../../src/engine/node/daemon/sampler.ts";
+import { type SamplerOptions, StateSampler } from "../../src/engine/node/daemon/sampler.ts";
 import { StallWatch } from "../../src/engine/node/daemon/stall-watch.ts";
 import { EventLog } from "../../src/engine/node/events/event-log.ts";
 import { overviewMetrics } from "../../src/engine/node/overview/metrics.ts";
-import { sourceOver } from "../../src/engine/node/overview/route.ts";
+import { httpReportSource } from "../../src/engine/node/overview/route.ts";
 import { REAL_CLOCK } from "../../src/engine/node/task-deps.ts";
 import type { AdminNode } from "../../src/engine/operations/admin-calls.ts";
 import { avoidedStores, obstacles } from "../../src/engine/operations/drain-obstacles.ts";
 import { gather as gatherReports } from "../../src/engine/operations/gather.ts";
 import { QUIET_METRICS, s3StatusOf, statusOf, volumeOf } from "../admin/made-up.ts";
 
-type Source = AdminNode & { get: Parameters<typeof sourceOver>[1] };
+type Source = AdminNode & { get: Parameters<typeof httpReportSource>[1] };
 const gather = (sources: Source[]) =>
   toPromise(
     gatherReports(
       REAL_CLOCK,
-      sources.map((each) => sourceOver(each, each.get)),
+      sources.map((each) => httpReportSource(each, each.get)),
     ),
   );
 
@@ -292,7 +292,7 @@ test("a node whose disk is stalled counts towards no quorum", async () => {
     throw new EngineError("STORE_CORRUPT", "no log");
   };
   const events = new EventLog({ write: () => {} });
-  const monitor = new Sampler({
+  const monitor = new StateSampler({
     node: { members: [], self: { name: "c" }, merge: {} },
     disk: { snapshot },
     replica,

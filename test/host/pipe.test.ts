@@ -4,7 +4,7 @@ import { MessageChannel } from "node:worker_threads";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { Pipe } from "../../src/engine/host/pipe.ts";
 import { Future, toPromise } from "../../src/engine/host/task.ts";
-import { giveAway, ThreadChannel } from "../../src/engine/node/lane/thread-channel.ts";
+import { markTransferable, ThreadChannel } from "../../src/engine/node/lane/thread-channel.ts";
 
 function joined<Far extends Record<string, (...words: never[]) => unknown>>(far: Far) {
   const { port1, port2 } = new MessageChannel();
@@ -60,7 +60,7 @@ test("bytes that are given away move without a copy, unless their buffer holds m
   const whole = new Uint8Array(100_000).fill(7);
   const part = new Uint8Array(200_000).fill(7).subarray(100_000);
   for (const bytes of [whole, part]) {
-    giveAway(bytes);
+    markTransferable(bytes);
     expect(await toPromise(ends.pipe.call("look", bytes))).toEqual([7, 100_000]);
   }
   expect([whole.length, part.length]).toEqual([0, 100_000]);

@@ -1,7 +1,7 @@
 /** What lets an idle thread sleep: one timer for its periodic work, and a smaller heap after each time of work. */
 import { afterEach, beforeEach, expect, jest, test } from "bun:test";
-import { REST_LOOK_MS, restWatch } from "../../src/engine/node/lane/rest.ts";
-import { BEAT_MS, nextRound, repeatEvery } from "../../src/engine/node/os/beat.ts";
+import { IDLE_CHECK_MS, idleHeapShrinker } from "../../src/engine/node/lane/idle.ts";
+import { BEAT_MS, nextBeat, repeatEvery } from "../../src/engine/node/os/beat.ts";
 
 beforeEach(() => void jest.useFakeTimers());
 afterEach(() => void jest.useRealTimers());
@@ -44,21 +44,21 @@ test("a period below the beat is kept", () => {
 
 test("a wait for the next round ends with it or with its signal, and leaves no timer", async () => {
   const stop = new AbortController();
-  const due = nextRound(BEAT_MS, stop.signal);
+  const due = nextBeat(BEAT_MS, stop.signal);
   jest.advanceTimersByTime(BEAT_MS);
   await due;
-  const aborted = nextRound(60_000, stop.signal);
+  const aborted = nextBeat(60_000, stop.signal);
   stop.abort();
-  await Promise.all([aborted, nextRound(60_000, stop.signal)]);
+  await Promise.all([aborted, nextBeat(60_000, stop.signal)]);
   expect(jest.getTimerCount()).toBe(0);
 });
 
 test("a lane shrinks its heap once when it comes to rest, and never while it works", () => {
   let cpuMs = 0;
   const shrink = jest.fn();
-  const look = restWatch({ cpuMs: () => cpuMs, shrink });
+  const look = idleHeapShrinker({ cpuMs: () => cpuMs, shrink });
   const counts = [0.5, 0.1, 0.005, 0.005, 0.005, 0.3, 0, 0].map((share) => {
-    cpuMs += share * REST_LOOK_MS;
+    cpuMs += share * IDLE_CHECK_MS;
     look();
     return shrink.mock.calls.length;
   });

@@ -1,8 +1,8 @@
 /** Edits of `config.toml` mean the same for every valid spelling of the file. */
 import { describe, expect, test } from "bun:test";
 import {
+  configTextFor,
   type MemberText,
-  textFor,
   withKeys,
   withListen,
   withMember,
@@ -63,7 +63,7 @@ describe.each(Object.entries(spellings))("%s", (_, text) => {
     ],
     [
       "another node's",
-      () => textFor(text, "b"),
+      () => configTextFor(text, "b"),
       { node: { name: "b" }, listen: { ...others, peer: b.peer, admin: b.admin, log: b.log } },
     ],
   ];

@@ -21,7 +21,7 @@ import {
   TomlFile,
 } from "../../src/engine/node/config/toml-section.ts";
 import { createCluster, readCluster } from "../../src/engine/node/directory/cluster-folder.ts";
-import { putKeys } from "../../src/engine/node/directory/replace.ts";
+import { writeMemberKeys } from "../../src/engine/node/directory/replace.ts";
 import { parseEndpoint } from "../../src/engine/node/os/endpoint.ts";
 import { lockFile } from "../../src/engine/node/os/lock.ts";
 import { ADDED_ROLES } from "../../src/engine/operations/members/roles.ts";
@@ -350,9 +350,9 @@ describe("a member's new keys", () => {
     const { members } = await loadNode(join(data, "a"));
     const old = publicKeyText(members[1]?.key ?? new Uint8Array(32));
     const key = publicKeyText(new Uint8Array(32).fill(7));
-    await putKeys(path(), nodeId("b"), { key: old });
+    await writeMemberKeys(path(), nodeId("b"), { key: old });
     expect(await readFile(path(), "utf8")).toBe(noted(original));
-    await putKeys(path(), nodeId("b"), { key });
+    await writeMemberKeys(path(), nodeId("b"), { key });
     expect(await readFile(path(), "utf8")).toBe(noted(original).replace(old, key));
     await writeFile(path(), original);
   });
@@ -361,7 +361,7 @@ describe("a member's new keys", () => {
     await chmod(path(), 0o640);
     if (process.getuid?.() === 0) await chown(path(), 1, 2); // an operator writes where a service reads
     const before = await stat(path());
-    await putKeys(path(), nodeId("b"), { key: publicKeyText(new Uint8Array(32).fill(7)) });
+    await writeMemberKeys(path(), nodeId("b"), { key: publicKeyText(new Uint8Array(32).fill(7)) });
     const { ino, mode, uid, gid } = await stat(path());
     expect(ino).not.toBe(before.ino);
     expect({ mode, uid, gid }).toEqual({ mode: before.mode, uid: before.uid, gid: before.gid });

@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { checkOpenPorts } from "../../src/engine/health/machines.ts";
-import { faultsOf } from "../../src/engine/node/http/certificate.ts";
+import { certificateFaults } from "../../src/engine/node/http/certificate.ts";
 import { fetchNode, trustCluster } from "../../src/engine/node/http/fetch-node.ts";
 import { shell } from "../cli/run-cairn.ts";
 import { Cluster } from "../cluster/cluster.ts";
@@ -163,7 +163,7 @@ describe.skipIf(!hasTools)("with tls.clientCa (needs openssl, curl and nbdinfo)"
 test("a certificate that is not valid yet, or that tls.ca did not sign, has a fault", () => {
   const soon = new Date(Date.now() + 3_600_000);
   const leaf = { validFromDate: soon, validToDate: soon };
-  expect(faultsOf({ leaf, isTrusted: false } as never, [])).toEqual([
+  expect(certificateFaults({ leaf, isTrusted: false } as never, [])).toEqual([
     "it is not valid yet",
     "tls.ca did not sign it",
   ]);

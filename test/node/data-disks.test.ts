@@ -6,15 +6,15 @@ import { join } from "node:path";
 import { carriedSettings } from "../../src/engine/backup/settings.ts";
 import { diskProblems } from "../../src/engine/health/disks.ts";
 import { toPromise } from "../../src/engine/host/task.ts";
-import { readData, withoutData } from "../../src/engine/node/config/data-config.ts";
+import { readDataConfig, withoutDataSection } from "../../src/engine/node/config/data-config.ts";
 import { TomlFile } from "../../src/engine/node/config/toml-section.ts";
 import { StallWatch } from "../../src/engine/node/daemon/stall-watch.ts";
 import { DataDisks } from "../../src/engine/node/data-disks/data-disks.ts";
-import { DISKS_FILE, MARK_FILE } from "../../src/engine/node/data-disks/marks.ts";
+import { DISK_MARKER_FILE, DISKS_FILE } from "../../src/engine/node/data-disks/marks.ts";
 import { EventLog } from "../../src/engine/node/events/event-log.ts";
 import { LaneDisks } from "../../src/engine/node/host/lane-disks.ts";
 import { copyChunkFiles } from "../../src/engine/node/s3/chunk-backup.ts";
-import { Activity, TRANSFER } from "../../src/engine/node/store/activity.ts";
+import { IO_TRANSFER, IoActivity } from "../../src/engine/node/store/activity.ts";
 import { type DiskObservation, refusalOf } from "../../src/engine/operations/disks/observation.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 import { until } from "../cluster/eventually.ts";
@@ -149,7 +149,9 @@ test("a disk that leaves the list is used until it is empty, also across a start
     rmSync(here.at(name), { recursive: true });
   }
   expect(await checked(disks, 5)).toEqual([]);
-  expect([here.at("one", MARK_FILE), here.at("node", DISKS_FILE)].filter(existsSync)).toEqual([]);
+  expect(
+    [here.at("one", DISK_MARKER_FILE), here.at("node", DISKS_FILE)].filter(existsSync),
+  ).toEqual([]);
   expect(existsSync(here.at("one/chunks/tmp/notes"))).toBe(true);
 });
 
@@ -322,7 +324,7 @@ test("a lane opens a disk again only when its earlier calls have ended", async (
   const { disks, lane } = bench;
   const [own, use] = disks.usesOf("volumes", 0);
   const write = Promise.withResolvers<void>();
-  void new Activity(use!.counts).during(TRANSFER, write.promise);
+  void new IoActivity(use!.counts).during(IO_TRANSFER, write.promise);
   lane.take([own!, { ...use!, key: 99 }]);
   expect(lane.all).toHaveLength(1);
   write.resolve();
@@ -341,7 +343,7 @@ test("a copy of a node has the chunks of all its disks, and names those that are
   await using here = await machine();
   await here.start(["one", "two"]);
   for (const file of ["node/chunks/v1/00/x", "one/chunks/v1/00/y"]) here.put(file);
-  rmSync(here.at("two", MARK_FILE));
+  rmSync(here.at("two", DISK_MARKER_FILE));
   const node = { dir: here.at("node"), data: here.dataOf(["one", "two"]) };
   expect(await copyChunkFiles(node, here.at("other"), () => {})).toEqual([here.at("two")]);
   expect(readdirSync(here.at("other/chunks/v1/00")).sort()).toEqual(["x", "y"]);
@@ -349,7 +351,7 @@ test("a copy of a node has the chunks of all its disks, and names those that are
 
 test("the list of directories is checked, and goes to no other node or cluster", () => {
   const read = (lines: string) =>
-    readData(new TomlFile("config.toml", `[data]\n${lines}`).root.table("data"), "/n");
+    readDataConfig(new TomlFile("config.toml", `[data]\n${lines}`).root.table("data"), "/n");
   expect(read('dirs = ["/a/", "../ab"]')).toEqual({ dirs: ["/a", "/ab"], useOwnDir: true });
   for (const [lines = "", why] of [
     ['dirs = ["/a", "/a/"]', "has /a twice"],
@@ -361,7 +363,7 @@ test("the list of directories is checked, and goes to no other node or cluster",
     expect(() => read(lines)).toThrow(why);
   for (const dirs of ['["/a"]', '[\n"/a",\n]']) {
     const config = `[node]\nlanes = 2\n[data]\ndirs = ${dirs}\nuseOwnDir = false\n[sync]\nmode = "full"\n`;
-    expect(Object.keys(Bun.TOML.parse(withoutData(config)))).toEqual(["node", "sync"]);
+    expect(Object.keys(Bun.TOML.parse(withoutDataSection(config)))).toEqual(["node", "sync"]);
     expect(carriedSettings({ config }, 3).settings).toEqual({ sync: { mode: "full" } });
   }
 });

@@ -7,7 +7,7 @@ import { spawn, TaskScope, toPromise } from "../../src/engine/host/task.ts";
 import { DataDisks } from "../../src/engine/node/data-disks/data-disks.ts";
 import { EventLog } from "../../src/engine/node/events/event-log.ts";
 import { LaneDisks } from "../../src/engine/node/host/lane-disks.ts";
-import { newCounts } from "../../src/engine/node/store/activity.ts";
+import { newIoCounters } from "../../src/engine/node/store/activity.ts";
 import { DEFAULT_SETTINGS } from "../../src/engine/s3/chunks/deps.ts";
 import { ChunkLane, type ChunksOfLane } from "../../src/engine/s3/chunks/lane.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
@@ -23,7 +23,7 @@ export const unlessRefused = (error: unknown): Promise<never> | null =>
 /** `stalled` has the directories that the node is told do not answer. */
 export async function startMachine(root: string, data: DataConfig, stalled: ReadonlySet<string>) {
   const node = { dir: join(root, "node"), self: { name: "a" }, clusterId: new Uint8Array(32) };
-  const stalls = { countsFor: newCounts, isStalled: (dir: string) => stalled.has(dir) };
+  const stalls = { countsFor: newIoCounters, isStalled: (dir: string) => stalled.has(dir) };
   const disks = new DataDisks(node, new EventLog({ write() {} }), stalls as never);
   await disks.open(data);
   let skippedMs = 0;

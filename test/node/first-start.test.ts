@@ -3,7 +3,11 @@ import { expect, test } from "bun:test";
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { loadNode } from "../../src/engine/node/config/config.ts";
-import { createMark, MARK_FILE, writeKnown } from "../../src/engine/node/data-disks/marks.ts";
+import {
+  createDiskMarker,
+  DISK_MARKER_FILE,
+  writeKnownDisks,
+} from "../../src/engine/node/data-disks/marks.ts";
 import { createCluster, freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { portsOn } from "../../src/engine/node/directory/derived-config.ts";
 import { EventLog } from "../../src/engine/node/events/event-log.ts";
@@ -14,7 +18,7 @@ import { startPrepared } from "../../src/engine/node/join/prepared.ts";
 import { singleSettings } from "../../src/engine/node/join/single.ts";
 import { prepareNode } from "../../src/engine/node/join/start.ts";
 import { probeMember } from "../../src/engine/node/replica/twin.ts";
-import { lifeOf, setLife } from "../../src/engine/node/store/birth.ts";
+import { diskStageOf, setDiskStage } from "../../src/engine/node/store/birth.ts";
 import { openDisk } from "../../src/engine/node/store/disk.ts";
 import { markRestored, restoredPromises } from "../../src/engine/node/store/restored.ts";
 import { REAL_CLOCK } from "../../src/engine/node/task-deps.ts";
@@ -37,7 +41,7 @@ async function prepared() {
   mkdirSync(dataDir);
   const node = { ...(await loadNode(join(path, "a"))), data: { dirs: [dataDir], useOwnDir: true } };
   const disk = open.adopt(await openDisk(node.dir), (each) => each.close());
-  const mark = (name: string) => createMark(dataDir, { cluster: "00", node: name, id: "01" });
+  const mark = (name: string) => createDiskMarker(dataDir, { cluster: "00", node: name, id: "01" });
   return Object.assign(open, { path, node, disk, dataDir, mark });
 }
 
@@ -58,7 +62,7 @@ test("a prepared founder does not start while an unlisted member calls", async (
   const outcome = outcomeOf(bench);
   while (Bun.peek.status(outcome) === "pending") await probeMember(caller, bench.node.self, 1_000);
   expect(await outcome).toContain("this directory does not list");
-  expect(lifeOf(bench.disk)).toBe("prepared");
+  expect(diskStageOf(bench.disk)).toBe("prepared");
 }, 60_000);
 
 test("a prepared founder does not start beside its marked data disk", async () => {
@@ -98,9 +102,9 @@ test("a damaged mark counts, unlike another node's or one that the directory kno
   expect(await markedDiskOf(node)).toBeNull();
   await bench.mark("b");
   expect(await markedDiskOf(node)).toBeNull();
-  writeFileSync(join(dataDir, MARK_FILE), "{");
+  writeFileSync(join(dataDir, DISK_MARKER_FILE), "{");
   expect(await markedDiskOf(node)).toBe(dataDir);
-  await writeKnown(node.dir, [{ dir: dataDir, id: "01", isMounted: false }]);
+  await writeKnownDisks(node.dir, [{ dir: dataDir, id: "01", isMounted: false }]);
   expect(await markedDiskOf(node)).toBeNull();
 });
 
@@ -111,7 +115,7 @@ test("a restored disk with votes counts as prepared until it takes part in an el
   const voteIn = (epoch: number) => putVote({ epoch, promised: { round: 1, member: 1 } });
   const accepted = putAccepted({ version: 1, ballot, batch: new Uint8Array(0) });
   await disk.write({ db: "accepts", batch: [voteIn(4), accepted] });
-  expect(lifeOf(disk)).toBe("started");
+  expect(diskStageOf(disk)).toBe("started");
   await markRestored(new Map([["a", disk]]));
   {
     using snap = disk.snapshot();
@@ -119,11 +123,11 @@ test("a restored disk with votes counts as prepared until it takes part in an el
       readFileSync(RESTORED_ROW, "utf8").trim(),
     );
   }
-  expect([lifeOf(disk), restoredPromises(disk)?.get("a")]).toEqual(["prepared", ballot]);
-  await setLife(disk, "reborn");
-  expect(lifeOf(disk)).toBe("reborn");
+  expect([diskStageOf(disk), restoredPromises(disk)?.get("a")]).toEqual(["prepared", ballot]);
+  await setDiskStage(disk, "reborn");
+  expect(diskStageOf(disk)).toBe("reborn");
   await disk.write({ db: "accepts", batch: [voteIn(5)] });
-  expect(lifeOf(disk)).toBe("started");
+  expect(diskStageOf(disk)).toBe("started");
 });
 
 test("a short list of peers gets one warning for each change", () => {

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { closeSync, mkdtempSync, openSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { Activity } from "../../src/engine/node/store/activity.ts";
+import { IoActivity } from "../../src/engine/node/store/activity.ts";
 import { SLOT_BYTES } from "../../src/engine/node/store/flush-jobs.ts";
 import { Flusher } from "../../src/engine/node/store/flusher.ts";
 
@@ -14,7 +14,7 @@ function openFlusher(flags: string) {
   const path = join(folder, "file");
   closeSync(openSync(path, "w"));
   const fd = stack.adopt(openSync(path, flags), closeSync);
-  const flusher = stack.adopt(new Flusher(new Activity()), (each) => each.close());
+  const flusher = stack.adopt(new Flusher(new IoActivity()), (each) => each.close());
   return Object.assign(stack, { path, fd, flusher });
 }
 

@@ -9,7 +9,7 @@ import { existsSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { loadNode, votersOf } from "../../src/engine/node/config/config.ts";
-import { makeAdded, planAdded } from "../../src/engine/node/directory/add.ts";
+import { createAddedNode, planAddedNode } from "../../src/engine/node/directory/add.ts";
 import { createCluster, readCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import { liveCluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
@@ -219,13 +219,13 @@ test("a half-created folder is finished with the same identity and disk, and ano
   const [a, b] = nodes.map(({ dir }) => dir) as [string, string];
   const dir = join(bench.data, "c");
   const voters = votersOf(await loadNode(a));
-  const add = async (): ReturnType<typeof makeAdded> =>
-    makeAdded(await planAdded(nodeId("c"), dir, a, undefined), voters);
+  const add = async (): ReturnType<typeof createAddedNode> =>
+    createAddedNode(await planAddedNode(nodeId("c"), dir, a, undefined), voters);
   const listed = async (): Promise<string[] | undefined> =>
     (await readCluster(bench.data))?.nodes.map(({ id }) => String(id));
-  const rival = await planAdded(nodeId("d"), dir, a, undefined); // while nothing is there
+  const rival = await planAddedNode(nodeId("d"), dir, a, undefined); // while nothing is there
   const first = await add();
-  await expect(makeAdded(rival, voters)).rejects.toMatchObject({ code: "NODE_EXISTS" });
+  await expect(createAddedNode(rival, voters)).rejects.toMatchObject({ code: "NODE_EXISTS" });
   expect(await listed()).toEqual(["a", "b"]); // `cairn up` would wait in vain for a node that nobody invited
   const second = await add();
   expect([second.birth, second.member]).toEqual([first.birth, first.member]);
@@ -236,14 +236,14 @@ test("a half-created folder is finished with the same identity and disk, and ano
   expect([again.birth, again.member.key]).toEqual([first.birth, first.member.key]);
   const made = await loadNode(dir);
   expect([made.self.voter, votersOf(made)]).toEqual([null, voters]);
-  await expect(planAdded(nodeId("c"), dir, a, "127.0.0.9")).rejects.toMatchObject({
+  await expect(planAddedNode(nodeId("c"), dir, a, "127.0.0.9")).rejects.toMatchObject({
     code: "BAD_OPTION",
     message: expect.stringContaining("was created for 127.0.0.1"),
   });
-  await expect(planAdded(nodeId("d"), dir, a, undefined)).rejects.toMatchObject({
+  await expect(planAddedNode(nodeId("d"), dir, a, undefined)).rejects.toMatchObject({
     code: "NODE_EXISTS",
   });
-  await expect(planAdded(nodeId("b"), b, a, undefined)).rejects.toMatchObject({
+  await expect(planAddedNode(nodeId("b"), b, a, undefined)).rejects.toMatchObject({
     code: "NODE_EXISTS",
   });
   expect(await healthOf({ admin: `http://${again.member.admin}` })).toBe(0);
@@ -258,20 +258,20 @@ test("in a cluster on several machines, a new node's machine must be named", asy
   });
   const [a] = nodes.map(({ dir }) => dir) as [string];
   const [id, dir] = [nodeId("c"), join(bench.folder, "c")];
-  await expect(planAdded(id, dir, a, undefined)).rejects.toMatchObject({
+  await expect(planAddedNode(id, dir, a, undefined)).rejects.toMatchObject({
     code: "BAD_OPTION",
     message: expect.stringContaining("name the machine of c with --host"),
   });
-  await expect(planAdded(id, dir, a, "beta")).rejects.toMatchObject({
+  await expect(planAddedNode(id, dir, a, "beta")).rejects.toMatchObject({
     code: "BAD_OPTION",
     message: expect.stringContaining("b runs there, at beta:7101"),
   });
-  const { member } = await makeAdded(
-    await planAdded(id, dir, a, "gamma"),
+  const { member } = await createAddedNode(
+    await planAddedNode(id, dir, a, "gamma"),
     votersOf(await loadNode(a)),
   );
   const here = { id, dir, sibling: a, host: null }; // of a run that planned before the folder was made for gamma
-  await expect(makeAdded(here, [])).rejects.toMatchObject({
+  await expect(createAddedNode(here, [])).rejects.toMatchObject({
     code: "NODE_EXISTS",
     message: expect.stringContaining("created for gamma"),
   });

@@ -1,11 +1,11 @@
 /** How long a reader keeps its snapshot of the store, on a clock and a disk that the test moves. */
 import { expect, test } from "bun:test";
 import {
-  CLIENT_READ,
-  COMPARISON,
+  CLIENT_READ_LIMITS,
+  COMPARISON_LIMITS,
   dumpLimits,
-  type HoldLimits,
   holdSnapshot,
+  type SnapshotLimits,
 } from "../../src/engine/node/replica/held-snapshot.ts";
 import type { Views } from "../../src/engine/sync/state.ts";
 
@@ -16,7 +16,7 @@ class Reader {
   fileBytes = 4 * GIB;
   readonly step: () => void;
 
-  constructor(limitsOf: (roomBytes: () => number) => HoldLimits) {
+  constructor(limitsOf: (roomBytes: () => number) => SnapshotLimits) {
     const views = { open: () => 1, read() {}, fileBytes: () => this.fileBytes } as unknown as Views;
     const limits = limitsOf(() => 24 * GIB - this.fileBytes);
     this.step = holdSnapshot(views, limits, () => this.minutes * 60_000).stepped;
@@ -39,7 +39,7 @@ test("a backup keeps its snapshot until the store has taken half of the free spa
 });
 
 test("other reads end after ten minutes, or when the store has grown by a quarter", () => {
-  for (const limits of [COMPARISON, CLIENT_READ]) {
+  for (const limits of [COMPARISON_LIMITS, CLIENT_READ_LIMITS]) {
     const [slow, outgrown] = [new Reader(() => limits), new Reader(() => limits)];
     for (; slow.minutes <= 10; slow.minutes++) slow.step();
     expect(slow.step).toThrow("is 660 s old");

@@ -1,7 +1,7 @@
 /** What `up` hears of a node that starts: it waits while the node says something, and no longer. The clock is the test's. */
 import { afterEach, beforeEach, expect, jest, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
-import { listenTo, readyDeadline } from "../../src/engine/node/up/cluster-processes.ts";
+import { readNodeOutput, readyDeadline } from "../../src/engine/node/up/cluster-processes.ts";
 import { step } from "../../src/engine/operations/missing.ts";
 
 beforeEach(() => void jest.useFakeTimers());
@@ -20,7 +20,7 @@ function stream(): {
 test("a node that rechecks its store for minutes is awaited while it reports progress", async () => {
   const [stdout, stderr] = [stream(), stream()];
   let heard = Promise.withResolvers<string>();
-  const { ready } = listenTo({ stdout: stdout.readable, stderr: stderr.readable }, (line) =>
+  const { ready } = readNodeOutput({ stdout: stdout.readable, stderr: stderr.readable }, (line) =>
     heard.resolve(line),
   );
   for (let minute = 0; minute < 5; minute++) {
@@ -34,7 +34,10 @@ test("a node that rechecks its store for minutes is awaited while it reports pro
 });
 
 test("a node that is silent for a minute is given up", async () => {
-  const { ready } = listenTo({ stdout: stream().readable, stderr: stream().readable }, () => {});
+  const { ready } = readNodeOutput(
+    { stdout: stream().readable, stderr: stream().readable },
+    () => {},
+  );
   jest.advanceTimersByTime(60_000);
   expect(await ready).toBeNull();
 });

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { mkdtempSync, readdirSync, rmSync, truncateSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { markStopped, openLog } from "../../src/engine/node/log/log-files.ts";
+import { markCleanShutdown, openLog } from "../../src/engine/node/log/log-files.ts";
 import { openDisk } from "../../src/engine/node/store/disk.ts";
 import { logFile } from "./log-damage.ts";
 
@@ -19,12 +19,12 @@ test("only an orderly stop spares the next start the pages of a large log", asyn
   };
   try {
     await (await openDisk(dir)).close();
-    markStopped(dir);
+    markCleanShutdown(dir);
     expect(readdirSync(dir)).not.toContain("log.stopped");
     expect(await doubtAtStart()).toBe("all");
     truncateSync(logFile(dir), 65 * 2 ** 20);
     expect(await doubtAtStart()).toBe("pages");
-    markStopped(dir);
+    markCleanShutdown(dir);
     expect([await doubtAtStart(), await doubtAtStart()]).toEqual(["none", "pages"]);
   } finally {
     rmSync(dir, { recursive: true, force: true });

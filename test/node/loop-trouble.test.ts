@@ -1,7 +1,7 @@
 /** What people are told of a merge loop's steps: once when a failure lasts, once when it is over, never about a blip. */
 import { expect, test } from "bun:test";
 import type { StepResult } from "../../src/engine/log/merge/config.ts";
-import { LoopTrouble } from "../../src/engine/node/log/loop-trouble.ts";
+import { MergeWarnings } from "../../src/engine/node/log/loop-trouble.ts";
 
 const fine: StepResult = {
   step: "dist",
@@ -12,7 +12,7 @@ const fine: StepResult = {
 const failed = (detail: string): StepResult => ({ ...fine, error: { code: "NOT_READY", detail } });
 
 test("a lasting failure is logged once, and so are a different one and the recovery", () => {
-  const trouble = new LoopTrouble();
+  const trouble = new MergeWarnings();
   const said = [
     trouble.ended("dist", failed("b is away"), 1_000),
     trouble.ended("dist", failed("b is away"), 3_999),
@@ -31,7 +31,7 @@ test("a lasting failure is logged once, and so are a different one and the recov
 });
 
 test("a failure that passes within seconds is not logged, nor is the recovery", () => {
-  const trouble = new LoopTrouble();
+  const trouble = new MergeWarnings();
   expect([
     trouble.ended("dist", failed("b is away"), 0),
     trouble.ended("dist", fine, 2_999),
@@ -39,7 +39,7 @@ test("a failure that passes within seconds is not logged, nor is the recovery", 
 });
 
 test("a long run is logged, and so is its end", () => {
-  const trouble = new LoopTrouble();
+  const trouble = new MergeWarnings();
   expect(trouble.lasts("queue", 31_000)).toBe("merge queue: has been running for 30 s");
   expect(trouble.ended("queue", fine, 45_000)).toBe("merge queue: recovered after 44 s");
 });

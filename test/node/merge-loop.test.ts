@@ -1,7 +1,7 @@
 /** Which step the merge loop runs after which. The steps answer as the test says: what they do has its own tests. */
 import { expect, test } from "bun:test";
 import { type LoopStep, runParallel } from "../../src/engine/node/log/loop.ts";
-import type { Outcome } from "../../src/engine/node/log/step-process.ts";
+import type { MergeRunOutcome } from "../../src/engine/node/log/step-process.ts";
 import { configOf, names, P } from "../log/merge/fixture.ts";
 
 const ENDINGS = {
@@ -24,7 +24,7 @@ async function looping(act: (loop: Loop) => Promise<void>): Promise<void> {
   const stop = new AbortController();
   const endings = new Map<string, Ending>();
   let distributed = Promise.withResolvers<void>();
-  const run = async ({ name: { step } }: LoopStep): Promise<Outcome> => {
+  const run = async ({ name: { step } }: LoopStep): Promise<MergeRunOutcome> => {
     await Bun.sleep(1);
     const ending = endings.get(step);
     endings.delete(step);

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
-import { translate } from "../../src/engine/node/join/minio-settings.ts";
+import { translateMinio } from "../../src/engine/node/join/minio-settings.ts";
 import { corsHeaders, OPEN_CORS } from "../../src/engine/s3/api/buckets/cors.ts";
 import { startedWith, type Variables } from "./started-with.ts";
 import { UpBench } from "./up-bench.ts";
@@ -13,7 +13,7 @@ const OLDER = { MINIO_ACCESS_KEY: "bob", MINIO_SECRET_KEY: "old-password" };
 const ABSENT = join(import.meta.dir, "absent");
 
 const translated = (variables: Variables, options = {}, drives = [ABSENT]) =>
-  translate(drives, { "certs-dir": ABSENT, ...options } as never, { ...ROOT, ...variables });
+  translateMinio(drives, { "certs-dir": ABSENT, ...options } as never, { ...ROOT, ...variables });
 
 test("only S3 and the console listen beyond loopback, and an option wins over its variable", async () => {
   const line = async (variables: Variables, options = {}) =>

@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { Future, toPromise } from "../../src/engine/host/task.ts";
-import { unheardKindOf } from "../../src/engine/node/join/exchange.ts";
+import { classifyFetchError } from "../../src/engine/node/join/exchange.ts";
 import { step } from "../../src/engine/operations/missing.ts";
 import { Readiness } from "../../src/engine/operations/readiness.ts";
 
@@ -87,7 +87,7 @@ test("a node that was ready stays so without one outgoing link, but not without 
 
 test("only a refused connection shows that a node does not run", () => {
   const codes = ["ECONNREFUSED", "ENOTFOUND", "ENETUNREACH", "ECONNRESET"];
-  expect(codes.map((code) => unheardKindOf({ code })).join()).toBe(
+  expect(codes.map((code) => classifyFetchError({ code })).join()).toBe(
     "absent,unresolved,silent,silent",
   );
 });

@@ -11,8 +11,12 @@ import { nodeId } from "../../src/engine/base/ids.ts";
 import { ScrubSchedule } from "../../src/engine/host/scrub-schedule.ts";
 import { toPromise } from "../../src/engine/host/task.ts";
 import { type Disk, openDisk } from "../../src/engine/node/store/disk.ts";
-import { markForRecheck, recheck, scrub } from "../../src/engine/node/store/recheck.ts";
-import { notesOn } from "../../src/engine/node/store/service-rows.ts";
+import {
+  markForRecheck,
+  recheckStore,
+  scrubStoreRows,
+} from "../../src/engine/node/store/recheck.ts";
+import { cursorRowsOn } from "../../src/engine/node/store/service-rows.ts";
 import { syncRows } from "../../src/engine/sync/records.ts";
 
 const ROWS = 10_000; // more than one page
@@ -51,15 +55,15 @@ const NEVER = new AbortController().signal;
 function scheduleOf(disk: Disk, timeMs = 0): ScrubSchedule {
   let monotonicMs = 0;
   const clock = { timeMs: () => timeMs, monotonicMs: () => (monotonicMs += 10_000) };
-  return new ScrubSchedule({ ...clock, notes: notesOn(disk, toNobody) }, "store", PERIOD_MS);
+  return new ScrubSchedule({ ...clock, notes: cursorRowsOn(disk, toNobody) }, "store", PERIOD_MS);
 }
 
 test("every row is rechecked once after a failed write, and none otherwise", async () => {
   await using disk = await opened();
-  expect(await recheck(dir, disk, toNobody)).toBe(null);
+  expect(await recheckStore(dir, disk, toNobody)).toBe(null);
   markForRecheck(dir, "planted");
-  expect(await recheck(dir, disk, toNobody)).toBe(ROWS + 3);
-  expect(await recheck(dir, disk, toNobody)).toBe(null);
+  expect(await recheckStore(dir, disk, toNobody)).toBe(ROWS + 3);
+  expect(await recheckStore(dir, disk, toNobody)).toBe(null);
 });
 
 test("progress is reported after many rows or a few long ones", async () => {
@@ -74,7 +78,7 @@ test("progress is reported after many rows or a few long ones", async () => {
   });
   markForRecheck(dir, "planted");
   const told = new Set<number>();
-  await recheck(dir, disk, (rows) => told.add(rows));
+  await recheckStore(dir, disk, (rows) => told.add(rows));
   expect([...told]).toEqual([4_096, 8_192, ROWS, ROWS + 3, ROWS + 19, ROWS + 23]);
 });
 
@@ -83,7 +87,7 @@ test("a damaged row is found at each start until it is repaired", async () => {
   damage("value-7777-");
   for (const _ of [1, 2]) {
     await using disk = await opened();
-    await expect(recheck(dir, disk, toNobody)).rejects.toMatchObject({
+    await expect(recheckStore(dir, disk, toNobody)).rejects.toMatchObject({
       code: "STORE_CORRUPT",
       message: expect.stringContaining("key row/7777"),
     });
@@ -105,16 +109,16 @@ test("a partial copy is checked when it ends, so a damaged row does not stop the
   markForRecheck(dir, "planted");
   damage("value-10-");
   await using disk = await opened();
-  expect(await recheck(dir, disk, toNobody)).toBe(1 + 3);
+  expect(await recheckStore(dir, disk, toNobody)).toBe(1 + 3);
   // It reads the flag and its own note.
-  expect(await scrub(dir, disk, scheduleOf(disk), NEVER)).toBe(2);
+  expect(await scrubStoreRows(dir, disk, scheduleOf(disk), NEVER)).toBe(2);
 });
 
 test("a running node finds a damaged row by itself, and rechecks the store before it serves from it again", async () => {
   const stop = new AbortController();
   {
     await using disk = await opened();
-    const running = scrub(dir, disk, scheduleOf(disk), stop.signal);
+    const running = scrubStoreRows(dir, disk, scheduleOf(disk), stop.signal);
     expect(await Promise.race([running, Bun.sleep(300).then(() => "goes on")])).toBe("goes on");
     stop.abort();
     await running;
@@ -124,11 +128,11 @@ test("a running node finds a damaged row by itself, and rechecks the store befor
   await using disk = await opened();
   const schedule = scheduleOf(disk);
   await toPromise(schedule.begin());
-  await expect(scrub(dir, disk, schedule, NEVER)).rejects.toMatchObject({
+  await expect(scrubStoreRows(dir, disk, schedule, NEVER)).rejects.toMatchObject({
     code: "STORE_CORRUPT",
     message: expect.stringContaining("key row/10"),
   });
-  await expect(recheck(dir, disk, toNobody)).rejects.toMatchObject({ code: "STORE_CORRUPT" });
+  await expect(recheckStore(dir, disk, toNobody)).rejects.toMatchObject({ code: "STORE_CORRUPT" });
 });
 
 test("a scrub goes on after a restart, and the next one finds damage behind its position", async () => {
@@ -144,20 +148,25 @@ test("a scrub goes on after a restart, and the next one finds damage behind its 
       stop.abort();
       return reached(position);
     };
-    expect(await scrub(dir, disk, schedule, stop.signal)).toBe(null);
+    expect(await scrubStoreRows(dir, disk, schedule, stop.signal)).toBe(null);
     expect(schedule.ageMs).toBe(null);
   }
   damage("value-10-");
   {
     await using disk = await opened();
     // Of 335 rows, the first page had 128. The note is a row too.
-    expect(await scrub(dir, disk, scheduleOf(disk, 5), NEVER)).toBe(335 - 128 + 1);
+    expect(await scrubStoreRows(dir, disk, scheduleOf(disk, 5), NEVER)).toBe(335 - 128 + 1);
   }
   await using disk = await opened();
   const early = scheduleOf(disk, PERIOD_MS - 1);
-  expect([await scrub(dir, disk, early, NEVER), early.ageMs]).toEqual([null, PERIOD_MS - 6]);
-  await expect(scrub(dir, disk, scheduleOf(disk, PERIOD_MS), NEVER)).rejects.toMatchObject({
-    code: "STORE_CORRUPT",
-    message: expect.stringContaining("key row/10"),
-  });
+  expect([await scrubStoreRows(dir, disk, early, NEVER), early.ageMs]).toEqual([
+    null,
+    PERIOD_MS - 6,
+  ]);
+  await expect(scrubStoreRows(dir, disk, scheduleOf(disk, PERIOD_MS), NEVER)).rejects.toMatchObject(
+    {
+      code: "STORE_CORRUPT",
+      message: expect.stringContaining("key row/10"),
+    },
+  );
 });

@@ -3,7 +3,7 @@ import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { loadNode } from "../../src/engine/node/config/config.ts";
-import { contentsOf } from "../../src/engine/node/directory/contents.ts";
+import { nodeDirContents } from "../../src/engine/node/directory/contents.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { SettingsCluster } from "../cluster/from-settings.ts";
 
@@ -63,7 +63,7 @@ test("the key and the buckets exist when the node is first ready, and no port le
 
 test("the list of a directory's contents has everything that the node has written", async () => {
   await live.stop("a");
-  const listed = Object.values(contentsOf(await loadNode(live.path("a")))).flat();
+  const listed = Object.values(nodeDirContents(await loadNode(live.path("a")))).flat();
   expect(readdirSync(live.path("a")).filter((name) => !listed.includes(name))).toEqual([]);
 });
 

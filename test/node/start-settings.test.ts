@@ -16,7 +16,7 @@ import {
   applySettings,
   parsePeers,
   peersText,
-  readValues,
+  readConfigValues,
 } from "../../src/engine/node/join/settings.ts";
 import { startedWith } from "./started-with.ts";
 import { UpBench } from "./up-bench.ts";
@@ -83,7 +83,7 @@ test("settings that a start would refuse change nothing", async () => {
   );
   expect(await Bun.file(join(node.dir, "config.toml")).text()).toBe(before);
   writeFileSync(node.file, '[cluster]\nid = "00"\n');
-  await expect(readValues(node.file)).rejects.toThrow("cluster.id cannot be set");
+  await expect(readConfigValues(node.file)).rejects.toThrow("cluster.id cannot be set");
 });
 
 test("a token's file is read again, and a broken one leaves the token", async () => {
@@ -92,13 +92,13 @@ test("a token's file is read again, and a broken one leaves the token", async ()
   const config = new LiveConfig(await applySettings(node.settings));
   const access = accessOf(config.node, null);
   writeFileSync(node.file, `${SECOND}\r\n${FIRST}\r\n`);
-  expect(await config.takeTokens()).toEqual(["adminToken", "oldAdminToken"]);
+  expect(await config.reloadTokens()).toEqual(["adminToken", "oldAdminToken"]);
   expect(Bun.TOML.parse(await portableConfig(config.node)).listen).toMatchObject({
     adminToken: SECOND,
     oldAdminToken: FIRST,
   });
   writeFileSync(node.file, "");
-  await expect(config.takeTokens()).rejects.toThrow("listen.adminTokenFile");
+  await expect(config.reloadTokens()).rejects.toThrow("listen.adminTokenFile");
   expect([access.token, access.old.token]).toEqual([SECOND, FIRST]);
 });
 

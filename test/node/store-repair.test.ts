@@ -4,13 +4,13 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { u64be, utf8 } from "../../src/engine/base/bytes.ts";
-import { birthOf, keptBirth } from "../../src/engine/node/store/birth.ts";
+import { birthOf, ensureBirth } from "../../src/engine/node/store/birth.ts";
 import { openDisk } from "../../src/engine/node/store/disk.ts";
 import {
   damagedFile,
   hasDamage,
-  remainsOf,
-  startAfresh,
+  resetStoreForSync,
+  salvageState,
   storeFile,
 } from "../../src/engine/node/store/store-repair.ts";
 import { acceptsKeys } from "../../src/engine/store/keys.ts";
@@ -23,7 +23,7 @@ let birth: Uint8Array;
 beforeEach(async () => {
   dir = mkdtempSync(join(tmpdir(), "cairn-repair-"));
   const disk = await openDisk(dir);
-  birth = await keptBirth(disk);
+  birth = await ensureBirth(disk);
   const rows = ["kv/key/a", "kv/key/lock-x", "kv/key/z"].map((key) => put(key, "held"));
   await disk.write({ db: "replicated", batch: [...rows, lastOp(42)] });
   await disk.write({ db: "log", batch: rows });
@@ -63,18 +63,18 @@ test("a flipped key is not absent in either environment, and no version is appli
 });
 
 test("the floor comes from the journal if the store's last version is unreadable", async () => {
-  expect([await hasDamage(dir), remainsOf(dir)]).toEqual([false, { birth, floor: 42 }]);
+  expect([await hasDamage(dir), salvageState(dir)]).toEqual([false, { birth, floor: 42 }]);
   flip("paxos/last");
-  expect([await hasDamage(dir), remainsOf(dir)]).toEqual([true, { birth, floor: 40 }]);
+  expect([await hasDamage(dir), salvageState(dir)]).toEqual([true, { birth, floor: 40 }]);
   flip("node/birth");
-  expect(remainsOf(dir).birth).toBeNull();
+  expect(salvageState(dir).birth).toBeNull();
 });
 
 test("the fresh store abstains, with the same disk ID and votes, and the old file is kept", async () => {
   flip("lock-x");
   const damaged = readFileSync(storeFile(dir));
-  await startAfresh(dir, birth, 42);
-  await startAfresh(dir, birth, 42); // as when the partial copy is damaged too
+  await resetStoreForSync(dir, birth, 42);
+  await resetStoreForSync(dir, birth, 42); // as when the partial copy is damaged too
   expect(readFileSync(damagedFile(dir)).equals(damaged)).toBe(true);
   const disk = await openDisk(dir, { create: false });
   {
@@ -88,5 +88,5 @@ test("the fresh store abstains, with the same disk ID and votes, and the old fil
 test("a node that has stopped takes a flip in its last vote for damage", async () => {
   flip("a promise", join(dir, "accepts.0"));
   expect(await hasDamage(dir)).toBe(true);
-  expect(() => remainsOf(dir)).toThrow("is damaged");
+  expect(() => salvageState(dir)).toThrow("is damaged");
 });

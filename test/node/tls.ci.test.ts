@@ -6,10 +6,10 @@ import { join } from "node:path";
 import { connect as connectTls } from "node:tls";
 import { type Certificate, readCertificate } from "../../src/engine/node/http/certificate.ts";
 import {
-  type Entrance,
+  ACCEPT_ALL,
+  type AcceptPolicy,
   HTTP_LIMITS,
   listenHttp,
-  OPEN_ENTRANCE,
 } from "../../src/engine/node/http/server.ts";
 import { ClientDescriptors } from "../../src/engine/node/os/descriptors.ts";
 import type { ClientRequest } from "../../src/engine/node/s3/connection.ts";
@@ -23,14 +23,14 @@ const HEAD_MS = 1_000;
 const GET = "GET / HTTP/1.1\r\nHost: x\r\n\r\n";
 
 const servers = {
-  HTTP: (body: Uint8Array, entrance: Entrance) =>
+  HTTP: (body: Uint8Array, entrance: AcceptPolicy) =>
     listenHttp(
       AT,
       () => ({ status: 200, headers: {}, body }),
       { ...HTTP_LIMITS, headersMs: HEAD_MS, answerMs: HEAD_MS },
       entrance,
     ),
-  S3: (body: Uint8Array, entrance: Entrance) =>
+  S3: (body: Uint8Array, entrance: AcceptPolicy) =>
     listenS3(
       AT,
       { answer: async () => ({ status: 200, headers: {}, body }), failed() {} },
@@ -82,7 +82,7 @@ describe.skipIf(Bun.which("openssl") === null)("TLS (needs openssl)", () => {
       seen.resolve({ address, isSecure, tlsVersion });
       return { status: 200, headers: {} };
     };
-    const entrance = { ...OPEN_ENTRANCE, certificate: () => certificate };
+    const entrance = { ...ACCEPT_ALL, certificate: () => certificate };
     const server = await listenS3(AT, { answer, failed() {} }, S3_LIMITS, entrance);
     const from = connect({ ...AT, port: server.port, localAddress: "127.0.0.9" });
     const socket = connectTls({ ...AT, socket: from, ca: certificate.pem.cert });
@@ -105,7 +105,7 @@ describe.skipIf(Bun.which("openssl") === null)("TLS (needs openssl)", () => {
         bytes += piece.length;
       return { status: 200, headers: {}, body: `<${bytes}>` };
     };
-    const entrance = { ...OPEN_ENTRANCE, certificate: () => certificate };
+    const entrance = { ...ACCEPT_ALL, certificate: () => certificate };
     const server = await listenS3(AT, { answer, failed() {} }, S3_LIMITS, entrance);
     const socket = connectTls({ ...AT, port: server.port, ca: certificate.pem.cert });
     try {

@@ -1,15 +1,15 @@
 /** The end of a turn: deferred work runs in order, and work that defers more lets timers through. */
 import { expect, test } from "bun:test";
-import { atTurnsEnd } from "../../src/engine/node/os/turn.ts";
+import { atTickEnd } from "../../src/engine/node/os/tick.ts";
 
 test("work runs in order after the current code, and what it defers runs a turn later", async () => {
   const done: string[] = [];
   await new Promise((resolve) => {
-    atTurnsEnd(() => {
+    atTickEnd(() => {
       done.push("first");
-      atTurnsEnd(() => resolve(done.push("next turn")));
+      atTickEnd(() => resolve(done.push("next turn")));
     });
-    atTurnsEnd(() => done.push("second"));
+    atTickEnd(() => done.push("second"));
     done.push("caller");
   });
   expect(done).toEqual(["caller", "first", "second", "next turn"]);
@@ -22,6 +22,6 @@ test("work that always defers more does not starve a timer", async () => {
   }, 1);
   let turns = 0;
   while (!hasFired && turns < 1_000_000)
-    turns += await new Promise<number>((go) => atTurnsEnd(() => go(1)));
+    turns += await new Promise<number>((go) => atTickEnd(() => go(1)));
   expect(hasFired).toBeTrue();
 });

@@ -1,5 +1,5 @@
 /** An S3 port without a node: the sockets are handed over as to a lane, but within one thread. */
-import { type Entrance, OPEN_ENTRANCE } from "../../src/engine/node/http/server.ts";
+import { ACCEPT_ALL, type AcceptPolicy } from "../../src/engine/node/http/server.ts";
 import { LanePort, type MovedClient } from "../../src/engine/node/lane/port.ts";
 import type { Endpoint } from "../../src/engine/node/os/endpoint.ts";
 import type { ClientRequest, S3Handler, S3Limits } from "../../src/engine/node/s3/connection.ts";
@@ -19,7 +19,7 @@ export async function listenS3(
   at: Endpoint,
   handler: S3Handler,
   limits: S3Limits,
-  entrance: Entrance = OPEN_ENTRANCE,
+  entrance: AcceptPolicy = ACCEPT_ALL,
 ) {
   const server = new S3Server(() => handler, limits);
   const serve = (client: MovedClient) => server.serve({ ...client, isConsole: false });

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { sleep } from "../../src/engine/host/host.ts";
 import { Future, spawn } from "../../src/engine/host/task.ts";
-import { Exports } from "../../src/engine/node/volume/exports.ts";
+import { NbdExports } from "../../src/engine/node/volume/exports.ts";
 import { HandshakeDeadline } from "../../src/engine/volume/nbd/deadline.ts";
 import type { VolumeNode } from "../../src/engine/volume/node.ts";
 
@@ -63,7 +63,7 @@ test("a volume is not refused at once while the node cannot read its store", () 
       maps: () => [{ id: 1, name: "data", mirrors: [{ node: "a" }] }],
     };
     const found = spawn(
-      new Exports(node as unknown as VolumeNode, () => null, String).find("data@a"),
+      new NbdExports(node as unknown as VolumeNode, () => null, String).find("data@a"),
     );
     clock.run();
     return found.result();

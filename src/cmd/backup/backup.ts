@@ -5,7 +5,7 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { followCluster } from "../../engine/client/follow.ts";
-import { TARGET_FORMS } from "../../engine/node/config/publish-config.ts";
+import { TARGET_SYNTAX } from "../../engine/node/config/publish-config.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import {
@@ -31,7 +31,7 @@ const backupCreate = command({
     "Saves keys, the log and its key, objects, volumes and settings. Only what the target lacks is stored.\nThe passphrase comes from CAIRN_BACKUP_PASSPHRASE or a prompt. An s3: target takes its endpoint and key from AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.",
   args: [],
   options: [
-    { ...fromOption, name: "to", description: `where to store it: ${TARGET_FORMS}` },
+    { ...fromOption, name: "to", description: `where to store it: ${TARGET_SYNTAX}` },
     {
       name: "existing",
       type: "flag",

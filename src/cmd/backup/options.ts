@@ -9,7 +9,7 @@ import type { Repository } from "../../engine/backup/repository/repository.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { pluralized } from "../../engine/base/text.ts";
 import type { StorageTarget } from "../../engine/client/target/target.ts";
-import { parseTarget, TARGET_FORMS } from "../../engine/node/config/publish-config.ts";
+import { parseTarget, TARGET_SYNTAX } from "../../engine/node/config/publish-config.ts";
 import type { Context, OptionSpec } from "../cli/spec.ts";
 
 const PASSPHRASE_VARIABLE = "CAIRN_BACKUP_PASSPHRASE";
@@ -18,7 +18,7 @@ export const fromOption = {
   name: "from",
   type: "string",
   value: "TARGET",
-  description: `where the backups are: ${TARGET_FORMS}`,
+  description: `where the backups are: ${TARGET_SYNTAX}`,
 } as const satisfies OptionSpec;
 
 export const TARGET_ERRORS = [
@@ -45,12 +45,12 @@ export async function openTargetOption<Name extends string>(
 ): Promise<StorageTarget> {
   const name = options[option];
   if (name === undefined)
-    throw new EngineError("USAGE", `--${option} is required: ${TARGET_FORMS}`);
+    throw new EngineError("USAGE", `--${option} is required: ${TARGET_SYNTAX}`);
   const target = parseTarget(name, process.cwd());
   if (target === null)
     throw new EngineError(
       "BAD_OPTION",
-      `--${option} ${JSON.stringify(name)}: expected ${TARGET_FORMS}`,
+      `--${option} ${JSON.stringify(name)}: expected ${TARGET_SYNTAX}`,
     );
   if (name.startsWith("dir:~"))
     throw new EngineError(

@@ -8,7 +8,7 @@ import { pluralized, shellQuote } from "../../engine/base/text.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
 import { followCluster } from "../../engine/client/follow.ts";
 import type { PlacedNode } from "../../engine/node/directory/cluster-folder.ts";
-import { namedFolder } from "../../engine/node/os/make-folder.ts";
+import { resolveDirOption } from "../../engine/node/os/make-folder.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -163,7 +163,7 @@ async function restoreAll(ctx: Restoring): Promise<void> {
   );
   if (ctx.options.dir === undefined)
     throw new EngineError("USAGE", "--dir or --only is required: where to restore to");
-  const dir = namedFolder("--dir", ctx.options.dir);
+  const dir = resolveDirOption("--dir", ctx.options.dir);
   const hosts =
     ctx.options.hosts === undefined
       ? undefined

@@ -5,7 +5,7 @@
  * A failed operation ends the benchmark, so it is never counted as fast.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { askNode } from "../../engine/node/http/ask-node.ts";
+import { callAdminPort } from "../../engine/node/http/admin-client.ts";
 import type { BenchCluster, BenchNode } from "./cluster.ts";
 import { type LatencyPercentiles, latencyPercentiles } from "./statistics.ts";
 
@@ -130,7 +130,9 @@ export async function awaitBenchLeader(
 async function statusOf(
   node: BenchNode,
 ): Promise<{ readonly id: string; readonly pid: number; readonly leader: string | null } | null> {
-  const status = await askNode({ ...node, token: null }, "GET /status", TRY_MS).catch(() => null);
+  const status = await callAdminPort({ ...node, token: null }, "GET /status", TRY_MS).catch(
+    () => null,
+  );
   return status?.ready ? { ...status, leader: status.paxos?.leader ?? null } : null;
 }
 

@@ -14,7 +14,7 @@ import { readerSource } from "../../engine/log/format/reader-source.ts";
 import { type LogSource, verifyLog } from "../../engine/log/format/verify.ts";
 import { rows } from "../../engine/log/merge/records.ts";
 import { loadNode } from "../../engine/node/config/config.ts";
-import type { Layout } from "../../engine/node/log/layout.ts";
+import type { ProcessLayout } from "../../engine/node/log/layout.ts";
 import { openDisk } from "../../engine/node/store/disk.ts";
 import { BenchCluster, type BenchLogSizes, type BenchNode } from "./cluster.ts";
 import { type MergeLoad, submitAll, timeSingleEntries } from "./merge-load.ts";
@@ -27,7 +27,7 @@ export type MergeSettings = {
   readonly k: number;
   readonly storagequorum: number;
   readonly receipts: MergeLoad["receipts"];
-  readonly processes: Layout;
+  readonly processes: ProcessLayout;
   /**
    * Entries published before the clock starts, so that links are open and code is compiled, as in a
    * cluster that has run for a minute.

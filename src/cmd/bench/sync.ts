@@ -7,7 +7,7 @@
  */
 import type { NodeStatus } from "../../engine/admin/answers.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { askNode } from "../../engine/node/http/ask-node.ts";
+import { callAdminPort } from "../../engine/node/http/admin-client.ts";
 import { textAt } from "../../engine/store/os/file-system.ts";
 import type { Context } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -239,7 +239,7 @@ async function synced(
   leader: BenchNode,
   signal: AbortSignal,
 ): Promise<{ readonly seconds: number; readonly provider: string }> {
-  await askNode({ ...laggard, token: null }, "POST /sync/force", SYNC_MS);
+  await callAdminPort({ ...laggard, token: null }, "POST /sync/force", SYNC_MS);
   const beganMs = performance.now();
   let provider = "-";
   let target: number | null = null;
@@ -258,7 +258,7 @@ async function synced(
 }
 
 const statusOf = ({ id, admin }: BenchNode): Promise<NodeStatus> =>
-  askNode({ id, admin, token: null }, "GET /status", REQUEST_MS);
+  callAdminPort({ id, admin, token: null }, "GET /status", REQUEST_MS);
 
 /** Samples the resident memory of processes and records the first and the peak value. */
 class MemoryWatch implements Disposable {

@@ -9,7 +9,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { NbdClient } from "../../engine/client/nbd.ts";
 import type { VolumeClient } from "../../engine/client/volume.ts";
 import { METRICS, metricSum } from "../../engine/http/metrics.ts";
-import { exchange } from "../../engine/node/http/ask-node.ts";
+import { fetchAdmin } from "../../engine/node/http/admin-client.ts";
 import { random } from "../../engine/node/os/random.ts";
 import { daemonEnvironment, selfCommand } from "../../engine/node/os/self.ts";
 import { BLOCK_BYTES } from "../../engine/wire/volume-messages.ts";
@@ -69,7 +69,7 @@ async function unreadGrowth(owner: BenchNode): Promise<number> {
 }
 
 async function memoryOf(node: BenchNode): Promise<number> {
-  const { body } = await exchange({ ...node, token: null }, "GET /metrics", WAIT_MS);
+  const { body } = await fetchAdmin({ ...node, token: null }, "GET /metrics", WAIT_MS);
   return metricSum(fromUtf8(body), METRICS.memoryBytes) ?? Number.NaN;
 }
 

@@ -2,7 +2,7 @@
  * Runs a task of `engine/operations` as a real command (docs/design/operations.md).
  */
 import { futureOf, type Task, toPromise } from "../../engine/host/task.ts";
-import { ADMIN_PORTS } from "../../engine/node/task-deps.ts";
+import { REAL_ADMIN_DEPS } from "../../engine/node/task-deps.ts";
 import type { AdminCluster, CommandDeps, Terminal } from "../../engine/operations/deps.ts";
 import type { Context } from "./spec.ts";
 
@@ -18,5 +18,5 @@ export function runOperation<T>(
     },
     isCancelled: () => ctx.signal.aborted,
   };
-  return toPromise(task({ ...ADMIN_PORTS, terminal, cluster, timeoutMs: ctx.timeoutMs }));
+  return toPromise(task({ ...REAL_ADMIN_DEPS, terminal, cluster, timeoutMs: ctx.timeoutMs }));
 }

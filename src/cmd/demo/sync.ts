@@ -11,8 +11,8 @@ import type { NodeId } from "../../engine/base/ids.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { type ClientCluster, type ClientNode, namedNode } from "../../engine/client/cluster.ts";
 import { encodeKey, requestKv } from "../../engine/client/kv.ts";
-import { askNode } from "../../engine/node/http/ask-node.ts";
-import type { Fields } from "../../engine/node/http/http-answer.ts";
+import { callAdminPort } from "../../engine/node/http/admin-client.ts";
+import type { JsonFields } from "../../engine/node/http/http-answer.ts";
 import { random } from "../../engine/node/os/random.ts";
 import type { DemoStage } from "./s3.ts";
 
@@ -125,7 +125,7 @@ async function awaitSync(
   let from = "";
   let bytes = 0;
   for (;;) {
-    const status = await askNode(node, "GET /status", ASK_MS).catch(() => null);
+    const status = await callAdminPort(node, "GET /status", ASK_MS).catch(() => null);
     if (status?.sync?.synchronizing) {
       const { provider, copy } = status.sync;
       if (status.sync.phase !== phase)
@@ -173,7 +173,9 @@ async function sameKeys({ name, vkey, nodes }: ClientCluster): Promise<number> {
     const rows: string[] = (texts[0] ?? "").split("\n").filter((line) => line !== "");
     keys += rows.length;
     after =
-      rows.length < PAGE_COUNT ? null : String((JSON.parse(rows.at(-1) ?? "{}") as Fields)["key"]);
+      rows.length < PAGE_COUNT
+        ? null
+        : String((JSON.parse(rows.at(-1) ?? "{}") as JsonFields)["key"]);
   }
   return keys;
 }
@@ -181,7 +183,7 @@ async function sameKeys({ name, vkey, nodes }: ClientCluster): Promise<number> {
 async function paxosOf(
   node: ClientNode,
 ): Promise<Record<"first" | "last" | "applied" | "waitMs", number>> {
-  const { paxos } = await askNode(node, "GET /status", ASK_MS);
+  const { paxos } = await callAdminPort(node, "GET /status", ASK_MS);
   if (paxos === null) throw new EngineError("NOT_READY", `the store of ${node.id} is not open`);
   return { ...paxos, waitMs: paxos.trim?.waitMs ?? 0 };
 }

@@ -16,7 +16,7 @@ import {
 } from "../../engine/client/etcd.ts";
 import { followCluster } from "../../engine/client/follow.ts";
 import { argumentBytes } from "../../engine/client/kv.ts";
-import { type Fields, fieldsOf } from "../../engine/node/http/http-answer.ts";
+import { fieldsOf, type JsonFields } from "../../engine/node/http/http-answer.ts";
 import { MAYBE_DONE } from "../../engine/operations/ask-in-turn.ts";
 import { command } from "../cli/spec.ts";
 import { UserCommand } from "../cli/user-command.ts";
@@ -147,7 +147,7 @@ class Contender {
     });
   }
 
-  private isOwn(range: Fields): boolean {
+  private isOwn(range: JsonFields): boolean {
     const [first] = listIn(range, "kvs");
     return first?.["key"] === this.key && Number(first["create_revision"]) === this.fence;
   }

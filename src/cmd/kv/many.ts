@@ -22,8 +22,8 @@ import { argumentBytes } from "../../engine/client/kv.ts";
 import { type KeyValuePair, readPlainKeys } from "../../engine/client/store-rows.ts";
 import { textOrBase64 } from "../../engine/kv/api/line.ts";
 import { prefixSpan } from "../../engine/kv/spans.ts";
-import { askNode } from "../../engine/node/http/ask-node.ts";
-import { type Fields, parseObject } from "../../engine/node/http/http-answer.ts";
+import { callAdminPort } from "../../engine/node/http/admin-client.ts";
+import { type JsonFields, parseObject } from "../../engine/node/http/http-answer.ts";
 import { readBytes, readStream } from "../../engine/node/os/read-whole.ts";
 import { NOT_DONE } from "../../engine/operations/ask-in-turn.ts";
 import { workIdOf } from "../../engine/volume/restoring.ts";
@@ -44,7 +44,7 @@ export function prefixBounds(prefix: Uint8Array): Bounds {
 }
 
 const bytesIn = (field: unknown): Uint8Array => Uint8Array.fromBase64(String(field ?? ""));
-const behind = (row: Fields | undefined): string =>
+const behind = (row: JsonFields | undefined): string =>
   concatBytes(bytesIn(row?.["key"]), ZERO).toBase64();
 
 /** The keys of a range as they were when the first page was read. */
@@ -52,9 +52,9 @@ async function* pagesOf(
   cluster: ClientCluster,
   range: Bounds & { readonly keys_only?: boolean },
   timeoutMs: number,
-): AsyncGenerator<{ readonly rows: Fields[]; readonly revision: number }> {
+): AsyncGenerator<{ readonly rows: JsonFields[]; readonly revision: number }> {
   for (let [key, revision, limit] = [range.key, 0, PAGE_COUNT]; ; ) {
-    let page: Fields;
+    let page: JsonFields;
     try {
       const body = { ...range, key, revision, limit };
       page = await requestEtcd(cluster, "kv/range", body, { timeoutMs, mayRepeat: true });
@@ -95,7 +95,7 @@ export async function deletePrefix(
     }
     // Read only the first page, since these deletes may compact its revision.
     const { value } = await pagesOf(cluster, { ...rest, keys_only: true }, timeoutMs).next();
-    const rows: Fields[] = value.rows;
+    const rows: JsonFields[] = value.rows;
     if (rows.length === 0) continue;
     await splitIfTooLarge(rows, (part) =>
       remove({ key: String(part[0]?.["key"]), range_end: behind(part.at(-1)) }),
@@ -196,7 +196,7 @@ export const kvExport = command({
 });
 
 /** Returns the key or value of an imported row in base64. Throws USAGE. */
-function fieldOf(row: Fields, name: "key" | "value", where: string): string {
+function fieldOf(row: JsonFields, name: "key" | "value", where: string): string {
   const [text, base64] = [row[name], row[`${name}Base64`]];
   const bytes =
     typeof text === "string" && text.isWellFormed()
@@ -287,7 +287,7 @@ async function abandonImports(
     timeoutMs: ctx.timeoutMs,
     tryNext: NOT_DONE,
     ifOlder: "UNAVAILABLE",
-    ask: (node, leftMs) => askNode(node, "POST /unfinished/abandon-imports", leftMs),
+    ask: (node, leftMs) => callAdminPort(node, "POST /unfinished/abandon-imports", leftMs),
   });
   await ctx.answer(done, `imports abandoned: ${done.abandoned}`);
 }

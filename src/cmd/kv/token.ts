@@ -8,7 +8,7 @@ import { tryEachNode } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { ETCD_ERRORS, UPGRADE_HELP } from "../../engine/client/etcd.ts";
 import { escapeCell } from "../../engine/client/kv.ts";
-import { askNode } from "../../engine/node/http/ask-node.ts";
+import { callAdminPort } from "../../engine/node/http/admin-client.ts";
 import { random } from "../../engine/node/os/random.ts";
 import type { Asked } from "../../engine/operations/admin-calls.ts";
 import { passingFor } from "../../engine/operations/ask-in-turn.ts";
@@ -24,7 +24,7 @@ const ask = async <R extends JsonRoute>(
     timeoutMs,
     tryNext: passingFor(route),
     ifOlder: "UNAVAILABLE",
-    ask: (node, leftMs) => askNode(node, route, leftMs, request),
+    ask: (node, leftMs) => callAdminPort(node, route, leftMs, request),
   });
 
 const create = command({

@@ -14,7 +14,7 @@ import {
   requestKv,
 } from "../../engine/client/kv.ts";
 import { streamLines } from "../../engine/client/line-stream.ts";
-import type { Fields } from "../../engine/node/http/http-answer.ts";
+import type { JsonFields } from "../../engine/node/http/http-answer.ts";
 import { MAYBE_DONE } from "../../engine/operations/ask-in-turn.ts";
 import { command } from "../cli/spec.ts";
 
@@ -91,7 +91,7 @@ type Watch = {
 export async function* streamKvChanges(
   cluster: ClientCluster,
   { prefix, from, timeoutMs, silenceMs, signal, logLine }: Watch,
-): AsyncGenerator<Fields> {
+): AsyncGenerator<JsonFields> {
   const printed = new DeliveredChanges(from);
   const refusing = new Set<string>();
   let last = new EngineError("UNAVAILABLE", `${cluster.name}: the cluster has no nodes`);
@@ -146,7 +146,7 @@ class DeliveredChanges {
     this.seen = 0;
   }
 
-  isNew({ upTo, version }: Fields): boolean {
+  isNew({ upTo, version }: JsonFields): boolean {
     if (typeof upTo === "number") this.upTo = Math.max(this.upTo, upTo);
     if (typeof version !== "number" || version < this.version) return false;
     if (version > this.version) [this.version, this.count, this.seen] = [version, 0, 0];
@@ -156,7 +156,7 @@ class DeliveredChanges {
   }
 }
 
-function changeText({ key, keyBase64, version, value, valueBase64, deleted }: Fields): string {
+function changeText({ key, keyBase64, version, value, valueBase64, deleted }: JsonFields): string {
   const name = escapeCell(key, keyBase64);
   return deleted === true
     ? `delete\t${name}\t${version}`

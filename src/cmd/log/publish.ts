@@ -6,7 +6,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { followCluster } from "../../engine/client/follow.ts";
 import { openLogAccess } from "../../engine/client/log.ts";
 import { newestSource } from "../../engine/client/log-head.ts";
-import { parseTarget, TARGET_FORMS } from "../../engine/node/config/publish-config.ts";
+import { parseTarget, TARGET_SYNTAX } from "../../engine/node/config/publish-config.ts";
 import { command } from "../cli/spec.ts";
 import { logOption } from "./options.ts";
 
@@ -18,7 +18,7 @@ export const logPublish = command({
   summary: "Copy the log to a directory or an S3 bucket, as static files",
   details:
     "S3 needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and takes AWS_REGION and AWS_SESSION_TOKEN.\n--timeout applies to each file. To keep a target current, list it in `[merge] publish`.",
-  args: [{ name: "target", description: TARGET_FORMS }],
+  args: [{ name: "target", description: TARGET_SYNTAX }],
   options: [
     {
       name: "endpoint",
@@ -51,7 +51,7 @@ export const logPublish = command({
     if (where === null)
       throw new EngineError(
         "USAGE",
-        `target ${JSON.stringify(ctx.args.target)}: expected ${TARGET_FORMS}`,
+        `target ${JSON.stringify(ctx.args.target)}: expected ${TARGET_SYNTAX}`,
       );
     const { endpoint = null } = ctx.options;
     if (endpoint !== null && where.kind !== "s3")

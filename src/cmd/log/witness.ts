@@ -6,7 +6,7 @@ import type { LogKey } from "../../engine/log/format/log-key.ts";
 import { isWitnessUrl } from "../../engine/log/merge/publish/witness-policy.ts";
 import { readCertificate } from "../../engine/node/http/certificate.ts";
 import { endpointText, parseEndpoint } from "../../engine/node/os/endpoint.ts";
-import { makeDurableFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
+import { makeDurableFolder, resolveDirOption } from "../../engine/node/os/make-folder.ts";
 import { fileError } from "../../engine/node/os/write-file.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { command } from "../cli/spec.ts";
@@ -55,7 +55,7 @@ export const witnessRun = command({
   ],
   async run(ctx) {
     const { name, url, "tls-cert": cert, "tls-key": key } = ctx.options;
-    const dir = namedFolder("--dir", ctx.options.dir);
+    const dir = resolveDirOption("--dir", ctx.options.dir);
     const logs = ctx.options.vkey.map(logOf);
     const listen = parseEndpoint(ctx.options.listen);
     if (logs.length === 0) throw bad("--vkey is missing: expected the key of a log to watch");

@@ -13,7 +13,7 @@ import { primaryDir } from "../../engine/client/cluster.ts";
 import { taskOf, toPromise } from "../../engine/host/task.ts";
 import type { MergeConfig, StepResult } from "../../engine/log/merge/config.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";
-import { LAYOUTS } from "../../engine/node/log/layout.ts";
+import { PROCESS_LAYOUTS } from "../../engine/node/log/layout.ts";
 import { widenThreadPool } from "../../engine/node/os/thread-pool.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { type CommandSpec, type Context, command, type OptionSpec } from "../cli/spec.ts";
@@ -260,7 +260,7 @@ const run = command({
     logOption,
     {
       name: "processes",
-      type: LAYOUTS,
+      type: PROCESS_LAYOUTS,
       description:
         "a process for every step, or one for all of them (default: the setting merge.processes)",
     },
@@ -298,8 +298,8 @@ const run = command({
       throw new EngineError("BAD_OPTION", "--processes and --sequential are mutually exclusive");
     if (rounds !== undefined && !sequential)
       throw new EngineError("BAD_OPTION", "--rounds requires --sequential");
-    const { LoopTrouble } = await import("../../engine/node/log/loop-trouble.ts");
-    const troubles = new LoopTrouble();
+    const { MergeWarnings } = await import("../../engine/node/log/loop-trouble.ts");
+    const troubles = new MergeWarnings();
     const say = (text: string | null): void => {
       if (text !== null) ctx.logLine(text);
     };

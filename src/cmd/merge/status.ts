@@ -9,7 +9,7 @@ import { fetchStatuses } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
 import { mustBeMainLog } from "../../engine/client/log.ts";
 import { toPromise } from "../../engine/host/task.ts";
-import { ADMIN_PORTS } from "../../engine/node/task-deps.ts";
+import { REAL_ADMIN_DEPS } from "../../engine/node/task-deps.ts";
 import { burn, burnedNodes, burnText } from "../../engine/operations/log/burn.ts";
 import {
   askMerge,
@@ -58,7 +58,9 @@ export const mergeStatus = command({
     const cluster = await discoverCluster(ctx.cluster);
     mustBeMainLog(ctx.options.log, cluster.name);
     if (!ctx.options.watch) {
-      const view = await toPromise(askMerge({ ...ADMIN_PORTS, cluster, timeoutMs: ctx.timeoutMs }));
+      const view = await toPromise(
+        askMerge({ ...REAL_ADMIN_DEPS, cluster, timeoutMs: ctx.timeoutMs }),
+      );
       return ctx.answer(
         statusRow(view),
         [headLine(view), ...drawMerge(view, { columns: PIPE_COLUMNS })].join("\n"),
@@ -180,7 +182,9 @@ export const mergeExplain = command({
   async run(ctx) {
     const cluster = await discoverCluster(ctx.cluster);
     mustBeMainLog(ctx.options.log, cluster.name);
-    const view = await toPromise(askMerge({ ...ADMIN_PORTS, cluster, timeoutMs: ctx.timeoutMs }));
+    const view = await toPromise(
+      askMerge({ ...REAL_ADMIN_DEPS, cluster, timeoutMs: ctx.timeoutMs }),
+    );
     const merge = primaryIn(view);
     if (ctx.options.burn !== undefined) {
       if (ctx.options.k !== undefined)

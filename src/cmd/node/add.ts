@@ -9,7 +9,7 @@ import { dirname, join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { taskOf } from "../../engine/host/task.ts";
-import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
+import { makeFolder, resolveDirOption } from "../../engine/node/os/make-folder.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
 import { addMember, membersBefore } from "../../engine/operations/members/add.ts";
 import { mapVoters } from "../../engine/operations/members/members-now.ts";
@@ -63,7 +63,7 @@ export const nodeAdd = command({
     "cairn node add d --host delta --cluster /var/lib/cairn/a --dir ./d --yes",
   ],
   async run(ctx) {
-    const { makeAdded, planAdded } = await import("../../engine/node/directory/add.ts");
+    const { createAddedNode, planAddedNode } = await import("../../engine/node/directory/add.ts");
     const { hasConfig } = await import("../../engine/node/directory/replace.ts");
     const { nodeId } = await import("../../engine/base/ids.ts");
     const cluster = await resolveCluster(ctx.cluster);
@@ -81,15 +81,16 @@ export const nodeAdd = command({
     const dir =
       ctx.options.dir === undefined && remote === null
         ? join(dirname(sibling), id)
-        : namedFolder("--dir", ctx.options.dir ?? id);
+        : resolveDirOption("--dir", ctx.options.dir ?? id);
     const host =
       ctx.options.host === undefined ? undefined : parseHostName("--host", ctx.options.host);
-    const { clusterAround } = await import("../../engine/node/directory/cluster-folder.ts");
-    const listedIn = host === undefined ? await clusterAround(sibling) : null;
+    const { enclosingClusterDir } = await import("../../engine/node/directory/cluster-folder.ts");
+    const listedIn = host === undefined ? await enclosingClusterDir(sibling) : null;
     becomeOwnerFor(dir, remote === null ? sibling : dir, ...(listedIn === null ? [] : [listedIn]));
-    const plan = await planAdded(id, dir, sibling, host);
+    const plan = await planAddedNode(id, dir, sibling, host);
     const votes = !ctx.options["no-vote"];
-    const make = () => makeFolder("--dir", dir).then(() => makeAdded(plan, mapVoters(members)));
+    const make = () =>
+      makeFolder("--dir", dir).then(() => createAddedNode(plan, mapVoters(members)));
     const invited = await runOperation(ctx, cluster, (deps) =>
       addMember(deps, members, { ...plan, votes }, () => taskOf(make())),
     );

@@ -12,8 +12,8 @@ import { sizeText } from "../../engine/base/text.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { requestKv } from "../../engine/client/kv.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";
-import type { LeftOut } from "../../engine/node/directory/backup.ts";
-import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
+import type { OmittedData } from "../../engine/node/directory/backup.ts";
+import { makeFolder, resolveDirOption } from "../../engine/node/os/make-folder.ts";
 import { localKeys } from "../../engine/store/keys.ts";
 import { asOwnerOf, becomeOwnerFor } from "../../engine/store/os/owner.ts";
 import { slowWorkReporter } from "../cli/long-work.ts";
@@ -34,7 +34,7 @@ type Copied = {
   readonly logSize: number;
   readonly rows: number;
   readonly bytes: number;
-  readonly leftOut: LeftOut;
+  readonly leftOut: OmittedData;
 };
 
 export const nodeBackup = command({
@@ -82,7 +82,7 @@ export const nodeBackup = command({
     if (ctx.options.to === undefined)
       throw new EngineError("USAGE", "--to is required: the directory for the backup");
     const startMs = performance.now();
-    const to = namedFolder("--to", ctx.options.to);
+    const to = resolveDirOption("--to", ctx.options.to);
     const node = await loadNode(await nodeFolder(ctx.args.node, ctx.cluster));
     becomeOwnerFor(to, node.dir, process.execPath);
     await makeFolder("--to", to);
@@ -224,7 +224,7 @@ async function copyAll(
   databases: readonly OpenDatabase[],
   logLine: (text: string) => void,
 ): Promise<Copied> {
-  const { copyRows, leftOutOf } = await import("../../engine/node/directory/backup.ts");
+  const { copyRows, omittedDataOf } = await import("../../engine/node/directory/backup.ts");
   const { openDisk } = await import("../../engine/node/store/disk.ts");
   const { readEdge } = await import("../../engine/log/merge/records.ts");
   const { historyIn } = await import("../../engine/store/versions.ts");
@@ -243,7 +243,7 @@ async function copyAll(
       logSize: readEdge(snap, node.merge.log).size,
       rows,
       bytes,
-      leftOut: leftOutOf(snap, node.self.name),
+      leftOut: omittedDataOf(snap, node.self.name),
     };
   } finally {
     await disk.close();

@@ -15,7 +15,7 @@ import {
 import { findGateway, isSkewed } from "../../engine/client/find-gateway.ts";
 import { usableUrl } from "../../engine/client/reach.ts";
 import { withRetries } from "../../engine/client/retry.ts";
-import { askNode } from "../../engine/node/http/ask-node.ts";
+import { callAdminPort } from "../../engine/node/http/admin-client.ts";
 import { command } from "../cli/spec.ts";
 
 /** The timeout of a status request. A running node answers within milliseconds. */
@@ -71,7 +71,7 @@ export const envCommand = command({
     const answers = await statusesOnceReady(cluster, ctx.timeoutMs);
     const { node, value: status } = answers.find(isReady) ?? {};
     invariant(node !== undefined && status != null, "one of the answers is of a ready node");
-    const first = await askNode(node, "GET /s3/access", ctx.timeoutMs);
+    const first = await callAdminPort(node, "GET /s3/access", ctx.timeoutMs);
     // A node with a wrong clock refuses every signature.
     const other = isSkewed(first) ? await findGateway(cluster, undefined, ctx.timeoutMs) : null;
     const { accessKey, secretKey } = other ?? first;

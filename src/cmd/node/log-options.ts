@@ -1,11 +1,11 @@
 /**
  * The options of the event log (docs/operations.md), for `cairn node run` and `cairn up`.
  */
-import { LEVELS, type Level } from "../../engine/node/events/event.ts";
+import { LOG_LEVELS, type LogLevel } from "../../engine/node/events/event.ts";
 
 export const logLevelOption = {
   name: "log-level",
-  type: LEVELS,
+  type: LOG_LEVELS,
   description: "log events of this level and above (default: info)",
 } as const;
 
@@ -16,5 +16,5 @@ export const logFormatOption = {
   description: "the format of the event log on stderr",
 } as const;
 
-export const logLevelOf = (given: Level | undefined, usual: Level = "info"): Level =>
+export const logLevelOf = (given: LogLevel | undefined, usual: LogLevel = "info"): LogLevel =>
   given ?? (process.env["CAIRN_TRACE"] === undefined ? usual : "debug");

@@ -1,7 +1,7 @@
 /**
  * Reads a running node's settings again as its next start would, and changes nothing.
  */
-import type { Starting } from "../../engine/node/daemon/next-start.ts";
+import type { StartInputs } from "../../engine/node/daemon/next-start.ts";
 import type { StartSettings } from "../../engine/node/join/settings.ts";
 import { singleSettings } from "../../engine/node/join/single.ts";
 import { CONFIG_LIMIT, readTextNow } from "../../engine/node/os/read-whole.ts";
@@ -20,7 +20,7 @@ export async function previewNextStart(
   options: Parameters<typeof presetsOf>[0],
   settings: StartSettings,
   readOthers?: () => Promise<unknown>,
-): Promise<Starting> {
+): Promise<StartInputs> {
   const files = [options.config, options["s3-access-key-file"], options["s3-secret-key-file"]];
   const readAgain = async (): Promise<StartSettings> => {
     const given = await startSettingsOf(options);

@@ -7,8 +7,8 @@ import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { NodeAnswer } from "../../engine/client/cluster.ts";
 import { fetchStatuses, mustHaveAnswered, resolveCluster } from "../../engine/client/cluster.ts";
-import { askNode } from "../../engine/node/http/ask-node.ts";
-import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
+import { callAdminPort } from "../../engine/node/http/admin-client.ts";
+import { makeFolder, resolveDirOption } from "../../engine/node/os/make-folder.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -60,7 +60,7 @@ const nodeInit = command({
     "cairn node init --dir ./cluster --hosts alpha,beta,gamma",
   ],
   async run(ctx) {
-    const dir = namedFolder("--dir", ctx.options.dir);
+    const dir = resolveDirOption("--dir", ctx.options.dir);
     becomeOwnerOf(dir);
     if (ctx.options.renew) return renew(ctx, dir, ctx.options.hosts);
     await makeFolder("--dir", dir);
@@ -161,7 +161,8 @@ async function resyncingNodes(
   timeoutMs: number,
 ): Promise<string[]> {
   const ready = answers.find(({ value }) => value?.ready);
-  const listed = ready && (await askNode(ready.node, "GET /volumes", timeoutMs).catch(() => null));
+  const listed =
+    ready && (await callAdminPort(ready.node, "GET /volumes", timeoutMs).catch(() => null));
   const mirrors = listed?.volumes.flatMap((volume) => volume.mirrors) ?? [];
   return mirrors.filter(({ state }) => state !== "clean").map(({ node }) => node);
 }

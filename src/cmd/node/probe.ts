@@ -5,7 +5,7 @@
 import { flag, list, text } from "../../engine/admin/shape.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { answerIn, exchange } from "../../engine/node/http/ask-node.ts";
+import { fetchAdmin, parseReply } from "../../engine/node/http/admin-client.ts";
 import { command } from "../cli/spec.ts";
 
 const health = { ready: flag, missing: list({ step: text, detail: text }) };
@@ -31,8 +31,8 @@ export const nodeProbe = command({
         `--cluster ${name} has ${nodes.length} nodes: expected one node's directory or address`,
       );
     const route = ctx.options.readyz ? "GET /readyz" : "GET /health";
-    const reply = await exchange(node, route, ctx.timeoutMs);
-    const { ready, missing } = answerIn(node, route, reply, health);
+    const reply = await fetchAdmin(node, route, ctx.timeoutMs);
+    const { ready, missing } = parseReply(node, route, reply, health);
     await ctx.answer({ ready, missing }, ready ? "ready" : "not ready");
     if (ready) return;
     const reasons = missing.map(({ step, detail }) => detail || step);

@@ -11,9 +11,9 @@ import type { BodyOf } from "../../engine/admin/table.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { type ClientCluster, type ClientNode, requestEach } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
-import { askNode } from "../../engine/node/http/ask-node.ts";
+import { callAdminPort } from "../../engine/node/http/admin-client.ts";
 import { endpointText } from "../../engine/node/os/endpoint.ts";
-import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
+import { makeFolder, resolveDirOption } from "../../engine/node/os/make-folder.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
 import { type MapMember, mapVoters } from "../../engine/operations/members/members-now.ts";
 import {
@@ -71,7 +71,7 @@ export const nodeReplace = command({
     const { checkReplaceable, hasConfig, replaceNode } = await import(
       "../../engine/node/directory/replace.ts"
     );
-    const { clusterAround, putClusterNode } = await import(
+    const { enclosingClusterDir, putClusterNode } = await import(
       "../../engine/node/directory/cluster-folder.ts"
     );
     const { nodeId } = await import("../../engine/base/ids.ts");
@@ -79,7 +79,7 @@ export const nodeReplace = command({
     const id = nodeId(ctx.args.node);
     const known = cluster.nodes.find((node) => node.id === id);
     const given = ctx.options.dir ?? (cluster.nodes.every((node) => node.dir === null) ? id : null);
-    const dir = given === null ? known?.dir : namedFolder("--dir", given);
+    const dir = given === null ? known?.dir : resolveDirOption("--dir", given);
     if (dir === undefined || dir === null)
       throw new EngineError(
         "NOT_FOUND",
@@ -93,7 +93,7 @@ export const nodeReplace = command({
     const siblings = remote === null ? local : [remote.dir];
     const host =
       ctx.options.host === undefined ? undefined : parseHostName("--host", ctx.options.host);
-    const listedIn = host === undefined ? [] : await Promise.all(siblings.map(clusterAround));
+    const listedIn = host === undefined ? [] : await Promise.all(siblings.map(enclosingClusterDir));
     const changed = listedIn.filter((each) => each !== null);
     becomeOwnerOf(dir, ...changed);
     becomeOwnerFor(dir, local[0] ?? dir, ...changed);
@@ -175,7 +175,7 @@ async function sendMemberKeys(
   timeoutMs: number,
 ): Promise<(ClientNode & { readonly error: EngineError })[]> {
   const reported = await requestEach(nodes, (node) =>
-    askNode(node, "POST /members/keys", timeoutMs, { body }),
+    callAdminPort(node, "POST /members/keys", timeoutMs, { body }),
   );
   return reported.flatMap(({ node, error }) => (error === null ? [] : { ...node, error }));
 }

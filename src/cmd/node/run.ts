@@ -3,7 +3,7 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import type { ReadyLine } from "../../engine/node/daemon/start.ts";
-import type { Translation } from "../../engine/node/join/minio-settings.ts";
+import type { MinioTranslation } from "../../engine/node/join/minio-settings.ts";
 import { widenThreadPool } from "../../engine/node/os/thread-pool.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { type Context, command } from "../cli/spec.ts";
@@ -78,13 +78,13 @@ export const nodeRun = command({
 /** Runs a node. `server` has the extra settings of `cairn server`, and `translate` reads them again. */
 export async function runNode(
   ctx: RunContext,
-  server?: Translation,
-  translate?: () => Promise<Translation>,
+  server?: MinioTranslation,
+  translate?: () => Promise<MinioTranslation>,
 ): Promise<void> {
   widenThreadPool();
   const { loadNode } = await import("../../engine/node/config/config.ts");
   const { ALL_TOKEN_NAMES } = await import("../../engine/node/config/security-config.ts");
-  const { startRepairing } = await import("../../engine/node/daemon/restarts.ts");
+  const { startWithAutoRepair } = await import("../../engine/node/daemon/restarts.ts");
   const { EventLog } = await import("../../engine/node/events/event-log.ts");
   const { consoleAddress } = await import("../../engine/node/join/listen.ts");
   const { singleSettings } = await import("../../engine/node/join/single.ts");
@@ -117,7 +117,7 @@ export async function runNode(
       announced ??= ctx.answer(ready, JSON.stringify(ready));
       return announced;
     };
-    const daemon = await startRepairing(() => loadNode(node.dir), {
+    const daemon = await startWithAutoRepair(() => loadNode(node.dir), {
       signal,
       merge: !ctx.options["no-merge"],
       keepsLeases: ctx.options["no-lease-expiry"],

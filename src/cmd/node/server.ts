@@ -38,9 +38,9 @@ export const serverCommand = command({
   examples: ["cairn server ./data --console-address :9001"],
   async run(ctx) {
     widenThreadPool();
-    const { translate } = await import("../../engine/node/join/minio-settings.ts");
-    const read = (): ReturnType<typeof translate> =>
-      translate(ctx.args.dir, ctx.options, process.env);
+    const { translateMinio } = await import("../../engine/node/join/minio-settings.ts");
+    const read = (): ReturnType<typeof translateMinio> =>
+      translateMinio(ctx.args.dir, ctx.options, process.env);
     const translation = await read();
     const call = parseCommandLine(translation.words, [nodeRun]);
     invariant(call.kind === "run", "the translation is a command");

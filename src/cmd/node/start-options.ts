@@ -4,11 +4,15 @@
 import { resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { nodeId } from "../../engine/base/ids.ts";
-import type { Table, Values } from "../../engine/node/config/checked-edit.ts";
-import { type ChosenPorts, PORTS, parseListenHost } from "../../engine/node/join/listen.ts";
+import type { ConfigValues, TomlTable } from "../../engine/node/config/checked-edit.ts";
+import {
+  type ChosenPorts,
+  NODE_PORT_NAMES,
+  parseListenHost,
+} from "../../engine/node/join/listen.ts";
 import type { StartSettings } from "../../engine/node/join/settings.ts";
 import { parseEndpoint } from "../../engine/node/os/endpoint.ts";
-import { namedFolder } from "../../engine/node/os/make-folder.ts";
+import { resolveDirOption } from "../../engine/node/os/make-folder.ts";
 import {
   type EmptyVariable,
   judgeEmptyVariables,
@@ -21,7 +25,7 @@ import { type Context, envVariableOf } from "../cli/spec.ts";
 const text = <const Name extends string>(name: Name, value: string, description: string) =>
   ({ name, type: "string", value, description, hasVariable: true }) as const;
 
-const PORT_NAMES = [...PORTS, "console"] as const;
+const PORT_NAMES = [...NODE_PORT_NAMES, "console"] as const;
 
 export const startOptions = [
   { ...text("dir", "DIR", "the node's directory"), default: "." },
@@ -88,7 +92,7 @@ export const startOptions = [
 type Options = Context<typeof startOptions>["options"] & { readonly hasNoConsole?: boolean };
 type TextName = Extract<(typeof startOptions)[number], { type: "string" }>["name"];
 /** The keys of one section that one option changes. An undefined value removes its key. */
-type Change = readonly [section: string, table: Table];
+type Change = readonly [section: string, table: TomlTable];
 
 /** An option's value: empty if the setting is to be removed, and undefined if it stays unchanged. */
 function givenIn(options: Options, name: TextName): string | undefined {
@@ -109,10 +113,11 @@ const emptyVariablesOf = (options: Options): EmptyVariable[] =>
     return variable === undefined ? [] : { option, variable };
   });
 
-const setsAny = (table: Table): boolean => Object.values(table).some((each) => each !== undefined);
+const setsAny = (table: TomlTable): boolean =>
+  Object.values(table).some((each) => each !== undefined);
 
 /** The settings for a token, which comes from a file or a variable, never from the command line. */
-function tokenValues(setting: string, file: string | undefined, value?: string): Table {
+function tokenValues(setting: string, file: string | undefined, value?: string): TomlTable {
   if (file === undefined && value === undefined) return {};
   if (value && !file) return { [setting]: value, [`${setting}File`]: undefined };
   const old = `old${setting.charAt(0).toUpperCase()}${setting.slice(1)}`;
@@ -123,7 +128,7 @@ function tokenValues(setting: string, file: string | undefined, value?: string):
 type Judgement = ReturnType<typeof judgeEmptyVariables>;
 
 function tokenChangesOf(options: Options, { verdicts, isSecretForJoining }: Judgement): Change[] {
-  const token = (setting: string, option: Protection): Table =>
+  const token = (setting: string, option: Protection): TomlTable =>
     tokenValues(setting, options[option], valueIn(option));
   const keeps = (name: Protection): boolean =>
     verdicts.some(({ option, fate }) => option === name && fate === "kept");
@@ -151,14 +156,14 @@ function changesOf(typed: Options, judgement: Judgement): Change[] {
   const options = { ...typed };
   for (const { option, fate } of judgement.verdicts) if (fate !== "kept") options[option] = "";
   /** The later `keys` depend on the first, and are removed with it. */
-  const value = (name: TextName, read: (text: string) => unknown, ...keys: string[]): Table => {
+  const value = (name: TextName, read: (text: string) => unknown, ...keys: string[]): TomlTable => {
     const given = givenIn(options, name);
     if (given === undefined) return {};
     if (given === "") return Object.fromEntries(keys.map((key) => [key, undefined]));
     return { [keys[0] ?? name]: read(given) };
   };
   const folders = (list: string): string[] =>
-    list.split(",").map((dir) => namedFolder("--data-dirs", dir));
+    list.split(",").map((dir) => resolveDirOption("--data-dirs", dir));
   return [
     ["node", value("zone", String, "zone")],
     ["data", value("data-dirs", folders, "dirs", "useOwnDir")],
@@ -186,17 +191,16 @@ function portsOf(options: Options): ChosenPorts {
 
 /** Builds a node's start settings from options and variables. Throws BAD_OPTION or BAD_CONFIG. */
 export async function startSettingsOf(options: Options): Promise<StartSettings> {
-  const { merged, parsePeers, readValues, storedValues, isFileGone } = await import(
-    "../../engine/node/join/settings.ts"
-  );
+  const { mergeConfigValues, parsePeers, readConfigValues, storedValues, isFileGone } =
+    await import("../../engine/node/join/settings.ts");
   const { listen, "secret-file": secretFile } = options;
   if (options.single && options.peers !== undefined)
     throw new EngineError(
       "BAD_OPTION",
       "--single and --peers exclude each other: leave out --single (CAIRN_SINGLE) to let the cluster grow",
     );
-  const dir = namedFolder("--dir", options.dir);
-  const file = options.config ? await readValues(options.config) : {};
+  const dir = resolveDirOption("--dir", options.dir);
+  const file = options.config ? await readConfigValues(options.config) : {};
   const empty = emptyVariablesOf(options);
   const judgement = judgeEmptyVariables(empty, {
     isGone: (path) => isFileGone(resolve(dir, path)),
@@ -208,7 +212,7 @@ export async function startSettingsOf(options: Options): Promise<StartSettings> 
   const changes = changesOf(options, judgement).filter(
     ([, table]) => Object.keys(table).length > 0,
   );
-  const those = (sets: boolean): Values[] =>
+  const those = (sets: boolean): ConfigValues[] =>
     changes
       .filter(([, table]) => setsAny(table) === sets)
       .map(([section, table]) => ({ [section]: table }));
@@ -225,7 +229,7 @@ export async function startSettingsOf(options: Options): Promise<StartSettings> 
     listenHost: listen === undefined ? null : parseListenHost(listen),
     ports: portsOf(isClosed ? { ...options, "console-port": undefined } : options),
     // An empty option does not override a setting in the config file.
-    values: merged(...those(false), file, ...those(true), closing),
+    values: mergeConfigValues(...those(false), file, ...those(true), closing),
     emptyVariables: judgement.verdicts,
     isListenVariableEmpty: listen === undefined && process.env["CAIRN_LISTEN"] === "",
   };

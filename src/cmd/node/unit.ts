@@ -8,7 +8,7 @@ import { dirname, isAbsolute, join, resolve } from "node:path";
 import { parseEnv } from "node:util";
 import { utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { namedFolder } from "../../engine/node/os/make-folder.ts";
+import { resolveDirOption } from "../../engine/node/os/make-folder.ts";
 import { CONFIG_LIMIT, readText } from "../../engine/node/os/read-whole.ts";
 import { selfCommand } from "../../engine/node/os/self.ts";
 import { command } from "../cli/spec.ts";
@@ -48,7 +48,7 @@ export const nodeUnit = command({
     "cairn node unit --dir /var/lib/cairn --user cairn --env-file /etc/cairn/env",
   ],
   async run(ctx) {
-    const dir = namedFolder("--dir", ctx.options.dir);
+    const dir = resolveDirOption("--dir", ctx.options.dir);
     const user = ctx.options.user ?? String(existsSync(dir) ? statSync(dir).uid : userInfo().uid);
     if (!USER.test(user))
       throw new EngineError(
@@ -56,11 +56,11 @@ export const nodeUnit = command({
         `--user ${JSON.stringify(user)} is not a user name or ID`,
       );
     const given = ctx.options["env-file"];
-    const envFile = given === undefined ? null : namedFolder("--env-file", given);
+    const envFile = given === undefined ? null : resolveDirOption("--env-file", given);
     // The environment file may be readable only by root, or may not exist yet.
     const text = envFile && (await readText(envFile, CONFIG_LIMIT).catch(() => null));
     const variables = parseEnv(text ?? "");
-    if (namedFolder("CAIRN_DIR", variables["CAIRN_DIR"] || dir) !== dir)
+    if (resolveDirOption("CAIRN_DIR", variables["CAIRN_DIR"] || dir) !== dir)
       throw new EngineError("BAD_OPTION", `${envFile} has another CAIRN_DIR than --dir ${dir}`);
     if (!existsSync(dir))
       ctx.logLine(`${dir} does not exist yet; create it, and give it to the user`);

@@ -10,10 +10,10 @@ import { basename, dirname, join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { ReadyLine } from "../../engine/node/daemon/start.ts";
 import type { Cluster, ClusterDraft } from "../../engine/node/directory/cluster-folder.ts";
-import { LAYOUTS, type Layout } from "../../engine/node/log/layout.ts";
-import { makeFolder, namedFolder } from "../../engine/node/os/make-folder.ts";
+import { PROCESS_LAYOUTS, type ProcessLayout } from "../../engine/node/log/layout.ts";
+import { makeFolder, resolveDirOption } from "../../engine/node/os/make-folder.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
-import { ownLine } from "../../engine/node/up/node-lines.ts";
+import { formatUpLine } from "../../engine/node/up/node-lines.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -98,7 +98,7 @@ export const upCommand = command({
     },
     {
       name: "processes",
-      type: LAYOUTS,
+      type: PROCESS_LAYOUTS,
       description: "the merge loop's process layout in a new cluster: sets merge.processes",
     },
   ],
@@ -128,7 +128,7 @@ export const upCommand = command({
       level: logLevelOf(ctx.options["log-level"], ctx.options.run === undefined ? "info" : "error"),
       format: ctx.options["log-format"],
     };
-    const logLine = (text: string): void => ctx.logLine(ownLine(log, "info", text));
+    const logLine = (text: string): void => ctx.logLine(formatUpLine(log, "info", text));
     const volumes = parseVolumes(ctx.options.volume);
     const stopRequested = Promise.race([
       whenAborted(ctx.signal),
@@ -264,7 +264,9 @@ async function dataFolder({
   const { stateFolder } = await import("../../engine/node/up/running-clusters.ts");
   const fresh = `${new Date().toISOString().slice(0, 19).replaceAll(/[-:]/g, "")}-${process.pid}`;
   const dir =
-    given === undefined ? join(stateFolder(), "clusters", fresh) : namedFolder("--data", given);
+    given === undefined
+      ? join(stateFolder(), "clusters", fresh)
+      : resolveDirOption("--data", given);
   await mustBeNoNode(dir);
   const { RESTORE_FOLDER, readCluster } = await import(
     "../../engine/node/directory/cluster-folder.ts"
@@ -301,7 +303,7 @@ async function mustBeNoNode(dir: string): Promise<void> {
 }
 
 type Settings = Readonly<Record<"backupquorum" | "storagequorum", number | undefined>> & {
-  readonly processes: Layout | undefined;
+  readonly processes: ProcessLayout | undefined;
 };
 type ClusterOptions = Settings & { readonly nodes: number | undefined };
 

@@ -4,7 +4,7 @@
 import { escapeLine } from "../../engine/base/text.ts";
 import { namedNode } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
-import { askNode } from "../../engine/node/http/ask-node.ts";
+import { callAdminPort } from "../../engine/node/http/admin-client.ts";
 import { command } from "../cli/spec.ts";
 
 export const nodeUseDisk = command({
@@ -22,7 +22,7 @@ export const nodeUseDisk = command({
   async run(ctx) {
     const node = namedNode(await discoverCluster(ctx.cluster), ctx.args.node);
     const body = { dir: ctx.args.dir };
-    const disk = await askNode(node, "POST /disks/use", ctx.timeoutMs, { body });
+    const disk = await callAdminPort(node, "POST /disks/use", ctx.timeoutMs, { body });
     await ctx.answer({ id: node.id, ...disk }, escapeLine(`${node.id} uses ${disk.dir}`));
   },
 });

@@ -9,7 +9,7 @@ import { escapeLine, sizeText } from "../../engine/base/text.ts";
 import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { mustHaveAnswered, requestEach, resolveCluster } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
-import { askNode } from "../../engine/node/http/ask-node.ts";
+import { callAdminPort } from "../../engine/node/http/admin-client.ts";
 import type { AdminNode } from "../../engine/operations/admin-calls.ts";
 import { type Ran, runJob } from "../../engine/operations/s3-jobs.ts";
 import { runOperation } from "../cli/operate.ts";
@@ -31,7 +31,7 @@ export const s3Status = command({
     const cluster = await resolveCluster(ctx.cluster);
     const answers = await requestEach(
       cluster.nodes,
-      (node) => askNode(node, "GET /s3/status", ctx.timeoutMs),
+      (node) => callAdminPort(node, "GET /s3/status", ctx.timeoutMs),
       ctx.logLine,
     );
     const columns = [

@@ -4,7 +4,7 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { tryEachNode } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { askNode } from "../../engine/node/http/ask-node.ts";
+import { callAdminPort } from "../../engine/node/http/admin-client.ts";
 import { NOT_DONE } from "../../engine/operations/ask-in-turn.ts";
 import { runJob } from "../../engine/operations/s3-jobs.ts";
 import type { ResealReport } from "../../engine/s3/api/data/reseal.ts";
@@ -49,7 +49,7 @@ export const secretRotate = command({
       ask: async (to, leftMs) =>
         [
           to,
-          await askNode(to, "POST /s3/rotate-secret", leftMs, { body: { acceptsLoss } }),
+          await callAdminPort(to, "POST /s3/rotate-secret", leftMs, { body: { acceptsLoss } }),
         ] as const,
     });
     const { rootKey, oldRootKeys } = rotated;

@@ -8,9 +8,9 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { type ClientNode, namedNode, resolveCluster } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
-import { askNode } from "../../engine/node/http/ask-node.ts";
+import { callAdminPort } from "../../engine/node/http/admin-client.ts";
 import { countdown } from "../../engine/node/os/pause.ts";
-import type { Compacted } from "../../engine/node/store/compact.ts";
+import type { CompactionResult } from "../../engine/node/store/compact.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -77,7 +77,7 @@ async function nodeNamed(given: string, cluster: string | undefined): Promise<Cl
 }
 
 /** Compacts a stopped node's store. Returns null if the node is running. */
-async function compactStopped(dir: string): Promise<readonly Compacted[] | null> {
+async function compactStopped(dir: string): Promise<readonly CompactionResult[] | null> {
   const { lockFile } = await import("../../engine/node/os/lock.ts");
   const { openDisk } = await import("../../engine/node/store/disk.ts");
   becomeOwnerOf(dir);
@@ -96,9 +96,12 @@ async function compactStopped(dir: string): Promise<readonly Compacted[] | null>
   }
 }
 
-async function compactRunning(node: ClientNode, timeoutMs: number): Promise<readonly Compacted[]> {
+async function compactRunning(
+  node: ClientNode,
+  timeoutMs: number,
+): Promise<readonly CompactionResult[]> {
   const leftMs = countdown(timeoutMs);
-  const { files } = await askNode(node, "POST /store/compact", timeoutMs).catch(
+  const { files } = await callAdminPort(node, "POST /store/compact", timeoutMs).catch(
     (cause: unknown) => {
       if (!(cause instanceof EngineError)) throw cause;
       if (cause.code === "NOT_FOUND")

@@ -14,7 +14,7 @@ import { isAddressList, isUrl } from "../../engine/client/addresses.ts";
 import { type ClientNode, resolveCluster } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
 import { streamLines } from "../../engine/client/line-stream.ts";
-import { askNode } from "../../engine/node/http/ask-node.ts";
+import { callAdminPort } from "../../engine/node/http/admin-client.ts";
 import { random } from "../../engine/node/os/random.ts";
 import type { Asked } from "../../engine/operations/admin-calls.ts";
 import { DIGEST_BYTES } from "../../engine/store/digest.ts";
@@ -106,7 +106,7 @@ export async function openLiveSide(
       const query = { tree, level, nodes: requested };
       const reply = digestsOf(
         node,
-        await askNode(node, "GET /store/digests", timeoutMs, { query }),
+        await callAdminPort(node, "GET /store/digests", timeoutMs, { query }),
       );
       for (const each of reply.nodes) found.nodes.push(each);
       for (const each of reply.digests) found.digests.push(each);
@@ -225,7 +225,7 @@ async function askTouched(
   timeoutMs: number,
 ): Promise<ChangedKeys> {
   const query = { after, upTo };
-  const { keys, ranges } = await askNode(node, "GET /store/touched", timeoutMs, { query });
+  const { keys, ranges } = await callAdminPort(node, "GET /store/touched", timeoutMs, { query });
   const bytesOf = (text: string | undefined): Uint8Array => {
     const key = fromHex(String(text));
     if (key === null) throw noSuch(node, `invalid key ${JSON.stringify(text)}`);

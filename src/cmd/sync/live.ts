@@ -8,8 +8,8 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { type ClientNode, namedNode } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
 import { streamLines } from "../../engine/client/line-stream.ts";
-import { asFailure, askNode } from "../../engine/node/http/ask-node.ts";
-import type { Fields } from "../../engine/node/http/http-answer.ts";
+import { asFailure, callAdminPort } from "../../engine/node/http/admin-client.ts";
+import type { JsonFields } from "../../engine/node/http/http-answer.ts";
 import { command } from "../cli/spec.ts";
 
 const nodeArg = { name: "node", description: "the node's name" } as const;
@@ -68,12 +68,12 @@ export const syncTrace = command({
 
 const goneText = ({ id, admin }: ClientNode): string => `${id} at ${admin} is no longer reachable`;
 
-function traceText({ timeMs, what, isSync: _, ...fields }: Fields): string {
+function traceText({ timeMs, what, isSync: _, ...fields }: JsonFields): string {
   const time = typeof timeMs === "number" ? new Date(timeMs).toISOString().slice(11, 23) : "-";
   return `${time} ${whatText(String(what), fields)}`;
 }
 
-function whatText(what: string, fields: Fields): string {
+function whatText(what: string, fields: JsonFields): string {
   switch (what) {
     case "message": {
       const { way, peer, kind, ...rest } = fields;
@@ -88,7 +88,7 @@ function whatText(what: string, fields: Fields): string {
   }
 }
 
-const pairs = (fields: Fields): string =>
+const pairs = (fields: JsonFields): string =>
   Object.entries(fields)
     .map(
       ([name, value]) =>
@@ -123,7 +123,7 @@ export const syncForce = command({
   async run(ctx) {
     const cluster = await discoverCluster(ctx.cluster);
     const node = namedNode(cluster, ctx.args.node);
-    const { first, last } = (await askNode(node, "GET /status", ctx.timeoutMs)).paxos ?? {};
+    const { first, last } = (await callAdminPort(node, "GET /status", ctx.timeoutMs)).paxos ?? {};
     const plan = `${node.id} will stop voting and serving, clear its store (versions ${first} to ${last}) and copy another node's. It keeps its identity and Paxos promises. Nothing is cleared until a majority without it has version ${last}.`;
     if (!(await ctx.confirm(plan))) return;
     const untilMs = performance.now() + ctx.timeoutMs;
@@ -140,7 +140,7 @@ export const syncForce = command({
       if (!isAsked) {
         // Tracing has started; the node responds once it has read everything that it will clear.
         isAsked = true;
-        askNode(node, "POST /sync/force", Math.max(1, untilMs - performance.now())).catch(
+        callAdminPort(node, "POST /sync/force", Math.max(1, untilMs - performance.now())).catch(
           (cause: unknown) => refusal.abort(diedOr(cause)),
         );
       }
@@ -149,7 +149,7 @@ export const syncForce = command({
       if (ENDS[mark] === false)
         throw new EngineError("SYNC_REFUSED", `${node.id}: ${line["text"]}`);
       if (ENDS[mark] === true) {
-        const { paxos, sync } = await askNode(node, "GET /status", ctx.timeoutMs);
+        const { paxos, sync } = await callAdminPort(node, "GET /status", ctx.timeoutMs);
         return ctx.answer(
           { id: node.id, first: paxos?.first, last: paxos?.last, floor: sync?.floor },
           `${node.id} has resynchronised its store`,
@@ -176,7 +176,7 @@ const diedOr = (cause: unknown): unknown =>
 
 /** What an unfinished node is waiting for, or the error if it no longer answers. */
 async function whatFor(node: ClientNode): Promise<string> {
-  const status = await askNode(node, "GET /status", STATUS_MS).catch(asFailure);
+  const status = await callAdminPort(node, "GET /status", STATUS_MS).catch(asFailure);
   if (status instanceof EngineError) return status.message;
   return status.sync?.explain.slice(1).join("; ") || "`cairn debug sync status` shows its progress";
 }

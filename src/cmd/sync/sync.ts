@@ -14,7 +14,7 @@ import {
   resolveCluster,
 } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
-import { askNode } from "../../engine/node/http/ask-node.ts";
+import { callAdminPort } from "../../engine/node/http/admin-client.ts";
 import { POLL_TIMEOUT_MS, pollAndDisplay } from "../cli/live-block.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -96,7 +96,7 @@ const explain = command({
     if (ctx.args.node === undefined)
       return explainTrim(ctx, await fetchStatuses(cluster, ctx.timeoutMs));
     const node = namedNode(cluster, ctx.args.node);
-    const { sync } = await askNode(node, "GET /status", ctx.timeoutMs);
+    const { sync } = await callAdminPort(node, "GET /status", ctx.timeoutMs);
     const lines = sync?.explain ?? [`${node.id} gave no reason`];
     await ctx.answer({ id: node.id, explain: lines }, lines.join("\n"));
   },

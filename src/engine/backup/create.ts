@@ -6,7 +6,7 @@ import type { AnswerTo } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
 import { collectExactly } from "../client/line-stream.ts";
 import { unfinishedProblems } from "../health/unfinished.ts";
-import { askNode, streamNode } from "../node/http/ask-node.ts";
+import { callAdminPort, streamNode } from "../node/http/admin-client.ts";
 import { secretIdOf } from "../s3/api/auth/keys.ts";
 import type { Span } from "../s3/chunks/transfer/reader.ts";
 import { saveChunks } from "./chunks.ts";
@@ -205,7 +205,9 @@ async function secretsOf(source: BackupSource): Promise<[NodeSecrets, ...NodeSec
   // Retrying on any node survives a transient failure, and reports a permanent one.
   if (first === undefined)
     return [
-      await source.onAny((node) => askNode(node, "POST /backup/secrets", source.timeoutMs, {})),
+      await source.onAny((node) =>
+        callAdminPort(node, "POST /backup/secrets", source.timeoutMs, {}),
+      ),
     ];
   return [first, ...others];
 }

@@ -12,7 +12,7 @@ import { mapInOrder } from "../base/in-order.ts";
 import { tryEachNode } from "../client/ask-in-turn.ts";
 import { type ClientCluster, type ClientNode, requestEach } from "../client/cluster.ts";
 import { VolumeClient } from "../client/volume.ts";
-import { askNode, streamNode } from "../node/http/ask-node.ts";
+import { callAdminPort, streamNode } from "../node/http/admin-client.ts";
 import { makeDurableFolder } from "../node/os/make-folder.ts";
 import { stateFolder } from "../node/up/running-clusters.ts";
 import { ASK_MS } from "../operations/gather.ts";
@@ -71,7 +71,7 @@ async function withMark(
   saved: SavedVolume,
 ): Promise<Into & { readonly isMixed: boolean }> {
   const answers = await requestEach(into.cluster.nodes, (node) =>
-    askNode(node, "GET /status", ASK_MS),
+    callAdminPort(node, "GET /status", ASK_MS),
   );
   const statuses = answers.flatMap(({ value }) => value ?? []);
   const older = statuses.filter(({ knowsUnfinished }) => knowsUnfinished !== true);
@@ -166,7 +166,10 @@ export async function restoreVolumeLive(
     timeoutMs: into.timeoutMs,
     tryNext: TRANSIENT_CODES,
     ask: (node, leftMs) =>
-      askNode(node, "POST /volumes/:name/finish-restore", leftMs, { name, body: { restore } }),
+      callAdminPort(node, "POST /volumes/:name/finish-restore", leftMs, {
+        name,
+        body: { restore },
+      }),
   });
 }
 

@@ -4,8 +4,8 @@
  */
 
 import { POLICY_FILE } from "../node/config/witness-config.ts";
-import type { Settings } from "../node/config/write-config.ts";
-import { type Fields, fieldsOf } from "../node/http/http-answer.ts";
+import type { ExtraSettings } from "../node/config/write-config.ts";
+import { fieldsOf, type JsonFields } from "../node/http/http-answer.ts";
 import type { Manifest } from "./repository/manifest.ts";
 
 /** The settings for the nodes' identities and addresses. A restored cluster has its own. */
@@ -17,14 +17,14 @@ const LEFT_OUT =
 export type CarriedSettings = {
   /** The settings of `[merge]`. */
   readonly knobs: Readonly<Record<string, number | string>>;
-  readonly settings: Settings;
+  readonly settings: ExtraSettings;
   /** Notes for the operator about the settings that were not restored. */
   readonly notes: readonly string[];
 };
 
 /** A config's settings by `section.key`, without the identity and the members. */
 function settingsIn(config: string): Map<string, unknown> {
-  const { member: _, ...sections }: Fields = fieldsOf(Bun.TOML.parse(config));
+  const { member: _, ...sections }: JsonFields = fieldsOf(Bun.TOML.parse(config));
   const all = Object.entries(sections).flatMap(([section, table]) =>
     Object.entries(fieldsOf(table)).map(([key, value]) => [`${section}.${key}`, value] as const),
   );

@@ -9,13 +9,13 @@ import { EngineError, type ErrorCode } from "../base/errors.ts";
 import type { ClientCluster, ClientNode } from "../client/cluster.ts";
 import { type NodeAnswer, requestEach } from "../client/cluster.ts";
 import { discoverCluster } from "../client/discover.ts";
-import { HOLD_MS } from "../node/daemon/backup-routes.ts";
-import { askNode } from "../node/http/ask-node.ts";
+import { GC_HOLD_MS } from "../node/daemon/backup-routes.ts";
+import { callAdminPort } from "../node/http/admin-client.ts";
 import { random } from "../node/os/random.ts";
 import type { Asked } from "../operations/admin-calls.ts";
 import { MAYBE_DONE, reported } from "../operations/ask-in-turn.ts";
 
-const RENEW_MS = HOLD_MS / 6;
+const RENEW_MS = GC_HOLD_MS / 6;
 /** The timeout of a short request. A running node answers within milliseconds. */
 const ASK_MS = 3_000;
 const AGAIN_MS = 200;
@@ -122,6 +122,6 @@ export class BackupSource implements AsyncDisposable {
     request: Asked<R>,
   ): Promise<NodeAnswer<AnswerTo<R>>[]> {
     const withinMs = Math.max(ASK_MS, Math.ceil(this.timeoutMs / 3));
-    return requestEach(nodes, (node) => askNode(node, route, withinMs, request));
+    return requestEach(nodes, (node) => callAdminPort(node, route, withinMs, request));
   }
 }

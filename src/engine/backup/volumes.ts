@@ -7,7 +7,7 @@ import { freeBuffer } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import { mapInOrder } from "../base/in-order.ts";
 import { collectExactly } from "../client/line-stream.ts";
-import { askNode, streamNode } from "../node/http/ask-node.ts";
+import { callAdminPort, streamNode } from "../node/http/admin-client.ts";
 import { OlderRelease } from "../operations/admin-calls.ts";
 import { isEvidence } from "../volume/layers/descent.ts";
 import { backupSnapshotName } from "../volume/layers/identity.ts";
@@ -110,7 +110,7 @@ async function saveVolume(
       const layers = await saver.save(before, options.recheck);
       await source
         .onAny((node) =>
-          askNode(
+          callAdminPort(
             node,
             "DELETE /volumes/:name/snapshots/:snapshot",
             source.timeoutMs,
@@ -145,17 +145,22 @@ function take(source: BackupSource, { name: volume }: VolumeMap): Promise<Snapsh
   return source.onAny(async (node) => {
     const name = backupSnapshotName(source.holdId, node.id);
     const request = { name: volume, body: { name } };
-    const taken = await askNode(node, "POST /volumes/:name/snapshots", timeoutMs, request).catch(
-      async (error: unknown) => {
-        if (!hasCode(error, "VOLUME_EXISTS") && !hasCode(error, "NOT_FOUND")) throw error;
-        // An earlier attempt has succeeded after all, or the volume or the new snapshot is gone.
-        const listing = askNode(node, "GET /volumes/:name/snapshots", timeoutMs, { name: volume });
-        return await listing.then(
-          ({ snapshots }) => snapshots.find((each) => each.name === name),
-          (cause: unknown) => (hasCode(cause, "NOT_FOUND") ? null : Promise.reject(cause)),
-        );
-      },
-    );
+    const taken = await callAdminPort(
+      node,
+      "POST /volumes/:name/snapshots",
+      timeoutMs,
+      request,
+    ).catch(async (error: unknown) => {
+      if (!hasCode(error, "VOLUME_EXISTS") && !hasCode(error, "NOT_FOUND")) throw error;
+      // An earlier attempt has succeeded after all, or the volume or the new snapshot is gone.
+      const listing = callAdminPort(node, "GET /volumes/:name/snapshots", timeoutMs, {
+        name: volume,
+      });
+      return await listing.then(
+        ({ snapshots }) => snapshots.find((each) => each.name === name),
+        (cause: unknown) => (hasCode(cause, "NOT_FOUND") ? null : Promise.reject(cause)),
+      );
+    });
     if (taken === null) return "deleted";
     if (taken === undefined)
       throw new EngineError("UNAVAILABLE", `${volume}:${name} is not listed`);
@@ -237,7 +242,12 @@ class VolumeSaver {
     for (let offset = 0; offset < snapshot.sizeBytes; this.advance(0)) {
       const request = { ...snapshot.names, query: { offset, since: since ?? undefined } };
       const page = await source.onAny((node) =>
-        askNode(node, "GET /volumes/:name/snapshots/:snapshot/changes", source.timeoutMs, request),
+        callAdminPort(
+          node,
+          "GET /volumes/:name/snapshots/:snapshot/changes",
+          source.timeoutMs,
+          request,
+        ),
       );
       yield page;
       offset = page.next;

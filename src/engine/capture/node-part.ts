@@ -16,10 +16,10 @@ import { readCounters } from "../log/merge/storage/state.ts";
 import type { NodeSettings } from "../node/config/config.ts";
 import { hasLogKey } from "../node/config/log-key.ts";
 import type { CapturePart } from "../node/daemon/capture-route.ts";
-import { imageSettingsOf, rowsAtRest, setupAtRest } from "../node/directory/image.ts";
+import { imageSettingsOf, stoppedNodeRows, stoppedNodeSetup } from "../node/directory/image.ts";
 import {
-  disksAtRest,
-  furtherDisksOf,
+  externalDisksOf,
+  stoppedNodeDisks,
   type UsedDisk,
   usedDisksOf,
 } from "../node/directory/image-files.ts";
@@ -82,7 +82,7 @@ export const withRowsAtRest =
   (dir: string): NodeReading["withRows"] =>
   async (wanted, work) => {
     using opened = new DisposableStack();
-    const found = rowsAtRest(dir, wanted, opened);
+    const found = stoppedNodeRows(dir, wanted, opened);
     const snapshots = wanted.flatMap((db) =>
       found[db] === undefined ? [] : [[db, treeSnapshot(treeOver(found[db]), db)] as const],
     );
@@ -100,11 +100,11 @@ export async function sendPart(reading: NodeReading, part: CapturePart): Promise
     // The hand-over files are read first, since they must not be ahead of the register or of any log.
     await attempt("its hand-over files are left out", async () => send(mergeFiles(reading)));
     await attempt(NO_STORE, () => sendStore(reading));
-    return send([settingsOf(reading, timeMs), factRecord("setup", setupAtRest(node))]);
+    return send([settingsOf(reading, timeMs), factRecord("setup", stoppedNodeSetup(node))]);
   }
   await attempt("its log is left out", () => sendLog(reading));
   await attempt("its chunks and mirrors are left out", async () => {
-    const { notes } = furtherDisksOf(node);
+    const { notes } = externalDisksOf(node);
     await send(notes.map((note) => problemRecord(NO_DISK, new Error(note))));
     const disks = usedDisksOf(node);
     await attempt("some of its chunks are left out", () => sendChunks(reading, disks));
@@ -143,7 +143,7 @@ async function sendStore(reading: NodeReading): Promise<void> {
 
 function settingsOf({ node, mask }: NodeReading, timeMs: number): CaptureRecord {
   // A damaged list of disks is reported with the part `data`.
-  const disks = numberedDisks(unlessDamaged(() => disksAtRest(node)) ?? []);
+  const disks = numberedDisks(unlessDamaged(() => stoppedNodeDisks(node)) ?? []);
   const settings = { ...imageSettingsOf(node), clusterId: mask.hash(node.clusterId), disks };
   const facts = { isBackup: isBackup(node.dir), hasLogKey: hasLogKey(node), timeMs };
   return { kind: "settings", json: settingsText(settings), ...facts };

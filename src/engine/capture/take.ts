@@ -21,9 +21,9 @@ import {
 import { gatherNodeReports, surveyCluster } from "../client/health.ts";
 import type { ClusterReports } from "../health/reports.ts";
 import { CONFIG_FILE } from "../node/config/config.ts";
-import { type CapturePart, readPart } from "../node/daemon/capture-route.ts";
+import { type CapturePart, readCapturePart } from "../node/daemon/capture-route.ts";
 import type { LoggedEvent } from "../node/events/event.ts";
-import { asFailure, askNode, streamNode } from "../node/http/ask-node.ts";
+import { asFailure, callAdminPort, streamNode } from "../node/http/admin-client.ts";
 import { fileError } from "../node/os/write-file.ts";
 import { OlderRelease } from "../operations/admin-calls.ts";
 import { isNoSpace, syncFolder } from "../store/os/file-system.ts";
@@ -130,7 +130,7 @@ async function takeNodes(
   signal.throwIfAborted();
   const pending = requestEach(
     cluster.nodes,
-    (node) => askNode(node, "GET /events", timeoutMs),
+    (node) => callAdminPort(node, "GET /events", timeoutMs),
     logLine,
   );
   const surveyed = surveyCluster(cluster, Math.min(timeoutMs, SURVEY_MS));
@@ -276,7 +276,7 @@ class Source {
         { signal, silenceMs: timeoutMs },
       );
     if (node.dir !== null && existsSync(join(node.dir, CONFIG_FILE)))
-      return readPart(node.dir, body, signal, timeoutMs);
+      return readCapturePart(node.dir, body, signal, timeoutMs);
     if (this.distrust !== null) throw this.distrust;
     throw new EngineError("UNAVAILABLE", "it does not answer, and its directory is not known here");
   }

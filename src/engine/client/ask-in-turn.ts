@@ -3,7 +3,7 @@
  */
 import type { AnswerTo, JsonRoute } from "../admin/table.ts";
 import { futureOf, toPromise } from "../host/task.ts";
-import { ADMIN_PORTS } from "../node/task-deps.ts";
+import { REAL_ADMIN_DEPS } from "../node/task-deps.ts";
 import type { AskedIf } from "../operations/admin-calls.ts";
 import { askAny, type InTurn, tryInTurn } from "../operations/ask-in-turn.ts";
 import type { ClientCluster, ClientNode } from "./cluster.ts";
@@ -15,7 +15,7 @@ export const requestCluster = <R extends JsonRoute>(
   timeoutMs: number,
   ...conditions: AskedIf<R>
 ): Promise<AnswerTo<R>> =>
-  toPromise(askAny({ ...ADMIN_PORTS, cluster, timeoutMs }, route, ...conditions));
+  toPromise(askAny({ ...REAL_ADMIN_DEPS, cluster, timeoutMs }, route, ...conditions));
 
 /** Returns the first answer from any node. When time runs out, throws the last round's error. */
 export const tryEachNode = <T>(
@@ -23,7 +23,7 @@ export const tryEachNode = <T>(
   how: Omit<InTurn<ClientNode, T>, "ask"> & { ask(node: ClientNode, leftMs: number): Promise<T> },
 ): Promise<T> =>
   toPromise(
-    tryInTurn(ADMIN_PORTS, cluster, {
+    tryInTurn(REAL_ADMIN_DEPS, cluster, {
       ...how,
       ask: (node, leftMs) => futureOf(how.ask(node, leftMs)),
     }),

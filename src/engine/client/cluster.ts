@@ -11,9 +11,9 @@ import type { ReceivedJson } from "../admin/shape.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeConfig } from "../node/config/config.ts";
 import { tokenChanges, tokensInFile, urlOf } from "../node/config/security-config.ts";
-import { answerIn, asFailure, askNode, exchange } from "../node/http/ask-node.ts";
-import { type ClusterAccess, headersOf, trustCluster } from "../node/http/fetch-node.ts";
-import { type Fields, fieldsOf } from "../node/http/http-answer.ts";
+import { asFailure, callAdminPort, fetchAdmin, parseReply } from "../node/http/admin-client.ts";
+import { type ClusterAccess, credentialHeaders, trustCluster } from "../node/http/fetch-node.ts";
+import { fieldsOf, type JsonFields } from "../node/http/http-answer.ts";
 import { CLUSTER_FILE_LIMIT, CONFIG_LIMIT, readText } from "../node/os/read-whole.ts";
 import type { AdminNode } from "../operations/admin-calls.ts";
 import { withNames } from "../operations/statuses.ts";
@@ -137,7 +137,7 @@ export async function fetchStatuses(
 ): Promise<NodeAnswer[]> {
   const answers = await requestEach(
     nodes,
-    (node) => askNode(node, "GET /status", timeoutMs),
+    (node) => callAdminPort(node, "GET /status", timeoutMs),
     logLine,
   );
   return withNames(answers);
@@ -149,10 +149,10 @@ export const fetchLocations = (
   timeoutMs: number,
 ): Promise<NodeAnswer<ReceivedJson<typeof nodeLocationSchema>>[]> =>
   requestEach(nodes, async (node) =>
-    answerIn(
+    parseReply(
       node,
       "GET /status",
-      await exchange(node, "GET /status", timeoutMs),
+      await fetchAdmin(node, "GET /status", timeoutMs),
       nodeLocationSchema,
     ),
   );
@@ -207,7 +207,7 @@ export function logSubmitHeaders(
 ): Record<string, string> {
   const isDowngrade =
     address.startsWith("http:") && nodes.every(({ admin }) => admin.startsWith("https:"));
-  return headersOf({ token: isDowngrade ? null : logToken });
+  return credentialHeaders({ token: isDowngrade ? null : logToken });
 }
 
 export async function clusterFromPath(path: string): Promise<InFiles> {
@@ -251,7 +251,7 @@ async function securityIn(
   const { CONFIG_FILE } = await import("../node/config/config.ts");
   const config = await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT)
     .then((text) => fieldsOf(Bun.TOML.parse(text)))
-    .catch((): Fields => ({}));
+    .catch((): JsonFields => ({}));
   const setting = (section: string, key: string): string | null => {
     const value = fieldsOf(config[section])[key];
     return typeof value === "string" ? value : null;
@@ -321,17 +321,17 @@ async function fromFile(path: string): Promise<InFiles> {
 
 function parseReady(text: string): Pick<ClientCluster, "vkey" | "nodes"> | null {
   try {
-    const value = JSON.parse(text) as Fields;
+    const value = JSON.parse(text) as JsonFields;
     if (value["event"] !== "ready" || !Array.isArray(value["nodes"])) return null;
-    const nodes = value["nodes"].map((each: unknown) => readyNode(each as Fields));
-    const log = value["log"] as Fields | undefined;
+    const nodes = value["nodes"].map((each: unknown) => readyNode(each as JsonFields));
+    const log = value["log"] as JsonFields | undefined;
     return { vkey: typeof log?.["vkey"] === "string" ? log["vkey"] : null, nodes };
   } catch {
     return null; // the caller names the file
   }
 }
 
-function readyNode(fields: Fields): ClientNode {
+function readyNode(fields: JsonFields): ClientNode {
   const text = (name: string): string | null =>
     typeof fields[name] === "string" ? fields[name] : null;
   const admin = text("admin");

@@ -9,7 +9,7 @@ import { keyText } from "../kv/api/line.ts";
 import { IMPORT_COUNT_MAX, type KvCommand, type KvEntry, kvCommandCodec } from "../kv/commands.ts";
 import { type EtcdMessage, int64 } from "../kv/etcd/proto.ts";
 import { bigintField, bytesField, numberField } from "../kv/etcd/requests.ts";
-import { askNode } from "../node/http/ask-node.ts";
+import { callAdminPort } from "../node/http/admin-client.ts";
 import { MAYBE_DONE } from "../operations/ask-in-turn.ts";
 import { workIdOf } from "../volume/restoring.ts";
 import { ETCD_VALUE_BYTES_MAX, KV_KEY_BYTES_MAX } from "../wire/paxos-messages.ts";
@@ -119,7 +119,7 @@ export async function importEtcd(
         timeoutMs,
         tryNext: MAYBE_DONE,
         ifOlder: "UNAVAILABLE",
-        ask: (node, leftMs) => askNode(node, "POST /store/import", leftMs, { body }),
+        ask: (node, leftMs) => callAdminPort(node, "POST /store/import", leftMs, { body }),
       });
       if (!more) return revision;
     }

@@ -3,8 +3,8 @@
  * numbers of 64 bits are text.
  */
 import { EngineError } from "../base/errors.ts";
-import { answerIn, exchange } from "../node/http/ask-node.ts";
-import { type Fields, fieldsOf } from "../node/http/http-answer.ts";
+import { fetchAdmin, parseReply } from "../node/http/admin-client.ts";
+import { fieldsOf, type JsonFields } from "../node/http/http-answer.ts";
 import { MAYBE_DONE, NOT_DONE } from "../operations/ask-in-turn.ts";
 import { tryEachNode } from "./ask-in-turn.ts";
 import type { ClientCluster, ClientNode } from "./cluster.ts";
@@ -21,9 +21,9 @@ export async function postEtcd(
   rest: string,
   body: object,
   ms: number,
-): Promise<Fields> {
-  const reply = await exchange(node, "ANY /v3/*", ms, { rest, body, bytesMax: ANSWER_BYTES_MAX });
-  return answerIn(node, "ANY /v3/*", reply, {});
+): Promise<JsonFields> {
+  const reply = await fetchAdmin(node, "ANY /v3/*", ms, { rest, body, bytesMax: ANSWER_BYTES_MAX });
+  return parseReply(node, "ANY /v3/*", reply, {});
 }
 
 /** Sends an etcd request to any node. With `mayRepeat` it is idempotent, and is retried after an unknown outcome. */
@@ -32,7 +32,7 @@ export const requestEtcd = (
   path: string,
   body: object,
   { timeoutMs, mayRepeat = false }: { readonly timeoutMs: number; readonly mayRepeat?: boolean },
-): Promise<Fields> =>
+): Promise<JsonFields> =>
   tryEachNode(cluster, {
     timeoutMs,
     tryNext: mayRepeat ? MAYBE_DONE : NOT_DONE,
@@ -40,9 +40,9 @@ export const requestEtcd = (
     ask: (node, leftMs) => postEtcd(node, path, body, leftMs),
   });
 
-export const revisionOf = (answer: Fields): number =>
+export const revisionOf = (answer: JsonFields): number =>
   Number(fieldsOf(answer["header"])["revision"]);
-export const listIn = (answer: Fields, name: string): Fields[] =>
+export const listIn = (answer: JsonFields, name: string): JsonFields[] =>
   Array.isArray(answer[name]) ? answer[name].map(fieldsOf) : [];
 
 /** Whether a request was too large. It then changed nothing, and smaller ones may succeed. */

@@ -3,7 +3,7 @@
  */
 import { optional, orNull, text } from "../admin/shape.ts";
 import { EngineError } from "../base/errors.ts";
-import { answerIn, askNode, exchange } from "../node/http/ask-node.ts";
+import { callAdminPort, fetchAdmin, parseReply } from "../node/http/admin-client.ts";
 import { type ClientCluster, type ClientNode, namedNode, timeoutPerNode } from "./cluster.ts";
 import { reachableBaseUrl, usableUrl } from "./reach.ts";
 import { withRetries } from "./retry.ts";
@@ -61,7 +61,7 @@ async function searchOnce({ nodes, isPartial }: ClientCluster, askMs: number): P
         timeMs,
         node: reported,
         ...access
-      } = await askNode(each, "GET /s3/access", askMs);
+      } = await callAdminPort(each, "GET /s3/access", askMs);
       if (url === null) throw await whyNotServing(each, askMs);
       const callee = isPartial === true ? reported : undefined;
       const gateway: Gateway = {
@@ -87,8 +87,8 @@ async function searchOnce({ nodes, isPartial }: ClientCluster, askMs: number): P
 }
 
 async function whyNotServing(node: ClientNode, askMs: number): Promise<EngineError> {
-  const answer = await exchange(node, "GET /status", askMs);
-  const { security } = answerIn(node, "GET /status", answer, S3_PORT_IN_STATUS);
+  const answer = await fetchAdmin(node, "GET /status", askMs);
+  const { security } = parseReply(node, "GET /status", answer, S3_PORT_IN_STATUS);
   return security?.listen.s3 === null
     ? new EngineError("UNAVAILABLE", `${node.id} has no S3 port`)
     : new EngineError("NOT_READY", `${node.id} is not ready`);

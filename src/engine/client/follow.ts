@@ -3,7 +3,7 @@
  * tokens change, and an address may pass to a node of another cluster.
  */
 import { EngineError } from "../base/errors.ts";
-import { askNode } from "../node/http/ask-node.ts";
+import { callAdminPort } from "../node/http/admin-client.ts";
 import { expectCluster, trustCluster } from "../node/http/fetch-node.ts";
 import { clusterFingerprint, clusterPartOf } from "../node/http/fingerprint.ts";
 import type { AdminNode } from "../operations/admin-calls.ts";
@@ -90,7 +90,7 @@ export async function clusterAt(
 }
 
 const refusesToken = (node: AdminNode): Promise<boolean> =>
-  askNode(node, "GET /health", ASK_MS).then(
+  callAdminPort(node, "GET /health", ASK_MS).then(
     () => false,
     (error: unknown) => error instanceof EngineError && error.code === "NOT_ALLOWED",
   );

@@ -5,20 +5,20 @@ import type { Survey } from "../health/machines.ts";
 import type { ClusterReports } from "../health/reports.ts";
 import { toPromise } from "../host/task.ts";
 import { exposedFiles } from "../node/config/key-files.ts";
-import { ADMIN_PORTS } from "../node/task-deps.ts";
+import { REAL_ADMIN_DEPS } from "../node/task-deps.ts";
 import { gather, type Source, sourceOf, survey } from "../operations/gather.ts";
 import type { ClientCluster } from "./cluster.ts";
 
 const sourcesOf = ({ nodes }: ClientCluster, timeoutMs: number): Source[] =>
   nodes.map((node) => ({
-    ...sourceOf(ADMIN_PORTS, node, timeoutMs),
+    ...sourceOf(REAL_ADMIN_DEPS, node, timeoutMs),
     exposedFiles: () => (node.dir === null ? [] : exposedFiles(node.dir, null)),
   }));
 
 export const gatherNodeReports = (
   cluster: ClientCluster,
   timeoutMs: number,
-): Promise<ClusterReports> => toPromise(gather(ADMIN_PORTS, sourcesOf(cluster, timeoutMs)));
+): Promise<ClusterReports> => toPromise(gather(REAL_ADMIN_DEPS, sourcesOf(cluster, timeoutMs)));
 
 export const surveyCluster = (cluster: ClientCluster, timeoutMs: number): Promise<Survey> =>
-  toPromise(survey(ADMIN_PORTS, sourcesOf(cluster, timeoutMs)));
+  toPromise(survey(REAL_ADMIN_DEPS, sourcesOf(cluster, timeoutMs)));

@@ -2,7 +2,7 @@
  * Records the start and the end of an import in the cluster (docs/design/backup.md).
  */
 import { EngineError } from "../base/errors.ts";
-import { asFailure, askNode } from "../node/http/ask-node.ts";
+import { asFailure, callAdminPort } from "../node/http/admin-client.ts";
 import { OlderRelease } from "../operations/admin-calls.ts";
 import { MAYBE_DONE } from "../operations/ask-in-turn.ts";
 import { tryEachNode } from "./ask-in-turn.ts";
@@ -21,7 +21,7 @@ export function markImport(
     timeoutMs,
     tryNext: MAYBE_DONE,
     async ask(node, leftMs) {
-      const reply = await askNode(node, "POST /unfinished/import", leftMs, { body }).catch(
+      const reply = await callAdminPort(node, "POST /unfinished/import", leftMs, { body }).catch(
         asFailure,
       );
       if (!(reply instanceof EngineError)) return reply.wasUnfinished;

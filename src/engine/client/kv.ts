@@ -6,7 +6,7 @@
 
 import { fromBase64 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import { brokenOff, exchange, refusalIn } from "../node/http/ask-node.ts";
+import { connectionError, fetchAdmin, replyError } from "../node/http/admin-client.ts";
 import { NOT_DONE } from "../operations/ask-in-turn.ts";
 import { tryEachNode } from "./ask-in-turn.ts";
 import type { ClientCluster, ClientNode } from "./cluster.ts";
@@ -122,12 +122,12 @@ async function askOne(
   timeoutMs: number,
 ): Promise<KvReply> {
   const request = { rest: path, headers, body, bytesMax: ANSWER_BYTES_MAX };
-  const answer = await exchange(node, `${method} /kv/*`, timeoutMs, request);
+  const answer = await fetchAdmin(node, `${method} /kv/*`, timeoutMs, request);
   const isFromStore = answer.headers.has("x-cairn-read-version");
   if (answer.status >= 300 && !(answer.status === 404 && isFromStore))
-    throw refusalIn(node, method !== "GET", answer);
+    throw replyError(node, method !== "GET", answer);
   if (!isFromStore)
-    throw brokenOff(node, method !== "GET", "the response is not from a Cairn store");
+    throw connectionError(node, method !== "GET", "the response is not from a Cairn store");
   const header = (name: string): number | null => {
     const text = answer.headers.get(name);
     return text === null || !/^[0-9]+$/.test(text) ? null : Number(text);

@@ -14,8 +14,8 @@ import {
 } from "../admin/table.ts";
 import { concatBytes, freeBuffer } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import { brokenOff, streamNode } from "../node/http/ask-node.ts";
-import { parseObject, toldError } from "../node/http/http-answer.ts";
+import { connectionError, streamNode } from "../node/http/admin-client.ts";
+import { parseErrorBody, parseObject } from "../node/http/http-answer.ts";
 import type { Asked } from "../operations/admin-calls.ts";
 import type { ClientNode } from "./cluster.ts";
 
@@ -48,7 +48,7 @@ export async function* streamLines<R extends AdminRouteName>(
     const pieces = streamNode(node, route, timeoutMs, request, { signal, silenceMs });
     for await (const line of linesOf(node, pieces)) {
       const value = parseObject(line);
-      const reported = toldError(value);
+      const reported = parseErrorBody(value);
       if (reported !== null) throw reported;
       const fault =
         value === null ? "it is not a JSON object" : schemaErrorIn(spec.line ?? {}, value);
@@ -78,7 +78,7 @@ export async function collectExactly(
     bytes.set(part, at - part.length);
     if (part.length === part.buffer.byteLength) freeBuffer(part);
   }
-  if (at !== length) throw brokenOff(node, false, `it sent ${at} bytes, not ${length}`);
+  if (at !== length) throw connectionError(node, false, `it sent ${at} bytes, not ${length}`);
   return bytes;
 }
 
@@ -98,7 +98,7 @@ async function* linesOf(
     }
     waiting += chunk.length - from;
     if (waiting > LINE_BYTES_MAX)
-      throw brokenOff(node, false, `a line of more than ${LINE_BYTES_MAX} bytes`);
+      throw connectionError(node, false, `a line of more than ${LINE_BYTES_MAX} bytes`);
     if (from < chunk.length) parts.push(chunk.slice(from));
   }
 }

@@ -11,7 +11,7 @@ import { parseVkey, type Vkey } from "../log/format/note.ts";
 import type { LogSource } from "../log/format/verify.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
 import { fetchNode } from "../node/http/fetch-node.ts";
-import { boundedBody, parseObject, toldError } from "../node/http/http-answer.ts";
+import { boundedBody, parseErrorBody, parseObject } from "../node/http/http-answer.ts";
 import { fetchReason } from "../node/os/endpoint.ts";
 import {
   type ClientCluster,
@@ -257,7 +257,8 @@ export async function requestLog(
     const answer = await (body === undefined ? followRedirects(url, send) : send(url, true));
     const reply = { status: answer.status, body: await boundedBody(answer, url, bytesMax) };
     if (answer.ok) return reply;
-    const error = toldError(parseObject(reply.body), `${url}: `) ?? statusError(url, reply.status);
+    const error =
+      parseErrorBody(parseObject(reply.body), `${url}: `) ?? statusError(url, reply.status);
     const retryAfterMs = retryAfterMsOf((name) => answer.headers.get(name));
     throw new HttpRefusal(error, { status: reply.status, retryAfterMs });
   } catch (cause) {

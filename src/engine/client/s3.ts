@@ -9,7 +9,7 @@ import { pipeline } from "node:stream/promises";
 import { HOST_HEADER, RELAY_PATH } from "../admin/table.ts";
 import { joinBytes, utf8 } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
-import { clientTlsFor, relayHeaders, untrusted } from "../node/http/fetch-node.ts";
+import { clientTlsFor, relayHeaders, tlsTrustError } from "../node/http/fetch-node.ts";
 import type { Credentials } from "../s3/api/auth/keys.ts";
 import {
   ALGORITHM,
@@ -136,7 +136,7 @@ export class S3Client {
           : requestTls(url, { ...options, ...tls }, resolve);
       const idleMs = Math.min(this.idleMs + (params.workMs ?? 0), TIMER_MS_MAX);
       sent.setTimeout(idleMs, () => sent.destroy(new Error(`silent for ${idleMs} ms`)));
-      sent.on("error", (cause) => reject(untrusted(url, cause) ?? this.broken(cause)));
+      sent.on("error", (cause) => reject(tlsTrustError(url, cause) ?? this.broken(cause)));
       if (stream === undefined) return void sent.end(body);
       async function* parts(): AsyncGenerator<Uint8Array> {
         try {

@@ -4,8 +4,8 @@
 import { compareBytes, concatBytes, equalBytes, readU32be } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
-import { asFailure, streamNode } from "../node/http/ask-node.ts";
-import { parseObject, toldError } from "../node/http/http-answer.ts";
+import { asFailure, streamNode } from "../node/http/admin-client.ts";
+import { parseErrorBody, parseObject } from "../node/http/http-answer.ts";
 import { MAYBE_DONE } from "../operations/ask-in-turn.ts";
 import { decodeBatch } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
@@ -37,7 +37,7 @@ export async function* streamRowBatches(
         continue;
       }
       const end = parseObject(frame);
-      const error = toldError(end, `${node.id}: `);
+      const error = parseErrorBody(end, `${node.id}: `);
       if (error !== null) throw error;
       store.version = Number(end?.["version"]);
       return;

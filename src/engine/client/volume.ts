@@ -6,7 +6,7 @@ import type { VolumeAnswer } from "../admin/answers.ts";
 import type { AnswerTo, JsonRoute } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
 import { toPromise } from "../host/task.ts";
-import { ADMIN_PORTS } from "../node/task-deps.ts";
+import { REAL_ADMIN_DEPS } from "../node/task-deps.ts";
 import type { Asked } from "../operations/admin-calls.ts";
 import type { CommandDeps } from "../operations/deps.ts";
 import { askVolumes } from "../operations/mirrors.ts";
@@ -19,7 +19,7 @@ export class VolumeClient {
 
   constructor(cluster: ClientCluster, timeoutMs: number) {
     this.cluster = cluster;
-    this.deps = { ...ADMIN_PORTS, cluster, timeoutMs };
+    this.deps = { ...REAL_ADMIN_DEPS, cluster, timeoutMs };
   }
 
   async list(): Promise<readonly VolumeAnswer[]> {

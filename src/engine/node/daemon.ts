@@ -32,7 +32,7 @@ import { LiveConfig } from "./config/live-config.ts";
 import { removeRunning } from "./config/running.ts";
 import { urlOf } from "./config/security-config.ts";
 import { type AdminParts, adminHandler } from "./daemon/admin-port.ts";
-import { announce } from "./daemon/announce.ts";
+import { announceRunning } from "./daemon/announce.ts";
 import { startFormatChores, startUpkeepChores } from "./daemon/cluster-chores.ts";
 import { DiskWatch } from "./daemon/disk-watch.ts";
 import { Lifecycle } from "./daemon/lifecycle.ts";
@@ -41,7 +41,7 @@ import { nodePartsOf } from "./daemon/node-parts.ts";
 import { resolveOwnNames } from "./daemon/own-names.ts";
 import { listenOnPeerPort } from "./daemon/peer-port.ts";
 import { withRelay } from "./daemon/relay-route.ts";
-import { Sampler } from "./daemon/sampler.ts";
+import { StateSampler } from "./daemon/sampler.ts";
 import { Scrubs } from "./daemon/scrubs.ts";
 import { StallWatch } from "./daemon/stall-watch.ts";
 import type { DaemonOptions, ReadyLine } from "./daemon/start.ts";
@@ -55,7 +55,7 @@ import { DataDisks } from "./data-disks/data-disks.ts";
 import { recoverLoneBackup } from "./directory/recover.ts";
 import { describeFailure } from "./driver.ts";
 import { EventLog } from "./events/event-log.ts";
-import { Marks } from "./events/marks.ts";
+import { MarkRecorder } from "./events/marks.ts";
 import { ClientPorts } from "./http/client-ports.ts";
 import { withFingerprint } from "./http/fingerprint.ts";
 import type { HttpServer } from "./http/server.ts";
@@ -64,7 +64,7 @@ import { signFirstHead } from "./join/first-head.ts";
 import { startPrepared } from "./join/prepared.ts";
 import { EtcdHost, etcdUrlOf } from "./kv/host.ts";
 import { Lanes } from "./lane/lanes.ts";
-import type { Duty } from "./lane/protocol.ts";
+import type { LaneKind } from "./lane/protocol.ts";
 import { LaneReads } from "./lane/reads.ts";
 import type { Listener } from "./link/listener.ts";
 import { LogHost } from "./log/log-host.ts";
@@ -74,15 +74,15 @@ import { endpointText } from "./os/endpoint.ts";
 import { lockFile } from "./os/lock.ts";
 import { random } from "./os/random.ts";
 import { openReplica, type Replica } from "./replica/replica.ts";
-import { mustBeOnlyOne } from "./replica/twin.ts";
+import { rejectDuplicateNode } from "./replica/twin.ts";
 import { S3Host } from "./s3/host.ts";
 import { PresetStart } from "./s3/presets.ts";
-import { Activity } from "./store/activity.ts";
+import { IoActivity } from "./store/activity.ts";
 import { birthOf } from "./store/birth.ts";
 import { type Disk, openDisk } from "./store/disk.ts";
 import { Flusher } from "./store/flusher.ts";
 import { REAL_CLOCK } from "./task-deps.ts";
-import { consoleOfUp } from "./up/console-ports.ts";
+import { upConsoleAddress } from "./up/console-ports.ts";
 import { Volumes } from "./volume/volumes.ts";
 
 /** Requests that are open when the node is told to stop get this long to finish. */
@@ -124,7 +124,7 @@ class NodeDaemon implements Daemon, AdminParts {
   private readonly startedMs = performance.now();
   readonly boot = toHex(random(16));
   readonly events: EventLog;
-  readonly marks: Marks;
+  readonly marks: MarkRecorder;
   readonly members: MemberWatch;
   private readonly stalls: StallWatch;
   readonly dataDisks: DataDisks;
@@ -148,7 +148,7 @@ class NodeDaemon implements Daemon, AdminParts {
   log: LogHost | null = null;
   private logPort: LogPort | null = null;
   terms: TermDriver | null = null;
-  sampler: Sampler | null = null;
+  sampler: StateSampler | null = null;
   scrubs: Scrubs | null = null;
   private diskWatch: DiskWatch | null = null;
 
@@ -162,7 +162,7 @@ class NodeDaemon implements Daemon, AdminParts {
       log: node.listen.log.port,
     };
     this.events = options.events ?? new EventLog({ write: options.logLine });
-    this.marks = new Marks(this.events);
+    this.marks = new MarkRecorder(this.events);
     this.members = new MemberWatch({
       config: this.config,
       listed: options.listed,
@@ -226,7 +226,7 @@ class NodeDaemon implements Daemon, AdminParts {
     await removeRunning(node.dir); // left by a run that was killed
     this.lifecycle.defer(await this.clients.open());
     this.lifecycle.defer(await watchTokens(this.config, this.events));
-    await mustBeOnlyOne(node);
+    await rejectDuplicateNode(node);
     await resolveOwnNames(node, this.events);
     this.members.checkPeerList();
     warnOfWeakFlush(process.platform, this.events);
@@ -244,7 +244,7 @@ class NodeDaemon implements Daemon, AdminParts {
     const readLanes = this.openLanes("reads");
     this.lifecycle.defer(() => this.s3.close());
     await this.s3.listen(chunkLanes);
-    const consoleAt = node.listen.console ?? options.console ?? consoleOfUp();
+    const consoleAt = node.listen.console ?? options.console ?? upConsoleAddress();
     if (consoleAt !== null)
       this.s3.listenConsole(consoleAt, this.clients.consoleEntrance(), answerAdmin);
 
@@ -258,7 +258,7 @@ class NodeDaemon implements Daemon, AdminParts {
       halt: (error) => this.lifecycle.halt(error),
     });
     await guard.prepare();
-    const flusher = new Flusher(new Activity(this.stalls.countsFor("store")));
+    const flusher = new Flusher(new IoActivity(this.stalls.countsFor("store")));
     this.lifecycle.defer(() => flusher.close());
     const disk = await openDisk(node.dir, {
       flusher,
@@ -289,7 +289,7 @@ class NodeDaemon implements Daemon, AdminParts {
 
     const listener = await this.listenPeers(core, replica);
     // At shutdown, resign after the volumes stop (they need a leader) and before the peer port closes.
-    this.lifecycle.defer(() => this.lifecycle.isPlanned && toPromise(stepAside(parts)));
+    this.lifecycle.defer(() => this.lifecycle.isGraceful && toPromise(stepAside(parts)));
     await this.openEtcd(disk, replica, parts);
     const volumes = this.openVolumes(disk, volumeLanes);
     this.followCluster(replica, core, volumes, parts);
@@ -310,7 +310,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.watchTerms(disk, core, replica);
 
     const running = { pid: process.pid, boot: this.boot, ports: this.ports };
-    await announce(node.dir, running, {
+    await announceRunning(node.dir, running, {
       begin: () => options.merge && !this.isClosing && this.startMerge(core),
       isClosing: () => this.isClosing,
       logLine: options.logLine,
@@ -319,8 +319,8 @@ class NodeDaemon implements Daemon, AdminParts {
     });
     if (this.isClosing) return this.lifecycle.endEarly();
     this.missing = [];
-    this.lifecycle.isPlanned = true;
-    const sampler = new Sampler({
+    this.lifecycle.isGraceful = true;
+    const sampler = new StateSampler({
       node,
       disk,
       replica,
@@ -353,7 +353,7 @@ class NodeDaemon implements Daemon, AdminParts {
     return this.lifecycle.close();
   }
 
-  private openLanes(duty: Duty): Lanes {
+  private openLanes(duty: LaneKind): Lanes {
     const lanes = new Lanes(duty, this.node, {
       ask: (body, timeoutMs) => {
         if (this.replica !== null) return this.replica.request(CLIENT, body, timeoutMs);
@@ -500,7 +500,7 @@ class NodeDaemon implements Daemon, AdminParts {
   /** Hands over the volumes, the log and the leadership, and keeps serving. */
   async drain(): Promise<void> {
     const { nodeParts, volumes, terms } = this;
-    if (!this.lifecycle.isPlanned || this.isClosing || nodeParts === null)
+    if (!this.lifecycle.isGraceful || this.isClosing || nodeParts === null)
       throw new EngineError("NOT_READY", "the node is starting or stopping");
     const services = [volumes, this.options.merge ? terms : null].flatMap((each) => each ?? []);
     await toPromise(
@@ -513,7 +513,7 @@ class NodeDaemon implements Daemon, AdminParts {
 
   private startMerge(log: LogHost): void {
     log.startLoop();
-    this.lifecycle.defer(() => this.lifecycle.isPlanned && this.terms?.handOver());
+    this.lifecycle.defer(() => this.lifecycle.isGraceful && this.terms?.handOver());
     this.lifecycle.defer(() => log.stopLoop());
   }
 
@@ -529,7 +529,7 @@ class NodeDaemon implements Daemon, AdminParts {
         ? this.missing
         : [...this.missing, ...this.stalls.missing(), ...missingOf(replica)];
     const missing = steps.length > 0 ? steps : this.s3.missing();
-    if (missing.length === 0) this.s3.noteReady();
+    if (missing.length === 0) this.s3.onNodeReady();
     const damage = this.damage.list();
     return { ready: missing.length === 0, missing, ...(damage.length > 0 ? { damage } : {}) };
   }

@@ -8,7 +8,7 @@ import type { Clocks, Core, Db, Effect, EventBody } from "../base/effects.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { BrokenInvariant, unreachable } from "../base/invariant.ts";
-import { afterNextTurn, atTurnsEnd } from "./os/turn.ts";
+import { afterNextTick, atTickEnd } from "./os/tick.ts";
 import type { Disk, DiskWrite } from "./store/disk.ts";
 
 /**
@@ -31,7 +31,7 @@ const TIMER_MS_MAX = 2 ** 31 - 1;
 const LONG_STEP_MS = 0.25;
 
 /** A core's time budget per event-loop iteration. A large request's pieces arrive together, and each is slow. */
-export const CORE_TURN_MS = 4;
+export const CORE_TICK_BUDGET_MS = 4;
 
 const AT_ONCE = Promise.resolve();
 
@@ -42,13 +42,13 @@ export type Transport<Send> = {
 };
 
 /** How a driver's life ends: with a result, with an error, or because it was closed. */
-export type Ending<Reply> =
+export type DriverExit<Reply> =
   | { readonly kind: "done"; readonly body: Reply }
   | { readonly kind: "halt"; readonly code: ErrorCode; readonly detail: string }
   | { readonly kind: "closed" };
 
 /** Opens a transport. Answers and lost connections are reported through the two callbacks. */
-export type Connect<Answer, Send> = (on: {
+export type OpenTransport<Answer, Send> = (on: {
   message(from: NodeId, requestId: number, body: Answer): void;
   lost(peer: NodeId): void;
 }) => Transport<Send>;
@@ -56,7 +56,7 @@ export type Connect<Answer, Send> = (on: {
 export type DriverOptions<Request, Answer, Send, Reply> = {
   readonly core: Core<Request, Answer, Send, Reply>;
   readonly disk: Pick<Disk, "snapshot" | "write">;
-  readonly connect: Connect<Answer, Send>;
+  readonly connect: OpenTransport<Answer, Send>;
   readonly mark?: (name: string, text: string | undefined) => void;
   /**
    * Selects requests that wait for the end of the event loop's turn, unless they arrive alone, so
@@ -83,11 +83,11 @@ export type Driver<Request, Reply> = {
   halt(code: ErrorCode, detail: string): void;
   /** Stops at once; resolves when the writes in flight have ended. Requests still open are rejected. */
   close(): Promise<void>;
-  readonly ended: Promise<Ending<Reply>>;
+  readonly ended: Promise<DriverExit<Reply>>;
 };
 
 /** A queued event. The remaining fields are filled in when it is delivered. */
-type Waiting<Request, Answer> = EventBody<Request, Answer> &
+type QueuedEvent<Request, Answer> = EventBody<Request, Answer> &
   Pick<Clocks, "timeMs"> & { monotonicMs: number; more?: boolean };
 type Waiter<Request, Reply> = {
   readonly body: Request;
@@ -99,12 +99,12 @@ type Armed = { readonly token: number; readonly cancel: () => void };
 /** One write of a step and the effects listed between it and the step's next write. `step` is shared by all of them. */
 type Segment<Send, Reply> = {
   readonly step: { refused: boolean };
-  readonly after: Late<Send, Reply>[];
+  readonly after: DeferredEffect<Send, Reply>[];
   readonly accepts: boolean;
   ended: Promise<void>;
 };
 /** An effect that waits for a write. An `arm` keeps its place among all arms and disarms of its timer. */
-type Late<Send, Reply> = { readonly effect: Effect<Send, Reply>; readonly order: number };
+type DeferredEffect<Send, Reply> = { readonly effect: Effect<Send, Reply>; readonly order: number };
 
 /** Creates a driver whose core has not yet received `start`. */
 export function openDriver<Request, Answer, Send, Reply>(
@@ -114,7 +114,7 @@ export function openDriver<Request, Answer, Send, Reply>(
 }
 
 class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply> {
-  readonly ended: Promise<Ending<Reply>>;
+  readonly ended: Promise<DriverExit<Reply>>;
   private readonly core: Core<Request, Answer, Send, Reply>;
   private readonly disk: Pick<Disk, "snapshot" | "write">;
   private readonly transport: Transport<Send>;
@@ -125,9 +125,9 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   private readonly turnMs: number | null;
   /** The time spent on long steps in this event-loop iteration. */
   private busyMs = 0;
-  private readonly end: (ending: Ending<Reply>) => void;
+  private readonly end: (ending: DriverExit<Reply>) => void;
   /** Queued events. Timer events carry a token, since the timer may be disarmed before delivery. */
-  private queue: { event: Waiting<Request, Answer>; token?: number }[] = [];
+  private queue: { event: QueuedEvent<Request, Answer>; token?: number }[] = [];
   private stepping = false;
   /** A callback is scheduled for the end of this turn of the event loop. */
   private gathering = false;
@@ -137,7 +137,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
    */
   private joinCount = 0;
   private wasAlone = false;
-  private ending: Ending<Reply> | null = null;
+  private ending: DriverExit<Reply> | null = null;
   private readonly waiters = new Map<number, Waiter<Request, Reply>>();
   /** The timer that expires overdue requests. It runs while any request is waiting. */
   private expiryTimer: NodeJS.Timeout | undefined;
@@ -159,7 +159,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   private lane: Db | null = null;
 
   constructor(options: DriverOptions<Request, Answer, Send, Reply>) {
-    const { promise, resolve } = Promise.withResolvers<Ending<Reply>>();
+    const { promise, resolve } = Promise.withResolvers<DriverExit<Reply>>();
     this.ended = promise;
     this.end = resolve;
     this.core = options.core;
@@ -198,7 +198,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
       reject,
     });
     this.expiryTimer ??= setInterval(() => this.expire(), this.requestMs / EXPIRY_CHECKS).unref();
-    const event: Waiting<Request, Answer> = {
+    const event: QueuedEvent<Request, Answer> = {
       kind: "request",
       timeMs: Date.now(),
       monotonicMs: 0,
@@ -238,14 +238,14 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   }
 
   /** Batches a request with the others of this event-loop iteration. A lone client is served without that delay. */
-  private join(event: Waiting<Request, Answer>): void {
+  private join(event: QueuedEvent<Request, Answer>): void {
     if (this.joinCount++ === 0 && this.wasAlone && this.waiters.size === 1) this.push(event);
     else this.queue.push({ event });
     this.gather();
   }
 
   private gather(): void {
-    if (!this.gathering) atTurnsEnd(this.gathered);
+    if (!this.gathering) atTickEnd(this.gathered);
     this.gathering = true;
   }
 
@@ -260,7 +260,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     if (!this.stepping && this.queue.length > 0 && this.ending === null) this.pump();
   };
 
-  private push(event: Waiting<Request, Answer>, token?: number): void {
+  private push(event: QueuedEvent<Request, Answer>, token?: number): void {
     if (this.ending !== null) return;
     this.queue.push(token === undefined ? { event } : { event, token });
     if (!this.stepping) this.pump();
@@ -304,7 +304,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
 
   private spend(stepMs: number): void {
     if (stepMs < LONG_STEP_MS) return;
-    if (this.busyMs === 0) afterNextTurn(this.rested);
+    if (this.busyMs === 0) afterNextTick(this.rested);
     this.busyMs += stepMs;
   }
 
@@ -314,7 +314,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   };
 
   /** Duty 6: a timer disarmed or replaced after its time came, but before its turn, does not fire. */
-  private fired(event: Waiting<Request, Answer>, token: number): boolean {
+  private fired(event: QueuedEvent<Request, Answer>, token: number): boolean {
     if (event.kind !== "timer" || this.timers.get(event.timer)?.token !== token) return false;
     this.timers.delete(event.timer);
     // The entry is deleted to bound memory, since many timer names are used only once.
@@ -461,7 +461,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
       for (const { effect, order } of segment.after)
         if (this.ending === null) this.perform(effect, order);
     this.stepping = false;
-    const event: Waiting<Request, Answer> = {
+    const event: QueuedEvent<Request, Answer> = {
       kind: "stored",
       timeMs: Date.now(),
       monotonicMs: 0,
@@ -525,7 +525,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     this.halt(code, detail);
   }
 
-  private finish(ending: Ending<Reply>): void {
+  private finish(ending: DriverExit<Reply>): void {
     if (this.ending !== null) return;
     this.ending = ending;
     this.queue = [];
@@ -546,7 +546,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
  */
 function soon(fire: () => void): () => void {
   let isWanted = true;
-  atTurnsEnd(() => isWanted && fire());
+  atTickEnd(() => isWanted && fire());
   return () => {
     isWanted = false;
   };
@@ -557,7 +557,7 @@ function later(fire: () => void, afterMs: number): () => void {
   return () => clearTimeout(handle);
 }
 
-function endingError(ending: Ending<unknown>): EngineError {
+function endingError(ending: DriverExit<unknown>): EngineError {
   if (ending.kind === "halt")
     return new EngineError("NOT_READY", `this node has halted: ${ending.code}: ${ending.detail}`);
   return new EngineError("NOT_READY", "this node is stopping");

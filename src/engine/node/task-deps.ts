@@ -4,7 +4,7 @@
  */
 import { futureOf } from "../host/task.ts";
 import type { AdminDeps, Clock } from "../operations/deps.ts";
-import { adminAnswerIn, exchange } from "./http/ask-node.ts";
+import { fetchAdmin, parseAdminReply } from "./http/admin-client.ts";
 
 export const REAL_CLOCK: Clock = {
   monotonicMs: () => performance.now(),
@@ -15,10 +15,10 @@ export const REAL_CLOCK: Clock = {
   },
 };
 
-export const ADMIN_PORTS: AdminDeps = {
+export const REAL_ADMIN_DEPS: AdminDeps = {
   ...REAL_CLOCK,
   *admin(node, route, timeoutMs, ...conditions) {
-    const reply = yield* futureOf(exchange(node, route, timeoutMs, ...conditions));
-    return adminAnswerIn(node, route, reply);
+    const reply = yield* futureOf(fetchAdmin(node, route, timeoutMs, ...conditions));
+    return parseAdminReply(node, route, reply);
   },
 };

@@ -6,7 +6,7 @@ import { gzipSync } from "node:zlib";
 import { answerJson, type Pause } from "../../../src/engine/kv/etcd/json.ts";
 import type { MethodName } from "../../../src/engine/kv/etcd/proto.ts";
 import type { Http2Socket } from "../../../src/engine/node/http/http2-socket.ts";
-import { HTTP_LIMITS, listenHttp, OPEN_ENTRANCE } from "../../../src/engine/node/http/server.ts";
+import { ACCEPT_ALL, HTTP_LIMITS, listenHttp } from "../../../src/engine/node/http/server.ts";
 import { serveGrpc } from "../../../src/engine/node/kv/grpc.ts";
 import { SendWindows } from "../../../src/engine/node/kv/send-windows.ts";
 import { eventually } from "../../cluster/eventually.ts";
@@ -27,7 +27,7 @@ async function open({ limits = HTTP_LIMITS, headers = {} } = {}) {
     { host: "127.0.0.1", port: 0 },
     (request) => answerJson(request, node.api, pause),
     limits,
-    { ...OPEN_ENTRANCE, http2 },
+    { ...ACCEPT_ALL, http2 },
   );
   const client = new Client(`http://127.0.0.1:${server.port}`, { token, headers });
   const close = (): Promise<void> => {

@@ -9,7 +9,7 @@ import { EngineError } from "../../base/errors.ts";
 import { PUBLISH_FILE, type PublishState } from "../../log/api/publish-state.ts";
 import type { NodeConfig } from "../../node/config/config.ts";
 import type { PublishTarget } from "../../node/config/publish-config.ts";
-import { type Lock, lockFile } from "../../node/os/lock.ts";
+import { type FileLock, lockFile } from "../../node/os/lock.ts";
 import { pause } from "../../node/os/pause.ts";
 import { replaceFile } from "../../node/os/replace-file.ts";
 import { followCluster } from "../follow.ts";
@@ -94,7 +94,7 @@ class Publisher {
   }
 
   /** Takes the publisher's lock, or returns null if another process holds it. */
-  private lock(): Promise<Lock | null> {
+  private lock(): Promise<FileLock | null> {
     const path = join(this.node.dir, this.node.merge.folder, "lock.publish");
     return lockFile(path, { busy: "MERGE_STEP_BUSY" }).catch((cause: unknown) => {
       if (cause instanceof EngineError && cause.code === "MERGE_STEP_BUSY") return null;

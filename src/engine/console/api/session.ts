@@ -2,7 +2,7 @@
  * The signed-in user, and requests with that user's credentials. The secret stays in this tab's memory,
  * or in its session storage if the user asks for that.
  */
-import type { About } from "../../node/console/about.ts";
+import type { ConsoleInfo } from "../../node/console/about.ts";
 import { allows, type Credentials, type Grant, isAccessKey } from "../../s3/api/auth/keys.ts";
 import type { XmlElement } from "../../s3/api/body/xml.ts";
 import { SharedState } from "../parts/state.ts";
@@ -26,8 +26,8 @@ let clockOffsetMs = 0;
 export const nowMs = (): number => Date.now() + clockOffsetMs;
 
 /** Fetches the node's description, and sets the clock for signing requests from it. */
-export async function fetchAbout(): Promise<About> {
-  const about: About = JSON.parse((await sendXhr("GET", "about", {})).responseText);
+export async function fetchAbout(): Promise<ConsoleInfo> {
+  const about: ConsoleInfo = JSON.parse((await sendXhr("GET", "about", {})).responseText);
   clockOffsetMs = about.timeMs - Date.now();
   return about;
 }

@@ -4,11 +4,11 @@
  * values, which says what is meant. The result is always parsed back and compared.
  */
 import { EngineError } from "../../base/errors.ts";
-import { headerIn, keyIn, parseToml } from "./toml-section.ts";
+import { parseToml, tomlHeaderIn, tomlKeyIn } from "./toml-section.ts";
 
-export type Table = Record<string, unknown>;
+export type TomlTable = Record<string, unknown>;
 /** Config values by section and key. An undefined value removes the key. */
-export type Values = Readonly<Record<string, Table>>;
+export type ConfigValues = Readonly<Record<string, TomlTable>>;
 
 const FILE = "config.toml";
 /** Matches comments, and TOML's four kinds of string, which may contain a `#`. */
@@ -19,8 +19,12 @@ const STRING_OR_COMMENT =
  * Returns `edited` if it parses to the old values with `change` applied. Otherwise rewrites the file in
  * standard syntax, below all of the old comments. Throws BAD_CONFIG.
  */
-export function checkedEdit(text: string, edited: string, change: (root: Table) => void): string {
-  const wanted = parseToml(FILE, text) as Table;
+export function checkedEdit(
+  text: string,
+  edited: string,
+  change: (root: TomlTable) => void,
+): string {
+  const wanted = parseToml(FILE, text) as TomlTable;
   change(wanted);
   if (parsesTo(edited, wanted)) return edited;
   const comments = (text.match(STRING_OR_COMMENT) ?? []).filter((each) => each.startsWith("#"));
@@ -29,7 +33,7 @@ export function checkedEdit(text: string, edited: string, change: (root: Table) 
   throw new EngineError("BAD_CONFIG", `${FILE} cannot be edited safely: make the change by hand`);
 }
 
-function parsesTo(text: string, wanted: Table): boolean {
+function parsesTo(text: string, wanted: TomlTable): boolean {
   try {
     return Bun.deepEquals(Bun.TOML.parse(text), wanted);
   } catch {
@@ -38,12 +42,12 @@ function parsesTo(text: string, wanted: Table): boolean {
 }
 
 /** The table under `key`, which is created if it is missing. */
-export function tableIn(root: Table, key: string): Table {
+export function tableIn(root: TomlTable, key: string): TomlTable {
   if (typeof root[key] !== "object") root[key] = {};
-  return root[key] as Table;
+  return root[key] as TomlTable;
 }
 
-export function withValues(text: string, values: Values): string {
+export function withValues(text: string, values: ConfigValues): string {
   let lines = text.split("\n");
   for (const [section, table] of Object.entries(values))
     for (const [key, value] of Object.entries(table)) lines = withLine(lines, section, key, value);
@@ -57,15 +61,15 @@ export function withValues(text: string, values: Values): string {
 
 function withLine(lines: string[], section: string, key: string, value: unknown): string[] {
   const line = value === undefined ? [] : [`${key} = ${JSON.stringify(value)}`];
-  const header = lines.findIndex((each) => headerIn(each) === section);
+  const header = lines.findIndex((each) => tomlHeaderIn(each) === section);
   if (header < 0) {
-    const members = lines.findIndex((each) => headerIn(each) === "member");
+    const members = lines.findIndex((each) => tomlHeaderIn(each) === "member");
     const added = line.length === 0 ? [] : [`[${section}]`, ...line, ""];
     return lines.toSpliced(members < 0 ? lines.length : members, 0, ...added);
   }
-  const next = lines.findIndex((each, at) => at > header && headerIn(each) !== null);
+  const next = lines.findIndex((each, at) => at > header && tomlHeaderIn(each) !== null);
   const own = lines.slice(header, next < 0 ? lines.length : next);
-  const at = own.findIndex((each) => keyIn(each) === key);
+  const at = own.findIndex((each) => tomlKeyIn(each) === key);
   const comment = own[at]?.match(STRING_OR_COMMENT)?.find((each) => each.startsWith("#"));
   const before = comment && own[at]?.slice(0, -comment.length).match(/\s*$/)?.[0];
   if (at >= 0)
@@ -78,7 +82,7 @@ function withLine(lines: string[], section: string, key: string, value: unknown)
     header +
       Math.max(
         0,
-        own.findLastIndex((each) => keyIn(each) !== null),
+        own.findLastIndex((each) => tomlKeyIn(each) !== null),
       ) +
       1,
     0,

@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { equalBytes } from "../../base/bytes.ts";
 import { secretIdOf } from "../../s3/api/auth/keys.ts";
 import { replaceFile } from "../os/replace-file.ts";
-import { createSeedFile, fileText, readSeedFile } from "./identity-file.ts";
+import { createSeedFile, readSeedFile, seedFileText } from "./identity-file.ts";
 
 export const SECRET_FILE = "cluster.secret";
 
@@ -18,11 +18,11 @@ export function readSecret(dir: string): Uint8Array | null {
 }
 
 /** Keeps the node's secret if it has one. Otherwise stores `secret`, or a new one. */
-export const keepSecret = (dir: string, secret?: Uint8Array): Uint8Array =>
+export const ensureSecret = (dir: string, secret?: Uint8Array): Uint8Array =>
   readSecret(dir) ?? createSeedFile(join(dir, SECRET_FILE), secret);
 
 export const writeSecret = (path: string, secret: Uint8Array): Promise<void> =>
-  replaceFile(path, fileText(secret), 0o600);
+  replaceFile(path, seedFileText(secret), 0o600);
 
 /** Replaces the cluster secret. An old one that is not in `older` may be unique, so returns the path of its backup. */
 export async function replaceSecret(
@@ -42,6 +42,6 @@ export async function replaceSecret(
 /** Gives the nodes in these folders the same secret: the one that one of them has, or a new one. */
 export function shareSecret(dirs: readonly string[]): Uint8Array | undefined {
   let secret = dirs.map(readSecret).find((each) => each !== null);
-  for (const dir of dirs) secret = keepSecret(dir, secret);
+  for (const dir of dirs) secret = ensureSecret(dir, secret);
   return secret;
 }

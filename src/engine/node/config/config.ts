@@ -17,17 +17,17 @@ import { ETCD_LIMITS, ETCD_LIMITS_MAX, type EtcdLimits } from "../../kv/settings
 import type { MergeConfig } from "../../log/merge/config.ts";
 import type { Member as Voter } from "../../paxos/cluster-map.ts";
 import { derivedSeed, keyPairOf, parsePublicKey, publicKeyText } from "../../wire/identity.ts";
-import { DEFAULT_LAYOUT, LAYOUTS, type Layout } from "../log/layout.ts";
+import { DEFAULT_LAYOUT, PROCESS_LAYOUTS, type ProcessLayout } from "../log/layout.ts";
 import { type Endpoint, endpointText, isLoopback, parseEndpoint } from "../os/endpoint.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { BIRTH_BYTES } from "../store/birth.ts";
-import { readData } from "./data-config.ts";
+import { readDataConfig } from "./data-config.ts";
 import { readSeedFile } from "./identity-file.ts";
 import { defaultLanes, LANES_MAX } from "./lanes-config.ts";
-import { type PublishConfig, readPublish } from "./publish-config.ts";
+import { type PublishConfig, readPublishConfig } from "./publish-config.ts";
 import { readRunning } from "./running.ts";
-import { readS3, type S3Config } from "./s3-config.ts";
-import { readTls, readTokens, type TlsFiles, type Tokens } from "./security-config.ts";
+import { readS3Config, type S3Config } from "./s3-config.ts";
+import { type NodeTokens, readTls, readTokens, type TlsFiles } from "./security-config.ts";
 import {
   choiceSchema,
   countSchema,
@@ -39,7 +39,7 @@ import {
   type TomlSection,
   textSchema,
 } from "./toml-section.ts";
-import { readVolumes, type VolumeConfig } from "./volume-config.ts";
+import { readVolumeConfig, type VolumeConfig } from "./volume-config.ts";
 
 export const CONFIG_FILE = "config.toml";
 export const IDENTITY_FILE = "identity";
@@ -61,7 +61,7 @@ export type ServicePort = (typeof SERVICE_PORTS)[number];
 export const ROLES = ["primary", "secondary", "storage", "frontend"] as const;
 export type Role = (typeof ROLES)[number];
 
-export type Member = {
+export type MemberConfig = {
   readonly name: NodeId;
   readonly roles: readonly Role[];
   readonly peer: Endpoint;
@@ -79,15 +79,15 @@ export type Member = {
   readonly voter: { readonly number: number; readonly birth: Uint8Array } | null;
 };
 
-export type NodeConfig = Tokens & {
+export type NodeConfig = NodeTokens & {
   readonly dir: string;
   /** The paths of the files that have tokens. */
   readonly tokenFiles: readonly string[];
   /** The cluster's 32-byte ID. */
   readonly clusterId: Uint8Array;
-  readonly self: Member;
+  readonly self: MemberConfig;
   /** All members, including this node, sorted by name. */
-  readonly members: readonly Member[];
+  readonly members: readonly MemberConfig[];
   readonly listen: {
     readonly peer: Endpoint;
     readonly admin: Endpoint;
@@ -102,7 +102,7 @@ export type NodeConfig = Tokens & {
   readonly seed: Uint8Array;
   readonly merge: MergeConfig;
   /** Whether the merge loop gives every step a process of its own. */
-  readonly mergeProcesses: Layout;
+  readonly mergeProcesses: ProcessLayout;
   /** The path of `[merge] witnessPolicy`. */
   readonly witnessPolicy: string | null;
   /** The `[node] zone` setting. The effective zone is in the cluster map. */
@@ -221,7 +221,11 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
   const [primary] = withRole("primary");
   if (primary === undefined) return file.refuse(0, "no member has the role primary");
   const knobs = readKnobs(mergeSection, withRole("secondary"), withRole("storage"));
-  const mergeProcesses = mergeSection.takeOr("processes", choiceSchema(...LAYOUTS), DEFAULT_LAYOUT);
+  const mergeProcesses = mergeSection.takeOr(
+    "processes",
+    choiceSchema(...PROCESS_LAYOUTS),
+    DEFAULT_LAYOUT,
+  );
   const witnessFile = mergeSection.maybe("witnessPolicy", textSchema("a path", /^[^\0]+$/));
   const syncMode = syncSection.takeOr("mode", choiceSchema("full", "delta"), "full");
   const storeSection = file.root.table("store");
@@ -245,13 +249,13 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
     volumes: volumesSection.takeOr("scrubPeriodMs", periodSchema, SCRUB_PERIOD_MS),
   };
   storeSection.end();
-  const s3 = readS3(s3Section);
-  const volumes = readVolumes(volumesSection);
-  const data = readData(file.root.table("data"), dir);
-  const publish = readPublish(dir, mergeSection, file.root.table("publish"));
+  const s3 = readS3Config(s3Section);
+  const volumes = readVolumeConfig(volumesSection);
+  const data = readDataConfig(file.root.table("data"), dir);
+  const publish = readPublishConfig(dir, mergeSection, file.root.table("publish"));
   for (const section of [file.root, cluster, node, mergeSection, syncSection]) section.end();
 
-  const keysOf = (pick: (member: Member) => Uint8Array): Record<string, Uint8Array> =>
+  const keysOf = (pick: (member: MemberConfig) => Uint8Array): Record<string, Uint8Array> =>
     Object.fromEntries(members.map((each) => [each.name, pick(each)]));
   const merge: NodeSettings["merge"] = {
     log: logIdOf(origin),
@@ -326,7 +330,7 @@ function readListen(
   section: TomlSection,
   tls: TlsFiles | null,
   dir: string,
-): Tokens & Pick<NodeConfig, "tokenFiles" | "listen" | "nbdAllowPlain" | "etcdUrl"> {
+): NodeTokens & Pick<NodeConfig, "tokenFiles" | "listen" | "nbdAllowPlain" | "etcdUrl"> {
   const listen = {
     peer: section.take("peer", endpointSchema),
     admin: section.take("admin", endpointSchema),
@@ -363,7 +367,7 @@ function readListen(
   return { listen, nbdAllowPlain, etcdUrl, ...tokens };
 }
 
-function readMember(section: TomlSection): Member {
+function readMember(section: TomlSection): MemberConfig {
   const member = {
     name: section.take("name", nameSchema),
     roles: section.take("roles", listSchema(choiceSchema(...ROLES))),
@@ -384,21 +388,21 @@ function readMember(section: TomlSection): Member {
   return member;
 }
 
-function readVoter(section: TomlSection): Member["voter"] {
+function readVoter(section: TomlSection): MemberConfig["voter"] {
   const number = section.maybe("number", countSchema(1, MEMBER_NUMBER_MAX));
   return number === null ? null : { number, birth: section.take("birth", hexSchema(BIRTH_BYTES)) };
 }
 
 /** Values that must be unique among members, as written in the file. */
 const memberText = {
-  name: (member: Member): string | null => member.name,
-  peer: (member: Member): string | null => endpointText(member.peer),
-  key: (member: Member): string | null => publicKeyText(member.key),
-  number: ({ voter }: Member): string | null => voter && String(voter.number),
-  birth: ({ voter }: Member): string | null => voter && toHex(voter.birth),
+  name: (member: MemberConfig): string | null => member.name,
+  peer: (member: MemberConfig): string | null => endpointText(member.peer),
+  key: (member: MemberConfig): string | null => publicKeyText(member.key),
+  number: ({ voter }: MemberConfig): string | null => voter && String(voter.number),
+  birth: ({ voter }: MemberConfig): string | null => voter && toHex(voter.birth),
 };
 
-function checkMembers(file: TomlFile, members: readonly Member[]): void {
+function checkMembers(file: TomlFile, members: readonly MemberConfig[]): void {
   for (const what of ["name", "peer", "key", "number", "birth"] as const) {
     const seen = new Map<string, NodeId>();
     for (const member of members) {
@@ -481,7 +485,7 @@ function readKnobs(
   return merge;
 }
 
-function checkKey(file: TomlFile, seed: Uint8Array, self: Member): void {
+function checkKey(file: TomlFile, seed: Uint8Array, self: MemberConfig): void {
   const own = keyPairOf(seed).publicKey;
   if (!equalBytes(own, self.key))
     file.refuse(

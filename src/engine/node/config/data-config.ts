@@ -6,16 +6,16 @@ import { DATA_DIRS_MAX, DATA_FOLDERS, type DataConfig } from "../../host/disks.t
 import { checkedEdit } from "./checked-edit.ts";
 import {
   flagSchema,
-  headerIn,
-  keyIn,
   listSchema,
   type TomlSection,
   textSchema,
+  tomlHeaderIn,
+  tomlKeyIn,
 } from "./toml-section.ts";
 
 const isWithin = (path: string, dir: string): boolean => join(path, "/").startsWith(join(dir, "/"));
 
-export function readData(section: TomlSection, dir: string): DataConfig {
+export function readDataConfig(section: TomlSection, dir: string): DataConfig {
   const listed =
     section.maybe("dirs", listSchema(textSchema("a path", /^[^\p{Cc}]{1,1000}$/u))) ?? [];
   const dirs = listed.map((each) => resolve(dir, each));
@@ -38,11 +38,11 @@ export function readData(section: TomlSection, dir: string): DataConfig {
 }
 
 /** Strips `[data]` from a config, so that a copy for another machine or directory does not use this node's disks. */
-export function withoutData(text: string): string {
+export function withoutDataSection(text: string): string {
   let section: string | null = null;
   const lines = text.split("\n").filter((line) => {
-    section = headerIn(line) ?? section;
-    return section !== "data" || (headerIn(line) === null && keyIn(line) === null);
+    section = tomlHeaderIn(line) ?? section;
+    return section !== "data" || (tomlHeaderIn(line) === null && tomlKeyIn(line) === null);
   });
   return checkedEdit(text, lines.join("\n"), (root) => {
     delete root["data"];

@@ -3,7 +3,7 @@
  * to their folder, which no watch of a file reports.
  */
 import { stat } from "node:fs/promises";
-import { nextRound } from "../os/beat.ts";
+import { nextBeat } from "../os/beat.ts";
 
 const POLL_MS = 1_000;
 
@@ -26,7 +26,7 @@ export async function watchFiles(
   let taken = await stateOf(paths());
   const poll = async (): Promise<void> => {
     for (let last = taken; ; ) {
-      await nextRound(POLL_MS, stop.signal);
+      await nextBeat(POLL_MS, stop.signal);
       const now = await stateOf(paths());
       if (stop.signal.aborted) return;
       if (now === last && now !== taken) {

@@ -42,9 +42,9 @@ export function forbiddenModeOf(path: string, gid: number): number {
   return isPodGroup ? OTHERS_MODE : GROUP_MODE | OTHERS_MODE;
 }
 
-export const fileText = (seed: Uint8Array): string =>
+export const seedFileText = (seed: Uint8Array): string =>
   `${toHex(seed)}\n${publicKeyText(keyPairOf(seed).publicKey)}\n`;
-const FILE_BYTES = fileText(new Uint8Array(SEED_BYTES)).length;
+const FILE_BYTES = seedFileText(new Uint8Array(SEED_BYTES)).length;
 
 /**
  * Throws NOT_FOUND; IDENTITY_MODE if group or others have any access; IDENTITY_CORRUPT if the file
@@ -77,7 +77,7 @@ export function createSeedFile(path: string, seed: Uint8Array = random(SEED_BYTE
   const file = createFile(draft);
   try {
     fchmodSync(file, 0o600);
-    const raw = utf8(fileText(seed));
+    const raw = utf8(seedFileText(seed));
     for (let at = 0; at < raw.length; ) at += writeSync(file, raw, at);
     fsyncSync(file);
   } finally {
@@ -114,7 +114,7 @@ function seedOf(path: string, raw: Uint8Array): Uint8Array {
     throw damaged(cause);
   }
   const seed = fromHex(text.slice(0, 2 * SEED_BYTES));
-  if (seed === null || seed.length !== SEED_BYTES || text !== fileText(seed)) throw damaged();
+  if (seed === null || seed.length !== SEED_BYTES || text !== seedFileText(seed)) throw damaged();
   return seed;
 }
 

@@ -19,14 +19,20 @@ import {
 } from "../../operations/members/roles.ts";
 import type { Term } from "../../paxos/services/register.ts";
 import { type PublicKeys, publicKeyText } from "../../wire/identity.ts";
-import { allowedOf } from "../link/member-links.ts";
+import { allowedPeersOf } from "../link/member-links.ts";
 import { endpointText } from "../os/endpoint.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { rewriteFile } from "../os/replace-file.ts";
-import { CONFIG_FILE, loadNode, loadSettings, type Member, type NodeConfig } from "./config.ts";
+import {
+  CONFIG_FILE,
+  loadNode,
+  loadSettings,
+  type MemberConfig,
+  type NodeConfig,
+} from "./config.ts";
 import { withKeys, withMember, withoutMember } from "./member-text.ts";
 import { ALL_TOKEN_NAMES } from "./security-config.ts";
-import { type Roles, withReachableQuorums, withTerm } from "./term-text.ts";
+import { type TermRoles, withReachableQuorums, withTerm } from "./term-text.ts";
 
 /** Transforms the text of `config.toml`. */
 export type EditConfig = (text: string) => string;
@@ -34,14 +40,14 @@ export type EditConfig = (text: string) => string;
 export class LiveConfig {
   /** The node's config, whose `self`, `members` and `merge` are always current. */
   readonly node: NodeConfig;
-  private readonly now: { members: readonly Member[]; merge: NodeConfig["merge"] };
+  private readonly now: { members: readonly MemberConfig[]; merge: NodeConfig["merge"] };
   private allowedKeys: ReadonlyMap<string, NodeId>;
   private taking: Promise<unknown> = Promise.resolve();
 
   constructor(loaded: NodeConfig) {
     const now = { members: loaded.members, merge: loaded.merge };
     this.now = now;
-    this.allowedKeys = allowedOf(loaded.members);
+    this.allowedKeys = allowedPeersOf(loaded.members);
     this.node = {
       ...loaded,
       get self() {
@@ -61,8 +67,8 @@ export class LiveConfig {
   }
 
   /** Reads the tokens again. Returns the settings that have changed. Throws BAD_CONFIG. */
-  takeTokens(): Promise<string[]> {
-    return this.inTurn(async () => {
+  reloadTokens(): Promise<string[]> {
+    return this.serialized(async () => {
       const next = await loadSettings(this.node.dir);
       if (next.adminToken === null && this.node.adminToken !== null)
         throw new EngineError("BAD_CONFIG", "only a restart takes listen.adminToken away");
@@ -104,12 +110,12 @@ export class LiveConfig {
    * or address changed.
    */
   take(edit: EditConfig): Promise<readonly NodeId[]> {
-    return this.inTurn(() => this.takeNext(edit));
+    return this.serialized(() => this.takeNext(edit));
   }
 
   /** Writes a promotion into the file and applies it. The log's part of the node must be stopped. */
   takeTerm(term: Term): Promise<void> {
-    return this.inTurn(async () => {
+    return this.serialized(async () => {
       const { now, node } = this;
       const { text, loaded } = await this.checkTerm(term);
       await rewriteFile(join(node.dir, CONFIG_FILE), text);
@@ -124,7 +130,9 @@ export class LiveConfig {
   }
 
   /** The config under this term. Throws whatever a start with it would throw. */
-  async checkTerm(term: Roles): Promise<{ readonly text: string; readonly loaded: NodeConfig }> {
+  async checkTerm(
+    term: TermRoles,
+  ): Promise<{ readonly text: string; readonly loaded: NodeConfig }> {
     const { dir } = this.node;
     const before = await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT);
     const text = withTerm(before, await loadNode(dir, before), term);
@@ -135,8 +143,8 @@ export class LiveConfig {
    * Throws what `takeTerm` would, and returns the config under this term. The file is replaced by
    * itself, which fails if it is a mount point.
    */
-  tryTerm(term: Roles): Promise<NodeConfig> {
-    return this.inTurn(async () => {
+  tryTerm(term: TermRoles): Promise<NodeConfig> {
+    return this.serialized(async () => {
       const { loaded } = await this.checkTerm(term);
       const path = join(this.node.dir, CONFIG_FILE);
       await rewriteFile(path, await readText(path, CONFIG_LIMIT)).catch((cause: unknown) => {
@@ -153,7 +161,7 @@ export class LiveConfig {
   }
 
   /** Serialises config edits, so that each builds on the previous one. */
-  private inTurn<T>(work: () => Promise<T>): Promise<T> {
+  private serialized<T>(work: () => Promise<T>): Promise<T> {
     const taken = this.taking.then(work);
     this.taking = taken.catch(() => {});
     return taken;
@@ -231,7 +239,7 @@ export class LiveConfig {
       backupquorum,
       storagequorum,
     };
-    this.allowedKeys = allowedOf(now.members);
+    this.allowedKeys = allowedPeersOf(now.members);
     return changed;
   }
 }
@@ -239,7 +247,7 @@ export class LiveConfig {
 export const roleHoldersOf = ({ members }: Pick<NodeConfig, "members">): RoleHolder[] =>
   members.map(({ name, roles }) => ({ id: name, roles }));
 
-const isSamePlace = (a: Member, b: Member): boolean =>
+const isSamePlace = (a: MemberConfig, b: MemberConfig): boolean =>
   endpointText(a.peer) === endpointText(b.peer);
 
 export const sameKeys = (a: PublicKeys<Uint8Array>, b: PublicKeys<Uint8Array>): boolean =>

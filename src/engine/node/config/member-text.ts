@@ -7,9 +7,9 @@ import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { publicKeyTexts } from "../../wire/identity.ts";
 import { type Endpoint, endpointText } from "../os/endpoint.ts";
-import { checkedEdit, type Table, tableIn } from "./checked-edit.ts";
-import { type Member, type NodeConfig, type Role, SERVICE_PORTS } from "./config.ts";
-import { headerIn, keyIn } from "./toml-section.ts";
+import { checkedEdit, type TomlTable, tableIn } from "./checked-edit.ts";
+import { type MemberConfig, type NodeConfig, type Role, SERVICE_PORTS } from "./config.ts";
+import { tomlHeaderIn, tomlKeyIn } from "./toml-section.ts";
 
 /** A section's values as written in the file. */
 export type MemberText = {
@@ -25,7 +25,7 @@ export type MemberText = {
   readonly birth?: string;
 };
 
-export const textOf = ({ name, roles, voter, ...member }: Member): MemberText => ({
+export const memberTextOf = ({ name, roles, voter, ...member }: MemberConfig): MemberText => ({
   name,
   roles,
   peer: endpointText(member.peer),
@@ -41,12 +41,14 @@ export const textOf = ({ name, roles, voter, ...member }: Member): MemberText =>
 const valueText = (value: string | number | boolean | readonly string[]): string =>
   Array.isArray(value) ? `[${value.map(valueText).join(", ")}]` : JSON.stringify(value);
 
-export const pair = (key: string, value: string | number | boolean | readonly string[]): string =>
-  `${key} = ${valueText(value)}`;
+export const tomlPair = (
+  key: string,
+  value: string | number | boolean | readonly string[],
+): string => `${key} = ${valueText(value)}`;
 
 export const memberLines = (member: MemberText): string[] => [
   "[[member]]",
-  ...Object.entries(member).map(([key, value]) => pair(key, value)),
+  ...Object.entries(member).map(([key, value]) => tomlPair(key, value)),
 ];
 
 /** Replaces the member's section, or appends it if there is none. */
@@ -80,7 +82,7 @@ export function withKeys(
 ): string {
   const section = sectionOf(text, name) ?? { from: 0, lines: [] };
   const lines = section.lines.map((line) => {
-    const key = keyIn(line) ?? "";
+    const key = tomlKeyIn(line) ?? "";
     // replace only the value: a comment may follow it
     return Object.hasOwn(keys, key)
       ? line.replace(/(?<==\s*)(?:"[^"]*"|'[^']*')/, JSON.stringify(keys[key]))
@@ -95,7 +97,7 @@ export function withKeys(
 export function withRoles(text: string, name: string, roles: readonly Role[]): string {
   const section = sectionOf(text, name) ?? { from: 0, lines: [] };
   const lines = section.lines.map((line) =>
-    keyIn(line) === "roles" ? line.replace(/\[.*?\]/, valueText(roles)) : line,
+    tomlKeyIn(line) === "roles" ? line.replace(/\[.*?\]/, valueText(roles)) : line,
   );
   return checkedEdit(text, spliced(text, section, lines), (root) => {
     memberIn(root, name, "the config")["roles"] = roles;
@@ -106,17 +108,18 @@ export function withRoles(text: string, name: string, roles: readonly Role[]): s
  * Turns another member's config into the config of `name`, which must be listed in it. The node
  * listens on the addresses given in its member section.
  */
-export function textFor(text: string, name: string): string {
+export function configTextFor(text: string, name: string): string {
   const own = sectionOf(text, name);
   const othersKeys = [...SERVICE_PORTS, "etcdUrl", "console"];
-  const address = (port: string): string => own?.lines.find((line) => keyIn(line) === port) ?? "";
+  const address = (port: string): string =>
+    own?.lines.find((line) => tomlKeyIn(line) === port) ?? "";
   let section: string | null = null;
   const edited = text
     .split("\n")
     .flatMap((line) => {
-      section = headerIn(line) ?? section;
-      const key = keyIn(line) ?? "";
-      if (section === "node" && key === "name") return pair("name", name);
+      section = tomlHeaderIn(line) ?? section;
+      const key = tomlKeyIn(line) ?? "";
+      if (section === "node" && key === "name") return tomlPair("name", name);
       if (section === "node" && key === "zone") return [];
       if (section === "listen" && othersKeys.includes(key)) return [];
       return section === "listen" && ["peer", "admin", "log"].includes(key) ? address(key) : line;
@@ -138,24 +141,24 @@ export function withListen(
   at: Endpoint,
 ): string {
   const lines = text.split("\n");
-  const header = lines.findIndex((line) => headerIn(line) === "listen");
-  const log = lines.findIndex((line, index) => index > header && keyIn(line) === "log");
+  const header = lines.findIndex((line) => tomlHeaderIn(line) === "listen");
+  const log = lines.findIndex((line, index) => index > header && tomlKeyIn(line) === "log");
   let after = Math.max(header, log);
-  for (const port of SERVICE_PORTS) if (keyIn(lines[after + 1] ?? "") === port) after++;
-  const end = lines.findIndex((line, index) => index > header && headerIn(line) !== null);
+  for (const port of SERVICE_PORTS) if (tomlKeyIn(lines[after + 1] ?? "") === port) after++;
+  const end = lines.findIndex((line, index) => index > header && tomlHeaderIn(line) !== null);
   const own = lines.findIndex(
-    (line, index) => index > header && (end < 0 || index < end) && keyIn(line) === service,
+    (line, index) => index > header && (end < 0 || index < end) && tomlKeyIn(line) === service,
   );
-  const line = pair(service, endpointText(at));
+  const line = tomlPair(service, endpointText(at));
   const edited = (own < 0 ? lines.toSpliced(after + 1, 0, line) : lines.with(own, line)).join("\n");
   return checkedEdit(text, edited, (root) => {
     tableIn(root, "listen")[service] = endpointText(at);
   });
 }
 
-const membersIn = ({ member }: Table): Table[] => (Array.isArray(member) ? member : []);
+const membersIn = ({ member }: TomlTable): TomlTable[] => (Array.isArray(member) ? member : []);
 
-function memberIn(root: Table, name: string, path: string): Table {
+function memberIn(root: TomlTable, name: string, path: string): TomlTable {
   const found = membersIn(root).find((each) => each["name"] === name);
   if (found === undefined)
     throw new EngineError("UNKNOWN_NODE", `${name} is not a member in ${path}`);
@@ -177,8 +180,8 @@ const spliced = (text: string, { from, lines }: Section, next: readonly string[]
 function sectionOf(text: string, name: string): Section | null {
   const all = text.split("\n");
   for (const [from, header] of all.entries()) {
-    if (headerIn(header) !== "member") continue;
-    const next = all.findIndex((line, at) => at > from && headerIn(line) !== null);
+    if (tomlHeaderIn(header) !== "member") continue;
+    const next = all.findIndex((line, at) => at > from && tomlHeaderIn(line) !== null);
     const lines = all.slice(from, next < 0 ? all.length : next);
     if (nameIn(lines) === name)
       return {
@@ -190,6 +193,6 @@ function sectionOf(text: string, name: string): Section | null {
 }
 
 const nameIn = (lines: readonly string[]): string | null => {
-  const line = lines.find((each) => keyIn(each) === "name") ?? "";
+  const line = lines.find((each) => tomlKeyIn(each) === "name") ?? "";
   return /=\s*["']([^"']*)["']/.exec(line)?.[1] ?? null;
 };

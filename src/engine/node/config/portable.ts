@@ -5,18 +5,18 @@ import { join } from "node:path";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { withValues } from "./checked-edit.ts";
 import { CONFIG_FILE, type NodeSettings, readSettings } from "./config.ts";
-import { withoutData } from "./data-config.ts";
-import { OLD_NAMES, TOKEN_NAMES } from "./security-config.ts";
+import { withoutDataSection } from "./data-config.ts";
+import { OLD_TOKEN_NAMES, TOKEN_NAMES } from "./security-config.ts";
 
 /** Returns the text of `config.toml`, with the token files inlined. */
 export async function portableConfig({ dir }: Pick<NodeSettings, "dir">): Promise<string> {
-  const text = withoutData(await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT));
+  const text = withoutDataSection(await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT));
   const node = readSettings(dir, text);
   if (node.tokenFiles.length === 0) return text;
   const listen = TOKEN_NAMES.flatMap((name) => [
     [`${name}File`, undefined],
     [name, node[name] ?? undefined],
-    [OLD_NAMES[name], node[OLD_NAMES[name]] ?? undefined],
+    [OLD_TOKEN_NAMES[name], node[OLD_TOKEN_NAMES[name]] ?? undefined],
   ]);
   return withValues(text, { listen: Object.fromEntries(listen) });
 }

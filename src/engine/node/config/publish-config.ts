@@ -21,7 +21,7 @@ export type S3Access = {
 
 export type PublishConfig = { readonly targets: readonly PublishTarget[]; readonly s3: S3Access };
 
-export const TARGET_FORMS = "dir:PATH or s3:BUCKET/PREFIX";
+export const TARGET_SYNTAX = "dir:PATH or s3:BUCKET/PREFIX";
 const S3_TARGET = /^s3:(?:\/\/)?([\w.-]{3,255})((?:\/[^/\\\p{Cc}]+)*)\/?$/u;
 
 /** Parses a publish target. A relative path starts at `base`. The resulting prefix is empty or ends in a slash. */
@@ -43,9 +43,13 @@ export const endpointUrlSchema: TomlSchema<string> = {
   isSecret: true,
 };
 
-export function readPublish(dir: string, merge: TomlSection, section: TomlSection): PublishConfig {
+export function readPublishConfig(
+  dir: string,
+  merge: TomlSection,
+  section: TomlSection,
+): PublishConfig {
   const targetSchema: TomlSchema<PublishTarget> = {
-    what: TARGET_FORMS,
+    what: TARGET_SYNTAX,
     parse: (value) => (typeof value === "string" ? parseTarget(value, dir) : null),
   };
   const word = textSchema("visible ASCII characters", /^[!-~]{1,1024}$/);

@@ -6,7 +6,7 @@ import { existsSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { replaceFile } from "../os/replace-file.ts";
-import type { Values } from "./checked-edit.ts";
+import type { ConfigValues } from "./checked-edit.ts";
 import type { NodeConfig } from "./config.ts";
 
 type Loss = {
@@ -57,7 +57,7 @@ export const ROLLBACK_MARKERS = LOSSES.map(markerOf);
 /** Updates the rollback markers. One is deleted once its setting is given again or removed explicitly. */
 export async function markRollbacks(
   node: NodeConfig,
-  values: Values,
+  values: ConfigValues,
   rolledBack: readonly { readonly key: string }[],
 ): Promise<void> {
   for (const loss of LOSSES) {

@@ -7,21 +7,21 @@
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { lockOwner } from "../os/lock.ts";
-import { processMark } from "../os/process-mark.ts";
+import { processStartId } from "../os/process-mark.ts";
 import { CLUSTER_FILE_LIMIT, readText } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 
 const RUNNING_FILE = "running.json";
 
-export type Running = {
+export type RunningDaemon = {
   readonly pid: number;
   /** Random name of this run of the daemon. */
   readonly boot: string;
   readonly ports: { readonly peer: number; readonly admin: number; readonly log: number };
 };
 
-export async function writeRunning(dir: string, running: Running): Promise<void> {
-  const line = JSON.stringify({ format: 1, ...running, started: processMark(running.pid) });
+export async function writeRunning(dir: string, running: RunningDaemon): Promise<void> {
+  const line = JSON.stringify({ format: 1, ...running, started: processStartId(running.pid) });
   await replaceFile(join(dir, RUNNING_FILE), `${line}\n`, 0o644);
 }
 
@@ -29,18 +29,18 @@ export const removeRunning = (dir: string): Promise<void> =>
   rm(join(dir, RUNNING_FILE), { force: true });
 
 /** The daemon that runs in this directory; null if none does or it cannot be determined. */
-export async function readRunning(dir: string): Promise<Running | null> {
+export async function readRunning(dir: string): Promise<RunningDaemon | null> {
   const text = await readText(join(dir, RUNNING_FILE), CLUSTER_FILE_LIMIT).catch(() => null);
   const found = text === null ? null : parseRunning(text);
   if (found === null) return null;
   const isRunning =
     found.started === null
       ? (await lockOwner(join(dir, "lock.node"))) === found.pid
-      : processMark(found.pid) === found.started;
+      : processStartId(found.pid) === found.started;
   return isRunning ? found : null;
 }
 
-function parseRunning(text: string): (Running & { started: string | null }) | null {
+function parseRunning(text: string): (RunningDaemon & { started: string | null }) | null {
   try {
     const { format, pid, boot, ports, started } = JSON.parse(text) as Record<string, unknown>;
     if (

@@ -21,7 +21,7 @@ export type S3Config = S3Settings & {
   readonly signatureV2: boolean;
 };
 
-export function readS3(section: TomlSection): S3Config {
+export function readS3Config(section: TomlSection): S3Config {
   const duration = (name: keyof S3Settings & `${string}Ms`, min: number): number =>
     section.takeOr(name, countSchema(min, YEAR_MS), DEFAULT_SETTINGS[name]);
   const config: S3Config = {

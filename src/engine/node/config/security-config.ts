@@ -17,7 +17,7 @@ import {
   textSchema,
 } from "./toml-section.ts";
 
-export type Tokens = {
+export type NodeTokens = {
   /** The token with full access. It is required if the admin port is not on loopback. */
   readonly adminToken: string | null;
   /** The token that allows reading status and metrics. */
@@ -57,14 +57,14 @@ const tokenForm = {
 };
 const pathSchema = textSchema("the path of a PEM file", /^\P{Cc}{1,4096}$/u);
 
-export const OLD_NAMES = {
+export const OLD_TOKEN_NAMES = {
   adminToken: "oldAdminToken",
   readToken: "oldReadToken",
   logToken: "oldLogToken",
   joinToken: "oldJoinToken",
 } as const;
 export const TOKEN_NAMES = ["adminToken", "readToken", "logToken", "joinToken"] as const;
-export const ALL_TOKEN_NAMES = [...TOKEN_NAMES, ...Object.values(OLD_NAMES)];
+export const ALL_TOKEN_NAMES = [...TOKEN_NAMES, ...Object.values(OLD_TOKEN_NAMES)];
 const TOKEN_FILE_BYTES_MAX = 1_024;
 
 /** Reads a token file: the token, and during a rotation the old one on a second line. A string is an error. */
@@ -86,28 +86,31 @@ export function tokensInFile(path: string): [token: string, old: string | null] 
     : [token, older[0] ?? null];
 }
 
-export function readTokens(listen: TomlSection, dir: string): Tokens & { tokenFiles: string[] } {
+export function readTokens(
+  listen: TomlSection,
+  dir: string,
+): NodeTokens & { tokenFiles: string[] } {
   const tokens = Object.fromEntries(
     ALL_TOKEN_NAMES.map((name) => [name, listen.maybe(name, tokenForm)]),
-  ) as Record<keyof Tokens, string | null>;
+  ) as Record<keyof NodeTokens, string | null>;
   const tokenFiles: string[] = [];
   for (const name of TOKEN_NAMES) {
     const file = listen.maybe(`${name}File`, textSchema("a path", /^\P{Cc}{1,4096}$/u));
     if (file === null) continue;
-    if ((tokens[name] ?? tokens[OLD_NAMES[name]]) !== null)
+    if ((tokens[name] ?? tokens[OLD_TOKEN_NAMES[name]]) !== null)
       listen.refuse(
         `${name}File`,
-        `takes the place of listen.${name} and listen.${OLD_NAMES[name]}`,
+        `takes the place of listen.${name} and listen.${OLD_TOKEN_NAMES[name]}`,
       );
     const path = resolve(dir, file);
     const found = tokensInFile(path);
     if (typeof found === "string") return listen.refuse(`${name}File`, `${path} ${found}`);
-    [tokens[name], tokens[OLD_NAMES[name]]] = found;
+    [tokens[name], tokens[OLD_TOKEN_NAMES[name]]] = found;
     tokenFiles.push(path);
   }
   for (const name of TOKEN_NAMES)
-    if (tokens[name] === null && tokens[OLD_NAMES[name]] !== null)
-      listen.refuse(OLD_NAMES[name], `needs listen.${name}`);
+    if (tokens[name] === null && tokens[OLD_TOKEN_NAMES[name]] !== null)
+      listen.refuse(OLD_TOKEN_NAMES[name], `needs listen.${name}`);
   if (tokens.readToken !== null && tokens.adminToken === null)
     listen.refuse("readToken", "needs listen.adminToken, without which everything is allowed");
   for (const read of ["readToken", "oldReadToken"] as const) {
@@ -123,7 +126,7 @@ export function readTokens(listen: TomlSection, dir: string): Tokens & { tokenFi
 }
 
 /** Returns the access rules for a port at this address. They reflect later reloads of the tokens. */
-export const accessOf = (tokens: Tokens, at: Endpoint | null): AdminAccess => ({
+export const accessOf = (tokens: NodeTokens, at: Endpoint | null): AdminAccess => ({
   get token() {
     return tokens.adminToken;
   },
@@ -144,10 +147,10 @@ export const accessOf = (tokens: Tokens, at: Endpoint | null): AdminAccess => ({
 });
 
 /** Lists the tokens that are being rotated. */
-export const tokenChanges = (tokens: Partial<Tokens>) =>
+export const tokenChanges = (tokens: Partial<NodeTokens>) =>
   TOKEN_NAMES.flatMap((name) => {
-    const [token, old] = [tokens[name], tokens[OLD_NAMES[name]]];
-    return token == null || old == null ? [] : { setting: OLD_NAMES[name], token, old };
+    const [token, old] = [tokens[name], tokens[OLD_TOKEN_NAMES[name]]];
+    return token == null || old == null ? [] : { setting: OLD_TOKEN_NAMES[name], token, old };
   });
 
 /** Reads the `[tls]` section. Returns null if it is missing or empty. */

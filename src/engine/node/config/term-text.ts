@@ -9,10 +9,10 @@ import { withValues } from "./checked-edit.ts";
 import type { NodeConfig, Role } from "./config.ts";
 import { withRoles } from "./member-text.ts";
 
-export type Roles = Pick<Term, "epoch" | "primary" | "backupquorum">;
+export type TermRoles = Pick<Term, "epoch" | "primary" | "backupquorum">;
 
 /** Writes a term into the config text that `node` was loaded from. Throws UNKNOWN_NODE if it lacks the primary. */
-export function withTerm(text: string, node: NodeConfig, term: Roles): string {
+export function withTerm(text: string, node: NodeConfig, term: TermRoles): string {
   if (!node.members.some(({ name }) => name === term.primary))
     throw new EngineError("UNKNOWN_NODE", `${term.primary} is not a member in config.toml yet`);
   let edited = withNumber(text, "cluster", "epoch", term.epoch);

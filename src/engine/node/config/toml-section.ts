@@ -56,11 +56,11 @@ export const listSchema = <T>(item: TomlSchema<T>): TomlSchema<readonly T[]> => 
 });
 
 /** The name in a header `[name]` or `[[name]]`, quoted or not; null for any other line. */
-export const headerIn = (line: string): string | null =>
+export const tomlHeaderIn = (line: string): string | null =>
   /^\s*\[\[?\s*["']?([^\]]*?)["']?\s*\]/.exec(line)?.[1] ?? null;
 
 /** The key of a line `key = …`; null for any other. */
-export const keyIn = (line: string): string | null =>
+export const tomlKeyIn = (line: string): string | null =>
   /^\s*["']?([^\s"'=[#]+)["']?\s*=/.exec(line)?.[1] ?? null;
 
 /** A whole file. `settings` lists keys in the order in which they are read. */
@@ -84,7 +84,7 @@ export class TomlFile {
   /** Line number of the `count`-th (from 0) header `[name]` or `[[name]]`; 0 if there is none. */
   headerLine(name: string, count: number): number {
     let seen = -1;
-    const at = this.lines.findIndex((line) => headerIn(line) === name && ++seen === count);
+    const at = this.lines.findIndex((line) => tomlHeaderIn(line) === name && ++seen === count);
     return at + 1;
   }
 
@@ -95,8 +95,8 @@ export class TomlFile {
   keyLine(header: number, key: string): number {
     for (let at = header; at < this.lines.length; at++) {
       const line = this.lines[at] as string;
-      if (headerIn(line) !== null) break;
-      if (keyIn(line) === key) return at + 1;
+      if (tomlHeaderIn(line) !== null) break;
+      if (tomlKeyIn(line) === key) return at + 1;
     }
     return header;
   }
@@ -201,12 +201,14 @@ export function parseToml(file: string, text: string): object {
       cause instanceof Error
         ? cause.message.replace(/^TOML Parse error: /, "").replace(/: ".*"$/s, "")
         : String(cause);
-    throw new EngineError("BAD_CONFIG", `${file}:${badLine(text)}: not TOML: ${reason}`, { cause });
+    throw new EngineError("BAD_CONFIG", `${file}:${tomlErrorLine(text)}: not TOML: ${reason}`, {
+      cause,
+    });
   }
 }
 
 /** The parser does not report a position, so take the line after the longest prefix that parses. */
-export function badLine(text: string): number {
+export function tomlErrorLine(text: string): number {
   const lines = text.split("\n");
   for (let count = Math.min(lines.length, LINES_TRIED_MAX); count > 0; count--) {
     try {

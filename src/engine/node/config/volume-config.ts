@@ -19,7 +19,7 @@ const rateSchema = (zero: string): TomlSchema<number> => ({
   parse: (value) => (value === 0 ? 0 : countSchema(RATE_MIN, Number.MAX_SAFE_INTEGER).parse(value)),
 });
 
-export function readVolumes(section: TomlSection): VolumeConfig {
+export function readVolumeConfig(section: TomlSection): VolumeConfig {
   const config: VolumeConfig = {
     resyncBytesPerSecond: section.takeOr(
       "resyncBytesPerSecond",

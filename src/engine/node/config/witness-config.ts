@@ -47,7 +47,7 @@ export function readWitnessPolicy({
 }
 
 /** Throws BAD_CONFIG if the node could not publish as the primary. */
-export function mustBeAbleToAsk(node: Holder, needsWitnesses: boolean): void {
+export function requireWitnessPolicy(node: Holder, needsWitnesses: boolean): void {
   const policy = readWitnessPolicy(node);
   const problem =
     policy === null && needsWitnesses ? lacksPolicyText(node.merge.self) : policy?.problem;

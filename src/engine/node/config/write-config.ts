@@ -9,8 +9,8 @@ import type { NodeId } from "../../base/ids.ts";
 import { publicKeyText } from "../../wire/identity.ts";
 import { type Endpoint, endpointText } from "../os/endpoint.ts";
 import { replaceFile } from "../os/replace-file.ts";
-import { CONFIG_FILE, type Member, SERVICE_PORTS, type ServicePort } from "./config.ts";
-import { memberLines, pair, textOf } from "./member-text.ts";
+import { CONFIG_FILE, type MemberConfig, SERVICE_PORTS, type ServicePort } from "./config.ts";
+import { memberLines, memberTextOf, tomlPair } from "./member-text.ts";
 
 export type ConfigDraft = {
   readonly clusterId: Uint8Array;
@@ -23,14 +23,14 @@ export type ConfigDraft = {
     readonly log: Endpoint;
   } & Readonly<Partial<Record<ServicePort, Endpoint>>>;
   readonly adminToken: string | null;
-  readonly members: readonly Member[];
+  readonly members: readonly MemberConfig[];
   /** `[merge]` settings that differ from their defaults. */
   readonly knobs: Readonly<Record<string, number | string>>;
-  readonly settings?: Settings | undefined;
+  readonly settings?: ExtraSettings | undefined;
 };
 
 /** Further settings, by section. */
-export type Settings = Readonly<
+export type ExtraSettings = Readonly<
   Record<string, Readonly<Record<string, number | string | boolean>>>
 >;
 
@@ -40,30 +40,30 @@ export const writeConfig = (dir: string, draft: ConfigDraft): Promise<void> =>
 
 function configText(draft: ConfigDraft): string {
   const { listen = {}, ...others } = draft.settings ?? {};
-  const pairs = (settings: Settings[string]): string[] =>
-    Object.entries(settings).map(([key, value]) => pair(key, value));
+  const pairs = (settings: ExtraSettings[string]): string[] =>
+    Object.entries(settings).map(([key, value]) => tomlPair(key, value));
   const sections = [
     [
       "# Settings of one node. `cairn config show --origin` prints every effective setting and where it comes from.",
     ],
     [
       "[cluster]",
-      pair("id", toHex(draft.clusterId)),
-      pair("origin", draft.origin),
-      pair("logKey", publicKeyText(draft.logKey)),
+      tomlPair("id", toHex(draft.clusterId)),
+      tomlPair("origin", draft.origin),
+      tomlPair("logKey", publicKeyText(draft.logKey)),
     ],
-    ["[node]", pair("name", draft.self)],
+    ["[node]", tomlPair("name", draft.self)],
     [
       "[listen]",
       ...(["peer", "admin", "log", ...SERVICE_PORTS] as const).flatMap((port) => {
         const at = draft.listen[port];
-        return at === undefined ? [] : [pair(port, endpointText(at))];
+        return at === undefined ? [] : [tomlPair(port, endpointText(at))];
       }),
       ...pairs({ ...(draft.adminToken !== null && { adminToken: draft.adminToken }), ...listen }),
     ],
     ["[merge]", ...pairs(draft.knobs)],
     ...Object.entries(others).map(([name, settings]) => [`[${name}]`, ...pairs(settings)]),
-    ...draft.members.map((member) => memberLines(textOf(member))),
+    ...draft.members.map((member) => memberLines(memberTextOf(member))),
   ];
   return `${sections.map((lines) => lines.join("\n")).join("\n\n")}\n`;
 }

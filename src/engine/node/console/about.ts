@@ -3,7 +3,7 @@
  */
 
 /** The answer of `GET /about`, which needs no key. */
-export type About = {
+export type ConsoleInfo = {
   readonly timeMs: number;
   /** The S3 port, as the node knows it. */
   readonly s3: string | null;

@@ -17,7 +17,7 @@ import { Payload } from "../../s3/api/body/payload.ts";
 import { S3Error } from "../../s3/api/errors.ts";
 import type { S3Request, S3Response } from "../../s3/api/request.ts";
 import { answerFile } from "../page/files.ts";
-import type { About } from "./about.ts";
+import type { ConsoleInfo } from "./about.ts";
 import { relayS3 } from "./relay.ts";
 
 const ADMIN_ROUTES = ["access", "keys", "add-key", "update-key", "revoke", "quota"].map(
@@ -27,7 +27,7 @@ const ADMIN_ROUTES = ["access", "keys", "add-key", "update-key", "revoke", "quot
 const UNSIGNED = { hash: UNSIGNED_PAYLOAD, signing: null, isChecksumOfBody: true };
 
 export type ConsoleParts = {
-  about(): About;
+  about(): ConsoleInfo;
   s3(request: S3Request): Promise<S3Response | null>;
   readonly answerAdmin: HttpHandler;
 };

@@ -48,7 +48,7 @@ import type { DamageRegistry } from "../damage.ts";
 import type { DataDisks } from "../data-disks/data-disks.ts";
 import { describeEvent } from "../events/event.ts";
 import type { EventLog } from "../events/event-log.ts";
-import type { Marks } from "../events/marks.ts";
+import type { MarkRecorder } from "../events/marks.ts";
 import type { ClientPorts } from "../http/client-ports.ts";
 import { fingerprintOf } from "../http/fingerprint.ts";
 import { joinRoute } from "../join/admission.ts";
@@ -74,8 +74,8 @@ import { doctorRoute } from "./doctor-route.ts";
 import { MemberReach } from "./member-reach.ts";
 import { settingsPartsOf } from "./member-routes.ts";
 import type { MemberWatch } from "./member-watch.ts";
-import { nextStart } from "./next-start.ts";
-import type { Sampler } from "./sampler.ts";
+import { checkNextStart } from "./next-start.ts";
+import type { StateSampler } from "./sampler.ts";
 import type { Scrubs } from "./scrubs.ts";
 import type { DaemonOptions, ReadyLine } from "./start.ts";
 import { unfinishedHandlers } from "./unfinished-routes.ts";
@@ -101,11 +101,11 @@ export type AdminParts = {
   readonly reservations: Reservations | null;
   readonly members: MemberWatch;
   readonly events: EventLog;
-  readonly sampler: Sampler | null;
+  readonly sampler: StateSampler | null;
   readonly scrubs: Scrubs | null;
   readonly nodeParts: NodeParts | null;
   readonly listener: Listener | null;
-  readonly marks: Marks;
+  readonly marks: MarkRecorder;
   readonly damage: DamageRegistry;
   readonly ready: ReadyLine;
   /** The reason why a first start is waiting for other nodes, or null if it is not waiting. */
@@ -229,7 +229,8 @@ export function adminView(parts: AdminParts): AdminView {
       }),
       "GET /peers": async () => ({ unreached: await s3.unreached() }),
       "GET /doctor": doctorRoute(config.node, s3, async () => ({
-        start: parts.options.starting && (await nextStart(config.node, parts.options.starting)),
+        start:
+          parts.options.starting && (await checkNextStart(config.node, parts.options.starting)),
         takeover: parts.isClosing ? undefined : await parts.terms?.takeover(),
       })),
       "GET /overview": ({ request }) => overview(request),

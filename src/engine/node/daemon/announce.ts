@@ -3,7 +3,7 @@
  * full disk the node still serves, and the file is written once there is room.
  */
 import { EngineError } from "../../base/errors.ts";
-import { type Running, removeRunning, writeRunning } from "../config/running.ts";
+import { type RunningDaemon, removeRunning, writeRunning } from "../config/running.ts";
 import { SPACE_EVERY_MS } from "./disk-watch.ts";
 
 export type AnnounceHooks = {
@@ -17,7 +17,11 @@ export type AnnounceHooks = {
   fail(error: unknown): void;
 };
 
-export async function announce(dir: string, running: Running, hooks: AnnounceHooks): Promise<void> {
+export async function announceRunning(
+  dir: string,
+  running: RunningDaemon,
+  hooks: AnnounceHooks,
+): Promise<void> {
   const write = async (): Promise<EngineError | null> => {
     try {
       await writeRunning(dir, running);

@@ -26,7 +26,7 @@ import type { S3Host } from "../s3/host.ts";
 import type { Volumes } from "../volume/volumes.ts";
 
 /** A backup's hold on garbage collection expires this long after its last renewal. */
-export const HOLD_MS = 60_000;
+export const GC_HOLD_MS = 60_000;
 /** Limits of one request for object data. */
 export const SPAN_COUNT_MAX = 256;
 export const SPAN_BYTES_MAX = 1_024 * 1_024;
@@ -56,7 +56,7 @@ export class BackupRoutes {
     // The first sweep waits a full period, so that a running backup can renew its hold after a restart.
     const timer = setInterval(
       () => (parts.isClosing ? clearInterval(timer) : void this.sweep(null)),
-      HOLD_MS,
+      GC_HOLD_MS,
     ).unref();
   }
 
@@ -86,7 +86,7 @@ export class BackupRoutes {
   private async hold(body: BodyOf<"POST /backup/hold">): Promise<RouteResult<"POST /backup/hold">> {
     const { id } = body;
     if (!/^[0-9a-f]{8}$/.test(id)) throw new EngineError("USAGE", '"id" must be 8 hex digits');
-    const ms = Math.min(body.ms ?? HOLD_MS, HOLD_MS);
+    const ms = Math.min(body.ms ?? GC_HOLD_MS, GC_HOLD_MS);
     this.parts.s3.openTable().collector.hold(id, ms);
     if (ms === 0) await this.sweep(id);
     const { clusterId, self } = this.parts.config.node;

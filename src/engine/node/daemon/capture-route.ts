@@ -6,8 +6,8 @@
 import type { BodyOf } from "../../admin/table.ts";
 import { EngineError } from "../../base/errors.ts";
 import { bytesAnswer, type HttpAnswer } from "../../http/types.ts";
+import { IdleTimeout } from "../os/idle-timeout.ts";
 import { selfCommand, selfEnvironment } from "../os/self.ts";
-import { Silence } from "../os/silence.ts";
 
 type Asked = BodyOf<"POST /capture">;
 export type CapturePart = Asked["part"];
@@ -16,7 +16,7 @@ const CHILDREN_MAX = 2;
 const SILENCE_MS = 600_000;
 
 /** The frames of one part of a capture. They end early if the child fails, or is silent for too long. */
-export async function* readPart(
+export async function* readCapturePart(
   dir: string,
   { key, part }: Asked,
   signal: AbortSignal,
@@ -31,7 +31,7 @@ export async function* readPart(
   const reader = child.stdout.getReader();
   // A child that waits for a stalled disk outlives even SIGKILL, so its output would never end.
   const stopReading = (): void => void reader.cancel();
-  const silence = new Silence(silenceMs, stopReading);
+  const silence = new IdleTimeout(silenceMs, stopReading);
   signal.addEventListener("abort", stopReading);
   try {
     for (let read = await reader.read(); !read.done; read = await reader.read()) {
@@ -62,6 +62,9 @@ export function captureRoute(dir: string): (request: Asked, signal: AbortSignal)
       throw new EngineError("USAGE", '"key" must be 64 hex digits');
     if (childCount >= CHILDREN_MAX)
       throw new EngineError("NOT_READY", "other captures of this node are being made");
-    return { ...bytesAnswer(new Uint8Array(0)), stream: counted(readPart(dir, request, signal)) };
+    return {
+      ...bytesAnswer(new Uint8Array(0)),
+      stream: counted(readCapturePart(dir, request, signal)),
+    };
   };
 }

@@ -3,12 +3,12 @@
  */
 import { describeFailure } from "../driver.ts";
 import type { EventLog } from "../events/event-log.ts";
-import { nextRound } from "../os/beat.ts";
+import { nextBeat } from "../os/beat.ts";
 import { pause } from "../os/pause.ts";
 
 const RETRY_MS = 1_000;
 
-export class Chores {
+export class PeriodicJobs {
   private readonly events: EventLog;
   private readonly closed = new AbortController();
 
@@ -28,9 +28,7 @@ export class Chores {
   private async run(everyMs: number, warning: string, work: () => Promise<unknown>): Promise<void> {
     const { signal } = this.closed;
     for (let failures = 0; ; ) {
-      await (failures > 0
-        ? pause(Math.max(everyMs, RETRY_MS), signal)
-        : nextRound(everyMs, signal));
+      await (failures > 0 ? pause(Math.max(everyMs, RETRY_MS), signal) : nextBeat(everyMs, signal));
       if (signal.aborted) return;
       try {
         await work();

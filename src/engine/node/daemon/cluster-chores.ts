@@ -9,10 +9,10 @@ import { attempt } from "../../operations/tasks.ts";
 import type { EventLog } from "../events/event-log.ts";
 import type { LogHost } from "../log/log-host.ts";
 import { BEAT_MS } from "../os/beat.ts";
-import { Chores } from "./chores.ts";
+import { PeriodicJobs } from "./chores.ts";
 
 export function startFormatChores(finalizer: Finalizer, events: EventLog): () => void {
-  const chores = new Chores(events);
+  const chores = new PeriodicJobs(events);
   // Failures are not logged, since a node that is down can delay a format upgrade for a long time.
   chores.repeat(FOLLOW_FORMATS_MS, "formats not raised", () =>
     toPromise(attempt(finalizer.follow())),
@@ -26,7 +26,7 @@ export function startUpkeepChores(
   log: LogHost,
   events: EventLog,
 ): () => void {
-  const chores = new Chores(events);
+  const chores = new PeriodicJobs(events);
   chores.repeat(END_RESERVATION_MS, "reservation not ended", () =>
     toPromise(reservations.endOwn()),
   );

@@ -9,7 +9,7 @@ import type { RouteResult } from "../../admin/admin.ts";
 import { EngineError } from "../../base/errors.ts";
 import { jsonAnswer } from "../../http/types.ts";
 import type { Replica } from "../replica/replica.ts";
-import type { Compacted } from "../store/compact.ts";
+import type { CompactionResult } from "../store/compact.ts";
 import type { Disk } from "../store/disk.ts";
 
 /** The daemon's components that a compaction needs. Each is null until it is open. */
@@ -24,7 +24,7 @@ const WAIT_MS = 20_000;
 const KEPT_MS = 2_000;
 
 export function compactRoute(parts: Parts): () => Promise<RouteResult<"POST /store/compact">> {
-  let running: Promise<readonly Compacted[]> | null = null;
+  let running: Promise<readonly CompactionResult[]> | null = null;
   return async () => {
     const { disk, replica } = parts;
     if (disk === null || replica === null || parts.isClosing)

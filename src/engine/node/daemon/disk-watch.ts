@@ -9,8 +9,8 @@ import { spaceOf } from "../../store/os/file-system.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { BEAT_MS, repeatEvery } from "../os/beat.ts";
 import type { Disk } from "../store/disk.ts";
+import { reserveJournal } from "../store/free-space.ts";
 import { JOURNAL_FILE } from "../store/journal.ts";
-import { reserveJournal } from "../store/room.ts";
 
 /** How often free disk space is checked. */
 export const SPACE_EVERY_MS = 1_000;

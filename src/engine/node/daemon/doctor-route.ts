@@ -25,19 +25,19 @@ const PROBE_MS = 4_000;
 /** The timeout for checking files, so that a stalled disk does not hold up the response. */
 const FILES_MS = 2_000;
 
-export type Outlook = Pick<SentJson<typeof machineSchema>, "start" | "takeover">;
-const NOT_KNOWN: Outlook = { start: undefined, takeover: undefined };
+export type RestartOutlook = Pick<SentJson<typeof machineSchema>, "start" | "takeover">;
+const NOT_KNOWN: RestartOutlook = { start: undefined, takeover: undefined };
 
 type Peer = { readonly id: string; readonly address: string; readonly error: string | null };
 
 export function doctorRoute(
   node: NodeConfig,
   s3: Pick<S3Host, "accessFromSettings" | "consoleAt">,
-  outlook: () => Promise<Outlook> = async () => NOT_KNOWN,
+  outlook: () => Promise<RestartOutlook> = async () => NOT_KNOWN,
 ): () => Promise<RouteResult<"GET /doctor">> {
   /** The probe in flight, which concurrent requests share so that they open no extra connections. */
   let probing: Promise<Peer[]> | null = null;
-  let reading: Promise<Outlook> | null = null;
+  let reading: Promise<RestartOutlook> | null = null;
   return async () => {
     const receivedMs = Date.now();
     probing ??= probePeers(node).finally(() => {

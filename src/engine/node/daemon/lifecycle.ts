@@ -14,7 +14,7 @@ export class Lifecycle {
   private readonly closers: (() => Promise<unknown> | unknown)[] = [];
   private closing: Promise<void> | null = null;
   /** Whether a stop is graceful and hands duties over. It is true after a successful start, until a failure. */
-  isPlanned = false;
+  isGraceful = false;
   private readonly node: NodeConfig;
   private readonly stalls: StallWatch;
   private readonly onStopping: () => void;
@@ -74,7 +74,7 @@ export class Lifecycle {
 
   /** Like `halt`, but does not latch the log, which a failure of volume or chunk files does not affect. */
   stopWith(error: EngineError): void {
-    this.isPlanned = false;
+    this.isGraceful = false;
     this.settle.reject(error);
     if (error.code === "STORE_SYNC_FAILED") markForRecheck(this.node.dir, error.message);
     void this.close();

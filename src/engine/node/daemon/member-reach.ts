@@ -4,12 +4,12 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "../../base/errors.ts";
 import type { Reach } from "../../paxos/reach.ts";
-import type { Member, NodeConfig } from "../config/config.ts";
+import type { MemberConfig, NodeConfig } from "../config/config.ts";
 import { urlOf } from "../config/security-config.ts";
 import { fetchNode } from "../http/fetch-node.ts";
-import { unheardKindOf } from "../join/exchange.ts";
-import { probeOf } from "../replica/replica.ts";
-import { askMember } from "../replica/twin.ts";
+import { classifyFetchError } from "../join/exchange.ts";
+import { probeRequestOf } from "../replica/replica.ts";
+import { callMemberOnce } from "../replica/twin.ts";
 
 /** How long a health probe waits for peers. It is below Kubernetes's default probe timeout of one second. */
 const WAIT_MS = 700;
@@ -29,7 +29,7 @@ export class MemberReach {
   /** Probes all members. A probe that exceeds `WAIT_MS` continues, and the member's last result is used meanwhile. */
   async find(): Promise<ReadonlyMap<string, Reach>> {
     const late = sleep(WAIT_MS, null, { ref: false });
-    const resultOf = async (member: Member): Promise<[string, Reach]> => {
+    const resultOf = async (member: MemberConfig): Promise<[string, Reach]> => {
       const { name } = member;
       const call = this.calls.getOrInsertComputed(name, () => reachOf(this.node, member));
       const result = await Promise.race([call, late]);
@@ -41,9 +41,9 @@ export class MemberReach {
   }
 }
 
-export async function reachOf(node: NodeConfig, member: Member): Promise<Reach> {
+export async function reachOf(node: NodeConfig, member: MemberConfig): Promise<Reach> {
   const signal = AbortSignal.timeout(CALL_MS);
-  const answer = await askMember(node, member, probeOf(node), CALL_MS);
+  const answer = await callMemberOnce(node, member, probeRequestOf(node), CALL_MS);
   if (!(answer instanceof EngineError)) return "answers";
   // `Bun.connect` reports a missing route as a refusal too. `fetch` tells them apart, and the admin
   // port also shows a member that runs behind a blocked peer port.
@@ -54,5 +54,5 @@ export async function reachOf(node: NodeConfig, member: Member): Promise<Reach> 
     keepalive: false,
     redirect: "error",
     proxy: false,
-  }).then(() => "silent", unheardKindOf);
+  }).then(() => "silent", classifyFetchError);
 }

@@ -15,13 +15,13 @@ import { readCertificate } from "../http/certificate.ts";
 import { type StartSettings, withSettings } from "../join/settings.ts";
 import { fileError } from "../os/write-file.ts";
 
-export type Starting = {
+export type StartInputs = {
   readonly settings: StartSettings;
   /** Rereads the start settings. It is null if the files named by the options cannot be read twice. */
   readonly readAgain: (() => Promise<StartSettings>) | null;
 };
 
-export function refusalOf(error: unknown): StartRefusal {
+export function startRefusalOf(error: unknown): StartRefusal {
   const { code, detail } = describeFailure(error);
   return { code, text: detail };
 }
@@ -53,7 +53,10 @@ const placementOf = ({ data, zone, merge }: NodeConfig): unknown => [
   merge.storagequorum,
 ];
 
-export async function nextStart(running: NodeConfig, starting: Starting): Promise<StartReport> {
+export async function checkNextStart(
+  running: NodeConfig,
+  starting: StartInputs,
+): Promise<StartReport> {
   try {
     const settings = (await starting.readAgain?.()) ?? starting.settings;
     const { node } = await withSettings(settings);
@@ -67,7 +70,11 @@ export async function nextStart(running: NodeConfig, starting: Starting): Promis
       changesSettings,
     };
   } catch (error) {
-    return { ...mannerOf(starting.settings), refusal: refusalOf(error), changesSettings: false };
+    return {
+      ...mannerOf(starting.settings),
+      refusal: startRefusalOf(error),
+      changesSettings: false,
+    };
   }
 }
 

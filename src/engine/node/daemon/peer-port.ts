@@ -9,7 +9,7 @@ import type { LiveConfig } from "../config/live-config.ts";
 import { type Listener, listenLinks } from "../link/listener.ts";
 import { identityOf } from "../link/member-links.ts";
 import type { LogHost } from "../log/log-host.ts";
-import { bindable } from "../os/own-name.ts";
+import { bindAddressOf } from "../os/own-name.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { S3Host } from "../s3/host.ts";
 import type { Volumes } from "../volume/volumes.ts";
@@ -30,7 +30,7 @@ export function listenOnPeerPort(
 ): Promise<Listener> {
   const { node } = daemon.config;
   return listenLinks({
-    ...bindable(node.listen.peer),
+    ...bindAddressOf(node.listen.peer),
     identity: identityOf(node),
     allow: () => daemon.config.allowed(),
     onRequest: (from, body) => {

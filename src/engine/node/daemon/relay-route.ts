@@ -14,13 +14,13 @@ import type { HttpHead } from "../../http/head.ts";
 import type { HttpHandler, HttpRequest } from "../../http/types.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { accessOf, urlOf } from "../config/security-config.ts";
-import type { Relayed } from "../http/connection.ts";
-import { Exchange } from "../http/exchange.ts";
-import { clientTls, untrusted } from "../http/fetch-node.ts";
+import type { RelayedAnswer } from "../http/connection.ts";
+import { HttpExchange } from "../http/exchange.ts";
+import { clientTls, tlsTrustError } from "../http/fetch-node.ts";
 import { FINGERPRINT_HEADER, fingerprintOf, memberFingerprint } from "../http/fingerprint.ts";
 import type { ConnectionSlots } from "../os/descriptors.ts";
 import { type Endpoint, fetchReason, LOOPBACK_HOST } from "../os/endpoint.ts";
-import { bindable } from "../os/own-name.ts";
+import { bindAddressOf } from "../os/own-name.ts";
 
 const CONNECT_MS = 3_000;
 const TARGET = /^\/via\/([^/]+)\/(admin|log|s3)(\/.*)$/;
@@ -61,15 +61,15 @@ async function relay(
   slots: ConnectionSlots,
   request: HttpRequest,
   path: string,
-): Promise<Relayed> {
-  invariant(request instanceof Exchange, "the admin port speaks HTTP/1");
+): Promise<RelayedAnswer> {
+  invariant(request instanceof HttpExchange, "the admin port speaks HTTP/1");
   const hop = hopOf(node, request, path);
   if (!slots.take()) throw new EngineError("LOG_BUSY", "the admin port has too many connections");
   const far = await open(node, hop, request.signal).catch((cause: unknown) => {
     slots.giveBack();
     const url = urlOf(node, hop.at);
     const text = `${node.self.name} cannot reach ${hop.member} at ${url}: ${fetchReason(cause)}`;
-    throw untrusted(url, cause) ?? new EngineError("UNAVAILABLE", text, { cause });
+    throw tlsTrustError(url, cause) ?? new EngineError("UNAVAILABLE", text, { cause });
   });
   far.once("close", () => slots.giveBack());
   far.setNoDelay(true);
@@ -103,7 +103,7 @@ function hopOf(node: NodeConfig, request: HttpRequest, path: string): Hop {
   if (!isOwn) return { ...hop, at: member.admin, target: path, isRelay: true };
   const listened = node.listen[port];
   if (listened === null) throw new EngineError("UNAVAILABLE", `${name} has no S3 port`);
-  const { host, port: number } = bindable(listened);
+  const { host, port: number } = bindAddressOf(listened);
   const signedHost = port === "s3" ? request.header(HOST_HEADER) : undefined;
   return { ...hop, signedHost, at: { host: LOOPBACK_OF[host] ?? host, port: number } };
 }

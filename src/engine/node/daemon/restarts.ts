@@ -12,7 +12,7 @@ const RESTARTS_MAX = 3;
 const PERIOD_MS = 600_000;
 
 /** Like `startDaemon`. `load` reads the node's config, which a daemon may have changed. */
-export async function startRepairing(
+export async function startWithAutoRepair(
   load: () => Promise<NodeConfig>,
   options: DaemonOptions,
 ): Promise<Daemon> {

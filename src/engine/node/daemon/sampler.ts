@@ -8,7 +8,7 @@ import { missingOf } from "../../operations/missing.ts";
 import { Monitor, SAMPLE_EVERY_MS } from "../../operations/monitor.ts";
 import { timingMetrics } from "../../operations/report.ts";
 import type { NodeConfig } from "../config/config.ts";
-import { Changes } from "../events/changes.ts";
+import { StateChangeLogger } from "../events/changes.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { repeatEvery } from "../os/beat.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -28,10 +28,10 @@ export type SamplerOptions = {
   readonly stalls: StallWatch;
 };
 
-export class Sampler {
+export class StateSampler {
   private readonly options: SamplerOptions;
   private readonly monitor: Monitor;
-  private readonly changes: Changes;
+  private readonly changes: StateChangeLogger;
   private readonly endSamples: () => void;
   private readonly startedMs = performance.now();
   private isClosed = false;
@@ -50,7 +50,7 @@ export class Sampler {
       isDown: (id) => s3.isDown(id),
       isStoreStalled: () => stalls.isStalled("store"),
     });
-    this.changes = new Changes(events);
+    this.changes = new StateChangeLogger(events);
     this.endSamples = repeatEvery(SAMPLE_EVERY_MS, () => this.sample());
   }
 

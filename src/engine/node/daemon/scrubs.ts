@@ -12,8 +12,8 @@ import { allMaps } from "../../volume/service.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { pause } from "../os/pause.ts";
 import type { Disk } from "../store/disk.ts";
-import { scrub } from "../store/recheck.ts";
-import { scheduleOn } from "../store/service-rows.ts";
+import { scrubStoreRows } from "../store/recheck.ts";
+import { scrubScheduleOn } from "../store/service-rows.ts";
 import type { Volumes } from "../volume/volumes.ts";
 
 /** The interval for checking whether a scrub is due, unless the scrub period is shorter. */
@@ -38,8 +38,8 @@ export class Scrubs {
     const { node, disk, others, fail } = parts;
     const { signal } = this.stop;
     const periodsMs = node.scrubPeriodsMs;
-    const store = scheduleOn(disk, "store", periodsMs.store, fail);
-    const volumes = scheduleOn(disk, "volumes", periodsMs.volumes, fail);
+    const store = scrubScheduleOn(disk, "store", periodsMs.store, fail);
+    const volumes = scrubScheduleOn(disk, "volumes", periodsMs.volumes, fail);
     this.schedules = { store, log: others.log, volumes, s3: others.s3 };
     const volumeScrub = new VolumeScrub(volumes, {
       ...parts,
@@ -48,7 +48,7 @@ export class Scrubs {
       rest: (ms) => taskOf(pause(ms, signal)),
     });
     const lookAtStore = async (): Promise<void> => {
-      const rows = await scrub(node.dir, disk, store, signal);
+      const rows = await scrubStoreRows(node.dir, disk, store, signal);
       if (rows !== null) parts.mark("store.read-whole", `${rows} rows`);
       await pause(Math.min(LOOK_MS, periodsMs.store), signal);
     };

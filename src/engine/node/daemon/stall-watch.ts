@@ -11,7 +11,14 @@ import { gauge, METRICS, type Metric, metric } from "../../http/metrics.ts";
 import { stalledStoreSteps } from "../../operations/missing.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { BEAT_MS, repeatEvery } from "../os/beat.ts";
-import { Activity, type Counts, FLUSH, KINDS, type Kind, newCounts } from "../store/activity.ts";
+import {
+  IO_FLUSH,
+  IO_KINDS,
+  IoActivity,
+  type IoCounters,
+  type IoKind,
+  newIoCounters,
+} from "../store/activity.ts";
 
 const CHECK_MS = BEAT_MS;
 const STALLED_MS = 10_000;
@@ -25,8 +32,8 @@ type Folder = "store" | "volumes" | "chunks" | (string & {});
 
 type Watched = {
   readonly folder: Folder;
-  readonly activity: Activity;
-  readonly kind: Kind;
+  readonly activity: IoActivity;
+  readonly kind: IoKind;
   progress: number | null;
   checkCount: number;
 };
@@ -46,11 +53,11 @@ export class StallWatch {
     this.endChecks = repeatEvery(CHECK_MS, () => this.check());
   }
 
-  /** Registers and returns the I/O counters for one thread's `Activity` in this folder. */
-  countsFor(folder: Folder): Counts {
-    const counts = newCounts();
-    const activity = new Activity(counts);
-    for (const kind of KINDS)
+  /** Registers and returns the I/O counters for one thread's `IoActivity` in this folder. */
+  countsFor(folder: Folder): IoCounters {
+    const counts = newIoCounters();
+    const activity = new IoActivity(counts);
+    for (const kind of IO_KINDS)
       this.watched.push({ folder, activity, kind, progress: null, checkCount: 0 });
     return counts;
   }
@@ -66,7 +73,7 @@ export class StallWatch {
   timings(): Omit<Timings, "roundTripMs"> {
     const openFlushMs: Record<string, number> = {};
     for (const { folder, kind, checkCount } of this.watched)
-      if (kind === FLUSH)
+      if (kind === IO_FLUSH)
         openFlushMs[folder] = Math.max(openFlushMs[folder] ?? 0, checkCount * CHECK_MS);
     return {
       flushMs: this.flushes.usualMs(this.checkedMs),
@@ -125,7 +132,7 @@ export class StallWatch {
       const progress = each.activity.progressOf(each.kind);
       each.checkCount = progress !== null && progress === each.progress ? each.checkCount + 1 : 0;
       each.progress = progress;
-      const ended = each.kind === FLUSH ? each.activity.takeFlushes() : null;
+      const ended = each.kind === IO_FLUSH ? each.activity.takeFlushes() : null;
       if (ended !== null)
         this.flushes.of(each.folder).record(ended.totalMs, this.checkedMs, ended.count);
     }

@@ -8,8 +8,8 @@ import type { MinioMode } from "../../s3/api/call.ts";
 import type { EventLog, LineLogger } from "../events/event-log.ts";
 import type { Peer } from "../join/settings.ts";
 import type { Endpoint } from "../os/endpoint.ts";
-import type { Starting } from "./next-start.ts";
-import type { Suspicion } from "./store-guard.ts";
+import type { StartInputs } from "./next-start.ts";
+import type { DamageFlag } from "./store-guard.ts";
 
 export type DaemonOptions = {
   /** Whether the primary runs the merge loop. */
@@ -31,12 +31,12 @@ export type DaemonOptions = {
   readonly events?: EventLog;
   /** Ends a start that is waiting for other nodes. */
   readonly signal?: AbortSignal;
-  readonly suspicion?: Suspicion;
+  readonly suspicion?: DamageFlag;
   /** The nodes given by `--peers`. If they are set, the primary initialises the log by itself. */
   readonly listed?: readonly Peer[] | undefined;
   /** The key and the buckets that must exist before the node is ready. */
   readonly presets?: Presets | undefined;
-  readonly starting?: Starting;
+  readonly starting?: StartInputs;
   readonly minio?: MinioMode | undefined;
   /** Whether the start settings removed `[node] zone`, so that the member leaves that zone. */
   readonly leavesZone?: boolean;

@@ -20,11 +20,11 @@ import { pause } from "../os/pause.ts";
 import type { Replica } from "../replica/replica.ts";
 import { probeMember } from "../replica/twin.ts";
 import type { Disk } from "../store/disk.ts";
-import { mustRecheck, recheck } from "../store/recheck.ts";
+import { mustRecheck, recheckStore } from "../store/recheck.ts";
 import {
   damagedFile,
-  remainsOf,
-  startAfresh,
+  resetStoreForSync,
+  salvageState,
   storeFault,
   storeFile,
 } from "../store/store-repair.ts";
@@ -42,13 +42,13 @@ const TRIAL_MS = 600_000;
 const JOURNAL_EVERY_MS = 600_000;
 
 /** A flag that survives a daemon's restart: after damage was found, the next start verifies every row. */
-export type Suspicion = { isRaised: boolean };
+export type DamageFlag = { isRaised: boolean };
 
 export type GuardParts = {
   readonly node: NodeConfig;
   readonly damage: DamageRegistry;
   readonly events: EventLog;
-  readonly suspicion: Suspicion;
+  readonly suspicion: DamageFlag;
   /** Ends the wait for another member. */
   readonly signal: AbortSignal;
   halt(error: EngineError): void;
@@ -100,7 +100,7 @@ export class StoreGuard {
     const showProgress = (): void => events.logLine(`checking every row ${why}: ${rows} so far`);
     const timer = setInterval(showProgress, PROGRESS_EVERY_MS);
     try {
-      const checked = await recheck(node.dir, disk, (count) => {
+      const checked = await recheckStore(node.dir, disk, (count) => {
         rows = count;
       });
       if (checked !== null)
@@ -159,7 +159,7 @@ export class StoreGuard {
     const others = node.members.filter(({ name }) => name !== node.self.name);
     if (others.length === 0)
       throw withAdvice(fault, "no other node has a copy, so restore this node from its backup");
-    const { birth, floor } = this.withJournal(() => remainsOf(node.dir));
+    const { birth, floor } = this.withJournal(() => salvageState(node.dir));
     if (birth === null) throw this.needsNewDisk("store", fault, "the disk's ID is unreadable");
     this.report("store", fault.message, true);
     for (let round = 0; ; round++) {
@@ -169,7 +169,7 @@ export class StoreGuard {
           reply.kind === "paxos.probe-reply" && !reply.synchronizing && reply.last >= floor;
       };
       await Promise.all(others.map((member) => probeMember(node, member, PROBE_MS, hear)));
-      if (canProvide) return startAfresh(node.dir, birth, floor);
+      if (canProvide) return resetStoreForSync(node.dir, birth, floor);
       if (round === 0) events.warn("waiting for a node that can provide the store", { floor });
       await pause(ASK_EVERY_MS, signal);
       if (signal.aborted)

@@ -12,7 +12,7 @@ export const watchTokens = (config: LiveConfig, events: EventLog): Promise<() =>
     () => config.tokenSources(),
     async () => {
       try {
-        const changed = await config.takeTokens();
+        const changed = await config.reloadTokens();
         if (changed.length > 0) events.info("tokens loaded", { settings: changed.join() });
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;

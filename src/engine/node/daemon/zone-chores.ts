@@ -13,7 +13,7 @@ import type { LogHost } from "../log/log-host.ts";
 import { ZoneFile } from "../log/zone-file.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Volumes } from "../volume/volumes.ts";
-import { Chores } from "./chores.ts";
+import { PeriodicJobs } from "./chores.ts";
 
 const LOOK_MS = 250;
 const WEIGH_MS = 15_000;
@@ -33,7 +33,7 @@ export type ZoneChoreParts = {
 export function startZoneChores(parts: ZoneChoreParts): () => void {
   const { node, zone, zones, replica, log, volumes, events } = parts;
   const others = new ZoneFile(node, log);
-  const chores = new Chores(events);
+  const chores = new PeriodicJobs(events);
   let passedOn: ClusterMap | null = null;
   // The store cannot be read while it is being synchronised.
   const finalizedFormat = (): number => unlessFailed(() => replica.chosen(finalizedFormatOf)) ?? 0;

@@ -18,10 +18,17 @@ import type { StallWatch } from "../daemon/stall-watch.ts";
 import type { EventLog } from "../events/event-log.ts";
 import type { DiskUse } from "../host/lane-disks.ts";
 import { repeatEvery } from "../os/beat.ts";
-import { Activity, type Counts, FLUSH, TRANSFER } from "../store/activity.ts";
+import { IO_FLUSH, IO_TRANSFER, IoActivity, type IoCounters } from "../store/activity.ts";
 import { REAL_CLOCK } from "../task-deps.ts";
-import { createMark, MARK_FILE, readKnown, writeKnown } from "./marks.ts";
-import { draftsIn, holdsData, look, PROBE_FILE, probe, unlessFull } from "./observe.ts";
+import { createDiskMarker, DISK_MARKER_FILE, readKnownDisks, writeKnownDisks } from "./marks.ts";
+import {
+  holdsData,
+  ignoreDiskFull,
+  inspectDisk,
+  listChunkDrafts,
+  PROBE_FILE,
+  probeDisk,
+} from "./observe.ts";
 
 type Node = Pick<NodeSettings, "dir" | "clusterId"> & {
   readonly self: { readonly name: string };
@@ -32,13 +39,13 @@ const labelOf = ({ isOwn, folders, dir }: DiskLocation): string =>
   isOwn ? (folders[0] as string) : dir;
 
 async function removeMark(dir: string): Promise<void> {
-  for (const name of [PROBE_FILE, MARK_FILE]) await rm(join(dir, name), { force: true });
+  for (const name of [PROBE_FILE, DISK_MARKER_FILE]) await rm(join(dir, name), { force: true });
 }
 
 export class DataDisks extends DiskSet {
   private readonly stalls: StallWatch;
   /** The I/O counters of each thread on each disk. */
-  private readonly counts = new Map<string, Counts>();
+  private readonly counts = new Map<string, IoCounters>();
 
   constructor(node: Node, events: EventLog, stalls: StallWatch) {
     const nodeDir = resolve(node.dir);
@@ -48,19 +55,22 @@ export class DataDisks extends DiskSet {
       events,
       timer: REAL_CLOCK.timer,
       newId: () => crypto.randomUUID(),
-      look: (place, isKnown) => taskOf(look(nodeDir, place, isKnown)),
-      writeMark: ({ dir }, mark, isDamaged) => taskOf(createMark(dir, mark, isDamaged)),
+      look: (place, isKnown) => taskOf(inspectDisk(nodeDir, place, isKnown)),
+      writeMark: ({ dir }, mark, isDamaged) => taskOf(createDiskMarker(dir, mark, isDamaged)),
       removeMark: ({ dir }) => taskOf(removeMark(dir)),
       probe: (place) =>
         taskOf(
-          new Activity(this.countsOf("main", place)).during(FLUSH, probe(place).catch(unlessFull)),
+          new IoActivity(this.countsOf("main", place)).during(
+            IO_FLUSH,
+            probeDisk(place).catch(ignoreDiskFull),
+          ),
         ),
       holdsData: (place) => taskOf(holdsData(place)),
-      draftsIn: (place) => taskOf(draftsIn(place)),
+      draftsIn: (place) => taskOf(listChunkDrafts(place)),
       removeDraft: (_, path) => taskOf(rm(path, { force: true })),
-      saveKnown: (disks) => taskOf(writeKnown(nodeDir, disks)),
+      saveKnown: (disks) => taskOf(writeKnownDisks(nodeDir, disks)),
       watched: (place, call) =>
-        taskOf(new Activity(this.countsOf("main", place)).during(TRANSFER, toPromise(call))),
+        taskOf(new IoActivity(this.countsOf("main", place)).during(IO_TRANSFER, toPromise(call))),
       isStalled: (place) => stalls.isStalled(labelOf(place)),
     });
     this.stalls = stalls;
@@ -68,7 +78,7 @@ export class DataDisks extends DiskSet {
 
   /** Loads the known and the configured data disks. Throws STORE_CORRUPT. */
   async open(data: DataConfig): Promise<void> {
-    await toPromise(this.load(await readKnown(this.deps.nodeDir), data));
+    await toPromise(this.load(await readKnownDisks(this.deps.nodeDir), data));
   }
 
   /** Opens the disks and starts monitoring them. Returns a function that stops the monitoring. */
@@ -92,7 +102,7 @@ export class DataDisks extends DiskSet {
     return this.inUse(folder).map(({ place, seenId, ...use }) => ({
       ...use,
       base: place.base,
-      mark: seenId === null ? null : join(place.dir, MARK_FILE),
+      mark: seenId === null ? null : join(place.dir, DISK_MARKER_FILE),
       counts: this.countsOf(`${folder} ${lane}`, place),
     }));
   }
@@ -123,7 +133,7 @@ export class DataDisks extends DiskSet {
     ];
   }
 
-  private countsOf(thread: string, place: DiskLocation): Counts {
+  private countsOf(thread: string, place: DiskLocation): IoCounters {
     const label = labelOf(place);
     return this.counts.getOrInsertComputed(`${thread} ${label}`, () =>
       this.stalls.countsFor(label),

@@ -16,7 +16,7 @@ import { isMissing, syncFolder } from "../../store/os/file-system.ts";
 import { CONFIG_LIMIT, readText, readTextNow } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 
-export const MARK_FILE = ".cairn-disk";
+export const DISK_MARKER_FILE = ".cairn-disk";
 export const DISKS_FILE = "disks.json";
 const FORMAT = 1;
 
@@ -51,15 +51,15 @@ function parseJson<S extends Shape>(path: string, json: string, shape: S): Recei
 
 const lineOf = (value: object): string => `${JSON.stringify({ format: FORMAT, ...value })}\n`;
 
-export const readMark = (dir: string): Promise<Mark | null> =>
-  readJson(join(dir, MARK_FILE), markShape);
+export const readDiskMarker = (dir: string): Promise<Mark | null> =>
+  readJson(join(dir, DISK_MARKER_FILE), markShape);
 
-export const readMarkNow = (dir: string): Mark | null =>
-  readJsonNow(join(dir, MARK_FILE), markShape);
+export const readDiskMarkerSync = (dir: string): Mark | null =>
+  readJsonNow(join(dir, DISK_MARKER_FILE), markShape);
 
 /** Writes a disk's ownership marker. Without `replaces` it fails with EEXIST, so two nodes cannot claim one disk. */
-export async function createMark(dir: string, mark: Mark, replaces = false): Promise<void> {
-  const path = join(dir, MARK_FILE);
+export async function createDiskMarker(dir: string, mark: Mark, replaces = false): Promise<void> {
+  const path = join(dir, DISK_MARKER_FILE);
   if (replaces) await rm(path);
   await using file = await open(path, "wx", 0o600);
   try {
@@ -72,14 +72,14 @@ export async function createMark(dir: string, mark: Mark, replaces = false): Pro
   }
 }
 
-export async function readKnown(nodeDir: string): Promise<readonly KnownDisk[]> {
+export async function readKnownDisks(nodeDir: string): Promise<readonly KnownDisk[]> {
   return (await readJson(join(nodeDir, DISKS_FILE), { disks: list(knownShape) }))?.disks ?? [];
 }
 
-export const readKnownNow = (nodeDir: string): readonly KnownDisk[] =>
+export const readKnownDisksSync = (nodeDir: string): readonly KnownDisk[] =>
   readJsonNow(join(nodeDir, DISKS_FILE), { disks: list(knownShape) })?.disks ?? [];
 
-export function writeKnown(nodeDir: string, disks: readonly KnownDisk[]): Promise<void> {
+export function writeKnownDisks(nodeDir: string, disks: readonly KnownDisk[]): Promise<void> {
   const path = join(nodeDir, DISKS_FILE);
   return disks.length > 0 ? replaceFile(path, lineOf({ disks }), 0o600) : rm(path, { force: true });
 }

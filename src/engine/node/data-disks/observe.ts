@@ -17,19 +17,19 @@ import { codeOf, identityOf, isMissing, isNoSpace, spaceIn } from "../../store/o
 import { VOLUME_NAME } from "../../volume/map.ts";
 import { isMirrorFile } from "../../volume/mirror/folder.ts";
 import { CONFIG_FILE } from "../config/config.ts";
-import { readMark } from "./marks.ts";
+import { readDiskMarker } from "./marks.ts";
 
 export const PROBE_FILE = ".cairn-probe";
 
 const unlessMissing = (error: unknown): null | Promise<never> =>
   isMissing(error) ? null : Promise.reject(error);
-export const unlessFull = (error: unknown) =>
+export const ignoreDiskFull = (error: unknown) =>
   isNoSpace(error) ? undefined : Promise.reject(error);
 const namesIn = async (path: string): Promise<string[]> =>
   (await readdir(path).catch(unlessMissing)) ?? [];
 
 /** Inspects a data disk. System errors are thrown. */
-export async function look(
+export async function inspectDisk(
   nodeDir: string,
   place: DiskLocation,
   isKnown: boolean,
@@ -41,7 +41,7 @@ export async function look(
   const isMounted = device !== node.dev;
   const system = await statfs(exists ? dir : nodeDir);
   const mayHaveMark = exists && (!isOwn || isMounted || isKnown);
-  const mark = mayHaveMark ? await readMark(dir).catch(damaged) : null;
+  const mark = mayHaveMark ? await readDiskMarker(dir).catch(damaged) : null;
   const content = exists && !isOwn && mark === null ? await contentOf(place) : null;
   const folders = await lookAtFolders(place, !isOwn && mark === null);
   return {
@@ -68,7 +68,7 @@ async function lookAtFolders(
     const found = await stat(path, { bigint: true }).catch(unlessMissing);
     if (found !== null) folderIds.push(`${folder} ${identityOf(found)}`);
     else if ((await lstat(path).catch(unlessMissing))?.isSymbolicLink()) brokenLink = path;
-    const mark = readsMarks && found !== null ? await readMark(path).catch(damaged) : null;
+    const mark = readsMarks && found !== null ? await readDiskMarker(path).catch(damaged) : null;
     if (mark !== null && mark !== "damaged") innerMarks.push(mark);
   }
   return { innerMarks, folderIds, brokenLink };
@@ -90,7 +90,7 @@ export async function holdsData(place: DiskLocation): Promise<boolean> {
     if (await mayBeMirror(join(base, "volumes", name))) return true;
   if (!folders.includes("chunks")) return false;
   // Unsealed chunks are checked first, so that a chunk that is sealed meanwhile is not missed.
-  if ((await draftsIn(place)).length > 0) return true;
+  if ((await listChunkDrafts(place)).length > 0) return true;
   const sealed = join(base, "chunks", SEALED_FOLDER);
   for (const shard of (await namesIn(sealed)).filter(isShardName))
     if ((await namesIn(join(sealed, shard))).some(isChunkId)) return true;
@@ -108,14 +108,14 @@ async function mayBeMirror(path: string): Promise<boolean> {
 }
 
 /** The paths of the chunks that are not sealed. */
-export async function draftsIn({ base, folders }: DiskLocation): Promise<string[]> {
+export async function listChunkDrafts({ base, folders }: DiskLocation): Promise<string[]> {
   const drafts = join(base, "chunks", DRAFTS_FOLDER);
   const names = folders.includes("chunks") ? await namesIn(drafts) : [];
   return names.filter(isDraftName).map((name) => join(drafts, name));
 }
 
 /** Writes a probe file, to detect an idle disk that has failed or stalled. System errors are thrown. */
-export async function probe({ dir }: DiskLocation): Promise<void> {
+export async function probeDisk({ dir }: DiskLocation): Promise<void> {
   const { O_WRONLY, O_CREAT, O_NOFOLLOW } = constants;
   await using file = await open(join(dir, PROBE_FILE), O_WRONLY | O_CREAT | O_NOFOLLOW, 0o600);
   await file.write("\n", 0);

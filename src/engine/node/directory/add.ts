@@ -20,17 +20,17 @@ import {
   IDENTITY_FILE,
   loadNode,
   loadSettings,
-  type Member,
+  type MemberConfig,
 } from "../config/config.ts";
-import { textOf } from "../config/member-text.ts";
+import { memberTextOf } from "../config/member-text.ts";
 import { copyWitnessPolicy } from "../config/witness-config.ts";
 import { isLoopback } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
 import { replaceFile } from "../os/replace-file.ts";
-import { freePorts, HOST_PORTS, keptSeed, putClusterNode } from "./cluster-folder.ts";
+import { freePorts, HOST_PORTS, putClusterNode, readOrCreateSeed } from "./cluster-folder.ts";
 import { derivedConfig, mustBeFreeFor, portsOn } from "./derived-config.ts";
 import { createStore } from "./init.ts";
-import { wasUsed } from "./replace.ts";
+import { wasStoreUsed } from "./replace.ts";
 import { servicePortsBeside, withServicePorts } from "./service-ports.ts";
 
 export type AddPlan = {
@@ -43,7 +43,7 @@ export type AddPlan = {
 };
 
 /** Throws if the directory already holds a node, or if the other nodes could not reach this one. */
-export async function planAdded(
+export async function planAddedNode(
   id: NodeId,
   dir: string,
   sibling: string,
@@ -56,7 +56,7 @@ export async function planAdded(
       found.self.name !== id ||
       !equalBytes(found.clusterId, clusterId) ||
       found.self.voter !== null ||
-      (await wasUsed(dir))
+      (await wasStoreUsed(dir))
     )
       throw new EngineError(
         "NODE_EXISTS",
@@ -70,7 +70,7 @@ export async function planAdded(
       );
     return { id, dir, sibling, host: host ?? (isLoopback(madeFor) ? null : madeFor) };
   }
-  if (existsSync(join(dir, "store", "data.mdb")) && (await wasUsed(dir)))
+  if (existsSync(join(dir, "store", "data.mdb")) && (await wasStoreUsed(dir)))
     throw new EngineError(
       "NODE_EXISTS",
       `${dir} already contains a node's store: choose another directory with --dir`,
@@ -85,7 +85,7 @@ export async function planAdded(
   return { id, dir, sibling, host: host ?? null };
 }
 
-export type Added = {
+export type AddedNodeDir = {
   readonly member: NewMember;
   readonly birth: Uint8Array;
   /**
@@ -99,21 +99,21 @@ export type Added = {
  * Creates whatever the directory lacks. `voters` are the current members. Throws NODE_RUNNING, and
  * whatever planning or starting would throw.
  */
-export async function makeAdded(
+export async function createAddedNode(
   { id, dir, sibling, host }: AddPlan,
   voters: readonly Voter[],
-): Promise<Added> {
+): Promise<AddedNodeDir> {
   await mkdir(dir, { recursive: true, mode: 0o700 });
   await using _lock = await lockFile(join(dir, "lock.node"), { busy: "NODE_RUNNING" });
   // Another run may have created the directory since the plan.
-  const now = await planAdded(id, dir, sibling, host ?? undefined);
+  const now = await planAddedNode(id, dir, sibling, host ?? undefined);
   if (now.host !== host)
     throw new EngineError(
       "NODE_EXISTS",
       `${dir} has since been created for ${now.host}, not for this machine: choose another directory with --dir`,
     );
   const birth = await createStore(dir);
-  const keys = publicKeysOf(keptSeed(join(dir, IDENTITY_FILE)));
+  const keys = publicKeysOf(readOrCreateSeed(join(dir, IDENTITY_FILE)));
   if (!existsSync(join(dir, CONFIG_FILE))) {
     const known = await loadSettings(sibling);
     const taken = known.members.flatMap(({ peer, admin, log }) => [
@@ -126,7 +126,7 @@ export async function makeAdded(
       host === null
         ? portsOn(known.self.peer.host, await freePorts(HOST_PORTS.length, taken))
         : portsOn(host, HOST_PORTS);
-    const own: Member = { name: id, roles: ADDED_ROLES, ...addresses, ...keys, voter: null };
+    const own: MemberConfig = { name: id, roles: ADDED_ROLES, ...addresses, ...keys, voter: null };
     const text = await derivedConfig(known, own, voters);
     // Validate now, so that a mistake does not surface only at the first start.
     const served = await withServicePorts(dir, text);
@@ -134,7 +134,7 @@ export async function makeAdded(
     await replaceFile(join(dir, CONFIG_FILE), served ?? text, 0o600);
   }
   const { self } = await loadNode(dir);
-  const { peer, log, admin, key, cosignerKey, receiptKey } = textOf(self);
+  const { peer, log, admin, key, cosignerKey, receiptKey } = memberTextOf(self);
   const done = async (): Promise<void> => {
     if (host === null) await putClusterNode(sibling, id, { ...self, id, dir });
   };

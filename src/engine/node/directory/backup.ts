@@ -17,21 +17,21 @@ import { roomBytesOf, syncFolderNow } from "../../store/os/file-system.ts";
 import { openAsOwner } from "../../store/os/owner.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
 import { mapRow, mayHoldData } from "../../volume/stored-map.ts";
-import { type Values, withValues } from "../config/checked-edit.ts";
+import { type ConfigValues, withValues } from "../config/checked-edit.ts";
 import { SECRET_FILE, writeSecret } from "../config/cluster-secret.ts";
 import { CONFIG_FILE, loadNode, type NodeConfig } from "../config/config.ts";
-import { withoutData } from "../config/data-config.ts";
+import { withoutDataSection } from "../config/data-config.ts";
 import { TOKEN_NAMES } from "../config/security-config.ts";
 import { parseToml } from "../config/toml-section.ts";
 import { copyWitnessPolicy } from "../config/witness-config.ts";
-import { type Lock, lockFile } from "../os/lock.ts";
+import { type FileLock, lockFile } from "../os/lock.ts";
 import { CONFIG_LIMIT, readStream } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import { markAsBackup } from "../store/backup-mark.ts";
 import { copyChunks } from "../store/compact.ts";
 import type { Disk } from "../store/disk.ts";
 import { JOURNAL_FILE, removeJournal } from "../store/journal.ts";
-import { contentsOf, pathWithin } from "./contents.ts";
+import { nodeDirContents, pathWithin } from "./contents.ts";
 
 const MARK_FILE = "unfinished-backup";
 /** The extra disk space that the databases preallocate ahead of their writes. */
@@ -53,7 +53,11 @@ export const SYSTEM_NAMES = [
  * Accepts an empty directory, or one with an interrupted backup, whose files it removes. Throws
  * NODE_EXISTS or STORE_FULL.
  */
-export async function beginBackup(node: NodeConfig, to: string, wantBytes: number): Promise<Lock> {
+export async function beginBackup(
+  node: NodeConfig,
+  to: string,
+  wantBytes: number,
+): Promise<FileLock> {
   const mark = join(to, MARK_FILE);
   const found = (await readdir(to)).filter((name) => !SYSTEM_NAMES.includes(name));
   if (found.length > 0 && !existsSync(mark))
@@ -67,7 +71,7 @@ export async function beginBackup(node: NodeConfig, to: string, wantBytes: numbe
   try {
     if (existsSync(join(to, CONFIG_FILE)))
       throw new EngineError("NODE_EXISTS", `${to} already contains a complete backup`); // it finished since we looked, or only the marker was left to remove
-    const { secrets, plain, rewritten } = contentsOf(node);
+    const { secrets, plain, rewritten } = nodeDirContents(node);
     for (const name of [...secrets, ...plain, ...rewritten])
       await rm(join(to, name), { recursive: true, force: true });
     await removeJournal(join(to, JOURNAL_FILE));
@@ -108,7 +112,7 @@ export function copyRows(
 export async function finishBackup(
   node: NodeConfig,
   to: string,
-  mark: Lock,
+  mark: FileLock,
   secret: Uint8Array | null,
 ): Promise<readonly string[]> {
   const { dir } = node;
@@ -119,7 +123,7 @@ export async function finishBackup(
     const parts = createReadStream(path, { fd: source.fd, autoClose: false });
     return await readStream(parts, path, CONFIG_LIMIT);
   };
-  const contents = contentsOf(node);
+  const contents = nodeDirContents(node);
   const secrets = contents.secrets.filter(isThere);
   for (const name of [...secrets, ...contents.plain.filter(isThere)]) {
     await mkdir(dirname(join(to, name)), { recursive: true });
@@ -131,7 +135,7 @@ export async function finishBackup(
   const stored = decodeText(await read(CONFIG_FILE));
   // `[data]` is dropped: the copy holds all chunks itself, and a test start must not claim the node's
   // disks.
-  const config = node.data.dirs.length > 0 ? withoutData(stored) : stored;
+  const config = node.data.dirs.length > 0 ? withoutDataSection(stored) : stored;
   await mustLoad(dir, to, config);
   await replaceFile(join(to, CONFIG_FILE), config, 0o600);
   await rm(mark.path);
@@ -141,7 +145,7 @@ export async function finishBackup(
 
 /** Loads the copy with the token files that it would find in the place of `dir`. */
 async function mustLoad(dir: string, to: string, config: string): Promise<void> {
-  const { listen = {} } = parseToml(CONFIG_FILE, config) as Values;
+  const { listen = {} } = parseToml(CONFIG_FILE, config) as ConfigValues;
   const files = TOKEN_NAMES.map((name) => `${name}File`)
     .filter((key) => key in listen)
     .map((key) => {
@@ -158,14 +162,14 @@ async function mustLoad(dir: string, to: string, config: string): Promise<void> 
 }
 
 /** The cluster's data that a copy of one node lacks. */
-export type LeftOut = {
+export type OmittedData = {
   /** The names of the volumes that have been used. */
   readonly volumes: readonly string[];
   readonly chunks: number;
   readonly chunkBytes: number;
 };
 
-export function leftOutOf(snap: Snapshot, self: NodeId): LeftOut {
+export function omittedDataOf(snap: Snapshot, self: NodeId): OmittedData {
   const below = (prefix: Uint8Array) => snap.range("replicated", prefix, endOf(prefix));
   let [chunks, chunkBytes] = [0, 0];
   for (const [, value] of below(prefixes.chunk)) {

@@ -23,12 +23,12 @@ import {
   defaultOrigin,
   IDENTITY_FILE,
   LOG_KEY_FILE,
-  type Member,
+  type MemberConfig,
   type Role,
   type ServicePort,
 } from "../config/config.ts";
 import { createSeedFile, readSeedFile } from "../config/identity-file.ts";
-import { type ConfigDraft, type Settings, writeConfig } from "../config/write-config.ts";
+import { type ConfigDraft, type ExtraSettings, writeConfig } from "../config/write-config.ts";
 import {
   type Endpoint,
   endpointText,
@@ -73,7 +73,7 @@ export type Cluster = {
   readonly nodes: readonly ClusterNode[];
 };
 
-export type PlacedNode = Pick<Member, "name" | "peer" | "admin" | "log"> &
+export type PlacedNode = Pick<MemberConfig, "name" | "peer" | "admin" | "log"> &
   Pick<ConfigDraft, "listen">;
 
 export type ClusterDraft = {
@@ -88,7 +88,7 @@ export type ClusterDraft = {
   readonly placed?: readonly PlacedNode[] | undefined;
   /** The origin of an existing log, whose key must be in the first node's directory. */
   readonly origin?: string;
-  readonly settings?: Settings;
+  readonly settings?: ExtraSettings;
 };
 /** The ports of a node that has a machine to itself. */
 export const HOST_PORTS = [7_101, 7_102, 7_103];
@@ -141,11 +141,11 @@ export async function createCluster(dir: string, draft: ClusterDraft): Promise<C
   await replaceFile(mark, "", 0o600);
   // Every client command imports this file to read `cluster.json`, and must not load LMDB for that.
   const { createStore } = await import("./init.ts");
-  const members: Member[] = [];
+  const members: MemberConfig[] = [];
   for (const [at, { name, peer, admin, log }] of placed.entries()) {
     await mkdir(join(dir, name), { recursive: true, mode: 0o700 });
     const birth = await createStore(join(dir, name));
-    const seed = keptSeed(join(dir, name, IDENTITY_FILE));
+    const seed = readOrCreateSeed(join(dir, name, IDENTITY_FILE));
     members.push({
       ...memberOf(name, seed, at === 0 ? "primary" : "secondary"),
       peer,
@@ -155,7 +155,7 @@ export async function createCluster(dir: string, draft: ClusterDraft): Promise<C
     });
   }
   shareSecret(names.map((name) => join(dir, name)));
-  const logKey = keyPairOf(keptSeed(join(dir, names[0] ?? "a", LOG_KEY_FILE))).publicKey;
+  const logKey = keyPairOf(readOrCreateSeed(join(dir, names[0] ?? "a", LOG_KEY_FILE))).publicKey;
   for (const { name, listen } of placed)
     await writeConfig(join(dir, name), {
       clusterId: id,
@@ -198,7 +198,7 @@ async function placeNodes({ nodeCount, hosts }: ClusterDraft): Promise<PlacedNod
 }
 
 /** The data directory that a node's directory belongs to, or null. */
-export async function clusterAround(nodeDir: string): Promise<string | null> {
+export async function enclosingClusterDir(nodeDir: string): Promise<string | null> {
   const cluster = await readCluster(dirname(nodeDir));
   return cluster?.nodes.some(({ dir }) => dir === nodeDir) === true ? cluster.dir : null;
 }
@@ -212,7 +212,7 @@ export async function putClusterNode(
   id: NodeId,
   node: ClusterNode | null,
 ): Promise<void> {
-  const dir = await clusterAround(memberDir);
+  const dir = await enclosingClusterDir(memberDir);
   if (dir === null) return;
   const lockPath = join(dir, "lock.cluster");
   asOwnerOf(dir, () => appendFileSync(lockPath, ""));
@@ -233,12 +233,12 @@ function memberOf(
   name: NodeId,
   seed: Uint8Array,
   role: Role,
-): Pick<Member, "name" | "roles" | "key" | "cosignerKey" | "receiptKey"> {
+): Pick<MemberConfig, "name" | "roles" | "key" | "cosignerKey" | "receiptKey"> {
   return { name, roles: [role, "storage", "frontend"], ...publicKeysOf(seed) };
 }
 
 /** Reads the seed file, creating it if it does not exist. */
-export function keptSeed(path: string): Uint8Array {
+export function readOrCreateSeed(path: string): Uint8Array {
   try {
     return createSeedFile(path);
   } catch (error) {

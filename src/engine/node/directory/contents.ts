@@ -34,7 +34,7 @@ export function pathWithin(dir: string, path: string): string | null {
 }
 
 /** A token or TLS file belongs to the directory if the config names it and it lies there. */
-export function contentsOf({
+export function nodeDirContents({
   dir,
   merge,
   tls,

@@ -6,9 +6,14 @@ import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Member as Voter } from "../../paxos/cluster-map.ts";
-import { CONFIG_FILE, type Member, type NodeSettings, SERVICE_PORTS } from "../config/config.ts";
-import { withoutData } from "../config/data-config.ts";
-import { textFor, textOf, withListen, withMember } from "../config/member-text.ts";
+import {
+  CONFIG_FILE,
+  type MemberConfig,
+  type NodeSettings,
+  SERVICE_PORTS,
+} from "../config/config.ts";
+import { withoutDataSection } from "../config/data-config.ts";
+import { configTextFor, memberTextOf, withListen, withMember } from "../config/member-text.ts";
 import { type Endpoint, endpointText, isLoopback, isWildcard } from "../os/endpoint.ts";
 import { loopbackAddressesOf } from "../os/own-name.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
@@ -38,7 +43,7 @@ export function mustBeFreeFor(
 export function portsOn(
   host: string,
   [peer = 0, admin = 0, log = 0]: readonly number[],
-): Pick<Member, "peer" | "admin" | "log"> {
+): Pick<MemberConfig, "peer" | "admin" | "log"> {
   const on = (port: number): Endpoint => ({ host, port });
   return { peer: on(peer), admin: on(admin), log: on(log) };
 }
@@ -49,13 +54,13 @@ export function portsOn(
  */
 export async function derivedConfig(
   sibling: NodeSettings,
-  own: Member,
+  own: MemberConfig,
   voters: readonly Voter[],
 ): Promise<string> {
-  let text = withoutData(await readText(join(sibling.dir, CONFIG_FILE), CONFIG_LIMIT));
+  let text = withoutDataSection(await readText(join(sibling.dir, CONFIG_FILE), CONFIG_LIMIT));
   for (const member of [...sibling.members.filter(({ name }) => name !== own.name), own]) {
     const voter = voters.find(({ id }) => id === member.name) ?? null;
-    text = withMember(text, textOf({ ...member, voter }));
+    text = withMember(text, memberTextOf({ ...member, voter }));
   }
   const loopbacks = await loopbackAddressesOf([sibling.self.peer.host, own.peer.host]);
   return configLike(sibling, text, own, loopbacks ?? []);
@@ -70,10 +75,10 @@ export async function derivedConfig(
 function configLike(
   { listen, self }: NodeSettings,
   text: string,
-  own: Pick<Member, "name" | "peer" | "admin" | "log">,
+  own: Pick<MemberConfig, "name" | "peer" | "admin" | "log">,
   [siblingLoopback, ownLoopback]: readonly string[],
 ): string {
-  let edited = textFor(text, own.name);
+  let edited = configTextFor(text, own.name);
   if (own.peer.host === self.peer.host) return edited;
   // Loopback addresses stand for one machine, where two nodes cannot share an address.
   const isShared = (host: string): boolean =>

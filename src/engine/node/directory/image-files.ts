@@ -17,12 +17,12 @@ import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import { DATA_FOLDERS } from "../../host/disks.ts";
 import { dataRangesIn, isMissing, spaceOf } from "../../store/os/file-system.ts";
 import type { NodeSettings } from "../config/config.ts";
-import { readKnownNow, readMarkNow } from "../data-disks/marks.ts";
+import { readDiskMarkerSync, readKnownDisksSync } from "../data-disks/marks.ts";
 
 /** The limit on files in one node's image. Each takes about 400 bytes of memory. */
 const FILES_MAX = 1_000_000;
 
-export const changedSince = (path: string): EngineError =>
+export const fileChangedError = (path: string): EngineError =>
   new EngineError(
     "UNAVAILABLE",
     `${path} has changed since it was opened; stop its node, and open the directory again`,
@@ -45,7 +45,7 @@ class StoppedFile implements ImageFile {
     this.withFile((fd) => {
       for (let done = 0; done < into.length; ) {
         const count = readSync(fd, into, done, into.length - done, at + done);
-        if (count === 0) throw changedSince(this.path);
+        if (count === 0) throw fileChangedError(this.path);
         done += count;
       }
     });
@@ -59,11 +59,11 @@ class StoppedFile implements ImageFile {
     let fd: number | null = null;
     try {
       fd = openSync(this.path, "r");
-      if (fstatSync(fd).mtimeMs !== this.changedMs) throw changedSince(this.path);
+      if (fstatSync(fd).mtimeMs !== this.changedMs) throw fileChangedError(this.path);
       return work(fd);
     } catch (cause) {
       if (cause instanceof EngineError || !(cause instanceof Error)) throw cause;
-      if (isMissing(cause)) throw changedSince(this.path);
+      if (isMissing(cause)) throw fileChangedError(this.path);
       throw new EngineError("UNAVAILABLE", `cannot read ${this.path}: ${cause.message}`, { cause });
     } finally {
       if (fd !== null) closeSync(fd);
@@ -114,17 +114,17 @@ function addDisk(files: Listed, disk: Listed): void {
 }
 
 /** The data disks outside the node's directory. `notes` name those that the node would not use. */
-export function furtherDisksOf({ dir, data, merge, clusterId }: NodeSettings): {
+export function externalDisksOf({ dir, data, merge, clusterId }: NodeSettings): {
   bases: string[];
   notes: string[];
 } {
   const bases: string[] = [];
   const notes: string[] = [];
-  const known = readKnownNow(dir)
+  const known = readKnownDisksSync(dir)
     .filter(({ leaving }) => leaving !== "given-up")
     .map((each) => each.dir);
   for (const base of new Set([...data.dirs, ...known.filter(isAbsolute)])) {
-    const mark = unlessDamaged(() => readMarkNow(base));
+    const mark = unlessDamaged(() => readDiskMarkerSync(base));
     if (mark?.cluster === clusterId.toHex() && mark.node === merge.self) bases.push(base);
     else notes.push(`its disk ${base} is missing, or lacks the node's mark`);
   }
@@ -132,11 +132,11 @@ export function furtherDisksOf({ dir, data, merge, clusterId }: NodeSettings): {
 }
 
 /** The disks that a node would find at its next start, as far as their marks tell. */
-export function disksAtRest(node: NodeSettings): ImageDisk[] {
+export function stoppedNodeDisks(node: NodeSettings): ImageDisk[] {
   const { dirs, useOwnDir } = node.data;
   if (dirs.length === 0) return [];
-  const { bases } = furtherDisksOf(node);
-  const known = readKnownNow(node.dir);
+  const { bases } = externalDisksOf(node);
+  const known = readKnownDisksSync(node.dir);
   // An unused directory counts as present, since the next start will claim it.
   const isThere = (dir: string): boolean =>
     bases.includes(dir) || (!known.some((each) => each.dir === dir) && existsSync(dir));
@@ -159,7 +159,7 @@ export type UsedDisk = { readonly base: string; readonly key: string; readonly f
 
 /** The disks that hold the node's files. Its own folders may be mounts, and the fuller one counts. */
 export function usedDisksOf(node: NodeSettings): UsedDisk[] {
-  return [node.dir, ...furtherDisksOf(node).bases].map((base, at) => {
+  return [node.dir, ...externalDisksOf(node).bases].map((base, at) => {
     const folders = DATA_FOLDERS.map((folder) => join(base, folder));
     const spaces = folders.map((folder) => spaceOf(existsSync(folder) ? folder : base));
     const freeBytes = Math.min(...spaces.map((space) => space.freeBytes));
@@ -174,7 +174,7 @@ export function listNodeFiles(node: NodeSettings): {
 } {
   const files: Listed = new Map();
   for (const folder of [node.merge.folder, ...DATA_FOLDERS]) list(files, node.dir, folder);
-  const { bases, notes } = furtherDisksOf(node);
+  const { bases, notes } = externalDisksOf(node);
   for (const base of bases) {
     const disk: Listed = new Map();
     for (const folder of DATA_FOLDERS) list(disk, base, folder);

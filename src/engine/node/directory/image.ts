@@ -28,10 +28,10 @@ import { isLockedNow } from "../os/lock.ts";
 import { CLUSTER_FILE_LIMIT, CONFIG_LIMIT, readTextNow } from "../os/read-whole.ts";
 import { isBackup } from "../store/backup-mark.ts";
 import { JOURNAL_FILE } from "../store/journal.ts";
-import { recovered } from "../store/journal-files.ts";
+import { recoverJournal } from "../store/journal-files.ts";
 import { CLUSTER_FILE, parseCluster } from "./cluster-folder.ts";
 import { WRITTEN_FILES } from "./contents.ts";
-import { changedSince, disksAtRest, listNodeFiles, usedDisksOf } from "./image-files.ts";
+import { fileChangedError, listNodeFiles, stoppedNodeDisks, usedDisksOf } from "./image-files.ts";
 
 const NO_ROWS = rankedRowsOf([]);
 const DATABASES_BY_FOLDER: Readonly<Record<string, readonly Db[]>> = {
@@ -55,7 +55,7 @@ export function imageSettingsOf(node: NodeSettings): ImageSettings {
 }
 
 /** A file that is missing here proves nothing, since the directory may be a copy from another machine. */
-export function setupAtRest(node: NodeSettings): NodeSetup {
+export function stoppedNodeSetup(node: NodeSettings): NodeSetup {
   const { dir, tls, witnessPolicy } = node;
   const needed = [join(dir, IDENTITY_FILE), tls?.cert, tls?.key, tls?.ca, witnessPolicy];
   return {
@@ -128,10 +128,10 @@ function nodeImageOf(dir: string, opened: DisposableStack): NodeImage {
       `the node in ${dir} is running; stop it, or open a file of \`cairn debug capture\``,
     );
   const node = readSettings(dir, readTextNow(join(dir, CONFIG_FILE), CONFIG_LIMIT) ?? "");
-  const { replicated, local } = rowsAtRest(dir, ["replicated", "local"], opened);
+  const { replicated, local } = stoppedNodeRows(dir, ["replicated", "local"], opened);
   if (replicated === undefined || local === undefined)
     throw new EngineError("STORE_CORRUPT", `${join(dir, "store", "data.mdb")} is missing`);
-  const { log, small, accepts } = rowsAtRest(dir, ["log", "small", "accepts"], opened);
+  const { log, small, accepts } = stoppedNodeRows(dir, ["log", "small", "accepts"], opened);
   const { files, notes } = listNodeFiles(node);
   const times = WRITTEN_FILES.map((file) => changedMsOf(join(dir, file)));
   return {
@@ -147,9 +147,9 @@ function nodeImageOf(dir: string, opened: DisposableStack): NodeImage {
       ...{ log: log ?? NO_ROWS, small: small ?? NO_ROWS, accepts: accepts ?? NO_ROWS },
     },
     files,
-    disks: disksAtRest(node),
+    disks: stoppedNodeDisks(node),
     freeBytes: new Map(usedDisksOf(node).map(({ key, freeBytes }) => [key, freeBytes])),
-    setup: setupAtRest(node),
+    setup: stoppedNodeSetup(node),
     gaps: [],
     unreached: [],
     events: [],
@@ -161,7 +161,7 @@ const changedMsOf = (path: string): number =>
   statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0;
 
 /** Opens each wanted database that exists in a stopped node. Unlike LMDB, this needs no write access. */
-export function rowsAtRest(
+export function stoppedNodeRows(
   dir: string,
   wanted: readonly Db[],
   opened: DisposableStack,
@@ -172,11 +172,11 @@ export function rowsAtRest(
     if (!names.some((name) => wanted.includes(name)) || !existsSync(path)) continue;
     const changedMs = changedMsOf(path);
     const mustBeUnchanged = (): void => {
-      if (changedMsOf(path) !== changedMs) throw changedSince(path);
+      if (changedMsOf(path) !== changedMs) throw fileChangedError(path);
     };
     Object.assign(found, opened.use(openRankedFile(path, names, mustBeUnchanged)).databases);
   }
   if (wanted.includes("accepts"))
-    found.accepts = rankedRowsIn(recovered(join(dir, JOURNAL_FILE)).root);
+    found.accepts = rankedRowsIn(recoverJournal(join(dir, JOURNAL_FILE)).root);
   return found;
 }

@@ -12,7 +12,7 @@ import { type PublicKeys, publicKeysOf, publicKeyTexts } from "../../wire/identi
 import { IDENTITY_FILE } from "../config/config.ts";
 import { createSeedFile } from "../config/identity-file.ts";
 import { isBackup, unmarkBackup } from "../store/backup-mark.ts";
-import { birthOf, isUsed, keptBirth, lifeOf, setLife } from "../store/birth.ts";
+import { birthOf, diskStageOf, ensureBirth, isDiskUsed, setDiskStage } from "../store/birth.ts";
 import { openDisk } from "../store/disk.ts";
 
 /** Public keys and the disk's ID, under their names in config.toml. */
@@ -33,7 +33,7 @@ export async function createStore(dir: string): Promise<Uint8Array> {
   if (isBackup(dir) && !existsSync(join(dir, "store", "data.mdb"))) unmarkBackup(dir);
   const disk = await openDisk(dir, { create: true });
   try {
-    return await keptBirth(disk);
+    return await ensureBirth(disk);
   } finally {
     await disk.close();
   }
@@ -43,13 +43,13 @@ export async function createStore(dir: string): Promise<Uint8Array> {
 export async function createStartedStore(dir: string): Promise<Uint8Array> {
   const disk = await openDisk(dir, { create: true });
   try {
-    if (isUsed(disk))
+    if (isDiskUsed(disk))
       throw new EngineError(
         "NODE_EXISTS",
         `${dir} has a node's store, but no config.toml: restore that file, or empty the directory`,
       );
-    if (lifeOf(disk) === "prepared") await setLife(disk, "reborn");
-    if (lifeOf(disk) === "reborn") await setLife(disk, "started");
+    if (diskStageOf(disk) === "prepared") await setDiskStage(disk, "reborn");
+    if (diskStageOf(disk) === "reborn") await setDiskStage(disk, "started");
     return birthOf(disk, dir);
   } finally {
     await disk.close();

@@ -39,9 +39,9 @@ import { isSyncRequest } from "../../sync/sync.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { type Driver, openDriver } from "../driver.ts";
+import { IdleTimeout } from "../os/idle-timeout.ts";
 import { lockFile } from "../os/lock.ts";
 import { random } from "../os/random.ts";
-import { Silence } from "../os/silence.ts";
 import { birthOf } from "../store/birth.ts";
 import { type Disk, openDisk } from "../store/disk.ts";
 import { mustBeClearable } from "../store/recheck.ts";
@@ -227,10 +227,10 @@ class OfflineCopy {
     // Check the source for damage before anything is cleared.
     const wanted = digestSnapshot(this.source.rows).toHex();
     await mustBeClearable(this.target.disk);
-    await this.forgetWish();
+    await this.clearSyncRequest();
     if (signal.aborted) return null;
     const { promise, resolve, reject } = Promise.withResolvers<void>();
-    const watch = new Silence(SILENCE_MS, () =>
+    const watch = new IdleTimeout(SILENCE_MS, () =>
       reject(new EngineError("TIMEOUT", `nothing happened for ${SILENCE_MS} ms`)),
     );
     const onAbort = (): void => resolve();
@@ -266,7 +266,7 @@ class OfflineCopy {
    * An earlier run stopped before clearing anything. Drops its flag, which would put the store back
    * into service.
    */
-  private async forgetWish(): Promise<void> {
+  private async clearSyncRequest(): Promise<void> {
     const { disk } = this.target;
     using snap = disk.snapshot();
     const flag = syncRows.flag(snap);
@@ -296,7 +296,10 @@ class OfflineCopy {
     this.source.close();
   }
 
-  private provider(mark: (name: string, text: string | undefined) => void, watch: Silence): Pipe {
+  private provider(
+    mark: (name: string, text: string | undefined) => void,
+    watch: IdleTimeout,
+  ): Pipe {
     const { source } = this;
     const { node, disk } = source;
     const state = initialSync(this.config(node, disk, [node.self.name]));
@@ -340,7 +343,7 @@ class OfflineCopy {
 
   private requester(
     mark: (name: string, text: string | undefined) => void,
-    watch: Silence,
+    watch: IdleTimeout,
     provider: () => Pipe,
   ): Pipe {
     const { node, disk } = this.target;

@@ -83,7 +83,7 @@ export async function checkReplaceable(
   const isBegun = existsSync(join(dir, MARK_FILE));
   const hasStore = existsSync(storeFile(dir));
   const isDamaged = hasStore && (await hasDamage(dir));
-  if (hasStore && !isDamaged && (!isBegun || (await wasUsed(dir))))
+  if (hasStore && !isDamaged && (!isBegun || (await wasStoreUsed(dir))))
     throw new EngineError(
       "NODE_EXISTS",
       `${join(dir, "store")} exists: if this is an old copy of the disk, move all of ${dir} aside`,
@@ -120,7 +120,7 @@ export async function checkReplaceable(
  * The marker file remains if a run's last response was lost, and the node may have been started
  * since. Its store is then an ordinary one.
  */
-export async function wasUsed(dir: string): Promise<boolean> {
+export async function wasStoreUsed(dir: string): Promise<boolean> {
   const environment = await openEnvironment(join(dir, "store"), ["replicated"]);
   try {
     using snapshot = environment.snapshot();
@@ -166,7 +166,7 @@ export async function replaceNode(
     await copyWitnessPolicy(await loadSettings(sibling), dir);
     await replaceFile(join(dir, CONFIG_FILE), await configFrom(sibling, id, options), 0o600);
   }
-  await putKeys(join(dir, CONFIG_FILE), id, keys);
+  await writeMemberKeys(join(dir, CONFIG_FILE), id, keys);
   const text = await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT);
   const served = await withServicePorts(dir, text);
   if (served !== null && served !== text) await rewriteFile(join(dir, CONFIG_FILE), served);
@@ -176,7 +176,9 @@ export async function replaceNode(
   const done = async (untold: readonly string[]): Promise<void> => {
     // a failed write is harmless: that node takes the keys from the cluster, or reports why it
     // cannot
-    await Promise.allSettled(untold.map((each) => putKeys(join(each, CONFIG_FILE), id, keys)));
+    await Promise.allSettled(
+      untold.map((each) => writeMemberKeys(join(each, CONFIG_FILE), id, keys)),
+    );
     await rm(join(dir, MARK_FILE), { force: true });
   };
   return { node, birth, keys, isNewIdentity, areKeysKnown, lacksLog, done };
@@ -201,7 +203,7 @@ async function configFrom(sibling: string, id: NodeId, options: ReplaceOptions):
  * Writes the member's keys into its section and leaves the rest of the hand-edited file alone.
  * Throws UNKNOWN_NODE.
  */
-export async function putKeys(
+export async function writeMemberKeys(
   path: string,
   id: NodeId,
   keys: Readonly<Record<string, string>>,

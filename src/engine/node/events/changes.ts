@@ -14,7 +14,7 @@ const LASTS_MS = 1_000;
 const START_MS = 30_000;
 const SYNC_PROGRESS_MS = 10_000;
 
-export type Sample = {
+export type StateSample = {
   readonly members: readonly string[];
   readonly down: readonly string[];
   /** The leader's name, or null without a quorum. */
@@ -33,13 +33,13 @@ export type Sample = {
 
 type ConditionLog = { began(): unknown; ended(seconds: number): unknown };
 
-export class Changes {
+export class StateChangeLogger {
   private readonly events: EventLog;
   /** The conditions that hold now. Each is logged once it has lasted. */
   private readonly conditions = new Map<string, { readonly sinceMs: number; isLogged: boolean }>();
   /** The conditions that were once absent while there was a quorum, and so are not left over from startup. */
   private readonly cleared = new Set<string>();
-  private last: Sample | null = null;
+  private last: StateSample | null = null;
   /** The leader and round that were logged last. */
   private leadership = "";
   private members: readonly string[] | null = null;
@@ -50,7 +50,7 @@ export class Changes {
   }
 
   /** Logs the differences from the previous sample. `uptimeMs` is the time since the node started. */
-  take(sample: Sample, uptimeMs: number): void {
+  take(sample: StateSample, uptimeMs: number): void {
     const { events } = this;
     const { leader, round, members, down, cannotSign, voteless, collected } = sample;
     const track = (name: string, holds: boolean, log: ConditionLog): void =>
@@ -122,7 +122,7 @@ export class Changes {
     }
   }
 
-  private syncing({ sync, applied }: Sample, uptimeMs: number): void {
+  private syncing({ sync, applied }: StateSample, uptimeMs: number): void {
     if (sync === null) {
       if (this.sync === null) return;
       const seconds = Math.round((uptimeMs - this.sync.sinceMs) / 1_000);

@@ -4,11 +4,17 @@
  * the fields, and the first field names the subject (a peer, a volume).
  */
 import type { EventFields } from "../../operations/deps.ts";
-import { formatEvent, isAtLeast, type Level, type LogFormat, type LoggedEvent } from "./event.ts";
+import {
+  formatEvent,
+  isAtLeast,
+  type LogFormat,
+  type LoggedEvent,
+  type LogLevel,
+} from "./event.ts";
 
 /** The rate limit: how many events with the same message and subject are written in one window. */
 export const REPEATS_MAX = 5;
-export const WINDOW_MS = 30_000;
+export const REPEAT_WINDOW_MS = 30_000;
 /** With more subjects than this in a window, the events of the others share one limit. */
 const SUBJECTS_MAX = 256;
 const RECENT_MAX = 100;
@@ -19,13 +25,13 @@ const SECRET_CHARS_MIN = 8;
 
 export type EventLogOptions = {
   readonly write: (line: string) => void;
-  readonly level?: Level;
+  readonly level?: LogLevel;
   readonly format?: LogFormat;
   /** The secrets to mask in all output. This is a safety net: callers do not log secrets. */
   readonly secrets?: readonly (string | null)[];
 };
 
-export type LineLogger = (text: string, level?: Exclude<Level, "debug">) => void;
+export type LineLogger = (text: string, level?: Exclude<LogLevel, "debug">) => void;
 
 type Window = { count: number; last: LoggedEvent; readonly timer: Timer };
 
@@ -62,14 +68,14 @@ export class EventLog {
   /** Logs a plain sentence. */
   readonly logLine: LineLogger = (text, level = "warn") => this.log(level, text, {});
 
-  log(level: Exclude<Level, "debug">, message: string, fields: EventFields): void {
+  log(level: Exclude<LogLevel, "debug">, message: string, fields: EventFields): void {
     const event = this.eventOf(level, message, fields);
     const own = `${event.message}\n${Object.values(event.fields)[0]}`;
     const key = this.windows.has(own) || this.windows.size < SUBJECTS_MAX ? own : level;
     const window = this.windows.getOrInsertComputed(key, () => ({
       count: 0,
       last: event,
-      timer: setTimeout(() => this.endWindow(key), WINDOW_MS).unref(),
+      timer: setTimeout(() => this.endWindow(key), REPEAT_WINDOW_MS).unref(),
     }));
     window.last = event;
     if (++window.count <= REPEATS_MAX) this.keep(event);
@@ -106,7 +112,7 @@ export class EventLog {
     if (isAtLeast(event.level, level)) write(formatEvent(event, format));
   }
 
-  private eventOf(level: Level, message: string, fields: EventFields): LoggedEvent {
+  private eventOf(level: LogLevel, message: string, fields: EventFields): LoggedEvent {
     const entries = Object.entries(fields).map(([key, value]) => [
       key,
       typeof value === "string" ? this.clean(value) : value,

@@ -4,19 +4,19 @@
  */
 import type { EventFields } from "../../operations/deps.ts";
 
-export const LEVELS = ["debug", "info", "warn", "error"] as const;
-export type Level = (typeof LEVELS)[number];
+export const LOG_LEVELS = ["debug", "info", "warn", "error"] as const;
+export type LogLevel = (typeof LOG_LEVELS)[number];
 export type LogFormat = "text" | "json";
 
-export const isAtLeast = (level: Level, lowest: Level): boolean =>
-  LEVELS.indexOf(level) >= LEVELS.indexOf(lowest);
+export const isAtLeast = (level: LogLevel, lowest: LogLevel): boolean =>
+  LOG_LEVELS.indexOf(level) >= LOG_LEVELS.indexOf(lowest);
 
 /** The fields of an event. Undefined ones are omitted from the output. */
 
 export type LoggedEvent = {
   /** The event's time in ISO 8601 format, in UTC. */
   readonly time: string;
-  readonly level: Level;
+  readonly level: LogLevel;
   readonly message: string;
   readonly fields: EventFields;
 };
@@ -51,7 +51,7 @@ export function parseEvent(line: string): LoggedEvent | null {
   try {
     const { time, level, message, ...fields } = JSON.parse(line);
     const isEvent =
-      typeof time === "string" && LEVELS.includes(level) && typeof message === "string";
+      typeof time === "string" && LOG_LEVELS.includes(level) && typeof message === "string";
     return isEvent ? { time, level, message, fields } : null;
   } catch {
     return null;

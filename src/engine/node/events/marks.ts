@@ -7,7 +7,7 @@ import type { NodeId } from "../../base/ids.ts";
 import type { EventLog } from "./event-log.ts";
 
 /** The consecutive failed handshakes after which a warning is logged. A killed member causes fewer. */
-const REFUSALS_TOLD = 3;
+const REFUSALS_LOGGED = 3;
 
 /** The trace events that are logged for operators, each with its level and message. */
 const EVENTS = new Map<string, readonly ["info" | "warn" | "error", string]>([
@@ -42,7 +42,7 @@ const EVENTS = new Map<string, readonly ["info" | "warn" | "error", string]>([
   ["table.serves-again", ["info", "S3 port open again"]],
 ]);
 
-export class Marks {
+export class MarkRecorder {
   /** The number of occurrences of each trace event. */
   readonly counts = new Map<string, number>();
   private readonly events: EventLog;
@@ -71,7 +71,7 @@ export class Marks {
     this.mark(`link.lost.${reason.code}`, `${peer}: ${reason.message}`);
     const refusals = reason.code === "HANDSHAKE_FAILED" ? (this.refusals.get(peer) ?? 0) + 1 : 0;
     this.refusals.set(peer, refusals);
-    if (refusals === REFUSALS_TOLD)
+    if (refusals === REFUSALS_LOGGED)
       this.events.error("handshake failed", {
         peer,
         detail: `${reason.message} (if either node runs on a disk that was replaced or removed, stop it and move its directory aside; otherwise compare [cluster] and [[member]] of both config.toml)`,

@@ -3,23 +3,25 @@
  * descriptors were evicted before their writes were synced.
  */
 import { closeSync, fdatasyncSync, openSync } from "node:fs";
-import { type Activity, FLUSH } from "../store/activity.ts";
-import { Measured } from "./measured.ts";
+import { IO_FLUSH, type IoActivity } from "../store/activity.ts";
+import { CachedMeasurement } from "./measured.ts";
 import type { OpenFile, OpenFiles } from "./open-files.ts";
 import { canSyncFileSystem, isFileSystemSyncCheap, syncFileSystem } from "./syncfs.ts";
 
 export class FileSystemSync {
   private readonly root: string;
   private readonly open: OpenFiles;
-  private readonly activity: Activity;
+  private readonly activity: IoActivity;
   /** Files that were closed with unsynced writes. A new descriptor might not report their failure. */
   readonly evicted = new Map<string, OpenFile>();
   /** The root folder's descriptor. It is opened before the first write, so that syncfs reports every failure. */
   private rootFd: number | null = null;
-  readonly isCheap = new Measured(() => this.rootFd !== null && isFileSystemSyncCheap(this.root));
+  readonly isCheap = new CachedMeasurement(
+    () => this.rootFd !== null && isFileSystemSyncCheap(this.root),
+  );
   private lastSyncfs = Promise.resolve(true);
 
-  constructor(root: string, open: OpenFiles, activity: Activity) {
+  constructor(root: string, open: OpenFiles, activity: IoActivity) {
     this.root = root;
     this.open = open;
     this.activity = activity;
@@ -46,7 +48,7 @@ export class FileSystemSync {
 
   /** Runs syncfs. Calls are serialised: of two on one descriptor, only one would report a failed write. */
   flush(): Promise<boolean> {
-    this.lastSyncfs = this.lastSyncfs.then(() => this.activity.during(FLUSH, this.callSyncfs()));
+    this.lastSyncfs = this.lastSyncfs.then(() => this.activity.during(IO_FLUSH, this.callSyncfs()));
     return this.lastSyncfs;
   }
 

@@ -40,13 +40,13 @@ import {
   syncFolder,
 } from "../../store/os/file-system.ts";
 import { descriptorShare } from "../os/descriptors.ts";
-import { Activity, FLUSH, TRANSFER } from "../store/activity.ts";
+import { IO_FLUSH, IO_TRANSFER, IoActivity } from "../store/activity.ts";
 import { Allocator } from "./allocator.ts";
 import { readWithoutWaiting } from "./cached-read.ts";
 import { FileSystemSync } from "./file-system-sync.ts";
-import { FolderNames } from "./folder-names.ts";
-import { Measured } from "./measured.ts";
-import { NameCheck } from "./name-check.ts";
+import { DirtyFolders } from "./folder-names.ts";
+import { CachedMeasurement } from "./measured.ts";
+import { UnlinkDetector } from "./name-check.ts";
 import { type OpenFile, OpenFiles, writeAll } from "./open-files.ts";
 import { emptyTrash, newTrashName } from "./trash.ts";
 import { WriteStalls } from "./write-stalls.ts";
@@ -76,16 +76,16 @@ export class DiskFiles implements Files {
   private readonly nodeDir: string;
   private readonly root: string;
   private readonly halt: (error: EngineError) => void;
-  private readonly activity: Activity;
+  private readonly activity: IoActivity;
   private readonly open: OpenFiles;
   private readonly allocator = new Allocator();
   private readonly transfers: Semaphore;
   private readonly syncs: Semaphore;
-  private readonly names: FolderNames;
-  private readonly nameCheck: NameCheck;
+  private readonly names: DirtyFolders;
+  private readonly nameCheck: UnlinkDetector;
   private readonly syncfs: FileSystemSync;
   /** The cached free space, measured at the folder itself because it may be a separate mount. */
-  private readonly free = new Measured(() =>
+  private readonly free = new CachedMeasurement(() =>
     spaceOf(existsSync(this.root) ? this.root : this.nodeDir),
   );
   private readonly stalls = new WriteStalls();
@@ -96,7 +96,7 @@ export class DiskFiles implements Files {
     folder: string,
     halt: (error: EngineError) => void,
     openMax = descriptorShare(OPEN_FILES_MAX),
-    activity = new Activity(),
+    activity = new IoActivity(),
   ) {
     this.activity = activity;
     const atOnce = Math.min(AT_ONCE_MAX, Math.ceil(openMax / 4));
@@ -105,12 +105,12 @@ export class DiskFiles implements Files {
     this.halt = halt;
     this.open = new OpenFiles(openMax, (file, opened) => this.evicting(file, opened));
     this.syncfs = new FileSystemSync(this.root, this.open, activity);
-    this.nameCheck = new NameCheck(this.root, this.open);
+    this.nameCheck = new UnlinkDetector(this.root, this.open);
     this.transfers = new Semaphore(atOnce);
     this.syncs = new Semaphore(atOnce);
-    this.names = new FolderNames(nodeDir, this.root, async (path) => {
+    this.names = new DirtyFolders(nodeDir, this.root, async (path) => {
       await this.syncs.take();
-      await activity.during(FLUSH, syncFolder(path)).finally(this.syncs.release);
+      await activity.during(IO_FLUSH, syncFolder(path)).finally(this.syncs.release);
     });
     emptyTrash(this.root, this.list(""));
   }
@@ -424,7 +424,10 @@ export class DiskFiles implements Files {
       const fd = creates && this.open.get(file) === undefined ? await this.create(file) : null;
       opened = fd === null ? this.openNow(file, false) : this.adopt(file, fd, true);
       opened.users++;
-      return await this.activity.during(semaphore === this.syncs ? FLUSH : TRANSFER, work(opened));
+      return await this.activity.during(
+        semaphore === this.syncs ? IO_FLUSH : IO_TRANSFER,
+        work(opened),
+      );
     } finally {
       if (opened !== undefined) this.open.leave(opened);
       semaphore.release();
@@ -434,12 +437,12 @@ export class DiskFiles implements Files {
   private async transferring<T>(work: () => Promise<T>): Promise<T> {
     if (!this.transfers.tryTake()) await this.transfers.take();
     const working = this.isClosed ? Promise.reject(new Error("closed")) : work();
-    return this.activity.during(TRANSFER, working).finally(this.transfers.release);
+    return this.activity.during(IO_TRANSFER, working).finally(this.transfers.release);
   }
 
   private create(file: string): Promise<number> {
     const opening = this.inFolder(file, (path) => openAsync(path, CREATE, 0o600));
-    return this.activity.during(TRANSFER, opening);
+    return this.activity.during(IO_TRANSFER, opening);
   }
 
   /** Makes the folders of `file` if `work` misses them. */

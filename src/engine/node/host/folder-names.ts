@@ -12,7 +12,7 @@ const ABOVE = "..";
 const lineOf = (folder: string): string[] =>
   folder === "" ? ["", ABOVE] : [folder, ...lineOf(parentFolder(folder))];
 
-export class FolderNames {
+export class DirtyFolders {
   private readonly nodeDir: string;
   private readonly root: string;
   private readonly syncFolder: (path: string) => Promise<void>;

@@ -8,7 +8,7 @@ import { type DataDisk, Disks } from "../../host/disks.ts";
 import type { Future } from "../../host/task.ts";
 import { codeOf, type Space } from "../../store/os/file-system.ts";
 import { descriptorShare } from "../os/descriptors.ts";
-import { Activity, type Counts, KINDS } from "../store/activity.ts";
+import { IO_KINDS, IoActivity, type IoCounters } from "../store/activity.ts";
 import { DiskFiles, OPEN_FILES_MAX } from "./files.ts";
 
 /** One disk, from the moment that it is taken into use until it leaves. */
@@ -20,7 +20,7 @@ export type DiskUse = Omit<DataDisk, "files" | "fail"> & {
   /** The path of the disk's ownership marker, if it has one. */
   readonly mark: string | null;
   /** This worker's I/O counters for the disk, which carry over from earlier periods of use. */
-  readonly counts: Counts;
+  readonly counts: IoCounters;
 };
 
 export type LaneDiskHooks = {
@@ -39,7 +39,7 @@ const BROKEN_CODES: readonly unknown[] = ["EIO", "EROFS", "ENODEV", "ENXIO", "ES
 const RETRY_MS = 100;
 
 /** The files on a separate data disk, whose failure the node survives. */
-class ApartFiles extends DiskFiles {
+class DataDiskFiles extends DiskFiles {
   disk: Opened | null = null;
   /** Whether this is the worker's only disk. If not, a blocking write would stall the mirrors on the others. */
   isAlone = true;
@@ -124,7 +124,7 @@ export class LaneDisks extends Disks {
     this.opened = uses.flatMap((use) => {
       const disk = before.find((each) => each.use.key === use.key) ?? this.openDisk(use, hooks);
       if (disk === null) return [];
-      if (disk.files instanceof ApartFiles) disk.files.isAlone = uses.length === 1;
+      if (disk.files instanceof DataDiskFiles) disk.files.isAlone = uses.length === 1;
       return Object.assign(disk, { use, isEmptying: use.isEmptying, takesNew: use.takesNew });
     });
     this.set(this.opened);
@@ -132,10 +132,10 @@ export class LaneDisks extends Disks {
 
   private openDisk(use: DiskUse, hooks: LaneDiskHooks): Opened | null {
     const { base, counts, isApart, key } = use;
-    const activity = new Activity(counts);
+    const activity = new IoActivity(counts);
     // Wait for I/O from the disk's previous use, which could otherwise land in a mirror recovered
     // since.
-    if (KINDS.some((kind) => activity.progressOf(kind) !== null)) {
+    if (IO_KINDS.some((kind) => activity.progressOf(kind) !== null)) {
       clearTimeout(this.retry);
       this.retry = setTimeout(() => this.follow(), RETRY_MS).unref();
       return null;
@@ -155,10 +155,10 @@ export class LaneDisks extends Disks {
     const words = [base, this.folder, fail, Math.max(4, Math.ceil(share)), activity] as const;
     try {
       if (!isApart) this.own ??= new DiskFiles(...words);
-      const files = isApart ? new ApartFiles(...words) : (this.own as DiskFiles);
+      const files = isApart ? new DataDiskFiles(...words) : (this.own as DiskFiles);
       const disk: Opened = { ...use, use, files, fail };
       files.onPunchFailed = (text) => hooks.mark("disk.no-holes", text);
-      if (files instanceof ApartFiles) files.disk = disk;
+      if (files instanceof DataDiskFiles) files.disk = disk;
       return disk;
     } catch (error) {
       if (!isApart || !(error instanceof EngineError)) throw error;

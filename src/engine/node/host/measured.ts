@@ -3,7 +3,7 @@
  */
 const KEEP_MS = 20;
 
-export class Measured<T> {
+export class CachedMeasurement<T> {
   private readonly measure: () => T;
   private value: T | undefined;
   private atMs = Number.NEGATIVE_INFINITY;

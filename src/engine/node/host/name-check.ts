@@ -9,7 +9,7 @@ import type { OpenFiles } from "./open-files.ts";
 
 const CHECKED_AT_ONCE = 64;
 
-export class NameCheck {
+export class UnlinkDetector {
   private readonly root: string;
   private readonly open: OpenFiles;
   /** For each name, the number of calls in progress that change it. */

@@ -6,7 +6,7 @@ import { X509Certificate } from "node:crypto";
 import { certificatesOf } from "../../log/format/pem.ts";
 
 export const PEM_LIMIT = { of: "a certificate or key file", bytesMax: 1_024 * 1_024 };
-export const NO_BUNDLE =
+export const NO_CA_BUNDLE =
   "is not a PEM certificate or bundle, has a damaged one, or has none that is trusted for this use";
 
 /** Extended key usages (RFC 5280 section 4.2.1.12), as DER in hex. */
@@ -16,7 +16,7 @@ const TRUSTED_TAG = 0x30;
 const REJECTED_TAG = 0xa0;
 
 /** Returns the CAs in a bundle that are trusted for this side. Throws if one is damaged or none is left. */
-export function authoritiesIn(pem: string, side: keyof typeof USAGES): X509Certificate[] {
+export function parseCaBundle(pem: string, side: keyof typeof USAGES): X509Certificate[] {
   const names = (list: Element): boolean =>
     elementsOf(list.body).some(({ whole }) => [USAGES[side], ANY_USAGE].includes(whole.toHex()));
   const allows = (settings: Uint8Array): boolean =>

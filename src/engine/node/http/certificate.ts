@@ -9,7 +9,7 @@ import { EngineError } from "../../base/errors.ts";
 import { certificatesOf } from "../../log/format/pem.ts";
 import type { TlsFiles } from "../config/security-config.ts";
 import { readText } from "../os/read-whole.ts";
-import { authoritiesIn, NO_BUNDLE, PEM_LIMIT, pemOf } from "./authorities.ts";
+import { NO_CA_BUNDLE, PEM_LIMIT, parseCaBundle, pemOf } from "./authorities.ts";
 
 const CLIENT_USAGE = "1.3.6.1.5.5.7.3.2";
 
@@ -54,7 +54,10 @@ export async function readCertificate(files: TlsFiles): Promise<Certificate> {
 }
 
 /** Why clients that connect to these hosts would reject the certificate. */
-export function faultsOf({ leaf, isTrusted }: Certificate, hosts: readonly string[]): string[] {
+export function certificateFaults(
+  { leaf, isTrusted }: Certificate,
+  hosts: readonly string[],
+): string[] {
   const names = (host: string): boolean =>
     (isIP(host) === 0 ? leaf.checkHost(host) : leaf.checkIP(host)) !== undefined;
   return [
@@ -99,7 +102,7 @@ async function readPair(
 
 async function readCa(files: TlsFiles, name: "ca" | "clientCa"): Promise<X509Certificate[] | null> {
   const [path, side] = [files[name], name === "ca" ? "server" : "client"] as const;
-  return path === null ? null : (await readPem(name, path, (text) => authoritiesIn(text, side)))[1];
+  return path === null ? null : (await readPem(name, path, (text) => parseCaBundle(text, side)))[1];
 }
 
 async function readPem<T>(
@@ -116,7 +119,7 @@ async function readPem<T>(
     return [text, parse(text)];
   } catch (cause) {
     if (/key$/i.test(setting)) throw refusal("is not an unencrypted PEM private key", cause);
-    throw refusal(/ca$/i.test(setting) ? NO_BUNDLE : "is not a PEM certificate", cause);
+    throw refusal(/ca$/i.test(setting) ? NO_CA_BUNDLE : "is not a PEM certificate", cause);
   }
 }
 

@@ -14,11 +14,11 @@ import { tokenChanges } from "../config/security-config.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { ClientDescriptors, type ClientPort } from "../os/descriptors.ts";
 import { endpointText, LOOPBACK_HOST } from "../os/endpoint.ts";
-import { bindable } from "../os/own-name.ts";
-import { type Certificate, faultsOf, readCertificate } from "./certificate.ts";
+import { bindAddressOf } from "../os/own-name.ts";
+import { type Certificate, certificateFaults, readCertificate } from "./certificate.ts";
 import { clientTls, trustCluster } from "./fetch-node.ts";
 import { RequestTimes } from "./request-times.ts";
-import { type Entrance, HTTP_LIMITS, type HttpServer, listenHttp } from "./server.ts";
+import { type AcceptPolicy, HTTP_LIMITS, type HttpServer, listenHttp } from "./server.ts";
 
 export class ClientPorts {
   readonly times = new RequestTimes();
@@ -58,7 +58,7 @@ export class ClientPorts {
     return close;
   }
 
-  entrance(port: ClientPort): Entrance {
+  entrance(port: ClientPort): AcceptPolicy {
     const isMutual = this.node.tls?.clientCaPorts.includes(port) === true;
     return {
       slots: this.descriptors.of(port),
@@ -67,13 +67,18 @@ export class ClientPorts {
   }
 
   /** The console leads to S3 and to admin routes, so it wants a client certificate if either port does. */
-  consoleEntrance(): Entrance {
+  consoleEntrance(): AcceptPolicy {
     const guarded = this.node.tls?.clientCaPorts.includes("admin") === true ? "admin" : "s3";
     return { ...this.entrance(guarded), slots: this.descriptors.of("s3") };
   }
 
   listen(port: "admin" | "log", handle: HttpHandler): Promise<HttpServer> {
-    return listenHttp(bindable(this.node.listen[port]), handle, HTTP_LIMITS, this.entrance(port));
+    return listenHttp(
+      bindAddressOf(this.node.listen[port]),
+      handle,
+      HTTP_LIMITS,
+      this.entrance(port),
+    );
   }
 
   metrics(): Metric[] {
@@ -120,9 +125,9 @@ export class ClientPorts {
     const [old, next] = [this.certificate, await readCertificate(tls)];
     const isSingle = this.node.members.length === 1 && self.admin.host === LOOPBACK_HOST;
     const hosts = isSingle ? [] : [self.admin.host, self.log.host];
-    const faults = faultsOf(next, hosts);
+    const faults = certificateFaults(next, hosts);
     if (old !== null && old.expires > new Date()) {
-      const added = faults.filter((fault) => !faultsOf(old, hosts).includes(fault));
+      const added = faults.filter((fault) => !certificateFaults(old, hosts).includes(fault));
       if (added.length > 0)
         throw new EngineError("BAD_CONFIG", `tls.cert ${tls.cert}: ${added.join(", and ")}`);
     }

@@ -10,14 +10,14 @@ import { BrokenInvariant, invariant } from "../../base/invariant.ts";
 import type { BodyReader } from "../../http/body.ts";
 import { HEAD_BYTES_MAX, type HttpFields, type HttpHead, parseHead } from "../../http/head.ts";
 import { bodyBytesOf, type HttpAnswer, type HttpRequest } from "../../http/types.ts";
-import { atTurnsEnd } from "../os/turn.ts";
-import { Exchange, type ExchangeHost } from "./exchange.ts";
+import { atTickEnd } from "../os/tick.ts";
+import { type ExchangeHost, HttpExchange } from "./exchange.ts";
 
 /** What a connection needs of its server. */
 export type ConnectionHost = ExchangeHost & {
   readonly isClosing: boolean;
   /** Runs the request's handler. The promise never rejects. */
-  answer(request: HttpRequest): Promise<HttpAnswer | Relayed>;
+  answer(request: HttpRequest): Promise<HttpAnswer | RelayedAnswer>;
   began(): void;
   ended(): void;
   /** Adjusts the count of bytes that clients have yet to read. */
@@ -29,7 +29,7 @@ export type ConnectionHost = ExchangeHost & {
 };
 
 /** A response that is relayed from the upstream socket `far`, which has already been sent the request's head. */
-export type Relayed = HttpAnswer & { readonly far: Duplex };
+export type RelayedAnswer = HttpAnswer & { readonly far: Duplex };
 
 export type ClientSocket = Pick<
   Bun.Socket<unknown>,
@@ -46,7 +46,7 @@ const AHEAD_BYTES_MAX = 64 * 1_024;
 /** A response body up to this size is copied after the head and sent in the same write. */
 const JOINED_BYTES_MAX = 64 * 1_024;
 /** After this much of a body, reading yields to the event loop. The runtime would read for as long as bytes arrive. */
-const TURN_BYTES = 1_024 * 1_024;
+const BYTES_PER_TICK = 1_024 * 1_024;
 /** The idle timeout of a relay. It only catches a hung upstream port, which has its own deadlines. */
 const RELAY_IDLE_MS = 3_600_000;
 const HEAD_END = Buffer.from("\r\n\r\n");
@@ -74,7 +74,7 @@ export class HttpConnection {
   private isPaused = false;
   private takenBytes = 0;
   /** The request that is being answered. */
-  private exchange: Exchange | null = null;
+  private exchange: HttpExchange | null = null;
   /** The whole response has been written or queued; the client has only to read it. */
   private isAnswered = false;
   /** The client closed its side (FIN) and may still read. */
@@ -110,11 +110,11 @@ export class HttpConnection {
 
   private pace(bytes: number): void {
     this.takenBytes += bytes;
-    if (this.takenBytes < TURN_BYTES || this.exchange?.isReading !== true) return;
+    if (this.takenBytes < BYTES_PER_TICK || this.exchange?.isReading !== true) return;
     this.takenBytes = 0;
     this.isPaused = true;
     this.socket.pause();
-    atTurnsEnd(() => this.phase === "open" && this.read());
+    atTickEnd(() => this.phase === "open" && this.read());
   }
 
   /** The client has read some of the pending output. */
@@ -228,7 +228,7 @@ export class HttpConnection {
 
   private async serve(head: HttpHead): Promise<void> {
     const { host } = this;
-    const exchange = new Exchange(head, this, host);
+    const exchange = new HttpExchange(head, this, host);
     this.exchange = exchange;
     this.isAnswered = false;
     host.began();
@@ -244,13 +244,13 @@ export class HttpConnection {
     this.answered();
   }
 
-  private respond({ head, isLast }: Exchange, answer: HttpAnswer): void {
+  private respond({ head, isLast }: HttpExchange, answer: HttpAnswer): void {
     const { status, body, more, stream } = answer;
     const length =
       status === 204 || status === 304 || stream !== undefined ? null : bodyBytesOf(answer);
     const bodyBytes = head.method === "HEAD" ? 0 : body.length;
     this.write(
-      headWith(
+      joinHeadAndBody(
         headText(answer, length, isLast),
         bodyBytes > 0 && bodyBytes <= JOINED_BYTES_MAX ? body : NOTHING,
       ),
@@ -264,7 +264,7 @@ export class HttpConnection {
    * connection is reset so that the client does not see a normal end.
    */
   private async stream(
-    exchange: Exchange,
+    exchange: HttpExchange,
     answer: HttpAnswer,
     pieces: AsyncIterable<Uint8Array>,
   ): Promise<void> {
@@ -274,7 +274,9 @@ export class HttpConnection {
     if (this.host.isClosing) exchange.stopStream();
     // Otherwise nginx holds the pieces back until its buffer is full.
     const head = { ...answer, headers: { ...answer.headers, "x-accel-buffering": "no" } };
-    this.write(headWith(headText(head, isChunked ? "chunked" : null, exchange.isLast), NOTHING));
+    this.write(
+      joinHeadAndBody(headText(head, isChunked ? "chunked" : null, exchange.isLast), NOTHING),
+    );
     try {
       for await (const bytes of pieces) {
         if (this.exchange !== exchange) break;
@@ -282,7 +284,7 @@ export class HttpConnection {
         if (bytes.length > 0) this.writePiece(bytes, isChunked);
         if (this.outbox.length > 0) await this.taken();
         // Let others run even if the next piece is always ready.
-        await new Promise<void>(atTurnsEnd);
+        await new Promise<void>(atTickEnd);
       }
     } catch (error) {
       if (error instanceof BrokenInvariant) throw error; // unhandled on purpose: the process ends
@@ -296,7 +298,7 @@ export class HttpConnection {
   }
 
   /** Pipes the upstream response to the client, which can detect truncation from its framing. */
-  private async relay(exchange: Exchange, far: Duplex): Promise<void> {
+  private async relay(exchange: HttpExchange, far: Duplex): Promise<void> {
     if (this.isHalfClosed) return this.hangUp();
     const early = this.inbox.subarray(this.headBytes);
     this.far = far.on("drain", () => this.read());
@@ -445,11 +447,11 @@ export function headText(
     text +=
       framing === "chunked" ? "\r\ntransfer-encoding: chunked" : `\r\ncontent-length: ${framing}`;
   if (isLast) text += "\r\nconnection: close";
-  return `${text}\r\nx-content-type-options: nosniff\r\ndate: ${dateText()}\r\n\r\n`;
+  return `${text}\r\nx-content-type-options: nosniff\r\ndate: ${httpDate()}\r\n\r\n`;
 }
 
 /** Joins a response's head and body with a native copy. A loop over characters cost a tenth of a read. */
-export function headWith(head: string, body: Uint8Array): Uint8Array {
+export function joinHeadAndBody(head: string, body: Uint8Array): Uint8Array {
   const bytes = Buffer.allocUnsafe(head.length + body.length);
   bytes.write(head, "latin1");
   bytes.set(body, head.length);
@@ -458,7 +460,7 @@ export function headWith(head: string, body: Uint8Array): Uint8Array {
 
 let dateSecond = 0;
 let date = "";
-export function dateText(): string {
+export function httpDate(): string {
   const second = Math.floor(Date.now() / 1_000);
   if (second !== dateSecond) {
     dateSecond = second;

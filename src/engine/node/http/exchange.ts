@@ -40,7 +40,7 @@ type Carrier = {
 
 const CONTINUE = Buffer.from("HTTP/1.1 100 Continue\r\n\r\n");
 
-export class Exchange implements HttpRequest {
+export class HttpExchange implements HttpRequest {
   readonly head: HttpHead;
   isLast: boolean;
   isStream = false;
@@ -165,7 +165,7 @@ export class Exchange implements HttpRequest {
     this.gone?.abort();
   }
 
-  private stopReading(notify: (reading: NonNullable<Exchange["reading"]>) => void): void {
+  private stopReading(notify: (reading: NonNullable<HttpExchange["reading"]>) => void): void {
     const { reading } = this;
     if (reading === null) return;
     this.reading = null;

@@ -8,10 +8,10 @@ import { createSecureContext } from "node:tls";
 import { CLUSTER_HEADER, MEMBER_HEADER, RELAY_HEADER, RELAY_PATH } from "../../admin/table.ts";
 import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { type TlsFiles, type Tokens, tokenChanges } from "../config/security-config.ts";
+import { type NodeTokens, type TlsFiles, tokenChanges } from "../config/security-config.ts";
 import { isLoopback, LOOPBACK_HOST } from "../os/endpoint.ts";
 import { readText } from "../os/read-whole.ts";
-import { authoritiesIn, NO_BUNDLE, PEM_LIMIT, pemOf } from "./authorities.ts";
+import { NO_CA_BUNDLE, PEM_LIMIT, parseCaBundle, pemOf } from "./authorities.ts";
 import { EXPECTED_HEADER } from "./fingerprint.ts";
 
 /** The codes of X.509 verification errors, such as CERT_HAS_EXPIRED. */
@@ -20,7 +20,7 @@ const NEEDS_CERTIFICATE = "a client certificate: set CAIRN_CERT and CAIRN_KEY";
 /** How long certificate files are cached. They are renewed in place, so they must be reread. */
 const KEEP_MS = 1_000;
 
-export type ClusterAccess = Partial<Tokens> & {
+export type ClusterAccess = Partial<NodeTokens> & {
   readonly tls:
     | (Pick<TlsFiles, "ca" | "clientCert" | "clientKey"> & { readonly cert?: string })
     | null;
@@ -33,13 +33,17 @@ type ClientTls = Identity & {
 };
 
 /** How a request identifies itself to an admin port. A node of another cluster refuses it. */
-export type Credentials = {
+export type AdminCredentials = {
   readonly token: string | null;
   readonly clusterId?: Uint8Array;
   readonly member?: string;
 };
 
-export const headersOf = ({ token, clusterId, member }: Credentials): Record<string, string> => ({
+export const credentialHeaders = ({
+  token,
+  clusterId,
+  member,
+}: AdminCredentials): Record<string, string> => ({
   ...(token !== null && { authorization: `Bearer ${token}` }),
   ...(clusterId && { [CLUSTER_HEADER]: toHex(clusterId) }),
   ...(member && { [MEMBER_HEADER]: member }),
@@ -122,9 +126,9 @@ async function nameForLoopback(path: string): Promise<string | null> {
 
 async function readCa(path: string): Promise<string> {
   try {
-    return pemOf(authoritiesIn(await readText(path, PEM_LIMIT), "server"));
+    return pemOf(parseCaBundle(await readText(path, PEM_LIMIT), "server"));
   } catch (cause) {
-    const why = cause instanceof Error && "syscall" in cause ? cause.message : `it ${NO_BUNDLE}`;
+    const why = cause instanceof Error && "syscall" in cause ? cause.message : `it ${NO_CA_BUNDLE}`;
     const text = `cannot use ${path} as the certificate authority: ${why}`;
     throw new EngineError("TLS_UNTRUSTED", text, { cause });
   }
@@ -195,12 +199,12 @@ async function fetchOnce(url: string, given: BunFetchRequestInit): Promise<Respo
         cause.message =
           "the connection was closed; is CAIRN_CERT valid, and signed by tls.clientCa?";
     }
-    throw untrusted(url, cause) ?? cause;
+    throw tlsTrustError(url, cause) ?? cause;
   }
 }
 
 /** TLS_UNTRUSTED if `cause` is a failed verification of the server at `url`. */
-export function untrusted(url: string, cause: unknown): EngineError | null {
+export function tlsTrustError(url: string, cause: unknown): EngineError | null {
   if (!(cause instanceof Error && "code" in cause && UNTRUSTED.test(String(cause.code))))
     return null;
   const { origin, hostname } = new URL(url);

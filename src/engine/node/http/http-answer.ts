@@ -6,11 +6,11 @@ import { concatBytes } from "../../base/bytes.ts";
 import { EngineError, errorCodeOf } from "../../base/errors.ts";
 import { jsonObjectIn } from "../../base/json-text.ts";
 
-export type Fields = Readonly<Record<string, unknown>>;
+export type JsonFields = Readonly<Record<string, unknown>>;
 
 /** The fields of an object, or none. */
-export const fieldsOf = (value: unknown): Fields =>
-  typeof value === "object" && value !== null ? (value as Fields) : {};
+export const fieldsOf = (value: unknown): JsonFields =>
+  typeof value === "object" && value !== null ? (value as JsonFields) : {};
 
 /** Reads a response's body. Throws FRAME_CORRUPT if it exceeds `bytesMax`. */
 export async function boundedBody(
@@ -30,12 +30,12 @@ export async function boundedBody(
 }
 
 /** Parses a body as a JSON object. Null means that it is not one, and so is not from a Cairn node. */
-export function parseObject(body: Uint8Array): Fields | null {
+export function parseObject(body: Uint8Array): JsonFields | null {
   return jsonObjectIn(new TextDecoder().decode(body));
 }
 
 /** The error in a body of the form `{"error": {"code", "message"}}`, or null. */
-export function toldError(body: Fields | null, prefix = ""): EngineError | null {
+export function parseErrorBody(body: JsonFields | null, prefix = ""): EngineError | null {
   const { code, message } = fieldsOf(body?.["error"]);
   return code === undefined || message === undefined
     ? null

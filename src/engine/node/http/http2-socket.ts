@@ -2,7 +2,7 @@
  * A connection of the HTTP server whose client speaks HTTP/2. It carries bytes for whoever serves
  * that protocol, and keeps the connection within the server's deadlines and budgets.
  */
-import { atTurnsEnd } from "../os/turn.ts";
+import { atTickEnd } from "../os/tick.ts";
 import type { ClientSocket, ConnectionHost } from "./connection.ts";
 
 /** A client that has read nothing for this long may lose its connection when memory is short. */
@@ -42,7 +42,7 @@ export class Http2Socket {
   /** What the socket has not taken yet. */
   private writing: Uint8Array | null = null;
   /** The callback of a write that is blocked until all pending output is sent. */
-  private awaitsRoom: (() => void) | null = null;
+  private onDrained: (() => void) | null = null;
   private unsentBytes = 0;
   private isPaused = false;
   private isPinged = false;
@@ -78,8 +78,8 @@ export class Http2Socket {
       this.writing = taken < this.writing.length ? this.writing.subarray(taken) : null;
       if (this.writing !== null) return;
     }
-    const done = this.awaitsRoom;
-    this.awaitsRoom = null;
+    const done = this.onDrained;
+    this.onDrained = null;
     this.resume();
     done?.();
   }
@@ -130,14 +130,14 @@ export class Http2Socket {
   /** Queues output and calls `done` when more may follow. Only one write may be pending. */
   write(parts: readonly Uint8Array[], done: () => void): void {
     if (this.isOver) return void done();
-    // The runtime asks for a response's trailers in an immediate, which `atTurnsEnd` might precede.
+    // The runtime asks for a response's trailers in an immediate, which `atTickEnd` might precede.
     if (this.gathered.length === 0) setImmediate(() => this.drain());
     for (const part of parts) {
       this.gathered.push(part);
       this.gatheredBytes += part.length;
     }
     if (this.writing === null && this.gatheredBytes < GATHERED_BYTES_MAX) return void done();
-    this.awaitsRoom = done;
+    this.onDrained = done;
     this.drain();
   }
 
@@ -148,7 +148,7 @@ export class Http2Socket {
   }
 
   end(): void {
-    this.awaitsRoom = null;
+    this.onDrained = null;
     this.drain();
     if (!this.isOver) this.socket.end();
     this.over();
@@ -165,7 +165,7 @@ export class Http2Socket {
     if (this.unsentBytes === 0) this.tookMs = performance.now();
     else if (!this.isFlushDue) {
       this.isFlushDue = true;
-      atTurnsEnd(() => {
+      atTickEnd(() => {
         this.isFlushDue = false;
         if (!this.isOver && this.writing === null) this.server?.flush();
       });

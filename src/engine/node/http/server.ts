@@ -17,7 +17,7 @@ import {
   type HttpRequest,
 } from "../../http/types.ts";
 import { repeatEvery } from "../os/beat.ts";
-import { type ConnectionSlots, UNLIMITED } from "../os/descriptors.ts";
+import { type ConnectionSlots, UNLIMITED_SLOTS } from "../os/descriptors.ts";
 import { type Endpoint, listenError } from "../os/endpoint.ts";
 import { type Certificate, certificateNameOf, startTls, withHttp2 } from "./certificate.ts";
 import { type ConnectionHost, HttpConnection, headText } from "./connection.ts";
@@ -67,7 +67,7 @@ export type HttpServer = {
 };
 
 /** A port's policy for accepting connections: its connection limit, TLS and HTTP/2. */
-export type Entrance = {
+export type AcceptPolicy = {
   readonly slots: ConnectionSlots;
   /** Returns the current TLS certificate, or null on a port without TLS. */
   certificate(): Certificate | null;
@@ -75,13 +75,13 @@ export type Entrance = {
   readonly http2?: (socket: Http2Socket) => unknown;
 };
 
-export const OPEN_ENTRANCE: Entrance = { slots: UNLIMITED, certificate: () => null };
+export const ACCEPT_ALL: AcceptPolicy = { slots: UNLIMITED_SLOTS, certificate: () => null };
 
 export async function listenHttp(
   at: Endpoint,
   handle: HttpHandler,
   limits: HttpLimits = HTTP_LIMITS,
-  entrance: Entrance = OPEN_ENTRANCE,
+  entrance: AcceptPolicy = ACCEPT_ALL,
 ): Promise<HttpServer> {
   return new HttpService(at, handle, limits, entrance);
 }
@@ -110,7 +110,7 @@ class HttpService implements HttpServer, ConnectionHost {
   readonly limits: HttpLimits;
   isClosing = false;
   private readonly handle: HttpHandler;
-  private readonly entrance: Entrance;
+  private readonly entrance: AcceptPolicy;
   private readonly listener: Bun.TCPSocketListener<Admitted>;
   private readonly connections = new Set<Connection>();
   private readonly perClient = new Map<string, number>();
@@ -143,7 +143,7 @@ class HttpService implements HttpServer, ConnectionHost {
     { host, port }: Endpoint,
     handle: HttpHandler,
     limits: HttpLimits,
-    entrance: Entrance,
+    entrance: AcceptPolicy,
   ) {
     this.handle = handle;
     this.entrance = entrance;

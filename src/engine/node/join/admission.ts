@@ -21,7 +21,7 @@ import { parsePublicKey } from "../../wire/identity.ts";
 import { withValues } from "../config/checked-edit.ts";
 import { readLogSeed, SERVICE_PORTS } from "../config/config.ts";
 import { hasLogKey } from "../config/log-key.ts";
-import { textOf, withMember } from "../config/member-text.ts";
+import { memberTextOf, withMember } from "../config/member-text.ts";
 import { portableConfig } from "../config/portable.ts";
 import { witnessPolicyBytes } from "../config/witness-config.ts";
 import { type MemberParts, replicaOf, settingsPartsOf } from "../daemon/member-routes.ts";
@@ -29,7 +29,7 @@ import type { EventLog } from "../events/event-log.ts";
 import { parseEndpoint } from "../os/endpoint.ts";
 import { random } from "../os/random.ts";
 import { BIRTH_BYTES } from "../store/birth.ts";
-import { answerJoin, askHello, type Entry, type Welcome } from "./exchange.ts";
+import { type AdmissionRequest, answerJoin, type JoinWelcome, sendHello } from "./exchange.ts";
 
 type Parts = MemberParts & { readonly events: EventLog };
 
@@ -59,7 +59,7 @@ export function joinRoute(parts: Parts): (request: HttpRequest) => Promise<HttpA
     });
 }
 
-function admitterOf(parts: Parts, entry: Entry): Admitter {
+function admitterOf(parts: Parts, entry: AdmissionRequest): Admitter {
   const { node } = parts.config;
   const { map, chosen, birth } = replicaOf(parts);
   return {
@@ -68,7 +68,7 @@ function admitterOf(parts: Parts, entry: Entry): Admitter {
     row: (key) => chosen((view) => view.get(key)?.value ?? null),
     listed(id) {
       const member = node.members.find(({ name }) => name === id);
-      return member === undefined ? null : textOf(member);
+      return member === undefined ? null : memberTextOf(member);
     },
     isFounder: node.self.voter !== null && equalBytes(node.self.voter.birth, birth),
     isPrimary: (id) =>
@@ -87,7 +87,7 @@ function admitterOf(parts: Parts, entry: Entry): Admitter {
   };
 }
 
-const applicantOf = (entry: Entry): Applicant => ({
+const applicantOf = (entry: AdmissionRequest): Applicant => ({
   id: nodeId(entry.name),
   birth: birthIn(entry),
   key: parsePublicKey(entry.key),
@@ -96,14 +96,14 @@ const applicantOf = (entry: Entry): Applicant => ({
   address: { peer: entry.peer, log: entry.log, admin: entry.admin },
 });
 
-async function makeRoom(parts: Parts, entry: Entry, hasRoles: boolean): Promise<void> {
+async function makeRoom(parts: Parts, entry: AdmissionRequest, hasRoles: boolean): Promise<void> {
   const { name, peer, log, admin, key, cosignerKey, receiptKey } = entry;
   const id = nodeId(name);
   await parts.config.checkAdded({ id, peer, log, admin, key, cosignerKey, receiptKey });
   if (!hasRoles) await toPromise(assignJoinerRoles(settingsPartsOf(parts), name, entry.votes));
 }
 
-function birthIn({ birth }: Entry): Uint8Array {
+function birthIn({ birth }: AdmissionRequest): Uint8Array {
   if (birth.length === 2 * BIRTH_BYTES && /^[0-9a-f]*$/.test(birth))
     return Uint8Array.fromHex(birth);
   throw new EngineError("USAGE", `a disk's ID has ${2 * BIRTH_BYTES} hex digits`);
@@ -112,10 +112,10 @@ function birthIn({ birth }: Entry): Uint8Array {
 function askBack({ config }: Parts, address: string): Promise<Report> {
   const admin = parseEndpoint(address);
   if (admin === null) throw new EngineError("USAGE", `${JSON.stringify(address)} is not HOST:PORT`);
-  return askHello(config.node, { admin });
+  return sendHello(config.node, { admin });
 }
 
-async function welcomeOf(parts: Parts, entry: Entry): Promise<Welcome> {
+async function welcomeOf(parts: Parts, entry: AdmissionRequest): Promise<JoinWelcome> {
   const { node } = parts.config;
   const { name, peer, log, admin, key, cosignerKey, receiptKey } = entry;
   const admitter = admitterOf(parts, entry);
@@ -123,7 +123,7 @@ async function welcomeOf(parts: Parts, entry: Entry): Promise<Welcome> {
   let text = await portableConfig(node);
   const voterOf = (id: string) => voters.find((each) => each.id === id) ?? null;
   for (const member of node.members)
-    text = withMember(text, textOf({ ...member, voter: voterOf(member.name) }));
+    text = withMember(text, memberTextOf({ ...member, voter: voterOf(member.name) }));
   const roles = node.members.find((each) => each.name === name)?.roles ?? ADDED_ROLES;
   const own = voterOf(name);
   const voter = own && { number: own.number, birth: own.birth.toHex() };

@@ -9,7 +9,7 @@ import type { DataDiskDeps, DiskMark, FirstStartDeps } from "../../operations/jo
 import { findMarkedDisk } from "../../operations/join/marked-disk.ts";
 import { HELLO_BYTES } from "../../wire/handshake.ts";
 import type { NodeSettings } from "../config/config.ts";
-import { readKnown, readMark } from "../data-disks/marks.ts";
+import { readDiskMarker, readKnownDisks } from "../data-disks/marks.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { type Endpoint, listenError } from "../os/endpoint.ts";
 import { pause } from "../os/pause.ts";
@@ -20,7 +20,7 @@ const READ_MS = 5_000;
 type DiskSettings = Pick<NodeSettings, "dir" | "data" | "self">;
 
 function markWithinTime(dir: string): Promise<DiskMark> {
-  const mark = readMark(dir).catch((error: unknown) =>
+  const mark = readDiskMarker(dir).catch((error: unknown) =>
     error instanceof EngineError ? ("unreadable" as const) : null,
   );
   return Promise.race([mark, sleep(READ_MS, "unreadable" as const, { ref: false })]);
@@ -30,7 +30,7 @@ const dataDiskDeps = (node: DiskSettings): DataDiskDeps => ({
   name: node.self.name,
   dataDirs: () => node.data.dirs,
   *knowsDataDisks() {
-    return (yield* futureOf(readKnown(node.dir))).length > 0;
+    return (yield* futureOf(readKnownDisks(node.dir))).length > 0;
   },
   *readMark(dir) {
     return yield* futureOf(markWithinTime(dir));
@@ -61,7 +61,7 @@ export const firstStartDeps = (
  * Listens on the peer port before the node has links, and records the address of each peer that begins
  * a handshake. Returns a function that closes the port. Throws CANNOT_LISTEN.
  */
-export function watchCalls(peer: Endpoint, callers: Callers): () => void {
+export function watchHandshakes(peer: Endpoint, callers: Callers): () => void {
   const data = (socket: Bun.Socket, bytes: Uint8Array): void => {
     if (bytes.length === HELLO_BYTES) callers.heard(socket.remoteAddress);
     socket.terminate();

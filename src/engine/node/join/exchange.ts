@@ -27,7 +27,7 @@ import { seal, unseal } from "../../s3/api/data/cipher.ts";
 import type { NodeSettings } from "../config/config.ts";
 import { urlOf } from "../config/security-config.ts";
 import { fetchNode } from "../http/fetch-node.ts";
-import { boundedBody, type Fields, parseObject, toldError } from "../http/http-answer.ts";
+import { boundedBody, type JsonFields, parseErrorBody, parseObject } from "../http/http-answer.ts";
 import { fetchReason } from "../os/endpoint.ts";
 import { random } from "../os/random.ts";
 import type { Peer } from "./settings.ts";
@@ -56,28 +56,28 @@ const empty = {
   share: text,
 };
 const member = { kind: oneOf("member"), name: text, cluster: text };
-export type Hello = ReceivedJson<typeof empty> | ReceivedJson<typeof member>;
+export type JoinHello = ReceivedJson<typeof empty> | ReceivedJson<typeof member>;
 
 const entry = { kind: oneOf("enter"), ...newcomer, votes: flag };
-export type Entry = ReceivedJson<typeof entry>;
+export type AdmissionRequest = ReceivedJson<typeof entry>;
 /** The reply to an admitted node. `config` omits the settings that are specific to a machine. */
 const welcome = { config: text, logSeed: orNull(text), witnessPolicy: orNull(text) };
-export type Welcome = ReceivedJson<typeof welcome>;
+export type JoinWelcome = ReceivedJson<typeof welcome>;
 
-export type Joiner = Pick<
+export type JoinCredentials = Pick<
   NodeSettings,
   "tls" | "adminToken" | "oldAdminToken" | "joinToken" | "oldJoinToken"
 >;
 
-const keysOf = (node: Joiner): Uint8Array[] =>
+const keysOf = (node: JoinCredentials): Uint8Array[] =>
   [node.joinToken, node.oldJoinToken, node.adminToken, node.oldAdminToken].flatMap((secret) =>
     secret === null ? [] : createHmac("sha256", secret).update("cairn join").digest(),
   );
 
 export async function answerJoin(
   request: HttpRequest,
-  node: Joiner,
-  handlers: { hello(): Hello; enter(entry: Entry): Promise<Welcome> },
+  node: JoinCredentials,
+  handlers: { hello(): JoinHello; enter(entry: AdmissionRequest): Promise<JoinWelcome> },
 ): Promise<HttpAnswer> {
   if (request.method !== "POST") return methodRefused(request.method, "POST");
   const sealed = await request.body(REQUEST_BYTES_MAX, "HTTP_BODY_TOO_LARGE");
@@ -89,7 +89,7 @@ export async function answerJoin(
     try {
       answer =
         schemaErrorIn(entry, request) === null
-          ? await handlers.enter(request as Entry)
+          ? await handlers.enter(request as AdmissionRequest)
           : handlers.hello();
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
@@ -108,7 +108,7 @@ const unheard = (kind: Unheard["kind"], detail: string): { unheard: Unheard } =>
 });
 
 /** Classifies why a node was unreachable, from the error of a failed `fetch`. */
-export function unheardKindOf(cause: unknown): Unheard["kind"] {
+export function classifyFetchError(cause: unknown): Unheard["kind"] {
   const { code } = cause as { code?: string };
   if (code === "ECONNREFUSED") return "absent";
   if (code === "ENOTFOUND" || code === "EAI_AGAIN") return "unresolved";
@@ -116,11 +116,11 @@ export function unheardKindOf(cause: unknown): Unheard["kind"] {
 }
 
 async function exchange(
-  node: Joiner,
+  node: JoinCredentials,
   { admin }: Pick<Peer, "admin">,
   request: object,
   signal: AbortSignal,
-): Promise<{ fields: Fields } | { unheard: Unheard }> {
+): Promise<{ fields: JsonFields } | { unheard: Unheard }> {
   const url = urlOf(node, admin);
   const nonce = random(16).toHex();
   try {
@@ -138,7 +138,7 @@ async function exchange(
       if (response.headers.has(JOIN_HEADER)) continue;
       const fields = parseObject(unseal(key, `answer ${nonce}`, bytes) ?? new Uint8Array(0));
       if (fields !== null) return { fields };
-      const reason = toldError(parseObject(bytes))?.message ?? `HTTP ${response.status}`;
+      const reason = parseErrorBody(parseObject(bytes))?.message ?? `HTTP ${response.status}`;
       if (response.status >= 500) return unheard("silent", `at ${url} says: ${reason}`);
       const why = response.status === 403 ? "it runs an earlier release" : reason;
       return unheard("refused", `at ${url} admits no nodes: ${why}`);
@@ -149,18 +149,18 @@ async function exchange(
       return unheard("refused", `cannot be asked: ${cause.message}`);
     const { name } = cause as { name?: string };
     if (name === "TimeoutError") return unheard("silent", `does not answer at ${url}`);
-    return unheard(unheardKindOf(cause), `at ${url}: ${fetchReason(cause)}`);
+    return unheard(classifyFetchError(cause), `at ${url}: ${fetchReason(cause)}`);
   }
 }
 
 const fits = <S extends Shape>(shape: S, fields: object): fields is ReceivedJson<S> & object =>
   schemaErrorIn(shape, fields) === null;
 
-export async function askHello(
-  node: Joiner,
+export async function sendHello(
+  node: JoinCredentials,
   peer: Pick<Peer, "admin">,
   timeoutMs = HELLO_MS,
-): Promise<Hello | Unheard> {
+): Promise<JoinHello | Unheard> {
   const answer = await exchange(node, peer, { kind: "hello" }, AbortSignal.timeout(timeoutMs));
   if ("unheard" in answer) return answer.unheard;
   const { fields } = answer;
@@ -168,22 +168,22 @@ export async function askHello(
   return { kind: "refused", detail: "gives an answer that this release does not know" };
 }
 
-export async function askRound(
-  node: Joiner,
+export async function pollPeers(
+  node: JoinCredentials,
   peers: readonly Peer[],
   timeoutMs?: number,
-): Promise<Round<Hello | Unheard>> {
-  const ask = async (peer: Peer) => [peer.name, await askHello(node, peer, timeoutMs)] as const;
+): Promise<Round<JoinHello | Unheard>> {
+  const ask = async (peer: Peer) => [peer.name, await sendHello(node, peer, timeoutMs)] as const;
   return new Map(await Promise.all(peers.map(ask)));
 }
 
 /** Asks a member to admit this node. The request is idempotent, so it can always be retried. */
-export async function askEntry(
-  node: Joiner,
+export async function sendJoinRequest(
+  node: JoinCredentials,
   peer: Peer,
-  request: Entry,
+  request: AdmissionRequest,
   signal: AbortSignal,
-): Promise<Welcome | EngineError> {
+): Promise<JoinWelcome | EngineError> {
   const answer = await exchange(
     node,
     peer,
@@ -195,6 +195,6 @@ export async function askEntry(
   const { fields } = answer;
   if (fits(welcome, fields)) return fields;
   return (
-    toldError(fields) ?? new EngineError("UNAVAILABLE", `${peer.name} gives an unknown answer`)
+    parseErrorBody(fields) ?? new EngineError("UNAVAILABLE", `${peer.name} gives an unknown answer`)
   );
 }

@@ -4,7 +4,7 @@
 import { isIP } from "node:net";
 import { networkInterfaces } from "node:os";
 import { EngineError } from "../../base/errors.ts";
-import type { Table, Values } from "../config/checked-edit.ts";
+import type { ConfigValues, TomlTable } from "../config/checked-edit.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { type Endpoint, endpointText, LOOPBACK_HOST, parseEndpoint } from "../os/endpoint.ts";
 import { loopbackAddressesOf } from "../os/own-name.ts";
@@ -12,17 +12,18 @@ import { loopbackAddressesOf } from "../os/own-name.ts";
 type Peer = { readonly name?: unknown; readonly peer: Endpoint };
 
 /** A node's ports follow its peer port in this order. */
-export const PORTS = ["peer", "admin", "log", "nbd", "s3", "etcd"] as const;
-type Port = (typeof PORTS)[number];
+export const NODE_PORT_NAMES = ["peer", "admin", "log", "nbd", "s3", "etcd"] as const;
+type Port = (typeof NODE_PORT_NAMES)[number];
 
-export const portOf = ({ port }: Endpoint, name: Port): number => port + PORTS.indexOf(name);
+export const portOf = ({ port }: Endpoint, name: Port): number =>
+  port + NODE_PORT_NAMES.indexOf(name);
 
 /** The values of `--s3-port` and the like, by the port's name. Each is `PORT` or `HOST:PORT`. */
 export type ChosenPorts = Readonly<Record<string, string>>;
 
 /** Converts port options to `[listen]` values. A bare number keeps the port's host, or takes a similar port's. */
-export function portValues(ports: ChosenPorts = {}, listen: Table = {}): Values {
-  const changed: Table = {};
+export function portValues(ports: ChosenPorts = {}, listen: TomlTable = {}): ConfigValues {
+  const changed: TomlTable = {};
   for (const [name, text] of Object.entries(ports)) {
     const similar = name === "nbd" ? undefined : (changed["s3"] ?? listen["s3"] ?? listen["peer"]);
     const host = parseEndpoint(String(listen[name] ?? similar))?.host ?? LOOPBACK_HOST;
@@ -66,13 +67,15 @@ export async function listenAddresses(
   // NBD has no authentication, so it stays on loopback.
   const hostOf = (port: string): string => (port === "nbd" ? (loopback ?? LOOPBACK_HOST) : host);
   return Object.fromEntries(
-    PORTS.map((port) => [port, { host: hostOf(port), port: portOf(peer, port) }]),
+    NODE_PORT_NAMES.map((port) => [port, { host: hostOf(port), port: portOf(peer, port) }]),
   ) as Record<Port, Endpoint>;
 }
 
 /** Returns the console's default address, just after the node's other ports, or undefined without an S3 port. */
 export const consoleAddress = ({ listen }: Pick<NodeConfig, "listen">): Endpoint | undefined =>
-  listen.s3 === null ? undefined : { host: listen.s3.host, port: listen.peer.port + PORTS.length };
+  listen.s3 === null
+    ? undefined
+    : { host: listen.s3.host, port: listen.peer.port + NODE_PORT_NAMES.length };
 
 /**
  * What `--listen` changes in a stored config: the host of the peer port, and of the others that are
@@ -83,8 +86,8 @@ export async function listenValues(
     listenHost,
     peers,
   }: { readonly listenHost: string | null; readonly peers: readonly Peer[] | null },
-  stored: Values,
-): Promise<Values> {
+  stored: ConfigValues,
+): Promise<ConfigValues> {
   const endpointIn = (text: unknown): Endpoint | null => parseEndpoint(String(text));
   const { nbd: _, ...listen } = stored["listen"] ?? {};
   const before = endpointIn(listen["peer"]);

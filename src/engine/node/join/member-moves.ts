@@ -2,7 +2,7 @@
  * Gives a member its address from `--peers` once it has proved its key there (docs/design/founding.md).
  */
 import { movedMembers } from "../../operations/join/peer-list.ts";
-import type { Member, NodeConfig } from "../config/config.ts";
+import type { MemberConfig, NodeConfig } from "../config/config.ts";
 import type { EditConfig } from "../config/live-config.ts";
 import { withKeys } from "../config/member-text.ts";
 import { describeFailure } from "../driver.ts";
@@ -66,9 +66,9 @@ export class MemberMoves {
   }
 
   /** Writes the new addresses in a single config edit, since two members may have swapped theirs. */
-  private async move(members: readonly Member[]): Promise<void> {
+  private async move(members: readonly MemberConfig[]): Promise<void> {
     const { node, events, take } = this.parts;
-    const withAddress = (text: string, { name, peer, admin, log }: Member): string => {
+    const withAddress = (text: string, { name, peer, admin, log }: MemberConfig): string => {
       const texts = {
         peer: endpointText(peer),
         admin: endpointText(admin),

@@ -14,13 +14,13 @@ import { CONFIG_FILE } from "../config/config.ts";
 import { CLUSTER_FILE, HOST_PORTS, RESTORE_FOLDER } from "../directory/cluster-folder.ts";
 import { type Endpoint, endpointText, LOOPBACK_HOST, parseEndpoint } from "../os/endpoint.ts";
 import { KEY_FILE_LIMIT, readText } from "../os/read-whole.ts";
-import { anyAddress, PORTS, parseListenHost, portOf } from "./listen.ts";
-import { FIRST_NAME } from "./single.ts";
+import { anyAddress, NODE_PORT_NAMES, parseListenHost, portOf } from "./listen.ts";
+import { DEFAULT_NODE_NAME } from "./single.ts";
 import { minioDataIn } from "./start.ts";
 
 type Variables = Readonly<Record<string, string | undefined>>;
 type Options = Record<"address" | "console-address" | "certs-dir", string | undefined>;
-export type Translation = {
+export type MinioTranslation = {
   readonly words: readonly string[];
   readonly hasNoConsole: boolean;
   readonly presets: Presets;
@@ -53,11 +53,11 @@ function refuse(why: string): never {
 }
 
 /** Translates a MinIO command line and environment into Cairn's options. Throws BAD_OPTION. */
-export async function translate(
+export async function translateMinio(
   drives: readonly string[],
   options: Options & { readonly quiet: boolean },
   env: Variables,
-): Promise<Translation> {
+): Promise<MinioTranslation> {
   const [drive = ""] = drives;
   if (drives.length !== 1 || /^$|\{.*\.\..*\}|^https?:/.test(drive))
     refuse(`expected one drive, got "${drives.join(" ")}": for several, see docs/deployment.md`);
@@ -66,7 +66,7 @@ export async function translate(
   if (foreign !== null) refuse(foreign);
   const names = Object.keys(env).filter((name) => name.startsWith("MINIO_") && env[name]);
   for (const name of names) mustAskNoProtection(name, env[name] ?? "");
-  if (!env["CAIRN_TLS_CERT"]) mustAskNoTls(options["certs-dir"], env);
+  if (!env["CAIRN_TLS_CERT"]) rejectMinioTls(options["certs-dir"], env);
   const ignored = names.filter((name) => !KNOWN.test(name)).sort();
   if (env["CAIRN_S3_ACCESS_KEY"]) ignored.push("CAIRN_S3_ACCESS_KEY");
   const warnings = ignored.length > 0 ? [`these variables have no effect: ${ignored.join()}`] : [];
@@ -98,7 +98,9 @@ export async function translate(
 function nodeDirIn(drive: string): string {
   const has = (name: string): boolean => existsSync(join(drive, name));
   const isTaken = [CONFIG_FILE, CLUSTER_FILE, RESTORE_FOLDER].some(has);
-  return !isTaken && has(join(FIRST_NAME, CONFIG_FILE)) ? join(drive, FIRST_NAME) : drive;
+  return !isTaken && has(join(DEFAULT_NODE_NAME, CONFIG_FILE))
+    ? join(drive, DEFAULT_NODE_NAME)
+    : drive;
 }
 
 function mustAskNoProtection(name: string, value: string): void {
@@ -119,7 +121,7 @@ function entriesOf(folder: string): string[] | null {
 }
 
 /** MinIO turns TLS on if it finds a certificate. Its image looks below /root, and Bitnami's in /certs. */
-function mustAskNoTls(given: string | undefined, env: Variables): void {
+function rejectMinioTls(given: string | undefined, env: Variables): void {
   const fix = "set CAIRN_TLS_CERT, CAIRN_TLS_KEY and CAIRN_TLS_CA";
   if (/^https$/i.test(env["MINIO_SCHEME"] ?? "")) refuse(`MINIO_SCHEME asks for TLS: ${fix}`);
   const usual = [`${env["HOME"]}/.minio/certs`, "/root/.minio/certs", "/certs"];
@@ -159,7 +161,7 @@ function listenWords(options: Options, env: Variables): string[] {
 function otherPortWords(env: Variables): string[] {
   const host = parseListenHost(env["CAIRN_LISTEN"] || LOOPBACK_HOST);
   const first = { host, port: HOST_PORTS[0] ?? 0 };
-  return PORTS.filter((name) => name !== "s3").map((name) => {
+  return NODE_PORT_NAMES.filter((name) => name !== "s3").map((name) => {
     const given = env[`CAIRN_${name.toUpperCase()}_PORT`]?.replace(/^tcp:\/\/.*/, "");
     const port = Number(given || portOf(first, name));
     const at = endpointText({ host: name === "nbd" ? LOOPBACK_HOST : host, port });

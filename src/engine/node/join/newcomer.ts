@@ -25,7 +25,7 @@ import {
   publicKeyText,
   publicKeyTexts,
 } from "../../wire/identity.ts";
-import { type Values, withValues } from "../config/checked-edit.ts";
+import { type ConfigValues, withValues } from "../config/checked-edit.ts";
 import {
   CONFIG_FILE,
   defaultOrigin,
@@ -39,35 +39,44 @@ import { createSeedFile, setSeedAside } from "../config/identity-file.ts";
 import { memberLines } from "../config/member-text.ts";
 import { accessOf } from "../config/security-config.ts";
 import { reportToSupervisor } from "../daemon/supervisor.ts";
-import { keptSeed } from "../directory/cluster-folder.ts";
+import { readOrCreateSeed } from "../directory/cluster-folder.ts";
 import { createStartedStore } from "../directory/init.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { ClientPorts } from "../http/client-ports.ts";
 import { endpointText, isLoopback } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
-import { bindable } from "../os/own-name.ts";
+import { bindAddressOf } from "../os/own-name.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import { BIRTH_BYTES } from "../store/birth.ts";
-import { firstStartDeps, watchCalls } from "./deps.ts";
+import { firstStartDeps, watchHandshakes } from "./deps.ts";
 import {
   answerJoin,
-  askEntry,
-  askRound,
-  type Hello,
   JOIN_PATH,
+  type JoinHello,
+  type JoinWelcome,
   type NewDisk,
-  type Welcome,
+  pollPeers,
+  sendJoinRequest,
 } from "./exchange.ts";
 import { listenAddresses, portValues } from "./listen.ts";
-import { addressesOf, merged, type Peer, peersText, type StartSettings } from "./settings.ts";
+import {
+  addressesOf,
+  mergeConfigValues,
+  type Peer,
+  peersText,
+  type StartSettings,
+} from "./settings.ts";
 
 const GRACE_MS = 500;
 
-export type Listed = StartSettings & { readonly self: Peer; readonly peers: readonly Peer[] };
+export type PeeredSettings = StartSettings & {
+  readonly self: Peer;
+  readonly peers: readonly Peer[];
+};
 type Disk = NewDisk & { readonly share: string };
 
 /** The first founder by name is the log's primary. All have its key, so any can take over. */
-function foundingConfig(disks: readonly Disk[], origin: unknown): Welcome {
+function foundingConfig(disks: readonly Disk[], origin: unknown): JoinWelcome {
   const shares = disks.map(({ share }) => share);
   const id = foundingSeed("cluster", shares);
   const logSeed = foundingSeed("log key", shares);
@@ -90,19 +99,25 @@ function foundingConfig(disks: readonly Disk[], origin: unknown): Welcome {
 }
 
 /** The node's own part of its config. */
-async function ownValues({ self, peers, listenHost, ports, values }: Listed): Promise<Values> {
+async function ownValues({
+  self,
+  peers,
+  listenHost,
+  ports,
+  values,
+}: PeeredSettings): Promise<ConfigValues> {
   const { cluster: _, ...given } = values;
   const addresses = Object.entries(await listenAddresses(self, peers, listenHost));
   const listen = Object.fromEntries(addresses.map(([port, at]) => [port, endpointText(at)]));
-  const own = merged({ node: { name: self.name }, listen }, given);
-  return merged(own, portValues(ports, own["listen"]));
+  const own = mergeConfigValues({ node: { name: self.name }, listen }, given);
+  return mergeConfigValues(own, portValues(ports, own["listen"]));
 }
 
 /**
  * The settings as they would be in a cluster of the listed nodes, with made-up keys. They say how to
  * reach the others, and show a mistake before anything is founded. Throws BAD_CONFIG.
  */
-async function draftSettings(listed: Listed): Promise<() => NodeSettings> {
+async function draftSettings(listed: PeeredSettings): Promise<() => NodeSettings> {
   const disks = listed.peers.map((peer): Disk => {
     const seed = createHash("sha256").update(peer.name).digest();
     const birth = seed.subarray(0, BIRTH_BYTES).toHex();
@@ -119,7 +134,7 @@ async function draftSettings(listed: Listed): Promise<() => NodeSettings> {
  * NODE_RUNNING, CANNOT_LISTEN.
  */
 export async function joinCluster(
-  listed: Listed,
+  listed: PeeredSettings,
   events: EventLog,
   signal: AbortSignal,
 ): Promise<boolean> {
@@ -129,7 +144,7 @@ export async function joinCluster(
   await using _lock = await lockFile(join(dir, "lock.node"), { busy: "NODE_RUNNING" });
   if (existsSync(join(dir, CONFIG_FILE))) return true;
   const birth = (await createStartedStore(dir)).toHex();
-  const seed = keptSeed(join(dir, IDENTITY_FILE));
+  const seed = readOrCreateSeed(join(dir, IDENTITY_FILE));
   const disk = {
     name: listed.self.name,
     ...addressesOf(listed.self),
@@ -137,7 +152,7 @@ export async function joinCluster(
     birth,
     share: derivedSeed(seed, "founding").toHex(),
   };
-  const room = new WaitingRoom(listed, disk, draft, events, signal);
+  const room = new JoinServer(listed, disk, draft, events, signal);
   await using open = new AsyncDisposableStack();
   const clients = new ClientPorts(draft(), events, () => {});
   open.defer(await clients.open());
@@ -145,20 +160,20 @@ export async function joinCluster(
   const server = await clients.listen("admin", (request) => room.answer(request));
   open.defer(() => server.close(GRACE_MS));
   const welcome = await toPromise(room.newcomer.join());
-  if (welcome !== null) await moveIn(listed, welcome);
+  if (welcome !== null) await writeJoinedNode(listed, welcome);
   return welcome !== null;
 }
 
 /** Serves the admin port of an empty node, and carries its requests to the others. */
-class WaitingRoom {
-  readonly newcomer: Newcomer<Hello | Unheard, Welcome>;
-  private readonly listed: Listed;
+class JoinServer {
+  readonly newcomer: Newcomer<JoinHello | Unheard, JoinWelcome>;
+  private readonly listed: PeeredSettings;
   private readonly disk: Disk;
   private readonly draft: () => NodeSettings;
   private node: NodeSettings;
 
   constructor(
-    listed: Listed,
+    listed: PeeredSettings,
     disk: Disk,
     draft: () => NodeSettings,
     events: EventLog,
@@ -171,7 +186,7 @@ class WaitingRoom {
     this.disk = disk;
     this.draft = draft;
     this.node = draft();
-    this.newcomer = new Newcomer<Hello | Unheard, Welcome>(
+    this.newcomer = new Newcomer<JoinHello | Unheard, JoinWelcome>(
       {
         ...firstStartDeps(this.node, events, signal),
         // A single node on loopback is unreachable from other machines, so it need not wait for their
@@ -179,7 +194,7 @@ class WaitingRoom {
         ...(listed.isSingle && isLoopback(this.node.listen.peer.host) ? { listenMs: 0 } : {}),
         askRound: () => this.askRound(),
         askEntry: (member) => this.askEntry(member, signal),
-        listen: (callers) => watchCalls(bindable(this.node.listen.peer), callers),
+        listen: (callers) => watchHandshakes(bindAddressOf(this.node.listen.peer), callers),
         foundingConfig: (round) => {
           events.info("cluster founded", { members });
           return foundingConfig(foundersIn(round, disk.name, this.hello()), origin);
@@ -217,17 +232,17 @@ class WaitingRoom {
     return healthAnswer(who === "admin" || who === "reader" ? probed : publicHealth(probed));
   }
 
-  private *askRound(): Task<Round<Hello | Unheard>> {
+  private *askRound(): Task<Round<JoinHello | Unheard>> {
     this.reload();
-    return yield* futureOf(askRound(this.node, this.listed.peers));
+    return yield* futureOf(pollPeers(this.node, this.listed.peers));
   }
 
-  private *askEntry(member: string, signal: AbortSignal): Task<Welcome | EngineError> {
+  private *askEntry(member: string, signal: AbortSignal): Task<JoinWelcome | EngineError> {
     const { share: _, ...disk } = this.disk;
     const entry = { kind: "enter", ...disk, votes: this.listed.votes } as const;
     const peer = this.listed.peers.find(({ name }) => name === member);
     invariant(peer !== undefined, "only a listed node is asked");
-    return yield* futureOf(askEntry(this.node, peer, entry, signal));
+    return yield* futureOf(sendJoinRequest(this.node, peer, entry, signal));
   }
 
   /** Rereads the settings, since a wrong secret may have been corrected in its file. */
@@ -239,13 +254,16 @@ class WaitingRoom {
     }
   }
 
-  private hello(): Hello & Disk {
+  private hello(): JoinHello & Disk {
     return { ...this.disk, ...this.newcomer.founder.report() };
   }
 }
 
 /** Writes the files of an admitted node. The config comes last, so after a crash the node still counts as new. */
-async function moveIn(listed: Listed, { config, logSeed, witnessPolicy }: Welcome): Promise<void> {
+async function writeJoinedNode(
+  listed: PeeredSettings,
+  { config, logSeed, witnessPolicy }: JoinWelcome,
+): Promise<void> {
   const { dir } = listed;
   const text = withValues(config, await ownValues(listed));
   setSeedAside(join(dir, LOG_KEY_FILE));

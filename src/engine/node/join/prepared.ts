@@ -8,14 +8,14 @@ import type { Callers } from "../../operations/join/callers.ts";
 import { PreparedStart } from "../../operations/join/prepared.ts";
 import type { WaitReport } from "../../operations/join/wait-report.ts";
 import type { NodeConfig } from "../config/config.ts";
-import { clusterAround } from "../directory/cluster-folder.ts";
+import { enclosingClusterDir } from "../directory/cluster-folder.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { listenLinks } from "../link/listener.ts";
-import { allowedOf, identityOf } from "../link/member-links.ts";
-import { bindable } from "../os/own-name.ts";
-import { probeOf } from "../replica/replica.ts";
-import { askMember } from "../replica/twin.ts";
-import { birthOf, lifeOf, setLife } from "../store/birth.ts";
+import { allowedPeersOf, identityOf } from "../link/member-links.ts";
+import { bindAddressOf } from "../os/own-name.ts";
+import { probeRequestOf } from "../replica/replica.ts";
+import { callMemberOnce } from "../replica/twin.ts";
+import { birthOf, diskStageOf, setDiskStage } from "../store/birth.ts";
 import type { Disk } from "../store/disk.ts";
 import { restoredPromises } from "../store/restored.ts";
 import { firstStartDeps } from "./deps.ts";
@@ -35,31 +35,32 @@ export type FirstStart = {
 export async function startPrepared(options: FirstStart): Promise<boolean> {
   const { node, disk, events, callers, signal, onWait } = options;
   // A directory of `cairn up` needs no check, since it runs where it was created.
-  if (lifeOf(disk) === "started" || (await clusterAround(node.dir)) !== null) return false;
+  if (diskStageOf(disk) === "started" || (await enclosingClusterDir(node.dir)) !== null)
+    return false;
   const { name, key, cosignerKey, receiptKey } = node.self;
   const start = new PreparedStart({
     ...firstStartDeps(node, events, signal),
     name,
     members: node.members,
     restored: restoredPromises(disk),
-    probe: probeOf(node),
+    probe: probeRequestOf(node),
     keys: () => ({ key, cosignerKey, receiptKey }),
     birth: () => birthOf(disk, node.dir),
-    life: () => lifeOf(disk),
+    life: () => diskStageOf(disk),
     *setLife(life) {
-      yield* futureOf(setLife(disk, life));
+      yield* futureOf(setDiskStage(disk, life));
     },
     *ask(to, body, timeoutMs) {
       const member = node.members.find((each) => each.name === to);
       invariant(member !== undefined, "only a member of the config is asked");
-      return yield* futureOf(askMember(node, member, body, timeoutMs));
+      return yield* futureOf(callMemberOnce(node, member, body, timeoutMs));
     },
     onWait,
   });
   const listener = await listenLinks({
-    ...bindable(node.listen.peer),
+    ...bindAddressOf(node.listen.peer),
     identity: identityOf(node),
-    allow: () => allowedOf(node.members),
+    allow: () => allowedPeersOf(node.members),
     onRequest: async (from) => {
       if (from !== name) callers.heard(from);
       return start.answer();

@@ -8,11 +8,11 @@ import { EngineError } from "../../base/errors.ts";
 import { NODE_ID_PATTERN, type NodeId, nodeId } from "../../base/ids.ts";
 import type { Verdict } from "../../operations/join/empty-variables.ts";
 import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
-import { type Table, type Values, withValues } from "../config/checked-edit.ts";
+import { type ConfigValues, type TomlTable, withValues } from "../config/checked-edit.ts";
 import {
   CONFIG_FILE,
   loadNode,
-  type Member,
+  type MemberConfig,
   type NodeConfig,
   readConfig,
 } from "../config/config.ts";
@@ -31,12 +31,12 @@ import {
   isAnyAddress,
   listenAddresses,
   listenValues,
-  PORTS,
+  NODE_PORT_NAMES,
   portOf,
   portValues,
 } from "./listen.ts";
 
-export type Peer = Pick<Member, "name" | "peer" | "admin" | "log">;
+export type Peer = Pick<MemberConfig, "name" | "peer" | "admin" | "log">;
 
 export type StartSettings = {
   readonly dir: string;
@@ -50,7 +50,7 @@ export type StartSettings = {
   /** The address to listen on. An empty string selects the default, and null keeps the stored address. */
   readonly listenHost: string | null;
   readonly ports?: ChosenPorts;
-  readonly values: Values;
+  readonly values: ConfigValues;
   /** The outcome for each empty environment variable. `values` already includes the resulting removals. */
   readonly emptyVariables?: readonly Verdict[];
   readonly isListenVariableEmpty?: boolean;
@@ -70,7 +70,7 @@ export function parsePeers(text: string): Peer[] {
     if (!NODE_ID_PATTERN.test(name) || peer === null || isAnyAddress(peer.host))
       return refuse(`${JSON.stringify(item)} is not NAME=HOST or NAME=HOST:PORT`);
     if (peer.port === 0 || portOf(peer, "etcd") > PORT_MAX)
-      refuse(`a node takes ${PORTS.length} ports, which do not fit from ${peer.port} on`);
+      refuse(`a node takes ${NODE_PORT_NAMES.length} ports, which do not fit from ${peer.port} on`);
     const at = (port: "admin" | "log"): Endpoint => ({ ...peer, port: portOf(peer, port) });
     return { name: nodeId(name), peer, admin: at("admin"), log: at("log") };
   });
@@ -78,9 +78,12 @@ export function parsePeers(text: string): Peer[] {
   for (const [at, { name, peer }] of peers.entries())
     for (const other of peers.slice(0, at)) {
       if (other.name === name) refuse(`two nodes are called ${name}`);
-      if (other.peer.host === peer.host && Math.abs(other.peer.port - peer.port) < PORTS.length)
+      if (
+        other.peer.host === peer.host &&
+        Math.abs(other.peer.port - peer.port) < NODE_PORT_NAMES.length
+      )
         refuse(
-          `${other.name} and ${name} share a host, so their ports must be ${PORTS.length} apart`,
+          `${other.name} and ${name} share a host, so their ports must be ${NODE_PORT_NAMES.length} apart`,
         );
     }
   return peers.sort((a, b) => (a.name < b.name ? -1 : 1));
@@ -96,8 +99,8 @@ export const peersText = (peers: readonly Peer[]): string =>
   peers.map(({ name, peer }) => `${name}=${endpointText(peer)}`).join();
 
 /** Merges config values by section and key. Later values win. */
-export function merged(...all: readonly Values[]): Values {
-  const result: Record<string, Table> = {};
+export function mergeConfigValues(...all: readonly ConfigValues[]): ConfigValues {
+  const result: Record<string, TomlTable> = {};
   for (const values of all)
     for (const [section, table] of Object.entries(values))
       result[section] = { ...result[section], ...table };
@@ -105,13 +108,13 @@ export function merged(...all: readonly Values[]): Values {
 }
 
 /** The file of `--config`, in which an empty string removes its key. Throws BAD_CONFIG. */
-export async function readValues(path: string): Promise<Values> {
+export async function readConfigValues(path: string): Promise<ConfigValues> {
   const text = await readText(path, CONFIG_LIMIT).catch((cause: Error) => {
     throw new EngineError("BAD_CONFIG", `--config ${path} cannot be read: ${cause.message}`, {
       cause,
     });
   });
-  const values = parseToml(path, text) as Values;
+  const values = parseToml(path, text) as ConfigValues;
   for (const [section, table] of Object.entries(values)) {
     const isTable = typeof table === "object" && !Array.isArray(table);
     const keys = isTable ? Object.keys(table).map((key) => `${section}.${key}`) : [section];
@@ -125,9 +128,9 @@ export async function readValues(path: string): Promise<Values> {
 }
 
 /** The values in `config.toml`, of which a new directory has none. */
-export async function storedValues(dir: string): Promise<Values> {
+export async function storedValues(dir: string): Promise<ConfigValues> {
   const path = join(dir, CONFIG_FILE);
-  return existsSync(path) ? (parseToml(path, await readConfig(dir)) as Values) : {};
+  return existsSync(path) ? (parseToml(path, await readConfig(dir)) as ConfigValues) : {};
 }
 
 /** Applies the settings to the stored config in memory. `text` is null if nothing changes. Throws as a start would. */
@@ -136,10 +139,10 @@ export async function withSettings(
 ): Promise<{ node: NodeConfig; text: string | null; removed: string[] }> {
   const { dir, name, values } = settings;
   const before = await readConfig(dir);
-  const stored = parseToml(join(dir, CONFIG_FILE), before) as Values;
-  const given = merged(await listenValues(settings, stored), values);
+  const stored = parseToml(join(dir, CONFIG_FILE), before) as ConfigValues;
+  const given = mergeConfigValues(await listenValues(settings, stored), values);
   const ports = portValues(settings.ports, { ...stored["listen"], ...given["listen"] });
-  const { cluster: _, ...own } = merged(given, ports);
+  const { cluster: _, ...own } = mergeConfigValues(given, ports);
   let text = Object.keys(own).length === 0 ? before : withValues(before, own);
   // A single node's member addresses follow its listening addresses.
   const self = settings.isSingle && "listen" in ports ? settings.peers?.[0] : undefined;

@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { nodeId } from "../../base/ids.ts";
 import { mustBeSingleNode, singleListenHost } from "../../operations/join/single.ts";
-import type { Table, Values } from "../config/checked-edit.ts";
+import type { ConfigValues, TomlTable } from "../config/checked-edit.ts";
 import { CONFIG_FILE } from "../config/config.ts";
 import { HOST_PORTS } from "../directory/cluster-folder.ts";
 import { SINGLE_FILE } from "../directory/contents.ts";
@@ -18,11 +18,11 @@ import { makeWritableFolder } from "../os/make-folder.ts";
 import { random } from "../os/random.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import { anyAddress, isAnyAddress, listenAddresses, listenValues, portValues } from "./listen.ts";
-import { merged, type StartSettings, storedValues } from "./settings.ts";
+import { mergeConfigValues, type StartSettings, storedValues } from "./settings.ts";
 
 const TOKEN_FILE = "secret";
 const SECRET_BYTES = 32;
-export const FIRST_NAME = "a";
+export const DEFAULT_NODE_NAME = "a";
 
 /**
  * Completes the settings with this node as the only peer. Without `events` it writes nothing. Throws
@@ -40,15 +40,15 @@ export async function singleSettings(
   // A restored directory has the ports of its restore, and gets those of a single node once.
   const isFirst = isNew || !existsSync(join(dir, SINGLE_FILE));
   const listenHost = singleListenHost(settings.listenHost, isFirst, anyAddress);
-  const values = merged(isFirst ? await usualPorts(listenHost) : {}, settings.values);
+  const values = mergeConfigValues(isFirst ? await usualPorts(listenHost) : {}, settings.values);
   const given = { ...settings, listenHost };
-  const { listen = {} } = merged(
+  const { listen = {} } = mergeConfigValues(
     { listen: stored["listen"] ?? {} },
     await listenValues(given, stored),
     values,
   );
   Object.assign(listen, portValues(settings.ports, listen)["listen"]);
-  const name = settings.name ?? nodeId(String(stored["node"]?.["name"] ?? FIRST_NAME));
+  const name = settings.name ?? nodeId(String(stored["node"]?.["name"] ?? DEFAULT_NODE_NAME));
   const addressOf = (port: string): Endpoint => {
     const bound = parseEndpoint(String(listen[port]));
     if (bound === null) throw new EngineError("BAD_CONFIG", `listen.${port} must be HOST:PORT`);
@@ -56,13 +56,13 @@ export async function singleSettings(
   };
   const self = { name, peer: addressOf("peer"), admin: addressOf("admin"), log: addressOf("log") };
   const has = (token: string): boolean => (listen[token] ?? listen[`${token}File`]) !== undefined;
-  const tokens: Table = {};
+  const tokens: TomlTable = {};
   if (!has("adminToken") && events === null) tokens["adminToken"] = random(SECRET_BYTES).toHex();
   if (!has("adminToken") && events !== null)
     tokens["adminTokenFile"] = await keepSecret(dir, events);
   // The log token is random and never shown, since the admin token can add entries too.
   if (!has("logToken")) tokens["logToken"] = random(SECRET_BYTES).toHex();
-  return { ...given, name, peers: [self], values: merged(values, { listen: tokens }) };
+  return { ...given, name, peers: [self], values: mergeConfigValues(values, { listen: tokens }) };
 }
 
 /** Marks the directory as a single node's. Call it after the settings are written to the config. */
@@ -70,7 +70,7 @@ export async function markSingle(dir: string): Promise<void> {
   if (!existsSync(join(dir, SINGLE_FILE))) await replaceFile(join(dir, SINGLE_FILE), "", 0o644);
 }
 
-async function usualPorts(host: string | null): Promise<Values> {
+async function usualPorts(host: string | null): Promise<ConfigValues> {
   const self = { peer: { host: LOOPBACK_HOST, port: HOST_PORTS[0] ?? 0 } };
   const addresses = Object.entries(await listenAddresses(self, [], host));
   return { listen: Object.fromEntries(addresses.map(([port, at]) => [port, endpointText(at)])) };

@@ -13,8 +13,8 @@ import { trustCluster } from "../http/fetch-node.ts";
 import { endpointText } from "../os/endpoint.ts";
 import { makeWritableFolder } from "../os/make-folder.ts";
 import { pause } from "../os/pause.ts";
-import { askRound, type Joiner } from "./exchange.ts";
-import { joinCluster, type Listed } from "./newcomer.ts";
+import { type JoinCredentials, pollPeers } from "./exchange.ts";
+import { joinCluster, type PeeredSettings } from "./newcomer.ts";
 import { applySettings, type Peer, type StartSettings, withSettings } from "./settings.ts";
 import { markSingle } from "./single.ts";
 
@@ -93,7 +93,7 @@ function mustHoldNoNodes(dir: string): void {
 }
 
 /** Checks that the directory belongs to the listed cluster, before any settings are written into it. */
-async function mustBelong(listed: Listed, events: EventLog): Promise<void> {
+async function mustBelong(listed: PeeredSettings, events: EventLog): Promise<void> {
   const { peers } = listed;
   const { node } = await withSettings(listed);
   trustCluster(node);
@@ -107,12 +107,12 @@ async function mustBelong(listed: Listed, events: EventLog): Promise<void> {
 
 /** Returns whether every listed node has said that it is a member. Throws BAD_CONFIG. */
 async function checkPeers(
-  node: Joiner & Pick<NodeConfig, "dir" | "clusterId">,
+  node: JoinCredentials & Pick<NodeConfig, "dir" | "clusterId">,
   peers: readonly Peer[],
   events: EventLog,
   timeoutMs?: number,
 ): Promise<boolean> {
-  const round = await askRound(node, peers, timeoutMs);
+  const round = await pollPeers(node, peers, timeoutMs);
   return confirmCluster(node, round, events);
 }
 

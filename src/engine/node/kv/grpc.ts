@@ -21,7 +21,7 @@ import { EtcdError, noLeader, toEtcdError, tooBusy, tooLarge } from "../../kv/et
 import type { EncodedResponse } from "../../kv/etcd/pieces.ts";
 import { BY_GRPC_PATH, ETCD_METHODS, type MethodName } from "../../kv/etcd/proto.ts";
 import type { Http2Socket } from "../http/http2-socket.ts";
-import { atTurnsEnd } from "../os/turn.ts";
+import { atTickEnd } from "../os/tick.ts";
 import { SendWindows } from "./send-windows.ts";
 
 const PREFIX_BYTES = 5;
@@ -332,7 +332,7 @@ class Call {
       const requests = messages.map((message) => ETCD_METHODS[name].decode(message));
       if (opened !== null) await opened.receive(requests);
       else if (name !== "watch" && name !== "observe") {
-        if (bytes > WRITE_BYTES) await new Promise<void>(atTurnsEnd); // decoding it was enough for a turn
+        if (bytes > WRITE_BYTES) await new Promise<void>(atTickEnd); // decoding it was enough for a turn
         const response = await this.api.call(
           name,
           requests[0] ?? {},
@@ -406,7 +406,7 @@ class Call {
       socket.sent(bytes);
       this.onSent?.();
       if (isLong)
-        atTurnsEnd(() => {
+        atTickEnd(() => {
           this.isPacing = false;
           this.flush();
         });

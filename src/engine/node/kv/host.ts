@@ -23,11 +23,11 @@ import { accessOf, ownUrlOf } from "../config/security-config.ts";
 import type { ClientPorts } from "../http/client-ports.ts";
 import { withFingerprint } from "../http/fingerprint.ts";
 import { HTTP_LIMITS, type HttpServer, listenHttp } from "../http/server.ts";
-import { BEAT_MS, nextRound, repeatEvery } from "../os/beat.ts";
+import { BEAT_MS, nextBeat, repeatEvery } from "../os/beat.ts";
 import { endpointText } from "../os/endpoint.ts";
-import { bindable } from "../os/own-name.ts";
+import { bindAddressOf } from "../os/own-name.ts";
 import { random } from "../os/random.ts";
-import { atTurnsEnd } from "../os/turn.ts";
+import { atTickEnd } from "../os/tick.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Disk } from "../store/disk.ts";
 import { kvMetrics, metricsAsEtcd } from "./metrics.ts";
@@ -88,7 +88,7 @@ export class EtcdHost {
       large: parts.reads,
       firstUpgrade: () => this.firstUpgrade(),
       leader: () => replica.facts().leader,
-      turn: () => new Promise(atTurnsEnd),
+      turn: () => new Promise(atTickEnd),
       randomId: () => dataViewOf(random(8)).getBigUint64(0) >> 1n || 1n,
       watchesFailed: (error) => this.api?.failStreams(toEtcdError(error)),
     });
@@ -100,7 +100,7 @@ export class EtcdHost {
     void this.maintain();
     if (node.listen.etcd === null) return;
     this.server = await listenHttp(
-      bindable(node.listen.etcd),
+      bindAddressOf(node.listen.etcd),
       withFingerprint(node, async (request) => {
         const { answerJson } = await import("../../kv/etcd/json.ts");
         return answerJson(request, await this.loaded(), this.parts.replica.store.pause);
@@ -275,7 +275,7 @@ export class EtcdHost {
     const self = node.self.name;
     const url = etcdUrlOf(node) ?? "";
     for (let hasMore = false; !closed.signal.aborted; ) {
-      if (!hasMore) await nextRound(MAINTAIN_MS, closed.signal);
+      if (!hasMore) await nextBeat(MAINTAIN_MS, closed.signal);
       hasMore = false;
       const { leader } = replica.facts();
       if (leader !== null && leader !== this.leaders.last) {

@@ -14,10 +14,10 @@ import { describeFailure } from "../driver.ts";
 import type { DiskUse } from "../host/lane-disks.ts";
 import type { MovedChannel } from "../link/channel.ts";
 import { startThread } from "../os/self.ts";
-import type { Duty, LaneStart, OfLane, OfMain } from "./protocol.ts";
+import type { LaneCalls, LaneKind, LaneStart, MainThreadCalls } from "./protocol.ts";
 import { ThreadChannel } from "./thread-channel.ts";
 
-export type LaneHooks = Pick<OfMain, "ask" | "mark"> & {
+export type LaneHooks = Pick<MainThreadCalls, "ask" | "mark"> & {
   halt(error: EngineError): void;
   readonly dataDisks: DataDisks;
 };
@@ -25,7 +25,7 @@ export type LaneHooks = Pick<OfMain, "ask" | "mark"> & {
 export class Lane {
   readonly number: number;
   readonly channel: ThreadChannel;
-  readonly pipe: Pipe<OfLane>;
+  readonly pipe: Pipe<LaneCalls>;
   private readonly worker: Worker;
   private readonly ended = Promise.withResolvers<void>();
   private isClosing = false;
@@ -49,7 +49,7 @@ export class Lane {
     });
     this.channel = new ThreadChannel(this.worker);
     this.pipe = this.channel.pipe("lane");
-    this.pipe.serve<OfMain>({
+    this.pipe.serve<MainThreadCalls>({
       ask: hooks.ask,
       mark: hooks.mark,
       diskFailed: (key, reason) => hooks.dataDisks.failed(key, reason),
@@ -71,13 +71,13 @@ export class Lane {
 }
 
 export class Lanes {
-  private readonly duty: Duty;
+  private readonly duty: LaneKind;
   private readonly node: NodeConfig;
   private readonly hooks: LaneHooks;
   private readonly running = new Map<number, Lane>();
   private isClosing = false;
 
-  constructor(duty: Duty, node: NodeConfig, hooks: LaneHooks) {
+  constructor(duty: LaneKind, node: NodeConfig, hooks: LaneHooks) {
     this.duty = duty;
     this.node = node;
     this.hooks = hooks;

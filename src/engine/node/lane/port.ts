@@ -3,7 +3,7 @@
  * against the node's limits, and hands it on before it has read a byte.
  */
 import type { Pem } from "../http/certificate.ts";
-import type { Entrance } from "../http/server.ts";
+import type { AcceptPolicy } from "../http/server.ts";
 import { type Endpoint, listenError } from "../os/endpoint.ts";
 import { releaseSocket } from "../os/move-socket.ts";
 
@@ -12,7 +12,7 @@ export type MovedClient = { readonly fd: number; readonly pem: Pem | null };
 
 export type LanePortOptions = {
   readonly at: Endpoint;
-  readonly entrance: Entrance;
+  readonly entrance: AcceptPolicy;
   readonly connectionsMax: number;
   /** Settles when the connection has ended. */
   serve(client: MovedClient): Promise<unknown>;

@@ -8,7 +8,7 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Unapplied } from "../../paxos/services/large-read.ts";
 import type { SnapshotLocation } from "../../store/types.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
-import type { Member, NodeConfig } from "../config/config.ts";
+import type { MemberConfig, NodeConfig } from "../config/config.ts";
 import type { DiskUse } from "../host/lane-disks.ts";
 import type { MovedChannel } from "../link/channel.ts";
 
@@ -18,16 +18,16 @@ export type LaneConfig = Pick<
 >;
 
 /** The kind of work that a worker thread does. Each has only one, so a blocked disk does not stall the others. */
-export type Duty = "volumes" | "chunks" | "reads";
+export type LaneKind = "volumes" | "chunks" | "reads";
 
 export type LaneStart = {
-  readonly duty: Duty;
+  readonly duty: LaneKind;
   readonly number: number;
   readonly config: LaneConfig;
   readonly disks: readonly DiskUse[];
 };
 
-export type OfMain = {
+export type MainThreadCalls = {
   /** Sends a request to the node's replica. */
   ask(request: WireRequest, timeoutMs?: number): Promise<Answer>;
   mark(name: string, text?: string): void;
@@ -35,9 +35,9 @@ export type OfMain = {
   diskFailed(key: number, reason: string): void;
 };
 
-export type OfLane = {
+export type LaneCalls = {
   /** Updates the member list. The members in `changed` have new keys or addresses, or have left. */
-  setMembers(members: readonly Member[], changed: readonly NodeId[]): void;
+  setMembers(members: readonly MemberConfig[], changed: readonly NodeId[]): void;
   setDisks(disks: readonly DiskUse[]): void;
   /** Takes over a peer connection. Resolves when the connection ends. */
   takeLink(link: MovedChannel): Promise<void>;
@@ -51,7 +51,7 @@ export type ReadStep =
   | { readonly bug: string };
 
 /** A worker's calls for large reads. A read runs only during `begin` and `next`, and is dropped when it ends. */
-export type ReadsOfLane = {
+export type LaneReadCalls = {
   begin(
     id: number,
     name: string,
@@ -63,4 +63,4 @@ export type ReadsOfLane = {
   drop(id: number): void;
 };
 
-export type ReadsOfMain = { damaged(detail: string): void };
+export type MainReadCalls = { damaged(detail: string): void };

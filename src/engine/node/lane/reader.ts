@@ -7,8 +7,8 @@ import { invariant } from "../../base/invariant.ts";
 import type { Pipe } from "../../host/pipe.ts";
 import { frozenState, type LargeRead, type Steps } from "../../paxos/services/large-read.ts";
 import { BorrowedSnapshot } from "../../store/lmdb/tree-snapshot.ts";
-import type { ReadStep, ReadsOfLane, ReadsOfMain } from "./protocol.ts";
-import { giveAway } from "./thread-channel.ts";
+import type { LaneReadCalls, MainReadCalls, ReadStep } from "./protocol.ts";
+import { markTransferable } from "./thread-channel.ts";
 
 type Reads = { readonly READS: readonly LargeRead<never, unknown>[] };
 
@@ -23,9 +23,9 @@ const MODULES: Readonly<Record<string, () => Promise<Reads>>> = {
 };
 
 /** The time slice of one call. A round trip between the threads costs a twentieth of it. */
-const TURN_MS = 6;
+const TIME_SLICE_MS = 6;
 
-export function serveReads(main: Pipe<ReadsOfMain>, turnMs = TURN_MS): void {
+export function serveReads(main: Pipe<MainReadCalls>, turnMs = TIME_SLICE_MS): void {
   const known = new Map<string, LargeRead<never, unknown>>();
   const open = new Map<number, { readonly steps: Steps<unknown>; readonly stored: Disposable }>();
   const drop = (id: number): void => {
@@ -41,7 +41,7 @@ export function serveReads(main: Pipe<ReadsOfMain>, turnMs = TURN_MS): void {
       const untilMs = performance.now() + turnMs;
       do {
         const { done, value } = steps.next();
-        if (value instanceof Uint8Array) giveAway(value);
+        if (value instanceof Uint8Array) markTransferable(value);
         if (done === true) {
           drop(id);
           return { parts, end: { result: value } };
@@ -55,7 +55,7 @@ export function serveReads(main: Pipe<ReadsOfMain>, turnMs = TURN_MS): void {
       return { bug: String(error instanceof Error ? error.stack : error) };
     }
   };
-  main.serve<ReadsOfLane>({
+  main.serve<LaneReadCalls>({
     async begin(id, name, request, location, unapplied) {
       if (!known.has(name))
         for (const each of (await MODULES[name.split(".")[0] ?? ""]?.())?.READS ?? [])

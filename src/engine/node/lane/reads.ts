@@ -13,16 +13,16 @@ import {
   type Unapplied,
 } from "../../paxos/services/large-read.ts";
 import type { SnapshotLocation } from "../../store/types.ts";
-import { atTurnsEnd } from "../os/turn.ts";
+import { atTickEnd } from "../os/tick.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Disk } from "../store/disk.ts";
 import type { Lanes } from "./lanes.ts";
-import type { ReadStep, ReadsOfLane, ReadsOfMain } from "./protocol.ts";
+import type { LaneReadCalls, MainReadCalls, ReadStep } from "./protocol.ts";
 
 /** The limit on concurrent read calls to one worker, which bounds the delay for its other work. */
 const CALLS_MAX = 2;
 
-type Reader = { readonly pipe: Pipe<ReadsOfLane>; readonly steps: Semaphore; count: number };
+type Reader = { readonly pipe: Pipe<LaneReadCalls>; readonly steps: Semaphore; count: number };
 
 export type ReadParts = {
   readonly lanes: Pick<Lanes, "first" | "laneAt">;
@@ -109,8 +109,8 @@ export class LaneReads {
     if (least?.count === 0) return least;
     const lane = lanes.laneAt(readers.length);
     if (lane === null && least !== undefined) return least;
-    const pipe = (lane ?? lanes.first).channel.pipe<ReadsOfLane>("reads");
-    pipe.serve<ReadsOfMain>({
+    const pipe = (lane ?? lanes.first).channel.pipe<LaneReadCalls>("reads");
+    pipe.serve<MainReadCalls>({
       damaged: (detail) => onDamage(new EngineError("STORE_CORRUPT", detail)),
     });
     const reader = { pipe, steps: new Semaphore(CALLS_MAX), count: 0 };
@@ -126,6 +126,6 @@ async function* inTurns<Part, Result>(
     const step = steps.next();
     if (step.done === true) return step.value;
     yield step.value;
-    await new Promise<void>(atTurnsEnd);
+    await new Promise<void>(atTickEnd);
   }
 }

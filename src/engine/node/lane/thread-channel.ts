@@ -5,7 +5,7 @@
 import type { MessagePort, Worker } from "node:worker_threads";
 import type { EngineError } from "../../base/errors.ts";
 import { Pipe, type PipeHandlers, type PipeMessage } from "../../host/pipe.ts";
-import { atTurnsEnd } from "../os/turn.ts";
+import { atTickEnd } from "../os/tick.ts";
 
 /** Buffers from this size on are transferred to the other thread, which is cheaper than the runtime's copy. */
 const MOVED_BYTES_MIN = 16 * 1_024;
@@ -15,7 +15,7 @@ type Batch = (readonly [topic: string, message: PipeMessage])[];
 const given = new WeakSet<Uint8Array>();
 
 /** Marks bytes that their owner no longer uses for a zero-copy transfer, if they fill their whole buffer. */
-export function giveAway(bytes: Uint8Array): void {
+export function markTransferable(bytes: Uint8Array): void {
   if (bytes.length >= MOVED_BYTES_MIN && bytes.length === bytes.buffer.byteLength) given.add(bytes);
 }
 
@@ -37,7 +37,7 @@ export class ThreadChannel {
     let pipe = this.pipes.get(topic);
     if (pipe === undefined) {
       pipe = new Pipe((message) => {
-        if (this.outbox.push([topic, this.copyOf(message)]) === 1) atTurnsEnd(this.flush);
+        if (this.outbox.push([topic, this.copyOf(message)]) === 1) atTickEnd(this.flush);
       });
       if (this.end !== null) pipe.close(this.end);
       this.pipes.set(topic, pipe);

@@ -11,9 +11,9 @@ import { LANES_MAX } from "../config/lanes-config.ts";
 import type { LaneHostOptions } from "../host/host.ts";
 import { LaneDisks } from "../host/lane-disks.ts";
 import { Connections } from "../link/listener.ts";
-import { allowedOf, identityOf } from "../link/member-links.ts";
-import type { LaneConfig, LaneStart, OfLane, OfMain } from "./protocol.ts";
-import { REAL_REST, REST_LOOK_MS, restWatch } from "./rest.ts";
+import { allowedPeersOf, identityOf } from "../link/member-links.ts";
+import { IDLE_CHECK_MS, idleHeapShrinker, REAL_IDLE_DEPS } from "./idle.ts";
+import type { LaneCalls, LaneConfig, LaneStart, MainThreadCalls } from "./protocol.ts";
 import { ThreadChannel } from "./thread-channel.ts";
 
 const start = workerData as LaneStart;
@@ -23,8 +23,8 @@ const ofVolumes = start.duty === "volumes" ? await import("../volume/lane.ts") :
 const ofChunks = start.duty === "chunks" ? await import("../s3/lane.ts") : null;
 const ofReads = start.duty === "reads" ? await import("./reader.ts") : null;
 const channel = new ThreadChannel(parentPort as MessagePort);
-const main = channel.pipe<OfMain>("lane");
-let allowed = allowedOf(config.members);
+const main = channel.pipe<MainThreadCalls>("lane");
+let allowed = allowedPeersOf(config.members);
 
 const hosting: LaneHostOptions & { config: LaneConfig } = {
   config,
@@ -48,10 +48,10 @@ const links = new Connections({
   onRefused: ({ code, message }) => hosting.mark(`link.refused.${code}`, message),
 });
 
-main.serve<OfLane>({
+main.serve<LaneCalls>({
   setMembers(members, changed) {
     config.members = members;
-    allowed = allowedOf(members);
+    allowed = allowedPeersOf(members);
     volumes?.cutLinks(changed);
     s3?.cutLinks(changed);
   },
@@ -64,7 +64,7 @@ main.serve<OfLane>({
   },
 });
 
-setInterval(restWatch(REAL_REST), REST_LOOK_MS).unref();
+setInterval(idleHeapShrinker(REAL_IDLE_DEPS), IDLE_CHECK_MS).unref();
 
 /** In a worker, this ends only its thread. */
 function end(): never {

@@ -59,7 +59,7 @@ export function identityKeys(identity: LinkIdentity): HandshakeKeys {
   return keysOf.getOrInsertComputed(identity, () => handshakeKeys(identity.seed, identity.cluster));
 }
 
-export const freshEphemeral = (): Uint8Array => random(EPHEMERAL_SEED_BYTES);
+export const newEphemeralSeed = (): Uint8Array => random(EPHEMERAL_SEED_BYTES);
 
 const lengthOf = (pieces: readonly Uint8Array[]): number =>
   pieces.reduce((sum, piece) => sum + piece.length, 0);
@@ -113,7 +113,7 @@ export type LinkOptions = LinkAddress & {
  * Maximum tracked requests without a deadline. Beyond it the oldest is forgotten, and its late
  * answer dropped.
  */
-const PATIENT_MAX = 256;
+const UNTIMED_MAX = 256;
 /**
  * Requests without a deadline. Some are answered only after a whole store is read, which takes time
  * in proportion to its size. The sync requester has its own timers for all of them, and its
@@ -157,7 +157,7 @@ export function openStream(
   const channel = new Channel({
     name: `${options.to} at ${options.host}:${options.port}`,
     limits: CHANNEL_LIMITS,
-    first: startClient(identityKeys(options.identity), options.peerKey, freshEphemeral()),
+    first: startClient(identityKeys(options.identity), options.peerKey, newEphemeralSeed()),
     allows: () => true,
     hooks: { opened: () => undefined, ...hooks },
   });
@@ -172,7 +172,7 @@ class OpenLink implements Link {
   private readonly channel: Channel;
   private readonly unanswered: PendingRequests;
   /** Requests without a deadline, in the order sent. */
-  private readonly patient = new Set<number>();
+  private readonly untimed = new Set<number>();
   private timer: NodeJS.Timeout | undefined;
 
   constructor(options: LinkOptions) {
@@ -182,7 +182,7 @@ class OpenLink implements Link {
     this.channel = new Channel({
       name: `${options.to} at ${options.host}:${options.port}`,
       limits: this.limits,
-      first: startClient(identityKeys(options.identity), options.peerKey, freshEphemeral()),
+      first: startClient(identityKeys(options.identity), options.peerKey, newEphemeralSeed()),
       allows: () => true, // the client's allow list is the one key that it asked for
       hooks: {
         opened: () => undefined,
@@ -222,15 +222,15 @@ class OpenLink implements Link {
 
   close(): void {
     clearTimeout(this.timer);
-    this.patient.clear();
+    this.untimed.clear();
     this.channel.close();
   }
 
   private wait(requestId: number): void {
-    const [oldest] = this.patient;
+    const [oldest] = this.untimed;
     // The oldest request can be dropped, since it has been resent or abandoned by now.
-    if (this.patient.size >= PATIENT_MAX && oldest !== undefined) this.patient.delete(oldest);
-    this.patient.add(requestId);
+    if (this.untimed.size >= UNTIMED_MAX && oldest !== undefined) this.untimed.delete(oldest);
+    this.untimed.add(requestId);
   }
 
   private take(payload: Uint8Array): void {
@@ -240,7 +240,7 @@ class OpenLink implements Link {
       answer === null ||
       !(
         this.unanswered.answer(answer.requestId, performance.now()) ||
-        this.patient.delete(answer.requestId)
+        this.untimed.delete(answer.requestId)
       )
     )
       return;

@@ -22,7 +22,7 @@ import {
   channelHandlers,
   type MovedChannel,
 } from "./channel.ts";
-import { freshEphemeral, identityKeys, type LinkIdentity, readPayload } from "./link.ts";
+import { identityKeys, type LinkIdentity, newEphemeralSeed, readPayload } from "./link.ts";
 
 export type ListenLimits = ChannelLimits & {
   /**
@@ -174,7 +174,7 @@ export class Connections {
       );
       return;
     }
-    const next = startServer(identityKeys(this.options.identity), freshEphemeral());
+    const next = startServer(identityKeys(this.options.identity), newEphemeralSeed());
     socket.data = this.add(name, { send: new Uint8Array(0), next });
     socket.data.connected(socket);
   }

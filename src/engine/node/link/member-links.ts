@@ -8,18 +8,18 @@ import { EngineError } from "../../base/errors.ts";
 import { type NodeId, REGISTER } from "../../base/ids.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
 import { type LinkPurpose, linkPurposeOf } from "../../wire/paxos-messages.ts";
-import type { Member, NodeConfig } from "../config/config.ts";
-import type { Connect } from "../driver.ts";
+import type { MemberConfig, NodeConfig } from "../config/config.ts";
+import type { OpenTransport } from "../driver.ts";
 import { type LinkAddress, type LinkIdentity, openLink } from "./link.ts";
 import { type OpenPeer, openPeers, type PeersOptions, type PeerTransport } from "./peers.ts";
 
-type Hooks = Parameters<Connect<Answer, WireRequest>>[0];
+type Hooks = Parameters<OpenTransport<Answer, WireRequest>>[0];
 
 /** The part of a node's config that is needed to connect to the members. */
 export type LinkConfig = Pick<NodeConfig, "clusterId" | "self" | "members" | "seed">;
 
 /** Returns the members that may connect, by public key in hex. */
-export const allowedOf = (members: readonly Member[]): ReadonlyMap<string, NodeId> =>
+export const allowedPeersOf = (members: readonly MemberConfig[]): ReadonlyMap<string, NodeId> =>
   new Map(members.map(({ key, name }) => [toHex(key), name]));
 
 export const identityOf = (node: LinkConfig): LinkIdentity => ({
@@ -86,7 +86,7 @@ export class MemberLinks {
   }
 
   /** The transport of one run. */
-  readonly connect: Connect<Answer, WireRequest> = (run) => {
+  readonly connect: OpenTransport<Answer, WireRequest> = (run) => {
     this.runs.add(run);
     return {
       send: (to, requestId, body) => this.send(run, to, requestId, body),

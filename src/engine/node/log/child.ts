@@ -8,8 +8,8 @@ import type { NodeId } from "../../base/ids.ts";
 import { describeFailure } from "../driver.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { logMergeLine } from "../events/merge-lines.ts";
-import { mergeEnvironment, selfCommand, tellChild } from "../os/self.ts";
-import { lines } from "./step-process.ts";
+import { mergeEnvironment, selfCommand, writeToChild } from "../os/self.ts";
+import { streamTextLines } from "./step-process.ts";
 
 const RESTART_FIRST_MS = 200;
 const RESTART_MAX_MS = 10_000;
@@ -43,7 +43,7 @@ export function startMergeChild(dir: string, events: EventLog, after: Promise<vo
   const running = after.then(() => keepRunning(dir, events, hooks));
   return {
     ready: (storage) => {
-      if (!stopping && current !== null) void tellChild(current, `ready ${storage}`);
+      if (!stopping && current !== null) void writeToChild(current, `ready ${storage}`);
     },
     close: () => {
       stopping = true;
@@ -95,6 +95,6 @@ async function runOnce(dir: string, events: EventLog, stop: Stop): Promise<void>
 }
 
 async function forward({ stderr }: Child, events: EventLog): Promise<void> {
-  for await (const line of lines(stderr))
+  for await (const line of streamTextLines(stderr))
     if (line.trim() !== "" && !line.startsWith("hint:")) logMergeLine(events, line);
 }

@@ -44,7 +44,7 @@ export function openLog(dir: string, disk: Disk): Doubt {
   return isSmall(dir) ? "all" : wasStopped ? "none" : "pages";
 }
 
-export function markStopped(dir: string): void {
+export function markCleanShutdown(dir: string): void {
   try {
     if (!isSmall(dir)) writeFileSync(join(dir, STOPPED_FILE), "");
   } catch {} // the next start only checks more
@@ -113,14 +113,14 @@ export async function endRebuild(dir: string): Promise<void> {
 }
 
 /** Reports an unreadable row through a marker file. This is best effort, as the background scrub finds it too. */
-export function markSuspect(dir: string, detail: string): void {
+export function flagLogDamage(dir: string, detail: string): void {
   try {
     writeFileSync(join(dir, SUSPECT_FILE), detail);
   } catch {}
 }
 
 /** What a step has reported since the last call, or null. */
-export function takeSuspect(dir: string): string | null {
+export function takeLogDamageFlag(dir: string): string | null {
   const path = join(dir, SUSPECT_FILE);
   if (!existsSync(path)) return null;
   const detail = readFileSync(path, "utf8");

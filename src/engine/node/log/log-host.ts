@@ -21,18 +21,18 @@ import { isDamage } from "../../store/lmdb/audit.ts";
 import { refused } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { DamageRegistry } from "../damage.ts";
-import { CORE_TURN_MS, type Driver, describeFailure, openDriver } from "../driver.ts";
+import { CORE_TICK_BUDGET_MS, type Driver, describeFailure, openDriver } from "../driver.ts";
 import type { EventLog } from "../events/event-log.ts";
-import type { Marks } from "../events/marks.ts";
+import type { MarkRecorder } from "../events/marks.ts";
 import { MemberCalls } from "../host/member-calls.ts";
 import { MemberLinks } from "../link/member-links.ts";
-import { type Lock, lockFile } from "../os/lock.ts";
+import { type FileLock, lockFile } from "../os/lock.ts";
 import { random } from "../os/random.ts";
 import type { Disk } from "../store/disk.ts";
-import { scheduleOn } from "../store/service-rows.ts";
+import { scrubScheduleOn } from "../store/service-rows.ts";
 import { REAL_CLOCK } from "../task-deps.ts";
 import { type MergeChild, startMergeChild } from "./child.ts";
-import { isRebuilding, markStopped, openLog } from "./log-files.ts";
+import { isRebuilding, markCleanShutdown, openLog } from "./log-files.ts";
 import { logFilesOf, withRepairRun } from "./scrubber-deps.ts";
 
 /** A step that was started by hand gets this long to end before a repair gives up for now. */
@@ -48,7 +48,7 @@ export type LogHostOptions = {
   readonly disk: Disk;
   readonly damage: DamageRegistry;
   readonly events: EventLog;
-  readonly marks: Marks;
+  readonly marks: MarkRecorder;
   halt(error: EngineError): void;
 };
 
@@ -85,7 +85,7 @@ export class LogHost {
     this.calls = new MemberCalls(node);
     this.use = new UseWatch(this.calls, () => this.status());
     this.scrubber = new LogScrubber(this.scrubberDeps());
-    this.schedule = scheduleOn(disk, "log", node.scrubPeriodsMs.log, halt);
+    this.schedule = scrubScheduleOn(disk, "log", node.scrubPeriodsMs.log, halt);
     try {
       if (isRebuilding(node.dir))
         throw new EngineError("STORE_CORRUPT", "its rebuild is unfinished");
@@ -233,7 +233,7 @@ export class LogHost {
   /** Takes the locks of the merge steps, to exclude steps that were started by hand. */
   private async lockSteps(): Promise<AsyncDisposable> {
     const { dir, merge } = this.options.node;
-    const locks: Lock[] = [];
+    const locks: FileLock[] = [];
     const release = async (): Promise<void> => {
       for (const lock of locks) await lock.release();
     };
@@ -262,7 +262,7 @@ export class LogHost {
     this.links.close();
     await this.suspend();
     const { node, damage } = this.options;
-    if (this.scrubber.doubt === "none" && !damage.has("log")) markStopped(node.dir);
+    if (this.scrubber.doubt === "none" && !damage.has("log")) markCleanShutdown(node.dir);
   }
 
   private roles(): string {
@@ -325,7 +325,7 @@ export class LogHost {
       core: assembleDaemon(config),
       disk,
       connect: this.links.connect,
-      turnMs: CORE_TURN_MS,
+      turnMs: CORE_TICK_BUDGET_MS,
       mark: (name, text) => {
         marks.mark(name);
         this.scrubber.marked(name);

@@ -34,7 +34,7 @@ import { ADD_COUNT_MAX } from "../../log/merge/storage/storage.ts";
 import { refusalError } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { gzipped } from "../http/gzip.ts";
-import { atTurnsEnd } from "../os/turn.ts";
+import { atTickEnd } from "../os/tick.ts";
 import type { Disk } from "../store/disk.ts";
 
 /** Maximum body size of one `add-many`. */
@@ -110,13 +110,15 @@ async function read(port: LogPort, request: HttpRequest, path: string): Promise<
   const answer = guarded(port, () =>
     answerLogRead(request, path, () => port.disk.snapshot(), port.node.merge),
   );
-  return "status" in answer ? answer : inTurns({ next: () => guarded(port, () => answer.next()) });
+  return "status" in answer
+    ? answer
+    : runYielding({ next: () => guarded(port, () => answer.next()) });
 }
 
 const guarded = <T>(port: LogPort, work: () => T): T => port.guard?.(work) ?? work();
 
 /** Runs `steps` and yields to the event loop between batches. Each step reports its cost in entries. */
-async function inTurns<T>(steps: Iterator<number, T>): Promise<T> {
+async function runYielding<T>(steps: Iterator<number, T>): Promise<T> {
   for (let count = 0; ; ) {
     const step = steps.next();
     if (step.done === true) return step.value;
@@ -127,10 +129,10 @@ async function inTurns<T>(steps: Iterator<number, T>): Promise<T> {
   }
 }
 
-const turn = (): Promise<void> => new Promise(atTurnsEnd);
+const turn = (): Promise<void> => new Promise(atTickEnd);
 
 /** Adds a bundle. A large one is hashed, and its receipts are formatted, in slices that yield to the event loop. */
-async function addInTurns(
+async function addYielding(
   port: LogPort,
   bundle: Uint8Array,
   form: ReceiptForm,
@@ -138,7 +140,7 @@ async function addInTurns(
   const count = bundle.length > 2 * ENTRIES_AT_ONCE ? bundleCount(bundle) : 1;
   const isSmall = count <= ENTRIES_AT_ONCE && bundle.length <= BYTES_AT_ONCE;
   const isHashedHere = !isSmall && count <= ADD_COUNT_MAX;
-  const known = isHashedHere ? { hashes: await inTurns(leafHashesInSteps(bundle)) } : {};
+  const known = isHashedHere ? { hashes: await runYielding(leafHashesInSteps(bundle)) } : {};
   if (isHashedHere) await turn();
   const answer = await port.ask({ kind: "add", bundle, receipts: form, canPrint: true, ...known });
   if (answer.kind !== "added" || answer.unprinted === undefined) return answer;
@@ -150,7 +152,7 @@ async function addInTurns(
       return storedBatchAt(snap, merge, seq);
     }),
   );
-  return { ...answer, lines: await inTurns(printing) };
+  return { ...answer, lines: await runYielding(printing) };
 }
 
 const POLL_MS_MIN = 5;
@@ -188,7 +190,7 @@ async function add(
       "USAGE",
       `wait=signed allows at most ${PROVED_COUNT_MAX} entries per request`,
     );
-  const answer = await addInTurns(port, bundle, receipts);
+  const answer = await addYielding(port, bundle, receipts);
   if (answer.kind === "refused") throw refusalError(answer);
   if (answer.kind !== "added")
     throw new EngineError("FAILED", `the storage role answered ${answer.kind}`);

@@ -12,7 +12,7 @@ export const LONG_RUN_MS = 30_000;
 
 type Trouble = { readonly sinceMs: number; text: string | null };
 
-export class LoopTrouble {
+export class MergeWarnings {
   private readonly byStep = new Map<string, Trouble>();
 
   /** A log line about a run that ended, or null. */

@@ -7,7 +7,7 @@ import type { MergeConfig, StepResult } from "../../log/merge/config.ts";
 import { MergeLoop, roundOf, stepKey } from "../../operations/log/merge-loop.ts";
 import { REAL_CLOCK } from "../task-deps.ts";
 import { LONG_RUN_MS } from "./loop-trouble.ts";
-import type { Outcome } from "./step-process.ts";
+import type { MergeRunOutcome } from "./step-process.ts";
 
 export type LoopStep = { readonly key: string; readonly name: StepName };
 
@@ -19,7 +19,7 @@ export type LoopOptions = {
    * Runs a step once. Must end soon after `signal` aborts. `isPoll` means that only a timer asked
    * for the run.
    */
-  readonly run: (step: LoopStep, isPoll?: boolean) => Promise<Outcome>;
+  readonly run: (step: LoopStep, isPoll?: boolean) => Promise<MergeRunOutcome>;
   /** Called with every result line. */
   readonly onResult: (step: LoopStep, result: StepResult) => void;
   /** Called when a step process exits unexpectedly, with its last message. */

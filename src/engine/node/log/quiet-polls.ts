@@ -15,10 +15,10 @@ import { MemberCalls } from "../host/member-calls.ts";
 import type { LoopOptions, LoopStep } from "./loop.ts";
 
 /** The state of a step's peer, as text to compare. Null if the peer is silent or refuses. */
-export type Probe = (step: LoopStep) => Promise<string | null>;
+export type StepPeerProbe = (step: LoopStep) => Promise<string | null>;
 type Run = LoopOptions["run"];
 
-export function skipQuietPolls(run: Run, probe: Probe, signal: AbortSignal): Run {
+export function skipQuietPolls(run: Run, probe: StepPeerProbe, signal: AbortSignal): Run {
   /** By step: a poll that found nothing, and the peer's state both before and after it. */
   const quiet = new Map<string, { readonly peer: string; readonly result: StepResult }>();
   return async (step, isPoll) => {
@@ -43,7 +43,7 @@ export function skipQuietPolls(run: Run, probe: Probe, signal: AbortSignal): Run
 export function openPeerProbe(
   node: NodeConfig,
   signal: AbortSignal,
-): Disposable & { readonly probe: Probe } {
+): Disposable & { readonly probe: StepPeerProbe } {
   const calls = new MemberCalls(node);
   const own = scope(node.merge);
   const close = (): void => {
@@ -51,7 +51,7 @@ export function openPeerProbe(
     calls.close();
   };
   signal.addEventListener("abort", close);
-  const probe: Probe = async ({ name }) => {
+  const probe: StepPeerProbe = async ({ name }) => {
     if (name.step !== "fetch" && name.step !== "backup") return null;
     const answer =
       name.step === "fetch"

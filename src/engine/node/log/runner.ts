@@ -7,10 +7,10 @@
  * In both layouts a poll that finds nothing new runs no step, and a step's process exits when it is idle.
  */
 import type { NodeConfig } from "../config/config.ts";
-import type { Layout } from "./layout.ts";
+import type { ProcessLayout } from "./layout.ts";
 import type { LoopOptions, LoopStep } from "./loop.ts";
 import { openPeerProbe, skipQuietPolls } from "./quiet-polls.ts";
-import { FINISH_MS, runInProcess, WarmProcess } from "./step-process.ts";
+import { runInProcess, STEP_GRACE_MS, WarmProcess } from "./step-process.ts";
 import { openSteps } from "./steps.ts";
 
 export type StepRunner = AsyncDisposable & Pick<LoopOptions, "run">;
@@ -28,7 +28,7 @@ const wordsOf = ({ name }: LoopStep, { dir, merge }: NodeConfig): string[] => [
 /** Opens the step runner for a process layout. Runs in progress end soon after `signal` aborts. */
 export async function openRunner(
   node: NodeConfig,
-  layout: Layout,
+  layout: ProcessLayout,
   signal: AbortSignal,
 ): Promise<StepRunner> {
   await using closers = new AsyncDisposableStack();
@@ -46,7 +46,9 @@ export async function openRunner(
   if (layout === "shared") {
     const host = closers.adopt(await openSteps(node), (each) => each.close());
     const interrupt = new AbortController();
-    signal.addEventListener("abort", () => setTimeout(() => interrupt.abort(), FINISH_MS).unref());
+    signal.addEventListener("abort", () =>
+      setTimeout(() => interrupt.abort(), STEP_GRACE_MS).unref(),
+    );
     run = (step) => host.run(step.name, { wait: true, signal: interrupt.signal });
   }
   signal.addEventListener("abort", () => void closeAll());

@@ -16,12 +16,12 @@ import {
   endRebuild,
   isRebuilding,
   setAsideRows,
-  takeSuspect,
+  takeLogDamageFlag,
 } from "./log-files.ts";
 
 export const logFilesOf = (node: NodeConfig, disk: Disk): LogFiles => ({
   auditPages: () => taskOf(auditLog(node.dir, disk, () => Bun.sleep(1))),
-  takeSuspect: () => takeSuspect(node.dir),
+  takeSuspect: () => takeLogDamageFlag(node.dir),
   close: () => taskOf(disk.closeLog()),
   isRebuilding: () => isRebuilding(node.dir),
   beginRebuild: () => taskOf(beginRebuild(node, disk)),

@@ -5,14 +5,14 @@
 
 import { jsonObjectIn } from "../../base/json-text.ts";
 import type { StepResult } from "../../log/merge/config.ts";
-import { mergeEnvironment, selfCommand, tellChild } from "../os/self.ts";
+import { mergeEnvironment, selfCommand, writeToChild } from "../os/self.ts";
 import { STEP_TOTAL_MS } from "./steps.ts";
 
 /**
  * At shutdown, a run in progress gets this long to finish. One that waits for a dead peer would
  * take many seconds.
  */
-export const FINISH_MS = 300;
+export const STEP_GRACE_MS = 300;
 /** A warm process exits when it has had no run for this long. A start takes about 0.1 s. */
 const IDLE_MS = 10_000;
 /** A step ends its own run after `STEP_TOTAL_MS`. A process that has not answered by now is hung. */
@@ -21,7 +21,7 @@ const HUNG_MS = STEP_TOTAL_MS + 10_000;
 const KILL_MS = 3_000;
 
 /** A run's result, or the last message of a process that ended without one. */
-export type Outcome = StepResult | { readonly trouble: string };
+export type MergeRunOutcome = StepResult | { readonly trouble: string };
 
 type Child = Bun.Subprocess<"pipe", "pipe", "pipe">;
 type Started = {
@@ -47,11 +47,11 @@ export class WarmProcess {
   }
 
   /** Runs the step once. Calls must not overlap. */
-  async run(): Promise<Outcome> {
+  async run(): Promise<MergeRunOutcome> {
     clearTimeout(this.idle);
     const started = this.started ?? start([...this.words, "--warm"]);
     this.started = started;
-    void tellChild(started.child, "go");
+    void writeToChild(started.child, "go");
     const outcome = await nextOutcome(started, this.hungMs);
     if ("trouble" in outcome) this.started = null;
     else if (this.started === started) this.idle = setTimeout(() => void this.close(), this.idleMs);
@@ -72,7 +72,7 @@ export class WarmProcess {
 }
 
 /** Runs a step once, in a new process. */
-export async function runInProcess(words: readonly string[]): Promise<Outcome> {
+export async function runInProcess(words: readonly string[]): Promise<MergeRunOutcome> {
   const started = start(words);
   const outcome = await nextOutcome(started, HUNG_MS);
   await started.child.stdin.end();
@@ -87,12 +87,12 @@ function start(words: readonly string[]): Started {
     stderr: "pipe",
     env: mergeEnvironment(),
   });
-  return { child, output: lines(child.stdout), lastError: lastLine(child.stderr) };
+  return { child, output: streamTextLines(child.stdout), lastError: lastLine(child.stderr) };
 }
 
 async function stop(child: Child): Promise<void> {
   child.stdin.end();
-  const stopper = setTimeout(() => child.kill("SIGTERM"), FINISH_MS);
+  const stopper = setTimeout(() => child.kill("SIGTERM"), STEP_GRACE_MS);
   const killer = setTimeout(() => child.kill("SIGKILL"), KILL_MS);
   await child.exited;
   clearTimeout(stopper);
@@ -102,7 +102,7 @@ async function stop(child: Child): Promise<void> {
 async function nextOutcome(
   { child, output, lastError }: Started,
   hungMs: number,
-): Promise<Outcome> {
+): Promise<MergeRunOutcome> {
   let hung = "";
   const killer = setTimeout(() => {
     hung = `gave no result in ${hungMs} ms and was killed`;
@@ -130,7 +130,7 @@ function parseResult(line: string): StepResult | null {
 /** A result line is a few hundred bytes; a longer one is cut. */
 const LINE_CHARS_MAX = 1_048_576;
 
-export async function* lines(stream: ReadableStream<Uint8Array>): AsyncGenerator<string> {
+export async function* streamTextLines(stream: ReadableStream<Uint8Array>): AsyncGenerator<string> {
   const decoder = new TextDecoder();
   let rest = "";
   for await (const chunk of stream) {
@@ -144,7 +144,7 @@ export async function* lines(stream: ReadableStream<Uint8Array>): AsyncGenerator
 
 async function lastLine(stream: ReadableStream<Uint8Array>): Promise<string> {
   let last = "";
-  for await (const line of lines(stream))
+  for await (const line of streamTextLines(stream))
     if (line.trim() !== "" && !line.startsWith("hint:")) last = line;
   return last;
 }

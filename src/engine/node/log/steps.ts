@@ -13,13 +13,13 @@ import { unreachable } from "../../base/invariant.ts";
 import type { StepResult } from "../../log/merge/config.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { readWitnessPolicy } from "../config/witness-config.ts";
-import { describeFailure, type Ending, openDriver } from "../driver.ts";
+import { type DriverExit, describeFailure, openDriver } from "../driver.ts";
 import { MemberLinks } from "../link/member-links.ts";
 import { lockFile } from "../os/lock.ts";
 import { pause } from "../os/pause.ts";
 import { type Disk, openDisk } from "../store/disk.ts";
 import { latchAfterSyncFailure } from "./latch.ts";
-import { isRebuilding, logFileId, markSuspect } from "./log-files.ts";
+import { flagLogDamage, isRebuilding, logFileId } from "./log-files.ts";
 import { WitnessLinks } from "./witness-links.ts";
 
 /** The timeout of one run, which handles all pending entries: six million at 10,000 per second. */
@@ -190,13 +190,13 @@ class Steps implements StepHost {
     signal?.addEventListener("abort", stop, { once: true });
     driver.start();
     if (signal?.aborted === true) stop();
-    const ending: Ending<StepResult> = await driver.ended;
+    const ending: DriverExit<StepResult> = await driver.ended;
     signal?.removeEventListener("abort", stop);
     clearTimeout(timer);
     await driver.close(); // finish writes in flight before releasing the lock
     if (ending.kind === "done") return this.withRefusal(ending.body);
     if (ending.kind === "halt" && ending.code === "STORE_CORRUPT")
-      markSuspect(node.dir, ending.detail);
+      flagLogDamage(node.dir, ending.detail);
     return this.failed(
       step,
       ending.kind === "halt" ? ending : { code: "NOT_READY", detail: "the process is stopping" },

@@ -25,14 +25,14 @@ import type { ReplicaView } from "../../operations/replica-view.ts";
 import type { LiveConfig } from "../config/live-config.ts";
 import { hasLogKey, logKeyOf } from "../config/log-key.ts";
 import { urlOf } from "../config/security-config.ts";
-import { mustBeAbleToAsk, readWitnessPolicy } from "../config/witness-config.ts";
-import type { Outlook } from "../daemon/doctor-route.ts";
-import { refusalOf } from "../daemon/next-start.ts";
+import { readWitnessPolicy, requireWitnessPolicy } from "../config/witness-config.ts";
+import type { RestartOutlook } from "../daemon/doctor-route.ts";
+import { startRefusalOf } from "../daemon/next-start.ts";
 import { describeFailure, openDriver } from "../driver.ts";
-import { BEAT_MS, nextRound } from "../os/beat.ts";
+import { BEAT_MS, nextBeat } from "../os/beat.ts";
 import { pause } from "../os/pause.ts";
 import type { Disk } from "../store/disk.ts";
-import { ADMIN_PORTS } from "../task-deps.ts";
+import { REAL_ADMIN_DEPS } from "../task-deps.ts";
 import { removeOrderFiles } from "./log-files.ts";
 import type { LogHost } from "./log-host.ts";
 import { WitnessLinks } from "./witness-links.ts";
@@ -51,7 +51,7 @@ export type TermDriverOptions = Pick<TermDeps, "events" | "halt"> & {
 function checkKey({ config: { node }, events }: TermDriverOptions): void {
   try {
     mustHoldKey(logKeyOf(node), node.merge.self);
-    mustBeAbleToAsk(node, false);
+    requireWitnessPolicy(node, false);
   } catch (error) {
     events.warn("log failover is set, but this node cannot take over", {
       detail: describeFailure(error).detail,
@@ -99,7 +99,7 @@ export class TermDriver {
   }
 
   /** Makes the checks of a promotion, and changes nothing. */
-  async takeover(): Promise<Outlook["takeover"]> {
+  async takeover(): Promise<RestartOutlook["takeover"]> {
     const { config } = this.options;
     const { epoch, self: primary, backupquorum, failover } = config.node.merge;
     const needsPolicy = this.needsWitnesses();
@@ -109,9 +109,9 @@ export class TermDriver {
     try {
       this.watch.mustBeFit();
       node = (await config.checkTerm({ epoch: epoch + 1, primary, backupquorum })).loaded;
-      mustBeAbleToAsk(node, needsPolicy);
+      requireWitnessPolicy(node, needsPolicy);
     } catch (error) {
-      refusal = refusalOf(error);
+      refusal = startRefusalOf(error);
     }
     const policy = readWitnessPolicy(node);
     const hasPolicy = policy?.problem === null;
@@ -140,7 +140,7 @@ export class TermDriver {
     if (this.probe !== null) return pause(TERM_LOOK_MS, signal);
     const { replica } = this.options;
     for (let waitedMs = 0; waitedMs < QUIET_LOOK_MS && !signal.aborted; waitedMs += BEAT_MS) {
-      await nextRound(BEAT_MS, signal);
+      await nextBeat(BEAT_MS, signal);
       const { applied } = replica.facts();
       if (applied === this.lookedAt) continue;
       this.lookedAt = applied;
@@ -152,7 +152,7 @@ export class TermDriver {
     const { config, disk, log, replica, events, halt } = this.options;
     const { node } = config;
     return {
-      ...ADMIN_PORTS,
+      ...REAL_ADMIN_DEPS,
       replica,
       events,
       halt,
@@ -207,7 +207,7 @@ export class TermDriver {
       primary: merge.self,
       backupquorum,
     });
-    mustBeAbleToAsk(next, this.needsWitnesses());
+    requireWitnessPolicy(next, this.needsWitnesses());
     const core = assembleStep(merge, { step: "promote", node: merge.self, backupquorum });
     const driver = openDriver({ core, disk, connect: log.connect });
     const { signal } = this.stop;

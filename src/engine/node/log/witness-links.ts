@@ -11,7 +11,7 @@ import { WITNESS_ANSWER_BYTES_MAX } from "../../log/format/witness.ts";
 import type { WitnessPolicy } from "../../log/merge/config.ts";
 import { NO_ANSWER, WITNESS_WAIT_MS } from "../../log/merge/publish/witnessing.ts";
 import type { Answer, AnswerOf, RequestOf, WireRequest } from "../../wire/messages.ts";
-import type { Connect } from "../driver.ts";
+import type { OpenTransport } from "../driver.ts";
 import { fetchReason, isLoopback } from "../os/endpoint.ts";
 import { readStream } from "../os/read-whole.ts";
 
@@ -37,7 +37,7 @@ export class WitnessLinks {
   }
 
   /** The transport of one run. Whatever is not for a witness goes to `members`. */
-  beside(members: Connect<Answer, WireRequest>): Connect<Answer, WireRequest> {
+  beside(members: OpenTransport<Answer, WireRequest>): OpenTransport<Answer, WireRequest> {
     return (run) => {
       const others = members(run);
       let isOpen = true;

@@ -23,7 +23,7 @@ import { SEED_BYTES } from "../../wire/identity.ts";
 import { createSeedFile, readSeedFile } from "../config/identity-file.ts";
 import { DiskFiles } from "../host/files.ts";
 import type { Certificate } from "../http/certificate.ts";
-import { HTTP_LIMITS, type HttpLimits, listenHttp, OPEN_ENTRANCE } from "../http/server.ts";
+import { ACCEPT_ALL, HTTP_LIMITS, type HttpLimits, listenHttp } from "../http/server.ts";
 import type { Endpoint } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
 import { random } from "../os/random.ts";
@@ -67,7 +67,7 @@ export async function serveWitness(
     timeMs: () => Date.now(),
   };
   const witness = await Promise.race([toPromise(openWitness(deps, name)), halted.promise]);
-  const entrance = { ...OPEN_ENTRANCE, certificate: () => certificate };
+  const entrance = { ...ACCEPT_ALL, certificate: () => certificate };
   const server = await listenHttp(listen, (each) => answer(witness, each), LIMITS, entrance);
   opened.defer(() => server.close(GRACE_MS));
   await Promise.race([during(witness, server.port), halted.promise]);

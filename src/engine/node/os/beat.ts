@@ -37,7 +37,7 @@ export function repeatEvery(periodMs: number, work: () => void): () => void {
 }
 
 /** Waits for the next tick of this period, or until the signal aborts. The promise never rejects. */
-export function nextRound(periodMs: number, signal: AbortSignal): Promise<void> {
+export function nextBeat(periodMs: number, signal: AbortSignal): Promise<void> {
   if (signal.aborted) return Promise.resolve();
   return new Promise((resolve) => {
     const end = (): void => {

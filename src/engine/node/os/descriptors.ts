@@ -37,7 +37,7 @@ export type ConnectionSlots = {
   giveBack(): void;
 };
 
-export const UNLIMITED: ConnectionSlots = { take: () => true, giveBack() {} };
+export const UNLIMITED_SLOTS: ConnectionSlots = { take: () => true, giveBack() {} };
 
 /**
  * The half of the descriptor limit that clients may use. An eighth of it is set aside for each port, so

@@ -10,7 +10,7 @@ import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import { isNoSpace } from "../../store/os/file-system.ts";
 import { flock } from "../../store/os/libc.ts";
 
-export type Lock = {
+export type FileLock = {
   readonly path: string;
   /** Releases the lock. Safe to call twice. */
   release(): Promise<void>;
@@ -37,7 +37,7 @@ const RETRY_MS = 25;
 /** The size limit of a lock file, which holds a process ID and a newline. */
 const OWNER_BYTES_MAX = 32;
 
-export async function lockFile(path: string, options: LockOptions): Promise<Lock> {
+export async function lockFile(path: string, options: LockOptions): Promise<FileLock> {
   mkdirSync(dirname(path), { recursive: true });
   // The file is truncated, so a link in its place is refused.
   const { O_RDWR, O_CREAT, O_APPEND, O_NOFOLLOW } = constants;
@@ -81,7 +81,7 @@ export async function lockOwner(path: string): Promise<number | null> {
   return file === null || flock(file.fd, "shared") ? null : Number(await ownerIn(file));
 }
 
-function held(path: string, file: FileHandle): Lock {
+function held(path: string, file: FileHandle): FileLock {
   let released: Promise<void> | null = null;
   const release = (): Promise<void> => {
     released ??= file.close();

@@ -12,7 +12,7 @@ import { syncFolder } from "../../store/os/file-system.ts";
  * Resolves a directory option. Throws BAD_OPTION if it is empty, which would mean the current
  * directory.
  */
-export function namedFolder(option: string, dir: string): string {
+export function resolveDirOption(option: string, dir: string): string {
   if (dir === "")
     throw new EngineError(
       "BAD_OPTION",

@@ -22,7 +22,7 @@ export type LoopbackName = {
 
 /**
  * Finds the `listened` hosts that are loopback only by their resolution. If one of the `others`,
- * the hosts of the other members, is on another machine, `bindable` then widens them.
+ * the hosts of the other members, is on another machine, `bindAddressOf` then widens them.
  */
 export async function findLoopbackNames(
   listened: readonly string[],
@@ -54,13 +54,13 @@ export async function loopbackAddressesOf(hosts: readonly string[]): Promise<str
 }
 
 /** Returns the address that a server must bind to be reachable at this endpoint. */
-export const bindable = ({ host, port }: Endpoint): Endpoint => ({
+export const bindAddressOf = ({ host, port }: Endpoint): Endpoint => ({
   host: widened.get(host) ?? host,
   port,
 });
 
 /** Each of the members' hosts that is a name, followed by the addresses at which the others see it. */
-export async function aliasesOf(own: string, hosts: readonly string[]): Promise<string[][]> {
+export async function hostAliasesOf(own: string, hosts: readonly string[]): Promise<string[][]> {
   const names = hosts.filter((host) => isIP(host) === 0 && !isLoopback(host));
   if (names.length === 0) return [];
   const resolved = await Promise.all(hosts.map(addressesOf));

@@ -5,7 +5,7 @@
  */
 import { readFileSync } from "node:fs";
 
-export function processMark(pid: number): string | null {
+export function processStartId(pid: number): string | null {
   try {
     const bootId = readFileSync("/proc/sys/kernel/random/boot_id", "utf8").trim();
     const stat = readFileSync(`/proc/${pid}/stat`, "utf8");

@@ -67,7 +67,7 @@ export const mergeEnvironment = (): Environment => ({
  * Writes a line to a child's stdin. An exiting child may have closed it already; whoever awaits the
  * child handles that.
  */
-export async function tellChild(
+export async function writeToChild(
   { stdin }: { readonly stdin: Bun.FileSink },
   line: string,
 ): Promise<void> {

@@ -10,9 +10,9 @@ import { futureOf, toPromise } from "../../host/task.ts";
 import type { HttpHandler, HttpRequest } from "../../http/types.ts";
 import type { AdminNode } from "../../operations/admin-calls.ts";
 import { ASK_MS, gather, type ReportRoute, type Source, survey } from "../../operations/gather.ts";
-import type { Member, NodeConfig } from "../config/config.ts";
+import type { MemberConfig, NodeConfig } from "../config/config.ts";
 import { urlOf } from "../config/security-config.ts";
-import { adminAnswerIn, exchange, type Reply } from "../http/ask-node.ts";
+import { type AdminReply, fetchAdmin, parseAdminReply } from "../http/admin-client.ts";
 import { REAL_CLOCK } from "../task-deps.ts";
 
 /** The least time between the end of one round and the start of the next. */
@@ -54,33 +54,33 @@ function inRounds<T>(pauseMs: number, round: Route<T>): Route<T> {
 }
 
 /** `get` throws an EngineError if no response arrives. */
-export const sourceOver = (
+export const httpReportSource = (
   node: AdminNode,
-  get: (route: ReportRoute) => Promise<Reply>,
+  get: (route: ReportRoute) => Promise<AdminReply>,
 ): Source => ({
   id: node.id,
   admin: node.admin,
   *read(route) {
-    return adminAnswerIn(node, route, yield* futureOf(get(route)));
+    return parseAdminReply(node, route, yield* futureOf(get(route)));
   },
 });
 
 function sourcesOf(node: NodeConfig, local: HttpHandler, request: HttpRequest): Source[] {
   const { clusterId, adminToken, readToken } = node;
-  const sourceOf = (member: Member): Source => {
+  const sourceOf = (member: MemberConfig): Source => {
     const admin = urlOf(node, member.admin);
     const callee = { id: member.name, admin, clusterId, token: adminToken };
-    const get = async (route: ReportRoute): Promise<Reply> => {
+    const get = async (route: ReportRoute): Promise<AdminReply> => {
       const askMs = route === "GET /doctor" ? DOCTOR_MS : ASK_MS;
       if (member.name === node.self.name) {
         const answer = await local(getRequest(request, route.slice("GET ".length), askMs));
         return { ...answer, headers: new Headers(answer.headers) };
       }
       // The admin token goes only to a member that does not know the read-only one.
-      const reply = await exchange({ ...callee, token: readToken ?? adminToken }, route, askMs);
-      return readToken !== null && reply.status === 403 ? exchange(callee, route, askMs) : reply;
+      const reply = await fetchAdmin({ ...callee, token: readToken ?? adminToken }, route, askMs);
+      return readToken !== null && reply.status === 403 ? fetchAdmin(callee, route, askMs) : reply;
     };
-    return sourceOver(callee, get);
+    return httpReportSource(callee, get);
   };
   // This node comes first, so that its view counts when no other is better.
   return node.members

@@ -38,7 +38,7 @@ import { endpointText } from "../os/endpoint.ts";
 import type { Disk } from "../store/disk.ts";
 
 /** A removed member stays connected for this many checks, so that it can learn of its removal. */
-const FAREWELL_LOOKS = 5;
+const REMOVAL_GRACE_CHECKS = 5;
 
 export type DecidedHooks = {
   /** Whether the store is complete. During a sync it is not, and cannot be trusted. */
@@ -116,7 +116,7 @@ export function watchDecidedMembers(
   const dropMember = async (id: NodeId, mayLower: boolean): Promise<void> => {
     const looks = (farewells.get(id) ?? 0) + 1;
     farewells.set(id, looks);
-    if (looks < FAREWELL_LOOKS) return;
+    if (looks < REMOVAL_GRACE_CHECKS) return;
     // The remover may not have known this directory, or was interrupted.
     await putClusterNode(node.dir, id, null);
     // The config is edited last, because that ends the retries.

@@ -8,7 +8,7 @@ import { EngineError } from "../../base/errors.ts";
 import { hasGrown } from "../../sync/provider.ts";
 import { SYNC_TIMING, type Views } from "../../sync/state.ts";
 
-export type HoldLimits = {
+export type SnapshotLimits = {
   /** The growth of the store that is always tolerated while the snapshot is held. */
   growthBytes(): number;
   /** Whether the limit on the snapshot's age counts from its last step. */
@@ -18,7 +18,7 @@ export type HoldLimits = {
 /** Pins a snapshot. Its `stepped` method throws TIMEOUT once a limit is exceeded. */
 export function holdSnapshot(
   views: Views,
-  limits: HoldLimits,
+  limits: SnapshotLimits,
   monotonicMs: () => number,
 ): PinnedSnapshot {
   const view = views.open();
@@ -39,13 +39,16 @@ export function holdSnapshot(
   return { rows: views.read(view), stepped, close: () => views.close(view) };
 }
 
-export const COMPARISON: HoldLimits = { growthBytes: () => 0, isRenewed: false };
+export const COMPARISON_LIMITS: SnapshotLimits = { growthBytes: () => 0, isRenewed: false };
 
 /** The limits for a client's long read, which tolerate the growth that heavy writes cause meanwhile. */
-export const CLIENT_READ: HoldLimits = { growthBytes: () => 1_024 ** 3, isRenewed: false };
+export const CLIENT_READ_LIMITS: SnapshotLimits = {
+  growthBytes: () => 1_024 ** 3,
+  isRenewed: false,
+};
 
 /** A dump goes on while it makes progress, until the store has taken half of the free space. */
-export const dumpLimits = (roomBytes: () => number): HoldLimits => ({
+export const dumpLimits = (roomBytes: () => number): SnapshotLimits => ({
   growthBytes: roomBytes,
   isRenewed: true,
 });

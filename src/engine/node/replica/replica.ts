@@ -30,8 +30,8 @@ import type { PaxosState } from "../../paxos/state.ts";
 import { acceptsKeys } from "../../store/keys.ts";
 import { DEFAULT_LIMITS, SYNC_TIMING, type SyncConfig } from "../../sync/state.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
-import { type Member, type NodeConfig, votersOf } from "../config/config.ts";
-import { CORE_TURN_MS, type Driver, openDriver } from "../driver.ts";
+import { type MemberConfig, type NodeConfig, votersOf } from "../config/config.ts";
+import { CORE_TICK_BUDGET_MS, type Driver, openDriver } from "../driver.ts";
 import { MemberLinks } from "../link/member-links.ts";
 import { random } from "../os/random.ts";
 import { isBackup } from "../store/backup-mark.ts";
@@ -39,11 +39,11 @@ import { BIRTH_BYTES, birthOf } from "../store/birth.ts";
 import type { Disk } from "../store/disk.ts";
 import { CONSOLE_VARIABLE } from "../up/console-ports.ts";
 import {
-  CLIENT_READ,
-  COMPARISON,
+  CLIENT_READ_LIMITS,
+  COMPARISON_LIMITS,
   dumpLimits,
-  type HoldLimits,
   holdSnapshot,
+  type SnapshotLimits,
 } from "./held-snapshot.ts";
 import { withRecentRows } from "./recent-rows.ts";
 import { ReplicaTrace } from "./trace.ts";
@@ -130,7 +130,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
     connect: links.connect,
     mark: hooks.mark,
     joins: isBatchable,
-    turnMs: CORE_TURN_MS,
+    turnMs: CORE_TICK_BUDGET_MS,
     unanswered,
   });
   driver.start();
@@ -165,7 +165,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
         const { state } = core;
         return unappliedIn(layersOf({ state, snap }, state.last), spans, state.last);
       }),
-    hold: () => applied.hold(CLIENT_READ),
+    hold: () => applied.hold(CLIENT_READ_LIMITS),
     pinDump: () => applied.pin(dumpLimits(() => disk.storeRoomBytes())),
     onChosen: (listener) => {
       applied.onChosen = listener;
@@ -226,7 +226,7 @@ class AppliedReplica implements AppliedStore, PinnedStore {
     return performance.now() - this.followedMs > STUCK_MS ? hindranceOf(this.core.state) : null;
   }
 
-  pin(limits = COMPARISON): PinnedSnapshot {
+  pin(limits = COMPARISON_LIMITS): PinnedSnapshot {
     if (this.pinned >= PINNED_MAX)
       throw new EngineError(
         "LOG_BUSY",
@@ -241,7 +241,7 @@ class AppliedReplica implements AppliedStore, PinnedStore {
     return { ...held, close };
   }
 
-  hold(limits: HoldLimits): PinnedSnapshot {
+  hold(limits: SnapshotLimits): PinnedSnapshot {
     this.mustBeWhole();
     const held = holdSnapshot(this.disk.views(), limits, () => performance.now());
     const stepped = (): void => {
@@ -331,7 +331,7 @@ function readAccepts(disk: Disk): void {
 }
 
 /** A request that any member answers in any state. */
-export const probeOf = ({ clusterId }: NodeConfig): WireRequest => ({
+export const probeRequestOf = ({ clusterId }: NodeConfig): WireRequest => ({
   kind: "paxos.probe",
   cluster: clusterId.slice(0, CLUSTER_BYTES),
   epoch: 0,
@@ -374,7 +374,7 @@ function syncConfig({ cluster, self, birth }: PaxosConfig, node: NodeConfig): Sy
   return {
     ...fixed,
     get members() {
-      const rankOf = ({ voter }: Member): number => voter?.number ?? Number.MAX_SAFE_INTEGER;
+      const rankOf = ({ voter }: MemberConfig): number => voter?.number ?? Number.MAX_SAFE_INTEGER;
       return node.members.toSorted((a, b) => rankOf(a) - rankOf(b)).map(({ name }) => name);
     },
   };

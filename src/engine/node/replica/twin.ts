@@ -6,17 +6,17 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
-import type { Member, NodeConfig } from "../config/config.ts";
+import type { MemberConfig, NodeConfig } from "../config/config.ts";
 import { openLink } from "../link/link.ts";
 import { identityOf } from "../link/member-links.ts";
 import { endpointText } from "../os/endpoint.ts";
-import { probeOf } from "./replica.ts";
+import { probeRequestOf } from "./replica.ts";
 
 /** The timeout of the probe for a duplicate process. It is short, since it can delay every start. */
 const TWIN_MS = 1_000;
 
 /** Throws NODE_RUNNING if another process already runs as this node. */
-export async function mustBeOnlyOne(node: NodeConfig): Promise<void> {
+export async function rejectDuplicateNode(node: NodeConfig): Promise<void> {
   const { self, dir } = node;
   if (self.peer.port === 0 || (await probeMember(node, self, TWIN_MS)) !== null) return;
   const twin = `${self.name} is already running at ${endpointText(self.peer)}, with the identity in ${dir}`;
@@ -27,9 +27,9 @@ export async function mustBeOnlyOne(node: NodeConfig): Promise<void> {
 }
 
 /** Opens a fresh link to a member and asks it once. The error is TIMEOUT if it is silent. */
-export async function askMember(
+export async function callMemberOnce(
   node: NodeConfig,
-  member: Member,
+  member: MemberConfig,
   body: WireRequest,
   withinMs: number,
 ): Promise<Answer | EngineError> {
@@ -56,11 +56,11 @@ export async function askMember(
 /** Probes a member. Returns null if it replies, and otherwise the reason why it did not. */
 export async function probeMember(
   node: NodeConfig,
-  member: Member,
+  member: MemberConfig,
   withinMs: number,
   onAnswer: (answer: Answer) => void = () => {},
 ): Promise<string | null> {
-  const answer = await askMember(node, member, probeOf(node), withinMs);
+  const answer = await callMemberOnce(node, member, probeRequestOf(node), withinMs);
   if (answer instanceof EngineError) return answer.message;
   onAnswer(answer);
   return null;

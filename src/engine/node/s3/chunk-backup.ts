@@ -11,7 +11,7 @@ import { CHUNKS_FOLDER, SEALED_FOLDER } from "../../s3/chunks/storage/chunks.ts"
 import { isMissing, isNoSpace, syncFolder } from "../../store/os/file-system.ts";
 import { openAsOwner } from "../../store/os/owner.ts";
 import type { NodeSettings } from "../config/config.ts";
-import { readKnown, readMark } from "../data-disks/marks.ts";
+import { readDiskMarker, readKnownDisks } from "../data-disks/marks.ts";
 
 /** Copies the chunk files, and returns the missing disks, whose chunks the copy lacks. Throws STORE_FULL. */
 export async function copyChunkFiles(
@@ -21,8 +21,8 @@ export async function copyChunkFiles(
 ): Promise<string[]> {
   const absent: string[] = [];
   const bases = [dir];
-  for (const known of await readKnown(dir)) {
-    const mark = await readMark(resolve(dir, known.dir)).catch(() => null);
+  for (const known of await readKnownDisks(dir)) {
+    const mark = await readDiskMarker(resolve(dir, known.dir)).catch(() => null);
     if (mark?.id === known.id && isAbsolute(known.dir)) bases.push(known.dir);
     const isWanted = known.dir !== "volumes" && known.leaving !== "given-up";
     if (mark?.id !== known.id && isWanted) absent.push(resolve(dir, known.dir));

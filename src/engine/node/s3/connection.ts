@@ -13,7 +13,7 @@ import { BodyReader } from "../../http/body.ts";
 import { type HeadRules, type HttpHead, parseHead } from "../../http/head.ts";
 import { isSmallBody, type ResponseHead } from "../../s3/api/data/plans.ts";
 import { S3Error } from "../../s3/api/errors.ts";
-import { type ClientSocket, dateText, headWith } from "../http/connection.ts";
+import { type ClientSocket, httpDate, joinHeadAndBody } from "../http/connection.ts";
 
 export type S3Limits = typeof S3_LIMITS;
 export const S3_LIMITS = {
@@ -194,7 +194,9 @@ export class S3Connection {
   sendAhead(exchange: Exchange, { status, headers }: ResponseHead, text: string): void {
     const framing = exchange.takesChunks ? { "transfer-encoding": "chunked" } : {};
     if (!exchange.isAnswerBegun)
-      this.write(headWith(headText(status, { ...headers, ...framing }, exchange.isLast), NOTHING));
+      this.write(
+        joinHeadAndBody(headText(status, { ...headers, ...framing }, exchange.isLast), NOTHING),
+      );
     exchange.isAnswerBegun = true;
     this.write(exchange.takesChunks ? chunkOf(text) : Buffer.from(text));
   }
@@ -286,7 +288,7 @@ export class S3Connection {
       : response.headers;
     const sent = hasBody && method !== "HEAD" ? first : NOTHING;
     const isJoined = sent.length <= JOINED_BYTES_MAX;
-    await this.send(headWith(headText(status, headers, isLast), isJoined ? sent : NOTHING));
+    await this.send(joinHeadAndBody(headText(status, headers, isLast), isJoined ? sent : NOTHING));
     for (let piece: Uint8Array | null = isJoined ? NOTHING : sent; piece !== null; ) {
       await this.send(piece);
       if (this.phase !== "open") return;
@@ -374,7 +376,7 @@ class Exchange implements ClientRequest {
   /** The bytes that `read` has given out. Invariant: `pieces` begin at this offset. */
   private givenBytes = 0;
   private wasPeeked = false;
-  private isContinueOwed: boolean;
+  private isContinuePending: boolean;
   private failure: "late" | "broken" | null = null;
   private hasLeft = false;
   private wake: (() => void) | null = null;
@@ -389,7 +391,7 @@ class Exchange implements ClientRequest {
     this.isSmall = isSmallBody(head.fields.bodyBytes);
     this.head = head;
     this.connection = connection;
-    this.isContinueOwed = head.fields.wantsContinue;
+    this.isContinuePending = head.fields.wantsContinue;
     this.body = new BodyReader(head.fields.bodyBytes, NO_LIMIT, (piece) => {
       if (this.pieces?.push(piece) !== undefined) this.unreadBytes += piece.length;
     });
@@ -405,7 +407,7 @@ class Exchange implements ClientRequest {
 
   /** Whether the connection closes after this request, as it must if the body is withheld or has no findable end. */
   get isLast(): boolean {
-    const isWithheld = this.isContinueOwed && !this.isWhole;
+    const isWithheld = this.isContinuePending && !this.isWhole;
     return this.head.fields.isLast || isWithheld || this.failure !== null;
   }
 
@@ -423,7 +425,7 @@ class Exchange implements ClientRequest {
 
   peekArrived(): Uint8Array | null {
     const { pieces, body } = this;
-    if (pieces === null || !body.isDone || this.isContinueOwed) return null;
+    if (pieces === null || !body.isDone || this.isContinuePending) return null;
     if (!isSmallBody(body.bytesSoFar)) return null;
     const whole = pieces.length === 1 ? (pieces[0] as Uint8Array) : joinBytes(pieces);
     invariant(whole.length === body.bytesSoFar, "a body is peeked at before it is read");
@@ -437,8 +439,8 @@ class Exchange implements ClientRequest {
     for (;;) {
       const piece = this.pieces?.shift() ?? null;
       const isWaiting = piece === null && !this.isWhole && this.failure === null;
-      const sendsContinue = this.isContinueOwed;
-      this.isContinueOwed = false;
+      const sendsContinue = this.isContinuePending;
+      this.isContinuePending = false;
       this.unreadBytes -= piece?.length ?? 0;
       this.givenBytes += piece?.length ?? 0;
       if (this.pieces === null) throw new S3Error("IncompleteBody");
@@ -512,5 +514,5 @@ function headText(
     text += `\r\n${name}: ${value}`;
   }
   const keepAlive = `keep-alive\r\nkeep-alive: timeout=${S3_LIMITS.keepAliveMs / 1_000}`;
-  return `${text}\r\ndate: ${dateText()}\r\nconnection: ${isLast ? "close" : keepAlive}\r\n\r\n`;
+  return `${text}\r\ndate: ${httpDate()}\r\nconnection: ${isLast ? "close" : keepAlive}\r\n\r\n`;
 }

@@ -34,13 +34,13 @@ import { answerConsole, type ConsoleParts } from "../console/answer.ts";
 import type { DataDisks } from "../data-disks/data-disks.ts";
 import { fingerprintAnswer } from "../http/fingerprint.ts";
 import type { RequestTimes } from "../http/request-times.ts";
-import type { Entrance } from "../http/server.ts";
+import type { AcceptPolicy } from "../http/server.ts";
 import type { Lanes } from "../lane/lanes.ts";
 import { LanePort } from "../lane/port.ts";
 import type { MovedChannel } from "../link/channel.ts";
 import type { LogPort } from "../log/log-routes.ts";
 import type { Endpoint } from "../os/endpoint.ts";
-import { bindable } from "../os/own-name.ts";
+import { bindAddressOf } from "../os/own-name.ts";
 import { random } from "../os/random.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Disk } from "../store/disk.ts";
@@ -59,7 +59,7 @@ const STOP_GRACE_MS = 2_000;
 const WITHDRAW_GRACE_MS = 30_000;
 
 export type S3Hooks = {
-  readonly entrance: Entrance;
+  readonly entrance: AcceptPolicy;
   readonly times: RequestTimes;
   readonly reads: LargeReads;
   readonly dataDisks: DataDisks;
@@ -138,10 +138,10 @@ export class S3Host {
   }
 
   /** Opens the console's port, if the node serves S3. Its clients are served like those of S3. */
-  listenConsole(at: Endpoint, entrance: Entrance, answerAdmin: HttpHandler): void {
+  listenConsole(at: Endpoint, entrance: AcceptPolicy, answerAdmin: HttpHandler): void {
     if (this.url === null) return;
     const port = new LanePort({
-      at: bindable(at),
+      at: bindAddressOf(at),
       entrance,
       connectionsMax: CONNECTIONS_MAX,
       serve: (client) => this.openLanes().serve({ ...client, isConsole: true }),
@@ -221,7 +221,7 @@ export class S3Host {
     }
   }
 
-  noteReady(): void {
+  onNodeReady(): void {
     this.gateway.noteReady();
   }
 
@@ -328,7 +328,7 @@ export class S3Host {
   private bind(): void {
     const host = this.node.listen.s3?.host ?? "";
     this.server = new LanePort({
-      at: bindable({ host, port: this.port }),
+      at: bindAddressOf({ host, port: this.port }),
       entrance: this.hooks.entrance,
       connectionsMax: CONNECTIONS_MAX,
       serve: (client) => this.openLanes().serve({ ...client, isConsole: false }),

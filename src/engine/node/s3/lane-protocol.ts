@@ -19,9 +19,9 @@ import type { NewChunk } from "../../s3/chunks/transfer/writer.ts";
 import type { S3Client } from "./server.ts";
 
 /** An `S3Error` travels as a result, since a pipe knows only `EngineError`. */
-export type Outcome<T> = { readonly value: T } | { readonly refusal: S3Refusal };
+export type S3Outcome<T> = { readonly value: T } | { readonly refusal: S3Refusal };
 
-export const outcomeOf = <T>(work: Promise<T>): Promise<Outcome<T>> =>
+export const wrapS3Outcome = <T>(work: Promise<T>): Promise<S3Outcome<T>> =>
   work.then(
     (value) => ({ value }),
     (error: unknown) =>
@@ -30,7 +30,7 @@ export const outcomeOf = <T>(work: Promise<T>): Promise<Outcome<T>> =>
         : Promise.reject(error),
   );
 
-export function resultOf<T>(outcome: Outcome<T>): T {
+export function unwrapS3Outcome<T>(outcome: S3Outcome<T>): T {
   if ("refusal" in outcome) throw new S3Error(...outcome.refusal);
   return outcome.value;
 }
@@ -45,7 +45,7 @@ export type PackedRequestHead = readonly [
   isConsole: boolean,
 ];
 
-export type S3OfMain = {
+export type S3MainCalls = {
   /** `body` is a copy of a small body that has arrived. The answer is `respond`, or a `download` that succeeds. */
   request(request: number, head: string, body: Uint8Array | null): Promise<void>;
   gone(request: number): void;
@@ -55,8 +55,8 @@ export type S3OfMain = {
   failed(text: string, isBug: boolean): void;
 };
 
-export type S3OfLane = Omit<LaneJobs, "parseList"> & {
-  parseList(root: ListRoot, body: Uint8Array): Promise<Outcome<LongList | string>>;
+export type S3LaneCalls = Omit<LaneJobs, "parseList"> & {
+  parseList(root: ListRoot, body: Uint8Array): Promise<S3Outcome<LongList | string>>;
   /** Starts the chunk store. It must be called before any job. */
   openChunks(traffic: Traffic): void;
   closeChunks(): void;
@@ -64,13 +64,13 @@ export type S3OfLane = Omit<LaneJobs, "parseList"> & {
   serve(client: S3Client): Promise<S3Client | null>;
   /** Ends the connections that the lane has now. Requests in progress get `graceMs` to finish. */
   closeClients(graceMs: number): Promise<void>;
-  read(request: number, offset: number): Promise<Outcome<Uint8Array | null>>;
+  read(request: number, offset: number): Promise<S3Outcome<Uint8Array | null>>;
   store(
     request: number,
     source: SourcePlan,
     plan: IntakePlan,
     chunk: NewChunk,
-  ): Promise<Outcome<Taken>>;
+  ): Promise<S3Outcome<Taken>>;
   sendAhead(request: number, head: ResponseHead, text: string): void;
   /** `head` is a `ResponseHead`, as JSON. */
   respond(request: number, head: string, body?: string | Uint8Array): void;

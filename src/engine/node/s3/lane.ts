@@ -25,10 +25,10 @@ import type { ThreadChannel } from "../lane/thread-channel.ts";
 import { random } from "../os/random.ts";
 import type { ClientRequest, ClientResponse, S3Handler } from "./connection.ts";
 import {
-  outcomeOf,
   type PackedRequestHead,
-  type S3OfLane,
-  type S3OfMain,
+  type S3LaneCalls,
+  type S3MainCalls,
+  wrapS3Outcome,
 } from "./lane-protocol.ts";
 import { S3Servers } from "./server.ts";
 
@@ -68,7 +68,7 @@ class NodeLaneDeps extends LaneHost implements LaneDeps {
 }
 
 export class S3Lane {
-  private readonly main: Pipe<S3OfMain>;
+  private readonly main: Pipe<S3MainCalls>;
   private readonly open = new Map<number, Open>();
   private lastRequest = 0;
   private readonly servers = new S3Servers((isConsole) => this.newHandler(isConsole));
@@ -77,7 +77,7 @@ export class S3Lane {
 
   constructor(channel: ThreadChannel, options: Options, number: number) {
     this.main = channel.pipe("s3");
-    this.main.serve<S3OfLane>({
+    this.main.serve<S3LaneCalls>({
       openChunks: (traffic) => {
         const deps = new NodeLaneDeps(options, number, traffic);
         const lane = new ChunkLane(deps, channel.pipe("chunks"));
@@ -88,9 +88,10 @@ export class S3Lane {
       closeChunks: () => this.chunks?.deps.close(),
       serve: (client) => this.servers.current.serve(client),
       closeClients: (graceMs) => this.servers.close(graceMs),
-      read: (id, offset) => outcomeOf(this.contained(() => this.openOf(id).request.read(offset))),
+      read: (id, offset) =>
+        wrapS3Outcome(this.contained(() => this.openOf(id).request.read(offset))),
       store: (id, source, plan, chunk) =>
-        outcomeOf(
+        wrapS3Outcome(
           this.contained(async () => {
             this.checksums ??= loadChecksums();
             await this.checksums;
@@ -101,7 +102,7 @@ export class S3Lane {
       respond: (id, head, body) => this.respond(id, head, { body }),
       download: (id, head, plan) => this.contained(() => this.download(id, head, plan)),
       hash: (plan, sizes) => hashSpans(this.path, plan, sizes),
-      parseList: (root, body) => outcomeOf(this.contained(async () => packedList(root, body))),
+      parseList: (root, body) => wrapS3Outcome(this.contained(async () => packedList(root, body))),
       readWhole: (spans) => readWhole(this.path.mover, spans),
     });
   }

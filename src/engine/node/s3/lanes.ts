@@ -15,7 +15,12 @@ import type { LaneEnd, LaneEnds } from "../../s3/chunks/storage/store.ts";
 import type { Lane, Lanes } from "../lane/lanes.ts";
 import type { MovedChannel } from "../link/channel.ts";
 import type { ClientRequest, S3Handler } from "./connection.ts";
-import { type PackedRequestHead, resultOf, type S3OfLane, type S3OfMain } from "./lane-protocol.ts";
+import {
+  type PackedRequestHead,
+  type S3LaneCalls,
+  type S3MainCalls,
+  unwrapS3Outcome,
+} from "./lane-protocol.ts";
 import { type S3Client, S3Servers } from "./server.ts";
 
 /** The extra wait for workers at shutdown. It is bounded, since one on a stalled disk never closes its clients. */
@@ -76,7 +81,9 @@ export class S3Lanes implements LaneJobs {
     this.give("jobs", ({ pipe }) => toPromise(pipe.call("readWhole", spans)));
 
   readonly parseList: LaneJobs["parseList"] = (root, body) =>
-    this.give("jobs", ({ pipe }) => toPromise(pipe.call("parseList", root, body)).then(resultOf));
+    this.give("jobs", ({ pipe }) =>
+      toPromise(pipe.call("parseList", root, body)).then(unwrapS3Outcome),
+    );
 
   /** Closes the chunk stores. No block is acknowledged afterwards. */
   closeChunks(): void {
@@ -153,7 +160,7 @@ type Open = { isGone: boolean; ended?: (() => void) | undefined };
 
 class JoinedLane {
   readonly lane: Lane;
-  readonly pipe: Pipe<S3OfLane>;
+  readonly pipe: Pipe<S3LaneCalls>;
   readonly load: Record<Work, number> = { clients: 0, links: 0, jobs: 0 };
   private readonly hooks: GatewayHooks;
   private readonly open = new Map<number, Open>();
@@ -162,7 +169,7 @@ class JoinedLane {
     this.lane = lane;
     this.hooks = hooks;
     this.pipe = lane.channel.pipe("s3");
-    this.pipe.serve<S3OfMain>({
+    this.pipe.serve<S3MainCalls>({
       request: (id, head, body) => this.answer(id, JSON.parse(head) as PackedRequestHead, body),
       gone: (id) => {
         const open = this.open.get(id);
@@ -204,10 +211,10 @@ class JoinedLane {
         sendAhead: (head, text) => pipe.notify("sendAhead", id, head, text),
         read: async (offset) =>
           arrived === null
-            ? resultOf(await toPromise(pipe.call("read", id, offset)))
+            ? unwrapS3Outcome(await toPromise(pipe.call("read", id, offset)))
             : pieceAt(arrived, offset),
         lane: {
-          store: (...job) => toPromise(pipe.call("store", id, ...job)).then(resultOf),
+          store: (...job) => toPromise(pipe.call("store", id, ...job)).then(unwrapS3Outcome),
           download: (head, plan, ended) => {
             open.ended = ended;
             return toPromise(pipe.call("download", id, textOf(head), plan));

@@ -27,7 +27,7 @@ import {
   secretRow,
 } from "../../s3/metadata/schema.ts";
 import type { Answer } from "../../wire/messages.ts";
-import { keepSecret, readSecret, replaceSecret } from "../config/cluster-secret.ts";
+import { ensureSecret, readSecret, replaceSecret } from "../config/cluster-secret.ts";
 import type { NodeConfig } from "../config/config.ts";
 
 const ROUND_MS = 500;
@@ -84,7 +84,7 @@ export class ClusterSecret implements SecretView {
   /** The answer to `chunk.secret`. */
   answer(create: boolean): Answer {
     const { dir } = this.node;
-    return { kind: "chunk.secret-is", secret: create ? keepSecret(dir) : readSecret(dir) };
+    return { kind: "chunk.secret-is", secret: create ? ensureSecret(dir) : readSecret(dir) };
   }
 
   /** Keeps this node's secret current until `close`. */
@@ -179,7 +179,7 @@ export class ClusterSecret implements SecretView {
 
   /** Looks for the secret that the store names. Returns the members that did not answer. */
   private async search(table: S3Node): Promise<NodeId[]> {
-    const { secrets, silent } = await this.askMembers(table);
+    const { secrets, silent } = await this.pollMembers(table);
     this.take(secrets);
     return silent;
   }
@@ -192,7 +192,7 @@ export class ClusterSecret implements SecretView {
 
   /** Records a secret as the cluster's, if it opens every access key and most members do not have another. */
   private async agree(table: S3Node, keyring: Keyring): Promise<void> {
-    const ids = (await this.askMembers(table)).secrets.map(secretIdOf);
+    const ids = (await this.pollMembers(table)).secrets.map(secretIdOf);
     if (2 * ids.filter((id) => id === keyring.id).length < ids.length) return;
     await toPromise(catchUp(table.deps));
     if (this.keyring() !== keyring || this.row !== null) return;
@@ -222,18 +222,18 @@ export class ClusterSecret implements SecretView {
    * node ever does, so a cluster cannot end up with two.
    */
   private async fetchFirst(table: S3Node): Promise<void> {
-    const { secrets, silent, first } = await this.askMembers(table);
+    const { secrets, silent, first } = await this.pollMembers(table);
     let [secret = null] = secrets;
     if (secret === null && silent.length === 0 && first !== undefined)
       secret = secretIn(await this.ask(table, first, true));
     this.lacking = `no answer from ${silent.join(", ")} (down, or an older release)`;
     if (secret === null || this.held !== null) return;
-    keepSecret(this.node.dir, secret);
+    ensureSecret(this.node.dir, secret);
     this.load();
     this.take([secret]);
   }
 
-  private async askMembers(table: S3Node) {
+  private async pollMembers(table: S3Node) {
     const names = this.node.members.map(({ name }) => name).sort();
     const answers = await Promise.all(names.map((name) => this.ask(table, name, false)));
     return {

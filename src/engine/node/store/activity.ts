@@ -4,40 +4,41 @@
  */
 
 /** The kinds of disk I/O. They are counted separately, since the page cache may accept writes while syncs hang. */
-export const BLOCKING = 0;
-export const FLUSH = 1;
-export const TRANSFER = 2;
-export const KINDS = [BLOCKING, FLUSH, TRANSFER] as const;
-export type Kind = (typeof KINDS)[number];
+export const IO_BLOCKING = 0;
+export const IO_FLUSH = 1;
+export const IO_TRANSFER = 2;
+export const IO_KINDS = [IO_BLOCKING, IO_FLUSH, IO_TRANSFER] as const;
+export type IoKind = (typeof IO_KINDS)[number];
 
 /** The counts of started and completed calls for each kind of I/O, followed by the total flush time. */
-export type Counts = Int32Array;
-const FLUSH_US = 2 * KINDS.length;
+export type IoCounters = Int32Array;
+const FLUSH_US = 2 * IO_KINDS.length;
 
-export const newCounts = (): Counts =>
+export const newIoCounters = (): IoCounters =>
   new Int32Array(new SharedArrayBuffer((FLUSH_US + 1) * Int32Array.BYTES_PER_ELEMENT));
 
-export class Activity {
-  private readonly counts: Counts;
+export class IoActivity {
+  private readonly counts: IoCounters;
   private taken = { count: 0, us: 0 };
 
-  constructor(counts: Counts = newCounts()) {
+  constructor(counts: IoCounters = newIoCounters()) {
     this.counts = counts;
   }
 
   blocking<T>(call: () => T): T {
-    Atomics.add(this.counts, 2 * BLOCKING, 1);
+    Atomics.add(this.counts, 2 * IO_BLOCKING, 1);
     try {
       return call();
     } finally {
-      Atomics.add(this.counts, 2 * BLOCKING + 1, 1);
+      Atomics.add(this.counts, 2 * IO_BLOCKING + 1, 1);
     }
   }
 
-  during<T>(kind: Kind, call: Promise<T>): Promise<T> {
+  during<T>(kind: IoKind, call: Promise<T>): Promise<T> {
     const beganMs = performance.now();
     const end = (): void => {
-      if (kind === FLUSH) Atomics.add(this.counts, FLUSH_US, 1_000 * (performance.now() - beganMs));
+      if (kind === IO_FLUSH)
+        Atomics.add(this.counts, FLUSH_US, 1_000 * (performance.now() - beganMs));
       Atomics.add(this.counts, 2 * kind + 1, 1);
     };
     Atomics.add(this.counts, 2 * kind, 1);
@@ -48,7 +49,7 @@ export class Activity {
   /** Returns the flushes that have ended since the last call, or null. The counts wrap around. */
   takeFlushes(): { readonly count: number; readonly totalMs: number } | null {
     const { counts, taken } = this;
-    const count = Atomics.load(counts, 2 * FLUSH + 1);
+    const count = Atomics.load(counts, 2 * IO_FLUSH + 1);
     if (count === taken.count) return null;
     const us = Atomics.load(counts, FLUSH_US);
     this.taken = { count, us };
@@ -56,7 +57,7 @@ export class Activity {
   }
 
   /** How many calls of this kind have ended, or null if none is open. */
-  progressOf(kind: Kind): number | null {
+  progressOf(kind: IoKind): number | null {
     const ended = Atomics.load(this.counts, 2 * kind + 1);
     return Atomics.load(this.counts, 2 * kind) === ended ? null : ended;
   }

@@ -15,7 +15,7 @@ import { restoredPromises } from "./restored.ts";
 export const BIRTH_BYTES = 8;
 
 /** Returns the store's disk ID, creating one if there is none. */
-export async function keptBirth(disk: Disk): Promise<Uint8Array> {
+export async function ensureBirth(disk: Disk): Promise<Uint8Array> {
   const known = storedBirth(disk);
   if (known !== null) return known;
   const birth = random(BIRTH_BYTES);
@@ -33,7 +33,7 @@ export function birthOf(disk: Disk, dir: string): Uint8Array {
 const LIVES: readonly Life[] = ["prepared", "reborn", "started"];
 
 /** Whether the disk has a vote or a version. This detects use by older releases, which wrote no lifecycle row. */
-export const isUsed = (disk: Disk): boolean => {
+export const isDiskUsed = (disk: Disk): boolean => {
   using snap = disk.snapshot();
   const traces = [
     snap.get("accepts", acceptsKeys.vote()),
@@ -43,13 +43,13 @@ export const isUsed = (disk: Disk): boolean => {
   return traces.some((row) => row !== undefined);
 };
 
-export function lifeOf(disk: Disk): Life {
-  if (isUsed(disk) && restoredPromises(disk) === null) return "started";
+export function diskStageOf(disk: Disk): Life {
+  if (isDiskUsed(disk) && restoredPromises(disk) === null) return "started";
   using snap = disk.snapshot();
   return LIVES[snap.get("local", localKeys.life())?.[0] ?? 0] ?? "started";
 }
 
-export function setLife(disk: Disk, life: Exclude<Life, "prepared">): Promise<void> {
+export function setDiskStage(disk: Disk, life: Exclude<Life, "prepared">): Promise<void> {
   const value = Uint8Array.of(LIVES.indexOf(life));
   const batch: Op[] = [{ op: "put", key: localKeys.life(), value }];
   if (life === "reborn")

@@ -21,7 +21,7 @@ const CHUNK_LIMITS = { bytes: 1_024 * 1_024, keys: 2_048 };
 const SPARE_PAGES = 2_048;
 const FIRST_KEY = new Uint8Array(0);
 
-export type Compacted = {
+export type CompactionResult = {
   readonly file: string;
   readonly rows: number;
   /** The file's length before the compaction. */
@@ -53,7 +53,7 @@ export async function copyChunks(
  * Durably copies the environment in `folder`, and returns the number of rows. `onChunk` may throw to
  * stop. Throws STORE_FULL or STORE_CORRUPT.
  */
-export async function writeCopy<Name extends string>(
+export async function writeCompactedCopy<Name extends string>(
   folder: string,
   source: Environment<Name>,
   names: readonly Name[],
@@ -109,7 +109,7 @@ export const removeCopy = (folder: string): void =>
 const READERS_END_MS = 3_000;
 
 /** Calls `trySwitch` until it succeeds. Throws LOG_BUSY. */
-export async function untilUnread(folder: string, trySwitch: () => boolean): Promise<void> {
+export async function retryUntilNoReaders(folder: string, trySwitch: () => boolean): Promise<void> {
   for (const untilMs = performance.now() + READERS_END_MS; !trySwitch(); await Bun.sleep(1))
     if (performance.now() > untilMs)
       throw new EngineError(

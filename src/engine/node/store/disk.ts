@@ -27,14 +27,20 @@ import { mirrorEnvironment } from "../../store/mirrored.ts";
 import { canCreateFiles, roomBytesOf, type Space, spaceOf } from "../../store/os/file-system.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
 import type { Views } from "../../sync/state.ts";
-import { atTurnsEnd } from "../os/turn.ts";
-import { type Compacted, removeCopy, replaceByCopy, untilUnread, writeCopy } from "./compact.ts";
+import { atTickEnd } from "../os/tick.ts";
+import {
+  type CompactionResult,
+  removeCopy,
+  replaceByCopy,
+  retryUntilNoReaders,
+  writeCompactedCopy,
+} from "./compact.ts";
 import { changeFile, type FileCalls, fileCalls, insidePath } from "./file-changes.ts";
 import type { Flusher } from "./flusher.ts";
+import { storeFreeBytesOf } from "./free-space.ts";
 import { JOURNAL_FILE, type JournalStore, makeJournal, openJournal } from "./journal.ts";
 import { journalExists } from "./journal-files.ts";
 import { MappedPages } from "./mapped-pages.ts";
-import { storeRoomOf } from "./room.ts";
 import {
   DiskSnapshot,
   ENVIRONMENTS,
@@ -86,7 +92,7 @@ export type Disk = {
    * Rewrites `store/` and `small/` without their free pages. Reads go on, and writes to each wait
    * until it is done. The caller holds the node's lock. Throws STORE_FULL, STORE_CORRUPT, LOG_BUSY.
    */
-  compact(): Promise<readonly Compacted[]>;
+  compact(): Promise<readonly CompactionResult[]>;
   /** Pending while a compaction waits for snapshots to end, and otherwise null. Writes are blocked for longer. */
   readonly switching: Promise<void> | null;
   /** Removes what an interrupted compaction left. The caller holds the node's lock. */
@@ -132,9 +138,9 @@ const NEARLY_FULL_SHARE = 0.05;
 const NEARLY_FULL_BYTES = 1_024 ** 3;
 const CROWDED_SHARE = 0.1;
 /** How long the store's free space is cached if no commit changes it. */
-const ROOM_MS = 250;
+const SPACE_CACHE_MS = 250;
 /** The longer cache time for when so much space is free that no writer can use it up meanwhile. */
-const AMPLE_ROOM_MS = 5_000;
+const AMPLE_SPACE_CACHE_MS = 5_000;
 const AMPLE_ROOM_BYTES = 16 * 1_024 ** 3;
 /** The environments that are compacted. `log` is not: other processes write it, and little is deleted from it. */
 const COMPACTED: readonly EnvironmentName[] = ["store", "small"];
@@ -179,7 +185,7 @@ class RealDisk implements Disk {
   private readonly pages = new MappedPages();
   private readonly compacting = new Map<EnvironmentName, Promise<unknown>>();
   /** The compaction in progress, which concurrent callers share. */
-  private compaction: Promise<readonly Compacted[]> | null = null;
+  private compaction: Promise<readonly CompactionResult[]> | null = null;
   private room: { readonly atMs: number; readonly bytes: number } | null = null;
   private dead: EngineError | null = null;
   switching: Promise<void> | null = null;
@@ -218,7 +224,7 @@ class RealDisk implements Disk {
           create: create ?? (this.create || name === "small"),
           onErased: () => this.pages.erased(),
           pause: () => Bun.sleep(OPENED_MS),
-          turn: name === "small" ? undefined : () => new Promise(atTurnsEnd),
+          turn: name === "small" ? undefined : () => new Promise(atTickEnd),
           reserveAside: this.flusher?.reserve,
           keepsFor: this.flusher && (name === "log" ? "any" : "this"),
           trustsMisses: name === "small",
@@ -399,23 +405,26 @@ class RealDisk implements Disk {
 
   storeRoomBytes(): number {
     const nowMs = performance.now();
-    const keptMs = (this.room?.bytes ?? 0) < AMPLE_ROOM_BYTES ? ROOM_MS : AMPLE_ROOM_MS;
+    const keptMs =
+      (this.room?.bytes ?? 0) < AMPLE_ROOM_BYTES ? SPACE_CACHE_MS : AMPLE_SPACE_CACHE_MS;
     if (this.room === null || nowMs - this.room.atMs > keptMs) {
-      const bytes = storeRoomOf(this.dataPath("store"), () => this.environment("store").stat());
+      const bytes = storeFreeBytesOf(this.dataPath("store"), () =>
+        this.environment("store").stat(),
+      );
       this.room = { atMs: nowMs, bytes };
     }
     return this.room.bytes;
   }
 
-  compact(): Promise<readonly Compacted[]> {
+  compact(): Promise<readonly CompactionResult[]> {
     this.compaction ??= this.compactAll().finally(() => {
       this.compaction = null;
     });
     return this.compaction;
   }
 
-  private async compactAll(): Promise<readonly Compacted[]> {
-    const done: Compacted[] = [];
+  private async compactAll(): Promise<readonly CompactionResult[]> {
+    const done: CompactionResult[] = [];
     for (const name of COMPACTED) {
       this.mustBeUsable();
       if (!existsSync(this.dataPath(name))) continue;
@@ -434,7 +443,7 @@ class RealDisk implements Disk {
     for (const name of COMPACTED) removeCopy(join(this.dir, name));
   }
 
-  private async compactOne(name: EnvironmentName): Promise<Compacted> {
+  private async compactOne(name: EnvironmentName): Promise<CompactionResult> {
     const folder = join(this.dir, name);
     const old = this.environment(name);
     await Promise.all(this.writing); // those that come later wait for the compaction
@@ -442,11 +451,11 @@ class RealDisk implements Disk {
     // The last close of a replaced file frees its pages and blocks, so a thread of the pool does it.
     await using _last = await open(this.dataPath(name));
     try {
-      const rows = await writeCopy(folder, old, DATABASES[name], () => {
+      const rows = await writeCompactedCopy(folder, old, DATABASES[name], () => {
         this.mustBeUsable();
         this.pages.reading(COPIED_READS);
       });
-      const switched = untilUnread(folder, () => this.switchToCopy(name));
+      const switched = retryUntilNoReaders(folder, () => this.switchToCopy(name));
       if (name === "store") this.switching = switched.catch(() => {});
       await switched.finally(() => {
         this.switching = null;

@@ -4,9 +4,9 @@
  * there.
  */
 
-export type Write = readonly [bytes: Uint8Array, at: number];
+export type PositionedWrite = readonly [bytes: Uint8Array, at: number];
 export type FlushJob =
-  | readonly [kind: "flush", fd: number, writes: readonly Write[]]
+  | readonly [kind: "flush", fd: number, writes: readonly PositionedWrite[]]
   | readonly [kind: "reserve", fd: number, from: number, bytes: number];
 /** A job's outcome: whether it succeeded, or the code and message of the system error. */
 export type FlushResult = boolean | readonly [code: unknown, message: string];
@@ -36,7 +36,7 @@ export class JobSlot {
   /** Copies a job into the shared slot, or returns false if it does not fit. No other job may be in flight. */
   fill(job: FlushJob): boolean {
     if (job[0] !== "flush" || job[2].length !== 1) return false;
-    const [bytes, at] = job[2][0] as Write;
+    const [bytes, at] = job[2][0] as PositionedWrite;
     if (bytes.length === 0 || bytes.length > SLOT_BYTES) return false;
     this.bytes.set(bytes);
     this.at[0] = at;

@@ -6,21 +6,21 @@
 
 import type { Worker } from "node:worker_threads";
 import { startThread } from "../os/self.ts";
-import { type Activity, FLUSH, TRANSFER } from "./activity.ts";
-import { type FlushJob, type FlushResult, JobSlot, type Write } from "./flush-jobs.ts";
+import { IO_FLUSH, IO_TRANSFER, type IoActivity } from "./activity.ts";
+import { type FlushJob, type FlushResult, JobSlot, type PositionedWrite } from "./flush-jobs.ts";
 import { type JournalCalls, journalCalls } from "./journal.ts";
 
 export class Flusher implements JournalCalls {
   readonly open = journalCalls.open;
-  private readonly activity: Activity;
+  private readonly activity: IoActivity;
   private readonly slot = new JobSlot();
   private readonly worker: Worker = startThread("store/flush-thread", "flusher", this.slot.memory);
   /** For each descriptor, the buffered writes that are sent with its next flush. */
-  private readonly writes = new Map<number, Write[]>();
+  private readonly writes = new Map<number, PositionedWrite[]>();
   private readonly waiting: ((result: FlushResult) => void)[] = [];
   private failure: FlushResult | null = null;
 
-  constructor(activity: Activity) {
+  constructor(activity: IoActivity) {
     this.activity = activity;
     const fail = (message: string): void => {
       this.failure ??= ["EIO", message];
@@ -50,7 +50,7 @@ export class Flusher implements JournalCalls {
 
   /** Counts a commit of LMDB, which has a thread of its own, among the store's disk calls. */
   watch<T>(commit: Promise<T>): Promise<T> {
-    return this.activity.during(TRANSFER, commit);
+    return this.activity.during(IO_TRANSFER, commit);
   }
 
   /** Resolves to false if the space could not be reserved. */
@@ -62,7 +62,7 @@ export class Flusher implements JournalCalls {
     await this.worker.terminate();
   }
 
-  private takeWrites(fd: number): Write[] {
+  private takeWrites(fd: number): PositionedWrite[] {
     const writes = this.writes.get(fd) ?? [];
     this.writes.delete(fd);
     return writes;
@@ -72,6 +72,6 @@ export class Flusher implements JournalCalls {
     if (this.failure !== null) return Promise.resolve(this.failure);
     if (this.waiting.length > 0 || !this.slot.fill(job)) this.worker.postMessage(job);
     this.slot.announce();
-    return this.activity.during(FLUSH, new Promise((resolve) => this.waiting.push(resolve)));
+    return this.activity.during(IO_FLUSH, new Promise((resolve) => this.waiting.push(resolve)));
   }
 }

@@ -12,7 +12,7 @@ import { emptyTree, type Tree, treeBytes } from "../../store/tree.ts";
 
 /** The journal may switch files once it is this long and at least twice the size of its rows. */
 export const SEGMENT_BYTES = 4 * 1_024 * 1_024;
-export const isLongEnough = (end: number, rows: () => Tree): boolean =>
+export const mayRotateJournal = (end: number, rows: () => Tree): boolean =>
   end >= SEGMENT_BYTES && end >= 2 * treeBytes(rows());
 /** Files grow in steps of this size, so only those flushes write metadata. */
 export const GROW_BYTES = 1_024 * 1_024;
@@ -20,7 +20,7 @@ export const GROW_BYTES = 1_024 * 1_024;
 export const journalExists = (path: string): boolean =>
   existsSync(`${path}.0`) || existsSync(`${path}.1`);
 
-export type Recovered = {
+export type RecoveredJournal = {
   readonly current: 0 | 1;
   readonly root: Tree;
   readonly sequence: number;
@@ -29,7 +29,7 @@ export type Recovered = {
 };
 
 /** Replays a journal's files. Throws STORE_CORRUPT or STORE_TRUNCATED. */
-export function recovered(path: string): Recovered {
+export function recoverJournal(path: string): RecoveredJournal {
   const files = ([0, 1] as const).map((number) => {
     const bytes = readOr(`${path}.${number}`);
     return { number, bytes, first: beginning(bytes) };
@@ -66,7 +66,7 @@ export function recovered(path: string): Recovered {
     );
   if (older.first === null && holdsRecordFrom(older.bytes, 0, sequence + 1))
     throw new EngineError("STORE_CORRUPT", `${path}.${older.number}: its first record is damaged`);
-  if (older.first === null && isLongEnough(end, () => root))
+  if (older.first === null && mayRotateJournal(end, () => root))
     mustBeLeftWhole(`${path}.${older.number}`, older.bytes.length, newer.first);
   if (isLeft)
     throw new EngineError(
@@ -83,7 +83,7 @@ export function recovered(path: string): Recovered {
 }
 
 /** Why the records in `[0, end)` of a file cannot be read back, or null if they can. */
-export function faultBefore(path: string, end: number): string | null {
+export function journalFaultBefore(path: string, end: number): string | null {
   const bytes = readOr(path);
   for (let at = 0; at < end; ) {
     const record = decodeRecord(bytes, at);

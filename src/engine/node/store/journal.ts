@@ -37,13 +37,13 @@ import { type Tree, treeBytes, treeCount, treeIterate } from "../../store/tree.t
 import type { Store, StoreSnapshot, StoreStat } from "../../store/types.ts";
 import { payloadView, wroteAtOf } from "../../store/value.ts";
 
-import { afterNextTurn } from "../os/turn.ts";
+import { afterNextTick } from "../os/tick.ts";
 import {
-  faultBefore,
   GROW_BYTES,
-  isLongEnough,
-  type Recovered,
-  recovered,
+  journalFaultBefore,
+  mayRotateJournal,
+  type RecoveredJournal,
+  recoverJournal,
   SEGMENT_BYTES,
 } from "./journal-files.ts";
 
@@ -136,7 +136,7 @@ export async function removeJournal(path: string): Promise<void> {
  * and STORE_TRUNCATED if the newer file was truncated.
  */
 export function openJournal(path: string, calls: JournalCalls = journalCalls): JournalStore {
-  const found = recovered(path);
+  const found = recoverJournal(path);
   keepLast(`${path}.${found.current}`, found, calls);
   return new Journal(path, calls, found).asStore();
 }
@@ -148,7 +148,7 @@ export function openJournal(path: string, calls: JournalCalls = journalCalls): J
 export function readJournal(path: string): Pick<Store, "snapshot" | "stat"> {
   for (let left = READS_MAX; ; left--)
     try {
-      return new Journal(path, journalCalls, recovered(path)).asStore();
+      return new Journal(path, journalCalls, recoverJournal(path)).asStore();
     } catch (error) {
       // Otherwise retry: a record may have been written during the read.
       if (left === 1) throw error;
@@ -160,7 +160,7 @@ export function readJournal(path: string): Pick<Store, "snapshot" | "stat"> {
  * page cache: its process was killed before the flush, or the flush failed, after which Linux marks
  * the pages as clean.
  */
-function keepLast(path: string, { last, end }: Recovered, calls: JournalCalls): void {
+function keepLast(path: string, { last, end }: RecoveredJournal, calls: JournalCalls): void {
   const fd = openSync(path, "r+");
   try {
     calls.write(fd, last, end - last.length);
@@ -211,7 +211,11 @@ class Journal {
   private openCount = 0;
   private closed = false;
 
-  constructor(path: string, calls: JournalCalls, { current, root, sequence, end }: Recovered) {
+  constructor(
+    path: string,
+    calls: JournalCalls,
+    { current, root, sequence, end }: RecoveredJournal,
+  ) {
     this.path = path;
     this.calls = calls;
     this.segments = [
@@ -232,7 +236,7 @@ class Journal {
       snapshot: () => this.snapshot(),
       stat: () => this.stat(),
       close: () => this.close(),
-      faultOnDisk: () => faultBefore(this.segments[this.current].path, this.end),
+      faultOnDisk: () => journalFaultBefore(this.segments[this.current].path, this.end),
       rewrite: () => {
         this.mustRotate = true;
         return this.enqueue([]);
@@ -306,16 +310,16 @@ class Journal {
     const parts = group.map(({ encoded }) => encoded);
     const sequence = this.sequence + 1;
     const mayRotate = this.rows.unreadCount <= CARRIED_COUNT || this.end >= OVERDUE_BYTES;
-    // From this length on, `isLongEnough` copies the rows that nobody has read.
-    if (mayRotate && this.end >= SEGMENT_BYTES) await new Promise<void>(afterNextTurn);
+    // From this length on, `mayRotateJournal` copies the rows that nobody has read.
+    if (mayRotate && this.end >= SEGMENT_BYTES) await new Promise<void>(afterNextTick);
     const { mustRotate } = this;
-    const rotates = mustRotate || (mayRotate && isLongEnough(this.end, this.rows.tree));
+    const rotates = mustRotate || (mayRotate && mayRotateJournal(this.end, this.rows.tree));
     const into = rotates ? (this.current === 0 ? 1 : 0) : this.current;
     const at = rotates ? 0 : this.end;
-    if (rotates || recordBytes(parts) > LONG_RECORD_BYTES) await new Promise<void>(afterNextTurn);
+    if (rotates || recordBytes(parts) > LONG_RECORD_BYTES) await new Promise<void>(afterNextTick);
     const all = rotates ? [...(await wholeParts(this.rows.tree())), ...parts] : parts;
     const record = encodeRecord(sequence, rotates, all);
-    if (record.length > PART_BYTES) await new Promise<void>(afterNextTurn);
+    if (record.length > PART_BYTES) await new Promise<void>(afterNextTick);
     try {
       // The old file is grown first, because recovery would mistake a short one for a truncated one.
       if (mustRotate) await this.grow(this.segments[this.current], SEGMENT_BYTES);
@@ -448,7 +452,7 @@ async function wholeParts(root: Tree): Promise<Uint8Array[]> {
   let bytes = 0;
   const cut = async (): Promise<void> => {
     if (batch.length > 0) parts.push(encodeBatch(batch, null));
-    if (bytes > LONG_RECORD_BYTES) await new Promise<void>(afterNextTurn);
+    if (bytes > LONG_RECORD_BYTES) await new Promise<void>(afterNextTick);
     batch = [];
     bytes = 0;
   };

@@ -24,7 +24,7 @@ const KEPT_BYTES = 8 * 1_024 * 1_024;
  * The limit if only single rows were read since the last check. Remapping them repeatedly cost a
  * twelfth of each read.
  */
-const ASKED_KEPT_BYTES = 64 * 1_024 * 1_024;
+const POINT_READ_KEPT_BYTES = 64 * 1_024 * 1_024;
 /** The delay before resident memory is checked after only a few reads, as on an idle node. */
 const QUIET_LOOK_MS = 1_000;
 /** The interval between checks of resident memory during a commit. */
@@ -127,7 +127,7 @@ export class MappedPages {
   private poll(): void {
     this.readCount = 0;
     const { keptBytes } = this;
-    if (this.writingCount === 0) this.keptBytes = ASKED_KEPT_BYTES;
+    if (this.writingCount === 0) this.keptBytes = POINT_READ_KEPT_BYTES;
     if (residentFileBytes() < this.lowBytes + keptBytes) return;
     for (const file of this.mappings.keys())
       for (const mapping of this.currentOf(file)) releasePages(mapping);

@@ -50,7 +50,7 @@ export function markForRecheck(dir: string, detail: string): void {
 export const mustRecheck = (dir: string): boolean => existsSync(join(dir, MARK_FILE));
 
 /** Verifies all rows if a write had failed, and returns their count, or else null. Throws STORE_CORRUPT. */
-export async function recheck(
+export async function recheckStore(
   dir: string,
   disk: Pick<Disk, "snapshot">,
   showProgress: (rows: number) => void,
@@ -73,7 +73,7 @@ export async function recheck(
  * or it was aborted. Throws STORE_CORRUPT and leaves the marker file, so that nothing is served
  * until everything has been read again.
  */
-export async function scrub(
+export async function scrubStoreRows(
   dir: string,
   disk: Pick<Disk, "snapshot">,
   schedule: ScrubSchedule,

@@ -12,7 +12,7 @@ import type { Disk } from "./disk.ts";
 type Halt = (error: EngineError) => void;
 
 /** Commits a batch, and returns false if the disk is full. A failed sync calls `halt`. */
-export function commitOn(
+export function commitServiceRows(
   disk: Pick<Disk, "write">,
   db: "small" | "local",
   batch: WriteBatch,
@@ -26,15 +26,20 @@ export function commitOn(
   return futureOf(disk.write({ db, batch }).then(() => true, failed));
 }
 
-export function notesOn(disk: Pick<Disk, "snapshot" | "write">, halt: Halt): CursorRows {
+export function cursorRowsOn(disk: Pick<Disk, "snapshot" | "write">, halt: Halt): CursorRows {
   return {
     get(key) {
       using snap = disk.snapshot();
       return snap.get("local", key);
     },
-    commit: (batch) => commitOn(disk, "local", batch, halt),
+    commit: (batch) => commitServiceRows(disk, "local", batch, halt),
   };
 }
 
-export const scheduleOn = (disk: Disk, name: string, periodMs: number, halt: Halt): ScrubSchedule =>
-  new ScrubSchedule({ ...REAL_CLOCK, notes: notesOn(disk, halt) }, name, periodMs);
+export const scrubScheduleOn = (
+  disk: Disk,
+  name: string,
+  periodMs: number,
+  halt: Halt,
+): ScrubSchedule =>
+  new ScrubSchedule({ ...REAL_CLOCK, notes: cursorRowsOn(disk, halt) }, name, periodMs);

@@ -59,7 +59,7 @@ export function retireStore(dir: string): void {
   renameSync(storeFile(dir), join(dir, "store", "replaced.mdb"));
 }
 
-export type Remains = {
+export type SalvagedState = {
   /** The disk ID, or null if it is lost. The votes in the journal then belong to no known disk. */
   readonly birth: Uint8Array | null;
   /** The version that the node must have again before it rejoins Paxos. */
@@ -71,7 +71,7 @@ export type Remains = {
  * version that this node helped to choose is still in the journal or at most that record, whatever
  * is readable of the store. Throws if the journal is damaged.
  */
-export function remainsOf(dir: string): Remains {
+export function salvageState(dir: string): SalvagedState {
   const salvage = (db: string, key: Uint8Array): Uint8Array | undefined => {
     const [row] = intactRows(storeFile(dir), db, key);
     return row !== undefined && equalBytes(row[0], key) ? payloadOf(row[1]) : undefined;
@@ -89,7 +89,11 @@ export function remainsOf(dir: string): Remains {
 }
 
 /** Replaces a damaged store with an empty one that is flagged for sync. A single rename makes this crash-safe. */
-export async function startAfresh(dir: string, birth: Uint8Array, floor: number): Promise<void> {
+export async function resetStoreForSync(
+  dir: string,
+  birth: Uint8Array,
+  floor: number,
+): Promise<void> {
   const folder = join(dir, "store");
   const fresh = join(folder, "fresh");
   rmSync(fresh, { recursive: true, force: true });

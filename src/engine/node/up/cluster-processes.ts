@@ -15,15 +15,15 @@ import { urlOf } from "../config/security-config.ts";
 import type { ReadyLine } from "../daemon/start.ts";
 import type { Cluster, ClusterNode } from "../directory/cluster-folder.ts";
 import { fetchNode, trustCluster } from "../http/fetch-node.ts";
-import { lines } from "../log/step-process.ts";
+import { streamTextLines } from "../log/step-process.ts";
 import { makeFirstHead, runStep } from "../log/steps.ts";
 import { fetchReason } from "../os/endpoint.ts";
+import { IdleTimeout } from "../os/idle-timeout.ts";
 import { lockFile } from "../os/lock.ts";
 import { daemonEnvironment, selfCommand } from "../os/self.ts";
-import { Silence } from "../os/silence.ts";
 import { startCommand } from "../os/start-command.ts";
 import { CONSOLE_VARIABLE } from "./console-ports.ts";
-import { logWords, nodeLine, ownLine, type UpLog } from "./node-lines.ts";
+import { formatNodeLine, formatUpLine, nodeLogArgs, type UpLog } from "./node-lines.ts";
 
 /** The timeout for a silent node at startup. A node opens within a second, or reports progress on a large store. */
 const READY_MS = 60_000;
@@ -42,7 +42,7 @@ const RESTART_MAX_MS = 10_000;
 const HEALTHY_MS = 30_000;
 /** How much of a node's last stderr line is kept for the message about its exit. */
 
-export type ClusterOptions = {
+export type LocalClusterOptions = {
   readonly merge: boolean;
   readonly keepsLeases?: boolean;
   readonly paranoidBytesMax?: number | undefined;
@@ -58,7 +58,7 @@ type Child = Bun.Subprocess<"pipe", "pipe", "pipe">;
 
 export class ClusterProcesses {
   private readonly cluster: Cluster;
-  private readonly options: ClusterOptions;
+  private readonly options: LocalClusterOptions;
   /** Whether the start succeeded. */
   private wasReady = false;
   /** Every process, from its spawn to its exit. */
@@ -73,7 +73,7 @@ export class ClusterProcesses {
   private readonly stopping = new AbortController();
   private starting: Promise<void> = Promise.resolve();
 
-  constructor(cluster: Cluster, options: ClusterOptions) {
+  constructor(cluster: Cluster, options: LocalClusterOptions) {
     this.cluster = cluster;
     this.options = options;
   }
@@ -109,7 +109,7 @@ export class ClusterProcesses {
   }
 
   private warn(text: string): void {
-    this.options.logLine(ownLine(this.options.log, "warn", text));
+    this.options.logLine(formatUpLine(this.options.log, "warn", text));
   }
 
   private async startAll(needsLog: boolean): Promise<void> {
@@ -152,7 +152,7 @@ export class ClusterProcesses {
     await Promise.race([awaitEnd(node), this.stopped.promise]);
     if (this.isStopping) throw stoppingError();
     const words = ["node", "run", "--dir", node.dir, "--stdin", "--json"];
-    words.push(...logWords(this.options.log));
+    words.push(...nodeLogArgs(this.options.log));
     if (!this.options.merge) words.push("--no-merge");
     if (this.options.keepsLeases === true) words.push("--no-lease-expiry");
     if (this.options.paranoidBytesMax !== undefined)
@@ -166,8 +166,8 @@ export class ClusterProcesses {
     });
     this.children.add(child);
     void child.exited.then(() => this.children.delete(child));
-    const { ready: starting, reported } = listenTo(child, (line) => {
-      const shown = nodeLine(this.options.log, node.id, line);
+    const { ready: starting, reported } = readNodeOutput(child, (line) => {
+      const shown = formatNodeLine(this.options.log, node.id, line);
       if (shown !== null) this.options.logLine(shown);
     });
     const ready = await starting;
@@ -354,14 +354,14 @@ type NodeError = { readonly code: string; readonly message: string };
  * `ready` is the node's ready line; null if it exited or was silent for too long. `reported` is the error that
  * it printed as JSON, once its output has ended. The lines of its stderr are forwarded.
  */
-export function listenTo(
+export function readNodeOutput(
   { stdout, stderr }: Pick<Child, "stdout" | "stderr">,
   logLine: (line: string) => void,
 ): { readonly ready: Promise<ReadyLine | null>; readonly reported: Promise<NodeError | null> } {
   const { promise: ready, resolve } = Promise.withResolvers<ReadyLine | null>();
-  const silence = new Silence(READY_MS, () => resolve(null));
+  const silence = new IdleTimeout(READY_MS, () => resolve(null));
   const forward = async (): Promise<void> => {
-    for await (const line of lines(stderr)) {
+    for await (const line of streamTextLines(stderr)) {
       silence.heard();
       if (line !== "") logLine(line);
     }
@@ -377,7 +377,7 @@ async function readStdout(
   found: (ready: ReadyLine | null) => void,
 ): Promise<NodeError | null> {
   let error: NodeError | null = null;
-  for await (const line of lines(stdout)) {
+  for await (const line of streamTextLines(stdout)) {
     const value = parseLine(line);
     found(value?.event === "ready" ? (value as ReadyLine) : null);
     error = value?.error ?? error;

@@ -20,7 +20,7 @@ export async function consolePorts({ nodes, id }: Cluster): Promise<number[]> {
 }
 
 /** Returns the console address that `cairn up` assigned to this node, or null if it did not start the node. */
-export function consoleOfUp(): Endpoint | null {
+export function upConsoleAddress(): Endpoint | null {
   const port = Number(process.env[CONSOLE_VARIABLE]);
   return port > 0 ? { host: LOOPBACK_HOST, port } : null;
 }

@@ -2,18 +2,28 @@
  * Prints the stderr of the nodes of `cairn up`. They log in JSON, and each event is printed again in
  * the format that the user chose, with the node's name as its first field.
  */
-import { formatEvent, isAtLeast, type Level, type LogFormat, parseEvent } from "../events/event.ts";
+import {
+  formatEvent,
+  isAtLeast,
+  type LogFormat,
+  type LogLevel,
+  parseEvent,
+} from "../events/event.ts";
 
-export type UpLog = { readonly level: Level; readonly format: LogFormat };
+export type UpLog = { readonly level: LogLevel; readonly format: LogFormat };
 
 /** Returns a node's logging options. It always logs `info` events, which show that a slow start is alive. */
-export const logWords = ({ level }: UpLog): string[] => [
+export const nodeLogArgs = ({ level }: UpLog): string[] => [
   "--log-format=json",
   `--log-level=${level === "debug" ? level : "info"}`,
 ];
 
 /** Reformats a node's log line, or returns null if it is below the level. Lines that are not events always show. */
-export function nodeLine({ level, format }: UpLog, node: string, line: string): string | null {
+export function formatNodeLine(
+  { level, format }: UpLog,
+  node: string,
+  line: string,
+): string | null {
   const event = parseEvent(line);
   if (event === null)
     return format === "text" ? `${node}: ${line}` : jsonLine("error", line, { node });
@@ -22,8 +32,8 @@ export function nodeLine({ level, format }: UpLog, node: string, line: string): 
 }
 
 /** A line of `cairn up` itself: plain text, unless the log is JSON. */
-export const ownLine = ({ format }: UpLog, level: Level, text: string): string =>
+export const formatUpLine = ({ format }: UpLog, level: LogLevel, text: string): string =>
   format === "text" ? text : jsonLine(level, text, {});
 
-const jsonLine = (level: Level, message: string, fields: Record<string, string>): string =>
+const jsonLine = (level: LogLevel, message: string, fields: Record<string, string>): string =>
   formatEvent({ time: new Date().toISOString(), level, message, fields }, "json");

@@ -6,7 +6,7 @@
 import { mkdir, readdir, rm } from "node:fs/promises";
 import { homedir } from "node:os";
 import { isAbsolute, join } from "node:path";
-import { processMark } from "../os/process-mark.ts";
+import { processStartId } from "../os/process-mark.ts";
 import { CLUSTER_FILE_LIMIT, readText } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 
@@ -40,7 +40,7 @@ export async function registerCluster(
   const line = {
     format: 1,
     pid: process.pid,
-    started: processMark(process.pid),
+    started: processStartId(process.pid),
     dir,
     timeMs: isForCommand ? 0 : Date.now(),
   };
@@ -81,7 +81,7 @@ async function readEntry(path: string): Promise<{ dir: string; timeMs: number } 
 }
 
 function isAlive(pid: number, started: unknown): boolean {
-  if (typeof started === "string") return processMark(pid) === started;
+  if (typeof started === "string") return processStartId(pid) === started;
   try {
     process.kill(pid, 0); // without /proc, only the pid can be checked
     return true;

@@ -13,7 +13,7 @@ const LINGER_MS = 2_000;
 /** A client that has sent DISC and closed its side gets its open requests answered for this long. */
 const HALF_CLOSED_MS = 60_000;
 
-export type Served = {
+export type NbdClientHandler = {
   push(chunk: Uint8Array): void;
   /** Called when some of the pending output has been sent. */
   drained(): void;
@@ -25,7 +25,7 @@ export type Served = {
 
 export class ClientSocket implements Transport {
   readonly id: string;
-  served: Served = { push() {}, drained() {}, shutDown() {}, close() {} };
+  served: NbdClientHandler = { push() {}, drained() {}, shutDown() {}, close() {} };
   hasEnded = false;
   isClosing = false;
   private socket: Bun.Socket<unknown>;

@@ -27,8 +27,8 @@ import type { VolumeMap } from "../../wire/volume-messages.ts";
 import type { Channel } from "../link/channel.ts";
 import type { StreamHooks } from "../link/listener.ts";
 import { isLoopback } from "../os/endpoint.ts";
-import { aliasesOf } from "../os/own-name.ts";
-import type { ClientSocket, Served } from "./client-socket.ts";
+import { hostAliasesOf } from "../os/own-name.ts";
+import type { ClientSocket, NbdClientHandler } from "./client-socket.ts";
 import { RELAY_ACCEPTED, Relay, relayTransport } from "./relay.ts";
 
 /** A client waits this long for an owner: enough for an election and a takeover after it. */
@@ -51,9 +51,9 @@ export type VolumeExport = Export & {
   readonly machines?: readonly (readonly string[])[];
 };
 /** Starts serving a client whose handshake has ended. */
-export type Opened = {
+export type OpenedExport = {
   readonly served: Export;
-  serve(client: ClientSocket): Served;
+  serve(client: ClientSocket): NbdClientHandler;
   cancel(): void;
 };
 export type Dial = (to: NodeId, first: WireRequest, hooks: StreamHooks) => Channel | null;
@@ -64,7 +64,7 @@ const unknown = (refused: string): Refusal => ({ refused, isTemporary: false });
 const notNow = (refused: string): Refusal => ({ refused, isTemporary: true });
 const STOPPING = notNow("this node is stopping");
 
-export class Exports {
+export class NbdExports {
   private readonly node: VolumeNode;
   private readonly dial: Dial;
   private readonly addressOf: (node: NodeId) => string;
@@ -117,7 +117,7 @@ export class Exports {
     if (served.map.exclusive === undefined || served.isReadOnly) return served;
     const { host } = this.node;
     const hosts = host.members().map((member) => this.addressOf(member));
-    return { ...served, machines: yield* taskOf(aliasesOf(this.addressOf(host.self), hosts)) };
+    return { ...served, machines: yield* taskOf(hostAliasesOf(this.addressOf(host.self), hosts)) };
   }
 
   private *lookUp(name: string, isCurrent: boolean): Task<VolumeExport | Refusal> {
@@ -149,7 +149,7 @@ export class Exports {
     return { ...served, isReadOnly: served.isReadOnly || !isAdmitted };
   }
 
-  *open(served: VolumeExport, terms: Terms, client: ClientSocket): Task<Opened | Refusal> {
+  *open(served: VolumeExport, terms: Terms, client: ClientSocket): Task<OpenedExport | Refusal> {
     const { node } = this;
     const { host } = node;
     const { id, name } = served.map;
@@ -159,7 +159,7 @@ export class Exports {
         served.mirror === null
           ? snapshotDisk(node, id, served.snapshot)
           : mirrorDisk(node, () => node.mapOf(id) ?? served.map, served.mirror);
-      const serve = (socket: ClientSocket): Served =>
+      const serve = (socket: ClientSocket): NbdClientHandler =>
         this.session(socket.id, socket, served, terms, () => disk);
       return { served, serve, cancel() {} };
     }
@@ -186,7 +186,7 @@ export class Exports {
       // The holder may have changed since `INFO`. The owner checks each write in any case.
       const isReadOnly = terms.isReadOnly ?? connection.isReadOnly;
       const granted = { ...served, isReadOnly, ...lineage };
-      const serve = (socket: ClientSocket): Served =>
+      const serve = (socket: ClientSocket): NbdClientHandler =>
         this.session(socket.id, socket, granted, terms, attachTo(connection));
       return { served: granted, serve, cancel: () => connection.close() };
     }
@@ -288,7 +288,7 @@ export class Exports {
     terms: Terms,
     client: ClientSocket,
     wait: Countdown,
-  ): Task<Opened | null> {
+  ): Task<OpenedExport | null> {
     const { host } = this.node;
     const first = { kind: "volume.relay", volume: map.id, client: client.id, ...terms } as const;
     const relay = new Relay(map.epoch, (hooks) => this.dial(map.owner as NodeId, first, hooks));

@@ -24,20 +24,20 @@ import type { StreamHooks } from "../link/listener.ts";
 import { addressesOf } from "../link/member-links.ts";
 import { REAL_CLOCK } from "../task-deps.ts";
 import { deleteLeftSnapshots } from "./backup-snapshots.ts";
-import { type Dial, Exports } from "./exports.ts";
+import { type Dial, NbdExports } from "./exports.ts";
 import { NodeVolumeHost } from "./host.ts";
 import { VolumeLinks } from "./links.ts";
 import { volumeMetrics } from "./metrics.ts";
-import { type Moving, type NbdClient, NbdServer } from "./nbd-server.ts";
+import { type NbdClient, type NbdHandoff, NbdServer } from "./nbd-server.ts";
 
-export type VolumesOfLane = {
+export type VolumeLaneCalls = {
   /** Opens the worker's volumes. It must be the first call. */
   open(mapCounter: number, lane: number, tallies: Float64Array): void;
   setMapCounter(counter: number): void;
   setLayout(layout: MemberLayout): void;
   setFinalized(): void;
   /** Serves an NBD client until it disconnects or must move to another worker. */
-  serveNbd(client: NbdClient): Promise<Moving | null>;
+  serveNbd(client: NbdClient): Promise<NbdHandoff | null>;
   takePassed(from: NodeId, message: VolumeMessage): void;
   /** Sends a message for another lane. */
   send(to: NodeId, message: VolumeMessage): void;
@@ -54,13 +54,13 @@ export type VolumesOfLane = {
   end(): void;
 };
 
-export type VolumesOfMain = {
+export type VolumeMainCalls = {
   /** Whether the backup that took a snapshot has ended. */
   isLeft(hold: string, taker: string): boolean;
   pass: NodeVolumeHost["pass"];
   /** The main thread forwards `send` to the first worker, and `lost` to all the others. */
-  send: VolumesOfLane["send"];
-  lost: VolumesOfLane["lost"];
+  send: VolumeLaneCalls["send"];
+  lost: VolumeLaneCalls["lost"];
 };
 
 type Options = LaneHostOptions & { readonly config: LaneConfig };
@@ -73,12 +73,12 @@ const STOP_MS = 8_000;
 export class VolumeLane {
   private opened: OpenVolumes | null = null;
 
-  constructor(main: Pipe<VolumesOfMain>, options: Options) {
+  constructor(main: Pipe<VolumeMainCalls>, options: Options) {
     const open = (): OpenVolumes => {
       if (this.opened !== null) return this.opened;
       throw new EngineError("NOT_READY", "the node's volume service is not open");
     };
-    main.serve<VolumesOfLane>({
+    main.serve<VolumeLaneCalls>({
       open: (counter, lane, tallies) => {
         this.opened = new OpenVolumes(options, main, counter, new LanePlace(lane, tallies));
       },
@@ -131,12 +131,12 @@ class OpenVolumes {
   readonly node: VolumeNode;
   readonly host: NodeVolumeHost;
   readonly links: VolumeLinks;
-  readonly exports: Exports;
+  readonly exports: NbdExports;
   readonly server: NbdServer;
   private readonly nameChecker: Timer;
   private readonly halted = Promise.withResolvers<void>();
 
-  constructor(options: Options, main: Pipe<VolumesOfMain>, counter: number, lane: LanePlace) {
+  constructor(options: Options, main: Pipe<VolumeMainCalls>, counter: number, lane: LanePlace) {
     const { config } = options;
     const addressOf = addressesOf(config);
     const dial: Dial = (to, first, hooks) =>
@@ -170,7 +170,7 @@ class OpenVolumes {
     releases = this.node.releases;
     const machineOf = (id: NodeId): string =>
       config.members.find(({ name }) => name === id)?.peer.host ?? id;
-    this.exports = new Exports(this.node, dial, machineOf);
+    this.exports = new NbdExports(this.node, dial, machineOf);
     this.server = new NbdServer(this.exports, config.nbdAllowPlain);
     this.nameChecker = setInterval(() => this.host.disks.checkNames(), NAMES_MS).unref();
   }

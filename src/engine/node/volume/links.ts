@@ -43,7 +43,7 @@ export class VolumeLinks {
   private readonly outgoing: LinkPool<Channel>;
   /** The incoming connections, keyed by the peer and its worker's number. */
   private readonly incoming = new Map<string, Channel>();
-  private readonly untold = new Set<NodeId>();
+  private readonly unreported = new Set<NodeId>();
   private readonly payloads = new WeakMap<VolumeMessage, Uint8Array>();
   private toSelf: VolumeMessage[] = [];
   private readonly beats = new Map<NodeId, Beats>();
@@ -62,7 +62,7 @@ export class VolumeLinks {
         const closed = (): void => lost(new EngineError("UNAVAILABLE", `${to} closed the link`));
         return hooks.dial(to, { frame() {}, drained() {}, closed });
       },
-      lost: (to) => this.tellLost(to),
+      lost: (to) => this.reportLost(to),
     });
   }
 
@@ -115,13 +115,13 @@ export class VolumeLinks {
       drained() {},
       closed: () => {
         this.incoming.delete(key);
-        this.tellLost(from);
+        this.reportLost(from);
       },
     };
   }
 
   cut(peers: readonly NodeId[]): void {
-    for (const peer of peers) if (this.outgoing.cut(peer)) this.tellLost(peer);
+    for (const peer of peers) if (this.outgoing.cut(peer)) this.reportLost(peer);
   }
 
   close(): void {
@@ -131,7 +131,7 @@ export class VolumeLinks {
 
   private transmit(to: NodeId, message: VolumeMessage): void {
     const channel = this.outgoing.linkTo(to);
-    if (channel instanceof EngineError) this.tellLost(to);
+    if (channel instanceof EngineError) this.reportLost(to);
     else if (channel.queuedBytes() > QUEUE_BYTES_MAX) this.cut([to]);
     else {
       const isBatch = message.kind === "volume.write" && message.runs.length > 1;
@@ -170,11 +170,11 @@ export class VolumeLinks {
   }
 
   /** Reports a lost link asynchronously, because a channel can fail inside `send`. */
-  private tellLost(peer: NodeId): void {
-    if (this.untold.has(peer)) return;
-    this.untold.add(peer);
+  private reportLost(peer: NodeId): void {
+    if (this.unreported.has(peer)) return;
+    this.unreported.add(peer);
     setImmediate(() => {
-      this.untold.delete(peer);
+      this.unreported.delete(peer);
       if (!this.isClosed) this.hooks.lost(peer);
     });
   }

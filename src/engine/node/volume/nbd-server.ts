@@ -12,7 +12,7 @@ import type { MovedClient } from "../lane/port.ts";
 import { adoptSocket } from "../os/move-socket.ts";
 import { REAL_CLOCK } from "../task-deps.ts";
 import { ClientSocket } from "./client-socket.ts";
-import type { Exports, Opened, VolumeExport } from "./exports.ts";
+import type { NbdExports, OpenedExport, VolumeExport } from "./exports.ts";
 
 /** The limit on concurrent NBD handshakes. A further one evicts the oldest. */
 const HANDSHAKES_MAX = 64;
@@ -26,11 +26,11 @@ export type NbdClient = MovedClient & {
   readonly fingerprint?: string;
 };
 /** An NBD client that must move to the worker that hosts `volume`. */
-export type Moving = { readonly volume: string; readonly client: NbdClient };
-type Ended = (moving: Moving | null) => void;
+export type NbdHandoff = { readonly volume: string; readonly client: NbdClient };
+type Ended = (moving: NbdHandoff | null) => void;
 
 export class NbdServer {
-  private readonly exports: Exports;
+  private readonly exports: NbdExports;
   /** The connected clients, each with the callback for its end. */
   private readonly clients = new Map<ClientSocket, Ended>();
   /** The handshakes in progress with their deadlines, oldest first. */
@@ -48,14 +48,14 @@ export class NbdServer {
     },
   } satisfies Bun.SocketHandler<ClientSocket | null, "uint8array">;
 
-  constructor(exports: Exports, allowsPlain: boolean) {
+  constructor(exports: NbdExports, allowsPlain: boolean) {
     this.allowsPlain = allowsPlain;
     this.exports = exports;
   }
 
   /** Serves an NBD client until it disconnects or must move to another worker. */
-  async serve(moved: NbdClient): Promise<Moving | null> {
-    const { promise, resolve } = Promise.withResolvers<Moving | null>();
+  async serve(moved: NbdClient): Promise<NbdHandoff | null> {
+    const { promise, resolve } = Promise.withResolvers<NbdHandoff | null>();
     const open = (socket: Bun.Socket<ClientSocket | null>): void =>
       this.accept(socket, moved, resolve);
     const handlers = { ...this.handlers, open };
@@ -114,9 +114,9 @@ export class NbdServer {
                 return secure;
               }),
           };
-    let opened: Opened | null = null;
+    let opened: OpenedExport | null = null;
     /** Runs to its end even if the client leaves, so that a relay is never left open. */
-    const open = (task: Task<Opened | Refusal>): Task<Export | Refusal> =>
+    const open = (task: Task<OpenedExport | Refusal>): Task<Export | Refusal> =>
       until((done) => {
         // A client that has come this far moves to the end of the eviction order.
         if (this.handshakes.delete(client)) this.handshakes.set(client, deadline);

@@ -6,7 +6,7 @@
 import type { Transport } from "../../volume/nbd/output.ts";
 import type { Channel } from "../link/channel.ts";
 import type { StreamHooks } from "../link/listener.ts";
-import type { ClientSocket, Served } from "./client-socket.ts";
+import type { ClientSocket, NbdClientHandler } from "./client-socket.ts";
 
 /** The backpressure limit: one side is not read while this much is queued for the other. */
 const BUFFERED_BYTES_MAX = 512 * 1_024;
@@ -14,7 +14,7 @@ const BUFFERED_BYTES_MAX = 512 * 1_024;
 export const RELAY_ACCEPTED = Uint8Array.of(1);
 
 /** The side of the node that the client connected to. */
-export class Relay implements Served {
+export class Relay implements NbdClientHandler {
   state: "opening" | "open" | "closed" = "opening";
   /** The epoch that the owner was believed to have. A newer one ends the relay. */
   readonly epoch: number;

@@ -21,15 +21,15 @@ import type { Compared } from "../../volume/owner/verify.ts";
 import type { WireRequest } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { fingerprintOf } from "../http/fingerprint.ts";
-import type { Entrance } from "../http/server.ts";
+import type { AcceptPolicy } from "../http/server.ts";
 import type { Lane, Lanes } from "../lane/lanes.ts";
 import { LanePort } from "../lane/port.ts";
 import type { MovedChannel } from "../link/channel.ts";
 import { repeatEvery } from "../os/beat.ts";
 import { endpointText, isWildcard } from "../os/endpoint.ts";
-import { bindable } from "../os/own-name.ts";
+import { bindAddressOf } from "../os/own-name.ts";
 import type { Disk } from "../store/disk.ts";
-import type { VolumesOfLane, VolumesOfMain } from "./lane.ts";
+import type { VolumeLaneCalls, VolumeMainCalls } from "./lane.ts";
 import type { NbdClient } from "./nbd-server.ts";
 
 const CONNECTIONS_MAX = 256;
@@ -41,7 +41,7 @@ const STOP_MS = 9_000;
 const LATE_MS = 5_000;
 const NO_BODY = { body: {}, data: new Uint8Array(0), timeoutMs: undefined };
 
-type Opened = { readonly lane: Lane; readonly pipe: Pipe<VolumesOfLane> };
+type Opened = { readonly lane: Lane; readonly pipe: Pipe<VolumeLaneCalls> };
 
 export class Volumes {
   private readonly lanes: Lanes;
@@ -56,7 +56,7 @@ export class Volumes {
   private layout: MemberLayout | null = null;
   private isFinalized = false;
   private port: LanePort | null = null;
-  private isLeft: VolumesOfMain["isLeft"] = () => false;
+  private isLeft: VolumeMainCalls["isLeft"] = () => false;
   private isClosing = false;
 
   constructor(config: NodeConfig, disk: Disk, lanes: Lanes) {
@@ -80,12 +80,12 @@ export class Volumes {
   }
 
   /** Opens the NBD port. Throws CANNOT_LISTEN. */
-  listen(entrance: Entrance): void {
+  listen(entrance: AcceptPolicy): void {
     const { nbd } = this.config.listen;
     if (nbd === null) return;
     const fingerprint = fingerprintOf(this.config);
     this.port = new LanePort({
-      at: bindable(nbd),
+      at: bindAddressOf(nbd),
       entrance,
       connectionsMax: CONNECTIONS_MAX,
       serve: (client) => this.serveNbd({ ...client, fingerprint }),
@@ -131,7 +131,7 @@ export class Volumes {
   /** Collects the volume metrics, and omits those of any worker that does not reply. */
   async metrics(): Promise<Metric[]> {
     const count = this.port?.connectionCount ?? 0;
-    const ofLanes = await this.askAll((pipe) =>
+    const ofLanes = await this.callAll((pipe) =>
       orLate(pipe.call("metrics"), METRICS_MS).catch(() => null),
     );
     const byName = new Map<string, Metric>();
@@ -143,7 +143,7 @@ export class Volumes {
   }
 
   /** Deletes the snapshots of one backup, or of all, if `isLeft` says that it has ended. */
-  async deleteLeftSnapshots(only: string | null, isLeft: VolumesOfMain["isLeft"]): Promise<void> {
+  async deleteLeftSnapshots(only: string | null, isLeft: VolumeMainCalls["isLeft"]): Promise<void> {
     this.isLeft = isLeft;
     await toPromise(this.first.pipe.call("deleteLeftSnapshots", only));
   }
@@ -161,13 +161,13 @@ export class Volumes {
   }
 
   async handOver(): Promise<void> {
-    await this.askAll((pipe) => orLate(pipe.call("handOver"), STOP_MS));
+    await this.callAll((pipe) => orLate(pipe.call("handOver"), STOP_MS));
   }
 
   async close(): Promise<void> {
     this.isClosing = true;
     // A lane that has failed has nothing to stop.
-    await this.askAll((pipe) => orLate(pipe.call("stop"), STOP_MS).catch(() => {}));
+    await this.callAll((pipe) => orLate(pipe.call("stop"), STOP_MS).catch(() => {}));
     for (const { pipe } of this.opened.values()) pipe.notify("end");
     this.port?.stop();
     this.endMapWatch();
@@ -188,7 +188,7 @@ export class Volumes {
   private open(lane: Lane): Opened {
     const opened: Opened = { lane, pipe: lane.channel.pipe("volumes") };
     const others = (): Opened[] => [...this.opened.values()].filter((each) => each !== opened);
-    opened.pipe.serve<VolumesOfMain>({
+    opened.pipe.serve<VolumeMainCalls>({
       isLeft: (hold, taker) => this.isLeft(hold, taker),
       pass: (number, from, message) => {
         for (const each of number === null ? others() : [this.at(number)])
@@ -206,7 +206,7 @@ export class Volumes {
     return opened;
   }
 
-  private askAll<T>(ask: (pipe: Pipe<VolumesOfLane>) => Promise<T>): Promise<T[]> {
+  private callAll<T>(ask: (pipe: Pipe<VolumeLaneCalls>) => Promise<T>): Promise<T[]> {
     return Promise.all(this.opened.values().map(({ pipe }) => ask(pipe)));
   }
 

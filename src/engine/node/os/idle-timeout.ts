@@ -3,7 +3,7 @@
  * restarts on each message, and stays off once ended. Protocol timers belong to their cores, not
  * here.
  */
-export class Silence {
+export class IdleTimeout {
   waitedMs: number;
   private readonly over: () => void;
   private isOver = false;

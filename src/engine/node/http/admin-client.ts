@@ -31,43 +31,43 @@ import {
   where,
 } from "../../operations/admin-calls.ts";
 import { fetchReason } from "../os/endpoint.ts";
-import { Silence } from "../os/silence.ts";
-import { fetchNode, headersOf } from "./fetch-node.ts";
-import { boundedBody, parseObject, toldError } from "./http-answer.ts";
+import { IdleTimeout } from "../os/idle-timeout.ts";
+import { credentialHeaders, fetchNode } from "./fetch-node.ts";
+import { boundedBody, parseErrorBody, parseObject } from "./http-answer.ts";
 
 /** The size limit of a response, enough for the status or the metrics of a few thousand volumes. */
 const ANSWER_BYTES_MAX = 16 * 1_024 * 1_024;
 const ERROR_BYTES_MAX = 64 * 1_024;
 /** Error codes of a connection that was never made, so the request was not received. */
-const UNHEARD = ["ConnectionRefused", "ECONNREFUSED", "FailedToOpenSocket"];
+const CONNECT_ERRORS = ["ConnectionRefused", "ECONNREFUSED", "FailedToOpenSocket"];
 /** How the releases up to 0.3.0 refuse a route or a field that they lack. Later ones send a header. */
 const OLD_REFUSAL =
   /^(?:unknown (?:path|field) |\S+: (?:there are (?:GET )?\/|the volume routes are ))/;
 
-export type Reply = {
+export type AdminReply = {
   readonly status: number;
   readonly headers: Headers;
   readonly body: Uint8Array;
 };
 
 /** Calls an admin route. Throws the node's error, UNAVAILABLE, TIMEOUT, or for a write PAXOS_OUTCOME_UNKNOWN. */
-export async function askNode<R extends JsonRoute>(
+export async function callAdminPort<R extends JsonRoute>(
   node: AdminNode,
   route: R,
   timeoutMs: number,
   ...conditions: AskedIf<R>
 ): Promise<AnswerTo<R>> {
-  const reply = await exchange(node, route, timeoutMs, ...conditions);
-  return answerIn(node, route, reply, ROUTES[route].answer) as AnswerTo<R>;
+  const reply = await fetchAdmin(node, route, timeoutMs, ...conditions);
+  return parseReply(node, route, reply, ROUTES[route].answer) as AnswerTo<R>;
 }
 
 /** Sends a request and returns the whole response, whatever its status. */
-export async function exchange<R extends AdminRouteName>(
+export async function fetchAdmin<R extends AdminRouteName>(
   node: AdminNode,
   route: R,
   timeoutMs: number,
   ...[request]: AskedIf<R>
-): Promise<Reply> {
+): Promise<AdminReply> {
   const parts = (request ?? {}) as Parts;
   const spec: RouteSpec = ROUTES[route];
   try {
@@ -81,14 +81,14 @@ export async function exchange<R extends AdminRouteName>(
     return { status, headers, body: await boundedBody(response, "the node", bytesMax) };
   } catch (cause) {
     if (!(cause instanceof Error && cause.name === "TimeoutError"))
-      throw brokenOff(node, isWrite(route), cause);
+      throw connectionError(node, isWrite(route), cause);
     const detail = isWrite(route) ? fetchReason(cause) : `did not answer within ${timeoutMs} ms`;
     throw unanswered(node, isWrite(route), { kind: "late", detail, cause });
   }
 }
 
 /** Follows a stream until `signal` is aborted. Once it has begun, it may be silent for `silenceMs`. */
-export type Following = { readonly signal: AbortSignal; readonly silenceMs: number };
+export type StreamOptions = { readonly signal: AbortSignal; readonly silenceMs: number };
 
 /**
  * Streams a response as it arrives. The request must be safe to repeat. Throws the node's error,
@@ -99,10 +99,10 @@ export async function* streamNode<R extends AdminRouteName>(
   route: R,
   timeoutMs: number,
   request: Asked<R>,
-  following?: Following,
+  following?: StreamOptions,
 ): AsyncGenerator<Uint8Array> {
   const late = new AbortController();
-  const silence = new Silence(timeoutMs, () => late.abort());
+  const silence = new IdleTimeout(timeoutMs, () => late.abort());
   const signal = following ? AbortSignal.any([following.signal, late.signal]) : late.signal;
   try {
     const response = await send(node, route, request as Parts, following ? null : timeoutMs, {
@@ -111,7 +111,7 @@ export async function* streamNode<R extends AdminRouteName>(
     const { ok, status, headers } = response;
     if (!ok) {
       const body = await boundedBody(response, where(node), ERROR_BYTES_MAX);
-      throw refusalIn(node, false, { status, headers, body });
+      throw replyError(node, false, { status, headers, body });
     }
     for await (const part of response.body ?? []) {
       silence.pause();
@@ -120,7 +120,7 @@ export async function* streamNode<R extends AdminRouteName>(
     }
   } catch (cause) {
     if (cause instanceof EngineError) throw cause;
-    if (!late.signal.aborted) throw brokenOff(node, false, cause);
+    if (!late.signal.aborted) throw connectionError(node, false, cause);
     throw new EngineError("TIMEOUT", `${where(node)} sent nothing for ${silence.waitedMs} ms`, {
       cause,
     });
@@ -152,7 +152,7 @@ function send(
     method,
     headers: {
       ...headers,
-      ...headersOf(node),
+      ...credentialHeaders(node),
       ...(serverTimeoutMs && {
         [TIMEOUT_HEADER]: String(Math.min(CALL_TIMEOUT_MS_MAX, serverTimeoutMs)),
       }),
@@ -163,39 +163,43 @@ function send(
   });
 }
 
-/** The JSON object in a reply, also in a 503 that says what is missing. Throws like `askNode`. */
-export function answerIn<S extends Shape>(
+/** The JSON object in a reply, also in a 503 that says what is missing. Throws like `callAdminPort`. */
+export function parseReply<S extends Shape>(
   node: AdminNode,
   route: AdminRouteName,
-  reply: Reply,
+  reply: AdminReply,
   shape: S,
 ): ReceivedJson<S> {
   const fields = parseObject(reply.body);
-  if (toldError(fields) !== null || (isWrite(route) && (fields === null || reply.status >= 300)))
-    throw refusalIn(node, isWrite(route), reply);
-  if (fields === null) throw brokenOff(node, false, `HTTP ${reply.status} with no JSON object`);
+  if (
+    parseErrorBody(fields) !== null ||
+    (isWrite(route) && (fields === null || reply.status >= 300))
+  )
+    throw replyError(node, isWrite(route), reply);
+  if (fields === null)
+    throw connectionError(node, false, `HTTP ${reply.status} with no JSON object`);
   return mustFit(where(node), route, shape, fields);
 }
 
-/** Parses a reply into the result that a task expects. Throws like `askNode`. */
-export function adminAnswerIn<R extends AdminRoute>(
+/** Parses a reply into the result that a task expects. Throws like `callAdminPort`. */
+export function parseAdminReply<R extends AdminRoute>(
   node: AdminNode,
   route: R,
-  reply: Reply,
+  reply: AdminReply,
 ): AdminAnswer<R> {
   const { answer }: RouteSpec = ROUTES[route];
-  if (answer !== undefined) return answerIn(node, route, reply, answer) as AdminAnswer<R>;
-  if (reply.status !== 200) throw refusalIn(node, false, reply);
+  if (answer !== undefined) return parseReply(node, route, reply, answer) as AdminAnswer<R>;
+  if (reply.status !== 200) throw replyError(node, false, reply);
   return new TextDecoder().decode(reply.body) as AdminAnswer<R>;
 }
 
 /** The error that a reply stands for. A proxy sends 502 to 504 when it has lost its node. */
-export function refusalIn(node: AdminNode, mayHaveActed: boolean, reply: Reply): EngineError {
+export function replyError(node: AdminNode, mayHaveActed: boolean, reply: AdminReply): EngineError {
   const { status, headers, body } = reply;
-  const reported = toldError(parseObject(body));
+  const reported = parseErrorBody(parseObject(body));
   if (reported === null)
     return status >= 502 && status <= 504
-      ? brokenOff(node, mayHaveActed, `HTTP ${status}`)
+      ? connectionError(node, mayHaveActed, `HTTP ${status}`)
       : new EngineError("FAILED", `${where(node)}: HTTP ${status}`);
   return headers.has(UNKNOWN_HEADER) || OLD_REFUSAL.test(reported.message)
     ? new OlderRelease(reported.code, `${node.id} runs an older release; upgrade it`, {
@@ -205,11 +209,15 @@ export function refusalIn(node: AdminNode, mayHaveActed: boolean, reply: Reply):
 }
 
 /** The error for a connection that was refused or has broken. */
-export function brokenOff(node: AdminNode, mayHaveActed: boolean, cause: unknown): EngineError {
+export function connectionError(
+  node: AdminNode,
+  mayHaveActed: boolean,
+  cause: unknown,
+): EngineError {
   if (cause instanceof EngineError && cause.code === "TLS_UNTRUSTED") return cause;
   const error = cause instanceof Error ? cause : new Error(String(cause));
   const isUnheard =
-    ("code" in error && UNHEARD.includes(String(error.code))) ||
+    ("code" in error && CONNECT_ERRORS.includes(String(error.code))) ||
     ("syscall" in error && (error.syscall === "getaddrinfo" || error.syscall === "connect"));
   const kind = isUnheard ? "refused" : "broken";
   return unanswered(node, mayHaveActed, { kind, detail: fetchReason(error), cause });

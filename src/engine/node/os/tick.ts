@@ -5,12 +5,12 @@
 
 const due: (() => void)[] = [];
 
-export function atTurnsEnd(work: () => void): void {
+export function atTickEnd(work: () => void): void {
   if (due.push(work) === 1) setImmediate(endTurn);
 }
 
 /** Defers work by a full event-loop iteration, so that sockets and timers are sure to run first. */
-export const afterNextTurn = (work: () => void): void => atTurnsEnd(() => atTurnsEnd(work));
+export const afterNextTick = (work: () => void): void => atTickEnd(() => atTickEnd(work));
 
 function endTurn(): void {
   for (const work of due.splice(0)) work();

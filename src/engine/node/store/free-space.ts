@@ -21,7 +21,7 @@ const JOURNAL_BYTES = 6 * 1_024 * 1_024;
 const JOURNAL_FREE_BYTES = 32 * 1_024 * 1_024;
 
 /** Returns the bytes by which the store may still grow, which is negative if the safety margin is in use. */
-export function storeRoomOf(dataPath: string, stat: () => EnvironmentStat): number {
+export function storeFreeBytesOf(dataPath: string, stat: () => EnvironmentStat): number {
   const diskBytes = roomBytesOf(dirname(dataPath));
   if (diskBytes >= PLENTY_BYTES) return diskBytes;
   const { freeBytes, pageBytes } = stat();
