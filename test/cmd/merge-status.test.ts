@@ -8,8 +8,8 @@ import { type NodeStatus, nodeStatus } from "../../src/engine/admin/answers.ts";
 import { schemaErrorIn } from "../../src/engine/admin/shape.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import type { NodeAnswer } from "../../src/engine/client/cluster.ts";
-import { burn, burnText } from "../../src/engine/operations/log/burn.ts";
-import { type MergeView, viewOf } from "../../src/engine/operations/log/view.ts";
+import { assessLogLoss, burnText } from "../../src/engine/operations/log/burn.ts";
+import { type MergeView, mergeViewOf } from "../../src/engine/operations/log/view.ts";
 import { statusOf } from "../admin/made-up.ts";
 
 const NOW_MS = 1_700_000_000_000;
@@ -37,7 +37,7 @@ const merge = {
   gate: { open: true, floor: 0 },
   notes: [],
 };
-const view = viewOf([
+const view = mergeViewOf([
   answer("p", { publishedSize: 70, merge }),
   answer("s1", { publishedSize: 70 }),
   answer("s2", { publishedSize: 60 }),
@@ -115,7 +115,7 @@ describe("picture", () => {
             signedSize: Math.min(a, b),
             standings: [standing("s1", Math.min(a, b)), standing("s2", 0)],
           };
-          const drawn = viewOf([
+          const drawn = mergeViewOf([
             answer("p", { publishedSize: Math.min(a, b), merge: { ...merge, ...sizes, k: 1 } }),
             answer("s1", {}),
             answer("s2", null),
@@ -133,7 +133,9 @@ describe("picture", () => {
 
   test("without the primary, shows only what each node serves", () => {
     expect(
-      drawMerge(viewOf([answer("p", null), answer("s1", { publishedSize: 3 })]), { columns: 80 }),
+      drawMerge(mergeViewOf([answer("p", null), answer("s1", { publishedSize: 3 })]), {
+        columns: 80,
+      }),
     ).toEqual(["p does not answer: positions are not known", "p: UNAVAILABLE", "s1: serves 3"]);
   });
 });
@@ -141,7 +143,7 @@ describe("picture", () => {
 describe("gate", () => {
   const lineOf = (ownSize: number, open: boolean): string =>
     headLine(
-      viewOf([
+      mergeViewOf([
         answer("p", { verifiedSize: ownSize, merge: { ...merge, gate: { open, floor: 0 } } }),
         answer("s1", { verifiedSize: 24 }),
       ]),
@@ -206,7 +208,7 @@ describe("no signed entry is lost while one copy is left; the rest is fetched ag
       answer("b", { publishedSize: 0 }),
       answer("c", null),
     ];
-    return viewOf(
+    return mergeViewOf(
       answers.map((each) =>
         each.value === null
           ? each
@@ -224,7 +226,7 @@ describe("no signed entry is lost while one copy is left; the rest is fetched ag
 
   test("nothing signed is lost while one copy of it is left; the rest comes again from the storage nodes", () => {
     const view = three(70, [100, 70, 40]);
-    expect(burnText(burn(view, primary(view), ["a"]), "a").split("\n")).toEqual([
+    expect(burnText(assessLogLoss(view, primary(view), ["a"]), "a").split("\n")).toEqual([
       "If the disks of a were lost:",
       "  signed    nothing is lost, b has it all",
       "  unsigned  entries 70 to 99 lose their place in the order, and are merged again from the storage nodes",
@@ -232,10 +234,10 @@ describe("no signed entry is lost while one copy is left; the rest is fetched ag
       "  signing   stops: a is the primary, and the log's key was in its directory",
       "Signed entries are lost only if all of these disks are: a, b.",
     ]);
-    expect(burnText(burn(view, primary(view), ["a", "b"]), "a")).toContain(
+    expect(burnText(assessLogLoss(view, primary(view), ["a", "b"]), "a")).toContain(
       "  signed    entries 40 to 69 are lost\n",
     );
-    expect(burnText(burn(view, primary(view), []), "a")).toBe(
+    expect(burnText(assessLogLoss(view, primary(view), []), "a")).toBe(
       "Signed entries are lost only if all of these disks are: a, b.",
     );
   });
@@ -266,7 +268,7 @@ describe("no signed entry is lost while one copy is left; the rest is fetched ag
             const lost = Array.from({ length: current }, (_, entry) => entry).filter(
               (entry) => !kept(entry),
             );
-            const told = burn(view, primary(view), set);
+            const told = assessLogLoss(view, primary(view), set);
             const within = (range: { from: number; to: number } | null, entry: number): boolean =>
               range !== null && entry >= range.from && entry < range.to;
             for (let entry = 0; entry < current; entry++)
@@ -277,7 +279,7 @@ describe("no signed entry is lost while one copy is left; the rest is fetched ag
             if (told.signedLost !== null && (smallest === null || set.length < smallest.length))
               smallest = set;
           }
-          expect(burn(view, primary(view), []).smallest).toEqual(smallest ?? []);
+          expect(assessLogLoss(view, primary(view), []).smallest).toEqual(smallest ?? []);
         },
       ),
     );
@@ -291,7 +293,7 @@ describe("answers", () => {
       fc.property(field, fc.oneof(fc.jsonValue(), fc.nat()), (name, value) => {
         const status = statusOf("a", { log: { merge: { ...merge, [name]: value } } });
         if (schemaErrorIn(nodeStatus, status) !== null) return;
-        const odd = viewOf([{ ...answer("p", {}), value: status as NodeStatus, error: null }]);
+        const odd = mergeViewOf([{ ...answer("p", {}), value: status as NodeStatus, error: null }]);
         expect(() => drawMerge(odd, { columns: 80 })).not.toThrow();
         for (const { size, secondary } of primary(odd).standings)
           expect([Number.isSafeInteger(size) && size >= 0, typeof secondary]).toEqual([

@@ -14,8 +14,8 @@ import { overviewMetrics } from "../../src/engine/node/overview/metrics.ts";
 import { httpReportSource } from "../../src/engine/node/overview/route.ts";
 import { REAL_CLOCK } from "../../src/engine/node/task-deps.ts";
 import type { AdminNode } from "../../src/engine/operations/admin-calls.ts";
-import { avoidedStores, obstacles } from "../../src/engine/operations/drain-obstacles.ts";
-import { gather as gatherReports } from "../../src/engine/operations/gather.ts";
+import { avoidedStores, drainObstacles } from "../../src/engine/operations/drain-obstacles.ts";
+import { gatherReports } from "../../src/engine/operations/gather.ts";
 import { QUIET_METRICS, s3StatusOf, statusOf, volumeOf } from "../admin/made-up.ts";
 
 type Source = AdminNode & { get: Parameters<typeof httpReportSource>[1] };
@@ -193,7 +193,7 @@ test("a leader whose release has no volumes is healthy, and another node lists t
 });
 
 const obstaclesTo = async (id: string, ...sources: Source[]): Promise<string[]> =>
-  obstacles(assessInDetail(await gather(sources), new Date()), id);
+  drainObstacles(assessInDetail(await gather(sources), new Date()), id);
 
 test.each([
   [METRICS.chunksRefilling, "degraded"],
@@ -216,7 +216,7 @@ test("while the log's primary is away, a drain leaves one secondary to take its 
       { name: LOG_PRIMARY, members: ["a"], available: [], needed: 1, margin: primaryMargin },
       { name: LOG_SECONDARIES, members, available: members, needed, margin: 4 - needed },
     ];
-    return obstacles({ ...health, quorums }, "b");
+    return drainObstacles({ ...health, quorums }, "b");
   };
   expect(obstaclesWith(0, 3)).toEqual([]);
   expect(obstaclesWith(-1, 2)).toEqual([]);
@@ -415,7 +415,7 @@ test.each<[string, Source[], string[]]>([
     "degraded",
     unknown.map((name) => `${name} unknown`),
   ]);
-  expect(obstacles(health, "b")).not.toEqual([]);
+  expect(drainObstacles(health, "b")).not.toEqual([]);
   const metrics = metricsText(overviewMetrics(health.overview));
   for (const service of unknown)
     for (const name of ["state", "unknown"])

@@ -15,7 +15,10 @@ import { EventLog } from "../../src/engine/node/events/event-log.ts";
 import { LaneDisks } from "../../src/engine/node/host/lane-disks.ts";
 import { copyChunkFiles } from "../../src/engine/node/s3/chunk-backup.ts";
 import { IO_TRANSFER, IoActivity } from "../../src/engine/node/store/activity.ts";
-import { type DiskObservation, refusalOf } from "../../src/engine/operations/disks/observation.ts";
+import {
+  type DiskObservation,
+  diskProblemOf,
+} from "../../src/engine/operations/disks/observation.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 import { until } from "../cluster/eventually.ts";
 
@@ -276,8 +279,8 @@ test("a mark below a mount point does not stand in for the disk", () => {
     brokenLink: null,
   } as DiskObservation;
   const expected = { ...mark, known: { isMounted: true }, isOwn: false, isAccepted: false };
-  expect(refusalOf(observed, expected)?.reason).toBe("its disk is not mounted");
-  expect(refusalOf({ ...observed, isMounted: true }, expected)).toBeNull();
+  expect(diskProblemOf(observed, expected)?.reason).toBe("its disk is not mounted");
+  expect(diskProblemOf({ ...observed, isMounted: true }, expected)).toBeNull();
 });
 
 async function withLane() {

@@ -22,7 +22,7 @@ import { diskStageOf, setDiskStage } from "../../src/engine/node/store/birth.ts"
 import { openDisk } from "../../src/engine/node/store/disk.ts";
 import { markRestored, restoredPromises } from "../../src/engine/node/store/restored.ts";
 import { REAL_CLOCK } from "../../src/engine/node/task-deps.ts";
-import { Callers } from "../../src/engine/operations/join/callers.ts";
+import { RecentCallers } from "../../src/engine/operations/join/callers.ts";
 import { peerListCheck } from "../../src/engine/operations/join/peer-list.ts";
 import { putAccepted, putVote } from "../../src/engine/paxos/records.ts";
 import { localKeys } from "../../src/engine/store/keys.ts";
@@ -49,7 +49,7 @@ async function prepared() {
 function outcomeOf({ node, disk }): Promise<string> {
   const stop = new AbortController();
   const events = new EventLog({ write: () => {} });
-  const start = { node, disk, events, callers: new Callers(REAL_CLOCK), signal: stop.signal };
+  const start = { node, disk, events, callers: new RecentCallers(REAL_CLOCK), signal: stop.signal };
   return startPrepared({ ...start, onWait: ({ reason }) => stop.abort(reason) }).then(
     () => "starts",
     () => stop.signal.reason,

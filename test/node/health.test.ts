@@ -3,9 +3,9 @@ import { expect, test } from "bun:test";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import type { Replica } from "../../src/engine/node/replica/replica.ts";
-import { missingOf } from "../../src/engine/operations/missing.ts";
+import { pendingStepsOf } from "../../src/engine/operations/missing.ts";
 
-type Seen = Parameters<typeof missingOf>[0];
+type Seen = Parameters<typeof pendingStepsOf>[0];
 const facts = {
   phase: "following",
   leader: nodeId("a"),
@@ -33,7 +33,7 @@ const well: Seen = {
 };
 
 const stepsOf = (seen: Partial<Seen>): [string, string][] =>
-  missingOf({ ...well, ...seen }).map(({ step, detail }) => [step, detail]);
+  pendingStepsOf({ ...well, ...seen }).map(({ step, detail }) => [step, detail]);
 
 test("a node that serves lacks nothing, with or without a vote", () => {
   expect(stepsOf({})).toEqual([]);

@@ -2,7 +2,7 @@
 import { afterEach, beforeEach, expect, jest, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { readNodeOutput, readyDeadline } from "../../src/engine/node/up/cluster-processes.ts";
-import { step } from "../../src/engine/operations/missing.ts";
+import { pendingStep } from "../../src/engine/operations/missing.ts";
 
 beforeEach(() => void jest.useFakeTimers());
 afterEach(() => void jest.useRealTimers());
@@ -47,7 +47,9 @@ test("a node that copies a large store is awaited while its copy advances", asyn
   const deadline = readyDeadline();
   const untilMs = async (name: string, detail: string): Promise<number> => {
     await Bun.sleep(2);
-    return deadline(JSON.stringify({ ready: false, missing: [step("store", name, 20, detail)] }));
+    return deadline(
+      JSON.stringify({ ready: false, missing: [pendingStep("store", name, 20, detail)] }),
+    );
   };
   const first = await untilMs("quorum", "no answer from b");
   expect(await untilMs("quorum", "no answer from b, c")).toBe(first);

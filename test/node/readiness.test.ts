@@ -3,7 +3,7 @@
 import { expect, test } from "bun:test";
 import { Future, toPromise } from "../../src/engine/host/task.ts";
 import { classifyFetchError } from "../../src/engine/node/join/exchange.ts";
-import { step } from "../../src/engine/operations/missing.ts";
+import { pendingStep } from "../../src/engine/operations/missing.ts";
 import { Readiness } from "../../src/engine/operations/readiness.ts";
 
 /** `results` are those of calling pod-8, pod-9 and pod-10. */
@@ -13,7 +13,7 @@ async function isReady(
   results: string,
   callers: string[] | null = [],
 ): Promise<boolean> {
-  const missing = state === "serves" ? [] : [step("cluster", "quorum", 0, "")];
+  const missing = state === "serves" ? [] : [pendingStep("cluster", "quorum", 0, "")];
   const readiness = new Readiness({
     self,
     monotonicMs: () => 0,

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { Future } from "../../src/engine/host/task.ts";
 import type { LogStatus, MergeStatus } from "../../src/engine/log/api/status.ts";
-import { UseWatch } from "../../src/engine/operations/log/use-watch.ts";
+import { LogUseWatch } from "../../src/engine/operations/log/use-watch.ts";
 import type { NodeSim } from "../../src/engine/sim/node/area.ts";
 import { assessWorld } from "../../src/engine/sim/operations/assessment.ts";
 import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
@@ -84,7 +84,7 @@ test("the primary's own state keeps the loop, whatever the members answer", () =
   const idle = statusOf("a");
   const call = () => new Future<Answer>().resolve(refused("UNAVAILABLE", "down"));
   const needsLoop = (status: LogStatus | null, hasOutsiders = false): boolean => {
-    const watch = new UseWatch({ call }, () => status);
+    const watch = new LogUseWatch({ call }, () => status);
     watch.needsLoop(config, hasOutsiders);
     return watch.needsLoop(config, hasOutsiders);
   };
@@ -112,7 +112,7 @@ test("a member has one poll in flight, and the loop stays until the first has en
     callCount++;
     return new Future();
   };
-  const watch = new UseWatch({ call }, () => statusOf("a"));
+  const watch = new LogUseWatch({ call }, () => statusOf("a"));
   expect([1, 2, 3].map(() => watch.needsLoop(config, false))).toEqual([true, true, true]);
   expect(callCount).toBe(config.storages.length + config.frontends.length);
 });

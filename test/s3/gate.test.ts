@@ -1,6 +1,6 @@
 /** The gateway's gate while the node has no leader, on a clock that only its timers move. */
 import { expect, test } from "bun:test";
-import { step } from "../../src/engine/operations/missing.ts";
+import { pendingStep } from "../../src/engine/operations/missing.ts";
 import { Gateway, type GatewayOptions } from "../../src/engine/s3/api/gateway.ts";
 
 /** `shutBy` names the missing step at a time. */
@@ -16,7 +16,10 @@ function gatewayWith(shutBy: (nowMs: number) => string | null, minio?: object) {
   };
   const health = () => {
     const name = shutBy(clock.nowMs);
-    return { ready: name === null, missing: name === null ? [] : [step("cluster", name, 0, "")] };
+    return {
+      ready: name === null,
+      missing: name === null ? [] : [pendingStep("cluster", name, 0, "")],
+    };
   };
   const options = {
     domain: null,

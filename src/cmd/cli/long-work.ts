@@ -2,14 +2,14 @@
  * Occasional progress lines on stderr for slow work; none if it finishes within seconds.
  */
 import { LONG_RUN_TRIES, type RetryPolicy } from "../../engine/client/retry.ts";
-import { occasionally } from "../../engine/operations/waiting.ts";
+import { throttledProgress } from "../../engine/operations/waiting.ts";
 import type { Context } from "./spec.ts";
 
 export const slowWorkReporter = (
   logLine: (text: string) => void,
   silentMs?: number,
 ): ((text: () => string) => void) =>
-  occasionally({ monotonicMs: () => performance.now(), terminal: { logLine } }, silentMs);
+  throttledProgress({ monotonicMs: () => performance.now(), terminal: { logLine } }, silentMs);
 
 /** The retry policy of a check that makes many requests, any of which may be rejected temporarily. */
 export const retryPolicyOf = ({

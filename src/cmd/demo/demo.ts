@@ -15,7 +15,11 @@ import { toPromise } from "../../engine/host/task.ts";
 import { checkReceipt } from "../../engine/log/merge/storage/check-receipt.ts";
 import { pause } from "../../engine/node/os/pause.ts";
 import { REAL_ADMIN_DEPS } from "../../engine/node/task-deps.ts";
-import { askMerge, type MergeView, type PrimaryView } from "../../engine/operations/log/view.ts";
+import {
+  fetchMergeView,
+  type MergeView,
+  type PrimaryView,
+} from "../../engine/operations/log/view.ts";
 import { LiveBlock } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";
 import { drawMerge, paintColours, paintPlain } from "../merge/picture.ts";
@@ -393,7 +397,7 @@ class Show {
     const deadline = performance.now() + WAIT_MS;
     for (;;) {
       const view = await toPromise(
-        askMerge({ ...REAL_ADMIN_DEPS, cluster: this.cluster.client, timeoutMs: STATUS_MS }),
+        fetchMergeView({ ...REAL_ADMIN_DEPS, cluster: this.cluster.client, timeoutMs: STATUS_MS }),
       );
       if (view.merge !== null && isWanted(view, view.merge)) return view;
       if (performance.now() > deadline)
@@ -410,7 +414,7 @@ class Show {
     while (!signal.aborted) {
       // Skip this frame; whoever is waiting reports the error.
       const view = await toPromise(
-        askMerge({ ...REAL_ADMIN_DEPS, cluster: this.cluster.client, timeoutMs: STATUS_MS }),
+        fetchMergeView({ ...REAL_ADMIN_DEPS, cluster: this.cluster.client, timeoutMs: STATUS_MS }),
       ).catch(() => null);
       if (view !== null && !signal.aborted)
         this.block.show(["", ...drawMerge(view, { columns: this.block.columns, paint })]);

@@ -17,7 +17,7 @@ import {
 import { followCluster } from "../../engine/client/follow.ts";
 import { argumentBytes } from "../../engine/client/kv.ts";
 import { fieldsOf, type JsonFields } from "../../engine/node/http/http-answer.ts";
-import { MAYBE_DONE } from "../../engine/operations/ask-in-turn.ts";
+import { IDEMPOTENT_RETRY_CODES } from "../../engine/operations/round-robin.ts";
 import { command } from "../cli/spec.ts";
 import { UserCommand } from "../cli/user-command.ts";
 import { prefixBounds } from "./many.ts";
@@ -117,7 +117,7 @@ class Contender {
         break;
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;
-        if (!MAYBE_DONE.includes(error.code)) return error.message;
+        if (!IDEMPOTENT_RETRY_CODES.includes(error.code)) return error.message;
         await pause(POLL_MS, signal);
       }
     return null;
@@ -129,7 +129,7 @@ class Contender {
     const startMs = performance.now();
     return tryEachNode(this.cluster, {
       timeoutMs: Math.max(1, untilMs - performance.now()),
-      tryNext: MAYBE_DONE,
+      tryNext: IDEMPOTENT_RETRY_CODES,
       ifOlder: "UNAVAILABLE",
       ask: async (node, leftMs) => {
         const sentMs = performance.now();

@@ -25,7 +25,7 @@ import { prefixSpan } from "../../engine/kv/spans.ts";
 import { callAdminPort } from "../../engine/node/http/admin-client.ts";
 import { type JsonFields, parseObject } from "../../engine/node/http/http-answer.ts";
 import { readBytes, readStream } from "../../engine/node/os/read-whole.ts";
-import { NOT_DONE } from "../../engine/operations/ask-in-turn.ts";
+import { NO_EFFECT_CODES } from "../../engine/operations/round-robin.ts";
 import { workIdOf } from "../../engine/volume/restoring.ts";
 import { ETCD_VALUE_BYTES_MAX, KV_KEY_BYTES_MAX } from "../../engine/wire/paxos-messages.ts";
 import { type Context, command } from "../cli/spec.ts";
@@ -285,7 +285,7 @@ async function abandonImports(
 ): Promise<void> {
   const done = await tryEachNode(await resolveCluster(ctx.cluster), {
     timeoutMs: ctx.timeoutMs,
-    tryNext: NOT_DONE,
+    tryNext: NO_EFFECT_CODES,
     ifOlder: "UNAVAILABLE",
     ask: (node, leftMs) => callAdminPort(node, "POST /unfinished/abandon-imports", leftMs),
   });

@@ -10,19 +10,19 @@ import { ETCD_ERRORS, UPGRADE_HELP } from "../../engine/client/etcd.ts";
 import { escapeCell } from "../../engine/client/kv.ts";
 import { callAdminPort } from "../../engine/node/http/admin-client.ts";
 import { random } from "../../engine/node/os/random.ts";
-import type { Asked } from "../../engine/operations/admin-calls.ts";
-import { passingFor } from "../../engine/operations/ask-in-turn.ts";
+import type { RouteArgs } from "../../engine/operations/admin-calls.ts";
+import { retryCodesFor } from "../../engine/operations/round-robin.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 
 const ask = async <R extends JsonRoute>(
   { cluster, timeoutMs }: Pick<Context, "cluster" | "timeoutMs">,
   route: R,
-  request: Asked<R>,
+  request: RouteArgs<R>,
 ): Promise<AnswerTo<R>> =>
   tryEachNode(await resolveCluster(cluster), {
     timeoutMs,
-    tryNext: passingFor(route),
+    tryNext: retryCodesFor(route),
     ifOlder: "UNAVAILABLE",
     ask: (node, leftMs) => callAdminPort(node, route, leftMs, request),
   });

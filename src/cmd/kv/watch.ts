@@ -15,7 +15,7 @@ import {
 } from "../../engine/client/kv.ts";
 import { streamLines } from "../../engine/client/line-stream.ts";
 import type { JsonFields } from "../../engine/node/http/http-answer.ts";
-import { MAYBE_DONE } from "../../engine/operations/ask-in-turn.ts";
+import { IDEMPOTENT_RETRY_CODES } from "../../engine/operations/round-robin.ts";
 import { command } from "../cli/spec.ts";
 
 /** Pause before reconnecting. */
@@ -115,7 +115,7 @@ export async function* streamKvChanges(
       if (!(error instanceof EngineError)) throw error;
       const mayGoOn =
         PER_ADDRESS_ERRORS.includes(error.code) && refusing.add(node.admin).size < nodes.length;
-      if (!mayGoOn && !MAYBE_DONE.includes(error.code)) throw error;
+      if (!mayGoOn && !IDEMPOTENT_RETRY_CODES.includes(error.code)) throw error;
       last = error;
     }
     if (signal.aborted) return;

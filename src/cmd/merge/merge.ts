@@ -375,11 +375,11 @@ const unlatch = command({
   async run(ctx) {
     const node = await openNode(ctx); // a former primary keeps its latch
     const { openDisk } = await import("../../engine/node/store/disk.ts");
-    const { unlatching } = await import("../../engine/operations/log/unlatch.ts");
+    const { planUnlatch } = await import("../../engine/operations/log/unlatch.ts");
     const disk = await openDisk(node.dir, { create: false });
     try {
       using snap = disk.snapshot();
-      const { why, file } = unlatching(snap, node.merge);
+      const { why, file } = planUnlatch(snap, node.merge);
       if (
         !(await ctx.confirm(
           `The signer halted with: ${why}\nResume it? Run \`cairn log verify\` first.`,

@@ -10,13 +10,13 @@ import { discoverCluster } from "../../engine/client/discover.ts";
 import { mustBeMainLog } from "../../engine/client/log.ts";
 import { toPromise } from "../../engine/host/task.ts";
 import { REAL_ADMIN_DEPS } from "../../engine/node/task-deps.ts";
-import { burn, burnedNodes, burnText } from "../../engine/operations/log/burn.ts";
+import { assessLogLoss, burnedNodes, burnText } from "../../engine/operations/log/burn.ts";
 import {
-  askMerge,
+  fetchMergeView,
   type MergeView,
+  mergeViewOf,
   type PrimaryView,
   primaryIn,
-  viewOf,
 } from "../../engine/operations/log/view.ts";
 import { POLL_TIMEOUT_MS, pollAndDisplay } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";
@@ -59,7 +59,7 @@ export const mergeStatus = command({
     mustBeMainLog(ctx.options.log, cluster.name);
     if (!ctx.options.watch) {
       const view = await toPromise(
-        askMerge({ ...REAL_ADMIN_DEPS, cluster, timeoutMs: ctx.timeoutMs }),
+        fetchMergeView({ ...REAL_ADMIN_DEPS, cluster, timeoutMs: ctx.timeoutMs }),
       );
       return ctx.answer(
         statusRow(view),
@@ -69,7 +69,9 @@ export const mergeStatus = command({
     const paint = process.env["NO_COLOR"] ? paintPlain : paintColours;
     await pollAndDisplay(ctx, WATCH_EVERY_MS, async (columns) => {
       // Keep watching even if no node answers, since they may come back.
-      const view = viewOf(await fetchStatuses(cluster, Math.min(ctx.timeoutMs, POLL_TIMEOUT_MS)));
+      const view = mergeViewOf(
+        await fetchStatuses(cluster, Math.min(ctx.timeoutMs, POLL_TIMEOUT_MS)),
+      );
       const row = statusRow(view);
       return {
         lines: [headLine(view), ...drawMerge(view, { columns, paint })],
@@ -183,13 +185,13 @@ export const mergeExplain = command({
     const cluster = await discoverCluster(ctx.cluster);
     mustBeMainLog(ctx.options.log, cluster.name);
     const view = await toPromise(
-      askMerge({ ...REAL_ADMIN_DEPS, cluster, timeoutMs: ctx.timeoutMs }),
+      fetchMergeView({ ...REAL_ADMIN_DEPS, cluster, timeoutMs: ctx.timeoutMs }),
     );
     const merge = primaryIn(view);
     if (ctx.options.burn !== undefined) {
       if (ctx.options.k !== undefined)
         throw new EngineError("BAD_OPTION", "--burn and --k are mutually exclusive");
-      const burned = burn(view, merge, burnedNodes(ctx.options.burn, view));
+      const burned = assessLogLoss(view, merge, burnedNodes(ctx.options.burn, view));
       return ctx.answer(burned, burnText(burned, view.primary ?? "primary"));
     }
     const k = ctx.options.k ?? merge.k;

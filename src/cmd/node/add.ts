@@ -11,7 +11,7 @@ import { resolveCluster } from "../../engine/client/cluster.ts";
 import { taskOf } from "../../engine/host/task.ts";
 import { makeFolder, resolveDirOption } from "../../engine/node/os/make-folder.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
-import { addMember, membersBefore } from "../../engine/operations/members/add.ts";
+import { addMember, membersBeforeAdd } from "../../engine/operations/members/add.ts";
 import { mapVoters } from "../../engine/operations/members/members-now.ts";
 import { becomeOwnerFor } from "../../engine/store/os/owner.ts";
 import { runOperation } from "../cli/operate.ts";
@@ -68,7 +68,7 @@ export const nodeAdd = command({
     const { nodeId } = await import("../../engine/base/ids.ts");
     const cluster = await resolveCluster(ctx.cluster);
     const id = nodeId(ctx.args.node);
-    const members = await runOperation(ctx, cluster, (deps) => membersBefore(deps, id));
+    const members = await runOperation(ctx, cluster, (deps) => membersBeforeAdd(deps, id));
     await using remote = await fetchMemberConfig(cluster, ctx.timeoutMs);
     const sibling =
       remote?.dir ??

@@ -116,14 +116,14 @@ async function inspectOthers(
   recovery: Recovery,
   timeoutMs: number,
 ): Promise<readonly string[]> {
-  const { concerns, mustBeNewest } = await import("../../engine/operations/recover.ts");
-  const nodes = cluster.nodes.filter(({ id }) => concerns(recovery, id));
+  const { recoveryAffects, requireNewestDisk } = await import("../../engine/operations/recover.ts");
+  const nodes = cluster.nodes.filter(({ id }) => recoveryAffects(recovery, id));
   const answers = await fetchStatuses({ ...cluster, nodes }, timeoutMs);
   const running = answers.flatMap(({ node, value }) =>
     value === null ? [] : { id: node.id, hasVote: value.paxos?.voteless == null },
   );
   const disks = nodes.flatMap((node) => (node.dir === null ? [] : diskIn(node.id, node.dir)));
-  await toPromise(mustBeNewest(recovery, { isBackup: isBackup(dir), running, disks }));
+  await toPromise(requireNewestDisk(recovery, { isBackup: isBackup(dir), running, disks }));
   return nodes.flatMap((node) => (node.dir === null ? [node.id] : []));
 }
 

@@ -7,7 +7,11 @@
 
 import { fetchStatuses } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
-import { keepMember, keptText, removeMember } from "../../engine/operations/members/remove.ts";
+import {
+  cancelRemoval,
+  removalCancelledText,
+  removeMember,
+} from "../../engine/operations/members/remove.ts";
 import { runOperation } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
 import { createProgressLine } from "../volume/view.ts";
@@ -51,8 +55,8 @@ export const nodeRemove = command({
     const cluster = await discoverCluster(ctx.cluster);
     const id = nodeId(ctx.args.node);
     if (ctx.options.cancel) {
-      const { version } = await runOperation(ctx, cluster, (deps) => keepMember(deps, id));
-      return ctx.answer({ id, version }, keptText(id));
+      const { version } = await runOperation(ctx, cluster, (deps) => cancelRemoval(deps, id));
+      return ctx.answer({ id, version }, removalCancelledText(id));
     }
     const answers = await fetchStatuses(cluster, ctx.timeoutMs, ctx.logLine);
     const { "accept-loss": acceptsLoss, "lower-quorums": lowerQuorums } = ctx.options;

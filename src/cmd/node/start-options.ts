@@ -16,8 +16,8 @@ import { resolveDirOption } from "../../engine/node/os/make-folder.ts";
 import {
   type EmptyVariable,
   judgeEmptyVariables,
-  PROTECTIONS,
-  type Protection,
+  SECURITY_OPTIONS,
+  type SecurityOption,
 } from "../../engine/operations/join/empty-variables.ts";
 import type { Presets } from "../../engine/s3/admin/presets.ts";
 import { type Context, envVariableOf } from "../cli/spec.ts";
@@ -96,17 +96,18 @@ type Change = readonly [section: string, table: TomlTable];
 
 /** An option's value: empty if the setting is to be removed, and undefined if it stays unchanged. */
 function givenIn(options: Options, name: TextName): string | undefined {
-  if (name in PROTECTIONS) return options[name];
+  if (name in SECURITY_OPTIONS) return options[name];
   return options[name] ?? (process.env[envVariableOf({ name })] === "" ? "" : undefined);
 }
 
 /** The variable that holds a token itself, such as `CAIRN_SECRET` in place of `CAIRN_SECRET_FILE`. */
-const valueVariableOf = (name: Protection): string => envVariableOf({ name }).replace(/_FILE$/, "");
-const valueIn = (name: Protection): string | undefined =>
+const valueVariableOf = (name: SecurityOption): string =>
+  envVariableOf({ name }).replace(/_FILE$/, "");
+const valueIn = (name: SecurityOption): string | undefined =>
   process.env[valueVariableOf(name)]?.trim() || undefined;
 
 const emptyVariablesOf = (options: Options): EmptyVariable[] =>
-  (Object.keys(PROTECTIONS) as Protection[]).flatMap((option) => {
+  (Object.keys(SECURITY_OPTIONS) as SecurityOption[]).flatMap((option) => {
     if ((options[option] ?? valueIn(option)) !== undefined) return [];
     const names = [envVariableOf({ name: option }), valueVariableOf(option)];
     const variable = names.find((name) => process.env[name]?.trim() === "");
@@ -128,9 +129,9 @@ function tokenValues(setting: string, file: string | undefined, value?: string):
 type Judgement = ReturnType<typeof judgeEmptyVariables>;
 
 function tokenChangesOf(options: Options, { verdicts, isSecretForJoining }: Judgement): Change[] {
-  const token = (setting: string, option: Protection): TomlTable =>
+  const token = (setting: string, option: SecurityOption): TomlTable =>
     tokenValues(setting, options[option], valueIn(option));
-  const keeps = (name: Protection): boolean =>
+  const keeps = (name: SecurityOption): boolean =>
     verdicts.some(({ option, fate }) => option === name && fate === "kept");
   const admin = token("adminToken", "admin-token-file");
   const secret = token(isSecretForJoining ? "joinToken" : "adminToken", "secret-file");

@@ -11,7 +11,7 @@ import { mustHaveAnswered, requestEach, resolveCluster } from "../../engine/clie
 import { discoverCluster } from "../../engine/client/discover.ts";
 import { callAdminPort } from "../../engine/node/http/admin-client.ts";
 import type { AdminNode } from "../../engine/operations/admin-calls.ts";
-import { type Ran, runJob } from "../../engine/operations/s3-jobs.ts";
+import { type NodeJobResult, runJob } from "../../engine/operations/s3-jobs.ts";
 import { runOperation } from "../cli/operate.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -67,7 +67,7 @@ const failureOf = ({ id }: AdminNode, { code, message }: EngineError): object =>
 /** Prints one row per node. A node that failed decides the exit status. */
 async function answerJobs<Report extends object>(
   ctx: Pick<Context, "answer">,
-  ran: readonly Ran<Report>[],
+  ran: readonly NodeJobResult<Report>[],
   header: readonly string[],
   cells: (report: Report) => readonly unknown[],
 ): Promise<void> {
@@ -117,7 +117,7 @@ export const s3Gc = command({
     if (release && isDryRun)
       throw new EngineError("BAD_OPTION", "--release cannot be undone, so it has no --dry-run");
     const cluster = await discoverCluster(ctx.cluster);
-    let failures: readonly Ran<unknown>[] = [];
+    let failures: readonly NodeJobResult<unknown>[] = [];
     if (!isDryRun) {
       const grace = graceMs === undefined ? "the grace period" : formatDuration(graceMs);
       const plan = `On ${cluster.nodes.length} nodes: expire objects and uploads that are due, and delete chunks that have been garbage for at least ${grace}.`;

@@ -5,7 +5,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { tryEachNode } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { callAdminPort } from "../../engine/node/http/admin-client.ts";
-import { NOT_DONE } from "../../engine/operations/ask-in-turn.ts";
+import { NO_EFFECT_CODES } from "../../engine/operations/round-robin.ts";
 import { runJob } from "../../engine/operations/s3-jobs.ts";
 import type { ResealReport } from "../../engine/s3/api/data/reseal.ts";
 import { runOperation } from "../cli/operate.ts";
@@ -44,7 +44,7 @@ export const secretRotate = command({
     if (!(await ctx.confirm(`Replace the cluster secret and the root key of S3.${loss}`))) return;
     const [node, rotated] = await tryEachNode(cluster, {
       timeoutMs: ctx.timeoutMs,
-      tryNext: NOT_DONE,
+      tryNext: NO_EFFECT_CODES,
       ifOlder: "NOT_READY",
       ask: async (to, leftMs) =>
         [

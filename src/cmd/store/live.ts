@@ -16,7 +16,7 @@ import { discoverCluster } from "../../engine/client/discover.ts";
 import { streamLines } from "../../engine/client/line-stream.ts";
 import { callAdminPort } from "../../engine/node/http/admin-client.ts";
 import { random } from "../../engine/node/os/random.ts";
-import type { Asked } from "../../engine/operations/admin-calls.ts";
+import type { RouteArgs } from "../../engine/operations/admin-calls.ts";
 import { DIGEST_BYTES } from "../../engine/store/digest.ts";
 import type { DigestSet, NodeSet } from "../../engine/store/digest-levels.ts";
 import type { OptionSpec } from "../cli/spec.ts";
@@ -151,7 +151,7 @@ export async function liveDigest(
 
 async function* rowsOf(
   node: ClientNode,
-  request: Asked<"GET /store/rows">,
+  request: RouteArgs<"GET /store/rows">,
   timeoutMs: number,
 ): AsyncGenerator<DiffRow> {
   let count = 0;

@@ -4,7 +4,7 @@
 
 import type { VolumeAnswer } from "../../engine/admin/answers.ts";
 import type { VolumeClient } from "../../engine/client/volume.ts";
-import { isFilled, moveMirror } from "../../engine/operations/mirrors.ts";
+import { isMirrorFilled, moveMirror } from "../../engine/operations/mirrors.ts";
 import { checkMove } from "../../engine/volume/edits.ts";
 import { defaultQuorum } from "../../engine/volume/map.ts";
 import { runOperation } from "../cli/operate.ts";
@@ -58,7 +58,7 @@ const add = command({
     // The remaining mirrors are counted twice: only the clean ones, and all of them.
     const counts = [cleanCount(status, node), status.mirrors.length - 1];
     const isDefault = counts.map(defaultQuorum).includes(status.writeQuorum);
-    if (!isFilled(status, node)) {
+    if (!isMirrorFilled(status, node)) {
       ctx.logLine(`copying ${name} to ${node}; if this is interrupted, run it again`);
       await awaitResync(client, name, node, ctx);
       status = await client.status(name);

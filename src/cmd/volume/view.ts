@@ -4,7 +4,7 @@
 
 import type { VolumeAnswer } from "../../engine/admin/answers.ts";
 import { sizeText } from "../../engine/base/text.ts";
-import type { Progress } from "../../engine/operations/waiting.ts";
+import type { ProgressDisplay } from "../../engine/operations/waiting.ts";
 import { LiveBlock } from "../cli/live-block.ts";
 import { slowWorkReporter } from "../cli/long-work.ts";
 import { formatTable } from "../cli/table.ts";
@@ -65,7 +65,7 @@ export function volumeStatusText(status: VolumeAnswer): string {
 }
 
 /** Shows progress as one redrawn line on a terminal, and otherwise as a line on stderr every few seconds. */
-export function createProgressLine(logLine: (text: string) => void): Progress {
+export function createProgressLine(logLine: (text: string) => void): ProgressDisplay {
   const block = new LiveBlock(process.stderr);
   const now = slowWorkReporter(logLine);
   return {

@@ -12,7 +12,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { VolumeClient } from "../../engine/client/volume.ts";
 import { pause } from "../../engine/node/os/pause.ts";
-import { mustFit } from "../../engine/operations/admin-calls.ts";
+import { validateReply } from "../../engine/operations/admin-calls.ts";
 import { checkNameAndSize } from "../../engine/volume/map.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -82,7 +82,7 @@ const create = command({
     checkNameAndSize({ name, sizeBytes });
     const draft = { ...volumeDraftOf(name, ctx.options), sizeBytes };
     const created = await (await openVolumeClient(ctx)).request("POST /volumes", { body: draft });
-    await reportCreated(ctx, mustFit(name, "POST /volumes", volumeSchema, created));
+    await reportCreated(ctx, validateReply(name, "POST /volumes", volumeSchema, created));
   },
 });
 

@@ -15,7 +15,7 @@ import { VolumeClient } from "../client/volume.ts";
 import { callAdminPort, streamNode } from "../node/http/admin-client.ts";
 import { makeDurableFolder } from "../node/os/make-folder.ts";
 import { stateFolder } from "../node/up/running-clusters.ts";
-import { ASK_MS } from "../operations/gather.ts";
+import { REPORT_TIMEOUT_MS } from "../operations/gather.ts";
 import { defaultQuorum } from "../volume/map.ts";
 import { workIdOf } from "../volume/restoring.ts";
 import {
@@ -71,7 +71,7 @@ async function withMark(
   saved: SavedVolume,
 ): Promise<Into & { readonly isMixed: boolean }> {
   const answers = await requestEach(into.cluster.nodes, (node) =>
-    callAdminPort(node, "GET /status", ASK_MS),
+    callAdminPort(node, "GET /status", REPORT_TIMEOUT_MS),
   );
   const statuses = answers.flatMap(({ value }) => value ?? []);
   const older = statuses.filter(({ knowsUnfinished }) => knowsUnfinished !== true);

@@ -12,15 +12,18 @@ import { discoverCluster } from "../client/discover.ts";
 import { GC_HOLD_MS } from "../node/daemon/backup-routes.ts";
 import { callAdminPort } from "../node/http/admin-client.ts";
 import { random } from "../node/os/random.ts";
-import type { Asked } from "../operations/admin-calls.ts";
-import { MAYBE_DONE, reported } from "../operations/ask-in-turn.ts";
+import type { RouteArgs } from "../operations/admin-calls.ts";
+import { IDEMPOTENT_RETRY_CODES, reported } from "../operations/round-robin.ts";
 
 const RENEW_MS = GC_HOLD_MS / 6;
 /** The timeout of a short request. A running node answers within milliseconds. */
 const ASK_MS = 3_000;
 const AGAIN_MS = 200;
 /** The errors that are retried. Every request of a backup or a restore is idempotent. */
-export const TRANSIENT_CODES: readonly ErrorCode[] = [...MAYBE_DONE, "VOLUME_SUSPENDED"];
+export const TRANSIENT_CODES: readonly ErrorCode[] = [
+  ...IDEMPOTENT_RETRY_CODES,
+  "VOLUME_SUSPENDED",
+];
 
 type ToAll = `POST /backup/${"hold" | "secrets" | "done"}`;
 
@@ -78,7 +81,7 @@ export class BackupSource implements AsyncDisposable {
   }
 
   /** Sends a request to all usable nodes, and returns the successful responses. */
-  async requestAll<R extends ToAll>(route: R, request: Asked<R>): Promise<AnswerTo<R>[]> {
+  async requestAll<R extends ToAll>(route: R, request: RouteArgs<R>): Promise<AnswerTo<R>[]> {
     return (await this.ask(this.usable, route, request)).flatMap(({ value }) =>
       value ? [value] : [],
     );
@@ -119,7 +122,7 @@ export class BackupSource implements AsyncDisposable {
   private ask<R extends ToAll>(
     nodes: readonly ClientNode[],
     route: R,
-    request: Asked<R>,
+    request: RouteArgs<R>,
   ): Promise<NodeAnswer<AnswerTo<R>>[]> {
     const withinMs = Math.max(ASK_MS, Math.ceil(this.timeoutMs / 3));
     return requestEach(nodes, (node) => callAdminPort(node, route, withinMs, request));

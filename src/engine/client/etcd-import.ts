@@ -10,7 +10,7 @@ import { IMPORT_COUNT_MAX, type KvCommand, type KvEntry, kvCommandCodec } from "
 import { type EtcdMessage, int64 } from "../kv/etcd/proto.ts";
 import { bigintField, bytesField, numberField } from "../kv/etcd/requests.ts";
 import { callAdminPort } from "../node/http/admin-client.ts";
-import { MAYBE_DONE } from "../operations/ask-in-turn.ts";
+import { IDEMPOTENT_RETRY_CODES } from "../operations/round-robin.ts";
 import { workIdOf } from "../volume/restoring.ts";
 import { ETCD_VALUE_BYTES_MAX, KV_KEY_BYTES_MAX } from "../wire/paxos-messages.ts";
 import { tryEachNode } from "./ask-in-turn.ts";
@@ -117,7 +117,7 @@ export async function importEtcd(
     for (; ; await sleep(SWEEP_WAIT_MS)) {
       const { revision, more } = await tryEachNode(cluster, {
         timeoutMs,
-        tryNext: MAYBE_DONE,
+        tryNext: IDEMPOTENT_RETRY_CODES,
         ifOlder: "UNAVAILABLE",
         ask: (node, leftMs) => callAdminPort(node, "POST /store/import", leftMs, { body }),
       });

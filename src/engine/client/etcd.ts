@@ -5,14 +5,17 @@
 import { EngineError } from "../base/errors.ts";
 import { fetchAdmin, parseReply } from "../node/http/admin-client.ts";
 import { fieldsOf, type JsonFields } from "../node/http/http-answer.ts";
-import { MAYBE_DONE, NOT_DONE } from "../operations/ask-in-turn.ts";
+import { IDEMPOTENT_RETRY_CODES, NO_EFFECT_CODES } from "../operations/round-robin.ts";
 import { tryEachNode } from "./ask-in-turn.ts";
 import type { ClientCluster, ClientNode } from "./cluster.ts";
 
 /** The largest answer to a range, in base64. */
 const ANSWER_BYTES_MAX = 128 * 1_024 * 1_024;
 
-export const ETCD_ERRORS = [...MAYBE_DONE.filter((code) => code !== "LOG_BUSY"), "NOT_ALLOWED"];
+export const ETCD_ERRORS = [
+  ...IDEMPOTENT_RETRY_CODES.filter((code) => code !== "LOG_BUSY"),
+  "NOT_ALLOWED",
+];
 export const UPGRADE_HELP =
   "Its first use gives the store revisions, after which the cluster cannot be downgraded.";
 
@@ -35,7 +38,7 @@ export const requestEtcd = (
 ): Promise<JsonFields> =>
   tryEachNode(cluster, {
     timeoutMs,
-    tryNext: mayRepeat ? MAYBE_DONE : NOT_DONE,
+    tryNext: mayRepeat ? IDEMPOTENT_RETRY_CODES : NO_EFFECT_CODES,
     ifOlder: "UNAVAILABLE",
     ask: (node, leftMs) => postEtcd(node, path, body, leftMs),
   });

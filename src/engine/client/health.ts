@@ -6,19 +6,25 @@ import type { ClusterReports } from "../health/reports.ts";
 import { toPromise } from "../host/task.ts";
 import { exposedFiles } from "../node/config/key-files.ts";
 import { REAL_ADMIN_DEPS } from "../node/task-deps.ts";
-import { gather, type Source, sourceOf, survey } from "../operations/gather.ts";
+import {
+  gatherReports,
+  type ReportSource,
+  reportSourceOf,
+  surveyNodes,
+} from "../operations/gather.ts";
 import type { ClientCluster } from "./cluster.ts";
 
-const sourcesOf = ({ nodes }: ClientCluster, timeoutMs: number): Source[] =>
+const sourcesOf = ({ nodes }: ClientCluster, timeoutMs: number): ReportSource[] =>
   nodes.map((node) => ({
-    ...sourceOf(REAL_ADMIN_DEPS, node, timeoutMs),
+    ...reportSourceOf(REAL_ADMIN_DEPS, node, timeoutMs),
     exposedFiles: () => (node.dir === null ? [] : exposedFiles(node.dir, null)),
   }));
 
 export const gatherNodeReports = (
   cluster: ClientCluster,
   timeoutMs: number,
-): Promise<ClusterReports> => toPromise(gather(REAL_ADMIN_DEPS, sourcesOf(cluster, timeoutMs)));
+): Promise<ClusterReports> =>
+  toPromise(gatherReports(REAL_ADMIN_DEPS, sourcesOf(cluster, timeoutMs)));
 
 export const surveyCluster = (cluster: ClientCluster, timeoutMs: number): Promise<Survey> =>
-  toPromise(survey(REAL_ADMIN_DEPS, sourcesOf(cluster, timeoutMs)));
+  toPromise(surveyNodes(REAL_ADMIN_DEPS, sourcesOf(cluster, timeoutMs)));

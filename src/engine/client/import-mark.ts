@@ -4,7 +4,7 @@
 import { EngineError } from "../base/errors.ts";
 import { asFailure, callAdminPort } from "../node/http/admin-client.ts";
 import { OlderRelease } from "../operations/admin-calls.ts";
-import { MAYBE_DONE } from "../operations/ask-in-turn.ts";
+import { IDEMPOTENT_RETRY_CODES } from "../operations/round-robin.ts";
 import { tryEachNode } from "./ask-in-turn.ts";
 import type { ClientCluster } from "./cluster.ts";
 
@@ -19,7 +19,7 @@ export function markImport(
   const unable = new Set<string>();
   return tryEachNode(cluster, {
     timeoutMs,
-    tryNext: MAYBE_DONE,
+    tryNext: IDEMPOTENT_RETRY_CODES,
     async ask(node, leftMs) {
       const reply = await callAdminPort(node, "POST /unfinished/import", leftMs, { body }).catch(
         asFailure,

@@ -7,7 +7,7 @@
 import { fromBase64 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { connectionError, fetchAdmin, replyError } from "../node/http/admin-client.ts";
-import { NOT_DONE } from "../operations/ask-in-turn.ts";
+import { NO_EFFECT_CODES } from "../operations/round-robin.ts";
 import { tryEachNode } from "./ask-in-turn.ts";
 import type { ClientCluster, ClientNode } from "./cluster.ts";
 
@@ -112,7 +112,7 @@ export const requestKv = (
 ): Promise<KvReply> =>
   tryEachNode(cluster, {
     timeoutMs,
-    tryNext: NOT_DONE,
+    tryNext: NO_EFFECT_CODES,
     ask: (node, leftMs) => askOne(node, request, leftMs),
   });
 

@@ -16,7 +16,7 @@ import { concatBytes, freeBuffer } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { connectionError, streamNode } from "../node/http/admin-client.ts";
 import { parseErrorBody, parseObject } from "../node/http/http-answer.ts";
-import type { Asked } from "../operations/admin-calls.ts";
+import type { RouteArgs } from "../operations/admin-calls.ts";
 import type { ClientNode } from "./cluster.ts";
 
 /** The longest line holds a value of 1 MiB as escaped text, and its key. */
@@ -40,7 +40,7 @@ type LinesOf = {
 export async function* streamLines<R extends AdminRouteName>(
   node: ClientNode,
   route: R,
-  request: Asked<R>,
+  request: RouteArgs<R>,
   { timeoutMs, silenceMs = SILENCE_MS, signal }: LinesOf,
 ): AsyncGenerator<ResponseLineOf<R>> {
   const spec: RouteSpec = ROUTES[route];

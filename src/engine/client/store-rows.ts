@@ -6,7 +6,7 @@ import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { asFailure, streamNode } from "../node/http/admin-client.ts";
 import { parseErrorBody, parseObject } from "../node/http/http-answer.ts";
-import { MAYBE_DONE } from "../operations/ask-in-turn.ts";
+import { IDEMPOTENT_RETRY_CODES } from "../operations/round-robin.ts";
 import { decodeBatch } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { tryEachNode } from "./ask-in-turn.ts";
@@ -59,7 +59,7 @@ export async function readPlainKeys(
 ): Promise<boolean> {
   const begun = await tryEachNode(cluster, {
     timeoutMs,
-    tryNext: MAYBE_DONE,
+    tryNext: IDEMPOTENT_RETRY_CODES,
     ifOlder: "UNAVAILABLE",
     async ask(node) {
       const batches = streamRowBatches(node, timeoutMs, { version: 0 });

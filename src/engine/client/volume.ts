@@ -7,9 +7,9 @@ import type { AnswerTo, JsonRoute } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
 import { toPromise } from "../host/task.ts";
 import { REAL_ADMIN_DEPS } from "../node/task-deps.ts";
-import type { Asked } from "../operations/admin-calls.ts";
+import type { RouteArgs } from "../operations/admin-calls.ts";
 import type { CommandDeps } from "../operations/deps.ts";
-import { askVolumes } from "../operations/mirrors.ts";
+import { callVolumeRoute } from "../operations/mirrors.ts";
 import { VOLUME_NAME } from "../volume/map.ts";
 import type { ClientCluster } from "./cluster.ts";
 
@@ -31,10 +31,10 @@ export class VolumeClient {
   }
 
   /** Sends a request, skipping nodes of older releases. Throws NOT_FOUND for an invalid volume name. */
-  async request<R extends JsonRoute>(route: R, request: Asked<R>): Promise<AnswerTo<R>> {
+  async request<R extends JsonRoute>(route: R, request: RouteArgs<R>): Promise<AnswerTo<R>> {
     const { name } = request as { readonly name?: string };
     if (name !== undefined && !VOLUME_NAME.test(name))
       throw new EngineError("NOT_FOUND", `no volume named ${JSON.stringify(name)}`);
-    return await toPromise(askVolumes(this.deps, route, request));
+    return await toPromise(callVolumeRoute(this.deps, route, request));
   }
 }

@@ -19,10 +19,10 @@ import type { HttpHandler } from "../http/types.ts";
 import type { NodeParts } from "../operations/deps.ts";
 import { handOverDuties, stepAside } from "../operations/drain.ts";
 import { Finalizer } from "../operations/finalize.ts";
-import { Callers } from "../operations/join/callers.ts";
+import { RecentCallers } from "../operations/join/callers.ts";
 import type { WaitReport } from "../operations/join/wait-report.ts";
 import { entriesRefusal } from "../operations/members/settings.ts";
-import { missingOf, step } from "../operations/missing.ts";
+import { pendingStep, pendingStepsOf } from "../operations/missing.ts";
 import type { NodeView } from "../operations/report.ts";
 import { Reservations } from "../operations/reservations.ts";
 import { Zones } from "../operations/zones.ts";
@@ -114,8 +114,8 @@ class NodeDaemon implements Daemon, AdminParts {
   readonly options: DaemonOptions;
   private readonly lifecycle: Lifecycle;
   private missing: PendingStep[] = [
-    step("store", "open", 0, "the store is being opened"),
-    step("cluster", "listen", 50, "the peer port is not open yet"),
+    pendingStep("store", "open", 0, "the store is being opened"),
+    pendingStep("cluster", "listen", 50, "the peer port is not open yet"),
   ];
   replica: Replica | null = null;
   nodeParts: NodeParts | null = null;
@@ -131,7 +131,7 @@ class NodeDaemon implements Daemon, AdminParts {
   readonly damage = new DamageRegistry((text, level) => this.events.logLine(text, level));
   private ports: Record<"peer" | "admin" | "log", number>;
   firstStart: WaitReport | null = null;
-  callers: Callers | null = null;
+  callers: RecentCallers | null = null;
   disk: Disk | null = null;
   listener: Listener | null = null;
   private readonly lanes: Lanes[] = [];
@@ -172,7 +172,7 @@ class NodeDaemon implements Daemon, AdminParts {
     });
     this.stalls = new StallWatch(this.events);
     this.lifecycle = new Lifecycle(this.node, this.stalls, () => {
-      this.missing = [step("store", "stop", 0, "the node is stopping")];
+      this.missing = [pendingStep("store", "stop", 0, "the node is stopping")];
     });
     this.ended = this.lifecycle.ended;
     this.dataDisks = new DataDisks(node, this.events, this.stalls);
@@ -339,10 +339,10 @@ class NodeDaemon implements Daemon, AdminParts {
     const onWait = (report: WaitReport): void => {
       if (this.firstStart === null) options.onWait?.(this.ready);
       this.firstStart = report;
-      this.missing = [step("cluster", "join", 0, report.reason)];
+      this.missing = [pendingStep("cluster", "join", 0, report.reason)];
     };
     const signal = options.signal ?? new AbortController().signal;
-    this.callers = new Callers(REAL_CLOCK);
+    this.callers = new RecentCallers(REAL_CLOCK);
     if (await startPrepared({ node, disk, events, callers: this.callers, signal, onWait }))
       events.info("admitted to the cluster", { disk: toHex(birthOf(disk, node.dir)) });
     this.firstStart = null;
@@ -456,7 +456,7 @@ class NodeDaemon implements Daemon, AdminParts {
   }
 
   private async listenPeers(core: LogHost, replica: Replica): Promise<Listener> {
-    const callers = new Callers(REAL_CLOCK);
+    const callers = new RecentCallers(REAL_CLOCK);
     this.callers = callers;
     const listener = await listenOnPeerPort(this, core, replica, callers);
     this.listener = listener;
@@ -527,7 +527,7 @@ class NodeDaemon implements Daemon, AdminParts {
     const steps =
       replica === null
         ? this.missing
-        : [...this.missing, ...this.stalls.missing(), ...missingOf(replica)];
+        : [...this.missing, ...this.stalls.missing(), ...pendingStepsOf(replica)];
     const missing = steps.length > 0 ? steps : this.s3.missing();
     if (missing.length === 0) this.s3.onNodeReady();
     const damage = this.damage.list();

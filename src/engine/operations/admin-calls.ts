@@ -29,7 +29,7 @@ export type AdminAnswer<R extends AdminRoute> = R extends "GET /metrics" ? strin
 export class OlderRelease extends EngineError {}
 
 /** The parts of a request besides its route. */
-export type Parts = {
+export type AdminRequestParts = {
   readonly name?: string;
   readonly snapshot?: string;
   /** What stands for `*` in the path. It is sent as it is, and may end in a query. */
@@ -43,21 +43,21 @@ type Segment<R, Name extends string> = R extends `${string}:${Name}${string}`
   ? Readonly<Record<Name, string>>
   : unknown;
 
-export type Asked<R extends AdminRouteName> = Segment<R, "name"> &
+export type RouteArgs<R extends AdminRouteName> = Segment<R, "name"> &
   Segment<R, "snapshot"> & {
     readonly query?: { readonly [Name in QueryOf<R>]?: string | number | undefined };
   } & ([BodyOf<R>] extends [never]
-    ? Pick<Parts, "rest" | "headers" | "body" | "bytesMax">
+    ? Pick<AdminRequestParts, "rest" | "headers" | "body" | "bytesMax">
     : Record<never, never> extends BodyOf<R>
       ? { readonly body?: BodyOf<R> }
       : { readonly body: BodyOf<R> });
 
 /** The last argument of a call, which may be left out if the route needs nothing. */
-export type AskedIf<R extends AdminRouteName> =
-  Record<never, never> extends Asked<R> ? [Asked<R>?] : [Asked<R>];
+export type OptionalRouteArgs<R extends AdminRouteName> =
+  Record<never, never> extends RouteArgs<R> ? [RouteArgs<R>?] : [RouteArgs<R>];
 
 export const isWrite = (route: AdminRouteName): boolean => !route.startsWith("GET ");
-export const where = ({ id, admin }: Pick<AdminNode, "id" | "admin">): string =>
+export const describeAdminNode = ({ id, admin }: Pick<AdminNode, "id" | "admin">): string =>
   `${id} at ${admin}`;
 
 /** The node gets a deadline early enough for its answer to arrive in time. */
@@ -72,20 +72,22 @@ export type CallFailure = {
 };
 
 /** Builds the error for a call without a reply. A write's outcome is unknown unless it was never received. */
-export function unanswered(
+export function noReplyError(
   node: AdminNode,
   mayHaveActed: boolean,
   { kind, detail, cause }: CallFailure,
 ): EngineError {
   if (mayHaveActed && kind !== "refused")
-    return new EngineError("PAXOS_OUTCOME_UNKNOWN", `${where(node)}: ${detail}`, { cause });
+    return new EngineError("PAXOS_OUTCOME_UNKNOWN", `${describeAdminNode(node)}: ${detail}`, {
+      cause,
+    });
   return kind === "late"
-    ? new EngineError("TIMEOUT", `${where(node)} ${detail}`, { cause })
-    : new EngineError("UNAVAILABLE", `${where(node)}: ${detail}`, { cause });
+    ? new EngineError("TIMEOUT", `${describeAdminNode(node)} ${detail}`, { cause })
+    : new EngineError("UNAVAILABLE", `${describeAdminNode(node)}: ${detail}`, { cause });
 }
 
 /** Throws UNAVAILABLE, or for a write PAXOS_OUTCOME_UNKNOWN, unless the value has the shape. */
-export function mustFit<S extends Shape>(
+export function validateReply<S extends Shape>(
   from: string,
   route: AdminRouteName,
   shape: S,

@@ -8,7 +8,7 @@ import type { Task } from "../host/task.ts";
 import type { Reach } from "../paxos/reach.ts";
 import type { S3Node } from "../s3/chunks/node.ts";
 import type { Answer, WireRequest } from "../wire/messages.ts";
-import type { AdminAnswer, AdminNode, AdminRoute, AskedIf } from "./admin-calls.ts";
+import type { AdminAnswer, AdminNode, AdminRoute, OptionalRouteArgs } from "./admin-calls.ts";
 import type { ReplicaView } from "./replica-view.ts";
 
 export type Clock = Pick<Host, "timer" | "monotonicMs" | "timeMs">;
@@ -22,7 +22,7 @@ export type AdminDeps = Clock & {
     node: AdminNode,
     route: R,
     timeoutMs: number,
-    ...conditions: AskedIf<R>
+    ...conditions: OptionalRouteArgs<R>
   ): Task<AdminAnswer<R>>;
 };
 

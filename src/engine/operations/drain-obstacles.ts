@@ -18,7 +18,7 @@ const isChunkStoreStalled = (node: Assessment["nodes"][number]): boolean =>
   node.disks.every(({ isSeparate, freeBytes }) => !isSeparate || freeBytes === null);
 
 /** Lists the reasons why the cluster cannot spare this node now. */
-export function obstacles(health: Assessment, id: string): string[] {
+export function drainObstacles(health: Assessment, id: string): string[] {
   const { nodes, quorums, brokenLinks, isS3Unknown } = health;
   const { leader, volumes, s3 } = health.overview;
   if (nodes.length === 0) return ["no node answers"];
@@ -62,7 +62,7 @@ export function obstacles(health: Assessment, id: string): string[] {
   return reasons;
 }
 
-export const isOther = ({ nodes }: Assessment, id: string, other: string): boolean =>
+export const isOtherNode = ({ nodes }: Assessment, id: string, other: string): boolean =>
   other !== id && nodes.some((node) => node.id === other && node.isReached);
 
 /** A gateway avoids a chunk store that has failed until its next probe, even if the node is back. */
@@ -79,6 +79,6 @@ export const avoidedStores = (
     if (answer instanceof EngineError)
       return `${node} does not say which chunk stores it uses: ${answer.message}`;
     return answer.down
-      .filter((other) => isOther(health, id, other))
+      .filter((other) => isOtherNode(health, id, other))
       .map((other) => `${node} does not use the chunk store of ${other} yet`);
   });

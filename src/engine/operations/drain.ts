@@ -11,12 +11,12 @@ import { sleep, waitAtMost } from "../host/host.ts";
 import { spawn, type Task } from "../host/task.ts";
 import type { VolumeNode } from "../volume/node.ts";
 import type { AdminNode } from "./admin-calls.ts";
-import { MAYBE_DONE } from "./ask-in-turn.ts";
 import type { AdminDeps, CommandDeps, NodeParts } from "./deps.ts";
-import { avoidedStores, isOther, obstacles } from "./drain-obstacles.ts";
-import { ASK_MS, assessmentOf, sourceOf } from "./gather.ts";
-import { Reserver } from "./reserver.ts";
-import { attempt, together } from "./tasks.ts";
+import { avoidedStores, drainObstacles, isOtherNode } from "./drain-obstacles.ts";
+import { assessmentOf, REPORT_TIMEOUT_MS, reportSourceOf } from "./gather.ts";
+import { DrainReserver } from "./reserver.ts";
+import { IDEMPOTENT_RETRY_CODES } from "./round-robin.ts";
+import { attempt, joinTasks } from "./tasks.ts";
 
 const POLL_MS = 250;
 /** The timeout for a handover. It exceeds the sum of the node's deadlines for volumes, log and leadership. */
@@ -33,26 +33,26 @@ const STEP_ASIDE_MS = 2_500;
 const VOLUMES_MS = 8_000;
 const VOLUMES_POLL_MS = 10;
 
-export type Drained = {
+export type DrainResult = {
   readonly id: string;
   readonly leader: string | null;
   readonly isPrimary: boolean;
   readonly isReserved: boolean;
 };
-export type Cancelled = { readonly id: string; readonly wasReserved: boolean };
+export type DrainCancelled = { readonly id: string; readonly wasReserved: boolean };
 
-export const drainedText = ({ id }: Drained): string => `${id} can be stopped`;
-export const cancelledText = ({ id, wasReserved }: Cancelled): string =>
+export const drainedText = ({ id }: DrainResult): string => `${id} can be stopped`;
+export const cancelledText = ({ id, wasReserved }: DrainCancelled): string =>
   wasReserved ? `the drain of ${id} is cancelled` : `${id} is not drained`;
 
 const assessed = (deps: CommandDeps): Task<Assessment> =>
   assessmentOf(
     deps,
-    deps.cluster.nodes.map((node) => sourceOf(deps, node, ASK_MS)),
+    deps.cluster.nodes.map((node) => reportSourceOf(deps, node, REPORT_TIMEOUT_MS)),
   );
 
 /** Drains a node. On a timeout or an interruption, it releases its reservation and throws TIMEOUT. */
-export function* drain(deps: CommandDeps, node: AdminNode): Task<Drained> {
+export function* drain(deps: CommandDeps, node: AdminNode): Task<DrainResult> {
   const { id } = node;
   const { terminal } = deps;
   const wait = new SpareWait(deps, id);
@@ -61,7 +61,7 @@ export function* drain(deps: CommandDeps, node: AdminNode): Task<Drained> {
   try {
     const before = yield* wait.untilSpare();
     const isDown = before.overview.nodes.some((each) => each.id === id && each.state === "down");
-    if (!isDown && !(yield* askToHandOver(deps, node)))
+    if (!isDown && !(yield* requestHandover(deps, node)))
       terminal.logLine(
         `${id} runs an older release, which hands nothing over: clients will see a pause`,
       );
@@ -86,14 +86,14 @@ export function* drain(deps: CommandDeps, node: AdminNode): Task<Drained> {
   return { id, leader, isPrimary, isReserved: reserver.isHeld };
 }
 
-export function* cancelDrain(deps: CommandDeps, { id }: AdminNode): Task<Cancelled> {
+export function* cancelDrain(deps: CommandDeps, { id }: AdminNode): Task<DrainCancelled> {
   const { nodes } = yield* assessed(deps);
-  return { id, wasReserved: yield* new Reserver(deps, id).cancel(nodes, deps.timeoutMs) };
+  return { id, wasReserved: yield* new DrainReserver(deps, id).cancel(nodes, deps.timeoutMs) };
 }
 
 /** The waits of one drain, which share its deadline. */
 class SpareWait {
-  readonly reserver: Reserver;
+  readonly reserver: DrainReserver;
   private readonly deps: CommandDeps;
   private readonly id: string;
   private readonly untilMs: number;
@@ -103,7 +103,7 @@ class SpareWait {
   constructor(deps: CommandDeps, id: string) {
     this.deps = deps;
     this.id = id;
-    this.reserver = new Reserver(deps, id);
+    this.reserver = new DrainReserver(deps, id);
     this.untilMs = deps.monotonicMs() + deps.timeoutMs;
   }
 
@@ -141,29 +141,29 @@ class SpareWait {
   /** Lists the obstacles to the drain, and tries to reserve the node if there are none. */
   private *obstaclesIn(health: Assessment): Task<string[]> {
     const { deps, reserver, id } = this;
-    const others = deps.cluster.nodes.filter((each) => isOther(health, id, each.id));
-    const stores = yield* together(
+    const others = deps.cluster.nodes.filter((each) => isOtherNode(health, id, each.id));
+    const stores = yield* joinTasks(
       others.map(function* (each) {
         return {
           node: each.id,
-          answer: yield* attempt(deps.admin(each, "GET /s3/status", ASK_MS)),
+          answer: yield* attempt(deps.admin(each, "GET /s3/status", REPORT_TIMEOUT_MS)),
         };
       }),
     );
-    const reasons = [...obstacles(health, id), ...avoidedStores(health, id, stores)];
+    const reasons = [...drainObstacles(health, id), ...avoidedStores(health, id, stores)];
     if (reasons.length === 0) reasons.push(...(yield* this.startObstacles(health)));
     const { nodes } = health;
     const held = yield* attempt(
       reasons.length === 0 ? reserver.reserve(nodes) : reserver.obstacle(nodes),
     );
     if (!(held instanceof EngineError)) return held === null ? reasons : [held, ...reasons];
-    if (!MAYBE_DONE.includes(held.code)) throw held;
+    if (!IDEMPOTENT_RETRY_CODES.includes(held.code)) throw held;
     return [`the reservation cannot be changed: ${held.message}`, ...reasons];
   }
 }
 
 /** Asks a node to hand over its duties. Returns false if its release cannot. */
-export function* askToHandOver(deps: AdminDeps, node: AdminNode): Task<boolean> {
+export function* requestHandover(deps: AdminDeps, node: AdminNode): Task<boolean> {
   const answer = yield* attempt(deps.admin(node, "POST /drain", HAND_OVER_MS));
   // A node that is starting or stopping has no duties to hand over.
   if (!(answer instanceof EngineError) || answer.code === "NOT_READY") return true;
@@ -176,7 +176,7 @@ export function* handOverDuties(
   node: Pick<NodeParts, "ask" | "timer">,
   ofServices: readonly Task[],
 ): Task {
-  yield* together(ofServices);
+  yield* joinTasks(ofServices);
   yield* stepAside(node);
 }
 

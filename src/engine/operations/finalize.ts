@@ -19,8 +19,8 @@ import {
 import { invitedIn } from "../paxos/services/cluster.ts";
 import { allowedFormatOf, isUsed } from "../s3/metadata/format.ts";
 import { OlderRelease } from "./admin-calls.ts";
-import { askAny } from "./ask-in-turn.ts";
 import type { CommandDeps, NodeParts } from "./deps.ts";
+import { callAnyNode } from "./round-robin.ts";
 import { attempt } from "./tasks.ts";
 
 /** How often a node runs `Finalizer.follow`. */
@@ -33,7 +33,7 @@ const obstacleOf = (doubt: string): string =>
 
 /** Implements `cairn node finalize`. Returns null if the operator declines. */
 export function* finalizeCluster(deps: CommandDeps): Task<AnswerTo<"POST /finalize"> | null> {
-  const found = yield* attempt(askAny(deps, "GET /finalize"));
+  const found = yield* attempt(callAnyNode(deps, "GET /finalize"));
   if (found instanceof OlderRelease) {
     const text = `finalizing needs every node to run this release: ${found.message}`;
     throw new EngineError("NOT_READY", text, { cause: found });
@@ -41,7 +41,7 @@ export function* finalizeCluster(deps: CommandDeps): Task<AnswerTo<"POST /finali
   if (found instanceof EngineError) throw found;
   if (found.obstacle !== null) throw new EngineError("NOT_READY", found.obstacle);
   if (!found.isFinalized && !(yield* deps.terminal.confirm(PLAN))) return null;
-  yield* askAny(deps, "POST /finalize");
+  yield* callAnyNode(deps, "POST /finalize");
   return { wasFinalized: found.isFinalized };
 }
 

@@ -11,15 +11,15 @@ import type { ClusterReports, NodeReport, S3Counts } from "../health/reports.ts"
 import type { Task } from "../host/task.ts";
 import type { AdminAnswer, AdminNode } from "./admin-calls.ts";
 import type { AdminDeps, Clock } from "./deps.ts";
-import { attempt, together } from "./tasks.ts";
+import { attempt, joinTasks } from "./tasks.ts";
 
 /** The timeout for a node's report. A running node replies in milliseconds, or about a second for volumes. */
-export const ASK_MS = 3_000;
+export const REPORT_TIMEOUT_MS = 3_000;
 
 export type ReportRoute =
   `GET /${"status" | "metrics" | "events" | "peers" | "volumes" | "s3/status" | "doctor" | "unfinished"}`;
 
-export type Source = Pick<AdminNode, "id" | "admin"> & {
+export type ReportSource = Pick<AdminNode, "id" | "admin"> & {
   /** Throws an EngineError if no usable answer arrives. */
   read<R extends ReportRoute>(route: R): Task<AdminAnswer<R>>;
   /** The node's secret files that others can read, if its directory is on this machine. */
@@ -27,39 +27,49 @@ export type Source = Pick<AdminNode, "id" | "admin"> & {
 };
 type WallClock = Pick<Clock, "timeMs">;
 type Ready = {
-  readonly source: Source;
+  readonly source: ReportSource;
   readonly release: number;
   readonly knowsUnfinished: boolean;
 };
 
 /** Only `/doctor` gets more than ASK_MS, since it probes the node's links. */
-export const sourceOf = (deps: AdminDeps, node: AdminNode, timeoutMs: number): Source => ({
+export const reportSourceOf = (
+  deps: AdminDeps,
+  node: AdminNode,
+  timeoutMs: number,
+): ReportSource => ({
   id: node.id,
   admin: node.admin,
   read: <R extends ReportRoute>(route: R) =>
     deps.admin<ReportRoute>(
       node,
       route,
-      route === "GET /doctor" ? timeoutMs : Math.min(ASK_MS, timeoutMs),
+      route === "GET /doctor" ? timeoutMs : Math.min(REPORT_TIMEOUT_MS, timeoutMs),
     ) as Task<AdminAnswer<R>>,
 });
 
-export function* assessmentOf(clock: WallClock, sources: readonly Source[]): Task<Assessment> {
-  const gathered = yield* gather(clock, sources);
+export function* assessmentOf(
+  clock: WallClock,
+  sources: readonly ReportSource[],
+): Task<Assessment> {
+  const gathered = yield* gatherReports(clock, sources);
   return assessInDetail(gathered, new Date(clock.timeMs()));
 }
 
 /** Adds what `cairn doctor` judges beside the health model: each node's `/doctor`. */
-export function* survey(clock: WallClock, sources: readonly Source[]): Task<Survey> {
-  const [nodes, gathered] = yield* together([
-    together(sources.map((source) => surveyNode(clock, source))),
-    gather(clock, sources),
+export function* surveyNodes(clock: WallClock, sources: readonly ReportSource[]): Task<Survey> {
+  const [nodes, gathered] = yield* joinTasks([
+    joinTasks(sources.map((source) => surveyNode(clock, source))),
+    gatherReports(clock, sources),
   ]);
   return { ...gathered, nodes, health: assessInDetail(gathered, new Date(clock.timeMs())) };
 }
 
-export function* gather(clock: WallClock, sources: readonly Source[]): Task<ClusterReports> {
-  const answers = yield* together(
+export function* gatherReports(
+  clock: WallClock,
+  sources: readonly ReportSource[],
+): Task<ClusterReports> {
+  const answers = yield* joinTasks(
     sources.map(function* (source) {
       const report = yield* attempt(reportOf(clock, source));
       return { source, report: report instanceof EngineError ? failed(source, report) : report };
@@ -87,7 +97,7 @@ export function* gather(clock: WallClock, sources: readonly Source[]): Task<Clus
   const able = ready.filter(({ release }) => release >= 2);
   if (able.length === 0 && ready.length > 0) return { reports, volumes: [], s3: "none" };
   const knowing = ready.filter(({ knowsUnfinished }) => knowsUnfinished);
-  const [listed, s3, unfinished] = yield* together([
+  const [listed, s3, unfinished] = yield* joinTasks([
     fromAny(able, ({ source }) => source.read("GET /volumes")),
     fromAny(able, s3CountsOf),
     fromAny(knowing, ({ source }) => source.read("GET /unfinished")),
@@ -101,13 +111,13 @@ function* orNull<T>(task: Task<T>): Task<T | null> {
   return result instanceof EngineError ? null : result;
 }
 
-function failed({ id, admin }: Source, error: EngineError): NodeReport {
+function failed({ id, admin }: ReportSource, error: EngineError): NodeReport {
   return { id, admin, error, status: null, metrics: "", events: [], unreached: null, clock: null };
 }
 
-function* reportOf(clock: WallClock, source: Source): Task<NodeReport> {
+function* reportOf(clock: WallClock, source: ReportSource): Task<NodeReport> {
   const sentMs = clock.timeMs();
-  const [status, metrics, events, peers] = yield* together([
+  const [status, metrics, events, peers] = yield* joinTasks([
     source.read("GET /status"),
     source.read("GET /metrics"),
     orNull(source.read("GET /events")),
@@ -134,7 +144,7 @@ function* fromAny<T>(
 ): Task<T | null> {
   const answer = first === undefined ? null : yield* orNull(ask(first));
   if (answer !== null) return answer;
-  const answers = yield* together(others.map((node) => orNull(ask(node))));
+  const answers = yield* joinTasks(others.map((node) => orNull(ask(node))));
   return answers.find((each) => each !== null) ?? null;
 }
 
@@ -152,7 +162,7 @@ function* s3CountsOf({ source, release }: Ready): Task<S3Counts | null> {
   } as S3Counts;
 }
 
-function* surveyNode(clock: WallClock, source: Source): Task<SurveyedNode> {
+function* surveyNode(clock: WallClock, source: ReportSource): Task<SurveyedNode> {
   const { id, admin } = source;
   // A node that refuses to start with an exposed key file cannot report it, so its directory is read.
   const unknown = (status: SurveyedNode["status"], error: EngineError): SurveyedNode => {

@@ -7,10 +7,10 @@ import type { AnswerTo, JsonRoute } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
 import { sleep } from "../host/host.ts";
 import type { Task } from "../host/task.ts";
-import type { Asked, AskedIf } from "./admin-calls.ts";
-import { askAny } from "./ask-in-turn.ts";
+import type { OptionalRouteArgs, RouteArgs } from "./admin-calls.ts";
 import type { CommandDeps } from "./deps.ts";
-import type { Waiter } from "./waiting.ts";
+import { callAnyNode } from "./round-robin.ts";
+import type { NoPromptDeps } from "./waiting.ts";
 
 const POLL_MS = 100;
 
@@ -19,20 +19,20 @@ export type Mirror = VolumeAnswer["mirrors"][number];
 const isWhole = ({ state, isAttached, reason }: Mirror): boolean =>
   state === "clean" && isAttached && reason === null;
 
-export const isFilled = ({ mirrors }: VolumeAnswer, node: string): boolean =>
+export const isMirrorFilled = ({ mirrors }: VolumeAnswer, node: string): boolean =>
   mirrors.some(({ id, state }) => id === node && state === "clean");
 
 /** Sends a volume request to any node, skipping those whose release lacks it. */
-export const askVolumes = <R extends JsonRoute>(
+export const callVolumeRoute = <R extends JsonRoute>(
   deps: Omit<CommandDeps, "terminal">,
   route: R,
-  request: Asked<R>,
+  request: RouteArgs<R>,
 ): Task<AnswerTo<R>> =>
-  askAny({ ...deps, ifOlder: "UNAVAILABLE" }, route, ...([request] as AskedIf<R>));
+  callAnyNode({ ...deps, ifOlder: "UNAVAILABLE" }, route, ...([request] as OptionalRouteArgs<R>));
 
 /** Waits for a mirror's resync. Throws TIMEOUT after `timeoutMs` without progress. */
 export function* untilResynced(
-  deps: Waiter,
+  deps: NoPromptDeps,
   name: string,
   mirror: string | undefined,
   timeoutMs = deps.timeoutMs,
@@ -42,7 +42,7 @@ export function* untilResynced(
   let lastSign = "";
   let leastBytes = Number.POSITIVE_INFINITY;
   for (;;) {
-    const status = yield* askVolumes(deps, "POST /volumes/:name/resync", {
+    const status = yield* callVolumeRoute(deps, "POST /volumes/:name/resync", {
       name,
       body: { mirror },
     });
@@ -72,14 +72,14 @@ export function* untilResynced(
 
 /** Removes the old mirror only once the new one is clean. */
 export function* moveMirror(
-  deps: Waiter,
+  deps: NoPromptDeps,
   { name, from, to }: Readonly<Record<"name" | "from" | "to", string>>,
 ): Task<VolumeAnswer> {
-  const added = yield* askVolumes(deps, "POST /volumes/:name/add-mirror", {
+  const added = yield* callVolumeRoute(deps, "POST /volumes/:name/add-mirror", {
     name,
     body: { node: to },
   });
-  if (!isFilled(added, to)) yield* untilResynced(deps, name, to);
+  if (!isMirrorFilled(added, to)) yield* untilResynced(deps, name, to);
   const body = { node: from, keepWriteQuorum: true };
-  return yield* askVolumes(deps, "POST /volumes/:name/remove-mirror", { name, body });
+  return yield* callVolumeRoute(deps, "POST /volumes/:name/remove-mirror", { name, body });
 }

@@ -20,14 +20,14 @@ const SYNC_PERCENT: Readonly<Record<SyncStatus["phase"], number>> = {
 const QUORUM_PERCENT = 75;
 
 /** The next step towards readiness; none if the replica is serving. */
-export function missingOf(
+export function pendingStepsOf(
   replica: Pick<ReplicaView, "sync" | "facts" | "hasQuorum" | "silent" | "refusalOf" | "voteless">,
 ): PendingStep[] {
   const sync = replica.sync();
   const { isFull, mustSync } = replica.facts();
   if (isFull || sync.isFull)
     return [
-      step(
+      pendingStep(
         "store",
         "space",
         0,
@@ -39,7 +39,7 @@ export function missingOf(
     // The node serves even without a vote of its own; /status and /metrics report that.
     if (mustSync === null) return [];
     return [
-      step(
+      pendingStep(
         "store",
         "sync",
         SYNC_PERCENT.probing,
@@ -50,7 +50,7 @@ export function missingOf(
   const voteless = replica.voteless();
   if (voteless !== null)
     return [
-      step(
+      pendingStep(
         "store",
         "replace",
         0,
@@ -63,7 +63,7 @@ export function missingOf(
   const whom =
     silent.length === 0 ? "" : `: no answer from ${[silent.join(", "), ...refusals].join("; ")}`;
   return [
-    step(
+    pendingStep(
       "cluster",
       "quorum",
       QUORUM_PERCENT,
@@ -86,16 +86,16 @@ function syncStep({ phase, provider, copy }: SyncStatus): PendingStep {
     SYNC_PERCENT[phase] + (SYNC_PERCENT.replaying - SYNC_PERCENT.copying) * share,
   );
   return {
-    ...step("store", "sync", percent, `${phase}: ${from}${copied}${replayed}`),
+    ...pendingStep("store", "sync", percent, `${phase}: ${from}${copied}${replayed}`),
     etaMs: phase === "copying" ? (progress?.etaMs ?? null) : null,
   };
 }
 
 /** A node cannot serve without its store. Any other disk holds up only its own service. */
 export const stalledStoreSteps = (isStalled: boolean): PendingStep[] =>
-  isStalled ? [step("store", "disk", 0, "the disk that has store/ does not answer")] : [];
+  isStalled ? [pendingStep("store", "disk", 0, "the disk that has store/ does not answer")] : [];
 
-export const step = (
+export const pendingStep = (
   task: PendingStep["task"],
   name: string,
   percent: number,

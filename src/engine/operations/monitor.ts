@@ -19,7 +19,7 @@ export const SAMPLE_EVERY_MS = 500;
 export const DISK_STALLED_MS = 10_000;
 
 /** Detects pending work that has made no progress for too long. */
-export class Stall {
+export class StallDetector {
   private readonly limitMs: number;
   private point: string | null = null;
   private sinceMs = 0;
@@ -55,7 +55,7 @@ export type MonitorParts = {
   isStoreStalled(): boolean;
 };
 
-export type Sampled = {
+export type MonitorSample = {
   readonly down: readonly NodeId[];
   /** The leader's name, or null without a quorum. */
   readonly leader: string | null;
@@ -71,21 +71,21 @@ type LogLook = {
   readonly isStalled: boolean;
   readonly signing: SigningState;
 };
-type Look = Pick<Sampled, "down" | "leader" | "isFull"> & {
+type Look = Pick<MonitorSample, "down" | "leader" | "isFull"> & {
   readonly diskPoint: string | null;
   readonly log: LogLook | null;
 };
 
 export class Monitor {
   private readonly parts: MonitorParts;
-  private readonly mergeStall = new Stall(STALLED_MS);
-  private readonly diskStall = new Stall(DISK_STALLED_MS);
+  private readonly mergeStall = new StallDetector(STALLED_MS);
+  private readonly diskStall = new StallDetector(DISK_STALLED_MS);
 
   constructor(parts: MonitorParts) {
     this.parts = parts;
   }
 
-  sample(monotonicMs: number): Sampled {
+  sample(monotonicMs: number): MonitorSample {
     const { diskPoint, log, ...seen } = this.look(monotonicMs);
     this.diskStall.sample(diskPoint, monotonicMs);
     if (log !== null) this.mergeStall.sample(log.point, monotonicMs);

@@ -11,9 +11,9 @@ import { type Future, spawn, type Task } from "../host/task.ts";
 import type { Health, PendingStep } from "../http/health.ts";
 import { awaitsStart, type Contacts, oneWayReason } from "../paxos/reach.ts";
 import type { Clock } from "./deps.ts";
-import type { Callers } from "./join/callers.ts";
+import type { RecentCallers } from "./join/callers.ts";
 import type { WaitReport } from "./join/wait-report.ts";
-import { step } from "./missing.ts";
+import { pendingStep } from "./missing.ts";
 import type { ReplicaView } from "./replica-view.ts";
 
 /** How long the readiness result is cached, since the route needs no authentication. */
@@ -35,7 +35,7 @@ export type ReadinessParts = Pick<Clock, "monotonicMs"> & {
   firstStart(): Pick<WaitReport, "isMistake"> | null;
   reach(): Task<Contacts["reach"]>;
   /** The record of incoming peer calls, or null until the peer port is open. */
-  callers(): Pick<Callers, "recent" | "wasCalled"> | null;
+  callers(): Pick<RecentCallers, "recent" | "wasCalled"> | null;
   /** The volumes as their owners see them. Throws an EngineError. */
   volumes(): Task<readonly VolumeAnswer[]>;
 };
@@ -72,7 +72,7 @@ export class Readiness {
     const wasCalled = this.parts.callers()?.wasCalled === true;
     const reason = oneWayReason(yield* this.contacts(IDLE_CALL_MS), { wasCalled });
     if (reason !== null)
-      return { ...health, ready: false, missing: [step("cluster", "reach", 90, reason)] };
+      return { ...health, ready: false, missing: [pendingStep("cluster", "reach", 90, reason)] };
     this.isLinkedBothWays = true;
     return health;
   }
@@ -105,7 +105,7 @@ export class Readiness {
     const replica = this.parts.replica();
     const voteless = replica?.isMember() === true ? replica.voteless() : "it has not joined";
     if (voteless !== null)
-      return [step("store", "replace", 0, `this node has no vote: ${voteless}`)];
+      return [pendingStep("store", "replace", 0, `this node has no vote: ${voteless}`)];
     if (this.hasCaughtUp) return [];
     const copies = damage.map(({ part }) => `its ${part} is being fetched`);
     try {
@@ -117,7 +117,7 @@ export class Readiness {
       copies.push(error.message);
     }
     this.hasCaughtUp = copies.length === 0;
-    return copies.slice(0, 1).map((detail) => step("store", "copies", 95, detail));
+    return copies.slice(0, 1).map((detail) => pendingStep("store", "copies", 95, detail));
   }
 }
 

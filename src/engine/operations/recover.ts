@@ -27,8 +27,8 @@ export type OtherDisk = {
   read<T>(dbs: readonly Db[], work: (rows: DiskRows) => T): Task<T>;
 };
 
-/** What is known of the members that `concerns` names. */
-export type Surroundings = {
+/** What is known of the members that `recoveryAffects` names. */
+export type RecoveryPeers = {
   /** Whether the survivor's own store is marked as a backup. */
   readonly isBackup: boolean;
   readonly running: readonly { readonly id: string; readonly hasVote: boolean }[];
@@ -37,11 +37,11 @@ export type Surroundings = {
 };
 
 /** Whether the recovery would remove this member, or count its vote. */
-export const concerns = ({ plan, voters }: Recovery, id: string): boolean =>
+export const recoveryAffects = ({ plan, voters }: Recovery, id: string): boolean =>
   voters.some((each) => each.id === id) || plan.leaving.some((each) => each === id);
 
 /** Checks that the survivor may recover alone. Throws PAXOS_QUORUM, NODE_RUNNING or SYNC_BEHIND. */
-export function* mustBeNewest(recovery: Recovery, found: Surroundings): Task {
+export function* requireNewestDisk(recovery: Recovery, found: RecoveryPeers): Task {
   const { plan, voters } = recovery;
   const { id } = plan;
   mustNotRun(recovery, found.running);
@@ -77,7 +77,7 @@ export function* mustBeNewest(recovery: Recovery, found: Surroundings): Task {
 const majorityOf = ({ voters }: Recovery): number => majorityAmong(voters.length + 1);
 const reachedBy = ({ plan }: Recovery): number => plan.accepted.at(-1) ?? plan.last;
 
-function mustNotRun(recovery: Recovery, running: Surroundings["running"]): void {
+function mustNotRun(recovery: Recovery, running: RecoveryPeers["running"]): void {
   const { plan, voters } = recovery;
   const up = running.map(({ id }) => id);
   const voting = running.flatMap(({ id, hasVote }) =>

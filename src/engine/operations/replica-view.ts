@@ -60,7 +60,7 @@ export function replicaView({ core, monotonicMs, read, refusalOf }: ReplicaSourc
     facts,
     chosen(work) {
       const { state } = core;
-      mustBeWhole(core);
+      requireNotSyncing(core);
       return read((snap) => work(viewAt({ state, snap }, state.last), state.last));
     },
     map: () => core.state.map,
@@ -84,7 +84,7 @@ export function replicaView({ core, monotonicMs, read, refusalOf }: ReplicaSourc
 }
 
 /** Throws NOT_READY during a sync. */
-export function mustBeWhole({ sync }: ReplicaSource["core"]): void {
+export function requireNotSyncing({ sync }: ReplicaSource["core"]): void {
   if (mustAbstain(sync))
     throw new EngineError("NOT_READY", "this node is copying another node's store");
 }

@@ -89,7 +89,7 @@ export function statusOf(view: NodeView): SharedStatus {
 }
 
 /** The members that do not answer a ping now. A full chunk store answers too. */
-export function* unreachedOf(
+export function* unreachableMembers(
   host: Pick<Host, "self" | "timer" | "call">,
   members: readonly NodeId[],
 ): Task<NodeId[]> {
@@ -103,7 +103,7 @@ export function* unreachedOf(
 }
 
 /** The unfinished operations, as far as the replica knows. Throws NOT_READY during a sync. */
-export const unfinishedOn = (replica: ReplicaView): UnfinishedWork =>
+export const unfinishedOpsOn = (replica: ReplicaView): UnfinishedWork =>
   replica.chosen((view) => unfinishedIn((prefix) => view.range(prefix, endOf(prefix))));
 
 export function* listUnfinished(
@@ -115,7 +115,7 @@ export function* listUnfinished(
     yield* ask({ kind: "volume.list", local: false, stored: [] }, timeoutMs),
     "volume.maps",
   );
-  return unfinishedOn(replica);
+  return unfinishedOpsOn(replica);
 }
 
 function paxosOf(replica: ReplicaView): SentJson<typeof nodeStatus.paxos> {

@@ -10,9 +10,9 @@ import { hasReservedReturned, reservationSeenBy } from "../health/members.ts";
 import { reservedText } from "../health/overview.ts";
 import type { Task } from "../host/task.ts";
 import type { Reservation } from "../paxos/reservation.ts";
-import type { AdminAnswer, AdminNode, AskedIf } from "./admin-calls.ts";
-import { MAYBE_DONE, tryInTurn } from "./ask-in-turn.ts";
+import type { AdminAnswer, AdminNode, OptionalRouteArgs } from "./admin-calls.ts";
 import type { CommandDeps } from "./deps.ts";
+import { IDEMPOTENT_RETRY_CODES, tryRoundRobin } from "./round-robin.ts";
 
 /** The timeout for a reservation request, long enough to outlast an election. */
 const RESERVE_MS = 5_000;
@@ -20,7 +20,7 @@ const RESERVE_MS = 5_000;
 type Route = `POST /drain/${"reserve" | "cancel"}`;
 type Nodes = Assessment["nodes"];
 
-export class Reserver {
+export class DrainReserver {
   /** Whether the cluster is known to have reserved the node. */
   isHeld = false;
   /** The reservation that this command made, as opposed to one that it found. */
@@ -87,14 +87,14 @@ export class Reserver {
   /** Sends a request to the nodes in turn, which is safe because both routes are idempotent. */
   private ask<R extends Route>(route: R, body: BodyOf<R>, timeoutMs: number): Task<AdminAnswer<R>> {
     const { deps } = this;
-    return tryInTurn(
+    return tryRoundRobin(
       deps,
       { ...deps.cluster, nodes: this.able },
       {
         timeoutMs,
-        tryNext: MAYBE_DONE,
+        tryNext: IDEMPOTENT_RETRY_CODES,
         ask: (node, leftMs) =>
-          deps.admin(node, route, leftMs, ...([{ body }] as unknown as AskedIf<R>)),
+          deps.admin(node, route, leftMs, ...([{ body }] as unknown as OptionalRouteArgs<R>)),
       },
     );
   }

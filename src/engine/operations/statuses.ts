@@ -6,7 +6,7 @@ import { EngineError } from "../base/errors.ts";
 import type { Task } from "../host/task.ts";
 import type { AdminNode } from "./admin-calls.ts";
 import type { AdminDeps } from "./deps.ts";
-import { attempt, together } from "./tasks.ts";
+import { attempt, joinTasks } from "./tasks.ts";
 
 export type StatusAnswer<Node extends AdminNode = AdminNode> = { readonly node: Node } & (
   | { readonly value: NodeStatus; readonly error: null }
@@ -25,7 +25,7 @@ export function* statusesOf(
       ? { node, value: null, error: reply }
       : { node, value: reply, error: null };
   }
-  return withNames(yield* together(nodes.map(answerOf)));
+  return withNames(yield* joinTasks(nodes.map(answerOf)));
 }
 
 /** A node that was given by its address gets its name, which is what other commands take. */

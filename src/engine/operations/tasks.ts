@@ -20,7 +20,7 @@ type Results<Tasks> = {
 };
 
 /** Runs tasks side by side, and returns their results in order. Throws the first error after all ended. */
-export function* together<const Tasks extends readonly Task<unknown>[]>(
+export function* joinTasks<const Tasks extends readonly Task<unknown>[]>(
   tasks: Tasks,
 ): Task<Results<Tasks>> {
   const running = tasks.map((task) => spawn(task));

@@ -12,9 +12,9 @@ import { allMembers, placesOf } from "../paxos/cluster-map.ts";
 import { finalizedFormatOf, ZONES_FORMAT } from "../paxos/finalized.ts";
 import type { RequestOf } from "../wire/messages.ts";
 import { OlderRelease } from "./admin-calls.ts";
-import { askAny } from "./ask-in-turn.ts";
 import type { CommandDeps, NodeParts } from "./deps.ts";
 import type { Finalizer } from "./finalize.ts";
+import { callAnyNode } from "./round-robin.ts";
 import { attempt } from "./tasks.ts";
 
 /** The delay before a changed capacity is recorded, so that swapping a disk moves no data. */
@@ -28,7 +28,7 @@ export const zoneText = (id: string, zone: string): string =>
 
 /** Sets a member's zone, for `cairn node zone`. An empty string means no zone. */
 export function* setZone(deps: CommandDeps, id: string, zone: string): Task {
-  const answer = yield* attempt(askAny(deps, "POST /members/zone", { body: { id, zone } }));
+  const answer = yield* attempt(callAnyNode(deps, "POST /members/zone", { body: { id, zone } }));
   if (answer instanceof OlderRelease) {
     const text = `zones need every node to run this release: ${answer.message}`;
     throw new EngineError("NOT_READY", text, { cause: answer });

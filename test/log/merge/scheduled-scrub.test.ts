@@ -6,9 +6,9 @@ import { immediateTask, type Task } from "../../../src/engine/host/task.ts";
 import { tagOf } from "../../../src/engine/log/merge/repair/scrub.ts";
 import type { LogFiles } from "../../../src/engine/operations/log/rebuild.ts";
 import {
-  type Doubt,
   LogScrubber,
   type ScrubberDeps,
+  type StartupCheck,
 } from "../../../src/engine/operations/log/scrubber.ts";
 import { runRepair } from "../../../src/engine/sim/log/repair.ts";
 import { MergeCluster } from "../../../src/engine/sim/log/world.ts";
@@ -42,7 +42,12 @@ function bench() {
   const notes = memoryNotes();
   const clock = { timeMs: 0, monotonicMs: 0 };
 
-  type Run = { doubt?: Doubt; stepCount?: number; restartsOnDamage?: boolean; suspect?: boolean };
+  type Run = {
+    doubt?: StartupCheck;
+    stepCount?: number;
+    restartsOnDamage?: boolean;
+    suspect?: boolean;
+  };
   /** Runs at most one round. With `stepCount`, the node restarts at that many positions. */
   function run({ doubt = "none", stepCount = Infinity, restartsOnDamage, suspect }: Run = {}) {
     const seen = {

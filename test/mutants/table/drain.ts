@@ -58,7 +58,7 @@ export const drainMutants: readonly Mutant[] = [
   ]),
   bug("waits-after-refusal", "a refused one an error", [
     DRAIN,
-    "!MAYBE_DONE.includes(held.code)",
+    "!IDEMPOTENT_RETRY_CODES.includes(held.code)",
     "false",
   ]),
   bug("asks-node-that-is-down", IS_DOWN, [DRAIN, "!isDown", "true"]),

@@ -27,7 +27,7 @@ import { seedOf } from "../../log/api/promote.ts";
 import { ScrubRoute } from "../../log/api/scrub.ts";
 import type { NodeParts } from "../../operations/deps.ts";
 import type { Finalizer } from "../../operations/finalize.ts";
-import type { Callers } from "../../operations/join/callers.ts";
+import type { RecentCallers } from "../../operations/join/callers.ts";
 import type { WaitReport } from "../../operations/join/wait-report.ts";
 import { answerAmend, answerLayout, formatObstacle } from "../../operations/members/settings.ts";
 import { Readiness } from "../../operations/readiness.ts";
@@ -87,7 +87,7 @@ export type AdminParts = {
   readonly clients: ClientPorts;
   readonly boot: string;
   readonly options: Pick<DaemonOptions, "merge" | "starting">;
-  readonly callers: Callers | null;
+  readonly callers: RecentCallers | null;
   readonly disk: Disk | null;
   readonly dataDisks: DataDisks;
   readonly log: LogHost | null;

@@ -3,7 +3,7 @@
  */
 import { toPromise } from "../../host/task.ts";
 import { type Finalizer, FOLLOW_FORMATS_MS } from "../../operations/finalize.ts";
-import { USE_LOOK_MS } from "../../operations/log/use-watch.ts";
+import { LOG_USE_CHECK_MS } from "../../operations/log/use-watch.ts";
 import { END_RESERVATION_MS, type Reservations } from "../../operations/reservations.ts";
 import { attempt } from "../../operations/tasks.ts";
 import type { EventLog } from "../events/event-log.ts";
@@ -30,6 +30,6 @@ export function startUpkeepChores(
   chores.repeat(END_RESERVATION_MS, "reservation not ended", () =>
     toPromise(reservations.endOwn()),
   );
-  chores.repeat(USE_LOOK_MS, "log not polled", async () => log.adjustLoop({ mayRest: true }));
+  chores.repeat(LOG_USE_CHECK_MS, "log not polled", async () => log.adjustLoop({ mayRest: true }));
   return () => chores.close();
 }

@@ -3,7 +3,7 @@
  */
 import type { DaemonAnswer } from "../../assembly/assemble.ts";
 import { EngineError } from "../../base/errors.ts";
-import type { Callers } from "../../operations/join/callers.ts";
+import type { RecentCallers } from "../../operations/join/callers.ts";
 import type { Answer } from "../../wire/messages.ts";
 import type { LiveConfig } from "../config/live-config.ts";
 import { type Listener, listenLinks } from "../link/listener.ts";
@@ -26,7 +26,7 @@ export function listenOnPeerPort(
   daemon: PeerPortHost,
   log: LogHost,
   replica: Replica,
-  callers: Callers,
+  callers: RecentCallers,
 ): Promise<Listener> {
   const { node } = daemon.config;
   return listenLinks({

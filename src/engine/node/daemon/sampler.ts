@@ -4,7 +4,7 @@
 
 import type { Timings } from "../../admin/answers.ts";
 import type { Metric } from "../../http/metrics.ts";
-import { missingOf } from "../../operations/missing.ts";
+import { pendingStepsOf } from "../../operations/missing.ts";
 import { Monitor, SAMPLE_EVERY_MS } from "../../operations/monitor.ts";
 import { timingMetrics } from "../../operations/report.ts";
 import type { NodeConfig } from "../config/config.ts";
@@ -92,7 +92,9 @@ export class StateSampler {
         ...this.monitor.sample(monotonicMs),
         members: replica.memberIds(),
         round,
-        sync: synchronizing ? { provider, percent: missingOf(replica)[0]?.percent ?? 0 } : null,
+        sync: synchronizing
+          ? { provider, percent: pendingStepsOf(replica)[0]?.percent ?? 0 }
+          : null,
         applied,
         voteless: replica.voteless(),
         collected: s3.lastCollect,

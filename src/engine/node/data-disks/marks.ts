@@ -7,10 +7,10 @@ import { join } from "node:path";
 import { list, type ReceivedJson, type Shape, schemaErrorIn } from "../../admin/shape.ts";
 import { EngineError } from "../../base/errors.ts";
 import {
+  type DiskMarker,
+  diskMarkerShape,
   type KnownDisk,
-  knownShape,
-  type Mark,
-  markShape,
+  knownDiskShape,
 } from "../../operations/disks/observation.ts";
 import { isMissing, syncFolder } from "../../store/os/file-system.ts";
 import { CONFIG_LIMIT, readText, readTextNow } from "../os/read-whole.ts";
@@ -51,14 +51,18 @@ function parseJson<S extends Shape>(path: string, json: string, shape: S): Recei
 
 const lineOf = (value: object): string => `${JSON.stringify({ format: FORMAT, ...value })}\n`;
 
-export const readDiskMarker = (dir: string): Promise<Mark | null> =>
-  readJson(join(dir, DISK_MARKER_FILE), markShape);
+export const readDiskMarker = (dir: string): Promise<DiskMarker | null> =>
+  readJson(join(dir, DISK_MARKER_FILE), diskMarkerShape);
 
-export const readDiskMarkerSync = (dir: string): Mark | null =>
-  readJsonNow(join(dir, DISK_MARKER_FILE), markShape);
+export const readDiskMarkerSync = (dir: string): DiskMarker | null =>
+  readJsonNow(join(dir, DISK_MARKER_FILE), diskMarkerShape);
 
 /** Writes a disk's ownership marker. Without `replaces` it fails with EEXIST, so two nodes cannot claim one disk. */
-export async function createDiskMarker(dir: string, mark: Mark, replaces = false): Promise<void> {
+export async function createDiskMarker(
+  dir: string,
+  mark: DiskMarker,
+  replaces = false,
+): Promise<void> {
   const path = join(dir, DISK_MARKER_FILE);
   if (replaces) await rm(path);
   await using file = await open(path, "wx", 0o600);
@@ -73,11 +77,11 @@ export async function createDiskMarker(dir: string, mark: Mark, replaces = false
 }
 
 export async function readKnownDisks(nodeDir: string): Promise<readonly KnownDisk[]> {
-  return (await readJson(join(nodeDir, DISKS_FILE), { disks: list(knownShape) }))?.disks ?? [];
+  return (await readJson(join(nodeDir, DISKS_FILE), { disks: list(knownDiskShape) }))?.disks ?? [];
 }
 
 export const readKnownDisksSync = (nodeDir: string): readonly KnownDisk[] =>
-  readJsonNow(join(nodeDir, DISKS_FILE), { disks: list(knownShape) })?.disks ?? [];
+  readJsonNow(join(nodeDir, DISKS_FILE), { disks: list(knownDiskShape) })?.disks ?? [];
 
 export function writeKnownDisks(nodeDir: string, disks: readonly KnownDisk[]): Promise<void> {
   const path = join(nodeDir, DISKS_FILE);

@@ -5,7 +5,11 @@ import { constants } from "node:fs";
 import { lstat, open, readdir, realpath, stat, statfs } from "node:fs/promises";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
-import type { DiskLocation, DiskObservation, Mark } from "../../operations/disks/observation.ts";
+import type {
+  DiskLocation,
+  DiskMarker,
+  DiskObservation,
+} from "../../operations/disks/observation.ts";
 import {
   DRAFTS_FOLDER,
   isChunkId,
@@ -60,7 +64,7 @@ async function lookAtFolders(
   { base, folders }: DiskLocation,
   readsMarks: boolean,
 ): Promise<Pick<DiskObservation, "innerMarks" | "folderIds" | "brokenLink">> {
-  const innerMarks: Mark[] = [];
+  const innerMarks: DiskMarker[] = [];
   const folderIds: string[] = [];
   let brokenLink: string | null = null;
   for (const folder of folders) {

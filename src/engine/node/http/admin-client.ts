@@ -19,16 +19,16 @@ import { EngineError } from "../../base/errors.ts";
 import {
   type AdminAnswer,
   type AdminNode,
+  type AdminRequestParts,
   type AdminRoute,
-  type Asked,
-  type AskedIf,
+  describeAdminNode,
   isWrite,
-  mustFit,
+  noReplyError,
   OlderRelease,
-  type Parts,
+  type OptionalRouteArgs,
+  type RouteArgs,
   serverTimeoutWithin,
-  unanswered,
-  where,
+  validateReply,
 } from "../../operations/admin-calls.ts";
 import { fetchReason } from "../os/endpoint.ts";
 import { IdleTimeout } from "../os/idle-timeout.ts";
@@ -55,7 +55,7 @@ export async function callAdminPort<R extends JsonRoute>(
   node: AdminNode,
   route: R,
   timeoutMs: number,
-  ...conditions: AskedIf<R>
+  ...conditions: OptionalRouteArgs<R>
 ): Promise<AnswerTo<R>> {
   const reply = await fetchAdmin(node, route, timeoutMs, ...conditions);
   return parseReply(node, route, reply, ROUTES[route].answer) as AnswerTo<R>;
@@ -66,9 +66,9 @@ export async function fetchAdmin<R extends AdminRouteName>(
   node: AdminNode,
   route: R,
   timeoutMs: number,
-  ...[request]: AskedIf<R>
+  ...[request]: OptionalRouteArgs<R>
 ): Promise<AdminReply> {
-  const parts = (request ?? {}) as Parts;
+  const parts = (request ?? {}) as AdminRequestParts;
   const spec: RouteSpec = ROUTES[route];
   try {
     const response = await send(node, route, parts, timeoutMs, {
@@ -83,7 +83,7 @@ export async function fetchAdmin<R extends AdminRouteName>(
     if (!(cause instanceof Error && cause.name === "TimeoutError"))
       throw connectionError(node, isWrite(route), cause);
     const detail = isWrite(route) ? fetchReason(cause) : `did not answer within ${timeoutMs} ms`;
-    throw unanswered(node, isWrite(route), { kind: "late", detail, cause });
+    throw noReplyError(node, isWrite(route), { kind: "late", detail, cause });
   }
 }
 
@@ -98,19 +98,25 @@ export async function* streamNode<R extends AdminRouteName>(
   node: AdminNode,
   route: R,
   timeoutMs: number,
-  request: Asked<R>,
+  request: RouteArgs<R>,
   following?: StreamOptions,
 ): AsyncGenerator<Uint8Array> {
   const late = new AbortController();
   const silence = new IdleTimeout(timeoutMs, () => late.abort());
   const signal = following ? AbortSignal.any([following.signal, late.signal]) : late.signal;
   try {
-    const response = await send(node, route, request as Parts, following ? null : timeoutMs, {
-      signal,
-    });
+    const response = await send(
+      node,
+      route,
+      request as AdminRequestParts,
+      following ? null : timeoutMs,
+      {
+        signal,
+      },
+    );
     const { ok, status, headers } = response;
     if (!ok) {
-      const body = await boundedBody(response, where(node), ERROR_BYTES_MAX);
+      const body = await boundedBody(response, describeAdminNode(node), ERROR_BYTES_MAX);
       throw replyError(node, false, { status, headers, body });
     }
     for await (const part of response.body ?? []) {
@@ -121,9 +127,13 @@ export async function* streamNode<R extends AdminRouteName>(
   } catch (cause) {
     if (cause instanceof EngineError) throw cause;
     if (!late.signal.aborted) throw connectionError(node, false, cause);
-    throw new EngineError("TIMEOUT", `${where(node)} sent nothing for ${silence.waitedMs} ms`, {
-      cause,
-    });
+    throw new EngineError(
+      "TIMEOUT",
+      `${describeAdminNode(node)} sent nothing for ${silence.waitedMs} ms`,
+      {
+        cause,
+      },
+    );
   } finally {
     silence.end();
   }
@@ -133,7 +143,7 @@ export async function* streamNode<R extends AdminRouteName>(
 function send(
   node: AdminNode,
   route: AdminRouteName,
-  { name = "", snapshot = "", rest = "", query = {}, headers, body }: Parts,
+  { name = "", snapshot = "", rest = "", query = {}, headers, body }: AdminRequestParts,
   leftMs: number | null,
   init: BunFetchRequestInit,
 ): Promise<Response> {
@@ -178,7 +188,7 @@ export function parseReply<S extends Shape>(
     throw replyError(node, isWrite(route), reply);
   if (fields === null)
     throw connectionError(node, false, `HTTP ${reply.status} with no JSON object`);
-  return mustFit(where(node), route, shape, fields);
+  return validateReply(describeAdminNode(node), route, shape, fields);
 }
 
 /** Parses a reply into the result that a task expects. Throws like `callAdminPort`. */
@@ -200,7 +210,7 @@ export function replyError(node: AdminNode, mayHaveActed: boolean, reply: AdminR
   if (reported === null)
     return status >= 502 && status <= 504
       ? connectionError(node, mayHaveActed, `HTTP ${status}`)
-      : new EngineError("FAILED", `${where(node)}: HTTP ${status}`);
+      : new EngineError("FAILED", `${describeAdminNode(node)}: HTTP ${status}`);
   return headers.has(UNKNOWN_HEADER) || OLD_REFUSAL.test(reported.message)
     ? new OlderRelease(reported.code, `${node.id} runs an older release; upgrade it`, {
         cause: reported,
@@ -220,7 +230,7 @@ export function connectionError(
     ("code" in error && CONNECT_ERRORS.includes(String(error.code))) ||
     ("syscall" in error && (error.syscall === "getaddrinfo" || error.syscall === "connect"));
   const kind = isUnheard ? "refused" : "broken";
-  return unanswered(node, mayHaveActed, { kind, detail: fetchReason(error), cause });
+  return noReplyError(node, mayHaveActed, { kind, detail: fetchReason(error), cause });
 }
 
 /** Returns a caught EngineError as a value, and rethrows any other error as a bug. */

@@ -10,7 +10,7 @@ import type { HttpAnswer, HttpRequest } from "../../http/types.ts";
 import {
   type Admitter,
   type Applicant,
-  admit,
+  admitApplicant,
   assignJoinerRoles,
   getsLogKey,
   votersFor,
@@ -47,7 +47,9 @@ export function joinRoute(parts: Parts): (request: HttpRequest) => Promise<HttpA
       }),
       enter: async (entry) => {
         const { name, peer, birth } = entry;
-        const admission = await toPromise(admit(admitterOf(parts, entry), applicantOf(entry)));
+        const admission = await toPromise(
+          admitApplicant(admitterOf(parts, entry), applicantOf(entry)),
+        );
         if (admission === "invited") parts.events.info("new member invited", { node: name, peer });
         if (admission === "renewed")
           parts.events.warn("member came back empty, and has a new disk", {

@@ -4,7 +4,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "../../base/errors.ts";
 import { futureOf, toPromise } from "../../host/task.ts";
-import { type Callers, LISTEN_MS } from "../../operations/join/callers.ts";
+import { LISTEN_MS, type RecentCallers } from "../../operations/join/callers.ts";
 import type { DataDiskDeps, DiskMark, FirstStartDeps } from "../../operations/join/deps.ts";
 import { findMarkedDisk } from "../../operations/join/marked-disk.ts";
 import { HELLO_BYTES } from "../../wire/handshake.ts";
@@ -61,7 +61,7 @@ export const firstStartDeps = (
  * Listens on the peer port before the node has links, and records the address of each peer that begins
  * a handshake. Returns a function that closes the port. Throws CANNOT_LISTEN.
  */
-export function watchHandshakes(peer: Endpoint, callers: Callers): () => void {
+export function watchHandshakes(peer: Endpoint, callers: RecentCallers): () => void {
   const data = (socket: Bun.Socket, bytes: Uint8Array): void => {
     if (bytes.length === HELLO_BYTES) callers.heard(socket.remoteAddress);
     socket.terminate();

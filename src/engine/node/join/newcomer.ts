@@ -16,7 +16,7 @@ import { ALIVE, type Health, healthAnswer, publicHealth } from "../../http/healt
 import { errorAnswer, type HttpAnswer, type HttpRequest, splitTarget } from "../../http/types.ts";
 import { founderAt, foundersIn, foundingSeed } from "../../operations/join/founders.ts";
 import { Newcomer } from "../../operations/join/newcomer.ts";
-import { step } from "../../operations/missing.ts";
+import { pendingStep } from "../../operations/missing.ts";
 import type { Round, Unheard } from "../../paxos/founding.ts";
 import {
   derivedSeed,
@@ -206,7 +206,10 @@ class JoinServer {
   }
 
   health(): Health {
-    return { ready: false, missing: [step("cluster", "join", 0, this.newcomer.report.reason)] };
+    return {
+      ready: false,
+      missing: [pendingStep("cluster", "join", 0, this.newcomer.report.reason)],
+    };
   }
 
   answer(request: HttpRequest): HttpAnswer | Promise<HttpAnswer> {

@@ -4,7 +4,7 @@
  */
 import { invariant } from "../../base/invariant.ts";
 import { futureOf, toPromise } from "../../host/task.ts";
-import type { Callers } from "../../operations/join/callers.ts";
+import type { RecentCallers } from "../../operations/join/callers.ts";
 import { PreparedStart } from "../../operations/join/prepared.ts";
 import type { WaitReport } from "../../operations/join/wait-report.ts";
 import type { NodeConfig } from "../config/config.ts";
@@ -25,7 +25,7 @@ export type FirstStart = {
   readonly disk: Disk;
   readonly events: EventLog;
   /** Records each member that connects. */
-  readonly callers: Callers;
+  readonly callers: RecentCallers;
   readonly signal: AbortSignal;
   /** Called after each round of probes that leaves the node waiting. */
   onWait(report: WaitReport): void;

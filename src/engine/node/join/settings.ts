@@ -6,7 +6,7 @@ import { existsSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { NODE_ID_PATTERN, type NodeId, nodeId } from "../../base/ids.ts";
-import type { Verdict } from "../../operations/join/empty-variables.ts";
+import type { VariableVerdict } from "../../operations/join/empty-variables.ts";
 import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
 import { type ConfigValues, type TomlTable, withValues } from "../config/checked-edit.ts";
 import {
@@ -52,7 +52,7 @@ export type StartSettings = {
   readonly ports?: ChosenPorts;
   readonly values: ConfigValues;
   /** The outcome for each empty environment variable. `values` already includes the resulting removals. */
-  readonly emptyVariables?: readonly Verdict[];
+  readonly emptyVariables?: readonly VariableVerdict[];
   readonly isListenVariableEmpty?: boolean;
 };
 

@@ -9,8 +9,8 @@ import { readdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { ORDER_FILE } from "../../log/merge/promotion/follow.ts";
 import type { IntactRows } from "../../log/merge/repair/salvage.ts";
-import { REBUILD_FILE, SET_ASIDE } from "../../operations/log/rebuild.ts";
-import type { Doubt } from "../../operations/log/scrubber.ts";
+import { DAMAGED_LOG_DIR, REBUILD_FILE } from "../../operations/log/rebuild.ts";
+import type { StartupCheck } from "../../operations/log/scrubber.ts";
 import { auditDataFile, auditInSteps, isDamage } from "../../store/lmdb/audit.ts";
 import { fileBytesOf } from "../../store/lmdb/file.ts";
 import { intactRows } from "../../store/lmdb/salvage.ts";
@@ -35,7 +35,7 @@ const isSmall = (dir: string): boolean => fileBytesOf(dataFile(dir)) <= AUDITED_
  * Opens the log's database, and returns the checks still due. A damaged leaf page may have caused an
  * unclean shutdown. Throws STORE_CORRUPT or STORE_TRUNCATED if LMDB's own pages are damaged.
  */
-export function openLog(dir: string, disk: Disk): Doubt {
+export function openLog(dir: string, disk: Disk): StartupCheck {
   const wasStopped = existsSync(join(dir, STOPPED_FILE));
   if (wasStopped) rmSync(join(dir, STOPPED_FILE));
   disk.openLog({ create: false });
@@ -80,7 +80,7 @@ export const logFileId = (dir: string): number | undefined =>
   statSync(dataFile(dir), { throwIfNoEntry: false })?.ino;
 
 export async function beginRebuild({ dir, merge }: NodeConfig, disk: Disk): Promise<void> {
-  const [log, aside] = [join(dir, "log"), join(dir, SET_ASIDE)];
+  const [log, aside] = [join(dir, "log"), join(dir, DAMAGED_LOG_DIR)];
   await disk.closeLog();
   if (!isRebuilding(dir)) {
     await rm(aside, { recursive: true, force: true });
@@ -93,7 +93,7 @@ export async function beginRebuild({ dir, merge }: NodeConfig, disk: Disk): Prom
 }
 
 export function* setAsideRows(dir: string, from?: Uint8Array): IntactRows {
-  const file = join(dir, SET_ASIDE, "data.mdb");
+  const file = join(dir, DAMAGED_LOG_DIR, "data.mdb");
   if (!existsSync(file)) return;
   for (const [key, stored] of intactRows(file, "log", from)) yield [key, payloadOf(stored)];
 }

@@ -14,9 +14,9 @@ import { type Task, taskOf, toPromise } from "../../host/task.ts";
 import { type LogStatus, logStatus } from "../../log/api/status.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
 import { isUnreadable } from "../../log/merge/repair/findings.ts";
-import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
+import { mergeRoundSteps, stepKey } from "../../operations/log/merge-loop.ts";
 import { LogScrubber, type ScrubberDeps } from "../../operations/log/scrubber.ts";
-import { UseWatch } from "../../operations/log/use-watch.ts";
+import { LogUseWatch } from "../../operations/log/use-watch.ts";
 import { isDamage } from "../../store/lmdb/audit.ts";
 import { refused } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
@@ -61,7 +61,7 @@ export class LogHost {
   private readonly options: LogHostOptions;
   private readonly links: MemberLinks;
   private readonly calls: MemberCalls;
-  private readonly use: UseWatch;
+  private readonly use: LogUseWatch;
   private readonly stop = new AbortController();
   private core: Driver<DaemonRequest, DaemonAnswer> | null = null;
   private loop: MergeChild | null = null;
@@ -83,7 +83,7 @@ export class LogHost {
     this.links = new MemberLinks(node, marks.linkLost);
     this.connect = this.links.connect;
     this.calls = new MemberCalls(node);
-    this.use = new UseWatch(this.calls, () => this.status());
+    this.use = new LogUseWatch(this.calls, () => this.status());
     this.scrubber = new LogScrubber(this.scrubberDeps());
     this.schedule = scrubScheduleOn(disk, "log", node.scrubPeriodsMs.log, halt);
     try {
@@ -237,7 +237,7 @@ export class LogHost {
     const release = async (): Promise<void> => {
       for (const lock of locks) await lock.release();
     };
-    const names = roundOf(merge).flat().map(stepKey);
+    const names = mergeRoundSteps(merge).flat().map(stepKey);
     const wait = { wait: true, waitMs: STEP_WAIT_MS, signal: this.stop.signal };
     try {
       for (const name of merge.self === merge.primary ? names : [])

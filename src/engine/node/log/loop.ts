@@ -4,7 +4,7 @@
  */
 import type { StepName } from "../../assembly/assemble.ts";
 import type { MergeConfig, StepResult } from "../../log/merge/config.ts";
-import { MergeLoop, roundOf, stepKey } from "../../operations/log/merge-loop.ts";
+import { MergeLoop, mergeRoundSteps, stepKey } from "../../operations/log/merge-loop.ts";
 import { REAL_CLOCK } from "../task-deps.ts";
 import { LONG_RUN_MS } from "./loop-trouble.ts";
 import type { MergeRunOutcome } from "./step-process.ts";
@@ -62,7 +62,7 @@ export async function runParallel(options: LoopOptions): Promise<void> {
 
 /** Runs one round of the merge, with its steps in sequence. */
 export async function runSequential(options: LoopOptions): Promise<void> {
-  for (const name of roundOf(options.config).flat())
+  for (const name of mergeRoundSteps(options.config).flat())
     if (!options.signal.aborted) await runAndReport(loopStep(name), options);
 }
 

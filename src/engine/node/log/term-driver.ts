@@ -16,7 +16,7 @@ import { rows } from "../../log/merge/records.ts";
 import { MemberProbe } from "../../operations/log/member-probe.ts";
 import {
   mustHoldKey,
-  TERM_LOOK_MS,
+  TERM_CHECK_MS,
   TERM_RETRY_MS,
   type TermDeps,
   TermWatch,
@@ -137,7 +137,7 @@ export class TermDriver {
   /** Waits for the next term check. Terms live in the store, so without failover only a commit can change them. */
   private async untilNews(): Promise<void> {
     const { signal } = this.stop;
-    if (this.probe !== null) return pause(TERM_LOOK_MS, signal);
+    if (this.probe !== null) return pause(TERM_CHECK_MS, signal);
     const { replica } = this.options;
     for (let waitedMs = 0; waitedMs < QUIET_LOOK_MS && !signal.aborted; waitedMs += BEAT_MS) {
       await nextBeat(BEAT_MS, signal);

@@ -7,7 +7,7 @@ import { readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { ELSEWHERE_FILE, elsewhereLine } from "../../log/merge/files.ts";
 import { MemberProbe } from "../../operations/log/member-probe.ts";
-import { OtherZones } from "../../operations/log/other-zones.ts";
+import { RemoteZoneWatch } from "../../operations/log/other-zones.ts";
 import type { ClusterMap } from "../../paxos/cluster-map.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { replaceFile } from "../os/replace-file.ts";
@@ -17,7 +17,7 @@ export class ZoneFile {
   private readonly node: NodeConfig;
   private readonly log: LogHost;
   private readonly probe: MemberProbe;
-  private readonly zones: OtherZones;
+  private readonly zones: RemoteZoneWatch;
   /** Whether the file may exist. */
   private hasFile = true;
 
@@ -25,7 +25,7 @@ export class ZoneFile {
     this.node = node;
     this.log = log;
     this.probe = new MemberProbe(log.connect);
-    this.zones = new OtherZones({
+    this.zones = new RemoteZoneWatch({
       config: () => node.merge,
       monotonicMs: () => performance.now(),
       probe: this.probe,

@@ -9,7 +9,13 @@ import type { DoctorFinding, Overview } from "../../health/overview.ts";
 import { futureOf, toPromise } from "../../host/task.ts";
 import type { HttpHandler, HttpRequest } from "../../http/types.ts";
 import type { AdminNode } from "../../operations/admin-calls.ts";
-import { ASK_MS, gather, type ReportRoute, type Source, survey } from "../../operations/gather.ts";
+import {
+  gatherReports,
+  REPORT_TIMEOUT_MS,
+  type ReportRoute,
+  type ReportSource,
+  surveyNodes,
+} from "../../operations/gather.ts";
 import type { MemberConfig, NodeConfig } from "../config/config.ts";
 import { urlOf } from "../config/security-config.ts";
 import { type AdminReply, fetchAdmin, parseAdminReply } from "../http/admin-client.ts";
@@ -26,7 +32,10 @@ type Route<T> = (request: HttpRequest) => Promise<T>;
 /** `local` answers this node's own admin routes. It gets the credentials of the caller. */
 export const overviewRoute = (node: NodeConfig, local: HttpHandler): Route<Overview> =>
   inRounds(PAUSE_MS, async (request) =>
-    assessHealth(await toPromise(gather(REAL_CLOCK, sourcesOf(node, local, request))), new Date()),
+    assessHealth(
+      await toPromise(gatherReports(REAL_CLOCK, sourcesOf(node, local, request))),
+      new Date(),
+    ),
   );
 
 export const findingsRoute = (
@@ -35,7 +44,7 @@ export const findingsRoute = (
 ): Route<{ findings: DoctorFinding[] }> =>
   inRounds(FINDINGS_PAUSE_MS, async (request) => ({
     findings: findingsIn(
-      runDoctorChecks(await toPromise(survey(REAL_CLOCK, sourcesOf(node, local, request)))),
+      runDoctorChecks(await toPromise(surveyNodes(REAL_CLOCK, sourcesOf(node, local, request)))),
     ),
   }));
 
@@ -57,7 +66,7 @@ function inRounds<T>(pauseMs: number, round: Route<T>): Route<T> {
 export const httpReportSource = (
   node: AdminNode,
   get: (route: ReportRoute) => Promise<AdminReply>,
-): Source => ({
+): ReportSource => ({
   id: node.id,
   admin: node.admin,
   *read(route) {
@@ -65,13 +74,13 @@ export const httpReportSource = (
   },
 });
 
-function sourcesOf(node: NodeConfig, local: HttpHandler, request: HttpRequest): Source[] {
+function sourcesOf(node: NodeConfig, local: HttpHandler, request: HttpRequest): ReportSource[] {
   const { clusterId, adminToken, readToken } = node;
-  const sourceOf = (member: MemberConfig): Source => {
+  const sourceOf = (member: MemberConfig): ReportSource => {
     const admin = urlOf(node, member.admin);
     const callee = { id: member.name, admin, clusterId, token: adminToken };
     const get = async (route: ReportRoute): Promise<AdminReply> => {
-      const askMs = route === "GET /doctor" ? DOCTOR_MS : ASK_MS;
+      const askMs = route === "GET /doctor" ? DOCTOR_MS : REPORT_TIMEOUT_MS;
       if (member.name === node.self.name) {
         const answer = await local(getRequest(request, route.slice("GET ".length), askMs));
         return { ...answer, headers: new Headers(answer.headers) };

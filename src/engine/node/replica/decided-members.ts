@@ -13,8 +13,8 @@ import { type NodeId, nodeId } from "../../base/ids.ts";
 import {
   addressOf,
   changedRoles,
-  LOOK_EVERY_MS,
-  removedIn,
+  MEMBER_CHECK_MS,
+  removedMembersIn,
 } from "../../operations/members/decided.ts";
 import { ADDED_ROLES } from "../../operations/members/roles.ts";
 import {
@@ -128,7 +128,7 @@ export function watchDecidedMembers(
   };
   let isPolling = false;
   let trouble = ""; // reported once, not every second
-  const endLooks = repeatEvery(LOOK_EVERY_MS, async () => {
+  const endLooks = repeatEvery(MEMBER_CHECK_MS, async () => {
     if (isPolling) return;
     isPolling = true;
     try {
@@ -180,7 +180,7 @@ function decidedIn(snap: Snapshot, node: Watched): Decided {
     map,
     isMember: anyMemberOf(map, node.self.name) !== null,
     taken: others.flatMap((id) => takenOf(snap, node, id, map) ?? []),
-    removed: removedIn(snap, map, node.self.name, known),
+    removed: removedMembersIn(snap, map, node.self.name, known),
   };
 }
 

@@ -20,7 +20,7 @@ import { EngineError } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
 import type { CallReplica } from "../../kv/api/routes.ts";
 import type { AppliedStore } from "../../kv/api/watch.ts";
-import { mustBeWhole, type ReplicaView, replicaView } from "../../operations/replica-view.ts";
+import { type ReplicaView, replicaView, requireNotSyncing } from "../../operations/replica-view.ts";
 import { PAXOS_TIMING, type PaxosConfig } from "../../paxos/config.ts";
 import { FINALIZE_OPS, PUT_FINALIZED } from "../../paxos/finalized.ts";
 import { LAG_COUNT, REST_FACTOR } from "../../paxos/history.ts";
@@ -257,7 +257,7 @@ class AppliedReplica implements AppliedStore, PinnedStore {
 
   private mustBeWhole(): void {
     this.mustBeOpen();
-    mustBeWhole(this.core);
+    requireNotSyncing(this.core);
   }
 
   async pause(ms: number, signal: AbortSignal): Promise<void> {

@@ -12,8 +12,8 @@ import { futureOf, spawn, toPromise } from "../../host/task.ts";
 import type { Health, PendingStep } from "../../http/health.ts";
 import type { Metric } from "../../http/metrics.ts";
 import type { HttpHandler } from "../../http/types.ts";
-import { step } from "../../operations/missing.ts";
-import { unreachedOf } from "../../operations/report.ts";
+import { pendingStep } from "../../operations/missing.ts";
+import { unreachableMembers } from "../../operations/report.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
 import type { AccessReport } from "../../s3/admin/leftovers.ts";
 import { S3Admin, s3Metrics } from "../../s3/admin/routes.ts";
@@ -206,7 +206,12 @@ export class S3Host {
   missing(): PendingStep[] {
     if (this.node.listen.s3 === null || !this.secret.isMissing) return this.hooks.presets.missing();
     return [
-      step("cluster", "secret", 90, `S3 waits for the cluster secret: ${this.secret.lacking}`),
+      pendingStep(
+        "cluster",
+        "secret",
+        90,
+        `S3 waits for the cluster secret: ${this.secret.lacking}`,
+      ),
     ];
   }
 
@@ -278,7 +283,7 @@ export class S3Host {
     const members = node.members.map(({ name }) => name);
     // The real clock is used, since the host's timers never fire once it is closed.
     const host = { ...REAL_CLOCK, self: deps.self, call: deps.call.bind(deps) };
-    return toPromise(unreachedOf(host, members));
+    return toPromise(unreachableMembers(host, members));
   }
 
   /** Why these members are not all known to run this release, or null. */

@@ -6,7 +6,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { toPromise } from "../../host/task.ts";
 import type { Health, PendingStep } from "../../http/health.ts";
-import { step } from "../../operations/missing.ts";
+import { pendingStep } from "../../operations/missing.ts";
 import { type AccessReport, findLeftovers } from "../../s3/admin/leftovers.ts";
 import { applyPresets, type Presets } from "../../s3/admin/presets.ts";
 import type { S3Admin } from "../../s3/admin/routes.ts";
@@ -36,7 +36,9 @@ export class PresetStart {
 
   missing(): PendingStep[] {
     if (this.obstacle === null) return [];
-    return [step("cluster", STEP, 95, `the key and buckets of the settings: ${this.obstacle}`)];
+    return [
+      pendingStep("cluster", STEP, 95, `the key and buckets of the settings: ${this.obstacle}`),
+    ];
   }
 
   async run(admin: S3Admin, health: () => Health): Promise<void> {

@@ -6,7 +6,7 @@
 
 import type { Op } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
-import type { Life } from "../../operations/join/prepared.ts";
+import type { DiskStage } from "../../operations/join/prepared.ts";
 import { acceptsKeys, localKeys, replicatedKeys } from "../../store/keys.ts";
 import { random } from "../os/random.ts";
 import type { Disk } from "./disk.ts";
@@ -30,7 +30,7 @@ export function birthOf(disk: Disk, dir: string): Uint8Array {
   return birth;
 }
 
-const LIVES: readonly Life[] = ["prepared", "reborn", "started"];
+const LIVES: readonly DiskStage[] = ["prepared", "reborn", "started"];
 
 /** Whether the disk has a vote or a version. This detects use by older releases, which wrote no lifecycle row. */
 export const isDiskUsed = (disk: Disk): boolean => {
@@ -43,13 +43,13 @@ export const isDiskUsed = (disk: Disk): boolean => {
   return traces.some((row) => row !== undefined);
 };
 
-export function diskStageOf(disk: Disk): Life {
+export function diskStageOf(disk: Disk): DiskStage {
   if (isDiskUsed(disk) && restoredPromises(disk) === null) return "started";
   using snap = disk.snapshot();
   return LIVES[snap.get("local", localKeys.life())?.[0] ?? 0] ?? "started";
 }
 
-export function setDiskStage(disk: Disk, life: Exclude<Life, "prepared">): Promise<void> {
+export function setDiskStage(disk: Disk, life: Exclude<DiskStage, "prepared">): Promise<void> {
   const value = Uint8Array.of(LIVES.indexOf(life));
   const batch: Op[] = [{ op: "put", key: localKeys.life(), value }];
   if (life === "reborn")

@@ -1,6 +1,6 @@
 /**
  * One of a node's data disks (docs/design/disks.md). Each check looks at the disk, and reports what it
- * found to `nextPhase`.
+ * found to `nextDiskPhase`.
  */
 import type { DiskOverview } from "../../health/overview.ts";
 import { filesLeftIn } from "../../host/disks.ts";
@@ -11,19 +11,19 @@ import { VOLUME_LIMITS } from "../../volume/host.ts";
 import type { Clock, Events } from "../deps.ts";
 import {
   type DiskLocation,
+  type DiskMarker,
   type DiskObservation,
+  diskProblemOf,
   type KnownDisk,
-  type Mark,
-  refusalOf,
 } from "./observation.ts";
 import {
+  DISK_UNRESPONSIVE,
   type DiskEvent,
   type DiskPhase,
+  type DiskProblem,
+  type DiskUsePeriod,
   isListedIn,
-  nextPhase,
-  type Trouble,
-  UNANSWERED,
-  type Use,
+  nextDiskPhase,
 } from "./phase.ts";
 
 /** The number of checks between two probes of a disk. */
@@ -35,12 +35,12 @@ const FULL_BYTES = 1_024 * 1_024;
 export type DiskDeps = Pick<Clock, "timer"> & {
   /** The absolute path of the node's directory. */
   readonly nodeDir: string;
-  readonly names: Omit<Mark, "id">;
+  readonly names: Omit<DiskMarker, "id">;
   readonly events: Events;
   newId(): string;
   look(place: DiskLocation, isKnown: boolean): Task<DiskObservation>;
   /** Writes the ownership marker, and fails if one exists. With `isDamaged`, one must exist and is replaced. */
-  writeMark(place: DiskLocation, mark: Mark, isDamaged: boolean): Task;
+  writeMark(place: DiskLocation, mark: DiskMarker, isDamaged: boolean): Task;
   removeMark(place: DiskLocation): Task;
   /** Tests a disk with a write and a sync. A disk that is merely full passes. */
   probe(place: DiskLocation): Task;
@@ -61,7 +61,7 @@ type DiskOwner = {
   newKey(): number;
 };
 
-const STALLED: Trouble = { state: "stalled", reason: "calls on its files do not finish" };
+const STALLED: DiskProblem = { state: "stalled", reason: "calls on its files do not finish" };
 
 export class NodeDisk {
   readonly place: DiskLocation;
@@ -85,7 +85,7 @@ export class NodeDisk {
     this.known = known;
     if (known?.leaving !== undefined) {
       const name = known.leaving === "given-up" ? "given-up" : "stranded";
-      this.phase = { name, trouble: UNANSWERED };
+      this.phase = { name, trouble: DISK_UNRESPONSIVE };
     }
   }
 
@@ -93,11 +93,11 @@ export class NodeDisk {
     return isListedIn(this.phase);
   }
 
-  get use(): Use | null {
+  get use(): DiskUsePeriod | null {
     return "use" in this.phase ? this.phase.use : null;
   }
 
-  get trouble(): Trouble | null {
+  get trouble(): DiskProblem | null {
     return "trouble" in this.phase ? this.phase.trouble : null;
   }
 
@@ -147,7 +147,7 @@ export class NodeDisk {
   get status(): Pick<DiskOverview, "state" | "reason"> {
     if (this.phase.name === "emptied") return { state: "empty", reason: null };
     if (this.use === null || this.observed === null) {
-      const { state, reason } = this.trouble ?? UNANSWERED;
+      const { state, reason } = this.trouble ?? DISK_UNRESPONSIVE;
       return { state, reason };
     }
     if (!this.isListed) return { state: "emptying", reason: null };
@@ -160,7 +160,7 @@ export class NodeDisk {
   }
 
   apply(event: DiskEvent): void {
-    this.phase = nextPhase(this.phase, event);
+    this.phase = nextDiskPhase(this.phase, event);
   }
 
   /** Checks the disk, or joins the check in progress. The future never rejects. */
@@ -189,7 +189,7 @@ export class NodeDisk {
     return this.isSeparate && this.owner.deps.isStalled(this.place);
   }
 
-  private leave(trouble: Trouble): void {
+  private leave(trouble: DiskProblem): void {
     this.apply({ kind: "troubled", trouble });
   }
 
@@ -222,7 +222,7 @@ export class NodeDisk {
     const observed = yield* this.counted(deps.look(place, this.known !== null));
     this.observed = observed;
     const expected = { ...deps.names, ...place, known: this.known, isAccepted };
-    const refusal = this.twinTrouble() ?? refusalOf(observed, expected);
+    const refusal = this.twinTrouble() ?? diskProblemOf(observed, expected);
     if (refusal !== null) return this.leave(refusal);
     const isApart = !place.isOwn || observed.isMounted;
     const isSame = before.id === this.seenId && before.device === observed.device;
@@ -237,7 +237,7 @@ export class NodeDisk {
     else if (!this.isListed) yield* this.checkEmpty();
   }
 
-  private twinTrouble(): Trouble | null {
+  private twinTrouble(): DiskProblem | null {
     const twin = this.owner.twinOf(this);
     if (twin === undefined) return null;
     const sameAs = twin.place.dir;

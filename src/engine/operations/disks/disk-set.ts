@@ -16,10 +16,10 @@ import {
 import { waitAtMost } from "../../host/host.ts";
 import { Future, spawn, type Task, whenAll } from "../../host/task.ts";
 import type { Space } from "../../store/os/file-system.ts";
-import { together } from "../tasks.ts";
+import { joinTasks } from "../tasks.ts";
 import { type DiskDeps, NodeDisk } from "./data-disk.ts";
 import type { DiskLocation, KnownDisk } from "./observation.ts";
-import type { Use } from "./phase.ts";
+import type { DiskUsePeriod } from "./phase.ts";
 
 export const CHECK_DISKS_MS = 1_000;
 /** A start, and an operator's request, wait this long for a disk to answer. */
@@ -27,7 +27,9 @@ const ANSWER_MS = 10_000;
 /** The node looks for the return of this many disks that were given up, and forgets older ones. */
 const GIVEN_UP_MAX = 8;
 
-export type DiskInUse = Omit<DataDisk, "files" | "fail"> & Use & Pick<NodeDisk, "place" | "seenId">;
+export type DiskInUse = Omit<DataDisk, "files" | "fail"> &
+  DiskUsePeriod &
+  Pick<NodeDisk, "place" | "seenId">;
 
 const ownPlace = (nodeDir: string, folder: DataFolder): DiskLocation => ({
   dir: join(nodeDir, folder),
@@ -95,7 +97,7 @@ export class DiskSet {
   *check(): Task {
     for (const disk of this.disks) disk.leaveIfStalled();
     const checks = this.disks.flatMap((disk) => (disk.isChecking ? [] : disk.check()));
-    yield* together([new Future<void>().resolve(), ...checks].map((end) => this.reviewAfter(end)));
+    yield* joinTasks([new Future<void>().resolve(), ...checks].map((end) => this.reviewAfter(end)));
   }
 
   /** Calls back whenever `inUse` has changed. */

@@ -5,17 +5,17 @@
 import { flag, optional, type ReceivedJson, text } from "../../admin/shape.ts";
 import type { DataFolder } from "../../host/disks.ts";
 import type { Space } from "../../store/os/file-system.ts";
-import type { Trouble } from "./phase.ts";
+import type { DiskProblem } from "./phase.ts";
 
-export const markShape = { cluster: text, node: text, id: text };
-export type Mark = ReceivedJson<typeof markShape>;
+export const diskMarkerShape = { cluster: text, node: text, id: text };
+export type DiskMarker = ReceivedJson<typeof diskMarkerShape>;
 
 /**
  * `dir` is absolute, or the name of a folder in the node's directory. `leaving` is `emptying` or
  * `given-up` once the disk is off the list.
  */
-export const knownShape = { dir: text, id: text, isMounted: flag, leaving: optional(text) };
-export type KnownDisk = ReceivedJson<typeof knownShape>;
+export const knownDiskShape = { dir: text, id: text, isMounted: flag, leaving: optional(text) };
+export type KnownDisk = ReceivedJson<typeof knownDiskShape>;
 
 /** A directory of `[data] dirs`, or the node's own `chunks/` or `volumes/`. */
 export type DiskLocation = {
@@ -34,18 +34,18 @@ export type DiskObservation = {
   /** Whether the disk is on another file system than the node's directory. */
   readonly isMounted: boolean;
   readonly space: Space;
-  readonly mark: Mark | "damaged" | null;
+  readonly mark: DiskMarker | "damaged" | null;
   /** The kind of content found in an extra data directory that has no marker. */
   readonly content: "node" | "data" | null;
   /** The markers inside the disk's folders, left by a node whose own `chunks/` or `volumes/` points there. */
-  readonly innerMarks: readonly Mark[];
+  readonly innerMarks: readonly DiskMarker[];
   /** The name, device and inode of each of the disk's folders that exists. */
   readonly folderIds: readonly string[];
   /** A folder of the disk that is a dangling symlink, as when its target is not mounted. */
   readonly brokenLink: string | null;
 };
 
-export type Expected = Pick<Mark, "cluster" | "node"> & {
+export type ExpectedDisk = Pick<DiskMarker, "cluster" | "node"> & {
   readonly isOwn: boolean;
   /** The disk as the node last saw it. */
   readonly known: Pick<KnownDisk, "isMounted"> | null;
@@ -54,11 +54,14 @@ export type Expected = Pick<Mark, "cluster" | "node"> & {
 };
 
 /** Returns the reason why the node must not use the disk, or null if it may. */
-export function refusalOf(observed: DiskObservation, expected: Expected): Trouble | null {
+export function diskProblemOf(
+  observed: DiskObservation,
+  expected: ExpectedDisk,
+): DiskProblem | null {
   const { exists, mark, content, isMounted } = observed;
   const { cluster, node, known, isOwn, isAccepted } = expected;
-  const missing = (reason: string): Trouble => ({ state: "missing", reason });
-  const foreign = (reason: string): Trouble => ({ state: "foreign", reason });
+  const missing = (reason: string): DiskProblem => ({ state: "missing", reason });
+  const foreign = (reason: string): DiskProblem => ({ state: "foreign", reason });
   if (!exists && (!isOwn || (known !== null && !isAccepted)))
     return missing("there is no such directory");
   if (observed.brokenLink !== null) return missing(`the link ${observed.brokenLink} leads nowhere`);

@@ -5,10 +5,10 @@
 import { invariant } from "../../base/invariant.ts";
 
 /** One period in which the lanes use a disk. The next one has another key. */
-export type Use = { readonly key: number; readonly isApart: boolean };
+export type DiskUsePeriod = { readonly key: number; readonly isApart: boolean };
 
 /** Why a disk is out of use. */
-export type Trouble = {
+export type DiskProblem = {
   readonly state: "missing" | "foreign" | "failed" | "stalled";
   readonly reason: string;
   /** The disk failed while it was in use, so no check tries it again. */
@@ -20,15 +20,15 @@ export type Trouble = {
 export type DiskPhase =
   /** The disk's first check has not ended. */
   | { readonly name: "unchecked"; readonly isListed: boolean }
-  | { readonly name: "serving"; readonly use: Use }
+  | { readonly name: "serving"; readonly use: DiskUsePeriod }
   /** The disk is listed but out of use. `wasLeaving`: it was unlisted since its last use. */
-  | { readonly name: "out"; readonly trouble: Trouble; readonly wasLeaving: boolean }
+  | { readonly name: "out"; readonly trouble: DiskProblem; readonly wasLeaving: boolean }
   /** The disk is unlisted but in use. The last `emptyCount` checks found no data on it. */
-  | { readonly name: "emptying"; readonly use: Use; readonly emptyCount: number }
+  | { readonly name: "emptying"; readonly use: DiskUsePeriod; readonly emptyCount: number }
   /** The disk is to be emptied, but out of use. The node reports it and waits. */
-  | { readonly name: "stranded"; readonly trouble: Trouble }
+  | { readonly name: "stranded"; readonly trouble: DiskProblem }
   /** The operator took it off the list while it was lost. If it returns, it is still emptied. */
-  | { readonly name: "given-up"; readonly trouble: Trouble }
+  | { readonly name: "given-up"; readonly trouble: DiskProblem }
   | { readonly name: "emptied" };
 
 export type DiskEvent =
@@ -37,11 +37,14 @@ export type DiskEvent =
   | { readonly kind: "accepted" }
   /** The disk's mark is in use under another path. */
   | { readonly kind: "moved" }
-  | { readonly kind: "usable"; readonly use: Use }
-  | { readonly kind: "troubled"; readonly trouble: Trouble }
+  | { readonly kind: "usable"; readonly use: DiskUsePeriod }
+  | { readonly kind: "troubled"; readonly trouble: DiskProblem }
   | { readonly kind: "searched"; readonly hasData: boolean };
 
-export const UNANSWERED: Trouble = { state: "stalled", reason: "it has not answered yet" };
+export const DISK_UNRESPONSIVE: DiskProblem = {
+  state: "stalled",
+  reason: "it has not answered yet",
+};
 /** A disk must be found empty this many times in a row, so that every lane has stopped filling it. */
 const EMPTY_CHECKS = 3;
 
@@ -49,9 +52,9 @@ export const isListedIn = (phase: DiskPhase): boolean =>
   phase.name === "unchecked" ? phase.isListed : phase.name === "serving" || phase.name === "out";
 
 /** Whether a disk is known to be lost. A stalled disk is not. */
-const isLost = ({ state }: Trouble): boolean => state !== "stalled";
+const isLost = ({ state }: DiskProblem): boolean => state !== "stalled";
 
-export function nextPhase(phase: DiskPhase, event: DiskEvent): DiskPhase {
+export function nextDiskPhase(phase: DiskPhase, event: DiskEvent): DiskPhase {
   switch (event.kind) {
     case "listed":
       return isListedIn(phase) ? phase : listed(phase);
@@ -91,7 +94,7 @@ function unlisted(phase: DiskPhase): DiskPhase {
   return { name: isLost(trouble) || wasLeaving ? "given-up" : "stranded", trouble };
 }
 
-function troubled(phase: DiskPhase, trouble: Trouble): DiskPhase {
+function troubled(phase: DiskPhase, trouble: DiskProblem): DiskPhase {
   if (phase.name === "emptied") return phase;
   if (phase.name === "emptying") return { name: "stranded", trouble };
   if ("trouble" in phase) {

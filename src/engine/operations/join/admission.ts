@@ -82,7 +82,7 @@ function* decide(admitter: Admitter, body: WireRequest): Task {
 const diskText = ({ id, birth }: Applicant): string => `disk ${birth.toHex()} of ${id}`;
 
 /** Returns once the applicant may have a config. Throws the EngineError with which it is refused. */
-export function* admit(admitter: Admitter, applicant: Applicant): Task<Admission> {
+export function* admitApplicant(admitter: Admitter, applicant: Applicant): Task<Admission> {
   const { id } = applicant;
   try {
     if (isAdmitted(admitter, applicant)) {

@@ -11,7 +11,7 @@ const RECENT_MS = 5_000;
 const CALLER_COUNT_MAX = 256;
 
 /** The recent callers of a port that has just been opened. */
-export class Callers {
+export class RecentCallers {
   private readonly clock: Pick<Host, "monotonicMs">;
   private readonly listenedMs: number;
   private readonly lastCallMs = new Map<string, number>();

@@ -8,7 +8,7 @@ type Table = Readonly<Record<string, unknown>>;
 type Values = Readonly<Record<string, Table>>;
 
 /** The config section and setting behind each security option. The secret may set the join token instead. */
-export const PROTECTIONS = {
+export const SECURITY_OPTIONS = {
   "admin-token-file": ["listen", "adminToken"],
   "secret-file": ["listen", "adminToken"],
   "read-token-file": ["listen", "readToken"],
@@ -18,10 +18,10 @@ export const PROTECTIONS = {
   "tls-ca": ["tls", "ca"],
   "tls-client-ca": ["tls", "clientCa"],
 } as const;
-export type Protection = keyof typeof PROTECTIONS;
+export type SecurityOption = keyof typeof SECURITY_OPTIONS;
 
-export type EmptyVariable = { readonly option: Protection; readonly variable: string };
-export type Verdict = EmptyVariable & {
+export type EmptyVariable = { readonly option: SecurityOption; readonly variable: string };
+export type VariableVerdict = EmptyVariable & {
   readonly section: string;
   /** The key that `config.toml` has, such as `logToken` or `logTokenFile`. */
   readonly key: string;
@@ -47,12 +47,12 @@ const tokenIn = (listen: Table | undefined, name: string): unknown =>
 export function judgeEmptyVariables(
   empty: readonly EmptyVariable[],
   start: Start,
-): { verdicts: Verdict[]; isSecretForJoining: boolean } {
+): { verdicts: VariableVerdict[]; isSecretForJoining: boolean } {
   const admin = tokenIn(start.stored["listen"], "adminToken");
   const join = tokenIn(start.stored["listen"], "joinToken");
   const hasOwnAdminToken = join !== undefined && join !== admin && start.secret !== admin;
   const verdicts = empty.flatMap((each) => {
-    const [section, setting] = PROTECTIONS[each.option];
+    const [section, setting] = SECURITY_OPTIONS[each.option];
     if (each.option === "secret-file" && (start.givesAdminToken || hasOwnAdminToken))
       return verdictOn(each, section, "joinToken", start);
     // The stored admin token is the secret, so a new secret must still replace it.
@@ -64,7 +64,7 @@ export function judgeEmptyVariables(
   const endsTls = verdicts.some(
     ({ key, fate }) => ["cert", "key"].includes(key) && fate !== "kept",
   );
-  const sparesAdminToken = ({ option, key, fate }: Verdict): boolean =>
+  const sparesAdminToken = ({ option, key, fate }: VariableVerdict): boolean =>
     key.startsWith("joinToken") || (option === "admin-token-file" && fate === "kept");
   return {
     verdicts: verdicts.map((each) =>
@@ -82,7 +82,7 @@ function verdictOn(
   section: string,
   setting: string,
   start: Start,
-): Verdict[] {
+): VariableVerdict[] {
   const [stored, file] = [start.stored[section] ?? {}, start.file[section] ?? {}];
   const pathKey = section === "tls" ? setting : `${setting}File`;
   const key = [pathKey, setting].find((each) => each in stored);

@@ -13,7 +13,7 @@ import {
   type Waiting,
 } from "../../paxos/founding.ts";
 import { awaitsStart, type Reach } from "../../paxos/reach.ts";
-import { Callers } from "./callers.ts";
+import { RecentCallers } from "./callers.ts";
 import type { FirstStartDeps } from "./deps.ts";
 import { findMarkedDisk } from "./marked-disk.ts";
 import { WaitReport } from "./wait-report.ts";
@@ -28,7 +28,7 @@ export type NewcomerDeps<Said extends Report, Welcome> = FirstStartDeps & {
   askRound(): Task<Round<Said>>;
   askEntry(member: string): Task<Welcome | EngineError>;
   /** Opens the peer port, and records each connection in `callers`. Returns a function that closes the port. */
-  listen(callers: Callers): () => void;
+  listen(callers: RecentCallers): () => void;
   /** Builds the config of the new cluster whose founders replied in this round. */
   foundingConfig(round: Round<Said>): Welcome;
 };
@@ -44,7 +44,7 @@ export class Newcomer<Said extends Report, Welcome> {
   /** Whether this node waits only for nodes that have not been started. */
   isAwaitingStart = false;
   private readonly deps: NewcomerDeps<Said, Welcome>;
-  private listener: { readonly callers: Callers; close(): void } | null = null;
+  private listener: { readonly callers: RecentCallers; close(): void } | null = null;
   /** This node has found no sign of a cluster. Later calls come from faster founders. */
   private mayFound = false;
 
@@ -103,7 +103,7 @@ export class Newcomer<Said extends Report, Welcome> {
       return [];
     }
     if (this.listener === null) {
-      const callers = new Callers(this.deps, this.deps.listenMs);
+      const callers = new RecentCallers(this.deps, this.deps.listenMs);
       this.listener = { callers, close: this.deps.listen(callers) };
     }
     return this.listener.callers.recent();

@@ -20,7 +20,7 @@ import {
 } from "../../paxos/founding.ts";
 import { type Answer, type RequestOf, refused, type WireRequest } from "../../wire/messages.ts";
 import { invitedDiskIn } from "../../wire/released-sentences.ts";
-import { together } from "../tasks.ts";
+import { joinTasks } from "../tasks.ts";
 import type { FirstStartDeps } from "./deps.ts";
 import { findMarkedDisk } from "./marked-disk.ts";
 import { WaitReport } from "./wait-report.ts";
@@ -33,7 +33,7 @@ const CHANGE_MS = 10_000;
  * A disk's stage. A `prepared` disk has an ID that all copies of it share. It is `reborn` once it has a
  * unique ID, and `started` once the cluster relies on it.
  */
-export type Life = "prepared" | "reborn" | "started";
+export type DiskStage = "prepared" | "reborn" | "started";
 
 type ListedMember = {
   readonly name: NodeId;
@@ -50,9 +50,9 @@ export type PreparedDeps = FirstStartDeps & {
   readonly probe: WireRequest;
   keys(): Pick<RequestOf<"cluster.renew">, "key" | "cosignerKey" | "receiptKey">;
   birth(): Uint8Array;
-  life(): Life;
+  life(): DiskStage;
   /** Stores the disk's stage durably. `reborn` also generates a new disk ID. */
-  setLife(life: Exclude<Life, "prepared">): Task;
+  setLife(life: Exclude<DiskStage, "prepared">): Task;
   ask(member: NodeId, body: WireRequest, timeoutMs: number): Task<Answer | EngineError>;
   /** Called after each round that leaves the node waiting. */
   onWait(report: WaitReport): void;
@@ -96,7 +96,7 @@ export class PreparedStart {
     const listenedMs = deps.monotonicMs() + deps.listenMs;
     for (; !deps.isStopping(); yield* deps.pause(ROUND_MS)) {
       const markedDisk = yield* findMarkedDisk(deps);
-      const pasts = new Map(yield* together(others.map((each) => this.pastOf(each))));
+      const pasts = new Map(yield* joinTasks(others.map((each) => this.pastOf(each))));
       if (deps.monotonicMs() >= listenedMs) this.unlisted ??= [];
       const isFounder = deps.life() === "prepared" && equalBytes(listedBirth, deps.birth());
       const next = isFounder

@@ -10,7 +10,7 @@ import type { MergeView, PrimaryView } from "./view.ts";
 /** A range `[from, to)` of log entries. */
 type Range = { readonly from: number; readonly to: number };
 
-export type Burn = {
+export type LogLossReport = {
   readonly burned: readonly string[];
   /** The remaining nodes that have every signed entry. */
   readonly keepers: readonly string[];
@@ -42,7 +42,11 @@ export function copySizes(
   );
 }
 
-export function burn(view: MergeView, merge: PrimaryView, burned: readonly string[]): Burn {
+export function assessLogLoss(
+  view: MergeView,
+  merge: PrimaryView,
+  burned: readonly string[],
+): LogLossReport {
   const sizes = [...copySizes(view, merge)];
   const signed = merge.signedSize ?? 0;
   const left = sizes.filter(([id]) => !burned.includes(id));
@@ -76,7 +80,7 @@ export function burnText(
     storagesLost,
     storagequorum,
     smallest,
-  }: Burn,
+  }: LogLossReport,
   primary: string,
 ): string {
   const onlyAll =

@@ -17,14 +17,14 @@ const RETRY_MS_MAX = 2_000;
  */
 const IDLE_MS_MAX = 1_000;
 /** How often to retry frontends and witnesses that lack the newest head. */
-const OWED_MS = 1_000;
+const REPUBLISH_MS = 1_000;
 /** An idle log with witnesses looks this often for an edited policy, and for cosignatures that are old. */
 const WITNESSED_MS = 15_000;
 /** Secondaries are polled even when nothing is new, since one may have lost its log. */
-const ASKED_AGAIN_MS = 10_000;
+const BACKUP_POLL_MS = 10_000;
 
 /** Every step of one round, in order. The steps of a group may run side by side. */
-export function roundOf({
+export function mergeRoundSteps({
   storages,
   secondaries,
 }: Pick<MergeConfig, "storages" | "secondaries">): readonly (readonly StepName[])[] {
@@ -69,7 +69,7 @@ export class MergeLoop {
   constructor(config: MergeConfig, deps: LoopDeps) {
     this.config = config;
     this.deps = deps;
-    for (const name of roundOf(config).flat())
+    for (const name of mergeRoundSteps(config).flat())
       this.steps.set(stepKey(name), {
         name,
         phase: "idle",
@@ -158,19 +158,20 @@ export class MergeLoop {
       step.idleMs = changed ? intervalMs : Math.min(2 * step.idleMs, IDLE_MS_MAX);
       return step.idleMs;
     }
-    if (step.name.step === "backup") return ASKED_AGAIN_MS;
+    if (step.name.step === "backup") return BACKUP_POLL_MS;
     if (step.name.step === "queue") {
       // Duplicates produce no new tree head, but the node that submitted them still needs the existing
       // one.
       if (!changed && (counts["repeats"] ?? 0) > 0) this.want("dist");
-      return notes.length > 0 ? OWED_MS : null;
+      return notes.length > 0 ? REPUBLISH_MS : null;
     }
     // Run `dist` again, since nothing else may trigger signing what was verified beyond the resumed
     // head.
     if ((counts["resumed"] ?? 0) > 0) this.want("dist");
     const { published = 0, owed = 0, witnessed = 0, witnesses, awaitsZone } = counts;
-    if (awaitsZone !== undefined) return OWED_MS; // the daemon may give that zone up
-    if (published < frontends.length || owed > 0 || witnessed < (witnesses ?? 0)) return OWED_MS;
+    if (awaitsZone !== undefined) return REPUBLISH_MS; // the daemon may give that zone up
+    if (published < frontends.length || owed > 0 || witnessed < (witnesses ?? 0))
+      return REPUBLISH_MS;
     return witnesses === undefined ? null : WITNESSED_MS;
   }
 }

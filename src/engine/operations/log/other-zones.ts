@@ -18,7 +18,7 @@ export type ZoneDeps = {
   status(): LogStatus | null;
 };
 
-export class OtherZones {
+export class RemoteZoneWatch {
   /** The members in other zones that responded at the last check. */
   answering: readonly NodeId[] = [];
   private readonly deps: ZoneDeps;

@@ -9,7 +9,7 @@ import type { Promoted } from "../../log/api/promote.ts";
 import type { AdminNode } from "../admin-calls.ts";
 import type { CommandDeps } from "../deps.ts";
 import { type StatusAnswer, statusesOf } from "../statuses.ts";
-import { type NodeView, viewOf } from "./view.ts";
+import { mergeViewOf, type NodeView } from "./view.ts";
 
 /** The timeout for a status request. A running node replies within milliseconds. */
 const STATUS_MS = 2_000;
@@ -25,7 +25,7 @@ export type KeyDelivery = {
   deliver(): Task<string | undefined>;
 };
 
-export type PromotionAsked = {
+export type PromotionOptions = {
   /** The node to promote. */
   readonly node: AdminNode;
   /** The new backupquorum. By default it is unchanged. */
@@ -43,7 +43,7 @@ export const promotionText = (done: Promotion): string =>
     : `${done.primary} is the primary already, in epoch ${done.epoch}`;
 
 /** Promotes a node to the log's primary. Returns null if the operator declines. */
-export function* promoteLog(deps: CommandDeps, request: PromotionAsked): Task<Promotion | null> {
+export function* promoteLog(deps: CommandDeps, request: PromotionOptions): Task<Promotion | null> {
   const { cluster, terminal, timeoutMs } = deps;
   const { node, key } = request;
   const answers = yield* statusesOf(deps, cluster.nodes, Math.min(timeoutMs, STATUS_MS));
@@ -66,7 +66,7 @@ export function* promoteLog(deps: CommandDeps, request: PromotionAsked): Task<Pr
       "UNAVAILABLE",
       `upgrade ${node.id} first: its release would publish without the log's witnesses`,
     );
-  const { nodes, merge, epoch: newestEpoch } = viewOf(answers);
+  const { nodes, merge, epoch: newestEpoch } = mergeViewOf(answers);
   const targets = merge?.publish?.map(({ target }) => target) ?? [];
   const plan = { id: node.id, primary, epoch, backupquorum, nodes, targets };
   mustBePossible(plan, request.backupquorum !== undefined, newestEpoch ?? epoch);

@@ -15,7 +15,7 @@ import { type IntactRows, salvagePending, salvageTree } from "../../log/merge/re
 import { logKeys } from "../../store/keys.ts";
 
 /** The previous `log/`, kept until the next rebuild. */
-export const SET_ASIDE = "log.damaged";
+export const DAMAGED_LOG_DIR = "log.damaged";
 /** While this file exists, `log/` is incomplete and nothing may use it. */
 export const REBUILD_FILE = "log.rebuild";
 

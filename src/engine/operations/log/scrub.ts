@@ -9,7 +9,7 @@ import type { Task } from "../../host/task.ts";
 import type { ScrubMode, ScrubResult } from "../../log/api/scrub.ts";
 import type { AdminNode } from "../admin-calls.ts";
 import type { CommandDeps } from "../deps.ts";
-import { together } from "../tasks.ts";
+import { joinTasks } from "../tasks.ts";
 
 const ASK_EVERY_MS = 100;
 
@@ -33,7 +33,7 @@ export function* scrubLogs(
   const { terminal, cluster } = deps;
   if (mode === "rebuild" && !(yield* terminal.confirm(rebuildPlan(named?.id)))) return null;
   const nodes = named === null ? cluster.nodes : [named];
-  const rows = yield* together(nodes.map((node) => scrubNode(deps, node, mode)));
+  const rows = yield* joinTasks(nodes.map((node) => scrubNode(deps, node, mode)));
   return terminal.isCancelled() ? null : rows;
 }
 

@@ -25,7 +25,13 @@ import type { RepairRun } from "../../log/merge/repair/run.ts";
 import { isTreeRow, type Scrubbed, scrubLog, tagOf } from "../../log/merge/repair/scrub.ts";
 import { type Answer, refused } from "../../wire/messages.ts";
 import type { Clock, Events } from "../deps.ts";
-import { type LogFiles, planRebuild, type RebuildWhen, rebuildLog, SET_ASIDE } from "./rebuild.ts";
+import {
+  DAMAGED_LOG_DIR,
+  type LogFiles,
+  planRebuild,
+  type RebuildWhen,
+  rebuildLog,
+} from "./rebuild.ts";
 
 /** How often the merge steps are asked whether a read has failed. */
 const LOOK_MS = 1_000;
@@ -40,7 +46,7 @@ const SUSPECT_EVERY_MS = 60_000;
 const MEND_COUNT_MAX = 3;
 const DETAIL_COUNT_MAX = 32;
 /** The transient errors, after which a repair is retried. Any other error stops the node. */
-const PASSING = [
+const REPAIR_RETRY_CODES = [
   "UNAVAILABLE",
   "NOT_ALLOWED",
   "MERGE_STEP_BUSY",
@@ -70,7 +76,7 @@ export type ScrubberDeps = Pick<Clock, "timer" | "monotonicMs"> & {
 };
 
 /** The check required at startup, regardless of the schedule: the whole log, only LMDB's pages, or none. */
-export type Doubt = "all" | "pages" | "none";
+export type StartupCheck = "all" | "pages" | "none";
 
 type Job = { readonly mode: ScrubMode; readonly result: Future<ScrubResult> };
 /** Why a repair cannot finish now, and the command that an operator can run. */
@@ -82,7 +88,7 @@ export class LogScrubber {
   /** What is wrong with the copy of the log, while it must not count as verified. */
   copyDamage: string | null = null;
   /** The check still required from startup. The driver sets it, and it becomes "none" when the first scrub begins. */
-  doubt: Doubt = "all";
+  doubt: StartupCheck = "all";
   private readonly deps: ScrubberDeps;
   /** The scrubber's state. While `resting`, it starts no round even if one is due. */
   private phase: "stopped" | "waiting" | "working" | "resting" = "stopped";
@@ -313,7 +319,7 @@ export class LogScrubber {
         if (findings.length > 0) this.reportFindings(findings);
       }
     } catch (error) {
-      if (!(error instanceof EngineError) || !PASSING.includes(error.code)) throw error;
+      if (!(error instanceof EngineError) || !REPAIR_RETRY_CODES.includes(error.code)) throw error;
       const option = error.code === "NOT_ALLOWED" ? "--rebuild" : "--repair";
       const stuck = { why: error.message, repair: `cairn log scrub ${name} ${option}` };
       if (findings.length === 0 && !this.isClosed) return stuck; // a forced rebuild was refused
@@ -357,8 +363,8 @@ export class LogScrubber {
     const { files, events } = this.deps;
     yield* files.close();
     const target = yield* planRebuild(files, run, when);
-    const from = target?.holder ?? SET_ASIDE;
-    events.warn("rebuilding the log", { from, old: SET_ASIDE });
+    const from = target?.holder ?? DAMAGED_LOG_DIR;
+    events.warn("rebuilding the log", { from, old: DAMAGED_LOG_DIR });
     yield* rebuildLog(files, run, target);
     events.info("rebuilt the log", { from });
     this.closedWhy = null;

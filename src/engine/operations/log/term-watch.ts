@@ -27,7 +27,7 @@ import type { MemberProbe } from "./member-probe.ts";
 import type { LogScrubber } from "./scrubber.ts";
 
 /** How often a node runs `TermWatch.look`. */
-export const TERM_LOOK_MS = 200;
+export const TERM_CHECK_MS = 200;
 /** A term that could not be followed is tried again after this time. */
 export const TERM_RETRY_MS = 2_000;
 /** A promoted node gets this long to take its role before the request is answered. */
@@ -127,7 +127,7 @@ export class TermWatch {
           "TIMEOUT",
           `${self} is promoted, but has not taken its role yet: see its output`,
         );
-      yield* sleep(deps, TERM_LOOK_MS / 4, "role");
+      yield* sleep(deps, TERM_CHECK_MS / 4, "role");
     }
     return { primary: self, epoch: epoch + 1, backupquorum, size };
   }

@@ -6,7 +6,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
 import { filePath, readLatch } from "../../log/merge/files.ts";
 
-export type Unlatching = {
+export type UnlatchPlan = {
   /** Why the signer halted. */
   readonly why: string;
   /** The change that clears the latch. It keeps the file under another name. */
@@ -14,7 +14,7 @@ export type Unlatching = {
 };
 
 /** Plans the clearing of the latch. Throws NOT_FOUND if this node has none. */
-export function unlatching(snap: Snapshot, config: MergeConfig): Unlatching {
+export function planUnlatch(snap: Snapshot, config: MergeConfig): UnlatchPlan {
   const latch = readLatch(snap, config);
   const file = filePath(config, "latch");
   if (latch.kind === "missing") throw new EngineError("NOT_FOUND", `${file}: nothing is latched`);

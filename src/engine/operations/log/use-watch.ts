@@ -11,9 +11,9 @@ import { decodeSummary, PIECE } from "../../log/merge/copy/pieces.ts";
 import { scope } from "../../log/merge/copy/sender.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
 
-export const USE_LOOK_MS = 1_000;
+export const LOG_USE_CHECK_MS = 1_000;
 
-export class UseWatch {
+export class LogUseWatch {
   /** Whether any node is known to have had an entry. The driver sets it on a hint. */
   isUsed = false;
   private readonly members: Pick<Host, "call">;

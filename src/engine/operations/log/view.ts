@@ -54,7 +54,7 @@ export type MergeView = {
 };
 
 /** Collects the merge's state from all nodes. Throws UNAVAILABLE if none replies. */
-export function* askMerge(deps: Omit<CommandDeps, "terminal">): Task<MergeView> {
+export function* fetchMergeView(deps: Omit<CommandDeps, "terminal">): Task<MergeView> {
   const { cluster, timeoutMs } = deps;
   const answers = yield* statusesOf(deps, cluster.nodes, timeoutMs);
   if (answers.every(({ error }) => error !== null))
@@ -62,7 +62,7 @@ export function* askMerge(deps: Omit<CommandDeps, "terminal">): Task<MergeView> 
       "UNAVAILABLE",
       `none of the ${answers.length} nodes of ${cluster.name} answered`,
     );
-  return viewOf(answers);
+  return mergeViewOf(answers);
 }
 
 /** Throws UNAVAILABLE unless the primary has answered. */
@@ -74,7 +74,7 @@ export function primaryIn({ merge, primary }: MergeView): PrimaryView {
   );
 }
 
-export function viewOf(answers: readonly StatusAnswer[]): MergeView {
+export function mergeViewOf(answers: readonly StatusAnswer[]): MergeView {
   const all = answers.flatMap(({ value }) => value?.log ?? []);
   // Only the newest epoch counts, since a deposed primary may not know that it was replaced.
   const logs = all.filter(({ epoch }) => all.every((other) => other.epoch <= epoch));

@@ -6,10 +6,10 @@ import type { NewMember } from "../../admin/operate.ts";
 import { EngineError } from "../../base/errors.ts";
 import { majorityAmong } from "../../base/majority.ts";
 import type { Task } from "../../host/task.ts";
-import { askAny } from "../ask-in-turn.ts";
 import type { CommandDeps } from "../deps.ts";
-import { amend, amendable, layoutOf, obstacleIn } from "./log-roles.ts";
-import { type MapMember, membersNow, namesOf, nextRank, votersIn } from "./members-now.ts";
+import { callAnyNode } from "../round-robin.ts";
+import { amendMember, fetchRoleLayout, obstacleIn, requireAmendable } from "./log-roles.ts";
+import { type MapMember, memberNamesText, membersNow, nextRank, votersIn } from "./members-now.ts";
 import { type ChangeableRole, lackingRoles } from "./roles.ts";
 
 type Newcomer = {
@@ -24,7 +24,7 @@ type Directory = { readonly member: NewMember; readonly birth: Uint8Array };
 type Invited = { readonly version: number; readonly roles: readonly ChangeableRole[] };
 
 /** Returns the current members. Throws NODE_EXISTS if `id` is already among them. */
-export function* membersBefore(deps: CommandDeps, id: string): Task<readonly MapMember[]> {
+export function* membersBeforeAdd(deps: CommandDeps, id: string): Task<readonly MapMember[]> {
   const members = yield* membersNow(deps);
   const member = members.find((each) => each.id === id);
   if (member === undefined) return members;
@@ -39,8 +39,8 @@ export function* addMember<Made extends Directory>(
   makeDirectory: () => Task<Made>,
 ): Task<(Made & Invited) | null> {
   const { id, votes } = newcomer;
-  const layout = yield* layoutOf(deps);
-  if (!votes) amendable(layout);
+  const layout = yield* fetchRoleLayout(deps);
+  if (!votes) requireAmendable(layout);
   const staying = layout?.members.filter(({ isLeaving }) => !isLeaving) ?? [];
   const lacking = votes && layout !== null ? lackingRoles(staying, layout) : [];
   const obstacle = obstacleIn(layout);
@@ -49,14 +49,14 @@ export function* addMember<Made extends Directory>(
 
   const made = yield* makeDirectory();
   // The roles are committed before the invitation, so that the node cannot join without them.
-  if (obstacle === null) yield* amend(deps, { id, votes, roles });
+  if (obstacle === null) yield* amendMember(deps, { id, votes, roles });
   else if (lacking.length > 0)
     deps.terminal.logLine(
       `${id} does not get the roles ${lacking.join(", ")}, which the cluster lacks: ${obstacle}. Use \`cairn node role ${id} add ROLE\` later`,
     );
   const disk = { birth: made.birth.toHex(), ...made.member };
   const body = { what: "add", rank: nextRank(members), ...disk } as const;
-  const { version } = yield* askAny(deps, "POST /members/change", { body });
+  const { version } = yield* callAnyNode(deps, "POST /members/change", { body });
   return { ...made, version, roles };
 }
 
@@ -76,5 +76,5 @@ function planText(
     roles.length === 1
       ? "It also serves the log, but does not order entries or store them for others."
       : `In the log it has the roles ${roles.join(", ")}.`;
-  return `${id} joins ${namesOf(members)}, in ${dir}${where}. ${majority} ${log}`;
+  return `${id} joins ${memberNamesText(members)}, in ${dir}${where}. ${majority} ${log}`;
 }

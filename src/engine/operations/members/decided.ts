@@ -18,7 +18,7 @@ import { areSameRoles, decidedRoles, type RoleHolder } from "./roles.ts";
  * How often the decided members are checked. Until then, a new member or one with a new identity is
  * not recognised.
  */
-export const LOOK_EVERY_MS = 1_000;
+export const MEMBER_CHECK_MS = 1_000;
 
 /** Returns the members whose configured roles differ from the committed ones, with the committed roles. */
 export const changedRoles = (map: ClusterMap, members: readonly RoleHolder[]): RoleHolder[] =>
@@ -29,7 +29,7 @@ export const changedRoles = (map: ClusterMap, members: readonly RoleHolder[]): R
   });
 
 /** Returns the configured members in `known` that the cluster has removed. A node never drops itself. */
-export const removedIn = (
+export const removedMembersIn = (
   snap: Snapshot,
   map: ClusterMap,
   self: NodeId,

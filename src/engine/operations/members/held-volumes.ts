@@ -6,12 +6,12 @@ import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
 import { OlderRelease } from "../admin-calls.ts";
 import type { CommandDeps } from "../deps.ts";
-import { askVolumes } from "../mirrors.ts";
+import { callVolumeRoute } from "../mirrors.ts";
 import { attempt } from "../tasks.ts";
 
 /** All volumes. A release without volumes has none. */
 export function* volumesIn(deps: Omit<CommandDeps, "terminal">): Task<readonly VolumeAnswer[]> {
-  const answer = yield* attempt(askVolumes(deps, "GET /volumes", {}));
+  const answer = yield* attempt(callVolumeRoute(deps, "GET /volumes", {}));
   if (!(answer instanceof EngineError)) return answer.volumes;
   if (answer instanceof OlderRelease) return [];
   throw answer;
@@ -25,7 +25,7 @@ export const volumesOn = (volumes: readonly VolumeAnswer[], id: string): VolumeA
   volumes.filter((volume) => volume.epoch > 0 && hasMirrorOn(volume, id));
 
 /** Throws VOLUME_CONFLICT if the member runs, and a volume could not start again without it. */
-export function mustBeSpare(id: string, volumes: readonly VolumeAnswer[]): void {
+export function requireSpareMirrors(id: string, volumes: readonly VolumeAnswer[]): void {
   const needing = volumes.find(({ mirrors, writeQuorum }) => {
     const clean = mirrors.filter(({ state }) => state === "clean");
     const needed = Math.max(writeQuorum, clean.length - writeQuorum + 1);

@@ -9,11 +9,11 @@ import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import { OlderRelease } from "../admin-calls.ts";
-import { askAny } from "../ask-in-turn.ts";
+import { callAnyNode } from "../round-robin.ts";
 import { statusesOf } from "../statuses.ts";
 import { attempt } from "../tasks.ts";
-import { among, occasionally, type Waiter } from "../waiting.ts";
-import { namesOf } from "./members-now.ts";
+import { filterNodes, type NoPromptDeps, throttledProgress } from "../waiting.ts";
+import { memberNamesText } from "./members-now.ts";
 import {
   areSameRoles,
   CHANGEABLE_ROLES,
@@ -27,11 +27,14 @@ import {
 
 const POLL_MS = 100;
 /** The timeout for a status request, which bounds the delay that a hung node causes. */
-export const STATUS_MS = 1_000;
+export const STATUS_TIMEOUT_MS = 1_000;
 
 /** The members' roles, or null from an older release. `mayBeDown` need not report its release. */
-export function* layoutOf(deps: Waiter, mayBeDown?: string): Task<ClusterLayout | null> {
-  const answer = yield* attempt(askAny(deps, "GET /members/roles", { query: { mayBeDown } }));
+export function* fetchRoleLayout(
+  deps: NoPromptDeps,
+  mayBeDown?: string,
+): Task<ClusterLayout | null> {
+  const answer = yield* attempt(callAnyNode(deps, "GET /members/roles", { query: { mayBeDown } }));
   if (!(answer instanceof EngineError)) return answer;
   if (answer instanceof OlderRelease) return null;
   throw answer;
@@ -42,16 +45,16 @@ export const obstacleIn = (layout: ClusterLayout | null): string | null =>
   layout === null ? "a member runs an older release" : layout.obstacle;
 
 /** Throws NOT_READY unless the settings can be changed. */
-export function amendable(layout: ClusterLayout | null): ClusterLayout {
+export function requireAmendable(layout: ClusterLayout | null): ClusterLayout {
   if (layout?.obstacle === null) return layout;
   throw new EngineError("NOT_READY", obstacleIn(layout) ?? "");
 }
 
-export const amend = (deps: Waiter, body: BodyOf<"POST /members/amend">) =>
-  askAny(deps, "POST /members/amend", { body });
+export const amendMember = (deps: NoPromptDeps, body: BodyOf<"POST /members/amend">) =>
+  callAnyNode(deps, "POST /members/amend", { body });
 
 /** Roles as the cluster map records them. A primary that is replaced becomes a secondary. */
-export const recorded = (roles: readonly Role[]): ChangeableRole[] =>
+export const rolesForMap = (roles: readonly Role[]): ChangeableRole[] =>
   roles.map((role) => (role === "primary" ? "secondary" : role));
 
 export const plusRoles = (member: MemberRoles, roles: readonly Role[]): MemberRoles => ({
@@ -60,17 +63,17 @@ export const plusRoles = (member: MemberRoles, roles: readonly Role[]): MemberRo
 });
 
 /** The `/status` of the nodes that answer, by name. */
-export function* statusesByName(deps: Waiter): Task<ReadonlyMap<string, NodeStatus>> {
-  const answers = yield* statusesOf(deps, deps.cluster.nodes, STATUS_MS);
+export function* statusesByName(deps: NoPromptDeps): Task<ReadonlyMap<string, NodeStatus>> {
+  const answers = yield* statusesOf(deps, deps.cluster.nodes, STATUS_TIMEOUT_MS);
   return new Map(answers.flatMap(({ value }) => (value ? [[value.id, value]] : [])));
 }
 
 /** What is still missing, or null. The timeout starts again whenever that text changes. */
 type Missing = () => Task<string | null>;
 
-function* until(deps: Waiter, missing: Missing): Task {
+function* until(deps: NoPromptDeps, missing: Missing): Task {
   const { timeoutMs } = deps;
-  const showProgress = occasionally(deps);
+  const showProgress = throttledProgress(deps);
   let untilMs = 0;
   let last = "";
   for (let what = yield* missing(); what !== null; what = yield* missing()) {
@@ -86,10 +89,12 @@ function* until(deps: Waiter, missing: Missing): Task {
 }
 
 /** Waits until every serving member has these roles in its config. */
-export function untilApplied(deps: Waiter, changed: readonly MemberRoles[]): Task {
+export function untilApplied(deps: NoPromptDeps, changed: readonly MemberRoles[]): Task {
   const hasAll = ({ members }: NodeStatus): boolean =>
     changed.every(({ id, roles }) =>
-      members.some((each) => each.id === id && areSameRoles(recorded(each.roles), recorded(roles))),
+      members.some(
+        (each) => each.id === id && areSameRoles(rolesForMap(each.roles), rolesForMap(roles)),
+      ),
     );
   return until(deps, function* () {
     const statuses = [...(yield* statusesByName(deps))];
@@ -102,7 +107,7 @@ export function untilApplied(deps: Waiter, changed: readonly MemberRoles[]): Tas
 
 /** Waits until enough of these members are secondaries that have verified all that is signed now. */
 export function* untilBackedUp(
-  deps: Waiter,
+  deps: NoPromptDeps,
   staying: readonly MemberRoles[],
   backupquorum: number,
 ): Task {
@@ -122,11 +127,11 @@ export function* untilBackedUp(
 }
 
 /** Waits until the entries that a storage node has taken are signed. It must take no new ones. */
-export function* untilSigned(deps: Waiter, id: string): Task {
-  const only = among(deps, (node) => node.id === id);
+export function* untilSigned(deps: NoPromptDeps, id: string): Task {
+  const only = filterNodes(deps, (node) => node.id === id);
   let wanted: number | undefined;
   yield* until(deps, function* () {
-    const layout = yield* layoutOf(only);
+    const layout = yield* fetchRoleLayout(only);
     if (layout?.entries == null) return `${id} cannot read its log`;
     const { stored, signed } = layout.entries;
     // Entries that arrive later are only copies of entries that another storage node has.
@@ -160,17 +165,17 @@ export function roleEditOf(action: string, name: string): RoleEdit {
 
 /** Adds or removes a member's role, for `cairn node role`. */
 export function* changeRole(
-  deps: Waiter,
+  deps: NoPromptDeps,
   id: string,
   { action, role }: RoleEdit,
   lowerQuorums: boolean,
 ): Task<RoleHolder & { readonly version: number }> {
-  const layout = amendable(yield* layoutOf(deps));
+  const layout = requireAmendable(yield* fetchRoleLayout(deps));
   const member = layout.members.find((each) => each.id === id);
   if (member === undefined)
     throw new EngineError(
       "UNKNOWN_NODE",
-      `${JSON.stringify(id)} is not a member; the members are ${namesOf(layout.members)}. A node that was added is one once it has started and copied the store`,
+      `${JSON.stringify(id)} is not a member; the members are ${memberNamesText(layout.members)}. A node that was added is one once it has started and copied the store`,
     );
   if (role === "secondary" && member.roles.includes("primary"))
     throw new EngineError(
@@ -190,15 +195,15 @@ export function* changeRole(
   let { version: ifVersion } = layout;
   if (isDrained && role === "secondary") yield* untilBackedUp(deps, after, layout.backupquorum);
   if (isDrained && role === "storage") {
-    const closed = yield* amend(deps, { id, refusesEntries: true, ifVersion });
+    const closed = yield* amendMember(deps, { id, refusesEntries: true, ifVersion });
     ifVersion = closed.version;
     const failure = yield* attempt(untilSigned(deps, id));
     if (failure instanceof EngineError) {
-      yield* amend(deps, { id, refusesEntries: member.isLeaving });
+      yield* amendMember(deps, { id, refusesEntries: member.isLeaving });
       throw failure;
     }
   }
-  const roles = recorded(changed.roles);
+  const roles = rolesForMap(changed.roles);
   // Until its config has followed, a node that loses the storage role must still refuse entries.
   const reopens = action === "add" && role === "storage" && !member.isLeaving;
   const change = {
@@ -208,7 +213,7 @@ export function* changeRole(
     lowerQuorums,
     ...(reopens && { refusesEntries: false }),
   };
-  const { version } = yield* amend(deps, change);
+  const { version } = yield* amendMember(deps, change);
   yield* untilApplied(deps, [changed]);
   if (lowered.length > 0) deps.terminal.logLine(`lowered ${lowered.join(" and ")}`);
   return { id, roles: changed.roles, version };

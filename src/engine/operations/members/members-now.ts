@@ -10,8 +10,8 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Task } from "../../host/task.ts";
 import type { Member } from "../../paxos/cluster-map.ts";
-import { MAYBE_DONE, reported } from "../ask-in-turn.ts";
 import type { CommandDeps } from "../deps.ts";
+import { IDEMPOTENT_RETRY_CODES, reported } from "../round-robin.ts";
 import { attempt } from "../tasks.ts";
 
 export type MapMember = ReceivedJson<typeof mapMember> & { readonly votes?: false };
@@ -34,7 +34,7 @@ export function* membersNow(deps: Omit<CommandDeps, "terminal">): Task<readonly 
       ];
   }
   const cause = reported(failed, name);
-  if (!MAYBE_DONE.includes(cause.code)) throw cause;
+  if (!IDEMPOTENT_RETRY_CODES.includes(cause.code)) throw cause;
   throw new EngineError(
     cause.code,
     `no majority is reachable: ${cause.message}. Start the stopped nodes; if most disks are lost, see \`cairn help node recover\``,
@@ -79,7 +79,7 @@ export const mapVoters = (members: readonly MapMember[]): Member[] =>
 const memberText = (birth: string | undefined): string =>
   birth === undefined ? "not a member" : `a member with disk ${birth}`;
 
-export const namesOf = (members: readonly { readonly id: string }[]): string =>
+export const memberNamesText = (members: readonly { readonly id: string }[]): string =>
   members.map(({ id }) => id).join(", ");
 
 /** An unused rank after all others, so the newest member is the last to lead. */

@@ -12,23 +12,23 @@ import { ADDED_REASON } from "../../volume/edits.ts";
 import { OlderRelease } from "../admin-calls.ts";
 import { moveMirror } from "../mirrors.ts";
 import { runJob } from "../s3-jobs.ts";
-import { among, type Waiter } from "../waiting.ts";
+import { filterNodes, type NoPromptDeps } from "../waiting.ts";
 import { hasMirrorOn, mayHoldLastCopy, volumesIn } from "./held-volumes.ts";
 import { statusesByName } from "./log-roles.ts";
 
 const AGAIN_MS = 200;
 
-export type Census = JobReport<"census">;
+export type MemberChunkCount = JobReport<"census">;
 
 export const chunksText = (count: number, bytes: number): string =>
   `${count} S3 ${count === 1 ? "chunk" : "chunks"} (${sizeText(bytes)})`;
 
 /** Counts a member's chunks on the first node that can. Null if only older releases answer. */
-export function* censusOf(others: Waiter, id: string): Task<Census | null> {
+export function* censusOf(others: NoPromptDeps, id: string): Task<MemberChunkCount | null> {
   const failures: EngineError[] = [];
   for (const node of others.cluster.nodes) {
-    const one = among(others, (each) => each === node);
-    const progress = ({ chunks }: Census): string => `${chunks} chunks of ${id} counted`;
+    const one = filterNodes(others, (each) => each === node);
+    const progress = ({ chunks }: MemberChunkCount): string => `${chunks} chunks of ${id} counted`;
     for (const { result } of yield* runJob(one, { name: "census", node: id }, progress))
       if (result instanceof EngineError) failures.push(result);
       else return result;
@@ -42,7 +42,7 @@ export function* censusOf(others: Waiter, id: string): Task<Census | null> {
 /** Describes the data whose last copy may be on this member, or returns null. */
 export function lastCopiesText(
   id: string,
-  census: Census | null,
+  census: MemberChunkCount | null,
   volumes: readonly VolumeAnswer[],
 ): string | null {
   const names = volumes.filter((each) => mayHoldLastCopy(each, id)).map(({ name }) => name);
@@ -59,7 +59,7 @@ export function lastCopiesText(
  * chunks only need one elsewhere.
  */
 export function* moveChunks(
-  others: Waiter,
+  others: NoPromptDeps,
   { id, isRunning }: { readonly id: string; readonly isRunning: boolean },
 ): Task<string | null> {
   let [untilMs, leastCount] = [0, Number.POSITIVE_INFINITY];
@@ -107,7 +107,11 @@ export function mirrorTarget(
 }
 
 /** Moves each mirror that has somewhere to go, also of volumes that are created meanwhile. */
-export function* moveMirrors(others: Waiter, id: string, candidates: readonly string[]): Task {
+export function* moveMirrors(
+  others: NoPromptDeps,
+  id: string,
+  candidates: readonly string[],
+): Task {
   const [status] = (yield* statusesByName(others)).values();
   const zones = new Map(Object.entries(status?.paxos?.zones ?? {}));
   for (let isMoved = true; isMoved; ) {

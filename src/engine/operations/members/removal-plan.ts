@@ -8,11 +8,17 @@ import { EngineError } from "../../base/errors.ts";
 import { majorityAmong } from "../../base/majority.ts";
 import type { Task } from "../../host/task.ts";
 import type { StatusAnswer } from "../statuses.ts";
-import { among, type Waiter } from "../waiting.ts";
-import { hasMirrorOn, mirrorsText, mustBeSpare, volumesIn } from "./held-volumes.ts";
-import { layoutOf, obstacleIn, plusRoles } from "./log-roles.ts";
-import { type MapMember, membersNow, namesOf, votersIn } from "./members-now.ts";
-import { type Census, censusOf, chunksText, lastCopiesText, mirrorTarget } from "./move-data.ts";
+import { filterNodes, type NoPromptDeps } from "../waiting.ts";
+import { hasMirrorOn, mirrorsText, requireSpareMirrors, volumesIn } from "./held-volumes.ts";
+import { fetchRoleLayout, obstacleIn, plusRoles } from "./log-roles.ts";
+import { type MapMember, memberNamesText, membersNow, votersIn } from "./members-now.ts";
+import {
+  censusOf,
+  chunksText,
+  lastCopiesText,
+  type MemberChunkCount,
+  mirrorTarget,
+} from "./move-data.ts";
 import { checkRoleChange, lackingRoles, withRole } from "./roles.ts";
 
 export type RemovalRequest = {
@@ -21,11 +27,11 @@ export type RemovalRequest = {
   readonly lowerQuorums: boolean;
 };
 
-export type Removal = RemovalRequest & {
+export type RemovalPlan = RemovalRequest & {
   /** The command's context for all nodes, each under the name that it reports. */
-  readonly all: Waiter;
+  readonly all: NoPromptDeps;
   /** The command's context for only the other members that are serving. */
-  readonly others: Waiter;
+  readonly others: NoPromptDeps;
   readonly members: readonly MapMember[];
   readonly layout: ClusterLayout | null;
   /** The member's roles, or null if it is only invited, or a recovery took it out of the map. */
@@ -39,7 +45,7 @@ export type Removal = RemovalRequest & {
   /** The members that may get a mirror. */
   readonly candidates: readonly string[];
   readonly lowered: readonly string[];
-  readonly census: Census | null;
+  readonly census: MemberChunkCount | null;
   /** The member's mirrors that will be moved, and the others that have data. */
   readonly moved: readonly VolumeAnswer[];
   readonly left: readonly VolumeAnswer[];
@@ -49,10 +55,10 @@ export type Removal = RemovalRequest & {
 
 /** Plans a removal from the nodes' `/status` replies. Throws if the member cannot be removed. */
 export function* planRemoval(
-  deps: Waiter,
+  deps: NoPromptDeps,
   answers: readonly StatusAnswer[],
   request: RemovalRequest,
-): Task<Removal> {
+): Task<RemovalPlan> {
   const { id, acceptsLoss, lowerQuorums } = request;
   const nodes = answers.map(({ node, value }) => ({ ...node, id: value?.id ?? node.id }));
   const all = { ...deps, cluster: { ...deps.cluster, nodes } };
@@ -61,19 +67,19 @@ export function* planRemoval(
   if (known?.roles.includes("primary"))
     throw new EngineError("MERGE_PRIMARY_STAYS", `${id} orders and signs the log`);
   // A node must not decide its own removal.
-  const rest = among(all, (node) => node.id !== id);
+  const rest = filterNodes(all, (node) => node.id !== id);
   const members = yield* membersNow(rest);
   const isMember = (name: string): boolean => members.some((each) => each.id === name);
   if (!isMember(id) && known === undefined && !nodes.some((node) => node.id === id))
     throw new EngineError(
       "UNKNOWN_NODE",
-      `${id} is not a member; the members are ${namesOf(members)}`,
+      `${id} is not a member; the members are ${memberNamesText(members)}`,
     );
   const running = nodes.filter((node, at) => answers[at]?.value != null && isMember(node.id));
-  const others = among(rest, (node) => running.includes(node));
+  const others = filterNodes(rest, (node) => running.includes(node));
   const isRunning = running.some((node) => node.id === id);
 
-  const layout = yield* layoutOf(others, id);
+  const layout = yield* fetchRoleLayout(others, id);
   const obstacle = obstacleIn(layout);
   const member = layout?.members.find((each) => each.id === id) ?? null;
   const before = layout?.members.filter((each) => each.id !== id && !each.isLeaving) ?? [];
@@ -99,7 +105,7 @@ export function* planRemoval(
   const isRead = isMoving && isRunning;
   const moved = held.filter((each) => isRead && mirrorTarget(each, volumes, candidates));
   const left = held.filter((each) => each.epoch > 0 && !moved.includes(each));
-  if (!acceptsLoss) mustBeSpare(id, left);
+  if (!acceptsLoss) requireSpareMirrors(id, left);
   const loss = lastCopiesText(id, isRead ? null : census, left);
   if (loss !== null && !acceptsLoss)
     throw new EngineError("NODE_HAS_DATA", `${id} stays a member: ${loss}`);
@@ -126,7 +132,7 @@ function inherited(
   return after;
 }
 
-export function planText(removal: Removal): string {
+export function removalPlanText(removal: RemovalPlan): string {
   const {
     id,
     members,
@@ -145,7 +151,7 @@ export function planText(removal: Removal): string {
   const isMoving = member !== null && obstacle === null;
   const sentences = [
     `${id} will be removed permanently, and its disk can never rejoin.`,
-    `A majority is then ${wanted} of ${namesOf(rest)}: ${spare === 0 ? "none" : spare} may be down.`,
+    `A majority is then ${wanted} of ${memberNamesText(rest)}: ${spare === 0 ? "none" : spare} may be down.`,
     ...successors.map(
       (successor) => `${successor.id} will have the roles ${successor.roles.join(", ")}.`,
     ),
@@ -171,7 +177,7 @@ export function planText(removal: Removal): string {
 }
 
 /** Describes what the log loses with this node. */
-function logText({ id, member, staying, isRunning, obstacle }: Removal): string {
+function logText({ id, member, staying, isRunning, obstacle }: RemovalPlan): string {
   if (!member?.roles.some((role) => role === "storage" || role === "secondary")) return "";
   const keeps = withRole(staying, "secondary");
   const copies =

@@ -6,37 +6,43 @@
 
 import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
-import { askAny } from "../ask-in-turn.ts";
 import type { CommandDeps } from "../deps.ts";
-import { askToHandOver } from "../drain.ts";
+import { requestHandover } from "../drain.ts";
+import { callAnyNode } from "../round-robin.ts";
 import type { StatusAnswer } from "../statuses.ts";
 import { attempt } from "../tasks.ts";
-import type { Waiter } from "../waiting.ts";
-import { mustBeSpare, volumesIn, volumesOn } from "./held-volumes.ts";
-import { amend, recorded, untilApplied, untilBackedUp, untilSigned } from "./log-roles.ts";
+import type { NoPromptDeps } from "../waiting.ts";
+import { requireSpareMirrors, volumesIn, volumesOn } from "./held-volumes.ts";
+import { amendMember, rolesForMap, untilApplied, untilBackedUp, untilSigned } from "./log-roles.ts";
 import { mustBeAsPlanned } from "./members-now.ts";
 import { chunksText, lastCopiesText, moveChunks, moveMirrors } from "./move-data.ts";
-import { planRemoval, planText, type Removal, type RemovalRequest } from "./removal-plan.ts";
+import {
+  planRemoval,
+  type RemovalPlan,
+  type RemovalRequest,
+  removalPlanText,
+} from "./removal-plan.ts";
 
 /** A removal's result. `version` is null if an earlier run did it. `isChecked`: all chunks have other copies. */
 type Removed = { readonly version: number | null; readonly isChecked: boolean };
 
-export const keptText = (id: string): string => `${id} stays a member, and takes new data again`;
+export const removalCancelledText = (id: string): string =>
+  `${id} stays a member, and takes new data again`;
 
 /** Cancels a member's removal, for `--cancel`. */
-export const keepMember = (deps: Waiter, id: string): Task<{ readonly version: number }> =>
-  amend(deps, { id, isLeaving: false, refusesEntries: false });
+export const cancelRemoval = (deps: NoPromptDeps, id: string): Task<{ readonly version: number }> =>
+  amendMember(deps, { id, isLeaving: false, refusesEntries: false });
 
 /** Removes a member, given the nodes' `/status` replies. Returns null if the operator declines. */
 export function* removeMember(
-  deps: CommandDeps & Waiter,
+  deps: CommandDeps & NoPromptDeps,
   answers: readonly StatusAnswer[],
   request: RemovalRequest,
 ): Task<Removed | null> {
   const { id, lowerQuorums } = request;
   const removal = yield* planRemoval(deps, answers, request);
   const { others, members } = removal;
-  if (!(yield* deps.terminal.confirm(planText(removal)))) return null;
+  if (!(yield* deps.terminal.confirm(removalPlanText(removal)))) return null;
   yield* mustBeAsPlanned(others, members, id);
 
   const isMarked = yield* markLeaving(removal);
@@ -45,11 +51,11 @@ export function* removeMember(
     if (isMarked) yield* handOver(removal);
     yield* mustBeAsPlanned(others, members, id);
     const body = lowerQuorums && removal.layout !== null ? { id, lowerQuorums } : { id };
-    ({ version } = yield* askAny(others, "POST /members/remove", { body }));
+    ({ version } = yield* callAnyNode(others, "POST /members/remove", { body }));
   } catch (error) {
     // A listed node that is unknown to the cluster was removed by an earlier run.
     const isGone = error instanceof EngineError && error.code === "UNKNOWN_NODE";
-    if (isMarked && !isGone && (yield* attempt(keepMember(others, id))) instanceof EngineError)
+    if (isMarked && !isGone && (yield* attempt(cancelRemoval(others, id))) instanceof EngineError)
       deps.terminal.logLine(
         `${id} may still be marked as leaving: run this again, or with --cancel`,
       );
@@ -59,23 +65,29 @@ export function* removeMember(
 }
 
 /** Passes the member's roles to its successors, and stops placing data on it. Returns false if that is impossible. */
-function* markLeaving(removal: Removal): Task<boolean> {
+function* markLeaving(removal: RemovalPlan): Task<boolean> {
   const { id, others, member, heirs: successors, obstacle, lowerQuorums } = removal;
   if (member === null || obstacle !== null) return false;
   for (const successor of successors)
-    yield* amend(others, {
+    yield* amendMember(others, {
       id: successor.id,
-      roles: recorded(successor.roles),
+      roles: rolesForMap(successor.roles),
       ...(successor.roles.includes("storage") && { refusesEntries: false }),
       mayBeDown: id,
     });
   yield* untilApplied(others, successors);
-  yield* amend(others, { id, isLeaving: true, refusesEntries: true, lowerQuorums, mayBeDown: id });
+  yield* amendMember(others, {
+    id,
+    isLeaving: true,
+    refusesEntries: true,
+    lowerQuorums,
+    mayBeDown: id,
+  });
   return true;
 }
 
 /** Moves the member's data and duties away. Throws NODE_HAS_DATA, or the error that blocks a mirror or the log. */
-function* handOver(removal: Removal): Task {
+function* handOver(removal: RemovalPlan): Task {
   const { id, all, others, member, layout, census, isRunning, acceptsLoss } = removal;
   const { terminal } = all;
   const refuse = (why: string | null): void => {
@@ -99,12 +111,12 @@ function* handOver(removal: Removal): Task {
     if (member?.roles.includes("storage") === true) yield* insist(untilSigned(all, id));
   }
   const left = volumesOn(yield* volumesIn(others), id);
-  if (!acceptsLoss) mustBeSpare(id, left);
+  if (!acceptsLoss) requireSpareMirrors(id, left);
   refuse(lastCopiesText(id, null, left));
   // A leader that removes itself leaves the cluster without one until the next election.
   const node = all.cluster.nodes.find((each) => each.id === id);
   if (!isRunning || node === undefined) return;
-  const answer = yield* attempt(askToHandOver(all, node));
+  const answer = yield* attempt(requestHandover(all, node));
   if (answer instanceof EngineError)
     terminal.logLine(`${id} handed nothing over, so clients may see a pause: ${answer.message}`);
 }

@@ -8,18 +8,24 @@ import { EngineError } from "../../base/errors.ts";
 import { majorityAmong } from "../../base/majority.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
-import { askAny } from "../ask-in-turn.ts";
 import type { CommandDeps } from "../deps.ts";
+import { callAnyNode } from "../round-robin.ts";
 import { statusesOf } from "../statuses.ts";
 import { attempt } from "../tasks.ts";
-import { among, type Waiter } from "../waiting.ts";
+import { filterNodes, type NoPromptDeps } from "../waiting.ts";
 import { mirrorsText, volumesIn, volumesOn } from "./held-volumes.ts";
-import { amend, amendable, layoutOf, recorded, STATUS_MS } from "./log-roles.ts";
+import {
+  amendMember,
+  fetchRoleLayout,
+  requireAmendable,
+  rolesForMap,
+  STATUS_TIMEOUT_MS,
+} from "./log-roles.ts";
 import {
   type MapMember,
+  memberNamesText,
   membersNow,
   mustBeAsPlanned,
-  namesOf,
   nextRank,
   votersIn,
 } from "./members-now.ts";
@@ -49,7 +55,7 @@ type NewDirectory = {
 export type NewDisk = Omit<BodyOf<"POST /members/change">, "what" | "id" | "rank" | "was">;
 
 /** Plans a disk replacement, and changes nothing. Throws NODE_RUNNING, UNKNOWN_NODE or PAXOS_NO_QUORUM. */
-export function* planReplacement(deps: Waiter, id: string): Task<ReplacementPlan> {
+export function* planReplacement(deps: NoPromptDeps, id: string): Task<ReplacementPlan> {
   yield* mustBeStopped(deps, id);
   const others = without(deps, id);
   const members = yield* membersNow(others);
@@ -57,7 +63,7 @@ export function* planReplacement(deps: Waiter, id: string): Task<ReplacementPlan
   if (member === null && !deps.cluster.nodes.some((node) => node.id === id))
     throw new EngineError(
       "UNKNOWN_NODE",
-      `${id} is not a member; the members are ${namesOf(members)}`,
+      `${id} is not a member; the members are ${memberNamesText(members)}`,
     );
   yield* mustBeMajority(others, votersIn(members), id);
   return { id, members, member };
@@ -72,7 +78,7 @@ export function* confirmReplacement(
   const { id, members } = plan;
   const { host, remark = "" } = directory;
   const others = without(deps, id);
-  if (host !== undefined) amendable(yield* layoutOf(others, id));
+  if (host !== undefined) requireAmendable(yield* fetchRoleLayout(others, id));
   const volumes = yield* attempt(
     volumesIn({ ...others, timeoutMs: Math.min(deps.timeoutMs, LIST_MS) }),
   );
@@ -101,7 +107,7 @@ function planText({ id, member }: ReplacementPlan, { dir, isNewIdentity }: NewDi
 
 /** Returns the version from which the old disk can never vote. A node that moves needs its `roles`. */
 export function* commitReplacement(
-  deps: Waiter,
+  deps: NoPromptDeps,
   { id, members, member }: ReplacementPlan,
   disk: NewDisk,
   roles: readonly Role[] = [],
@@ -109,16 +115,17 @@ export function* commitReplacement(
   const others = without(deps, id);
   // The other members rewrite a moved node's section in their configs, and take its roles from the
   // cluster.
-  if (disk.isMoved) yield* amend(others, { id, roles: recorded(roles), mayBeDown: id });
+  if (disk.isMoved) yield* amendMember(others, { id, roles: rolesForMap(roles), mayBeDown: id });
   const body = { ...changeOf(members, member), id, ...disk };
-  const { version } = yield* askAny(others, "POST /members/change", { body });
+  const { version } = yield* callAnyNode(others, "POST /members/change", { body });
   if (member !== null) yield* untilStored(others, votersIn(members), id, version);
   return version;
 }
 
-const without = (deps: Waiter, id: string): Waiter => among(deps, (node) => node.id !== id);
+const without = (deps: NoPromptDeps, id: string): NoPromptDeps =>
+  filterNodes(deps, (node) => node.id !== id);
 
-function* mustBeStopped(deps: Waiter, id: string): Task {
+function* mustBeStopped(deps: NoPromptDeps, id: string): Task {
   const node = deps.cluster.nodes.find((each) => each.id === id);
   if (node === undefined) return;
   const status = yield* attempt(deps.admin(node, "GET /status", deps.timeoutMs));
@@ -145,7 +152,7 @@ function changeOf(
  * A read can still succeed under expiring leases, so check that enough voters are really up. Nodes
  * may be known only by address. Those that run may be in an election, as after a change of members.
  */
-function* mustBeMajority(deps: Waiter, members: readonly MapMember[], id: string): Task {
+function* mustBeMajority(deps: NoPromptDeps, members: readonly MapMember[], id: string): Task {
   const rest = members.flatMap((member) => (member.id === id ? [] : [member.id]));
   const wanted = majorityAmong(members.length);
   const untilMs = deps.monotonicMs() + deps.timeoutMs;
@@ -177,7 +184,7 @@ function* mustBeMajority(deps: Waiter, members: readonly MapMember[], id: string
 }
 
 /** Returns the phase of each of these nodes that answers. */
-function* phasesOf(deps: Waiter, ids: readonly string[]): Task<Map<string, string>> {
+function* phasesOf(deps: NoPromptDeps, ids: readonly string[]): Task<Map<string, string>> {
   const answers = yield* statusesOf(deps, deps.cluster.nodes, deps.timeoutMs);
   return new Map(
     answers.flatMap(({ value }) =>
@@ -191,7 +198,7 @@ function* phasesOf(deps: Waiter, ids: readonly string[]): Task<Map<string, strin
  * store had it, no one would count the new disk's vote.
  */
 function* untilStored(
-  deps: Waiter,
+  deps: NoPromptDeps,
   members: readonly MapMember[],
   id: string,
   version: number,
@@ -201,12 +208,18 @@ function* untilStored(
   const untilMs = deps.monotonicMs() + timeoutMs;
   const stored = new Set<unknown>();
   while (deps.monotonicMs() < untilMs) {
-    for (const { value } of yield* statusesOf(deps, cluster.nodes, Math.min(timeoutMs, STATUS_MS)))
+    for (const { value } of yield* statusesOf(
+      deps,
+      cluster.nodes,
+      Math.min(timeoutMs, STATUS_TIMEOUT_MS),
+    ))
       if ((value?.paxos?.applied ?? 0) >= version) stored.add(value?.id);
     if (members.filter((member) => stored.has(member.id)).length >= wanted) return;
     yield* sleep(deps, AGAIN_MS, "stored");
   }
-  const lacking = namesOf(members.filter((member) => member.id !== id && !stored.has(member.id)));
+  const lacking = memberNamesText(
+    members.filter((member) => member.id !== id && !stored.has(member.id)),
+  );
   const text = `version ${version} replaces the disk of ${id}, but has not reached ${wanted} stores after ${timeoutMs} ms: it is missing on ${lacking}`;
   throw new EngineError(
     "TIMEOUT",

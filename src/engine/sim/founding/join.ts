@@ -10,13 +10,13 @@ import { invariant } from "../../base/invariant.ts";
 import { sleep, waitAtMost } from "../../host/host.ts";
 import { allOf, type Task, TaskScope, until } from "../../host/task.ts";
 import type { Events } from "../../operations/deps.ts";
-import { type Admitter, admit, votersFor } from "../../operations/join/admission.ts";
-import type { Callers } from "../../operations/join/callers.ts";
+import { type Admitter, admitApplicant, votersFor } from "../../operations/join/admission.ts";
+import type { RecentCallers } from "../../operations/join/callers.ts";
 import type { FirstStartDeps } from "../../operations/join/deps.ts";
 import { founderAt, foundersIn } from "../../operations/join/founders.ts";
 import { findMarkedDisk } from "../../operations/join/marked-disk.ts";
 import { Newcomer } from "../../operations/join/newcomer.ts";
-import { type Life, PreparedStart } from "../../operations/join/prepared.ts";
+import { type DiskStage, PreparedStart } from "../../operations/join/prepared.ts";
 import type { Report, Round } from "../../paxos/founding.ts";
 import { type Answer, refusalError, refused, type WireRequest } from "../../wire/messages.ts";
 import { type HostRequestEvent, SimHost, type SimHostOptions } from "../host/host.ts";
@@ -32,7 +32,7 @@ import {
 /** What a node's disk holds beside its store. */
 export type JoinDirectory = {
   birth: Uint8Array;
-  life: Life;
+  life: DiskStage;
   config: JoinConfig | null;
   /** Whether the directory lists the machine's data disk. */
   knowsDataDisk: boolean;
@@ -87,7 +87,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
   private readonly tasks = new TaskScope();
   private prepared: PreparedStart | null = null;
   /** The nodes that have called the peer port. Null unless an empty node listens on it. */
-  private callers: Callers | null = null;
+  private callers: RecentCallers | null = null;
 
   constructor(machine: JoinMachine, options: Omit<SimHostOptions<JoinRequest>, "inner">) {
     super(JOIN, { ...options, inner: { name: JOIN, step: () => [] } });
@@ -248,7 +248,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
       const admitter = this.admitterOf(config);
       const address = { peer: at, log: at, admin: at };
       const disk = Uint8Array.fromHex(birth);
-      yield* admit(admitter, { id, birth: disk, ...keysOf(disk), address });
+      yield* admitApplicant(admitter, { id, birth: disk, ...keysOf(disk), address });
       const unused = digest(`unused ${birth}`).slice(0, 8);
       const voters = votersFor(admitter, id, unused).map((each) => ({
         id: each.id,
@@ -306,7 +306,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
     this.prepared = null;
   }
 
-  private *setLife(life: Life): Task {
+  private *setLife(life: DiskStage): Task {
     const { dir } = this.machine;
     yield* sleep(this, WRITE_MS, "write");
     if (life === "reborn") dir.birth = this.machine.newBirth();

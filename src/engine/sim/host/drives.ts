@@ -5,7 +5,7 @@
 import { resolve } from "node:path";
 import { diskKeyOf } from "../../assembly/image.ts";
 import type { DataConfig } from "../../host/disks.ts";
-import type { KnownDisk, Mark } from "../../operations/disks/observation.ts";
+import type { DiskMarker, KnownDisk } from "../../operations/disks/observation.ts";
 import { SimFiles } from "./files.ts";
 
 /** The directory of every simulated node. */
@@ -18,7 +18,7 @@ export class Drive {
   readonly files = { chunks: new SimFiles(), volumes: new SimFiles() };
   /** The device number, which is 0 for the disk of the node's directory. */
   device = 0;
-  mark: Mark | null = null;
+  mark: DiskMarker | null = null;
   fault: "failed" | "stalled" | null = null;
   /** If this is a bare mount point, the disk that belongs there. */
   unmounted: Drive | null = null;

@@ -2,7 +2,7 @@
  * The verbs that show, set and clear the latch, a halt of the signer that is kept on disk.
  */
 import { latchFile, readLatch } from "../../log/merge/files.ts";
-import { unlatching } from "../../operations/log/unlatch.ts";
+import { planUnlatch } from "../../operations/log/unlatch.ts";
 import type { Verb } from "../scenario/area.ts";
 import { applyFlush } from "../world/disk.ts";
 import { findNodeInRole, type MergeSim } from "./verbs.ts";
@@ -46,7 +46,7 @@ export const latchVerbs: readonly Verb<MergeSim>[] = [
       const id = findNodeInRole(scenario.nodesByRole, name ?? scenario.primary, "node");
       words.done();
       const config = scenario.config(id);
-      const rename = unlatching(scenario.snapOf(id), config).file;
+      const rename = planUnlatch(scenario.snapOf(id), config).file;
       scenario.world.changeDisk(id, (disk) => applyFlush(disk, rename));
       return [`${id}: the latch is lifted`];
     },

@@ -7,7 +7,7 @@
 import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
-import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
+import { mergeRoundSteps, stepKey } from "../../operations/log/merge-loop.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { endOneFault, replayOldMessage, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { DAEMON } from "../world/process.ts";
@@ -96,7 +96,7 @@ function step(cluster: MergeCluster, rng: Prng): void {
   );
   if (primaries.length === 0) return;
   const id = pickRandom(rng, primaries);
-  const name = pickRandom(rng, pickRandom(rng, roundOf(cluster.config(id))));
+  const name = pickRandom(rng, pickRandom(rng, mergeRoundSteps(cluster.config(id))));
   if (cluster.world.running(id, stepKey(name)) === null) cluster.startStep(name, id);
 }
 

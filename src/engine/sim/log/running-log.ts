@@ -18,16 +18,16 @@ import {
   type ProbeLinks,
 } from "../../operations/log/member-probe.ts";
 import { MergeLoop, stepKey } from "../../operations/log/merge-loop.ts";
-import { OtherZones } from "../../operations/log/other-zones.ts";
+import { RemoteZoneWatch } from "../../operations/log/other-zones.ts";
 import { type LogFiles, REBUILD_FILE } from "../../operations/log/rebuild.ts";
 import { LogScrubber, type ScrubberDeps } from "../../operations/log/scrubber.ts";
 import {
-  TERM_LOOK_MS,
+  TERM_CHECK_MS,
   TERM_RETRY_MS,
   type TermDeps,
   TermWatch,
 } from "../../operations/log/term-watch.ts";
-import { UseWatch } from "../../operations/log/use-watch.ts";
+import { LogUseWatch } from "../../operations/log/use-watch.ts";
 import { attempt } from "../../operations/tasks.ts";
 import { adminNodeOf } from "../operations/admin-transport.ts";
 import type { RunningNode } from "../operations/running-node.ts";
@@ -50,8 +50,8 @@ export class RunningLog {
   private readonly cluster: MergeCluster;
   private readonly chores: () => LogTaskLevel;
   private readonly probe: MemberProbe;
-  private readonly zones: OtherZones;
-  private readonly use: UseWatch;
+  private readonly zones: RemoteZoneWatch;
+  private readonly use: LogUseWatch;
   private loop: { epoch: number; roster: LogRoster | undefined; schedule: MergeLoop } | null = null;
   private isLookPlanned = false;
 
@@ -63,13 +63,13 @@ export class RunningLog {
     this.scrubber = new LogScrubber(this.scrubberDeps());
     this.terms = new TermWatch(this.termDeps(admin));
     this.scrubs = new ScrubRoute(node.run);
-    this.zones = new OtherZones({
+    this.zones = new RemoteZoneWatch({
       config: () => this.config,
       monotonicMs: node.monotonicMs,
       probe: this.probe,
       status: () => this.cluster.statusOf(node.self),
     });
-    this.use = new UseWatch({ call: node.callLog }, () => this.cluster.statusOf(node.self));
+    this.use = new LogUseWatch({ call: node.callLog }, () => this.cluster.statusOf(node.self));
     if (isRebuilding(node.world.diskOf(node.self)))
       this.scrubber.closedBy("its rebuild is unfinished");
     this.scrubber.start("on-demand");
@@ -117,7 +117,7 @@ export class RunningLog {
     const failure = spawn(attempt(looking)).result();
     if (failure instanceof EngineError) this.terms.failed(failure);
     this.adjust();
-    this.wake(failure instanceof EngineError ? TERM_RETRY_MS : TERM_LOOK_MS);
+    this.wake(failure instanceof EngineError ? TERM_RETRY_MS : TERM_CHECK_MS);
   }
 
   private tellSigner(awaited: readonly NodeId[]): void {
@@ -280,7 +280,7 @@ function probeLinksOf(node: RunningNode, hooks: ProbeHooks): ProbeLinks {
   return {
     send(to) {
       const reach = node.reachOf(to);
-      node.timer(reach === "silent" ? TERM_LOOK_MS : 1, "probe", () =>
+      node.timer(reach === "silent" ? TERM_CHECK_MS : 1, "probe", () =>
         reach === "answers" ? hooks.message(to) : hooks.lost(to),
       );
     },

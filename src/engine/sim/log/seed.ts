@@ -8,7 +8,7 @@
 import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
-import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
+import { mergeRoundSteps, stepKey } from "../../operations/log/merge-loop.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { endOneFault, replayOldMessage, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { logFormatForSeed, MergeRun } from "./run.ts";
@@ -170,7 +170,7 @@ class MergePart implements SeedPart {
 
   private step(): void {
     const { primary } = this.cluster.shape;
-    const step = pickRandom(this.rng, roundOf(this.cluster.shape).flat());
+    const step = pickRandom(this.rng, mergeRoundSteps(this.cluster.shape).flat());
     if (
       step.step === "backup" &&
       step.secondary === this.cold &&

@@ -23,7 +23,7 @@ import { PUT_BUNDLE_FORMAT } from "../../log/merge/log-format.ts";
 import type { Following } from "../../log/merge/promotion/follow.ts";
 import { rows } from "../../log/merge/records.ts";
 import { type FollowDeps, followTerm, termToFollow } from "../../operations/log/follow.ts";
-import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
+import { mergeRoundSteps, stepKey } from "../../operations/log/merge-loop.ts";
 import { type RegisterRow, registerRecord, type Term } from "../../paxos/services/register.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { Tree } from "../../store/tree.ts";
@@ -467,7 +467,7 @@ export class MergeCluster {
   }
 
   get roundSteps(): readonly (readonly StepName[])[] {
-    return roundOf(this.shape);
+    return mergeRoundSteps(this.shape);
   }
 
   /** Runs the world until these steps have ended, at most `limitMs` of virtual time. */

@@ -5,11 +5,11 @@
 import { EngineError, errorCodeOf } from "../../base/errors.ts";
 import { immediateTask, spawn, type Task } from "../../host/task.ts";
 import type { CommandDeps } from "../../operations/deps.ts";
-import { burn, burnedNodes, burnText } from "../../operations/log/burn.ts";
+import { assessLogLoss, burnedNodes, burnText } from "../../operations/log/burn.ts";
 import { giveUpLost } from "../../operations/log/give-up.ts";
 import { type KeyDelivery, promoteLog, promotionText } from "../../operations/log/promote.ts";
 import { scrubCodeOf, scrubLines, scrubLogs, scrubModeOf } from "../../operations/log/scrub.ts";
-import { askMerge, primaryIn } from "../../operations/log/view.ts";
+import { fetchMergeView, primaryIn } from "../../operations/log/view.ts";
 import type { LogAutomation } from "../log/automation.ts";
 import { shortenHashes, stepLines } from "../log/report.ts";
 import type { MergeSim } from "../log/verbs.ts";
@@ -74,8 +74,8 @@ function explainBurn(sim: LogSim, words: VerbArgs): string[] | null {
   const names = words.key("burn");
   if (names === null) return null;
   return runCommand(sim, words, function* (deps) {
-    const view = yield* askMerge(deps);
-    const burned = burn(view, primaryIn(view), burnedNodes(names, view));
+    const view = yield* fetchMergeView(deps);
+    const burned = assessLogLoss(view, primaryIn(view), burnedNodes(names, view));
     return burnText(burned, view.primary ?? "primary").split("\n");
   });
 }

@@ -12,14 +12,14 @@ import { Future, type Task } from "../../host/task.ts";
 import {
   type AdminAnswer,
   type AdminNode,
+  type AdminRequestParts,
   type AdminRoute,
   type CallFailure,
+  describeAdminNode,
   isWrite,
-  mustFit,
-  type Parts,
+  noReplyError,
   serverTimeoutWithin,
-  unanswered,
-  where,
+  validateReply,
 } from "../../operations/admin-calls.ts";
 import type { AdminDeps } from "../../operations/deps.ts";
 import { attempt } from "../../operations/tasks.ts";
@@ -69,7 +69,7 @@ export class AdminTransport<Node extends SimMachine> {
   portsOf(from: SimMachine): AdminDeps {
     const { timer, monotonicMs, timeMs } = from;
     const admin: AdminDeps["admin"] = (node, route, timeoutMs, ...[request]) =>
-      this.call(from, node, route, { ...(request as Parts | undefined), timeoutMs });
+      this.call(from, node, route, { ...(request as AdminRequestParts | undefined), timeoutMs });
     return { timer, monotonicMs, timeMs, admin };
   }
 
@@ -77,7 +77,7 @@ export class AdminTransport<Node extends SimMachine> {
   *handle<R extends AdminRoute>(
     node: Node,
     route: R,
-    { name = "", snapshot = "", query = {}, body = {} }: Parts = {},
+    { name = "", snapshot = "", query = {}, body = {} }: AdminRequestParts = {},
     timeoutMs: number | undefined = undefined,
   ): Task<AdminAnswer<R>> {
     const handler = this.handlers[route] as ((node: Node, call: object) => unknown) | undefined;
@@ -93,20 +93,20 @@ export class AdminTransport<Node extends SimMachine> {
     });
     const answer = isTask(result) ? yield* result : result;
     if (spec.answer === undefined) return answer as AdminAnswer<R>;
-    const from = where(adminNodeOf(node.self));
-    return mustFit(from, route, spec.answer, throughJson(answer as object)) as AdminAnswer<R>;
+    const from = describeAdminNode(adminNodeOf(node.self));
+    return validateReply(from, route, spec.answer, throughJson(answer as object)) as AdminAnswer<R>;
   }
 
   private *call<R extends AdminRoute>(
     from: SimMachine,
     node: AdminNode,
     route: R,
-    { timeoutMs, ...parts }: Parts & { readonly timeoutMs: number },
+    { timeoutMs, ...parts }: AdminRequestParts & { readonly timeoutMs: number },
   ): Task<AdminAnswer<R>> {
     const to = this.world.node(node.id as NodeId).id;
     const ended = new Future<AdminAnswer<R> | EngineError>();
     const failure = (kind: CallFailure["kind"], detail: string): EngineError =>
-      unanswered(node, isWrite(route), { kind, detail });
+      noReplyError(node, isWrite(route), { kind, detail });
     const reply = (outcome: AdminAnswer<R> | EngineError): void => {
       const text = `${route}: ${outcome instanceof EngineError ? outcome.code : "answered"}`;
       this.carry(to, from, text, () => ended.resolve(outcome));

@@ -12,8 +12,13 @@ import { findingSummaries, findingsIn, runDoctorChecks } from "../../health/find
 import type { DoctorFinding } from "../../health/overview.ts";
 import { spawn, type Task } from "../../host/task.ts";
 import type { AdminAnswer } from "../../operations/admin-calls.ts";
-import { assessmentOf, type ReportRoute, type Source, survey } from "../../operations/gather.ts";
-import { unfinishedOn } from "../../operations/report.ts";
+import {
+  assessmentOf,
+  type ReportRoute,
+  type ReportSource,
+  surveyNodes,
+} from "../../operations/gather.ts";
+import { unfinishedOpsOn } from "../../operations/report.ts";
 import { noOwnerReason } from "../../volume/asking.ts";
 import { allMaps } from "../../volume/service.ts";
 import { mapStatus, ownerStatus, unusedStatus, type VolumeStatus } from "../../volume/status.ts";
@@ -33,7 +38,7 @@ export const assessWorld = (operations: Operations): Assessment =>
 
 /** The findings of `cairn doctor`, without those of NOT_SIMULATED. */
 export function findingsOfWorld(operations: Operations): DoctorFinding[] {
-  const surveyed = atOnce(survey(operations.operator, sourcesOf(operations)));
+  const surveyed = atOnce(surveyNodes(operations.operator, sourcesOf(operations)));
   return findingsIn(runDoctorChecks(surveyed)).filter(
     ({ check }) => !NOT_SIMULATED.includes(check),
   );
@@ -41,7 +46,7 @@ export function findingsOfWorld(operations: Operations): DoctorFinding[] {
 
 /** The summaries of what `cairn status` and `cairn doctor` would find. */
 export const worldFindingSummaries = (operations: Operations): string[] =>
-  findingSummaries(atOnce(survey(operations.operator, sourcesOf(operations))));
+  findingSummaries(atOnce(surveyNodes(operations.operator, sourcesOf(operations))));
 
 function atOnce<T>(task: Task<T>): T {
   const ended = spawn(task);
@@ -49,7 +54,7 @@ function atOnce<T>(task: Task<T>): T {
   return ended.result();
 }
 
-const sourcesOf = (operations: Operations): Source[] =>
+const sourcesOf = (operations: Operations): ReportSource[] =>
   operations.services.paxos.nodeIds.map((id) => ({
     ...adminNodeOf(id),
     *read<R extends ReportRoute>(route: R): Task<AdminAnswer<R>> {
@@ -70,7 +75,7 @@ const ANSWERS_NOW: { readonly [R in ReportRoute]?: (node: RunningNode) => AdminA
   "GET /volumes": (node) => ({
     volumes: node.replica.chosen(allMaps).map((map) => volumeSeenBy(node, map)),
   }),
-  "GET /unfinished": ({ replica }) => unfinishedOn(replica),
+  "GET /unfinished": ({ replica }) => unfinishedOpsOn(replica),
   "GET /doctor": doctorAnswerOf,
 };
 

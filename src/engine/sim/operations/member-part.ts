@@ -8,8 +8,8 @@ import { nextBelow, nextChance, type Prng, pickRandom } from "../../base/prng.ts
 import { sleep, waitAtMost } from "../../host/host.ts";
 import { type Future, spawn, type Task, TaskScope } from "../../host/task.ts";
 import type { CommandDeps } from "../../operations/deps.ts";
-import { keepMember } from "../../operations/members/remove.ts";
-import { askVolumes } from "../../operations/mirrors.ts";
+import { cancelRemoval } from "../../operations/members/remove.ts";
+import { callVolumeRoute } from "../../operations/mirrors.ts";
 import { attempt } from "../../operations/tasks.ts";
 import type { S3Checkers } from "../s3/checkers.ts";
 import type { SeedPart } from "../seeds/seed-run.ts";
@@ -64,14 +64,14 @@ function* change(parts: Parts, deps: CommandDeps, id: NodeId): Task<string | nul
   if (nextChance(rng, 0.5)) operations.operator.world.crashNode(id);
   const request = { id, acceptsLoss: false, lowerQuorums: false };
   if (!(yield* repeat(() => members.remove(deps, request))))
-    return (yield* repeat(() => keepMember(deps, id))) ? null : `O-live ${id} is not kept`;
+    return (yield* repeat(() => cancelRemoval(deps, id))) ? null : `O-live ${id} is not kept`;
   for (const { name, mirrors } of volumeMapsOf(operations)) {
     if (!mirrors.some(({ node, isClean }) => isClean && node !== id))
       return `O-removed ${id} had the last clean mirror of ${name}`;
     // A mirror that had nowhere to go would stay stale.
     const mirror = { name, body: { node: id } };
     if (mirrors.some(({ node }) => node === id))
-      yield* repeat(() => askVolumes(deps, "POST /volumes/:name/remove-mirror", mirror));
+      yield* repeat(() => callVolumeRoute(deps, "POST /volumes/:name/remove-mirror", mirror));
   }
   return null;
 }

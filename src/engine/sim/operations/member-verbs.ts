@@ -3,7 +3,7 @@
  * starts or stops the node, as the command tells its operator to.
  */
 import { changeRole, roleEditOf, rolesText } from "../../operations/members/log-roles.ts";
-import { keepMember, keptText } from "../../operations/members/remove.ts";
+import { cancelRemoval, removalCancelledText } from "../../operations/members/remove.ts";
 import type { LogAutomation } from "../log/automation.ts";
 import type { RehearsalState } from "../rehearse/verbs.ts";
 import type { Verb } from "../scenario/area.ts";
@@ -47,8 +47,8 @@ export const memberVerbs: readonly Verb<MemberSim>[] = [
       const id = words.node("node");
       return runCommand(sim, words, function* (deps) {
         if (isCancel) {
-          yield* keepMember(deps, id);
-          return [keptText(id)];
+          yield* cancelRemoval(deps, id);
+          return [removalCancelledText(id)];
         }
         yield* sim.members.remove(deps, { id, acceptsLoss, lowerQuorums });
         return [`${id} is no longer a member; it is stopped, and its directory is deleted`];

@@ -8,8 +8,12 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { immediateTask, type Task } from "../../host/task.ts";
 import type { CommandDeps } from "../../operations/deps.ts";
-import { addMember, membersBefore } from "../../operations/members/add.ts";
-import { changedRoles, LOOK_EVERY_MS, removedIn } from "../../operations/members/decided.ts";
+import { addMember, membersBeforeAdd } from "../../operations/members/add.ts";
+import {
+  changedRoles,
+  MEMBER_CHECK_MS,
+  removedMembersIn,
+} from "../../operations/members/decided.ts";
 import { mapVoters } from "../../operations/members/members-now.ts";
 import type { RemovalRequest } from "../../operations/members/removal-plan.ts";
 import { removeMember } from "../../operations/members/remove.ts";
@@ -50,7 +54,7 @@ export class SimMembership {
     this.auto = auto;
     this.checkers = checkers;
     const chore = (node: RunningNode): Task => immediateTask(() => followDecided(node));
-    const onChange = (): void => operations.repeat("members", LOOK_EVERY_MS, chore);
+    const onChange = (): void => operations.repeat("members", MEMBER_CHECK_MS, chore);
     operations.transport.serve(memberRoutes(onChange));
     const { world } = this.services.paxos;
     world.beforeStart.push((id) => {
@@ -91,7 +95,7 @@ export class SimMembership {
   *add(deps: CommandDeps, id: NodeId, votes: boolean): Task {
     const { paxos, log, s3 } = this.services;
     const isTaken = (): boolean => paxos.world.nodes.get(id)?.hasDirectory === true;
-    const members = yield* membersBefore(deps, id);
+    const members = yield* membersBeforeAdd(deps, id);
     if (isTaken()) throw new EngineError("NODE_EXISTS", `./${id} already belongs to node ${id}`);
     const birth = this.prepared.get(id) ?? paxos.freshBirth(id);
     this.prepared.set(id, birth);
@@ -165,7 +169,7 @@ function followDecided(node: RunningNode): void {
   const { paxos, log } = services;
   if (paxos.isCopying(self)) return;
   const map = node.replica.map();
-  const removed = removedIn(paxos.snapOf(self), map, self, node.configured());
+  const removed = removedMembersIn(paxos.snapOf(self), map, self, node.configured());
   const known = membersOf(node);
   const invited = node.replica
     .chosen(invitedIn)

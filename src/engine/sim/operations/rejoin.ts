@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { sleep, waitAtMost } from "../../host/host.ts";
 import { immediateTask, type Task } from "../../host/task.ts";
-import { type Admitter, admit, getsLogKey } from "../../operations/join/admission.ts";
+import { type Admitter, admitApplicant, getsLogKey } from "../../operations/join/admission.ts";
 import { attempt } from "../../operations/tasks.ts";
 import { Founder } from "../../paxos/founding.ts";
 import { publicKeysOf } from "../../wire/identity.ts";
@@ -38,7 +38,7 @@ export function* requestAdmission(operations: Operations, id: NodeId): Task<Welc
       const member = operations.nodeAt(from);
       if (!isWaiting() || member?.reachOf(id) !== "absent") continue;
       const admitter = admitterOf(member, new Founder(id, birth.toHex(), ""));
-      const answer = member.start("admission", attempt(admit(admitter, applicant)));
+      const answer = member.start("admission", attempt(admitApplicant(admitter, applicant)));
       const isAnswered = yield* waitAtMost(operations.operator, ADMISSION_MS, answer);
       if (!isAnswered || answer.result() instanceof EngineError || !isWaiting()) continue;
       return {

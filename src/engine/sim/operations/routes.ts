@@ -6,7 +6,7 @@ import type { machineSchema } from "../../admin/answers.ts";
 import { membersJson } from "../../admin/operate.ts";
 import type { SentJson } from "../../admin/shape.ts";
 import { answerVolumes } from "../../admin/volumes.ts";
-import { listUnfinished, unreachedOf } from "../../operations/report.ts";
+import { listUnfinished, unreachableMembers } from "../../operations/report.ts";
 import { nonVotersOf } from "../../paxos/cluster-map.ts";
 import { adminNodeOf, type SimAdminHandlers } from "./admin-transport.ts";
 import { simulatedMetrics, simulatedStatus } from "./reports.ts";
@@ -62,7 +62,9 @@ export const NODE_ROUTES: SimAdminHandlers<RunningNode> = {
   "GET /doctor": doctorAnswerOf,
   "GET /events": () => ({ events: [] }),
   *"GET /peers"(node) {
-    return { unreached: yield* node.inS3(({ deps }) => unreachedOf(deps, node.configured())) };
+    return {
+      unreached: yield* node.inS3(({ deps }) => unreachableMembers(deps, node.configured())),
+    };
   },
   "GET /volumes": (node) => node.inVolumes(answerVolumes),
   "GET /unfinished": (node, { timeoutMs }) => listUnfinished(node, timeoutMs),

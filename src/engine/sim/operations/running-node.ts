@@ -15,13 +15,13 @@ import type { Damage, Health } from "../../http/health.ts";
 import { lacksPolicyText } from "../../log/merge/publish/witness-policy.ts";
 import type { EventFields, Events, NodeParts } from "../../operations/deps.ts";
 import { Finalizer } from "../../operations/finalize.ts";
-import { Callers } from "../../operations/join/callers.ts";
-import { missingOf, stalledStoreSteps } from "../../operations/missing.ts";
-import { DISK_STALLED_MS, Monitor, Stall } from "../../operations/monitor.ts";
+import { RecentCallers } from "../../operations/join/callers.ts";
+import { pendingStepsOf, stalledStoreSteps } from "../../operations/missing.ts";
+import { DISK_STALLED_MS, Monitor, StallDetector } from "../../operations/monitor.ts";
 import { Readiness } from "../../operations/readiness.ts";
 import { type ReplicaView, replicaView } from "../../operations/replica-view.ts";
 import { Reservations } from "../../operations/reservations.ts";
-import { attempt, together } from "../../operations/tasks.ts";
+import { attempt, joinTasks } from "../../operations/tasks.ts";
 import { Zones } from "../../operations/zones.ts";
 import { allMembers } from "../../paxos/cluster-map.ts";
 import type { Reach } from "../../paxos/reach.ts";
@@ -66,7 +66,7 @@ export class RunningNode extends SimMachine implements NodeParts {
   logDamage: Damage | null = null;
   readonly reservations: Reservations;
   readonly readiness: Readiness;
-  readonly callers: Callers = new Callers(this);
+  readonly callers: RecentCallers = new RecentCallers(this);
   readonly s3Admin: S3Admin = new S3Admin({
     url: () => "simulated",
     health: () => this.health(),
@@ -74,7 +74,7 @@ export class RunningNode extends SimMachine implements NodeParts {
     secret: { keyring: () => null, isWrong: () => false },
     random: (length) => new Uint8Array(length),
   });
-  private readonly storeStall = new Stall(DISK_STALLED_MS);
+  private readonly storeStall = new StallDetector(DISK_STALLED_MS);
   private readonly flushes = new LatencyByName();
   private readonly timerDelays = new RecentLatency();
   private readonly startedMs: number;
@@ -145,7 +145,7 @@ export class RunningNode extends SimMachine implements NodeParts {
   }
 
   health(): Health {
-    const missing = [...stalledStoreSteps(this.isStoreStalled), ...missingOf(this.replica)];
+    const missing = [...stalledStoreSteps(this.isStoreStalled), ...pendingStepsOf(this.replica)];
     const damage = this.logDamage === null ? {} : { damage: [this.logDamage] };
     return { ready: missing.length === 0, missing, ...damage };
   }
@@ -236,7 +236,7 @@ export class RunningNode extends SimMachine implements NodeParts {
 
   private *probeMembers(): Task<Map<NodeId, Reach>> {
     const members = this.configured();
-    const results = yield* together(members.map(this.probe));
+    const results = yield* joinTasks(members.map(this.probe));
     return new Map(results.map((reach, at) => [members[at] as NodeId, reach]));
   }
 

@@ -5,7 +5,11 @@
 import { type PlannedRecovery, planRecovery } from "../../assembly/recovery.ts";
 import { EngineError } from "../../base/errors.ts";
 import { immediateTask, spawn } from "../../host/task.ts";
-import { concerns, mustBeNewest, type Surroundings } from "../../operations/recover.ts";
+import {
+  type RecoveryPeers,
+  recoveryAffects,
+  requireNewestDisk,
+} from "../../operations/recover.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
 import { chunkName, chunkRow, keyParts, prefixes, rowKeys } from "../../s3/metadata/schema.ts";
 import type { Verb } from "../scenario/area.ts";
@@ -32,7 +36,7 @@ function recover(sim: RealSim, words: VerbArgs): string[] {
   };
   const recovery = planRecovery(survivor, paxos.snapOf(id), log.scenario.timeMs(id), rewindsLog);
   const { plan, logGap, batch, version } = recovery;
-  spawn(mustBeNewest(recovery, surroundingsOf(sim, recovery))).result();
+  spawn(requireNewestDisk(recovery, surroundingsOf(sim, recovery))).result();
   paxos.world.changeDisk(id, (disk) =>
     applyFlush(disk, { change: "commit", db: "replicated", batch }),
   );
@@ -50,8 +54,8 @@ function recover(sim: RealSim, words: VerbArgs): string[] {
 }
 
 /** The operator of a world reaches every directory, and every daemon that is not paused. */
-function surroundingsOf({ paxos, operations }: RealSim, recovery: PlannedRecovery): Surroundings {
-  const others = paxos.nodeIds.filter((id) => concerns(recovery, id));
+function surroundingsOf({ paxos, operations }: RealSim, recovery: PlannedRecovery): RecoveryPeers {
+  const others = paxos.nodeIds.filter((id) => recoveryAffects(recovery, id));
   return {
     isBackup: paxos.isBackup(recovery.plan.id),
     running: others.flatMap((id) => {

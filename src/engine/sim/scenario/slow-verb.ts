@@ -3,7 +3,7 @@
  * merge stuck, until further notice.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
+import { mergeRoundSteps, stepKey } from "../../operations/log/merge-loop.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 import type { Simulation, Verb } from "./area.ts";
 import { nodeAmong, type VerbArgs } from "./words.ts";
@@ -64,7 +64,7 @@ function stickStep(world: AnyWorld, words: VerbArgs): string[] {
   const node = nodeAmong(nodes, words.text("node"));
   const step = words.text("step");
   words.done();
-  const steps = roundOf({ storages: nodes, secondaries: nodes }).flat().map(stepKey);
+  const steps = mergeRoundSteps({ storages: nodes, secondaries: nodes }).flat().map(stepKey);
   if (step !== "none" && !steps.includes(step))
     throw words.refuse(`expected none, or one of ${steps.join(", ")}`);
   world.setStuckProcess(node, step === "none" ? null : step);

@@ -4,7 +4,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { type Prng, pickRandom } from "../../base/prng.ts";
-import { roundOf, stepKey } from "../../operations/log/merge-loop.ts";
+import { mergeRoundSteps, stepKey } from "../../operations/log/merge-loop.ts";
 import { routesOf } from "../scenario/slow-verb.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 import type { LinkFaults, Network } from "../world/network.ts";
@@ -61,7 +61,7 @@ const onOneLink = (name: string, make: RouteFault): LastingFault => ({
 });
 
 function stickOneStep({ world, log }: SlowCluster, rng: Prng): NodeId[] {
-  const step = pickRandom(rng, pickRandom(rng, roundOf(log.config(log.primary))));
+  const step = pickRandom(rng, pickRandom(rng, mergeRoundSteps(log.config(log.primary))));
   world.setStuckProcess(log.primary, stepKey(step));
   return [log.primary];
 }

@@ -9,30 +9,34 @@ import type { AdminRouteName, AnswerTo, JsonRoute } from "../admin/table.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import { sleep } from "../host/host.ts";
 import type { Future, Task } from "../host/task.ts";
-import { type AdminNode, type AskedIf, isWrite, OlderRelease } from "./admin-calls.ts";
+import { type AdminNode, isWrite, OlderRelease, type OptionalRouteArgs } from "./admin-calls.ts";
 import type { AdminCluster, AdminDeps, CommandDeps } from "./deps.ts";
 import { attempt, deadline } from "./tasks.ts";
 
 /** Pause between rounds over all nodes. Electing a new leader takes about a second. */
 const AGAIN_MS = 200;
 /** The timeout of a liveness probe. A running node replies within milliseconds, even on a busy machine. */
-const SIGN_MS = 1_000;
+const LIVENESS_MS = 1_000;
 /** The least time in which another round is tried. With less it would only time out. */
 const ROUND_MS_MIN = 500;
 
 /** After these errors the node certainly did nothing, and another may do it. */
-export const NOT_DONE: readonly ErrorCode[] = [
+export const NO_EFFECT_CODES: readonly ErrorCode[] = [
   "PAXOS_NO_QUORUM",
   "NOT_READY",
   "UNAVAILABLE",
   "LOG_BUSY",
 ];
 /** The errors after which an idempotent request may be retried on another node. */
-export const MAYBE_DONE: readonly ErrorCode[] = [...NOT_DONE, "PAXOS_OUTCOME_UNKNOWN", "TIMEOUT"];
-export const passingFor = (route: AdminRouteName): readonly ErrorCode[] =>
-  isWrite(route) ? NOT_DONE : MAYBE_DONE;
+export const IDEMPOTENT_RETRY_CODES: readonly ErrorCode[] = [
+  ...NO_EFFECT_CODES,
+  "PAXOS_OUTCOME_UNKNOWN",
+  "TIMEOUT",
+];
+export const retryCodesFor = (route: AdminRouteName): readonly ErrorCode[] =>
+  isWrite(route) ? NO_EFFECT_CODES : IDEMPOTENT_RETRY_CODES;
 
-export type InTurn<Node, T> = {
+export type RoundRobinOptions<Node, T> = {
   readonly timeoutMs: number;
   /** Codes which mean that the node did nothing, so another may be tried. */
   readonly tryNext: readonly ErrorCode[];
@@ -42,32 +46,32 @@ export type InTurn<Node, T> = {
 };
 
 /** Asks each node in turn until one answers. */
-export const askAny = <R extends JsonRoute>(
+export const callAnyNode = <R extends JsonRoute>(
   deps: Omit<CommandDeps, "terminal"> & { readonly ifOlder?: ErrorCode },
   route: R,
-  ...conditions: AskedIf<R>
+  ...conditions: OptionalRouteArgs<R>
 ): Task<AnswerTo<R>> =>
-  tryInTurn(deps, deps.cluster, {
+  tryRoundRobin(deps, deps.cluster, {
     ...deps,
-    tryNext: passingFor(route),
+    tryNext: retryCodesFor(route),
     ask: (node, leftMs) => deps.admin(node, route, leftMs, ...conditions) as Task<AnswerTo<R>>,
   });
 
 /** Returns the first answer from any node. When time runs out, throws the last round's error. */
-export function* tryInTurn<Node extends AdminNode, T>(
+export function* tryRoundRobin<Node extends AdminNode, T>(
   deps: AdminDeps,
   { nodes, name }: AdminCluster<Node>,
-  { timeoutMs, tryNext, ifOlder, ask }: InTurn<Node, T>,
+  { timeoutMs, tryNext, ifOlder, ask }: RoundRobinOptions<Node, T>,
 ): Task<T> {
   const leftMs = deadline(deps, timeoutMs);
   for (;;) {
     const failed: EngineError[] = [];
     let isAdmitted = false;
     for (const [at, node] of nodes.entries()) {
-      const silence = yield* givesSign(
+      const silence = yield* probeLiveness(
         deps,
         node,
-        Math.min(SIGN_MS, Math.ceil(leftMs() / (nodes.length - at))),
+        Math.min(LIVENESS_MS, Math.ceil(leftMs() / (nodes.length - at))),
       );
       isAdmitted ||= silence === null;
       if (silence !== null) failed.push(silence);
@@ -90,7 +94,11 @@ export function* tryInTurn<Node extends AdminNode, T>(
 }
 
 /** Probes a node. Returns null if it responds and knows the token, even if it is not ready. */
-function* givesSign(deps: AdminDeps, node: AdminNode, withinMs: number): Task<EngineError | null> {
+function* probeLiveness(
+  deps: AdminDeps,
+  node: AdminNode,
+  withinMs: number,
+): Task<EngineError | null> {
   const reply = yield* attempt(deps.admin(node, "GET /health", withinMs));
   const silent = ["UNAVAILABLE", "TIMEOUT", "TLS_UNTRUSTED", "NOT_ALLOWED"];
   return reply instanceof EngineError && silent.includes(reply.code) ? reply : null;
