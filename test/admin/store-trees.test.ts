@@ -17,9 +17,9 @@ import { digestSnapshot } from "../../src/engine/store/diff.ts";
 import { digestLevelsOf } from "../../src/engine/store/digest-levels.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
-import { finish } from "../../src/engine/store/steps.ts";
-import { emptyTree, type Tree, treeCount, treePut } from "../../src/engine/store/tree.ts";
-import { lastOp, versionOps } from "../../src/engine/store/versions.ts";
+import { runToCompletion } from "../../src/engine/store/steps.ts";
+import { type ByteTree, emptyTree, treeCount, treePut } from "../../src/engine/store/tree.ts";
+import { putLastVersion, versionOps } from "../../src/engine/store/versions.ts";
 import { put } from "../contract/store.ts";
 import { readsOn } from "../paxos/large-reads.ts";
 
@@ -34,7 +34,7 @@ const ROWS = applyBatch(
 );
 
 /** Versions of these operations; those below `first` are trimmed. */
-function versionRows(batches: readonly WriteBatch[], first = 1): Tree {
+function versionRows(batches: readonly WriteBatch[], first = 1): ByteTree {
   const versions = batches.map((batch, at) =>
     put(replicatedKeys.version(at + 1), encodeBatch(batch, null)),
   );
@@ -45,13 +45,13 @@ function versionRows(batches: readonly WriteBatch[], first = 1): Tree {
   return applyBatch(emptyTree, [...marks, ...versions.slice(first - 1)], batches.length);
 }
 
-function digestOf(rows: Tree) {
+function digestOf(rows: ByteTree) {
   const stored = treeSnapshot(rows, "memory");
   return jsonLines(digestLines(readsOn(() => frozenState(stored, unappliedIn([], [], 0)))));
 }
 
 /** A store of these rows, and what is open of it. */
-function bench(rows: Tree = ROWS) {
+function bench(rows: ByteTree = ROWS) {
   const open = { count: 0, steps: 0, stepsMax: Number.POSITIVE_INFINITY, waitsMs: [] as number[] };
   const pin = () => {
     const snapshot = treeSnapshot(rows, "memory");
@@ -119,7 +119,7 @@ test("a tree that outlives its time limit is closed with its snapshot, even if i
 test("digests and rows can be requested while a tree is streamed, and its snapshot closes after the last reader", async () => {
   const { trees, open } = bench();
   using snapshot = treeSnapshot(ROWS, "memory");
-  const levels = finish(digestLevelsOf(snapshot, {}, 7));
+  const levels = runToCompletion(digestLevelsOf(snapshot, {}, 7));
   const { lines, root } = await opened(trees);
   expect(root).toEqual({
     level: levels.root.level,
@@ -350,12 +350,12 @@ test("a key counts once against the limit, however often it was written", async 
 });
 
 /** The rows behind each of these versions, from 10 on. */
-function statesBehind(batches: readonly WriteBatch[]): Tree[] {
+function statesBehind(batches: readonly WriteBatch[]): ByteTree[] {
   let rows = ROWS;
   return batches.map((batch, at) => {
     rows = applyBatch(
       rows,
-      [...versionOps(10 + at, encodeBatch(batch, null), batch), lastOp(10 + at)],
+      [...versionOps(10 + at, encodeBatch(batch, null), batch), putLastVersion(10 + at)],
       0,
     );
     return rows;
@@ -363,7 +363,7 @@ function statesBehind(batches: readonly WriteBatch[]): Tree[] {
 }
 
 /** A tree was opened at version 9; since then the store has come to these rows. */
-async function movedOn(rows: Tree) {
+async function movedOn(rows: ByteTree) {
   const [before, now] = [bench(), bench(rows)];
   const pins = [before.store.pin];
   const trees = new StoreTrees({ ...now.store, pin: () => (pins.pop() ?? now.store.pin)() });
@@ -468,7 +468,7 @@ test("rows that are removed or replaced are not read, and those of a range count
       [put("k/4", "changed"), { op: "del", key: utf8("k/5") }, { op: "del", key: utf8("k/1") }],
     ]).at(-1) ?? null;
   const { store, open } = bench(state);
-  const damaged = ["k/1", "k/4", "k/5"].reduce<Tree>(
+  const damaged = ["k/1", "k/4", "k/5"].reduce<ByteTree>(
     (rows, key) => treePut(rows, utf8(key), new Uint8Array(17)),
     ROWS,
   );

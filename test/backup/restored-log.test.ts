@@ -23,7 +23,7 @@ import type { Services } from "../../src/engine/s3/api/call.ts";
 import { signLeaf } from "../../src/engine/s3/audit/record.ts";
 import { auditOf } from "../../src/engine/s3/audit/trail.ts";
 import { auditRow, rowKeys } from "../../src/engine/s3/metadata/schema.ts";
-import { endOf, replicatedKeys } from "../../src/engine/store/keys.ts";
+import { prefixEnd, replicatedKeys } from "../../src/engine/store/keys.ts";
 import { AUDIT_ID, LOG_KEY, Operator } from "../s3/audit/operator.ts";
 import { inBucket } from "../s3/master.ts";
 import { backupOf, noteOf, planned, publish, restore, SECRET } from "./log-bench.ts";
@@ -51,7 +51,7 @@ async function storedOn(node: string) {
     snap.get("replicated", replicatedKeys.register(log))!,
   ).head!;
   const rows = Array.from(
-    snap.range("replicated", utf8("table/"), endOf(utf8("table/"))),
+    snap.range("replicated", utf8("table/"), prefixEnd(utf8("table/"))),
     ([key, value]) => ({
       op: "put" as const,
       key: new Uint8Array(key),

@@ -12,7 +12,7 @@ import { digestSnapshot } from "../../src/engine/store/diff.ts";
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from "../../src/engine/store/limits.ts";
 import { openMemoryStore } from "../../src/engine/store/memory.ts";
 import { RowBlock } from "../../src/engine/store/row-block.ts";
-import { finish, scanInSteps } from "../../src/engine/store/steps.ts";
+import { runToCompletion, scanInSteps } from "../../src/engine/store/steps.ts";
 import type { Store, StoreSnapshot } from "../../src/engine/store/types.ts";
 import { encodeStored } from "../../src/engine/store/value.ts";
 
@@ -96,7 +96,7 @@ function expectScanned(
       ...(wanted[at - 1] ?? []),
     ]);
   };
-  expect(finish(scanInSteps(snap, { from, to }, take))).toBe(wanted.length);
+  expect(runToCompletion(scanInSteps(snap, { from, to }, take))).toBe(wanted.length);
 }
 
 /** Rows as another node's store sends them. */

@@ -46,7 +46,7 @@ beforeAll(async () => {
   const first = await bench.up("--no-merge");
   first.child.kill("SIGTERM");
   await first.child.exited;
-  links = await Links.lay(first.ready.nodes);
+  links = await Links.overlayOp(first.ready.nodes);
   ({ ready } = await bench.up("--no-merge"));
 }, BUILD_MS_MAX);
 afterAll(async () => {

@@ -19,7 +19,7 @@ import { lay } from "../../src/engine/paxos/services/layer.ts";
 import { historyNames } from "../../src/engine/paxos/services/services.ts";
 import { TIGHT_OPS } from "../../src/engine/paxos/space.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
-import { finish } from "../../src/engine/store/steps.ts";
+import { runToCompletion } from "../../src/engine/store/steps.ts";
 import { onlyComputes } from "../only-computes.ts";
 import {
   Bench,
@@ -365,7 +365,9 @@ test("a read at an old revision costs what happened to its keys, however busy th
   const [bench, random] = [new Bench().upgraded(2), prng(1)];
   const readAt = (revision: number, keys = span("a", "b")) => {
     const meter = new WorkBudget(1e9, 1e9);
-    const found = finish(findRange({ ...wholeRange(keys), revision }, bench.source, meter));
+    const found = runToCompletion(
+      findRange({ ...wholeRange(keys), revision }, bench.source, meter),
+    );
     return { texts: withValues(bench.source, found).entries.map(textOf), rows: 1e9 - meter.rows };
   };
   const states = new Map<number, string[]>();

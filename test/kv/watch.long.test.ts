@@ -22,7 +22,7 @@ import { evaluate } from "../../src/engine/paxos/services/services.ts";
 import type { View } from "../../src/engine/paxos/services/view.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
-import { lastOp, versionOps } from "../../src/engine/store/versions.ts";
+import { putLastVersion, versionOps } from "../../src/engine/store/versions.ts";
 import type { WireRequest } from "../../src/engine/wire/messages.ts";
 import { liveCluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
@@ -290,7 +290,7 @@ class Rows {
     this.last = version;
     for (const op of [
       ...versionOps(version, encodeBatch(operations, new Uint8Array(32)), operations),
-      lastOp(version),
+      putLastVersion(version),
     ])
       if (op.op === "put") this.rows.set(op.key.toHex(), [op.key, op.value, version]);
       else this.rows.delete(op.key.toHex());

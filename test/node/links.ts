@@ -64,7 +64,7 @@ export class Links implements Disposable {
   private readonly ways = new Map<string, Way>();
 
   /** Puts a relay on the way from each node to each other; the nodes must not run. */
-  static async lay(nodes: readonly ReadyNode[]): Promise<Links> {
+  static async overlayOp(nodes: readonly ReadyNode[]): Promise<Links> {
     const links = new Links();
     for (const from of nodes) {
       const path = join(from.dir, "config.toml");

@@ -13,7 +13,7 @@ import { configMap, decodeMap, type Member, putMap } from "../../src/engine/paxo
 import { entryOf, putAccepted } from "../../src/engine/paxos/records.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { acceptsKeys, localKeys, replicatedKeys } from "../../src/engine/store/keys.ts";
-import { hashOf, lastOp, versionOps } from "../../src/engine/store/versions.ts";
+import { putLastVersion, sha256Of, versionOps } from "../../src/engine/store/versions.ts";
 import { UpBench } from "./up-bench.ts";
 
 type Survivor = {
@@ -54,9 +54,12 @@ async function recovered(
       alsoAccepts,
     }: Survivor = id === "a" ? { accepts: "of a", round: 1 } : e;
     const ops = second(accepts);
-    const batch = encodeBatch(ops, hashOf(firstBatch));
+    const batch = encodeBatch(ops, sha256Of(firstBatch));
     const disk = await openDisk(dirOf(id), { create: false });
-    await disk.write({ db: "replicated", batch: [...versionOps(1, firstBatch, first), lastOp(1)] });
+    await disk.write({
+      db: "replicated",
+      batch: [...versionOps(1, firstBatch, first), putLastVersion(1)],
+    });
     await disk.write({
       db: "accepts",
       batch: [putAccepted(entryOf(2, { round, member: 1 }, batch))],
@@ -65,11 +68,16 @@ async function recovered(
       await disk.write({
         db: "accepts",
         batch: [
-          putAccepted(entryOf(alsoAccepts, { round, member: 1 }, encodeBatch(ops, hashOf(batch)))),
+          putAccepted(
+            entryOf(alsoAccepts, { round, member: 1 }, encodeBatch(ops, sha256Of(batch))),
+          ),
         ],
       });
     if (chose)
-      await disk.write({ db: "replicated", batch: [...versionOps(2, batch, ops), lastOp(2)] });
+      await disk.write({
+        db: "replicated",
+        batch: [...versionOps(2, batch, ops), putLastVersion(2)],
+      });
     await disk.close();
     if (isTorn) truncateSync(join(dirOf(id), "accepts.0"), 10);
   }
@@ -130,10 +138,10 @@ async function recoveredBeside(spoil: (dir: string, hash: Uint8Array) => unknown
   for (const id of ["b", "c"])
     await writeTo(join(bench.data, id), "replicated", [
       ...versionOps(1, encodeBatch(first, null), first),
-      lastOp(1),
+      putLastVersion(1),
     ]);
   rmSync(join(bench.data, "a"), { recursive: true });
-  await spoil(join(bench.data, "c"), hashOf(encodeBatch(first, null)));
+  await spoil(join(bench.data, "c"), sha256Of(encodeBatch(first, null)));
   return (await bench.run("node", "recover", "b", "--cluster", bench.data)).stderr;
 }
 
@@ -193,9 +201,12 @@ test.each(changes)(
     const first = encodeBatch([putMap(map)], null);
     const second = encodeBatch(
       [putMap({ version: 2, lastNumber: Math.max(3, members.length), members })],
-      hashOf(first),
+      sha256Of(first),
     );
-    await writeTo(node.dir, "replicated", [...versionOps(1, first, [putMap(map)]), lastOp(1)]);
+    await writeTo(node.dir, "replicated", [
+      ...versionOps(1, first, [putMap(map)]),
+      putLastVersion(1),
+    ]);
     await writeTo(node.dir, "accepts", [putAccepted(entryOf(2, { round: 1, member: 1 }, second))]);
     {
       await using recovery = await openRecovery(node);

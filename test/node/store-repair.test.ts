@@ -14,7 +14,7 @@ import {
   storeFile,
 } from "../../src/engine/node/store/store-repair.ts";
 import { acceptsKeys } from "../../src/engine/store/keys.ts";
-import { lastOp } from "../../src/engine/store/versions.ts";
+import { putLastVersion } from "../../src/engine/store/versions.ts";
 import { isFlagged, syncRows } from "../../src/engine/sync/records.ts";
 import { del, put } from "../contract/store.ts";
 
@@ -25,7 +25,7 @@ beforeEach(async () => {
   const disk = await openDisk(dir);
   birth = await ensureBirth(disk);
   const rows = ["kv/key/a", "kv/key/lock-x", "kv/key/z"].map((key) => put(key, "held"));
-  await disk.write({ db: "replicated", batch: [...rows, lastOp(42)] });
+  await disk.write({ db: "replicated", batch: [...rows, putLastVersion(42)] });
   await disk.write({ db: "log", batch: rows });
   await disk.write({
     db: "accepts",

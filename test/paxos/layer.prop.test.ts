@@ -16,7 +16,7 @@ import {
 } from "../../src/engine/paxos/services/layer.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
-import { emptyTree, type Tree, treeIterate } from "../../src/engine/store/tree.ts";
+import { type ByteTree, emptyTree, treeIterate } from "../../src/engine/store/tree.ts";
 
 const names = ["a", "b", "c"].map((name) => replicatedKeys.kv(utf8(name)));
 const numbered = (n: number): Uint8Array => replicatedKeys.history("kv", n);
@@ -39,13 +39,13 @@ const op: fc.Arbitrary<Op> = fc.oneof(
 );
 const versions = fc.array(fc.array(op, { maxLength: 6 }), { maxLength: 12, size: "max" });
 
-const one = (tree: Tree, batch: WriteBatch, version: number): Tree =>
+const one = (tree: ByteTree, batch: WriteBatch, version: number): ByteTree =>
   applyBatch(tree, batch, version);
-const rowsOf = (tree: Tree): string[] =>
+const rowsOf = (tree: ByteTree): string[] =>
   [...treeIterate(tree)].map(([name, stored]) => `${toHex(name)}=${toHex(stored)}`);
 
 /** The oracle: each version in a commit of its own. */
-const inTurn = (base: Tree, batches: readonly WriteBatch[], first: number): Tree =>
+const inTurn = (base: ByteTree, batches: readonly WriteBatch[], first: number): ByteTree =>
   batches.reduce((tree, batch, at) => one(tree, batch, first + at), base);
 function merged(batches: readonly WriteBatch[], first: number): Layer {
   const layer = emptyLayer();

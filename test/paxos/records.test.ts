@@ -7,14 +7,14 @@ import { load } from "../../src/engine/paxos/records.ts";
 import { initialPaxos } from "../../src/engine/paxos/state.ts";
 import { applyFlush, DiskSnapshot, emptyDisk } from "../../src/engine/sim/world/disk.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
-import { hashOf, lastOp, versionOps } from "../../src/engine/store/versions.ts";
+import { putLastVersion, sha256Of, versionOps } from "../../src/engine/store/versions.ts";
 import { config } from "./replica-bench.ts";
 
 const LAST = 12;
 
 /** Reads a store of versions of one size, of which one is missing; gives its last version. */
 function started({ valueBytes, missing }: { valueBytes: number; missing: number }): number {
-  const batch: Op[] = [lastOp(LAST)];
+  const batch: Op[] = [putLastVersion(LAST)];
   let prev: Hash | null = null;
   for (let version = 1; version <= LAST; version++) {
     const encoded = encodeBatch(
@@ -22,7 +22,7 @@ function started({ valueBytes, missing }: { valueBytes: number; missing: number 
       prev,
     );
     if (version !== missing) batch.push(...versionOps(version, encoded, []));
-    prev = hashOf(encoded);
+    prev = sha256Of(encoded);
   }
   const state = initialPaxos(config);
   load(

@@ -8,7 +8,7 @@ import { CLIENT } from "../../src/engine/base/ids.ts";
 import { LAG_COUNT } from "../../src/engine/paxos/history.ts";
 import type { Leading, PaxosState } from "../../src/engine/paxos/state.ts";
 import { trimFacts } from "../../src/engine/paxos/trim.ts";
-import { historyIn, NUMBERED_MAX } from "../../src/engine/store/versions.ts";
+import { historyIn, SINGLE_DELETES_MAX } from "../../src/engine/store/versions.ts";
 import { newDisk } from "../log/merge/core-bench.ts";
 import { applyAll, config, replicaOn } from "./replica-bench.ts";
 
@@ -48,9 +48,9 @@ test("a trim leaves 500 versions, removes at most 500, and never goes back", () 
 test("versions that are held, unapplied, or needed by a member that can still catch up are kept", () => {
   expect(trimAt({ held: 40 })).toEqual([40, "hold"]);
   expect(trimAt({ applied: 60 })).toEqual([61, "apply"]);
-  expect(trimAt({ erasedCount: NUMBERED_MAX - 500 })).toEqual([501, "count"]);
-  expect(trimAt({ erasedCount: NUMBERED_MAX - 499 })).toEqual([1, "commit"]);
-  expect(trimAt({ erasedCount: NUMBERED_MAX - 499, held: 1 })).toEqual([1, "hold"]);
+  expect(trimAt({ erasedCount: SINGLE_DELETES_MAX - 500 })).toEqual([501, "count"]);
+  expect(trimAt({ erasedCount: SINGLE_DELETES_MAX - 499 })).toEqual([1, "commit"]);
+  expect(trimAt({ erasedCount: SINGLE_DELETES_MAX - 499, held: 1 })).toEqual([1, "hold"]);
   expect(trimAt({}, { reached: new Map([[B, 200]]) })).toEqual([201, "b"]);
   const far = { last: 1_200 + LAG_COUNT, applied: 1_200 };
   expect(trimAt(far, { reached: new Map([[B, 200]]) })).toEqual([201, "b"]);
@@ -134,7 +134,7 @@ test("after a long hold the store is committed between trims, so that no single 
       ifMatch: null,
       ifNoneMatch: false,
     });
-  for (; bench.state.last < 3 * NUMBERED_MAX; bench.storeAll()) put();
+  for (; bench.state.last < 3 * SINGLE_DELETES_MAX; bench.storeAll()) put();
   applyAll(bench);
   bench.state.held = null;
   put();
@@ -146,5 +146,5 @@ test("after a long hold the store is committed between trims, so that no single 
   )
     erasedCounts.push(historyIn(bench.snap).first - first);
   expect(bench.state.last - historyIn(bench.snap).first).toBeLessThan(750);
-  expect(Math.max(...erasedCounts)).toBeLessThanOrEqual(NUMBERED_MAX);
+  expect(Math.max(...erasedCounts)).toBeLessThanOrEqual(SINGLE_DELETES_MAX);
 });

@@ -12,14 +12,14 @@ import { type View, viewAt } from "../../src/engine/paxos/services/view.ts";
 import { initialPaxos } from "../../src/engine/paxos/state.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
-import { emptyTree, type Tree } from "../../src/engine/store/tree.ts";
+import { type ByteTree, emptyTree } from "../../src/engine/store/tree.ts";
 import type { RequestOf } from "../../src/engine/wire/messages.ts";
 import { config } from "./replica-bench.ts";
 
 /** Keys and values in bytes that were read of the store. */
 type Read = { bytes: number };
 
-function snapshotOf(tree: Tree, read: Read = { bytes: 0 }): Snapshot {
+function snapshotOf(tree: ByteTree, read: Read = { bytes: 0 }): Snapshot {
   const rows = treeSnapshot(tree, "view");
   const snap: Pick<Snapshot, "row" | "range"> = {
     row(_, key) {
@@ -38,7 +38,7 @@ function snapshotOf(tree: Tree, read: Read = { bytes: 0 }): Snapshot {
 }
 
 function viewOver(
-  tree: Tree,
+  tree: ByteTree,
   layers: Partial<Record<"leaving" | "waiting", Layer>> = {},
   read?: Read,
 ): View {

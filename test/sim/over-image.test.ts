@@ -16,9 +16,9 @@ import {
   readDiskFile,
   setFile,
 } from "../../src/engine/sim/world/disk.ts";
-import { rankedRowsIn, treeOver } from "../../src/engine/store/ranked.ts";
+import { lazyTreeOver, rankedRowsIn } from "../../src/engine/store/ranked.ts";
 import {
-  type Tree,
+  type ByteTree,
   treeBytes,
   treeDel,
   treeDelRange,
@@ -29,15 +29,15 @@ import {
 
 test("a tree over ranked rows takes the same changes as one in memory", () => {
   const rng = prng(1);
-  let plain: Tree = null;
+  let plain: ByteTree = null;
   for (let at = 0; at < 600; at += 2) plain = treePut(plain, u64be(at), new Uint8Array(at % 7));
-  let laid = treeOver(rankedRowsIn(plain));
+  let laid = lazyTreeOver(rankedRowsIn(plain));
   for (let step = 0; step < 200; step++) {
     const at = nextBelow(rng, 620);
     const change = [
-      (tree: Tree) => treePut(tree, u64be(at), u64be(step)),
-      (tree: Tree) => treeDel(tree, u64be(at)),
-      (tree: Tree) => treeDelRange(tree, u64be(at), u64be(at + 5)),
+      (tree: ByteTree) => treePut(tree, u64be(at), u64be(step)),
+      (tree: ByteTree) => treeDel(tree, u64be(at)),
+      (tree: ByteTree) => treeDelRange(tree, u64be(at), u64be(at + 5)),
     ][step % 3]!;
     plain = change(plain);
     laid = change(laid);
@@ -63,7 +63,10 @@ test("a write and a checkpoint read only one path of a billion rows", () => {
     storedAt: read,
     bytesBefore: (rank: number) => 16 * rank,
   };
-  const disk = { laid: treeOver(rows), changed: treePut(treeOver(rows), u64be(12_345), u64be(0)) };
+  const disk = {
+    laid: lazyTreeOver(rows),
+    changed: treePut(lazyTreeOver(rows), u64be(12_345), u64be(0)),
+  };
   new Checkpoint(disk).restore();
   expect([treeGet(disk.changed, u64be(12_345)), treeGet(disk.changed, u64be(9))]).toEqual([
     u64be(0),

@@ -6,12 +6,12 @@ import fc from "fast-check";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import {
-  BATCH_BYTES_MAX,
   BATCH_OPS_MAX,
   closeBatch,
   decodeBatch,
   encodeBatch,
   encodedBatchBytes,
+  STORE_BATCH_BYTES_MAX,
 } from "../../src/engine/store/batch.ts";
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from "../../src/engine/store/limits.ts";
 import { payloadOf, wroteAtOf } from "../../src/engine/store/value.ts";
@@ -118,7 +118,7 @@ test("damaged bytes are refused, and only the canonical encoding is accepted", (
 });
 
 test("oversized input is refused before it is read, and false lengths before memory is allocated", () => {
-  expect(() => decodeBatch(new Uint8Array(BATCH_BYTES_MAX + 1))).toThrow("at most");
+  expect(() => decodeBatch(new Uint8Array(STORE_BATCH_BYTES_MAX + 1))).toThrow("at most");
   expect(() => decodeBatch(closeBatch(new Uint8Array(100), 20, 4))).toThrow(
     "4 operations announced in 10 bytes",
   );

@@ -7,7 +7,7 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
-import { type FillBlock, unequalParts } from "../../src/engine/store/diff.ts";
+import { differingRanges, type FillBlock } from "../../src/engine/store/diff.ts";
 import {
   type DigestLevels,
   type DigestSource,
@@ -16,8 +16,8 @@ import {
   type NodeSet,
 } from "../../src/engine/store/digest-levels.ts";
 import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
-import { type Bounds, finish, scanStep } from "../../src/engine/store/steps.ts";
-import { emptyTree, type Tree } from "../../src/engine/store/tree.ts";
+import { type KeyBounds, runToCompletion, scanStep } from "../../src/engine/store/steps.ts";
+import { type ByteTree, emptyTree } from "../../src/engine/store/tree.ts";
 import type { StoreSnapshot } from "../../src/engine/store/types.ts";
 import { del, delRange, hexRows, put } from "../contract/store.ts";
 import { onlyComputes } from "../only-computes.ts";
@@ -26,7 +26,7 @@ onlyComputes();
 
 const SEED = 77;
 const keyOf = (n: number): string => `k/${String(n).padStart(5, "0")}`;
-const filled = (count: number): Tree =>
+const filled = (count: number): ByteTree =>
   applyBatch(
     emptyTree,
     Array.from({ length: count }, (_, n) => put(keyOf(n), `value ${n}`)),
@@ -34,9 +34,9 @@ const filled = (count: number): Tree =>
   );
 function side(
   snapshot: StoreSnapshot,
-  { from, to }: Bounds = {},
+  { from, to }: KeyBounds = {},
 ): DigestSource & { readonly levels: DigestLevels; digestCount: number } {
-  const levels = finish(digestLevelsOf(snapshot, { from, to }, SEED));
+  const levels = runToCompletion(digestLevelsOf(snapshot, { from, to }, SEED));
   const source = {
     levels,
     digestCount: 0,
@@ -55,8 +55,8 @@ type Rows = Iterable<readonly [key: Uint8Array, stored: Uint8Array]>;
 /** The rows of some parts of a store. */
 function* within(
   snapshot: StoreSnapshot,
-  parts: Iterable<Bounds>,
-  bounds: Bounds,
+  parts: Iterable<KeyBounds>,
+  bounds: KeyBounds,
 ): Rows & Generator {
   for (const { from, to } of parts) yield* snapshot.stored(from ?? bounds.from, to ?? bounds.to);
 }
@@ -68,13 +68,13 @@ function differences(a: Rows, b: Rows): string[] {
 }
 
 /** As two folders are compared: a block at a time. */
-function inParts(a: StoreSnapshot, b: StoreSnapshot, bounds: Bounds): string[] {
+function inParts(a: StoreSnapshot, b: StoreSnapshot, bounds: KeyBounds): string[] {
   const fill =
     (snapshot: StoreSnapshot): FillBlock =>
     (block, from = bounds.from) =>
       scanStep(snapshot, block, { from, to: bounds.to }, () => {});
   let passed = 0;
-  const parts = [...unequalParts(fill(a), fill(b), (rowCount) => (passed += rowCount))];
+  const parts = [...differingRanges(fill(a), fill(b), (rowCount) => (passed += rowCount))];
   expect(passed + [...within(a, parts, bounds)].length).toBe(
     [...a.stored(bounds.from, bounds.to)].length,
   );
@@ -82,9 +82,9 @@ function inParts(a: StoreSnapshot, b: StoreSnapshot, bounds: Bounds): string[] {
 }
 
 async function compared(
-  one: Tree,
-  other: Tree,
-  bounds: Bounds = {},
+  one: ByteTree,
+  other: ByteTree,
+  bounds: KeyBounds = {},
   nodesMax?: number,
 ): Promise<{ readonly found: string[]; readonly want: string[]; readonly digestCount: number }> {
   using a = treeSnapshot(one, "a");
@@ -131,7 +131,7 @@ const changesArb = fc.oneof(
   fc.array(changeArb, { maxLength: 12 }),
   fc.array(changeArb, { maxLength: 320, size: "max" }),
 );
-const changed = (tree: Tree, changes: readonly (readonly [number, Op])[]): Tree =>
+const changed = (tree: ByteTree, changes: readonly (readonly [number, Op])[]): ByteTree =>
   changes.reduce((now, [version, op]) => applyBatch(now, [op], version), tree);
 
 test("comparing two pruned trees finds every difference that comparing all rows does", async () => {

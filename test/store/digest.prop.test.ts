@@ -9,7 +9,7 @@ import { concatBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { type DigestNode, DigestTree, digestTreeOf } from "../../src/engine/store/digest.ts";
 import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
-import { emptyTree, type Tree, treeGet, treeIterate } from "../../src/engine/store/tree.ts";
+import { type ByteTree, emptyTree, treeGet, treeIterate } from "../../src/engine/store/tree.ts";
 import { del, delRange, put } from "../contract/store.ts";
 
 const SEED = 7;
@@ -27,7 +27,7 @@ const zeroes = (key: Uint8Array): number =>
   );
 
 /** Level by level, each from the whole list below it. */
-function oracle(tree: Tree): string {
+function oracle(tree: ByteTree): string {
   let level = 0;
   let parts: Part[] = [...treeIterate(tree)].map(([key, stored]) => ({
     key,
@@ -73,7 +73,7 @@ const opArb = (keys: number): fc.Arbitrary<Op> =>
   );
 const batchesArb = (keys: number) =>
   fc.array(fc.array(opArb(keys), { maxLength: 40, size: "max" }), { maxLength: 8, size: "max" });
-const filled = (count: number): Tree =>
+const filled = (count: number): ByteTree =>
   applyBatch(
     emptyTree,
     Array.from({ length: count }, (_, n) => put(keyOf(n), "0")),
@@ -108,7 +108,10 @@ describe("digest tree", () => {
   test("equal rows give equal trees whatever their history", () => {
     fc.assert(
       fc.property(batchesArb(300), (batches) => {
-        const rows = batches.reduce((tree: Tree, batch) => applyBatch(tree, batch, 9), emptyTree);
+        const rows = batches.reduce(
+          (tree: ByteTree, batch) => applyBatch(tree, batch, 9),
+          emptyTree,
+        );
         const again = [...treeIterate(rows)]
           .toReversed()
           .map(([key]) => put(key, treeGet(rows, key)?.slice(17) as Uint8Array));

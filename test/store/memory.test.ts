@@ -5,8 +5,8 @@ import { compareBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { applyBatch, openMemoryStore, treeSnapshot } from "../../src/engine/store/memory.ts";
 import {
+  type ByteTree,
   emptyTree,
-  type Tree,
   treeCount,
   treeDel,
   treeDelRange,
@@ -17,7 +17,7 @@ import {
 import { del, delRange, hexRows, put, SortedArray, storeContract } from "../contract/store.ts";
 
 storeContract("memory", async () => {
-  let root: Tree = emptyTree;
+  let root: ByteTree = emptyTree;
   return {
     async open() {
       const store = openMemoryStore({ root });
@@ -61,11 +61,11 @@ test("a failed commit leaves nothing, at each failure point", async () => {
 });
 
 test("a thousand old roots stay unchanged", () => {
-  const roots: Tree[] = [emptyTree];
+  const roots: ByteTree[] = [emptyTree];
   for (let n = 1; n <= 1_000; n++)
-    roots.push(applyBatch(roots[n - 1] as Tree, [put(`k${n % 50}`, String(n))], n));
+    roots.push(applyBatch(roots[n - 1] as ByteTree, [put(`k${n % 50}`, String(n))], n));
   for (const n of [0, 1, 49, 500, 1_000]) {
-    using snap = treeSnapshot(structuredClone(roots[n] as Tree), "memory");
+    using snap = treeSnapshot(structuredClone(roots[n] as ByteTree), "memory");
     expect([...snap.iterate()].length).toBe(Math.min(n, 50));
     if (n > 0) expect(snap.get(utf8(`k${n % 50}`))).toEqual(utf8(String(n)));
   }
@@ -81,7 +81,7 @@ test("the tree stays ordered and balanced whatever is done to it", () => {
   fc.assert(
     fc.property(fc.array(actionArb, { maxLength: 400, size: "max" }), (actions) => {
       const oracle = new SortedArray();
-      let tree: Tree = emptyTree;
+      let tree: ByteTree = emptyTree;
       for (const { kind, a, b } of actions) {
         if (kind === "put") tree = treePut(tree, a, b);
         if (kind === "del") tree = treeDel(tree, a);
@@ -99,7 +99,7 @@ test("the tree stays ordered and balanced whatever is done to it", () => {
   );
 });
 
-function checkBalance(tree: Tree): void {
+function checkBalance(tree: ByteTree): void {
   if (tree === null) return;
   const [left, right] = [treeCount(tree.left), treeCount(tree.right)];
   expect(tree.count).toBe(left + right + 1);

@@ -7,13 +7,13 @@ import { open } from "lmdb";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { reservedBytesOf } from "../../src/engine/store/lmdb/space.ts";
 import { openEnvironment } from "../../src/engine/store/lmdb/store.ts";
-import { spaceIn } from "../../src/engine/store/os/file-system.ts";
+import { spaceFromStatfs } from "../../src/engine/store/os/file-system.ts";
 
 test("blocks are counted in fragments, not in the preferred size of a transfer", () => {
   const counts = { bavail: 10, blocks: 100 };
   const wanted = { freeBytes: 40_960, totalBytes: 409_600 };
-  expect(spaceIn({ ...counts, bsize: 2 ** 20, frsize: 4_096 })).toEqual(wanted);
-  expect(spaceIn({ ...counts, bsize: 4_096 })).toEqual(wanted);
+  expect(spaceFromStatfs({ ...counts, bsize: 2 ** 20, frsize: 4_096 })).toEqual(wanted);
+  expect(spaceFromStatfs({ ...counts, bsize: 4_096 })).toEqual(wanted);
 });
 
 test("a file with 16 KiB pages reserves as many pages as one with 4 KiB", async () => {

@@ -8,7 +8,7 @@ import { equalBytes } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { BATCH_HEADER_BYTES, copiedOps, encodeBatch } from "../../src/engine/store/batch.ts";
 import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
-import { emptyTree, type Tree, treeCount, treeIterate } from "../../src/engine/store/tree.ts";
+import { type ByteTree, emptyTree, treeCount, treeIterate } from "../../src/engine/store/tree.ts";
 import { countRows, pack } from "../../src/engine/sync/packer.ts";
 import { newScan, scanOn } from "../../src/engine/sync/scan.ts";
 import type { Scan, StepContext, SyncConfig } from "../../src/engine/sync/state.ts";
@@ -28,7 +28,7 @@ const storeArb = fc
   .array(rowArb, { maxLength: 60, size: "max" })
   .map((rows) =>
     rows.reduce(
-      (tree: Tree, { key, value, version }) => applyBatch(tree, [put(key, value)], version),
+      (tree: ByteTree, { key, value, version }) => applyBatch(tree, [put(key, value)], version),
       emptyTree,
     ),
   );
@@ -41,7 +41,7 @@ test("chunks are contiguous, and hold the store's rows with their versions", () 
       fc.integer({ min: 1, max: 900 }),
       (tree, chunkKeys, chunkBytes) => {
         using view = treeSnapshot(tree, "memory");
-        let copy: Tree = emptyTree;
+        let copy: ByteTree = emptyTree;
         let lo: Uint8Array | null = new Uint8Array(0);
         let seen = 0;
         for (let chunks = 0; lo !== null; chunks++) {

@@ -7,7 +7,7 @@ import { utf8 } from "../../src/engine/base/bytes.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { DAEMON } from "../../src/engine/sim/world/process.ts";
 import { applyBatch } from "../../src/engine/store/memory.ts";
-import { type Tree, treeGet, treePut } from "../../src/engine/store/tree.ts";
+import { type ByteTree, treeGet, treePut } from "../../src/engine/store/tree.ts";
 import {
   CHECKSUM_AT,
   encodeStored,
@@ -29,7 +29,7 @@ type Copy = { readonly cluster: SyncCluster; readonly stored: Uint8Array };
 function copyOf(key: string, treeRowsMax?: number): Copy {
   const cluster = new SyncCluster({ mode: "delta", keys: 300, treeRowsMax });
   cluster.begin();
-  const good = cluster.model.trees[cluster.last] as Tree;
+  const good = cluster.model.trees[cluster.last] as ByteTree;
   const stored = (treeGet(good, utf8(key)) as Uint8Array).slice();
   cluster.world.changeDisk(B, (disk) => ({
     ...disk,
@@ -99,7 +99,7 @@ describe("a bit flips at the provider", () => {
     expect(cluster.runUntil(() => cluster.isJoined(C), 60_000)).toBe(true);
     expect(cluster.world.violations).toEqual([]);
     expect(treeGet(cluster.diskOf(C).dbs.replicated, utf8(EQUAL))).toEqual(
-      treeGet(cluster.model.trees[cluster.last] as Tree, utf8(EQUAL)),
+      treeGet(cluster.model.trees[cluster.last] as ByteTree, utf8(EQUAL)),
     );
   });
 

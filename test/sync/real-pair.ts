@@ -16,7 +16,7 @@ import { type Disk, openDisk } from "../../src/engine/node/store/disk.ts";
 import { decodeBatch, encodeBatch } from "../../src/engine/store/batch.ts";
 import { acceptsKeys, replicatedKeys } from "../../src/engine/store/keys.ts";
 import type { StoreSnapshot } from "../../src/engine/store/types.ts";
-import { hashOf, historyIn, type historyOf } from "../../src/engine/store/versions.ts";
+import { historyIn, type historyOf, sha256Of } from "../../src/engine/store/versions.ts";
 import { applyOps } from "../../src/engine/sync/records.ts";
 import {
   DEFAULT_LIMITS,
@@ -193,7 +193,7 @@ export class RealPair implements AsyncDisposable {
         });
       }
       const raw = encodeBatch([], prev);
-      prev = hashOf(raw);
+      prev = sha256Of(raw);
       await disk.write({
         db: "replicated",
         batch: [...ops, ...applyOps(version, raw, decodeBatch(raw))],

@@ -17,8 +17,8 @@ import { World } from "../../src/engine/sim/world/world.ts";
 import { decodeBatch, encodeBatch } from "../../src/engine/store/batch.ts";
 import { acceptsKeys, replicatedKeys } from "../../src/engine/store/keys.ts";
 import { applyBatch, treeSnapshot, treeStat } from "../../src/engine/store/memory.ts";
-import { emptyTree, type Tree } from "../../src/engine/store/tree.ts";
-import { hashOf, historyOf } from "../../src/engine/store/versions.ts";
+import { type ByteTree, emptyTree } from "../../src/engine/store/tree.ts";
+import { historyOf, sha256Of } from "../../src/engine/store/versions.ts";
 import { heldFrom } from "../../src/engine/sync/hold.ts";
 import { applyOps, isFlagged } from "../../src/engine/sync/records.ts";
 import {
@@ -71,7 +71,7 @@ const wire: WireCodec<SyncIn, Answer, WireRequest, Answer> = {
 };
 
 /** Version v's store is `trees[v]`, its encoded batch `batches[v]`. */
-export type Model = { readonly trees: Tree[]; readonly batches: Uint8Array[]; first: number };
+export type Model = { readonly trees: ByteTree[]; readonly batches: Uint8Array[]; first: number };
 
 export class SyncCluster implements SyncClusterView {
   readonly world: SyncWorld;
@@ -123,7 +123,7 @@ export class SyncCluster implements SyncClusterView {
       treeRowsMax,
       limits = { chunkBytes: 1 << 20, chunkKeys: 6, windowChunks: 3, windowBytes: 8 << 20 },
     } = this.options;
-    const nonce = hashOf(utf8(`${self} ${++this.boots}`)).slice(0, 8);
+    const nonce = sha256Of(utf8(`${self} ${++this.boots}`)).slice(0, 8);
     return {
       cluster: CLUSTER,
       self,
@@ -160,7 +160,7 @@ export class SyncCluster implements SyncClusterView {
   }
 
   private views(id: NodeId): Views {
-    const open = new Map<number, Tree>();
+    const open = new Map<number, ByteTree>();
     let last = 0;
     return {
       open: () => {
@@ -181,7 +181,7 @@ export class SyncCluster implements SyncClusterView {
     const state = this.states.get(id) as SyncState;
     const { epoch, leader } = this.facts(id);
     const scope = { cluster: CLUSTER, epoch, birth: BIRTH };
-    const hash = hashOf(this.model.batches[own.last] ?? new Uint8Array(0));
+    const hash = sha256Of(this.model.batches[own.last] ?? new Uint8Array(0));
     const promised = { round: 1, member: 1 };
     return {
       kind: "paxos.probe-reply",
@@ -251,7 +251,7 @@ export class SyncCluster implements SyncClusterView {
   chosenFirst(): number {
     return this.model.first;
   }
-  treeAt(version: number): Tree | undefined {
+  treeAt(version: number): ByteTree | undefined {
     return this.model.trees[version];
   }
   showTree(version: number): void {
@@ -290,12 +290,12 @@ export class SyncCluster implements SyncClusterView {
   /** Decides one version; nodes that are joined and not lagging apply it at once. */
   decide(ops: readonly Op[]): void {
     const version = this.last + 1;
-    const prev = version === 1 ? null : hashOf(this.model.batches[version - 1] as Uint8Array);
+    const prev = version === 1 ? null : sha256Of(this.model.batches[version - 1] as Uint8Array);
     const raw = encodeBatch(ops, prev);
     this.model.batches.push(raw);
     this.model.trees.push(
       applyBatch(
-        this.model.trees[version - 1] as Tree,
+        this.model.trees[version - 1] as ByteTree,
         applyOps(version, raw, decodeBatch(raw)),
         version,
       ),
@@ -340,7 +340,7 @@ export class SyncCluster implements SyncClusterView {
   }
 
   private setStore(id: NodeId, version: number): void {
-    const tree = this.model.trees[version] as Tree;
+    const tree = this.model.trees[version] as ByteTree;
     this.world.changeDisk(id, (disk) => ({ ...disk, dbs: { ...disk.dbs, replicated: tree } }));
     this.told = "";
   }
@@ -491,7 +491,7 @@ export class SyncCluster implements SyncClusterView {
     }
     const vote: Op = { op: "put", key: acceptsKeys.vote(), value: VOTE };
     for (const id of this.ids) {
-      const tree = this.model.trees[id === laggard ? behind : this.last] as Tree;
+      const tree = this.model.trees[id === laggard ? behind : this.last] as ByteTree;
       this.world.changeDisk(id, (disk) => ({
         ...disk,
         dbs: { ...disk.dbs, replicated: tree, accepts: applyBatch(disk.dbs.accepts, [vote], 0) },

@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { jsonObjectIn } from "../../engine/base/json-text.ts";
 import { plainEnvironment, selfCommand } from "../../engine/node/os/self.ts";
-import { textAt } from "../../engine/store/os/file-system.ts";
+import { readTextOrNull } from "../../engine/store/os/file-system.ts";
 
 export type BenchNode = {
   readonly id: string;
@@ -89,7 +89,7 @@ export class BenchCluster implements AsyncDisposable {
   async reached(): Promise<BenchLogSizes> {
     const [primary, ...secondaries] = this.nodes as readonly [BenchNode, ...BenchNode[]];
     const sizeIn = (file: string): number =>
-      sizeOf(textAt(join(primary.dir, "merge", file)) ?? "{}");
+      sizeOf(readTextOrNull(join(primary.dir, "merge", file)) ?? "{}");
     return {
       sequenced: sizeIn("currentsize"),
       verified: Math.min(...secondaries.map(({ id }) => sizeIn(`position.${id}`))),
@@ -100,7 +100,9 @@ export class BenchCluster implements AsyncDisposable {
 
   /** Why the signer halted, if it did, as a readable line. */
   latched(): string {
-    return textAt(join(this.nodes[0]?.dir ?? "", "merge", "latch"))?.trim() ?? "not latched";
+    return (
+      readTextOrNull(join(this.nodes[0]?.dir ?? "", "merge", "latch"))?.trim() ?? "not latched"
+    );
   }
 
   /** Stops the processes. The directories remain until the cluster is disposed of. */

@@ -8,7 +8,7 @@
 import type { NodeStatus } from "../../engine/admin/answers.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { callAdminPort } from "../../engine/node/http/admin-client.ts";
-import { textAt } from "../../engine/store/os/file-system.ts";
+import { readTextOrNull } from "../../engine/store/os/file-system.ts";
 import type { Context } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { runComparison } from "./beside.ts";
@@ -291,7 +291,7 @@ class MemoryWatch implements Disposable {
 }
 
 function residentBytes(pid: number): number {
-  const status = textAt(`/proc/${pid}/status`) ?? ""; // It may have exited, or there is no /proc.
+  const status = readTextOrNull(`/proc/${pid}/status`) ?? ""; // It may have exited, or there is no /proc.
   const [, kib = "0"] = /^VmRSS:\s+(\d+) kB/m.exec(status) ?? [];
   return Number(kib) * 1_024;
 }

@@ -6,7 +6,7 @@
  */
 import { readdirSync, writeFileSync } from "node:fs";
 import { basename } from "node:path";
-import { textAt } from "../../engine/store/os/file-system.ts";
+import { readTextOrNull } from "../../engine/store/os/file-system.ts";
 
 export type ProcessUsage = {
   readonly cpuMicros: number;
@@ -143,4 +143,5 @@ function numberAfter(text: string, label: string): number {
 }
 
 /** Reads a file below /proc/PID. Returns null if the process has exited. */
-const readText = (pid: number, file: string): string | null => textAt(`/proc/${pid}/${file}`);
+const readText = (pid: number, file: string): string | null =>
+  readTextOrNull(`/proc/${pid}/${file}`);

@@ -18,7 +18,7 @@ import { parseVkey, type Vkey } from "../../engine/log/format/note.ts";
 import { BUNDLE_BYTES_MAX, type LogSource } from "../../engine/log/format/verify.ts";
 import { readBytes, type SizeLimit } from "../../engine/node/os/read-whole.ts";
 import { fileError } from "../../engine/node/os/write-file.ts";
-import { isMissing } from "../../engine/store/os/file-system.ts";
+import { isFileMissing } from "../../engine/store/os/file-system.ts";
 import { retryPolicyOf } from "../cli/long-work.ts";
 import type { Context } from "../cli/spec.ts";
 import { parseLogKeyOption } from "./verify-input.ts";
@@ -123,7 +123,7 @@ async function folderTarget(dir: string): Promise<VerifyTarget> {
       return await readBytes(join(dir, path), TILE_LIMIT);
     } catch (cause) {
       if (cause instanceof EngineError) throw cause;
-      if (isMissing(cause)) return null;
+      if (isFileMissing(cause)) return null;
       throw fileError(join(dir, path), cause);
     }
   };

@@ -10,10 +10,10 @@
 import type { ChangedKeys } from "../../engine/admin/store-rows.ts";
 import { compareBytes, equalBytes, toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { unequalParts } from "../../engine/store/diff.ts";
+import { differingRanges } from "../../engine/store/diff.ts";
 import { differingNodes, type NodeSet } from "../../engine/store/digest-levels.ts";
 import { keyOwner } from "../../engine/store/keys.ts";
-import type { Bounds } from "../../engine/store/steps.ts";
+import type { KeyBounds } from "../../engine/store/steps.ts";
 import { slowWorkReporter } from "../cli/long-work.ts";
 import { type AnyContext, command } from "../cli/spec.ts";
 import { describeKey } from "./key.ts";
@@ -138,7 +138,7 @@ function behindText(a: DiffSide, b: DiffSide): string {
 
 type Asked = Pick<AnyContext, "cluster" | "timeoutMs"> & {
   readonly db: Database;
-  readonly bounds: Bounds;
+  readonly bounds: KeyBounds;
   readonly hasValues: boolean;
   readonly seed: number;
   readonly isLive: boolean;
@@ -273,7 +273,7 @@ async function* differences(
     heard();
   };
   if (a.folder !== null && b.folder !== null) {
-    for (const bounds of unequalParts(a.folder.fill, b.folder.fill, passed))
+    for (const bounds of differingRanges(a.folder.fill, b.folder.fill, passed))
       yield* sideBySide(a.folder.between(bounds), b.folder.between(bounds), common, seen, heard);
     a.folder.found(seen.a);
     b.folder.found(seen.b);

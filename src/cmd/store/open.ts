@@ -12,7 +12,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { BrokenInvariant } from "../../engine/base/invariant.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { asOwnerOf } from "../../engine/store/os/owner.ts";
-import type { Bounds } from "../../engine/store/steps.ts";
+import type { KeyBounds } from "../../engine/store/steps.ts";
 import type { RangeOptions, Store, StoreSnapshot } from "../../engine/store/types.ts";
 import type { AnyContext } from "../cli/spec.ts";
 
@@ -139,7 +139,7 @@ export function mustHaveAllDatabases(dir: string, found: readonly OpenDatabase[]
 /** The rows of `[from, to)`. Errors name the file. */
 export function* databaseRows(
   { file, snapshot }: OpenDatabase,
-  bounds: Bounds = {},
+  bounds: KeyBounds = {},
   options: RangeOptions = {},
 ): Generator<readonly [Uint8Array, Uint8Array]> {
   const rows = snapshot.iterate(bounds.from, bounds.to, options)[Symbol.iterator]();

@@ -12,7 +12,7 @@ import {
   digestLevelsOf,
   type NodeSet,
 } from "../../engine/store/digest-levels.ts";
-import { type Bounds, mustBeAll, scanStep } from "../../engine/store/steps.ts";
+import { type KeyBounds, requireAllRows, scanStep } from "../../engine/store/steps.ts";
 import { checksumOf, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../../engine/store/value.ts";
 import { historyOf } from "../../engine/store/versions.ts";
 import { type OpenDatabase, readNamingFile } from "./open.ts";
@@ -52,13 +52,13 @@ export type DiffSide = DigestSource & {
 /** The rows of one snapshot. */
 export type FolderRows = {
   readonly fill: FillBlock;
-  between(bounds: Bounds): Iterable<DiffRow>;
+  between(bounds: KeyBounds): Iterable<DiffRow>;
   /** Reports how many rows were found. Throws STORE_CORRUPT if a damaged page lost some. */
   found(rowCount: number): void;
 };
 
 export type DiffSideOptions = {
-  readonly bounds: Bounds;
+  readonly bounds: KeyBounds;
   readonly hasValues: boolean;
   /** The hash seed of both trees. It is random so that no one can craft colliding keys. */
   readonly seed: number;
@@ -89,7 +89,7 @@ export function openFolderSide(
       await new Promise(setImmediate); // the other side's answers come in meanwhile
     }
   }
-  function* between({ from = bounds.from, to = bounds.to }: Bounds): Generator<DiffRow> {
+  function* between({ from = bounds.from, to = bounds.to }: KeyBounds): Generator<DiffRow> {
     const stored = snapshot.stored(from, to)[Symbol.iterator]();
     try {
       for (
@@ -119,7 +119,7 @@ export function openFolderSide(
     readNamingFile(file, () => scanStep(snapshot, block, { from, to: bounds.to }, () => {}));
   const found = (rowCount: number): void => {
     if (bounds.from === undefined && bounds.to === undefined)
-      readNamingFile(file, () => mustBeAll(snapshot, rowCount));
+      readNamingFile(file, () => requireAllRows(snapshot, rowCount));
   };
   return {
     name: dir,

@@ -10,12 +10,12 @@ import { EngineError } from "../base/errors.ts";
 import { type HttpRequest, type JsonAnswer, jsonAnswer, splitTarget } from "../http/types.ts";
 import { jsonLine } from "../kv/api/line.ts";
 import { decodeBatch } from "../store/batch.ts";
-import { LaidSnapshot } from "../store/laid-snapshot.ts";
 import { KEY_BYTES_MAX } from "../store/limits.ts";
-import { finish, inSteps, type StoredRows } from "../store/steps.ts";
+import { OverlaySnapshot } from "../store/overlay-snapshot.ts";
+import { inSteps, runToCompletion, type StoredRows } from "../store/steps.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import { checksumOf, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../store/value.ts";
-import { batchOf, historyOf, lastOp, versionOps } from "../store/versions.ts";
+import { batchOf, historyOf, putLastVersion, versionOps } from "../store/versions.ts";
 import type { AnswerTo, ResponseLineOf } from "./table.ts";
 
 export type PinnedSnapshot = {
@@ -110,9 +110,9 @@ export async function overlayUpTo(
       "USAGE",
       `at is ${upTo}: expected a version above ${after}, which the snapshot shows`,
     );
-  const laid = new LaidSnapshot(earlier);
+  const laid = new OverlaySnapshot(earlier);
   const lay = (op: Op): number => {
-    const goneCount = laid.lay(op);
+    const goneCount = laid.overlayOp(op);
     if (laid.laidBytes > OVERLAY_BYTES_MAX)
       throw new EngineError(
         "USAGE",
@@ -150,7 +150,7 @@ export type ChangedKeys = {
 };
 
 export const keysChangedBetween = (rows: StoreSnapshot, after: number, upTo: number): ChangedKeys =>
-  finish(touchedInSteps(rows, after, upTo));
+  runToCompletion(touchedInSteps(rows, after, upTo));
 
 /** Lists each key once, however often it was written. */
 function* touchedInSteps(
@@ -204,7 +204,7 @@ function* opsInSteps(
   for (let version = after + 1; version <= upTo; version++) {
     const raw = batchOf(rows, version);
     if (raw === undefined) throw new EngineError("STORE_CORRUPT", `version ${version} is missing`);
-    const ops = [...versionOps(version, raw, decodeBatch(raw).batch), lastOp(version)];
+    const ops = [...versionOps(version, raw, decodeBatch(raw).batch), putLastVersion(version)];
     for (const op of ops) opCount += take(op);
     bytes += raw.length;
     if (bytes < STEP_BYTES && opCount < STEP_OPS) continue;

@@ -36,13 +36,13 @@ import { s3Service } from "../s3/metadata/service.ts";
 import { encodeBatch } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import {
-  type History,
-  hashAt,
+  chainHashAt,
   historyIn,
   historyOf,
-  lastOp,
-  type Reads,
+  putLastVersion,
+  type ReplicatedReader,
   replicatedOf,
+  type VersionRange,
   versionOps,
   ZERO_HASH,
 } from "../store/versions.ts";
@@ -154,7 +154,7 @@ export function acceptedAbove(snap: Snapshot, last: number): Entry[] {
     ]),
   );
   const entries: Entry[] = [];
-  let hash = hashAt(replicatedOf(snap), last) ?? ZERO_HASH;
+  let hash = chainHashAt(replicatedOf(snap), last) ?? ZERO_HASH;
   for (
     let next = known.get(last + 1);
     next !== undefined && follows(next, hash);
@@ -166,7 +166,7 @@ export function acceptedAbove(snap: Snapshot, last: number): Entry[] {
   return entries;
 }
 
-export function clusterMapInRows(founders: readonly Member[], rows: Reads): ClusterMap {
+export function clusterMapInRows(founders: readonly Member[], rows: ReplicatedReader): ClusterMap {
   const raw = rows.get(replicatedKeys.clusterMap());
   return raw === undefined ? configMap(founders) : decodeMap(raw);
 }
@@ -220,7 +220,7 @@ function removal(view: View, from: NodeId, id: NodeId, version: number): readonl
 export class PlannedVersions {
   readonly layer = emptyLayer();
   readonly view: View = { get: (key) => foundIn(this.snap, [this.layer], key), range: () => [] };
-  readonly rows: Reads = { get: (key) => this.view.get(key)?.value };
+  readonly rows: ReplicatedReader = { get: (key) => this.view.get(key)?.value };
   private readonly snap: Snapshot;
   private readonly proposer: string;
 
@@ -231,11 +231,11 @@ export class PlannedVersions {
 
   /** Hash of the newest version. */
   get hash(): Hash {
-    return hashAt(this.rows, historyOf(this.rows).last) ?? ZERO_HASH;
+    return chainHashAt(this.rows, historyOf(this.rows).last) ?? ZERO_HASH;
   }
 
   add(version: number, batch: Uint8Array, ops: readonly Op[]): void {
-    lay(this.layer, version, [...versionOps(version, batch, ops), lastOp(version)]);
+    lay(this.layer, version, [...versionOps(version, batch, ops), putLastVersion(version)]);
   }
 
   /** Adds the first version after a recovery or a restore, above any that was used before. */
@@ -272,7 +272,11 @@ export class PlannedVersions {
  * Skips version numbers. Stored versions must be contiguous, so the earlier ones are trimmed. The
  * skipped range is recorded, to recognise the lost disks.
  */
-function skipVersions(rows: Reads, { first, last }: History, version: number): Op[] {
+function skipVersions(
+  rows: ReplicatedReader,
+  { first, last }: VersionRange,
+  version: number,
+): Op[] {
   const before = rows.get(replicatedKeys.passedOver()) ?? new Uint8Array(0);
   const numbers = concatBytes(before, u64be(last + 1), u64be(version));
   return [

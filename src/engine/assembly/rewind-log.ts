@@ -11,7 +11,7 @@ import { needsWitnesses, withFlag } from "../log/merge/publish/witness-policy.ts
 import { readEdge, rows } from "../log/merge/records.ts";
 import { type RegisterRow, registerRecord } from "../paxos/services/register.ts";
 import { replicatedKeys } from "../store/keys.ts";
-import type { Reads } from "../store/versions.ts";
+import type { ReplicatedReader } from "../store/versions.ts";
 
 export type LogGap = {
   /** The size of the newest signed checkpoint. */
@@ -20,7 +20,7 @@ export type LogGap = {
   readonly heldSize: number | null;
 };
 
-function registerIn(store: Reads, { log }: MergeConfig): RegisterRow | null {
+function registerIn(store: ReplicatedReader, { log }: MergeConfig): RegisterRow | null {
   const raw = store.get(replicatedKeys.register(log));
   return raw === undefined ? null : registerRecord.decode(raw);
 }
@@ -31,7 +31,11 @@ function heldHead(snap: Snapshot, { log }: MergeConfig): Head | null {
 }
 
 /** Finds signed entries that the survivor lacks. Returns null if there are none, or its log is too damaged. */
-export function logGapOf(snap: Snapshot, store: Reads, config: MergeConfig): LogGap | null {
+export function logGapOf(
+  snap: Snapshot,
+  store: ReplicatedReader,
+  config: MergeConfig,
+): LogGap | null {
   const signedSize = registerIn(store, config)?.head?.size ?? 0;
   const gap = unlessDamaged(() =>
     readEdge(snap, config.log).size >= signedSize
@@ -46,7 +50,7 @@ const withoutCosignatures = (note: string): Uint8Array =>
   utf8(note.slice(0, note.indexOf("\n", note.indexOf("\n\n") + 2) + 1));
 
 /** Puts the survivor's newest checkpoint into the register. Throws NOT_FOUND if it has none. */
-export function rewindOp(snap: Snapshot, store: Reads, config: MergeConfig): Op {
+export function rewindOp(snap: Snapshot, store: ReplicatedReader, config: MergeConfig): Op {
   const register = registerIn(store, config);
   const held = heldHead(snap, config);
   if (register === null || held === null)

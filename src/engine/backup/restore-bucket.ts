@@ -31,7 +31,7 @@ import {
   rowKeys,
 } from "../s3/metadata/schema.ts";
 import { sealedSizeOf } from "../s3/metadata/segments.ts";
-import { endOf } from "../store/keys.ts";
+import { prefixEnd } from "../store/keys.ts";
 import { GatewayFailover } from "./any-gateway.ts";
 import {
   type BucketCopy,
@@ -118,7 +118,7 @@ function* keysOf({ read, bucket }: SavedBucket): Generator<string> {
   for (let row = read((rows) => rows.first(older)); row !== null; ) {
     const key = keyParts.stampedKey(row.key);
     yield key;
-    row = read((rows) => rows.first(older, endOf(rowKeys.olderOf(bucket.id, key))));
+    row = read((rows) => rows.first(older, prefixEnd(rowKeys.olderOf(bucket.id, key))));
   }
   for (let row = read((rows) => rows.first(current)); row !== null; ) {
     const key = keyParts.currentKey(row.key);

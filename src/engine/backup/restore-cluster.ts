@@ -39,8 +39,8 @@ import { homesAmong } from "../s3/chunks/placement.ts";
 import { reserveOf } from "../s3/chunks/storage/room.ts";
 import { after } from "../s3/metadata/rows.ts";
 import { chunkRow, keyParts, prefixes, rowKeys } from "../s3/metadata/schema.ts";
-import { endOf } from "../store/keys.ts";
-import { isMissing, isNoSpace, spaceOf, syncFolder } from "../store/os/file-system.ts";
+import { prefixEnd } from "../store/keys.ts";
+import { isFileMissing, isNoSpace, spaceOf, syncFolder } from "../store/os/file-system.ts";
 import { restoreChunks } from "./chunk-files.ts";
 import { hasPrefix } from "./chunk-list.ts";
 import { restoreLog } from "./log.ts";
@@ -119,7 +119,7 @@ export type RestoredCluster = Pick<Cluster, "nodes" | "vkey"> & {
 /** Throws NODE_EXISTS unless the directory is missing, empty, or has only an interrupted restore. */
 export async function mustBeRestorableDir(dir: string): Promise<void> {
   const names = await readdir(dir).catch((error: unknown) =>
-    isMissing(error) ? [] : Promise.reject(fileError(dir, error)),
+    isFileMissing(error) ? [] : Promise.reject(fileError(dir, error)),
   );
   const found = names.find((name) => name !== RESTORE_FOLDER && !SYSTEM_NAMES.includes(name));
   if (found !== undefined)
@@ -325,7 +325,7 @@ async function* piecesIn(
 ): AsyncGenerator<ChunkPiece> {
   const chunksFrom = (from: Uint8Array) => {
     using snap = disk.snapshot();
-    const rows = snap.range("replicated", from, endOf(prefixes.chunk), {
+    const rows = snap.range("replicated", from, prefixEnd(prefixes.chunk), {
       limit: CHUNK_ROWS_AT_ONCE,
     });
     return Array.from(rows, ([key, value]) => ({

@@ -6,7 +6,7 @@ import { compareBytes } from "../base/bytes.ts";
 import { invariant } from "../base/invariant.ts";
 import type { PutOp } from "../client/store-rows.ts";
 import { decodeBatch } from "../store/batch.ts";
-import { endOf } from "../store/keys.ts";
+import { prefixEnd } from "../store/keys.ts";
 import { hasPrefix } from "./chunk-list.ts";
 import type { BlobStore } from "./repository/blobs.ts";
 import { type BlobId, ID_BYTES } from "./repository/keys.ts";
@@ -80,7 +80,7 @@ export class RowSearch {
       const [first, last] = [rows[0]?.key, rows.at(-1)?.key];
       invariant(first !== undefined && last !== undefined, "no saved page is empty");
       const to = firstWhere(among, (at) => compareBytes(prefixes.at(at), first) >= 0);
-      const from = firstWhere(among, (at) => compareBytes(endOf(prefixes.at(at)), last) > 0);
+      const from = firstWhere(among, (at) => compareBytes(prefixEnd(prefixes.at(at)), last) > 0);
       await visit({ ...pages, to: middle, after: first }, { ...among, to });
       await takeFrom(rows);
       await visit({ ...pages, from: middle + 1, before: last }, { ...among, from });

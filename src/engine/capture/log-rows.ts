@@ -24,7 +24,7 @@ import {
   receiptCount,
 } from "../log/merge/storage/receipt.ts";
 import { registerRecord, termRecord } from "../paxos/services/register.ts";
-import { BEHIND_NAMES, LOG_FORMAT_KEY, logKeys, replicatedKeys } from "../store/keys.ts";
+import { AFTER_ALL_NAMES, LOG_FORMAT_KEY, logKeys, replicatedKeys } from "../store/keys.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import { TOKEN_BYTES } from "./format.ts";
 import type { Mask } from "./mask.ts";
@@ -134,7 +134,7 @@ export function* rehashedRows(
   const stage = rows.stage(snap, log);
   if (stage !== null) yield rows.putStage(log, { ...stage, root: hashes.root(stage.size) });
   const cursors = logKeys.cursor(log, "");
-  for (const [key] of snap.range("log", cursors, logKeys.cursor(log, BEHIND_NAMES))) {
+  for (const [key] of snap.range("log", cursors, logKeys.cursor(log, AFTER_ALL_NAMES))) {
     const storage = lenientText(key.slice(cursors.length));
     const cursor = readCursor(snap, log, storage);
     if (cursor === null) continue;

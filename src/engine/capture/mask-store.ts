@@ -23,7 +23,7 @@ import { keySpan } from "../kv/spans.ts";
 import { putAccepted, readAccepted } from "../paxos/records.ts";
 import { historyNames } from "../paxos/services/services.ts";
 import { decodeBatch, encodeBatch } from "../store/batch.ts";
-import { hashOf } from "../store/versions.ts";
+import { sha256Of } from "../store/versions.ts";
 import { hiddenHashes, rehashedRegister } from "./log-rows.ts";
 import { keepUnmasked, MASKED_VALUE_BYTES, type Mask, type MaskedRow } from "./mask.ts";
 import { maskedS3Row } from "./mask-s3.ts";
@@ -119,7 +119,7 @@ function maskedBatch(mask: Mask, encoded: Uint8Array): Uint8Array {
       value === null ? { op: "del", key: row.key } : { ...op, op: "put", key: row.key, value },
     ];
   });
-  return concatBytes(mask.hash(hashOf(encoded)), encodeBatch(ops, prev && mask.hash(prev)));
+  return concatBytes(mask.hash(sha256Of(encoded)), encodeBatch(ops, prev && mask.hash(prev)));
 }
 
 function maskedKvRow(mask: Mask, key: Uint8Array, prefix: string, has: Has): MaskedRow | null {

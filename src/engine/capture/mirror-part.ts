@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { readU32be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { Future, toPromise } from "../host/task.ts";
-import { codeOf, isMissing } from "../store/os/file-system.ts";
+import { errnoOf, isFileMissing } from "../store/os/file-system.ts";
 import { VOLUME_NAME } from "../volume/map.ts";
 import { extentFile, extentOffset } from "../volume/mirror/extents.ts";
 import { segmentFile, segmentsIn } from "../volume/mirror/journal.ts";
@@ -70,7 +70,7 @@ export function listFolderNames(folder: string): string[] {
   try {
     return readdirSync(folder);
   } catch (error) {
-    if (isMissing(error) || codeOf(error) === "ENOTDIR") return [];
+    if (isFileMissing(error) || errnoOf(error) === "ENOTDIR") return [];
     throw error;
   }
 }
@@ -81,7 +81,7 @@ function readNow(file: string, at: number, into: Uint8Array): number {
     fd = openSync(file, "r");
     return readSync(fd, into, 0, into.length, at);
   } catch (error) {
-    if (isMissing(error)) return 0;
+    if (isFileMissing(error)) return 0;
     throw error;
   } finally {
     if (fd !== null) closeSync(fd);

@@ -34,9 +34,9 @@ import {
 } from "../s3/chunks/storage/chunks.ts";
 import { logKeys } from "../store/keys.ts";
 import { openMemoryStore, treeSnapshot } from "../store/memory.ts";
-import { treeOver } from "../store/ranked.ts";
+import { lazyTreeOver } from "../store/ranked.ts";
 import type { StoreSnapshot } from "../store/types.ts";
-import { isStored, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../store/value.ts";
+import { isValidStored, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../store/value.ts";
 import { historyOf } from "../store/versions.ts";
 import { factRecord } from "./facts.ts";
 import {
@@ -84,7 +84,7 @@ export const withRowsAtRest =
     using opened = new DisposableStack();
     const found = stoppedNodeRows(dir, wanted, opened);
     const snapshots = wanted.flatMap((db) =>
-      found[db] === undefined ? [] : [[db, treeSnapshot(treeOver(found[db]), db)] as const],
+      found[db] === undefined ? [] : [[db, treeSnapshot(lazyTreeOver(found[db]), db)] as const],
     );
     await work(new Map(snapshots));
   };
@@ -162,7 +162,7 @@ function* storeRecords(mask: Mask, db: StoreDb, store: StoreSnapshot): Generator
   for (const group of batchForRecords(all, ([, stored]) => stored.length)) {
     const masked = group.flatMap(([key, stored]) => {
       const value = payloadOf(stored);
-      if (isStored(key, value, stored, 0)) {
+      if (isValidStored(key, value, stored, 0)) {
         const row = maskedRow(mask, db, { key, value }, has);
         return row === null ? [] : { ...row, version: wroteAtOf(stored) };
       }

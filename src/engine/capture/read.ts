@@ -24,9 +24,9 @@ import { rememberedRow } from "../paxos/remembered.ts";
 import { inlineRow, prefixes } from "../s3/metadata/schema.ts";
 import { decodeBatch, encodeBatch } from "../store/batch.ts";
 import { localKeys } from "../store/keys.ts";
-import { codeOf } from "../store/os/file-system.ts";
+import { errnoOf } from "../store/os/file-system.ts";
 import { rankedRowsIn } from "../store/ranked.ts";
-import { hashOf } from "../store/versions.ts";
+import { sha256Of } from "../store/versions.ts";
 import { diskNotes } from "./events.ts";
 import { factsIn } from "./facts.ts";
 import {
@@ -95,7 +95,7 @@ export function readCapture(path: string): ClusterImage {
   } catch (cause) {
     if (!(cause instanceof Error)) throw cause;
     if ("syscall" in cause) throw fileError(path, cause);
-    const code = codeOf(cause);
+    const code = errnoOf(cause);
     if (code === "STORE_FORMAT" || code === "INPUT_TOO_LARGE") throw cause;
     if (code === "ERR_BUFFER_TOO_LARGE") throw tooLarge(path);
     const what = code === "Z_BUF_ERROR" ? CUT_SHORT : cause.message;
@@ -298,7 +298,7 @@ class StandInStores {
           op.op === "put" ? { ...op, value: materialize(this.valueOf(op.key, op.value)) } : op,
       );
       const before = prev === null ? undefined : this.batches.get(prev.toHex());
-      return encodeBatch(ops, before === undefined ? prev : hashOf(before));
+      return encodeBatch(ops, before === undefined ? prev : sha256Of(before));
     });
   }
 }

@@ -20,7 +20,7 @@ import { receiptHashes, receiptRows } from "../log/merge/storage/receipt.ts";
 import { readCounters } from "../log/merge/storage/state.ts";
 import { logKeys } from "../store/keys.ts";
 import { applyBatch, treeSnapshot } from "../store/memory.ts";
-import { emptyTree, type Tree } from "../store/tree.ts";
+import { type ByteTree, emptyTree } from "../store/tree.ts";
 import { batchForRecords, type CapturedRow, type RecordOf, TOKEN_BYTES } from "./format.ts";
 import { collectPeriodically } from "./garbage.ts";
 import {
@@ -55,13 +55,13 @@ export const standInLeaves = (hidden: Uint8Array): Uint8Array => leafHashes(bund
 /** Estimates an operation's heap garbage. A row of receipts is copied several times. */
 const garbageOf = (op: Op): number => (op.op === "put" ? 8 * op.value.length : 0);
 
-const snapshotOf = (tree: Tree, fileRead?: Snapshot["fileRead"]): Snapshot =>
+const snapshotOf = (tree: ByteTree, fileRead?: Snapshot["fileRead"]): Snapshot =>
   snapshotOver(treeSnapshot(tree, "capture"), fileRead);
 
 /** A log's rows after some whole steps. `tokens` are those of the last step. */
 export type BuiltLogPrefix = {
   readonly tokens: Uint8Array;
-  readonly tree: Tree;
+  readonly tree: ByteTree;
   readonly edge: Edge;
 };
 
@@ -103,7 +103,7 @@ export class StandInLog {
   }
 
   /** The whole database, with these rows of the merge. */
-  withRows(rows: readonly CapturedRow[], hashes: HashRewriter): Tree {
+  withRows(rows: readonly CapturedRow[], hashes: HashRewriter): ByteTree {
     const { log } = this.config;
     const puts = rows.map(({ key, value }): Op => ({ op: "put", key, value }));
     const hidden = snapshotOf(applyBatch(emptyTree, puts, 0));

@@ -3,7 +3,7 @@
  * events, so each step counts as a compaction, and a watcher of the store lists again.
  */
 import { toHex } from "../base/bytes.ts";
-import { endOf, replicatedKeys } from "../store/keys.ts";
+import { prefixEnd, replicatedKeys } from "../store/keys.ts";
 import { type KvCommand, KvFault, type KvResult } from "./commands.ts";
 import { NEXT_PROPOSAL, type ProposalDraft } from "./draft.ts";
 import {
@@ -38,7 +38,7 @@ function mustBeAlone(draft: ProposalDraft): void {
 
 function mustHaveNoKeys({ view }: ProposalDraft): void {
   const keys = replicatedKeys.kv(NO_BYTES);
-  const [first] = view.range(keys, endOf(keys));
+  const [first] = view.range(keys, prefixEnd(keys));
   if (first !== undefined) throw new KvFault("not-empty");
 }
 

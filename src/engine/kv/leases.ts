@@ -5,7 +5,7 @@
  */
 import { invariant } from "../base/invariant.ts";
 import type { View } from "../paxos/services/view.ts";
-import { endOf } from "../store/keys.ts";
+import { prefixEnd } from "../store/keys.ts";
 import { KvFault, type KvResult } from "./commands.ts";
 import {
   clearDeadline,
@@ -39,7 +39,7 @@ const LOAD_COUNT = 2_000;
 const EXPIRE_OPS = 1_000;
 const EXPIRE_BYTES = 512 * 1_024;
 const LISTED_BYTES_MAX = 4 * 1_024 * 1_024;
-const LEASES_END = endOf(rowKeys.leases);
+const LEASES_END = prefixEnd(rowKeys.leases);
 
 type Clock = {
   /** The deadlines of all leases that this leader has seen, which may include revoked ones. */

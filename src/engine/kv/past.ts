@@ -5,7 +5,7 @@
 import { readU64be, toHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { userKeyOf } from "../paxos/services/kv.ts";
-import { endOf } from "../store/keys.ts";
+import { prefixEnd } from "../store/keys.ts";
 import { hasValueRow, type KvKeyChange, rowKeys } from "./schema.ts";
 import { type KeySpan, spanContains } from "./spans.ts";
 import {
@@ -100,7 +100,7 @@ function* backward(source: KvView, changes: FirstChanges): Search<FirstChanges> 
     follow(decodeKeyState(source, userKeyOf(row.key), row).modRevision);
     yield 1;
   }
-  for (const { key } of view.range(rowKeys.gone(at + 1), endOf(rowKeys.gones))) {
+  for (const { key } of view.range(rowKeys.gone(at + 1), prefixEnd(rowKeys.gones))) {
     follow(readU64be(key, rowKeys.gones.length) ?? 0);
     yield 1;
   }

@@ -6,7 +6,7 @@
 import { compareBytes } from "../base/bytes.ts";
 import { invariant } from "../base/invariant.ts";
 import { userKeyOf } from "../paxos/services/kv.ts";
-import { endOf, replicatedKeys } from "../store/keys.ts";
+import { prefixEnd, replicatedKeys } from "../store/keys.ts";
 import { KvFault, type KvResult } from "./commands.ts";
 import { deleteBytesOf, OPS_PER_DELETE, type ProposalDraft, Revision } from "./draft.ts";
 import { historyPinOf, pinHistory } from "./history.ts";
@@ -37,7 +37,7 @@ export function* leasedKeys(
   from = NO_BYTES,
 ): Generator<Uint8Array> {
   const prefix = rowKeys.leased(id, NO_BYTES);
-  for (const { key } of view.range(rowKeys.leased(id, from), endOf(prefix)))
+  for (const { key } of view.range(rowKeys.leased(id, from), prefixEnd(prefix)))
     yield key.slice(prefix.length);
 }
 

@@ -12,7 +12,7 @@ import type { Command } from "../paxos/services/command.ts";
 import { kvService } from "../paxos/services/kv.ts";
 import type { Effected, Proposal, Service } from "../paxos/services/services.ts";
 import type { View } from "../paxos/services/view.ts";
-import { endOf, replicatedKeys } from "../store/keys.ts";
+import { prefixEnd, replicatedKeys } from "../store/keys.ts";
 import { type Answer, type RequestOf, refused } from "../wire/messages.ts";
 import {
   type KvCommand,
@@ -120,7 +120,7 @@ function upgrade(body: Upgrade, view: View, version: number): Effected {
   if (refusal !== null) return { ops: [], outcome: refusal };
   // The first revision must exceed every key's version, and any history that a recovery left.
   const keys = replicatedKeys.kv(NO_BYTES);
-  const [firstKey] = view.range(keys, endOf(keys));
+  const [firstKey] = view.range(keys, prefixEnd(keys));
   const isRecovered = view.get(replicatedKeys.passedOver()) !== null;
   const isNew = firstKey === undefined && !isRecovered;
   const revision = isNew ? 1 : version * (isRecovered ? REVISIONS_PER_VERSION : 1);

@@ -5,7 +5,7 @@ import { EngineError } from "../base/errors.ts";
 import { userKeyOf } from "../paxos/services/kv.ts";
 import type { RowSpan } from "../paxos/services/large-read.ts";
 import type { Found, View } from "../paxos/services/view.ts";
-import { endOf, replicatedKeys } from "../store/keys.ts";
+import { prefixEnd, replicatedKeys } from "../store/keys.ts";
 import type { KvEntry } from "./commands.ts";
 import {
   decodeEventGroup,
@@ -39,7 +39,7 @@ export type KeyState = KeyMeta & {
   readonly valueBytes: number;
 };
 
-const KEYS_END = endOf(replicatedKeys.kv(NO_BYTES));
+const KEYS_END = prefixEnd(replicatedKeys.kv(NO_BYTES));
 
 /** The rows of the newest state that a range scans. */
 export function rowSpanOf(request: KeySpan): RowSpan {

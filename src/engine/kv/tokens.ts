@@ -4,7 +4,7 @@
  */
 import { equalBytes, fromUtf8 } from "../base/bytes.ts";
 import type { View } from "../paxos/services/view.ts";
-import { endOf } from "../store/keys.ts";
+import { prefixEnd } from "../store/keys.ts";
 import { KvFault, type TxnOperation } from "./commands.ts";
 import type { ProposalDraft } from "./draft.ts";
 import { rowKeys, type Token, tokenRow } from "./schema.ts";
@@ -41,7 +41,7 @@ export const matchesToken = (
     : [hash, oldHash].some((each) => each !== null && equalBytes(each, proof));
 
 export function* allTokens(view: View): Generator<Token & { readonly name: string }> {
-  for (const { key, value } of view.range(TOKENS, endOf(TOKENS)))
+  for (const { key, value } of view.range(TOKENS, prefixEnd(TOKENS)))
     yield { name: fromUtf8(key.subarray(TOKENS.length)), ...tokenRow.decode(value) };
 }
 
@@ -51,7 +51,7 @@ export function createToken(
   token: Omit<Token, "oldHash">,
 ): void {
   if (tokenOf(draft.view, name) !== null) throw new KvFault("token-exists");
-  const count = [...draft.view.range(TOKENS, endOf(TOKENS), { isKeysOnly: true })].length;
+  const count = [...draft.view.range(TOKENS, prefixEnd(TOKENS), { isKeysOnly: true })].length;
   draft.meter.spend(count, 0);
   if (count >= TOKEN_COUNT_MAX) throw new KvFault("too-many-tokens");
   draft.put(rowKeys.token(name), tokenRow.encode({ ...token, oldHash: null }));

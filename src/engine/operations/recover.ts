@@ -11,7 +11,7 @@ import type { Task } from "../host/task.ts";
 import { compareBallots } from "../paxos/ballot.ts";
 import { entryOf, follows, isOldCopy, storedAccepted } from "../paxos/records.ts";
 import { localKeys } from "../store/keys.ts";
-import { batchOf, hashOf, historyOf } from "../store/versions.ts";
+import { batchOf, historyOf, sha256Of } from "../store/versions.ts";
 import { attempt } from "./tasks.ts";
 
 type Recovery = Pick<PlannedRecovery, "plan" | "voters" | "entries" | "hash">;
@@ -137,7 +137,7 @@ function chosenIn(rows: DiskRows, { entries }: Recovery): Held {
   const store = { get: (key: Uint8Array) => rows.get("replicated", key) };
   const overridden = entries.find(({ version, hash }) => {
     const batch = batchOf(store, version);
-    return batch !== undefined && !equalBytes(hash, hashOf(batch));
+    return batch !== undefined && !equalBytes(hash, sha256Of(batch));
   });
   return {
     versions: [historyOf(store).last],
@@ -153,7 +153,7 @@ function acceptedIn(rows: DiskRows, recovery: Recovery): Held {
       (each) =>
         each.version === version &&
         compareBallots(each.ballot, ballot) > 0 &&
-        !equalBytes(hash, hashOf(each.batch)),
+        !equalBytes(hash, sha256Of(each.batch)),
     ),
   );
   const goesOn = theirs.some(

@@ -15,7 +15,7 @@ import { expectKind } from "../kv/api/routes.ts";
 import type { LogStatus, MergeStatus } from "../log/api/status.ts";
 import { isNonVoter, leavingOf, nonVotersOf, placesOf } from "../paxos/cluster-map.ts";
 import type { ReplicaFacts } from "../paxos/paxos.ts";
-import { endOf } from "../store/keys.ts";
+import { prefixEnd } from "../store/keys.ts";
 import type { Space } from "../store/os/file-system.ts";
 import type { Answer } from "../wire/messages.ts";
 import type { NodeParts } from "./deps.ts";
@@ -104,7 +104,7 @@ export function* unreachableMembers(
 
 /** The unfinished operations, as far as the replica knows. Throws NOT_READY during a sync. */
 export const unfinishedOpsOn = (replica: ReplicaView): UnfinishedWork =>
-  replica.chosen((view) => unfinishedIn((prefix) => view.range(prefix, endOf(prefix))));
+  replica.chosen((view) => unfinishedIn((prefix) => view.range(prefix, prefixEnd(prefix))));
 
 export function* listUnfinished(
   { ask, replica }: Pick<NodeParts, "ask" | "replica">,

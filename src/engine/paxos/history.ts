@@ -9,7 +9,7 @@ import { armTimer, halt } from "../base/effect-list.ts";
 import type { Op } from "../base/effects.ts";
 import { decodeBatch } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
-import { lastOp, versionOps } from "../store/versions.ts";
+import { putLastVersion, versionOps } from "../store/versions.ts";
 import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { settleOutcomes } from "./clients.ts";
 import { mapIn } from "./cluster-map.ts";
@@ -178,7 +178,7 @@ function nextPart({ unapplied, applied, partsUpTo }: PaxosState): [upTo: number,
     upTo = version;
     lay(stored, version, versionOps(version, batch, decodeBatch(batch).batch));
   }
-  return [upTo, [...opsOf(stored), lastOp(upTo)]];
+  return [upTo, [...opsOf(stored), putLastVersion(upTo)]];
 }
 
 function wholeBacklog(state: PaxosState): Op[] {
@@ -191,7 +191,7 @@ function wholeBacklog(state: PaxosState): Op[] {
         value: encoded,
         wroteAt: version,
       });
-  batch.push(lastOp(state.last));
+  batch.push(putLastVersion(state.last));
   return batch;
 }
 

@@ -10,7 +10,14 @@ import { EngineError, unlessFailed } from "../base/errors.ts";
 import type { Hash } from "../base/ids.ts";
 import { decodeBatch, type EncodedBatch } from "../store/batch.ts";
 import { acceptsKeys, localKeys, replicatedKeys } from "../store/keys.ts";
-import { batchOf, hashAt, hashOf, historyIn, replicatedOf, ZERO_HASH } from "../store/versions.ts";
+import {
+  batchOf,
+  chainHashAt,
+  historyIn,
+  replicatedOf,
+  sha256Of,
+  ZERO_HASH,
+} from "../store/versions.ts";
 import { bytes, type Infer, u32, u53 } from "../wire/codec.ts";
 import { record } from "../wire/record.ts";
 import { type Ballot, compareBallots, NO_BALLOT } from "./ballot.ts";
@@ -58,7 +65,7 @@ export function entryOf(
   batch: Uint8Array,
   { batch: ops, prev }: EncodedBatch = decodeBatch(batch),
 ): Entry {
-  return { version, ballot, batch, hash: hashOf(batch), prev, ops, layer: null, stored: false };
+  return { version, ballot, batch, hash: sha256Of(batch), prev, ops, layer: null, stored: false };
 }
 
 /** An entry from a peer, or null if its batch does not decode. */
@@ -75,8 +82,8 @@ export const follows = (entry: Pick<Entry, "prev" | "version">, hash: Hash): boo
 export function heldHash(state: PaxosState, snap: Snapshot, version: number): Hash | null {
   if (version === state.last) return state.lastHash;
   const waiting = unappliedAt(state, version);
-  if (waiting !== undefined) return hashOf(waiting.batch);
-  return version > state.last ? null : hashAt(replicatedOf(snap), version);
+  if (waiting !== undefined) return sha256Of(waiting.batch);
+  return version > state.last ? null : chainHashAt(replicatedOf(snap), version);
 }
 
 export function storedVote(snap: Snapshot): { readonly epoch: number; readonly promised: Ballot } {

@@ -6,7 +6,7 @@
  */
 import type { Op } from "../base/effects.ts";
 import { decodeBatch } from "../store/batch.ts";
-import { lastOp, versionOps } from "../store/versions.ts";
+import { putLastVersion, versionOps } from "../store/versions.ts";
 import { type Answer, refused } from "../wire/messages.ts";
 import { majorityOf } from "./cluster-map.ts";
 import { leaseHolds, othersOf } from "./queries.ts";
@@ -137,5 +137,5 @@ export function takePart(state: PaxosState): { upTo: number; batch: Op[] } | nul
   state.leaving = leaving;
   state.waiting = waiting;
   state.unlaid.length = 0;
-  return { upTo, batch: [...opsOf(stored), lastOp(upTo)] };
+  return { upTo, batch: [...opsOf(stored), putLastVersion(upTo)] };
 }

@@ -10,7 +10,7 @@ import { equalBytes, readU64be } from "../base/bytes.ts";
 import type { Op, WriteBatch } from "../base/effects.ts";
 import { binarySearch } from "../base/search.ts";
 import { replicatedKeys } from "../store/keys.ts";
-import { NUMBERED_MAX, putNumber } from "../store/versions.ts";
+import { putNumber, SINGLE_DELETES_MAX } from "../store/versions.ts";
 import { keptFor } from "./absence.ts";
 import { isFirstTerm, isSettled, leasesHold } from "./queries.ts";
 import { historyVersion, type Service } from "./services/services.ts";
@@ -33,7 +33,7 @@ export const isNear = ({ last, config }: PaxosState, reached: number): boolean =
  * one commit would otherwise erase the whole backlog as a range and block the node meanwhile.
  */
 export const hasErasedEnough = ({ erasedCount }: PaxosState): boolean =>
-  erasedCount + TRIM_COUNT_MAX > NUMBERED_MAX;
+  erasedCount + TRIM_COUNT_MAX > SINGLE_DELETES_MAX;
 
 const FIRST_KEY = replicatedKeys.first();
 

@@ -29,10 +29,10 @@ import { EngineError } from "../base/errors.ts";
 import { HASH_BYTES, type Hash } from "../base/ids.ts";
 import { invariant, unreachable } from "../base/invariant.ts";
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from "./limits.ts";
-import { isStored, STORED_HEADER_BYTES, wroteAtOf } from "./value.ts";
+import { isValidStored, STORED_HEADER_BYTES, wroteAtOf } from "./value.ts";
 
 /** The size limit of one proposal: a batch travels in one frame of at most 16 MiB. */
-export const BATCH_BYTES_MAX = 8 * 1_024 * 1_024;
+export const STORE_BATCH_BYTES_MAX = 8 * 1_024 * 1_024;
 export const BATCH_OPS_MAX = 65_536;
 
 export type EncodedBatch = { readonly batch: WriteBatch; readonly prev: Hash | null };
@@ -94,7 +94,7 @@ export function encodeBatch(batch: WriteBatch, prev: Hash | null): Uint8Array {
   invariant(prev === null || prev.length === HASH_BYTES, "prev is a SHA-256");
   const bytes = new Uint8Array(encodedBatchBytes(batch, prev));
   invariant(
-    bytes.length <= BATCH_BYTES_MAX && batch.length <= BATCH_OPS_MAX,
+    bytes.length <= STORE_BATCH_BYTES_MAX && batch.length <= BATCH_OPS_MAX,
     "a batch within its limits",
   );
   writeU32be(bytes, 0, MAGIC);
@@ -189,8 +189,8 @@ function openBatch(
   bytes: Uint8Array,
   isProved = false,
 ): { readonly from: Cursor; readonly prev: Hash | null; readonly count: number } {
-  if (bytes.length > BATCH_BYTES_MAX)
-    throw wrong(`${bytes.length} bytes, at most ${BATCH_BYTES_MAX}`);
+  if (bytes.length > STORE_BATCH_BYTES_MAX)
+    throw wrong(`${bytes.length} bytes, at most ${STORE_BATCH_BYTES_MAX}`);
   if (bytes.length < BATCH_HEADER_BYTES + CRC_BYTES)
     throw wrong(`${bytes.length} bytes, at least ${BATCH_HEADER_BYTES + CRC_BYTES}`);
   const body = bytes.length - CRC_BYTES;
@@ -261,7 +261,7 @@ function readStored(from: Cursor, key: Uint8Array): Op {
   const stored = from.view(from.storedLength(), "stored value");
   const value = stored.subarray(STORED_HEADER_BYTES);
   const wroteAt = wroteAtOf(stored);
-  if (!isStored(key, value, stored, 0) || !Number.isSafeInteger(wroteAt))
+  if (!isValidStored(key, value, stored, 0) || !Number.isSafeInteger(wroteAt))
     throw wrong(`key ${key.toHex()}: not what a store holds under it`);
   return { op: "put", key, value, wroteAt };
 }

@@ -7,7 +7,7 @@ import { compareBytes } from "../base/bytes.ts";
 import type { Hash } from "../base/ids.ts";
 import { KEY_BYTES_MAX } from "./limits.ts";
 import { RowBlock } from "./row-block.ts";
-import { type Bounds, finish, scanInSteps } from "./steps.ts";
+import { type KeyBounds, runToCompletion, scanInSteps } from "./steps.ts";
 import type { StoreSnapshot } from "./types.ts";
 import { CHECKSUM_AT, WROTE_AT } from "./value.ts";
 
@@ -26,11 +26,11 @@ export type FillBlock = (block: RowBlock, from: Uint8Array | undefined) => Uint8
  * The key ranges in which two stores differ, in order. All other rows are equal, and are counted
  * through `passed`.
  */
-export function* unequalParts(
+export function* differingRanges(
   a: FillBlock,
   b: FillBlock,
   passed: (rowCount: number) => void,
-): Generator<Bounds> {
+): Generator<KeyBounds> {
   const [left, right] = [new RowBlock(), new RowBlock()];
   for (let from: Uint8Array | undefined; ; ) {
     const [nextOfA, nextOfB] = [a(left, from), b(right, from)];
@@ -46,13 +46,13 @@ export function* unequalParts(
 }
 
 /** SHA-256 over (key length u16, key, wroteAt u64, checksum 8 bytes) of each row in key order. */
-export const digestSnapshot = (snapshot: StoreSnapshot, bounds: Bounds = {}): Hash =>
-  finish(digestInSteps(snapshot, bounds));
+export const digestSnapshot = (snapshot: StoreSnapshot, bounds: KeyBounds = {}): Hash =>
+  runToCompletion(digestInSteps(snapshot, bounds));
 
 /** Like `digestSnapshot`, but pauses between steps (see `scanInSteps`). */
 export function* digestInSteps(
   snapshot: StoreSnapshot,
-  bounds: Bounds = {},
+  bounds: KeyBounds = {},
 ): Generator<number, Hash> {
   const hasher = new Bun.CryptoHasher("sha256");
   const block = new Uint8Array(DIGEST_BLOCK_BYTES);

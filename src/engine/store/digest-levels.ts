@@ -6,8 +6,8 @@
  * row that the other side lacks, and a shared row is left on both sides or on neither.
  */
 import { type DigestNode, digestRow, finishDigest, newDigestBuild } from "./digest.ts";
-import { keyBehind } from "./keys.ts";
-import { type Bounds, scanInSteps } from "./steps.ts";
+import { nextValidKey } from "./keys.ts";
+import { type KeyBounds, scanInSteps } from "./steps.ts";
 import type { StoreSnapshot } from "./types.ts";
 
 /** Nodes of one level, by their numbers, ascending. Level 0 are the runs of rows. */
@@ -120,7 +120,7 @@ export class DigestLevels {
   }> {
     const behind = (at: number): Uint8Array | undefined => {
       const end = this.levels[level]?.[at]?.end ?? null;
-      return end === null ? undefined : (keyBehind(end) ?? undefined);
+      return end === null ? undefined : (nextValidKey(end) ?? undefined);
     };
     for (let at = 0; at < nodes.length; at++) {
       const first = nodes[at] as number;
@@ -133,7 +133,7 @@ export class DigestLevels {
 /** The tree of a store, or of some of its rows; see `scanInSteps`. */
 export function* digestLevelsOf(
   snapshot: StoreSnapshot,
-  bounds: Bounds,
+  bounds: KeyBounds,
   seed: number,
 ): Generator<number, DigestLevels> {
   const build = newDigestBuild(seed);

@@ -13,7 +13,7 @@ import type { WriteBatch } from "../base/effects.ts";
 import { binarySearch } from "../base/search.ts";
 import { sha256 } from "../base/sha256.ts";
 import type { RangeOptions, StoreSnapshot } from "./types.ts";
-import { lowHash, STORED_HEADER_BYTES } from "./value.ts";
+import { keyHash32, STORED_HEADER_BYTES } from "./value.ts";
 
 export const DIGEST_BYTES = 16;
 const LEVEL_BITS = 4;
@@ -48,7 +48,7 @@ export type DigestNode = {
 export type FoundNode = { readonly node: DigestNode; readonly after: Uint8Array | null };
 
 /** As a build's lowest level, this keeps only the root and its children. */
-export const TOP_ONLY = LEVEL_MAX + 1;
+export const DIGEST_TOP_ONLY = LEVEL_MAX + 1;
 
 /** A tree that is being built from rows in key order. Plain data: a scan may be cut into steps. */
 export type DigestBuild = {
@@ -132,13 +132,13 @@ export function digestTreeOf(snapshot: StoreSnapshot, seed: number): DigestNode 
 
 /** A node of a tree by its level and last key. Null where there is no such node. */
 export function findNode(root: DigestNode, level: number, end: Uint8Array): FoundNode | null {
-  const found = nodeOver(root, level, end);
+  const found = coveringNode(root, level, end);
   const { node } = found;
   return node.level === level && node.end !== null && equalBytes(node.end, end) ? found : null;
 }
 
 /** Finds the node on `level` that covers a key, or the node on the nearest level that the tree has. */
-export function nodeOver(root: DigestNode, level: number, key: Uint8Array): FoundNode {
+export function coveringNode(root: DigestNode, level: number, key: Uint8Array): FoundNode {
   let node = root;
   let after: Uint8Array | null = null;
   while (node.level > level && node.children.length > 0) {
@@ -207,7 +207,7 @@ export class DigestTree {
 // ------------------------------------------------------------------ building
 
 function levelOf(key: Uint8Array, seed: number): number {
-  const low = lowHash(key, seed);
+  const low = keyHash32(key, seed);
   if (low === 0) return LEVEL_MAX;
   return Math.floor((31 - Math.clz32(low & -low)) / LEVEL_BITS);
 }

@@ -6,14 +6,14 @@
 import { compareBytes, copyOf, toHex } from "../base/bytes.ts";
 import type { Op, WriteBatch } from "../base/effects.ts";
 import { applyBatch } from "./memory.ts";
-import type { Tree } from "./tree.ts";
+import type { ByteTree } from "./tree.ts";
 
 export class JournalRows {
-  private root: Tree;
+  private root: ByteTree;
   /** Operations not yet in the tree. They include no ranges, and those on one key are in order. */
   private unread: Op[] = [];
 
-  constructor(root: Tree) {
+  constructor(root: ByteTree) {
     this.root = root;
   }
 
@@ -30,7 +30,7 @@ export class JournalRows {
     return this.unread.length;
   }
 
-  readonly tree = (): Tree => {
+  readonly tree = (): ByteTree => {
     this.root = applyBatch(this.root, this.unread.splice(0), 0);
     return this.root;
   };
@@ -46,7 +46,7 @@ export class JournalRows {
 }
 
 /** A deep copy of an operation, with `version` as its `wroteAt` if it has none. */
-export function ownOp(op: Op, version: number): Op {
+export function cloneOp(op: Op, version: number): Op {
   const key = copyOf(op.key);
   if (op.op !== "put")
     return op.op === "del" ? { op: "del", key } : { op: "delRange", key, end: copyOf(op.end) };

@@ -129,7 +129,7 @@ export const termKey = (register: Uint8Array, epoch: number): Uint8Array =>
   concatBytes(register, u64be(epoch));
 
 /** A key suffix that sorts after every node name. */
-export const BEHIND_NAMES = "~";
+export const AFTER_ALL_NAMES = "~";
 
 /**
  * The `replicated` database: the state that Paxos decides, identical on all nodes at the same
@@ -211,7 +211,7 @@ const logTags: Readonly<Record<string, readonly [owner: string, what: string]>> 
 export const LAST_KEY = new Uint8Array(KEY_BYTES_MAX).fill(0xff);
 
 /** The smallest valid key after this one, or null if there is none. */
-export function keyBehind(key: Uint8Array): Uint8Array | null {
+export function nextValidKey(key: Uint8Array): Uint8Array | null {
   if (key.length < KEY_BYTES_MAX) return keySuccessor(key);
   let end = key.length;
   while (end > 0 && key[end - 1] === 0xff) end--;
@@ -251,7 +251,7 @@ function replicatedOwner(raw: Uint8Array): { owner: string; what: string } {
  * The first key after all keys with this prefix. The prefix starts with letters, so it never
  * overflows.
  */
-export function endOf(prefix: Uint8Array): Uint8Array {
+export function prefixEnd(prefix: Uint8Array): Uint8Array {
   let length = prefix.length;
   while (prefix[length - 1] === 0xff) length--;
   const end = prefix.slice(0, length);

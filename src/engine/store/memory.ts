@@ -9,8 +9,8 @@ import { invariant, unreachable } from "../base/invariant.ts";
 import { checkBatch, copiedOps } from "./batch.ts";
 import { StoredSnapshot } from "./stored-snapshot.ts";
 import {
+  type ByteTree,
   emptyTree,
-  type Tree,
   treeBytes,
   treeCount,
   treeDel,
@@ -23,7 +23,7 @@ import type { RangeOptions, Store, StoreSnapshot, StoreStat } from "./types.ts";
 import { encodeStored } from "./value.ts";
 
 /** The tree after one batch, operations in list order. Keys are kept as given; values are copied into their stored form. */
-export function applyBatch(tree: Tree, batch: WriteBatch, wroteAt: number): Tree {
+export function applyBatch(tree: ByteTree, batch: WriteBatch, wroteAt: number): ByteTree {
   let next = tree;
   for (const op of batch) {
     switch (op.op) {
@@ -44,19 +44,19 @@ export function applyBatch(tree: Tree, batch: WriteBatch, wroteAt: number): Tree
 }
 
 /** Statistics of a root, as if it were a file with no free space. */
-export function treeStat(tree: Tree): Pick<StoreStat, "keyCount" | "liveBytes" | "fileBytes"> {
+export function treeStat(tree: ByteTree): Pick<StoreStat, "keyCount" | "liveBytes" | "fileBytes"> {
   const liveBytes = treeBytes(tree);
   return { keyCount: treeCount(tree), liveBytes, fileBytes: liveBytes };
 }
 
 /** Read access to a root. `onClose` is called once. */
-export function treeSnapshot(tree: Tree, name: string, onClose?: () => void): StoreSnapshot {
+export function treeSnapshot(tree: ByteTree, name: string, onClose?: () => void): StoreSnapshot {
   return new TreeSnapshot(tree, name, onClose);
 }
 
 class TreeSnapshot extends StoredSnapshot {
-  private readonly tree: Tree;
-  constructor(tree: Tree, name: string, onClose: (() => void) | undefined) {
+  private readonly tree: ByteTree;
+  constructor(tree: ByteTree, name: string, onClose: (() => void) | undefined) {
     super(name, onClose);
     this.tree = tree;
   }
@@ -78,7 +78,7 @@ class TreeSnapshot extends StoredSnapshot {
 
 export interface MemoryStore extends Store {
   /** The state after the last commit. It can be kept and reopened later. */
-  root(): Tree;
+  root(): ByteTree;
 }
 
 /**
@@ -87,7 +87,7 @@ export interface MemoryStore extends Store {
  */
 export type MemoryOptions = {
   readonly name?: string;
-  readonly root?: Tree;
+  readonly root?: ByteTree;
   readonly beforeCommit?: (batch: WriteBatch) => void;
 };
 

@@ -14,7 +14,7 @@ import { DigestTree, digestTreeOf } from "./digest.ts";
 import type { Environment, EnvironmentSnapshot } from "./lmdb/store.ts";
 import { applyBatch, treeSnapshot } from "./memory.ts";
 import type { BlockLimits, OnRow, RowBlock } from "./row-block.ts";
-import { emptyTree, type Tree, treeGet, treeIterate, treePut } from "./tree.ts";
+import { type ByteTree, emptyTree, treeGet, treeIterate, treePut } from "./tree.ts";
 import type { FoundRow, RangeOptions, Store, StoreSnapshot } from "./types.ts";
 import { keyText, payloadOf, wroteAtOf } from "./value.ts";
 
@@ -25,7 +25,7 @@ const DIGEST_SEED = 0;
 type Row = readonly [key: Uint8Array, stored: Uint8Array];
 type Mirror = {
   /** The state after the last resolved commit. */
-  root: Tree;
+  root: ByteTree;
   /** Unresolved commits, oldest first. Each may be on disk shortly before it resolves. */
   readonly pending: { readonly batch: WriteBatch; readonly wroteAt: number }[];
   readonly digests: DigestTree;
@@ -115,7 +115,7 @@ function loadMirror(store: Store, bytesMax: number): Mirror {
       `${store.name} has ${liveBytes} live bytes, but at most ${bytesMax} can be mirrored in memory: raise --paranoid-max, or omit --paranoid`,
     );
   using snapshot = store.snapshot();
-  let root: Tree = emptyTree;
+  let root: ByteTree = emptyTree;
   for (const [key, stored] of snapshot.stored()) root = treePut(root, key, stored);
   return { root, pending: [], digests: new DigestTree(DIGEST_SEED), commitCount: 0 };
 }
@@ -151,7 +151,7 @@ function compareDigests(store: Store, mirror: Mirror, real: StoreSnapshot): void
 }
 
 /** States that a snapshot taken now may show, oldest first. */
-function candidates(mirror: Mirror): Tree[] {
+function candidates(mirror: Mirror): ByteTree[] {
   const roots = [mirror.root];
   for (const { batch, wroteAt } of mirror.pending)
     roots.push(applyBatch(roots.at(-1) ?? emptyTree, batch, wroteAt));
@@ -165,8 +165,8 @@ function candidates(mirror: Mirror): Tree[] {
 class MirroredSnapshot implements StoreSnapshot {
   readonly name: string;
   private readonly real: StoreSnapshot;
-  private twins: readonly Tree[];
-  constructor(name: string, real: StoreSnapshot, twins: readonly Tree[]) {
+  private twins: readonly ByteTree[];
+  constructor(name: string, real: StoreSnapshot, twins: readonly ByteTree[]) {
     this.name = name;
     this.real = real;
     this.twins = twins;
@@ -241,7 +241,7 @@ class MirroredSnapshot implements StoreSnapshot {
     try {
       for (;;) {
         const row = nextOf(real);
-        const found = new Map<Tree, Row | null>();
+        const found = new Map<ByteTree, Row | null>();
         for (const [twin, rows] of sides)
           if (this.twins.includes(twin)) found.set(twin, nextOf(rows));
         const least = [row, ...found.values()].reduce(
@@ -270,7 +270,7 @@ class MirroredSnapshot implements StoreSnapshot {
     operation: string,
     key: Uint8Array,
     value: Uint8Array | undefined,
-    valueIn: (twin: Tree) => Uint8Array | undefined,
+    valueIn: (twin: ByteTree) => Uint8Array | undefined,
   ): void {
     const fitting = this.twins.filter((twin) => isSame(value, valueIn(twin)));
     if (fitting.length === 0) {
@@ -288,7 +288,7 @@ const nextOf = (rows: Iterator<Row>): Row | null => {
   return next.done === true ? null : next.value;
 };
 
-function payloadIn(twin: Tree, key: Uint8Array): Uint8Array | undefined {
+function payloadIn(twin: ByteTree, key: Uint8Array): Uint8Array | undefined {
   const stored = treeGet(twin, key);
   return stored === undefined ? undefined : payloadOf(stored);
 }

@@ -3,7 +3,7 @@
  * them. The tree reads a row only when it is reached, and an update copies only the path to its row,
  * so a database of any size can lie under a tree in memory.
  */
-import { type Tree, type TreeNode, type TreeRow, treeIterate } from "./tree.ts";
+import { type ByteTree, type TreeNode, type TreeRow, treeIterate } from "./tree.ts";
 
 /** Rows addressed by their rank in key order. Callers must not modify the returned bytes. */
 export type RankedRows = {
@@ -31,9 +31,9 @@ export function rankedRowsOf(rows: readonly TreeRow[]): RankedRows {
   };
 }
 
-export const rankedRowsIn = (tree: Tree): RankedRows => rankedRowsOf([...treeIterate(tree)]);
+export const rankedRowsIn = (tree: ByteTree): RankedRows => rankedRowsOf([...treeIterate(tree)]);
 
-export const treeOver = (rows: RankedRows, from = 0, to = rows.count): Tree =>
+export const lazyTreeOver = (rows: RankedRows, from = 0, to = rows.count): ByteTree =>
   from < to ? new RankedNode(rows, from, to) : null;
 
 /** A lazy tree node for the rows `[from, to)`, with the middle row as its root. */
@@ -43,8 +43,8 @@ class RankedNode implements TreeNode {
   private readonly from: number;
   private readonly rank: number;
   private keptKey: Uint8Array | null = null;
-  private keptLeft: Tree = null;
-  private keptRight: Tree = null;
+  private keptLeft: ByteTree = null;
+  private keptRight: ByteTree = null;
 
   constructor(rows: RankedRows, from: number, to: number) {
     this.rows = rows;
@@ -62,14 +62,14 @@ class RankedNode implements TreeNode {
     return this.rows.storedAt(this.rank);
   }
 
-  get left(): Tree {
-    const left = this.keptLeft ?? treeOver(this.rows, this.from, this.rank);
+  get left(): ByteTree {
+    const left = this.keptLeft ?? lazyTreeOver(this.rows, this.from, this.rank);
     if (this.count >= KEPT_COUNT_MIN) this.keptLeft = left;
     return left;
   }
 
-  get right(): Tree {
-    const right = this.keptRight ?? treeOver(this.rows, this.rank + 1, this.from + this.count);
+  get right(): ByteTree {
+    const right = this.keptRight ?? lazyTreeOver(this.rows, this.rank + 1, this.from + this.count);
     if (this.count >= KEPT_COUNT_MIN) this.keptRight = right;
     return right;
   }

@@ -5,7 +5,7 @@
  */
 import { compareBytes, equalBytes, readU32be, writeU32be } from "../base/bytes.ts";
 import { BATCH_HEADER_BYTES, closeBatch, PUT_STORED } from "./batch.ts";
-import { checkStored, isStored, STORED_HEADER_BYTES } from "./value.ts";
+import { checkStored, isValidStored, STORED_HEADER_BYTES } from "./value.ts";
 
 /** At most this many bytes and rows, or one larger row, all with keys below `to`. */
 export type BlockLimits = {
@@ -42,7 +42,7 @@ export class RowBlock {
   addKey(source: Uint8Array, from: number, to: number): void {
     const length = to - from;
     this.rowAt = this.used;
-    this.room(ROW_KEY_AT + length + LENGTH_BYTES);
+    this.ensureCapacity(ROW_KEY_AT + length + LENGTH_BYTES);
     const { bytes, rowAt } = this;
     bytes[rowAt] = PUT_STORED;
     bytes[rowAt + 1] = length >> 8;
@@ -68,7 +68,7 @@ export class RowBlock {
       this.used = this.rowAt;
       return null;
     }
-    this.room(LENGTH_BYTES + length);
+    this.ensureCapacity(LENGTH_BYTES + length);
     writeU32be(this.bytes, this.used, length);
     this.used = end;
     this.count++;
@@ -96,7 +96,7 @@ export class RowBlock {
       const end = storedAt + readU32be(bytes, keyEnd);
       if (
         end - storedAt < STORED_HEADER_BYTES ||
-        !isStored(key, bytes.subarray(storedAt + STORED_HEADER_BYTES, end), bytes, storedAt)
+        !isValidStored(key, bytes.subarray(storedAt + STORED_HEADER_BYTES, end), bytes, storedAt)
       )
         checkStored(store, key, bytes.subarray(storedAt, end)); // throws with the details
       onRow(key, bytes, storedAt);
@@ -114,11 +114,11 @@ export class RowBlock {
 
   /** Returns a copy of the rows as an encoded batch. */
   encode(): Uint8Array {
-    this.room(LENGTH_BYTES);
+    this.ensureCapacity(LENGTH_BYTES);
     return closeBatch(this.bytes, this.used, this.count);
   }
 
-  private room(length: number): void {
+  private ensureCapacity(length: number): void {
     const needed = this.used + length;
     if (needed <= this.bytes.length) return;
     const grown = new Uint8Array(Math.max(needed, this.bytes.length * 2));

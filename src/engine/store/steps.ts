@@ -32,7 +32,7 @@ export function* inSteps(
   return count;
 }
 
-export type Bounds = {
+export type KeyBounds = {
   readonly from?: Uint8Array | undefined;
   readonly to?: Uint8Array | undefined;
 };
@@ -48,7 +48,7 @@ const block = new RowBlock();
  */
 export function* scanInSteps(
   snapshot: StoreSnapshot,
-  { from, to }: Bounds,
+  { from, to }: KeyBounds,
   take: OnRow,
 ): Generator<number, number> {
   let count = 0;
@@ -57,7 +57,7 @@ export function* scanInSteps(
     count += block.count;
     if (next !== null) yield count;
   }
-  if (from === undefined && to === undefined) mustBeAll(snapshot, count);
+  if (from === undefined && to === undefined) requireAllRows(snapshot, count);
   return count;
 }
 
@@ -67,7 +67,7 @@ export function* scanInSteps(
 export function scanStep(
   snapshot: StoreSnapshot,
   into: RowBlock,
-  { from = FIRST_KEY, to }: Bounds,
+  { from = FIRST_KEY, to }: KeyBounds,
   take: OnRow,
 ): Uint8Array | null {
   if (to !== undefined && compareBytes(from, to) >= 0) {
@@ -82,7 +82,7 @@ export function scanStep(
  * Throws STORE_CORRUPT unless a scan found every row. A damaged page can lose rows silently, and
  * such a store must not be copied or count as a copy.
  */
-export function mustBeAll(snapshot: StoreSnapshot, rowCount: number): void {
+export function requireAllRows(snapshot: StoreSnapshot, rowCount: number): void {
   const wanted = snapshot.rowCount();
   if (rowCount !== wanted)
     throw new EngineError(
@@ -92,7 +92,7 @@ export function mustBeAll(snapshot: StoreSnapshot, rowCount: number): void {
 }
 
 /** Runs a generator to its end without pausing, and returns its result. */
-export function finish<T>(steps: Generator<unknown, T>): T {
+export function runToCompletion<T>(steps: Generator<unknown, T>): T {
   for (;;) {
     const { done, value } = steps.next();
     if (done === true) return value;

@@ -10,27 +10,27 @@ import { compareBytes } from "../base/bytes.ts";
 export type TreeNode = {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
-  readonly left: Tree;
-  readonly right: Tree;
+  readonly left: ByteTree;
+  readonly right: ByteTree;
   /** Rows in this subtree. */
   readonly count: number;
   /** Bytes of the keys and values in this subtree. */
   readonly bytes: number;
 };
-export type Tree = TreeNode | null;
+export type ByteTree = TreeNode | null;
 export type TreeRow = readonly [key: Uint8Array, value: Uint8Array];
 
-export const emptyTree: Tree = null;
+export const emptyTree: ByteTree = null;
 
 /** A subtree may outweigh its sibling this many times. */
 const DELTA = 3;
 /** Above this ratio of grandchildren one rotation would not restore balance: two are made. */
 const RATIO = 2;
 
-export const treeCount = (tree: Tree): number => (tree === null ? 0 : tree.count);
-export const treeBytes = (tree: Tree): number => (tree === null ? 0 : tree.bytes);
+export const treeCount = (tree: ByteTree): number => (tree === null ? 0 : tree.count);
+export const treeBytes = (tree: ByteTree): number => (tree === null ? 0 : tree.bytes);
 
-export function treeGet(tree: Tree, key: Uint8Array): Uint8Array | undefined {
+export function treeGet(tree: ByteTree, key: Uint8Array): Uint8Array | undefined {
   let at = tree;
   while (at !== null) {
     const order = compareBytes(key, at.key);
@@ -40,7 +40,7 @@ export function treeGet(tree: Tree, key: Uint8Array): Uint8Array | undefined {
   return undefined;
 }
 
-export function treePut(tree: Tree, key: Uint8Array, value: Uint8Array): TreeNode {
+export function treePut(tree: ByteTree, key: Uint8Array, value: Uint8Array): TreeNode {
   if (tree === null) return node(key, value, null, null);
   const order = compareBytes(key, tree.key);
   if (order < 0) return balance(tree.key, tree.value, treePut(tree.left, key, value), tree.right);
@@ -49,7 +49,7 @@ export function treePut(tree: Tree, key: Uint8Array, value: Uint8Array): TreeNod
 }
 
 /** Returns the tree without `key`, or the same tree if the key is absent. */
-export function treeDel(tree: Tree, key: Uint8Array): Tree {
+export function treeDel(tree: ByteTree, key: Uint8Array): ByteTree {
   if (tree === null) return null;
   const order = compareBytes(key, tree.key);
   if (order < 0) {
@@ -64,14 +64,14 @@ export function treeDel(tree: Tree, key: Uint8Array): Tree {
 }
 
 /** Returns the tree without the keys in `[from, to)`. */
-export function treeDelRange(tree: Tree, from: Uint8Array, to: Uint8Array): Tree {
+export function treeDelRange(tree: ByteTree, from: Uint8Array, to: Uint8Array): ByteTree {
   if (compareBytes(from, to) >= 0) return tree;
   return join(below(tree, from), atLeast(tree, to));
 }
 
 /** Rows of `[from, to)`, the whole space without bounds; from the high end when `reverse`. */
 export function* treeIterate(
-  tree: Tree,
+  tree: ByteTree,
   from?: Uint8Array,
   to?: Uint8Array,
   options: { reverse?: boolean; limit?: number } = {},
@@ -95,7 +95,7 @@ export function* treeIterate(
 /** Stacks the path to the first row at or after `bound` (strictly before it when `reverse`). */
 function descend(
   stack: TreeNode[],
-  tree: Tree,
+  tree: ByteTree,
   bound: Uint8Array | undefined,
   reverse: boolean,
 ): void {
@@ -107,7 +107,7 @@ function descend(
   }
 }
 
-function node(key: Uint8Array, value: Uint8Array, left: Tree, right: Tree): TreeNode {
+function node(key: Uint8Array, value: Uint8Array, left: ByteTree, right: ByteTree): TreeNode {
   const count = 1 + treeCount(left) + treeCount(right);
   return {
     key,
@@ -120,7 +120,7 @@ function node(key: Uint8Array, value: Uint8Array, left: Tree, right: Tree): Tree
 }
 
 /** A node whose subtrees may be off balance by one insertion or removal. */
-function balance(key: Uint8Array, value: Uint8Array, left: Tree, right: Tree): TreeNode {
+function balance(key: Uint8Array, value: Uint8Array, left: ByteTree, right: ByteTree): TreeNode {
   const leftCount = treeCount(left);
   const rightCount = treeCount(right);
   if (leftCount + rightCount <= 1) return node(key, value, left, right);
@@ -150,7 +150,7 @@ function balance(key: Uint8Array, value: Uint8Array, left: Tree, right: Tree): T
 }
 
 /** Joins two trees of any weight, with a row between them. */
-function link(key: Uint8Array, value: Uint8Array, left: Tree, right: Tree): TreeNode {
+function link(key: Uint8Array, value: Uint8Array, left: ByteTree, right: ByteTree): TreeNode {
   if (left === null || right === null)
     return right === null ? putLast(left, key, value) : putFirst(right, key, value);
   if (DELTA * left.count < right.count)
@@ -160,20 +160,20 @@ function link(key: Uint8Array, value: Uint8Array, left: Tree, right: Tree): Tree
   return node(key, value, left, right);
 }
 
-function putFirst(tree: Tree, key: Uint8Array, value: Uint8Array): TreeNode {
+function putFirst(tree: ByteTree, key: Uint8Array, value: Uint8Array): TreeNode {
   return tree === null
     ? node(key, value, null, null)
     : balance(tree.key, tree.value, putFirst(tree.left, key, value), tree.right);
 }
 
-function putLast(tree: Tree, key: Uint8Array, value: Uint8Array): TreeNode {
+function putLast(tree: ByteTree, key: Uint8Array, value: Uint8Array): TreeNode {
   return tree === null
     ? node(key, value, null, null)
     : balance(tree.key, tree.value, tree.left, putLast(tree.right, key, value));
 }
 
 /** Joins two trees of any weight. Every key of `left` must be below every key of `right`. */
-function join(left: Tree, right: Tree): Tree {
+function join(left: ByteTree, right: ByteTree): ByteTree {
   if (left === null) return right;
   if (right === null) return left;
   let first = right;
@@ -181,19 +181,19 @@ function join(left: Tree, right: Tree): Tree {
   return link(first.key, first.value, left, withoutFirst(right));
 }
 
-function withoutFirst(tree: TreeNode): Tree {
+function withoutFirst(tree: TreeNode): ByteTree {
   return tree.left === null
     ? tree.right
     : balance(tree.key, tree.value, withoutFirst(tree.left), tree.right);
 }
 
-function below(tree: Tree, bound: Uint8Array): Tree {
+function below(tree: ByteTree, bound: Uint8Array): ByteTree {
   if (tree === null) return null;
   if (compareBytes(tree.key, bound) >= 0) return below(tree.left, bound);
   return link(tree.key, tree.value, tree.left, below(tree.right, bound));
 }
 
-function atLeast(tree: Tree, bound: Uint8Array): Tree {
+function atLeast(tree: ByteTree, bound: Uint8Array): ByteTree {
   if (tree === null) return null;
   if (compareBytes(tree.key, bound) < 0) return atLeast(tree.right, bound);
   return link(tree.key, tree.value, atLeast(tree.left, bound), tree.right);

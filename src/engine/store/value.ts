@@ -26,7 +26,7 @@ const wide = new BigUint64Array(sum.buffer);
 const xxh3 = Bun.hash.xxHash3 as unknown as (bytes: Uint8Array, seed: number) => bigint;
 
 /** The lower half of a key's XXH3-64. */
-export function lowHash(key: Uint8Array, seed: number): number {
+export function keyHash32(key: Uint8Array, seed: number): number {
   wide[0] = xxh3(key, seed);
   return sum[0] as number;
 }
@@ -37,7 +37,7 @@ export function lowHash(key: Uint8Array, seed: number): number {
  */
 function computeSum(key: Uint8Array, payload: Uint8Array, upper: number, lower: number): void {
   const version = (upper ^ lower) >>> 0;
-  wide[0] = xxh3(payload, lowHash(key, version));
+  wide[0] = xxh3(payload, keyHash32(key, version));
 }
 
 /** Writes the stored form of `value` at `at` and returns where it ends. */
@@ -100,7 +100,7 @@ function isSumRight(key: Uint8Array, payload: Uint8Array, bytes: Uint8Array, at:
 }
 
 /** Whether the header at `at` is valid for this key and payload. */
-export const isStored = (
+export const isValidStored = (
   key: Uint8Array,
   payload: Uint8Array,
   bytes: Uint8Array,

@@ -12,9 +12,9 @@ import { opCountIn } from "./batch.ts";
 import { replicatedKeys } from "./keys.ts";
 
 /** Read access to the `replicated` database, through a step's snapshot or a long-lived one. */
-export type Reads = { get(key: Uint8Array): Uint8Array | undefined };
+export type ReplicatedReader = { get(key: Uint8Array): Uint8Array | undefined };
 /** The range `[first, last]` of committed versions that a store holds. It is empty if `last < first`. */
-export type History = { readonly first: number; readonly last: number };
+export type VersionRange = { readonly first: number; readonly last: number };
 
 /** The chain's hash before the first version. */
 export const ZERO_HASH: Hash = new Uint8Array(32);
@@ -22,29 +22,29 @@ export const ZERO_HASH: Hash = new Uint8Array(32);
 const RECENT_BYTES_MAX = 1_024 * 1_024;
 const RECENT_OPS_MAX = 8_192;
 
-export const replicatedOf = (snap: Snapshot): Reads => ({
+export const replicatedOf = (snap: Snapshot): ReplicatedReader => ({
   get: (key) => snap.get("replicated", key),
 });
 
 /** Reads the range of versions that a store holds. Throws STORE_CORRUPT if a bound is malformed. */
-export const historyOf = (rows: Reads): History => ({
+export const historyOf = (rows: ReplicatedReader): VersionRange => ({
   first: storedNumber(rows.get(replicatedKeys.first())) ?? 1,
   last: storedNumber(rows.get(replicatedKeys.last())) ?? 0,
 });
-export const historyIn = (snap: Snapshot): History => historyOf(replicatedOf(snap));
+export const historyIn = (snap: Snapshot): VersionRange => historyOf(replicatedOf(snap));
 
 /** The encoded batch of a version. */
-export const batchOf = (rows: Reads, version: number): Uint8Array | undefined =>
+export const batchOf = (rows: ReplicatedReader, version: number): Uint8Array | undefined =>
   rows.get(replicatedKeys.version(version));
 
 /** The chain's hash of an encoded batch. */
-export const hashOf = (batch: Uint8Array): Hash => sha256(batch);
+export const sha256Of = (batch: Uint8Array): Hash => sha256(batch);
 
 /** The chain's hash at a version; null where it is not held. */
-export function hashAt(rows: Reads, version: number): Hash | null {
+export function chainHashAt(rows: ReplicatedReader, version: number): Hash | null {
   if (version === 0) return ZERO_HASH;
   const batch = batchOf(rows, version);
-  return batch === undefined ? null : hashOf(batch);
+  return batch === undefined ? null : sha256Of(batch);
 }
 
 /**
@@ -85,7 +85,7 @@ export function versionOps(version: number, encoded: Uint8Array, batch: WriteBat
 }
 
 /** The most numbered rows that one trim, or several in a row, may delete one by one. */
-export const NUMBERED_MAX = 4_096;
+export const SINGLE_DELETES_MAX = 4_096;
 const NUMBER_BYTES = 8;
 
 /**
@@ -95,7 +95,7 @@ const NUMBER_BYTES = 8;
  */
 export function numberedDeletes(from: Uint8Array, end: Uint8Array): Op[] | null {
   const span = numberedSpan(from, end);
-  if (span === null || span.count > NUMBERED_MAX) return null;
+  if (span === null || span.count > SINGLE_DELETES_MAX) return null;
   const ops: Op[] = [];
   for (let at = 0; at < span.count; at++) {
     const key = from.slice();
@@ -122,7 +122,7 @@ export function numberedSpan(
 }
 
 /** Whether this version was lost in a recovery, so that no store that continued has it. */
-export function isPassedOver(rows: Reads, version: number): boolean {
+export function isSkippedVersion(rows: ReplicatedReader, version: number): boolean {
   const raw = rows.get(replicatedKeys.passedOver()) ?? new Uint8Array(0);
   for (let at = 0; at < raw.length; at += 16)
     if (version >= (readU64be(raw, at) ?? 0) && version < (readU64be(raw, at + 8) ?? 0))
@@ -130,7 +130,7 @@ export function isPassedOver(rows: Reads, version: number): boolean {
   return false;
 }
 
-export const lastOp = (version: number): Op => ({
+export const putLastVersion = (version: number): Op => ({
   op: "put",
   key: replicatedKeys.last(),
   value: u64be(version),

@@ -6,7 +6,7 @@
  */
 import { equalBytes } from "../base/bytes.ts";
 import type { NodeId } from "../base/ids.ts";
-import type { History } from "../store/versions.ts";
+import type { VersionRange } from "../store/versions.ts";
 import { type ResumePoint, resumePoint } from "./records.ts";
 import type { Reply, SyncState } from "./state.ts";
 
@@ -21,7 +21,7 @@ export type Candidate = {
 };
 
 /** The version that a provider must have: the newest that this node had before, or ever served. */
-export function neededFloor({ requester }: SyncState, own: History): number {
+export function neededFloor({ requester }: SyncState, own: VersionRange): number {
   return requester.flag === null ? Math.max(requester.floor, own.last) : requester.floor;
 }
 
@@ -30,13 +30,13 @@ export function neededFloor({ requester }: SyncState, own: History): number {
  * since under writes every probe reply would look behind. Versions received since then are replayed
  * before the flag is cleared.
  */
-export const askedFloor = (state: SyncState, own: History): number =>
+export const askedFloor = (state: SyncState, own: VersionRange): number =>
   state.requester.isForced && state.requester.flag === null
     ? Math.max(state.requester.floor, state.requester.wishedLast)
     : neededFloor(state, own);
 
 /** Whether Paxos cannot catch up: every member that is ahead has trimmed the next version. */
-export function isInfeasible(own: History, replies: Iterable<Reply>): boolean {
+export function isInfeasible(own: VersionRange, replies: Iterable<Reply>): boolean {
   let isBehind = false;
   for (const reply of replies) {
     if (reply.synchronizing || reply.last <= own.last) continue;
@@ -59,8 +59,10 @@ export const resumeOf = ({ config, requester: { cursor } }: SyncState): ResumePo
   cursor === null || cursor.isDelta || !config.isResuming ? null : resumePoint(cursor);
 
 /** Whether a member has all versions since the copy's start, but has applied less than the copy. */
-export const isBehindCopy = ({ first, last }: History, { oldest, version }: ResumePoint): boolean =>
-  first <= oldest + 1 && last < version;
+export const isBehindCopy = (
+  { first, last }: VersionRange,
+  { oldest, version }: ResumePoint,
+): boolean => first <= oldest + 1 && last < version;
 
 /** For each sort criterion, the explanation for a candidate that loses on it. */
 const BEHIND = [
@@ -76,7 +78,7 @@ const BEHIND = [
 /** All other members: the best provider first, and those that cannot provide last. */
 export function candidates(
   state: SyncState,
-  own: History,
+  own: VersionRange,
   monotonicMs: number,
 ): readonly Candidate[] {
   const { config, requester } = state;
@@ -124,7 +126,7 @@ function byFirstDifference(a: readonly number[], b: readonly number[]): number {
 
 function objection(
   state: SyncState,
-  own: History,
+  own: VersionRange,
   peer: NodeId,
   reply: Reply | undefined,
   monotonicMs: number,

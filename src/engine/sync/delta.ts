@@ -10,7 +10,7 @@ import { armTimer, disarmTimers, mark } from "../base/effect-list.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { finishDigest } from "../store/digest.ts";
-import { keyBehind } from "../store/keys.ts";
+import { nextValidKey } from "../store/keys.ts";
 import type { AnswerOf, WireRequest } from "../wire/messages.ts";
 import { abandon, closeWalk } from "./abandon.ts";
 import { readOwnRows } from "./finish.ts";
@@ -163,7 +163,8 @@ function apply(ctx: StepContext, batch: RunBatch): void {
     for (const { items } of batch.runs) settle(ctx, items.length);
   }
   if (ops.length === 0) walkOn(ctx);
-  else store(ctx, { ...cursor, number: cursor.number + 1, cursor: keyBehind(upTo) ?? upTo }, ops);
+  else
+    store(ctx, { ...cursor, number: cursor.number + 1, cursor: nextValidKey(upTo) ?? upTo }, ops);
 }
 
 function store(ctx: StepContext, row: CursorRow, batch: readonly Op[]): void {
@@ -175,7 +176,7 @@ function store(ctx: StepContext, row: CursorRow, batch: readonly Op[]): void {
 function finish(ctx: StepContext, walk: Walk, root: NonNullable<Walk["root"]>): void {
   const { requester } = ctx.state;
   if (requester.cursor === null) return;
-  const from = walk.restAt ?? keyBehind(root.end);
+  const from = walk.restAt ?? nextValidKey(root.end);
   const rest = readOwnRows(ctx, () => ({
     at: from === null ? null : keyAfterStep(ctx.deps.views.read(walk.view), from),
   }));

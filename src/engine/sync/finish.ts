@@ -10,7 +10,7 @@ import { armTimer, emitAnswer, halt, mark } from "../base/effect-list.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { finishDigest } from "../store/digest.ts";
-import { hashOf, historyIn, NUMBERED_MAX, numberedSpan } from "../store/versions.ts";
+import { historyIn, numberedSpan, SINGLE_DELETES_MAX, sha256Of } from "../store/versions.ts";
 import type { AnswerOf } from "../wire/messages.ts";
 import { abandon, closeScan, forget } from "./abandon.ts";
 import { chunkAck } from "./begin.ts";
@@ -96,13 +96,13 @@ export function onRecent(ctx: StepContext, body: AnswerOf<"sync.recent">): void 
   try {
     for (const raw of body.batches) {
       // Trims come in a burst after a hold, so the rows that one commit deletes are bounded.
-      if (position === upTo || erasedCount >= NUMBERED_MAX) break;
+      if (position === upTo || erasedCount >= SINGLE_DELETES_MAX) break;
       const decoded = decodeNext(raw, position + 1, positionHash);
       for (const op of decoded.batch)
         if (op.op === "delRange") erasedCount += numberedSpan(op.key, op.end)?.count ?? 0;
       for (const op of applyOps(position + 1, raw, decoded)) ops.push(op);
       position++;
-      positionHash = hashOf(raw);
+      positionHash = sha256Of(raw);
     }
   } catch (cause) {
     if (!(cause instanceof EngineError)) throw cause;

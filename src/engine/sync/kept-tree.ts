@@ -7,15 +7,15 @@
 import { compareBytes, equalBytes } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import {
+  coveringNode,
   type DigestBuild,
   type DigestNode,
   type FoundNode,
   findNode,
   finishDigest,
   newDigestBuild,
-  nodeOver,
 } from "../store/digest.ts";
-import { keyBehind } from "../store/keys.ts";
+import { nextValidKey } from "../store/keys.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import { keyText } from "../store/value.ts";
 import { digestStep } from "./scan-step.ts";
@@ -82,7 +82,7 @@ export function prepare(tree: KeptTree, level: number, ends: readonly Uint8Array
   let rowCount = 0;
   let count = 0;
   for (const end of ends) {
-    const over = nodeOver(tree.root, tree.lowest, end);
+    const over = coveringNode(tree.root, tree.lowest, end);
     if (!needed.has(over.node)) {
       rowCount += over.node.rowCount;
       if (count > 0 && rowCount > tree.openRowsMax) break;
@@ -105,15 +105,15 @@ export function openOn(tree: KeptTree, view: StoreSnapshot): void {
   const end = node.end ?? new Uint8Array(0);
   tree.reading ??= {
     build: newDigestBuild(tree.seed),
-    at: (after === null ? null : keyBehind(after)) ?? new Uint8Array(0),
+    at: (after === null ? null : nextValidKey(after)) ?? new Uint8Array(0),
   };
-  const next = digestStep(view, tree.reading, keyBehind(end) ?? undefined);
+  const next = digestStep(view, tree.reading, nextValidKey(end) ?? undefined);
   if (next !== null && compareBytes(next, end) <= 0) {
     tree.reading.at = next;
     return;
   }
   const whole = finishDigest(tree.reading.build, node.level);
-  if (!equalBytes(nodeOver(whole, node.level, end).node.digest, node.digest))
+  if (!equalBytes(coveringNode(whole, node.level, end).node.digest, node.digest))
     throw new EngineError(
       "STORE_CORRUPT",
       `${view.name}: the rows up to key ${keyText(end)} are not those that were read before`,
@@ -126,7 +126,7 @@ export function openOn(tree: KeptTree, view: StoreSnapshot): void {
 /** Like `findNode`, for a node that was prepared, so it comes with its children. */
 export function findKept(tree: KeptTree, level: number, end: Uint8Array): FoundNode | null {
   if (isKept(tree, level)) return findNode(tree.root, level, end);
-  const over = nodeOver(tree.root, tree.lowest, end);
+  const over = coveringNode(tree.root, tree.lowest, end);
   const found = findNode(tree.opened.get(over.node) ?? over.node, level, end);
   return found === null ? null : { node: found.node, after: found.after ?? over.after };
 }

@@ -10,8 +10,14 @@ import { CLOCK_MARGIN } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
 import { newSendWindow } from "../base/progress.ts";
-import { newDigestBuild, TOP_ONLY } from "../store/digest.ts";
-import { hashAt, historyIn, historyOf, isPassedOver, replicatedOf } from "../store/versions.ts";
+import { DIGEST_TOP_ONLY, newDigestBuild } from "../store/digest.ts";
+import {
+  chainHashAt,
+  historyIn,
+  historyOf,
+  isSkippedVersion,
+  replicatedOf,
+} from "../store/versions.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { MODE_DELTA } from "../wire/sync-messages.ts";
 import { lowestLevelFor } from "./kept-tree.ts";
@@ -164,14 +170,14 @@ function objection(ctx: StepContext, body: RequestOf<"sync.req">): string | null
   if (!equalBytes(body.cluster, config.cluster)) return "foreign";
   if (requester.flag !== null) return "provider-syncing";
   if (body.mode > MODE_DELTA) return "mode";
-  if (isPassedOver(replicatedOf(snap), body.last)) return GIVEN_UP;
+  if (isSkippedVersion(replicatedOf(snap), body.last)) return GIVEN_UP;
   if (historyIn(snap).last < body.floor) return "behind";
   return state.transfers.size >= TRANSFERS_MAX || factsOf(ctx).isFull ? "busy" : null;
 }
 
 /** Whether this node has the version that a copy started from, with the same hash. */
 function isHere(ctx: StepContext, version: number, hash: Uint8Array): boolean {
-  const own = hashAt(replicatedOf(ctx.snap), version);
+  const own = chainHashAt(replicatedOf(ctx.snap), version);
   return own !== null && equalBytes(own, hash);
 }
 
@@ -434,8 +440,8 @@ export function takeView(ctx: StepContext, transfer: Transfer): void {
     : null;
   if (transfer.isDelta) armTimer(ctx, timerOf(transfer, "tree"), 0);
   transfer.build =
-    isFirst && !transfer.isDelta ? newDigestBuild(seedOf(ctx.state.config), TOP_ONLY) : null;
-  const hash = hashAt(rows, last) ?? chainHash();
+    isFirst && !transfer.isDelta ? newDigestBuild(seedOf(ctx.state.config), DIGEST_TOP_ONLY) : null;
+  const hash = chainHashAt(rows, last) ?? chainHash();
   const about = {
     transfer: transfer.id,
     version: last,

@@ -10,7 +10,7 @@ import type { Hash } from "../base/ids.ts";
 import { sha256 } from "../base/sha256.ts";
 import { decodeBatch, type EncodedBatch } from "../store/batch.ts";
 import { localKeys } from "../store/keys.ts";
-import { lastOp, storedNumber, versionOps, ZERO_HASH } from "../store/versions.ts";
+import { putLastVersion, storedNumber, versionOps, ZERO_HASH } from "../store/versions.ts";
 import { bytes, fixed, flag, type Infer, nullable, text, u53 } from "../wire/codec.ts";
 import { record } from "../wire/record.ts";
 
@@ -138,5 +138,5 @@ export function decodeNext(raw: Uint8Array, version: number, hashBefore: Hash): 
 /** The store operations that replay one version. */
 export const applyOps = (version: number, raw: Uint8Array, { batch }: EncodedBatch): Op[] => [
   ...versionOps(version, raw, batch),
-  lastOp(version),
+  putLastVersion(version),
 ];

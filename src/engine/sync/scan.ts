@@ -3,8 +3,8 @@
  * block its event loop. A scan is plain data that refers to a view, which its opener closes.
  */
 import { readU32be } from "../base/bytes.ts";
-import { newDigestBuild, TOP_ONLY } from "../store/digest.ts";
-import { mustBeAll } from "../store/steps.ts";
+import { DIGEST_TOP_ONLY, newDigestBuild } from "../store/digest.ts";
+import { requireAllRows } from "../store/steps.ts";
 import { digestStep, stepRowCount } from "./scan-step.ts";
 import type { Scan, StepContext, SyncConfig } from "./state.ts";
 
@@ -22,7 +22,7 @@ export const newScan = (
   config: SyncConfig,
   view: number,
   version: number,
-  lowest = TOP_ONLY,
+  lowest = DIGEST_TOP_ONLY,
 ): Scan => ({
   view,
   version,
@@ -36,7 +36,7 @@ export function scanOn({ deps }: StepContext, scan: Scan): boolean {
   const view = deps.views.read(scan.view);
   const next = digestStep(view, scan);
   scan.rowCount += stepRowCount();
-  if (next === null) mustBeAll(view, scan.rowCount);
+  if (next === null) requireAllRows(view, scan.rowCount);
   else scan.at = next;
   return next === null;
 }

@@ -4,7 +4,7 @@
  * values derived from the state.
  */
 
-import type { History } from "../store/versions.ts";
+import type { VersionRange } from "../store/versions.ts";
 import { type Candidate, candidates, isInfeasible } from "./choose.ts";
 import { heldFrom } from "./hold.ts";
 import type { HoldPhase, ProviderPhase, RequesterPhase } from "./phases.ts";
@@ -117,7 +117,11 @@ export function statusOf(state: SyncState, monotonicMs: number): SyncStatus {
 }
 
 /** The lines of `sync explain`, with the main reason first. `own` is the store's version range. */
-export function explain(state: SyncState, own: History, monotonicMs: number): readonly string[] {
+export function explain(
+  state: SyncState,
+  own: VersionRange,
+  monotonicMs: number,
+): readonly string[] {
   const lines = [whyOf(state, own), ...rateLines(state)];
   if (state.requester.phase === "joined") return lines;
   return [
@@ -151,7 +155,7 @@ function costLines({ requester: { progress, walk, isDelta } }: SyncState): strin
   ];
 }
 
-function whyOf({ requester, config }: SyncState, own: History): string {
+function whyOf({ requester, config }: SyncState, own: VersionRange): string {
   const { flag, floor, isForced, replies } = requester;
   if (flag?.isForced === true || isForced)
     return `${config.self} is syncing because an operator forced it; it had ${Math.max(floor, own.last)}`;

@@ -8,7 +8,7 @@ import { armTimer, disarmTimers, emitAnswer, mark } from "../base/effect-list.ts
 import type { NodeId } from "../base/ids.ts";
 import { recordBulkAck, windowBytes } from "../base/progress.ts";
 import { digestRow, finishDigest } from "../store/digest.ts";
-import { mustBeAll } from "../store/steps.ts";
+import { requireAllRows } from "../store/steps.ts";
 import { batchOf, historyOf, recentBatches, replicatedOf } from "../store/versions.ts";
 import type { AnswerOf, RequestOf, WireRequest } from "../wire/messages.ts";
 import { SYNC_RECENT_COUNT_MAX, TOP_DIGESTS_MAX } from "../wire/sync-messages.ts";
@@ -132,7 +132,7 @@ function sendNext(ctx: StepContext, transfer: Transfer, lo: Uint8Array, view: nu
   transfer.at = hi;
   const number = ++transfer.sent;
   const whole = hi === null && build !== null ? finishDigest(build) : null;
-  if (whole !== null) mustBeAll(ctx.deps.views.read(view), whole.rowCount);
+  if (whole !== null) requireAllRows(ctx.deps.views.read(view), whole.rowCount);
   const chunk: FlyingChunk = {
     number,
     lo,

@@ -17,7 +17,7 @@ import {
   newDigestBuild,
   rowsBetween,
 } from "../store/digest.ts";
-import { keyBehind, LAST_KEY } from "../store/keys.ts";
+import { LAST_KEY, nextValidKey } from "../store/keys.ts";
 import type { BlockLimits } from "../store/row-block.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import { encodeStored } from "../store/value.ts";
@@ -242,7 +242,7 @@ export function readOwn(
     const rows =
       batch.readAt === null
         ? rowsBetween(view, run.after, run.end, { limit: left + 1 })
-        : view.peekStored(batch.readAt, keyBehind(run.end) ?? undefined, { limit: left + 1 });
+        : view.peekStored(batch.readAt, nextValidKey(run.end) ?? undefined, { limit: left + 1 });
     for (const [key, stored] of rows) {
       if (left-- === 0 || bytes >= limits.bytes) {
         batch.readAt = key;
@@ -329,7 +329,7 @@ export function erasures(batch: RunBatch, upTo: Uint8Array): Op[] {
   const later: Span[] = [];
   for (const span of batch.stale) {
     const { from, to } = span;
-    const next = compareBytes(to, upTo) <= 0 ? null : keyBehind(upTo);
+    const next = compareBytes(to, upTo) <= 0 ? null : nextValidKey(upTo);
     if (compareBytes(from, upTo) > 0) later.push(span);
     else if (next === null) ops.push(...erase(from, to));
     else {

@@ -29,7 +29,7 @@ import { overlaid } from "../../../src/engine/paxos/services/view.ts";
 import { encodeBatch } from "../../../src/engine/store/batch.ts";
 import { VALUE_BYTES_MAX } from "../../../src/engine/store/limits.ts";
 import { applyBatch, treeSnapshot } from "../../../src/engine/store/memory.ts";
-import { finish } from "../../../src/engine/store/steps.ts";
+import { runToCompletion } from "../../../src/engine/store/steps.ts";
 import { emptyTree } from "../../../src/engine/store/tree.ts";
 import type { Answer, WireRequest } from "../../../src/engine/wire/messages.ts";
 
@@ -184,7 +184,7 @@ export const textOf = ({ key, value, createRevision, modRevision, version }: KvE
 
 export function listed(bench: Bench, revision = 0): string[] {
   const { source } = bench;
-  const found = finish(findRange({ ...wholeRange(EVERY_KEY), revision }, source, ENDLESS));
+  const found = runToCompletion(findRange({ ...wholeRange(EVERY_KEY), revision }, source, ENDLESS));
   return withValues(source, found).entries.map(textOf);
 }
 

@@ -236,7 +236,7 @@ export async function runHistory(faultCount: number): Promise<string[]> {
     join(import.meta.dir, "../../interop"),
   );
   await live.stopUp();
-  using links = await Links.lay(live.ready.nodes);
+  using links = await Links.overlayOp(live.ready.nodes);
   await live.startAll();
   using stack = new DisposableStack();
   const nodes = live.ready.nodes.map(({ etcd }) => stack.use(new Client(etcd)));

@@ -95,6 +95,6 @@ export const rehearseMutants: readonly Mutant[] = [
   {
     name: "rehearse.unreadable-journal-passes",
     test: ["node/next-start", "a journal that it cannot open"],
-    edits: [["node/daemon/next-start", "!isMissing(cause)", "false"]],
+    edits: [["node/daemon/next-start", "!isFileMissing(cause)", "false"]],
   },
 ];

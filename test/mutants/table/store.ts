@@ -15,7 +15,7 @@ export const storeMutants: readonly Mutant[] = [
   {
     name: "store.checksum-without-key",
     test: ["store/memory", "and so is a value under another key"],
-    edits: [["xxh3(payload, «lowHash(key, version)»)", "version"]],
+    edits: [["xxh3(payload, «keyHash32(key, version)»)", "version"]],
   },
   {
     name: "store.range-end-inclusive",

@@ -13,7 +13,7 @@ import { hostname } from "node:os";
 import { EngineError } from "../../base/errors.ts";
 import type { StorageTarget, StoredFile } from "../../client/target/target.ts";
 import { random } from "../../node/os/random.ts";
-import { codeOf } from "../../store/os/file-system.ts";
+import { errnoOf } from "../../store/os/file-system.ts";
 import { MANIFESTS_DIR } from "./manifest.ts";
 
 export const LOCKS_DIR = "locks/";
@@ -53,7 +53,7 @@ function isRunning(pid: number): boolean {
   try {
     return process.kill(pid, 0);
   } catch (error) {
-    return codeOf(error) !== "ESRCH";
+    return errnoOf(error) !== "ESRCH";
   }
 }
 

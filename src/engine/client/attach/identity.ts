@@ -7,7 +7,7 @@ import { createHash, randomBytes } from "node:crypto";
 import { existsSync } from "node:fs";
 import { hostname, networkInterfaces } from "node:os";
 import { join } from "node:path";
-import { textAt } from "../../store/os/file-system.ts";
+import { readTextOrNull } from "../../store/os/file-system.ts";
 import { type Attachment, ID_DIGITS, RUN_DIGITS } from "../../volume/owner/generations.ts";
 
 /** Linux's `addr_assign_type` for a MAC address that is drawn at each boot. */
@@ -25,7 +25,7 @@ function thisMachine(): MachineIdentity {
 }
 
 /** Reads a small file. The result is empty if it is missing, or only root may read it. */
-const factAt = (...path: string[]): string => textAt(join(...path))?.trim() ?? "";
+const factAt = (...path: string[]): string => readTextOrNull(join(...path))?.trim() ?? "";
 
 /** The first network card's MAC address, since bridges and tunnels come and go. A container usually has none. */
 function firstMac(root: string): string | undefined {

@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import { SYSTEM_NAMES } from "../../node/directory/backup.ts";
 import { lockFile } from "../../node/os/lock.ts";
 import { fileError } from "../../node/os/write-file.ts";
-import { codeOf, isMissing, isNoSpace } from "../../store/os/file-system.ts";
+import { errnoOf, isFileMissing, isNoSpace } from "../../store/os/file-system.ts";
 import type { FileSystem } from "./file-system.ts";
 import type { FileKind, FileRange, StorageTarget, StoredFile, TargetOptions } from "./target.ts";
 
@@ -16,7 +16,7 @@ const REAL_FILES: FileSystem = { lstat, mkdir, open, readdir, rename, rm };
 const CANNOT_SYNC: readonly unknown[] = ["EINVAL", "ENOTSUP", "EOPNOTSUPP", "ENOSYS"];
 
 const unlessMissing = (error: unknown): null => {
-  if (isMissing(error)) return null;
+  if (isFileMissing(error)) return null;
   throw error;
 };
 
@@ -154,7 +154,7 @@ export class DirTarget implements StorageTarget {
   private async syncFolder(path: string): Promise<void> {
     await using folder = await this.files.open(path, "r");
     await folder.sync().catch((error: unknown) => {
-      if (!CANNOT_SYNC.includes(codeOf(error))) throw error;
+      if (!CANNOT_SYNC.includes(errnoOf(error))) throw error;
       if (this.hasWarned || !path.startsWith(this.root)) return;
       this.hasWarned = true;
       this.targetOptions.logLine?.(
@@ -178,7 +178,7 @@ export class DirTarget implements StorageTarget {
           cause,
         });
       const error = fileError(name, cause);
-      if (!isWrite || codeOf(cause) !== "EIO") throw error;
+      if (!isWrite || errnoOf(cause) !== "EIO") throw error;
       throw new EngineError(this.kind.brokenCode, error.message, { cause });
     }
   }

@@ -18,7 +18,7 @@ import { replicatedKeys } from "../../store/keys.ts";
 import {
   batchOf,
   historyIn,
-  type Reads,
+  type ReplicatedReader,
   replicatedOf,
   storedNumber,
 } from "../../store/versions.ts";
@@ -76,7 +76,7 @@ const KEY_PREFIX = replicatedKeys.kv(new Uint8Array(0));
 export function changesAfter<Change extends Keyed>(
   snap: Snapshot,
   { prefix, after }: PrefixWatch,
-  read: (rows: Reads, version: number) => Changes<Change>,
+  read: (rows: ReplicatedReader, version: number) => Changes<Change>,
 ): Reach & { readonly changes: readonly Change[] } {
   const { first, last } = historyIn(snap);
   if (after + 1 < first)
@@ -103,7 +103,7 @@ export function changesAfter<Change extends Keyed>(
   return { changes, upTo: Math.max(after, last), more: false };
 }
 
-export function changesOfVersion(rows: Reads, version: number): Changes<KvLine> {
+export function changesOfVersion(rows: ReplicatedReader, version: number): Changes<KvLine> {
   const batch = batchOf(rows, version);
   if (batch === undefined)
     throw new EngineError("STORE_CORRUPT", `version ${version} should be stored, but is missing`);
@@ -186,7 +186,12 @@ export function nextWatchPage(
 }
 
 /** The lines of a version; includes at least those that match the prefix. */
-function linesOf(rows: Reads, version: number, prefix: Uint8Array, shared: Shared): Changes<Line> {
+function linesOf(
+  rows: ReplicatedReader,
+  version: number,
+  prefix: Uint8Array,
+  shared: Shared,
+): Changes<Line> {
   const known = shared.versions.get(version);
   if (known !== undefined) return share(shared, version, known);
   const { changes, batchBytes } = changesOfVersion(rows, version);

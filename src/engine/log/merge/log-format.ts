@@ -4,7 +4,7 @@
 import type { Op, Snapshot } from "../../base/effects.ts";
 import { unlessDamaged } from "../../base/errors.ts";
 import { BUNDLES_FORMAT } from "../../paxos/finalized.ts";
-import { endOf, LOG_FORMAT_KEY, replicatedKeys } from "../../store/keys.ts";
+import { LOG_FORMAT_KEY, prefixEnd, replicatedKeys } from "../../store/keys.ts";
 import { isLarge, type MergeConfig } from "./config.ts";
 
 export const PUT_BUNDLE_FORMAT: Op = { op: "put", key: LOG_FORMAT_KEY, value: Uint8Array.of(2) };
@@ -12,7 +12,8 @@ export const PUT_BUNDLE_FORMAT: Op = { op: "put", key: LOG_FORMAT_KEY, value: Ui
 /** Whether the log has format 2. If damage to a nearby row fails the read, the keys decide. */
 export const hasBundleFormat = (snap: Snapshot): boolean =>
   unlessDamaged(() => snap.peek("log", LOG_FORMAT_KEY) !== undefined) ??
-  [...snap.range("log", LOG_FORMAT_KEY, endOf(LOG_FORMAT_KEY), { isKeysOnly: true })].length > 0;
+  [...snap.range("log", LOG_FORMAT_KEY, prefixEnd(LOG_FORMAT_KEY), { isKeysOnly: true })].length >
+    0;
 
 /** Whether to upgrade to format 2. The local store goes first, as it locks older releases out. */
 export const isFormatDue = (snap: Snapshot): boolean =>

@@ -6,7 +6,7 @@
 import { access, constants } from "node:fs/promises";
 import { relative, resolve } from "node:path";
 import type { StartRefusal, StartReport } from "../../admin/answers.ts";
-import { isMissing } from "../../store/os/file-system.ts";
+import { isFileMissing } from "../../store/os/file-system.ts";
 import { readSecret } from "../config/cluster-secret.ts";
 import { loadNode, type NodeConfig } from "../config/config.ts";
 import { WRITTEN_FILES } from "../directory/contents.ts";
@@ -33,7 +33,7 @@ async function readStartFiles(node: NodeConfig): Promise<void> {
   // The running node has these files open, and would not notice a change of their owner or mode.
   for (const path of WRITTEN_FILES.map((file) => resolve(node.dir, file)))
     await access(path, constants.R_OK | constants.W_OK).catch((cause: unknown) => {
-      if (!isMissing(cause)) throw fileError(path, cause);
+      if (!isFileMissing(cause)) throw fileError(path, cause);
     });
 }
 

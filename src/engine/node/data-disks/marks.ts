@@ -12,7 +12,7 @@ import {
   type KnownDisk,
   knownDiskShape,
 } from "../../operations/disks/observation.ts";
-import { isMissing, syncFolder } from "../../store/os/file-system.ts";
+import { isFileMissing, syncFolder } from "../../store/os/file-system.ts";
 import { CONFIG_LIMIT, readText, readTextNow } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 
@@ -25,7 +25,7 @@ async function readJson<S extends Shape>(path: string, shape: S): Promise<Receiv
   try {
     return parseJson(path, await readText(path, CONFIG_LIMIT), shape);
   } catch (cause) {
-    if (isMissing(cause)) return null;
+    if (isFileMissing(cause)) return null;
     if (!(cause instanceof EngineError) || cause.code === "STORE_CORRUPT") throw cause;
     throw new EngineError("STORE_CORRUPT", `${path} is damaged`, { cause });
   }

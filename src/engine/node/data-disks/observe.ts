@@ -17,7 +17,13 @@ import {
   isShardName,
   SEALED_FOLDER,
 } from "../../s3/chunks/storage/chunks.ts";
-import { codeOf, identityOf, isMissing, isNoSpace, spaceIn } from "../../store/os/file-system.ts";
+import {
+  errnoOf,
+  fileIdentityOf,
+  isFileMissing,
+  isNoSpace,
+  spaceFromStatfs,
+} from "../../store/os/file-system.ts";
 import { VOLUME_NAME } from "../../volume/map.ts";
 import { isMirrorFile } from "../../volume/mirror/folder.ts";
 import { CONFIG_FILE } from "../config/config.ts";
@@ -26,7 +32,7 @@ import { readDiskMarker } from "./marks.ts";
 export const PROBE_FILE = ".cairn-probe";
 
 const unlessMissing = (error: unknown): null | Promise<never> =>
-  isMissing(error) ? null : Promise.reject(error);
+  isFileMissing(error) ? null : Promise.reject(error);
 export const ignoreDiskFull = (error: unknown) =>
   isNoSpace(error) ? undefined : Promise.reject(error);
 const namesIn = async (path: string): Promise<string[]> =>
@@ -53,7 +59,7 @@ export async function inspectDisk(
     realDir: exists && !isOwn ? await realpath(dir) : dir,
     device,
     isMounted,
-    space: spaceIn(system),
+    space: spaceFromStatfs(system),
     mark,
     content,
     ...folders,
@@ -70,7 +76,7 @@ async function lookAtFolders(
   for (const folder of folders) {
     const path = join(base, folder);
     const found = await stat(path, { bigint: true }).catch(unlessMissing);
-    if (found !== null) folderIds.push(`${folder} ${identityOf(found)}`);
+    if (found !== null) folderIds.push(`${folder} ${fileIdentityOf(found)}`);
     else if ((await lstat(path).catch(unlessMissing))?.isSymbolicLink()) brokenLink = path;
     const mark = readsMarks && found !== null ? await readDiskMarker(path).catch(damaged) : null;
     if (mark !== null && mark !== "damaged") innerMarks.push(mark);
@@ -106,7 +112,7 @@ async function mayBeMirror(path: string): Promise<boolean> {
   try {
     return (await namesIn(path)).some(isMirrorFile);
   } catch (error) {
-    if (codeOf(error) !== "EACCES") throw error;
+    if (errnoOf(error) !== "EACCES") throw error;
     return true;
   }
 }

@@ -12,8 +12,8 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { decodeText } from "../../base/text.ts";
 import { chunkRow, prefixes } from "../../s3/metadata/schema.ts";
-import { endOf, replicatedKeys } from "../../store/keys.ts";
-import { roomBytesOf, syncFolderNow } from "../../store/os/file-system.ts";
+import { prefixEnd, replicatedKeys } from "../../store/keys.ts";
+import { diskFreeBytes, syncFolderNow } from "../../store/os/file-system.ts";
 import { openAsOwner } from "../../store/os/owner.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
 import { mapRow, mayHoldData } from "../../volume/stored-map.ts";
@@ -75,7 +75,7 @@ export async function beginBackup(
     for (const name of [...secrets, ...plain, ...rewritten])
       await rm(join(to, name), { recursive: true, force: true });
     await removeJournal(join(to, JOURNAL_FILE));
-    const [freeBytes, needed] = [roomBytesOf(to), wantBytes + SPARE_BYTES];
+    const [freeBytes, needed] = [diskFreeBytes(to), wantBytes + SPARE_BYTES];
     if (freeBytes < needed)
       throw new EngineError(
         "STORE_FULL",
@@ -170,7 +170,7 @@ export type OmittedData = {
 };
 
 export function omittedDataOf(snap: Snapshot, self: NodeId): OmittedData {
-  const below = (prefix: Uint8Array) => snap.range("replicated", prefix, endOf(prefix));
+  const below = (prefix: Uint8Array) => snap.range("replicated", prefix, prefixEnd(prefix));
   let [chunks, chunkBytes] = [0, 0];
   for (const [, value] of below(prefixes.chunk)) {
     const { holders, size } = chunkRow.decode(value);

@@ -15,7 +15,7 @@ import { isAbsolute, join } from "node:path";
 import { diskKeyOf, type ImageDisk, type ImageFile, OWN_DISK } from "../../assembly/image.ts";
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import { DATA_FOLDERS } from "../../host/disks.ts";
-import { dataRangesIn, isMissing, spaceOf } from "../../store/os/file-system.ts";
+import { dataRangesIn, isFileMissing, spaceOf } from "../../store/os/file-system.ts";
 import type { NodeSettings } from "../config/config.ts";
 import { readDiskMarkerSync, readKnownDisksSync } from "../data-disks/marks.ts";
 
@@ -63,7 +63,7 @@ class StoppedFile implements ImageFile {
       return work(fd);
     } catch (cause) {
       if (cause instanceof EngineError || !(cause instanceof Error)) throw cause;
-      if (isMissing(cause)) throw fileChangedError(this.path);
+      if (isFileMissing(cause)) throw fileChangedError(this.path);
       throw new EngineError("UNAVAILABLE", `cannot read ${this.path}: ${cause.message}`, { cause });
     } finally {
       if (fd !== null) closeSync(fd);

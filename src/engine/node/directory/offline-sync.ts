@@ -17,11 +17,11 @@ import { acceptsKeys } from "../../store/keys.ts";
 import { becomeOwnerOf } from "../../store/os/owner.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
 import {
-  type History,
-  hashAt,
+  chainHashAt,
   historyIn,
   historyOf,
   replicatedOf,
+  type VersionRange,
   ZERO_HASH,
 } from "../../store/versions.ts";
 import { isFlagged, resumePoint, syncRows } from "../../sync/records.ts";
@@ -138,7 +138,7 @@ class Source {
   readonly node: NodeConfig;
   readonly disk: Disk;
   readonly rows: StoreSnapshot;
-  readonly history: History;
+  readonly history: VersionRange;
   readonly views: Views;
   readonly snapshot: Snapshot;
   private readonly unpin: () => void;
@@ -412,7 +412,7 @@ class OfflineCopy {
       epoch: EPOCH,
       birth: config.birth,
       ...history,
-      hash: hashAt(replicatedOf(snapshot), history.last) ?? ZERO_HASH,
+      hash: chainHashAt(replicatedOf(snapshot), history.last) ?? ZERO_HASH,
       floor: requester.floor,
       synchronizing: false,
       promised: { round: 0, member: 0 },

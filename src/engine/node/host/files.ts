@@ -29,10 +29,10 @@ import { Semaphore } from "../../base/semaphore.ts";
 import { type Files, parentFolder } from "../../host/files.ts";
 import { Future, whenAll } from "../../host/task.ts";
 import {
-  codeOf,
+  errnoOf,
   fallocateError,
-  identityOf,
-  isMissing,
+  fileIdentityOf,
+  isFileMissing,
   isNoSpace,
   nextDataIn,
   type Space,
@@ -129,7 +129,7 @@ export class DiskFiles implements Files {
   }
 
   identity(file: string): string | null {
-    return this.orMissing(file, null, (path) => identityOf(statSync(path, { bigint: true })));
+    return this.orMissing(file, null, (path) => fileIdentityOf(statSync(path, { bigint: true })));
   }
 
   nextData(file: string, at: number): number {
@@ -450,7 +450,7 @@ export class DiskFiles implements Files {
     try {
       return await work(join(this.root, file));
     } catch (cause) {
-      if (!isMissing(cause)) throw cause;
+      if (!isFileMissing(cause)) throw cause;
       const folder = parentFolder(file);
       this.beforeNewFolder();
       this.names.made(folder, await mkdir(join(this.root, folder), NEW_FOLDER));
@@ -506,7 +506,7 @@ export class DiskFiles implements Files {
       const { writes } = opened;
       await this.stalls.timeSync(() => datasync(opened.fd));
       opened.syncedWrites = Math.max(opened.syncedWrites, writes);
-    }).catch((cause: unknown) => isMissing(cause) || Promise.reject(cause));
+    }).catch((cause: unknown) => isFileMissing(cause) || Promise.reject(cause));
     if (this.syncfs.evicted.has(file)) await this.syncfs.flush();
   }
 
@@ -524,8 +524,8 @@ export class DiskFiles implements Files {
   }
 
   private failedRead(file: string, cause: unknown): number {
-    if (isMissing(cause)) return 0;
-    const error = codeOf(cause) === "EIO" ? null : this.failure(file, cause);
+    if (isFileMissing(cause)) return 0;
+    const error = errnoOf(cause) === "EIO" ? null : this.failure(file, cause);
     if (error === null || this.isClosed) return -1;
     throw error;
   }
@@ -536,7 +536,7 @@ export class DiskFiles implements Files {
   }
 
   private unlessMissing(file: string, cause: unknown): true {
-    if (isMissing(cause)) return true;
+    if (isFileMissing(cause)) return true;
     throw this.failure(file, cause);
   }
 
@@ -552,13 +552,14 @@ export class DiskFiles implements Files {
     try {
       return this.activity.blocking(() => work(join(this.root, name)));
     } catch (cause) {
-      if (isMissing(cause)) return absent;
+      if (isFileMissing(cause)) return absent;
       throw this.failure(name, cause);
     }
   }
 
   protected failure(name: string, cause: unknown): EngineError {
-    const mayPass = isMissing(cause) || codeOf(cause) === "EMFILE" || codeOf(cause) === "ENFILE";
+    const mayPass =
+      isFileMissing(cause) || errnoOf(cause) === "EMFILE" || errnoOf(cause) === "ENFILE";
     const text = `${join(this.root, name)}: ${textOf(cause)}`;
     return new EngineError(mayPass ? "UNAVAILABLE" : "FAILED", text, { cause });
   }

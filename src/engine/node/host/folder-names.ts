@@ -4,7 +4,7 @@
  */
 import { join } from "node:path";
 import { parentFolder } from "../../host/files.ts";
-import { isMissing } from "../../store/os/file-system.ts";
+import { isFileMissing } from "../../store/os/file-system.ts";
 
 /** The key for the root's parent, which is the node's directory. */
 const ABOVE = "..";
@@ -59,7 +59,7 @@ export class DirtyFolders {
       if (known !== null) return known ?? [];
       const path = each === ABOVE ? this.nodeDir : join(this.root, each);
       const syncing: Promise<void> = this.syncFolder(path)
-        .catch((cause: unknown) => isMissing(cause) || Promise.reject(cause))
+        .catch((cause: unknown) => isFileMissing(cause) || Promise.reject(cause))
         .then(() => void (this.folders.get(each) === syncing && this.folders.delete(each)));
       this.folders.set(each, syncing);
       return syncing;

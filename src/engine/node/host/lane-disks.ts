@@ -6,7 +6,7 @@ import { existsSync } from "node:fs";
 import { EngineError } from "../../base/errors.ts";
 import { type DataDisk, Disks } from "../../host/disks.ts";
 import type { Future } from "../../host/task.ts";
-import { codeOf, type Space } from "../../store/os/file-system.ts";
+import { errnoOf, type Space } from "../../store/os/file-system.ts";
 import { descriptorShare } from "../os/descriptors.ts";
 import { IO_KINDS, IoActivity, type IoCounters } from "../store/activity.ts";
 import { DiskFiles, OPEN_FILES_MAX } from "./files.ts";
@@ -68,7 +68,7 @@ class DataDiskFiles extends DiskFiles {
 
   protected override failure(name: string, cause: unknown): EngineError {
     const error = super.failure(name, cause);
-    if (BROKEN_CODES.includes(codeOf(cause))) this.disk?.fail(error);
+    if (BROKEN_CODES.includes(errnoOf(cause))) this.disk?.fail(error);
     return error;
   }
 }

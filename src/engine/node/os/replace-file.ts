@@ -6,7 +6,7 @@ import { constants, type Stats } from "node:fs";
 import { type FileHandle, open, rename, stat } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
-import { codeOf, isNoSpace, syncFolder } from "../../store/os/file-system.ts";
+import { errnoOf, isNoSpace, syncFolder } from "../../store/os/file-system.ts";
 
 /**
  * If `old` is given, its owner and permissions are kept. Throws STORE_FULL or STORE_SYNC_FAILED,
@@ -62,7 +62,7 @@ async function takeAfter(file: FileHandle, { uid, gid, mode }: Stats): Promise<v
   try {
     await file.chown(uid, gid);
   } catch (cause) {
-    if (codeOf(cause) === "EPERM") return;
+    if (errnoOf(cause) === "EPERM") return;
     throw cause;
   }
   await file.chmod(mode & 0o777);

@@ -24,7 +24,7 @@ import {
   memberKeysRow,
   settingsOf,
 } from "../../paxos/cluster-map.ts";
-import { BEHIND_NAMES, replicatedKeys } from "../../store/keys.ts";
+import { AFTER_ALL_NAMES, replicatedKeys } from "../../store/keys.ts";
 import { publicKeyText, publicKeyTexts } from "../../wire/identity.ts";
 import { CONFIG_FILE, type NodeConfig } from "../config/config.ts";
 import { type EditConfig, roleHoldersOf, sameKeys } from "../config/live-config.ts";
@@ -221,6 +221,6 @@ function takenOf(
 /** Every member that was ever added or removed. */
 function addressed(snap: Snapshot): NodeId[] {
   const from = replicatedKeys.memberAddress("");
-  const rows = snap.range("replicated", from, replicatedKeys.memberAddress(BEHIND_NAMES));
+  const rows = snap.range("replicated", from, replicatedKeys.memberAddress(AFTER_ALL_NAMES));
   return [...rows].map(([key]) => nodeId(fromUtf8(key.subarray(from.length))));
 }

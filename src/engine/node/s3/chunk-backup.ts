@@ -8,7 +8,7 @@ import { mkdir, open, readdir } from "node:fs/promises";
 import { dirname, isAbsolute, join, resolve } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { CHUNKS_FOLDER, SEALED_FOLDER } from "../../s3/chunks/storage/chunks.ts";
-import { isMissing, isNoSpace, syncFolder } from "../../store/os/file-system.ts";
+import { isFileMissing, isNoSpace, syncFolder } from "../../store/os/file-system.ts";
 import { openAsOwner } from "../../store/os/owner.ts";
 import type { NodeSettings } from "../config/config.ts";
 import { readDiskMarker, readKnownDisks } from "../data-disks/marks.ts";
@@ -57,7 +57,7 @@ async function copyDisk(dir: string, base: string, to: string, copied: () => voi
 }
 
 const namesIn = (folder: string): Promise<string[]> =>
-  readdir(folder).catch((error: unknown) => (isMissing(error) ? [] : Promise.reject(error)));
+  readdir(folder).catch((error: unknown) => (isFileMissing(error) ? [] : Promise.reject(error)));
 
 async function copyIfThere(dir: string, from: string, to: string): Promise<boolean> {
   try {
@@ -67,7 +67,7 @@ async function copyIfThere(dir: string, from: string, to: string): Promise<boole
     await copy.sync();
     return true;
   } catch (error) {
-    if (isMissing(error) && !existsSync(from)) return false;
+    if (isFileMissing(error) && !existsSync(from)) return false;
     throw error;
   }
 }

@@ -8,10 +8,10 @@ import { chmodSync, closeSync, openSync, renameSync, rmSync, statSync } from "no
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { type Environment, openEnvironmentSync } from "../../store/lmdb/store.ts";
-import { roomBytesOf, syncFolderNow } from "../../store/os/file-system.ts";
+import { diskFreeBytes, syncFolderNow } from "../../store/os/file-system.ts";
 import { flock } from "../../store/os/libc.ts";
 import { RowBlock } from "../../store/row-block.ts";
-import { mustBeAll } from "../../store/steps.ts";
+import { requireAllRows } from "../../store/steps.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
 
 const COPY_FOLDER = "compacting";
@@ -45,7 +45,7 @@ export async function copyChunks(
     count += block.count;
     await write(block.encode());
   }
-  mustBeAll(rows, count);
+  requireAllRows(rows, count);
   return count;
 }
 
@@ -61,7 +61,7 @@ export async function writeCompactedCopy<Name extends string>(
 ): Promise<number> {
   removeCopy(folder);
   const { liveBytes, pageBytes } = source.stat();
-  const [freeBytes, wantBytes] = [roomBytesOf(folder), liveBytes + SPARE_PAGES * pageBytes];
+  const [freeBytes, wantBytes] = [diskFreeBytes(folder), liveBytes + SPARE_PAGES * pageBytes];
   if (freeBytes < wantBytes)
     throw new EngineError(
       "STORE_FULL",

@@ -24,7 +24,7 @@ import {
   openEnvironmentSync,
 } from "../../store/lmdb/store.ts";
 import { mirrorEnvironment } from "../../store/mirrored.ts";
-import { canCreateFiles, roomBytesOf, type Space, spaceOf } from "../../store/os/file-system.ts";
+import { canCreateFiles, diskFreeBytes, type Space, spaceOf } from "../../store/os/file-system.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
 import type { Views } from "../../sync/state.ts";
 import { atTickEnd } from "../os/tick.ts";
@@ -391,7 +391,7 @@ class RealDisk implements Disk {
   }
 
   freeBytes(): number {
-    return roomBytesOf(this.dir);
+    return diskFreeBytes(this.dir);
   }
 
   isNearlyFull(): boolean {

@@ -10,7 +10,7 @@ import { basename, dirname, join } from "node:path";
 import type { FileChange } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant, unreachable } from "../../base/invariant.ts";
-import { isMissing, isNoSpace, syncFolder } from "../../store/os/file-system.ts";
+import { isFileMissing, isNoSpace, syncFolder } from "../../store/os/file-system.ts";
 
 /** Names in the node's directory that a core may not use as plain files. */
 const RESERVED = new Set(["store", "log", "small", "accepts.0", "accepts.1", "identity"]);
@@ -112,7 +112,7 @@ async function openForAppend(dir: string, path: string, calls: FileCalls): Promi
   try {
     return await calls.open(path, "r+", FILE_MODE);
   } catch (error) {
-    if (!isMissing(error)) throw error;
+    if (!isFileMissing(error)) throw error;
     await makeFolder(dir, path, calls);
     return await calls.open(path, "wx+", FILE_MODE);
   }
@@ -165,7 +165,7 @@ export function fileRead(dir: string, file: string, from: number, to: number): U
   try {
     fd = openSync(path, "r");
   } catch (error) {
-    if (isMissing(error)) return null;
+    if (isFileMissing(error)) return null;
     throw error;
   }
   try {

@@ -9,7 +9,7 @@ import {
   receiveMessageOnPort,
   workerData,
 } from "node:worker_threads";
-import { codeOf, fallocate } from "../../store/os/file-system.ts";
+import { errnoOf, fallocate } from "../../store/os/file-system.ts";
 import { type FlushJob, type FlushResult, JobSlot } from "./flush-jobs.ts";
 
 function run(job: FlushJob): boolean {
@@ -30,7 +30,7 @@ for (;;) {
   try {
     result = run(job);
   } catch (error) {
-    result = [codeOf(error), error instanceof Error ? error.message : String(error)];
+    result = [errnoOf(error), error instanceof Error ? error.message : String(error)];
   }
   port.postMessage(result);
 }

@@ -7,7 +7,7 @@ import { closeSync, openSync } from "node:fs";
 import { dirname } from "node:path";
 import { reservedBytesOf } from "../../store/lmdb/space.ts";
 import type { EnvironmentStat } from "../../store/lmdb/store.ts";
-import { fallocate, isNoSpace, roomBytesOf } from "../../store/os/file-system.ts";
+import { diskFreeBytes, fallocate, isNoSpace } from "../../store/os/file-system.ts";
 
 /** The free pages, on the disk or within the file, that puts may not use: 16 MiB with 4 KiB pages. */
 const MARGIN_PAGES = 4_096;
@@ -22,7 +22,7 @@ const JOURNAL_FREE_BYTES = 32 * 1_024 * 1_024;
 
 /** Returns the bytes by which the store may still grow, which is negative if the safety margin is in use. */
 export function storeFreeBytesOf(dataPath: string, stat: () => EnvironmentStat): number {
-  const diskBytes = roomBytesOf(dirname(dataPath));
+  const diskBytes = diskFreeBytes(dirname(dataPath));
   if (diskBytes >= PLENTY_BYTES) return diskBytes;
   const { freeBytes, pageBytes } = stat();
   const beyond = diskBytes + reservedBytesOf(dataPath);
@@ -31,7 +31,7 @@ export function storeFreeBytesOf(dataPath: string, stat: () => EnvironmentStat):
 
 /** Preallocates both journal files without changing their length. Returns false if too little space is free. */
 export function reserveJournal(path: string): boolean {
-  if (roomBytesOf(dirname(path)) < JOURNAL_FREE_BYTES) return false;
+  if (diskFreeBytes(dirname(path)) < JOURNAL_FREE_BYTES) return false;
   try {
     for (const number of [0, 1]) {
       const fd = openSync(`${path}.${number}`, "a");

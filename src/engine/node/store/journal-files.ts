@@ -7,12 +7,12 @@ import type { Op, WriteBatch } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { decodeRecord, holdsRecordFrom, type JournalRecord } from "../../store/journal-record.ts";
 import { applyBatch } from "../../store/memory.ts";
-import { codeOf } from "../../store/os/file-system.ts";
-import { emptyTree, type Tree, treeBytes } from "../../store/tree.ts";
+import { errnoOf } from "../../store/os/file-system.ts";
+import { type ByteTree, emptyTree, treeBytes } from "../../store/tree.ts";
 
 /** The journal may switch files once it is this long and at least twice the size of its rows. */
 export const SEGMENT_BYTES = 4 * 1_024 * 1_024;
-export const mayRotateJournal = (end: number, rows: () => Tree): boolean =>
+export const mayRotateJournal = (end: number, rows: () => ByteTree): boolean =>
   end >= SEGMENT_BYTES && end >= 2 * treeBytes(rows());
 /** Files grow in steps of this size, so only those flushes write metadata. */
 export const GROW_BYTES = 1_024 * 1_024;
@@ -22,7 +22,7 @@ export const journalExists = (path: string): boolean =>
 
 export type RecoveredJournal = {
   readonly current: 0 | 1;
-  readonly root: Tree;
+  readonly root: ByteTree;
   readonly sequence: number;
   readonly end: number;
   readonly last: Uint8Array;
@@ -42,7 +42,7 @@ export function recoverJournal(path: string): RecoveredJournal {
       "STORE_CORRUPT",
       `${path}: ${journalExists(path) ? "neither file begins with a whole record" : `neither ${path}.0 nor ${path}.1 is there`}`,
     );
-  let root: Tree = emptyTree;
+  let root: ByteTree = emptyTree;
   let sequence = newer.first.sequence;
   let end = 0;
   const ends: number[] = [];
@@ -136,7 +136,7 @@ function readOr(path: string): Uint8Array {
   try {
     return new Uint8Array(readFileSync(path));
   } catch (error) {
-    if (codeOf(error) === "ENOENT") return new Uint8Array(0);
+    if (errnoOf(error) === "ENOENT") return new Uint8Array(0);
     throw error;
   }
 }

@@ -30,10 +30,10 @@ import { invariant } from "../../base/invariant.ts";
 import { COMMIT_DELAY_MS } from "../../base/progress.ts";
 import { BATCH_OPS_MAX, copiedOps, encodeBatch, encodedOpBytes } from "../../store/batch.ts";
 import { encodeRecord, recordBytes } from "../../store/journal-record.ts";
-import { JournalRows, ownOp } from "../../store/journal-rows.ts";
+import { cloneOp, JournalRows } from "../../store/journal-rows.ts";
 import { treeSnapshot } from "../../store/memory.ts";
 import { isNoSpace, syncFolder, syncFolderNow } from "../../store/os/file-system.ts";
-import { type Tree, treeBytes, treeCount, treeIterate } from "../../store/tree.ts";
+import { type ByteTree, treeBytes, treeCount, treeIterate } from "../../store/tree.ts";
 import type { Store, StoreSnapshot, StoreStat } from "../../store/types.ts";
 import { payloadView, wroteAtOf } from "../../store/value.ts";
 
@@ -273,7 +273,7 @@ class Journal {
     return new Promise((resolve, reject) => {
       invariant(!this.closed, "a journal is written while it is open");
       this.isSealed = batch.length === 0;
-      const own = batch.map((op) => ownOp(op, wroteAt));
+      const own = batch.map((op) => cloneOp(op, wroteAt));
       this.queue.push({ batch: own, encoded: encodeBatch(own, null), resolve, reject });
       this.running ??= this.drain();
     });
@@ -446,7 +446,7 @@ async function openSegment(path: string, calls: JournalCalls): Promise<number> {
 }
 
 /** Encodes all rows as batches, and yields to the event loop for each long batch. */
-async function wholeParts(root: Tree): Promise<Uint8Array[]> {
+async function wholeParts(root: ByteTree): Promise<Uint8Array[]> {
   const parts: Uint8Array[] = [];
   let batch: Op[] = [];
   let bytes = 0;

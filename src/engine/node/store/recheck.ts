@@ -10,8 +10,8 @@ import type { Db } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { ScrubSchedule } from "../../host/scrub-schedule.ts";
 import { toPromise } from "../../host/task.ts";
-import { keyBehind } from "../../store/keys.ts";
-import { mustBeAll } from "../../store/steps.ts";
+import { nextValidKey } from "../../store/keys.ts";
+import { requireAllRows } from "../../store/steps.ts";
 import { keyText } from "../../store/value.ts";
 import { syncRows } from "../../sync/records.ts";
 import { bytes, u32 } from "../../wire/codec.ts";
@@ -121,7 +121,7 @@ export async function mustBeClearable(
       await Bun.sleep(0);
       if (isStopping()) throw new EngineError("NOT_READY", "this node is stopping");
     }
-    mustBeAll(rows, count);
+    requireAllRows(rows, count);
   } catch (cause) {
     if (!(cause instanceof EngineError) || cause.code !== "STORE_CORRUPT") throw cause;
     throw new EngineError(
@@ -167,7 +167,7 @@ function readPage(
     last = key;
     count++;
     bytes += value.length;
-    if (bytes >= limits.bytes) return { count, next: keyBehind(last) };
+    if (bytes >= limits.bytes) return { count, next: nextValidKey(last) };
   }
-  return { count, next: count < limits.count ? null : keyBehind(last) };
+  return { count, next: count < limits.count ? null : nextValidKey(last) };
 }

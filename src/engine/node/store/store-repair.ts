@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { equalBytes } from "../../base/bytes.ts";
 import type { EngineError } from "../../base/errors.ts";
 import { acceptsKeys, localKeys, replicatedKeys } from "../../store/keys.ts";
-import { auditInSteps, isDamage, type Reach } from "../../store/lmdb/audit.ts";
+import { type AuditDepth, auditInSteps, isDamage } from "../../store/lmdb/audit.ts";
 import { intactRows } from "../../store/lmdb/salvage.ts";
 import { openEnvironment } from "../../store/lmdb/store.ts";
 import { syncFolderNow } from "../../store/os/file-system.ts";
@@ -27,7 +27,7 @@ export const damagedFile = (dir: string): string => join(dir, "store", "damaged.
 /** Checks the store and returns its first fault, or null. The callback gets the number of pages read so far. */
 export async function storeFault(
   dir: string,
-  reach: Reach,
+  reach: AuditDepth,
   showProgress: (pages: number) => void = () => {},
 ): Promise<EngineError | null> {
   try {

@@ -6,7 +6,7 @@ import type { DiskOverview } from "../../health/overview.ts";
 import { filesLeftIn } from "../../host/disks.ts";
 import { Future, spawn, type Task } from "../../host/task.ts";
 import { reserveOf } from "../../s3/chunks/storage/room.ts";
-import { codeOf, isNoSpace } from "../../store/os/file-system.ts";
+import { errnoOf, isNoSpace } from "../../store/os/file-system.ts";
 import { VOLUME_LIMITS } from "../../volume/host.ts";
 import type { Clock, Events } from "../deps.ts";
 import {
@@ -195,7 +195,7 @@ export class NodeDisk {
 
   private failedCheck(error: unknown): void {
     const reason = error instanceof Error ? error.message : String(error);
-    const code = codeOf(error);
+    const code = errnoOf(error);
     // The store's disk is not judged here, and a disk may be unmounted in the middle of a check.
     const mayPass = code === "EMFILE" || code === "ENFILE" || code === "ENOENT";
     if (this.use === null) this.leave({ state: "failed", reason });

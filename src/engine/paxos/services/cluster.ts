@@ -12,7 +12,7 @@ import type { Op } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import { topologyOf } from "../../base/zones.ts";
-import { BEHIND_NAMES, replicatedKeys } from "../../store/keys.ts";
+import { AFTER_ALL_NAMES, replicatedKeys } from "../../store/keys.ts";
 import { putNumber } from "../../store/versions.ts";
 import { type Answer, type RequestOf, refused, type WireRequest } from "../../wire/messages.ts";
 import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
@@ -279,7 +279,7 @@ function amend(
 /** The nodes that may still become members. */
 export function invitedIn(view: View): string[] {
   const from = replicatedKeys.invitation("");
-  const rows = view.range(from, replicatedKeys.invitation(BEHIND_NAMES));
+  const rows = view.range(from, replicatedKeys.invitation(AFTER_ALL_NAMES));
   return Array.from(rows, ({ key }) => fromUtf8(key.subarray(from.length)));
 }
 
@@ -329,7 +329,7 @@ function changeWithKeys(
  */
 function clashOf(body: Invite | Renew, map: ClusterMap, view: View): Answer | null {
   const from = replicatedKeys.invitation("");
-  for (const row of view.range(from, replicatedKeys.invitation(BEHIND_NAMES))) {
+  for (const row of view.range(from, replicatedKeys.invitation(AFTER_ALL_NAMES))) {
     const other = fromUtf8(row.key.subarray(from.length));
     const { birth } = invitationRow.decode(row.value);
     const how =

@@ -6,7 +6,7 @@
 
 import { compareBytes, compareSlices, keySuccessor, sliceOrView } from "../../base/bytes.ts";
 import { invariant } from "../../base/invariant.ts";
-import { endOf, replicatedKeys } from "../../store/keys.ts";
+import { prefixEnd, replicatedKeys } from "../../store/keys.ts";
 import type { Answer, RequestOf, WireRequest } from "../../wire/messages.ts";
 import { KV_ROWS_MAX } from "../../wire/paxos-messages.ts";
 import type { Command } from "./command.ts";
@@ -89,7 +89,7 @@ export function scan(
   const count = Math.max(1, Math.min(limit === 0 ? KV_ROWS_MAX : limit, KV_ROWS_MAX));
   const rows: { key: Uint8Array; value: Uint8Array; version: number }[] = [];
   let bytes = 0;
-  for (const { key, value, version } of view.range(from, endOf(start))) {
+  for (const { key, value, version } of view.range(from, prefixEnd(start))) {
     bytes += key.length + value.length;
     if (rows.length === count || (rows.length > 0 && bytes > bytesMax))
       return { kind: "kv.rows", rows, readVersion, more: true };

@@ -5,7 +5,7 @@
  */
 import { compareBytes, toHex } from "../../base/bytes.ts";
 import { invariant } from "../../base/invariant.ts";
-import { endOf } from "../../store/keys.ts";
+import { prefixEnd } from "../../store/keys.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
 import { bytes, list, nullable, struct, u53 } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
@@ -14,7 +14,10 @@ import { overlaid, type View } from "./view.ts";
 
 /** Rows `[from, end)`. */
 export type RowSpan = Layer["ranges"][number];
-export const rowsUnder = (prefix: Uint8Array): RowSpan => ({ from: prefix, end: endOf(prefix) });
+export const rowsUnder = (prefix: Uint8Array): RowSpan => ({
+  from: prefix,
+  end: prefixEnd(prefix),
+});
 
 /**
  * A read that runs in steps. It yields after a few milliseconds of work, with the next part of its

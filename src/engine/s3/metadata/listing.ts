@@ -4,7 +4,7 @@
  * entries it returns, however many keys lie below them.
  */
 import { compareBytes, utf8 } from "../../base/bytes.ts";
-import { endOf } from "../../store/keys.ts";
+import { prefixEnd } from "../../store/keys.ts";
 import { after, type Row, type Rows } from "./rows.ts";
 import {
   decodeHead,
@@ -87,7 +87,7 @@ function pageOf<Entry extends ListedObject>(
 
 function* currents(rows: Rows, query: Query, skipped: string | null): Generator<ListedObject> {
   const keyOf = (key: string): Uint8Array => rowKeys.current(query.bucket, key);
-  const from = skipped === null ? after(keyOf(query.marker)) : endOf(keyOf(skipped));
+  const from = skipped === null ? after(keyOf(query.marker)) : prefixEnd(keyOf(skipped));
   for (const row of rows.scan(keyOf(query.prefix), from))
     yield { key: keyParts.currentKey(row.key), row };
 }
@@ -96,8 +96,8 @@ export const listObjects = (rows: Rows, query: Query): Page<ListedObject> =>
   pageOf(query, (skipped) => currents(rows, query, skipped));
 
 function olderStart({ bucket, marker, stampMarker }: Query, skipped: string | null): Uint8Array {
-  if (skipped !== null) return endOf(rowKeys.olderFrom(bucket, skipped));
-  if (stampMarker === null) return endOf(rowKeys.olderOf(bucket, marker));
+  if (skipped !== null) return prefixEnd(rowKeys.olderFrom(bucket, skipped));
+  if (stampMarker === null) return prefixEnd(rowKeys.olderOf(bucket, marker));
   return after(rowKeys.older(bucket, marker, stampMarker));
 }
 
@@ -147,7 +147,7 @@ export function listUploads(rows: Rows, query: Query): Page<ListedUpload> {
     const from =
       skipped === null
         ? after(rowKeys.upload(bucket, marker, stampMarker ?? Number.MAX_SAFE_INTEGER))
-        : endOf(rowKeys.uploadsFrom(bucket, skipped));
+        : prefixEnd(rowKeys.uploadsFrom(bucket, skipped));
     for (const row of rows.scan(rowKeys.uploadsFrom(bucket, query.prefix), from))
       yield {
         key: keyParts.stampedKey(row.key),

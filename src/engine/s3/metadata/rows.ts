@@ -11,7 +11,7 @@ import { sha256 } from "../../base/sha256.ts";
 import { type RowSpan, rowsUnder } from "../../paxos/services/large-read.ts";
 import { emptyLayer, lay, opsOf } from "../../paxos/services/layer.ts";
 import { overlaid, type View } from "../../paxos/services/view.ts";
-import { endOf } from "../../store/keys.ts";
+import { prefixEnd } from "../../store/keys.ts";
 import type { RecordCodec } from "../../wire/record.ts";
 import { prefixes } from "./schema.ts";
 
@@ -76,7 +76,7 @@ export class Rows {
 
   /** The rows whose key has this prefix, in order, beginning at `from` if that is later. */
   *scan(prefix: Uint8Array, from: Uint8Array = prefix): Generator<Row> {
-    const [low, high] = [compareBytes(from, prefix) > 0 ? from : prefix, endOf(prefix)];
+    const [low, high] = [compareBytes(from, prefix) > 0 ? from : prefix, prefixEnd(prefix)];
     if (compareBytes(low, high) >= 0) return;
     const isLong = low.length > SPLIT_BYTES;
     const storedHigh = high.length > SPLIT_BYTES ? after(stubOf(high)) : high;
@@ -134,7 +134,7 @@ export class Rows {
   private *longRows(start: Uint8Array, low: Uint8Array, high: Uint8Array): Generator<Row> {
     const tails = tailsOf(start);
     const from = compareBytes(low, start) > 0 ? storedKey(low) : tails;
-    for (const { key: stored, value } of this.view.range(from, endOf(tails))) {
+    for (const { key: stored, value } of this.view.range(from, prefixEnd(tails))) {
       const key = concatBytes(start, stored.slice(tails.length));
       if (compareBytes(key, high) >= 0) return;
       yield { key, value };

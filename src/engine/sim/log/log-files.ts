@@ -6,7 +6,7 @@ import { unlessDamaged } from "../../base/errors.ts";
 import { ORDER_FILE } from "../../log/merge/promotion/follow.ts";
 import type { IntactRows } from "../../log/merge/repair/salvage.ts";
 import { REBUILD_FILE } from "../../operations/log/rebuild.ts";
-import { emptyTree, type Tree, treeIterate } from "../../store/tree.ts";
+import { type ByteTree, emptyTree, treeIterate } from "../../store/tree.ts";
 import { openStored } from "../../store/value.ts";
 import { type DiskImage, readDiskFile, setFile } from "../world/disk.ts";
 
@@ -26,7 +26,7 @@ export function withEmptyLog(disk: DiskImage, folder: string): DiskImage {
   return { ...marked, dbs: { ...marked.dbs, log: emptyTree } };
 }
 
-export function* intactRowsOf(log: Tree, from?: Uint8Array): IntactRows {
+export function* intactRowsOf(log: ByteTree, from?: Uint8Array): IntactRows {
   for (const [key, stored] of treeIterate(log, from)) {
     const value = unlessDamaged(() => openStored("log", key, stored));
     if (value !== undefined) yield [key, value];

@@ -26,7 +26,7 @@ import { type FollowDeps, followTerm, termToFollow } from "../../operations/log/
 import { mergeRoundSteps, stepKey } from "../../operations/log/merge-loop.ts";
 import { type RegisterRow, registerRecord, type Term } from "../../paxos/services/register.ts";
 import { replicatedKeys } from "../../store/keys.ts";
-import type { Tree } from "../../store/tree.ts";
+import type { ByteTree } from "../../store/tree.ts";
 import { type Answer, answers, requests, type WireRequest } from "../../wire/messages.ts";
 import type { PaxosCheckers } from "../paxos/checkers.ts";
 import type { PaxosCluster } from "../paxos/world.ts";
@@ -147,7 +147,7 @@ export class MergeCluster {
   /** The nodes whose daemon has stopped the writers of its log. */
   readonly stoppedLogs = new Set<NodeId>();
   /** What each node's `log.damaged/` holds. */
-  readonly setAsideLogs = new Map<NodeId, Tree>();
+  readonly setAsideLogs = new Map<NodeId, ByteTree>();
   /** The roles and quorums of each node whose config a membership change has rewritten. */
   readonly rosters = new Map<NodeId, LogRoster>();
   /** Earlier rosters. Nodes learn of a membership change one by one, so the checkers accept any of them. */

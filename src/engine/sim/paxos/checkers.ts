@@ -22,7 +22,7 @@ import type { Entry, PaxosState } from "../../paxos/state.ts";
 import { acceptsKeys } from "../../store/keys.ts";
 import { treeIterate } from "../../store/tree.ts";
 import { keyText, openStored } from "../../store/value.ts";
-import { batchOf, hashOf, historyIn, replicatedOf } from "../../store/versions.ts";
+import { batchOf, historyIn, replicatedOf, sha256Of } from "../../store/versions.ts";
 import { isFlagged, syncRows } from "../../sync/records.ts";
 import { type DiskImage, DiskSnapshot } from "../world/disk.ts";
 import { DAEMON } from "../world/process.ts";
@@ -203,7 +203,7 @@ export class PaxosCheckers {
     return (
       wanted !== undefined &&
       row !== undefined &&
-      equalBytes(hashOf(readAccepted(acceptsKeys.accepted(version), row).batch), wanted)
+      equalBytes(sha256Of(readAccepted(acceptsKeys.accepted(version), row).batch), wanted)
     );
   }
 
@@ -423,7 +423,7 @@ export class PaxosCheckers {
   diskReplaced(id: NodeId): void {
     const snap = this.cluster.snapOf(id);
     for (const { batch } of storedAccepted(snap))
-      this.heldBefore.add(`${id} ${toHex(hashOf(batch))}`);
+      this.heldBefore.add(`${id} ${toHex(sha256Of(batch))}`);
     for (let version = this.acknowledged + 1; version <= historyIn(snap).last; version++)
       this.heldBefore.add(`${id} ${toHex(this.chosen[version]?.hash ?? new Uint8Array(0))}`);
     this.seen.set(id, { ...NOTHING, accepted: new Map(), disk: null });

@@ -29,7 +29,7 @@ import { viewAt } from "../../paxos/services/view.ts";
 import { RENEW_TIMER } from "../../paxos/standing.ts";
 import type { PaxosState } from "../../paxos/state.ts";
 import { treeSnapshot, treeStat } from "../../store/memory.ts";
-import type { Tree } from "../../store/tree.ts";
+import type { ByteTree } from "../../store/tree.ts";
 import { keyText } from "../../store/value.ts";
 import { historyIn } from "../../store/versions.ts";
 import { isFlagged } from "../../sync/records.ts";
@@ -116,7 +116,7 @@ export class PaxosCluster {
   /** Cores of the daemons that run, or ran last. */
   private readonly cores = new Map<NodeId, ReplicaCore | MemberCore>();
   /** The open snapshots of each node's latest process. */
-  private readonly views = new Map<NodeId, ReadonlyMap<number, Tree>>();
+  private readonly views = new Map<NodeId, ReadonlyMap<number, ByteTree>>();
 
   constructor(options: PaxosWorldOptions) {
     const {
@@ -267,7 +267,7 @@ export class PaxosCluster {
 
   /** Snapshots of a process: roots of its node's disk. */
   private viewsOf(id: NodeId): Views {
-    const open = new Map<number, Tree>();
+    const open = new Map<number, ByteTree>();
     this.views.set(id, open);
     return {
       open: () => {

@@ -14,7 +14,7 @@ import { needsWitnesses } from "../../log/merge/publish/witness-policy.ts";
 import { headRecord } from "../../log/merge/records.ts";
 import { registerRecord } from "../../paxos/services/register.ts";
 import { logKeys, replicatedKeys } from "../../store/keys.ts";
-import { type RankedRows, treeOver } from "../../store/ranked.ts";
+import { lazyTreeOver, type RankedRows } from "../../store/ranked.ts";
 import { encodeStored, openStored, wroteAtOf } from "../../store/value.ts";
 import { ScriptedLog } from "../log/scripted.ts";
 import type { LogSettings, MergeIn, Replicas } from "../log/world.ts";
@@ -96,7 +96,7 @@ export class RealLog extends ScriptedLog {
     for (const id of this.witnesses?.ids ?? []) this.acceptOldHeads(id, DAEMON);
     for (const id of this.nodeIds) if (!paxos.memberOf(id).hasLogKey) this.keyHolders.delete(id);
     for (const { id, dbs } of nodes) {
-      const log = treeOver(withHeadsSigned(dbs.log, this.config(id), this.logSeed));
+      const log = lazyTreeOver(withHeadsSigned(dbs.log, this.config(id), this.logSeed));
       this.world.changeDisk(id, (disk) => ({ ...disk, dbs: { ...disk.dbs, log } }));
     }
   }

@@ -7,7 +7,7 @@ import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { treeSnapshot } from "../../store/memory.ts";
-import { treeOver } from "../../store/ranked.ts";
+import { lazyTreeOver } from "../../store/ranked.ts";
 import { historyOf } from "../../store/versions.ts";
 
 export type RealMember = Pick<
@@ -31,7 +31,7 @@ export type RealMembers = {
 /** Derives the members from the images. Throws USAGE for nodes of different clusters, or for a duplicate. */
 export function membersOf(nodes: readonly NodeImage[]): RealMembers {
   const lastOf = ({ dbs, id }: NodeImage): number =>
-    historyOf(treeSnapshot(treeOver(dbs.replicated), id)).last;
+    historyOf(treeSnapshot(lazyTreeOver(dbs.replicated), id)).last;
   const [first] = nodes.toSorted(
     (a, b) => b.settings.merge.epoch - a.settings.merge.epoch || lastOf(b) - lastOf(a),
   );

@@ -17,7 +17,7 @@ import { PUT_FINALIZED } from "../../paxos/finalized.ts";
 import type { RegisterOwner } from "../../paxos/services/log.ts";
 import { type View, viewAt } from "../../paxos/services/view.ts";
 import { acceptsKeys, localKeys } from "../../store/keys.ts";
-import { type RankedRows, treeOver } from "../../store/ranked.ts";
+import { lazyTreeOver, type RankedRows } from "../../store/ranked.ts";
 import { historyIn, storedNumber } from "../../store/versions.ts";
 import { syncRows } from "../../sync/records.ts";
 import { DEFAULT_LIMITS, SYNC_TIMING, type SyncConfig } from "../../sync/state.ts";
@@ -187,13 +187,13 @@ function diskOver(node: NodeImage): DiskImage {
   const { replicated, local, log, small, accepts } = node.dbs;
   return {
     dbs: {
-      replicated: treeOver(replicated),
-      local: treeOver(local),
-      log: treeOver(log),
-      small: treeOver(small),
-      accepts: treeOver(accepts),
+      replicated: lazyTreeOver(replicated),
+      local: lazyTreeOver(local),
+      log: lazyTreeOver(log),
+      small: lazyTreeOver(small),
+      accepts: lazyTreeOver(accepts),
     },
-    files: treeOver(mergeFilesOf(node)),
+    files: lazyTreeOver(mergeFilesOf(node)),
   };
 }
 

@@ -30,7 +30,7 @@ import {
   stampText,
 } from "../../s3/metadata/schema.ts";
 import { countedOn, UNCOUNTED, usageOf } from "../../s3/metadata/usage.ts";
-import type { Tree } from "../../store/tree.ts";
+import type { ByteTree } from "../../store/tree.ts";
 import type { SimFiles } from "../host/files.ts";
 import { BUCKET, bucketOf, type S3Cluster } from "./cluster.ts";
 
@@ -100,7 +100,7 @@ export class S3Checkers {
   /** The copies that were found intact, while the disk has not lost anything since. */
   private readonly disks = new Map<
     NodeId,
-    { small: Tree; lossCount: number; intact: Set<ChunkId> }
+    { small: ByteTree; lossCount: number; intact: Set<ChunkId> }
   >();
 
   constructor(cluster: S3Cluster) {

@@ -9,7 +9,7 @@ import type { Db } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nearestWord } from "../../base/nearest.ts";
-import { type Tree, treeGet, treeIterate } from "../../store/tree.ts";
+import { type ByteTree, treeGet, treeIterate } from "../../store/tree.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 import { DB_NAMES } from "../world/disk.ts";
 import { type FrameMatch, matchesFrame, matchText } from "../world/network.ts";
@@ -199,14 +199,14 @@ function changed(
 }
 
 /** A value that no commit touched is the same object in both trees. */
-function sameAt(before: Tree, now: Tree, key: string): boolean {
+function sameAt(before: ByteTree, now: ByteTree, key: string): boolean {
   if (!key.endsWith("*")) return treeGet(before, keyOf(key)) === treeGet(now, keyOf(key));
   const left = rowsAt(before, keyOf(key.slice(0, -1)));
   const right = rowsAt(now, keyOf(key.slice(0, -1)));
   return left.length === right.length && left.every((value, at) => value === right[at]);
 }
 
-function rowsAt(tree: Tree, prefix: Uint8Array): Uint8Array[] {
+function rowsAt(tree: ByteTree, prefix: Uint8Array): Uint8Array[] {
   const values: Uint8Array[] = [];
   for (const [key, value] of treeIterate(tree, prefix)) {
     if (!prefix.every((byte, at) => key[at] === byte)) break;

@@ -8,7 +8,7 @@
 import { compareBytes, equalBytes } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { treeSnapshot } from "../../store/memory.ts";
-import { type Tree, type TreeNode, treeCount, treeGet, treeIterate } from "../../store/tree.ts";
+import { type ByteTree, type TreeNode, treeCount, treeGet, treeIterate } from "../../store/tree.ts";
 import { historyOf } from "../../store/versions.ts";
 import { heldFrom } from "../../sync/hold.ts";
 import { isHeld } from "../../sync/provider.ts";
@@ -30,9 +30,9 @@ export type SyncClusterView = {
   /** The first version that a chosen trim left. */
   chosenFirst(): number;
   /** `replicated` as it was at a version, where that is known. */
-  treeAt(version: number): Tree | undefined;
+  treeAt(version: number): ByteTree | undefined;
   /** Records the store that a serving node has at this version. */
-  showTree(version: number, tree: Tree): void;
+  showTree(version: number, tree: ByteTree): void;
   /** How often a mark was made. */
   markCount(name: string): number;
 };
@@ -45,7 +45,7 @@ type OnDisk = {
   readonly floor: number;
   readonly row: CursorRow | null;
   /** The `replicated` database at the start of the running delta copy. */
-  readonly found: Tree;
+  readonly found: ByteTree;
 };
 
 export class SyncCheckers {
@@ -118,7 +118,7 @@ export class SyncCheckers {
     return null;
   }
 
-  private sameRows(a: Tree, b: Tree): boolean {
+  private sameRows(a: ByteTree, b: ByteTree): boolean {
     if (a === b) return true;
     if (a === null || b === null || a.count !== b.count) return false;
     if (this.equal.get(a) === b) return true;
@@ -133,7 +133,7 @@ export class SyncCheckers {
   }
 
   /** I9: the copied rows equal the snapshot's, and there are no others. */
-  private checkCopy(replicated: Tree, { row, found }: OnDisk): string | null {
+  private checkCopy(replicated: ByteTree, { row, found }: OnDisk): string | null {
     // If the store is flagged but not yet copying, none of its rows will be trusted.
     if (row === null || this.damaged) return null;
     if (row.oldest !== row.version || row.position !== row.version)
@@ -156,8 +156,8 @@ export class SyncCheckers {
       : `I9 up to chunk ${row.number}: not the rows of version ${row.version}`;
   }
 
-  private checkMixture(replicated: Tree, row: CursorRow): string | null {
-    const versions: Tree[] = [];
+  private checkMixture(replicated: ByteTree, row: CursorRow): string | null {
+    const versions: ByteTree[] = [];
     for (let version = row.oldest; version <= Math.max(row.version, row.position); version++) {
       const tree = this.cluster.treeAt(version);
       if (tree === undefined) return null;

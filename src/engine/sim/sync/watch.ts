@@ -5,7 +5,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { isSettled, leasesHold } from "../../paxos/queries.ts";
-import type { Tree } from "../../store/tree.ts";
+import type { ByteTree } from "../../store/tree.ts";
 import type { SyncState } from "../../sync/state.ts";
 import type { PaxosCluster } from "../paxos/world.ts";
 import type { DiskImage } from "../world/disk.ts";
@@ -15,7 +15,7 @@ const VERSIONS_MAX = 2_000;
 
 class Watched implements SyncClusterView {
   private readonly cluster: PaxosCluster;
-  private readonly trees = new Map<number, Tree>();
+  private readonly trees = new Map<number, ByteTree>();
   constructor(cluster: PaxosCluster) {
     this.cluster = cluster;
   }
@@ -43,10 +43,10 @@ class Watched implements SyncClusterView {
     for (const id of this.nodeIds) first = Math.max(first, this.cluster.stateOf(id)?.first ?? 1);
     return first;
   }
-  treeAt(version: number): Tree | undefined {
+  treeAt(version: number): ByteTree | undefined {
     return this.trees.get(version);
   }
-  showTree(version: number, tree: Tree): void {
+  showTree(version: number, tree: ByteTree): void {
     this.trees.set(version, tree);
     this.trees.delete(version - VERSIONS_MAX);
   }

@@ -18,10 +18,17 @@ import { EngineError } from "../../base/errors.ts";
 import { invariant, unreachable } from "../../base/invariant.ts";
 import { copiedOps } from "../../store/batch.ts";
 import { applyBatch } from "../../store/memory.ts";
-import { emptyTree, type Tree, treeDel, treeGet, treeIterate, treePut } from "../../store/tree.ts";
+import {
+  type ByteTree,
+  emptyTree,
+  treeDel,
+  treeGet,
+  treeIterate,
+  treePut,
+} from "../../store/tree.ts";
 import { keyText, openStored, payloadOf, wroteAtOf } from "../../store/value.ts";
 
-export type DiskImage = { readonly dbs: Readonly<Record<Db, Tree>>; readonly files: Tree };
+export type DiskImage = { readonly dbs: Readonly<Record<Db, ByteTree>>; readonly files: ByteTree };
 
 export const DB_NAMES: readonly Db[] = ["replicated", "local", "log", "small", "accepts"];
 

@@ -11,26 +11,27 @@
 import { utf8 } from "../../base/bytes.ts";
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import { KEY_BYTES_MAX } from "../limits.ts";
-import { finish } from "../steps.ts";
+import { runToCompletion } from "../steps.ts";
 import { checkStored, keyText } from "../value.ts";
 import { fileBytesOf } from "./file.ts";
 import {
   COMMIT_AT,
   checkMeta,
-  commitOf,
   compareNodes,
   DEPTH_MAX,
   FLAGS_AT,
-  FREE_AT,
-  isLarge,
+  FREE_DB_AT,
+  isOverflowNode,
   keyEndOf,
-  keyOf,
   LAST_PAGE_AT,
   LOWER_AT,
+  lmdbNodeKey,
+  MAIN_DB_AT,
+  metaCommitId,
   NODE_BIG,
   NODE_DATABASE,
   nodeFlags,
-  nodeOf,
+  nodeOffset,
   OVERFLOW,
   PAGE_COUNTS_AT,
   PAGE_HEADER_BYTES,
@@ -38,20 +39,19 @@ import {
   RECORD_BYTES,
   RECORD_FLAGS_AT,
   recordAt,
-  rootIn,
   rowCountIn,
-  TABLE_AT,
+  treeRootIn,
   u16,
   u32,
   u64,
 } from "./pages.ts";
-import { type Level, TreeCursor } from "./tree.ts";
+import { type CursorLevel, TreeCursor } from "./tree.ts";
 
 /**
  * The depth of an audit. Each level includes the one before: the meta pages and the table of databases;
  * the free list and the branch pages, about a hundredth of the file; the leaves; every value.
  */
-export type Reach = "names" | "branches" | "leaves" | "values";
+export type AuditDepth = "names" | "branches" | "leaves" | "values";
 
 /** The flags that set how keys are ordered, and those of the free list: integer keys. */
 const ORDER_FLAGS = 0x7e;
@@ -65,15 +65,15 @@ const STEP_PAGES = 512;
 const TRIES_MAX = 16;
 
 /** Audits a file that must hold these databases. Throws STORE_CORRUPT or STORE_TRUNCATED at the first fault. */
-export function auditDataFile(path: string, names: readonly string[], reach: Reach): void {
-  finish(auditInSteps(path, names, reach));
+export function auditDataFile(path: string, names: readonly string[], reach: AuditDepth): void {
+  runToCompletion(auditInSteps(path, names, reach));
 }
 
 /** Like `auditDataFile`, but pauses between steps and yields the number of pages read so far. */
 export function* auditInSteps(
   path: string,
   names: readonly string[],
-  reach: Reach,
+  reach: AuditDepth,
 ): Generator<number, void> {
   const file = new PageFile(path);
   try {
@@ -98,11 +98,11 @@ export const isDamage = (error: unknown): error is EngineError =>
 type OnRow = (leaf: Uint8Array, node: number) => void;
 
 const compareIntegers: typeof compareNodes = (a, aNode, b, bNode) =>
-  u64(keyOf(a, aNode), 0) - u64(keyOf(b, bNode), 0);
+  u64(lmdbNodeKey(a, aNode), 0) - u64(lmdbNodeKey(b, bNode), 0);
 
 class Audit {
   private readonly file: PageFile;
-  private readonly reach: Reach;
+  private readonly reach: AuditDepth;
   private readonly meta: Uint8Array;
   private readonly older: Uint8Array;
   private readonly metaPage: number;
@@ -115,10 +115,10 @@ class Audit {
   private claimed = new Uint8Array(0);
   private readCount = 0;
 
-  constructor(file: PageFile, [first, second]: [Uint8Array, Uint8Array], reach: Reach) {
+  constructor(file: PageFile, [first, second]: [Uint8Array, Uint8Array], reach: AuditDepth) {
     this.file = file;
     for (const [page, meta] of [first, second].entries()) checkMeta(file.path, meta, page);
-    this.metaPage = commitOf(second) > commitOf(first) ? 1 : 0;
+    this.metaPage = metaCommitId(second) > metaCommitId(first) ? 1 : 0;
     [this.meta, this.older] = this.metaPage === 0 ? [first, second] : [second, first];
     this.lastPage = u64(this.meta, LAST_PAGE_AT);
     this.fileBytes = fileBytesOf(file.path);
@@ -134,10 +134,13 @@ class Audit {
     if (reach !== "names")
       this.claimed = new Uint8Array((Math.min(this.lastPage, pageMax) >> 3) + 1);
     const records = new Map<string, Uint8Array>();
-    yield* this.walk("the table of databases", recordAt(meta, TABLE_AT), (leaf, node) => {
+    yield* this.walk("the table of databases", recordAt(meta, MAIN_DB_AT), (leaf, node) => {
       if (nodeFlags(leaf, node) !== NODE_DATABASE || u32(leaf, node) !== RECORD_BYTES)
         throw file.damaged(u64(leaf, 0), "it has a row that is not a database");
-      records.set(new TextDecoder().decode(keyOf(leaf, node)), file.valueOf(leaf, node).slice());
+      records.set(
+        new TextDecoder().decode(lmdbNodeKey(leaf, node)),
+        file.valueOf(leaf, node).slice(),
+      );
     });
     this.checkNewest();
     for (const name of names)
@@ -157,21 +160,21 @@ class Audit {
     if (this.lastPage > pageMax)
       throw file.damaged(this.metaPage, `it says that the last page is ${this.lastPage}`);
     const onFreed = (leaf: Uint8Array, node: number): void => this.checkFreed(leaf, node);
-    yield* this.walk("the free list", recordAt(meta, FREE_AT), onFreed, compareIntegers);
+    yield* this.walk("the free list", recordAt(meta, FREE_DB_AT), onFreed, compareIntegers);
   }
 
   /** Commits alternate between the two meta pages. A new file has commit 0 in both. */
   private checkMetas(): void {
     const { file, meta, older, metaPage } = this;
-    const commit = commitOf(meta);
-    if (commit > 0 && (commit % 2 !== metaPage || commitOf(older) !== commit - 1))
-      throw file.damaged(metaPage, `it has commit ${commit}, and the other ${commitOf(older)}`);
-    const flags = u16(meta, FREE_AT + RECORD_FLAGS_AT);
+    const commit = metaCommitId(meta);
+    if (commit > 0 && (commit % 2 !== metaPage || metaCommitId(older) !== commit - 1))
+      throw file.damaged(metaPage, `it has commit ${commit}, and the other ${metaCommitId(older)}`);
+    const flags = u16(meta, FREE_DB_AT + RECORD_FLAGS_AT);
     if (
       (flags & ORDER_FLAGS) !== INTEGER_KEYS ||
-      flags !== u16(older, FREE_AT + RECORD_FLAGS_AT) ||
-      u32(meta, FREE_AT) !== u32(older, FREE_AT) ||
-      u16(meta, TABLE_AT + RECORD_FLAGS_AT) !== 0
+      flags !== u16(older, FREE_DB_AT + RECORD_FLAGS_AT) ||
+      u32(meta, FREE_DB_AT) !== u32(older, FREE_DB_AT) ||
+      u16(meta, MAIN_DB_AT + RECORD_FLAGS_AT) !== 0
     )
       throw file.damaged(metaPage, "its flags or page size are wrong");
   }
@@ -182,18 +185,18 @@ class Audit {
    */
   private checkNewest(): void {
     const writtenBy = (meta: Uint8Array): number => {
-      const { page } = rootIn(recordAt(meta, TABLE_AT));
+      const { page } = treeRootIn(recordAt(meta, MAIN_DB_AT));
       if (page > u64(meta, LAST_PAGE_AT)) return 0;
       const isRead = unlessDamaged(() => this.file.read(this.header, page) ?? true);
       return isRead && u64(this.header, 0) === page ? u64(this.header, COMMIT_AT) : 0;
     };
     const other = writtenBy(this.older);
-    if (other > writtenBy(this.meta) && other <= commitOf(this.meta))
+    if (other > writtenBy(this.meta) && other <= metaCommitId(this.meta))
       throw this.file.damaged(this.metaPage, "the other meta page leads to newer data");
   }
 
   private checkRecord(name: string, record: Uint8Array): void {
-    const { page, depth } = rootIn(record);
+    const { page, depth } = treeRootIn(record);
     const pageCount = PAGE_COUNTS_AT.reduce((sum, at) => sum + u64(record, at), 0);
     const isEmpty = page === NO_PAGE && record.subarray(-8).every((byte) => byte === 0xff);
     const isRight = isEmpty
@@ -216,14 +219,14 @@ class Audit {
     compare = compareNodes,
   ): Generator<number, void> {
     this.checkRecord(name, record);
-    const root = rootIn(record);
+    const root = treeRootIn(record);
     const { levels } = this.cursor.use(root);
     let rowCount = 0;
     for (const at of this.cursor.pages((page) => this.claimUsed(page, 1), onRow !== null)) {
-      const { bytes, page, count } = levels[at] as Level;
+      const { bytes, page, count } = levels[at] as CursorLevel;
       const isLeaf = at === root.depth - 1;
       this.checkCommit(page, u64(bytes, COMMIT_AT));
-      if (isLeaf) for (let i = 0; i < count; i++) onRow?.(bytes, nodeOf(bytes, i));
+      if (isLeaf) for (let i = 0; i < count; i++) onRow?.(bytes, nodeOffset(bytes, i));
       this.checkOrder(at, isLeaf ? 0 : 1, compare);
       if (isLeaf) rowCount += count;
       if (++this.readCount % STEP_PAGES === 0) yield this.readCount;
@@ -238,32 +241,33 @@ class Audit {
   /** The keys from node `from` on must ascend, within the range that the levels above give the page. */
   private checkOrder(at: number, from: number, compare: typeof compareNodes): void {
     const { levels } = this.cursor;
-    const { bytes, page, count } = levels[at] as Level;
+    const { bytes, page, count } = levels[at] as CursorLevel;
     const low = levels.findLast(({ index }, above) => above < at && index > 0);
     const high = levels.findLast(({ index, count }, above) => above < at && index + 1 < count);
     for (let i = from; i < count; i++) {
-      const node = nodeOf(bytes, i);
+      const node = nodeOffset(bytes, i);
       const isAfter =
         i > from
-          ? compare(bytes, nodeOf(bytes, i - 1), bytes, node) < 0
-          : low === undefined || compare(low.bytes, nodeOf(low.bytes, low.index), bytes, node) <= 0;
+          ? compare(bytes, nodeOffset(bytes, i - 1), bytes, node) < 0
+          : low === undefined ||
+            compare(low.bytes, nodeOffset(low.bytes, low.index), bytes, node) <= 0;
       const isBefore =
         i + 1 < count ||
         high === undefined ||
-        compare(bytes, node, high.bytes, nodeOf(high.bytes, high.index + 1)) < 0;
+        compare(bytes, node, high.bytes, nodeOffset(high.bytes, high.index + 1)) < 0;
       if (!isAfter || !isBefore)
-        throw this.file.damaged(page, `key ${keyText(keyOf(bytes, node))} is out of order`);
+        throw this.file.damaged(page, `key ${keyText(lmdbNodeKey(bytes, node))} is out of order`);
     }
   }
 
   /** Rejects a page from a future commit, which LMDB could mistake for a dirty page and modify in place. */
   private checkCommit(page: number, commit: number): void {
-    if (commit > commitOf(this.meta))
+    if (commit > metaCommitId(this.meta))
       throw this.file.damaged(page, `it is of commit ${commit}, which is still to come`);
   }
 
   private checkRow(name: string, leaf: Uint8Array, node: number): void {
-    const key = keyOf(leaf, node);
+    const key = lmdbNodeKey(leaf, node);
     if (key.length === 0 || key.length > KEY_BYTES_MAX)
       throw this.file.damaged(u64(leaf, 0), `it has a key of ${key.length} bytes`);
     this.checkNode(leaf, node);
@@ -274,7 +278,7 @@ class Audit {
     const { file, header } = this;
     if ((nodeFlags(leaf, node) & ~NODE_BIG) !== 0)
       throw file.damaged(u64(leaf, 0), "it has a row with unknown flags");
-    if (!isLarge(leaf, node)) return;
+    if (!isOverflowNode(leaf, node)) return;
     const at = keyEndOf(leaf, node);
     const [page, count] = [u64(leaf, at), u64(leaf, at + 16)];
     if (PAGE_HEADER_BYTES + u32(leaf, node) > count * file.pageBytes)
@@ -298,8 +302,8 @@ class Audit {
   private checkFreed(leaf: Uint8Array, node: number): void {
     const wrong = (): EngineError =>
       this.file.damaged(u64(leaf, 0), "it has a wrong row of the free list");
-    const key = keyOf(leaf, node);
-    if (key.length !== 8 || u64(key, 0) > commitOf(this.meta)) throw wrong();
+    const key = lmdbNodeKey(leaf, node);
+    if (key.length !== 8 || u64(key, 0) > metaCommitId(this.meta)) throw wrong();
     this.checkNode(leaf, node);
     const list = this.file.valueOf(leaf, node, Number.POSITIVE_INFINITY);
     const entry = (i: number): number => u32(list, 8 * i) + (u32(list, 8 * i + 4) | 0) * 2 ** 32;

@@ -9,13 +9,13 @@ import { truncateSync } from "node:fs";
 import { dirname } from "node:path";
 import { freeBuffer } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
+import { CapacityCheck } from "./capacity.ts";
 import { commitMetFullDisk, fileBytesOf } from "./file.ts";
 import type { OpenLock } from "./lock.ts";
-import type { Native, NativeRoot } from "./read.ts";
-import type { Readers } from "./readers.ts";
-import { Room } from "./room.ts";
-import { FileSpace, type ReserveAside } from "./space.ts";
-import { type EncodedOps, goesBehind, type Part } from "./write.ts";
+import type { LmdbHandle, LmdbRootHandle } from "./read.ts";
+import type { LmdbReaders } from "./readers.ts";
+import { type AsyncReserve, FileSpace } from "./space.ts";
+import { canAppendRows, type DatabaseWrite, type EncodedOps } from "./write.ts";
 
 /** Byte limit of one transaction, which bounds how long its first batch waits for its last. */
 const GROUP_BYTES_MAX = 32 * 1_024 * 1_024;
@@ -34,21 +34,21 @@ export type CommitOptions = {
   /** Yields to the event loop. If given, a long batch is copied in slices, and must not change until it commits. */
   readonly turn?: (() => Promise<void>) | undefined;
   /** Reserves space in another thread, so that a stalled disk does not block this one. */
-  readonly reserveAside?: ReserveAside | undefined;
+  readonly reserveAside?: AsyncReserve | undefined;
 };
 
 type Opened = {
   readonly dataPath: string;
   /** The page size of the system that created the file: 4 KiB, or up to 64 KiB on arm64. */
   readonly pageBytes: number;
-  readonly root: NativeRoot;
+  readonly root: LmdbRootHandle;
   readonly lock: OpenLock;
-  readonly readers: Readers;
+  readonly readers: LmdbReaders;
 };
 
 /** A commit that waits for its transaction. */
 type Pending = {
-  readonly parts: readonly Part[];
+  readonly parts: readonly DatabaseWrite[];
   readonly bytes: number;
   readonly hasRange: boolean;
   readonly resolve: () => void;
@@ -58,11 +58,11 @@ type Pending = {
 export class Committer {
   private readonly dir: string;
   private readonly dataPath: string;
-  private readonly root: NativeRoot;
+  private readonly root: LmdbRootHandle;
   private readonly lock: OpenLock;
-  private readonly readers: Readers;
+  private readonly readers: LmdbReaders;
   private readonly space: FileSpace;
-  private readonly room: Room;
+  private readonly room: CapacityCheck;
   private readonly onErased: () => void;
   private readonly pause: CommitOptions["pause"];
   readonly turn: CommitOptions["turn"];
@@ -80,10 +80,10 @@ export class Committer {
     this.pause = options.pause;
     this.turn = options.turn;
     this.space = new FileSpace(dataPath, options.reserveAside);
-    this.room = new Room(dataPath, pageBytes, this.space, readers);
+    this.room = new CapacityCheck(dataPath, pageBytes, this.space, readers);
   }
 
-  commit(encode: () => readonly Part[]): Promise<void> {
+  commit(encode: () => readonly DatabaseWrite[]): Promise<void> {
     return new Promise((resolve, reject) => {
       if (this.broken !== null) throw this.broken;
       const parts = encode();
@@ -147,7 +147,7 @@ export class Committer {
     };
     // Runs under LMDB's write lock, so that no other process uses up the free space that was found.
     const applyWhereRoom = (): void => {
-      this.space.wasCut(); // another process may have truncated it
+      this.space.onTruncated(); // another process may have truncated it
       const refused = this.room.refusalOf(group);
       if (refused !== null) throw refused;
       apply();
@@ -181,17 +181,17 @@ export class Committer {
     }
   }
 
-  private goesBehind(db: Native, encoded: EncodedOps): boolean {
+  private goesBehind(db: LmdbHandle, encoded: EncodedOps): boolean {
     if (encoded.copiedFrom === null) return false;
     this.readers.catchUp();
-    return goesBehind(db, encoded);
+    return canAppendRows(db, encoded);
   }
 
   private classify(cause: unknown, commitBytes: number): EngineError {
     const code = cause instanceof Error && "code" in cause ? cause.code : undefined;
     const what = cause instanceof Error ? cause.message : String(cause);
     if (
-      commitMetFullDisk(this.dataPath, { code, commitBytes, hasRoom: this.space.hasRoom }) &&
+      commitMetFullDisk(this.dataPath, { code, commitBytes, hasRoom: this.space.hasReservation }) &&
       this.stillUsable()
     )
       return new EngineError(
@@ -213,7 +213,7 @@ export class Committer {
         const { lastPageNumber, pageSize } = this.readers.numbers();
         const usedBytes = (lastPageNumber + 1) * pageSize;
         if (fileBytesOf(this.dataPath) > usedBytes) truncateSync(this.dataPath, usedBytes);
-        this.space.wasCut();
+        this.space.onTruncated();
       });
       return true;
     } catch {

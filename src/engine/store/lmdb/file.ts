@@ -4,7 +4,7 @@
  */
 import { closeSync, openSync, statSync, unlinkSync, writeSync } from "node:fs";
 import { constants } from "node:os";
-import { codeOf, isNoSpace } from "../os/file-system.ts";
+import { errnoOf, isNoSpace } from "../os/file-system.ts";
 
 /** LMDB reports errors by number, and EDQUOT's differs between systems. */
 const { ENOSPC, EDQUOT, EFBIG, EIO } = constants.errno;
@@ -40,7 +40,7 @@ export function commitMetFullDisk(
       unlinkSync(probePath);
     }
   } catch (error) {
-    return hasRoom ? codeOf(error) === "EFBIG" : isNoSpace(error);
+    return hasRoom ? errnoOf(error) === "EFBIG" : isNoSpace(error);
   }
 }
 

@@ -17,7 +17,7 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
-import { codeOf, isNoSpace } from "../os/file-system.ts";
+import { errnoOf, isNoSpace } from "../os/file-system.ts";
 import { fromLibc } from "../os/libc.ts";
 
 /** LMDB opens the data file twice and the lock file once, and Cairn keeps five more. */
@@ -64,7 +64,7 @@ function mustBeWritable(dir: string, path: string): void {
   try {
     accessSync(isThere ? path : dir, constants.R_OK | constants.W_OK);
   } catch (cause) {
-    const isReadOnly = codeOf(cause) === "EROFS";
+    const isReadOnly = errnoOf(cause) === "EROFS";
     throw refused(isReadOnly ? "read-only file system" : "permission denied");
   }
 }

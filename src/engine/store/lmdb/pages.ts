@@ -34,8 +34,8 @@ const LARGE_RECORD_BYTES = 24;
 /** Offsets in a meta page. The free list's record begins with the page size. */
 const MAGIC_AT = PAGE_HEADER_BYTES;
 const VERSION_AT = PAGE_HEADER_BYTES + 4;
-export const FREE_AT = PAGE_HEADER_BYTES + 24;
-export const TABLE_AT = PAGE_HEADER_BYTES + 72;
+export const FREE_DB_AT = PAGE_HEADER_BYTES + 24;
+export const MAIN_DB_AT = PAGE_HEADER_BYTES + 72;
 export const LAST_PAGE_AT = PAGE_HEADER_BYTES + 120;
 const META_COMMIT_AT = PAGE_HEADER_BYTES + 128;
 const META_END = PAGE_HEADER_BYTES + 136;
@@ -52,14 +52,14 @@ const ROOT_AT = 40;
 /** LMDB's limit on a tree's depth. A deeper path must be a cycle. */
 export const DEPTH_MAX = 32;
 
-export const commitOf = (meta: Uint8Array): number => u64(meta, META_COMMIT_AT);
+export const metaCommitId = (meta: Uint8Array): number => u64(meta, META_COMMIT_AT);
 export const recordAt = (meta: Uint8Array, at: number): Uint8Array =>
   meta.subarray(at, at + RECORD_BYTES);
 export const rowCountIn = (database: Uint8Array): number => u64(database, ROWS_AT);
 
 export type TreeRoot = { readonly page: number; readonly depth: number };
 
-export const rootIn = (database: Uint8Array): TreeRoot => ({
+export const treeRootIn = (database: Uint8Array): TreeRoot => ({
   page: u64(database, ROOT_AT),
   depth: u16(database, DEPTH_AT),
 });
@@ -76,14 +76,14 @@ export const u64 = (bytes: Uint8Array, at: number): number =>
   u32(bytes, at) + u32(bytes, at + 4) * 0x1_0000_0000;
 
 /** The offset of a page's node, and the fields of the node at an offset. */
-export const nodeOf = (page: Uint8Array, index: number): number =>
+export const nodeOffset = (page: Uint8Array, index: number): number =>
   PAGE_HEADER_BYTES + u16(page, PAGE_HEADER_BYTES + 2 * index);
 export const nodeFlags = (page: Uint8Array, node: number): number => u16(page, node + 4);
 export const keyEndOf = (page: Uint8Array, node: number): number =>
   node + NODE_HEADER_BYTES + u16(page, node + 6);
-export const keyOf = (page: Uint8Array, node: number): Uint8Array =>
+export const lmdbNodeKey = (page: Uint8Array, node: number): Uint8Array =>
   page.subarray(node + NODE_HEADER_BYTES, keyEndOf(page, node));
-export const isLarge = (page: Uint8Array, node: number): boolean =>
+export const isOverflowNode = (page: Uint8Array, node: number): boolean =>
   (nodeFlags(page, node) & NODE_BIG) !== 0;
 
 export const compareKey = (page: Uint8Array, node: number, key: Uint8Array): number =>
@@ -160,10 +160,10 @@ export class PageFile {
       throw this.damaged(page, "its header is wrong");
     const count = lower >> 1;
     for (let i = 0; i < count; i++) {
-      const node = nodeOf(bytes, i);
+      const node = nodeOffset(bytes, i);
       if (node + NODE_HEADER_BYTES > pageBytes) continue;
       const valueBytes =
-        kind === BRANCH ? 0 : isLarge(bytes, node) ? LARGE_RECORD_BYTES : u32(bytes, node);
+        kind === BRANCH ? 0 : isOverflowNode(bytes, node) ? LARGE_RECORD_BYTES : u32(bytes, node);
       const end = keyEndOf(bytes, node) + valueBytes;
       if (end <= pageBytes) lengths[node] = end - node + (end % 2);
     }
@@ -181,7 +181,7 @@ export class PageFile {
   /** The value of a leaf's node, as a view that the next call may overwrite. */
   valueOf(leaf: Uint8Array, node: number, bytesMax = STORED_HEADER_BYTES + VALUE_BYTES_MAX) {
     const [at, length] = [keyEndOf(leaf, node), u32(leaf, node)];
-    if (!isLarge(leaf, node)) return leaf.subarray(at, at + length);
+    if (!isOverflowNode(leaf, node)) return leaf.subarray(at, at + length);
     if (length > bytesMax) throw this.damaged(u64(leaf, 0), `it has a value of ${length} bytes`);
     const end = PAGE_HEADER_BYTES + length;
     if (this.large.length < end) this.large = new Uint8Array(2 ** Math.ceil(Math.log2(end)));
@@ -191,7 +191,7 @@ export class PageFile {
 
   /** Bytes `[from, to)` of a leaf node's value, cut at its end. The rest of a large one is not read. */
   partOf(leaf: Uint8Array, node: number, from: number, to: number): Uint8Array {
-    if (!isLarge(leaf, node)) return this.valueOf(leaf, node).subarray(from, to);
+    if (!isOverflowNode(leaf, node)) return this.valueOf(leaf, node).subarray(from, to);
     const length = Math.max(0, Math.min(to, u32(leaf, node)) - from);
     if (this.large.length < length) this.large = new Uint8Array(length);
     this.read(this.large, u64(leaf, keyEndOf(leaf, node)), length, PAGE_HEADER_BYTES + from);
@@ -214,7 +214,7 @@ export function checkMeta(path: string, meta: Uint8Array, page: number): number 
       "STORE_CORRUPT",
       `${path}: no meta page of data version ${DATA_VERSION} at page ${page}`,
     );
-  const pageBytes = u32(meta, FREE_AT);
+  const pageBytes = u32(meta, FREE_DB_AT);
   if (pageBytes < PAGE_BYTES_MIN || pageBytes > PAGE_BYTES_MAX)
     throw new EngineError("STORE_CORRUPT", `${path}: page size ${pageBytes}`);
   return pageBytes;

@@ -8,19 +8,19 @@ import { binarySearch } from "../../base/search.ts";
 import type { RankedRows } from "../ranked.ts";
 import { auditDataFile } from "./audit.ts";
 import {
-  commitOf,
-  isLarge,
-  keyOf,
+  isOverflowNode,
   LEAF,
-  nodeOf,
+  lmdbNodeKey,
+  MAIN_DB_AT,
+  metaCommitId,
+  nodeOffset,
   PageFile,
   recordAt,
-  rootIn,
-  TABLE_AT,
   type TreeRoot,
+  treeRootIn,
   u32,
 } from "./pages.ts";
-import { type Level, TreeCursor } from "./tree.ts";
+import { type CursorLevel, TreeCursor } from "./tree.ts";
 
 /** Limit on the cached leaf pages of each database. */
 const CACHED_LEAVES_MAX = 1_024;
@@ -41,14 +41,14 @@ export function openRankedFile<Name extends string>(
   auditDataFile(path, names, "leaves");
   const file = new PageFile(path);
   const [first, second] = file.metas();
-  const meta = commitOf(second) > commitOf(first) ? second : first;
-  const table = new TreeCursor(file, path).use(rootIn(recordAt(meta, TABLE_AT)));
+  const meta = metaCommitId(second) > metaCommitId(first) ? second : first;
+  const table = new TreeCursor(file, path).use(treeRootIn(recordAt(meta, MAIN_DB_AT)));
   const guard = (): void => beforeRead();
   unreachable.register(guard, file, file);
   const databases = {} as Record<Name, RankedRows>;
   for (const name of names) {
     table.seek(utf8(`${name}\0`));
-    databases[name] = new FileRows(file, rootIn(table.value()), guard);
+    databases[name] = new FileRows(file, treeRootIn(table.value()), guard);
   }
   return { databases, [Symbol.dispose]: () => void (unreachable.unregister(file) && file.close()) };
 }
@@ -56,8 +56,8 @@ export function openRankedFile<Name extends string>(
 function rowBytesOf(leaf: Uint8Array, count: number): number {
   let bytes = 0;
   for (let index = 0; index < count; index++) {
-    const node = nodeOf(leaf, index);
-    bytes += keyOf(leaf, node).length + u32(leaf, node);
+    const node = nodeOffset(leaf, index);
+    bytes += lmdbNodeKey(leaf, node).length + u32(leaf, node);
   }
   return bytes;
 }
@@ -80,7 +80,7 @@ class FileRows implements RankedRows {
     let bytes = 0;
     for (const at of cursor.pages(() => {}, true)) {
       if (at < root.depth - 1) continue;
-      const leaf = cursor.levels[at] as Level;
+      const leaf = cursor.levels[at] as CursorLevel;
       rowCount += leaf.count;
       bytes += rowBytesOf(leaf.bytes, leaf.count);
       this.pages.push(leaf.page);
@@ -92,13 +92,13 @@ class FileRows implements RankedRows {
 
   keyAt(rank: number): Uint8Array {
     const { leaf, index } = this.placeOf(rank);
-    return keyOf(leaf, nodeOf(leaf, index)).slice();
+    return lmdbNodeKey(leaf, nodeOffset(leaf, index)).slice();
   }
 
   storedAt(rank: number): Uint8Array {
     const { leaf, index } = this.placeOf(rank);
-    const node = nodeOf(leaf, index);
-    if (isLarge(leaf, node)) this.beforeRead();
+    const node = nodeOffset(leaf, index);
+    if (isOverflowNode(leaf, node)) this.beforeRead();
     return this.file.valueOf(leaf, node).slice();
   }
 

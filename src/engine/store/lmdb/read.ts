@@ -11,18 +11,18 @@ import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { replicatedKeys } from "../keys.ts";
 import { keyText } from "../value.ts";
-import { rootIn, type TreeRoot } from "./pages.ts";
+import { type TreeRoot, treeRootIn } from "./pages.ts";
 import { TreeCursor } from "./tree.ts";
-import { isEmpty, type TreePlace, TreeSnapshot } from "./tree-snapshot.ts";
+import { isEmptyRange, type TreeFile, TreeSnapshot } from "./tree-snapshot.ts";
 
 /** What is used of lmdb's database handle: its own types leave some of this out. */
-export interface Native {
+export interface LmdbHandle {
   put(
-    key: Uint8Array | LentRow,
-    value: Uint8Array | LentRow,
+    key: Uint8Array | BorrowedRow,
+    value: Uint8Array | BorrowedRow,
     options?: { readonly append: boolean },
   ): Promise<unknown>;
-  remove(key: Uint8Array | LentRow): unknown;
+  remove(key: Uint8Array | BorrowedRow): unknown;
   getBinaryFast(
     key: Uint8Array,
     options: { readonly transaction: Transaction },
@@ -32,8 +32,8 @@ export interface Native {
   clearSync(): void;
 }
 
-export interface NativeRoot extends Native {
-  openDB(options: object): Native;
+export interface LmdbRootHandle extends LmdbHandle {
+  openDB(options: object): LmdbHandle;
   batch(write: () => void): Promise<unknown>;
   childTransaction(write: () => void): Promise<unknown>;
   transactionSync(write: () => void): void;
@@ -74,7 +74,7 @@ const peek = (buffer: Uint8Array, length: number): Uint8Array =>
   valueView(buffer, length).subarray(0, length);
 
 /** A row that LMDB's writer reads in place from a shared buffer, through the first four fields. */
-export class LentRow {
+export class BorrowedRow {
   readonly buffer: ArrayBufferLike;
   start = 0;
   end = 0;
@@ -103,10 +103,10 @@ export class LentRow {
 }
 
 /** How every database is opened: keys copied out as plain arrays, values as plain views of the reused buffer. */
-export const rawBytes = {
+export const rawBytesOptions = {
   keyEncoder: {
-    writeKey(key: Uint8Array | LentRow, target: Uint8Array, start: number): number {
-      if (key instanceof LentRow) return key.writeKey(target, start);
+    writeKey(key: Uint8Array | BorrowedRow, target: Uint8Array, start: number): number {
+      if (key instanceof BorrowedRow) return key.writeKey(target, start);
       target.set(key, start);
       return start + key.length;
     },
@@ -114,13 +114,13 @@ export const rawBytes = {
       keyView(target, end).slice(start, end),
   },
   encoder: {
-    encode: (value: Uint8Array | LentRow): Uint8Array | LentRow => value,
+    encode: (value: Uint8Array | BorrowedRow): Uint8Array | BorrowedRow => value,
     decode: (buffer: Uint8Array, length?: number): Uint8Array =>
       peek(buffer, length ?? buffer.length),
   },
 } as const;
 
-type Named = { readonly name: string; readonly db: Native };
+type Named = { readonly name: string; readonly db: LmdbHandle };
 
 /**
  * A damaged value fails its checksum, but a damaged tree page makes LMDB itself fail. This maps
@@ -138,7 +138,7 @@ export class SharedTransaction {
   /** Each database's root. A cursor keeps its pages for as long as it gets the same object. */
   readonly roots = new Map<string, TreeRoot>();
   private readerCount = 0;
-  constructor(root: NativeRoot) {
+  constructor(root: LmdbRootHandle) {
     this.through = { transaction: root.useReadTransaction() };
   }
   join(): this {
@@ -152,13 +152,13 @@ export class SharedTransaction {
 
 /** One read transaction, shared by the snapshots made through it and ended with the last of them. */
 export class ReadTransaction {
-  private readonly root: NativeRoot;
+  private readonly root: LmdbRootHandle;
   private readonly shared: SharedTransaction;
   private readonly onEnd: (transaction: ReadTransaction) => void;
   private ended = false;
   private readonly iterators = new Set<Iterator<unknown>>();
   constructor(
-    root: NativeRoot,
+    root: LmdbRootHandle,
     shared: SharedTransaction,
     onEnd: (transaction: ReadTransaction) => void,
   ) {
@@ -167,7 +167,7 @@ export class ReadTransaction {
     this.onEnd = onEnd;
   }
   /** Returns a key's value as a view, which the next read of any store overwrites. */
-  read(db: Native, key: Uint8Array): Uint8Array | undefined {
+  read(db: LmdbHandle, key: Uint8Array): Uint8Array | undefined {
     this.checkOpen();
     if (key.length === 0) return undefined;
     const buffer = db.getBinaryFast(key, this.shared.through);
@@ -176,7 +176,7 @@ export class ReadTransaction {
   /** Iterates over copies of the keys in a range. */
   keys({ name, db }: Named, from?: Uint8Array, to?: Uint8Array): Iterable<Uint8Array> {
     this.checkOpen();
-    if (isEmpty(from, to)) return [];
+    if (isEmptyRange(from, to)) return [];
     const range = db.getKeys({ start: startOf(from), end: to, ...this.shared.through });
     return this.walk(name, range);
   }
@@ -211,7 +211,7 @@ export class ReadTransaction {
   /** Returns a database's root, as the same object for all readers of one transaction. */
   sharedRootOf(name: string): TreeRoot {
     const { roots } = this.shared;
-    const root = roots.get(name) ?? rootIn(this.databaseRecord(name));
+    const root = roots.get(name) ?? treeRootIn(this.databaseRecord(name));
     roots.set(name, root);
     return root;
   }
@@ -232,7 +232,7 @@ const startOf = (from?: Uint8Array): Uint8Array =>
   from === undefined || from.length === 0 ? LEAST_KEY : from;
 
 /** Where the rows of one database are found. */
-export type Database = TreePlace &
+export type Database = TreeFile &
   Named & {
     /** This cursor keeps its pages from one snapshot to the next, if they share a transaction. */
     missCursor: TreeCursor | null;
@@ -248,7 +248,7 @@ const isTrim = (op: Op | undefined): boolean =>
 
 /** One database as of a read transaction. `onClose` is called once. */
 export class LmdbSnapshot extends TreeSnapshot {
-  readonly db: Native;
+  readonly db: LmdbHandle;
   declare protected readonly place: Database;
   private readonly transaction: ReadTransaction;
   constructor(place: Database, transaction: ReadTransaction, onClose: () => void) {

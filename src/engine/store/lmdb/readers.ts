@@ -5,10 +5,15 @@
  * the file system is frozen. A running node therefore keeps a transaction of the newest commit open,
  * and its reads share that one. It holds back no page, since LMDB spares the newest commit anyway.
  */
-import { type Native, type NativeRoot, ReadTransaction, SharedTransaction } from "./read.ts";
+import {
+  type LmdbHandle,
+  type LmdbRootHandle,
+  ReadTransaction,
+  SharedTransaction,
+} from "./read.ts";
 
 /** Who commits while a transaction is kept: only this environment, or other processes too. */
-export type Writers = "this" | "any";
+export type WriterScope = "this" | "any";
 
 type NativePages = {
   readonly treeBranchPageCount: number;
@@ -28,14 +33,18 @@ type NativeStat = NativePages & {
 export const pagesOf = (pages: NativePages): number =>
   pages.treeBranchPageCount + pages.treeLeafPageCount + pages.overflowPages;
 
-export class Readers {
-  private readonly root: NativeRoot;
-  private readonly databases: readonly Native[];
-  private readonly keepsFor: Writers | undefined;
+export class LmdbReaders {
+  private readonly root: LmdbRootHandle;
+  private readonly databases: readonly LmdbHandle[];
+  private readonly keepsFor: WriterScope | undefined;
   private readonly open = new Set<ReadTransaction>();
   private kept: SharedTransaction | null = null;
 
-  constructor(root: NativeRoot, databases: readonly Native[], keepsFor: Writers | undefined) {
+  constructor(
+    root: LmdbRootHandle,
+    databases: readonly LmdbHandle[],
+    keepsFor: WriterScope | undefined,
+  ) {
     this.root = root;
     this.databases = databases;
     this.keepsFor = keepsFor;
@@ -79,7 +88,7 @@ export class Readers {
     }
   }
 
-  numbers(db: Native = this.root): NativeStat {
+  numbers(db: LmdbHandle = this.root): NativeStat {
     this.catchUp();
     return db.getStats() as NativeStat;
   }

@@ -8,20 +8,20 @@ import { viewStored } from "../value.ts";
 import { isDamage } from "./audit.ts";
 import {
   BRANCH,
-  commitOf,
   DEPTH_MAX,
   FLAGS_AT,
   keyEndOf,
-  keyOf,
   LEAF,
   LOWER_AT,
-  nodeOf,
+  lmdbNodeKey,
+  MAIN_DB_AT,
+  metaCommitId,
+  nodeOffset,
   PAGE_HEADER_BYTES,
   PageFile,
   RECORD_BYTES,
   recordAt,
-  rootIn,
-  TABLE_AT,
+  treeRootIn,
   u16,
   u48,
 } from "./pages.ts";
@@ -40,15 +40,15 @@ export function* intactRows(
   try {
     const metas = unlessUnreadable(() => file.metas()) ?? [];
     const table = metas
-      .toSorted((a, b) => commitOf(b) - commitOf(a))
-      .map((meta) => [...reachable(file, rootIn(recordAt(meta, TABLE_AT)).page)])
+      .toSorted((a, b) => metaCommitId(b) - metaCommitId(a))
+      .map((meta) => [...reachable(file, treeRootIn(recordAt(meta, MAIN_DB_AT)).page)])
       .find((rows) => rows.length > 0);
     // The only database is the wanted one, even if its name is damaged.
     const [, record] =
       table?.find(([key]) => table.length === 1 || equalBytes(key, utf8(`${name}\0`))) ?? [];
     if (record?.length !== RECORD_BYTES) return;
     let last: Uint8Array = new Uint8Array(0);
-    for (const [key, stored] of reachable(file, rootIn(record).page, from)) {
+    for (const [key, stored] of reachable(file, treeRootIn(record).page, from)) {
       if (compareBytes(key, from) < 0 || compareBytes(key, last) <= 0) continue;
       if (unlessDamaged(() => viewStored(name, key, stored)) === undefined) continue;
       last = key;
@@ -74,16 +74,16 @@ function* reachable(
   if (isBranch) seen.add(page);
   const count = Math.min(u16(bytes, LOWER_AT), bytes.length - PAGE_HEADER_BYTES) >> 1;
   for (let i = 0; i < count; i++) {
-    const node = nodeOf(bytes, i);
+    const node = nodeOffset(bytes, i);
     if (keyEndOf(bytes, node) > bytes.length) continue;
     if (isBranch) {
-      const end = i + 1 < count ? keyOf(bytes, nodeOf(bytes, i + 1)) : null;
+      const end = i + 1 < count ? lmdbNodeKey(bytes, nodeOffset(bytes, i + 1)) : null;
       if (from === undefined || end === null || compareBytes(end, from) > 0)
         yield* reachable(file, u48(bytes, node), from, seen, depth + 1);
       continue;
     }
     const value = unlessDamaged(() => file.valueOf(bytes, node).slice());
-    if (value !== undefined) yield [keyOf(bytes, node).slice(), value];
+    if (value !== undefined) yield [lmdbNodeKey(bytes, node).slice(), value];
   }
 }
 

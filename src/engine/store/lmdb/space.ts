@@ -8,10 +8,10 @@
  */
 import { closeSync, openSync, statSync } from "node:fs";
 import { dirname } from "node:path";
-import { fallocate, roomBytesOf } from "../os/file-system.ts";
+import { diskFreeBytes, fallocate } from "../os/file-system.ts";
 
 /** Preallocates file space on another thread. Resolves to false if that fails. */
-export type ReserveAside = (fd: number, from: number, bytes: number) => Promise<boolean>;
+export type AsyncReserve = (fd: number, from: number, bytes: number) => Promise<boolean>;
 
 export class FileSpace {
   private readonly path: string;
@@ -20,9 +20,9 @@ export class FileSpace {
   /** The offset up to which space is reserved, or 0 if unknown. */
   private reservedTo = 0;
 
-  private readonly aside: ReserveAside | undefined;
+  private readonly aside: AsyncReserve | undefined;
 
-  constructor(path: string, aside?: ReserveAside) {
+  constructor(path: string, aside?: AsyncReserve) {
     this.aside = aside;
     this.path = path;
     this.fd = openSync(path, "r+");
@@ -53,7 +53,8 @@ export class FileSpace {
   /** The space reserved beyond the file's end, plus the disk's free space. */
   behind(end: number): number {
     return (
-      Math.max(0, statSync(this.path).blocks * BLOCK_BYTES - end) + roomBytesOf(dirname(this.path))
+      Math.max(0, statSync(this.path).blocks * BLOCK_BYTES - end) +
+      diskFreeBytes(dirname(this.path))
     );
   }
 
@@ -62,16 +63,16 @@ export class FileSpace {
    * process may use it up first.
    */
   get isTight(): boolean {
-    return roomBytesOf(dirname(this.path)) < TIGHT_BYTES;
+    return diskFreeBytes(dirname(this.path)) < TIGHT_BYTES;
   }
 
   /** Whether the file has reserved space, in which case a failed write did not hit a full disk. */
-  get hasRoom(): boolean {
+  get hasReservation(): boolean {
     return this.reservedTo > 0;
   }
 
   /** The file was truncated, which also released its reservation. */
-  wasCut(): void {
+  onTruncated(): void {
     this.reservedTo = 0;
   }
 

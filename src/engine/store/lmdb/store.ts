@@ -22,15 +22,15 @@ import { mustBeOpenable } from "./open.ts";
 import { PageFile } from "./pages.ts";
 import {
   type Database,
+  type LmdbHandle,
+  type LmdbRootHandle,
   LmdbSnapshot,
-  type Native,
-  type NativeRoot,
   pageFailure,
   type ReadTransaction,
-  rawBytes,
+  rawBytesOptions,
 } from "./read.ts";
-import { pagesOf, Readers, type Writers } from "./readers.ts";
-import { type Part, partsOf } from "./write.ts";
+import { LmdbReaders, pagesOf, type WriterScope } from "./readers.ts";
+import { type DatabaseWrite, encodeWrites } from "./write.ts";
 
 export type EnvironmentOptions = CommitOptions & {
   /** Make the environment where there is none; otherwise that is NOT_FOUND. */
@@ -38,7 +38,7 @@ export type EnvironmentOptions = CommitOptions & {
   /** The least address space to map. LMDB maps the file again, twice as long, when it outgrows that. */
   readonly mapBytes?: number;
   /** Keeps a read transaction open, so that reads do not write to the disk (`readers.ts`). */
-  readonly keepsFor?: Writers | undefined;
+  readonly keepsFor?: WriterScope | undefined;
   /** Skips verifying that a key is really absent, for data that the caller can then fetch from another node. */
   readonly trustsMisses?: boolean;
   /** Called for each STORE_CORRUPT of a read, before it is thrown. */
@@ -149,8 +149,8 @@ function openAlone<Name extends string>(
     maxReaders: READERS_MAX,
     overlappingSync: false,
     eventTurnBatching: false,
-    ...rawBytes,
-  }) as unknown as NativeRoot;
+    ...rawBytesOptions,
+  }) as unknown as LmdbRootHandle;
   if (isNew) for (const folder of [dir, dirname(dir)]) syncFolderNow(folder); // LMDB syncs the file, not its name
   try {
     return new LmdbEnvironment(files, native, names, options).asStore();
@@ -163,17 +163,17 @@ function openAlone<Name extends string>(
 class LmdbEnvironment<Name extends string> {
   private readonly dir: string;
   private readonly lock: OpenLock;
-  private readonly root: NativeRoot;
+  private readonly root: LmdbRootHandle;
   private readonly names: readonly Name[];
   private readonly places = new Map<Name, Database>();
   private readonly pageFile: PageFile;
-  private readonly readers: Readers;
+  private readonly readers: LmdbReaders;
   private readonly committer: Committer;
   private closed = false;
 
   constructor(
     { dir, dataPath, lock }: Files,
-    root: NativeRoot,
+    root: LmdbRootHandle,
     names: readonly Name[],
     options: EnvironmentOptions,
   ) {
@@ -182,7 +182,9 @@ class LmdbEnvironment<Name extends string> {
     this.lock = lock;
     this.root = root;
     this.names = names;
-    const databases = names.map((name) => [name, root.openDB({ name, ...rawBytes })] as const);
+    const databases = names.map(
+      (name) => [name, root.openDB({ name, ...rawBytesOptions })] as const,
+    );
     this.pageFile = new PageFile(dataPath);
     for (const [name, db] of databases)
       this.places.set(name, {
@@ -197,7 +199,7 @@ class LmdbEnvironment<Name extends string> {
         trustsMisses,
       });
     const { pageBytes } = this.pageFile;
-    const readers = new Readers(
+    const readers = new LmdbReaders(
       root,
       databases.map(([, db]) => db),
       options.keepsFor,
@@ -221,7 +223,7 @@ class LmdbEnvironment<Name extends string> {
       commit: (batches, wroteAt = 0, copied = undefined) =>
         this.commit(() =>
           this.names.flatMap((name) =>
-            partsOf(
+            encodeWrites(
               this.place(name).db,
               wroteAt,
               batches[name],
@@ -250,7 +252,7 @@ class LmdbEnvironment<Name extends string> {
     return {
       name: label,
       commit: (batch, wroteAt = 0, copied = []) =>
-        this.commit(() => partsOf(db, wroteAt, batch, copied)),
+        this.commit(() => encodeWrites(db, wroteAt, batch, copied)),
       snapshot: () => {
         const transaction = this.begin();
         openCount++;
@@ -280,7 +282,7 @@ class LmdbEnvironment<Name extends string> {
     return this.readers.begin();
   }
 
-  private commit(encode: () => readonly Part[]): Promise<void> {
+  private commit(encode: () => readonly DatabaseWrite[]): Promise<void> {
     return this.committer.commit(() => {
       this.checkOpen();
       return encode();
@@ -293,7 +295,7 @@ class LmdbEnvironment<Name extends string> {
     return place;
   }
 
-  private storeStat(db: Native, openSnapshotCount: number): StoreStat {
+  private storeStat(db: LmdbHandle, openSnapshotCount: number): StoreStat {
     this.checkOpen();
     const found = this.readers.numbers(db);
     return {

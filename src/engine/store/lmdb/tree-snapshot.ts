@@ -9,11 +9,11 @@ import type { RowBlock } from "../row-block.ts";
 import { StoredSnapshot } from "../stored-snapshot.ts";
 import type { RangeOptions, SnapshotLocation } from "../types.ts";
 import { STORED_HEADER_BYTES } from "../value.ts";
-import { PageFile, rootIn, rowCountIn, type TreeRoot } from "./pages.ts";
+import { PageFile, rowCountIn, type TreeRoot, treeRootIn } from "./pages.ts";
 import { TreeCursor } from "./tree.ts";
 
 /** The file of one database, and what its snapshots share. */
-export type TreePlace = {
+export type TreeFile = {
   readonly label: string;
   readonly file: PageFile;
   /** Cursors that no read is using. The last still holds the pages of the last read. */
@@ -27,13 +27,13 @@ export type TreePlace = {
 /** The limit on pooled cursors. More than this are needed only briefly. */
 const CURSORS_KEPT = 8;
 
-export const isEmpty = (from?: Uint8Array, to?: Uint8Array): boolean =>
+export const isEmptyRange = (from?: Uint8Array, to?: Uint8Array): boolean =>
   to !== undefined && (to.length === 0 || (from !== undefined && compareBytes(from, to) >= 0));
 
 export abstract class TreeSnapshot extends StoredSnapshot {
-  protected readonly place: TreePlace;
+  protected readonly place: TreeFile;
   private root: TreeRoot | null = null;
-  constructor(place: TreePlace, onClose: () => void) {
+  constructor(place: TreeFile, onClose: () => void) {
     super(place.label, onClose);
     this.place = place;
   }
@@ -68,7 +68,7 @@ export abstract class TreeSnapshot extends StoredSnapshot {
     { reverse = false, limit = Number.POSITIVE_INFINITY, onDamaged }: RangeOptions = {},
   ): Generator<readonly [Uint8Array, Uint8Array]> {
     this.checkPagesKept();
-    if (isEmpty(from, to) || limit <= 0) return;
+    if (isEmptyRange(from, to) || limit <= 0) return;
     const isChecked = onDamaged === undefined && !this.place.trustsMisses;
     const [by, start, end] = reverse ? ([-1, to, from] as const) : ([1, from, to] as const);
     const cursor = this.takeCursor();
@@ -93,7 +93,7 @@ export abstract class TreeSnapshot extends StoredSnapshot {
     return this.onRoot(cursors.pop() ?? new TreeCursor(file, label));
   }
   private onRoot(cursor: TreeCursor): TreeCursor {
-    this.root ??= rootIn(this.record());
+    this.root ??= treeRootIn(this.record());
     return cursor.use(this.root);
   }
   protected giveBack(cursor: TreeCursor): void {
@@ -110,7 +110,7 @@ export abstract class TreeSnapshot extends StoredSnapshot {
 /** Another thread's snapshot, which that thread must keep open while this one is read. */
 export class BorrowedSnapshot extends TreeSnapshot {
   private readonly borrowed: Uint8Array;
-  constructor({ name, path, record }: SnapshotLocation, onDamage: TreePlace["onDamage"]) {
+  constructor({ name, path, record }: SnapshotLocation, onDamage: TreeFile["onDamage"]) {
     const file = new PageFile(path);
     const place = { label: name, file, cursors: [], blockCursor: null, trustsMisses: false };
     super({ ...place, onDamage }, () => file.close());

@@ -10,18 +10,18 @@ import { compareSlices } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import type { RowBlock } from "../row-block.ts";
-import { checkStored, keyText, lowHash } from "../value.ts";
+import { checkStored, keyHash32, keyText } from "../value.ts";
 import {
   BRANCH,
   compareKey,
   compareNodes,
   DEPTH_MAX,
-  isLarge,
+  isOverflowNode,
   keyEndOf,
-  keyOf,
   LEAF,
+  lmdbNodeKey,
   NODE_HEADER_BYTES,
-  nodeOf,
+  nodeOffset,
   type PageFile,
   type TreeRoot,
   u32,
@@ -37,7 +37,7 @@ const AHEAD_ROWS = 4;
 const FIRST_KEY = new Uint8Array(0);
 
 /** The page that a cursor holds on one level of the tree, and its position there. */
-export type Level = { bytes: Uint8Array; page: number; count: number; index: number };
+export type CursorLevel = { bytes: Uint8Array; page: number; count: number; index: number };
 /** Adjacent leaves that were read together: `count` of them from page `first`, and a view of each. */
 type Run = { readonly bytes: Buffer; readonly views: Uint8Array[]; first: number; count: number };
 
@@ -46,7 +46,7 @@ export class TreeCursor {
   private readonly file: PageFile;
   private readonly name: string;
   /** The cursor's path, from the root down. */
-  readonly levels: Level[] = [];
+  readonly levels: CursorLevel[] = [];
   private readonly run: Run | null = null;
   private root: TreeRoot = { page: 0, depth: 0 };
   /** The rows on both sides of the last verified miss. Null stands for an end of the tree. */
@@ -94,7 +94,7 @@ export class TreeCursor {
       let [low, high] = [isLeaf ? 0 : 1, level.count];
       while (low < high) {
         const middle = (low + high) >> 1;
-        const order = compareKey(level.bytes, nodeOf(level.bytes, middle), key);
+        const order = compareKey(level.bytes, nodeOffset(level.bytes, middle), key);
         if (order < 0 || (order === 0 && !isLeaf)) low = middle + 1;
         else high = middle;
       }
@@ -165,10 +165,10 @@ export class TreeCursor {
       const { bytes, count } = leaf;
       const base = bytes.byteOffset;
       for (let i = leaf.index; i < count; i++) {
-        const node = nodeOf(bytes, i);
+        const node = nodeOffset(bytes, i);
         const keyEnd = keyEndOf(bytes, node);
         const length = u32(bytes, node);
-        const large = isLarge(bytes, node) ? this.file.valueOf(bytes, node) : null;
+        const large = isOverflowNode(bytes, node) ? this.file.valueOf(bytes, node) : null;
         block.addKey(bytes, node + NODE_HEADER_BYTES, keyEnd);
         const to = block.addValue(length);
         if (to === null) return;
@@ -204,13 +204,13 @@ export class TreeCursor {
   checkRow(): void {
     const { file, node } = this;
     const { bytes } = this.leaf;
-    const key = keyOf(bytes, node);
-    if (!isLarge(bytes, node)) {
+    const key = lmdbNodeKey(bytes, node);
+    if (!isOverflowNode(bytes, node)) {
       checkStored(this.name, key, this.value());
       return;
     }
     const at = keyEndOf(bytes, node);
-    const [page, stamp] = [u64(bytes, at), lowHash(key, u32(bytes, at + 8))];
+    const [page, stamp] = [u64(bytes, at), keyHash32(key, u32(bytes, at + 8))];
     if (file.intact.get(page) === stamp) return;
     checkStored(this.name, key, this.value());
     if (file.intact.size >= INTACT_MAX) file.intact.clear();
@@ -262,7 +262,7 @@ export class TreeCursor {
     const { leaf } = this;
     if (leaf.page === 0) return false;
     for (let at = leaf.index + 1; at < Math.min(leaf.count, leaf.index + 1 + AHEAD_ROWS); at++) {
-      const order = compareKey(leaf.bytes, nodeOf(leaf.bytes, at), key);
+      const order = compareKey(leaf.bytes, nodeOffset(leaf.bytes, at), key);
       if (order > 0) return false;
       if (order < 0) continue;
       leaf.index = at;
@@ -274,9 +274,10 @@ export class TreeCursor {
   /** Whether the branch pages send the key to the current leaf, as they do unless one is damaged. */
   private leadsHere(key: Uint8Array): boolean {
     for (let at = 0; at < this.root.depth - 1; at++) {
-      const { bytes, index, count } = this.levels[at] as Level;
-      if (index > 0 && compareKey(bytes, nodeOf(bytes, index), key) > 0) return false;
-      if (index + 1 < count && compareKey(bytes, nodeOf(bytes, index + 1), key) <= 0) return false;
+      const { bytes, index, count } = this.levels[at] as CursorLevel;
+      if (index > 0 && compareKey(bytes, nodeOffset(bytes, index), key) > 0) return false;
+      if (index + 1 < count && compareKey(bytes, nodeOffset(bytes, index + 1), key) <= 0)
+        return false;
     }
     return true;
   }
@@ -290,38 +291,38 @@ export class TreeCursor {
     );
   }
 
-  private get leaf(): Level {
-    return this.levels[Math.max(0, this.root.depth - 1)] as Level;
+  private get leaf(): CursorLevel {
+    return this.levels[Math.max(0, this.root.depth - 1)] as CursorLevel;
   }
 
   private get node(): number {
     const { bytes, index } = this.leaf;
-    return nodeOf(bytes, index);
+    return nodeOffset(bytes, index);
   }
 
   /** Moves the lowest level from `at` upwards that has another node. Returns it, or -1. */
   private advance(at: number, by: 1 | -1): number {
-    while (at >= 0 && !canMove(this.levels[at] as Level, by)) at--;
-    if (at >= 0) (this.levels[at] as Level).index += by;
+    while (at >= 0 && !canMove(this.levels[at] as CursorLevel, by)) at--;
+    if (at >= 0) (this.levels[at] as CursorLevel).index += by;
     return at;
   }
 
   /** The page that the level above points to, or `ahead` nodes further on. */
   private pageOf(at: number, ahead = 0): number {
     if (at === 0) return this.root.page;
-    const { bytes, index } = this.levels[at - 1] as Level;
-    return u48(bytes, nodeOf(bytes, index + ahead));
+    const { bytes, index } = this.levels[at - 1] as CursorLevel;
+    return u48(bytes, nodeOffset(bytes, index + ahead));
   }
 
-  private load(at: number): Level {
+  private load(at: number): CursorLevel {
     const level = this.hold(at);
     if (at === this.root.depth - 1) this.checkBelongs(level, at);
     return level;
   }
 
   /** Reads the page that the level above points to, unless the cursor holds it already. */
-  private hold(at: number): Level {
-    const level = this.levels[at] as Level;
+  private hold(at: number): CursorLevel {
+    const level = this.levels[at] as CursorLevel;
     const page = this.pageOf(at);
     if (level.page === page && page !== 0) return level;
     const isLeaf = at === this.root.depth - 1;
@@ -347,18 +348,19 @@ export class TreeCursor {
   }
 
   /** A damaged page number can lead to an intact leaf that holds other keys. */
-  private checkBelongs({ bytes: leaf, count, page }: Level, height: number): void {
-    const [first, last] = [nodeOf(leaf, 0), nodeOf(leaf, count - 1)];
+  private checkBelongs({ bytes: leaf, count, page }: CursorLevel, height: number): void {
+    const [first, last] = [nodeOffset(leaf, 0), nodeOffset(leaf, count - 1)];
     for (let at = 0; at < height; at++) {
-      const { bytes, index, count: nodeCount } = this.levels[at] as Level;
+      const { bytes, index, count: nodeCount } = this.levels[at] as CursorLevel;
       if (
-        (index > 0 && compareNodes(leaf, last, bytes, nodeOf(bytes, index)) < 0) ||
-        (index + 1 < nodeCount && compareNodes(leaf, first, bytes, nodeOf(bytes, index + 1)) >= 0)
+        (index > 0 && compareNodes(leaf, last, bytes, nodeOffset(bytes, index)) < 0) ||
+        (index + 1 < nodeCount &&
+          compareNodes(leaf, first, bytes, nodeOffset(bytes, index + 1)) >= 0)
       )
         throw this.file.damaged(page, "its keys are out of place");
     }
   }
 }
 
-const canMove = ({ index, count }: Level, by: number): boolean =>
+const canMove = ({ index, count }: CursorLevel, by: number): boolean =>
   index + by >= 0 && index + by < count;

@@ -8,7 +8,7 @@ import { compareBytes } from "../../base/bytes.ts";
 import type { CopiedRows, Op, WriteBatch } from "../../base/effects.ts";
 import { CopiedRowCursor, checkBatch } from "../batch.ts";
 import { STORED_HEADER_BYTES, writeStored } from "../value.ts";
-import { LentRow, type Native } from "./read.ts";
+import { BorrowedRow, type LmdbHandle } from "./read.ts";
 
 /** What one commit does to one database, as the bytes that LMDB will read. */
 export type EncodedOps = {
@@ -25,9 +25,9 @@ export type EncodedOps = {
   /** The deferred steps that copy a long batch's values. All must run before `apply`. */
   readonly copies: (() => void)[];
   /** Applies the operations within an LMDB transaction or write batch. A range delete needs a transaction. */
-  apply(db: Native, append: boolean, onErased: () => void): void;
+  apply(db: LmdbHandle, append: boolean, onErased: () => void): void;
 };
-export type Part = { readonly db: Native; readonly encoded: EncodedOps };
+export type DatabaseWrite = { readonly db: LmdbHandle; readonly encoded: EncodedOps };
 
 /**
  * An operation in the buffer: its key, followed by its stored value or the end key of its range.
@@ -50,15 +50,15 @@ const RANGE_KEYS_MAX = 512;
 const COPY_BYTES = 2 * 1_024 * 1_024;
 
 /** The encoded operations for one database, in order. With `isLent`, the batch must not change until it is committed. */
-export function partsOf(
-  db: Native,
+export function encodeWrites(
+  db: LmdbHandle,
   wroteAt: number,
   batch: WriteBatch = [],
   copied: CopiedRows = [],
   isLent = false,
-): Part[] {
+): DatabaseWrite[] {
   checkBatch(batch);
-  const parts: Part[] = [];
+  const parts: DatabaseWrite[] = [];
   if (copied.length > 0) parts.push({ db, encoded: encodeCopied(copied) });
   if (batch.length > 0) parts.push({ db, encoded: encodeOps(batch, wroteAt, isLent) });
   return parts;
@@ -111,8 +111,8 @@ function encodeOps(batch: WriteBatch, wroteAt: number, isLent: boolean): Encoded
               op.wroteAt ?? wroteAt,
             );
       });
-  const apply = (db: Native, _append: boolean, onErased: () => void): void => {
-    const lent = new LentRow(buffer);
+  const apply = (db: LmdbHandle, _append: boolean, onErased: () => void): void => {
+    const lent = new BorrowedRow(buffer);
     for (const { op, keyAt, keyEnd, end } of ops) {
       const row = lent.move(keyAt, keyEnd, keyEnd, end);
       if (op === "put") void db.put(row, row);
@@ -154,9 +154,9 @@ function encodeCopied(copied: CopiedRows): EncodedOps {
       while (rows.next()) length = Math.max(length, rows.storedEnd - rows.storedAt);
     return length;
   };
-  const apply = (db: Native, append: boolean): void => {
+  const apply = (db: LmdbHandle, append: boolean): void => {
     for (const rows of cursors()) {
-      const lent = new LentRow(rows.bytes);
+      const lent = new BorrowedRow(rows.bytes);
       while (rows.next()) {
         const row = lent.move(rows.keyAt, rows.keyEnd, rows.storedAt, rows.storedEnd);
         void db.put(row, row, append ? APPEND : undefined);
@@ -180,13 +180,13 @@ function encodeCopied(copied: CopiedRows): EncodedOps {
  * fills its pages, so 1 KiB rows take a third less space. Called before the transaction, by the
  * database's only writer.
  */
-export function goesBehind(db: Native, { copiedFrom: first }: EncodedOps): boolean {
+export function canAppendRows(db: LmdbHandle, { copiedFrom: first }: EncodedOps): boolean {
   if (first === null) return false;
   const last = lastKeyIn(db);
   return last === undefined || compareBytes(last, first) < 0;
 }
 
-function deleteRange(db: Native, from: Uint8Array, to: Uint8Array, onErased: () => void): void {
+function deleteRange(db: LmdbHandle, from: Uint8Array, to: Uint8Array, onErased: () => void): void {
   if (to.length === 0 || compareBytes(from, to) >= 0) return;
   const start = from.length === 0 ? Uint8Array.of(0) : from;
   if (isWithin(db, start, to)) {
@@ -204,7 +204,7 @@ function deleteRange(db: Native, from: Uint8Array, to: Uint8Array, onErased: () 
 }
 
 /** Whether a range holds every row that there is. */
-function isWithin(db: Native, from: Uint8Array, to: Uint8Array): boolean {
+function isWithin(db: LmdbHandle, from: Uint8Array, to: Uint8Array): boolean {
   const [first] = db.getKeys({ start: Uint8Array.of(0), end: undefined, limit: 1 });
   const last = lastKeyIn(db);
   return (
@@ -215,7 +215,7 @@ function isWithin(db: Native, from: Uint8Array, to: Uint8Array): boolean {
   );
 }
 
-function lastKeyIn(db: Native): Uint8Array | undefined {
+function lastKeyIn(db: LmdbHandle): Uint8Array | undefined {
   const [last] = db.getKeys({
     start: undefined,
     end: Uint8Array.of(0),

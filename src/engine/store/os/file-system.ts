@@ -14,16 +14,16 @@ export type Inodes = {
 };
 export type Space = Inodes & { readonly freeBytes: number; readonly totalBytes: number };
 
-export const codeOf = (error: unknown): unknown =>
+export const errnoOf = (error: unknown): unknown =>
   error instanceof Error && "code" in error ? error.code : undefined;
 
 const NO_SPACE: ReadonlySet<unknown> = new Set(["ENOSPC", "EDQUOT", "EFBIG"]);
 
 /** Whether a system call failed for want of space: disk, quota or limit of file size. */
-export const isNoSpace = (error: unknown): boolean => NO_SPACE.has(codeOf(error));
+export const isNoSpace = (error: unknown): boolean => NO_SPACE.has(errnoOf(error));
 
-export const isMissing = (error: unknown): boolean =>
-  codeOf(error) === "ENOENT" || codeOf(error) === "ENOTDIR";
+export const isFileMissing = (error: unknown): boolean =>
+  errnoOf(error) === "ENOENT" || errnoOf(error) === "ENOTDIR";
 
 /** Makes the names in a folder durable. */
 export async function syncFolder(path: string): Promise<void> {
@@ -102,9 +102,9 @@ export function dataRangesIn(fd: number, size: number): [from: number, to: numbe
 }
 
 /** Bytes that this user may still write to the file system of a folder. */
-export const roomBytesOf = (dir: string): number => spaceOf(dir).freeBytes;
+export const diskFreeBytes = (dir: string): number => spaceOf(dir).freeBytes;
 
-export const spaceOf = (dir: string): Space => spaceIn(statfsSync(dir));
+export const spaceOf = (dir: string): Space => spaceFromStatfs(statfsSync(dir));
 
 /** Whether enough inodes are free. A file system without a fixed number of inodes reports 0 of 0. */
 export function canCreateFiles(dir: string, count: number): boolean {
@@ -116,7 +116,7 @@ export function canCreateFiles(dir: string, count: number): boolean {
  * Blocks are counted in units of `frsize`. `bsize` is only the preferred size of a transfer, and is
  * hundreds of times larger on NFS and virtiofs. Systems without `frsize` count in `bsize`.
  */
-export function spaceIn(found: {
+export function spaceFromStatfs(found: {
   readonly bavail: number;
   readonly blocks: number;
   readonly bsize: number;
@@ -134,10 +134,11 @@ export function spaceIn(found: {
 }
 
 /** Identifies a file by its device and inode. These are bigints, since an inode may need all 64 bits. */
-export const identityOf = ({ dev, ino }: { dev: bigint; ino: bigint }): string => `${dev}:${ino}`;
+export const fileIdentityOf = ({ dev, ino }: { dev: bigint; ino: bigint }): string =>
+  `${dev}:${ino}`;
 
 /** The text of a small file, such as one of /proc. Null if it cannot be read, for any reason. */
-export function textAt(path: string): string | null {
+export function readTextOrNull(path: string): string | null {
   try {
     return readFileSync(path, "utf8");
   } catch {

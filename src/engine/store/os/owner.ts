@@ -19,7 +19,7 @@ import {
 } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { EngineError } from "../../base/errors.ts";
-import { isMissing } from "./file-system.ts";
+import { isFileMissing } from "./file-system.ts";
 import { fromLibc } from "./libc.ts";
 
 type Owner = { readonly uid: number; readonly gid: number };
@@ -108,7 +108,7 @@ function mustAllow(path: string, mode: number): void {
   try {
     accessSync(path, mode);
   } catch (error) {
-    if (!isMissing(error)) throw error; // a running node removes files
+    if (!isFileMissing(error)) throw error; // a running node removes files
   }
 }
 

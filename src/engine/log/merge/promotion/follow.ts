@@ -8,7 +8,7 @@ import { equalBytes } from "../../../base/bytes.ts";
 import type { Op, Snapshot } from "../../../base/effects.ts";
 import type { LogId } from "../../../base/ids.ts";
 import { type Term, termRecord } from "../../../paxos/services/register.ts";
-import { BEHIND_NAMES, logKeys, replicatedKeys, termKey } from "../../../store/keys.ts";
+import { AFTER_ALL_NAMES, logKeys, replicatedKeys, termKey } from "../../../store/keys.ts";
 import { orderCutOps } from "../../format/append.ts";
 import { renewOps } from "../../format/hash-index.ts";
 import { renewedCount } from "../../format/hash-renewal.ts";
@@ -91,7 +91,7 @@ function keptSize(snap: Snapshot, log: LogId, heldSize: number, { size, root }: 
 
 /** Deletes the queue cursors, so that a primary lists all that the storage nodes still have. */
 const forgetOps = (log: LogId): Op[] => [
-  { op: "delRange", key: logKeys.cursor(log, ""), end: logKeys.cursor(log, BEHIND_NAMES) },
+  { op: "delRange", key: logKeys.cursor(log, ""), end: logKeys.cursor(log, AFTER_ALL_NAMES) },
   {
     op: "delRange",
     key: logKeys.covered(log, 0),

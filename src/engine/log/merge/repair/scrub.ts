@@ -10,7 +10,7 @@ import { EngineError } from "../../../base/errors.ts";
 import type { LogId } from "../../../base/ids.ts";
 import type { ScrubSchedule } from "../../../host/scrub-schedule.ts";
 import type { Task } from "../../../host/task.ts";
-import { keyBehind, keyOwner, LOG_FORMAT_KEY, logKeys } from "../../../store/keys.ts";
+import { keyOwner, LOG_FORMAT_KEY, logKeys, nextValidKey } from "../../../store/keys.ts";
 import { bytes, nullable, u53 } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
 import type { Edge } from "../../format/merkle.ts";
@@ -108,7 +108,7 @@ function readPage(
       const detail = `row 0x${toHex(key)} (${keyOwner("log", key).what}) is unreadable`;
       findings.push({ kind: "row", key, detail });
     }
-    const next = keyBehind(key);
+    const next = nextValidKey(key);
     if (next === null || ++count >= PAGE_COUNT_MAX || bytes >= PAGE_BYTES_MAX)
       return { count, next };
     least = next;

@@ -21,7 +21,7 @@ import {
 } from "../../../base/progress.ts";
 import { binarySearch } from "../../../base/search.ts";
 import { logKeys } from "../../../store/keys.ts";
-import { finish } from "../../../store/steps.ts";
+import { runToCompletion } from "../../../store/steps.ts";
 import {
   type Answer,
   BUNDLE_BYTES_MAX,
@@ -433,7 +433,7 @@ function answerAdds(
     if (canPrint && takesLong(seqs, sorted))
       return answer(id, { kind: "added", lines: NO_LINES, hashes, unprinted: seqs });
     try {
-      const lines = finish(printReceipts(config, receipts, seqs, batchAt, printers));
+      const lines = runToCompletion(printReceipts(config, receipts, seqs, batchAt, printers));
       return answer(id, { kind: "added", lines, hashes });
     } catch (error) {
       if (!(error instanceof EngineError && error.code === "USAGE")) throw error;

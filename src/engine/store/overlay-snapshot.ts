@@ -7,11 +7,11 @@
 import { compareBytes } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { invariant } from "../base/invariant.ts";
-import { keyBehind } from "./keys.ts";
+import { nextValidKey } from "./keys.ts";
 import { StoredSnapshot } from "./stored-snapshot.ts";
 import {
+  type ByteTree,
   emptyTree,
-  type Tree,
   type TreeRow,
   treeBytes,
   treeGet,
@@ -26,9 +26,9 @@ const REMOVED = new Uint8Array(0);
 /** The reader of this snapshot checks the rows itself. */
 const UNCHECKED = { isUnchecked: true } as const;
 
-export class LaidSnapshot extends StoredSnapshot {
+export class OverlaySnapshot extends StoredSnapshot {
   private readonly below: StoreSnapshot;
-  private laid: Tree = emptyTree;
+  private laid: ByteTree = emptyTree;
   private count: number;
 
   constructor(below: StoreSnapshot) {
@@ -45,10 +45,10 @@ export class LaidSnapshot extends StoredSnapshot {
    * Overlays one operation, keeping its key without a copy. Returns how many rows it removed or
    * replaced.
    */
-  lay(op: Op): number {
+  overlayOp(op: Op): number {
     const gone = this.keysIn(
       op.key,
-      op.op === "delRange" ? op.end : (keyBehind(op.key) ?? undefined),
+      op.op === "delRange" ? op.end : (nextValidKey(op.key) ?? undefined),
     );
     if (op.op === "put")
       this.laid = treePut(this.laid, op.key, encodeStored(op.key, op.value, op.wroteAt ?? 0));
@@ -95,7 +95,7 @@ export class LaidSnapshot extends StoredSnapshot {
     for (const [key, stored] of treeIterate(this.laid, from, to)) {
       yield* this.gap(next, key);
       if (stored !== REMOVED) yield [key.slice(), stored];
-      next = keyBehind(key);
+      next = nextValidKey(key);
     }
     yield* this.gap(next, to);
   }

@@ -6,9 +6,9 @@ import { dirname } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { fileBytesOf } from "./file.ts";
 import { canMap, noAddressSpace } from "./open.ts";
-import type { Readers } from "./readers.ts";
+import type { LmdbReaders } from "./readers.ts";
 import type { FileSpace } from "./space.ts";
-import type { Part } from "./write.ts";
+import type { DatabaseWrite } from "./write.ts";
 
 /** The pages reserved beyond a transaction's needs, so that deletes still work when the disk is full. */
 const SPARE_PAGES = 1_024;
@@ -28,18 +28,18 @@ const OP_PAGES = 2;
 const NODE_BYTES = 10;
 
 /** The commits that share one transaction. */
-type Group = readonly { readonly parts: readonly Part[]; readonly hasRange: boolean }[];
+type Group = readonly { readonly parts: readonly DatabaseWrite[]; readonly hasRange: boolean }[];
 
-export class Room {
+export class CapacityCheck {
   private readonly dir: string;
   private readonly dataPath: string;
   private readonly pageBytes: number;
   private readonly space: FileSpace;
-  private readonly readers: Readers;
+  private readonly readers: LmdbReaders;
   /** The size of LMDB's newest mapping, when it was last asked for. */
   private mapBytes = 0;
 
-  constructor(dataPath: string, pageBytes: number, space: FileSpace, readers: Readers) {
+  constructor(dataPath: string, pageBytes: number, space: FileSpace, readers: LmdbReaders) {
     this.dir = dirname(dataPath);
     this.dataPath = dataPath;
     this.pageBytes = pageBytes;
@@ -108,7 +108,7 @@ export class Room {
    * contiguous ones.
    */
   private fitsWithin(group: Group, addBytes: number, freeBytes: number): boolean {
-    const isLong = ({ encoded }: Part): boolean =>
+    const isLong = ({ encoded }: DatabaseWrite): boolean =>
       encoded.longest() > SHARING_SHARE_MAX * this.pageBytes;
     return (
       this.readers.openCount === 0 &&
