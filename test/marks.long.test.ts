@@ -11,7 +11,7 @@ import { NO_HELD, putCursor } from "../src/engine/log/merge/cursor.ts";
 import { initialFetch, stepFetch } from "../src/engine/log/merge/queue/fetch.ts";
 import { QUEUE_BYTES_MAX, queueHeader, queueLines } from "../src/engine/log/merge/queue/file.ts";
 import { initialQueue, stepQueue } from "../src/engine/log/merge/queue/queue.ts";
-import { rows } from "../src/engine/log/merge/records.ts";
+import { mergeRows } from "../src/engine/log/merge/records.ts";
 import { areas } from "../src/engine/sim/areas.ts";
 import { runMergeSeed } from "../src/engine/sim/log/seed.ts";
 import { parseScenario } from "../src/engine/sim/scenario/grammar.ts";
@@ -79,7 +79,7 @@ const BY_CORE: Readonly<Record<string, () => readonly string[]>> = {
   },
   "queue.tail-cut"() {
     const cluster = new QueueCluster("a");
-    const copied = rows.putCopy(cluster.config.log, {
+    const copied = mergeRows.putCopy(cluster.config.log, {
       orderSize: 3,
       storedSize: 3,
       verifiedSize: 0,

@@ -10,7 +10,7 @@ import { restoreCluster } from "../../src/engine/backup/restore-cluster.ts";
 import { fromUtf8, joinBytes } from "../../src/engine/base/bytes.ts";
 import { signCheckpoint } from "../../src/engine/log/format/checkpoint.ts";
 import { bundleOf } from "../../src/engine/log/format/entry.ts";
-import { leafHashes, rootOf } from "../../src/engine/log/format/merkle.ts";
+import { leafHashes, merkleRoot } from "../../src/engine/log/format/merkle.ts";
 import { tilePath } from "../../src/engine/log/format/tile.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { LOG_KEY, LOG_SEED } from "../s3/audit/operator.ts";
@@ -20,7 +20,7 @@ import { MemoryTarget } from "./memory-target.ts";
 type Entries = readonly Uint8Array[];
 export const SECRET = new Uint8Array(32).fill(5);
 
-const rootOver = (entries: Entries) => rootOf(leafHashes(bundleOf(entries)));
+const rootOver = (entries: Entries) => merkleRoot(leafHashes(bundleOf(entries)));
 const groupsOf = (entries: Entries): Entries[] => [
   ...Map.groupBy(entries, (_, at) => at >> 8).values(),
 ];

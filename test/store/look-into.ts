@@ -6,7 +6,7 @@ import { parseVkey } from "../../src/engine/log/format/note.ts";
 import { LogReader } from "../../src/engine/log/format/reader.ts";
 import { readerSource } from "../../src/engine/log/format/reader-source.ts";
 import { verifyLog } from "../../src/engine/log/format/verify.ts";
-import { readEdge, rows } from "../../src/engine/log/merge/records.ts";
+import { mergeRows, readEdge } from "../../src/engine/log/merge/records.ts";
 import { openDisk } from "../../src/engine/node/store/disk.ts";
 import { storedAccepted, storedVote } from "../../src/engine/paxos/records.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
@@ -33,7 +33,7 @@ export async function lookInto(dir: string, log: string, vkey: string) {
     const logId = Uint8Array.fromHex(log);
     const { first, last } = historyIn(snap);
     const edge = readEdge(snap, logId);
-    const published = rows.published(snap, logId);
+    const published = mergeRows.published(snap, logId);
     const greeting = snap.get("replicated", replicatedKeys.kv(utf8("greeting")));
     return {
       digests: Object.fromEntries(

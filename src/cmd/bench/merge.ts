@@ -12,7 +12,7 @@ import { parseVkey, type Vkey } from "../../engine/log/format/note.ts";
 import { LogReader } from "../../engine/log/format/reader.ts";
 import { readerSource } from "../../engine/log/format/reader-source.ts";
 import { type LogSource, verifyLog } from "../../engine/log/format/verify.ts";
-import { rows } from "../../engine/log/merge/records.ts";
+import { mergeRows } from "../../engine/log/merge/records.ts";
 import { loadNode } from "../../engine/node/config/config.ts";
 import type { ProcessLayout } from "../../engine/node/log/layout.ts";
 import { openDisk } from "../../engine/node/store/disk.ts";
@@ -308,7 +308,7 @@ async function verifyDisk({ id, dir }: BenchNode, vkey: Vkey): ReturnType<typeof
   const disk = await openDisk(dir, { create: false });
   try {
     using snap = disk.snapshot();
-    const head = rows.published(snap, merge.log);
+    const head = mergeRows.published(snap, merge.log);
     if (head === null) throw new EngineError("NOT_FOUND", `${id} has published no head`);
     return await verifyLog(readerSource(new LogReader(snap, merge.log), head.note), { vkey });
   } finally {

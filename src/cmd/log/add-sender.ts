@@ -17,7 +17,7 @@ import { LENGTH_BYTES } from "../../engine/log/format/entry.ts";
 import type { Vkey } from "../../engine/log/format/note.ts";
 import { checkInclusion } from "../../engine/log/format/proof.ts";
 import { type LogProof, openProof, parseProof } from "../../engine/log/format/proof-file.ts";
-import type { Receipted } from "../../engine/log/merge/storage/check-receipt.ts";
+import type { ReceiptSubject } from "../../engine/log/merge/storage/check-receipt.ts";
 import { countedEntries } from "./entries.ts";
 import type { ReceiptCheck } from "./receipts.ts";
 
@@ -220,7 +220,7 @@ class LineChecker {
   private checkLine(
     address: string,
     text: string,
-    entry: Receipted,
+    entry: ReceiptSubject,
     until: AddWaitLevel,
   ): ReceiptLine {
     const { leaf } = entry;

@@ -11,13 +11,16 @@ import { parseNote, signaturesOf, verifyNote } from "../../engine/log/format/not
 import type { MergeConfig } from "../../engine/log/merge/config.ts";
 import {
   checkReceiptFields,
-  type Receipted,
   type ReceiptSigner,
+  type ReceiptSubject,
   receiptVkey,
 } from "../../engine/log/merge/storage/check-receipt.ts";
 
 /** Throws LOG_ENCODING, LOG_SIGNATURE or LOG_PROOF. */
-export type ReceiptCheck = (receipt: Readonly<Record<string, unknown>>, entry: Receipted) => void;
+export type ReceiptCheck = (
+  receipt: Readonly<Record<string, unknown>>,
+  entry: ReceiptSubject,
+) => void;
 type Opened = ReceiptSigner & { readonly note: string; readonly text: string };
 
 export async function openReceiptCheck(

@@ -9,7 +9,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { byteOrderMarkOf, decodeText, normalizeNewlines } from "../../engine/base/text.ts";
 import { isCosignerType } from "../../engine/log/format/key-types.ts";
 import { NOTE_BYTES_MAX, parseVkey, type Vkey } from "../../engine/log/format/note.ts";
-import { type Policy, parsePolicy, policyText } from "../../engine/log/format/policy.ts";
+import { parsePolicy, policyText, type TrustPolicy } from "../../engine/log/format/policy.ts";
 import { type LogProof, parseProof } from "../../engine/log/format/proof-file.ts";
 import { POLICY_LIMIT, type SizeLimit } from "../../engine/node/os/read-whole.ts";
 import { readLogFile } from "./entries.ts";
@@ -21,7 +21,7 @@ const CHECKPOINT_LIMIT: SizeLimit = { of: "a checkpoint", bytesMax: NOTE_BYTES_M
 export async function readPolicy(
   file: string | undefined,
   logLine: (text: string) => void,
-): Promise<Policy | undefined> {
+): Promise<TrustPolicy | undefined> {
   if (file === undefined) return undefined;
   const text = policyText(await readLogFile(file, POLICY_LIMIT));
   const policy = withFileNameInErrors(file, () => parsePolicy(text));

@@ -17,7 +17,7 @@ import { withRetries } from "../../engine/client/retry.ts";
 import { type LogKey, verifyCheckpoint } from "../../engine/log/format/log-key.ts";
 import { leafHash } from "../../engine/log/format/merkle.ts";
 import { noteText, type Vkey } from "../../engine/log/format/note.ts";
-import { type Policy, policyKey } from "../../engine/log/format/policy.ts";
+import { policyKey, type TrustPolicy } from "../../engine/log/format/policy.ts";
 import { openProof } from "../../engine/log/format/proof-file.ts";
 import {
   checkCosigners,
@@ -191,7 +191,7 @@ async function leafOf({ entry, hash }: VerifyContext["options"]): Promise<Hash> 
 async function proofKey(
   ctx: VerifyContext,
   note: string,
-  policy: Policy | undefined,
+  policy: TrustPolicy | undefined,
 ): Promise<LogKey> {
   if (ctx.options.vkey !== undefined) return keyForNote(parseLogKeyOption(ctx.options.vkey), note);
   const origin = claimedOrigin(note);
@@ -213,7 +213,7 @@ type Asked = {
   readonly given: Vkey | null;
   readonly old: readonly { readonly file: string; readonly note: Uint8Array }[];
   readonly cosigners: readonly Vkey[];
-  readonly policy?: Policy;
+  readonly policy?: TrustPolicy;
 };
 
 /** Verifies every copy even if an earlier one fails, and reports each failure. */
@@ -303,7 +303,7 @@ type Newest = { readonly newest: Uint8Array; readonly vkey: LogKey };
 /** The target's checkpoint and the key to verify it with: --vkey, the target's own, or the policy's. */
 async function newestOf(
   target: VerifyTarget,
-  { given, policy }: { readonly given: Vkey | null; readonly policy?: Policy },
+  { given, policy }: { readonly given: Vkey | null; readonly policy?: TrustPolicy },
 ): Promise<Newest> {
   const noKey = (log: string): EngineError =>
     new EngineError(

@@ -19,7 +19,7 @@ import { initialBackup, stepBackup } from "../log/merge/copy/backup.ts";
 import { isReceiverRequest, stepReceiver } from "../log/merge/copy/receiver.ts";
 import { initialReceiver } from "../log/merge/copy/state.ts";
 import { findEntries } from "../log/merge/find.ts";
-import { promisedBy } from "../log/merge/promotion/follow.ts";
+import { currentFence } from "../log/merge/promotion/follow.ts";
 import { initialPromote, stepPromote } from "../log/merge/promotion/promote.ts";
 import { stepDist } from "../log/merge/publish/dist.ts";
 import { initialDist } from "../log/merge/publish/state.ts";
@@ -154,7 +154,7 @@ export function assembleStep(
 ): StepCore {
   const core = bindStep(config, name, ends);
   const step: StepCore["step"] = (event, snap) => {
-    const { epoch, primary } = event.kind === "start" ? promisedBy(snap, config) : config;
+    const { epoch, primary } = event.kind === "start" ? currentFence(snap, config) : config;
     if (epoch === config.epoch) return core.step(event, snap);
     throw new EngineError(
       "MERGE_FENCED",

@@ -6,9 +6,9 @@
 import { fromUtf8, utf8 } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";
 import { EngineError, unlessDamaged } from "../base/errors.ts";
-import type { Head, MergeConfig } from "../log/merge/config.ts";
-import { needsWitnesses, withFlag } from "../log/merge/publish/witness-policy.ts";
-import { readEdge, rows } from "../log/merge/records.ts";
+import type { MergeConfig, TreeHead } from "../log/merge/config.ts";
+import { needsWitnesses, withWitnessFlag } from "../log/merge/publish/witness-policy.ts";
+import { mergeRows, readEdge } from "../log/merge/records.ts";
 import { type RegisterRow, registerRecord } from "../paxos/services/register.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import type { ReplicatedReader } from "../store/versions.ts";
@@ -25,8 +25,10 @@ function registerIn(store: ReplicatedReader, { log }: MergeConfig): RegisterRow 
   return raw === undefined ? null : registerRecord.decode(raw);
 }
 
-function heldHead(snap: Snapshot, { log }: MergeConfig): Head | null {
-  const heads = [rows.cosigned(snap, log), rows.published(snap, log)].flatMap((head) => head ?? []);
+function heldHead(snap: Snapshot, { log }: MergeConfig): TreeHead | null {
+  const heads = [mergeRows.cosigned(snap, log), mergeRows.published(snap, log)].flatMap(
+    (head) => head ?? [],
+  );
   return heads.sort((a, b) => b.size - a.size)[0] ?? null;
 }
 
@@ -58,7 +60,10 @@ export function rewindOp(snap: Snapshot, store: ReplicatedReader, config: MergeC
       "NOT_FOUND",
       `${config.self} has no checkpoint for the log to go back to`,
     );
-  const note = withFlag(withoutCosignatures(fromUtf8(held.note)), needsWitnesses(register.head));
+  const note = withWitnessFlag(
+    withoutCosignatures(fromUtf8(held.note)),
+    needsWitnesses(register.head),
+  );
   const value = registerRecord.encode({
     ...register,
     head: { ...held, epoch: register.epoch, note },

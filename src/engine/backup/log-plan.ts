@@ -13,7 +13,7 @@ import { LONG_RUN_TRIES, retryingSource } from "../client/retry.ts";
 import { DirTarget } from "../client/target/dir-target.ts";
 import type { TargetOptions } from "../client/target/target.ts";
 import { verifyCheckpoint } from "../log/format/log-key.ts";
-import { type Policy, parsePolicy, policyText } from "../log/format/policy.ts";
+import { parsePolicy, policyText, type TrustPolicy } from "../log/format/policy.ts";
 import type { LogSource } from "../log/format/verify.ts";
 import { readBytes } from "../node/os/read-whole.ts";
 import { fileError } from "../node/os/write-file.ts";
@@ -108,7 +108,7 @@ const readNote = (path: string): Promise<Uint8Array> =>
   });
 
 /** Parses the saved witness policy. It was saved unchecked, and a broken one must not stop a restore. */
-function savedPolicy({ logLine }: Restoring, { witnessPolicy }: Manifest): Policy | undefined {
+function savedPolicy({ logLine }: Restoring, { witnessPolicy }: Manifest): TrustPolicy | undefined {
   if (witnessPolicy === undefined) return undefined;
   try {
     return parsePolicy(policyText(Uint8Array.fromBase64(witnessPolicy)));

@@ -16,15 +16,15 @@ import { ProvenTiles } from "../client/proven-tiles.ts";
 import { entryOps, orderOps, tileOps } from "../log/format/append.ts";
 import { type Checkpoint, signCheckpoint } from "../log/format/checkpoint.ts";
 import { BUNDLE_COUNT, joinBundles } from "../log/format/entry.ts";
-import { renewalOps } from "../log/format/hash-index.ts";
-import { eraseOps } from "../log/format/hash-renewal.ts";
+import { rebuildStepOps } from "../log/format/hash-index.ts";
+import { eraseIndexOps } from "../log/format/hash-rebuild.ts";
 import { verifyCheckpoint } from "../log/format/log-key.ts";
-import { type Edge, edgeRoot, leafHashes } from "../log/format/merkle.ts";
+import { edgeRoot, leafHashes, type MerkleEdge } from "../log/format/merkle.ts";
 import { parseVkey, type Vkey, vkeyOf } from "../log/format/note.ts";
 import { LogReader } from "../log/format/reader.ts";
 import { TILE_WIDTH } from "../log/format/tile.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
-import { putEdge, readEdge, rows } from "../log/merge/records.ts";
+import { mergeRows, putEdge, readEdge } from "../log/merge/records.ts";
 import type { Disk } from "../node/store/disk.ts";
 import { registerRecord } from "../paxos/services/register.ts";
 import { replicatedKeys } from "../store/keys.ts";
@@ -138,7 +138,7 @@ export async function restoreLog(
   const write = async (batch: readonly Op[]): Promise<void> => {
     for (const copy of copies.toReversed()) await copy.disk.write({ db: "log", batch });
   };
-  const storedEdge = (): Edge => {
+  const storedEdge = (): MerkleEdge => {
     using snap = disk.snapshot();
     return readEdge(snap, log);
   };
@@ -185,10 +185,10 @@ export async function restoreLog(
       "the backup",
     );
   }
-  await write([putEdge(log, edge), ...eraseOps({ log, space: "i" })]);
+  await write([putEdge(log, edge), ...eraseIndexOps({ log, space: "i" })]);
   const indexOps = (): readonly Op[] | null => {
     using snap = disk.snapshot();
-    return renewalOps(snap, log, "i", size, (from, to) =>
+    return rebuildStepOps(snap, log, "i", size, (from, to) =>
       new LogReader(snap, log).indexHashes(from, to),
     );
   };
@@ -198,7 +198,7 @@ export async function restoreLog(
   }
   const sizes = { orderSize: size, storedSize: size, verifiedSize: size, verifiedRoot: root };
   for (const copy of copies.slice(1))
-    await copy.disk.write({ db: "log", batch: [rows.putCopy(log, sizes)] });
+    await copy.disk.write({ db: "log", batch: [mergeRows.putCopy(log, sizes)] });
   const head = {
     epoch,
     size,

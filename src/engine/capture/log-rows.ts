@@ -10,15 +10,15 @@ import { errorCodeOf } from "../base/errors.ts";
 import type { Hash } from "../base/ids.ts";
 import { checkpointBody, parseCheckpoint } from "../log/format/checkpoint.ts";
 import { parseNote, signatureLine } from "../log/format/note.ts";
-import type { Head, MergeConfig } from "../log/merge/config.ts";
+import type { MergeConfig, TreeHead } from "../log/merge/config.ts";
 import { putCursor, readCursor } from "../log/merge/cursor.ts";
 import * as files from "../log/merge/files.ts";
-import { needsWitnesses, withFlag } from "../log/merge/publish/witness-policy.ts";
-import { rows } from "../log/merge/records.ts";
+import { needsWitnesses, withWitnessFlag } from "../log/merge/publish/witness-policy.ts";
+import { mergeRows } from "../log/merge/records.ts";
 import { NUMBER_END } from "../log/merge/repair/storage-rows.ts";
 import {
   decodeReceipts,
-  isTakenBack,
+  isReceiptRevoked,
   putReceipts,
   receiptBody,
   receiptCount,
@@ -81,10 +81,10 @@ function unsigned(note: string, bodyFor: (body: string) => string): string {
 const checkpointWith = (note: string, root: Hash): string =>
   unsigned(note, (body) => checkpointBody({ ...parseCheckpoint(body), root }));
 
-function rehashedHead(head: Head, hashes: HashRewriter): Head {
+function rehashedHead(head: TreeHead, hashes: HashRewriter): TreeHead {
   const root = hashes.root(head.size);
   const note = utf8(checkpointWith(lenientText(head.note), root));
-  return { ...head, root, note: withFlag(note, needsWitnesses(head)) };
+  return { ...head, root, note: withWitnessFlag(note, needsWitnesses(head)) };
 }
 
 /** Rewrites the hashes in the row of the log's register or of a term. */
@@ -121,18 +121,18 @@ export function* rehashedRows(
   for (const [key, value] of under((size) => logKeys.covered(log, size)))
     yield { op: "put", key, value };
   if (snap.get("log", logKeys.copy(log)) !== undefined) {
-    const sizes = rows.copy(snap, log);
-    yield rows.putCopy(log, { ...sizes, verifiedRoot: hashes.root(sizes.verifiedSize) });
+    const sizes = mergeRows.copy(snap, log);
+    yield mergeRows.putCopy(log, { ...sizes, verifiedRoot: hashes.root(sizes.verifiedSize) });
   }
-  const published = rows.published(snap, log);
+  const published = mergeRows.published(snap, log);
   if (published !== null) {
-    yield rows.putPublished(log, rehashedHead(published, hashes));
-    yield rows.putHead(log, rehashedHead(published, hashes));
+    yield mergeRows.putPublished(log, rehashedHead(published, hashes));
+    yield mergeRows.putHead(log, rehashedHead(published, hashes));
   }
-  const cosigned = rows.cosigned(snap, log);
-  if (cosigned !== null) yield rows.putCosigned(log, rehashedHead(cosigned, hashes));
-  const stage = rows.stage(snap, log);
-  if (stage !== null) yield rows.putStage(log, { ...stage, root: hashes.root(stage.size) });
+  const cosigned = mergeRows.cosigned(snap, log);
+  if (cosigned !== null) yield mergeRows.putCosigned(log, rehashedHead(cosigned, hashes));
+  const stage = mergeRows.stage(snap, log);
+  if (stage !== null) yield mergeRows.putStage(log, { ...stage, root: hashes.root(stage.size) });
   const cursors = logKeys.cursor(log, "");
   for (const [key] of snap.range("log", cursors, logKeys.cursor(log, AFTER_ALL_NAMES))) {
     const storage = lenientText(key.slice(cursors.length));
@@ -151,7 +151,7 @@ export function* rehashedRows(
       ...row,
       hashes: hashes.leaves(row.hashes),
       lengths: concatBytes(...Array(size).fill(Uint8Array.of(0, ENTRY_BYTES))),
-      note: isTakenBack(row) ? NOTHING : utf8(unsigned(lenientText(row.note), body)),
+      note: isReceiptRevoked(row) ? NOTHING : utf8(unsigned(lenientText(row.note), body)),
     });
   }
 }
@@ -187,7 +187,7 @@ export function* rehashedFiles(
     const detail = "a capture leaves out the detail";
     yield files.latchFile(config, { code: errorCodeOf(code), detail, timeMs });
   }
-  const members = files.readElsewhere(snap, config);
+  const members = files.readOtherZones(snap, config);
   if (members.length > 0)
-    yield files.replaceFile(config, files.ELSEWHERE_FILE, { format: 1, members });
+    yield files.replaceFile(config, files.OTHER_ZONES_FILE, { format: 1, members });
 }

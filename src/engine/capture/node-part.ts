@@ -9,8 +9,8 @@ import type { Db, Snapshot } from "../base/effects.ts";
 import { EngineError, unlessDamaged } from "../base/errors.ts";
 import { leafHashes } from "../log/format/merkle.ts";
 import { LogReader } from "../log/format/reader.ts";
-import { filePath } from "../log/merge/files.ts";
-import { readEdge, rows } from "../log/merge/records.ts";
+import { mergeFilePath } from "../log/merge/files.ts";
+import { mergeRows, readEdge } from "../log/merge/records.ts";
 import { spareNumbers } from "../log/merge/storage/spares.ts";
 import { readCounters } from "../log/merge/storage/state.ts";
 import type { NodeSettings } from "../node/config/config.ts";
@@ -178,7 +178,7 @@ function* storeRecords(mask: Mask, db: StoreDb, store: StoreSnapshot): Generator
 async function sendLog(reading: NodeReading): Promise<void> {
   // `currentsize` is read here: no copy that was read earlier may be ahead of it, nor it ahead of the
   // log.
-  const current = filePath(reading.node.merge, "currentsize");
+  const current = mergeFilePath(reading.node.merge, "currentsize");
   await reading.send(mergeFiles(reading).filter(({ path }) => path === current));
   await reading.withRows(["log"], (found) =>
     reading.send(logRecords(reading, snapshotOver(needed(found, "log")))),
@@ -199,7 +199,7 @@ function* logRecords({ node, mask }: NodeReading, snap: Snapshot): Generator<Cap
     if (value !== undefined) yield { kind: "rows", db: "log", rows: [{ key, version: 0, value }] };
   }
   const treeSize = readEdge(snap, config.log).size;
-  const copy = rows.copy(snap, config.log);
+  const copy = mergeRows.copy(snap, config.log);
   const orderSize = Math.max(treeSize, copy.orderSize);
   const reader = new LogReader(snap, config.log);
   for (let from = 0; from < orderSize; from += ORDER_STEP) {

@@ -9,10 +9,10 @@ import type { Hash } from "../base/ids.ts";
 import { entryOps, orderOps, tileOps } from "../log/format/append.ts";
 import { LENGTH_BYTES } from "../log/format/entry.ts";
 import { insertOps } from "../log/format/hash-index.ts";
-import { type Edge, EMPTY_EDGE, leafHashes } from "../log/format/merkle.ts";
+import { EMPTY_EDGE, leafHashes, type MerkleEdge } from "../log/format/merkle.ts";
 import { LogReader } from "../log/format/reader.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
-import { filePath } from "../log/merge/files.ts";
+import { mergeFilePath } from "../log/merge/files.ts";
 import { ORDER_LINE_BYTES, orderFile, orderLines } from "../log/merge/queue/order-file.ts";
 import { putEdge } from "../log/merge/records.ts";
 import { tagOf } from "../log/merge/repair/scrub.ts";
@@ -62,7 +62,7 @@ const snapshotOf = (tree: ByteTree, fileRead?: Snapshot["fileRead"]): Snapshot =
 export type BuiltLogPrefix = {
   readonly tokens: Uint8Array;
   readonly tree: ByteTree;
-  readonly edge: Edge;
+  readonly edge: MerkleEdge;
 };
 
 export class StandInLog {
@@ -138,7 +138,7 @@ export class StandInLog {
       records.findLast(({ path }) => path === file)?.content ?? null;
     for (const each of rehashedFiles(snapshotOf(emptyTree, contentOf), config, hashes))
       if (each.change === "replace") yield [each.file, imageFileOf(each.bytes)];
-    if (contentOf(filePath(config, "currentsize")) === null) return;
+    if (contentOf(mergeFilePath(config, "currentsize")) === null) return;
     const linesAt = (step: number): Uint8Array => {
       const from = step * STEP_COUNT;
       return orderLines(

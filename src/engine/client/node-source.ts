@@ -12,8 +12,8 @@ import { LogReader } from "../log/format/reader.ts";
 import { readerSource } from "../log/format/reader-source.ts";
 import type { LogSource } from "../log/format/verify.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
-import { withFlag } from "../log/merge/publish/witness-policy.ts";
-import { rows } from "../log/merge/records.ts";
+import { withWitnessFlag } from "../log/merge/publish/witness-policy.ts";
+import { mergeRows } from "../log/merge/records.ts";
 
 export function nodeSource(snap: Snapshot, config: MergeConfig): LogSource {
   const head = newestHead(snap, config);
@@ -25,7 +25,7 @@ export function nodeSource(snap: Snapshot, config: MergeConfig): LogSource {
       const size = /^proof\?index=0&size=([1-9][0-9]*)$/.exec(path)?.[1];
       try {
         if (size === undefined) return await tiles.read(path);
-        const older = rows.head(snap, config.log, Number(size));
+        const older = mergeRows.head(snap, config.log, Number(size));
         return older === null ? null : utf8(proofText(reader, 0, older));
       } catch (cause) {
         if (cause instanceof EngineError && cause.code === "STORE_CORRUPT")
@@ -38,10 +38,10 @@ export function nodeSource(snap: Snapshot, config: MergeConfig): LogSource {
 
 function newestHead(snap: Snapshot, { log }: MergeConfig): Uint8Array | null {
   const heads = [
-    rows.published(snap, log),
-    rows.cosigned(snap, log),
-    rows.register(snap, log)?.head ?? null,
+    mergeRows.published(snap, log),
+    mergeRows.cosigned(snap, log),
+    mergeRows.register(snap, log)?.head ?? null,
   ];
   const [newest] = heads.filter((head) => head !== null).sort((a, b) => b.size - a.size);
-  return newest === undefined ? null : withFlag(newest.note, false);
+  return newest === undefined ? null : withWitnessFlag(newest.note, false);
 }

@@ -16,7 +16,7 @@ import {
   bundleOffsets,
   entryAt,
 } from "../log/format/entry.ts";
-import { EMPTY_EDGE, edgeRoot, foldEdge, leafHashes, rootOf } from "../log/format/merkle.ts";
+import { EMPTY_EDGE, edgeRoot, foldEdge, leafHashes, merkleRoot } from "../log/format/merkle.ts";
 import { LogReader } from "../log/format/reader.ts";
 import { TILE_WIDTH, type TileLevel, tilePath, tilesOf, tileWidth } from "../log/format/tile.ts";
 import type { LogSource } from "../log/format/verify.ts";
@@ -145,7 +145,7 @@ export class ProvenTiles {
       this.fetchTile(level, n, TILE_WIDTH),
       this.tile(level + 1, Math.floor(n / TILE_WIDTH)),
     ]);
-    const root = rootOf(hashes);
+    const root = merkleRoot(hashes);
     const wanted = hashAt(above, n % TILE_WIDTH);
     if (!equalBytes(root, wanted))
       throw new EngineError(

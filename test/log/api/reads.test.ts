@@ -7,7 +7,7 @@ import { connect } from "node:net";
 import { concatBytes, toHex, utf8 } from "../../../src/engine/base/bytes.ts";
 import { openCheckpoint } from "../../../src/engine/log/format/checkpoint.ts";
 import { bundleOf } from "../../../src/engine/log/format/entry.ts";
-import { leafHashes, rootOf } from "../../../src/engine/log/format/merkle.ts";
+import { leafHashes, merkleRoot } from "../../../src/engine/log/format/merkle.ts";
 import { parseVkey } from "../../../src/engine/log/format/note.ts";
 import { openProof, parseProof } from "../../../src/engine/log/format/proof-file.ts";
 import { loadNode } from "../../../src/engine/node/config/config.ts";
@@ -166,7 +166,7 @@ describe("read", () => {
       expect(tile.headers.get("cache-control")).toContain("immutable");
     }
     const hashes = concatBytes(...(await Promise.all(tiles.map(bytesOf))));
-    expect(toHex(rootOf(hashes))).toBe(toHex(head.root));
+    expect(toHex(merkleRoot(hashes))).toBe(toHex(head.root));
     const bundles = await Promise.all(
       ["tile/entries/000", `tile/entries/001.p/${size - 256}`].map(async (path) =>
         bytesOf(await fetch(`${log}/${path}`)),
@@ -174,7 +174,7 @@ describe("read", () => {
     );
     expect(toHex(concatBytes(...bundles.map(leafHashes)))).toBe(toHex(hashes));
     const upper = await bytesOf(await fetch(`${log}/tile/1/000.p/1`));
-    expect(toHex(upper)).toBe(toHex(rootOf(hashes.subarray(0, 256 * 32))));
+    expect(toHex(upper)).toBe(toHex(merkleRoot(hashes.subarray(0, 256 * 32))));
   });
 
   test("a bundle is compressed for a client that accepts gzip, and only for that one", async () => {

@@ -5,7 +5,7 @@ import { CLIENT } from "../../../src/engine/base/ids.ts";
 import type { HttpAnswer } from "../../../src/engine/http/types.ts";
 import { LogReader } from "../../../src/engine/log/format/reader.ts";
 import type { AddAnswer, AddRequest } from "../../../src/engine/log/merge/config.ts";
-import { rows } from "../../../src/engine/log/merge/records.ts";
+import { mergeRows } from "../../../src/engine/log/merge/records.ts";
 import { initialStorage, stepStorage } from "../../../src/engine/log/merge/storage/storage.ts";
 import { answerLog, type LogPort } from "../../../src/engine/node/log/log-routes.ts";
 import { applyFlush, DiskSnapshot, flipBit } from "../../../src/engine/sim/world/disk.ts";
@@ -63,7 +63,7 @@ test("the proofs of a thousand entries do not block the event loop", async () =>
   primary.image = applyFlush(primary.image, {
     change: "commit",
     db: "log",
-    batch: [rows.putPublished(config.log, head)],
+    batch: [mergeRows.putPublished(config.log, head)],
   });
   const { answer, turnCount } = await addTo(cluster, numbers, "wait=signed");
   const lines = new TextDecoder().decode(answer.body).trimEnd().split("\n");

@@ -9,7 +9,7 @@ import {
   tileOps,
 } from "../../../src/engine/log/format/append.ts";
 import { bundleOf } from "../../../src/engine/log/format/entry.ts";
-import { type Edge, EMPTY_EDGE, leafHashes } from "../../../src/engine/log/format/merkle.ts";
+import { EMPTY_EDGE, leafHashes, type MerkleEdge } from "../../../src/engine/log/format/merkle.ts";
 import { LogReader } from "../../../src/engine/log/format/reader.ts";
 import { logKeys } from "../../../src/engine/store/keys.ts";
 import type { MapSnapshot } from "./map-snapshot.ts";
@@ -22,7 +22,7 @@ export const entryOf = (i: number): Uint8Array =>
 export const entriesOf = (from: number, to: number): Uint8Array[] =>
   Array.from({ length: to - from }, (_, i) => entryOf(from + i));
 
-export function storedEdge(snap: Snapshot): Edge {
+export function storedEdge(snap: Snapshot): MerkleEdge {
   const raw = snap.get("log", logKeys.edge(LOG));
   return raw === undefined ? EMPTY_EDGE : decodeEdge(raw);
 }

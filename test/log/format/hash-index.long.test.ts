@@ -9,8 +9,8 @@ import {
   compareRecords,
   type FullHashAt,
   type HashIndex,
-  recordsOf,
   sortRecords,
+  toIndexRecords,
 } from "../../../src/engine/log/format/hash-record.ts";
 import { RUN_RECORDS_MIN, runsIndex } from "../../../src/engine/log/format/hash-runs.ts";
 import { onlyComputes } from "../../only-computes.ts";
@@ -224,7 +224,9 @@ test("property: records come out in order, without repeats, whatever the hashes 
         const hashes = shapes.map(([high, middle, low]) =>
           new Uint8Array(32).fill(high, 0, 1).fill(middle, 5, 6).fill(low, 9, 10),
         );
-        const records = concatBytes(...hashes.map((hash, i) => recordsOf(hash, first + (i % 5))));
+        const records = concatBytes(
+          ...hashes.map((hash, i) => toIndexRecords(hash, first + (i % 5))),
+        );
         const want = [
           ...new Set(
             Array.from({ length: hashes.length }, (_, i) =>

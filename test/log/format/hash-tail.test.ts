@@ -2,7 +2,11 @@
 import { expect, test } from "bun:test";
 import { nextBelow, prng } from "../../../src/engine/base/prng.ts";
 import { bundleOf } from "../../../src/engine/log/format/entry.ts";
-import { find, insertOps, renewOps } from "../../../src/engine/log/format/hash-index.ts";
+import {
+  findHashes,
+  insertOps,
+  startRebuildOps,
+} from "../../../src/engine/log/format/hash-index.ts";
 import { readManifest } from "../../../src/engine/log/format/hash-manifest.ts";
 import {
   readIndexTail,
@@ -34,7 +38,7 @@ function append(snap, numbers, mayDefer = true) {
 function indexesOf(snap, numbers) {
   const reader = new LogReader(snap, LOG);
   return [
-    ...find(snap, LOG, "i", leafHashes(bundleOf(entriesOf(numbers))), (index) =>
+    ...findHashes(snap, LOG, "i", leafHashes(bundleOf(entriesOf(numbers))), (index) =>
       reader.hashAt(index),
     ),
   ];
@@ -100,6 +104,6 @@ test("merges go on while a tail grows", () => {
 test("an index that is built anew has no tail", () => {
   const snap = new MapSnapshot();
   append(snap, range(0, 100));
-  snap.apply(renewOps(snap, LOG, "i"));
+  snap.apply(startRebuildOps(snap, LOG, "i"));
   expect(readIndexTail(snap, AT)).toBeNull();
 });

@@ -6,7 +6,7 @@ import { concatBytes, dataViewOf, equalBytes } from "../../../src/engine/base/by
 import type { Op, Snapshot } from "../../../src/engine/base/effects.ts";
 import { HASH_BYTES, type LogId } from "../../../src/engine/base/ids.ts";
 import {
-  confirm,
+  confirmHit,
   type HashIndex,
   type IndexSpace,
   newSearch,
@@ -39,7 +39,7 @@ export const treeIndex: HashIndex = {
     const search = newSearch(hashes, fullHashAt);
     for (let i = 0; i < search.found.length; i++) {
       const value = snap.get("log", rowKey(log, space, hashes, i));
-      if (value !== undefined) indexesOf(value).some((index) => confirm(search, i, index));
+      if (value !== undefined) indexesOf(value).some((index) => confirmHit(search, i, index));
     }
     return search.found;
   },

@@ -4,7 +4,7 @@
  */
 import { signCheckpoint } from "../../../src/engine/log/format/checkpoint.ts";
 import { bundleOf } from "../../../src/engine/log/format/entry.ts";
-import { leafHashes, rootOf } from "../../../src/engine/log/format/merkle.ts";
+import { leafHashes, merkleRoot } from "../../../src/engine/log/format/merkle.ts";
 import { TILE_WIDTH, tilePath, tilesOf, tileWidth } from "../../../src/engine/log/format/tile.ts";
 import { entriesOf } from "./grow.ts";
 import { keyOf, seedOf } from "./note-vectors.ts";
@@ -24,7 +24,7 @@ export function hashesOf(size: number): Uint8Array {
   return hashes;
 }
 export const headOf = (size: number): Uint8Array =>
-  signCheckpoint({ origin, size, root: rootOf(hashesOf(size)) }, seed);
+  signCheckpoint({ origin, size, root: merkleRoot(hashesOf(size)) }, seed);
 
 export function filesOf(size: number): Files {
   const files: Files = new Map([["checkpoint", headOf(size)]]);
@@ -41,7 +41,7 @@ export function filesOf(size: number): Files {
           tilePath("entries", n, width),
           bundleOf(entriesOf(n * TILE_WIDTH, n * TILE_WIDTH + width)),
         );
-      if (width === TILE_WIDTH) roots.push(rootOf(tile));
+      if (width === TILE_WIDTH) roots.push(merkleRoot(tile));
     }
     nodes = Uint8Array.from(roots.flatMap((root) => [...root]));
   }

@@ -9,8 +9,8 @@ import {
   foldEdge,
   leafHash,
   leafHashes,
+  merkleRoot,
   nodeHash,
-  rootOf,
 } from "../../../src/engine/log/format/merkle.ts";
 import { naiveLeaf, naiveNode, naivePath, naiveProof, naiveRoot, split32 } from "./naive.ts";
 import { vectorLines } from "./vectors.ts";
@@ -27,7 +27,7 @@ test("roots of the vectors, and the oracle's paths and proofs too (RFC 6962 sect
     const leaves = entries.map(naiveLeaf);
     if (kind === "leaf") entries.push(a === "-" ? new Uint8Array(0) : Uint8Array.fromHex(a));
     if (kind === "root")
-      expect(rootOf(leafHashes(bundleOf(entries.slice(0, Number(a))))).toHex()).toBe(b);
+      expect(merkleRoot(leafHashes(bundleOf(entries.slice(0, Number(a))))).toHex()).toBe(b);
     if (kind === "path")
       expect(naivePath(Number(a), leaves.slice(0, Number(b))).map((hash) => hash.toHex())).toEqual(
         rest,
@@ -51,11 +51,11 @@ test("leaf and node hashes have their own prefixes", () => {
 });
 
 test("a returned hash is never overwritten", () => {
-  const root = rootOf(concatBytes(...leavesOf(5)));
+  const root = merkleRoot(concatBytes(...leavesOf(5)));
   const hashes = leafHashes(bundleOf([Uint8Array.of(1), Uint8Array.of(2)]));
   const [rootBefore, hashesBefore] = [root.toHex(), hashes.toHex()];
   edgeRoot(EMPTY_EDGE)[0] = 9;
-  rootOf(concatBytes(...leavesOf(9)));
+  merkleRoot(concatBytes(...leavesOf(9)));
   leafHashes(bundleOf([Uint8Array.of(3), Uint8Array.of(4)]));
   expect([root.toHex(), hashes.toHex(), EMPTY_ROOT.toHex()]).toEqual([
     rootBefore,

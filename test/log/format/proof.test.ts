@@ -5,10 +5,10 @@ import { concatBytes, fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { signCheckpoint } from "../../../src/engine/log/format/checkpoint.ts";
 import { EMPTY_ROOT, leafHash } from "../../../src/engine/log/format/merkle.ts";
 import {
-  type Consistency,
+  type ConsistencyProof,
   checkConsistency,
   checkInclusion,
-  type Inclusion,
+  type InclusionProof,
 } from "../../../src/engine/log/format/proof.ts";
 import {
   encodeProof,
@@ -23,7 +23,7 @@ import { invalid, keyOf, type ProofVector, seedOf, vectors } from "./note-vector
 const hex = (text = ""): Uint8Array => Uint8Array.fromHex(text);
 const leaves = (count: number): Uint8Array[] =>
   Array.from({ length: count }, (_, i) => naiveLeaf(utf8(String(i))));
-const inclusion = (index: number, size: number): Inclusion => {
+const inclusion = (index: number, size: number): InclusionProof => {
   const all = leaves(size);
   return {
     index,
@@ -33,7 +33,7 @@ const inclusion = (index: number, size: number): Inclusion => {
     path: concatBytes(...naivePath(index, all)),
   };
 };
-const consistency = (oldSize: number, newSize: number): Consistency => {
+const consistency = (oldSize: number, newSize: number): ConsistencyProof => {
   const all = leaves(newSize);
   const path = oldSize === 0 ? [] : naiveProof(oldSize, all);
   return {

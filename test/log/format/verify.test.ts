@@ -8,7 +8,7 @@ import { EngineError } from "../../../src/engine/base/errors.ts";
 import { signCheckpoint } from "../../../src/engine/log/format/checkpoint.ts";
 import { addCosignature, cosign } from "../../../src/engine/log/format/cosignature.ts";
 import { bundleOf } from "../../../src/engine/log/format/entry.ts";
-import { leafHashes, rootOf } from "../../../src/engine/log/format/merkle.ts";
+import { leafHashes, merkleRoot } from "../../../src/engine/log/format/merkle.ts";
 import { vkeyOf } from "../../../src/engine/log/format/note.ts";
 import { parsePolicy } from "../../../src/engine/log/format/policy.ts";
 import { LogReader } from "../../../src/engine/log/format/reader.ts";
@@ -181,7 +181,7 @@ describe("damage", () => {
     ]);
     const above = leafHashes(bundle);
     const tile = (files.get("tile/1/000.p/2") as Uint8Array).slice();
-    tile.set(rootOf(above));
+    tile.set(merkleRoot(above));
     const deeper = await failureOf(changed(forged, "tile/1/000.p/2", tile));
     expect([deeper.code, deeper.message]).toEqual([
       "LOG_ROOT_MISMATCH",
@@ -195,7 +195,7 @@ describe("damage", () => {
       "tile/0/002.p/88",
       leafHashes(bundle),
     );
-    expect((await failureOf(forged)).message).toContain(rootOf(hashesOf(size)).toHex());
+    expect((await failureOf(forged)).message).toContain(merkleRoot(hashesOf(size)).toHex());
   });
   test("the first of several differences is reported, in whatever order the reads finish", async () => {
     let broken = files;
@@ -246,7 +246,7 @@ describe("heads", () => {
         old: [headOf(50), signCheckpoint({ origin, size, root }, seed), headOf(600)],
       });
       expect(error.code).toBe("LOG_ROOT_MISMATCH");
-      for (const part of [`size ${size}:`, root.toHex(), rootOf(hashesOf(size)).toHex()])
+      for (const part of [`size ${size}:`, root.toHex(), merkleRoot(hashesOf(size)).toHex()])
         expect(error.message).toContain(part);
     }
   });
@@ -282,7 +282,7 @@ describe("heads", () => {
       "LOG_SIGNATURE",
     );
     expect((await failureOf(changed(files, "checkpoint", headOf(601)))).message).toContain("tile/");
-    const wrongRoot = signCheckpoint({ origin, size: 600, root: rootOf(hashesOf(599)) }, seed);
+    const wrongRoot = signCheckpoint({ origin, size: 600, root: merkleRoot(hashesOf(599)) }, seed);
     expect((await failureOf(changed(files, "checkpoint", wrongRoot))).code).toBe(
       "LOG_ROOT_MISMATCH",
     );

@@ -1,7 +1,7 @@
 /** The backup step beside a queue step that commits in another process. */
 import { expect, test } from "bun:test";
 import { orderOps, tileOps } from "../../../src/engine/log/format/append.ts";
-import { EMPTY_EDGE, rootOf } from "../../../src/engine/log/format/merkle.ts";
+import { EMPTY_EDGE, merkleRoot } from "../../../src/engine/log/format/merkle.ts";
 import { initialBackup, stepBackup } from "../../../src/engine/log/merge/copy/backup.ts";
 import { currentSizeFile } from "../../../src/engine/log/merge/files.ts";
 import { putEdge } from "../../../src/engine/log/merge/records.ts";
@@ -21,7 +21,7 @@ function write(bench, change) {
 function startedOnOlderRows() {
   const bench = new CoreBench(stepBackup, initialBackup(config, B));
   const last = { index: 4, hash: hashes.subarray(4 * 32) };
-  const current = { size: 5, last, root: rootOf(hashes), epoch: 1, timeMs: 0 };
+  const current = { size: 5, last, root: merkleRoot(hashes), epoch: 1, timeMs: 0 };
   write(bench, { files: [currentSizeFile(config, current)] });
   return bench.start();
 }

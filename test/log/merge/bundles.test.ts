@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { CLIENT } from "../../../src/engine/base/ids.ts";
 import { bundleOf } from "../../../src/engine/log/format/entry.ts";
 import { readCursor } from "../../../src/engine/log/merge/cursor.ts";
-import { PART_MS_MAX } from "../../../src/engine/log/merge/queue/pull.ts";
+import { SOURCE_BUDGET_MS } from "../../../src/engine/log/merge/queue/pull.ts";
 import { LISTED_AFTER_MS } from "../../../src/engine/log/merge/storage/reads.ts";
 import { applyFlush, flipBit } from "../../../src/engine/sim/world/disk.ts";
 import { logKeys } from "../../../src/engine/store/keys.ts";
@@ -121,7 +121,7 @@ test("a slow node gives one bundle in each run, and the others' entries do not w
   cluster.fetchAll();
   const results = range(0, 3).map(() => {
     const queue = cluster.queue();
-    queue.timeMs += PART_MS_MAX + 1;
+    queue.timeMs += SOURCE_BUDGET_MS + 1;
     return cluster.finish(queue);
   });
   expect(results.map(({ counts }) => counts.sequenced)).toEqual([32, 31, 2]);
@@ -140,7 +140,7 @@ test("a slow node's old entries come one message in each run too", () => {
     queue.sent[0]?.body.kind !== "storage.get" &&
     (cluster.deliver(queue) || queue.storeNext())
   );
-  queue.timeMs += PART_MS_MAX + 1;
+  queue.timeMs += SOURCE_BUDGET_MS + 1;
   expect(cluster.finish(queue).counts.size).toBe(31);
   expect(cluster.round().counts.size).toBe(64);
 });

@@ -5,7 +5,7 @@
  */
 import type { Effect, Event, Snapshot } from "../../../src/engine/base/effects.ts";
 import type { NodeId } from "../../../src/engine/base/ids.ts";
-import { FORM_TIMER } from "../../../src/engine/log/merge/storage/group.ts";
+import { PREPARE_TIMER } from "../../../src/engine/log/merge/storage/group.ts";
 import {
   applyFlush,
   type DiskImage,
@@ -125,7 +125,7 @@ export class CoreBench<State, Request, Answer, Send, Reply> {
 
   /** Also lets the storage role finish forming a large write. */
   storeAll(): void {
-    while (this.storeNext() || this.fire(FORM_TIMER));
+    while (this.storeNext() || this.fire(PREPARE_TIMER));
   }
 
   /** Refuses the oldest write for lack of space: nothing of it is there, nothing behind it happens. */

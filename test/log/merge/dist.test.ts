@@ -5,13 +5,18 @@ import type { Op } from "../../../src/engine/base/effects.ts";
 import { type Hash, REGISTER } from "../../../src/engine/base/ids.ts";
 import { entryOps, orderOps, tileOps } from "../../../src/engine/log/format/append.ts";
 import { signCheckpoint } from "../../../src/engine/log/format/checkpoint.ts";
-import { EMPTY_EDGE, EMPTY_ROOT, edgeRoot, rootOf } from "../../../src/engine/log/format/merkle.ts";
-import type { Head, MergeConfig, StepResult } from "../../../src/engine/log/merge/config.ts";
-import { putCovered } from "../../../src/engine/log/merge/cursor.ts";
+import {
+  EMPTY_EDGE,
+  EMPTY_ROOT,
+  edgeRoot,
+  merkleRoot,
+} from "../../../src/engine/log/format/merkle.ts";
+import type { MergeConfig, StepResult, TreeHead } from "../../../src/engine/log/merge/config.ts";
+import { putWatermarks } from "../../../src/engine/log/merge/cursor.ts";
 import { currentSizeFile } from "../../../src/engine/log/merge/files.ts";
 import { stepDist } from "../../../src/engine/log/merge/publish/dist.ts";
 import { type DistState, initialDist } from "../../../src/engine/log/merge/publish/state.ts";
-import { putEdge, readEdge, rows } from "../../../src/engine/log/merge/records.ts";
+import { mergeRows, putEdge, readEdge } from "../../../src/engine/log/merge/records.ts";
 import {
   applyFlush,
   DiskSnapshot,
@@ -27,7 +32,7 @@ const [S1, S2, F, G] = names("s1,s2,f,g") as [typeof P, typeof P, typeof P, type
 const SIZE = 5;
 const seed = new Uint8Array(32).fill(7);
 
-const root = rootOf(hashesOf(...range(0, SIZE)));
+const root = merkleRoot(hashesOf(...range(0, SIZE)));
 const configWith = (change: Partial<MergeConfig>): MergeConfig =>
   configOf(P, {
     secondaries: [S1, S2],
@@ -58,8 +63,8 @@ function gated(change: Partial<MergeConfig> = {}, more: readonly Op[] = []): Ben
     ...entryOps(snap, log, 0, bundle(...range(0, SIZE))),
     ...tiles.ops,
     putEdge(log, tiles.edge),
-    rows.putGate(log, { boot: "now", floor: 0 }),
-    putCovered(log, SIZE, [{ storage: A, born: "a.1", seq: SIZE }]),
+    mergeRows.putGate(log, { boot: "now", floor: 0 }),
+    putWatermarks(log, SIZE, [{ storage: A, born: "a.1", seq: SIZE }]),
     ...more,
   ];
   for (const flush of flushesOf({ db: "log", batch: ops }))
@@ -69,7 +74,7 @@ function gated(change: Partial<MergeConfig> = {}, more: readonly Op[] = []): Ben
 
 function run(config: MergeConfig, disk: Disk): Bench {
   const bench = new CoreBench(stepDist, initialDist(config), disk).start() as Bench;
-  const head: Head = {
+  const head: TreeHead = {
     epoch: 1,
     size: SIZE,
     root,
@@ -132,7 +137,13 @@ describe("while cosignatures are waited for", () => {
 describe("a crash after the swap", () => {
   test("at any point, the next run writes the same `sth`", () => {
     const { log } = configWith({});
-    const stage = rows.putStage(log, { epoch: 1, size: SIZE, root, timeMs: 1, counted: [S1, S2] });
+    const stage = mergeRows.putStage(log, {
+      epoch: 1,
+      size: SIZE,
+      root,
+      timeMs: 1,
+      counted: [S1, S2],
+    });
     const whole = gated({}, [stage]);
     whole.storeAll();
     const sth = readDiskFile(whole.disk.image, "merge/sth");
@@ -143,7 +154,7 @@ describe("a crash after the swap", () => {
       const next = run(configWith({}), bench.disk);
       next.storeAll();
       expect(readDiskFile(next.disk.image, "merge/sth")).toEqual(sth);
-      expect(rows.stage(next.snap, log)).toBeNull();
+      expect(mergeRows.stage(next.snap, log)).toBeNull();
     }
   });
 });
@@ -153,7 +164,7 @@ test("a run that finishes an earlier run's checkpoint asks for another run", () 
   const { log } = configWith(alone);
   for (const staged of [
     [],
-    [rows.putStage(log, { epoch: 1, size: SIZE, root, timeMs: 1, counted: [] })],
+    [mergeRows.putStage(log, { epoch: 1, size: SIZE, root, timeMs: 1, counted: [] })],
   ]) {
     const bench = gated(alone, staged);
     bench.storeAll();

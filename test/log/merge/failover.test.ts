@@ -3,10 +3,10 @@ import { expect, test } from "bun:test";
 import { nodeId } from "../../../src/engine/base/ids.ts";
 import {
   DEPOSED_MS,
-  DOWN_MS,
-  Failover,
+  LogFailover,
+  PRIMARY_DOWN_MS,
+  PROMOTE_STAGGER_MS,
   STUCK_MS,
-  TURN_MS,
 } from "../../../src/engine/log/merge/promotion/failover.ts";
 
 type Case = {
@@ -18,7 +18,7 @@ type Case = {
 };
 
 /** The first moment within two minutes, or null. */
-function dueAt(how: Case, failover = new Failover()): number | null {
+function dueAt(how: Case, failover = new LogFailover()): number | null {
   const { self = "b", down = "a", backupquorum = 1, hasQuorum = true, signedAt = () => 7 } = how;
   const roles = {
     self: nodeId(self),
@@ -41,9 +41,9 @@ function dueAt(how: Case, failover = new Failover()): number | null {
 }
 
 test("secondaries stand in turn, and one that is down has no turn", () => {
-  expect(dueAt({})).toBe(DOWN_MS);
-  expect(dueAt({ self: "c" })).toBe(DOWN_MS + TURN_MS);
-  expect(dueAt({ self: "c", down: "ab", backupquorum: 0 })).toBe(DOWN_MS);
+  expect(dueAt({})).toBe(PRIMARY_DOWN_MS);
+  expect(dueAt({ self: "c" })).toBe(PRIMARY_DOWN_MS + PROMOTE_STAGGER_MS);
+  expect(dueAt({ self: "c", down: "ab", backupquorum: 0 })).toBe(PRIMARY_DOWN_MS);
 });
 
 test("nobody stands who could not sign, or while the primary answers or signs", () => {
@@ -55,14 +55,14 @@ test("nobody stands who could not sign, or while the primary answers or signs", 
 });
 
 test("a deposed primary rests before it stands again", () => {
-  const failover = new Failover();
+  const failover = new LogFailover();
   failover.deposed(0);
   expect(dueAt({}, failover)).toBe(DEPOSED_MS);
 });
 
 /** The first moment within five minutes at which b takes the primary for stuck, or null. */
 function stuckAt(changeAt: (monotonicMs: number) => object): number | null {
-  const failover = new Failover();
+  const failover = new LogFailover();
   const roles = { self: "b", primary: "a", epoch: 1, secondaries: ["b", "c"], backupquorum: 1 };
   const usual = {
     hasQuorum: true,

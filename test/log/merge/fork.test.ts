@@ -3,8 +3,8 @@ import { expect, test } from "bun:test";
 import { assembleStep } from "../../../src/engine/assembly/assemble.ts";
 import { utf8 } from "../../../src/engine/base/bytes.ts";
 import { nodeId } from "../../../src/engine/base/ids.ts";
-import { follow } from "../../../src/engine/log/merge/promotion/follow.ts";
-import { rows } from "../../../src/engine/log/merge/records.ts";
+import { planFollow } from "../../../src/engine/log/merge/promotion/follow.ts";
+import { mergeRows } from "../../../src/engine/log/merge/records.ts";
 import { MergeRun } from "../../../src/engine/sim/log/run.ts";
 import { DiskSnapshot } from "../../../src/engine/sim/world/disk.ts";
 import { runFor } from "../../../src/engine/sim/world/steer.ts";
@@ -22,7 +22,7 @@ function secondary() {
   runFor(cluster.world, 100);
   for (const steps of cluster.roundSteps.slice(0, -1)) cluster.runSteps(steps);
   const [snap, config] = [new DiskSnapshot(cluster.world.diskOf(b), b), cluster.config(b)];
-  return { snap, config, ownRoot: rows.copy(snap, config.log).verifiedRoot };
+  return { snap, config, ownRoot: mergeRows.copy(snap, config.log).verifiedRoot };
 }
 
 test("a secondary whose root differs from the signed head does not ask to be promoted", () => {
@@ -46,7 +46,7 @@ test("a node drops its unsigned entries if the new term began with another root"
   const { snap, config, ownRoot } = secondary();
   const keptUnder = (root: Uint8Array): number => {
     const term = { epoch: 2, primary: "c", backupquorum: 1, size: 3, root };
-    return follow(snap, config, { first: term, last: term }).keptCount;
+    return planFollow(snap, config, { first: term, last: term }).keptCount;
   };
   expect(keptUnder(ownRoot)).toBe(3);
   expect(keptUnder(OTHER_ROOT)).toBe(0);

@@ -4,15 +4,15 @@ import fc from "fast-check";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { CLIENT, nodeId } from "../../../src/engine/base/ids.ts";
 import { bundleOf } from "../../../src/engine/log/format/entry.ts";
-import { leafHashes, rootOf } from "../../../src/engine/log/format/merkle.ts";
+import { leafHashes, merkleRoot } from "../../../src/engine/log/format/merkle.ts";
 import { LogReader } from "../../../src/engine/log/format/reader.ts";
 import { stepReceiver } from "../../../src/engine/log/merge/copy/receiver.ts";
 import { initialReceiver } from "../../../src/engine/log/merge/copy/state.ts";
 import {
-  type Cursor,
   HELD_COUNT_MAX,
-  readCovered,
+  type QueueCursor,
   readCursor,
+  readWatermarks,
 } from "../../../src/engine/log/merge/cursor.ts";
 import {
   currentSizeFile,
@@ -21,7 +21,10 @@ import {
 } from "../../../src/engine/log/merge/files.ts";
 import { queueHeader } from "../../../src/engine/log/merge/queue/file.ts";
 import { orderLines } from "../../../src/engine/log/merge/queue/order-file.ts";
-import { BATCH_BYTES_MAX, BATCH_COUNT_MAX } from "../../../src/engine/log/merge/queue/read.ts";
+import {
+  QUEUE_BATCH_BYTES_MAX,
+  QUEUE_BATCH_COUNT_MAX,
+} from "../../../src/engine/log/merge/queue/read.ts";
 import {
   applyFlush,
   DiskSnapshot,
@@ -51,7 +54,7 @@ function checkLog(cluster: QueueCluster): void {
   expect(
     hexes(leafHashes(reader.entries(0, order.length, Number.POSITIVE_INFINITY).bundle)),
   ).toEqual(order);
-  const root = rootOf(hashes);
+  const root = merkleRoot(hashes);
   expect(reader.rootAt(order.length)).toEqual(root);
   const current = readCurrentSize(cluster.snap, cluster.config);
   expect(current).toMatchObject({ kind: "ok", value: { size: order.length, root, epoch: 1 } });
@@ -75,7 +78,7 @@ describe("a run", () => {
     });
     expect(cluster.order()).toEqual(hex(3, 1, 2, 9, 7));
     checkLog(cluster);
-    expect(readCovered(cluster.snap, cluster.config.log, 5)).toEqual([
+    expect(readWatermarks(cluster.snap, cluster.config.log, 5)).toEqual([
       { storage: "a", born: "a.1", seq: 3 },
       { storage: "b", born: "b.1", seq: 3 },
     ]);
@@ -206,7 +209,7 @@ describe("listers", () => {
     expect(held).toMatchObject({ counts: { sequenced: 2, held: 3, size: 2 } });
     expect(held.notes[0]).toContain(`the first as seq 0: ${hex(1)[0]}`);
     expect(cluster.order()).toEqual(hex(4, 5));
-    expect(readCovered(cluster.snap, cluster.config.log, 2)).toEqual([
+    expect(readWatermarks(cluster.snap, cluster.config.log, 2)).toEqual([
       { storage: "a", born: "a.1", seq: 0 },
     ]); // not to be settled
     expect(cluster.round()).toMatchObject({ changed: false, counts: { held: 3 } });
@@ -228,7 +231,7 @@ describe("listers", () => {
       notes: [],
     });
     expect(cluster.order()).toEqual(hex(4, 5, 1, 2, 3));
-    expect(readCovered(cluster.snap, cluster.config.log, 5)).toEqual([
+    expect(readWatermarks(cluster.snap, cluster.config.log, 5)).toEqual([
       { storage: "a", born: "a.1", seq: 5 },
     ]);
     checkLog(cluster);
@@ -249,11 +252,11 @@ describe("listers", () => {
     const giving = cluster.queue(lost);
     expect(cluster.finish(giving)).toMatchObject({ counts: { held: 1 } });
     expect(giving.marks).toContain("queue.given-up");
-    expect(readCovered(cluster.snap, cluster.config.log, 0)).toEqual([
+    expect(readWatermarks(cluster.snap, cluster.config.log, 0)).toEqual([
       { storage: "a", born: "a.1", seq: 1 },
     ]);
     expect(cluster.finish(cluster.queue(new Set(hex(2))))).toMatchObject({ counts: { held: 0 } });
-    expect(readCovered(cluster.snap, cluster.config.log, 0)).toEqual([
+    expect(readWatermarks(cluster.snap, cluster.config.log, 0)).toEqual([
       { storage: "a", born: "a.1", seq: 3 },
     ]);
   });
@@ -264,7 +267,9 @@ describe("listers", () => {
     const large = (from: number, to: number): Uint8Array =>
       bundleOf(
         range(from, to).map((i) =>
-          new Uint8Array(BATCH_BYTES_MAX / HELD_COUNT_MAX).fill(i & 255, 0, 1).fill(i >> 8, 1),
+          new Uint8Array(QUEUE_BATCH_BYTES_MAX / HELD_COUNT_MAX)
+            .fill(i & 255, 0, 1)
+            .fill(i >> 8, 1),
         ),
       );
     const { log } = cluster.config;
@@ -301,7 +306,7 @@ describe("listers", () => {
       moved.marks.includes("queue.given-up"),
       result.notes.at(-1)?.endsWith(hex(1)[0] as string),
     ]).toEqual([true, true]);
-    expect(readCovered(cluster.snap, cluster.config.log, 2)).toEqual([
+    expect(readWatermarks(cluster.snap, cluster.config.log, 2)).toEqual([
       { storage: "a", born: "a.2", seq: 2 },
     ]);
     checkLog(cluster);
@@ -319,7 +324,7 @@ describe("listers", () => {
     const pending = { op: "del", key: logKeys.pending(cluster.config.log, 0) } as const;
     disk.image = applyFlush(disk.image, { change: "commit", db: "log", batch: [pending] });
     expect(cluster.finish(cluster.queue())).toMatchObject({ counts: { held: 2 } });
-    const { held } = readCursor(cluster.snap, cluster.config.log, "a") as Cursor;
+    const { held } = readCursor(cluster.snap, cluster.config.log, "a") as QueueCursor;
     expect(hexes(held.hashes)).toEqual(hex(7, 8));
     cluster.add(A, 8, 7); // stored anew under the numbers 2 and 3
     expect(cluster.round()).toMatchObject({ counts: { sequenced: 2, held: 0 } });
@@ -437,7 +442,7 @@ describe("listers", () => {
         bytes += answer.bundle.length;
         queue.message(to, requestId, answer);
       }
-    expect(bytes).toBeLessThan(BATCH_BYTES_MAX);
+    expect(bytes).toBeLessThan(QUEUE_BATCH_BYTES_MAX);
     const result = cluster.finish(queue);
     expect(result).toMatchObject({ counts: { sequenced: 2, held: 0 } });
     expect(result.notes).toEqual([
@@ -502,12 +507,12 @@ describe("recovery at the start", () => {
 
   test("a whole batch of invalid lines is rewritten", () => {
     const cluster = filled();
-    cluster.add(A, ...range(20, 20 + BATCH_COUNT_MAX));
+    cluster.add(A, ...range(20, 20 + QUEUE_BATCH_COUNT_MAX));
     cluster.round();
     put(cluster, "logorder", lines(cluster).fill(0, 96 * 20));
     expect(cluster.finish(cluster.queue())).toMatchObject({
       changed: true,
-      counts: { size: 20 + BATCH_COUNT_MAX },
+      counts: { size: 20 + QUEUE_BATCH_COUNT_MAX },
     });
     checkLog(cluster);
   });
@@ -553,7 +558,7 @@ describe("recovery at the start", () => {
       ask({
         kind: "backup.verify",
         size: verified,
-        root: rootOf(hashesOf(...range(0, verified))),
+        root: merkleRoot(hashesOf(...range(0, verified))),
         number: 1,
         k: 1,
         secondaries: ["s"],

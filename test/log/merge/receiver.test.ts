@@ -1,7 +1,7 @@
 /** The receiving side of a copy: every request is answered, whatever the disk does. */
 import { describe, expect, test } from "bun:test";
 import { bundleOf } from "../../../src/engine/log/format/entry.ts";
-import { EMPTY_ROOT, leafHashes, rootOf } from "../../../src/engine/log/format/merkle.ts";
+import { EMPTY_ROOT, leafHashes, merkleRoot } from "../../../src/engine/log/format/merkle.ts";
 import { LogReader } from "../../../src/engine/log/format/reader.ts";
 import type { MergeConfig } from "../../../src/engine/log/merge/config.ts";
 import { stepReceiver } from "../../../src/engine/log/merge/copy/receiver.ts";
@@ -43,7 +43,7 @@ const verify = (bench: Bench, size: number): number =>
     kind: "backup.verify",
     ...scope,
     size,
-    root: size === 0 ? EMPTY_ROOT : rootOf(hashesOf(...range(0, size))),
+    root: size === 0 ? EMPTY_ROOT : merkleRoot(hashesOf(...range(0, size))),
     number: 1,
     k: 1,
     secondaries: ["s"],

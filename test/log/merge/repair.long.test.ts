@@ -8,14 +8,14 @@ import { type NodeId, nodeId } from "../../../src/engine/base/ids.ts";
 import { spawn } from "../../../src/engine/host/task.ts";
 import { bundleOf } from "../../../src/engine/log/format/entry.ts";
 import { findEntries } from "../../../src/engine/log/merge/find.ts";
-import { readEdge, rows } from "../../../src/engine/log/merge/records.ts";
+import { mergeRows, readEdge } from "../../../src/engine/log/merge/records.ts";
 import {
   chooseTarget,
   fetchCopy,
-  survey,
+  surveyCopies,
 } from "../../../src/engine/log/merge/repair/fetch-copy.ts";
-import type { Finding } from "../../../src/engine/log/merge/repair/findings.ts";
-import { mendLog } from "../../../src/engine/log/merge/repair/mend.ts";
+import type { LogFinding } from "../../../src/engine/log/merge/repair/findings.ts";
+import { repairLog } from "../../../src/engine/log/merge/repair/in-place.ts";
 import { salvagePending } from "../../../src/engine/log/merge/repair/salvage.ts";
 import { scrubLog, tagOf } from "../../../src/engine/log/merge/repair/scrub.ts";
 import { type RepairWork, runRepair } from "../../../src/engine/sim/log/repair.ts";
@@ -83,8 +83,8 @@ class Cluster extends MergeCluster {
   /** Runs a task of the repair on the simulated host. */
   repair<T>(id: NodeId, work: RepairWork<T>): T {
     return runRepair(this, id, (run, exclusively) => {
-      const [ask, { tamper }] = [run.ask.bind(run), this];
-      run.ask = function* (peer, body) {
+      const [ask, { tamper }] = [run.request.bind(run), this];
+      run.request = function* (peer, body) {
         const answer = yield* ask(peer, body);
         return answer && tamper(peer, answer);
       };
@@ -92,7 +92,7 @@ class Cluster extends MergeCluster {
     });
   }
 
-  scrub(id: NodeId): readonly Finding[] {
+  scrub(id: NodeId): readonly LogFinding[] {
     return this.repair(id, (run) => scrubLog(run)).findings;
   }
 
@@ -100,7 +100,7 @@ class Cluster extends MergeCluster {
   mend(id: NodeId): string[] {
     const findings = this.scrub(id);
     expect(findings).not.toEqual([]);
-    const left = this.repair(id, (run, exclusively) => mendLog(run, findings, exclusively));
+    const left = this.repair(id, (run, exclusively) => repairLog(run, findings, exclusively));
     return left.map(({ detail }) => detail);
   }
 
@@ -109,7 +109,7 @@ class Cluster extends MergeCluster {
     this.round();
     for (const id of [P, S, F]) {
       expect(this.scrub(id)).toEqual([]);
-      expect(rows.published(this.snap(id), this.config(id).log)?.size).toBe(this.size);
+      expect(mergeRows.published(this.snap(id), this.config(id).log)?.size).toBe(this.size);
       const some = [0, 300, this.size - 1];
       expect(findEntries(this.snap(id), this.config(id), hashesOf(...some)).indexes).toEqual(some);
       expect(Bun.deepEquals(this.rowsOf(id, "abeot"), this.rowsOf(P, "abeot"))).toBe(true);
@@ -195,7 +195,7 @@ describe("faults during a repair", () => {
       const { world } = cluster;
       const findings = cluster.scrub(id);
       world.crashAt({ nth, scope: "cluster" });
-      const repair = () => cluster.repair(id, (run, alone) => mendLog(run, findings, alone));
+      const repair = () => cluster.repair(id, (run, alone) => repairLog(run, findings, alone));
       const isDone = unlessUnavailable(repair) !== null;
       if (isDone && world.crashPointCount > 0) return expect(nth).toBeGreaterThan(8);
       for (const each of cluster.nodeIds) world.crashNode(each);
@@ -217,7 +217,7 @@ describe("faults during a repair", () => {
     cluster.world.pauseNode(S);
     const startedMs = cluster.world.nowMs;
     const stopped: RepairWork<unknown> = function* (run) {
-      const asking = spawn(survey(run));
+      const asking = spawn(surveyCopies(run));
       run.stop();
       return yield* asking;
     };
@@ -239,7 +239,7 @@ describe("fetching a whole copy", () => {
   function fetched(cluster: Cluster, id: NodeId): void {
     cluster.world.crashNode(id);
     cluster.world.node(id).disk = emptyDisk;
-    const target = chooseTarget(cluster.config(id), cluster.repair(id, survey), null)!;
+    const target = chooseTarget(cluster.config(id), cluster.repair(id, surveyCopies), null)!;
     cluster.repair(id, (run) => fetchCopy(run, target));
     cluster.world.startNode(id);
   }
@@ -250,7 +250,7 @@ describe("fetching a whole copy", () => {
     cluster.tamper = (peer, answer) => (peer === S ? lie(answer) : answer);
     fetched(cluster, F);
     expect(cluster.rowsOf(F, "h").map(([key]) => key)).toEqual(heads);
-    expect(rows.published(cluster.snap(F), cluster.config(F).log)?.size).toBe(cluster.size);
+    expect(mergeRows.published(cluster.snap(F), cluster.config(F).log)?.size).toBe(cluster.size);
     cluster.mustBeWhole();
   });
 
@@ -261,23 +261,23 @@ describe("fetching a whole copy", () => {
     fetched(cluster, P);
     const { log } = cluster.config(P);
     expect(readEdge(cluster.snap(P), log).size).toBe(405);
-    expect(rows.published(cluster.snap(P), log)?.size).toBe(400);
+    expect(mergeRows.published(cluster.snap(P), log)?.size).toBe(400);
     expect(cluster.scrub(P)).toEqual([]);
   });
 
   test("a promoted primary does not count copies that are still in an older epoch", () => {
     const cluster = new Cluster(10);
-    expect([...cluster.repair(P, survey).copies.keys()]).toContain(S);
+    expect([...cluster.repair(P, surveyCopies).copies.keys()]).toContain(S);
     const promoted = { ...cluster.config(P), epoch: 2 };
     cluster.config = () => promoted;
-    const { copies, missing } = cluster.repair(P, survey);
+    const { copies, missing } = cluster.repair(P, surveyCopies);
     expect([copies.size, missing]).toEqual([0, expect.arrayContaining([S])]);
   });
 
   test("there is no target if no copy has what was signed, and no copy of a fork", () => {
     const cluster = new Cluster(400);
     const config = cluster.config(P);
-    const others = cluster.repair(P, survey);
+    const others = cluster.repair(P, surveyCopies);
     const root = new Uint8Array(32);
     expect(chooseTarget(config, others, { size: 401, root })).toBe(null);
     const target = chooseTarget(config, others, null)!;

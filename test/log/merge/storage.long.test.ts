@@ -4,11 +4,11 @@ import fc from "fast-check";
 import { fromUtf8 } from "../../../src/engine/base/bytes.ts";
 import { CLIENT, type NodeId } from "../../../src/engine/base/ids.ts";
 import { bundleCount, bundleOf } from "../../../src/engine/log/format/entry.ts";
-import { nodeHash, rootOf } from "../../../src/engine/log/format/merkle.ts";
+import { merkleRoot, nodeHash } from "../../../src/engine/log/format/merkle.ts";
 import { verifyNote } from "../../../src/engine/log/format/note.ts";
 import type { AddAnswer, MergeConfig } from "../../../src/engine/log/merge/config.ts";
 import { PUT_WAIT_MS } from "../../../src/engine/log/merge/storage/copies.ts";
-import { FORM_TIMER } from "../../../src/engine/log/merge/storage/group.ts";
+import { PREPARE_TIMER } from "../../../src/engine/log/merge/storage/group.ts";
 import { receiptKeyName } from "../../../src/engine/log/merge/storage/receipt.ts";
 import type {
   StorageReply,
@@ -163,7 +163,7 @@ describe("receipts", () => {
           index,
           size: bytes.length,
         },
-        root: rootOf(Uint8Array.fromHex(leafHashes)).toBase64(),
+        root: merkleRoot(Uint8Array.fromHex(leafHashes)).toBase64(),
       }));
     });
     expect(derived.length).toBe(asked.length);
@@ -700,7 +700,7 @@ describe("settling and admission", () => {
     const large = add(bench, ...range(0, 10_000));
     const later = add(bench, 9_999, 10_000);
     let stepCount = 0;
-    for (; bench.writes.length === 0; stepCount++) expect(bench.fire(FORM_TIMER)).toBe(true);
+    for (; bench.writes.length === 0; stepCount++) expect(bench.fire(PREPARE_TIMER)).toBe(true);
     expect(stepCount).toBeGreaterThan(2);
     bench.storeNext();
     expect(linesOf(bench, large)).toHaveLength(10_000);

@@ -6,10 +6,10 @@ import { REGISTER } from "../../../src/engine/base/ids.ts";
 import { orderOps, tileOps } from "../../../src/engine/log/format/append.ts";
 import { signCheckpoint } from "../../../src/engine/log/format/checkpoint.ts";
 import { cosign } from "../../../src/engine/log/format/cosignature.ts";
-import { EMPTY_EDGE, rootOf } from "../../../src/engine/log/format/merkle.ts";
+import { EMPTY_EDGE, merkleRoot } from "../../../src/engine/log/format/merkle.ts";
 import { vkeyOf } from "../../../src/engine/log/format/note.ts";
 import { parsePolicy } from "../../../src/engine/log/format/policy.ts";
-import type { Head, StepResult } from "../../../src/engine/log/merge/config.ts";
+import type { StepResult, TreeHead } from "../../../src/engine/log/merge/config.ts";
 import { stepDist } from "../../../src/engine/log/merge/publish/dist.ts";
 import { type DistState, initialDist } from "../../../src/engine/log/merge/publish/state.ts";
 import {
@@ -18,10 +18,10 @@ import {
 } from "../../../src/engine/log/merge/publish/witness-file.ts";
 import {
   needsWitnesses,
-  withFlag,
+  withWitnessFlag,
   witnessPolicyOf,
 } from "../../../src/engine/log/merge/publish/witness-policy.ts";
-import { putEdge, rows } from "../../../src/engine/log/merge/records.ts";
+import { mergeRows, putEdge } from "../../../src/engine/log/merge/records.ts";
 import { applyFlush, DiskSnapshot } from "../../../src/engine/sim/world/disk.ts";
 import type { Answer, WireRequest } from "../../../src/engine/wire/messages.ts";
 import { CoreBench, type Disk, newDisk } from "./core-bench.ts";
@@ -33,10 +33,10 @@ const MONTH_S = 30 * 86_400;
 const seedOf = (n: number): Uint8Array => new Uint8Array(32).fill(n);
 const base = configOf(P, { frontends: [A], boot: "now", logSeed: seedOf(9) });
 
-function headOf(size: number, isFlagged = false): Head {
-  const root = rootOf(hashesOf(...range(0, size)));
+function headOf(size: number, isFlagged = false): TreeHead {
+  const root = merkleRoot(hashesOf(...range(0, size)));
   const note = signCheckpoint({ origin: base.origin, size, root }, seedOf(9));
-  return { epoch: 1, size, root, note: withFlag(note, isFlagged), timeMs: 1 };
+  return { epoch: 1, size, root, note: withWitnessFlag(note, isFlagged), timeMs: 1 };
 }
 const lineOf = (n: number, size = SIZE, timeSeconds = 7): string =>
   cosign({ name: `w${n}`, seed: seedOf(n), note: fromUtf8(headOf(size).note), timeSeconds });
@@ -46,7 +46,7 @@ function logDisk(): Disk {
   const { image } = newDisk();
   const [snap, hashes] = [new DiskSnapshot(image, "bench"), hashesOf(...range(0, SIZE))];
   const { ops, edge } = tileOps(snap, log, EMPTY_EDGE, hashes);
-  const gate = rows.putGate(log, { boot: "now", floor: 0 });
+  const gate = mergeRows.putGate(log, { boot: "now", floor: 0 });
   const batch = [...orderOps(snap, log, 0, hashes), ...ops, putEdge(log, edge), gate];
   return { image: applyFlush(image, { change: "commit", db: "log", batch }) };
 }
@@ -65,7 +65,11 @@ function run(rule: string, { disk = logDisk(), timeMs = 1_000_000, isFlagged = t
   return bench;
 }
 
-function fromRegister(bench: Bench, kind: "register.is" | "register.swapped", head: Head): void {
+function fromRegister(
+  bench: Bench,
+  kind: "register.is" | "register.swapped",
+  head: TreeHead,
+): void {
   const requestId = bench.takeSent().at(-1)?.requestId ?? 0;
   bench.message(REGISTER, requestId, { kind, head, epoch: 1, primary: P });
   bench.storeAll();

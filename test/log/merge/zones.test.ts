@@ -3,14 +3,14 @@ import { expect, test } from "bun:test";
 import { utf8 } from "../../../src/engine/base/bytes.ts";
 import { CLIENT, type NodeId } from "../../../src/engine/base/ids.ts";
 import { orderOps, tileOps } from "../../../src/engine/log/format/append.ts";
-import { EMPTY_EDGE, rootOf } from "../../../src/engine/log/format/merkle.ts";
+import { EMPTY_EDGE, merkleRoot } from "../../../src/engine/log/format/merkle.ts";
 import {
   currentSizeFile,
-  elsewhereLine,
+  otherZonesLine,
   positionFile,
 } from "../../../src/engine/log/merge/files.ts";
-import { choose, formula } from "../../../src/engine/log/merge/publish/choose.ts";
-import { LAGGING_MS, Laggards } from "../../../src/engine/log/merge/publish/laggards.ts";
+import { chooseSize, quorumFormula } from "../../../src/engine/log/merge/publish/choose.ts";
+import { LAGGING_MS, StalledSecondaries } from "../../../src/engine/log/merge/publish/laggards.ts";
 import { putEdge } from "../../../src/engine/log/merge/records.ts";
 import { initialStorage, stepStorage } from "../../../src/engine/log/merge/storage/storage.ts";
 import {
@@ -79,7 +79,7 @@ test("no more is signed than a secondary in another zone has verified", () => {
   const at = (size: number) => ({
     epoch: 1,
     size,
-    root: rootOf(hashesOf(...range(0, size))),
+    root: merkleRoot(hashesOf(...range(0, size))),
     timeMs: 1,
   });
   const files = [
@@ -94,20 +94,20 @@ test("no more is signed than a secondary in another zone has verified", () => {
     emptyDisk,
   );
   const chosen = (elsewhere: string[]) =>
-    choose(
-      new DiskSnapshot(setFile(image, "merge/elsewhere", utf8(elsewhereLine(elsewhere))), "bench"),
+    chooseSize(
+      new DiskSnapshot(setFile(image, "merge/elsewhere", utf8(otherZonesLine(elsewhere))), "bench"),
       config,
     );
   expect([[], ["c", "d"], ["d"], ["frontend"]].map((each) => chosen(each).size)).toEqual([
     5, 3, 2, 5,
   ]);
-  expect(formula(chosen(["c", "d"]))).toBe(
+  expect(quorumFormula(chosen(["c", "d"]))).toBe(
     "desc([5, 5, 3, 2])[1] = 5, but 3 in another zone (c or d)",
   );
 });
 
 test("a secondary is given up once it has stood behind for too long, and counts again when it moves", () => {
-  const laggards = new Laggards();
+  const laggards = new StalledSecondaries();
   expect(laggards.among({ b: 5, c: 5 }, 5, 0)).toEqual([]);
   expect(laggards.among({ b: 5, c: 5 }, 9, 10 * LAGGING_MS)).toEqual([]);
   expect(laggards.among({ b: 7, c: 5 }, 9, 11 * LAGGING_MS)).toEqual(["c"]);

@@ -2,9 +2,9 @@ import { expect, test } from "bun:test";
 import { EngineError } from "../../../src/engine/base/errors.ts";
 import { nextBelow, nextChance, pickRandom, prng } from "../../../src/engine/base/prng.ts";
 import { spawn } from "../../../src/engine/host/task.ts";
-import { treeOf } from "../../../src/engine/log/witness/decide.ts";
-import { hashOf } from "../../../src/engine/log/witness/directory.ts";
-import type { Witness } from "../../../src/engine/log/witness/witness.ts";
+import { parseWitnessedTree } from "../../../src/engine/log/witness/decide.ts";
+import { witnessHash } from "../../../src/engine/log/witness/directory.ts";
+import type { LogWitness } from "../../../src/engine/log/witness/witness.ts";
 import { History, ORIGIN } from "./histories.ts";
 import { Machine } from "./machine.ts";
 
@@ -14,7 +14,8 @@ const SHARED_COUNT = 1;
 const HISTORIES = [new History("a", SHARED_COUNT), new History("b", SHARED_COUNT)];
 const FAULTS = ["kill", "power cut", "failed sync", "full disk"] as const;
 
-const sizeOf = (witness: Witness): number => treeOf(witness.checkpointOf(hashOf(ORIGIN))).size;
+const sizeOf = (witness: LogWitness): number =>
+  parseWitnessedTree(witness.checkpointOf(witnessHash(ORIGIN))).size;
 
 /**
  * Offers both histories at once in every round. The fault strikes before the storage step `faultAt`,
@@ -41,7 +42,7 @@ function play(seed: number, fault: (typeof FAULTS)[number], faultAt: number) {
     machine.files.leaveFree(null);
     return machine.halted === null;
   };
-  const start = (): Witness => {
+  const start = (): LogWitness => {
     const opening = machine.start();
     if (!settle()) return start();
     try {

@@ -4,7 +4,7 @@ import { lenientText } from "../../../src/engine/base/bytes.ts";
 import type { EngineError } from "../../../src/engine/base/errors.ts";
 import { type Future, spawn, type Task } from "../../../src/engine/host/task.ts";
 import type { LogKey } from "../../../src/engine/log/format/log-key.ts";
-import { openWitness, type Witness } from "../../../src/engine/log/witness/witness.ts";
+import { type LogWitness, openWitness } from "../../../src/engine/log/witness/witness.ts";
 import { SimFiles } from "../../../src/engine/sim/host/files.ts";
 import { seedOf } from "../format/note-vectors.ts";
 import { LOG } from "./histories.ts";
@@ -30,7 +30,7 @@ export class Machine {
   }
 
   /** Kills the last process, and begins to start another. */
-  start(logs: readonly LogKey[] = [LOG], name?: string): Future<Witness> {
+  start(logs: readonly LogKey[] = [LOG], name?: string): Future<LogWitness> {
     this.steps.length = 0;
     this.halted = null;
     const ports = {
@@ -58,7 +58,7 @@ export class Machine {
     return future.result();
   }
 
-  open(logs?: readonly LogKey[], name?: string): Witness {
+  open(logs?: readonly LogKey[], name?: string): LogWitness {
     return this.finish(this.start(logs, name));
   }
 

@@ -2,7 +2,7 @@ import { expect, test } from "bun:test";
 import { chmodSync, cpSync, readdirSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { OFFER_BYTES_MAX } from "../../../src/engine/log/witness/decide.ts";
-import { hashOf } from "../../../src/engine/log/witness/directory.ts";
+import { witnessHash } from "../../../src/engine/log/witness/directory.ts";
 import { serveWitness } from "../../../src/engine/node/log/witness-server.ts";
 import { emptyFolder } from "../../cli/run-cairn.ts";
 import { History, LOG, ORIGIN } from "./histories.ts";
@@ -25,7 +25,7 @@ const add = (url: string, body: Uint8Array): Promise<Response> =>
 test("a witness answers over HTTP, below any prefix, and serves what it has cosigned", async () => {
   await using folder = await emptyFolder();
   await serve(folder.path, async (url) => {
-    const monitor = `${url}/${hashOf(ORIGIN)}/checkpoint`;
+    const monitor = `${url}/${witnessHash(ORIGIN)}/checkpoint`;
     expect((await fetch(monitor)).status).toBe(404);
     const line = await (await add(`${url}/prefix`, honest.request(0, 5))).text();
     expect(await (await fetch(monitor)).text()).toBe(honest.note(5) + line);

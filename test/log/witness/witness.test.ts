@@ -5,7 +5,7 @@ import { checkpointBody } from "../../../src/engine/log/format/checkpoint.ts";
 import { witnessedAt } from "../../../src/engine/log/format/cosignature.ts";
 import { parseVkey, signNote } from "../../../src/engine/log/format/note.ts";
 import { addCheckpointBody } from "../../../src/engine/log/format/witness.ts";
-import { CASES_MAX, hashOf } from "../../../src/engine/log/witness/directory.ts";
+import { EVIDENCE_COUNT_MAX, witnessHash } from "../../../src/engine/log/witness/directory.ts";
 import { keyOf, seedOf } from "../format/note-vectors.ts";
 import { History, LOG, ORIGIN } from "./histories.ts";
 import { Machine } from "./machine.ts";
@@ -13,7 +13,7 @@ import { Machine } from "./machine.ts";
 const [honest, forked] = [new History("a", 2), new History("b", 2)];
 const NO_PATH = new Uint8Array(0);
 const HASH = `${toBase64(seedOf(7))}\n`;
-const CASE = hashOf(ORIGIN).slice(0, 16);
+const CASE = witnessHash(ORIGIN).slice(0, 16);
 
 const signed = (body: string, name = ORIGIN, byte = 1): string =>
   signNote(body, { name, type: 1, seed: seedOf(byte) });
@@ -44,7 +44,7 @@ test("a growing log gets cosignatures with the time, from the empty tree on", ()
       200,
       machine.timeMs / 1_000,
     ]);
-    expect(witness.checkpointOf(hashOf(ORIGIN))).toBe(note);
+    expect(witness.checkpointOf(witnessHash(ORIGIN))).toBe(note);
     old = size;
   }
 });
@@ -154,7 +154,7 @@ test.each([
   const name = `${CASE}-${kind}-${size}`;
   expect(cases()).toEqual([name]);
   const read = (file: string): string => machine.read(`evidence/${name}/${file}`);
-  expect(read("cosigned.checkpoint")).toBe(witness.checkpointOf(hashOf(ORIGIN))!);
+  expect(read("cosigned.checkpoint")).toBe(witness.checkpointOf(witnessHash(ORIGIN))!);
   expect(read("request")).toBe(fromUtf8(request));
   expect(read("request")).toEndWith(`\n\n${read("refused.checkpoint")}`);
   expect(machine.notes).toEqual([expect.stringContaining(`see w/evidence/${name}`)]);
@@ -170,7 +170,7 @@ test("wrong proofs neither fill the disk nor displace a fork or the first cases"
     expect(add(honest.request(size, size + 1)).status).toBe(200);
   }
   add(forked.request(40, 41));
-  const first = Array.from({ length: CASES_MAX - 1 }, (_, i) => `unproven-${3 + i}`);
+  const first = Array.from({ length: EVIDENCE_COUNT_MAX - 1 }, (_, i) => `unproven-${3 + i}`);
   const kept = ["fork-3", "fork-40", ...first, "unproven-39"].map((name) => `${CASE}-${name}`);
   expect(cases()).toEqual(kept.sort());
   expect(machine.read(`evidence/${CASE}-fork-3/refused.checkpoint`)).toBe(forked.note(3));
@@ -213,7 +213,7 @@ test("a witness keeps its name, and refuses a newer format", () => {
   expect(machine.open()).toMatchObject({ name: "north.example", vkey });
   expect(() => machine.open([LOG], "south.example")).toThrow(failing("BAD_OPTION"));
   const json = JSON.stringify({ format: 2, vkey, logs: {} });
-  machine.files.writeNow("state", 0, utf8(`${json}\n${hashOf(json)}\n`));
+  machine.files.writeNow("state", 0, utf8(`${json}\n${witnessHash(json)}\n`));
   expect(() => machine.open()).toThrow(failing("STORE_FORMAT"));
 });
 

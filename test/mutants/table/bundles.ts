@@ -40,7 +40,7 @@ export const bundleMutants: readonly Mutant[] = [
   {
     name: "bundles.spare-sent-in-format-1",
     test: ["log/merge/spares", "no spare is sent"],
-    edits: [["isLarge(config, count) && «hasBundleFormat(snap)»", "true"]],
+    edits: [["isLargeBatch(config, count) && «hasBundleFormat(snap)»", "true"]],
   },
   {
     name: "bundles.spare-kept-in-format-1",
@@ -80,7 +80,7 @@ export const bundleMutants: readonly Mutant[] = [
   {
     name: "bundles.batch-unbounded",
     test: ["log/merge/bundles", "never make a batch longer"],
-    edits: [["batch.bundledCount + bundledCount <= «BATCH_COUNT_MAX»", "Infinity"]],
+    edits: [["batch.bundledCount + bundledCount <= «QUEUE_BATCH_COUNT_MAX»", "Infinity"]],
   },
   {
     name: "bundles.passed-entries-again",
@@ -110,12 +110,12 @@ export const bundleMutants: readonly Mutant[] = [
   {
     name: "bundles.verified-replaced-unhashed",
     test: ["log/merge/receiver", "never replace verified"],
-    edits: [["«start === sizes.storedSize» && isLarge", "true"]],
+    edits: [["«start === sizes.storedSize» && isLargeBatch", "true"]],
   },
   {
     name: "bundles.unverified-not-hashed",
     test: ["scenarios", "merge/large-unverified.txt"],
-    edits: [["«stage.counted.length > 0» && isLarge", "true"]],
+    edits: [["«stage.counted.length > 0» && isLargeBatch", "true"]],
   },
   {
     name: "bundles.consistency-unchecked",
@@ -130,7 +130,7 @@ export const bundleMutants: readonly Mutant[] = [
   {
     name: "bundles.slow-node-paces-all",
     test: ["log/merge/bundles", "a slow node gives"],
-    edits: [["readMs > «PART_MS_MAX»", "Infinity"]],
+    edits: [["readMs > «SOURCE_BUDGET_MS»", "Infinity"]],
   },
   {
     name: "bundles.slow-gets-pace-all",

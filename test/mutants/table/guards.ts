@@ -97,7 +97,7 @@ export const guardMutants: readonly Mutant[] = [
   {
     name: "log-format.repair-lowers",
     test: ["operations/log-format", "a damaged row"],
-    edits: [["log/merge/repair/mend", "[PUT_BUNDLE_FORMAT]", "drop"]],
+    edits: [["log/merge/repair/in-place", "[PUT_BUNDLE_FORMAT]", "drop"]],
   },
   {
     name: "log-format.rebuild-lowers",

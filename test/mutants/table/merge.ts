@@ -71,15 +71,15 @@ export const mergeMutants: readonly Mutant[] = [
   {
     name: "merge.sign-unstaged",
     area: "merge",
-    edits: [["[rows.putStage(state.config.log, stage)]", "[]"]],
+    edits: [["[mergeRows.putStage(state.config.log, stage)]", "[]"]],
   },
   {
     name: "merge.unknown-swap-forgotten",
     area: "merge",
     edits: [
       [
-        '«enter(state, "reading");» return [{ kind: "mark"',
-        'return [{ kind: "write", ticket: ++state.lastTicket, db: "log", batch: [rows.delStage(state.config.log)] }, ...finish(state, { code: "UNAVAILABLE", detail: "the register did not answer" })];',
+        '«setDistPhase(state, "reading");» return [{ kind: "mark"',
+        'return [{ kind: "write", ticket: ++state.lastTicket, db: "log", batch: [mergeRows.delStage(state.config.log)] }, ...finishDist(state, { code: "UNAVAILABLE", detail: "the register did not answer" })];',
       ],
     ],
   },
@@ -89,7 +89,7 @@ export const mergeMutants: readonly Mutant[] = [
     edits: [
       [
         "}; return «swap(state)»;",
-        '[...config.frontends.map((to) => ({ kind: "send", to, requestId: ++state.lastRequestId, body: { kind: "dist.publish", ...scope(config), checkpoint: note, proof: new Uint8Array(0) } })), ...$&]',
+        '[...config.frontends.map((to) => ({ kind: "send", to, requestId: ++state.lastRequestId, body: { kind: "dist.publish", ...logAndEpoch(config), checkpoint: note, proof: new Uint8Array(0) } })), ...$&]',
       ],
     ],
   },
@@ -109,7 +109,9 @@ export const mergeMutants: readonly Mutant[] = [
   {
     name: "merge.gate-by-size",
     test: ["scenarios", "merge/gate-unsigned.txt"],
-    edits: [["compare(secondary, size, root, reader, edgeSize)", "size <= edgeSize ? null : $&"]],
+    edits: [
+      ["compareCopy(secondary, size, root, reader, edgeSize)", "size <= edgeSize ? null : $&"],
+    ],
   },
   {
     name: "merge.gate-without-floor",

@@ -136,7 +136,7 @@ export const slowMutants: readonly Mutant[] = [
   {
     name: "slow.frontends-get-no-time",
     test: ["log/merge/dist", "most frontends are as slow"],
-    edits: [["2 * senders.filter(isOver).length > senders.length", "true"]],
+    edits: [["2 * senders.filter(isSenderDone).length > senders.length", "true"]],
   },
   byTest("latched-primary-replaced", "halted on purpose", ["merge?.latch !== null", "false"]),
   byTest("stuck-secondary-takes-over", "leaves a working primary", [

@@ -30,7 +30,7 @@ export const witnessMutants: readonly Mutant[] = [
   {
     name: "witness.idle-log-unflagged",
     test: [CORE, "swapped once more to set it"],
-    edits: [["flagAfter(head, config.witnessPolicy) !== needsWitnesses(head)", "false"]],
+    edits: [["nextWitnessFlag(head, config.witnessPolicy) !== needsWitnesses(head)", "false"]],
   },
   {
     name: "witness.flag-makes-another-head",
@@ -144,8 +144,8 @@ export const witnessMutants: readonly Mutant[] = [
     test: [OWN, "does not start with a lost"],
     edits: [
       [
-        "readState(files, dir)",
-        'readState(files, dir) ?? (deps.readKey() && { vkey: vkeyOf("w", 4, publicKeyOf(deps.readKey())), logs: {} })',
+        "readWitnessState(files, dir)",
+        'readWitnessState(files, dir) ?? (deps.readKey() && { vkey: vkeyOf("w", 4, publicKeyOf(deps.readKey())), logs: {} })',
       ],
     ],
   },
@@ -162,7 +162,7 @@ export const witnessMutants: readonly Mutant[] = [
   {
     name: "witness.own-checksum-unchecked",
     test: [OWN, "does not start with a lost"],
-    edits: [["sum !== hashOf(json)", "false"]],
+    edits: [["sum !== witnessHash(json)", "false"]],
   },
   {
     name: "witness.own-newer-format-read",
@@ -202,6 +202,6 @@ export const witnessMutants: readonly Mutant[] = [
   {
     name: "witness.own-evidence-unbounded",
     test: [OWN, "wrong proofs neither fill"],
-    edits: [["others.slice(CASES_MAX - 1)", "[]"]],
+    edits: [["others.slice(EVIDENCE_COUNT_MAX - 1)", "[]"]],
   },
 ];

@@ -12,7 +12,7 @@ import { leafHash, leafHashes } from "../../../src/engine/log/format/merkle.ts";
 import { parseNote } from "../../../src/engine/log/format/note.ts";
 import { encodeProof, openProof } from "../../../src/engine/log/format/proof-file.ts";
 import { verifyLog } from "../../../src/engine/log/format/verify.ts";
-import { verdictOf } from "../../../src/engine/log/format/witness.ts";
+import { witnessVerdict } from "../../../src/engine/log/format/witness.ts";
 import { objectProofText, openObjectProof } from "../../../src/engine/s3/audit/proof.ts";
 import { parseRecord, recordText } from "../../../src/engine/s3/audit/record.ts";
 import { LOG_KEY, Operator, POLICY } from "./operator.ts";
@@ -161,7 +161,7 @@ test("a witness's answer gives its true cosignature, a size, or a printable reas
     bodies,
     (status, body) => {
       const answer = { oldSize: 1, size: 7, status, body };
-      const verdict = verdictOf(answer, parseNote(note).body, POLICY.witnesses[0]!);
+      const verdict = witnessVerdict(answer, parseNote(note).body, POLICY.witnesses[0]!);
       kinds.add(verdict.kind);
       if (verdict.kind === "cosigned") expect(verdict.line).toBe(line);
       else if (verdict.kind === "failed") expect(verdict.why).toMatch(/^[ -~]{0,300}$/);

@@ -17,7 +17,7 @@ import { S3Client } from "../../../src/engine/client/s3.ts";
 import { signCheckpoint } from "../../../src/engine/log/format/checkpoint.ts";
 import { cosign } from "../../../src/engine/log/format/cosignature.ts";
 import { bundleOf } from "../../../src/engine/log/format/entry.ts";
-import { leafHashes, rootOf } from "../../../src/engine/log/format/merkle.ts";
+import { leafHashes, merkleRoot } from "../../../src/engine/log/format/merkle.ts";
 import { parseVkey, vkeyOf } from "../../../src/engine/log/format/note.ts";
 import { parsePolicy } from "../../../src/engine/log/format/policy.ts";
 import { type AuditRecord, hashOf } from "../../../src/engine/s3/audit/record.ts";
@@ -155,7 +155,7 @@ export class Operator {
   }
 
   checkpoint(size = this.entries.length): string {
-    const root = rootOf(leafHashes(bundleOf(this.entries.slice(0, size))));
+    const root = merkleRoot(leafHashes(bundleOf(this.entries.slice(0, size))));
     const head = { origin: this.signer.origin, size, root };
     const note = fromUtf8(signCheckpoint(head, this.signer.seed));
     const lines = this.agesMs.map((ageMs, at) => {

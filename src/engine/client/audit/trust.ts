@@ -8,7 +8,7 @@ import { roundedDuration } from "../../base/text.ts";
 import type { Checkpoint } from "../../log/format/checkpoint.ts";
 import { type LogKey, verifyCheckpoint } from "../../log/format/log-key.ts";
 import type { Vkey } from "../../log/format/note.ts";
-import { checkPolicy, type Policy, policyKey, quorumTime } from "../../log/format/policy.ts";
+import { checkPolicy, policyKey, quorumTime, type TrustPolicy } from "../../log/format/policy.ts";
 import { CLOCK_SKEW_MS } from "../../s3/audit/retention.ts";
 import { keyForNote } from "../claimed-origin.ts";
 
@@ -37,7 +37,7 @@ export type LogTrust = {
 
 export function createLogTrust(
   given: Vkey | null,
-  policy?: Policy,
+  policy?: TrustPolicy,
   maxAgeMs = MAX_AGE_MS,
 ): LogTrust {
   const keyFor = (note: string): LogKey => {

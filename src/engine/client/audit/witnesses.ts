@@ -10,8 +10,8 @@ import type { Checkpoint } from "../../log/format/checkpoint.ts";
 import { witnessedAt } from "../../log/format/cosignature.ts";
 import { verifyCheckpoint } from "../../log/format/log-key.ts";
 import { noteText, type Vkey } from "../../log/format/note.ts";
-import { addCheckpointBody, sizeIn } from "../../log/format/witness.ts";
-import { hashOf } from "../../log/witness/directory.ts";
+import { addCheckpointBody, parseConflictSize } from "../../log/format/witness.ts";
+import { witnessHash } from "../../log/witness/directory.ts";
 import { WitnessLinks } from "../../node/log/witness-links.ts";
 import type { ProvenTiles } from "../proven-tiles.ts";
 import { HttpRefusal, type RetryPolicy, withRetries } from "../retry.ts";
@@ -54,14 +54,14 @@ export function queryWitnesses(
   const body = addCheckpointBody(size, new Uint8Array(0), head.note);
   const offer = async (url: string): Promise<{ size: number; objects: boolean }> => {
     const reply = await post({ url, oldSize: size, size, body });
-    const reported = reply.status === 409 ? sizeIn(lenientText(reply.body)) : null;
+    const reported = reply.status === 409 ? parseConflictSize(lenientText(reply.body)) : null;
     const objects = reply.status === 422 || reported === size;
     if (reply.status === 200 || objects || reported !== null)
       return { size: reported ?? size, objects };
     throw refusalIn(reply);
   };
   const fetchCheckpoint = async (url: string): Promise<Checkpoint> => {
-    const reply = await get(`${url}/${hashOf(origin)}/checkpoint`);
+    const reply = await get(`${url}/${witnessHash(origin)}/checkpoint`);
     if (reply.status !== 200) throw refusalIn(reply);
     const checkpoint = verifyCheckpoint(reply.body, trust.keyFor(noteText(reply.body)));
     if (checkpoint.origin === origin) return checkpoint;

@@ -15,7 +15,7 @@ export type PromoteRequest = {
   readonly key: Uint8Array | null;
 };
 
-export type Promoted = {
+export type PromoteResult = {
   readonly primary: string;
   readonly epoch: number;
   readonly backupquorum: number;
@@ -24,7 +24,7 @@ export type Promoted = {
 };
 
 /** Decodes the optional hex key seed of a promote request. */
-export function seedOf(hex: string | undefined): Uint8Array | null {
+export function parseKeySeed(hex: string | undefined): Uint8Array | null {
   const key = hex === undefined ? null : fromHex(hex);
   if (hex !== undefined && key?.length !== KEY_BYTES)
     throw new EngineError("USAGE", `"key" must be ${2 * KEY_BYTES} hex digits`);

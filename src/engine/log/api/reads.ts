@@ -26,9 +26,9 @@ import { vkeyOf } from "../format/note.ts";
 import { encodeProof } from "../format/proof-file.ts";
 import { LogReader } from "../format/reader.ts";
 import { parseTilePath, type TileAddress, tileWidth } from "../format/tile.ts";
-import type { Head, MergeConfig } from "../merge/config.ts";
+import type { MergeConfig, TreeHead } from "../merge/config.ts";
 import { findEntries } from "../merge/find.ts";
-import { rows } from "../merge/records.ts";
+import { mergeRows } from "../merge/records.ts";
 
 const TEXT = "text/plain; charset=utf-8";
 const IMMUTABLE = { "cache-control": "public, max-age=31536000, immutable" } as const;
@@ -56,7 +56,7 @@ export function answerLogRead(
   if (request.method !== "GET" && request.method !== "HEAD")
     return methodRefused(request.method, "GET, HEAD");
   using snap = snapshot();
-  const published = rows.published(snap, config.log);
+  const published = mergeRows.published(snap, config.log);
   if (path === "") return jsonAnswer(200, logInfo(config, published));
   if (published === null)
     throw new EngineError(
@@ -69,11 +69,11 @@ export function answerLogRead(
     return proofAnswer(splitTarget(request.target).query, snap, config, published);
   const tile = parseTilePath(path);
   return tile === null
-    ? notThere(`${path} is not a path of this log`)
+    ? notFound(`${path} is not a path of this log`)
     : tileAnswer(tile, path, snap, config, published, snapshot);
 }
 
-function logInfo(config: MergeConfig, published: Head | null): object {
+function logInfo(config: MergeConfig, published: TreeHead | null): object {
   return {
     origin: config.origin,
     vkey: logVkey(config),
@@ -94,12 +94,12 @@ function tileAnswer(
   path: string,
   snap: Snapshot,
   config: MergeConfig,
-  published: Head,
+  published: TreeHead,
   snapshot: Snapshots,
 ): HttpAnswer | Proving {
   const there = tileWidth(level, n, published.size);
   if (width > there)
-    return notThere(
+    return notFound(
       `${path}: this tile has ${there} of ${width} at the published size, ${published.size}`,
     );
   if (level === "entries")
@@ -144,7 +144,7 @@ function proofAnswer(
   query: URLSearchParams,
   snap: Snapshot,
   config: MergeConfig,
-  published: Head,
+  published: TreeHead,
 ): HttpAnswer {
   const head = proofHead(query, snap, config, published);
   const index = proofIndex(query, snap, config);
@@ -154,7 +154,7 @@ function proofAnswer(
 }
 
 /** A `.tlog-proof` of one entry in one published head. */
-export const proofText = (reader: LogReader, index: number, head: Head): string =>
+export const proofText = (reader: LogReader, index: number, head: TreeHead): string =>
   encodeProof({
     extra: null,
     index,
@@ -166,8 +166,8 @@ function proofHead(
   query: URLSearchParams,
   snap: Snapshot,
   config: MergeConfig,
-  published: Head,
-): Head {
+  published: TreeHead,
+): TreeHead {
   const text = query.get("size");
   if (text === null) return published;
   const size = decimal("size", text);
@@ -175,7 +175,7 @@ function proofHead(
     size === published.size
       ? published
       : size < published.size
-        ? rows.head(snap, config.log, size)
+        ? mergeRows.head(snap, config.log, size)
         : null;
   if (head === null)
     throw new EngineError(
@@ -210,4 +210,4 @@ function decimal(name: string, text: string): number {
 }
 
 /** A 404 that is not cacheable, since the resource may exist later. */
-const notThere = (detail: string): HttpAnswer => errorAnswer("NOT_FOUND", detail);
+const notFound = (detail: string): HttpAnswer => errorAnswer("NOT_FOUND", detail);

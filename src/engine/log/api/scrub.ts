@@ -26,7 +26,7 @@ export type ScrubResult = {
   readonly repair: string | null;
 };
 
-export type Scrubs = { scrub(mode: ScrubMode): Future<ScrubResult> };
+export type ScrubRunner = { scrub(mode: ScrubMode): Future<ScrubResult> };
 
 export class ScrubRoute {
   /** Each scrub's result by ticket, oldest first. It is null until the scrub has ended. */
@@ -40,7 +40,7 @@ export class ScrubRoute {
   }
 
   /** Starts a scrub and returns its ticket. */
-  start(scrubs: Scrubs, mode: ScrubMode): string {
+  start(scrubs: ScrubRunner, mode: ScrubMode): string {
     if (this.results.size >= TICKET_COUNT_MAX) {
       const [ended] = [...this.results].find(([, result]) => result !== null) ?? [];
       if (ended === undefined)

@@ -9,10 +9,10 @@ import { replicatedKeys } from "../../store/keys.ts";
 import type { MergeConfig } from "../merge/config.ts";
 import { readCursor } from "../merge/cursor.ts";
 import { readCurrentSize, readLatch, readPosition, readSth } from "../merge/files.ts";
-import { choose, formula, type Standing } from "../merge/publish/choose.ts";
+import { chooseSize, quorumFormula, type SecondaryPosition } from "../merge/publish/choose.ts";
 import { readWitnessFile, type WitnessRecord } from "../merge/publish/witness-file.ts";
 import { needsWitnesses } from "../merge/publish/witness-policy.ts";
-import { readEdge, rows } from "../merge/records.ts";
+import { mergeRows, readEdge } from "../merge/records.ts";
 import { type PublishState, readPublishStates } from "./publish-state.ts";
 import { logVkey } from "./reads.ts";
 
@@ -54,7 +54,7 @@ export type MergeStatus = {
    * null unless there are more than k secondaries.
    */
   readonly otherReading: number | null;
-  readonly standings: readonly Standing[];
+  readonly standings: readonly SecondaryPosition[];
   /**
    * Secondaries that verified `size`, and those below currentsize; `missingCount` more of the
    * latter must reach it.
@@ -90,7 +90,7 @@ export function logStatus(snap: Snapshot, config: MergeConfig): LogStatus {
   // own rows.
   const sizes = isPrimary
     ? { orderSize: edgeSize, storedSize: edgeSize, verifiedSize: edgeSize }
-    : rows.copy(snap, config.log);
+    : mergeRows.copy(snap, config.log);
   return {
     name: config.logName,
     origin: config.origin,
@@ -102,10 +102,10 @@ export function logStatus(snap: Snapshot, config: MergeConfig): LogStatus {
     orderSize: sizes.orderSize,
     storedSize: sizes.storedSize,
     verifiedSize: sizes.verifiedSize,
-    publishedSize: rows.published(snap, config.log)?.size ?? null,
-    cosignedSize: rows.cosigned(snap, config.log)?.size ?? null,
+    publishedSize: mergeRows.published(snap, config.log)?.size ?? null,
+    cosignedSize: mergeRows.cosigned(snap, config.log)?.size ?? null,
     needsWitnesses: needsWitnesses(
-      unlessDamaged(() => rows.register(snap, config.log))?.head ?? null,
+      unlessDamaged(() => mergeRows.register(snap, config.log))?.head ?? null,
     ),
     merge: isPrimary ? mergeStatus(snap, config) : undefined,
   };
@@ -115,9 +115,9 @@ function mergeStatus(snap: Snapshot, config: MergeConfig): MergeStatus {
   const current = readCurrentSize(snap, config);
   const sth = readSth(snap, config);
   const latch = readLatch(snap, config);
-  const choice = choose(snap, config);
+  const choice = chooseSize(snap, config);
   const { witnesses, withheld } = readWitnessFile(snap, config);
-  const gate = rows.gate(snap, config.log);
+  const gate = mergeRows.gate(snap, config.log);
   const position = (secondary: string): number => {
     const read = readPosition(snap, config, secondary);
     return read.kind === "ok" ? read.value.size : 0;
@@ -145,7 +145,7 @@ function mergeStatus(snap: Snapshot, config: MergeConfig): MergeStatus {
           : { code: "FAILED", detail: latch.why },
     k,
     size,
-    formula: formula(choice),
+    formula: quorumFormula(choice),
     otherReading,
     standings,
     counted,

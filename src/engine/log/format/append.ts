@@ -12,17 +12,17 @@ import { HASH_BYTES, type LogId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import { logKeys } from "../../store/keys.ts";
 import {
+  type BundleTail,
   dropBundles,
   dropTail,
+  newBundleTail,
   putBundle,
   putTail,
   readBundle,
   readTail,
-  type Tail,
-  tailFrom,
 } from "./bundle-rows.ts";
 import { BUNDLE_COUNT, bundleOffsets, joinBundles, sliceBundle } from "./entry.ts";
-import { type Edge, edgeBytes, edgeRoot, foldEdge } from "./merkle.ts";
+import { edgeBytes, edgeRoot, foldEdge, type MerkleEdge } from "./merkle.ts";
 import { LogReader } from "./reader.ts";
 import { hashCount, TILE_LEVELS, TILE_WIDTH } from "./tile.ts";
 
@@ -76,9 +76,9 @@ export function orderOps(snap: Snapshot, log: LogId, start: number, hashes: Uint
 export function tileOps(
   snap: Snapshot,
   log: LogId,
-  edge: Edge,
+  edge: MerkleEdge,
   hashes: Uint8Array,
-): { ops: Op[]; edge: Edge } {
+): { ops: Op[]; edge: MerkleEdge } {
   const ops: Op[] = [];
   const grown = foldEdge(edge, hashes, (height, nodes) => {
     if (height === 0 || height % TILE_LEVELS !== 0) return;
@@ -100,7 +100,7 @@ export function entryOps(
   start: number,
   bundle: Uint8Array,
   offsets: Uint32Array = bundleOffsets(bundle),
-  tail: Tail = tailFrom(start - (start % BUNDLE_COUNT)),
+  tail: BundleTail = newBundleTail(start - (start % BUNDLE_COUNT)),
 ): Op[] {
   const end = start + offsets.length - 1;
   const foldedTo = Math.floor(end / BUNDLE_COUNT) * BUNDLE_COUNT;
@@ -128,7 +128,7 @@ export function entryOps(
 function afterStored(
   snap: Snapshot,
   log: LogId,
-  tail: Tail,
+  tail: BundleTail,
   to: number,
   added: Uint8Array,
 ): Uint8Array {
@@ -218,12 +218,12 @@ function cutEntries(snap: Snapshot, log: LogId, from: number, to: number): Op[] 
 /**
  * Encodes the `edge` row: size, root, nodes. The root follows from the nodes and serves as a check.
  */
-export function encodeEdge(edge: Edge): Uint8Array {
+export function encodeEdge(edge: MerkleEdge): Uint8Array {
   return concatBytes(u64be(edge.size), edgeRoot(edge), edge.nodes);
 }
 
 /** Decodes the `edge` row. Throws STORE_CORRUPT if size, root and nodes are inconsistent. */
-export function decodeEdge(raw: Uint8Array): Edge {
+export function decodeEdge(raw: Uint8Array): MerkleEdge {
   const size = raw.length >= 8 + HASH_BYTES ? readU64be(raw) : null;
   if (size === null)
     throw new EngineError("STORE_CORRUPT", `edge: ${raw.length} bytes without a size and a root`);

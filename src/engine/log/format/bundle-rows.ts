@@ -24,13 +24,13 @@ const partKey = (log: LogId, n: number, part: number): Uint8Array =>
 export const peekBundle = (snap: Snapshot, log: LogId, n: number): Uint8Array | undefined =>
   snap.peek("log", logKeys.bundle(log, n));
 
-export const goesOn = (row: Uint8Array): boolean => row.length === VALUE_BYTES_MAX;
+export const hasContinuation = (row: Uint8Array): boolean => row.length === VALUE_BYTES_MAX;
 
 /** A copy of full bundle n. */
 export function readBundle(snap: Snapshot, log: LogId, n: number): Uint8Array | undefined {
   const first = peekBundle(snap, log, n);
-  if (first === undefined || !goesOn(first)) return first?.slice();
-  return cutRows(snap, log, n, first, {
+  if (first === undefined || !hasContinuation(first)) return first?.slice();
+  return sliceBundleRows(snap, log, n, first, {
     from: 0,
     to: BUNDLE_COUNT,
     bytesMax: Number.POSITIVE_INFINITY,
@@ -41,7 +41,7 @@ export function readBundle(snap: Snapshot, log: LogId, n: number): Uint8Array | 
  * Copies entries `[from, to)` of a bundle that spans several rows. Entries beyond `bytesMax` may be
  * left out. The unused memory pages of the buffer are never touched, and cost nothing.
  */
-export function cutRows(
+export function sliceBundleRows(
   snap: Snapshot,
   log: LogId,
   n: number,
@@ -67,7 +67,9 @@ export function cutRows(
     lastByte = row.at(-1) ?? 0;
     rowAt += row.length;
     row =
-      goesOn(row) && count < PART_COUNT_MAX ? snap.peek("log", partKey(log, n, count)) : undefined;
+      hasContinuation(row) && count < PART_COUNT_MAX
+        ? snap.peek("log", partKey(log, n, count))
+        : undefined;
   }
   if (offsets.length !== BUNDLE_COUNT + 1 || next !== rowAt)
     throw new EngineError(
@@ -107,9 +109,9 @@ export const dropTail = (log: LogId, from: number, to: number): Op => ({
 });
 
 /** A buffer that joins single-row entries into a bundle. The entries below `next` fill its first `used` bytes. */
-export type Tail = { bytes: Uint8Array; used: number; next: number };
+export type BundleTail = { bytes: Uint8Array; used: number; next: number };
 
-export const tailFrom = (next: number): Tail => ({ bytes: NO_BYTES, used: 0, next });
+export const newBundleTail = (next: number): BundleTail => ({ bytes: NO_BYTES, used: 0, next });
 
 /**
  * Appends the single-row entries below `to` to `tail`, up to the first missing one. Returns false if it
@@ -119,7 +121,7 @@ export const tailFrom = (next: number): Tail => ({ bytes: NO_BYTES, used: 0, nex
 export function readTail(
   snap: Snapshot,
   log: LogId,
-  tail: Tail,
+  tail: BundleTail,
   {
     to,
     bytesMax,

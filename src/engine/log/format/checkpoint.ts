@@ -69,11 +69,11 @@ export function openCheckpoint(
       "LOG_ENCODING",
       "checkpoint: extension lines, which this log never signs",
     );
-  mustHaveOrigin(checkpoint, log.origin);
+  requireOrigin(checkpoint, log.origin);
   return checkpoint;
 }
 
-export function mustHaveOrigin(checkpoint: Checkpoint, origin: string): void {
+export function requireOrigin(checkpoint: Checkpoint, origin: string): void {
   if (checkpoint.origin !== origin)
     throw new EngineError(
       "LOG_SIGNATURE",

@@ -74,7 +74,7 @@ export function checkCosignature(options: {
  * other lines are ignored, as are those without a time, and only the first few that claim the key are
  * verified.
  */
-export function cosignatureIn(lines: string, body: string, cosigner: Vkey): string | null {
+export function findCosignature(lines: string, body: string, cosigner: Vkey): string | null {
   const signatures = lines.split("\n").flatMap((line) => parseLine(`${line}\n`) ?? []);
   const found = signaturesOf({ body, signatures }, cosigner)
     .slice(0, CLAIM_COUNT_MAX)

@@ -35,7 +35,7 @@ const emptyRow = (blockCount: number, row: number): Uint8Array =>
   new Uint8Array(Math.min(ROW_BLOCKS, blockCount - row * ROW_BLOCKS) * BLOCK_BYTES);
 
 /** The parts of a hash that the filters use. */
-export type Probe = {
+export type BloomProbe = {
   /** The leading 32 bits, which select the block. */
   lead: number;
   /** First bit position and stride within the block, from the next 48 bits. */
@@ -47,7 +47,7 @@ export type Probe = {
  * Fills `probe` from the hash or record at `at`. Uses 32-bit words, because a remainder of a larger
  * number is a slow floating-point operation.
  */
-export function setProbe(probe: Probe, view: DataView, at: number): void {
+export function setProbe(probe: BloomProbe, view: DataView, at: number): void {
   const low = view.getUint32(at + 6);
   probe.lead = view.getUint32(at);
   probe.start = view.getUint16(at + 4) ^ (low >>> 16);
@@ -57,14 +57,14 @@ export function setProbe(probe: Probe, view: DataView, at: number): void {
 const blockOf = (lead: number, blockCount: number): number =>
   Math.floor((lead * blockCount) / 0x1_0000_0000);
 
-function setBits(row: Uint8Array, offset: number, { start, step }: Probe): void {
+function setBits(row: Uint8Array, offset: number, { start, step }: BloomProbe): void {
   for (let i = 0, bit = start; i < PROBE_COUNT; i++, bit = (bit + step) | 0) {
     const at = offset + ((bit & (BLOCK_BITS - 1)) >> 3);
     row[at] = (row[at] as number) | (1 << (bit & 7));
   }
 }
 
-function hasBits(row: Uint8Array, offset: number, { start, step }: Probe): boolean {
+function hasBits(row: Uint8Array, offset: number, { start, step }: BloomProbe): boolean {
   for (let i = 0, bit = start; i < PROBE_COUNT; i++, bit = (bit + step) | 0)
     if (((row[offset + ((bit & (BLOCK_BITS - 1)) >> 3)] as number) & (1 << (bit & 7))) === 0)
       return false;
@@ -90,7 +90,7 @@ export class FilterWriter {
     this.blockCount = blockCount;
   }
 
-  add(probe: Probe): void {
+  add(probe: BloomProbe): void {
     const block = blockOf(probe.lead, this.blockCount);
     const n = Math.floor(block / ROW_BLOCKS);
     if (n !== this.lastRow) {
@@ -141,7 +141,7 @@ class Filter {
   }
 
   /** Whether the run may hold a record of this hash. */
-  mayHold(snap: Snapshot, keyOf: (row: number) => Uint8Array, probe: Probe): boolean {
+  mayHold(snap: Snapshot, keyOf: (row: number) => Uint8Array, probe: BloomProbe): boolean {
     const block = blockOf(probe.lead, this.blockCount);
     const n = Math.floor(block / ROW_BLOCKS);
     if (n >= this.keptRows)

@@ -12,14 +12,14 @@ import { invariant } from "../../base/invariant.ts";
 import { logKeys } from "../../store/keys.ts";
 import { decodeEdge } from "./append.ts";
 import { FilterCache } from "./hash-filter.ts";
-import { type IndexAt, tailKey } from "./hash-manifest.ts";
+import { type IndexRef, tailKey } from "./hash-manifest.ts";
+import { clearIndexOps, putRebuiltCount, rebuiltCount } from "./hash-rebuild.ts";
 import type { FullHashAt, IndexSpace } from "./hash-record.ts";
-import { emptyOps, putRenewed, renewedCount } from "./hash-renewal.ts";
 import { mergeOps, RUN_RECORDS_MIN, runsIndex } from "./hash-runs.ts";
 import {
-  grownTail,
-  type HashesOf,
+  extendTail,
   putIndexTail,
+  type ReadHashes,
   readIndexTail,
   TAIL_COUNT_MAX,
   TAIL_INSERTS_MAX,
@@ -28,7 +28,7 @@ import {
 import { LogReader } from "./reader.ts";
 
 /** Hashes reinserted per commit, so that other requests are answered in between. */
-const RENEWED_COUNT_MAX = 8_192;
+const REBUILD_BATCH_MAX = 8_192;
 
 /** One filter cache per process. Its keys identify the content, so stores can share it. */
 const filters = new FilterCache();
@@ -50,13 +50,13 @@ export class DamagedIndex extends EngineError {
  * For each hash, the smallest index that `fullHashAt` confirms, or −1. Stale records from a
  * truncated end of the log are skipped.
  */
-export function find(
+export function findHashes(
   snap: Snapshot,
   log: LogId,
   space: IndexSpace,
   hashes: Uint8Array,
   fullHashAt: FullHashAt,
-  hashesOf: HashesOf = treeHashes(snap, log),
+  hashesOf: ReadHashes = treeHashes(snap, log),
 ): Float64Array {
   const found = findRecorded(snap, { log, space }, hashes, fullHashAt);
   const tail = inIndex(() => readIndexTail(snap, { log, space }));
@@ -68,11 +68,11 @@ export function find(
 
 function findRecorded(
   snap: Snapshot,
-  { log, space }: IndexAt,
+  { log, space }: IndexRef,
   hashes: Uint8Array,
   fullHashAt: FullHashAt,
 ): Float64Array {
-  const renewed = renewedCount(snap, { log, space });
+  const renewed = rebuiltCount(snap, { log, space });
   if (renewed !== null)
     throw new EngineError(
       "STORE_CORRUPT",
@@ -99,13 +99,13 @@ export function insertOps(
   hashes: Uint8Array,
   firstIndex: number,
   mayDefer = false,
-  hashesOf: HashesOf = treeHashes(snap, log),
+  hashesOf: ReadHashes = treeHashes(snap, log),
 ): Op[] {
   const at = { log, space };
   const before = inIndex(() => readIndexTail(snap, at));
   if (before === null && !mayDefer)
     return inIndex(() => engineIndex.insertOps(snap, log, space, hashes, firstIndex));
-  const tail = grownTail(before, hashes, firstIndex, hashesOf);
+  const tail = extendTail(before, hashes, firstIndex, hashesOf);
   // Merges advance while the tail grows, so that no single commit does the merge work for a whole tail.
   const sliceCount =
     Math.floor(tail.to / RUN_RECORDS_MIN) - Math.floor(firstIndex / RUN_RECORDS_MIN);
@@ -133,33 +133,35 @@ function inIndex<T>(work: () => T): T {
 
 /** The hashes of space `i` are the leaves of the tree. */
 const treeHashes =
-  (snap: Snapshot, log: LogId): HashesOf =>
+  (snap: Snapshot, log: LogId): ReadHashes =>
   (from, to) => {
     const edge = snap.get("log", logKeys.edge(log));
     const size = edge === undefined ? 0 : decodeEdge(edge).size;
     return new LogReader(snap, log).indexHashes(from, Math.min(to, size));
   };
 
-/** Operations that start rebuilding an index. Lookups fail until `renewalOps` has finished. */
-export function renewOps(snap: Snapshot, log: LogId, space: IndexSpace): Op[] {
-  return emptyOps(snap, { log, space });
+/** Operations that start rebuilding an index. Lookups fail until `rebuildStepOps` has finished. */
+export function startRebuildOps(snap: Snapshot, log: LogId, space: IndexSpace): Op[] {
+  return clearIndexOps(snap, { log, space });
 }
 
 /**
  * The next part of rebuilding an index from the hashes `[0, size)`; null if the index is complete.
  */
-export function renewalOps(
+export function rebuildStepOps(
   snap: Snapshot,
   log: LogId,
   space: IndexSpace,
   size: number,
-  hashesOf: HashesOf,
+  hashesOf: ReadHashes,
 ): Op[] | null {
   const at = { log, space };
-  const from = renewedCount(snap, at);
+  const from = rebuiltCount(snap, at);
   if (from === null) return null;
-  const to = Math.min(size, from + RENEWED_COUNT_MAX);
+  const to = Math.min(size, from + REBUILD_BATCH_MAX);
   const hashes = hashesOf(from, to);
   const ops = unlessDamaged(() => engineIndex.insertOps(snap, log, space, hashes, from));
-  return ops === undefined ? emptyOps(snap, at) : [...ops, putRenewed(at, to === size ? null : to)];
+  return ops === undefined
+    ? clearIndexOps(snap, at)
+    : [...ops, putRebuiltCount(at, to === size ? null : to)];
 }

@@ -38,7 +38,7 @@ const runFields = {
   stamp: u53,
 };
 const run = struct(runFields);
-export type Run = Infer<typeof runFields>;
+export type SortedRun = Infer<typeof runFields>;
 
 const mergeFields = {
   /** The runs being merged. They serve lookups until the merge is done. */
@@ -49,7 +49,7 @@ const mergeFields = {
   position: fixed(RECORD_BYTES),
 };
 const merge = struct(mergeFields);
-export type Merge = Infer<typeof mergeFields>;
+export type RunMerge = Infer<typeof mergeFields>;
 
 const leavingFields = {
   id: u53,
@@ -57,7 +57,7 @@ const leavingFields = {
   /** Blocks whose first four bytes are below this value have been removed. */
   from: u53,
 };
-export type Leaving = Infer<typeof leavingFields>;
+export type ObsoleteRun = Infer<typeof leavingFields>;
 
 const manifest = struct({
   format: u8,
@@ -66,34 +66,34 @@ const manifest = struct({
   merges: list(merge, RUN_COUNT_MAX),
   leaving: list(struct(leavingFields), RUN_COUNT_MAX),
 });
-export type Manifest = {
+export type IndexManifest = {
   nextId: number;
-  runs: readonly Run[];
-  merges: readonly Merge[];
-  leaving: readonly Leaving[];
+  runs: readonly SortedRun[];
+  merges: readonly RunMerge[];
+  leaving: readonly ObsoleteRun[];
 };
 
 /** Where one index keeps its rows. */
-export type IndexAt = { readonly log: LogId; readonly space: IndexSpace };
-const rest = (at: IndexAt, tag: number, ...parts: readonly Uint8Array[]): Uint8Array =>
+export type IndexRef = { readonly log: LogId; readonly space: IndexSpace };
+const rest = (at: IndexRef, tag: number, ...parts: readonly Uint8Array[]): Uint8Array =>
   logKeys.index(at.log, at.space, concatBytes(Uint8Array.of(tag), ...parts));
 
-export const manifestKey = (at: IndexAt): Uint8Array => rest(at, 0);
+export const manifestKey = (at: IndexRef): Uint8Array => rest(at, 0);
 /** The key of the row that buffers records until there are enough for a run. */
-export const youngKey = (at: IndexAt): Uint8Array => rest(at, 1);
+export const bufferKey = (at: IndexRef): Uint8Array => rest(at, 1);
 /** The key of the row that counts the hashes reinserted so far. It exists only during a rebuild. */
-export const renewalKey = (at: IndexAt): Uint8Array => rest(at, 4);
+export const rebuildKey = (at: IndexRef): Uint8Array => rest(at, 4);
 /** The key of the row that holds the range of the newest hashes, which have no records yet. */
-export const tailKey = (at: IndexAt): Uint8Array => rest(at, 5);
+export const tailKey = (at: IndexRef): Uint8Array => rest(at, 5);
 /** A key that sorts after every row of an index. */
-export const indexEnd = (at: IndexAt): Uint8Array => rest(at, 0xff);
+export const indexEnd = (at: IndexRef): Uint8Array => rest(at, 0xff);
 /** A block is keyed by its first record. `from` may be any prefix of a record. */
-export const blockKey = (at: IndexAt, id: number, from: Uint8Array): Uint8Array =>
+export const blockKey = (at: IndexRef, id: number, from: Uint8Array): Uint8Array =>
   rest(at, 2, u64be(id), from);
-export const filterKey = (at: IndexAt, id: number, row: number): Uint8Array =>
+export const filterKey = (at: IndexRef, id: number, row: number): Uint8Array =>
   rest(at, 3, u64be(id), u64be(row));
 
-export function readManifest(snap: Snapshot, at: IndexAt): Manifest {
+export function readManifest(snap: Snapshot, at: IndexRef): IndexManifest {
   const raw = snap.get("log", manifestKey(at));
   if (raw === undefined) return { nextId: 0, runs: [], merges: [], leaving: [] };
   try {
@@ -110,7 +110,7 @@ export function readManifest(snap: Snapshot, at: IndexAt): Manifest {
   }
 }
 
-export function putManifest(at: IndexAt, value: Manifest): Op {
+export function putManifest(at: IndexRef, value: IndexManifest): Op {
   const to = new WireWriter();
   manifest.write(to, { format: 1, ...value });
   return { op: "put", key: manifestKey(at), value: to.done().slice() };

@@ -6,8 +6,14 @@
  */
 import { dataViewOf, keySuccessor } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
-import { FilterWriter, type Probe, setProbe } from "./hash-filter.ts";
-import { blockKey, filterKey, type IndexAt, type Merge, type Run } from "./hash-manifest.ts";
+import { type BloomProbe, FilterWriter, setProbe } from "./hash-filter.ts";
+import {
+  blockKey,
+  filterKey,
+  type IndexRef,
+  type RunMerge,
+  type SortedRun,
+} from "./hash-manifest.ts";
 import { compareRecords, copyRecord, prefixHigh, RECORD_BYTES, wordsOf } from "./hash-record.ts";
 
 /** The records per block. Their 4,000 bytes and the store's overhead fit one page. */
@@ -29,14 +35,14 @@ type Source = {
 /** Appends records to a run's blocks and filter, and returns the updated run. */
 export function appendRecords(
   snap: Snapshot,
-  at: IndexAt,
-  run: Run,
+  at: IndexRef,
+  run: SortedRun,
   records: Uint8Array,
-): { ops: Op[]; run: Run } {
+): { ops: Op[]; run: SortedRun } {
   const ops: Op[] = [];
   const view = dataViewOf(records);
   const filter = new FilterWriter(snap, (row) => filterKey(at, run.id, row), run.filterBlockCount);
-  const probe: Probe = { lead: 0, start: 0, step: 0 };
+  const probe: BloomProbe = { lead: 0, start: 0, step: 0 };
   let stamp = run.stamp;
   for (let offset = 0; offset < records.length; offset += RECORD_BYTES) {
     const high = prefixHigh(view, offset);
@@ -65,10 +71,10 @@ export function appendRecords(
  */
 export function mergeSlice(
   snap: Snapshot,
-  at: IndexAt,
-  merge: Merge,
+  at: IndexRef,
+  merge: RunMerge,
   recordsMax: number,
-): { ops: Op[]; merge: Merge; done: boolean } {
+): { ops: Op[]; merge: RunMerge; done: boolean } {
   const blockCount = Math.ceil(recordsMax / BLOCK_RECORDS);
   const sources = merge.sources.map((id) =>
     openSource(snap, at, id, merge, Math.ceil(blockCount / merge.sources.length) + 2),
@@ -95,9 +101,9 @@ export function mergeSlice(
  */
 function openSource(
   snap: Snapshot,
-  at: IndexAt,
+  at: IndexRef,
   id: number,
-  merge: Merge,
+  merge: RunMerge,
   blockCount: number,
 ): Source {
   const first = blockKey(at, id, new Uint8Array(0));

@@ -57,7 +57,7 @@ const recordIndex = (view: DataView, at: number): number =>
   view.getUint16(at + 10) * 0x1_0000_0000 + view.getUint32(at + 12);
 
 /** Unsorted records for hashes at indexes from `firstIndex` on. */
-export function recordsOf(hashes: Uint8Array, firstIndex: number): Uint8Array {
+export function toIndexRecords(hashes: Uint8Array, firstIndex: number): Uint8Array {
   const count = hashes.length / HASH_BYTES;
   invariant(
     firstIndex >= 0 && firstIndex + count <= INDEX_LIMIT,
@@ -127,7 +127,7 @@ export function sortRecords(records: Uint8Array): Uint8Array {
   const from = wordsOf(records);
   const sorted = new Int32Array(count * RECORD_WORDS);
   for (let i = 0; i < count; i++) copyRecord(from, order[i] as number, sorted, i);
-  return withoutRepeats(settle(new Uint8Array(sorted.buffer)));
+  return withoutRepeats(insertionSort(new Uint8Array(sorted.buffer)));
 }
 
 /**
@@ -153,7 +153,7 @@ export function copyRecord(
  * Finishes with an insertion sort. It is cheap, because only records with equal high bits can be
  * out of order.
  */
-function settle(records: Uint8Array): Uint8Array {
+function insertionSort(records: Uint8Array): Uint8Array {
   const view = dataViewOf(records);
   for (let i = RECORD_BYTES; i < records.length; i += RECORD_BYTES) {
     for (
@@ -209,14 +209,14 @@ function lowerBound(records: DataView, hash: DataView, hashAt: number): number {
 }
 
 /** The hashes being looked up, and their indexes once found; −1 until then. */
-export type Search = {
+export type HashSearch = {
   readonly hashes: Uint8Array;
   readonly view: DataView;
   readonly fullHashAt: FullHashAt;
   readonly found: Float64Array;
 };
 
-export function newSearch(hashes: Uint8Array, fullHashAt: FullHashAt): Search {
+export function newSearch(hashes: Uint8Array, fullHashAt: FullHashAt): HashSearch {
   return {
     hashes,
     view: dataViewOf(hashes),
@@ -226,7 +226,11 @@ export function newSearch(hashes: Uint8Array, fullHashAt: FullHashAt): Search {
 }
 
 /** Whether the full hash at an index is hash i. */
-export function confirm({ hashes, fullHashAt, found }: Search, i: number, index: number): boolean {
+export function confirmHit(
+  { hashes, fullHashAt, found }: HashSearch,
+  i: number,
+  index: number,
+): boolean {
   const full = fullHash(fullHashAt, index);
   if (full === null) return false;
   for (let byte = 0; byte < HASH_BYTES; byte++)
@@ -246,7 +250,7 @@ function fullHash(fullHashAt: FullHashAt, index: number): Hash | null {
 }
 
 /** Looks up hash i in sorted records. Every record with its prefix is a candidate. */
-export function searchRecords(search: Search, i: number, records: DataView): void {
+export function searchRecords(search: HashSearch, i: number, records: DataView): void {
   const hashAt = i * HASH_BYTES;
   for (
     let at = lowerBound(records, search.view, hashAt);
@@ -255,7 +259,7 @@ export function searchRecords(search: Search, i: number, records: DataView): voi
   )
     if (
       !samePrefix(records, at, search.view, hashAt) ||
-      confirm(search, i, recordIndex(records, at))
+      confirmHit(search, i, recordIndex(records, at))
     )
       return;
 }

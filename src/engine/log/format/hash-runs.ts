@@ -8,32 +8,32 @@
 import { concatBytes, dataViewOf, keySuccessor, u32be } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
 import { HASH_BYTES } from "../../base/ids.ts";
-import { FilterCache, filterBlocks, type Probe, setProbe } from "./hash-filter.ts";
+import { type BloomProbe, FilterCache, filterBlocks, setProbe } from "./hash-filter.ts";
 import {
   blockKey,
+  bufferKey,
   filterKey,
-  type IndexAt,
-  type Leaving,
-  type Manifest,
-  type Merge,
+  type IndexManifest,
+  type IndexRef,
+  type ObsoleteRun,
   putManifest,
-  type Run,
+  type RunMerge,
   readManifest,
-  youngKey,
+  type SortedRun,
 } from "./hash-manifest.ts";
 import { appendRecords, mergeSlice } from "./hash-merge.ts";
 import {
   type HashIndex,
+  type HashSearch,
   newSearch,
   PREFIX_BYTES,
   prefixHigh,
   RECORD_BYTES,
-  recordsOf,
-  type Search,
   samePrefix,
   searchRecords,
   sortedByHash,
   sortRecords,
+  toIndexRecords,
 } from "./hash-record.ts";
 
 /** Fewer records than this are kept in one row of at most 16 KiB, which each insert rewrites. */
@@ -49,7 +49,7 @@ const MERGE_PACE = 2;
 const NO_BYTES = new Uint8Array(0);
 const HIGH_32 = 2 ** 32;
 
-const runName = (at: IndexAt, run: Run): string =>
+const runName = (at: IndexRef, run: SortedRun): string =>
   `${at.log.toHex()}${at.space}${run.id}.${run.recordCount}.${run.stamp}`;
 const levelOf = (recordCount: number): number => {
   let level = 1;
@@ -64,7 +64,7 @@ export function runsIndex(cache: FilterCache = new FilterCache()): HashIndex {
     find(snap, log, space, hashes, fullHashAt) {
       const at = { log, space };
       const search = newSearch(hashes, fullHashAt);
-      const young = snap.get("log", youngKey(at));
+      const young = snap.get("log", bufferKey(at));
       if (young !== undefined && young.length > 0) {
         const records = dataViewOf(young);
         for (let i = 0; i < search.found.length; i++) searchRecords(search, i, records);
@@ -80,11 +80,13 @@ export function runsIndex(cache: FilterCache = new FilterCache()): HashIndex {
 
     insertOps(snap, log, space, hashes, firstIndex, newCount) {
       const at = { log, space };
-      const young = snap.get("log", youngKey(at));
-      const records = sortRecords(concatBytes(young ?? NO_BYTES, recordsOf(hashes, firstIndex)));
+      const young = snap.get("log", bufferKey(at));
+      const records = sortRecords(
+        concatBytes(young ?? NO_BYTES, toIndexRecords(hashes, firstIndex)),
+      );
       if (records.length < RUN_RECORDS_MIN * RECORD_BYTES)
-        return hashes.length === 0 ? [] : [{ op: "put", key: youngKey(at), value: records }];
-      const ops: Op[] = young === undefined ? [] : [{ op: "del", key: youngKey(at) }];
+        return hashes.length === 0 ? [] : [{ op: "put", key: bufferKey(at), value: records }];
+      const ops: Op[] = young === undefined ? [] : [{ op: "del", key: bufferKey(at) }];
       const added = addRun(snap, at, readManifest(snap, at), records);
       const merged = runMerges(
         snap,
@@ -99,7 +101,7 @@ export function runsIndex(cache: FilterCache = new FilterCache()): HashIndex {
 }
 
 /** Advances the merges as if `count` hashes had been inserted. */
-export function mergeOps(snap: Snapshot, at: IndexAt, cache: FilterCache, count: number): Op[] {
+export function mergeOps(snap: Snapshot, at: IndexRef, cache: FilterCache, count: number): Op[] {
   const before = readManifest(snap, at);
   if (before.merges.length + before.leaving.length === 0) return [];
   const { ops, manifest } = runMerges(snap, at, cache, before, MERGE_PACE * count);
@@ -113,7 +115,7 @@ export function mergeOps(snap: Snapshot, at: IndexAt, cache: FilterCache, count:
  * holds their filter inputs.
  */
 type Ordered = {
-  readonly search: Search;
+  readonly search: HashSearch;
   readonly items: Uint32Array;
   readonly probes: {
     readonly leads: Uint32Array;
@@ -122,7 +124,7 @@ type Ordered = {
   };
 };
 
-function inOrder(search: Search): Ordered {
+function inOrder(search: HashSearch): Ordered {
   const count = search.found.length;
   const items = sortedByHash(search.view, count, HASH_BYTES);
   const probes = {
@@ -130,7 +132,7 @@ function inOrder(search: Search): Ordered {
     starts: new Int32Array(count),
     steps: new Int32Array(count),
   };
-  const probe: Probe = { lead: 0, start: 0, step: 0 };
+  const probe: BloomProbe = { lead: 0, start: 0, step: 0 };
   for (let n = 0; n < count; n++) {
     const hashAt = (items[n] as number) * HASH_BYTES;
     setProbe(probe, search.view, hashAt);
@@ -147,14 +149,14 @@ function inOrder(search: Search): Ordered {
  */
 function searchRun(
   snap: Snapshot,
-  at: IndexAt,
+  at: IndexRef,
   cache: FilterCache,
-  run: Run,
+  run: SortedRun,
   { search, items, probes }: Ordered,
 ): void {
   const filter = cache.filter(runName(at, run), run.filterBlockCount);
   const keyOf = (row: number): Uint8Array => filterKey(at, run.id, row);
-  const probe: Probe = { lead: 0, start: 0, step: 0 };
+  const probe: BloomProbe = { lead: 0, start: 0, step: 0 };
   let block: DataView | null = null;
   for (let n = 0; n < items.length; n++) {
     probe.lead = probes.leads[n] as number;
@@ -177,7 +179,13 @@ function spans(block: DataView, high: number): boolean {
  * Reads the block that would hold hash i, and earlier blocks while they start with its prefix.
  * Returns the first block read.
  */
-function lookUp(snap: Snapshot, at: IndexAt, run: Run, search: Search, i: number): DataView | null {
+function lookUp(
+  snap: Snapshot,
+  at: IndexRef,
+  run: SortedRun,
+  search: HashSearch,
+  i: number,
+): DataView | null {
   const last = new Uint8Array(RECORD_BYTES).fill(0xff);
   last.set(search.hashes.subarray(i * HASH_BYTES, i * HASH_BYTES + PREFIX_BYTES));
   const lowest = blockKey(at, run.id, NO_BYTES);
@@ -199,12 +207,12 @@ function lookUp(snap: Snapshot, at: IndexAt, run: Run, search: Search, i: number
 
 function addRun(
   snap: Snapshot,
-  at: IndexAt,
-  manifest: Manifest,
+  at: IndexRef,
+  manifest: IndexManifest,
   records: Uint8Array,
-): { ops: Op[]; manifest: Manifest } {
+): { ops: Op[]; manifest: IndexManifest } {
   const count = records.length / RECORD_BYTES;
-  const empty: Run = {
+  const empty: SortedRun = {
     id: manifest.nextId,
     level: levelOf(count),
     recordCount: 0,
@@ -224,11 +232,11 @@ function addRun(
  */
 function runMerges(
   snap: Snapshot,
-  at: IndexAt,
+  at: IndexRef,
   cache: FilterCache,
-  before: Manifest,
+  before: IndexManifest,
   recordsMax: number,
-): { ops: Op[]; manifest: Manifest } {
+): { ops: Op[]; manifest: IndexManifest } {
   const ops: Op[] = [];
   const removed = remove(at, before.leaving, recordsMax);
   let manifest = startMerges({ ...before, leaving: removed.leaving });
@@ -247,7 +255,7 @@ function runMerges(
 }
 
 /** Starts merging the four oldest runs of each level that has no merge in progress. */
-function startMerges(manifest: Manifest): Manifest {
+function startMerges(manifest: IndexManifest): IndexManifest {
   const merges = [...manifest.merges];
   let { nextId } = manifest;
   for (const level of new Set(manifest.runs.map((run) => run.level))) {
@@ -255,7 +263,7 @@ function startMerges(manifest: Manifest): Manifest {
     const sources = manifest.runs.filter((run) => run.level === level).slice(0, MERGE_WIDTH);
     if (sources.length < MERGE_WIDTH) continue;
     const total = sources.reduce((sum, run) => sum + run.recordCount, 0);
-    const output: Run = {
+    const output: SortedRun = {
       id: nextId++,
       level: level + 1,
       recordCount: 0,
@@ -272,8 +280,13 @@ function startMerges(manifest: Manifest): Manifest {
 }
 
 /** Completes a merge: the output replaces its sources, which are then removed gradually. */
-function finish(at: IndexAt, cache: FilterCache, manifest: Manifest, merge: Merge): Manifest {
-  const over = (run: Run): boolean => merge.sources.includes(run.id);
+function finish(
+  at: IndexRef,
+  cache: FilterCache,
+  manifest: IndexManifest,
+  merge: RunMerge,
+): IndexManifest {
+  const over = (run: SortedRun): boolean => merge.sources.includes(run.id);
   const sources = manifest.runs.filter(over);
   for (const run of sources) cache.drop(runName(at, run));
   return {
@@ -292,12 +305,12 @@ function finish(at: IndexAt, cache: FilterCache, manifest: Manifest, merge: Merg
  * records is the same share of the key range.
  */
 function remove(
-  at: IndexAt,
-  leaving: readonly Leaving[],
+  at: IndexRef,
+  leaving: readonly ObsoleteRun[],
   recordsMax: number,
-): { ops: Op[]; leaving: Leaving[] } {
+): { ops: Op[]; leaving: ObsoleteRun[] } {
   const ops: Op[] = [];
-  const stay: Leaving[] = [];
+  const stay: ObsoleteRun[] = [];
   for (const run of leaving) {
     const to = run.from + Math.ceil((recordsMax / Math.max(1, run.recordCount)) * HIGH_32);
     if (to < HIGH_32) {

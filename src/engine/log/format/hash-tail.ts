@@ -9,8 +9,8 @@ import type { Op, Snapshot } from "../../base/effects.ts";
 import { HASH_BYTES } from "../../base/ids.ts";
 import { u32, u53 } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
-import { type IndexAt, tailKey } from "./hash-manifest.ts";
-import { confirm, type Search } from "./hash-record.ts";
+import { type IndexRef, tailKey } from "./hash-manifest.ts";
+import { confirmHit, type HashSearch } from "./hash-record.ts";
 
 /** A tail of this many hashes becomes one run, which saves three levels of merges. */
 export const TAIL_COUNT_MAX = 65_536;
@@ -21,29 +21,29 @@ const KEPT_COUNT_MIN = 64;
 const SLOT_MASK = 2 * TAIL_COUNT_MAX - 1;
 
 /** Returns the hashes `[from, to)`, or fewer if the log has been truncated. */
-export type HashesOf = (from: number, to: number) => Uint8Array;
+export type ReadHashes = (from: number, to: number) => Uint8Array;
 
 /** `sum` is the CRC-32 of the tail's hashes. It shows whether a cached table holds a prefix of this tail. */
 const tailRecord = record("index tail", { from: u53, to: u53, insertCount: u32, sum: u32 });
 export type IndexTail = ReturnType<typeof tailRecord.decode>;
 
-export function readIndexTail(snap: Snapshot, at: IndexAt): IndexTail | null {
+export function readIndexTail(snap: Snapshot, at: IndexRef): IndexTail | null {
   const raw = snap.get("log", tailKey(at));
   return raw === undefined ? null : tailRecord.decode(raw);
 }
 
-export const putIndexTail = (at: IndexAt, tail: IndexTail): Op => ({
+export const putIndexTail = (at: IndexRef, tail: IndexTail): Op => ({
   op: "put",
   key: tailKey(at),
   value: tailRecord.encode(tail),
 });
 
 /** Returns the tail extended by these hashes from `firstIndex` on. They replace any truncated end. */
-export function grownTail(
+export function extendTail(
   tail: IndexTail | null,
   hashes: Uint8Array,
   firstIndex: number,
-  hashesOf: HashesOf,
+  hashesOf: ReadHashes,
 ): IndexTail {
   const from = Math.min(tail?.from ?? firstIndex, firstIndex);
   const sumBefore = tail?.to === firstIndex ? tail.sum : crc32(hashesOf(from, firstIndex));
@@ -64,7 +64,7 @@ export class TailTable {
   private sum = 0;
 
   /** Looks up the hashes that are not found yet. */
-  search(tail: IndexTail, hashesOf: HashesOf, search: Search): void {
+  search(tail: IndexTail, hashesOf: ReadHashes, search: HashSearch): void {
     this.follow(tail, hashesOf);
     const { leads, slots } = this;
     const { view, found } = search;
@@ -74,12 +74,12 @@ export class TailTable {
       for (let slot = lead & SLOT_MASK; slots[slot] !== 0; slot = (slot + step) & SLOT_MASK) {
         const number = (slots[slot] as number) - 1;
         if (leads[number] === lead && (found[i] as number) < 0)
-          confirm(search, i, tail.from + number);
+          confirmHit(search, i, tail.from + number);
       }
     }
   }
 
-  private follow({ from, to, sum }: IndexTail, hashesOf: HashesOf): void {
+  private follow({ from, to, sum }: IndexTail, hashesOf: ReadHashes): void {
     const known = from + this.count;
     const isKept = this.count >= KEPT_COUNT_MIN && known <= to;
     if (isKept && known === to && this.sum === sum) return;

@@ -11,8 +11,8 @@ import { sha256 } from "../../base/sha256.ts";
 import { bundleOffsets, LENGTH_BYTES } from "./entry.ts";
 
 /** Roots of the complete subtrees of a tree of `size` leaves, largest first. Invariant: one node per set bit of `size`. */
-export type Edge = { readonly size: number; readonly nodes: Uint8Array };
-export const EMPTY_EDGE: Edge = { size: 0, nodes: new Uint8Array(0) };
+export type MerkleEdge = { readonly size: number; readonly nodes: Uint8Array };
+export const EMPTY_EDGE: MerkleEdge = { size: 0, nodes: new Uint8Array(0) };
 export const EMPTY_ROOT: Hash = sha256(new Uint8Array(0));
 
 const HASH_WORDS = HASH_BYTES / 4;
@@ -165,10 +165,10 @@ function hashPair(work: Int32Array, left: number, parent: number): void {
  * view that is valid during the call.
  */
 export function foldEdge(
-  edge: Edge,
+  edge: MerkleEdge,
   hashes: Uint8Array,
   eachLevel?: (level: number, nodes: Uint8Array) => void,
-): Edge {
+): MerkleEdge {
   invariant(hashes.length % HASH_BYTES === 0, "a list of hashes has whole hashes");
   invariant(
     edge.nodes.length === edgeBytes(edge.size),
@@ -205,7 +205,7 @@ export function foldEdge(
 }
 
 /** The root of the tree with this edge. */
-export function edgeRoot(edge: Edge): Hash {
+export function edgeRoot(edge: MerkleEdge): Hash {
   if (edge.nodes.length === 0) return EMPTY_ROOT.slice();
   let at = edge.nodes.length - HASH_BYTES;
   copyHash(edge.nodes, at, output, 0);
@@ -219,7 +219,7 @@ export function edgeRoot(edge: Edge): Hash {
 }
 
 /** The root over these leaf hashes, or over nodes of equal height. */
-export function rootOf(hashes: Uint8Array): Hash {
+export function merkleRoot(hashes: Uint8Array): Hash {
   return edgeRoot(foldEdge(EMPTY_EDGE, hashes));
 }
 

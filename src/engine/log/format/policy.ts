@@ -42,7 +42,7 @@ export type PolicyMember =
       readonly members: readonly PolicyMember[];
     };
 /** If `quorum` is null, no cosignature is required. */
-export type Policy = {
+export type TrustPolicy = {
   readonly logs: readonly PolicyLog[];
   readonly witnesses: readonly Vkey[];
   /** Every witness line, in order. */
@@ -92,7 +92,7 @@ export const policyText = (bytes: Uint8Array): string =>
   normalizeNewlines(byteOrderMarkOf(bytes) === undefined ? decodePolicy(bytes) : decodeText(bytes));
 
 /** Parses a trust policy. Throws LOG_ENCODING with the line number. */
-export function parsePolicy(text: string): Policy {
+export function parsePolicy(text: string): TrustPolicy {
   const draft: ParsedSoFar = {
     logs: [],
     named: new Map(),
@@ -225,7 +225,7 @@ const wrong = (what: string): EngineError => new EngineError("LOG_ENCODING", wha
  * Returns the checkpoint if one of the policy's logs signed it and the quorum cosigned it. `log` is
  * used if the policy names none. Throws LOG_SIGNATURE, naming who is missing, or LOG_ENCODING.
  */
-export function checkPolicy(note: string, policy: Policy, log?: LogKey): PolicyVerdict {
+export function checkPolicy(note: string, policy: TrustPolicy, log?: LogKey): PolicyVerdict {
   const signer = namesLogs(policy) ? policyKey(note, policy) : (log ?? null);
   if (signer === null) throw unknownLogError(note, policy);
   const checkpoint = verifyCheckpoint(utf8(note), signer);
@@ -262,21 +262,21 @@ export function quorumTime(
 }
 
 /** Whether the policy has log lines. If all their keys were skipped, it accepts no log. */
-const namesLogs = ({ logs, skipped }: Policy): boolean =>
+const namesLogs = ({ logs, skipped }: TrustPolicy): boolean =>
   logs.length > 0 || skipped.some(({ kind }) => kind === "log");
 
 /**
  * Returns the policy's key for the checkpoint's origin, or null. If several match, it picks the key
  * that a signature line names. Nothing is verified yet.
  */
-export function policyKey(note: string, { logs }: Policy): Vkey | null {
+export function policyKey(note: string, { logs }: TrustPolicy): Vkey | null {
   const parsed = parseNote(note);
   const { origin } = parseCheckpoint(parsed.body);
   const known = logs.map(({ vkey }) => vkey).filter(({ name }) => name === origin);
   return known.find((each) => signaturesOf(parsed, each).length > 0) ?? known[0] ?? null;
 }
 
-function unknownLogError(note: string, { logs }: Policy): EngineError {
+function unknownLogError(note: string, { logs }: TrustPolicy): EngineError {
   const { origin } = parseCheckpoint(parseNote(note).body);
   const known = logs.map(({ vkey }) => vkey.name).join(", ") || "none";
   return new EngineError(
@@ -286,10 +286,13 @@ function unknownLogError(note: string, { logs }: Policy): EngineError {
 }
 
 /** The names of the witnesses that could complete the quorum, or null if these keys form it. */
-export function lackingFor(quorum: PolicyMember | null, keys: ReadonlySet<Vkey>): string | null {
+export function missingWitnesses(
+  quorum: PolicyMember | null,
+  keys: ReadonlySet<Vkey>,
+): string | null {
   if (quorum === null || witnessed(quorum, keys)) return null;
   if (quorum.kind === "witness") return quorum.name;
-  return quorum.members.flatMap((each) => lackingFor(each, keys) ?? []).join(", ");
+  return quorum.members.flatMap((each) => missingWitnesses(each, keys) ?? []).join(", ");
 }
 
 function witnessed(member: PolicyMember, keys: Pick<ReadonlySet<Vkey>, "has">): boolean {

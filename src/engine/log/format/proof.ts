@@ -15,14 +15,14 @@ import { EMPTY_ROOT, nodeHash } from "./merkle.ts";
  */
 export const PATH_COUNT_MAX = 54;
 
-export type Inclusion = {
+export type InclusionProof = {
   readonly index: number;
   readonly size: TreeSize;
   readonly leaf: Hash;
   readonly root: Hash;
   readonly path: Uint8Array;
 };
-export type Consistency = {
+export type ConsistencyProof = {
   readonly oldSize: TreeSize;
   readonly oldRoot: Hash;
   readonly newSize: TreeSize;
@@ -33,7 +33,7 @@ export type Consistency = {
 const half = (value: number): number => Math.floor(value / 2);
 
 /** Throws LOG_PROOF unless the leaf hash lies at `index` of the tree with this size and root. */
-export function checkInclusion({ index, size, leaf, root, path }: Inclusion): void {
+export function checkInclusion({ index, size, leaf, root, path }: InclusionProof): void {
   const what = `inclusion of index ${index} in size ${size}`;
   if (!isSize(size) || !isSize(index) || index >= size)
     throw new EngineError("LOG_PROOF", `${what}: expected an index below the size`);
@@ -60,17 +60,17 @@ export function checkInclusion({ index, size, leaf, root, path }: Inclusion): vo
 }
 
 /** Throws LOG_PROOF unless the old tree is a prefix of the new one. */
-export function checkConsistency(proof: Consistency): void {
-  const [oldNode, newNode] = rootsOf(proof);
+export function checkConsistency(proof: ConsistencyProof): void {
+  const [oldNode, newNode] = rootsFromProof(proof);
   mustEqual(oldNode, proof.oldRoot, `${titleOf(proof)}, old root`);
   mustEqual(newNode, proof.newRoot, `${titleOf(proof)}, new root`);
 }
 
-const titleOf = ({ oldSize, newSize }: Consistency): string =>
+const titleOf = ({ oldSize, newSize }: ConsistencyProof): string =>
   `consistency of size ${oldSize} with ${newSize}`;
 
 /** The two roots that the path leads to. Throws LOG_PROOF if it does not fit the sizes. */
-export function rootsOf(proof: Consistency): [oldNode: Hash, newNode: Hash] {
+export function rootsFromProof(proof: ConsistencyProof): [oldNode: Hash, newNode: Hash] {
   const { oldSize, oldRoot, newSize, newRoot, path } = proof;
   const what = titleOf(proof);
   if (!isSize(oldSize) || !isSize(newSize) || oldSize > newSize)

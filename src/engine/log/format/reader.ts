@@ -11,9 +11,15 @@ import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import { HASH_BYTES, type Hash, type LogId } from "../../base/ids.ts";
 import { logKeys } from "../../store/keys.ts";
 import { VALUE_BYTES_MAX } from "../../store/limits.ts";
-import { cutRows, goesOn, peekBundle, readTail, tailFrom } from "./bundle-rows.ts";
+import {
+  hasContinuation,
+  newBundleTail,
+  peekBundle,
+  readTail,
+  sliceBundleRows,
+} from "./bundle-rows.ts";
 import { BUNDLE_COUNT, bundleOffsets, sliceBundle } from "./entry.ts";
-import { type Edge, edgeRoot, leafHashes, leafHashesAt, rootOf } from "./merkle.ts";
+import { edgeRoot, leafHashes, leafHashesAt, type MerkleEdge, merkleRoot } from "./merkle.ts";
 import { TILE_LEVELS, TILE_WIDTH } from "./tile.ts";
 
 /** Tiles cached per reader, 8 KiB each: enough for both ends of a proof on every possible level. */
@@ -52,7 +58,7 @@ export class LogReader {
    * Makes this reader use these hashes for a tile, to compute the resulting root before storing
    * them.
    */
-  suppose(level: number, n: number, hashes: Uint8Array): void {
+  overrideTile(level: number, n: number, hashes: Uint8Array): void {
     this.tiles.set(level * LEVEL_STRIDE + n, hashes);
   }
 
@@ -201,12 +207,13 @@ export class LogReader {
     const n = Math.floor(from / BUNDLE_COUNT);
     const bundle = peekBundle(this.snap, this.log, n);
     if (bundle === undefined) {
-      const tail = tailFrom(from);
+      const tail = newBundleTail(from);
       readTail(this.snap, this.log, tail, { to, bytesMax });
       return withOffsets(sliceOrView(tail.bytes, 0, tail.used));
     }
     const within = { from: from - n * BUNDLE_COUNT, to: to - n * BUNDLE_COUNT, bytesMax };
-    if (goesOn(bundle)) return withOffsets(cutRows(this.snap, this.log, n, bundle, within));
+    if (hasContinuation(bundle))
+      return withOffsets(sliceBundleRows(this.snap, this.log, n, bundle, within));
     const offsets = bundleOffsets(bundle);
     if (offsets.length !== BUNDLE_COUNT + 1)
       throw new EngineError(
@@ -225,14 +232,14 @@ export class LogReader {
     const n = Math.floor((index * span) / TILE_WIDTH);
     const from = index * span - n * TILE_WIDTH;
     const nodes = this.cut(Math.floor(level / TILE_LEVELS), n, from, from + span);
-    return span === 1 ? nodes.slice() : rootOf(nodes);
+    return span === 1 ? nodes.slice() : merkleRoot(nodes);
   }
 
   /**
    * The edge of the tree over leaves `[from, to)`. `from` must be a multiple of a power of two that
    * is at least `to - from`.
    */
-  private edgeOver(from: number, to: number): Edge {
+  private edgeOver(from: number, to: number): MerkleEdge {
     const nodes: Uint8Array[] = [];
     for (let at = from; at < to; ) {
       const level = levelBelow(to - at);
@@ -247,7 +254,7 @@ export class LogReader {
   }
 
   /** The right edge of the first `size` leaves, from the tiles. */
-  edgeAt(size: number): Edge {
+  edgeAt(size: number): MerkleEdge {
     return this.edgeOver(0, size);
   }
 

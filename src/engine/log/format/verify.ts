@@ -20,9 +20,16 @@ import {
   sliceBundle,
 } from "./entry.ts";
 import { type LogKey, verifyCheckpoint } from "./log-key.ts";
-import { type Edge, EMPTY_EDGE, EMPTY_ROOT, edgeRoot, foldEdge, leafHashes } from "./merkle.ts";
+import {
+  EMPTY_EDGE,
+  EMPTY_ROOT,
+  edgeRoot,
+  foldEdge,
+  leafHashes,
+  type MerkleEdge,
+} from "./merkle.ts";
 import { noteText, parseNote, signaturesOf, type Vkey } from "./note.ts";
-import { checkPolicy, type Policy, policyKey } from "./policy.ts";
+import { checkPolicy, policyKey, type TrustPolicy } from "./policy.ts";
 import { TILE_LEVELS, TILE_WIDTH, type TileLevel, tilePath } from "./tile.ts";
 
 /**
@@ -39,7 +46,7 @@ export type VerifyOptions = {
   readonly old?: readonly Uint8Array[];
   /** The keys that must all have cosigned the checkpoint. */
   readonly cosigners?: readonly Vkey[];
-  readonly policy?: Policy;
+  readonly policy?: TrustPolicy;
   /** Called after each bundle with the number of entries verified and the total. */
   readonly onProgress?: (done: number, size: number) => void;
 };
@@ -74,7 +81,7 @@ type Walk = {
   readonly uppers: (Upper | undefined)[];
   /** Stored partial tiles by level, where there is one: the right edge of the tree. */
   readonly rightEdge: (Uint8Array | undefined)[];
-  edge: Edge;
+  edge: MerkleEdge;
   tiles: number;
   bytes: number;
 };
@@ -231,7 +238,7 @@ async function checkLeaves(walk: Walk, n: number, { bundle, tile }: Leaves): Pro
   await checkFullUppers(walk);
 }
 
-function checkOlder(old: Checkpoint, edge: Edge): void {
+function checkOlder(old: Checkpoint, edge: MerkleEdge): void {
   const root = edgeRoot(edge);
   if (!equalBytes(root, old.root))
     throw new EngineError(
@@ -286,7 +293,7 @@ async function checkUpper(walk: Walk, level: number, upper: Upper): Promise<Uint
 }
 
 /** The bits of the size that a tile level spans are the width of its partial tile, so its nodes are that tile's own edge. */
-function rightEdgeOf({ head, rightEdge }: Walk): Edge {
+function rightEdgeOf({ head, rightEdge }: Walk): MerkleEdge {
   const parts = [...rightEdge]
     .reverse()
     .flatMap((tile) => (tile === undefined ? [] : foldEdge(EMPTY_EDGE, tile).nodes));

@@ -4,7 +4,7 @@
  */
 import { toBase64, utf8 } from "../../base/bytes.ts";
 import { HASH_BYTES } from "../../base/ids.ts";
-import { cosignatureIn } from "./cosignature.ts";
+import { findCosignature } from "./cosignature.ts";
 import type { Vkey } from "./note.ts";
 
 /** The size limit of a witness's response, which fits a dozen ML-DSA-44 cosignatures. */
@@ -34,16 +34,20 @@ export type WitnessVerdict =
   | { readonly kind: "failed"; readonly why: string };
 
 /** The size in the body of a 409. */
-export const sizeIn = (text: string): number | null =>
+export const parseConflictSize = (text: string): number | null =>
   /^\d{1,15}\n?$/.test(text) ? Number(text) : null;
 
 /** Interprets a witness's response. `checkpoint` is the signed text of the checkpoint in the request. */
-export function verdictOf(answer: WitnessAnswer, checkpoint: string, vkey: Vkey): WitnessVerdict {
+export function witnessVerdict(
+  answer: WitnessAnswer,
+  checkpoint: string,
+  vkey: Vkey,
+): WitnessVerdict {
   const { oldSize, status } = answer;
   const text = new TextDecoder().decode(answer.body);
-  const line = status === 200 ? cosignatureIn(text, checkpoint, vkey) : null;
+  const line = status === 200 ? findCosignature(text, checkpoint, vkey) : null;
   if (line !== null) return { kind: "cosigned", line };
-  const size = status === 409 ? sizeIn(text) : null;
+  const size = status === 409 ? parseConflictSize(text) : null;
   if (size !== null && size !== oldSize) return { kind: "elsewhere", size };
   // For two roots of one size, the specification asks for 422. Its earlier versions asked for 409.
   if (size !== null || status === 422)

@@ -63,10 +63,10 @@ export type MergeConfig = {
 /** The entry count from which the work per entry costs more than messages and commits. */
 export const LARGE_COUNT = 64;
 
-export const isLarge = ({ largeCount = LARGE_COUNT }: MergeConfig, count: number): boolean =>
+export const isLargeBatch = ({ largeCount = LARGE_COUNT }: MergeConfig, count: number): boolean =>
   count >= largeCount;
 
-export type Witness = {
+export type WitnessTarget = {
   /** The witness's name in the policy. */
   readonly name: string;
   readonly vkey: Vkey;
@@ -78,14 +78,14 @@ export type Witness = {
 
 export type WitnessPolicy = {
   /** The policy's witnesses that have a URL. */
-  readonly witnesses: readonly Witness[];
+  readonly witnesses: readonly WitnessTarget[];
   readonly quorum: PolicyMember | null;
   /** Why the policy cannot be used. */
   readonly problem: string | null;
 };
 
 /** A signed tree head, as the register and local rows store it. `note` is the checkpoint. */
-export type Head = {
+export type TreeHead = {
   readonly epoch: number;
   readonly size: number;
   readonly root: Hash;
@@ -115,7 +115,7 @@ export type AddRequest = {
   /** C2SP bundle of the entries as submitted. */
   readonly bundle: Uint8Array;
   /** The format of the receipts, by default one line per entry. */
-  readonly receipts?: ReceiptForm;
+  readonly receipts?: ReceiptFormat;
   /** The entries' leaf hashes, if the server has computed them. */
   readonly hashes?: Uint8Array;
   /** Whether the server prints the receipts itself if that takes long. */
@@ -125,7 +125,7 @@ export type AddRequest = {
  * One self-contained line per entry, or one line per signed batch with the hashes from which each
  * entry's path can be derived.
  */
-export type ReceiptForm = "entry" | "batch";
+export type ReceiptFormat = "entry" | "batch";
 /** One receipt batch signs up to 256 entries; `lines` is the receipts in the form asked for, each with LF, in the order submitted. */
 export type AddAnswer = {
   readonly kind: "added";

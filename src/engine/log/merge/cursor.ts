@@ -18,8 +18,8 @@ import { record } from "../../wire/record.ts";
 export const HELD_COUNT_MAX = 1_024;
 const STORAGE_COUNT_MAX = 64;
 
-export type Held = { readonly seqs: readonly number[]; readonly hashes: Uint8Array };
-export type Cursor = {
+export type HeldEntries = { readonly seqs: readonly number[]; readonly hashes: Uint8Array };
+export type QueueCursor = {
   /** The ID of the storage node's disk that `seq` and `held` refer to. */
   readonly born: string;
   readonly generation: number;
@@ -27,12 +27,12 @@ export type Cursor = {
   readonly offset: number;
   /** The sequence number after the last processed line. */
   readonly seq: number;
-  readonly held: Held;
+  readonly held: HeldEntries;
 };
 /** A watermark: every entry that this storage node's disk listed below `seq` is in the order. */
-export type Covered = { readonly storage: string; readonly born: string; readonly seq: number };
+export type Watermark = { readonly storage: string; readonly born: string; readonly seq: number };
 
-export const NO_HELD: Held = { seqs: [], hashes: new Uint8Array(0) };
+export const NO_HELD: HeldEntries = { seqs: [], hashes: new Uint8Array(0) };
 
 const born = text(64);
 const cursorRecord = record("queue cursor", {
@@ -47,7 +47,7 @@ const coveredRecord = record("covered", {
   storages: list(struct({ storage: text(32), born, seq: u53 }), STORAGE_COUNT_MAX),
 });
 
-export function readCursor(snap: Snapshot, log: LogId, storage: string): Cursor | null {
+export function readCursor(snap: Snapshot, log: LogId, storage: string): QueueCursor | null {
   const raw = snap.get("log", logKeys.cursor(log, storage));
   if (raw === undefined) return null;
   const { heldSeqs, heldHashes, ...rest } = cursorRecord.decode(raw);
@@ -57,10 +57,10 @@ export function readCursor(snap: Snapshot, log: LogId, storage: string): Cursor 
 /**
  * The cursor if it belongs to this file. Otherwise null, and the file is read from its first line.
  */
-export const cursorIn = (
-  cursor: Cursor | null,
+export const cursorForFile = (
+  cursor: QueueCursor | null,
   file: { readonly born: string; readonly generation: number },
-): Cursor | null =>
+): QueueCursor | null =>
   cursor !== null && cursor.generation === file.generation && cursor.born === file.born
     ? cursor
     : null;
@@ -70,37 +70,37 @@ export const cursorIn = (
  * later was written for a log that has since been replaced by an older one or another node's, so
  * the entries that it skips may not be in the order.
  */
-export const coveredBelow = (cursor: Cursor | null, born: string): number =>
+export const firstSeqMax = (cursor: QueueCursor | null, born: string): number =>
   cursor?.born === born ? cursor.seq : 0;
 
-export function putCursor(log: LogId, storage: string, { held, ...rest }: Cursor): Op {
+export function putCursor(log: LogId, storage: string, { held, ...rest }: QueueCursor): Op {
   const value = cursorRecord.encode({ ...rest, heldSeqs: held.seqs, heldHashes: held.hashes });
   return { op: "put", key: logKeys.cursor(log, storage), value };
 }
 
-export const putCovered = (log: LogId, size: number, storages: readonly Covered[]): Op => ({
+export const putWatermarks = (log: LogId, size: number, storages: readonly Watermark[]): Op => ({
   op: "put",
   key: logKeys.covered(log, size),
   value: coveredRecord.encode({ storages }),
 });
 
 /** The watermarks for an order of `size`: those of the last batch that ends at or below it. */
-export function readCovered(snap: Snapshot, log: LogId, size: number): readonly Covered[] {
-  const found = coveredRow(snap, log, size);
+export function readWatermarks(snap: Snapshot, log: LogId, size: number): readonly Watermark[] {
+  const found = watermarkRow(snap, log, size);
   return found === null ? [] : coveredRecord.decode(found.value).storages;
 }
 
 /**
  * Deletes the rows before the one that `signedSize` uses, which no signed size can need any more.
  */
-export function dropCovered(snap: Snapshot, log: LogId, signedSize: number): Op[] {
-  const found = coveredRow(snap, log, signedSize);
+export function dropWatermarks(snap: Snapshot, log: LogId, signedSize: number): Op[] {
+  const found = watermarkRow(snap, log, signedSize);
   return found === null || found.size === 0
     ? []
     : [{ op: "delRange", key: logKeys.covered(log, 0), end: logKeys.covered(log, found.size) }];
 }
 
-function coveredRow(
+function watermarkRow(
   snap: Snapshot,
   log: LogId,
   size: number,

@@ -31,7 +31,7 @@ export type CurrentSize = {
   readonly root: Hash;
   readonly timeMs: number;
 };
-export type Position = {
+export type BackupPosition = {
   readonly epoch: number;
   readonly secondary: string;
   readonly size: number;
@@ -48,10 +48,14 @@ export type Sth = {
   /** The signed checkpoint. */
   readonly note: string;
 };
-export type Latch = { readonly code: string; readonly detail: string; readonly timeMs: number };
+export type SignerLatch = {
+  readonly code: string;
+  readonly detail: string;
+  readonly timeMs: number;
+};
 
 /** Path of a hand-over file, relative to the node's folder. */
-export const filePath = (config: Pick<MergeConfig, "folder">, name: string): string =>
+export const mergeFilePath = (config: Pick<MergeConfig, "folder">, name: string): string =>
   `${config.folder}/${name}`;
 
 export function currentSizeFile(
@@ -72,7 +76,7 @@ export function currentSizeFile(
 
 export function positionFile(
   config: MergeConfig,
-  { epoch, secondary, size, root, timeMs }: Position,
+  { epoch, secondary, size, root, timeMs }: BackupPosition,
 ): FileChange {
   return replaceFile(config, `position.${secondary}`, {
     format: 1,
@@ -101,25 +105,25 @@ export function sthFile(
   });
 }
 
-export function latchFile(config: MergeConfig, { code, detail, timeMs }: Latch): FileChange {
+export function latchFile(config: MergeConfig, { code, detail, timeMs }: SignerLatch): FileChange {
   return replaceFile(config, "latch", { format: 1, code, detail, timeMs });
 }
 
 /** The file, written by the daemon, that lists members in other zones. One must verify a size before it is signed. */
-export const ELSEWHERE_FILE = "elsewhere";
+export const OTHER_ZONES_FILE = "elsewhere";
 
-export const elsewhereLine = (members: readonly string[]): string =>
+export const otherZonesLine = (members: readonly string[]): string =>
   `${JSON.stringify({ format: 1, members })}\n`;
 
-export function readElsewhere(snap: Snapshot, config: MergeConfig): readonly string[] {
-  const file = readFile(snap, config, ELSEWHERE_FILE, ({ members }) =>
+export function readOtherZones(snap: Snapshot, config: MergeConfig): readonly string[] {
+  const file = readMergeFile(snap, config, OTHER_ZONES_FILE, ({ members }) =>
     isTextList(members) ? members : null,
   );
   return file.kind === "ok" ? file.value : [];
 }
 
 export function readCurrentSize(snap: Snapshot, config: MergeConfig): FileRead<CurrentSize> {
-  return readFile(snap, config, "currentsize", (fields) => {
+  return readMergeFile(snap, config, "currentsize", (fields) => {
     const { epoch, size, last, root, timeMs } = fields;
     const lastEntry = last === null ? null : parseLast(last);
     const rootHash = hashOf(root);
@@ -138,8 +142,8 @@ export function readPosition(
   snap: Snapshot,
   config: MergeConfig,
   secondary: string,
-): FileRead<Position> {
-  return readFile(snap, config, `position.${secondary}`, (fields) => {
+): FileRead<BackupPosition> {
+  return readMergeFile(snap, config, `position.${secondary}`, (fields) => {
     const { epoch, size, root, timeMs } = fields;
     const rootHash = hashOf(root);
     if (
@@ -155,7 +159,7 @@ export function readPosition(
 }
 
 export function readSth(snap: Snapshot, config: MergeConfig): FileRead<Sth> {
-  return readFile(snap, config, "sth", (fields) => {
+  return readMergeFile(snap, config, "sth", (fields) => {
     const { epoch, size, root, counted, timeMs, note } = fields;
     const rootHash = hashOf(root);
     if (
@@ -175,8 +179,8 @@ export function readSth(snap: Snapshot, config: MergeConfig): FileRead<Sth> {
  * Reads the latch, the signer's persistent halt. While the file exists, readable or not, `queue`
  * and `dist` do nothing. A torn one is reported as torn, not as absent.
  */
-export function readLatch(snap: Snapshot, config: MergeConfig): FileRead<Latch> {
-  return readFile(snap, config, "latch", ({ code, detail, timeMs }) => {
+export function readLatch(snap: Snapshot, config: MergeConfig): FileRead<SignerLatch> {
+  return readMergeFile(snap, config, "latch", ({ code, detail, timeMs }) => {
     if (typeof code !== "string" || typeof detail !== "string" || !isCount(timeMs)) return null;
     return { code, detail, timeMs };
   });
@@ -186,7 +190,7 @@ type Fields = { readonly [name: string]: unknown };
 
 export const replaceFile = (config: MergeConfig, name: string, fields: Fields): FileChange => ({
   change: "replace",
-  file: filePath(config, name),
+  file: mergeFilePath(config, name),
   bytes: utf8(`${JSON.stringify(fields)}\n`),
 });
 
@@ -194,13 +198,13 @@ export const replaceFile = (config: MergeConfig, name: string, fields: Fields): 
  * Reads a one-line file. The line must be exactly what `JSON.stringify` produces, so nothing can
  * hide in duplicate keys, spaces or escapes.
  */
-export function readFile<T>(
+export function readMergeFile<T>(
   snap: Snapshot,
   config: MergeConfig,
   name: string,
   parse: (fields: Fields) => T | null,
 ): FileRead<T> {
-  const raw = snap.fileRead(filePath(config, name), 0, FILE_BYTES_MAX);
+  const raw = snap.fileRead(mergeFilePath(config, name), 0, FILE_BYTES_MAX);
   if (raw === null) return { kind: "missing", why: `${name} is missing` };
   const fields = parseLine(raw);
   if (fields === null || fields["format"] !== 1)

@@ -1,13 +1,13 @@
 /**
- * `log.find`: looks up entries by leaf hash. Any node answers it from its own index and heads.
+ * `log.findHashes`: looks up entries by leaf hash. Any node answers it from its own index and heads.
  * Read-only.
  */
 import type { Snapshot } from "../../base/effects.ts";
 import type { AnswerOf } from "../../wire/messages.ts";
-import { find } from "../format/hash-index.ts";
+import { findHashes } from "../format/hash-index.ts";
 import { LogReader } from "../format/reader.ts";
 import type { MergeConfig } from "./config.ts";
-import { readEdge, rows } from "./records.ts";
+import { mergeRows, readEdge } from "./records.ts";
 
 /** The index of each hash or null, in request order, with the sizes to compare them with. */
 export function findEntries(
@@ -16,14 +16,14 @@ export function findEntries(
   hashes: Uint8Array,
 ): AnswerOf<"log.found"> {
   const reader = new LogReader(snap, config.log);
-  const indexes = find(snap, config.log, "i", hashes, (index) =>
+  const indexes = findHashes(snap, config.log, "i", hashes, (index) =>
     reader.orderHashes(index, index + 1),
   );
   return {
     kind: "log.found",
     indexes: Array.from(indexes, (index) => (index < 0 ? null : index)),
     currentSize: readEdge(snap, config.log).size,
-    signedSize: rows.published(snap, config.log)?.size ?? 0,
+    signedSize: mergeRows.published(snap, config.log)?.size ?? 0,
   };
 }
 

@@ -5,7 +5,7 @@ import type { Op, Snapshot } from "../../base/effects.ts";
 import { unlessDamaged } from "../../base/errors.ts";
 import { BUNDLES_FORMAT } from "../../paxos/finalized.ts";
 import { LOG_FORMAT_KEY, prefixEnd, replicatedKeys } from "../../store/keys.ts";
-import { isLarge, type MergeConfig } from "./config.ts";
+import { isLargeBatch, type MergeConfig } from "./config.ts";
 
 export const PUT_BUNDLE_FORMAT: Op = { op: "put", key: LOG_FORMAT_KEY, value: Uint8Array.of(2) };
 
@@ -21,5 +21,5 @@ export const isFormatDue = (snap: Snapshot): boolean =>
   (snap.get("replicated", replicatedKeys.serviceFormat("cluster"))?.[0] ?? 0) >= BUNDLES_FORMAT;
 
 /** Whether `count` entries are enough to be handled as one bundle, which needs format 2. */
-export const isUnit = (snap: Snapshot, config: MergeConfig, count: number): boolean =>
-  isLarge(config, count) && hasBundleFormat(snap);
+export const shouldBundle = (snap: Snapshot, config: MergeConfig, count: number): boolean =>
+  isLargeBatch(config, count) && hasBundleFormat(snap);

@@ -11,8 +11,8 @@ import { logKeys, replicatedKeys } from "../../store/keys.ts";
 import { bytes, fixed, type Infer, list, struct, text, u32, u53 } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
 import { decodeEdge, encodeEdge, orderCutOps } from "../format/append.ts";
-import { type Edge, EMPTY_EDGE, EMPTY_ROOT } from "../format/merkle.ts";
-import type { Head } from "./config.ts";
+import { EMPTY_EDGE, EMPTY_ROOT, type MerkleEdge } from "../format/merkle.ts";
+import type { TreeHead } from "./config.ts";
 
 const hash = fixed(32);
 const headFields = { epoch: u53, size: u53, root: hash, note: bytes(64 * 1_024), timeMs: u53 };
@@ -33,16 +33,16 @@ export type CopySizes = Infer<{
 
 const pairFields = { number: u32, k: u32, secondaries: list(text(32), 64) };
 /** A numbered pair of backupquorum and list of secondaries (docs/design/log.md). */
-export type Pair = Infer<typeof pairFields>;
+export type QuorumPair = Infer<typeof pairFields>;
 const fenceRecord = record("fence", {
   epoch: u53,
   primary: text(32),
   pairs: list(struct(pairFields), 8),
 });
-export type Fence = {
+export type EpochFence = {
   readonly epoch: number;
   readonly primary: string;
-  readonly pairs: readonly Pair[];
+  readonly pairs: readonly QuorumPair[];
 };
 
 export const headRecord = record("head", headFields);
@@ -57,7 +57,7 @@ const stageRecord = record("stage", {
  * The signer's candidate head. It has every field of `sth`, so that a run after a crash writes the
  * same bytes.
  */
-export type Stage = {
+export type StagedHead = {
   readonly epoch: number;
   readonly size: number;
   readonly root: Hash;
@@ -67,7 +67,7 @@ export type Stage = {
 
 const gateRecord = record("gate", { boot: text(64), floor: u53 });
 /** A passed rollback check, valid for one daemon run. Nothing below `floor` is signed. */
-export type Gate = { readonly boot: string; readonly floor: number };
+export type SignerGate = { readonly boot: string; readonly floor: number };
 
 const NO_COPY: CopySizes = {
   orderSize: 0,
@@ -77,44 +77,44 @@ const NO_COPY: CopySizes = {
 };
 
 /** Named accessors for these rows, so that no other file spells a key or a codec. */
-export const rows = {
+export const mergeRows = {
   copy: (snap: Snapshot, log: LogId): CopySizes => {
     const raw = snap.get("log", logKeys.copy(log));
     return raw === undefined ? NO_COPY : copyRecord.decode(raw);
   },
   putCopy: (log: LogId, sizes: CopySizes) =>
     ({ op: "put", key: logKeys.copy(log), value: copyRecord.encode(sizes) }) as const,
-  fence: (snap: Snapshot, log: LogId): Fence | null => {
+  fence: (snap: Snapshot, log: LogId): EpochFence | null => {
     const raw = snap.get("log", logKeys.fence(log));
     return raw === undefined ? null : fenceRecord.decode(raw);
   },
-  putFence: (log: LogId, fence: Fence) =>
+  putFence: (log: LogId, fence: EpochFence) =>
     ({ op: "put", key: logKeys.fence(log), value: fenceRecord.encode(fence) }) as const,
-  published: (snap: Snapshot, log: LogId): Head | null =>
+  published: (snap: Snapshot, log: LogId): TreeHead | null =>
     decodeHead(snap.get("log", logKeys.published(log))),
-  putPublished: (log: LogId, head: Head) =>
+  putPublished: (log: LogId, head: TreeHead) =>
     ({ op: "put", key: logKeys.published(log), value: headRecord.encode(head) }) as const,
-  cosigned: (snap: Snapshot, log: LogId): Head | null =>
+  cosigned: (snap: Snapshot, log: LogId): TreeHead | null =>
     decodeHead(snap.get("log", logKeys.cosigned(log))),
-  putCosigned: (log: LogId, head: Head) =>
+  putCosigned: (log: LogId, head: TreeHead) =>
     ({ op: "put", key: logKeys.cosigned(log), value: headRecord.encode(head) }) as const,
   /** A head this node published, by its exact size. */
-  head: (snap: Snapshot, log: LogId, size: number): Head | null =>
+  head: (snap: Snapshot, log: LogId, size: number): TreeHead | null =>
     decodeHead(snap.get("log", logKeys.head(log, size))),
-  putHead: (log: LogId, head: Head) =>
+  putHead: (log: LogId, head: TreeHead) =>
     ({ op: "put", key: logKeys.head(log, head.size), value: headRecord.encode(head) }) as const,
-  stage: (snap: Snapshot, log: LogId): Stage | null => {
+  stage: (snap: Snapshot, log: LogId): StagedHead | null => {
     const raw = snap.get("log", logKeys.stage(log));
     return raw === undefined ? null : stageRecord.decode(raw);
   },
-  putStage: (log: LogId, stage: Stage) =>
+  putStage: (log: LogId, stage: StagedHead) =>
     ({ op: "put", key: logKeys.stage(log), value: stageRecord.encode(stage) }) as const,
   delStage: (log: LogId) => ({ op: "del", key: logKeys.stage(log) }) as const,
-  gate: (snap: Snapshot, log: LogId): Gate | null => {
+  gate: (snap: Snapshot, log: LogId): SignerGate | null => {
     const raw = snap.get("log", logKeys.gate(log));
     return raw === undefined ? null : gateRecord.decode(raw);
   },
-  putGate: (log: LogId, gate: Gate) =>
+  putGate: (log: LogId, gate: SignerGate) =>
     ({ op: "put", key: logKeys.gate(log), value: gateRecord.encode(gate) }) as const,
   register: (snap: Snapshot, log: LogId): RegisterRow | null => {
     const raw = snap.get("replicated", replicatedKeys.register(log));
@@ -122,16 +122,16 @@ export const rows = {
   },
 } as const;
 
-const decodeHead = (raw: Uint8Array | undefined): Head | null =>
+const decodeHead = (raw: Uint8Array | undefined): TreeHead | null =>
   raw === undefined ? null : headRecord.decode(raw);
 
 /** The tree's right edge: on the primary the whole order, on a copy what was re-read and folded. */
-export function readEdge(snap: Snapshot, log: LogId): Edge {
+export function readEdge(snap: Snapshot, log: LogId): MerkleEdge {
   const raw = snap.get("log", logKeys.edge(log));
   return raw === undefined ? EMPTY_EDGE : decodeEdge(raw);
 }
 
-export const putEdge = (log: LogId, edge: Edge) =>
+export const putEdge = (log: LogId, edge: MerkleEdge) =>
   ({ op: "put", key: logKeys.edge(log), value: encodeEdge(edge) }) as const;
 
 /**
@@ -139,11 +139,15 @@ export const putEdge = (log: LogId, edge: Edge) =>
  * primary's own log.
  */
 export function unverifiedCutOps(snap: Snapshot, log: LogId): Op[] {
-  const sizes = rows.copy(snap, log);
+  const sizes = mergeRows.copy(snap, log);
   const { size } = readEdge(snap, log);
   if (sizes.orderSize <= size) return [];
   return [
     ...orderCutOps(snap, log, size, sizes.orderSize),
-    rows.putCopy(log, { ...sizes, orderSize: size, storedSize: Math.min(sizes.storedSize, size) }),
+    mergeRows.putCopy(log, {
+      ...sizes,
+      orderSize: size,
+      storedSize: Math.min(sizes.storedSize, size),
+    }),
   ];
 }

@@ -64,8 +64,8 @@ export function putDigits(to: Uint8Array, end: number, value: number): number {
   return at;
 }
 
-/** `put` and `putNumber` return the offset after what they wrote. */
-export function put(to: Uint8Array, at: number, bytes: Uint8Array): number {
+/** `putTextBytes` and `putNumber` return the offset after what they wrote. */
+export function putTextBytes(to: Uint8Array, at: number, bytes: Uint8Array): number {
   to.set(bytes, at);
   return at + bytes.length;
 }

@@ -16,15 +16,15 @@ import {
   signatureLine,
   signaturesOf,
 } from "../format/note.ts";
-import { rootsOf } from "../format/proof.ts";
+import { rootsFromProof } from "../format/proof.ts";
 
 const PROOF_LINES_MAX = 63;
 /** The size limit of a request. The lines before its checkpoint take less than 3 KiB. */
 export const OFFER_BYTES_MAX = NOTE_BYTES_MAX + 4_096;
 
-export type Tree = Pick<Checkpoint, "size" | "root">;
+export type WitnessedTree = Pick<Checkpoint, "size" | "root">;
 /** A request whose checkpoint a watched log has signed. `note` has only the verified signatures. */
-export type Offer = {
+export type CheckpointOffer = {
   readonly oldSize: number;
   readonly path: Uint8Array;
   readonly checkpoint: Checkpoint;
@@ -34,19 +34,22 @@ export type Offer = {
  * `fork` proves that the log has signed two histories. `unproven` is a wrong consistency proof,
  * which anyone can attach to an honest checkpoint.
  */
-export type Conflict = "fork" | "unproven";
-export type Refusal = {
+export type ConflictKind = "fork" | "unproven";
+export type OfferRefusal = {
   readonly status: 400 | 403 | 404 | 409 | 422;
   readonly text: string;
-  readonly conflict?: Conflict;
+  readonly conflict?: ConflictKind;
 };
 
-const INCONSISTENT: Refusal = { status: 422, text: "bad consistency proof\n" };
+const INCONSISTENT: OfferRefusal = { status: 422, text: "bad consistency proof\n" };
 
 export const originOf = (key: LogKey): string => key.origin ?? key.name;
 
 /** Parses an `add-checkpoint` request, and runs the checks that need no stored state. */
-export function readOffer(body: Uint8Array, logs: readonly LogKey[]): Offer | Refusal {
+export function readOffer(
+  body: Uint8Array,
+  logs: readonly LogKey[],
+): CheckpointOffer | OfferRefusal {
   try {
     return verified(body, logs);
   } catch (error) {
@@ -55,7 +58,7 @@ export function readOffer(body: Uint8Array, logs: readonly LogKey[]): Offer | Re
   }
 }
 
-function verified(body: Uint8Array, logs: readonly LogKey[]): Offer | Refusal {
+function verified(body: Uint8Array, logs: readonly LogKey[]): CheckpointOffer | OfferRefusal {
   const [head, old, proof = ""] =
     /^old (0|[1-9][0-9]*)\n((?:[!-~]+\n)*)\n/.exec(lenientText(body)) ?? [];
   const hashes = proof.split("\n").slice(0, -1).map(fromBase64);
@@ -80,11 +83,12 @@ function verified(body: Uint8Array, logs: readonly LogKey[]): Offer | Refusal {
 }
 
 /** Why an offer is refused, or null to store and cosign it. A new log's `known` is empty. */
-export function refusalOf(offer: Offer, known: Tree): Refusal | null {
+export function checkOffer(offer: CheckpointOffer, known: WitnessedTree): OfferRefusal | null {
   const { oldSize, checkpoint } = offer;
   const isTwin = checkpoint.size === known.size && !equalBytes(checkpoint.root, known.root);
   // Two roots of one size are a fork, whatever else is wrong with the request.
-  const found: Pick<Refusal, "conflict"> = isTwin && known.size > 0 ? { conflict: "fork" } : {};
+  const found: Pick<OfferRefusal, "conflict"> =
+    isTwin && known.size > 0 ? { conflict: "fork" } : {};
   if (oldSize > checkpoint.size)
     return { status: 400, text: "the old size exceeds the checkpoint's size\n", ...found };
   if (oldSize !== known.size) return { status: 409, text: `${known.size}\n`, ...found };
@@ -96,11 +100,14 @@ export function refusalOf(offer: Offer, known: Tree): Refusal | null {
 }
 
 /** A path that leads to the new root shows what the new tree held at the old size. */
-function conflictOf({ checkpoint, path }: Offer, known: Tree): Conflict | null {
+function conflictOf(
+  { checkpoint, path }: CheckpointOffer,
+  known: WitnessedTree,
+): ConflictKind | null {
   const sizes = { oldSize: known.size, newSize: checkpoint.size };
   try {
     const roots = { oldRoot: known.root, newRoot: checkpoint.root };
-    const [oldNode, newNode] = rootsOf({ ...sizes, ...roots, path });
+    const [oldNode, newNode] = rootsFromProof({ ...sizes, ...roots, path });
     if (!equalBytes(newNode, checkpoint.root)) return "unproven";
     return equalBytes(oldNode, known.root) ? null : "fork";
   } catch (error) {
@@ -109,5 +116,5 @@ function conflictOf({ checkpoint, path }: Offer, known: Tree): Conflict | null {
   }
 }
 
-export const treeOf = (note: string | undefined): Tree =>
+export const parseWitnessedTree = (note: string | undefined): WitnessedTree =>
   note === undefined ? { size: 0, root: EMPTY_ROOT } : parseCheckpoint(parseNote(note).body);

@@ -8,13 +8,13 @@ import { EngineError } from "../../base/errors.ts";
 import { type Files, parentFolder } from "../../host/files.ts";
 import type { Task } from "../../host/task.ts";
 import { addCheckpointBody } from "../format/witness.ts";
-import { type Conflict, type Offer, treeOf } from "./decide.ts";
+import { type CheckpointOffer, type ConflictKind, parseWitnessedTree } from "./decide.ts";
 
 export const STATE_FILE = "state";
 const STATE_FORMAT = 1;
 const EVIDENCE = "evidence";
 /** Limit on evidence cases per kind and log. At the limit, a new case replaces the last one. */
-export const CASES_MAX = 16;
+export const EVIDENCE_COUNT_MAX = 16;
 
 export type WitnessState = {
   readonly vkey: string;
@@ -22,15 +22,16 @@ export type WitnessState = {
   readonly logs: Readonly<Record<string, string>>;
 };
 
-export const hashOf = (text: string): string => createHash("sha256").update(text).digest("hex");
+export const witnessHash = (text: string): string =>
+  createHash("sha256").update(text).digest("hex");
 
 /** Reads the state, or null if there is no file. Throws WITNESS_STATE_LOST or STORE_FORMAT. */
-export function readState(files: Files, dir: string): WitnessState | null {
+export function readWitnessState(files: Files, dir: string): WitnessState | null {
   if (files.identity(STATE_FILE) === null) return null;
   const bytes = new Uint8Array(files.size(STATE_FILE));
   files.readNow(STATE_FILE, 0, bytes, 0, bytes.length);
   const [json = "", sum] = lenientText(bytes).split("\n");
-  if (sum !== hashOf(json))
+  if (sum !== witnessHash(json))
     throw new EngineError("WITNESS_STATE_LOST", `${dir}/${STATE_FILE} does not match its checksum`);
   const { format, vkey, logs }: WitnessState & { readonly format: number } = JSON.parse(json);
   if (format !== STATE_FORMAT)
@@ -41,20 +42,20 @@ export function readState(files: Files, dir: string): WitnessState | null {
   return { vkey, logs };
 }
 
-export function writeState(files: Files, state: WitnessState): Task {
+export function writeWitnessState(files: Files, state: WitnessState): Task {
   const json = JSON.stringify({ format: STATE_FORMAT, ...state });
-  return replace(files, STATE_FILE, utf8(`${json}\n${hashOf(json)}\n`));
+  return replace(files, STATE_FILE, utf8(`${json}\n${witnessHash(json)}\n`));
 }
 
 /** Saves the first evidence of each kind of conflict with a cosigned checkpoint, and returns its folder. */
-export function* keepCase(
+export function* saveEvidence(
   files: Files,
-  kind: Conflict,
+  kind: ConflictKind,
   cosigned: string,
-  offer: Offer,
+  offer: CheckpointOffer,
 ): Task<string> {
-  const prefix = `${hashOf(offer.checkpoint.origin).slice(0, 16)}-${kind}-`;
-  const folder = `${EVIDENCE}/${prefix}${treeOf(cosigned).size}`;
+  const prefix = `${witnessHash(offer.checkpoint.origin).slice(0, 16)}-${kind}-`;
+  const folder = `${EVIDENCE}/${prefix}${parseWitnessedTree(cosigned).size}`;
   const last = `${folder}/refused.checkpoint`;
   if (files.identity(last) === null) {
     const others = files
@@ -67,7 +68,7 @@ export function* keepCase(
     yield* replace(files, `${folder}/cosigned.checkpoint`, utf8(cosigned));
     yield* replace(files, `${folder}/request`, request);
     yield* replace(files, last, utf8(offer.note));
-    for (const other of others.slice(CASES_MAX - 1)) files.removeFolder(other);
+    for (const other of others.slice(EVIDENCE_COUNT_MAX - 1)) files.removeFolder(other);
   }
   yield* files.syncNames(folder); // a killed process may have left the last name unsynced
   return folder;

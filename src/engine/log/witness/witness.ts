@@ -11,14 +11,20 @@ import { type Task, TaskMutex } from "../../host/task.ts";
 import { cosign } from "../format/cosignature.ts";
 import type { LogKey } from "../format/log-key.ts";
 import { splitVkey, vkeyOf } from "../format/note.ts";
-import { type Conflict, type Offer, readOffer, refusalOf, treeOf } from "./decide.ts";
 import {
-  hashOf,
-  keepCase,
-  readState,
+  type CheckpointOffer,
+  type ConflictKind,
+  checkOffer,
+  parseWitnessedTree,
+  readOffer,
+} from "./decide.ts";
+import {
+  readWitnessState,
   STATE_FILE,
+  saveEvidence,
   type WitnessState,
-  writeState,
+  witnessHash,
+  writeWitnessState,
 } from "./directory.ts";
 
 export const KEY_FILE = "witness.key";
@@ -42,15 +48,15 @@ export type WitnessReply = { readonly status: number; readonly text: string };
  * Opens or creates a witness. The first start stores the state before the key, so a key alone means
  * that the state was lost. Throws WITNESS_STATE_LOST, or BAD_OPTION if the witness has another name.
  */
-export function* openWitness(deps: WitnessDeps, name: string | undefined): Task<Witness> {
+export function* openWitness(deps: WitnessDeps, name: string | undefined): Task<LogWitness> {
   const { files, dir } = deps;
-  let [seed, state] = [deps.readKey(), readState(files, dir)];
+  let [seed, state] = [deps.readKey(), readWitnessState(files, dir)];
   if (seed === null && Object.keys(state?.logs ?? {}).length === 0) {
     seed = deps.newSeed();
     const publicKey = publicKeyOf(seed);
     const vkey = vkeyOf(name ?? `witness-${toHex(publicKey.subarray(0, 4))}`, 4, publicKey);
     state = { vkey, logs: {} };
-    yield* writeState(files, state);
+    yield* writeWitnessState(files, state);
     deps.storeKey(seed);
     deps.logLine(`created a new key in ${dir}/${KEY_FILE}`);
   }
@@ -63,10 +69,10 @@ export function* openWitness(deps: WitnessDeps, name: string | undefined): Task<
     throw lost(`${STATE_FILE} belongs to another key than ${KEY_FILE}`);
   if (name !== undefined && name !== own)
     throw new EngineError("BAD_OPTION", `--name ${name}: the witness in ${dir} is called ${own}`);
-  return new Witness(deps, seed, state);
+  return new LogWitness(deps, seed, state);
 }
 
-export class Witness {
+export class LogWitness {
   readonly name: string;
   readonly vkey: string;
   private readonly deps: WitnessDeps;
@@ -97,11 +103,11 @@ export class Witness {
     return "status" in offer ? offer : yield* this.lock.hold(this.decide(offer));
   }
 
-  private *decide(offer: Offer): Task<WitnessReply> {
+  private *decide(offer: CheckpointOffer): Task<WitnessReply> {
     const { name, seed, vkey, deps } = this;
-    const log = hashOf(offer.checkpoint.origin);
+    const log = witnessHash(offer.checkpoint.origin);
     const known = this.logs[log];
-    const refusal = refusalOf(offer, treeOf(known));
+    const refusal = checkOffer(offer, parseWitnessedTree(known));
     if (refusal?.conflict !== undefined && known !== undefined)
       yield* this.report(refusal.conflict, known, offer);
     if (refusal !== null) return refusal;
@@ -110,7 +116,8 @@ export class Witness {
     const logs = { ...this.logs, [log]: offer.note + line };
     try {
       // A client that replays the last checkpoint causes at most one write per second.
-      if (logs[log] !== known || !this.isSynced) yield* writeState(deps.files, { vkey, logs });
+      if (logs[log] !== known || !this.isSynced)
+        yield* writeWitnessState(deps.files, { vkey, logs });
     } catch (error) {
       if (error instanceof EngineError) this.warn(STATE_FILE, `cannot cosign: ${error.message}`);
       throw error;
@@ -121,16 +128,16 @@ export class Witness {
     return { status: 200, text: line };
   }
 
-  private *report(kind: Conflict, known: string, offer: Offer): Task {
+  private *report(kind: ConflictKind, known: string, offer: CheckpointOffer): Task {
     const { files, dir } = this.deps;
     const { origin } = offer.checkpoint;
-    const ours = `the one cosigned at size ${treeOf(known).size}`;
+    const ours = `the one cosigned at size ${parseWitnessedTree(known).size}`;
     const what =
       kind === "fork"
         ? `${origin} has forked: it signed a checkpoint that conflicts with ${ours}`
         : `${origin} may have forked: a checkpoint came with a wrong proof that it extends ${ours}`;
     try {
-      const folder = yield* keepCase(files, kind, known, offer);
+      const folder = yield* saveEvidence(files, kind, known, offer);
       this.warn(`${kind} ${origin}`, `${what}; see ${dir}/${folder}`);
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;

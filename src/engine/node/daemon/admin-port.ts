@@ -23,7 +23,7 @@ import { type HttpAnswer, type HttpHandler, jsonAnswer } from "../../http/types.
 import { answerKv, type CallReplica, KV_PATH } from "../../kv/api/routes.ts";
 import { importStep } from "../../kv/etcd/import-route.ts";
 import { createToken, listTokens, revokeToken, rotateToken } from "../../kv/etcd/token-routes.ts";
-import { seedOf } from "../../log/api/promote.ts";
+import { parseKeySeed } from "../../log/api/promote.ts";
 import { ScrubRoute } from "../../log/api/scrub.ts";
 import type { NodeParts } from "../../operations/deps.ts";
 import type { Finalizer } from "../../operations/finalize.ts";
@@ -264,7 +264,7 @@ export function adminView(parts: AdminParts): AdminView {
       "POST /log/scrub": ({ body }) =>
         jsonAnswer(202, { ticket: scrubs.start(open(parts.log, "log").scrubber, body.mode) }),
       "POST /log/promote": ({ body: { epoch, backupquorum, key } }) =>
-        open(parts.terms, "log").promote({ epoch, backupquorum, key: seedOf(key) }),
+        open(parts.terms, "log").promote({ epoch, backupquorum, key: parseKeySeed(key) }),
       ...operateHandlers((call) =>
         operatorOf(parts, open(parts.replica), open(parts.disk), askFor(call)),
       ),

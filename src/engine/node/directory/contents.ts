@@ -2,7 +2,7 @@
  * Lists what belongs to a node's directory, and what a copy of the node does with each entry.
  */
 import { relative } from "node:path";
-import { filePath } from "../../log/merge/files.ts";
+import { mergeFilePath } from "../../log/merge/files.ts";
 import { CHUNKS_FOLDER } from "../../s3/chunks/storage/chunks.ts";
 import { SECRET_FILE } from "../config/cluster-secret.ts";
 import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, type NodeConfig } from "../config/config.ts";
@@ -45,7 +45,7 @@ export function nodeDirContents({
   const certificates = inside(tls?.cert, tls?.ca, tls?.clientCert, tls?.clientCa);
   return {
     secrets: [...KEY_FILES, ...inside(...tokenFiles, tls?.key, tls?.clientKey)],
-    plain: [SINGLE_FILE, ...ROLLBACK_MARKERS, filePath(merge, "latch"), ...certificates],
+    plain: [SINGLE_FILE, ...ROLLBACK_MARKERS, mergeFilePath(merge, "latch"), ...certificates],
     rewritten: [
       "store",
       "accepts.0",

@@ -3,7 +3,7 @@
  * runs `cairn log init`, since a step of the merge needs a process of its own.
  */
 import { EngineError } from "../../base/errors.ts";
-import { rows } from "../../log/merge/records.ts";
+import { mergeRows } from "../../log/merge/records.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { pause } from "../os/pause.ts";
@@ -20,7 +20,7 @@ type Parts = { node: NodeConfig; disk: Disk; replica: Replica; events: EventLog 
 function hasHead({ node, disk, replica }: Parts): boolean | null {
   try {
     using snap = disk.snapshot();
-    if (rows.register(snap, node.merge.log)?.head != null) return true;
+    if (mergeRows.register(snap, node.merge.log)?.head != null) return true;
     const { applied, last } = replica.facts();
     return replica.hasQuorum() && applied > 0 && applied === last ? false : null;
   } catch (error) {

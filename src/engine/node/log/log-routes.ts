@@ -26,9 +26,9 @@ import { answerLogRead, proofText } from "../../log/api/reads.ts";
 import { bundleCount, bundleOf, ENTRY_BYTES_MAX } from "../../log/format/entry.ts";
 import { leafHashesInSteps } from "../../log/format/merkle.ts";
 import { LogReader } from "../../log/format/reader.ts";
-import type { AddAnswer, Head, MergeConfig, ReceiptForm } from "../../log/merge/config.ts";
+import type { AddAnswer, MergeConfig, ReceiptFormat, TreeHead } from "../../log/merge/config.ts";
 import { findEntries } from "../../log/merge/find.ts";
-import { readEdge, rows } from "../../log/merge/records.ts";
+import { mergeRows, readEdge } from "../../log/merge/records.ts";
 import { printReceipts, storedBatchAt } from "../../log/merge/storage/print.ts";
 import { ADD_COUNT_MAX } from "../../log/merge/storage/storage.ts";
 import { refusalError } from "../../wire/messages.ts";
@@ -135,7 +135,7 @@ const turn = (): Promise<void> => new Promise(atTickEnd);
 async function addYielding(
   port: LogPort,
   bundle: Uint8Array,
-  form: ReceiptForm,
+  form: ReceiptFormat,
 ): Promise<DaemonAnswer> {
   const count = bundle.length > 2 * ENTRIES_AT_ONCE ? bundleCount(bundle) : 1;
   const isSmall = count <= ENTRIES_AT_ONCE && bundle.length <= BYTES_AT_ONCE;
@@ -212,7 +212,7 @@ function mustBeSubmitter(request: HttpRequest, node: NodeConfig): void {
   );
 }
 
-function readForm(query: URLSearchParams, path: "add" | "add-many", wait: Wait): ReceiptForm {
+function readForm(query: URLSearchParams, path: "add" | "add-many", wait: Wait): ReceiptFormat {
   const form = query.get("receipts") ?? "entry";
   if (form !== "entry" && form !== "batch")
     throw new EngineError("USAGE", `receipts=${JSON.stringify(form)}: expected entry or batch`);
@@ -297,13 +297,13 @@ function knownSize(disk: Disk, merge: MergeConfig, until: Wait["until"]): number
   return readEdge(snap, merge.log).size; // the hash index grows in the same commits
 }
 
-function publishedHead(disk: Disk, merge: MergeConfig): Head | null {
+function publishedHead(disk: Disk, merge: MergeConfig): TreeHead | null {
   using snap = disk.snapshot();
-  return rows.published(snap, merge.log);
+  return mergeRows.published(snap, merge.log);
 }
 
 /** `head` is the head to prove the entries against; null if no proofs were requested. */
-type Found = { readonly indexes: readonly number[]; readonly head: Head | null };
+type Found = { readonly indexes: readonly number[]; readonly head: TreeHead | null };
 
 /** The entries' indexes; null while any of them is missing. */
 async function findAll(

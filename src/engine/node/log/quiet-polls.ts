@@ -8,7 +8,7 @@
 import { toHex } from "../../base/bytes.ts";
 import { toPromise } from "../../host/task.ts";
 import type { StepResult } from "../../log/merge/config.ts";
-import { scope } from "../../log/merge/copy/sender.ts";
+import { logAndEpoch } from "../../log/merge/copy/sender.ts";
 import type { Answer } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { MemberCalls } from "../host/member-calls.ts";
@@ -45,7 +45,7 @@ export function openPeerProbe(
   signal: AbortSignal,
 ): Disposable & { readonly probe: StepPeerProbe } {
   const calls = new MemberCalls(node);
-  const own = scope(node.merge);
+  const own = logAndEpoch(node.merge);
   const close = (): void => {
     calls.cut(node.members.map(({ name }) => name)); // ends the probes that wait
     calls.close();

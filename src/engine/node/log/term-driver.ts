@@ -8,11 +8,11 @@ import { assembleStep } from "../../assembly/assemble.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { type Task, taskOf, toPromise } from "../../host/task.ts";
-import type { Promoted, PromoteRequest } from "../../log/api/promote.ts";
+import type { PromoteRequest, PromoteResult } from "../../log/api/promote.ts";
 import type { StepResult } from "../../log/merge/config.ts";
 import { PUT_BUNDLE_FORMAT } from "../../log/merge/log-format.ts";
-import { hashesOf, needsWitnesses } from "../../log/merge/publish/witness-policy.ts";
-import { rows } from "../../log/merge/records.ts";
+import { needsWitnesses, policyFingerprints } from "../../log/merge/publish/witness-policy.ts";
+import { mergeRows } from "../../log/merge/records.ts";
 import { MemberProbe } from "../../operations/log/member-probe.ts";
 import {
   mustHoldKey,
@@ -90,7 +90,7 @@ export class TermDriver {
     await this.lastStep?.catch(() => {});
   }
 
-  promote(request: PromoteRequest): Promise<Promoted> {
+  promote(request: PromoteRequest): Promise<PromoteResult> {
     return toPromise(this.watch.promote(request));
   }
 
@@ -116,7 +116,7 @@ export class TermDriver {
     const policy = readWitnessPolicy(node);
     const hasPolicy = policy?.problem === null;
     const reachesWitnesses = hasPolicy ? await this.witnesses.reachesQuorum(policy) : undefined;
-    const policyHashes = hasPolicy ? hashesOf(policy) : undefined;
+    const policyHashes = hasPolicy ? policyFingerprints(policy) : undefined;
     return { ...facts, hasPolicy, reachesWitnesses, policyHashes, refusal };
   }
 
@@ -227,7 +227,7 @@ export class TermDriver {
   /** Whether the log requires witnesses. If this replica is stale, `dist` publishes nothing and reports why. */
   private needsWitnesses(): boolean {
     const { log } = this.options.config.node.merge;
-    return needsWitnesses(this.read((snap) => rows.register(snap, log))?.head ?? null);
+    return needsWitnesses(this.read((snap) => mergeRows.register(snap, log))?.head ?? null);
   }
 
   private read<T>(work: (snap: Snapshot) => T): T {

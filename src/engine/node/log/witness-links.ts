@@ -6,7 +6,7 @@
  */
 import { utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { lackingFor } from "../../log/format/policy.ts";
+import { missingWitnesses } from "../../log/format/policy.ts";
 import { WITNESS_ANSWER_BYTES_MAX } from "../../log/format/witness.ts";
 import type { WitnessPolicy } from "../../log/merge/config.ts";
 import { NO_ANSWER, WITNESS_WAIT_MS } from "../../log/merge/publish/witnessing.ts";
@@ -94,7 +94,7 @@ export class WitnessLinks {
     };
     await Promise.all(witnesses.map(probe));
     const reached = witnesses.filter(({ url }) => probedMs.has(url));
-    return lackingFor(quorum, new Set(reached.map(({ vkey }) => vkey))) === null;
+    return missingWitnesses(quorum, new Set(reached.map(({ vkey }) => vkey))) === null;
   }
 
   private async send(url: string, params: { method: string; body?: Uint8Array }): Promise<Reply> {

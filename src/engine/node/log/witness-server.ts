@@ -15,8 +15,8 @@ import {
 import { OFFER_BYTES_MAX } from "../../log/witness/decide.ts";
 import {
   KEY_FILE,
+  type LogWitness,
   openWitness,
-  type Witness,
   type WitnessDeps,
 } from "../../log/witness/witness.ts";
 import { SEED_BYTES } from "../../wire/identity.ts";
@@ -47,7 +47,7 @@ export type WitnessOptions = Pick<WitnessDeps, "dir" | "logs" | "logLine"> & {
 /** Serves until `during` ends. Throws STORE_SYNC_FAILED at once if a sync fails. */
 export async function serveWitness(
   options: WitnessOptions,
-  during: (witness: Witness, port: number) => Promise<unknown>,
+  during: (witness: LogWitness, port: number) => Promise<unknown>,
 ): Promise<void> {
   const { dir, name, listen, certificate } = options;
   await using _lock = await lockFile(join(dir, "lock.witness"), {
@@ -74,7 +74,7 @@ export async function serveWitness(
 }
 
 /** Any prefix is accepted, so a proxy need not rewrite the path. */
-async function answer(witness: Witness, request: HttpRequest): Promise<HttpAnswer> {
+async function answer(witness: LogWitness, request: HttpRequest): Promise<HttpAnswer> {
   const { method } = request;
   const { path } = splitTarget(request.target);
   if (path.endsWith("/add-checkpoint")) {

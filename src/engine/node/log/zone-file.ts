@@ -5,7 +5,7 @@
  */
 import { readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
-import { ELSEWHERE_FILE, elsewhereLine } from "../../log/merge/files.ts";
+import { OTHER_ZONES_FILE, otherZonesLine } from "../../log/merge/files.ts";
 import { MemberProbe } from "../../operations/log/member-probe.ts";
 import { RemoteZoneWatch } from "../../operations/log/other-zones.ts";
 import type { ClusterMap } from "../../paxos/cluster-map.ts";
@@ -42,9 +42,9 @@ export class ZoneFile {
   /** Passes the members to await to the signer, through the file. Throws if it cannot be written. */
   async record(): Promise<void> {
     const { dir, merge } = this.node;
-    const path = join(dir, merge.folder, ELSEWHERE_FILE);
+    const path = join(dir, merge.folder, OTHER_ZONES_FILE);
     const awaited = this.zones.awaitedBySigner();
-    const line = elsewhereLine(awaited);
+    const line = otherZonesLine(awaited);
     // Removing the file takes no space, so a full disk cannot keep the signer waiting for a lost zone.
     if (awaited.length === 0 && this.hasFile) await rm(path, { force: true });
     this.hasFile = awaited.length > 0;

@@ -5,7 +5,7 @@ import { EngineError } from "../../base/errors.ts";
 import { proofText } from "../../log/api/reads.ts";
 import { LogReader } from "../../log/format/reader.ts";
 import { publishedCount } from "../../log/merge/find.ts";
-import { rows } from "../../log/merge/records.ts";
+import { mergeRows } from "../../log/merge/records.ts";
 import { type Answer, type RequestOf, refused, type WireRequest } from "../../wire/messages.ts";
 import type { LogPort } from "../log/log-routes.ts";
 
@@ -33,7 +33,7 @@ function find({ node, disk }: LogPort, { hashes, proves }: RequestOf<"chunk.log-
   using snap = disk.snapshot();
   const { merge } = node;
   const { count, index } = publishedCount(snap, merge, hashes);
-  const head = proves && count > 0 ? rows.published(snap, merge.log) : null;
+  const head = proves && count > 0 ? mergeRows.published(snap, merge.log) : null;
   const proof = head && proofText(new LogReader(snap, merge.log), index, head);
   return { kind: "chunk.log-has", count, proof: proof ?? "" };
 }

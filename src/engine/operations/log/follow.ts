@@ -7,9 +7,9 @@ import { invariant } from "../../base/invariant.ts";
 import type { Task } from "../../host/task.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
 import {
-  type Following,
-  follow,
-  promisedBy,
+  currentFence,
+  type FollowPlan,
+  planFollow,
   termsAfter,
 } from "../../log/merge/promotion/follow.ts";
 import type { Term } from "../../paxos/services/register.ts";
@@ -30,7 +30,7 @@ export type FollowDeps = {
 
 /** The newest term in the register, unless both the log and the config follow it already. */
 export function termToFollow(snap: Snapshot, config: MergeConfig): Term | null {
-  const epoch = Math.min(config.epoch, promisedBy(snap, config).epoch);
+  const epoch = Math.min(config.epoch, currentFence(snap, config).epoch);
   return termsAfter(snap, config.log, epoch)?.last ?? null;
 }
 
@@ -38,20 +38,20 @@ export function termToFollow(snap: Snapshot, config: MergeConfig): Term | null {
  * Moves this node to a new term, changing the log before the config. After a crash in between, only the
  * config is left to do, and the result is null.
  */
-export function* followTerm(deps: FollowDeps, term: Term): Task<Following | null> {
+export function* followTerm(deps: FollowDeps, term: Term): Task<FollowPlan | null> {
   yield* deps.checkTerm(term);
   return yield* deps.whileStopped(changeRole(deps, term));
 }
 
-function* changeRole(deps: FollowDeps, term: Term): Task<Following | null> {
+function* changeRole(deps: FollowDeps, term: Term): Task<FollowPlan | null> {
   const config = deps.config();
   const following = deps.read((snap) => {
-    const first = termsAfter(snap, config.log, promisedBy(snap, config).epoch)?.first;
+    const first = termsAfter(snap, config.log, currentFence(snap, config).epoch)?.first;
     if (first === undefined || first.epoch > term.epoch) return null;
-    return follow(snap, config, { first, last: term });
+    return planFollow(snap, config, { first, last: term });
   });
   if (following !== null) yield* deps.cutLog(following.batch);
-  const { epoch } = deps.read((snap) => promisedBy(snap, config));
+  const { epoch } = deps.read((snap) => currentFence(snap, config));
   invariant(epoch >= term.epoch, `the log of ${config.self} follows a term before its config does`);
   yield* deps.recordTerm(term);
   return following;

@@ -5,7 +5,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
 import { PIECE } from "../../log/merge/copy/pieces.ts";
-import { scope } from "../../log/merge/copy/sender.ts";
+import { logAndEpoch } from "../../log/merge/copy/sender.ts";
 import type { WireRequest } from "../../wire/messages.ts";
 
 const EVERY_MS = 1_000;
@@ -47,7 +47,7 @@ export class MemberProbe {
       const request = { what: PIECE.summary, level: 0, from: 0, to: 0 };
       this.transport.send(member, ++this.requestId, {
         kind: "copy.read",
-        ...scope(config),
+        ...logAndEpoch(config),
         ...request,
       });
     }

@@ -6,7 +6,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { hasZones, zoneOf } from "../../base/zones.ts";
 import type { LogStatus } from "../../log/api/status.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
-import { Laggards } from "../../log/merge/publish/laggards.ts";
+import { StalledSecondaries } from "../../log/merge/publish/laggards.ts";
 import { allMembers, type ClusterMap, placesOf } from "../../paxos/cluster-map.ts";
 import type { MemberProbe } from "./member-probe.ts";
 
@@ -22,7 +22,7 @@ export class RemoteZoneWatch {
   /** The members in other zones that responded at the last check. */
   answering: readonly NodeId[] = [];
   private readonly deps: ZoneDeps;
-  private readonly laggards = new Laggards();
+  private readonly laggards = new StalledSecondaries();
   private wereSilent: readonly NodeId[] = [];
 
   constructor(deps: ZoneDeps) {

@@ -5,7 +5,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
-import type { Promoted } from "../../log/api/promote.ts";
+import type { PromoteResult } from "../../log/api/promote.ts";
 import type { AdminNode } from "../admin-calls.ts";
 import type { CommandDeps } from "../deps.ts";
 import { type StatusAnswer, statusesOf } from "../statuses.ts";
@@ -34,8 +34,8 @@ export type PromotionOptions = {
 };
 
 export type Promotion =
-  | (Omit<Promoted, "size"> & { readonly changed: false })
-  | (Promoted & { readonly was: string; readonly changed: true });
+  | (Omit<PromoteResult, "size"> & { readonly changed: false })
+  | (PromoteResult & { readonly was: string; readonly changed: true });
 
 export const promotionText = (done: Promotion): string =>
   done.changed

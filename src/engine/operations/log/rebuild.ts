@@ -5,11 +5,16 @@
  */
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
-import type { Head } from "../../log/merge/config.ts";
+import type { TreeHead } from "../../log/merge/config.ts";
 import { readSth } from "../../log/merge/files.ts";
 import { isFormatDue, PUT_BUNDLE_FORMAT } from "../../log/merge/log-format.ts";
-import { rows } from "../../log/merge/records.ts";
-import { chooseTarget, fetchCopy, survey, type Target } from "../../log/merge/repair/fetch-copy.ts";
+import { mergeRows } from "../../log/merge/records.ts";
+import {
+  chooseTarget,
+  type FetchTarget,
+  fetchCopy,
+  surveyCopies,
+} from "../../log/merge/repair/fetch-copy.ts";
 import type { RepairRun } from "../../log/merge/repair/run.ts";
 import { type IntactRows, salvagePending, salvageTree } from "../../log/merge/repair/salvage.ts";
 import { logKeys } from "../../store/keys.ts";
@@ -48,10 +53,10 @@ export function* planRebuild(
   files: LogFiles,
   run: RepairRun,
   when: RebuildWhen,
-): Task<Target | null> {
+): Task<FetchTarget | null> {
   const { config } = run;
   const signed = newestSigned(run);
-  const others = yield* survey(run);
+  const others = yield* surveyCopies(run);
   const refuse = (why: string): never => {
     throw new EngineError("NOT_ALLOWED", why);
   };
@@ -70,7 +75,7 @@ export function* planRebuild(
 }
 
 /** Rebuilds `log/`. Nothing else may use it meanwhile, or after a failure, until a later call succeeds. */
-export function* rebuildLog(files: LogFiles, run: RepairRun, target: Target | null): Task {
+export function* rebuildLog(files: LogFiles, run: RepairRun, target: FetchTarget | null): Task {
   yield* files.beginRebuild();
   if (unlessDamaged(() => run.read(isFormatDue)) === true) yield* run.write([PUT_BUNDLE_FORMAT]);
   if (target !== null) yield* fetchCopy(run, target);
@@ -80,9 +85,9 @@ export function* rebuildLog(files: LogFiles, run: RepairRun, target: Target | nu
 }
 
 /** The newest signed head that this node knows of outside `log/`. */
-function newestSigned({ config, read }: RepairRun): Pick<Head, "size" | "root"> | null {
+function newestSigned({ config, read }: RepairRun): Pick<TreeHead, "size" | "root"> | null {
   return read((snap) => {
-    const register = unlessDamaged(() => rows.register(snap, config.log))?.head ?? null;
+    const register = unlessDamaged(() => mergeRows.register(snap, config.log))?.head ?? null;
     const sth = readSth(snap, config);
     return sth.kind === "ok" && sth.value.size > (register?.size ?? -1) ? sth.value : register;
   });

@@ -15,14 +15,14 @@ import type { ScrubMode, ScrubResult } from "../../log/api/scrub.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
 import { PIECE } from "../../log/merge/copy/pieces.ts";
 import {
-  type Finding,
-  isPiece,
+  isTreeFinding,
   isUnreadable,
+  type LogFinding,
   otherCopies,
 } from "../../log/merge/repair/findings.ts";
-import { type Exclusively, mendLog } from "../../log/merge/repair/mend.ts";
+import { type RunExclusive, repairLog } from "../../log/merge/repair/in-place.ts";
 import type { RepairRun } from "../../log/merge/repair/run.ts";
-import { isTreeRow, type Scrubbed, scrubLog, tagOf } from "../../log/merge/repair/scrub.ts";
+import { isTreeRow, type LogScrubReport, scrubLog, tagOf } from "../../log/merge/repair/scrub.ts";
 import { type Answer, refused } from "../../wire/messages.ts";
 import type { Clock, Events } from "../deps.ts";
 import {
@@ -68,7 +68,7 @@ export type ScrubberDeps = Pick<Clock, "timer" | "monotonicMs"> & {
   };
   readonly events: Events;
   /** Stops the log's core and the merge steps, and runs the work. They stay stopped until `resume`. */
-  readonly exclusively: Exclusively;
+  readonly exclusively: RunExclusive;
   /** Starts whichever of the core and the merge loop is not running. */
   resume(): void;
   /** Starts a scrub round with a `RepairRun` that lasts as long as the round. An error from it stops the node. */
@@ -271,7 +271,7 @@ export class LogScrubber {
     return wasDamaged;
   }
 
-  private *scrubUndisturbed(run: RepairRun, isScheduled: boolean): Task<Scrubbed> {
+  private *scrubUndisturbed(run: RepairRun, isScheduled: boolean): Task<LogScrubReport> {
     for (let mayResume = isScheduled; ; mayResume = false) {
       const { change } = this;
       yield* change;
@@ -281,7 +281,7 @@ export class LogScrubber {
   }
 
   /** Scrubs once. A triggered scrub reads everything, since the damage may lie before the saved cursor. */
-  private *scrubOnce(run: RepairRun, mayResume = false): Task<Scrubbed> {
+  private *scrubOnce(run: RepairRun, mayResume = false): Task<LogScrubReport> {
     const { files } = this.deps;
     const { schedule, doubt } = this;
     const hasReason = files.takeSuspect() !== null || this.isWanted || doubt === "all";
@@ -300,7 +300,11 @@ export class LogScrubber {
   }
 
   /** Repairs the findings, updates `stuck`, and returns the result for waiting requests. */
-  private *repair(run: RepairRun, first: Scrubbed, isForced: boolean): Task<Partial<ScrubResult>> {
+  private *repair(
+    run: RepairRun,
+    first: LogScrubReport,
+    isForced: boolean,
+  ): Task<Partial<ScrubResult>> {
     const name = run.config.self;
     let { findings, size, rowCount } = first;
     let isRebuilt = false;
@@ -309,7 +313,7 @@ export class LogScrubber {
         this.isHurried = true;
         const mayMend: boolean =
           (isRebuilt || !isForced) && count < MEND_COUNT_MAX && !findings.some(isStructure);
-        const left: Finding[] | null = mayMend ? yield* this.mend(run, findings) : null;
+        const left: LogFinding[] | null = mayMend ? yield* this.mend(run, findings) : null;
         if (left !== null && left.length > 0) return this.waitWith(left, waitOf(run.config, left));
         if (left === null && isRebuilt)
           throw new EngineError("UNAVAILABLE", "the rebuilt log is damaged too");
@@ -330,9 +334,9 @@ export class LogScrubber {
   }
 
   /** Repairs findings in place. Returns those that must wait, or null if an in-place repair is impossible. */
-  private *mend(run: RepairRun, findings: readonly Finding[]): Task<Finding[] | null> {
+  private *mend(run: RepairRun, findings: readonly LogFinding[]): Task<LogFinding[] | null> {
     try {
-      return yield* mendLog(run, findings, (work) => this.suspended(work));
+      return yield* repairLog(run, findings, (work) => this.suspended(work));
     } catch (error) {
       if (isUnreadable(error)) return null;
       throw error;
@@ -347,7 +351,7 @@ export class LogScrubber {
     }
   }
 
-  private *rebuild(run: RepairRun, findings: readonly Finding[], isForced: boolean): Task {
+  private *rebuild(run: RepairRun, findings: readonly LogFinding[], isForced: boolean): Task {
     const { files, exclusively } = this.deps;
     const [broken] = findings.filter(isStructure);
     const forced = findings.length > 0 ? "or-salvage" : "always";
@@ -370,14 +374,14 @@ export class LogScrubber {
     this.closedWhy = null;
   }
 
-  private waitWith(left: readonly Finding[], stuck: Stuck): Partial<ScrubResult> {
+  private waitWith(left: readonly LogFinding[], stuck: Stuck): Partial<ScrubResult> {
     this.stuck = stuck;
     this.isWanted = false;
     this.reportFindings(left);
     return stuck;
   }
 
-  private reportFindings(findings: readonly Finding[]): void {
+  private reportFindings(findings: readonly LogFinding[]): void {
     const [first = this.closedWhy, ...more] = shown(findings);
     const detail = more.length === 0 ? `${first}` : `${first}, and ${more.length} more`;
     this.report(detail, findings.length === 0 || findings.some(isInCopy));
@@ -404,22 +408,22 @@ function vouchesFor({ self, secondaries }: MergeConfig, body: DaemonRequest): bo
   return isBackup && secondaries.includes(self);
 }
 
-const isStructure = ({ kind }: Finding): boolean => kind === "structure";
+const isStructure = ({ kind }: LogFinding): boolean => kind === "structure";
 
 /**
  * Entries that wait to be signed are no part of the copy. Their damage must not keep the copy from
  * counting, or they might never be signed.
  */
-const isInCopy = (finding: Finding): boolean =>
+const isInCopy = (finding: LogFinding): boolean =>
   finding.kind !== "row" || !["q", "w"].includes(tagOf(finding.key));
 
 /** A damaged tile or bundle is found twice: as a row, and as a piece of the tree. */
-function shown(findings: readonly Finding[]): string[] {
-  const hasPiece = findings.some(isPiece);
+function shown(findings: readonly LogFinding[]): string[] {
+  const hasPiece = findings.some(isTreeFinding);
   return findings.filter((each) => !(hasPiece && isTreeRow(each))).map(({ detail }) => detail);
 }
 
-function waitOf(config: MergeConfig, left: readonly Finding[]): Stuck {
+function waitOf(config: MergeConfig, left: readonly LogFinding[]): Stuck {
   if (!left.some(isInCopy))
     return {
       why: "unless another node stores them, they must be added again or given up",

@@ -8,14 +8,14 @@ import type { NodeId } from "../../base/ids.ts";
 import { shellQuote } from "../../base/text.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
-import type { Promoted, PromoteRequest } from "../../log/api/promote.ts";
+import type { PromoteRequest, PromoteResult } from "../../log/api/promote.ts";
 import type { StepResult } from "../../log/merge/config.ts";
 import { readLatch } from "../../log/merge/files.ts";
 import { isFormatDue } from "../../log/merge/log-format.ts";
-import { Failover } from "../../log/merge/promotion/failover.ts";
-import { objectionTo } from "../../log/merge/promotion/promote.ts";
+import { LogFailover } from "../../log/merge/promotion/failover.ts";
+import { whyNotPromotable } from "../../log/merge/promotion/promote.ts";
 import { hasUnsignedEntries } from "../../log/merge/promotion/waiting.ts";
-import { rows } from "../../log/merge/records.ts";
+import { mergeRows } from "../../log/merge/records.ts";
 import { lacksWholeLog } from "../../log/merge/repair/scrub.ts";
 import type { Term } from "../../paxos/services/register.ts";
 import type { AdminNode } from "../admin-calls.ts";
@@ -73,7 +73,7 @@ export function mustHoldKey(key: LogKey, self: NodeId): void {
 
 export class TermWatch {
   private readonly deps: TermDeps;
-  private readonly failover = new Failover();
+  private readonly failover = new LogFailover();
   private isPromoting = false;
 
   constructor(deps: TermDeps) {
@@ -87,7 +87,7 @@ export class TermWatch {
     const config = this.deps.config();
     const { term, signedSize, isEmpty } = read((snap) => ({
       term: termToFollow(snap, config),
-      signedSize: rows.register(snap, config.log)?.head?.size ?? 0,
+      signedSize: mergeRows.register(snap, config.log)?.head?.size ?? 0,
       isEmpty: lacksWholeLog(snap, config),
     }));
     if (term !== null) return yield* scrubber.alone(this.take(term));
@@ -108,7 +108,7 @@ export class TermWatch {
   }
 
   /** Serves `POST /log/promote`, which makes this node the log's primary. */
-  *promote({ epoch, backupquorum, key }: PromoteRequest): Task<Promoted> {
+  *promote({ epoch, backupquorum, key }: PromoteRequest): Task<PromoteResult> {
     const { deps } = this;
     const config = deps.config();
     const { self, primary } = config;
@@ -117,7 +117,7 @@ export class TermWatch {
         "MERGE_FENCED",
         `${self} is in epoch ${config.epoch} of ${primary}, not in epoch ${epoch}`,
       );
-    const no = objectionTo(config, backupquorum);
+    const no = whyNotPromotable(config, backupquorum);
     if (no !== null) throw new EngineError(errorCodeOf(no.code), no.detail);
     if (key !== null) deps.key.give(key);
     const size = yield* this.stand(backupquorum);

@@ -4,7 +4,7 @@
 import type { FileChange, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
-import { filePath, readLatch } from "../../log/merge/files.ts";
+import { mergeFilePath, readLatch } from "../../log/merge/files.ts";
 
 export type UnlatchPlan = {
   /** Why the signer halted. */
@@ -16,7 +16,7 @@ export type UnlatchPlan = {
 /** Plans the clearing of the latch. Throws NOT_FOUND if this node has none. */
 export function planUnlatch(snap: Snapshot, config: MergeConfig): UnlatchPlan {
   const latch = readLatch(snap, config);
-  const file = filePath(config, "latch");
+  const file = mergeFilePath(config, "latch");
   if (latch.kind === "missing") throw new EngineError("NOT_FOUND", `${file}: nothing is latched`);
   const why = latch.kind === "ok" ? `${latch.value.code}: ${latch.value.detail}` : latch.why;
   return { why, file: { change: "rename", file, to: `${file}.cleared` } };

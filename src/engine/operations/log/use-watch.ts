@@ -8,7 +8,7 @@ import type { Future } from "../../host/task.ts";
 import type { LogStatus } from "../../log/api/status.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
 import { decodeSummary, PIECE } from "../../log/merge/copy/pieces.ts";
-import { scope } from "../../log/merge/copy/sender.ts";
+import { logAndEpoch } from "../../log/merge/copy/sender.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
 
 export const LOG_USE_CHECK_MS = 1_000;
@@ -35,9 +35,14 @@ export class LogUseWatch {
     // The loop opens the gate and writes its files first, so that the status is that of any idle log.
     if (status?.merge?.gate?.open !== true || status.needsWitnesses) return true;
     if (status.merge.currentSize !== 0 || status.merge.signedSize !== 0) return true;
-    const list: WireRequest = { kind: "storage.list", ...scope(config), fromSeq: 0, limit: 0 };
+    const list: WireRequest = {
+      kind: "storage.list",
+      ...logAndEpoch(config),
+      fromSeq: 0,
+      limit: 0,
+    };
     const summary = { what: PIECE.summary, level: 0, from: 0, to: 0 };
-    const read: WireRequest = { kind: "copy.read", ...scope(config), ...summary };
+    const read: WireRequest = { kind: "copy.read", ...logAndEpoch(config), ...summary };
     const entries = config.storages.map((id) => this.poll(id, list));
     const heads = config.frontends.map((id) => this.poll(id, read));
     return entries.includes(true) || heads.includes(true);

@@ -14,7 +14,7 @@ import { promoteTransitions } from "../../log/merge/promotion/promote.ts";
 import { distTransitions } from "../../log/merge/publish/state.ts";
 import { fetchTransitions } from "../../log/merge/queue/fetch.ts";
 import { queueTransitions } from "../../log/merge/queue/state.ts";
-import { readEdge, rows } from "../../log/merge/records.ts";
+import { mergeRows, readEdge } from "../../log/merge/records.ts";
 import { storageTransitions } from "../../log/merge/storage/state.ts";
 import { type Area, type AreaSpec, type Condition, defineArea } from "../scenario/area.ts";
 import { markNames } from "../scenario/mark-names.ts";
@@ -158,8 +158,10 @@ export const mergeConditions: readonly Condition<MergeSim>[] = [
     holds({ scenario }, argument) {
       const [frontend = "", size = "0"] = argument.split(",");
       return (
-        (rows.published(scenario.snapOf(frontend as NodeId), scenario.config(scenario.primary).log)
-          ?.size ?? -1) >= Number(size)
+        (mergeRows.published(
+          scenario.snapOf(frontend as NodeId),
+          scenario.config(scenario.primary).log,
+        )?.size ?? -1) >= Number(size)
       );
     },
   },

@@ -7,8 +7,8 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Task } from "../../host/task.ts";
-import { seedOf } from "../../log/api/promote.ts";
-import { rows } from "../../log/merge/records.ts";
+import { parseKeySeed } from "../../log/api/promote.ts";
+import { mergeRows } from "../../log/merge/records.ts";
 import { lacksWholeLog } from "../../log/merge/repair/scrub.ts";
 import { termToFollow } from "../../operations/log/follow.ts";
 import { entriesRefusal } from "../../operations/members/settings.ts";
@@ -46,7 +46,7 @@ export class LogAutomation {
     operations.transport.serve({
       "POST /log/promote": (node, { body: { epoch, backupquorum, key } }) => {
         this.followPromotionFrom(epoch);
-        return this.logOf(node).terms.promote({ epoch, backupquorum, key: seedOf(key) });
+        return this.logOf(node).terms.promote({ epoch, backupquorum, key: parseKeySeed(key) });
       },
       "POST /log/scrub": (node, { body }) => {
         const { scrubs, scrubber } = this.logOf(node);
@@ -144,7 +144,7 @@ export class LogAutomation {
   private hasTakenRole({ self, services: { paxos } }: RunningNode): boolean {
     const snap = paxos.snapOf(self);
     const config = this.cluster.config(self);
-    const isKnown = !paxos.isCopying(self) && rows.register(snap, config.log) !== null;
+    const isKnown = !paxos.isCopying(self) && mergeRows.register(snap, config.log) !== null;
     return isKnown && termToFollow(snap, config) === null && !lacksWholeLog(snap, config);
   }
 

@@ -7,11 +7,11 @@
 
 import { equalBytes, toHex } from "../../base/bytes.ts";
 import type { Hash, LogId, NodeId } from "../../base/ids.ts";
-import { edgeRoot, leafHashes, rootOf } from "../../log/format/merkle.ts";
+import { edgeRoot, leafHashes, merkleRoot } from "../../log/format/merkle.ts";
 import { LogReader } from "../../log/format/reader.ts";
-import type { AddAnswer, Head } from "../../log/merge/config.ts";
+import type { AddAnswer, TreeHead } from "../../log/merge/config.ts";
 import { readCurrentSize, readLatch, readPosition, readSth } from "../../log/merge/files.ts";
-import { readEdge, rows } from "../../log/merge/records.ts";
+import { mergeRows, readEdge } from "../../log/merge/records.ts";
 import { heldEntries } from "../../log/merge/storage/storage.ts";
 import type { Quorums } from "../../operations/members/roles.ts";
 import type { RegisterRow } from "../../paxos/services/register.ts";
@@ -112,7 +112,7 @@ export class MergeCheckers {
         id,
         Math.max(
           this.heldBefore.get(id) ?? 0,
-          rows.copy(new DiskSnapshot(before, id), this.log).verifiedSize,
+          mergeRows.copy(new DiskSnapshot(before, id), this.log).verifiedSize,
         ),
       );
     if (before !== undefined)
@@ -217,7 +217,7 @@ export class MergeCheckers {
   private followed(id: NodeId, before: DiskImage, epoch: number): void {
     const { world } = this.cluster;
     const snap = new DiskSnapshot(before, id);
-    const copy = rows.copy(snap, this.log);
+    const copy = mergeRows.copy(snap, this.log);
     const heldSize = copy.orderSize > 0 ? copy.verifiedSize : readEdge(snap, this.log).size;
     const signedSize = Math.max(...[...this.finalBy].map(([by, size]) => (by <= epoch ? size : 0)));
     const { size } = readEdge(new DiskSnapshot(world.diskOf(id), id), this.log);
@@ -240,11 +240,11 @@ export class MergeCheckers {
   // ── a copy: secondaries and frontends ────────────────────────────────────────────────────────────────────────────
 
   private checkCopy(id: NodeId, snap: DiskSnapshot): string | null {
-    const sizes = rows.copy(snap, this.log);
+    const sizes = mergeRows.copy(snap, this.log);
     if (!(sizes.verifiedSize <= sizes.storedSize && sizes.storedSize <= sizes.orderSize))
       return `I4 ${id}: verified ${sizes.verifiedSize}, stored ${sizes.storedSize}, order ${sizes.orderSize}`;
-    const published = rows.published(snap, this.log);
-    const cosigned = rows.cosigned(snap, this.log);
+    const published = mergeRows.published(snap, this.log);
+    const cosigned = mergeRows.cosigned(snap, this.log);
     return (
       this.grows(id, "verified", sizes.verifiedSize) ??
       this.grows(id, "published", published?.size ?? 0) ??
@@ -257,7 +257,7 @@ export class MergeCheckers {
   }
 
   /** I10: a published head satisfies the witness policy. */
-  private wasWitnessed(id: NodeId, head: Head | null): string | null {
+  private wasWitnessed(id: NodeId, head: TreeHead | null): string | null {
     const { witnesses } = this.cluster;
     if (witnesses === null || head === null) return null;
     const note = toHex(head.note);
@@ -304,7 +304,7 @@ export class MergeCheckers {
   }
 
   /** I4: nobody shows a head that is not final. */
-  private wasFinal(head: Pick<Head, "size" | "root"> | null, by: string): string | null {
+  private wasFinal(head: Pick<TreeHead, "size" | "root"> | null, by: string): string | null {
     if (head === null) return null;
     const wrong = this.oneRoot(head.size, head.root, by, true);
     if (wrong !== null) return wrong;
@@ -364,7 +364,7 @@ export class MergeCheckers {
   }
 
   /** Whether `head` extends the last final one. A swap can outlive the disk that it was sent from. */
-  private signerExtends(id: NodeId, head: Head, lastRoot: string): boolean {
+  private signerExtends(id: NodeId, head: TreeHead, lastRoot: string): boolean {
     return [this.cluster.world.diskOf(id), this.replaced.get(id)].some((disk) => {
       const snap = disk === undefined ? null : new DiskSnapshot(disk, id);
       if (snap === null || readEdge(snap, this.log).size < head.size) return false;
@@ -377,10 +377,10 @@ export class MergeCheckers {
   }
 
   /** Whether the node can recompute the head from its stored entries alone. */
-  private canProduce(id: NodeId, head: Head): boolean {
+  private canProduce(id: NodeId, head: TreeHead): boolean {
     if (head.size === 0 || (this.heldBefore.get(id) ?? 0) >= head.size) return true;
     const snap = new DiskSnapshot(this.cluster.world.node(id).disk, id);
-    if (rows.copy(snap, this.log).storedSize < head.size) return false;
+    if (mergeRows.copy(snap, this.log).storedSize < head.size) return false;
     const reader = new LogReader(snap, this.log);
     const parts: Uint8Array[] = [];
     for (let at = 0; at < head.size; ) {
@@ -394,7 +394,7 @@ export class MergeCheckers {
       all.set(part, at);
       at += part.length;
     }
-    return equalBytes(rootOf(all), head.root);
+    return equalBytes(merkleRoot(all), head.root);
   }
 
   private checkFiles(id: NodeId, snap: DiskSnapshot): string | null {
@@ -418,7 +418,7 @@ export class MergeCheckers {
         if (!this.doubtful) return `I7 position.${secondary} ${size}: its root is not the order's`;
         continue;
       }
-      const verified = rows.copy(
+      const verified = mergeRows.copy(
         new DiskSnapshot(this.cluster.world.node(secondary).disk, secondary),
         this.log,
       ).verifiedSize;

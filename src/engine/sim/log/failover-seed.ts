@@ -6,7 +6,11 @@
  */
 import { utf8 } from "../../base/bytes.ts";
 import { nextBelow, nextChance, type Prng, pickRandom } from "../../base/prng.ts";
-import { DEPOSED_MS, DOWN_MS, TURN_MS } from "../../log/merge/promotion/failover.ts";
+import {
+  DEPOSED_MS,
+  PRIMARY_DOWN_MS,
+  PROMOTE_STAGGER_MS,
+} from "../../log/merge/promotion/failover.ts";
 import type { SeedPart } from "../seeds/seed-run.ts";
 import { runFor } from "../world/steer.ts";
 import type { LogAutomation } from "./automation.ts";
@@ -20,7 +24,7 @@ import {
 import type { MergeRun } from "./run.ts";
 
 /** An outage may last long enough for the second of two secondaries to take over. */
-const OUTAGE_MS_MAX = 2_000 + DOWN_MS + TURN_MS;
+const OUTAGE_MS_MAX = 2_000 + PRIMARY_DOWN_MS + PROMOTE_STAGGER_MS;
 /** The time allowed for recovery, which covers a step's timeout for a lost message and its retries. */
 const HEALED_MS = 120_000;
 /** A failover that began before the faults ended is over after this time. */
@@ -69,7 +73,7 @@ function keepsPrimary(run: MergeRun): string | null {
   const { cluster } = run;
   const before = cluster.register();
   const hasChanged = (): boolean => cluster.register()?.epoch !== before?.epoch;
-  if (!waitFor(run, DOWN_MS + 500, hasChanged)) return null;
+  if (!waitFor(run, PRIMARY_DOWN_MS + 500, hasChanged)) return null;
   return `I11 ${cluster.register()?.primary} took over from ${before?.primary}, which answers`;
 }
 

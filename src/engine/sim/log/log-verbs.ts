@@ -10,15 +10,15 @@ import type { Hash, LogId, NodeId } from "../../base/ids.ts";
 import { escapeLine } from "../../base/text.ts";
 import { openCheckpoint } from "../../log/format/checkpoint.ts";
 import { LENGTH_BYTES } from "../../log/format/entry.ts";
-import { leafHash, leafHashes, rootOf } from "../../log/format/merkle.ts";
+import { leafHash, leafHashes, merkleRoot } from "../../log/format/merkle.ts";
 import { checkConsistency } from "../../log/format/proof.ts";
 import { encodeProof, openProof, parseProof } from "../../log/format/proof-file.ts";
 import { LogReader } from "../../log/format/reader.ts";
 import { TILE_WIDTH } from "../../log/format/tile.ts";
-import type { Head, MergeConfig } from "../../log/merge/config.ts";
+import type { MergeConfig, TreeHead } from "../../log/merge/config.ts";
 import { findEntries } from "../../log/merge/find.ts";
-import { rows } from "../../log/merge/records.ts";
-import { mendLog } from "../../log/merge/repair/mend.ts";
+import { mergeRows } from "../../log/merge/records.ts";
+import { repairLog } from "../../log/merge/repair/in-place.ts";
 import { scrubLog } from "../../log/merge/repair/scrub.ts";
 import { logKeys } from "../../store/keys.ts";
 import type { Verb } from "../scenario/area.ts";
@@ -161,7 +161,7 @@ function scrub(scenario: ScriptedLog, id: NodeId, isRepairing: boolean): string[
     if (!isRepairing) return found.map(damaged);
     if (findings.some(({ kind }) => kind === "structure"))
       return [...found, damaged(`${id}: cannot be repaired in place`)];
-    const left = yield* mendLog(run, findings, exclusively);
+    const left = yield* repairLog(run, findings, exclusively);
     const waiting = left.map(({ detail }) => damaged(`${id}: not repaired: ${detail}`));
     return [...found, ...(left.length === 0 ? [`${id}: repaired`] : waiting)];
   });
@@ -172,7 +172,7 @@ function scrub(scenario: ScriptedLog, id: NodeId, isRepairing: boolean): string[
 type Found = {
   readonly id: NodeId;
   readonly config: MergeConfig;
-  readonly head: Head;
+  readonly head: TreeHead;
   readonly reader: LogReader;
 };
 
@@ -184,7 +184,7 @@ function headOf(scenario: ScriptedLog, node: string | null, size: number | null)
       : findNodeInRole(scenario.nodesByRole, node, "node");
   const config = scenario.config(id);
   const snap = scenario.snapOf(id);
-  const head = size === null ? lastHead(snap, config.log) : rows.head(snap, config.log, size);
+  const head = size === null ? lastHead(snap, config.log) : mergeRows.head(snap, config.log, size);
   if (head === null)
     throw new EngineError(
       "NOT_FOUND",
@@ -193,8 +193,11 @@ function headOf(scenario: ScriptedLog, node: string | null, size: number | null)
   return { id, config, head, reader: new LogReader(snap, config.log) };
 }
 
-const lastHead = (snap: DiskSnapshot, log: LogId): Head | null =>
-  rows.published(snap, log) ?? rows.cosigned(snap, log) ?? rows.register(snap, log)?.head ?? null;
+const lastHead = (snap: DiskSnapshot, log: LogId): TreeHead | null =>
+  mergeRows.published(snap, log) ??
+  mergeRows.cosigned(snap, log) ??
+  mergeRows.register(snap, log)?.head ??
+  null;
 
 // ------------------------------------------------------------------ proofs
 
@@ -256,7 +259,7 @@ function verdict(scenario: ScriptedLog, node: string): string {
 }
 
 /** Verifies a log, and throws at the first difference. Returns the number of heads that it checked. */
-function checkLog(snap: DiskSnapshot, config: MergeConfig, head: Head): number {
+function checkLog(snap: DiskSnapshot, config: MergeConfig, head: TreeHead): number {
   const reader = new LogReader(snap, config.log);
   const leaves = checkEntries(reader, head.size);
   checkTiles(reader, leaves);
@@ -266,14 +269,18 @@ function checkLog(snap: DiskSnapshot, config: MergeConfig, head: Head): number {
   ];
   const heads = [
     ...published.map(([rowKey]) =>
-      rows.head(snap, config.log, readU64be(rowKey, rowKey.length - 8) ?? 0),
+      mergeRows.head(snap, config.log, readU64be(rowKey, rowKey.length - 8) ?? 0),
     ),
     head,
   ];
   for (const each of heads) {
     if (each === null) continue;
     const { size, root } = openCheckpoint(each.note, key);
-    mustBe(rootOf(leaves.subarray(0, size * 32)), root, `size ${size}: folded from the entries`);
+    mustBe(
+      merkleRoot(leaves.subarray(0, size * 32)),
+      root,
+      `size ${size}: folded from the entries`,
+    );
     mustBe(reader.rootAt(size), root, `size ${size}: from the tiles`);
   }
   return heads.length;
@@ -305,7 +312,10 @@ function checkTiles(reader: LogReader, leaves: Uint8Array): void {
     const count = Math.floor(below.length / (TILE_WIDTH * 32));
     const derived = new Uint8Array(count * 32);
     for (let i = 0; i < count; i++)
-      derived.set(rootOf(below.subarray(i * TILE_WIDTH * 32, (i + 1) * TILE_WIDTH * 32)), i * 32);
+      derived.set(
+        merkleRoot(below.subarray(i * TILE_WIDTH * 32, (i + 1) * TILE_WIDTH * 32)),
+        i * 32,
+      );
     for (let n = 0; n * TILE_WIDTH < count; n++) {
       const width = Math.min(TILE_WIDTH, count - n * TILE_WIDTH);
       const tile = reader.tile(level, n, width);

@@ -7,7 +7,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { prng } from "../../base/prng.ts";
 import { sleep } from "../../host/host.ts";
 import { type Future, spawn, type Task } from "../../host/task.ts";
-import type { Exclusively } from "../../log/merge/repair/mend.ts";
+import type { RunExclusive } from "../../log/merge/repair/in-place.ts";
 import { type KeyedSnapshot, RepairRun } from "../../log/merge/repair/run.ts";
 import { treeIterate } from "../../store/tree.ts";
 import { SimFiles } from "../host/files.ts";
@@ -20,7 +20,7 @@ const LIMIT_MS = 600_000;
 
 export const REPAIR = "repair";
 
-export type RepairWork<T> = (run: RepairRun, exclusively: Exclusively) => Task<T>;
+export type RepairWork<T> = (run: RepairRun, exclusively: RunExclusive) => Task<T>;
 
 class RepairHost<T> extends SimHost {
   override readonly name = REPAIR;

@@ -7,8 +7,8 @@
 import type { NodeId } from "../../base/ids.ts";
 import type { StepResult } from "../../log/merge/config.ts";
 import { readCurrentSize, readLatch, readPosition } from "../../log/merge/files.ts";
-import { choose, formula } from "../../log/merge/publish/choose.ts";
-import { readEdge, rows } from "../../log/merge/records.ts";
+import { chooseSize, quorumFormula } from "../../log/merge/publish/choose.ts";
+import { mergeRows, readEdge } from "../../log/merge/records.ts";
 import { readCounters } from "../../log/merge/storage/state.ts";
 import { reportError } from "../scenario/verbs.ts";
 import type { LineKind } from "../world/causes.ts";
@@ -168,7 +168,7 @@ export function statusLines(scenario: ScriptedLog): string[] {
   const snap = scenario.snapOf(primary);
   const current = readCurrentSize(snap, config);
   const latch = readLatch(snap, config);
-  const stage = rows.stage(snap, log);
+  const stage = mergeRows.stage(snap, log);
   const order = readEdge(snap, log).size;
   const lines = [
     `${primary}: order ${order}, currentsize ${current.kind === "ok" ? current.value.size : current.kind}, signed ${scenario.signedSize ?? "nothing"}`,
@@ -181,14 +181,14 @@ export function statusLines(scenario: ScriptedLog): string[] {
   ];
   for (const id of secondaries) {
     const position = readPosition(snap, config, id);
-    const { orderSize, storedSize, verifiedSize } = rows.copy(scenario.snapOf(id), log);
-    const cosigned = rows.cosigned(scenario.snapOf(id), log);
+    const { orderSize, storedSize, verifiedSize } = mergeRows.copy(scenario.snapOf(id), log);
+    const cosigned = mergeRows.cosigned(scenario.snapOf(id), log);
     lines.push(
       `${id}: position ${position.kind === "ok" ? position.value.size : position.kind}, order ${orderSize}, stored ${storedSize}, verified ${verifiedSize}, cosigned ${cosigned?.size ?? "nothing"}`,
     );
   }
   for (const id of frontends)
-    lines.push(`${id}: serves ${rows.published(scenario.snapOf(id), log)?.size ?? "nothing"}`);
+    lines.push(`${id}: serves ${mergeRows.published(scenario.snapOf(id), log)?.size ?? "nothing"}`);
   for (const id of storages) {
     const { nextSeq, settledSeq } = readCounters(scenario.snapOf(id), scenario.config(id));
     lines.push(`${id}: took ${nextSeq} entries, ${settledSeq} settled`);
@@ -202,7 +202,7 @@ export function statusLines(scenario: ScriptedLog): string[] {
  */
 export function explainLines(scenario: ScriptedLog, k: number): string[] {
   const { primary } = scenario.shape;
-  const choice = choose(scenario.snapOf(primary), scenario.config(primary), k);
+  const choice = chooseSize(scenario.snapOf(primary), scenario.config(primary), k);
   const { standings, currentSize } = choice;
   const positions = standings.map(
     ({ secondary, size, timeMs }) =>
@@ -213,7 +213,9 @@ export function explainLines(scenario: ScriptedLog, k: number): string[] {
   );
   const sizes = standings.map((each) => each.size).sort((a, b) => b - a);
   const inForce =
-    k > standings.length ? `backupquorum ${k}, secondaries ${standings.length}` : formula(choice);
+    k > standings.length
+      ? `backupquorum ${k}, secondaries ${standings.length}`
+      : quorumFormula(choice);
   const other =
     choice.otherReading === null
       ? `desc([${sizes.join(", ")}])[${k}]: none`

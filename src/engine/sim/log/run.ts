@@ -7,7 +7,7 @@
 
 import type { NodeId } from "../../base/ids.ts";
 import { bundleOf } from "../../log/format/entry.ts";
-import { readEdge, rows } from "../../log/merge/records.ts";
+import { mergeRows, readEdge } from "../../log/merge/records.ts";
 import { healLinks, healNode } from "../seeds/seed-run.ts";
 import { DiskSnapshot } from "../world/disk.ts";
 import { runFor } from "../world/steer.ts";
@@ -118,7 +118,7 @@ export class MergeRun {
     const signed = this.cluster.register()?.head?.size ?? 0;
     if (signed !== order) return `signed ${signed}, order ${order}`;
     const behind = shape.frontends.filter(
-      (id) => (rows.published(snapOf(id), log)?.size ?? 0) !== signed,
+      (id) => (mergeRows.published(snapOf(id), log)?.size ?? 0) !== signed,
     );
     if (behind.length > 0) return `${behind.join(", ")} does not serve ${signed}`;
     const lost = this.restored ? null : this.checkers.receiptMissing();

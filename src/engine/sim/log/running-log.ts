@@ -10,7 +10,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { Future, immediateTask, spawn, type Task } from "../../host/task.ts";
 import { ScrubRoute } from "../../log/api/scrub.ts";
 import type { MergeConfig, StepResult } from "../../log/merge/config.ts";
-import { ELSEWHERE_FILE, elsewhereLine, filePath } from "../../log/merge/files.ts";
+import { mergeFilePath, OTHER_ZONES_FILE, otherZonesLine } from "../../log/merge/files.ts";
 import type { AdminDeps } from "../../operations/deps.ts";
 import {
   MemberProbe,
@@ -122,8 +122,8 @@ export class RunningLog {
 
   private tellSigner(awaited: readonly NodeId[]): void {
     const { world, self } = this.node;
-    const path = filePath(this.cluster.common, ELSEWHERE_FILE);
-    const line = awaited.length === 0 ? null : utf8(elsewhereLine(awaited));
+    const path = mergeFilePath(this.cluster.common, OTHER_ZONES_FILE);
+    const line = awaited.length === 0 ? null : utf8(otherZonesLine(awaited));
     const old = readDiskFile(world.diskOf(self), path) ?? null;
     const isSame = line === null || old === null ? line === old : equalBytes(line, old);
     if (!isSame) world.changeDisk(self, (disk) => setFile(disk, path, line));

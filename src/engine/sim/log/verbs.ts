@@ -9,7 +9,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { leafHash } from "../../log/format/merkle.ts";
 import { certificatesOf } from "../../log/format/pem.ts";
-import { rows } from "../../log/merge/records.ts";
+import { mergeRows } from "../../log/merge/records.ts";
 import { stepKey } from "../../operations/log/merge-loop.ts";
 import type { Simulation, Verb } from "../scenario/area.ts";
 import { reportError } from "../scenario/verbs.ts";
@@ -327,7 +327,7 @@ function backupSome(scenario: ScriptedLog, secondary: NodeId, chunks: number): s
   world.onBoundary = outer;
   if (process.end !== null) return stepLines(scenario, process, []);
   world.kill(process);
-  const { orderSize, storedSize, verifiedSize } = rows.copy(
+  const { orderSize, storedSize, verifiedSize } = mergeRows.copy(
     scenario.snapOf(secondary),
     scenario.config(secondary).log,
   );

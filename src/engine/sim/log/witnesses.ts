@@ -10,10 +10,10 @@ import { type NodeId, nodeId } from "../../base/ids.ts";
 import { cosign } from "../../log/format/cosignature.ts";
 import { EMPTY_ROOT } from "../../log/format/merkle.ts";
 import { vkeyOf } from "../../log/format/note.ts";
-import { checkPolicy, type Policy, parsePolicy } from "../../log/format/policy.ts";
-import type { Head, MergeConfig, WitnessPolicy } from "../../log/merge/config.ts";
+import { checkPolicy, parsePolicy, type TrustPolicy } from "../../log/format/policy.ts";
+import type { MergeConfig, TreeHead, WitnessPolicy } from "../../log/merge/config.ts";
 import { witnessPolicyOf } from "../../log/merge/publish/witness-policy.ts";
-import { readOffer, refusalOf, type Tree } from "../../log/witness/decide.ts";
+import { checkOffer, readOffer, type WitnessedTree } from "../../log/witness/decide.ts";
 import type { Answer, AnswerOf, RequestOf, WireRequest } from "../../wire/messages.ts";
 
 /** How a witness behaves. `late` repeats its previous response to every other request, as the real transport may. */
@@ -39,7 +39,7 @@ type State = {
 
 const ROW = utf8("witnessed");
 
-export function witnessedBy(snap: Snapshot): Tree {
+export function witnessedBy(snap: Snapshot): WitnessedTree {
   const raw = snap.get("local", ROW);
   return raw === undefined
     ? { size: 0, root: EMPTY_ROOT }
@@ -55,7 +55,7 @@ export class Witnesses {
   isWaived = false;
   private readonly log: LogKeys;
   private readonly seeds: ReadonlyMap<NodeId, Uint8Array>;
-  private readonly policy: Policy;
+  private readonly policy: TrustPolicy;
   private readonly asked: WitnessPolicy;
 
   constructor({ count, needed }: WitnessShape, log: LogKeys, seedOf: (id: NodeId) => Uint8Array) {
@@ -81,7 +81,7 @@ export class Witnesses {
   }
 
   /** Why a verifier with the policy rejects this published head, or null. */
-  objectionTo({ size, note }: Head): string | null {
+  objectionTo({ size, note }: TreeHead): string | null {
     const { origin, logPublicKey: publicKey } = this.log;
     if (size === 0 || this.isWaived) return null;
     try {
@@ -121,7 +121,7 @@ export class Witnesses {
     const { origin, logPublicKey: publicKey } = this.log;
     const offer = readOffer(body.body, [{ name: origin, type: 1, publicKey }]);
     if ("status" in offer) return [answer(offer.status, offer.text)];
-    const refusal = refusalOf(offer, witnessedBy(snap));
+    const refusal = checkOffer(offer, witnessedBy(snap));
     if (refusal !== null) return [answer(refusal.status, refusal.text)];
     const { note, checkpoint: next } = offer;
     const seed = conduct === "garbled" ? EMPTY_ROOT : (this.seeds.get(self) as Uint8Array);

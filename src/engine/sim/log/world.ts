@@ -20,8 +20,8 @@ import type {
   StepResult,
 } from "../../log/merge/config.ts";
 import { PUT_BUNDLE_FORMAT } from "../../log/merge/log-format.ts";
-import type { Following } from "../../log/merge/promotion/follow.ts";
-import { rows } from "../../log/merge/records.ts";
+import type { FollowPlan } from "../../log/merge/promotion/follow.ts";
+import { mergeRows } from "../../log/merge/records.ts";
 import { type FollowDeps, followTerm, termToFollow } from "../../operations/log/follow.ts";
 import { mergeRoundSteps, stepKey } from "../../operations/log/merge-loop.ts";
 import { type RegisterRow, registerRecord, type Term } from "../../paxos/services/register.ts";
@@ -282,7 +282,7 @@ export class MergeCluster {
   register(): RegisterRow | null {
     const { replicas, registerNode, common } = this;
     if (replicas === undefined)
-      return rows.register(
+      return mergeRows.register(
         new DiskSnapshot(this.world.diskOf(registerNode), registerNode),
         common.log,
       );
@@ -335,7 +335,7 @@ export class MergeCluster {
   }
 
   /** Restarts a node's merge under the register's newest term. Null if it can follow no newer one. */
-  follow(id: NodeId): { readonly term: Term; readonly following: Following | null } | null {
+  follow(id: NodeId): { readonly term: Term; readonly following: FollowPlan | null } | null {
     if (this.replicas?.paxos.isCopying(id) === true || this.stoppedLogs.has(id)) return null;
     const deps = this.followDepsOf(id);
     const term = deps.read((snap) => termToFollow(snap, deps.config()));

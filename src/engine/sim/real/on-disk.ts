@@ -12,7 +12,7 @@ import type { SigningState } from "../../health/signing.ts";
 import { signingOf } from "../../health/signing.ts";
 import { edgeRoot } from "../../log/format/merkle.ts";
 import { readLatch } from "../../log/merge/files.ts";
-import { rows as logRows, readEdge } from "../../log/merge/records.ts";
+import { mergeRows as logRows, readEdge } from "../../log/merge/records.ts";
 import { allMembers, majorityOf } from "../../paxos/cluster-map.ts";
 import { isOldCopy } from "../../paxos/records.ts";
 import { COUNTED_MAX } from "../../s3/admin/routes.ts";

@@ -10,7 +10,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { sizeText } from "../../base/text.ts";
 import { CLOCK_SKEW_MS_MAX } from "../../health/clocks.ts";
 import { kvStateOf as revisionsIn } from "../../kv/schema.ts";
-import { ELSEWHERE_FILE, filePath } from "../../log/merge/files.ts";
+import { mergeFilePath, OTHER_ZONES_FILE } from "../../log/merge/files.ts";
 import type { ClusterMap } from "../../paxos/cluster-map.ts";
 import type { PaxosConfig } from "../../paxos/config.ts";
 import { PUT_FINALIZED } from "../../paxos/finalized.ts";
@@ -201,7 +201,7 @@ function diskOver(node: NodeImage): DiskImage {
 function mergeFilesOf({ id, files, settings: { merge } }: NodeImage): RankedRows {
   const rows = [...files]
     .filter(([path]) => path.startsWith(`${merge.folder}/`))
-    .filter(([path]) => path !== filePath(merge, ELSEWHERE_FILE))
+    .filter(([path]) => path !== mergeFilePath(merge, OTHER_ZONES_FILE))
     .map(([path, file]) => ({ path, key: utf8(path), file, bytes: null as Uint8Array | null }))
     .sort((a, b) => compareBytes(a.key, b.key));
   const rowAt = (rank: number) => rows[rank] as (typeof rows)[number];

@@ -7,7 +7,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { bundleOf } from "../../log/format/entry.ts";
 import { leafHashes } from "../../log/format/merkle.ts";
 import { LogReader } from "../../log/format/reader.ts";
-import type { Head } from "../../log/merge/config.ts";
+import type { TreeHead } from "../../log/merge/config.ts";
 import { findEntries, publishedCount } from "../../log/merge/find.ts";
 import { readEdge } from "../../log/merge/records.ts";
 import { logKeys } from "../../store/keys.ts";
@@ -83,7 +83,7 @@ export class ReceiptProbe implements ServiceProbe {
 export class SigningProbe extends ReceiptProbe {
   override readonly service = "log signing";
   /** The largest head that was ever signed. */
-  private signed: Head | null = null;
+  private signed: TreeHead | null = null;
 
   override write(via: NodeId): PollWrite {
     const { log } = this;

@@ -10,7 +10,7 @@ import type { Task } from "../../host/task.ts";
 import { bundleOffsets, entryAt } from "../../log/format/entry.ts";
 import { LogReader } from "../../log/format/reader.ts";
 import { publishedCount } from "../../log/merge/find.ts";
-import { rows as logRows } from "../../log/merge/records.ts";
+import { mergeRows as logRows } from "../../log/merge/records.ts";
 import { Auditor, noMemory } from "../../s3/audit/auditor.ts";
 import { compareVersions, type Listed } from "../../s3/audit/comparison.ts";
 import { Findings, versionName } from "../../s3/audit/findings.ts";

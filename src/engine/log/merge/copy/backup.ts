@@ -13,24 +13,24 @@ import { EMPTY_ROOT } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
 import type { MergeConfig, StepResult } from "../config.ts";
 import {
+  type BackupPosition,
   type CurrentSize,
-  type Position,
   positionFile,
   readCurrentSize,
   readPosition,
 } from "../files.ts";
 import { readEdge } from "../records.ts";
 import {
-  ask,
-  compare,
-  type Failure,
-  isOver,
+  type CopyFailure,
+  type CopySender,
+  compareCopy,
+  isSenderDone,
+  logAndEpoch,
   newSender,
   onAnswer,
   onSilence,
+  requestPosition,
   type SendContext,
-  type Sender,
-  scope,
 } from "./sender.ts";
 
 export type BackupState = {
@@ -41,7 +41,7 @@ export type BackupState = {
   /** Root of `sender.size`, from our own tiles. */
   root: Uint8Array | null;
   /** The transfer to the secondary, or null until `currentsize` has been checked. */
-  sender: Sender | null;
+  sender: CopySender | null;
   /** Size in the position file as last written or read. */
   position: number;
   lastRequestId: number;
@@ -144,7 +144,7 @@ function begin(state: BackupState, current: CurrentSize, snap: Snapshot): Backup
   state.position = knownPosition(state, reader, snap);
   state.root = root;
   state.sender = newSender(state.secondary, current.size);
-  return ask(state.sender, context(state, snap));
+  return requestPosition(state.sender, context(state, snap));
 }
 
 /**
@@ -179,12 +179,12 @@ function context(state: BackupState, snap: Snapshot): SendContext {
 
 function verifyRequest(
   config: MergeConfig,
-  sender: Sender,
+  sender: CopySender,
   root: Uint8Array,
 ): RequestOf<"backup.verify"> {
   return {
     kind: "backup.verify",
-    ...scope(config),
+    ...logAndEpoch(config),
     size: sender.size,
     root,
     number: 1,
@@ -200,11 +200,11 @@ function verifyRequest(
  */
 function inspect(
   state: BackupState,
-  sender: Sender,
+  sender: CopySender,
   at: AnswerOf<"copy.at">,
   snap: Snapshot,
-): Failure | null {
-  return compare(
+): CopyFailure | null {
+  return compareCopy(
     sender.peer,
     at.verifiedSize,
     at.verifiedRoot,
@@ -217,11 +217,11 @@ function inspect(
 function copying(
   state: BackupState,
   snap: Snapshot,
-  move: (sender: Sender, ctx: SendContext) => Effect<WireRequest, never>[],
+  move: (sender: CopySender, ctx: SendContext) => Effect<WireRequest, never>[],
   timeMs: number,
 ): BackupEffect[] {
   const { sender } = state;
-  if (sender === null || isOver(sender)) return [];
+  if (sender === null || isSenderDone(sender)) return [];
   const knew = sender.at;
   const effects: BackupEffect[] = move(sender, context(state, snap));
   if (sender.phase === "refused") return [...effects, ...onRefused(state, sender, timeMs)];
@@ -232,7 +232,11 @@ function copying(
 }
 
 /** Ends a refused run. A damaged copy's position drops to 0 until it has verified again. */
-function onRefused(state: BackupState, { peer, failure }: Sender, timeMs: number): BackupEffect[] {
+function onRefused(
+  state: BackupState,
+  { peer, failure }: CopySender,
+  timeMs: number,
+): BackupEffect[] {
   if (failure?.code !== "STORE_CORRUPT" || state.position === 0) return [done(state, failure)];
   return [
     { kind: "mark", name: "backup.copy-damaged", text: `position.${peer} ${state.position} -> 0` },
@@ -247,7 +251,7 @@ function onRefused(state: BackupState, { peer, failure }: Sender, timeMs: number
  */
 function onWhere(
   state: BackupState,
-  sender: Sender,
+  sender: CopySender,
   at: AnswerOf<"copy.at">,
   timeMs: number,
 ): BackupEffect[] {
@@ -264,7 +268,7 @@ function onWhere(
   ];
 }
 
-function onVerified(state: BackupState, sender: Sender, timeMs: number): BackupEffect[] {
+function onVerified(state: BackupState, sender: CopySender, timeMs: number): BackupEffect[] {
   const result = sender.result;
   const root = state.root as Uint8Array;
   if (
@@ -293,7 +297,7 @@ function onVerified(state: BackupState, sender: Sender, timeMs: number): BackupE
 
 function record(
   state: BackupState,
-  position: Pick<Position, "size" | "root">,
+  position: Pick<BackupPosition, "size" | "root">,
   timeMs: number,
   last: boolean,
 ): BackupEffect {
@@ -312,7 +316,7 @@ function record(
   return { kind: "write", ticket, db: "log", batch: [], files };
 }
 
-function done(state: BackupState, failure: Failure | null): BackupEffect {
+function done(state: BackupState, failure: CopyFailure | null): BackupEffect {
   const size = state.sender?.size ?? 0;
   const body: StepResult = {
     step: "backup",

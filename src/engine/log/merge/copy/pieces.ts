@@ -17,8 +17,8 @@ import {
 import { record } from "../../../wire/record.ts";
 import { LogReader } from "../../format/reader.ts";
 import { TILE_WIDTH } from "../../format/tile.ts";
-import type { Head, MergeConfig } from "../config.ts";
-import { type CopySizes, headRecord, rows } from "../records.ts";
+import type { MergeConfig, TreeHead } from "../config.ts";
+import { type CopySizes, headRecord, mergeRows } from "../records.ts";
 
 /** The values of `what` in a request. */
 export const PIECE = {
@@ -45,22 +45,22 @@ const summaryRecord = record("copy summary", {
   published: bytes(HEAD_BYTES_MAX),
 });
 
-export type Summary = {
+export type CopySummary = {
   readonly size: number;
   readonly root: Uint8Array;
-  readonly published: Head | null;
+  readonly published: TreeHead | null;
 };
 
-export const decodeHeads = (raw: Uint8Array): Head[] =>
+export const decodeHeads = (raw: Uint8Array): TreeHead[] =>
   headsRecord.decode(raw).heads.map((head) => headRecord.decode(head));
 
-export function decodeSummary(raw: Uint8Array): Summary {
+export function decodeSummary(raw: Uint8Array): CopySummary {
   const { size, root, published } = summaryRecord.decode(raw);
   return { size, root, published: published.length === 0 ? null : headRecord.decode(published) };
 }
 
 /** Throws LOG_RANGE or STORE_CORRUPT if this copy lacks the piece. */
-export function piece(
+export function readCopyPiece(
   { log, self }: MergeConfig,
   sizes: CopySizes,
   { what, level, from, to }: RequestOf<"copy.read">,
@@ -84,7 +84,7 @@ export function piece(
 }
 
 function summary(snap: Snapshot, log: LogId, sizes: CopySizes): Uint8Array {
-  const published = rows.published(snap, log);
+  const published = mergeRows.published(snap, log);
   return summaryRecord.encode({
     size: sizes.verifiedSize,
     root: sizes.verifiedRoot,

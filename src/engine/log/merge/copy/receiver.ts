@@ -24,28 +24,28 @@ import {
   type WireRequest,
 } from "../../../wire/messages.ts";
 import { entryOps, orderCutOps, orderOps } from "../../format/append.ts";
-import { dropTail, readTail, tailFrom } from "../../format/bundle-rows.ts";
+import { dropTail, newBundleTail, readTail } from "../../format/bundle-rows.ts";
 import { BUNDLE_COUNT, bundleCount, bundleOffsets, joinBundles } from "../../format/entry.ts";
 import { EMPTY_ROOT, leafHashesAt } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
-import { isLarge } from "../config.ts";
-import { type CopySizes, type Fence, putEdge, readEdge, rows } from "../records.ts";
-import { mendOps } from "./mend.ts";
-import { piece } from "./pieces.ts";
+import { isLargeBatch } from "../config.ts";
+import { type CopySizes, type EpochFence, mergeRows, putEdge, readEdge } from "../records.ts";
+import { readCopyPiece } from "./pieces.ts";
+import { repairEdgeOps } from "./repair-edge.ts";
 import {
-  answer,
-  type Chunk,
-  commit,
-  enter,
+  type CopyChunk,
+  commitCopy,
   type Fork,
   firstDifference,
+  type PendingEntries,
+  type QueuedCopyRequest,
   type ReceiverEffect,
   type ReceiverState,
-  type Storing,
-  sizesOf,
-  type Waiting,
+  readCopySizes,
+  replyToSender,
+  setReceiverPhase,
 } from "./state.ts";
-import { onHead, onPublish, onVerify, prove } from "./verifier.ts";
+import { onHead, onPublish, onVerify, verifyNextChunk } from "./verifier.ts";
 
 /**
  * Limit on waiting requests, well above one sender's four chunks and its queries. Beyond it the
@@ -82,11 +82,11 @@ export function stepReceiver(
     case "stored":
       if (event.ticket !== state.writing) return [];
       state.writing = null;
-      return pump(state, snap);
+      return pumpReceiver(state, snap);
     case "full":
       return onFull(state, event.ticket, snap);
     case "timer":
-      return pump(state, snap);
+      return pumpReceiver(state, snap);
     case "start":
     case "message":
     case "lost":
@@ -96,14 +96,18 @@ export function stepReceiver(
   }
 }
 
-function onRequest(state: ReceiverState, event: Waiting, snap: Snapshot): ReceiverEffect[] {
+function onRequest(
+  state: ReceiverState,
+  event: QueuedCopyRequest,
+  snap: Snapshot,
+): ReceiverEffect[] {
   const no = fenced(state, event, snap);
   if (no !== null)
-    return [{ kind: "mark", name: "copy.fenced", text: no.text }, answer(event.id, no)];
-  if (event.body.kind === "copy.where") return [answer(event.id, where(state, snap))];
+    return [{ kind: "mark", name: "copy.fenced", text: no.text }, replyToSender(event.id, no)];
+  if (event.body.kind === "copy.where") return [replyToSender(event.id, where(state, snap))];
   if (state.waiting.length >= WAITING_COUNT_MAX)
     return [
-      answer(
+      replyToSender(
         event.id,
         refused(
           "LOG_BUSY",
@@ -115,7 +119,7 @@ function onRequest(state: ReceiverState, event: Waiting, snap: Snapshot): Receiv
       ),
     ];
   state.waiting.push(event);
-  return pump(state, snap);
+  return pumpReceiver(state, snap);
 }
 
 /**
@@ -123,7 +127,11 @@ function onRequest(state: ReceiverState, event: Waiting, snap: Snapshot): Receiv
  * Any member may read. A secondary that is being promoted may also ask for sizes, and fill its own
  * copy.
  */
-function fenced(state: ReceiverState, event: Waiting, snap: Snapshot): AnswerOf<"refused"> | null {
+function fenced(
+  state: ReceiverState,
+  event: QueuedCopyRequest,
+  snap: Snapshot,
+): AnswerOf<"refused"> | null {
   const { config } = state;
   const request = event.body;
   if (!("log" in request))
@@ -134,7 +142,7 @@ function fenced(state: ReceiverState, event: Waiting, snap: Snapshot): AnswerOf<
       `${config.self} keeps log ${toHex(config.log)}, asked for ${toHex(request.log)}`,
     );
   if (request.kind === "copy.read") return null;
-  const promised: Fence = rows.fence(snap, config.log) ?? {
+  const promised: EpochFence = mergeRows.fence(snap, config.log) ?? {
     epoch: config.epoch,
     primary: config.primary,
     pairs: [],
@@ -162,19 +170,19 @@ function onFull(state: ReceiverState, ticket: number, snap: Snapshot): ReceiverE
   return [
     { kind: "mark", name: "copy.full", text: "disk full: chunk refused" },
     ...effects,
-    ...pump(state, snap),
+    ...pumpReceiver(state, snap),
   ];
 }
 
 /** Refuses every request of the current group. Without a reply, the sender would wait until its link times out. */
 function refuseTaken(state: ReceiverState, no: AnswerOf<"refused">): ReceiverEffect[] {
-  if (state.proving !== null) enter(state, "following");
+  if (state.proving !== null) setReceiverPhase(state, "following");
   state.proving = null;
-  return state.taken.map((id) => answer(id, no));
+  return state.taken.map((id) => replyToSender(id, no));
 }
 
 /** Takes requests in order while nothing is being written. */
-export function pump(state: ReceiverState, snap: Snapshot): ReceiverEffect[] {
+export function pumpReceiver(state: ReceiverState, snap: Snapshot): ReceiverEffect[] {
   const effects: ReceiverEffect[] = [];
   while (state.writing === null) {
     const { proving, storing } = state;
@@ -183,7 +191,7 @@ export function pump(state: ReceiverState, snap: Snapshot): ReceiverEffect[] {
     if (next === undefined && !isBusy) break;
     if (next !== undefined) state.taken = [next.id];
     try {
-      if (proving !== null) effects.push(...prove(state, proving, snap));
+      if (proving !== null) effects.push(...verifyNextChunk(state, proving, snap));
       else if (storing !== null) effects.push(...store(state, storing, snap));
       else if (next !== undefined) effects.push(...take(state, next, snap));
       if (state.storing !== null) break;
@@ -196,7 +204,8 @@ export function pump(state: ReceiverState, snap: Snapshot): ReceiverEffect[] {
         storing !== null ||
         next?.body.kind === "copy.order" ||
         next?.body.kind === "copy.entries";
-      if (isCopying && cause.code === "STORE_CORRUPT") effects.push(...mended(state, cause, snap));
+      if (isCopying && cause.code === "STORE_CORRUPT")
+        effects.push(...repairCopy(state, cause, snap));
       else
         effects.push(
           ...refuseTaken(state, refused(cause.code, `${state.config.self}: ${cause.message}`)),
@@ -210,18 +219,22 @@ export function pump(state: ReceiverState, snap: Snapshot): ReceiverEffect[] {
  * Repairs what can be rebuilt, so that the next run continues the copy. Otherwise only another copy
  * of the directory helps.
  */
-function mended(state: ReceiverState, { message }: EngineError, snap: Snapshot): ReceiverEffect[] {
+function repairCopy(
+  state: ReceiverState,
+  { message }: EngineError,
+  snap: Snapshot,
+): ReceiverEffect[] {
   const { config } = state;
   const refuse = (text: string) =>
     refuseTaken(state, refused("STORE_CORRUPT", `${config.self}: ${text}`));
   if (config.self === config.primary) return refuse(message);
   try {
-    const ops = mendOps(snap, config.log);
+    const ops = repairEdgeOps(snap, config.log);
     return ops.length === 0
       ? refuse(message)
       : [
           { kind: "mark", name: "copy.mended", text: `goes back to what it verified: ${message}` },
-          commit(state, ops),
+          commitCopy(state, ops),
           ...refuse(message),
         ];
   } catch (cause) {
@@ -230,19 +243,21 @@ function mended(state: ReceiverState, { message }: EngineError, snap: Snapshot):
   }
 }
 
-function take(state: ReceiverState, next: Waiting, snap: Snapshot): ReceiverEffect[] {
+function take(state: ReceiverState, next: QueuedCopyRequest, snap: Snapshot): ReceiverEffect[] {
   const { body, id } = next;
   if (state.fork !== null && body.kind !== "copy.read")
-    return [answer(id, forkAnswer(state, state.fork))];
+    return [replyToSender(id, forkAnswer(state, state.fork))];
   switch (body.kind) {
     case "copy.order":
       return onOrder(state, id, body, snap);
     case "copy.entries":
       return onEntries(state, id, body, snap);
     case "copy.missing":
-      return [answer(id, lacking(body, sizesOf(state, snap)))];
+      return [replyToSender(id, lacking(body, readCopySizes(state, snap)))];
     case "copy.read":
-      return [answer(id, piece(state.config, sizesOf(state, snap), body, snap))];
+      return [
+        replyToSender(id, readCopyPiece(state.config, readCopySizes(state, snap), body, snap)),
+      ];
     case "backup.verify":
       return onVerify(state, next, body, snap);
     case "backup.head":
@@ -251,7 +266,7 @@ function take(state: ReceiverState, next: Waiting, snap: Snapshot): ReceiverEffe
       return onPublish(state, next, body, snap);
     default:
       return [
-        answer(
+        replyToSender(
           id,
           refused("NOT_ALLOWED", `${state.config.self} does not answer ${body.kind} here`),
         ),
@@ -261,10 +276,10 @@ function take(state: ReceiverState, next: Waiting, snap: Snapshot): ReceiverEffe
 
 function where(state: ReceiverState, snap: Snapshot): Answer {
   const { log } = state.config;
-  const sizes = sizesOf(state, snap);
-  const fence = rows.fence(snap, log);
-  const cosigned = rows.cosigned(snap, log);
-  const published = rows.published(snap, log);
+  const sizes = readCopySizes(state, snap);
+  const fence = mergeRows.fence(snap, log);
+  const cosigned = mergeRows.cosigned(snap, log);
+  const published = mergeRows.published(snap, log);
   const head = cosigned !== null && cosigned.size >= (published?.size ?? 0) ? cosigned : published;
   return {
     kind: "copy.at",
@@ -288,12 +303,12 @@ function onOrder(
   const { config } = state;
   if (config.self === config.primary)
     return [
-      answer(
+      replyToSender(
         id,
         refused("NOT_ALLOWED", `${config.self} is the primary and accepts no order from others`),
       ),
     ];
-  const sizes = sizesOf(state, snap);
+  const sizes = readCopySizes(state, snap);
   if (first.start > sizes.orderSize) return [gap(id, state, sizes.orderSize, first.start)];
   const group = neighbours(state, { id, ...orderChunk(first) }, (body) =>
     body.kind === "copy.order" ? orderChunk(body) : null,
@@ -316,7 +331,7 @@ function onOrder(
       hashes.slice(differs * 32, differs * 32 + 32),
     );
   const answers = group.map((each) =>
-    answer(each.id, {
+    replyToSender(each.id, {
       kind: "copy.ordered",
       orderSize: Math.max(end, differs === null ? sizes.orderSize : 0),
     }),
@@ -326,7 +341,11 @@ function onOrder(
   const next: CopySizes = { ...sizes, orderSize: end, storedSize: Math.min(sizes.storedSize, at) };
   const fresh = hashes.subarray((at - first.start) * 32);
   // orderOps keeps the tile's prefix below `at` and rewrites the rest, so it need not see the cut.
-  const batch = [...cut, ...orderOps(snap, config.log, at, fresh), rows.putCopy(config.log, next)];
+  const batch = [
+    ...cut,
+    ...orderOps(snap, config.log, at, fresh),
+    mergeRows.putCopy(config.log, next),
+  ];
   const mark: ReceiverEffect[] =
     differs === null
       ? []
@@ -337,7 +356,7 @@ function onOrder(
             text: `unverified order [${at}, ${sizes.orderSize}) replaced`,
           },
         ];
-  return [...mark, commit(state, batch), ...answers];
+  return [...mark, commitCopy(state, batch), ...answers];
 }
 
 /** Drops the unverified tail from `at` on; the tree falls back to the verified edge. */
@@ -358,12 +377,12 @@ function onEntries(
   const { config } = state;
   if (config.self === config.primary)
     return [
-      answer(
+      replyToSender(
         id,
         refused("NOT_ALLOWED", `${config.self} is the primary and accepts no copied entries`),
       ),
     ];
-  const sizes = sizesOf(state, snap);
+  const sizes = readCopySizes(state, snap);
   if (first.start > sizes.storedSize) return [gap(id, state, sizes.storedSize, first.start)];
   const group = neighbours(state, { id, ...entriesChunk(first) }, (body) =>
     body.kind === "copy.entries" ? wholeChunk(body) : null,
@@ -378,10 +397,10 @@ function onEntries(
   const skipped = start - first.start;
   const fresh = bundle.subarray(offsets[skipped] as number);
   const freshOffsets = skipped === 0 ? offsets : bundleOffsets(fresh);
-  const tail = tailFrom(start - (start % BUNDLE_COUNT));
+  const tail = newBundleTail(start - (start % BUNDLE_COUNT));
   const storing = { group, start, bundle: fresh, offsets: freshOffsets, tail };
   // The verifier hashes new entries from disk, but not those that replace verified ones.
-  if (start === sizes.storedSize && isLarge(config, end - start))
+  if (start === sizes.storedSize && isLargeBatch(config, end - start))
     return store(state, storing, snap);
   const want = new LogReader(snap, config.log).orderHashes(start, end);
   const got = leafHashesAt(fresh, freshOffsets);
@@ -398,28 +417,28 @@ function onEntries(
   return store(state, storing, snap);
 }
 
-const storedAnswers = (group: readonly Chunk[]): ReceiverEffect[] =>
+const storedAnswers = (group: readonly CopyChunk[]): ReceiverEffect[] =>
   group.map(({ id, start, count }) =>
-    answer(id, { kind: "copy.stored", from: start, to: start + count }),
+    replyToSender(id, { kind: "copy.stored", from: start, to: start + count }),
   );
 
-function store(state: ReceiverState, storing: Storing, snap: Snapshot): ReceiverEffect[] {
+function store(state: ReceiverState, storing: PendingEntries, snap: Snapshot): ReceiverEffect[] {
   const { log } = state.config;
   const { group, start, offsets } = storing;
   state.storing = null;
-  const added = entriesBehind(snap, log, storing);
+  const added = storeEntriesOps(snap, log, storing);
   if (added instanceof EngineError) return unreadable(group, start - (start % BUNDLE_COUNT), added);
   if (added === null) {
     state.storing = storing;
     return [{ kind: "arm", timer: "store", afterMs: 0 }];
   }
-  const sizes = sizesOf(state, snap);
+  const sizes = readCopySizes(state, snap);
   const end = start + offsets.length - 1;
   const storedSize = Math.max(sizes.storedSize, end);
   const replaced =
     start < sizes.storedSize ? [dropTail(log, start, Math.min(sizes.storedSize, end))] : [];
   return [
-    commit(state, [...replaced, ...added, rows.putCopy(log, { ...sizes, storedSize })]),
+    commitCopy(state, [...replaced, ...added, mergeRows.putCopy(log, { ...sizes, storedSize })]),
     ...storedAnswers(group),
   ];
 }
@@ -428,10 +447,10 @@ function store(state: ReceiverState, storing: Storing, snap: Snapshot): Receiver
  * Returns the operations that store the entries. When a bundle fills, it returns an error if the
  * bundle's earlier entries are damaged or missing, and null while some have yet to be read.
  */
-function entriesBehind(
+function storeEntriesOps(
   snap: Snapshot,
   log: LogId,
-  { start, bundle, offsets, tail }: Storing,
+  { start, bundle, offsets, tail }: PendingEntries,
 ): Op[] | EngineError | null {
   const spareBytes = offsets[BUNDLE_COUNT - (start % BUNDLE_COUNT)];
   try {
@@ -453,7 +472,11 @@ function entriesBehind(
 }
 
 /** Asks the sender to resend a damaged bundle from its start. The stored leaf hashes check the new bytes. */
-function unreadable(group: readonly Chunk[], size: number, cause: EngineError): ReceiverEffect[] {
+function unreadable(
+  group: readonly CopyChunk[],
+  size: number,
+  cause: EngineError,
+): ReceiverEffect[] {
   const no = refused(
     "LOG_ORDER_GAP",
     `entries from ${size} on must be sent again: ${cause.message}`,
@@ -461,7 +484,7 @@ function unreadable(group: readonly Chunk[], size: number, cause: EngineError): 
   );
   return [
     { kind: "mark", name: "copy.entries-again", text: no.text },
-    ...group.map((each) => answer(each.id, no)),
+    ...group.map((each) => replyToSender(each.id, no)),
   ];
 }
 
@@ -475,7 +498,7 @@ const entriesChunk = (body: RequestOf<"copy.entries">) => ({
   count: bundleCount(body.bundle),
   bytes: body.bundle,
 });
-function wholeChunk(body: RequestOf<"copy.entries">): Omit<Chunk, "id"> | null {
+function wholeChunk(body: RequestOf<"copy.entries">): Omit<CopyChunk, "id"> | null {
   try {
     const chunk = entriesChunk(body);
     return chunk.count > 0 ? chunk : null;
@@ -487,9 +510,9 @@ function wholeChunk(body: RequestOf<"copy.entries">): Omit<Chunk, "id"> | null {
 /** The first chunk and the waiting chunks that continue it, which share one commit. */
 function neighbours(
   state: ReceiverState,
-  first: Chunk,
-  read: (body: WireRequest) => Omit<Chunk, "id"> | null,
-): Chunk[] {
+  first: CopyChunk,
+  read: (body: WireRequest) => Omit<CopyChunk, "id"> | null,
+): CopyChunk[] {
   const group = [first];
   let end = first.start + first.count;
   let total = first.bytes.length;
@@ -513,17 +536,17 @@ function neighbours(
 
 function onFork(
   state: ReceiverState,
-  group: readonly Chunk[],
+  group: readonly CopyChunk[],
   index: number,
   mine: Uint8Array,
   yours: Uint8Array,
 ): ReceiverEffect[] {
   const fork = { index, mine, yours };
   state.fork = fork;
-  enter(state, "forked");
+  setReceiverPhase(state, "forked");
   return [
     { kind: "mark", name: "copy.fork", text: forkAnswer(state, fork).text },
-    ...group.map((each) => answer(each.id, forkAnswer(state, fork))),
+    ...group.map((each) => replyToSender(each.id, forkAnswer(state, fork))),
   ];
 }
 
@@ -545,7 +568,7 @@ function lacking(request: RequestOf<"copy.missing">, sizes: CopySizes): Answer {
 }
 
 function gap(id: number, state: ReceiverState, size: number, start: number): ReceiverEffect {
-  return answer(
+  return replyToSender(
     id,
     refused("LOG_ORDER_GAP", `${state.config.self} has ${size}, the chunk reaches ${start}`, {
       size,
@@ -555,7 +578,7 @@ function gap(id: number, state: ReceiverState, size: number, start: number): Rec
 }
 
 function mismatch(id: number, index: number, mine: Uint8Array, yours: Uint8Array): ReceiverEffect {
-  return answer(
+  return replyToSender(
     id,
     refused(
       "LOG_ENTRY_MISMATCH",

@@ -41,7 +41,7 @@ export const senderTransitions: Record<SenderPhase, readonly SenderPhase[]> = {
 
 type InFlight = { readonly what: "where" | "order" | "entries" | "last"; readonly to: number };
 
-export type Sender = {
+export type CopySender = {
   readonly peer: NodeId;
   /** Size this run brings the peer to. */
   readonly size: number;
@@ -61,26 +61,26 @@ export type Sender = {
   at: AnswerOf<"copy.at"> | null;
   /** The reply to the final message (verified or published), once it arrives. */
   result: Answer | null;
-  failure: Failure | null;
+  failure: CopyFailure | null;
 };
 
-export type Failure = { readonly code: string; readonly detail: string };
+export type CopyFailure = { readonly code: string; readonly detail: string };
 
 export type SendContext = {
   readonly config: MergeConfig;
   /** Allocates the process's next request ID. */
   nextRequestId(): number;
   /** The message that ends a copy: a verify or a publish. */
-  last(sender: Sender): WireRequest;
+  last(sender: CopySender): WireRequest;
   /** Checks the peer's position before anything is sent. A failure ends the copy. */
-  inspect(sender: Sender, at: AnswerOf<"copy.at">): Failure | null;
+  inspect(sender: CopySender, at: AnswerOf<"copy.at">): CopyFailure | null;
   /** Whether the peer is up to date, so that nothing need be sent. */
-  enough(sender: Sender, at: AnswerOf<"copy.at">): boolean;
+  enough(sender: CopySender, at: AnswerOf<"copy.at">): boolean;
 };
 
 type SendEffect = Effect<WireRequest, never>;
 
-export const newSender = (peer: NodeId, size: number): Sender => ({
+export const newSender = (peer: NodeId, size: number): CopySender => ({
   peer,
   size,
   phase: "asking",
@@ -96,14 +96,14 @@ export const newSender = (peer: NodeId, size: number): Sender => ({
   failure: null,
 });
 
-export const isOver = (sender: Sender): boolean =>
+export const isSenderDone = (sender: CopySender): boolean =>
   sender.phase === "done" || sender.phase === "refused";
-export const timerOf = (sender: Sender): string => `peer.${sender.peer}`;
+export const senderTimer = (sender: CopySender): string => `peer.${sender.peer}`;
 
 /** Asks for the peer's position, to start or resume a copy. */
-export function ask(sender: Sender, ctx: SendContext): SendEffect[] {
+export function requestPosition(sender: CopySender, ctx: SendContext): SendEffect[] {
   if (sender.askedCount >= ASK_COUNT_MAX)
-    return fail(sender, {
+    return failSender(sender, {
       code: "UNAVAILABLE",
       detail: `${sender.peer} does not answer or makes no progress`,
     });
@@ -111,14 +111,14 @@ export function ask(sender: Sender, ctx: SendContext): SendEffect[] {
   enter(sender, "asking");
   sender.inFlight.clear();
   return [
-    send(sender, ctx, { what: "where", to: 0 }, { kind: "copy.where", ...scope(ctx.config) }),
+    send(sender, ctx, { what: "where", to: 0 }, { kind: "copy.where", ...logAndEpoch(ctx.config) }),
     watch(sender),
   ];
 }
 
 /** Handles a reply from the peer. Late and duplicate ones are traced and ignored. */
 export function onAnswer(
-  sender: Sender,
+  sender: CopySender,
   requestId: number,
   body: Answer,
   ctx: SendContext,
@@ -142,44 +142,48 @@ export function onAnswer(
     case "last":
       sender.result = body;
       enter(sender, "done");
-      return [{ kind: "disarm", timer: timerOf(sender) }];
+      return [{ kind: "disarm", timer: senderTimer(sender) }];
   }
 }
 
 /** Retries after a timeout or a broken link. A link that breaks before any reply fails the copy. */
-export function onSilence(sender: Sender, ctx: SendContext, why: "lost" | "timer"): SendEffect[] {
-  if (isOver(sender)) return [];
+export function onSilence(
+  sender: CopySender,
+  ctx: SendContext,
+  why: "lost" | "timer",
+): SendEffect[] {
+  if (isSenderDone(sender)) return [];
   if (why === "lost" && sender.at === null)
-    return fail(sender, { code: "UNAVAILABLE", detail: `${sender.peer} cannot be reached` });
-  return [{ kind: "mark", name: "copy.asked-again" }, ...ask(sender, ctx)];
+    return failSender(sender, { code: "UNAVAILABLE", detail: `${sender.peer} cannot be reached` });
+  return [{ kind: "mark", name: "copy.asked-again" }, ...requestPosition(sender, ctx)];
 }
 
-function onRefused(sender: Sender, body: AnswerOf<"refused">, ctx: SendContext): SendEffect[] {
+function onRefused(sender: CopySender, body: AnswerOf<"refused">, ctx: SendContext): SendEffect[] {
   if (body.code === "LOG_ORDER_GAP") sender.entriesWanted = body.size;
   if (body.code === "LOG_ORDER_GAP" || body.code === "LOG_BUSY")
-    return [{ kind: "mark", name: "copy.asked-again" }, ...ask(sender, ctx)];
-  return fail(sender, { code: body.code, detail: `${sender.peer}: ${body.text}` });
+    return [{ kind: "mark", name: "copy.asked-again" }, ...requestPosition(sender, ctx)];
+  return failSender(sender, { code: body.code, detail: `${sender.peer}: ${body.text}` });
 }
 
 function onAt(
-  sender: Sender,
+  sender: CopySender,
   at: AnswerOf<"copy.at">,
   ctx: SendContext,
   snap: Snapshot,
 ): SendEffect[] {
   if (at.verifiedSize > at.storedSize || at.storedSize > at.orderSize) {
     const sizes = `order ${at.orderSize}, stored ${at.storedSize}, verified ${at.verifiedSize}`;
-    return fail(sender, {
+    return failSender(sender, {
       code: "FRAME_CORRUPT",
       detail: `${sender.peer} reports impossible sizes: ${sizes}`,
     });
   }
   sender.at = at;
   const no = ctx.inspect(sender, at);
-  if (no !== null) return fail(sender, no);
+  if (no !== null) return failSender(sender, no);
   if (ctx.enough(sender, at)) {
     enter(sender, "done");
-    return [{ kind: "disarm", timer: timerOf(sender) }];
+    return [{ kind: "disarm", timer: senderTimer(sender) }];
   }
   // The peer's order beyond its verified size may differ from ours, so it is resent for the peer to
   // compare.
@@ -191,7 +195,7 @@ function onAt(
   return pump(sender, ctx, snap);
 }
 
-function progress(sender: Sender, ctx: SendContext, snap: Snapshot): SendEffect[] {
+function progress(sender: CopySender, ctx: SendContext, snap: Snapshot): SendEffect[] {
   sender.askedCount = 0;
   return [watch(sender), ...pump(sender, ctx, snap)];
 }
@@ -200,7 +204,7 @@ function progress(sender: Sender, ctx: SendContext, snap: Snapshot): SendEffect[
  * Fills the window: the order first, then its entries, and the final message once all is
  * acknowledged.
  */
-function pump(sender: Sender, ctx: SendContext, snap: Snapshot): SendEffect[] {
+function pump(sender: CopySender, ctx: SendContext, snap: Snapshot): SendEffect[] {
   const effects: SendEffect[] = [];
   const reader = new LogReader(snap, ctx.config.log);
   while (sender.inFlight.size < CHUNKS_IN_FLIGHT_MAX) {
@@ -212,7 +216,7 @@ function pump(sender: Sender, ctx: SendContext, snap: Snapshot): SendEffect[] {
           sender,
           ctx,
           { what: "entries", to },
-          { kind: "copy.entries", ...scope(ctx.config), start: sender.entriesSent, bundle },
+          { kind: "copy.entries", ...logAndEpoch(ctx.config), start: sender.entriesSent, bundle },
         ),
       );
       sender.entriesSent = to;
@@ -229,7 +233,7 @@ function pump(sender: Sender, ctx: SendContext, snap: Snapshot): SendEffect[] {
           { what: "order", to },
           {
             kind: "copy.order",
-            ...scope(ctx.config),
+            ...logAndEpoch(ctx.config),
             start: sender.orderSent,
             hashes: reader.orderHashes(sender.orderSent, to),
           },
@@ -247,38 +251,38 @@ function pump(sender: Sender, ctx: SendContext, snap: Snapshot): SendEffect[] {
   return [...effects, send(sender, ctx, { what: "last", to: sender.size }, ctx.last(sender))];
 }
 
-function send(sender: Sender, ctx: SendContext, what: InFlight, body: WireRequest): SendEffect {
+function send(sender: CopySender, ctx: SendContext, what: InFlight, body: WireRequest): SendEffect {
   const requestId = ctx.nextRequestId();
   sender.inFlight.set(requestId, what);
   return { kind: "send", to: sender.peer, requestId, body };
 }
 
-const watch = (sender: Sender): SendEffect => ({
+const watch = (sender: CopySender): SendEffect => ({
   kind: "arm",
-  timer: timerOf(sender),
+  timer: senderTimer(sender),
   afterMs: SILENCE_MS,
 });
 
-export const scope = (config: MergeConfig) => ({ log: config.log, epoch: config.epoch });
+export const logAndEpoch = (config: MergeConfig) => ({ log: config.log, epoch: config.epoch });
 
-function wrongKind(sender: Sender, body: Answer): SendEffect[] {
-  return fail(sender, {
+function wrongKind(sender: CopySender, body: Answer): SendEffect[] {
+  return failSender(sender, {
     code: "FRAME_CORRUPT",
     detail: `${sender.peer} sent an unexpected reply, ${body.kind}`,
   });
 }
 
-export function fail(sender: Sender, failure: Failure): SendEffect[] {
+export function failSender(sender: CopySender, failure: CopyFailure): SendEffect[] {
   sender.failure = failure;
   enter(sender, "refused");
   sender.inFlight.clear();
   return [
-    { kind: "disarm", timer: timerOf(sender) },
+    { kind: "disarm", timer: senderTimer(sender) },
     { kind: "mark", name: "copy.refused", text: `${failure.code}: ${failure.detail}` },
   ];
 }
 
-function enter(sender: Sender, next: SenderPhase): void {
+function enter(sender: CopySender, next: SenderPhase): void {
   if (sender.phase === next) return;
   invariant(
     senderTransitions[sender.phase].includes(next),
@@ -291,13 +295,13 @@ function enter(sender: Sender, next: SenderPhase): void {
  * Compares a copy's verified size and root with ours; null if they agree. A peer that has verified
  * more than we have means that this directory is old. A different root means a fork.
  */
-export function compare(
+export function compareCopy(
   peer: NodeId,
   size: number,
   root: Uint8Array,
   reader: LogReader,
   mySize: number,
-): Failure | null {
+): CopyFailure | null {
   if (size > mySize)
     return {
       code: "MERGE_BEHIND_SECONDARY",

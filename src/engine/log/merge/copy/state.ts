@@ -5,38 +5,38 @@
 import type { Effect, Op, Snapshot } from "../../../base/effects.ts";
 import { invariant } from "../../../base/invariant.ts";
 import type { Answer, WireRequest } from "../../../wire/messages.ts";
-import type { Tail } from "../../format/bundle-rows.ts";
+import type { BundleTail } from "../../format/bundle-rows.ts";
 import { wordsOf } from "../../format/hash-record.ts";
 import { edgeRoot } from "../../format/merkle.ts";
 import type { MergeConfig } from "../config.ts";
-import { type CopySizes, readEdge, rows } from "../records.ts";
+import { type CopySizes, mergeRows, readEdge } from "../records.ts";
 
-export type Waiting = {
+export type QueuedCopyRequest = {
   readonly id: number;
   readonly from: string;
   readonly body: WireRequest;
   readonly timeMs: number;
 };
 /** A range being proven for a verify or a publish. Invariant: the edge on disk is at most `size`, or the range is proven. */
-export type Proving = {
+export type PendingProof = {
   readonly id: number;
   readonly size: number;
   readonly root: Uint8Array;
-  readonly asked: Waiting;
+  readonly asked: QueuedCopyRequest;
 };
-export type Chunk = {
+export type CopyChunk = {
   readonly id: number;
   readonly start: number;
   readonly count: number;
   readonly bytes: Uint8Array;
 };
 /** Entries to store from index `start` on. `tail` has the earlier entries of the first bundle. */
-export type Storing = {
-  readonly group: readonly Chunk[];
+export type PendingEntries = {
+  readonly group: readonly CopyChunk[];
   readonly start: number;
   readonly bundle: Uint8Array;
   readonly offsets: Uint32Array;
-  readonly tail: Tail;
+  readonly tail: BundleTail;
 };
 export type Fork = {
   readonly index: number;
@@ -49,18 +49,18 @@ export type ReceiverState = {
   readonly config: MergeConfig;
   phase: ReceiverPhase;
   /** The queued requests in arrival order. Only `pump` consumes them. */
-  waiting: Waiting[];
+  waiting: QueuedCopyRequest[];
   /** Ticket of the commit in flight, or null. */
   writing: number | null;
   /** Checked entries that fill a long bundle, while its earlier entries are read step by step. */
-  storing: Storing | null;
+  storing: PendingEntries | null;
   /**
    * The requests of the current group, which wait for that commit or for a verification to finish.
    */
   taken: number[];
   lastTicket: number;
   /** The range being re-read and folded, chunk by chunk, for a verify or a publish. */
-  proving: Proving | null;
+  proving: PendingProof | null;
   /** Both values of the first entry that differs below the verified size. Once set, nothing more is copied. */
   fork: Fork | null;
 };
@@ -86,8 +86,8 @@ export const initialReceiver = (config: MergeConfig): ReceiverState => ({
 });
 
 /** This copy's sizes. On the primary all three are the size of the queue handler's tree. */
-export function sizesOf(state: ReceiverState, snap: Snapshot): CopySizes {
-  if (state.config.self !== state.config.primary) return rows.copy(snap, state.config.log);
+export function readCopySizes(state: ReceiverState, snap: Snapshot): CopySizes {
+  if (state.config.self !== state.config.primary) return mergeRows.copy(snap, state.config.log);
   const edge = readEdge(snap, state.config.log);
   return {
     orderSize: edge.size,
@@ -97,16 +97,20 @@ export function sizesOf(state: ReceiverState, snap: Snapshot): CopySizes {
   };
 }
 
-export const answer = (id: number, body: Answer): ReceiverEffect => ({ kind: "answer", id, body });
+export const replyToSender = (id: number, body: Answer): ReceiverEffect => ({
+  kind: "answer",
+  id,
+  body,
+});
 
 /** The write that the current requests wait for. Their replies are listed after it. */
-export function commit(state: ReceiverState, batch: readonly Op[]): ReceiverEffect {
+export function commitCopy(state: ReceiverState, batch: readonly Op[]): ReceiverEffect {
   const ticket = ++state.lastTicket;
   state.writing = ticket;
   return { kind: "write", ticket, db: "log", batch };
 }
 
-export function enter(state: ReceiverState, next: ReceiverPhase): void {
+export function setReceiverPhase(state: ReceiverState, next: ReceiverPhase): void {
   if (state.phase === next) return;
   invariant(
     receiverTransitions[state.phase].includes(next),

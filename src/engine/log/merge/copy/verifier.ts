@@ -12,23 +12,23 @@ import { type AnswerOf, type RequestOf, refused } from "../../../wire/messages.t
 import { tileOps } from "../../format/append.ts";
 import { type Checkpoint, openCheckpoint } from "../../format/checkpoint.ts";
 import { cosign } from "../../format/cosignature.ts";
-import { insertOps, renewalOps, renewOps } from "../../format/hash-index.ts";
+import { insertOps, rebuildStepOps, startRebuildOps } from "../../format/hash-index.ts";
 import { edgeRoot } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
-import type { Head } from "../config.ts";
-import { isUnit } from "../log-format.ts";
-import { type Pair, putEdge, readEdge, rows } from "../records.ts";
-import { mendOps } from "./mend.ts";
+import type { TreeHead } from "../config.ts";
+import { shouldBundle } from "../log-format.ts";
+import { mergeRows, putEdge, type QuorumPair, readEdge } from "../records.ts";
+import { repairEdgeOps } from "./repair-edge.ts";
 import {
-  answer,
-  commit,
-  enter,
+  commitCopy,
   firstDifference,
-  type Proving,
+  type PendingProof,
+  type QueuedCopyRequest,
   type ReceiverEffect,
   type ReceiverState,
-  sizesOf,
-  type Waiting,
+  readCopySizes,
+  replyToSender,
+  setReceiverPhase,
 } from "./state.ts";
 
 /**
@@ -41,56 +41,65 @@ const PROVE_BYTES_MAX = 4 * 1_024 * 1_024;
 
 export function onVerify(
   state: ReceiverState,
-  from: Waiting,
+  from: QueuedCopyRequest,
   request: RequestOf<"backup.verify">,
   snap: Snapshot,
 ): ReceiverEffect[] {
-  const sizes = sizesOf(state, snap);
+  const sizes = readCopySizes(state, snap);
   if (request.size > sizes.storedSize)
-    return [answer(from.id, notStored(state, request.size, sizes.storedSize))];
+    return [replyToSender(from.id, notStored(state, request.size, sizes.storedSize))];
   return begin(state, { id: from.id, size: request.size, root: request.root, asked: from });
 }
 
 /** Records a size whose roots match, and replies once that is durable. */
 function verified(
   state: ReceiverState,
-  from: Waiting,
+  from: QueuedCopyRequest,
   request: RequestOf<"backup.verify">,
   snap: Snapshot,
 ): ReceiverEffect[] {
   const { log } = state.config;
-  const sizes = sizesOf(state, snap);
-  const said = answer(from.id, { kind: "backup.verified", size: request.size, root: request.root });
-  const fence = rows.fence(snap, log) ?? {
+  const sizes = readCopySizes(state, snap);
+  const said = replyToSender(from.id, {
+    kind: "backup.verified",
+    size: request.size,
+    root: request.root,
+  });
+  const fence = mergeRows.fence(snap, log) ?? {
     epoch: state.config.epoch,
     primary: state.config.primary,
     pairs: [],
   };
-  const pair: Pair = { number: request.number, k: request.k, secondaries: request.secondaries };
+  const pair: QuorumPair = {
+    number: request.number,
+    k: request.k,
+    secondaries: request.secondaries,
+  };
   const known = fence.pairs.some((each) => each.number === pair.number);
   const batch: Op[] = [];
-  if (!known) batch.push(rows.putFence(log, { ...fence, pairs: [...fence.pairs, pair].slice(-8) }));
+  if (!known)
+    batch.push(mergeRows.putFence(log, { ...fence, pairs: [...fence.pairs, pair].slice(-8) }));
   if (request.size > sizes.verifiedSize)
     batch.push(
-      rows.putCopy(log, { ...sizes, verifiedSize: request.size, verifiedRoot: request.root }),
+      mergeRows.putCopy(log, { ...sizes, verifiedSize: request.size, verifiedRoot: request.root }),
     );
-  return batch.length === 0 ? [said] : [commit(state, batch), said];
+  return batch.length === 0 ? [said] : [commitCopy(state, batch), said];
 }
 
 // ------------------------------------------------------------------ backup.head
 
 export function onHead(
   state: ReceiverState,
-  from: Waiting,
+  from: QueuedCopyRequest,
   request: RequestOf<"backup.head">,
   snap: Snapshot,
 ): ReceiverEffect[] {
   const { config } = state;
   const head = openHead(state, request.checkpoint, request.epoch, from.timeMs);
-  const sizes = sizesOf(state, snap);
+  const sizes = readCopySizes(state, snap);
   if (head.size > sizes.verifiedSize) {
     return [
-      answer(
+      replyToSender(
         from.id,
         refused(
           "LOG_NOT_VERIFIED",
@@ -103,9 +112,12 @@ export function onHead(
       ),
     ];
   }
-  const no = objection(state, head, rows.cosigned(snap, config.log), snap);
+  const no = headRefusal(state, head, mergeRows.cosigned(snap, config.log), snap);
   if (no !== null)
-    return [{ kind: "mark", name: "backup.head-refused", text: no.text }, answer(from.id, no)];
+    return [
+      { kind: "mark", name: "backup.head-refused", text: no.text },
+      replyToSender(from.id, no),
+    ];
   const line = cosign({
     name: `${config.origin}/${config.self}`,
     seed: config.cosignerSeed,
@@ -113,8 +125,8 @@ export function onHead(
     timeSeconds: Math.floor(from.timeMs / 1_000),
   });
   return [
-    commit(state, [rows.putCosigned(config.log, head)]),
-    answer(from.id, { kind: "backup.cosigned", line }),
+    commitCopy(state, [mergeRows.putCosigned(config.log, head)]),
+    replyToSender(from.id, { kind: "backup.cosigned", line }),
   ];
 }
 
@@ -122,66 +134,72 @@ export function onHead(
 
 export function onPublish(
   state: ReceiverState,
-  from: Waiting,
+  from: QueuedCopyRequest,
   request: RequestOf<"dist.publish">,
   snap: Snapshot,
 ): ReceiverEffect[] {
   const head = openHead(state, request.checkpoint, request.epoch, from.timeMs);
-  const sizes = sizesOf(state, snap);
+  const sizes = readCopySizes(state, snap);
   if (head.size > sizes.storedSize)
     return [
       { kind: "mark", name: "dist.not-stored" },
-      answer(from.id, notStored(state, head.size, sizes.storedSize)),
+      replyToSender(from.id, notStored(state, head.size, sizes.storedSize)),
     ];
-  const published = rows.published(snap, state.config.log);
+  const published = mergeRows.published(snap, state.config.log);
   const no = rolledBack(state, head, published);
   if (no !== null)
-    return [{ kind: "mark", name: "dist.head-refused", text: no.text }, answer(from.id, no)];
+    return [{ kind: "mark", name: "dist.head-refused", text: no.text }, replyToSender(from.id, no)];
   if (
     published !== null &&
     published.size === head.size &&
     equalBytes(published.note, request.checkpoint)
   )
-    return [answer(from.id, { kind: "dist.published", size: head.size })];
+    return [replyToSender(from.id, { kind: "dist.published", size: head.size })];
   return begin(state, { id: from.id, size: head.size, root: head.root, asked: from });
 }
 
 function serve(
   state: ReceiverState,
-  from: Waiting,
+  from: QueuedCopyRequest,
   request: RequestOf<"dist.publish">,
   snap: Snapshot,
 ): ReceiverEffect[] {
   const { log } = state.config;
   const head = openHead(state, request.checkpoint, request.epoch, from.timeMs);
-  const sizes = sizesOf(state, snap);
-  const batch: Op[] = [rows.putPublished(log, head), rows.putHead(log, head)];
+  const sizes = readCopySizes(state, snap);
+  const batch: Op[] = [mergeRows.putPublished(log, head), mergeRows.putHead(log, head)];
   if (state.config.self !== state.config.primary && head.size > sizes.verifiedSize)
-    batch.push(rows.putCopy(log, { ...sizes, verifiedSize: head.size, verifiedRoot: head.root }));
+    batch.push(
+      mergeRows.putCopy(log, { ...sizes, verifiedSize: head.size, verifiedRoot: head.root }),
+    );
   return [
     { kind: "mark", name: "dist.serves", text: `serves ${head.size}` },
-    commit(state, batch),
-    answer(from.id, { kind: "dist.published", size: head.size }),
+    commitCopy(state, batch),
+    replyToSender(from.id, { kind: "dist.published", size: head.size }),
   ];
 }
 
 // ------------------------------------------------------------------ proving a range
 
-function begin(state: ReceiverState, proving: Proving): ReceiverEffect[] {
-  enter(state, "verifying");
+function begin(state: ReceiverState, proving: PendingProof): ReceiverEffect[] {
+  setReceiverPhase(state, "verifying");
   state.proving = proving;
   return []; // `pump` continues it
 }
 
 /** Verifies one more chunk, or compares the roots at the end. */
-export function prove(state: ReceiverState, proving: Proving, snap: Snapshot): ReceiverEffect[] {
+export function verifyNextChunk(
+  state: ReceiverState,
+  proving: PendingProof,
+  snap: Snapshot,
+): ReceiverEffect[] {
   const { log, self, primary } = state.config;
   const reader = new LogReader(snap, log);
   const edge = readEdge(snap, log);
   const renewal =
     self === primary
       ? null
-      : renewalOps(snap, log, "i", edge.size, (from, to) => reader.indexHashes(from, to));
+      : rebuildStepOps(snap, log, "i", edge.size, (from, to) => reader.indexHashes(from, to));
   if (renewal !== null)
     return [
       {
@@ -189,7 +207,7 @@ export function prove(state: ReceiverState, proving: Proving, snap: Snapshot): R
         name: "copy.index-anew",
         text: "the hash index was damaged: it is built anew from the order",
       },
-      commit(state, renewal),
+      commitCopy(state, renewal),
     ];
   if (edge.size >= proving.size)
     return conclude(
@@ -215,25 +233,28 @@ export function prove(state: ReceiverState, proving: Proving, snap: Snapshot): R
     );
   }
   const tiles = tileOps(snap, log, edge, got);
-  const mayDefer = isUnit(snap, state.config, end - edge.size);
+  const mayDefer = shouldBundle(snap, state.config, end - edge.size);
   const index =
     unlessDamaged(() => insertOps(snap, log, "i", got, edge.size, mayDefer)) ??
-    renewOps(snap, log, "i");
-  return [commit(state, [...tiles.ops, ...index, putEdge(log, tiles.edge)])];
+    startRebuildOps(snap, log, "i");
+  return [commitCopy(state, [...tiles.ops, ...index, putEdge(log, tiles.edge)])];
 }
 
 /** Drops the unverified part, which the next run copies again. */
 const copyAgain = (
   state: ReceiverState,
-  proving: Proving,
+  proving: PendingProof,
   no: AnswerOf<"refused">,
   snap: Snapshot,
 ): ReceiverEffect[] =>
-  finish(state, [commit(state, mendOps(snap, state.config.log)), answer(proving.id, no)]);
+  finish(state, [
+    commitCopy(state, repairEdgeOps(snap, state.config.log)),
+    replyToSender(proving.id, no),
+  ]);
 
 function conclude(
   state: ReceiverState,
-  proving: Proving,
+  proving: PendingProof,
   mine: Uint8Array,
   snap: Snapshot,
 ): ReceiverEffect[] {
@@ -242,7 +263,7 @@ function conclude(
     const text = `size ${proving.size}: ${state.config.self} computes root ${toHex(mine)}, ${request.from} says ${toHex(proving.root)}`;
     return finish(state, [
       { kind: "mark", name: "copy.root-mismatch", text },
-      answer(
+      replyToSender(
         proving.id,
         refused("LOG_ROOT_MISMATCH", text, { size: proving.size, mine, yours: proving.root }),
       ),
@@ -259,14 +280,14 @@ function conclude(
 
 function finish(state: ReceiverState, effects: ReceiverEffect[]): ReceiverEffect[] {
   state.proving = null;
-  enter(state, "following");
+  setReceiverPhase(state, "following");
   return effects;
 }
 
 // ------------------------------------------------------------------ heads
 
 /** Verifies a checkpoint. Throws LOG_SIGNATURE or LOG_ENCODING, which `pump` sends as the reply. */
-function openHead(state: ReceiverState, note: Uint8Array, epoch: number, timeMs: number): Head {
+function openHead(state: ReceiverState, note: Uint8Array, epoch: number, timeMs: number): TreeHead {
   const checkpoint: Checkpoint = openCheckpoint(note, {
     origin: state.config.origin,
     publicKey: state.config.logPublicKey,
@@ -278,10 +299,10 @@ function openHead(state: ReceiverState, note: Uint8Array, epoch: number, timeMs:
  * Refuses a head that is smaller than the last one, has its size with another root, or has a root
  * that is not ours.
  */
-function objection(
+function headRefusal(
   state: ReceiverState,
-  head: Head,
-  last: Head | null,
+  head: TreeHead,
+  last: TreeHead | null,
   snap: Snapshot,
 ): AnswerOf<"refused"> | null {
   const back = rolledBack(state, head, last);
@@ -301,8 +322,8 @@ function objection(
 
 function rolledBack(
   state: ReceiverState,
-  head: Head,
-  last: Head | null,
+  head: TreeHead,
+  last: TreeHead | null,
 ): AnswerOf<"refused"> | null {
   if (last === null || head.size > last.size) return null;
   if (head.size < last.size)

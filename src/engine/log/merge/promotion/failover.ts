@@ -7,9 +7,9 @@ import { backedOffMs } from "../../../base/progress.ts";
 import type { MergeConfig } from "../config.ts";
 
 /** The failover timeout. It is longer than a supervisor takes to restart a node. */
-export const DOWN_MS = 3_000;
+export const PRIMARY_DOWN_MS = 3_000;
 /** The stagger between secondaries, in name order, so that one of them goes first. */
-export const TURN_MS = 1_500;
+export const PROMOTE_STAGGER_MS = 1_500;
 /** A deposed primary's cool-down. Without it, two partitioned nodes would keep deposing each other. */
 export const DEPOSED_MS = 60_000;
 
@@ -32,7 +32,7 @@ export type FailoverSample = {
 
 type Roles = Pick<MergeConfig, "self" | "primary" | "epoch" | "secondaries" | "backupquorum">;
 
-export class Failover {
+export class LogFailover {
   /** Since when the primary has been down and has signed nothing. */
   private since: {
     readonly monotonicMs: number;
@@ -62,7 +62,7 @@ export class Failover {
     }
     if (this.since?.epoch !== epoch || this.since.size !== size)
       this.since = { monotonicMs, epoch, size };
-    if (!this.isOwnTurn(roles, sample, this.since.monotonicMs + DOWN_MS)) return false;
+    if (!this.isNextInLine(roles, sample, this.since.monotonicMs + PRIMARY_DOWN_MS)) return false;
     this.since = null;
     return true;
   }
@@ -85,19 +85,20 @@ export class Failover {
     const waitMs = backedOffMs(STUCK_MS, epoch - firstEpoch) + ROUND_FLUSHES * flushMs;
     const dueMs = this.waiting.monotonicMs + waitMs;
     // The other secondaries are probed only from shortly before the deadline.
-    if (monotonicMs < dueMs - DOWN_MS || !this.isOwnTurn(roles, sample, dueMs)) return false;
+    if (monotonicMs < dueMs - PRIMARY_DOWN_MS || !this.isNextInLine(roles, sample, dueMs))
+      return false;
     this.waiting = { ...this.waiting, monotonicMs };
     return true;
   }
 
   /** Whether this node could sign, and the secondaries before it have had their turns since `dueMs`. */
-  private isOwnTurn(
+  private isNextInLine(
     { self, secondaries, backupquorum }: Roles,
     { monotonicMs, hasQuorum, isDown }: FailoverSample,
     dueMs: number,
   ): boolean {
     const others = secondaries.filter((id) => id !== self && !isDown(id));
-    const turnMs = dueMs + TURN_MS * others.filter((id) => id < self).length;
+    const turnMs = dueMs + PROMOTE_STAGGER_MS * others.filter((id) => id < self).length;
     const couldSign = hasQuorum && others.length >= backupquorum;
     return couldSign && monotonicMs >= Math.max(turnMs, this.restsUntilMs);
   }

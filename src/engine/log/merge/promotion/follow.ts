@@ -10,17 +10,17 @@ import type { LogId } from "../../../base/ids.ts";
 import { type Term, termRecord } from "../../../paxos/services/register.ts";
 import { AFTER_ALL_NAMES, logKeys, replicatedKeys, termKey } from "../../../store/keys.ts";
 import { orderCutOps } from "../../format/append.ts";
-import { renewOps } from "../../format/hash-index.ts";
-import { renewedCount } from "../../format/hash-renewal.ts";
+import { startRebuildOps } from "../../format/hash-index.ts";
+import { rebuiltCount } from "../../format/hash-rebuild.ts";
 import { edgeRoot } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
 import type { MergeConfig } from "../config.ts";
-import { type Fence, putEdge, readEdge, rows } from "../records.ts";
+import { type EpochFence, mergeRows, putEdge, readEdge } from "../records.ts";
 
 /** The terms that a node has missed. */
-export type Missed = { readonly first: Term; readonly last: Term };
+export type MissedTerms = { readonly first: Term; readonly last: Term };
 
-export type Following = {
+export type FollowPlan = {
   /** One atomic batch, to be written after the hand-over files are removed. */
   readonly batch: readonly Op[];
   readonly keptCount: number;
@@ -31,11 +31,11 @@ export type Following = {
 export const ORDER_FILE = /^(?:currentsize|logorder|position\..+|queue\..+)$/;
 
 /** The epoch and the primary that this node's log follows. */
-export const promisedBy = (snap: Snapshot, { log, epoch, primary }: MergeConfig): Fence =>
-  rows.fence(snap, log) ?? { epoch, primary, pairs: [] };
+export const currentFence = (snap: Snapshot, { log, epoch, primary }: MergeConfig): EpochFence =>
+  mergeRows.fence(snap, log) ?? { epoch, primary, pairs: [] };
 
 /** The terms after `epoch` in the register, or null if there are none. */
-export function termsAfter(snap: Snapshot, log: LogId, epoch: number): Missed | null {
+export function termsAfter(snap: Snapshot, log: LogId, epoch: number): MissedTerms | null {
   const row = replicatedKeys.register(log);
   const [from, to] = [termKey(row, epoch + 1), termKey(row, Number.MAX_SAFE_INTEGER)];
   const [first, last] = [false, true].flatMap((reverse) =>
@@ -47,12 +47,12 @@ export function termsAfter(snap: Snapshot, log: LogId, epoch: number): Missed | 
 }
 
 /** The changes for following the `missed` terms. Throws if the log's end is unreadable. */
-export function follow(snap: Snapshot, config: MergeConfig, missed: Missed): Following {
+export function planFollow(snap: Snapshot, config: MergeConfig, missed: MissedTerms): FollowPlan {
   const { log, self } = config;
-  const copy = rows.copy(snap, log);
+  const copy = mergeRows.copy(snap, log);
   const end = Math.max(readEdge(snap, log).size, copy.orderSize);
   const heldSize =
-    promisedBy(snap, config).primary === self ? readEdge(snap, log).size : copy.verifiedSize;
+    currentFence(snap, config).primary === self ? readEdge(snap, log).size : copy.verifiedSize;
   const size = keptSize(snap, log, heldSize, missed.first);
   const edge = new LogReader(snap, log).edgeAt(size);
   const { epoch, primary } = missed.last;
@@ -66,12 +66,12 @@ export function follow(snap: Snapshot, config: MergeConfig, missed: Missed): Fol
     ...orderCutOps(snap, log, size, end),
     putEdge(log, edge),
     // The index skips dropped entries, but an unfinished rebuild may be beyond the new end.
-    ...(renewedCount(snap, { log, space: "i" }) === null ? [] : renewOps(snap, log, "i")),
-    primary === self ? { op: "del", key: logKeys.copy(log) } : rows.putCopy(log, sizes),
+    ...(rebuiltCount(snap, { log, space: "i" }) === null ? [] : startRebuildOps(snap, log, "i")),
+    primary === self ? { op: "del", key: logKeys.copy(log) } : mergeRows.putCopy(log, sizes),
     ...forgetOps(log),
-    rows.delStage(log),
+    mergeRows.delStage(log),
     { op: "del", key: logKeys.gate(log) },
-    rows.putFence(log, { epoch, primary, pairs: [] }),
+    mergeRows.putFence(log, { epoch, primary, pairs: [] }),
   ];
   return { batch, keptCount: size, droppedCount: end - size };
 }
@@ -81,7 +81,7 @@ export function follow(snap: Snapshot, config: MergeConfig, missed: Missed): Fol
  * which the next term began: later terms may have signed others in place of the rest.
  */
 function keptSize(snap: Snapshot, log: LogId, heldSize: number, { size, root }: Term): number {
-  const heads = [rows.published(snap, log), rows.cosigned(snap, log)];
+  const heads = [mergeRows.published(snap, log), mergeRows.cosigned(snap, log)];
   // A copy that was rebuilt meanwhile already has a later head.
   const provenSize = Math.min(heldSize, Math.max(...heads.map((head) => head?.size ?? 0)));
   if (heldSize < size) return heldSize;

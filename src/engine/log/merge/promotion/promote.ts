@@ -16,10 +16,10 @@ import { type Answer, LIST_COUNT_MAX, type WireRequest } from "../../../wire/mes
 import { bundleCount } from "../../format/entry.ts";
 import { EMPTY_ROOT, leafHashes } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
-import type { Head, MergeConfig, StepResult } from "../config.ts";
+import type { MergeConfig, StepResult, TreeHead } from "../config.ts";
 import { PIECE } from "../copy/pieces.ts";
-import { compare, type Failure, scope } from "../copy/sender.ts";
-import { rows } from "../records.ts";
+import { type CopyFailure, compareCopy, logAndEpoch } from "../copy/sender.ts";
+import { mergeRows } from "../records.ts";
 import { otherCopies } from "../repair/findings.ts";
 
 /** The timeout of each request. */
@@ -44,7 +44,7 @@ export type PromoteState = {
   readonly backupquorum: number;
   phase: PromotePhase;
   /** The register's head as last read. */
-  head: Pick<Head, "size" | "root">;
+  head: Pick<TreeHead, "size" | "root">;
   /** The copies that may still supply the head. The first is being used. */
   sources: NodeId[];
   /** Entries below this index are in this node's copy. */
@@ -63,7 +63,7 @@ export type PromoteState = {
 };
 
 type PromoteEffect = Effect<WireRequest, StepResult>;
-type Said = { readonly epoch: number; readonly primary: string; readonly head: Head | null };
+type Said = { readonly epoch: number; readonly primary: string; readonly head: TreeHead | null };
 
 export const initialPromote = (config: MergeConfig, backupquorum: number): PromoteState => ({
   config,
@@ -89,15 +89,15 @@ export function stepPromote(
   if (state.phase === "done") return [];
   switch (event.kind) {
     case "start": {
-      const no = objectionTo(state.config, state.backupquorum);
+      const no = whyNotPromotable(state.config, state.backupquorum);
       return no === null ? read(state) : finish(state, no);
     }
     case "message":
       return event.requestId === state.asked.id ? onAnswer(state, event.body, snap) : [];
     case "timer":
-      return onTrouble(state, `no answer in ${ANSWER_MS} ms`);
+      return onRequestFailed(state, `no answer in ${ANSWER_MS} ms`);
     case "lost":
-      return event.peer === state.asked.to ? onTrouble(state, "cannot be reached") : [];
+      return event.peer === state.asked.to ? onRequestFailed(state, "cannot be reached") : [];
     case "stored":
     case "full":
     case "request":
@@ -108,10 +108,10 @@ export function stepPromote(
 }
 
 /** Why this node cannot become the primary, whatever its copy holds; or null. */
-export function objectionTo(
+export function whyNotPromotable(
   { self, primary, secondaries }: Pick<MergeConfig, "self" | "primary" | "secondaries">,
   backupquorum: number,
-): Failure | null {
+): CopyFailure | null {
   if (!secondaries.includes(self))
     return {
       code: "NOT_ALLOWED",
@@ -134,17 +134,17 @@ function onAnswer(state: PromoteState, body: Answer, snap: Snapshot): PromoteEff
       return onRegister(state, body, snap);
     case "copy.at":
       if (body.storedSize < head.size)
-        return onTrouble(state, `has ${body.storedSize} of ${head.size} entries`);
-      state.pulledTo = rows.copy(snap, config.log).verifiedSize;
+        return onRequestFailed(state, `has ${body.storedSize} of ${head.size} entries`);
+      state.pulledTo = mergeRows.copy(snap, config.log).verifiedSize;
       enter(state, "pulling");
       return pull(state, source);
     case "copy.piece": {
       const hashes = leafHashes(body.bytes);
-      if (hashes.length === 0) return onTrouble(state, "sent no entries");
+      if (hashes.length === 0) return onRequestFailed(state, "sent no entries");
       state.bundle = body.bytes.slice();
       return ask(state, config.self, {
         kind: "copy.order",
-        ...scope(config),
+        ...logAndEpoch(config),
         start: pulledTo,
         hashes,
       });
@@ -153,7 +153,7 @@ function onAnswer(state: PromoteState, body: Answer, snap: Snapshot): PromoteEff
       invariant(bundle !== null, "an order is stored for entries that were pulled");
       return ask(state, config.self, {
         kind: "copy.entries",
-        ...scope(config),
+        ...logAndEpoch(config),
         start: pulledTo,
         bundle,
       });
@@ -168,13 +168,13 @@ function onAnswer(state: PromoteState, body: Answer, snap: Snapshot): PromoteEff
         ...read(state),
       ];
     default:
-      return onTrouble(state, body.kind === "refused" ? body.text : `answered ${body.kind}`);
+      return onRequestFailed(state, body.kind === "refused" ? body.text : `answered ${body.kind}`);
   }
 }
 
 function read(state: PromoteState): PromoteEffect[] {
   enter(state, "reading");
-  return ask(state, REGISTER, { kind: "register.read", ...scope(state.config) });
+  return ask(state, REGISTER, { kind: "register.read", ...logAndEpoch(state.config) });
 }
 
 function onRegister(state: PromoteState, reply: Said, snap: Snapshot): PromoteEffect[] {
@@ -194,22 +194,22 @@ function onRegister(state: PromoteState, reply: Said, snap: Snapshot): PromoteEf
   if (++state.readCount > READ_COUNT_MAX)
     return giveUp(state, `${config.self} does not catch up with what ${primary} keeps signing`);
   const { size, root } = state.head;
-  const { verifiedSize } = rows.copy(snap, config.log);
-  if (verifiedSize < size) return askSource(state);
-  const fork = compare(REGISTER, size, root, new LogReader(snap, config.log), verifiedSize);
+  const { verifiedSize } = mergeRows.copy(snap, config.log);
+  if (verifiedSize < size) return requestSourceSize(state);
+  const fork = compareCopy(REGISTER, size, root, new LogReader(snap, config.log), verifiedSize);
   if (fork !== null) return finish(state, fork);
   enter(state, "promoting");
   state.isInDoubt = true;
   return ask(state, REGISTER, {
     kind: "register.promote",
-    ...scope(config),
+    ...logAndEpoch(config),
     verifiedSize,
     backupquorum,
   });
 }
 
 /** Requests the next source's size. A source of another epoch refuses, since its tail may be obsolete. */
-function askSource(state: PromoteState): PromoteEffect[] {
+function requestSourceSize(state: PromoteState): PromoteEffect[] {
   const { config, head } = state;
   const [source] = state.sources;
   if (source === undefined)
@@ -218,7 +218,7 @@ function askSource(state: PromoteState): PromoteEffect[] {
       `${config.self} lacks some of the ${head.size} signed entries, and no other node supplies them (${state.notes.splice(0).join("; ")})`,
     );
   enter(state, "asking");
-  return ask(state, source, { kind: "copy.where", ...scope(config) });
+  return ask(state, source, { kind: "copy.where", ...logAndEpoch(config) });
 }
 
 /** Fetches entries, or verifies the copy. The local receiver checks them like the primary's. */
@@ -228,7 +228,7 @@ function pull(state: PromoteState, source: NodeId): PromoteEffect[] {
     const to = Math.min(head.size, from + LIST_COUNT_MAX);
     return ask(state, source, {
       kind: "copy.read",
-      ...scope(config),
+      ...logAndEpoch(config),
       from,
       to,
       what: PIECE.entries,
@@ -239,7 +239,7 @@ function pull(state: PromoteState, source: NodeId): PromoteEffect[] {
   const pair = { number: 1, k: config.backupquorum, secondaries: config.secondaries, floor: 0 };
   return ask(state, config.self, {
     kind: "backup.verify",
-    ...scope(config),
+    ...logAndEpoch(config),
     size: head.size,
     root: head.root,
     ...pair,
@@ -247,13 +247,13 @@ function pull(state: PromoteState, source: NodeId): PromoteEffect[] {
 }
 
 /** Handles a failed request: rereads the register for the outcome, or tries the next source. */
-function onTrouble(state: PromoteState, why: string): PromoteEffect[] {
+function onRequestFailed(state: PromoteState, why: string): PromoteEffect[] {
   if (state.asked.to === REGISTER)
     return ++state.unknownCount < UNKNOWN_COUNT_MAX
       ? read(state)
       : giveUp(state, `the register does not answer: ${why}`);
   state.notes.push(`${state.sources.shift()}: ${why}`);
-  return askSource(state);
+  return requestSourceSize(state);
 }
 
 function giveUp(state: PromoteState, why: string): PromoteEffect[] {
@@ -269,7 +269,7 @@ function ask(state: PromoteState, to: NodeId, body: WireRequest): PromoteEffect[
   ];
 }
 
-function finish(state: PromoteState, error: Failure | null): PromoteEffect[] {
+function finish(state: PromoteState, error: CopyFailure | null): PromoteEffect[] {
   enter(state, "done");
   const { config, head, pulledCount, notes } = state;
   const body: StepResult = {

@@ -9,10 +9,10 @@ import type { Snapshot } from "../../../base/effects.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { LogReader } from "../../format/reader.ts";
 import type { MergeConfig } from "../config.ts";
-import { readCurrentSize, readElsewhere, readPosition } from "../files.ts";
+import { readCurrentSize, readOtherZones, readPosition } from "../files.ts";
 import { readEdge } from "../records.ts";
 
-export type Standing = {
+export type SecondaryPosition = {
   readonly secondary: NodeId;
   /** The size that counts: 0 if the file is missing, torn or foreign, or its root is not ours. */
   readonly size: number;
@@ -21,11 +21,11 @@ export type Standing = {
   readonly why: string | null;
 };
 
-export type Choice = {
+export type SizeChoice = {
   /** The size in `currentsize`, or 0 if the file is unreadable or does not match the order. */
   readonly currentSize: number;
   readonly currentWhy: string | null;
-  readonly standings: readonly Standing[];
+  readonly standings: readonly SecondaryPosition[];
   readonly k: number;
   /** The size that may be signed. */
   readonly size: number;
@@ -54,11 +54,11 @@ export function quorumSize(
   return desc([currentSize, ...positions])[k] ?? null;
 }
 
-export function choose(
+export function chooseSize(
   snap: Snapshot,
   config: MergeConfig,
   k: number = config.backupquorum,
-): Choice {
+): SizeChoice {
   const reader = new LogReader(snap, config.log);
   const { currentSize, currentWhy } = readCurrent(snap, config, reader);
   const standings = config.secondaries.map((secondary) =>
@@ -66,7 +66,7 @@ export function choose(
   );
   const sizes = standings.map((each) => each.size);
   const byQuorum = quorumSize(currentSize, sizes, k) ?? 0;
-  const elsewhere = k === 0 ? [] : readElsewhere(snap, config);
+  const elsewhere = k === 0 ? [] : readOtherZones(snap, config);
   const far = standings.filter(({ secondary }) => elsewhere.includes(secondary));
   const size =
     far.length === 0 ? byQuorum : Math.min(byQuorum, Math.max(...far.map((each) => each.size)));
@@ -92,7 +92,7 @@ function readCurrent(
   snap: Snapshot,
   config: MergeConfig,
   reader: LogReader,
-): Pick<Choice, "currentSize" | "currentWhy"> {
+): Pick<SizeChoice, "currentSize" | "currentWhy"> {
   const current = readCurrentSize(snap, config);
   if (current.kind !== "ok") return { currentSize: 0, currentWhy: current.why };
   const { size, root } = current.value;
@@ -116,7 +116,7 @@ function standing(
   reader: LogReader,
   secondary: NodeId,
   currentSize: number,
-): Standing {
+): SecondaryPosition {
   const file = readPosition(snap, config, secondary);
   if (file.kind !== "ok")
     return { secondary, size: 0, timeMs: null, why: file.kind === "missing" ? null : file.why };
@@ -140,7 +140,7 @@ function standing(
 }
 
 /** The formula with its numbers, as one readable line. */
-export function formula(choice: Choice): string {
+export function quorumFormula(choice: SizeChoice): string {
   const sizes = desc([choice.currentSize, ...choice.standings.map((each) => each.size)]);
   const left = `desc([${sizes.join(", ")}])[${choice.k}]`;
   if (choice.awaited.length === 0) return `${left} = ${choice.size}`;

@@ -18,13 +18,13 @@ import {
   onCosignEnd,
   onFrontend,
   onFrontendSilence,
-  onLookAgain,
   onPublishEnd,
+  onRecheck,
   onWitnessAnswer,
   onWitnessTimer,
 } from "./release.ts";
-import { closeGate, onGate, onStaged, onSwap, onUnknown, start } from "./signer.ts";
-import { type DistEffect, type DistState, finish } from "./state.ts";
+import { decideGate, onGate, onStaged, onSwap, onSwapUnknown, startSigning } from "./signer.ts";
+import { type DistEffect, type DistState, finishDist } from "./state.ts";
 
 export function stepDist(
   state: DistState,
@@ -36,13 +36,13 @@ export function stepDist(
   if (state.phase === "done") return [];
   switch (event.kind) {
     case "start":
-      return start(state, snap);
+      return startSigning(state, snap);
     case "message":
       return onMessage(state, event.requestId, event.body, snap, event.timeMs);
     case "stored":
       return state.phase === "staging" && event.ticket === state.awaited ? onStaged(state) : [];
     case "full":
-      return finish(state, {
+      return finishDist(state, {
         code: "STORE_FULL",
         detail: "disk full: nothing was signed that is not recorded",
       });
@@ -82,12 +82,12 @@ function onMessage(
 }
 
 function onTimer(state: DistState, timer: string, snap: Snapshot, timeMs: number): DistEffect[] {
-  if (timer === "gate") return state.phase === "gating" ? closeGate(state, snap, timeMs) : [];
+  if (timer === "gate") return state.phase === "gating" ? decideGate(state, snap, timeMs) : [];
   if (timer === "swap")
-    return state.phase === "swapping" || state.phase === "reading" ? onUnknown(state) : [];
+    return state.phase === "swapping" || state.phase === "reading" ? onSwapUnknown(state) : [];
   if (timer === "cosign") return state.phase === "releasing" ? onCosignEnd(state, snap) : [];
   if (timer === "witnesses") return onWitnessTimer(state, snap, timeMs);
-  if (timer === "look") return state.phase === "releasing" ? onLookAgain(state, snap) : [];
+  if (timer === "look") return state.phase === "releasing" ? onRecheck(state, snap) : [];
   if (timer === "publish" || timer === "silent")
     return state.phase === "releasing" ? onPublishEnd(state) : [];
   return timer.startsWith("peer.") ? onFrontendSilence(state, timer.slice(5), "timer", snap) : [];
@@ -103,7 +103,7 @@ function onLost(state: DistState, peer: string, snap: Snapshot, timeMs: number):
     return effects;
   }
   if ((state.phase === "swapping" || state.phase === "reading") && peer === REGISTER)
-    return onUnknown(state);
+    return onSwapUnknown(state);
   if (state.phase !== "releasing") return [];
   for (const [requestId, secondary] of state.cosignAsked) {
     if (secondary === peer && !isPublishing(state)) return onCosign(state, requestId, "lost", snap);

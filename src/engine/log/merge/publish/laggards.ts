@@ -6,7 +6,7 @@
 /** How long a position may stay behind without moving: less than the log's stall timeout. */
 export const LAGGING_MS = 10_000;
 
-export class Laggards {
+export class StalledSecondaries {
   /** The position of each lagging secondary, and the time since which it has not moved. */
   private standing = new Map<string, { readonly size: number; readonly sinceMs: number }>();
 

@@ -9,32 +9,37 @@ import type { NodeId } from "../../../base/ids.ts";
 import type { Answer, AnswerOf, RequestOf } from "../../../wire/messages.ts";
 import { addCosignature, checkCosignature } from "../../format/cosignature.ts";
 import { LogReader } from "../../format/reader.ts";
-import type { Head } from "../config.ts";
+import type { TreeHead } from "../config.ts";
 import {
-  ask,
-  type Failure,
-  isOver,
+  type CopyFailure,
+  type CopySender,
+  isSenderDone,
+  logAndEpoch,
   newSender,
   onAnswer,
   onSilence,
+  requestPosition,
   type SendContext,
-  type Sender,
-  scope,
 } from "../copy/sender.ts";
-import { readCovered } from "../cursor.ts";
+import { readWatermarks } from "../cursor.ts";
 import { readSth, sthFile } from "../files.ts";
-import { rows } from "../records.ts";
-import { choose } from "./choose.ts";
-import { type DistEffect, type DistState, enter, finish } from "./state.ts";
+import { mergeRows } from "../records.ts";
+import { chooseSize } from "./choose.ts";
+import { type DistEffect, type DistState, finishDist, setDistPhase } from "./state.ts";
 import { readWitnessFile } from "./witness-file.ts";
-import { lacksPolicyText, needsWitnesses, unusablePolicy, withFlag } from "./witness-policy.ts";
 import {
-  askWitnesses,
+  lacksPolicyText,
+  needsWitnesses,
+  unusablePolicy,
+  withWitnessFlag,
+} from "./witness-policy.ts";
+import {
   beginWitnessing,
-  decide,
+  decidePublish,
   onWitness,
   onWitnessesEnd,
-  type Witnessing,
+  requestCosignatures,
+  type WitnessRound,
 } from "./witnessing.ts";
 
 /** How long a slow frontend may delay the next head. A later run sends it the rest. */
@@ -49,14 +54,14 @@ const CATCH_UP_MS = 10_000;
 const SILENT_CATCH_UP_MS = 1_000;
 const LOOK_AGAIN: DistEffect = { kind: "arm", timer: "look", afterMs: PUBLISH_WAIT_MS };
 
-export function release(
+export function releaseHead(
   state: DistState,
-  final: Head,
+  final: TreeHead,
   snap: Snapshot,
   timeMs: number,
 ): DistEffect[] {
-  enter(state, "releasing");
-  const head = { ...final, note: withFlag(final.note, false) };
+  setDistPhase(state, "releasing");
+  const head = { ...final, note: withWitnessFlag(final.note, false) };
   state.head = head;
   const effects = [
     ...recordSth(state, head, snap),
@@ -70,7 +75,7 @@ export function release(
     state.cosignAsked.set(requestId, secondary);
     const body: RequestOf<"backup.head"> = {
       kind: "backup.head",
-      ...scope(state.config),
+      ...logAndEpoch(state.config),
       checkpoint: head.note,
       proof: new Uint8Array(0),
     };
@@ -80,17 +85,17 @@ export function release(
 }
 
 /** The head with the secondaries' cosignatures, if an earlier run has collected them. */
-function earlierNote(state: DistState, head: Head, snap: Snapshot): Uint8Array | null {
+function earlierNote(state: DistState, head: TreeHead, snap: Snapshot): Uint8Array | null {
   const { witnessing, config } = state;
   if (witnessing !== null) return witnessing.base === null ? null : utf8(witnessing.base);
-  const published = rows.published(snap, config.log);
+  const published = mergeRows.published(snap, config.log);
   return published?.size === head.size && equalBytes(published.root, head.root)
     ? published.note
     : null;
 }
 
 /** Writes `sth` to match the register, and deletes the stage. */
-function recordSth(state: DistState, head: Head, snap: Snapshot): DistEffect[] {
+function recordSth(state: DistState, head: TreeHead, snap: Snapshot): DistEffect[] {
   const { config, stage } = state;
   const old = readSth(snap, config);
   const same =
@@ -109,7 +114,7 @@ function recordSth(state: DistState, head: Head, snap: Snapshot): DistEffect[] {
     );
   // The stage is deleted after the file is written, so that a crash keeps the list of counted
   // secondaries.
-  if (stage !== null) effects.push(write(state, [rows.delStage(config.log)], []));
+  if (stage !== null) effects.push(write(state, [mergeRows.delStage(config.log)], []));
   return effects;
 }
 
@@ -163,7 +168,7 @@ export function onCosignEnd(state: DistState, snap: Snapshot): DistEffect[] {
     const silent = config.secondaries.filter((each) => !state.cosignLines.has(each));
     return [
       { kind: "mark", name: "sign.cosign-waits" },
-      ...finish(state, {
+      ...finishDist(state, {
         code: "UNAVAILABLE",
         detail: `${config.backupquorum} cosignatures required, ${state.cosignLines.size} came; missing: ${silent.join(", ")}`,
       }),
@@ -182,7 +187,7 @@ export function onCosignEnd(state: DistState, snap: Snapshot): DistEffect[] {
  */
 function startWitnessing(
   state: DistState,
-  { head, isNeeded }: { readonly head: Head; readonly isNeeded: boolean },
+  { head, isNeeded }: { readonly head: TreeHead; readonly isNeeded: boolean },
   snap: Snapshot,
   timeMs: number,
 ): DistEffect[] {
@@ -194,7 +199,7 @@ function startWitnessing(
     config.witnessPolicy ?? (isNeeded ? unusablePolicy(lacksPolicyText(config.self)) : null);
   if (policy === null) return [];
   state.witnessing = beginWitnessing(config, policy, { head, file }, snap);
-  return askWitnesses(state, state.witnessing, snap, timeMs);
+  return requestCosignatures(state, state.witnessing, snap, timeMs);
 }
 
 export function onWitnessAnswer(
@@ -215,8 +220,8 @@ export function onWitnessTimer(state: DistState, snap: Snapshot, timeMs: number)
 }
 
 /** Publishes once the witness quorum has cosigned. Without it, only storage nodes are notified. */
-function publishWitnessed(state: DistState, own: Witnessing, snap: Snapshot): DistEffect[] {
-  const decided = decide(own);
+function publishWitnessed(state: DistState, own: WitnessRound, snap: Snapshot): DistEffect[] {
+  const decided = decidePublish(own);
   if (decided === null) return [];
   if (typeof decided === "string") {
     state.note = utf8(decided);
@@ -229,7 +234,7 @@ function publishWitnessed(state: DistState, own: Witnessing, snap: Snapshot): Di
 
 // ------------------------------------------------------------------ frontends
 
-function publish(state: DistState, head: Head, note: Uint8Array, snap: Snapshot): DistEffect[] {
+function publish(state: DistState, head: TreeHead, note: Uint8Array, snap: Snapshot): DistEffect[] {
   const { witnessing } = state;
   state.note = note;
   if (witnessing === null)
@@ -239,23 +244,23 @@ function publish(state: DistState, head: Head, note: Uint8Array, snap: Snapshot)
 }
 
 function awaitPeers(state: DistState): DistEffect[] {
-  if (everyoneIsDone(state)) return finish(state, refusal(state));
+  if (everyoneIsDone(state)) return finishDist(state, refusal(state));
   if (state.signedNow || state.failure !== null)
     return [{ kind: "arm", timer: "publish", afterMs: PUBLISH_WAIT_MS }];
   return [{ kind: "arm", timer: "publish", afterMs: CATCH_UP_MS }, LOOK_AGAIN];
 }
 
 /** Stops waiting for a lagging minority of the frontends as soon as there is more to sign. */
-export function onLookAgain(state: DistState, snap: Snapshot): DistEffect[] {
+export function onRecheck(state: DistState, snap: Snapshot): DistEffect[] {
   const { config, head, senders } = state;
-  const areMostDone = 2 * senders.filter(isOver).length > senders.length;
-  const canSign = head !== null && choose(snap, config).size > head.size;
+  const areMostDone = 2 * senders.filter(isSenderDone).length > senders.length;
+  const canSign = head !== null && chooseSize(snap, config).size > head.size;
   return areMostDone && canSign ? onPublishEnd(state) : [LOOK_AGAIN];
 }
 
-function startSenders(state: DistState, head: Head, snap: Snapshot): DistEffect[] {
+function startSenders(state: DistState, head: TreeHead, snap: Snapshot): DistEffect[] {
   state.senders = state.config.frontends.map((frontend) => newSender(frontend, head.size));
-  return state.senders.flatMap((sender) => ask(sender, context(state, snap)));
+  return state.senders.flatMap((sender) => requestPosition(sender, context(state, snap)));
 }
 
 function context(state: DistState, snap: Snapshot): SendContext {
@@ -265,7 +270,7 @@ function context(state: DistState, snap: Snapshot): SendContext {
     nextRequestId: () => ++state.lastRequestId,
     last: () => ({
       kind: "dist.publish",
-      ...scope(config),
+      ...logAndEpoch(config),
       checkpoint: state.note ?? state.candidate?.note ?? new Uint8Array(0),
       proof: new Uint8Array(0),
     }),
@@ -285,10 +290,10 @@ function context(state: DistState, snap: Snapshot): SendContext {
  */
 function inspect(
   state: DistState,
-  sender: Sender,
+  sender: CopySender,
   at: AnswerOf<"copy.at">,
   snap: Snapshot,
-): Failure | null {
+): CopyFailure | null {
   if (at.publishedSize > sender.size)
     return {
       code: "LOG_HEAD_ROLLBACK",
@@ -342,15 +347,15 @@ function onSettled(state: DistState, requestId: number, body: Answer): DistEffec
 export const isPublishing = (state: DistState): boolean => state.note !== null;
 
 const everyoneIsDone = (state: DistState): boolean =>
-  state.senders.every(isOver) && state.settleAsked.size === 0;
+  state.senders.every(isSenderDone) && state.settleAsked.size === 0;
 
 /** Ends the run if all peers are done. If only silent ones remain, they get a short timeout. */
 function end(state: DistState): DistEffect[] {
   // A link that is lost before publishing begins belongs to an earlier run.
   if (state.phase !== "releasing" || !isPublishing(state)) return [];
   if (state.witnessing?.outcome === null) return [];
-  if (everyoneIsDone(state)) return finish(state, refusal(state));
-  const silent = state.senders.every((sender) => isOver(sender) || sender.at === null);
+  if (everyoneIsDone(state)) return finishDist(state, refusal(state));
+  const silent = state.senders.every((sender) => isSenderDone(sender) || sender.at === null);
   if (silent === state.hurried) return [];
   state.hurried = silent;
   if (!silent) return [{ kind: "disarm", timer: "silent" }];
@@ -366,17 +371,17 @@ function end(state: DistState): DistEffect[] {
 /** Ends the run when publishing times out. A later run sends what is missing. */
 export function onPublishEnd(state: DistState): DistEffect[] {
   for (const sender of state.senders)
-    if (!isOver(sender))
+    if (!isSenderDone(sender))
       state.notes.push(
         sender.at === null
           ? `${sender.peer} did not answer in time`
           : `${sender.peer} is not done with ${sender.size} yet`,
       );
-  return finish(state, refusal(state));
+  return finishDist(state, refusal(state));
 }
 
 /** Returns the run's failure, or null. A frontend that rejects the head fails the run; an unreachable one does not. */
-function refusal(state: DistState): Failure | null {
+function refusal(state: DistState): CopyFailure | null {
   let worst = state.failure;
   for (const { failure, peer } of state.senders) {
     if (failure === null) continue;
@@ -398,8 +403,8 @@ function refusal(state: DistState): Failure | null {
  * `storageKeepMs`. It is sent in every run: after a lost message the entries would stay unsettled,
  * the storage node would stop taking new ones, and no new head would ever resend it.
  */
-function settle(state: DistState, head: Head, snap: Snapshot): DistEffect[] {
-  const covered = readCovered(snap, state.config.log, head.size);
+function settle(state: DistState, head: TreeHead, snap: Snapshot): DistEffect[] {
+  const covered = readWatermarks(snap, state.config.log, head.size);
   state.settleOwed = covered.length;
   return covered.map(({ storage, born, seq }): DistEffect => {
     const requestId = ++state.lastRequestId;
@@ -408,7 +413,7 @@ function settle(state: DistState, head: Head, snap: Snapshot): DistEffect[] {
       kind: "send",
       to: storage as NodeId,
       requestId,
-      body: { kind: "storage.settle", ...scope(state.config), born, settledSeq: seq },
+      body: { kind: "storage.settle", ...logAndEpoch(state.config), born, settledSeq: seq },
     };
   });
 }

@@ -10,16 +10,16 @@ import { REGISTER } from "../../../base/ids.ts";
 import type { Answer, AnswerOf, WireRequest } from "../../../wire/messages.ts";
 import { signCheckpoint } from "../../format/checkpoint.ts";
 import { EMPTY_ROOT, edgeRoot, foldEdge } from "../../format/merkle.ts";
-import { rootsOf } from "../../format/proof.ts";
+import { rootsFromProof } from "../../format/proof.ts";
 import { LogReader } from "../../format/reader.ts";
-import { type Head, isLarge } from "../config.ts";
-import { compare, type Failure, scope } from "../copy/sender.ts";
+import { isLargeBatch, type TreeHead } from "../config.ts";
+import { type CopyFailure, compareCopy, logAndEpoch } from "../copy/sender.ts";
 import { readLatch } from "../files.ts";
-import { readEdge, rows, type Stage } from "../records.ts";
-import { choose, formula } from "./choose.ts";
-import { release } from "./release.ts";
-import { type DistEffect, type DistState, enter, finish, latch } from "./state.ts";
-import { flagAfter, needsWitnesses, withFlag } from "./witness-policy.ts";
+import { mergeRows, readEdge, type StagedHead } from "../records.ts";
+import { chooseSize, quorumFormula } from "./choose.ts";
+import { releaseHead } from "./release.ts";
+import { type DistEffect, type DistState, finishDist, latchSigner, setDistPhase } from "./state.ts";
+import { needsWitnesses, nextWitnessFlag, withWitnessFlag } from "./witness-policy.ts";
 
 /** The timeout of the gate: the check that the register and secondaries are not ahead of us. */
 const GATE_MS = 2_000;
@@ -30,24 +30,26 @@ const READ_COUNT_MAX = 65_536;
 
 // ------------------------------------------------------------------ 1. gate
 
-export function start(state: DistState, snap: Snapshot): DistEffect[] {
+export function startSigning(state: DistState, snap: Snapshot): DistEffect[] {
   const { config } = state;
   const shut = readLatch(snap, config);
   if (shut.kind !== "missing")
-    return finish(state, {
+    return finishDist(state, {
       code: "MERGE_LATCHED",
       detail: shut.kind === "ok" ? `${shut.value.code}: ${shut.value.detail}` : shut.why,
     });
   if (config.backupquorum > config.secondaries.length) {
-    return finish(state, {
+    return finishDist(state, {
       code: "MERGE_QUORUM_IMPOSSIBLE",
       detail: `backupquorum ${config.backupquorum}, secondaries ${config.secondaries.length}`,
     });
   }
-  const gate = rows.gate(snap, config.log);
+  const gate = mergeRows.gate(snap, config.log);
   state.gateNeeded = config.boot === null || gate === null || gate.boot !== config.boot;
   state.floor = state.gateNeeded ? 0 : (gate?.floor ?? 0);
-  const effects: DistEffect[] = [askRegister(state, { kind: "register.read", ...scope(config) })];
+  const effects: DistEffect[] = [
+    askRegister(state, { kind: "register.read", ...logAndEpoch(config) }),
+  ];
   if (state.gateNeeded) {
     for (const secondary of config.secondaries) {
       const requestId = ++state.lastRequestId;
@@ -56,7 +58,7 @@ export function start(state: DistState, snap: Snapshot): DistEffect[] {
         kind: "send",
         to: secondary,
         requestId,
-        body: { kind: "copy.where", ...scope(config) },
+        body: { kind: "copy.where", ...logAndEpoch(config) },
       });
     }
   }
@@ -78,11 +80,11 @@ export function onGate(
 ): DistEffect[] {
   if (requestId === state.registerAsked) {
     if (body !== "lost" && body.kind === "refused")
-      return finish(state, { code: body.code, detail: `the register: ${body.text}` });
+      return finishDist(state, { code: body.code, detail: `the register: ${body.text}` });
     if (body !== "lost" && body.kind === "register.is") {
       state.registerAnswered = true;
       if (body.epoch !== state.config.epoch || body.primary !== state.config.self)
-        return finish(state, fencedBy(state, body));
+        return finishDist(state, fencedBy(state, body));
       state.head = body.head;
     }
   } else {
@@ -93,31 +95,31 @@ export function onGate(
   const complete =
     state.registerAnswered &&
     (!state.gateNeeded || state.gateAnswers.size === state.config.secondaries.length);
-  return complete ? closeGate(state, snap, timeMs) : [];
+  return complete ? decideGate(state, snap, timeMs) : [];
 }
 
 const fencedBy = (
   { config }: DistState,
   { epoch, primary }: { readonly epoch: number; readonly primary: string },
-): Failure => ({
+): CopyFailure => ({
   code: "MERGE_FENCED",
   detail: `the register is at epoch ${epoch} of ${primary}; this directory signs for epoch ${config.epoch} of ${config.self}`,
 });
 
 /** Decides whether signing may proceed, once all peers have answered or the gate has timed out. */
-export function closeGate(state: DistState, snap: Snapshot, timeMs: number): DistEffect[] {
+export function decideGate(state: DistState, snap: Snapshot, timeMs: number): DistEffect[] {
   const { config, head } = state;
   const edgeSize = readEdge(snap, config.log).size;
   if (!state.registerAnswered)
-    return finish(state, {
+    return finishDist(state, {
       code: "UNAVAILABLE",
       detail: `the register did not answer within ${GATE_MS} ms`,
     });
-  const no = headObjection(state, head, edgeSize, snap);
+  const no = whyHeadForbids(state, head, edgeSize, snap);
   if (no !== null)
     return [
       { kind: "mark", name: "gate.behind", text: `gate shut: ${no.detail}` },
-      ...finish(state, no),
+      ...finishDist(state, no),
     ];
   if (!state.gateNeeded) return choosing(state, snap, timeMs);
   const reader = new LogReader(snap, config.log);
@@ -128,11 +130,11 @@ export function closeGate(state: DistState, snap: Snapshot, timeMs: number): Dis
   for (const { secondary, at } of answered) {
     const size = Math.max(at.verifiedSize, at.headSize);
     const root = at.headSize > at.verifiedSize ? at.headRoot : at.verifiedRoot;
-    const wrong = compare(secondary, size, root, reader, edgeSize);
+    const wrong = compareCopy(secondary, size, root, reader, edgeSize);
     if (wrong !== null)
       return [
         { kind: "mark", name: "gate.behind", text: `gate shut: ${wrong.detail}` },
-        ...finish(state, wrong),
+        ...finishDist(state, wrong),
       ];
     state.floor = Math.max(state.floor, at.verifiedSize);
   }
@@ -142,7 +144,7 @@ export function closeGate(state: DistState, snap: Snapshot, timeMs: number): Dis
     const silent = config.secondaries.filter(
       (secondary) => !answered.some((each) => each.secondary === secondary),
     );
-    return finish(state, {
+    return finishDist(state, {
       code: "MERGE_GATE",
       detail: `${needed} secondaries must answer after the primary starts, and ${answered.length} did; no answer from ${silent.join(", ")}`,
     });
@@ -155,19 +157,19 @@ export function closeGate(state: DistState, snap: Snapshot, timeMs: number): Dis
             kind: "write",
             ticket: ++state.lastTicket,
             db: "log",
-            batch: [rows.putGate(config.log, { boot: config.boot, floor: state.floor })],
+            batch: [mergeRows.putGate(config.log, { boot: config.boot, floor: state.floor })],
           },
         ];
   return [...opened, ...choosing(state, snap, timeMs)];
 }
 
 /** Why the register's head forbids signing from this directory, or null. */
-function headObjection(
+function whyHeadForbids(
   state: DistState,
-  head: Head | null,
+  head: TreeHead | null,
   edgeSize: number,
   snap: Snapshot,
-): Failure | null {
+): CopyFailure | null {
   const { config } = state;
   if (head === null) {
     if (!state.init && edgeSize === 0)
@@ -184,17 +186,17 @@ function headObjection(
   }
   if (state.init)
     return { code: "LOG_EXISTS", detail: `log ${config.origin} has a head of size ${head.size}` };
-  return compare(REGISTER, head.size, head.root, new LogReader(snap, config.log), edgeSize);
+  return compareCopy(REGISTER, head.size, head.root, new LogReader(snap, config.log), edgeSize);
 }
 
 // ------------------------------------------------------------------ 2. choose
 
 function choosing(state: DistState, snap: Snapshot, timeMs: number): DistEffect[] {
   const { config, head } = state;
-  enter(state, "choosing");
+  setDistPhase(state, "choosing");
   if (head === null)
     return stageIt(state, { epoch: config.epoch, size: 0, root: EMPTY_ROOT, timeMs, counted: [] });
-  const stage = rows.stage(snap, config.log);
+  const stage = mergeRows.stage(snap, config.log);
   if (stage !== null) {
     state.stage = stage;
     state.resumed = true;
@@ -203,7 +205,7 @@ function choosing(state: DistState, snap: Snapshot, timeMs: number): DistEffect[
     const root =
       stage.size === head.size ? head.root : new LogReader(snap, config.log).rootAt(stage.size);
     if (!equalBytes(root, stage.root))
-      return latch(
+      return latchSigner(
         state,
         {
           code: "LOG_HEAD_FORK",
@@ -213,17 +215,17 @@ function choosing(state: DistState, snap: Snapshot, timeMs: number): DistEffect[
       );
     return [
       { kind: "mark", name: "sign.stage-was-swapped" },
-      ...release(state, head, snap, timeMs),
+      ...releaseHead(state, head, snap, timeMs),
     ];
   }
-  const choice = choose(snap, config);
+  const choice = chooseSize(snap, config);
   if (choice.currentWhy !== null) state.notes.push(choice.currentWhy);
   for (const each of choice.standings) if (each.why !== null) state.notes.push(each.why);
   const size = choice.size;
   state.awaitsZone = choice.awaited.length > 0;
   if (size <= head.size || size < state.floor) {
     // The head is swapped again, so that even an idle log's next primary knows of the witnesses.
-    if (flagAfter(head, config.witnessPolicy) !== needsWitnesses(head))
+    if (nextWitnessFlag(head, config.witnessPolicy) !== needsWitnesses(head))
       return stageIt(state, {
         epoch: config.epoch,
         size: head.size,
@@ -240,17 +242,17 @@ function choosing(state: DistState, snap: Snapshot, timeMs: number): DistEffect[
       size > head.size
         ? `${size} is below ${state.floor}, the longest a secondary verified`
         : `waits for ${forWhom.join(" or ")}`;
-    if (waits) state.notes.push(`${formula(choice)}, nothing to sign, ${why}`);
+    if (waits) state.notes.push(`${quorumFormula(choice)}, nothing to sign, ${why}`);
     const mark: DistEffect[] = waits
       ? [
           {
             kind: "mark",
             name: "sign.quorum-waits",
-            text: `${formula(choice)}, nothing to sign, ${why}`,
+            text: `${quorumFormula(choice)}, nothing to sign, ${why}`,
           },
         ]
       : [];
-    return [...mark, ...release(state, head, snap, timeMs)];
+    return [...mark, ...releaseHead(state, head, snap, timeMs)];
   }
   const root = new LogReader(snap, config.log).rootAt(size);
   return rehash(
@@ -260,7 +262,7 @@ function choosing(state: DistState, snap: Snapshot, timeMs: number): DistEffect[
     snap,
     timeMs,
     "sign.chosen",
-    formula(choice),
+    quorumFormula(choice),
   );
 }
 
@@ -273,21 +275,21 @@ function choosing(state: DistState, snap: Snapshot, timeMs: number): DistEffect[
  */
 function rehash(
   state: DistState,
-  head: Head,
-  stage: Stage,
+  head: TreeHead,
+  stage: StagedHead,
   snap: Snapshot,
   timeMs: number,
   mark: string,
   text?: string,
 ): DistEffect[] {
-  enter(state, "rehashing");
+  setDistPhase(state, "rehashing");
   const marked: DistEffect = { kind: "mark", name: mark, ...(text === undefined ? {} : { text }) };
   const reader = new LogReader(snap, state.config.log);
   let edge = reader.edgeAt(head.size);
   if (!equalBytes(edgeRoot(edge), head.root))
-    return latch(state, mismatch(head.size, edgeRoot(edge), head.root, "the head's"), timeMs);
-  if (stage.counted.length > 0 && isLarge(state.config, stage.size - head.size)) {
-    const [oldRoot, newRoot] = rootsOf({
+    return latchSigner(state, mismatch(head.size, edgeRoot(edge), head.root, "the head's"), timeMs);
+  if (stage.counted.length > 0 && isLargeBatch(state.config, stage.size - head.size)) {
+    const [oldRoot, newRoot] = rootsFromProof({
       oldSize: head.size,
       oldRoot: head.root,
       newSize: stage.size,
@@ -309,7 +311,7 @@ function rehash(
         const at = i >> 5;
         const mine = hashes.subarray(at * 32, at * 32 + 32);
         const want = order.subarray(at * 32, at * 32 + 32);
-        return latch(
+        return latchSigner(
           state,
           {
             code: "LOG_ROOT_MISMATCH",
@@ -322,30 +324,39 @@ function rehash(
     edge = foldEdge(edge, hashes);
   }
   if (!equalBytes(edgeRoot(edge), stage.root))
-    return latch(state, mismatch(stage.size, edgeRoot(edge), stage.root, "the tiles'"), timeMs);
+    return latchSigner(
+      state,
+      mismatch(stage.size, edgeRoot(edge), stage.root, "the tiles'"),
+      timeMs,
+    );
   return [marked, ...stageIt(state, stage)];
 }
 
-const mismatch = (size: number, mine: Uint8Array, other: Uint8Array, whose: string): Failure => ({
+const mismatch = (
+  size: number,
+  mine: Uint8Array,
+  other: Uint8Array,
+  whose: string,
+): CopyFailure => ({
   code: "LOG_ROOT_MISMATCH",
   detail: `size ${size}: re-hashed root ${toHex(mine)}, ${whose} ${toHex(other)}`,
 });
 
 // ------------------------------------------------------------------ 4. stage, sign
 
-function stageIt(state: DistState, stage: Stage): DistEffect[] {
-  if (state.phase === "choosing") enter(state, "rehashing"); // there is nothing new to re-read
-  enter(state, "staging");
+function stageIt(state: DistState, stage: StagedHead): DistEffect[] {
+  if (state.phase === "choosing") setDistPhase(state, "rehashing"); // there is nothing new to re-read
+  setDistPhase(state, "staging");
   state.stage = stage;
   state.awaited = ++state.lastTicket;
-  const batch = [rows.putStage(state.config.log, stage)];
+  const batch = [mergeRows.putStage(state.config.log, stage)];
   return [{ kind: "write", ticket: state.awaited, db: "log", batch }];
 }
 
 export function onStaged(state: DistState): DistEffect[] {
   const { config, stage } = state;
   if (stage === null || config.logSeed === null)
-    return finish(state, {
+    return finishDist(state, {
       code: "NOT_ALLOWED",
       detail: `${config.self} does not hold the log's key`,
     });
@@ -357,7 +368,7 @@ export function onStaged(state: DistState): DistEffect[] {
     epoch: config.epoch,
     size: stage.size,
     root: stage.root,
-    note: withFlag(note, flagAfter(state.head, config.witnessPolicy)),
+    note: withWitnessFlag(note, nextWitnessFlag(state.head, config.witnessPolicy)),
     timeMs: stage.timeMs,
   };
   return swap(state);
@@ -366,12 +377,12 @@ export function onStaged(state: DistState): DistEffect[] {
 // ------------------------------------------------------------------ 5. swap
 
 function swap(state: DistState): DistEffect[] {
-  enter(state, "swapping");
+  setDistPhase(state, "swapping");
   const { head, candidate, config } = state;
   if (candidate === null) return [];
   const expect = head === null ? null : { size: head.size, root: head.root };
   return [
-    askRegister(state, { kind: "register.swap", ...scope(config), expect, next: candidate }),
+    askRegister(state, { kind: "register.swap", ...logAndEpoch(config), expect, next: candidate }),
     { kind: "arm", timer: "swap", afterMs: SWAP_MS },
   ];
 }
@@ -385,7 +396,7 @@ export function onSwap(
   timeMs: number,
 ): DistEffect[] {
   if (requestId !== state.registerAsked) return [{ kind: "mark", name: "sign.late-answer" }];
-  if (body === "lost" || body.kind === "register.unknown") return onUnknown(state);
+  if (body === "lost" || body.kind === "register.unknown") return onSwapUnknown(state);
   switch (body.kind) {
     case "register.swapped":
       return onSwapped(state, snap, timeMs);
@@ -400,10 +411,10 @@ export function onSwap(
         return [{ kind: "mark", name: "sign.swap-again" }, ...swap(state)];
       return conflict(state, body, timeMs);
     case "refused":
-      if (body.code === "PAXOS_OUTCOME_UNKNOWN") return onUnknown(state);
+      if (body.code === "PAXOS_OUTCOME_UNKNOWN") return onSwapUnknown(state);
       return [
         { kind: "disarm", timer: "swap" },
-        ...finish(state, { code: body.code, detail: body.text }),
+        ...finishDist(state, { code: body.code, detail: body.text }),
       ];
     default:
       return conflict(state, body, timeMs);
@@ -411,20 +422,20 @@ export function onSwap(
 }
 
 /** Reads the register to learn the outcome of a swap. If that read fails too, the run ends. */
-export function onUnknown(state: DistState): DistEffect[] {
+export function onSwapUnknown(state: DistState): DistEffect[] {
   if (state.phase === "reading")
-    return finish(state, {
+    return finishDist(state, {
       code: "UNAVAILABLE",
       detail: "the register does not answer; the staged head is finished by the next run",
     });
-  enter(state, "reading");
+  setDistPhase(state, "reading");
   return [
     {
       kind: "mark",
       name: "sign.outcome-unknown",
       text: "swap: outcome not known, reading the register",
     },
-    askRegister(state, { kind: "register.read", ...scope(state.config) }),
+    askRegister(state, { kind: "register.read", ...logAndEpoch(state.config) }),
     { kind: "arm", timer: "swap", afterMs: SWAP_MS },
   ];
 }
@@ -438,36 +449,37 @@ function onSwapped(state: DistState, snap: Snapshot, timeMs: number): DistEffect
   return [
     { kind: "disarm", timer: "swap" },
     { kind: "mark", name: "sign.signed", text: `signed ${from} -> ${candidate.size}` },
-    ...release(state, candidate, snap, timeMs),
+    ...releaseHead(state, candidate, snap, timeMs),
   ];
 }
 
 function conflict(state: DistState, body: Answer, timeMs: number): DistEffect[] {
   // A promotion fences this signer but need not halt it: nobody has seen its last signature.
   if (body.kind === "register.conflict" || body.kind === "register.is")
-    if (body.epoch > state.config.epoch) return finish(state, fencedBy(state, body));
+    if (body.epoch > state.config.epoch) return finishDist(state, fencedBy(state, body));
   const held = "head" in body ? (body as AnswerOf<"register.conflict">).head : null;
   const holds = held === null ? "no head" : `size ${held.size}, root ${toHex(held.root)}`;
   const mine =
     state.candidate === null
       ? "nothing"
       : `size ${state.candidate.size}, root ${toHex(state.candidate.root)}`;
-  return latch(
+  return latchSigner(
     state,
     { code: "REGISTER_CONFLICT", detail: `swapping to ${mine}: the register holds ${holds}` },
     timeMs,
   );
 }
 
-const isCandidate = (state: DistState, body: { readonly head: Head | null }): boolean =>
+const isCandidate = (state: DistState, body: { readonly head: TreeHead | null }): boolean =>
   body.head !== null &&
   body.head.epoch === state.candidate?.epoch &&
   sameTree(body.head, state.candidate);
 
-function isOldHead(state: DistState, head: Head | null): boolean {
+function isOldHead(state: DistState, head: TreeHead | null): boolean {
   if (head === null || state.head === null) return head === state.head;
   return sameTree(head, state.head);
 }
 
 /** Compares heads without notes, as an earlier run's late swap can change the witness flag. */
-const sameTree = (a: Head, b: Head): boolean => a.size === b.size && equalBytes(a.root, b.root);
+const sameTree = (a: TreeHead, b: TreeHead): boolean =>
+  a.size === b.size && equalBytes(a.root, b.root);

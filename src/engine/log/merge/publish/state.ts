@@ -6,12 +6,12 @@ import type { Effect } from "../../../base/effects.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { invariant } from "../../../base/invariant.ts";
 import type { AnswerOf, WireRequest } from "../../../wire/messages.ts";
-import type { Head, MergeConfig, StepResult } from "../config.ts";
-import type { Failure, Sender } from "../copy/sender.ts";
+import type { MergeConfig, StepResult, TreeHead } from "../config.ts";
+import type { CopyFailure, CopySender } from "../copy/sender.ts";
 import { latchFile } from "../files.ts";
-import type { Stage } from "../records.ts";
+import type { StagedHead } from "../records.ts";
 import { NO_WITNESSES, type WitnessFile, witnessFile } from "./witness-file.ts";
-import { fileOf, type Witnessing } from "./witnessing.ts";
+import { toWitnessFile, type WitnessRound } from "./witnessing.ts";
 
 export type DistPhase =
   | "gating"
@@ -42,7 +42,7 @@ export type DistState = {
   readonly init: boolean;
   phase: DistPhase;
   /** The register's head as last read in this run. */
-  head: Head | null;
+  head: TreeHead | null;
   /** Whether the register replied during the rollback check. */
   registerAnswered: boolean;
   /** The ID of the pending request to the register. Replies to older ones are ignored. */
@@ -55,24 +55,24 @@ export type DistState = {
   /** The largest verified size seen at the gate. Nothing smaller is signed. */
   floor: number;
   /** The durable record of the size and root to sign. */
-  stage: Stage | null;
+  stage: StagedHead | null;
   /** Whether an earlier run staged the head. This run then finishes that head, and signs no newer size. */
   resumed: boolean;
   /** The signed head that this run proposes to the register. */
-  candidate: Head | null;
+  candidate: TreeHead | null;
   /** Cosignature requests by ID, and the lines received by secondary. */
   cosignAsked: Map<number, NodeId>;
   cosignLines: Map<NodeId, string>;
   /** The note that frontends get: the register's, with cosignatures. */
   note: Uint8Array | null;
   /** The collection of witness cosignatures, or null for a log without outside witnesses. */
-  witnessing: Witnessing | null;
+  witnessing: WitnessRound | null;
   /** The file `witnesses` as this run found it, if it got as far as reading it. */
   witnessFile: WitnessFile | null;
   /** The run's result, held while the `witnesses` file is being written. */
   ending: StepResult | null;
   /** The transfer to each frontend. */
-  senders: Sender[];
+  senders: CopySender[];
   /** Unanswered settle requests to storage nodes, by request ID. */
   settleAsked: Map<number, NodeId>;
   /** How many storage nodes have not acknowledged the settle request. A later run resends it. */
@@ -88,7 +88,7 @@ export type DistState = {
   /** Whether a larger size waits only for a secondary in another zone. */
   awaitsZone: boolean;
   /** Why the head is withheld from the frontends, or null. */
-  failure: Failure | null;
+  failure: CopyFailure | null;
   notes: string[];
 };
 
@@ -127,16 +127,19 @@ export const initialDist = (config: MergeConfig, init = false): DistState => ({
   notes: [],
 });
 
-export function enter(state: DistState, next: DistPhase): void {
+export function setDistPhase(state: DistState, next: DistPhase): void {
   if (state.phase === next) return;
   invariant(distTransitions[state.phase].includes(next), `dist: ${next} may follow ${state.phase}`);
   state.phase = next;
 }
 
-export function finish(state: DistState, failure: Failure | null = state.failure): DistEffect[] {
-  enter(state, "done");
+export function finishDist(
+  state: DistState,
+  failure: CopyFailure | null = state.failure,
+): DistEffect[] {
+  setDistPhase(state, "done");
   const { witnessing } = state;
-  const file = witnessing === null ? NO_WITNESSES : fileOf(witnessing);
+  const file = witnessing === null ? NO_WITNESSES : toWitnessFile(witnessing);
   for (const { name, error } of file.witnesses)
     if (error !== null) state.notes.push(`witness ${name}: ${error}`);
   const published = state.senders.filter((each) => each.phase === "done").length;
@@ -172,8 +175,8 @@ export function finish(state: DistState, failure: Failure | null = state.failure
  * Halts the signer, on any doubt about a signature, until an operator clears the latch. The latch
  * is a file, so it outlives the run.
  */
-export function latch(state: DistState, failure: Failure, timeMs: number): DistEffect[] {
-  enter(state, "latched");
+export function latchSigner(state: DistState, failure: CopyFailure, timeMs: number): DistEffect[] {
+  setDistPhase(state, "latched");
   const ticket = ++state.lastTicket;
   return [
     { kind: "mark", name: "sign.latched", text: `latched: ${failure.code}: ${failure.detail}` },
@@ -184,6 +187,6 @@ export function latch(state: DistState, failure: Failure, timeMs: number): DistE
       batch: [],
       files: [latchFile(state.config, { ...failure, timeMs })],
     },
-    ...finish(state, failure),
+    ...finishDist(state, failure),
   ];
 }

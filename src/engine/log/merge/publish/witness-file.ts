@@ -5,7 +5,7 @@
  */
 import type { FileChange, Snapshot } from "../../../base/effects.ts";
 import type { MergeConfig } from "../config.ts";
-import { isCount, isFields, readFile, replaceFile } from "../files.ts";
+import { isCount, isFields, readMergeFile, replaceFile } from "../files.ts";
 
 export type WitnessRecord = {
   readonly name: string;
@@ -30,7 +30,7 @@ export const witnessFile = (config: MergeConfig, file: WitnessFile): FileChange 
   replaceFile(config, "witnesses", { format: 1, log: config.origin, ...file });
 
 export function readWitnessFile(snap: Snapshot, config: MergeConfig): WitnessFile {
-  const read = readFile(snap, config, "witnesses", ({ withheld, witnesses, note }) =>
+  const read = readMergeFile(snap, config, "witnesses", ({ withheld, witnesses, note }) =>
     isTextOrNull(withheld) && Array.isArray(witnesses) && typeof note === "string"
       ? { withheld, witnesses: witnessRecordsOf(witnesses), note }
       : null,

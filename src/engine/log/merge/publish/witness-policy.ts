@@ -7,8 +7,8 @@ import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { ML_DSA_COSIGNATURE } from "../../format/key-types.ts";
 import { NOTE_SIGNATURES_MAX } from "../../format/note.ts";
-import { lackingFor, type Policy, type PolicyMember } from "../../format/policy.ts";
-import type { Head, MergeConfig, Witness, WitnessPolicy } from "../config.ts";
+import { missingWitnesses, type PolicyMember, type TrustPolicy } from "../../format/policy.ts";
+import type { MergeConfig, TreeHead, WitnessPolicy, WitnessTarget } from "../config.ts";
 
 /** The size limit of a checkpoint, on the wire and on disk. */
 const NOTE_BYTES_MAX = 64 * 1_024;
@@ -24,7 +24,7 @@ export const isWitnessUrl = (url: string): boolean =>
 
 /** Builds the signer's policy. Throws BAD_CONFIG unless the witnesses that have a URL can form this log's quorum. */
 export function witnessPolicyOf(
-  policy: Policy,
+  policy: TrustPolicy,
   config: Pick<MergeConfig, "origin" | "logPublicKey" | "secondaries">,
 ): WitnessPolicy {
   const { origin, logPublicKey, secondaries } = config;
@@ -33,7 +33,7 @@ export function witnessPolicyOf(
   );
   if (policy.logs.length > 0 && !isListed)
     throw wrong(`none of its log lines has the key of ${origin}`);
-  const witnesses = policy.named.flatMap(({ name, vkey, url }, at): Witness[] => {
+  const witnesses = policy.named.flatMap(({ name, vkey, url }, at): WitnessTarget[] => {
     if (name.length > NAME_COUNT_MAX)
       throw wrong(`a witness's name has more than ${NAME_COUNT_MAX} characters`);
     if (vkey === null || url === null) return [];
@@ -41,7 +41,7 @@ export function witnessPolicyOf(
       throw wrong(`${name}: expected an http:// or https:// URL without credentials or a query`);
     return [{ name, vkey, url: url.replace(/\/$/, ""), peer: `witness.${at + 1}` as NodeId }];
   });
-  const lacking = lackingFor(policy.quorum, new Set(witnesses.map(({ vkey }) => vkey)));
+  const lacking = missingWitnesses(policy.quorum, new Set(witnesses.map(({ vkey }) => vkey)));
   if (lacking !== null)
     throw wrong(
       `its quorum needs witnesses that have no URL, or a key of an unknown type: ${lacking}`,
@@ -64,7 +64,10 @@ export function witnessPolicyOf(
 const wrong = (what: string): EngineError => new EngineError("BAD_CONFIG", what);
 
 /** Fingerprints of a policy's quorum and URLs. They ignore its local names and its line order. */
-export function hashesOf({ quorum, witnesses }: WitnessPolicy): { quorum: string; urls: string } {
+export function policyFingerprints({ quorum, witnesses }: WitnessPolicy): {
+  quorum: string;
+  urls: string;
+} {
   const textOf = (member: PolicyMember): string =>
     member.kind === "witness"
       ? `${member.vkey?.name} ${member.vkey?.publicKey.toHex()}`
@@ -91,16 +94,19 @@ export const unusablePolicy = (problem: string): WitnessPolicy => ({
  */
 const FLAG = "\u2014 cairn/needs-witnesses AAAAAAE=\n";
 
-export const needsWitnesses = (head: Pick<Head, "note"> | null): boolean =>
+export const needsWitnesses = (head: Pick<TreeHead, "note"> | null): boolean =>
   head !== null && fromUtf8(head.note).endsWith(FLAG);
 
-export function withFlag(note: Uint8Array, isSet: boolean): Uint8Array {
+export function withWitnessFlag(note: Uint8Array, isSet: boolean): Uint8Array {
   if (isSet === needsWitnesses({ note })) return note;
   return utf8(isSet ? fromUtf8(note) + FLAG : fromUtf8(note).slice(0, -FLAG.length));
 }
 
 /** The next head's witness flag. Only `quorum none` clears it, and without a policy it is kept. */
-export const flagAfter = (head: Head | null, policy: WitnessPolicy | undefined): boolean =>
+export const nextWitnessFlag = (
+  head: TreeHead | null,
+  policy: WitnessPolicy | undefined,
+): boolean =>
   policy === undefined || policy.problem !== null
     ? policy !== undefined || needsWitnesses(head)
     : policy.quorum !== null;

@@ -8,20 +8,20 @@ import type { Effect, Snapshot } from "../../../base/effects.ts";
 import { roundedDuration } from "../../../base/text.ts";
 import type { AnswerOf, WireRequest } from "../../../wire/messages.ts";
 import { checkpointBody } from "../../format/checkpoint.ts";
-import { claimedTime, cosignatureIn, cosignerName } from "../../format/cosignature.ts";
+import { claimedTime, cosignerName, findCosignature } from "../../format/cosignature.ts";
 import { parseNote, parseSignatureLine } from "../../format/note.ts";
-import { lackingFor } from "../../format/policy.ts";
+import { missingWitnesses } from "../../format/policy.ts";
 import { LogReader } from "../../format/reader.ts";
-import { addCheckpointBody, verdictOf } from "../../format/witness.ts";
-import type { Head, MergeConfig, Witness, WitnessPolicy } from "../config.ts";
-import type { Failure } from "../copy/sender.ts";
-import { rows } from "../records.ts";
+import { addCheckpointBody, witnessVerdict } from "../../format/witness.ts";
+import type { MergeConfig, TreeHead, WitnessPolicy, WitnessTarget } from "../config.ts";
+import type { CopyFailure } from "../copy/sender.ts";
+import { mergeRows } from "../records.ts";
 import type { WitnessFile, WitnessRecord } from "./witness-file.ts";
 
 /** The timeout for one request, and for a run's wait for the quorum. */
 export const WITNESS_WAIT_MS = 5_000;
 /** The retry delay for a witness that failed, if the others can form the quorum. */
-const REST_MS = 2_000;
+const RETRY_DELAY_MS = 2_000;
 /** An idle log's checkpoint is cosigned again at this age, which shows that it is still the newest. */
 const REFRESH_MS = 600_000;
 /** Limits on a cosignature's clock skew. An audit gains little from an older time, and nothing from a later one. */
@@ -30,8 +30,8 @@ const AHEAD_MS_MAX = 300_000;
 /** The most requests per witness and run: one each for an earlier run's response, a 409, and the cosignature. */
 const REQUEST_COUNT_MAX = 3;
 
-type Asked = {
-  readonly witness: Witness;
+type WitnessRequest = {
+  readonly witness: WitnessTarget;
   record: WitnessRecord;
   /** The witness's cosignature of the head. */
   line: string | null;
@@ -40,17 +40,17 @@ type Asked = {
   requestCount: number;
 };
 
-export type Witnessing = {
+export type WitnessRound = {
   readonly policy: WitnessPolicy;
-  readonly head: Head;
+  readonly head: TreeHead;
   /** When the run began to request cosignatures. */
   timeMs: number;
-  readonly asked: readonly Asked[];
+  readonly asked: readonly WitnessRequest[];
   /** The head with the secondaries' cosignatures, once those are no longer awaited. */
   base: string | null;
   isTimeUp: boolean;
   /** The decision whether to publish, or null until it is made. */
-  outcome: { readonly withheld: Failure | null; readonly count: number } | null;
+  outcome: { readonly withheld: CopyFailure | null; readonly count: number } | null;
 };
 
 /** What this file needs of the run's state. */
@@ -61,10 +61,10 @@ type WitnessEffect = Effect<WireRequest, never>;
 export function beginWitnessing(
   config: MergeConfig,
   policy: WitnessPolicy,
-  { head, file }: { readonly head: Head; readonly file: WitnessFile },
+  { head, file }: { readonly head: TreeHead; readonly file: WitnessFile },
   snap: Snapshot,
-): Witnessing {
-  const published = rows.published(snap, config.log);
+): WitnessRound {
+  const published = mergeRows.published(snap, config.log);
   const signed = fromUtf8(head.note);
   const { body } = parseNote(signed);
   const kept = [file.note, published === null ? "" : fromUtf8(published.note)]
@@ -72,15 +72,15 @@ export function beginWitnessing(
     .map((note) => note.slice(signed.length));
   const lines = kept.join("");
   const ofMembers = Object.entries(config.cosignerKeys).map(([id, publicKey]) =>
-    cosignatureIn(lines, body, { name: cosignerName(config.origin, id), type: 4, publicKey }),
+    findCosignature(lines, body, { name: cosignerName(config.origin, id), type: 4, publicKey }),
   );
-  const requests = policy.witnesses.map((witness): Asked => {
+  const requests = policy.witnesses.map((witness): WitnessRequest => {
     const { name, vkey } = witness;
     const record = file.witnesses.find((each) => each.name === name);
     return {
       witness,
       record: record ?? { name, size: null, error: null, timeMs: 0 },
-      line: cosignatureIn(lines, body, vkey),
+      line: findCosignature(lines, body, vkey),
       requestId: null,
       requestCount: 0,
     };
@@ -97,9 +97,9 @@ const isTimelyLead = (leadMs: number): boolean =>
   -BEHIND_MS_MAX <= leadMs && leadMs <= AHEAD_MS_MAX;
 
 /** Asks the witnesses that are due. A clock jump is harmless, as time never voids a cosignature. */
-export function askWitnesses(
+export function requestCosignatures(
   run: Run,
-  own: Witnessing,
+  own: WitnessRound,
   snap: Snapshot,
   timeMs: number,
 ): WitnessEffect[] {
@@ -108,7 +108,7 @@ export function askWitnesses(
     lacking(own, ({ line, record }) => line !== null || record.error === null) === null;
   const due = own.asked.filter(({ line, record }) => {
     const ageMs = Math.abs(timeMs - record.timeMs);
-    if (record.error !== null) return !canSpare || ageMs >= REST_MS;
+    if (record.error !== null) return !canSpare || ageMs >= RETRY_DELAY_MS;
     return line === null || ageMs >= REFRESH_MS;
   });
   // The wait is capped, since nothing is signed meanwhile and receipts promise a maximum merge delay.
@@ -119,7 +119,12 @@ export function askWitnesses(
   ];
 }
 
-function ask(run: Run, { head }: Witnessing, request: Asked, snap: Snapshot): WitnessEffect {
+function ask(
+  run: Run,
+  { head }: WitnessRound,
+  request: WitnessRequest,
+  snap: Snapshot,
+): WitnessEffect {
   const { witness, record } = request;
   const { size } = head;
   // An old size of 0 makes a witness that is ahead report its size.
@@ -138,7 +143,7 @@ function ask(run: Run, { head }: Witnessing, request: Asked, snap: Snapshot): Wi
 
 export function onWitness(
   run: Run,
-  own: Witnessing,
+  own: WitnessRound,
   { requestId, body }: { readonly requestId: number; readonly body: AnswerOf<"witness.answered"> },
   snap: Snapshot,
   timeMs: number,
@@ -151,7 +156,11 @@ export function onWitness(
   const size = Math.min(body.size, head.size);
   const isEarlier = size < head.size;
   const root = isEarlier ? new LogReader(snap, log).rootAt(size) : head.root;
-  const verdict = verdictOf(body, checkpointBody({ origin, size, root }), request.witness.vkey);
+  const verdict = witnessVerdict(
+    body,
+    checkpointBody({ origin, size, root }),
+    request.witness.vkey,
+  );
   const mayAsk = request.requestCount < REQUEST_COUNT_MAX;
   const again = (): WitnessEffect[] => (mayAsk ? [ask(run, own, request, snap)] : []);
   if (verdict.kind === "cosigned") {
@@ -171,13 +180,13 @@ export function onWitness(
   return mayAsk ? again() : [fail(request, "the size that it reports keeps changing", timeMs)];
 }
 
-function fail(request: Asked, error: string, timeMs: number): WitnessEffect {
+function fail(request: WitnessRequest, error: string, timeMs: number): WitnessEffect {
   request.record = { ...request.record, error, timeMs };
   return { kind: "mark", name: "sign.witness-failed", text: `${request.witness.name}: ${error}` };
 }
 
 /** Ends the wait for witnesses. If the run is still undecided, silent ones count as failed. */
-export function onWitnessesEnd(own: Witnessing, timeMs: number): WitnessEffect[] {
+export function onWitnessesEnd(own: WitnessRound, timeMs: number): WitnessEffect[] {
   own.isTimeUp = true;
   const silent = own.asked.filter(({ requestId, line }) => requestId !== null && line === null);
   return own.outcome === null ? silent.map((each) => fail(each, NO_ANSWER, timeMs)) : [];
@@ -186,19 +195,19 @@ export function onWitnessesEnd(own: Witnessing, timeMs: number): WitnessEffect[]
 export const NO_ANSWER = "no answer in time";
 
 /** Returns the note to publish, the reason why this run publishes none, or null while undecided. */
-export function decide(own: Witnessing): string | Failure | null {
+export function decidePublish(own: WitnessRound): string | CopyFailure | null {
   const { policy, asked: requests, base, isTimeUp, outcome } = own;
   if (base === null || outcome !== null) return null;
   const short = lacking(own, ({ line }) => line !== null);
   if (short !== null && !isTimeUp && requests.some(({ requestId }) => requestId !== null))
     return null;
   // If timestamps are stale, after a long stop or with a wrong clock, wait for the requests in flight.
-  const isTimely = ({ line }: Asked): boolean =>
+  const isTimely = ({ line }: WitnessRequest): boolean =>
     line !== null && isTimelyLead(leadMsOf(line, own.timeMs));
-  const isDue = ({ requestId, record }: Asked): boolean =>
+  const isDue = ({ requestId, record }: WitnessRequest): boolean =>
     requestId !== null && record.error === null;
   if (!isTimeUp && requests.some(isDue) && lacking(own, isTimely) !== null) return null;
-  const withheld: Failure | null =
+  const withheld: CopyFailure | null =
     policy.problem !== null
       ? { code: "BAD_CONFIG", detail: policy.problem }
       : short === null
@@ -210,16 +219,19 @@ export function decide(own: Witnessing): string | Failure | null {
 }
 
 const lacking = (
-  { policy, asked: requests }: Witnessing,
-  counts: (each: Asked) => boolean,
+  { policy, asked: requests }: WitnessRound,
+  counts: (each: WitnessRequest) => boolean,
 ): string | null =>
-  lackingFor(policy.quorum, new Set(requests.filter(counts).map(({ witness }) => witness.vkey)));
+  missingWitnesses(
+    policy.quorum,
+    new Set(requests.filter(counts).map(({ witness }) => witness.vkey)),
+  );
 
-const noteOf = ({ base, asked: requests }: Witnessing): string =>
+const noteOf = ({ base, asked: requests }: WitnessRound): string =>
   base === null ? "" : base + requests.map(({ line }) => line).join("");
 
 /** The `witnesses` file for the next run, with any cosignatures that came too late to publish. */
-export const fileOf = (own: Witnessing): WitnessFile => ({
+export const toWitnessFile = (own: WitnessRound): WitnessFile => ({
   withheld: own.outcome?.withheld?.detail ?? null,
   witnesses: own.asked.map(({ record }) => record),
   note: noteOf(own),

@@ -11,23 +11,23 @@ import { LENGTH_BYTES } from "../../format/entry.ts";
 import { LogReader } from "../../format/reader.ts";
 import { lineHash } from "./file.ts";
 import {
-  ask,
-  hasRoom,
+  excludeSource,
   isOverdue,
-  leaveOut,
+  isWindowOpen,
   openBundle,
+  sendPull,
   startPull,
   watchSource,
   whyUnexpected,
 } from "./pull.ts";
 import { takeLines } from "./read.ts";
-import type { Batch, Bundle, QueueEffect, QueueSource, QueueState } from "./state.ts";
+import type { QueueBatch, QueuedBundle, QueueEffect, QueueSource, QueueState } from "./state.ts";
 
 /** Asks each node for its next bundles. */
-export function pullBundles(state: QueueState, batch: Batch): QueueEffect[] {
+export function pullBundles(state: QueueState, batch: QueueBatch): QueueEffect[] {
   return batch.bundles.flatMap((bundle) => {
     const at = bundle.slice.source;
-    if (bundle.isAsked || !hasRoom(state.sources[at] as QueueSource)) return [];
+    if (bundle.isAsked || !isWindowOpen(state.sources[at] as QueueSource)) return [];
     if (isOverdue(state, batch)) return postpone(state, at);
     bundle.isAsked = true;
     return askFor(state, batch, bundle, "storage.read");
@@ -44,8 +44,8 @@ function postpone({ sources, notes }: QueueState, at: number): QueueEffect[] {
 
 function askFor(
   state: QueueState,
-  batch: Batch,
-  bundle: Bundle,
+  batch: QueueBatch,
+  bundle: QueuedBundle,
   kind: "storage.read" | "storage.list",
 ): QueueEffect[] {
   const source = state.sources[bundle.slice.source] as QueueSource;
@@ -54,15 +54,15 @@ function askFor(
   const { log, epoch } = state.config;
   const body: WireRequest = { kind, log, epoch, fromSeq: bundle.firstSeq, limit: bundle.count };
   return [
-    ask(state, { source: bundle.slice.source, candidates: [], bundle }, body),
+    sendPull(state, { source: bundle.slice.source, candidates: [], bundle }, body),
     watchSource(source),
   ];
 }
 
 export function onBundle(
   state: QueueState,
-  batch: Batch,
-  bundle: Bundle,
+  batch: QueueBatch,
+  bundle: QueuedBundle,
   body: Answer,
 ): QueueEffect[] {
   const { firstSeq, count, slice } = bundle;
@@ -83,9 +83,10 @@ export function onBundle(
     bundle.found = { firstSeq, hashes, bytes, entries: { bundle: body.bundle, offsets } };
     return [watchSource(source)];
   }
-  if (body.kind !== "storage.listed") return leaveOut(state, slice.source, whyUnexpected(body));
+  if (body.kind !== "storage.listed")
+    return excludeSource(state, slice.source, whyUnexpected(body));
   if (body.born !== source.born || body.nextSeq < firstSeq + count)
-    return leaveOut(state, slice.source, "its disk is not the one that listed these entries");
+    return excludeSource(state, slice.source, "its disk is not the one that listed these entries");
   // The list begins later if the node has dropped entries that were signed long ago.
   const { hashes, bytes, nextSeq } = body;
   bundle.found = { firstSeq: nextSeq - bytes.length, hashes, bytes: Uint32Array.from(bytes) };
@@ -93,7 +94,7 @@ export function onBundle(
 }
 
 /** Adds the bundles' entries to the batch, in the order of their lines, and pulls those that it lacks. */
-export function takeBundles(state: QueueState, batch: Batch, snap: Snapshot): QueueEffect[] {
+export function takeBundles(state: QueueState, batch: QueueBatch, snap: Snapshot): QueueEffect[] {
   const reader = new LogReader(snap, state.config.log);
   for (const { slice, firstSeq, count, found } of batch.bundles.splice(0)) {
     if (found === undefined) continue;
@@ -113,7 +114,7 @@ export function takeBundles(state: QueueState, batch: Batch, snap: Snapshot): Qu
 }
 
 function place(
-  batch: Batch,
+  batch: QueueBatch,
   candidates: Int32Array,
   entries: Uint8Array,
   offsets: Uint32Array,

@@ -13,21 +13,28 @@ import { joinBundles } from "../../format/entry.ts";
 import { insertOps } from "../../format/hash-index.ts";
 import { edgeRoot } from "../../format/merkle.ts";
 import {
-  type Covered,
-  type Cursor,
-  dropCovered,
+  dropWatermarks,
   HELD_COUNT_MAX,
   NO_HELD,
-  putCovered,
   putCursor,
+  putWatermarks,
+  type QueueCursor,
+  type Watermark,
 } from "../cursor.ts";
 import { currentSizeFile, readSth } from "../files.ts";
 import { emptyTable, type HashTable, pickHashes, tableAdd, tableHashes } from "../hash-table.ts";
-import { isUnit } from "../log-format.ts";
+import { shouldBundle } from "../log-format.ts";
 import { putEdge, readEdge } from "../records.ts";
 import { readQueueLines } from "./file.ts";
 import { ORDER_LINE_BYTES, orderFile, orderLines } from "./order-file.ts";
-import type { Batch, HeldLine, QueueEffect, QueueSource, QueueState, Slice } from "./state.ts";
+import type {
+  HeldLine,
+  QueueBatch,
+  QueueEffect,
+  QueueSlice,
+  QueueSource,
+  QueueState,
+} from "./state.ts";
 
 /**
  * The write for a batch whose entries have all arrived or been left out. Empty if it adds nothing
@@ -35,7 +42,7 @@ import type { Batch, HeldLine, QueueEffect, QueueSource, QueueState, Slice } fro
  */
 export function commitBatch(
   state: QueueState,
-  batch: Batch,
+  batch: QueueBatch,
   snap: Snapshot,
   timeMs: number,
 ): QueueEffect[] {
@@ -50,7 +57,10 @@ export function commitBatch(
   // The watermarks move for duplicates too: their storage node must learn that they are signed, or
   // it stops taking entries.
   if (got.length + cursorOps.length > 0)
-    ops.push(putCovered(state.config.log, size, coveredBy(state)), ...signedBefore(state, snap));
+    ops.push(
+      putWatermarks(state.config.log, size, watermarksOf(state)),
+      ...signedBefore(state, snap),
+    );
   if (ops.length + cursorOps.length === 0) return effects;
   const ticket = ++state.lastTicket;
   state.writing = { ticket, table: isWhole ? batch.table : tableOf(hashes), size };
@@ -84,7 +94,7 @@ function appendOps(
       ...orderOps(snap, log, start, hashes),
       ...entryOps(snap, log, start, bundle),
       ...tiles.ops,
-      ...insertOps(snap, log, "i", hashes, start, isUnit(snap, config, size - start)),
+      ...insertOps(snap, log, "i", hashes, start, shouldBundle(snap, config, size - start)),
       putEdge(log, tiles.edge),
     ],
     files: [
@@ -101,7 +111,7 @@ function appendOps(
 }
 
 /** The entries in order as one bundle. Adjacent entries of a chunk are copied together. */
-function joinEntries(batch: Batch, got: readonly number[]): Uint8Array {
+function joinEntries(batch: QueueBatch, got: readonly number[]): Uint8Array {
   let total = 0;
   for (const candidate of got)
     total += (batch.to[candidate] as number) - (batch.from[candidate] as number);
@@ -139,7 +149,7 @@ function tableOf(hashes: Uint8Array): HashTable {
  */
 function moveCursors(
   state: QueueState,
-  batch: Batch,
+  batch: QueueBatch,
   isWhole: boolean,
   snap: Snapshot,
   effects: QueueEffect[],
@@ -205,7 +215,7 @@ type Holding = { readonly seqs: number[]; readonly hashes: Uint8Array[] };
  */
 function stillHeld(
   state: QueueState,
-  batch: Batch,
+  batch: QueueBatch,
   source: QueueSource,
   at: number,
   effects: QueueEffect[],
@@ -228,7 +238,7 @@ function stillHeld(
 /** Whether an operator gave the entry up and its storage node confirmed again that it lacks it. */
 function isGivenUp(
   state: QueueState,
-  batch: Batch,
+  batch: QueueBatch,
   { source, seq, candidate }: HeldLine,
   effects: QueueEffect[],
 ): boolean {
@@ -247,7 +257,7 @@ function isGivenUp(
  */
 function heldOfDisk(
   state: QueueState,
-  batch: Batch,
+  batch: QueueBatch,
   source: QueueSource,
   at: number,
   effects: QueueEffect[],
@@ -269,7 +279,7 @@ function hold(holding: Holding, seq: number, hashes: Uint8Array, i: number): voi
 /**
  * How many entries the cursor may pass. Entries that this node listed but lacks are added to `held`.
  */
-function firstOpen(batch: Batch, slice: Slice, source: number, held: Holding): number {
+function firstOpen(batch: QueueBatch, slice: QueueSlice, source: number, held: Holding): number {
   if (slice.candidates === null) return 0;
   for (let i = 0; i < slice.seqs.length; i++) {
     const candidate = slice.candidates[i] as number;
@@ -287,8 +297,8 @@ function firstOpen(batch: Batch, slice: Slice, source: number, held: Holding): n
  * For each storage node, the sequence number below which everything is in the order after this
  * batch.
  */
-function coveredBy(state: QueueState): Covered[] {
-  const coveredSeq = ({ seq, held }: Cursor): number =>
+function watermarksOf(state: QueueState): Watermark[] {
+  const coveredSeq = ({ seq, held }: QueueCursor): number =>
     held.seqs.reduce((low, each) => Math.min(low, each), seq);
   return state.sources.flatMap(({ storage, cursor }) =>
     cursor === null ? [] : [{ storage, born: cursor.born, seq: coveredSeq(cursor) }],
@@ -298,5 +308,5 @@ function coveredBy(state: QueueState): Covered[] {
 /** Deletes the watermark rows for sizes below the signed size. */
 function signedBefore(state: QueueState, snap: Snapshot): Op[] {
   const sth = readSth(snap, state.config);
-  return sth.kind === "ok" ? dropCovered(snap, state.config.log, sth.value.size) : [];
+  return sth.kind === "ok" ? dropWatermarks(snap, state.config.log, sth.value.size) : [];
 }

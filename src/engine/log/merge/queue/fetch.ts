@@ -19,8 +19,8 @@ import {
   type WireRequest,
 } from "../../../wire/messages.ts";
 import type { MergeConfig, StepResult } from "../config.ts";
-import { coveredBelow, cursorIn, readCursor } from "../cursor.ts";
-import { isUnit } from "../log-format.ts";
+import { cursorForFile, firstSeqMax, readCursor } from "../cursor.ts";
+import { shouldBundle } from "../log-format.ts";
 import {
   badQueueFile,
   QUEUE_BYTES_MAX,
@@ -34,7 +34,7 @@ import {
 } from "./file.ts";
 
 /** Timeout for a reply. A slower node is skipped until the next run, and nothing is lost. */
-export const ASK_WAIT_MS = 10_000;
+export const LIST_TIMEOUT_MS = 10_000;
 /**
  * A cursor that has not moved for this long may be stuck at a line that was damaged since, so the
  * file is rescanned.
@@ -143,7 +143,7 @@ export function stepFetch(
     case "message":
       return onAnswer(state, event.from, event.requestId, event.body, snap);
     case "timer":
-      return onSilence(state, `no answer in ${ASK_WAIT_MS} ms`, snap);
+      return onSilence(state, `no answer in ${LIST_TIMEOUT_MS} ms`, snap);
     case "lost":
       return event.peer === state.storage ? onSilence(state, "link lost", snap) : [];
     case "stored":
@@ -188,10 +188,10 @@ function resume(state: FetchState, snap: Snapshot, timeMs: number): FetchEffect[
   if (start.kind === "torn") return putAside(state, left, start.why);
   const { header, end: headerEnd } = start.value;
   const { born, generation } = header;
-  const firstSeq = coveredBelow(cursor, born);
+  const firstSeq = firstSeqMax(cursor, born);
   if (header.firstSeq > firstSeq)
     return begin(state, { born, generation: generation + 1, firstSeq }, "fetch.new-queue");
-  const passed = cursorIn(cursor, header);
+  const passed = cursorForFile(cursor, header);
   const size = snap.fileSize(queueFile(config, storage)) ?? 0;
   // The tail was read before it was durable, then lost in a power cut. What the cursor covers is in
   // the order.
@@ -208,7 +208,7 @@ function resume(state: FetchState, snap: Snapshot, timeMs: number): FetchEffect[
     nextSeq: passed?.seq ?? header.firstSeq,
   });
   const passedAt = state.endOffset;
-  goOn(state, size, timeMs);
+  skipCheckedLines(state, size, timeMs);
   if (!scan(state, snap, size))
     return putAside(state, header, `bad line at byte ${state.endOffset}`);
   const isLong = passedAt >= QUEUE_BYTES_MAX || state.nextSeq - header.firstSeq >= QUEUE_COUNT_MAX;
@@ -233,7 +233,7 @@ function resume(state: FetchState, snap: Snapshot, timeMs: number): FetchEffect[
  * Skips the lines that an earlier run of this process checked or wrote, as long as the queue
  * handler is making progress.
  */
-function goOn(state: FetchState, size: number, timeMs: number): void {
+function skipCheckedLines(state: FetchState, size: number, timeMs: number): void {
   const { known, generation, endOffset } = state;
   const isMoving = known?.generation !== generation || known.cursorOffset !== endOffset;
   const cursorMs = isMoving ? timeMs : known.cursorMs;
@@ -365,7 +365,7 @@ function ask(state: FetchState): FetchEffect[] {
       requestId: state.asked,
       body: { kind: "storage.list", log, epoch, fromSeq: state.nextSeq, limit: LIST_COUNT_MAX },
     },
-    { kind: "arm", timer: ASK_TIMER, afterMs: ASK_WAIT_MS },
+    { kind: "arm", timer: ASK_TIMER, afterMs: LIST_TIMEOUT_MS },
   ];
 }
 
@@ -428,13 +428,14 @@ function onListed(
     nextSeq <= lastSeq &&
     bytes.every((each) => each <= 65_535);
   if (!whole || (nextSeq === state.nextSeq && nextSeq < lastSeq))
-    return nonsense(
+    return onInvalidReply(
       state,
       `${state.storage} listed ${bytes.length} entries up to ${nextSeq} of ${lastSeq}, asked from ${state.nextSeq}`,
     );
   if (state.born === null) putHeader(state, born);
   // A new primary lists signed entries again. Their hashes are enough to skip them.
-  const isBundled = firstSeq >= listed.oldestPendingSeq && isUnit(snap, state.config, bytes.length);
+  const isBundled =
+    firstSeq >= listed.oldestPendingSeq && shouldBundle(snap, state.config, bytes.length);
   if (bytes.length > 0) state.ahead.push({ firstSeq, hashes, bytes, isBundled });
   state.fetchedCount += bytes.length;
   state.nextSeq = nextSeq;
@@ -442,7 +443,7 @@ function onListed(
   return [];
 }
 
-function nonsense(state: FetchState, detail: string): FetchEffect[] {
+function onInvalidReply(state: FetchState, detail: string): FetchEffect[] {
   state.failure = { code: "FRAME_CORRUPT", detail };
   return [{ kind: "mark", name: "fetch.nonsense", text: detail }];
 }
@@ -458,7 +459,7 @@ function listAgain(
 ): FetchEffect[] {
   const { storage, nextSeq, generation } = state;
   if (state.isRelisted)
-    return nonsense(
+    return onInvalidReply(
       state,
       `${storage} restarted its numbering twice in this run, now from disk ${born}`,
     );
@@ -503,7 +504,7 @@ function withdrawBundles(state: FetchState, snap: Snapshot): FetchEffect[] {
   // A run that has already changed the file leaves the withdrawal to the next run.
   if (start.kind !== "ok" || state.lastTicket > 0) return [];
   const { header, end } = start.value;
-  const passed = cursorIn(readCursor(snap, config.log, storage), header);
+  const passed = cursorForFile(readCursor(snap, config.log, storage), header);
   for (let offset = passed?.offset ?? end; ; ) {
     const range = { offset, limit: state.endOffset, countMax: SCAN_COUNT };
     const lines = readQueueLines(snap, config, storage, range);

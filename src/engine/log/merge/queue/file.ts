@@ -12,12 +12,12 @@ import { sha256 } from "../../../base/sha256.ts";
 import { BUNDLE_BYTES_MAX } from "../../../wire/messages.ts";
 import { ENTRY_BYTES_MAX } from "../../format/entry.ts";
 import type { MergeConfig } from "../config.ts";
-import { type FileRead, filePath, isCount, parseLine } from "../files.ts";
+import { type FileRead, isCount, mergeFilePath, parseLine } from "../files.ts";
 import {
   digitsEnd,
-  put,
   putHashHex,
   putNumber,
+  putTextBytes,
   readDigits,
   readHex,
   readHexU32,
@@ -84,12 +84,12 @@ export type QueueLines = {
 };
 
 export const queueFile = (config: Pick<MergeConfig, "folder">, storage: string): string =>
-  filePath(config, `queue.${storage}`);
+  mergeFilePath(config, `queue.${storage}`);
 export const badQueueFile = (
   config: Pick<MergeConfig, "folder">,
   storage: string,
   generation: number,
-): string => filePath(config, `queue.${storage}.bad-${generation}`);
+): string => mergeFilePath(config, `queue.${storage}.bad-${generation}`);
 
 export function queueHeader(
   config: MergeConfig,
@@ -168,10 +168,10 @@ function putLine(
   { seq, count, bytes }: Line,
   hash: Uint8Array,
 ): number {
-  let at = putNumber(to, put(to, start, openText), seq);
-  at = putHashHex(dataViewOf(to), put(to, at, name), hash, 0);
-  at = putNumber(to, put(to, at, bytesText), bytes);
-  if (count > 1) at = putNumber(to, put(to, at, countText), count);
+  let at = putNumber(to, putTextBytes(to, start, openText), seq);
+  at = putHashHex(dataViewOf(to), putTextBytes(to, at, name), hash, 0);
+  at = putNumber(to, putTextBytes(to, at, bytesText), bytes);
+  if (count > 1) at = putNumber(to, putTextBytes(to, at, countText), count);
   const crc = crc32(to.subarray(start, at));
   to.set(crcText, at);
   at += crcText.length;

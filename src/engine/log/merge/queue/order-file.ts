@@ -8,7 +8,7 @@ import { dataViewOf, equalBytes, utf8 } from "../../../base/bytes.ts";
 import type { Snapshot } from "../../../base/effects.ts";
 import type { Hash } from "../../../base/ids.ts";
 import type { MergeConfig } from "../config.ts";
-import { filePath } from "../files.ts";
+import { mergeFilePath } from "../files.ts";
 import { putDigits, putHashHex, readHex } from "../text-bytes.ts";
 
 export const ORDER_LINE_BYTES = 96;
@@ -18,7 +18,7 @@ const HASH_AT = 29;
 
 const template = utf8(`{"index":${" ".repeat(INDEX_WIDTH)},"hash":"${"0".repeat(64)}"}\n`);
 
-export const orderFile = (config: MergeConfig): string => filePath(config, "logorder");
+export const orderFile = (config: MergeConfig): string => mergeFilePath(config, "logorder");
 
 /** Lines of the entries from index `start` on, one for each of the hashes. */
 export function orderLines(start: number, hashes: Uint8Array): Uint8Array {

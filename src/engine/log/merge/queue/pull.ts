@@ -17,7 +17,7 @@ import { bundleOffsets, LENGTH_BYTES } from "../../format/entry.ts";
 import { leafHashesAt } from "../../format/merkle.ts";
 import { equalAt, pickHashes, tableHashes } from "../hash-table.ts";
 import { BUNDLED_BYTES_MAX } from "./file.ts";
-import type { Batch, Get, QueueEffect, QueueSource, QueueState } from "./state.ts";
+import type { PendingPull, QueueBatch, QueueEffect, QueueSource, QueueState } from "./state.ts";
 
 /** The usual timeout for a peer's reply. After it, the storage node is left out of this run. */
 export const PULL_WAIT_MS = 10_000;
@@ -32,19 +32,19 @@ const RUN_COUNT = 512;
  * A node's time budget per batch. A slower one gets no more requests in this run, since all others
  * wait for it.
  */
-export const PART_MS_MAX = 2_000;
+export const SOURCE_BUDGET_MS = 2_000;
 
-export const isOverdue = ({ monotonicMs }: QueueState, { readMs }: Batch): boolean =>
-  monotonicMs - readMs > PART_MS_MAX;
+export const isOverdue = ({ monotonicMs }: QueueState, { readMs }: QueueBatch): boolean =>
+  monotonicMs - readMs > SOURCE_BUDGET_MS;
 
 /** Whether a node may get another request. Its window starts at one, so that a slow link blocks no later run. */
-export const hasRoom = ({ askedCount, servedCount }: QueueSource): boolean =>
+export const isWindowOpen = ({ askedCount, servedCount }: QueueSource): boolean =>
   askedCount <= Math.min(servedCount, 2 * IN_FLIGHT_MAX);
 
 const pullTimer = (source: QueueSource): string => `pull.${source.storage}`;
 
 /** Distributes the batch in runs among the nodes that listed it, each run to the least loaded. */
-export function startPull(state: QueueState, batch: Batch): QueueEffect[] {
+export function startPull(state: QueueState, batch: QueueBatch): QueueEffect[] {
   let source = -1;
   for (let candidate = 0; candidate < batch.table.count; candidate++) {
     if (batch.chunk[candidate] !== -1) continue;
@@ -61,7 +61,7 @@ export function startPull(state: QueueState, batch: Batch): QueueEffect[] {
  * Assigns the candidate to a node that listed it and returns that source. Returns -1 if there is
  * none, which leaves it out of this batch.
  */
-function assign(state: QueueState, batch: Batch, candidate: number): number {
+function assign(state: QueueState, batch: QueueBatch, candidate: number): number {
   const left = (batch.listers[candidate] as number) & ~(batch.absent[candidate] as number);
   let best = -1;
   for (let at = 0; at < state.sources.length; at++) {
@@ -78,27 +78,27 @@ function assign(state: QueueState, batch: Batch, candidate: number): number {
   return best;
 }
 
-export const pullWanted = (state: QueueState, batch: Batch): QueueEffect[] =>
+export const pullWanted = (state: QueueState, batch: QueueBatch): QueueEffect[] =>
   state.sources.flatMap((_, at) => sendGets(state, batch, at));
 
-function sendGets(state: QueueState, batch: Batch, at: number): QueueEffect[] {
+function sendGets(state: QueueState, batch: QueueBatch, at: number): QueueEffect[] {
   const source = state.sources[at] as QueueSource;
   const effects: QueueEffect[] = [];
   while (source.gone === null && source.wanted.length > 0 && source.askedCount < IN_FLIGHT_MAX) {
-    if (batch.bundledCount > 0 && !hasRoom(source)) break;
+    if (batch.bundledCount > 0 && !isWindowOpen(source)) break;
     if (batch.bundledCount > 0 && source.servedCount > 0 && isOverdue(state, batch))
-      return source.askedCount > 0 ? [] : leaveOut(state, at, "it is slow");
+      return source.askedCount > 0 ? [] : excludeSource(state, at, "it is slow");
     const candidates = source.wanted.splice(0, chunkCount(batch, source.wanted));
     const { log, epoch } = state.config;
     const hashes = pickHashes(tableHashes(batch.table), candidates);
     effects.push(
-      ask(state, { source: at, candidates }, { kind: "storage.get", log, epoch, hashes }),
+      sendPull(state, { source: at, candidates }, { kind: "storage.get", log, epoch, hashes }),
     );
   }
   return effects.length === 0 ? [] : [...effects, watchSource(source)];
 }
 
-export function ask(state: QueueState, get: Get, body: WireRequest): QueueEffect {
+export function sendPull(state: QueueState, get: PendingPull, body: WireRequest): QueueEffect {
   const source = state.sources[get.source] as QueueSource;
   state.gets.set(++state.lastRequestId, get);
   source.askedCount++;
@@ -114,7 +114,7 @@ export const whyUnexpected = (body: Answer): string =>
   body.kind === "refused" ? `${body.code}: ${body.text}` : `answered ${body.kind}`;
 
 /** How many of the wanted entries fit in one reply. */
-function chunkCount(batch: Batch, wanted: readonly number[]): number {
+function chunkCount(batch: QueueBatch, wanted: readonly number[]): number {
   const bytesMax = batch.bundledCount > 0 ? BUNDLED_BYTES_MAX : BUNDLE_BYTES_MAX;
   let count = 0;
   for (let bytes = 0; count < wanted.length && count < GET_COUNT_MAX; count++) {
@@ -124,11 +124,16 @@ function chunkCount(batch: Batch, wanted: readonly number[]): number {
   return count;
 }
 
-export function onEntries(state: QueueState, batch: Batch, get: Get, body: Answer): QueueEffect[] {
+export function onEntries(
+  state: QueueState,
+  batch: QueueBatch,
+  get: PendingPull,
+  body: Answer,
+): QueueEffect[] {
   const source = state.sources[get.source] as QueueSource;
   if (body.kind !== "storage.entries") {
     source.wanted.push(...get.candidates);
-    return leaveOut(state, get.source, whyUnexpected(body));
+    return excludeSource(state, get.source, whyUnexpected(body));
   }
   const effects = takeEntries(state, batch, get, body);
   return [watchSource(source), ...effects];
@@ -136,8 +141,8 @@ export function onEntries(state: QueueState, batch: Batch, get: Get, body: Answe
 
 function takeEntries(
   state: QueueState,
-  batch: Batch,
-  get: Get,
+  batch: QueueBatch,
+  get: PendingPull,
   answer: AnswerOf<"storage.entries">,
 ): QueueEffect[] {
   const came = openBundle(answer, get.candidates.length);
@@ -146,7 +151,7 @@ function takeEntries(
   const isLonger = answer.bundle.length > listedBytes(batch, get.candidates, answer.served);
   if (came === null || isLonger) {
     (state.sources[get.source] as QueueSource).wanted.push(...get.candidates);
-    return leaveOut(
+    return excludeSource(
       state,
       get.source,
       came === null
@@ -174,11 +179,11 @@ function takeEntries(
     }
   }
   (state.sources[get.source] as QueueSource).wanted.unshift(...get.candidates.slice(answer.served));
-  return passOn(state, batch, get.source, lost);
+  return reassign(state, batch, get.source, lost);
 }
 
 /** The bundle size of the first `count` candidates, by their listed lengths. */
-function listedBytes(batch: Batch, candidates: readonly number[], count: number): number {
+function listedBytes(batch: QueueBatch, candidates: readonly number[], count: number): number {
   let bytes = 0;
   for (let i = 0; i < count; i++)
     bytes += (batch.bytes[candidates[i] as number] as number) + LENGTH_BYTES;
@@ -186,9 +191,9 @@ function listedBytes(batch: Batch, candidates: readonly number[], count: number)
 }
 
 /** Reassigns entries that a node lacks or sent wrongly to other nodes that listed them. */
-function passOn(
+function reassign(
   state: QueueState,
-  batch: Batch,
+  batch: QueueBatch,
   at: number,
   candidates: readonly number[],
 ): QueueEffect[] {
@@ -229,7 +234,7 @@ export function openBundle(
  * Stops using this storage node for this run, and reassigns its entries to the other nodes that
  * listed them.
  */
-export function leaveOut(state: QueueState, at: number, why: string): QueueEffect[] {
+export function excludeSource(state: QueueState, at: number, why: string): QueueEffect[] {
   const source = state.sources[at] as QueueSource;
   if (source.gone !== null) return [];
   source.gone = why;

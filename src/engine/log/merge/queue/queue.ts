@@ -15,17 +15,24 @@ import { markEffect } from "../../../base/effect-list.ts";
 import type { Event, Snapshot } from "../../../base/effects.ts";
 import { invariant, unreachable } from "../../../base/invariant.ts";
 import type { Answer } from "../../../wire/messages.ts";
-import { DamagedIndex, renewalOps, renewOps } from "../../format/hash-index.ts";
+import { DamagedIndex, rebuildStepOps, startRebuildOps } from "../../format/hash-index.ts";
 import { LogReader } from "../../format/reader.ts";
 import type { MergeConfig, StepResult } from "../config.ts";
 import { readLatch, readSth } from "../files.ts";
 import { readEdge, unverifiedCutOps } from "../records.ts";
 import { onBundle, pullBundles, takeBundles } from "./bundles.ts";
 import { commitBatch } from "./commit.ts";
-import { leaveOut, onEntries, PULL_WAIT_MS, pullWanted, sourceOfTimer, startPull } from "./pull.ts";
+import {
+  excludeSource,
+  onEntries,
+  PULL_WAIT_MS,
+  pullWanted,
+  sourceOfTimer,
+  startPull,
+} from "./pull.ts";
 import { openSources, readBatch } from "./read.ts";
 import { recoverFiles } from "./recover.ts";
-import { enter, type QueueEffect, type QueueFailure, type QueueState } from "./state.ts";
+import { type QueueEffect, type QueueFailure, type QueueState, setQueuePhase } from "./state.ts";
 
 export const initialQueue = (
   config: MergeConfig,
@@ -63,7 +70,7 @@ export function stepQueue(
     // A commit in flight may also write to the index. In that case, rethrow: a later run finds the
     // damage again.
     if (!(cause instanceof DamagedIndex) || state.writing !== null) throw cause;
-    const batch = renewOps(snap, state.config.log, "i");
+    const batch = startRebuildOps(snap, state.config.log, "i");
     return [
       { kind: "write", ticket: ++state.lastTicket, db: "log", batch },
       { kind: "halt", code: cause.code, detail: `${cause.message}; the next run rebuilds it` },
@@ -79,7 +86,11 @@ function take(state: QueueState, event: Event<never, Answer>, snap: Snapshot): Q
       return onMessage(state, event, snap);
     case "timer":
       return [
-        ...leaveOut(state, sourceOfTimer(state, event.timer), `no answer in ${PULL_WAIT_MS} ms`),
+        ...excludeSource(
+          state,
+          sourceOfTimer(state, event.timer),
+          `no answer in ${PULL_WAIT_MS} ms`,
+        ),
         ...advance(state, snap, event.timeMs),
       ];
     case "lost":
@@ -129,7 +140,7 @@ function recover(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
     ];
   }
   const reader = new LogReader(snap, state.config.log);
-  const renewal = renewalOps(snap, state.config.log, "i", state.size, (from, to) =>
+  const renewal = rebuildStepOps(snap, state.config.log, "i", state.size, (from, to) =>
     reader.indexHashes(from, to),
   );
   if (renewal !== null) {
@@ -149,7 +160,7 @@ function recover(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
       { kind: "write", ticket: state.lastTicket, db: "log", batch: [], files: recovery.files },
     ];
   }
-  enter(state, "reading");
+  setQueuePhase(state, "reading");
   state.sources.push(...openSources(snap, state.config, state.notes));
   return advance(state, snap, timeMs);
 }
@@ -182,7 +193,7 @@ function onMessage(
 
 function onLost(state: QueueState, peer: string, snap: Snapshot, timeMs: number): QueueEffect[] {
   const at = state.sources.findIndex((source) => source.storage === peer && source.askedCount > 0);
-  return at < 0 ? [] : [...leaveOut(state, at, "link lost"), ...advance(state, snap, timeMs)];
+  return at < 0 ? [] : [...excludeSource(state, at, "link lost"), ...advance(state, snap, timeMs)];
 }
 
 function onStored(
@@ -203,8 +214,8 @@ function onStored(
 
 /** Returns to reading after a batch, whose hand-over files were written with it. */
 function goOn(state: QueueState): void {
-  enter(state, "handing");
-  enter(state, "reading");
+  setQueuePhase(state, "handing");
+  setQueuePhase(state, "reading");
 }
 
 /**
@@ -222,14 +233,14 @@ function advance(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
     }
     if (state.writing !== null) return [...effects, ...writes];
     if (state.pulling === null) return [...effects, end(state, null)];
-    enter(state, "pulling");
+    setQueuePhase(state, "pulling");
     const batch = state.pulling;
     if (batch.openCount === 0 && batch.bundles.length > 0)
       effects.push(...takeBundles(state, batch, snap));
     invariant(batch.openCount === 0 || state.gets.size > 0, "a batch waits only for answers");
     if (batch.openCount > 0) return effects;
     state.pulling = null;
-    enter(state, "committing");
+    setQueuePhase(state, "committing");
     writes.push(...commitBatch(state, batch, snap, timeMs));
     if (state.writing === null) goOn(state);
   }
@@ -237,7 +248,7 @@ function advance(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
 
 function end(state: QueueState, error: QueueFailure | null): QueueEffect {
   const isLatched = error !== null && error.code !== "STORE_FULL";
-  enter(state, isLatched ? "latched" : "done");
+  setQueuePhase(state, isLatched ? "latched" : "done");
   const held = state.sources.flatMap(({ storage, cursor }) =>
     cursor === null || cursor.held.seqs.length === 0 ? [] : [{ storage, ...cursor.held }],
   );

@@ -9,10 +9,10 @@ import { markEffect } from "../../../base/effect-list.ts";
 import type { Snapshot } from "../../../base/effects.ts";
 import { invariant } from "../../../base/invariant.ts";
 import { ENTRY_BYTES_MAX } from "../../format/entry.ts";
-import { find } from "../../format/hash-index.ts";
+import { findHashes } from "../../format/hash-index.ts";
 import { LogReader } from "../../format/reader.ts";
 import type { MergeConfig } from "../config.ts";
-import { type Cursor, coveredBelow, cursorIn, readCursor } from "../cursor.ts";
+import { cursorForFile, firstSeqMax, type QueueCursor, readCursor } from "../cursor.ts";
 import { emptyTable, equalAt, pickHashes, tableAdd, tableFind } from "../hash-table.ts";
 import {
   lineCountMax,
@@ -22,14 +22,14 @@ import {
   readQueueLines,
   readQueueStart,
 } from "./file.ts";
-import type { Batch, QueueEffect, QueueSource, QueueState, Slice } from "./state.ts";
+import type { QueueBatch, QueueEffect, QueueSlice, QueueSource, QueueState } from "./state.ts";
 
 /**
  * Limits on a batch. Compared with 4,096, this count saves a quarter of the CPU per entry here, and
  * each later stage gets larger pieces.
  */
-export const BATCH_COUNT_MAX = 16_384;
-export const BATCH_BYTES_MAX = 8 * 1_024 * 1_024;
+export const QUEUE_BATCH_COUNT_MAX = 16_384;
+export const QUEUE_BATCH_BYTES_MAX = 8 * 1_024 * 1_024;
 /** Limit on a batch's lines, duplicates included. It bounds a step that finds nothing new. */
 const BATCH_LINES_MAX = 65_536;
 /** Lines taken from one storage node before the next one's turn. */
@@ -76,19 +76,22 @@ export function openSources(snap: Snapshot, config: MergeConfig, notes: string[]
     const { header, end } = start.value;
     const limit = snap.fileSize(queueFile(config, storage)) ?? 0;
     const { born, generation, firstSeq } = header;
-    const { offset, seq } = cursorIn(cursor, header) ?? { offset: end, seq: firstSeq };
+    const { offset, seq } = cursorForFile(cursor, header) ?? { offset: end, seq: firstSeq };
     return { ...source, born, generation, offset, seq, limit };
   });
 }
 
-function gapBefore(cursor: Cursor | null, { storage, born, firstSeq }: QueueHeader): string | null {
-  const below = coveredBelow(cursor, born);
+function gapBefore(
+  cursor: QueueCursor | null,
+  { storage, born, firstSeq }: QueueHeader,
+): string | null {
+  const below = firstSeqMax(cursor, born);
   return firstSeq > below
     ? `queue.${storage} begins with seq ${firstSeq}, this log was made from those below ${below}`
     : null;
 }
 
-const emptyBatch = (countHint: number, readMs: number): Batch => ({
+const emptyBatch = (countHint: number, readMs: number): QueueBatch => ({
   table: emptyTable(countHint),
   bytes: [],
   listers: [],
@@ -108,23 +111,27 @@ const emptyBatch = (countHint: number, readMs: number): Batch => ({
 });
 
 /** The next batch, or null where the run has nothing more to read. */
-export function readBatch(state: QueueState, snap: Snapshot, effects: QueueEffect[]): Batch | null {
+export function readBatch(
+  state: QueueState,
+  snap: Snapshot,
+  effects: QueueEffect[],
+): QueueBatch | null {
   const unread = state.sources.reduce(
     (total, source) => total + lineCountMax(source.limit - source.offset),
     0,
   );
-  const batch = emptyBatch(Math.min(BATCH_COUNT_MAX, unread), state.monotonicMs);
+  const batch = emptyBatch(Math.min(QUEUE_BATCH_COUNT_MAX, unread), state.monotonicMs);
   const reader = new LogReader(snap, state.config.log);
-  if (!state.heldAsked) askHeld(state, batch, snap, reader);
+  if (!state.heldAsked) retryHeld(state, batch, snap, reader);
   for (let progress = true; progress; ) {
     progress = false;
     for (let source = 0; source < state.sources.length; source++) {
       const room = Math.min(
         SLICE_COUNT,
-        BATCH_COUNT_MAX - batch.table.count - batch.bundledCount,
+        QUEUE_BATCH_COUNT_MAX - batch.table.count - batch.bundledCount,
         BATCH_LINES_MAX - batch.lineCount,
       );
-      if (room <= 0 || batch.bytesTotal >= BATCH_BYTES_MAX) return batch;
+      if (room <= 0 || batch.bytesTotal >= QUEUE_BATCH_BYTES_MAX) return batch;
       if (readSlice(state, batch, source, room, snap, reader, effects)) progress = true;
     }
   }
@@ -134,7 +141,7 @@ export function readBatch(state: QueueState, snap: Snapshot, effects: QueueEffec
 /** Reads one slice of a queue file into the batch. Returns false if nothing could be added. */
 function readSlice(
   state: QueueState,
-  batch: Batch,
+  batch: QueueBatch,
   at: number,
   countMax: number,
   snap: Snapshot,
@@ -150,7 +157,7 @@ function readSlice(
     source,
     snap,
     countMax,
-    BATCH_BYTES_MAX - batch.bytesTotal,
+    QUEUE_BATCH_BYTES_MAX - batch.bytesTotal,
     batch.table.count + batch.bundledCount === 0,
   );
   if (lines === null || !mayFollow(batch, at, lines)) return false; // for the next batch
@@ -176,7 +183,7 @@ function readSlice(
   const repeats = state.repeatCount;
   const isBundle = lines.bundledCount > 0;
   const firstSeq = lines.seqs[0] as number;
-  const slice: Slice = {
+  const slice: QueueSlice = {
     source: at,
     offset: source.offset,
     end: lines.end,
@@ -203,9 +210,9 @@ function readSlice(
 }
 
 /** Whether lines may join the batch. Bundles join last, so later single lines would overtake. */
-const mayFollow = (batch: Batch, source: number, { bundledCount }: QueueLines): boolean =>
+const mayFollow = (batch: QueueBatch, source: number, { bundledCount }: QueueLines): boolean =>
   bundledCount > 0
-    ? batch.table.count + batch.bundledCount + bundledCount <= BATCH_COUNT_MAX
+    ? batch.table.count + batch.bundledCount + bundledCount <= QUEUE_BATCH_COUNT_MAX
     : !batch.bundles.some(({ slice }) => slice.source === source);
 
 /**
@@ -236,7 +243,7 @@ function fitting(
 /** Adds lines to the batch. Returns each one's candidate number, or -1 if already sequenced. */
 export function takeLines(
   state: QueueState,
-  batch: Batch,
+  batch: QueueBatch,
   source: number,
   lines: Pick<QueueLines, "count" | "hashes" | "bytes">,
   snap: Snapshot,
@@ -276,7 +283,7 @@ export function takeLines(
 
 function relist(
   state: QueueState,
-  batch: Batch,
+  batch: QueueBatch,
   candidate: number,
   source: number,
   bytes: number,
@@ -291,7 +298,7 @@ function relist(
 
 function addCandidate(
   state: QueueState,
-  batch: Batch,
+  batch: QueueBatch,
   hashes: Uint8Array,
   at: number,
   bytes: number,
@@ -336,11 +343,13 @@ function findOrdered(
   reader: LogReader,
 ): Float64Array {
   if (hashes.length === 0) return new Float64Array(0);
-  return find(snap, state.config.log, "i", hashes, (index) => reader.orderHashes(index, index + 1));
+  return findHashes(snap, state.config.log, "i", hashes, (index) =>
+    reader.orderHashes(index, index + 1),
+  );
 }
 
 /** Puts the entries that earlier runs held first in the batch. A node may have regained or listed them since. */
-function askHeld(state: QueueState, batch: Batch, snap: Snapshot, reader: LogReader): void {
+function retryHeld(state: QueueState, batch: QueueBatch, snap: Snapshot, reader: LogReader): void {
   state.heldAsked = true;
   for (let source = 0; source < state.sources.length; source++) {
     const held = state.sources[source]?.cursor?.held;

@@ -17,7 +17,7 @@ import {
   orderLines,
   readOrderLine,
 } from "./order-file.ts";
-import { BATCH_COUNT_MAX } from "./read.ts";
+import { QUEUE_BATCH_COUNT_MAX } from "./read.ts";
 import type { QueueFailure } from "./state.ts";
 
 /** Lines appended by one write while `logorder` is completed. */
@@ -26,22 +26,22 @@ const REBUILD_COUNT = 8_192;
  * One batch's append may be torn anywhere, so all of its lines may be invalid. The line before them
  * is checked too.
  */
-const TORN_COUNT_MAX = BATCH_COUNT_MAX + 1;
+const TORN_COUNT_MAX = QUEUE_BATCH_COUNT_MAX + 1;
 
-export type Recovery =
+export type QueueRecovery =
   /**
    * `files` is the next write. Recovery runs again once it is stored, until nothing is left to do.
    */
   | { readonly kind: "ok"; readonly files: readonly FileChange[]; readonly why: string }
   | ({ readonly kind: "failed" } & QueueFailure);
 
-const foreign = (detail: string): Recovery => ({
+const foreign = (detail: string): QueueRecovery => ({
   kind: "failed",
   code: "MERGE_FILE_FOREIGN",
   detail,
 });
 
-export function recoverFiles(snap: Snapshot, config: MergeConfig, timeMs: number): Recovery {
+export function recoverFiles(snap: Snapshot, config: MergeConfig, timeMs: number): QueueRecovery {
   const edge = readEdge(snap, config.log);
   const reader = new LogReader(snap, config.log);
   const current = currentSizeAt(snap, config, timeMs);
@@ -88,7 +88,7 @@ function wrongCurrentSize(
   ours: CurrentSize,
   reader: LogReader,
   config: MergeConfig,
-): Recovery | null {
+): QueueRecovery | null {
   if (found.epoch > config.epoch)
     return {
       kind: "failed",
@@ -119,7 +119,7 @@ function goodLines(
   config: MergeConfig,
   size: number,
   reader: LogReader,
-): number | Recovery {
+): number | QueueRecovery {
   const { count } = orderFileSize(snap, config);
   if (count > size) return foreign(`logorder has ${count} lines, the order ${size} entries`);
   for (let lines = count; lines > Math.max(0, count - TORN_COUNT_MAX); lines--) {

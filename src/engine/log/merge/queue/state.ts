@@ -9,7 +9,7 @@ import type { NodeId } from "../../../base/ids.ts";
 import { invariant } from "../../../base/invariant.ts";
 import type { WireRequest } from "../../../wire/messages.ts";
 import type { MergeConfig, StepResult } from "../config.ts";
-import type { Cursor } from "../cursor.ts";
+import type { QueueCursor } from "../cursor.ts";
 import type { HashTable } from "../hash-table.ts";
 
 export type QueuePhase = "reading" | "pulling" | "committing" | "handing" | "done" | "latched";
@@ -27,7 +27,7 @@ export const queueTransitions: Record<QueuePhase, readonly QueuePhase[]> = {
 export type QueueSource = {
   readonly storage: NodeId;
   /** The committed cursor, if any. Invariant: earlier lines are sequenced, duplicates, or held. */
-  cursor: Cursor | null;
+  cursor: QueueCursor | null;
   /** The read position, at or after the cursor: disk ID, file generation, byte and entry. */
   readonly born: string;
   readonly generation: number;
@@ -52,7 +52,7 @@ export type QueueSource = {
 };
 
 /** Lines of one source in a batch, in file order. */
-export type Slice = {
+export type QueueSlice = {
   /** The index in `sources`. The lines are the bytes `[offset, end)` of its file. */
   readonly source: number;
   readonly offset: number;
@@ -67,8 +67,8 @@ export type Slice = {
 };
 
 /** A line that names several entries. */
-export type Bundle = {
-  readonly slice: Slice;
+export type QueuedBundle = {
+  readonly slice: QueueSlice;
   readonly firstSeq: number;
   readonly count: number;
   readonly hash: Uint8Array;
@@ -83,10 +83,10 @@ export type Bundle = {
 };
 
 /** A request in flight, for candidates or for a bundle. */
-export type Get = {
+export type PendingPull = {
   readonly source: number;
   readonly candidates: readonly number[];
-  readonly bundle?: Bundle;
+  readonly bundle?: QueuedBundle;
 };
 
 /** An entry that an earlier run held, and that is requested again. */
@@ -97,7 +97,7 @@ export type HeldLine = {
 };
 
 /** The candidates: entries to be sequenced, in order. Their numbers in `table` index the arrays. */
-export type Batch = {
+export type QueueBatch = {
   readonly table: HashTable;
   /** The largest length that any node listed for the candidate. */
   readonly bytes: number[];
@@ -110,10 +110,10 @@ export type Batch = {
   readonly to: number[];
   /** The bundles received from storage nodes. */
   readonly chunks: Uint8Array[];
-  readonly slices: Slice[];
+  readonly slices: QueueSlice[];
   readonly held: HeldLine[];
   /** The bundles whose entries are not candidates yet, and the number of those entries. */
-  readonly bundles: Bundle[];
+  readonly bundles: QueuedBundle[];
   bundledCount: number;
   /** When the current round of requests began: first for bundles, then for missing entries. */
   readMs: number;
@@ -130,7 +130,7 @@ export type QueueState = {
   /** The queue files, sorted by node name. A source's index is its bit in `listers`. */
   readonly sources: QueueSource[];
   /** The batch that is being pulled, or that waits for the write in flight. */
-  pulling: Batch | null;
+  pulling: QueueBatch | null;
   /** The write in flight. The hashes in its table count as sequenced. */
   writing: {
     readonly ticket: number;
@@ -138,7 +138,7 @@ export type QueueState = {
     readonly size: number;
   } | null;
   /** The requests in flight, by request ID. */
-  readonly gets: Map<number, Get>;
+  readonly gets: Map<number, PendingPull>;
   /**
    * Hex hashes that an operator gave up. They stop being held once their storage node confirms
    * again that it lacks them.
@@ -163,7 +163,7 @@ export type QueueState = {
 export type QueueEffect = Effect<WireRequest, StepResult>;
 export type QueueFailure = { readonly code: ErrorCode; readonly detail: string };
 
-export function enter(state: QueueState, next: QueuePhase): void {
+export function setQueuePhase(state: QueueState, next: QueuePhase): void {
   if (state.phase === next) return;
   invariant(
     queueTransitions[state.phase].includes(next),

@@ -1,6 +1,6 @@
 /**
  * Fetches a whole copy of the log from the other members into an empty database
- * (docs/design/log.md). `survey` asks how far they are, `chooseTarget` picks the tree, and
+ * (docs/design/log.md). `surveyCopies` asks how far they are, `chooseTarget` picks the tree, and
  * `fetchCopy` proves each piece against its root before storing it. The caller decides whether the
  * old copy may be given up, and keeps all other writers away.
  */
@@ -9,44 +9,44 @@ import { concatBytes, equalBytes, toHex } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import { HASH_BYTES, type NodeId } from "../../../base/ids.ts";
 import { spawn, type Task, whenAll } from "../../../host/task.ts";
-import { eraseOps } from "../../format/hash-renewal.ts";
-import { type Edge, EMPTY_EDGE, edgeRoot, foldEdge } from "../../format/merkle.ts";
+import { eraseIndexOps } from "../../format/hash-rebuild.ts";
+import { EMPTY_EDGE, edgeRoot, foldEdge, type MerkleEdge } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
 import { tilesOf } from "../../format/tile.ts";
-import type { Head, MergeConfig } from "../config.ts";
-import type { Summary } from "../copy/pieces.ts";
-import { putEdge, rows } from "../records.ts";
+import type { MergeConfig, TreeHead } from "../config.ts";
+import type { CopySummary } from "../copy/pieces.ts";
+import { mergeRows, putEdge } from "../records.ts";
 import { otherCopies } from "./findings.ts";
-import { refillIndex } from "./mend.ts";
+import { refillIndex } from "./in-place.ts";
 import type { RepairRun } from "./run.ts";
-import { Sources } from "./sources.ts";
+import { RepairSources } from "./sources.ts";
 import { walkTree } from "./tree.ts";
 
-type SizeAndRoot = Pick<Head, "size" | "root">;
+type SizeAndRoot = Pick<TreeHead, "size" | "root">;
 
-export type Survey = {
-  readonly copies: ReadonlyMap<NodeId, Summary>;
+export type CopySurvey = {
+  readonly copies: ReadonlyMap<NodeId, CopySummary>;
   /** The copies and storage nodes that are silent, damaged, or behind a promotion. */
   readonly missing: readonly NodeId[];
 };
 
-export type Target = SizeAndRoot & {
+export type FetchTarget = SizeAndRoot & {
   /** The copy that has verified this tree. */
   readonly holder: NodeId;
   /** The newest signed checkpoint that is known. The tree must extend it. */
   readonly signed: SizeAndRoot;
   /** The newest signed checkpoint as a frontend serves it, or null if none does yet. */
-  readonly published: Head | null;
+  readonly published: TreeHead | null;
 };
 
-export function* survey(run: RepairRun): Task<Survey> {
+export function* surveyCopies(run: RepairRun): Task<CopySurvey> {
   const { config } = run;
-  const sources = new Sources(run);
+  const sources = new RepairSources(run);
   const holders = otherCopies(config);
   const peers = [...new Set([...holders, ...config.storages])].filter((id) => id !== config.self);
   // A promoted primary also fetches unsigned entries, so its sources must be in its epoch.
   const isPromoted = config.self === config.primary && config.epoch > 1;
-  function* summaryOf(peer: NodeId): Task<Summary | null> {
+  function* summaryOf(peer: NodeId): Task<CopySummary | null> {
     return isPromoted && (yield* sources.isOfOlderEpoch(peer))
       ? null
       : yield* sources.summary(peer);
@@ -54,7 +54,7 @@ export function* survey(run: RepairRun): Task<Survey> {
   const pending = peers.map((peer) => spawn(summaryOf(peer)));
   yield* whenAll(pending);
   const summaries = pending.map((each) => each.result());
-  const copies = new Map<NodeId, Summary>();
+  const copies = new Map<NodeId, CopySummary>();
   for (const [i, peer] of peers.entries()) {
     const summary = summaries[i];
     if (summary && holders.includes(peer)) copies.set(peer, summary);
@@ -70,9 +70,9 @@ export function* survey(run: RepairRun): Task<Survey> {
  */
 export function chooseTarget(
   { self, primary }: MergeConfig,
-  { copies }: Survey,
+  { copies }: CopySurvey,
   register: SizeAndRoot | null,
-): Target | null {
+): FetchTarget | null {
   const heads = [...copies.values()].flatMap(({ published }) => published ?? []);
   const [newest = null] = heads.sort((a, b) => b.size - a.size);
   const published = newest !== null && newest.size >= (register?.size ?? 0) ? newest : null;
@@ -88,10 +88,10 @@ export function chooseTarget(
  * LOG_ROOT_MISMATCH if the tree does not extend the signed one. The edge is written after the tree,
  * so an unfinished copy counts as empty.
  */
-export function* fetchCopy(run: RepairRun, target: Target): Task {
+export function* fetchCopy(run: RepairRun, target: FetchTarget): Task {
   const { log, self, primary, frontends } = run.config;
   const { size, root, signed, published } = target;
-  const sources = new Sources(run);
+  const sources = new RepairSources(run);
   const edge = yield* fetchEdge(run, sources, target);
   const [lacking] = yield* walkTree(run, edge, { sources, isExclusive: true });
   if (lacking !== undefined)
@@ -105,18 +105,22 @@ export function* fetchCopy(run: RepairRun, target: Target): Task {
   const sizes = { orderSize: size, storedSize: size, verifiedSize: size, verifiedRoot: root };
   yield* run.write([
     putEdge(log, edge),
-    ...(self === primary ? [] : [rows.putCopy(log, sizes)]),
-    ...eraseOps({ log, space: "i" }),
+    ...(self === primary ? [] : [mergeRows.putCopy(log, sizes)]),
+    ...eraseIndexOps({ log, space: "i" }),
   ]);
   yield* refillIndex(run);
   if (!frontends.includes(self)) return;
   yield* fetchHeads(run, sources, signed.size);
   if (published !== null)
-    yield* run.write([rows.putPublished(log, published), rows.putHead(log, published)]);
+    yield* run.write([mergeRows.putPublished(log, published), mergeRows.putHead(log, published)]);
 }
 
 /** Computes the right edge from a peer's partial tiles, which can only be verified together. */
-function* fetchEdge({ config }: RepairRun, sources: Sources, { size, root }: Target): Task<Edge> {
+function* fetchEdge(
+  { config }: RepairRun,
+  sources: RepairSources,
+  { size, root }: FetchTarget,
+): Task<MerkleEdge> {
   const partial = tilesOf(size).filter(({ width }) => width > 0);
   if (partial.length === 0) return EMPTY_EDGE;
   for (const peer of otherCopies(config)) {
@@ -136,14 +140,14 @@ function* fetchEdge({ config }: RepairRun, sources: Sources, { size, root }: Tar
 }
 
 /** Fetches the earlier checkpoints, which serve proofs of their sizes. */
-function* fetchHeads(run: RepairRun, sources: Sources, size: number): Task {
+function* fetchHeads(run: RepairRun, sources: RepairSources, size: number): Task {
   const { log, self, frontends } = run.config;
   let from = 0;
   for (const peer of frontends.filter((name) => name !== self))
     for (; from < size; yield* run.pause()) {
       const heads = yield* sources.heads(peer, from, size);
       if (heads.length === 0) break;
-      yield* run.write(heads.map((head) => rows.putHead(log, head)));
+      yield* run.write(heads.map((head) => mergeRows.putHead(log, head)));
       from = Math.max(...heads.map((head) => head.size)) + 1;
     }
 }

@@ -23,9 +23,9 @@ export type RowFinding = {
 };
 /** Damage that no write can repair: to LMDB's own pages, to a key, or to the tree as a whole. */
 export type StructureFinding = { readonly kind: "structure"; readonly detail: string };
-export type Finding = TreeFinding | RowFinding | StructureFinding;
+export type LogFinding = TreeFinding | RowFinding | StructureFinding;
 
-export const isPiece = (finding: Finding): finding is TreeFinding =>
+export const isTreeFinding = (finding: LogFinding): finding is TreeFinding =>
   finding.kind === "tile" || finding.kind === "entries";
 
 /** Limit on one scrub's findings. The rest are left to the next. */
@@ -37,7 +37,7 @@ export const isUnreadable = (cause: unknown): cause is EngineError =>
   (cause.code === "STORE_CORRUPT" || cause.code === "LOG_RANGE" || cause.code === "LOG_ENCODING");
 
 /** The result of `read`, or the error if what it reads is damaged or missing. */
-export function attempt<T>(read: () => T): T | EngineError {
+export function readOrDamage<T>(read: () => T): T | EngineError {
   try {
     return read();
   } catch (cause) {

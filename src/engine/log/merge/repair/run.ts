@@ -12,10 +12,10 @@ import type { Answer, WireRequest } from "../../../wire/messages.ts";
 import type { MergeConfig } from "../config.ts";
 
 /** The request timeout. A piece takes milliseconds, but may queue behind a large verification. */
-const ASK_MS = 5_000;
+const REQUEST_TIMEOUT_MS = 5_000;
 const SLICE_MS = 4;
 /** The throttle: unless it is urgent, a run sleeps this many times as long as it worked. */
-const REST_SHARE = 50;
+const SLEEP_RATIO = 50;
 const REST_MS_MAX = 1_000;
 
 export type KeyedSnapshot = Snapshot & {
@@ -24,7 +24,7 @@ export type KeyedSnapshot = Snapshot & {
 };
 
 /** Access to the log under repair. It is a database, and not one of the host's files. */
-export type RepairedLog = {
+export type LogUnderRepair = {
   /** The current configuration. A promotion may change it during a run. */
   config(): MergeConfig;
   /** Runs `work` on a snapshot, which is valid only during the call. */
@@ -35,10 +35,10 @@ export type RepairedLog = {
 };
 
 export class RepairRun {
-  readonly read: RepairedLog["read"];
-  readonly write: RepairedLog["write"];
+  readonly read: LogUnderRepair["read"];
+  readonly write: LogUnderRepair["write"];
   private readonly host: Host;
-  private readonly log: RepairedLog;
+  private readonly log: LogUnderRepair;
   /** The new disk ID for the storage role, if the repair has to assign one. */
   private readonly boot: string;
   /** The waits that `stop` ends. */
@@ -46,7 +46,7 @@ export class RepairRun {
   private sliceMs: number;
   private isStopped = false;
 
-  constructor(host: Host, log: RepairedLog) {
+  constructor(host: Host, log: LogUnderRepair) {
     this.host = host;
     this.log = log;
     this.read = log.read;
@@ -64,8 +64,8 @@ export class RepairRun {
   }
 
   /** Sends a request. Returns null if the member does not answer. */
-  *ask(peer: NodeId, body: WireRequest): Task<Answer | null> {
-    const answer = yield* this.wait(ASK_MS, () => this.host.call(peer, body));
+  *request(peer: NodeId, body: WireRequest): Task<Answer | null> {
+    const answer = yield* this.wait(REQUEST_TIMEOUT_MS, () => this.host.call(peer, body));
     return answer?.kind === "refused" && answer.code === "UNAVAILABLE" ? null : answer;
   }
 
@@ -73,7 +73,7 @@ export class RepairRun {
   *pause(): Task {
     const workedMs = this.host.monotonicMs() - this.sliceMs;
     if (workedMs < SLICE_MS) return this.mustGoOn();
-    yield* this.wait(this.log.isHurried() ? 1 : Math.min(REST_SHARE * workedMs, REST_MS_MAX));
+    yield* this.wait(this.log.isHurried() ? 1 : Math.min(SLEEP_RATIO * workedMs, REST_MS_MAX));
     this.sliceMs = this.host.monotonicMs();
   }
 

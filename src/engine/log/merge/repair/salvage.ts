@@ -10,7 +10,7 @@ import { EngineError } from "../../../base/errors.ts";
 import type { Task } from "../../../host/task.ts";
 import { logKeys } from "../../../store/keys.ts";
 import { bundleCount } from "../../format/entry.ts";
-import { eraseOps } from "../../format/hash-renewal.ts";
+import { eraseIndexOps } from "../../format/hash-rebuild.ts";
 import { LogReader } from "../../format/reader.ts";
 import { decodeCounters, encodeCounters } from "../storage/state.ts";
 import type { RepairRun } from "./run.ts";
@@ -41,7 +41,7 @@ export function* salvageTree(run: RepairRun, rows: IntactRows, signedSize: numbe
       "UNAVAILABLE",
       `neither another node nor the damaged file has all ${signedSize} signed entries: restore a backup`,
     );
-  yield* run.write(eraseOps({ log, space: "i" }));
+  yield* run.write(eraseIndexOps({ log, space: "i" }));
 }
 
 /** Keeps the storage role's entries, under new sequence numbers and a new disk ID. */
@@ -69,7 +69,7 @@ export function* salvagePending(run: RepairRun, rows: IntactRows): Task {
   const value = encodeCounters({ born: config.boot ?? "", ...counters });
   yield* run.write([
     { op: "put", key: logKeys.storage(log), value },
-    ...eraseOps({ log, space: "j" }),
+    ...eraseIndexOps({ log, space: "j" }),
   ]);
 }
 

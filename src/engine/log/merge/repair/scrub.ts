@@ -13,12 +13,12 @@ import type { Task } from "../../../host/task.ts";
 import { keyOwner, LOG_FORMAT_KEY, logKeys, nextValidKey } from "../../../store/keys.ts";
 import { bytes, nullable, u53 } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
-import type { Edge } from "../../format/merkle.ts";
+import type { MerkleEdge } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
 import type { MergeConfig } from "../config.ts";
 import { readSth } from "../files.ts";
-import { readEdge, rows } from "../records.ts";
-import { attempt, FINDING_COUNT_MAX, type Finding } from "./findings.ts";
+import { mergeRows, readEdge } from "../records.ts";
+import { FINDING_COUNT_MAX, type LogFinding, readOrDamage } from "./findings.ts";
 import type { KeyedSnapshot, RepairRun } from "./run.ts";
 import { isSigned } from "./sources.ts";
 import { walkTree } from "./tree.ts";
@@ -40,23 +40,26 @@ const KEY_REST_BYTES: readonly (readonly [tags: string, least: number, most: num
   ["cij", 1, 32],
 ];
 
-export type Scrubbed = {
+export type LogScrubReport = {
   /** The size of the tree that was checked. */
   readonly size: number;
   readonly rowCount: number;
-  readonly findings: readonly Finding[];
+  readonly findings: readonly LogFinding[];
 };
 
 export const tagOf = (key: Uint8Array): string => String.fromCharCode(key[TAG_AT] ?? 0);
 
 /** Whether the row is a tile, a bundle or an entry. */
-export const isTreeRow = (finding: Finding): boolean =>
+export const isTreeRow = (finding: LogFinding): boolean =>
   finding.kind === "row" && "otba".includes(tagOf(finding.key));
 
 /** Scrubs from the saved position. The position never passes damage, so a restart finds the damage again. */
-export function* scrubLog(run: RepairRun, schedule: ScrubSchedule | null = null): Task<Scrubbed> {
+export function* scrubLog(
+  run: RepairRun,
+  schedule: ScrubSchedule | null = null,
+): Task<LogScrubReport> {
   const { config } = run;
-  const findings: Finding[] = [];
+  const findings: LogFinding[] = [];
   const saved = schedule?.position;
   const begun = saved?.length ? positionRow.decode(saved) : { key: Uint8Array.of(0), leaf: 0 };
   function* note(key: Uint8Array | null, leaf: number): Task {
@@ -67,20 +70,22 @@ export function* scrubLog(run: RepairRun, schedule: ScrubSchedule | null = null)
   for (let from = begun.key; from !== null; yield* run.pause()) {
     const start: Uint8Array = from;
     yield* note(start, 0);
-    const page = run.read((snap) => attempt(() => readPage(snap, config.log, start, findings)));
+    const page = run.read((snap) =>
+      readOrDamage(() => readPage(snap, config.log, start, findings)),
+    );
     if (page instanceof EngineError)
       return { size: 0, rowCount, findings: [{ kind: "structure", detail: page.message }] };
     rowCount += page.count;
     from = page.next;
   }
-  const edge = run.read((snap) => attempt(() => ownEdge(snap, config)));
+  const edge = run.read((snap) => readOrDamage(() => readCheckedEdge(snap, config)));
   if (edge instanceof EngineError) {
     const key = logKeys.edge(config.log);
     if (!findings.some((each) => each.kind === "row" && equalBytes(each.key, key)))
       findings.push({ kind: "row", key, detail: edge.message });
     return { size: 0, rowCount, findings };
   }
-  if (run.read((snap) => attempt(() => lacksWholeLog(snap, config))) === true)
+  if (run.read((snap) => readOrDamage(() => lacksWholeLog(snap, config))) === true)
     findings.push({ kind: "structure", detail: "it has none of the signed entries" });
   const only = [{ from: begun.leaf, to: edge.size }];
   findings.unshift(...(yield* walkTree(run, edge, { only, reached: (leaf) => note(null, leaf) })));
@@ -93,13 +98,13 @@ function readPage(
   snap: KeyedSnapshot,
   log: LogId,
   from: Uint8Array,
-  findings: Finding[],
+  findings: LogFinding[],
 ): { count: number; next: Uint8Array | null } {
   let count = 0;
   let bytes = 0;
   let least = from;
   for (const key of snap.logKeys(from)) {
-    const value = attempt(() => snap.peek("log", key));
+    const value = readOrDamage(() => snap.peek("log", key));
     const isDamaged = value instanceof EngineError;
     if (value === undefined || compareBytes(key, least) < 0 || (isDamaged && !isKey(log, key)))
       throw new EngineError("STORE_CORRUPT", `key 0x${toHex(key)} is damaged or out of place`);
@@ -128,12 +133,12 @@ function isKey(log: LogId, key: Uint8Array): boolean {
 }
 
 /** Reads the right edge. A missing one looks like an empty tree, so other rows are checked too. */
-export function ownEdge(snap: Snapshot, { log, self, primary }: MergeConfig): Edge {
+export function readCheckedEdge(snap: Snapshot, { log, self, primary }: MergeConfig): MerkleEdge {
   const edge = readEdge(snap, log);
-  const isLost = attempt(() =>
+  const isLost = readOrDamage(() =>
     self === primary
       ? new LogReader(snap, log).hashAt(0) !== null
-      : rows.copy(snap, log).verifiedSize > 0,
+      : mergeRows.copy(snap, log).verifiedSize > 0,
   );
   if (edge.size === 0 && isLost === true)
     throw new EngineError("STORE_CORRUPT", "the edge of the tree is missing");
@@ -142,7 +147,7 @@ export function ownEdge(snap: Snapshot, { log, self, primary }: MergeConfig): Ed
 
 /** Whether this is a primary on a new disk. It must fetch its log, as no one sends it a copy. */
 export function lacksWholeLog(snap: Snapshot, config: MergeConfig): boolean {
-  const row = config.self === config.primary ? rows.register(snap, config.log) : null;
+  const row = config.self === config.primary ? mergeRows.register(snap, config.log) : null;
   return (
     row?.primary === config.self &&
     (row.head?.size ?? 0) > 0 &&
@@ -151,13 +156,13 @@ export function lacksWholeLog(snap: Snapshot, config: MergeConfig): boolean {
   );
 }
 
-function wrongHeads(snap: Snapshot, config: MergeConfig): Finding[] {
+function wrongHeads(snap: Snapshot, config: MergeConfig): LogFinding[] {
   const { log } = config;
-  return [rows.published, rows.cosigned].flatMap((read): Finding[] => {
-    const head = attempt(() => read(snap, log));
+  return [mergeRows.published, mergeRows.cosigned].flatMap((read): LogFinding[] => {
+    const head = readOrDamage(() => read(snap, log));
     if (head === null) return [];
     if (head instanceof EngineError) return [{ kind: "structure", detail: head.message }];
-    const root = attempt(() => new LogReader(snap, log).rootAt(head.size));
+    const root = readOrDamage(() => new LogReader(snap, log).rootAt(head.size));
     if (root instanceof Uint8Array && equalBytes(root, head.root) && isSigned(config, head))
       return [];
     const detail = `the tree does not have the signed root of size ${head.size}, ${toHex(head.root)}`;

@@ -14,17 +14,17 @@ import { openCheckpoint } from "../../format/checkpoint.ts";
 import { bundleOf, bundleOffsets, entryAt } from "../../format/entry.ts";
 import { leafHashesAt } from "../../format/merkle.ts";
 import { TILE_WIDTH } from "../../format/tile.ts";
-import type { Head, MergeConfig } from "../config.ts";
-import { decodeHeads, decodeSummary, PIECE, type Summary } from "../copy/pieces.ts";
-import { scope } from "../copy/sender.ts";
+import type { MergeConfig, TreeHead } from "../config.ts";
+import { type CopySummary, decodeHeads, decodeSummary, PIECE } from "../copy/pieces.ts";
+import { logAndEpoch } from "../copy/sender.ts";
 import { readEntries } from "../storage/reads.ts";
 import { readCounters } from "../storage/state.ts";
 import { initialStorage } from "../storage/storage.ts";
-import { attempt, otherCopies } from "./findings.ts";
+import { otherCopies, readOrDamage } from "./findings.ts";
 import type { RepairRun } from "./run.ts";
 
 /** Whether the log's key has signed this head's size and root. */
-export function isSigned({ origin, logPublicKey }: MergeConfig, head: Head): boolean {
+export function isSigned({ origin, logPublicKey }: MergeConfig, head: TreeHead): boolean {
   try {
     const { size, root } = openCheckpoint(head.note, { origin, publicKey: logPublicKey });
     return size === head.size && equalBytes(root, head.root);
@@ -34,7 +34,7 @@ export function isSigned({ origin, logPublicKey }: MergeConfig, head: Head): boo
   }
 }
 
-export class Sources {
+export class RepairSources {
   private readonly run: RepairRun;
   private readonly copies: readonly NodeId[];
   private readonly silent = new Set<NodeId>();
@@ -90,9 +90,9 @@ export class Sources {
   }
 
   /** Some of a copy's published checkpoints with sizes in `[from, to)`, smallest first. */
-  *heads(peer: NodeId, from: number, to: number): Task<Head[]> {
+  *heads(peer: NodeId, from: number, to: number): Task<TreeHead[]> {
     const raw = yield* this.piece(peer, { what: PIECE.heads, from, to });
-    const heads = raw === null ? [] : attempt(() => decodeHeads(raw));
+    const heads = raw === null ? [] : readOrDamage(() => decodeHeads(raw));
     if (heads instanceof EngineError) return [];
     return heads.filter(
       (head) => head.size >= from && head.size < to && isSigned(this.run.config, head),
@@ -102,16 +102,16 @@ export class Sources {
   /** Whether the member has yet to follow this node's epoch, and may hold an old primary's order. */
   *isOfOlderEpoch(peer: NodeId): Task<boolean> {
     const { config } = this.run;
-    const answer = yield* this.ask(peer, { kind: "copy.where", ...scope(config) });
+    const answer = yield* this.ask(peer, { kind: "copy.where", ...logAndEpoch(config) });
     return (
       answer?.kind === "refused" && answer.code === "MERGE_FENCED" && answer.epoch < config.epoch
     );
   }
 
   /** A member's verified size and head, or null if it is silent or knows its log to be damaged. */
-  *summary(peer: NodeId): Task<Summary | null> {
+  *summary(peer: NodeId): Task<CopySummary | null> {
     const raw = yield* this.piece(peer, { what: PIECE.summary, from: 0, to: 0 });
-    const summary = raw === null ? null : attempt(() => decodeSummary(raw));
+    const summary = raw === null ? null : readOrDamage(() => decodeSummary(raw));
     if (summary === null || summary instanceof EngineError) return null;
     const { published } = summary;
     return published === null || isSigned(this.run.config, published) ? summary : null;
@@ -122,7 +122,7 @@ export class Sources {
     const { log } = this.run.config;
     this.run.read((snap) => {
       for (let index = from; index < from + wanted.count; index++) {
-        const entry = attempt(() => snap.get("log", logKeys.tail(log, index)));
+        const entry = readOrDamage(() => snap.get("log", logKeys.tail(log, index)));
         if (entry instanceof Uint8Array) wanted.offer(bundleOf([entry]));
       }
     });
@@ -131,12 +131,12 @@ export class Sources {
   /** Gets entries from a storage node. Local rows are read directly, as the role may be stopped. */
   private *pending(storage: NodeId, hashes: Uint8Array): Task<Uint8Array | null> {
     const { config } = this.run;
-    const get: RequestOf<"storage.get"> = { kind: "storage.get", ...scope(config), hashes };
+    const get: RequestOf<"storage.get"> = { kind: "storage.get", ...logAndEpoch(config), hashes };
     const answer =
       storage !== config.self
         ? yield* this.ask(storage, get)
         : this.run.read((snap) =>
-            attempt(() => {
+            readOrDamage(() => {
               const { nextSeq: storedSeq, forgottenSeq } = readCounters(snap, config);
               return readEntries({ ...initialStorage(config), storedSeq, forgottenSeq }, get, snap);
             }),
@@ -152,7 +152,7 @@ export class Sources {
   ): Task<Uint8Array | null> {
     const body: WireRequest = {
       kind: "copy.read",
-      ...scope(this.run.config),
+      ...logAndEpoch(this.run.config),
       level: 0,
       ...request,
     };
@@ -161,7 +161,7 @@ export class Sources {
   }
 
   private *ask(peer: NodeId, body: WireRequest): Task<Answer | null> {
-    const answer = this.silent.has(peer) ? null : yield* this.run.ask(peer, body);
+    const answer = this.silent.has(peer) ? null : yield* this.run.request(peer, body);
     if (answer === null) this.silent.add(peer);
     return answer;
   }
@@ -192,7 +192,7 @@ class WantedEntries {
   /** Keeps the wanted entries of a bundle. Returns the number of entries in it. */
   offer(bundle: Uint8Array | null): number {
     if (bundle === null) return 0;
-    const offsets = attempt(() => bundleOffsets(bundle));
+    const offsets = readOrDamage(() => bundleOffsets(bundle));
     if (offsets instanceof EngineError) return 0;
     const hashes = leafHashesAt(bundle, offsets);
     for (let i = 0; i < offsets.length - 1; i++) {

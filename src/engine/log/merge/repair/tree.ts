@@ -15,26 +15,26 @@ import { logKeys } from "../../../store/keys.ts";
 import { dropBundles, putBundle, putTail } from "../../format/bundle-rows.ts";
 import { bundleOffsets } from "../../format/entry.ts";
 import {
-  type Edge,
   EMPTY_EDGE,
   edgeBytes,
   foldEdge,
   leafHashes,
-  rootOf,
+  type MerkleEdge,
+  merkleRoot,
 } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
 import { TILE_WIDTH, tilePath, tilesOf } from "../../format/tile.ts";
-import { rootsBelow } from "../copy/mend.ts";
-import { attempt, FINDING_COUNT_MAX, type TreeFinding } from "./findings.ts";
+import { rootsBelow } from "../copy/repair-edge.ts";
+import { FINDING_COUNT_MAX, readOrDamage, type TreeFinding } from "./findings.ts";
 import type { RepairRun } from "./run.ts";
-import { hashAt, type Sources } from "./sources.ts";
+import { hashAt, type RepairSources } from "./sources.ts";
 
 /** Pieces share a commit up to this size. */
 const BATCH_BYTES_MAX = 4 * 1_024 * 1_024;
 
 export type WalkOptions = {
   /** The peers that supply replacements. Without them, nothing is written. */
-  readonly sources?: Sources;
+  readonly sources?: RepairSources;
   /** Whether other writers are stopped, so that partial tiles and bundles may be replaced too. */
   readonly isExclusive?: boolean;
   /** Visits only the full tiles over these leaves. Partial tiles are always visited. */
@@ -49,7 +49,7 @@ type Test = (hashes: Uint8Array) => boolean;
 /** Checks the tree, and returns the damaged pieces that were not replaced. It skips such a tile's subtree. */
 export function* walkTree(
   run: RepairRun,
-  edge: Edge,
+  edge: MerkleEdge,
   options: WalkOptions = {},
 ): Task<TreeFinding[]> {
   const walk = new Walk(run, options);
@@ -92,7 +92,7 @@ class Walk {
     for (let i = 0; i < tile.width; i++) {
       const below = { level: tile.level - 1, n: tile.n * TILE_WIDTH + i, width: TILE_WIDTH };
       if (this.isWanted(below))
-        yield* this.visit(below, (full) => equalBytes(rootOf(full), hashAt(hashes, i)));
+        yield* this.visit(below, (full) => equalBytes(merkleRoot(full), hashAt(hashes, i)));
     }
   }
 
@@ -150,7 +150,7 @@ class Walk {
 
   private read(work: (reader: LogReader) => Uint8Array): Uint8Array | EngineError {
     const { log } = this.run.config;
-    return this.run.read((snap) => attempt(() => work(new LogReader(snap, log))));
+    return this.run.read((snap) => readOrDamage(() => work(new LogReader(snap, log))));
   }
 
   private *write(ops: readonly Op[]): Task {

@@ -26,7 +26,7 @@ export type Receipt = {
 };
 
 /** The entry that a receipt must be for: its leaf hash and its length. */
-export type Receipted = { readonly leaf: Uint8Array; readonly bytes: number };
+export type ReceiptSubject = { readonly leaf: Uint8Array; readonly bytes: number };
 
 /** Verifies a receipt line, with its LF. Throws LOG_ENCODING, LOG_SIGNATURE or LOG_PROOF. */
 export function checkReceipt(line: Uint8Array, entry: Uint8Array, signer: ReceiptSigner): Receipt {
@@ -53,7 +53,7 @@ export const receiptVkey = ({ origin, storage, publicKey }: ReceiptSigner): Vkey
  */
 export function checkReceiptFields(
   fields: Readonly<Record<string, unknown>>,
-  { leaf, bytes }: Receipted,
+  { leaf, bytes }: ReceiptSubject,
   { origin, storage }: Pick<ReceiptSigner, "origin" | "storage">,
   open: (note: string) => string,
 ): Receipt {

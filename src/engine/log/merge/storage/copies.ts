@@ -30,16 +30,16 @@ import {
 } from "../../../wire/messages.ts";
 import { bundleCount, joinBundles } from "../../format/entry.ts";
 import type { MergeConfig } from "../config.ts";
-import { isUnit } from "../log-format.ts";
+import { shouldBundle } from "../log-format.ts";
 import { printReceipts, storedBatchAt } from "./print.ts";
 import { type ReceiptBatch, type ReceiptPrinter, receiptsAt } from "./receipt.ts";
 import {
-  answer,
-  type Group,
-  type Lot,
-  type OpenAdd,
+  type GroupCommit,
+  type PendingAdd,
+  type ReceiptLot,
   type StorageEffect,
   type StorageState,
+  storageReply,
 } from "./state.ts";
 
 /**
@@ -63,9 +63,13 @@ const putTimer = (requestId: number): string => `put.${requestId}`;
  * Replicates a locally durable group commit: sends other nodes the lots (receipt batches) that its adds
  * need, and answers the adds that need none.
  */
-export function copyGroup(state: StorageState, group: Group, snap: Snapshot): StorageEffect[] {
-  const wanting: Lot[] = [];
-  const ready: OpenAdd[] = [];
+export function replicateGroup(
+  state: StorageState,
+  group: GroupCommit,
+  snap: Snapshot,
+): StorageEffect[] {
+  const wanting: ReceiptLot[] = [];
+  const ready: PendingAdd[] = [];
   for (const add of group.adds) {
     for (const lot of lotsOf(state, group, add, snap, wanting)) {
       lot.waiters.push(add.id);
@@ -78,17 +82,18 @@ export function copyGroup(state: StorageState, group: Group, snap: Snapshot): St
   // The sending node replicates its entries itself. Here they count as under-replicated until a client
   // adds them.
   for (const lot of group.lots)
-    if (!isKept(state.config, lot) && !state.lots.has(lot.firstSeq)) doubt(state, lot);
-  return [...answerAdds(state, ready, group.lots, snap), ...askOthers(state, wanting, snap)];
+    if (!isKept(state.config, lot) && !state.lots.has(lot.firstSeq))
+      markUnderReplicated(state, lot);
+  return [...answerAdds(state, ready, group.lots, snap), ...sendToOthers(state, wanting, snap)];
 }
 
-const isKept = (config: MergeConfig, lot: Lot): boolean =>
+const isKept = (config: MergeConfig, lot: ReceiptLot): boolean =>
   lot.holders.length + 1 >= config.storagequorum && wantedElsewhere(config, lot).length === 0;
 
 /** Returns the storage nodes in other zones that may still store the lot, or none once one of them has it. */
 function wantedElsewhere(
   { elsewhere = [], storages, storagequorum }: MergeConfig,
-  lot: Lot,
+  lot: ReceiptLot,
 ): NodeId[] {
   if (storagequorum <= 1 || lot.holders.some((node) => elsewhere.includes(node))) return [];
   return elsewhere.filter(
@@ -96,7 +101,7 @@ function wantedElsewhere(
   );
 }
 
-function open(state: StorageState, lot: Lot, wanting: Lot[]): void {
+function open(state: StorageState, lot: ReceiptLot, wanting: ReceiptLot[]): void {
   state.lots.set(lot.firstSeq, lot);
   state.lotBytes += lot.bundle.length;
   wanting.push(lot);
@@ -108,12 +113,12 @@ function open(state: StorageState, lot: Lot, wanting: Lot[]): void {
  */
 function lotsOf(
   state: StorageState,
-  group: Group,
-  add: OpenAdd,
+  group: GroupCommit,
+  add: PendingAdd,
   snap: Snapshot,
-  wanting: Lot[],
-): Set<Lot> {
-  const lots = new Set<Lot>();
+  wanting: ReceiptLot[],
+): Set<ReceiptLot> {
+  const lots = new Set<ReceiptLot>();
   if (state.config.storagequorum <= 1) return lots;
   const firstNew = group.lots[0]?.firstSeq ?? group.endSeq;
   let end = 0;
@@ -133,13 +138,14 @@ function lotsOf(
 }
 
 /** The lot that contains a sequence number, or null. `lots` is in ascending order. */
-function lotAt(lots: readonly Lot[], seq: number): Lot | null {
-  const lot = lots[binarySearch(1, lots.length, (at) => (lots[at] as Lot).firstSeq > seq) - 1];
+function lotAt(lots: readonly ReceiptLot[], seq: number): ReceiptLot | null {
+  const lot =
+    lots[binarySearch(1, lots.length, (at) => (lots[at] as ReceiptLot).firstSeq > seq) - 1];
   return lot !== undefined && seq >= lot.firstSeq && seq < lot.firstSeq + lot.count ? lot : null;
 }
 
 /** Returns the older lot that holds `seq`, if it is being replicated or may be under-replicated. */
-function oldLotAt(state: StorageState, seq: number, snap: Snapshot): Lot | null {
+function oldLotAt(state: StorageState, seq: number, snap: Snapshot): ReceiptLot | null {
   const inDoubt = seq >= state.doubt.from && seq < state.doubt.to;
   const [oldest] = state.lots.keys(); // lots are opened in ascending order, except those in doubt
   if (!inDoubt && (oldest === undefined || seq < oldest)) return null;
@@ -162,11 +168,15 @@ function oldLotAt(state: StorageState, seq: number, snap: Snapshot): Lot | null 
 }
 
 /** Sends each lot to as many more storage nodes as its quorum needs, and fails it if too few are left. */
-function askOthers(state: StorageState, lots: readonly Lot[], snap: Snapshot): StorageEffect[] {
+function sendToOthers(
+  state: StorageState,
+  lots: readonly ReceiptLot[],
+  snap: Snapshot,
+): StorageEffect[] {
   const effects: StorageEffect[] = [];
   if (lots.length === 0) return effects;
   const peers = others(state);
-  const byPeer = new Map<NodeId, Lot[]>();
+  const byPeer = new Map<NodeId, ReceiptLot[]>();
   for (const lot of lots) {
     const ask = (peer: NodeId): void => {
       lot.asked.push(peer);
@@ -176,10 +186,11 @@ function askOthers(state: StorageState, lots: readonly Lot[], snap: Snapshot): S
     const far = peers.find((peer) => wanted.includes(peer));
     if (far !== undefined && !wanted.some((peer) => lot.asked.includes(peer))) ask(far);
     for (const peer of peers) {
-      if (askedFor(lot) + 1 >= state.config.storagequorum) break;
+      if (possibleCopyCount(lot) + 1 >= state.config.storagequorum) break;
       if (!lot.asked.includes(peer) && !lot.holders.includes(peer)) ask(peer);
     }
-    if (askedFor(lot) + 1 < state.config.storagequorum) effects.push(...giveUp(state, lot));
+    if (possibleCopyCount(lot) + 1 < state.config.storagequorum)
+      effects.push(...giveUp(state, lot));
   }
   for (const peer of peers) {
     const wanted = (byPeer.get(peer) ?? []).filter((lot) => state.lots.has(lot.firstSeq));
@@ -189,7 +200,7 @@ function askOthers(state: StorageState, lots: readonly Lot[], snap: Snapshot): S
 }
 
 /** How many other nodes have stored the lot or may still confirm it. */
-function askedFor(lot: Lot): number {
+function possibleCopyCount(lot: ReceiptLot): number {
   const before = lot.holders.filter((holder) => !lot.asked.includes(holder)).length;
   return before + lot.asked.length - lot.silent.length;
 }
@@ -217,8 +228,8 @@ function others({
 }
 
 /** Groups consecutive lots so that each group's bundles fit one message. */
-function packed(lots: readonly Lot[]): Lot[][] {
-  const parts: Lot[][] = [];
+function packed(lots: readonly ReceiptLot[]): ReceiptLot[][] {
+  const parts: ReceiptLot[][] = [];
   let bytes = Number.POSITIVE_INFINITY;
   let count = 0;
   for (const lot of lots) {
@@ -237,7 +248,7 @@ function packed(lots: readonly Lot[]): Lot[][] {
 function sendPut(
   state: StorageState,
   to: NodeId,
-  lots: readonly Lot[],
+  lots: readonly ReceiptLot[],
   snap: Snapshot,
 ): StorageEffect[] {
   const requestId = ++state.lastRequestId;
@@ -254,7 +265,7 @@ function sendPut(
   const bundle = joinBundles(lots.map((lot) => lot.bundle));
   const endSeq = lots.reduce((seq, lot) => Math.max(seq, lot.firstSeq + lot.count), 0);
   // A spare is deleted once its entries are signed, so a secondary must have them by then.
-  const isSpare = boot !== null && backupquorum > 0 && isUnit(snap, state.config, count);
+  const isSpare = boot !== null && backupquorum > 0 && shouldBundle(snap, state.config, count);
   if (isSpare) state.sparedTo.set(to, state.storedSeq);
   const body: WireRequest = isSpare
     ? { kind: "storage.spare", log, epoch, boot, endSeq, bundle }
@@ -303,7 +314,7 @@ function onKept(state: StorageState, requestId: number, snap: Snapshot): Storage
   recordPutTime(state, requestId);
   const put = state.puts.get(requestId);
   state.puts.delete(requestId);
-  const lots: Lot[] = [];
+  const lots: ReceiptLot[] = [];
   for (const firstSeq of put?.lots ?? []) {
     const lot = state.lots.get(firstSeq);
     if (put === undefined || lot === undefined) continue; // given up meanwhile
@@ -314,8 +325,12 @@ function onKept(state: StorageState, requestId: number, snap: Snapshot): Storage
 }
 
 /** Answers the adds whose lots all have their quorum, and asks more nodes for the other lots. */
-function advance(state: StorageState, lots: readonly Lot[], snap: Snapshot): StorageEffect[] {
-  const ready: OpenAdd[] = [];
+function advance(
+  state: StorageState,
+  lots: readonly ReceiptLot[],
+  snap: Snapshot,
+): StorageEffect[] {
+  const ready: PendingAdd[] = [];
   const kept = lots.filter((lot) => isKept(state.config, lot));
   for (const lot of kept) {
     close(state, lot);
@@ -327,7 +342,7 @@ function advance(state: StorageState, lots: readonly Lot[], snap: Snapshot): Sto
     }
   }
   const wanting = lots.filter((lot) => state.lots.has(lot.firstSeq));
-  return [...answerAdds(state, ready, kept, snap), ...askOthers(state, wanting, snap)];
+  return [...answerAdds(state, ready, kept, snap), ...sendToOthers(state, wanting, snap)];
 }
 
 export function onPutTimer(state: StorageState, timer: string, snap: Snapshot): StorageEffect[] {
@@ -361,7 +376,7 @@ function onSilent(
   why: string,
   snap: Snapshot,
 ): StorageEffect[] {
-  const again = new Set<Lot>();
+  const again = new Set<ReceiptLot>();
   for (const requestId of requestIds) {
     const put = state.puts.get(requestId);
     state.puts.delete(requestId);
@@ -377,9 +392,9 @@ function onSilent(
 }
 
 /** Refuses the adds of a lot that cannot reach its quorum. Its entries stay, as under-replicated, until signed. */
-function giveUp(state: StorageState, lot: Lot): StorageEffect[] {
+function giveUp(state: StorageState, lot: ReceiptLot): StorageEffect[] {
   close(state, lot);
-  doubt(state, lot);
+  markUnderReplicated(state, lot);
   const { self, storagequorum } = state.config;
   const have = [self, ...lot.holders].join(", ");
   const missing =
@@ -390,7 +405,7 @@ function giveUp(state: StorageState, lot: Lot): StorageEffect[] {
     if (state.adds.delete(id))
       effects.push(
         markEffect("storage.quorum-missed", text),
-        answer(id, refused("LOG_STORAGE_QUORUM", text, { retry: true })),
+        storageReply(id, refused("LOG_STORAGE_QUORUM", text, { retry: true })),
       );
   return effects;
 }
@@ -399,7 +414,7 @@ function giveUp(state: StorageState, lot: Lot): StorageEffect[] {
  * Extends the range of possibly under-replicated entries. Too wide a range costs only an extra copy if
  * an entry is added again.
  */
-function doubt(state: StorageState, { firstSeq, count }: Lot): void {
+function markUnderReplicated(state: StorageState, { firstSeq, count }: ReceiptLot): void {
   const { from, to } = state.doubt;
   state.doubt =
     from < to
@@ -407,7 +422,7 @@ function doubt(state: StorageState, { firstSeq, count }: Lot): void {
       : { from: firstSeq, to: firstSeq + count };
 }
 
-function close(state: StorageState, lot: Lot): void {
+function close(state: StorageState, lot: ReceiptLot): void {
   state.lots.delete(lot.firstSeq);
   state.lotBytes -= lot.bundle.length;
 }
@@ -417,8 +432,8 @@ const NO_LINES = new Uint8Array(0);
 /** Answers adds with their receipts. Adds in the same batch share its Merkle tree. */
 function answerAdds(
   { config }: StorageState,
-  adds: readonly OpenAdd[],
-  lots: readonly Lot[],
+  adds: readonly PendingAdd[],
+  lots: readonly ReceiptLot[],
   snap: Snapshot,
 ): StorageEffect[] {
   const printers = new Map<number, ReceiptPrinter>();
@@ -431,18 +446,18 @@ function answerAdds(
   };
   return adds.map(({ id, receipts, canPrint, seqs, hashes }) => {
     if (canPrint && takesLong(seqs, sorted))
-      return answer(id, { kind: "added", lines: NO_LINES, hashes, unprinted: seqs });
+      return storageReply(id, { kind: "added", lines: NO_LINES, hashes, unprinted: seqs });
     try {
       const lines = runToCompletion(printReceipts(config, receipts, seqs, batchAt, printers));
-      return answer(id, { kind: "added", lines, hashes });
+      return storageReply(id, { kind: "added", lines, hashes });
     } catch (error) {
       if (!(error instanceof EngineError && error.code === "USAGE")) throw error;
-      return answer(id, refused(error.code, error.message));
+      return storageReply(id, refused(error.code, error.message));
     }
   });
 }
 
-function takesLong(seqs: Float64Array, lots: readonly Lot[]): boolean {
+function takesLong(seqs: Float64Array, lots: readonly ReceiptLot[]): boolean {
   if (seqs.length > PRINTED_COUNT_MAX) return true;
   let readCount = 0;
   for (const seq of seqs) if (lotAt(lots, seq) === null) readCount++;

@@ -11,10 +11,10 @@ import type { NodeId } from "../../../base/ids.ts";
 import { logKeys } from "../../../store/keys.ts";
 import { BUNDLE_BYTES_MAX } from "../../../wire/messages.ts";
 import { joinBundles, LENGTH_BYTES } from "../../format/entry.ts";
-import { insertOps, renewalOps } from "../../format/hash-index.ts";
+import { insertOps, rebuildStepOps } from "../../format/hash-index.ts";
 import { emptyTable, pickHashes, tableAdd, tableHashes } from "../hash-table.ts";
-import { isUnit } from "../log-format.ts";
-import { findKept, takeBackLost } from "./reads.ts";
+import { shouldBundle } from "../log-format.ts";
+import { findStoredSeqs, revokeLostReceipts } from "./reads.ts";
 import {
   putReceipts,
   RECEIPT_COUNT_MAX,
@@ -24,16 +24,16 @@ import {
 } from "./receipt.ts";
 import { spareOps } from "./spares.ts";
 import {
-  type Entries,
   encodeCounters,
-  type Forming,
-  type Group,
+  type GroupCommit,
+  type GroupDraft,
   heldBytes,
+  type IncomingEntries,
   type LotDraft,
-  type OpenAdd,
+  type PendingAdd,
+  type QueuedWrite,
   type StorageEffect,
   type StorageState,
-  type Waiting,
 } from "./state.ts";
 
 /** Limits on the requests in one write. The rest are answered a few milliseconds later. */
@@ -58,16 +58,20 @@ const KNOWN_COST = 32;
 /** The hashes per index lookup. Larger batches are cheaper, but a batch of known entries must fit one step. */
 const LOOKUP_COUNT = 256;
 const KNOWN_LOOKUP_COUNT = 64;
-export const FORM_TIMER = "form";
+export const PREPARE_TIMER = "form";
 
 /** Forms and starts the next write, if none is in flight and something waits. */
-export function pump(state: StorageState, snap: Snapshot, timeMs: number): StorageEffect[] {
+export function pumpGroupCommit(
+  state: StorageState,
+  snap: Snapshot,
+  timeMs: number,
+): StorageEffect[] {
   if (state.writing !== null || state.forming !== null || state.phase === "failed") return [];
   if (state.isRenewing) {
-    const renewal = renewalOps(snap, state.config.log, "j", state.storedSeq, (from, to) =>
+    const renewal = rebuildStepOps(snap, state.config.log, "j", state.storedSeq, (from, to) =>
       receiptHashes(snap, state.config.log, from, to),
     );
-    if (renewal !== null) return renew(state, renewal);
+    if (renewal !== null) return rebuildIndex(state, renewal);
     state.isRenewing = false;
   }
   const taken = take(state);
@@ -76,7 +80,7 @@ export function pump(state: StorageState, snap: Snapshot, timeMs: number): Stora
     state.settledSeq,
   );
   const forgottenSeq = forgettable(state, snap, timeMs);
-  const ops = takeBackLost(state);
+  const ops = revokeLostReceipts(state);
   if (taken.length === 0 && forgottenSeq === state.forgottenSeq && ops.length === 0) return [];
   if (forgottenSeq > state.forgottenSeq)
     ops.push({
@@ -106,25 +110,25 @@ export function pump(state: StorageState, snap: Snapshot, timeMs: number): Stora
     lots: [],
     isIndexed: false,
   };
-  return form(state, snap);
+  return prepareGroup(state, snap);
 }
 
 /**
  * Prepares the next write by one more step, and starts it once it is complete. The role's rows do not
  * change meanwhile, because no other write is in flight.
  */
-export function form(state: StorageState, snap: Snapshot): StorageEffect[] {
+export function prepareGroup(state: StorageState, snap: Snapshot): StorageEffect[] {
   const { forming } = state;
   if (forming === null) return [];
   let cost = 0;
   while (!forming.isIndexed) {
-    if (forming.numberedCount < forming.seqs.length) cost += number(state, forming, snap);
+    if (forming.numberedCount < forming.seqs.length) cost += assignSeqs(state, forming, snap);
     else {
       forming.unsigned ??= cutLots(state, forming);
       const lot = forming.unsigned.shift();
       cost += lot === undefined ? index(state, forming, snap) : sign(state, forming, lot);
     }
-    if (cost >= STEP_COST) return [{ kind: "arm", timer: FORM_TIMER, afterMs: 0 }];
+    if (cost >= STEP_COST) return [{ kind: "arm", timer: PREPARE_TIMER, afterMs: 0 }];
   }
   const { ops, settledSeq, forgottenSeq } = forming;
   const group = groupOf(state, forming);
@@ -149,7 +153,7 @@ export function form(state: StorageState, snap: Snapshot): StorageEffect[] {
 }
 
 /** A write that rebuilds part of the index. Waiting requests are answered once it is complete. */
-function renew(state: StorageState, batch: Op[]): StorageEffect[] {
+function rebuildIndex(state: StorageState, batch: Op[]): StorageEffect[] {
   const { storedSeq: endSeq, settledSeq, forgottenSeq } = state;
   state.writing = {
     ticket: ++state.lastTicket,
@@ -184,9 +188,9 @@ function confirmedBelow(state: StorageState): number {
 }
 
 /** Takes the requests for this write from `waiting`, in arrival order. */
-function take(state: StorageState): Waiting[] {
-  const taken: Waiting[] = [];
-  const left: Waiting[] = [];
+function take(state: StorageState): QueuedWrite[] {
+  const taken: QueuedWrite[] = [];
+  const left: QueuedWrite[] = [];
   let bytes = 0;
   let count = 0;
   let openCount = 0;
@@ -227,11 +231,11 @@ function forgettable(state: StorageState, snap: Snapshot, timeMs: number): numbe
 }
 
 /** Assigns sequence numbers to some more new entries, and looks up those of known ones. Returns the cost. */
-function number(state: StorageState, forming: Forming, snap: Snapshot): number {
+function assignSeqs(state: StorageState, forming: GroupDraft, snap: Snapshot): number {
   const { seqs, fresh, numberedCount: from } = forming;
   const count = 2 * fresh.length < from ? KNOWN_LOOKUP_COUNT : LOOKUP_COUNT;
   const hashes = forming.hashes.subarray(from * 32, (from + count) * 32);
-  const known = findKept(state, snap, hashes, forming.lostSeqs);
+  const known = findStoredSeqs(state, snap, hashes, forming.lostSeqs);
   let cost = 0;
   for (let i = 0; i < known.length; i++) {
     const seq = known[i] as number;
@@ -244,11 +248,11 @@ function number(state: StorageState, forming: Forming, snap: Snapshot): number {
 }
 
 /** Adds the new entries to the hash index. Returns the cost. */
-function index(state: StorageState, forming: Forming, snap: Snapshot): number {
+function index(state: StorageState, forming: GroupDraft, snap: Snapshot): number {
   const { hashes, fresh, seqs, ops } = forming;
   const freshHashes = fresh.length === seqs.length ? hashes : pickHashes(hashes, fresh);
   const { log } = state.config;
-  const mayDefer = isUnit(snap, state.config, fresh.length);
+  const mayDefer = shouldBundle(snap, state.config, fresh.length);
   const hashesOf = (from: number, to: number): Uint8Array => receiptHashes(snap, log, from, to);
   if (fresh.length > 0)
     ops.push(...insertOps(snap, log, "j", freshHashes, state.storedSeq, mayDefer, hashesOf));
@@ -256,7 +260,7 @@ function index(state: StorageState, forming: Forming, snap: Snapshot): number {
   return fresh.length;
 }
 
-function groupOf(state: StorageState, forming: Forming): Group {
+function groupOf(state: StorageState, forming: GroupDraft): GroupCommit {
   const { requests, slots, seqs, puts, spares, settles, lots, settledSeq, forgottenSeq } = forming;
   return {
     ticket: ++state.lastTicket,
@@ -273,21 +277,21 @@ function groupOf(state: StorageState, forming: Forming): Group {
   };
 }
 
-function putOf(request: Waiting): Group["puts"] {
+function putOf(request: QueuedWrite): GroupCommit["puts"] {
   if (request.kind === "spare") return [{ id: request.id, count: request.count }];
   return request.kind === "put" ? [{ id: request.id, count: request.hashes.length / 32 }] : [];
 }
 
 /** Returns the peer that also has a request's entries on disk. An adopted spare has none: its sender may be lost. */
-const holderOf = (request: Entries): NodeId | null =>
+const holderOf = (request: IncomingEntries): NodeId | null =>
   request.kind === "put" ? request.from : null;
 
 /**
  * Orders requests by source, clients first and then storage nodes by name, so that each lot has one
  * source and lots stay large.
  */
-function bySource(taken: readonly Waiting[]): Entries[] {
-  const nameOf = (request: Entries): string => holderOf(request) ?? "";
+function bySource(taken: readonly QueuedWrite[]): IncomingEntries[] {
+  const nameOf = (request: IncomingEntries): string => holderOf(request) ?? "";
   return taken
     .filter((each) => "hashes" in each)
     .sort((a, b) => Number(nameOf(a) > nameOf(b)) - Number(nameOf(a) < nameOf(b)));
@@ -301,10 +305,10 @@ function slotsOf(table: ReturnType<typeof emptyTable>, hashes: Uint8Array): Int3
 }
 
 function openAdd(
-  request: Entries & { kind: "add" },
+  request: IncomingEntries & { kind: "add" },
   slots: Int32Array,
   seqOfSlot: Float64Array,
-): OpenAdd {
+): PendingAdd {
   const seqs = new Float64Array(slots.length);
   for (let i = 0; i < slots.length; i++) seqs[i] = seqOfSlot[slots[i] as number] as number;
   return {
@@ -319,7 +323,7 @@ function openAdd(
 }
 
 /** Splits the new entries, in sequence order, into lots of up to 256 entries and 1 MiB. */
-function cutLots(state: StorageState, { requests, seqs, slots }: Forming): LotDraft[] {
+function cutLots(state: StorageState, { requests, seqs, slots }: GroupDraft): LotDraft[] {
   const lots: LotDraft[] = [];
   let next = state.storedSeq;
   let open: LotDraft | null = null;
@@ -357,7 +361,7 @@ function addPart(lot: LotDraft, bundle: Uint8Array, from: number, to: number): v
 }
 
 /** Signs a lot, and adds its rows. Returns the cost. */
-function sign(state: StorageState, forming: Forming, draft: LotDraft): number {
+function sign(state: StorageState, forming: GroupDraft, draft: LotDraft): number {
   const { ops, timeMs, fresh } = forming;
   const { log } = state.config;
   const { firstSeq, holder } = draft;

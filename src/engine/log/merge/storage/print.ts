@@ -5,7 +5,7 @@
 import { concatBytes, dataViewOf } from "../../../base/bytes.ts";
 import type { Snapshot } from "../../../base/effects.ts";
 import { EngineError } from "../../../base/errors.ts";
-import type { MergeConfig, ReceiptForm } from "../config.ts";
+import type { MergeConfig, ReceiptFormat } from "../config.ts";
 import {
   batchReceiptLine,
   lineBytesMax,
@@ -46,7 +46,7 @@ export function storedBatchAt(snap: Snapshot, { self, log }: Signer, seq: number
 /** Prints the receipts for these sequence numbers. Throws USAGE if they span too many batches. */
 export const printReceipts = (
   config: Signer,
-  form: ReceiptForm,
+  form: ReceiptFormat,
   seqs: Float64Array,
   batchAt: BatchAt,
   printers = new Map<number, ReceiptPrinter>(),

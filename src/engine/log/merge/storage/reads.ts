@@ -20,13 +20,13 @@ import { equalAt } from "../hash-table.ts";
 import {
   entryLength,
   findSeqs,
+  isReceiptRevoked,
   isSignedBy,
-  isTakenBack,
   type ReceiptBatch,
   receiptCount,
   receiptRows,
   receiptsAt,
-  takeBackReceipts,
+  revokeReceipts,
 } from "./receipt.ts";
 import type { StorageState } from "./state.ts";
 
@@ -243,10 +243,10 @@ function openLot(
  * Revokes the receipts of entries that could not be served. An operator may give them up, after
  * which they count as settled but are in no log. Adding one again gets a new receipt.
  */
-export function takeBackLost({ config, lost }: StorageState): Op[] {
-  const promised = [...lost.values()].filter(({ row }) => !isTakenBack(row));
+export function revokeLostReceipts({ config, lost }: StorageState): Op[] {
+  const promised = [...lost.values()].filter(({ row }) => !isReceiptRevoked(row));
   lost.clear();
-  return promised.map((batch) => takeBackReceipts(config.log, batch));
+  return promised.map((batch) => revokeReceipts(config.log, batch));
 }
 
 /**
@@ -255,7 +255,7 @@ export function takeBackLost({ config, lost }: StorageState): Op[] {
  * the first number of each bad one. Rows that came with another node's `log/` do not count, since
  * their receipts are not this node's.
  */
-export function findKept(
+export function findStoredSeqs(
   state: StorageState,
   snap: Snapshot,
   hashes: Uint8Array,
@@ -264,7 +264,7 @@ export function findKept(
   const goodSeqs = new Set<number>();
   const ownSeqs = new Map<number, boolean>();
   return findSeqs(snap, state.config.log, hashes, ({ firstSeq, row }, seq) => {
-    if (isTakenBack(row)) {
+    if (isReceiptRevoked(row)) {
       lostSeqs.add(firstSeq);
       return false;
     }

@@ -12,11 +12,11 @@ import { invariant } from "../../../base/invariant.ts";
 import { logKeys } from "../../../store/keys.ts";
 import { bytes, hashes, type Infer, u32, u53 } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
-import { find } from "../../format/hash-index.ts";
+import { findHashes } from "../../format/hash-index.ts";
 import { EMPTY_EDGE, foldEdge, nodeHash } from "../../format/merkle.ts";
 import { parseNote, signaturesOf, signNote } from "../../format/note.ts";
 import type { MergeConfig } from "../config.ts";
-import { put, putHashHex, putNumber } from "../text-bytes.ts";
+import { putHashHex, putNumber, putTextBytes } from "../text-bytes.ts";
 
 /**
  * Entries per signature, which gives a path of 8 hashes. More would lengthen each receipt, and
@@ -111,9 +111,9 @@ export const putReceipts = (log: LogId, firstSeq: number, row: ReceiptRow): Op =
  * Revokes a batch's promise but keeps its hashes and numbers. Adding one of its entries again gets
  * a new receipt.
  */
-export const takeBackReceipts = (log: LogId, { firstSeq, row }: ReceiptBatch): Op =>
+export const revokeReceipts = (log: LogId, { firstSeq, row }: ReceiptBatch): Op =>
   putReceipts(log, firstSeq, { ...row, note: new Uint8Array(0) });
-export const isTakenBack = ({ note }: ReceiptRow): boolean => note.length === 0;
+export const isReceiptRevoked = ({ note }: ReceiptRow): boolean => note.length === 0;
 
 export const decodeReceipts = (raw: Uint8Array): ReceiptRow => receiptRecord.decode(raw);
 
@@ -182,7 +182,9 @@ export function findSeqs(
     const at = last === null ? 0 : (seq - last.firstSeq) * 32;
     return last !== null && isGood(last, seq) ? last.row.hashes.subarray(at, at + 32) : null;
   };
-  return find(snap, log, "j", hashes, hashAt, (from, to) => receiptHashes(snap, log, from, to));
+  return findHashes(snap, log, "j", hashes, hashAt, (from, to) =>
+    receiptHashes(snap, log, from, to),
+  );
 }
 
 function keySeq(key: Uint8Array): number {
@@ -248,18 +250,18 @@ export function putReceiptLine(
   i: number,
   before: number,
 ): number {
-  let at = put(to, start, printer.head);
+  let at = putTextBytes(to, start, printer.head);
   at = putHashHex(view, at, printer.row.hashes, i * 32);
-  at = putNumber(to, put(to, at, bytesText), entryLength(printer.row, i));
-  at = putNumber(to, put(to, at, printer.middle), i);
-  at = put(to, at, printer.size);
+  at = putNumber(to, putTextBytes(to, at, bytesText), entryLength(printer.row, i));
+  at = putNumber(to, putTextBytes(to, at, printer.middle), i);
+  at = putTextBytes(to, at, printer.size);
   const { levels, tail } = printer;
   const pathLevelCount = levels.length - 1;
   const sameFrom =
     before < 0 ? pathLevelCount : Math.min(pathLevelCount, 32 - Math.clz32(i ^ before));
   const sameCount = stepCount(levels, i, sameFrom);
   at = putPath(view, at, levels, i, sameFrom);
-  if (sameCount === 0) return put(to, at, tail);
+  if (sameCount === 0) return putTextBytes(to, at, tail);
   if (to[at - 1] === QUOTE) to[at++] = COMMA;
   const same = sameCount * PATH_STEP_BYTES - 1 + tail.length;
   to.copyWithin(at, start - same, start);

@@ -12,7 +12,13 @@ import { logKeys } from "../../../store/keys.ts";
 import type { RequestOf } from "../../../wire/messages.ts";
 import { bundleOffsets } from "../../format/entry.ts";
 import { leafHashesAt } from "../../format/merkle.ts";
-import { type Spare, type StorageEffect, type StorageState, type Waiting, wait } from "./state.ts";
+import {
+  enqueueWrite,
+  type QueuedWrite,
+  type SpareBundle,
+  type StorageEffect,
+  type StorageState,
+} from "./state.ts";
 
 export const SPARE_TIMER = "spares";
 const LOOK_MS = 500;
@@ -50,7 +56,7 @@ export function keepSpare(
   request: { readonly id: number; readonly from: NodeId; readonly count: number },
   body: RequestOf<"storage.spare">,
 ): StorageEffect[] {
-  const spare: Spare = {
+  const spare: SpareBundle = {
     number: ++state.lastSpare,
     sender: senderOf(request.from, body),
     endSeq: body.endSeq,
@@ -58,11 +64,11 @@ export function keepSpare(
     lastDueMs: state.monotonicMs + state.config.promiseMs * PROMISE_SHARE,
     phase: "writing",
   };
-  wait(state, { kind: "spare", ...request, spare, bundle: body.bundle });
+  enqueueWrite(state, { kind: "spare", ...request, spare, bundle: body.bundle });
   return state.spares.push(spare) === 1 ? lookAfter(state, LOOK_MS) : [];
 }
 
-export function onRelease(
+export function onSpareRelease(
   state: StorageState,
   from: NodeId,
   body: RequestOf<"storage.release">,
@@ -98,13 +104,13 @@ export function onSpareTimer(state: StorageState, snap: Snapshot): StorageEffect
   return [adopt(state, spare, snap), ...lookAfter(state, 0)];
 }
 
-function drop(state: StorageState, spare: Spare): void {
+function drop(state: StorageState, spare: SpareBundle): void {
   spare.phase = "leaving";
   state.waiting.push({ kind: "drop", spare });
 }
 
 /** Turns a spare into this node's own entries. A damaged one is dropped, as its sender has them. */
-function adopt(state: StorageState, spare: Spare, snap: Snapshot): StorageEffect {
+function adopt(state: StorageState, spare: SpareBundle, snap: Snapshot): StorageEffect {
   const bundle = unlessDamaged(() =>
     snap.get("log", logKeys.spare(state.config.log, spare.number)),
   );
@@ -114,11 +120,17 @@ function adopt(state: StorageState, spare: Spare, snap: Snapshot): StorageEffect
   }
   spare.phase = "leaving";
   const offsets = bundleOffsets(bundle);
-  wait(state, { kind: "adopt", spare, bundle, offsets, hashes: leafHashesAt(bundle, offsets) });
+  enqueueWrite(state, {
+    kind: "adopt",
+    spare,
+    bundle,
+    offsets,
+    hashes: leafHashesAt(bundle, offsets),
+  });
   return markEffect("storage.adopted", `${offsets.length - 1} entries of spare ${spare.number}`);
 }
 
-export function spareOps(log: LogId, request: Waiting): Op[] {
+export function spareOps(log: LogId, request: QueuedWrite): Op[] {
   if (!("spare" in request)) return [];
   const key = logKeys.spare(log, request.spare.number);
   return [
@@ -129,7 +141,7 @@ export function spareOps(log: LogId, request: Waiting): Op[] {
 /** Updates the spares of a finished write. A write that found no space has changed no row. */
 export function afterSpareWrite(
   state: StorageState,
-  spares: readonly Spare[],
+  spares: readonly SpareBundle[],
   isStored: boolean,
 ): void {
   if (spares.length === 0) return;

@@ -11,7 +11,7 @@ import { logKeys } from "../../../store/keys.ts";
 import { text, u53 } from "../../../wire/codec.ts";
 import type { Answer, WireRequest } from "../../../wire/messages.ts";
 import { record } from "../../../wire/record.ts";
-import type { AddAnswer, AddRequest, MergeConfig, ReceiptForm, SpaceRequest } from "../config.ts";
+import type { AddAnswer, AddRequest, MergeConfig, ReceiptFormat, SpaceRequest } from "../config.ts";
 import type { ReceiptBatch, ReceiptRow } from "./receipt.ts";
 
 export type StorageRequest = WireRequest | AddRequest | SpaceRequest;
@@ -26,7 +26,7 @@ export const storageTransitions: Record<StoragePhase, readonly StoragePhase[]> =
 };
 
 /** A request's entries, which were hashed on arrival and get their sequence numbers on this node. */
-export type Entries = {
+export type IncomingEntries = {
   readonly bundle: Uint8Array;
   readonly hashes: Uint8Array;
   readonly offsets: Uint32Array;
@@ -34,28 +34,28 @@ export type Entries = {
   | {
       readonly kind: "add";
       readonly id: number;
-      readonly receipts: ReceiptForm;
+      readonly receipts: ReceiptFormat;
       readonly canPrint: boolean;
     }
   | { readonly kind: "put"; readonly id: number; readonly from: NodeId }
-  | { readonly kind: "adopt"; readonly spare: Spare }
+  | { readonly kind: "adopt"; readonly spare: SpareBundle }
 );
 
 /** A request that needs a write. */
-export type Waiting =
-  | Entries
+export type QueuedWrite =
+  | IncomingEntries
   | {
       readonly kind: "spare";
       readonly id: number;
       readonly count: number;
-      readonly spare: Spare;
+      readonly spare: SpareBundle;
       readonly bundle: Uint8Array;
     }
-  | { readonly kind: "drop"; readonly spare: Spare }
+  | { readonly kind: "drop"; readonly spare: SpareBundle }
   | { readonly kind: "settle"; readonly id: number; readonly seq: number };
 
 /** A bundle that is kept for another storage node. */
-export type Spare = {
+export type SpareBundle = {
   readonly number: number;
   readonly sender: string;
   /** The sender's sequence number after the spare's last entry. */
@@ -68,18 +68,21 @@ export type Spare = {
 };
 
 /** The memory that a waiting request holds. Even an empty entry has a hash. */
-export const heldBytes = (each: Waiting): number =>
+export const heldBytes = (each: QueuedWrite): number =>
   ("bundle" in each ? each.bundle.length : 0) +
   ("hashes" in each ? each.hashes.length + 4 * each.offsets.length : 0);
 
-export function wait(state: StorageState, request: Waiting): void {
+export function enqueueWrite(state: StorageState, request: QueuedWrite): void {
   state.waiting.push(request);
   state.waitingBytes += heldBytes(request);
 }
 
 /** The next write, while it is being formed. A slot is the position of a hash in `hashes`. */
-export type Forming = Pick<Group, "puts" | "spares" | "settles" | "settledSeq" | "forgottenSeq"> & {
-  readonly requests: readonly Entries[];
+export type GroupDraft = Pick<
+  GroupCommit,
+  "puts" | "spares" | "settles" | "settledSeq" | "forgottenSeq"
+> & {
+  readonly requests: readonly IncomingEntries[];
   readonly ops: Op[];
   readonly timeMs: number;
   /** The first sequence numbers of the pending rows that were found unreadable. */
@@ -95,7 +98,7 @@ export type Forming = Pick<Group, "puts" | "spares" | "settles" | "settledSeq" |
   readonly fresh: number[];
   /** The lots still to be signed, or null until the new entries are split into lots. */
   unsigned: LotDraft[] | null;
-  readonly lots: Lot[];
+  readonly lots: ReceiptLot[];
   isIndexed: boolean;
 };
 
@@ -110,23 +113,23 @@ export type LotDraft = {
 };
 
 /** One group commit: its new entries, in lots, and the requests to answer once it is durable. */
-export type Group = {
+export type GroupCommit = {
   readonly ticket: number;
   /** The sequence number after the group's last entry. */
   readonly endSeq: number;
-  readonly adds: readonly OpenAdd[];
+  readonly adds: readonly PendingAdd[];
   readonly puts: readonly { readonly id: number; readonly count: number }[];
   /** The IDs of the requests that report entries as signed. */
   readonly settles: readonly number[];
   /** The spares that this commit writes or deletes. */
-  readonly spares: readonly Spare[];
-  readonly lots: readonly Lot[];
+  readonly spares: readonly SpareBundle[];
+  readonly lots: readonly ReceiptLot[];
   readonly settledSeq: number;
   readonly forgottenSeq: number;
 };
 
 /** The unit of replication between storage nodes: up to 256 entries with one receipt row. */
-export type Lot = {
+export type ReceiptLot = {
   readonly firstSeq: number;
   readonly count: number;
   readonly bundle: Uint8Array;
@@ -142,9 +145,9 @@ export type Lot = {
 };
 
 /** An `add` whose entries are stored or being stored here, and not yet on enough other nodes. */
-export type OpenAdd = {
+export type PendingAdd = {
   readonly id: number;
-  readonly receipts: ReceiptForm;
+  readonly receipts: ReceiptFormat;
   readonly canPrint: boolean;
   readonly hashes: Uint8Array;
   /** Sequence number of each entry, in the order submitted. */
@@ -173,21 +176,21 @@ export type StorageState = {
   /** Whether the node last reported low disk space. */
   spaceLow: boolean;
   /** The requests queued for the next write, and the memory that they hold. */
-  readonly waiting: Waiting[];
+  readonly waiting: QueuedWrite[];
   waitingBytes: number;
   /** The commit being prepared, and the one in flight. Invariant: at most one is set. */
-  forming: Forming | null;
-  writing: Group | null;
+  forming: GroupDraft | null;
+  writing: GroupCommit | null;
   /** When the write in progress began, and how long the last one took. */
   writingSinceMs: number;
   writeTookMs: number;
   /** Whether the hash index is being rebuilt. Meanwhile nothing is looked up, and writes wait. */
   isRenewing: boolean;
   /** The lots being replicated, by first sequence number. `lotBytes` is their total size. */
-  readonly lots: Map<number, Lot>;
+  readonly lots: Map<number, ReceiptLot>;
   lotBytes: number;
   /** The adds that are durable here and wait for replication, by request ID. */
-  readonly adds: Map<number, OpenAdd>;
+  readonly adds: Map<number, PendingAdd>;
   /** The replication requests in flight, by request ID. */
   readonly puts: Map<
     number,
@@ -216,7 +219,7 @@ export type StorageState = {
    */
   readonly lost: Map<number, ReceiptBatch>;
   /** The bundles kept for other nodes, in arrival order. `lastSpare` is the newest row number. */
-  spares: Spare[];
+  spares: SpareBundle[];
   lastSpare: number;
   /** The nodes that keep this node's spares, each with `storedSeq` as of the last one sent. */
   readonly sparedTo: Map<NodeId, number>;
@@ -224,7 +227,7 @@ export type StorageState = {
   lastTicket: number;
 };
 
-export function enter(state: StorageState, next: StoragePhase): void {
+export function setStoragePhase(state: StorageState, next: StoragePhase): void {
   if (state.phase === next) return;
   invariant(
     storageTransitions[state.phase].includes(next),
@@ -233,7 +236,7 @@ export function enter(state: StorageState, next: StoragePhase): void {
   state.phase = next;
 }
 
-export const answer = (id: number, body: StorageReply): StorageEffect => ({
+export const storageReply = (id: number, body: StorageReply): StorageEffect => ({
   kind: "answer",
   id,
   body,
@@ -247,12 +250,12 @@ const countersRecord = record("storage counters", {
   forgottenSeq: u53,
   confirmedSeq: u53,
 });
-export type Counters = ReturnType<typeof countersRecord.decode>;
+export type StorageCounters = ReturnType<typeof countersRecord.decode>;
 export const encodeCounters = countersRecord.encode;
 export const decodeCounters = countersRecord.decode;
 
 /** Reads the counters. A new disk gets this daemon run's name as ID, stored by the first write. */
-export function readCounters(snap: Snapshot, config: MergeConfig): Counters {
+export function readCounters(snap: Snapshot, config: MergeConfig): StorageCounters {
   const raw = snap.get("log", logKeys.storage(config.log));
   return raw === undefined
     ? { born: config.boot ?? "", nextSeq: 0, settledSeq: 0, forgottenSeq: 0, confirmedSeq: 0 }

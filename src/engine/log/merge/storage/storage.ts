@@ -24,33 +24,33 @@ import {
   type WireRequest,
 } from "../../../wire/messages.ts";
 import { bundleOffsets } from "../../format/entry.ts";
-import { DamagedIndex, renewOps } from "../../format/hash-index.ts";
-import { renewedCount } from "../../format/hash-renewal.ts";
+import { DamagedIndex, startRebuildOps } from "../../format/hash-index.ts";
+import { rebuiltCount } from "../../format/hash-rebuild.ts";
 import { leafHashes, leafHashesAt } from "../../format/merkle.ts";
 import type { AddRequest, MergeConfig } from "../config.ts";
 import { hasBundleFormat } from "../log-format.ts";
-import { rows } from "../records.ts";
-import { copyGroup, onPeerLost, onPutAnswer, onPutTimer } from "./copies.ts";
-import { FORM_TIMER, form, pump } from "./group.ts";
+import { mergeRows } from "../records.ts";
+import { onPeerLost, onPutAnswer, onPutTimer, replicateGroup } from "./copies.ts";
+import { PREPARE_TIMER, prepareGroup, pumpGroupCommit } from "./group.ts";
 import { readEntries, readList, readRange } from "./reads.ts";
 import { findSeqs, receiptsAt } from "./receipt.ts";
 import {
   afterSpareWrite,
   findSpares,
   keepSpare,
-  onRelease,
+  onSpareRelease,
   onSpareTimer,
   SPARE_TIMER,
   sendReleases,
 } from "./spares.ts";
 import {
-  answer,
-  enter,
+  enqueueWrite,
   readCounters,
   type StorageEffect,
   type StorageRequest,
   type StorageState,
-  wait,
+  setStoragePhase,
+  storageReply,
 } from "./state.ts";
 
 /**
@@ -135,11 +135,11 @@ export function stepStorage(
   if (event.kind === "stored") state.writeTookMs = event.monotonicMs - state.writingSinceMs;
   if (event.kind === "stored" || state.writing === null) state.writingSinceMs = event.monotonicMs;
   try {
-    return [...take(state, event, snap), ...pump(state, snap, event.timeMs)];
+    return [...take(state, event, snap), ...pumpGroupCommit(state, snap, event.timeMs)];
   } catch (cause) {
     if (!(cause instanceof EngineError)) throw cause;
     const detail = `storage role of ${state.config.self}: ${cause.message}`;
-    enter(state, "failed"); // a local row is unreadable, so we no longer know what was promised
+    setStoragePhase(state, "failed"); // a local row is unreadable, so we no longer know what was promised
     // A commit in flight may also write to the index. In that case, just halt: a later run finds
     // the damage again.
     if (!(cause instanceof DamagedIndex) || state.writing !== null)
@@ -149,7 +149,7 @@ export function stepStorage(
         kind: "write",
         ticket: ++state.lastTicket,
         db: "log",
-        batch: renewOps(snap, state.config.log, "j"),
+        batch: startRebuildOps(snap, state.config.log, "j"),
       },
       { kind: "halt", code: cause.code, detail: `${detail}; the next run rebuilds it` },
     ];
@@ -169,7 +169,9 @@ function take(
     case "message":
       return onPutAnswer(state, event.from, event.requestId, event.body, snap);
     case "timer":
-      return event.timer === FORM_TIMER ? form(state, snap) : onTimer(state, event.timer, snap);
+      return event.timer === PREPARE_TIMER
+        ? prepareGroup(state, snap)
+        : onTimer(state, event.timer, snap);
     case "stored":
       return onStored(state, event.ticket, snap, event.timeMs);
     case "full":
@@ -195,7 +197,7 @@ function onStart(state: StorageState, snap: Snapshot, timeMs: number): StorageEf
     doubt: { from: confirmedSeq, to: nextSeq },
   });
   // A run that finds damage halts, so a rebuild always begins at a start.
-  state.isRenewing = renewedCount(snap, { log: state.config.log, space: "j" }) !== null;
+  state.isRenewing = rebuiltCount(snap, { log: state.config.log, space: "j" }) !== null;
   state.oldestMs = oldestMs(state, snap);
   if (settledSeq > forgottenSeq) state.settled.push({ seq: settledSeq, timeMs });
   return [...armKeep(state), ...findSpares(state, snap)];
@@ -223,22 +225,23 @@ function onRequest(state: StorageState, ask: Ask, snap: Snapshot): StorageEffect
   const { body, id } = ask;
   if (body.kind === "add") return onAdd(state, id, body, ask.timeMs, snap);
   if (body.kind === "space")
-    return [...onSpace(state, body.low), answer(id, { kind: "storage.noted" })];
+    return [...onSpace(state, body.low), storageReply(id, { kind: "storage.noted" })];
   const no = refusal(state, ask.from, body, snap);
-  if (no !== null) return [markEffect("storage.refused", no.text), answer(id, no)];
+  if (no !== null) return [markEffect("storage.refused", no.text), storageReply(id, no)];
   if (body.kind === "storage.put" || body.kind === "storage.spare")
     return onPut(state, id, ask.from, body, snap);
   if (body.kind === "storage.release") {
-    onRelease(state, ask.from, body);
-    return [answer(id, { kind: "storage.noted" })];
+    onSpareRelease(state, ask.from, body);
+    return [storageReply(id, { kind: "storage.noted" })];
   }
   if (body.kind === "storage.settle") return onSettle(state, id, body);
-  if (body.kind === "storage.list") return [answer(id, readList(state, body, snap))];
-  if (body.kind === "storage.read") return [answer(id, readRange(state, body, snap, ask.timeMs))];
+  if (body.kind === "storage.list") return [storageReply(id, readList(state, body, snap))];
+  if (body.kind === "storage.read")
+    return [storageReply(id, readRange(state, body, snap, ask.timeMs))];
   if (body.kind === "storage.get" && state.isRenewing)
-    return [answer(id, busy(state, "the hash index is being rebuilt"))];
-  if (body.kind === "storage.get") return [answer(id, readEntries(state, body, snap))];
-  return [answer(id, refused("USAGE", `the storage role does not answer ${body.kind}`))];
+    return [storageReply(id, busy(state, "the hash index is being rebuilt"))];
+  if (body.kind === "storage.get") return [storageReply(id, readEntries(state, body, snap))];
+  return [storageReply(id, refused("USAGE", `the storage role does not answer ${body.kind}`))];
 }
 
 /**
@@ -263,7 +266,10 @@ function refusal(
     return config.storages.includes(from)
       ? null
       : refused("NOT_ALLOWED", `${from} is not a storage node`);
-  const promised = rows.fence(snap, config.log) ?? { epoch: config.epoch, primary: config.primary };
+  const promised = mergeRows.fence(snap, config.log) ?? {
+    epoch: config.epoch,
+    primary: config.primary,
+  };
   if (body.epoch === promised.epoch && from === promised.primary) return null;
   return refused(
     "MERGE_FENCED",
@@ -284,24 +290,30 @@ function onAdd(
 ): StorageEffect[] {
   const refuse = (no: AnswerOf<"refused">): StorageEffect[] => [
     markEffect("storage.add-refused", no.text),
-    answer(id, no),
+    storageReply(id, no),
   ];
   const no = admission(state, bundle);
   if (no !== null) return refuse(no);
   const offsets = offsetsOf(bundle);
   if (offsets === null)
     return [
-      answer(id, refused("LOG_ENCODING", `an add of ${bundle.length} bytes is not a valid bundle`)),
+      storageReply(
+        id,
+        refused("LOG_ENCODING", `an add of ${bundle.length} bytes is not a valid bundle`),
+      ),
     ];
   const count = offsets.length - 1;
   if (count === 0 || count > ADD_COUNT_MAX)
     return [
-      answer(id, refused("USAGE", `an add of ${count} entries: expected 1 to ${ADD_COUNT_MAX}`)),
+      storageReply(
+        id,
+        refused("USAGE", `an add of ${count} entries: expected 1 to ${ADD_COUNT_MAX}`),
+      ),
     ];
   const hashes = known ?? leafHashesAt(bundle, offsets);
   const late = backlog(state, timeMs);
   if (late !== null && (state.isRenewing || !isPromised(state, hashes, snap))) return refuse(late);
-  wait(state, { kind: "add", id, receipts, canPrint, bundle, offsets, hashes });
+  enqueueWrite(state, { kind: "add", id, receipts, canPrint, bundle, offsets, hashes });
   return [];
 }
 
@@ -368,10 +380,10 @@ function onPut(
   state.failing.delete(from); // the peer is up again
   const { self } = state.config;
   if (state.phase === "full")
-    return [answer(id, refused("STORE_FULL", `${self}: disk full`, { retry: true }))];
+    return [storageReply(id, refused("STORE_FULL", `${self}: disk full`, { retry: true }))];
   if (state.waitingBytes + bundle.length > 2 * WAITING_BYTES_MAX)
     return [
-      answer(
+      storageReply(
         id,
         refused("LOG_BUSY", `${self}: ${state.waitingBytes} bytes wait to be written`, {
           retry: true,
@@ -381,13 +393,16 @@ function onPut(
   const offsets = offsetsOf(bundle);
   if (offsets === null)
     return [
-      answer(id, refused("LOG_ENCODING", `a put of ${bundle.length} bytes is not a valid bundle`)),
+      storageReply(
+        id,
+        refused("LOG_ENCODING", `a put of ${bundle.length} bytes is not a valid bundle`),
+      ),
     ];
   if (body.kind === "storage.spare" && hasBundleFormat(snap))
     return keepSpare(state, { id, from, count: offsets.length - 1 }, body);
   // The link frees a spare's bytes once it is answered, and a lot may live longer.
   const own = body.kind === "storage.spare" ? bundle.slice() : bundle;
-  wait(state, {
+  enqueueWrite(state, {
     kind: "put",
     id,
     from,
@@ -407,18 +422,18 @@ function onSettle(
     const text = `${state.config.self} is on disk ${state.born}, asked to settle entries below ${settledSeq} of disk ${born}`;
     return [
       markEffect("storage.settle-other-disk", text),
-      answer(id, { kind: "storage.settled", settledSeq: state.settledSeq }),
+      storageReply(id, { kind: "storage.settled", settledSeq: state.settledSeq }),
     ];
   }
   if (settledSeq > state.storedSeq) {
     const text = `${state.config.self} has entries below ${state.storedSeq}, asked to settle below ${settledSeq}`;
     return [
       markEffect("storage.settle-beyond", text),
-      answer(id, refused("LOG_RANGE", text, { size: state.storedSeq })),
+      storageReply(id, refused("LOG_RANGE", text, { size: state.storedSeq })),
     ];
   }
   if (settledSeq <= state.settledSeq)
-    return [answer(id, { kind: "storage.settled", settledSeq: state.settledSeq })];
+    return [storageReply(id, { kind: "storage.settled", settledSeq: state.settledSeq })];
   state.waiting.push({ kind: "settle", id, seq: settledSeq });
   return [];
 }
@@ -438,7 +453,7 @@ function onSpace(state: StorageState, low: boolean): StorageEffect[] {
 function setFull(state: StorageState, full: boolean): StorageEffect[] {
   const next = full ? "full" : "open";
   if (next === state.phase) return [];
-  enter(state, next);
+  setStoragePhase(state, next);
   return [
     markEffect(
       `storage.${next}`,
@@ -461,14 +476,14 @@ function onStored(
   state.storedSeq = group.endSeq;
   state.forgottenSeq = group.forgottenSeq;
   const effects: StorageEffect[] = group.puts.map(({ id, count }) =>
-    answer(id, { kind: "storage.kept", count }),
+    storageReply(id, { kind: "storage.kept", count }),
   );
   if (group.settledSeq > state.settledSeq)
     effects.push(...settle(state, group.settledSeq, snap, timeMs), ...sendReleases(state));
   for (const id of group.settles)
-    effects.push(answer(id, { kind: "storage.settled", settledSeq: state.settledSeq }));
+    effects.push(storageReply(id, { kind: "storage.settled", settledSeq: state.settledSeq }));
   if (state.oldestMs === null) state.oldestMs = oldestMs(state, snap);
-  effects.push(...copyGroup(state, group, snap));
+  effects.push(...replicateGroup(state, group, snap));
   return group.endSeq > before ? [...effects, ready(state)] : effects;
 }
 
@@ -531,7 +546,7 @@ function onFull(state: StorageState, ticket: number, timeMs: number): StorageEff
   return [
     ...setFull(state, true),
     { kind: "arm", timer: SPACE_TIMER, afterMs: SPACE_WAIT_MS },
-    ...ids.map((id) => answer(id, no)),
+    ...ids.map((id) => storageReply(id, no)),
   ];
 }
 

@@ -10,17 +10,17 @@ import { EngineError, unlessDamaged } from "../../../base/errors.ts";
 import type { LogId } from "../../../base/ids.ts";
 import { logKeys } from "../../../store/keys.ts";
 import { orderCutOps } from "../../format/append.ts";
-import { edgeRoot, rootOf } from "../../format/merkle.ts";
+import { edgeRoot, merkleRoot } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
 import { TILE_WIDTH, tilesOf } from "../../format/tile.ts";
-import { putEdge, readEdge, rows } from "../records.ts";
+import { mergeRows, putEdge, readEdge } from "../records.ts";
 
 /**
  * Rolls the copy back to its verified size and repairs the rows that the next entry extends. Throws
  * if too little is intact.
  */
-export function mendOps(snap: Snapshot, log: LogId): Op[] {
-  const sizes = rows.copy(snap, log);
+export function repairEdgeOps(snap: Snapshot, log: LogId): Op[] {
+  const sizes = mergeRows.copy(snap, log);
   const edge = unlessDamaged(() => readEdge(snap, log));
   const { size, root } =
     edge === undefined
@@ -40,7 +40,7 @@ export function mendOps(snap: Snapshot, log: LogId): Op[] {
     ...orderCutOps(snap, log, size, sizes.orderSize),
     ...tiles,
     putEdge(log, mended),
-    rows.putCopy(log, kept),
+    mergeRows.putCopy(log, kept),
   ];
 }
 
@@ -57,7 +57,7 @@ function tileOps(snap: Snapshot, log: LogId, reader: LogReader, size: number): O
       level === 0
         ? reader.entryHashes(n * TILE_WIDTH, size, Number.POSITIVE_INFINITY).hashes
         : rootsBelow(reader, level, n, width);
-    reader.suppose(level, n, value);
+    reader.overrideTile(level, n, value);
     ops.push({ op: "put", key, value });
   }
   return ops;
@@ -71,6 +71,6 @@ export const rootsBelow = (
 ): Uint8Array =>
   concatBytes(
     ...Array.from({ length: width }, (_, i) =>
-      rootOf(reader.tile(level - 1, n * TILE_WIDTH + i, TILE_WIDTH)),
+      merkleRoot(reader.tile(level - 1, n * TILE_WIDTH + i, TILE_WIDTH)),
     ),
   );

@@ -15,47 +15,47 @@ import { HASH_BYTES } from "../../../base/ids.ts";
 import type { Task } from "../../../host/task.ts";
 import { logKeys } from "../../../store/keys.ts";
 import { orderCutOps } from "../../format/append.ts";
-import { renewalOps } from "../../format/hash-index.ts";
-import { eraseOps } from "../../format/hash-renewal.ts";
+import { rebuildStepOps } from "../../format/hash-index.ts";
+import { eraseIndexOps } from "../../format/hash-rebuild.ts";
 import { EMPTY_ROOT, edgeRoot } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
 import { TILE_WIDTH } from "../../format/tile.ts";
-import type { Head, MergeConfig } from "../config.ts";
+import type { MergeConfig, TreeHead } from "../config.ts";
 import { readCurrentSize } from "../files.ts";
 import { PUT_BUNDLE_FORMAT } from "../log-format.ts";
-import { headRecord, putEdge, readEdge, rows, unverifiedCutOps } from "../records.ts";
+import { headRecord, mergeRows, putEdge, readEdge, unverifiedCutOps } from "../records.ts";
 import {
-  attempt,
-  type Finding,
-  isPiece,
+  isTreeFinding,
+  type LogFinding,
   otherCopies,
   type RowFinding,
+  readOrDamage,
   type TreeFinding,
 } from "./findings.ts";
 import type { RepairRun } from "./run.ts";
-import { isTreeRow, ownEdge, tagOf } from "./scrub.ts";
-import { Sources } from "./sources.ts";
+import { isTreeRow, readCheckedEdge, tagOf } from "./scrub.ts";
+import { RepairSources } from "./sources.ts";
 import { countersOps, isSettled, lastRow, NUMBER_END, receiptOps } from "./storage-rows.ts";
 import { walkTree } from "./tree.ts";
 
 /** Runs `work` while nothing else writes to the `log` database. */
-export type Exclusively = <T>(work: Task<T>) => Task<T>;
+export type RunExclusive = <T>(work: Task<T>) => Task<T>;
 
 /** The order of repair, by key tag. Rows from which others are computed come first. */
-const MEND_ORDER = "eyrnhp";
+const REPAIR_ORDER = "eyrnhp";
 
 /**
  * Repairs the findings, and returns those that must wait for another member or for entries to be
  * signed. Throws STORE_CORRUPT or LOG_RANGE if too little is intact to repair a row.
  */
-export function* mendLog(
+export function* repairLog(
   run: RepairRun,
-  findings: readonly Finding[],
-  exclusively: Exclusively,
-): Task<Finding[]> {
+  findings: readonly LogFinding[],
+  exclusively: RunExclusive,
+): Task<LogFinding[]> {
   const { config } = run;
-  const sources = new Sources(run);
-  const inTree = findings.filter(isPiece);
+  const sources = new RepairSources(run);
+  const inTree = findings.filter(isTreeFinding);
   const unproven: TreeFinding[] =
     inTree.length === 0
       ? []
@@ -64,7 +64,7 @@ export function* mendLog(
           run.read((snap) => readEdge(snap, config.log)),
           { sources, only: inTree },
         );
-  const left: Finding[] = unproven.filter((each) => !each.isGrowing);
+  const left: LogFinding[] = unproven.filter((each) => !each.isGrowing);
   // While a piece is missing, its row cannot be told from a stray one, so none is deleted.
   const damaged = findings
     .filter((each) => each.kind === "row")
@@ -85,7 +85,7 @@ export function* refillIndex(run: RepairRun): Task {
   const { log } = run.config;
   for (; ; yield* run.pause()) {
     const batch = run.read((snap) =>
-      renewalOps(snap, log, "i", readEdge(snap, log).size, (from, to) =>
+      rebuildStepOps(snap, log, "i", readEdge(snap, log).size, (from, to) =>
         new LogReader(snap, log).indexHashes(from, to),
       ),
     );
@@ -98,17 +98,19 @@ const numberOf = (key: Uint8Array): number => readU64be(key, key.length - 8) ?? 
 
 const isStillDamaged = (run: RepairRun, { key }: RowFinding): boolean =>
   run.read((snap) =>
-    attempt(() => (tagOf(key) === "e" ? ownEdge(snap, run.config) : snap.peek("log", key))),
+    readOrDamage(() =>
+      tagOf(key) === "e" ? readCheckedEdge(snap, run.config) : snap.peek("log", key),
+    ),
   ) instanceof EngineError;
 
 function* mendRows(
   run: RepairRun,
-  sources: Sources,
+  sources: RepairSources,
   damaged: readonly RowFinding[],
-): Task<Finding[]> {
+): Task<LogFinding[]> {
   const { log, self, primary } = run.config;
-  const left: Finding[] = [];
-  const rank = ({ key }: RowFinding): number => `${MEND_ORDER}${tagOf(key)}`.indexOf(tagOf(key));
+  const left: LogFinding[] = [];
+  const rank = ({ key }: RowFinding): number => `${REPAIR_ORDER}${tagOf(key)}`.indexOf(tagOf(key));
   for (const row of damaged.filter((each) => !isTreeRow(each)).sort((a, b) => rank(a) - rank(b))) {
     if (!isStillDamaged(run, row)) continue;
     const batch =
@@ -142,11 +144,13 @@ function rowOps(snap: Snapshot, config: MergeConfig, key: Uint8Array, timeMs: nu
       return self === primary ? drop : copyOps(snap, config);
     case "p": {
       const newest = lastRow(snap, (size) => logKeys.head(log, size));
-      return newest === null ? drop : [rows.putPublished(log, headRecord.decode(newest.value))];
+      return newest === null
+        ? drop
+        : [mergeRows.putPublished(log, headRecord.decode(newest.value))];
     }
     case "i":
     case "j":
-      return eraseOps({ log, space: tag });
+      return eraseIndexOps({ log, space: tag });
     case "r":
       return receiptOps(snap, config, key, timeMs);
     case "n":
@@ -178,7 +182,7 @@ function edgeOps(snap: Snapshot, config: MergeConfig): Op[] {
   return [putEdge(log, reader.edgeAt(size))];
 }
 
-type End = { readonly size: number; readonly known: Pick<Head, "size" | "root"> };
+type End = { readonly size: number; readonly known: Pick<TreeHead, "size" | "root"> };
 const NOTHING_KNOWN = { size: 0, root: EMPTY_ROOT };
 
 function primaryEnd(snap: Snapshot, config: MergeConfig): End {
@@ -191,20 +195,20 @@ function primaryEnd(snap: Snapshot, config: MergeConfig): End {
 }
 
 function copyEnd(snap: Snapshot, { log }: MergeConfig): End {
-  const { verifiedSize: size, verifiedRoot: root } = rows.copy(snap, log);
+  const { verifiedSize: size, verifiedRoot: root } = mergeRows.copy(snap, log);
   return { size, known: { size, root } };
 }
 
 /** Rebuilds a copy's sizes. It is verified up to its newest checkpoint, and redoes the rest. */
 function copyOps(snap: Snapshot, { log }: MergeConfig): Op[] {
   const { size } = readEdge(snap, log);
-  const [verified = NOTHING_KNOWN] = [rows.published, rows.cosigned]
-    .map((read) => attempt(() => read(snap, log)))
-    .filter((head): head is Head => head !== null && !(head instanceof EngineError))
+  const [verified = NOTHING_KNOWN] = [mergeRows.published, mergeRows.cosigned]
+    .map((read) => readOrDamage(() => read(snap, log)))
+    .filter((head): head is TreeHead => head !== null && !(head instanceof EngineError))
     .sort((a, b) => b.size - a.size);
   return [
     ...orderCutOps(snap, log, size, NUMBER_END),
-    rows.putCopy(log, {
+    mergeRows.putCopy(log, {
       orderSize: size,
       storedSize: size,
       verifiedSize: verified.size,
@@ -217,14 +221,14 @@ function copyOps(snap: Snapshot, { log }: MergeConfig): Op[] {
  * Refetches an earlier checkpoint, or drops it if no copy has it, since it only serves proofs of
  * its size. Returns null while a copy that may have it is silent.
  */
-function* headOps(run: RepairRun, sources: Sources, key: Uint8Array): Task<Op[] | null> {
+function* headOps(run: RepairRun, sources: RepairSources, key: Uint8Array): Task<Op[] | null> {
   const { config } = run;
   const size = numberOf(key);
   for (const peer of otherCopies(config)) {
     const [head] = yield* sources.heads(peer, size, size + 1);
-    if (head !== undefined) return [rows.putHead(config.log, head)];
+    if (head !== undefined) return [mergeRows.putHead(config.log, head)];
   }
-  const published = run.read((snap) => rows.published(snap, config.log));
-  if (published?.size === size) return [rows.putHead(config.log, published)];
+  const published = run.read((snap) => mergeRows.published(snap, config.log));
+  if (published?.size === size) return [mergeRows.putHead(config.log, published)];
   return sources.haveAllAnswered ? [{ op: "del", key }] : null;
 }

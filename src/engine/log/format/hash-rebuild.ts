@@ -8,50 +8,50 @@ import { readU64be, u64be } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
 import { unlessDamaged } from "../../base/errors.ts";
 import {
-  type IndexAt,
+  bufferKey,
+  type IndexRef,
   indexEnd,
   manifestKey,
   putManifest,
   readManifest,
-  renewalKey,
+  rebuildKey,
   tailKey,
-  youngKey,
 } from "./hash-manifest.ts";
 
 /** The number of hashes reinserted so far; null if the index is complete. */
-export function renewedCount(snap: Snapshot, at: IndexAt): number | null {
-  const raw = snap.get("log", renewalKey(at));
+export function rebuiltCount(snap: Snapshot, at: IndexRef): number | null {
+  const raw = snap.get("log", rebuildKey(at));
   return raw === undefined ? null : readU64be(raw);
 }
 
 /** Records the progress of an index rebuild. A null count marks the index as complete. */
-export const putRenewed = (at: IndexAt, count: number | null): Op =>
+export const putRebuiltCount = (at: IndexRef, count: number | null): Op =>
   count === null
-    ? { op: "del", key: renewalKey(at) }
-    : { op: "put", key: renewalKey(at), value: u64be(count) };
+    ? { op: "del", key: rebuildKey(at) }
+    : { op: "put", key: rebuildKey(at), value: u64be(count) };
 
 /** Empties the index by removing all its rows at once. */
-export const eraseOps = (at: IndexAt): Op[] => [
+export const eraseIndexOps = (at: IndexRef): Op[] => [
   { op: "delRange", key: manifestKey(at), end: indexEnd(at) },
-  putRenewed(at, 0),
+  putRebuiltCount(at, 0),
 ];
 
 /**
  * Empties the index. Its runs are removed gradually, as after a merge. If the manifest is
  * unreadable, all rows are removed at once.
  */
-export function emptyOps(snap: Snapshot, at: IndexAt): Op[] {
+export function clearIndexOps(snap: Snapshot, at: IndexRef): Op[] {
   const before = unlessDamaged(() => readManifest(snap, at));
-  if (before === undefined) return eraseOps(at);
+  if (before === undefined) return eraseIndexOps(at);
   const gone = [...before.runs, ...before.merges.map((merge) => merge.output)];
   const leaving = [
     ...before.leaving,
     ...gone.map(({ id, recordCount }) => ({ id, recordCount, from: 0 })),
   ];
   return [
-    { op: "del", key: youngKey(at) },
+    { op: "del", key: bufferKey(at) },
     { op: "del", key: tailKey(at) },
     putManifest(at, { nextId: before.nextId, runs: [], merges: [], leaving }),
-    putRenewed(at, 0),
+    putRebuiltCount(at, 0),
   ];
 }
