@@ -15,7 +15,7 @@ import { LogReader } from "../../src/engine/log/format/reader.ts";
 import { loadNode } from "../../src/engine/node/config/config.ts";
 import { readSeedFile } from "../../src/engine/node/config/identity-file.ts";
 import { openDisk } from "../../src/engine/node/store/disk.ts";
-import { lay } from "../../src/engine/paxos/services/layer.ts";
+import { addToOverlay } from "../../src/engine/paxos/services/overlay.ts";
 import { registerRecord } from "../../src/engine/paxos/services/register.ts";
 import { seedOf } from "../../src/engine/s3/api/audit/keys.ts";
 import { Keyring } from "../../src/engine/s3/api/auth/keys.ts";
@@ -187,10 +187,10 @@ async function afterLossOf(...keys: string[]) {
 /** Gives the operator the restored rows, with the new audit key unsealed, as it keeps its keys. */
 async function serveRestored(operator: Operator): Promise<void> {
   const { master } = operator;
-  lay(master.layer, 1, (await storedOn("b")).rows);
+  addToOverlay(master.layer, 1, (await storedOn("b")).rows);
   const audit = auditOf(master.rows, inBucket.bucketId)!;
   const sealedSeed = seedOf({ keyring: new Keyring(SECRET) } as Services, audit);
-  lay(master.layer, 1, [
+  addToOverlay(master.layer, 1, [
     {
       op: "put",
       key: rowKeys.audit(inBucket.bucketId),

@@ -6,7 +6,7 @@ import type { PutOp } from "../../src/engine/client/store-rows.ts";
 import type { KvCommand } from "../../src/engine/kv/commands.ts";
 import { revisionJumpOps } from "../../src/engine/kv/schema.ts";
 import type { FrozenState, LargeRead } from "../../src/engine/paxos/services/large-read.ts";
-import { lay } from "../../src/engine/paxos/services/layer.ts";
+import { addToOverlay } from "../../src/engine/paxos/services/overlay.ts";
 import { decodeBatch } from "../../src/engine/store/batch.ts";
 import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
 import { emptyTree } from "../../src/engine/store/tree.ts";
@@ -29,9 +29,9 @@ function restored(bench: Bench): Bench {
   const text = Buffer.concat(rows.flatMap(({ key, value }) => [key, value])).toString("latin1");
   expect(text.match(/secret\w*/)?.[0]).toBeUndefined();
   const copy = new Bench();
-  for (const row of rows) lay(copy.layer, row.wroteAt!, [row]);
+  for (const row of rows) addToOverlay(copy.layer, row.wroteAt!, [row]);
   copy.version = bench.version + 1;
-  lay(
+  addToOverlay(
     copy.layer,
     copy.version,
     revisionJumpOps(copy.view, { version: copy.version, isFromClock: false }),
@@ -57,7 +57,7 @@ test("a backup has no replaced or deleted value of any format, and every key as 
   bench.run(txn(put("a2", "kept"), put("b1", "new"), put("c1", "secret"), put("secret2", "x")));
   bench.run(txn(put("c1", "new"), put("b2", "secret"), remove("secret", "secreu")));
   const inFormat2 = new Bench();
-  for (const row of dumped(bench)) lay(inFormat2.layer, row.wroteAt!, [row]);
+  for (const row of dumped(bench)) addToOverlay(inFormat2.layer, row.wroteAt!, [row]);
   expect([listed(inFormat2), inFormat2.rows("kv/old/")]).toEqual([listed(bench), []]);
   bench.upgraded(3);
   bench.run(txn(put("a3", "kept"), put("b2", "new"), put("b3", "secret"), put("secret3", "x")));

@@ -19,10 +19,10 @@ import { tokenOf } from "../../src/engine/kv/tokens.ts";
 import { wholeRange } from "../../src/engine/kv/txn.ts";
 import type { WatchEvent } from "../../src/engine/kv/watch-pages.ts";
 import { Watches } from "../../src/engine/kv/watches.ts";
-import { leapFrom } from "../../src/engine/paxos/leap.ts";
 import { newerFormat } from "../../src/engine/paxos/services/formats.ts";
 import { kvService } from "../../src/engine/paxos/services/kv.ts";
-import { lay, opsOf } from "../../src/engine/paxos/services/layer.ts";
+import { addToOverlay, overlayOps } from "../../src/engine/paxos/services/overlay.ts";
+import { versionJumpFrom } from "../../src/engine/paxos/version-jump.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import type { WireRequest } from "../../src/engine/wire/messages.ts";
@@ -54,9 +54,9 @@ test("the store stays in format 1 until every member is known to read format 2",
   bench.propose(plainPut("k", "v"));
   for (const asked of [kvRequestOf(put("k")), upgradeTo(2, ["a"])])
     expect(bench.propose(asked)).toMatchObject([{ kind: "refused", code: "NOT_READY" }]);
-  expect(newerFormat([kvService], opsOf(bench.layer))).toBeNull();
-  expect(newerFormat([kvService], opsOf(bench.upgraded(2).layer))).toContain("format 2");
-  expect(newerFormat([storeService], opsOf(bench.layer))).toBeNull();
+  expect(newerFormat([kvService], overlayOps(bench.layer))).toBeNull();
+  expect(newerFormat([kvService], overlayOps(bench.upgraded(2).layer))).toContain("format 2");
+  expect(newerFormat([storeService], overlayOps(bench.layer))).toBeNull();
 });
 
 test.each([2, 3])(
@@ -96,7 +96,11 @@ test("a recovery raises the revision and compacts, also if the upgrade comes aft
     [true, 2e13],
     [false, 2e13 + 1e12],
   ] as const) {
-    lay(bench.layer, ++bench.version, revisionJumpOps(bench.view, { version: 5e12, isFromClock }));
+    addToOverlay(
+      bench.layer,
+      ++bench.version,
+      revisionJumpOps(bench.view, { version: 5e12, isFromClock }),
+    );
     expect(kvStateOf(bench.view)).toMatchObject({ revision, compacted: revision });
   }
   expect(listed(bench)).toEqual(["a=1 2 2 1"]);
@@ -105,7 +109,7 @@ test("a recovery raises the revision and compacts, also if the upgrade comes aft
 
   const late = new Bench();
   late.version = 5e12;
-  lay(late.layer, 5e12, [
+  addToOverlay(late.layer, 5e12, [
     { op: "put", key: replicatedKeys.passedOver(), value: new Uint8Array(16) },
   ]);
   expect(late.upgraded().source.state.revision).toBe(2e13 + 4);
@@ -114,7 +118,7 @@ test("a recovery raises the revision and compacts, also if the upgrade comes aft
 test("format 3 waits for every member, stops a release that reads format 2, and is never left", () => {
   const bench = new Bench().upgraded(2);
   const stopsEarlier = (): boolean =>
-    newerFormat([{ ...storeService, format: 2 }], opsOf(bench.layer)) !== null;
+    newerFormat([{ ...storeService, format: 2 }], overlayOps(bench.layer)) !== null;
   for (const asked of [upgradeTo(3, ["a"]), upgradeTo(4, ["a", "b"])])
     expect(bench.propose(asked)).toMatchObject([{ kind: "refused" }]);
   bench.run(put("a", "1"));
@@ -269,8 +273,12 @@ test.each([1, 2, 3, 4])(
 
 function recoveredRevision(revision: number, timeMs: number): number {
   const bench = new Bench().upgraded();
-  lay(bench.layer, ++bench.version, [putState({ ...kvStateOf(bench.view)!, revision })]);
-  lay(bench.layer, ++bench.version, revisionJumpOps(bench.view, leapFrom(77, timeMs, true)));
+  addToOverlay(bench.layer, ++bench.version, [putState({ ...kvStateOf(bench.view)!, revision })]);
+  addToOverlay(
+    bench.layer,
+    ++bench.version,
+    revisionJumpOps(bench.view, versionJumpFrom(77, timeMs, true)),
+  );
   return kvStateOf(bench.view)!.revision;
 }
 

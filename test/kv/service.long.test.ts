@@ -15,9 +15,9 @@ import {
   type WatchNotice,
   type WatchRequest,
 } from "../../src/engine/kv/watches.ts";
-import { lay } from "../../src/engine/paxos/services/layer.ts";
+import { addToOverlay } from "../../src/engine/paxos/services/overlay.ts";
 import { historyNames } from "../../src/engine/paxos/services/services.ts";
-import { TIGHT_OPS } from "../../src/engine/paxos/space.ts";
+import { LOW_SPACE_OPS } from "../../src/engine/paxos/space.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { runToCompletion } from "../../src/engine/store/steps.ts";
 import { onlyComputes } from "../only-computes.ts";
@@ -183,7 +183,7 @@ test.each(FORMATS)(
     const bench = new Bench().upgraded(format);
     for (let id = 1n; id <= 300n; id++) bench.run({ kind: "grant", id, ttlSeconds: 10 });
     for (const lease of [0n, 1n]) fill(bench, 500, lease);
-    bench.term.opsMax = TIGHT_OPS;
+    bench.term.opsMax = LOW_SPACE_OPS;
     const wide = bench.run(remove("k2", "k4"));
     expect(wide).toMatchObject(format === 2 ? failed("too-wide") : { kind: "deferred" });
     bench.finishRemoval();
@@ -275,7 +275,7 @@ describe.each(FORMATS)("a lease, in format %d", (format) => {
 
   test("beyond the limit is refused, until another ends", () => {
     const bench = leased();
-    lay(bench.layer, ++bench.version, [
+    addToOverlay(bench.layer, ++bench.version, [
       putState({ ...bench.source.state, leaseCount: LEASE_COUNT_MAX }),
     ]);
     const another = { kind: "grant", id: 2n, ttlSeconds: 10 } as const;

@@ -16,7 +16,7 @@ import {
   nextWatchPage,
   watchLines,
 } from "../../src/engine/kv/api/watch.ts";
-import type { Command } from "../../src/engine/paxos/services/command.ts";
+import type { PaxosCommand } from "../../src/engine/paxos/services/command.ts";
 import { kvService } from "../../src/engine/paxos/services/kv.ts";
 import { evaluate } from "../../src/engine/paxos/services/services.ts";
 import type { View } from "../../src/engine/paxos/services/view.ts";
@@ -283,7 +283,13 @@ class Rows {
   decide(bodies: readonly WireRequest[]): void {
     const version = this.last + 1;
     const commands = bodies.map(
-      (body, id): Command => ({ id, isForwarded: false, deadlineMs: 0, from: "a" as NodeId, body }),
+      (body, id): PaxosCommand => ({
+        id,
+        isForwarded: false,
+        deadlineMs: 0,
+        from: "a" as NodeId,
+        body,
+      }),
     );
     const { operations } = evaluate([kvService], commands, this.view, version);
     if (operations.length === 0) return;

@@ -7,7 +7,7 @@ import {
   holdSnapshot,
   type SnapshotLimits,
 } from "../../src/engine/node/replica/held-snapshot.ts";
-import type { Views } from "../../src/engine/sync/state.ts";
+import type { StoreViews } from "../../src/engine/sync/state.ts";
 
 const GIB = 1_024 ** 3;
 
@@ -17,7 +17,11 @@ class Reader {
   readonly step: () => void;
 
   constructor(limitsOf: (roomBytes: () => number) => SnapshotLimits) {
-    const views = { open: () => 1, read() {}, fileBytes: () => this.fileBytes } as unknown as Views;
+    const views = {
+      open: () => 1,
+      read() {},
+      fileBytes: () => this.fileBytes,
+    } as unknown as StoreViews;
     const limits = limitsOf(() => 24 * GIB - this.fileBytes);
     this.step = holdSnapshot(views, limits, () => this.minutes * 60_000).stepped;
   }

@@ -14,12 +14,16 @@ import { serveReads } from "../../src/engine/node/lane/reader.ts";
 import { LaneReads } from "../../src/engine/node/lane/reads.ts";
 import { type Disk, openDisk } from "../../src/engine/node/store/disk.ts";
 import {
-  gather,
-  laidRows,
+  collectRead,
+  overlayRows,
   rowsUnder,
   unappliedIn,
 } from "../../src/engine/paxos/services/large-read.ts";
-import { emptyLayer, type Layer, lay } from "../../src/engine/paxos/services/layer.ts";
+import {
+  addToOverlay,
+  emptyOverlay,
+  type RowOverlay,
+} from "../../src/engine/paxos/services/overlay.ts";
 import { overlaid, viewAt } from "../../src/engine/paxos/services/view.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 
@@ -37,7 +41,7 @@ class Bench {
   disk!: Disk;
   reads!: LaneReads;
   /** Newest first. */
-  layers: Layer[] = [];
+  layers: RowOverlay[] = [];
   /** Messages wait for this. */
   delivered = Promise.resolve();
   readonly damage: string[] = [];
@@ -91,7 +95,7 @@ class Bench {
   }
 
   async list(check?: () => void): Promise<string[]> {
-    return valuesIn((await gather(this.reads.run(listRead, ALL), check)).parts);
+    return valuesIn((await collectRead(this.reads.run(listRead, ALL), check)).parts);
   }
 }
 
@@ -124,15 +128,15 @@ test("a lane reads the state of the read's start, however often the store is rew
 
 test("it sees the versions that are not in the store yet, and gets only the rows that it needs", async () => {
   await bench.open();
-  const older = emptyLayer();
-  const newer = emptyLayer();
-  lay(older, 8, [
+  const older = emptyOverlay();
+  const newer = emptyOverlay();
+  addToOverlay(older, 8, [
     put("k1000", "older"),
     put("k1002", "older"),
     put("k1003", "older"),
     put("z", ""),
   ]);
-  lay(newer, 9, [
+  addToOverlay(newer, 9, [
     put("k1000", "newer"),
     { op: "del", key: rowKey("k1001") },
     { op: "delRange", key: rowKey("k1003"), end: rowKey("k1399") },
@@ -146,7 +150,7 @@ test("it sees the versions that are not in the store yet, and gets only the rows
     "first of k1399",
   ]);
   const { rows } = unappliedIn(bench.layers, [rowsUnder(rowKey("k"))], 9);
-  expect(laidRows.decode(rows).rows).toHaveLength(4);
+  expect(overlayRows.decode(rows).rows).toHaveLength(4);
 });
 
 test("a read of rows that it did not name fails, and the lane goes on", async () => {
@@ -154,7 +158,7 @@ test("a read of rows that it did not name fails, and the lane goes on", async ()
   // The first lacks a range that the read scans, and the second a row that it looks up.
   for (const named of [[rowKey("k1"), FORMAT_KEY], [rowKey("")]]) {
     const spansOf = () => named.map(rowsUnder);
-    await expect(gather(bench.reads.run({ ...listRead, spansOf }, ALL))).rejects.toThrow(
+    await expect(collectRead(bench.reads.run({ ...listRead, spansOf }, ALL))).rejects.toThrow(
       "that it named",
     );
   }
@@ -202,11 +206,11 @@ test("a compaction succeeds among reads that always overlap, and they go on in t
 
 test("the main thread counts keys without reading their values, also among rows that are not applied", async () => {
   await bench.open();
-  const waiting = emptyLayer();
-  lay(waiting, 2, [{ op: "del", key: rowKey("k1000") }]);
-  const state = { last: 2, accepted: new Map(), leaving: emptyLayer(), waiting, unlaid: [] };
+  const waiting = emptyOverlay();
+  addToOverlay(waiting, 2, [{ op: "del", key: rowKey("k1000") }]);
+  const state = { last: 2, accepted: new Map(), leaving: emptyOverlay(), waiting, unlaid: [] };
   using snap = bench.disk.snapshot();
-  const view = overlaid(viewAt({ state, snap }, 2), emptyLayer());
+  const view = overlaid(viewAt({ state, snap }, 2), emptyOverlay());
   const rows = [...view.range(rowKey("k"), rowKey("l"), { isKeysOnly: true })];
   expect(rows.map(({ key, value }) => [key, value.length])).toEqual(
     KEYS.slice(1).map((key) => [rowKey(key), 0]),

@@ -9,7 +9,12 @@ import { loadNode, votersOf } from "../../src/engine/node/config/config.ts";
 import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import { openRecovery } from "../../src/engine/node/directory/recover.ts";
 import { openDisk } from "../../src/engine/node/store/disk.ts";
-import { configMap, decodeMap, type Member, putMap } from "../../src/engine/paxos/cluster-map.ts";
+import {
+  configMap,
+  decodeMap,
+  type PaxosMember,
+  putMap,
+} from "../../src/engine/paxos/cluster-map.ts";
 import { entryOf, putAccepted } from "../../src/engine/paxos/records.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { acceptsKeys, localKeys, replicatedKeys } from "../../src/engine/store/keys.ts";
@@ -179,7 +184,7 @@ test("a journal whose store is lost is not discarded silently", async () => {
 });
 
 const NEW_DISK = new Uint8Array(8).fill(7);
-const changes: [string, (members: readonly Member[]) => Member[]][] = [
+const changes: [string, (members: readonly PaxosMember[]) => PaxosMember[]][] = [
   [
     "replaces",
     (members) =>

@@ -10,7 +10,7 @@ import {
   stepAside,
 } from "../../src/engine/operations/drain.ts";
 import { attempt } from "../../src/engine/operations/tasks.ts";
-import type { Reservation } from "../../src/engine/paxos/reservation.ts";
+import type { DrainReservation } from "../../src/engine/paxos/reservation.ts";
 import type { VolumeNode } from "../../src/engine/volume/node.ts";
 import { QUIET_METRICS, s3StatusOf, statusOf } from "../admin/made-up.ts";
 
@@ -22,7 +22,7 @@ const B = NODES[1]!;
 
 class MadeUpCluster {
   nowMs = 0;
-  reserved: Reservation | null = null;
+  reserved: DrainReservation | null = null;
   isInterrupted = false;
   readonly notes: string[] = [];
   /** Every write, as `b POST /drain`. */
@@ -74,7 +74,7 @@ class MadeUpCluster {
     this.answers["a GET /peers"] = { unreached: ["c"] };
   };
 
-  private *admin(id: string, route: string, body: Reservation): Task<unknown> {
+  private *admin(id: string, route: string, body: DrainReservation): Task<unknown> {
     if (route.startsWith("POST")) this.writes.push(`${id} ${route}`);
     const answer =
       this.answers[`${id} ${route}`] ?? this.answers[route] ?? this.usualAnswer(id, route, body);
@@ -83,7 +83,7 @@ class MadeUpCluster {
     return yield* new Future().resolve(answer);
   }
 
-  private usualAnswer(id: string, route: string, body: Reservation): unknown {
+  private usualAnswer(id: string, route: string, body: DrainReservation): unknown {
     const { reserved } = this;
     switch (route) {
       case "GET /status":

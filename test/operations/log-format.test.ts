@@ -8,7 +8,7 @@ import { hasBundleFormat, isFormatDue } from "../../src/engine/log/merge/log-for
 import type { NodeParts } from "../../src/engine/operations/deps.ts";
 import { Finalizer } from "../../src/engine/operations/finalize.ts";
 import { FINALIZE_OPS, PUT_FINALIZED } from "../../src/engine/paxos/finalized.ts";
-import { emptyLayer, lay } from "../../src/engine/paxos/services/layer.ts";
+import { addToOverlay, emptyOverlay } from "../../src/engine/paxos/services/overlay.ts";
 import { overlaid } from "../../src/engine/paxos/services/view.ts";
 import type { NodeSim } from "../../src/engine/sim/node/area.ts";
 import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
@@ -78,8 +78,8 @@ test("a founding ends only under this release, and once every member tells that 
   const { type, sim } = session(NODES);
   const proposals = (rows: typeof FINALIZE_OPS): string[] => {
     const node = sim.operations.nodeAt(nodeId("a"))!;
-    const layer = emptyLayer();
-    lay(layer, 1, rows);
+    const layer = emptyOverlay();
+    addToOverlay(layer, 1, rows);
     const view = overlaid({ get: () => null, range: () => [] }, layer);
     const replica: NodeParts["replica"] = { ...node.replica, chosen: (read) => read(view) };
     const asked: string[] = [];

@@ -4,7 +4,7 @@
 
 import { describe, expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
-import { type Member, putMap } from "../../src/engine/paxos/cluster-map.ts";
+import { type PaxosMember, putMap } from "../../src/engine/paxos/cluster-map.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { sha256Of, ZERO_HASH } from "../../src/engine/store/versions.ts";
 import type { AnswerOf } from "../../src/engine/wire/messages.ts";
@@ -19,7 +19,7 @@ import {
 } from "./replica-bench.ts";
 
 const NAMES = ["a", "b", "c", "d", "e"] as NodeId[];
-const members: Member[] = NAMES.map((id, at) => ({
+const members: PaxosMember[] = NAMES.map((id, at) => ({
   id,
   number: at + 1,
   rank: at,

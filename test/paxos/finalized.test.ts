@@ -12,7 +12,7 @@ import { isFinalized, PUT_FINALIZED } from "../../src/engine/paxos/finalized.ts"
 import { reservationIn } from "../../src/engine/paxos/reservation.ts";
 import { clusterService } from "../../src/engine/paxos/services/cluster.ts";
 import { newerFormat } from "../../src/engine/paxos/services/formats.ts";
-import { emptyLayer, lay, opsOf } from "../../src/engine/paxos/services/layer.ts";
+import { addToOverlay, emptyOverlay, overlayOps } from "../../src/engine/paxos/services/overlay.ts";
 import { evaluate } from "../../src/engine/paxos/services/services.ts";
 import { overlaid } from "../../src/engine/paxos/services/view.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
@@ -32,15 +32,15 @@ const AMEND: WireRequest = {
 
 /** A voter and a non-voter. */
 function cluster() {
-  const layer = emptyLayer();
+  const layer = emptyOverlay();
   const view = overlaid({ get: () => null, range: () => [] }, layer);
   const member = (id: string, number: number) => ({ id: nodeId(id), number, rank: number, birth });
   let version = 1;
-  lay(layer, 1, [putMap({ ...configMap([member("a", 1)]), nonVoters: [member("b", 2)] })]);
+  addToOverlay(layer, 1, [putMap({ ...configMap([member("a", 1)]), nonVoters: [member("b", 2)] })]);
   const run = (body: WireRequest): string | undefined => {
     const command = { id: 0, isForwarded: false, deadlineMs: 0, from: nodeId("a"), body };
     const { operations, outcomes } = evaluate([clusterService], [command], view, ++version);
-    lay(layer, version, operations);
+    addToOverlay(layer, version, operations);
     return outcomes[0]?.body.kind;
   };
   const map = () => decodeMap(view.get(replicatedKeys.clusterMap())!.value);
@@ -50,7 +50,7 @@ function cluster() {
     run,
     map,
     reserved,
-    stopsEarlier: () => newerFormat(EARLIER, opsOf(layer)) !== null,
+    stopsEarlier: () => newerFormat(EARLIER, overlayOps(layer)) !== null,
   };
 }
 

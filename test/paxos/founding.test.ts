@@ -1,11 +1,11 @@
 /** What an empty or prepared disk decides from one round of answers. */
 import { expect, test } from "bun:test";
 import {
+  checkSameCluster,
+  diskUseFrom,
   Founder,
   firstStartAnswer,
-  pastIn,
   preparedStep,
-  strangenessOf,
 } from "../../src/engine/paxos/founding.ts";
 import { refused } from "../../src/engine/wire/messages.ts";
 
@@ -59,9 +59,9 @@ test("a mistake is named, and ends the node that differs from a majority", () =>
 });
 
 test("a directory is given up only if most of the listed nodes are another cluster", () => {
-  expect(strangenessOf("x", roundOf(ABSENT, member("b"), ABSENT))).toBeNull();
-  expect(strangenessOf("x", roundOf(ABSENT, member("b"), member("c", "y")))?.kind).toBe("wait");
-  expect(strangenessOf("x", roundOf(ABSENT, member("b", "y"), member("c", "y")))?.kind).toBe(
+  expect(checkSameCluster("x", roundOf(ABSENT, member("b"), ABSENT))).toBeNull();
+  expect(checkSameCluster("x", roundOf(ABSENT, member("b"), member("c", "y")))?.kind).toBe("wait");
+  expect(checkSameCluster("x", roundOf(ABSENT, member("b", "y"), member("c", "y")))?.kind).toBe(
     "fail",
   );
 });
@@ -87,18 +87,18 @@ test("a prepared disk keeps its birth only in the first majority, and without a 
 test("an empty member helps to found only with its prepared birth", () => {
   const birth = Uint8Array.of(1);
   const reply = { kind: "paxos.probe-reply", last: 0, promised: { round: 0 }, birth };
-  expect(pastIn({ ...firstStartAnswer(birth), text: "" }, birth).kind).toBe("unused");
-  expect(pastIn(firstStartAnswer(Uint8Array.of(2)), birth).kind).toBe("silent");
-  expect(pastIn(firstStartAnswer(null), birth).kind).toBe("silent");
-  expect(pastIn(reply, birth).kind).toBe("unused");
-  expect(pastIn(reply, Uint8Array.of(2)).kind).toBe("silent");
-  expect(pastIn({ ...reply, last: 1 }, Uint8Array.of(2)).kind).toBe("used");
+  expect(diskUseFrom({ ...firstStartAnswer(birth), text: "" }, birth).kind).toBe("unused");
+  expect(diskUseFrom(firstStartAnswer(Uint8Array.of(2)), birth).kind).toBe("silent");
+  expect(diskUseFrom(firstStartAnswer(null), birth).kind).toBe("silent");
+  expect(diskUseFrom(reply, birth).kind).toBe("unused");
+  expect(diskUseFrom(reply, Uint8Array.of(2)).kind).toBe("silent");
+  expect(diskUseFrom({ ...reply, last: 1 }, Uint8Array.of(2)).kind).toBe("used");
 });
 
 test("release 0.4.0 and this one understand each other's first start", () => {
   const birth = Uint8Array.of(1);
   const released = refused("NOT_READY", "this is its first start", { retry: true });
-  expect(pastIn(released, birth).kind).toBe("unused");
+  expect(diskUseFrom(released, birth).kind).toBe("unused");
   expect(firstStartAnswer(birth)).toEqual({ ...released, mine: birth });
 });
 
@@ -114,8 +114,11 @@ test("a founder listens first, and waits beside any sign of its cluster", () => 
 test("a restored member has a past once it has another promise or another birth", () => {
   const [birth, promised] = [Uint8Array.of(1), { round: 3, member: 1 }];
   const kindWith = (changes: object) =>
-    pastIn({ kind: "paxos.probe-reply", last: 5e12, promised, birth, ...changes }, birth, promised)
-      .kind;
+    diskUseFrom(
+      { kind: "paxos.probe-reply", last: 5e12, promised, birth, ...changes },
+      birth,
+      promised,
+    ).kind;
   expect(kindWith({})).toBe("unused");
   expect(kindWith({ promised: { round: 3, member: 2 } })).toBe("used");
   expect(kindWith({ birth: Uint8Array.of(2) })).toBe("used");

@@ -7,13 +7,13 @@ import fc from "fast-check";
 import { toHex, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op, WriteBatch } from "../../src/engine/base/effects.ts";
 import {
-  emptyLayer,
-  type Layer,
-  laidAt,
-  lay,
-  layOver,
-  opsOf,
-} from "../../src/engine/paxos/services/layer.ts";
+  addToOverlay,
+  emptyOverlay,
+  mergeOverlay,
+  overlayOps,
+  overlayRowAt,
+  type RowOverlay,
+} from "../../src/engine/paxos/services/overlay.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
 import { type ByteTree, emptyTree, treeIterate } from "../../src/engine/store/tree.ts";
@@ -47,9 +47,9 @@ const rowsOf = (tree: ByteTree): string[] =>
 /** The oracle: each version in a commit of its own. */
 const inTurn = (base: ByteTree, batches: readonly WriteBatch[], first: number): ByteTree =>
   batches.reduce((tree, batch, at) => one(tree, batch, first + at), base);
-function merged(batches: readonly WriteBatch[], first: number): Layer {
-  const layer = emptyLayer();
-  for (const [at, batch] of batches.entries()) lay(layer, first + at, batch);
+function merged(batches: readonly WriteBatch[], first: number): RowOverlay {
+  const layer = emptyOverlay();
+  for (const [at, batch] of batches.entries()) addToOverlay(layer, first + at, batch);
   return layer;
 }
 
@@ -58,9 +58,9 @@ test("committing a layer equals committing its versions in turn, also for stacke
     fc.property(versions, versions, versions, (before, older, newer) => {
       const base = inTurn(emptyTree, before, 1);
       const layer = merged(older, 100);
-      expect(rowsOf(one(base, opsOf(layer), 0))).toEqual(rowsOf(inTurn(base, older, 100)));
-      layOver(layer, merged(newer, 200));
-      expect(rowsOf(one(base, opsOf(layer), 0))).toEqual(
+      expect(rowsOf(one(base, overlayOps(layer), 0))).toEqual(rowsOf(inTurn(base, older, 100)));
+      mergeOverlay(layer, merged(newer, 200));
+      expect(rowsOf(one(base, overlayOps(layer), 0))).toEqual(
         rowsOf(inTurn(inTurn(base, older, 100), newer, 200)),
       );
     }),
@@ -73,7 +73,7 @@ test("a row looked up through a layer is the row that will be stored", () => {
     fc.property(versions, versions, key, (before, since, asked) => {
       const base = inTurn(emptyTree, before, 1);
       const layer = merged(since, 100);
-      const laid = laidAt(layer, asked, toHex(asked));
+      const laid = overlayRowAt(layer, asked, toHex(asked));
       const stored = treeSnapshot(inTurn(base, since, 100), "after", () => {}).row(asked);
       const below = treeSnapshot(base, "before", () => {}).row(asked);
       const seen =

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
 import type { Hash } from "../../src/engine/base/ids.ts";
-import { load } from "../../src/engine/paxos/records.ts";
+import { loadReplica } from "../../src/engine/paxos/records.ts";
 import { initialPaxos } from "../../src/engine/paxos/state.ts";
 import { applyFlush, DiskSnapshot, emptyDisk } from "../../src/engine/sim/world/disk.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
@@ -25,7 +25,7 @@ function started({ valueBytes, missing }: { valueBytes: number; missing: number 
     prev = sha256Of(encoded);
   }
   const state = initialPaxos(config);
-  load(
+  loadReplica(
     state,
     new DiskSnapshot(applyFlush(emptyDisk, { change: "commit", db: "replicated", batch }), "a"),
   );

@@ -7,7 +7,7 @@ import { stepPaxos } from "../../src/engine/paxos/paxos.ts";
 import { clusterService } from "../../src/engine/paxos/services/cluster.ts";
 import { kvService } from "../../src/engine/paxos/services/kv.ts";
 import { logService } from "../../src/engine/paxos/services/log.ts";
-import type { Service } from "../../src/engine/paxos/services/services.ts";
+import type { PaxosService } from "../../src/engine/paxos/services/services.ts";
 import { initialPaxos, type PaxosState } from "../../src/engine/paxos/state.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import type { Answer, WireRequest } from "../../src/engine/wire/messages.ts";
@@ -35,7 +35,7 @@ export type ReplicaBench = CoreBench<PaxosState, WireRequest, Answer, WireReques
 export function replicaOn(
   disk: Disk = newDisk(),
   own: PaxosConfig = config,
-  served: readonly Service[] = services,
+  served: readonly PaxosService[] = services,
 ): ReplicaBench {
   const bench: ReplicaBench = new CoreBench(
     (state, event, snap) => stepPaxos(state, served, event, snap),

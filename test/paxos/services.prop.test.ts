@@ -15,10 +15,10 @@ import {
   memberOf,
   putMap,
 } from "../../src/engine/paxos/cluster-map.ts";
-import type { Command } from "../../src/engine/paxos/services/command.ts";
+import type { PaxosCommand } from "../../src/engine/paxos/services/command.ts";
 import { kvService } from "../../src/engine/paxos/services/kv.ts";
 import { evaluate, PROPOSAL_OPS_MAX } from "../../src/engine/paxos/services/services.ts";
-import type { Found, View } from "../../src/engine/paxos/services/view.ts";
+import type { View, ViewValue } from "../../src/engine/paxos/services/view.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import type { RequestOf, WireRequest } from "../../src/engine/wire/messages.ts";
 import { KV_ROWS_MAX } from "../../src/engine/wire/paxos-messages.ts";
@@ -26,11 +26,11 @@ import { invitedDiskIn } from "../../src/engine/wire/released-sentences.ts";
 import { services } from "./replica-bench.ts";
 
 class MapView implements View {
-  readonly rows = new Map<string, Found>();
-  get(key: Uint8Array): Found | null {
+  readonly rows = new Map<string, ViewValue>();
+  get(key: Uint8Array): ViewValue | null {
     return this.rows.get(toHex(key)) ?? null;
   }
-  range(from: Uint8Array, to: Uint8Array): readonly (Found & { readonly key: Uint8Array })[] {
+  range(from: Uint8Array, to: Uint8Array): readonly (ViewValue & { readonly key: Uint8Array })[] {
     const rows = [...this.rows]
       .map(([key, found]) => ({ key: Uint8Array.fromHex(key), ...found }))
       .sort((a, b) => compareBytes(a.key, b.key));
@@ -55,7 +55,7 @@ test("batches do what one command after the other would have done", () => {
         return { kind: "kv.put", key: utf8(key), value: utf8(String(at)), ifMatch, ifNoneMatch };
       });
       let queue = bodies.map(
-        (body, id): Command => ({ id, isForwarded: false, deadlineMs: 0, from: CLIENT, body }),
+        (body, id): PaxosCommand => ({ id, isForwarded: false, deadlineMs: 0, from: CLIENT, body }),
       );
       const oracle = new Map<string, { value: string; version: number }>();
       const boots = new Map<string, number>();
@@ -109,7 +109,7 @@ test("batches do what one command after the other would have done", () => {
 });
 
 test("a proposal is bounded in operations and bytes, and a change of members travels alone", () => {
-  const put = (id: number, bytes: number): Command => ({
+  const put = (id: number, bytes: number): PaxosCommand => ({
     id,
     isForwarded: false,
     deadlineMs: 0,
@@ -133,7 +133,7 @@ test("a proposal is bounded in operations and bytes, and a change of members tra
   expect(many.outcomes.length + many.left.length).toBe(3_000);
   const large = evaluate(services, [put(0, 600_000), put(1, 600_000), put(2, 10)], view, 1);
   expect(large.outcomes.map(({ id }) => id)).toEqual([0, 2]);
-  const change: Command = {
+  const change: PaxosCommand = {
     ...put(9, 0),
     body: { kind: "cluster.change", what: "remove", id: "x", rank: 0, birth: new Uint8Array(8) },
   };
@@ -142,7 +142,7 @@ test("a proposal is bounded in operations and bytes, and a change of members tra
   ).toEqual([9, 1]);
 });
 
-const bodyOf = (body: WireRequest): Command => ({
+const bodyOf = (body: WireRequest): PaxosCommand => ({
   id: 0,
   isForwarded: false,
   deadlineMs: 0,

@@ -6,7 +6,7 @@ import { expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { CLIENT } from "../../src/engine/base/ids.ts";
 import { LAG_COUNT } from "../../src/engine/paxos/history.ts";
-import type { Leading, PaxosState } from "../../src/engine/paxos/state.ts";
+import type { LeaderState, PaxosState } from "../../src/engine/paxos/state.ts";
 import { trimFacts } from "../../src/engine/paxos/trim.ts";
 import { historyIn, SINGLE_DELETES_MAX } from "../../src/engine/store/versions.ts";
 import { newDisk } from "../log/merge/core-bench.ts";
@@ -17,7 +17,7 @@ const [B, C] = [2, 3];
 
 function trimAt(
   state: Partial<PaxosState>,
-  leading: Partial<Leading> = {},
+  leading: Partial<LeaderState> = {},
   isAsked = false,
 ): unknown {
   const held = new Map([B, C].map((number) => [number, NOW + 1]));
@@ -30,7 +30,7 @@ function trimAt(
     heldUntilMs: held,
     nearAtBytes: new Map(),
     ...leading,
-  } as Leading;
+  } as LeaderState;
   const facts = trimFacts(
     { ...replicaOn().state, first: 1, last: 1_200, applied: 1_200, ...state, leading: leads },
     NOW,
@@ -79,7 +79,7 @@ test("a new leader keeps everything for a silent member until it has chosen as m
 const MIB = 1_024 ** 2;
 const LONG = { last: 90_000, applied: 90_000, storeBytes: 400 * MIB };
 /** C left at version 200, when the leader had proposed 50 MiB. */
-const missing = (missedMiB: number): Partial<Leading> => ({
+const missing = (missedMiB: number): Partial<LeaderState> => ({
   reached: new Map([
     [B, LONG.last],
     [C, 200],

@@ -7,7 +7,11 @@ import fc from "fast-check";
 import { toHex, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op, Snapshot, WriteBatch } from "../../src/engine/base/effects.ts";
 import { kvService } from "../../src/engine/paxos/services/kv.ts";
-import { emptyLayer, type Layer, lay } from "../../src/engine/paxos/services/layer.ts";
+import {
+  addToOverlay,
+  emptyOverlay,
+  type RowOverlay,
+} from "../../src/engine/paxos/services/overlay.ts";
 import { type View, viewAt } from "../../src/engine/paxos/services/view.ts";
 import { initialPaxos } from "../../src/engine/paxos/state.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
@@ -39,7 +43,7 @@ function snapshotOf(tree: ByteTree, read: Read = { bytes: 0 }): Snapshot {
 
 function viewOver(
   tree: ByteTree,
-  layers: Partial<Record<"leaving" | "waiting", Layer>> = {},
+  layers: Partial<Record<"leaving" | "waiting", RowOverlay>> = {},
   read?: Read,
 ): View {
   const state = { ...initialPaxos(config), ...layers };
@@ -65,9 +69,9 @@ const op: fc.Arbitrary<Op> = fc.oneof(
 const batch = fc.array(op, { maxLength: 12, size: "max" });
 
 test("a range equals what the store will hold once all waiting versions are applied", () => {
-  const layerOf = (version: number, ops: WriteBatch): Layer => {
-    const layer = emptyLayer();
-    lay(layer, version, ops);
+  const layerOf = (version: number, ops: WriteBatch): RowOverlay => {
+    const layer = emptyOverlay();
+    addToOverlay(layer, version, ops);
     return layer;
   };
   fc.assert(

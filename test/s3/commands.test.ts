@@ -5,7 +5,7 @@ import type { Op } from "../../src/engine/base/effects.ts";
 import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
 import { Future, spawn } from "../../src/engine/host/task.ts";
 import { PUT_FINALIZED, RELEASE_FORMAT, ZONES_FORMAT } from "../../src/engine/paxos/finalized.ts";
-import { emptyLayer, lay } from "../../src/engine/paxos/services/layer.ts";
+import { addToOverlay, emptyOverlay } from "../../src/engine/paxos/services/overlay.ts";
 import { evaluate } from "../../src/engine/paxos/services/services.ts";
 import { overlaid } from "../../src/engine/paxos/services/view.ts";
 import type { S3Deps } from "../../src/engine/s3/chunks/deps.ts";
@@ -138,7 +138,7 @@ test("the leader refuses what only format 4 has until the rows have it", () => {
 });
 
 test("a new leader records the format of a first upgrade, and never lowers it", () => {
-  const layer = emptyLayer();
+  const layer = emptyOverlay();
   const view = overlaid({ get: () => null, range: () => [] }, layer);
   const proposed: S3Command[] = [
     { kind: "upgrade", format: S3_FORMAT, readers: [] },
@@ -147,7 +147,7 @@ test("a new leader records the format of a first upgrade, and never lowers it", 
   for (const [version, command] of proposed.entries()) {
     const body = { kind: "table.command", body: commands.encode(command) } as const;
     const queue = [{ id: 1, isForwarded: false, deadlineMs: 0, from: CLIENT, body }];
-    lay(layer, version, evaluate([s3Service], queue, view, version).operations);
+    addToOverlay(layer, version, evaluate([s3Service], queue, view, version).operations);
     expect(isUpgraded(new Rows(view, version))).toBe(true);
   }
 });
@@ -189,7 +189,7 @@ test("only a finalized cluster without an older member gets the newest format by
   const newest = [S3_FORMAT, RELEASE_FORMAT];
   const formatAfter = (ops: Op[], c: number[]): number => {
     const master = new Master();
-    lay(master.layer, 0, ops);
+    addToOverlay(master.layer, 0, ops);
     spawn(upgraderOf(master, { a: newest, b: newest, c }).obstacle()).result();
     return formatOf(master.rows);
   };

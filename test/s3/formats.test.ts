@@ -14,7 +14,7 @@ import { toPromise } from "../../src/engine/host/task.ts";
 import { termsAfter } from "../../src/engine/log/merge/promotion/follow.ts";
 import { logIdOf } from "../../src/engine/node/config/config.ts";
 import { checkFormats } from "../../src/engine/paxos/services/formats.ts";
-import { emptyLayer } from "../../src/engine/paxos/services/layer.ts";
+import { emptyOverlay } from "../../src/engine/paxos/services/overlay.ts";
 import { viewAt } from "../../src/engine/paxos/services/view.ts";
 import { Keyring } from "../../src/engine/s3/api/auth/keys.ts";
 import { dataOf, isIntact, makeBlock } from "../../src/engine/s3/chunks/blocks.ts";
@@ -57,8 +57,8 @@ async function objectsIn(
   const state = {
     last: 0,
     accepted: new Map(),
-    leaving: emptyLayer(),
-    waiting: emptyLayer(),
+    leaving: emptyOverlay(),
+    waiting: emptyOverlay(),
     unlaid: [],
   };
   const rows = new Rows(viewAt({ state, snap }, 0), 0);

@@ -3,7 +3,7 @@ import { expect } from "bun:test";
 import { u64be } from "../../src/engine/base/bytes.ts";
 import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
 import { configMap, putMap } from "../../src/engine/paxos/cluster-map.ts";
-import { emptyLayer, lay } from "../../src/engine/paxos/services/layer.ts";
+import { addToOverlay, emptyOverlay } from "../../src/engine/paxos/services/overlay.ts";
 import { overlaid, type View } from "../../src/engine/paxos/services/view.ts";
 import {
   type CommandOf,
@@ -53,7 +53,7 @@ export class Master {
   private version = 0;
   private boot = 0;
   private chunkCount = 0;
-  readonly layer = emptyLayer();
+  readonly layer = emptyOverlay();
   private readonly stored: View = overlaid({ get: () => null, range: () => [] }, this.layer);
   private readonly view: View = {
     get: (key) => {
@@ -70,7 +70,7 @@ export class Master {
       rank: at,
       birth: u64be(at + 1),
     }));
-    lay(this.layer, 0, [putMap(configMap(members))]);
+    addToOverlay(this.layer, 0, [putMap(configMap(members))]);
     this.run({ kind: "create-bucket", ...inBucket, isPublic: false, settings: null, lock: null });
   }
 
@@ -93,7 +93,7 @@ export class Master {
     if (overlong.length > 0) expect(overlong).toEqual([]);
     for (const op of ops)
       this.cost.bytes += op.key.length + (op.op === "put" ? op.value.length : 0);
-    lay(this.layer, this.version, ops);
+    addToOverlay(this.layer, this.version, ops);
     // As in a store, a scan does not step over what earlier versions deleted.
     const deleted = ops.filter(({ op }) => op === "del");
     for (const { key } of deleted) this.layer.rows.delete(key.toHex());

@@ -2,7 +2,12 @@
 import { describe, expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { candidates } from "../../src/engine/sync/choose.ts";
-import { initialSync, MIB, type Reply, type SyncConfig } from "../../src/engine/sync/state.ts";
+import {
+  initialSync,
+  MIB,
+  type SyncConfig,
+  type TimedProbeReply,
+} from "../../src/engine/sync/state.ts";
 import { statusOf } from "../../src/engine/sync/status.ts";
 import { CLUSTER, SyncCluster } from "./sync-cluster.ts";
 
@@ -11,7 +16,7 @@ const OWN = { first: 1, last: 12 };
 
 describe("the provider's order", () => {
   const orderOf = (
-    replies: Readonly<Record<string, Partial<Reply>>>,
+    replies: Readonly<Record<string, Partial<TimedProbeReply>>>,
     oldest: number | null = null,
   ): string => {
     const config = {
@@ -34,7 +39,7 @@ describe("the provider's order", () => {
           synchronizing: false,
         },
         ...{ promised: { round: 1, member: 1 }, leader: "a", quorum: [], tookMs: 1, ...reply },
-      } as Reply);
+      } as TimedProbeReply);
     if (oldest !== null) {
       const row = {
         transfer: new Uint8Array(8),

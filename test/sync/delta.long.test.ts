@@ -15,7 +15,12 @@ import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
 import { treeCount, treeGet } from "../../src/engine/store/tree.ts";
 import { syncRows } from "../../src/engine/sync/records.ts";
 import { SCAN_LIMITS } from "../../src/engine/sync/scan-step.ts";
-import { ERASE_ROWS_MAX, newWalk, type RunBatch, readOwn } from "../../src/engine/sync/walk.ts";
+import {
+  compareLocalRows,
+  ERASE_ROWS_MAX,
+  newWalk,
+  type RunBatch,
+} from "../../src/engine/sync/walk.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { type Options, SyncCluster } from "./sync-cluster.ts";
 
@@ -349,7 +354,7 @@ test("large local rows are compared with the lists one megabyte per step", () =>
     taken: [],
   };
   const erasedCounts: number[] = [];
-  while (!readOwn(walk, batch, view, SCAN_LIMITS)) erasedCounts.push(walk.erasedCount);
+  while (!compareLocalRows(walk, batch, view, SCAN_LIMITS)) erasedCounts.push(walk.erasedCount);
   expect([...erasedCounts, walk.erasedCount]).toEqual([2, 4, 6]);
 });
 

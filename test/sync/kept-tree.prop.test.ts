@@ -12,7 +12,12 @@ import {
   newDigestBuild,
 } from "../../src/engine/store/digest.ts";
 import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
-import { findKept, keptTreeOf, openOn, prepare } from "../../src/engine/sync/kept-tree.ts";
+import {
+  findPrepared,
+  newPartialTree,
+  openNextNodes,
+  prepareNodes,
+} from "../../src/engine/sync/partial-tree.ts";
 import type { SyncConfig } from "../../src/engine/sync/state.ts";
 
 const rows = Array.from(
@@ -39,12 +44,12 @@ test("the cached part gives the same answers as the whole tree", () => {
         const whole = digestTreeOf(view, seed);
         const build = newDigestBuild(seed, lowest);
         for (const [key, stored] of view.peekStored()) digestRow(build, key, stored);
-        const kept = keptTreeOf({ treeRowsMax: 64 } as SyncConfig, build);
+        const kept = newPartialTree({ treeRowsMax: 64 } as SyncConfig, build);
         for (const { level, end } of nodesOf(whole)) {
           const key = end as Uint8Array;
-          expect(prepare(kept, level, [key])).toBe(1);
-          while (kept.wanted.length > 0) openOn(kept, view);
-          expect(told(findKept(kept, level, key))).toBe(told(findNode(whole, level, key)));
+          expect(prepareNodes(kept, level, [key])).toBe(1);
+          while (kept.wanted.length > 0) openNextNodes(kept, view);
+          expect(told(findPrepared(kept, level, key))).toBe(told(findNode(whole, level, key)));
         }
       },
     ),

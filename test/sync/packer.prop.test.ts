@@ -9,9 +9,9 @@ import { EngineError } from "../../src/engine/base/errors.ts";
 import { BATCH_HEADER_BYTES, copiedOps, encodeBatch } from "../../src/engine/store/batch.ts";
 import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
 import { type ByteTree, emptyTree, treeCount, treeIterate } from "../../src/engine/store/tree.ts";
-import { countRows, pack } from "../../src/engine/sync/packer.ts";
-import { newScan, scanOn } from "../../src/engine/sync/scan.ts";
-import type { Scan, StepContext, SyncConfig } from "../../src/engine/sync/state.ts";
+import { countRows, packChunk } from "../../src/engine/sync/packer.ts";
+import { advanceScan, newScan } from "../../src/engine/sync/scan.ts";
+import type { DigestScan, StepContext, SyncConfig } from "../../src/engine/sync/state.ts";
 import { copied, put } from "../contract/store.ts";
 
 const CRC_BYTES = 4;
@@ -46,7 +46,12 @@ test("chunks are contiguous, and hold the store's rows with their versions", () 
         let seen = 0;
         for (let chunks = 0; lo !== null; chunks++) {
           expect(chunks).toBeLessThanOrEqual(treeCount(tree));
-          const { batch, hi, keyCount } = pack(view, lo, { chunkKeys, chunkBytes }, () => seen++);
+          const { batch, hi, keyCount } = packChunk(
+            view,
+            lo,
+            { chunkKeys, chunkBytes },
+            () => seen++,
+          );
           expect(countRows(batch, lo, hi)).toBe(keyCount);
           expect(keyCount).toBeLessThanOrEqual(chunkKeys);
           if (keyCount > 1)
@@ -91,7 +96,7 @@ test("a walk that finds fewer rows than the store counts reports a damaged page"
         views: { read: () => Object.assign(Object.create(view), { rowCount: () => rowCount }) },
       },
     }) as unknown as StepContext;
-  const scan = (): Scan => newScan({ cluster: new Uint8Array(8) } as SyncConfig, 1, 1);
-  expect(scanOn(turnOn(2), scan())).toBe(true);
-  expect(() => scanOn(turnOn(3), scan())).toThrow("2 of 3 rows are found");
+  const scan = (): DigestScan => newScan({ cluster: new Uint8Array(8) } as SyncConfig, 1, 1);
+  expect(advanceScan(turnOn(2), scan())).toBe(true);
+  expect(() => advanceScan(turnOn(3), scan())).toThrow("2 of 3 rows are found");
 });

@@ -5,8 +5,8 @@
 import { describe, expect, test } from "bun:test";
 import { treeCount } from "../../src/engine/store/tree.ts";
 import {
+  addProgress,
   beginWrite,
-  count,
   endWrite,
   newProgress,
   progressStatus,
@@ -26,7 +26,7 @@ describe("progress", () => {
       etaMs: null,
     });
     for (let monotonicMs = 5_100; monotonicMs <= 7_000; monotonicMs += 100)
-      count(progress, 10, 1_000, monotonicMs);
+      addProgress(progress, 10, 1_000, monotonicMs);
     expect(progressStatus(progress, 7_050)).toMatchObject({
       keysDone: 200,
       bytesDone: 20_000,
@@ -43,9 +43,9 @@ describe("progress", () => {
   test("rows from an earlier attempt count, and an estimate never reaches 100 %", () => {
     const progress = newProgress(all, { keyCount: 600, liveBytes: 60_000 }, 0);
     expect(progressStatus(progress, 0).percent).toBe(60);
-    count(progress, 900, 1, 500);
+    addProgress(progress, 900, 1, 500);
     expect(progressStatus(progress, 500)).toMatchObject({ percent: 99, etaMs: null }); // of half a second nothing follows
-    count(progress, 0, 1, 1_000);
+    addProgress(progress, 0, 1, 1_000);
     expect(progressStatus(progress, 1_000)).toMatchObject({ percent: 99, etaMs: 0 });
     expect(progressStatus(newProgress({ keys: 0, bytes: 0 }, nothing, 0), 1).percent).toBe(0);
   });

@@ -2,18 +2,18 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import {
-  adjust,
+  adjustLimit,
   newRate,
   RATE_FLOOR,
-  type Rate,
-  spend,
+  type SendRate,
+  spendAllowance,
   waitMs,
 } from "../../src/engine/sync/rate.ts";
 
 const MIB = 1_024 * 1_024;
 /** One second: as many chunks as it may, then the leader's word. */
 function second(
-  rate: Rate,
+  rate: SendRate,
   fromMs: number,
   p99Us: number | null,
   isStreaming = true,
@@ -22,10 +22,10 @@ function second(
   let sent = 0;
   for (let ms = fromMs; ms < fromMs + 1_000; ms += 2) {
     if (!isStreaming || waitMs(rate, ms) > 0) continue;
-    spend(rate, MIB);
+    spendAllowance(rate, MIB);
     sent += MIB;
   }
-  adjust(
+  adjustLimit(
     rate,
     { p99Us, isStreaming, writtenBytes: rate.writtenBytes + writtenBytes },
     fromMs + 1_000,

@@ -24,11 +24,11 @@ import { applyOps, isFlagged } from "../../src/engine/sync/records.ts";
 import {
   initialSync,
   type PaxosFacts,
+  type StoreViews,
   SYNC_TIMING,
   type SyncCall,
   type SyncConfig,
   type SyncState,
-  type Views,
 } from "../../src/engine/sync/state.ts";
 import { isSyncRequest, mustAbstain, takeSynced } from "../../src/engine/sync/sync.ts";
 import {
@@ -159,7 +159,7 @@ export class SyncCluster implements SyncClusterView {
     };
   }
 
-  private views(id: NodeId): Views {
+  private views(id: NodeId): StoreViews {
     const open = new Map<number, ByteTree>();
     let last = 0;
     return {

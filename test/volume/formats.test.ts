@@ -18,7 +18,7 @@ import { TaskScope, toPromise, until } from "../../src/engine/host/task.ts";
 import { DiskFiles } from "../../src/engine/node/host/files.ts";
 import { openDisk } from "../../src/engine/node/store/disk.ts";
 import { checkFormats } from "../../src/engine/paxos/services/formats.ts";
-import { emptyLayer } from "../../src/engine/paxos/services/layer.ts";
+import { emptyOverlay } from "../../src/engine/paxos/services/overlay.ts";
 import { viewAt } from "../../src/engine/paxos/services/view.ts";
 import { VOLUME_LIMITS, type VolumeHost } from "../../src/engine/volume/host.ts";
 import { LanePlace } from "../../src/engine/volume/lanes.ts";
@@ -183,8 +183,8 @@ async function openMaps(fixture: string, undo: AsyncDisposableStack) {
   const state = {
     last: 0,
     accepted: new Map(),
-    leaving: emptyLayer(),
-    waiting: emptyLayer(),
+    leaving: emptyOverlay(),
+    waiting: emptyOverlay(),
     unlaid: [],
   };
   return { snap, view: viewAt({ state, snap }, 0) };

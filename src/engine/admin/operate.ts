@@ -9,7 +9,7 @@ import { nodeId } from "../base/ids.ts";
 import { type Task, taskOf, toPromise } from "../host/task.ts";
 import { rejectFields } from "../http/writes.ts";
 import { type CallReplica, expectKind } from "../kv/api/routes.ts";
-import type { Member } from "../paxos/cluster-map.ts";
+import type { PaxosMember } from "../paxos/cluster-map.ts";
 import { type PublicKeys, parsePublicKey, publicKeyTexts } from "../wire/identity.ts";
 import type { Answer, AnswerOf, WireRequest } from "../wire/messages.ts";
 import type { AdminCall, AdminHandlers } from "./admin.ts";
@@ -36,7 +36,7 @@ export type ReplicaOperator = {
    */
   checkRemoved(id: string, mayLower: boolean): Promise<boolean>;
   /** The non-voting members in the newest cluster map that this node knows. */
-  nonVoters(): readonly Member[];
+  nonVoters(): readonly PaxosMember[];
 };
 /** A member's public keys, as `config.toml` has them. */
 export type MemberKeys = PublicKeys<string> & { readonly id: string };
@@ -190,7 +190,7 @@ function publicKeys(body: Texts<keyof PublicKeys<string>>): PublicKeys<Uint8Arra
 
 export function membersJson(
   answer: Answer,
-  nonVoters: readonly Member[],
+  nonVoters: readonly PaxosMember[],
 ): ShownMap & { readonly nonVoters: ShownMap["members"] | undefined } {
   const others = nonVoters.length === 0 ? undefined : nonVoters.map(shownMember);
   return { ...clusterMapJson(answer), nonVoters: others };

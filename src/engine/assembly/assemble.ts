@@ -30,9 +30,9 @@ import type { PaxosConfig } from "../paxos/config.ts";
 import {
   beginSync,
   endSync,
-  factsOf,
   isPaxosRequest,
   type ReplicaFacts,
+  replicaFacts,
   setHeld,
   stepPaxos,
 } from "../paxos/paxos.ts";
@@ -240,7 +240,7 @@ export function assembleReplica(
     step: (event, snap) => stepPaxos(state, services, event, snap),
     handles: (body) => isPaxosRequest(services, body),
     mayWrite: (body) => (serviceOf(services, body)?.keysOf(body).length ?? 0) > 0,
-    facts: (monotonicMs) => factsOf(state, monotonicMs),
+    facts: (monotonicMs) => replicaFacts(state, monotonicMs),
     hold: (lowest) => setHeld(state, lowest),
     beginSync: (clocks, snap) => beginSync(state, services, clocks, snap),
     endSync: (clocks, snap) => endSync(state, services, clocks, snap),

@@ -8,7 +8,7 @@ import type { Db } from "../base/effects.ts";
 import type { ErrorCode } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
-import type { Member } from "../paxos/cluster-map.ts";
+import type { PaxosMember } from "../paxos/cluster-map.ts";
 import type { S3Settings } from "../s3/chunks/deps.ts";
 import type { RankedRows } from "../store/ranked.ts";
 import type { VolumeLimits } from "../volume/host.ts";
@@ -36,7 +36,7 @@ export type ImageSettings = {
   /** Every member that the node knows, sorted by name. */
   readonly memberIds: readonly NodeId[];
   /** The voters before the first version. Later ones are in the store's cluster map. */
-  readonly founders: readonly Member[];
+  readonly founders: readonly PaxosMember[];
   /** The log's roles, quorums and public keys. */
   readonly merge: Omit<MergeConfig, "boot" | "logSeed" | "cosignerSeed" | "receiptSeed">;
   readonly s3: S3Settings;

@@ -9,7 +9,7 @@ import type { NodeId } from "../base/ids.ts";
 import { birthCounts, majorityOf, memberOf } from "../paxos/cluster-map.ts";
 import type { PaxosConfig } from "../paxos/config.ts";
 import { commitP99Us } from "../paxos/gather.ts";
-import { setFollowed } from "../paxos/paxos.ts";
+import { setWatched } from "../paxos/paxos.ts";
 import { isFirstTerm, isSettled, leasesHold } from "../paxos/queries.ts";
 import type { RegisterOwner } from "../paxos/services/log.ts";
 import type { PaxosState } from "../paxos/state.ts";
@@ -17,11 +17,11 @@ import { heldFrom } from "../sync/hold.ts";
 import {
   initialSync,
   type PaxosFacts,
+  type StoreViews,
   type SyncCall,
   type SyncConfig,
   type SyncDeps,
   type SyncState,
-  type Views,
 } from "../sync/state.ts";
 import { isSyncRequest, mustAbstain, stepSync, takeSynced, waitsForStore } from "../sync/sync.ts";
 import type { Answer, WireRequest } from "../wire/messages.ts";
@@ -46,7 +46,7 @@ export type MemberOptions = {
   readonly paxos: PaxosConfig;
   readonly registers: readonly RegisterOwner[];
   readonly sync: SyncConfig;
-  readonly views: Views;
+  readonly views: StoreViews;
   /** Whether the disk is too full to keep versions for others. */
   readonly isCrowded: () => boolean;
   /** The free space for the store, in bytes. It is unlimited by default. */
@@ -145,10 +145,7 @@ class Member {
     const out: Effects = [[], []];
     if (event.kind === "request" && event.body.kind === "paxos.lease" && event.body.leaseMs > 0)
       this.toldP99Us = event.body.commitP99Us;
-    setFollowed(
-      this.replica.state,
-      this.options.isWatched?.() === true || waitsForStore(this.sync),
-    );
+    setWatched(this.replica.state, this.options.isWatched?.() === true || waitsForStore(this.sync));
     this.replica.state.roomBytes = this.options.roomBytes?.() ?? Number.POSITIVE_INFINITY;
     this.measureStore();
     const part = partForEvent(event, PARTS, partOf);

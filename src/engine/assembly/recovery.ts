@@ -3,7 +3,7 @@
  * quorum is left, so one survivor's store is changed offline, in one commit. Values that it accepted
  * count as chosen, since they may have been acknowledged. The other members are then removed from the
  * cluster map, one version each, as proposals would do it. Versions that only they held are lost, and
- * their numbers are not reused (paxos/leap.ts).
+ * their numbers are not reused (paxos/version-jump.ts).
  */
 
 import { concatBytes, equalBytes, u64be, utf8 } from "../base/bytes.ts";
@@ -18,19 +18,19 @@ import {
   type ClusterMap,
   configMap,
   decodeMap,
-  type Member,
   memberOf,
   nonVotersOf,
+  type PaxosMember,
   putMap,
 } from "../paxos/cluster-map.ts";
-import { type Leap, leapFrom } from "../paxos/leap.ts";
 import { entryOf, follows, isOldCopy, storedAccepted } from "../paxos/records.ts";
 import { clusterService } from "../paxos/services/cluster.ts";
-import { emptyLayer, lay, opsOf } from "../paxos/services/layer.ts";
+import { addToOverlay, emptyOverlay, overlayOps } from "../paxos/services/overlay.ts";
 import { evaluate, formatOps } from "../paxos/services/services.ts";
-import { foundIn, type View } from "../paxos/services/view.ts";
-import type { Entry } from "../paxos/state.ts";
+import { lookUpRow, type View } from "../paxos/services/view.ts";
+import type { PaxosEntry } from "../paxos/state.ts";
 import { trimVersions } from "../paxos/trim.ts";
+import { type VersionJump, versionJumpFrom } from "../paxos/version-jump.ts";
 import { gcHoldRow, rowKeys } from "../s3/metadata/schema.ts";
 import { s3Service } from "../s3/metadata/service.ts";
 import { encodeBatch } from "../store/batch.ts";
@@ -56,7 +56,7 @@ export type Survivor = {
   readonly label: string;
   readonly birth: Uint8Array;
   /** The voters before the first version. */
-  readonly founders: readonly Member[];
+  readonly founders: readonly PaxosMember[];
   readonly merge: MergeConfig;
 };
 
@@ -73,9 +73,9 @@ export type RecoveryPlan = {
 export type PlannedRecovery = {
   readonly plan: RecoveryPlan;
   /** The other members as of `last`. If enough of their disks survive, nothing is lost. */
-  readonly voters: readonly Member[];
+  readonly voters: readonly PaxosMember[];
   /** The entries that the plan's `accepted` lists. */
-  readonly entries: readonly Pick<Entry, "version" | "ballot" | "hash">[];
+  readonly entries: readonly Pick<PaxosEntry, "version" | "ballot" | "hash">[];
   /** Hash of the last of those entries, or of version `last`. */
   readonly hash: Hash;
   /** False if the clock could not be used to choose the new version numbers. */
@@ -127,7 +127,7 @@ export function planRecovery(
     { op: "put", key: rowKeys.gcHold(), value: gcHoldRow.encode({ version }) },
   ]);
   for (const other of leaving) draft.decide((version) => removal(draft.view, id, other, version));
-  const batch = opsOf(draft.layer);
+  const batch = overlayOps(draft.layer);
   const version = historyOf(draft.rows).last;
   const plan = { id, last, accepted: entries.map((each) => each.version), leaving };
   return {
@@ -146,14 +146,14 @@ export function planRecovery(
  * The accepted entries that follow the newest version without a gap. No others can have been
  * chosen.
  */
-export function acceptedAbove(snap: Snapshot, last: number): Entry[] {
+export function acceptedAbove(snap: Snapshot, last: number): PaxosEntry[] {
   const known = new Map(
     [...storedAccepted(snap)].map(({ version, ballot, batch }) => [
       version,
       entryOf(version, ballot, batch.slice()),
     ]),
   );
-  const entries: Entry[] = [];
+  const entries: PaxosEntry[] = [];
   let hash = chainHashAt(replicatedOf(snap), last) ?? ZERO_HASH;
   for (
     let next = known.get(last + 1);
@@ -166,7 +166,10 @@ export function acceptedAbove(snap: Snapshot, last: number): Entry[] {
   return entries;
 }
 
-export function clusterMapInRows(founders: readonly Member[], rows: ReplicatedReader): ClusterMap {
+export function clusterMapInRows(
+  founders: readonly PaxosMember[],
+  rows: ReplicatedReader,
+): ClusterMap {
   const raw = rows.get(replicatedKeys.clusterMap());
   return raw === undefined ? configMap(founders) : decodeMap(raw);
 }
@@ -175,7 +178,7 @@ export function clusterMapInRows(founders: readonly Member[], rows: ReplicatedRe
  * Makes the map name this disk, even if nothing was decided yet, another disk had its place, it had
  * no vote, or its removal was accepted.
  */
-function settledMap(map: ClusterMap, self: Member, version: number): Op[] {
+function settledMap(map: ClusterMap, self: PaxosMember, version: number): Op[] {
   const known = memberOf(map, self.id);
   if (map.version > 0 && known !== null && equalBytes(known.birth, self.birth)) return [];
   if (known !== null)
@@ -218,8 +221,8 @@ function removal(view: View, from: NodeId, id: NodeId, version: number): readonl
 
 /** Versions overlaid on a snapshot before any of them is written. */
 export class PlannedVersions {
-  readonly layer = emptyLayer();
-  readonly view: View = { get: (key) => foundIn(this.snap, [this.layer], key), range: () => [] };
+  readonly layer = emptyOverlay();
+  readonly view: View = { get: (key) => lookUpRow(this.snap, [this.layer], key), range: () => [] };
   readonly rows: ReplicatedReader = { get: (key) => this.view.get(key)?.value };
   private readonly snap: Snapshot;
   private readonly proposer: string;
@@ -235,13 +238,16 @@ export class PlannedVersions {
   }
 
   add(version: number, batch: Uint8Array, ops: readonly Op[]): void {
-    lay(this.layer, version, [...versionOps(version, batch, ops), putLastVersion(version)]);
+    addToOverlay(this.layer, version, [
+      ...versionOps(version, batch, ops),
+      putLastVersion(version),
+    ]);
   }
 
   /** Adds the first version after a recovery or a restore, above any that was used before. */
-  leap(timeMs: number, changesOf: (version: number) => readonly Op[]): Leap {
+  leap(timeMs: number, changesOf: (version: number) => readonly Op[]): VersionJump {
     const hasStamps = this.rows.get(replicatedKeys.serviceLast(s3Service.name)) !== undefined;
-    const leap = leapFrom(historyOf(this.rows).last, timeMs, hasStamps);
+    const leap = versionJumpFrom(historyOf(this.rows).last, timeMs, hasStamps);
     this.decide(
       (version) => [
         ...changesOf(version),

@@ -7,7 +7,7 @@ import { type NodeStatus, releaseOf, runIdOf } from "../admin/answers.ts";
 import { shellQuote, sizeText } from "../base/text.ts";
 import { isLowOnInodes } from "../host/disks.ts";
 import { METRICS, type MetricName, metricSum } from "../http/metrics.ts";
-import type { Reservation } from "../paxos/reservation.ts";
+import type { DrainReservation } from "../paxos/reservation.ts";
 import { diskProblems } from "./disks.ts";
 import {
   type NodeOverview,
@@ -95,7 +95,7 @@ export function observeCluster(reports: readonly NodeReport[]): ObservedCluster 
 }
 
 /** The drain's reservation, according to the node with the newest store. Earlier releases do not report it. */
-export function reservationSeenBy(nodes: readonly ObservedNode[]): Reservation | null {
+export function reservationSeenBy(nodes: readonly ObservedNode[]): DrainReservation | null {
   const telling = nodes.flatMap(({ status }) => (status?.reserved === undefined ? [] : status));
   const lastOf = ({ paxos, ready }: NodeStatus): number => (ready ? (paxos?.last ?? 0) : 0);
   return telling.sort((a, b) => lastOf(b) - lastOf(a))[0]?.reserved ?? null;
@@ -104,7 +104,7 @@ export function reservationSeenBy(nodes: readonly ObservedNode[]): Reservation |
 /** Whether the reserved node has restarted and serves. */
 export const hasReservedReturned = (
   nodes: readonly ObservedNode[],
-  { id, run }: Reservation,
+  { id, run }: DrainReservation,
 ): boolean =>
   nodes.some(
     (node) => node.id === id && node.status?.ready === true && runIdOf(node.status) !== run,

@@ -6,7 +6,7 @@
 import { toHex } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { invariant } from "../base/invariant.ts";
-import { emptyLayer, lay } from "../paxos/services/layer.ts";
+import { addToOverlay, emptyOverlay } from "../paxos/services/overlay.ts";
 import type { LeaderTerm } from "../paxos/services/services.ts";
 import { overlaid, type View } from "../paxos/services/view.ts";
 import { replicatedKeys } from "../store/keys.ts";
@@ -60,7 +60,7 @@ export const NEXT_PROPOSAL = Symbol("waits");
 /** A view that includes the writes which are added to it. */
 class Overlay {
   readonly ops: Op[] = [];
-  private readonly layer = emptyLayer();
+  private readonly layer = emptyOverlay();
   private readonly laid: View;
   private readonly version: number;
   private overlaidCount = 0;
@@ -73,7 +73,7 @@ class Overlay {
   /** A view that includes the staged writes. It is valid until the next write. */
   get view(): View {
     if (this.overlaidCount < this.ops.length)
-      lay(this.layer, this.version, this.ops.slice(this.overlaidCount));
+      addToOverlay(this.layer, this.version, this.ops.slice(this.overlaidCount));
     this.overlaidCount = this.ops.length;
     return this.laid;
   }

@@ -6,8 +6,8 @@
 import { concatBytes, dataViewOf, readU64be, u64be, utf8 } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { invariant } from "../base/invariant.ts";
-import type { Leap } from "../paxos/leap.ts";
 import type { View } from "../paxos/services/view.ts";
+import type { VersionJump } from "../paxos/version-jump.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import {
   addedField,
@@ -228,7 +228,7 @@ export const tokenRow = record("kv token", storedTokenFields);
 
 /**
  * After a recovery, revisions continue at this multiple of the version. That version comes from the
- * clock (paxos/leap.ts), so they stay ahead of any history that averages under 80,000 writes a second.
+ * clock (paxos/version-jump.ts), so they stay ahead of any history that averages under 80,000 writes a second.
  * They have 14 digits until 2058. Some JSON libraries, such as Lua's cjson, round longer numbers.
  */
 export const REVISIONS_PER_VERSION = 4;
@@ -241,7 +241,10 @@ const MULTIPLES: readonly number[] = [REVISIONS_PER_VERSION, 8, 16, 100];
 const LOST_REVISIONS_MAX = 1_000_000_000_000;
 
 /** What a recovery writes: a revision above every earlier one, which is also a compaction. */
-export function revisionJumpOps(view: Pick<View, "get">, { version, isFromClock }: Leap): Op[] {
+export function revisionJumpOps(
+  view: Pick<View, "get">,
+  { version, isFromClock }: VersionJump,
+): Op[] {
   const state = kvStateOf(view);
   if (state === null) return [];
   const fromClock = isFromClock ? MULTIPLES.map((multiple) => multiple * version) : [];

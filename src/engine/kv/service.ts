@@ -8,9 +8,9 @@ import { equalBytes, utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 import { allMembers, decodeMap } from "../paxos/cluster-map.ts";
-import type { Command } from "../paxos/services/command.ts";
+import type { PaxosCommand } from "../paxos/services/command.ts";
 import { kvService } from "../paxos/services/kv.ts";
-import type { Effected, Proposal, Service } from "../paxos/services/services.ts";
+import type { CommandResult, PaxosService, Proposal } from "../paxos/services/services.ts";
 import type { View } from "../paxos/services/view.ts";
 import { prefixEnd, replicatedKeys } from "../store/keys.ts";
 import { type Answer, type RequestOf, refused } from "../wire/messages.ts";
@@ -57,7 +57,7 @@ const URGENT_BYTES_MAX = 512;
 /** The reads of one step share a view, and so read the service's state once. */
 let lastRead: { view?: View; version?: number; plain?: View } = {};
 
-export const storeService: Service = {
+export const storeService: PaxosService = {
   ...kvService,
   format: KV_FORMAT,
   formatAt: () => kvService.format,
@@ -115,7 +115,7 @@ function refusalOf({ readers, format }: Upgrade, view: View): Answer | null {
   return null;
 }
 
-function upgrade(body: Upgrade, view: View, version: number): Effected {
+function upgrade(body: Upgrade, view: View, version: number): CommandResult {
   const refusal = refusalOf(body, view);
   if (refusal !== null) return { ops: [], outcome: refusal };
   // The first revision must exceed every key's version, and any history that a recovery left.
@@ -186,7 +186,7 @@ function proposalOf(draft: ProposalDraft): Proposal {
   };
 }
 
-function answer(draft: ProposalDraft, command: Command): Answer {
+function answer(draft: ProposalDraft, command: PaxosCommand): Answer {
   const { body } = command;
   if (body.kind === "kv.put" || body.kind === "kv.delete") return plain(draft, command, body);
   if (body.kind === "kv.upgrade") return raise(draft, body);
@@ -209,7 +209,7 @@ function answer(draft: ProposalDraft, command: Command): Answer {
 /** Evaluates a plain put or delete, with the same conditions and replies as in format 1. */
 function plain(
   draft: ProposalDraft,
-  command: Command,
+  command: PaxosCommand,
   body: RequestOf<"kv.put" | "kv.delete">,
   lease = 0n,
 ): Answer {

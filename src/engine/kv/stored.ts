@@ -4,7 +4,7 @@
 import { EngineError } from "../base/errors.ts";
 import { userKeyOf } from "../paxos/services/kv.ts";
 import type { RowSpan } from "../paxos/services/large-read.ts";
-import type { Found, View } from "../paxos/services/view.ts";
+import type { View, ViewValue } from "../paxos/services/view.ts";
 import { prefixEnd, replicatedKeys } from "../store/keys.ts";
 import type { KvEntry } from "./commands.ts";
 import {
@@ -50,18 +50,18 @@ export function rowSpanOf(request: KeySpan): RowSpan {
 }
 
 /** A value of an older format may look like a head, so only the row's version tells them apart. */
-const isHead = ({ headsAfter }: KvState, row: Found): boolean =>
+const isHead = ({ headsAfter }: KvState, row: ViewValue): boolean =>
   headsAfter !== null && (headsAfter.version === 0 || row.version > headsAfter.version);
 
 /** A key that was last written in format 1 has no meta row. Its version is its revision. */
-function metaOf(view: View, key: Uint8Array, row: Found): KeyMeta {
+function metaOf(view: View, key: Uint8Array, row: ViewValue): KeyMeta {
   const found = view.get(rowKeys.meta(key));
   if (found !== null) return metaRow.decode(found.value);
   return { createRevision: row.version, modRevision: row.version, version: 1, lease: 0n };
 }
 
 /** Decodes a key's metadata from its row under `kv/key/`. */
-export function decodeKeyState({ view, state }: KvView, key: Uint8Array, row: Found): KeyState {
+export function decodeKeyState({ view, state }: KvView, key: Uint8Array, row: ViewValue): KeyState {
   const head = isHead(state, row) ? headRow.decode(row.value) : null;
   const { createRevision, modRevision, version, lease } = head ?? metaOf(view, key, row);
   const value = head === null ? row.value : null;
@@ -70,7 +70,7 @@ export function decodeKeyState({ view, state }: KvView, key: Uint8Array, row: Fo
 }
 
 /** Whether this row of `kv/key/` is of a deleted key, and a removal has yet to erase it. */
-export function isRemoved(source: KvView, key: Uint8Array, row: Found): boolean {
+export function isRemoved(source: KvView, key: Uint8Array, row: ViewValue): boolean {
   const { removal } = source.state;
   if (removal === null) return false;
   if (removal.lease !== 0n) return decodeKeyState(source, key, row).lease === removal.lease;
@@ -117,7 +117,7 @@ export function plainView(view: View): View {
   const state = kvStateIfAny(view);
   if (state === null || state.headsAfter === null) return view;
   const source = { view, state };
-  const plain = (rowKey: Uint8Array, row: Found): Found | null => {
+  const plain = (rowKey: Uint8Array, row: ViewValue): ViewValue | null => {
     const key = userKeyOf(rowKey);
     if (isRemoved(source, key, row)) return null;
     if (!isHead(state, row)) return row;

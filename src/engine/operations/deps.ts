@@ -5,7 +5,7 @@
 import type { NodeId } from "../base/ids.ts";
 import type { Host } from "../host/host.ts";
 import type { Task } from "../host/task.ts";
-import type { Reach } from "../paxos/reach.ts";
+import type { Reachability } from "../paxos/reach.ts";
 import type { S3Node } from "../s3/chunks/node.ts";
 import type { Answer, WireRequest } from "../wire/messages.ts";
 import type { AdminAnswer, AdminNode, AdminRoute, OptionalRouteArgs } from "./admin-calls.ts";
@@ -72,5 +72,5 @@ export type NodeParts = Clock & {
   /** Runs a task of this node's S3 service. Throws NOT_READY while that is not open. */
   inS3<T>(work: (table: S3Node) => Task<T>): Task<T>;
   /** Probes a member on a new connection, and distinguishes a refused connection (`absent`) from a timeout. */
-  probe(member: NodeId): Task<Reach>;
+  probe(member: NodeId): Task<Reachability>;
 };

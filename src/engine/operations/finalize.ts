@@ -16,7 +16,7 @@ import {
   RELEASE_FORMAT,
   ZONES_FORMAT,
 } from "../paxos/finalized.ts";
-import { invitedIn } from "../paxos/services/cluster.ts";
+import { invitedNodes } from "../paxos/services/cluster.ts";
 import { allowedFormatOf, isUsed } from "../s3/metadata/format.ts";
 import { OlderRelease } from "./admin-calls.ts";
 import type { CommandDeps, NodeParts } from "./deps.ts";
@@ -120,7 +120,7 @@ export class Finalizer {
   }
 
   private invitedDoubt(): string | null {
-    const [invited] = this.parts.replica.chosen(invitedIn);
+    const [invited] = this.parts.replica.chosen(invitedNodes);
     if (invited === undefined) return null;
     return `${invited} is invited and has not joined: start it, or run \`cairn node remove ${invited}\``;
   }

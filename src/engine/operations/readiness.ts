@@ -9,7 +9,7 @@ import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { type Future, spawn, type Task } from "../host/task.ts";
 import type { Health, PendingStep } from "../http/health.ts";
-import { awaitsStart, type Contacts, oneWayReason } from "../paxos/reach.ts";
+import { awaitsStart, oneWayReason, type PeerContacts } from "../paxos/reach.ts";
 import type { Clock } from "./deps.ts";
 import type { RecentCallers } from "./join/callers.ts";
 import type { WaitReport } from "./join/wait-report.ts";
@@ -33,7 +33,7 @@ export type ReadinessParts = Pick<Clock, "monotonicMs"> & {
   health(): Health;
   /** The report of a node that waits at its first start, or else null. */
   firstStart(): Pick<WaitReport, "isMistake"> | null;
-  reach(): Task<Contacts["reach"]>;
+  reach(): Task<PeerContacts["reach"]>;
   /** The record of incoming peer calls, or null until the peer port is open. */
   callers(): Pick<RecentCallers, "recent" | "wasCalled"> | null;
   /** The volumes as their owners see them. Throws an EngineError. */
@@ -84,7 +84,7 @@ export class Readiness {
     return others.length > 0 && others.every(isDown);
   }
 
-  private *contacts(calledWithinMs?: number): Task<Contacts> {
+  private *contacts(calledWithinMs?: number): Task<PeerContacts> {
     const { self, reach, callers } = this.parts;
     return { self, reach: yield* reach(), callers: callers()?.recent(calledWithinMs) ?? null };
   }

@@ -8,14 +8,14 @@ import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { anyMemberOf, type ClusterMap, invitationRow } from "../paxos/cluster-map.ts";
 import type { PaxosConfig } from "../paxos/config.ts";
-import { factsOf, type ReplicaFacts } from "../paxos/paxos.ts";
+import { whyNoVote } from "../paxos/eligibility.ts";
+import { type ReplicaFacts, replicaFacts } from "../paxos/paxos.ts";
 import { isInSuccession } from "../paxos/queries.ts";
 import { type View, viewAt } from "../paxos/services/view.ts";
 import { isStillSilent, leadsMajority, lostMembers } from "../paxos/silence.ts";
-import { voteless } from "../paxos/standing.ts";
 import { type TrimFacts, trimFacts } from "../paxos/trim.ts";
 import { replicatedKeys } from "../store/keys.ts";
-import { explain, type SyncStatus, statusOf } from "../sync/status.ts";
+import { explainSyncState, type SyncStatus, statusOf } from "../sync/status.ts";
 import { mustAbstain } from "../sync/sync.ts";
 
 export type ReplicaView = {
@@ -55,7 +55,7 @@ export type ReplicaSource = Pick<ReplicaView, "refusalOf"> & {
 };
 
 export function replicaView({ core, monotonicMs, read, refusalOf }: ReplicaSource): ReplicaView {
-  const facts = (): ReplicaFacts => factsOf(core.state, monotonicMs());
+  const facts = (): ReplicaFacts => replicaFacts(core.state, monotonicMs());
   return {
     facts,
     chosen(work) {
@@ -67,7 +67,7 @@ export function replicaView({ core, monotonicMs, read, refusalOf }: ReplicaSourc
     memberIds: () => core.state.map.members.map(({ id }) => id),
     trim: () => trimFacts(core.state, monotonicMs()),
     sync: () => statusOf(core.sync, monotonicMs()),
-    explainSync: () => explain(core.sync, facts(), monotonicMs()),
+    explainSync: () => explainSyncState(core.sync, facts(), monotonicMs()),
     hasQuorum() {
       if (isInSuccession(core.state, monotonicMs())) return true;
       const { phase, leader } = facts();
@@ -79,7 +79,7 @@ export function replicaView({ core, monotonicMs, read, refusalOf }: ReplicaSourc
     isStillSilent: (member) => isStillSilent(core.state, member, monotonicMs()),
     refusalOf,
     isMember: () => anyMemberOf(core.state.map, core.state.config.self) !== null,
-    voteless: () => voteless(core.state, () => read((snap) => isInvited(snap, core.state.config))),
+    voteless: () => whyNoVote(core.state, () => read((snap) => isInvited(snap, core.state.config))),
   };
 }
 

@@ -13,7 +13,7 @@ import type { Damage, Health } from "../http/health.ts";
 import { gauge, METRICS, type Metric, metric } from "../http/metrics.ts";
 import { expectKind } from "../kv/api/routes.ts";
 import type { LogStatus, MergeStatus } from "../log/api/status.ts";
-import { isNonVoter, leavingOf, nonVotersOf, placesOf } from "../paxos/cluster-map.ts";
+import { isNonVoter, leavingMembers, nonVotersOf, placesOf } from "../paxos/cluster-map.ts";
 import type { ReplicaFacts } from "../paxos/paxos.ts";
 import { prefixEnd } from "../store/keys.ts";
 import type { Space } from "../store/os/file-system.ts";
@@ -123,7 +123,7 @@ function paxosOf(replica: ReplicaView): SentJson<typeof nodeStatus.paxos> {
     ...factsOf(replica),
     members: replica.memberIds(),
     nonVoters: nonVotersOf(replica.map()).map(({ id }) => id),
-    leaving: leavingOf(replica.map()),
+    leaving: leavingMembers(replica.map()),
     zones: Object.fromEntries(
       placesOf(replica.map()).flatMap(({ id, zone }) => (zone === "" ? [] : [[id, zone]])),
     ),

@@ -8,7 +8,7 @@ import { EngineError, unlessFailed } from "../base/errors.ts";
 import { nodeId } from "../base/ids.ts";
 import type { Task } from "../host/task.ts";
 import { expectKind } from "../kv/api/routes.ts";
-import { type Reservation, reservationIn } from "../paxos/reservation.ts";
+import { type DrainReservation, reservationIn } from "../paxos/reservation.ts";
 import type { NodeParts } from "./deps.ts";
 
 /** How often a node runs `Reservations.endOwn`. */
@@ -27,7 +27,7 @@ export class Reservations {
   }
 
   /** The current reservation, as far as this node's replica knows. */
-  status(): Reservation | null {
+  status(): DrainReservation | null {
     return unlessFailed(() => this.known());
   }
 
@@ -60,12 +60,12 @@ export class Reservations {
     if ((yield* this.cancel(held)).wasReserved) events.info("back after a drain");
   }
 
-  private known(): Reservation | null {
+  private known(): DrainReservation | null {
     const { replica } = this.parts;
     return replica.chosen((view) => reservationIn(view, replica.map()));
   }
 
-  private *newest(): Task<Reservation | null> {
+  private *newest(): Task<DrainReservation | null> {
     expectKind(yield* this.parts.ask({ kind: "cluster.read" }), "cluster.is");
     return this.known();
   }

@@ -9,7 +9,7 @@ import type { Assessment } from "../health/assess.ts";
 import { hasReservedReturned, reservationSeenBy } from "../health/members.ts";
 import { reservedText } from "../health/overview.ts";
 import type { Task } from "../host/task.ts";
-import type { Reservation } from "../paxos/reservation.ts";
+import type { DrainReservation } from "../paxos/reservation.ts";
 import type { AdminAnswer, AdminNode, OptionalRouteArgs } from "./admin-calls.ts";
 import type { CommandDeps } from "./deps.ts";
 import { IDEMPOTENT_RETRY_CODES, tryRoundRobin } from "./round-robin.ts";
@@ -24,7 +24,7 @@ export class DrainReserver {
   /** Whether the cluster is known to have reserved the node. */
   isHeld = false;
   /** The reservation that this command made, as opposed to one that it found. */
-  private made: Reservation | null = null;
+  private made: DrainReservation | null = null;
   private readonly deps: CommandDeps;
   private readonly id: string;
   private able: readonly AdminNode[] = [];
@@ -69,7 +69,7 @@ export class DrainReserver {
     if (this.made !== null) yield* this.ask("POST /drain/cancel", this.made, RESERVE_MS);
   }
 
-  private *obstacleIn(held: Reservation, nodes: Nodes): Task<string | null> {
+  private *obstacleIn(held: DrainReservation, nodes: Nodes): Task<string | null> {
     if (!hasReservedReturned(nodes, held))
       return held.id === this.id ? null : reservedText(held.id);
     // A node of an earlier release does not end its reservation itself.

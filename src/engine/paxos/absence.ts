@@ -3,23 +3,30 @@
  * replay costs what the member missed, and a sync costs the whole store. So versions are kept while
  * they are small compared with the store, and with the free space that any member has reported.
  */
-import type { Member } from "./cluster-map.ts";
+import type { PaxosMember } from "./cluster-map.ts";
 import { isFirstTerm } from "./queries.ts";
-import type { Leading, PaxosState } from "./state.ts";
+import type { LeaderState, PaxosState } from "./state.ts";
 
 /** No extra history is kept for a store below this size, which syncs in a moment. */
 const STORE_BYTES_MIN = 16 * 1_024 * 1_024;
 const STORE_SHARE = 1 / 4;
 /** The share of free space for kept versions. With its history rows, a version takes about twice its size. */
-const ROOM_SHARE = 1 / 8;
+const FREE_SPACE_SHARE = 1 / 8;
 
 function budgetBytes({ storeBytes, roomBytes, rooms }: PaxosState): number {
   if (storeBytes < STORE_BYTES_MIN) return 0;
-  return Math.min(storeBytes * STORE_SHARE, Math.min(roomBytes, ...rooms.values()) * ROOM_SHARE);
+  return Math.min(
+    storeBytes * STORE_SHARE,
+    Math.min(roomBytes, ...rooms.values()) * FREE_SPACE_SHARE,
+  );
 }
 
 /** The oldest version that is kept for the member, or null if it will have to sync. */
-export function keptFor(state: PaxosState, leading: Leading, { number }: Member): number | null {
+export function oldestKeptFor(
+  state: PaxosState,
+  leading: LeaderState,
+  { number }: PaxosMember,
+): number | null {
   const budget = budgetBytes(state);
   if (budget <= 0) return null;
   const reached = leading.reached.get(number);
@@ -31,7 +38,12 @@ export function keptFor(state: PaxosState, leading: Leading, { number }: Member)
 }
 
 /** Estimates the bytes that a member missed. It assumes that earlier leaders' versions are as large as this one's. */
-function missedBytes({ last }: PaxosState, leading: Leading, member: number, from: number): number {
+function missedBytes(
+  { last }: PaxosState,
+  leading: LeaderState,
+  member: number,
+  from: number,
+): number {
   const { proposedBytes, ownVersion, nearAtBytes } = leading;
   const nearAt = nearAtBytes.get(member);
   if (nearAt !== undefined) return proposedBytes - nearAt;

@@ -12,12 +12,18 @@ import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { type Ballot, ballotText, compareBallots, sameBallot } from "./ballot.ts";
 import { memberOf } from "./cluster-map.ts";
 import { refuse, scopeOf, writeVote } from "./effects.ts";
+import {
+  becomeLooking,
+  isDiskBacklogged,
+  isUnknownDisk,
+  observeBallot,
+  whyAbstains,
+} from "./eligibility.ts";
 import { commitUpTo, compareHistory, fetchFrom } from "./learner.ts";
 import { canVote, unappliedAt } from "./queries.ts";
 import { decodedEntry, follows, heldHash, putAccepted, putVote } from "./records.ts";
-import { remember } from "./remembered.ts";
-import { abstains, fall, isBehindDisk, isStranger, see } from "./standing.ts";
-import type { Entry, PaxosEffect, PaxosState, StepContext } from "./state.ts";
+import { recordPeerAck } from "./remembered.ts";
+import type { PaxosEffect, PaxosEntry, PaxosState, StepContext } from "./state.ts";
 
 /** Limit on accepted but unapplied bytes: after a restart they must all fit in one LAST frame. */
 const ACCEPTED_BYTES_MAX = 12 * 1_024 * 1_024;
@@ -35,8 +41,8 @@ export function onCollect(
   body: RequestOf<"paxos.collect">,
 ) {
   const { state } = ctx;
-  see(state, body.ballot);
-  const why = isStranger(state, from, body) ? "stranger" : abstains(ctx);
+  observeBallot(state, body.ballot);
+  const why = isUnknownDisk(state, from, body) ? "stranger" : whyAbstains(ctx);
   if (why !== null)
     return refuse(ctx, id, why, `no promise of ${ballotText(body.ballot)} to ${from}`);
   if (body.last + 1 < state.first)
@@ -58,10 +64,10 @@ export function onCollect(
       `${from} has last ${body.last}, and more than ${ACCEPTED_COUNT_MAX} versions above are accepted here`,
     );
   if (!compareHistory(ctx, from, body.last, body.hash)) return;
-  fall(ctx);
+  becomeLooking(ctx);
   state.promised = body.ballot;
   const asker = memberOf(state.map, from);
-  if (asker !== null) remember(state.memory, asker.number, body.birth, body.ballot, 0);
+  if (asker !== null) recordPeerAck(state.memory, asker.number, body.birth, body.ballot, 0);
   writeVote(ctx, { kind: "vote", ballot: body.ballot }, [putVote(state)]);
   emitAnswer(ctx, id, lastOf(ctx, body.ballot, body.last));
 }
@@ -103,7 +109,7 @@ export function onBegin(
 ) {
   const { state } = ctx;
   const { ballot, version } = body;
-  see(state, ballot);
+  observeBallot(state, ballot);
   if (!canVote(state))
     return refuse(
       ctx,
@@ -123,12 +129,12 @@ export function onBegin(
   if (entry === null)
     return refuse(ctx, id, "gap", `version ${version} of ${from} does not decode`);
   const isFollowed = state.phase === "following" && sameBallot(ballot, state.leaderBallot);
-  if (compareBallots(ballot, state.promised) > 0 && !isFollowed) fall(ctx);
-  if (isBehindDisk(state))
+  if (compareBallots(ballot, state.promised) > 0 && !isFollowed) becomeLooking(ctx);
+  if (isDiskBacklogged(state))
     return refuse(ctx, id, "busy", `${state.writing.size} writes are on their way to disk`);
-  if (version <= state.last) return again(ctx, id, from, entry);
+  if (version <= state.last) return onChosenBegin(ctx, id, from, entry);
   if (!fits(ctx, id, from, entry, body.reached)) return;
-  if (isUnderWay(state, entry))
+  if (isBeingWritten(state, entry))
     return refuse(ctx, id, "busy", `version ${version} of ${from} is on its way to disk`);
   accept(ctx, entry, id);
 }
@@ -137,7 +143,7 @@ export function onBegin(
  * Whether this entry is already being written. The leader resends until it is accepted, and a
  * stalled disk would otherwise queue a write for every resend, ahead of its vote.
  */
-function isUnderWay({ accepted }: PaxosState, { version, ballot }: Entry): boolean {
+function isBeingWritten({ accepted }: PaxosState, { version, ballot }: PaxosEntry): boolean {
   const known = accepted.get(version);
   return known !== undefined && !known.stored && sameBallot(known.ballot, ballot);
 }
@@ -146,7 +152,12 @@ function isUnderWay({ accepted }: PaxosState, { version, ballot }: Entry): boole
  * Handles a BEGIN for a version that is already chosen: our reply was lost, or a deposed leader is
  * still proposing another value.
  */
-function again(ctx: StepContext, id: number, from: NodeId, { version, ballot, hash }: Entry) {
+function onChosenBegin(
+  ctx: StepContext,
+  id: number,
+  from: NodeId,
+  { version, ballot, hash }: PaxosEntry,
+) {
   const { state, snap } = ctx;
   const own = heldHash(state, snap, version);
   if (own === null) return refuse(ctx, id, "trimmed", `version ${version} is trimmed here`);
@@ -172,7 +183,13 @@ function again(ctx: StepContext, id: number, from: NodeId, { version, ballot, ha
  * A deposed leader may unknowingly build on another v. That proves a fork only if it claims that
  * its v is chosen.
  */
-function fits(ctx: StepContext, id: number, from: NodeId, entry: Entry, reached: number): boolean {
+function fits(
+  ctx: StepContext,
+  id: number,
+  from: NodeId,
+  entry: PaxosEntry,
+  reached: number,
+): boolean {
   const { state } = ctx;
   if (entry.version === state.last + 1) {
     if (follows(entry, state.lastHash)) return hasRoom(ctx, id, from, entry);
@@ -193,7 +210,7 @@ function fits(ctx: StepContext, id: number, from: NodeId, entry: Entry, reached:
   return false;
 }
 
-function hasRoom(ctx: StepContext, id: number, from: NodeId, entry: Entry): boolean {
+function hasRoom(ctx: StepContext, id: number, from: NodeId, entry: PaxosEntry): boolean {
   const { accepted, applied, unapplied, unappliedBytes } = ctx.state;
   const count = accepted.size + unapplied.length;
   let bytes = entry.batch.length + unappliedBytes;
@@ -212,7 +229,7 @@ function hasRoom(ctx: StepContext, id: number, from: NodeId, entry: Entry): bool
  * Writes the entry, then answers the leader's request. `requested` is null if this member is the
  * leader.
  */
-export function accept(ctx: StepContext, entry: Entry, requested: number | null): void {
+export function accept(ctx: StepContext, entry: PaxosEntry, requested: number | null): void {
   const { state, out } = ctx;
   const { version, ballot } = entry;
   const { cluster, epoch, birth } = scopeOf(state);
@@ -246,7 +263,7 @@ export function onAcceptStored(
   { state }: StepContext,
   version: number,
   ballot: Ballot,
-): Entry | null {
+): PaxosEntry | null {
   const entry = state.accepted.get(version);
   if (entry === undefined || !sameBallot(entry.ballot, ballot)) return null;
   entry.stored = true;

@@ -2,7 +2,7 @@
  * Ballots: a round, then a member number. Member numbers are never reused, so two members never
  * produce the same ballot. Ranks can be reused, so they are not part of it.
  */
-import type { Member } from "./cluster-map.ts";
+import type { PaxosMember } from "./cluster-map.ts";
 
 export type Ballot = { readonly round: number; readonly member: number };
 
@@ -16,7 +16,7 @@ export const sameBallot = (a: Ballot, b: Ballot): boolean =>
   a.round === b.round && a.member === b.member;
 
 /** A member's next ballot, above every ballot that it has seen. */
-export function nextBallot(member: Member, seen: Ballot): Ballot {
+export function nextBallot(member: PaxosMember, seen: Ballot): Ballot {
   return {
     round: seen.round + 1,
     member: member.number,

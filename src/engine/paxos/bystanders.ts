@@ -7,7 +7,7 @@
 import type { NodeId } from "../base/ids.ts";
 import { majorityOf } from "./cluster-map.ts";
 import { isSettled, newestMap, othersOf } from "./queries.ts";
-import type { Leading, PaxosState, StepContext } from "./state.ts";
+import type { LeaderState, PaxosState, StepContext } from "./state.ts";
 
 /** The interval at which bystanders are notified of chosen versions. */
 export const BYSTANDER_MS = 25;
@@ -23,14 +23,14 @@ const APPLYING_MS = 150;
 const BUSY_COUNT = 8;
 
 /** How long a version may be in flight before it is sent to all followers. */
-export const askAllAfterMs = ({ applying }: PaxosState): number =>
+export const broadcastAfterMs = ({ applying }: PaxosState): number =>
   applying === "asked" ? APPLYING_MS : BYSTANDER_MS;
 
 /**
  * Runs at each renewal. The followers whose ACCEPT was needed most often since the last one stay
  * active.
  */
-export function pickBystanders({ state, monotonicMs }: StepContext, leading: Leading): void {
+export function pickBystanders({ state, monotonicMs }: StepContext, leading: LeaderState): void {
   const { helped, callers, bystanders } = leading;
   bystanders.clear();
   if (isSettled(state) && Math.max(...helped.values()) >= BUSY_COUNT) {
@@ -47,7 +47,11 @@ export function pickBystanders({ state, monotonicMs }: StepContext, leading: Lea
  * A follower sent a request for its clients. They wait until it learns what is chosen, so it stops
  * being a bystander.
  */
-export function involve({ monotonicMs }: StepContext, leading: Leading, member: NodeId): void {
+export function activateFollower(
+  { monotonicMs }: StepContext,
+  leading: LeaderState,
+  member: NodeId,
+): void {
   leading.callers.set(member, monotonicMs);
   if (!leading.bystanders.delete(member)) return;
   leading.told = Math.min(leading.told, leading.bystandersTold);
@@ -58,7 +62,7 @@ export function involve({ monotonicMs }: StepContext, leading: Leading, member: 
  * Makes all followers active, because one is not answering or the membership is about to change.
  * The counts of useful ACCEPTs no longer apply.
  */
-export function involveAll(leading: Leading): void {
+export function activateAll(leading: LeaderState): void {
   if (leading.bystanders.size > 0) leading.told = Math.min(leading.told, leading.bystandersTold);
   leading.bystanders.clear();
   leading.helped.clear();

@@ -24,22 +24,22 @@ import {
   type WireRequest,
 } from "../wire/messages.ts";
 import { sameBallot } from "./ballot.ts";
-import { involve } from "./bystanders.ts";
-import { type Refusal, refuse, scopeOf, send } from "./effects.ts";
+import { activateFollower } from "./bystanders.ts";
+import { type PaxosRefusal, refuse, scopeOf, sendPaxos } from "./effects.ts";
 import { LARGE_BATCH_BYTES } from "./inflights.ts";
 import { isInSuccession, isSettled, leasesHold } from "./queries.ts";
-import type { Call, Command, Outcome } from "./services/command.ts";
-import { bytesOf, serviceOf } from "./services/services.ts";
+import type { AwaitedCall, CallOutcome, PaxosCommand } from "./services/command.ts";
+import { commandBytes, serviceOf } from "./services/services.ts";
 import { type View, viewAt } from "./services/view.ts";
 import { silenceText } from "./silence.ts";
 import {
-  type Entry,
   expectSuccessor,
+  type PaxosEntry,
   type PaxosState,
-  type Read,
+  type PendingRead,
   type StepContext,
 } from "./state.ts";
-import { passesQueue } from "./urgent.ts";
+import { tryBypassQueue } from "./urgent.ts";
 
 /** Limits on requests and bytes waiting for a proposal. Beyond them, new requests are rejected. */
 const QUEUE_COUNT_MAX = 16_384;
@@ -62,7 +62,7 @@ const QUEUED_MS_MAX = 30_000;
 /** On slow disks, a write may wait for this many flushes: its own, and those of the versions before it. */
 const WRITE_FLUSHES = 10;
 /** The most version requests that may wait until the leader can serve reads. Each node sends one at a time. */
-const EARLY_ASKS_MAX = 32;
+const EARLY_REQUESTS_MAX = 32;
 const SWEEP_MS = 250;
 export const SWEEP_TIMER = "sweep";
 /**
@@ -81,7 +81,7 @@ export function onClient(
   timeoutMs = Number.POSITIVE_INFINITY,
 ) {
   const { state, monotonicMs, services } = ctx;
-  const call: Call = {
+  const call: AwaitedCall = {
     id,
     isForwarded: false,
     deadlineMs: monotonicMs + Math.min(state.config.timing.requestMs, timeoutMs),
@@ -108,7 +108,7 @@ export function onClient(
   }
   const isLocal = "local" in body && body.local;
   const onVersion = "minVersion" in body ? body.minVersion : 0;
-  const read: Read = {
+  const read: PendingRead = {
     id,
     isForwarded: false,
     deadlineMs: call.deadlineMs,
@@ -120,14 +120,14 @@ export function onClient(
   if (state.reads.length + state.due.length >= QUEUE_COUNT_MAX)
     return giveUp(ctx, read, "PAXOS_NO_QUORUM");
   (isLocal ? state.due : state.reads).push(read);
-  sweepLater(ctx);
+  armSweep(ctx);
 }
 
 /**
  * Handles a command forwarded by a follower. The leader that it was addressed to takes it once.
  * Anyone else refuses, which guarantees that nothing was done.
  */
-export function onCall(
+export function onForwardedCall(
   ctx: StepContext,
   id: number,
   peer: NodeId,
@@ -147,8 +147,8 @@ export function onCall(
       notLeading(ctx),
       `a call of ${peer} came to a member that does not lead`,
     );
-  involve(ctx, leading, peer);
-  const call: Call = {
+  activateFollower(ctx, leading, peer);
+  const call: AwaitedCall = {
     id,
     isForwarded: true,
     deadlineMs: monotonicMs + state.config.timing.requestMs,
@@ -165,7 +165,7 @@ export function onCall(
   });
 }
 
-const notLeading = ({ state, monotonicMs }: StepContext): Refusal =>
+const notLeading = ({ state, monotonicMs }: StepContext): PaxosRefusal =>
   isInSuccession(state, monotonicMs) ? "resigned" : "not-leader";
 
 /**
@@ -191,21 +191,21 @@ function isNew({ calls }: PaxosState, peer: NodeId, run: number, number: number)
   return true;
 }
 
-function admit(ctx: StepContext, command: Command) {
+function admit(ctx: StepContext, command: PaxosCommand) {
   const { state } = ctx;
-  if (passesQueue(ctx, command)) return sweepLater(ctx);
-  const bytes = bytesOf(command.body);
+  if (tryBypassQueue(ctx, command)) return armSweep(ctx);
+  const bytes = commandBytes(command.body);
   if (state.queue.length >= QUEUE_COUNT_MAX || state.queueBytes + bytes > QUEUE_BYTES_MAX)
     return giveUp(ctx, command, "PAXOS_NO_QUORUM");
   state.queue.push(command);
   state.queueBytes += bytes;
-  sweepLater(ctx);
+  armSweep(ctx);
 }
 
 /** Replaces the queue with what remains after proposing or forwarding. */
-export function setQueue(state: PaxosState, queue: Command[]): void {
+export function setQueue(state: PaxosState, queue: PaxosCommand[]): void {
   state.queue = queue;
-  state.queueBytes = queue.reduce((sum, { body }) => sum + bytesOf(body), 0);
+  state.queueBytes = queue.reduce((sum, { body }) => sum + commandBytes(body), 0);
 }
 
 // ------------------------------------------------------------------ answers
@@ -214,9 +214,9 @@ export function setQueue(state: PaxosState, queue: Command[]): void {
  * Replies to a call with an outcome that was computed on `version`. A follower that forwarded the call
  * answers its client once it has reached that version.
  */
-export function respond(ctx: StepContext, call: Call, body: Answer, version: number) {
+export function respond(ctx: StepContext, call: AwaitedCall, body: Answer, version: number) {
   if (!call.isForwarded) return emitAnswer(ctx, call.id, body);
-  tellNow(ctx.state);
+  notifyNow(ctx.state);
   emitAnswer(ctx, call.id, {
     kind: "paxos.result",
     ...scopeOf(ctx.state),
@@ -228,7 +228,7 @@ export function respond(ctx: StepContext, call: Call, body: Answer, version: num
 /**
  * Sends COMMIT in this step, because a follower's client waits until that follower has the version.
  */
-function tellNow({ leading }: PaxosState): void {
+function notifyNow({ leading }: PaxosState): void {
   if (leading !== null) leading.telling = "now";
 }
 
@@ -236,7 +236,7 @@ function tellNow({ leading }: PaxosState): void {
  * Fails a read that timed out waiting for a leader or for its client's minimum version. `onVersion`
  * may be the leader's version, so it does not show what the client asked for.
  */
-function giveUpRead(ctx: StepContext, read: Read): void {
+function giveUpRead(ctx: StepContext, read: PendingRead): void {
   const { last, config, leader } = ctx.state;
   const wanted = read.ask !== null && "minVersion" in read.ask ? read.ask.minVersion : 0;
   if (wanted > last && leader !== null)
@@ -257,7 +257,7 @@ function giveUpRead(ctx: StepContext, read: Read): void {
 
 function giveUp(
   ctx: StepContext,
-  call: Call,
+  call: AwaitedCall,
   code: "PAXOS_NO_QUORUM" | "PAXOS_OUTCOME_UNKNOWN",
 ): void {
   const { state, monotonicMs } = ctx;
@@ -273,7 +273,7 @@ function giveUp(
  * Answers the requests waiting on a version that is now chosen. If another batch was chosen, none
  * of them happened.
  */
-export function settleOutcomes(ctx: StepContext, entry: Entry): void {
+export function settleOutcomes(ctx: StepContext, entry: PaxosEntry): void {
   const { outcomes } = ctx.state;
   if (entry.batch.length >= LARGE_BATCH_BYTES) ctx.state.queueMovedMs = ctx.monotonicMs;
   const waiting = outcomes.get(entry.version);
@@ -290,7 +290,11 @@ export function settleOutcomes(ctx: StepContext, entry: Entry): void {
  * older ballot get an unknown outcome: that value may be on a member that this leader's COLLECT
  * missed, and the next leader may still find it.
  */
-export function awaitVersion(ctx: StepContext, entry: Entry, list: readonly Outcome[]): void {
+export function awaitVersion(
+  ctx: StepContext,
+  entry: PaxosEntry,
+  list: readonly CallOutcome[],
+): void {
   const { outcomes } = ctx.state;
   const older = outcomes.get(entry.version);
   if (older !== undefined) {
@@ -304,7 +308,7 @@ export function awaitVersion(ctx: StepContext, entry: Entry, list: readonly Outc
  * A deposed leader fails the outcomes that it evaluated without proposing: the versions that they
  * depend on may never be chosen.
  */
-export function dropHeldBack(ctx: StepContext): void {
+export function failDeferred(ctx: StepContext): void {
   const { state } = ctx;
   for (const read of state.reads) if (read.outcome !== null) giveUp(ctx, read, "PAXOS_NO_QUORUM");
   state.reads = state.reads.filter(({ outcome }) => outcome === null);
@@ -314,9 +318,9 @@ export function dropHeldBack(ctx: StepContext): void {
  * Queues outcomes that changed nothing. They are answered only when a read of that version could
  * be.
  */
-export function holdBack(
+export function deferOutcomes(
   { state }: StepContext,
-  outcomes: readonly Outcome[],
+  outcomes: readonly CallOutcome[],
   onVersion: number,
 ): void {
   for (const { id, isForwarded, deadlineMs, queuedUntilMs, body } of outcomes)
@@ -348,7 +352,7 @@ export function pumpReads(ctx: StepContext): void {
   if (mayNow && state.reads.length > 0 && state.leading !== null && mayRead(state, monotonicMs))
     state.reads = readAll(ctx, state.reads);
   if (state.reads.length > 0 && state.phase === "following" && state.leader !== null)
-    askVersion(ctx, state.leader);
+    requestVersion(ctx, state.leader);
   if (mayNow && state.due.length > 0) state.due = readAll(ctx, state.due);
 }
 
@@ -356,9 +360,9 @@ export function pumpReads(ctx: StepContext): void {
  * Answers, from one view, the reads whose version this node has reached. Returns the others, and
  * those beyond the byte limit of one step.
  */
-function readAll(ctx: StepContext, reads: readonly Read[]): Read[] {
+function readAll(ctx: StepContext, reads: readonly PendingRead[]): PendingRead[] {
   const { state } = ctx;
-  const later: Read[] = [];
+  const later: PendingRead[] = [];
   const view = viewAt(ctx, state.last);
   let bytes = 0;
   for (const read of reads)
@@ -375,16 +379,16 @@ function readAll(ctx: StepContext, reads: readonly Read[]): Read[] {
  * A read must not join a version request that is already in flight. The leader may have answered
  * before a write that this client has since seen, which would break linearizability.
  */
-function askVersion(ctx: StepContext, leader: NodeId): void {
+function requestVersion(ctx: StepContext, leader: NodeId): void {
   const { state } = ctx;
   if (state.asked === null) {
-    const requestId = send(ctx, leader, { kind: "paxos.version-req", ...scopeOf(state) });
+    const requestId = sendPaxos(ctx, leader, { kind: "paxos.version-req", ...scopeOf(state) });
     state.asked = { requestId, reads: state.reads.splice(0) };
   }
 }
 
 /** Answers one read and returns the size of its value in bytes. */
-function readNow(ctx: StepContext, read: Read, view: View): number {
+function readNow(ctx: StepContext, read: PendingRead, view: View): number {
   const { state, services } = ctx;
   if (read.outcome !== null) {
     respond(ctx, read, read.outcome, Math.min(read.onVersion, state.last));
@@ -407,7 +411,7 @@ export function onVersionReq(ctx: StepContext, id: number, from: NodeId) {
   if (state.leading === null)
     return refuse(ctx, id, notLeading(ctx), "a member asks for a version here");
   // A refusal would stall the follower's reads and writes until the next lease.
-  if (!mayRead(state, monotonicMs) && state.leading.earlyAsks.length < EARLY_ASKS_MAX)
+  if (!mayRead(state, monotonicMs) && state.leading.earlyAsks.length < EARLY_REQUESTS_MAX)
     return void state.leading.earlyAsks.push({ id, from });
   if (!mayRead(state, monotonicMs))
     return refuse(
@@ -416,8 +420,8 @@ export function onVersionReq(ctx: StepContext, id: number, from: NodeId) {
       "not-leader",
       "the leases of a majority do not hold, or older values are not settled",
     );
-  involve(ctx, state.leading, from);
-  tellNow(state);
+  activateFollower(ctx, state.leading, from);
+  notifyNow(state);
   emitAnswer(ctx, id, { kind: "paxos.version", ...scopeOf(state), version: state.last });
 }
 
@@ -436,10 +440,10 @@ export function forward(ctx: StepContext, leader: NodeId): void {
   const { state } = ctx;
   let [count, bytes] = [0, 0];
   for (const { command, to } of state.forwards.values())
-    if (to === leader) [count, bytes] = [count + 1, bytes + bytesOf(command.body)];
+    if (to === leader) [count, bytes] = [count + 1, bytes + commandBytes(command.body)];
   const window = Math.min(FORWARDS_MIN + state.forwardGrowth, FORWARDS_MAX);
   if (count >= window && !state.queue.some(({ isForwarded }) => isForwarded)) return;
-  const later: Command[] = [];
+  const later: PaxosCommand[] = [];
   for (const command of state.queue) {
     if (command.isForwarded)
       refuse(ctx, command.id, "not-leader", "a call came to a member that leads no more");
@@ -448,10 +452,13 @@ export function forward(ctx: StepContext, leader: NodeId): void {
       const number = state.lastRequestId + 1;
       const body = requests.encode(command.body);
       const call = { ballot: state.leaderBallot, run: state.run, number, from: command.from, body };
-      state.forwards.set(send(ctx, leader, { kind: "paxos.call", ...scopeOf(state), ...call }), {
-        command,
-        to: leader,
-      });
+      state.forwards.set(
+        sendPaxos(ctx, leader, { kind: "paxos.call", ...scopeOf(state), ...call }),
+        {
+          command,
+          to: leader,
+        },
+      );
       count++;
       bytes += body.length;
     }
@@ -500,8 +507,8 @@ export function onCallRefused(
   if (command !== undefined) {
     state.forwards.delete(requestId);
     state.queue.push(command);
-    state.queueBytes += bytesOf(command.body);
-  } else if (state.asked?.requestId === requestId) unask(state);
+    state.queueBytes += commandBytes(command.body);
+  } else if (state.asked?.requestId === requestId) requeueReads(state);
   else return;
   if (state.leader !== from) return;
   state.leader = null; // until its next lease
@@ -519,12 +526,12 @@ export function onLinkLost(ctx: StepContext, peer: NodeId): void {
   }
   if (peer !== state.leader) return;
   state.forwardGrowth = 0;
-  unask(state);
+  requeueReads(state);
   state.leader = null;
 }
 
 /** Requeues the reads of a version request whose receiver no longer leads. */
-export function unask(state: PaxosState): void {
+export function requeueReads(state: PaxosState): void {
   if (state.asked !== null) state.reads.unshift(...state.asked.reads);
   state.asked = null;
 }
@@ -532,20 +539,20 @@ export function unask(state: PaxosState): void {
 // ------------------------------------------------------------------ deadlines
 
 /** Arms the deadline timer, which runs while any request waits. */
-export function sweepLater(ctx: StepContext): void {
+export function armSweep(ctx: StepContext): void {
   if (ctx.state.isSweeping) return;
   ctx.state.isSweeping = true;
   armTimer(ctx, SWEEP_TIMER, SWEEP_MS);
 }
 
 /** Fails the requests that are past their deadline, with what is known about each. */
-export function sweep(ctx: StepContext): void {
+export function expireRequests(ctx: StepContext): void {
   const { state, monotonicMs } = ctx;
   state.isSweeping = false;
   const { requestMs } = state.config.timing;
   const slackMs = Math.max(0, WRITE_FLUSHES * slowestMs(state.flushTime, monotonicMs) - requestMs);
   const movingUntilMs = state.queueMovedMs + requestMs;
-  const isLate = ({ deadlineMs, queuedUntilMs = 0 }: Call): boolean =>
+  const isLate = ({ deadlineMs, queuedUntilMs = 0 }: AwaitedCall): boolean =>
     deadlineMs <= monotonicMs &&
     Math.min(Math.max(deadlineMs, movingUntilMs) + slackMs, queuedUntilMs) <= monotonicMs;
   if (state.queue.some(isLate)) {
@@ -573,7 +580,7 @@ export function sweep(ctx: StepContext): void {
     read.outcome === null ? giveUpRead(ctx, read) : giveUp(ctx, read, "PAXOS_OUTCOME_UNKNOWN");
   state.due = state.due.filter((read) => !isLate(read));
   if (state.asked?.reads.some(isLate) === true) {
-    unask(state);
+    requeueReads(state);
     state.reads = sweepReads(ctx, state.reads, isLate);
   }
   if (
@@ -585,14 +592,14 @@ export function sweep(ctx: StepContext): void {
       0 ||
     state.asked !== null
   )
-    sweepLater(ctx);
+    armSweep(ctx);
 }
 
 function sweepReads(
   ctx: StepContext,
-  reads: readonly Read[],
-  isLate: (call: Call) => boolean,
-): Read[] {
+  reads: readonly PendingRead[],
+  isLate: (call: AwaitedCall) => boolean,
+): PendingRead[] {
   return reads.filter((read) => {
     if (isLate(read)) giveUpRead(ctx, read);
     return !isLate(read);

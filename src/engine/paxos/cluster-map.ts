@@ -23,7 +23,7 @@ import { record } from "../wire/record.ts";
  * `number` is never reused. The eligible member with the lowest `rank` leads. `birth` is the ID of
  * the disk that it votes with.
  */
-export type Member = {
+export type PaxosMember = {
   readonly id: NodeId;
   readonly number: number;
   readonly rank: number;
@@ -56,9 +56,9 @@ export type ClusterMap = {
   readonly version: number;
   readonly lastNumber: number;
   /** The voters. */
-  readonly members: readonly Member[];
+  readonly members: readonly PaxosMember[];
   /** Members that learn what is chosen and serve clients, but count towards no majority. */
-  readonly nonVoters?: readonly Member[];
+  readonly nonVoters?: readonly PaxosMember[];
   readonly settings?: readonly MemberSettings[];
   /** Zones and capacities, which need format 3. Only members have them. */
   readonly places?: Topology;
@@ -112,41 +112,41 @@ export function decodeMap(raw: Uint8Array): ClusterMap {
   return {
     version,
     lastNumber,
-    members: members as readonly Member[],
-    ...(nonVoters === null ? {} : { nonVoters: nonVoters as readonly Member[] }),
+    members: members as readonly PaxosMember[],
+    ...(nonVoters === null ? {} : { nonVoters: nonVoters as readonly PaxosMember[] }),
     ...(settings === null ? {} : { settings }),
     ...(places === null ? {} : { places }),
   };
 }
 
-export const configMap = (members: readonly Member[]): ClusterMap => ({
+export const configMap = (members: readonly PaxosMember[]): ClusterMap => ({
   version: 0,
   lastNumber: members.reduce((highest, { number }) => Math.max(highest, number), 0),
   members,
 });
 
 /** The map that a batch puts, or null. */
-export function mapIn(ops: WriteBatch): ClusterMap | null {
+export function mapInBatch(ops: WriteBatch): ClusterMap | null {
   for (const op of ops)
     if (op.op === "put" && equalBytes(op.key, MAP_KEY)) return decodeMap(op.value);
   return null;
 }
 
-export function memberOf({ members }: ClusterMap, id: string): Member | null {
+export function memberOf({ members }: ClusterMap, id: string): PaxosMember | null {
   for (const member of members) if (member.id === id) return member;
   return null;
 }
 
-export const nonVotersOf = ({ nonVoters }: ClusterMap): readonly Member[] => nonVoters ?? [];
+export const nonVotersOf = ({ nonVoters }: ClusterMap): readonly PaxosMember[] => nonVoters ?? [];
 
 export const isNonVoter = ({ nonVoters }: ClusterMap, id: string): boolean =>
   nonVoters?.some((member) => member.id === id) === true;
 
 /** Voters and non-voters: the nodes that serve clients and hold data. */
-export const allMembers = ({ members, nonVoters }: ClusterMap): readonly Member[] =>
+export const allMembers = ({ members, nonVoters }: ClusterMap): readonly PaxosMember[] =>
   nonVoters === undefined ? members : [...members, ...nonVoters];
 
-export const anyMemberOf = (map: ClusterMap, id: string): Member | null =>
+export const anyMemberOf = (map: ClusterMap, id: string): PaxosMember | null =>
   allMembers(map).find((member) => member.id === id) ?? null;
 
 export const settingsOf = ({ settings }: ClusterMap, id: string): MemberSettings =>
@@ -161,7 +161,7 @@ export const settingsOf = ({ settings }: ClusterMap, id: string): MemberSettings
 export const placesOf = ({ places }: ClusterMap): Topology => places ?? NO_TOPOLOGY;
 
 /** The members whose data is being moved to the others. */
-export const leavingOf = ({ settings = [] }: ClusterMap): NodeId[] =>
+export const leavingMembers = ({ settings = [] }: ClusterMap): NodeId[] =>
   settings.flatMap(({ id, isLeaving }) => (isLeaving ? [id as NodeId] : []));
 
 /** A majority of all voting members, including those that are down. */

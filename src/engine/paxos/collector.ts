@@ -9,17 +9,23 @@ import { armTimer, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { AnswerOf } from "../wire/messages.ts";
 import { type Ballot, ballotText, compareBallots, nextBallot, sameBallot } from "./ballot.ts";
-import { birthCounts, type ClusterMap, majorityOf, mapIn, memberOf } from "./cluster-map.ts";
-import { scopeOf, send, writeVote } from "./effects.ts";
+import { birthCounts, type ClusterMap, majorityOf, mapInBatch, memberOf } from "./cluster-map.ts";
+import { scopeOf, sendPaxos, writeVote } from "./effects.ts";
+import { becomeLooking, COLLECT_TIMER, demote, ELECT_TIMER, observeBallot } from "./eligibility.ts";
 import { learn } from "./history.ts";
 import { checkIfBehind, compareHistory, fetchFrom } from "./learner.ts";
-import { renew } from "./lease.ts";
-import { lead } from "./proposer.ts";
+import { renewLeaderLease } from "./lease.ts";
+import { startLeading } from "./proposer.ts";
 import { othersOf, selfOf } from "./queries.ts";
 import { decodedEntry, follows, putVote } from "./records.ts";
-import { remember, showsLess } from "./remembered.ts";
-import { COLLECT_TIMER, demote, ELECT_TIMER, fall, see } from "./standing.ts";
-import { type Collecting, type Entry, enter, type PaxosState, type StepContext } from "./state.ts";
+import { hasLostAcked, recordPeerAck } from "./remembered.ts";
+import {
+  type CollectState,
+  type PaxosEntry,
+  type PaxosState,
+  type StepContext,
+  setPaxosPhase,
+} from "./state.ts";
 import { backOff, resetBackoff, roundMs } from "./timeouts.ts";
 
 /**
@@ -35,19 +41,19 @@ const FAILED_COLLECTS_MAX = 2;
 export function startCollect(ctx: StepContext) {
   const { state } = ctx;
   const self = selfOf(state);
-  if (self === null) return fall(ctx);
+  if (self === null) return becomeLooking(ctx);
   const ballot = nextBallot(
     self,
     compareBallots(state.seen, state.promised) > 0 ? state.seen : state.promised,
   );
-  see(state, ballot);
-  enter(ctx, "collecting");
+  observeBallot(state, ballot);
+  setPaxosPhase(ctx, "collecting");
   state.promised = ballot;
   state.collecting = { ballot, mapVersion: state.map.version, ownStored: false, lasts: new Map() };
   writeVote(ctx, { kind: "vote", ballot }, [putVote(state)]);
   const { first, last, lastHash: hash } = state;
   for (const { id } of othersOf(state))
-    send(ctx, id, { kind: "paxos.collect", ...scopeOf(state), ballot, first, last, hash });
+    sendPaxos(ctx, id, { kind: "paxos.collect", ...scopeOf(state), ballot, first, last, hash });
   ctx.out.push({ kind: "disarm", timer: ELECT_TIMER });
   armTimer(ctx, COLLECT_TIMER, roundMs(ctx, state.config.timing.collectMs));
 }
@@ -56,7 +62,7 @@ export function onPromiseStored(ctx: StepContext, ballot: Ballot): void {
   const { collecting } = ctx.state;
   if (collecting === null || !sameBallot(collecting.ballot, ballot)) return;
   collecting.ownStored = true;
-  choose(ctx, collecting);
+  advanceCollect(ctx, collecting);
 }
 
 export function onLast(ctx: StepContext, from: NodeId, body: AnswerOf<"paxos.last">) {
@@ -67,7 +73,7 @@ export function onLast(ctx: StepContext, from: NodeId, body: AnswerOf<"paxos.las
     backOff(state, body.epoch);
     return mark(ctx, "paxos.late-last");
   }
-  if (checkIfBehind(ctx, from, body.first)) return fall(ctx);
+  if (checkIfBehind(ctx, from, body.first)) return becomeLooking(ctx);
   if (!compareHistory(ctx, from, body.last, body.hash)) return;
   const accepted = body.accepted.map(({ version, ballot, batch }) =>
     decodedEntry(version, ballot, batch),
@@ -77,16 +83,18 @@ export function onLast(ctx: StepContext, from: NodeId, body: AnswerOf<"paxos.las
   // The peer's `last` may be only in its memory, not yet on its disk.
   const stored = Math.max(0, ...accepted.map(({ version }) => version));
   // Entries up to this member's own `last` are not reported, so their absence proves nothing.
-  if (showsLess(state.memory, member.number, body.birth, Math.max(stored, body.last, state.last)))
+  if (
+    hasLostAcked(state.memory, member.number, body.birth, Math.max(stored, body.last, state.last))
+  )
     return mark(ctx, "paxos.shows-less", `${from} reports up to ${stored} only`);
-  remember(state.memory, member.number, body.birth, body.ballot, stored);
+  recordPeerAck(state.memory, member.number, body.birth, body.ballot, stored);
   collecting.lasts.set(member.number, { birth: body.birth, last: body.last, accepted });
   if (body.last > state.last) fetchFrom(ctx, from);
-  choose(ctx, collecting);
+  advanceCollect(ctx, collecting);
 }
 
 /** Selects the values to propose again, once a majority has promised. Runs after each promise or fetched version. */
-export function choose(ctx: StepContext, collecting: Collecting) {
+export function advanceCollect(ctx: StepContext, collecting: CollectState) {
   const { state } = ctx;
   if (!collecting.ownStored) return;
   for (const [number, { last }] of collecting.lasts)
@@ -109,15 +117,15 @@ export function choose(ctx: StepContext, collecting: Collecting) {
       `a change of members was proposed above ${state.last + settled}: so much is chosen`,
     );
     for (const entry of found.slice(0, settled)) if (!learn(ctx, entry)) return;
-    return choose(ctx, collecting);
+    return advanceCollect(ctx, collecting);
   }
-  const newest = found.reduce((map: ClusterMap, { ops }) => mapIn(ops) ?? map, state.map);
+  const newest = found.reduce((map: ClusterMap, { ops }) => mapInBatch(ops) ?? map, state.map);
   if (!hasMajority(state, collecting, newest)) return;
   state.failedCollects = 0;
   state.vainAcks = 0;
   resetBackoff(state);
   ctx.out.push({ kind: "disarm", timer: COLLECT_TIMER });
-  enter(ctx, "leading");
+  setPaxosPhase(ctx, "leading");
   const dropped = [...state.accepted.values()].filter(
     ({ version }) => version > state.last + found.length,
   ).length;
@@ -127,8 +135,8 @@ export function choose(ctx: StepContext, collecting: Collecting) {
       "paxos.dropped",
       `${dropped} accepted above ${state.last + found.length} follow nothing that could be chosen`,
     );
-  lead(ctx, collecting.ballot, found);
-  renew(ctx);
+  startLeading(ctx, collecting.ballot, found);
+  renewLeaderLease(ctx);
 }
 
 /**
@@ -136,8 +144,8 @@ export function choose(ctx: StepContext, collecting: Collecting) {
  * everything below it is chosen. If two changes are found, the first must take effect now, because
  * a majority from before the first need not overlap one from after the second.
  */
-function settledBy(found: readonly Entry[]): number {
-  const changes = found.flatMap(({ ops }, at) => (mapIn(ops) === null ? [] : [at]));
+function settledBy(found: readonly PaxosEntry[]): number {
+  const changes = found.flatMap(({ ops }, at) => (mapInBatch(ops) === null ? [] : [at]));
   return changes.length > 1 ? (changes.at(-1) ?? 0) : 0;
 }
 
@@ -151,7 +159,7 @@ function fetchFromNumber(ctx: StepContext, number: number): void {
  * majority after the change. Disk IDs are checked against the newest map, including values found by
  * this COLLECT: an older map may name a lost disk, whose promises are forgotten.
  */
-function hasMajority(state: PaxosState, { lasts }: Collecting, found: ClusterMap): boolean {
+function hasMajority(state: PaxosState, { lasts }: CollectState, found: ClusterMap): boolean {
   const counts = (number: number, birth: Uint8Array): boolean =>
     birthCounts(
       found.members.some((member) => member.number === number) ? found : state.map,
@@ -167,16 +175,16 @@ function hasMajority(state: PaxosState, { lasts }: Collecting, found: ClusterMap
 }
 
 /** The values to propose again, consecutive from `last` + 1. */
-function select({ state }: StepContext, { lasts }: Collecting): Entry[] {
+function select({ state }: StepContext, { lasts }: CollectState): PaxosEntry[] {
   const reported = [
     ...state.accepted.values(),
     ...[...lasts.values()].flatMap(({ accepted }) => accepted),
   ];
   const byVersion = Map.groupBy(reported, ({ version }) => version);
-  const found: Entry[] = [];
+  const found: PaxosEntry[] = [];
   let tip = state.lastHash;
   for (let version = state.last + 1; ; version++) {
-    let best: Entry | null = null;
+    let best: PaxosEntry | null = null;
     for (const entry of byVersion.get(version) ?? []) {
       if (!follows(entry, tip)) continue;
       if (best === null || compareBallots(entry.ballot, best.ballot) > 0) best = entry;
@@ -201,5 +209,5 @@ export function onCollectTimer(ctx: StepContext): void {
     state.failedCollects = 0;
     demote(ctx, "the others are not heard");
   }
-  fall(ctx);
+  becomeLooking(ctx);
 }

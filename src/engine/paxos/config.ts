@@ -3,7 +3,7 @@
  */
 import type { Op } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
-import type { Member } from "./cluster-map.ts";
+import type { PaxosMember } from "./cluster-map.ts";
 
 export type PaxosTiming = {
   /** The lease duration. The leader counts it from sending, minus the margin, and a follower from receipt. */
@@ -38,7 +38,7 @@ export type PaxosConfig = {
   /** The disk is a backup that has not been recovered, so it has no vote. */
   readonly isBackup?: boolean;
   /** The cluster map of version 0. */
-  readonly members: readonly Member[];
+  readonly members: readonly PaxosMember[];
   /** The rows that a new cluster's first version writes in addition to the cluster map. */
   readonly foundingOps?: readonly Op[];
   readonly timing: PaxosTiming;

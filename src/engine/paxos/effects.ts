@@ -9,7 +9,7 @@ import type { NodeId } from "../base/ids.ts";
 import { acceptsKeys } from "../store/keys.ts";
 import type { WireRequest } from "../wire/messages.ts";
 import { takeUnwritten } from "./remembered.ts";
-import type { PaxosState, Purpose, StepContext } from "./state.ts";
+import type { PaxosState, PaxosWrite, StepContext } from "./state.ts";
 
 /**
  * The fields of every Paxos message. BEGIN and ACCEPT list them explicitly, to save each put the
@@ -28,7 +28,7 @@ export const scopeOf = ({
   birth: config.birth,
 });
 
-export function send(
+export function sendPaxos(
   { state, out, monotonicMs }: StepContext,
   to: NodeId,
   body: WireRequest,
@@ -40,7 +40,7 @@ export function send(
 }
 
 /** The reasons for which a member refuses a request. */
-export type Refusal =
+export type PaxosRefusal =
   | "stranger"
   | "synchronizing"
   | "quiet"
@@ -57,7 +57,7 @@ export type Refusal =
   | "unfit"
   | "busy";
 
-export function refuse(ctx: StepContext, id: number, why: Refusal, text: string): void {
+export function refuse(ctx: StepContext, id: number, why: PaxosRefusal, text: string): void {
   const { state } = ctx;
   mark(ctx, `paxos.${why}`, text);
   const { promised, first, last } = state;
@@ -79,7 +79,7 @@ export function refuse(ctx: StepContext, id: number, why: Refusal, text: string)
  */
 export function writeVote(
   { state, out, monotonicMs }: StepContext,
-  purpose: Purpose,
+  purpose: PaxosWrite,
   rows: WriteBatch,
 ): void {
   const batch: Op[] = [];
@@ -103,7 +103,7 @@ export function writeVote(
  * Moves the effects from index `from` on ahead of this step's writes. They depend on none of them,
  * and a write may stall or be rejected.
  */
-export function moveAhead({ out }: StepContext, from: number): void {
+export function moveBeforeWrites({ out }: StepContext, from: number): void {
   if (from === out.length) return;
   const write = out.findIndex(({ kind }) => kind === "write");
   if (write >= 0 && write < from) out.splice(write, 0, ...out.splice(from));
@@ -119,7 +119,7 @@ export function writeApply(
   out.push({ kind: "write", ticket, db: "replicated", batch });
 }
 
-function ticketOf(state: PaxosState, purpose: Purpose, sinceMs: number): number {
+function ticketOf(state: PaxosState, purpose: PaxosWrite, sinceMs: number): number {
   state.writing.set(++state.lastTicket, { purpose, sinceMs });
   return state.lastTicket;
 }

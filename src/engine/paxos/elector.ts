@@ -11,21 +11,21 @@ import { replicatedKeys } from "../store/keys.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { anyMemberOf, birthCounts, invitationRow, majorityOf, memberOf } from "./cluster-map.ts";
 import { startCollect } from "./collector.ts";
-import { refuse, scopeOf, send, writeVote } from "./effects.ts";
-import { takeUp } from "./lease.ts";
-import { canVote, isInSuccession, isSuccessor, othersOf, selfOf } from "./queries.ts";
-import { putVote } from "./records.ts";
+import { refuse, scopeOf, sendPaxos, writeVote } from "./effects.ts";
 import {
-  abstains,
   armElection,
+  becomeLooking,
   demote,
   ELECT_TIMER,
-  fall,
-  isStranger,
-  probe,
-  see,
-} from "./standing.ts";
-import { enter, type PaxosState, type StepContext } from "./state.ts";
+  isUnknownDisk,
+  observeBallot,
+  probeVersions,
+  whyAbstains,
+} from "./eligibility.ts";
+import { catchUpFrom } from "./lease.ts";
+import { canVote, isInSuccession, isSuccessor, othersOf, selfOf } from "./queries.ts";
+import { putVote } from "./records.ts";
+import { type PaxosState, type StepContext, setPaxosPhase } from "./state.ts";
 import { areRoundsLong, backOff, isDiskSlow, pendingVoteMs, roundMs } from "./timeouts.ts";
 
 /** The rank of a member that has demoted itself. */
@@ -67,11 +67,11 @@ export function onElectTimer(ctx: StepContext) {
     state.shunned = { candidate: acked.candidate, epoch, untilMs: monotonicMs + SHUNNED_MS };
   if (state.phase === "following") {
     mark(ctx, "paxos.leader-silent", `no lease from ${state.lease?.leader ?? "anyone"} any more`);
-    fall(ctx);
+    becomeLooking(ctx);
   }
-  if (!canVote(state)) probe(ctx); // A disk without a vote learns from any member that answers.
+  if (!canVote(state)) probeVersions(ctx); // A disk without a vote learns from any member that answers.
   if (
-    abstains(ctx) !== null ||
+    whyAbstains(ctx) !== null ||
     state.mustSync !== null ||
     state.phase === "leading" ||
     state.phase === "collecting"
@@ -81,7 +81,7 @@ export function onElectTimer(ctx: StepContext) {
 }
 
 /** Requests to join once the node finds its invitation in its store, which proves that it has copied the store. */
-export function join(ctx: StepContext, leader: NodeId): void {
+export function requestJoin(ctx: StepContext, leader: NodeId): void {
   const { state, snap } = ctx;
   const { self: id, birth } = state.config;
   const found =
@@ -90,11 +90,17 @@ export function join(ctx: StepContext, leader: NodeId): void {
       : undefined;
   const invitation = found === undefined ? null : invitationRow.decode(found);
   if (invitation === null || !equalBytes(invitation.birth, birth)) return;
-  send(ctx, leader, { kind: "cluster.change", what: "join", id, rank: invitation.rank, birth });
+  sendPaxos(ctx, leader, {
+    kind: "cluster.change",
+    what: "join",
+    id,
+    rank: invitation.rank,
+    birth,
+  });
 }
 
 /** Stands for election at once, because the resigned leader has named this member as its successor. */
-export const standNow = (ctx: StepContext): void => stand(ctx, nextOdd(ctx.state.epoch));
+export const campaignNow = (ctx: StepContext): void => stand(ctx, nextOdd(ctx.state.epoch));
 
 /**
  * Stands for election in an epoch: writes the epoch to disk, then notifies all members. A slow disk
@@ -109,20 +115,20 @@ function stand(ctx: StepContext, epoch: number): void {
     state.vainAcks = 0;
     demote(ctx, "others ack it, and never a majority");
   }
-  enter(ctx, "electing");
+  setPaxosPhase(ctx, "electing");
   state.epoch = epoch;
   state.leader = null;
   state.acked = { epoch, candidate: state.config.self };
   state.electing = { epoch, acks: new Map([[self.number, state.config.birth]]) };
   if (!isDiskSlow(ctx)) writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
-  for (const { id } of othersOf(state)) askForAck(ctx, id);
+  for (const { id } of othersOf(state)) requestAck(ctx, id);
   armTimer(ctx, ELECT_TIMER, roundMs(ctx, electMs), electMs);
 }
 
-function askForAck(ctx: StepContext, to: NodeId): void {
+function requestAck(ctx: StepContext, to: NodeId): void {
   const { state, monotonicMs } = ctx;
   const { first, last } = state;
-  send(ctx, to, {
+  sendPaxos(ctx, to, {
     kind: "paxos.elect",
     ...scopeOf(state),
     rank: rankOf(state, monotonicMs),
@@ -138,7 +144,7 @@ export function onElect(
   body: RequestOf<"paxos.elect">,
 ) {
   const { state } = ctx;
-  const why = isStranger(state, from, body) ? "stranger" : abstains(ctx);
+  const why = isUnknownDisk(state, from, body) ? "stranger" : whyAbstains(ctx);
   if (why !== null) return refuse(ctx, id, why, `no ack to ${from}`);
   if (body.last + 1 < state.first)
     return refuse(
@@ -148,21 +154,21 @@ export function onElect(
       `${from} has last ${body.last}, the first here is ${state.first}`,
     );
   // A better candidate with a slower disk would otherwise always be an epoch late.
-  if (body.epoch < state.epoch && yields(ctx, from, body)) backOff(state, body.epoch);
+  if (body.epoch < state.epoch && shouldAck(ctx, from, body)) backOff(state, body.epoch);
   if (body.epoch < state.epoch || body.epoch % 2 === 0)
     return refuse(ctx, id, "epoch", `${from} is at epoch ${body.epoch}, here it is ${state.epoch}`);
-  if (!yields(ctx, from, body)) {
+  if (!shouldAck(ctx, from, body)) {
     refuse(ctx, id, "rank", `${from} does not rank before this member`);
     if (state.mustSync !== null) return;
     // The other members may have used their ack for that epoch, so stand in the next one.
     if (isOvertaken(ctx, body.epoch)) stand(ctx, nextOdd(body.epoch));
     else if (state.phase === "looking" && state.acked?.epoch !== body.epoch) stand(ctx, body.epoch);
     // Request the ack again: the first request may have arrived while that member's lease was valid.
-    else if (state.electing?.epoch === body.epoch && isDiskSlow(ctx)) askForAck(ctx, from);
+    else if (state.electing?.epoch === body.epoch && isDiskSlow(ctx)) requestAck(ctx, from);
     return;
   }
-  takeUp(ctx, from, body.first, body.last);
-  fall(ctx);
+  catchUpFrom(ctx, from, body.first, body.last);
+  becomeLooking(ctx);
   state.epoch = body.epoch;
   state.acked = { epoch: body.epoch, candidate: from };
   writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
@@ -192,7 +198,7 @@ function awaitWinner(ctx: StepContext): void {
  * Whether to ack this candidate. There is one ack per epoch, for a better rank. A member gives up
  * its own candidacy for it, but never withdraws an ack.
  */
-function yields(ctx: StepContext, from: NodeId, body: RequestOf<"paxos.elect">): boolean {
+function shouldAck(ctx: StepContext, from: NodeId, body: RequestOf<"paxos.elect">): boolean {
   const { state, monotonicMs } = ctx;
   const { acked, config, shunned } = state;
   const [member, self] = [memberOf(state.map, from), selfOf(state)];
@@ -240,7 +246,7 @@ function win(ctx: StepContext): void {
   state.epoch = electing.epoch + 1;
   writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
   for (const { id } of othersOf(state))
-    send(ctx, id, { kind: "paxos.victory", ...scopeOf(state), quorum });
+    sendPaxos(ctx, id, { kind: "paxos.victory", ...scopeOf(state), quorum });
   mark(
     ctx,
     "paxos.won",
@@ -263,10 +269,10 @@ export function onVictory(
     memberOf(state.map, from) === null ||
     body.epoch <= state.epoch ||
     body.epoch % 2 === 1 ||
-    abstains(ctx) !== null
+    whyAbstains(ctx) !== null
   )
     return mark(ctx, "paxos.late-victory");
-  fall(ctx);
+  becomeLooking(ctx);
   state.epoch = body.epoch;
   writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
   armTimer(
@@ -290,11 +296,11 @@ export function onElectRefused(
   // The shunned candidate does get our messages. Without a third voter, each would keep refusing the
   // other.
   if (body.why === "rank" && state.shunned?.candidate === from) state.shunned = null;
-  see(state, body.promised);
+  observeBallot(state, body.promised);
   if (state.electing !== null && body.epoch > state.epoch) {
     // The next attempt starts above this epoch, and writes it to disk then.
     state.epoch = body.epoch;
-    fall(ctx);
+    becomeLooking(ctx);
   }
-  takeUp(ctx, from, body.first, body.last);
+  catchUpFrom(ctx, from, body.first, body.last);
 }

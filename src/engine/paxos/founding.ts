@@ -13,13 +13,13 @@ import { type Ballot, sameBallot } from "./ballot.ts";
  * A node that gave no usable answer. It is `absent` if its machine refuses the connection, and
  * `unresolved` if its host name has no address.
  */
-export type Unheard = {
+export type NoReply = {
   readonly kind: "absent" | "unresolved" | "silent" | "refused";
   readonly detail: string;
 };
 
 /** A node's report of its bootstrap state. `birth` is its disk ID. */
-export type Report =
+export type FounderReport =
   | {
       readonly kind: "empty";
       readonly name: string;
@@ -30,47 +30,50 @@ export type Report =
       readonly proposal: string | null;
     }
   | { readonly kind: "member"; readonly name: string; readonly cluster: string }
-  | Unheard;
+  | NoReply;
 
-export type Waiting = {
+export type FoundingWait = {
   readonly kind: "wait";
   readonly reason: string;
   /** Whether only an operator can end the wait. */
   readonly isMistake: boolean;
 };
-export type Failing = { readonly kind: "fail"; readonly reason: string };
+export type FoundingFailure = { readonly kind: "fail"; readonly reason: string };
 export type FoundingStep =
   | { readonly kind: "found" }
   /** This node has made a new proposal, which the others have yet to see. */
   | { readonly kind: "propose" }
   /** The cluster exists. Any of these members can admit the disk. */
   | { readonly kind: "enter"; readonly via: readonly string[] }
-  | Waiting
-  | Failing;
+  | FoundingWait
+  | FoundingFailure;
 
 /** The replies of one round, by the name under which each node was asked. */
-export type Round<Said = Report> = ReadonlyMap<string, Said>;
+export type PollRound<Said = FounderReport> = ReadonlyMap<string, Said>;
 
-const waiting = (reason: string, isMistake = false): Waiting => ({
+const waiting = (reason: string, isMistake = false): FoundingWait => ({
   kind: "wait",
   reason,
   isMistake,
 });
 
 /** Evidence that a cluster exists although none of its members replies. */
-export type Signs = {
+export type ClusterEvidence = {
   /** The nodes other than founders that connect to the peer port. Null until this node has listened long enough. */
   readonly callers: readonly string[] | null;
   /** A data disk that an earlier directory of this node has marked, or may have. */
   readonly markedDisk: string | null;
 };
 
-export const LISTENING: Waiting = waiting(
+export const LISTENING: FoundingWait = waiting(
   "every founder is there, and the cluster is being founded",
 );
 
 /** Returns why a disk may not found a cluster although all founders reply, or null. `advice` explains how to join. */
-export function objectionTo({ callers, markedDisk }: Signs, advice: string): Waiting | null {
+export function whyNotFoundable(
+  { callers, markedDisk }: ClusterEvidence,
+  advice: string,
+): FoundingWait | null {
   if (markedDisk !== null)
     return waiting(
       `the data disk ${markedDisk} has this node's mark, or one that cannot be read, so the node founds no cluster. If its own directory is not mounted, mount it and restart the node. For a new cluster, give it an empty data disk`,
@@ -97,7 +100,7 @@ export class Founder {
     this.terms = terms;
   }
 
-  report(): Extract<Report, { kind: "empty" }> {
+  report(): Extract<FounderReport, { kind: "empty" }> {
     const { name, birth, terms, proposal } = this;
     return { kind: "empty", name, birth, terms, proposal };
   }
@@ -106,7 +109,7 @@ export class Founder {
    * Decides the next step. The round must have begun after the previous call, and include every listed
    * node, this one too. After `found` there is no further call, so the proposal stays.
    */
-  next(request: Round): FoundingStep {
+  next(request: PollRound): FoundingStep {
     const own = request.get(this.name);
     if (own?.kind === "member" || (own?.kind === "empty" && own.birth !== this.birth))
       return {
@@ -144,7 +147,7 @@ export class Founder {
 }
 
 /** The names of the members, by cluster, the largest first. */
-function clustersIn(round: Round): string[][] {
+function clustersIn(round: PollRound): string[][] {
   const members = [...round].flatMap(([name, each]) =>
     each.kind === "member" && each.name === name ? each : [],
   );
@@ -153,7 +156,7 @@ function clustersIn(round: Round): string[][] {
     .sort((a, b) => b.length - a.length);
 }
 
-function mistakesIn(round: Round, terms: string): string[] {
+function mistakesIn(round: PollRound, terms: string): string[] {
   return [...round].flatMap(([name, report]) => {
     if (report.kind === "refused") return `${name} ${report.detail}`;
     if (report.kind !== "empty" && report.kind !== "member") return [];
@@ -164,13 +167,16 @@ function mistakesIn(round: Round, terms: string): string[] {
   });
 }
 
-const unheardIn = (round: Round<Report | Past>): string =>
+const unheardIn = (round: PollRound<FounderReport | PriorUse>): string =>
   [...round]
     .flatMap(([name, each]) => ("detail" in each ? `${name} ${each.detail}` : []))
     .join("; ");
 
 /** Why a directory of `cluster` does not belong among the listed nodes, or null. */
-export function strangenessOf(cluster: string, round: Round): Waiting | Failing | null {
+export function checkSameCluster(
+  cluster: string,
+  round: PollRound,
+): FoundingWait | FoundingFailure | null {
   const strangers = [...round].flatMap(([name, each]) =>
     each.kind === "member" && each.cluster !== cluster ? name : [],
   );
@@ -182,7 +188,7 @@ export function strangenessOf(cluster: string, round: Round): Waiting | Failing 
 }
 
 /** Whether a member has promised a ballot or knows a version. */
-export type Past = { readonly kind: "used" | "unused" } | Unheard;
+export type PriorUse = { readonly kind: "used" | "unused" } | NoReply;
 
 /** A prepared directory's reply until its replica is open. `birth` is null once the disk has a new ID. */
 export const firstStartAnswer = (birth: Uint8Array | null): Answer =>
@@ -195,7 +201,11 @@ export const firstStartAnswer = (birth: Uint8Array | null): Answer =>
  * seen that the cluster exists, so it is no founder even while it is empty. A restored member has
  * versions from the start, so it counts as used once its promise differs from `restored`.
  */
-export function pastIn(answer: Answer, prepared: Uint8Array | undefined, restored?: Ballot): Past {
+export function diskUseFrom(
+  answer: Answer,
+  prepared: Uint8Array | undefined,
+  restored?: Ballot,
+): PriorUse {
   const isPrepared = (birth: Uint8Array): boolean =>
     prepared !== undefined && equalBytes(birth, prepared);
   const starting = answer.kind === "refused" ? firstStartBirthIn(answer, prepared) : null;
@@ -222,14 +232,14 @@ const REPLACE_ADVICE = "prepare a new directory with `cairn node replace NODE --
 export function preparedStep(
   name: string,
   voters: readonly string[],
-  round: Round<Past>,
-  signs: Signs,
-): { readonly kind: "keep" | "renew" } | Waiting {
+  round: PollRound<PriorUse>,
+  signs: ClusterEvidence,
+): { readonly kind: "keep" | "renew" } | FoundingWait {
   if ([...round.values()].some(({ kind }) => kind === "used")) return { kind: "renew" };
   const founders = voters.slice(0, majorityAmong(voters.length));
   const isThere = (each: string): boolean => each === name || round.get(each)?.kind === "unused";
   if (founders.includes(name) && founders.every(isThere))
-    return objectionTo(signs, REPLACE_ADVICE) ?? { kind: "keep" };
+    return whyNotFoundable(signs, REPLACE_ADVICE) ?? { kind: "keep" };
   const unheard = unheardIn(new Map([...round].filter(([each]) => founders.includes(each))));
   return waiting(
     `a first start needs ${founders.join(" and ")}: ${unheard || "they are starting"}`,

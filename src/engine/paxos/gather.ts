@@ -3,7 +3,7 @@
  * the latency of recent versions.
  */
 import { armTimer } from "../base/effect-list.ts";
-import type { Leading, StepContext } from "./state.ts";
+import type { LeaderState, StepContext } from "./state.ts";
 
 /**
  * While a version is in flight, new writes wait up to this long for it to finish and are then
@@ -27,7 +27,7 @@ export const GATHER_TIMER = "gather";
  */
 const TOOK_COUNT = 256;
 
-export function mustGather(ctx: StepContext, leading: Leading): boolean {
+export function shouldBatch(ctx: StepContext, leading: LeaderState): boolean {
   const { state, monotonicMs } = ctx;
   const sentAtMs = leading.sentAtMs.get(leading.newest) ?? Number.NEGATIVE_INFINITY;
   const leftMs = sentAtMs + GATHER_MS + leading.queuedMs - monotonicMs;
@@ -46,7 +46,7 @@ export function onGatherTimer({ state }: StepContext): void {
 
 export function recordChosen(
   { monotonicMs }: StepContext,
-  leading: Leading,
+  leading: LeaderState,
   version: number,
 ): void {
   const tookMs = monotonicMs - (leading.sentAtMs.get(version) ?? monotonicMs);
@@ -63,7 +63,7 @@ export function recordChosen(
  * The 99th percentile of the time that versions were in flight over the last second, in
  * microseconds. A sync provider adapts its rate to it.
  */
-export function commitP99Us(leading: Leading, monotonicMs: number): number {
+export function commitP99Us(leading: LeaderState, monotonicMs: number): number {
   const took = leading.took
     .filter(({ atMs }) => atMs >= monotonicMs - 1_000)
     .map(({ tookMs }) => tookMs);

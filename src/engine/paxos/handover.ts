@@ -8,17 +8,17 @@ import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import { CLIENT, type NodeId } from "../base/ids.ts";
 import { type RequestOf, refused } from "../wire/messages.ts";
 import { setQueue } from "./clients.ts";
-import type { Member } from "./cluster-map.ts";
-import { refuse, scopeOf, send } from "./effects.ts";
-import { standNow } from "./elector.ts";
+import type { PaxosMember } from "./cluster-map.ts";
+import { refuse, scopeOf, sendPaxos } from "./effects.ts";
+import { campaignNow } from "./elector.ts";
+import { becomeLooking, whyAbstains } from "./eligibility.ts";
 import { checkIfBehind, commitUpTo } from "./learner.ts";
 import { admitsLease } from "./lease.ts";
 import { leaseHolds, othersOf, selfOf } from "./queries.ts";
-import { abstains, fall } from "./standing.ts";
 import {
   expectSuccessor,
   type Handover,
-  type Leading,
+  type LeaderState,
   type PaxosState,
   type StepContext,
 } from "./state.ts";
@@ -79,8 +79,8 @@ const hasOpenRequests = ({ queue, forwards, reads, due, asked: request }: PaxosS
   queue.length + forwards.size + reads.length + due.length > 0 || request !== null;
 
 /** Lists the possible successors, best first. Bystanders rank lower, since they lack the newest versions. */
-function successorsOf(state: PaxosState, leading: Leading, monotonicMs: number): Member[] {
-  const lag = ({ id }: Member): number => Number(leading.bystanders.has(id));
+function successorsOf(state: PaxosState, leading: LeaderState, monotonicMs: number): PaxosMember[] {
+  const lag = ({ id }: PaxosMember): number => Number(leading.bystanders.has(id));
   return othersOf(state)
     .filter((member) => leaseHolds(leading, member, monotonicMs) && !leading.away.has(member.id))
     .sort((a, b) => lag(a) - lag(b) || a.rank - b.rank || a.number - b.number);
@@ -89,13 +89,13 @@ function successorsOf(state: PaxosState, leading: Leading, monotonicMs: number):
 function resign(
   ctx: StepContext,
   handover: Handover,
-  { ballot }: Leading,
-  successors: Member[],
+  { ballot }: LeaderState,
+  successors: PaxosMember[],
 ): void {
   const { state } = ctx;
   state.lease = null;
   // From here on this member serves no read under the ballot, so nobody needs its leases.
-  fall(ctx);
+  becomeLooking(ctx);
   handover.offer = { ballot, successors, requestId: 0 };
   offer(ctx, handover.offer);
   for (const { id, isForwarded } of state.queue)
@@ -123,8 +123,8 @@ function offer(ctx: StepContext, offered: NonNullable<Handover["offer"]>): void 
     first: state.first,
     commitP99Us: successor.number,
   };
-  for (const { id } of othersOf(state)) if (id !== successor.id) send(ctx, id, release);
-  offered.requestId = send(ctx, successor.id, release);
+  for (const { id } of othersOf(state)) if (id !== successor.id) sendPaxos(ctx, id, release);
+  offered.requestId = sendPaxos(ctx, successor.id, release);
 }
 
 /** Tries the next successor after one has refused. `requestId` is null if its link was lost. */
@@ -138,7 +138,7 @@ export function onOfferFailed(ctx: StepContext, from: NodeId, requestId: number 
 }
 
 /** Handles a lease of 0 ms. A late one must not end the lease of a newer leader. */
-export function onRelease(
+export function onLeaseRelease(
   ctx: StepContext,
   id: number,
   from: NodeId,
@@ -148,12 +148,12 @@ export function onRelease(
   const { ballot, first, reached, commitP99Us: successor } = body;
   if (admitsLease(ctx, id, from, body) !== true) return;
   state.lease = null;
-  if (state.phase !== "electing") fall(ctx);
+  if (state.phase !== "electing") becomeLooking(ctx);
   if (!checkIfBehind(ctx, from, first)) commitUpTo(ctx, from, ballot, reached);
   expectSuccessor(ctx, successor);
   const isNamed = selfOf(state)?.number === successor;
   const isFit =
-    abstains(ctx) === null &&
+    whyAbstains(ctx) === null &&
     monotonicMs >= state.demotedUntilMs &&
     state.mustSync === null &&
     reached - state.last <= BEHIND_COUNT_MAX;
@@ -162,5 +162,5 @@ export function onRelease(
     return;
   }
   emitAnswer(ctx, id, { kind: "paxos.noted" });
-  if (isNamed && state.phase === "looking") standNow(ctx);
+  if (isNamed && state.phase === "looking") campaignNow(ctx);
 }

@@ -12,16 +12,16 @@ import { replicatedKeys } from "../store/keys.ts";
 import { putLastVersion, versionOps } from "../store/versions.ts";
 import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { settleOutcomes } from "./clients.ts";
-import { mapIn } from "./cluster-map.ts";
-import { moveAhead, writeApply } from "./effects.ts";
+import { mapInBatch } from "./cluster-map.ts";
+import { moveBeforeWrites, writeApply } from "./effects.ts";
 import { follows } from "./records.ts";
 import { newerFormat } from "./services/formats.ts";
-import { emptyLayer, lay, layOver, opsOf } from "./services/layer.ts";
-import { appendedIn } from "./services/services.ts";
+import { addToOverlay, emptyOverlay, mergeOverlay, overlayOps } from "./services/overlay.ts";
+import { countAppended } from "./services/services.ts";
 import { waitingLayer } from "./services/view.ts";
-import { isPartDue, takePart } from "./space.ts";
-import type { Entry, PaxosState, StepContext } from "./state.ts";
-import { firstIn, hasErasedEnough } from "./trim.ts";
+import { isSmallCommitDue, takeSmallCommit } from "./space.ts";
+import type { PaxosEntry, PaxosState, StepContext } from "./state.ts";
+import { firstVersionIn, hasErasedEnough } from "./trim.ts";
 
 /**
  * `lagCount` of a real node: about a second of one client's puts. The rest of the accept limit is
@@ -41,7 +41,7 @@ const LAG_BYTES_MAX = 8 * 1_024 * 1_024;
  */
 const APPLY_SHARE = 0.66;
 /** With a large `lagCount`, apply this many versions before the limit, since more arrive during the commit. */
-const APPLY_ROOM_COUNT = 128;
+const APPLY_MARGIN_COUNT = 128;
 const APPLY_BYTES = 2 * 1_024 * 1_024;
 /**
  * This many appended rows trigger an apply. They are never rewritten, so waiting saves nothing, and
@@ -73,11 +73,11 @@ export const REST_FACTOR = 10;
  * Chosen versions are merged into the overlay on a read, after a vote, or when this many are
  * waiting.
  */
-const UNLAID_COUNT_MAX = 32;
+const UNMERGED_COUNT_MAX = 32;
 export const APPLY_TIMER = "apply";
 
 /** Whether the apply backlog can take one more version. */
-export const hasLagRoom = ({ config, unapplied, unappliedBytes }: PaxosState): boolean =>
+export const hasApplyCapacity = ({ config, unapplied, unappliedBytes }: PaxosState): boolean =>
   unapplied.length < config.lagCount && unappliedBytes < LAG_BYTES_MAX;
 
 /**
@@ -87,13 +87,13 @@ export const hasLagRoom = ({ config, unapplied, unappliedBytes }: PaxosState): b
 const FULL_SHARE = 3 / 4;
 /** The most deletes in the apply backlog. A delete is short, but costs reads and commits as much as any row. */
 const LAG_DELETES_MAX = 2 * COMMIT_OPS_MAX;
-export const hasLagRoomForClients = (state: PaxosState): boolean =>
-  hasLagRoom(state) &&
+export const hasClientCapacity = (state: PaxosState): boolean =>
+  hasApplyCapacity(state) &&
   state.deletedCount < LAG_DELETES_MAX &&
   !(state.refusedUpTo !== null && state.unapplied.length >= state.config.lagCount * FULL_SHARE);
 
 /** Records a version as chosen. Returns false if it does not fit and the node is halting. */
-export function learn(ctx: StepContext, entry: Entry): boolean {
+export function learn(ctx: StepContext, entry: PaxosEntry): boolean {
   const { state } = ctx;
   if (entry.version !== state.last + 1 || !follows(entry, state.lastHash)) {
     halt(
@@ -117,22 +117,22 @@ export function learn(ctx: StepContext, entry: Entry): boolean {
     ctx.monotonicMs < state.restsUntilMs ? COMES_MS_MAX : COMES_MS * state.unapplied.length;
   state.comesUntilMs = ctx.monotonicMs + Math.min(comesMs, COMES_MS_MAX);
   const isLarge = entry.ops.length >= COMMIT_OPS_MAX / 8;
-  if (state.unlaid.push(entry) >= UNLAID_COUNT_MAX || isLarge) waitingLayer(state);
+  if (state.unlaid.push(entry) >= UNMERGED_COUNT_MAX || isLarge) waitingLayer(state);
   if (isLarge) state.deletedCount += entry.ops.filter(({ op }) => op === "del").length;
-  const first = firstIn(entry.ops) ?? state.first;
+  const first = firstVersionIn(entry.ops) ?? state.first;
   state.erasedCount += first - state.first;
   state.first = first;
-  state.appendedCount += Math.max(0, appendedIn(ctx.services, entry.ops) - 1);
-  state.map = mapIn(entry.ops) ?? state.map;
+  state.appendedCount += Math.max(0, countAppended(ctx.services, entry.ops) - 1);
+  state.map = mapInBatch(entry.ops) ?? state.map;
   settleOutcomes(ctx, entry);
   return true;
 }
 
 const enoughOf = (lagCount: number): number =>
-  Math.max(lagCount * APPLY_SHARE, lagCount - APPLY_ROOM_COUNT);
+  Math.max(lagCount * APPLY_SHARE, lagCount - APPLY_MARGIN_COUNT);
 
 /** Applies the backlog to the store in one commit, once it is large or old enough. */
-export function apply(ctx: StepContext): void {
+export function applyBacklog(ctx: StepContext): void {
   const { state } = ctx;
   if (state.applying === "asked" || state.isFull || state.unapplied.length === 0) return;
   const isEnough =
@@ -142,23 +142,23 @@ export function apply(ctx: StepContext): void {
     state.deletedCount >= COMMIT_OPS_MAX / 2 ||
     state.applied < state.partsUpTo ||
     hasErasedEnough(state) ||
-    isPartDue(state);
+    isSmallCommitDue(state);
   if (state.applying !== "due" && !isEnough) {
     const from = ctx.out.length;
     if (state.applying === "idle") armTimer(ctx, APPLY_TIMER, APPLY_MS);
-    moveAhead(ctx, from);
+    moveBeforeWrites(ctx, from);
     state.applying = "waits";
     return;
   }
   state.applying = "asked";
   state.applyWaits = 0;
-  const part = takePart(state);
+  const part = takeSmallCommit(state);
   if (part !== null) state.partsUpTo = 0;
   else if (state.applied >= state.partsUpTo) {
     if (state.leaving.rows.size + state.leaving.ranges.length === 0)
       state.leaving = waitingLayer(state);
-    else layOver(state.leaving, waitingLayer(state)); // the last commit failed for lack of space
-    state.waiting = emptyLayer();
+    else mergeOverlay(state.leaving, waitingLayer(state)); // the last commit failed for lack of space
+    state.waiting = emptyOverlay();
     if (state.appendedCount + state.deletedCount > COMMIT_OPS_MAX) state.partsUpTo = state.last;
   } else return void writeApply(ctx, ...nextPart(state));
   state.erasedCount = 0;
@@ -171,18 +171,18 @@ export function apply(ctx: StepContext): void {
 
 /** Builds the next partial commit of the versions up to `partsUpTo`. They all stay in `leaving` until the last part. */
 function nextPart({ unapplied, applied, partsUpTo }: PaxosState): [upTo: number, batch: Op[]] {
-  const stored = emptyLayer();
+  const stored = emptyOverlay();
   let upTo = applied;
   for (const { version, batch } of unapplied) {
     if (version > partsUpTo || stored.rows.size >= COMMIT_OPS_MAX) break;
     upTo = version;
-    lay(stored, version, versionOps(version, batch, decodeBatch(batch).batch));
+    addToOverlay(stored, version, versionOps(version, batch, decodeBatch(batch).batch));
   }
-  return [upTo, [...opsOf(stored), putLastVersion(upTo)]];
+  return [upTo, [...overlayOps(stored), putLastVersion(upTo)]];
 }
 
 function wholeBacklog(state: PaxosState): Op[] {
-  const batch: Op[] = opsOf(state.leaving);
+  const batch: Op[] = overlayOps(state.leaving);
   for (const { version, batch: encoded } of state.unapplied)
     if (version >= state.first)
       batch.push({
@@ -222,7 +222,7 @@ export function onApplied(
   state.applying = "idle";
   if (state.refusedUpTo !== null) state.demotedUntilMs = 0; // there is room again
   state.refusedUpTo = null;
-  if (upTo >= state.partsUpTo) state.leaving = emptyLayer();
+  if (upTo >= state.partsUpTo) state.leaving = emptyOverlay();
   state.applied = upTo;
   const count = state.unapplied.findLastIndex(({ version }) => version <= upTo) + 1;
   for (const { batch } of state.unapplied.splice(0, count)) state.unappliedBytes -= batch.length;

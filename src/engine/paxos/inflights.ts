@@ -27,7 +27,7 @@ export const newInflights = (): Inflights => ({
 const bytesOf = ({ begins }: Inflights): number =>
   begins.values().reduce((sum, { bytes }) => sum + bytes, 0);
 
-export const isFull = (inflights: Inflights): boolean =>
+export const areInflightsFull = (inflights: Inflights): boolean =>
   inflights.begins.size > 0 && bytesOf(inflights) >= INFLIGHT_BYTES_MAX;
 
 export const hasVersion = ({ begins }: Inflights, version: number): boolean =>
@@ -38,7 +38,7 @@ export const lowestVersion = ({ begins }: Inflights): number =>
   Math.min(...begins.values().map(({ version }) => version));
 
 /** Drops the in-flight BEGINs once they have taken longer than any working link would. They count as lost. */
-export function expire(inflights: Inflights, answerMs: number, monotonicMs: number): void {
+export function expireInflights(inflights: Inflights, answerMs: number, monotonicMs: number): void {
   if (monotonicMs - inflights.progressMs > answerMs + transferMs(bytesOf(inflights)))
     inflights.begins.clear();
 }

@@ -13,8 +13,8 @@ import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { RECENT_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { type Ballot, NO_BALLOT, sameBallot } from "./ballot.ts";
 import { isNonVoter } from "./cluster-map.ts";
-import { moveAhead, refuse, scopeOf, send } from "./effects.ts";
-import { hasLagRoom, learn } from "./history.ts";
+import { moveBeforeWrites, refuse, scopeOf, sendPaxos } from "./effects.ts";
+import { hasApplyCapacity, learn } from "./history.ts";
 import { unappliedAt } from "./queries.ts";
 import { decodedEntry, heldHash } from "./records.ts";
 import type { StepContext } from "./state.ts";
@@ -29,32 +29,32 @@ const FETCH_MS = 250;
 /** Learns versions up to `reached`, as far as they were accepted under this ballot. */
 export function commitUpTo(ctx: StepContext, from: NodeId, ballot: Ballot, reached: number): void {
   const { state } = ctx;
-  while (state.last < reached && hasLagRoom(state)) {
+  while (state.last < reached && hasApplyCapacity(state)) {
     const next = state.accepted.get(state.last + 1);
     // An entry of an older ballot may differ from the value that was chosen.
     if (next === undefined || !sameBallot(next.ballot, ballot)) break;
     if (!learn(ctx, next)) return;
   }
-  if (state.last < reached && hasLagRoom(state)) fetchFrom(ctx, from); // without room, the next message that carries `reached` resumes
+  if (state.last < reached && hasApplyCapacity(state)) fetchFrom(ctx, from); // without room, the next message that carries `reached` resumes
 }
 
 export function fetchFrom(ctx: StepContext, peer: NodeId): void {
   const { state } = ctx;
   if (state.fetching !== null) return;
-  if (!hasLagRoom(state)) {
+  if (!hasApplyCapacity(state)) {
     state.fetchNext = peer;
     return;
   }
   state.fetchNext = null;
   const from = ctx.out.length;
-  const requestId = send(ctx, peer, {
+  const requestId = sendPaxos(ctx, peer, {
     kind: "paxos.recent-req",
     ...scopeOf(state),
     from: state.last + 1,
   });
   state.fetching = { peer, requestId, sentMs: ctx.monotonicMs };
   armTimer(ctx, FETCH_TIMER, timeoutAfter(FETCH_MS, state.fetchTookMs));
-  moveAhead(ctx, from);
+  moveBeforeWrites(ctx, from);
 }
 
 /** Fetches the versions that a non-voter's clients await, without waiting for the leader's next COMMIT. */
@@ -67,7 +67,7 @@ export function fetchAwaited(ctx: StepContext): void {
 }
 
 /** Resumes a catch-up that was waiting for a store commit. */
-export function fetchOn(ctx: StepContext): void {
+export function resumeFetch(ctx: StepContext): void {
   const { fetchNext, leading } = ctx.state;
   ctx.state.fetchNext = null;
   if (fetchNext !== null && leading === null) fetchFrom(ctx, fetchNext);

@@ -12,22 +12,22 @@ import { recordResponse, slowestMs } from "../base/progress.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { type Ballot, ballotText, compareBallots, sameBallot } from "./ballot.ts";
 import { pickBystanders } from "./bystanders.ts";
-import { unask } from "./clients.ts";
+import { requeueReads } from "./clients.ts";
 import { birthCounts, isNonVoter, majorityOf, memberOf, nonVotersOf } from "./cluster-map.ts";
-import { refuse, scopeOf, send, writeVote } from "./effects.ts";
+import { refuse, scopeOf, sendPaxos, writeVote } from "./effects.ts";
+import { becomeLooking, demote, ELECT_TIMER, observeBallot, RENEW_TIMER } from "./eligibility.ts";
 import { commitP99Us } from "./gather.ts";
-import { hasLagRoom } from "./history.ts";
+import { hasApplyCapacity } from "./history.ts";
 import { lowestVersion } from "./inflights.ts";
 import { checkIfBehind, commitUpTo, compareHistory, fetchFrom } from "./learner.ts";
-import { beginAgain } from "./proposer.ts";
-import { isMajorityPresent, leaseHolds, leaseRuns, mapOf, othersOf } from "./queries.ts";
+import { resendBegins } from "./proposer.ts";
+import { hasGrantedLease, isMajorityPresent, leaseHolds, mapForPeer, othersOf } from "./queries.ts";
 import { heldHash, putVote } from "./records.ts";
 import { recordAckGap } from "./silence.ts";
-import { firstOrRoom, hearRoom } from "./space.ts";
-import { demote, ELECT_TIMER, fall, RENEW_TIMER, see } from "./standing.ts";
-import { enter, type Leading, type PaxosState, type StepContext } from "./state.ts";
+import { firstOrFreeSpace, onSpaceReport } from "./space.ts";
+import { type LeaderState, type PaxosState, type StepContext, setPaxosPhase } from "./state.ts";
 import { resetBackoff } from "./timeouts.ts";
-import { isNear } from "./trim.ts";
+import { isNearlyCaughtUp } from "./trim.ts";
 
 /**
  * A leader steps down after this many lease periods without a majority's acks, so that another
@@ -51,7 +51,7 @@ const HUNG_MS = 10_000;
 const OUTPACED_MS = 2_500;
 
 /** Gives every member, this one included, a new lease. */
-export function renew(ctx: StepContext) {
+export function renewLeaderLease(ctx: StepContext) {
   const { state, monotonicMs } = ctx;
   const { leading } = state;
   if (leading === null) return;
@@ -66,7 +66,7 @@ export function renew(ctx: StepContext) {
       "paxos.minority",
       `no majority held a lease for ${LEASES_MISSED_MAX * leaseMs} ms: stands down`,
     );
-    return fall(ctx);
+    return becomeLooking(ctx);
   }
   const [oldest] = state.writing.values();
   if (
@@ -76,7 +76,7 @@ export function renew(ctx: StepContext) {
   ) {
     // Leases need no disk, so renewing them would keep the others from leading.
     demote(ctx, `its disk has not stored anything for ${HUNG_MS / 1_000} s`);
-    return fall(ctx);
+    return becomeLooking(ctx);
   }
   if (
     oldest !== undefined &&
@@ -84,9 +84,9 @@ export function renew(ctx: StepContext) {
     isOutpaced(ctx, leading)
   ) {
     demote(ctx, "writes wait for its disk, and for no other");
-    return fall(ctx);
+    return becomeLooking(ctx);
   }
-  beginAgain(ctx, leading);
+  resendBegins(ctx, leading);
   for (const [requestId, sentMs] of leading.leases)
     if (monotonicMs - sentMs > LEASES_REMEMBERED * leaseMs) leading.leases.delete(requestId);
   state.lease = {
@@ -104,7 +104,7 @@ export function renew(ctx: StepContext) {
 }
 
 /** Whether a majority without this member is responding. */
-function canOthersLead(state: PaxosState, leading: Leading, monotonicMs: number): boolean {
+function canOthersLead(state: PaxosState, leading: LeaderState, monotonicMs: number): boolean {
   return (
     othersOf(state).filter((member) => leaseHolds(leading, member, monotonicMs)).length >=
     majorityOf(state.map)
@@ -112,8 +112,8 @@ function canOthersLead(state: PaxosState, leading: Leading, monotonicMs: number)
 }
 
 /** Whether writes wait for this member's store, while a majority without it has applied everything. */
-function isOutpaced({ state, monotonicMs }: StepContext, leading: Leading): boolean {
-  if (state.queue.length === 0 || hasLagRoom(state)) return false;
+function isOutpaced({ state, monotonicMs }: StepContext, leading: LeaderState): boolean {
+  if (state.queue.length === 0 || hasApplyCapacity(state)) return false;
   const ahead = othersOf(state).filter(
     (member) =>
       leaseHolds(leading, member, monotonicMs) && leading.reached.get(member.number) === state.last,
@@ -121,7 +121,7 @@ function isOutpaced({ state, monotonicMs }: StepContext, leading: Leading): bool
   return ahead.length >= majorityOf(state.map);
 }
 
-function sendLease(ctx: StepContext, leading: Leading, to: NodeId): number {
+function sendLease(ctx: StepContext, leading: LeaderState, to: NodeId): number {
   const { state, monotonicMs } = ctx;
   const { leaseMs } = state.config.timing;
   const { ballot } = leading;
@@ -130,7 +130,7 @@ function sendLease(ctx: StepContext, leading: Leading, to: NodeId): number {
     first: state.first,
     commitP99Us: commitP99Us(leading, monotonicMs),
   };
-  return send(ctx, to, {
+  return sendPaxos(ctx, to, {
     kind: "paxos.lease",
     ...scopeOf(state),
     ballot,
@@ -145,7 +145,7 @@ function sendLease(ctx: StepContext, leading: Leading, to: NodeId): number {
  */
 function chosenFor(
   { state, snap }: StepContext,
-  leading: Leading,
+  leading: LeaderState,
   to: NodeId,
 ): Pick<RequestOf<"paxos.lease">, "reached" | "hash"> {
   const inflights = leading.inflights.get(to);
@@ -164,7 +164,7 @@ export function admitsLease(
 ) {
   const { state, monotonicMs } = ctx;
   const { ballot } = body;
-  see(state, ballot);
+  observeBallot(state, ballot);
   if (state.phase === "syncing" || memberOf(state.map, from) === null)
     return refuse(ctx, id, "stranger", `no lease for ${from} here`);
   if (state.isInDoubt) return refuse(ctx, id, "busy", "no lease before the disk was read again");
@@ -178,7 +178,7 @@ export function admitsLease(
   if (
     state.lease !== null &&
     compareBallots(ballot, state.lease.ballot) < 0 &&
-    leaseRuns(state, monotonicMs)
+    hasGrantedLease(state, monotonicMs)
   )
     return refuse(ctx, id, "leased", `a lease of ${state.lease.leader} runs`);
   return compareHistory(ctx, from, body.reached, body.hash);
@@ -200,7 +200,7 @@ export function onLease(
     kind: "paxos.lease-ack",
     ...scopeOf(state),
     ballot,
-    first: firstOrRoom(state),
+    first: firstOrFreeSpace(state),
     last: state.applied,
   });
 }
@@ -212,8 +212,8 @@ function follow(
 ): void {
   const { state, monotonicMs } = ctx;
   if (state.leading !== null || state.phase === "collecting" || state.phase === "electing")
-    fall(ctx);
-  if (!sameBallot(state.leaderBallot, ballot)) unask(state);
+    becomeLooking(ctx);
+  if (!sameBallot(state.leaderBallot, ballot)) requeueReads(state);
   if (state.phase === "looking")
     mark(ctx, "paxos.follows", `follows ${from} under ballot ${ballotText(ballot)}`);
   const silenceMs = allowedSilenceMs(ctx, ballot, leaseMs);
@@ -224,7 +224,7 @@ function follow(
   state.shunned = null;
   state.vainAcks = 0;
   resetBackoff(state);
-  enter(ctx, "following");
+  setPaxosPhase(ctx, "following");
   if (epoch > state.epoch && epoch % 2 === 0) {
     state.epoch = epoch;
     writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
@@ -265,7 +265,7 @@ export function onLeaseAck(
   const { leading } = state;
   if (isNonVoter(state.map, from)) return;
   const sentMs = leading?.leases.get(requestId);
-  const map = mapOf(state, from);
+  const map = mapForPeer(state, from);
   const member = memberOf(map, from);
   if (
     leading === null ||
@@ -275,14 +275,15 @@ export function onLeaseAck(
   )
     return mark(ctx, "paxos.late-lease-ack");
   leading.leases.delete(requestId);
-  hearRoom(state, member.number, body.first);
+  onSpaceReport(state, member.number, body.first);
   leading.reached.set(member.number, Math.max(body.last, leading.reached.get(member.number) ?? 0));
   if (!birthCounts(map, member.number, body.birth))
     return mark(ctx, "paxos.old-birth", `a lease of another disk of ${from} does not count`);
   recordAckGap(ctx, leading, member);
   leading.ackedMs.set(member.number, ctx.monotonicMs);
   leading.heardAtVersion.set(member.number, state.last);
-  if (isNear(state, body.last)) leading.nearAtBytes.set(member.number, leading.proposedBytes);
+  if (isNearlyCaughtUp(state, body.last))
+    leading.nearAtBytes.set(member.number, leading.proposedBytes);
   const { leaseMs } = state.config.timing;
   const untilMs = sentMs + leaseMs * (1 - CLOCK_MARGIN);
   leading.heldUntilMs.set(
@@ -319,7 +320,7 @@ export function onCommit(
 }
 
 /** Fetches versions from a peer that is further ahead, unless this member leads. */
-export function takeUp(ctx: StepContext, peer: NodeId, first: number, last: number): void {
+export function catchUpFrom(ctx: StepContext, peer: NodeId, first: number, last: number): void {
   const { state } = ctx;
   if (state.leading === null && !checkIfBehind(ctx, peer, first) && last > state.last)
     fetchFrom(ctx, peer);

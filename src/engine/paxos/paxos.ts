@@ -16,10 +16,12 @@ import { type Answer, type AnswerOf, refused, type WireRequest } from "../wire/m
 import { onAcceptStored, onBegin, onCollect } from "./acceptor.ts";
 import { compareBallots, sameBallot } from "./ballot.ts";
 import {
+  armSweep,
+  expireRequests,
   forward,
-  onCall,
   onCallRefused,
   onClient,
+  onForwardedCall,
   onLinkLost,
   onResult,
   onVersion,
@@ -27,66 +29,83 @@ import {
   pumpReads,
   READ_TIMER,
   SWEEP_TIMER,
-  sweep,
-  sweepLater,
 } from "./clients.ts";
-import type { Member } from "./cluster-map.ts";
-import { choose as chooseFound, onCollectTimer, onLast, onPromiseStored } from "./collector.ts";
-import { moveAhead, refuse, scopeOf } from "./effects.ts";
-import { join, onAck, onElect, onElectRefused, onElectTimer, onVictory } from "./elector.ts";
+import type { PaxosMember } from "./cluster-map.ts";
+import {
+  advanceCollect as chooseFound,
+  onCollectTimer,
+  onLast,
+  onPromiseStored,
+} from "./collector.ts";
+import { moveBeforeWrites, refuse, scopeOf } from "./effects.ts";
+import { onAck, onElect, onElectRefused, onElectTimer, onVictory, requestJoin } from "./elector.ts";
+import {
+  armElection,
+  becomeLooking,
+  COLLECT_TIMER,
+  demote,
+  ELECT_TIMER,
+  observeBallot,
+  probeVersions,
+  quietMs,
+  RENEW_TIMER,
+} from "./eligibility.ts";
 import { GATHER_TIMER, onGatherTimer } from "./gather.ts";
 import {
   advanceHandover,
   endHandover,
   HANDOVER_TIMER,
+  onLeaseRelease,
   onOfferFailed,
-  onRelease,
   onStepAside,
 } from "./handover.ts";
-import { APPLY_TIMER, apply, applySoon, onApplied, onApplyTimer } from "./history.ts";
+import { APPLY_TIMER, applyBacklog, applySoon, onApplied, onApplyTimer } from "./history.ts";
 import {
   FETCH_TIMER,
   fetchAwaited,
-  fetchOn,
   onFetchTimer,
   onRecent,
   onRecentRefused,
   onRecentReq,
+  resumeFetch,
 } from "./learner.ts";
-import { onCommit, onLeaderLost, onLease, onLeaseAck, renew, takeUp } from "./lease.ts";
-import { announce, askAnew, isOfEarlierRun, keepRegressed, onOwn, onReturn } from "./peers.ts";
+import {
+  catchUpFrom,
+  onCommit,
+  onLeaderLost,
+  onLease,
+  onLeaseAck,
+  renewLeaderLease,
+} from "./lease.ts";
+import {
+  announceReturn,
+  isOfEarlierRun,
+  onOwnVotes,
+  onReturn,
+  persistRegressed,
+  requestRemembered,
+} from "./peers.ts";
 import {
   BYSTANDER_TIMER,
-  beginBehind,
-  choose,
+  markChosen,
+  NOTIFY_TIMER,
   notify,
   onAccept,
   onBeginAnswered,
   onBeginRefused,
   onBystanderTimer,
-  onTellTimer,
+  onNotifyTimer,
   onTrim,
-  pump,
-  TELL_TIMER,
+  pumpProposals,
+  sendMissedBegins,
 } from "./proposer.ts";
 import { isSettled, leaseHolds, leasesHold, othersOf } from "./queries.ts";
-import { load, loadVotes } from "./records.ts";
-import { knownOf } from "./remembered.ts";
+import { loadReplica, loadVotes } from "./records.ts";
+import { peerAckOf } from "./remembered.ts";
 import { checkFormats } from "./services/formats.ts";
-import { type Service, serviceOf } from "./services/services.ts";
+import { type PaxosService, serviceOf } from "./services/services.ts";
 import { waitingLayer } from "./services/view.ts";
-import {
-  armElection,
-  COLLECT_TIMER,
-  demote,
-  ELECT_TIMER,
-  fall,
-  probe,
-  quietMs,
-  RENEW_TIMER,
-  see,
-} from "./standing.ts";
-import { enter, type PaxosEffect, type PaxosState, type StepContext } from "./state.ts";
+import { type PaxosEffect, type PaxosState, type StepContext, setPaxosPhase } from "./state.ts";
 import { trimInFlight } from "./trim.ts";
 
 /** The cap on a measured fsync time. A longer one was a stall, which must not slow the next minutes' elections. */
@@ -95,12 +114,12 @@ const SPACE_TIMER = "space";
 const SPACE_MS = 500;
 
 /** Whether a request is one for the replica: of Paxos itself, or of a service. */
-export const isPaxosRequest = (services: readonly Service[], body: WireRequest): boolean =>
+export const isPaxosRequest = (services: readonly PaxosService[], body: WireRequest): boolean =>
   body.kind.startsWith("paxos.") || serviceOf(services, body) !== null;
 
 export function stepPaxos(
   state: PaxosState,
-  services: readonly Service[],
+  services: readonly PaxosService[],
   event: Event<WireRequest, Answer>,
   snap: Snapshot,
 ): readonly PaxosEffect[] {
@@ -113,12 +132,15 @@ export function stepPaxos(
     out: [],
   };
   take(ctx, event);
-  if (!isAmongMany(event, services)) goOn(ctx);
+  if (!isAmongMany(event, services)) advanceAll(ctx);
   return ctx.out;
 }
 
 /** Client requests that arrive together share one proposal, or are read from one state. */
-const isAmongMany = (event: Event<WireRequest, Answer>, services: readonly Service[]): boolean =>
+const isAmongMany = (
+  event: Event<WireRequest, Answer>,
+  services: readonly PaxosService[],
+): boolean =>
   event.kind === "request" && event.more === true && serviceOf(services, event.body) !== null;
 
 function take(ctx: StepContext, event: Event<WireRequest, Answer>) {
@@ -129,7 +151,7 @@ function take(ctx: StepContext, event: Event<WireRequest, Answer>) {
       return onStart(ctx);
     case "request":
       onRequest(ctx, event);
-      if ("cluster" in event.body) askAnew(ctx, event.from);
+      if ("cluster" in event.body) requestRemembered(ctx, event.from);
       return;
     case "message":
       return onMessage(ctx, event.from, event.requestId, event.body);
@@ -149,31 +171,32 @@ function take(ctx: StepContext, event: Event<WireRequest, Answer>) {
 type RequestEvent = Extract<Event<WireRequest, Answer>, { kind: "request" }>;
 
 /** Advances all work that the last event may have unblocked. */
-function goOn(ctx: StepContext): void {
+function advanceAll(ctx: StepContext): void {
   const { state } = ctx;
   if (state.phase === "syncing") return;
-  if (state.leading !== null) choose(ctx, state.leading);
+  if (state.leading !== null) markChosen(ctx, state.leading);
   if (state.collecting !== null) chooseFound(ctx, state.collecting);
-  pump(ctx);
+  pumpProposals(ctx);
   fetchAwaited(ctx);
   const from = ctx.out.length;
   if (state.phase === "following" && state.leader !== null && state.queue.length > 0)
     forward(ctx, state.leader);
   pumpReads(ctx);
-  moveAhead(ctx, from);
+  moveBeforeWrites(ctx, from);
   notify(ctx);
   if (state.handover !== null) advanceHandover(ctx, state.handover);
-  apply(ctx);
+  applyBacklog(ctx);
 }
 
 /** Starts the replica. It skips an unfinished election epoch, in which it may already have acked. */
 function onStart(ctx: StepContext) {
   const { state, snap, timeMs, monotonicMs } = ctx;
   state.run = timeMs;
-  load(state, snap);
+  loadReplica(state, snap);
   if (state.epoch % 2 === 1) state.epoch++;
   state.quietUntilMs = monotonicMs + quietMs(state);
-  if (snap.get("local", localKeys.synchronizing()) !== undefined) return enter(ctx, "syncing");
+  if (snap.get("local", localKeys.synchronizing()) !== undefined)
+    return setPaxosPhase(ctx, "syncing");
   checkFormats(ctx.services, snap);
   mark(
     ctx,
@@ -181,8 +204,8 @@ function onStart(ctx: StepContext) {
     `versions ${state.first} to ${state.last}, ${state.accepted.size} accepted above`,
   );
   // Sent before any other request, so that peers can discard replies from our previous process.
-  announce(ctx, true);
-  probe(ctx);
+  announceReturn(ctx, true);
+  probeVersions(ctx);
   armElection(ctx);
 }
 
@@ -236,12 +259,12 @@ function onRequest(ctx: StepContext, { id, from, body, timeoutMs }: RequestEvent
     case "paxos.commit":
       return onCommit(ctx, id, from, body);
     case "paxos.lease":
-      return (body.leaseMs === 0 ? onRelease : onLease)(ctx, id, from, body);
+      return (body.leaseMs === 0 ? onLeaseRelease : onLease)(ctx, id, from, body);
     case "paxos.recent-req":
-      if (onRecentReq(ctx, id, body)) beginBehind(ctx, from);
+      if (onRecentReq(ctx, id, body)) sendMissedBegins(ctx, from);
       return;
     case "paxos.call":
-      return onCall(ctx, id, from, body);
+      return onForwardedCall(ctx, id, from, body);
     case "paxos.version-req":
       return onVersionReq(ctx, id, from);
     case "paxos.step-aside":
@@ -292,14 +315,14 @@ function onMessage(ctx: StepContext, from: NodeId, requestId: number, body: Answ
     );
   switch (body.kind) {
     case "paxos.probe-reply":
-      see(state, body.promised);
-      if (!body.synchronizing) takeUp(ctx, from, body.first, body.last);
-      if (body.leader === from) join(ctx, from);
+      observeBallot(state, body.promised);
+      if (!body.synchronizing) catchUpFrom(ctx, from, body.first, body.last);
+      if (body.leader === from) requestJoin(ctx, from);
       return;
     case "cluster.is":
       return; // the join succeeded; the next versions will show it
     case "paxos.own":
-      return onOwn(ctx, from, body);
+      return onOwnVotes(ctx, from, body);
     case "paxos.ack":
       return onAck(ctx, from, body);
     case "paxos.last":
@@ -340,10 +363,10 @@ function onRefused(
 }
 
 function onTimer(ctx: StepContext, timer: string) {
-  if (timer === SWEEP_TIMER) return sweep(ctx);
+  if (timer === SWEEP_TIMER) return expireRequests(ctx);
   if (timer === SPACE_TIMER) {
     ctx.state.isFull = false;
-    return keepRegressed(ctx);
+    return persistRegressed(ctx);
   }
   if (timer === READ_TIMER) {
     ctx.state.isReadingLater = false;
@@ -353,10 +376,10 @@ function onTimer(ctx: StepContext, timer: string) {
   if (timer === APPLY_TIMER) return onApplyTimer(ctx);
   if (ctx.state.phase === "syncing") return;
   if (timer === ELECT_TIMER) return onElectTimer(ctx);
-  if (timer === TELL_TIMER) return onTellTimer(ctx);
+  if (timer === NOTIFY_TIMER) return onNotifyTimer(ctx);
   if (timer === GATHER_TIMER) return onGatherTimer(ctx);
   if (timer === BYSTANDER_TIMER) return onBystanderTimer(ctx);
-  if (timer === RENEW_TIMER) return renew(ctx);
+  if (timer === RENEW_TIMER) return renewLeaderLease(ctx);
   if (timer === COLLECT_TIMER) return onCollectTimer(ctx);
   if (timer === FETCH_TIMER) return onFetchTimer(ctx);
 }
@@ -377,7 +400,7 @@ function onStored(ctx: StepContext, ticket: number): void {
     state.storedPromise = purpose.ballot;
   if (purpose.kind === "apply") {
     onApplied(ctx, purpose.upTo, sinceMs);
-    fetchOn(ctx);
+    resumeFetch(ctx);
   } else if (state.isInDoubt) readAgain(ctx);
   else if (purpose.kind === "accept") {
     onAcceptStored(ctx, purpose.version, purpose.ballot);
@@ -414,14 +437,14 @@ function onStoreFull(ctx: StepContext, upTo: number): void {
   const { leading, refusedUpTo } = state;
   if (leading === null) return;
   const { ballot, reached } = leading;
-  const votes = ({ number, birth }: Member): boolean =>
-    sameBallot(knownOf(state.memory, number, birth), ballot);
-  const hasRoom = (member: Member): boolean =>
+  const votes = ({ number, birth }: PaxosMember): boolean =>
+    sameBallot(peerAckOf(state.memory, number, birth), ballot);
+  const hasRoom = (member: PaxosMember): boolean =>
     leaseHolds(leading, member, monotonicMs) && (reached.get(member.number) ?? 0) >= refusedUpTo;
   if (!othersOf(state).some((member) => hasRoom(member) && votes(member))) return;
   // If re-elected anyway, wait for further versions before stepping down again.
   state.refusedUpTo = state.last + 1;
-  fall(ctx);
+  becomeLooking(ctx);
 }
 
 /**
@@ -435,10 +458,10 @@ function onVotesFull(ctx: StepContext): void {
   // The fetch's request and timer may have followed a sync write that was also rejected.
   state.fetching = null;
   state.isSweeping = false; // and the deadline timer may have followed this write
-  sweepLater(ctx);
+  armSweep(ctx);
   mark(ctx, "paxos.full", "disk full: votes nothing until it has been read again");
   demote(ctx, "its disk is full");
-  fall(ctx);
+  becomeLooking(ctx);
 }
 
 /** Reloads promises and accepted entries from disk, which is authoritative. */
@@ -490,7 +513,7 @@ export type ReplicaFacts = {
   readonly flushMs: number;
 };
 
-export function factsOf(state: PaxosState, monotonicMs: number): ReplicaFacts {
+export function replicaFacts(state: PaxosState, monotonicMs: number): ReplicaFacts {
   const { phase, leader, epoch, first, last, applied, mustSync, isRegressed } = state;
   return {
     phase,
@@ -515,20 +538,20 @@ export function setHeld(state: PaxosState, lowest: number | null): void {
 }
 
 /** Records whether anyone, such as a KV watcher, is waiting for versions to be applied. */
-export function setFollowed(state: PaxosState, isFollowed: boolean): void {
+export function setWatched(state: PaxosState, isFollowed: boolean): void {
   state.isFollowed = isFollowed;
 }
 
 /** `sync/synchronizing` is on disk, or about to be: from here on this node does not vote, lead or serve. */
 export function beginSync(
   state: PaxosState,
-  services: readonly Service[],
+  services: readonly PaxosService[],
   { timeMs, monotonicMs }: Clocks,
   snap: Snapshot,
 ): readonly PaxosEffect[] {
   const ctx: StepContext = { state, services, snap, timeMs, monotonicMs, out: [] };
-  fall(ctx);
-  enter(ctx, "syncing");
+  becomeLooking(ctx);
+  setPaxosPhase(ctx, "syncing");
   ctx.out.push({ kind: "disarm", timer: ELECT_TIMER });
   return ctx.out;
 }
@@ -536,26 +559,26 @@ export function beginSync(
 /** The sync flag is cleared: reloads all state and looks for a leader. */
 export function endSync(
   state: PaxosState,
-  services: readonly Service[],
+  services: readonly PaxosService[],
   { timeMs, monotonicMs }: Clocks,
   snap: Snapshot,
 ): readonly PaxosEffect[] {
   const ctx: StepContext = { state, services, snap, timeMs, monotonicMs, out: [] };
   const { epoch, promised } = state;
   checkFormats(services, snap);
-  load(state, snap);
+  loadReplica(state, snap);
   state.epoch = Math.max(epoch, state.epoch);
   // On a stalled disk, a vote from before the sync may still be in flight. Do not vote until it can
   // be read back.
   if (compareBallots(promised, state.promised) > 0) state.promised = promised;
   if (state.writing.size > 0) state.isInDoubt = true;
-  see(state, promised);
+  observeBallot(state, promised);
   state.mustSync = null;
   state.fetching = null;
   state.fetchNext = null;
-  enter(ctx, "looking");
-  probe(ctx);
-  announce(ctx, false);
+  setPaxosPhase(ctx, "looking");
+  probeVersions(ctx);
+  announceReturn(ctx, false);
   armElection(ctx);
   return ctx.out;
 }

@@ -13,32 +13,33 @@ import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { accept } from "./acceptor.ts";
 import { ballotText, compareBallots } from "./ballot.ts";
 import { isNonVoter, memberOf } from "./cluster-map.ts";
-import { refuse, scopeOf, send, writeVote } from "./effects.ts";
+import { refuse, scopeOf, sendPaxos, writeVote } from "./effects.ts";
+import { becomeLooking } from "./eligibility.ts";
 import { canVote, newestMap, othersOf, selfOf } from "./queries.ts";
 import { decodedEntry } from "./records.ts";
-import { knownOf } from "./remembered.ts";
-import { fall } from "./standing.ts";
+import { peerAckOf } from "./remembered.ts";
 import type { PaxosState, StepContext } from "./state.ts";
 
 /** The newest version that this disk holds, accepted or chosen. */
-export const topOf = ({ last, accepted }: PaxosState): number => Math.max(last, ...accepted.keys());
+export const newestHeldVersion = ({ last, accepted }: PaxosState): number =>
+  Math.max(last, ...accepted.keys());
 
 /** Announces to all peers that this member is back. `isAnew` means that the process has just started. */
-export function announce(ctx: StepContext, isAnew: boolean): void {
+export function announceReturn(ctx: StepContext, isAnew: boolean): void {
   for (const { id } of othersOf(ctx.state)) announceTo(ctx, id, isAnew);
 }
 
 function announceTo(ctx: StepContext, to: NodeId, isAnew: boolean): void {
   const { state } = ctx;
   state.remindedMs.set(to, ctx.monotonicMs);
-  send(ctx, to, { kind: "paxos.return", ...scopeOf(state), isAnew });
+  sendPaxos(ctx, to, { kind: "paxos.return", ...scopeOf(state), isAnew });
 }
 
 /**
  * Asks a peer what it remembers of this disk, if it was down when this process started or its reply
  * was lost. This happens as soon as the peer shows up, before it can help elect anyone.
  */
-export function askAnew(ctx: StepContext, from: NodeId): void {
+export function requestRemembered(ctx: StepContext, from: NodeId): void {
   const { state, monotonicMs } = ctx;
   if (isNonVoter(state.map, state.config.self)) return; // it has no votes to be reminded of
   if (
@@ -63,7 +64,7 @@ export function onReturn(
   const own = [...state.accepted.values()]
     .filter(({ ballot }) => ballot.member === member.number)
     .sort((a, b) => a.version - b.version);
-  const { round, member: by, version } = knownOf(state.memory, member.number, birth);
+  const { round, member: by, version } = peerAckOf(state.memory, member.number, birth);
   emitAnswer(ctx, id, {
     kind: "paxos.own",
     ...scopeOf(state),
@@ -102,7 +103,7 @@ export const isOfEarlierRun = (
  * Handles what a peer remembers of this disk, and re-accepts entries begun under this member's own
  * ballots. They imply its own vote, which only its disk recorded.
  */
-export function onOwn(
+export function onOwnVotes(
   ctx: StepContext,
   from: NodeId,
   { known: remembered, version: newest, entries }: AnswerOf<"paxos.own">,
@@ -116,7 +117,7 @@ export function onOwn(
     );
   state.remindedMs.set(from, Number.POSITIVE_INFINITY);
   // Compare with the current state: the peer also remembers what this process has acked since.
-  if (compareBallots(state.promised, remembered) < 0 || topOf(state) < newest)
+  if (compareBallots(state.promised, remembered) < 0 || newestHeldVersion(state) < newest)
     regress(ctx, from, `${newest} under ${ballotText(remembered)}`);
   const self = selfOf(state);
   if (self === null || !canVote(state)) return;
@@ -149,19 +150,19 @@ function regress(ctx: StepContext, from: NodeId, what: string): void {
   mark(
     ctx,
     "paxos.old-copy",
-    `${from} remembers ${what}, here it is ${topOf(state)} under ${ballotText(state.promised)}: votes no more`,
+    `${from} remembers ${what}, here it is ${newestHeldVersion(state)} under ${ballotText(state.promised)}: votes no more`,
   );
   state.isRegressed = true;
   state.isToldRegressed = true;
-  fall(ctx); // Before the write, so that its timer is not lost if the write is rejected.
-  keepRegressed(ctx);
+  becomeLooking(ctx); // Before the write, so that its timer is not lost if the write is rejected.
+  persistRegressed(ctx);
 }
 
 /**
  * Writes the old-copy marker, again after each rejection for space. Without it, a node that had
  * caught up would vote after a restart.
  */
-export function keepRegressed(ctx: StepContext): void {
+export function persistRegressed(ctx: StepContext): void {
   const { state, snap } = ctx;
   if (!state.isToldRegressed || snap.get("accepts", acceptsKeys.regressed()) !== undefined) return;
   writeVote(ctx, { kind: "vote", ballot: state.promised }, [

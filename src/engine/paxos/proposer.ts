@@ -14,43 +14,55 @@ import { replicatedKeys } from "../store/keys.ts";
 import { type Answer, type AnswerOf, refused } from "../wire/messages.ts";
 import { accept } from "./acceptor.ts";
 import { type Ballot, ballotText, compareBallots, sameBallot } from "./ballot.ts";
-import { askAllAfterMs, BYSTANDER_MS, involveAll } from "./bystanders.ts";
-import { awaitVersion, holdBack, respond, setQueue, sweepLater } from "./clients.ts";
+import { activateAll, BYSTANDER_MS, broadcastAfterMs } from "./bystanders.ts";
+import { armSweep, awaitVersion, deferOutcomes, respond, setQueue } from "./clients.ts";
 import {
   birthCounts,
   type ClusterMap,
-  type Member,
   majorityOf,
-  mapIn,
+  mapInBatch,
   memberOf,
   nonVotersOf,
+  type PaxosMember,
   putMap,
 } from "./cluster-map.ts";
-import { moveAhead, scopeOf, send } from "./effects.ts";
-import { GATHER_TIMER, mustGather, recordChosen } from "./gather.ts";
-import { hasLagRoomForClients, learn } from "./history.ts";
-import { expire, hasVersion, isFull, LARGE_BATCH_BYTES, newInflights } from "./inflights.ts";
+import { moveBeforeWrites, scopeOf, sendPaxos } from "./effects.ts";
+import { becomeLooking, observeBallot, WRITING_MAX } from "./eligibility.ts";
+import { GATHER_TIMER, recordChosen, shouldBatch } from "./gather.ts";
+import { hasClientCapacity, learn } from "./history.ts";
+import {
+  areInflightsFull,
+  expireInflights,
+  hasVersion,
+  LARGE_BATCH_BYTES,
+  newInflights,
+} from "./inflights.ts";
 import {
   isMajorityPresent,
   isSettled,
   leaseHolds,
-  mapFor,
-  mapOf,
+  mapForPeer,
+  mapForVersion,
   newestMap,
   othersOf,
   selfOf,
 } from "./queries.ts";
 import { entryOf } from "./records.ts";
-import { remember } from "./remembered.ts";
-import type { Outcome } from "./services/command.ts";
+import { recordPeerAck } from "./remembered.ts";
+import type { CallOutcome } from "./services/command.ts";
 import { evaluate, PROPOSAL_BYTES_MAX, serviceOf } from "./services/services.ts";
 import { viewAt } from "./services/view.ts";
 import { silenceText } from "./silence.ts";
-import { admit, affordableOps, isMajorityTight, NO_ROOM, useRoom } from "./space.ts";
-import { fall, see, WRITING_MAX } from "./standing.ts";
-import type { Entry, Leading, PaxosState, StepContext } from "./state.ts";
+import {
+  admitBySpace,
+  affordableOps,
+  deductSpace,
+  isMajorityLowOnSpace,
+  NO_SPACE_REPLY,
+} from "./space.ts";
+import type { LeaderState, PaxosEntry, PaxosState, StepContext } from "./state.ts";
 import { dueTrim, trimFacts } from "./trim.ts";
-import { passesQueue } from "./urgent.ts";
+import { tryBypassQueue } from "./urgent.ts";
 
 const IN_FLIGHT_MAX = 4;
 /**
@@ -64,17 +76,17 @@ const REST_MS = 1;
  * A COMMIT waits this long for a BEGIN to piggyback on: a client that writes sequentially sends its
  * next value by then. Under load the wait is BYSTANDER_MS.
  */
-const TELL_MS = 5;
-export const TELL_TIMER = "tell";
+const PIGGYBACK_MS = 5;
+export const NOTIFY_TIMER = "tell";
 export const BYSTANDER_TIMER = "bystanders";
 
 /**
  * Starts leading: proposes the found values again under this ballot, then a version of its own. The
  * leader is settled once that is chosen.
  */
-export function lead(ctx: StepContext, ballot: Ballot, found: readonly Entry[]): void {
+export function startLeading(ctx: StepContext, ballot: Ballot, found: readonly PaxosEntry[]): void {
   const { state, monotonicMs } = ctx;
-  const leading: Leading = {
+  const leading: LeaderState = {
     ballot,
     name: utf8(ballotText(ballot)),
     sinceMs: monotonicMs,
@@ -129,16 +141,16 @@ export function lead(ctx: StepContext, ballot: Ballot, found: readonly Entry[]):
   propose(ctx, leading, newestMap(state).version === 0 ? genesis : [], []);
   setQueue(
     state,
-    state.queue.filter((command) => !passesQueue(ctx, command)),
+    state.queue.filter((command) => !tryBypassQueue(ctx, command)),
   );
 }
 
 /** Proposes the next version, to the active followers and to the local disk. */
 function propose(
   ctx: StepContext,
-  leading: Leading,
+  leading: LeaderState,
   operations: readonly Op[],
-  outcomes: readonly Outcome[],
+  outcomes: readonly CallOutcome[],
 ): void {
   const { state } = ctx;
   const version = leading.newest + 1;
@@ -153,18 +165,18 @@ function propose(
     { op: "put", key: replicatedKeys.proposer(), value: leading.name },
   ];
   const entry = entryOf(version, leading.ballot, encodeBatch(batch, prev), { batch, prev });
-  useRoom(state, entry.batch.length);
+  deductSpace(state, entry.batch.length);
   leading.proposedBytes += entry.batch.length;
   awaitVersion(ctx, entry, outcomes);
   begin(ctx, leading, entry);
 }
 
-function begin(ctx: StepContext, leading: Leading, entry: Entry): void {
+function begin(ctx: StepContext, leading: LeaderState, entry: PaxosEntry): void {
   const { state } = ctx;
   leading.newest = entry.version;
   leading.accepts.set(entry.version, new Map());
-  const map = mapIn(entry.ops);
-  if (map !== null) involveAll(leading);
+  const map = mapInBatch(entry.ops);
+  if (map !== null) activateAll(leading);
   if (entry.version <= state.last + AHEAD_COUNT_MAX) sendBegins(ctx, leading, entry);
   if (map !== null) leading.maps.push({ version: entry.version, map });
   accept(ctx, entry, null);
@@ -175,7 +187,7 @@ function begin(ctx: StepContext, leading: Leading, entry: Entry): void {
  * steps' versions would overtake it and find a gap (with 64 clients, 1% of versions then waited for
  * a renewal).
  */
-function sendBegins(ctx: StepContext, leading: Leading, entry: Entry): void {
+function sendBegins(ctx: StepContext, leading: LeaderState, entry: PaxosEntry): void {
   const { out, state, monotonicMs } = ctx;
   leading.sentAtMs.set(entry.version, monotonicMs);
   leading.told = state.last;
@@ -188,26 +200,26 @@ function sendBegins(ctx: StepContext, leading: Leading, entry: Entry): void {
     leading.passedBy = entry.version;
     passBy(ctx, leading);
   }
-  moveAhead(ctx, from);
+  moveBeforeWrites(ctx, from);
 }
 
 /** Sends BEGIN to a follower, unless that version is already in flight to it or its window is full. */
 function sendBegin(
   ctx: StepContext,
-  leading: Leading,
+  leading: LeaderState,
   to: NodeId,
-  { ballot, version, batch }: Entry,
+  { ballot, version, batch }: PaxosEntry,
 ): void {
   const { state, monotonicMs } = ctx;
   const inflights = leading.inflights.getOrInsertComputed(to, newInflights);
   const isLarge = batch.length >= LARGE_BATCH_BYTES;
   if (isLarge && hasVersion(inflights, version)) return;
-  if (isFull(inflights)) {
+  if (areInflightsFull(inflights)) {
     inflights.isBehind = true;
     return;
   }
   const { cluster, epoch, birth } = scopeOf(state);
-  const requestId = send(ctx, to, {
+  const requestId = sendPaxos(ctx, to, {
     kind: "paxos.begin",
     cluster,
     epoch,
@@ -236,13 +248,14 @@ export function onBeginAnswered(
  * Resends versions that a follower has not accepted for a renewal period, or longer on slow disks:
  * the message or its reply was lost.
  */
-export function beginAgain(ctx: StepContext, leading: Leading): void {
+export function resendBegins(ctx: StepContext, leading: LeaderState): void {
   const { state, monotonicMs } = ctx;
   const answerMs = timeoutAfter(
     state.config.timing.renewMs,
     slowestMs(state.flushTime, monotonicMs),
   );
-  for (const inflights of leading.inflights.values()) expire(inflights, answerMs, monotonicMs);
+  for (const inflights of leading.inflights.values())
+    expireInflights(inflights, answerMs, monotonicMs);
   leading.away.clear();
   beginFor(ctx, leading, othersOf(state), answerMs);
 }
@@ -253,8 +266,8 @@ export function beginAgain(ctx: StepContext, leading: Leading): void {
  */
 function beginFor(
   ctx: StepContext,
-  leading: Leading,
-  members: readonly Member[],
+  leading: LeaderState,
+  members: readonly PaxosMember[],
   sinceMs: number,
 ): void {
   const { state, monotonicMs } = ctx;
@@ -275,7 +288,7 @@ function beginFor(
 }
 
 /** A lagging follower has caught up, so it can now accept the versions in flight. */
-export function beginBehind(ctx: StepContext, to: NodeId): void {
+export function sendMissedBegins(ctx: StepContext, to: NodeId): void {
   const { state } = ctx;
   const { leading } = state;
   const member = memberOf(state.map, to);
@@ -285,12 +298,12 @@ export function beginBehind(ctx: StepContext, to: NodeId): void {
   if (!leading.bystanders.has(to)) beginFor(ctx, leading, [member], 0);
 }
 
-function hasCaughtUp(leading: Leading, follower: NodeId): void {
+function hasCaughtUp(leading: LeaderState, follower: NodeId): void {
   const inflights = leading.inflights.get(follower);
   if (inflights !== undefined) inflights.isBehind = false;
 }
 
-function passBy(ctx: StepContext, leading: Leading): void {
+function passBy(ctx: StepContext, leading: LeaderState): void {
   if (!leading.isPassingBy) armTimer(ctx, BYSTANDER_TIMER, BYSTANDER_MS);
   leading.isPassingBy = true;
 }
@@ -306,9 +319,9 @@ export function onBystanderTimer(ctx: StepContext): void {
   leading.isPassingBy = false;
   if (
     leading.passedBy > state.last &&
-    monotonicMs - (leading.sentAtMs.get(state.last + 1) ?? monotonicMs) >= askAllAfterMs(state)
+    monotonicMs - (leading.sentAtMs.get(state.last + 1) ?? monotonicMs) >= broadcastAfterMs(state)
   ) {
-    involveAll(leading);
+    activateAll(leading);
     leading.passedBy = 0;
     const present = othersOf(state).filter(({ id }) => !leading.away.has(id));
     beginFor(ctx, leading, present, 0);
@@ -321,22 +334,22 @@ export function onBystanderTimer(ctx: StepContext): void {
   if (leading.passedBy > state.last) passBy(ctx, leading);
 }
 
-function sendCommit(ctx: StepContext, { ballot }: Leading, to: NodeId): void {
+function sendCommit(ctx: StepContext, { ballot }: LeaderState, to: NodeId): void {
   const { state } = ctx;
-  send(ctx, to, { kind: "paxos.commit", ...scopeOf(state), ballot, reached: state.last });
+  sendPaxos(ctx, to, { kind: "paxos.commit", ...scopeOf(state), ballot, reached: state.last });
 }
 
 /**
  * Proposes as much as the window, the apply lag and the leases allow, then a trim if one is due and
  * there is room.
  */
-export function pump(ctx: StepContext): void {
+export function pumpProposals(ctx: StepContext): void {
   const { state } = ctx;
   const { leading } = state;
   if (leading === null) return;
   if (selfOf(state) === null) {
     mark(ctx, "paxos.removed", "is no member any more");
-    fall(ctx);
+    becomeLooking(ctx);
     return;
   }
   if (state.handover?.offer === null) return;
@@ -346,7 +359,7 @@ export function pump(ctx: StepContext): void {
   if (trim !== null) proposeTrim(ctx, leading, trim);
 }
 
-const hasTrimRoom = ({ last }: PaxosState, leading: Leading): boolean =>
+const hasTrimRoom = ({ last }: PaxosState, leading: LeaderState): boolean =>
   leading.newest - last < IN_FLIGHT_MAX && leading.maps.length === 0;
 
 /**
@@ -371,13 +384,13 @@ export function onTrim(ctx: StepContext, id: number) {
       next: facts.first,
       version: 0,
     });
-  const outcome: Outcome = {
+  const outcome: CallOutcome = {
     id,
     isForwarded: false,
     deadlineMs: monotonicMs + config.timing.requestMs,
     body: { kind: "paxos.trimmed", ...facts, version: leading.newest + 1 },
   };
-  sweepLater(ctx); // before the write, which may hang
+  armSweep(ctx); // before the write, which may hang
   proposeTrim(ctx, leading, ops, [outcome]);
 }
 
@@ -385,14 +398,14 @@ export function onTrim(ctx: StepContext, id: number) {
  * Makes one proposal from the queue. Returns false if the rest must wait for the versions in
  * flight.
  */
-function proposeQueue(ctx: StepContext, leading: Leading): boolean {
+function proposeQueue(ctx: StepContext, leading: LeaderState): boolean {
   const { state, services } = ctx;
   const isDrained = leading.newest === state.last;
   const isAlone = isNextAlone(ctx);
   if (isAlone && !(isDrained && isSettled(state))) return false; // drain, propose, commit, go on
-  const { now, later, full } = admit(state, leading, ctx.monotonicMs);
+  const { now, later, full } = admitBySpace(state, leading, ctx.monotonicMs);
   if (full.length > 0) {
-    for (const command of full) respond(ctx, command, NO_ROOM, state.last);
+    for (const command of full) respond(ctx, command, NO_SPACE_REPLY, state.last);
     setQueue(state, [...now, ...later]);
     return true;
   }
@@ -405,7 +418,7 @@ function proposeQueue(ctx: StepContext, leading: Leading): boolean {
     ctx.timeMs,
     {
       monotonicMs: ctx.monotonicMs,
-      isTight: isMajorityTight(state, ctx.monotonicMs),
+      isTight: isMajorityLowOnSpace(state, ctx.monotonicMs),
       opsMax: affordableOps(state, leading, ctx.monotonicMs),
       memory: leading.memory,
     },
@@ -420,12 +433,12 @@ function proposeQueue(ctx: StepContext, leading: Leading): boolean {
     return false;
   }
   setQueue(state, later.length === 0 ? left : [...left, ...later]);
-  const refusal = isAlone ? refusalOf(ctx, leading, mapIn(operations)) : null;
+  const refusal = isAlone ? refusalOf(ctx, leading, mapInBatch(operations)) : null;
   if (refusal !== null) {
     leading.histories.clear();
     for (const outcome of outcomes) respond(ctx, outcome, refusal, leading.newest);
   } else if (operations.length > 0) propose(ctx, leading, operations, outcomes);
-  else holdBack(ctx, outcomes, leading.newest);
+  else deferOutcomes(ctx, outcomes, leading.newest);
   return !isLarge;
 }
 
@@ -436,11 +449,11 @@ function proposeQueue(ctx: StepContext, leading: Leading): boolean {
  */
 function refusalOf(
   { state, monotonicMs }: StepContext,
-  leading: Leading,
+  leading: LeaderState,
   next: ClusterMap | null,
 ): Answer | null {
   if (next === null) return null;
-  const isThere = (member: Member): boolean =>
+  const isThere = (member: PaxosMember): boolean =>
     memberOf(state.map, member.id) === null ||
     (birthCounts(state.map, member.number, member.birth) &&
       (member.id === state.config.self || leaseHolds(leading, member, monotonicMs)));
@@ -461,9 +474,9 @@ function isNextAlone({ state, services }: StepContext): boolean {
 
 function proposeTrim(
   ctx: StepContext,
-  leading: Leading,
+  leading: LeaderState,
   ops: readonly Op[],
-  outcomes: readonly Outcome[] = [],
+  outcomes: readonly CallOutcome[] = [],
 ): void {
   leading.trimVersion = leading.newest + 1;
   mark(
@@ -483,32 +496,32 @@ const trimEnd = (ops: readonly Op[]): string => {
  * Client proposals need a majority's recent acks, so that in a minority they fail definitely instead
  * of being left in doubt.
  */
-function mayPropose(ctx: StepContext, leading: Leading): boolean {
+function mayPropose(ctx: StepContext, leading: LeaderState): boolean {
   const { state, monotonicMs } = ctx;
   if (
     leading.isResting ||
     leading.newest - state.last >= IN_FLIGHT_MAX ||
-    !hasLagRoomForClients(state) ||
+    !hasClientCapacity(state) ||
     !isMajorityPresent(state, monotonicMs)
   )
     return false;
   // A membership change is in flight alone.
-  return leading.maps.length === 0 && !mustGather(ctx, leading);
+  return leading.maps.length === 0 && !shouldBatch(ctx, leading);
 }
 
 export function onAccept(ctx: StepContext, from: NodeId, body: AnswerOf<"paxos.accept">) {
   const { state } = ctx;
   const { leading } = state;
-  const member = memberOf(mapOf(state, from), from);
+  const member = memberOf(mapForPeer(state, from), from);
   if (leading === null || !sameBallot(leading.ballot, body.ballot) || member === null)
     return mark(ctx, "paxos.late-accept");
-  remember(state.memory, member.number, body.birth, body.ballot, body.version);
+  recordPeerAck(state.memory, member.number, body.birth, body.ballot, body.version);
   leading.heardAtVersion.set(member.number, state.last);
   if (body.version === leading.newest) hasCaughtUp(leading, from);
   const accepts = leading.accepts.get(body.version);
   accepts?.set(member.number, body.birth);
   if (accepts !== undefined) leading.helped.set(from, 1 + (leading.helped.get(from) ?? 0));
-  choose(ctx, leading);
+  markChosen(ctx, leading);
 }
 
 /**
@@ -516,7 +529,7 @@ export function onAccept(ctx: StepContext, from: NodeId, body: AnswerOf<"paxos.a
  * other, once the entry is durable. The apply lag is not checked: there was room when they were
  * proposed, or the leader needs them to become settled.
  */
-export function choose(ctx: StepContext, leading: Leading): void {
+export function markChosen(ctx: StepContext, leading: LeaderState): void {
   const { state } = ctx;
   for (
     let next = state.accepted.get(state.last + 1);
@@ -529,7 +542,7 @@ export function choose(ctx: StepContext, leading: Leading): void {
     if (!learn(ctx, next)) return;
     // Announce a membership change at once: whoever elects the next leader must know the voters,
     // even if this leader dies now or was just removed.
-    if (mapIn(next.ops) !== null)
+    if (mapInBatch(next.ops) !== null)
       for (const { id } of othersOf(state)) sendCommit(ctx, leading, id);
     if (state.map.nonVoters !== undefined) passBy(ctx, leading);
     leading.accepts.delete(version);
@@ -544,8 +557,8 @@ export function choose(ctx: StepContext, leading: Leading): void {
   }
 }
 
-function isChosen({ state }: StepContext, leading: Leading, entry: Entry): boolean {
-  const map = mapFor(state, entry.version);
+function isChosen({ state }: StepContext, leading: LeaderState, entry: PaxosEntry): boolean {
+  const map = mapForVersion(state, entry.version);
   const self = memberOf(map, state.config.self);
   let count =
     entry.stored && self !== null && birthCounts(map, self.number, state.config.birth) ? 1 : 0;
@@ -568,7 +581,7 @@ export function notify(ctx: StepContext): void {
   }
   if (leading.telling !== "now") {
     if (leading.telling === "never")
-      armTimer(ctx, TELL_TIMER, leading.bystanders.size > 0 ? BYSTANDER_MS : TELL_MS);
+      armTimer(ctx, NOTIFY_TIMER, leading.bystanders.size > 0 ? BYSTANDER_MS : PIGGYBACK_MS);
     leading.telling = "soon";
     return;
   }
@@ -578,7 +591,7 @@ export function notify(ctx: StepContext): void {
     if (!leading.bystanders.has(id)) sendCommit(ctx, leading, id);
 }
 
-export function onTellTimer({ state }: StepContext): void {
+export function onNotifyTimer({ state }: StepContext): void {
   if (state.leading?.telling === "soon") state.leading.telling = "now";
 }
 
@@ -589,9 +602,9 @@ export function onBeginRefused(
   body: AnswerOf<"paxos.refused">,
 ): void {
   const { state } = ctx;
-  see(state, body.promised);
+  observeBallot(state, body.promised);
   if (body.why === "synchronizing" || body.why === "stranger") state.leading?.away.add(from);
   if (state.leading === null || compareBallots(body.promised, state.leading.ballot) <= 0) return;
   mark(ctx, "paxos.deposed", `${from} promised ${ballotText(body.promised)}`);
-  fall(ctx);
+  becomeLooking(ctx);
 }

@@ -4,17 +4,24 @@
 
 import { CLOCK_MARGIN } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
-import { birthCounts, type ClusterMap, type Member, majorityOf, memberOf } from "./cluster-map.ts";
-import type { Chosen, Leading, PaxosState } from "./state.ts";
+import {
+  birthCounts,
+  type ClusterMap,
+  majorityOf,
+  memberOf,
+  type PaxosMember,
+} from "./cluster-map.ts";
+import type { ChosenEntry, LeaderState, PaxosState } from "./state.ts";
 
 /** A chosen version that is not applied. */
-export const unappliedAt = ({ unapplied }: PaxosState, version: number): Chosen | undefined =>
+export const unappliedAt = ({ unapplied }: PaxosState, version: number): ChosenEntry | undefined =>
   unapplied[version - (unapplied[0]?.version ?? 0)];
 
-export const selfOf = (state: PaxosState): Member | null => memberOf(state.map, state.config.self);
+export const selfOf = (state: PaxosState): PaxosMember | null =>
+  memberOf(state.map, state.config.self);
 
 /** Members other than this node: nobody sends to itself. */
-export const othersOf = ({ map, config }: PaxosState): readonly Member[] =>
+export const othersOf = ({ map, config }: PaxosState): readonly PaxosMember[] =>
   map.members.filter(({ id }) => id !== config.self);
 
 /** Whether this node may vote: the map names its disk, and its stored votes can be trusted. */
@@ -30,15 +37,18 @@ export function canVote(state: PaxosState): boolean {
   );
 }
 
-export const leaseRuns = ({ lease }: PaxosState, monotonicMs: number): boolean =>
+export const hasGrantedLease = ({ lease }: PaxosState, monotonicMs: number): boolean =>
   lease !== null && lease.untilMs > monotonicMs;
 
 /** Whether a planned change of leader is under way, or has just ended. */
 export const isInSuccession = ({ succession }: PaxosState, monotonicMs: number): boolean =>
   succession !== null && succession.untilMs > monotonicMs;
 
-export const isSuccessor = (state: PaxosState, { number }: Member, monotonicMs: number): boolean =>
-  isInSuccession(state, monotonicMs) && state.succession?.number === number;
+export const isSuccessor = (
+  state: PaxosState,
+  { number }: PaxosMember,
+  monotonicMs: number,
+): boolean => isInSuccession(state, monotonicMs) && state.succession?.number === number;
 
 /** The newest known cluster map: chosen, or proposed by this leader. */
 export const newestMap = ({ leading, map }: PaxosState): ClusterMap =>
@@ -48,26 +58,26 @@ export const newestMap = ({ leading, map }: PaxosState): ClusterMap =>
  * The map in which to look up a peer: the newest, or the chosen one for a member that is being
  * removed, whose vote the removal may need.
  */
-export const mapOf = (state: PaxosState, peer: NodeId): ClusterMap =>
+export const mapForPeer = (state: PaxosState, peer: NodeId): ClusterMap =>
   memberOf(newestMap(state), peer) === null ? state.map : newestMap(state);
 
 /** The map that decides a version: the newest one from a lower version. */
-export const mapFor = ({ leading, map }: PaxosState, version: number): ClusterMap =>
+export const mapForVersion = ({ leading, map }: PaxosState, version: number): ClusterMap =>
   leading?.maps.findLast((each) => each.version < version)?.map ?? map;
 
 /**
  * Whether this is the cluster's first settled leader: a majority had neither chosen nor accepted
  * anything, so no hold was ever granted.
  */
-export const isFirstTerm = ({ ownVersion }: Leading): boolean => ownVersion === 1;
+export const isFirstTerm = ({ ownVersion }: LeaderState): boolean => ownVersion === 1;
 
 export const isSettled = ({ leading, last }: PaxosState): boolean =>
   leading !== null && last >= leading.ownVersion;
 
 /** Whether a member's lease holds at this moment, as the leader counts it. */
 export const leaseHolds = (
-  { heldUntilMs }: Leading,
-  { number }: Pick<Member, "number">,
+  { heldUntilMs }: LeaderState,
+  { number }: Pick<PaxosMember, "number">,
   monotonicMs: number,
 ): boolean => (heldUntilMs.get(number) ?? 0) > monotonicMs;
 

@@ -3,26 +3,26 @@
  * (docs/design/founding.md). The first must let an ordered start continue, and the second must stop a
  * rolling update.
  */
-import type { Round, Unheard } from "./founding.ts";
+import type { NoReply, PollRound } from "./founding.ts";
 
 /** The result of calling a node. */
-export type Reach = "answers" | Unheard["kind"];
+export type Reachability = "answers" | NoReply["kind"];
 
-export type Contacts = {
+export type PeerContacts = {
   readonly self: string;
   /** The results for all nodes, this one too. */
-  readonly reach: Round<Reach>;
+  readonly reach: PollRound<Reachability>;
   /** The nodes that have called this one lately, or null until it has listened long enough. */
   readonly callers: readonly string[] | null;
 };
 
 /** Returns the nodes that connect to this node, and so are running, but that it cannot reach. */
-const unreachedCallers = ({ reach, callers }: Contacts): string[] =>
+const unreachedCallers = ({ reach, callers }: PeerContacts): string[] =>
   (callers ?? []).filter((name) => reach.get(name) !== "answers");
 
 /** Why a node that serves may have links in one direction only, or null. */
 export function oneWayReason(
-  contacts: Contacts,
+  contacts: PeerContacts,
   { wasCalled }: { readonly wasCalled: boolean },
 ): string | null {
   const { self, reach, callers } = contacts;
@@ -45,7 +45,7 @@ const startsBefore = (a: string, b: string): boolean =>
 
 /** Whether some node has not been started, and nothing suggests that this one is cut off. */
 export function awaitsStart(
-  contacts: Contacts,
+  contacts: PeerContacts,
   { isFirstStart }: { readonly isFirstStart: boolean },
 ): boolean {
   const { self, reach, callers } = contacts;

@@ -23,9 +23,9 @@ import { record } from "../wire/record.ts";
 import { type Ballot, compareBallots, NO_BALLOT } from "./ballot.ts";
 import { type ClusterMap, configMap, decodeMap } from "./cluster-map.ts";
 import { unappliedAt } from "./queries.ts";
-import { loadMemory } from "./remembered.ts";
-import { emptyLayer } from "./services/layer.ts";
-import type { Entry, PaxosState } from "./state.ts";
+import { loadPeerAcks } from "./remembered.ts";
+import { emptyOverlay } from "./services/overlay.ts";
+import type { PaxosEntry, PaxosState } from "./state.ts";
 
 /**
  * Number of newest versions whose hash chain is checked at start. A torn or swapped store shows
@@ -64,18 +64,22 @@ export function entryOf(
   ballot: Ballot,
   batch: Uint8Array,
   { batch: ops, prev }: EncodedBatch = decodeBatch(batch),
-): Entry {
+): PaxosEntry {
   return { version, ballot, batch, hash: sha256Of(batch), prev, ops, layer: null, stored: false };
 }
 
 /** An entry from a peer, or null if its batch does not decode. */
-export function decodedEntry(version: number, ballot: Ballot, batch: Uint8Array): Entry | null {
+export function decodedEntry(
+  version: number,
+  ballot: Ballot,
+  batch: Uint8Array,
+): PaxosEntry | null {
   // Copied, because the frame's buffer is not ours.
   return unlessFailed(() => entryOf(version, ballot, batch.slice()));
 }
 
 /** Whether an entry follows a version with this hash. */
-export const follows = (entry: Pick<Entry, "prev" | "version">, hash: Hash): boolean =>
+export const follows = (entry: Pick<PaxosEntry, "prev" | "version">, hash: Hash): boolean =>
   entry.prev === null ? entry.version === 1 : entry.version > 1 && equalBytes(entry.prev, hash);
 
 /** The hash of a chosen version, applied or not. Null if it is not chosen or was trimmed. */
@@ -118,7 +122,7 @@ export function* storedAccepted(snap: Pick<Snapshot, "range">): Generator<Stored
  * Loads everything on disk into the state, leaving the other fields unchanged. Throws
  * STORE_CORRUPT.
  */
-export function load(state: PaxosState, snap: Snapshot): void {
+export function loadReplica(state: PaxosState, snap: Snapshot): void {
   Object.assign(state, historyIn(snap));
   state.applied = state.last;
   // A store that is being synced is inconsistent. It is reloaded and checked once the flag is
@@ -132,12 +136,12 @@ export function load(state: PaxosState, snap: Snapshot): void {
   state.appendedCount = 0;
   state.deletedCount = 0;
   state.partsUpTo = 0;
-  state.leaving = emptyLayer();
-  state.waiting = emptyLayer();
+  state.leaving = emptyOverlay();
+  state.waiting = emptyOverlay();
   state.unlaid.length = 0;
   state.applying = "idle";
   state.map = storedMap(state, snap);
-  loadMemory(
+  loadPeerAcks(
     state.memory,
     state.map.members.map(({ number }) => number),
     snap,

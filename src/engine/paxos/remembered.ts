@@ -12,13 +12,13 @@ import { type Ballot, compareBallots } from "./ballot.ts";
 
 const fields = { birth: fixed(8), round: u53, member: u32, version: u53 };
 export const rememberedRow = record("paxos peer", fields);
-export type Remembered = Infer<typeof fields>;
+export type PeerAck = Infer<typeof fields>;
 
 /** The rows by member number, and the numbers whose row on disk is out of date. */
-export type Memory = { readonly rows: Map<number, Remembered>; readonly unwritten: Set<number> };
+export type PeerAcks = { readonly rows: Map<number, PeerAck>; readonly unwritten: Set<number> };
 
 /** Loads the peers' rows from disk. Rows already in memory are kept, since they may be newer. */
-export function loadMemory({ rows }: Memory, numbers: readonly number[], snap: Snapshot): void {
+export function loadPeerAcks({ rows }: PeerAcks, numbers: readonly number[], snap: Snapshot): void {
   for (const number of numbers) {
     const raw = rows.has(number) ? undefined : snap.get("accepts", acceptsKeys.peer(number));
     if (raw !== undefined) rows.set(number, rememberedRow.decode(raw));
@@ -26,15 +26,15 @@ export function loadMemory({ rows }: Memory, numbers: readonly number[], snap: S
 }
 
 /** Records what a member acked. A different disk of the same member starts from zero. */
-export function remember(
-  memory: Memory,
+export function recordPeerAck(
+  memory: PeerAcks,
   number: number,
   birth: Uint8Array,
   ballot: Ballot,
   version: number,
 ): void {
   const { rows, unwritten } = memory;
-  const known = knownOf(memory, number, birth);
+  const known = peerAckOf(memory, number, birth);
   const isNewer = compareBallots(ballot, known) > 0;
   if (!isNewer && version <= known.version) return;
   const { round, member } = isNewer ? ballot : known;
@@ -43,7 +43,7 @@ export function remember(
 }
 
 /** What a disk is remembered to have acked. */
-export function knownOf({ rows }: Memory, number: number, birth: Uint8Array): Remembered {
+export function peerAckOf({ rows }: PeerAcks, number: number, birth: Uint8Array): PeerAck {
   const known = rows.get(number);
   return known !== undefined && equalBytes(known.birth, birth)
     ? known
@@ -51,15 +51,15 @@ export function knownOf({ rows }: Memory, number: number, birth: Uint8Array): Re
 }
 
 /** Whether a disk reports less than it once acked. */
-export const showsLess = (
-  memory: Memory,
+export const hasLostAcked = (
+  memory: PeerAcks,
   number: number,
   birth: Uint8Array,
   version: number,
-): boolean => version < knownOf(memory, number, birth).version;
+): boolean => version < peerAckOf(memory, number, birth).version;
 
 /** Appends the unwritten rows to the operations of the next write. */
-export function takeUnwritten({ rows, unwritten }: Memory, ops: Op[]): void {
+export function takeUnwritten({ rows, unwritten }: PeerAcks, ops: Op[]): void {
   if (unwritten.size === 0) return;
   for (const number of unwritten) {
     const known = rows.get(number);

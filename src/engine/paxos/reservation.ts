@@ -9,11 +9,11 @@ import { replicatedKeys } from "../store/keys.ts";
 import { fixed, text, u53 } from "../wire/codec.ts";
 import { nodeRun } from "../wire/paxos-messages.ts";
 import { record } from "../wire/record.ts";
-import { anyMemberOf, type ClusterMap, type Member } from "./cluster-map.ts";
+import { anyMemberOf, type ClusterMap, type PaxosMember } from "./cluster-map.ts";
 import type { View } from "./services/view.ts";
 
 /** A member that is reserved for a stop. `run` identifies the process that was drained. */
-export type Reservation = { readonly id: string; readonly run: string };
+export type DrainReservation = { readonly id: string; readonly run: string };
 
 const row = record("reservation", { id: text(32), run: nodeRun, birth: fixed(8), boot: u53 });
 
@@ -22,13 +22,13 @@ export function bootNumberOf(view: Pick<View, "get">, id: string): number {
   return found === null ? 0 : (readU64be(found.value) ?? 0);
 }
 
-export const putReservation = (view: View, { id, birth }: Member, run: string): Op => ({
+export const putReservation = (view: View, { id, birth }: PaxosMember, run: string): Op => ({
   op: "put",
   key: replicatedKeys.reservation(),
   value: row.encode({ id, run, birth, boot: bootNumberOf(view, id) }),
 });
 
-export function reservationIn(view: Pick<View, "get">, map: ClusterMap): Reservation | null {
+export function reservationIn(view: Pick<View, "get">, map: ClusterMap): DrainReservation | null {
   const found = view.get(replicatedKeys.reservation());
   if (found === null) return null;
   const { id, run, birth, boot } = row.decode(found.value);

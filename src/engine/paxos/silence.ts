@@ -5,9 +5,9 @@
 
 import type { NodeId } from "../base/ids.ts";
 import { newResponseTime, recordResponse, slowestMs, timeoutAfter } from "../base/progress.ts";
-import { type Member, majorityOf } from "./cluster-map.ts";
+import { majorityOf, type PaxosMember } from "./cluster-map.ts";
 import { isSettled, leaseHolds, othersOf } from "./queries.ts";
-import type { Leading, PaxosState, StepContext } from "./state.ts";
+import type { LeaderState, PaxosState, StepContext } from "./state.ts";
 
 /**
  * A member counts as silent after this many lease periods. One may pass during a normal election.
@@ -32,7 +32,7 @@ export function silentMembers(
   afterMs = SILENT_LEASES * state.config.timing.leaseMs,
 ): NodeId[] {
   const { leading, unansweredMs } = state;
-  const isSilent = (member: Member): boolean =>
+  const isSilent = (member: PaxosMember): boolean =>
     leading === null
       ? monotonicMs - (unansweredMs.get(member.id) ?? monotonicMs) >= afterMs
       : !leaseHolds(leading, member, monotonicMs);
@@ -52,8 +52,8 @@ export function isStillSilent(state: PaxosState, member: NodeId, monotonicMs: nu
 
 export function recordAckGap(
   { state, monotonicMs }: StepContext,
-  leading: Leading,
-  { number }: Member,
+  leading: LeaderState,
+  { number }: PaxosMember,
 ): void {
   const gapMs = monotonicMs - (leading.ackedMs.get(number) ?? monotonicMs);
   if (gapMs < LATE_LEASES_MAX * state.config.timing.leaseMs)
@@ -67,7 +67,7 @@ export function recordAckGap(
 /** Whether the leader may still expect the member's next ack, since its recent ones came late. */
 function isOnlyLate(
   { leading, config }: PaxosState,
-  { number }: Member,
+  { number }: PaxosMember,
   monotonicMs: number,
 ): boolean {
   const gaps = leading?.ackGaps.get(number);

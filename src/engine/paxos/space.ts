@@ -10,132 +10,144 @@ import { putLastVersion, versionOps } from "../store/versions.ts";
 import { type Answer, refused } from "../wire/messages.ts";
 import { majorityOf } from "./cluster-map.ts";
 import { leaseHolds, othersOf } from "./queries.ts";
-import type { Command } from "./services/command.ts";
-import { emptyLayer, lay, opsOf } from "./services/layer.ts";
-import { bytesOf } from "./services/services.ts";
-import type { Leading, PaxosState } from "./state.ts";
+import type { PaxosCommand } from "./services/command.ts";
+import { addToOverlay, emptyOverlay, overlayOps } from "./services/overlay.ts";
+import { commandBytes } from "./services/services.ts";
+import type { LeaderState, PaxosState } from "./state.ts";
 
 /** The copies of a value on disk: under its key, in its version, and for a while in the journal. */
 const COPY_COUNT = 3;
 /** The free space below which work is done in small steps. */
 const TIGHT_BYTES = 32 * 1_024 * 1_024;
 /** The most commands per proposal, and versions per trim, when disk space is low. */
-export const TIGHT_COUNT = 32;
+export const LOW_SPACE_COUNT = 32;
 /** The limits of one commit when disk space is low. It must fit in the store's reserve. */
 const PART_OPS_MAX = 128;
 const PART_BYTES_MAX = 256 * 1_024;
 /** The operations that services may use in a low-space commit. The rest are for bookkeeping rows. */
-export const TIGHT_OPS = 96;
+export const LOW_SPACE_OPS = 96;
 /** The free space needed per operation: the store reserves two pages, and four versions may be in flight. */
-const OP_ROOM_BYTES = 32 * 1_024;
+const OP_SPACE_BYTES = 32 * 1_024;
 /**
- * A follower with less free space than this reports it in LEASE_ACK, as `ROOM_TOLD_FROM` plus the
+ * A follower with less free space than this reports it in LEASE_ACK, as `SPACE_REPORT_BASE` plus the
  * bytes, in place of its first version. No release reads that version, so older leaders ignore the
  * report.
  */
-const TOLD_BYTES = 1_024 ** 3;
-const ROOM_TOLD_FROM = 2 ** 52;
+const REPORT_BELOW_BYTES = 1_024 ** 3;
+const SPACE_REPORT_BASE = 2 ** 52;
 
 /** Returns the free space that remains once all accepted versions are in the store. */
-function roomOf({ roomBytes, unappliedBytes, accepted }: PaxosState): number {
+function freeBytesLeft({ roomBytes, unappliedBytes, accepted }: PaxosState): number {
   let bytes = unappliedBytes;
   for (const { batch } of accepted.values()) bytes += batch.length;
   return roomBytes - COPY_COUNT * bytes;
 }
 
 /** The field `first` of this member's LEASE_ACK. */
-export const firstOrRoom = (state: PaxosState): number =>
-  state.roomBytes < TOLD_BYTES ? ROOM_TOLD_FROM + Math.max(0, roomOf(state)) : state.first;
+export const firstOrFreeSpace = (state: PaxosState): number =>
+  state.roomBytes < REPORT_BELOW_BYTES
+    ? SPACE_REPORT_BASE + Math.max(0, freeBytesLeft(state))
+    : state.first;
 
-export function hearRoom({ rooms }: PaxosState, member: number, reportedBytes: number): void {
-  if (reportedBytes >= ROOM_TOLD_FROM) rooms.set(member, reportedBytes - ROOM_TOLD_FROM);
+export function onSpaceReport({ rooms }: PaxosState, member: number, reportedBytes: number): void {
+  if (reportedBytes >= SPACE_REPORT_BASE) rooms.set(member, reportedBytes - SPACE_REPORT_BASE);
   else rooms.delete(member);
 }
 
 /** Deducts a proposal from each follower's free space, until the follower reports again. */
-export function useRoom({ rooms }: PaxosState, bytes: number): void {
+export function deductSpace({ rooms }: PaxosState, bytes: number): void {
   for (const [member, room] of rooms) rooms.set(member, room - COPY_COUNT * bytes);
 }
 
 /** Returns the free space that a majority has, counting only responsive members. */
-function majorityRoom(state: PaxosState, leading: Leading, monotonicMs: number): number {
-  if (state.rooms.size === 0 && state.roomBytes >= TOLD_BYTES) return Number.POSITIVE_INFINITY;
+function majorityFreeBytes(state: PaxosState, leading: LeaderState, monotonicMs: number): number {
+  if (state.rooms.size === 0 && state.roomBytes >= REPORT_BELOW_BYTES)
+    return Number.POSITIVE_INFINITY;
   const rooms = othersOf(state)
     .filter((member) => leaseHolds(leading, member, monotonicMs))
-    .map(({ number }) => state.rooms.get(number) ?? TOLD_BYTES);
-  return [roomOf(state), ...rooms].sort((a, b) => b - a)[majorityOf(state.map) - 1] ?? 0;
+    .map(({ number }) => state.rooms.get(number) ?? REPORT_BELOW_BYTES);
+  return [freeBytesLeft(state), ...rooms].sort((a, b) => b - a)[majorityOf(state.map) - 1] ?? 0;
 }
 
-export const isMajorityTight = (state: PaxosState, monotonicMs: number): boolean =>
-  state.leading !== null && majorityRoom(state, state.leading, monotonicMs) < TIGHT_BYTES;
+export const isMajorityLowOnSpace = (state: PaxosState, monotonicMs: number): boolean =>
+  state.leading !== null && majorityFreeBytes(state, state.leading, monotonicMs) < TIGHT_BYTES;
 
 /** The operations of one version that a majority can certainly store. */
-export function affordableOps(state: PaxosState, leading: Leading, monotonicMs: number): number {
-  const room = majorityRoom(state, leading, monotonicMs);
-  if (room >= TOLD_BYTES) return Number.POSITIVE_INFINITY;
-  return Math.max(TIGHT_OPS, Math.floor(room / OP_ROOM_BYTES));
+export function affordableOps(
+  state: PaxosState,
+  leading: LeaderState,
+  monotonicMs: number,
+): number {
+  const room = majorityFreeBytes(state, leading, monotonicMs);
+  if (room >= REPORT_BELOW_BYTES) return Number.POSITIVE_INFINITY;
+  return Math.max(LOW_SPACE_OPS, Math.floor(room / OP_SPACE_BYTES));
 }
 
 type Admitted = {
   /** The commands for the next proposal, and those that wait for a later one. */
-  readonly now: readonly Command[];
-  readonly later: readonly Command[];
+  readonly now: readonly PaxosCommand[];
+  readonly later: readonly PaxosCommand[];
   /** The puts for which there is no disk space. */
-  readonly full: readonly Command[];
+  readonly full: readonly PaxosCommand[];
 };
-const NONE: readonly Command[] = [];
+const NONE: readonly PaxosCommand[] = [];
 
 /** Splits the leader's queue into commands to propose, defer or reject, by a majority's free space. */
-export function admit(state: PaxosState, leading: Leading, monotonicMs: number): Admitted {
+export function admitBySpace(
+  state: PaxosState,
+  leading: LeaderState,
+  monotonicMs: number,
+): Admitted {
   const { queue } = state;
-  let room = majorityRoom(state, leading, monotonicMs);
+  let room = majorityFreeBytes(state, leading, monotonicMs);
   if (room >= TIGHT_BYTES) return { now: queue, later: NONE, full: NONE };
-  const [now, full]: [Command[], Command[]] = [[], []];
-  for (const command of queue.slice(0, TIGHT_COUNT)) {
+  const [now, full]: [PaxosCommand[], PaxosCommand[]] = [[], []];
+  for (const command of queue.slice(0, LOW_SPACE_COUNT)) {
     const { body } = command;
     const needsRoom = body.kind === "kv.put" || (body.kind === "kv.command" && body.needsRoom);
-    const bytes = needsRoom ? COPY_COUNT * bytesOf(body) : 0;
+    const bytes = needsRoom ? COPY_COUNT * commandBytes(body) : 0;
     if (bytes > 0 && bytes > room) full.push(command);
     else {
       now.push(command);
       room -= bytes;
     }
   }
-  return { now, later: queue.slice(TIGHT_COUNT), full };
+  return { now, later: queue.slice(LOW_SPACE_COUNT), full };
 }
 
-export const NO_ROOM: Answer = refused(
+export const NO_SPACE_REPLY: Answer = refused(
   "STORE_FULL",
   "the disks of too many members are nearly full: puts are refused; reads and deletes still work",
   { retry: true },
 );
 
 /** Whether local disk space is low, and the backlog fills one small commit. */
-export const isPartDue = ({ roomBytes, unapplied, unappliedBytes }: PaxosState): boolean =>
-  roomBytes < TIGHT_BYTES && (unapplied.length >= TIGHT_COUNT || unappliedBytes >= PART_BYTES_MAX);
+export const isSmallCommitDue = ({ roomBytes, unapplied, unappliedBytes }: PaxosState): boolean =>
+  roomBytes < TIGHT_BYTES &&
+  (unapplied.length >= LOW_SPACE_COUNT || unappliedBytes >= PART_BYTES_MAX);
 
 /**
  * If disk space is low, splits the backlog: the oldest versions become the layer `leaving`, and are
  * returned as one small commit. Null if the whole backlog goes in one commit.
  */
-export function takePart(state: PaxosState): { upTo: number; batch: Op[] } | null {
+export function takeSmallCommit(state: PaxosState): { upTo: number; batch: Op[] } | null {
   if (state.roomBytes >= TIGHT_BYTES) return null;
-  const [leaving, waiting, stored] = [emptyLayer(), emptyLayer(), emptyLayer()];
+  const [leaving, waiting, stored] = [emptyOverlay(), emptyOverlay(), emptyOverlay()];
   let [upTo, opCount, bytes] = [state.applied, 0, 0];
   for (const { version, batch } of state.unapplied) {
     const ops = decodeBatch(batch).batch;
     opCount += ops.length;
     bytes += batch.length;
     if (upTo > state.applied && (opCount > PART_OPS_MAX || bytes > PART_BYTES_MAX))
-      lay(waiting, version, ops);
+      addToOverlay(waiting, version, ops);
     else {
       upTo = version;
-      lay(leaving, version, ops);
-      lay(stored, version, versionOps(version, batch, ops));
+      addToOverlay(leaving, version, ops);
+      addToOverlay(stored, version, versionOps(version, batch, ops));
     }
   }
   state.leaving = leaving;
   state.waiting = waiting;
   state.unlaid.length = 0;
-  return { upTo, batch: [...opsOf(stored), putLastVersion(upTo)] };
+  return { upTo, batch: [...overlayOps(stored), putLastVersion(upTo)] };
 }

@@ -11,22 +11,22 @@ import { newResponseTime, type ResponseTime } from "../base/progress.ts";
 import { ZERO_HASH } from "../store/versions.ts";
 import type { Answer, WireRequest } from "../wire/messages.ts";
 import { type Ballot, NO_BALLOT } from "./ballot.ts";
-import { type ClusterMap, configMap, type Member } from "./cluster-map.ts";
+import { type ClusterMap, configMap, type PaxosMember } from "./cluster-map.ts";
 import type { PaxosConfig } from "./config.ts";
 import type { Inflights } from "./inflights.ts";
-import type { Memory } from "./remembered.ts";
-import type { Call, Command, Outcome } from "./services/command.ts";
-import { emptyLayer, type Layer } from "./services/layer.ts";
-import type { Service } from "./services/services.ts";
+import type { PeerAcks } from "./remembered.ts";
+import type { AwaitedCall, CallOutcome, PaxosCommand } from "./services/command.ts";
+import { emptyOverlay, type RowOverlay } from "./services/overlay.ts";
+import type { PaxosService } from "./services/services.ts";
 
 /**
  * A chosen version that waits to be applied. It has few fields, because there are thousands and the
  * garbage collector scans them all.
  */
-export type Chosen = Pick<Entry, "version" | "ballot" | "batch">;
+export type ChosenEntry = Pick<PaxosEntry, "version" | "ballot" | "batch">;
 
 /** A version above `last`, accepted or about to be learned. */
-export type Entry = {
+export type PaxosEntry = {
   readonly version: number;
   readonly ballot: Ballot;
   readonly batch: Uint8Array;
@@ -34,30 +34,30 @@ export type Entry = {
   readonly prev: Hash | null;
   readonly ops: WriteBatch;
   /** The version's row changes as an overlay, built on first lookup. */
-  layer: Layer | null;
+  layer: RowOverlay | null;
   /** Whether the entry is durable on this node's disk. */
   stored: boolean;
 };
 
 /** A read, or an outcome that changed nothing, which may be sent only when a read could be. */
-export type Read = Call & {
+export type PendingRead = AwaitedCall & {
   readonly ask: WireRequest | null;
   readonly outcome: Answer | null;
   readonly onVersion: number;
 };
 
-export type Collecting = {
+export type CollectState = {
   readonly ballot: Ballot;
   /** The map version when the COLLECT was sent. Finding a newer one restarts the collect. */
   readonly mapVersion: number;
   ownStored: boolean;
   readonly lasts: Map<
     number,
-    { readonly birth: Uint8Array; readonly last: number; readonly accepted: readonly Entry[] }
+    { readonly birth: Uint8Array; readonly last: number; readonly accepted: readonly PaxosEntry[] }
   >;
 };
 
-export type Leading = {
+export type LeaderState = {
   readonly ballot: Ballot;
   /** The ballot as text, which each version records. */
   readonly name: Uint8Array;
@@ -139,14 +139,20 @@ export type Handover = {
   /** The requests to answer at the end. */
   readonly askers: number[];
   /** The leadership offer, set once this node has resigned. `requestId` went to the first of `successors`. */
-  offer: { readonly ballot: Ballot; readonly successors: Member[]; requestId: number } | null;
+  offer: { readonly ballot: Ballot; readonly successors: PaxosMember[]; requestId: number } | null;
 };
 
-export type Phase = "looking" | "electing" | "collecting" | "leading" | "following" | "syncing";
+export type PaxosPhase =
+  | "looking"
+  | "electing"
+  | "collecting"
+  | "leading"
+  | "following"
+  | "syncing";
 /**
  * The allowed phase transitions. Every phase may fall back to looking, and a sync may start in any.
  */
-export const paxosTransitions: Record<Phase, readonly Phase[]> = {
+export const paxosTransitions: Record<PaxosPhase, readonly PaxosPhase[]> = {
   looking: ["electing", "following", "syncing"],
   electing: ["collecting", "looking", "following", "syncing"],
   collecting: ["leading", "looking", "following", "syncing"],
@@ -155,7 +161,7 @@ export const paxosTransitions: Record<Phase, readonly Phase[]> = {
   syncing: ["looking"],
 };
 
-export type Purpose =
+export type PaxosWrite =
   | { readonly kind: "vote"; readonly ballot: Ballot }
   /** `asked` is the ID of the request that the ACCEPT answers, or null if this member leads. */
   | {
@@ -168,7 +174,7 @@ export type Purpose =
 
 export type PaxosState = {
   readonly config: PaxosConfig;
-  phase: Phase;
+  phase: PaxosPhase;
   /** The election epoch: odd while electing, even once settled. It is durable before it is sent, and never falls. */
   epoch: number;
   /** The promised ballot. It is durable before any reply under it is sent, and never falls. */
@@ -181,9 +187,9 @@ export type PaxosState = {
   /** The highest ballot seen anywhere. This member's next ballot is above it. */
   seen: Ballot;
   /** Versions above `last` that this member accepted, each on disk before its ACCEPT leaves. */
-  readonly accepted: Map<number, Entry>;
+  readonly accepted: Map<number, PaxosEntry>;
   /** Chosen but unapplied versions, consecutive from `applied` + 1. */
-  readonly unapplied: Chosen[];
+  readonly unapplied: ChosenEntry[];
   unappliedBytes: number;
   /** Versions that trims erased since the store's last commit began: the next one deletes their rows. */
   erasedCount: number;
@@ -197,10 +203,10 @@ export type PaxosState = {
    * Overlays of the unapplied versions, used by reads: `leaving` is being committed, and `waiting`
    * came since.
    */
-  leaving: Layer;
-  waiting: Layer;
+  leaving: RowOverlay;
+  waiting: RowOverlay;
   /** The newest unapplied versions, not yet merged into `waiting` (see `waitingLayer`). */
-  readonly unlaid: Entry[];
+  readonly unlaid: PaxosEntry[];
   /**
    * Accepted rows up to this version are deleted from disk. The acceptor's next write deletes those
    * applied since.
@@ -248,8 +254,8 @@ export type PaxosState = {
   /** The one candidate acked in an epoch. */
   acked: { readonly epoch: number; readonly candidate: NodeId } | null;
   electing: { readonly epoch: number; readonly acks: Map<number, Uint8Array> } | null;
-  collecting: Collecting | null;
-  leading: Leading | null;
+  collecting: CollectState | null;
+  leading: LeaderState | null;
   handover: Handover | null;
   /** The leader has resigned, and the member with this number is expected to lead by `untilMs`. */
   succession: { readonly number: number | null; readonly untilMs: number } | null;
@@ -287,7 +293,7 @@ export type PaxosState = {
   /** The lowest version that a hold protects from trimming. */
   held: number | null;
   /** What other members have acked to this one or requested from it. */
-  readonly memory: Memory;
+  readonly memory: PeerAcks;
   /**
    * When each member was asked what it remembers of this disk. Infinity once it has answered this
    * process.
@@ -311,11 +317,11 @@ export type PaxosState = {
    */
   isInDoubt: boolean;
   /** Writes in flight by ticket, oldest first. */
-  readonly writing: Map<number, { readonly purpose: Purpose; readonly sinceMs: number }>;
+  readonly writing: Map<number, { readonly purpose: PaxosWrite; readonly sinceMs: number }>;
   lastTicket: number;
   lastRequestId: number;
   /** Commands that are neither proposed nor forwarded yet. */
-  queue: Command[];
+  queue: PaxosCommand[];
   queueBytes: number;
   /**
    * For each peer, since when a request has gone unanswered; -Infinity if its link was lost
@@ -332,15 +338,15 @@ export type PaxosState = {
     { readonly run: number; readonly numbers: Set<number>; forgottenUpTo: number }[]
   >;
   /** Commands forwarded to a leader, by request ID. */
-  readonly forwards: Map<number, { readonly command: Command; readonly to: NodeId }>;
+  readonly forwards: Map<number, { readonly command: PaxosCommand; readonly to: NodeId }>;
   /** Outcomes by the version they were computed on, and the hash that it must have. */
-  readonly outcomes: Map<number, { readonly hash: Hash; readonly list: readonly Outcome[] }>;
+  readonly outcomes: Map<number, { readonly hash: Hash; readonly list: readonly CallOutcome[] }>;
   /** Reads that need the leader's version, which has not been requested yet. */
-  reads: Read[];
+  reads: PendingRead[];
   /** The version request in flight and its reads. A later read must not join them. */
-  asked: { readonly requestId: number; readonly reads: readonly Read[] } | null;
+  asked: { readonly requestId: number; readonly reads: readonly PendingRead[] } | null;
   /** Reads that wait until this node has reached a version. */
-  due: Read[];
+  due: PendingRead[];
   isSweeping: boolean;
   /** This step reached its read limit; a timer resumes the reads. */
   isReadingLater: boolean;
@@ -350,7 +356,7 @@ export type PaxosEffect = Effect<WireRequest, Answer>;
 
 export type StepContext = {
   readonly state: PaxosState;
-  readonly services: readonly Service[];
+  readonly services: readonly PaxosService[];
   readonly snap: Snapshot;
   readonly timeMs: number;
   readonly monotonicMs: number;
@@ -372,8 +378,8 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
     appendedCount: 0,
     deletedCount: 0,
     partsUpTo: 0,
-    leaving: emptyLayer(),
-    waiting: emptyLayer(),
+    leaving: emptyOverlay(),
+    waiting: emptyOverlay(),
     unlaid: [],
     dropped: 0,
     first: 1,
@@ -445,7 +451,7 @@ export function expectSuccessor({ state, monotonicMs }: StepContext, number: num
   state.succession = { number, untilMs: monotonicMs + state.config.timing.leaseMs };
 }
 
-export function enter(ctx: StepContext, next: Phase): void {
+export function setPaxosPhase(ctx: StepContext, next: PaxosPhase): void {
   const { state } = ctx;
   if (state.phase === next) return;
   invariant(

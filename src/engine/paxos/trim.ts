@@ -11,11 +11,11 @@ import type { Op, WriteBatch } from "../base/effects.ts";
 import { binarySearch } from "../base/search.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { putNumber, SINGLE_DELETES_MAX } from "../store/versions.ts";
-import { keptFor } from "./absence.ts";
+import { oldestKeptFor } from "./absence.ts";
 import { isFirstTerm, isSettled, leasesHold } from "./queries.ts";
-import { historyVersion, type Service } from "./services/services.ts";
+import { historyVersion, type PaxosService } from "./services/services.ts";
 import { type View, viewAt } from "./services/view.ts";
-import { isMajorityTight, TIGHT_COUNT } from "./space.ts";
+import { isMajorityLowOnSpace, LOW_SPACE_COUNT } from "./space.ts";
 import type { PaxosState, StepContext } from "./state.ts";
 
 /** A trim is worth a proposal only once this many versions beyond `keepCount` exist. */
@@ -24,7 +24,7 @@ export const TRIM_COUNT_MAX = 500;
 /** A member that lags by more than this plus `lagCount` is far behind. */
 const CATCH_UP_COUNT_MAX = 1_000;
 
-export const isNear = ({ last, config }: PaxosState, reached: number): boolean =>
+export const isNearlyCaughtUp = ({ last, config }: PaxosState, reached: number): boolean =>
   last - reached <= config.lagCount + CATCH_UP_COUNT_MAX;
 
 /**
@@ -38,7 +38,7 @@ export const hasErasedEnough = ({ erasedCount }: PaxosState): boolean =>
 const FIRST_KEY = replicatedKeys.first();
 
 /** The new first version that a batch puts, or null. */
-export function firstIn(ops: WriteBatch): number | null {
+export function firstVersionIn(ops: WriteBatch): number | null {
   for (const op of ops)
     if (op.op === "put" && equalBytes(op.key, FIRST_KEY)) return readU64be(op.value);
   return null;
@@ -57,7 +57,7 @@ function trimLimit(
   const best = { limit: last + 1 - config.keepCount, by: "keep" };
   lower(
     best,
-    first + (isMajorityTight(state, monotonicMs) ? TIGHT_COUNT : TRIM_COUNT_MAX),
+    first + (isMajorityLowOnSpace(state, monotonicMs) ? LOW_SPACE_COUNT : TRIM_COUNT_MAX),
     "count",
   );
   lower(best, applied + 1, "apply");
@@ -65,7 +65,7 @@ function trimLimit(
   for (const member of state.map.members) {
     const { id, number } = member;
     if (!isAsked && leading !== null && id !== config.self)
-      lower(best, keptFor(state, leading, member) ?? best.limit, id);
+      lower(best, oldestKeptFor(state, leading, member) ?? best.limit, id);
     const reached = leading?.reached.get(number);
     if (reached === undefined) {
       // The member may have gone down along with the previous leader, or been that leader.
@@ -82,7 +82,7 @@ function trimLimit(
     // A stopped member has lost its unapplied versions. That alone should not force a sync.
     const hasJustLeft =
       reached + 1 >= first && (leading?.heardAtVersion.get(number) ?? 0) >= last - config.keepCount;
-    if ((isJoined || hasJustLeft) && isNear(state, reached)) lower(best, reached + 1, id);
+    if ((isJoined || hasJustLeft) && isNearlyCaughtUp(state, reached)) lower(best, reached + 1, id);
   }
   if (hasErasedEnough(state)) lower(best, first, "commit");
   return best;
@@ -150,7 +150,7 @@ export const trimVersions = (first: number, limit: number): Op[] => [
 ];
 
 /** Returns the operations that erase a service's history below version `limit`. */
-function trimHistory({ name }: Service, view: View, limit: number): Op[] {
+function trimHistory({ name }: PaxosService, view: View, limit: number): Op[] {
   const raw = view.get(replicatedKeys.serviceFirst(name));
   const first = raw === null ? 1 : (readU64be(raw.value) ?? 1);
   const versionOf = (n: number): number => {

@@ -2,7 +2,7 @@
  * Commands that bypass the leader's queue and the versions in flight (docs/design/revisions.md). On
  * slow disks, a keep-alive would otherwise spend much of its lease's time behind other clients' writes.
  */
-import type { Command } from "./services/command.ts";
+import type { PaxosCommand } from "./services/command.ts";
 import { serviceOf } from "./services/services.ts";
 import { viewAt } from "./services/view.ts";
 import type { StepContext } from "./state.ts";
@@ -11,7 +11,7 @@ import type { StepContext } from "./state.ts";
 const HELD_COUNT_MAX = 256;
 
 /** Tries to evaluate a command ahead of the queue, and returns whether it did. The reply waits as a read's does. */
-export function passesQueue(ctx: StepContext, command: Command): boolean {
+export function tryBypassQueue(ctx: StepContext, command: PaxosCommand): boolean {
   const { state, services, monotonicMs } = ctx;
   const { leading } = state;
   if (leading === null || state.reads.length >= HELD_COUNT_MAX) return false;

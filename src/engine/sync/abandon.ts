@@ -6,7 +6,7 @@
  */
 import { armTimer, disarmTimers, emitAnswer, mark } from "../base/effect-list.ts";
 import { syncRows } from "./records.ts";
-import { enterRequester, type StepContext, scopeOf, send, timingOf, write } from "./state.ts";
+import { enterRequester, type StepContext, scopeOf, sendSync, timingOf, write } from "./state.ts";
 
 /** The abort reasons that are not the provider's fault, and do not count against it. */
 const BLAMELESS: readonly string[] = ["disk-full", "unconfirmed", "busy"];
@@ -22,7 +22,7 @@ export function abandon(ctx: StepContext, reason: string, avoidMs = 0): void {
     `transfer given up: ${reason}${provider === null ? "" : `, provider ${provider}`}`,
   );
   if (provider !== null && transfer !== null)
-    send(
+    sendSync(
       ctx,
       provider,
       { kind: "sync.abort", ...scopeOf(ctx), transfer, reason },
@@ -31,13 +31,13 @@ export function abandon(ctx: StepContext, reason: string, avoidMs = 0): void {
   if (provider !== null && !BLAMELESS.includes(reason))
     requester.failures.set(provider, (requester.failures.get(provider) ?? 0) + 1);
   if (provider !== null && avoidMs > 0) requester.avoided.set(provider, monotonicMs + avoidMs);
-  forget(ctx);
+  forgetTransfer(ctx);
   enterRequester(state, "probing");
-  if (!withdraw(ctx)) backOff(ctx);
+  if (!withdrawForcedSync(ctx)) backOff(ctx);
 }
 
 /** Gives up a forced sync if the store is still intact, and returns the node to service. */
-export function withdraw(ctx: StepContext): boolean {
+export function withdrawForcedSync(ctx: StepContext): boolean {
   const { requester } = ctx.state;
   if (
     requester.flag === null ||
@@ -55,7 +55,7 @@ export function withdraw(ctx: StepContext): boolean {
  * Drops the transfer's state. The provider's open requests are answered, because a link carries
  * only a limited number.
  */
-export function forget(ctx: StepContext): void {
+export function forgetTransfer(ctx: StepContext): void {
   const { requester } = ctx.state;
   const { transfer, start, waiting } = requester;
   const open = [

@@ -9,13 +9,13 @@ import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { closeWalk } from "./abandon.ts";
 import { newProgress } from "./progress.ts";
 import { type CursorRow, syncRows } from "./records.ts";
-import { seedOf } from "./scan.ts";
+import { digestSeed } from "./scan.ts";
 import {
   enterRequester,
   type Requester,
   type StepContext,
   scopeOf,
-  send,
+  sendSync,
   timingOf,
   write,
 } from "./state.ts";
@@ -41,12 +41,12 @@ export function onStart(
     mark(ctx, "sync.start-early", `${from} starts before its grant is here`);
     requester.start = { id, body };
   } else if (
-    isOurs(ctx, from, body.transfer) &&
+    isCurrentTransfer(ctx, from, body.transfer) &&
     (requester.phase === "clearing" || requester.phase === "copying")
   ) {
     requester.start = { id, body };
-    begin(ctx);
-  } else if (requester.durable !== null && isOurs(ctx, from, body.transfer)) {
+    beginCopy(ctx);
+  } else if (requester.durable !== null && isCurrentTransfer(ctx, from, body.transfer)) {
     emitAnswer(ctx, id, chunkAck(ctx, requester.durable)); // every row is here already
   } else {
     mark(ctx, "sync.foreign", `${from} speaks of another transfer`);
@@ -58,7 +58,7 @@ export function onStart(
  * Once the store is cleared and SYNC_START has arrived, makes the cursor durable and lets the
  * provider send.
  */
-export function begin(ctx: StepContext): void {
+export function beginCopy(ctx: StepContext): void {
   const { state } = ctx;
   const { requester } = state;
   const { start, cursor, isCleared, awaited, transfer } = requester;
@@ -137,7 +137,7 @@ function beginWalk(
     version: body.version,
     salt: transfer,
     view: deps.views.open(),
-    seed: seedOf(state.config),
+    seed: digestSeed(state.config),
   });
   armTimer(ctx, "x.walk", 0);
 }
@@ -175,7 +175,7 @@ export function chunkAck(ctx: StepContext, row: CursorRow): AnswerOf<"sync.chunk
 }
 
 /** Whether a message belongs to the current transfer. If so, the provider's timeout restarts. */
-export function isOurs(ctx: StepContext, from: NodeId, transfer: Uint8Array): boolean {
+export function isCurrentTransfer(ctx: StepContext, from: NodeId, transfer: Uint8Array): boolean {
   const { requester } = ctx.state;
   if (
     requester.transfer === null ||
@@ -197,12 +197,17 @@ export function onAlive(ctx: StepContext, from: NodeId, transfer: Uint8Array): v
   const isItsTurn =
     awaited === 0 &&
     ((phase === "clearing" && isCleared) || (phase === "copying" && walk === null));
-  if (!isItsTurn) isOurs(ctx, from, transfer);
+  if (!isItsTurn) isCurrentTransfer(ctx, from, transfer);
 }
 
-export function onKeep(ctx: StepContext): void {
+export function onKeepaliveTimer(ctx: StepContext): void {
   const { provider, transfer } = ctx.state.requester;
   if (provider === null || transfer === null) return;
-  send(ctx, provider, { kind: "sync.keepalive", ...scopeOf(ctx), transfer }, { what: "keepalive" });
+  sendSync(
+    ctx,
+    provider,
+    { kind: "sync.keepalive", ...scopeOf(ctx), transfer },
+    { what: "keepalive" },
+  );
   armTimer(ctx, "x.keep", timingOf(ctx).keepaliveMs);
 }

@@ -8,13 +8,13 @@ import { equalBytes } from "../base/bytes.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { VersionRange } from "../store/versions.ts";
 import { type ResumePoint, resumePoint } from "./records.ts";
-import type { Reply, SyncState } from "./state.ts";
+import type { SyncState, TimedProbeReply } from "./state.ts";
 
 /**
  * `why` is the reason why the member cannot provide, or null. `behind` is why it ranks below the
  * best candidate, unless only its rank does.
  */
-export type Candidate = {
+export type ProviderCandidate = {
   readonly peer: NodeId;
   readonly why: string | null;
   readonly behind: string | null;
@@ -30,13 +30,13 @@ export function neededFloor({ requester }: SyncState, own: VersionRange): number
  * since under writes every probe reply would look behind. Versions received since then are replayed
  * before the flag is cleared.
  */
-export const askedFloor = (state: SyncState, own: VersionRange): number =>
+export const requestedFloor = (state: SyncState, own: VersionRange): number =>
   state.requester.isForced && state.requester.flag === null
     ? Math.max(state.requester.floor, state.requester.wishedLast)
     : neededFloor(state, own);
 
 /** Whether Paxos cannot catch up: every member that is ahead has trimmed the next version. */
-export function isInfeasible(own: VersionRange, replies: Iterable<Reply>): boolean {
+export function cannotCatchUp(own: VersionRange, replies: Iterable<TimedProbeReply>): boolean {
   let isBehind = false;
   for (const reply of replies) {
     if (reply.synchronizing || reply.last <= own.last) continue;
@@ -52,7 +52,7 @@ const PROBE_STEP_MS = 5;
  * After this many failed transfers in a row from one provider, any other is preferred, even one
  * where the copy must start over.
  */
-const PATIENT_TRIES = 3;
+const PROVIDER_FAILURES_MAX = 3;
 
 /** Where an interrupted copy resumes, or null if there is none. */
 export const resumeOf = ({ config, requester: { cursor } }: SyncState): ResumePoint | null =>
@@ -80,14 +80,14 @@ export function candidates(
   state: SyncState,
   own: VersionRange,
   monotonicMs: number,
-): readonly Candidate[] {
+): readonly ProviderCandidate[] {
   const { config, requester } = state;
   const point = resumeOf(state);
   const rated = config.members.flatMap((peer, rank) => {
     if (peer === config.self) return [];
     const reply = requester.replies.get(peer);
     const why = objection(state, own, peer, reply, monotonicMs);
-    const rounds = Math.floor((requester.failures.get(peer) ?? 0) / PATIENT_TRIES);
+    const rounds = Math.floor((requester.failures.get(peer) ?? 0) / PROVIDER_FAILURES_MAX);
     const startsOver =
       point !== null &&
       !(reply !== undefined && reply.first <= point.oldest && point.version <= reply.last);
@@ -128,7 +128,7 @@ function objection(
   state: SyncState,
   own: VersionRange,
   peer: NodeId,
-  reply: Reply | undefined,
+  reply: TimedProbeReply | undefined,
   monotonicMs: number,
 ): string | null {
   if (reply === undefined) return "says nothing";
@@ -137,7 +137,7 @@ function objection(
   // Without a leader, an intact voter does not sync: the election may need its vote.
   const { flag, isVoteless } = state.requester;
   if (reply.leader === "" && flag === null && own.last > 0 && !isVoteless) return "follows nobody";
-  const floor = askedFloor(state, own);
+  const floor = requestedFloor(state, own);
   if (reply.last < floor) return `has ${reply.last}, below the floor ${floor}`;
   if ((state.requester.avoided.get(peer) ?? 0) > monotonicMs)
     return "was busy or wrong a moment ago";

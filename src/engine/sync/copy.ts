@@ -11,11 +11,11 @@ import { EngineError, unlessFailed } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { RequestOf } from "../wire/messages.ts";
 import { abandon } from "./abandon.ts";
-import { begin, chunkAck, isOurs } from "./begin.ts";
-import { walkOn } from "./delta.ts";
+import { beginCopy, chunkAck, isCurrentTransfer } from "./begin.ts";
+import { advanceWalk } from "./delta.ts";
 import { afterCopy } from "./finish.ts";
 import { countRows } from "./packer.ts";
-import { count } from "./progress.ts";
+import { addProgress } from "./progress.ts";
 import { type CursorRow, runningDigest, syncRows } from "./records.ts";
 import { MIB, type StepContext, scopeOf, type WaitingChunk, write } from "./state.ts";
 
@@ -29,7 +29,7 @@ export function onChunk(
   body: RequestOf<"sync.chunk">,
 ): void {
   const { config, requester } = ctx.state;
-  if (!isOurs(ctx, from, body.transfer)) {
+  if (!isCurrentTransfer(ctx, from, body.transfer)) {
     mark(ctx, "sync.foreign-chunk", `chunk ${body.number} of another transfer`);
     emitAnswer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: body.transfer });
     return;
@@ -103,7 +103,7 @@ function take(ctx: StepContext, row: CursorRow, chunk: WaitingChunk): CursorRow 
     if (body.last !== (body.hi === null))
       throw new EngineError("FRAME_CORRUPT", "only the last chunk covers the rest");
     const rowCount = chunk.rowCount ?? countRows(body.batch, body.lo, body.hi);
-    if (progress !== null) count(progress, rowCount, body.batch.length, ctx.monotonicMs);
+    if (progress !== null) addProgress(progress, rowCount, body.batch.length, ctx.monotonicMs);
   } catch (cause) {
     if (!(cause instanceof EngineError)) throw cause;
     mark(ctx, "sync.bad-chunk", `chunk ${body.number}: ${cause.message}`);
@@ -128,7 +128,7 @@ export function onCopied(ctx: StepContext): void {
     afterCopy(ctx);
     return;
   }
-  begin(ctx); // a newer snapshot may have been announced during this write
-  if (requester.walk !== null) walkOn(ctx);
+  beginCopy(ctx); // a newer snapshot may have been announced during this write
+  if (requester.walk !== null) advanceWalk(ctx);
   else copyNext(ctx);
 }

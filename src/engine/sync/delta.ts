@@ -14,21 +14,21 @@ import { nextValidKey } from "../store/keys.ts";
 import type { AnswerOf, WireRequest } from "../wire/messages.ts";
 import { abandon, closeWalk } from "./abandon.ts";
 import { readOwnRows } from "./finish.ts";
-import { count } from "./progress.ts";
+import { addProgress } from "./progress.ts";
 import { type CursorRow, syncRows } from "./records.ts";
-import { scanOn } from "./scan.ts";
+import { advanceScan } from "./scan.ts";
 import { keyAfterStep, SCAN_LIMITS } from "./scan-step.ts";
-import { type StepContext, scopeOf, send, timingOf, write } from "./state.ts";
+import { type StepContext, scopeOf, sendSync, timingOf, write } from "./state.ts";
 import {
+  commitEndKey,
+  compareLocalRows,
+  type DeltaWalk,
   eraseFrom,
   erasures,
   nextNodes,
   type RunBatch,
-  reachOf,
-  readOwn,
   takeDigests,
   takeRows,
-  type Walk,
   wantedRuns,
 } from "./walk.ts";
 
@@ -45,7 +45,7 @@ type Question =
 type Wanted = { readonly kind: "sync.range-want"; readonly runs: ReturnType<typeof wantedRuns> };
 
 /** Advances the walk, unless it is waiting for a commit or a reply. */
-export function walkOn(ctx: StepContext): void {
+export function advanceWalk(ctx: StepContext): void {
   const { requester } = ctx.state;
   const { walk, question, awaited, phase } = requester;
   if (walk === null || question !== null || awaited !== 0 || phase !== "copying") return;
@@ -56,7 +56,7 @@ export function walkOn(ctx: StepContext): void {
   else compareNext(ctx, walk);
 }
 
-function compareNext(ctx: StepContext, walk: Walk): void {
+function compareNext(ctx: StepContext, walk: DeltaWalk): void {
   if (walk.own === null || walk.root === null) return;
   const nodes = nextNodes(walk, walk.own, (rowCount) => settle(ctx, rowCount));
   const [first] = nodes;
@@ -69,10 +69,10 @@ function compareNext(ctx: StepContext, walk: Walk): void {
 }
 
 /** Reads the local rows in steps, then requests the missing ones and deletes the extra ones. */
-function workOn(ctx: StepContext, walk: Walk, batch: RunBatch): void {
+function workOn(ctx: StepContext, walk: DeltaWalk, batch: RunBatch): void {
   if (batch.readCount < batch.runs.length) {
     const isRead = readOwnRows(ctx, () =>
-      readOwn(walk, batch, ctx.deps.views.read(walk.view), SCAN_LIMITS),
+      compareLocalRows(walk, batch, ctx.deps.views.read(walk.view), SCAN_LIMITS),
     );
     if (isRead === null) return;
     if (!isRead) {
@@ -91,7 +91,7 @@ export function onRangeDigests(
   body: AnswerOf<"sync.range-digests">,
 ): void {
   const walk = answered(ctx, requestId, body.version, "sync.range-req");
-  if (walk !== null && believed(ctx, () => takeDigests(walk, body)) !== null) walkOn(ctx);
+  if (walk !== null && unlessInvalid(ctx, () => takeDigests(walk, body)) !== null) advanceWalk(ctx);
 }
 
 export function onRangeRows(
@@ -102,7 +102,7 @@ export function onRangeRows(
   const walk = answered(ctx, requestId, body.version, "sync.range-want");
   const batch = walk?.batch ?? null;
   if (walk === null || batch === null) return;
-  const rows = believed(ctx, () => takeRows(walk, batch, body.batch));
+  const rows = unlessInvalid(ctx, () => takeRows(walk, batch, body.batch));
   if (rows === null) return;
   batch.taken = rows;
   apply(ctx, batch);
@@ -114,7 +114,7 @@ function answered(
   requestId: number,
   version: number,
   kind: Question["kind"],
-): Walk | null {
+): DeltaWalk | null {
   const { requester } = ctx.state;
   const { walk, question } = requester;
   if (
@@ -133,7 +133,7 @@ function answered(
 }
 
 /** Runs `take` on a reply. Returns null if the reply is invalid, which ends the transfer. */
-function believed<T>(ctx: StepContext, take: () => T): T | null {
+function unlessInvalid<T>(ctx: StepContext, take: () => T): T | null {
   try {
     return take();
   } catch (cause) {
@@ -154,7 +154,7 @@ function apply(ctx: StepContext, batch: RunBatch): void {
   if (walk === null || cursor === null) return;
   const hasAll = batch.wanted.length === 0;
   const goal = (hasAll ? batch.runs.at(-1)?.end : batch.taken.at(-1)?.key) ?? new Uint8Array(0);
-  const upTo = reachOf(batch, goal);
+  const upTo = commitEndKey(batch, goal);
   const rows = batch.taken.filter(({ key }) => compareBytes(key, upTo) <= 0);
   batch.taken = batch.taken.slice(rows.length);
   const ops = [...erasures(batch, upTo), ...rows];
@@ -162,7 +162,7 @@ function apply(ctx: StepContext, batch: RunBatch): void {
     walk.batch = null;
     for (const { items } of batch.runs) settle(ctx, items.length);
   }
-  if (ops.length === 0) walkOn(ctx);
+  if (ops.length === 0) advanceWalk(ctx);
   else
     store(ctx, { ...cursor, number: cursor.number + 1, cursor: nextValidKey(upTo) ?? upTo }, ops);
 }
@@ -173,7 +173,7 @@ function store(ctx: StepContext, row: CursorRow, batch: readonly Op[]): void {
 }
 
 /** Ends the walk by deleting the local rows after the provider's last key, in bounded steps. */
-function finish(ctx: StepContext, walk: Walk, root: NonNullable<Walk["root"]>): void {
+function finish(ctx: StepContext, walk: DeltaWalk, root: NonNullable<DeltaWalk["root"]>): void {
   const { requester } = ctx.state;
   if (requester.cursor === null) return;
   const from = walk.restAt ?? nextValidKey(root.end);
@@ -201,14 +201,14 @@ export function onWalkTimer(ctx: StepContext): void {
   const { walk } = ctx.state.requester;
   if (walk === null) return;
   if (walk.own !== null) {
-    walkOn(ctx);
+    advanceWalk(ctx);
     return;
   }
-  const isDone = readOwnRows(ctx, () => scanOn(ctx, walk));
+  const isDone = readOwnRows(ctx, () => advanceScan(ctx, walk));
   if (isDone === null) return;
   if (isDone) {
     walk.own = finishDigest(walk.build);
-    walkOn(ctx);
+    advanceWalk(ctx);
   } else armTimer(ctx, "x.walk", 0);
 }
 
@@ -219,7 +219,7 @@ function ask(ctx: StepContext, body: Question): void {
   if (provider === null || transfer === null || walk === null) return;
   const about: WireRequest = { ...body, ...scopeOf(ctx), transfer, version: walk.version };
   ctx.state.requester.question = {
-    requestId: send(ctx, provider, about, { what: "range" }),
+    requestId: sendSync(ctx, provider, about, { what: "range" }),
     body: about,
   };
   armTimer(ctx, "x.ask", timingOf(ctx).stallMs);
@@ -229,12 +229,12 @@ function ask(ctx: StepContext, body: Question): void {
  * Resends the request after a timeout. A reply to either counts: on a slow link the first may still
  * be coming.
  */
-export function askAgain(ctx: StepContext): void {
+export function resendRangeRequest(ctx: StepContext): void {
   const { requester } = ctx.state;
   const { question, provider } = requester;
   if (question === null || provider === null) return;
   mark(ctx, "sync.asked-again", `${provider} has not answered`);
-  send(ctx, provider, question.body, { what: "range" });
+  sendSync(ctx, provider, question.body, { what: "range" });
   armTimer(ctx, "x.ask", timingOf(ctx).stallMs);
 }
 
@@ -242,7 +242,7 @@ export function askAgain(ctx: StepContext): void {
 function settle(ctx: StepContext, rowCount: number): void {
   const { progress } = ctx.state.requester;
   if (progress !== null)
-    count(
+    addProgress(
       progress,
       rowCount,
       Math.round((rowCount * progress.bytes) / Math.max(1, progress.keys)),

@@ -12,12 +12,12 @@ import { EngineError } from "../base/errors.ts";
 import { finishDigest } from "../store/digest.ts";
 import { historyIn, numberedSpan, SINGLE_DELETES_MAX, sha256Of } from "../store/versions.ts";
 import type { AnswerOf } from "../wire/messages.ts";
-import { abandon, closeScan, forget } from "./abandon.ts";
+import { abandon, closeScan, forgetTransfer } from "./abandon.ts";
 import { chunkAck } from "./begin.ts";
-import { probe } from "./probe.ts";
+import { probeProviders } from "./probe.ts";
 import { applyOps, decodeNext, syncRows } from "./records.ts";
-import { newScan, scanOn } from "./scan.ts";
-import { enterRequester, type StepContext, scopeOf, send, timingOf, write } from "./state.ts";
+import { advanceScan, newScan } from "./scan.ts";
+import { enterRequester, type StepContext, scopeOf, sendSync, timingOf, write } from "./state.ts";
 
 /** Starts the verification or the replay, once every copied row is durable. */
 export function afterCopy(ctx: StepContext): void {
@@ -47,18 +47,23 @@ function replayNext(ctx: StepContext): void {
   const { cursor, provider, transfer, verify } = requester;
   if (cursor === null || provider === null || transfer === null) return;
   if (verify !== null && verify.version === cursor.position) startScan(ctx);
-  else if (verify !== null || requester.newest !== cursor.position) askRecent(ctx);
+  else if (verify !== null || requester.newest !== cursor.position) requestRecent(ctx);
   // The floor has risen above this provider's version since the grant. Another provider continues the
   // copy.
-  else if (cursor.position < requester.floor) abandon(ctx, "behind", wrongMs(ctx));
+  else if (cursor.position < requester.floor) abandon(ctx, "behind", avoidProviderMs(ctx));
   else
-    send(ctx, provider, { kind: "sync.verify-req", ...scopeOf(ctx), transfer }, { what: "verify" });
+    sendSync(
+      ctx,
+      provider,
+      { kind: "sync.verify-req", ...scopeOf(ctx), transfer },
+      { what: "verify" },
+    );
 }
 
-function askRecent(ctx: StepContext): void {
+function requestRecent(ctx: StepContext): void {
   const { cursor, provider, transfer } = ctx.state.requester;
   if (cursor === null || provider === null || transfer === null) return;
-  send(
+  sendSync(
     ctx,
     provider,
     { kind: "sync.recent-req", ...scopeOf(ctx), transfer, from: cursor.position + 1 },
@@ -122,7 +127,7 @@ export function onRecent(ctx: StepContext, body: AnswerOf<"sync.recent">): void 
   requester.cursor = { ...cursor, position, positionHash };
   // Request more while these are written. Alternating would never catch up under writes.
   if (body.last > position && position !== upTo) {
-    askRecent(ctx);
+    requestRecent(ctx);
     requester.ahead = "asked";
   }
   write(ctx, "replay", {
@@ -173,7 +178,7 @@ export function onScan(ctx: StepContext): void {
   const { requester } = ctx.state;
   const { scan, verify } = requester;
   if (scan === null || verify === null) return;
-  const isDone = readOwnRows(ctx, () => scanOn(ctx, scan));
+  const isDone = readOwnRows(ctx, () => advanceScan(ctx, scan));
   if (isDone === null) return;
   if (!isDone) {
     armTimer(ctx, "x.scan", 0);
@@ -183,7 +188,7 @@ export function onScan(ctx: StepContext): void {
   closeScan(ctx);
   const { last } = historyIn(ctx.snap);
   if (!equalBytes(digest, verify.root)) {
-    amend(
+    onRootMismatch(
       ctx,
       `root ${toHex(digest)} at ${last}, ${requester.provider} has ${toHex(verify.root)} at ${verify.version}`,
     );
@@ -202,7 +207,7 @@ export function onScan(ctx: StepContext): void {
  * Handles a copy whose root is wrong. The differences are fetched once, from any provider. If that
  * fails too, the copy is discarded, another provider is asked, and `sync.alarm` is traced.
  */
-function amend(ctx: StepContext, text: string): void {
+function onRootMismatch(ctx: StepContext, text: string): void {
   const { requester } = ctx.state;
   if (requester.isRepairing) {
     startOver(ctx, text);
@@ -227,7 +232,7 @@ export function readOwnRows<T>(ctx: StepContext, read: () => T): T | null {
   }
 }
 
-function startOver(ctx: StepContext, text: string, avoidMs = wrongMs(ctx)): void {
+function startOver(ctx: StepContext, text: string, avoidMs = avoidProviderMs(ctx)): void {
   const { requester } = ctx.state;
   mark(ctx, "sync.alarm", text);
   requester.isRepairing = false;
@@ -242,7 +247,7 @@ function again(ctx: StepContext, avoidMs: number): void {
 }
 
 /** How long to avoid a provider whose copy had a wrong root or was too old for this node. */
-const wrongMs = (ctx: StepContext): number => 2 * timingOf(ctx).timeoutMs;
+const avoidProviderMs = (ctx: StepContext): number => 2 * timingOf(ctx).timeoutMs;
 
 /** Ends the sync once the flag is durably cleared. Paxos then catches up as usual. */
 export function onFinished(ctx: StepContext): void {
@@ -261,14 +266,14 @@ export function onFinished(ctx: StepContext): void {
   state.synced = last;
   mark(ctx, "sync.flag-off", `flag off at ${last}`);
   if (provider !== null && transfer !== null)
-    send(
+    sendSync(
       ctx,
       provider,
       { kind: "sync.done", ...scopeOf(ctx), transfer, version: last },
       { what: "told" },
     );
   if (requester.phase !== "verifying") return; // abandoned meanwhile, so already probing
-  forget(ctx);
+  forgetTransfer(ctx);
   enterRequester(state, "probing");
-  probe(ctx);
+  probeProviders(ctx);
 }

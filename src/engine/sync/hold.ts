@@ -11,12 +11,12 @@ import { invariant } from "../base/invariant.ts";
 import type { RequestOf } from "../wire/messages.ts";
 import { type HoldPhase, holdTransitions } from "./phases.ts";
 import {
-  factsOf,
   HOLDS_MAX,
-  type Hold,
+  paxosFacts,
   type StepContext,
   type SyncState,
   scopeOf,
+  type TrimHold,
   timingOf,
 } from "./state.ts";
 
@@ -36,7 +36,7 @@ export function heldFrom({ holds, leading }: SyncState, monotonicMs: number): nu
 /** Updates the holds after a possible change of the leader or of the trim in flight. */
 export function onHoldFacts(ctx: StepContext): void {
   const { state, monotonicMs } = ctx;
-  const { leader, epoch, isTrimming, isFirstTerm } = factsOf(ctx);
+  const { leader, epoch, isTrimming, isFirstTerm } = paxosFacts(ctx);
   const leads = leader === state.config.self;
   if (state.leading !== null && (!leads || state.leading.epoch !== epoch)) depose(ctx);
   if (leads && state.leading === null) {
@@ -69,8 +69,8 @@ export function onHoldReq(
   body: RequestOf<"hold.req">,
 ): void {
   const { state, monotonicMs } = ctx;
-  const facts = factsOf(ctx);
-  const no = objection(ctx, body.epoch);
+  const facts = paxosFacts(ctx);
+  const no = whyNoHold(ctx, body.epoch);
   if (no !== null) {
     refuse(ctx, id, body.hold, no, from);
     return;
@@ -122,10 +122,10 @@ export function onHoldRenew(
   body: RequestOf<"hold.renew">,
 ): void {
   const { state, monotonicMs } = ctx;
-  const { first, last } = factsOf(ctx);
+  const { first, last } = paxosFacts(ctx);
   const hold = state.holds.get(body.hold.toHex());
   const no =
-    objection(ctx, body.epoch) ??
+    whyNoHold(ctx, body.epoch) ??
     (hold === undefined
       ? "unknown"
       : monotonicMs - hold.sinceMs > timingOf(ctx).holdAgeMaxMs
@@ -185,8 +185,8 @@ export function onHoldTimer(ctx: StepContext, name: string): void {
 }
 
 /** Why this node may not grant a hold at all, or null. */
-function objection(ctx: StepContext, askedIn: number): string | null {
-  const facts = factsOf(ctx);
+function whyNoHold(ctx: StepContext, askedIn: number): string | null {
+  const facts = paxosFacts(ctx);
   if (facts.leader !== ctx.state.config.self) return "not-leader";
   if (askedIn !== facts.epoch) return "stale-epoch";
   if (!facts.isSettled) return "unsettled";
@@ -212,7 +212,7 @@ function refuse(
   });
 }
 
-function enterHold(hold: Hold, next: HoldPhase): void {
+function enterHold(hold: TrimHold, next: HoldPhase): void {
   invariant(
     holdTransitions[hold.phase].includes(next),
     `hold ${hold.name}: ${next} may follow ${hold.phase}`,

@@ -17,7 +17,7 @@ export const mayHoldACopy = ({ isForced, flag }: Requester): boolean =>
  * Counts the other voters that have this version. A replacement disk that does not vote yet is not
  * counted, whatever it holds.
  */
-export function othersWith({ state, deps }: StepContext, version: number): number {
+export function countVotersWith({ state, deps }: StepContext, version: number): number {
   let count = 0;
   for (const [peer, reply] of state.requester.replies)
     if (!reply.synchronizing && reply.last >= version && deps.votes(peer, reply.birth)) count++;

@@ -12,7 +12,7 @@ import type { StoreSnapshot } from "../store/types.ts";
 
 export type ChunkLimits = { readonly chunkBytes: number; readonly chunkKeys: number };
 /** A packed chunk. `hi` is the first key after it, or null if there is none. */
-export type Packed = {
+export type PackedChunk = {
   readonly batch: Uint8Array;
   readonly hi: Uint8Array | null;
   readonly keyCount: number;
@@ -21,12 +21,12 @@ export type Packed = {
 /** Reused for every chunk: allocating a megabyte costs more than filling it. */
 const block = new RowBlock();
 
-export function pack(
+export function packChunk(
   view: StoreSnapshot,
   lo: Uint8Array,
   { chunkBytes, chunkKeys }: ChunkLimits,
   onRow: OnRow,
-): Packed {
+): PackedChunk {
   const hi = view.fill(block, lo, { bytes: chunkBytes, keys: chunkKeys }, onRow);
   return { batch: block.encode(), hi, keyCount: block.count };
 }

@@ -8,16 +8,16 @@ import type { NodeId } from "../base/ids.ts";
 import { acceptsKeys } from "../store/keys.ts";
 import { historyIn } from "../store/versions.ts";
 import { MODE_DELTA, MODE_FULL } from "../wire/sync-messages.ts";
-import { backOff, withdraw } from "./abandon.ts";
-import { askedFloor, candidates, isBehindCopy, isInfeasible, resumeOf } from "./choose.ts";
-import { othersWith } from "./others.ts";
+import { backOff, withdrawForcedSync } from "./abandon.ts";
+import { candidates, cannotCatchUp, isBehindCopy, requestedFloor, resumeOf } from "./choose.ts";
+import { countVotersWith } from "./others.ts";
 import {
   enterRequester,
-  factsOf,
+  paxosFacts,
   type StepContext,
   type SyncState,
   scopeOf,
-  send,
+  sendSync,
   timingOf,
 } from "./state.ts";
 
@@ -25,37 +25,37 @@ import {
  * Probe rounds before a forced sync is refused because too few others have what this store had when
  * it was requested.
  */
-const WISH_TRIES = 6;
+const FORCE_TRIES = 6;
 
 /**
  * Under writes, the others lag only briefly. If all answered, the next round starts after this
  * delay, which grows each round.
  */
-const MOMENT_MS = 20;
+const REPROBE_MS = 20;
 
-const MOMENT_GROWTH = 4;
+const REPROBE_GROWTH = 4;
 
 /** How many short rounds a first probe round counts as if it timed out. */
-const MOMENTS = 4;
+const SHORT_ROUNDS = 4;
 
-export function probe(ctx: StepContext): void {
+export function probeProviders(ctx: StepContext): void {
   const { config, requester } = ctx.state;
   requester.replies.clear();
   requester.probedMs = ctx.monotonicMs;
   for (const peer of config.members)
     if (peer !== config.self)
-      send(ctx, peer, { kind: "paxos.probe", ...scopeOf(ctx) }, { what: "probe" });
+      sendSync(ctx, peer, { kind: "paxos.probe", ...scopeOf(ctx) }, { what: "probe" });
   armTimer(ctx, "x.probe", timingOf(ctx).probeMs);
-  if (config.members.every((peer) => peer === config.self)) decide(ctx);
+  if (config.members.every((peer) => peer === config.self)) decideAfterProbe(ctx);
 }
 
 /** Decides what to do once all members have answered the probe, or it has timed out. */
-export function decide(ctx: StepContext): void {
+export function decideAfterProbe(ctx: StepContext): void {
   const { state, snap, monotonicMs } = ctx;
   const { requester } = state;
   if (requester.phase !== "probing") return;
   disarmTimers(ctx, "x.probe");
-  if (withdraw(ctx)) return;
+  if (withdrawForcedSync(ctx)) return;
   if (requester.awaited !== 0) {
     // The write in flight determines where a copy resumes.
     armTimer(ctx, "x.retry", timingOf(ctx).backoffMs);
@@ -67,11 +67,11 @@ export function decide(ctx: StepContext): void {
   if (
     requester.isForced &&
     requester.flag === null &&
-    othersWith(ctx, requester.wishedLast) < ctx.deps.majority()
+    countVotersWith(ctx, requester.wishedLast) < ctx.deps.majority()
   ) {
     const tries = countRound(state);
-    if (tries < WISH_TRIES) {
-      armTimer(ctx, "x.retry", Math.min(timingOf(ctx).backoffMs, momentMs(tries - 1)));
+    if (tries < FORCE_TRIES) {
+      armTimer(ctx, "x.retry", Math.min(timingOf(ctx).backoffMs, reprobeDelayMs(tries - 1)));
       return;
     }
     requester.isForced = false;
@@ -84,9 +84,9 @@ export function decide(ctx: StepContext): void {
   if (
     requester.flag === null &&
     !requester.isForced &&
-    !isInfeasible(own, requester.replies.values())
+    !cannotCatchUp(own, requester.replies.values())
   ) {
-    if (factsOf(ctx).mustSync) {
+    if (paxosFacts(ctx).mustSync) {
       backOff(ctx); // Paxos heard from a peer that we did not. Retry until the two agree.
       return;
     }
@@ -161,11 +161,11 @@ function ask(ctx: StepContext, peer: NodeId): void {
   const wants = {
     mode: requester.isDelta ? MODE_DELTA : MODE_FULL,
     last: newestOwn(ctx, own.last),
-    floor: askedFloor(ctx.state, own),
+    floor: requestedFloor(ctx.state, own),
     resume,
     limits: config.limits,
   };
-  requester.grantRequest = send(
+  requester.grantRequest = sendSync(
     ctx,
     peer,
     { kind: "sync.req", ...scopeOf(ctx), ...wants },
@@ -184,7 +184,7 @@ function wantsDelta({ state: { config, requester } }: StepContext, last: number)
   return requester.isRepairing || (config.mode === "delta" && last > 0);
 }
 
-export const momentMs = (tries: number): number => MOMENT_MS * MOMENT_GROWTH ** tries;
+export const reprobeDelayMs = (tries: number): number => REPROBE_MS * REPROBE_GROWTH ** tries;
 
 export const haveAllReplied = ({ config, requester }: SyncState): boolean =>
   requester.replies.size === config.members.length - 1;
@@ -195,6 +195,6 @@ export const haveAllReplied = ({ config, requester }: SyncState): boolean =>
  */
 export function countRound(state: SyncState): number {
   const { requester } = state;
-  requester.wishTries += requester.wishTries === 0 && !haveAllReplied(state) ? MOMENTS : 1;
+  requester.wishTries += requester.wishTries === 0 && !haveAllReplied(state) ? SHORT_ROUNDS : 1;
   return requester.wishTries;
 }

@@ -6,7 +6,7 @@
 /** A store's size according to its own counters, without a scan. */
 export type ViewStat = { readonly keyCount: number; readonly liveBytes: number };
 
-export type Progress = {
+export type SyncProgress = {
   /** Totals of the provider's snapshot, as it reported them. */
   readonly keys: number;
   readonly bytes: number;
@@ -48,7 +48,7 @@ export const newProgress = (
   all: { readonly keys: number; readonly bytes: number },
   here: { keyCount: number; liveBytes: number },
   monotonicMs: number,
-): Progress => ({
+): SyncProgress => ({
   keys: all.keys,
   bytes: all.bytes,
   sinceMs: monotonicMs,
@@ -61,7 +61,12 @@ export const newProgress = (
   windowSinceMs: monotonicMs,
 });
 
-export function count(progress: Progress, keys: number, bytes: number, monotonicMs: number): void {
+export function addProgress(
+  progress: SyncProgress,
+  keys: number,
+  bytes: number,
+  monotonicMs: number,
+): void {
   progress.keysDone += keys;
   progress.bytesDone += bytes;
   progress.windowBytes += bytes;
@@ -71,16 +76,16 @@ export function count(progress: Progress, keys: number, bytes: number, monotonic
   progress.windowSinceMs = monotonicMs;
 }
 
-export function beginWrite(progress: Progress, monotonicMs: number): void {
+export function beginWrite(progress: SyncProgress, monotonicMs: number): void {
   progress.writingSinceMs = monotonicMs;
 }
 
-export function endWrite(progress: Progress, monotonicMs: number): void {
+export function endWrite(progress: SyncProgress, monotonicMs: number): void {
   if (progress.writingSinceMs !== null) progress.diskMs += monotonicMs - progress.writingSinceMs;
   progress.writingSinceMs = null;
 }
 
-export function progressStatus(progress: Progress, monotonicMs: number): ProgressStatus {
+export function progressStatus(progress: SyncProgress, monotonicMs: number): ProgressStatus {
   const { keys, keysDone, bytes, bytesDone, windowSinceMs, sinceMs, diskMs, writingSinceMs } =
     progress;
   // In the first window, or after a gap longer than one, the last complete window is misleading.
@@ -106,5 +111,5 @@ export function progressStatus(progress: Progress, monotonicMs: number): Progres
   };
 }
 
-const perSecond = ({ windowBytes, windowSinceMs }: Progress, monotonicMs: number): number =>
+const perSecond = ({ windowBytes, windowSinceMs }: SyncProgress, monotonicMs: number): number =>
   monotonicMs <= windowSinceMs ? 0 : (windowBytes * 1_000) / (monotonicMs - windowSinceMs);

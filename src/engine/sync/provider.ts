@@ -20,17 +20,17 @@ import {
 } from "../store/versions.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { MODE_DELTA } from "../wire/sync-messages.ts";
-import { lowestLevelFor } from "./kept-tree.ts";
+import { lowestLevelFor } from "./partial-tree.ts";
 import { type ProviderPhase, providerTransitions } from "./phases.ts";
-import { adjust, isDue } from "./rate.ts";
+import { adjustLimit, isAdjustDue } from "./rate.ts";
 import { chainHash } from "./records.ts";
-import { newScan, seedOf } from "./scan.ts";
+import { digestSeed, newScan } from "./scan.ts";
 import {
-  factsOf,
   MIB,
+  paxosFacts,
   type StepContext,
   scopeOf,
-  send,
+  sendSync,
   TRANSFERS_MAX,
   type Transfer,
   timingOf,
@@ -61,8 +61,8 @@ export function onSyncReq(
   const { state, snap } = ctx;
   const { config } = state;
   for (const old of [...state.transfers.values()])
-    if (old.requester === from) giveUp(ctx, old, "expired"); // superseded by this request
-  const no = objection(ctx, body);
+    if (old.requester === from) closeAbandoned(ctx, old, "expired"); // superseded by this request
+  const no = whyNotProvide(ctx, body);
   if (no !== null) {
     mark(ctx, "sync.refused", `${from} is refused: ${no}`);
     emitAnswer(ctx, id, {
@@ -150,11 +150,11 @@ export function onSyncReq(
   armTimer(
     ctx,
     timerOf(transfer, "hold"),
-    factsOf(ctx).leader === null ? timingOf(ctx).leaderlessMs : timingOf(ctx).holdAnswerMs,
+    paxosFacts(ctx).leader === null ? timingOf(ctx).leaderlessMs : timingOf(ctx).holdAnswerMs,
   );
   // This timer also fires if the hold is granted but this node does not catch up.
   armTimer(ctx, timerOf(transfer, "expire"), timingOf(ctx).expireMs);
-  askHold(ctx, transfer);
+  requestHold(ctx, transfer);
 }
 
 /**
@@ -164,7 +164,7 @@ export function onSyncReq(
 export const GIVEN_UP = "given-up";
 
 /** The reason to refuse a sync request, or null. */
-function objection(ctx: StepContext, body: RequestOf<"sync.req">): string | null {
+function whyNotProvide(ctx: StepContext, body: RequestOf<"sync.req">): string | null {
   const { state, snap } = ctx;
   const { requester, config } = state;
   if (!equalBytes(body.cluster, config.cluster)) return "foreign";
@@ -172,7 +172,7 @@ function objection(ctx: StepContext, body: RequestOf<"sync.req">): string | null
   if (body.mode > MODE_DELTA) return "mode";
   if (isSkippedVersion(replicatedOf(snap), body.last)) return GIVEN_UP;
   if (historyIn(snap).last < body.floor) return "behind";
-  return state.transfers.size >= TRANSFERS_MAX || factsOf(ctx).isFull ? "busy" : null;
+  return state.transfers.size >= TRANSFERS_MAX || paxosFacts(ctx).isFull ? "busy" : null;
 }
 
 /** Whether this node has the version that a copy started from, with the same hash. */
@@ -187,8 +187,8 @@ function isHere(ctx: StepContext, version: number, hash: Uint8Array): boolean {
  * Requests the hold: at the start, after a timeout, and in every new epoch, always under the same
  * name.
  */
-function askHold(ctx: StepContext, transfer: Transfer): void {
-  const { leader, epoch } = factsOf(ctx);
+function requestHold(ctx: StepContext, transfer: Transfer): void {
+  const { leader, epoch } = paxosFacts(ctx);
   if (leader === null) {
     armTimer(ctx, timerOf(transfer, "renew"), timingOf(ctx).holdRetryMs);
     return;
@@ -199,7 +199,7 @@ function askHold(ctx: StepContext, transfer: Transfer): void {
     lowest: lowestOf(ctx, transfer),
     leaseMs: timingOf(ctx).holdLeaseMs,
   };
-  const requestId = send(
+  const requestId = sendSync(
     ctx,
     leader,
     { kind: "hold.req", ...scopeOf(ctx), ...body },
@@ -214,9 +214,9 @@ function askHold(ctx: StepContext, transfer: Transfer): void {
 }
 
 function renewHold(ctx: StepContext, transfer: Transfer, ending: boolean): void {
-  const { leader, epoch } = factsOf(ctx);
+  const { leader, epoch } = paxosFacts(ctx);
   if (leader === null || epoch !== transfer.epoch) {
-    askHold(ctx, transfer);
+    requestHold(ctx, transfer);
     return;
   }
   const body = {
@@ -226,7 +226,7 @@ function renewHold(ctx: StepContext, transfer: Transfer, ending: boolean): void 
     bytes: transfer.sentBytes,
     ending,
   };
-  const requestId = send(
+  const requestId = sendSync(
     ctx,
     leader,
     { kind: "hold.renew", ...scopeOf(ctx), ...body },
@@ -255,7 +255,7 @@ export function onHoldAck(
 ): void {
   const sentMs = transfer.holdAsked.get(requestId);
   transfer.holdAsked.delete(requestId);
-  if (sentMs === undefined || askedIn !== factsOf(ctx).epoch || ack.epoch !== askedIn) {
+  if (sentMs === undefined || askedIn !== paxosFacts(ctx).epoch || ack.epoch !== askedIn) {
     mark(ctx, "hold.stale-ack", "a hold of an earlier leader is none");
     return;
   }
@@ -315,7 +315,7 @@ export function onHoldRefused(
     );
     transfer.hold = nextName(ctx);
     transfer.heldSteps = transfer.steps;
-    askHold(ctx, transfer);
+    requestHold(ctx, transfer);
     return;
   }
   armTimer(
@@ -350,8 +350,8 @@ export const isHeld = (
 export function adjustRate({ state, deps, monotonicMs }: StepContext): void {
   let isStreaming = false;
   for (const { phase } of state.transfers.values()) isStreaming ||= phase === "streaming";
-  if (isDue(state.rate, monotonicMs))
-    adjust(
+  if (isAdjustDue(state.rate, monotonicMs))
+    adjustLimit(
       state.rate,
       { p99Us: deps.commitP99Us(monotonicMs), writtenBytes: deps.writtenBytes(), isStreaming },
       monotonicMs,
@@ -362,8 +362,8 @@ export function adjustRate({ state, deps, monotonicMs }: StepContext): void {
 export function onProviderFacts(ctx: StepContext): void {
   adjustRate(ctx);
   for (const transfer of [...ctx.state.transfers.values()]) {
-    if (factsOf(ctx).leader !== null && transfer.epoch !== factsOf(ctx).epoch)
-      askHold(ctx, transfer);
+    if (paxosFacts(ctx).leader !== null && transfer.epoch !== paxosFacts(ctx).epoch)
+      requestHold(ctx, transfer);
     else if (transfer.phase === "holding") startStream(ctx, transfer);
     else if (historyIn(ctx.snap).first > (transfer.oldest ?? transfer.version) + 1)
       abort(ctx, transfer, "trimmed");
@@ -406,7 +406,7 @@ function streamUnheld(ctx: StepContext, transfer: Transfer): void {
 }
 
 function stream(ctx: StepContext, transfer: Transfer, why: string): void {
-  enter(transfer, "streaming");
+  setProviderPhase(transfer, "streaming");
   mark(ctx, "sync.streaming", why);
   takeView(ctx, transfer);
   armTimer(ctx, timerOf(transfer, "expire"), timingOf(ctx).expireMs);
@@ -440,7 +440,9 @@ export function takeView(ctx: StepContext, transfer: Transfer): void {
     : null;
   if (transfer.isDelta) armTimer(ctx, timerOf(transfer, "tree"), 0);
   transfer.build =
-    isFirst && !transfer.isDelta ? newDigestBuild(seedOf(ctx.state.config), DIGEST_TOP_ONLY) : null;
+    isFirst && !transfer.isDelta
+      ? newDigestBuild(digestSeed(ctx.state.config), DIGEST_TOP_ONLY)
+      : null;
   const hash = chainHashAt(rows, last) ?? chainHash();
   const about = {
     transfer: transfer.id,
@@ -474,7 +476,7 @@ export function sendStart(
   transfer: Transfer,
   start: RequestOf<"sync.start">,
 ): void {
-  send(ctx, transfer.requester, start, {
+  sendSync(ctx, transfer.requester, start, {
     what: "start",
     transfer: transfer.name,
     number: transfer.view ?? 0,
@@ -491,7 +493,7 @@ export function onSilence(
 ): void {
   if (what === "hold") {
     const canNobodyHold =
-      factsOf(ctx).leader === null || UNSETTLED.includes(transfer.refusedFor ?? "");
+      paxosFacts(ctx).leader === null || UNSETTLED.includes(transfer.refusedFor ?? "");
     if (canNobodyHold) streamUnheld(ctx, transfer);
     else abort(ctx, transfer, "busy");
     return;
@@ -505,7 +507,7 @@ export function onSilence(
     `sync.${what === "expire" ? "expired" : "drained"}`,
     `${what === "expire" ? "nothing heard of" : "enough time for"} ${transfer.requester}`,
   );
-  close(ctx, transfer, what === "expire" ? "expired" : "drained");
+  closeTransfer(ctx, transfer, what === "expire" ? "expired" : "drained");
 }
 
 /** Starts the grace period: the hold stays while the requester begins to catch up through Paxos. */
@@ -516,27 +518,27 @@ export function endHold(ctx: StepContext, transfer: Transfer): void {
 /** Ends the transfer and tells the requester. */
 export function abort(ctx: StepContext, transfer: Transfer, reason: string): void {
   mark(ctx, "sync.provider-aborts", `transfer to ${transfer.requester} ends: ${reason}`);
-  send(
+  sendSync(
     ctx,
     transfer.requester,
     { kind: "sync.abort", ...scopeOf(ctx), transfer: transfer.id, reason },
     { what: "told" },
   );
-  close(ctx, transfer, reason);
+  closeTransfer(ctx, transfer, reason);
 }
 
 /**
  * Closes a transfer that the requester ended. The hold stays until it expires or the next transfer has
  * its own, because the copy will resume from versions that a busy cluster would trim at once.
  */
-export function giveUp(ctx: StepContext, transfer: Transfer, reason: string): void {
+export function closeAbandoned(ctx: StepContext, transfer: Transfer, reason: string): void {
   const isBegun = transfer.acked > 0 || transfer.oldest !== null;
   const keepsHold = isBegun && transfer.heldFromMs !== null;
   if (keepsHold) {
     releaseLeft(ctx, transfer.requester);
     ctx.state.left.set(transfer.requester, transfer.hold);
   }
-  close(ctx, transfer, reason, keepsHold);
+  closeTransfer(ctx, transfer, reason, keepsHold);
 }
 
 function releaseLeft(ctx: StepContext, requester: NodeId): void {
@@ -546,19 +548,24 @@ function releaseLeft(ctx: StepContext, requester: NodeId): void {
 }
 
 function release(ctx: StepContext, hold: Uint8Array, reason: string): void {
-  const { leader } = factsOf(ctx);
+  const { leader } = paxosFacts(ctx);
   if (leader !== null)
-    send(ctx, leader, { kind: "hold.release", ...scopeOf(ctx), hold, reason }, { what: "told" });
+    sendSync(
+      ctx,
+      leader,
+      { kind: "hold.release", ...scopeOf(ctx), hold, reason },
+      { what: "told" },
+    );
 }
 
-export function close(
+export function closeTransfer(
   ctx: StepContext,
   transfer: Transfer,
   reason: string,
   keepsHold = false,
 ): void {
   const { state, deps } = ctx;
-  enter(transfer, "closed");
+  setProviderPhase(transfer, "closed");
   state.transfers.delete(transfer.name);
   if (transfer.view !== null) deps.views.close(transfer.view);
   if (transfer.scan !== null) deps.views.close(transfer.scan.view);
@@ -572,7 +579,7 @@ export function closeTransfers(ctx: StepContext, reason: string): void {
   for (const transfer of [...ctx.state.transfers.values()]) abort(ctx, transfer, reason);
 }
 
-export function enter(transfer: Transfer, next: ProviderPhase): void {
+export function setProviderPhase(transfer: Transfer, next: ProviderPhase): void {
   invariant(
     providerTransitions[transfer.phase].includes(next),
     `transfer ${transfer.name}: ${next} may follow ${transfer.phase}`,

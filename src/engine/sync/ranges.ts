@@ -11,13 +11,19 @@ import { type DigestNode, itemDigest, rowsBetween } from "../store/digest.ts";
 import { openStored, wroteAtOf } from "../store/value.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { RANGE_CHILDREN_MAX, ROW_DIGEST_BYTES } from "../wire/sync-messages.ts";
-import { findKept, type KeptTree, keptTreeOf, openOn, prepare } from "./kept-tree.ts";
+import {
+  findPrepared,
+  newPartialTree,
+  openNextNodes,
+  type PartialTree,
+  prepareNodes,
+} from "./partial-tree.ts";
 import { abort, adjustRate, isViewOld, takeView, timerOf } from "./provider.ts";
-import { spend, waitMs } from "./rate.ts";
-import { scanOn } from "./scan.ts";
+import { spendAllowance, waitMs } from "./rate.ts";
+import { advanceScan } from "./scan.ts";
 import { MIB, type StepContext, scopeOf, type Transfer, timingOf } from "./state.ts";
 
-export type RangeAsk = RequestOf<"sync.range-req"> | RequestOf<"sync.range-want">;
+export type DeltaRequest = RequestOf<"sync.range-req"> | RequestOf<"sync.range-want">;
 type Groups = AnswerOf<"sync.range-digests">["groups"];
 
 /** Limits on the digests in one reply, and on the rows read for it, whose values may be large. */
@@ -33,17 +39,22 @@ const STAMPS = { isUnchecked: true };
 /** One step of digesting the whole tree, or the parts that a request is waiting for. */
 export function onTreeScan(ctx: StepContext, transfer: Transfer): void {
   const { treeScan, tree, view } = transfer;
-  if (tree !== null && view !== null) openOn(tree, ctx.deps.views.read(view));
+  if (tree !== null && view !== null) openNextNodes(tree, ctx.deps.views.read(view));
   else if (treeScan === null) return;
-  else if (scanOn(ctx, treeScan)) {
-    transfer.tree = keptTreeOf(ctx.state.config, treeScan.build);
+  else if (advanceScan(ctx, treeScan)) {
+    transfer.tree = newPartialTree(ctx.state.config, treeScan.build);
     transfer.treeScan = null;
   }
   if (transfer.tree?.wanted.length === 0) replyRange(ctx, transfer);
   else armTimer(ctx, timerOf(transfer, "tree"), 0);
 }
 
-export function onRangeAsk(ctx: StepContext, id: number, from: NodeId, body: RangeAsk): void {
+export function onDeltaRequest(
+  ctx: StepContext,
+  id: number,
+  from: NodeId,
+  body: DeltaRequest,
+): void {
   const transfer = ctx.state.transfers.get(body.transfer.toHex());
   if (
     transfer === undefined ||
@@ -81,12 +92,12 @@ export function replyRange(ctx: StepContext, transfer: Transfer): void {
   const { id, body } = question;
   const count =
     body.kind === "sync.range-want"
-      ? prepare(
+      ? prepareNodes(
           tree,
           0,
           body.runs.map(({ end }) => end),
         )
-      : prepare(tree, body.level, body.ends);
+      : prepareNodes(tree, body.level, body.ends);
   if (tree.wanted.length > 0) {
     armTimer(ctx, timerOf(transfer, "tree"), 0);
     return;
@@ -121,7 +132,7 @@ export function replyRange(ctx: StepContext, transfer: Transfer): void {
 
 function account(ctx: StepContext, transfer: Transfer, bytes: number): void {
   transfer.sentBytes += bytes;
-  spend(ctx.state.rate, bytes);
+  spendAllowance(ctx.state.rate, bytes);
 }
 
 const rootOf = ({ end, digest }: DigestNode): Groups => [
@@ -142,7 +153,7 @@ const bytesOf = (groups: Groups): number =>
 function below(
   ctx: StepContext,
   transfer: Transfer,
-  tree: KeptTree,
+  tree: PartialTree,
   level: number,
   ends: readonly Uint8Array[],
 ): Groups | null {
@@ -150,7 +161,7 @@ function below(
   let bytes = 0;
   let readBytes = 0;
   for (const end of ends) {
-    const found = findKept(tree, level, end);
+    const found = findPrepared(tree, level, end);
     if (
       found === null ||
       Math.max(found.node.children.length, level === 0 ? found.node.rowCount : 0) >
@@ -195,14 +206,14 @@ function listItems(
 function rowsOf(
   ctx: StepContext,
   transfer: Transfer,
-  tree: KeptTree,
+  tree: PartialTree,
   runs: RequestOf<"sync.range-want">["runs"],
 ): Uint8Array | null {
   const { chunkBytes, chunkKeys } = transfer.limits;
   const ops: Op[] = [];
   let bytes = 0;
   for (const { end, items } of runs) {
-    const found = findKept(tree, 0, end);
+    const found = findPrepared(tree, 0, end);
     if (found === null || transfer.view === null) {
       abort(ctx, transfer, "digest-mismatch");
       return null;

@@ -5,8 +5,8 @@
  * ends. Times come from the process's own clock. Sends nothing and arms no timer.
  */
 /** Thresholds for the commit p99, as multiples of its value with no transfer running. */
-const SUFFERS = 2.5;
-const IS_WELL = 1.5;
+const SLOW_P99_FACTOR = 2.5;
+const HEALTHY_P99_FACTOR = 1.5;
 const ADJUST_MS = 1_000;
 const GROWTH = 1.1;
 export const RATE_FLOOR = 96 * 1_024 * 1_024;
@@ -21,7 +21,7 @@ const BURST_S = 0.25;
 /** A sample's weight in the idle p99, an average so that one slow commit is not the baseline. */
 const IDLE_WEIGHT = 0.2;
 
-export type Rate = {
+export type SendRate = {
   /** The rate limit, or null if there is none. Invariant: at least `floorBytesPerS`. */
   bytesPerS: number | null;
   /** The lowest limit allowed. Invariant: at least RATE_FLOOR. */
@@ -38,7 +38,7 @@ export type Rate = {
   sentBytes: number;
 };
 
-export const newRate = (): Rate => ({
+export const newRate = (): SendRate => ({
   bytesPerS: null,
   floorBytesPerS: RATE_FLOOR,
   writtenBytes: 0,
@@ -53,21 +53,21 @@ export const newRate = (): Rate => ({
  * The cluster's load. `p99Us` covers the last second's commits, as reported in the leader's LEASE,
  * or is null if unknown.
  */
-export type Load = {
+export type ClusterLoad = {
   readonly p99Us: number | null;
   readonly writtenBytes: number;
   readonly isStreaming: boolean;
 };
 
-export const isDue = (rate: Rate, monotonicMs: number): boolean =>
+export const isAdjustDue = (rate: SendRate, monotonicMs: number): boolean =>
   monotonicMs - rate.adjustedMs >= ADJUST_MS;
 
-export function adjust(
-  rate: Rate,
-  { p99Us, writtenBytes, isStreaming }: Load,
+export function adjustLimit(
+  rate: SendRate,
+  { p99Us, writtenBytes, isStreaming }: ClusterLoad,
   monotonicMs: number,
 ): void {
-  if (!isDue(rate, monotonicMs)) return;
+  if (!isAdjustDue(rate, monotonicMs)) return;
   const elapsedMs = monotonicMs - rate.adjustedMs;
   const sentPerS = (rate.sentBytes * 1_000) / elapsedMs;
   rate.floorBytesPerS = Math.max(
@@ -87,30 +87,30 @@ export function adjust(
     return;
   }
   if (rate.idleP99Us === null) return; // no baseline: a transfer has run since the node started
-  if (p99Us > SUFFERS * rate.idleP99Us)
+  if (p99Us > SLOW_P99_FACTOR * rate.idleP99Us)
     limit(rate, Math.max(rate.floorBytesPerS, (rate.bytesPerS ?? sentPerS) / 2), monotonicMs);
-  else if (p99Us < IS_WELL * rate.idleP99Us && rate.bytesPerS !== null)
+  else if (p99Us < HEALTHY_P99_FACTOR * rate.idleP99Us && rate.bytesPerS !== null)
     limit(rate, rate.bytesPerS * GROWTH, monotonicMs);
 }
 
-function limit(rate: Rate, bytesPerS: number, monotonicMs: number): void {
+function limit(rate: SendRate, bytesPerS: number, monotonicMs: number): void {
   fill(rate, monotonicMs);
   rate.bytesPerS = bytesPerS > RATE_MAX ? null : bytesPerS;
 }
 
 /** Milliseconds until something may be sent again; 0: now. */
-export function waitMs(rate: Rate, monotonicMs: number): number {
+export function waitMs(rate: SendRate, monotonicMs: number): number {
   fill(rate, monotonicMs);
   if (rate.bytesPerS === null || rate.allowance >= 0) return 0;
   return Math.ceil((-rate.allowance * 1_000) / rate.bytesPerS);
 }
 
-export function spend(rate: Rate, bytes: number): void {
+export function spendAllowance(rate: SendRate, bytes: number): void {
   rate.sentBytes += bytes;
   if (rate.bytesPerS !== null) rate.allowance -= bytes;
 }
 
-function fill(rate: Rate, monotonicMs: number): void {
+function fill(rate: SendRate, monotonicMs: number): void {
   const elapsedS = (monotonicMs - rate.filledMs) / 1_000;
   rate.filledMs = monotonicMs;
   rate.allowance =

@@ -12,11 +12,17 @@ import type { NodeId } from "../base/ids.ts";
 import { LAST_KEY } from "../store/keys.ts";
 import { historyIn } from "../store/versions.ts";
 import type { AnswerOf } from "../wire/messages.ts";
-import { abandon, withdraw } from "./abandon.ts";
-import { begin, FIRST_KEY } from "./begin.ts";
+import { abandon, withdrawForcedSync } from "./abandon.ts";
+import { beginCopy, FIRST_KEY } from "./begin.ts";
 import { neededFloor } from "./choose.ts";
-import { mayHoldACopy, othersWith } from "./others.ts";
-import { countRound, decide, haveAllReplied, momentMs, probe } from "./probe.ts";
+import { countVotersWith, mayHoldACopy } from "./others.ts";
+import {
+  countRound,
+  decideAfterProbe,
+  haveAllReplied,
+  probeProviders,
+  reprobeDelayMs,
+} from "./probe.ts";
 import { closeTransfers } from "./provider.ts";
 import { syncRows } from "./records.ts";
 import {
@@ -24,7 +30,7 @@ import {
   type Requester,
   type StepContext,
   scopeOf,
-  send,
+  sendSync,
   timingOf,
   write,
 } from "./state.ts";
@@ -50,7 +56,7 @@ export function startRequester(ctx: StepContext): void {
   requester.isForced = requester.flag?.isForced ?? false;
   if (requester.flag !== null)
     mark(ctx, "sync.flag-on-boot", `flag found, floor ${requester.floor}: will not vote`);
-  if (!withdraw(ctx)) probe(ctx);
+  if (!withdrawForcedSync(ctx)) probeProviders(ctx);
 }
 
 /** Reloads the state from disk, which is authoritative after a start or a rejected write. */
@@ -70,7 +76,7 @@ export function onProbeReply(
   const { requester } = state;
   requester.replies.set(from, { ...reply, tookMs: monotonicMs - requester.probedMs });
   if (requester.phase === "clearing") confirm(ctx);
-  else if (haveAllReplied(state)) decide(ctx);
+  else if (haveAllReplied(state)) decideAfterProbe(ctx);
 }
 
 /**
@@ -87,7 +93,7 @@ export function onGrant(
   const { requester } = state;
   if (requester.phase !== "requested" || requester.grantRequest !== requestId) {
     mark(ctx, "sync.late-grant", `${from} grants what was given up`);
-    send(
+    sendSync(
       ctx,
       from,
       { kind: "sync.abort", ...scopeOf(ctx), transfer: grant.transfer, reason: "expired" },
@@ -148,18 +154,18 @@ export function onFlagged(ctx: StepContext): void {
     return;
   }
   if (requester.isCleared) {
-    begin(ctx);
+    beginCopy(ctx);
     return;
   }
   if (!mayHoldACopy(requester)) {
-    makeRoom(ctx);
+    prepareStore(ctx);
     return;
   }
   requester.wishTries = 0;
   // Replies from before the flag was durable do not count: two nodes that are both being forced
   // could each count on the other.
   for (const [id, { what }] of ctx.state.asked) if (what === "probe") ctx.state.asked.delete(id);
-  probe(ctx);
+  probeProviders(ctx);
 }
 
 /**
@@ -167,7 +173,7 @@ export function onFlagged(ctx: StepContext): void {
  * have gone since may never return, and this store is still intact.
  */
 export function confirmLater(ctx: StepContext): void {
-  if (countRound(ctx.state) < CONFIRM_TRIES) probe(ctx);
+  if (countRound(ctx.state) < CONFIRM_TRIES) probeProviders(ctx);
   else abandon(ctx, "unconfirmed");
 }
 
@@ -179,19 +185,23 @@ function confirm(ctx: StepContext): void {
   const { state } = ctx;
   const { requester } = state;
   if (!mayHoldACopy(requester) || requester.isCleared || requester.awaited !== 0) return;
-  const count = othersWith(ctx, requester.floor);
+  const count = countVotersWith(ctx, requester.floor);
   if (count < ctx.deps.majority()) {
     if (haveAllReplied(state))
-      armTimer(ctx, "x.probe", Math.min(timingOf(ctx).probeMs, momentMs(requester.wishTries)));
+      armTimer(
+        ctx,
+        "x.probe",
+        Math.min(timingOf(ctx).probeMs, reprobeDelayMs(requester.wishTries)),
+      );
     return;
   }
   disarmTimers(ctx, "x.probe");
   mark(ctx, "sync.confirmed", `${count} others have ${requester.floor}: this store may be cleared`);
-  makeRoom(ctx);
+  prepareStore(ctx);
 }
 
 /** Prepares for rows: clears the store, or keeps it for a delta copy. */
-function makeRoom(ctx: StepContext): void {
+function prepareStore(ctx: StepContext): void {
   const { requester } = ctx.state;
   requester.isCleared = requester.isDelta;
   if (!requester.isDelta) {
@@ -203,7 +213,7 @@ function makeRoom(ctx: StepContext): void {
     "sync.kept",
     `flag and floor ${requester.floor} durable, and nothing cleared: what differs is fetched`,
   );
-  begin(ctx);
+  beginCopy(ctx);
 }
 
 function clear(ctx: StepContext): void {
@@ -223,7 +233,7 @@ export function onCleared(ctx: StepContext): void {
   requester.flag = { ...requester.flag, isCleared: true };
   requester.isCleared = true;
   mark(ctx, "sync.cleared", `flag and floor ${requester.floor} durable, then every key cleared`);
-  begin(ctx);
+  beginCopy(ctx);
 }
 
 /** Returns to service once a forced sync's flag is withdrawn. The store is unchanged. */
@@ -235,7 +245,7 @@ export function onWithdrawn(ctx: StepContext): void {
   requester.durable = null;
   requester.cursor = null;
   state.synced = historyIn(snap).last;
-  if (requester.phase === "probing") probe(ctx);
+  if (requester.phase === "probing") probeProviders(ctx);
 }
 
 /** The node does not vote, lead, read or provide while keys may be missing or inconsistent. */

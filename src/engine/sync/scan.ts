@@ -6,13 +6,13 @@ import { readU32be } from "../base/bytes.ts";
 import { DIGEST_TOP_ONLY, newDigestBuild } from "../store/digest.ts";
 import { requireAllRows } from "../store/steps.ts";
 import { digestStep, stepRowCount } from "./scan-step.ts";
-import type { Scan, StepContext, SyncConfig } from "./state.ts";
+import type { DigestScan, StepContext, SyncConfig } from "./state.ts";
 
 /**
  * The tree's hash seed comes from the cluster ID, so that outsiders cannot choose keys that never
  * end a run.
  */
-export const seedOf = ({ cluster }: SyncConfig): number => readU32be(cluster, 0);
+export const digestSeed = ({ cluster }: SyncConfig): number => readU32be(cluster, 0);
 
 /**
  * Starts a scan. `lowest` is the lowest tree level that a delta copy keeps. The default keeps only the
@@ -23,16 +23,16 @@ export const newScan = (
   view: number,
   version: number,
   lowest = DIGEST_TOP_ONLY,
-): Scan => ({
+): DigestScan => ({
   view,
   version,
-  build: newDigestBuild(seedOf(config), lowest),
+  build: newDigestBuild(digestSeed(config), lowest),
   at: new Uint8Array(0),
   rowCount: 0,
 });
 
 /** Digests one step's rows. Returns true after the last row. Throws STORE_CORRUPT. */
-export function scanOn({ deps }: StepContext, scan: Scan): boolean {
+export function advanceScan({ deps }: StepContext, scan: DigestScan): boolean {
   const view = deps.views.read(scan.view);
   const next = digestStep(view, scan);
   scan.rowCount += stepRowCount();

@@ -12,19 +12,19 @@ import type { SendWindow } from "../base/progress.ts";
 import type { DigestBuild } from "../store/digest.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import type { Answer, AnswerOf, RequestOf, WireRequest } from "../wire/messages.ts";
-import type { KeptTree } from "./kept-tree.ts";
+import type { PartialTree } from "./partial-tree.ts";
 import {
   type HoldPhase,
   type ProviderPhase,
   type RequesterPhase,
   requesterTransitions,
 } from "./phases.ts";
-import { beginWrite, type Progress, type ViewStat } from "./progress.ts";
-import { newRate, type Rate } from "./rate.ts";
+import { beginWrite, type SyncProgress, type ViewStat } from "./progress.ts";
+import { newRate, type SendRate } from "./rate.ts";
 import type { CursorRow, FlagRow } from "./records.ts";
-import type { Walk } from "./walk.ts";
+import type { DeltaWalk } from "./walk.ts";
 
-export type Limits = {
+export type SyncLimits = {
   readonly chunkBytes: number;
   readonly chunkKeys: number;
   readonly windowChunks: number;
@@ -96,7 +96,7 @@ export type SyncConfig = {
   readonly members: readonly NodeId[];
   /** Random bytes of this process. Transfer and hold IDs derive from them, so none repeats. */
   readonly nonce: Uint8Array;
-  readonly limits: Limits;
+  readonly limits: SyncLimits;
   readonly timing: SyncTiming;
   /**
    * Resume from the durable cursor after a crash or with another provider. Off in the `seed`
@@ -112,14 +112,14 @@ export type SyncConfig = {
 };
 
 export const MIB = 1_024 * 1_024;
-export const DEFAULT_LIMITS: Limits = {
+export const DEFAULT_LIMITS: SyncLimits = {
   chunkBytes: MIB / 4,
   chunkKeys: 2_000,
   windowChunks: 32,
   windowBytes: 8 * MIB,
 };
 /** Limits of the `seed` profile, the basic protocol: one chunk, then its ack. */
-export const SEED_LIMITS: Limits = { ...DEFAULT_LIMITS, windowChunks: 1 };
+export const SEED_LIMITS: SyncLimits = { ...DEFAULT_LIMITS, windowChunks: 1 };
 
 export const TRANSFERS_MAX = 2;
 export const HOLDS_MAX = 8;
@@ -155,7 +155,7 @@ export type PaxosFacts = {
 };
 
 /** Snapshots of `replicated` that outlive a step, by number. They end with the process. */
-export interface Views {
+export interface StoreViews {
   open(): number;
   read(view: number): StoreSnapshot;
   close(view: number): void;
@@ -175,7 +175,7 @@ export type SyncDeps = {
   majority(): number;
   /** A running count of the bytes that committed versions wrote to this node's store. */
   writtenBytes(): number;
-  readonly views: Views;
+  readonly views: StoreViews;
 };
 
 /** Calls to the core from its own node. */
@@ -190,7 +190,7 @@ export type SyncEvent = Event<WireRequest | SyncCall, Answer>;
 export type SyncEffect = Effect<WireRequest, Answer>;
 
 /** A scan of a view's rows in key order, a limited number per step. */
-export type Scan = {
+export type DigestScan = {
   readonly view: number;
   readonly version: number;
   readonly build: DigestBuild;
@@ -200,7 +200,7 @@ export type Scan = {
 };
 
 /** A probe reply and how long it took from the start of its round. */
-export type Reply = AnswerOf<"paxos.probe-reply"> & { readonly tookMs: number };
+export type TimedProbeReply = AnswerOf<"paxos.probe-reply"> & { readonly tookMs: number };
 
 /** A chunk that was pre-checked on arrival, while an earlier one was being written. */
 export type WaitingChunk = {
@@ -223,7 +223,7 @@ export type Requester = {
   /** The cursor including the write in flight. Invariant: never behind `durable`. */
   cursor: CursorRow | null;
   /** Each member's latest reply in this probe round. */
-  replies: Map<NodeId, Reply>;
+  replies: Map<NodeId, TimedProbeReply>;
   /** When this round began. */
   probedMs: number;
   /**
@@ -264,7 +264,7 @@ export type Requester = {
   /** Whether a delta copy was refused or did not help since the last successful sync. */
   avoidsDelta: boolean;
   /** The walk of a delta copy. */
-  walk: Walk | null;
+  walk: DeltaWalk | null;
   /** The walk's request in flight. */
   question: {
     readonly requestId: number;
@@ -289,9 +289,9 @@ export type Requester = {
   /** The versions after those being written: requested, received, or null if not yet requested. */
   ahead: "asked" | AnswerOf<"sync.recent"> | null;
   /** The read-back of the copy, which computes the local root digest. */
-  scan: Scan | null;
+  scan: DigestScan | null;
   /** Progress of the current copy. */
-  progress: Progress | null;
+  progress: SyncProgress | null;
 };
 
 /**
@@ -309,7 +309,7 @@ export type Transfer = {
   /** The ID of this transfer's hold. */
   hold: Uint8Array;
   /** The chunk and window limits: the lower of the requester's and this node's. */
-  readonly limits: Limits;
+  readonly limits: SyncLimits;
   /** When resuming an earlier copy, the version after which replay starts. */
   oldest: number | null;
   phase: ProviderPhase;
@@ -335,8 +335,8 @@ export type Transfer = {
   /** Whether this is a delta copy: the requester walks the snapshot's digest tree. */
   readonly isDelta: boolean;
   /** The scan that digests the snapshot for a delta copy. Its result is `tree`. */
-  treeScan: Scan | null;
-  tree: KeptTree | null;
+  treeScan: DigestScan | null;
+  tree: PartialTree | null;
   /** The requester has asked for something below the root. */
   isWalked: boolean;
   /** The requester's unanswered request. */
@@ -367,7 +367,7 @@ export type Transfer = {
    */
   sent: number;
   acked: number;
-  flying: Map<number, FlyingChunk>;
+  flying: Map<number, InflightChunk>;
   /** The congestion window, which limits the bytes in flight on a slow link. */
   readonly sendWindow: SendWindow;
   /** The receive window that the requester last advertised, in chunks and in bytes. */
@@ -383,18 +383,18 @@ export type Transfer = {
   steps: number;
   heldSteps: number;
   /** The scan that computes the root digest for VERIFY_REQ. */
-  scan: Scan | null;
+  scan: DigestScan | null;
   /** VERIFY_REQs that wait for the scan. */
   asks: number[];
 };
 
 /** An unacknowledged chunk, without its rows. */
-export type FlyingChunk = Pick<
+export type InflightChunk = Pick<
   RequestOf<"sync.chunk">,
   "number" | "lo" | "hi" | "digest" | "last" | "root"
 > & { readonly bytes: number };
 
-export type Hold = {
+export type TrimHold = {
   readonly id: Uint8Array;
   readonly name: string;
   readonly provider: NodeId;
@@ -409,7 +409,7 @@ export type Hold = {
   bytes: number;
 };
 
-export type Asked =
+export type RequestPurpose =
   | { readonly what: "probe" | "grant" | "recent" | "verify" | "range" | "keepalive" | "told" }
   | {
       readonly what: "hold" | "start" | "chunk";
@@ -431,13 +431,13 @@ export type SyncState = {
   readonly config: SyncConfig;
   readonly requester: Requester;
   /** The send rate limiter, which all transfers share. */
-  readonly rate: Rate;
+  readonly rate: SendRate;
   /** Live transfers by name, oldest first. */
   readonly transfers: Map<string, Transfer>;
   /** For each requester that abandoned a copy, the hold that is still kept for it. */
   readonly left: Map<NodeId, Uint8Array>;
   /** Live holds by name. */
-  readonly holds: Map<string, Hold>;
+  readonly holds: Map<string, TrimHold>;
   /** HOLD_REQs that wait for a trim to end. */
   holdAsks: { readonly id: number; readonly from: NodeId; readonly body: RequestOf<"hold.req"> }[];
   /**
@@ -447,7 +447,7 @@ export type SyncState = {
   /** The version at which a sync ended, until assembly has taken it. */
   synced: number | null;
   /** The purpose of each unanswered request, by request ID. */
-  readonly asked: Map<number, Asked>;
+  readonly asked: Map<number, RequestPurpose>;
   /** The purpose of each write in flight, by ticket. */
   readonly writing: Map<number, WritePurpose>;
   /** Counters for write tickets, request IDs, and the IDs of transfers and holds. */
@@ -521,20 +521,21 @@ export type StepContext = {
 
 export const timingOf = ({ state }: StepContext): SyncTiming => state.config.timing;
 
-export const factsOf = ({ deps, monotonicMs }: StepContext): PaxosFacts => deps.facts(monotonicMs);
+export const paxosFacts = ({ deps, monotonicMs }: StepContext): PaxosFacts =>
+  deps.facts(monotonicMs);
 
 /** Limit on remembered unanswered requests: far more than all transfers have in flight. */
-const ASKED_MAX = 4_096;
+const PENDING_REQUESTS_MAX = 4_096;
 
-export function send(
+export function sendSync(
   { state, out }: StepContext,
   to: NodeId,
   body: WireRequest,
-  request: Asked,
+  request: RequestPurpose,
 ): number {
   const requestId = ++state.lastRequestId;
   state.asked.set(requestId, request);
-  if (state.asked.size > ASKED_MAX)
+  if (state.asked.size > PENDING_REQUESTS_MAX)
     for (const oldest of state.asked.keys().take(1)) state.asked.delete(oldest); // it will never be answered
   out.push({ kind: "send", to, requestId, body });
   return requestId;
@@ -562,7 +563,7 @@ export function scopeOf(ctx: StepContext): {
   readonly birth: Uint8Array;
 } {
   const { cluster, birth } = ctx.state.config;
-  return { cluster, birth, epoch: factsOf(ctx).epoch };
+  return { cluster, birth, epoch: paxosFacts(ctx).epoch };
 }
 
 export function enterRequester({ requester }: SyncState, next: RequesterPhase): void {

@@ -5,7 +5,7 @@
  */
 
 import type { VersionRange } from "../store/versions.ts";
-import { type Candidate, candidates, isInfeasible } from "./choose.ts";
+import { candidates, cannotCatchUp, type ProviderCandidate } from "./choose.ts";
 import { heldFrom } from "./hold.ts";
 import type { HoldPhase, ProviderPhase, RequesterPhase } from "./phases.ts";
 import { type ProgressStatus, progressStatus } from "./progress.ts";
@@ -117,7 +117,7 @@ export function statusOf(state: SyncState, monotonicMs: number): SyncStatus {
 }
 
 /** The lines of `sync explain`, with the main reason first. `own` is the store's version range. */
-export function explain(
+export function explainSyncState(
   state: SyncState,
   own: VersionRange,
   monotonicMs: number,
@@ -162,7 +162,7 @@ function whyOf({ requester, config }: SyncState, own: VersionRange): string {
   if (flag !== null)
     return `${config.self} is syncing: its store is incomplete, and it must reach at least version ${floor}`;
   const ahead = [...replies].filter(([, reply]) => !reply.synchronizing && reply.last > own.last);
-  if (!isInfeasible(own, replies.values()))
+  if (!cannotCatchUp(own, replies.values()))
     return `${config.self} need not sync: it has ${own.first} to ${own.last}, and can catch up from there`;
   return `${config.self} must sync: it ends at ${own.last}, and ${ahead.map(([peer, { first }]) => `${peer} begins at ${first}`).join(", ")}`;
 }
@@ -177,7 +177,7 @@ function waitOf({ requester }: SyncState): string {
   return `it waits for ${provider}: ${durable === null ? "" : `${durable.number} ${durable.isDelta ? "steps" : "chunks"} of ${durable.version} are here, `}${phase}`;
 }
 
-function candidateLine({ peer, why, behind }: Candidate, provider: string | null): string {
+function candidateLine({ peer, why, behind }: ProviderCandidate, provider: string | null): string {
   if (peer === provider) return `${peer} provides`;
   if (why !== null) return `not ${peer}: it ${why}`;
   return behind === null ? `${peer} could provide` : `${peer} could provide, but ${behind}`;

@@ -12,26 +12,26 @@ import { requireAllRows } from "../store/steps.ts";
 import { batchOf, historyOf, recentBatches, replicatedOf } from "../store/versions.ts";
 import type { AnswerOf, RequestOf, WireRequest } from "../wire/messages.ts";
 import { SYNC_RECENT_COUNT_MAX, TOP_DIGESTS_MAX } from "../wire/sync-messages.ts";
-import { pack } from "./packer.ts";
+import { packChunk } from "./packer.ts";
 import {
   abort,
   adjustRate,
+  closeAbandoned,
   endHold,
-  enter,
-  giveUp,
   isViewOld,
   sendStart,
+  setProviderPhase,
   takeView,
   timerOf,
 } from "./provider.ts";
-import { spend, waitMs } from "./rate.ts";
+import { spendAllowance, waitMs } from "./rate.ts";
 import { runningDigest } from "./records.ts";
-import { newScan, scanOn } from "./scan.ts";
+import { advanceScan, newScan } from "./scan.ts";
 import {
-  type FlyingChunk,
+  type InflightChunk,
   type StepContext,
   scopeOf,
-  send,
+  sendSync,
   type Transfer,
   timingOf,
 } from "./state.ts";
@@ -83,7 +83,7 @@ export function onChunkAck(
 }
 
 /** Packs and sends one chunk, and comes back for the next: packing yields to whatever else waits. */
-export function pump(ctx: StepContext, transfer: Transfer): void {
+export function pumpChunks(ctx: StepContext, transfer: Transfer): void {
   if (!transfer.isReady || transfer.at === null || transfer.view === null) return;
   let flyingBytes = 0;
   for (const { bytes } of transfer.flying.values()) flyingBytes += bytes;
@@ -120,7 +120,7 @@ function renewView(ctx: StepContext, transfer: Transfer): void {
 
 function sendNext(ctx: StepContext, transfer: Transfer, lo: Uint8Array, view: number): void {
   const { build } = transfer;
-  const { batch, hi } = pack(
+  const { batch, hi } = packChunk(
     ctx.deps.views.read(view),
     lo,
     transfer.limits,
@@ -133,7 +133,7 @@ function sendNext(ctx: StepContext, transfer: Transfer, lo: Uint8Array, view: nu
   const number = ++transfer.sent;
   const whole = hi === null && build !== null ? finishDigest(build) : null;
   if (whole !== null) requireAllRows(ctx.deps.views.read(view), whole.rowCount);
-  const chunk: FlyingChunk = {
+  const chunk: InflightChunk = {
     number,
     lo,
     hi,
@@ -144,7 +144,7 @@ function sendNext(ctx: StepContext, transfer: Transfer, lo: Uint8Array, view: nu
   };
   transfer.flying.set(number, chunk);
   transfer.sentBytes += batch.length;
-  spend(ctx.state.rate, batch.length);
+  spendAllowance(ctx.state.rate, batch.length);
   if (chunk.last) mark(ctx, "sync.last-chunk", `chunk ${number} is the last`);
   sendChunk(ctx, transfer, chunk, batch);
 }
@@ -152,7 +152,7 @@ function sendNext(ctx: StepContext, transfer: Transfer, lo: Uint8Array, view: nu
 function sendChunk(
   ctx: StepContext,
   transfer: Transfer,
-  { bytes: _, ...cover }: FlyingChunk,
+  { bytes: _, ...cover }: InflightChunk,
   batch: Uint8Array,
 ): void {
   const body: RequestOf<"sync.chunk"> = {
@@ -162,7 +162,7 @@ function sendChunk(
     ...cover,
     batch,
   };
-  send(ctx, transfer.requester, body, {
+  sendSync(ctx, transfer.requester, body, {
     what: "chunk",
     transfer: transfer.name,
     number: cover.number,
@@ -198,7 +198,7 @@ export function onStall(ctx: StepContext, transfer: Transfer): void {
     `${transfer.flying.size} chunks from ${transfer.acked + 1} on are sent again`,
   );
   for (const chunk of transfer.flying.values())
-    sendChunk(ctx, transfer, chunk, pack(view, chunk.lo, transfer.limits, () => {}).batch);
+    sendChunk(ctx, transfer, chunk, packChunk(view, chunk.lo, transfer.limits, () => {}).batch);
 }
 
 function dropView(ctx: StepContext, transfer: Transfer): void {
@@ -209,7 +209,7 @@ function dropView(ctx: StepContext, transfer: Transfer): void {
 }
 
 function drain(ctx: StepContext, transfer: Transfer): void {
-  enter(transfer, "draining");
+  setProviderPhase(transfer, "draining");
   disarmTimers(
     ctx,
     timerOf(transfer, "expire"),
@@ -226,7 +226,7 @@ function drain(ctx: StepContext, transfer: Transfer): void {
 }
 
 /** Handles the requester's requests while it finishes. */
-export function onDrainAsk(
+export function onDrainRequest(
   ctx: StepContext,
   from: NodeId,
   id: number,
@@ -301,7 +301,7 @@ function verify(ctx: StepContext, transfer: Transfer, id: number): void {
 export function onVerifyScan(ctx: StepContext, transfer: Transfer): void {
   const { scan } = transfer;
   if (scan === null) return;
-  if (!scanOn(ctx, scan)) {
+  if (!advanceScan(ctx, scan)) {
     armTimer(ctx, timerOf(transfer, "scan"), 0);
     return;
   }
@@ -328,5 +328,5 @@ export function onVerifyScan(ctx: StepContext, transfer: Transfer): void {
 /** Closes a transfer that its requester has abandoned or replaced. */
 export function onAbort(ctx: StepContext, transfer: Transfer, reason: string): void {
   mark(ctx, "sync.requester-aborts", `${transfer.requester} ends its transfer: ${reason}`);
-  giveUp(ctx, transfer, reason);
+  closeAbandoned(ctx, transfer, reason);
 }

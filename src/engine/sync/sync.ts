@@ -22,12 +22,12 @@ import { historyIn } from "../store/versions.ts";
 import type { Answer, WireRequest } from "../wire/messages.ts";
 import { syncRequests } from "../wire/sync-messages.ts";
 import { abandon } from "./abandon.ts";
-import { isOurs, onAlive, onKeep, onStart } from "./begin.ts";
+import { isCurrentTransfer, onAlive, onKeepaliveTimer, onStart } from "./begin.ts";
 import { onChunk, onCopied } from "./copy.ts";
-import { askAgain, onRangeDigests, onRangeRows, onWalkTimer } from "./delta.ts";
+import { onRangeDigests, onRangeRows, onWalkTimer, resendRangeRequest } from "./delta.ts";
 import { onFinished, onRecent, onReplayed, onScan, onVerify, replayAgain } from "./finish.ts";
 import { onHoldFacts, onHoldRelease, onHoldRenew, onHoldReq, onHoldTimer } from "./hold.ts";
-import { decide, probe } from "./probe.ts";
+import { decideAfterProbe, probeProviders } from "./probe.ts";
 import { endWrite } from "./progress.ts";
 import {
   GIVEN_UP,
@@ -38,7 +38,7 @@ import {
   onSilence,
   onSyncReq,
 } from "./provider.ts";
-import { onRangeAsk, onTreeScan, replyRange } from "./ranges.ts";
+import { onDeltaRequest, onTreeScan, replyRange } from "./ranges.ts";
 import {
   abstains,
   confirmLater,
@@ -51,9 +51,9 @@ import {
   startRequester,
 } from "./requester.ts";
 import {
-  type Asked,
   enterRequester,
-  factsOf,
+  paxosFacts,
+  type RequestPurpose,
   type StepContext,
   type SyncCall,
   type SyncDeps,
@@ -66,10 +66,10 @@ import {
 import {
   onAbort,
   onChunkAck,
-  onDrainAsk,
+  onDrainRequest,
   onStall,
   onVerifyScan,
-  pump,
+  pumpChunks,
   stayAlive,
 } from "./stream.ts";
 
@@ -174,11 +174,11 @@ function onRequest(ctx: StepContext, id: number, from: NodeId, body: WireRequest
     case "sync.verify-req":
     case "sync.done":
     case "sync.keepalive":
-      onDrainAsk(ctx, from, id, body);
+      onDrainRequest(ctx, from, id, body);
       return;
     case "sync.range-req":
     case "sync.range-want":
-      onRangeAsk(ctx, id, from, body);
+      onDeltaRequest(ctx, id, from, body);
       return;
     case "sync.abort":
       onAborted(ctx, id, from, body.transfer, body.reason);
@@ -191,9 +191,9 @@ function onRequest(ctx: StepContext, id: number, from: NodeId, body: WireRequest
 /** Starts probing when Paxos reports that it cannot catch up. */
 function onRequesterFacts(ctx: StepContext): void {
   const { state } = ctx;
-  if (state.requester.phase !== "joined" || !factsOf(ctx).mustSync) return;
+  if (state.requester.phase !== "joined" || !paxosFacts(ctx).mustSync) return;
   enterRequester(state, "probing");
-  probe(ctx);
+  probeProviders(ctx);
 }
 
 /** Starts a sync that an operator has forced. */
@@ -209,7 +209,7 @@ function force(ctx: StepContext, id: number): void {
   requester.wishedLast = historyIn(ctx.snap).last;
   requester.wishTries = 0;
   if (requester.phase === "joined") enterRequester(state, "probing");
-  probe(ctx);
+  probeProviders(ctx);
 }
 
 /** Handles SYNC_ABORT, which either side of a transfer may send. */
@@ -222,7 +222,7 @@ function onAborted(
 ): void {
   const transfer = ctx.state.transfers.get(name.toHex());
   if (transfer !== undefined && transfer.requester === from) onAbort(ctx, transfer, reason);
-  else if (isOurs(ctx, from, name))
+  else if (isCurrentTransfer(ctx, from, name))
     endedBy(
       ctx,
       reason,
@@ -272,22 +272,22 @@ function onAnswer(ctx: StepContext, from: NodeId, requestId: number, body: Answe
       else endedBy(ctx, body.reason, Math.max(timingOf(ctx).backoffMs, body.retryAfterMs));
       return;
     case "sync.recent":
-      if (isOurs(ctx, from, body.transfer)) onRecent(ctx, body);
+      if (isCurrentTransfer(ctx, from, body.transfer)) onRecent(ctx, body);
       return;
     case "sync.verify":
-      if (isOurs(ctx, from, body.transfer)) onVerify(ctx, body);
+      if (isCurrentTransfer(ctx, from, body.transfer)) onVerify(ctx, body);
       return;
     case "sync.range-digests":
-      if (isOurs(ctx, from, body.transfer)) onRangeDigests(ctx, requestId, body);
+      if (isCurrentTransfer(ctx, from, body.transfer)) onRangeDigests(ctx, requestId, body);
       return;
     case "sync.range-rows":
-      if (isOurs(ctx, from, body.transfer)) onRangeRows(ctx, requestId, body);
+      if (isCurrentTransfer(ctx, from, body.transfer)) onRangeRows(ctx, requestId, body);
       return;
     case "sync.noted":
       if (about.what === "keepalive") onAlive(ctx, from, body.transfer);
       return;
     case "sync.no-transfer":
-      if (isOurs(ctx, from, body.transfer)) abandon(ctx, "expired");
+      if (isCurrentTransfer(ctx, from, body.transfer)) abandon(ctx, "expired");
       return;
     default:
       return;
@@ -297,7 +297,7 @@ function onAnswer(ctx: StepContext, from: NodeId, requestId: number, body: Answe
 /** Handles replies to a provider, from the leader or the requester. */
 function onTransferAnswer(
   ctx: StepContext,
-  about: Extract<Asked, { transfer: string }>,
+  about: Extract<RequestPurpose, { transfer: string }>,
   requestId: number,
   body: Answer,
 ): void {
@@ -349,7 +349,7 @@ function onTimer(ctx: StepContext, timer: string): void {
       return;
     case "pack":
       if (transfer.isDelta) replyRange(ctx, transfer);
-      else pump(ctx, transfer);
+      else pumpChunks(ctx, transfer);
       return;
     case "tree":
       onTreeScan(ctx, transfer);
@@ -372,13 +372,13 @@ function onRequesterTimer(ctx: StepContext, what: string): void {
   const { requester } = ctx.state;
   switch (what) {
     case "probe":
-      requester.phase === "clearing" ? confirmLater(ctx) : decide(ctx);
+      requester.phase === "clearing" ? confirmLater(ctx) : decideAfterProbe(ctx);
       return;
     case "retry":
-      if (requester.phase === "probing") probe(ctx);
+      if (requester.phase === "probing") probeProviders(ctx);
       return;
     case "keep":
-      onKeep(ctx);
+      onKeepaliveTimer(ctx);
       replayAgain(ctx);
       return;
     case "scan":
@@ -388,7 +388,7 @@ function onRequesterTimer(ctx: StepContext, what: string): void {
       onWalkTimer(ctx);
       return;
     case "ask":
-      askAgain(ctx);
+      resendRangeRequest(ctx);
       return;
     case "patience":
       abandon(ctx, `nothing heard for ${timingOf(ctx).timeoutMs} ms`, timingOf(ctx).backoffMs);

@@ -31,7 +31,7 @@ import { RANGE_NODES_MAX, ROW_DIGEST_BYTES } from "../wire/sync-messages.ts";
 export const ERASE_ROWS_MAX = 4_096;
 
 /** A node of the provider's tree: keys `(after, end]`. */
-export type FarNode = {
+export type ProviderNode = {
   readonly level: number;
   readonly after: Uint8Array | null;
   readonly end: Uint8Array;
@@ -43,7 +43,7 @@ export type FarNode = {
  * rows not found locally to their positions. It starts with all rows, before the local ones are
  * read.
  */
-type FarRun = {
+type ProviderRun = {
   readonly after: Uint8Array | null;
   readonly end: Uint8Array;
   readonly items: readonly string[];
@@ -55,19 +55,19 @@ type Span = { readonly from: Uint8Array; to: Uint8Array; rowCount: number };
 
 /** Runs that are repaired together. */
 export type RunBatch = {
-  readonly runs: readonly FarRun[];
+  readonly runs: readonly ProviderRun[];
   /** How many runs have had their local rows read, and the first unread key in the next. */
   readCount: number;
   readAt: Uint8Array | null;
   /** Local rows that the provider lacks, in key order. */
   stale: Span[];
   /** Rows to fetch, in key order. */
-  wanted: { readonly run: FarRun; readonly item: number }[];
+  wanted: { readonly run: ProviderRun; readonly item: number }[];
   /** Fetched rows that wait for the deletions before them. */
   taken: readonly Op[];
 };
 
-export type Walk = {
+export type DeltaWalk = {
   /** The version of the provider's snapshot. */
   readonly version: number;
   /** The salt of the row digests: the transfer ID, so that a collision does not repeat. */
@@ -81,11 +81,11 @@ export type Walk = {
   /** The local root; null until every local row is digested. */
   own: DigestNode | null;
   /** The provider's root; null until it is received. */
-  root: FarNode | null;
+  root: ProviderNode | null;
   /** The provider's nodes that are still to be compared, the next one last. */
-  readonly stack: FarNode[];
+  readonly stack: ProviderNode[];
   /** The nodes in the current request. */
-  asked: readonly FarNode[];
+  asked: readonly ProviderNode[];
   /** The differing runs that are being repaired. */
   batch: RunBatch | null;
   /**
@@ -103,7 +103,7 @@ export const newWalk = (about: {
   salt: Uint8Array;
   view: number;
   seed: number;
-}): Walk => ({
+}): DeltaWalk => ({
   version: about.version,
   salt: about.salt,
   view: about.view,
@@ -126,11 +126,11 @@ export const newWalk = (about: {
  * compared. `onEqual` is called for each node that is skipped.
  */
 export function nextNodes(
-  walk: Walk,
+  walk: DeltaWalk,
   own: DigestNode,
   onEqual: (rowCount: number) => void,
-): readonly FarNode[] {
-  const nodes: FarNode[] = [];
+): readonly ProviderNode[] {
+  const nodes: ProviderNode[] = [];
   for (
     let node = walk.stack.at(-1);
     node !== undefined && nodes.length < RANGE_NODES_MAX;
@@ -149,7 +149,7 @@ export function nextNodes(
  * The local node with equal rows and bounds, or null. A local row between `after` and those rows
  * would be one that the provider lacks.
  */
-function equalNode(own: DigestNode, far: FarNode): DigestNode | null {
+function equalNode(own: DigestNode, far: ProviderNode): DigestNode | null {
   const found = findNode(own, far.level, far.end);
   if (found === null || !equalBytes(found.node.digest, far.digest)) return null;
   const { node, after } = found;
@@ -158,7 +158,10 @@ function equalNode(own: DigestNode, far: FarNode): DigestNode | null {
 }
 
 /** Applies a RANGE_DIGESTS reply to the walk. Throws FRAME_CORRUPT if it is inconsistent. */
-export function takeDigests(walk: Walk, { level, groups }: AnswerOf<"sync.range-digests">): void {
+export function takeDigests(
+  walk: DeltaWalk,
+  { level, groups }: AnswerOf<"sync.range-digests">,
+): void {
   const { asked: requested } = walk;
   if (groups.length === 0 || groups.length > Math.max(1, requested.length))
     throw wrong(`${groups.length} groups for ${requested.length} nodes`);
@@ -180,18 +183,18 @@ export function takeDigests(walk: Walk, { level, groups }: AnswerOf<"sync.range-
     return;
   }
   for (let at = answered.length - 1; at >= 0; at--) {
-    const parent = answered[at] as FarNode;
+    const parent = answered[at] as ProviderNode;
     for (const child of childrenOf(parent, groups[at]?.nodes ?? []).reverse())
       walk.stack.push(child);
   }
 }
 
 function childrenOf(
-  parent: FarNode,
+  parent: ProviderNode,
   remoteNodes: AnswerOf<"sync.range-digests">["groups"][number]["nodes"],
-): FarNode[] {
+): ProviderNode[] {
   let { after } = parent;
-  const children: FarNode[] = [];
+  const children: ProviderNode[] = [];
   for (const { end, digest } of remoteNodes) {
     if (after !== null && compareBytes(end, after) <= 0)
       throw wrong("the children of a node do not ascend");
@@ -203,7 +206,7 @@ function childrenOf(
   return children;
 }
 
-function runOf({ after, end }: FarNode, packed: Uint8Array): FarRun {
+function runOf({ after, end }: ProviderNode, packed: Uint8Array): ProviderRun {
   if (packed.length === 0 || packed.length % ROW_DIGEST_BYTES !== 0)
     throw wrong(`${packed.length} bytes of digests`);
   const items = Array.from({ length: packed.length / ROW_DIGEST_BYTES }, (_, at) =>
@@ -212,7 +215,7 @@ function runOf({ after, end }: FarNode, packed: Uint8Array): FarRun {
   return { after, end, items, missing: new Map(items.map((item, at) => [item, at])) };
 }
 
-const newBatch = (runs: readonly FarRun[]): RunBatch => ({
+const newBatch = (runs: readonly ProviderRun[]): RunBatch => ({
   runs,
   readCount: 0,
   readAt: null,
@@ -225,8 +228,8 @@ const newBatch = (runs: readonly FarRun[]): RunBatch => ({
  * Compares local rows with the provider's lists until a limit is reached. Returns true when all are
  * done.
  */
-export function readOwn(
-  walk: Walk,
+export function compareLocalRows(
+  walk: DeltaWalk,
   batch: RunBatch,
   view: StoreSnapshot,
   limits: BlockLimits,
@@ -286,7 +289,7 @@ export function wantedRuns(
  * Checks the rows of RANGE_ROWS against their listed digests and removes them from `wanted`. Throws
  * FRAME_CORRUPT.
  */
-export function takeRows(walk: Walk, batch: RunBatch, raw: Uint8Array): readonly Op[] {
+export function takeRows(walk: DeltaWalk, batch: RunBatch, raw: Uint8Array): readonly Op[] {
   const { batch: ops, prev } = decodeBatch(raw);
   if (prev !== null || ops.length === 0 || ops.length > batch.wanted.length)
     throw wrong(`${ops.length} rows, ${batch.wanted.length} are wanted`);
@@ -311,7 +314,7 @@ export function takeRows(walk: Walk, batch: RunBatch, raw: Uint8Array): readonly
 }
 
 /** The key that one commit reaches: `goal`, unless too many rows must be deleted before it. */
-export function reachOf({ stale }: RunBatch, goal: Uint8Array): Uint8Array {
+export function commitEndKey({ stale }: RunBatch, goal: Uint8Array): Uint8Array {
   let rowCount = 0;
   let reached = goal;
   for (const span of stale) {

@@ -6,7 +6,11 @@
 
 import { concatBytes } from "../base/bytes.ts";
 import { invariant } from "../base/invariant.ts";
-import { behind, type Effected, type Service } from "../paxos/services/services.ts";
+import {
+  type CommandResult,
+  type PaxosService,
+  prefixStripper,
+} from "../paxos/services/services.ts";
 import type { View } from "../paxos/services/view.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { type RequestOf, refused, type WireRequest } from "../wire/messages.ts";
@@ -31,7 +35,7 @@ const OTHER_KINDS: readonly WireRequest["kind"][] = [
   "volume.name-req",
 ];
 
-export const volumeService: Service = {
+export const volumeService: PaxosService = {
   name: "volume",
   format: FORMAT,
   formatAt: () => 1,
@@ -70,7 +74,7 @@ export const volumeService: Service = {
       readVersion,
     };
   },
-  nameOf: behind("volume/"),
+  nameOf: prefixStripper("volume/"),
 };
 
 const nameIn = (body: Change): string =>
@@ -79,7 +83,7 @@ const nameIn = (body: Change): string =>
 export const allMaps = (view: View): VolumeMap[] =>
   Array.from(view.range(ALL_MAPS, AFTER_ALL_MAPS), ({ value }) => mapRow.decode(value).map);
 
-function retire({ name, isRetired }: RequestOf<"volume.retire">): Effected {
+function retire({ name, isRetired }: RequestOf<"volume.retire">): CommandResult {
   const key = replicatedKeys.volumeRetired(name);
   return {
     ops: [isRetired ? { op: "put", key, value: Uint8Array.of(1) } : { op: "del", key }],
@@ -103,12 +107,12 @@ function leavesClone(before: VolumeMap, after: VolumeMap, view: View): boolean {
   );
 }
 
-function change(body: Change, view: View, version: number): Effected {
+function change(body: Change, view: View, version: number): CommandResult {
   const key = replicatedKeys.volumeMap(nameIn(body));
   const row = view.get(key);
   const found = row === null ? null : mapRow.decode(row.value).map;
-  const unchanged: Effected = { ops: [], outcome: { kind: "volume.map", map: found } };
-  const put = (map: VolumeMap): Effected => ({
+  const unchanged: CommandResult = { ops: [], outcome: { kind: "volume.map", map: found } };
+  const put = (map: VolumeMap): CommandResult => ({
     ops: [
       { op: "put", key, value: mapRow.encode({ map }) },
       ...(volumeMapFormat(map) > (view.get(FORMAT_KEY)?.value[0] ?? 1)

@@ -23,7 +23,7 @@ import {
   type RowSpan,
   unappliedIn,
 } from "../../../src/engine/paxos/services/large-read.ts";
-import { emptyLayer, lay } from "../../../src/engine/paxos/services/layer.ts";
+import { addToOverlay, emptyOverlay } from "../../../src/engine/paxos/services/overlay.ts";
 import { evaluate } from "../../../src/engine/paxos/services/services.ts";
 import { overlaid } from "../../../src/engine/paxos/services/view.ts";
 import { encodeBatch } from "../../../src/engine/store/batch.ts";
@@ -76,7 +76,7 @@ const UNAPPLIED_COUNT = 3;
 const ENDLESS = new WorkBudget(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY);
 
 export class Bench {
-  readonly layer = emptyLayer();
+  readonly layer = emptyOverlay();
   readonly view = overlaid({ get: () => null, range: () => [] }, this.layer);
   version = 1;
   /** The operations of that version. */
@@ -97,7 +97,7 @@ export class Bench {
       rank: at + 1,
       birth: new Uint8Array(8).fill(at + 1),
     }));
-    lay(this.layer, 1, [putMap({ ...configMap(members), version: 1 })]);
+    addToOverlay(this.layer, 1, [putMap({ ...configMap(members), version: 1 })]);
   }
 
   get source(): KvView {
@@ -127,7 +127,7 @@ export class Bench {
       throw new Error(`the disk has no room for ${done.operations.length} operations`);
     if (done.operations.length > 0) {
       this.newest = done.operations;
-      lay(this.layer, ++this.version, done.operations);
+      addToOverlay(this.layer, ++this.version, done.operations);
       this.unapplied.push({ version: this.version, ops: done.operations });
     }
     return bodies.map((_, at) => done.outcomes.find(({ id }) => id === at)?.body);
@@ -156,8 +156,8 @@ export class Bench {
     ))
       this.stored = applyBatch(this.stored, ops, version);
     const layers = this.unapplied.toReversed().map(({ version, ops }) => {
-      const layer = emptyLayer();
-      lay(layer, version, ops);
+      const layer = emptyOverlay();
+      addToOverlay(layer, version, ops);
       return layer;
     });
     return frozenState(

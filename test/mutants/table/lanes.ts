@@ -58,7 +58,7 @@ export const laneMutants: readonly Mutant[] = [
   {
     name: "lanes.older-unapplied-row-read",
     test: [READS, "not in the store yet"],
-    edits: [["laidAt(each, row.key, name) === undefined", "true"]],
+    edits: [["overlayRowAt(each, row.key, name) === undefined", "true"]],
   },
   {
     name: "lanes.unnamed-row-read",

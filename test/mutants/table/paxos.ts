@@ -63,7 +63,7 @@ export const paxosMutants: readonly Mutant[] = [
   {
     name: "paxos.absence-counts-earlier-versions",
     test: ["sync/absence.test.ts", "a member that misses many small versions"],
-    edits: [["paxos/lease", "if («isNear(state, body.last)»)", "false"]],
+    edits: [["paxos/lease", "if («isNearlyCaughtUp(state, body.last)»)", "false"]],
   },
   {
     name: "paxos.absence-ignores-room",
@@ -84,21 +84,25 @@ export const paxosMutants: readonly Mutant[] = [
   {
     name: "paxos.vote-before-lease-out",
     area: "sync",
-    edits: [["paxos/standing", "return «config.timing.leaseMs * (1 + CLOCK_MARGIN)»", "0"]],
+    edits: [["paxos/eligibility", "return «config.timing.leaseMs * (1 + CLOCK_MARGIN)»", "0"]],
   },
   {
     name: "paxos.self-vote-in-lease",
     area: "sync",
     edits: [
       ["paxos/lease", "ELECT_TIMER, «silenceMs», state", "leaseMs / 3"],
-      ["paxos/elector", "«abstains(ctx) !== null» ||", '![null, "leased"].includes(abstains(ctx))'],
-      ["paxos/standing", "Math.ceil(«leftMs») + electMs", "0"],
+      [
+        "paxos/elector",
+        "«whyAbstains(ctx) !== null» ||",
+        '![null, "leased"].includes(whyAbstains(ctx))',
+      ],
+      ["paxos/eligibility", "Math.ceil(«leftMs») + electMs", "0"],
     ],
   },
   {
     name: "paxos.release-while-leading",
     area: "sync",
-    edits: [["paxos/handover", "«fall(ctx);» handover.offer = {", ""]],
+    edits: [["paxos/handover", "«becomeLooking(ctx);» handover.offer = {", ""]],
   },
   {
     name: "paxos.commit-other-ballot",
@@ -144,7 +148,7 @@ export const paxosMutants: readonly Mutant[] = [
     area: "sync",
     edits: [
       ["paxos/cluster-map", "return «equalBytes(member.birth, birth)»", "true"],
-      ["paxos/standing", "!equalBytes(member.birth, sender.birth)", "false"],
+      ["paxos/eligibility", "!equalBytes(member.birth, sender.birth)", "false"],
     ],
   },
   {

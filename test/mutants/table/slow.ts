@@ -47,7 +47,7 @@ export const slowMutants: readonly Mutant[] = [
   byTest("client-far-ahead", "on thin links", ["this.isFarAhead()", "false"]),
   byTest("no-election-backoff", "elections back off", ["lateRounds.count + 1", "0"]),
   byTest("slow-candidate-outrun", "whose messages are slow", [
-    "body.epoch < state.epoch && yields(ctx, from, body)",
+    "body.epoch < state.epoch && shouldAck(ctx, from, body)",
     "false",
   ]),
   byTest("read-times-out-behind-values", "a read at a follower", [
@@ -78,11 +78,14 @@ export const slowMutants: readonly Mutant[] = [
   },
   byTest("slow-storage-asked-first", "only the first receipt", ["paceMs(a) - paceMs(b)", "0"]),
   byTest("early-read-refused", "for the moments", [
-    "state.leading.earlyAsks.length < EARLY_ASKS_MAX",
+    "state.leading.earlyAsks.length < EARLY_REQUESTS_MAX",
     "false",
   ]),
   byTest("successor-writes-first", "hands over in four", ["!isDiskSlow(ctx)", "true"]),
-  byLease("keep-alive-queued", "waits for no flush", ["if («passesQueue(ctx, command)»)", "false"]),
+  byLease("keep-alive-queued", "waits for no flush", [
+    "if («tryBypassQueue(ctx, command)»)",
+    "false",
+  ]),
   byLease("keep-alive-passes-expiry", "once the expiry", [
     "equalBytes(now.body, later.body)",
     "true",

@@ -75,7 +75,7 @@ export const syncMutants: readonly Mutant[] = [
     area: "sync",
     edits: [
       [
-        "pack(«ctx.deps.views.read(view)»,",
+        "packChunk(«ctx.deps.views.read(view)»,",
         "ctx.deps.views.read((transfer.live = ctx.deps.views.open()))",
       ],
       ["transfer.at = hi;", "$& ctx.deps.views.close(transfer.live);"],
@@ -112,7 +112,7 @@ export const syncMutants: readonly Mutant[] = [
     area: "sync",
     edits: [
       [
-        'if («!isOurs(ctx, from, body.transfer)») { mark(ctx, "sync.foreign-chunk"',
+        'if («!isCurrentTransfer(ctx, from, body.transfer)») { mark(ctx, "sync.foreign-chunk"',
         '$& && requester.phase !== "copying"',
       ],
       ["!equalBytes(digest, body.digest)", "false"],

@@ -9,7 +9,7 @@ import { createLogTrust } from "../../../src/engine/client/audit/trust.ts";
 import { urlSource } from "../../../src/engine/client/log.ts";
 import { S3Client, type S3ClientRequest } from "../../../src/engine/client/s3.ts";
 import { openDisk } from "../../../src/engine/node/store/disk.ts";
-import { emptyLayer } from "../../../src/engine/paxos/services/layer.ts";
+import { emptyOverlay } from "../../../src/engine/paxos/services/overlay.ts";
 import { viewAt } from "../../../src/engine/paxos/services/view.ts";
 import type { Finding } from "../../../src/engine/s3/audit/findings.ts";
 import { hashOf, parseRecord, recordText } from "../../../src/engine/s3/audit/record.ts";
@@ -86,8 +86,8 @@ async function editEveryStore(): Promise<void> {
     const state = {
       last: 0,
       accepted: new Map(),
-      leaving: emptyLayer(),
-      waiting: emptyLayer(),
+      leaving: emptyOverlay(),
+      waiting: emptyOverlay(),
       unlaid: [],
     };
     const rows = new Rows(viewAt({ state, snap }, 0), 0);

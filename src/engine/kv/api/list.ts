@@ -3,7 +3,7 @@
  * thread, and the others on a worker thread.
  */
 import { scan } from "../../paxos/services/kv.ts";
-import { type Gathered, type LargeRead, rowsUnder } from "../../paxos/services/large-read.ts";
+import { type CollectedRead, type LargeRead, rowsUnder } from "../../paxos/services/large-read.ts";
 import type { View } from "../../paxos/services/view.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { RequestOf } from "../../wire/messages.ts";
@@ -25,7 +25,7 @@ export function readShortList(
   view: View,
   version: number,
   meter: WorkBudget,
-): Gathered<ListPage> | null {
+): CollectedRead<ListPage> | null {
   // The previous page was full, so this page probably is too.
   if (request.after !== null && request.limit > SHORT_ROWS) return null;
   const limit = Math.min(request.limit, SHORT_ROWS);

@@ -15,7 +15,7 @@ import {
   NO_STORE,
   splitTarget,
 } from "../../http/types.ts";
-import type { Gathered } from "../../paxos/services/large-read.ts";
+import type { CollectedRead } from "../../paxos/services/large-read.ts";
 import { historyIn } from "../../store/versions.ts";
 import {
   type Answer,
@@ -45,7 +45,10 @@ export type KvAccess = {
   readonly caller: KvCaller;
   revisions(): {
     readonly deps: { turn(): Promise<void> };
-    list(request: KvListRequest, client: Pick<HttpRequest, "signal">): Promise<Gathered<ListPage>>;
+    list(
+      request: KvListRequest,
+      client: Pick<HttpRequest, "signal">,
+    ): Promise<CollectedRead<ListPage>>;
     isCurrent(caller: KvCaller): boolean;
     putFor(put: RequestOf<"kv.put">, ttlSeconds: number, caller: string): Promise<Answer>;
   };

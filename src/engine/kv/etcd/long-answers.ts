@@ -8,9 +8,9 @@ import { invariant } from "../../base/invariant.ts";
 import {
   type FrozenState,
   type LargeRead,
+  type ReadSteps,
   type RowSpan,
   rowsUnder,
-  type Steps,
 } from "../../paxos/services/large-read.ts";
 import {
   type DeferredResult,
@@ -70,7 +70,7 @@ const RESPONSES_FIELD = 3;
 const OPERATION_FIELDS = { range: 1, put: 2, delete: 3, txn: 4 } as const;
 
 /** A list whose encoded length is known, and which is encoded on demand. */
-type Listing = { readonly length: number; encode(): Steps<void> };
+type Listing = { readonly length: number; encode(): ReadSteps<void> };
 type Pieces = (Uint8Array | Listing)[];
 
 /** The state shared by all lists of one response. */
@@ -86,7 +86,7 @@ type Lister<Item, Result> = {
   /** An item's size in protobuf. */
   sizeOf(item: Item): number;
   heldBytesOf(item: Item): number;
-  encode(items: readonly Item[]): Steps<void>;
+  encode(items: readonly Item[]): ReadSteps<void>;
 };
 
 /** The outcome of the sizing pass. `runs` holds the list, unless the list is empty. */
@@ -95,7 +95,7 @@ type Measured<Result> = { readonly runs: Pieces[]; readonly result: Result };
 function* measure<Item, Result>(
   answering: ResponseContext,
   lister: Lister<Item, Result>,
-): Steps<Measured<Result>> {
+): ReadSteps<Measured<Result>> {
   let kept: Item[] | null = [];
   let length = 0;
   const finding = lister.find();
@@ -110,7 +110,7 @@ function* measure<Item, Result>(
     if (answering.keepableBytes < 0) kept = null;
     yield;
   }
-  function* encode(): Steps<void> {
+  function* encode(): ReadSteps<void> {
     let bytes = 0;
     for (const items of kept === null ? lister.find() : [kept]) {
       for (const part of lister.encode(items)) {
@@ -142,7 +142,7 @@ const keyValueBytes = (head: KeyState): number =>
   );
 
 /** Values are stored in the order of their revisions. Read in that order, they share pages. */
-function* keyValuesOf(source: KvView, heads: readonly KeyState[]): Steps<KeyValue[]> {
+function* keyValuesOf(source: KvView, heads: readonly KeyState[]): ReadSteps<KeyValue[]> {
   const kvs: KeyValue[] = new Array(heads.length);
   const revisions = heads.map(({ modRevision }) => modRevision);
   const places = revisions.map((_, at) => at);
@@ -235,7 +235,7 @@ type Built<Result> = { readonly pieces: Pieces; readonly result: Result };
 function answer<Ask extends EncodingRequest, Result>(
   name: string,
   spansOf: (ask: Ask) => readonly RowSpan[],
-  build: (answering: ResponseContext, ask: Ask) => Steps<Built<Result>>,
+  build: (answering: ResponseContext, ask: Ask) => ReadSteps<Built<Result>>,
 ): LargeRead<Ask, Result | KvFaultCode> {
   return {
     name,
@@ -363,7 +363,7 @@ function* deferredPieces(
   operation: Exclude<TxnOperation, { kind: "txn" }>,
   { revision, base, place }: DeferredResult,
   header: object,
-): Steps<Pieces> {
+): ReadSteps<Pieces> {
   const { encoding, source } = replay;
   const isOld = operation.kind === "range" && operation.revision !== 0;
   const finding = { applied: !isOld && revision > base ? [...replay.written] : [] };
@@ -402,7 +402,7 @@ function* resultPieces(
   operation: TxnOperation,
   result: OperationResult,
   header: object,
-): Steps<Pieces> {
+): ReadSteps<Pieces> {
   const { encoding } = replay;
   if (operation.kind !== "txn") {
     const pieces =

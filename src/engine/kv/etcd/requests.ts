@@ -4,7 +4,7 @@
  */
 
 import { toHex } from "../../base/bytes.ts";
-import { placeOf } from "../../paxos/services/layer.ts";
+import { lowerBoundOf } from "../../paxos/services/overlay.ts";
 import { ETCD_VALUE_BYTES_MAX, KV_KEY_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import {
   COMPARE_OPERATORS,
@@ -195,7 +195,9 @@ function haveConflict(all: readonly Writes[]): boolean {
   const inOrder = names.map((name) => putters.get(name));
   return all.some((writes) =>
     writes.deletes.some(({ from, to }) =>
-      inOrder.slice(placeOf(names, from), placeOf(names, to)).some((other) => other !== writes),
+      inOrder
+        .slice(lowerBoundOf(names, from), lowerBoundOf(names, to))
+        .some((other) => other !== writes),
     ),
   );
 }

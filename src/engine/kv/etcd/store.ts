@@ -7,8 +7,8 @@ import { fromUtf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { Semaphore } from "../../base/semaphore.ts";
 import {
-  type Gathered,
-  gather,
+  type CollectedRead,
+  collectRead,
   type LargeRead,
   type LargeReads,
 } from "../../paxos/services/large-read.ts";
@@ -229,7 +229,7 @@ export class RevisionStore {
   }
 
   /** A page of `GET /kv/`. */
-  async list(request: KvListRequest, client: WaitingClient): Promise<Gathered<ListPage>> {
+  async list(request: KvListRequest, client: WaitingClient): Promise<CollectedRead<ListPage>> {
     const short = await this.tryShortRead((meter) =>
       // A scan cannot pause among the rows that a removal has yet to erase.
       this.state()?.removal != null
@@ -315,11 +315,11 @@ export class RevisionStore {
     read: LargeRead<Ask, Result>,
     ask: Ask,
     client: WaitingClient,
-  ): Promise<Gathered<Result>> {
+  ): Promise<CollectedRead<Result>> {
     await this.largeReads.take();
     try {
       mustBeWanted(client);
-      return await gather(this.deps.large(read, ask), () => mustBeWanted(client));
+      return await collectRead(this.deps.large(read, ask), () => mustBeWanted(client));
     } finally {
       this.largeReads.release();
     }

@@ -17,7 +17,7 @@ import {
   type RoleHolder,
   rolesAroundRemoval,
 } from "../../operations/members/roles.ts";
-import type { Term } from "../../paxos/services/register.ts";
+import type { LogTerm } from "../../paxos/services/register.ts";
 import { type PublicKeys, publicKeyText } from "../../wire/identity.ts";
 import { allowedPeersOf } from "../link/member-links.ts";
 import { endpointText } from "../os/endpoint.ts";
@@ -114,7 +114,7 @@ export class LiveConfig {
   }
 
   /** Writes a promotion into the file and applies it. The log's part of the node must be stopped. */
-  takeTerm(term: Term): Promise<void> {
+  takeTerm(term: LogTerm): Promise<void> {
     return this.serialized(async () => {
       const { now, node } = this;
       const { text, loaded } = await this.checkTerm(term);

@@ -4,12 +4,12 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { QUORUMS } from "../../operations/members/roles.ts";
-import type { Term } from "../../paxos/services/register.ts";
+import type { LogTerm } from "../../paxos/services/register.ts";
 import { withValues } from "./checked-edit.ts";
 import type { NodeConfig, Role } from "./config.ts";
 import { withRoles } from "./member-text.ts";
 
-export type TermRoles = Pick<Term, "epoch" | "primary" | "backupquorum">;
+export type TermRoles = Pick<LogTerm, "epoch" | "primary" | "backupquorum">;
 
 /** Writes a term into the config text that `node` was loaded from. Throws UNKNOWN_NODE if it lacks the primary. */
 export function withTerm(text: string, node: NodeConfig, term: TermRoles): string {

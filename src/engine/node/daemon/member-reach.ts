@@ -3,7 +3,7 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "../../base/errors.ts";
-import type { Reach } from "../../paxos/reach.ts";
+import type { Reachability } from "../../paxos/reach.ts";
 import type { MemberConfig, NodeConfig } from "../config/config.ts";
 import { urlOf } from "../config/security-config.ts";
 import { fetchNode } from "../http/fetch-node.ts";
@@ -19,17 +19,17 @@ const CALL_MS = 4_000;
 export class MemberReach {
   private readonly node: NodeConfig;
   /** The calls whose results have not been reported, by member. */
-  private readonly calls = new Map<string, Promise<Reach>>();
-  private results: ReadonlyMap<string, Reach> = new Map();
+  private readonly calls = new Map<string, Promise<Reachability>>();
+  private results: ReadonlyMap<string, Reachability> = new Map();
 
   constructor(node: NodeConfig) {
     this.node = node;
   }
 
   /** Probes all members. A probe that exceeds `WAIT_MS` continues, and the member's last result is used meanwhile. */
-  async find(): Promise<ReadonlyMap<string, Reach>> {
+  async find(): Promise<ReadonlyMap<string, Reachability>> {
     const late = sleep(WAIT_MS, null, { ref: false });
-    const resultOf = async (member: MemberConfig): Promise<[string, Reach]> => {
+    const resultOf = async (member: MemberConfig): Promise<[string, Reachability]> => {
       const { name } = member;
       const call = this.calls.getOrInsertComputed(name, () => reachOf(this.node, member));
       const result = await Promise.race([call, late]);
@@ -41,7 +41,7 @@ export class MemberReach {
   }
 }
 
-export async function reachOf(node: NodeConfig, member: MemberConfig): Promise<Reach> {
+export async function reachOf(node: NodeConfig, member: MemberConfig): Promise<Reachability> {
   const signal = AbortSignal.timeout(CALL_MS);
   const answer = await callMemberOnce(node, member, probeRequestOf(node), CALL_MS);
   if (!(answer instanceof EngineError)) return "answers";

@@ -5,7 +5,7 @@
 import { unlessFailed } from "../../base/errors.ts";
 import { toPromise } from "../../host/task.ts";
 import type { Zones } from "../../operations/zones.ts";
-import { type ClusterMap, leavingOf, placesOf } from "../../paxos/cluster-map.ts";
+import { type ClusterMap, leavingMembers, placesOf } from "../../paxos/cluster-map.ts";
 import { finalizedFormatOf } from "../../paxos/finalized.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { EventLog } from "../events/event-log.ts";
@@ -39,7 +39,8 @@ export function startZoneChores(parts: ZoneChoreParts): () => void {
   const finalizedFormat = (): number => unlessFailed(() => replica.chosen(finalizedFormatOf)) ?? 0;
   const passOn = (): void => {
     const map = replica.map();
-    if (map !== passedOn) volumes.setLayout({ places: placesOf(map), leaving: leavingOf(map) });
+    if (map !== passedOn)
+      volumes.setLayout({ places: placesOf(map), leaving: leavingMembers(map) });
     passedOn = map;
     others.look(map);
     volumes.followFinalized(finalizedFormat);

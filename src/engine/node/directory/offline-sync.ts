@@ -29,11 +29,11 @@ import {
   DEFAULT_LIMITS,
   initialSync,
   type PaxosFacts,
+  type StoreViews,
   SYNC_TIMING,
   type SyncCall,
   type SyncConfig,
   type SyncState,
-  type Views,
 } from "../../sync/state.ts";
 import { isSyncRequest } from "../../sync/sync.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
@@ -139,7 +139,7 @@ class Source {
   readonly disk: Disk;
   readonly rows: StoreSnapshot;
   readonly history: VersionRange;
-  readonly views: Views;
+  readonly views: StoreViews;
   readonly snapshot: Snapshot;
   private readonly unpin: () => void;
 

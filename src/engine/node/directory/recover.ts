@@ -13,8 +13,8 @@ import {
 import type { Op, Snapshot } from "../../base/effects.ts";
 import { configMap, putMap } from "../../paxos/cluster-map.ts";
 import { FINALIZE_OPS } from "../../paxos/finalized.ts";
-import type { Leap } from "../../paxos/leap.ts";
-import { opsOf } from "../../paxos/services/layer.ts";
+import { overlayOps } from "../../paxos/services/overlay.ts";
+import type { VersionJump } from "../../paxos/version-jump.ts";
 import { replicatedOf } from "../../store/versions.ts";
 import { type NodeConfig, votersOf } from "../config/config.ts";
 import { lockFile } from "../os/lock.ts";
@@ -96,7 +96,7 @@ export function afterRestore(
   node: NodeConfig,
   snap: Snapshot,
   changes: readonly Op[],
-): Leap & { readonly batch: readonly Op[] } {
+): VersionJump & { readonly batch: readonly Op[] } {
   const draft = new PlannedVersions(snap, `restored as cluster ${node.clusterId.toHex()}`);
   const map = configMap(votersOf(node));
   const leap = draft.leap(Date.now(), (version) => [
@@ -104,5 +104,5 @@ export function afterRestore(
     ...FINALIZE_OPS,
     ...changes,
   ]);
-  return { ...leap, batch: opsOf(draft.layer) };
+  return { ...leap, batch: overlayOps(draft.layer) };
 }

@@ -16,7 +16,7 @@ import {
   votersFor,
 } from "../../operations/join/admission.ts";
 import { ADDED_ROLES } from "../../operations/members/roles.ts";
-import type { Report } from "../../paxos/founding.ts";
+import type { FounderReport } from "../../paxos/founding.ts";
 import { parsePublicKey } from "../../wire/identity.ts";
 import { withValues } from "../config/checked-edit.ts";
 import { readLogSeed, SERVICE_PORTS } from "../config/config.ts";
@@ -111,7 +111,7 @@ function birthIn({ birth }: AdmissionRequest): Uint8Array {
   throw new EngineError("USAGE", `a disk's ID has ${2 * BIRTH_BYTES} hex digits`);
 }
 
-function askBack({ config }: Parts, address: string): Promise<Report> {
+function askBack({ config }: Parts, address: string): Promise<FounderReport> {
   const admin = parseEndpoint(address);
   if (admin === null) throw new EngineError("USAGE", `${JSON.stringify(address)} is not HOST:PORT`);
   return sendHello(config.node, { admin });

@@ -22,7 +22,7 @@ import {
   type HttpRequest,
   methodRefused,
 } from "../../http/types.ts";
-import type { Round, Unheard } from "../../paxos/founding.ts";
+import type { NoReply, PollRound } from "../../paxos/founding.ts";
 import { seal, unseal } from "../../s3/api/data/cipher.ts";
 import type { NodeSettings } from "../config/config.ts";
 import { urlOf } from "../config/security-config.ts";
@@ -103,12 +103,12 @@ export async function answerJoin(
   return { ...refusal, headers: { ...refusal.headers, [JOIN_HEADER]: "refused" } };
 }
 
-const unheard = (kind: Unheard["kind"], detail: string): { unheard: Unheard } => ({
+const unheard = (kind: NoReply["kind"], detail: string): { unheard: NoReply } => ({
   unheard: { kind, detail },
 });
 
 /** Classifies why a node was unreachable, from the error of a failed `fetch`. */
-export function classifyFetchError(cause: unknown): Unheard["kind"] {
+export function classifyFetchError(cause: unknown): NoReply["kind"] {
   const { code } = cause as { code?: string };
   if (code === "ECONNREFUSED") return "absent";
   if (code === "ENOTFOUND" || code === "EAI_AGAIN") return "unresolved";
@@ -120,7 +120,7 @@ async function exchange(
   { admin }: Pick<Peer, "admin">,
   request: object,
   signal: AbortSignal,
-): Promise<{ fields: JsonFields } | { unheard: Unheard }> {
+): Promise<{ fields: JsonFields } | { unheard: NoReply }> {
   const url = urlOf(node, admin);
   const nonce = random(16).toHex();
   try {
@@ -160,7 +160,7 @@ export async function sendHello(
   node: JoinCredentials,
   peer: Pick<Peer, "admin">,
   timeoutMs = HELLO_MS,
-): Promise<JoinHello | Unheard> {
+): Promise<JoinHello | NoReply> {
   const answer = await exchange(node, peer, { kind: "hello" }, AbortSignal.timeout(timeoutMs));
   if ("unheard" in answer) return answer.unheard;
   const { fields } = answer;
@@ -172,7 +172,7 @@ export async function pollPeers(
   node: JoinCredentials,
   peers: readonly Peer[],
   timeoutMs?: number,
-): Promise<Round<JoinHello | Unheard>> {
+): Promise<PollRound<JoinHello | NoReply>> {
   const ask = async (peer: Peer) => [peer.name, await sendHello(node, peer, timeoutMs)] as const;
   return new Map(await Promise.all(peers.map(ask)));
 }

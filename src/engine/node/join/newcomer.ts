@@ -17,7 +17,7 @@ import { errorAnswer, type HttpAnswer, type HttpRequest, splitTarget } from "../
 import { founderAt, foundersIn, foundingSeed } from "../../operations/join/founders.ts";
 import { Newcomer } from "../../operations/join/newcomer.ts";
 import { pendingStep } from "../../operations/missing.ts";
-import type { Round, Unheard } from "../../paxos/founding.ts";
+import type { NoReply, PollRound } from "../../paxos/founding.ts";
 import {
   derivedSeed,
   keyPairOf,
@@ -166,7 +166,7 @@ export async function joinCluster(
 
 /** Serves the admin port of an empty node, and carries its requests to the others. */
 class JoinServer {
-  readonly newcomer: Newcomer<JoinHello | Unheard, JoinWelcome>;
+  readonly newcomer: Newcomer<JoinHello | NoReply, JoinWelcome>;
   private readonly listed: PeeredSettings;
   private readonly disk: Disk;
   private readonly draft: () => NodeSettings;
@@ -186,7 +186,7 @@ class JoinServer {
     this.disk = disk;
     this.draft = draft;
     this.node = draft();
-    this.newcomer = new Newcomer<JoinHello | Unheard, JoinWelcome>(
+    this.newcomer = new Newcomer<JoinHello | NoReply, JoinWelcome>(
       {
         ...firstStartDeps(this.node, events, signal),
         // A single node on loopback is unreachable from other machines, so it need not wait for their
@@ -235,7 +235,7 @@ class JoinServer {
     return healthAnswer(who === "admin" || who === "reader" ? probed : publicHealth(probed));
   }
 
-  private *askRound(): Task<Round<JoinHello | Unheard>> {
+  private *askRound(): Task<PollRound<JoinHello | NoReply>> {
     this.reload();
     return yield* futureOf(pollPeers(this.node, this.listed.peers));
   }

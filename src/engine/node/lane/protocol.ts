@@ -5,7 +5,7 @@
 
 import type { ErrorCode } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type { Unapplied } from "../../paxos/services/large-read.ts";
+import type { UnappliedChanges } from "../../paxos/services/large-read.ts";
 import type { SnapshotLocation } from "../../store/types.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
 import type { MemberConfig, NodeConfig } from "../config/config.ts";
@@ -57,7 +57,7 @@ export type LaneReadCalls = {
     name: string,
     request: unknown,
     location: SnapshotLocation,
-    unapplied: Unapplied,
+    unapplied: UnappliedChanges,
   ): Promise<ReadStep>;
   next(id: number): ReadStep;
   drop(id: number): void;

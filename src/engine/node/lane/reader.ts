@@ -5,7 +5,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import type { Pipe } from "../../host/pipe.ts";
-import { frozenState, type LargeRead, type Steps } from "../../paxos/services/large-read.ts";
+import { frozenState, type LargeRead, type ReadSteps } from "../../paxos/services/large-read.ts";
 import { BorrowedSnapshot } from "../../store/lmdb/tree-snapshot.ts";
 import type { LaneReadCalls, MainReadCalls, ReadStep } from "./protocol.ts";
 import { markTransferable } from "./thread-channel.ts";
@@ -27,7 +27,10 @@ const TIME_SLICE_MS = 6;
 
 export function serveReads(main: Pipe<MainReadCalls>, turnMs = TIME_SLICE_MS): void {
   const known = new Map<string, LargeRead<never, unknown>>();
-  const open = new Map<number, { readonly steps: Steps<unknown>; readonly stored: Disposable }>();
+  const open = new Map<
+    number,
+    { readonly steps: ReadSteps<unknown>; readonly stored: Disposable }
+  >();
   const drop = (id: number): void => {
     open.get(id)?.stored[Symbol.dispose]();
     open.delete(id);

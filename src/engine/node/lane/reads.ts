@@ -10,7 +10,7 @@ import {
   frozenState,
   type LargeRead,
   type LargeReads,
-  type Unapplied,
+  type UnappliedChanges,
 } from "../../paxos/services/large-read.ts";
 import type { SnapshotLocation } from "../../store/types.ts";
 import { atTickEnd } from "../os/tick.ts";
@@ -73,7 +73,7 @@ export class LaneReads {
     name: string,
     request: unknown,
     location: SnapshotLocation,
-    unapplied: Unapplied,
+    unapplied: UnappliedChanges,
   ): AsyncGenerator<Uint8Array | undefined, Result, undefined> {
     const reader = this.leastBusy();
     const { pipe, steps } = reader;

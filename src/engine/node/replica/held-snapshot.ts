@@ -6,7 +6,7 @@
 import type { PinnedSnapshot } from "../../admin/store-rows.ts";
 import { EngineError } from "../../base/errors.ts";
 import { hasGrown } from "../../sync/provider.ts";
-import { SYNC_TIMING, type Views } from "../../sync/state.ts";
+import { type StoreViews, SYNC_TIMING } from "../../sync/state.ts";
 
 export type SnapshotLimits = {
   /** The growth of the store that is always tolerated while the snapshot is held. */
@@ -17,7 +17,7 @@ export type SnapshotLimits = {
 
 /** Pins a snapshot. Its `stepped` method throws TIMEOUT once a limit is exceeded. */
 export function holdSnapshot(
-  views: Views,
+  views: StoreViews,
   limits: SnapshotLimits,
   monotonicMs: () => number,
 ): PinnedSnapshot {

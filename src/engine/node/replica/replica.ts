@@ -24,7 +24,11 @@ import { type ReplicaView, replicaView, requireNotSyncing } from "../../operatio
 import { PAXOS_TIMING, type PaxosConfig } from "../../paxos/config.ts";
 import { FINALIZE_OPS, PUT_FINALIZED } from "../../paxos/finalized.ts";
 import { LAG_COUNT, REST_FACTOR } from "../../paxos/history.ts";
-import { type RowSpan, type Unapplied, unappliedIn } from "../../paxos/services/large-read.ts";
+import {
+  type RowSpan,
+  type UnappliedChanges,
+  unappliedIn,
+} from "../../paxos/services/large-read.ts";
 import { layersOf } from "../../paxos/services/view.ts";
 import type { PaxosState } from "../../paxos/state.ts";
 import { acceptsKeys } from "../../store/keys.ts";
@@ -73,7 +77,7 @@ export type Replica = ReplicaView &
     /** Whether a peer's request is the replica's. */
     handles(body: WireRequest): boolean;
     /** Returns the chosen changes in these ranges that are not yet applied to the store. Throws like `chosen`. */
-    unapplied(spans: readonly RowSpan[]): Unapplied;
+    unapplied(spans: readonly RowSpan[]): UnappliedChanges;
     /** Like `store.pin`, for a caller that limits its own snapshots. */
     hold(): PinnedSnapshot;
     /** Like `store.pin`, for a read of every row, which may take any time. */

@@ -7,7 +7,7 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Topology } from "../../base/zones.ts";
 import type { CursorRows } from "../../host/saved-cursor.ts";
 import type { Future } from "../../host/task.ts";
-import { allMembers, leavingOf, placesOf } from "../../paxos/cluster-map.ts";
+import { allMembers, leavingMembers, placesOf } from "../../paxos/cluster-map.ts";
 import type { S3Deps, S3Settings, SmallRows, UsedDisk } from "../../s3/chunks/deps.ts";
 import { SMALL_BYTES_MAX } from "../../s3/chunks/deps.ts";
 import { Rows } from "../../s3/metadata/rows.ts";
@@ -64,7 +64,7 @@ export class NodeS3Deps extends NodeHost implements S3Deps {
   }
 
   leaving(): readonly NodeId[] {
-    return leavingOf(this.replica.map());
+    return leavingMembers(this.replica.map());
   }
 
   override call(to: NodeId, request: WireRequest): Future<Answer> {

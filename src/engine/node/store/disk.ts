@@ -26,7 +26,7 @@ import {
 import { mirrorEnvironment } from "../../store/mirrored.ts";
 import { canCreateFiles, diskFreeBytes, type Space, spaceOf } from "../../store/os/file-system.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
-import type { Views } from "../../sync/state.ts";
+import type { StoreViews } from "../../sync/state.ts";
 import { atTickEnd } from "../os/tick.ts";
 import {
   type CompactionResult,
@@ -73,7 +73,7 @@ export type Disk = {
   /** Resolves when batch and file changes are durable. Throws STORE_FULL or STORE_SYNC_FAILED. */
   write(write: DiskWrite): Promise<void>;
   /** Long-lived snapshots of `replicated`. Each pins the pages that later commits free. */
-  views(): Views;
+  views(): StoreViews;
   /** Returns the journal for scrubbing and rewriting. Votes go through `write`. */
   journal(): Pick<JournalStore, "faultOnDisk" | "rewrite">;
   /** Up to `count` keys of `small` in `[from, to)`, without reading their values. */
@@ -275,7 +275,7 @@ class RealDisk implements Disk {
     return keys;
   }
 
-  views(): Views {
+  views(): StoreViews {
     const open = new Map<number, StoreSnapshot>();
     let lastView = 0;
     const read = (view: number): StoreSnapshot => {

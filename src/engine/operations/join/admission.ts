@@ -14,12 +14,12 @@ import {
   anyMemberOf,
   type ClusterMap,
   invitationRow,
-  type Member,
   memberAddressRow,
   memberOf,
+  type PaxosMember,
   settingsOf,
 } from "../../paxos/cluster-map.ts";
-import type { Report } from "../../paxos/founding.ts";
+import type { FounderReport } from "../../paxos/founding.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { Answer, RequestOf, WireRequest } from "../../wire/messages.ts";
 import { CHANGEABLE_ROLES } from "../members/roles.ts";
@@ -45,7 +45,7 @@ export type Admitter = Pick<Host, "mark"> & {
   /** Sends a request to this member's replica. */
   ask(body: WireRequest): Task<Answer>;
   /** Asks the node at this admin address to identify itself. */
-  askBack(admin: string): Task<Report>;
+  askBack(admin: string): Task<FounderReport>;
   /** Checks that the config can take the applicant, and gives it roles unless it has them. */
   makeRoom(hasRoles: boolean): Task;
 };
@@ -136,7 +136,7 @@ function* changeMembers(admitter: Admitter, applicant: Applicant): Task<Admissio
 }
 
 /** Checks who runs at the address, or a second node with a member's name could take its place. */
-function mustBeApplicant({ name }: Admitter, { id, birth }: Applicant, found: Report): void {
+function mustBeApplicant({ name }: Admitter, { id, birth }: Applicant, found: FounderReport): void {
   if ("detail" in found)
     throw new EngineError("UNAVAILABLE", `${name} cannot ask back: ${id} ${found.detail}`);
   if (found.kind !== "empty" || found.birth !== birth.toHex())
@@ -150,7 +150,7 @@ function mustBeApplicant({ name }: Admitter, { id, birth }: Applicant, found: Re
  * The voters for the config of an admitted disk. Only a founder votes before it has the store, whose
  * map then names its disk. Any other is listed with `unusedBirth`.
  */
-export function votersFor(admitter: Admitter, id: string, unusedBirth: Uint8Array): Member[] {
+export function votersFor(admitter: Admitter, id: string, unusedBirth: Uint8Array): PaxosMember[] {
   const map = admitter.map();
   const isFirstMap = map.version === 0 && admitter.isFounder;
   const own = isFirstMap ? null : memberOf(map, id);

@@ -3,11 +3,11 @@
  * (docs/design/founding.md).
  */
 import { createHash } from "node:crypto";
-import type { Report, Round } from "../../paxos/founding.ts";
+import type { FounderReport, PollRound } from "../../paxos/founding.ts";
 import type { Role } from "../members/roles.ts";
 
 /** The reports of the empty nodes in a round, with this node's own report in its place. */
-export const foundersIn = <R extends Report>(round: Round<R>, self: string, own: R) =>
+export const foundersIn = <R extends FounderReport>(round: PollRound<R>, self: string, own: R) =>
   [...new Map(round).set(self, own).values()].filter(
     (each): each is Extract<R, { kind: "empty" }> => each.kind === "empty",
   );

@@ -7,12 +7,12 @@ import { invariant } from "../../base/invariant.ts";
 import type { Task } from "../../host/task.ts";
 import {
   Founder,
-  objectionTo,
-  type Report,
-  type Round,
-  type Waiting,
+  type FounderReport,
+  type FoundingWait,
+  type PollRound,
+  whyNotFoundable,
 } from "../../paxos/founding.ts";
-import { awaitsStart, type Reach } from "../../paxos/reach.ts";
+import { awaitsStart, type Reachability } from "../../paxos/reach.ts";
 import { RecentCallers } from "./callers.ts";
 import type { FirstStartDeps } from "./deps.ts";
 import { findMarkedDisk } from "./marked-disk.ts";
@@ -23,22 +23,22 @@ const ROUND_MS = 250;
 const FINAL_CODES: readonly string[] = ["BAD_CONFIG", "NODE_RUNNING", "USAGE"];
 
 /** `Said` is a report with whatever else the driver sends along, and `Welcome` holds a config. */
-export type NewcomerDeps<Said extends Report, Welcome> = FirstStartDeps & {
+export type NewcomerDeps<Said extends FounderReport, Welcome> = FirstStartDeps & {
   /** Requests the state of every listed node, including this one. */
-  askRound(): Task<Round<Said>>;
+  askRound(): Task<PollRound<Said>>;
   askEntry(member: string): Task<Welcome | EngineError>;
   /** Opens the peer port, and records each connection in `callers`. Returns a function that closes the port. */
   listen(callers: RecentCallers): () => void;
   /** Builds the config of the new cluster whose founders replied in this round. */
-  foundingConfig(round: Round<Said>): Welcome;
+  foundingConfig(round: PollRound<Said>): Welcome;
 };
 
-const reachIn = (round: Round): Round<Reach> =>
+const reachIn = (round: PollRound): PollRound<Reachability> =>
   new Map(
     [...round].map(([name, reasons]) => [name, "detail" in reasons ? reasons.kind : "answers"]),
   );
 
-export class Newcomer<Said extends Report, Welcome> {
+export class Newcomer<Said extends FounderReport, Welcome> {
   readonly founder: Founder;
   readonly report: WaitReport;
   /** Whether this node waits only for nodes that have not been started. */
@@ -97,7 +97,7 @@ export class Newcomer<Said extends Report, Welcome> {
   }
 
   /** Listens on the peer port while no member answers. Returns the recent callers. */
-  private listenDuring(round: Round): readonly string[] | null {
+  private listenDuring(round: PollRound): readonly string[] | null {
     if ([...round.values()].some(({ kind }) => kind === "member")) {
       this.stopListening();
       return [];
@@ -110,23 +110,26 @@ export class Newcomer<Said extends Report, Welcome> {
   }
 
   /** Before it proposes a founding, the node looks for signs that its cluster exists. */
-  private *objection(round: Round, callers: readonly string[] | null): Task<Waiting | null> {
+  private *objection(
+    round: PollRound,
+    callers: readonly string[] | null,
+  ): Task<FoundingWait | null> {
     const { name, birth } = this.founder.report();
     // A node need not reach itself, as before its own name resolves.
-    const isFounder = ([id, reasons]: [string, Report]): boolean =>
+    const isFounder = ([id, reasons]: [string, FounderReport]): boolean =>
       reasons.kind === "empty"
         ? id !== name || reasons.birth === birth
         : id === name && "detail" in reasons;
     if (this.mayFound || ![...round].every(isFounder)) return null;
     const signs = { callers, markedDisk: yield* findMarkedDisk(this.deps) };
-    const objection = objectionTo(signs, "add that member to --peers, or stop it");
+    const objection = whyNotFoundable(signs, "add that member to --peers, or stop it");
     this.mayFound = objection === null;
     return objection;
   }
 
   private *enter(
     members: readonly string[],
-  ): Task<{ kind: "admitted"; welcome: Welcome } | Waiting> {
+  ): Task<{ kind: "admitted"; welcome: Welcome } | FoundingWait> {
     const { deps } = this;
     const refusals: EngineError[] = [];
     for (const member of members) {

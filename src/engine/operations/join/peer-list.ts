@@ -3,7 +3,7 @@
  */
 
 import { EngineError } from "../../base/errors.ts";
-import { type Round, strangenessOf } from "../../paxos/founding.ts";
+import { checkSameCluster, type PollRound } from "../../paxos/founding.ts";
 import type { Events } from "../deps.ts";
 
 type Endpoint = { readonly host: string; readonly port: number };
@@ -50,10 +50,10 @@ export function movedMembers<M extends Addressed>(
 /** Whether all listed nodes are members of this cluster. Throws BAD_CONFIG if most form another. */
 export function confirmCluster(
   node: { readonly dir: string; readonly clusterId: Uint8Array },
-  round: Round,
+  round: PollRound,
   events: Events,
 ): boolean {
-  const strangeness = strangenessOf(node.clusterId.toHex(), round);
+  const strangeness = checkSameCluster(node.clusterId.toHex(), round);
   if (strangeness?.kind === "fail")
     throw new EngineError("BAD_CONFIG", `${node.dir}: ${strangeness.reason}`);
   if (strangeness !== null)

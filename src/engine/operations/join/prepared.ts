@@ -11,12 +11,12 @@ import { invariant } from "../../base/invariant.ts";
 import type { Task } from "../../host/task.ts";
 import type { Ballot } from "../../paxos/ballot.ts";
 import {
+  diskUseFrom,
+  type FoundingWait,
   firstStartAnswer,
   LISTENING,
-  type Past,
-  pastIn,
+  type PriorUse,
   preparedStep,
-  type Waiting,
 } from "../../paxos/founding.ts";
 import { type Answer, type RequestOf, refused, type WireRequest } from "../../wire/messages.ts";
 import { invitedDiskIn } from "../../wire/released-sentences.ts";
@@ -116,16 +116,16 @@ export class PreparedStart {
     throw new EngineError("NOT_READY", "the node is stopping");
   }
 
-  private *pastOf({ name, voter }: ListedMember): Task<[NodeId, Past]> {
+  private *pastOf({ name, voter }: ListedMember): Task<[NodeId, PriorUse]> {
     const { deps } = this;
     const answer = yield* deps.ask(name, deps.probe, PROBE_MS);
     if (answer instanceof EngineError)
       return [name, { kind: "silent", detail: `is not reached: ${answer.message}` }];
-    return [name, pastIn(answer, voter?.birth, deps.restored?.get(name))];
+    return [name, diskUseFrom(answer, voter?.birth, deps.restored?.get(name))];
   }
 
   /** Asks members to commit the new disk ID. Returns null on success, or else why it waits. */
-  private *renew(members: readonly NodeId[]): Task<Waiting | null> {
+  private *renew(members: readonly NodeId[]): Task<FoundingWait | null> {
     const { deps } = this;
     if (deps.life() === "prepared") {
       yield* deps.setLife("reborn");

@@ -1,7 +1,7 @@
 /**
  * Reports why a node is waiting for the others at its first start.
  */
-import type { Waiting } from "../../paxos/founding.ts";
+import type { FoundingWait } from "../../paxos/founding.ts";
 import type { FirstStartDeps } from "./deps.ts";
 
 /** Nodes that start together see each other within this time, and have nothing to report. */
@@ -20,7 +20,7 @@ export class WaitReport {
     this.sinceMs = deps.monotonicMs();
   }
 
-  waits({ reason, isMistake }: Waiting): void {
+  waits({ reason, isMistake }: FoundingWait): void {
     const { deps } = this;
     if (reason !== this.reason) deps.mark("founding.waits", `waits: ${reason}`);
     this.reason = reason;

@@ -12,7 +12,7 @@ import {
   planFollow,
   termsAfter,
 } from "../../log/merge/promotion/follow.ts";
-import type { Term } from "../../paxos/services/register.ts";
+import type { LogTerm } from "../../paxos/services/register.ts";
 
 export type FollowDeps = {
   /** Returns the current merge config, which `recordTerm` changes. */
@@ -20,16 +20,16 @@ export type FollowDeps = {
   /** Reads the node's log and its replica of the register. */
   read<T>(work: (snap: Snapshot) => T): T;
   /** Throws if the config could not record the term. */
-  checkTerm(term: Term): Task;
+  checkTerm(term: LogTerm): Task;
   /** Runs the work while nothing else writes the log, and then starts the log's part of the node again. */
   whileStopped<T>(work: Task<T>): Task<T>;
   /** Removes the hand-over files that describe an order, and then commits the batch to the log. */
   cutLog(batch: readonly Op[]): Task;
-  recordTerm(term: Term): Task;
+  recordTerm(term: LogTerm): Task;
 };
 
 /** The newest term in the register, unless both the log and the config follow it already. */
-export function termToFollow(snap: Snapshot, config: MergeConfig): Term | null {
+export function termToFollow(snap: Snapshot, config: MergeConfig): LogTerm | null {
   const epoch = Math.min(config.epoch, currentFence(snap, config).epoch);
   return termsAfter(snap, config.log, epoch)?.last ?? null;
 }
@@ -38,12 +38,12 @@ export function termToFollow(snap: Snapshot, config: MergeConfig): Term | null {
  * Moves this node to a new term, changing the log before the config. After a crash in between, only the
  * config is left to do, and the result is null.
  */
-export function* followTerm(deps: FollowDeps, term: Term): Task<FollowPlan | null> {
+export function* followTerm(deps: FollowDeps, term: LogTerm): Task<FollowPlan | null> {
   yield* deps.checkTerm(term);
   return yield* deps.whileStopped(changeRole(deps, term));
 }
 
-function* changeRole(deps: FollowDeps, term: Term): Task<FollowPlan | null> {
+function* changeRole(deps: FollowDeps, term: LogTerm): Task<FollowPlan | null> {
   const config = deps.config();
   const following = deps.read((snap) => {
     const first = termsAfter(snap, config.log, currentFence(snap, config).epoch)?.first;

@@ -17,7 +17,7 @@ import { whyNotPromotable } from "../../log/merge/promotion/promote.ts";
 import { hasUnsignedEntries } from "../../log/merge/promotion/waiting.ts";
 import { mergeRows } from "../../log/merge/records.ts";
 import { lacksWholeLog } from "../../log/merge/repair/scrub.ts";
-import type { Term } from "../../paxos/services/register.ts";
+import type { LogTerm } from "../../paxos/services/register.ts";
 import type { AdminNode } from "../admin-calls.ts";
 import type { AdminDeps, Events } from "../deps.ts";
 import type { ReplicaView } from "../replica-view.ts";
@@ -184,7 +184,7 @@ export class TermWatch {
     }
   }
 
-  private *take(term: Term): Task {
+  private *take(term: LogTerm): Task {
     const { deps } = this;
     const { self, primary: was } = deps.config();
     const following = yield* followTerm(deps, term);

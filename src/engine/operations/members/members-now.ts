@@ -9,7 +9,7 @@ import { fromHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Task } from "../../host/task.ts";
-import type { Member } from "../../paxos/cluster-map.ts";
+import type { PaxosMember } from "../../paxos/cluster-map.ts";
 import type { CommandDeps } from "../deps.ts";
 import { IDEMPOTENT_RETRY_CODES, reported } from "../round-robin.ts";
 import { attempt } from "../tasks.ts";
@@ -68,7 +68,7 @@ export const votersIn = (members: readonly MapMember[]): MapMember[] =>
   members.filter(({ votes }) => votes !== false);
 
 /** The voters, as a new node's config lists them. */
-export const mapVoters = (members: readonly MapMember[]): Member[] =>
+export const mapVoters = (members: readonly MapMember[]): PaxosMember[] =>
   votersIn(members).map(({ id, number, rank, birth }) => ({
     id: id as NodeId,
     number,

@@ -4,7 +4,7 @@
  * reservation of a drain. Each proposal makes at most one membership change, effective from
  * the next version. A replacement disk is admitted by a proposal that is decided without its vote.
  * A new node is first invited: it copies the store without voting, finds the invitation there, and
- * asks to join. `cluster.amend`, `cluster.move`, `cluster.place` and `cluster.finalize` raise the
+ * asks to join. `cluster.updateSettings`, `cluster.move`, `cluster.place` and `cluster.finalize` raise the
  * service's format, so their sender first makes sure that every member reads it.
  */
 import { equalBytes, fromUtf8 } from "../../base/bytes.ts";
@@ -22,10 +22,10 @@ import {
   type ClusterMap,
   decodeMap,
   invitationRow,
-  type Member,
   memberAddressRow,
   memberKeysRow,
   nonVotersOf,
+  type PaxosMember,
   placesOf,
   putMap,
   SETTINGS_COUNT_MAX,
@@ -34,8 +34,8 @@ import {
 } from "../cluster-map.ts";
 import { clusterFormatOf, PUT_FINALIZED, RELEASE_FORMAT, ZONES_FORMAT } from "../finalized.ts";
 import { bootNumberOf, putReservation, reservationIn } from "../reservation.ts";
-import type { Command } from "./command.ts";
-import { behind, type Effected, type Service } from "./services.ts";
+import type { PaxosCommand } from "./command.ts";
+import { type CommandResult, type PaxosService, prefixStripper } from "./services.ts";
 import type { View } from "./view.ts";
 
 type Change = RequestOf<"cluster.change">;
@@ -65,7 +65,7 @@ const isWrite = (body: WireRequest): body is Write =>
   body.kind === "cluster.reserve" ||
   body.kind === "cluster.invite";
 
-export const clusterService: Service = {
+export const clusterService: PaxosService = {
   name: "cluster",
   format: RELEASE_FORMAT,
   formatAt: () => 1,
@@ -78,7 +78,7 @@ export const clusterService: Service = {
     body.kind === "cluster.invite" ||
     body.kind === "cluster.place" ||
     body.kind === "cluster.renew", // two in one proposal would not see each other
-  evaluate: ({ body }: Command, view, version) => {
+  evaluate: ({ body }: PaxosCommand, view, version) => {
     invariant(isWrite(body), `cluster does not write ${body.kind}`);
     if (body.kind === "cluster.boot") return boot(body.id, view, version);
     const map = mapOf(view);
@@ -86,14 +86,14 @@ export const clusterService: Service = {
     if (body.kind === "cluster.invite") return invite(body, map, view, version);
     if (body.kind === "cluster.renew") return renew(body, map, view, version);
     if (body.kind === "cluster.move") return move(body, map, view, version);
-    if (body.kind === "cluster.amend") return amend(body, map, view, version);
+    if (body.kind === "cluster.amend") return updateSettings(body, map, view, version);
     if (body.kind === "cluster.finalize") return finalize(body.readers, map, view);
     if (body.kind === "cluster.place") return place(body, map, view, version);
     if (body.kind === "cluster.reserve") return reserve(body, map, view);
     return forget(body.id, map, view);
   },
   read: (_, view) => mapAnswer(mapOf(view)),
-  nameOf: behind("cluster/"),
+  nameOf: prefixStripper("cluster/"),
 };
 
 function keysOf(body: Write): Uint8Array[] {
@@ -165,7 +165,7 @@ const mapAnswer = ({ version, members }: ClusterMap): Answer => ({
   members,
 });
 
-function boot(id: string, view: View, version: number): Effected {
+function boot(id: string, view: View, version: number): CommandResult {
   const next = bootNumberOf(view, id) + 1;
   return {
     ops: [putNumber(replicatedKeys.boot(id), next)],
@@ -176,7 +176,11 @@ function boot(id: string, view: View, version: number): Effected {
 const notMember = (id: string, map: ClusterMap): Answer =>
   refused("UNKNOWN_NODE", `${id} is not a member; the members are ${names(map)}`);
 
-function reserve({ id, run }: RequestOf<"cluster.reserve">, map: ClusterMap, view: View): Effected {
+function reserve(
+  { id, run }: RequestOf<"cluster.reserve">,
+  map: ClusterMap,
+  view: View,
+): CommandResult {
   const member = anyMemberOf(map, id);
   if (member === null) return { ops: [], outcome: notMember(id, map) };
   const held = reservationIn(view, map);
@@ -189,7 +193,7 @@ function place(
   map: ClusterMap,
   view: View,
   version: number,
-): Effected {
+): CommandResult {
   if (clusterFormatOf(view) < ZONES_FORMAT && !areAll(readers, map, view))
     return { ops: [], outcome: MEMBERS_CHANGED };
   let places = placesOf(map);
@@ -211,12 +215,12 @@ function place(
 }
 
 /** The second step of a removal. It does nothing if the name was invited again since the first. */
-function forget(id: string, map: ClusterMap, view: View): Effected {
+function forget(id: string, map: ClusterMap, view: View): CommandResult {
   const isBack = anyMemberOf(map, id) !== null || view.get(replicatedKeys.invitation(id)) !== null;
   return { ops: isBack ? [] : [putAddress(id, null)], outcome: mapAnswer(map) };
 }
 
-function invite(body: Invite, map: ClusterMap, view: View, version: number): Effected {
+function invite(body: Invite, map: ClusterMap, view: View, version: number): CommandResult {
   const { ops, outcome } = changeWithKeys("add", body, map, view, version);
   return {
     ops: outcome.kind === "refused" ? [] : [putAddress(body.id, body.address), ...ops],
@@ -228,7 +232,7 @@ function invite(body: Invite, map: ClusterMap, view: View, version: number): Eff
  * Adds a member or replaces its disk. Of two replacements for one disk, the second is refused. A repeat
  * of the same request is allowed, since its reply may have been lost.
  */
-function renew(body: Renew, map: ClusterMap, view: View, version: number): Effected {
+function renew(body: Renew, map: ClusterMap, view: View, version: number): CommandResult {
   const { id, was, birth } = body;
   const is = anyMemberOf(map, id)?.birth;
   if (was !== null && is !== undefined && !equalBytes(is, was) && !equalBytes(is, birth))
@@ -247,7 +251,7 @@ function move(
   map: ClusterMap,
   view: View,
   version: number,
-): Effected {
+): CommandResult {
   const { ops, outcome } = renew(body, map, view, version);
   return {
     ops:
@@ -258,12 +262,12 @@ function move(
   };
 }
 
-function amend(
+function updateSettings(
   { kind: _, ifVersion, ...settings }: Amend,
   map: ClusterMap,
   view: View,
   version: number,
-): Effected {
+): CommandResult {
   if (ifVersion !== null && ifVersion !== map.version) {
     const text = `the members were changed by version ${map.version}, after version ${ifVersion} was read`;
     return { ops: [], outcome: refused("NODE_CHANGED", text) };
@@ -277,21 +281,21 @@ function amend(
 }
 
 /** The nodes that may still become members. */
-export function invitedIn(view: View): string[] {
+export function invitedNodes(view: View): string[] {
   const from = replicatedKeys.invitation("");
   const rows = view.range(from, replicatedKeys.invitation(AFTER_ALL_NAMES));
   return Array.from(rows, ({ key }) => fromUtf8(key.subarray(from.length)));
 }
 
 function areAll(readers: readonly string[], map: ClusterMap, view: View): boolean {
-  const nodes = [...allMembers(map).map(({ id }) => id), ...invitedIn(view)];
+  const nodes = [...allMembers(map).map(({ id }) => id), ...invitedNodes(view)];
   return !nodes.some((id) => !readers.includes(id));
 }
 
 const MEMBERS_CHANGED = refused("NOT_READY", "the members have just changed");
 
 /** Finalizes an upgrade. The new format locks out earlier releases, whatever the other services have written. */
-function finalize(readers: readonly string[], map: ClusterMap, view: View): Effected {
+function finalize(readers: readonly string[], map: ClusterMap, view: View): CommandResult {
   if (!areAll(readers, map, view)) return { ops: [], outcome: MEMBERS_CHANGED };
   return { ops: [PUT_FINALIZED, raiseFormat(view, RELEASE_FORMAT)], outcome: mapAnswer(map) };
 }
@@ -306,7 +310,7 @@ function changeWithKeys(
   map: ClusterMap,
   view: View,
   version: number,
-): Effected {
+): CommandResult {
   const { id, rank, birth } = body;
   const { ops, outcome } = change(
     { kind: "cluster.change", what, id, rank, birth },
@@ -393,7 +397,7 @@ const addressText = (address: Address | null): string =>
     ? "its old address"
     : `${address.peer} (log ${address.log}, admin ${address.admin})`;
 
-function change(body: Change, map: ClusterMap, view: View, version: number): Effected {
+function change(body: Change, map: ClusterMap, view: View, version: number): CommandResult {
   const { what, id, rank, birth } = body;
   const key = replicatedKeys.invitation(id);
   // A late cancel is safe: unlike a removal, it affects neither a member nor another disk's invitation.
@@ -461,7 +465,8 @@ function changed(
       };
     case "replace": {
       if (known === null) return notMember(id, map);
-      const renewed = (member: Member): Member => (isOther(member) ? member : { ...member, birth });
+      const renewed = (member: PaxosMember): PaxosMember =>
+        isOther(member) ? member : { ...member, birth };
       return {
         ...map,
         version,

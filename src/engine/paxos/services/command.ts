@@ -5,12 +5,12 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
 
 /** A request that waits for an outcome: from a client of this node, or forwarded by a follower. */
-export type Call = {
+export type AwaitedCall = {
   readonly id: number;
   readonly isForwarded: boolean;
   readonly deadlineMs: number;
   /** The extended deadline of a write that waits behind large versions or on slow disks. */
   readonly queuedUntilMs?: number | undefined;
 };
-export type Command = Call & { readonly from: NodeId; readonly body: WireRequest };
-export type Outcome = Call & { readonly body: Answer };
+export type PaxosCommand = AwaitedCall & { readonly from: NodeId; readonly body: WireRequest };
+export type CallOutcome = AwaitedCall & { readonly body: Answer };

@@ -7,10 +7,10 @@ import { equalBytes } from "../../base/bytes.ts";
 import type { Snapshot, WriteBatch } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { replicatedKeys } from "../../store/keys.ts";
-import type { Service } from "./services.ts";
+import type { PaxosService } from "./services.ts";
 
 /** Checks the formats recorded in the store. Throws STORE_FORMAT. */
-export function checkFormats(services: readonly Service[], snap: Snapshot): void {
+export function checkFormats(services: readonly PaxosService[], snap: Snapshot): void {
   for (const { name, format } of services) {
     const why = newer(name, format, snap.get("replicated", formatKey(name)));
     if (why !== null) throw new EngineError("STORE_FORMAT", why);
@@ -21,7 +21,7 @@ export function checkFormats(services: readonly Service[], snap: Snapshot): void
  * Why a chosen version cannot be applied, or null. Hot path: most keys differ in length or in their
  * first bytes.
  */
-export function newerFormat(services: readonly Service[], ops: WriteBatch): string | null {
+export function newerFormat(services: readonly PaxosService[], ops: WriteBatch): string | null {
   for (const op of ops) {
     if (op.op !== "put" || op.value.length !== 1) continue;
     for (const { name, format } of services) {

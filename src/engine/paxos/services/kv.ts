@@ -9,14 +9,14 @@ import { invariant } from "../../base/invariant.ts";
 import { prefixEnd, replicatedKeys } from "../../store/keys.ts";
 import type { Answer, RequestOf, WireRequest } from "../../wire/messages.ts";
 import { KV_ROWS_MAX } from "../../wire/paxos-messages.ts";
-import type { Command } from "./command.ts";
-import { behind, type Effected, type Service } from "./services.ts";
-import type { Found, View } from "./view.ts";
+import type { PaxosCommand } from "./command.ts";
+import { type CommandResult, type PaxosService, prefixStripper } from "./services.ts";
+import type { View, ViewValue } from "./view.ts";
 
 /** Byte limit of one scan: the reply must fit in one frame. */
 const SCAN_BYTES_MAX = 4 * 1_024 * 1_024;
 const KEY_PREFIX = replicatedKeys.kv(new Uint8Array(0));
-export const userKeyOf = behind("kv/key/");
+export const userKeyOf = prefixStripper("kv/key/");
 type Ask = RequestOf<"kv.put" | "kv.delete" | "kv.read" | "kv.scan">;
 
 const isKv = (body: WireRequest): body is Ask =>
@@ -25,7 +25,7 @@ const isKv = (body: WireRequest): body is Ask =>
   body.kind === "kv.read" ||
   body.kind === "kv.scan";
 
-export const kvService: Service = {
+export const kvService: PaxosService = {
   name: "kv",
   format: 1,
   handles: isKv,
@@ -50,7 +50,7 @@ export const kvService: Service = {
       : null,
 };
 
-function evaluate({ body }: Command, view: View, version: number): Effected {
+function evaluate({ body }: PaxosCommand, view: View, version: number): CommandResult {
   invariant(body.kind === "kv.put" || body.kind === "kv.delete", "kv writes by put and delete");
   const key = replicatedKeys.kv(body.key);
   const { ifMatch } = body;
@@ -68,13 +68,13 @@ function evaluate({ body }: Command, view: View, version: number): Effected {
   return { ops: [{ op: "del", key }], outcome: { kind: "kv.written", version } };
 }
 
-const put = (key: Uint8Array, value: Uint8Array, version: number): Effected => ({
+const put = (key: Uint8Array, value: Uint8Array, version: number): CommandResult => ({
   ops: [{ op: "put", key, value: sliceOrView(value, 0, value.length) }],
   outcome: { kind: "kv.written", version },
 });
 
 /** Whether a key meets `If-Match`. Version 0 stands for `*`, which is any version. */
-const matches = (found: Found | null, ifMatch: number): boolean =>
+const matches = (found: ViewValue | null, ifMatch: number): boolean =>
   found !== null && (ifMatch === 0 || found.version === ifMatch);
 
 export function scan(

@@ -9,11 +9,11 @@ import { prefixEnd } from "../../store/keys.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
 import { bytes, list, nullable, struct, u53 } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
-import { emptyLayer, type Layer, laidAt, namesIn } from "./layer.ts";
+import { emptyOverlay, overlayKeys, overlayRowAt, type RowOverlay } from "./overlay.ts";
 import { overlaid, type View } from "./view.ts";
 
 /** Rows `[from, end)`. */
-export type RowSpan = Layer["ranges"][number];
+export type RowSpan = RowOverlay["ranges"][number];
 export const rowsUnder = (prefix: Uint8Array): RowSpan => ({
   from: prefix,
   end: prefixEnd(prefix),
@@ -23,7 +23,7 @@ export const rowsUnder = (prefix: Uint8Array): RowSpan => ({
  * A read that runs in steps. It yields after a few milliseconds of work, with the next part of its
  * answer if it has one. It must not use that part again.
  */
-export type Steps<Result> = Generator<Uint8Array | undefined, Result, undefined>;
+export type ReadSteps<Result> = Generator<Uint8Array | undefined, Result, undefined>;
 
 export type FrozenState = {
   readonly view: View;
@@ -37,7 +37,7 @@ export type LargeRead<Ask, Result> = {
   readonly name: string;
   /** Returns the key ranges that a request may read. Null for a dump, which reads only the snapshot. */
   readonly spansOf: ((ask: Ask) => readonly RowSpan[]) | null;
-  run(state: FrozenState, ask: Ask): Steps<Result>;
+  run(state: FrozenState, ask: Ask): ReadSteps<Result>;
 };
 
 /**
@@ -49,13 +49,13 @@ export type LargeReads = <Ask, Result>(
   ask: Ask,
 ) => AsyncGenerator<Uint8Array | undefined, Result, undefined>;
 
-export type Gathered<Result> = { readonly parts: Uint8Array[]; readonly result: Result };
+export type CollectedRead<Result> = { readonly parts: Uint8Array[]; readonly result: Result };
 
 /** Runs a read to its end. `check` is called after each step, and ends the read if it throws. */
-export async function gather<Result>(
+export async function collectRead<Result>(
   steps: AsyncGenerator<Uint8Array | undefined, Result, undefined>,
   check = (): void => {},
-): Promise<Gathered<Result>> {
+): Promise<CollectedRead<Result>> {
   const parts: Uint8Array[] = [];
   await using open = steps;
   for (;;) {
@@ -66,46 +66,50 @@ export async function gather<Result>(
   }
 }
 
-type LaidRow = NonNullable<ReturnType<Layer["rows"]["get"]>>;
+type LaidRow = NonNullable<ReturnType<RowOverlay["rows"]["get"]>>;
 
 const COUNT_MAX = 2 ** 32 - 1;
-const laidRow = struct({ key: bytes(COUNT_MAX), value: nullable(bytes(COUNT_MAX)), wroteAt: u53 });
-export const laidRows = record("unapplied rows", { rows: list(laidRow, COUNT_MAX) });
+const overlayRow = struct({
+  key: bytes(COUNT_MAX),
+  value: nullable(bytes(COUNT_MAX)),
+  wroteAt: u53,
+});
+export const overlayRows = record("unapplied rows", { rows: list(overlayRow, COUNT_MAX) });
 
 /** The changes of unapplied versions within some key ranges. */
-export type Unapplied = {
+export type UnappliedChanges = {
   readonly version: number;
   readonly spans: readonly RowSpan[];
-  /** The rows, encoded as `laidRows`. In a message to a lane, each array costs far more than its bytes. */
+  /** The rows, encoded as `overlayRows`. In a message to a lane, each array costs far more than its bytes. */
   readonly rows: Uint8Array;
   readonly erased: readonly RowSpan[];
 };
 
 /** Extracts the unapplied changes within `spans`. `layers` are newest first. */
 export function unappliedIn(
-  layers: readonly Layer[],
+  layers: readonly RowOverlay[],
   spans: readonly RowSpan[],
   version: number,
-): Unapplied {
-  const rows: ReturnType<typeof laidRow.read>[] = [];
+): UnappliedChanges {
+  const rows: ReturnType<typeof overlayRow.read>[] = [];
   for (const [at, layer] of layers.entries()) {
     const newer = layers.slice(0, at);
     for (const { from, end } of spans)
-      for (const name of namesIn(layer, toHex(from), toHex(end))) {
+      for (const name of overlayKeys(layer, toHex(from), toHex(end))) {
         const row = layer.rows.get(name) as LaidRow;
-        if (newer.every((each) => laidAt(each, row.key, name) === undefined))
+        if (newer.every((each) => overlayRowAt(each, row.key, name) === undefined))
           rows.push(row.op === "put" ? row : { key: row.key, value: null, wroteAt: 0 });
       }
   }
   const isMet = ({ from, end }: RowSpan): boolean =>
     spans.some((span) => compareBytes(from, span.end) < 0 && compareBytes(span.from, end) < 0);
   const erased = layers.flatMap(({ ranges }) => ranges.filter(isMet));
-  return { version, spans, rows: laidRows.encode({ rows }), erased };
+  return { version, spans, rows: overlayRows.encode({ rows }), erased };
 }
 
-export function frozenState(stored: StoreSnapshot, unapplied: Unapplied): FrozenState {
+export function frozenState(stored: StoreSnapshot, unapplied: UnappliedChanges): FrozenState {
   const { version, spans, erased } = unapplied;
-  const { rows } = laidRows.decode(unapplied.rows);
+  const { rows } = overlayRows.decode(unapplied.rows);
   const isErased = (key: Uint8Array): boolean => erased.some((span) => isIn(key, span));
   const below: View = {
     get(key) {
@@ -117,7 +121,7 @@ export function frozenState(stored: StoreSnapshot, unapplied: Unapplied): Frozen
       return erased.length === 0 ? found : Iterator.from(found).filter(({ key }) => !isErased(key));
     },
   };
-  const layer = emptyLayer();
+  const layer = emptyOverlay();
   for (const { key, value, wroteAt } of rows)
     layer.rows.set(
       toHex(key),

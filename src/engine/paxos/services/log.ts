@@ -6,14 +6,14 @@ import { invariant } from "../../base/invariant.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { WireRequest } from "../../wire/messages.ts";
 import {
-  decide,
+  decideRegisterWrite,
   isRegisterWrite,
   keysWrittenBy,
   type RegisterRow,
   registerRecord,
-  registerSays,
+  registerReply,
 } from "./register.ts";
-import { behind, type Service } from "./services.ts";
+import { type PaxosService, prefixStripper } from "./services.ts";
 import type { View } from "./view.ts";
 
 /** Who may create the register's first row: the log's primary, in its epoch. */
@@ -26,7 +26,7 @@ export type RegisterOwner = {
 const isRegister = (body: WireRequest): boolean =>
   body.kind === "register.read" || isRegisterWrite(body);
 
-export function logService(owners: readonly RegisterOwner[]): Service {
+export function logService(owners: readonly RegisterOwner[]): PaxosService {
   const rowOf = (log: Uint8Array, view: View): RegisterRow => {
     const found = view.get(replicatedKeys.register(log));
     if (found !== null) return registerRecord.decode(found.value);
@@ -43,15 +43,15 @@ export function logService(owners: readonly RegisterOwner[]): Service {
     evaluate({ body, from }, view) {
       invariant(isRegisterWrite(body), `the register is not written by ${body.kind}`);
       const row = rowOf(body.log, view);
-      const decided = decide(from, body, row, replicatedKeys.register(body.log));
+      const decided = decideRegisterWrite(from, body, row, replicatedKeys.register(body.log));
       return typeof decided === "string"
-        ? { ops: [], outcome: registerSays("register.conflict", row) }
-        : { ops: decided.ops, outcome: registerSays("register.swapped", decided.next) };
+        ? { ops: [], outcome: registerReply("register.conflict", row) }
+        : { ops: decided.ops, outcome: registerReply("register.swapped", decided.next) };
     },
     read(body, view) {
       invariant(body.kind === "register.read", `the register does not read ${body.kind}`);
-      return registerSays("register.is", rowOf(body.log, view));
+      return registerReply("register.is", rowOf(body.log, view));
     },
-    nameOf: behind("log/"),
+    nameOf: prefixStripper("log/"),
   };
 }

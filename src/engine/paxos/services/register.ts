@@ -28,7 +28,7 @@ export type RegisterRow = {
 const termFields = { epoch: u53, primary: text(32), backupquorum: u32, size: u53, root: fixed(32) };
 export const termRecord = record("term", termFields);
 /** An epoch that began with a promotion, and the head that was signed at that moment. */
-export type Term = Infer<typeof termFields>;
+export type LogTerm = Infer<typeof termFields>;
 
 export type RegisterWrite = RequestOf<"register.swap" | "register.promote">;
 export const isRegisterWrite = (body: WireRequest): body is RegisterWrite =>
@@ -39,7 +39,7 @@ export const keysWrittenBy = (body: RegisterWrite, key: Uint8Array): Uint8Array[
   body.kind === "register.swap" ? [key] : [key, termKey(key, body.epoch + 1)];
 
 /** The new row and the writes, or why the request is rejected. */
-export function decide(
+export function decideRegisterWrite(
   from: string,
   body: RegisterWrite,
   row: RegisterRow,
@@ -52,7 +52,7 @@ export function decide(
   });
   if (body.kind === "register.swap") {
     const next = { ...row, head: body.next };
-    return objection(from, body, row) ?? { next, ops: [put(next)] };
+    return whySwapRejected(from, body, row) ?? { next, ops: [put(next)] };
   }
   const { size, root } = row.head ?? { size: 0, root: new Uint8Array(32) };
   if (body.epoch !== row.epoch) return `epoch ${body.epoch}, the register's is ${row.epoch}`;
@@ -65,7 +65,7 @@ export function decide(
 }
 
 /** Why this swap may not happen, or null where it may. */
-function objection(
+function whySwapRejected(
   from: string,
   swap: RequestOf<"register.swap">,
   row: RegisterRow,
@@ -87,7 +87,7 @@ function objection(
   return null;
 }
 
-export function registerSays(
+export function registerReply(
   kind: "register.is" | "register.swapped" | "register.conflict",
   row: RegisterRow,
 ): Answer {

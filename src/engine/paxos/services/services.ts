@@ -19,15 +19,15 @@ import { replicatedKeys } from "../../store/keys.ts";
 import { putNumber } from "../../store/versions.ts";
 import { WireWriter } from "../../wire/codec.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
-import type { Command, Outcome } from "./command.ts";
-import { emptyLayer, lay } from "./layer.ts";
+import type { CallOutcome, PaxosCommand } from "./command.ts";
+import { addToOverlay, emptyOverlay } from "./overlay.ts";
 import { overlaid, type View } from "./view.ts";
 
 /**
  * A command's operations, which touch only the rows that `keysOf` named, and the reply to its
  * client.
  */
-export type Effected = { readonly ops: readonly Op[]; readonly outcome: Answer };
+export type CommandResult = { readonly ops: readonly Op[]; readonly outcome: Answer };
 
 /** A command's position in its proposal, and the leader's wall clock when it was evaluated. */
 export type CommandPosition = {
@@ -51,14 +51,14 @@ export type LeaderTerm = {
 /** Evaluates a service's commands of one proposal. Each sees the writes of those before it. */
 export type Proposal = {
   /** Evaluates a command, or returns null to defer it. `isFirst` means that the proposal has no write yet. */
-  evaluate(command: Command, isFirst: boolean): Effected | null;
+  evaluate(command: PaxosCommand, isFirst: boolean): CommandResult | null;
   /** Whether the proposal has used its time, so other work must run before the next command. */
   isSpent(): boolean;
   /** Returns the rows that are written once, after the last command. `bytes` is the size of the batch so far. */
   close(bytes: number): readonly Op[];
 };
 
-export type Service = {
+export type PaxosService = {
   readonly name: string;
   /** The format of the service's rows. An older build must not apply rows that it cannot read. */
   readonly format: number;
@@ -72,7 +72,12 @@ export type Service = {
   /** Whether a command must be proposed alone, with nothing else in flight. */
   isAlone(body: WireRequest): boolean;
   /** Evaluates a command on the state before `version`. None of its rows has been written since. */
-  evaluate(command: Command, view: View, version: number, place: CommandPosition): Effected;
+  evaluate(
+    command: PaxosCommand,
+    view: View,
+    version: number,
+    place: CommandPosition,
+  ): CommandResult;
   /**
    * Whether the service's commands see the writes of its earlier commands in the same proposal.
    * They never wait for a row, and `keysOf` only has to tell writes from reads.
@@ -83,7 +88,12 @@ export type Service = {
   /** Whether a command never writes, and is to be answered without waiting for a disk. */
   isUrgent?(body: WireRequest): boolean;
   /** A command's answer on the `chosen` state, or null if what is `proposed` would change it. */
-  answerAhead?(command: Command, chosen: View, proposed: View, term: LeaderTerm): Answer | null;
+  answerAhead?(
+    command: PaxosCommand,
+    chosen: View,
+    proposed: View,
+    term: LeaderTerm,
+  ): Answer | null;
   /** The prefix of rows that are written once, at the end of their range. */
   readonly appended?: Uint8Array;
   read(body: WireRequest, view: View, readVersion: number): Answer;
@@ -97,21 +107,24 @@ export const PROPOSAL_BYTES_MAX = 1_024 * 1_024;
 /** Each service that a proposal touches adds at most three bookkeeping rows. */
 const SERVICE_ROWS = 3;
 
-export type Evaluated = {
+export type EvaluatedBatch = {
   readonly operations: Op[];
-  readonly outcomes: Outcome[];
+  readonly outcomes: CallOutcome[];
   /** Commands that wait for the next proposal. */
-  readonly left: Command[];
+  readonly left: PaxosCommand[];
   readonly isSpent: boolean;
 };
 
-export function serviceOf(services: readonly Service[], body: WireRequest): Service | null {
+export function serviceOf(
+  services: readonly PaxosService[],
+  body: WireRequest,
+): PaxosService | null {
   for (const service of services) if (service.handles(body)) return service;
   return null;
 }
 
 /** Counts the rows that a version appends. */
-export function appendedIn(services: readonly Service[], ops: WriteBatch): number {
+export function countAppended(services: readonly PaxosService[], ops: WriteBatch): number {
   let count = 0;
   for (const { appended } of services) {
     if (appended === undefined) continue;
@@ -129,8 +142,8 @@ export function appendedIn(services: readonly Service[], ops: WriteBatch): numbe
  * leader proposed for each service, which saves looking up its number and the format.
  */
 export function evaluate(
-  services: readonly Service[],
-  commands: readonly Command[],
+  services: readonly PaxosService[],
+  commands: readonly PaxosCommand[],
   view: View,
   version: number,
   histories: Map<string, number> = new Map(),
@@ -141,16 +154,16 @@ export function evaluate(
     opsMax: Number.POSITIVE_INFINITY,
     memory: new Map(),
   },
-): Evaluated {
+): EvaluatedBatch {
   const operations: Op[] = [];
-  const outcomes: Outcome[] = [];
-  const left: Command[] = [];
+  const outcomes: CallOutcome[] = [];
+  const left: PaxosCommand[] = [];
   const rows = commands.length > 1 ? new Set<string>() : null;
   const touched: Touched[] = [];
   const opsMax = PROPOSAL_OPS_MAX - services.length * SERVICE_ROWS;
-  const written = emptyLayer();
+  const written = emptyOverlay();
   const batchView = overlaid(view, written);
-  const proposals = new Map<Service, Proposal | null>();
+  const proposals = new Map<PaxosService, Proposal | null>();
   let isSpent = false;
   let bytes = 0;
   let isEnded = false; // by a command that must be proposed alone
@@ -174,7 +187,7 @@ export function evaluate(
       operations.length >= opsMax ||
       bytes >= PROPOSAL_BYTES_MAX ||
       (service.placesAt !== undefined && outcomes.length >= service.placesAt(version));
-    if (isFull || waits || (bytes > 0 && bytes + bytesOf(command.body) > PROPOSAL_BYTES_MAX)) {
+    if (isFull || waits || (bytes > 0 && bytes + commandBytes(command.body) > PROPOSAL_BYTES_MAX)) {
       left.push(command);
       continue;
     }
@@ -190,7 +203,7 @@ export function evaluate(
       continue;
     }
     const { ops, outcome } = effected;
-    if (service.seesBatch) lay(written, version, ops);
+    if (service.seesBatch) addToOverlay(written, version, ops);
     outcomes.push({
       id: command.id,
       isForwarded: command.isForwarded,
@@ -216,9 +229,9 @@ export function evaluate(
   return { operations, outcomes, left, isSpent };
 }
 
-type Touched = { readonly service: Service; readonly ops: Op[] };
+type Touched = { readonly service: PaxosService; readonly ops: Op[] };
 
-function opsOf(touched: Touched[], service: Service): Op[] {
+function opsOf(touched: Touched[], service: PaxosService): Op[] {
   for (const each of touched) if (each.service === service) return each.ops;
   const ops: Op[] = [];
   touched.push({ service, ops });
@@ -234,7 +247,7 @@ function claim(rows: Set<string>, keys: readonly Uint8Array[]): boolean {
 }
 
 /** Roughly how many bytes a command adds to a batch. */
-export function bytesOf(body: WireRequest): number {
+export function commandBytes(body: WireRequest): number {
   let bytes = 64;
   for (const name in body) {
     const value: unknown = body[name as keyof WireRequest];
@@ -244,7 +257,7 @@ export function bytesOf(body: WireRequest): number {
 }
 
 function ownRows(
-  service: Service,
+  service: PaxosService,
   ops: readonly Op[],
   view: View,
   version: number,
@@ -271,7 +284,7 @@ function ownRows(
 }
 
 /** Records the service's format, unless the store has it, or a higher one that a command set. */
-export function formatOps(service: Service, view: View, version: number): Op[] {
+export function formatOps(service: PaxosService, view: View, version: number): Op[] {
   const key = replicatedKeys.serviceFormat(service.name);
   const format = service.formatAt?.(version) ?? service.format;
   return (view.get(key)?.value[0] ?? 0) >= format
@@ -283,7 +296,7 @@ export function formatOps(service: Service, view: View, version: number): Op[] {
  * `format u8 | version u64 | (deleted u8 | key length u16 | key)…`: the changed keys, without
  * values.
  */
-function encodeHistory(service: Service, ops: readonly Op[], version: number): Uint8Array {
+function encodeHistory(service: PaxosService, ops: readonly Op[], version: number): Uint8Array {
   const to = new WireWriter();
   to.u8(1);
   to.u53(version);
@@ -313,7 +326,7 @@ export function historyNames(row: Uint8Array): Uint8Array[] {
 }
 
 /** Returns a function that strips a service's prefix from a key. */
-export const behind = (prefix: string): ((key: Uint8Array) => Uint8Array) => {
+export const prefixStripper = (prefix: string): ((key: Uint8Array) => Uint8Array) => {
   const length = utf8(prefix).length;
   return (key) => sliceOrView(key, length, key.length);
 };

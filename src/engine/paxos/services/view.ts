@@ -5,41 +5,48 @@
  */
 import { compareBytes, toHex } from "../../base/bytes.ts";
 import type { Snapshot, WriteBatch } from "../../base/effects.ts";
-import { emptyLayer, type Layer, laidAt, lay, layOver, namesIn } from "./layer.ts";
+import {
+  addToOverlay,
+  emptyOverlay,
+  mergeOverlay,
+  overlayKeys,
+  overlayRowAt,
+  type RowOverlay,
+} from "./overlay.ts";
 
-export type Found = {
+export type ViewValue = {
   readonly value: Uint8Array;
   /** The version that wrote the row. */
   readonly version: number;
 };
-type FoundRow = Found & { readonly key: Uint8Array };
+type FoundRow = ViewValue & { readonly key: Uint8Array };
 
 type KeysOnly = { readonly isKeysOnly: true };
 
 export type View = {
-  get(key: Uint8Array): Found | null;
+  get(key: Uint8Array): ViewValue | null;
   /** Rows of `[from, to)` in key order, read lazily. With `isKeysOnly`, their values may be empty. */
   range(from: Uint8Array, to: Uint8Array, options?: KeysOnly): Iterable<FoundRow>;
 };
 
 /** What a view needs of a version, and of the replica's state. `state.ts` describes the fields. */
-type Entry = { readonly version: number; readonly ops: WriteBatch; layer: Layer | null };
+type Entry = { readonly version: number; readonly ops: WriteBatch; layer: RowOverlay | null };
 type Unapplied = {
   readonly last: number;
   readonly accepted: ReadonlyMap<number, Entry>;
-  readonly leaving: Layer;
-  readonly waiting: Layer;
+  readonly leaving: RowOverlay;
+  readonly waiting: RowOverlay;
   readonly unlaid: Entry[];
 };
 type Source = { readonly state: Unapplied; readonly snap: Snapshot };
 
 /** The state as of `version`: at most what this leader proposed, at least what is chosen. */
 export function viewAt(turn: Source, version: number): View {
-  let laidOver: readonly Layer[] | null = null; // most writes look nothing up
+  let laidOver: readonly RowOverlay[] | null = null; // most writes look nothing up
   const { snap } = turn;
-  const get = (key: Uint8Array): Found | null => {
+  const get = (key: Uint8Array): ViewValue | null => {
     laidOver ??= layersOf(turn, version);
-    return foundIn(snap, laidOver, key);
+    return lookUpRow(snap, laidOver, key);
   };
   return {
     get,
@@ -48,29 +55,33 @@ export function viewAt(turn: Source, version: number): View {
 }
 
 export const storedView = (snap: Snapshot): View => ({
-  get: (key) => foundIn(snap, [], key),
+  get: (key) => lookUpRow(snap, [], key),
   range: (from, to, options) => rangeOf(snap, [], from, to, options),
 });
 
 /** A view with one more layer over it. The layer may grow between reads. */
-export function overlaid(view: View, layer: Layer): View {
-  const get = (key: Uint8Array): Found | null => {
-    const laid = layer.rows.size === 0 ? undefined : laidAt(layer, key, toHex(key));
+export function overlaid(view: View, layer: RowOverlay): View {
+  const get = (key: Uint8Array): ViewValue | null => {
+    const laid = layer.rows.size === 0 ? undefined : overlayRowAt(layer, key, toHex(key));
     if (laid === undefined) return view.get(key);
     return laid.op === "del" ? null : { value: laid.value, version: laid.wroteAt };
   };
   return {
     get,
     range: (from, to, options) =>
-      merged(view.range(from, to, options), laidIn([layer], from, to), get),
+      merged(view.range(from, to, options), keysInOverlays([layer], from, to), get),
   };
 }
 
 /** Looks up a row in the snapshot under these layers, which are newest first. */
-export function foundIn(snap: Snapshot, layers: readonly Layer[], key: Uint8Array): Found | null {
+export function lookUpRow(
+  snap: Snapshot,
+  layers: readonly RowOverlay[],
+  key: Uint8Array,
+): ViewValue | null {
   const name = layers.length > 0 ? toHex(key) : "";
   for (const layer of layers) {
-    const laid = laidAt(layer, key, name);
+    const laid = overlayRowAt(layer, key, name);
     if (laid !== undefined)
       return laid.op === "del" ? null : { value: laid.value, version: laid.wroteAt };
   }
@@ -79,7 +90,7 @@ export function foundIn(snap: Snapshot, layers: readonly Layer[], key: Uint8Arra
 }
 
 /** Returns the overlays of the unapplied versions, newest first. */
-export function layersOf({ state }: Source, version: number): Layer[] {
+export function layersOf({ state }: Source, version: number): RowOverlay[] {
   const layers = [state.leaving, waitingLayer(state)].filter(
     ({ rows, ranges }) => rows.size + ranges.length > 0,
   );
@@ -91,32 +102,32 @@ export function layersOf({ state }: Source, version: number): Layer[] {
 }
 
 /** The overlay of the versions chosen since the last commit began. */
-export function waitingLayer({ waiting, unlaid }: Unapplied): Layer {
+export function waitingLayer({ waiting, unlaid }: Unapplied): RowOverlay {
   for (const { version, ops, layer } of unlaid) {
-    if (layer === null) lay(waiting, version, ops);
-    else layOver(waiting, layer);
+    if (layer === null) addToOverlay(waiting, version, ops);
+    else mergeOverlay(waiting, layer);
   }
   unlaid.length = 0;
   return waiting;
 }
 
-function layerOf(entry: Entry): Layer {
+function layerOf(entry: Entry): RowOverlay {
   if (entry.layer === null) {
-    entry.layer = emptyLayer();
-    lay(entry.layer, entry.version, entry.ops);
+    entry.layer = emptyOverlay();
+    addToOverlay(entry.layer, entry.version, entry.ops);
   }
   return entry.layer;
 }
 
 function rangeOf(
   snap: Snapshot,
-  layers: readonly Layer[],
+  layers: readonly RowOverlay[],
   from: Uint8Array,
   to: Uint8Array,
   options?: KeysOnly,
 ): Iterable<FoundRow> {
-  const get = (key: Uint8Array): Found | null => foundIn(snap, layers, key);
-  return merged(storedIn(snap, layers, from, to, options), laidIn(layers, from, to), get);
+  const get = (key: Uint8Array): ViewValue | null => lookUpRow(snap, layers, key);
+  return merged(storedIn(snap, layers, from, to, options), keysInOverlays(layers, from, to), get);
 }
 
 /** A row of the snapshot. Its version costs a second lookup, which most scans do not need. */
@@ -139,7 +150,7 @@ class StoredRow implements FoundRow {
 /** The rows of the snapshot that no layer erases as part of a range. */
 function* storedIn(
   snap: Snapshot,
-  layers: readonly Layer[],
+  layers: readonly RowOverlay[],
   from: Uint8Array,
   to: Uint8Array,
   options?: KeysOnly,
@@ -154,10 +165,10 @@ function* storedIn(
 }
 
 /** The hex keys in `[from, to)` that the layers touch. Hex sorts like the bytes. */
-function laidIn(layers: readonly Layer[], from: Uint8Array, to: Uint8Array): string[] {
+function keysInOverlays(layers: readonly RowOverlay[], from: Uint8Array, to: Uint8Array): string[] {
   const [fromName, toName] = [toHex(from), toHex(to)];
   const found = layers
-    .map((layer) => namesIn(layer, fromName, toName))
+    .map((layer) => overlayKeys(layer, fromName, toName))
     .filter(({ length }) => length > 0);
   return found.length > 1 ? [...new Set(found.flat())].sort() : (found[0] ?? []);
 }

@@ -5,7 +5,7 @@
  * deletes the row.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { allMembers, decodeMap, leavingOf } from "../../paxos/cluster-map.ts";
+import { allMembers, decodeMap, leavingMembers } from "../../paxos/cluster-map.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import { type Cause, Trail } from "../audit/trail.ts";
 import { formatOf, QUEUE_FORMAT } from "./format.ts";
@@ -156,7 +156,7 @@ export class Change {
 
   private stayingCount(): number {
     const map = this.rows.get(replicatedKeys.clusterMap(), mapRow);
-    return map === null ? 0 : allMembers(map).length - leavingOf(map).length;
+    return map === null ? 0 : allMembers(map).length - leavingMembers(map).length;
   }
 
   /** Changes a count of extra references. Returns false, and changes nothing, if it would fall below zero. */

@@ -9,7 +9,7 @@ import { compareBytes, concatBytes } from "../../base/bytes.ts";
 import type { Op } from "../../base/effects.ts";
 import { sha256 } from "../../base/sha256.ts";
 import { type RowSpan, rowsUnder } from "../../paxos/services/large-read.ts";
-import { emptyLayer, lay, opsOf } from "../../paxos/services/layer.ts";
+import { addToOverlay, emptyOverlay, overlayOps } from "../../paxos/services/overlay.ts";
 import { overlaid, type View } from "../../paxos/services/view.ts";
 import { prefixEnd } from "../../store/keys.ts";
 import type { RecordCodec } from "../../wire/record.ts";
@@ -48,7 +48,7 @@ export class Rows {
   writtenBytes = 0;
   /** The lookups, and the rows that scans have passed. */
   readCount = 0;
-  private readonly written = emptyLayer();
+  private readonly written = emptyOverlay();
   private readonly view: View;
   /** The stubs that may have lost their last row, by their tails' prefix. */
   private readonly doubtful = new Map<string, Uint8Array>();
@@ -123,12 +123,12 @@ export class Rows {
     for (const stub of this.doubtful.values())
       if (this.first(tailsOf(stub)) === null) this.write({ op: "del", key: stub });
     this.doubtful.clear();
-    return opsOf(this.written);
+    return overlayOps(this.written);
   }
 
   private write(op: Op): void {
     this.writtenBytes += op.key.length + (op.op === "put" ? op.value.length : 0);
-    lay(this.written, this.version, [op]);
+    addToOverlay(this.written, this.version, [op]);
   }
 
   private *longRows(start: Uint8Array, low: Uint8Array, high: Uint8Array): Generator<Row> {

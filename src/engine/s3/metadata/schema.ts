@@ -6,7 +6,7 @@
 
 import { concatBytes, fromUtf8, readU64be, u64be, utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { CLOCK_VERSIONS_FROM, PLAIN_VERSIONS_END } from "../../paxos/leap.ts";
+import { CLOCK_VERSIONS_FROM, PLAIN_VERSIONS_END } from "../../paxos/version-jump.ts";
 import {
   addedField,
   bytes,
@@ -36,7 +36,7 @@ export const COPY_COUNT = 3;
 
 /**
  * A stamp has 53 bits. Their lower half numbers the versions that count up from 1. The upper half
- * numbers the much larger ones that follow a recovery (paxos/leap.ts), with fewer bits for the index.
+ * numbers the much larger ones that follow a recovery (paxos/version-jump.ts), with fewer bits for the index.
  */
 const INDEX_COUNT = 65_536;
 const UPPER_INDEX_COUNT = 128;

@@ -5,8 +5,8 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { invariant, unreachable } from "../../base/invariant.ts";
-import { CLOCK_VERSIONS_FROM } from "../../paxos/leap.ts";
-import type { Effected, Service } from "../../paxos/services/services.ts";
+import type { CommandResult, PaxosService } from "../../paxos/services/services.ts";
+import { CLOCK_VERSIONS_FROM } from "../../paxos/version-jump.ts";
 import { type AnswerOf, refused } from "../../wire/messages.ts";
 import { noteLogged } from "../audit/trail.ts";
 import { Change, isAboveFloor, NO_RESULT } from "./change.ts";
@@ -60,7 +60,7 @@ const NAME_BYTES = 7;
  */
 const BATCHED_BYTES_MAX = 256 * 1_024;
 
-export const s3Service: Service = {
+export const s3Service: PaxosService = {
   name: "table",
   format: S3_FORMAT,
   formatAt: (version) => (version < CLOCK_VERSIONS_FROM ? 1 : 2),
@@ -69,7 +69,7 @@ export const s3Service: Service = {
   handles: ({ kind }) => kind === "table.command" || kind === "table.read",
   keysOf: ({ kind }) => (kind === "table.command" ? WRITES : []),
   isAlone: (body) => body.kind === "table.command" && body.body.length > BATCHED_BYTES_MAX,
-  evaluate({ body }, view, version, { index, timeMs, isFirst }): Effected {
+  evaluate({ body }, view, version, { index, timeMs, isFirst }): CommandResult {
     invariant(body.kind === "table.command", `table does not write ${body.kind}`);
     const stamp = stampOf(version, index);
     if (stamp === null) {

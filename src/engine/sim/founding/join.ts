@@ -17,7 +17,7 @@ import { founderAt, foundersIn } from "../../operations/join/founders.ts";
 import { findMarkedDisk } from "../../operations/join/marked-disk.ts";
 import { Newcomer } from "../../operations/join/newcomer.ts";
 import { type DiskStage, PreparedStart } from "../../operations/join/prepared.ts";
-import type { Report, Round } from "../../paxos/founding.ts";
+import type { FounderReport, PollRound } from "../../paxos/founding.ts";
 import { type Answer, refusalError, refused, type WireRequest } from "../../wire/messages.ts";
 import { type HostRequestEvent, SimHost, type SimHostOptions } from "../host/host.ts";
 import { digest } from "../paxos/world.ts";
@@ -82,7 +82,7 @@ export function configOf(disks: readonly { name: string; birth: string }[]): Joi
 export class JoinProcess extends SimHost<JoinRequest> {
   override readonly name = JOIN;
   /** The state of the first start, or null if the directory was not empty when the process started. */
-  newcomer: Newcomer<Report, JoinConfig> | null = null;
+  newcomer: Newcomer<FounderReport, JoinConfig> | null = null;
   private readonly machine: JoinMachine;
   private readonly tasks = new TaskScope();
   private prepared: PreparedStart | null = null;
@@ -133,7 +133,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
     const { name, dir } = this.machine;
     if (body.kind === "join.enter") return yield* this.welcome(body);
     if (body.kind === "join.hello") {
-      const report: Report | undefined =
+      const report: FounderReport | undefined =
         dir.config === null
           ? this.newcomer?.founder.report()
           : { kind: "member", name, cluster: dir.config.cluster };
@@ -161,7 +161,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
     return isLost ? refusalError(answer) : answer;
   }
 
-  private *askHello(address: NodeId): Task<Report> {
+  private *askHello(address: NodeId): Task<FounderReport> {
     const reply = yield* this.askNode(address, { kind: "join.hello" }, HELLO_MS);
     if (reply instanceof EngineError || reply.kind !== "join.report")
       return { kind: "silent", detail: "does not answer" };
@@ -193,7 +193,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
   private *joinCluster(): Task<JoinConfig> {
     const { peers, dir } = this.machine;
     const terms = `--peers ${[...peers].map(([each, at]) => (each === at ? at : `${each}=${at}`))}`;
-    const newcomer: Newcomer<Report, JoinConfig> = new Newcomer(
+    const newcomer: Newcomer<FounderReport, JoinConfig> = new Newcomer(
       {
         ...this.firstStartDeps(),
         askRound: () => this.askRound(),
@@ -218,10 +218,10 @@ export class JoinProcess extends SimHost<JoinRequest> {
     return config;
   }
 
-  private *askRound(): Task<Round> {
+  private *askRound(): Task<PollRound> {
     const peers = [...this.machine.peers];
     const reports = yield* allOf(peers.map(([, address]) => this.askHello(address)));
-    return new Map(peers.map(([name], at) => [name, reports[at] as Report]));
+    return new Map(peers.map(([name], at) => [name, reports[at] as FounderReport]));
   }
 
   private *askEntry(member: NodeId): Task<JoinConfig | EngineError> {
@@ -235,7 +235,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
     return reply.config;
   }
 
-  private found(round: Round, own: Report): JoinConfig {
+  private found(round: PollRound, own: FounderReport): JoinConfig {
     const config = configOf(foundersIn(round, this.machine.name, own));
     this.mark("founding.founds", `founds cluster ${config.cluster}`);
     return config;

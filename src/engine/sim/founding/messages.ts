@@ -3,7 +3,7 @@
  */
 import { concatBytes, fromUtf8, utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type { Report } from "../../paxos/founding.ts";
+import type { FounderReport } from "../../paxos/founding.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
 import { describePaxos, paxosWire } from "../paxos/world.ts";
 import { JOIN_KINDS } from "../scenario/words.ts";
@@ -24,7 +24,7 @@ export type EnterRequest = { kind: "join.enter"; name: NodeId; birth: string; ad
 export type JoinRequest = WireRequest | EnterRequest | { kind: "join.hello" };
 export type JoinAnswer =
   | Answer
-  | { kind: "join.report"; report: Report }
+  | { kind: "join.report"; report: FounderReport }
   | { kind: "join.welcome"; config: JoinConfig };
 
 /** The wire tag of JSON messages, which no real message uses. */

@@ -6,9 +6,9 @@
 import type { Core, Effect, Event, Snapshot } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
-import type { Command } from "../../paxos/services/command.ts";
+import type { PaxosCommand } from "../../paxos/services/command.ts";
 import { logService } from "../../paxos/services/log.ts";
-import { foundIn, type View } from "../../paxos/services/view.ts";
+import { lookUpRow, type View } from "../../paxos/services/view.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 
 type Asked = { readonly id: number; readonly from: NodeId; readonly body: WireRequest };
@@ -29,9 +29,9 @@ export function simulatedRegister(
   const state: State = { waiting: [], writing: null, lastTicket: 0 };
 
   const serve = ({ id, from, body }: Asked, snap: Snapshot): Out[] => {
-    const view: View = { get: (key) => foundIn(snap, [], key), range: () => [] };
+    const view: View = { get: (key) => lookUpRow(snap, [], key), range: () => [] };
     if (service.keysOf(body).length === 0) return [answer(id, service.read(body, view, 0))];
-    const command = { from, body } as Command;
+    const command = { from, body } as PaxosCommand;
     const { ops, outcome } = service.evaluate(command, view, 0, { index: 0, timeMs: 0 });
     if (ops.length === 0)
       return [
@@ -60,7 +60,7 @@ export function simulatedRegister(
   return { name: "register", memory: state, step };
 }
 
-function refusal({ from, body }: Command, outcome: Answer): string {
+function refusal({ from, body }: PaxosCommand, outcome: Answer): string {
   const what = body.kind === "register.swap" ? `size ${body.next.size}` : `to promote ${from}`;
   const holds =
     outcome.kind === "register.conflict"

@@ -11,7 +11,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import { bundleOf } from "../../log/format/entry.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
-import type { Term } from "../../paxos/services/register.ts";
+import type { LogTerm } from "../../paxos/services/register.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
 import { DiskSnapshot } from "../world/disk.ts";
 import { type ClientCall, DAEMON } from "../world/process.ts";
@@ -82,7 +82,7 @@ export class ScriptedLog extends MergeCluster {
   }
 
   /** A term's `backupquorum` overrides the one that an operator has set. */
-  protected override recordTerm(id: NodeId, term: Term): void {
+  protected override recordTerm(id: NodeId, term: LogTerm): void {
     delete this.knobs.get(id)?.backupquorum;
     super.recordTerm(id, term);
   }

@@ -24,7 +24,7 @@ import type { FollowPlan } from "../../log/merge/promotion/follow.ts";
 import { mergeRows } from "../../log/merge/records.ts";
 import { type FollowDeps, followTerm, termToFollow } from "../../operations/log/follow.ts";
 import { mergeRoundSteps, stepKey } from "../../operations/log/merge-loop.ts";
-import { type RegisterRow, registerRecord, type Term } from "../../paxos/services/register.ts";
+import { type LogTerm, type RegisterRow, registerRecord } from "../../paxos/services/register.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { ByteTree } from "../../store/tree.ts";
 import { type Answer, answers, requests, type WireRequest } from "../../wire/messages.ts";
@@ -112,7 +112,7 @@ type Roles = Pick<MergeConfig, "primary" | "secondaries" | "backupquorum">;
 export type LogRoster = Roles & Pick<MergeConfig, "storages" | "frontends" | "storagequorum">;
 
 /** The new primary leaves the secondaries, and the previous one joins them. */
-function rolesUnder({ primary, secondaries }: Roles, term: Term): Roles {
+function rolesUnder({ primary, secondaries }: Roles, term: LogTerm): Roles {
   return {
     primary: nodeId(term.primary),
     secondaries: [...secondaries, primary].filter((id) => id !== term.primary).sort(),
@@ -154,7 +154,7 @@ export class MergeCluster {
   readonly pastRosters: LogRoster[] = [];
   protected readonly open: OpenShape;
   /** The term that each node follows, once there is one. */
-  private readonly terms = new Map<NodeId, Term>();
+  private readonly terms = new Map<NodeId, LogTerm>();
   private newestEpoch: number;
   readonly nodeIds: NodeId[];
   readonly world: MergeWorld;
@@ -335,7 +335,7 @@ export class MergeCluster {
   }
 
   /** Restarts a node's merge under the register's newest term. Null if it can follow no newer one. */
-  follow(id: NodeId): { readonly term: Term; readonly following: FollowPlan | null } | null {
+  follow(id: NodeId): { readonly term: LogTerm; readonly following: FollowPlan | null } | null {
     if (this.replicas?.paxos.isCopying(id) === true || this.stoppedLogs.has(id)) return null;
     const deps = this.followDepsOf(id);
     const term = deps.read((snap) => termToFollow(snap, deps.config()));
@@ -389,7 +389,7 @@ export class MergeCluster {
     }
   }
 
-  protected recordTerm(id: NodeId, term: Term): void {
+  protected recordTerm(id: NodeId, term: LogTerm): void {
     this.terms.set(id, term);
     const roster = this.rosters.get(id);
     const roles = rolesUnder(roster ?? this.common, term);

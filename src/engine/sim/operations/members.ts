@@ -24,7 +24,7 @@ import {
 } from "../../operations/members/replace.ts";
 import { ADDED_ROLES, QUORUMS, type Role, withRole } from "../../operations/members/roles.ts";
 import { statusesOf } from "../../operations/statuses.ts";
-import { invitedIn } from "../../paxos/services/cluster.ts";
+import { invitedNodes } from "../../paxos/services/cluster.ts";
 import { publicKeysOf, publicKeyTexts } from "../../wire/identity.ts";
 import type { LogAutomation } from "../log/automation.ts";
 import { digest } from "../paxos/world.ts";
@@ -172,7 +172,7 @@ function followDecided(node: RunningNode): void {
   const removed = removedMembersIn(paxos.snapOf(self), map, self, node.configured());
   const known = membersOf(node);
   const invited = node.replica
-    .chosen(invitedIn)
+    .chosen(invitedNodes)
     .filter((id) => !known.some((member) => member.id === id));
   const before = [...known, ...invited.map((id) => ({ id, roles: ADDED_ROLES }))];
   const changed = changedRoles(map, before);

@@ -24,7 +24,7 @@ import { Reservations } from "../../operations/reservations.ts";
 import { attempt, joinTasks } from "../../operations/tasks.ts";
 import { Zones } from "../../operations/zones.ts";
 import { allMembers } from "../../paxos/cluster-map.ts";
-import type { Reach } from "../../paxos/reach.ts";
+import type { Reachability } from "../../paxos/reach.ts";
 import { S3Admin } from "../../s3/admin/routes.ts";
 import type { S3Node } from "../../s3/chunks/node.ts";
 import type { VolumeNode } from "../../volume/node.ts";
@@ -222,10 +222,10 @@ export class RunningNode extends SimMachine implements NodeParts {
     );
   }
 
-  readonly probe = (member: NodeId): Task<Reach> => this.probing(member);
+  readonly probe = (member: NodeId): Task<Reachability> => this.probing(member);
 
   /** What a probe would find now. */
-  reachOf(member: NodeId): Reach {
+  reachOf(member: NodeId): Reachability {
     const { world, self } = this;
     if (!world.nodes.has(member)) return "unresolved";
     if (world.network.isCut(self, member) || world.network.isCut(member, self)) return "silent";
@@ -234,13 +234,13 @@ export class RunningNode extends SimMachine implements NodeParts {
     return world.node(member).paused ? "silent" : "answers";
   }
 
-  private *probeMembers(): Task<Map<NodeId, Reach>> {
+  private *probeMembers(): Task<Map<NodeId, Reachability>> {
     const members = this.configured();
     const results = yield* joinTasks(members.map(this.probe));
     return new Map(results.map((reach, at) => [members[at] as NodeId, reach]));
   }
 
-  private *probing(member: NodeId): Task<Reach> {
+  private *probing(member: NodeId): Task<Reachability> {
     const reach = this.reachOf(member);
     yield* sleep(this, reach === "silent" ? PROBE_MS : 1, "probe");
     return reach;

@@ -9,7 +9,7 @@ import { equalBytes, toHex } from "../../base/bytes.ts";
 import type { Op, WriteBatch } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { type Ballot, ballotText, compareBallots, NO_BALLOT } from "../../paxos/ballot.ts";
-import { type ClusterMap, configMap, majorityOf, mapIn } from "../../paxos/cluster-map.ts";
+import { type ClusterMap, configMap, majorityOf, mapInBatch } from "../../paxos/cluster-map.ts";
 import { isSettled, leasesHold } from "../../paxos/queries.ts";
 import {
   entryOf,
@@ -18,7 +18,7 @@ import {
   storedAccepted,
   storedVote,
 } from "../../paxos/records.ts";
-import type { Entry, PaxosState } from "../../paxos/state.ts";
+import type { PaxosEntry, PaxosState } from "../../paxos/state.ts";
 import { acceptsKeys } from "../../store/keys.ts";
 import { treeIterate } from "../../store/tree.ts";
 import { keyText, openStored } from "../../store/value.ts";
@@ -278,7 +278,7 @@ export class PaxosCheckers {
     return null;
   }
 
-  private agree(id: NodeId, entry: Entry): string | null {
+  private agree(id: NodeId, entry: PaxosEntry): string | null {
     const { version, hash, ops } = entry;
     const known = this.chosen[version];
     if (known !== undefined)
@@ -287,7 +287,7 @@ export class PaxosCheckers {
         : `I1 version ${version} is ${toHex(hash).slice(0, 12)} on ${id} and ${toHex(known.hash).slice(0, 12)} on ${known.by}`;
     if (version > 1 && this.chosen[version - 1] === undefined)
       return `I5 version ${version} is chosen before ${version - 1}`;
-    const map = mapIn(ops);
+    const map = mapInBatch(ops);
     if (map !== null) this.maps.push(map);
     this.chosen[version] = { hash, ops, by: id, ballot: entry.ballot };
     return this.fold(version, ops) ?? this.onChosen?.(version, ops) ?? null;

@@ -5,7 +5,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
-import { isNonVoter, type Member, nonVotersOf, settingsOf } from "../../paxos/cluster-map.ts";
+import { isNonVoter, nonVotersOf, type PaxosMember, settingsOf } from "../../paxos/cluster-map.ts";
 import { runFor } from "../world/steer.ts";
 import type { PaxosCheckers } from "./checkers.ts";
 import type { PaxosCluster } from "./world.ts";
@@ -36,7 +36,7 @@ export class RandomMemberChanges {
   }
 
   /** Who votes, by the newest map that was chosen. */
-  get members(): readonly Member[] {
+  get members(): readonly PaxosMember[] {
     return this.checkers.map?.members ?? this.cluster.members;
   }
 

@@ -10,7 +10,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { majorityAmong } from "../../base/majority.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { storedAccepted } from "../../paxos/records.ts";
-import { firstIn } from "../../paxos/trim.ts";
+import { firstVersionIn } from "../../paxos/trim.ts";
 import { decodeBatch } from "../../store/batch.ts";
 import { historyIn } from "../../store/versions.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
@@ -386,7 +386,7 @@ class PaxosPart implements SeedPart {
       next,
       historyIn(snap).first,
       state?.first ?? 1,
-      ...accepted.map(({ ops }) => firstIn(ops) ?? 1),
+      ...accepted.map(({ ops }) => firstVersionIn(ops) ?? 1),
     );
   }
 

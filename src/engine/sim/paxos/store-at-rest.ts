@@ -3,7 +3,7 @@
  */
 import { acceptedAbove } from "../../assembly/recovery.ts";
 import type { Snapshot } from "../../base/effects.ts";
-import { emptyLayer, lay } from "../../paxos/services/layer.ts";
+import { addToOverlay, emptyOverlay } from "../../paxos/services/overlay.ts";
 import { type View, viewAt } from "../../paxos/services/view.ts";
 import { historyIn } from "../../store/versions.ts";
 
@@ -11,12 +11,12 @@ export type StoreAtRest = { readonly version: number; readonly view: View };
 
 /** Reads a node's store from its disk. Accepted entries are included, since most of them were chosen. */
 export function storeAtRest(snap: Snapshot): StoreAtRest {
-  const waiting = emptyLayer();
+  const waiting = emptyOverlay();
   let { last } = historyIn(snap);
   for (const { version, ops } of acceptedAbove(snap, last)) {
-    lay(waiting, version, ops);
+    addToOverlay(waiting, version, ops);
     last = version;
   }
-  const state = { last, accepted: new Map(), leaving: emptyLayer(), waiting, unlaid: [] };
+  const state = { last, accepted: new Map(), leaving: emptyOverlay(), waiting, unlaid: [] };
   return { version: last, view: viewAt({ state, snap }, last) };
 }

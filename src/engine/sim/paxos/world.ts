@@ -21,19 +21,19 @@ import { kvStateOf as revisionsIn } from "../../kv/schema.ts";
 import type { KvView } from "../../kv/stored.ts";
 import { type Ballot, ballotText } from "../../paxos/ballot.ts";
 import { SWEEP_TIMER } from "../../paxos/clients.ts";
-import { allMembers, type ClusterMap, type Member } from "../../paxos/cluster-map.ts";
+import { allMembers, type ClusterMap, type PaxosMember } from "../../paxos/cluster-map.ts";
 import { PAXOS_TIMING, type PaxosConfig, type PaxosTiming } from "../../paxos/config.ts";
+import { RENEW_TIMER } from "../../paxos/eligibility.ts";
 import { LAG_COUNT } from "../../paxos/history.ts";
 import type { RegisterOwner } from "../../paxos/services/log.ts";
 import { viewAt } from "../../paxos/services/view.ts";
-import { RENEW_TIMER } from "../../paxos/standing.ts";
 import type { PaxosState } from "../../paxos/state.ts";
 import { treeSnapshot, treeStat } from "../../store/memory.ts";
 import type { ByteTree } from "../../store/tree.ts";
 import { keyText } from "../../store/value.ts";
 import { historyIn } from "../../store/versions.ts";
 import { isFlagged } from "../../sync/records.ts";
-import type { SyncConfig, SyncState, Views } from "../../sync/state.ts";
+import type { StoreViews, SyncConfig, SyncState } from "../../sync/state.ts";
 import { type Answer, answers, requests, type WireRequest } from "../../wire/messages.ts";
 import type { SimHostOptions } from "../host/host.ts";
 import { HostWorld } from "../host/world.ts";
@@ -100,9 +100,9 @@ export class PaxosCluster {
   /** The other services share this list, which changes with the members. */
   readonly nodeIds: NodeId[];
   /** The machines that `node add` has made, with the voters that their configs list. */
-  protected readonly added = new Map<NodeId, readonly Member[]>();
+  protected readonly added = new Map<NodeId, readonly PaxosMember[]>();
   /** Members of version 0. */
-  readonly members: readonly Member[];
+  readonly members: readonly PaxosMember[];
   readonly keepCount: number;
   /** The log whose register the service `log` holds. */
   readonly log: Uint8Array;
@@ -160,7 +160,7 @@ export class PaxosCluster {
   }
 
   /** Adds a machine that is down, or uses that of a removed node again. */
-  addMachine(id: NodeId, voters: readonly Member[]): void {
+  addMachine(id: NodeId, voters: readonly PaxosMember[]): void {
     if (!this.world.nodes.has(id)) this.world.addNode(id, { daemon: () => this.start(id) });
     this.added.set(id, voters);
     this.nodeIds.push(id);
@@ -266,7 +266,7 @@ export class PaxosCluster {
   }
 
   /** Snapshots of a process: roots of its node's disk. */
-  private viewsOf(id: NodeId): Views {
+  private viewsOf(id: NodeId): StoreViews {
     const open = new Map<number, ByteTree>();
     this.views.set(id, open);
     return {

@@ -12,7 +12,7 @@ import { sleep } from "../../host/host.ts";
 import { Pipe, type PipeMessage } from "../../host/pipe.ts";
 import type { CursorRows } from "../../host/saved-cursor.ts";
 import { Future, type Task, TaskScope } from "../../host/task.ts";
-import { allMembers, leavingOf, placesOf } from "../../paxos/cluster-map.ts";
+import { allMembers, leavingMembers, placesOf } from "../../paxos/cluster-map.ts";
 import { viewAt } from "../../paxos/services/view.ts";
 import {
   type S3Deps,
@@ -145,7 +145,7 @@ export class SimulatedNode extends SimHost<SimS3Job> implements S3Deps, LaneDeps
   }
 
   leaving(): readonly NodeId[] {
-    return leavingOf(this.replica.state.map);
+    return leavingMembers(this.replica.state.map);
   }
 
   isGateOpen(): boolean {

@@ -6,7 +6,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { PAXOS_TIMING } from "../../paxos/config.ts";
 import { paxosTransitions } from "../../paxos/state.ts";
 import { holdTransitions, providerTransitions, requesterTransitions } from "../../sync/phases.ts";
-import { DEFAULT_LIMITS, type Limits, SEED_LIMITS, SYNC_TIMING } from "../../sync/state.ts";
+import { DEFAULT_LIMITS, SEED_LIMITS, SYNC_TIMING, type SyncLimits } from "../../sync/state.ts";
 import { leaseEnded, revisionVerbs } from "../kv/verbs.ts";
 import { runPaxosSeed } from "../paxos/seed.ts";
 import { NODES_MAX, type SyncProfile } from "../paxos/world.ts";
@@ -25,7 +25,7 @@ import { runSyncSeed } from "./seed.ts";
 import { syncVerbs } from "./verbs.ts";
 
 /** Scenarios use a sync window so small that a small store fills it. */
-const SCENARIO_LIMITS: Limits = { ...DEFAULT_LIMITS, windowChunks: 8 };
+const SCENARIO_LIMITS: SyncLimits = { ...DEFAULT_LIMITS, windowChunks: 8 };
 
 /** Longer histories are built by a scenario's own writes. */
 const LAST_MAX = 10_000;

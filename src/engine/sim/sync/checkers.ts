@@ -13,7 +13,7 @@ import { historyOf } from "../../store/versions.ts";
 import { heldFrom } from "../../sync/hold.ts";
 import { isHeld } from "../../sync/provider.ts";
 import { type CursorRow, syncRows } from "../../sync/records.ts";
-import type { Hold, SyncState } from "../../sync/state.ts";
+import type { SyncState, TrimHold } from "../../sync/state.ts";
 import { mustAbstain } from "../../sync/sync.ts";
 import { type DiskImage, DiskSnapshot } from "../world/disk.ts";
 
@@ -59,7 +59,7 @@ export class SyncCheckers {
    */
   private readonly pausedMs = new Map<NodeId, number>();
   /** When each leader's hold was granted or renewed last. */
-  private readonly renewed = new Map<Hold, number>();
+  private readonly renewed = new Map<TrimHold, number>();
   /** Cache of subtrees with equal rows. A version shares most of them with the previous one. */
   private readonly equal = new WeakMap<TreeNode, TreeNode>();
 

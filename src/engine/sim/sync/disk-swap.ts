@@ -8,7 +8,7 @@
 import { equalBytes } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, prng } from "../../base/prng.ts";
-import { mapIn } from "../../paxos/cluster-map.ts";
+import { mapInBatch } from "../../paxos/cluster-map.ts";
 import { kvPutRequest, type PaxosClients } from "../paxos/clients.ts";
 import type { PaxosCluster } from "../paxos/world.ts";
 import { runFor } from "../world/steer.ts";
@@ -65,7 +65,7 @@ export class DiskSwap {
     });
     this.run(() =>
       [...(cluster.stateOf(deaf)?.accepted.values() ?? [])].some(
-        ({ ops, stored }) => stored && mapIn(ops) !== null,
+        ({ ops, stored }) => stored && mapInBatch(ops) !== null,
       ),
     );
     world.network.cut(leader, deaf);

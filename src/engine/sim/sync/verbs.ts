@@ -15,7 +15,7 @@ import { historyIn } from "../../store/versions.ts";
 import type { ProgressStatus } from "../../sync/progress.ts";
 import { syncRows } from "../../sync/records.ts";
 import type { SyncState } from "../../sync/state.ts";
-import { explain, type SyncStatus, statusOf } from "../../sync/status.ts";
+import { explainSyncState, type SyncStatus, statusOf } from "../../sync/status.ts";
 import { keyName } from "../paxos/world.ts";
 import type { Verb } from "../scenario/area.ts";
 import { runNow } from "../world/steer.ts";
@@ -54,7 +54,11 @@ export const syncVerbs: readonly Verb<PaxosSim>[] = [
       return (
         named === null ? scenario.nodeIds.filter((id) => scenario.isUp(id)) : [named]
       ).flatMap((id) =>
-        explain(syncAt(scenario, id), historyIn(scenario.snapOf(id)), scenario.monotonicMs(id)),
+        explainSyncState(
+          syncAt(scenario, id),
+          historyIn(scenario.snapOf(id)),
+          scenario.monotonicMs(id),
+        ),
       );
     },
   },

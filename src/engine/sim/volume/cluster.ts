@@ -6,7 +6,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
 import { type Task, TaskScope } from "../../host/task.ts";
-import { type ClusterMap, leavingOf, placesOf } from "../../paxos/cluster-map.ts";
+import { type ClusterMap, leavingMembers, placesOf } from "../../paxos/cluster-map.ts";
 import type { VolumeLimits } from "../../volume/host.ts";
 import { laneOfName } from "../../volume/lanes.ts";
 import type { VolumeDraft } from "../../volume/map.ts";
@@ -247,7 +247,7 @@ export class VolumeCluster {
       ...host,
       limits,
       laneCount: this.laneCounts[this.nodeIds.indexOf(self)] ?? 1,
-      layout: () => ({ places: placesOf(replica.map), leaving: leavingOf(replica.map) }),
+      layout: () => ({ places: placesOf(replica.map), leaving: leavingMembers(replica.map) }),
       isTracing: () => world.trace.recording,
       screen: (from, message) =>
         this.gate.screen(from, self, message, (fate) => world.trace.causes.remark(fate)),

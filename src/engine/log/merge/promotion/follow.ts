@@ -7,7 +7,7 @@
 import { equalBytes } from "../../../base/bytes.ts";
 import type { Op, Snapshot } from "../../../base/effects.ts";
 import type { LogId } from "../../../base/ids.ts";
-import { type Term, termRecord } from "../../../paxos/services/register.ts";
+import { type LogTerm, termRecord } from "../../../paxos/services/register.ts";
 import { AFTER_ALL_NAMES, logKeys, replicatedKeys, termKey } from "../../../store/keys.ts";
 import { orderCutOps } from "../../format/append.ts";
 import { startRebuildOps } from "../../format/hash-index.ts";
@@ -18,7 +18,7 @@ import type { MergeConfig } from "../config.ts";
 import { type EpochFence, mergeRows, putEdge, readEdge } from "../records.ts";
 
 /** The terms that a node has missed. */
-export type MissedTerms = { readonly first: Term; readonly last: Term };
+export type MissedTerms = { readonly first: LogTerm; readonly last: LogTerm };
 
 export type FollowPlan = {
   /** One atomic batch, to be written after the hand-over files are removed. */
@@ -80,7 +80,7 @@ export function planFollow(snap: Snapshot, config: MergeConfig, missed: MissedTe
  * The size to truncate the log to. Entries from this node's epoch count only up to the head with
  * which the next term began: later terms may have signed others in place of the rest.
  */
-function keptSize(snap: Snapshot, log: LogId, heldSize: number, { size, root }: Term): number {
+function keptSize(snap: Snapshot, log: LogId, heldSize: number, { size, root }: LogTerm): number {
   const heads = [mergeRows.published(snap, log), mergeRows.cosigned(snap, log)];
   // A copy that was rebuilt meanwhile already has a later head.
   const provenSize = Math.min(heldSize, Math.max(...heads.map((head) => head?.size ?? 0)));

@@ -4,7 +4,7 @@
  * (docs/design/lanes.md).
  */
 import { fromUtf8, utf8 } from "../../../base/bytes.ts";
-import { gather, type LargeRead } from "../../../paxos/services/large-read.ts";
+import { collectRead, type LargeRead } from "../../../paxos/services/large-read.ts";
 import { FORMAT_KEY, parseUploadId, uploadIdOf } from "../../metadata/format.ts";
 import {
   type ListedObject,
@@ -333,7 +333,7 @@ function respond(
   const request = { kind, bucketName: call.bucketName, given: call.query, query, begun: null };
   const begun = call.read((rows) => beginPage(request, rows, call.services.listBudget));
   if (typeof begun === "string") return documentResponse(begun);
-  return gather(call.services.large(pageRead, begun)).then(({ result }) =>
+  return collectRead(call.services.large(pageRead, begun)).then(({ result }) =>
     documentResponse(result),
   );
 }

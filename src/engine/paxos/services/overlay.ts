@@ -10,7 +10,7 @@ import { binarySearch } from "../../base/search.ts";
 import { numberedDeletes } from "../../store/versions.ts";
 
 /** A row change, as the operation that the store will receive. */
-type LaidRow =
+type OverlayRow =
   | {
       readonly op: "put";
       readonly key: Uint8Array;
@@ -21,14 +21,14 @@ type LaidRow =
 type KeyRange = { readonly from: Uint8Array; readonly end: Uint8Array };
 
 /** Rows by hex key. `ranges` are erased underneath them, in the store and in older layers. */
-export type Layer = {
-  readonly rows: Map<string, LaidRow>;
+export type RowOverlay = {
+  readonly rows: Map<string, OverlayRow>;
   readonly ranges: KeyRange[];
   /** The keys of `rows`, indexed at the first range read: the sorted keys, and those added since. */
   order: { sorted: string[]; readonly added: string[] } | null;
 };
 
-export const emptyLayer = (): Layer => ({ rows: new Map(), ranges: [], order: null });
+export const emptyOverlay = (): RowOverlay => ({ rows: new Map(), ranges: [], order: null });
 
 /** More new keys than this are sorted in together, and not inserted one by one. */
 const INSERT_COUNT_MAX = 256;
@@ -36,28 +36,28 @@ const INSERT_COUNT_MAX = 256;
 /** An explicit comparator lets the sort merge presorted runs. The default sort visits every character. */
 const byName = (a: string, b: string): number => (a < b ? -1 : 1);
 
-function set(layer: Layer, name: string, row: LaidRow): void {
+function set(layer: RowOverlay, name: string, row: OverlayRow): void {
   if (layer.order !== null && !layer.rows.has(name)) layer.order.added.push(name);
   layer.rows.set(name, row);
 }
 
 /** The hex keys in `[from, to)` that the layer has rows for, in order. */
-export function namesIn(layer: Layer, from: string, to: string): string[] {
+export function overlayKeys(layer: RowOverlay, from: string, to: string): string[] {
   layer.order ??= { sorted: [...layer.rows.keys()].sort(byName), added: [] };
   const { order } = layer;
   const added = order.added.splice(0);
   if (added.length > INSERT_COUNT_MAX) order.sorted = order.sorted.concat(added).sort(byName);
-  else for (const name of added) order.sorted.splice(placeOf(order.sorted, name), 0, name);
-  return order.sorted.slice(placeOf(order.sorted, from), placeOf(order.sorted, to));
+  else for (const name of added) order.sorted.splice(lowerBoundOf(order.sorted, name), 0, name);
+  return order.sorted.slice(lowerBoundOf(order.sorted, from), lowerBoundOf(order.sorted, to));
 }
 
 /** The index of the first name that is not below this one. */
-export function placeOf(sorted: readonly string[], name: string): number {
+export function lowerBoundOf(sorted: readonly string[], name: string): number {
   return binarySearch(0, sorted.length, (at) => (sorted[at] as string) >= name);
 }
 
 /** Adds a batch on top of a layer. */
-export function lay(layer: Layer, version: number, batch: WriteBatch): void {
+export function addToOverlay(layer: RowOverlay, version: number, batch: WriteBatch): void {
   for (const op of batch) {
     if (op.op === "delRange") erase(layer, op.key, op.end);
     else
@@ -70,7 +70,7 @@ export function lay(layer: Layer, version: number, batch: WriteBatch): void {
 }
 
 /** Adds a newer layer on top of a layer. */
-export function layOver(layer: Layer, newer: Layer): void {
+export function mergeOverlay(layer: RowOverlay, newer: RowOverlay): void {
   for (const { from, end } of newer.ranges) erase(layer, from, end);
   for (const [name, row] of newer.rows) set(layer, name, row);
 }
@@ -79,7 +79,7 @@ export function layOver(layer: Layer, newer: Layer): void {
  * Erases a range. Each trim starts where the last ended, so adjacent ranges are joined to keep the
  * list short.
  */
-function erase(layer: Layer, from: Uint8Array, end: Uint8Array): void {
+function erase(layer: RowOverlay, from: Uint8Array, end: Uint8Array): void {
   const { rows, ranges } = layer;
   layer.order = null;
   const [fromName, endName] = [toHex(from), toHex(end)]; // hex sorts like the bytes
@@ -90,11 +90,11 @@ function erase(layer: Layer, from: Uint8Array, end: Uint8Array): void {
 }
 
 /** The row in this layer, or undefined if the layer does not affect the key. */
-export function laidAt(
-  { rows, ranges }: Layer,
+export function overlayRowAt(
+  { rows, ranges }: RowOverlay,
   key: Uint8Array,
   name: string,
-): LaidRow | undefined {
+): OverlayRow | undefined {
   const row = rows.get(name);
   if (row !== undefined || ranges.length === 0) return row;
   return ranges.some(({ from, end }) => compareBytes(from, key) <= 0 && compareBytes(key, end) < 0)
@@ -102,10 +102,10 @@ export function laidAt(
     : undefined;
 }
 
-const ERASED: LaidRow = { op: "del", key: new Uint8Array(0) };
+const ERASED: OverlayRow = { op: "del", key: new Uint8Array(0) };
 
 /** The operations that write a layer to the store. */
-export function opsOf({ rows, ranges }: Layer): Op[] {
+export function overlayOps({ rows, ranges }: RowOverlay): Op[] {
   const ops: Op[] = ranges.flatMap(
     ({ from, end }) => numberedDeletes(from, end) ?? [{ op: "delRange", key: from, end }],
   );

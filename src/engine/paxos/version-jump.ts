@@ -21,14 +21,14 @@ const LOST_VERSIONS_MAX = 10_000_000_000;
  */
 export const PLAIN_VERSIONS_END = 2 ** 36;
 
-export type Leap = {
+export type VersionJump = {
   readonly version: number;
   /** Whether the clock set the jump. Another recovery from the same data repeats a fixed one. */
   readonly isFromClock: boolean;
 };
 
 /** The first version after a recovery, at `timeMs`, of a store whose newest version is `last`. */
-export function leapFrom(last: number, timeMs: number, hasStamps: boolean): Leap {
+export function versionJumpFrom(last: number, timeMs: number, hasStamps: boolean): VersionJump {
   const version = CLOCK_VERSIONS_FROM + Math.floor(timeMs - CLOCK_FROM_MS) * VERSIONS_PER_MS;
   const wouldCollide = hasStamps && last >= PLAIN_VERSIONS_END && last < CLOCK_VERSIONS_FROM;
   return version > Math.max(last, CLOCK_VERSIONS_FROM) && !wouldCollide

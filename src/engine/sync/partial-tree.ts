@@ -35,7 +35,7 @@ const OPEN_SHARE = 1 / 4;
 
 type TreeLimits = { readonly treeRowsMax?: number | undefined };
 
-export type KeptTree = {
+export type PartialTree = {
   readonly root: DigestNode;
   readonly seed: number;
   /** The lowest level that is kept; 0: all are. */
@@ -57,10 +57,10 @@ export function lowestLevelFor(
   return level;
 }
 
-export const keptTreeOf = (
+export const newPartialTree = (
   { treeRowsMax = TREE_ROWS_MAX }: TreeLimits,
   build: DigestBuild,
-): KeptTree => ({
+): PartialTree => ({
   root: finishDigest(build),
   seed: build.seed,
   lowest: build.lowest,
@@ -70,13 +70,17 @@ export const keptTreeOf = (
   reading: null,
 });
 
-const isKept = ({ lowest }: KeptTree, level: number): boolean => lowest === 0 || level > lowest;
+const isKept = ({ lowest }: PartialTree, level: number): boolean => lowest === 0 || level > lowest;
 
 /**
  * How many of these nodes one reply covers, at least one. Sets `wanted` to the nodes that must be
  * opened for them.
  */
-export function prepare(tree: KeptTree, level: number, ends: readonly Uint8Array[]): number {
+export function prepareNodes(
+  tree: PartialTree,
+  level: number,
+  ends: readonly Uint8Array[],
+): number {
   if (isKept(tree, level)) return ends.length;
   const needed = new Map<DigestNode, FoundNode>();
   let rowCount = 0;
@@ -98,7 +102,7 @@ export function prepare(tree: KeptTree, level: number, ends: readonly Uint8Array
 }
 
 /** One step of opening the wanted nodes. Throws STORE_CORRUPT. */
-export function openOn(tree: KeptTree, view: StoreSnapshot): void {
+export function openNextNodes(tree: PartialTree, view: StoreSnapshot): void {
   const [first] = tree.wanted;
   if (first === undefined) return;
   const { node, after } = first;
@@ -124,7 +128,7 @@ export function openOn(tree: KeptTree, view: StoreSnapshot): void {
 }
 
 /** Like `findNode`, for a node that was prepared, so it comes with its children. */
-export function findKept(tree: KeptTree, level: number, end: Uint8Array): FoundNode | null {
+export function findPrepared(tree: PartialTree, level: number, end: Uint8Array): FoundNode | null {
   if (isKept(tree, level)) return findNode(tree.root, level, end);
   const over = coveringNode(tree.root, tree.lowest, end);
   const found = findNode(tree.opened.get(over.node) ?? over.node, level, end);

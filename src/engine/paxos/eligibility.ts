@@ -6,11 +6,11 @@ import { equalBytes } from "../base/bytes.ts";
 import { armTimer, mark } from "../base/effect-list.ts";
 import { CLOCK_MARGIN } from "../base/effects.ts";
 import { type Ballot, compareBallots } from "./ballot.ts";
-import { dropHeldBack, unask } from "./clients.ts";
+import { failDeferred, requeueReads } from "./clients.ts";
 import { anyMemberOf, memberOf } from "./cluster-map.ts";
-import { type Refusal, refuse, scopeOf, send } from "./effects.ts";
-import { canVote, leaseRuns, newestMap, othersOf } from "./queries.ts";
-import { enter, type PaxosState, type StepContext } from "./state.ts";
+import { type PaxosRefusal, refuse, scopeOf, sendPaxos } from "./effects.ts";
+import { canVote, hasGrantedLease, newestMap, othersOf } from "./queries.ts";
+import { type PaxosState, type StepContext, setPaxosPhase } from "./state.ts";
 
 export const ELECT_TIMER = "elect";
 export const RENEW_TIMER = "renew";
@@ -30,22 +30,22 @@ export function quietMs({ config }: PaxosState): number {
  * elections would queue so many votes that none would be in time.
  */
 export const WRITING_MAX = 32;
-export const isBehindDisk = ({ writing }: PaxosState): boolean => writing.size >= WRITING_MAX;
+export const isDiskBacklogged = ({ writing }: PaxosState): boolean => writing.size >= WRITING_MAX;
 
 /** Why this member cannot ack, promise or collect now, even for itself; or null. */
-export function abstains({ state, monotonicMs }: StepContext): Refusal | null {
+export function whyAbstains({ state, monotonicMs }: StepContext): PaxosRefusal | null {
   if (state.phase === "syncing") return "synchronizing";
-  if (state.isInDoubt || isBehindDisk(state)) return "busy";
+  if (state.isInDoubt || isDiskBacklogged(state)) return "busy";
   if (!canVote(state)) return "stranger";
   if (monotonicMs < state.quietUntilMs) return "quiet";
-  return leaseRuns(state, monotonicMs) ? "leased" : null;
+  return hasGrantedLease(state, monotonicMs) ? "leased" : null;
 }
 
 /**
  * Whether the sender is not a member, or has a disk that the newest map known to either side cannot
  * name.
  */
-export function isStranger(
+export function isUnknownDisk(
   state: PaxosState,
   from: string,
   sender: { readonly birth: Uint8Array; readonly last: number },
@@ -61,7 +61,7 @@ export function isStranger(
  * outdated, so a different disk ID is not reported. A missing member still is: a node that rejoins
  * has another disk or an invitation.
  */
-export function voteless(state: PaxosState, isInvited: () => boolean): string | null {
+export function whyNoVote(state: PaxosState, isInvited: () => boolean): string | null {
   const { isRegressed, map, config, leader } = state;
   if (isRegressed)
     return "its disk is missing data that it acknowledged, so it is an old copy (PAXOS_REGRESSED)";
@@ -77,7 +77,7 @@ export function voteless(state: PaxosState, isInvited: () => boolean): string | 
     : `its disk (ID ${config.birth.toHex()}) is not the one that the members know (ID ${self.birth.toHex()})`;
 }
 
-export function see(state: PaxosState, ballot: Ballot): void {
+export function observeBallot(state: PaxosState, ballot: Ballot): void {
   if (compareBallots(ballot, state.seen) > 0) state.seen = ballot;
 }
 
@@ -95,19 +95,19 @@ export function demote(ctx: StepContext, why: string): void {
  * Stops electing, collecting, leading or following. Promises, accepted entries and the granted
  * lease remain.
  */
-export function fall(ctx: StepContext): void {
+export function becomeLooking(ctx: StepContext): void {
   const { state } = ctx;
   if (state.phase === "looking" || state.phase === "syncing") return;
-  unask(state);
+  requeueReads(state);
   if (state.leading !== null) {
-    dropHeldBack(ctx);
+    failDeferred(ctx);
     for (const { id } of state.leading.earlyAsks)
       refuse(ctx, id, "not-leader", "stopped leading before it could read");
     state.leading = null;
     ctx.out.push({ kind: "disarm", timer: RENEW_TIMER });
   }
   state.leader = null;
-  enter(ctx, "looking");
+  setPaxosPhase(ctx, "looking");
   armElection(ctx);
 }
 
@@ -115,9 +115,9 @@ export function fall(ctx: StepContext): void {
  * Asks all members for their versions. The replies lead to a catch-up, or show that a sync is
  * needed.
  */
-export function probe(ctx: StepContext): void {
+export function probeVersions(ctx: StepContext): void {
   for (const { id } of othersOf(ctx.state))
-    send(ctx, id, { kind: "paxos.probe", ...scopeOf(ctx.state) });
+    sendPaxos(ctx, id, { kind: "paxos.probe", ...scopeOf(ctx.state) });
 }
 
 /**
