@@ -17,9 +17,9 @@ import { readSeedFile } from "../../src/engine/node/config/identity-file.ts";
 import { openDisk } from "../../src/engine/node/store/disk.ts";
 import { addToOverlay } from "../../src/engine/paxos/services/overlay.ts";
 import { registerRecord } from "../../src/engine/paxos/services/register.ts";
-import { seedOf } from "../../src/engine/s3/api/audit/keys.ts";
+import { openAuditSeed } from "../../src/engine/s3/api/audit/keys.ts";
 import { Keyring } from "../../src/engine/s3/api/auth/keys.ts";
-import type { Services } from "../../src/engine/s3/api/call.ts";
+import type { S3Services } from "../../src/engine/s3/api/call.ts";
 import { signLeaf } from "../../src/engine/s3/audit/record.ts";
 import { auditOf } from "../../src/engine/s3/audit/trail.ts";
 import { auditRow, rowKeys } from "../../src/engine/s3/metadata/schema.ts";
@@ -189,7 +189,7 @@ async function serveRestored(operator: Operator): Promise<void> {
   const { master } = operator;
   addToOverlay(master.layer, 1, (await storedOn("b")).rows);
   const audit = auditOf(master.rows, inBucket.bucketId)!;
-  const sealedSeed = seedOf({ keyring: new Keyring(SECRET) } as Services, audit);
+  const sealedSeed = openAuditSeed({ keyring: new Keyring(SECRET) } as S3Services, audit);
   addToOverlay(master.layer, 1, [
     {
       op: "put",

@@ -9,7 +9,7 @@ import { prefixesOf, RowSearch } from "../../src/engine/backup/row-search.ts";
 import { openSavedBucket } from "../../src/engine/backup/saved-bucket.ts";
 import { nextBelow, nextBytes, prng } from "../../src/engine/base/prng.ts";
 import { inlineOf } from "../../src/engine/s3/metadata/objects.ts";
-import type { Row } from "../../src/engine/s3/metadata/rows.ts";
+import type { S3Row } from "../../src/engine/s3/metadata/rows.ts";
 import { objectRow, prefixes, rowKeys } from "../../src/engine/s3/metadata/schema.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { inBucket, Master } from "../s3/master.ts";
@@ -17,7 +17,7 @@ import { MemoryTarget } from "./memory-target.ts";
 
 const keys = new RepositoryKeys(new Uint8Array(32));
 
-async function backupOf(rows: readonly Row[], pageRows: number, pieces: string[] = []) {
+async function backupOf(rows: readonly S3Row[], pageRows: number, pieces: string[] = []) {
   const target = new MemoryTarget();
   const blobs = await BlobStore.open(target, keys);
   const puts = rows.map(({ key, value }) => ({ op: "put", key, value }) as const);

@@ -9,7 +9,7 @@ import {
 import { jsonAnswer } from "../../src/engine/http/types.ts";
 import { answerConsole } from "../../src/engine/node/console/answer.ts";
 import { ClientPorts } from "../../src/engine/node/http/client-ports.ts";
-import { claimOf, verify } from "../../src/engine/s3/api/auth/auth.ts";
+import { parseSignature, verifyV4 } from "../../src/engine/s3/api/auth/auth.ts";
 import { signingKey } from "../../src/engine/s3/api/auth/sigv4.ts";
 import type { ReadPlan, ResponseHead } from "../../src/engine/s3/api/data/plans.ts";
 import { parseTarget, type S3Request } from "../../src/engine/s3/api/request.ts";
@@ -63,8 +63,8 @@ test("a request or a link reaches the gateway with its exact name and a valid si
     for (const { reached } of [await signed(call), await ask("GET", pathname.slice(1) + search)]) {
       const target = parseTarget(reached[0]!, "s3.example");
       expect([target.bucket, target.key]).toEqual(["bucket", key]);
-      const claim = claimOf(reached[0]!, target, NOW_MS) as Parameters<typeof verify>[2];
-      verify(reached[0]!, target, claim, {
+      const claim = parseSignature(reached[0]!, target, NOW_MS) as Parameters<typeof verifyV4>[2];
+      verifyV4(reached[0]!, target, claim, {
         ...claim,
         key: signingKey(KEYS.secretKey, claim.scope),
       });

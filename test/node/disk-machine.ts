@@ -9,7 +9,7 @@ import { EventLog } from "../../src/engine/node/events/event-log.ts";
 import { LaneDisks } from "../../src/engine/node/host/lane-disks.ts";
 import { newIoCounters } from "../../src/engine/node/store/activity.ts";
 import { DEFAULT_SETTINGS } from "../../src/engine/s3/chunks/deps.ts";
-import { ChunkLane, type ChunksOfLane } from "../../src/engine/s3/chunks/lane.ts";
+import { ChunkLane, type LaneChunkCalls } from "../../src/engine/s3/chunks/lane.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
 import { LanePlace } from "../../src/engine/volume/lanes.ts";
 import { LocalMirrors } from "../../src/engine/volume/local-mirrors.ts";
@@ -51,7 +51,7 @@ export async function startMachine(root: string, data: DataConfig, stalled: Read
   };
   const [chunkDisks, mirrorDisks] = [open("chunks"), open("volumes")];
 
-  const toLane: Pipe<ChunksOfLane> = new Pipe((letter) => toMain.receive(letter));
+  const toLane: Pipe<LaneChunkCalls> = new Pipe((letter) => toMain.receive(letter));
   const toMain = new Pipe<never>((letter) => toLane.receive(letter));
   toLane.serve({ failed() {}, answerWithoutFiles: () => ({ kind: "chunk.block", block: null }) });
   const ports = {

@@ -4,7 +4,7 @@
  */
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
-import type { Census } from "../../src/engine/s3/chunks/repair/rebalance.ts";
+import type { HolderCensus } from "../../src/engine/s3/chunks/repair/rebalance.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { add, adminGet, layoutAt, must, rolesAt } from "../cluster/members.ts";
@@ -22,10 +22,11 @@ beforeAll(async () => {
 });
 afterAll(() => cluster[Symbol.asyncDispose]());
 
-async function chunksOn(node: string): Promise<Census> {
+async function chunksOn(node: string): Promise<HolderCensus> {
   const body = JSON.stringify({ name: "census", node });
   await fetch(`${cluster.admin("a")}/s3/job`, { method: "POST", body });
-  const job = (): Promise<{ isDone: boolean; report: Census }> => adminGet(cluster, "a", "/s3/job");
+  const job = (): Promise<{ isDone: boolean; report: HolderCensus }> =>
+    adminGet(cluster, "a", "/s3/job");
   return (await eventually(job, ({ isDone }) => isDone)).report;
 }
 

@@ -5,7 +5,7 @@ import {
   S3_LIMITS,
   S3Connection,
 } from "../../src/engine/node/s3/connection.ts";
-import { checkTaken } from "../../src/engine/s3/api/data/intake.ts";
+import { checkStoredSize } from "../../src/engine/s3/api/data/intake.ts";
 import { readBody } from "./port.ts";
 
 /** A chunked request whose body `abcde` came with its head. */
@@ -42,7 +42,7 @@ test("data is committed only if as many bytes were stored as were read", () => {
   const check =
     (stored: object, isSealed = false) =>
     () =>
-      checkTaken({ size: 5, chunk: null, inline: null, ...stored }, isSealed);
+      checkStoredSize({ size: 5, chunk: null, inline: null, ...stored }, isSealed);
   for (const right of [{ inline: new Uint8Array(5) }, { chunk: { size: 5 } }, { size: 0 }])
     expect(check(right)).not.toThrow();
   for (const wrong of [{}, { inline: new Uint8Array(4) }, { chunk: { size: 6 } }])

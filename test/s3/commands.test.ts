@@ -9,7 +9,7 @@ import { addToOverlay, emptyOverlay } from "../../src/engine/paxos/services/over
 import { evaluate } from "../../src/engine/paxos/services/services.ts";
 import { overlaid } from "../../src/engine/paxos/services/view.ts";
 import type { S3Deps } from "../../src/engine/s3/chunks/deps.ts";
-import { Upgrader } from "../../src/engine/s3/chunks/upgrade.ts";
+import { FormatUpgrader } from "../../src/engine/s3/chunks/upgrade.ts";
 import {
   type CopySource,
   commands,
@@ -17,15 +17,15 @@ import {
   type S3Command,
 } from "../../src/engine/s3/metadata/commands.ts";
 import {
-  formatOf,
   isUpgraded,
   S3_FORMAT,
+  s3FormatOf,
   uploadIdOf,
 } from "../../src/engine/s3/metadata/format.ts";
 import { listVersions } from "../../src/engine/s3/metadata/listing.ts";
 import { PartList } from "../../src/engine/s3/metadata/manifest.ts";
 import { findVersion } from "../../src/engine/s3/metadata/objects.ts";
-import { Rows } from "../../src/engine/s3/metadata/rows.ts";
+import { S3Rows } from "../../src/engine/s3/metadata/rows.ts";
 import {
   bucketRow,
   partRow,
@@ -34,7 +34,7 @@ import {
   versionIdOf,
 } from "../../src/engine/s3/metadata/schema.ts";
 import { s3Service } from "../../src/engine/s3/metadata/service.ts";
-import { countedOn, UNCOUNTED, usageOf } from "../../src/engine/s3/metadata/usage.ts";
+import { countNextRows, UNCOUNTED, usageOf } from "../../src/engine/s3/metadata/usage.ts";
 import { referenceFault } from "../../src/engine/sim/s3/checkers.ts";
 import { type Answer, refused } from "../../src/engine/wire/messages.ts";
 import { DELETE, inBucket, Master, MEMBERS, PLAIN } from "./master.ts";
@@ -148,12 +148,15 @@ test("a new leader records the format of a first upgrade, and never lowers it", 
     const body = { kind: "table.command", body: commands.encode(command) } as const;
     const queue = [{ id: 1, isForwarded: false, deadlineMs: 0, from: CLIENT, body }];
     addToOverlay(layer, version, evaluate([s3Service], queue, view, version).operations);
-    expect(isUpgraded(new Rows(view, version))).toBe(true);
+    expect(isUpgraded(new S3Rows(view, version))).toBe(true);
   }
 });
 
 /** Each member reports these bytes as its format, or is down. */
-function upgraderOf(master: Master, reports: Record<string, number[] | null | "down">): Upgrader {
+function upgraderOf(
+  master: Master,
+  reports: Record<string, number[] | null | "down">,
+): FormatUpgrader {
   let monotonicMs = 0;
   const answerOf = (report: number[] | null | "down"): Answer =>
     report === "down"
@@ -166,7 +169,7 @@ function upgraderOf(master: Master, reports: Record<string, number[] | null | "d
     members: () => MEMBERS,
     monotonicMs: () => (monotonicMs += 1_000),
   };
-  return new Upgrader(deps as S3Deps);
+  return new FormatUpgrader(deps as S3Deps);
 }
 
 test("an upgrade waits for a member that is old or silent, and goes no further than it is asked", () => {
@@ -179,10 +182,10 @@ test("an upgrade waits for a member that is old or silent, and goes no further t
   Object.assign(reports, { b: [3], c: [4] });
   require(3)();
   expect(require(4)).toThrow(/^a feature needs .* b runs an older one; .* format 4/);
-  expect(formatOf(master.rows)).toBe(3);
+  expect(s3FormatOf(master.rows)).toBe(3);
   reports["b"] = [4];
   require(4)();
-  expect(formatOf(master.rows)).toBe(4);
+  expect(s3FormatOf(master.rows)).toBe(4);
 });
 
 test("only a finalized cluster without an older member gets the newest format by itself", () => {
@@ -190,8 +193,8 @@ test("only a finalized cluster without an older member gets the newest format by
   const formatAfter = (ops: Op[], c: number[]): number => {
     const master = new Master();
     addToOverlay(master.layer, 0, ops);
-    spawn(upgraderOf(master, { a: newest, b: newest, c }).obstacle()).result();
-    return formatOf(master.rows);
+    spawn(upgraderOf(master, { a: newest, b: newest, c }).tryUpgrade()).result();
+    return s3FormatOf(master.rows);
   };
   expect(formatAfter([], newest)).toBe(3);
   expect(formatAfter([PUT_FINALIZED], [3])).toBe(3);
@@ -205,7 +208,7 @@ test("only a finalized cluster without an older member gets the newest format by
 test("a doubt about the release names each member that is older or silent", () => {
   const upgrader = upgraderOf(new Master(), { a: [S3_FORMAT, RELEASE_FORMAT], b: [3], c: "down" });
   const doubts = [1, 3].map((count) =>
-    spawn(upgrader.doubtAboutRelease(MEMBERS.slice(0, count), RELEASE_FORMAT)).result(),
+    spawn(upgrader.whyNotOnRelease(MEMBERS.slice(0, count), RELEASE_FORMAT)).result(),
   );
   expect(doubts).toEqual([null, "b runs an older one, and c does not answer"]);
 });
@@ -221,7 +224,7 @@ test("an upload keeps its ID through each upgrade, and the format never falls", 
   expect(uploads.map(({ id }) => id[0])).toEqual(["0", "u", "u"]);
   for (const { stamp, id } of uploads) expect(uploadIdOf(master.rows, stamp)).toBe(id);
   expect(master.upgrade(MEMBERS, S3_FORMAT + 1).error).toBe("PreconditionFailed");
-  expect(formatOf(master.rows)).toBe(4);
+  expect(s3FormatOf(master.rows)).toBe(4);
 });
 
 test("a copy is refused once its source is replaced or deleted, and takes the source's newest tags", () => {
@@ -365,7 +368,7 @@ test("after any commands, references and counts are exact, and each key's newest
         } else master.setVersioning(kind);
         const { rows } = master;
         expect(referenceFault(rows)).toBeNull();
-        expect(usageOf(rows, bucketId)).toEqual(countedOn(rows, bucketId, "", UNCOUNTED));
+        expect(usageOf(rows, bucketId)).toEqual(countNextRows(rows, bucketId, "", UNCOUNTED));
         const newest = versionsIn(master).filter(
           ({ isLatest, head }) => isLatest && !head.isMarker,
         );

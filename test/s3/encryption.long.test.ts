@@ -3,7 +3,7 @@ import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { GetObjectCommandInput, S3 } from "@aws-sdk/client-s3";
-import type { Call } from "../../src/engine/s3/api/call.ts";
+import type { S3Call } from "../../src/engine/s3/api/call.ts";
 import { Decryptor, Encryptor } from "../../src/engine/s3/api/data/cipher.ts";
 import { dataKeyOf, encryptionOf, newDataKey } from "../../src/engine/s3/api/data/encryption.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
@@ -270,7 +270,7 @@ test("a customer key from another machine needs TLS, at the node or at a proxy",
       request: { address: "192.0.2.1", isSecure },
       headers: new Map(Object.entries({ ...sent, ...more })),
     };
-    return dataKeyOf(call as unknown as Call, stored, "read");
+    return dataKeyOf(call as unknown as S3Call, stored, "read");
   };
   expect(() => read(false)).toThrow("over HTTPS");
   expect(read(true)).not.toBeNull();

@@ -1,6 +1,6 @@
 /** Lifecycle does not read a large bucket again in every round. */
 import { expect, test } from "bun:test";
-import { ExpiryRests } from "../../src/engine/s3/chunks/garbage/expiry-rests.ts";
+import { ExpiryThrottle } from "../../src/engine/s3/chunks/garbage/expiry-throttle.ts";
 import { DAY_MS } from "../../src/engine/s3/metadata/lifecycle.ts";
 import { rowKeys } from "../../src/engine/s3/metadata/schema.ts";
 import { BUCKET, bucketOf } from "../../src/engine/sim/s3/cluster.ts";
@@ -14,9 +14,9 @@ const RULE = {
 };
 
 function restsAfter(count: number, afterMs: number): boolean {
-  const [rests, bucket] = [new ExpiryRests(), { id: 1, rules: [RULE] }];
+  const [rests, bucket] = [new ExpiryThrottle(), { id: 1, rules: [RULE] }];
   rests.scanned(bucket, NOON_MS, count);
-  rests.passTo(NOON_MS + afterMs);
+  rests.advanceTo(NOON_MS + afterMs);
   return rests.isResting(bucket);
 }
 
@@ -38,7 +38,7 @@ test("the leader leaves a resting bucket alone, until its rules change or an ope
   const sim = new Background();
   const leader = sim.at(A).table.deps.leader()!;
   const { table } = sim.at(leader);
-  table.expiryRests = new ExpiryRests(60_000);
+  table.expiryRests = new ExpiryThrottle(60_000);
   const run = (work) => sim.wait([sim.clients.operate(leader, "expire", work)]);
   const bucketId = table.deps.read(bucketOf).id;
   const setRule = (id: string): void =>

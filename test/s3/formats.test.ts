@@ -18,10 +18,10 @@ import { emptyOverlay } from "../../src/engine/paxos/services/overlay.ts";
 import { viewAt } from "../../src/engine/paxos/services/view.ts";
 import { Keyring } from "../../src/engine/s3/api/auth/keys.ts";
 import { dataOf, isIntact, makeBlock } from "../../src/engine/s3/chunks/blocks.ts";
-import { partsOf } from "../../src/engine/s3/chunks/transfer/reader.ts";
+import { readManifestParts } from "../../src/engine/s3/chunks/transfer/reader.ts";
 import { lifecycleOf } from "../../src/engine/s3/metadata/lifecycle.ts";
 import { listUploads, listVersions } from "../../src/engine/s3/metadata/listing.ts";
-import { Rows } from "../../src/engine/s3/metadata/rows.ts";
+import { S3Rows } from "../../src/engine/s3/metadata/rows.ts";
 import {
   bucketRow,
   chunkRow,
@@ -61,7 +61,7 @@ async function objectsIn(
     waiting: emptyOverlay(),
     unlaid: [],
   };
-  const rows = new Rows(viewAt({ state, snap }, 0), 0);
+  const rows = new S3Rows(viewAt({ state, snap }, 0), 0);
   const textOf = async (id: string): Promise<string> => {
     let text = "";
     for (let index = 0; ; index++) {
@@ -76,7 +76,7 @@ async function objectsIn(
   const all = { bucket, prefix: "", delimiter: "", marker: "", stampMarker: null, countMax: 10 };
   const found = listVersions(rows, all).entries.map(async ({ key, row }) => {
     const version = objectRow.decode(row.value);
-    const chunk = version.chunk ?? partsOf(rows, version)?.at(0)?.chunk ?? "";
+    const chunk = version.chunk ?? readManifestParts(rows, version)?.at(0)?.chunk ?? "";
     const holders = rows.get(rowKeys.chunk(chunk), chunkRow)?.holders.join();
     return { key, text: await textOf(chunk), holders, ...version };
   });

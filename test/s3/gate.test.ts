@@ -1,7 +1,7 @@
 /** The gateway's gate while the node has no leader, on a clock that only its timers move. */
 import { expect, test } from "bun:test";
 import { pendingStep } from "../../src/engine/operations/missing.ts";
-import { Gateway, type GatewayOptions } from "../../src/engine/s3/api/gateway.ts";
+import { type GatewayOptions, S3Gateway } from "../../src/engine/s3/api/gateway.ts";
 
 /** `shutBy` names the missing step at a time. */
 function gatewayWith(shutBy: (nowMs: number) => string | null, minio?: object) {
@@ -30,7 +30,7 @@ function gatewayWith(shutBy: (nowMs: number) => string | null, minio?: object) {
     keyring: () => ({}),
     lanes: () => null,
   };
-  const gateway = new Gateway(options as unknown as GatewayOptions);
+  const gateway = new S3Gateway(options as unknown as GatewayOptions);
   // Behind the gate, this method is refused before anything is read.
   const request = { method: "PATCH", target: "/docs", headers: new Map() };
   const status = async () => (await gateway.answer(request as never))?.status;
@@ -78,7 +78,7 @@ test("a node that is starting or synchronising does not hold requests", async ()
 
 test("the first request to a node that has called itself ready waits through an election", async () => {
   const { gateway, clock, status } = gatewayWith((nowMs) => (nowMs < 2_000 ? "quorum" : null));
-  gateway.noteReady();
+  gateway.markReady();
   expect([await status(), clock.nowMs]).toEqual([405, 2_000]);
 });
 

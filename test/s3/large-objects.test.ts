@@ -2,17 +2,17 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import type { NodeId } from "../../src/engine/base/ids.ts";
-import { Manifests, spansOf } from "../../src/engine/s3/chunks/transfer/reader.ts";
+import { chunkSpans, ManifestCache } from "../../src/engine/s3/chunks/transfer/reader.ts";
 import { FREED_COUNT_MAX } from "../../src/engine/s3/metadata/change.ts";
 import { manifestRow, PartList, partList } from "../../src/engine/s3/metadata/manifest.ts";
-import type { Rows } from "../../src/engine/s3/metadata/rows.ts";
+import type { S3Rows } from "../../src/engine/s3/metadata/rows.ts";
 import {
   chunkIdOf,
   type ObjectVersion,
   PART_COUNT_MAX,
-  type Part,
   partFields,
   prefixes,
+  type S3Part,
 } from "../../src/engine/s3/metadata/schema.ts";
 import { bucketOf } from "../../src/engine/sim/s3/cluster.ts";
 import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
@@ -20,7 +20,7 @@ import { list, struct, WireReader } from "../../src/engine/wire/codec.ts";
 import { record } from "../../src/engine/wire/record.ts";
 import { Master, PLAIN } from "./master.ts";
 
-const partOf = (number: number, size: number, value: string | null = null): Part => ({
+const partOf = (number: number, size: number, value: string | null = null): S3Part => ({
   number,
   size,
   etag: "e".repeat(number % 33),
@@ -45,7 +45,9 @@ test("a manifest is stored as a list of parts, and any part or range is found in
       const bytesIn = (id: string | null, from: number, to: number): string[] =>
         Array.from({ length: to - from }, (_, at) => `${id} ${from + at}`);
       expect(
-        spansOf(found, from, from + length).flatMap((span) => bytesIn(span.id, span.from, span.to)),
+        chunkSpans(found, from, from + length).flatMap((span) =>
+          bytesIn(span.id, span.from, span.to),
+        ),
       ).toEqual(
         parts.flatMap(({ chunk, size }) => bytesIn(chunk, 0, size)).slice(from, from + length),
       );
@@ -64,8 +66,8 @@ test("a list of parts that is cut short anywhere is refused", () => {
 test("a long manifest is read once, and only so many are remembered", () => {
   const parts = PartList.of(Array.from({ length: PART_COUNT_MAX }, (_, at) => partOf(at + 1, 1)));
   let readCount = 0;
-  const rows = { get: () => ++readCount && { parts } } as unknown as Rows;
-  const manifests = new Manifests();
+  const rows = { get: () => ++readCount && { parts } } as unknown as S3Rows;
+  const manifests = new ManifestCache();
   const read = (manifest: number) => manifests.partsOf(rows, { manifest } as ObjectVersion);
   for (let manifest = 2; manifest <= 100; manifest++) [1, manifest].map(read);
   expect(readCount).toBe(100);

@@ -7,7 +7,7 @@ import { Future, spawn, until } from "../../src/engine/host/task.ts";
 import { AgreedClock } from "../../src/engine/s3/chunks/clock.ts";
 import type { S3Deps } from "../../src/engine/s3/chunks/deps.ts";
 import { commit } from "../../src/engine/s3/chunks/deps.ts";
-import { expire } from "../../src/engine/s3/chunks/garbage/expiry.ts";
+import { runExpiry } from "../../src/engine/s3/chunks/garbage/expiry.ts";
 import { deletionOf } from "../../src/engine/s3/metadata/commands.ts";
 import {
   DAY_MS,
@@ -15,17 +15,17 @@ import {
   type LifecycleRule,
 } from "../../src/engine/s3/metadata/lifecycle.ts";
 import {
+  type ListingPage,
+  type ListQuery,
   listObjects,
   listVersions,
-  type Page,
-  type Query,
 } from "../../src/engine/s3/metadata/listing.ts";
 import { versionIdOf } from "../../src/engine/s3/metadata/schema.ts";
-import type { Done } from "../../src/engine/s3/metadata/service.ts";
+import type { CommitResult } from "../../src/engine/s3/metadata/service.ts";
 import type { Answer } from "../../src/engine/wire/messages.ts";
 import { DELETE, inBucket, Master } from "./master.ts";
 
-const WHOLE: Query = {
+const WHOLE: ListQuery = {
   bucket: inBucket.bucketId,
   prefix: "",
   delimiter: "",
@@ -77,7 +77,7 @@ test("paged listings agree with a model of S3's versioning", () => {
           model.set(key, without(id));
         } else {
           const { versionId } =
-            kind === "put" ? master.put(key) : (master.delete(key).items[0] as Done);
+            kind === "put" ? master.put(key) : (master.delete(key).items[0] as CommitResult);
           const id = versioning === "Enabled" ? versionId : "null";
           const added =
             kind === "delete" && versioning === "" ? [] : [{ id, isMarker: kind === "delete" }];
@@ -97,7 +97,7 @@ test("paged listings agree with a model of S3's versioning", () => {
         return [...new Set(lines)].sort((a, b) => isPrefix(a) - isPrefix(b));
       };
       function paged<Entry>(
-        list: (query: Query) => Page<Entry>,
+        list: (query: ListQuery) => ListingPage<Entry>,
         lineOf: (entry: Entry) => string,
         stampOf: (entry: Entry) => number | null,
       ): string[] {
@@ -174,7 +174,7 @@ test("lifecycle rules expire a current version, then the noncurrent ones, then t
     const clock = new AgreedClock(deps as S3Deps);
     clock.passedMs = () => until((done) => done(master.timeMs));
     clock.commit = (command) => commit(deps as S3Deps, command);
-    spawn(expire(deps as S3Deps, clock, () => false, { versions: 0, uploads: 0 })).result();
+    spawn(runExpiry(deps as S3Deps, clock, () => false, { versions: 0, uploads: 0 })).result();
     return listVersions(master.rows, WHOLE)
       .entries.map(({ key, head }) => (head.isMarker ? "marker" : key))
       .join(" ");

@@ -8,8 +8,8 @@ import {
   listBucketVersions,
 } from "../../src/engine/s3/api/buckets/list.ts";
 import { ListBudget } from "../../src/engine/s3/api/buckets/list-budget.ts";
-import type { Call } from "../../src/engine/s3/api/call.ts";
-import type { Rows } from "../../src/engine/s3/metadata/rows.ts";
+import type { S3Call } from "../../src/engine/s3/api/call.ts";
+import type { S3Rows } from "../../src/engine/s3/metadata/rows.ts";
 import { treeSnapshot } from "../../src/engine/store/memory.ts";
 import { emptyTree } from "../../src/engine/store/tree.ts";
 import { readsOn } from "../paxos/large-reads.ts";
@@ -55,9 +55,9 @@ async function listAll(list: typeof listBucket, count: number, turns = true) {
     const { body = "" } = await list({
       query: new Map(Object.entries({ ...fixed, ...markers })),
       bucket: { id: inBucket.bucketId },
-      read: (work: (rows: Rows) => unknown) => work(rows),
+      read: (work: (rows: S3Rows) => unknown) => work(rows),
       services: { large, listBudget },
-    } as unknown as Call);
+    } as unknown as S3Call);
     const xml = typeof body === "string" ? body : fromUtf8(body);
     const [entries, prefixes] = [xml.match(ENTRIES) ?? [], xml.match(PREFIXES) ?? []];
     found.entries.push(...entries);

@@ -12,9 +12,9 @@ import {
   type S3Command,
 } from "../../src/engine/s3/metadata/commands.ts";
 import { S3_FORMAT } from "../../src/engine/s3/metadata/format.ts";
-import { Rows } from "../../src/engine/s3/metadata/rows.ts";
+import { S3Rows } from "../../src/engine/s3/metadata/rows.ts";
 import { type Chunk, chunkIdOf, stampOf } from "../../src/engine/s3/metadata/schema.ts";
-import { type Done, s3Service } from "../../src/engine/s3/metadata/service.ts";
+import { type CommitResult, s3Service } from "../../src/engine/s3/metadata/service.ts";
 import { KEY_BYTES_MAX } from "../../src/engine/store/limits.ts";
 import type { Answer, WireRequest } from "../../src/engine/wire/messages.ts";
 
@@ -74,8 +74,8 @@ export class Master {
     this.run({ kind: "create-bucket", ...inBucket, isPublic: false, settings: null, lock: null });
   }
 
-  get rows(): Rows {
-    return new Rows(this.stored, this.version);
+  get rows(): S3Rows {
+    return new S3Rows(this.stored, this.version);
   }
 
   /** As the store holds them, in key order. */
@@ -101,11 +101,11 @@ export class Master {
     return outcome;
   }
 
-  run(command: S3Command): Done {
-    return this.ask({ kind: "table.command", body: commands.encode(command) }) as Done;
+  run(command: S3Command): CommitResult {
+    return this.ask({ kind: "table.command", body: commands.encode(command) }) as CommitResult;
   }
 
-  upgrade(readers = MEMBERS, format = S3_FORMAT): Done {
+  upgrade(readers = MEMBERS, format = S3_FORMAT): CommitResult {
     return this.run({ kind: "upgrade", format, readers });
   }
 
@@ -115,11 +115,11 @@ export class Master {
     return { id: chunkIdOf(this.boot, ++this.chunkCount), size, holders: MEMBERS };
   }
 
-  put(key: string, fields: Partial<CommandOf<"put">> = {}): Done {
+  put(key: string, fields: Partial<CommandOf<"put">> = {}): CommitResult {
     return this.run({ kind: "put", ...PLAIN, key, ...fields });
   }
 
-  delete(key: string, versionId: string | null = null): Done {
+  delete(key: string, versionId: string | null = null): CommitResult {
     return this.run({ ...DELETE, items: [deletionOf(key, versionId)] });
   }
 

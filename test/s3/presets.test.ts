@@ -3,15 +3,15 @@ import { expect, test } from "bun:test";
 import fixture from "../../fixtures/formats/s3-v5-preset/row.json";
 import { nextBelow, nextChance, pickRandom, prng } from "../../src/engine/base/prng.ts";
 import { leftoverAccess } from "../../src/engine/health/machines.ts";
-import { findLeftovers } from "../../src/engine/s3/admin/leftovers.ts";
+import { findStalePresets } from "../../src/engine/s3/admin/leftovers.ts";
 import { applyPresets, parseBuckets } from "../../src/engine/s3/admin/presets.ts";
 import { S3Admin } from "../../src/engine/s3/admin/routes.ts";
 import { isPublicPolicy } from "../../src/engine/s3/api/access/policy.ts";
 import { policyOf } from "../../src/engine/s3/api/access/settings.ts";
 import { Keyring } from "../../src/engine/s3/api/auth/keys.ts";
-import { bucketIn } from "../../src/engine/s3/api/call.ts";
+import { findBucket } from "../../src/engine/s3/api/call.ts";
 import { auditOf } from "../../src/engine/s3/audit/trail.ts";
-import { changedAt, formatOf } from "../../src/engine/s3/metadata/format.ts";
+import { changedAt, s3FormatOf } from "../../src/engine/s3/metadata/format.ts";
 import { settingOf } from "../../src/engine/s3/metadata/lifecycle.ts";
 import { presetRow, rowKeys } from "../../src/engine/s3/metadata/schema.ts";
 import { outcomeOf } from "../../src/engine/sim/s3/replies.ts";
@@ -53,7 +53,7 @@ class Started extends Background {
     const nodes = settings.map(([buckets, accessKey]) => {
       const presets = { key: accessKey ? { accessKey } : null, buckets: parseBuckets(buckets) };
       const asked = this.clients.operate(A, "leftovers", function* ({ deps }) {
-        return JSON.stringify(yield* findLeftovers(deps, presets));
+        return JSON.stringify(yield* findStalePresets(deps, presets));
       });
       this.wait([asked]);
       return { facts: { access: JSON.parse(outcomeOf(asked)) } };
@@ -67,7 +67,11 @@ class Started extends Background {
 
   /** What an operator does. */
   commit(command, bucket = null): void {
-    const named = bucket && { by: "", bucket, bucketId: this.rows((r) => bucketIn(r, bucket).id) };
+    const named = bucket && {
+      by: "",
+      bucket,
+      bucketId: this.rows((r) => findBucket(r, bucket).id),
+    };
     const asked = this.clients.operate(A, "commit", function* (table) {
       return (yield* table.commit({ ...command, ...named })).error;
     });
@@ -77,7 +81,7 @@ class Started extends Background {
 
   traitsOf(name: string): string[] {
     return this.rows((rows) => {
-      const bucket = bucketIn(rows, name);
+      const bucket = findBucket(rows, name);
       const has = {
         public: isPublicPolicy(policyOf(rows, name, bucket)),
         cors: settingOf(rows, bucket.id, "cors") !== null,
@@ -134,7 +138,7 @@ test("a restart neither opens what an operator has closed, nor replaces an opera
   sim.commit({ kind: "update-key", accessKey: "app", grants: ["site:r"], name: null });
   for (const own of ["own:cors", "own"]) {
     expect(sim.start([B], `site:public:versioned,${own}`, KEY)).toEqual([]);
-    expect(sim.rows((rows) => settingOf(rows, bucketIn(rows, "own").id, "cors"))).toEqual([]);
+    expect(sim.rows((rows) => settingOf(rows, findBucket(rows, "own").id, "cors"))).toEqual([]);
   }
   expect([sim.traitsOf("site"), sim.key().grants]).toMatchObject([[], [{ rights: "r" }]]);
   sim.commit(
@@ -159,9 +163,9 @@ test("a new secret replaces the old one, and a revoked key stays revoked", () =>
   sim.start([A], "one", KEY);
   const signingKey = () => sim.keyring.signingKeyOf(sim.key(), "20300101/us-east-1/s3");
   const before = signingKey();
-  expect(sim.rows(formatOf)).toBeLessThan(5);
+  expect(sim.rows(s3FormatOf)).toBeLessThan(5);
   expect(sim.start([A, B], "", { ...KEY, secretKey: "second-secret" })).toEqual([]);
-  expect([sim.key().secretKey, sim.rows(formatOf)]).toEqual(["second-secret", 5]);
+  expect([sim.key().secretKey, sim.rows(s3FormatOf)]).toEqual(["second-secret", 5]);
   expect(signingKey()).not.toEqual(before);
   sim.commit({ kind: "revoke-key", accessKey: "app" });
   expect([sim.start([C], "", KEY), sim.key()]).toEqual([[], null]);
@@ -211,7 +215,7 @@ test("a key without a name, as 0.5.0 made it, is reported if it was replaced or 
   const sim = new Started();
   for (const accessKey of ["developer", "CK0123456789ABCDEF01", "app", "next", "later"])
     sim.start([A], "", { ...KEY, accessKey });
-  expect(sim.rows(formatOf)).toBeLessThan(4);
+  expect(sim.rows(s3FormatOf)).toBeLessThan(4);
   expect(sim.advice(["", "next"])).toEqual(["key revoke app", "key revoke developer"]);
   expect(sim.advice([""])).toEqual(["key revoke developer"]);
 });
@@ -237,7 +241,7 @@ test("under `server`, only the first start makes buckets of folders", () => {
   for (const folder of ["early", "late"]) {
     bench.server = { folders: [folder] };
     bench.start([A], "", KEY);
-    expect(bench.rows((rows) => bucketIn(rows, folder) !== null)).toBe(folder === "early");
+    expect(bench.rows((rows) => findBucket(rows, folder) !== null)).toBe(folder === "early");
   }
   expect(bench.told.at(-1)).toContain("only a first start");
 });

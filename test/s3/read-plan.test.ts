@@ -1,7 +1,7 @@
 /** A read over many parts leaves most of its spans to the lane. */
 import { expect, test } from "bun:test";
-import { allSpansOf, isSmall, planOf } from "../../src/engine/s3/api/data/plans.ts";
-import { spansOf } from "../../src/engine/s3/chunks/transfer/reader.ts";
+import { allSpansOf, isSmallRead, planRead } from "../../src/engine/s3/api/data/plans.ts";
+import { chunkSpans } from "../../src/engine/s3/chunks/transfer/reader.ts";
 import { PartList } from "../../src/engine/s3/metadata/manifest.ts";
 
 const parts = PartList.of(
@@ -19,10 +19,10 @@ test("a plan has at most 64 spans, and gives all those of its range in another t
   const places = [...edges, ...edges.map((edge) => edge + 1), parts.size];
   for (const from of places)
     for (const to of places.filter((place) => place > from)) {
-      const plan = planOf(parts, from, to, null);
-      const all = spansOf(parts, from, to);
+      const plan = planRead(parts, from, to, null);
+      const all = chunkSpans(parts, from, to);
       expect(plan.spans).toEqual(all.slice(0, 64));
       expect(allSpansOf(structuredClone(plan))).toEqual(all);
-      expect(isSmall(plan)).toBe(all.length <= 64);
+      expect(isSmallRead(plan)).toBe(all.length <= 64);
     }
 });

@@ -3,26 +3,26 @@
 import { expect, test } from "bun:test";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { Future, immediateTask } from "../../src/engine/host/task.ts";
-import { learnTime, policyNeedsTime } from "../../src/engine/s3/api/access/context.ts";
+import { fetchAgreedTime, policyNeedsTime } from "../../src/engine/s3/api/access/context.ts";
 import { Permissions } from "../../src/engine/s3/api/access/permissions.ts";
 import { putPolicy } from "../../src/engine/s3/api/access/policy-operations.ts";
-import { claimOf } from "../../src/engine/s3/api/auth/auth.ts";
+import { parseSignature } from "../../src/engine/s3/api/auth/auth.ts";
 import { Keyring, parseGrant } from "../../src/engine/s3/api/auth/keys.ts";
 import {
   ANONYMOUS,
-  bucketIn,
-  Call,
-  type Services,
+  findBucket,
+  S3Call,
+  type S3Services,
   type Signature,
 } from "../../src/engine/s3/api/call.ts";
-import { Gateway, type GatewayOptions } from "../../src/engine/s3/api/gateway.ts";
+import { type GatewayOptions, S3Gateway } from "../../src/engine/s3/api/gateway.ts";
 import { putObject } from "../../src/engine/s3/api/objects/copy.ts";
 import { postObject } from "../../src/engine/s3/api/objects/post.ts";
 import { getUsage } from "../../src/engine/s3/api/own-operations.ts";
 import { parseTarget, type S3Request } from "../../src/engine/s3/api/request.ts";
 import { PartList } from "../../src/engine/s3/metadata/manifest.ts";
 import { findVersion } from "../../src/engine/s3/metadata/objects.ts";
-import type { Rows } from "../../src/engine/s3/metadata/rows.ts";
+import type { S3Rows } from "../../src/engine/s3/metadata/rows.ts";
 import { inBucket, Master, PLAIN } from "./master.ts";
 
 const requestOf = (method: string, target: string, headers = {}): S3Request => ({
@@ -47,16 +47,16 @@ const newBucket = {
 } as const;
 
 /** An anonymous call on the leader's rows. */
-function callOf(master: Master, request: S3Request): Call {
+function callOf(master: Master, request: S3Request): S3Call {
   const ports = {
-    read: (work: (rows: Rows) => unknown) => work(master.rows),
+    read: (work: (rows: S3Rows) => unknown) => work(master.rows),
     monotonicMs: () => 0,
     timeMs: () => 0,
     timer: () => () => {},
   };
   const services = { table: { ports }, keyring: new Keyring(new Uint8Array(32)) };
-  const call = new Call(services as unknown as Services, request, parseTarget(request, null));
-  call.found = bucketIn(master.rows, call.bucketName);
+  const call = new S3Call(services as unknown as S3Services, request, parseTarget(request, null));
+  call.found = findBucket(master.rows, call.bucketName);
   return call;
 }
 
@@ -71,7 +71,7 @@ test("a presigned URL expires after its own X-Amz-Expires", () => {
   });
   const request = requestOf("GET", `/docs/k?${query}`);
   const claimAfter = (seconds: number) =>
-    claimOf(request, parseTarget(request, null), Date.UTC(2025, 0, 1, 0, 0, seconds));
+    parseSignature(request, parseTarget(request, null), Date.UTC(2025, 0, 1, 0, 0, seconds));
   expect(claimAfter(59)?.accessKey).toBe("KEY");
   expect(() => claimAfter(61)).toThrow("Request has expired");
 });
@@ -97,7 +97,7 @@ test("URLs and forms expire by the majority's time, and by the node's only witho
       keyring: () => ({}),
       lanes: () => null,
     };
-    const gateway = new Gateway(options as unknown as GatewayOptions);
+    const gateway = new S3Gateway(options as unknown as GatewayOptions);
     const refusals: string[] = [];
     for (const query of [v4, v2]) {
       // This header is refused just after the URL's time has been checked.
@@ -108,7 +108,7 @@ test("URLs and forms expire by the majority's time, and by the node's only witho
     const post = requestOf("POST", "/docs", { "content-type": "multipart/form-data; boundary=b" });
     const read = async () => pieces.pop() ?? null;
     const services = gateway.servicesOf(table as never);
-    const call = new Call(services, { ...post, read }, parseTarget(post, null));
+    const call = new S3Call(services, { ...post, read }, parseTarget(post, null));
     refusals.push(await postObject(call).then(String, (error) => error.message));
     return refusals.map((text) => text.includes("expired"));
   };
@@ -126,7 +126,7 @@ test("a request may have any region, ask for `//`, and leave only its payload ha
       "x-amz-content-sha256": "UNSIGNED-PAYLOAD",
       ...headers,
     });
-    return claimOf(request, parseTarget(request, null), Date.UTC(2025, 0));
+    return parseSignature(request, parseTarget(request, null), Date.UTC(2025, 0));
   };
   expect(claimWith({})).toMatchObject({ payloadHash: "UNSIGNED-PAYLOAD" });
   expect(() => claimWith({ "x-amz-acl": "public-read" })).toThrow("not signed");
@@ -183,7 +183,7 @@ test("a condition on time takes the majority's time, and fails the request witho
     if (agreedMs === null) time.reject(new EngineError("NOT_READY", "too few nodes answer"));
     else time.resolve(agreedMs);
     Object.assign(call.services.table, { clock: { presentMs: () => time } });
-    if (policyNeedsTime(call, "docs")) await learnTime(call);
+    if (policyNeedsTime(call, "docs")) await fetchAgreedTime(call);
     return new Permissions(call).allows({ action: "PutObject", key: "k" });
   };
   expect([await allowsAt(Date.UTC(2029, 0)), await allowsAt(Date.UTC(2031, 0))]).toEqual([

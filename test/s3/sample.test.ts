@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { toPromise } from "../../src/engine/host/task.ts";
 import { sampleChunks } from "../../src/engine/s3/chunks/chunk-rows.ts";
 import type { S3Deps } from "../../src/engine/s3/chunks/deps.ts";
-import { Rows } from "../../src/engine/s3/metadata/rows.ts";
+import { S3Rows } from "../../src/engine/s3/metadata/rows.ts";
 import {
   bootOf,
   chunkIdOf,
@@ -15,13 +15,13 @@ import { Background, C } from "./background-bench.ts";
 
 /** The argument has the counters of each boot's chunks. */
 function samplerOf(...boots: number[][]): (seed: number) => Promise<string[]> {
-  const rows = new Rows({ get: () => null, range: () => [] }, 1);
+  const rows = new S3Rows({ get: () => null, range: () => [] }, 1);
   const value = chunkRow.encode({ size: 1, holders: [C] });
   for (const [at, counters] of boots.entries())
     for (const counter of counters) rows.put(rowKeys.chunk(chunkIdOf(at + 1, counter)), value);
   return async (seed) => {
     const ports = {
-      read: (work: (rows: Rows) => unknown) => work(rows),
+      read: (work: (rows: S3Rows) => unknown) => work(rows),
       timer: (_ms: number, _name: string, work: () => void) => setImmediate(work),
       random: () => seed,
     };

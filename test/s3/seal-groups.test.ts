@@ -6,10 +6,10 @@ import { Future, spawn } from "../../src/engine/host/task.ts";
 import { makeBlock } from "../../src/engine/s3/chunks/blocks.ts";
 import { chunkPath, DiskChunks } from "../../src/engine/s3/chunks/storage/chunks.ts";
 import {
+  DRAFT_AGE_MS_MAX,
   GROUP_COUNT_FULL,
   GROUP_COUNT_MIN,
   GROUP_WAIT_MS,
-  YOUNG_MS,
 } from "../../src/engine/s3/chunks/storage/seal-groups.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 import { SimFiles } from "../../src/engine/sim/host/files.ts";
@@ -177,7 +177,7 @@ test.each([
 type Others = ReturnType<Bench["begin"]>;
 const reasons: Record<string, (bench: Bench, others: Others) => void> = {
   "began long ago": (bench) => {
-    bench.nowMs += YOUNG_MS;
+    bench.nowMs += DRAFT_AGE_MS_MAX;
   },
   "were abandoned": (_, others) => {
     for (const { draft } of others) draft.discard();

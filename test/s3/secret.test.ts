@@ -10,7 +10,7 @@ import { seal } from "../../src/engine/s3/api/data/cipher.ts";
 import { reseal } from "../../src/engine/s3/api/data/reseal.ts";
 import { keyringFor, secretFor, secretRowOf } from "../../src/engine/s3/api/data/secret-row.ts";
 import type { S3Deps } from "../../src/engine/s3/chunks/deps.ts";
-import type { Rows } from "../../src/engine/s3/metadata/rows.ts";
+import type { S3Rows } from "../../src/engine/s3/metadata/rows.ts";
 import { objectRow, rowKeys, secretRow } from "../../src/engine/s3/metadata/schema.ts";
 import type { WireRequest } from "../../src/engine/wire/messages.ts";
 import { randomBytes } from "./cluster.ts";
@@ -60,7 +60,7 @@ test("resealing shuts the old secret out, and leaves an object alone that is rep
   const kept = put("kept", old.sealingKey("data"));
   let replaced = put("replaced", old.sealingKey("data"));
   const deps = {
-    read: (work: (rows: Rows) => unknown) => work(master.rows),
+    read: (work: (rows: S3Rows) => unknown) => work(master.rows),
     ask(body: WireRequest) {
       if (body.kind === "table.read") return futureOf(Promise.resolve({ kind: "table.version" }));
       replaced = put("replaced", next.sealingKey("data"));

@@ -7,10 +7,10 @@ import { S3Client } from "../../src/engine/client/s3.ts";
 import { Future } from "../../src/engine/host/task.ts";
 import { type ClientRequest, S3_LIMITS } from "../../src/engine/node/s3/connection.ts";
 import { Keyring } from "../../src/engine/s3/api/auth/keys.ts";
-import { Gateway, type GatewayOptions } from "../../src/engine/s3/api/gateway.ts";
+import { type GatewayOptions, S3Gateway } from "../../src/engine/s3/api/gateway.ts";
 import type { S3Command } from "../../src/engine/s3/metadata/commands.ts";
 import { uploadIdOf } from "../../src/engine/s3/metadata/format.ts";
-import type { Rows } from "../../src/engine/s3/metadata/rows.ts";
+import type { S3Rows } from "../../src/engine/s3/metadata/rows.ts";
 import { Master, PLAIN } from "./master.ts";
 import { listenS3 } from "./port.ts";
 
@@ -40,7 +40,7 @@ const table = {
     return doneWith(master.run(command));
   },
   ports: {
-    read: (work: (rows: Rows) => unknown) => work(master.rows),
+    read: (work: (rows: S3Rows) => unknown) => work(master.rows),
     ask: () => doneWith({ kind: "table.version", version: 0 }),
     monotonicMs: () => nowMs,
     timeMs: Date.now,
@@ -50,7 +50,7 @@ const table = {
     },
   },
 };
-const gateway = new Gateway({
+const gateway = new S3Gateway({
   reads: "linearizable",
   domain: null,
   name: "a",

@@ -1,14 +1,14 @@
 /** The gateway's limits on data in flight. */
 import { expect, test } from "bun:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { Transfers } from "../../src/engine/s3/api/data/transfers.ts";
+import { TransferSlots } from "../../src/engine/s3/api/data/transfers.ts";
 
 test("when many write slots come free at once, their waiters go on over several turns", async () => {
   const timer = (_afterMs: number, _name: string, fire: () => void) => {
     const handle = setImmediate(fire);
     return () => clearImmediate(handle);
   };
-  const transfers = new Transfers({ transferCount: 600, sharers: 1, deps: { timer } });
+  const transfers = new TransferSlots({ transferCount: 600, sharers: 1, deps: { timer } });
   const held = await Promise.all(Array.from({ length: 256 }, () => transfers.takeWrite()));
   let count = 0;
   const waiting = held.map(() => transfers.takeWrite().then(() => count++));

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
 import { isMisweighted, type Topology, zoneCount } from "../../src/engine/base/zones.ts";
 import { DEFAULT_SETTINGS, type S3Deps } from "../../src/engine/s3/chunks/deps.ts";
-import { homesAmong, Placement } from "../../src/engine/s3/chunks/placement.ts";
+import { Placement, preferredNodes } from "../../src/engine/s3/chunks/placement.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 import { outcomeOf } from "../../src/engine/sim/s3/replies.ts";
 import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
@@ -47,7 +47,7 @@ test("without zones and with equal capacities, chunks belong where earlier relea
 test("a node gets chunks in proportion to its capacity, and small differences count for nothing", () => {
   const places = placesOf("xxyyzz", [3e12, 1e12, 1e12, 1e12, 1e12, 1e12]);
   const homes = Array.from({ length: 20_000 }, (_, at) =>
-    homesAmong(IDS, chunkIdOf(7, at), places),
+    preferredNodes(IDS, chunkIdOf(7, at), places),
   );
   const countOn = (node: NodeId): number => homes.filter((each) => each.includes(node)).length;
   expect(countOn(A) + countOn(B)).toBe(homes.length);
@@ -81,7 +81,7 @@ test("moves that are decided at the same time never leave a chunk in one zone", 
     for (const id of CHUNKS.slice(0, 12))
       for (const before of triples.filter((each) => zoneCount(places, each) > 1)) {
         let holders = before;
-        for (const mover of homesAmong(IDS, id, places)
+        for (const mover of preferredNodes(IDS, id, places)
           .sort()
           .filter((node) => !before.includes(node))) {
           const displaced = placementAt(mover, places).displaced(id, before);

@@ -7,7 +7,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
 import { findGateway } from "../../engine/client/find-gateway.ts";
 import { S3Client } from "../../engine/client/s3.ts";
-import { type Credentials, isAccessKey, REGION } from "../../engine/s3/api/auth/keys.ts";
+import { isAccessKey, REGION, type S3Credentials } from "../../engine/s3/api/auth/keys.ts";
 import type { Context } from "../cli/spec.ts";
 
 export const S3_ERRORS = ["NOT_FOUND", "S3_DENIED", "UNAVAILABLE", "UNKNOWN_NODE"] as const;
@@ -42,7 +42,7 @@ export function httpUrl(option: string, text: string): URL {
   );
 }
 
-function givenKey(): Credentials | null {
+function givenKey(): S3Credentials | null {
   const given = process.env["CAIRN_S3_KEY"];
   if (given === undefined || given === "") return null;
   const [, accessKey, secretKey = ""] = /^([^:]+):(.+)$/.exec(given) ?? [];

@@ -10,7 +10,7 @@ import { isRefusedAs } from "../../engine/client/retry.ts";
 import type { S3Client, S3ClientRequest } from "../../engine/client/s3.ts";
 import { BODY_BYTES_MAX } from "../../engine/s3/api/call.ts";
 import { isStoredHeader, tagsIn } from "../../engine/s3/api/objects/attributes.ts";
-import { encode, encodePath } from "../../engine/s3/api/request.ts";
+import { encodePath, uriEncode } from "../../engine/s3/api/request.ts";
 import { type Context, command } from "../cli/spec.ts";
 import {
   nodeOption,
@@ -53,7 +53,7 @@ function buildCopyRequest(
   bytes: number,
   more: Plan["headers"],
 ): S3ClientRequest {
-  const version = versionId === undefined ? "" : `?versionId=${encode(versionId)}`;
+  const version = versionId === undefined ? "" : `?versionId=${uriEncode(versionId)}`;
   const headers = {
     "x-amz-copy-source": encodePath(source) + version,
     "x-amz-copy-source-if-match": head.etag ?? "",
@@ -81,7 +81,9 @@ export async function copyInParts(
         isStoredHeader(name) ? [[name, String(value)]] : [],
       ),
     ),
-    "x-amz-tagging": tags.map(({ name, value }) => `${encode(name)}=${encode(value)}`).join("&"),
+    "x-amz-tagging": tags
+      .map(({ name, value }) => `${uriEncode(name)}=${uriEncode(value)}`)
+      .join("&"),
     ...plan.headers,
   };
   // A copy onto itself must not undo a write that follows its last part.

@@ -9,7 +9,7 @@ import type { S3ClientRequest } from "../../engine/client/s3.ts";
 import { readBytes, readStream, type SizeLimit } from "../../engine/node/os/read-whole.ts";
 import { parseXml, type XmlElement } from "../../engine/s3/api/body/xml.ts";
 import { SCHEMAS } from "../../engine/s3/api/body/xml-schemas.ts";
-import { jsonOf, xmlOf } from "../../engine/s3/api/buckets/setting-json.ts";
+import { jsonToXml, xmlToJson } from "../../engine/s3/api/buckets/setting-json.ts";
 import { S3Error } from "../../engine/s3/api/errors.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import {
@@ -43,8 +43,8 @@ export function rulesXml(root: string, text: string, from: string): string {
     throw new EngineError("USAGE", `an object in ${from} has two members with the same name`);
   // The console of AWS shows CORS rules as a bare list.
   if (Array.isArray(rules) && root === "CORSConfiguration")
-    return xmlOf(root, { CORSRules: rules });
-  return xmlOf(root, rules);
+    return jsonToXml(root, { CORSRules: rules });
+  return jsonToXml(root, rules);
 }
 
 /** Parses a setting's XML. Elements of another server that Cairn lacks are reported, not silently dropped. */
@@ -122,7 +122,7 @@ const settingCommand = ({ name, title, root, details }: Setting): CommandSpec =>
       const value =
         root === null
           ? parsedJson(decodeText(body), `the ${title}`)
-          : jsonOf(documentIn(body, root, bucket), root, SCHEMAS[root] ?? {});
+          : xmlToJson(documentIn(body, root, bucket), root, SCHEMAS[root] ?? {});
       await ctx.answer({ bucket, [name]: value }, JSON.stringify(value, null, 2));
     },
   });
@@ -168,7 +168,7 @@ export const bucketVersioning = command({
     const client = await openS3Client(ctx);
     if (wanted !== undefined)
       await client.headersOf(
-        putOf(bucket, "versioning", xmlOf(VERSIONING_ROOT, { Status: wanted })),
+        putOf(bucket, "versioning", jsonToXml(VERSIONING_ROOT, { Status: wanted })),
       );
     const request = { method: "GET", path: bucket, query: { versioning: "" } };
     const status =

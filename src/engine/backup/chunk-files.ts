@@ -15,7 +15,7 @@ import { canSyncFileSystem, syncFileSystem } from "../node/host/syncfs.ts";
 import type { Disk } from "../node/store/disk.ts";
 import { CHECKSUM_BYTES, makeBlock } from "../s3/chunks/blocks.ts";
 import { DEFAULT_SETTINGS, SMALL_BYTES_MAX } from "../s3/chunks/deps.ts";
-import { homesAmong } from "../s3/chunks/placement.ts";
+import { preferredNodes } from "../s3/chunks/placement.ts";
 import { CHUNKS_FOLDER, chunkPath } from "../s3/chunks/storage/chunks.ts";
 import { syncFolder } from "../store/os/file-system.ts";
 import { type ChunkPiece, readPieces } from "./pieces.ts";
@@ -47,7 +47,7 @@ export async function restoreChunks(
 ): Promise<void> {
   const nodes = [...homes.keys()];
   const homesOf = (piece: ChunkPiece): ChunkDestination[] =>
-    homesAmong(nodes, piece.id).flatMap((id) => homes.get(id) ?? []);
+    preferredNodes(nodes, piece.id).flatMap((id) => homes.get(id) ?? []);
   await using rootFile = await open(root, "r");
   const syncsEach = !canSyncFileSystem(root);
   const folders = new Set<string>();

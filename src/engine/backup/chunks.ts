@@ -9,7 +9,7 @@ import { EngineError } from "../base/errors.ts";
 import { mapInOrder } from "../base/in-order.ts";
 import { invariant } from "../base/invariant.ts";
 import { SPAN_BYTES_MAX, SPAN_COUNT_MAX } from "../node/daemon/backup-routes.ts";
-import type { Span } from "../s3/chunks/transfer/reader.ts";
+import type { ChunkSpan } from "../s3/chunks/transfer/reader.ts";
 import { chunkName } from "../s3/metadata/schema.ts";
 import { type ChunkList, decodeChunkPage, type ListedChunk, NO_FINGERPRINT } from "./chunk-list.ts";
 import { type ChunkPiece, pieceFinder, pieceSpansOf } from "./pieces.ts";
@@ -33,11 +33,11 @@ export type SaveChunksOptions = {
   readonly recheck: FullBackupCheck | null;
   readonly advance: ReportBytes;
   /** Reads these spans from the cluster, concatenated. */
-  read(spans: readonly Span[], length: number): Promise<Uint8Array>;
+  read(spans: readonly ChunkSpan[], length: number): Promise<Uint8Array>;
 };
 
 /** `known` is the blob that the repository has for the piece, if it has one. */
-type Planned = { readonly span: Span; known: BlobId | null; readonly isWanted: boolean };
+type Planned = { readonly span: ChunkSpan; known: BlobId | null; readonly isWanted: boolean };
 /** A batch of pieces, of which those to be read fit in one request. */
 type Group = { readonly pieces: Planned[]; length: number };
 
@@ -103,7 +103,8 @@ async function earlierBlobs({
   if (objects.chunks === undefined) {
     // Format 1 named a piece after its chunk's ID, so only a comparison can say that it is right.
     invariant(recheck !== null, "a backup after one of format 1 is a full one");
-    const nameOf = ({ id, size, from }: Span): string => `chunk ${cluster} ${id} ${size} ${from}`;
+    const nameOf = ({ id, size, from }: ChunkSpan): string =>
+      `chunk ${cluster} ${id} ${size} ${from}`;
     return async (chunk) => Array.from(pieceSpansOf(chunk), (span) => keys.idOfName(nameOf(span)));
   }
   const saved = savedChunks(blobs, previous, objects.chunks);

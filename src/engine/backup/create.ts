@@ -8,7 +8,7 @@ import { collectExactly } from "../client/line-stream.ts";
 import { unfinishedProblems } from "../health/unfinished.ts";
 import { callAdminPort, streamNode } from "../node/http/admin-client.ts";
 import { secretIdOf } from "../s3/api/auth/keys.ts";
-import type { Span } from "../s3/chunks/transfer/reader.ts";
+import type { ChunkSpan } from "../s3/chunks/transfer/reader.ts";
 import { saveChunks } from "./chunks.ts";
 import { saveLog } from "./log.ts";
 import { findSeedForKey, WITHOUT_LOG_KEY } from "./log-key.ts";
@@ -182,7 +182,7 @@ async function save(
 
 function readSpans(
   source: BackupSource,
-  spans: readonly Span[],
+  spans: readonly ChunkSpan[],
   length: number,
 ): Promise<Uint8Array> {
   const texts = spans.map(({ id, size, from, to }) => `${id}:${size}:${from}:${to}`);

@@ -4,7 +4,7 @@
  */
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
-import type { Span } from "../s3/chunks/transfer/reader.ts";
+import type { ChunkSpan } from "../s3/chunks/transfer/reader.ts";
 import type { SizedChunk } from "./chunk-list.ts";
 import type { BlobStore } from "./repository/blobs.ts";
 import type { BlobId } from "./repository/keys.ts";
@@ -14,9 +14,9 @@ import type { Manifest } from "./repository/manifest.ts";
 /** The piece size is part of the backup format, and a multiple of the chunk store's block size. */
 const PIECE_BYTES = 1_024 * 1_024;
 
-export type ChunkPiece = Span & { readonly blob: BlobId };
+export type ChunkPiece = ChunkSpan & { readonly blob: BlobId };
 
-export function* pieceSpansOf({ id, size }: SizedChunk): Generator<Span> {
+export function* pieceSpansOf({ id, size }: SizedChunk): Generator<ChunkSpan> {
   for (let from = 0; from < size; from += PIECE_BYTES)
     yield { id, size, from, to: Math.min(size, from + PIECE_BYTES) };
 }

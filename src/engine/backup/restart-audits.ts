@@ -13,8 +13,8 @@ import { storedView } from "../paxos/services/view.ts";
 import { newAuditKey } from "../s3/api/audit/keys.ts";
 import type { Keyring } from "../s3/api/auth/keys.ts";
 import { claimedId, claimedSeq, openLeaf } from "../s3/audit/record.ts";
-import { Trail } from "../s3/audit/trail.ts";
-import { Rows } from "../s3/metadata/rows.ts";
+import { AuditTrail } from "../s3/audit/trail.ts";
+import { S3Rows } from "../s3/metadata/rows.ts";
 import { type Audit, auditRow, keyParts, prefixes } from "../s3/metadata/schema.ts";
 import type { LogCopy } from "./log.ts";
 import type { ReportBytes } from "./progress.ts";
@@ -33,7 +33,7 @@ export async function restartAudits(
   advance: ReportBytes,
 ): Promise<{ readonly ops: Op[]; readonly restarted: RestartedAudit[] }> {
   using snap = disk.snapshot();
-  const rows = new Rows(storedView(snap), manifest.store.version);
+  const rows = new S3Rows(storedView(snap), manifest.store.version);
   const log = { reader: new LogReader(snap, merge.log), size: readEdge(snap, merge.log).size };
   const isNewLog = merge.origin !== manifest.log.origin;
   const audits = isNewLog
@@ -48,7 +48,7 @@ export async function restartAudits(
 }
 
 /** A deleted bucket writes no more records, so its audit is left out. */
-const liveAudits = (rows: Rows): BucketAudit[] =>
+const liveAudits = (rows: S3Rows): BucketAudit[] =>
   Array.from(rows.scan(prefixes.audit), ({ key, value }) => ({
     ...auditRow.decode(value),
     bucketId: keyParts.number(key),
@@ -80,13 +80,13 @@ async function auditsBehindLog(
 
 /** The old chain's `end` gets no leaf, as if its key were lost, because its number may have one already. */
 function restartInRows(
-  rows: Rows,
+  rows: S3Rows,
   { bucket, bucketId, id: replaces }: BucketAudit,
   keyring: Keyring,
 ): RestartedAudit {
   const key = newAuditKey({ keyring, random });
   const cause = { by: "cairn", bucketId };
-  const trail = new Trail(rows, cause, Date.now());
+  const trail = new AuditTrail(rows, cause, Date.now());
   trail.start({ kind: "audit-start", ...cause, bucket, ...key, replaces, isKeyLost: true }, 0);
   trail.settle();
   return { bucket, auditId: key.id };

@@ -11,24 +11,24 @@ import { uploadInParts } from "../client/multipart.ts";
 import type { S3Client, S3Stream } from "../client/s3.ts";
 import { HEAD_BYTES_MAX } from "../http/head.ts";
 import { DATA_KEY_CONTEXT } from "../s3/api/auth/keys.ts";
-import { headerOf, isCrc, parseAlgorithm, typeOf } from "../s3/api/body/checksums.ts";
+import { checksumHeaderOf, checksumType, isCrc, parseAlgorithm } from "../s3/api/body/checksums.ts";
 import { element, leaf } from "../s3/api/body/xml.ts";
 import { Decryptor, openInline } from "../s3/api/data/cipher.ts";
 import { holdText } from "../s3/api/lock/headers.ts";
 import { ANY_DATE_HEADER, retentionXml } from "../s3/api/lock/operations.ts";
 import { tagXml } from "../s3/api/objects/attributes.ts";
-import { decode, encode, isBucketName } from "../s3/api/request.ts";
-import { partsOf } from "../s3/chunks/transfer/reader.ts";
+import { isBucketName, uriDecode, uriEncode } from "../s3/api/request.ts";
+import { readManifestParts } from "../s3/chunks/transfer/reader.ts";
 import { inlineOf } from "../s3/metadata/objects.ts";
-import { after } from "../s3/metadata/rows.ts";
+import { nextRowKey } from "../s3/metadata/rows.ts";
 import {
   type Checksum,
   decodeHead,
   keyParts,
   type ObjectVersion,
   objectRow,
-  type Part,
   rowKeys,
+  type S3Part,
 } from "../s3/metadata/schema.ts";
 import { sealedSizeOf } from "../s3/metadata/segments.ts";
 import { prefixEnd } from "../store/keys.ts";
@@ -122,7 +122,7 @@ function* keysOf({ read, bucket }: SavedBucket): Generator<string> {
   }
   for (let row = read((rows) => rows.first(current)); row !== null; ) {
     const key = keyParts.currentKey(row.key);
-    const next = after(row.key);
+    const next = nextRowKey(row.key);
     if (read((rows) => rows.first(rowKeys.olderOf(bucket.id, key))) === null) yield key;
     row = read((rows) => rows.first(current, next));
   }
@@ -134,7 +134,7 @@ async function versionsOf(client: S3Client, bucket: string, key: string) {
   for (let from = {}; ; ) {
     const query = { versions: "", prefix: key, "encoding-type": "url", ...from };
     const page = await client.xml({ method: "GET", path: bucket, query }, "ListVersionsResult");
-    const isOwn = (text: string | null): boolean => decode(text ?? "") === key;
+    const isOwn = (text: string | null): boolean => uriDecode(text ?? "") === key;
     const own = (kind: string) => page.all(kind).filter((each) => isOwn(each.text("Key")));
     found.ids.push(...own("Version").map((each) => each.required("VersionId")));
     found.etags.push(...own("Version").map((each) => each.required("ETag").replaceAll('"', "")));
@@ -158,7 +158,7 @@ function* savedVersions({ read, bucket }: SavedBucket, key: string): Generator<O
 }
 
 const taggingOf = ({ tags }: ObjectVersion): string =>
-  tags.map(({ name, value }) => `${encode(name)}=${encode(value)}`).join("&");
+  tags.map(({ name, value }) => `${uriEncode(name)}=${uriEncode(value)}`).join("&");
 
 /** Tags that may not fit into the head of a version's upload get a request of their own. */
 function lateTagsOf(version: ObjectVersion): ObjectVersion["tags"] | null {
@@ -204,9 +204,9 @@ async function finishKey(saved: SavedBucket, { gateway, name }: BucketCopy, key:
 }
 
 const checksumHeader = (checksum: Checksum | null): Record<string, string> =>
-  checksum === null || typeOf(checksum) !== "FULL_OBJECT"
+  checksum === null || checksumType(checksum) !== "FULL_OBJECT"
     ? {}
-    : { [headerOf(checksum.algorithm)]: checksum.value };
+    : { [checksumHeaderOf(checksum.algorithm)]: checksum.value };
 
 class VersionWriter {
   count = 0;
@@ -287,7 +287,7 @@ class VersionWriter {
   }
 
   private async write(client: S3Client, path: string, version: ObjectVersion): Promise<void> {
-    const parts = this.saved.read((rows) => partsOf(rows, version));
+    const parts = this.saved.read((rows) => readManifestParts(rows, version));
     if (version.isMarker) await client.headersOf({ method: "DELETE", path });
     else if (parts !== null) await this.writeParts(client, path, version, [...parts]);
     else {
@@ -305,17 +305,17 @@ class VersionWriter {
     client: S3Client,
     path: string,
     version: ObjectVersion,
-    parts: readonly Part[],
+    parts: readonly S3Part[],
   ): Promise<void> {
     const { checksum } = version;
     const isPossible =
       checksum !== null &&
-      (typeOf(checksum) !== "FULL_OBJECT" || isCrc(parseAlgorithm(checksum.algorithm)));
+      (checksumType(checksum) !== "FULL_OBJECT" || isCrc(parseAlgorithm(checksum.algorithm)));
     const headers = {
       ...this.headersOf(version),
       ...(isPossible && {
-        [headerOf("algorithm")]: checksum.algorithm,
-        [headerOf("type")]: typeOf(checksum),
+        [checksumHeaderOf("algorithm")]: checksum.algorithm,
+        [checksumHeaderOf("type")]: checksumType(checksum),
       }),
     };
     const target = { path, headers, conditions: {}, signal: new AbortController().signal };
@@ -349,7 +349,7 @@ class VersionWriter {
   /** The plain data of a version, or of one of its parts. */
   private bodyOf(
     version: ObjectVersion,
-    { chunk: id, size }: Pick<Part, "chunk" | "size">,
+    { chunk: id, size }: Pick<S3Part, "chunk" | "size">,
   ): S3Stream {
     const { saved, advance } = this;
     const { blobs } = this.backup;

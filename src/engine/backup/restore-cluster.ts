@@ -35,9 +35,9 @@ import { fileError } from "../node/os/write-file.ts";
 import type { Disk } from "../node/store/disk.ts";
 import { openDisk } from "../node/store/disk.ts";
 import { markRestored } from "../node/store/restored.ts";
-import { homesAmong } from "../s3/chunks/placement.ts";
-import { reserveOf } from "../s3/chunks/storage/room.ts";
-import { after } from "../s3/metadata/rows.ts";
+import { preferredNodes } from "../s3/chunks/placement.ts";
+import { reserveOf } from "../s3/chunks/storage/space.ts";
+import { nextRowKey } from "../s3/metadata/rows.ts";
 import { chunkRow, keyParts, prefixes, rowKeys } from "../s3/metadata/schema.ts";
 import { prefixEnd } from "../store/keys.ts";
 import { isFileMissing, isNoSpace, spaceOf, syncFolder } from "../store/os/file-system.ts";
@@ -277,7 +277,7 @@ async function fillDisks(
   const names = nodes.map(({ self }) => self.name);
   const placed = (row: PutOp): PutOp => {
     if (!hasPrefix(row.key, prefixes.chunk)) return row;
-    const holders = homesAmong(names, keyParts.chunk(row.key));
+    const holders = preferredNodes(names, keyParts.chunk(row.key));
     return { ...row, value: chunkRow.encode({ size: chunkRow.decode(row.value).size, holders }) };
   };
   const pages = journal.step("pages");
@@ -338,7 +338,7 @@ async function* piecesIn(
     for (const chunk of chunks) yield* await piecesOf(chunk);
     const last = chunks.at(-1);
     if (last === undefined) return;
-    from = after(rowKeys.chunk(last.id));
+    from = nextRowKey(rowKeys.chunk(last.id));
   }
 }
 

@@ -8,7 +8,7 @@ import { EngineError } from "../base/errors.ts";
 import { Keyring } from "../s3/api/auth/keys.ts";
 import { keyringFor } from "../s3/api/data/secret-row.ts";
 import { manifestRow } from "../s3/metadata/manifest.ts";
-import { AS_STORED, type Row, Rows, SPLIT_BYTES, tailsOf } from "../s3/metadata/rows.ts";
+import { AS_STORED, type S3Row, S3Rows, SPLIT_BYTES, tailsOf } from "../s3/metadata/rows.ts";
 import {
   type Bucket,
   bucketRow,
@@ -35,7 +35,7 @@ const SETTINGS = [prefixes.setting, prefixes.usage, prefixes.audit];
 export type SavedBucket = {
   readonly bucket: Bucket;
   readonly keyring: Keyring | null;
-  read<T>(work: (rows: Rows) => T): T;
+  read<T>(work: (rows: S3Rows) => T): T;
   /** Finds the pieces of a chunk. Throws BACKUP_DAMAGED. */
   piecesOf(chunk: SizedChunk): ChunkPiece[];
 };
@@ -48,7 +48,8 @@ export async function openSavedBucket(
 ): Promise<SavedBucket> {
   const { manifest, number } = backup;
   const { bucket, copied } = await copyRows(backup, name, progress("metadata"));
-  const read = <T>(work: (rows: Rows) => T): T => work(new Rows(copied, manifest.store.version));
+  const read = <T>(work: (rows: S3Rows) => T): T =>
+    work(new S3Rows(copied, manifest.store.version));
   const keyring = read((rows) => savedKeyring(rows, manifest));
   const piecesOf = (chunk: SizedChunk): ChunkPiece[] => {
     const ids = read((rows) => rows.get(rowKeys.chunk(chunk.id), AS_STORED));
@@ -71,7 +72,7 @@ async function copyRows(
   const search = await RowSearch.open(blobs, manifest);
   const scratch = new ScratchSpace();
   const copied = new ScratchRows(scratch);
-  const copy = (wanted: SortedPrefixes, follow?: (row: Row) => void): Promise<void> =>
+  const copy = (wanted: SortedPrefixes, follow?: (row: S3Row) => void): Promise<void> =>
     search.each(wanted, (row) => {
       advance(row.key.length + row.value.length);
       copied.add(row);
@@ -89,7 +90,7 @@ async function copyRows(
   const inline = new ScratchKeys(scratch);
   const manifests = new ScratchKeys(scratch);
   const chunks = new ScratchKeys(scratch);
-  const followVersion = ({ value }: Row): void => {
+  const followVersion = ({ value }: S3Row): void => {
     const version = objectRow.decode(value);
     if (version.chunk !== null) chunks.add(rowKeys.chunk(version.chunk));
     else if (version.manifest !== null) manifests.add(rowKeys.manifest(version.manifest));
@@ -120,7 +121,7 @@ async function copyRows(
 }
 
 /** The backup's keyring, or null without a cluster secret. A backup with buckets always has one. */
-export function savedKeyring(rows: Rows, manifest: OpenBackup["manifest"]): Keyring | null {
+export function savedKeyring(rows: S3Rows, manifest: OpenBackup["manifest"]): Keyring | null {
   const secret = manifest.secret === null ? null : Uint8Array.fromHex(manifest.secret);
   const row = rows.get(rowKeys.secret(), secretRow);
   return row === null ? secret && new Keyring(secret) : keyringFor(row, [secret]);

@@ -4,7 +4,7 @@
  */
 import { compareBytes, readU32be, writeU32be } from "../base/bytes.ts";
 import type { View } from "../paxos/services/view.ts";
-import { after, type Row } from "../s3/metadata/rows.ts";
+import { nextRowKey, type S3Row } from "../s3/metadata/rows.ts";
 import { ScratchArray, type ScratchSpace } from "./repository/scratch.ts";
 import { firstWhere, type SortedPrefixes } from "./row-search.ts";
 
@@ -47,7 +47,7 @@ export class ScratchRows implements View {
     this.places = new ScratchArray(PLACE_BYTES, scratch);
   }
 
-  add({ key, value }: Row): void {
+  add({ key, value }: S3Row): void {
     const { blocks, places, runs } = this;
     const run = runs.at(-1);
     if (run !== undefined && compareBytes(this.rowAt(run.to - 1).key, key) < 0) run.to++;
@@ -74,7 +74,7 @@ export class ScratchRows implements View {
   }
 
   get(key: Uint8Array): ReturnType<View["get"]> {
-    const [row = null] = this.range(key, after(key));
+    const [row = null] = this.range(key, nextRowKey(key));
     return row;
   }
 
@@ -89,7 +89,7 @@ export class ScratchRows implements View {
     }
   }
 
-  private rowAt(index: number): Row {
+  private rowAt(index: number): S3Row {
     const place = this.places.at(index);
     const block = this.blocks[readU32be(place, 0)] as Uint8Array;
     const valueAt = readU32be(place, 8);

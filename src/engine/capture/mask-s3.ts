@@ -16,12 +16,12 @@ import {
   digestsRow,
   type Encryption,
   inlineRow,
+  type NameValues,
   objectRow,
-  type Pairs,
-  type Part,
   PREFIX_BYTES,
   partRow,
   prefixes,
+  type S3Part,
   settingRow,
   uploadRow,
   usageRow,
@@ -46,7 +46,7 @@ const through =
   (value: Uint8Array): Uint8Array =>
     codec.encode(change(codec.decode(value)));
 
-const maskedTags = (mask: Mask, tags: Pairs): Pairs =>
+const maskedTags = (mask: Mask, tags: NameValues): NameValues =>
   tags.map(({ name, value }) => ({ name: mask.text(name), value: mask.text(value) }));
 
 const maskedEncryption = (encryption: Encryption | null): Encryption | null =>
@@ -55,7 +55,7 @@ const maskedEncryption = (encryption: Encryption | null): Encryption | null =>
 const maskedDigests = (digests: readonly Digest[]): Digest[] =>
   digests.map(({ size }) => ({ size, sha256: NO_HASH }));
 
-const maskedPart = (mask: Mask, { number, size, etag, chunk }: Part): Part => ({
+const maskedPart = (mask: Mask, { number, size, etag, chunk }: S3Part): S3Part => ({
   number,
   size,
   chunk,

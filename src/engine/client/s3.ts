@@ -10,7 +10,7 @@ import { HOST_HEADER, RELAY_PATH } from "../admin/table.ts";
 import { joinBytes, utf8 } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import { clientTlsFor, relayHeaders, tlsTrustError } from "../node/http/fetch-node.ts";
-import type { Credentials } from "../s3/api/auth/keys.ts";
+import type { S3Credentials } from "../s3/api/auth/keys.ts";
 import {
   ALGORITHM,
   amzTime,
@@ -18,14 +18,14 @@ import {
   canonicalRequest,
   EMPTY_SHA256,
   hmacHex,
-  type Signed,
+  type SignedRequest,
   signingKey,
   stringToSign,
   UNSIGNED_PAYLOAD,
 } from "../s3/api/auth/sigv4.ts";
 import { parseXml, type XmlElement } from "../s3/api/body/xml.ts";
 import type { Signer } from "../s3/api/data/plans.ts";
-import { reasonOfRefusal, refusalOf } from "../s3/api/errors.ts";
+import { leaderError, reasonOfRefusal } from "../s3/api/errors.ts";
 import { encodePath } from "../s3/api/request.ts";
 import { HttpRefusal, retryAfterMsOf } from "./retry.ts";
 
@@ -42,7 +42,7 @@ const CODES: Readonly<Record<number, ErrorCode>> = {
   507: "CHUNK_FULL",
 };
 
-export type S3Access = Credentials & {
+export type S3Access = S3Credentials & {
   readonly url: string;
   readonly region: string;
 };
@@ -216,7 +216,7 @@ function refusal(
 ): HttpRefusal {
   const { statusCode = 0, headers } = response;
   const s3Code = error?.text("Code") ?? null;
-  const status = statusCode === 200 ? refusalOf(s3Code ?? "").status : statusCode;
+  const status = statusCode === 200 ? leaderError(s3Code ?? "").status : statusCode;
   const message = error?.text("Message");
   const detail = error === null ? `HTTP ${status}` : `${s3Code}: ${message}`;
   const named = path === "" ? "" : `${JSON.stringify(path)}: `;
@@ -233,7 +233,9 @@ function refusal(
 function signed(
   signer: Signer,
   request: S3ClientRequest,
-  covered: Pick<Signed, "signedHeaders" | "payloadHash"> & { headers: Record<string, string> },
+  covered: Pick<SignedRequest, "signedHeaders" | "payloadHash"> & {
+    headers: Record<string, string>;
+  },
 ): { readonly target: string; readonly signature: string } {
   const path = `/${encodePath(request.path)}`;
   const query = Object.entries(request.query ?? {});

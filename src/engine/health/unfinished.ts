@@ -4,11 +4,11 @@
  */
 import { equalBytes, fromUtf8 } from "../base/bytes.ts";
 import { pluralized } from "../base/text.ts";
-import type { Row } from "../s3/metadata/rows.ts";
+import type { S3Row } from "../s3/metadata/rows.ts";
 import {
   bucketRow,
   keyParts,
-  type Pairs,
+  type NameValues,
   prefixes,
   rowKeys,
   settingRow,
@@ -36,7 +36,7 @@ const TAGGING = rowKeys.setting(0, "tagging").subarray(SETTING_NAME_AT);
 
 /** Volumes and buckets by name, and imports by ID. */
 export type UnfinishedWork = Readonly<Record<"volumes" | "buckets" | "imports", readonly string[]>>;
-export type RowsUnder = (prefix: Uint8Array) => Iterable<Row>;
+export type RowsUnder = (prefix: Uint8Array) => Iterable<S3Row>;
 
 export function unfinishedIn(rowsUnder: RowsUnder): UnfinishedWork {
   const marks = (prefix: Uint8Array): string[] =>
@@ -59,7 +59,7 @@ function taggedBuckets(rowsUnder: RowsUnder): string[] {
   const tagged = new Set<string>();
   for (const { key, value } of rowsUnder(UNFINISHED_ROWS.settings)) {
     if (!equalBytes(key.subarray(SETTING_NAME_AT), TAGGING)) continue;
-    const tags: Pairs = JSON.parse(settingRow.decode(value).json);
+    const tags: NameValues = JSON.parse(settingRow.decode(value).json);
     if (tags.some(({ name }) => name === UNFINISHED_TAG)) tagged.add(key.toHex());
   }
   if (tagged.size === 0) return [];

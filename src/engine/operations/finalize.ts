@@ -17,7 +17,7 @@ import {
   ZONES_FORMAT,
 } from "../paxos/finalized.ts";
 import { invitedNodes } from "../paxos/services/cluster.ts";
-import { allowedFormatOf, isUsed } from "../s3/metadata/format.ts";
+import { allowedFormatOf, isS3Used } from "../s3/metadata/format.ts";
 import { OlderRelease } from "./admin-calls.ts";
 import type { CommandDeps, NodeParts } from "./deps.ts";
 import { callAnyNode } from "./round-robin.ts";
@@ -116,7 +116,7 @@ export class Finalizer {
   /** Why these members are not all known to read every format of a release, or null. */
   private *doubtAbout(members: readonly NodeId[], release: number): Task<string | null> {
     if (this.parts.replica.chosen(clusterFormatOf) >= release) return null;
-    return yield* this.parts.inS3(({ upgrader }) => upgrader.doubtAboutRelease(members, release));
+    return yield* this.parts.inS3(({ upgrader }) => upgrader.whyNotOnRelease(members, release));
   }
 
   private invitedDoubt(): string | null {
@@ -147,7 +147,7 @@ export class Finalizer {
       );
     }
     yield* this.parts.inS3(function* ({ deps, upgrader }) {
-      if (deps.read(isUsed)) yield* upgrader.require(deps.read(allowedFormatOf), "finalizing");
+      if (deps.read(isS3Used)) yield* upgrader.require(deps.read(allowedFormatOf), "finalizing");
     });
   }
 }

@@ -32,7 +32,7 @@ export const guardMutants: readonly Mutant[] = [
   {
     name: "s3.parts-skip-all-conditions",
     test: ["s3/rights", "the parts of an upload meet"],
-    edits: [["isWriteUnknown && «isOfWrite(each.key)»", "true"]],
+    edits: [["isWriteUnknown && «isWriteKey(each.key)»", "true"]],
   },
   {
     name: "s3.write-once-takes-etag",

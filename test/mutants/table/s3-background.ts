@@ -49,7 +49,7 @@ export const backgroundMutants: readonly Mutant[] = [
   seeded("walk-without-sweep", ["yield* this.collector.sweepSoon();", ";"]),
   tested("queue-erased-early", QUEUE, "for a node that is down", ["«stamp < slowest» ||", "true"]),
   tested("queue-before-format", QUEUE, "from before the queue", [
-    "formatOf(this.rows) >= QUEUE_FORMAT",
+    "s3FormatOf(this.rows) >= QUEUE_FORMAT",
     "true",
   ]),
   tested("earlier-garbage-stays", QUEUE, "from before the queue", [
@@ -72,13 +72,16 @@ export const backgroundMutants: readonly Mutant[] = [
     ";",
   ]),
   tested("refilled-part-not-sampled", WALK, "a refill begins again", ["id < pass.from", "false"]),
-  tested("ready-before-owed", WALK, "the others rest", ["this.owed.hasPaid", "true"]),
+  tested("ready-before-owed", WALK, "the others rest", [
+    "this.underReplicated.hasCaughtUp",
+    "true",
+  ]),
   tested("walk-begins-again", WALK, "due by the date", [
     "position.toHex() || FIRST_CHUNK",
     "FIRST_CHUNK",
   ]),
   tested("small-file-before-format", "s3/chunk-disks", "small chunks go", [
-    "(unlessFailed(() => this.deps.read(formatOf)) ?? 0) >= QUEUE_FORMAT",
+    "(unlessFailed(() => this.deps.read(s3FormatOf)) ?? 0) >= QUEUE_FORMAT",
     "true",
   ]),
 ];

@@ -30,7 +30,7 @@ export const expiryMutants: readonly Mutant[] = [
   ]),
   tested("earlier-time-forgotten", "expiry", "with one node down", ["known ?? high", "high"]),
   tested("surprise-accepted", "expiry", "own node was frozen", [
-    "!agree(ownMs, dating.leaderMs)",
+    "!clocksAgree(ownMs, dating.leaderMs)",
     "false",
   ]),
   tested("older-than-bucket", "expiry", "before its bucket was made", [

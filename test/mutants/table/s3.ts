@@ -83,7 +83,7 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.damage-forgotten",
     test: ["s3/background", "a lost chunk"],
-    edits: [["spawn(repairer.recall())", "spawn((function* () {})())"]],
+    edits: [["spawn(repairer.loadFailures())", "spawn((function* () {})())"]],
   },
   {
     name: "table.damage-mark-not-synced",

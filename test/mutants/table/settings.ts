@@ -105,7 +105,7 @@ export const settingsMutants: readonly Mutant[] = [
   ]),
   tested("key-name-raises-format", "s3/presets", "without a name", [
     PRESETS,
-    "Math.max(deps.read(formatOf), deps.read(allowedFormatOf))",
+    "Math.max(deps.read(s3FormatOf), deps.read(allowedFormatOf))",
     "9",
   ]),
   tested("copy-not-loaded", "node/copied-files", "stays unfinished", [

@@ -7,7 +7,7 @@ import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { EngineError } from "../../../src/engine/base/errors.ts";
 import type { AuditPlan, AuditReport } from "../../../src/engine/client/audit/run.ts";
 import type { SavedAudit } from "../../../src/engine/client/audit/state-file.ts";
-import { hashOf } from "../../../src/engine/s3/audit/record.ts";
+import { auditHash } from "../../../src/engine/s3/audit/record.ts";
 import { auditOf } from "../../../src/engine/s3/audit/trail.ts";
 import { PartList } from "../../../src/engine/s3/metadata/manifest.ts";
 import {
@@ -40,7 +40,7 @@ function write(operator: Operator, rng: Rng): string {
   const stored = (bytes: Uint8Array) => {
     const chunk = master.newChunk(bytes.length);
     chunks.set(chunk.id, bytes);
-    return { chunk, etag: hashOf(bytes).slice(0, 32), digests: [digestOf(bytes)] };
+    return { chunk, etag: auditHash(bytes).slice(0, 32), digests: [digestOf(bytes)] };
   };
   master.timeMs += 1 + rng.below(3_000);
   const kind = rng.below(10);
@@ -225,7 +225,7 @@ export async function dishonestSeed(seed: number, tally: Tally): Promise<void> {
     areRecordsKept &&= recordsOf(operator).startsWith(recordsBefore);
   }
   unlessBroken(() => witnessed.publish());
-  witnessed.recall();
+  witnessed.loadFailures();
 
   const view = viewOf(operator);
   const found = await report({ saved }).catch((error: unknown) => {

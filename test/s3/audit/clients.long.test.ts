@@ -5,7 +5,7 @@ import type { S3 } from "@aws-sdk/client-s3";
 import { utf8 } from "../../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../../src/engine/base/ed25519.ts";
 import { vkeyOf } from "../../../src/engine/log/format/note.ts";
-import { hashOf, signLeaf } from "../../../src/engine/s3/audit/record.ts";
+import { auditHash, signLeaf } from "../../../src/engine/s3/audit/record.ts";
 import { eventually } from "../../cluster/eventually.ts";
 import { type Keys, randomBytes, s3Json, sdkAt, sendRaw, signRaw } from "../cluster.ts";
 import { AUDITED_WAYS } from "../ways.ts";
@@ -148,7 +148,7 @@ test("a proof fails with other bytes, another name, key or ID, and survives othe
   const renamed = proof.replace('"key":"x"', '"key":"y"');
   const [, record = "", , , leaf = ""] = renamed.split("\n");
   const id = leaf.split(" ")[1]!;
-  const relinked = renamed.replace(leaf.split(" ")[3]!, hashOf(record));
+  const relinked = renamed.replace(leaf.split(" ")[3]!, auditHash(record));
   const shorter = proof.replace(/^1000 .*\n/m, "");
   expect(await verify(renamed, bytes)).toContain("leaf is that of another record");
   expect(await verify(relinked, bytes)).toContain("leaf is not signed");
@@ -191,7 +191,7 @@ test("an auditor needs only a key that reads, and an imitated leaf raises no ala
   );
   await s3.putObject({ Bucket: "outside", Key: "mine/x", Body: "x" });
   for (const seq of [2, 3]) {
-    const Body = signLeaf(new Uint8Array(32), { id, seq, hash: hashOf("") });
+    const Body = signLeaf(new Uint8Array(32), { id, seq, hash: auditHash("") });
     const added = await fetch(`${live.node(0).log}/add?wait=signed&timeoutMs=30000`, {
       method: "POST",
       body: Buffer.from(Body),

@@ -11,11 +11,11 @@ import { S3Client, type S3ClientRequest } from "../../../src/engine/client/s3.ts
 import { openDisk } from "../../../src/engine/node/store/disk.ts";
 import { emptyOverlay } from "../../../src/engine/paxos/services/overlay.ts";
 import { viewAt } from "../../../src/engine/paxos/services/view.ts";
-import type { Finding } from "../../../src/engine/s3/audit/findings.ts";
-import { hashOf, parseRecord, recordText } from "../../../src/engine/s3/audit/record.ts";
+import type { AuditFinding } from "../../../src/engine/s3/audit/findings.ts";
+import { auditHash, parseRecord, recordText } from "../../../src/engine/s3/audit/record.ts";
 import { auditOf } from "../../../src/engine/s3/audit/trail.ts";
 import { SEALED_FOLDER } from "../../../src/engine/s3/chunks/storage/chunks.ts";
-import { AS_STORED, NO_VALUE, Rows } from "../../../src/engine/s3/metadata/rows.ts";
+import { AS_STORED, NO_VALUE, S3Rows } from "../../../src/engine/s3/metadata/rows.ts";
 import { auditRow, bucketRow, objectRow, rowKeys } from "../../../src/engine/s3/metadata/schema.ts";
 import { eventually } from "../../cluster/eventually.ts";
 import { chunkFiles, flipBit, randomBytes, sdkAt } from "../cluster.ts";
@@ -23,8 +23,8 @@ import { AuditedCluster, verdictOf } from "./cluster.ts";
 
 setDefaultTimeout(120_000);
 
-type Edit = (rows: Rows, bucket: number) => void;
-const recordAt = (rows: Rows, bucket: number, seq: number) =>
+type Edit = (rows: S3Rows, bucket: number) => void;
+const recordAt = (rows: S3Rows, bucket: number, seq: number) =>
   rows.get(rowKeys.record(bucket, seq), AS_STORED)!;
 
 /** Each bucket has the records start, ready, put a, put b, put c. */
@@ -46,7 +46,7 @@ const EDITS: Record<string, Edit> = {
   shortened(rows, bucket) {
     rows.delete(rowKeys.current(bucket, "c"));
     rows.delete(rowKeys.record(bucket, 4));
-    const head = hashOf(recordAt(rows, bucket, 3));
+    const head = auditHash(recordAt(rows, bucket, 3));
     rows.put(
       rowKeys.audit(bucket),
       auditRow.encode({ ...auditOf(rows, bucket)!, count: 4, logged: 4, head }),
@@ -67,7 +67,7 @@ const EDITS: Record<string, Edit> = {
     rows.put(rowKeys.record(bucket, 5), utf8(text));
     rows.put(
       rowKeys.audit(bucket),
-      auditRow.encode({ ...audit, count: 6, logged: 6, head: hashOf(text) }),
+      auditRow.encode({ ...audit, count: 6, logged: 6, head: auditHash(text) }),
     );
     rows.put(rowKeys.auditWork(bucket), NO_VALUE);
   },
@@ -90,7 +90,7 @@ async function editEveryStore(): Promise<void> {
       waiting: emptyOverlay(),
       unlaid: [],
     };
-    const rows = new Rows(viewAt({ state, snap }, 0), 0);
+    const rows = new S3Rows(viewAt({ state, snap }, 0), 0);
     for (const [name, edit] of Object.entries(EDITS))
       edit(rows, rows.get(rowKeys.bucket(name), bucketRow)!.id);
     const batch = rows.ops();
@@ -273,7 +273,7 @@ test("last week's backup is whole and passes by itself, but not with an auditor'
   const { stdout } = await live.run(...live.auditWords("honest"), "--json", "--timeout", "60s");
   const { verdict, error, findings, added, acceptCode } = JSON.parse(stdout);
   expect([verdict, error.exit, added]).toMatchObject(["tampered", 7, [{ key: "next week" }]]);
-  expect(findings.filter(({ key }: Finding) => key)).toMatchObject([
+  expect(findings.filter(({ key }: AuditFinding) => key)).toMatchObject([
     { kind: "gone", key: "this week" },
   ]);
   await live.audit("honest", "--accept", acceptCode);

@@ -20,7 +20,7 @@ import { bundleOf } from "../../../src/engine/log/format/entry.ts";
 import { leafHashes, merkleRoot } from "../../../src/engine/log/format/merkle.ts";
 import { parseVkey, vkeyOf } from "../../../src/engine/log/format/note.ts";
 import { parsePolicy } from "../../../src/engine/log/format/policy.ts";
-import { type AuditRecord, hashOf } from "../../../src/engine/s3/audit/record.ts";
+import { type AuditRecord, auditHash } from "../../../src/engine/s3/audit/record.ts";
 import { leafOf } from "../../../src/engine/s3/audit/relay.ts";
 import { auditOf } from "../../../src/engine/s3/audit/trail.ts";
 import type { CommandOf } from "../../../src/engine/s3/metadata/commands.ts";
@@ -56,7 +56,7 @@ export const policyWithUrls = (count: number) =>
   );
 export const POLICY_WITH_URLS = policyWithUrls(2);
 
-export const digestOf = (bytes: Uint8Array) => ({ size: bytes.length, sha256: hashOf(bytes) });
+export const digestOf = (bytes: Uint8Array) => ({ size: bytes.length, sha256: auditHash(bytes) });
 
 export class Operator {
   readonly master = new Master();
@@ -88,7 +88,7 @@ export class Operator {
   start(seed = seedOf(100 + this.restartCount++), isKeyLost: true | null = null): string {
     const id = publicKeyOf(seed).toHex();
     const replaces = auditOf(this.master.rows, inBucket.bucketId)?.id ?? null;
-    const key = { id, sealedSeed: seed, saltKey: hashOf(id) };
+    const key = { id, sealedSeed: seed, saltKey: auditHash(id) };
     this.master.run({ kind: "audit-start", ...inBucket, ...key, replaces, isKeyLost });
     return id;
   }
@@ -115,7 +115,7 @@ export class Operator {
 
   /** Returns the version's ID. */
   put(key: string, body = key, fields: Partial<CommandOf<"put">> = {}): string {
-    const [inline, etag] = [utf8(body), hashOf(body).slice(0, 32)];
+    const [inline, etag] = [utf8(body), auditHash(body).slice(0, 32)];
     return this.master.put(key, { inline, etag, digests: [digestOf(inline)], ...fields }).versionId;
   }
 

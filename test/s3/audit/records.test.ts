@@ -4,21 +4,24 @@ import fc from "fast-check";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../../src/engine/base/ed25519.ts";
 import { toPromise, until } from "../../../src/engine/host/task.ts";
-import { Auditor, noMemory } from "../../../src/engine/s3/audit/auditor.ts";
-import { compareVersions, type Listed } from "../../../src/engine/s3/audit/comparison.ts";
-import { Findings } from "../../../src/engine/s3/audit/findings.ts";
+import { Auditor, newAuditorState } from "../../../src/engine/s3/audit/auditor.ts";
 import {
-  hashOf,
+  compareVersions,
+  type VersionListingEntry,
+} from "../../../src/engine/s3/audit/comparison.ts";
+import { AuditFindings } from "../../../src/engine/s3/audit/findings.ts";
+import {
+  auditHash,
   openLeaf,
   openLeafInPool,
   PieceHasher,
   parseRecord,
   signLeaf,
 } from "../../../src/engine/s3/audit/record.ts";
-import { Relay } from "../../../src/engine/s3/audit/relay.ts";
-import { auditOf, BACKLOG_COUNT_MAX, Trail } from "../../../src/engine/s3/audit/trail.ts";
+import { AuditRelay } from "../../../src/engine/s3/audit/relay.ts";
+import { AuditTrail, auditOf, BACKLOG_COUNT_MAX } from "../../../src/engine/s3/audit/trail.ts";
 import { deletionOf } from "../../../src/engine/s3/metadata/commands.ts";
-import type { Rows } from "../../../src/engine/s3/metadata/rows.ts";
+import type { S3Rows } from "../../../src/engine/s3/metadata/rows.ts";
 import {
   auditRow,
   keyParts,
@@ -33,7 +36,7 @@ const seedOf = (byte: number) => new Uint8Array(32).fill(byte);
 const idOf = (byte: number) => publicKeyOf(seedOf(byte)).toHex();
 const [SEED, ID] = [seedOf(1), idOf(1)];
 const { bucketId } = inBucket;
-const digests = [{ size: 0, sha256: hashOf("") }];
+const digests = [{ size: 0, sha256: auditHash("") }];
 
 const start = (master: Master, id = ID, replaces: string | null = null) =>
   master.run({
@@ -41,7 +44,7 @@ const start = (master: Master, id = ID, replaces: string | null = null) =>
     ...inBucket,
     id,
     sealedSeed: SEED,
-    saltKey: hashOf(id),
+    saltKey: auditHash(id),
     replaces,
     isKeyLost: null,
   });
@@ -57,13 +60,13 @@ const textsOf = (master: Master) =>
   Array.from(master.rows.scan(rowKeys.recordTexts(bucketId)), ({ value }) => fromUtf8(value));
 const recordsOf = (master: Master) => textsOf(master).map((text) => parseRecord(text)!);
 const leafFor = (text: string, seed = SEED) =>
-  signLeaf(seed, { id: ID, seq: parseRecord(text)!.seq, hash: hashOf(text) });
+  signLeaf(seed, { id: ID, seq: parseRecord(text)!.seq, hash: auditHash(text) });
 const logged = (master: Master, count: number) =>
   master.run({ kind: "audit-logged", items: [{ bucketId, count }] });
 
 function auditorOf(texts: readonly string[]): Auditor {
   const rules = { nowMs: () => 0, allowsBypass: false };
-  const auditor = new Auditor(noMemory("docs", ID, 0), rules, new Findings());
+  const auditor = new Auditor(newAuditorState("docs", ID, 0), rules, new AuditFindings());
   for (const text of texts) auditor.addRecord(text);
   auditor.findings.throwFirst();
   return auditor;
@@ -77,7 +80,7 @@ function check(auditor: Auditor, step: () => unknown): void {
   if (found !== undefined) throw new Error(found.message);
 }
 
-const compare = (auditor: Auditor, listing: Listed[]): void =>
+const compare = (auditor: Auditor, listing: VersionListingEntry[]): void =>
   check(auditor, () => compareVersions(auditor, listing));
 
 test("an audit needs every member to read its rows, and begins once", () => {
@@ -125,7 +128,7 @@ test("a bucket refuses changes once its backlog is full", () => {
   const { rows } = audited();
   const noteAt = (count: number) => {
     rows.put(rowKeys.audit(bucketId), auditRow.encode({ ...auditOf(rows, bucketId)!, count }));
-    return () => new Trail(rows, inBucket, 0).note({ op: "tag" });
+    return () => new AuditTrail(rows, inBucket, 0).record({ op: "tag" });
   };
   expect(noteAt(BACKLOG_COUNT_MAX - 1)).not.toThrow();
   expect(noteAt(BACKLOG_COUNT_MAX)).toThrow(expect.objectContaining({ code: "AuditBacklog" }));
@@ -187,7 +190,7 @@ test("under load, the relay sends each leaf once, in few requests, and then lets
     self: "a",
     leader: () => "a",
     monotonicMs: () => nowMs,
-    read: (work: (rows: Rows) => unknown) => work(master.rows),
+    read: (work: (rows: S3Rows) => unknown) => work(master.rows),
     timer: (_ms: number, _name: string, done: () => void) => queueMicrotask(done),
   };
   const requests: (readonly Uint8Array[])[] = [];
@@ -195,7 +198,7 @@ test("under load, the relay sends each leaf once, in few requests, and then lets
     add: (leaves: readonly Uint8Array[]) => until((done) => done(void requests.push(leaves))),
     find: () => until<object>((done) => done({ count: 0 })),
   };
-  const relay = new Relay(ports as never, log as never, () => SEED);
+  const relay = new AuditRelay(ports as never, log as never, () => SEED);
   for (const [atMs, count] of [
     [2_000, 1_000],
     [2_900, 500],
@@ -310,7 +313,11 @@ test("a write during the listing excuses only its own version", () => {
       listing.map((each) => ({ ...each, size: 1 })),
     ),
   ).toThrow("record 4");
-  const [newest, older, b] = listing as [Listed, Listed, Listed];
+  const [newest, older, b] = listing as [
+    VersionListingEntry,
+    VersionListingEntry,
+    VersionListingEntry,
+  ];
   expect(() => compare(auditor, [newest, b])).toThrow("is gone: record 3 stored it");
   expect(() =>
     compare(auditor, [{ ...newest, isLatest: false }, { ...older, isLatest: true }, b]),
@@ -337,7 +344,7 @@ test("a second leaf, another one, or one beyond the records is a finding, and an
   const imitations = [
     leafFor(other, seedOf(2)),
     leafFor(texts[5]!, seedOf(2)),
-    signLeaf(seedOf(2), { id: idOf(2), seq: 4, hash: hashOf(other) }),
+    signLeaf(seedOf(2), { id: idOf(2), seq: 4, hash: auditHash(other) }),
     ...[
       body + malleated.toBase64(),
       body + padded,
@@ -352,7 +359,7 @@ test("a second leaf, another one, or one beyond the records is a finding, and an
   for (const entry of imitations) add(entry, 1);
   for (const entry of [real, ...imitations])
     expect(await openLeafInPool(entry, ID)).toEqual(openLeaf(entry, ID));
-  expect(openLeaf(real)).toEqual({ id: ID, seq: 4, hash: hashOf(texts[4]!) });
+  expect(openLeaf(real)).toEqual({ id: ID, seq: 4, hash: auditHash(texts[4]!) });
   expect(auditor.memory().awaited.map(([seq]) => seq)).toEqual([0, 1, 2, 3]);
   expect(() => add(leafFor(other), 7)).toThrow("entry 7 of the log commits to");
   expect(() => add(leafFor(texts[3]!.replace('"a"', '"z"')), 7)).toThrow("two histories");
@@ -369,7 +376,7 @@ test("pieces are hashed at their sizes, however the stream is cut", () => {
         const all = Buffer.concat(parts);
         for (let at = 0; at < all.length; at += step) hasher.update(all.subarray(at, at + step));
         expect(hasher.finish()).toEqual(
-          parts.map((part) => ({ size: part.length, sha256: hashOf(part) })),
+          parts.map((part) => ({ size: part.length, sha256: auditHash(part) })),
         );
       },
     ),

@@ -5,14 +5,14 @@ import { HttpRefusal } from "../../../src/engine/client/retry.ts";
 import type { S3ClientRequest } from "../../../src/engine/client/s3.ts";
 import { listBucket, listBucketVersions } from "../../../src/engine/s3/api/buckets/list.ts";
 import { ListBudget } from "../../../src/engine/s3/api/buckets/list-budget.ts";
-import type { Call } from "../../../src/engine/s3/api/call.ts";
+import type { S3Call } from "../../../src/engine/s3/api/call.ts";
 import { reasonOfRefusal } from "../../../src/engine/s3/api/errors.ts";
 import type { S3Response } from "../../../src/engine/s3/api/request.ts";
 import { partsText } from "../../../src/engine/s3/audit/record.ts";
 import { auditOf } from "../../../src/engine/s3/audit/trail.ts";
-import { locate, spansOf } from "../../../src/engine/s3/chunks/transfer/reader.ts";
+import { chunkSpans, locate } from "../../../src/engine/s3/chunks/transfer/reader.ts";
 import { findVersion } from "../../../src/engine/s3/metadata/objects.ts";
-import type { Rows } from "../../../src/engine/s3/metadata/rows.ts";
+import type { S3Rows } from "../../../src/engine/s3/metadata/rows.ts";
 import {
   bucketRow,
   digestsRow,
@@ -22,7 +22,7 @@ import {
 
 export type Chunks = Map<string, Uint8Array>;
 /** `pageCount`: the entries on a page of a listing or of the records. */
-export type Held = { readonly rows: Rows; readonly chunks: Chunks; readonly pageCount: number };
+export type Held = { readonly rows: S3Rows; readonly chunks: Chunks; readonly pageCount: number };
 
 export function refusal(status: number, s3Code: string | null, text = "", retryAfterMs = 0) {
   const code = status === 404 ? "NOT_FOUND" : status === 503 ? "UNAVAILABLE" : "FAILED";
@@ -34,7 +34,7 @@ export function refusal(status: number, s3Code: string | null, text = "", retryA
 export function piecesOf({ rows, chunks }: Held, version: ObjectVersion): Uint8Array[] {
   const { parts, inline } = locate(rows, version);
   if (inline !== null) return [inline.subarray(0, version.size)];
-  return spansOf(parts ?? [version], 0, version.size).map(({ id, size, from, to }) => {
+  return chunkSpans(parts ?? [version], 0, version.size).map(({ id, size, from, to }) => {
     const bytes = chunks.get(id);
     if (bytes?.length !== size) throw refusal(500, "InternalError", "CHUNK_UNREADABLE");
     return bytes.subarray(from, to);
@@ -63,9 +63,9 @@ function answer(held: Held, { path, query = {} }: S3ClientRequest): [string, Uin
     const call = {
       query: new Map(Object.entries({ ...query, "max-keys": String(pageCount) })),
       bucket,
-      read: (work: (rows: Rows) => unknown) => work(rows),
+      read: (work: (rows: S3Rows) => unknown) => work(rows),
       services: { listBudget: new ListBudget({ timer: () => () => {} }) },
-    } as unknown as Call;
+    } as unknown as S3Call;
     const isVersions = "versions" in query;
     const { body } = (isVersions ? listBucketVersions : listBucket)(call) as S3Response;
     return [isVersions ? "listing" : "objects", utf8(body as string)];

@@ -45,7 +45,7 @@ export class Witnessed {
   /** A quorum is always present. Each of them cosigns only what extends the last checkpoint that it saw. */
   publish(): void {
     const { operator, all, rng } = this;
-    this.recall();
+    this.loadFailures();
     for (let spare = all.length - this.quorum; spare > 0; spare--) rng.pick(all).isAway = true;
     operator.publish().agesMs = [];
     const [entries, note] = [this.entries(), operator.checkpoint()];
@@ -55,7 +55,7 @@ export class Witnessed {
     operator.agesMs = all.map(({ seen }) => (extend(seen, entries) ? 0 : null));
   }
 
-  recall(): void {
+  loadFailures(): void {
     for (const each of this.all) each.isAway = false;
   }
 

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import fc from "fast-check";
 import { fromUtf8 } from "../../../src/engine/base/bytes.ts";
-import { hashOf, parseRecord } from "../../../src/engine/s3/audit/record.ts";
+import { auditHash, parseRecord } from "../../../src/engine/s3/audit/record.ts";
 import { type CommandOf, deletionOf } from "../../../src/engine/s3/metadata/commands.ts";
 import { DAY_MS } from "../../../src/engine/s3/metadata/lifecycle.ts";
 import { PartList } from "../../../src/engine/s3/metadata/manifest.ts";
@@ -207,7 +207,7 @@ test("no sequence of commands takes a locked version or its data away", () => {
 
 test("an audited bucket records every change of a lock, and no refused one", () => {
   const master = new Locked();
-  const [id, sealedSeed] = [hashOf("id"), new Uint8Array(32)];
+  const [id, sealedSeed] = [auditHash("id"), new Uint8Array(32)];
   master.run({
     kind: "audit-start",
     ...inBucket,

@@ -6,7 +6,7 @@ import { pluralized } from "../../../engine/base/text.ts";
 import type { AuditPlan, AuditReport } from "../../../engine/client/audit/run.ts";
 import { ageText } from "../../../engine/client/audit/trust.ts";
 import type { KeyChange } from "../../../engine/s3/audit/auditor.ts";
-import type { Finding } from "../../../engine/s3/audit/findings.ts";
+import type { AuditFinding } from "../../../engine/s3/audit/findings.ts";
 import { escapeLine, quoteIfUnsafe } from "../address.ts";
 import { historyLine } from "./history.ts";
 import { uncheckedWitnessLines } from "./unchecked.ts";
@@ -17,7 +17,7 @@ type Asked = Pick<AuditPlan, "saved" | "isDeep" | "acceptCode"> & {
 };
 
 /** Orders findings by key. Findings about the whole bucket come first. */
-const byKey = ({ key: a = "" }: Finding, { key: b = "" }: Finding): number =>
+const byKey = ({ key: a = "" }: AuditFinding, { key: b = "" }: AuditFinding): number =>
   a < b ? -1 : a > b ? 1 : 0;
 
 const isAdded = ({ change }: KeyChange): boolean => change === "added";

@@ -7,7 +7,7 @@ import { createHmac, scrypt } from "node:crypto";
 import { freeBuffer, fromHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { random } from "../../node/os/random.ts";
-import { derive } from "../../s3/api/auth/keys.ts";
+import { deriveFromSecret } from "../../s3/api/auth/keys.ts";
 import { KEY_BYTES, seal, unseal } from "../../s3/api/data/cipher.ts";
 
 export const KEY_FILE = "key";
@@ -30,9 +30,9 @@ export class RepositoryKeys {
   private readonly naming: Uint8Array;
 
   constructor(master: Uint8Array) {
-    this.sealing = derive(master, "cairn backup sealing", KEY_BYTES);
-    this.content = derive(master, "cairn backup content", KEY_BYTES);
-    this.naming = derive(master, "cairn backup naming", KEY_BYTES);
+    this.sealing = deriveFromSecret(master, "cairn backup sealing", KEY_BYTES);
+    this.content = deriveFromSecret(master, "cairn backup content", KEY_BYTES);
+    this.naming = deriveFromSecret(master, "cairn backup naming", KEY_BYTES);
   }
 
   idOf(data: Uint8Array): BlobId {

@@ -6,8 +6,8 @@ import { lenientText } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { Auditor } from "../../s3/audit/auditor.ts";
 import { versionName } from "../../s3/audit/findings.ts";
-import { digestOf, PieceHasher, parseParts } from "../../s3/audit/record.ts";
-import type { Recorded } from "../../s3/audit/versions.ts";
+import { objectDigest, PieceHasher, parseParts } from "../../s3/audit/record.ts";
+import type { RecordedVersion } from "../../s3/audit/versions.ts";
 import { isRefusedAs, isS3NotFound, webPageError, withRetries } from "../retry.ts";
 import type { S3ClientRequest } from "../s3.ts";
 import { type AuditGateway, fetchAuditBytes, uncachedGet } from "./records.ts";
@@ -22,7 +22,7 @@ export type DeepCounts = { readonly hashed: number; readonly skipped: number };
 type Deep = {
   readonly auditor: Auditor;
   /** The versions that the listing lacks, which need not be named twice. */
-  readonly gone: ReadonlySet<Recorded>;
+  readonly gone: ReadonlySet<RecordedVersion>;
   readonly obstacles: EngineError[];
   readRecords(): Promise<void>;
 };
@@ -31,7 +31,7 @@ const NOT_ASKED = new EngineError("UNAVAILABLE", "the remaining objects were not
 
 /** What is wrong with a version, unless a client has changed it meanwhile. */
 type Wrong = { readonly how: string; readonly evidence?: string };
-type Doubts = Map<Recorded, Wrong | EngineError>;
+type Doubts = Map<RecordedVersion, Wrong | EngineError>;
 
 /** Recognises a proxy's error page: HTML without the ETag that a stored page would have. */
 const isProxyPage = ({ headers }: IncomingMessage): boolean =>
@@ -86,7 +86,7 @@ async function download(
 /** Compares a version with its record, and returns null if they match. Without `isById`, it reads the newest. */
 async function check(
   gateway: AuditGateway,
-  recorded: Recorded,
+  recorded: RecordedVersion,
   isById: boolean,
 ): Promise<Wrong | null> {
   const { key, version, seq, size = 0, parts, sha256 } = recorded;
@@ -101,7 +101,7 @@ async function check(
   const ask = (): S3ClientRequest => uncachedGet(`${gateway.bucket}/${key}`, query);
   const read = await download(gateway, ask, hasher, size);
   if (typeof read !== "number") return read;
-  const digest = digestOf(hasher.finish(), parts !== undefined);
+  const digest = objectDigest(hasher.finish(), parts !== undefined);
   if (read === size && digest === sha256) return null;
   return { how: "its bytes differ", evidence: read > size ? "longer" : `${digest}` };
 }
@@ -110,8 +110,8 @@ async function check(
 async function doubtsAbout(
   gateway: AuditGateway,
   { readRecords }: Deep,
-  versions: readonly Recorded[],
-  isById: (recorded: Recorded) => boolean,
+  versions: readonly RecordedVersion[],
+  isById: (recorded: RecordedVersion) => boolean,
 ): Promise<Doubts> {
   const queue = versions.entries();
   const doubts: Doubts = new Map();

@@ -1,5 +1,5 @@
 /**
- * Feeds a `Chain` with a live bucket's records and with the log, for an audit or a history. Clients
+ * Feeds a `AuditChain` with a live bucket's records and with the log, for an audit or a history. Clients
  * may write meanwhile, so records are always read after the checkpoint that they must explain.
  */
 import { equalBytes, utf8 } from "../../base/bytes.ts";
@@ -9,7 +9,7 @@ import { BUNDLE_COUNT } from "../../log/format/entry.ts";
 import { verifyCheckpoint } from "../../log/format/log-key.ts";
 import { noteText } from "../../log/format/note.ts";
 import type { LogSource } from "../../log/format/verify.ts";
-import type { Chain } from "../../s3/audit/chain.ts";
+import type { AuditChain } from "../../s3/audit/chain.ts";
 import { type AuditRecord, claimedId, openLeafInPool } from "../../s3/audit/record.ts";
 import { ProvenTiles } from "../proven-tiles.ts";
 import { REAL_CLOCK, type RetryPolicy, retryingSource } from "../retry.ts";
@@ -107,11 +107,11 @@ export async function tilesExtending(
 export class AuditFollower {
   onRecord: ((record: AuditRecord) => Promise<void>) | null = null;
   private readonly gateway: AuditGateway;
-  private readonly chain: Chain;
+  private readonly chain: AuditChain;
   /** The number of records that the cluster last claimed to be in the log. */
   private claimedCount = 0;
 
-  constructor(gateway: AuditGateway, chain: Chain) {
+  constructor(gateway: AuditGateway, chain: AuditChain) {
     this.gateway = gateway;
     this.chain = chain;
   }
@@ -132,7 +132,8 @@ export class AuditFollower {
         if (record !== null && this.onRecord !== null) await this.onRecord(record);
       }
       if (chain.count >= end) return;
-      if (chain.count === from) return chain.missUpTo(end, `the bucket should have ${end} records`);
+      if (chain.count === from)
+        return chain.reportMissing(end, `the bucket should have ${end} records`);
       gateway.progress?.(() => `${chain.bucket}: read ${chain.count} of ${end} records`);
     }
   }
@@ -180,7 +181,7 @@ export class AuditFollower {
   }
 }
 
-const notLogged = ({ bucket, loggedCount: seq }: Chain, claimedCount: number): EngineError =>
+const notLogged = ({ bucket, loggedCount: seq }: AuditChain, claimedCount: number): EngineError =>
   seq < claimedCount
     ? new EngineError(
         "LOG_BEHIND",

@@ -2,8 +2,8 @@
  * Reads all records of a live bucket, and checks them against each other and against the log.
  */
 import { reportRestart } from "../../s3/audit/auditor.ts";
-import { Chain, noChain } from "../../s3/audit/chain.ts";
-import { Findings } from "../../s3/audit/findings.ts";
+import { AuditChain, newChainState } from "../../s3/audit/chain.ts";
+import { AuditFindings } from "../../s3/audit/findings.ts";
 import type { AuditRecord } from "../../s3/audit/record.ts";
 import { AuditFollower, openLog, type TrustedLog, tilesExtending } from "./follow.ts";
 import { type AuditGateway, type AuditState, checkStart, fetchAuditState } from "./records.ts";
@@ -21,10 +21,10 @@ export type HistoryPlan = AuditGateway & {
 /** Shows every record that it can read, and then throws the first finding, if any. */
 export async function readHistory(plan: HistoryPlan): Promise<AuditState> {
   const { bucket, wantedId } = plan;
-  const findings = new Findings();
+  const findings = new AuditFindings();
   const state = await fetchAuditState(plan, wantedId !== undefined);
   if (wantedId !== undefined && wantedId !== state.id) reportRestart(findings, wantedId, state.id);
-  const chain = new Chain(noChain(bucket), findings);
+  const chain = new AuditChain(newChainState(bucket), findings);
   chain.checkedFrom = Number.POSITIVE_INFINITY;
   const follower = new AuditFollower(plan, chain);
   follower.onRecord = plan.onRecord;

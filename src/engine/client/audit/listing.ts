@@ -5,12 +5,16 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { lenientText, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { malformed, parseXml, type XmlElement } from "../../s3/api/body/xml.ts";
+import { malformedXml, parseXml, type XmlElement } from "../../s3/api/body/xml.ts";
 import { S3Error } from "../../s3/api/errors.ts";
 import { unquoted } from "../../s3/api/objects/attributes.ts";
 import type { Auditor } from "../../s3/audit/auditor.ts";
-import { compareObjects, compareVersions, type Listed } from "../../s3/audit/comparison.ts";
-import type { Recorded } from "../../s3/audit/versions.ts";
+import {
+  compareObjects,
+  compareVersions,
+  type VersionListingEntry,
+} from "../../s3/audit/comparison.ts";
+import type { RecordedVersion } from "../../s3/audit/versions.ts";
 import { isS3NotFound } from "../retry.ts";
 import { type AuditGateway, fetchAuditBytes } from "./records.ts";
 
@@ -65,8 +69,8 @@ function split(text: string, root: string): { entries: string; frame: XmlElement
   return { entries: text.slice(from, to), frame };
 }
 
-function listedIn(entries: string): Listed[] {
-  const listed: Listed[] = [];
+function listedIn(entries: string): VersionListingEntry[] {
+  const listed: VersionListingEntry[] = [];
   for (USUAL_ENTRY.lastIndex = 0; USUAL_ENTRY.lastIndex < entries.length; ) {
     const match = USUAL_ENTRY.exec(entries);
     if (match === null) return listedInXml(parseXml(utf8(`<Page>${entries}</Page>`), "Page"));
@@ -83,7 +87,7 @@ function listedIn(entries: string): Listed[] {
   return listed;
 }
 
-const listedInXml = (page: XmlElement): Listed[] =>
+const listedInXml = (page: XmlElement): VersionListingEntry[] =>
   ENTRY_NAMES.flatMap((name) => page.all(name)).map((each) => {
     const size = each.text("Size");
     const etag = each.text("ETag");
@@ -98,7 +102,7 @@ const listedInXml = (page: XmlElement): Listed[] =>
   });
 
 /** Yields the pages of a listing, and prefetches the next one. Throws FRAME_CORRUPT. */
-async function* pagesOf(gateway: AuditGateway, kind: Kind): AsyncGenerator<Listed[]> {
+async function* pagesOf(gateway: AuditGateway, kind: Kind): AsyncGenerator<VersionListingEntry[]> {
   const ask = (markers: Query): Promise<Uint8Array> => {
     const body = fetchAuditBytes(gateway, { ...kind.query, "encoding-type": "url", ...markers });
     // The prefetched page is never awaited if the listing ends early.
@@ -111,7 +115,7 @@ async function* pagesOf(gateway: AuditGateway, kind: Kind): AsyncGenerator<Liste
       body = frame.required("IsTruncated") === "true" ? ask(kind.next(frame)) : null;
       await nextTurn();
       const listed = listedIn(entries);
-      if (body !== null && listed.length === 0) throw malformed("A page is empty.");
+      if (body !== null && listed.length === 0) throw malformedXml("A page is empty.");
       yield listed;
     }
   } catch (cause) {
@@ -126,9 +130,9 @@ export async function compareListings(
   gateway: AuditGateway,
   auditor: Auditor,
   readRecords: () => Promise<void>,
-): Promise<Set<Recorded>> {
+): Promise<Set<RecordedVersion>> {
   const { bucket } = gateway;
-  const list = async (kind: Kind, into: Listed[]): Promise<void> => {
+  const list = async (kind: Kind, into: VersionListingEntry[]): Promise<void> => {
     const pageEnds = new Set<string>();
     const countMax = (): number => LISTED_PER_RECORD_MAX * auditor.count;
     for await (const page of pagesOf(gateway, kind)) {
@@ -142,7 +146,7 @@ export async function compareListings(
       pageEnds.add(last);
     }
   };
-  const [versions, objects]: [Listed[], Listed[]] = [[], []];
+  const [versions, objects]: [VersionListingEntry[], VersionListingEntry[]] = [[], []];
   let isWhole = false;
   let failure: EngineError | null = null;
   auditor.watch();

@@ -3,8 +3,8 @@
  */
 import { lenientText } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import type { Chain, ChainMemory } from "../../s3/audit/chain.ts";
-import { hashOf, isAuditId, parseRecord } from "../../s3/audit/record.ts";
+import type { AuditChain, ChainState } from "../../s3/audit/chain.ts";
+import { auditHash, isAuditId, parseRecord } from "../../s3/audit/record.ts";
 import type { Audit } from "../../s3/metadata/schema.ts";
 import { isS3NotFound, type RetryPolicy, unlessWebPage, withRetries } from "../retry.ts";
 import type { S3Client, S3ClientRequest } from "../s3.ts";
@@ -83,7 +83,7 @@ export async function fetchAuditState(
 }
 
 /** Checks that the records belong to the audit that the gateway named, and adds a finding if not. */
-export function checkStart(chain: Chain, { id, first }: AuditState): boolean {
+export function checkStart(chain: AuditChain, { id, first }: AuditState): boolean {
   if (chain.id === id && chain.first === first && chain.count > first) return true;
   chain.findings.add("records", `record ${first} is not the start of the newest audit, ${id}`);
   return false;
@@ -92,13 +92,13 @@ export function checkStart(chain: Chain, { id, first }: AuditState): boolean {
 /** Why an earlier audit cannot be continued. Null if the bucket still has its last record, or the next one. */
 export async function whyNotContinued(
   gateway: AuditGateway,
-  { count, head }: ChainMemory,
+  { count, head }: ChainState,
 ): Promise<string | null> {
   const { state, records } = await fetchAuditRecords(gateway, count - 1);
   if (state.count < count)
     return `record ${state.count} is gone: an earlier audit saw ${count} records`;
   const isLink = (text: string): boolean =>
-    hashOf(text) === head || parseRecord(text)?.prev === head;
+    auditHash(text) === head || parseRecord(text)?.prev === head;
   if (head === "" || records.slice(0, 2).some(isLink)) return null;
   return `the records before ${count} are not those that an earlier audit saw`;
 }

@@ -7,8 +7,8 @@ import { utf8 } from "../../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import type { Checkpoint } from "../../log/format/checkpoint.ts";
 import { verifyCheckpoint } from "../../log/format/log-key.ts";
-import { Auditor, type KeyChange, noMemory, reportRestart } from "../../s3/audit/auditor.ts";
-import { type Finding, Findings } from "../../s3/audit/findings.ts";
+import { Auditor, type KeyChange, newAuditorState, reportRestart } from "../../s3/audit/auditor.ts";
+import { type AuditFinding, AuditFindings } from "../../s3/audit/findings.ts";
 import { claimedOrigin } from "../claimed-origin.ts";
 import type { ProvenTiles } from "../proven-tiles.ts";
 import { type DeepCounts, hashAllVersions } from "./deep.ts";
@@ -49,7 +49,7 @@ export type AuditVerdict = "passed" | "unfinished" | "tampered";
 export type AuditReport = DeepCounts & {
   readonly verdict: AuditVerdict;
   /** If the audit has passed, these are the findings that this run accepted. */
-  readonly findings: readonly Finding[];
+  readonly findings: readonly AuditFinding[];
   /** The code that accepts these findings. Null if there are none, or the audit did not finish. */
   readonly acceptCode: string | null;
   /** The findings that were accepted before, and still hold. */
@@ -77,14 +77,14 @@ export function auditErrorOf({ verdict, findings, obstacles }: AuditReport): Eng
 
 class Run {
   private readonly plan: AuditPlan;
-  private readonly findings: Findings;
+  private readonly findings: AuditFindings;
   private readonly obstacles: EngineError[] = [];
   private log: OpenedLog | null = null;
   private counts: DeepCounts = { hashed: 0, skipped: 0 };
 
   constructor(plan: AuditPlan) {
     this.plan = plan;
-    this.findings = new Findings(plan.saved?.accepted);
+    this.findings = new AuditFindings(plan.saved?.accepted);
   }
 
   async all(): Promise<AuditReport> {
@@ -105,7 +105,7 @@ class Run {
       return null;
     });
     if (state === null) {
-      const auditor = new Auditor(saved ?? noMemory(bucket), rules, findings);
+      const auditor = new Auditor(saved ?? newAuditorState(bucket), rules, findings);
       await this.compareContents(auditor, async () => {});
       return this.reportOf(auditor);
     }
@@ -121,7 +121,7 @@ class Run {
     const auditor =
       saved !== null && isReplayed
         ? Auditor.replaying({ ...saved, isContinued: loss === null }, rules, findings)
-        : new Auditor(saved ?? noMemory(bucket, state.id, state.first), rules, findings);
+        : new Auditor(saved ?? newAuditorState(bucket, state.id, state.first), rules, findings);
     const from = isReplayed ? 0 : (scannable?.from ?? 0);
     await this.attempt(() => this.follow(auditor, state, scannable && { ...scannable, from }));
     return this.reportOf(auditor);

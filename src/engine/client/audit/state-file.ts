@@ -5,16 +5,16 @@
 import { EngineError } from "../../base/errors.ts";
 import { readText } from "../../node/os/read-whole.ts";
 import { fileError, writeNamedFile } from "../../node/os/write-file.ts";
-import type { AuditMemory } from "../../s3/audit/auditor.ts";
-import { hashOf } from "../../s3/audit/record.ts";
-import type { Lock } from "../../s3/audit/retention.ts";
-import type { Recorded } from "../../s3/audit/versions.ts";
+import type { AuditorState } from "../../s3/audit/auditor.ts";
+import { auditHash } from "../../s3/audit/record.ts";
+import type { RecordedLock } from "../../s3/audit/retention.ts";
+import type { RecordedVersion } from "../../s3/audit/versions.ts";
 
 const HEADER = "cairn/s3-audit-state@v1";
 const STATE_LIMIT = { of: "a state file", bytesMax: 1_024 * 1_024 * 1_024 };
 
 /** The state that an audit saves. The first release with audits kept no locks, changes or time: `timeMs` is 0. */
-export type SavedAudit = AuditMemory & {
+export type SavedAudit = AuditorState & {
   readonly checkpoint: string;
   /** The identifiers of the findings that the auditor has accepted. */
   readonly accepted: readonly string[];
@@ -32,10 +32,20 @@ type Row = [
   string | null,
   string | null,
   number | null,
-  Lock?,
+  RecordedLock?,
 ];
 
-function toRow({ key, version, stamp, seq, size, etag, sha256, parts, lock }: Recorded): Row {
+function toRow({
+  key,
+  version,
+  stamp,
+  seq,
+  size,
+  etag,
+  sha256,
+  parts,
+  lock,
+}: RecordedVersion): Row {
   const row: Row = [
     key,
     version,
@@ -53,7 +63,7 @@ function toRow({ key, version, stamp, seq, size, etag, sha256, parts, lock }: Re
 const fromRow = (
   [key, version, stamp, seq, size, etag, sha256, parts, lock]: Row,
   dateS?: number | null,
-): Recorded => ({
+): RecordedVersion => ({
   key,
   version,
   stamp,
@@ -78,7 +88,7 @@ export async function readSavedAudit(file: string): Promise<SavedAudit | null> {
   }
   const at = Math.max(0, text.indexOf("{"));
   const json = text.slice(at).trimEnd();
-  if (text.slice(0, at).trim() !== `${HEADER} ${hashOf(json)}`)
+  if (text.slice(0, at).trim() !== `${HEADER} ${auditHash(json)}`)
     throw new EngineError("BAD_OPTION", `--state ${file}: not the state of an audit, or damaged`);
   const { dates, ...stored } = JSON.parse(json);
   const versions = stored.versions.map((row: Row, at: number) => fromRow(row, dates?.[at]));
@@ -90,5 +100,5 @@ export async function readSavedAudit(file: string): Promise<SavedAudit | null> {
 export function writeSavedAudit(file: string, { hasDates, ...saved }: SavedAudit): Promise<void> {
   const dates = hasDates ? saved.versions.map(({ dateS }) => dateS ?? null) : undefined;
   const json = JSON.stringify({ ...saved, versions: saved.versions.map(toRow), dates });
-  return writeNamedFile(file, `${HEADER} ${hashOf(json)}\n${json}\n`);
+  return writeNamedFile(file, `${HEADER} ${auditHash(json)}\n${json}\n`);
 }

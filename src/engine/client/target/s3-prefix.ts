@@ -15,7 +15,7 @@ import {
 import { clientTls } from "../../node/http/fetch-node.ts";
 import { fetchReason, isLoopback } from "../../node/os/endpoint.ts";
 import { readStream, type SizeLimit } from "../../node/os/read-whole.ts";
-import type { Credentials } from "../../s3/api/auth/keys.ts";
+import type { S3Credentials } from "../../s3/api/auth/keys.ts";
 import { S3Client } from "../s3.ts";
 import { type TargetReply, targetErrorOf } from "./s3-reply.ts";
 
@@ -121,7 +121,7 @@ const fromEnvironment = (...names: readonly string[]): string | null =>
   names.map((name) => process.env[name]).find((value) => value !== undefined && value !== "") ??
   null;
 
-type Resolved = Credentials & {
+type Resolved = S3Credentials & {
   readonly endpoint: URL;
   readonly namesBucket: boolean;
   readonly region: string;

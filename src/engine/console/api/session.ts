@@ -3,7 +3,12 @@
  * or in its session storage if the user asks for that.
  */
 import type { ConsoleInfo } from "../../node/console/about.ts";
-import { allows, type Credentials, type Grant, isAccessKey } from "../../s3/api/auth/keys.ts";
+import {
+  type Grant,
+  grantsAllow,
+  isAccessKey,
+  type S3Credentials,
+} from "../../s3/api/auth/keys.ts";
 import type { XmlElement } from "../../s3/api/body/xml.ts";
 import { SharedState } from "../parts/state.ts";
 import { readXml } from "./read-xml.ts";
@@ -15,8 +20,8 @@ const STORED = "cairn-console";
 const READ_TIMEOUT_MS = 8_000;
 const RETRY_MS = 1_000;
 
-export type Login = Credentials | { readonly token: string };
-type Session = Credentials & { readonly token: string | null; readonly grants: readonly Grant[] };
+export type Login = S3Credentials | { readonly token: string };
+type Session = S3Credentials & { readonly token: string | null; readonly grants: readonly Grant[] };
 export type ConsoleCall = UnsignedRequest &
   XhrOptions & { readonly timeoutMs?: number; onRetry?(): Promise<void> };
 
@@ -42,7 +47,8 @@ export async function signIn(login: Login, isKept: boolean): Promise<void> {
   const token = "token" in login ? login.token : null;
   if (token !== null && !/^[!-~]+$/.test(token)) throw new Error("The token is wrong.");
   // As in `cairn s3`, the admin token acts on objects with the root key.
-  const keys = "token" in login ? await callAdmin<Credentials>("access", undefined, token) : login;
+  const keys =
+    "token" in login ? await callAdmin<S3Credentials>("access", undefined, token) : login;
   if (!isAccessKey(keys.accessKey)) throw new RequestFailure(403, "InvalidAccessKeyId");
   const { grants } = await callS3({ path: "", query: { "cairn-grants": "" } }, keys).then(
     ({ responseText }) => JSON.parse(responseText),
@@ -78,7 +84,7 @@ export async function callAdmin<T>(
 /** Sends an S3 request. A read is retried after transient errors, and a write only if it has `timeoutMs`. */
 export async function callS3(
   call: ConsoleCall,
-  keys: Credentials = signedIn(),
+  keys: S3Credentials = signedIn(),
 ): Promise<XMLHttpRequest> {
   const { method = "GET", timeoutMs = method === "GET" ? READ_TIMEOUT_MS : 0 } = call;
   for (let failedMs: number | undefined; ; ) {
@@ -121,8 +127,8 @@ export const presignedLink = (ask: UnsignedRequest, lastsS = 3_600): string =>
 export function grantedPrefixes(bucket: string): string[] {
   const { grants } = signedIn();
   const prefixes = grants.flatMap((grant) =>
-    allows([grant], null, bucket, null) ? [grant.prefix ?? ""] : [],
+    grantsAllow([grant], null, bucket, null) ? [grant.prefix ?? ""] : [],
   );
-  const isOpen = prefixes.length === 0 || allows(grants, "l", bucket, null);
+  const isOpen = prefixes.length === 0 || grantsAllow(grants, "l", bucket, null);
   return isOpen ? [""] : [...new Set(prefixes)];
 }

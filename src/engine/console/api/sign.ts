@@ -5,9 +5,9 @@
 import { createSHA256, type IHasher } from "hash-wasm";
 import { joinBytes, utf8 } from "../../base/bytes.ts";
 import { SIGNED_HOST } from "../../node/console/about.ts";
-import { type Credentials, REGION } from "../../s3/api/auth/keys.ts";
+import { REGION, type S3Credentials } from "../../s3/api/auth/keys.ts";
 import { ALGORITHM, amzTime, canonicalRequest, UNSIGNED_PAYLOAD } from "../../s3/api/auth/sigv4.ts";
-import { encode, encodePath } from "../../s3/api/request.ts";
+import { encodePath, uriEncode } from "../../s3/api/request.ts";
 
 export type StringMap = Readonly<Record<string, string>>;
 export type UnsignedRequest = {
@@ -35,7 +35,7 @@ function hmac(key: Uint8Array, text: string): Uint8Array {
 
 const scopeOf = (time: string): string => `${time.slice(0, 8)}/${REGION}/s3/aws4_request`;
 
-function signatureOf({ secretKey }: Credentials, ask: UnsignedRequest, time: string): string {
+function signatureOf({ secretKey }: S3Credentials, ask: UnsignedRequest, time: string): string {
   const headers = new Map(Object.entries({ ...ask.headers, host: SIGNED_HOST }));
   const canonical = canonicalRequest({
     method: ask.method ?? "GET",
@@ -51,11 +51,11 @@ function signatureOf({ secretKey }: Credentials, ask: UnsignedRequest, time: str
 }
 
 export function urlOf({ path, query = {} }: UnsignedRequest): string {
-  const parameters = Object.entries(query).map((pair) => `&${pair.map(encode).join("=")}`);
+  const parameters = Object.entries(query).map((pair) => `&${pair.map(uriEncode).join("=")}`);
   return `s3?path=${encodePath(`/${path}`)}${parameters.join("")}`;
 }
 
-export function signedHeaders(keys: Credentials, ask: UnsignedRequest, nowMs: number): StringMap {
+export function signedHeaders(keys: S3Credentials, ask: UnsignedRequest, nowMs: number): StringMap {
   const time = amzTime(nowMs);
   const headers = { ...ask.headers, "x-amz-content-sha256": UNSIGNED_PAYLOAD, "x-amz-date": time };
   const fields = [
@@ -67,7 +67,7 @@ export function signedHeaders(keys: Credentials, ask: UnsignedRequest, nowMs: nu
 }
 
 export function signedUrl(
-  keys: Credentials,
+  keys: S3Credentials,
   ask: UnsignedRequest,
   nowMs: number,
   lastsS: number,

@@ -5,7 +5,7 @@ import type { JSX } from "preact";
 import { Semaphore } from "../../base/semaphore.ts";
 import { pluralized, shellQuote, sizeText } from "../../base/text.ts";
 import { LOCK_ENABLED_HEADER } from "../../s3/api/lock/headers.ts";
-import type { Totals } from "../../s3/api/own-operations.ts";
+import type { BucketTotals } from "../../s3/api/own-operations.ts";
 import {
   callS3,
   fetchAbout,
@@ -21,7 +21,7 @@ import { type Loaded, navigateTo, useLoad, usePages } from "../parts/state.ts";
 /** Buckets are counted one at a time. One without a quota has no counters, so a node scans it for up to a second. */
 const counting = new Semaphore(1);
 
-export const useTotals = (bucket: string): Loaded<Totals> =>
+export const useTotals = (bucket: string): Loaded<BucketTotals> =>
   useLoad(async (signal) => {
     await counting.take();
     const call = { path: bucket, query: { "cairn-usage": "" }, signal };
@@ -29,7 +29,7 @@ export const useTotals = (bucket: string): Loaded<Totals> =>
   });
 
 export const totalText = (
-  { count, bytes }: Totals["current"],
+  { count, bytes }: BucketTotals["current"],
   noun: string,
   isComplete = true,
 ): string =>

@@ -3,7 +3,7 @@
  */
 import type { JSX } from "preact";
 import { escapeLine, shellQuote, sizeText } from "../../base/text.ts";
-import { encode, encodePath } from "../../s3/api/request.ts";
+import { encodePath, uriEncode } from "../../s3/api/request.ts";
 import type { AuditRecord } from "../../s3/audit/record.ts";
 import { aclForReplacement, deletePage, listPage, type ObjectEntry } from "../api/objects.ts";
 import { RequestFailure } from "../api/send.ts";
@@ -39,7 +39,7 @@ export function Versions({ bucket, name }: Named): JSX.Element | null {
     const restore = async (): Promise<unknown> => {
       if ((await versioningOf(bucket)) !== versioning)
         throw new Error("The bucket's versioning has changed. Cancel, and look again.");
-      const source = { "x-amz-copy-source": `${encodePath(path)}?versionId=${encode(version)}` };
+      const source = { "x-amz-copy-source": `${encodePath(path)}?versionId=${uriEncode(version)}` };
       const headers = { ...source, "x-amz-acl": await aclForReplacement(path, version, null) };
       return fetchXml({ method: "PUT", path, headers });
     };

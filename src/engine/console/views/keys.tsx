@@ -5,7 +5,7 @@
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { shellQuote } from "../../base/text.ts";
-import { type Credentials, type Grant, parseGrant } from "../../s3/api/auth/keys.ts";
+import { type Grant, parseGrant, type S3Credentials } from "../../s3/api/auth/keys.ts";
 import { callAdmin, fetchAbout, signedIn } from "../api/session.ts";
 import { Confirm, Dialog, DialogButton, dialog, type Fields } from "../parts/dialog.tsx";
 import { Button, Copyable, Field, Name, Section, Table } from "../parts/elements.tsx";
@@ -115,7 +115,7 @@ function KeyEditor({ old }: { old?: Key }): JSX.Element {
       grants: grants.map((each) => `${placeOf(each)}:${each.rights}`),
     };
     if (old !== undefined) return callAdmin("update-key", { ...body, accessKey: old.accessKey });
-    const { accessKey, secretKey } = await callAdmin<Credentials>("add-key", body);
+    const { accessKey, secretKey } = await callAdmin<S3Credentials>("add-key", body);
     return dialog.set(
       <Dialog title="The key is created">
         <p class="note warn">Copy the secret now. It is not shown again.</p>

@@ -6,7 +6,7 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { hasDuplicateKey } from "../../base/json-text.ts";
 import { SCHEMAS } from "../../s3/api/body/xml-schemas.ts";
-import { jsonOf, xmlOf } from "../../s3/api/buckets/setting-json.ts";
+import { jsonToXml, xmlToJson } from "../../s3/api/buckets/setting-json.ts";
 import { readXml } from "../api/read-xml.ts";
 import {
   describeCorsRule,
@@ -142,7 +142,7 @@ async function settingOf(bucket: string, { name, root, list }: Kind): Promise<Ru
   const answer = await callS3({ path: bucket, query: { [name]: "" } }).catch(unlessMissing);
   if (answer === null) return { ...(root === null && { Version: "2012-10-17" }), [list]: [] };
   const text = answer.responseText;
-  return root === null ? JSON.parse(text) : jsonOf(readXml(text), root, SCHEMAS[root] ?? {});
+  return root === null ? JSON.parse(text) : xmlToJson(readXml(text), root, SCHEMAS[root] ?? {});
 }
 
 export function Rules({ bucket, kind }: Props): JSX.Element {
@@ -187,7 +187,7 @@ function Editor({ bucket, kind, stored }: Props & { stored: string }): JSX.Eleme
       throw new Error("Somebody has changed this setting meanwhile. Cancel, and edit it again.");
     if (rules.length === 0)
       return callS3({ method: "DELETE", path: bucket, query: { [kind.name]: "" } });
-    const body = kind.root === null ? text : xmlOf(kind.root, setting);
+    const body = kind.root === null ? text : jsonToXml(kind.root, setting);
     return putSetting(bucket, kind.name, body);
   };
   return (

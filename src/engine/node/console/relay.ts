@@ -5,11 +5,11 @@
 import { EngineError } from "../../base/errors.ts";
 import type { ResponseHead } from "../../s3/api/data/plans.ts";
 import {
-  encode,
   encodePath,
   parseQuery,
   type S3Request,
   type S3Response,
+  uriEncode,
 } from "../../s3/api/request.ts";
 import { ENCODING_HEADER, PLAIN_IMAGE, SIGNED_HOST, TYPE_HEADER } from "./about.ts";
 
@@ -34,7 +34,7 @@ export async function relayS3(
   if (!isLink && !headers.has("authorization"))
     throw new EngineError("NOT_ALLOWED", "the console's port takes only signed requests");
   const name = path.slice(path.lastIndexOf("/") + 1) + (query.has("cairn-proof") ? ".proof" : "");
-  const parameters = [...query].map((pair) => pair.map(encode).join("="));
+  const parameters = [...query].map((pair) => pair.map(uriEncode).join("="));
   const response = await gateway({
     ...request,
     target: `${encodePath(path)}?${parameters.join("&")}`,
@@ -63,7 +63,7 @@ function harmless({ status, headers }: ResponseHead, name: string): ResponseHead
       // A browser would report a refused download without its reason.
       ...(status >= 400
         ? { "content-type": "text/plain; charset=utf-8" }
-        : { "content-disposition": `attachment; filename*=UTF-8''${encode(name)}` }),
+        : { "content-disposition": `attachment; filename*=UTF-8''${uriEncode(name)}` }),
       "content-security-policy": "sandbox; default-src 'none'; frame-ancestors 'none'",
       "x-content-type-options": "nosniff",
       "cache-control": "no-store",

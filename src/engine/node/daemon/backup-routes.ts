@@ -14,7 +14,7 @@ import { gauge, type Metric } from "../../http/metrics.ts";
 import { bytesAnswer, type HttpAnswer, type HttpRequest } from "../../http/types.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
 import { catchUp } from "../../s3/chunks/deps.ts";
-import type { Span } from "../../s3/chunks/transfer/reader.ts";
+import type { ChunkSpan } from "../../s3/chunks/transfer/reader.ts";
 import { type NodeConfig, readLogSeed } from "../config/config.ts";
 import { hasLogKey } from "../config/log-key.ts";
 import { portableConfig } from "../config/portable.ts";
@@ -154,7 +154,7 @@ function readLast(dir: string): number | null {
 }
 
 /** Parses byte ranges of chunks, each written as `CHUNK:SIZE:FROM:TO`. */
-function spansOf(texts: readonly string[]): Span[] {
+function spansOf(texts: readonly string[]): ChunkSpan[] {
   const spans = texts.map((text) => {
     const [, id, ...numbers] = /^([0-9a-f]{32}):(\d{1,15}):(\d{1,15}):(\d{1,15})$/.exec(text) ?? [];
     const [size = 0, from = 0, to = 0] = numbers.map(Number);

@@ -7,7 +7,7 @@ import { dirname, join, resolve } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { credentialsIn } from "../../s3/admin/keys.ts";
 import { type Presets, parseBuckets } from "../../s3/admin/presets.ts";
-import { type Credentials, REGION } from "../../s3/api/auth/keys.ts";
+import { REGION, type S3Credentials } from "../../s3/api/auth/keys.ts";
 import type { MinioMode } from "../../s3/api/call.ts";
 import { isBucketName } from "../../s3/api/request.ts";
 import { CONFIG_FILE } from "../config/config.ts";
@@ -170,7 +170,7 @@ function otherPortWords(env: Variables): string[] {
 }
 
 /** As in MinIO, a file wins over a value, and the older names count only without the newer ones. */
-async function rootUserOf(env: Variables): Promise<Credentials> {
+async function rootUserOf(env: Variables): Promise<S3Credentials> {
   const isSet = (name: string): boolean => Boolean(env[name] || env[`${name}_FILE`]);
   const newer = ["MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"] as const;
   const older = ["MINIO_ACCESS_KEY", "MINIO_SECRET_KEY"] as const;

@@ -10,7 +10,7 @@ import type { Future } from "../../host/task.ts";
 import { allMembers, leavingMembers, placesOf } from "../../paxos/cluster-map.ts";
 import type { S3Deps, S3Settings, SmallRows, UsedDisk } from "../../s3/chunks/deps.ts";
 import { SMALL_BYTES_MAX } from "../../s3/chunks/deps.ts";
-import { Rows } from "../../s3/metadata/rows.ts";
+import { S3Rows } from "../../s3/metadata/rows.ts";
 import { LAST_KEY } from "../../store/keys.ts";
 import type { Space } from "../../store/os/file-system.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
@@ -71,10 +71,10 @@ export class NodeS3Deps extends NodeHost implements S3Deps {
     return to === this.self && !this.isOver ? this.answer(request) : super.call(to, request);
   }
 
-  read<T>(work: (rows: Rows) => T): T {
+  read<T>(work: (rows: S3Rows) => T): T {
     if (this.isOver) throw new EngineError("NOT_READY", `${this.self} is stopping`);
     return this.replica.chosen((view, version) => {
-      const rows = new Rows(view, version);
+      const rows = new S3Rows(view, version);
       const result = work(rows);
       this.rowReadCount += rows.readCount;
       return result;

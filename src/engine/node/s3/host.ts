@@ -20,13 +20,13 @@ import { S3Admin, s3Metrics } from "../../s3/admin/routes.ts";
 import { startAudits } from "../../s3/api/audit/work.ts";
 import { loadChecksums } from "../../s3/api/body/checksums.ts";
 import { readWhole } from "../../s3/api/data/jobs.ts";
-import { Gateway, type GatewayOptions } from "../../s3/api/gateway.ts";
+import { type GatewayOptions, S3Gateway } from "../../s3/api/gateway.ts";
 import type { S3Request, S3Response } from "../../s3/api/request.ts";
 import { SMALL_BYTES_MAX } from "../../s3/chunks/deps.ts";
-import { type ChunksOfMain, LANE_CHUNK } from "../../s3/chunks/lane.ts";
+import { LANE_CHUNK, type MainChunkCalls } from "../../s3/chunks/lane.ts";
 import { S3Node } from "../../s3/chunks/node.ts";
-import type { Span } from "../../s3/chunks/transfer/reader.ts";
-import { isUpgraded, isUsed } from "../../s3/metadata/format.ts";
+import type { ChunkSpan } from "../../s3/chunks/transfer/reader.ts";
+import { isS3Used, isUpgraded } from "../../s3/metadata/format.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { ownUrlOf } from "../config/security-config.ts";
@@ -77,7 +77,7 @@ export class S3Host {
   readonly secret: ClusterSecret;
   private readonly node: NodeConfig;
   private readonly hooks: S3Hooks;
-  private readonly gateway: Gateway;
+  private readonly gateway: S3Gateway;
   readonly admin: S3Admin;
   private lanes: S3Lanes | null = null;
   private server: LanePort | null = null;
@@ -92,7 +92,7 @@ export class S3Host {
     this.node = node;
     this.hooks = hooks;
     this.secret = new ClusterSecret(node, random, (text) => hooks.logLine(text));
-    this.gateway = new Gateway({
+    this.gateway = new S3Gateway({
       ...node.s3,
       minio: hooks.minio,
       name: `${node.self.name}-${Date.now().toString(36)}`,
@@ -185,7 +185,7 @@ export class S3Host {
       hooks.halt(new EngineError("FAILED", `S3 background work failed: ${cause}`));
     };
     // A lane's call may arrive after the store is closed.
-    const forLanes: ChunksOfMain = {
+    const forLanes: MainChunkCalls = {
       sourcesOf: (id) => this.openTable().mover.router.sourcesOf(id),
       failed: (node) => this.table?.placement.failed(node),
       answerWithoutFiles: (body) => this.openTable().store.answerWithoutFiles(body),
@@ -227,7 +227,7 @@ export class S3Host {
   }
 
   onNodeReady(): void {
-    this.gateway.noteReady();
+    this.gateway.markReady();
   }
 
   handles({ kind }: WireRequest): boolean {
@@ -241,7 +241,7 @@ export class S3Host {
   }
 
   /** The stored bytes of some chunks, for a backup. */
-  readSpans(spans: readonly Span[]): Promise<Uint8Array> {
+  readSpans(spans: readonly ChunkSpan[]): Promise<Uint8Array> {
     const { mover } = this.openTable();
     const areSmall = spans.every(({ size }) => size <= SMALL_BYTES_MAX);
     return areSmall ? readWhole(mover, spans) : this.openLanes().readWhole(spans);
@@ -288,7 +288,7 @@ export class S3Host {
 
   /** Why these members are not all known to run this release, or null. */
   async doubtAbout(members: readonly NodeId[]): Promise<string | null> {
-    return toPromise(this.openTable().upgrader.doubtAbout(members, null));
+    return toPromise(this.openTable().upgrader.whyNotUpgradable(members, null));
   }
 
   /** Returns the running S3 service. Throws NOT_READY while the node is starting or stopping. */
@@ -362,7 +362,8 @@ export class S3Host {
       if (this.isClosed) return;
       try {
         if (deps.read(isUpgraded)) return;
-        if (deps.leader() === deps.self && deps.read(isUsed)) await toPromise(upgrader.obstacle());
+        if (deps.leader() === deps.self && deps.read(isS3Used))
+          await toPromise(upgrader.tryUpgrade());
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;
       }

@@ -4,6 +4,7 @@
  */
 
 import type {
+  IngestedBody,
   IntakePlan,
   LaneJobs,
   ListRoot,
@@ -11,7 +12,6 @@ import type {
   ReadPlan,
   ResponseHead,
   SourcePlan,
-  Taken,
 } from "../../s3/api/data/plans.ts";
 import { S3Error, type S3Refusal } from "../../s3/api/errors.ts";
 import type { Traffic } from "../../s3/chunks/lane.ts";
@@ -70,7 +70,7 @@ export type S3LaneCalls = Omit<LaneJobs, "parseList"> & {
     source: SourcePlan,
     plan: IntakePlan,
     chunk: NewChunk,
-  ): Promise<S3Outcome<Taken>>;
+  ): Promise<S3Outcome<IngestedBody>>;
   sendAhead(request: number, head: ResponseHead, text: string): void;
   /** `head` is a `ResponseHead`, as JSON. */
   respond(request: number, head: string, body?: string | Uint8Array): void;

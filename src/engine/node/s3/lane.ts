@@ -14,7 +14,7 @@ import type { DataPath } from "../../s3/api/data/intake.ts";
 import { hashSpans, readWhole, storeBody } from "../../s3/api/data/jobs.ts";
 import { openSpans } from "../../s3/api/data/outflow.ts";
 import type { ReadPlan, ResponseHead } from "../../s3/api/data/plans.ts";
-import { Transfers } from "../../s3/api/data/transfers.ts";
+import { TransferSlots } from "../../s3/api/data/transfers.ts";
 import { S3Error } from "../../s3/api/errors.ts";
 import { type S3Settings, SMALL_BYTES_MAX } from "../../s3/chunks/deps.ts";
 import { ChunkLane, LANE_CHUNK, type LaneDeps, type Traffic } from "../../s3/chunks/lane.ts";
@@ -83,7 +83,7 @@ export class S3Lane {
         const lane = new ChunkLane(deps, channel.pipe("chunks"));
         const { mover } = lane;
         deps.own = (request) => spawn(lane.answer(request));
-        this.chunks = { deps, lane, path: { mover, transfers: new Transfers(mover), random } };
+        this.chunks = { deps, lane, path: { mover, transfers: new TransferSlots(mover), random } };
       },
       closeChunks: () => this.chunks?.deps.close(),
       serve: (client) => this.servers.current.serve(client),
@@ -184,7 +184,7 @@ export class S3Lane {
       const read = openSpans(this.path, plan);
       let last: Uint8Array | null = null;
       const next = async (): Promise<Uint8Array | null> => {
-        if (last !== null) this.chunks?.lane.chunks.spare.giveBack(last);
+        if (last !== null) this.chunks?.lane.chunks.spare.release(last);
         last = await read();
         return last;
       };

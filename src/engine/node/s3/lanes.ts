@@ -10,7 +10,7 @@ import type { Pipe } from "../../host/pipe.ts";
 import { toPromise } from "../../host/task.ts";
 import type { LaneJobs, ResponseHead } from "../../s3/api/data/plans.ts";
 import type { S3Request, S3Response } from "../../s3/api/request.ts";
-import type { ChunksOfLane, ChunksOfMain } from "../../s3/chunks/lane.ts";
+import type { LaneChunkCalls, MainChunkCalls } from "../../s3/chunks/lane.ts";
 import type { LaneEnd, LaneEnds } from "../../s3/chunks/storage/store.ts";
 import type { Lane, Lanes } from "../lane/lanes.ts";
 import type { MovedChannel } from "../link/channel.ts";
@@ -39,7 +39,7 @@ export class S3Lanes implements LaneJobs {
   private readonly hooks: GatewayHooks;
   private readonly joined: [JoinedLane, ...JoinedLane[]];
   /** Both ends of the workers' chunk stores, or null until the chunk store is open. */
-  private chunks: { readonly ends: LaneEnd[]; readonly main: ChunksOfMain } | null = null;
+  private chunks: { readonly ends: LaneEnd[]; readonly main: MainChunkCalls } | null = null;
   /** Whether more workers may start. The first must finish deleting stale drafts, or it could delete theirs. */
   private mayStartMore = false;
   private readonly servers = new S3Servers((isConsole) => this.newHandler(isConsole));
@@ -51,7 +51,7 @@ export class S3Lanes implements LaneJobs {
   }
 
   /** Opens the chunk store of the first lane. */
-  openChunks(main: ChunksOfMain, fail: (error: unknown) => void): LaneEnds {
+  openChunks(main: MainChunkCalls, fail: (error: unknown) => void): LaneEnds {
     const ends: [LaneEnd] = [this.joined[0].openChunks(main)];
     this.chunks = { ends, main };
     toPromise(ends[0].pipe.call("removeDrafts")).then(() => {
@@ -183,9 +183,9 @@ class JoinedLane {
     });
   }
 
-  openChunks(main: ChunksOfMain): LaneEnd {
+  openChunks(main: MainChunkCalls): LaneEnd {
     const traffic = new Float64Array(new SharedArrayBuffer(2 * Float64Array.BYTES_PER_ELEMENT));
-    const pipe = this.lane.channel.pipe<ChunksOfLane>("chunks");
+    const pipe = this.lane.channel.pipe<LaneChunkCalls>("chunks");
     pipe.serve(main);
     this.pipe.notify("openChunks", traffic);
     return { pipe, traffic };

@@ -10,7 +10,7 @@ import type { SentJson } from "../../admin/shape.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { toPromise } from "../../host/task.ts";
-import type { Rotated, SecretView } from "../../s3/admin/routes.ts";
+import type { RotationResult, SecretView } from "../../s3/admin/routes.ts";
 import { ALL_RIGHTS, Keyring, secretIdOf } from "../../s3/api/auth/keys.ts";
 import { KEY_BYTES, type Random } from "../../s3/api/data/cipher.ts";
 import { keyringFor, secretFor, secretRowOf } from "../../s3/api/data/secret-row.ts";
@@ -104,7 +104,7 @@ export class ClusterSecret implements SecretView {
     this.table = null;
   }
 
-  async rotate(table: S3Node, acceptsLoss: boolean): Promise<Rotated> {
+  async rotate(table: S3Node, acceptsLoss: boolean): Promise<RotationResult> {
     const { node, random } = this;
     await toPromise(table.upgrader.require());
     await toPromise(catchUp(table.deps));

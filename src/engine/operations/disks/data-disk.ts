@@ -5,7 +5,7 @@
 import type { DiskOverview } from "../../health/overview.ts";
 import { filesLeftIn } from "../../host/disks.ts";
 import { Future, spawn, type Task } from "../../host/task.ts";
-import { reserveOf } from "../../s3/chunks/storage/room.ts";
+import { reserveOf } from "../../s3/chunks/storage/space.ts";
 import { errnoOf, isNoSpace } from "../../store/os/file-system.ts";
 import { VOLUME_LIMITS } from "../../volume/host.ts";
 import type { Clock, Events } from "../deps.ts";

@@ -66,7 +66,7 @@ export function* formatObstacle(
   const { replica } = parts;
   if (replica.chosen(clusterFormatOf) >= SETTINGS_FORMAT) return null;
   const ids = allMembers(replica.map()).map(({ id }) => id);
-  const doubt = yield* parts.inS3(({ upgrader }) => upgrader.doubtAbout(ids, mayBeDown));
+  const doubt = yield* parts.inS3(({ upgrader }) => upgrader.whyNotUpgradable(ids, mayBeDown));
   return doubt && `every member must be known to run this release, but ${doubt}`;
 }
 

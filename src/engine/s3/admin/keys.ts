@@ -6,11 +6,11 @@ import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
 import {
   ALL_RIGHTS,
-  type Credentials,
   credentialsOf,
   isAccessKey,
   KEY_RANDOM_BYTES,
   parseGrant,
+  type S3Credentials,
 } from "../api/auth/keys.ts";
 import { OWNER_ID } from "../api/unsupported.ts";
 import { catchUp, commit, scanPages } from "../chunks/deps.ts";
@@ -60,7 +60,10 @@ function checkDescription({ grants = [], name = "" }: Given<Described>): void {
 }
 
 /** The request's validated credentials, or null if it leaves them to the node. */
-export function credentialsIn({ accessKey, secretKey }: Given<Credentials>): Credentials | null {
+export function credentialsIn({
+  accessKey,
+  secretKey,
+}: Given<S3Credentials>): S3Credentials | null {
   if (accessKey === undefined && secretKey === undefined) return null;
   if (accessKey === undefined || secretKey === undefined)
     throw usage("a key needs both its access key and its secret");
@@ -104,8 +107,8 @@ export function* listKeys(admin: S3Admin): Task<{ readonly keys: readonly Listed
 
 export function* createKey(
   { table, keyring, view }: S3Admin,
-  request: Given<Credentials & Described> & Pick<Described, "grants">,
-): Task<Credentials & Described> {
+  request: Given<S3Credentials & Described> & Pick<Described, "grants">,
+): Task<S3Credentials & Described> {
   checkDescription(request);
   const credentials = credentialsIn(request) ?? credentialsOf(view.random(KEY_RANDOM_BYTES));
   const { accessKey } = credentials;

@@ -6,11 +6,11 @@
 import { shellQuote } from "../../base/text.ts";
 import type { Task } from "../../host/task.ts";
 import { ALL_RIGHTS } from "../api/auth/keys.ts";
-import { bucketIn } from "../api/call.ts";
+import { findBucket } from "../api/call.ts";
 import { type S3Deps, scanPages } from "../chunks/deps.ts";
-import type { Rows } from "../metadata/rows.ts";
+import type { S3Rows } from "../metadata/rows.ts";
 import { keyParts, keyRow, prefixes, presetRow, rowKeys, settingRow } from "../metadata/schema.ts";
-import { OPENINGS, PRESET_KEY_NAME, type Presets, settingFor } from "./presets.ts";
+import { ACCESS_TRAITS, PRESET_KEY_NAME, type Presets, settingFor } from "./presets.ts";
 
 /** The Compose file of 0.5.0 made this key with a published secret. */
 const SAMPLE_KEY = "developer";
@@ -19,22 +19,25 @@ const GENERATED_KEY = /^CK[0-9A-F]{18}$/;
 const LEFTOVERS_MAX = 100;
 
 /** A key or bucket rule that the settings no longer name. `id` is the same on every node. */
-export type Leftover = { readonly id: string; readonly problem: string; readonly fix: string };
+export type StalePreset = { readonly id: string; readonly problem: string; readonly fix: string };
 export type AccessReport = {
-  readonly leftovers: readonly Leftover[];
+  readonly leftovers: readonly StalePreset[];
   readonly named: readonly string[];
 };
 
 /** Finds the leftovers in this node's own rows, which needs no quorum. */
-export function* findLeftovers(deps: S3Deps, presets: Presets | undefined): Task<AccessReport> {
+export function* findStalePresets(deps: S3Deps, presets: Presets | undefined): Task<AccessReport> {
   const { key = null, buckets = [] } = presets ?? {};
   const named = new Set(
     buckets.flatMap(({ name, traits }) => traits.map((each) => `${each} ${name}`)),
   );
   if (key !== null) named.add(`key ${key.accessKey}`);
   const current = key && deps.read((rows) => rows.get(rowKeys.accessKey(key.accessKey), keyRow));
-  const leftovers: Leftover[] = [];
-  const scan = (prefix: Uint8Array, find: (name: string, value: Uint8Array) => Leftover[]): Task =>
+  const leftovers: StalePreset[] = [];
+  const scan = (
+    prefix: Uint8Array,
+    find: (name: string, value: Uint8Array) => StalePreset[],
+  ): Task =>
     scanPages(deps, prefix, function* (page) {
       for (const found of page.flatMap((row) => find(keyParts.name(row.key), row.value)))
         if (!named.has(found.id) && leftovers.length < LEFTOVERS_MAX) leftovers.push(found);
@@ -50,7 +53,7 @@ export function* findLeftovers(deps: S3Deps, presets: Presets | undefined): Task
  * Reports a key that came from settings. 0.5.0 did not name such keys, so they are recognised by a
  * chosen ID, full rights, and being older than their successor.
  */
-function keyFromSettings(accessKey: string, value: Uint8Array, successorMs: number): Leftover[] {
+function keyFromSettings(accessKey: string, value: Uint8Array, successorMs: number): StalePreset[] {
   const { name, grants, createdMs, isRevoked } = keyRow.decode(value);
   const looksPreset =
     name === null && grants.includes(ALL_RIGHTS) && !GENERATED_KEY.test(accessKey);
@@ -67,11 +70,11 @@ function keyFromSettings(accessKey: string, value: Uint8Array, successorMs: numb
 }
 
 /** Reports a bucket's public and CORS rules that came from settings, unless an operator has changed them since. */
-function openingsOf(rows: Rows, name: string, value: Uint8Array): Leftover[] {
-  const bucket = bucketIn(rows, name);
+function openingsOf(rows: S3Rows, name: string, value: Uint8Array): StalePreset[] {
+  const bucket = findBucket(rows, name);
   if (bucket === null) return [];
   const { openings } = presetRow.decode(value);
-  return OPENINGS.filter((opening) => openings.includes(opening)).flatMap((opening) => {
+  return ACCESS_TRAITS.filter((opening) => openings.includes(opening)).flatMap((opening) => {
     const { name: setting, json } = settingFor(opening, name);
     if (rows.get(rowKeys.setting(bucket.id, setting), settingRow)?.json !== json) return [];
     const who = opening === "public" ? "anyone read" : "pages of every origin call";

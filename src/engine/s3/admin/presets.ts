@@ -6,41 +6,45 @@ import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
 import { isBlocked } from "../api/access/settings.ts";
 import { newAuditKey } from "../api/audit/keys.ts";
-import { ALL_RIGHTS, type Credentials, KEY_RANDOM_BYTES } from "../api/auth/keys.ts";
+import { ALL_RIGHTS, KEY_RANDOM_BYTES, type S3Credentials } from "../api/auth/keys.ts";
 import { OPEN_CORS } from "../api/buckets/cors.ts";
-import { bucketIn } from "../api/call.ts";
+import { findBucket } from "../api/call.ts";
 import { isBucketName } from "../api/request.ts";
 import { OWNER_ID } from "../api/unsupported.ts";
 import { auditOf } from "../audit/trail.ts";
 import { catchUp } from "../chunks/deps.ts";
 import type { S3Command } from "../metadata/commands.ts";
-import { allowedFormatOf, formatOf, PRESET_FORMAT } from "../metadata/format.ts";
-import type { Rows } from "../metadata/rows.ts";
+import { allowedFormatOf, PRESET_FORMAT, s3FormatOf } from "../metadata/format.ts";
+import type { S3Rows } from "../metadata/rows.ts";
 import { type Bucket, keyRow, presetRow, rowKeys, settingRow } from "../metadata/schema.ts";
 import { createKey, listKeys } from "./keys.ts";
 import type { S3Admin } from "./routes.ts";
 
 /** The traits that open a bucket. The cluster records them, so that a restart never reopens a closed bucket. */
-export const OPENINGS = ["public", "cors"] as const;
-const TRAITS = [...OPENINGS, "versioned", "audited"] as const;
+export const ACCESS_TRAITS = ["public", "cors"] as const;
+const TRAITS = [...ACCESS_TRAITS, "versioned", "audited"] as const;
 const BUCKETS_MAX = 1_000;
 /** The name by which the cluster remembers that a key came from settings. */
 export const PRESET_KEY_NAME = "from-settings";
 const FORMER_ROOT_NAME = "former-root-user";
 const KEY_NAME_FORMAT = 4;
 
-type Opening = (typeof OPENINGS)[number];
+type Opening = (typeof ACCESS_TRAITS)[number];
 type PresetBucket = {
   readonly name: string;
   readonly traits: readonly (typeof TRAITS)[number][];
 };
 export type Presets = {
-  readonly key: Credentials | null;
+  readonly key: S3Credentials | null;
   readonly buckets: readonly PresetBucket[];
   /** Set if the key is the root user of `cairn server`. `folders` are that server's empty folders. */
   readonly server?: { readonly folders: readonly string[] };
 };
-type Tell = (level: "info" | "warn", message: string, fields: Record<string, string>) => void;
+type ReportChange = (
+  level: "info" | "warn",
+  message: string,
+  fields: Record<string, string>,
+) => void;
 
 /** Parses a bucket list, `NAME[:TRAIT…],…`. Throws BAD_OPTION. */
 export function parseBuckets(text: string): PresetBucket[] {
@@ -69,7 +73,7 @@ export function parseBuckets(text: string): PresetBucket[] {
 export function* applyPresets(
   admin: S3Admin,
   { key, buckets, server }: Presets,
-  notify: Tell,
+  notify: ReportChange,
 ): Task {
   yield* catchUp(admin.table.deps);
   if (key !== null && server !== undefined) {
@@ -88,7 +92,11 @@ function* commit(admin: S3Admin, command: S3Command): Task {
 }
 
 /** Creates or updates the configured key. It keeps any grants that an operator has set since. */
-function* applyKey(admin: S3Admin, key: Credentials & { name?: string }, notify: Tell): Task {
+function* applyKey(
+  admin: S3Admin,
+  key: S3Credentials & { name?: string },
+  notify: ReportChange,
+): Task {
   const { table, keyring, view } = admin;
   const { accessKey, secretKey } = key;
   const rowKey = rowKeys.accessKey(accessKey);
@@ -118,16 +126,16 @@ function* applyKey(admin: S3Admin, key: Credentials & { name?: string }, notify:
  * Creates a bucket per folder at the first start. That start lasts until its key exists, so a crash
  * loses no bucket.
  */
-function* applyFolders(admin: S3Admin, folders: readonly string[], notify: Tell): Task {
+function* applyFolders(admin: S3Admin, folders: readonly string[], notify: ReportChange): Task {
   const isFirstStart = (yield* listKeys(admin)).keys.every(({ isRoot }) => isRoot);
   for (const name of folders)
     if (isFirstStart) yield* applyBucket(admin, { name, traits: [] }, notify);
-    else if (admin.table.deps.read((rows) => bucketIn(rows, name)) === null)
+    else if (admin.table.deps.read((rows) => findBucket(rows, name)) === null)
       notify("warn", "only a first start makes a bucket of a folder", { folder: name });
 }
 
 /** Sets the root user. A former one gets an unknown secret, since a revoked key could never be used again. */
-function* applyRootUser(admin: S3Admin, root: Credentials, notify: Tell): Task {
+function* applyRootUser(admin: S3Admin, root: S3Credentials, notify: ReportChange): Task {
   yield* applyKey(admin, { ...root, name: PRESET_KEY_NAME }, notify);
   for (const { accessKey, name, isRevoked, isRoot } of (yield* listKeys(admin)).keys) {
     if (isRevoked || isRoot) continue;
@@ -148,8 +156,8 @@ function* nameKey(admin: S3Admin, accessKey: string): Task {
   yield* catchUp(deps);
   const row = deps.read((rows) => rows.get(rowKeys.accessKey(accessKey), keyRow));
   if (row === null || row.isRevoked || row.name !== null) return;
-  if (Math.max(deps.read(formatOf), deps.read(allowedFormatOf)) < KEY_NAME_FORMAT) return;
-  if ((yield* upgrader.obstacle(KEY_NAME_FORMAT)) !== null) return;
+  if (Math.max(deps.read(s3FormatOf), deps.read(allowedFormatOf)) < KEY_NAME_FORMAT) return;
+  if ((yield* upgrader.tryUpgrade(KEY_NAME_FORMAT)) !== null) return;
   yield* commit(admin, { kind: "update-key", accessKey, grants: null, name: PRESET_KEY_NAME });
 }
 
@@ -175,15 +183,15 @@ export const settingFor = (
     ? { name: "policy", json: JSON.stringify(publicPolicy(bucket)) }
     : { name: "cors", json: JSON.stringify(OPEN_CORS) };
 
-function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, notify: Tell): Task {
+function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, notify: ReportChange): Task {
   const { deps } = admin.table;
-  const wanted = OPENINGS.filter((opening) => traits.includes(opening));
+  const wanted = ACCESS_TRAITS.filter((opening) => traits.includes(opening));
   const before = deps.read((rows) => rows.get(rowKeys.preset(name), presetRow))?.openings ?? [];
-  const changed = OPENINGS.filter((each) => wanted.includes(each) !== before.includes(each));
+  const changed = ACCESS_TRAITS.filter((each) => wanted.includes(each) !== before.includes(each));
   if (changed.length > 0)
     yield* admin.table.upgrader.require(PRESET_FORMAT, `${changed.join(" and ")} in --s3-buckets`);
   const named = { by: OWNER_ID, bucket: name };
-  if (deps.read((rows) => bucketIn(rows, name)) === null) {
+  if (deps.read((rows) => findBucket(rows, name)) === null) {
     const opened = wanted.map((opening) => settingFor(opening, name));
     const settings = opened.length === 0 ? null : opened;
     yield* commit(admin, {
@@ -196,7 +204,7 @@ function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, notify: Te
     notify("info", "bucket created", { bucket: name });
     yield* catchUp(deps);
   }
-  const bucket = deps.read((rows) => bucketIn(rows, name));
+  const bucket = deps.read((rows) => findBucket(rows, name));
   if (bucket === null) throw new EngineError("S3_CONFLICT", `${name} has just been deleted`);
   const inBucket = { ...named, bucketId: bucket.id };
   // Leave suspended versioning alone, since an operator chose it.
@@ -228,7 +236,7 @@ function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, notify: Te
 }
 
 /** Whether an operator has given the bucket something that the settings must not replace or override. */
-function hasOwnRules(rows: Rows, bucket: Bucket, name: "policy" | "cors", json: string): boolean {
+function hasOwnRules(rows: S3Rows, bucket: Bucket, name: "policy" | "cors", json: string): boolean {
   const stored = rows.get(rowKeys.setting(bucket.id, name), settingRow)?.json;
   if (stored !== undefined) return stored !== json;
   return name === "policy" && isBlocked(rows, bucket, "BlockPublicPolicy");

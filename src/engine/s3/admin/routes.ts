@@ -11,22 +11,27 @@ import type { Health } from "../../http/health.ts";
 import { gauge, METRICS, type Metric, metric } from "../../http/metrics.ts";
 import { rejectFields } from "../../http/writes.ts";
 import { restartAudit } from "../api/audit/restart.ts";
-import { type Credentials, type Keyring, REGION } from "../api/auth/keys.ts";
+import { type Keyring, REGION, type S3Credentials } from "../api/auth/keys.ts";
 import { type ResealReport, reseal } from "../api/data/reseal.ts";
-import type { Gateway } from "../api/gateway.ts";
-import { type Audited, auditedIn, type Backlog, backlogOf } from "../audit/backlog.ts";
+import type { S3Gateway } from "../api/gateway.ts";
+import {
+  auditedBuckets,
+  type BucketAuditInfo,
+  backlogOf,
+  type RelayBacklog,
+} from "../audit/backlog.ts";
 import { type CollectReport, emptyCollect } from "../chunks/garbage/collector.ts";
 import type { ExpiryReport } from "../chunks/garbage/expiry.ts";
 import type { S3Node } from "../chunks/node.ts";
-import { type Census, emptyCensus } from "../chunks/repair/rebalance.ts";
+import { emptyCensus, type HolderCensus } from "../chunks/repair/rebalance.ts";
 import { emptyRepair, type RepairReport } from "../chunks/repair/repair.ts";
-import type { Rows } from "../metadata/rows.ts";
+import type { S3Rows } from "../metadata/rows.ts";
 import { prefixes, rowKeys } from "../metadata/schema.ts";
 
 /** `/s3/status` counts rows of each kind up to this many. */
 export const COUNTED_MAX = 10_000;
 
-export type Rotated = {
+export type RotationResult = {
   readonly secretId: string;
   readonly rootKey: string;
   /** The former root keys that are not revoked yet, also of earlier rotations. */
@@ -55,13 +60,13 @@ type JobRequest = {
   readonly graceMs: number | undefined;
   readonly isDryRun: boolean | undefined;
 };
-type JobReport = ExpiryReport | CollectReport | ResealReport | Census | RepairReport;
+type JobReport = ExpiryReport | CollectReport | ResealReport | HolderCensus | RepairReport;
 type Job = { readonly name: string; readonly report: JobReport; readonly done: Future<void> };
 type JobStatus = Omit<Job, "done"> & { readonly isDone: boolean };
-type Counts = Backlog &
+type Counts = RelayBacklog &
   Record<"version" | "buckets" | "uploads" | "underReplicated", number> & {
     isGcHeld: boolean;
-    audited: Audited[];
+    audited: BucketAuditInfo[];
     confined: Record<string, number> | null;
   };
 type S3Status = { [Name in keyof Counts]: Counts[Name] | undefined } & {
@@ -118,7 +123,7 @@ export class S3Admin {
     });
   }
 
-  access(): Credentials & Readonly<{ url: string | null; region: string; timeMs: number }> {
+  access(): S3Credentials & Readonly<{ url: string | null; region: string; timeMs: number }> {
     const { accessKey, secretKey } = this.keyring.root;
     const { deps } = this.table;
     const url = deps.isGateOpen() ? this.view.url() : null;
@@ -186,10 +191,10 @@ type GatewayState = {
 export function s3StatusOf(table: S3Node, { url, health, isSecretWrong }: GatewayState): S3Status {
   const { deps, placement, isWithdrawn, mover, store } = table;
   const { ready, missing } = health;
-  const count = (rows: Rows, prefix: Uint8Array): number =>
+  const count = (rows: S3Rows, prefix: Uint8Array): number =>
     rows.page(prefix, prefix, COUNTED_MAX).length;
   const confined = ready ? table.rebalancer.confined : null;
-  const counts = (rows: Rows): Counts => ({
+  const counts = (rows: S3Rows): Counts => ({
     version: rows.version,
     buckets: count(rows, prefixes.bucket),
     uploads: count(rows, prefixes.upload),
@@ -197,7 +202,7 @@ export function s3StatusOf(table: S3Node, { url, health, isSecretWrong }: Gatewa
     isGcHeld: rows.has(rowKeys.gcHold()),
     confined: confined && Object.fromEntries(confined),
     ...backlogOf(rows),
-    audited: auditedIn(rows),
+    audited: auditedBuckets(rows),
   });
   return {
     id: deps.self,
@@ -216,7 +221,7 @@ export function s3StatusOf(table: S3Node, { url, health, isSecretWrong }: Gatewa
 
 export function s3Metrics(
   table: S3Node,
-  gateway: Pick<Gateway, "counts">,
+  gateway: Pick<S3Gateway, "counts">,
   isListening: boolean,
   isReady: boolean,
 ): Metric[] {

@@ -7,12 +7,12 @@ import { fromHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
-import { bucketIn } from "../api/call.ts";
+import { findBucket } from "../api/call.ts";
 import { isBucketName } from "../api/request.ts";
 import { catchUp } from "../chunks/deps.ts";
 import type { S3Node } from "../chunks/node.ts";
 import type { S3Command } from "../metadata/commands.ts";
-import { after, type Rows } from "../metadata/rows.ts";
+import { nextRowKey, type S3Rows } from "../metadata/rows.ts";
 import {
   type Bucket,
   keyParts,
@@ -21,7 +21,7 @@ import {
   rowKeys,
   type Usage,
 } from "../metadata/schema.ts";
-import { countedOn, UNCOUNTED, usageOf, usedBytesOf } from "../metadata/usage.ts";
+import { countNextRows, UNCOUNTED, usageOf, usedBytesOf } from "../metadata/usage.ts";
 
 const BUCKETS_PAGE = 1_000;
 const COUNTING_MS = 1_000;
@@ -32,8 +32,8 @@ export type UsagePage = Omit<Usage, "countedTo"> & { readonly next: string | nul
 type QuotaRequest = { readonly bucket: string; readonly quotaBytes: number | null };
 type QuotaAnswer = { readonly isSet: boolean; readonly usedBytes: number };
 
-function bucketNamed(rows: Rows, name: string | undefined): Bucket {
-  const bucket = name === undefined ? null : bucketIn(rows, name);
+function bucketNamed(rows: S3Rows, name: string | undefined): Bucket {
+  const bucket = name === undefined ? null : findBucket(rows, name);
   if (bucket === null) throw new EngineError("NOT_FOUND", `no bucket ${JSON.stringify(name)}`);
   return bucket;
 }
@@ -45,7 +45,7 @@ export function* bucketNames({ deps }: S3Node, query: Query<"after">): Task<{ bu
     throw new EngineError("USAGE", "after must be the name of a bucket");
   yield* catchUp(deps);
   const page = deps.read((rows) =>
-    rows.page(prefixes.bucket, after(rowKeys.bucket(last)), BUCKETS_PAGE),
+    rows.page(prefixes.bucket, nextRowKey(rowKeys.bucket(last)), BUCKETS_PAGE),
   );
   return { buckets: page.map(({ key }) => keyParts.name(key)) };
 }
@@ -75,7 +75,7 @@ export function* readUsage(
     const untilMs = deps.monotonicMs() + COUNTING_MS;
     usage.countedTo !== null && deps.monotonicMs() < untilMs;
   ) {
-    usage = deps.read((rows) => countedOn(rows, id, prefix, usage));
+    usage = deps.read((rows) => countNextRows(rows, id, prefix, usage));
     yield* sleep(deps, 1, "count");
   }
   const { current, older, parts, quotaBytes } = usage;

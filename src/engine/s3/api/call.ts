@@ -9,17 +9,23 @@ import type { LogClient } from "../audit/log-client.ts";
 import { auditOf } from "../audit/trail.ts";
 import type { S3Node } from "../chunks/node.ts";
 import type { S3Command } from "../metadata/commands.ts";
-import type { Rows } from "../metadata/rows.ts";
+import type { S3Rows } from "../metadata/rows.ts";
 import { type Audit, type Bucket, bucketRow, rowKeys, versionOf } from "../metadata/schema.ts";
-import type { Done } from "../metadata/service.ts";
+import type { CommitResult } from "../metadata/service.ts";
 import type { AccessKey, Keyring } from "./auth/keys.ts";
 import { UNSIGNED_PAYLOAD } from "./auth/sigv4.ts";
 import { Payload } from "./body/payload.ts";
 import { parseXml, type XmlElement } from "./body/xml.ts";
 import type { DataPath } from "./data/intake.ts";
 import type { ChunkSigning, LaneJobs } from "./data/plans.ts";
-import { refusalOf, S3Error } from "./errors.ts";
-import { decode, encodePath, isBucketName, type S3Request, type Target } from "./request.ts";
+import { leaderError, S3Error } from "./errors.ts";
+import {
+  encodePath,
+  isBucketName,
+  type RequestTarget,
+  type S3Request,
+  uriDecode,
+} from "./request.ts";
 
 export const XML_BYTES_MAX = 256 * 1_024;
 /** The body limit for a CompleteMultipartUpload with 10,000 checksums, or a DeleteObjects with 1,000 long keys. */
@@ -33,7 +39,7 @@ import type { ListBudget } from "./buckets/list-budget.ts";
 export type MinioMode = { readonly region: string; readonly origins: readonly string[] };
 
 /** What an operation can use. The `DataPath` is that of the main thread. */
-export type Services = DataPath & {
+export type S3Services = DataPath & {
   readonly lanes: LaneJobs;
   readonly large: LargeReads;
   readonly listBudget: ListBudget;
@@ -52,7 +58,7 @@ export type Signature = {
   readonly signedMs: number;
 };
 
-export type Caller = {
+export type S3Caller = {
   /** The caller's access key, or null for an anonymous request. */
   readonly key: AccessKey | null;
   readonly signature: Signature | null;
@@ -60,29 +66,29 @@ export type Caller = {
   readonly signing: ChunkSigning | null;
 };
 
-export const ANONYMOUS: Caller = {
+export const ANONYMOUS: S3Caller = {
   key: null,
   signature: null,
   payloadHash: UNSIGNED_PAYLOAD,
   signing: null,
 };
 
-export const bucketIn = (rows: Rows, name: string): Bucket | null =>
+export const findBucket = (rows: S3Rows, name: string): Bucket | null =>
   isBucketName(name) ? rows.get(rowKeys.bucket(name), bucketRow) : null;
 
 /** The parts of a call that are needed to read a bucket's setting. */
-export type BucketRead = Pick<Call, "bucket" | "read" | "responseHeaders">;
+export type BucketRead = Pick<S3Call, "bucket" | "read" | "responseHeaders">;
 
-export class Call {
-  readonly services: Services;
+export class S3Call {
+  readonly services: S3Services;
   readonly request: S3Request;
   readonly headers: ReadonlyMap<string, string>;
-  readonly query: Target["query"];
+  readonly query: RequestTarget["query"];
   readonly bucketName: string;
   readonly key: string;
   /** Headers to add to the response, even if it is an error. */
   readonly responseHeaders: Record<string, string> = {};
-  caller: Caller = ANONYMOUS;
+  caller: S3Caller = ANONYMOUS;
   /** The key that the signature names. It proves nothing until it has become the `caller`. */
   claimed: AccessKey | null = null;
   found: Bucket | null = null;
@@ -94,7 +100,11 @@ export class Call {
   isAnswerBegun = false;
   private readonly path: string;
 
-  constructor(services: Services, request: S3Request, { path, query, bucket, key }: Target) {
+  constructor(
+    services: S3Services,
+    request: S3Request,
+    { path, query, bucket, key }: RequestTarget,
+  ) {
     this.path = path;
     this.services = services;
     this.request = request;
@@ -131,13 +141,13 @@ export class Call {
   urlOf(key: string): string {
     const { headers, request } = this;
     const isSecure = request.isSecure || headers.get("x-forwarded-proto") === "https";
-    const isBucketInHost = decode(this.path) === `/${this.key}`;
+    const isBucketInHost = uriDecode(this.path) === `/${this.key}`;
     const bucket = isBucketInHost ? "" : `/${this.bucketName}`;
     return `${isSecure ? "https" : "http"}://${headers.get("host") ?? ""}${bucket}/${encodePath(key)}`;
   }
 
   /** Runs `work` on one consistent version of the metadata. */
-  read<T>(work: (rows: Rows) => T): T {
+  read<T>(work: (rows: S3Rows) => T): T {
     return this.services.table.deps.read((rows) => {
       this.responseHeaders["x-cairn-read-version"] = String(rows.version);
       this.responseHeaders["x-cairn-version"] = String(rows.version);
@@ -145,7 +155,7 @@ export class Call {
     });
   }
 
-  async commit(command: S3Command): Promise<Done> {
+  async commit(command: S3Command): Promise<CommitResult> {
     this.checkConnected();
     return this.checked(await toPromise(this.services.table.commit(command)));
   }
@@ -157,7 +167,7 @@ export class Call {
 
   /** Whether rows of format 3 can be written. A command that needs them gets 503 until then. */
   async isUpgraded(): Promise<boolean> {
-    return (await toPromise(this.services.table.upgrader.obstacle())) === null;
+    return (await toPromise(this.services.table.upgrader.tryUpgrade())) === null;
   }
 
   payload(bytesMax: number, isChecksumOfBody = true): Payload {
@@ -176,8 +186,8 @@ export class Call {
   }
 
   /** Throws if the leader refused the command. */
-  checked(done: Done): Done {
-    if (done.error !== "") throw refusalOf(done.error);
+  checked(done: CommitResult): CommitResult {
+    if (done.error !== "") throw leaderError(done.error);
     this.responseHeaders["x-cairn-version"] = String(versionOf(done.stamp));
     if (done.versionId !== "") this.responseHeaders["x-amz-version-id"] = done.versionId;
     return done;

@@ -113,7 +113,7 @@ const REFUSALS: ReadonlyMap<string, readonly [S3Code, string]> = new Map(
 );
 
 /** The error for a code that the leader returned. */
-export function refusalOf(code: string): S3Error {
+export function leaderError(code: string): S3Error {
   const refusal = REFUSALS.get(code);
   if (refusal !== undefined) return new S3Error(...refusal);
   return new S3Error(Object.hasOwn(CODES, code) ? (code as S3Code) : "InternalError");

@@ -10,38 +10,38 @@ import { sleep } from "../../host/host.ts";
 import { toPromise } from "../../host/task.ts";
 import { type Health, retryAfterSeconds } from "../../http/health.ts";
 import { LogClient, type LogRoles } from "../audit/log-client.ts";
-import { freshFor } from "../chunks/deps.ts";
+import { awaitFreshness } from "../chunks/deps.ts";
 import type { S3Node } from "../chunks/node.ts";
-import { learnTime, policyNeedsTime, timeForExpiry } from "./access/context.ts";
+import { fetchAgreedTime, policyNeedsTime, timeForExpiry } from "./access/context.ts";
 import { Permissions } from "./access/permissions.ts";
 import {
   AUTH_PARAMETERS,
-  type Claim,
-  claimOf,
+  parseSignature,
+  type SignatureClaim,
   sigV2Refused,
-  verify,
   verifyV2,
+  verifyV4,
 } from "./auth/auth.ts";
-import { allows, type Keyring } from "./auth/keys.ts";
+import { grantsAllow, type Keyring } from "./auth/keys.ts";
 import { ALGORITHM, parseAmzTime, UNSIGNED_PAYLOAD } from "./auth/sigv4.ts";
 import { leaf, XML_DECLARATION, xmlResponse } from "./body/xml.ts";
 import { corsHeaders } from "./buckets/cors.ts";
 import { ListBudget } from "./buckets/list-budget.ts";
-import { ANONYMOUS, bucketIn, Call, type Services } from "./call.ts";
+import { ANONYMOUS, findBucket, S3Call, type S3Services } from "./call.ts";
 import { startDownload } from "./data/object-data.ts";
-import { Transfers } from "./data/transfers.ts";
+import { TransferSlots } from "./data/transfers.ts";
 import { asS3Error, S3Error } from "./errors.ts";
 import { healthCheckIn, isStsCall, refuseAdminApi, stsRefusal } from "./minio.ts";
 import {
-  countOf,
   headerValue,
   LaneNeeded,
+  parseS3Count,
   parseTarget,
+  type RequestTarget,
   type S3Request,
   type S3Response,
-  type Target,
 } from "./request.ts";
-import { type Route, routeOf } from "./routes.ts";
+import { routeOf, type S3Route } from "./routes.ts";
 import { refuseUnsupported } from "./unsupported.ts";
 
 export type GatewayOptions = {
@@ -50,15 +50,15 @@ export type GatewayOptions = {
   /** The base domain for virtual-host requests: a subdomain names a bucket. */
   readonly domain: string | null;
   readonly signatureV2: boolean;
-  readonly minio?: Services["minio"];
+  readonly minio?: S3Services["minio"];
   /** The prefix of every request ID, unique to this process. */
   readonly name: string;
-  readonly random: Services["random"];
+  readonly random: S3Services["random"];
   health(): Health;
   /** The node's data path, or null until its store is open. */
   table(): S3Node | null;
-  lanes(): Services["lanes"];
-  readonly large: Services["large"];
+  lanes(): S3Services["lanes"];
+  readonly large: S3Services["large"];
   logRoles(): LogRoles;
   /** Returns null unless the node has the cluster's current secret. */
   keyring(): Keyring | null;
@@ -78,12 +78,12 @@ const LISTINGS: readonly string[] = [
   "ListBucketMultipartUploads",
 ];
 
-export class Gateway {
+export class S3Gateway {
   /** Answered requests by `operation status`. */
   readonly counts = new Map<string, number>();
   private readonly options: GatewayOptions;
   private readonly listings = new Semaphore(LISTINGS_MAX);
-  private services: Services | null = null;
+  private services: S3Services | null = null;
   private requestCount = 0;
   /** The shared wait for a leader, if one has begun since the gateway was last ready. */
   private election: Promise<void> | "none" | "never-open" = "never-open";
@@ -95,7 +95,7 @@ export class Gateway {
   /** Answers a request, and never rejects. Returns null if the request has no lane and needs one. */
   async answer(request: S3Request): Promise<S3Response | null> {
     const id = `${this.options.name}-${++this.requestCount}`;
-    let call: Call | null = null;
+    let call: S3Call | null = null;
     let operation = "None";
     let response: S3Response;
     let isListing = false;
@@ -111,7 +111,7 @@ export class Gateway {
         response = stsRefusal(id);
       } else {
         const services = this.openServices() ?? (await this.afterElection());
-        call = new Call(services, request, target);
+        call = new S3Call(services, request, target);
         call.id = id;
         refuseAdminApi(call);
         const route = routeOf(request.method, target);
@@ -144,7 +144,7 @@ export class Gateway {
   }
 
   /** The services for requests, and for background work that needs keys. */
-  servicesOf(table: S3Node): Services {
+  servicesOf(table: S3Node): S3Services {
     const { options } = this;
     this.services ??= {
       table,
@@ -159,7 +159,7 @@ export class Gateway {
       minio: options.minio,
       random: options.random,
       mover: table.mover,
-      transfers: new Transfers(table.mover),
+      transfers: new TransferSlots(table.mover),
       lanes: options.lanes(),
       large: options.large,
       listBudget: new ListBudget(table.deps),
@@ -168,7 +168,7 @@ export class Gateway {
   }
 
   /** Records that the node has reported itself ready, so that even its first request may wait through an election. */
-  noteReady(): void {
+  markReady(): void {
     this.election = "none";
   }
 
@@ -185,10 +185,10 @@ export class Gateway {
   }
 
   /** The services, or null while the node is not ready. */
-  private openServices(): Services | null {
+  private openServices(): S3Services | null {
     const table = this.options.table();
     if (!this.options.health().ready || table === null) return null;
-    this.noteReady();
+    this.markReady();
     return this.servicesOf(table);
   }
 
@@ -196,7 +196,7 @@ export class Gateway {
    * Waits through an election if the node has been ready before. A node that is not ready for another
    * reason refuses.
    */
-  private async afterElection(): Promise<Services> {
+  private async afterElection(): Promise<S3Services> {
     const table = this.options.table();
     const lacksLeader = (): boolean => this.options.health().missing[0]?.step === "quorum";
     if (this.election === "none" && table !== null)
@@ -219,36 +219,36 @@ export class Gateway {
       await toPromise(sleep(deps, ELECTION_POLL_MS, "election"));
   }
 
-  private async admit(call: Call, route: Route, target: Target): Promise<void> {
+  private async admit(call: S3Call, route: S3Route, target: RequestTarget): Promise<void> {
     const { request, headers, services } = call;
     const { deps } = services.table;
     const isPresigned = target.query.has("X-Amz-Expires") || target.query.has("AWSAccessKeyId");
     const nowMs = isPresigned ? await timeForExpiry(call) : call.nowMs;
     // A preflight repeats the URL of the real request, whose signature is for another method.
-    const claim = route.access === "none" ? null : claimOf(request, target, nowMs);
-    const minVersion = countOf("x-cairn-min-version", headers.get("x-cairn-min-version")) ?? 0;
+    const claim = route.access === "none" ? null : parseSignature(request, target, nowMs);
+    const minVersion = parseS3Count("x-cairn-min-version", headers.get("x-cairn-min-version")) ?? 0;
     const mode = headers.get("x-cairn-consistency") ?? this.options.reads;
     if (mode !== "local" && mode !== "linearizable")
       throw new S3Error("InvalidArgument", "x-cairn-consistency must be local or linearizable.");
     const isRead = request.method === "GET" || request.method === "HEAD";
-    await toPromise(freshFor(deps, { isRead, mode, minVersion }));
+    await toPromise(awaitFreshness(deps, { isRead, mode, minVersion }));
     call.read((rows) => {
-      call.found = bucketIn(rows, call.bucketName);
+      call.found = findBucket(rows, call.bucketName);
       call.claimed = claim && services.keyring.find(rows, claim.accessKey);
     });
     if (call.found !== null) Object.assign(call.responseHeaders, corsHeaders(call));
     hoistHeaders(request, target);
     authenticate(call, target, claim);
-    if (policyNeedsTime(call, call.bucketName)) await learnTime(call);
+    if (policyNeedsTime(call, call.bucketName)) await fetchAgreedTime(call);
   }
 }
 
-function completed(response: S3Response, call: Call | null, id: string): S3Response {
+function completed(response: S3Response, call: S3Call | null, id: string): S3Response {
   Object.assign(response.headers, call?.responseHeaders)["x-amz-request-id"] = id;
   return response;
 }
 
-function authenticate(call: Call, target: Target, claim: Claim | null): void {
+function authenticate(call: S3Call, target: RequestTarget, claim: SignatureClaim | null): void {
   const { claimed: key, request, services } = call;
   const payloadHash = request.headers.get("x-amz-content-sha256") ?? UNSIGNED_PAYLOAD;
   if (claim === null) {
@@ -264,7 +264,7 @@ function authenticate(call: Call, target: Target, claim: Claim | null): void {
   if ("scope" in claim) {
     const { time, scope, signature: seed } = claim;
     const signer = { key: services.keyring.signingKeyOf(key, scope), time, scope };
-    verify(request, target, claim, signer);
+    verifyV4(request, target, claim, signer);
     const signature = { version: ALGORITHM, place, signedMs: parseAmzTime(time) } as const;
     call.caller = { key, signature, payloadHash: claim.payloadHash, signing: { signer, seed } };
   } else {
@@ -274,10 +274,11 @@ function authenticate(call: Call, target: Target, claim: Claim | null): void {
   }
 }
 
-function isAllowed(call: Call, { access }: Route): boolean {
+function isAllowed(call: S3Call, { access }: S3Route): boolean {
   const { bucketName, key, caller, query } = call;
   if (access === "key") return caller.key !== null;
-  if (access === "CreateBucket") return allows(caller.key?.grants ?? [], "a", bucketName, null);
+  if (access === "CreateBucket")
+    return grantsAllow(caller.key?.grants ?? [], "a", bucketName, null);
   const permissions = new Permissions(call);
   const named = { key: key || undefined, versionId: query.get("versionId") };
   switch (access) {
@@ -307,7 +308,7 @@ function isAllowed(call: Call, { access }: Route): boolean {
 }
 
 /** A presigned URL carries its `x-amz-*` headers and its conditions as query parameters. */
-function hoistHeaders({ headers }: S3Request, { query }: Target): void {
+function hoistHeaders({ headers }: S3Request, { query }: RequestTarget): void {
   for (const [given, value] of query) {
     const name = given.toLowerCase();
     if (!/^(x-amz-|if-)/.test(name) || AUTH_PARAMETERS.includes(given)) continue;
@@ -318,7 +319,7 @@ function hoistHeaders({ headers }: S3Request, { query }: Target): void {
 }
 
 /** The fields by which S3 names what an error is about. */
-function subjectOf({ code }: S3Error, call: Call): Record<string, string | undefined> {
+function subjectOf({ code }: S3Error, call: S3Call): Record<string, string | undefined> {
   const { bucketName: BucketName, key, query, headers } = call;
   if (code === "NoSuchUpload") return { UploadId: query.get("uploadId") };
   // In a copy, what is missing may be the source.
@@ -328,7 +329,7 @@ function subjectOf({ code }: S3Error, call: Call): Record<string, string | undef
   return /^NoSuch|Bucket|NotFoundError$/.test(code) ? { BucketName } : {};
 }
 
-function errorResponse(error: S3Error, id: string, call: Call | null): S3Response {
+function errorResponse(error: S3Error, id: string, call: S3Call | null): S3Response {
   const { code, message, status, extras } = error;
   const fields = Object.entries({ ...(call && subjectOf(error, call)), ...extras.fields }).map(
     ([name, value]) => leaf(name, value),

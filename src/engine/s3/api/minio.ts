@@ -5,14 +5,14 @@
  */
 
 import { element, leaf } from "./body/xml.ts";
-import { bucketIn, type Call } from "./call.ts";
+import { findBucket, type S3Call } from "./call.ts";
 import { S3Error } from "./errors.ts";
-import type { S3Response, Target } from "./request.ts";
+import type { RequestTarget, S3Response } from "./request.ts";
 
 /** Returns the health check that a request names, or null. A request with credentials is for an object. */
 export function healthCheckIn(
-  { method, headers }: Call["request"],
-  { path, query, bucket }: Target,
+  { method, headers }: S3Call["request"],
+  { path, query, bucket }: RequestTarget,
 ): "live" | "ready" | null {
   if (bucket !== "minio" || (method !== "GET" && method !== "HEAD")) return null;
   const [, name] = /^\/minio\/health\/(live|ready|cluster|cluster\/read)$/.exec(path) ?? [];
@@ -27,17 +27,17 @@ export function healthCheckIn(
   return name === "live" ? "live" : "ready";
 }
 
-export function refuseAdminApi(call: Call): void {
+export function refuseAdminApi(call: S3Call): void {
   const { bucketName, key } = call;
   if (bucketName !== "minio" || !/^(admin|kms)\/v\d/.test(key)) return;
-  if (call.read((rows) => bucketIn(rows, bucketName)) === null)
+  if (call.read((rows) => findBucket(rows, bucketName)) === null)
     throw new S3Error(
       "NotImplemented",
       "This is Cairn, which does not have MinIO's admin API. Use `cairn status` and `cairn s3 key list`.",
     );
 }
 
-export function isStsCall({ method, headers }: Call["request"], target: Target): boolean {
+export function isStsCall({ method, headers }: S3Call["request"], target: RequestTarget): boolean {
   if (target.bucket) return false;
   const isForm = headers.get("content-type")?.startsWith("application/x-www-form-urlencoded");
   return target.query.has("Action") || (method === "POST" && isForm === true);

@@ -4,12 +4,12 @@
 import { toPromise } from "../../host/task.ts";
 import { readUsage, type UsagePage } from "../admin/usage.ts";
 import { Permissions } from "./access/permissions.ts";
-import type { Call } from "./call.ts";
+import type { S3Call } from "./call.ts";
 import { S3Error } from "./errors.ts";
 import type { S3Response } from "./request.ts";
 
 /** A bucket's usage. Unless `isComplete`, the counts are lower bounds. */
-export type Totals = Omit<UsagePage, "next"> & { readonly isComplete: boolean };
+export type BucketTotals = Omit<UsagePage, "next"> & { readonly isComplete: boolean };
 
 const jsonResponse = (value: object): S3Response => ({
   status: 200,
@@ -17,10 +17,10 @@ const jsonResponse = (value: object): S3Response => ({
   body: JSON.stringify(value),
 });
 
-export const getGrants = ({ caller }: Call): S3Response =>
+export const getGrants = ({ caller }: S3Call): S3Response =>
   jsonResponse({ grants: caller.key?.grants });
 
-export async function getUsage(call: Call): Promise<S3Response> {
+export async function getUsage(call: S3Call): Promise<S3Response> {
   // A policy may allow listing only with these parameters, which must not reveal the whole bucket's
   // totals.
   if (["prefix", "delimiter", "max-keys"].some((name) => call.query.has(name)))
@@ -28,5 +28,5 @@ export async function getUsage(call: Call): Promise<S3Response> {
   new Permissions(call).require({ action: "ListBucketVersions" });
   const query = new URLSearchParams({ bucket: call.bucketName });
   const { next, ...usage } = await toPromise(readUsage(call.services.table, query));
-  return jsonResponse({ ...usage, isComplete: next === null } satisfies Totals);
+  return jsonResponse({ ...usage, isComplete: next === null } satisfies BucketTotals);
 }

@@ -47,7 +47,7 @@ export type S3Response = ResponseHead & {
   readonly download?: ReadPlan;
 };
 
-export type Target = {
+export type RequestTarget = {
   /** The path, still percent-encoded. */
   readonly path: string;
   readonly query: ReadonlyMap<string, string>;
@@ -57,7 +57,7 @@ export type Target = {
   readonly key: string;
 };
 
-export function decode(text: string): string {
+export function uriDecode(text: string): string {
   try {
     if (/[^\x21-\x7e]/.test(text)) throw new URIError();
     return text.includes("%") ? decodeURIComponent(text) : text;
@@ -67,13 +67,13 @@ export function decode(text: string): string {
 }
 
 /** RFC 3986 percent-encoding, as SigV4 defines it. */
-export const encode = (text: string): string =>
+export const uriEncode = (text: string): string =>
   encodeURIComponent(text).replace(
     /[!'()*]/g,
     (char) => `%${char.charCodeAt(0).toString(16).toUpperCase()}`,
   );
 
-export const encodePath = (text: string): string => encode(text).replaceAll("%2F", "/");
+export const encodePath = (text: string): string => uriEncode(text).replaceAll("%2F", "/");
 
 export function checkKey(key: string): string {
   if (key.length * 3 > OBJECT_KEY_BYTES_MAX && utf8(key).length > OBJECT_KEY_BYTES_MAX)
@@ -90,18 +90,18 @@ export function parseQuery(text: string): Map<string, string> {
   for (const pair of text.split("&")) {
     if (pair === "") continue;
     const [raw = "", ...rest] = pair.replaceAll("+", "%20").split("=");
-    const name = decode(raw);
+    const name = uriDecode(raw);
     if (query.has(name))
       throw name === "events"
         ? noNotifications()
         : new S3Error("InvalidArgument", `${name} is given twice.`);
-    query.set(name, decode(rest.join("=")));
+    query.set(name, uriDecode(rest.join("=")));
   }
   return query;
 }
 
 /** With a `domain`, a host name below it names the bucket (virtual-host style). */
-export function parseTarget({ target, headers }: S3Request, domain: string | null): Target {
+export function parseTarget({ target, headers }: S3Request, domain: string | null): RequestTarget {
   if (!target.startsWith("/")) throw new S3Error("InvalidURI");
   const mark = target.indexOf("?");
   const path = mark < 0 ? target : target.slice(0, mark);
@@ -110,32 +110,32 @@ export function parseTarget({ target, headers }: S3Request, domain: string | nul
     const host = (headers.get("host") ?? "").toLowerCase().replace(/:\d+$/, "");
     if (host.endsWith(`.${domain}`)) {
       const bucket = host.slice(0, -domain.length - 1);
-      return { path, query, bucket, key: checkKey(decode(path.slice(1))) };
+      return { path, query, bucket, key: checkKey(uriDecode(path.slice(1))) };
     }
   }
   const slash = path.indexOf("/", 1);
-  const bucket = decode(slash < 0 ? path.slice(1) : path.slice(1, slash));
-  const key = slash < 0 ? "" : checkKey(decode(path.slice(slash + 1)));
+  const bucket = uriDecode(slash < 0 ? path.slice(1) : path.slice(1, slash));
+  const key = slash < 0 ? "" : checkKey(uriDecode(path.slice(slash + 1)));
   // A client whose endpoint ends in a slash lists the buckets at `//`.
   if (bucket === "" && path !== "/" && path !== "//") throw new S3Error("InvalidURI");
   return { path, query, bucket, key };
 }
 
 /** What the header `x-amz-copy-source` names. */
-export function copySourceOf(header: string): Omit<Target, "path"> {
+export function copySourceOf(header: string): Omit<RequestTarget, "path"> {
   // As in S3, a plus sign is a space. Some clients leave spaces and UTF-8 as they are.
   const [path = "", query = ""] = header
     .replace(/[ +]/g, "%20")
     .replace(/[\x80-\xff]/g, (byte) => `%${byte.charCodeAt(0).toString(16)}`)
     .split("?");
-  const [, bucket, key] = /^\/?([^/]+)\/(.+)$/s.exec(decode(path)) ?? [];
+  const [, bucket, key] = /^\/?([^/]+)\/(.+)$/s.exec(uriDecode(path)) ?? [];
   if (bucket === undefined || key === undefined)
     throw new S3Error("InvalidArgument", "x-amz-copy-source must be BUCKET/KEY.");
   return { bucket, key: checkKey(key), query: parseQuery(query) };
 }
 
 /** A non-negative integer from a header, parameter or element. Null if it is absent. */
-export function countOf(name: string, text: string | null | undefined): number | null {
+export function parseS3Count(name: string, text: string | null | undefined): number | null {
   if (text === undefined || text === null) return null;
   if (!/^\d{1,15}$/.test(text))
     throw new S3Error("InvalidArgument", `${name} must be a non-negative integer.`);

@@ -31,7 +31,7 @@ import {
 import { getCors, preflight, putCors } from "./buckets/cors.ts";
 import { getLifecycle, putLifecycle } from "./buckets/lifecycle.ts";
 import { listBucket, listBucketUploads, listBucketVersions } from "./buckets/list.ts";
-import type { Call } from "./call.ts";
+import type { S3Call } from "./call.ts";
 import { getBucketEncryption, putBucketEncryption } from "./data/encryption.ts";
 import { noNotifications, notImplemented, S3Error } from "./errors.ts";
 import {
@@ -54,7 +54,7 @@ import {
 } from "./objects/object-write.ts";
 import { postObject } from "./objects/post.ts";
 import { getGrants, getUsage } from "./own-operations.ts";
-import type { S3Response, Target } from "./request.ts";
+import type { RequestTarget, S3Response } from "./request.ts";
 import { isRefusedParameter } from "./unsupported.ts";
 
 /**
@@ -63,12 +63,12 @@ import { isRefusedParameter } from "./unsupported.ts";
  * tags need. `each-key`: the operation checks each key. `form`: the operation authenticates the form.
  * `none`: public.
  */
-export type Access = Action | "key" | "any" | "new-object" | "each-key" | "form" | "none";
+export type RouteAccess = Action | "key" | "any" | "new-object" | "each-key" | "form" | "none";
 
-export type Route = {
+export type S3Route = {
   readonly name: string;
-  readonly access: Access;
-  readonly run: (call: Call) => S3Response | Promise<S3Response>;
+  readonly access: RouteAccess;
+  readonly run: (call: S3Call) => S3Response | Promise<S3Response>;
   /** The `SELECTORS` that the route honours. */
   readonly parameters: readonly string[];
   /** The conditional headers that the route honours. */
@@ -77,11 +77,11 @@ export type Route = {
 
 const route = (
   name: string,
-  access: Access,
-  run: Route["run"],
+  access: RouteAccess,
+  run: S3Route["run"],
   parameters = "",
   conditions = "",
-): Route => ({
+): S3Route => ({
   name,
   access,
   run,
@@ -90,7 +90,7 @@ const route = (
 });
 
 /** An operation that has the name of its action. */
-const named = (action: Action, run: Route["run"], parameters = "", conditions = ""): Route =>
+const named = (action: Action, run: S3Route["run"], parameters = "", conditions = ""): S3Route =>
   route(action, action, run, parameters, conditions);
 
 const ON_ETAG = "if-match if-none-match";
@@ -99,7 +99,7 @@ const OF_READ = `${ON_VERSION} range if-range`;
 const OF_COPY = `x-amz-copy-source ${ON_VERSION.replaceAll("if-", "x-amz-copy-source-if-")}`;
 const OF_DELETE = "if-match x-amz-if-match-size x-amz-if-match-last-modified-time";
 
-type Step = readonly [Action, Route["run"]];
+type Step = readonly [Action, S3Route["run"]];
 
 /** Get, put and delete one setting of a bucket. As in S3, deleting needs the action of putting. */
 const setting = (
@@ -108,14 +108,14 @@ const setting = (
   title: string,
   get: Step,
   put: Step,
-): Record<string, Route> => ({
+): Record<string, S3Route> => ({
   [`GET /bucket?${resource}`]: route(`Get${title}`, ...get),
   [`PUT /bucket?${resource}`]: route(`Put${title}`, ...put),
   [`DELETE /bucket?${resource}`]: route(`Delete${title}`, put[0], deleteSetting(name)),
 });
 
 /** The routes, keyed by `METHOD /`, `METHOD /bucket` or `METHOD /bucket/key`, and `?subresource`. */
-export const ROUTES: ReadonlyMap<string, Route> = new Map(
+export const ROUTES: ReadonlyMap<string, S3Route> = new Map(
   Object.entries({
     "GET /": route("ListBuckets", "key", listBuckets),
     "GET /?cairn-grants": route("GetGrants", "key", getGrants),
@@ -251,7 +251,7 @@ export const ROUTES: ReadonlyMap<string, Route> = new Map(
   }),
 );
 
-export function routeOf(method: string, { bucket, key, query }: Target): Route {
+export function routeOf(method: string, { bucket, key, query }: RequestTarget): S3Route {
   const base = `${method} ${bucket === "" ? "/" : key === "" ? "/bucket" : "/bucket/key"}`;
   const resource = [...query.keys()].find((name) => ROUTES.has(`${base}?${name}`));
   const found = ROUTES.get(resource === undefined ? base : `${base}?${resource}`);

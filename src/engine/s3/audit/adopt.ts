@@ -7,11 +7,11 @@ import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import { commit, type S3Deps, scanPages } from "../chunks/deps.ts";
-import { type Located, locate } from "../chunks/transfer/reader.ts";
-import type { Adopted } from "../metadata/commands.ts";
-import { listVersions, type Query } from "../metadata/listing.ts";
+import { type LocatedVersion, locate } from "../chunks/transfer/reader.ts";
+import type { AdoptedVersion } from "../metadata/commands.ts";
+import { type ListQuery, listVersions } from "../metadata/listing.ts";
 import { findVersion } from "../metadata/objects.ts";
-import type { Rows } from "../metadata/rows.ts";
+import type { S3Rows } from "../metadata/rows.ts";
 import {
   type Audit,
   bucketRow,
@@ -31,7 +31,7 @@ const READ_BYTES_MAX = 64 * 1_024 * 1_024;
 const RETRY_MS = 10_000;
 
 /** Reads a version, and returns the digest of each part, or a single digest if it has no parts. */
-export type HashVersion = (located: Located) => Task<readonly Digest[]>;
+export type HashVersion = (located: LocatedVersion) => Task<readonly Digest[]>;
 
 /**
  * Records the existing versions of newly audited buckets. `retryAtMs` has each audit's retry time after
@@ -53,7 +53,7 @@ export function* adoptAll(deps: S3Deps, hash: HashVersion, retryAtMs: Map<string
 
 function* adopt(deps: S3Deps, hash: HashVersion, bucketId: number, audit: Audit): Task {
   const named = { by: "", bucket: audit.bucket, bucketId, id: audit.id };
-  const items: Adopted[] = [];
+  const items: AdoptedVersion[] = [];
   const unsent = { digestCount: 0, bytes: 0 };
   function* send(isLast: boolean): Task<boolean> {
     Object.assign(unsent, { digestCount: 0, bytes: 0 });
@@ -67,7 +67,7 @@ function* adopt(deps: S3Deps, hash: HashVersion, bucketId: number, audit: Audit)
   }
   const fixed = { bucket: bucketId, prefix: "", delimiter: "", countMax: PAGE_VERSIONS };
   let isComplete = true;
-  for (let query: Query = { ...fixed, marker: "", stampMarker: null }; ; ) {
+  for (let query: ListQuery = { ...fixed, marker: "", stampMarker: null }; ; ) {
     const { entries, next } = deps.read((rows) => listVersions(rows, query));
     for (const { key, row, head } of entries) {
       if (isRecorded(audit, objectRow.decode(row.value))) continue;
@@ -101,10 +101,10 @@ function* adopt(deps: S3Deps, hash: HashVersion, bucketId: number, audit: Audit)
 }
 
 function stillThere(
-  rows: Rows,
+  rows: S3Rows,
   name: string,
-  { key, versionId, stamp }: Omit<Adopted, "digests">,
-): Located | null {
+  { key, versionId, stamp }: Omit<AdoptedVersion, "digests">,
+): LocatedVersion | null {
   const bucket = rows.get(rowKeys.bucket(name), bucketRow);
   const version = bucket && findVersion(rows, bucket, key, versionId)?.version;
   return version?.stamp === stamp ? locate(rows, version) : null;

@@ -3,11 +3,16 @@
  * I/O. It carries them across a restart of the audit, and compares them with those of an earlier audit
  * whose history the bucket no longer has.
  */
-import { Chain, type ChainMemory, noChain } from "./chain.ts";
-import { type FindingKind, type Findings, versionName } from "./findings.ts";
+import { AuditChain, type ChainState, newChainState } from "./chain.ts";
+import { type AuditFindings, type FindingKind, versionName } from "./findings.ts";
 import { type AuditRecord, VERSION_OPS } from "./record.ts";
-import { isWeakened, type LockRules, lockAfter, retentionAgainst } from "./retention.ts";
-import { differenceOf, type Recorded, recordedBy, Versions } from "./versions.ts";
+import { isWeakened, type LockRules, lockAfter, whyStillRetained } from "./retention.ts";
+import {
+  differenceOf,
+  type RecordedVersion,
+  RecordedVersions,
+  versionFromRecord,
+} from "./versions.ts";
 
 /** The ways in which a record changes a key. After `superseded` and `hidden`, the older versions remain. */
 export type ChangeKind = "added" | "replaced" | "superseded" | "deleted" | "hidden";
@@ -19,48 +24,48 @@ export type KeyChange = Pick<AuditRecord, "seq" | "timeMs" | "by" | "detail"> & 
 };
 
 /** All that one audit passes on to the next, besides the log's checkpoint. */
-export type AuditMemory = ChainMemory & {
+export type AuditorState = ChainState & {
   readonly isReady: boolean;
   /** The time of the last record. */
   readonly timeMs: number;
   /** The changes that no audit has reported yet. */
   readonly changes: readonly KeyChange[];
-  readonly versions: readonly Recorded[];
+  readonly versions: readonly RecordedVersion[];
 };
 
 /** An earlier audit's state. `isContinued` means that the bucket still has the last record that it saw. */
-type Earlier = AuditMemory & { readonly isContinued: boolean };
+type Earlier = AuditorState & { readonly isContinued: boolean };
 
-export const noMemory = (bucket: string, id?: string, first?: number): AuditMemory => ({
-  ...noChain(bucket, id, first),
+export const newAuditorState = (bucket: string, id?: string, first?: number): AuditorState => ({
+  ...newChainState(bucket, id, first),
   isReady: false,
   timeMs: 0,
   changes: [],
   versions: [],
 });
 
-export function reportRestart(findings: Findings, oldId: string, newId: string): void {
+export function reportRestart(findings: AuditFindings, oldId: string, newId: string): void {
   const message = `the bucket's audit has the ID ${newId}, not ${oldId}: it was begun again`;
   findings.add("restart", message, { evidence: newId });
 }
 
-export class Auditor extends Chain {
+export class Auditor extends AuditChain {
   /** Whether every version has a record under the present ID. */
   isReady: boolean;
   /** Whether the auditor knows every version, even while a restarted audit records them again. */
   knowsAll: boolean;
-  readonly known = new Versions();
+  readonly known = new RecordedVersions();
   private timeMs: number;
   private changes: KeyChange[];
   private readonly rules: LockRules;
   /** The versions that a restarted audit has yet to record again. */
-  private unconfirmed = new Set<Recorded>();
+  private unconfirmed = new Set<RecordedVersion>();
   /** The version IDs that have changed since `watch`, by key. */
   private changed: Map<string, Set<string>> | null = null;
   /** The earlier audit, while the records that precede it are replayed. Nothing is reported meanwhile. */
   private earlier: Earlier | null = null;
 
-  constructor(memory: AuditMemory, rules: LockRules, findings: Findings) {
+  constructor(memory: AuditorState, rules: LockRules, findings: AuditFindings) {
     super(memory, findings);
     ({ isReady: this.isReady, isReady: this.knowsAll, timeMs: this.timeMs } = memory);
     this.changes = [...memory.changes];
@@ -69,14 +74,14 @@ export class Auditor extends Chain {
   }
 
   /** Makes an auditor that reads from the bucket's first record, and compares where `earlier` ended. */
-  static replaying(earlier: Earlier, rules: LockRules, findings: Findings): Auditor {
-    const auditor = new Auditor(noMemory(earlier.bucket), rules, findings);
+  static replaying(earlier: Earlier, rules: LockRules, findings: AuditFindings): Auditor {
+    const auditor = new Auditor(newAuditorState(earlier.bucket), rules, findings);
     auditor.earlier = earlier;
     auditor.checkedFrom = Number.POSITIVE_INFINITY;
     return auditor;
   }
 
-  memory(): AuditMemory {
+  memory(): AuditorState {
     const { bucket, id, first, count, head, isReady, timeMs, changes } = this;
     const awaited = Array.from(this.awaited, ([seq, { hash }]) => [seq, hash] as const);
     const chain = { bucket, id, first, count, head, awaited };
@@ -91,7 +96,7 @@ export class Auditor extends Chain {
   }
 
   /** Returns the noncurrent versions, among those that have not changed since `watch`. */
-  covered(): Set<Recorded> {
+  covered(): Set<RecordedVersion> {
     return this.known.covered((each) => !this.hasChanged(each));
   }
 
@@ -138,7 +143,7 @@ export class Auditor extends Chain {
     this.changed = new Map();
   }
 
-  hasChanged({ key, version }: Pick<Recorded, "key" | "version">): boolean {
+  hasChanged({ key, version }: Pick<RecordedVersion, "key" | "version">): boolean {
     return this.changed?.get(key)?.has(version) === true;
   }
 
@@ -160,7 +165,11 @@ export class Auditor extends Chain {
     this.unconfirmed = new Set(this.known.all());
   }
 
-  protected override report(kind: FindingKind, message: string, about?: Partial<Recorded>): void {
+  protected override report(
+    kind: FindingKind,
+    message: string,
+    about?: Partial<RecordedVersion>,
+  ): void {
     if (this.earlier === null) super.report(kind, message, about);
   }
 
@@ -176,7 +185,7 @@ export class Auditor extends Chain {
   }
 
   /** Checks that two records describe the same version. It keeps the date, which an adoption's record lacks. */
-  private confirm(before: Recorded, now: Recorded, source: string): void {
+  private confirm(before: RecordedVersion, now: RecordedVersion, source: string): void {
     const how = differenceOf(before, now);
     if (how === null) now.dateS ??= before.dateS;
     else {
@@ -186,13 +195,13 @@ export class Auditor extends Chain {
     }
   }
 
-  private noteChanged({ key, version }: Pick<Recorded, "key" | "version">): void {
+  private noteChanged({ key, version }: Pick<RecordedVersion, "key" | "version">): void {
     this.changed?.set(key, (this.changed.get(key) ?? new Set<string>()).add(version));
   }
 
   private replay(record: AuditRecord): void {
     const { seq, timeMs, by, op, detail } = record;
-    const now = recordedBy(record, this.timeMs);
+    const now = versionFromRecord(record, this.timeMs);
     const { key, version } = now;
     const old = this.known.get(key, version);
     const name = versionName(now);
@@ -212,11 +221,11 @@ export class Auditor extends Chain {
     else if (old !== undefined) this.known.delete(old);
   }
 
-  private checkRemoval(old: Recorded | undefined, record: AuditRecord): void {
+  private checkRemoval(old: RecordedVersion | undefined, record: AuditRecord): void {
     if (old?.lock === undefined) return;
     const why = old.lock.isHeld
       ? "under a legal hold"
-      : retentionAgainst(old.lock, record, this.rules);
+      : whyStillRetained(old.lock, record, this.rules);
     if (why !== null)
       this.report("lock", `record ${record.seq} removed ${versionName(old)} ${why}`, old);
   }
@@ -226,7 +235,7 @@ export class Auditor extends Chain {
     if (old === undefined) return;
     const lock = lockAfter(record, old.lock);
     const why =
-      old.lock && isWeakened(old.lock, lock) && retentionAgainst(old.lock, record, this.rules);
+      old.lock && isWeakened(old.lock, lock) && whyStillRetained(old.lock, record, this.rules);
     const what = `record ${record.seq} weakened the lock of ${versionName(old)}`;
     if (why) this.report("lock", `${what} ${why}`, old);
     old.lock = lock;
@@ -234,7 +243,11 @@ export class Auditor extends Chain {
 }
 
 /** Classifies the change that a record makes. `old` is the version that had the record's version ID. */
-function changeBy(op: string, old: Recorded | undefined, hasKey: boolean): ChangeKind | null {
+function changeBy(
+  op: string,
+  old: RecordedVersion | undefined,
+  hasKey: boolean,
+): ChangeKind | null {
   if (op === "delete") return "deleted";
   if (old?.etag !== undefined) return op === "mark" ? "deleted" : "replaced";
   if (!hasKey) return op === "put" ? "added" : null;

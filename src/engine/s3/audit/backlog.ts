@@ -2,7 +2,7 @@
  * The audited buckets, and their records that are not in the log yet, for status and metrics.
  */
 import { fromUtf8 } from "../../base/bytes.ts";
-import { AS_STORED, type Rows } from "../metadata/rows.ts";
+import { AS_STORED, type S3Rows } from "../metadata/rows.ts";
 import { keyParts, prefixes, rowKeys } from "../metadata/schema.ts";
 import { parseRecord } from "./record.ts";
 import { auditOf } from "./trail.ts";
@@ -10,13 +10,13 @@ import { auditOf } from "./trail.ts";
 const BUCKET_COUNT_MAX = 1_000;
 const LISTED_COUNT_MAX = 100;
 
-export type Backlog = {
+export type RelayBacklog = {
   readonly auditBacklog: number;
   /** When the oldest record that is not in the log yet was written. */
   readonly auditWaitsSinceMs: number | null;
 };
 
-export function backlogOf(rows: Rows): Backlog {
+export function backlogOf(rows: S3Rows): RelayBacklog {
   let auditBacklog = 0;
   const times: number[] = [];
   for (const { key } of rows.page(prefixes.auditWork, prefixes.auditWork, BUCKET_COUNT_MAX)) {
@@ -30,13 +30,13 @@ export function backlogOf(rows: Rows): Backlog {
   return { auditBacklog, auditWaitsSinceMs: times.length === 0 ? null : Math.min(...times) };
 }
 
-export type Audited = {
+export type BucketAuditInfo = {
   readonly name: string;
   readonly records: number;
   readonly unlogged: number;
 };
 
-export const auditedIn = (rows: Rows): Audited[] =>
+export const auditedBuckets = (rows: S3Rows): BucketAuditInfo[] =>
   rows.page(prefixes.audit, prefixes.audit, LISTED_COUNT_MAX).flatMap(({ key }) => {
     const audit = auditOf(rows, keyParts.number(key));
     if (audit === null || audit.phase === "deleted") return [];

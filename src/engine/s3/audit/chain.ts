@@ -2,10 +2,10 @@
  * Checks that a bucket's records form one chain, and matches them with the leaves in the log, without
  * any I/O. It goes on after a finding, since the later records still tell what the bucket should hold.
  */
-import { type FindingKind, type Findings, versionName } from "./findings.ts";
-import { type AuditRecord, hashOf, isAuditId, type Leaf, parseRecord } from "./record.ts";
+import { type AuditFindings, type FindingKind, versionName } from "./findings.ts";
+import { type AuditLeaf, type AuditRecord, auditHash, isAuditId, parseRecord } from "./record.ts";
 
-export type ChainMemory = {
+export type ChainState = {
   readonly bucket: string;
   /** The chain's ID. When reading from the bucket's first record, it is empty until the `start` record. */
   readonly id: string;
@@ -17,7 +17,7 @@ export type ChainMemory = {
   readonly awaited: readonly (readonly [number, string])[];
 };
 
-export const noChain = (bucket: string, id = "", first = 0): ChainMemory => ({
+export const newChainState = (bucket: string, id = "", first = 0): ChainState => ({
   bucket,
   id,
   first,
@@ -34,9 +34,9 @@ const isIn = ({ from, to }: Span, seq: number): boolean => from <= seq && seq < 
 const recordName = (seq: number, about: About): string =>
   about.key === undefined ? `record ${seq}` : `record ${seq}, of ${versionName(about)},`;
 
-export class Chain {
+export class AuditChain {
   readonly bucket: string;
-  readonly findings: Findings;
+  readonly findings: AuditFindings;
   id: string;
   first: number;
   count: number;
@@ -50,7 +50,7 @@ export class Chain {
   /** The IDs of the chains for which the log has more records than the bucket. */
   private readonly overrun = new Set<string>();
 
-  constructor(memory: ChainMemory, findings: Findings) {
+  constructor(memory: ChainState, findings: AuditFindings) {
     ({ bucket: this.bucket, id: this.id, first: this.first } = memory);
     ({ count: this.count, head: this.head, first: this.checkedFrom } = memory);
     this.findings = findings;
@@ -77,21 +77,21 @@ export class Chain {
       this.report("records", `${recordName(seq, record)} is out of its place`, record);
       return null;
     }
-    if (seq > this.count) this.missUpTo(seq, `record ${seq} is in its place`);
+    if (seq > this.count) this.reportMissing(seq, `record ${seq} is in its place`);
     const isRestart = op === "start" && prev !== this.id && isAuditId(prev);
     if (isRestart) this.restart(record);
     if ((this.head !== "" && prev !== this.head) || record.bucket !== this.bucket)
       this.report("records", `record ${seq} does not follow from the records before it`);
     else if ((op === "start") !== (seq === this.first))
       this.report("records", `record ${seq} is not possible after the records before it`);
-    this.head = hashOf(text);
+    this.head = auditHash(text);
     this.awaited.set(seq, { hash: this.head, key, version });
     this.count++;
     return record;
   }
 
   /** Reports the records from the next one up to `to` as missing. */
-  missUpTo(to: number, why: string): void {
+  reportMissing(to: number, why: string): void {
     this.report("records", `record ${this.count} is missing: ${why}`);
     this.passTo(to);
   }
@@ -104,7 +104,7 @@ export class Chain {
    * Matches a log entry from `openLeaf` with its record. The records must have been read after the
    * log's checkpoint.
    */
-  addLeaf(leaf: Leaf | null, index: number): void {
+  addLeaf(leaf: AuditLeaf | null, index: number): void {
     if (leaf === null) return;
     const { id, seq, hash } = leaf;
     const { to, awaited } = this.closed.get(id) ?? { to: this.count, awaited: this.awaited };

@@ -4,18 +4,23 @@
  */
 import type { Auditor } from "./auditor.ts";
 import { versionName } from "./findings.ts";
-import type { Recorded } from "./versions.ts";
+import type { RecordedVersion } from "./versions.ts";
 
 /** An entry of ListObjects. A delete marker has neither size nor ETag. */
-export type Shown = Pick<Recorded, "key" | "size" | "etag"> & { readonly dateS: number };
+export type ListingEntry = Pick<RecordedVersion, "key" | "size" | "etag"> & {
+  readonly dateS: number;
+};
 /** An entry of ListObjectVersions. */
-export type Listed = Shown & { readonly version: string; readonly isLatest: boolean };
+export type VersionListingEntry = ListingEntry & {
+  readonly version: string;
+  readonly isLatest: boolean;
+};
 
-const factsOf = ({ size, etag, dateS }: Shown): string => `${size} ${etag} ${dateS}`;
+const factsOf = ({ size, etag, dateS }: ListingEntry): string => `${size} ${etag} ${dateS}`;
 const dateText = (seconds: number): string =>
   new Date(seconds * 1_000).toJSON()?.replace(".000", "") ?? "no date";
 
-function howItDiffers(listed: Shown, wanted: Shown): string | null {
+function howItDiffers(listed: ListingEntry, wanted: ListingEntry): string | null {
   if (listed.size !== wanted.size || listed.etag !== wanted.etag) return "its size or ETag differs";
   if (listed.dateS === wanted.dateS) return null;
   return `its date is ${dateText(listed.dateS)}, not ${dateText(wanted.dateS)}`;
@@ -24,11 +29,11 @@ function howItDiffers(listed: Shown, wanted: Shown): string | null {
 /** Compares a version listing with the records. Returns the missing versions, but only if the listing `isWhole`. */
 export function compareVersions(
   auditor: Auditor,
-  listing: Iterable<Listed>,
+  listing: Iterable<VersionListingEntry>,
   isWhole = true,
-): Set<Recorded> {
+): Set<RecordedVersion> {
   const { findings, known, knowsAll } = auditor;
-  const seen = new Set<Recorded>();
+  const seen = new Set<RecordedVersion>();
   const covered = auditor.covered();
   for (const listed of listing) {
     if (auditor.hasChanged(listed)) continue;
@@ -67,11 +72,11 @@ export function compareVersions(
 /** ListObjects must show the newest versions of `listing`, which `compareVersions` ties to the records. */
 export function compareObjects(
   auditor: Auditor,
-  listing: Iterable<Listed>,
-  objects: Iterable<Shown>,
+  listing: Iterable<VersionListingEntry>,
+  objects: Iterable<ListingEntry>,
 ): void {
   const { findings } = auditor;
-  const newest = new Map<string, Listed>();
+  const newest = new Map<string, VersionListingEntry>();
   for (const each of listing)
     if (each.isLatest && each.etag !== undefined && !auditor.hasKeyChanged(each.key))
       newest.set(each.key, each);

@@ -3,12 +3,12 @@
  * file keeps the accepted fingerprints (`marks`), so a difference that changes is reported again.
  */
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
-import { hashOf } from "./record.ts";
+import { auditHash } from "./record.ts";
 
 /** The kinds of finding. The first four concern one object version. */
 export type FindingKind = "gone" | "different" | "new" | "lock" | "records" | "restart" | "log";
 
-export type Finding = {
+export type AuditFinding = {
   readonly kind: FindingKind;
   readonly message: string;
   readonly code: ErrorCode;
@@ -28,9 +28,9 @@ const MARK_LENGTH = 32;
 export const versionName = ({ key = "", version = "null" }: About): string =>
   JSON.stringify(key) + (version === "null" ? "" : ` version ${JSON.stringify(version)}`);
 
-export class Findings {
+export class AuditFindings {
   private readonly accepted: ReadonlySet<string>;
-  private readonly found = new Map<string, Finding>();
+  private readonly found = new Map<string, AuditFinding>();
   private readonly foundAgain = new Set<string>();
 
   constructor(accepted: readonly string[] = []) {
@@ -39,13 +39,13 @@ export class Findings {
 
   add(kind: FindingKind, message: string, more: More = {}): void {
     const { key, version: versionId, evidence = message, code = "S3_AUDIT" } = more;
-    const mark = hashOf(JSON.stringify([kind, key, versionId, evidence])).slice(0, MARK_LENGTH);
+    const mark = auditHash(JSON.stringify([kind, key, versionId, evidence])).slice(0, MARK_LENGTH);
     if (this.accepted.has(mark)) this.foundAgain.add(mark);
     else if (!this.found.has(mark)) this.found.set(mark, { kind, message, code, key, versionId });
   }
 
   /** The findings that were not accepted before, in the order in which they were found. */
-  all(): Finding[] {
+  all(): AuditFinding[] {
     return [...this.found.values()];
   }
 
@@ -56,7 +56,7 @@ export class Findings {
 
   /** A code for exactly these findings, so that accepting them cannot accept a later one. */
   acceptCode(): string {
-    return hashOf([...this.found.keys()].sort().join()).slice(0, MARK_LENGTH);
+    return auditHash([...this.found.keys()].sort().join()).slice(0, MARK_LENGTH);
   }
 
   /** Returns the fingerprints of the earlier accepted findings and of the new ones. */

@@ -30,22 +30,26 @@ export class LogClient {
   }
 
   /** Switches to the next nodes. A node that replies may still be cut off from the merge. */
-  moveOn(): void {
+  rotateNodes(): void {
     this.turn++;
   }
 
   *add(entries: readonly Uint8Array[]): Task {
-    yield* this.ask("storages", { kind: "chunk.log-add", bundle: bundleOf(entries) }, "chunk.ack");
+    yield* this.request(
+      "storages",
+      { kind: "chunk.log-add", bundle: bundleOf(entries) },
+      "chunk.ack",
+    );
   }
 
   /** How many of the first leaves are published. With `proves`, also the proof of the first one. */
   *find(leaves: readonly Hash[], proves = false): Task<AnswerOf<"chunk.log-has">> {
     const request = { kind: "chunk.log-find", hashes: joinBytes(leaves), proves } as const;
-    return yield* this.ask("frontends", request, "chunk.log-has");
+    return yield* this.request("frontends", request, "chunk.log-has");
   }
 
   /** Tries each node of the role once, this one first. */
-  private *ask<Kind extends Answer["kind"]>(
+  private *request<Kind extends Answer["kind"]>(
     role: keyof LogRoles,
     request: WireRequest,
     kind: Kind,

@@ -6,7 +6,7 @@ import { utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { type LogProof, parseProof } from "../../log/format/proof-file.ts";
 import type { Digest } from "../metadata/schema.ts";
-import { type AuditRecord, hashOf, openLeaf, parseParts, parseRecord } from "./record.ts";
+import { type AuditRecord, auditHash, openLeaf, parseParts, parseRecord } from "./record.ts";
 
 const HEADER = "cairn/s3-proof@v1";
 
@@ -36,7 +36,7 @@ export function openObjectProof(text: string): ObjectProof {
   const leaf = openLeaf(entry);
   if (record === null) throw wrong("its record is not valid");
   if (leaf === null) throw wrong("its leaf is not signed by the key that it names");
-  if (leaf.hash !== hashOf(recordLine) || leaf.seq !== record.seq)
+  if (leaf.hash !== auditHash(recordLine) || leaf.seq !== record.seq)
     throw wrong("its leaf is that of another record");
   const { op, size, sha256 } = record;
   if ((op !== "put" && op !== "adopt") || size === undefined || sha256 === undefined)

@@ -69,7 +69,7 @@ const TIME_MS_MAX = 8.64e15;
 export const isAuditId = (text: unknown): text is string =>
   typeof text === "string" && /^[0-9a-f]{64}$/.test(text);
 
-export const hashOf = (text: string | Uint8Array): string => Bun.SHA256.hash(text, "hex");
+export const auditHash = (text: string | Uint8Array): string => Bun.SHA256.hash(text, "hex");
 
 /** Encodes a record as one line of JSON. */
 export const recordText = (record: AuditRecord): string => JSON.stringify(record, FIELDS);
@@ -97,7 +97,7 @@ export const partsText = (parts: readonly Digest[]): string =>
 
 /** Parses a list of parts. Returns null unless it is the one that the record's digest covers. */
 export function parseParts(text: string, record: Pick<AuditRecord, "sha256">): Digest[] | null {
-  if (hashOf(text) !== record.sha256) return null;
+  if (auditHash(text) !== record.sha256) return null;
   const parts = Array.from(text.matchAll(/^(\d{1,15}) ([0-9a-f]{64})$/gm), ([, size, sha256]) => ({
     size: Number(size),
     sha256: sha256 as string,
@@ -150,18 +150,21 @@ export class PieceHasher {
 }
 
 /** What a record's `sha256` is for these pieces. */
-export const digestOf = (pieces: readonly Digest[], isMultipart: boolean): string | undefined =>
-  isMultipart && pieces.length > 0 ? hashOf(partsText(pieces)) : pieces[0]?.sha256;
+export const objectDigest = (
+  pieces: readonly Digest[],
+  isMultipart: boolean,
+): string | undefined =>
+  isMultipart && pieces.length > 0 ? auditHash(partsText(pieces)) : pieces[0]?.sha256;
 
 /** The log entry for one audit record. `id` is the public key of the bucket's audit, in hex. */
-export type Leaf = { readonly id: string; readonly seq: number; readonly hash: string };
+export type AuditLeaf = { readonly id: string; readonly seq: number; readonly hash: string };
 
 const LEAF_START = "cairn/s3-audit@v1";
 const LEAF_FORM = /^(\S+ ([0-9a-f]{64}) (0|[1-9]\d{0,14}) ([0-9a-f]{64})) (\S{88})$/;
 const LEAF_BYTES_MAX = 256;
 const ID_LENGTH = 64;
 
-export function signLeaf(seed: Uint8Array, { id, seq, hash }: Leaf): Uint8Array {
+export function signLeaf(seed: Uint8Array, { id, seq, hash }: AuditLeaf): Uint8Array {
   const body = `${LEAF_START} ${id} ${seq} ${hash}`;
   return utf8(`${body} ${signEd25519(seed, utf8(body)).toBase64()}`);
 }
@@ -177,7 +180,7 @@ export const claimedSeq = (entry: Uint8Array): number =>
     10,
   );
 
-type Claimed = readonly [leaf: Leaf, ...signed: Parameters<typeof verifyEd25519>];
+type Claimed = readonly [leaf: AuditLeaf, ...signed: Parameters<typeof verifyEd25519>];
 
 function claimedBy(entry: Uint8Array, wantedId: string): Claimed | null {
   const text = entry.length > LEAF_BYTES_MAX ? "" : lenientText(entry);
@@ -189,7 +192,7 @@ function claimedBy(entry: Uint8Array, wantedId: string): Claimed | null {
 }
 
 /** Verifies a leaf. Returns null unless the key of this ID signed it. Without an ID, any key will do. */
-export function openLeaf(entry: Uint8Array, wantedId = ""): Leaf | null {
+export function openLeaf(entry: Uint8Array, wantedId = ""): AuditLeaf | null {
   const claimed = claimedBy(entry, wantedId);
   if (claimed === null) return null;
   const [leaf, ...signed] = claimed;
@@ -197,7 +200,7 @@ export function openLeaf(entry: Uint8Array, wantedId = ""): Leaf | null {
 }
 
 /** Does what `openLeaf` does, but verifies the signature on another thread. */
-export async function openLeafInPool(entry: Uint8Array, wantedId = ""): Promise<Leaf | null> {
+export async function openLeafInPool(entry: Uint8Array, wantedId = ""): Promise<AuditLeaf | null> {
   const claimed = claimedBy(entry, wantedId);
   if (claimed === null) return null;
   const [leaf, ...signed] = claimed;

@@ -12,10 +12,10 @@ import type { Task } from "../../host/task.ts";
 import { leafHash } from "../../log/format/merkle.ts";
 import { AUDIT_ITEMS_MAX, LEAF_COUNT_MAX } from "../../wire/s3-messages.ts";
 import { commit, type S3Deps } from "../chunks/deps.ts";
-import { AS_STORED, after, type Rows } from "../metadata/rows.ts";
+import { AS_STORED, nextRowKey, type S3Rows } from "../metadata/rows.ts";
 import { type Audit, keyParts, prefixes, rowKeys } from "../metadata/schema.ts";
 import type { LogClient } from "./log-client.ts";
-import { hashOf, signLeaf } from "./record.ts";
+import { auditHash, signLeaf } from "./record.ts";
 import { auditOf } from "./trail.ts";
 
 /** The most leaves in flight: added to the log, but not yet published. */
@@ -33,12 +33,12 @@ const GATHER_MS_MIN = 500;
 const GATHERED_COUNT = 0.9 * LEAF_COUNT_MAX;
 
 /** Opens the signing key of a bucket. Throws an EngineError if this node cannot. */
-export type SeedOf = (audit: Audit) => Uint8Array;
+export type OpenAuditSeed = (audit: Audit) => Uint8Array;
 type Signed = { readonly bucketId: number; readonly seq: number; readonly leaf: Uint8Array };
 type Sent = { readonly bucketId: number; readonly seq: number; readonly hash: Hash };
 
 export function leafOf(
-  rows: Rows,
+  rows: S3Rows,
   bucketId: number,
   seq: number,
   audit: Audit,
@@ -46,13 +46,13 @@ export function leafOf(
 ): Uint8Array {
   const text = rows.get(rowKeys.record(bucketId, seq), AS_STORED);
   if (text === null) throw new EngineError("NOT_FOUND", `record ${seq} of ${audit.id} is missing`);
-  return signLeaf(seed, { id: audit.id, seq, hash: hashOf(text) });
+  return signLeaf(seed, { id: audit.id, seq, hash: auditHash(text) });
 }
 
-export class Relay {
+export class AuditRelay {
   private readonly deps: S3Deps;
   private readonly log: LogClient;
-  private readonly seedOf: SeedOf;
+  private readonly seedOf: OpenAuditSeed;
   /** What is in flight to the log, in the order of sending, and so in order within each bucket. */
   private flight: Sent[] = [];
   /** Each bucket's next record after those that were sent, and after those seen in the log. */
@@ -65,7 +65,7 @@ export class Relay {
   private gathersUntilMs = 0;
   private savedMs = Number.NEGATIVE_INFINITY;
 
-  constructor(deps: S3Deps, log: LogClient, seedOf: SeedOf) {
+  constructor(deps: S3Deps, log: LogClient, seedOf: OpenAuditSeed) {
     this.deps = deps;
     this.log = log;
     this.seedOf = seedOf;
@@ -115,7 +115,7 @@ export class Relay {
       `${this.flight.length} leaves are not published yet, and are sent again`,
     );
     this.forget();
-    log.moveOn();
+    log.rotateNodes();
   }
 
   /** Adds as many leaves as fit in one request, since each request starts a merge round. Returns their number. */
@@ -140,12 +140,12 @@ export class Relay {
   }
 
   /** Signs the next batch of leaves. `signed` is like `sent`, but includes the leaves that are about to be added. */
-  private nextBatch(rows: Rows, signed: ReadonlyMap<number, number>): Signed[] {
+  private nextBatch(rows: S3Rows, signed: ReadonlyMap<number, number>): Signed[] {
     const batch: Signed[] = [];
     const page = rows.page(prefixes.auditWork, this.from, AUDIT_ITEMS_MAX);
     const isResumed = this.from !== prefixes.auditWork;
     for (const { key } of page) {
-      this.from = after(key);
+      this.from = nextRowKey(key);
       const bucketId = keyParts.number(key);
       const audit = auditOf(rows, bucketId);
       if (audit === null) continue;

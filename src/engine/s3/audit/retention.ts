@@ -7,7 +7,7 @@ import type { AuditRecord } from "./record.ts";
 export const CLOCK_SKEW_MS = 300_000;
 
 /** A version's Object Lock according to the records. Without a retention, `untilMs` is 0. */
-export type Lock = {
+export type RecordedLock = {
   readonly untilMs: number;
   readonly isCompliance: boolean;
   readonly isHeld: boolean;
@@ -20,13 +20,13 @@ export type LockRules = {
   readonly allowsBypass: boolean;
 };
 
-const NO_LOCK: Lock = { untilMs: 0, isCompliance: false, isHeld: false };
+const NO_LOCK: RecordedLock = { untilMs: 0, isCompliance: false, isHeld: false };
 
 /** The lock after a `put`, `adopt`, `retain` or `hold`, whose detail is from `locksText`. */
 export function lockAfter(
   { op, detail = "" }: AuditRecord,
-  before: Lock = NO_LOCK,
-): Lock | undefined {
+  before: RecordedLock = NO_LOCK,
+): RecordedLock | undefined {
   const [, mode, date = ""] = /^(COMPLIANCE|GOVERNANCE) until ([^,]+)/.exec(detail) ?? [];
   const retention = { untilMs: Date.parse(date) || 0, isCompliance: mode === "COMPLIANCE" };
   const isHeld = op === "retain" ? before.isHeld : detail.endsWith("legal hold on");
@@ -34,12 +34,12 @@ export function lockAfter(
   return lock.untilMs === 0 && !isHeld ? undefined : lock;
 }
 
-export const isWeakened = (before: Lock, after: Lock = NO_LOCK): boolean =>
+export const isWeakened = (before: RecordedLock, after: RecordedLock = NO_LOCK): boolean =>
   after.untilMs < before.untilMs || (before.isCompliance && !after.isCompliance);
 
 /** Why the retention could not end at this record, or null. Dating the record ahead does not help. */
-export function retentionAgainst(
-  { untilMs, isCompliance }: Lock,
+export function whyStillRetained(
+  { untilMs, isCompliance }: RecordedLock,
   { timeMs }: AuditRecord,
   rules: LockRules,
 ): string | null {

@@ -7,8 +7,8 @@ import { utf8 } from "../../base/bytes.ts";
 import { invariant } from "../../base/invariant.ts";
 import type { CommandOf } from "../metadata/commands.ts";
 import { locksText } from "../metadata/locks.ts";
-import { Refusal } from "../metadata/refusal.ts";
-import { AS_STORED, NO_VALUE, type Rows } from "../metadata/rows.ts";
+import { LeaderRefusal } from "../metadata/refusal.ts";
+import { AS_STORED, NO_VALUE, type S3Rows } from "../metadata/rows.ts";
 import {
   type Audit,
   auditRow,
@@ -18,7 +18,7 @@ import {
   rowKeys,
   versionIdOf,
 } from "../metadata/schema.ts";
-import { type AuditRecord, digestOf, hashOf, recordText } from "./record.ts";
+import { type AuditRecord, auditHash, objectDigest, recordText } from "./record.ts";
 
 /** With this many records waiting for the log, the bucket refuses changes. */
 export const BACKLOG_COUNT_MAX = 1_000_000;
@@ -26,14 +26,14 @@ export const BACKLOG_COUNT_MAX = 1_000_000;
 const FORGOTTEN_COUNT_MAX = 4_096;
 const SALT_LENGTH = 32;
 
-type Noted = Omit<AuditRecord, "bucket" | "seq" | "prev" | "timeMs" | "by" | "salt">;
+type RecordFields = Omit<AuditRecord, "bucket" | "seq" | "prev" | "timeMs" | "by" | "salt">;
 /** The bucket and the author of a command. `bucketId` is 0 if it concerns no bucket. */
-export type Cause = { readonly bucketId: number; readonly by: string };
+export type ChangeOrigin = { readonly bucketId: number; readonly by: string };
 
-export const auditOf = (rows: Rows, bucket: number): Audit | null =>
+export const auditOf = (rows: S3Rows, bucket: number): Audit | null =>
   rows.get(rowKeys.audit(bucket), auditRow);
 
-function putAudit(rows: Rows, bucketId: number, audit: Audit): void {
+function putAudit(rows: S3Rows, bucketId: number, audit: Audit): void {
   const { first, logged, count } = audit;
   invariant(first < count, "audit: a chain begins with the record of its start");
   invariant(first <= logged && logged <= count, "audit: the relay's cursor lies within the chain");
@@ -45,16 +45,16 @@ export const isRecorded = ({ first }: Audit, { auditSeq }: ObjectVersion): boole
   auditSeq !== null && auditSeq >= first;
 
 /** The records of one command. In a bucket that is not audited, it does nothing. */
-export class Trail {
+export class AuditTrail {
   /** Who makes the next change. */
   by: string;
-  private readonly rows: Rows;
-  private readonly cause: Cause;
+  private readonly rows: S3Rows;
+  private readonly cause: ChangeOrigin;
   private timeMs: number;
   private state: Audit | null;
   private isChanged = false;
 
-  constructor(rows: Rows, cause: Cause, timeMs: number) {
+  constructor(rows: S3Rows, cause: ChangeOrigin, timeMs: number) {
     this.rows = rows;
     this.cause = cause;
     this.timeMs = timeMs;
@@ -75,12 +75,12 @@ export class Trail {
   start(command: CommandOf<"audit-start">, stamp: number): void {
     const { bucket, id, sealedSeed, saltKey, replaces, isKeyLost } = command;
     const { state } = this;
-    if ((state?.id ?? null) !== replaces) throw new Refusal("OperationAborted");
+    if ((state?.id ?? null) !== replaces) throw new LeaderRefusal("OperationAborted");
     if (state !== null) this.end(state, id, isKeyLost === true ? null : stamp);
     const first = this.state?.count ?? 0;
     const numbers = { first, count: first, logged: first };
     this.state = { bucket, id, sealedSeed, saltKey, ...numbers, head: id, phase: "adopting" };
-    this.note({ op: "start" });
+    this.record({ op: "start" });
   }
 
   /**
@@ -91,7 +91,7 @@ export class Trail {
     const { rows } = this;
     const { count: seq } = old;
     this.state = { ...old, logged: seq };
-    this.note({ op: "end", detail: nextId });
+    this.record({ op: "end", detail: nextId });
     const text = rows.get(rowKeys.record(this.cause.bucketId, seq), AS_STORED);
     invariant(text !== null, "audit: the record that was just written is there");
     if (spareId === null) return;
@@ -106,11 +106,11 @@ export class Trail {
     const from = this.state.phase;
     invariant(from !== phase && from !== "deleted", `audit: ${phase} may follow ${from}`);
     this.state = { ...this.state, phase };
-    this.note({ op: phase });
+    this.record({ op: phase });
   }
 
   /** Appends a record and returns its number, or null if the bucket is not audited. */
-  note(noted: Noted): number | null {
+  record(noted: RecordFields): number | null {
     const { state, rows, timeMs, by } = this;
     if (state === null) return null;
     invariant(
@@ -119,23 +119,23 @@ export class Trail {
     );
     const { bucketId } = this.cause;
     const { bucket, count: seq, head: prev, logged } = state;
-    if (seq - logged >= BACKLOG_COUNT_MAX) throw new Refusal("AuditBacklog");
-    const salt = hashOf(`${state.saltKey} ${seq}`).slice(0, SALT_LENGTH);
+    if (seq - logged >= BACKLOG_COUNT_MAX) throw new LeaderRefusal("AuditBacklog");
+    const salt = auditHash(`${state.saltKey} ${seq}`).slice(0, SALT_LENGTH);
     const text = utf8(recordText({ bucket, seq, prev, timeMs, by, ...noted, salt }));
     rows.put(rowKeys.record(bucketId, seq), text);
     if (seq === logged) rows.put(rowKeys.auditWork(bucketId), NO_VALUE);
-    this.state = { ...state, count: seq + 1, head: hashOf(text) };
+    this.state = { ...state, count: seq + 1, head: auditHash(text) };
     this.isChanged = true;
     return seq;
   }
 
   /** Records a change to a version that does not affect its data. */
-  noteOn(op: string, key: string, version: ObjectVersion, detail?: string): void {
-    this.note({ op, key, version: versionIdOf(version), stamp: version.stamp, detail });
+  recordChange(op: string, key: string, version: ObjectVersion, detail?: string): void {
+    this.record({ op, key, version: versionIdOf(version), stamp: version.stamp, detail });
   }
 
   /** Records a new or adopted version. `digests` has one digest per part, or one for the whole object. */
-  noteVersion(
+  recordVersion(
     op: "put" | "adopt",
     key: string,
     version: Omit<ObjectVersion, "auditSeq">,
@@ -144,19 +144,19 @@ export class Trail {
     if (this.state === null) return null;
     const { stamp, size, etag, isMarker, manifest, encryption } = version;
     const named = { key, version: versionIdOf(version), stamp };
-    if (isMarker) return this.note({ op: op === "put" ? "mark" : op, ...named });
+    if (isMarker) return this.record({ op: op === "put" ? "mark" : op, ...named });
     // The gateway read the body before the audit began. The client sends it again.
-    if (digests === null) throw new Refusal("AuditBegan");
+    if (digests === null) throw new LeaderRefusal("AuditBegan");
     // Only the client may reveal anything about the data under its key.
     const pieces = encryption?.isCustomer === true ? [] : digests;
     const parts = manifest === null || pieces.length === 0 ? undefined : pieces.length;
-    const sha256 = digestOf(pieces, manifest !== null);
+    const sha256 = objectDigest(pieces, manifest !== null);
     if (parts !== undefined)
       this.rows.put(
         rowKeys.recordParts(this.cause.bucketId, this.state.count),
         digestsRow.encode({ digests: pieces }),
       );
-    return this.note({ op, ...named, size, etag, sha256, parts, detail: locksText(version) });
+    return this.record({ op, ...named, size, etag, sha256, parts, detail: locksText(version) });
   }
 
   settle(): void {
@@ -165,7 +165,7 @@ export class Trail {
 }
 
 /** Moves the cursors of the relay. A deleted bucket's records go once all of them are in the log. */
-export function noteLogged(rows: Rows, { items }: CommandOf<"audit-logged">): void {
+export function advanceLogged(rows: S3Rows, { items }: CommandOf<"audit-logged">): void {
   let room = FORGOTTEN_COUNT_MAX;
   for (const { bucketId, count } of items) {
     const before = auditOf(rows, bucketId);

@@ -3,14 +3,14 @@
  * and get no map of their own.
  */
 import type { AuditRecord } from "./record.ts";
-import { isWeakened, type Lock, lockAfter } from "./retention.ts";
+import { isWeakened, lockAfter, type RecordedLock } from "./retention.ts";
 
 /** What the records say of a version that exists. */
-export type Recorded = Pick<AuditRecord, "seq" | "size" | "etag" | "sha256" | "parts"> & {
+export type RecordedVersion = Pick<AuditRecord, "seq" | "size" | "etag" | "sha256" | "parts"> & {
   readonly key: string;
   readonly version: string;
   readonly stamp: number;
-  lock: Lock | undefined;
+  lock: RecordedLock | undefined;
   /** The version's Last-Modified, from its record or else from the first listing. */
   dateS: number | undefined;
 };
@@ -19,7 +19,7 @@ export type Recorded = Pick<AuditRecord, "seq" | "size" | "etag" | "sha256" | "p
  * Builds a version from its record. A delete marker's record is dated later than the marker if the same
  * command ended a retention first.
  */
-export function recordedBy(record: AuditRecord, previousMs: number): Recorded {
+export function versionFromRecord(record: AuditRecord, previousMs: number): RecordedVersion {
   const { key = "", version = "", stamp = 0, seq, size, etag, sha256, parts, op, timeMs } = record;
   const isDated = op === "put" || (op === "mark" && timeMs !== previousMs);
   const dateS = isDated ? Math.floor(timeMs / 1_000) : undefined;
@@ -27,7 +27,7 @@ export function recordedBy(record: AuditRecord, previousMs: number): Recorded {
 }
 
 /** Says how a version has changed. Returns null for the same write with a lock that is no weaker. */
-export function differenceOf(before: Recorded, now: Recorded): string | null {
+export function differenceOf(before: RecordedVersion, now: RecordedVersion): string | null {
   if (before.size !== now.size || before.etag !== now.etag || before.sha256 !== now.sha256)
     return "its bytes differ";
   if (before.stamp !== now.stamp) return "it is another write of the same bytes";
@@ -37,20 +37,20 @@ export function differenceOf(before: Recorded, now: Recorded): string | null {
   return isWeaker ? "its lock is weaker" : null;
 }
 
-export class Versions {
-  private readonly keys = new Map<string, Recorded | Map<string, Recorded>>();
+export class RecordedVersions {
+  private readonly keys = new Map<string, RecordedVersion | Map<string, RecordedVersion>>();
 
   hasKey(key: string): boolean {
     return this.keys.has(key);
   }
 
-  get(key: string, version: string): Recorded | undefined {
+  get(key: string, version: string): RecordedVersion | undefined {
     const found = this.keys.get(key);
     if (found instanceof Map) return found.get(version);
     return found?.version === version ? found : undefined;
   }
 
-  set(recorded: Recorded): void {
+  set(recorded: RecordedVersion): void {
     const { key, version } = recorded;
     const found = this.keys.get(key);
     if (found instanceof Map) found.set(version, recorded);
@@ -58,14 +58,14 @@ export class Versions {
     else this.keys.set(key, new Map([[found.version, found]]).set(version, recorded));
   }
 
-  delete({ key, version }: Recorded): void {
+  delete({ key, version }: RecordedVersion): void {
     const found = this.keys.get(key);
     if (found instanceof Map && found.size > 1) found.delete(version);
     else this.keys.delete(key);
   }
 
-  all(): Recorded[] {
-    const all: Recorded[] = [];
+  all(): RecordedVersion[] {
+    const all: RecordedVersion[] = [];
     for (const found of this.keys.values())
       if (found instanceof Map) for (const each of found.values()) all.push(each);
       else all.push(found);
@@ -73,11 +73,11 @@ export class Versions {
   }
 
   /** Returns the versions whose key has a newer version that `counts` accepts. */
-  covered(counts: (recorded: Recorded) => boolean): Set<Recorded> {
-    const covered = new Set<Recorded>();
+  covered(counts: (recorded: RecordedVersion) => boolean): Set<RecordedVersion> {
+    const covered = new Set<RecordedVersion>();
     for (const found of this.keys.values()) {
       if (!(found instanceof Map)) continue;
-      let newest: Recorded | null = null;
+      let newest: RecordedVersion | null = null;
       for (const each of found.values())
         if ((newest === null || each.stamp > newest.stamp) && counts(each)) newest = each;
       for (const each of found.values()) if (each !== newest) covered.add(each);

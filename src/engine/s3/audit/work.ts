@@ -6,7 +6,7 @@ import type { S3Node } from "../chunks/node.ts";
 import { prefixes } from "../metadata/schema.ts";
 import { adoptAll, type HashVersion } from "./adopt.ts";
 import type { LogClient } from "./log-client.ts";
-import { Relay, type SeedOf } from "./relay.ts";
+import { AuditRelay, type OpenAuditSeed } from "./relay.ts";
 
 const RELAY_MS = 100;
 const IDLE_MS = 1_000;
@@ -15,14 +15,14 @@ const IDLE_MS = 1_000;
 export function startAuditWork(
   table: S3Node,
   log: LogClient,
-  seedOf: SeedOf,
+  seedOf: OpenAuditSeed,
   hash: HashVersion,
 ): Future<void>[] {
   const { deps } = table;
-  const relay = new Relay(deps, log, seedOf);
+  const relay = new AuditRelay(deps, log, seedOf);
   const retryAtMs = new Map<string, number>();
   let isNeeded = false;
-  function* turn(): ReturnType<Relay["turn"]> {
+  function* turn(): ReturnType<AuditRelay["turn"]> {
     isNeeded =
       deps.leader() === deps.self && deps.read((rows) => rows.first(prefixes.audit) !== null);
     yield* relay.turn();

@@ -54,10 +54,10 @@ export function isIntact(id: ChunkId, index: number, block: Uint8Array): boolean
   return stored === checksumOf(id, index, dataOf(block));
 }
 
-export type Sized = { readonly id: ChunkId; readonly size: number };
+export type ChunkRef = { readonly id: ChunkId; readonly size: number };
 
 export function isBlockOf(
-  { id, size }: Sized,
+  { id, size }: ChunkRef,
   index: number,
   block: Uint8Array,
   blockBytes: number,
@@ -67,7 +67,7 @@ export function isBlockOf(
 }
 
 /** Checks a block that has arrived for storing. Throws FRAME_CORRUPT. */
-export function mustBeIntact(
+export function requireIntact(
   { id, index, isLast, block }: RequestOf<"chunk.write">,
   blockBytes: number,
 ): void {

@@ -5,7 +5,7 @@ import { nextU32, pickRandom, prng } from "../../base/prng.ts";
 import { binarySearch } from "../../base/search.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
-import type { Row, Rows } from "../metadata/rows.ts";
+import type { S3Row, S3Rows } from "../metadata/rows.ts";
 import {
   bootOf,
   bootRow,
@@ -22,7 +22,7 @@ import {
 import { type S3Deps, scanPages } from "./deps.ts";
 
 /** The size limit of a batch. It is copied whole before any copy is recorded, and a restart repeats it. */
-export const BATCH_BYTES_MAX = 256 * 1_024 * 1_024;
+export const CHUNK_BATCH_BYTES_MAX = 256 * 1_024 * 1_024;
 /** With fewer chunks than this, the sample has them all. */
 const WHOLE_COUNT = 1_024;
 /** A sample has the oldest chunks, some random ones, and the last ones of the newest and of the current boots. */
@@ -33,12 +33,12 @@ const DRAWS_PER_TURN = 128;
 /** The counters `[from, to)` of a boot, from its first live chunk to its last. */
 type BootRange = { readonly boot: number; readonly from: number; readonly to: number };
 
-export const chunkIn = ({ key, value }: Row): Chunk => ({
+export const decodeChunkRow = ({ key, value }: S3Row): Chunk => ({
   id: keyParts.chunk(key),
   ...chunkRow.decode(value),
 });
 
-export function chunkAt(rows: Rows, id: ChunkId): Chunk | null {
+export function chunkAt(rows: S3Rows, id: ChunkId): Chunk | null {
   const row = rows.get(rowKeys.chunk(id), chunkRow);
   return row && { id, ...row };
 }
@@ -46,7 +46,7 @@ export function chunkAt(rows: Rows, id: ChunkId): Chunk | null {
 /** Cuts chunks into runs that end where their cost reaches `costMax`. */
 export function* batchesOf(
   chunks: readonly Chunk[],
-  costMax = BATCH_BYTES_MAX,
+  costMax = CHUNK_BATCH_BYTES_MAX,
   costOf = ({ size }: Chunk): number => size,
 ): Generator<readonly [Chunk, ...Chunk[]]> {
   let batch: Chunk[] = [];
@@ -68,36 +68,36 @@ export function scanChunks(
   first: ChunkId = FIRST_CHUNK,
   prefix: Uint8Array = prefixes.chunk,
 ): Task {
-  function* visit(page: readonly Row[]): Task {
-    for (const batch of batchesOf(page.map(chunkIn))) yield* work(batch);
+  function* visit(page: readonly S3Row[]): Task {
+    for (const batch of batchesOf(page.map(decodeChunkRow))) yield* work(batch);
   }
   return scanPages(deps, prefix, visit, rowKeys.chunk(first));
 }
 
 /** For each current boot, its first chunk that may still be committed. */
-export const floorsIn = (rows: Rows): ChunkId[] =>
+export const commitFloors = (rows: S3Rows): ChunkId[] =>
   Array.from(rows.scan(prefixes.boot), ({ key, value }) =>
     chunkIdOf(keyParts.number(key), bootRow.decode(value).floor),
   );
 
 /** Whether there are so few chunks that the sample has them all. */
-export const isSampleWhole = (rows: Rows): boolean =>
+export const isSampleWhole = (rows: S3Rows): boolean =>
   rows.page(prefixes.chunk, prefixes.chunk, WHOLE_COUNT).length < WHOLE_COUNT;
 
 /** Draws a new sample of chunks. It always includes the newest, which an old copy of a disk lacks. */
 export function* sampleChunks(deps: S3Deps): Task<Chunk[]> {
   const oldest = deps.read((rows) =>
-    rows.page(prefixes.chunk, prefixes.chunk, WHOLE_COUNT).map(chunkIn),
+    rows.page(prefixes.chunk, prefixes.chunk, WHOLE_COUNT).map(decodeChunkRow),
   );
   if (oldest.length < WHOLE_COUNT) return oldest;
   const found = new Map(oldest.slice(0, SAMPLE.oldestCount).map((chunk) => [chunk.id, chunk]));
   const add = (first: ChunkId, count: number): void => {
     const prefix = rowKeys.chunksOf(bootOf(first));
     for (const row of deps.read((rows) => rows.page(prefix, rowKeys.chunk(first), count)))
-      found.set(keyParts.chunk(row.key), chunkIn(row));
+      found.set(keyParts.chunk(row.key), decodeChunkRow(row));
   };
   const ranges = yield* bootRanges(deps);
-  const current = deps.read(floorsIn).map(bootOf);
+  const current = deps.read(commitFloors).map(bootOf);
   for (const [at, { boot, to }] of ranges.entries()) {
     if (at < ranges.length - SAMPLE.bootCount && !current.includes(boot)) continue;
     add(chunkIdOf(boot, Math.max(0, to - SAMPLE.lastCount)), SAMPLE.lastCount);
@@ -147,7 +147,7 @@ function* bootRanges(deps: S3Deps): Task<BootRange[]> {
 }
 
 /** Finds the counter of a boot's last live chunk, by bisection: rows can only be read forwards. */
-function lastCounterOf(rows: Rows, boot: number): number {
+function lastCounterOf(rows: S3Rows, boot: number): number {
   const hasFrom = (counter: number): boolean =>
     rows.first(rowKeys.chunksOf(boot), rowKeys.chunk(chunkIdOf(boot, counter))) !== null;
   let [low, high] = [0, 1];

@@ -10,10 +10,10 @@ import { waitAtMost } from "../../host/host.ts";
 import { Future, spawn, type Task } from "../../host/task.ts";
 import { votersIn } from "../metadata/change.ts";
 import type { S3Command } from "../metadata/commands.ts";
-import { agree, CLOCK_MOVED } from "../metadata/dated.ts";
+import { CLOCK_MOVED, clocksAgree } from "../metadata/dated.ts";
 import { AUTOMATIC_FORMAT, isUpgraded } from "../metadata/format.ts";
 import { bucketRow, rowKeys } from "../metadata/schema.ts";
-import type { Done } from "../metadata/service.ts";
+import type { CommitResult } from "../metadata/service.ts";
 import { commit, type S3Deps } from "./deps.ts";
 import { FORMAT_CHUNK } from "./upgrade.ts";
 
@@ -72,8 +72,8 @@ function presentOf(round: Round, before: Present | null): Present | null {
   const bounds = boundsOf(round, "wallMs");
   if (bounds === null) return null;
   const { low, high } = bounds;
-  if (agree(low, high)) return { offsetMs: high, isAgreed: true };
-  const known = [high, low].find((each) => before?.isAgreed && agree(each, before.offsetMs));
+  if (clocksAgree(low, high)) return { offsetMs: high, isAgreed: true };
+  const known = [high, low].find((each) => before?.isAgreed && clocksAgree(each, before.offsetMs));
   return { offsetMs: known ?? high, isAgreed: known !== undefined };
 }
 
@@ -120,7 +120,7 @@ export class AgreedClock {
   }
 
   /** Sends a command with the times that it needs. It is sent again only if its date was refused. */
-  *commit(given: S3Command): Task<Done> {
+  *commit(given: S3Command): Task<CommitResult> {
     const { deps } = this;
     for (let attempt = 0; attempt < DATING_ATTEMPTS_MAX; attempt++) {
       const command = yield* this.forLocks(given);
@@ -192,7 +192,7 @@ export class AgreedClock {
     const enough = new Future<void>();
     let waitingCount = voters.length;
     for (const voter of voters) {
-      const pending = spawn(this.askVoter(voter, round, areAllAble));
+      const pending = spawn(this.pollVoter(voter, round, areAllAble));
       pending.onDone(() => {
         pending.result();
         if (--waitingCount === 0 || (isClose(round, "wallMs") && isClose(round, "steadyMs")))
@@ -213,7 +213,7 @@ export class AgreedClock {
   }
 
   /** Reads a voter's clock. It checks the release first, since an older one would close the link. */
-  private *askVoter(voter: NodeId, round: Round, isAble: boolean): Task<void> {
+  private *pollVoter(voter: NodeId, round: Round, isAble: boolean): Task<void> {
     const { deps } = this;
     if (!isAble) {
       const format = yield* deps.call(voter, { kind: "chunk.read", id: FORMAT_CHUNK, index: 0 });

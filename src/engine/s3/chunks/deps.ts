@@ -17,10 +17,10 @@ import type { TransferQueue } from "../../host/transfer-queue.ts";
 import type { Space } from "../../store/os/file-system.ts";
 import { type Answer, refusalError } from "../../wire/messages.ts";
 import type { S3Command } from "../metadata/commands.ts";
-import { type Dating, encodeDated } from "../metadata/dated.ts";
-import { after, type Row, type Rows } from "../metadata/rows.ts";
+import { type CommandTimes, encodeDated } from "../metadata/dated.ts";
+import { nextRowKey, type S3Row, type S3Rows } from "../metadata/rows.ts";
 import type { ChunkId } from "../metadata/schema.ts";
-import type { Done } from "../metadata/service.ts";
+import type { CommitResult } from "../metadata/service.ts";
 import type { StorePaces } from "./transfer/store-paces.ts";
 
 export type S3Settings = {
@@ -78,7 +78,7 @@ export type S3Deps = Host & {
   readonly small: SmallRows;
   readonly notes: CursorRows;
   /** Reads the newest chosen state that this node knows. Throws NOT_READY during a store sync. */
-  read<T>(work: (rows: Rows) => T): T;
+  read<T>(work: (rows: S3Rows) => T): T;
   /** The rows that all calls of `read` have read. The simulator does not count them. */
   readonly rowReadCount?: number;
   /** The space of each file system that takes new chunk files. */
@@ -104,8 +104,8 @@ export type S3Deps = Host & {
 export function* commit(
   deps: S3Deps,
   command: S3Command,
-  dating: Dating | null = null,
-): Task<Done> {
+  dating: CommandTimes | null = null,
+): Task<CommitResult> {
   const answer = yield* deps.ask({ kind: "table.command", body: encodeDated(command, dating) });
   if (answer.kind === "table.done") return answer;
   if (answer.kind !== "refused" || answer.code !== "USAGE") throw unexpected(answer);
@@ -123,7 +123,7 @@ export function* catchUp(deps: S3Deps, local = false, minVersion = 0): Task<void
 export type Consistency = "local" | "linearizable";
 
 /** Waits until this replica is fresh enough for an S3 request. */
-export function* freshFor(
+export function* awaitFreshness(
   deps: S3Deps,
   request: { readonly isRead: boolean; readonly mode: Consistency; readonly minVersion: number },
 ): Task {
@@ -144,7 +144,7 @@ export const PAGE_ROWS = 256;
 export function* scanPages(
   deps: S3Deps,
   prefix: Uint8Array,
-  work: (page: readonly Row[]) => Task<void>,
+  work: (page: readonly S3Row[]) => Task<void>,
   first: Uint8Array = prefix,
 ): Task<void> {
   for (let from = first; ; ) {
@@ -152,19 +152,19 @@ export function* scanPages(
     yield* work(page);
     const last = page[PAGE_ROWS - 1];
     if (last === undefined) return;
-    from = after(last.key);
+    from = nextRowKey(last.key);
     yield* sleep(deps, 1, "scan");
   }
 }
 
 /** A digest of the disks in use, and of which are being emptied. */
-export function disksText(deps: S3Deps): string {
+export function disksDigest(deps: S3Deps): string {
   const disks = deps.chunkDisks().map(({ name, seenId, isEmptying }) => [name, seenId, isEmptying]);
-  return digestOf(disks);
+  return changeDigest(disks);
 }
 
 /** A short hash of any JSON value, for detecting a change. */
-export const digestOf = (facts: unknown): string =>
+export const changeDigest = (facts: unknown): string =>
   Bun.hash.xxHash3(JSON.stringify(facts)).toString(16);
 
 /** What the writers and readers of chunks need, in any thread. */
@@ -175,14 +175,14 @@ export type MoverDeps = Pick<Host, "self" | "call" | "timer" | "monotonicMs" | "
 /** What the writers and readers of one thread share. */
 export type MoverParts = {
   readonly deps: MoverDeps;
-  readonly router: Router;
+  readonly router: ChunkRouter;
   readonly paces: StorePaces;
   /** The queue in which uploads take turns once their links are congested. */
   readonly uploads: TransferQueue;
 };
 
 /** The chunk locations and store health, which only the main thread knows. */
-export type Router = {
+export type ChunkRouter = {
   /** The nodes that hold a chunk, in the order in which to ask them. */
   sourcesOf(id: ChunkId): Task<readonly NodeId[]>;
   /** Reports that a store has failed or is slow. */

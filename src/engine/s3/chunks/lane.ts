@@ -17,15 +17,15 @@ import { type ChunkId, chunkIdOf, chunkName } from "../metadata/schema.ts";
 import {
   blockCountOf,
   CHECKSUM_BYTES,
+  type ChunkRef,
   isBlockOf,
-  mustBeIntact,
-  type Sized,
+  requireIntact,
   storedBytesOf,
 } from "./blocks.ts";
-import type { Router, S3Settings } from "./deps.ts";
+import type { ChunkRouter, S3Settings } from "./deps.ts";
 import { ChunkDisks } from "./storage/chunk-disks.ts";
 import type { ChunkDraft, DiskChunks } from "./storage/chunks.ts";
-import { Mover } from "./transfer/mover.ts";
+import { ChunkMover } from "./transfer/mover.ts";
 import { BlockReader } from "./transfer/reader.ts";
 import { WINDOW_BLOCKS_MAX } from "./transfer/transfer-window.ts";
 
@@ -38,10 +38,10 @@ export const SEALED_COUNT_MAX = 65_536;
 export const ACK: Answer = { kind: "chunk.ack" };
 
 /** How a copy is checked: by its size, or by reading it, perhaps at a limited rate. */
-export type Depth = { readonly reads: boolean; readonly bytesPerMs?: number };
+export type CheckDepth = { readonly reads: boolean; readonly bytesPerMs?: number };
 
 /** A chunk, and its bytes on disk. */
-export type Stored = { readonly id: ChunkId; readonly bytes: number };
+export type StoredChunk = { readonly id: ChunkId; readonly bytes: number };
 
 /** The bytes that a thread's chunk store has written and read. The main thread reads the lanes' counters. */
 export type Traffic = Float64Array;
@@ -59,38 +59,38 @@ export type LaneDeps = Omit<Host, "files"> & {
   readonly traffic: Traffic;
 };
 
-export type ChunksOfMain = Router & {
+export type MainChunkCalls = ChunkRouter & {
   /** Answers a request that needs no file. A read finds only a small chunk. */
   answerWithoutFiles(body: WireRequest): Task<Answer>;
 };
 
-export type ChunksOfLane = ReturnType<ChunkLane["functions"]>;
+export type LaneChunkCalls = ReturnType<ChunkLane["functions"]>;
 
 /** A chunk that is being received: its temporary file, and the indexes of the blocks in it. */
 type Staging = { readonly file: ChunkDraft; readonly written: Set<number> };
 
 export class ChunkLane {
   readonly chunks: ChunkDisks;
-  readonly mover: Mover;
+  readonly mover: ChunkMover;
   private readonly deps: LaneDeps;
-  private readonly main: Pipe<ChunksOfMain>;
+  private readonly main: Pipe<MainChunkCalls>;
   /** Limits the blocks in flight for all background copies of this lane. */
   private readonly copyQueue: TransferQueue;
   private readonly staging = new Map<ChunkId, Staging>();
-  private readonly sealed: Stored[] = []; // new chunks that the collector has not taken yet
+  private readonly sealed: StoredChunk[] = []; // new chunks that the collector has not taken yet
 
-  constructor(deps: LaneDeps, main: Pipe<ChunksOfMain>) {
+  constructor(deps: LaneDeps, main: Pipe<MainChunkCalls>) {
     this.deps = deps;
     this.main = main;
     this.copyQueue = new TransferQueue(deps, WINDOW_BLOCKS_MAX * deps.settings.blockBytes);
     this.chunks = new ChunkDisks(deps, deps.number);
-    const router: Router = {
+    const router: ChunkRouter = {
       *sourcesOf(id) {
         return yield* main.call("sourcesOf", id);
       },
       failed: (node) => main.notify("failed", node),
     };
-    this.mover = new Mover(deps, router, deps.laneCount);
+    this.mover = new ChunkMover(deps, router, deps.laneCount);
     main.serve(this.functions());
   }
 
@@ -107,7 +107,7 @@ export class ChunkLane {
       }
       if (body.kind === "chunk.read") {
         const block = yield* this.chunks.read(body.id, body.index);
-        count(this.deps.traffic, READ, block?.length ?? 0);
+        countTraffic(this.deps.traffic, READ, block?.length ?? 0);
         if (block !== null || body.index > 0) return { kind: "chunk.block", block };
       }
       return yield* this.main.call("answerWithoutFiles", body);
@@ -135,8 +135,8 @@ export class ChunkLane {
       syncRemovals: () => chunks.syncRemovals(),
       bytesOf: (ids: readonly ChunkId[]) => ids.map((id) => chunks.bytesOf(id)),
       remove: (ids: readonly ChunkId[]) => chunks.remove(ids),
-      isWhole: (chunk: Sized, depth: Depth) => this.isWhole(chunk, depth),
-      copy: (chunk: Sized, sources: readonly NodeId[]) => this.copy(chunk, sources),
+      isWhole: (chunk: ChunkRef, depth: CheckDepth) => this.isWhole(chunk, depth),
+      copy: (chunk: ChunkRef, sources: readonly NodeId[]) => this.copy(chunk, sources),
       isEmptying: () => this.deps.disks.all.some(({ isEmptying }) => isEmptying),
       settle: (id: ChunkId, size: number | null, sources: readonly NodeId[]) =>
         this.settle(id, size, sources),
@@ -159,8 +159,8 @@ export class ChunkLane {
 
   private *write(body: RequestOf<"chunk.write">): Task<void> {
     const { id, index, isLast, block } = body;
-    mustBeIntact(body, this.deps.settings.blockBytes);
-    count(this.deps.traffic, WRITTEN, block.length);
+    requireIntact(body, this.deps.settings.blockBytes);
+    countTraffic(this.deps.traffic, WRITTEN, block.length);
     if (isLast) return yield* this.seal(id, index, block);
     const staging = this.staging.get(id) ?? this.stage(id);
     yield* staging.file.write(index, block);
@@ -205,8 +205,8 @@ export class ChunkLane {
   }
 
   private *isWhole(
-    chunk: Sized,
-    { reads, bytesPerMs }: Depth,
+    chunk: ChunkRef,
+    { reads, bytesPerMs }: CheckDepth,
     chunks: ChunkDisks | DiskChunks = this.chunks,
   ): Task<boolean> {
     const { deps } = this;
@@ -222,7 +222,7 @@ export class ChunkLane {
     return true;
   }
 
-  private *copy(chunk: Sized, sources: readonly NodeId[]): Task<void> {
+  private *copy(chunk: ChunkRef, sources: readonly NodeId[]): Task<void> {
     const { deps, chunks } = this;
     const { blockBytes } = deps.settings;
     const last = blockCountOf(chunk.size, blockBytes) - 1;
@@ -238,7 +238,7 @@ export class ChunkLane {
   }
 
   /** Fetches a chunk's blocks concurrently, and writes all but the last, which it returns. */
-  private *fill(draft: ChunkDraft, chunk: Sized, sources: readonly NodeId[]): Task<Uint8Array> {
+  private *fill(draft: ChunkDraft, chunk: ChunkRef, sources: readonly NodeId[]): Task<Uint8Array> {
     const { copyQueue } = this;
     const { blockBytes } = this.deps.settings;
     const last = blockCountOf(chunk.size, blockBytes) - 1;
@@ -268,6 +268,6 @@ export const isSmallWrite = (
   smallBytesMax: number,
 ): boolean => index === 0 && isLast && block.length <= storedBytesOf(smallBytesMax, smallBytesMax);
 
-export function count(traffic: Traffic, direction: number, bytes: number): void {
+export function countTraffic(traffic: Traffic, direction: number, bytes: number): void {
   traffic[direction] = (traffic[direction] ?? 0) + bytes;
 }

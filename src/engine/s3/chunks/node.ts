@@ -22,33 +22,33 @@ import { waitAtMost } from "../../host/host.ts";
 import { Future, spawn, spawnQueued, type Task } from "../../host/task.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import type { S3Command } from "../metadata/commands.ts";
-import { formatNeededBy, isUpgraded, isUsed } from "../metadata/format.ts";
+import { formatNeededBy, isS3Used, isUpgraded } from "../metadata/format.ts";
 import { chunkRow, rowKeys } from "../metadata/schema.ts";
-import type { Done } from "../metadata/service.ts";
+import type { CommitResult } from "../metadata/service.ts";
+import { ChunkIdAllocator } from "./chunk-ids.ts";
 import { AgreedClock } from "./clock.ts";
-import { catchUp, type Router, type S3Deps } from "./deps.ts";
+import { type ChunkRouter, catchUp, type S3Deps } from "./deps.ts";
 import {
+  ChunkCollector,
   type CollectOptions,
-  Collector,
   type CollectReport,
   emptyCollect,
 } from "./garbage/collector.ts";
-import { type ExpiryReport, expire } from "./garbage/expiry.ts";
-import { ExpiryRests } from "./garbage/expiry-rests.ts";
+import { type ExpiryReport, runExpiry } from "./garbage/expiry.ts";
+import { ExpiryThrottle } from "./garbage/expiry-throttle.ts";
 import { PendingWrite } from "./pending.ts";
 import { Placement } from "./placement.ts";
 import { CopyCheck } from "./repair/check.ts";
 import { findLostObjects } from "./repair/lost.ts";
-import { OwedCopies } from "./repair/owed.ts";
-import { type Census, Rebalancer, takeCensus } from "./repair/rebalance.ts";
+import { type HolderCensus, Rebalancer, takeCensus } from "./repair/rebalance.ts";
 import { emptyRepair, Repairer, type RepairReport } from "./repair/repair.ts";
 import { ChunkScrubber } from "./repair/scrubber.ts";
-import { Sessions } from "./sessions.ts";
-import { Settler } from "./storage/settle.ts";
+import { UnderReplicated } from "./repair/under-replicated.ts";
+import { DiskMigrator } from "./storage/migrate.ts";
 import { ChunkStore, type LaneEnds } from "./storage/store.ts";
-import { Mover } from "./transfer/mover.ts";
-import { Manifests } from "./transfer/reader.ts";
-import { FORMAT_CHUNK, Upgrader } from "./upgrade.ts";
+import { ChunkMover } from "./transfer/mover.ts";
+import { ManifestCache } from "./transfer/reader.ts";
+import { FORMAT_CHUNK, FormatUpgrader } from "./upgrade.ts";
 
 const PROBE_DOWN_MS = 1_000;
 const PROBE_ALL_MS = 15_000;
@@ -67,15 +67,15 @@ export class S3Node {
   readonly deps: S3Deps;
   readonly store: ChunkStore;
   readonly placement: Placement;
-  readonly sessions: Sessions;
-  readonly collector: Collector;
-  readonly upgrader: Upgrader;
+  readonly sessions: ChunkIdAllocator;
+  readonly collector: ChunkCollector;
+  readonly upgrader: FormatUpgrader;
   readonly clock: AgreedClock;
-  readonly manifests = new Manifests();
+  readonly manifests = new ManifestCache();
   /** The report of the newest garbage collection, or null before the first. */
   lastCollect: CollectReport | null = null;
   /** Moves small bodies, and counts the transfers of all threads. */
-  readonly mover: Mover;
+  readonly mover: ChunkMover;
   /** This node is the leader of a slaves-only cluster, and has closed its S3 port. */
   isWithdrawn = false;
   private leadsSinceMs = 0; // when this node started, or last saw that it was not the leader
@@ -83,13 +83,13 @@ export class S3Node {
   readonly check: CopyCheck;
   readonly scrubber: ChunkScrubber;
   readonly rebalancer: Rebalancer;
-  readonly settler: Settler;
-  private readonly owed: OwedCopies;
-  private readonly expiryRests = new ExpiryRests();
+  readonly settler: DiskMigrator;
+  private readonly underReplicated: UnderReplicated;
+  private readonly expiryRests = new ExpiryThrottle();
 
   constructor(deps: S3Deps, lanes: LaneEnds) {
     const placement = new Placement(deps);
-    const router: Router = {
+    const router: ChunkRouter = {
       *sourcesOf(id) {
         // An object that was deleted during the download has no row. Its chunks may still exist.
         const row = deps.read((rows) => rows.get(rowKeys.chunk(id), chunkRow));
@@ -99,23 +99,23 @@ export class S3Node {
     };
     this.deps = deps;
     this.placement = placement;
-    this.mover = new Mover(deps, router, 1);
+    this.mover = new ChunkMover(deps, router, 1);
     this.store = new ChunkStore(deps, lanes, this.mover);
-    this.upgrader = new Upgrader(deps);
+    this.upgrader = new FormatUpgrader(deps);
     this.clock = new AgreedClock(deps);
-    this.sessions = new Sessions(deps);
+    this.sessions = new ChunkIdAllocator(deps);
     this.repairer = new Repairer(this);
-    this.collector = new Collector(deps, this.repairer, this.store);
-    this.owed = new OwedCopies(this);
+    this.collector = new ChunkCollector(deps, this.repairer, this.store);
+    this.underReplicated = new UnderReplicated(this);
     this.check = new CopyCheck(this);
     this.scrubber = new ChunkScrubber(deps, this.repairer);
     this.rebalancer = new Rebalancer(this);
-    this.settler = new Settler(deps, this.store, this.repairer.lock);
+    this.settler = new DiskMigrator(deps, this.store, this.repairer.lock);
   }
 
   /** Whether this node has looked for its missing copies since its start, and fetched what it could. */
   get hasRefilled(): boolean {
-    return (this.check.hasChecked && this.owed.hasPaid) || !this.deps.read(isUsed);
+    return (this.check.hasChecked && this.underReplicated.hasCaughtUp) || !this.deps.read(isS3Used);
   }
 
   /** Answers a `chunk.*` request. */
@@ -131,10 +131,10 @@ export class S3Node {
   }
 
   /** Sends a command to the leader, after upgrading the rows if it needs that. */
-  *commit(command: S3Command): Task<Done> {
+  *commit(command: S3Command): Task<CommitResult> {
     yield* this.upgrader.require(formatNeededBy(command));
     // A new cluster upgrades now, while it has all its nodes. Later, one that is down would delay that.
-    if (command.kind === "create-bucket") yield* this.upgrader.obstacle();
+    if (command.kind === "create-bucket") yield* this.upgrader.tryUpgrade();
     return yield* this.clock.commit(command);
   }
 
@@ -157,7 +157,7 @@ export class S3Node {
   /** First half of `cairn s3 gc`, on every node: expires metadata and raises the commit floor. */
   *prepareCollect(report: ExpiryReport): Task<void> {
     yield* catchUp(this.deps);
-    yield* expire(this.deps, this.clock, this.isGone, report);
+    yield* runExpiry(this.deps, this.clock, this.isGone, report);
     yield* this.sessions.raiseFloor();
   }
 
@@ -192,7 +192,7 @@ export class S3Node {
   }
 
   /** Counts the chunks that depend on a node. */
-  *census(node: NodeId, census: Census): Task<void> {
+  *census(node: NodeId, census: HolderCensus): Task<void> {
     yield* catchUp(this.deps);
     yield* this.placement.probe(this.deps.members());
     yield* takeCensus(this, node, census);
@@ -214,7 +214,7 @@ export class S3Node {
     this.leadsSinceMs = deps.monotonicMs();
     const collectMs = Math.min(COLLECT_MS, Math.max(graceMs, FLOOR_MS));
     return [
-      spawn(repairer.recall()),
+      spawn(repairer.loadFailures()),
       ...(deps.settings.gateway === "slaves-only"
         ? [this.repeat(DEDICATE_MS, () => this.dedicateLeader())]
         : []),
@@ -266,7 +266,7 @@ export class S3Node {
     const { deps } = this;
     return this.repeat(periodMs, function* () {
       try {
-        if (deps.read(isUsed) && deps.members().includes(deps.self)) yield* work();
+        if (deps.read(isS3Used) && deps.members().includes(deps.self)) yield* work();
       } catch (error) {
         // No quorum, a store sync, a full disk: the next period tries again.
         if (!(error instanceof EngineError)) throw error;
@@ -306,7 +306,7 @@ export class S3Node {
 
   private *expireAtLeader(): Task<void> {
     if (this.deps.leader() !== this.deps.self) return;
-    yield* expire(
+    yield* runExpiry(
       this.deps,
       this.clock,
       this.isGone,
@@ -318,10 +318,10 @@ export class S3Node {
   /** Runs the repairs that failed copies, readers and under-replicated writes have queued. */
   private *repair(): Task {
     const report = emptyRepair();
-    yield* this.repairer.review(report);
+    yield* this.repairer.retryFailures(report);
     yield* this.repairer.checkSuspects(report);
     yield* this.collector.watchSealed();
-    yield* this.owed.pay();
+    yield* this.underReplicated.repair();
     yield* this.check.checkLate();
     yield* this.rebalancer.survey();
   }

@@ -10,17 +10,17 @@ import type { Task } from "../../host/task.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import { formatNeededBy } from "../metadata/format.ts";
 import type { Chunk, ChunkId } from "../metadata/schema.ts";
-import type { Done } from "../metadata/service.ts";
+import type { CommitResult } from "../metadata/service.ts";
+import type { ChunkIdAllocator } from "./chunk-ids.ts";
 import type { AgreedClock } from "./clock.ts";
 import type { Placement } from "./placement.ts";
-import type { Sessions } from "./sessions.ts";
 import type { NewChunk } from "./transfer/writer.ts";
-import type { Upgrader } from "./upgrade.ts";
+import type { FormatUpgrader } from "./upgrade.ts";
 
 type Parts = {
   readonly placement: Placement;
-  readonly sessions: Sessions;
-  readonly upgrader: Upgrader;
+  readonly sessions: ChunkIdAllocator;
+  readonly upgrader: FormatUpgrader;
   readonly clock: AgreedClock;
 };
 
@@ -46,7 +46,7 @@ export class PendingWrite {
   }
 
   /** Forwards the command to the leader. `chunk` must be durable, or null for an empty or inline body. */
-  *commit(chunk: Chunk | null, command: () => S3Command): Task<Done> {
+  *commit(chunk: Chunk | null, command: () => S3Command): Task<CommitResult> {
     const { placement, sessions, upgrader, clock } = this.parts;
     const missed = chunk && (yield* placement.missedZone(chunk.holders, this.targets));
     if (missed !== null)

@@ -41,8 +41,11 @@ function byScore(places: Topology, nodes: readonly NodeId[], id: ChunkId): NodeI
 }
 
 /** Where a chunk belongs among these nodes. */
-export const homesAmong = (nodes: readonly NodeId[], id: ChunkId, places = NO_TOPOLOGY): NodeId[] =>
-  spreadOverZones(places, byScore(places, nodes, id)).slice(0, COPY_COUNT);
+export const preferredNodes = (
+  nodes: readonly NodeId[],
+  id: ChunkId,
+  places = NO_TOPOLOGY,
+): NodeId[] => spreadOverZones(places, byScore(places, nodes, id)).slice(0, COPY_COUNT);
 
 export class Placement {
   /** The round-trip times of pings to the other stores. */
@@ -53,7 +56,7 @@ export class Placement {
   /** Stores that failed or were slow, with the time of the first failure. */
   private readonly downSinceMs = new Map<NodeId, number>();
   /** Stores that answered their last probe, but are low on space. */
-  private readonly crowded = new Set<NodeId>();
+  private readonly lowOnSpace = new Set<NodeId>();
 
   constructor(deps: S3Deps) {
     this.deps = deps;
@@ -68,7 +71,9 @@ export class Placement {
   }
 
   get isAnyCrowded(): boolean {
-    return this.crowded.size > 0 && this.deps.members().some((node) => this.crowded.has(node));
+    return (
+      this.lowOnSpace.size > 0 && this.deps.members().some((node) => this.lowOnSpace.has(node))
+    );
   }
 
   /** A fingerprint of the inputs of `order`, for detecting a change. */
@@ -77,7 +82,7 @@ export class Placement {
       node,
       this.isDown(node),
       this.isGone(node),
-      this.crowded.has(node),
+      this.lowOnSpace.has(node),
     ]);
     return JSON.stringify([states, this.deps.places(), this.dedicatedLeader()]);
   }
@@ -98,7 +103,7 @@ export class Placement {
 
   /** Returns the nodes where a chunk belongs while every member is up and has free space. */
   homes(id: ChunkId): NodeId[] {
-    return homesAmong(this.staying(), id, this.deps.places());
+    return preferredNodes(this.staying(), id, this.deps.places());
   }
 
   /**
@@ -132,7 +137,7 @@ export class Placement {
   }
 
   isCrowded(node: NodeId): boolean {
-    return this.crowded.has(node);
+    return this.lowOnSpace.has(node);
   }
 
   /** Whether a node was removed, or has been unreachable so long that its chunks are copied elsewhere. */
@@ -152,7 +157,7 @@ export class Placement {
     const places = this.deps.places();
     const leader = this.dedicatedLeader();
     const rankOf = (node: NodeId): number =>
-      (this.isDown(node) ? 4 : this.crowded.has(node) ? 2 : 0) + (node === leader ? 1 : 0);
+      (this.isDown(node) ? 4 : this.lowOnSpace.has(node) ? 2 : 0) + (node === leader ? 1 : 0);
     const others = this.staying().filter((node) => !holders.includes(node));
     const ranks = Map.groupBy(byScore(places, others, id), rankOf);
     const held = holders.filter((node) => this.counts(node));
@@ -215,7 +220,7 @@ export class Placement {
 
   private *pingBriefly(node: NodeId, roomy: NodeId[]): Task<void> {
     if (!(yield* waitAtMost(this.deps, ELSEWHERE_MS, spawn(this.ping(node))))) this.failed(node);
-    if (!this.isDown(node) && !this.crowded.has(node)) roomy.push(node);
+    if (!this.isDown(node) && !this.lowOnSpace.has(node)) roomy.push(node);
   }
 
   private dedicatedLeader(): NodeId | null {
@@ -226,8 +231,8 @@ export class Placement {
     const sentMs = this.deps.monotonicMs();
     const answer = yield* this.deps.call(node, { kind: "chunk.ping" });
     const isCrowded = answer.kind === "refused" && answer.code === "CHUNK_FULL";
-    if (isCrowded) this.crowded.add(node);
-    else this.crowded.delete(node);
+    if (isCrowded) this.lowOnSpace.add(node);
+    else this.lowOnSpace.delete(node);
     if (answer.kind === "chunk.ack" || isCrowded) this.downSinceMs.delete(node);
     else this.failed(node);
     if (node !== this.deps.self) this.recordPing(node, sentMs);

@@ -13,9 +13,9 @@ import { RELEASE_FORMAT } from "../../paxos/finalized.ts";
 import {
   AUTOMATIC_FORMAT,
   allowedFormatOf,
-  formatOf,
   isUpgraded,
   S3_FORMAT,
+  s3FormatOf,
 } from "../metadata/format.ts";
 import { chunkIdOf } from "../metadata/schema.ts";
 import { commit, type S3Deps } from "./deps.ts";
@@ -30,7 +30,7 @@ const RETRY_MS = 1_000;
 /** A poll of formats. `faults` lists the members not known to read the format. All that replied read `common`. */
 type Poll = { readonly faults: string[]; common: number };
 
-export class Upgrader {
+export class FormatUpgrader {
   private readonly deps: S3Deps;
   /** The latest attempt to upgrade to each format. */
   private readonly attempts = new Map<number, Future<string | null>>();
@@ -54,9 +54,9 @@ export class Upgrader {
   }
 
   /** Upgrades if that is possible. Returns null once it is done, and otherwise what prevents it. */
-  *obstacle(format = AUTOMATIC_FORMAT): Task<string | null> {
+  *tryUpgrade(format = AUTOMATIC_FORMAT): Task<string | null> {
     const { deps } = this;
-    if (format === 0 || deps.read(formatOf) >= format) return null;
+    if (format === 0 || deps.read(s3FormatOf) >= format) return null;
     let attempt = this.attempts.get(format);
     if (
       attempt === undefined ||
@@ -70,7 +70,7 @@ export class Upgrader {
 
   /** Raises the rows to `format` for the sake of `feature`. Throws NOT_READY if it cannot yet. */
   *require(format = AUTOMATIC_FORMAT, feature = "this request"): Task<void> {
-    const obstacle = yield* this.obstacle(format);
+    const obstacle = yield* this.tryUpgrade(format);
     if (obstacle === null) return;
     const effect =
       format > AUTOMATIC_FORMAT
@@ -83,14 +83,14 @@ export class Upgrader {
   }
 
   /** Why these nodes are not all known to read format 3, or null. It changes nothing. */
-  *doubtAbout(nodes: readonly NodeId[], mayBeDown: string | null): Task<string | null> {
+  *whyNotUpgradable(nodes: readonly NodeId[], mayBeDown: string | null): Task<string | null> {
     if (this.deps.read(isUpgraded)) return null;
     const { faults } = yield* this.poll(nodes, AUTOMATIC_FORMAT, mayBeDown);
     return faults.sort().join(", and ") || null;
   }
 
   /** Why these nodes are not all known to read every format of a release, or null. */
-  *doubtAboutRelease(nodes: readonly NodeId[], release: number): Task<string | null> {
+  *whyNotOnRelease(nodes: readonly NodeId[], release: number): Task<string | null> {
     const { faults } = yield* this.poll(nodes, 0, null, release);
     return faults.sort().join(", and ") || null;
   }

@@ -7,11 +7,11 @@
 import type { NodeId } from "../../base/ids.ts";
 import { allMembers, decodeMap, leavingMembers } from "../../paxos/cluster-map.ts";
 import { replicatedKeys } from "../../store/keys.ts";
-import { type Cause, Trail } from "../audit/trail.ts";
-import { formatOf, QUEUE_FORMAT } from "./format.ts";
+import { AuditTrail, type ChangeOrigin } from "../audit/trail.ts";
+import { QUEUE_FORMAT, s3FormatOf } from "./format.ts";
 import { manifestRow, type PartList } from "./manifest.ts";
-import { Refusal } from "./refusal.ts";
-import { NO_VALUE, type Rows } from "./rows.ts";
+import { LeaderRefusal } from "./refusal.ts";
+import { NO_VALUE, type S3Rows } from "./rows.ts";
 import {
   bootOf,
   bootRow,
@@ -24,41 +24,41 @@ import {
   rowKeys,
   sharesRow,
 } from "./schema.ts";
-import { Meter } from "./usage.ts";
+import { UsageMeter } from "./usage.ts";
 
 /** What a command did to one key. */
-export type Result = { readonly versionId: string; readonly isMarker: boolean };
-export const NO_RESULT: Result = { versionId: "", isMarker: false };
+export type KeyResult = { readonly versionId: string; readonly isMarker: boolean };
+export const NO_RESULT: KeyResult = { versionId: "", isMarker: false };
 
 /** The most chunks that one command frees, and the most part rows that it removes. Later commands do the rest. */
 export const FREED_COUNT_MAX = 500;
 
 const mapRow = { decode: decodeMap, encode: () => NO_VALUE };
 
-export const votersIn = (rows: Rows): readonly NodeId[] =>
+export const votersIn = (rows: S3Rows): readonly NodeId[] =>
   rows.get(replicatedKeys.clusterMap(), mapRow)?.members.map(({ id }) => id) ?? [];
 
 /** Whether the leader would still accept a first reference to this chunk. Once false, it stays so. */
-export function isAboveFloor(rows: Rows, id: ChunkId): boolean {
+export function isAboveFloor(rows: S3Rows, id: ChunkId): boolean {
   const boot = rows.get(rowKeys.boot(bootOf(id)), bootRow);
   return boot !== null && counterOf(id) >= boot.floor;
 }
 
-export class Change {
-  readonly rows: Rows;
+export class MetadataTxn {
+  readonly rows: S3Rows;
   readonly stamp: number;
   readonly timeMs: number;
   /** The usage counts of the command's bucket. */
-  readonly meter: Meter;
-  readonly trail: Trail;
+  readonly meter: UsageMeter;
+  readonly trail: AuditTrail;
   /** The chunks that this command takes from their holders. */
   readonly garbage: Chunk[] = [];
   /** Chunks that this command may still release. It bounds the work of every node. */
   private dropBudget = FREED_COUNT_MAX;
 
-  constructor(rows: Rows, stamp: number, timeMs: number, cause: Cause) {
-    this.meter = new Meter(rows, cause.bucketId);
-    this.trail = new Trail(rows, cause, timeMs);
+  constructor(rows: S3Rows, stamp: number, timeMs: number, cause: ChangeOrigin) {
+    this.meter = new UsageMeter(rows, cause.bucketId);
+    this.trail = new AuditTrail(rows, cause, timeMs);
     this.rows = rows;
     this.stamp = stamp;
     this.timeMs = timeMs;
@@ -67,7 +67,7 @@ export class Change {
   /** Adds the first reference to a chunk. Refuses one below its writer's commit floor. */
   addChunk(chunk: Chunk | null): void {
     if (chunk === null) return;
-    if (!isAboveFloor(this.rows, chunk.id)) throw new Refusal("SessionOver");
+    if (!isAboveFloor(this.rows, chunk.id)) throw new LeaderRefusal("SessionOver");
     this.putChunk(chunk);
   }
 
@@ -101,7 +101,7 @@ export class Change {
 
   /** Writes the chunks that the command freed into the queue of garbage, as its last step. */
   queueGarbage(): void {
-    if (this.garbage.length > 0 && formatOf(this.rows) >= QUEUE_FORMAT)
+    if (this.garbage.length > 0 && s3FormatOf(this.rows) >= QUEUE_FORMAT)
       this.rows.put(rowKeys.garbage(this.stamp), garbageRow.encode({ chunks: this.garbage }));
   }
 

@@ -216,7 +216,7 @@ export const commands = messages({
 export type S3Command = MessageOf<typeof commands>;
 export type CommandOf<Kind extends S3Command["kind"]> = Extract<S3Command, { kind: Kind }>;
 export type CopySource = ReturnType<typeof source.read>;
-export type Adopted = ReturnType<typeof adopted.read>;
+export type AdoptedVersion = ReturnType<typeof adopted.read>;
 export type Deletion = ReturnType<typeof deletion.read>;
 
 export const deletionOf = (key: string, versionId: string | null = null): Deletion => ({

@@ -6,7 +6,7 @@
 import { concatBytes } from "../../base/bytes.ts";
 import { struct, u53, WireReader, WireWriter } from "../../wire/codec.ts";
 import { commands, type S3Command } from "./commands.ts";
-import { Refusal } from "./refusal.ts";
+import { LeaderRefusal } from "./refusal.ts";
 
 /** Two clocks that differ by no more than this agree. */
 const AGREEING_MS_MAX = 60_000;
@@ -17,13 +17,13 @@ const DATED_TAG = 255;
 const DATING_BYTES = 17;
 
 /** The times sent with a command: the voters' agreed time, and the expected reading of the leader's clock. */
-export type Dating = { readonly agreedMs: number; readonly leaderMs: number };
+export type CommandTimes = { readonly agreedMs: number; readonly leaderMs: number };
 const datingField = struct({ agreedMs: u53, leaderMs: u53 });
 
-export const agree = (oneMs: number, otherMs: number): boolean =>
+export const clocksAgree = (oneMs: number, otherMs: number): boolean =>
   Math.abs(oneMs - otherMs) <= AGREEING_MS_MAX;
 
-export function encodeDated(command: S3Command, dating: Dating | null): Uint8Array {
+export function encodeDated(command: S3Command, dating: CommandTimes | null): Uint8Array {
   const body = commands.encode(command);
   if (dating === null) return body;
   const to = new WireWriter();
@@ -32,7 +32,7 @@ export function encodeDated(command: S3Command, dating: Dating | null): Uint8Arr
   return concatBytes(to.done(), body);
 }
 
-export function decodeDated(body: Uint8Array): { command: S3Command; dating: Dating | null } {
+export function decodeDated(body: Uint8Array): { command: S3Command; dating: CommandTimes | null } {
   if (body[0] !== DATED_TAG) return { command: commands.decode(body), dating: null };
   return {
     dating: datingField.read(new WireReader(body, 1), "dating"),
@@ -41,8 +41,8 @@ export function decodeDated(body: Uint8Array): { command: S3Command; dating: Dat
 }
 
 /** Chooses a command's date. An unexpected skew is refused: the sender may have been paused, or its command delayed. */
-export function dateOf(dating: Dating | null, ownMs: number): number {
-  if (dating === null || agree(ownMs, dating.agreedMs)) return ownMs;
-  if (!agree(ownMs, dating.leaderMs)) throw new Refusal(CLOCK_MOVED);
+export function dateOf(dating: CommandTimes | null, ownMs: number): number {
+  if (dating === null || clocksAgree(ownMs, dating.agreedMs)) return ownMs;
+  if (!clocksAgree(ownMs, dating.leaderMs)) throw new LeaderRefusal(CLOCK_MOVED);
   return dating.agreedMs;
 }

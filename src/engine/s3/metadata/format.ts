@@ -7,7 +7,7 @@ import { GARBAGE_FORMAT, ZONES_FORMAT } from "../../paxos/finalized.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { RecordCodec } from "../../wire/record.ts";
 import type { S3Command } from "./commands.ts";
-import type { Rows } from "./rows.ts";
+import type { S3Rows } from "./rows.ts";
 import {
   FIRST_SETTING_NAMES,
   parseStampId,
@@ -34,29 +34,29 @@ const formatRow: RecordCodec<number> = {
 };
 
 /** Whether any S3 row has ever been written. */
-export const isUsed = (rows: Rows): boolean => rows.has(replicatedKeys.serviceLast("table"));
+export const isS3Used = (rows: S3Rows): boolean => rows.has(replicatedKeys.serviceLast("table"));
 
 /** The format of the S3 rows, which never falls. */
-export const formatOf = (rows: Rows): number => rows.get(FORMAT_KEY, formatRow) ?? 0;
+export const s3FormatOf = (rows: S3Rows): number => rows.get(FORMAT_KEY, formatRow) ?? 0;
 
-export const isUpgraded = (rows: Rows): boolean => formatOf(rows) >= AUTOMATIC_FORMAT;
+export const isUpgraded = (rows: S3Rows): boolean => s3FormatOf(rows) >= AUTOMATIC_FORMAT;
 
 /** The newest format of the release under which the cluster was finalized, or 0. */
-export function allowedFormatOf(rows: Rows): number {
+export function allowedFormatOf(rows: S3Rows): number {
   const release = rows.get(replicatedKeys.finalized(), formatRow) ?? 0;
   return release >= GARBAGE_FORMAT ? S3_FORMAT : release >= ZONES_FORMAT ? 4 : 0;
 }
 
 /** The version that last changed a row of S3. */
-export const changedAt = (rows: Rows): number =>
+export const changedAt = (rows: S3Rows): number =>
   rows.writtenAt(replicatedKeys.serviceLast("table")) ?? 0;
 
 /** The version since which the rows have at least format 3. */
-const upgradedAt = (rows: Rows): number =>
+const upgradedAt = (rows: S3Rows): number =>
   rows.get(rowKeys.upgraded(), upgradedRow)?.version ?? rows.writtenAt(FORMAT_KEY) ?? 0;
 
-export function raiseFormat(rows: Rows, format: number): void {
-  if (formatOf(rows) >= format) return;
+export function raiseFormat(rows: S3Rows, format: number): void {
+  if (s3FormatOf(rows) >= format) return;
   if (isUpgraded(rows))
     rows.put(rowKeys.upgraded(), upgradedRow.encode({ version: upgradedAt(rows) }));
   rows.put(FORMAT_KEY, formatRow.encode(format));
@@ -66,7 +66,7 @@ export function raiseFormat(rows: Rows, format: number): void {
  * An upload's ID as clients see it. It begins with a letter, because MinIO's JavaScript client reads
  * one of only digits as a number. Uploads from before the upgrade keep the ID that older nodes know.
  */
-export function uploadIdOf(rows: Rows, stamp: number): string {
+export function uploadIdOf(rows: S3Rows, stamp: number): string {
   const isNew = isUpgraded(rows) && versionOf(stamp) >= upgradedAt(rows);
   return (isNew ? "u" : "") + stampId(stamp);
 }

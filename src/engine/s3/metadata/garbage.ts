@@ -5,7 +5,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import type { CommandOf } from "./commands.ts";
-import type { Rows } from "./rows.ts";
+import type { S3Rows } from "./rows.ts";
 import { keyParts, prefixes, rowKeys, stampRow, versionOf } from "./schema.ts";
 
 /** The queue waits this many versions for a member. One that is further behind lists its disks instead. */
@@ -14,13 +14,18 @@ export const QUEUED_VERSIONS_MAX = 10_000_000;
 const ERASED_COUNT_MAX = 500;
 const ERASED_BYTES_MAX = 1_024 * 1_024;
 
-export const collectedBelow = (rows: Rows, node: NodeId): number =>
+export const collectedBelow = (rows: S3Rows, node: NodeId): number =>
   rows.get(rowKeys.collected(node), stampRow)?.stamp ?? 0;
 
-export const erasedBelow = (rows: Rows): number => rows.get(rowKeys.erased(), stampRow)?.stamp ?? 0;
+export const erasedBelow = (rows: S3Rows): number =>
+  rows.get(rowKeys.erased(), stampRow)?.stamp ?? 0;
 
 /** Returns the stamps of the oldest rows that may be erased. */
-export function erasable(rows: Rows, members: readonly NodeId[], countMax: number): number[] {
+export function erasableStamps(
+  rows: S3Rows,
+  members: readonly NodeId[],
+  countMax: number,
+): number[] {
   const marks = members.map((node) => collectedBelow(rows, node));
   const [slowest, fastest] = [Math.min(...marks), Math.max(...marks)];
   const isOld = (stamp: number): boolean => versionOf(stamp) < rows.version - QUEUED_VERSIONS_MAX;
@@ -30,14 +35,14 @@ export function erasable(rows: Rows, members: readonly NodeId[], countMax: numbe
     .filter((stamp) => stamp < fastest && (stamp < slowest || isOld(stamp)));
 }
 
-export function noteCollected(
-  rows: Rows,
+export function recordCollected(
+  rows: S3Rows,
   members: readonly NodeId[],
   { node, below }: CommandOf<"collected">,
 ): void {
   if (below > collectedBelow(rows, node))
     rows.put(rowKeys.collected(node), stampRow.encode({ stamp: below }));
-  const stamps = erasable(rows, members, ERASED_COUNT_MAX);
+  const stamps = erasableStamps(rows, members, ERASED_COUNT_MAX);
   for (const stamp of stamps) rows.delete(rowKeys.garbage(stamp));
   const last = stamps.at(-1);
   if (last !== undefined) rows.put(rowKeys.erased(), stampRow.encode({ stamp: last + 1 }));

@@ -2,8 +2,14 @@
  * Lifecycle rules of a bucket, and the time at which they expire a version or an upload.
  * As in S3, an age in days is rounded up to the next midnight UTC.
  */
-import type { Rows } from "./rows.ts";
-import { type ObjectVersion, type Pairs, rowKeys, type SettingName, settingRow } from "./schema.ts";
+import type { S3Rows } from "./rows.ts";
+import {
+  type NameValues,
+  type ObjectVersion,
+  rowKeys,
+  type SettingName,
+  settingRow,
+} from "./schema.ts";
 
 export type LifecycleRule = {
   readonly id: string;
@@ -11,7 +17,7 @@ export type LifecycleRule = {
   readonly prefix: string;
   /** The client wrote the prefix outside a `Filter` element, and gets it back the same way. */
   readonly isLegacy: boolean;
-  readonly tags: Pairs;
+  readonly tags: NameValues;
   readonly sizeAbove: number | null;
   readonly sizeBelow: number | null;
   readonly days: number | null;
@@ -25,12 +31,12 @@ export type LifecycleRule = {
 export const DAY_MS = 86_400_000;
 
 /** A bucket setting, in the form in which the gateway stored it. */
-export function settingOf<T>(rows: Rows, bucket: number, name: SettingName): T | null {
+export function settingOf<T>(rows: S3Rows, bucket: number, name: SettingName): T | null {
   const row = rows.get(rowKeys.setting(bucket, name), settingRow);
   return row === null ? null : (JSON.parse(row.json) as T);
 }
 
-export const lifecycleOf = (rows: Rows, bucket: number): readonly LifecycleRule[] =>
+export const lifecycleOf = (rows: S3Rows, bucket: number): readonly LifecycleRule[] =>
   (settingOf<LifecycleRule[]>(rows, bucket, "lifecycle") ?? []).filter((rule) => rule.isEnabled);
 
 /** The prefixes below which these rules can expire a version. None begins with another. */
@@ -52,7 +58,7 @@ export const daysAfter = (ms: number, days: number): number =>
 
 type Subject = Pick<ObjectVersion, "size" | "tags" | "modifiedMs">;
 
-export function applies(rule: LifecycleRule, key: string, { size, tags }: Subject): boolean {
+export function ruleApplies(rule: LifecycleRule, key: string, { size, tags }: Subject): boolean {
   return (
     key.startsWith(rule.prefix) &&
     (rule.sizeAbove === null || size > rule.sizeAbove) &&
@@ -72,7 +78,7 @@ export function expiryOf(
   let earliest: { atMs: number; rule: string } | null = null;
   for (const rule of rules) {
     const atMs = rule.days === null ? rule.dateMs : daysAfter(version.modifiedMs, rule.days);
-    if (atMs === null || !applies(rule, key, version)) continue;
+    if (atMs === null || !ruleApplies(rule, key, version)) continue;
     if (earliest === null || atMs < earliest.atMs) earliest = { atMs, rule: rule.id };
   }
   return earliest;

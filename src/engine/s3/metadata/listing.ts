@@ -5,7 +5,7 @@
  */
 import { compareBytes, utf8 } from "../../base/bytes.ts";
 import { prefixEnd } from "../../store/keys.ts";
-import { after, type Row, type Rows } from "./rows.ts";
+import { nextRowKey, type S3Row, type S3Rows } from "./rows.ts";
 import {
   decodeHead,
   keyParts,
@@ -15,7 +15,7 @@ import {
   uploadRow,
 } from "./schema.ts";
 
-export type Query = {
+export type ListQuery = {
   readonly bucket: number;
   readonly prefix: string;
   readonly delimiter: string;
@@ -28,7 +28,7 @@ export type Query = {
   readonly costMax?: number;
 };
 
-export type Page<Entry> = {
+export type ListingPage<Entry> = {
   readonly entries: readonly Entry[];
   readonly prefixes: readonly string[];
   /** Where the next page begins; null on the last page. `entry` is null after a common prefix. */
@@ -42,7 +42,7 @@ const ROW_BYTES_PER_COST = 1_000;
 /** The cost of the seek that follows a common prefix. */
 const SEEK_COST = 6;
 
-export type ListedObject = { readonly key: string; readonly row: Row };
+export type ListedObject = { readonly key: string; readonly row: S3Row };
 export type ListedVersion = ListedObject & {
   readonly head: ObjectHead;
   readonly isLatest: boolean;
@@ -51,12 +51,12 @@ export type ListedUpload = ListedObject & { readonly id: number; readonly upload
 
 /** Builds one page. `source(skipped)` yields the entries from the marker on, or those after a common prefix. */
 function pageOf<Entry extends ListedObject>(
-  { prefix, delimiter, marker, countMax, costMax = Number.POSITIVE_INFINITY }: Query,
+  { prefix, delimiter, marker, countMax, costMax = Number.POSITIVE_INFINITY }: ListQuery,
   source: (skipped: string | null) => Iterable<Entry>,
-): Page<Entry> {
+): ListingPage<Entry> {
   const entries: Entry[] = [];
   const prefixes: string[] = [];
-  let last: Page<Entry>["next"] = null;
+  let last: ListingPage<Entry>["next"] = null;
   let cost = 0;
   let skipped = null as string | null;
   for (let isDone = countMax === 0; !isDone; ) {
@@ -85,24 +85,35 @@ function pageOf<Entry extends ListedObject>(
   return { entries, prefixes, next: null, cost };
 }
 
-function* currents(rows: Rows, query: Query, skipped: string | null): Generator<ListedObject> {
+function* currents(
+  rows: S3Rows,
+  query: ListQuery,
+  skipped: string | null,
+): Generator<ListedObject> {
   const keyOf = (key: string): Uint8Array => rowKeys.current(query.bucket, key);
-  const from = skipped === null ? after(keyOf(query.marker)) : prefixEnd(keyOf(skipped));
+  const from = skipped === null ? nextRowKey(keyOf(query.marker)) : prefixEnd(keyOf(skipped));
   for (const row of rows.scan(keyOf(query.prefix), from))
     yield { key: keyParts.currentKey(row.key), row };
 }
 
-export const listObjects = (rows: Rows, query: Query): Page<ListedObject> =>
+export const listObjects = (rows: S3Rows, query: ListQuery): ListingPage<ListedObject> =>
   pageOf(query, (skipped) => currents(rows, query, skipped));
 
-function olderStart({ bucket, marker, stampMarker }: Query, skipped: string | null): Uint8Array {
+function olderStart(
+  { bucket, marker, stampMarker }: ListQuery,
+  skipped: string | null,
+): Uint8Array {
   if (skipped !== null) return prefixEnd(rowKeys.olderFrom(bucket, skipped));
   if (stampMarker === null) return prefixEnd(rowKeys.olderOf(bucket, marker));
-  return after(rowKeys.older(bucket, marker, stampMarker));
+  return nextRowKey(rowKeys.older(bucket, marker, stampMarker));
 }
 
 /** The current and the older rows merged: for each key, its newest version first. */
-function* versions(rows: Rows, query: Query, skipped: string | null): Generator<ListedVersion> {
+function* versions(
+  rows: S3Rows,
+  query: ListQuery,
+  skipped: string | null,
+): Generator<ListedVersion> {
   const current = currents(rows, query, skipped);
   // The marker's own version may be gone, and an older one may have become current since.
   if (skipped === null && query.stampMarker !== null) yield* promoted(rows, query);
@@ -130,7 +141,7 @@ function* versions(rows: Rows, query: Query, skipped: string | null): Generator<
   }
 }
 
-function* promoted(rows: Rows, query: Query): Generator<ListedVersion> {
+function* promoted(rows: S3Rows, query: ListQuery): Generator<ListedVersion> {
   const key = rowKeys.current(query.bucket, query.marker);
   const row = query.marker.startsWith(query.prefix) ? rows.first(key) : null;
   if (row === null || row.key.length !== key.length) return;
@@ -138,15 +149,15 @@ function* promoted(rows: Rows, query: Query): Generator<ListedVersion> {
   if (head.stamp < (query.stampMarker ?? 0)) yield { key: query.marker, row, head, isLatest: true };
 }
 
-export const listVersions = (rows: Rows, query: Query): Page<ListedVersion> =>
+export const listVersions = (rows: S3Rows, query: ListQuery): ListingPage<ListedVersion> =>
   pageOf(query, (skipped) => versions(rows, query, skipped));
 
-export function listUploads(rows: Rows, query: Query): Page<ListedUpload> {
+export function listUploads(rows: S3Rows, query: ListQuery): ListingPage<ListedUpload> {
   const { bucket, marker, stampMarker } = query;
   return pageOf(query, function* (skipped) {
     const from =
       skipped === null
-        ? after(rowKeys.upload(bucket, marker, stampMarker ?? Number.MAX_SAFE_INTEGER))
+        ? nextRowKey(rowKeys.upload(bucket, marker, stampMarker ?? Number.MAX_SAFE_INTEGER))
         : prefixEnd(rowKeys.uploadsFrom(bucket, skipped));
     for (const row of rows.scan(rowKeys.uploadsFrom(bucket, query.prefix), from))
       yield {

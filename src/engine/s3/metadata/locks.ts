@@ -3,41 +3,49 @@
  * command that needs the time brings one that the voters agree on (`chunks/clock.ts`).
  */
 import { DAY_MS } from "./lifecycle.ts";
-import { Refusal } from "./refusal.ts";
+import { LeaderRefusal } from "./refusal.ts";
 import type { Bucket, Locks, Retention, RetentionRule } from "./schema.ts";
 
 export const NO_LOCKS: Locks = { retention: null, isHeld: null };
 
 /** The grounds on which a command may override a retention. Without a time, no retention counts as expired. */
-export type Release = { readonly agreedMs: number | null; readonly bypasses: boolean | null };
+export type RetentionOverride = {
+  readonly agreedMs: number | null;
+  readonly bypasses: boolean | null;
+};
 
 /** The leader's error codes for a locked version. A client sees them as AccessDenied. */
 export type LockCode = "LegalHold" | "GovernanceRetention" | "ComplianceRetention";
 
-function retainedBy(retention: Retention | null, { agreedMs, bypasses }: Release): LockCode | null {
+function retainedBy(
+  retention: Retention | null,
+  { agreedMs, bypasses }: RetentionOverride,
+): LockCode | null {
   if (retention === null || retention.untilMs <= (agreedMs ?? 0)) return null;
   if (retention.mode !== "GOVERNANCE") return "ComplianceRetention";
   return bypasses === true ? null : "GovernanceRetention";
 }
 
 /** The lock that protects a version, or null if it may be deleted. */
-export const lockOn = ({ retention, isHeld }: Locks, release: Release): LockCode | null =>
-  isHeld === true ? "LegalHold" : retainedBy(retention, release);
+export const lockOn = (
+  { retention, isHeld }: Locks,
+  release: RetentionOverride,
+): LockCode | null => (isHeld === true ? "LegalHold" : retainedBy(retention, release));
 
 /** Checks a change of retention. An active retention can only be extended. */
 export function checkNewRetention(
   old: Retention | null,
   wanted: Retention | null,
-  release: Release,
+  release: RetentionOverride,
 ): void {
   if (old !== null && wanted?.mode === old.mode && wanted.untilMs >= old.untilMs) return;
   const code = retainedBy(old, release);
-  if (code !== null) throw new Refusal(code);
+  if (code !== null) throw new LeaderRefusal(code);
 }
 
 /** Only a bucket with Object Lock keeps every version, so only it may have locks. */
 export function checkLockable({ lock }: Bucket, { retention, isHeld }: Locks): void {
-  if (lock === null && (retention ?? isHeld) !== null) throw new Refusal("NoObjectLock");
+  if (lock === null && (retention ?? isHeld) !== null) throw new LeaderRefusal("NoObjectLock");
 }
 
 function endOf({ count, isYears }: RetentionRule, fromMs: number): number {
@@ -53,7 +61,7 @@ export function newLocks(bucket: Bucket, given: Locks, agreedMs: number | null):
   checkLockable(bucket, given);
   if (retention !== null || rule === null) return { retention, isHeld };
   // The sender did not know of the rule yet. The client sends the request again.
-  if (agreedMs === null) throw new Refusal("SlowDown");
+  if (agreedMs === null) throw new LeaderRefusal("SlowDown");
   return { retention: { mode: rule.mode, untilMs: endOf(rule, agreedMs) }, isHeld };
 }
 

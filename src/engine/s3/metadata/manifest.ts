@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import { binarySearch } from "../../base/search.ts";
 import { type Field, struct, WireReader, WireWriter } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
-import { type ChunkId, PART_COUNT_MAX, type Part, partFields } from "./schema.ts";
+import { type ChunkId, PART_COUNT_MAX, partFields, type S3Part } from "./schema.ts";
 
 const COUNT_BYTES = 4;
 const SIZE_AT = 4;
@@ -28,7 +28,7 @@ function endOfPart(raw: Uint8Array, at: number): number {
   return flagAt + 1 + (raw[flagAt] === 0 ? 0 : CHUNK_ID_BYTES);
 }
 
-export function encodePart(part: Part): Uint8Array {
+export function encodePart(part: S3Part): Uint8Array {
   const to = new WireWriter();
   partField.write(to, part);
   return to.done();
@@ -44,7 +44,7 @@ export function partSizeIn(row: Uint8Array): number {
   return size;
 }
 
-export class PartList implements Iterable<Part> {
+export class PartList implements Iterable<S3Part> {
   readonly encoded: Uint8Array;
   readonly length: number;
   /** The offset of each part in `encoded`, and of its data in the object. One more entry ends each. */
@@ -71,7 +71,7 @@ export class PartList implements Iterable<Part> {
     this.encoded = raw.subarray(0, at);
   }
 
-  static of(parts: readonly Part[]): PartList {
+  static of(parts: readonly S3Part[]): PartList {
     return PartList.joined(parts.map(encodePart));
   }
 
@@ -91,7 +91,7 @@ export class PartList implements Iterable<Part> {
     return this.starts[index] ?? this.size;
   }
 
-  at(index: number): Part | undefined {
+  at(index: number): S3Part | undefined {
     if (index >= this.length) return undefined;
     return partField.read(new WireReader(this.encoded, this.offsetOf(index)), "part");
   }
@@ -131,8 +131,8 @@ export class PartList implements Iterable<Part> {
     return PartList.joined([raw], end - from);
   }
 
-  *[Symbol.iterator](): Generator<Part> {
-    for (let index = 0; index < this.length; index++) yield this.at(index) as Part;
+  *[Symbol.iterator](): Generator<S3Part> {
+    for (let index = 0; index < this.length; index++) yield this.at(index) as S3Part;
   }
 
   private offsetOf(index: number): number {

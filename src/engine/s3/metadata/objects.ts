@@ -5,7 +5,7 @@
  */
 
 import { isRecorded } from "../audit/trail.ts";
-import { type Change, NO_RESULT, type Result } from "./change.ts";
+import { type KeyResult, type MetadataTxn, NO_RESULT } from "./change.ts";
 import type { CommandOf, CopySource, Deletion } from "./commands.ts";
 import {
   checkLockable,
@@ -14,10 +14,10 @@ import {
   locksText,
   NO_LOCKS,
   newLocks,
-  type Release,
+  type RetentionOverride,
 } from "./locks.ts";
-import { Refusal } from "./refusal.ts";
-import type { Rows } from "./rows.ts";
+import { LeaderRefusal } from "./refusal.ts";
+import type { S3Rows } from "./rows.ts";
 import {
   type Attributes,
   type Bucket,
@@ -61,7 +61,7 @@ const PROMOTED_COUNT_MAX = 64;
 
 /** The newest noncurrent version or delete marker of a key with a stamp up to `stampMax`. */
 function newestOlder(
-  rows: Rows,
+  rows: S3Rows,
   bucket: number,
   key: string,
   stampMax = Number.MAX_SAFE_INTEGER,
@@ -72,7 +72,7 @@ function newestOlder(
 
 /** The version with this ID, or the newest one. It may be a delete marker. */
 export function findVersion(
-  rows: Rows,
+  rows: S3Rows,
   { id: bucket, versioning }: Bucket,
   key: string,
   versionId: string | null,
@@ -96,30 +96,30 @@ export function findVersion(
 }
 
 /** An inline version's data as it is stored, so perhaps encrypted, or null for any other version. */
-export const inlineOf = (rows: Rows, version: ObjectVersion): Uint8Array | null =>
+export const inlineOf = (rows: S3Rows, version: ObjectVersion): Uint8Array | null =>
   isInline(version) ? (rows.get(rowKeys.inline(version.stamp), inlineRow)?.data ?? null) : null;
 
 const rowOf = (bucket: number, key: string, { version, isCurrent }: Located): Uint8Array =>
   isCurrent ? rowKeys.current(bucket, key) : rowKeys.older(bucket, key, version.stamp);
 
-function link({ rows, meter }: Change, bucket: number, key: string, located: Located): void {
+function link({ rows, meter }: MetadataTxn, bucket: number, key: string, located: Located): void {
   const { version, isCurrent } = located;
   const row = rowOf(bucket, key, located);
   rows.put(row, objectRow.encode(version));
   if (version.isNull && !isCurrent)
     rows.put(rowKeys.nullVersion(bucket, key), stampRow.encode(version));
-  if (!version.isMarker) meter.note(isCurrent ? "current" : "older", row, 1, version.size);
+  if (!version.isMarker) meter.account(isCurrent ? "current" : "older", row, 1, version.size);
 }
 
-function unlink({ rows, meter }: Change, bucket: number, key: string, located: Located): void {
+function unlink({ rows, meter }: MetadataTxn, bucket: number, key: string, located: Located): void {
   const { version, isCurrent } = located;
   const row = rowOf(bucket, key, located);
   rows.delete(row);
   if (version.isNull && !isCurrent) rows.delete(rowKeys.nullVersion(bucket, key));
-  if (!version.isMarker) meter.note(isCurrent ? "current" : "older", row, -1, version.size);
+  if (!version.isMarker) meter.account(isCurrent ? "current" : "older", row, -1, version.size);
 }
 
-function erase(change: Change, bucket: number, key: string, found: Located): void {
+function erase(change: MetadataTxn, bucket: number, key: string, found: Located): void {
   unlink(change, bucket, key, found);
   if (isInline(found.version)) change.rows.delete(rowKeys.inline(found.version.stamp));
   change.dropChunk(found.version.chunk);
@@ -128,12 +128,12 @@ function erase(change: Change, bucket: number, key: string, found: Located): voi
 
 /** Makes this the newest version of the key. Without versioning it replaces the "null" version. */
 export function addVersion(
-  change: Change,
+  change: MetadataTxn,
   bucket: Bucket,
   key: string,
   content: Content,
   digests: readonly Digest[] | null,
-): Result {
+): KeyResult {
   const { rows, stamp, timeMs } = change;
   const isNull = bucket.versioning !== "Enabled";
   const replaced = isNull ? findVersion(rows, bucket, key, "null") : null;
@@ -151,7 +151,7 @@ export function addVersion(
     modifiedMs: timeMs,
     auditSeq: null as number | null,
   };
-  version.auditSeq = change.trail.noteVersion("put", key, version, digests);
+  version.auditSeq = change.trail.recordVersion("put", key, version, digests);
   link(change, bucket.id, key, { version, isCurrent: !content.isMarker });
   const isNamed = !isNull || content.isMarker;
   return { versionId: isNamed ? versionIdOf(version) : "", isMarker: content.isMarker };
@@ -161,7 +161,7 @@ const matches = (wanted: string, { etag }: ObjectVersion): boolean =>
   wanted === "*" || wanted === etag;
 
 export function checkConditions(
-  rows: Rows,
+  rows: S3Rows,
   {
     bucketId,
     key,
@@ -171,25 +171,29 @@ export function checkConditions(
 ): void {
   if (ifMatch === null && ifNoneMatch === null) return;
   const current = rows.get(rowKeys.current(bucketId, key), objectRow);
-  if (ifMatch !== null && current === null) throw new Refusal("NoSuchKey");
+  if (ifMatch !== null && current === null) throw new LeaderRefusal("NoSuchKey");
   if (current === null) return;
-  if (ifMatch !== null && !matches(ifMatch, current)) throw new Refusal("PreconditionFailed");
+  if (ifMatch !== null && !matches(ifMatch, current)) throw new LeaderRefusal("PreconditionFailed");
   if (ifNoneMatch !== null && matches(ifNoneMatch, current))
-    throw new Refusal("PreconditionFailed");
+    throw new LeaderRefusal("PreconditionFailed");
 }
 
 /** Refuses a copy whose source has been replaced or deleted since it was read. */
 export function sourceOf(
-  rows: Rows,
+  rows: S3Rows,
   { bucket: name, key, versionId, stamp }: CopySource,
 ): ObjectVersion {
   const bucket = rows.get(rowKeys.bucket(name), bucketRow);
   const version = bucket && findVersion(rows, bucket, key, versionId)?.version;
-  if (version?.stamp !== stamp) throw new Refusal("ConditionalRequestConflict");
+  if (version?.stamp !== stamp) throw new LeaderRefusal("ConditionalRequestConflict");
   return version;
 }
 
-export function putObject(change: Change, bucket: Bucket, command: CommandOf<"put">): Result {
+export function putObject(
+  change: MetadataTxn,
+  bucket: Bucket,
+  command: CommandOf<"put">,
+): KeyResult {
   const { key, chunk, source, etag, checksum, isReduced, headers, acl, encryption } = command;
   const original = source && sourceOf(change.rows, source);
   checkConditions(change.rows, command);
@@ -243,12 +247,12 @@ type Headless = Map<string, number>;
  * each item would step over all the rows deleted so far.
  */
 export function deleteObjects(
-  change: Change,
+  change: MetadataTxn,
   bucket: Bucket,
   command: CommandOf<"delete">,
-): (Result | string)[] {
+): (KeyResult | string)[] {
   const { rows } = change;
-  const results: (Result | string)[] = [];
+  const results: (KeyResult | string)[] = [];
   const headless: Headless = new Map();
   for (const item of command.items) {
     const needsNewest = item.versionId === null || item.ifStamp !== null;
@@ -266,12 +270,12 @@ export function deleteObjects(
 }
 
 function deleteObject(
-  change: Change,
+  change: MetadataTxn,
   bucket: Bucket,
   item: Deletion,
-  release: Release,
+  release: RetentionOverride,
   headless: Headless,
-): Result | string {
+): KeyResult | string {
   const { rows } = change;
   const { key, versionId } = item;
   const found = findVersion(rows, bucket, key, versionId);
@@ -297,41 +301,57 @@ function deleteObject(
   erase(change, bucket.id, key, found);
   const isBypassed = lockOn(found.version, { ...release, bypasses: false }) !== null;
   change.trail.notBefore(release.agreedMs);
-  change.trail.noteOn("delete", key, found.version, isBypassed ? "retention bypassed" : undefined);
+  change.trail.recordChange(
+    "delete",
+    key,
+    found.version,
+    isBypassed ? "retention bypassed" : undefined,
+  );
   return versionId === null ? NO_RESULT : { versionId, isMarker };
 }
 
 /** Changes attributes of a version in place, unless `changes` refuses. Its stamp and time stay. */
-function amend(
-  { rows, trail }: Change,
+function updateVersion(
+  { rows, trail }: MetadataTxn,
   bucket: Bucket,
   { kind, key, versionId }: CommandOf<"tag" | "set-acl" | "retain" | "hold">,
   changes: (version: ObjectVersion) => Partial<Attributes>,
   detail?: string,
-): Result {
+): KeyResult {
   const found = findVersion(rows, bucket, key, versionId);
-  if (found === null) throw new Refusal(versionId === null ? "NoSuchKey" : "NoSuchVersion");
-  if (found.version.isMarker) throw new Refusal("MethodNotAllowed");
+  if (found === null) throw new LeaderRefusal(versionId === null ? "NoSuchKey" : "NoSuchVersion");
+  if (found.version.isMarker) throw new LeaderRefusal("MethodNotAllowed");
   const version = { ...found.version, ...changes(found.version) };
   checkLockable(bucket, version);
   rows.put(rowOf(bucket.id, key, found), objectRow.encode(version));
-  trail.noteOn(kind, key, version, detail);
+  trail.recordChange(kind, key, version, detail);
   return { versionId: bucket.versioning === "" ? "" : versionIdOf(version), isMarker: false };
 }
 
-export const tagObject = (change: Change, bucket: Bucket, command: CommandOf<"tag">): Result =>
-  amend(change, bucket, command, () => ({ tags: command.tags }));
+export const tagObject = (
+  change: MetadataTxn,
+  bucket: Bucket,
+  command: CommandOf<"tag">,
+): KeyResult => updateVersion(change, bucket, command, () => ({ tags: command.tags }));
 
-export function setAcl(change: Change, bucket: Bucket, command: CommandOf<"set-acl">): Result {
+export function setAcl(
+  change: MetadataTxn,
+  bucket: Bucket,
+  command: CommandOf<"set-acl">,
+): KeyResult {
   const { acl, ifStamp } = command;
   const changes = ({ stamp }: ObjectVersion): Partial<Attributes> => {
-    if (ifStamp !== null && ifStamp !== stamp) throw new Refusal("PreconditionFailed");
+    if (ifStamp !== null && ifStamp !== stamp) throw new LeaderRefusal("PreconditionFailed");
     return { acl };
   };
-  return amend(change, bucket, command, changes, acl ?? undefined);
+  return updateVersion(change, bucket, command, changes, acl ?? undefined);
 }
 
-export function retain(change: Change, bucket: Bucket, command: CommandOf<"retain">): Result {
+export function setRetention(
+  change: MetadataTxn,
+  bucket: Bucket,
+  command: CommandOf<"retain">,
+): KeyResult {
   const { retention } = command;
   const changes = (version: ObjectVersion): Partial<Attributes> => {
     checkNewRetention(version.retention, retention, command);
@@ -339,27 +359,37 @@ export function retain(change: Change, bucket: Bucket, command: CommandOf<"retai
   };
   change.trail.notBefore(command.agreedMs);
   const detail = locksText({ ...NO_LOCKS, retention }) ?? "retention removed";
-  return amend(change, bucket, command, changes, detail);
+  return updateVersion(change, bucket, command, changes, detail);
 }
 
-export function hold(change: Change, bucket: Bucket, command: CommandOf<"hold">): Result {
+export function setLegalHold(
+  change: MetadataTxn,
+  bucket: Bucket,
+  command: CommandOf<"hold">,
+): KeyResult {
   const { isHeld } = command;
-  return amend(change, bucket, command, () => ({ isHeld }), locksText({ ...NO_LOCKS, isHeld }));
+  return updateVersion(
+    change,
+    bucket,
+    command,
+    () => ({ isHeld }),
+    locksText({ ...NO_LOCKS, isHeld }),
+  );
 }
 
 /** Records the versions from before the audit that are still there, each once. */
 export function adoptVersions(
-  { rows, trail }: Change,
+  { rows, trail }: MetadataTxn,
   bucket: Bucket,
   { id, items, isLast }: CommandOf<"audit-adopt">,
 ): void {
   const { audit } = trail;
-  if (audit?.id !== id || audit.phase !== "adopting") throw new Refusal("OperationAborted");
+  if (audit?.id !== id || audit.phase !== "adopting") throw new LeaderRefusal("OperationAborted");
   trail.by = "cairn";
   for (const { key, versionId, stamp, digests } of items) {
     const found = findVersion(rows, bucket, key, versionId);
     if (found?.version.stamp !== stamp || isRecorded(audit, found.version)) continue;
-    const auditSeq = trail.noteVersion("adopt", key, found.version, digests);
+    const auditSeq = trail.recordVersion("adopt", key, found.version, digests);
     rows.put(rowOf(bucket.id, key, found), objectRow.encode({ ...found.version, auditSeq }));
   }
   if (isLast) trail.enter("ready");

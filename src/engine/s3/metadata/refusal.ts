@@ -3,7 +3,7 @@
  */
 
 /** Ends a command without any change. `code` is an S3 error code, or `SessionOver`. */
-export class Refusal {
+export class LeaderRefusal {
   readonly code: string;
   constructor(code: string) {
     this.code = code;

@@ -15,7 +15,7 @@ import { prefixEnd } from "../../store/keys.ts";
 import type { RecordCodec } from "../../wire/record.ts";
 import { prefixes } from "./schema.ts";
 
-export type Row = { readonly key: Uint8Array; readonly value: Uint8Array };
+export type S3Row = { readonly key: Uint8Array; readonly value: Uint8Array };
 
 /** Longer keys are split here. A stub is one byte longer, so it is never a row's own key. */
 export const SPLIT_BYTES = 960;
@@ -39,9 +39,9 @@ export const spansUnder = (...starts: readonly Uint8Array[]): RowSpan[] =>
   [...starts.map((start) => start.slice(0, SPLIT_BYTES)), prefixes.tail].map(rowsUnder);
 
 /** The first key after this one. */
-export const after = (key: Uint8Array): Uint8Array => concatBytes(key, ZERO);
+export const nextRowKey = (key: Uint8Array): Uint8Array => concatBytes(key, ZERO);
 
-export class Rows {
+export class S3Rows {
   /** The Paxos version that is read, or being proposed. */
   readonly version: number;
   /** The size of the keys and values that were written. */
@@ -75,11 +75,11 @@ export class Rows {
   }
 
   /** The rows whose key has this prefix, in order, beginning at `from` if that is later. */
-  *scan(prefix: Uint8Array, from: Uint8Array = prefix): Generator<Row> {
+  *scan(prefix: Uint8Array, from: Uint8Array = prefix): Generator<S3Row> {
     const [low, high] = [compareBytes(from, prefix) > 0 ? from : prefix, prefixEnd(prefix)];
     if (compareBytes(low, high) >= 0) return;
     const isLong = low.length > SPLIT_BYTES;
-    const storedHigh = high.length > SPLIT_BYTES ? after(stubOf(high)) : high;
+    const storedHigh = high.length > SPLIT_BYTES ? nextRowKey(stubOf(high)) : high;
     for (const row of this.view.range(isLong ? stubOf(low) : low, storedHigh)) {
       this.readCount++;
       if (row.key.length <= SPLIT_BYTES) yield row;
@@ -87,7 +87,7 @@ export class Rows {
     }
   }
 
-  first(prefix: Uint8Array, from?: Uint8Array): Row | null {
+  first(prefix: Uint8Array, from?: Uint8Array): S3Row | null {
     for (const row of this.scan(prefix, from)) return row;
     return null;
   }
@@ -98,8 +98,8 @@ export class Rows {
     from: Uint8Array,
     count: number,
     bytesMax = Number.POSITIVE_INFINITY,
-  ): Row[] {
-    const rows: Row[] = [];
+  ): S3Row[] {
+    const rows: S3Row[] = [];
     let bytes = 0;
     for (const row of this.scan(prefix, from)) {
       bytes += row.value.length;
@@ -131,7 +131,7 @@ export class Rows {
     addToOverlay(this.written, this.version, [op]);
   }
 
-  private *longRows(start: Uint8Array, low: Uint8Array, high: Uint8Array): Generator<Row> {
+  private *longRows(start: Uint8Array, low: Uint8Array, high: Uint8Array): Generator<S3Row> {
     const tails = tailsOf(start);
     const from = compareBytes(low, start) > 0 ? storedKey(low) : tails;
     for (const { key: stored, value } of this.view.range(from, prefixEnd(tails))) {

@@ -82,7 +82,7 @@ export const objectKey = text(OBJECT_KEY_BYTES_MAX);
 export const bucketName = text(63);
 export const holders = list(nodeName, 32);
 export const pairs = list(struct({ name: text(1_024), value: text(65_536) }), 256);
-export type Pairs = ReturnType<typeof pairs.read>;
+export type NameValues = ReturnType<typeof pairs.read>;
 
 /** `value` is base64, with `-N` appended where it was computed from N part checksums. */
 export const checksum = nullable(struct({ algorithm: text(16), value: text(128) }));
@@ -200,7 +200,7 @@ export const partFields = {
   checksum,
   chunk: nullable(chunkId),
 };
-export type Part = Infer<typeof partFields>;
+export type S3Part = Infer<typeof partFields>;
 export const partRow = record("part", {
   ...partFields,
   modifiedMs: u53,

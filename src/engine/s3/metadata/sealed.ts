@@ -4,9 +4,9 @@
  */
 import { equalBytes } from "../../base/bytes.ts";
 import type { RecordCodec } from "../../wire/record.ts";
-import type { Change } from "./change.ts";
+import type { MetadataTxn } from "./change.ts";
 import type { CommandOf } from "./commands.ts";
-import { Refusal } from "./refusal.ts";
+import { LeaderRefusal } from "./refusal.ts";
 import {
   type Encryption,
   keyRow,
@@ -49,10 +49,10 @@ function dataKeyIn<Row extends { readonly encryption: Encryption | null }>(
 }
 
 /** Sets the cluster secret. The former root key becomes an ordinary key, unless it is revoked. */
-export function setSecret({ rows, timeMs }: Change, command: CommandOf<"set-secret">): void {
+export function setSecret({ rows, timeMs }: MetadataTxn, command: CommandOf<"set-secret">): void {
   const { replaces, oldRoot } = command;
   if ((rows.get(rowKeys.secret(), secretRow)?.id ?? null) !== replaces)
-    throw new Refusal("PreconditionFailed");
+    throw new LeaderRefusal("PreconditionFailed");
   rows.put(rowKeys.secret(), secretRow.encode(command));
   if (oldRoot === null || rows.has(rowKeys.accessKey(oldRoot.accessKey))) return;
   const row = keyRow.encode({ ...oldRoot, createdMs: timeMs, isRevoked: false, name: null });
@@ -60,7 +60,7 @@ export function setSecret({ rows, timeMs }: Change, command: CommandOf<"set-secr
 }
 
 /** Stores resealed keys. It skips a row that was replaced, deleted or revoked meanwhile. */
-export function resealRows({ rows }: Change, { items }: CommandOf<"reseal">): void {
+export function resealRows({ rows }: MetadataTxn, { items }: CommandOf<"reseal">): void {
   for (const { key, was, now } of items) {
     const value = rows.get(key, RAW);
     const found = value && sealedIn(key, value);

@@ -8,24 +8,24 @@ import { invariant, unreachable } from "../../base/invariant.ts";
 import type { CommandResult, PaxosService } from "../../paxos/services/services.ts";
 import { CLOCK_VERSIONS_FROM } from "../../paxos/version-jump.ts";
 import { type AnswerOf, refused } from "../../wire/messages.ts";
-import { noteLogged } from "../audit/trail.ts";
-import { Change, isAboveFloor, NO_RESULT } from "./change.ts";
+import { advanceLogged } from "../audit/trail.ts";
+import { isAboveFloor, MetadataTxn, NO_RESULT } from "./change.ts";
 import type { CommandOf, S3Command } from "./commands.ts";
 import { dateOf, decodeDated } from "./dated.ts";
-import { AUTOMATIC_FORMAT, formatNeededBy, formatOf, raiseFormat, S3_FORMAT } from "./format.ts";
-import { noteCollected } from "./garbage.ts";
+import { AUTOMATIC_FORMAT, formatNeededBy, raiseFormat, S3_FORMAT, s3FormatOf } from "./format.ts";
+import { recordCollected } from "./garbage.ts";
 import { ruleText } from "./locks.ts";
 import {
   adoptVersions,
   deleteObjects,
-  hold,
   putObject,
-  retain,
   setAcl,
+  setLegalHold,
+  setRetention,
   tagObject,
 } from "./objects.ts";
-import { Refusal } from "./refusal.ts";
-import { NO_VALUE, Rows } from "./rows.ts";
+import { LeaderRefusal } from "./refusal.ts";
+import { NO_VALUE, S3Rows } from "./rows.ts";
 import {
   type Bucket,
   bootRow,
@@ -47,8 +47,8 @@ import { resealRows, setSecret } from "./sealed.ts";
 import { abortUpload, beginUpload, completeUpload, putPart, sweepUpload } from "./uploads.ts";
 import { countMore, usageOf } from "./usage.ts";
 
-export type Done = AnswerOf<"table.done">;
-type Outcome = Partial<Pick<Done, "error" | "versionId" | "isMarker" | "items">>;
+export type CommitResult = AnswerOf<"table.done">;
+type Outcome = Partial<Pick<CommitResult, "error" | "versionId" | "isMarker" | "items">>;
 type InBucket = Extract<S3Command, { bucketId: number; bucket: string }>;
 
 const WRITES = [prefixes.bucket];
@@ -76,15 +76,22 @@ export const s3Service: PaxosService = {
       const text = `S3 is read-only: the store's version ${version} is too large for S3's IDs; copy the objects to a new cluster`;
       return { ops: [], outcome: refused("NOT_ALLOWED", text) };
     }
-    const done: Done = { kind: "table.done", stamp, timeMs, error: "", ...NO_RESULT, items: [] };
+    const done: CommitResult = {
+      kind: "table.done",
+      stamp,
+      timeMs,
+      error: "",
+      ...NO_RESULT,
+      items: [],
+    };
     try {
       const { command, dating } = decodeDated(body.body);
       const dateMs = dateOf(dating, timeMs);
       const bucketId = "bucketId" in command ? command.bucketId : 0;
       const cause = { bucketId, by: "by" in command ? command.by : "" };
-      const change = new Change(new Rows(view, version), stamp, dateMs, cause);
+      const change = new MetadataTxn(new S3Rows(view, version), stamp, dateMs, cause);
       const outcome = { ...done, timeMs: dateMs, ...apply(change, command) };
-      if (!change.meter.settle()) throw new Refusal("QuotaExceeded");
+      if (!change.meter.settle()) throw new LeaderRefusal("QuotaExceeded");
       change.trail.settle();
       change.queueGarbage();
       const ops = change.rows.ops();
@@ -94,7 +101,8 @@ export const s3Service: PaxosService = {
       const last = stampOf(version - 1, indexCountAt(version - 1) - 1) ?? stamp;
       return { ops, outcome: { ...outcome, stamp: last } };
     } catch (error) {
-      if (error instanceof Refusal) return { ops: [], outcome: { ...done, error: error.code } };
+      if (error instanceof LeaderRefusal)
+        return { ops: [], outcome: { ...done, error: error.code } };
       if (error instanceof EngineError && error.code === "FRAME_CORRUPT")
         return { ops: [], outcome: refused("USAGE", `unknown S3 command: ${error.message}`) };
       throw error;
@@ -104,16 +112,16 @@ export const s3Service: PaxosService = {
   nameOf: (key) => key.slice(NAME_BYTES - 1, NAME_BYTES),
 };
 
-function apply(change: Change, command: S3Command): Outcome {
+function apply(change: MetadataTxn, command: S3Command): Outcome {
   const { rows, stamp, timeMs } = change;
   if ("by" in command && rows.get(rowKeys.accessKey(command.by), keyRow)?.isRevoked === true)
-    throw new Refusal("InvalidAccessKeyId");
-  if (formatNeededBy(command) > formatOf(rows)) throw new Refusal("ServiceUnavailable");
+    throw new LeaderRefusal("InvalidAccessKeyId");
+  if (formatNeededBy(command) > s3FormatOf(rows)) throw new LeaderRefusal("ServiceUnavailable");
   switch (command.kind) {
     case "upgrade": {
       const isRead = change.members().every((node) => command.readers.includes(node));
       const isKnown = command.format >= AUTOMATIC_FORMAT && command.format <= S3_FORMAT;
-      if (!isRead || !isKnown) throw new Refusal("PreconditionFailed");
+      if (!isRead || !isKnown) throw new LeaderRefusal("PreconditionFailed");
       raiseFormat(rows, command.format);
       return {};
     }
@@ -126,7 +134,7 @@ function apply(change: Change, command: S3Command): Outcome {
     }
     case "floor": {
       const boot = rows.get(rowKeys.boot(command.boot), bootRow);
-      if (boot === null) throw new Refusal("SessionOver");
+      if (boot === null) throw new LeaderRefusal("SessionOver");
       if (command.floor > boot.floor)
         rows.put(rowKeys.boot(command.boot), bootRow.encode({ ...boot, floor: command.floor }));
       return {};
@@ -141,7 +149,7 @@ function apply(change: Change, command: S3Command): Outcome {
       place(change, command);
       return {};
     case "collected":
-      noteCollected(rows, change.members(), command);
+      recordCollected(rows, change.members(), command);
       return {};
     case "drop-manifest":
       sweepUpload(change, command.upload);
@@ -154,14 +162,14 @@ function apply(change: Change, command: S3Command): Outcome {
       return {};
     case "create-key": {
       const key = rowKeys.accessKey(command.accessKey);
-      if (rows.has(key)) throw new Refusal("InvalidAccessKeyId");
+      if (rows.has(key)) throw new LeaderRefusal("InvalidAccessKeyId");
       rows.put(key, keyRow.encode({ ...command, createdMs: timeMs, isRevoked: false }));
       return {};
     }
     case "update-key": {
       const key = rowKeys.accessKey(command.accessKey);
       const found = rows.get(key, keyRow);
-      if (found?.isRevoked !== false) throw new Refusal("InvalidAccessKeyId");
+      if (found?.isRevoked !== false) throw new LeaderRefusal("InvalidAccessKeyId");
       const name = (command.name ?? found.name) || null;
       rows.put(key, keyRow.encode({ ...found, grants: command.grants ?? found.grants, name }));
       return {};
@@ -179,7 +187,7 @@ function apply(change: Change, command: S3Command): Outcome {
       resealRows(change, command);
       return {};
     case "audit-logged":
-      noteLogged(rows, command);
+      advanceLogged(rows, command);
       return {};
     case "preset":
       if (command.openings.length === 0) rows.delete(rowKeys.preset(command.name));
@@ -187,7 +195,7 @@ function apply(change: Change, command: S3Command): Outcome {
       return {};
     case "create-bucket": {
       const key = rowKeys.bucket(command.bucket);
-      if (rows.has(key)) throw new Refusal("BucketAlreadyOwnedByYou");
+      if (rows.has(key)) throw new LeaderRefusal("BucketAlreadyOwnedByYou");
       const versioning = command.lock === null ? "" : "Enabled";
       rows.put(key, bucketRow.encode({ ...command, id: stamp, createdMs: timeMs, versioning }));
       for (const setting of command.settings ?? []) configure(rows, stamp, setting);
@@ -195,18 +203,18 @@ function apply(change: Change, command: S3Command): Outcome {
     }
     default: {
       const bucket = rows.get(rowKeys.bucket(command.bucket), bucketRow);
-      if (bucket?.id !== command.bucketId) throw new Refusal("NoSuchBucket");
+      if (bucket?.id !== command.bucketId) throw new LeaderRefusal("NoSuchBucket");
       return applyInBucket(change, bucket, command);
     }
   }
 }
 
-function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outcome {
+function applyInBucket(change: MetadataTxn, bucket: Bucket, command: InBucket): Outcome {
   const { rows, trail } = change;
   switch (command.kind) {
     case "delete-bucket":
       // Open uploads do not count: the expiry pass aborts those of a bucket that is gone.
-      if (!isEmpty(rows, bucket)) throw new Refusal("BucketNotEmpty");
+      if (!isEmpty(rows, bucket)) throw new LeaderRefusal("BucketNotEmpty");
       trail.enter("deleted");
       rows.delete(rowKeys.bucket(command.bucket));
       rows.delete(rowKeys.usage(bucket.id));
@@ -215,26 +223,27 @@ function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outco
     case "set-bucket": {
       const versioning = command.versioning ?? bucket.versioning;
       // Without versioning, a write would replace a locked "null" version.
-      if (bucket.lock !== null && versioning !== "Enabled") throw new Refusal("InvalidBucketState");
+      if (bucket.lock !== null && versioning !== "Enabled")
+        throw new LeaderRefusal("InvalidBucketState");
       const isPublic = command.isPublic ?? bucket.isPublic;
       const changed = { ...bucket, versioning, isPublic };
       rows.put(rowKeys.bucket(command.bucket), bucketRow.encode(changed));
       if (versioning !== bucket.versioning)
-        trail.note({ op: "configure", detail: `versioning ${versioning}` });
+        trail.record({ op: "configure", detail: `versioning ${versioning}` });
       if (isPublic !== bucket.isPublic)
-        trail.note({ op: "configure", detail: isPublic ? "public" : "not public" });
+        trail.record({ op: "configure", detail: isPublic ? "public" : "not public" });
       return {};
     }
     case "set-lock": {
       const { rule } = command;
-      if (bucket.versioning !== "Enabled") throw new Refusal("InvalidBucketState");
+      if (bucket.versioning !== "Enabled") throw new LeaderRefusal("InvalidBucketState");
       rows.put(rowKeys.bucket(command.bucket), bucketRow.encode({ ...bucket, lock: { rule } }));
-      trail.note({ op: "configure", detail: `object lock, ${ruleText(rule)}` });
+      trail.record({ op: "configure", detail: `object lock, ${ruleText(rule)}` });
       return {};
     }
     case "configure":
       configure(rows, bucket.id, command);
-      trail.note({
+      trail.record({
         op: "configure",
         detail: command.json === null ? `${command.name} removed` : command.name,
       });
@@ -259,13 +268,13 @@ function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outco
       return {};
     case "set-quota": {
       trail.by = "cairn";
-      trail.note({ op: "configure", detail: `quota ${command.quotaBytes ?? "removed"}` });
+      trail.record({ op: "configure", detail: `quota ${command.quotaBytes ?? "removed"}` });
       if (command.quotaBytes === null) {
         rows.delete(rowKeys.usage(bucket.id));
         return {};
       }
       const usage = usageOf(rows, bucket.id);
-      if (usage?.countedTo !== null) throw new Refusal("PreconditionFailed");
+      if (usage?.countedTo !== null) throw new LeaderRefusal("PreconditionFailed");
       rows.put(
         rowKeys.usage(bucket.id),
         usageRow.encode({ ...usage, quotaBytes: command.quotaBytes }),
@@ -277,9 +286,9 @@ function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outco
     case "set-acl":
       return setAcl(change, bucket, command);
     case "retain":
-      return retain(change, bucket, command);
+      return setRetention(change, bucket, command);
     case "hold":
-      return hold(change, bucket, command);
+      return setLegalHold(change, bucket, command);
     case "begin":
       beginUpload(change, bucket, command);
       return {};
@@ -296,24 +305,27 @@ function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outco
   }
 }
 
-const isEmpty = (rows: Rows, { id }: Bucket): boolean =>
+const isEmpty = (rows: S3Rows, { id }: Bucket): boolean =>
   (rows.first(rowKeys.current(id, "")) ?? rows.first(rowKeys.olderFrom(id, ""))) === null;
 
 function configure(
-  rows: Rows,
+  rows: S3Rows,
   bucket: number,
   setting: Pick<CommandOf<"configure">, "name" | "json">,
 ): void {
   const name = SETTING_NAMES.find((each) => each === setting.name);
-  if (name === undefined) throw new Refusal("NotImplemented");
+  if (name === undefined) throw new LeaderRefusal("NotImplemented");
   const key = rowKeys.setting(bucket, name);
   if (setting.json === null) rows.delete(key);
   else rows.put(key, settingRow.encode({ json: setting.json }));
 }
 
 /** Lists a node as a chunk's holder. If the chunk has enough holders, one of `replaces` is removed. */
-function place(change: Change, { guard, chunk: id, node, replaces }: CommandOf<"placed">): void {
-  if (!isAboveFloor(change.rows, guard)) throw new Refusal("SessionOver");
+function place(
+  change: MetadataTxn,
+  { guard, chunk: id, node, replaces }: CommandOf<"placed">,
+): void {
+  if (!isAboveFloor(change.rows, guard)) throw new LeaderRefusal("SessionOver");
   const chunk = change.rows.get(rowKeys.chunk(id), chunkRow);
   if (chunk === null || chunk.holders.includes(node)) return;
   const isComplete = chunk.holders.length >= COPY_COUNT;

@@ -3,12 +3,12 @@
  * writes the object and removes the upload in one command, so no expiry can abort a finished object.
  * The rows of many parts outlast their upload. They then hold no reference, and later commands remove them.
  */
-import { type Change, FREED_COUNT_MAX, type Result } from "./change.ts";
+import { FREED_COUNT_MAX, type KeyResult, type MetadataTxn } from "./change.ts";
 import type { CommandOf } from "./commands.ts";
 import { checkLockable, newLocks } from "./locks.ts";
 import { encodedPartIn, manifestRow, PartList } from "./manifest.ts";
 import { addVersion, checkConditions, sourceOf } from "./objects.ts";
-import { Refusal } from "./refusal.ts";
+import { LeaderRefusal } from "./refusal.ts";
 import { type Bucket, completedRow, partRow, rowKeys, type Upload, uploadRow } from "./schema.ts";
 import { dataSizeOf } from "./segments.ts";
 
@@ -17,14 +17,14 @@ type Named = { readonly bucketId: number; readonly key: string; readonly upload:
 const keyOf = ({ bucketId, key, upload }: Named): Uint8Array =>
   rowKeys.upload(bucketId, key, upload);
 
-function openUpload({ rows }: Change, named: Named): Upload {
+function openUpload({ rows }: MetadataTxn, named: Named): Upload {
   const upload = rows.get(keyOf(named), uploadRow);
-  if (upload === null) throw new Refusal("NoSuchUpload");
+  if (upload === null) throw new LeaderRefusal("NoSuchUpload");
   return upload;
 }
 
 /** Removes the upload, and frees the chunk of every part that is not in `kept`. */
-function closeUpload(change: Change, named: Named, kept: PartList): void {
+function closeUpload(change: MetadataTxn, named: Named, kept: PartList): void {
   const { rows, meter } = change;
   const others: Uint8Array[] = [];
   let keptCount = 0;
@@ -32,27 +32,27 @@ function closeUpload(change: Change, named: Named, kept: PartList): void {
     if (kept.isInRow(keptCount, value)) keptCount++;
     else others.push(encodedPartIn(value));
   }
-  if (keptCount < kept.length) throw new Refusal("InvalidPart");
+  if (keptCount < kept.length) throw new LeaderRefusal("InvalidPart");
   const unused = PartList.joined(others);
-  meter.note("parts", keyOf(named), -(kept.length + unused.length), kept.size + unused.size);
+  meter.account("parts", keyOf(named), -(kept.length + unused.length), kept.size + unused.size);
   change.dropParts(unused);
   rows.delete(keyOf(named));
   removePartRows(change, named.upload);
 }
 
-function removePartRows({ rows }: Change, upload: number): void {
+function removePartRows({ rows }: MetadataTxn, upload: number): void {
   const prefix = rowKeys.partsOf(upload);
   for (const { key } of rows.page(prefix, prefix, FREED_COUNT_MAX)) rows.delete(key);
 }
 
 /** Removes some leftovers of an upload. The sender has seen that it is closed, and an upload never reopens. */
-export function sweepUpload(change: Change, upload: number): void {
+export function sweepUpload(change: MetadataTxn, upload: number): void {
   if (change.rows.has(rowKeys.dropped(upload))) change.shortenDropped(upload);
   else removePartRows(change, upload);
 }
 
 export function beginUpload(
-  { rows, stamp, timeMs }: Change,
+  { rows, stamp, timeMs }: MetadataTxn,
   bucket: Bucket,
   command: CommandOf<"begin">,
 ): void {
@@ -62,7 +62,7 @@ export function beginUpload(
   rows.put(keyOf({ ...command, upload: stamp }), uploadRow.encode(upload));
 }
 
-export function putPart(change: Change, command: CommandOf<"part">): void {
+export function putPart(change: MetadataTxn, command: CommandOf<"part">): void {
   const { rows, timeMs } = change;
   const { chunk, source } = command;
   const upload = openUpload(change, command);
@@ -74,20 +74,20 @@ export function putPart(change: Change, command: CommandOf<"part">): void {
   const replaced = rows.get(key, partRow);
   if (replaced !== null) {
     change.dropChunk(replaced.chunk);
-    change.meter.note("parts", keyOf(command), -1, replaced.size);
+    change.meter.account("parts", keyOf(command), -1, replaced.size);
   }
   const size = dataSizeOf(chunk, upload.encryption !== null);
   rows.put(key, partRow.encode({ ...command, size, chunk: chunk?.id ?? null, modifiedMs: timeMs }));
-  change.meter.note("parts", keyOf(command), 1, size);
+  change.meter.account("parts", keyOf(command), 1, size);
   rows.put(keyOf(command), uploadRow.encode({ ...upload, activeMs: timeMs }));
 }
 
 /** Completes an upload. The gateway has validated the list, so this checks only that no part was replaced since. */
 export function completeUpload(
-  change: Change,
+  change: MetadataTxn,
   bucket: Bucket,
   command: CommandOf<"complete">,
-): Result {
+): KeyResult {
   const { rows, stamp, timeMs } = change;
   const { key, upload, parts, etag, checksum } = command;
   const done = rows.get(rowKeys.completed(upload), completedRow);
@@ -126,9 +126,12 @@ export function completeUpload(
   return result;
 }
 
-export function abortUpload(change: Change, command: CommandOf<"abort" | "expire-upload">): void {
+export function abortUpload(
+  change: MetadataTxn,
+  command: CommandOf<"abort" | "expire-upload">,
+): void {
   const { activeMs } = openUpload(change, command);
   if (command.kind === "expire-upload" && command.activeMs !== activeMs)
-    throw new Refusal("PreconditionFailed");
+    throw new LeaderRefusal("PreconditionFailed");
   closeUpload(change, command, PartList.of([]));
 }

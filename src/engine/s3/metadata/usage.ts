@@ -5,7 +5,7 @@
  */
 import { compareBytes } from "../../base/bytes.ts";
 import { partSizeIn } from "./manifest.ts";
-import { NO_VALUE, type Row, type Rows } from "./rows.ts";
+import { NO_VALUE, type S3Row, type S3Rows } from "./rows.ts";
 import { decodeHead, keyParts, rowKeys, type Usage, usageRow } from "./schema.ts";
 
 /** Rows that one step of a count reads, besides the parts of its last upload. */
@@ -23,7 +23,7 @@ export const UNCOUNTED: Usage = {
 
 type Kind = "current" | "older" | "parts";
 
-export const usageOf = (rows: Rows, bucket: number): Usage | null =>
+export const usageOf = (rows: S3Rows, bucket: number): Usage | null =>
   rows.get(rowKeys.usage(bucket), usageRow);
 
 /** What the quota limits. A copy counts in full, although it shares its data. */
@@ -36,13 +36,13 @@ const plus = (usage: Usage, kind: Kind, count: number, bytes: number): Usage => 
 });
 
 /** The changes that one command makes to the usage of its bucket. */
-export class Meter {
-  private readonly rows: Rows;
+export class UsageMeter {
+  private readonly rows: S3Rows;
   private readonly bucket: number;
   private readonly before: Usage | null;
   private usage: Usage | null;
 
-  constructor(rows: Rows, bucket: number) {
+  constructor(rows: S3Rows, bucket: number) {
     this.rows = rows;
     this.bucket = bucket;
     this.before = usageOf(rows, bucket);
@@ -53,7 +53,7 @@ export class Meter {
    * Accounts for added versions or parts, or removed ones if `count` is negative. For a part, `row` is
    * its upload's.
    */
-  note(kind: Kind, row: Uint8Array, count: number, size: number): void {
+  account(kind: Kind, row: Uint8Array, count: number, size: number): void {
     const { usage } = this;
     if (usage !== null && (usage.countedTo === null || compareBytes(row, usage.countedTo) < 0))
       this.usage = plus(usage, kind, count, Math.sign(count) * size);
@@ -71,13 +71,13 @@ export class Meter {
   }
 }
 
-export function countMore(rows: Rows, bucket: number): void {
-  const usage = countedOn(rows, bucket, "", usageOf(rows, bucket) ?? UNCOUNTED);
+export function countMore(rows: S3Rows, bucket: number): void {
+  const usage = countNextRows(rows, bucket, "", usageOf(rows, bucket) ?? UNCOUNTED);
   rows.put(rowKeys.usage(bucket), usageRow.encode(usage));
 }
 
 /** Adds the next rows whose object key has this prefix. */
-export function countedOn(rows: Rows, bucket: number, prefix: string, before: Usage): Usage {
+export function countNextRows(rows: S3Rows, bucket: number, prefix: string, before: Usage): Usage {
   const from = before.countedTo;
   if (from === null) return before;
   let usage = before;
@@ -107,11 +107,11 @@ export function countedOn(rows: Rows, bucket: number, prefix: string, before: Us
 
 /** Yields the rows to count. Their three prefixes are in key order. */
 function* countedRows(
-  rows: Rows,
+  rows: S3Rows,
   bucket: number,
   prefix: string,
   from: Uint8Array,
-): Generator<[Kind, Row]> {
+): Generator<[Kind, S3Row]> {
   for (const row of rows.scan(rowKeys.uploadsFrom(bucket, prefix), from)) yield ["parts", row];
   for (const row of rows.scan(rowKeys.current(bucket, prefix), from)) yield ["current", row];
   for (const row of rows.scan(rowKeys.olderFrom(bucket, prefix), from)) yield ["older", row];

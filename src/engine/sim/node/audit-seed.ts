@@ -6,7 +6,7 @@
 import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
-import { hashOf, signLeaf } from "../../s3/audit/record.ts";
+import { auditHash, signLeaf } from "../../s3/audit/record.ts";
 import type { LifecycleRule } from "../../s3/metadata/lifecycle.ts";
 import { promotionPart } from "../log/promotion-seed.ts";
 import { MergeRun } from "../log/run.ts";
@@ -85,7 +85,7 @@ function auditParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
           signLeaf(new Uint8Array(32), {
             id: state.id,
             seq: nextBelow(rng, state.count + 2),
-            hash: hashOf(""),
+            hash: auditHash(""),
           }),
         ]);
     },
@@ -112,7 +112,7 @@ function auditParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
 
 /** An empty object that the next expiry pass deletes. The clients' checkers do not know it. */
 function putExpired({ clients }: S3Sim, via: NodeId, key: string): void {
-  const data = { etag: "empty", chunk: null, digests: [{ size: 0, sha256: hashOf(utf8("")) }] };
+  const data = { etag: "empty", chunk: null, digests: [{ size: 0, sha256: auditHash(utf8("")) }] };
   const conditions = { ifMatch: null, ifNoneMatch: null };
   clients.operate(via, `put ${key}`, function* (node) {
     return (yield* node.commit({

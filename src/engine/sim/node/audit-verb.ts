@@ -2,7 +2,7 @@
  * The verb `audit` of whole nodes, which follows a bucket's changes into the log.
  */
 import { EngineError } from "../../base/errors.ts";
-import { hashOf, openLeaf, parseRecord } from "../../s3/audit/record.ts";
+import { auditHash, openLeaf, parseRecord } from "../../s3/audit/record.ts";
 import { awaitOutcomes, bucketNamed } from "../s3/area.ts";
 import type { SimulatedAudit } from "../s3/audit.ts";
 import type { S3Sim } from "../s3/simulation.ts";
@@ -19,7 +19,7 @@ function recordLines({ s3: { cluster }, audit }: AuditSim, bucket: string): stri
     if (record === null) return [];
     const { seq, op, key, sha256, prev } = record;
     const what = [op, key, sha256 && `sha256=${short(sha256)}`].filter(Boolean).join(" ");
-    return `record ${seq}: ${what}; after ${short(prev)}, hash ${short(hashOf(text))}`;
+    return `record ${seq}: ${what}; after ${short(prev)}, hash ${short(auditHash(text))}`;
   });
   return [
     ...lines,

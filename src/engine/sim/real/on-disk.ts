@@ -16,7 +16,7 @@ import { mergeRows as logRows, readEdge } from "../../log/merge/records.ts";
 import { allMembers, majorityOf } from "../../paxos/cluster-map.ts";
 import { isOldCopy } from "../../paxos/records.ts";
 import { COUNTED_MAX } from "../../s3/admin/routes.ts";
-import { Rows } from "../../s3/metadata/rows.ts";
+import { S3Rows } from "../../s3/metadata/rows.ts";
 import { prefixes } from "../../s3/metadata/schema.ts";
 import { historyIn } from "../../store/versions.ts";
 import { allMaps } from "../../volume/service.ts";
@@ -45,7 +45,11 @@ export function problemsAtRest(sim: RealSim, known: NewestStore): string[] {
     const status = mapStatus(each, volumes.scenario.cluster.limits, null);
     return each.mirrors.every(({ isClean }) => isClean) ? status : { ...status, state: "degraded" };
   });
-  const owed = new Rows(known.view, known.version).page(prefixes.owed, prefixes.owed, COUNTED_MAX);
+  const owed = new S3Rows(known.view, known.version).page(
+    prefixes.owed,
+    prefixes.owed,
+    COUNTED_MAX,
+  );
   return [
     ...down.map((id) => `node ${id} is down: ${NOT_RUNNING}`),
     ...clockProblems(clocks).map(({ text }) => text),

@@ -6,7 +6,7 @@
 import { pluralized } from "../../base/text.ts";
 import { COUNTED_MAX } from "../../s3/admin/routes.ts";
 import { backlogOf } from "../../s3/audit/backlog.ts";
-import { Rows } from "../../s3/metadata/rows.ts";
+import { S3Rows } from "../../s3/metadata/rows.ts";
 import { prefixes } from "../../s3/metadata/schema.ts";
 import { allMaps } from "../../volume/service.ts";
 import { mapStatus, ownerStatus } from "../../volume/status.ts";
@@ -34,7 +34,7 @@ export function realStatus(sim: RealSim): string[] {
     s3Line(sim, known),
     ...(isAtRest ? problemsAtRest(sim, known).map(problemLine) : healthLines(operations)),
     ...[...diskProblems(paxos, unseen, known), ...pendingLogWork(sim)].map(problemLine),
-    ...(backlogOf(new Rows(known.view, known.version)).auditBacklog > 0 ? [NO_RELAY] : []),
+    ...(backlogOf(new S3Rows(known.view, known.version)).auditBacklog > 0 ? [NO_RELAY] : []),
     ...(paxos.world.eventCount === 0 ? faultLines(paxos, sim.log.scenario) : []),
     ...unreproducedLines(sim.unreproduced),
     ...(isAllDown ? ["no node runs; `start all` or `start NODE…` starts them"] : []),
@@ -64,7 +64,7 @@ function volumeLines({ volumes: { scenario } }: RealSim, { view }: NewestStore):
 }
 
 function s3Line({ s3: { cluster } }: RealSim, { view, version }: NewestStore): string {
-  const buckets = new Rows(view, version).page(prefixes.bucket, prefixes.bucket, COUNTED_MAX);
+  const buckets = new S3Rows(view, version).page(prefixes.bucket, prefixes.bucket, COUNTED_MAX);
   const open = cluster.ids.filter((id) => cluster.isGateOpen(id));
   return `s3: ${pluralized(buckets.length, "bucket")}, ${open.join(" ") || "no node"} serving`;
 }

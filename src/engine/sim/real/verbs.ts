@@ -10,7 +10,7 @@ import {
   recoveryAffects,
   requireNewestDisk,
 } from "../../operations/recover.ts";
-import { Rows } from "../../s3/metadata/rows.ts";
+import { S3Rows } from "../../s3/metadata/rows.ts";
 import { chunkName, chunkRow, keyParts, prefixes, rowKeys } from "../../s3/metadata/schema.ts";
 import type { Verb } from "../scenario/area.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
@@ -73,7 +73,7 @@ function surroundingsOf({ paxos, operations }: RealSim, recovery: PlannedRecover
 
 function chunkLines({ paxos }: RealSim): string[] {
   const { view, version } = paxos.known();
-  const rows = new Rows(view, version);
+  const rows = new S3Rows(view, version);
   const owed = rows.page(prefixes.owed, prefixes.owed, CHUNKS_SHOWN_MAX + 1);
   const lines = owed.slice(0, CHUNKS_SHOWN_MAX).map(({ key }) => {
     const id = keyParts.chunk(key);

@@ -5,7 +5,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { chunkAt } from "../../s3/chunks/chunk-rows.ts";
 import { SMALL_BYTES_MAX } from "../../s3/chunks/deps.ts";
 import { findVersion } from "../../s3/metadata/objects.ts";
-import { Rows } from "../../s3/metadata/rows.ts";
+import { S3Rows } from "../../s3/metadata/rows.ts";
 import {
   bucketRow,
   type Chunk,
@@ -92,11 +92,11 @@ export class S3Probe implements ServiceProbe {
     };
   }
 
-  private stores(): Rows[] {
-    return decidingStores(this.paxos).map(({ view, version }) => new Rows(view, version));
+  private stores(): S3Rows[] {
+    return decidingStores(this.paxos).map(({ view, version }) => new S3Rows(view, version));
   }
 
-  private has(rows: Rows, key: string): boolean {
+  private has(rows: S3Rows, key: string): boolean {
     const bucket = rows.get(rowKeys.bucket(BUCKET), bucketRow);
     const id = bucket && findVersion(rows, bucket, key, null)?.version.chunk;
     const chunk = id ? chunkAt(rows, id) : null;

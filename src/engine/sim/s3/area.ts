@@ -9,7 +9,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { pluralized } from "../../base/text.ts";
 import { isBucketName } from "../../s3/api/request.ts";
 import { DEFAULT_SETTINGS } from "../../s3/chunks/deps.ts";
-import { partsOf } from "../../s3/chunks/transfer/reader.ts";
+import { readManifestParts } from "../../s3/chunks/transfer/reader.ts";
 import { findVersion } from "../../s3/metadata/objects.ts";
 import {
   type ChunkId,
@@ -161,7 +161,7 @@ function nodesIn({ cluster }: S3Sim, words: VerbArgs): readonly NodeId[] {
 function firstChunkOf({ cluster }: S3Sim, bucket: string, key: string): ChunkId {
   const rows = cluster.rowsAt(cluster.newest());
   const version = rows && findVersion(rows, bucketOf(rows, bucket), key, null)?.version;
-  const id = version ? (version.chunk ?? partsOf(rows, version)?.at(0)?.chunk) : null;
+  const id = version ? (version.chunk ?? readManifestParts(rows, version)?.at(0)?.chunk) : null;
   if (id === null || id === undefined) throw new EngineError("NOT_FOUND", `${key} has no chunk`);
   return id;
 }

@@ -11,18 +11,18 @@ import { bundleOffsets, entryAt } from "../../log/format/entry.ts";
 import { LogReader } from "../../log/format/reader.ts";
 import { publishedCount } from "../../log/merge/find.ts";
 import { mergeRows as logRows } from "../../log/merge/records.ts";
-import { Auditor, noMemory } from "../../s3/audit/auditor.ts";
-import { compareVersions, type Listed } from "../../s3/audit/comparison.ts";
-import { Findings, versionName } from "../../s3/audit/findings.ts";
+import { Auditor, newAuditorState } from "../../s3/audit/auditor.ts";
+import { compareVersions, type VersionListingEntry } from "../../s3/audit/comparison.ts";
+import { AuditFindings, versionName } from "../../s3/audit/findings.ts";
 import { LogClient } from "../../s3/audit/log-client.ts";
-import { digestOf, hashOf, openLeaf, PieceHasher } from "../../s3/audit/record.ts";
+import { auditHash, objectDigest, openLeaf, PieceHasher } from "../../s3/audit/record.ts";
 import { auditOf } from "../../s3/audit/trail.ts";
 import { startAuditWork } from "../../s3/audit/work.ts";
 import type { S3Node } from "../../s3/chunks/node.ts";
-import { type Located, locate, spansOf } from "../../s3/chunks/transfer/reader.ts";
+import { chunkSpans, type LocatedVersion, locate } from "../../s3/chunks/transfer/reader.ts";
 import { listVersions } from "../../s3/metadata/listing.ts";
 import { findVersion } from "../../s3/metadata/objects.ts";
-import type { Rows } from "../../s3/metadata/rows.ts";
+import type { S3Rows } from "../../s3/metadata/rows.ts";
 import { type Audit, type Digest, rowKeys, versionIdOf } from "../../s3/metadata/schema.ts";
 import type { Answer, RequestOf } from "../../wire/messages.ts";
 import type { MergeCluster } from "../log/world.ts";
@@ -34,11 +34,12 @@ import type { S3Sim } from "./simulation.ts";
 
 /** There is no cluster secret here, so the seed is stored as it is. */
 function keyOf(bucket: string): { id: string; sealedSeed: Uint8Array; saltKey: string } {
-  const seed = bucket === BUCKET ? new Uint8Array(32).fill(7) : Uint8Array.fromHex(hashOf(bucket));
-  return { id: publicKeyOf(seed).toHex(), sealedSeed: seed, saltKey: hashOf("salt") };
+  const seed =
+    bucket === BUCKET ? new Uint8Array(32).fill(7) : Uint8Array.fromHex(auditHash(bucket));
+  return { id: publicKeyOf(seed).toHex(), sealedSeed: seed, saltKey: auditHash("salt") };
 }
 
-export function listedIn(rows: Rows, bucket: number): Listed[] {
+export function listedIn(rows: S3Rows, bucket: number): VersionListingEntry[] {
   const all = {
     bucket,
     prefix: "",
@@ -56,11 +57,11 @@ export function listedIn(rows: Rows, bucket: number): Listed[] {
   }));
 }
 
-function* hashVersion(table: S3Node, { version, parts, inline }: Located): Task<Digest[]> {
+function* hashVersion(table: S3Node, { version, parts, inline }: LocatedVersion): Task<Digest[]> {
   const hasher = new PieceHasher(
     parts === null ? undefined : Array.from(parts, ({ size }) => size),
   );
-  const reader = table.mover.openReader(spansOf(parts ?? [version], 0, version.size));
+  const reader = table.mover.openReader(chunkSpans(parts ?? [version], 0, version.size));
   for (let piece = inline ?? (yield* reader.next()); piece !== null; piece = yield* reader.next())
     hasher.update(piece);
   return hasher.finish();
@@ -126,7 +127,7 @@ export class SimulatedAudit implements NodeAudit {
     return rows && auditOf(rows, bucketOf(rows, bucket).id);
   }
 
-  records(rows: Rows, bucket = BUCKET): string[] {
+  records(rows: S3Rows, bucket = BUCKET): string[] {
     return Array.from(rows.scan(rowKeys.recordTexts(bucketOf(rows, bucket).id)), ({ value }) =>
       fromUtf8(value),
     );
@@ -145,11 +146,11 @@ export class SimulatedAudit implements NodeAudit {
   /** Audits a bucket as `cairn s3 audit --deep` does. The outcome begins with `passes` if all is well. */
   check(via: NodeId, name = BUCKET): SimS3Request {
     const { cluster, clients } = this.sim;
-    const findings = new Findings();
-    const memory = noMemory(name, this.state(name)?.id ?? keyOf(name).id);
+    const findings = new AuditFindings();
+    const memory = newAuditorState(name, this.state(name)?.id ?? keyOf(name).id);
     const rules = { nowMs: () => Number.POSITIVE_INFINITY, allowsBypass: true };
     const auditor = new Auditor(memory, rules, findings);
-    const checkRows = (rows: Rows): Map<string, Located> => {
+    const checkRows = (rows: S3Rows): Map<string, LocatedVersion> => {
       for (const text of this.records(rows, name)) auditor.addRecord(text);
       for (const [index, entry] of this.entries(via, cluster.snapOf(via)).entries())
         auditor.addLeaf(openLeaf(entry, auditor.id), index);
@@ -170,9 +171,10 @@ export class SimulatedAudit implements NodeAudit {
       if (loggedCount < count)
         return failedReply("NOT_READY", `record ${loggedCount} is not in the log yet`);
       for (const recorded of auditor.known.all()) {
-        const located = objects.get(recorded.key) as Located;
+        const located = objects.get(recorded.key) as LocatedVersion;
         if (
-          digestOf(yield* hashVersion(table, located), located.parts !== null) !== recorded.sha256
+          objectDigest(yield* hashVersion(table, located), located.parts !== null) !==
+          recorded.sha256
         )
           findings.add(
             "different",

@@ -12,7 +12,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import { collectedBelow } from "../../s3/metadata/garbage.ts";
 import { manifestRow } from "../../s3/metadata/manifest.ts";
-import type { Rows } from "../../s3/metadata/rows.ts";
+import type { S3Rows } from "../../s3/metadata/rows.ts";
 import {
   type Chunk,
   type ChunkId,
@@ -29,21 +29,21 @@ import {
   sharesRow,
   stampText,
 } from "../../s3/metadata/schema.ts";
-import { countedOn, UNCOUNTED, usageOf } from "../../s3/metadata/usage.ts";
+import { countNextRows, UNCOUNTED, usageOf } from "../../s3/metadata/usage.ts";
 import type { ByteTree } from "../../store/tree.ts";
 import type { SimFiles } from "../host/files.ts";
 import { BUCKET, bucketOf, type S3Cluster } from "./cluster.ts";
 
 const FREED_COUNT_MAX = 32;
 
-export const liveChunks = (rows: Rows): Chunk[] =>
+export const liveChunks = (rows: S3Rows): Chunk[] =>
   Array.from(rows.scan(prefixes.chunk), ({ key, value }) => ({
     id: keyParts.chunk(key),
     ...chunkRow.decode(value),
   }));
 
 /** What is wrong with the references to chunks and manifests. The simulator checks this after every version. */
-export function referenceFault(rows: Rows): string | null {
+export function referenceFault(rows: S3Rows): string | null {
   const versions = [...rows.scan(prefixes.current), ...rows.scan(prefixes.older)].map(({ value }) =>
     objectRow.decode(value),
   );
@@ -80,11 +80,11 @@ export function referenceFault(rows: Rows): string | null {
   return used.join() === kept.join() ? null : `names manifests ${used} and has rows of ${kept}`;
 }
 
-function isUsageRight(rows: Rows): boolean {
+function isUsageRight(rows: S3Rows): boolean {
   if (!rows.has(rowKeys.bucket(BUCKET))) return true;
   const { id } = bucketOf(rows);
   const kept = usageOf(rows, id);
-  return kept === null || Bun.deepEquals(kept, countedOn(rows, id, "", UNCOUNTED));
+  return kept === null || Bun.deepEquals(kept, countNextRows(rows, id, "", UNCOUNTED));
 }
 
 export class S3Checkers {
@@ -166,7 +166,7 @@ export class S3Checkers {
     for (const id of this.cluster.chunksAt(node).ids()) this.harmed.add(`${node}/${id}`);
   }
 
-  private readQueue(rows: Rows): void {
+  private readQueue(rows: S3Rows): void {
     if (rows.has(rowKeys.gcHold())) return;
     for (const { key, value } of rows.scan(prefixes.garbage, rowKeys.garbage(this.queuedBelow))) {
       const stamp = keyParts.number(key);

@@ -16,32 +16,32 @@ import { nextBytes, prng } from "../../base/prng.ts";
 import { escapeLine } from "../../base/text.ts";
 import { type Task, until } from "../../host/task.ts";
 import { sealedSpanOf } from "../../s3/api/data/cipher.ts";
-import { hashOf } from "../../s3/audit/record.ts";
+import { auditHash } from "../../s3/audit/record.ts";
 import { auditOf } from "../../s3/audit/trail.ts";
-import { type Consistency, commit, freshFor } from "../../s3/chunks/deps.ts";
+import { awaitFreshness, type Consistency, commit } from "../../s3/chunks/deps.ts";
 import type { S3Node } from "../../s3/chunks/node.ts";
 import type { PendingWrite } from "../../s3/chunks/pending.ts";
-import type { Mover } from "../../s3/chunks/transfer/mover.ts";
-import { partsOf, spansOf } from "../../s3/chunks/transfer/reader.ts";
+import type { ChunkMover } from "../../s3/chunks/transfer/mover.ts";
+import { chunkSpans, readManifestParts } from "../../s3/chunks/transfer/reader.ts";
 import { type CommandOf, deletionOf, type S3Command } from "../../s3/metadata/commands.ts";
 import { listObjects } from "../../s3/metadata/listing.ts";
 import { PartList } from "../../s3/metadata/manifest.ts";
 import { findVersion, inlineOf } from "../../s3/metadata/objects.ts";
-import type { Rows } from "../../s3/metadata/rows.ts";
+import type { S3Rows } from "../../s3/metadata/rows.ts";
 import type { Chunk } from "../../s3/metadata/schema.ts";
 import {
   type Digest,
   decodeHead,
   isInline,
   keyParts,
-  type Part,
   partRow,
   prefixes,
   rowKeys,
+  type S3Part,
   stampText,
   versionOf,
 } from "../../s3/metadata/schema.ts";
-import type { Done } from "../../s3/metadata/service.ts";
+import type { CommitResult } from "../../s3/metadata/service.ts";
 import { BUCKET, bucketOf, type S3Cluster } from "./cluster.ts";
 import type { SimulatedNode } from "./node.ts";
 import {
@@ -318,7 +318,11 @@ export class S3Clients {
   }
 
   /** `itemsIn` returns null if the key does not exist. */
-  private read(via: NodeId, text: string, itemsIn: (rows: Rows) => string[] | null): SimS3Request {
+  private read(
+    via: NodeId,
+    text: string,
+    itemsIn: (rows: S3Rows) => string[] | null,
+  ): SimS3Request {
     const answer = ({ deps }: S3Node): Task<S3Reply> => {
       const items = deps.read(itemsIn)?.join(", ");
       const reply = items === undefined ? NO_SUCH_KEY : `200 ${escapeLine(items) || "nothing"}`;
@@ -340,7 +344,11 @@ export class S3Clients {
       served.set(via, (served.get(via) ?? 0) + 1);
       if (!table.deps.isGateOpen()) return failedReply("UNAVAILABLE", "503 the gate is shut");
       // Nodes here default to local reads, which a write must ignore.
-      yield* freshFor(table.deps, { isRead: mode !== null, mode: mode ?? "local", minVersion: 0 });
+      yield* awaitFreshness(table.deps, {
+        isRead: mode !== null,
+        mode: mode ?? "local",
+        minVersion: 0,
+      });
       const { mover } = nodeOf(table).lane;
       mover.transferCount++;
       try {
@@ -366,7 +374,7 @@ export class S3Clients {
     return history;
   }
 
-  private written(key: string, { stamp }: Done, isOnce: boolean): void {
+  private written(key: string, { stamp }: CommitResult, isOnce: boolean): void {
     const history = this.historyOf(key);
     if (stamp > history.stamp) Object.assign(history, { stamp, isDeleted: false });
     history.stamps.push(stamp);
@@ -396,7 +404,7 @@ export class S3Clients {
     if (version.encryption !== null) return failedReply("FAILED", `400 the source is ${ENCRYPTED}`);
     if (number !== null && isInline(version))
       return failedReply("FAILED", "400 a part cannot share inline data");
-    const [first] = deps.read((rows) => partsOf(rows, version)) ?? [];
+    const [first] = deps.read((rows) => readManifestParts(rows, version)) ?? [];
     const { etag, size, chunk: id } = number === null ? version : (first ?? version);
     const source = {
       bucket: origin.bucket,
@@ -432,13 +440,13 @@ export class S3Clients {
     size: number,
     cut: number | null,
     command: (etag: string, data: Data) => S3Command,
-    stored: (done: Done) => void,
+    stored: (done: CommitResult) => void,
     inlineBytesMax = 0,
   ): Task<S3Reply> {
     const etag = `w${this.bodies.size + 1}`;
     const body = nextBytes(prng(this.bodies.size), size);
     this.bodies.set(etag, cut === null ? body : null);
-    const digests = isAudited(table, this.bucket) ? [{ size, sha256: hashOf(body) }] : null;
+    const digests = isAudited(table, this.bucket) ? [{ size, sha256: auditHash(body) }] : null;
     const pending = table.beginWrite();
     try {
       const inline = size > 0 && size <= inlineBytesMax ? body : null;
@@ -477,9 +485,9 @@ export class S3Clients {
       ifMatch: null,
       ifNoneMatch: null,
     };
-    const digestOf = ({ size, etag }: Part): Digest => ({
+    const digestOf = ({ size, etag }: S3Part): Digest => ({
       size,
-      sha256: hashOf(this.bodies.get(etag) ?? ""),
+      sha256: auditHash(this.bodies.get(etag) ?? ""),
     });
     const digests = isAudited(table, this.bucket) ? parts.map(digestOf) : null;
     const done = yield* table.commit({
@@ -501,7 +509,7 @@ export class S3Clients {
       const version = findVersion(rows, bucketOf(rows, this.bucket), key, null)?.version;
       return {
         version,
-        parts: version && partsOf(rows, version),
+        parts: version && readManifestParts(rows, version),
         inline: version && inlineOf(rows, version),
       };
     });
@@ -521,7 +529,7 @@ export class S3Clients {
     let readBytes = inline?.length ?? 0;
     try {
       yield* withMover(table, size, function* (mover) {
-        const spans = spansOf(parts ?? [version], 0, size);
+        const spans = chunkSpans(parts ?? [version], 0, size);
         const reader = mover.openReader(encryption === null ? spans : spans.map(sealedSpanOf));
         for (let piece = yield* reader.next(); piece !== null; piece = yield* reader.next()) {
           hasher.update(piece);
@@ -545,7 +553,7 @@ export class S3Clients {
 const nodeOf = ({ deps }: S3Node): SimulatedNode => deps as SimulatedNode;
 
 /** As on a real node, the main thread moves only a small body. */
-function withMover<T>(table: S3Node, size: number, move: (mover: Mover) => Task<T>): Task<T> {
+function withMover<T>(table: S3Node, size: number, move: (mover: ChunkMover) => Task<T>): Task<T> {
   const node = nodeOf(table);
   return size <= node.smallBytesMax ? move(table.mover) : node.inLane(({ mover }) => move(mover));
 }
@@ -574,7 +582,7 @@ function* write(
 const isAudited = ({ deps }: S3Node, bucket: string): boolean =>
   deps.read((rows) => auditOf(rows, bucketOf(rows, bucket).id)) !== null;
 
-export const bucketsIn = (rows: Rows): string[] =>
+export const bucketsIn = (rows: S3Rows): string[] =>
   Array.from(rows.scan(prefixes.bucket), ({ key }) => keyParts.name(key));
 
 export function inBucket(

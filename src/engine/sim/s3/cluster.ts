@@ -9,7 +9,7 @@ import { sleep } from "../../host/host.ts";
 import { bundleCount } from "../../log/format/entry.ts";
 import { commit, DEFAULT_SETTINGS, type S3Settings } from "../../s3/chunks/deps.ts";
 import { decodeDated } from "../../s3/metadata/dated.ts";
-import type { Rows } from "../../s3/metadata/rows.ts";
+import type { S3Rows } from "../../s3/metadata/rows.ts";
 import { type Bucket, bucketRow, chunkName, rowKeys, stampText } from "../../s3/metadata/schema.ts";
 import { type Answer, answers, requests, type WireRequest } from "../../wire/messages.ts";
 import type { HostWorld } from "../host/world.ts";
@@ -71,7 +71,7 @@ export class S3Cluster {
     runFor(world, READY_MS, () => ids.every((id) => this.isGateOpen(id)));
     this.run(ids[0] as NodeId, function* ({ deps, upgrader }) {
       // Inline objects need format 3, and so an answer from every member. Some links may be new.
-      while (deps.settings.inlineBytes > 0 && (yield* upgrader.obstacle()) !== null)
+      while (deps.settings.inlineBytes > 0 && (yield* upgrader.tryUpgrade()) !== null)
         yield* sleep(deps, QUIET_MS, "upgrade");
       yield* commit(deps, {
         kind: "create-bucket",
@@ -124,7 +124,7 @@ export class S3Cluster {
     for (const files of this.world.allFilesOf(id, "chunks")) files.leaveFree(isFull ? 0 : null);
   }
 
-  rowsAt(id: NodeId): Rows | null {
+  rowsAt(id: NodeId): S3Rows | null {
     const node = this.nodeAt(id);
     return node?.isWhole === true ? node.rows(this.snapOf(id)) : null;
   }
@@ -151,7 +151,7 @@ export class S3Cluster {
   }
 }
 
-export function bucketOf(rows: Rows, name = BUCKET): Bucket {
+export function bucketOf(rows: S3Rows, name = BUCKET): Bucket {
   const bucket = rows.get(rowKeys.bucket(name), bucketRow);
   if (bucket === null) throw new EngineError("NOT_READY", `this replica has no bucket ${name}`);
   return bucket;

@@ -10,7 +10,7 @@ import { nextBelow, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { deletionOf, type S3Command } from "../../s3/metadata/commands.ts";
 import { DAY_MS, type LifecycleRule } from "../../s3/metadata/lifecycle.ts";
 import { PartList } from "../../s3/metadata/manifest.ts";
-import type { Rows } from "../../s3/metadata/rows.ts";
+import type { S3Rows } from "../../s3/metadata/rows.ts";
 import {
   bucketRow,
   decodeHead,
@@ -71,28 +71,28 @@ const RULES = {
 } as const;
 type BucketName = keyof typeof RULES;
 
-const inBucket = (rows: Rows, bucket: BucketName) => ({
+const inBucket = (rows: S3Rows, bucket: BucketName) => ({
   by: "",
   bucket,
   bucketId: rows.get(rowKeys.bucket(bucket), bucketRow)?.id ?? 0,
 });
 
-const uploadsIn = (rows: Rows) =>
+const uploadsIn = (rows: S3Rows) =>
   Array.from(rows.scan(prefixes.upload), ({ key }) => ({
     key: keyParts.stampedKey(key),
     upload: keyParts.upload(key),
   }));
 
-const partsIn = (rows: Rows, upload: number) =>
+const partsIn = (rows: S3Rows, upload: number) =>
   Array.from(rows.scan(rowKeys.partsOf(upload)), ({ value }) => partRow.decode(value));
 
 /** The stamps of the versions that are no delete markers. */
-const stampsIn = (rows: Rows, ...from: Uint8Array[]): number[] =>
+const stampsIn = (rows: S3Rows, ...from: Uint8Array[]): number[] =>
   from
     .flatMap((prefix) => Array.from(rows.scan(prefix), ({ value }) => decodeHead(value)))
     .flatMap(({ isMarker, stamp }) => (isMarker ? [] : stamp));
 
-function lockedIn(rows: Rows): number[] {
+function lockedIn(rows: S3Rows): number[] {
   const { bucketId } = inBucket(rows, "vault");
   return stampsIn(rows, rowKeys.current(bucketId, ""), rowKeys.olderFrom(bucketId, ""));
 }
@@ -101,7 +101,7 @@ function lockedIn(rows: Rows): number[] {
 type ExpiringItem = { readonly days: number; readonly upload?: number };
 
 /** The items that only expiry may remove, by name. Each one's lifetime counts from when it first appears. */
-function expiringItemsIn(rows: Rows): Map<string, ExpiringItem> {
+function expiringItemsIn(rows: S3Rows): Map<string, ExpiringItem> {
   const mortals = new Map<string, ExpiringItem>();
   const add = (name: string, stamps: readonly number[], days: number): void => {
     for (const stamp of stamps) mortals.set(`${name} ${stampText(stamp)}`, { days });
@@ -212,7 +212,7 @@ class ExpiryRun implements SeedPart {
     ]);
   }
 
-  private send(id: NodeId, commandOf: (rows: Rows) => S3Command): SimS3Request {
+  private send(id: NodeId, commandOf: (rows: S3Rows) => S3Command): SimS3Request {
     return this.sim.clients.operate(id, "write", function* (table) {
       return (yield* table.commit(table.deps.read(commandOf))).error || "200";
     });
@@ -222,7 +222,7 @@ class ExpiryRun implements SeedPart {
     this.send(id, (rows) => ({ kind: "put", ...inBucket(rows, bucket), key, ...EMPTY }));
   }
 
-  private remove(id: NodeId, bucket: BucketName, versionOf: (rows: Rows) => string | null): void {
+  private remove(id: NodeId, bucket: BucketName, versionOf: (rows: S3Rows) => string | null): void {
     this.send(id, (rows) => ({
       kind: "delete",
       ...inBucket(rows, bucket),

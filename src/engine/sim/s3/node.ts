@@ -23,12 +23,12 @@ import {
 } from "../../s3/chunks/deps.ts";
 import {
   ChunkLane,
-  type ChunksOfLane,
-  type ChunksOfMain,
+  type LaneChunkCalls,
   type LaneDeps,
+  type MainChunkCalls,
 } from "../../s3/chunks/lane.ts";
 import { S3Node } from "../../s3/chunks/node.ts";
-import { Rows } from "../../s3/metadata/rows.ts";
+import { S3Rows } from "../../s3/metadata/rows.ts";
 import { LAST_KEY } from "../../store/keys.ts";
 import type { Space } from "../../store/os/file-system.ts";
 import type { Answer, RequestOf, WireRequest } from "../../wire/messages.ts";
@@ -94,14 +94,14 @@ export class SimulatedNode extends SimHost<SimS3Job> implements S3Deps, LaneDeps
       freePageBytes: () => 0,
     };
     this.notes = this.notesIn(() => this.newestSnap());
-    const toLane: Pipe<ChunksOfLane> = new Pipe(this.orderedDelivery(() => toMain));
-    const toMain: Pipe<ChunksOfMain> = new Pipe(this.orderedDelivery(() => toLane));
+    const toLane: Pipe<LaneChunkCalls> = new Pipe(this.orderedDelivery(() => toMain));
+    const toMain: Pipe<MainChunkCalls> = new Pipe(this.orderedDelivery(() => toLane));
     this.laneDelayMs = laneDelayMs;
     this.snapBetweenSteps = snapBetweenSteps;
     this.smallBytesMax = this.small.bytesMax;
     this.lane = new ChunkLane(this, toMain);
     this.table = new S3Node(this, [{ pipe: toLane, traffic: this.traffic }]);
-    toLane.serve<ChunksOfMain>({
+    toLane.serve<MainChunkCalls>({
       ...this.table.mover.router,
       answerWithoutFiles: (body) => this.table.store.answerWithoutFiles(body),
     });
@@ -117,14 +117,14 @@ export class SimulatedNode extends SimHost<SimS3Job> implements S3Deps, LaneDeps
     return this.isIdleBut(PERIODIC_TIMER);
   }
 
-  rows(snap: Snapshot): Rows {
+  rows(snap: Snapshot): S3Rows {
     if (!this.isWhole)
       throw new EngineError("NOT_READY", "this node is copying another node's store");
     const { state } = this.replica;
-    return new Rows(viewAt({ state, snap }, state.last), state.last);
+    return new S3Rows(viewAt({ state, snap }, state.last), state.last);
   }
 
-  read<T>(work: (rows: Rows) => T): T {
+  read<T>(work: (rows: S3Rows) => T): T {
     return work(this.rows(this.newestSnap()));
   }
 

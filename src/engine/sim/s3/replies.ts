@@ -3,7 +3,7 @@
  * that failed.
  */
 import type { EngineError, ErrorCode } from "../../base/errors.ts";
-import type { Done } from "../../s3/metadata/service.ts";
+import type { CommitResult } from "../../s3/metadata/service.ts";
 import type { ClientCall } from "../world/process.ts";
 import type { VerbFailure } from "../world/trace.ts";
 
@@ -30,7 +30,7 @@ export const failedReply = (code: ErrorCode, message: string): VerbFailure => ({
 export const NO_SUCH_KEY = failedReply("NOT_FOUND", "404 NoSuchKey");
 export const CONNECTION_REFUSED = failedReply("UNAVAILABLE", "connection refused");
 
-export function answerOf({ error }: Pick<Done, "error">, text: string): S3Reply {
+export function answerOf({ error }: Pick<CommitResult, "error">, text: string): S3Reply {
   const [status, code] = REFUSALS[error] ?? [400, "FAILED"];
   return error === "" ? text : failedReply(code, `${status} ${error}`);
 }

@@ -95,7 +95,7 @@ export class S3Sim {
   /** Upgrades the metadata to the format that has the garbage queue. */
   useQueue(): void {
     const upgrade = this.clients.operate(this.cluster.newest(), "upgrade", function* (table) {
-      while ((yield* table.upgrader.obstacle(QUEUE_FORMAT)) !== null)
+      while ((yield* table.upgrader.tryUpgrade(QUEUE_FORMAT)) !== null)
         yield* sleep(table.deps, UPGRADE_RETRY_MS, "upgrade");
       return `format ${QUEUE_FORMAT}`;
     });

@@ -4,7 +4,7 @@
  */
 
 import { element, leaf, parseXml, type XmlElement, xmlResponse } from "../body/xml.ts";
-import { type Call, XML_BYTES_MAX } from "../call.ts";
+import { type S3Call, XML_BYTES_MAX } from "../call.ts";
 import { notImplemented, S3Error } from "../errors.ts";
 import { OWNER, ok } from "../objects/attributes.ts";
 import { checkVersionId, openTarget } from "../objects/object-read.ts";
@@ -39,7 +39,7 @@ const grantXml = (type: string, grantee: string, permission?: string): string =>
   );
 
 /** Reports the ACL that is in effect, as S3 does. */
-export function getAcl(call: Call): S3Response {
+export function getAcl(call: S3Call): S3Response {
   const { bucket, key } = call;
   const isIgnored = call.read((rows) => areAclsIgnored(rows, bucket));
   const acl =
@@ -72,7 +72,7 @@ function cannedOf(document: XmlElement): Acl {
 }
 
 /** Reads the ACL from the header or the body, and checks that the caller may set that one. */
-async function requestedAcl(call: Call): Promise<Acl> {
+async function requestedAcl(call: S3Call): Promise<Acl> {
   const { headers, query, key } = call;
   const named = aclIn(headers);
   const body = await call.payload(XML_BYTES_MAX).bytes();
@@ -94,7 +94,7 @@ async function requestedAcl(call: Call): Promise<Acl> {
   return acl;
 }
 
-export async function putBucketAcl(call: Call): Promise<S3Response> {
+export async function putBucketAcl(call: S3Call): Promise<S3Response> {
   const acl = await requestedAcl(call);
   const { inBucket, bucket } = call;
   const keepsObjectsPublic = bucket.isPublic && acl.startsWith("public-");
@@ -107,7 +107,7 @@ export async function putBucketAcl(call: Call): Promise<S3Response> {
   return ok();
 }
 
-export async function putObjectAcl(call: Call): Promise<S3Response> {
+export async function putObjectAcl(call: S3Call): Promise<S3Response> {
   const { inBucket, bucket, key, query } = call;
   const versionId = checkVersionId(query.get("versionId"));
   const acl = storedAcl(bucket, await requestedAcl(call));

@@ -79,21 +79,21 @@ export const RIGHT_OF: Readonly<Record<Action, Right | null>> = {
 
 export const isOnObject = (action: string): boolean =>
   Object.hasOwn(ON_OBJECTS, action) || action === "GetObjectProof";
-export const onVersion = (action: string): string =>
+export const versionedAction = (action: string): string =>
   Object.hasOwn(ON_VERSIONS, action) ? action.replace("Object", "ObjectVersion") : action;
 
 /** The actions whose Deny refuses a request. Naming or listing versions leads to the same data. */
 export function denyingActions(action: Action, namesVersion: boolean): readonly string[] {
   if (action === "ListBucketVersions") return [action, "ListBucket"];
-  return namesVersion ? [action, onVersion(action)] : [action];
+  return namesVersion ? [action, versionedAction(action)] : [action];
 }
 
 /** Actions that are never checked. Only a policy that is already stored can name them. */
-export const IDLE_ACTIONS: readonly string[] = ["RestoreObject", "CreateBucket"];
+export const UNCHECKED_ACTIONS: readonly string[] = ["RestoreObject", "CreateBucket"];
 
 export const OBJECT_ACTIONS: readonly string[] = [
   ...Object.keys(ON_OBJECTS),
-  ...Object.keys(ON_VERSIONS).map(onVersion),
+  ...Object.keys(ON_VERSIONS).map(versionedAction),
   "RestoreObject",
 ];
 export const BUCKET_ACTIONS: readonly string[] = Object.keys(ON_BUCKETS);

@@ -71,17 +71,17 @@ export type Condition = {
   readonly needsFormat5: boolean;
 };
 
-export const malformed = (detail: string): S3Error => new S3Error("MalformedPolicy", detail);
-export const unsupported = (what: string, name: string): S3Error =>
-  malformed(`The ${what} ${JSON.stringify(name.slice(0, 200))} is not supported.`);
+export const malformedPolicy = (detail: string): S3Error => new S3Error("MalformedPolicy", detail);
+export const unsupportedInPolicy = (what: string, name: string): S3Error =>
+  malformedPolicy(`The ${what} ${JSON.stringify(name.slice(0, 200))} is not supported.`);
 
 function flagOf(text: string): string {
-  if (!/^(true|false)$/i.test(text)) throw malformed(`${text} is neither true nor false.`);
+  if (!/^(true|false)$/i.test(text)) throw malformedPolicy(`${text} is neither true nor false.`);
   return text.toLowerCase();
 }
 
 function numberOf(text: string): number {
-  if (!/^-?\d{1,15}(\.\d+)?$/.test(text)) throw malformed(`${text} is not a number.`);
+  if (!/^-?\d{1,15}(\.\d+)?$/.test(text)) throw malformedPolicy(`${text} is not a number.`);
   return Number(text);
 }
 
@@ -95,7 +95,7 @@ function dateOf(text: string): number {
     Number.isNaN(Date.parse(text)) ||
     !new Date(day).toJSON().startsWith(day)
   )
-    throw malformed(`${text} is not a date with a time zone, such as 2030-01-31T00:00:00Z.`);
+    throw malformedPolicy(`${text} is not a date with a time zone, such as 2030-01-31T00:00:00Z.`);
   return Date.parse(text);
 }
 
@@ -130,7 +130,7 @@ function matcherOf(kind: Kind, operator: string, text: string, compile: Compile)
       return compile(flagOf(text));
     case "address IpAddress": {
       const range = addressRange(text);
-      if (range === null) throw malformed(`${text} is not an IP address or a CIDR range.`);
+      if (range === null) throw malformedPolicy(`${text} is not an IP address or a CIDR range.`);
       return range.includes;
     }
     default:
@@ -152,7 +152,7 @@ export function parseCondition(
   const tag = name.replace(/^[^/]*\/?/, "");
   const key = name.slice(0, name.length - tag.length).toLowerCase() as ConditionKey;
   if (!Object.hasOwn(KEYS, key) || (key.endsWith("/") && tag === "") || tag.includes("${"))
-    throw unsupported("condition key", name);
+    throw unsupportedInPolicy("condition key", name);
   const [, set, base = "", ifExists] =
     /^(?:(ForAnyValue|ForAllValues):)?(.*?)(IfExists)?$/s.exec(operator) ?? [];
   const about = {
@@ -172,7 +172,7 @@ export function parseCondition(
   // A copy source is compared without its optional leading slash.
   const plain = key === "s3:x-amz-copy-source" ? texts.map((it) => it.replace(/^\//, "")) : texts;
   const matchers = plain.map((text) => matcherOf(KEYS[key], positive, text, compile));
-  if (matchers.includes(null)) throw unsupported(`operator for ${name},`, operator);
+  if (matchers.includes(null)) throw unsupportedInPolicy(`operator for ${name},`, operator);
   const fits = (value: string): boolean =>
     matchers.some((matches) => matches?.(value)) !== isNegated;
   // "For all" is true of no values, and "for any" is false. A plain negation is a "for all".

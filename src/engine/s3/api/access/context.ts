@@ -4,21 +4,21 @@
 
 import { EngineError } from "../../../base/errors.ts";
 import { toPromise } from "../../../host/task.ts";
-import type { Pairs } from "../../metadata/schema.ts";
-import { bucketIn, type Call } from "../call.ts";
+import type { NameValues } from "../../metadata/schema.ts";
+import { findBucket, type S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import { unquoted } from "../objects/attributes.ts";
-import { copySourceOf, encode } from "../request.ts";
+import { copySourceOf, uriEncode } from "../request.ts";
 import type { Condition, ConditionKey } from "./conditions.ts";
 import { policyOf } from "./settings.ts";
 
 const DAY_MS = 86_400_000;
 const TAGGING_HEADER = "x-amz-tagging";
 
-export type Context = {
-  readonly call: Call;
+export type PolicyContext = {
+  readonly call: S3Call;
   /** The request's headers, or equivalent headers derived from its body or its copy source. */
-  readonly headers: Call["headers"];
+  readonly headers: S3Call["headers"];
   readonly action: string;
   /** The prefix of a listing. */
   readonly prefix: string | undefined;
@@ -26,34 +26,34 @@ export type Context = {
   /** The ETag condition of one item of a DeleteObjects. */
   readonly etag: string | undefined;
   /** The tags of the version that the request is about. */
-  existingTags(): Pairs;
+  existingTags(): NameValues;
 };
 
 /** Whether a condition key's value can differ between the objects of one request. */
-export const isOfObject = (key: ConditionKey): boolean =>
+export const isPerObjectKey = (key: ConditionKey): boolean =>
   key === "s3:existingobjecttag/" || key === "s3:versionid" || key === "s3:if-match";
 
 /** Whether a condition key describes what a write stores. The copy source does not: each part names its own. */
-export const isOfWrite = (key: ConditionKey): boolean =>
+export const isWriteKey = (key: ConditionKey): boolean =>
   /^s3:(x-amz-(?!copy-source)|object-lock-|requestobjecttag)/.test(key);
 
 /** Returns a copy of the headers with these tags as `x-amz-tagging`. */
-export const withTags = (headers: Call["headers"], tags: Pairs): Map<string, string> =>
+export const withTags = (headers: S3Call["headers"], tags: NameValues): Map<string, string> =>
   new Map(headers).set(
     TAGGING_HEADER,
-    tags.map(({ name, value }) => `${encode(name)}=${encode(value)}`).join("&"),
+    tags.map(({ name, value }) => `${uriEncode(name)}=${uriEncode(value)}`).join("&"),
   );
 
-export function policyNeedsTime(call: Call, name: string): boolean {
+export function policyNeedsTime(call: S3Call, name: string): boolean {
   return call.services.table.deps.read((rows) => {
-    const bucket = name === call.bucketName ? call.found : bucketIn(rows, name);
+    const bucket = name === call.bucketName ? call.found : findBucket(rows, name);
     const policy = bucket === null ? [] : policyOf(rows, name, bucket);
     return policy.some(({ conditions }) => conditions.some(({ needsTime }) => needsTime));
   });
 }
 
 /** Fetches the cluster's agreed time. If that fails, only requests that are subject to a time condition fail. */
-export async function learnTime(call: Call): Promise<void> {
+export async function fetchAgreedTime(call: S3Call): Promise<void> {
   try {
     call.agreedMs = await toPromise(call.services.table.clock.presentMs());
   } catch (error) {
@@ -62,13 +62,13 @@ export async function learnTime(call: Call): Promise<void> {
 }
 
 /** The time by which a presigned URL or form expires: the majority's, or this node's if there is none. */
-export async function timeForExpiry(call: Call): Promise<number> {
-  await learnTime(call);
+export async function timeForExpiry(call: S3Call): Promise<number> {
+  await fetchAgreedTime(call);
   return call.agreedMs ?? call.nowMs;
 }
 
 /** The agreed time, never this node's own: a wrong clock must not open or close a bucket. */
-function timeOf({ agreedMs }: Call): number {
+function timeOf({ agreedMs }: S3Call): number {
   if (agreedMs !== null) return agreedMs;
   throw new S3Error(
     "ServiceUnavailable",
@@ -78,14 +78,14 @@ function timeOf({ agreedMs }: Call): number {
 }
 
 /** Returns the request's values for a condition's key, or an empty list if it lacks the key. */
-export function valuesOf(condition: Condition, context: Context): readonly string[] {
+export function conditionValues(condition: Condition, context: PolicyContext): readonly string[] {
   const values = lookUp(condition, context);
   return Array.isArray(values) ? values : values === undefined ? [] : [String(values)];
 }
 
 type Found = string | number | boolean | undefined | string[];
 
-function lookUp({ key, tag }: Condition, context: Context): Found {
+function lookUp({ key, tag }: Condition, context: PolicyContext): Found {
   const { call, action } = context;
   const { request, query, caller } = call;
   const isListing = action.startsWith("ListBucket");
@@ -154,7 +154,7 @@ function lookUp({ key, tag }: Condition, context: Context): Found {
   }
 }
 
-function written(key: ConditionKey, tag: string, { call, headers }: Context): Found {
+function written(key: ConditionKey, tag: string, { call, headers }: PolicyContext): Found {
   const header = (name: string): string | undefined => headers.get(name) || undefined;
   const until = header("x-amz-object-lock-retain-until-date");
   switch (key) {

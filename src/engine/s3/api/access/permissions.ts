@@ -4,16 +4,16 @@
  * An ACL belongs to one version, so a caller must open the object without waiting after the check.
  */
 import { findVersion } from "../../metadata/objects.ts";
-import type { Rows } from "../../metadata/rows.ts";
-import type { Bucket, Pairs } from "../../metadata/schema.ts";
-import { allows, type Right } from "../auth/keys.ts";
-import type { Call } from "../call.ts";
+import type { S3Rows } from "../../metadata/rows.ts";
+import type { Bucket, NameValues } from "../../metadata/schema.ts";
+import { grantsAllow, type Right } from "../auth/keys.ts";
+import type { S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import { BYPASS_HEADER, flagIn, lockActionsOf } from "../lock/headers.ts";
-import { type Action, denyingActions, isOnObject, onVersion, RIGHT_OF } from "./actions.ts";
+import { type Action, denyingActions, isOnObject, RIGHT_OF, versionedAction } from "./actions.ts";
 import type { Condition } from "./conditions.ts";
-import { type Context, isOfObject, isOfWrite, valuesOf } from "./context.ts";
-import { isPublicPolicy, type Policy, type Statement } from "./policy.ts";
+import { conditionValues, isPerObjectKey, isWriteKey, type PolicyContext } from "./context.ts";
+import { type BucketPolicy, isPublicPolicy, type Statement } from "./policy.ts";
 import {
   type Acl,
   aclIn,
@@ -28,7 +28,7 @@ import {
 /** The actions that no policy can deny the root key, so that a bad policy can always be replaced. */
 const ROOT_KEEPS: readonly Action[] = ["GetBucketPolicy", "PutBucketPolicy", "DeleteBucketPolicy"];
 
-type Ask = {
+type AccessCheck = {
   readonly action: Action;
   /** The object's key, or the prefix of a listing. */
   readonly key?: string | undefined;
@@ -41,19 +41,19 @@ type Ask = {
 };
 
 export class Permissions {
-  private readonly call: Call;
+  private readonly call: S3Call;
   private readonly name: string;
   private readonly bucket: Bucket;
-  private readonly headers: Call["headers"];
+  private readonly headers: S3Call["headers"];
   /** The statements that are about this caller. */
-  private readonly policy: Policy;
+  private readonly policy: BucketPolicy;
   /** Caches, by action and prefix, the conditions that are the same for every object of the request. */
   private readonly settled = new Map<string, Map<Condition, boolean>>();
 
   /** `other` overrides the bucket, for a copy's source, or the headers, with those derived from a form or a body. */
   constructor(
-    call: Call,
-    other: { name?: string; bucket?: Bucket; headers?: Call["headers"] } = {},
+    call: S3Call,
+    other: { name?: string; bucket?: Bucket; headers?: S3Call["headers"] } = {},
   ) {
     this.call = call;
     this.name = other.name ?? call.bucketName;
@@ -71,17 +71,17 @@ export class Permissions {
     );
   }
 
-  require(ask: Ask): void {
+  require(ask: AccessCheck): void {
     if (!this.allows(ask)) throw new S3Error("AccessDenied");
   }
 
   /** Checks an action that only the policy can allow, and no ACL. */
-  requireAllow(ask: Ask): void {
+  requireAllow(ask: AccessCheck): void {
     if (this.effectOf(ask) !== "allow") throw new S3Error("AccessDenied");
   }
 
   /** Checks a request that needs no Allow of this action, but would get round a Deny of it. */
-  requireNoDeny(ask: Ask): void {
+  requireNoDeny(ask: AccessCheck): void {
     if (this.effectOf(ask) === "deny") throw new S3Error("AccessDenied");
   }
 
@@ -97,7 +97,7 @@ export class Permissions {
    * Checks that the caller may make an object public. It could then read anonymously, which evades a
    * Deny that names the caller, though not a Deny for everyone.
    */
-  requireMayPublish(request: Omit<Ask, "action">): void {
+  requireMayPublish(request: Omit<AccessCheck, "action">): void {
     this.require({ action: "PutObjectAcl", ...request, right: "r" });
     const own = this.policy.filter(({ principals }) => !principals.includes("*"));
     if (this.effectOf({ action: "GetObject", ...request }, own) === "deny")
@@ -138,14 +138,15 @@ export class Permissions {
   /** Whether it is worth reading the body of a DeleteObjects. Each key is then checked on its own. */
   mayDeleteSome(): boolean {
     return (
-      allows(this.call.caller.key?.grants ?? [], null, this.name, null) ||
+      grantsAllow(this.call.caller.key?.grants ?? [], null, this.name, null) ||
       this.policy.some(
         ({ isAllow, actions, conditions }) =>
           isAllow &&
-          (actions.has("DeleteObject") || actions.has(onVersion("DeleteObject"))) &&
+          (actions.has("DeleteObject") || actions.has(versionedAction("DeleteObject"))) &&
           conditions.every(
             (each) =>
-              isOfObject(each.key) || this.holds(each, this.contextOf({ action: "DeleteObject" })),
+              isPerObjectKey(each.key) ||
+              this.holds(each, this.contextOf({ action: "DeleteObject" })),
           ),
       ) ||
       this.isAllowedByAcl({ action: "DeleteObject" })
@@ -153,14 +154,14 @@ export class Permissions {
   }
 
   /** Whether the action is allowed. `aclAction` is the action that an ACL must allow, if that differs. */
-  allows(ask: Ask, aclAction: Action = ask.action): boolean {
+  allows(ask: AccessCheck, aclAction: Action = ask.action): boolean {
     const { action, key, versionId = null, right = RIGHT_OF[action] } = ask;
     const { caller, services } = this.call;
     if (caller.key === services.keyring.root && ROOT_KEEPS.includes(action)) return true;
     const effect = this.effectOf(ask);
     if (effect === "deny") return false;
     const granted = right === "l" ? (key ?? "") : (key ?? null);
-    if (allows(caller.key?.grants ?? [], right, this.name, granted)) return true;
+    if (grantsAllow(caller.key?.grants ?? [], right, this.name, granted)) return true;
     if (action === "ListAllMyBuckets") return effect === "allow";
     if (RIGHT_OF[action] !== "r")
       return effect === "allow" || this.isAllowedByAcl({ ...ask, action: aclAction });
@@ -177,7 +178,7 @@ export class Permissions {
   }
 
   /** Whether the bucket's ACL allows the action. */
-  private isAllowedByAcl({ action, versionId = null }: Ask): boolean {
+  private isAllowedByAcl({ action, versionId = null }: AccessCheck): boolean {
     const acl = this.read((rows) => bucketAclOf(rows, this.bucket));
     if (!this.mayReadUnder(acl)) return false;
     if (action === "ListBucket" || RIGHT_OF[action] === null) return true;
@@ -190,11 +191,11 @@ export class Permissions {
     return acl !== "authenticated-read" || this.call.caller.key !== null;
   }
 
-  private effectOf(ask: Ask, policy: Policy = this.policy): "allow" | "deny" | null {
+  private effectOf(ask: AccessCheck, policy: BucketPolicy = this.policy): "allow" | "deny" | null {
     if (policy.length === 0) return null;
     const { action, key, versionId = null } = ask;
     const resource = isOnObject(action) ? `${this.name}/${key}` : this.name;
-    const allowing = [versionId === null ? action : onVersion(action)];
+    const allowing = [versionId === null ? action : versionedAction(action)];
     const denying = denyingActions(action, versionId !== null);
     const context = this.contextOf(ask);
     // The parts of an upload do not repeat its headers, which were checked when it began.
@@ -204,17 +205,17 @@ export class Permissions {
       (isAllow ? allowing : denying).some((each) => actions.has(each)) &&
       covers(resource) &&
       conditions.every((each) =>
-        isWriteUnknown && isOfWrite(each.key) ? isAllow : this.holds(each, context),
+        isWriteUnknown && isWriteKey(each.key) ? isAllow : this.holds(each, context),
       );
     const found = policy.filter(applies);
     if (found.length === 0) return null;
     return found.every(({ isAllow }) => isAllow) ? "allow" : "deny";
   }
 
-  private contextOf({ action, key, versionId = null, etag }: Ask): Context {
+  private contextOf({ action, key, versionId = null, etag }: AccessCheck): PolicyContext {
     const { call, headers, bucket } = this;
-    let tags: Pairs | null = isOnObject(action) ? null : [];
-    const existingTags = (): Pairs => {
+    let tags: NameValues | null = isOnObject(action) ? null : [];
+    const existingTags = (): NameValues => {
       tags ??= this.read(
         (rows) => findVersion(rows, bucket, key ?? "", versionId)?.version.tags ?? [],
       );
@@ -224,9 +225,9 @@ export class Permissions {
     return { call, headers, action, prefix, versionId: versionId ?? undefined, etag, existingTags };
   }
 
-  private holds(condition: Condition, context: Context): boolean {
-    const evaluate = (): boolean => condition.holds(valuesOf(condition, context));
-    if (isOfObject(condition.key)) return evaluate();
+  private holds(condition: Condition, context: PolicyContext): boolean {
+    const evaluate = (): boolean => condition.holds(conditionValues(condition, context));
+    if (isPerObjectKey(condition.key)) return evaluate();
     const { action, prefix } = context;
     const id = prefix === undefined ? action : `${action} ${prefix}`;
     const known = this.settled.get(id) ?? new Map<Condition, boolean>();
@@ -234,7 +235,7 @@ export class Permissions {
     return known.get(condition) === true;
   }
 
-  private read<T>(work: (rows: Rows) => T): T {
+  private read<T>(work: (rows: S3Rows) => T): T {
     return this.call.services.table.deps.read(work);
   }
 }

@@ -4,18 +4,18 @@
 
 import { utf8TextOf } from "../../../base/bytes.ts";
 import { rowKeys } from "../../metadata/schema.ts";
-import { element, leaf, malformed, xmlResponse } from "../body/xml.ts";
-import type { BucketRead, Call } from "../call.ts";
+import { element, leaf, malformedXml, xmlResponse } from "../body/xml.ts";
+import type { BucketRead, S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import { flagIn } from "../lock/headers.ts";
 import { NO_CONTENT, ok } from "../objects/attributes.ts";
-import { encode, type S3Response } from "../request.ts";
+import { type S3Response, uriEncode } from "../request.ts";
 import { checkEffects, isPublicPolicy, POLICY_BYTES_MAX, parsePolicy } from "./policy.ts";
 import {
   ACLS_OFF,
+  accessBlocksOf,
   areAclsIgnored,
   BLOCK_NAMES,
-  blocksOf,
   bucketAclOf,
   checkOwnership,
   isBlocked,
@@ -31,13 +31,13 @@ import {
 export const UNKNOWN_KEYS_HEADER = "x-cairn-unknown-keys";
 const UNKNOWN_KEYS_LISTED = 10;
 
-export function getPolicy(call: Call): S3Response {
+export function getPolicy(call: S3Call): S3Response {
   const body = call.read((rows) => policyTextOf(rows, call.bucket));
   if (body === null) throw new S3Error("NoSuchBucketPolicy");
   return { status: 200, headers: { "content-type": "application/json" }, body };
 }
 
-export async function putPolicy(call: Call): Promise<S3Response> {
+export async function putPolicy(call: S3Call): Promise<S3Response> {
   const body = await call.payload(POLICY_BYTES_MAX).bytes();
   const text = utf8TextOf(body);
   if (text === null) throw new S3Error("MalformedPolicy", "The policy is not UTF-8.");
@@ -68,11 +68,11 @@ export async function putPolicy(call: Call): Promise<S3Response> {
   const json = JSON.stringify(text);
   await call.commit({ kind: "configure", ...call.inBucket, name: "policy", json });
   if (unknown.length === 0) return NO_CONTENT();
-  const listed = unknown.slice(0, UNKNOWN_KEYS_LISTED).map(encode).join(", ");
+  const listed = unknown.slice(0, UNKNOWN_KEYS_LISTED).map(uriEncode).join(", ");
   return { ...NO_CONTENT(), headers: { [UNKNOWN_KEYS_HEADER]: listed } };
 }
 
-export function getPolicyStatus(call: Call): S3Response {
+export function getPolicyStatus(call: S3Call): S3Response {
   const { bucket, bucketName } = call;
   const isPublic = call.read(
     (rows) =>
@@ -83,13 +83,13 @@ export function getPolicyStatus(call: Call): S3Response {
 }
 
 export function getPublicAccessBlock(call: BucketRead): S3Response {
-  const blocks = call.read((rows) => blocksOf(rows, call.bucket));
+  const blocks = call.read((rows) => accessBlocksOf(rows, call.bucket));
   if (blocks === null) throw new S3Error("NoSuchPublicAccessBlockConfiguration");
   const flags = BLOCK_NAMES.map((name) => leaf(name, blocks.includes(name)));
   return xmlResponse("PublicAccessBlockConfiguration", ...flags);
 }
 
-export async function putPublicAccessBlock(call: Call): Promise<S3Response> {
+export async function putPublicAccessBlock(call: S3Call): Promise<S3Response> {
   const root = await call.xml("PublicAccessBlockConfiguration");
   const json = JSON.stringify(BLOCK_NAMES.filter((name) => root.flag(name) === true));
   await call.commit({ kind: "configure", ...call.inBucket, name: "publicAccessBlock", json });
@@ -102,9 +102,9 @@ export function getOwnership(call: BucketRead): S3Response {
   return xmlResponse("OwnershipControls", element("Rule", leaf("ObjectOwnership", ownership)));
 }
 
-export async function putOwnership(call: Call): Promise<S3Response> {
+export async function putOwnership(call: S3Call): Promise<S3Response> {
   const rule = (await call.xml("OwnershipControls")).child("Rule");
-  if (rule === null) throw malformed("OwnershipControls has no Rule.");
+  if (rule === null) throw malformedXml("OwnershipControls has no Rule.");
   const ownership = checkOwnership(rule.required("ObjectOwnership"));
   if (ownership === ACLS_OFF && call.read((rows) => bucketAclOf(rows, call.bucket)) !== "private")
     throw new S3Error("InvalidBucketAclWithObjectOwnership");

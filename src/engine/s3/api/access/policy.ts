@@ -6,12 +6,17 @@ import { hasDuplicateKey, jsonErrorLine } from "../../../base/json-text.ts";
 import { isAccessKey } from "../auth/keys.ts";
 import {
   BUCKET_ACTIONS,
-  IDLE_ACTIONS,
   isOnObject,
   NAMED_ACTIONS,
   OBJECT_ACTIONS,
+  UNCHECKED_ACTIONS,
 } from "./actions.ts";
-import { type Condition, malformed, parseCondition, unsupported } from "./conditions.ts";
+import {
+  type Condition,
+  malformedPolicy,
+  parseCondition,
+  unsupportedInPolicy,
+} from "./conditions.ts";
 import { type Matcher, searchedLength, wildcard } from "./patterns.ts";
 
 export const POLICY_BYTES_MAX = 20 * 1_024;
@@ -33,22 +38,22 @@ export type Statement = {
   /** Whether a node that reads only format 3 would fail on this statement, or ignore a Deny. */
   readonly needsFormat4: boolean;
 };
-export type Policy = readonly Statement[];
+export type BucketPolicy = readonly Statement[];
 
 function fieldsOf(what: string, value: unknown, known?: string): Record<string, unknown> {
   if (typeof value !== "object" || value === null || Array.isArray(value))
-    throw malformed(`${what} must be a JSON object.`);
+    throw malformedPolicy(`${what} must be a JSON object.`);
   const other = Object.keys(value).find((name) => known?.split(" ").includes(name) === false);
-  if (other !== undefined) throw unsupported("element", other);
+  if (other !== undefined) throw unsupportedInPolicy("element", other);
   return value as Record<string, unknown>;
 }
 
 function textsOf(what: string, value: unknown): string[] {
   const texts = [value].flat().map((each) => (typeof each === "boolean" ? String(each) : each));
   if (texts.length === 0 || !texts.every((text) => typeof text === "string"))
-    throw malformed(`${what} must be a string or a list of strings.`);
+    throw malformedPolicy(`${what} must be a string or a list of strings.`);
   const variable = texts.find((text) => text.includes("${"));
-  if (variable !== undefined) throw unsupported("variable in", variable);
+  if (variable !== undefined) throw unsupportedInPolicy("variable in", variable);
   return texts;
 }
 
@@ -56,7 +61,7 @@ function principalsOf(value: unknown): string[] {
   if (value === "*") return ["*"];
   return textsOf("Principal.AWS", fieldsOf("Principal", value, "AWS")["AWS"]).map((text) => {
     const name = text.replace(/^arn:aws:iam::\w*:user\//, "");
-    if (text !== "*" && !isAccessKey(name)) throw unsupported("principal", text);
+    if (text !== "*" && !isAccessKey(name)) throw unsupportedInPolicy("principal", text);
     return name;
   });
 }
@@ -69,7 +74,7 @@ function actionsIn(text: string): string[] {
     ...[...OBJECT_ACTIONS, ...BUCKET_ACTIONS].filter((action) => matches(nameOf(action))),
     ...NAMED_ACTIONS.filter((action) => nameOf(action) === pattern),
   ];
-  if (named.length === 0) throw unsupported("action", text);
+  if (named.length === 0) throw unsupportedInPolicy("action", text);
   return named;
 }
 
@@ -90,25 +95,27 @@ class Parser {
   statement(value: unknown): Statement {
     const fields = fieldsOf("A statement", value, STATEMENT_ELEMENTS);
     const { Effect, Principal, Action, Resource, NotResource, Condition = {} } = fields;
-    if (Effect !== "Allow" && Effect !== "Deny") throw malformed("Effect must be Allow or Deny.");
+    if (Effect !== "Allow" && Effect !== "Deny")
+      throw malformedPolicy("Effect must be Allow or Deny.");
     const isInverted = NotResource !== undefined;
     if (isInverted && Resource !== undefined)
-      throw malformed("A statement has either Resource or NotResource.");
+      throw malformedPolicy("A statement has either Resource or NotResource.");
     const paths = textsOf("Resource", Resource ?? NotResource).map((text) => this.path(text));
     const patterns = paths.map(this.pattern);
     const hasObjects = isInverted || paths.some((path) => /[/*]/.test(path));
     const hasBucket = paths.some((path) => !path.includes("/")) !== isInverted;
     const applies = (action: string): boolean =>
       OBJECT_ACTIONS.includes(action) || isOnObject(action) ? hasObjects : hasBucket;
-    const isMet = (action: string): boolean => applies(action) && !IDLE_ACTIONS.includes(action);
+    const isMet = (action: string): boolean =>
+      applies(action) && !UNCHECKED_ACTIONS.includes(action);
     const named = textsOf("Action", Action).map((text) => ({ text, all: actionsIn(text) }));
     const actions = new Set(named.flatMap(({ all }) => all));
-    if (![...actions].some(applies)) throw malformed(NO_RESOURCE);
+    if (![...actions].some(applies)) throw malformedPolicy(NO_RESOURCE);
     const principals = principalsOf(Principal);
     const conditions = this.conditions(Condition);
     // ListBuckets covers many buckets, and does not fetch the agreed time.
     if (actions.has("ListAllMyBuckets") && conditions.some(({ needsTime }) => needsTime))
-      throw malformed("s3:ListAllMyBuckets cannot have a condition on time.");
+      throw malformedPolicy("s3:ListAllMyBuckets cannot have a condition on time.");
     return {
       isAllow: Effect === "Allow",
       principals,
@@ -129,21 +136,25 @@ class Parser {
   private path(resource: string): string {
     const path = resource === "*" ? "*" : (/^arn:aws:s3:::(.+)$/s.exec(resource)?.[1] ?? "");
     if (!wildcard(path.split("/")[0] ?? "")(this.bucket))
-      throw malformed(`A resource must be arn:aws:s3:::${this.bucket}, or keys in that bucket.`);
+      throw malformedPolicy(
+        `A resource must be arn:aws:s3:::${this.bucket}, or keys in that bucket.`,
+      );
     return path;
   }
 
   private readonly pattern = (text: string): Matcher => {
     this.searchedLength += searchedLength(text);
     if (this.searchedLength > SEARCHED_LENGTH_MAX)
-      throw malformed(`At most ${SEARCHED_LENGTH_MAX} characters of all patterns may follow a *.`);
+      throw malformedPolicy(
+        `At most ${SEARCHED_LENGTH_MAX} characters of all patterns may follow a *.`,
+      );
     return wildcard(text);
   };
 
   private conditions(value: unknown): Condition[] {
     return Object.entries(fieldsOf("Condition", value)).flatMap(([operator, tests]) => {
       const named = Object.entries(fieldsOf(operator, tests));
-      if (named.length === 0) throw malformed("A condition names no key.");
+      if (named.length === 0) throw malformedPolicy("A condition names no key.");
       return named.map(([key, given]) => {
         const values = [given].flat();
         const isNumber = (each: unknown): boolean => typeof each === "number";
@@ -159,29 +170,29 @@ class Parser {
 }
 
 /** Parses a bucket policy. Throws MalformedPolicy. */
-export function parsePolicy(text: string, bucket: string): Policy {
+export function parsePolicy(text: string, bucket: string): BucketPolicy {
   let document: unknown;
   try {
     document = JSON.parse(text);
   } catch {
-    throw malformed(`The policy is not valid JSON in line ${jsonErrorLine(text)}.`);
+    throw malformedPolicy(`The policy is not valid JSON in line ${jsonErrorLine(text)}.`);
   }
   // MinIO writes ID for Id.
   const { Version, ID, Statement } = fieldsOf("The policy", document, "Version Id ID Statement");
   if (Version !== undefined && Version !== "2012-10-17" && Version !== "2008-10-17")
-    throw malformed("Version must be 2012-10-17.");
+    throw malformedPolicy("Version must be 2012-10-17.");
   const parser = new Parser(bucket);
   const statements = [Statement ?? []].flat().map((each) => parser.statement(each));
-  if (statements.length === 0) throw malformed("The policy has no statement.");
+  if (statements.length === 0) throw malformedPolicy("The policy has no statement.");
   if (hasDuplicateKey(text, document))
-    throw malformed("An object of the policy has two members with the same name.");
+    throw malformedPolicy("An object of the policy has two members with the same name.");
   return ID === undefined
     ? statements
     : statements.map((each) => ({ ...each, needsFormat4: true }));
 }
 
 /** Throws MalformedPolicy if an action would have no effect. Stored policies are exempt. */
-export function checkEffects(policy: Policy): void {
+export function checkEffects(policy: BucketPolicy): void {
   const isAllowed = (action: string): boolean =>
     policy.some(({ isAllow, actions }) => isAllow && actions.has(action));
   // Reading attributes needs only an Allow to read the object.
@@ -191,16 +202,16 @@ export function checkEffects(policy: Policy): void {
   for (const { isAllow, entries } of policy)
     for (const { text, met } of entries) {
       const name = JSON.stringify(text.slice(0, 200));
-      if (actionsIn(text).every((action) => IDLE_ACTIONS.includes(action)))
-        throw malformed(`The action ${name} has no effect in a bucket's policy.`);
-      if (met.length === 0) throw malformed(`${NO_RESOURCE}: ${name}`);
+      if (actionsIn(text).every((action) => UNCHECKED_ACTIONS.includes(action)))
+        throw malformedPolicy(`The action ${name} has no effect in a bucket's policy.`);
+      if (met.length === 0) throw malformedPolicy(`${NO_RESOURCE}: ${name}`);
       if (isAllow && met.every(isIdleAllow))
-        throw malformed(`An Allow of ${name} has no effect without one of s3:GetObject.`);
+        throw malformedPolicy(`An Allow of ${name} has no effect without one of s3:GetObject.`);
     }
 }
 
 /** Whether the policy allows any action to everyone, from any address. */
-export const isPublicPolicy = (policy: Policy): boolean =>
+export const isPublicPolicy = (policy: BucketPolicy): boolean =>
   policy.some(
     ({ isAllow, principals, conditions }) =>
       isAllow && principals.includes("*") && !conditions.some(({ isNarrow }) => isNarrow),

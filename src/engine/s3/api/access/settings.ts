@@ -3,10 +3,10 @@
  * access block and its object ownership.
  */
 import { settingOf } from "../../metadata/lifecycle.ts";
-import type { Rows } from "../../metadata/rows.ts";
+import type { S3Rows } from "../../metadata/rows.ts";
 import type { Bucket, ObjectVersion } from "../../metadata/schema.ts";
 import { notImplemented, S3Error } from "../errors.ts";
-import { type Policy, parsePolicy } from "./policy.ts";
+import { type BucketPolicy, parsePolicy } from "./policy.ts";
 
 const POLICIES_CACHED_MAX = 256;
 
@@ -29,7 +29,7 @@ export function aclIn(headers: ReadonlyMap<string, string>): Acl | null {
 /** `Bucket.isPublic` means `public-read` for the bucket, and for every object without an ACL. */
 const defaultAclOf = ({ isPublic }: Bucket): Acl => (isPublic ? "public-read" : "private");
 
-export const bucketAclOf = (rows: Rows, bucket: Bucket): Acl =>
+export const bucketAclOf = (rows: S3Rows, bucket: Bucket): Acl =>
   settingOf<Acl>(rows, bucket.id, "acl") ?? defaultAclOf(bucket);
 
 export const objectAclOf = (bucket: Bucket, { acl }: ObjectVersion): Acl =>
@@ -45,14 +45,14 @@ export const BLOCK_NAMES = [
   "BlockPublicPolicy",
   "RestrictPublicBuckets",
 ] as const;
-export type Block = (typeof BLOCK_NAMES)[number];
+export type AccessBlock = (typeof BLOCK_NAMES)[number];
 
 /** The parts of the public access block that are on. Null if the bucket has none. */
-export const blocksOf = (rows: Rows, { id }: Bucket): readonly Block[] | null =>
-  settingOf<Block[]>(rows, id, "publicAccessBlock");
+export const accessBlocksOf = (rows: S3Rows, { id }: Bucket): readonly AccessBlock[] | null =>
+  settingOf<AccessBlock[]>(rows, id, "publicAccessBlock");
 
-export const isBlocked = (rows: Rows, bucket: Bucket, block: Block): boolean =>
-  blocksOf(rows, bucket)?.includes(block) === true;
+export const isBlocked = (rows: S3Rows, bucket: Bucket, block: AccessBlock): boolean =>
+  accessBlocksOf(rows, bucket)?.includes(block) === true;
 
 /** The one object ownership that has an effect with one account: it turns ACLs off. */
 export const ACLS_OFF = "BucketOwnerEnforced";
@@ -63,14 +63,14 @@ export function checkOwnership(text: string): string {
   return text;
 }
 
-export const ownershipOf = (rows: Rows, { id }: Bucket): string | null =>
+export const ownershipOf = (rows: S3Rows, { id }: Bucket): string | null =>
   settingOf<string>(rows, id, "ownership");
 
-export const areAclsIgnored = (rows: Rows, bucket: Bucket): boolean =>
+export const areAclsIgnored = (rows: S3Rows, bucket: Bucket): boolean =>
   ownershipOf(rows, bucket) === ACLS_OFF || isBlocked(rows, bucket, "IgnorePublicAcls");
 
 /** Throws if the bucket's settings forbid giving it, or one of its objects, this ACL. */
-export function checkNewAcl(rows: Rows, bucket: Bucket, acl: Acl): void {
+export function checkNewAcl(rows: S3Rows, bucket: Bucket, acl: Acl): void {
   if (acl === "private") return;
   if (ownershipOf(rows, bucket) === ACLS_OFF) throw new S3Error("AccessControlListNotSupported");
   if (isBlocked(rows, bucket, "BlockPublicAcls"))
@@ -78,14 +78,14 @@ export function checkNewAcl(rows: Rows, bucket: Bucket, acl: Acl): void {
 }
 
 /** A bucket's policy as the client wrote it. */
-export const policyTextOf = (rows: Rows, { id }: Bucket): string | null =>
+export const policyTextOf = (rows: S3Rows, { id }: Bucket): string | null =>
   settingOf<string>(rows, id, "policy");
 
 /** The parsed policies by bucket name. An entry is used only while the stored text is the same. */
-const parsed = new Map<string, { readonly text: string; readonly policy: Policy }>();
+const parsed = new Map<string, { readonly text: string; readonly policy: BucketPolicy }>();
 
 /** A bucket's parsed policy, which is empty if it has none. */
-export function policyOf(rows: Rows, name: string, bucket: Bucket): Policy {
+export function policyOf(rows: S3Rows, name: string, bucket: Bucket): BucketPolicy {
   const text = policyTextOf(rows, bucket);
   if (text === null) return [];
   const known = parsed.get(name);

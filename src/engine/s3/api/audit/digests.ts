@@ -3,46 +3,49 @@
  */
 import { fromUtf8 } from "../../../base/bytes.ts";
 import { parseRecord } from "../../audit/record.ts";
-import type { Located } from "../../chunks/transfer/reader.ts";
-import { AS_STORED, type Rows } from "../../metadata/rows.ts";
+import type { LocatedVersion } from "../../chunks/transfer/reader.ts";
+import { AS_STORED, type S3Rows } from "../../metadata/rows.ts";
 import {
   type Digest,
   digestsRow,
   type ObjectVersion,
-  type Part,
   rowKeys,
+  type S3Part,
   type Upload,
 } from "../../metadata/schema.ts";
-import { BODY_BYTES_MAX, bucketIn, type Call, type Services } from "../call.ts";
+import { BODY_BYTES_MAX, findBucket, type S3Call, type S3Services } from "../call.ts";
 import { openDataKey } from "../data/encryption.ts";
 import { hashAll } from "../data/jobs.ts";
-import { type Reading, readingOf, readingOfPieces } from "../data/object-data.ts";
+import { type ObjectRead, preparePiecesRead, prepareRead } from "../data/object-data.ts";
 import { REWRITE_TOO_LARGE, S3Error } from "../errors.ts";
 
 const hashOf = (
-  services: Services,
-  { plan, open }: Reading,
+  services: S3Services,
+  { plan, open }: ObjectRead,
   sizes: readonly number[],
 ): Promise<Digest[]> => (plan === null ? hashAll(open(), sizes) : services.lanes.hash(plan, sizes));
 
 /** Reads and hashes a version's data, which must not be under a customer key. */
-export async function hashVersion(services: Services, located: Located): Promise<Digest[]> {
+export async function hashVersion(
+  services: S3Services,
+  located: LocatedVersion,
+): Promise<Digest[]> {
   const { version, parts } = located;
   const key = version.encryption && openDataKey(services.keyring, version.encryption);
   return hashOf(
     services,
-    readingOf(services, located, { from: 0, to: version.size }, key),
+    prepareRead(services, located, { from: 0, to: version.size }, key),
     Array.from(parts ?? [], ({ size }) => size),
   );
 }
 
 /** The digests in a version's audit record, or null unless it has a record with a hash. */
 function recordedDigests(
-  rows: Rows,
+  rows: S3Rows,
   name: string,
   version: ObjectVersion,
 ): readonly Digest[] | null {
-  const bucket = bucketIn(rows, name);
+  const bucket = findBucket(rows, name);
   if (bucket === null || version.auditSeq === null) return null;
   const text = rows.get(rowKeys.record(bucket.id, version.auditSeq), AS_STORED);
   const record = text && parseRecord(fromUtf8(text));
@@ -53,9 +56,9 @@ function recordedDigests(
 
 /** The digests of a copy that shares data in the bucket `name`, or null unless its target is audited. */
 export async function digestsOfCopy(
-  call: Call,
+  call: S3Call,
   name: string,
-  source: Located,
+  source: LocatedVersion,
 ): Promise<readonly Digest[] | null> {
   const { version } = source;
   if (call.audit() === null) return null;
@@ -68,9 +71,9 @@ export async function digestsOfCopy(
 
 /** Returns the parts' digests. Each is in the part's row, unless the part was uploaded before the audit began. */
 export async function digestsOfParts(
-  services: Services,
+  services: S3Services,
   { encryption }: Upload,
-  parts: readonly (Part & { readonly digests?: readonly Digest[] | null })[],
+  parts: readonly (S3Part & { readonly digests?: readonly Digest[] | null })[],
 ): Promise<Digest[]> {
   if (encryption?.isCustomer === true) return [];
   const key = encryption && openDataKey(services.keyring, encryption);
@@ -80,7 +83,7 @@ export async function digestsOfParts(
       ...(part.digests ??
         (await hashOf(
           services,
-          readingOfPieces(services, [part], { from: 0, to: part.size }, key),
+          preparePiecesRead(services, [part], { from: 0, to: part.size }, key),
           [],
         ))),
     );

@@ -10,15 +10,15 @@ import { objectProofText } from "../../audit/proof.ts";
 import { partsText } from "../../audit/record.ts";
 import { leafOf } from "../../audit/relay.ts";
 import { auditOf, isRecorded } from "../../audit/trail.ts";
-import { AS_STORED, type Rows } from "../../metadata/rows.ts";
+import { AS_STORED, type S3Rows } from "../../metadata/rows.ts";
 import { type Audit, digestsRow, rowKeys } from "../../metadata/schema.ts";
 import { Permissions } from "../access/permissions.ts";
-import type { Call } from "../call.ts";
+import type { S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import { openTarget } from "../objects/object-read.ts";
-import { countOf, type S3Response } from "../request.ts";
-import { newAuditKey, seedOf } from "./keys.ts";
-import { requireMaySee } from "./shown.ts";
+import { parseS3Count, type S3Response } from "../request.ts";
+import { newAuditKey, openAuditSeed } from "./keys.ts";
+import { requireRecordAccess } from "./record-access.ts";
 
 const PAGE_RECORDS = 2_000;
 const PAGE_BYTES = 1_024 * 1_024;
@@ -48,11 +48,11 @@ function recordsResponse(audit: Audit, records: readonly Uint8Array[]): S3Respon
   return textResponse(joinBytes(lines.flatMap((line) => [line, NEWLINE])), "application/jsonl");
 }
 
-const partsTextOf = (rows: Rows, bucket: number, seq: number): string =>
+const partsTextOf = (rows: S3Rows, bucket: number, seq: number): string =>
   partsText(rows.get(rowKeys.recordParts(bucket, seq), digestsRow)?.digests ?? []);
 
 /** Starts auditing a bucket. It is idempotent. */
-export async function putAudit(call: Call): Promise<S3Response> {
+export async function putAudit(call: S3Call): Promise<S3Response> {
   if (call.query.has("replaces"))
     throw new S3Error(
       "AccessDenied",
@@ -69,13 +69,13 @@ export async function putAudit(call: Call): Promise<S3Response> {
   return recordsResponse(mustBeAudited(call.audit()), []);
 }
 
-export function getAudit(call: Call): S3Response {
+export function getAudit(call: S3Call): S3Response {
   const { query, bucket } = call;
   // Records name every key, so permission to list only a prefix or one level is not enough.
   if (query.has("delimiter")) throw new S3Error("InvalidArgument", "Records have no delimiter.");
   const permissions = new Permissions(call);
   permissions.require({ action: "ListBucketVersions" });
-  const [from, parts] = ["from", "parts"].map((name) => countOf(name, query.get(name)));
+  const [from, parts] = ["from", "parts"].map((name) => parseS3Count(name, query.get(name)));
   return call.read((rows) => {
     const audit = mustBeAudited(auditOf(rows, bucket.id));
     if (typeof parts === "number") return textResponse(partsTextOf(rows, bucket.id, parts));
@@ -89,7 +89,7 @@ export function getAudit(call: Call): S3Response {
           )
         : [];
     const records = page.map(({ value }) => value);
-    requireMaySee(permissions, records);
+    requireRecordAccess(permissions, records);
     return recordsResponse(audit, records);
   });
 }
@@ -97,7 +97,7 @@ export function getAudit(call: Call): S3Response {
 const notYet = (message: string): S3Error =>
   new S3Error("ServiceUnavailable", message, { headers: { "retry-after": "1" } });
 
-export async function getProof(call: Call): Promise<S3Response> {
+export async function getProof(call: S3Call): Promise<S3Response> {
   const { services, bucket, caller } = call;
   // A record names the access key that wrote it.
   const permissions = new Permissions(call);
@@ -113,11 +113,11 @@ export async function getProof(call: Call): Promise<S3Response> {
   if (!isRecorded(audit, version)) throw notYet("The audit has not reached this object yet.");
   const seq = version.auditSeq ?? 0;
   const { leaf, record, parts } = services.table.deps.read((rows) => ({
-    leaf: leafOf(rows, bucket.id, seq, audit, seedOf(services, audit)),
+    leaf: leafOf(rows, bucket.id, seq, audit, openAuditSeed(services, audit)),
     record: fromUtf8(rows.get(rowKeys.record(bucket.id, seq), AS_STORED) ?? NEWLINE),
     parts: partsTextOf(rows, bucket.id, seq),
   }));
-  requireMaySee(permissions, [utf8(record)]);
+  requireRecordAccess(permissions, [utf8(record)]);
   const { deps } = services.table;
   for (const untilMs = deps.monotonicMs() + PROOF_WAIT_MS; deps.monotonicMs() < untilMs; ) {
     const { proof } = await toPromise(services.log.find([leafHash(leaf)], true));
@@ -126,7 +126,7 @@ export async function getProof(call: Call): Promise<S3Response> {
     call.checkConnected();
     await toPromise(sleep(deps, PROOF_POLL_MS, "proof"));
   }
-  services.log.moveOn();
+  services.log.rotateNodes();
   throw notYet(
     "The change is not in a published checkpoint yet. The log may be waiting for its witnesses.",
   );

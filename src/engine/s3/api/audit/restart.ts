@@ -7,23 +7,23 @@ import type { Task } from "../../../host/task.ts";
 import { auditOf } from "../../audit/trail.ts";
 import { catchUp } from "../../chunks/deps.ts";
 import type { S3Node } from "../../chunks/node.ts";
-import { bucketIn, type Services } from "../call.ts";
-import { hasKeyOf, newAuditKey } from "./keys.ts";
+import { findBucket, type S3Services } from "../call.ts";
+import { hasAuditKey, newAuditKey } from "./keys.ts";
 
 export function* restartAudit(
   table: S3Node,
-  secrets: Pick<Services, "keyring" | "random">,
+  secrets: Pick<S3Services, "keyring" | "random">,
   { bucket, replaces }: { readonly bucket: string; readonly replaces: string },
 ): Task<{ readonly auditId: string }> {
   if (!/^[0-9a-f]{64}$/.test(replaces))
     throw new EngineError("USAGE", "replaces must be the ID of the bucket's audit");
   yield* catchUp(table.deps);
-  const found = table.deps.read((rows) => bucketIn(rows, bucket));
+  const found = table.deps.read((rows) => findBucket(rows, bucket));
   if (found === null) throw new EngineError("NOT_FOUND", `no bucket ${JSON.stringify(bucket)}`);
   const key = newAuditKey(secrets);
   const inBucket = { by: "cairn", bucket, bucketId: found.id };
   const old = table.deps.read((rows) => auditOf(rows, found.id));
-  const isKeyLost = old === null || hasKeyOf(secrets, old) ? null : true;
+  const isKeyLost = old === null || hasAuditKey(secrets, old) ? null : true;
   const command = { kind: "audit-start", ...inBucket, ...key, replaces, isKeyLost } as const;
   const { error } = yield* table.commit(command);
   if (error === "") return { auditId: key.id };

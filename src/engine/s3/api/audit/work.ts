@@ -3,15 +3,15 @@
  */
 import { type Future, futureOf } from "../../../host/task.ts";
 import { startAuditWork } from "../../audit/work.ts";
-import type { Services } from "../call.ts";
+import type { S3Services } from "../call.ts";
 import { hashVersion } from "./digests.ts";
-import { seedOf } from "./keys.ts";
+import { openAuditSeed } from "./keys.ts";
 
-export const startAudits = (services: Services): Future<void>[] =>
+export const startAudits = (services: S3Services): Future<void>[] =>
   startAuditWork(
     services.table,
     services.log,
-    (audit) => seedOf(services, audit),
+    (audit) => openAuditSeed(services, audit),
     function* (located) {
       return yield* futureOf(hashVersion(services, located));
     },

@@ -6,7 +6,13 @@
 
 import type { Signer } from "../data/plans.ts";
 import { notImplemented, type S3Code, S3Error } from "../errors.ts";
-import { decode, encode, encodePath, type S3Request, type Target } from "../request.ts";
+import {
+  encodePath,
+  type RequestTarget,
+  type S3Request,
+  uriDecode,
+  uriEncode,
+} from "../request.ts";
 import { signatureV2, stringToSignV2 } from "./sigv2.ts";
 import {
   ALGORITHM,
@@ -25,7 +31,7 @@ const QUERY_NAMES = ["Algorithm", "Credential", "Date", "Expires", "SignedHeader
 export const AUTH_PARAMETERS: readonly string[] = QUERY_NAMES.map((name) => `X-Amz-${name}`);
 
 /** A well-formed signature that is not verified yet. */
-export type Claim = ClaimV4 | ClaimV2;
+export type SignatureClaim = ClaimV4 | ClaimV2;
 
 type ClaimV2 = {
   readonly accessKey: string;
@@ -62,7 +68,11 @@ export function parseCredential(
 }
 
 /** Parses a request's authentication. Returns null for an anonymous request. */
-export function claimOf(request: S3Request, { query }: Target, nowMs: number): Claim | null {
+export function parseSignature(
+  request: S3Request,
+  { query }: RequestTarget,
+  nowMs: number,
+): SignatureClaim | null {
   const header = request.headers.get("authorization");
   const isPresigned = query.size > 0 && AUTH_PARAMETERS.some((name) => query.has(name));
   const isPresignedV2 = query.has("AWSAccessKeyId");
@@ -130,7 +140,7 @@ function headerClaimV2({ headers }: S3Request, header: string, nowMs: number): C
   return { accessKey, signature, time: headers.has("x-amz-date") ? "" : date };
 }
 
-function queryClaimV2(query: Target["query"], nowMs: number): ClaimV2 {
+function queryClaimV2(query: RequestTarget["query"], nowMs: number): ClaimV2 {
   const [accessKey = "", time = "", signature = ""] = [
     "AWSAccessKeyId",
     "Expires",
@@ -168,7 +178,7 @@ function headerClaim({ headers }: S3Request, header: string, nowMs: number): Cla
   };
 }
 
-function queryClaim({ headers }: S3Request, query: Target["query"], nowMs: number): ClaimV4 {
+function queryClaim({ headers }: S3Request, query: RequestTarget["query"], nowMs: number): ClaimV4 {
   const code = "AuthorizationQueryParametersError";
   const [algorithm, credential = "", time = "", expires = "", names = "", signature = ""] =
     AUTH_PARAMETERS.map((name) => {
@@ -211,7 +221,12 @@ function withPlainSpaces(headers: S3Request["headers"]): S3Request["headers"] {
 }
 
 /** Verifies a SigV4 signature. SignatureDoesNotMatch shows the text that the server signed, never its signature. */
-export function verify(request: S3Request, target: Target, claim: ClaimV4, signer: Signer): void {
+export function verifyV4(
+  request: S3Request,
+  target: RequestTarget,
+  claim: ClaimV4,
+  signer: Signer,
+): void {
   const { method } = request;
   const { signedHeaders, payloadHash } = claim;
   const canonicalOf = (path: string, headers = request.headers): string =>
@@ -220,7 +235,7 @@ export function verify(request: S3Request, target: Target, claim: ClaimV4, signe
     isSameSignature(claim.signature, hmacHex(signer.key, stringToSign(signer, canonical)));
   if (matches(canonicalOf(target.path))) return;
   // Some clients sign the strict encoding of a path and send a looser one. Both name the same key.
-  const canonical = canonicalOf(encodePath(decode(target.path)));
+  const canonical = canonicalOf(encodePath(uriDecode(target.path)));
   if (matches(canonical)) return;
   if (matches(canonicalOf(target.path, withPlainSpaces(request.headers)))) return;
   throw new S3Error("SignatureDoesNotMatch", undefined, {
@@ -237,10 +252,15 @@ export function verify(request: S3Request, target: Target, claim: ClaimV4, signe
  * Verifies a SigV2 signature. The query's `x-amz-*` parameters are signed as headers, and must already
  * be among them.
  */
-export function verifyV2(request: S3Request, target: Target, claim: ClaimV2, secret: string): void {
+export function verifyV2(
+  request: S3Request,
+  target: RequestTarget,
+  claim: ClaimV2,
+  secret: string,
+): void {
   const { bucket, key, query } = target;
-  const base = bucket === "" ? "" : `/${encode(bucket)}`;
-  const isBucketInHost = decode(target.path) === `/${key}`;
+  const base = bucket === "" ? "" : `/${uriEncode(bucket)}`;
+  const isBucketInHost = uriDecode(target.path) === `/${key}`;
   const sentKey =
     isBucketInHost || bucket === "" ? target.path : target.path.replace(/^\/[^/]*/, "");
   // Clients differ in how they encode the key, and in whether a bucket ends with a slash.

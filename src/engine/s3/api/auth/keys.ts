@@ -6,7 +6,7 @@
 import { hkdfSync } from "node:crypto";
 import { fromUtf8, utf8 } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
-import type { Rows } from "../../metadata/rows.ts";
+import type { S3Rows } from "../../metadata/rows.ts";
 import { keyRow, rowKeys } from "../../metadata/schema.ts";
 import { KEY_BYTES, type Random, seal, unseal } from "../data/cipher.ts";
 import { isBucketName } from "../request.ts";
@@ -23,8 +23,8 @@ export type Grant = {
   readonly prefix: string | null;
   readonly rights: string;
 };
-export type Credentials = { readonly accessKey: string; readonly secretKey: string };
-export type AccessKey = Credentials & { readonly grants: readonly Grant[] };
+export type S3Credentials = { readonly accessKey: string; readonly secretKey: string };
+export type AccessKey = S3Credentials & { readonly grants: readonly Grant[] };
 
 /** Whether an access key ID is valid. A comma or slash would break a credential, and * and ? are policy wildcards. */
 export const isAccessKey = (text: string): boolean =>
@@ -51,7 +51,7 @@ export function parseGrant(text: string): Grant {
 }
 
 /** Whether the grants give a right on a key. A null `right` means any right, and a null `key` the whole bucket. */
-export function allows(
+export function grantsAllow(
   grants: readonly Grant[],
   right: Right | null,
   bucket: string,
@@ -66,7 +66,7 @@ export function allows(
 }
 
 /** Makes an access key and its secret from `KEY_RANDOM_BYTES` secret bytes. */
-export const credentialsOf = (random: Uint8Array): Credentials => ({
+export const credentialsOf = (random: Uint8Array): S3Credentials => ({
   accessKey: `CK${random.slice(0, 9).toHex().toUpperCase()}`,
   secretKey: random
     .slice(12, KEY_RANDOM_BYTES)
@@ -74,18 +74,18 @@ export const credentialsOf = (random: Uint8Array): Credentials => ({
     .replace(/[-_]/g, "x"),
 });
 
-export const derive = (secret: Uint8Array, purpose: string, length: number): Uint8Array =>
+export const deriveFromSecret = (secret: Uint8Array, purpose: string, length: number): Uint8Array =>
   new Uint8Array(hkdfSync("sha256", secret, new Uint8Array(0), utf8(purpose), length));
 
-export const rootCredentials = (clusterSecret: Uint8Array): Credentials =>
-  credentialsOf(derive(clusterSecret, "cairn s3 root key", KEY_RANDOM_BYTES));
+export const rootCredentials = (clusterSecret: Uint8Array): S3Credentials =>
+  credentialsOf(deriveFromSecret(clusterSecret, "cairn s3 root key", KEY_RANDOM_BYTES));
 
 /** Names a secret without revealing it. */
 export const secretIdOf = (clusterSecret: Uint8Array): string =>
-  derive(clusterSecret, "cairn secret id", SECRET_ID_BYTES).toHex();
+  deriveFromSecret(clusterSecret, "cairn secret id", SECRET_ID_BYTES).toHex();
 
 /** What is sealed: the secret of an access key, or the key of an encrypted object. */
-export type Purpose = "access" | "data";
+export type SealPurpose = "access" | "data";
 const SEALING = { access: "cairn s3 key sealing", data: "cairn s3 data key sealing" } as const;
 
 /** Seals with the current cluster secret, and also opens what the older ones sealed. */
@@ -112,18 +112,18 @@ export class Keyring {
   }
 
   /** Derives the sealing key from a cluster secret. `age` 0 selects the current secret. */
-  sealingKey(purpose: Purpose, age = 0): Uint8Array {
+  sealingKey(purpose: SealPurpose, age = 0): Uint8Array {
     return cached(this.sealingKeys, `${purpose} ${age}`, () =>
-      derive(this.older[age - 1] ?? this.secret, SEALING[purpose], KEY_BYTES),
+      deriveFromSecret(this.older[age - 1] ?? this.secret, SEALING[purpose], KEY_BYTES),
     );
   }
 
-  seal({ accessKey, secretKey }: Credentials, random: Random): Uint8Array {
+  seal({ accessKey, secretKey }: S3Credentials, random: Random): Uint8Array {
     return seal(this.sealingKey("access"), accessKey, utf8(secretKey), random);
   }
 
   /** Decrypts a value, or returns null if none of the secrets sealed it. */
-  open(purpose: Purpose, context: string, sealed: Uint8Array, fromAge = 0): Uint8Array | null {
+  open(purpose: SealPurpose, context: string, sealed: Uint8Array, fromAge = 0): Uint8Array | null {
     for (let age = fromAge; age <= this.older.length; age++) {
       const plain = unseal(this.sealingKey(purpose, age), context, sealed);
       if (plain !== null) return plain;
@@ -133,7 +133,7 @@ export class Keyring {
 
   /** Seals a value again under the current secret. Returns null unless an older one sealed it. */
   resealed(
-    purpose: Purpose,
+    purpose: SealPurpose,
     context: string,
     sealed: Uint8Array,
     random: Random,
@@ -147,7 +147,7 @@ export class Keyring {
   }
 
   /** Looks up an access key. Returns null if it is unknown or revoked. */
-  find(rows: Rows, accessKey: string): AccessKey | null {
+  find(rows: S3Rows, accessKey: string): AccessKey | null {
     const row = rows.get(rowKeys.accessKey(accessKey), keyRow);
     if (row === null) return accessKey === this.root.accessKey ? this.root : null;
     if (row.isRevoked) return null;
@@ -162,7 +162,7 @@ export class Keyring {
     );
   }
 
-  signingKeyOf({ secretKey }: Credentials, scope: string): Uint8Array {
+  signingKeyOf({ secretKey }: S3Credentials, scope: string): Uint8Array {
     return cached(this.signingKeys, `${secretKey}\n${scope}`, () => signingKey(secretKey, scope));
   }
 

@@ -5,7 +5,7 @@
  */
 import { utf8 } from "../../../base/bytes.ts";
 import { S3Error } from "../errors.ts";
-import { headerValue, type S3Request, type Target } from "../request.ts";
+import { headerValue, type RequestTarget, type S3Request } from "../request.ts";
 import { SELECTORS, SUBRESOURCES } from "../unsupported.ts";
 
 /** Every parameter that chooses the operation is signed, so a link cannot be turned into another. */
@@ -18,7 +18,7 @@ export const signatureV2 = (secret: string, text: string): string =>
     .update(Uint8Array.from(text, (char) => char.charCodeAt(0)))
     .digest("base64");
 
-function signedQuery(query: Target["query"]): string {
+function signedQuery(query: RequestTarget["query"]): string {
   const pairs = [...query]
     .filter(([name]) => isSigned(name))
     .sort(([a], [b]) => (a < b ? -1 : 1))
@@ -34,7 +34,7 @@ function signedQuery(query: Target["query"]): string {
 /** Builds the SigV2 string to sign. `time` is the Date or Expires value, and `path` begins with the bucket. */
 export function stringToSignV2(
   { method, headers }: Pick<S3Request, "method" | "headers">,
-  { time, path, query }: Pick<Target, "path" | "query"> & { readonly time: string },
+  { time, path, query }: Pick<RequestTarget, "path" | "query"> & { readonly time: string },
 ): string {
   const amzLines = [...headers.keys()]
     .filter((name) => name.startsWith("x-amz-"))

@@ -6,7 +6,7 @@
 import { timingSafeEqual } from "node:crypto";
 import { utf8 } from "../../../base/bytes.ts";
 import type { Signer } from "../data/plans.ts";
-import { encode } from "../request.ts";
+import { uriEncode } from "../request.ts";
 
 export const ALGORITHM = "AWS4-HMAC-SHA256";
 export const UNSIGNED_PAYLOAD = "UNSIGNED-PAYLOAD";
@@ -31,12 +31,12 @@ export function sha256Hex(text: string): string {
 export function canonicalQuery(query: Iterable<readonly [string, string]>): string {
   const pairs: [string, string][] = [];
   for (const [name, value] of query)
-    if (name !== "X-Amz-Signature") pairs.push([encode(name), encode(value)]);
+    if (name !== "X-Amz-Signature") pairs.push([uriEncode(name), uriEncode(value)]);
   pairs.sort(([a], [b]) => (a < b ? -1 : 1));
   return pairs.map(([name, value]) => `${name}=${value}`).join("&");
 }
 
-export type Signed = {
+export type SignedRequest = {
   readonly method: string;
   readonly path: string;
   readonly query: Iterable<readonly [string, string]>;
@@ -45,7 +45,7 @@ export type Signed = {
   readonly payloadHash: string;
 };
 
-export function canonicalRequest(request: Signed): string {
+export function canonicalRequest(request: SignedRequest): string {
   const { method, path, query, headers, signedHeaders, payloadHash } = request;
   let lines = "";
   for (const name of signedHeaders) lines += `${name}:${canonicalValue(headers.get(name) ?? "")}\n`;

@@ -93,9 +93,10 @@ export function hasherOf(algorithm: Algorithm): Hasher {
 const bytesOf = (value: bigint, length: number): Uint8Array =>
   Uint8Array.fromHex(value.toString(16).padStart(2 * length, "0"));
 
-export const headerOf = (algorithm: string): string => `x-amz-checksum-${algorithm.toLowerCase()}`;
+export const checksumHeaderOf = (algorithm: string): string =>
+  `x-amz-checksum-${algorithm.toLowerCase()}`;
 export const isCrc = (algorithm: Algorithm): boolean => ALGORITHMS[algorithm].polynomial !== null;
-export const typeOf = ({ value }: Checksum): string =>
+export const checksumType = ({ value }: Checksum): string =>
   value.includes("-") ? "COMPOSITE" : "FULL_OBJECT";
 
 export function parseAlgorithm(text: string): Algorithm {
@@ -104,11 +105,11 @@ export function parseAlgorithm(text: string): Algorithm {
   return algorithm;
 }
 
-const NOT_VALUES = ["algorithm", "mode", "type"].map(headerOf);
+const NOT_VALUES = ["algorithm", "mode", "type"].map(checksumHeaderOf);
 
 /** The algorithm that a header or trailer of this name carries; null for any other name. */
 export function algorithmIn(name: string): Algorithm | null {
-  const prefix = headerOf("");
+  const prefix = checksumHeaderOf("");
   if (!name.startsWith(prefix) || NOT_VALUES.includes(name)) return null;
   return parseAlgorithm(name.slice(prefix.length));
 }
@@ -130,14 +131,17 @@ export function checksumIn(
 export const checksumHeaders = (checksum: Checksum | null): Record<string, string> =>
   checksum === null
     ? {}
-    : { [headerOf(checksum.algorithm)]: checksum.value, "x-amz-checksum-type": typeOf(checksum) };
+    : {
+        [checksumHeaderOf(checksum.algorithm)]: checksum.value,
+        "x-amz-checksum-type": checksumType(checksum),
+      };
 
 type Summed = { readonly size: number; readonly checksum: Checksum | null };
 const digestOf = ({ checksum }: Summed): Uint8Array =>
   fromBase64(checksum?.value ?? "") ?? new Uint8Array(0);
 
 /** The checksum of the parts' checksums, with their number. */
-export function compositeOf(algorithm: Algorithm, parts: readonly Summed[]): string {
+export function compositeChecksum(algorithm: Algorithm, parts: readonly Summed[]): string {
   const hasher = hasherOf(algorithm);
   hasher.update(joinBytes(parts.map(digestOf)));
   return `${hasher.digest().toBase64()}-${parts.length}`;

@@ -6,7 +6,7 @@
 import { concatBytes, fromUtf8, joinBytes, utf8 } from "../../../base/bytes.ts";
 import type { FileChecks } from "../data/plans.ts";
 import { S3Error } from "../errors.ts";
-import { type BodyRequest, digestInto, type Source } from "./payload.ts";
+import { type BodyRequest, type BodySource, digestInto } from "./payload.ts";
 
 /** The size limit of everything before the file's data, which is read before authentication. */
 const FIELDS_BYTES_MAX = 20 * 1_024;
@@ -129,7 +129,7 @@ export class MultipartForm {
 }
 
 /** The file of a form whose fields have been read. */
-export function fileOf(form: MultipartForm, checks: FileChecks): Source {
+export function formFileSource(form: MultipartForm, checks: FileChecks): BodySource {
   const { min, max, checksum } = checks;
   return {
     algorithm: checksum?.algorithm ?? null,

@@ -6,10 +6,10 @@ import { sleep } from "../../../host/host.ts";
 import { toPromise } from "../../../host/task.ts";
 import { DELETE_COUNT_MAX } from "../../../wire/s3-messages.ts";
 import { PART_COUNT_MAX } from "../../metadata/schema.ts";
-import { type Call, LONG_XML_BYTES_MAX } from "../call.ts";
+import { LONG_XML_BYTES_MAX, type S3Call } from "../call.ts";
 import type { ListItem, ListRoot, LongList } from "../data/plans.ts";
 import { ALGORITHM_NAMES } from "./checksums.ts";
-import { malformed, parseXml } from "./xml.ts";
+import { malformedXml, parseXml } from "./xml.ts";
 
 /** The main thread parses a body of up to this size itself. */
 const SHORT_BYTES = 16 * 1_024;
@@ -38,7 +38,7 @@ function parseList(root: ListRoot, body: Uint8Array): LongList {
   const { item, fields, countMax, rule } = LISTS[root];
   const xml = parseXml(body, root);
   const all = xml.all(item);
-  if (all.length === 0 || all.length > countMax) throw malformed(rule);
+  if (all.length === 0 || all.length > countMax) throw malformedXml(rule);
   const items = all.map((each) => {
     const texts: Record<string, string> = {};
     for (const name of fields) {
@@ -56,30 +56,30 @@ export function packedList(root: ListRoot, body: Uint8Array): LongList | string 
   return root === "Delete" ? list : JSON.stringify(list);
 }
 
-export async function listIn(call: Call, root: ListRoot): Promise<LongList> {
+export async function readLongList(call: S3Call, root: ListRoot): Promise<LongList> {
   const body = await call.payload(LONG_XML_BYTES_MAX, root === "Delete").bytes();
   if (body.length <= SHORT_BYTES) return parseList(root, body);
   const json = await call.services.lanes.parseList(root, body);
   if (typeof json !== "string") return json;
   if (json.length <= LONG_JSON_LENGTH) return JSON.parse(json);
-  await pause(call);
+  await yieldToLoop(call);
   const list = JSON.parse(json);
-  await pause(call);
+  await yieldToLoop(call);
   return list;
 }
 
-export function required(item: ListItem, itemName: string, name: string): string {
+export function requiredField(item: ListItem, itemName: string, name: string): string {
   const text = item[name];
-  if (text === undefined) throw malformed(`${itemName} has no ${name}.`);
+  if (text === undefined) throw malformedXml(`${itemName} has no ${name}.`);
   return text;
 }
 
-export const pause = ({ services }: Call): Promise<void> =>
+export const yieldToLoop = ({ services }: S3Call): Promise<void> =>
   toPromise(sleep(services.table.deps, 1, "parts"));
 
 /** Runs `work` on slices of the items and joins the results. Other work runs between slices. */
 export async function inSlices<T, Result>(
-  call: Call,
+  call: S3Call,
   items: Iterable<T>,
   work: (slice: readonly T[]) => readonly Result[],
   keyOf?: (item: T) => string | undefined,
@@ -93,7 +93,7 @@ export async function inSlices<T, Result>(
     if (count < SLICE_COUNT) continue;
     count = 0;
     results.push(...work(slice.splice(0)));
-    await pause(call);
+    await yieldToLoop(call);
   }
   return slice.length === 0 ? results : results.concat(work(slice));
 }

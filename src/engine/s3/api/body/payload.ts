@@ -6,10 +6,21 @@
 
 import { fromBase64, joinBytes } from "../../../base/bytes.ts";
 import { UNSIGNED_PAYLOAD } from "../auth/sigv4.ts";
-import { type Digested, isSmallBody, type PayloadOptions, type SourcePlan } from "../data/plans.ts";
+import {
+  type BodyDigests,
+  isSmallBody,
+  type PayloadOptions,
+  type SourcePlan,
+} from "../data/plans.ts";
 import { notImplemented, S3Error } from "../errors.ts";
-import { countOf, type S3Request } from "../request.ts";
-import { type Algorithm, algorithmIn, checksumIn, hasherOf, headerOf } from "./checksums.ts";
+import { parseS3Count, type S3Request } from "../request.ts";
+import {
+  type Algorithm,
+  algorithmIn,
+  checksumHeaderOf,
+  checksumIn,
+  hasherOf,
+} from "./checksums.ts";
 import { ChunkedBody } from "./chunked.ts";
 
 const STREAMING_FORMS = new Map([
@@ -20,12 +31,12 @@ const STREAMING_FORMS = new Map([
 
 export type Sink = (data: Uint8Array) => Promise<void> | void;
 /** Object data on its way in: a request body, a form's file, or the source of a copy. */
-export type Source = {
+export type BodySource = {
   /** The algorithm of the checksum that came with the data. */
   readonly algorithm: Algorithm | null;
   /** Returns how a lane can read this data, or null if it is small and this thread calls `pipe` instead. */
   plan(): SourcePlan | null;
-  pipe(sink: Sink, algorithm: Algorithm): Promise<Digested>;
+  pipe(sink: Sink, algorithm: Algorithm): Promise<BodyDigests>;
 };
 
 /** Passes data to a sink, and computes its MD5 and checksum. */
@@ -34,7 +45,7 @@ export async function digestInto(
   sink: Sink,
   algorithm: Algorithm,
   bytesMax: number,
-): Promise<Digested> {
+): Promise<BodyDigests> {
   const md5 = new Bun.CryptoHasher("md5");
   const hasher = hasherOf(algorithm);
   let size = 0;
@@ -53,7 +64,7 @@ export type BodyRequest = Pick<S3Request, "read"> & {
   readonly headers: ReadonlyMap<string, string>;
 };
 
-export class Payload implements Source {
+export class Payload implements BodySource {
   readonly algorithm: Algorithm | null;
   /** The length of the decoded data, or null if it was not announced. */
   readonly length: number | null;
@@ -88,7 +99,7 @@ export class Payload implements Source {
     if (form !== undefined)
       this.chunked = new ChunkedBody(() => this.readRaw(), form.isSigned ? signing : null);
     const lengthName = form === undefined ? "content-length" : "x-amz-decoded-content-length";
-    this.length = countOf(lengthName, headers.get(lengthName));
+    this.length = parseS3Count(lengthName, headers.get(lengthName));
     this.md5 = md5In(headers.get("content-md5"));
     const given = isChecksumOfBody ? checksumIn(headers) : null;
     const trailer = headers.get("x-amz-trailer")?.toLowerCase();
@@ -104,7 +115,7 @@ export class Payload implements Source {
     return isSmallBody(length) ? null : { kind: "body", headers: request.headers, options };
   }
 
-  async pipe(sink: Sink, algorithm: Algorithm): Promise<Digested> {
+  async pipe(sink: Sink, algorithm: Algorithm): Promise<BodyDigests> {
     const { chunked, length } = this;
     if ((length ?? 0) > this.bytesMax) throw new S3Error("EntityTooLarge");
     const sha256 = this.sha256 === null ? null : new Bun.CryptoHasher("sha256");
@@ -155,7 +166,7 @@ export class Payload implements Source {
     const trailers = this.chunked?.trailers ?? new Map<string, string>();
     if (trailers.size !== Number(isTrailing)) throw new S3Error("MalformedTrailerError");
     if (algorithm === null) return;
-    const expected = this.expected ?? trailers.get(headerOf(algorithm));
+    const expected = this.expected ?? trailers.get(checksumHeaderOf(algorithm));
     if (expected === undefined) throw new S3Error("MalformedTrailerError");
     if (expected !== computed)
       throw new S3Error("BadDigest", `The ${algorithm} you specified does not match the body.`);

@@ -5,16 +5,16 @@
 import { ALGORITHM_NAMES } from "./checksums.ts";
 
 /** The children of an element by name. An element without children holds text. */
-export type Schema = { readonly [name: string]: Schema };
+export type XmlSchema = { readonly [name: string]: XmlSchema };
 
-const texts = (names: string): Schema =>
+const texts = (names: string): XmlSchema =>
   Object.fromEntries(names.split(" ").map((name) => [name, {}]));
 
 const Tag = texts("Key Value");
 const predicates = { ...texts("Prefix ObjectSizeGreaterThan ObjectSizeLessThan"), Tag };
 
 /** The schemas of the request bodies, by root element. */
-export const SCHEMAS: Schema = {
+export const SCHEMAS: XmlSchema = {
   AccessControlPolicy: {
     Owner: texts("ID DisplayName"),
     AccessControlList: { Grant: { Grantee: texts("ID DisplayName URI Type"), Permission: {} } },

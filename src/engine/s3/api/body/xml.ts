@@ -6,7 +6,7 @@
 import { fromUtf8, joinBytes, utf8 } from "../../../base/bytes.ts";
 import { notImplemented, S3Error } from "../errors.ts";
 import type { S3Response } from "../request.ts";
-import { SCHEMAS, type Schema } from "./xml-schemas.ts";
+import { SCHEMAS, type XmlSchema } from "./xml-schemas.ts";
 
 export const XML_DECLARATION = '<?xml version="1.0" encoding="UTF-8"?>\n';
 const DEPTH_MAX = 8;
@@ -66,7 +66,7 @@ export const documentResponse = (body: string | Uint8Array): S3Response => ({
 export const xmlResponse = (root: string, ...children: readonly string[]): S3Response =>
   documentResponse(xmlDocument(root, ...children));
 
-export const malformed = (detail: string): S3Error => new S3Error("MalformedXML", detail);
+export const malformedXml = (detail: string): S3Error => new S3Error("MalformedXML", detail);
 
 export class XmlElement {
   readonly name: string;
@@ -88,7 +88,7 @@ export class XmlElement {
 
   child(name: string): XmlElement | null {
     const found = this.all(name);
-    if (found.length > 1) throw malformed(`${this.name} has more than one ${name}.`);
+    if (found.length > 1) throw malformedXml(`${this.name} has more than one ${name}.`);
     return found[0] ?? null;
   }
 
@@ -103,22 +103,22 @@ export class XmlElement {
 
   required(name: string): string {
     const text = this.text(name);
-    if (text === null) throw malformed(`${this.name} has no ${name}.`);
+    if (text === null) throw malformedXml(`${this.name} has no ${name}.`);
     return text;
   }
 
   flag(name: string): boolean | null {
     const text = this.text(name)?.trim().toLowerCase();
     if (text === undefined) return null;
-    if (text !== "true" && text !== "false") throw malformed(`${name} must be true or false.`);
+    if (text !== "true" && text !== "false") throw malformedXml(`${name} must be true or false.`);
     return text === "true";
   }
 
   /** Refuses every element and text that the schema does not have. */
-  check(schema: Schema): void {
+  check(schema: XmlSchema): void {
     const { value } = this;
     if (Object.keys(schema).length > 0 && this.content.trim() !== "")
-      throw malformed(`${this.name} must hold elements, not text.`);
+      throw malformedXml(`${this.name} must hold elements, not text.`);
     for (const name of typeof value === "string" ? [] : Object.keys(value)) {
       if (/^[@#]/.test(name)) continue;
       const inner = Object.hasOwn(schema, name) ? schema[name] : undefined;
@@ -161,7 +161,7 @@ function checkDepth(text: string): void {
     const next = text[at + 1];
     if (next === "/") depth--;
     else if (next !== "?" && next !== "!" && text[text.indexOf(">", at) - 1] !== "/") depth++;
-    if (depth > DEPTH_MAX) throw malformed(`The XML is nested deeper than ${DEPTH_MAX} levels.`);
+    if (depth > DEPTH_MAX) throw malformedXml(`The XML is nested deeper than ${DEPTH_MAX} levels.`);
     at = Math.max(at, text.indexOf(">", at));
   }
 }
@@ -170,7 +170,7 @@ export function parseXml(body: Uint8Array, ...roots: readonly string[]): XmlElem
   let document: Bun.XML.Document;
   try {
     const text = fromUtf8(body);
-    if (text.includes("<!DOCTYPE")) throw malformed("A DOCTYPE is not allowed.");
+    if (text.includes("<!DOCTYPE")) throw malformedXml("A DOCTYPE is not allowed.");
     checkDepth(text);
     document = Bun.XML.parse(masked(text));
   } catch (error) {
@@ -179,7 +179,7 @@ export function parseXml(body: Uint8Array, ...roots: readonly string[]): XmlElem
   const [given = "", value = ""] = Object.entries(document)[0] ?? [];
   // Some SDK releases write the name of their own type, and S3 accepts it.
   const name = given === "CompletedMultipartUpload" ? "CompleteMultipartUpload" : given;
-  if (!roots.includes(name)) throw malformed(`The root element must be ${roots[0]}.`);
+  if (!roots.includes(name)) throw malformedXml(`The root element must be ${roots[0]}.`);
   const root = new XmlElement(name, value);
   const schema = SCHEMAS[name];
   if (schema !== undefined) root.check(schema);

@@ -1,7 +1,7 @@
 /**
  * Operations on buckets: list, create, delete and versioning. A cluster has one owner.
  */
-import { after } from "../../metadata/rows.ts";
+import { nextRowKey } from "../../metadata/rows.ts";
 import { bucketRow, keyParts, prefixes, rowKeys, type SettingName } from "../../metadata/schema.ts";
 import { Permissions } from "../access/permissions.ts";
 import {
@@ -12,14 +12,14 @@ import {
   ownershipOf,
   policyTextOf,
 } from "../access/settings.ts";
-import { allows, REGION } from "../auth/keys.ts";
-import { pause } from "../body/long-lists.ts";
-import { element, isoTime, leaf, malformed, parseXml, xmlResponse } from "../body/xml.ts";
-import { type Call, XML_BYTES_MAX } from "../call.ts";
+import { grantsAllow, REGION } from "../auth/keys.ts";
+import { yieldToLoop } from "../body/long-lists.ts";
+import { element, isoTime, leaf, malformedXml, parseXml, xmlResponse } from "../body/xml.ts";
+import { type S3Call, XML_BYTES_MAX } from "../call.ts";
 import { notImplemented, type S3Code, S3Error } from "../errors.ts";
 import { flagIn, LOCK_ENABLED_HEADER } from "../lock/headers.ts";
 import { bucketTagsIn, NO_CONTENT, OWNER, ok } from "../objects/attributes.ts";
-import { countOf, isBucketName, type S3Response } from "../request.ts";
+import { isBucketName, parseS3Count, type S3Response } from "../request.ts";
 
 const BUCKETS_PAGE = 10_000;
 const SLICE_BUCKETS = 500;
@@ -31,10 +31,10 @@ export const PUBLIC_OBJECTS_HEADER = "x-cairn-public-objects";
 
 /** The buckets on which the caller has any grant, unless their policies say otherwise. */
 /** A long list is read in slices, so it is not a consistent snapshot. */
-export async function listBuckets(call: Call): Promise<S3Response> {
+export async function listBuckets(call: S3Call): Promise<S3Response> {
   const { query, caller } = call;
   const countMax = Math.min(
-    countOf("max-buckets", query.get("max-buckets")) || BUCKETS_PAGE,
+    parseS3Count("max-buckets", query.get("max-buckets")) || BUCKETS_PAGE,
     BUCKETS_PAGE,
   );
   const [prefix = "", token = ""] = [query.get("prefix"), query.get("continuation-token")];
@@ -43,7 +43,7 @@ export async function listBuckets(call: Call): Promise<S3Response> {
   const buckets: string[] = [];
   let last = "";
   let hasMore = false;
-  let from: Uint8Array | null = token === "" ? prefixes.bucket : after(rowKeys.bucket(token));
+  let from: Uint8Array | null = token === "" ? prefixes.bucket : nextRowKey(rowKeys.bucket(token));
   if ((query.get("bucket-region") ?? regionOf(call)) !== regionOf(call)) from = null;
   while (from !== null) {
     const start: Uint8Array = from;
@@ -58,7 +58,7 @@ export async function listBuckets(call: Call): Promise<S3Response> {
         // Parse only the few policies that can affect the listing.
         const isShown = /ListAllMyBuckets|\\u/i.test(policy)
           ? new Permissions(call, { name, bucket }).allows({ action: "ListAllMyBuckets" })
-          : allows(caller.key?.grants ?? [], null, name, null);
+          : grantsAllow(caller.key?.grants ?? [], null, name, null);
         if (!isShown) continue;
         hasMore = buckets.length === countMax;
         if (hasMore) break;
@@ -68,7 +68,7 @@ export async function listBuckets(call: Call): Promise<S3Response> {
       }
       return null;
     });
-    if (from !== null) await pause(call);
+    if (from !== null) await yieldToLoop(call);
   }
   return xmlResponse(
     "ListAllMyBucketsResult",
@@ -79,7 +79,7 @@ export async function listBuckets(call: Call): Promise<S3Response> {
   );
 }
 
-export async function createBucket(call: Call): Promise<S3Response> {
+export async function createBucket(call: S3Call): Promise<S3Response> {
   const { bucketName: bucket, headers, found } = call;
   if (!isBucketName(bucket)) throw new S3Error("InvalidBucketName");
   const acl = aclIn(headers) ?? "private";
@@ -120,20 +120,20 @@ export async function createBucket(call: Call): Promise<S3Response> {
   return { status: 200, headers: { location: `/${bucket}` } };
 }
 
-export async function deleteBucket(call: Call): Promise<S3Response> {
+export async function deleteBucket(call: S3Call): Promise<S3Response> {
   await call.commit({ kind: "delete-bucket", ...call.inBucket });
   return NO_CONTENT();
 }
 
-const regionOf = ({ services }: Call): string => services.minio?.region ?? REGION;
+const regionOf = ({ services }: S3Call): string => services.minio?.region ?? REGION;
 
-export const headBucket = (call: Call): S3Response => ({
+export const headBucket = (call: S3Call): S3Response => ({
   status: 200,
   headers: { "x-amz-bucket-region": regionOf(call) },
 });
 
 /** An empty constraint is how S3 names us-east-1. */
-export const getLocation = (call: Call): S3Response =>
+export const getLocation = (call: S3Call): S3Response =>
   xmlResponse("LocationConstraint", regionOf(call) === REGION ? "" : regionOf(call));
 
 export const getRequestPayment = (): S3Response =>
@@ -145,22 +145,22 @@ export const missingSetting = (code: S3Code) => (): never => {
   throw new S3Error(code);
 };
 
-export const getVersioning = ({ bucket }: Call): S3Response =>
+export const getVersioning = ({ bucket }: S3Call): S3Response =>
   xmlResponse("VersioningConfiguration", leaf("Status", bucket.versioning || null));
 
-export async function putVersioning(call: Call): Promise<S3Response> {
+export async function putVersioning(call: S3Call): Promise<S3Response> {
   const root = await call.xml("VersioningConfiguration");
   if ((root.text("MfaDelete") || "Disabled") !== "Disabled") throw notImplemented("MFA delete");
   const versioning = root.required("Status");
   if (versioning !== "Enabled" && versioning !== "Suspended")
-    throw malformed("Status must be Enabled or Suspended.");
+    throw malformedXml("Status must be Enabled or Suspended.");
   await call.commit({ kind: "set-bucket", ...call.inBucket, versioning, isPublic: null });
   return ok();
 }
 
 export const deleteSetting =
   (name: SettingName) =>
-  async (call: Call): Promise<S3Response> => {
+  async (call: S3Call): Promise<S3Response> => {
     await call.commit({ kind: "configure", ...call.inBucket, name, json: null });
     return NO_CONTENT();
   };

@@ -3,11 +3,11 @@
  * matching rule adds to other responses. CORS grants no access; requests are authorised as usual.
  */
 import { settingOf } from "../../metadata/lifecycle.ts";
-import { element, leaf, malformed, type XmlElement, xmlResponse } from "../body/xml.ts";
-import type { BucketRead, Call } from "../call.ts";
+import { element, leaf, malformedXml, type XmlElement, xmlResponse } from "../body/xml.ts";
+import type { BucketRead, S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import { ok } from "../objects/attributes.ts";
-import { countOf, type S3Response } from "../request.ts";
+import { parseS3Count, type S3Response } from "../request.ts";
 
 const METHODS = ["GET", "PUT", "HEAD", "POST", "DELETE"];
 const RULES_MAX = 100;
@@ -30,7 +30,7 @@ export const OPEN_CORS: readonly CorsRule[] = [
 /** The exposed headers are also named, since a browser ignores `*` for a request with credentials. */
 const MINIO_EXPOSED = ["ETag", "Accept-Ranges", "Content-Range", "Content-Disposition", "*"];
 
-const defaultRules = ({ services: { minio } }: Call): readonly CorsRule[] =>
+const defaultRules = ({ services: { minio } }: S3Call): readonly CorsRule[] =>
   OPEN_CORS.map((rule) => ({ ...rule, origins: minio?.origins ?? [], exposed: MINIO_EXPOSED }));
 
 function ruleIn(rule: XmlElement): CorsRule {
@@ -41,21 +41,21 @@ function ruleIn(rule: XmlElement): CorsRule {
     "ExposeHeader",
   ].map((name) => rule.all(name).map(({ content }) => content.trim()));
   if (origins.length === 0 || methods.length === 0)
-    throw malformed("A CORS rule needs an AllowedOrigin and an AllowedMethod.");
+    throw malformedXml("A CORS rule needs an AllowedOrigin and an AllowedMethod.");
   if (methods.some((method) => !METHODS.includes(method)))
     throw new S3Error("InvalidRequest", `AllowedMethod must be one of ${METHODS.join(", ")}.`);
   if ([...origins, ...headers].some((pattern) => pattern.split("*").length > 2))
     throw new S3Error("InvalidRequest", "An origin or header may have at most one wildcard.");
   if (exposed.some((name) => !/^[\w*-]+$/.test(name)))
     throw new S3Error("InvalidRequest", "ExposeHeader must be a header name.");
-  const maxAgeS = countOf("MaxAgeSeconds", rule.text("MaxAgeSeconds"));
+  const maxAgeS = parseS3Count("MaxAgeSeconds", rule.text("MaxAgeSeconds"));
   return { id: rule.text("ID"), origins, methods, headers, exposed, maxAgeS };
 }
 
-export async function putCors(call: Call): Promise<S3Response> {
+export async function putCors(call: S3Call): Promise<S3Response> {
   const rules = (await call.xml("CORSConfiguration", CORS_BYTES_MAX)).all("CORSRule").map(ruleIn);
   if (rules.length === 0 || rules.length > RULES_MAX)
-    throw malformed(`A CORS configuration has 1 to ${RULES_MAX} rules.`);
+    throw malformedXml(`A CORS configuration has 1 to ${RULES_MAX} rules.`);
   const json = JSON.stringify(rules);
   await call.commit({ kind: "configure", ...call.inBucket, name: "cors", json });
   return ok();
@@ -90,7 +90,7 @@ function fits(pattern: string, text: string): boolean {
 }
 
 /** The headers of the first rule that allows this request; null if none does. */
-export function corsHeaders(call: Call): Record<string, string> | null {
+export function corsHeaders(call: S3Call): Record<string, string> | null {
   const { headers, request } = call;
   const origin = headers.get("origin");
   if (origin === undefined) return null;
@@ -118,7 +118,7 @@ export function corsHeaders(call: Call): Record<string, string> | null {
   return Object.fromEntries(Object.entries(values).filter(([, value]) => value !== ""));
 }
 
-export function preflight(call: Call): S3Response {
+export function preflight(call: S3Call): S3Response {
   if (!call.headers.has("origin") || !call.headers.has("access-control-request-method"))
     throw new S3Error("BadRequest", "A preflight needs Origin and Access-Control-Request-Method.");
   const headers = corsHeaders(call);

@@ -3,11 +3,11 @@
  * transitions between storage classes are refused. `s3/chunks/garbage/expiry.ts` applies the rules.
  */
 import { DAY_MS, type LifecycleRule, settingOf } from "../../metadata/lifecycle.ts";
-import { element, isoTime, leaf, malformed, type XmlElement, xmlResponse } from "../body/xml.ts";
-import type { BucketRead, Call } from "../call.ts";
+import { element, isoTime, leaf, malformedXml, type XmlElement, xmlResponse } from "../body/xml.ts";
+import type { BucketRead, S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import { ok, tagIn, tagXml } from "../objects/attributes.ts";
-import { countOf, type S3Response } from "../request.ts";
+import { parseS3Count, type S3Response } from "../request.ts";
 
 const RULES_MAX = 1_000;
 const ID_LENGTH_MAX = 255;
@@ -27,7 +27,7 @@ type StoredRule = LifecycleRule & {
 };
 
 const numberIn = (parent: XmlElement | null | undefined, name: string): number | null =>
-  countOf(name, parent?.text(name));
+  parseS3Count(name, parent?.text(name));
 
 function daysIn(parent: XmlElement | null | undefined, name: string): number | null {
   const days = numberIn(parent, name);
@@ -48,12 +48,12 @@ function dateIn(expiration: XmlElement | null): number | null {
 function ruleIn(xml: XmlElement, at: number): StoredRule {
   const status = xml.required("Status");
   if (status !== "Enabled" && status !== "Disabled")
-    throw malformed("Status must be Enabled or Disabled.");
+    throw malformedXml("Status must be Enabled or Disabled.");
   const outer = xml.child("Filter") ?? undefined;
   const filter = outer?.child("And") ?? outer;
   const isMixed = filter !== outer && PREDICATES.some((name) => outer?.all(name).length);
   if (isMixed || (outer !== undefined && xml.text("Prefix") !== null))
-    throw malformed("All conditions of a rule must be inside one Filter or And element.");
+    throw malformedXml("All conditions of a rule must be inside one Filter or And element.");
   const expiration = xml.child("Expiration");
   const noncurrent = xml.child("NoncurrentVersionExpiration");
   const rule: StoredRule = {
@@ -81,7 +81,8 @@ function ruleIn(xml: XmlElement, at: number): StoredRule {
       "InvalidArgument",
       "Without NoncurrentDays, NewerNoncurrentVersions must be at least 1.",
     );
-  if (rule.days !== null && rule.dateMs !== null) throw malformed("Give Days or Date, not both.");
+  if (rule.days !== null && rule.dateMs !== null)
+    throw malformedXml("Give Days or Date, not both.");
   const { days, dateMs, expiresMarkers, noncurrentDays, noncurrentKept, abortDays } = rule;
   if ((days ?? dateMs ?? expiresMarkers ?? noncurrentDays ?? noncurrentKept ?? abortDays) === null)
     throw new S3Error("InvalidRequest", "A rule needs at least one action.");
@@ -90,10 +91,10 @@ function ruleIn(xml: XmlElement, at: number): StoredRule {
   return rule;
 }
 
-export async function putLifecycle(call: Call): Promise<S3Response> {
+export async function putLifecycle(call: S3Call): Promise<S3Response> {
   const rules = (await call.xml("LifecycleConfiguration")).all("Rule").map(ruleIn);
   if (rules.length === 0 || rules.length > RULES_MAX)
-    throw malformed(`A lifecycle configuration has 1 to ${RULES_MAX} rules.`);
+    throw malformedXml(`A lifecycle configuration has 1 to ${RULES_MAX} rules.`);
   if (new Set(rules.map(({ id }) => id)).size < rules.length)
     throw new S3Error("InvalidArgument", "Rules must have distinct IDs.");
   const minimum = call.headers.get(MINIMUM_HEADER) || MINIMUMS[0];

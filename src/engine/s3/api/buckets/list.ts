@@ -10,14 +10,14 @@ import {
   type ListedObject,
   type ListedUpload,
   type ListedVersion,
+  type ListingPage,
+  type ListQuery,
   listObjects,
   listUploads,
   listVersions,
-  type Page,
-  type Query,
 } from "../../metadata/listing.ts";
 import { findVersion } from "../../metadata/objects.ts";
-import { Rows, spansUnder } from "../../metadata/rows.ts";
+import { S3Rows, spansUnder } from "../../metadata/rows.ts";
 import {
   decodeHead,
   OBJECT_KEY_BYTES_MAX,
@@ -27,33 +27,38 @@ import {
   versionIdOf,
 } from "../../metadata/schema.ts";
 import { documentResponse, element, escapeXml, isoTime, leaf, xmlDocument } from "../body/xml.ts";
-import type { Call } from "../call.ts";
+import type { S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import { OWNER, storageClassOf } from "../objects/attributes.ts";
 import { uploadXml } from "../objects/multipart.ts";
 import { checkVersionId } from "../objects/object-read.ts";
-import { countOf, encodePath, type S3Response } from "../request.ts";
+import { encodePath, parseS3Count, type S3Response } from "../request.ts";
 import { type ListBudget, PAGE_COST_MAX } from "./list-budget.ts";
 
 const PAGE_MAX = 1_000;
 const OWNER_XML = element("Owner", OWNER);
 
 /** The parameters of one listing page. */
-type PageAsk = {
+type PageRequest = {
   readonly kind: "objects" | "versions" | "uploads";
   readonly bucketName: string;
-  readonly given: Call["query"];
-  readonly query: Query;
+  readonly given: S3Call["query"];
+  readonly query: ListQuery;
   /** The start of the page that is written already, and the query for the rest. */
-  readonly begun: { readonly written: Written; readonly rest: Query } | null;
+  readonly begun: { readonly written: Written; readonly rest: ListQuery } | null;
 };
 
 /** The XML of some entries and common prefixes, and how many they are together. */
 type Written = { readonly entries: string; readonly prefixes: string; readonly count: number };
-type WrittenPage<Entry> = Written & Pick<Page<Entry>, "next">;
+type WrittenPage<Entry> = Written & Pick<ListingPage<Entry>, "next">;
 
 /** The parameters that all listings share. */
-function queryOf(call: Call, countName: string, marker: string, stampMarker: number | null): Query {
+function queryOf(
+  call: S3Call,
+  countName: string,
+  marker: string,
+  stampMarker: number | null,
+): ListQuery {
   const given = call.query;
   if ((given.get("encoding-type") ?? "url") !== "url")
     throw new S3Error("InvalidArgument", "encoding-type must be url.");
@@ -62,19 +67,19 @@ function queryOf(call: Call, countName: string, marker: string, stampMarker: num
   if (utf8(prefix).length > OBJECT_KEY_BYTES_MAX || utf8(marker).length > OBJECT_KEY_BYTES_MAX)
     throw new S3Error("KeyTooLongError");
   if (prefix.includes("\0")) throw new S3Error("InvalidArgument", "The prefix contains a NUL.");
-  const countMax = Math.min(countOf(countName, given.get(countName)) ?? PAGE_MAX, PAGE_MAX);
+  const countMax = Math.min(parseS3Count(countName, given.get(countName)) ?? PAGE_MAX, PAGE_MAX);
   return { bucket: call.bucket.id, prefix, delimiter, marker, stampMarker, countMax };
 }
 
 /** Writes what the pages of all listings share. */
 class Listing {
-  readonly ask: PageAsk;
+  readonly ask: PageRequest;
   readonly hasOwner: boolean;
   private readonly isEncoded: boolean;
   /** Caches the last formatted time, since adjacent entries were often written in the same second. */
   private lastTime = { second: -1, text: "" };
 
-  constructor(request: PageAsk) {
+  constructor(request: PageRequest) {
     const { given } = request;
     this.ask = request;
     this.hasOwner = !given.has("list-type") || given.get("fetch-owner") === "true";
@@ -122,7 +127,7 @@ function markerOfToken(token: string): string {
   }
 }
 
-export function listBucket(call: Call): S3Response | Promise<S3Response> {
+export function listBucket(call: S3Call): S3Response | Promise<S3Response> {
   const { query } = call;
   const type = query.get("list-type");
   if (type !== undefined && type !== "2") throw new S3Error("InvalidArgument", "Bad list-type.");
@@ -166,7 +171,7 @@ function objectsXml(listing: Listing, page: WrittenPage<ListedObject>): string {
   );
 }
 
-export function listBucketVersions(call: Call): S3Response | Promise<S3Response> {
+export function listBucketVersions(call: S3Call): S3Response | Promise<S3Response> {
   const marker = call.query.get("key-marker") ?? "";
   const idMarker = checkVersionId(call.query.get("version-id-marker") || null);
   if (idMarker !== null && marker === "")
@@ -202,13 +207,17 @@ function versionsXml(listing: Listing, page: WrittenPage<ListedVersion>): string
   );
 }
 
-export function listBucketUploads(call: Call): S3Response | Promise<S3Response> {
+export function listBucketUploads(call: S3Call): S3Response | Promise<S3Response> {
   const marker = call.query.get("key-marker") ?? "";
   const stamp = parseUploadId(call.query.get("upload-id-marker") ?? "");
   return respond(call, "uploads", queryOf(call, "max-uploads", marker, stamp));
 }
 
-const listedUploadXml = (listing: Listing, { key, id, upload }: ListedUpload, rows: Rows): string =>
+const listedUploadXml = (
+  listing: Listing,
+  { key, id, upload }: ListedUpload,
+  rows: S3Rows,
+): string =>
   element(
     "Upload",
     listing.key("Key", key),
@@ -217,7 +226,7 @@ const listedUploadXml = (listing: Listing, { key, id, upload }: ListedUpload, ro
     uploadXml(upload),
   );
 
-function uploadsXml(listing: Listing, page: WrittenPage<ListedUpload>, rows: Rows): string {
+function uploadsXml(listing: Listing, page: WrittenPage<ListedUpload>, rows: S3Rows): string {
   const { ask: request } = listing;
   return xmlDocument(
     "ListMultipartUploadsResult",
@@ -235,14 +244,14 @@ function uploadsXml(listing: Listing, page: WrittenPage<ListedUpload>, rows: Row
 type Kind<Entry> = {
   /** The key prefixes of the rows that this kind of listing reads. */
   readonly starts: readonly ((bucket: number, prefix: string) => Uint8Array)[];
-  list(rows: Rows, query: Query): Page<Entry>;
+  list(rows: S3Rows, query: ListQuery): ListingPage<Entry>;
   stampOf(entry: Entry): number | null;
-  entry(listing: Listing, entry: Entry, rows: Rows): string;
-  document(listing: Listing, page: WrittenPage<Entry>, rows: Rows): string;
+  entry(listing: Listing, entry: Entry, rows: S3Rows): string;
+  document(listing: Listing, page: WrittenPage<Entry>, rows: S3Rows): string;
 };
 type Keyed = { readonly key: string };
 
-const KINDS: Readonly<Record<PageAsk["kind"], Kind<Keyed>>> = {
+const KINDS: Readonly<Record<PageRequest["kind"], Kind<Keyed>>> = {
   objects: {
     starts: [rowKeys.current],
     list: listObjects,
@@ -267,7 +276,7 @@ const KINDS: Readonly<Record<PageAsk["kind"], Kind<Keyed>>> = {
 };
 
 /** Adds a page's entries to those that are written already. */
-function write(listing: Listing, page: Page<Keyed>, rows: Rows): Written {
+function write(listing: Listing, page: ListingPage<Keyed>, rows: S3Rows): Written {
   const { kind, begun } = listing.ask;
   const { entry } = KINDS[kind];
   let { entries = "", prefixes = "", count = 0 } = begun?.written ?? {};
@@ -278,7 +287,7 @@ function write(listing: Listing, page: Page<Keyed>, rows: Rows): Written {
   return { entries, prefixes, count };
 }
 
-function documentOf(request: PageAsk, page: Page<Keyed>, rows: Rows): string {
+function documentOf(request: PageRequest, page: ListingPage<Keyed>, rows: S3Rows): string {
   const listing = new Listing(request);
   return KINDS[request.kind].document(
     listing,
@@ -288,7 +297,7 @@ function documentOf(request: PageAsk, page: Page<Keyed>, rows: Rows): string {
 }
 
 /** Starts a page on the main thread. Returns the whole document, or the request with which a lane finishes it. */
-function beginPage(request: PageAsk, rows: Rows, budget: ListBudget): string | PageAsk {
+function beginPage(request: PageRequest, rows: S3Rows, budget: ListBudget): string | PageRequest {
   if (budget.isSpent) return request;
   const { query } = request;
   const { list, stampOf } = KINDS[request.kind];
@@ -301,7 +310,7 @@ function beginPage(request: PageAsk, rows: Rows, budget: ListBudget): string | P
   return { ...request, begun: { written: write(new Listing(request), page, rows), rest } };
 }
 
-const pageRead: LargeRead<PageAsk, Uint8Array> = {
+const pageRead: LargeRead<PageRequest, Uint8Array> = {
   name: "s3.page",
   spansOf: ({ kind, query }) =>
     spansUnder(
@@ -311,7 +320,7 @@ const pageRead: LargeRead<PageAsk, Uint8Array> = {
     ),
   // biome-ignore lint/correctness/useYield: a page is one step
   *run({ view, version }, request) {
-    const rows = new Rows(view, version);
+    const rows = new S3Rows(view, version);
     return utf8(
       documentOf(
         request,
@@ -326,9 +335,9 @@ export const READS = [pageRead];
 
 /** Responds with a page. The main thread and the lane both read the version on which the request was authorised. */
 function respond(
-  call: Call,
-  kind: PageAsk["kind"],
-  query: Query,
+  call: S3Call,
+  kind: PageRequest["kind"],
+  query: ListQuery,
 ): S3Response | Promise<S3Response> {
   const request = { kind, bucketName: call.bucketName, given: call.query, query, begun: null };
   const begun = call.read((rows) => beginPage(request, rows, call.services.listBudget));

@@ -5,7 +5,7 @@
 import { EngineError } from "../../../base/errors.ts";
 import { escapeLine } from "../../../base/text.ts";
 import { element, leaf, type XmlElement } from "../body/xml.ts";
-import type { Schema } from "../body/xml-schemas.ts";
+import type { XmlSchema } from "../body/xml-schemas.ts";
 
 /** Elements that may repeat. In JSON each is a list, whose name ends in an s. */
 const LISTS = [
@@ -28,14 +28,14 @@ const MEANT_EMPTY: Readonly<Record<string, readonly string[]>> = {
   null: [],
 };
 
-export function jsonOf(xml: XmlElement, name: string, schema: Schema): unknown {
+export function xmlToJson(xml: XmlElement, name: string, schema: XmlSchema): unknown {
   const { content } = xml;
   if (Object.keys(schema).length === 0)
     return LITERAL.test(name) && /^(0|[1-9]\d*|true|false)$/.test(content)
       ? JSON.parse(content)
       : content;
   const entries = Object.entries(schema).flatMap(([child, inner]): [string, unknown][] => {
-    const values = xml.all(child).map((each) => jsonOf(each, child, inner));
+    const values = xml.all(child).map((each) => xmlToJson(each, child, inner));
     if (values.length === 0) return [];
     return [isList(name, child) ? [`${child}s`, values] : [child, values[0]]];
   });
@@ -43,7 +43,7 @@ export function jsonOf(xml: XmlElement, name: string, schema: Schema): unknown {
 }
 
 /** Converts JSON to XML. It keeps unknown members, so that the server refuses them. `path` is for errors. */
-export function xmlOf(name: string, value: unknown, path = ""): string {
+export function jsonToXml(name: string, value: unknown, path = ""): string {
   if (!/^[A-Za-z]\w*$/.test(name))
     throw new EngineError("USAGE", `unknown member ${escapeLine(name)}`);
   const json = JSON.stringify(value);
@@ -53,10 +53,12 @@ export function xmlOf(name: string, value: unknown, path = ""): string {
       `${path || "the setting"} is ${json}: give it a value, or leave it out`,
     );
   if (Array.isArray(value))
-    return value.map((each, at) => xmlOf(name.replace(/s$/, ""), each, `${path}[${at}]`)).join("");
+    return value
+      .map((each, at) => jsonToXml(name.replace(/s$/, ""), each, `${path}[${at}]`))
+      .join("");
   if (typeof value !== "object" || value === null) return leaf(name, String(value));
   const children = Object.entries(value).map(([child, each]) =>
-    xmlOf(child, each, `${path}.${child}`),
+    jsonToXml(child, each, `${path}.${child}`),
   );
   return element(name, ...children);
 }

@@ -5,7 +5,7 @@
 import { createCipheriv, createDecipheriv } from "node:crypto";
 import { freeBuffer, joinBytes, utf8 } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
-import type { Span } from "../../chunks/transfer/reader.ts";
+import type { ChunkSpan } from "../../chunks/transfer/reader.ts";
 import { type ChunkId, chunkName } from "../../metadata/schema.ts";
 import {
   NONCE_BYTES,
@@ -100,7 +100,7 @@ export class Encryptor {
 }
 
 /** The whole segments that hold a span of encrypted data. */
-export function sealedSpanOf({ id, size, from, to }: Span): Span {
+export function sealedSpanOf({ id, size, from, to }: ChunkSpan): ChunkSpan {
   const sealedSize = sealedSizeOf(size);
   return {
     id,
@@ -113,19 +113,19 @@ export function sealedSpanOf({ id, size, from, to }: Span): Span {
 /** Decrypts the stored blocks of some spans into their plain data. */
 export class Decryptor {
   private readonly key: Uint8Array;
-  private readonly spans: readonly Span[];
+  private readonly spans: readonly ChunkSpan[];
   private spanAt = 0;
   /** The bytes of the current span that are done. */
   private doneBytes = 0;
 
-  constructor(key: Uint8Array, spans: readonly Span[]) {
+  constructor(key: Uint8Array, spans: readonly ChunkSpan[]) {
     this.key = key;
     this.spans = spans;
   }
 
   /** Decrypts the next segments. Throws CHUNK_UNREADABLE. */
   open(segments: Uint8Array): Uint8Array {
-    const { id, from, to } = this.spans[this.spanAt] as Span;
+    const { id, from, to } = this.spans[this.spanAt] as ChunkSpan;
     const pieces: Uint8Array[] = [];
     for (let at = 0; at < segments.length; at += SEGMENT_BYTES) {
       const position = from + this.doneBytes;

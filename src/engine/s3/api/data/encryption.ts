@@ -9,8 +9,8 @@ import { EngineError } from "../../../base/errors.ts";
 import { settingOf } from "../../metadata/lifecycle.ts";
 import type { Encryption } from "../../metadata/schema.ts";
 import { DATA_KEY_CONTEXT, type Keyring } from "../auth/keys.ts";
-import { element, leaf, malformed, xmlResponse } from "../body/xml.ts";
-import type { BucketRead, Call } from "../call.ts";
+import { element, leaf, malformedXml, xmlResponse } from "../body/xml.ts";
+import type { BucketRead, S3Call } from "../call.ts";
 import { notImplemented, S3Error } from "../errors.ts";
 import type { S3Response } from "../request.ts";
 import { KEY_BYTES, type Random, seal, unseal } from "./cipher.ts";
@@ -19,28 +19,28 @@ const SSE = "x-amz-server-side-encryption";
 const SOURCE_SSE = "x-amz-copy-source-server-side-encryption";
 const AES256 = "AES256";
 
-type Headers = Call["headers"];
+type Headers = S3Call["headers"];
 /** A key that encrypts data keys: the customer's or the cluster's. */
-export type Sealer = { readonly isCustomer: boolean; readonly key: Uint8Array };
-export type DataKey = { readonly sealer: Sealer; readonly key: Uint8Array };
+export type WrappingKey = { readonly isCustomer: boolean; readonly key: Uint8Array };
+export type DataKey = { readonly sealer: WrappingKey; readonly key: Uint8Array };
 type BucketDefault = { readonly isBucketKeyEnabled: boolean; readonly blocksCustomerKeys: boolean };
 
 const invalid = (text: string): S3Error => new S3Error("InvalidArgument", text);
 const md5Of = (key: Uint8Array): string => Bun.MD5.hash(key, "base64");
-const clusterSealer = ({ services }: Call): Sealer => ({
+const clusterSealer = ({ services }: S3Call): WrappingKey => ({
   isCustomer: false,
   key: services.keyring.sealingKey("data"),
 });
-const defaultOf = (call: Call): BucketDefault | null =>
+const defaultOf = (call: S3Call): BucketDefault | null =>
   call.services.table.deps.read((rows) => settingOf(rows, call.bucket.id, "encryption"));
 
 /** Whether the request came over TLS, through a proxy that terminated TLS, or from this machine. */
-const isPrivate = ({ request, headers }: Call): boolean =>
+const isPrivate = ({ request, headers }: S3Call): boolean =>
   request.isSecure ||
   headers.get("x-forwarded-proto") === "https" ||
   /^(127\.|::1$)/.test(request.address);
 
-function customerSealer(call: Call, headers: Headers, prefix: string): Sealer | null {
+function customerSealer(call: S3Call, headers: Headers, prefix: string): WrappingKey | null {
   const [algorithm, text, md5] = ["algorithm", "key", "key-md5"].map((name) =>
     headers.get(`${prefix}-customer-${name}`),
   );
@@ -60,7 +60,7 @@ function checkAlgorithm(algorithm: string): void {
 }
 
 /** Chooses a new object's encryption from the request, or else the bucket's default. Null means none. */
-export function sealerFor(call: Call, headers: Headers = call.headers): Sealer | null {
+export function wrappingKeyFor(call: S3Call, headers: Headers = call.headers): WrappingKey | null {
   const algorithm = headers.get(SSE);
   const customer = customerSealer(call, headers, SSE);
   if (algorithm !== undefined && customer !== null)
@@ -74,7 +74,7 @@ export function sealerFor(call: Call, headers: Headers = call.headers): Sealer |
   return customer ?? (algorithm !== undefined || setting !== null ? clusterSealer(call) : null);
 }
 
-export const newDataKey = (sealer: Sealer | null, random: Random): DataKey | null =>
+export const newDataKey = (sealer: WrappingKey | null, random: Random): DataKey | null =>
   sealer && { sealer, key: random(KEY_BYTES) };
 
 /** What a row stores of a data key. */
@@ -86,7 +86,7 @@ export const encryptionOf = (data: DataKey | null, random: Random): Encryption |
 
 /** The key of stored data. The request must bring a customer key if, and only if, the data has one. */
 export function dataKeyOf(
-  call: Call,
+  call: S3Call,
   encryption: Encryption | null,
   use: "read" | "copy" | "part",
 ): DataKey | null {
@@ -116,20 +116,20 @@ export function dataKeyOf(
 }
 
 /** Refuses a wrong customer key in an operation on an upload that touches no data, and so needs none. */
-export function checkGivenKey(call: Call, encryption: Encryption | null): void {
+export function checkGivenKey(call: S3Call, encryption: Encryption | null): void {
   if (customerSealer(call, call.headers, SSE) !== null) dataKeyOf(call, encryption, "part");
 }
 
 /** Returns the ETag to store. Under a customer key it must not let anyone test a guess at the data. */
-export const etagUnder = (data: DataKey | null, md5: string): string =>
+export const storedEtag = (data: DataKey | null, md5: string): string =>
   data?.sealer.isCustomer === true
     ? createHmac("sha256", data.key).update(md5).digest("hex").slice(0, md5.length)
     : md5;
 
 /** Sets the response headers that report the data's encryption. */
-export function announce(
-  { responseHeaders }: Pick<Call, "responseHeaders">,
-  sealer: (Pick<Sealer, "isCustomer"> & Partial<Sealer>) | null | undefined,
+export function setEncryptionHeaders(
+  { responseHeaders }: Pick<S3Call, "responseHeaders">,
+  sealer: (Pick<WrappingKey, "isCustomer"> & Partial<WrappingKey>) | null | undefined,
 ): void {
   if (sealer === null || sealer === undefined) return;
   responseHeaders[sealer.isCustomer ? `${SSE}-customer-algorithm` : SSE] = AES256;
@@ -153,12 +153,12 @@ export function getBucketEncryption(call: BucketRead): S3Response {
   );
 }
 
-export async function putBucketEncryption(call: Call): Promise<S3Response> {
+export async function putBucketEncryption(call: S3Call): Promise<S3Response> {
   const [rule, ...others] = (await call.xml("ServerSideEncryptionConfiguration")).all("Rule");
   const byDefault = rule?.child("ApplyServerSideEncryptionByDefault") ?? null;
   const blocks = rule?.child("BlockedEncryptionTypes") ?? null;
   if (rule === undefined || (byDefault ?? blocks) === null || others.length > 0)
-    throw malformed(
+    throw malformedXml(
       "The configuration must have one Rule, with ApplyServerSideEncryptionByDefault or BlockedEncryptionTypes.",
     );
   // As in S3, a rule that names no default has AES256.
@@ -167,7 +167,7 @@ export async function putBucketEncryption(call: Call): Promise<S3Response> {
     throw invalid("KMSMasterKeyID is only for encryption with aws:kms.");
   const blocked = blocks?.all("EncryptionType").map(({ content }) => content) ?? [];
   if (blocked.some((type) => type !== "NONE" && type !== "SSE-C"))
-    throw malformed("EncryptionType must be NONE or SSE-C.");
+    throw malformedXml("EncryptionType must be NONE or SSE-C.");
   const setting: BucketDefault = {
     isBucketKeyEnabled: rule.text("BucketKeyEnabled") === "true",
     blocksCustomerKeys: blocked.includes("SSE-C"),

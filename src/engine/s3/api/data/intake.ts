@@ -7,24 +7,24 @@ import { joinBytes } from "../../../base/bytes.ts";
 import { invariant } from "../../../base/invariant.ts";
 import { toPromise } from "../../../host/task.ts";
 import { PieceHasher } from "../../audit/record.ts";
-import type { Mover } from "../../chunks/transfer/mover.ts";
+import type { ChunkMover } from "../../chunks/transfer/mover.ts";
 import type { ChunkWriter, NewChunk } from "../../chunks/transfer/writer.ts";
 import { sealedSizeOf } from "../../metadata/segments.ts";
-import type { Source } from "../body/payload.ts";
+import type { BodySource } from "../body/payload.ts";
 import { Encryptor, type Random, sealInline } from "./cipher.ts";
-import type { Digested, IntakePlan, Taken } from "./plans.ts";
-import type { Transfers } from "./transfers.ts";
+import type { BodyDigests, IngestedBody, IntakePlan } from "./plans.ts";
+import type { TransferSlots } from "./transfers.ts";
 
 /** The components that move object data in one thread. */
 export type DataPath = {
-  readonly mover: Mover;
-  readonly transfers: Transfers;
+  readonly mover: ChunkMover;
+  readonly transfers: TransferSlots;
   readonly random: Random;
 };
 
 /** Asserts, in the committing thread, that the stored size matches the bytes that were read. */
-export function checkTaken(
-  { size, chunk, inline }: Pick<Taken, "size" | "chunk" | "inline">,
+export function checkStoredSize(
+  { size, chunk, inline }: Pick<IngestedBody, "size" | "chunk" | "inline">,
   isSealed: boolean,
 ): void {
   const storedBytes = (chunk?.size ?? 0) + (inline?.length ?? 0);
@@ -33,7 +33,7 @@ export function checkTaken(
 }
 
 /** The upload of one body. Call `read`, then `finish`, and in any case `abandon`. */
-export class Intake {
+export class BodyIngest {
   private readonly path: DataPath;
   private readonly plan: IntakePlan;
   private readonly open: () => Promise<NewChunk>;
@@ -43,14 +43,14 @@ export class Intake {
   private sentBytes = 0;
   /** The first bytes are held back until it is clear that they are too many to be inline. */
   private readonly held: Uint8Array[] = [];
-  private heldRoom: number;
+  private inlineBytesLeft: number;
 
   constructor(path: DataPath, plan: IntakePlan, open: () => Promise<NewChunk>) {
     this.path = path;
     this.plan = plan;
     this.open = open;
     this.hasher = plan.wantsDigests ? new PieceHasher() : null;
-    this.heldRoom = plan.inlineBytesMax;
+    this.inlineBytesLeft = plan.inlineBytesMax;
   }
 
   /** The number of blocks sent. The writer holds the last block back until `finish`. */
@@ -59,14 +59,14 @@ export class Intake {
   }
 
   /** Streams the source's data in, and returns once the source has verified it. */
-  async read(source: Source): Promise<Digested> {
+  async read(source: BodySource): Promise<BodyDigests> {
     const digested = await source.pipe((data) => this.take(data), this.plan.algorithm);
     if (this.encryptor !== null) await this.send(this.encryptor.flush());
     return digested;
   }
 
   /** Returns once the chunk is durable. */
-  async finish(digested: Digested): Promise<Taken> {
+  async finish(digested: BodyDigests): Promise<IngestedBody> {
     const { held, plan, writer } = this;
     const plain = held.length === 0 ? null : joinBytes(held);
     const inline = plain && plan.key ? sealInline(plan.key, plain, this.path.random) : plain;
@@ -85,8 +85,8 @@ export class Intake {
     const { held, plan, path } = this;
     this.hasher?.update(data);
     if (data.length > 0) held.push(data);
-    this.heldRoom -= data.length;
-    if (this.heldRoom >= 0) return;
+    this.inlineBytesLeft -= data.length;
+    if (this.inlineBytesLeft >= 0) return;
     for (const piece of held.splice(0)) {
       this.writer ??= path.mover.openWriter(await this.open());
       if (plan.key !== null)

@@ -5,17 +5,17 @@
 import { joinBytes } from "../../../base/bytes.ts";
 import { forEachTask, toPromise } from "../../../host/task.ts";
 import { PieceHasher } from "../../audit/record.ts";
-import type { Mover } from "../../chunks/transfer/mover.ts";
-import type { Span } from "../../chunks/transfer/reader.ts";
+import type { ChunkMover } from "../../chunks/transfer/mover.ts";
+import type { ChunkSpan } from "../../chunks/transfer/reader.ts";
 import type { NewChunk } from "../../chunks/transfer/writer.ts";
 import type { Digest } from "../../metadata/schema.ts";
-import { fileOf, MultipartForm } from "../body/form.ts";
-import { digestInto, Payload, type Source } from "../body/payload.ts";
+import { formFileSource, MultipartForm } from "../body/form.ts";
+import { type BodySource, digestInto, Payload } from "../body/payload.ts";
 import { S3Error } from "../errors.ts";
 import type { S3Request } from "../request.ts";
-import { type DataPath, Intake } from "./intake.ts";
+import { BodyIngest, type DataPath } from "./intake.ts";
 import { type NextPiece, openSpans } from "./outflow.ts";
-import type { IntakePlan, ReadPlan, SourcePlan, Taken } from "./plans.ts";
+import type { IngestedBody, IntakePlan, ReadPlan, SourcePlan } from "./plans.ts";
 
 /** Spans that `readWhole` reads at the same time. */
 const SPAN_WIDTH = 8;
@@ -28,8 +28,8 @@ export async function storeBody(
   source: SourcePlan,
   plan: IntakePlan,
   chunk: NewChunk,
-): Promise<Taken> {
-  const intake = new Intake(path, plan, async () => chunk);
+): Promise<IngestedBody> {
+  const intake = new BodyIngest(path, plan, async () => chunk);
   const end = path.transfers.begin();
   let release = (): void => {};
   try {
@@ -43,17 +43,17 @@ export async function storeBody(
   }
 }
 
-function sourceOf(path: DataPath, client: Client, plan: SourcePlan): Source {
+function sourceOf(path: DataPath, client: Client, plan: SourcePlan): BodySource {
   if (plan.kind === "object")
     return copyOf(openSpans(path, plan.read), plan.bytesMax, () => client.isGone());
   const request = { headers: plan.headers, read: (offset: number) => client.read(offset) };
   return plan.kind === "body"
     ? new Payload(request, plan.options)
-    : fileOf(new MultipartForm(request, plan), plan.checks);
+    : formFileSource(new MultipartForm(request, plan), plan.checks);
 }
 
 /** Wraps the data of a copy as a source, which fails once the client has disconnected. */
-function copyOf(next: NextPiece, bytesMax: number, isGone: () => boolean): Source {
+function copyOf(next: NextPiece, bytesMax: number, isGone: () => boolean): BodySource {
   const read = (): Promise<Uint8Array | null> => {
     if (isGone()) throw new S3Error("RequestTimeout", "The client closed the connection.");
     return next();
@@ -82,7 +82,10 @@ export async function hashSpans(
 }
 
 /** The stored bytes of some spans, joined. */
-export async function readWhole(mover: Mover, spans: readonly Span[]): Promise<Uint8Array> {
+export async function readWhole(
+  mover: ChunkMover,
+  spans: readonly ChunkSpan[],
+): Promise<Uint8Array> {
   const reads = spans.map((span) => ({ span, pieces: [] as Uint8Array[] }));
   await toPromise(
     forEachTask(reads, SPAN_WIDTH, function* ({ span, pieces }) {

@@ -7,32 +7,38 @@ import { joinBytes } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import { invariant } from "../../../base/invariant.ts";
 import { toPromise } from "../../../host/task.ts";
-import type { Located } from "../../chunks/transfer/reader.ts";
+import type { LocatedVersion } from "../../chunks/transfer/reader.ts";
 import type { NewChunk } from "../../chunks/transfer/writer.ts";
 import type { S3Command } from "../../metadata/commands.ts";
-import type { Rows } from "../../metadata/rows.ts";
+import type { S3Rows } from "../../metadata/rows.ts";
 import { type Checksum, type Chunk, type Digest, isInline } from "../../metadata/schema.ts";
-import type { Done } from "../../metadata/service.ts";
+import type { CommitResult } from "../../metadata/service.ts";
 import { usageOf, usedBytesOf } from "../../metadata/usage.ts";
 import type { Algorithm } from "../body/checksums.ts";
-import type { Source } from "../body/payload.ts";
-import type { Call, Services } from "../call.ts";
+import type { BodySource } from "../body/payload.ts";
+import type { S3Call, S3Services } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import { laneOf, type S3Response } from "../request.ts";
 import { openInline } from "./cipher.ts";
-import { announce, type DataKey, etagUnder } from "./encryption.ts";
-import { checkTaken, Intake } from "./intake.ts";
+import { type DataKey, setEncryptionHeaders, storedEtag } from "./encryption.ts";
+import { BodyIngest, checkStoredSize } from "./intake.ts";
 import { type NextPiece, openSpans } from "./outflow.ts";
-import { isSmall, planOf, type ReadPlan, type ResponseHead, type Taken } from "./plans.ts";
-import type { Release } from "./transfers.ts";
+import {
+  type IngestedBody,
+  isSmallRead,
+  planRead,
+  type ReadPlan,
+  type ResponseHead,
+} from "./plans.ts";
+import type { ReleaseSlot } from "./transfers.ts";
 
 /** The checksum for an object whose client sends none. S3's default costs twenty times as much. */
 const OBJECT_ALGORITHM: Algorithm = "CRC32";
 /** A part gets S3's default checksum, because a completion may name it although the upload declared none. */
 export const PART_ALGORITHM: Algorithm = "CRC64NVME";
 
-export type Summary = { readonly etag: string; readonly checksum: Checksum | null };
-export type Stored = Summary & { readonly size: number; readonly done: Done };
+export type ObjectSums = { readonly etag: string; readonly checksum: Checksum | null };
+export type StoredObject = ObjectSums & { readonly size: number; readonly done: CommitResult };
 
 /** At most one of `chunk` and `inline` is given. Only an audited bucket needs `digests`. */
 type Data = { chunk: Chunk | null; inline: Uint8Array | null; digests: Digest[] | null };
@@ -43,15 +49,15 @@ type Storing = {
   readonly dataKey: DataKey | null;
   /** Whether the data is a part of a multipart upload, which is never stored inline. */
   readonly isPart: boolean;
-  command(data: Data, summary: Summary): S3Command;
+  command(data: Data, summary: ObjectSums): S3Command;
 };
 
 /** Streams data to the chunk stores, and commits it only after the source has verified it. */
 export async function storeData(
-  call: Call,
-  source: Source,
+  call: S3Call,
+  source: BodySource,
   { algorithm, dataKey, isPart, command }: Storing,
-): Promise<Stored> {
+): Promise<StoredObject> {
   const { services } = call;
   const { table, transfers } = services;
   const isCustomer = dataKey?.sealer.isCustomer === true;
@@ -65,11 +71,11 @@ export async function storeData(
   const pending = table.beginWrite();
   const open = (): Promise<NewChunk> => toPromise(pending.open());
   const job = source.plan();
-  const intake = new Intake(services, plan, open);
+  const intake = new BodyIngest(services, plan, open);
   const end = transfers.begin();
-  let release: Release | null = null;
+  let release: ReleaseSlot | null = null;
   try {
-    let taken: Taken;
+    let taken: IngestedBody;
     if (job === null) {
       const digested = await intake.read(source);
       release = await transfers.takeShortUpload();
@@ -78,11 +84,11 @@ export async function storeData(
       taken = await laneOf(call.request).store(job, plan, await open());
       release = await transfers.takeWrite();
     }
-    checkTaken(taken, dataKey !== null);
+    checkStoredSize(taken, dataKey !== null);
     const { chunk, inline, size } = taken;
     // A checksum leaks information about the data. Under a customer key, it is stored only on request.
     const summary = {
-      etag: etagUnder(dataKey, taken.etag),
+      etag: storedEtag(dataKey, taken.etag),
       checksum: isCustomer && algorithm === null ? null : taken.checksum,
     };
     const data = { chunk, inline, digests: isAudited ? taken.digests : null };
@@ -91,7 +97,7 @@ export async function storeData(
       return command(data, summary);
     });
     const done = call.checked(await toPromise(committing));
-    announce(call, dataKey?.sealer);
+    setEncryptionHeaders(call, dataKey?.sealer);
     return { ...summary, size, done };
   } finally {
     intake.abandon();
@@ -105,7 +111,7 @@ export async function storeData(
  * Refuses data that cannot fit the bucket's quota before any of it is stored. The leader makes the
  * final check. `freedBytes` gives the most that the write can free.
  */
-export function checkQuota(call: Call, size: number, freedBytes: (rows: Rows) => number): void {
+export function checkQuota(call: S3Call, size: number, freedBytes: (rows: S3Rows) => number): void {
   const isOver = call.read((rows) => {
     const usage = usageOf(rows, call.bucket.id);
     if (usage === null || usage.quotaBytes === null) return false;
@@ -114,38 +120,38 @@ export function checkQuota(call: Call, size: number, freedBytes: (rows: Rows) =>
   if (isOver) throw new S3Error("QuotaExceeded");
 }
 
-export type Range = { readonly from: number; readonly to: number };
+export type ObjectRange = { readonly from: number; readonly to: number };
 
 /** A range of an object. `plan` is null if the main thread is to read it, with `open`. */
-export type Reading = { readonly plan: ReadPlan | null; open(): NextPiece };
+export type ObjectRead = { readonly plan: ReadPlan | null; open(): NextPiece };
 
-export function readingOf(
-  services: Services,
-  { version, parts, inline }: Located,
-  { from, to }: Range,
+export function prepareRead(
+  services: S3Services,
+  { version, parts, inline }: LocatedVersion,
+  { from, to }: ObjectRange,
   key: Uint8Array | null,
-): Reading {
-  if (!isInline(version)) return readingOfPieces(services, parts ?? [version], { from, to }, key);
+): ObjectRead {
+  if (!isInline(version)) return preparePiecesRead(services, parts ?? [version], { from, to }, key);
   if (inline === null) throw new EngineError("CHUNK_UNREADABLE", "the object's data is missing");
   const pieces = [(key === null ? inline : openInline(key, inline)).slice(from, to)];
   return { plan: null, open: () => async () => pieces.pop() ?? null };
 }
 
 /** Prepares to read a range of chunks that need not be an object yet. */
-export function readingOfPieces(
-  services: Services,
-  pieces: Parameters<typeof planOf>[0],
-  { from, to }: Range,
+export function preparePiecesRead(
+  services: S3Services,
+  pieces: Parameters<typeof planRead>[0],
+  { from, to }: ObjectRange,
   key: Uint8Array | null,
-): Reading {
-  const plan = planOf(pieces, from, to, key);
-  return { plan: isSmall(plan) ? null : plan, open: () => openSpans(services, plan) };
+): ObjectRead {
+  const plan = planRead(pieces, from, to, key);
+  return { plan: isSmallRead(plan) ? null : plan, open: () => openSpans(services, plan) };
 }
 
 /** The body of a response. */
 export async function bodyOf(
-  call: Call,
-  { plan, open }: Reading,
+  call: S3Call,
+  { plan, open }: ObjectRead,
 ): Promise<Pick<S3Response, "body" | "download">> {
   if (plan !== null) return { download: plan };
   const end = call.services.transfers.begin();
@@ -159,7 +165,11 @@ export async function bodyOf(
   }
 }
 
-export async function startDownload(call: Call, head: ResponseHead, plan: ReadPlan): Promise<void> {
+export async function startDownload(
+  call: S3Call,
+  head: ResponseHead,
+  plan: ReadPlan,
+): Promise<void> {
   const { mover, transfers } = call.services;
   const lane = laneOf(call.request);
   const [first] = plan.spans;

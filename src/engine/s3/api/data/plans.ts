@@ -3,7 +3,7 @@
  */
 
 import type { NodeId } from "../../../base/ids.ts";
-import { type Span, spansOf } from "../../chunks/transfer/reader.ts";
+import { type ChunkSpan, chunkSpans } from "../../chunks/transfer/reader.ts";
 import type { NewChunk } from "../../chunks/transfer/writer.ts";
 import { PartList } from "../../metadata/manifest.ts";
 import type { Checksum, Chunk, Digest } from "../../metadata/schema.ts";
@@ -18,7 +18,7 @@ export const isSmallBody = (bytes: number | null): boolean =>
 
 /** A read of object data. `spans` use plaintext offsets, and `key` is the data key or null. */
 export type ReadPlan = {
-  readonly spans: readonly Span[];
+  readonly spans: readonly ChunkSpan[];
   /** The rest of a range over many parts, with the encoded part list. The lane computes its spans. */
   readonly rest?: { readonly parts: Uint8Array; readonly from: number; readonly to: number };
   readonly key: Uint8Array | null;
@@ -29,8 +29,8 @@ export type ReadPlan = {
 /** The main thread makes at most this many spans for a read. */
 const SPANS_MAX = 64;
 
-export function planOf(
-  pieces: Parameters<typeof spansOf>[0],
+export function planRead(
+  pieces: Parameters<typeof chunkSpans>[0],
   from: number,
   to: number,
   key: Uint8Array | null,
@@ -38,15 +38,17 @@ export function planOf(
   if (pieces instanceof PartList) {
     const cut = pieces.startOf(pieces.indexOfByte(from) + SPANS_MAX);
     const rest = { parts: pieces.encoded, from: cut, to };
-    if (cut < to) return { spans: spansOf(pieces, from, cut), rest, key };
+    if (cut < to) return { spans: chunkSpans(pieces, from, cut), rest, key };
   }
-  return { spans: spansOf(pieces, from, to), key };
+  return { spans: chunkSpans(pieces, from, to), key };
 }
 
-export const allSpansOf = ({ spans, rest }: ReadPlan): readonly Span[] =>
-  rest === undefined ? spans : spans.concat(spansOf(new PartList(rest.parts), rest.from, rest.to));
+export const allSpansOf = ({ spans, rest }: ReadPlan): readonly ChunkSpan[] =>
+  rest === undefined
+    ? spans
+    : spans.concat(chunkSpans(new PartList(rest.parts), rest.from, rest.to));
 
-export const isSmall = ({ spans, rest }: ReadPlan): boolean =>
+export const isSmallRead = ({ spans, rest }: ReadPlan): boolean =>
   rest === undefined &&
   spans.reduce((sum, { from, to }) => sum + to - from, 0) <= SMALL_BODY_BYTES &&
   spans.every(({ size }) => size <= SMALL_BODY_BYTES);
@@ -102,14 +104,14 @@ export type IntakePlan = {
   readonly wantsDigests: boolean;
 };
 
-export type Digested = {
+export type BodyDigests = {
   readonly size: number;
   readonly etag: string;
   readonly checksum: Checksum;
 };
 
 /** A body that has been received and stored. At most one of `chunk` and `inline` is set. */
-export type Taken = Digested & {
+export type IngestedBody = BodyDigests & {
   readonly chunk: Chunk | null;
   readonly inline: Uint8Array | null;
   readonly digests: Digest[];
@@ -119,7 +121,7 @@ export type ResponseHead = { readonly status: number; readonly headers: Record<s
 
 /** The lane that has a request's connection. */
 export type RequestLane = {
-  store(source: SourcePlan, plan: IntakePlan, chunk: NewChunk): Promise<Taken>;
+  store(source: SourcePlan, plan: IntakePlan, chunk: NewChunk): Promise<IngestedBody>;
   /**
    * Responds with these spans as the body, and calls `ended` after them. Resolves once their first
    * piece is read. If that fails, nothing has been sent.
@@ -138,5 +140,5 @@ export type LaneJobs = {
   hash(plan: ReadPlan, sizes: readonly number[]): Promise<Digest[]>;
   /** Parses a long XML list. A string result is its JSON, which is cheaper to pass between threads than objects. */
   parseList(root: ListRoot, body: Uint8Array): Promise<LongList | string>;
-  readWhole(spans: readonly Span[]): Promise<Uint8Array>;
+  readWhole(spans: readonly ChunkSpan[]): Promise<Uint8Array>;
 };

@@ -7,7 +7,7 @@ import type { Task } from "../../../host/task.ts";
 import { catchUp, commit, type S3Deps, scanPages } from "../../chunks/deps.ts";
 import { keyParts, prefixes } from "../../metadata/schema.ts";
 import { SEALED_ROWS, sealedIn } from "../../metadata/sealed.ts";
-import { DATA_KEY_CONTEXT, type Keyring, type Purpose } from "../auth/keys.ts";
+import { DATA_KEY_CONTEXT, type Keyring, type SealPurpose } from "../auth/keys.ts";
 import type { Random } from "./cipher.ts";
 
 export type ResealReport = { keys: number; objects: number };
@@ -20,7 +20,7 @@ export function* reseal(
 ): Task<void> {
   yield* catchUp(deps);
   for (const prefix of SEALED_ROWS) {
-    const purpose: Purpose = prefix === prefixes.accessKey ? "access" : "data";
+    const purpose: SealPurpose = prefix === prefixes.accessKey ? "access" : "data";
     yield* scanPages(deps, prefix, function* (page) {
       const current = keyring();
       const items = page.flatMap(({ key, value }) => {

@@ -9,7 +9,7 @@ import { invariant } from "../../../base/invariant.ts";
 import { exchangeKeyOf, exchangeSecretOf } from "../../../wire/identity.ts";
 import { x25519, x25519PublicKey } from "../../../wire/x25519.ts";
 import type { SecretRow } from "../../metadata/schema.ts";
-import { derive, Keyring, secretIdOf } from "../auth/keys.ts";
+import { deriveFromSecret, Keyring, secretIdOf } from "../auth/keys.ts";
 import { KEY_BYTES, type Random, seal, unseal } from "./cipher.ts";
 
 const OLDER = "cairn older secrets";
@@ -26,12 +26,12 @@ export function secretRowOf(
     const [ephemeral, theirs] = [random(KEY_BYTES), exchangeKeyOf(key)];
     const shared = theirs && x25519(ephemeral, theirs);
     invariant(shared !== null, `the key of ${name} is a point of the curve`);
-    const sealed = seal(derive(shared, COPY, KEY_BYTES), id, secret, random);
+    const sealed = seal(deriveFromSecret(shared, COPY, KEY_BYTES), id, secret, random);
     return { node: name, ephemeral: x25519PublicKey(ephemeral), sealed };
   });
   return {
     id,
-    older: seal(derive(secret, OLDER, KEY_BYTES), id, joinBytes(older), random),
+    older: seal(deriveFromSecret(secret, OLDER, KEY_BYTES), id, joinBytes(older), random),
     copies,
   };
 }
@@ -40,7 +40,9 @@ export function secretRowOf(
 export function secretFor(row: SecretRow, self: NodeId, seed: Uint8Array): Uint8Array | null {
   const copy = row.copies.find(({ node }) => node === self);
   const shared = copy && x25519(exchangeSecretOf(seed), copy.ephemeral);
-  return copy && shared ? unseal(derive(shared, COPY, KEY_BYTES), row.id, copy.sealed) : null;
+  return copy && shared
+    ? unseal(deriveFromSecret(shared, COPY, KEY_BYTES), row.id, copy.sealed)
+    : null;
 }
 
 /** Builds the keyring from whichever of the secrets is the row's. Returns null if none is. */
@@ -49,7 +51,7 @@ export function keyringFor(
   secrets: readonly (Uint8Array | null)[],
 ): Keyring | null {
   const secret = secrets.find((each) => each !== null && secretIdOf(each) === row.id);
-  const joined = secret && unseal(derive(secret, OLDER, KEY_BYTES), row.id, row.older);
+  const joined = secret && unseal(deriveFromSecret(secret, OLDER, KEY_BYTES), row.id, row.older);
   if (!secret || !joined) return null;
   const older = Array.from({ length: joined.length / KEY_BYTES }, (_, at) =>
     joined.subarray(at * KEY_BYTES, (at + 1) * KEY_BYTES),

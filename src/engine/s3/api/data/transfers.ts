@@ -5,7 +5,7 @@
 
 import { Semaphore } from "../../../base/semaphore.ts";
 import type { MoverDeps } from "../../chunks/deps.ts";
-import type { Mover } from "../../chunks/transfer/mover.ts";
+import type { ChunkMover } from "../../chunks/transfer/mover.ts";
 import { S3Error } from "../errors.ts";
 
 const READS_MAX = 256;
@@ -14,12 +14,12 @@ const WRITES_MAX = 256;
 const WRITES_PER_TURN = 8;
 const WAITING_UPLOADS_MAX = 1_024;
 
-export type Release = () => void;
-type Counter = Pick<Mover, "transferCount" | "sharers"> & {
+export type ReleaseSlot = () => void;
+type Counter = Pick<ChunkMover, "transferCount" | "sharers"> & {
   readonly deps: Pick<MoverDeps, "timer">;
 };
 
-export class Transfers {
+export class TransferSlots {
   /** The read slots. A started transfer cannot be refused, so only the connection limit bounds their queue. */
   private readonly reads: Semaphore;
   private readonly writes: Semaphore;
@@ -34,13 +34,13 @@ export class Transfers {
     this.writes = new Semaphore(Math.ceil(WRITES_MAX / counter.sharers));
   }
 
-  async takeRead(): Promise<Release> {
+  async takeRead(): Promise<ReleaseSlot> {
     await this.reads.take();
     return this.reads.release;
   }
 
   /** Takes a slot for an upload of at most one block. Throws SlowDown if too many are waiting. */
-  async takeShortUpload(): Promise<Release> {
+  async takeShortUpload(): Promise<ReleaseSlot> {
     if (this.shortUploads.waitingCount >= WAITING_UPLOADS_MAX)
       throw new S3Error("SlowDown", undefined, { headers: { "retry-after": "1" } });
     await this.shortUploads.take();
@@ -48,7 +48,7 @@ export class Transfers {
   }
 
   /** Takes a write slot. When many become free at once, waiters resume a few at a time, so that other work can run. */
-  async takeWrite(): Promise<Release> {
+  async takeWrite(): Promise<ReleaseSlot> {
     await this.writes.take();
     if (this.counter.transferCount > WRITES_MAX) {
       await this.turn.take();
@@ -58,7 +58,7 @@ export class Transfers {
   }
 
   /** Counts a transfer until the returned function is called. With more transfers, each reads ahead less. */
-  begin(): Release {
+  begin(): ReleaseSlot {
     this.counter.transferCount++;
     return () => void this.counter.transferCount--;
   }

@@ -3,8 +3,8 @@
  */
 import type { LockMode, Locks, Retention } from "../../metadata/schema.ts";
 import type { Action } from "../access/actions.ts";
-import type { Call } from "../call.ts";
-import { refusalOf, S3Error } from "../errors.ts";
+import type { S3Call } from "../call.ts";
+import { leaderError, S3Error } from "../errors.ts";
 
 type Headers = ReadonlyMap<string, string>;
 
@@ -21,7 +21,7 @@ export const isLockMode = (text: string): text is LockMode =>
   text === "GOVERNANCE" || text === "COMPLIANCE";
 
 /** Parses a retain-until date, which must be later than `afterMs`, the current time. */
-export function untilMsOf(text: string, afterMs: number): number {
+export function parseRetainUntil(text: string, afterMs: number): number {
   const [, day] = ISO_TIME.exec(text) ?? [];
   const untilMs = Date.parse(text);
   // The date parser accepts 30 February as a day in March.
@@ -52,18 +52,18 @@ function retentionIn(headers: Headers, afterMs: number): Retention | null {
     throw new S3Error("InvalidArgument", `${MODE_HEADER} and ${UNTIL_HEADER} go together.`);
   if (!isLockMode(mode))
     throw new S3Error("InvalidArgument", `${MODE_HEADER} must be GOVERNANCE or COMPLIANCE.`);
-  return { mode, untilMs: untilMsOf(until, afterMs) };
+  return { mode, untilMs: parseRetainUntil(until, afterMs) };
 }
 
 const holdIn = (headers: Headers): string => headers.get(HOLD_HEADER)?.toUpperCase() ?? "";
 
-export function locksIn(headers: Headers, call: Call): Locks {
+export function parseLocks(headers: Headers, call: S3Call): Locks {
   const { lock } = call.bucket;
   const retention = retentionIn(headers, call.nowMs);
   const hold = holdIn(headers);
   if (!["", "ON", "OFF"].includes(hold))
     throw new S3Error("InvalidArgument", `${HOLD_HEADER} must be ON or OFF.`);
-  if (lock === null && (retention !== null || hold === "ON")) throw refusalOf("NoObjectLock");
+  if (lock === null && (retention !== null || hold === "ON")) throw leaderError("NoObjectLock");
   return { retention, isHeld: lock === null || hold === "" ? null : hold === "ON" };
 }
 

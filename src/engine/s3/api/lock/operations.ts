@@ -6,13 +6,20 @@
 import type { Locks, Retention, RetentionRule } from "../../metadata/schema.ts";
 import type { Action } from "../access/actions.ts";
 import { Permissions } from "../access/permissions.ts";
-import { element, leaf, malformed, type XmlElement, xmlResponse } from "../body/xml.ts";
-import type { Call } from "../call.ts";
-import { refusalOf, S3Error } from "../errors.ts";
+import { element, leaf, malformedXml, type XmlElement, xmlResponse } from "../body/xml.ts";
+import type { S3Call } from "../call.ts";
+import { leaderError, S3Error } from "../errors.ts";
 import { ok } from "../objects/attributes.ts";
 import { checkVersionId, openTarget } from "../objects/object-read.ts";
 import type { S3Response } from "../request.ts";
-import { flagIn, holdText, isLockMode, lockHeaders, untilMsOf, untilText } from "./headers.ts";
+import {
+  flagIn,
+  holdText,
+  isLockMode,
+  lockHeaders,
+  parseRetainUntil,
+  untilText,
+} from "./headers.ts";
 
 const YEARS_MAX = 100;
 const DAYS_MAX = 36_500;
@@ -31,24 +38,24 @@ export const configurationXml = (rule: RetentionRule | null): string =>
 export const retentionXml = (retention: Retention): string =>
   leaf("Mode", retention.mode) + leaf("RetainUntilDate", untilText(retention));
 
-export function getLockConfiguration({ bucket: { lock } }: Call): S3Response {
+export function getLockConfiguration({ bucket: { lock } }: S3Call): S3Response {
   if (lock === null) throw new S3Error("ObjectLockConfigurationNotFoundError");
   return xmlResponse("ObjectLockConfiguration", configurationXml(lock.rule));
 }
 
 function modeIn(parent: XmlElement): Retention["mode"] {
   const mode = parent.required("Mode");
-  if (!isLockMode(mode)) throw malformed("Mode must be GOVERNANCE or COMPLIANCE.");
+  if (!isLockMode(mode)) throw malformedXml("Mode must be GOVERNANCE or COMPLIANCE.");
   return mode;
 }
 
 function ruleIn(rule: XmlElement): RetentionRule {
   const retention = rule.child("DefaultRetention");
-  if (retention === null) throw malformed("Rule has no DefaultRetention.");
+  if (retention === null) throw malformedXml("Rule has no DefaultRetention.");
   const [mode, days, years] = [modeIn(retention), retention.text("Days"), retention.text("Years")];
   const text = (days ?? years ?? "").trim();
   if ((days !== null && years !== null) || !/^-?\d+$/.test(text))
-    throw malformed("DefaultRetention needs a whole number of either Days or Years.");
+    throw malformedXml("DefaultRetention needs a whole number of either Days or Years.");
   const count = Number(text);
   const isYears = years !== null;
   if (count < 1 || count > (isYears ? YEARS_MAX : DAYS_MAX))
@@ -59,20 +66,20 @@ function ruleIn(rule: XmlElement): RetentionRule {
   return { mode, count, isYears };
 }
 
-export async function putLockConfiguration(call: Call): Promise<S3Response> {
+export async function putLockConfiguration(call: S3Call): Promise<S3Response> {
   const root = await call.xml("ObjectLockConfiguration");
   if (root.required("ObjectLockEnabled") !== "Enabled")
-    throw malformed("ObjectLockEnabled must be Enabled. Object Lock cannot be turned off.");
+    throw malformedXml("ObjectLockEnabled must be Enabled. Object Lock cannot be turned off.");
   const rule = root.child("Rule");
   await call.commit({ kind: "set-lock", ...call.inBucket, rule: rule && ruleIn(rule) });
   return ok();
 }
 
-function requireLock({ bucket }: Call): void {
-  if (bucket.lock === null) throw refusalOf("NoObjectLock");
+function requireLock({ bucket }: S3Call): void {
+  if (bucket.lock === null) throw leaderError("NoObjectLock");
 }
 
-function versionNamedBy(call: Call) {
+function versionNamedBy(call: S3Call) {
   requireLock(call);
   return {
     ...call.inBucket,
@@ -82,13 +89,13 @@ function versionNamedBy(call: Call) {
 }
 
 /** Authorises a lock change. Policy conditions see the body's locks as if they were a write's headers. */
-function requireFor(call: Call, action: Action, locks: Locks): void {
+function requireFor(call: S3Call, action: Action, locks: Locks): void {
   const headers = new Map(Object.entries(lockHeaders(locks, () => true)));
   const versionId = call.query.get("versionId");
   new Permissions(call, { headers }).require({ action, key: call.key, versionId });
 }
 
-export function getRetention(call: Call): S3Response {
+export function getRetention(call: S3Call): S3Response {
   requireLock(call);
   const { retention } = openTarget(call).version;
   if (retention === null) throw new S3Error("NoSuchObjectLockConfiguration");
@@ -96,31 +103,31 @@ export function getRetention(call: Call): S3Response {
 }
 
 /** Handles PutObjectRetention. An empty document removes the retention. */
-export async function putRetention(call: Call): Promise<S3Response> {
+export async function putRetention(call: S3Call): Promise<S3Response> {
   const named = versionNamedBy(call);
   const bypasses = new Permissions(call).bypassesGovernance(call.key);
   const root = await call.xml("Retention");
   const afterMs = flagIn(call.headers, ANY_DATE_HEADER) ? 0 : call.nowMs;
   const retention =
     root.text("Mode") || root.text("RetainUntilDate")
-      ? { mode: modeIn(root), untilMs: untilMsOf(root.required("RetainUntilDate"), afterMs) }
+      ? { mode: modeIn(root), untilMs: parseRetainUntil(root.required("RetainUntilDate"), afterMs) }
       : null;
   requireFor(call, "PutObjectRetention", { retention, isHeld: null });
   await call.commit({ kind: "retain", ...named, retention, bypasses, agreedMs: null });
   return ok();
 }
 
-export function getLegalHold(call: Call): S3Response {
+export function getLegalHold(call: S3Call): S3Response {
   requireLock(call);
   const { isHeld } = openTarget(call).version;
   if (isHeld === null) throw new S3Error("NoSuchObjectLockConfiguration");
   return xmlResponse("LegalHold", leaf("Status", holdText(isHeld)));
 }
 
-export async function putLegalHold(call: Call): Promise<S3Response> {
+export async function putLegalHold(call: S3Call): Promise<S3Response> {
   const named = versionNamedBy(call);
   const status = (await call.xml("LegalHold")).required("Status");
-  if (status !== "ON" && status !== "OFF") throw malformed("Status must be ON or OFF.");
+  if (status !== "ON" && status !== "OFF") throw malformedXml("Status must be ON or OFF.");
   const isHeld = status === "ON";
   requireFor(call, "PutObjectLegalHold", { retention: null, isHeld });
   await call.commit({ kind: "hold", ...named, isHeld });

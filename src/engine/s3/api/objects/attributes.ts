@@ -3,13 +3,13 @@
  * storage class, ACL and write conditions. Also the tagging operations of objects and buckets.
  */
 import { expiryOf, lifecycleOf, settingOf } from "../../metadata/lifecycle.ts";
-import type { Attributes, ObjectVersion, Pairs } from "../../metadata/schema.ts";
+import type { Attributes, NameValues, ObjectVersion } from "../../metadata/schema.ts";
 import { aclIn, storedAcl } from "../access/settings.ts";
-import { element, leaf, malformed, type XmlElement, xmlResponse } from "../body/xml.ts";
-import type { BucketRead, Call } from "../call.ts";
+import { element, leaf, malformedXml, type XmlElement, xmlResponse } from "../body/xml.ts";
+import type { BucketRead, S3Call } from "../call.ts";
 import { notImplemented, S3Error } from "../errors.ts";
-import { locksIn } from "../lock/headers.ts";
-import { encode, type S3Response } from "../request.ts";
+import { parseLocks } from "../lock/headers.ts";
+import { type S3Response, uriEncode } from "../request.ts";
 import { OWNER_ID } from "../unsupported.ts";
 
 export const CONTENT_HEADERS = [
@@ -39,7 +39,7 @@ export const storageClassOf = ({ isReduced }: Pick<Attributes, "isReduced">): st
 export const isStoredHeader = (name: string): boolean =>
   name.startsWith(META_PREFIX) || CONTENT_HEADERS.includes(name) || name === REDIRECT_HEADER;
 
-function storedHeaders(given: ReadonlyMap<string, string>): Pairs {
+function storedHeaders(given: ReadonlyMap<string, string>): NameValues {
   const headers: { name: string; value: string }[] = [];
   let [metadataBytes, allBytes] = [0, 0];
   for (const [name, raw] of given) {
@@ -65,7 +65,7 @@ const withoutChunked = (encoding: string): string =>
     .trim();
 
 /** Parses an object's attributes from the request's headers, or from a form's fields. */
-export function attributesIn(call: Call, headers = call.headers): Attributes {
+export function attributesIn(call: S3Call, headers = call.headers): Attributes {
   const { bucket } = call;
   const storageClass = headers.get("x-amz-storage-class") ?? "STANDARD";
   const isReduced = storageClass === "REDUCED_REDUNDANCY";
@@ -77,7 +77,7 @@ export function attributesIn(call: Call, headers = call.headers): Attributes {
     headers: storedHeaders(headers),
     tags: checkedTags(tags, OBJECT_TAGS_MAX),
     acl: storedAcl(bucket, aclIn(headers)),
-    ...locksIn(headers, call),
+    ...parseLocks(headers, call),
   };
 }
 
@@ -89,7 +89,7 @@ export const unquoted = (etag: string): string =>
     .replace(/[^\x20-\x7e]/g, "?")
     .slice(0, ETAG_LENGTH_MAX);
 
-export function writeConditions({ headers }: Call): {
+export function writeConditions({ headers }: S3Call): {
   ifMatch: string | null;
   ifNoneMatch: string | null;
 } {
@@ -103,17 +103,17 @@ export function writeConditions({ headers }: Call): {
 
 /** `x-amz-expiration`, if a lifecycle rule will expire this current version. */
 export function expirationHeader(
-  call: Call,
+  call: S3Call,
   version: Pick<ObjectVersion, "size" | "tags" | "modifiedMs">,
 ): Record<string, string> {
   const rules = call.services.table.deps.read((rows) => lifecycleOf(rows, call.bucket.id));
   const expiry = expiryOf(rules, call.key, version);
   if (expiry === null) return {};
   const date = new Date(expiry.atMs).toUTCString();
-  return { "x-amz-expiration": `expiry-date="${date}", rule-id="${encode(expiry.rule)}"` };
+  return { "x-amz-expiration": `expiry-date="${date}", rule-id="${uriEncode(expiry.rule)}"` };
 }
 
-function checkedTags(tags: Pairs, countMax: number): Pairs {
+function checkedTags(tags: NameValues, countMax: number): NameValues {
   if (tags.length > countMax) throw new S3Error("InvalidTag", `At most ${countMax} tags.`);
   if (tags.some(({ name, value }) => name === "" || name.length > 128 || value.length > 256))
     throw new S3Error("InvalidTag", "A tag's key has 1 to 128 characters, its value at most 256.");
@@ -122,33 +122,33 @@ function checkedTags(tags: Pairs, countMax: number): Pairs {
   return tags.toSorted((a, b) => (a.name < b.name ? -1 : 1));
 }
 
-export const tagIn = (tag: XmlElement): Pairs[number] => ({
+export const tagIn = (tag: XmlElement): NameValues[number] => ({
   name: tag.required("Key"),
   value: tag.required("Value"),
 });
 
-export function tagsIn(tagging: XmlElement, countMax = OBJECT_TAGS_MAX): Pairs {
+export function tagsIn(tagging: XmlElement, countMax = OBJECT_TAGS_MAX): NameValues {
   const set = tagging.child("TagSet");
-  if (set === null) throw malformed("Tagging has no TagSet.");
+  if (set === null) throw malformedXml("Tagging has no TagSet.");
   return checkedTags(set.all("Tag").map(tagIn), countMax);
 }
 
-export const tagXml = ({ name, value }: Pairs[number]): string =>
+export const tagXml = ({ name, value }: NameValues[number]): string =>
   element("Tag", leaf("Key", name), leaf("Value", value));
 
-export const taggingResponse = (tags: Pairs): S3Response =>
+export const taggingResponse = (tags: NameValues): S3Response =>
   xmlResponse("Tagging", element("TagSet", ...tags.map(tagXml)));
 
-export const bucketTagsIn = (tags: XmlElement): Pairs =>
+export const bucketTagsIn = (tags: XmlElement): NameValues =>
   checkedTags(tags.all("Tag").map(tagIn), BUCKET_TAGS_MAX);
 
 export function getBucketTagging(call: BucketRead): S3Response {
-  const tags = call.read((rows) => settingOf<Pairs>(rows, call.bucket.id, "tagging"));
+  const tags = call.read((rows) => settingOf<NameValues>(rows, call.bucket.id, "tagging"));
   if (tags === null) throw new S3Error("NoSuchTagSet");
   return taggingResponse(tags);
 }
 
-export async function putBucketTagging(call: Call): Promise<S3Response> {
+export async function putBucketTagging(call: S3Call): Promise<S3Response> {
   const json = JSON.stringify(tagsIn(await call.xml("Tagging"), BUCKET_TAGS_MAX));
   await call.commit({ kind: "configure", ...call.inBucket, name: "tagging", json });
   // S3's reference specifies 200, and MinIO's JavaScript client treats 204 as an error.

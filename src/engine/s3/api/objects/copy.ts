@@ -4,27 +4,27 @@
  * version that was read, so a copy takes effect at one moment and undoes no other write.
  */
 
-import { spansOf } from "../../chunks/transfer/reader.ts";
+import { chunkSpans } from "../../chunks/transfer/reader.ts";
 import type { CopySource } from "../../metadata/commands.ts";
 import { versionIdOf } from "../../metadata/schema.ts";
-import type { Done } from "../../metadata/service.ts";
-import { learnTime, policyNeedsTime, withTags } from "../access/context.ts";
+import type { CommitResult } from "../../metadata/service.ts";
+import { fetchAgreedTime, policyNeedsTime, withTags } from "../access/context.ts";
 import { Permissions } from "../access/permissions.ts";
 import { digestsOfCopy } from "../audit/digests.ts";
-import { type Algorithm, parseAlgorithm, typeOf } from "../body/checksums.ts";
-import { digestInto, type Source } from "../body/payload.ts";
+import { type Algorithm, checksumType, parseAlgorithm } from "../body/checksums.ts";
+import { type BodySource, digestInto } from "../body/payload.ts";
 import { isoTime, leaf, xmlResponse } from "../body/xml.ts";
-import { BODY_BYTES_MAX, bucketIn, type Call } from "../call.ts";
+import { BODY_BYTES_MAX, findBucket, type S3Call } from "../call.ts";
 import {
-  announce,
   type DataKey,
   dataKeyOf,
   encryptionOf,
   newDataKey,
-  type Sealer,
-  sealerFor,
+  setEncryptionHeaders,
+  type WrappingKey,
+  wrappingKeyFor,
 } from "../data/encryption.ts";
-import { type Range, readingOf, type Summary, storeData } from "../data/object-data.ts";
+import { type ObjectRange, type ObjectSums, prepareRead, storeData } from "../data/object-data.ts";
 import { REWRITE_TOO_LARGE, S3Error } from "../errors.ts";
 import { copySourceOf, type S3Response } from "../request.ts";
 import { attributesIn, writeConditions } from "./attributes.ts";
@@ -32,29 +32,29 @@ import { openPart, receivePart, storePart } from "./multipart.ts";
 import {
   checksumXml,
   checkVersionId,
-  type Opened,
+  type OpenedObject,
   openObject,
   readConditions,
 } from "./object-read.ts";
-import { checkRoomFor, receiveObject } from "./object-write.ts";
-import { asRace, untilUnchanged } from "./races.ts";
+import { checkQuotaFor, receiveObject } from "./object-write.ts";
+import { asRace, retryOnRace } from "./races.ts";
 import { keepWaiting } from "./slow-answer.ts";
 
-type Original = Opened & {
+type Original = OpenedObject & {
   readonly dataKey: DataKey | null;
   mayReadTags(): boolean;
   readonly named: Omit<CopySource, "isShared" | "keepsTags">;
 };
 
-function sourceIn({ headers }: Call): { name: string; key: string; versionId: string | null } {
+function sourceIn({ headers }: S3Call): { name: string; key: string; versionId: string | null } {
   const { bucket, key, query } = copySourceOf(headers.get("x-amz-copy-source") ?? "");
   return { name: bucket, key, versionId: checkVersionId(query.get("versionId")) };
 }
 
 /** Authorises and opens the object that `x-amz-copy-source` names. */
-function openSource(call: Call): Original {
+function openSource(call: S3Call): Original {
   const { name, key, versionId } = sourceIn(call);
-  const bucket = call.read((rows) => bucketIn(rows, name));
+  const bucket = call.read((rows) => findBucket(rows, name));
   if (bucket === null) throw new S3Error("NoSuchBucket");
   const permissions = new Permissions(call, { name, bucket });
   permissions.require({ action: "GetObject", key, versionId });
@@ -74,21 +74,22 @@ function openSource(call: Call): Original {
 
 /** Runs `copy` on the source, and again on its successor if the leader finds it replaced. */
 async function fromSource(
-  call: Call,
-  sealer: Sealer | null,
+  call: S3Call,
+  sealer: WrappingKey | null,
   copy: (original: Original) => Promise<S3Response>,
 ): Promise<S3Response> {
   using _ = keepWaiting(call, sealer);
-  if (call.agreedMs === null && policyNeedsTime(call, sourceIn(call).name)) await learnTime(call);
-  return await untilUnchanged(call, "The source was replaced during the copy.", () =>
+  if (call.agreedMs === null && policyNeedsTime(call, sourceIn(call).name))
+    await fetchAgreedTime(call);
+  return await retryOnRace(call, "The source was replaced during the copy.", () =>
     copy(openSource(call)),
   );
 }
 
-function dataOf(call: Call, original: Original, range: Range): Source {
+function dataOf(call: S3Call, original: Original, range: ObjectRange): BodySource {
   if (range.to - range.from > BODY_BYTES_MAX)
     throw new S3Error("InvalidRequest", REWRITE_TOO_LARGE);
-  const { plan, open } = readingOf(call.services, original, range, original.dataKey?.key ?? null);
+  const { plan, open } = prepareRead(call.services, original, range, original.dataKey?.key ?? null);
   return {
     algorithm: null,
     plan: () => plan && { kind: "object", read: plan, bytesMax: BODY_BYTES_MAX },
@@ -96,28 +97,28 @@ function dataOf(call: Call, original: Original, range: Range): Source {
   };
 }
 
-function replaces({ headers }: Call, name: string): boolean {
+function replaces({ headers }: S3Call, name: string): boolean {
   const directive = headers.get(name) ?? "COPY";
   if (directive !== "COPY" && directive !== "REPLACE")
     throw new S3Error("InvalidArgument", `${name} must be COPY or REPLACE.`);
   return directive === "REPLACE";
 }
 
-const resultXml = ({ etag, checksum }: Summary, { timeMs }: Done): string =>
+const resultXml = ({ etag, checksum }: ObjectSums, { timeMs }: CommitResult): string =>
   leaf("LastModified", isoTime(timeMs)) + leaf("ETag", `"${etag}"`) + checksumXml(checksum);
 
-const objectResult = (summary: Summary, done: Done): S3Response =>
+const objectResult = (summary: ObjectSums, done: CommitResult): S3Response =>
   xmlResponse(
     "CopyObjectResult",
     resultXml(summary, done),
-    leaf("ChecksumType", summary.checksum && typeOf(summary.checksum)),
+    leaf("ChecksumType", summary.checksum && checksumType(summary.checksum)),
   );
 
 /**
  * Whether the caller may copy the source's tags, which needs permission to read and write them. Without
  * it, an untagged source can still be copied, and the copy gets no tags that are set meanwhile.
  */
-function mayKeepTags(call: Call, { version, mayReadTags }: Original): boolean {
+function mayKeepTags(call: S3Call, { version, mayReadTags }: Original): boolean {
   const target = new Permissions(call, { headers: withTags(call.headers, version.tags) });
   const mayKeep =
     mayReadTags() && target.allows({ action: "PutObjectTagging", key: call.key }, "PutObject");
@@ -131,11 +132,11 @@ function mayKeepTags(call: Call, { version, mayReadTags }: Original): boolean {
   return mayKeep;
 }
 
-function copyObject(call: Call): Promise<S3Response> {
+function copyObject(call: S3Call): Promise<S3Response> {
   const { headers, key } = call;
   const { random } = call.services;
   const given = attributesIn(call);
-  const sealer = sealerFor(call);
+  const sealer = wrappingKeyFor(call);
   const hasNewHeaders = replaces(call, "x-amz-metadata-directive");
   const hasNewTags = replaces(call, "x-amz-tagging-directive");
   const requested = headers.get("x-amz-checksum-algorithm");
@@ -165,7 +166,7 @@ function copyObject(call: Call): Promise<S3Response> {
     } as const;
     const isUpgraded = await call.isUpgraded();
     // A checksum that is asked for is of the whole object, and not of its parts.
-    const isComposite = version.checksum !== null && typeOf(version.checksum) === "COMPOSITE";
+    const isComposite = version.checksum !== null && checksumType(version.checksum) === "COMPOSITE";
     const isShared =
       isUpgraded &&
       !(isComposite && requested !== undefined) &&
@@ -185,13 +186,13 @@ function copyObject(call: Call): Promise<S3Response> {
         encryption,
         source,
       });
-      announce(call, sealer);
+      setEncryptionHeaders(call, sealer);
       return objectResult(version, done);
     }
     // Before the upgrade, only an ETag can guard a copy onto itself.
     const ifMatch =
       source === null && isTarget ? guardOf(conditions.ifMatch, version.etag) : conditions.ifMatch;
-    checkRoomFor(call, key, version.size);
+    checkQuotaFor(call, key, version.size);
     const dataKey = newDataKey(sealer, random);
     const storing = storeData(call, dataOf(call, original, { from: 0, to: version.size }), {
       algorithm,
@@ -218,7 +219,7 @@ function guardOf(ifMatch: string | null, etag: string): string {
   return etag;
 }
 
-function rangeIn({ headers }: Call, size: number): Range {
+function rangeIn({ headers }: S3Call, size: number): ObjectRange {
   const header = headers.get("x-amz-copy-source-range");
   if (header === undefined) return { from: 0, to: size };
   const [, first, last] = /^bytes=(\d{1,15})-(\d{1,15})$/.exec(header) ?? [];
@@ -229,14 +230,18 @@ function rangeIn({ headers }: Call, size: number): Range {
 }
 
 /** Handles UploadPartCopy. The part shares a chunk if it is exactly that chunk, and neither side is encrypted. */
-function copyPart(call: Call): Promise<S3Response> {
+function copyPart(call: S3Call): Promise<S3Response> {
   const target = openPart(call);
   const { algorithm, named } = target;
-  const result = ({ etag, checksum }: Summary, done: Done): S3Response =>
+  const result = ({ etag, checksum }: ObjectSums, done: CommitResult): S3Response =>
     xmlResponse("CopyPartResult", resultXml({ etag, checksum: algorithm && checksum }, done));
   return fromSource(call, target.dataKey?.sealer ?? null, async (original) => {
     const range = rangeIn(call, original.version.size);
-    const [span, ...others] = spansOf(original.parts ?? [original.version], range.from, range.to);
+    const [span, ...others] = chunkSpans(
+      original.parts ?? [original.version],
+      range.from,
+      range.to,
+    );
     const isWhole = span?.from === 0 && span.to === span.size && others.length === 0;
     const { parts, version } = original;
     const first = parts?.at(parts.indexOfByte(range.from)) ?? version;
@@ -267,10 +272,10 @@ function copyPart(call: Call): Promise<S3Response> {
   });
 }
 
-const isCopy = ({ headers }: Call): boolean => headers.has("x-amz-copy-source");
+const isCopy = ({ headers }: S3Call): boolean => headers.has("x-amz-copy-source");
 
-export const putObject = (call: Call): Promise<S3Response> =>
+export const putObject = (call: S3Call): Promise<S3Response> =>
   isCopy(call) ? copyObject(call) : receiveObject(call);
 
-export const uploadPart = (call: Call): Promise<S3Response> =>
+export const uploadPart = (call: S3Call): Promise<S3Response> =>
   isCopy(call) ? copyPart(call) : receivePart(call);

@@ -7,26 +7,32 @@ import { joinBytes } from "../../../base/bytes.ts";
 import { toPromise } from "../../../host/task.ts";
 import { scanPages } from "../../chunks/deps.ts";
 import { encodePart, PartList } from "../../metadata/manifest.ts";
-import { type Checksum, type Part, partRow, rowKeys, type Upload } from "../../metadata/schema.ts";
+import {
+  type Checksum,
+  partRow,
+  rowKeys,
+  type S3Part,
+  type Upload,
+} from "../../metadata/schema.ts";
 import {
   ALGORITHM_NAMES,
   combinedCrcOf,
-  compositeOf,
+  compositeChecksum,
   isCrc,
   parseAlgorithm,
 } from "../body/checksums.ts";
-import { inSlices, pause, required } from "../body/long-lists.ts";
-import type { Call } from "../call.ts";
+import { inSlices, requiredField, yieldToLoop } from "../body/long-lists.ts";
+import type { S3Call } from "../call.ts";
 import type { ListItem } from "../data/plans.ts";
 import { S3Error } from "../errors.ts";
-import { countOf } from "../request.ts";
+import { parseS3Count } from "../request.ts";
 import { unquoted } from "./attributes.ts";
 
 const PART_BYTES_MIN = 5 * 1_024 * 1_024;
 
 /** Reads an upload's parts, but not atomically. The leader checks that the chosen ones are still there. */
-export async function uploadedParts({ services }: Call, upload: number): Promise<Part[]> {
-  const parts: Part[] = [];
+export async function uploadedParts({ services }: S3Call, upload: number): Promise<S3Part[]> {
+  const parts: S3Part[] = [];
   await toPromise(
     // biome-ignore lint/correctness/useYield: a page needs no waiting
     scanPages(services.table.deps, rowKeys.partsOf(upload), function* (page) {
@@ -38,15 +44,15 @@ export async function uploadedParts({ services }: Call, upload: number): Promise
 
 /** The stored parts that the request lists, after checking their order, ETags and checksums. */
 export async function chosenParts(
-  call: Call,
+  call: S3Call,
   listed: readonly ListItem[],
-  all: Iterable<Part>,
-): Promise<Part[]> {
+  all: Iterable<S3Part>,
+): Promise<S3Part[]> {
   const stored = new Map(await inSlices(call, all, (slice) => slice.map(byNumber)));
   const numbered = await inSlices(call, listed, (slice) =>
     slice.map((xml) => ({
       xml,
-      number: countOf("PartNumber", required(xml, "Part", "PartNumber")) ?? 0,
+      number: parseS3Count("PartNumber", requiredField(xml, "Part", "PartNumber")) ?? 0,
     })),
   );
   if (numbered.some(({ number }, at) => number <= (numbered[at - 1]?.number ?? -1)))
@@ -59,10 +65,11 @@ export async function chosenParts(
   return parts;
 }
 
-const byNumber = (part: Part): [number, Part] => [part.number, part];
+const byNumber = (part: S3Part): [number, S3Part] => [part.number, part];
 
-function checkedPart(wanted: ListItem, part: Part | undefined): Part {
-  if (part?.etag !== unquoted(required(wanted, "Part", "ETag"))) throw new S3Error("InvalidPart");
+function checkedPart(wanted: ListItem, part: S3Part | undefined): S3Part {
+  if (part?.etag !== unquoted(requiredField(wanted, "Part", "ETag")))
+    throw new S3Error("InvalidPart");
   for (const algorithm of ALGORITHM_NAMES) {
     const value = wanted[`Checksum${algorithm}`];
     if (value && (part.checksum?.algorithm !== algorithm || part.checksum.value !== value))
@@ -71,30 +78,30 @@ function checkedPart(wanted: ListItem, part: Part | undefined): Part {
   return part;
 }
 
-export async function manifestOf(call: Call, parts: readonly Part[]): Promise<PartList> {
+export async function manifestOf(call: S3Call, parts: readonly S3Part[]): Promise<PartList> {
   const slices = await inSlices(call, parts, (slice) => [joinBytes(slice.map(encodePart))]);
   const manifest = PartList.joined(slices, parts.length);
   // Yield first: the leader, which may be this node, reads every part's row in one step.
-  if (slices.length > 1) await pause(call);
+  if (slices.length > 1) await yieldToLoop(call);
   return manifest;
 }
 
-export function etagOf(parts: readonly Part[]): string {
+export function etagOf(parts: readonly S3Part[]): string {
   const digests = Uint8Array.fromHex(parts.map(({ etag }) => etag).join(""));
   return `${Bun.MD5.hash(digests, "hex")}-${parts.length}`;
 }
 
 /** An upload without a declared algorithm still gets a checksum if its parts share a CRC. */
 export async function objectChecksum(
-  call: Call,
+  call: S3Call,
   upload: Upload,
-  parts: readonly Part[],
+  parts: readonly S3Part[],
 ): Promise<Checksum | null> {
   const name = upload.algorithm || parts[0]?.checksum?.algorithm;
   if (name === undefined || parts.some(({ checksum }) => checksum?.algorithm !== name)) return null;
   const algorithm = parseAlgorithm(name);
   if (upload.algorithm !== "" && !upload.isFullObject)
-    return { algorithm, value: compositeOf(algorithm, parts) };
+    return { algorithm, value: compositeChecksum(algorithm, parts) };
   if (!isCrc(algorithm)) return null;
   const slices = await inSlices(call, parts, (slice) => [
     {

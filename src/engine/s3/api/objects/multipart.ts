@@ -17,41 +17,41 @@ import { digestsOfParts } from "../audit/digests.ts";
 import {
   ALGORITHM_NAMES,
   type Algorithm,
+  checksumHeaderOf,
   checksumIn,
-  headerOf,
+  checksumType,
   isCrc,
   parseAlgorithm,
-  typeOf,
 } from "../body/checksums.ts";
-import { listIn } from "../body/long-lists.ts";
-import type { Source } from "../body/payload.ts";
+import { readLongList } from "../body/long-lists.ts";
+import type { BodySource } from "../body/payload.ts";
 import { element, isoTime, leaf, xmlResponse } from "../body/xml.ts";
-import type { Call } from "../call.ts";
+import type { S3Call } from "../call.ts";
 import {
-  announce,
   checkGivenKey,
   type DataKey,
   dataKeyOf,
   encryptionOf,
   newDataKey,
-  sealerFor,
+  setEncryptionHeaders,
+  wrappingKeyFor,
 } from "../data/encryption.ts";
 import {
   checkQuota,
+  type ObjectSums,
   PART_ALGORITHM,
-  type Stored,
-  type Summary,
+  type StoredObject,
   storeData,
 } from "../data/object-data.ts";
 import type { ListItem } from "../data/plans.ts";
 import { S3Error } from "../errors.ts";
 import { checkRepeatedLocks } from "../lock/headers.ts";
-import { countOf, type S3Response } from "../request.ts";
+import { parseS3Count, type S3Response } from "../request.ts";
 import { attributesIn, NO_CONTENT, OWNER, storageClassOf, writeConditions } from "./attributes.ts";
 import { chosenParts, etagOf, manifestOf, objectChecksum, uploadedParts } from "./listed-parts.ts";
 import { checksumXml, partNumberOf } from "./object-read.ts";
 import { dataPayload } from "./object-write.ts";
-import { asRace, untilUnchanged } from "./races.ts";
+import { asRace, retryOnRace } from "./races.ts";
 import { keepWaiting } from "./slow-answer.ts";
 
 const OBJECT_BYTES_MAX = 5 * 1_024 ** 4;
@@ -60,22 +60,25 @@ const PARTS_PAGE = 1_000;
 const typeText = ({ isFullObject }: Pick<Upload, "isFullObject">): string =>
   isFullObject ? "FULL_OBJECT" : "COMPOSITE";
 
-function uploadIn({ query }: Call): number {
+function uploadIn({ query }: S3Call): number {
   const id = parseUploadId(query.get("uploadId") ?? "");
   if (id === null) throw new S3Error("NoSuchUpload");
   return id;
 }
 
-function openUpload(call: Call, id: number): Upload {
+function openUpload(call: S3Call, id: number): Upload {
   const key = rowKeys.upload(call.bucket.id, call.key, id);
   const upload = call.read((rows) => rows.get(key, uploadRow));
   if (upload === null) throw new S3Error("NoSuchUpload");
   return upload;
 }
 
-export async function createUpload(call: Call): Promise<S3Response> {
+export async function createUpload(call: S3Call): Promise<S3Response> {
   const { headers, key, bucketName } = call;
-  const [name, type] = [headers.get(headerOf("algorithm")), headers.get(headerOf("type"))];
+  const [name, type] = [
+    headers.get(checksumHeaderOf("algorithm")),
+    headers.get(checksumHeaderOf("type")),
+  ];
   const algorithm = name === undefined ? null : parseAlgorithm(name);
   const isFullObject = type === undefined ? algorithm === "CRC64NVME" : type === "FULL_OBJECT";
   const isPossible =
@@ -83,7 +86,7 @@ export async function createUpload(call: Call): Promise<S3Response> {
   if (type !== undefined && (!isPossible || type !== typeText({ isFullObject })))
     throw new S3Error("InvalidRequest", "The checksum type does not suit the checksum algorithm.");
   const { random } = call.services;
-  const sealer = sealerFor(call);
+  const sealer = wrappingKeyFor(call);
   const conditions = writeConditions(call);
   const upload = {
     ...attributesIn(call),
@@ -93,10 +96,10 @@ export async function createUpload(call: Call): Promise<S3Response> {
     encryption: encryptionOf(newDataKey(sealer, random), random),
   };
   const { stamp } = await call.commit({ kind: "begin", ...call.inBucket, key, ...upload });
-  announce(call, sealer);
+  setEncryptionHeaders(call, sealer);
   if (algorithm !== null) {
-    call.responseHeaders[headerOf("algorithm")] = algorithm;
-    call.responseHeaders[headerOf("type")] = typeText(upload);
+    call.responseHeaders[checksumHeaderOf("algorithm")] = algorithm;
+    call.responseHeaders[checksumHeaderOf("type")] = typeText(upload);
   }
   return xmlResponse(
     "InitiateMultipartUploadResult",
@@ -119,7 +122,7 @@ export type PartTarget = {
   readonly dataKey: DataKey | null;
 };
 
-export function openPart(call: Call): PartTarget {
+export function openPart(call: S3Call): PartTarget {
   const number = partNumberOf(call.query.get("partNumber"));
   if (number === null) throw new S3Error("InvalidArgument", "partNumber is missing.");
   const upload = uploadIn(call);
@@ -132,12 +135,12 @@ export function openPart(call: Call): PartTarget {
 }
 
 export function storePart(
-  call: Call,
+  call: S3Call,
   { named, algorithm, dataKey }: PartTarget,
-  data: Source,
+  data: BodySource,
   size: number,
   source: CopySource | null,
-): Promise<Stored> {
+): Promise<StoredObject> {
   if (algorithm !== null && (data.algorithm ?? algorithm) !== algorithm)
     throw new S3Error("InvalidRequest", `The upload was created for ${algorithm} checksums.`);
   checkQuota(
@@ -160,19 +163,19 @@ export function storePart(
   });
 }
 
-export async function receivePart(call: Call): Promise<S3Response> {
+export async function receivePart(call: S3Call): Promise<S3Response> {
   const target = openPart(call);
   const payload = dataPayload(call);
   const { etag, checksum } = await storePart(call, target, payload, payload.length ?? 0, null);
   const shown = (target.algorithm ?? payload.algorithm) && checksum;
-  const sums = shown === null ? {} : { [headerOf(shown.algorithm)]: shown.value };
+  const sums = shown === null ? {} : { [checksumHeaderOf(shown.algorithm)]: shown.value };
   return { status: 200, headers: { etag: `"${etag}"`, ...sums } };
 }
 
-function checkObject({ headers }: Call, checksum: Checksum | null, size: number): void {
+function checkObject({ headers }: S3Call, checksum: Checksum | null, size: number): void {
   if (size > OBJECT_BYTES_MAX) throw new S3Error("EntityTooLarge");
   const sizeName = "x-amz-mp-object-size";
-  if ((countOf(sizeName, headers.get(sizeName)) ?? size) !== size)
+  if ((parseS3Count(sizeName, headers.get(sizeName)) ?? size) !== size)
     throw new S3Error("InvalidRequest", `${sizeName} is not the size of the parts.`);
   const given = checksumIn(headers);
   if (given === null) return;
@@ -184,16 +187,16 @@ function checkObject({ headers }: Call, checksum: Checksum | null, size: number)
     );
 }
 
-export async function completeUpload(call: Call): Promise<S3Response> {
+export async function completeUpload(call: S3Call): Promise<S3Response> {
   const id = uploadIn(call);
-  const { items } = await listIn(call, "CompleteMultipartUpload");
-  return untilUnchanged(call, "A part was replaced during the completion.", () =>
+  const { items } = await readLongList(call, "CompleteMultipartUpload");
+  return retryOnRace(call, "A part was replaced during the completion.", () =>
     completeListed(call, id, items),
   );
 }
 
 async function completeListed(
-  call: Call,
+  call: S3Call,
   id: number,
   listed: readonly ListItem[],
 ): Promise<S3Response> {
@@ -222,7 +225,7 @@ async function completeListed(
   const result = { etag: etagOf(parts), checksum: await objectChecksum(call, upload, parts) };
   const size = parts.reduce((sum, part) => sum + part.size, 0);
   checkObject(call, result.checksum, size);
-  const type = call.headers.get(headerOf("type"));
+  const type = call.headers.get(checksumHeaderOf("type"));
   if (type !== undefined && upload.algorithm !== "" && type !== typeText(upload))
     throw new S3Error(
       "BadDigest",
@@ -242,20 +245,22 @@ async function completeListed(
       agreedMs: null,
     })
     .catch(asRace("InvalidPart"));
-  announce(call, upload.encryption);
+  setEncryptionHeaders(call, upload.encryption);
   return completion(call, result, upload.algorithm !== "" || namesChecksum(call, listed));
 }
 
-const namesChecksum = ({ headers }: Call, listed: readonly ListItem[]): boolean =>
-  ALGORITHM_NAMES.some((name) => headers.has(headerOf(name)) || listed[0]?.[`Checksum${name}`]);
+const namesChecksum = ({ headers }: S3Call, listed: readonly ListItem[]): boolean =>
+  ALGORITHM_NAMES.some(
+    (name) => headers.has(checksumHeaderOf(name)) || listed[0]?.[`Checksum${name}`],
+  );
 
 /**
  * Builds the completion's response. Only a client that uses checksums gets the default one, which
  * MinIO's Java client cannot parse.
  */
 function completion(
-  call: Call,
-  { etag, checksum: stored }: Summary,
+  call: S3Call,
+  { etag, checksum: stored }: ObjectSums,
   usesChecksums: boolean,
 ): S3Response {
   const checksum = usesChecksums || stored?.algorithm !== PART_ALGORITHM ? stored : null;
@@ -266,11 +271,11 @@ function completion(
     leaf("Key", call.key),
     leaf("ETag", `"${etag}"`),
     checksumXml(checksum),
-    leaf("ChecksumType", checksum && typeOf(checksum)),
+    leaf("ChecksumType", checksum && checksumType(checksum)),
   );
 }
 
-export async function abortUpload(call: Call): Promise<S3Response> {
+export async function abortUpload(call: S3Call): Promise<S3Response> {
   await call.commit({ kind: "abort", ...call.inBucket, key: call.key, upload: uploadIn(call) });
   return NO_CONTENT();
 }
@@ -283,13 +288,16 @@ export const uploadXml = (upload: Upload): string =>
     ? ""
     : leaf("ChecksumAlgorithm", upload.algorithm) + leaf("ChecksumType", typeText(upload)));
 
-export function listParts(call: Call): S3Response {
+export function listParts(call: S3Call): S3Response {
   const { query } = call;
   const id = uploadIn(call);
   const upload = openUpload(call, id);
   checkGivenKey(call, upload.encryption);
-  const marker = countOf("part-number-marker", query.get("part-number-marker")) ?? 0;
-  const countMax = Math.min(countOf("max-parts", query.get("max-parts")) ?? PARTS_PAGE, PARTS_PAGE);
+  const marker = parseS3Count("part-number-marker", query.get("part-number-marker")) ?? 0;
+  const countMax = Math.min(
+    parseS3Count("max-parts", query.get("max-parts")) ?? PARTS_PAGE,
+    PARTS_PAGE,
+  );
   const found = call.read((rows) =>
     rows.page(rowKeys.partsOf(id), rowKeys.part(id, marker + 1), countMax + 1),
   );

@@ -3,27 +3,27 @@
  * version of the metadata. The first block is read and verified before the status line is sent.
  */
 
-import { type Located, locate } from "../../chunks/transfer/reader.ts";
+import { type LocatedVersion, locate } from "../../chunks/transfer/reader.ts";
 import { findVersion } from "../../metadata/objects.ts";
 import {
   type Bucket,
   type ObjectVersion,
   PART_COUNT_MAX,
-  type Part,
   parseStampId,
+  type S3Part,
   versionIdOf,
   versionOf,
 } from "../../metadata/schema.ts";
 import type { Action } from "../access/actions.ts";
 import { Permissions } from "../access/permissions.ts";
-import { checksumHeaders, headerOf, typeOf } from "../body/checksums.ts";
+import { checksumHeaderOf, checksumHeaders, checksumType } from "../body/checksums.ts";
 import { element, leaf, xmlResponse } from "../body/xml.ts";
-import type { Call } from "../call.ts";
-import { announce, dataKeyOf } from "../data/encryption.ts";
-import { bodyOf, type Range, readingOf } from "../data/object-data.ts";
+import type { S3Call } from "../call.ts";
+import { dataKeyOf, setEncryptionHeaders } from "../data/encryption.ts";
+import { bodyOf, type ObjectRange, prepareRead } from "../data/object-data.ts";
 import { S3Error } from "../errors.ts";
 import { lockHeaders } from "../lock/headers.ts";
-import { countOf, headerValue, type S3Response } from "../request.ts";
+import { headerValue, parseS3Count, type S3Response } from "../request.ts";
 import {
   CONTENT_HEADERS,
   expirationHeader,
@@ -36,7 +36,7 @@ export const OVERRIDES = CONTENT_HEADERS.map((name) => `response-${name}`);
 const PARTS_PAGE = 1_000;
 
 type Found = { readonly version: ObjectVersion; readonly isCurrent: boolean };
-export type Opened = Found & Located;
+export type OpenedObject = Found & LocatedVersion;
 
 export function checkVersionId(versionId: string | null | undefined): string | null {
   if (versionId === undefined || versionId === null) return null;
@@ -46,14 +46,14 @@ export function checkVersionId(versionId: string | null | undefined): string | n
 }
 
 export function partNumberOf(text: string | undefined): number | null {
-  const number = countOf("partNumber", text);
+  const number = parseS3Count("partNumber", text);
   if (number !== null && (number < 1 || number > PART_COUNT_MAX))
     throw new S3Error("InvalidArgument", `partNumber must be 1 to ${PART_COUNT_MAX}.`);
   return number;
 }
 
 /** Throws if there is no such version, or if it is a delete marker. */
-function findObject(call: Call, bucket: Bucket, key: string, id: string | null): Found {
+function findObject(call: S3Call, bucket: Bucket, key: string, id: string | null): Found {
   return call.read((rows) => {
     const found = findVersion(rows, bucket, key, id);
     if (found === null)
@@ -68,15 +68,19 @@ function findObject(call: Call, bucket: Bucket, key: string, id: string | null):
 }
 
 /** Adds a version's data locations. Call it without yielding after the lookup, so that both read one state. */
-const withData = (call: Call, found: Found): Opened => ({
+const withData = (call: S3Call, found: Found): OpenedObject => ({
   ...found,
   ...call.read((rows) => locate(rows, found.version, call.services.table.manifests)),
 });
 
-export const openObject = (call: Call, bucket: Bucket, key: string, id: string | null): Opened =>
-  withData(call, findObject(call, bucket, key, id));
+export const openObject = (
+  call: S3Call,
+  bucket: Bucket,
+  key: string,
+  id: string | null,
+): OpenedObject => withData(call, findObject(call, bucket, key, id));
 
-export function openTarget(call: Call): Found {
+export function openTarget(call: S3Call): Found {
   const { bucket, key, query, responseHeaders } = call;
   const opened = findObject(call, bucket, key, checkVersionId(query.get("versionId")));
   responseHeaders["x-cairn-version"] = String(versionOf(opened.version.stamp));
@@ -86,7 +90,7 @@ export function openTarget(call: Call): Found {
 
 /** Evaluates read preconditions (RFC 9110 section 13.2.2). `prefix` is empty, or selects a copy source's headers. */
 export function readConditions(
-  headers: Call["headers"],
+  headers: S3Call["headers"],
   prefix: string,
   { etag, modifiedMs }: ObjectVersion,
 ): "met" | "failed" | "not-modified" {
@@ -107,7 +111,7 @@ export function readConditions(
 }
 
 /** Parses a Range header. Null means the whole object: no header, several ranges, or invalid syntax. */
-function rangeIn(header: string | undefined, size: number): Range | null {
+function rangeIn(header: string | undefined, size: number): ObjectRange | null {
   const [, first = "", last = ""] = /^bytes=(\d*)-(\d*)$/.exec(header ?? "") ?? [];
   if (first === "" && last === "") return null;
   if (first !== "" && last !== "" && Number(last) < Number(first)) return null;
@@ -120,13 +124,13 @@ function rangeIn(header: string | undefined, size: number): Range | null {
   return { from, to: first === "" || last === "" ? size : Math.min(size, Number(last) + 1) };
 }
 
-function partRange({ version, parts }: Located, number: number): Range {
+function partRange({ version, parts }: LocatedVersion, number: number): ObjectRange {
   if (number > (parts?.length ?? 1))
     throw new S3Error("InvalidPart", "The object has no such part.");
   return { from: parts?.startOf(number - 1) ?? 0, to: parts?.startOf(number) ?? version.size };
 }
 
-function objectHeaders(call: Call, { version, isCurrent }: Found): Record<string, string> {
+function objectHeaders(call: S3Call, { version, isCurrent }: Found): Record<string, string> {
   const headers: Record<string, string> = {
     etag: `"${version.etag}"`,
     "last-modified": new Date(version.modifiedMs).toUTCString(),
@@ -151,13 +155,13 @@ function objectHeaders(call: Call, { version, isCurrent }: Found): Record<string
 }
 
 /** Handles GetObject and HeadObject. */
-export async function getObject(call: Call): Promise<S3Response> {
+export async function getObject(call: S3Call): Promise<S3Response> {
   const found = openTarget(call);
   const needsData = call.request.method !== "HEAD" || call.query.has("partNumber");
   const opened = needsData ? withData(call, found) : { ...found, parts: null, inline: null };
   const { version, parts } = opened;
   const dataKey = dataKeyOf(call, version.encryption, "read");
-  announce(call, dataKey?.sealer);
+  setEncryptionHeaders(call, dataKey?.sealer);
   const headers = objectHeaders(call, opened);
   const outcome = readConditions(call.headers, "", version);
   if (outcome === "failed") throw new S3Error("PreconditionFailed");
@@ -181,21 +185,21 @@ export async function getObject(call: Call): Promise<S3Response> {
     const ofPart = number === null ? null : (parts?.at(number - 1)?.checksum ?? null);
     if (ofPart !== null || length === version.size)
       Object.assign(headers, checksumHeaders(version.checksum));
-    if (ofPart !== null) headers[headerOf(ofPart.algorithm)] = ofPart.value;
+    if (ofPart !== null) headers[checksumHeaderOf(ofPart.algorithm)] = ofPart.value;
   }
   const status = isPartial ? 206 : 200;
   if (call.request.method === "HEAD" || length === 0) return { status, headers };
-  const reading = readingOf(call.services, opened, range, dataKey?.key ?? null);
+  const reading = prepareRead(call.services, opened, range, dataKey?.key ?? null);
   return { status, headers, ...(await bodyOf(call, reading)) };
 }
 
-export const getObjectTagging = (call: Call): S3Response =>
+export const getObjectTagging = (call: S3Call): S3Response =>
   taggingResponse(openTarget(call).version.tags);
 
-export const checksumXml = (checksum: Part["checksum"]): string =>
+export const checksumXml = (checksum: S3Part["checksum"]): string =>
   checksum === null ? "" : leaf(`Checksum${checksum.algorithm}`, checksum.value);
 
-export function getObjectAttributes(call: Call): S3Response {
+export function getObjectAttributes(call: S3Call): S3Response {
   const found = openTarget(call);
   const { version } = found;
   dataKeyOf(call, version.encryption, "read");
@@ -206,7 +210,7 @@ export function getObjectAttributes(call: Call): S3Response {
     Checksum: () =>
       checksum === null
         ? ""
-        : element("Checksum", checksumXml(checksum), leaf("ChecksumType", typeOf(checksum))),
+        : element("Checksum", checksumXml(checksum), leaf("ChecksumType", checksumType(checksum))),
     ObjectParts: () => partsXml(call, withData(call, found)),
     StorageClass: () => leaf("StorageClass", storageClassOf(version)),
     ObjectSize: () => leaf("ObjectSize", version.size),
@@ -218,10 +222,10 @@ export function getObjectAttributes(call: Call): S3Response {
   return xmlResponse("GetObjectAttributesResponse", ...requests.map(([, xml]) => xml()));
 }
 
-function partsXml({ headers }: Call, { parts }: Located): string {
+function partsXml({ headers }: S3Call, { parts }: LocatedVersion): string {
   if (parts === null) return "";
   const [countMax, marker] = ["x-amz-max-parts", "x-amz-part-number-marker"].map((name) =>
-    countOf(name, headers.get(name)),
+    parseS3Count(name, headers.get(name)),
   );
   const from = parts.indexAfter(marker ?? 0);
   const page = [...parts.slice(from, from + Math.min(countMax ?? PARTS_PAGE, PARTS_PAGE))];

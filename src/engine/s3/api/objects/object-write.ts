@@ -7,20 +7,20 @@ import { utf8 } from "../../../base/bytes.ts";
 import { NO_RESULT } from "../../metadata/change.ts";
 import { type Deletion, deletionOf } from "../../metadata/commands.ts";
 import { findVersion } from "../../metadata/objects.ts";
-import type { Attributes, Pairs } from "../../metadata/schema.ts";
-import type { Done } from "../../metadata/service.ts";
+import type { Attributes, NameValues } from "../../metadata/schema.ts";
+import type { CommitResult } from "../../metadata/service.ts";
 import { withTags } from "../access/context.ts";
 import { Permissions } from "../access/permissions.ts";
 import { checksumHeaders } from "../body/checksums.ts";
-import { inSlices, listIn, pause, required } from "../body/long-lists.ts";
-import type { Payload, Source } from "../body/payload.ts";
+import { inSlices, readLongList, requiredField, yieldToLoop } from "../body/long-lists.ts";
+import type { BodySource, Payload } from "../body/payload.ts";
 import { documentResponse, element, leaf, xmlBytes } from "../body/xml.ts";
-import { BODY_BYTES_MAX, type Call } from "../call.ts";
-import { encryptionOf, newDataKey, sealerFor } from "../data/encryption.ts";
-import { checkQuota, type Stored, storeData } from "../data/object-data.ts";
+import { BODY_BYTES_MAX, type S3Call } from "../call.ts";
+import { encryptionOf, newDataKey, wrappingKeyFor } from "../data/encryption.ts";
+import { checkQuota, type StoredObject, storeData } from "../data/object-data.ts";
 import type { ListItem } from "../data/plans.ts";
-import { asS3Error, refusalOf, S3Error } from "../errors.ts";
-import { checkKey, countOf, type S3Response } from "../request.ts";
+import { asS3Error, leaderError, S3Error } from "../errors.ts";
+import { checkKey, parseS3Count, type S3Response } from "../request.ts";
 import {
   attributesIn,
   expirationHeader,
@@ -37,7 +37,7 @@ const COMMAND_KEYS_LENGTH_MAX = 8 * 1_024;
 const LONG_RESULT_LENGTH = 1_024 * 1_024;
 
 /** The body of a PutObject or UploadPart. */
-export function dataPayload(call: Call): Payload {
+export function dataPayload(call: S3Call): Payload {
   const payload = call.payload(BODY_BYTES_MAX);
   if (payload.length === null && !call.headers.has("transfer-encoding"))
     throw new S3Error("MissingContentLength");
@@ -45,7 +45,7 @@ export function dataPayload(call: Call): Payload {
 }
 
 /** Throws QuotaExceeded if an object of this size cannot be stored under the key. */
-export function checkRoomFor(call: Call, key: string, size: number): void {
+export function checkQuotaFor(call: S3Call, key: string, size: number): void {
   const { bucket } = call;
   checkQuota(call, size, (rows) =>
     bucket.versioning === "Enabled"
@@ -56,14 +56,14 @@ export function checkRoomFor(call: Call, key: string, size: number): void {
 
 /** Stores an object. `headers` are the request's, or the fields of a form. */
 export function storeObject(
-  call: Call,
+  call: S3Call,
   key: string,
-  source: Source,
+  source: BodySource,
   attributes: Attributes,
-  headers: Call["headers"] = call.headers,
-): Promise<Stored> {
+  headers: S3Call["headers"] = call.headers,
+): Promise<StoredObject> {
   const { random } = call.services;
-  const dataKey = newDataKey(sealerFor(call, headers), random);
+  const dataKey = newDataKey(wrappingKeyFor(call, headers), random);
   const fixed = {
     ...call.inBucket,
     key,
@@ -81,10 +81,10 @@ export function storeObject(
   });
 }
 
-export async function receiveObject(call: Call): Promise<S3Response> {
+export async function receiveObject(call: S3Call): Promise<S3Response> {
   const attributes = attributesIn(call);
   const payload = dataPayload(call);
-  checkRoomFor(call, call.key, payload.length ?? 0);
+  checkQuotaFor(call, call.key, payload.length ?? 0);
   const stored = await storeObject(call, call.key, payload, attributes);
   const { etag, checksum, size, done } = stored;
   const expiration = expirationHeader(call, {
@@ -107,12 +107,12 @@ function conditional(base: Deletion, etag: Given, size: Given, modified: Given):
   return {
     ...base,
     ifMatch: typeof etag === "string" ? unquoted(etag) : null,
-    ifSize: countOf("The size of the condition", size),
+    ifSize: parseS3Count("The size of the condition", size),
     ifModifiedS: modifiedMs === null ? null : Math.floor(modifiedMs / 1_000),
   };
 }
 
-export async function deleteObject(call: Call): Promise<S3Response> {
+export async function deleteObject(call: S3Call): Promise<S3Response> {
   const { headers, key, query } = call;
   const item = conditional(
     deletionOf(key, checkVersionId(query.get("versionId"))),
@@ -121,14 +121,14 @@ export async function deleteObject(call: Call): Promise<S3Response> {
     headers.get("x-amz-if-match-last-modified-time"),
   );
   const [result] = await deleteAll(call, new Permissions(call), [item]);
-  if (result?.error !== "") throw refusalOf(result?.error ?? "");
+  if (result?.error !== "") throw leaderError(result?.error ?? "");
   if (result.versionId !== "") call.responseHeaders["x-amz-version-id"] = result.versionId;
   if (result.isMarker) call.responseHeaders["x-amz-delete-marker"] = "true";
   return NO_CONTENT();
 }
 
 function deletionIn(permissions: Permissions, object: ListItem): Deletion | S3Error {
-  const key = required(object, "Object", "Key");
+  const key = requiredField(object, "Object", "Key");
   try {
     if (key === "") throw new S3Error("InvalidArgument", "The key is empty.");
     const base = deletionOf(checkKey(key), checkVersionId(object["VersionId"] || null));
@@ -146,11 +146,11 @@ function deletionIn(permissions: Permissions, object: ListItem): Deletion | S3Er
  * bypassing governance retention. The leader may stop early, and is then sent the rest.
  */
 async function deleteAll(
-  call: Call,
+  call: S3Call,
   permissions: Permissions,
   all: readonly Deletion[],
-): Promise<Done["items"]> {
-  const results: Done["items"][number][] = [];
+): Promise<CommitResult["items"]> {
+  const results: CommitResult["items"][number][] = [];
   const bypassing = await inSlices(
     call,
     all,
@@ -158,7 +158,7 @@ async function deleteAll(
     ({ key }) => key,
   );
   while (results.length < all.length) {
-    if (results.length > 0) await pause(call);
+    if (results.length > 0) await yieldToLoop(call);
     const [rest, bypasses = null] = [all.slice(results.length), bypassing[results.length]];
     let length = 0;
     const end = rest.findIndex(({ key }, at) => {
@@ -180,8 +180,8 @@ async function deleteAll(
 }
 
 /** Handles DeleteObjects, and authorises each key separately. */
-export async function deleteObjects(call: Call): Promise<S3Response> {
-  const { items: objects, isQuiet } = await listIn(call, "Delete");
+export async function deleteObjects(call: S3Call): Promise<S3Response> {
+  const { items: objects, isQuiet } = await readLongList(call, "Delete");
   const permissions = new Permissions(call);
   const conditions = await inSlices(
     call,
@@ -195,7 +195,7 @@ export async function deleteObjects(call: Call): Promise<S3Response> {
     const named = leaf("Key", object["Key"]) + leaf("VersionId", object["VersionId"]);
     const result = item instanceof S3Error ? undefined : results.next().value;
     if (result?.error !== "") {
-      const { code, message } = item instanceof S3Error ? item : refusalOf(result?.error ?? "");
+      const { code, message } = item instanceof S3Error ? item : leaderError(result?.error ?? "");
       return element("Error", named, leaf("Code", code), leaf("Message", message));
     }
     const marker = leaf("DeleteMarker", true) + leaf("DeleteMarkerVersionId", result.versionId);
@@ -208,16 +208,16 @@ export async function deleteObjects(call: Call): Promise<S3Response> {
     ({ object }) => object["Key"],
   );
   const document = xmlBytes("DeleteResult", lines);
-  if (document.length > LONG_RESULT_LENGTH) await pause(call);
+  if (document.length > LONG_RESULT_LENGTH) await yieldToLoop(call);
   return documentResponse(document);
 }
 
-async function setTags(call: Call, tags: Pairs): Promise<void> {
+async function setTags(call: S3Call, tags: NameValues): Promise<void> {
   const versionId = checkVersionId(call.query.get("versionId"));
   await call.commit({ kind: "tag", ...call.inBucket, key: call.key, versionId, tags });
 }
 
-export async function putObjectTagging(call: Call): Promise<S3Response> {
+export async function putObjectTagging(call: S3Call): Promise<S3Response> {
   const tags = tagsIn(await call.xml("Tagging"));
   const permissions = new Permissions(call, { headers: withTags(new Map(), tags) });
   const named = { key: call.key, versionId: call.query.get("versionId") };
@@ -227,7 +227,7 @@ export async function putObjectTagging(call: Call): Promise<S3Response> {
   return { status: 200, headers: {} };
 }
 
-export async function deleteObjectTagging(call: Call): Promise<S3Response> {
+export async function deleteObjectTagging(call: S3Call): Promise<S3Response> {
   await setTags(call, []);
   return NO_CONTENT();
 }

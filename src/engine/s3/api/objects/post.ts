@@ -13,11 +13,11 @@ import type { AccessKey } from "../auth/keys.ts";
 import { signatureV2 } from "../auth/sigv2.ts";
 import { ALGORITHM, hmacHex, isSameSignature, parseAmzTime } from "../auth/sigv4.ts";
 import { checksumHeaders, checksumIn } from "../body/checksums.ts";
-import { fileOf, MultipartForm } from "../body/form.ts";
+import { formFileSource, MultipartForm } from "../body/form.ts";
 import { leaf, parseXml, xmlResponse } from "../body/xml.ts";
-import { ANONYMOUS, BODY_BYTES_MAX, type Call } from "../call.ts";
+import { ANONYMOUS, BODY_BYTES_MAX, type S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
-import { checkKey, encode, headerValue, type S3Response } from "../request.ts";
+import { checkKey, headerValue, type S3Response, uriEncode } from "../request.ts";
 import { refuseUnsupported } from "../unsupported.ts";
 import { attributesIn, tagsIn } from "./attributes.ts";
 import { storeObject } from "./object-write.ts";
@@ -40,7 +40,7 @@ function required(fields: Fields, name: string): string {
 
 const CREDENTIAL_FIELDS = ["awsaccesskeyid", "signature", "x-amz-credential", "x-amz-signature"];
 
-function authenticate(call: Call, fields: Fields): void {
+function authenticate(call: S3Call, fields: Fields): void {
   const { keyring, signatureV2: allowsV2 } = call.services;
   const isV2 = fields.has("awsaccesskeyid") || fields.has("signature");
   const check = (accessKey: string, field: string, sign: (key: AccessKey) => string): void => {
@@ -130,7 +130,7 @@ function headersOf(fields: Fields): Map<string, string> {
   return headers;
 }
 
-export async function postObject(call: Call): Promise<S3Response> {
+export async function postObject(call: S3Call): Promise<S3Response> {
   const { bucketName: bucket } = call;
   const form = new MultipartForm(call.request);
   await form.readFields();
@@ -150,13 +150,13 @@ export async function postObject(call: Call): Promise<S3Response> {
   refuseUnsupported({ method: "POST", headers: given }, []);
   const attributes = attributesIn(call, given);
   const checks = { ...sizes, checksum: checksumIn(given), md5: given.get("content-md5") ?? null };
-  const stored = await storeObject(call, key, fileOf(form, checks), attributes, given);
+  const stored = await storeObject(call, key, formFileSource(form, checks), attributes, given);
   const etag = `"${stored.etag}"`;
   const location = call.urlOf(key);
   const headers = { etag, location, ...checksumHeaders(stored.checksum) };
   const redirect = given.get("success_action_redirect") ?? given.get("redirect");
   if (redirect !== undefined && /^https?:\/\//.test(redirect)) {
-    const result = `bucket=${bucket}&key=${encode(key)}&etag=${encode(etag)}`;
+    const result = `bucket=${bucket}&key=${uriEncode(key)}&etag=${uriEncode(etag)}`;
     const joint = redirect.includes("?") ? "&" : "?";
     return { status: 303, headers: { ...headers, location: `${redirect}${joint}${result}` } };
   }

@@ -4,15 +4,15 @@
  */
 import { toPromise } from "../../../host/task.ts";
 import { catchUp } from "../../chunks/deps.ts";
-import type { Call } from "../call.ts";
+import type { S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
 
 const RETRY_MS = 5_000;
 const RACE = "ConditionalRequestConflict";
 
 /** Retries `attempt` after each race. If the rows keep changing, it throws SlowDown, which clients retry. */
-export async function untilUnchanged<T>(
-  call: Call,
+export async function retryOnRace<T>(
+  call: S3Call,
   message: string,
   attempt: () => Promise<T>,
 ): Promise<T> {

@@ -4,15 +4,18 @@
  */
 
 import { documentResponse, XML_DECLARATION } from "../body/xml.ts";
-import type { Call } from "../call.ts";
-import { announce } from "../data/encryption.ts";
+import type { S3Call } from "../call.ts";
+import { setEncryptionHeaders } from "../data/encryption.ts";
 
 /** The delay before keep-alive starts: half the SDKs' shortest timeout. A faster response has its real status. */
 const SILENT_MS = 15_000;
 const BLANK_MS = 5_000;
 
 /** Keeps the client waiting until disposed. The body must have been read. `sealer` is the stored data's encryption. */
-export function keepWaiting(call: Call, sealer: Parameters<typeof announce>[1]): Disposable {
+export function keepWaiting(
+  call: S3Call,
+  sealer: Parameters<typeof setEncryptionHeaders>[1],
+): Disposable {
   const { deps } = call.services.table;
   const beat = (): void => {
     // Omit the version header: it still names the version that was read, not the version of the write.
@@ -20,7 +23,7 @@ export function keepWaiting(call: Call, sealer: Parameters<typeof announce>[1]):
     const { status, headers } = documentResponse("");
     // Turn off nginx's buffering, which would delay the keep-alive spaces.
     Object.assign(headers, known, { "x-amz-request-id": call.id, "x-accel-buffering": "no" });
-    announce({ responseHeaders: headers }, sealer);
+    setEncryptionHeaders({ responseHeaders: headers }, sealer);
     call.request.sendAhead({ status, headers }, call.isAnswerBegun ? " " : XML_DECLARATION);
     call.isAnswerBegun = true;
     cancel = deps.timer(BLANK_MS, "blank", beat);

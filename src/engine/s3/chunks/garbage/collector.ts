@@ -18,8 +18,8 @@ import type { Task } from "../../../host/task.ts";
 import { nullable, struct, text, u53 } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
 import { isAboveFloor } from "../../metadata/change.ts";
-import { formatOf, QUEUE_FORMAT } from "../../metadata/format.ts";
-import type { Rows } from "../../metadata/rows.ts";
+import { QUEUE_FORMAT, s3FormatOf } from "../../metadata/format.ts";
+import type { S3Rows } from "../../metadata/rows.ts";
 import {
   bootOf,
   type Chunk,
@@ -32,10 +32,10 @@ import {
 } from "../../metadata/schema.ts";
 import { storedBytesOf } from "../blocks.ts";
 import { chunkAt } from "../chunk-rows.ts";
-import { digestOf, disksText, PAGE_ROWS, type S3Deps } from "../deps.ts";
+import { changeDigest, disksDigest, PAGE_ROWS, type S3Deps } from "../deps.ts";
 import type { Repairer } from "../repair/repair.ts";
 import type { ChunkStore } from "../storage/store.ts";
-import { GarbageQueue, type Queued } from "./garbage-queue.ts";
+import { GarbageQueue, type QueuedGarbage } from "./garbage-queue.ts";
 
 /** The most chunks in `watched`. A sweep that finds more is repeated in each round. */
 const WATCHED_COUNT_MAX = 1_000_000;
@@ -88,7 +88,7 @@ const keptIn = ({ live, pending, waiting, held }: CollectReport): Tally =>
 /** A stored chunk to examine. `sinceMs` is when it was first known as garbage, or null. */
 type Candidate = { readonly id: ChunkId; readonly sinceMs: number | null };
 
-export class Collector {
+export class ChunkCollector {
   /** Whether the last pass kept a copy only because this node had not fenced its own commands. */
   wantsFence = false;
   private readonly deps: S3Deps;
@@ -138,7 +138,7 @@ export class Collector {
       if (untilMs <= this.deps.monotonicMs()) this.holds.delete(id);
   }
 
-  stateOf(rows: Rows, id: ChunkId, row: Chunk | null = chunkAt(rows, id)): ChunkState {
+  stateOf(rows: S3Rows, id: ChunkId, row: Chunk | null = chunkAt(rows, id)): ChunkState {
     if (row === null) {
       // A replica that has not reached the writer's boot yet knows nothing about this chunk.
       if (rows.version < versionOf(bootOf(id))) return "pending";
@@ -192,7 +192,7 @@ export class Collector {
     this.wantsFence = false;
     yield* this.discardDrafts();
     yield* this.watchSealed();
-    const isQueued = deps.read(formatOf) >= QUEUE_FORMAT;
+    const isQueued = deps.read(s3FormatOf) >= QUEUE_FORMAT;
     yield* this.sweepIfDue(report.deleted, options, isQueued);
     const ids = [...this.watched.keys()];
     for (let at = 0; at < ids.length; at += PAGE_ROWS) {
@@ -210,7 +210,7 @@ export class Collector {
   private *sweepIfDue(deleted: Tally, options: CollectOptions, isQueued: boolean): Task {
     const { deps, saved, repairer } = this;
     const changes = deps.diskChanges();
-    const basis = digestOf([disksText(deps), this.heldBelow(), isQueued]);
+    const basis = changeDigest([disksDigest(deps), this.heldBelow(), isQueued]);
     const isNew = changes !== this.diskChanges || basis !== saved.value.basis || this.queue.hasGap;
     if (isNew || (!isQueued && saved.value.sweep === null))
       yield* saved.save({ basis, sweep: { from: "", stored: NONE, held: NONE } });
@@ -234,7 +234,7 @@ export class Collector {
   }
 
   private *discardDrafts(): Task {
-    const isOver = (rows: Rows, id: ChunkId): boolean =>
+    const isOver = (rows: S3Rows, id: ChunkId): boolean =>
       rows.has(rowKeys.chunk(id)) || this.stateOf(rows, id) === "dead";
     yield* this.store.discardDrafts((ids) =>
       this.deps.read((rows) => ids.filter((id) => isOver(rows, id))),
@@ -254,12 +254,12 @@ export class Collector {
   }
 
   private *collectQueued(
-    chunks: readonly Queued[],
+    chunks: readonly QueuedGarbage[],
     report: CollectReport,
     options: CollectOptions,
-  ): Task<Queued[]> {
-    const due: Queued[] = [];
-    const kept: Queued[] = [];
+  ): Task<QueuedGarbage[]> {
+    const due: QueuedGarbage[] = [];
+    const kept: QueuedGarbage[] = [];
     for (const chunk of chunks)
       if (this.watched.has(chunk.id)) kept.push(chunk);
       else if (this.isDue(chunk.sinceMs, options)) due.push(chunk);
@@ -315,7 +315,7 @@ export class Collector {
       } else if (fate !== "held")
         kept.push({ ...each, sinceMs: fate === "pending" ? null : sinceMs });
     }
-    const isListed = (rows: Rows, id: ChunkId): boolean =>
+    const isListed = (rows: S3Rows, id: ChunkId): boolean =>
       chunkAt(rows, id)?.holders.includes(deps.self) === true;
     invariant(
       doomed.length === 0 || !deps.read((rows) => doomed.some((id) => isListed(rows, id))),

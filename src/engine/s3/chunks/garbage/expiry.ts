@@ -11,17 +11,17 @@ import { sleep } from "../../../host/host.ts";
 import type { Task } from "../../../host/task.ts";
 import { type Deletion, deletionOf } from "../../metadata/commands.ts";
 import {
-  applies,
   DAY_MS,
   daysAfter,
   expiringPrefixes,
   expiryOf,
   type LifecycleRule,
   lifecycleOf,
+  ruleApplies,
 } from "../../metadata/lifecycle.ts";
-import { type ListedVersion, listVersions, type Query } from "../../metadata/listing.ts";
+import { type ListedVersion, type ListQuery, listVersions } from "../../metadata/listing.ts";
 import { lockOn } from "../../metadata/locks.ts";
-import { after, type Rows } from "../../metadata/rows.ts";
+import { nextRowKey, type S3Rows } from "../../metadata/rows.ts";
 import {
   type Bucket,
   bootRow,
@@ -37,7 +37,7 @@ import {
 } from "../../metadata/schema.ts";
 import type { AgreedClock } from "../clock.ts";
 import { commit, type S3Deps, scanPages } from "../deps.ts";
-import { ExpiryRests } from "./expiry-rests.ts";
+import { ExpiryThrottle } from "./expiry-throttle.ts";
 
 const PAGE_VERSIONS = 256;
 /** The pause between `drop-manifest` commands, so that nodes do not write the rows of many at once. */
@@ -48,16 +48,16 @@ type Ruled = Bucket & { readonly name: string; readonly rules: readonly Lifecycl
 /** The versions of one key that a scan has passed. */
 type Newer = { key: string; noncurrentCount: number; modifiedMs: number };
 
-export function* expire(
+export function* runExpiry(
   deps: S3Deps,
   clock: AgreedClock,
   isGone: (node: NodeId) => boolean,
   report: ExpiryReport,
-  rests = new ExpiryRests(),
+  rests = new ExpiryThrottle(),
 ): Task<void> {
   const knownVersion = deps.read(({ version }) => version);
   const nowMs = yield* passedMs(deps, clock);
-  rests.passTo(nowMs);
+  rests.advanceTo(nowMs);
   const buckets = new Map<number, Ruled>();
   yield* scanPages(deps, prefixes.bucket, function* (page) {
     for (const { key, value } of page) {
@@ -161,7 +161,7 @@ function* expireVersions(
   let keptCount = 0;
   const newer: Newer = { key: "", noncurrentCount: 0, modifiedMs: 0 };
   const fixed = { bucket: bucketId, prefix, delimiter: "", countMax: PAGE_VERSIONS };
-  for (let query: Query = { ...fixed, marker: "", stampMarker: null }; ; ) {
+  for (let query: ListQuery = { ...fixed, marker: "", stampMarker: null }; ; ) {
     const { items, next, count } = deps.read((rows) => {
       const page = listVersions(rows, query);
       const due = (entry: ListedVersion): Deletion[] =>
@@ -190,7 +190,7 @@ function* expireVersions(
 }
 
 function dueDeletion(
-  rows: Rows,
+  rows: S3Rows,
   bucket: Ruled,
   { key, row, head, isLatest }: ListedVersion,
   newer: Newer,
@@ -199,7 +199,7 @@ function dueDeletion(
   const { rules } = bucket;
   const modifiedMs = Math.max(head.modifiedMs, earliestIn(bucket, nowMs));
   const version = { ...objectRow.decode(row.value), modifiedMs };
-  const matching = rules.filter((rule) => applies(rule, key, version));
+  const matching = rules.filter((rule) => ruleApplies(rule, key, version));
   const { noncurrentCount } = newer;
   const replacedMs = Math.max(newer.modifiedMs, modifiedMs);
   const hasNewer = newer.key === key;
@@ -211,7 +211,7 @@ function dueDeletion(
   const isExpired = (expiryOf(rules, key, version)?.atMs ?? Number.POSITIVE_INFINITY) <= nowMs;
   if (isLatest && !head.isMarker) return isExpired ? [{ ...deletionOf(key), ifStamp }] : [];
   if (isLatest) {
-    const isAlone = rows.first(rowKeys.olderOf(bucket.id, key), after(row.key)) === null;
+    const isAlone = rows.first(rowKeys.olderOf(bucket.id, key), nextRowKey(row.key)) === null;
     const isDue = isExpired || matching.some((rule) => rule.expiresMarkers === true);
     return isAlone && isDue ? permanent : [];
   }

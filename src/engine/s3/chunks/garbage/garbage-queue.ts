@@ -6,7 +6,7 @@
 import { invariant } from "../../../base/invariant.ts";
 import { sleep } from "../../../host/host.ts";
 import type { Task } from "../../../host/task.ts";
-import { collectedBelow, erasable, erasedBelow } from "../../metadata/garbage.ts";
+import { collectedBelow, erasableStamps, erasedBelow } from "../../metadata/garbage.ts";
 import {
   type Chunk,
   garbageRow,
@@ -24,7 +24,7 @@ const PAGE_BYTES = 16 * 1_024;
 const PAGES_PER_REPORT = 256;
 
 /** A chunk of the queue, and when this process first knew of its row. */
-export type Queued = Chunk & { readonly stamp: number; readonly sinceMs: number };
+export type QueuedGarbage = Chunk & { readonly stamp: number; readonly sinceMs: number };
 
 export class GarbageQueue {
   private readonly deps: S3Deps;
@@ -43,7 +43,7 @@ export class GarbageQueue {
   }
 
   /** Passes the queued chunks to `collect`. The cursor stops at the first chunk that `collect` returns. */
-  *drain(collect: (chunks: readonly Queued[]) => Task<readonly Queued[]>): Task {
+  *drain(collect: (chunks: readonly QueuedGarbage[]) => Task<readonly QueuedGarbage[]>): Task {
     const { deps } = this;
     const version = deps.read((rows) => rows.version);
     let below = deps.read((rows) => Math.max(collectedBelow(rows, deps.self), erasedBelow(rows)));
@@ -69,7 +69,7 @@ export class GarbageQueue {
     yield* this.report(below);
   }
 
-  private ownIn(stamp: number, value: Uint8Array): Queued[] {
+  private ownIn(stamp: number, value: Uint8Array): QueuedGarbage[] {
     const round = this.rounds.find(({ version }) => version >= versionOf(stamp));
     invariant(round !== undefined, "a round reads no row that is newer than its start");
     return garbageRow
@@ -83,7 +83,7 @@ export class GarbageQueue {
     const { deps } = this;
     const isNew = (): boolean => deps.read((rows) => below > collectedBelow(rows, deps.self));
     if (isNew()) yield* this.store.lane.call("syncRemovals");
-    while (isNew() || deps.read((rows) => erasable(rows, deps.members(), 1)).length > 0) {
+    while (isNew() || deps.read((rows) => erasableStamps(rows, deps.members(), 1)).length > 0) {
       const { error } = yield* commit(deps, { kind: "collected", node: deps.self, below });
       if (error !== "") return;
     }

@@ -20,11 +20,11 @@ import {
   prefixes,
   rowKeys,
 } from "../../metadata/schema.ts";
-import { floorsIn, sampleChunks, scanChunks } from "../chunk-rows.ts";
-import { catchUp, digestOf, disksText, type S3Deps, scanPages } from "../deps.ts";
+import { commitFloors, sampleChunks, scanChunks } from "../chunk-rows.ts";
+import { catchUp, changeDigest, disksDigest, type S3Deps, scanPages } from "../deps.ts";
 import type { Placement } from "../placement.ts";
 import type { ChunkStore } from "../storage/store.ts";
-import { Landmarks } from "./landmarks.ts";
+import { CanaryChunks } from "./canaries.ts";
 import { emptyRepair, RETRY_MS, type Repairer, type RepairReport } from "./repair.ts";
 
 const SAMPLE_MS = 600_000;
@@ -41,7 +41,7 @@ const checkRow = record("check of chunks", {
 type CheckRow = ReturnType<typeof checkRow.decode>;
 
 /** A check's progress. `share` is from 0 to 1, and `remainingMs` is null until a rate is known. */
-export type Progress = { readonly share: number; readonly remainingMs: number | null };
+export type CheckProgress = { readonly share: number; readonly remainingMs: number | null };
 
 type Running = {
   readonly report: RepairReport;
@@ -64,7 +64,7 @@ export class CopyCheck {
   hasChecked = false;
   private readonly parts: Parts;
   private readonly saved: SavedCursor<CheckRow>;
-  private readonly landmarks: Landmarks;
+  private readonly landmarks: CanaryChunks;
   private running: Running | null = null;
   /** The disk change counter at the start of the latest check, and of the latest complete check. */
   private readonly changes = { begun: 0, checked: 0 };
@@ -80,7 +80,7 @@ export class CopyCheck {
 
   constructor(parts: Parts) {
     this.parts = parts;
-    this.landmarks = new Landmarks(parts.deps, parts.store);
+    this.landmarks = new CanaryChunks(parts.deps, parts.store);
     this.saved = new SavedCursor(parts.deps, "s3/check", checkRow, {
       disks: "",
       members: "",
@@ -101,7 +101,7 @@ export class CopyCheck {
   }
 
   /** The progress of the running check, or null if none has counted the chunks. */
-  get progress(): Progress | null {
+  get progress(): CheckProgress | null {
     if (this.running?.counts == null) return null;
     const { counts, passedCount, sinceMs } = this.running;
     const leftCount = Math.max(0, counts.all - counts.before - passedCount);
@@ -152,9 +152,9 @@ export class CopyCheck {
     if (isSampleDue) yield* catchUp(deps);
     const was = this.saved.value;
     const changes = deps.diskChanges();
-    const disks = disksText(deps);
+    const disks = disksDigest(deps);
     const gone = this.goneText();
-    const members = digestOf([deps.members(), deps.leaving()]);
+    const members = changeDigest([deps.members(), deps.leaving()]);
     let areDisksNew = changes !== this.changes.begun || disks !== was.disks;
     if (isSampleDue && !areDisksNew) {
       const sample = [...(yield* sampleChunks(deps)), ...this.landmarks.chunks()];
@@ -171,7 +171,7 @@ export class CopyCheck {
       yield* this.saved.save({ disks, members, pass });
     }
     if (areDisksNew && was.disks !== "")
-      this.late = { floors: deps.read(floorsIn), dueMs: deps.monotonicMs() + RETRY_MS };
+      this.late = { floors: deps.read(commitFloors), dueMs: deps.monotonicMs() + RETRY_MS };
     if (isSampleDue) this.sampledMs = deps.monotonicMs();
     this.changes.begun = changes;
     this.goneSeen = gone;

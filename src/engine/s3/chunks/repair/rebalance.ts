@@ -13,7 +13,7 @@ import type { Task } from "../../../host/task.ts";
 import { flag, nullable, struct, text } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
 import { chunkId } from "../../../wire/s3-messages.ts";
-import { changedAt, isUsed } from "../../metadata/format.ts";
+import { changedAt, isS3Used } from "../../metadata/format.ts";
 import {
   type Chunk,
   COPY_COUNT,
@@ -22,8 +22,8 @@ import {
   keyParts,
   prefixes,
 } from "../../metadata/schema.ts";
-import { BATCH_BYTES_MAX, batchesOf, scanChunks } from "../chunk-rows.ts";
-import { catchUp, digestOf, type S3Deps, scanPages } from "../deps.ts";
+import { batchesOf, CHUNK_BATCH_BYTES_MAX, scanChunks } from "../chunk-rows.ts";
+import { catchUp, changeDigest, type S3Deps, scanPages } from "../deps.ts";
 import type { Placement } from "../placement.ts";
 import type { ChunkStore } from "../storage/store.ts";
 import { emptyRepair, RETRY_MS, type Repairer } from "./repair.ts";
@@ -68,7 +68,7 @@ export class Rebalancer {
 
   /** The survey's `confined` counts, or null until one has run with the present members and zones. */
   get confined(): ReadonlyMap<string, number> | null {
-    if (!this.parts.deps.read(isUsed)) return new Map();
+    if (!this.parts.deps.read(isS3Used)) return new Map();
     return this.lastSurvey?.layout === this.layout() ? this.lastSurvey.confined : null;
   }
 
@@ -122,7 +122,7 @@ export class Rebalancer {
 
   /** Returns a digest of the members, zones and capacities, which determine where chunks belong. */
   private layout(): string {
-    return digestOf([this.parts.placement.staying(), this.parts.deps.places()]);
+    return changeDigest([this.parts.placement.staying(), this.parts.deps.places()]);
   }
 
   private mayMove(): boolean {
@@ -145,7 +145,7 @@ export class Rebalancer {
     const costOf = ({ size }: Chunk): number => Math.max(size, MOVE_BYTES_MIN);
     for (const batch of batchesOf(
       chunks.filter(belongsHere),
-      Math.min(rate, BATCH_BYTES_MAX),
+      Math.min(rate, CHUNK_BATCH_BYTES_MAX),
       costOf,
     )) {
       if (!this.mayMove())
@@ -186,7 +186,7 @@ function* surveyZones({ deps, placement }: Pick<Parts, "deps" | "placement">): T
 }
 
 /** The chunks that are listed on one node. */
-export type Census = {
+export type HolderCensus = {
   chunks: number;
   bytes: number;
   /** The chunks that would have too few copies without the node, and their size. */
@@ -197,7 +197,7 @@ export type Census = {
   lastBytes: number;
 };
 
-export const emptyCensus = (): Census => ({
+export const emptyCensus = (): HolderCensus => ({
   chunks: 0,
   bytes: 0,
   short: 0,
@@ -209,7 +209,7 @@ export const emptyCensus = (): Census => ({
 export function* takeCensus(
   { deps, placement }: Pick<Parts, "deps" | "placement">,
   node: NodeId,
-  census: Census,
+  census: HolderCensus,
 ): Task<void> {
   const others = deps.members().filter((each) => each !== node);
   const staying = placement.staying().filter((each) => each !== node);

@@ -9,16 +9,16 @@ import type { NodeId } from "../../../base/ids.ts";
 import { invariant } from "../../../base/invariant.ts";
 import { forEachTask, type Task, TaskMutex } from "../../../host/task.ts";
 import { isAboveFloor } from "../../metadata/change.ts";
-import type { Rows } from "../../metadata/rows.ts";
+import type { S3Rows } from "../../metadata/rows.ts";
 import { type Chunk, type ChunkId, chunkName, rowKeys } from "../../metadata/schema.ts";
 import { storedBytesOf } from "../blocks.ts";
+import type { ChunkIdAllocator } from "../chunk-ids.ts";
 import { batchesOf, chunkAt, scanChunks } from "../chunk-rows.ts";
 import { commit, PAGE_ROWS, type S3Deps } from "../deps.ts";
-import type { Depth } from "../lane.ts";
+import type { CheckDepth } from "../lane.ts";
 import type { Placement } from "../placement.ts";
-import type { Sessions } from "../sessions.ts";
 import type { ChunkStore } from "../storage/store.ts";
-import type { Mover } from "../transfer/mover.ts";
+import type { ChunkMover } from "../transfer/mover.ts";
 
 /** Chunks that are copied at the same time: while clients move data through this node, and otherwise. */
 const COPY_WIDTH = { busy: 8, idle: 32 };
@@ -59,9 +59,9 @@ type Move = { readonly lacking?: NodeId };
 type Parts = {
   readonly deps: S3Deps;
   readonly placement: Placement;
-  readonly sessions: Sessions;
+  readonly sessions: ChunkIdAllocator;
   readonly store: ChunkStore;
-  readonly mover: Pick<Mover, "transferCount">;
+  readonly mover: Pick<ChunkMover, "transferCount">;
 };
 
 export class Repairer {
@@ -71,10 +71,10 @@ export class Repairer {
   onMissing: (chunk: Chunk) => void = () => {};
   private readonly deps: S3Deps;
   private readonly placement: Placement;
-  private readonly sessions: Sessions;
+  private readonly sessions: ChunkIdAllocator;
   private readonly store: ChunkStore;
   private readonly mover: Parts["mover"];
-  /** Copies that this node should have and could not make. `review` takes them in turn. */
+  /** Copies that this node should have and could not make. `retryFailures` takes them in turn. */
   private readonly unrestored = new Map<ChunkId, Failure>();
   private hasOverflowed = false; // a failure did not fit into `unrestored`
   /** The passes that are running. They find the other missing copies themselves. */
@@ -94,7 +94,7 @@ export class Repairer {
    * Whether a `placed` command of this node could still be committed after the state in `rows`.
    * While one could, an unlisted copy must stay: the command would list a copy that is gone.
    */
-  mayStillPlace(rows: Rows): boolean {
+  mayStillPlace(rows: S3Rows): boolean {
     const boot = this.sessions.bootNumber;
     if (boot === null || !rows.has(rowKeys.boot(boot))) return true;
     return this.lastGuard !== null && isAboveFloor(rows, this.lastGuard);
@@ -113,7 +113,7 @@ export class Repairer {
   }
 
   /** Loads the failed copies that earlier processes have marked on disk. */
-  *recall(): Task {
+  *loadFailures(): Task {
     for (const id of yield* this.store.lane.call("markedDamaged"))
       this.unrestored.set(id, { isLost: false, triedMs: -RETRY_MS });
     this.hasOverflowed ||= this.unrestored.size >= UNRESTORED_MAX;
@@ -125,7 +125,7 @@ export class Repairer {
   }
 
   /** Retries the next page of failed copies, each after `RETRY_MS`, and forgets deleted chunks. */
-  *review(report: RepairReport): Task {
+  *retryFailures(report: RepairReport): Task {
     const page = this.unrestored.entries().take(PAGE_ROWS).toArray();
     for (const [id, failure] of page)
       if (this.unrestored.delete(id)) this.unrestored.set(id, failure);
@@ -140,7 +140,7 @@ export class Repairer {
   *checkSuspects(report: RepairReport): Task {
     for (const id of [...this.store.suspects]) {
       yield* this.visit(this.chunksOf([id]), report, { reads: true });
-      yield* this.standIn(id, report);
+      yield* this.replaceFullHolder(id, report);
       this.store.suspects.delete(id);
     }
   }
@@ -154,7 +154,7 @@ export class Repairer {
   }
 
   /** Walks all chunks, or those that are listed on one node. */
-  *pass(report: RepairReport, depth: Depth, node?: NodeId): Task {
+  *pass(report: RepairReport, depth: CheckDepth, node?: NodeId): Task {
     const isChosen = ({ holders }: Chunk): boolean => node === undefined || holders.includes(node);
     this.passCount++;
     try {
@@ -168,7 +168,7 @@ export class Repairer {
   *visit(
     chunks: readonly Chunk[],
     report: RepairReport,
-    depth: Depth | null,
+    depth: CheckDepth | null,
     readWidth = READ_WIDTH,
   ): Task {
     const own: Chunk[] = [];
@@ -200,7 +200,7 @@ export class Repairer {
   }
 
   /** Takes over a chunk from a holder that reported it for lack of space to restore its own copy. */
-  private *standIn(id: ChunkId, report: RepairReport): Task {
+  private *replaceFullHolder(id: ChunkId, report: RepairReport): Task {
     const { deps } = this;
     const [chunk] = this.chunksOf([id]);
     if (chunk === undefined || chunk.holders.includes(deps.self)) return;
@@ -222,7 +222,7 @@ export class Repairer {
   private *badAmong(
     own: readonly Chunk[],
     report: RepairReport,
-    depth: Depth,
+    depth: CheckDepth,
     readWidth: number,
   ): Task<Chunk[]> {
     const { deps, store } = this;
@@ -297,7 +297,7 @@ export class Repairer {
     else {
       yield* this.copy(chunk);
       const bytes = storedBytesOf(chunk.size, this.deps.settings.blockBytes);
-      this.store.noteSealed({ id: chunk.id, bytes });
+      this.store.recordSealed({ id: chunk.id, bytes });
     }
     durable.push(chunk);
   }
@@ -314,7 +314,7 @@ export class Repairer {
       yield* this.store.lane.call("markDamaged", id);
   }
 
-  private isListed(rows: Rows, id: ChunkId): boolean {
+  private isListed(rows: S3Rows, id: ChunkId): boolean {
     return chunkAt(rows, id)?.holders.includes(this.deps.self) === true;
   }
 

@@ -9,9 +9,9 @@ import { sleep } from "../../../host/host.ts";
 import type { Task } from "../../../host/task.ts";
 import type { ChunkId } from "../../metadata/schema.ts";
 import { CHECKSUM_BYTES } from "../blocks.ts";
-import { SpareBlocks } from "../transfer/spare-blocks.ts";
+import { BlockPool } from "../transfer/block-pool.ts";
 import { type ChunkDeps, type ChunkDraft, chunkPath, DiskChunks, isChunkId } from "./chunks.ts";
-import { diskFull, ROOMY_BYTES } from "./room.ts";
+import { AMPLE_SPACE_BYTES, diskFull } from "./space.ts";
 
 const NAMES_PER_TURN = 8_192;
 
@@ -19,7 +19,7 @@ type Deps = Pick<ChunkDeps, "monotonicMs" | "timer" | "settings"> & { readonly d
 export type ChunkDisk = { readonly disk: DataDisk; readonly chunks: DiskChunks };
 
 export class ChunkDisks {
-  readonly spare: SpareBlocks;
+  readonly spare: BlockPool;
   private readonly deps: Deps;
   private readonly lane: number;
   private all: readonly ChunkDisk[] = [];
@@ -27,7 +27,7 @@ export class ChunkDisks {
   constructor(deps: Deps, lane = 0) {
     this.deps = deps;
     this.lane = lane;
-    this.spare = new SpareBlocks(deps, deps.settings.blockBytes + CHECKSUM_BYTES);
+    this.spare = new BlockPool(deps, deps.settings.blockBytes + CHECKSUM_BYTES);
     deps.disks.onChange = () => this.follow();
     this.follow();
   }
@@ -60,7 +60,7 @@ export class ChunkDisks {
     const withRoom = (wanted: number): ChunkDisk | undefined =>
       order.find(({ chunks }) => wanted === 0 || chunks.room.has(wanted));
     const isRoomy = ({ disk, chunks }: ChunkDisk): boolean =>
-      chunks.room.has(bytes + ROOMY_BYTES) && !isLowOnInodes(disk.files.space());
+      chunks.room.has(bytes + AMPLE_SPACE_BYTES) && !isLowOnInodes(disk.files.space());
     const best =
       this.all.length === 1
         ? withRoom(bytes)

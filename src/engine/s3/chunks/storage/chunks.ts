@@ -11,9 +11,9 @@ import { type Future, spawn, type Task, whenAll } from "../../../host/task.ts";
 import type { ChunkId } from "../../metadata/schema.ts";
 import { CHECKSUM_BYTES } from "../blocks.ts";
 import type { S3Deps } from "../deps.ts";
-import { SpareBlocks } from "../transfer/spare-blocks.ts";
-import { diskFull, Room } from "./room.ts";
+import { BlockPool } from "../transfer/block-pool.ts";
 import { type Seal, SealGroups } from "./seal-groups.ts";
+import { ChunkSpace, diskFull } from "./space.ts";
 
 /** The folder of the chunks in the node's directory. The next three are inside it. */
 export const CHUNKS_FOLDER = "chunks";
@@ -49,8 +49,8 @@ export class DiskChunks {
   /** The bytes of a whole block on disk. */
   readonly stride: number;
   readonly groups: SealGroups;
-  readonly room: Room;
-  readonly spare: SpareBlocks;
+  readonly room: ChunkSpace;
+  readonly spare: BlockPool;
   /** The file name suffix that distinguishes this lane's drafts. */
   private readonly suffix: string;
   private draftCount = 0;
@@ -61,13 +61,13 @@ export class DiskChunks {
   private removedCount = 0;
   isLost = false; // the disk is out of use
 
-  constructor(deps: ChunkDeps, lane = 0, spare?: SpareBlocks) {
-    this.room = new Room(deps.files);
+  constructor(deps: ChunkDeps, lane = 0, spare?: BlockPool) {
+    this.room = new ChunkSpace(deps.files);
     this.suffix = lane === 0 ? "" : `.${lane}`;
     this.deps = deps;
     this.groups = new SealGroups(deps);
     this.stride = deps.settings.blockBytes + CHECKSUM_BYTES;
-    this.spare = spare ?? new SpareBlocks(deps, this.stride);
+    this.spare = spare ?? new BlockPool(deps, this.stride);
   }
 
   /** Marks the disk as out of use, and fails whatever waits for it. */

@@ -14,7 +14,7 @@ const COPIES_COUNT_FULL = 32;
 /** The longest wait for other chunks. It is well below the time after which a writer drops a store. */
 export const GROUP_WAIT_MS = 100;
 /** A draft that is older than this is long or slow, and no group waits for it. */
-export const YOUNG_MS = 250;
+export const DRAFT_AGE_MS_MAX = 250;
 
 /** The steps that seal a chunk, in order. A group replaces the two syncs. */
 export type Seal = {
@@ -60,7 +60,7 @@ export class SealGroups {
     const { deps, expected, waiting } = this;
     if (waiting.length === 0) return;
     for (const [draft, sinceMs] of expected) {
-      if (deps.monotonicMs() - sinceMs < YOUNG_MS) break;
+      if (deps.monotonicMs() - sinceMs < DRAFT_AGE_MS_MAX) break;
       expected.delete(draft);
     }
     const areCopies = waiting.every(({ seal }) => seal.isCopy === true);

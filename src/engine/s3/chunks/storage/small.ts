@@ -3,21 +3,21 @@
  * They stay with the main thread, which has that database.
  */
 import type { Task } from "../../../host/task.ts";
-import { after } from "../../metadata/rows.ts";
+import { nextRowKey } from "../../metadata/rows.ts";
 import { type ChunkId, FIRST_CHUNK } from "../../metadata/schema.ts";
 import type { S3Deps, SmallRows } from "../deps.ts";
-import { diskFull, Room } from "./room.ts";
+import { ChunkSpace, diskFull } from "./space.ts";
 
 export const PAGE_COUNT = 256;
 
 export class SmallChunks {
   /** The space for small chunks. The database file never shrinks, so its free pages count. */
-  readonly room: Room;
+  readonly freeSpace: ChunkSpace;
   private readonly rows: SmallRows;
 
   constructor({ files, small }: Pick<S3Deps, "files" | "small">) {
     this.rows = small;
-    this.room = new Room(files, () => small.freePageBytes());
+    this.freeSpace = new ChunkSpace(files, () => small.freePageBytes());
   }
 
   /** Returns the chunk's only block, or null. */
@@ -27,7 +27,7 @@ export class SmallChunks {
 
   /** Returns when the chunk is durable. Replaces any copy. Throws CHUNK_FULL. */
   *write(id: ChunkId, block: Uint8Array): Task {
-    this.room.take(block.length);
+    this.freeSpace.take(block.length);
     const put = { op: "put", key: Uint8Array.fromHex(id), value: block } as const;
     if (!(yield* this.rows.commit([put]))) throw diskFull();
   }
@@ -44,7 +44,7 @@ export class SmallChunks {
       const last = keys.at(-1);
       if (last === undefined) return;
       yield keys.map((key) => key.toHex());
-      from = after(last);
+      from = nextRowKey(last);
     }
   }
 

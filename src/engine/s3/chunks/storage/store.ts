@@ -12,26 +12,26 @@ import type { Pipe } from "../../../host/pipe.ts";
 import { forEachTask, type Task } from "../../../host/task.ts";
 import type { Space } from "../../../store/os/file-system.ts";
 import { type Answer, type RequestOf, refused, type WireRequest } from "../../../wire/messages.ts";
-import { formatOf, QUEUE_FORMAT } from "../../metadata/format.ts";
+import { QUEUE_FORMAT, s3FormatOf } from "../../metadata/format.ts";
 import { type ChunkId, counterOf, FIRST_CHUNK } from "../../metadata/schema.ts";
-import { isBlockOf, mustBeIntact, type Sized, storedBytesOf } from "../blocks.ts";
+import { type ChunkRef, isBlockOf, requireIntact, storedBytesOf } from "../blocks.ts";
 import type { MoverParts, S3Deps } from "../deps.ts";
 import {
   ACK,
-  type ChunksOfLane,
-  count,
-  type Depth,
+  type CheckDepth,
+  countTraffic,
   isSmallWrite,
+  type LaneChunkCalls,
   READ,
   SEALED_COUNT_MAX,
-  type Stored,
+  type StoredChunk,
   type Traffic,
   WRITTEN,
 } from "../lane.ts";
 import { BlockReader } from "../transfer/reader.ts";
 import { isShardName } from "./chunks.ts";
-import { diskFull, ROOMY_BYTES, Room, reserveOf } from "./room.ts";
 import { PAGE_COUNT, SmallChunks } from "./small.ts";
+import { AMPLE_SPACE_BYTES, ChunkSpace, diskFull, reserveOf } from "./space.ts";
 
 /** The most chunks in `suspects`. Further reports are dropped; a later read or scrub repeats them. */
 const SUSPECT_COUNT_MAX = 4_096;
@@ -45,7 +45,7 @@ const SIZED_COUNT = 64;
 /** Some stored chunks. `position` is set where a listing can go on after a restart. */
 export type ChunkPage = { readonly ids: readonly ChunkId[]; readonly position: string | null };
 
-export type LaneEnd = { readonly pipe: Pipe<ChunksOfLane>; readonly traffic: Traffic };
+export type LaneEnd = { readonly pipe: Pipe<LaneChunkCalls>; readonly traffic: Traffic };
 /** The lanes that are running. The driver adds further ones. */
 export type LaneEnds = readonly [LaneEnd, ...LaneEnd[]];
 
@@ -54,12 +54,12 @@ export class ChunkStore {
   readonly suspects = new Set<ChunkId>();
   readonly small: SmallChunks;
   /** The free space in the node's directory. */
-  private readonly room: Room;
+  private readonly freeSpace: ChunkSpace;
   private readonly deps: S3Deps;
   private readonly lanes: LaneEnds;
   private readonly mover: MoverParts;
   private readonly ownTraffic = new Float64Array(2);
-  private readonly sealed: Stored[] = []; // new chunks that the collector has not taken yet
+  private readonly sealed: StoredChunk[] = []; // new chunks that the collector has not taken yet
   /** Each lane's count of written bytes at the last `takeSealed`, and when it was seen to change. */
   private readonly written: { readonly bytes: number; readonly atMs: number }[] = [];
   private mayUseFiles = false; // the format allows small chunks as files
@@ -68,12 +68,12 @@ export class ChunkStore {
     this.lanes = lanes;
     this.deps = deps;
     this.mover = mover;
-    this.room = new Room(deps.files);
+    this.freeSpace = new ChunkSpace(deps.files);
     this.small = new SmallChunks(deps);
   }
 
   /** The first lane (worker thread), which does the background work on files. */
-  get lane(): Pipe<ChunksOfLane> {
+  get lane(): Pipe<LaneChunkCalls> {
     return this.lanes[0].pipe;
   }
 
@@ -81,12 +81,12 @@ export class ChunkStore {
   get takesRows(): boolean {
     const disks = this.deps.chunkDisks();
     if (disks.length === 1 && disks[0]?.isApart === false && !disks[0].isEmptying) return true;
-    this.mayUseFiles ||= (unlessFailed(() => this.deps.read(formatOf)) ?? 0) >= QUEUE_FORMAT;
+    this.mayUseFiles ||= (unlessFailed(() => this.deps.read(s3FormatOf)) ?? 0) >= QUEUE_FORMAT;
     return !this.mayUseFiles;
   }
 
   get isRoomy(): boolean {
-    return this.room.has(ROOMY_BYTES) && this.hasRoomForFile(ROOMY_BYTES);
+    return this.freeSpace.has(AMPLE_SPACE_BYTES) && this.hasRoomForFile(AMPLE_SPACE_BYTES);
   }
 
   /** The total space of the disks that take new chunk files. */
@@ -125,7 +125,7 @@ export class ChunkStore {
           return ACK;
         case "chunk.read": {
           const block = this.small.read(body.id);
-          count(this.ownTraffic, READ, block?.length ?? 0);
+          countTraffic(this.ownTraffic, READ, block?.length ?? 0);
           return { kind: "chunk.block", block };
         }
         case "chunk.suspect":
@@ -152,7 +152,7 @@ export class ChunkStore {
   }
 
   /** The chunks that were stored since the last call. Lanes that have written nothing are not woken. */
-  *takeSealed(): Task<Stored[]> {
+  *takeSealed(): Task<StoredChunk[]> {
     const sealed = this.sealed.splice(0);
     for (const [at, { pipe, traffic }] of this.lanes.entries()) {
       const bytes = traffic[WRITTEN] ?? 0;
@@ -165,7 +165,7 @@ export class ChunkStore {
   }
 
   /** Queues a new copy for the collector to examine. */
-  noteSealed(stored: Stored): void {
+  recordSealed(stored: StoredChunk): void {
     if (this.sealed.length < SEALED_COUNT_MAX) this.sealed.push(stored);
   }
 
@@ -218,13 +218,13 @@ export class ChunkStore {
   }
 
   /** The chunks whose copy is missing, or has the wrong size. */
-  *lacking<T extends Sized>(chunks: readonly T[]): Task<T[]> {
+  *lacking<T extends ChunkRef>(chunks: readonly T[]): Task<T[]> {
     const bytes = yield* this.bytesOf(chunks.map(({ id }) => id));
     const { blockBytes } = this.deps.settings;
     return chunks.filter(({ size }, at) => bytes[at] !== storedBytesOf(size, blockBytes));
   }
 
-  *isWhole(chunk: Sized, depth: Depth): Task<boolean> {
+  *isWhole(chunk: ChunkRef, depth: CheckDepth): Task<boolean> {
     const { deps } = this;
     const block = this.isSmall(chunk) ? this.small.read(chunk.id) : null;
     if (block === null) return yield* this.laneOf(chunk).call("isWhole", chunk, depth);
@@ -235,7 +235,7 @@ export class ChunkStore {
   }
 
   /** Makes a durable copy, each block from the first of these nodes that has it intact. */
-  *copy(chunk: Sized, sources: readonly NodeId[]): Task {
+  *copy(chunk: ChunkRef, sources: readonly NodeId[]): Task {
     const { deps, small } = this;
     if (!this.isSmall(chunk)) return yield* this.laneOf(chunk).call("copy", chunk, sources);
     // A damaged copy in the other form (row or file) would hide the new copy.
@@ -244,33 +244,33 @@ export class ChunkStore {
       if (small.has(chunk.id)) yield* small.remove([chunk.id]);
       return;
     }
-    if (!small.room.has(storedBytesOf(chunk.size, deps.settings.blockBytes))) throw diskFull();
+    if (!small.freeSpace.has(storedBytesOf(chunk.size, deps.settings.blockBytes))) throw diskFull();
     yield* small.write(chunk.id, yield* new BlockReader(this.mover).read(chunk, 0, sources));
     yield* this.lane.call("remove", [chunk.id]);
   }
 
   /** Makes a chunk that was found here durable. Any lane may have renamed it and not synced that yet. */
-  *adopt(chunk: Sized): Task {
+  *adopt(chunk: ChunkRef): Task {
     const lanes = this.isSmall(chunk) && this.small.has(chunk.id) ? [] : this.lanes;
     yield* forEachTask(lanes, lanes.length, function* ({ pipe }) {
       yield* pipe.call("adopt", chunk.id);
     });
   }
 
-  private laneOf({ id }: Pick<Sized, "id">): Pipe<ChunksOfLane> {
+  private laneOf({ id }: Pick<ChunkRef, "id">): Pipe<LaneChunkCalls> {
     return (this.lanes[counterOf(id) % this.lanes.length] ?? this.lanes[0]).pipe;
   }
 
   private *writeSmall(body: RequestOf<"chunk.write">): Task {
     if (!this.takesRows) return yield* this.laneOf(body).call("write", body);
-    mustBeIntact(body, this.deps.settings.blockBytes);
-    count(this.ownTraffic, WRITTEN, body.block.length);
+    requireIntact(body, this.deps.settings.blockBytes);
+    countTraffic(this.ownTraffic, WRITTEN, body.block.length);
     const stored = { id: body.id, bytes: body.block.length };
     yield* this.small.write(body.id, body.block);
-    this.noteSealed(stored);
+    this.recordSealed(stored);
   }
 
-  private isSmall({ size }: Sized): boolean {
+  private isSmall({ size }: ChunkRef): boolean {
     return size <= this.deps.small.bytesMax;
   }
 

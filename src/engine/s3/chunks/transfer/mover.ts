@@ -4,8 +4,8 @@
  */
 import type { NodeId } from "../../../base/ids.ts";
 import { TransferQueue } from "../../../host/transfer-queue.ts";
-import type { MoverDeps, Router } from "../deps.ts";
-import { ChunkReader, type Span } from "./reader.ts";
+import type { ChunkRouter, MoverDeps } from "../deps.ts";
+import { ChunkReader, type ChunkSpan } from "./reader.ts";
 import { StorePaces } from "./store-paces.ts";
 import { TransferWindow, WINDOW_BLOCKS_MAX } from "./transfer-window.ts";
 import { ChunkWriter, type NewChunk } from "./writer.ts";
@@ -13,9 +13,9 @@ import { ChunkWriter, type NewChunk } from "./writer.ts";
 /** Blocks in flight for all transfers of a node together. */
 const BLOCKS_IN_FLIGHT = 64;
 
-export class Mover {
+export class ChunkMover {
   readonly deps: MoverDeps;
-  readonly router: Router;
+  readonly router: ChunkRouter;
   readonly paces = new StorePaces();
   readonly uploads: TransferQueue;
   /** This many threads share the node's limits. */
@@ -23,7 +23,7 @@ export class Mover {
   /** Uploads and downloads in progress. */
   transferCount = 0;
 
-  constructor(deps: MoverDeps, router: Router, sharers: number) {
+  constructor(deps: MoverDeps, router: ChunkRouter, sharers: number) {
     this.deps = deps;
     this.router = router;
     this.uploads = new TransferQueue(deps, BLOCKS_IN_FLIGHT * deps.settings.blockBytes);
@@ -35,7 +35,7 @@ export class Mover {
   }
 
   /** Opens a reader. `firstSources` are the holders of the first span, if the caller knows them. */
-  openReader(spans: readonly Span[], firstSources?: readonly NodeId[]): ChunkReader {
+  openReader(spans: readonly ChunkSpan[], firstSources?: readonly NodeId[]): ChunkReader {
     return new ChunkReader(this, spans, new TransferWindow(this.deps, this.shareOf), firstSources);
   }
 

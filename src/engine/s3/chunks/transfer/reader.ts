@@ -12,15 +12,15 @@ import { Future, spawn, type Task, whenAny } from "../../../host/task.ts";
 import type { Answer } from "../../../wire/messages.ts";
 import { manifestRow, PartList } from "../../metadata/manifest.ts";
 import { inlineOf } from "../../metadata/objects.ts";
-import type { Rows } from "../../metadata/rows.ts";
+import type { S3Rows } from "../../metadata/rows.ts";
 import {
   type ChunkId,
   chunkName,
   type ObjectVersion,
-  type Part,
   rowKeys,
+  type S3Part,
 } from "../../metadata/schema.ts";
-import { dataOf, isBlockOf, type Sized } from "../blocks.ts";
+import { type ChunkRef, dataOf, isBlockOf } from "../blocks.ts";
 import type { MoverParts } from "../deps.ts";
 import type { TransferWindow } from "./transfer-window.ts";
 
@@ -31,23 +31,23 @@ const REMEMBERED_BYTES_MAX = 16 * 1_024 * 1_024;
 const REMEMBERED_PARTS_MIN = 256;
 
 /** Bytes `[from, to)` of a chunk. */
-export type Span = Sized & { readonly from: number; readonly to: number };
-type Piece = Pick<Part, "chunk" | "size">;
+export type ChunkSpan = ChunkRef & { readonly from: number; readonly to: number };
+type Piece = Pick<S3Part, "chunk" | "size">;
 
-export const partsOf = (rows: Rows, { manifest }: ObjectVersion): PartList | null =>
+export const readManifestParts = (rows: S3Rows, { manifest }: ObjectVersion): PartList | null =>
   manifest === null
     ? null
     : (rows.get(rowKeys.manifest(manifest), manifestRow)?.parts ?? PartList.of([]));
 
 /** An LRU cache of long manifests. A manifest never changes while a version names it. */
-export class Manifests {
+export class ManifestCache {
   private readonly remembered = new Map<number, PartList>();
   private bytes = 0;
 
-  partsOf(rows: Rows, version: ObjectVersion): PartList | null {
+  partsOf(rows: S3Rows, version: ObjectVersion): PartList | null {
     const { remembered } = this;
     if (version.manifest === null) return null;
-    const parts = remembered.get(version.manifest) ?? partsOf(rows, version);
+    const parts = remembered.get(version.manifest) ?? readManifestParts(rows, version);
     if (parts === null || parts.length < REMEMBERED_PARTS_MIN) return parts;
     if (!remembered.delete(version.manifest)) this.bytes += parts.encoded.length;
     remembered.set(version.manifest, parts);
@@ -61,22 +61,30 @@ export class Manifests {
 }
 
 /** An object version and the location of its data, read from one consistent state. */
-export type Located = {
+export type LocatedVersion = {
   readonly version: ObjectVersion;
   /** The object's parts, or null unless it came from a multipart upload. */
   readonly parts: PartList | null;
   readonly inline: Uint8Array | null;
 };
 
-export const locate = (rows: Rows, version: ObjectVersion, manifests?: Manifests): Located => ({
+export const locate = (
+  rows: S3Rows,
+  version: ObjectVersion,
+  manifests?: ManifestCache,
+): LocatedVersion => ({
   version,
-  parts: manifests?.partsOf(rows, version) ?? partsOf(rows, version),
+  parts: manifests?.partsOf(rows, version) ?? readManifestParts(rows, version),
   inline: inlineOf(rows, version),
 });
 
 /** The spans that hold bytes `[from, to)` of an object made of these parts, or of one piece. */
-export function spansOf(pieces: PartList | readonly [Piece], from: number, to: number): Span[] {
-  const spans: Span[] = [];
+export function chunkSpans(
+  pieces: PartList | readonly [Piece],
+  from: number,
+  to: number,
+): ChunkSpan[] {
+  const spans: ChunkSpan[] = [];
   const add = (id: ChunkId | null, start: number, size: number): void => {
     const span = { size, from: Math.max(from - start, 0), to: Math.min(to - start, size) };
     if (id !== null && span.from < span.to) spans.push({ id, ...span });
@@ -99,7 +107,7 @@ export class BlockReader {
   }
 
   /** One verified block, from the first of these nodes that has it. Throws if none has. */
-  *read(chunk: Sized, index: number, holders: readonly NodeId[]): Task<Uint8Array> {
+  *read(chunk: ChunkRef, index: number, holders: readonly NodeId[]): Task<Uint8Array> {
     const { avoided } = this;
     const { deps } = this.parts;
     const { id } = chunk;
@@ -169,7 +177,7 @@ export class ChunkReader {
 
   constructor(
     parts: MoverParts,
-    spans: readonly Span[],
+    spans: readonly ChunkSpan[],
     window: TransferWindow,
     firstSources?: readonly NodeId[],
   ) {
@@ -191,7 +199,7 @@ export class ChunkReader {
   }
 
   private *plan(
-    spans: readonly Span[],
+    spans: readonly ChunkSpan[],
     firstSources?: readonly NodeId[],
   ): Generator<Task<Uint8Array>> {
     const { blockBytes } = this.parts.deps.settings;
@@ -205,7 +213,11 @@ export class ChunkReader {
     }
   }
 
-  private *piece(span: Span, index: number, holders: Future<readonly NodeId[]>): Task<Uint8Array> {
+  private *piece(
+    span: ChunkSpan,
+    index: number,
+    holders: Future<readonly NodeId[]>,
+  ): Task<Uint8Array> {
     const { deps } = this.parts;
     const sources = yield* holders;
     const askedMs = deps.monotonicMs();

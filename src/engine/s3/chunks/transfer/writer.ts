@@ -14,7 +14,7 @@ import { Future, type Task, until } from "../../../host/task.ts";
 import type { TransferQueue } from "../../../host/transfer-queue.ts";
 import { type Chunk, type ChunkId, chunkName } from "../../metadata/schema.ts";
 import { makeBlock } from "../blocks.ts";
-import type { MoverDeps, MoverParts, Router } from "../deps.ts";
+import type { ChunkRouter, MoverDeps, MoverParts } from "../deps.ts";
 import type { StorePace } from "./store-paces.ts";
 import type { TransferWindow } from "./transfer-window.ts";
 
@@ -25,9 +25,9 @@ const BRIEF_LAG_MS = 50;
 /** Lagging stores may also add this share to the time that the chunk takes without them. */
 const LAG_SHARE = 0.5;
 /** A block that takes this long shows that the links are congested. */
-const CROWDED_MS = 1_000;
+const CONGESTED_MS = 1_000;
 /** An upload on congested links keeps its place in the queue for this many blocks: a usual part. */
-const TURN_BLOCKS = 32;
+const TICKET_BLOCKS = 32;
 /** A block's pieces are joined at this count. A slow client sends many, each costing more memory than its data. */
 const PIECE_COUNT_MAX = 512;
 
@@ -52,7 +52,7 @@ type Target = {
 export class ChunkWriter {
   readonly id: ChunkId;
   private readonly deps: MoverDeps;
-  private readonly router: Router;
+  private readonly router: ChunkRouter;
   private readonly ackCount: number;
   private readonly vital: NodeId | null;
   /** Unacknowledged blocks allowed per store. It shrinks when the node has many transfers. */
@@ -100,8 +100,8 @@ export class ChunkWriter {
       // A full block is held until more data comes, because it may be the last one.
       if (this.heldBytes === blockBytes) {
         yield* this.drain();
-        if (this.ticket === null && this.window.slowestMs < CROWDED_MS) this.send(false);
-        else yield* this.sendInTurn();
+        if (this.ticket === null && this.window.slowestMs < CONGESTED_MS) this.send(false);
+        else yield* this.sendQueued();
       }
       const piece = rest.subarray(0, blockBytes - this.heldBytes);
       if (this.pieces.push(piece) > PIECE_COUNT_MAX) this.pieces = [joinBytes(this.pieces)];
@@ -146,9 +146,10 @@ export class ChunkWriter {
   }
 
   /** Sends a block through the upload queue. If uploads shared a slow link evenly, all their clients would time out. */
-  private *sendInTurn(): Task {
+  private *sendQueued(): Task {
     const { uploads } = this;
-    if (this.ticket === null || this.index % TURN_BLOCKS === 0) this.ticket = uploads.takeTicket();
+    if (this.ticket === null || this.index % TICKET_BLOCKS === 0)
+      this.ticket = uploads.takeTicket();
     yield* uploads.start(
       this.heldBytes,
       until((done) => this.send(false, done)),

@@ -12,14 +12,14 @@ const RESERVE_SHARE = 0.05;
 const RESERVE_BYTES = { min: 64 * 1_024 ** 2, max: 1_024 ** 3 };
 
 /** With less free space than this, a node or a disk is chosen last for new chunks. */
-export const ROOMY_BYTES = 256 * 1_024 * 1_024;
+export const AMPLE_SPACE_BYTES = 256 * 1_024 * 1_024;
 
 export const reserveOf = ({ totalBytes }: Space): number =>
   Math.min(Math.max(RESERVE_BYTES.min, totalBytes * RESERVE_SHARE), RESERVE_BYTES.max);
 
 export const diskFull = (): EngineError => new EngineError("CHUNK_FULL", "the disk is full");
 
-export class Room {
+export class ChunkSpace {
   private readonly files: Files;
   private readonly freePageBytes: () => number;
   private measured: Space | null = null; // the measurement that the next two count down from

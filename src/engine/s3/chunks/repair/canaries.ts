@@ -11,7 +11,7 @@ import { chunkId } from "../../../wire/s3-messages.ts";
 import { changedAt } from "../../metadata/format.ts";
 import type { Chunk, ChunkId } from "../../metadata/schema.ts";
 import { chunkAt, isSampleWhole } from "../chunk-rows.ts";
-import { digestOf, type S3Deps } from "../deps.ts";
+import { changeDigest, type S3Deps } from "../deps.ts";
 import type { ChunkStore } from "../storage/store.ts";
 
 const LANDMARK_COUNT = 16;
@@ -24,7 +24,7 @@ const landmarksRow = record("landmarks of chunks", {
 });
 type LandmarksRow = ReturnType<typeof landmarksRow.decode>;
 
-export class Landmarks {
+export class CanaryChunks {
   private readonly deps: S3Deps;
   private readonly store: ChunkStore;
   private readonly saved: SavedCursor<LandmarksRow>;
@@ -51,7 +51,7 @@ export class Landmarks {
     const disks = this.isNeeded ? [null, ...deps.chunkDisks().map(({ name }) => name)] : [];
     const places: LandmarksRow["places"][number][] = [];
     for (const disk of disks.slice(0, PLACE_COUNT_MAX)) {
-      const name = digestOf(disk);
+      const name = changeDigest(disk);
       const { ids = [] } = this.saved.value.places.find((each) => each.name === name) ?? {};
       const areEnough = 2 * this.ownAmong(ids).length > ids.length;
       places.push({ name, ids: areEnough ? ids : yield* this.find(disk) });

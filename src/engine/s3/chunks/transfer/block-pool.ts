@@ -10,7 +10,7 @@ const SPARE_COUNT_MAX = 64;
 /** The pool is emptied once no buffer has been returned for this long. */
 const KEEP_MS = 1_000;
 
-export class SpareBlocks {
+export class BlockPool {
   private readonly host: Pick<Host, "timer">;
   private readonly blockLength: number;
   private readonly lent = new WeakMap<ArrayBufferLike, Uint8Array>();
@@ -32,7 +32,7 @@ export class SpareBlocks {
   }
 
   /** Returns a piece's buffer to the pool, or frees it if it is not from `take`. Nobody may read it afterwards. */
-  giveBack(piece: Uint8Array): void {
+  release(piece: Uint8Array): void {
     const block = this.lent.get(piece.buffer);
     this.lent.delete(piece.buffer);
     if (block === undefined || this.spare.length >= SPARE_COUNT_MAX) freeBuffer(piece);

@@ -12,7 +12,7 @@ import { record } from "../../../wire/record.ts";
 import type { ChunkId } from "../../metadata/schema.ts";
 import { CHECKSUM_BYTES } from "../blocks.ts";
 import { chunkAt } from "../chunk-rows.ts";
-import { disksText, type S3Deps } from "../deps.ts";
+import { disksDigest, type S3Deps } from "../deps.ts";
 import { RETRY_MS } from "../repair/repair.ts";
 import type { ChunkStore } from "./store.ts";
 
@@ -22,7 +22,7 @@ const WIDTH = { files: 4, rows: 32 };
 /** The stored digest of the disks on which the last pass found no misplaced chunk. */
 const settledRow = record("settled disks", { disks: text(16) });
 
-export class Settler {
+export class DiskMigrator {
   private readonly deps: S3Deps;
   private readonly store: ChunkStore;
   /** The repairer's lock, which keeps the collector from racing a copy. */
@@ -55,7 +55,7 @@ export class Settler {
   private *settleFiles(): Task {
     const { deps, saved, tried } = this;
     const changes = deps.diskChanges();
-    const disks = disksText(deps);
+    const disks = disksDigest(deps);
     const isRepeated = changes === tried?.changes;
     if (changes === 0 && deps.chunkDisks().length <= 1) return;
     if (disks === saved.value.disks && changes === (tried?.changes ?? 0)) return;

@@ -16,7 +16,7 @@ const SHOWN: readonly (readonly [Action, ops: readonly string[], detail: RegExp]
   ["GetBucketObjectLockConfiguration", ["configure"], /^object lock/],
 ];
 
-export function requireMaySee(permissions: Permissions, texts: readonly Uint8Array[]): void {
+export function requireRecordAccess(permissions: Permissions, texts: readonly Uint8Array[]): void {
   const denied = SHOWN.filter(([action]) => permissions.hasDenyOf(action));
   if (denied.length === 0) return;
   for (const text of texts) {

@@ -4,14 +4,14 @@
  * proportion to the versions that it has read.
  */
 import { daysAfter, type LifecycleRule } from "../../metadata/lifecycle.ts";
-import { digestOf } from "../deps.ts";
+import { changeDigest } from "../deps.ts";
 
 /** The pause for each version that a scan kept. Up to 60,000 versions, it ends before the next round. */
 const REST_MS_EACH = 10;
 
 type Ruled = { readonly id: number; readonly rules: readonly LifecycleRule[] };
 
-export class ExpiryRests {
+export class ExpiryThrottle {
   private readonly rests = new Map<number, { rules: string; fromMs: number; untilMs: number }>();
   private readonly restMsEach: number;
 
@@ -20,18 +20,18 @@ export class ExpiryRests {
   }
 
   /** Drops the pauses that are over, and those that begin after `nowMs`, which shows that a clock was wrong. */
-  passTo(nowMs: number): void {
+  advanceTo(nowMs: number): void {
     for (const [id, { fromMs, untilMs }] of this.rests)
       if (nowMs < fromMs || nowMs >= untilMs) this.rests.delete(id);
   }
 
   isResting({ id, rules }: Ruled): boolean {
-    return this.rests.get(id)?.rules === digestOf(rules);
+    return this.rests.get(id)?.rules === changeDigest(rules);
   }
 
   /** Begins a bucket's pause after a scan at the date `nowMs`, which kept `keptCount` versions. */
   scanned({ id, rules }: Ruled, nowMs: number, keptCount: number): void {
     const untilMs = Math.min(nowMs + keptCount * this.restMsEach, daysAfter(nowMs + 1, 0));
-    if (keptCount > 0) this.rests.set(id, { rules: digestOf(rules), fromMs: nowMs, untilMs });
+    if (keptCount > 0) this.rests.set(id, { rules: changeDigest(rules), fromMs: nowMs, untilMs });
   }
 }

@@ -7,7 +7,7 @@
 import { sleep } from "../../../host/host.ts";
 import type { Task } from "../../../host/task.ts";
 import { changedAt } from "../../metadata/format.ts";
-import { after } from "../../metadata/rows.ts";
+import { nextRowKey } from "../../metadata/rows.ts";
 import { keyParts, prefixes } from "../../metadata/schema.ts";
 import { catchUp, PAGE_ROWS, type S3Deps } from "../deps.ts";
 import type { Placement } from "../placement.ts";
@@ -19,9 +19,9 @@ type Parts = {
   readonly repairer: Repairer;
 };
 
-export class OwedCopies {
+export class UnderReplicated {
   /** Whether this node has tried to make every copy that it missed before its start. */
-  hasPaid = false;
+  hasCaughtUp = false;
   private readonly parts: Parts;
   /** The key at which the round goes on, or null between two rounds. */
   private from: Uint8Array | null = null;
@@ -33,9 +33,9 @@ export class OwedCopies {
     this.parts = parts;
   }
 
-  *pay(): Task {
+  *repair(): Task {
     const { deps, placement, repairer } = this.parts;
-    if (!this.hasPaid) yield* catchUp(deps);
+    if (!this.hasCaughtUp) yield* catchUp(deps);
     const { situation } = placement;
     const version = deps.read(changedAt);
     const isNew = situation !== this.seen?.situation;
@@ -54,9 +54,9 @@ export class OwedCopies {
         null,
       );
       const last = page[PAGE_ROWS - 1];
-      this.from = last === undefined ? null : after(last.key);
+      this.from = last === undefined ? null : nextRowKey(last.key);
       if (report.failed > 0) this.seen.version = null;
-      if (this.from === null) this.hasPaid = true;
+      if (this.from === null) this.hasCaughtUp = true;
       else if (this.isHurried || report.copied > 0) yield* sleep(deps, 1, "scan");
       else return;
     }

@@ -16,7 +16,7 @@ import {
   counterOf,
   rowKeys,
 } from "../metadata/schema.ts";
-import type { Done } from "../metadata/service.ts";
+import type { CommitResult } from "../metadata/service.ts";
 import { commit, type S3Deps } from "./deps.ts";
 
 type Boot = {
@@ -27,7 +27,7 @@ type Boot = {
   readonly open: Set<number>;
 };
 
-export class Sessions {
+export class ChunkIdAllocator {
   private readonly deps: S3Deps;
   private boot: Boot | null = null;
   private booting: Future<Boot> | null = null; // the `boot` command that all callers await
@@ -53,7 +53,7 @@ export class Sessions {
   }
 
   /** Runs the commit that uses an open ID, and closes the ID whatever the outcome. */
-  *commit(id: ChunkId, committing: Task<Done>): Task<Done> {
+  *commit(id: ChunkId, committing: Task<CommitResult>): Task<CommitResult> {
     try {
       const done = yield* committing;
       if (done.error !== "SessionOver") return done;
