@@ -23,7 +23,7 @@ export type BenchNode = "a" | "b";
 
 export type DriverBench = AsyncDisposable & {
   /** Hands a command to a node as a local client's request, and returns once the core has had it. Its answer, if any, shows in `replies`. */
-  tell(node: BenchNode, command: ToyCommand): Promise<void>;
+  report(node: BenchNode, command: ToyCommand): Promise<void>;
   /** Hands commands to a node at one moment, each as a local client's request. */
   tellAtOnce(node: BenchNode, commands: readonly ToyCommand[]): void;
   /** What the core of a node has seen since the node was last started. */
@@ -73,7 +73,7 @@ export function driverContract(title: string, open: () => Promise<DriverBench>):
     duty(
       "1: effects are taken in the order listed, and start comes first",
       async (bench, names, pings) => {
-        await bench.tell(
+        await bench.report(
           "a",
           command(
             ping(b, 1),
@@ -101,11 +101,11 @@ export function driverContract(title: string, open: () => Promise<DriverBench>):
       "2: send, answer and arm wait for the write listed before them, and only those behind it",
       async (bench, names, pings) => {
         bench.storage.pause();
-        await bench.tell(
+        await bench.report(
           "a",
           command(ping(b, 1), put(1, "x"), ping(b, 2), say("kept"), arm("t", 1)),
         );
-        await bench.tell("a", command(ping(b, 3)));
+        await bench.report("a", command(ping(b, 3)));
         await bench.passMs(20);
         await bench.settle();
         expect(pings()).toEqual([1, 3]);
@@ -128,7 +128,7 @@ export function driverContract(title: string, open: () => Promise<DriverBench>):
         `2: ${last.kind} waits for the write listed before it, and nothing after it is performed`,
         async (bench, _names, pings) => {
           bench.storage.pause();
-          await bench.tell("a", command(put(1, "x"), last, ping(b, 1)));
+          await bench.report("a", command(put(1, "x"), last, ping(b, 1)));
           await bench.settle();
           expect(bench.ended("a")).toBeNull();
           bench.storage.resume();
@@ -146,8 +146,8 @@ export function driverContract(title: string, open: () => Promise<DriverBench>):
     duty(
       "3: stored comes after the batch and all file changes, writes in the order asked for",
       async (bench) => {
-        await bench.tell("a", command(put(1, "one", "abc"), put(2, "two")));
-        await bench.tell("a", {
+        await bench.report("a", command(put(1, "one", "abc"), put(2, "two")));
+        await bench.report("a", {
           kind: "do",
           effects: [
             {
@@ -173,7 +173,7 @@ export function driverContract(title: string, open: () => Promise<DriverBench>):
       async (bench) => {
         const batch = [{ op: "put", key: TOY_KEY, value: utf8("there") }] as const;
         bench.storage.fullNext();
-        await bench.tell(
+        await bench.report(
           "a",
           command({
             kind: "write",
@@ -189,7 +189,7 @@ export function driverContract(title: string, open: () => Promise<DriverBench>):
           value: null,
           replicated: null,
         });
-        await bench.tell(
+        await bench.report(
           "a",
           command({
             kind: "write",
@@ -214,7 +214,7 @@ export function driverContract(title: string, open: () => Promise<DriverBench>):
         { change: "rename", file: "merge/other", to: TOY_FILE },
         { change: "append", file: TOY_FILE, at: 5, bytes: utf8(" second") },
       ] as const;
-      await bench.tell("a", command({ kind: "write", ticket: 1, db: "local", batch: [], files }));
+      await bench.report("a", command({ kind: "write", ticket: 1, db: "local", batch: [], files }));
       await bench.settle();
       expect(bench.record("a").seen.at(-1)).toMatchObject({
         name: "stored 1",
@@ -226,11 +226,11 @@ export function driverContract(title: string, open: () => Promise<DriverBench>):
       "4: a write refused for lack of space left nothing, and the core goes on",
       async (bench, names, pings) => {
         bench.storage.fullNext();
-        await bench.tell("a", command(put(1, "x", "text"), ping(b, 1), say("never")));
+        await bench.report("a", command(put(1, "x", "text"), ping(b, 1), say("never")));
         await bench.settle();
         expect(names("a")).toContain("full 1");
         expect(bench.record("a").seen.at(-1)).toMatchObject({ value: null, file: null });
-        await bench.tell("a", command(put(2, "y"), ping(b, 2)));
+        await bench.report("a", command(put(2, "y"), ping(b, 2)));
         await bench.settle();
         expect(names("a")).not.toContain("stored 1");
         expect(bench.record("a").seen.find(({ name }) => name === "stored 2")?.value).toBe("y");
@@ -243,11 +243,11 @@ export function driverContract(title: string, open: () => Promise<DriverBench>):
       "4: what a step lists behind a refused write never happens, also behind its later writes",
       async (bench, names, pings) => {
         bench.storage.fullNext();
-        await bench.tell(
+        await bench.report(
           "a",
           command(put(1, "x"), ping(b, 1), put(2, "y"), ping(b, 2), say("never")),
         );
-        await bench.tell("a", command(ping(b, 3)));
+        await bench.report("a", command(ping(b, 3)));
         await bench.settle();
         expect(names("a")).toContain("stored 2");
         expect(pings()).toEqual([3]);
@@ -257,7 +257,7 @@ export function driverContract(title: string, open: () => Promise<DriverBench>):
 
     duty("4: any other failed write is final", async (bench, names, pings) => {
       bench.storage.failNext();
-      await bench.tell(
+      await bench.report(
         "a",
         command(arm("t", 20), put(1, "x"), ping(b, 1), say("never"), put(2, "y"), ping(b, 2)),
       );
@@ -270,11 +270,11 @@ export function driverContract(title: string, open: () => Promise<DriverBench>):
     });
 
     duty("5: a snapshot shows what was stored and no part of what is on its way", async (bench) => {
-      await bench.tell("a", command(put(1, "old")));
+      await bench.report("a", command(put(1, "old")));
       await bench.settle();
       bench.storage.pause();
-      await bench.tell("a", command(put(2, "new")));
-      await bench.tell("a", command());
+      await bench.report("a", command(put(2, "new")));
+      await bench.report("a", command());
       await bench.settle();
       expect(bench.record("a").seen.at(-1)).toMatchObject({ name: "request do", value: "old" });
       bench.storage.resume();
@@ -285,14 +285,14 @@ export function driverContract(title: string, open: () => Promise<DriverBench>):
     duty(
       "6: an armed timer fires once; arming replaces, disarming ends it",
       async (bench, names) => {
-        await bench.tell(
+        await bench.report(
           "a",
           command(arm("once", 5), arm("moved", 5), arm("moved", 10_000), arm("gone", 5), {
             kind: "disarm",
             timer: "gone",
           }),
         );
-        await bench.tell(
+        await bench.report(
           "a",
           command(
             { kind: "arm", timer: "jitter", afterMs: 5, jitterMs: 5 },
@@ -308,8 +308,8 @@ export function driverContract(title: string, open: () => Promise<DriverBench>):
 
     duty("6: a disarm also ends an arm that waits for its write", async (bench, names) => {
       bench.storage.pause();
-      await bench.tell("a", command(put(1, "x"), arm("t", 1)));
-      await bench.tell("a", command({ kind: "disarm", timer: "t" }));
+      await bench.report("a", command(put(1, "x"), arm("t", 1)));
+      await bench.report("a", command({ kind: "disarm", timer: "t" }));
       bench.storage.resume();
       await bench.settle();
       await bench.passMs(20);
@@ -321,13 +321,13 @@ export function driverContract(title: string, open: () => Promise<DriverBench>):
       "7: a link that is gone is told by lost, and a later send finds the peer again",
       async (bench, names, pings) => {
         await bench.kill("b");
-        await bench.tell("a", command(ping(b, 1)));
+        await bench.report("a", command(ping(b, 1)));
         await bench.passMs(300);
         await bench.settle();
         expect(names("a")).toContain("lost b");
         await bench.start("b");
         for (let attempt = 0; attempt < 20 && !pings().includes(2); attempt++) {
-          await bench.tell("a", command(ping(b, 2)));
+          await bench.report("a", command(ping(b, 2)));
           await bench.passMs(100);
           await bench.settle();
         }
@@ -336,7 +336,7 @@ export function driverContract(title: string, open: () => Promise<DriverBench>):
     );
 
     duty("7: a peer that dies with a question open is told by lost", async (bench, names) => {
-      await bench.tell("a", command(ping(b, 1)));
+      await bench.report("a", command(ping(b, 1)));
       await bench.settle();
       expect(names("b")).toContain("request storage.ready");
       await bench.kill("b");
@@ -346,14 +346,14 @@ export function driverContract(title: string, open: () => Promise<DriverBench>):
     });
 
     duty("7 and 8: an answer comes back with its request's id, once", async (bench, names) => {
-      await bench.tell("b", command(ping(a, 7)));
+      await bench.report("b", command(ping(a, 7)));
       await bench.settle();
       const asked = bench
         .record("a")
         .seen.find(({ name }) => name === "request storage.ready")?.event;
       if (asked?.kind !== "request") throw new Error("a got no request");
       expect(asked.from).toBe(b);
-      await bench.tell("a", command(pong(asked.id), pong(asked.id), say("one"), say("two")));
+      await bench.report("a", command(pong(asked.id), pong(asked.id), say("one"), say("two")));
       await bench.settle();
       expect(names("b").filter((name) => name.startsWith("message"))).toEqual([
         "message storage.noted",
@@ -365,7 +365,7 @@ export function driverContract(title: string, open: () => Promise<DriverBench>):
     });
 
     duty("8: an answer to a peer that went away is dropped silently", async (bench, names) => {
-      await bench.tell("b", command(ping(a, 7)));
+      await bench.report("b", command(ping(a, 7)));
       await bench.settle();
       const asked = bench
         .record("a")
@@ -373,7 +373,7 @@ export function driverContract(title: string, open: () => Promise<DriverBench>):
       if (asked?.kind !== "request") throw new Error("a got no request");
       await bench.kill("b");
       await bench.start("b");
-      await bench.tell("a", command(pong(asked.id), say("still here")));
+      await bench.report("a", command(pong(asked.id), say("still here")));
       await bench.settle();
       expect(names("b")).toEqual(["start"]);
       expect(bench.replies("a")).toEqual(["still here"]);
@@ -383,15 +383,15 @@ export function driverContract(title: string, open: () => Promise<DriverBench>):
     duty(
       "9: a crash loses state, timers and what was not stored, and keeps the rest",
       async (bench, names, pings) => {
-        await bench.tell("a", command(put(1, "kept", "kept")));
+        await bench.report("a", command(put(1, "kept", "kept")));
         await bench.settle();
         bench.storage.pause();
-        await bench.tell("a", {
+        await bench.report("a", {
           kind: "do",
           effects: [put(2, "lost"), ping(b, 1), say("never")],
           on: { "timer t": [ping(b, 2)], start: [ping(b, 3)] },
         });
-        await bench.tell("a", command(arm("t", 20)));
+        await bench.report("a", command(arm("t", 20)));
         await bench.kill("a");
         bench.storage.resume();
         await bench.start("a");
@@ -408,7 +408,7 @@ export function driverContract(title: string, open: () => Promise<DriverBench>):
       "10: the clock of the process is read when an event is stepped, and never falls",
       async (bench) => {
         for (let i = 0; i < 3; i++) {
-          await bench.tell("a", command(arm("t", 20), say("armed")));
+          await bench.report("a", command(arm("t", 20), say("armed")));
           await bench.passMs(60);
           await bench.settle();
         }

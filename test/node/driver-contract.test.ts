@@ -83,7 +83,7 @@ async function openBench(): Promise<DriverBench> {
   };
   await settle();
   return {
-    tell: async (name, command) => tell(name, command),
+    report: async (name, command) => tell(name, command),
     tellAtOnce(name, commands) {
       for (const command of commands) tell(name, command);
     },

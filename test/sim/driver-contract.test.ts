@@ -24,7 +24,7 @@ function openBench(): DriverBench {
   settle(world);
   const a = nodeId("a");
   return {
-    async tell(node, command) {
+    async report(node, command) {
       const record = records.get(node);
       const before = record?.seen.length;
       calls[node].push(world.request(nodeId(node), command));

@@ -9,9 +9,9 @@ import { type IoRequest, sectorsOf } from "../../src/engine/sim/volume/connectio
 import { ScriptedVolumes } from "../../src/engine/sim/volume/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import type { Disk, IoError } from "../../src/engine/volume/disk.ts";
-import { type Asking, cloneSnapshot } from "../../src/engine/volume/layers/operator.ts";
+import { cloneSnapshot, type SnapshotRequest } from "../../src/engine/volume/layers/operator.ts";
 import { readBytes } from "../../src/engine/volume/layers/transfer.ts";
-import { isUntidy, treeOf } from "../../src/engine/volume/layers/tree.ts";
+import { needsCleanup, treeOf } from "../../src/engine/volume/layers/tree.ts";
 import { recoverVolume } from "../../src/engine/volume/operator.ts";
 import type { WireRequest } from "../../src/engine/wire/messages.ts";
 import { bodyBytes, DATA, HOLE } from "../../src/engine/wire/volume-messages.ts";
@@ -34,7 +34,7 @@ export function served(sizeBytes = 1_024 * BLOCK, windowBytes = SCENARIO_LIMITS.
     runFor(cluster.world, 5_000, () => !scenario.isWaiting);
     return sent?.outcome;
   };
-  const on = <T>(snapshot: string, command: (asking: Asking) => Task<T>, name = "v"): T =>
+  const on = <T>(snapshot: string, command: (asking: SnapshotRequest) => Task<T>, name = "v"): T =>
     cluster.finish(a, 60_000, (node) => command({ node, name, snapshot, timeoutMs: 5_000 }));
   const paxos = (request: WireRequest) =>
     cluster.finish(a, 5_000, function* ({ host }) {
@@ -115,14 +115,14 @@ export function served(sizeBytes = 1_024 * BLOCK, windowBytes = SCENARIO_LIMITS.
         .list("v")
         .filter((name) => /^(table|extent)/.test(name)),
     merge: () => {
-      runFor(cluster.world, 60_000, () => !isUntidy(treeOf(scenario.mapOf(volume))));
+      runFor(cluster.world, 60_000, () => !needsCleanup(treeOf(scenario.mapOf(volume))));
       expect(treeOf(scenario.mapOf(volume)).freed).toEqual([]);
     },
   };
 }
 
 export const byteAt = (block: number) =>
-  function* (asking: Asking): Task<number | undefined> {
+  function* (asking: SnapshotRequest): Task<number | undefined> {
     return (yield* readBytes(asking, block * BLOCK, BLOCK))[0];
   };
 

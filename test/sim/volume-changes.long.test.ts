@@ -7,13 +7,13 @@ import { readMirror } from "../../src/engine/sim/volume/audit.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { backupSnapshotName } from "../../src/engine/volume/layers/identity.ts";
 import {
-  type Asking,
   deleteSnapshot,
   findSnapshot,
   listSnapshots,
+  type SnapshotRequest,
   takeSnapshot,
 } from "../../src/engine/volume/layers/operator.ts";
-import { askExtents } from "../../src/engine/volume/layers/snapshot-disk.ts";
+import { requestExtents } from "../../src/engine/volume/layers/snapshot-disk.ts";
 import { changedRanges } from "../../src/engine/volume/layers/transfer.ts";
 import { EXTENT_BLOCKS } from "../../src/engine/volume/mirror/table-page.ts";
 import { deleteVolume } from "../../src/engine/volume/operator.ts";
@@ -25,7 +25,7 @@ const NIGHTLY = backupSnapshotName("0000000a", "a");
 
 /** The offsets of the blocks that have changed, or "everything". */
 const since = (mark: string) =>
-  function* (asking: Asking) {
+  function* (asking: SnapshotRequest) {
     const { isFull, ranges } = yield* changedRanges(asking, 0, mark);
     return isFull ? "everything" : ranges.map(({ offset }) => offset);
   };
@@ -87,10 +87,10 @@ test("after a recovery, every block has changed since an earlier snapshot, also 
   on("one", takeSnapshot);
   clone("one", [c]);
   const { mark } = on("mine", takeSnapshot, "clone");
-  function* changedInFirstTwo(asking: Asking) {
+  function* changedInFirstTwo(asking: SnapshotRequest) {
     const [{ id: volume }, { id }] = yield* findSnapshot(asking);
     const part = { volume, snapshot: 0, range: { first: 0, count: 2 } };
-    return (yield* askExtents(asking.node, part, id))?.map(({ kind }) => kind);
+    return (yield* requestExtents(asking.node, part, id))?.map(({ kind }) => kind);
   }
   const both = () => [on("one", changedInFirstTwo), on("mine", changedInFirstTwo, "clone")];
   expect(both()).toEqual([[0], [0]]);

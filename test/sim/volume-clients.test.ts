@@ -7,7 +7,7 @@ import { sectorsOf } from "../../src/engine/sim/volume/connection.ts";
 import { ScriptedVolumes } from "../../src/engine/sim/volume/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { successorOf } from "../../src/engine/volume/access.ts";
-import type { Edit } from "../../src/engine/volume/edits.ts";
+import type { MapEdit } from "../../src/engine/volume/edits.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
 import { editVolume } from "../../src/engine/volume/operator.ts";
 import { tagOf } from "../../src/engine/volume/owner/generations.ts";
@@ -194,7 +194,7 @@ test("an heir that has died while it waited writes nothing, although its close w
 
 test("an heir writes only once the holder has left, and not after it was detached", () => {
   const { cluster, world, map, history, client, write } = attached(3);
-  const edit = (change: Edit) =>
+  const edit = (change: MapEdit) =>
     cluster.finish(a, 10_000, (node) => editVolume(node, "v", change, 10_000));
   const writeAs = (id: string) => {
     const other = new AttachedClient({

@@ -4,8 +4,8 @@ import type { NodeId } from "../../src/engine/base/ids.ts";
 import { AttachedClient } from "../../src/engine/sim/volume/attached.ts";
 import { ScriptedVolumes } from "../../src/engine/sim/volume/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
-import { admits, shownAccess, takenBy } from "../../src/engine/volume/access.ts";
-import { type Edit, edited } from "../../src/engine/volume/edits.ts";
+import { admitsWriter, shownAccess, withWriter } from "../../src/engine/volume/access.ts";
+import { applyMapEdit, type MapEdit } from "../../src/engine/volume/edits.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
 import { NO_HOLDER } from "../../src/engine/volume/map.ts";
 import { editVolume } from "../../src/engine/volume/operator.ts";
@@ -55,7 +55,7 @@ function exclusiveVolume() {
     };
     return { client, write, close };
   };
-  const edit = (change: Edit) =>
+  const edit = (change: MapEdit) =>
     cluster.finish(a, 10_000, (node) => editVolume(node, "v", change, 10_000));
   const owner = () => cluster.activeOwner(map.id)!;
   return { cluster, map, join, edit, owner, access: () => owner().state.map.exclusive! };
@@ -139,18 +139,20 @@ test("an owner of 0.5.0 is told the host that each attachment counts as", () => 
   join(tag(2), "proxy", c);
   const stranger = "attach-0000000002";
   expect([...owner().gateways.sessions.all].map(({ host }) => host)).toEqual(["proxy", stranger]);
-  expect(admits({ holder: stranger, detached: [] }, { id: tag(2), host: "proxy" })).toBe(true);
+  expect(admitsWriter({ holder: stranger, detached: [] }, { id: tag(2), host: "proxy" })).toBe(
+    true,
+  );
 });
 
 test("bindings fit into the map, and take no place from detached hosts", () => {
   let { map } = exclusiveVolume();
   for (let count = 0; count < DETACHED_MAX; count++) {
     const caller = { id: tag(count), host: `${count}`.padEnd(90 + (count % 30), "x") };
-    const exclusive = takenBy(map.exclusive!, caller);
-    expect(takenBy(exclusive, caller)).toBe(exclusive);
+    const exclusive = withWriter(map.exclusive!, caller);
+    expect(withWriter(exclusive, caller)).toBe(exclusive);
     expect(exclusive.detached.length).toBeLessThanOrEqual(DETACHED_MAX);
     expect(exclusive.detached.filter(({ length }) => length > 128)).toEqual([]);
-    map = edited({ ...map, exclusive }, { kind: "detach", host: caller.host });
+    map = applyMapEdit({ ...map, exclusive }, { kind: "detach", host: caller.host });
   }
   expect(shownAccess(map.exclusive!).detached).toHaveLength(DETACHED_MAX);
 });

@@ -3,7 +3,6 @@ import { expect, setDefaultTimeout, test } from "bun:test";
 import { type Future, spawn } from "../../src/engine/host/task.ts";
 import { injectBitRot } from "../../src/engine/sim/volume/rot.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
-import { commandOwner } from "../../src/engine/volume/asking.ts";
 import type { LayerCommand } from "../../src/engine/volume/layers/commands.ts";
 import {
   cloneSnapshot,
@@ -13,7 +12,8 @@ import {
   takeSnapshot,
 } from "../../src/engine/volume/layers/operator.ts";
 import { changedRanges } from "../../src/engine/volume/layers/transfer.ts";
-import { PLAIN, readySnapshots } from "../../src/engine/volume/layers/tree.ts";
+import { readySnapshots, SINGLE_LAYER } from "../../src/engine/volume/layers/tree.ts";
+import { commandOwner } from "../../src/engine/volume/owner-calls.ts";
 import { a, BLOCK, b, byteAt, c, served } from "./served-volume.ts";
 
 setDefaultTimeout(120_000);
@@ -28,7 +28,7 @@ test("Paxos refuses to take a clone's snapshot or volume away, and a clone of a 
   expect(paxos({ kind: "volume.swap", map: without })).toMatchObject({ map: { version } });
   expect(paxos({ kind: "volume.delete", name, id })).toMatchObject({ code: "VOLUME_CONFLICT" });
   const origin = { volume: id, volumeName: name, snapshot: 7, snapshotName: "gone" };
-  const orphan = { ...map(), id: 8, name: "orphan", tree: { ...PLAIN, origin } };
+  const orphan = { ...map(), id: 8, name: "orphan", tree: { ...SINGLE_LAYER, origin } };
   expect(paxos({ kind: "volume.create", map: orphan })).toMatchObject({ code: "NOT_FOUND" });
 });
 

@@ -4,9 +4,9 @@ import { type Future, spawn, type Task } from "../../src/engine/host/task.ts";
 import { SCENARIO_LIMITS } from "../../src/engine/sim/volume/area.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import {
-  type Asking,
   deleteSnapshot,
   flattenVolume,
+  type SnapshotRequest,
   takeSnapshot,
 } from "../../src/engine/volume/layers/operator.ts";
 import { treeOf } from "../../src/engine/volume/layers/tree.ts";
@@ -19,7 +19,7 @@ setDefaultTimeout(120_000);
 /** Free space that leaves room for overwrites only. */
 const FULL_BYTES = SCENARIO_LIMITS.reserveBytes + 4 * 1_024 * 1_024;
 
-function* flatten(asking: Asking): Task {
+function* flatten(asking: SnapshotRequest): Task {
   while (!(yield* flattenVolume(asking)).isFlat);
 }
 

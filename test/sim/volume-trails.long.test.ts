@@ -8,7 +8,7 @@ import type { NodeId } from "../../src/engine/base/ids.ts";
 import { until } from "../../src/engine/host/task.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { HASH, RUN } from "../../src/engine/volume/mirror/journal-record.ts";
-import { Trail } from "../../src/engine/volume/mirror/trail.ts";
+import { TxnTrail } from "../../src/engine/volume/mirror/trail.ts";
 import { areInConflict, hasWholeTrail } from "../../src/engine/volume/owner/histories.ts";
 import { missingSource } from "../../src/engine/volume/owner/takeover.ts";
 import { HOLE, NO_BODY } from "../../src/engine/wire/volume-messages.ts";
@@ -195,7 +195,7 @@ function hashedAfterRestart(all: Served, change: () => void): number[] {
   change();
   all.world.startNode(c);
   runFor(all.world, 1_000);
-  const { first, hashes } = mirrorOn(all, c).store.trail.tell(0);
+  const { first, hashes } = mirrorOn(all, c).store.trail.report(0);
   return [...new Uint32Array(hashes.buffer)].flatMap((hash, at) => (hash === 0 ? [] : first + at));
 }
 
@@ -274,12 +274,16 @@ test("the trail that a checkpoint of an earlier release leaves in the file is no
 function witnessOf(all: Served, end: number, smallEnd: number, hashOf: (seq: number) => number) {
   const { state } = all.disk.owner();
   const { epoch } = state;
-  const trail = new Trail(state.host.limits, NO_BODY);
+  const trail = new TxnTrail(state.host.limits, NO_BODY);
   for (let seq = 1; seq <= end; seq++)
     if (hashOf(seq) !== 0) trail.add({ epoch, seq }, hashOf(seq), seq < smallEnd ? 256 : 65_536);
   const prefix = { epoch, seq: end };
-  const restarted = new Trail(state.host.limits, trail.encode());
-  return { report: { prefix, top: prefix }, trail: restarted.tell(0), recorded: { epoch, seq: 1 } };
+  const restarted = new TxnTrail(state.host.limits, trail.encode());
+  return {
+    report: { prefix, top: prefix },
+    trail: restarted.report(0),
+    recorded: { epoch, seq: 1 },
+  };
 }
 
 test("two histories differ in transactions whose hashes the longer one has dropped", () => {
@@ -323,6 +327,6 @@ test("a hash whose transaction was torn off is not given to the next one with it
 
 test("a trail stays short after a long gap", () => {
   const { trail } = mirrorOn(started(), c).store;
-  trail.add({ epoch: trail.tell(0).epoch, seq: 10_000_000 }, 7, 300);
-  expect(trail.tell(0).hashes.length).toBe(4_096);
+  trail.add({ epoch: trail.report(0).epoch, seq: 10_000_000 }, 7, 300);
+  expect(trail.report(0).hashes.length).toBe(4_096);
 });

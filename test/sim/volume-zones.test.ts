@@ -7,7 +7,7 @@ import { ScriptedVolumes } from "../../src/engine/sim/volume/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import type { VolumeLimits } from "../../src/engine/volume/host.ts";
 import { createVolume } from "../../src/engine/volume/operator.ts";
-import { byMirrors, nodesOf } from "../../src/engine/volume/placement.ts";
+import { nodesOf, rankForMirrors } from "../../src/engine/volume/placement.ts";
 import type { VolumeMap } from "../../src/engine/wire/volume-messages.ts";
 import { a, BLOCK, c, direct } from "./served-volume.ts";
 
@@ -56,7 +56,7 @@ test("a node gets mirrors in proportion to its capacity", () => {
   const maps: VolumeMap[] = [];
   while (maps.length < 8)
     maps.push({
-      mirrors: [{ node: byMirrors({ maps, presences, places })[0] }],
+      mirrors: [{ node: rankForMirrors({ maps, presences, places })[0] }],
     } as unknown as VolumeMap);
   expect(maps.flatMap(nodesOf).sort().join("")).toBe("aaaaaabb");
 });

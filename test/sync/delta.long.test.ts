@@ -183,7 +183,7 @@ describe("delta copies", () => {
     for (let n = 0; n < 40; n++) cluster.put(n * 5);
     cluster.lagging.add(C);
     for (let n = 0; n < 40; n++) cluster.put(n * 5 + 1);
-    cluster.tell(C, { kind: "sync.force" });
+    cluster.report(C, { kind: "sync.force" });
     cluster.runUntil(() => (cluster.state(C).requester.durable?.number ?? 0) >= 1, 30_000);
     cluster.restarts = false;
     for (const id of cluster.ids)

@@ -13,7 +13,7 @@ function forced(learners: readonly (typeof B)[]): SyncCluster {
   const cluster = new SyncCluster({ keys: 30 });
   cluster.begin({ laggard: null });
   for (const id of learners) cluster.learners.add(id);
-  cluster.tell(C, { kind: "sync.force" });
+  cluster.report(C, { kind: "sync.force" });
   cluster.runFor(20_000);
   return cluster;
 }
@@ -34,7 +34,7 @@ test("a version stored between the grant and the flag counts: it is not cleared 
   cluster.begin({ laggard: null });
   for (const id of [A, C]) cluster.lagging.add(id);
   cluster.put(1);
-  cluster.tell(C, { kind: "sync.force" });
+  cluster.report(C, { kind: "sync.force" });
   expect(
     cluster.runUntil(
       () => cluster.state(C).requester.phase === "clearing" && !cluster.isFlagged(C),
@@ -52,7 +52,7 @@ test("a version stored between the grant and the flag counts: it is not cleared 
 test("a cleared store is copied to without asking again, since it has no data and no member map", () => {
   const cluster = new SyncCluster({ keys: 30 });
   cluster.begin({ laggard: null });
-  cluster.tell(C, { kind: "sync.force" });
+  cluster.report(C, { kind: "sync.force" });
   expect(cluster.runUntil(() => cluster.state(C).requester.flag?.isCleared === true, 5_000)).toBe(
     true,
   );
@@ -70,7 +70,7 @@ test("if the majority goes away before the clear, the store returns to service",
   const cluster = new SyncCluster({ keys: 30, flushMs: [20, 20] });
   cluster.begin({ laggard: null });
   cluster.restarts = false;
-  cluster.tell(C, { kind: "sync.force" });
+  cluster.report(C, { kind: "sync.force" });
   expect(cluster.runUntil(() => cluster.state(C).requester.phase === "clearing", 5_000)).toBe(true);
   cluster.world.crashNode(cluster.state(C).requester.provider === A ? B : A);
   cluster.runFor(10_000);

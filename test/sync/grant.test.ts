@@ -138,7 +138,7 @@ test("a laggard that never finishes does not hold back trimming for ever", () =>
     monotonicMs < SYNC_TIMING.drainMaxMs + 2 * SYNC_TIMING.drainMs;
     monotonicMs += 10_000
   ) {
-    cluster.tell(B, { kind: "sync.recent-asked", peer: C });
+    cluster.report(B, { kind: "sync.recent-asked", peer: C });
     cluster.runFor(10_000);
   }
   expect(cluster.state(B).transfers.size).toBe(0);

@@ -72,7 +72,7 @@ export const stories: Readonly<Record<string, { readonly sees: string; run(): Si
       cluster.elect(B);
       for (let n = 0; n < 5; n++) cluster.put(n);
       cluster.runUntil(() => false, 100);
-      cluster.tell(C, { kind: "sync.force" });
+      cluster.report(C, { kind: "sync.force" });
       cluster.runUntil(() => cluster.isFlagged(C) && !cluster.isJoined(C), 30_000);
       cluster.runUntil(() => cluster.isJoined(C), 60_000);
       return cluster;

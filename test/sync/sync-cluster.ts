@@ -281,7 +281,7 @@ export class SyncCluster implements SyncClusterView {
   }
 
   /** The daemon hears it now. */
-  tell(id: NodeId, call: SyncCall): void {
+  report(id: NodeId, call: SyncCall): void {
     this.world.request(id, call);
   }
 
@@ -327,7 +327,7 @@ export class SyncCluster implements SyncClusterView {
     if (last >= upTo) return;
     if (last + 1 < this.model.first) {
       this.beliefs.set(id, { mustSync: true });
-      this.tell(id, { kind: "sync.facts" });
+      this.report(id, { kind: "sync.facts" });
       return;
     }
     this.setStore(id, upTo);
@@ -390,7 +390,7 @@ export class SyncCluster implements SyncClusterView {
     const now = `${this.leader} ${this.epoch} ${this.last} ${this.trimming?.to}`;
     if (now === this.told) return;
     this.told = now;
-    for (const id of this.ids) if (this.isUp(id)) this.tell(id, { kind: "sync.facts" });
+    for (const id of this.ids) if (this.isUp(id)) this.report(id, { kind: "sync.facts" });
   }
 
   /** The lowest rank that is up to date, where a majority is joined. */

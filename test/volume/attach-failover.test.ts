@@ -1,11 +1,11 @@
 /** The decisions of `cairn volume attach`, against nodes that a test answers by hand. */
 import { expect, test } from "bun:test";
-import { Failover, type Granted } from "../../src/engine/volume/attach/failover.ts";
-import type { Answered, LinkHooks, Sendable } from "../../src/engine/volume/attach/finder.ts";
+import { FailoverGateway, type GrantedExport } from "../../src/engine/volume/attach/failover.ts";
+import type { LinkHooks, ReplyCallback, Sendable } from "../../src/engine/volume/attach/finder.ts";
 import type { Lineage } from "../../src/engine/volume/attach/lineage.ts";
 import { Roster } from "../../src/engine/volume/attach/roster.ts";
 import { BufferPool } from "../../src/engine/volume/buffer-pool.ts";
-import type { Done, IoError } from "../../src/engine/volume/disk.ts";
+import type { IoDone, IoError } from "../../src/engine/volume/disk.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
 import { dataOffset } from "../../src/engine/volume/runs.ts";
 import type { Stamp } from "../../src/engine/volume/stamp.ts";
@@ -19,11 +19,11 @@ class Bench {
   readonly blocks = new Map<number, number>();
   /** What the client was told, such as `write 1 ok`. */
   readonly told: string[] = [];
-  readonly failover: Failover;
-  granted!: Granted;
+  readonly failover: FailoverGateway;
+  granted!: GrantedExport;
 
   constructor(limits = {}, nodes = ["a", "b"]) {
-    this.failover = new Failover({
+    this.failover = new FailoverGateway({
       limits: { ...VOLUME_LIMITS, ...limits },
       bufferPool: new BufferPool(true),
       roster: new Roster(nodes),
@@ -38,7 +38,7 @@ class Bench {
 
   join(): void {
     this.failover.join((outcome) => {
-      this.granted = outcome as Granted;
+      this.granted = outcome as GrantedExport;
     });
   }
 
@@ -57,14 +57,14 @@ class Bench {
   write(first: number, fill: number): boolean {
     const body = this.granted.connection.newBody(bodyBytes(DATA, 1)).fill(fill);
     const range = { kind: DATA, first, count: 1, keepHead: 0, keepTail: 0 };
-    return this.granted.connection.write({ ...range, body, done: this.tell(`write ${fill}`) });
+    return this.granted.connection.write({ ...range, body, done: this.report(`write ${fill}`) });
   }
 
   flush(): void {
-    this.granted.connection.flush(this.tell("flush"));
+    this.granted.connection.flush(this.report("flush"));
   }
 
-  private tell(what: string): Done {
+  private report(what: string): IoDone {
     return (error) => void this.told.push(`${what} ${error ?? "ok"}`);
   }
 }
@@ -76,7 +76,7 @@ class FakeLink {
   /** What it tells of a flush. */
   stamp: Stamp | undefined;
   closed: "orderly" | "reset" | null = null;
-  private readonly open: [Sendable, Answered][] = [];
+  private readonly open: [Sendable, ReplyCallback][] = [];
 
   constructor(
     private readonly bench: Bench,
@@ -85,7 +85,7 @@ class FakeLink {
     readonly hooks: LinkHooks,
   ) {}
 
-  send(operation: Sendable, done: Answered): void {
+  send(operation: Sendable, done: ReplyCallback): void {
     this.open.push([operation, done]);
   }
 
@@ -354,9 +354,9 @@ test("behind one address, a silent node is left for another, and for itself only
   const bench = new Bench({}, ["balancer"]);
   const objections = () =>
     ["own.a", "own.b", "other.a"].map(
-      (each) => bench.links.at(-1)!.hooks.objection!(each) !== null,
+      (each) => bench.links.at(-1)!.hooks.whyRejected!(each) !== null,
     );
-  bench.links[0]!.hooks.objection!("own.a");
+  bench.links[0]!.hooks.whyRejected!("own.a");
   bench.open("balancer");
   bench.write(1, 1);
   bench.pass(2_000);

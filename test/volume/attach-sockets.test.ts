@@ -9,20 +9,25 @@ import { SocketServer } from "../../src/engine/client/attach/socket-server.ts";
 import { NbdLink } from "../../src/engine/client/nbd-link.ts";
 import { until } from "../../src/engine/host/task.ts";
 import { ClientSocket } from "../../src/engine/node/volume/client-socket.ts";
-import { Failover } from "../../src/engine/volume/attach/failover.ts";
+import { FailoverGateway } from "../../src/engine/volume/attach/failover.ts";
 import type { LinkEnd } from "../../src/engine/volume/attach/finder.ts";
-import { type Report, Roster } from "../../src/engine/volume/attach/roster.ts";
+import { Roster, type RosterReport } from "../../src/engine/volume/attach/roster.ts";
 import { BufferPool } from "../../src/engine/volume/buffer-pool.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
 import { ClientSession } from "../../src/engine/volume/nbd/client.ts";
-import { type Export, Handshake, type Refusal } from "../../src/engine/volume/nbd/handshake.ts";
+import {
+  type Export,
+  type ExportRefusal,
+  Handshake,
+} from "../../src/engine/volume/nbd/handshake.ts";
 import { COMMAND, REQUEST_BYTES, REQUEST_MAGIC } from "../../src/engine/volume/nbd/protocol.ts";
 import { eventually } from "../cluster/eventually.ts";
 
 /** A node that is stopping. `end` says how its first connection has ended. */
 function stoppingNode(fingerprint?: string) {
   const end = Promise.withResolvers<string>();
-  const refuse = () => until<Refusal>((done) => done({ refused: "stopping", isTemporary: true }));
+  const refuse = () =>
+    until<ExportRefusal>((done) => done({ refused: "stopping", isTemporary: true }));
   const listener = Bun.listen<Handshake<Export>>({
     hostname: "127.0.0.1",
     port: 0,
@@ -53,9 +58,9 @@ test.each([
 ])("a stored address is checked, and the handshake ends softly: %s", async (fingerprint, why) => {
   using node = stoppingNode(fingerprint);
   const roster = await givenRoster(`${node.url}#own`);
-  const objection = (shown: string | null) => roster.objection(node.url, shown);
+  const objection = (shown: string | null) => roster.whyRejected(node.url, shown);
   const { refused } = await new Promise<LinkEnd>(
-    (ended) => new NbdLink(node.url, { name: "v" }, { objection, opened() {}, ended }),
+    (ended) => new NbdLink(node.url, { name: "v" }, { whyRejected: objection, opened() {}, ended }),
   );
   expect([refused, await node.end]).toEqual([expect.stringContaining(why), "aborted"]);
 });
@@ -75,7 +80,7 @@ test("a removed node is refused at any address, until a newer list or a leader n
   const member = (id: string) => ({ id, fingerprint: `own.${id}`, admin: id });
   const roster = new Roster();
   const isRefusedAfter = (ids: string, version: number, isLeader = false): boolean => {
-    const report: Report = {
+    const report: RosterReport = {
       ...member("a"),
       nbd: "a",
       members: [...ids].map(member),
@@ -83,7 +88,7 @@ test("a removed node is refused at any address, until a newer list or a leader n
       isLeader,
     };
     roster.learn([report]);
-    return roster.objection("a", "own.b") !== null;
+    return roster.whyRejected("a", "own.b") !== null;
   };
   expect([
     isRefusedAfter("ab", 1),
@@ -98,7 +103,7 @@ test("a client's death is noticed while its socket is full", async () => {
   const folder = stack.adopt(mkdtempSync(join(tmpdir(), "cairn-")), (path) =>
     rmSync(path, { recursive: true }),
   );
-  const failover = new Failover({
+  const failover = new FailoverGateway({
     limits: { ...VOLUME_LIMITS, inFlightBytes: 1 },
     bufferPool: new BufferPool(true),
     roster: new Roster(["a"]),

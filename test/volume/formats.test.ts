@@ -27,11 +27,11 @@ import { headChain, startOf } from "../../src/engine/volume/layers/tree.ts";
 import { MirrorBudget } from "../../src/engine/volume/mirror/budget.ts";
 import { openStore } from "../../src/engine/volume/mirror/open-store.ts";
 import { extentsOf, runsOf } from "../../src/engine/volume/mirror/queries.ts";
-import { prefixOf, readState } from "../../src/engine/volume/mirror/state-file.ts";
+import { prefixOf, readMirrorState } from "../../src/engine/volume/mirror/state-file.ts";
 import type { BlockStore } from "../../src/engine/volume/mirror/store.ts";
-import { HASH_BYTES, hashOf } from "../../src/engine/volume/mirror/trail.ts";
+import { HASH_BYTES, hashTxn } from "../../src/engine/volume/mirror/trail.ts";
 import { WriteQueue } from "../../src/engine/volume/mirror/write-queue.ts";
-import type { Range } from "../../src/engine/volume/runs.ts";
+import type { BlockRange } from "../../src/engine/volume/runs.ts";
 import { volumeService } from "../../src/engine/volume/service.ts";
 import { AREA_BLOCKS, END_BLOCK } from "../../src/engine/wire/volume-layers.ts";
 import { DATA, HOLE, type VolumeMap, ZERO } from "../../src/engine/wire/volume-messages.ts";
@@ -78,7 +78,7 @@ async function openFixture(
     },
     mark: (_, text) => opened.reject(new Error(text)),
   };
-  const { volume: id, sizeBytes } = readState(files, "disk")!;
+  const { volume: id, sizeBytes } = readMirrorState(files, "disk")!;
   const writes = new WriteQueue(files, opened.reject);
   const budget = new MirrorBudget(host as VolumeHost);
   new TaskScope().run(
@@ -147,12 +147,12 @@ test("a mirror of format 2 opens with the blocks of both layers and of its journ
 test("a mirror opens with the hashes of its state files and of its journal", async () => {
   await using undo = new AsyncDisposableStack();
   const store = await openFixture(join(FIXTURE, "../volume-trail-v1"), undo);
-  const { epoch, hashes } = store.trail.tell(1);
+  const { epoch, hashes } = store.trail.report(1);
   expect(prefixOf(store.state.position)).toEqual({ epoch, seq: 2 });
   for (const [block, text] of ["one", "two", "three"].entries()) {
     expect(blockOf(store, block)).toEqual(Buffer.alloc(BLOCK, text));
     const [run] = runsOf(store, { first: block, count: 1 });
-    expect(readU32be(hashes, block * HASH_BYTES)).toBe(hashOf(run!));
+    expect(readU32be(hashes, block * HASH_BYTES)).toBe(hashTxn(run!));
   }
 });
 
@@ -220,7 +220,7 @@ test("maps of format 3 open with their layers, and the mirror has those and the 
   const firstBytes = headChain(tree).map((layer) => blockOf(store, startOf(layer))[0]);
   expect(firstBytes).toEqual([3, 2, 1]);
   const calls = {
-    reply: (_: string, { ranges }: { ranges: Range[] }) =>
+    reply: (_: string, { ranges }: { ranges: BlockRange[] }) =>
       until<object>((done) => done({ kind: "volume.data", runs: runsOf(store, ranges[0]!) })),
   };
   const recorded = readRecord(calls as never, "a" as never, 0, { ...disk, tree: undefined });

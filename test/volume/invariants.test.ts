@@ -4,12 +4,12 @@ import { BufferPool } from "../../src/engine/volume/buffer-pool.ts";
 import { VOLUME_LIMITS, type VolumeHost } from "../../src/engine/volume/host.ts";
 import type { OwnerState } from "../../src/engine/volume/owner/state.ts";
 import { swapMap } from "../../src/engine/volume/owner/swap.ts";
-import { type Share, Window } from "../../src/engine/volume/owner/window.ts";
+import { Window, type WindowShare } from "../../src/engine/volume/owner/window.ts";
 import { type BlockRun, ZERO } from "../../src/engine/wire/volume-messages.ts";
 
 function add(window: Window, seq: number): void {
   const run: BlockRun = { kind: ZERO, first: 0, count: 1, epoch: 1, seq, body: new Uint8Array() };
-  window.add(run, { bytes: 0 } as Share, 0);
+  window.add(run, { bytes: 0 } as WindowShare, 0);
 }
 
 /** Returns a window that has released transaction 1 and holds transaction 2. */

@@ -53,8 +53,8 @@ function twoBudgets(): [MirrorBudget, MirrorBudget] {
 test("the blocks that one lane's checkpoints owe take room from the other", () => {
   const [first, second] = twoBudgets();
   const before = second.roomBytes();
-  first.owedBlocks = 10;
-  first.showTallies();
+  first.pendingBlocks = 10;
+  first.publishTallies();
   expect(second.roomBytes()).toBe(before - 10 * BLOCK_BYTES);
 });
 
@@ -74,7 +74,7 @@ test("one lane may use the node's whole cache, and gives half of it back to a se
       table.cachedCount++;
       budget.cachedPages++;
     }
-    for (const each of budgets.toReversed()) each.showTallies();
+    for (const each of budgets.toReversed()) each.publishTallies();
     return budgets.map(({ cachedPages }) => cachedPages);
   };
   expect(budgets.map(fill)).toEqual([

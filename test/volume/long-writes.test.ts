@@ -6,8 +6,8 @@ import { BufferPool } from "../../src/engine/volume/buffer-pool.ts";
 import { LONG_WRITE_BLOCKS_MAX } from "../../src/engine/volume/disk.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
 import { LanePlace, newTallies } from "../../src/engine/volume/lanes.ts";
-import { costOf, Window } from "../../src/engine/volume/owner/window.ts";
-import { Writes } from "../../src/engine/volume/owner/writes.ts";
+import { txnCost, Window } from "../../src/engine/volume/owner/window.ts";
+import { OwnerWrites } from "../../src/engine/volume/owner/writes.ts";
 import {
   bodyBytes,
   DATA,
@@ -18,7 +18,7 @@ import { MemoryServer } from "./memory-server.ts";
 import { CMD, MIB } from "./raw-nbd.ts";
 
 const body = new Uint8Array(bodyBytes(DATA, DATA_BLOCKS_MAX));
-const LONG_BYTES = costOf(DATA_BLOCKS_MAX, body);
+const LONG_BYTES = txnCost(DATA_BLOCKS_MAX, body);
 const newShare = () => ({ client: null, bytes: 0, isSlowed: false });
 
 function newOwner() {
@@ -30,7 +30,7 @@ function newOwner() {
     while (window.fits(share, LONG_BYTES))
       window.add({ kind: DATA, first: 0, count: DATA_BLOCKS_MAX, body }, share, 0);
   };
-  return { window, peers, fill, writes: new Writes({ host, window, peers }, {}) };
+  return { window, peers, fill, writes: new OwnerWrites({ host, window, peers }, {}) };
 }
 
 test.each([

@@ -9,10 +9,10 @@ import {
   type Export,
   Handshake,
   type HandshakeHooks,
-  type Terms,
+  type NegotiatedOptions,
 } from "../../src/engine/volume/nbd/handshake.ts";
 import type { Transport } from "../../src/engine/volume/nbd/output.ts";
-import { Session } from "../../src/engine/volume/nbd/session.ts";
+import { NbdSession } from "../../src/engine/volume/nbd/session.ts";
 import { addExtent } from "../../src/engine/volume/runs.ts";
 import { DATA, HOLE, SUM_BYTES } from "../../src/engine/wire/volume-messages.ts";
 import { BLOCK, MIB, RawNbd } from "./raw-nbd.ts";
@@ -42,7 +42,7 @@ export class MemoryServer {
   private readonly kinds = new Uint8Array(SIZE_BYTES / BLOCK).fill(HOLE);
   private readonly transport: Transport;
   private served: { push(chunk: Uint8Array): void };
-  session: Session | null = null;
+  session: NbdSession | null = null;
   private unread: Uint8Array[] | null = null;
 
   constructor(tls?: HandshakeHooks<Export>["tls"]) {
@@ -67,7 +67,7 @@ export class MemoryServer {
       },
       close: () => this.client.end(),
     };
-    let start: () => Session;
+    let start: () => NbdSession;
     this.served = new Handshake<Export>({
       tls,
       write: this.transport.write,
@@ -98,7 +98,7 @@ export class MemoryServer {
     for (const answer of held.reverse()) answer();
   }
 
-  private open(served: Export, terms: Terms): Session {
+  private open(served: Export, terms: NegotiatedOptions): NbdSession {
     const host = {
       timer: (_: number, __: string, work: () => void) => {
         const immediate = setImmediate(work);
@@ -106,7 +106,7 @@ export class MemoryServer {
       },
     };
     const connect = (client: Client): Disk => this.disk(client);
-    this.session = new Session({
+    this.session = new NbdSession({
       host,
       id: "1",
       transport: this.transport,

@@ -6,10 +6,10 @@ import { SimFiles } from "../../src/engine/sim/host/files.ts";
 import { VOLUME_LIMITS, type VolumeHost, type VolumeLimits } from "../../src/engine/volume/host.ts";
 import { LanePlace } from "../../src/engine/volume/lanes.ts";
 import { MirrorBudget } from "../../src/engine/volume/mirror/budget.ts";
+import { CheckpointScheduler } from "../../src/engine/volume/mirror/checkpoint-scheduler.ts";
 import { openStore } from "../../src/engine/volume/mirror/open-store.ts";
 import type { PutStatus } from "../../src/engine/volume/mirror/store.ts";
 import { PAGE_BLOCKS } from "../../src/engine/volume/mirror/table-page.ts";
-import { Upkeep } from "../../src/engine/volume/mirror/upkeep.ts";
 import { WriteQueue } from "../../src/engine/volume/mirror/write-queue.ts";
 import { fillSums } from "../../src/engine/volume/runs.ts";
 import { bodyBytes, DATA, HOLE, ZERO } from "../../src/engine/wire/volume-messages.ts";
@@ -50,7 +50,7 @@ function newNode(change: Partial<VolumeLimits> = {}) {
       openStore({ host, budget, writes, folder: name }, { id: 1, name, sizeBytes: 2 ** 40 }),
     );
     expect(isDamaged).toBe(false);
-    const upkeep = new Upkeep(store, new TaskScope());
+    const upkeep = new CheckpointScheduler(store, new TaskScope());
     return {
       store,
       upkeep,
@@ -258,9 +258,9 @@ test("a read that misses the cache does not wait for the disk, until it is prefe
   const { store } = open("v");
   const [range, data] = [{ first: 3, count: 2 }, new Uint8Array(2 * BLOCK)];
   files.dropCache();
-  expect(store.table.isAtHand(range)).toBe(false);
+  expect(store.table.isInCache(range)).toBe(false);
   new TaskScope().run(store.table.prefetch(range));
-  expect([store.table.isAtHand(range), store.readCached(range, data, 0)]).toEqual([true, false]);
+  expect([store.table.isInCache(range), store.readCached(range, data, 0)]).toEqual([true, false]);
   new TaskScope().run(store.prefetch([range]));
   expect([store.readCached(range, data, 0), data[0]]).toEqual([true, 1]);
 });

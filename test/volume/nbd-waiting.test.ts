@@ -32,7 +32,7 @@ test("a client has ten seconds beside the node's own pauses and work, and a minu
     const clock = new Clock();
     let count = 0;
     spawn(
-      new HandshakeDeadline(clock, () => count++).excuse(
+      new HandshakeDeadline(clock, () => count++).pauseDuring(
         workMs === Infinity ? new Future<void>()[Symbol.iterator]() : sleep(clock, workMs, "work"),
       ),
     );

@@ -2,18 +2,18 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { firstExtent } from "../../src/engine/volume/nbd/first-extent.ts";
-import { spansOf } from "../../src/engine/volume/owner/spans.ts";
-import type { Extent, Range } from "../../src/engine/volume/runs.ts";
+import { coverWithSpans } from "../../src/engine/volume/owner/spans.ts";
+import type { BlockRange, Extent } from "../../src/engine/volume/runs.ts";
 import { DATA, HOLE } from "../../src/engine/wire/volume-messages.ts";
 
-const blocksOf = (ranges: readonly Range[]): number[] =>
+const blocksOf = (ranges: readonly BlockRange[]): number[] =>
   ranges.flatMap(({ first, count }) => Array.from({ length: count }, (_, at) => first + at));
 
 test("the first extent is found by looking at a bounded multiple of its length", () => {
   for (const dataBlocks of [1, 255, 256, 257, 4_352, 100_000, 1_000_000]) {
     const results: (readonly Extent[] | null)[] = [];
     let looked = 0;
-    const extents = ({ first, count }: Range, done: (found: Extent[]) => void): void => {
+    const extents = ({ first, count }: BlockRange, done: (found: Extent[]) => void): void => {
       const data = Math.max(0, Math.min(count, dataBlocks - first));
       looked += count;
       done(
@@ -33,7 +33,7 @@ test("spans cover each block of overlapping ranges once, and no long gap", () =>
   const range = fc.record({ first: fc.nat(5_000), count: fc.nat(700) });
   fc.assert(
     fc.property(fc.array(range), (ranges) => {
-      const spans = spansOf(ranges, 500);
+      const spans = coverWithSpans(ranges, 500);
       expect(blocksOf(spans.flatMap(({ parts }) => parts))).toEqual(
         [...new Set(blocksOf(ranges))].sort((a, b) => a - b),
       );

@@ -2,16 +2,16 @@
 import { expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { immediateTask, toPromise } from "../../src/engine/host/task.ts";
-import { checkUpgraded } from "../../src/engine/volume/asking.ts";
-import { type Calls, failed } from "../../src/engine/volume/calls.ts";
+import { type VolumeCalls, volumeFailed } from "../../src/engine/volume/calls.ts";
 import { VOLUME_LIMITS, type VolumeHost } from "../../src/engine/volume/host.ts";
-import { Releases } from "../../src/engine/volume/releases.ts";
+import { checkUpgraded } from "../../src/engine/volume/owner-calls.ts";
+import { PeerReleases } from "../../src/engine/volume/releases.ts";
 
 const C = "c" as NodeId;
 const REPLIES = {
   current: { kind: "volume.result", call: 1, json: '{"mayUpgrade":false}' },
-  old: failed(1, "c does not own the volume now"),
-  down: failed(1, "the connection to c broke"),
+  old: volumeFailed(1, "c does not own the volume now"),
+  down: volumeFailed(1, "the connection to c broke"),
 };
 
 test("a member that is down counts as it last said, or else as upgraded in a finalized cluster", async () => {
@@ -28,7 +28,10 @@ test("a member that is down counts as it last said, or else as upgraded in a fin
       wasFinalized: () => isFinalized,
     };
     const calls = { reply: () => immediateTask(() => REPLIES[last]) };
-    const releases = new Releases(host as unknown as VolumeHost, calls as unknown as Calls);
+    const releases = new PeerReleases(
+      host as unknown as VolumeHost,
+      calls as unknown as VolumeCalls,
+    );
     expect(await toPromise(releases.probe(C))).toBe(last);
     releases.lost(C);
     const check = (): void => checkUpgraded({ releases }, new Map([[C, "down"]]), "a snapshot");

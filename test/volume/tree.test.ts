@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import {
   chainOf,
-  changed,
-  PLAIN,
+  SINGLE_LAYER,
+  updateTree,
   withHead,
   withoutLayer,
 } from "../../src/engine/volume/layers/tree.ts";
@@ -21,7 +21,7 @@ const snapshotOn = (layer: number): Snapshot => ({
   branch: 0,
   stamp: NO_STAMP,
 });
-const stacked = withHead(PLAIN, 1, NO_STAMP);
+const stacked = withHead(SINGLE_LAYER, 1, NO_STAMP);
 
 test.each<[string, Partial<LayerTree>]>([
   ["an id of its own", { layers: [layer(1, 0), layer(2, 1), layer(2, 1)] }],
@@ -33,11 +33,11 @@ test.each<[string, Partial<LayerTree>]>([
   ["names a layer", { snapshots: [snapshotOn(9)] }],
   ["no freed area has a layer", { freed: [0] }],
 ])("a change of the tree asserts: %s", (what, change) => {
-  expect(() => changed(stacked, change)).toThrow(what);
+  expect(() => updateTree(stacked, change)).toThrow(what);
 });
 
 test("a missing layer has no chain, and a layer with two children cannot be removed", () => {
   expect(() => chainOf(stacked, 9)).toThrow("broken invariant");
   const forked = withHead(stacked, 1, NO_STAMP);
-  expect(() => withoutLayer(forked, PLAIN.layers[0]!)).toThrow("two others need");
+  expect(() => withoutLayer(forked, SINGLE_LAYER.layers[0]!)).toThrow("two others need");
 });

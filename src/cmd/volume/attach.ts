@@ -24,12 +24,12 @@ import { WATCH_MS, Watchdog } from "../../engine/client/attach/watchdog.ts";
 import { NbdLink } from "../../engine/client/nbd-link.ts";
 import { openNotifier } from "../../engine/node/daemon/supervisor.ts";
 import { pause } from "../../engine/node/os/pause.ts";
-import { Failover, type Granted } from "../../engine/volume/attach/failover.ts";
+import { FailoverGateway, type GrantedExport } from "../../engine/volume/attach/failover.ts";
 import type { Roster } from "../../engine/volume/attach/roster.ts";
 import { BufferPool } from "../../engine/volume/buffer-pool.ts";
 import { VOLUME_LIMITS } from "../../engine/volume/host.ts";
 import { VOLUME_NAME } from "../../engine/volume/map.ts";
-import type { Refusal } from "../../engine/volume/nbd/handshake.ts";
+import type { ExportRefusal } from "../../engine/volume/nbd/handshake.ts";
 import { attachmentTag } from "../../engine/volume/owner/generations.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { volumeNameArg } from "./arguments.ts";
@@ -92,11 +92,11 @@ function failoverOf(
   roster: Roster,
   failures: string[],
   bufferPool: BufferPool,
-): Failover {
+): FailoverGateway {
   const { name } = ctx.args;
   const client = thisAttachment(resolve(ctx.options.socket ?? socketPath(name)));
   const printed = new Set<string>();
-  return new Failover({
+  return new FailoverGateway({
     limits: VOLUME_LIMITS,
     bufferPool,
     roster,
@@ -123,8 +123,8 @@ function failoverOf(
 }
 
 /** Waits until the volume is open. Returns null if a signal arrives first. */
-async function opened(ctx: Asked, failover: Failover): Promise<Granted | null> {
-  const { promise, resolve } = Promise.withResolvers<Granted | Refusal | null>();
+async function opened(ctx: Asked, failover: FailoverGateway): Promise<GrantedExport | null> {
+  const { promise, resolve } = Promise.withResolvers<GrantedExport | ExportRefusal | null>();
   const cancel = failover.join(resolve);
   if (ctx.signal.aborted) resolve(null);
   ctx.signal.addEventListener("abort", () => resolve(null));
@@ -148,7 +148,7 @@ async function waitUntil(
 }
 
 /** Watches the device. An error is left unhandled, so that the process exits without an orderly stop's waits. */
-async function watchDevice(ctx: Asked, failover: Failover): Promise<never> {
+async function watchDevice(ctx: Asked, failover: FailoverGateway): Promise<never> {
   const { name } = ctx.args;
   const watchdog = new Watchdog({ isShuttingDown, unmount: () => unmount(name) });
   for (;;) {
@@ -162,7 +162,11 @@ async function watchDevice(ctx: Asked, failover: Failover): Promise<never> {
   }
 }
 
-async function serve(ctx: Asked, failover: Failover, stack: AsyncDisposableStack): Promise<void> {
+async function serve(
+  ctx: Asked,
+  failover: FailoverGateway,
+  stack: AsyncDisposableStack,
+): Promise<void> {
   const { name } = ctx.args;
   const socket = resolve(ctx.options.socket ?? socketPath(name));
   const isDevice = ctx.options.socket === undefined;

@@ -7,9 +7,8 @@ import { EngineError } from "../base/errors.ts";
 import { spawn, type Task, toPromise, whenAll } from "../host/task.ts";
 import { bytesAnswer, jsonAnswer, splitTarget } from "../http/types.ts";
 import { SUCCESSOR_BYTES_MAX } from "../volume/access.ts";
-import { commandOwner } from "../volume/asking.ts";
 import type { CompareResult, OwnerCommand } from "../volume/commands.ts";
-import type { Edit } from "../volume/edits.ts";
+import type { MapEdit } from "../volume/edits.ts";
 import {
   cloneSnapshot,
   deleteSnapshot,
@@ -34,6 +33,7 @@ import {
   recoverVolume,
   volumeStatus,
 } from "../volume/operator.ts";
+import { commandOwner } from "../volume/owner-calls.ts";
 import { finishRestore, isUnfinished, mustBeFinished } from "../volume/restoring.ts";
 import type { TxnStatus, VolumeStatus } from "../volume/status.ts";
 import type { AdminCall, AdminHandlers, RouteResult, RoutesBelow } from "./admin.ts";
@@ -111,7 +111,7 @@ export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(
     const timeoutMs = volumeCallMs(call);
     return task({ node, name: call.name, snapshot: call.snapshot, timeoutMs });
   };
-  const edit = (call: Named, change: Edit): Task<VolumeStatus> =>
+  const edit = (call: Named, change: MapEdit): Task<VolumeStatus> =>
     run(call, ({ node, name, timeoutMs }) => editVolume(node, name, change, timeoutMs));
   /** The owner's answer is passed on as it is. The client checks it. */
   const ofOwner = <T>(call: Named, command: OwnerCommand): Task<T> =>

@@ -20,11 +20,11 @@ import {
   RUN,
   recordBytes,
 } from "../volume/mirror/journal-record.ts";
-import { type Replayed, recordsIn } from "../volume/mirror/replay.ts";
+import { type ReplayedRecord, recordsIn } from "../volume/mirror/replay.ts";
 import {
   type MirrorState,
   positionRecord,
-  readState,
+  readMirrorState,
   stateFileOf,
 } from "../volume/mirror/state-file.ts";
 import {
@@ -34,8 +34,8 @@ import {
   kindAt,
   PAGE_BLOCKS,
   PAGES_PER_EXTENT,
+  pageFileParts,
   pageNumberOf,
-  partsOf,
   removeChecks,
   setBit,
   stampAt,
@@ -112,7 +112,7 @@ export function mirrorFolders(disks: readonly string[]): Map<string, string> {
 /** Reads a mirror into records. Throws STORE_CORRUPT, or NOT_READY if it keeps changing during the read. */
 export async function* mirrorRecords(name: string, folder: string): AsyncGenerator<CaptureRecord> {
   for (let tries = 1; tries <= TRIES; tries++) {
-    const state = readState(files, folder);
+    const state = readMirrorState(files, folder);
     if (state === null) throw new EngineError("STORE_CORRUPT", "both state files are damaged");
     const mirror = new MirrorReading(folder, state);
     yield { kind: "pages", isFirst: true, pages: [] };
@@ -123,7 +123,7 @@ export async function* mirrorRecords(name: string, folder: string): AsyncGenerat
       yield { kind: "pages", isFirst: false, pages };
     const { kept, lost } = mirror.treeBlocks();
     const seemsDamaged = mirror.isDamaged || lost.length > 0;
-    const hasMoved = readState(files, folder)?.replayFrom !== state.replayFrom;
+    const hasMoved = readMirrorState(files, folder)?.replayFrom !== state.replayFrom;
     if (hasMoved || (seemsDamaged && tries < TRIES)) continue;
     yield { kind: "pages", isFirst: false, pages: lost };
     return yield { kind: "mirror", name, state: stateFileOf(mirror.finalState()), kept };
@@ -154,7 +154,7 @@ class MirrorReading {
   }
 
   /** Reads the journal, newest segment first, so that the records which it declares durable are found in the others. */
-  async journal(): Promise<{ readonly record: Replayed; readonly isWhole: boolean }[]> {
+  async journal(): Promise<{ readonly record: ReplayedRecord; readonly isWhole: boolean }[]> {
     const { folder, state } = this;
     const parts = [];
     for (const segment of segmentsIn(files, folder).reverse())
@@ -164,7 +164,7 @@ class MirrorReading {
   }
 
   /** Replays the journal's records, and stops at a torn tail. */
-  *replay(found: readonly { record: Replayed; isWhole: boolean }[]): Generator<PageRuns> {
+  *replay(found: readonly { record: ReplayedRecord; isWhole: boolean }[]): Generator<PageRuns> {
     const { segmentBytes, replayFrom } = this.state;
     const synced = found.reduce((most, { record }) => Math.max(most, record.synced), replayFrom);
     let expected = replayFrom;
@@ -209,7 +209,7 @@ class MirrorReading {
 
   private storedPage(extent: number, number: number): PageRuns {
     const page = blankPage();
-    for (const [at, bytes] of partsOf(number, page))
+    for (const [at, bytes] of pageFileParts(number, page))
       readNow(`${this.folder}/table.${extent}`, at, bytes);
     removeChecks(number, page);
     const runs: (PageRun & { count: number })[] = [];
@@ -228,7 +228,7 @@ class MirrorReading {
     return { number, runs: runsRecord.encode({ runs }) };
   }
 
-  private *journaledPages(record: Replayed): Generator<PageRuns> {
+  private *journaledPages(record: ReplayedRecord): Generator<PageRuns> {
     const { first, count, kind, epoch, seq, applied, allocatedBlocks } = record;
     const stamp = { epoch, seq };
     const top = laterStamp(this.position.top, stamp);
@@ -254,7 +254,7 @@ class MirrorReading {
     }
   }
 
-  private placeIn(record: Replayed, block: number): BlockLocation {
+  private placeIn(record: ReplayedRecord, block: number): BlockLocation {
     const { folder, state } = this;
     const { first, count, epoch, seq, offset, slot, body } = record;
     const known = { sum: readU32be(body, (block - first) * SUM_BYTES), stamp: { epoch, seq } };

@@ -8,7 +8,7 @@ import { CHECKSUM_BYTES, makeBlock } from "../s3/chunks/blocks.ts";
 import { CHUNKS_FOLDER, chunkPath, DAMAGED_FOLDER } from "../s3/chunks/storage/chunks.ts";
 import { extentFile } from "../volume/mirror/extents.ts";
 import { firstFileBytes, segmentFile } from "../volume/mirror/journal.ts";
-import { copiesIn, readState } from "../volume/mirror/state-file.ts";
+import { readMirrorState, stateFilesIn } from "../volume/mirror/state-file.ts";
 import {
   addChecks,
   blankPage,
@@ -16,9 +16,9 @@ import {
   kindAt,
   PAGE_BLOCKS,
   PAGES_PER_EXTENT,
-  type Page,
   setEntry,
   stampAt,
+  type TablePage,
 } from "../volume/mirror/table-page.ts";
 import { blockSum } from "../volume/runs.ts";
 import { BLOCK_BYTES, DATA } from "../wire/volume-messages.ts";
@@ -102,7 +102,7 @@ class StandInMirror {
   private readonly record: RecordOf<"mirror">;
   private readonly pages: ReadonlyMap<number, readonly Uint8Array[]>;
   private readonly block = new Uint8Array(BLOCK_BYTES);
-  private last: { readonly number: number; readonly page: Page } | null = null;
+  private last: { readonly number: number; readonly page: TablePage } | null = null;
 
   constructor(record: RecordOf<"mirror">, pages: ReadonlyMap<number, readonly Uint8Array[]>) {
     this.record = record;
@@ -116,9 +116,9 @@ class StandInMirror {
       stateFile.read(at, into);
       return into.length;
     };
-    const state = readState({ size: () => stateFile.size, readNow }, folder);
+    const state = readMirrorState({ size: () => stateFile.size, readNow }, folder);
     if (state === null) throw new Error(`the state of ${folder} is damaged`);
-    for (const path of copiesIn(folder)) yield [path, stateFile];
+    for (const path of stateFilesIn(folder)) yield [path, stateFile];
     yield [segmentFile(folder, 1), imageFileOf(NOTHING, firstFileBytes(state.segmentBytes))];
     const numbers = [...this.pages.keys()].sort((a, b) => a - b);
     for (const [extent, own] of Map.groupBy(numbers, (n) => Math.floor(n / PAGES_PER_EXTENT))) {
@@ -145,7 +145,7 @@ class StandInMirror {
   }
 
   /** Builds a page of block metadata, without checksums. */
-  private pageAt(number: number): Page {
+  private pageAt(number: number): TablePage {
     if (this.last?.number === number) return this.last.page;
     const page = blankPage();
     for (const encoded of this.pages.get(number) ?? [])

@@ -8,10 +8,16 @@ import { readU32be, readU64be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { clientTls } from "../node/http/fetch-node.ts";
 import { ClientSocket } from "../node/volume/client-socket.ts";
-import type { Answered, Link, LinkEnd, LinkHooks, Sendable } from "../volume/attach/finder.ts";
+import type {
+  ExportLink,
+  LinkEnd,
+  LinkHooks,
+  ReplyCallback,
+  Sendable,
+} from "../volume/attach/finder.ts";
 import type { Lineage } from "../volume/attach/lineage.ts";
 import type { IoError } from "../volume/disk.ts";
-import { type Asked, ClientSession } from "../volume/nbd/client.ts";
+import { ClientSession, type OutgoingRequest } from "../volume/nbd/client.ts";
 import { COMMAND, COMMAND_FLAG, ERRNO, STAMP_BYTES } from "../volume/nbd/protocol.ts";
 import { dataOffset } from "../volume/runs.ts";
 import { BLOCK_BYTES, DATA, ZERO } from "../wire/volume-messages.ts";
@@ -38,7 +44,7 @@ export function parseNbdUri(uri: string): URL {
   );
 }
 
-function askedFor(operation: Sendable, done: Asked["done"]): Asked {
+function askedFor(operation: Sendable, done: OutgoingRequest["done"]): OutgoingRequest {
   if (operation.kind === "flush") return { type: COMMAND.flush, offset: 0, length: 0, done };
   if (operation.kind === "read") {
     const { range, target, at } = operation;
@@ -54,7 +60,7 @@ function askedFor(operation: Sendable, done: Asked["done"]): Asked {
   return { type: COMMAND.write, offset, length, data: body.subarray(at, at + length), done };
 }
 
-export class NbdLink implements Link {
+export class NbdLink implements ExportLink {
   readonly node: string;
   /** The NBD session, or null until the socket has connected. */
   session: ClientSession | null = null;
@@ -114,7 +120,7 @@ export class NbdLink implements Link {
     return this.session?.lineage ?? null;
   }
 
-  send(operation: Sendable, done: Answered): void {
+  send(operation: Sendable, done: ReplyCallback): void {
     const data = operation.kind === "flush" && this.lineage ? new Uint8Array(STAMP_BYTES) : null;
     const answered = (errno: number): void => {
       if (errno !== 0) done(IO_ERRORS.find((name) => ERRNO[name] === errno) ?? "EIO");
@@ -165,7 +171,7 @@ export class NbdLink implements Link {
     }
     socket.setNoDelay(true);
     socket.setKeepAlive(true, KEEPALIVE_MS);
-    const { objection } = this.hooks;
+    const { whyRejected: objection } = this.hooks;
     const judge = (fingerprint: string | null): string | null => {
       this.limit(HANDSHAKE_MS);
       return objection?.(fingerprint) ?? null;

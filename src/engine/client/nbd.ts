@@ -2,7 +2,7 @@
  * An NBD client with promises, so that the demo and the benchmark need no outside tool.
  */
 import { EngineError } from "../base/errors.ts";
-import type { Asked } from "../volume/nbd/client.ts";
+import type { OutgoingRequest } from "../volume/nbd/client.ts";
 import { COMMAND } from "../volume/nbd/protocol.ts";
 import { NbdLink, parseNbdUri } from "./nbd-link.ts";
 
@@ -53,7 +53,7 @@ export class NbdClient implements Disposable {
     this.fail("the connection was closed");
   }
 
-  private request(request: Omit<Asked, "done">): Promise<void> {
+  private request(request: Omit<OutgoingRequest, "done">): Promise<void> {
     if (this.failure !== null) return Promise.reject(this.failure);
     const { promise, resolve, reject } = Promise.withResolvers<void>();
     this.rejections.add(reject);

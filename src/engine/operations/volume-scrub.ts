@@ -7,7 +7,7 @@ import type { ScrubSchedule } from "../host/scrub-schedule.ts";
 import type { Task } from "../host/task.ts";
 import { endOf } from "../volume/layers/tree.ts";
 import { wasActivated } from "../volume/map.ts";
-import type { Compared } from "../volume/owner/verify.ts";
+import type { RegionComparison } from "../volume/owner/verify.ts";
 import { flag, u53 } from "../wire/codec.ts";
 import { record } from "../wire/record.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
@@ -27,7 +27,7 @@ export type VolumeScrubDeps = Pick<NodeParts, "self" | "events" | "monotonicMs">
   rest(ms: number): Task;
   maps(): VolumeMap[];
   /** Reads and repairs one region of the volume's clean mirrors. */
-  verify(name: string, first: number): Task<Compared>;
+  verify(name: string, first: number): Task<RegionComparison>;
 };
 
 /**

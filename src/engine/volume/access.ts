@@ -14,7 +14,7 @@ const SIGN = ">";
 const isSigned = (entry: string): boolean => entry.startsWith(SIGN);
 
 /** A client connection: its ID, which may end with a tag, and its address as the gateway sees it. */
-export type Caller = { readonly id: string; readonly host: string };
+export type VolumeCaller = { readonly id: string; readonly host: string };
 /** Ties an attachment to a host. `formerRun` is the attachment's previous run, or empty. */
 type Binding = Attachment & { readonly formerRun: string; readonly host: string };
 
@@ -52,11 +52,14 @@ export function withSuccessor(
 }
 
 /** Drops the bindings that have ended or no longer fit. */
-export const tidied = (access: ExclusiveState): ExclusiveState =>
+export const pruneBindings = (access: ExclusiveState): ExclusiveState =>
   withSuccessor(access, successorOf(access));
 
 /** Returns the host that a connection counts as. Another attachment at the holder's address is a different host. */
-export function hostIn(access: ExclusiveState | undefined, { id, host }: Caller): string {
+export function effectiveHost(
+  access: ExclusiveState | undefined,
+  { id, host }: VolumeCaller,
+): string {
   const attachment = attachmentOf(id);
   if (access === undefined || attachment === null) return host;
   const stranger = `attach-${attachment.id}`;
@@ -68,21 +71,21 @@ export function hostIn(access: ExclusiveState | undefined, { id, host }: Caller)
 }
 
 /** Whether the caller gets a writable export. */
-export function admits(access: ExclusiveState | undefined, caller: Caller): boolean {
-  const host = hostIn(access, caller);
+export function admitsWriter(access: ExclusiveState | undefined, caller: VolumeCaller): boolean {
+  const host = effectiveHost(access, caller);
   if (access === undefined || access.holder === host) return true;
   if (access.detached.includes(host)) return false;
   return access.holder === "" || successorOf(access) === caller.host;
 }
 
 /** Renames the caller to the alias of its machine under which the map bars or admits it. */
-export function asKnownTo(
+export function resolveAlias(
   access: ExclusiveState,
-  caller: Caller,
+  caller: VolumeCaller,
   aliases: readonly string[],
-): Caller {
+): VolumeCaller {
   const all = [caller, ...aliases.map((host) => ({ id: caller.id, host }))];
-  const holds = (each: Caller): boolean => hostIn(access, each) === access.holder;
+  const holds = (each: VolumeCaller): boolean => effectiveHost(access, each) === access.holder;
   if (holds(caller)) return caller;
   const barred = all.find(({ host }) => access.detached.includes(host));
   return (
@@ -91,11 +94,11 @@ export function asKnownTo(
 }
 
 /** Returns the access to commit before the caller writes: `access` itself if nothing changes or it may not write. */
-export function takenBy(access: ExclusiveState, caller: Caller): ExclusiveState {
-  const host = hostIn(access, caller);
-  if (access.holder === "" && admits(access, caller)) {
+export function withWriter(access: ExclusiveState, caller: VolumeCaller): ExclusiveState {
+  const host = effectiveHost(access, caller);
+  if (access.holder === "" && admitsWriter(access, caller)) {
     const successor = successorOf(access) === host ? "" : successorOf(access);
-    return takenBy({ ...withSuccessor(access, successor), holder: host }, caller);
+    return withWriter({ ...withSuccessor(access, successor), holder: host }, caller);
   }
   const attachment = attachmentOf(caller.id);
   const formerRun = holdingAttachment(access)?.run ?? "";

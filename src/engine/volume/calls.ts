@@ -1,6 +1,6 @@
 /**
  * Request and reply on top of the one-way volume links. A call that gets no reply ends with
- * `volume.failed`.
+ * `volume.volumeFailed`.
  */
 import type { NodeId } from "../base/ids.ts";
 import { OpenCalls } from "../host/calls.ts";
@@ -12,16 +12,16 @@ import { CALLS_PER_LANE } from "./lanes.ts";
 
 type Numbered = Extract<VolumeMessage, { call: number }>;
 type WithoutNumber<T> = T extends unknown ? Omit<T, "call"> : never;
-export type Call = WithoutNumber<Numbered>;
-export type Reply = Numbered;
+export type VolumeRpc = WithoutNumber<Numbered>;
+export type VolumeReply = Numbered;
 
-export class Calls extends OpenCalls<Reply> {
+export class VolumeCalls extends OpenCalls<VolumeReply> {
   private readonly host: VolumeHost;
   private readonly queues = new Map<NodeId, TransferQueue>();
 
   /** IDs start at random, so that a reply to an earlier run of this node matches nothing. */
   constructor(host: VolumeHost) {
-    super(host.lane.number * CALLS_PER_LANE + (host.random() % (CALLS_PER_LANE / 2)), failed);
+    super(host.lane.number * CALLS_PER_LANE + (host.random() % (CALLS_PER_LANE / 2)), volumeFailed);
     this.host = host;
   }
 
@@ -35,15 +35,20 @@ export class Calls extends OpenCalls<Reply> {
   }
 
   /** Sends a request. One that belongs to an attachment is grouped by its volume. */
-  ask(to: NodeId, body: Call, timeoutMs: number, done: (reply: Reply) => void): void {
+  request(
+    to: NodeId,
+    body: VolumeRpc,
+    timeoutMs: number,
+    done: (reply: VolumeReply) => void,
+  ): void {
     const volume = "link" in body && body.link !== 0 ? body.volume : null;
     const call = this.add(to, done, this.host.monotonicMs() + timeoutMs, volume);
     this.host.send(to, { ...body, call });
   }
 
-  /** Makes a call as `ask` does, and returns the reply to a task. */
-  reply(to: NodeId, body: Call, timeoutMs: number): Task<Reply> {
-    return until((done) => this.ask(to, body, timeoutMs, done));
+  /** Makes a call as `request` does, and returns the reply to a task. */
+  reply(to: NodeId, body: VolumeRpc, timeoutMs: number): Task<VolumeReply> {
+    return until((done) => this.request(to, body, timeoutMs, done));
   }
 }
 
@@ -52,11 +57,11 @@ const REASON_CHARS_MAX = 300;
 export const clipReason = (reason: string): string =>
   reason.slice(0, REASON_CHARS_MAX).toWellFormed();
 
-export const failed = (call: number, reason: string): VolumeMessageOf<"volume.failed"> => ({
+export const volumeFailed = (call: number, reason: string): VolumeMessageOf<"volume.failed"> => ({
   kind: "volume.failed",
   call,
   reason: clipReason(reason),
 });
 
-export const reasonOf = (reply: Reply): string =>
+export const reasonOf = (reply: VolumeReply): string =>
   reply.kind === "volume.failed" ? reply.reason : `unexpected reply ${reply.kind}`;

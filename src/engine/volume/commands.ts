@@ -6,7 +6,7 @@ import { EngineError } from "../base/errors.ts";
 import { sleep } from "../host/host.ts";
 import { type Task, until } from "../host/task.ts";
 import { BLOCK_BYTES } from "../wire/volume-messages.ts";
-import type { Edit } from "./edits.ts";
+import type { MapEdit } from "./edits.ts";
 import { type LayerCommand, runLayerCommand } from "./layers/commands.ts";
 import { endOf } from "./layers/tree.ts";
 import { validPrefix } from "./map.ts";
@@ -15,19 +15,19 @@ import type { Owner } from "./owner/owner.ts";
 import type { Peer } from "./owner/peer.ts";
 import { countChanged } from "./owner/resync.ts";
 import type { OwnerState } from "./owner/state.ts";
-import { type Compared, type Comparison, compareRegion } from "./owner/verify.ts";
+import { type Comparison, compareRegion, type RegionComparison } from "./owner/verify.ts";
 import { ownerStatus, txnStatus } from "./status.ts";
 
 export type OwnerCommand =
   | LayerCommand
   | { readonly kind: "status"; readonly countsDirty: boolean }
   | { readonly kind: "txns" }
-  | { readonly kind: "edit"; readonly edit: Edit }
+  | { readonly kind: "edit"; readonly edit: MapEdit }
   | { readonly kind: "resync"; readonly mirror: string | null }
   /** Without `mirrors`, compares all clean ones. */
   | ({ readonly kind: "compare"; readonly mirrors: readonly string[] | null } & Comparison);
 
-export type CompareResult = Compared & {
+export type CompareResult = RegionComparison & {
   /** The end position. The comparison is complete once `next` reaches it. */
   readonly end: number;
   readonly mirrors: readonly string[];

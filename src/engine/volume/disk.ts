@@ -4,11 +4,11 @@
  * of one mirror.
  * A callback may be called before the method returns.
  */
-import type { Extent, Range } from "./runs.ts";
+import type { BlockRange, Extent } from "./runs.ts";
 import type { Stamp } from "./stamp.ts";
 
 export type IoError = "EIO" | "ENOSPC" | "EPERM" | "ESHUTDOWN";
-export type Done = (error: IoError | null) => void;
+export type IoDone = (error: IoError | null) => void;
 
 /** Blocks of one write with data: 256 KiB, unless `takesLongWrites`. Longer requests become several writes. */
 export const WRITE_BLOCKS_MAX = 64;
@@ -18,7 +18,7 @@ export const WRITE_BLOCKS_MAX = 64;
  */
 export const LONG_WRITE_BLOCKS_MAX = 128;
 
-export type Write = Range & {
+export type Write = BlockRange & {
   /** `DATA`, `ZERO` or `HOLE`. */
   readonly kind: number;
   /** The data, in the layout of a run's body but without checksums. The volume takes ownership of it. */
@@ -26,7 +26,7 @@ export type Write = Range & {
   /** Bytes at the start of the first block and at the end of the last that keep their content. */
   readonly keepHead: number;
   readonly keepTail: number;
-  readonly done: Done;
+  readonly done: IoDone;
 };
 
 /** The connection as the volume sees it. */
@@ -42,22 +42,22 @@ export type Client = {
 
 export type Disk = {
   /** Reads at most 256 blocks into `target` at offset `at`. */
-  read(range: Range, target: Uint8Array, at: number, done: Done): void;
+  read(range: BlockRange, target: Uint8Array, at: number, done: IoDone): void;
   /** Reads if that needs no waiting. Otherwise returns false, and may have changed the target. */
-  readNow?(range: Range, target: Uint8Array, at: number): boolean;
+  readNow?(range: BlockRange, target: Uint8Array, at: number): boolean;
   /** Whether the range is known, without waiting, to be a hole. */
-  isKnownHole?(range: Range): boolean;
+  isKnownHole?(range: BlockRange): boolean;
   /** Whether the next write may have `LONG_WRITE_BLOCKS_MAX` blocks, which costs less than two of the usual size. */
   takesLongWrites?(): boolean;
   /** A buffer for the body of a write. It may contain an earlier one. */
   newBody?(length: number): Uint8Array;
   /** Returns false if the write has to wait. The client then sends no other until `resume`. */
   write(write: Write): boolean;
-  flush(done: Done): void;
+  flush(done: IoDone): void;
   /** The stamp up to which the flush that is being answered has made writes durable. */
   readonly flushedUpTo?: Stamp;
   /** Reports the block status, perhaps of less than the range, or null on an error. */
-  extents(range: Range, done: (extents: readonly Extent[] | null) => void): void;
+  extents(range: BlockRange, done: (extents: readonly Extent[] | null) => void): void;
   /** Closes the disk after its client has gone. Admitted writes still complete. */
   close(isClosedByClient?: boolean): void;
 };

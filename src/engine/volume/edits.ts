@@ -9,8 +9,8 @@ import {
   MIRRORS_MAX,
   type VolumeMap,
 } from "../wire/volume-messages.ts";
-import { holdingAttachment, successorOf, tidied, withSuccessor } from "./access.ts";
-import { changed, treeOf } from "./layers/tree.ts";
+import { holdingAttachment, pruneBindings, successorOf, withSuccessor } from "./access.ts";
+import { treeOf, updateTree } from "./layers/tree.ts";
 import {
   checkAnswerMode,
   checkNameAndSize,
@@ -21,7 +21,7 @@ import {
   wasActivated,
 } from "./map.ts";
 
-export type Settings = {
+export type MapSettings = {
   readonly answer?: string | undefined;
   readonly writeQuorum?: number | undefined;
   readonly exclusive?: boolean | undefined;
@@ -31,8 +31,8 @@ export type Settings = {
   readonly heir?: string | undefined;
 };
 
-export type Edit =
-  | ({ readonly kind: "set" } & Settings)
+export type MapEdit =
+  | ({ readonly kind: "set" } & MapSettings)
   | { readonly kind: "resize"; readonly sizeBytes: number }
   /** A detach names its host, so that a repeated command cannot cut off the next holder. */
   | { readonly kind: "detach"; readonly host: string }
@@ -45,7 +45,7 @@ export type Edit =
 export const ADDED_REASON = "it was just added";
 
 /** Returns the map after an edit, which is idempotent. Throws BAD_OPTION, VOLUME_CONFLICT. */
-export function edited(map: VolumeMap, edit: Edit): VolumeMap {
+export function applyMapEdit(map: VolumeMap, edit: MapEdit): VolumeMap {
   if (edit.kind === "set")
     return handedTo(withSettings(withQuorum(map, edit.writeQuorum), edit), edit.heir);
   if (edit.kind === "detach") return withoutHost(map, edit.host);
@@ -79,7 +79,9 @@ function withSize(map: VolumeMap, sizeBytes: number): VolumeMap {
       "VOLUME_CONFLICT",
       `${map.name} has ${map.sizeBytes} bytes, and cannot shrink to ${sizeBytes}`,
     );
-  return sizeBytes === map.sizeBytes ? map : { ...map, sizeBytes, tree: changed(treeOf(map), {}) };
+  return sizeBytes === map.sizeBytes
+    ? map
+    : { ...map, sizeBytes, tree: updateTree(treeOf(map), {}) };
 }
 
 function withQuorum(map: VolumeMap, writeQuorum = map.writeQuorum): VolumeMap {
@@ -89,14 +91,14 @@ function withQuorum(map: VolumeMap, writeQuorum = map.writeQuorum): VolumeMap {
 
 function withSettings(
   map: VolumeMap,
-  { answer = map.answer, exclusive, admit }: Settings,
+  { answer = map.answer, exclusive, admit }: MapSettings,
 ): VolumeMap {
   checkAnswerMode(answer);
   const access =
     exclusive === false ? undefined : (map.exclusive ?? (exclusive ? NO_HOLDER : undefined));
   if (access === undefined || admit === undefined) return { ...map, answer, exclusive: access };
   const detached = access.detached.filter((host) => host !== admit);
-  return { ...map, answer, exclusive: tidied({ ...access, detached }) };
+  return { ...map, answer, exclusive: pruneBindings({ ...access, detached }) };
 }
 
 function accessOf({ exclusive, name }: VolumeMap): ExclusiveState {
@@ -126,7 +128,7 @@ function withoutHost(map: VolumeMap, host: string): VolumeMap {
   const { holder, detached } = successorOf(before) === host ? withSuccessor(before, "") : before;
   return withAccess(
     map,
-    tidied({ holder: holder === host ? "" : holder, detached: [...detached, host] }),
+    pruneBindings({ holder: holder === host ? "" : holder, detached: [...detached, host] }),
   );
 }
 

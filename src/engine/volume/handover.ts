@@ -6,16 +6,16 @@ import type { NodeId } from "../base/ids.ts";
 import { sleep } from "../host/host.ts";
 import { allOf, type Task, until } from "../host/task.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
-import type { Calls } from "./calls.ts";
+import type { VolumeCalls } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
 import type { Owner } from "./owner/owner.ts";
-import { byOwners } from "./placement.ts";
-import type { Releases } from "./releases.ts";
+import { rankForOwner } from "./placement.ts";
+import type { PeerReleases } from "./releases.ts";
 
 export type HandoverNode = {
   readonly host: VolumeHost;
-  readonly calls: Calls;
-  readonly releases: Releases;
+  readonly calls: VolumeCalls;
+  readonly releases: PeerReleases;
   readonly owners: ReadonlyMap<number, Owner>;
   maps(): VolumeMap[];
   mapOf(volume: number): VolumeMap | undefined;
@@ -43,7 +43,7 @@ export function* handOver(
   let maps = node.maps();
   const steps: Task[] = [];
   for (const owner of owners) {
-    const ranked = byOwners(clean(owner), maps, presences);
+    const ranked = rankForOwner(clean(owner), maps, presences);
     const successor = ranked.find((each) => presences.get(each) === "current") ?? ranked[0];
     if (successor === undefined) continue;
     maps = maps.map((map) => (map.id === owner.state.map.id ? { ...map, owner: successor } : map));

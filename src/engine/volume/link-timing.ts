@@ -4,14 +4,14 @@
  */
 import type { NodeId } from "../base/ids.ts";
 import { allOf, type Task } from "../host/task.ts";
-import type { Calls } from "./calls.ts";
+import type { VolumeCalls } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
 import { PROBED_VOLUME } from "./releases.ts";
 
 export const PADDING_BYTES = 256 * 1_024;
 const TIMEOUT_MS = 10_000;
 
-type Prober = { readonly host: VolumeHost; readonly calls: Calls };
+type Prober = { readonly host: VolumeHost; readonly calls: VolumeCalls };
 /** A probe request. With `passTo`, the receiver times a padded probe to that node. */
 type Question = { readonly passTo?: NodeId };
 /** The times in a probe's reply. `arrivedMs` is on the replying node's clock. */
@@ -28,7 +28,7 @@ function* request({ calls }: Prober, to: NodeId, question: Question, bytes = 0):
 }
 
 /** Returns the times for the answer to a probe that has just arrived. */
-export function* timesFor(node: Prober, json: string): Task<ProbeTimes> {
+export function* probeTimesFor(node: Prober, json: string): Task<ProbeTimes> {
   const arrivedMs = node.host.monotonicMs();
   const { passTo } = JSON.parse(json) as Question; // made by a member
   if (passTo === undefined) return { arrivedMs };

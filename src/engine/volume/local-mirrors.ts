@@ -7,24 +7,24 @@ import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { Task, TaskScope } from "../host/task.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../wire/volume-messages.ts";
-import { type Calls, failed } from "./calls.ts";
+import { type VolumeCalls, volumeFailed } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
 import { VOLUME_NAME, wasActivated } from "./map.ts";
+import { type MirrorDrive, MirrorDrives, unlessLost } from "./mirror/drives.ts";
 import { isMirrorFile, isSecondCopy, removeMirrorFiles } from "./mirror/folder.ts";
-import { type Home, Homes, unlessLost } from "./mirror/homes.ts";
 import { Mirror, type MirrorMessage } from "./mirror/mirror.ts";
 import { moveMirror } from "./mirror/move.ts";
-import { hadState, readState } from "./mirror/state-file.ts";
+import { hadState, readMirrorState } from "./mirror/state-file.ts";
 import type { VolumeIdentity } from "./mirror/store.ts";
 import { hadOtherName } from "./names.ts";
 import { refill } from "./refill.ts";
-import type { Releases } from "./releases.ts";
+import type { PeerReleases } from "./releases.ts";
 import type { VolumeStatus } from "./status.ts";
 
 export type MirrorsNode = {
   readonly host: VolumeHost;
-  readonly calls: Calls;
-  readonly releases: Releases;
+  readonly calls: VolumeCalls;
+  readonly releases: PeerReleases;
   readonly isStopping: boolean;
   mapOf(volume: number): VolumeMap | undefined;
   refresh(): void;
@@ -34,7 +34,7 @@ export type MirrorsNode = {
 
 /** A folder with a mirror, as of its last checkpoint. */
 type Stored = {
-  readonly home: Home;
+  readonly home: MirrorDrive;
   readonly volume: VolumeIdentity;
   readonly incarnation: number;
   readonly replayFrom: number;
@@ -47,7 +47,7 @@ const MOVE_RETRY_MS = 30_000;
 export class LocalMirrors {
   /** Whether every member has been seen to run this release. */
   mayUpgrade = false;
-  private readonly homes: Homes;
+  private readonly homes: MirrorDrives;
   private readonly node: MirrorsNode;
   private readonly tasks: TaskScope;
   /** The mirrors by volume name, which is the name of the folder. */
@@ -66,7 +66,7 @@ export class LocalMirrors {
     const { host } = node;
     this.node = node;
     this.tasks = tasks;
-    this.homes = new Homes(host);
+    this.homes = new MirrorDrives(host);
     host.disks.onChange = () =>
       void host.timer(0, "disks", () => {
         this.followDisks();
@@ -106,7 +106,7 @@ export class LocalMirrors {
       return;
     }
     const reason = this.refusal(isAttach ? message.name : null);
-    if ("call" in message) host.send(from, failed(message.call, reason));
+    if ("call" in message) host.send(from, volumeFailed(message.call, reason));
     else if (message.kind !== "volume.release") {
       const link = isAttach ? message.attempt : message.link;
       host.send(from, { kind: "volume.refused", volume, link, promised: 0, reason });
@@ -121,7 +121,7 @@ export class LocalMirrors {
   }
 
   showTallies(): void {
-    for (const { budget } of this.homes.all) budget.showTallies();
+    for (const { budget } of this.homes.all) budget.publishTallies();
   }
 
   /** Removes the folders of deleted volumes. A folder under another name is an operator's copy, and stays. */
@@ -231,7 +231,7 @@ export class LocalMirrors {
     this.look(name);
   }
 
-  private removeFolder(home: Home, name: string, why: string): void {
+  private removeFolder(home: MirrorDrive, name: string, why: string): void {
     this.onDisk(home, name, () => {
       removeMirrorFiles(home.disk.files, name);
       this.node.host.mark("volume.removed", `${name}: ${why}; removed its mirror`);
@@ -262,7 +262,7 @@ export class LocalMirrors {
     node.refresh(); // a folder of that name may belong to a volume that was deleted
     if (this.mirrors.has(name) || this.busy.has(name) || !VOLUME_NAME.test(name)) return null;
     // A folder that failed to open is retried, and never replaced by an empty one.
-    const has = (home: Home): boolean =>
+    const has = (home: MirrorDrive): boolean =>
       this.onDisk(home, name, () => hadState(home.disk.files, name)) === true;
     const home = homes.all.find(has) ?? homes.best();
     const mirror = home === undefined ? null : this.open(home, { id, name, sizeBytes });
@@ -270,7 +270,7 @@ export class LocalMirrors {
     return mirror;
   }
 
-  private open(home: Home, volume: VolumeIdentity): Mirror | null {
+  private open(home: MirrorDrive, volume: VolumeIdentity): Mirror | null {
     if (this.node.isStopping) return null;
     const mirror = new Mirror(home, this.node.releases, volume);
     this.mirrors.set(volume.name, mirror);
@@ -345,10 +345,10 @@ export class LocalMirrors {
       });
   }
 
-  private storedOn(home: Home, name: string): Stored | undefined {
+  private storedOn(home: MirrorDrive, name: string): Stored | undefined {
     const { files } = home.disk;
     return this.onDisk(home, name, () => {
-      const state = readState(files, name);
+      const state = readMirrorState(files, name);
       files.releaseFolder(name);
       if (state === null) return undefined;
       const { volume: id, sizeBytes, position, replayFrom } = state;
@@ -420,7 +420,7 @@ export class LocalMirrors {
     }
   }
 
-  private *move(mirror: Mirror, to: Home): Task {
+  private *move(mirror: Mirror, to: MirrorDrive): Task {
     const { host } = this.node;
     const { volume } = mirror;
     const way = `from ${mirror.home.disk.name} to ${to.disk.name}`;
@@ -444,7 +444,7 @@ export class LocalMirrors {
   }
 
   /** Runs `work`, or returns undefined if the disk is out of use or fails. All else on the node goes on. */
-  private onDisk<T>({ disk }: Home, name: string, work: () => T): T | undefined {
+  private onDisk<T>({ disk }: MirrorDrive, name: string, work: () => T): T | undefined {
     const { host } = this.node;
     try {
       return host.disks.all.includes(disk) ? work() : undefined;

@@ -6,26 +6,26 @@ import type { NodeId } from "../base/ids.ts";
 import { type Task, TaskScope } from "../host/task.ts";
 import { DATA, HOLE, type VolumeMap } from "../wire/volume-messages.ts";
 import type { Disk } from "./disk.ts";
-import { locate, NO_ENTRIES, type Piece, placeOf } from "./layers/locate.ts";
+import { type LayerPiece, locate, mirrorRangeOf, NO_ENTRIES } from "./layers/locate.ts";
 import { copyRuns, kindsOf, readPieces } from "./layers/pieces.ts";
 import { readRecord } from "./layers/record.ts";
-import type { Reader } from "./layers/snapshot-disk.ts";
-import { headChain, PLAIN, treeOf } from "./layers/tree.ts";
+import type { SnapshotReader } from "./layers/snapshot-disk.ts";
+import { headChain, SINGLE_LAYER, treeOf } from "./layers/tree.ts";
 import { wasActivated } from "./map.ts";
 import { PAGE_BLOCKS } from "./mirror/table-page.ts";
 import { wordsOf } from "./owner/spans.ts";
-import type { Extent, Range } from "./runs.ts";
+import type { BlockRange, Extent } from "./runs.ts";
 
 const CALL_MS = 10_000;
 const TRIES_MAX = 32;
 
-export function mirrorDisk(node: Reader, mapNow: () => VolumeMap, mirror: NodeId): Disk {
+export function mirrorDisk(node: SnapshotReader, mapNow: () => VolumeMap, mirror: NodeId): Disk {
   const { calls } = node;
   const unfenced = { volume: mapNow().id, link: 0 };
   const { origin } = treeOf(mapNow());
   const tasks = new TaskScope();
 
-  function* entries(range: Range): Task<Uint32Array | null> {
+  function* entries(range: BlockRange): Task<Uint32Array | null> {
     const call = { kind: "volume.sums", ...unfenced, ...range, isDeep: false } as const;
     const reply = yield* calls.reply(mirror, call, CALL_MS);
     if (reply.kind === "volume.entries") return wordsOf(reply.entries);
@@ -33,10 +33,12 @@ export function mirrorDisk(node: Reader, mapNow: () => VolumeMap, mirror: NodeId
   }
 
   /** Locates a range by the mirror's own tree, before and after `use`: blocks may move between layers. */
-  function* steadily<T>(range: Range, use: (pieces: Piece[]) => Task<T>): Task<T | null> {
-    function* look(): Task<Piece[] | null> {
+  function* steadily<T>(range: BlockRange, use: (pieces: LayerPiece[]) => Task<T>): Task<T | null> {
+    function* look(): Task<LayerPiece[] | null> {
       const map = mapNow();
-      const found = wasActivated(map) ? yield* readRecord(calls, mirror, 0, map) : { tree: PLAIN };
+      const found = wasActivated(map)
+        ? yield* readRecord(calls, mirror, 0, map)
+        : { tree: SINGLE_LAYER };
       return found && (yield* locate(headChain(found.tree), range, entries));
     }
     let pieces = yield* look();
@@ -49,20 +51,20 @@ export function mirrorDisk(node: Reader, mapNow: () => VolumeMap, mirror: NodeId
     return null;
   }
 
-  function* read(range: Range, target: Uint8Array, at: number): Task<boolean | null> {
-    function* readPiece(piece: Piece, to: number): Task<boolean> {
-      const call = { kind: "volume.read", ...unfenced, ranges: [placeOf(piece)] } as const;
+  function* read(range: BlockRange, target: Uint8Array, at: number): Task<boolean | null> {
+    function* readPiece(piece: LayerPiece, to: number): Task<boolean> {
+      const call = { kind: "volume.read", ...unfenced, ranges: [mirrorRangeOf(piece)] } as const;
       const reply = yield* calls.reply(mirror, call, CALL_MS);
-      return reply.kind === "volume.data" && copyRuns(reply.runs, placeOf(piece), target, to);
+      return reply.kind === "volume.data" && copyRuns(reply.runs, mirrorRangeOf(piece), target, to);
     }
     if (mapNow().tree === undefined && wasActivated(mapNow()))
-      return yield* readPiece({ ...range, layer: headChain(PLAIN)[0], kind: DATA }, at);
+      return yield* readPiece({ ...range, layer: headChain(SINGLE_LAYER)[0], kind: DATA }, at);
     return yield* steadily(range, (pieces) =>
       readPieces(node, origin, pieces, { target, at, readPiece }),
     );
   }
 
-  function* extents({ first, count }: Range): Task<readonly Extent[] | null> {
+  function* extents({ first, count }: BlockRange): Task<readonly Extent[] | null> {
     if (mapNow().tree !== undefined) {
       const range = { first, count: Math.min(count, PAGE_BLOCKS) };
       return yield* steadily(range, (pieces) => kindsOf(node, origin, pieces));

@@ -10,26 +10,30 @@ import { allOf, type Task, type TaskScope } from "../host/task.ts";
 import type { WireRequest } from "../wire/messages.ts";
 import type { VolumeHost } from "./host.ts";
 
-type Asker = { readonly host: VolumeHost };
+type NameLookupNode = { readonly host: VolumeHost };
 type Named = { readonly id: number; readonly name: string };
 
-const ASK_MS = 500;
+const NAME_TIMEOUT_MS = 500;
 const recordOf = (volume: number, node: string): string => `${volume}@${node}`;
 
 /** Returns whether the name is retired, or null without an answer. */
-function* params({ host }: Asker, request: WireRequest): Task<boolean | null> {
-  const answer = yield* host.ask(request, ASK_MS);
+function* params({ host }: NameLookupNode, request: WireRequest): Task<boolean | null> {
+  const answer = yield* host.ask(request, NAME_TIMEOUT_MS);
   return answer.kind === "volume.name" ? answer.isRetired : null;
 }
 
 /** Whether a name is retired. Without a Paxos quorum it goes by this node's replica, and is null if that cannot be read. */
-export function* lookUpName(node: Asker, name: string, local: boolean): Task<boolean | null> {
+export function* lookUpName(
+  node: NameLookupNode,
+  name: string,
+  local: boolean,
+): Task<boolean | null> {
   const found = yield* params(node, { kind: "volume.name-req", local, name });
   return found ?? (local ? null : yield* lookUpName(node, name, true));
 }
 
 /** Whether a name is retired. A failed lookup counts as retired. */
-export function* isRetired(node: Asker, name: string): Task<boolean> {
+export function* isRetired(node: NameLookupNode, name: string): Task<boolean> {
   return (yield* lookUpName(node, name, false)) ?? true;
 }
 
@@ -43,7 +47,7 @@ export const tombstoneNames = ({ id, name }: Named): [string, string] => [
 ];
 
 /** Whether a deleted volume is known to have had another name. Null if this node's replica cannot be read. */
-export function* hadOtherName(node: Asker, volume: Named): Task<boolean | null> {
+export function* hadOtherName(node: NameLookupNode, volume: Named): Task<boolean | null> {
   const [anyName, thisName] = tombstoneNames(volume);
   const isOnRecord = yield* lookUpName(node, anyName, true);
   if (isOnRecord !== true) return isOnRecord;
@@ -52,13 +56,13 @@ export function* hadOtherName(node: Asker, volume: Named): Task<boolean | null> 
 }
 
 /** Whether some member has a client of the volume, or had one that did not close its connection. */
-export function* hasAttachments(node: Asker, volume: number): Task<boolean> {
+export function* hasAttachments(node: NameLookupNode, volume: number): Task<boolean> {
   const asking = node.host.members().map((member) => isRetired(node, recordOf(volume, member)));
   return (yield* allOf(asking)).includes(true);
 }
 
 /** Clears the members' client records of a deleted volume. Best effort is enough: they are never read again. */
-export function* clearAttachments(node: Asker, volume: number): Task {
+export function* clearAttachments(node: NameLookupNode, volume: number): Task {
   const clear = (member: string): Task<unknown> =>
     params(node, { kind: "volume.retire", name: recordOf(volume, member), isRetired: false });
   yield* allOf(node.host.members().map(clear));
@@ -74,7 +78,7 @@ type Clients = {
 };
 
 /** Keeps this node's records of which volumes have clients up to date. Clients do not wait for that. */
-export class Attachments {
+export class ClientRecords {
   readonly host: VolumeHost;
   private readonly tasks: TaskScope;
   /** The clients of each volume, by its ID. */

@@ -8,8 +8,8 @@ import type { NodeId } from "../base/ids.ts";
 import { type Task, TaskScope } from "../host/task.ts";
 import type { AnswerOf } from "../wire/messages.ts";
 import type { VolumeMap, VolumeMessage, VolumeMessageOf } from "../wire/volume-messages.ts";
-import { Gateway } from "./attach/gateway.ts";
-import { Calls, failed } from "./calls.ts";
+import { VolumeGateway } from "./attach/gateway.ts";
+import { VolumeCalls, volumeFailed } from "./calls.ts";
 import { Catalog } from "./catalog.ts";
 import { type OwnerCommand, runCommand } from "./commands.ts";
 import type { Disk } from "./disk.ts";
@@ -17,34 +17,34 @@ import { handOver } from "./handover.ts";
 import type { VolumeHost } from "./host.ts";
 import { laneOfName, mayGoByFirstLane, TALLY } from "./lanes.ts";
 import { answerSnapshotRead } from "./layers/commands.ts";
-import { timesFor } from "./link-timing.ts";
+import { probeTimesFor } from "./link-timing.ts";
 import { LocalMirrors } from "./local-mirrors.ts";
 import { cleanNodes, wasActivated } from "./map.ts";
 import type { Mirror, MirrorMessage } from "./mirror/mirror.ts";
-import { Attachments } from "./names.ts";
+import { ClientRecords } from "./names.ts";
 import type { GatewayMessage } from "./owner/gateways.ts";
 import { Owner } from "./owner/owner.ts";
-import { PROBED_VOLUME, probeReply, Releases } from "./releases.ts";
+import { PeerReleases, PROBED_VOLUME, probeReply } from "./releases.ts";
 import { NO_STAMP, type Stamp } from "./stamp.ts";
 import { stopVolumes } from "./stopping.ts";
 import { UnusedVolumes } from "./unused.ts";
-import { Watch } from "./watch.ts";
+import { OwnerWatch } from "./watch.ts";
 
 /** How often an idle node looks whether its store has a new volume. */
 const CHECK_MS = 500;
 
 export class VolumeNode {
   readonly host: VolumeHost;
-  readonly calls: Calls;
-  readonly releases: Releases;
+  readonly calls: VolumeCalls;
+  readonly releases: PeerReleases;
   readonly windows = { bytes: 0 };
   /** The next three maps are keyed by volume ID. */
-  readonly watches = new Map<number, Watch>();
+  readonly watches = new Map<number, OwnerWatch>();
   readonly owners = new Map<number, Owner>();
-  readonly gateways = new Map<number, Gateway>();
+  readonly gateways = new Map<number, VolumeGateway>();
   readonly kept = { bytes: 0 };
   readonly mirrors: LocalMirrors;
-  readonly attachments: Attachments;
+  readonly attachments: ClientRecords;
   isStopping = false;
   /** A callback that runs after each read of the maps. */
   onMaps: (maps: readonly VolumeMap[]) => void = () => {};
@@ -63,10 +63,10 @@ export class VolumeNode {
 
   constructor(host: VolumeHost) {
     this.host = host;
-    this.calls = new Calls(host);
-    this.releases = new Releases(host, this.calls);
+    this.calls = new VolumeCalls(host);
+    this.releases = new PeerReleases(host, this.calls);
     this.mirrors = new LocalMirrors(this, this.tasks);
-    this.attachments = new Attachments(host, this.tasks);
+    this.attachments = new ClientRecords(host, this.tasks);
     this.unused = new UnusedVolumes(this, this.tasks);
     this.catalog = new Catalog(host, {
       stored: () => this.mirrors.stored(),
@@ -96,8 +96,8 @@ export class VolumeNode {
   }
 
   /** Returns the volume's gateway, creating it if needed. It closes by itself once it is idle. */
-  gatewayOf(map: VolumeMap): Gateway {
-    const gateway = this.gateways.getOrInsertComputed(map.id, () => new Gateway(this, map));
+  gatewayOf(map: VolumeMap): VolumeGateway {
+    const gateway = this.gateways.getOrInsertComputed(map.id, () => new VolumeGateway(this, map));
     this.wake(this.mapOf(map.id) ?? map);
     return gateway;
   }
@@ -151,7 +151,7 @@ export class VolumeNode {
       this.watches.delete(id);
       this.attachments.forget(id);
       this.gateways.get(id)?.abandon();
-    } else if (watch === undefined) this.watches.set(id, new Watch(this, map));
+    } else if (watch === undefined) this.watches.set(id, new OwnerWatch(this, map));
     else watch.update(map);
     if (map !== null && map.epoch > 0 && this.hasPartIn(map)) this.startLaneOf(map.name);
     const owner = this.owners.get(id)?.state;
@@ -340,7 +340,7 @@ export class VolumeNode {
   }
 
   /** Publishes this lane's counters. Otherwise the other lanes would not see them fall. */
-  private showTallies(): void {
+  private publishTallies(): void {
     const { lane } = this.host;
     if (lane.count === 1) return;
     const isResyncing = this.owners
@@ -352,7 +352,10 @@ export class VolumeNode {
     this.mirrors.showTallies();
   }
 
-  private toGateway(from: NodeId, message: Parameters<Gateway["uplink"]["receive"]>[1]): void {
+  private toGateway(
+    from: NodeId,
+    message: Parameters<VolumeGateway["uplink"]["receive"]>[1],
+  ): void {
     const { volume, stream } = message;
     const gateway = this.gateways.get(volume);
     if (gateway !== undefined) gateway.uplink.receive(from, message);
@@ -391,7 +394,9 @@ export class VolumeNode {
       if (isSuccessor) watch.inherit(from);
       this.host.send(
         from,
-        isSuccessor ? { kind: "volume.done", call } : failed(call, "it cannot own the volume"),
+        isSuccessor
+          ? { kind: "volume.done", call }
+          : volumeFailed(call, "it cannot own the volume"),
       );
     });
   }
@@ -404,7 +409,7 @@ export class VolumeNode {
   }
 
   private *answerProbe(from: NodeId, message: VolumeMessageOf<"volume.command">): Task {
-    const times = yield* timesFor(this, message.json);
+    const times = yield* probeTimesFor(this, message.json);
     this.host.send(
       from,
       probeReply(message, {
@@ -419,7 +424,7 @@ export class VolumeNode {
   private onCommand(from: NodeId, { call, volume, json }: VolumeMessageOf<"volume.command">): void {
     const owner = this.owners.get(volume);
     if (owner === undefined) {
-      this.host.send(from, failed(call, `${this.host.self} does not own the volume now`));
+      this.host.send(from, volumeFailed(call, `${this.host.self} does not own the volume now`));
       return;
     }
     const reply = (result: object): void =>
@@ -443,7 +448,7 @@ export class VolumeNode {
   private idle(): void {
     if (this.tasks.isStopped) return;
     this.host.bufferPool.trim();
-    this.showTallies();
+    this.publishTallies();
     this.catalog.check();
     this.unused.check();
     this.mirrors.check();
@@ -469,7 +474,7 @@ export class VolumeNode {
     if (this.tasks.isStopped) return;
     this.planTick();
     this.calls.expire(nowMs);
-    this.showTallies();
+    this.publishTallies();
     this.mirrors.tick(nowMs);
     for (const owner of [...this.owners.values()]) owner.tick(nowMs, elapsedMs);
     for (const [id, gateway] of this.gateways) {

@@ -10,22 +10,22 @@ import { allOf, type Task, until } from "../host/task.ts";
 import type { LayerTree } from "../wire/volume-layers.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import { detachedOf } from "./access.ts";
-import {
-  askOwner,
-  askPaxos,
-  checkLayersKnown,
-  checkUpgraded,
-  findMap,
-  QUICK_MS,
-  RETRY_MS,
-} from "./asking.ts";
-import { type Edit, edited } from "./edits.ts";
+import { applyMapEdit, type MapEdit } from "./edits.ts";
 import { isOfBackup } from "./layers/identity.ts";
 import { clonesOf, treeOf } from "./layers/tree.ts";
 import { checkMember, cleanNodes, newMap, type VolumeDraft, wasActivated } from "./map.ts";
 import { clearAttachments, hasAttachments, isRetired } from "./names.ts";
 import type { VolumeNode } from "./node.ts";
-import { byMirrors, byOwners, obstacleTo, type Presences } from "./placement.ts";
+import {
+  callPaxos,
+  checkLayersKnown,
+  checkUpgraded,
+  findMap,
+  QUICK_MS,
+  RETRY_MS,
+  tryOwnerCommand,
+} from "./owner-calls.ts";
+import { type Presences, rankForMirrors, rankForOwner, whyCannotServe } from "./placement.ts";
 import { isUp } from "./releases.ts";
 import { beginRestore, isRestoring, isUnfinished } from "./restoring.ts";
 import { mapStatus, unusedStatus, type VolumeStatus } from "./status.ts";
@@ -51,7 +51,7 @@ export function* createVolume(
   timeoutMs: number,
 ): Task<VolumeStatus | null> {
   const { host } = node;
-  const { maps, isUsed } = yield* askPaxos(
+  const { maps, isUsed } = yield* callPaxos(
     node,
     { kind: "volume.list", local: false, stored: [] },
     "volume.maps",
@@ -65,7 +65,10 @@ export function* createVolume(
   const presences = yield* node.releases.survey();
   const { places } = host.layout();
   const map = placed(
-    { ...newMap(host.random(), draft, byMirrors({ maps, presences, places })), tree: draft.tree },
+    {
+      ...newMap(host.random(), draft, rankForMirrors({ maps, presences, places })),
+      tree: draft.tree,
+    },
     draft,
     maps,
     presences,
@@ -78,7 +81,7 @@ export function* createVolume(
       `${name} is an unfinished restore of another backup: name that one with --backup, or delete the volume`,
     );
   if (before !== undefined) throw exists;
-  const obstacle = obstacleTo(map, presences);
+  const obstacle = whyCannotServe(map, presences);
   if (obstacle !== null)
     throw new EngineError("UNAVAILABLE", `${name} could not be opened: ${obstacle}`);
   if (map.exclusive !== undefined) checkUpgraded(node, presences, "an exclusive volume");
@@ -88,7 +91,7 @@ export function* createVolume(
         "VOLUME_NAME_RETIRED",
         `a client of the deleted volume ${name} may still be running, and would reconnect to the new one`,
       );
-    yield* askPaxos(
+    yield* callPaxos(
       node,
       { kind: "volume.retire", name, isRetired: false },
       "volume.name",
@@ -96,7 +99,7 @@ export function* createVolume(
     );
   }
   if (restore !== undefined) yield* beginRestore({ node, timeoutMs }, map, restore);
-  const { map: found } = yield* askPaxos(
+  const { map: found } = yield* callPaxos(
     node,
     { kind: "volume.create", map },
     "volume.map",
@@ -114,7 +117,11 @@ function placed(
   maps: readonly VolumeMap[],
   presences: Presences,
 ): VolumeMap {
-  const [owner = map.owner] = byOwners(cleanNodes(map), on === undefined ? maps : [], presences);
+  const [owner = map.owner] = rankForOwner(
+    cleanNodes(map),
+    on === undefined ? maps : [],
+    presences,
+  );
   return { ...map, owner };
 }
 
@@ -140,13 +147,13 @@ export function* deleteVolume(
     );
   const retired = yield* namesInUse(node, map);
   for (const each of retired)
-    yield* askPaxos(
+    yield* callPaxos(
       node,
       { kind: "volume.retire", name: each, isRetired: true },
       "volume.name",
       timeoutMs,
     );
-  yield* askPaxos(node, { kind: "volume.delete", name, id: map.id }, "volume.map", timeoutMs);
+  yield* callPaxos(node, { kind: "volume.delete", name, id: map.id }, "volume.map", timeoutMs);
   node.announce();
   yield* until((done) => node.refresh(done));
   if (retired.includes(name)) yield* clearAttachments(node, map.id);
@@ -165,7 +172,7 @@ function* namesInUse(node: VolumeNode, map: VolumeMap): Task<string[]> {
     yield* sleep(node.host, RETRY_MS, "command");
   const reply = isHeld
     ? null
-    : yield* askOwner(node, map, { kind: "status", countsDirty: false }, QUICK_MS);
+    : yield* tryOwnerCommand(node, map, { kind: "status", countsDirty: false }, QUICK_MS);
   // The newest client may not be recorded yet.
   isHeld ||= typeof reply === "object" && (reply as VolumeStatus).clients.length > 0;
   return [...(isHeld ? [map.name] : []), ...(node.maps()[0]?.id === map.id ? [""] : [])];
@@ -175,7 +182,7 @@ function* namesInUse(node: VolumeNode, map: VolumeMap): Task<string[]> {
 export function* editVolume(
   node: VolumeNode,
   name: string,
-  edit: Edit,
+  edit: MapEdit,
   timeoutMs: number,
 ): Task<VolumeStatus> {
   const { host } = node;
@@ -188,8 +195,8 @@ export function* editVolume(
     if (map.id !== first.id) throw new EngineError("NOT_FOUND", `${name} was deleted`);
     let why = "its map keeps changing";
     if (!wasActivated(map)) {
-      const next = { ...edited(map, edit), version: map.version + 1, session: host.random() };
-      const { map: found } = yield* askPaxos(
+      const next = { ...applyMapEdit(map, edit), version: map.version + 1, session: host.random() };
+      const { map: found } = yield* callPaxos(
         node,
         { kind: "volume.swap", map: next },
         "volume.map",
@@ -208,7 +215,7 @@ export function* editVolume(
       const reply =
         presence === "down"
           ? "its owner does not answer"
-          : yield* askOwner(node, map, { kind: "edit", edit }, leftMs);
+          : yield* tryOwnerCommand(node, map, { kind: "edit", edit }, leftMs);
       if (typeof reply !== "string") return reply as VolumeStatus;
       why = reply;
     }
@@ -218,7 +225,7 @@ export function* editVolume(
   }
 }
 
-function checkEdit(node: VolumeNode, map: VolumeMap, edit: Edit, presences: Presences): void {
+function checkEdit(node: VolumeNode, map: VolumeMap, edit: MapEdit, presences: Presences): void {
   const nodes = map.mirrors.map((row) => row.node);
   if (edit.kind === "add" && !nodes.includes(edit.node)) {
     checkMember(edit.node, node.host.members());
@@ -239,7 +246,7 @@ function checkEdit(node: VolumeNode, map: VolumeMap, edit: Edit, presences: Pres
       "NOT_FOUND",
       `${JSON.stringify(edit.admit)} is not detached from ${map.name}; detached: ${detached.join(", ") || "none"}`,
     );
-  if (edited(map, edit).exclusive !== undefined && map.exclusive === undefined)
+  if (applyMapEdit(map, edit).exclusive !== undefined && map.exclusive === undefined)
     checkUpgraded(node, presences, "an exclusive volume");
 }
 
@@ -253,7 +260,12 @@ export function* listVolumes(node: VolumeNode): Task<VolumeStatus[]> {
     return unused.map((map) => unusedStatus(map, node.host.limits, facts));
   }
   function* statusOf(map: VolumeMap): Task<VolumeStatus[]> {
-    const reply = yield* askOwner(node, map, { kind: "status", countsDirty: false }, QUICK_MS);
+    const reply = yield* tryOwnerCommand(
+      node,
+      map,
+      { kind: "status", countsDirty: false },
+      QUICK_MS,
+    );
     return [
       typeof reply === "string" ? mapStatus(map, node.host.limits, reply) : (reply as VolumeStatus),
     ];
@@ -274,7 +286,12 @@ export function* volumeStatus(
   for (;;) {
     const map = yield* findMap(node, name);
     node.wake(map);
-    const reply = yield* askOwner(node, map, { kind: "status", countsDirty: true }, QUICK_MS);
+    const reply = yield* tryOwnerCommand(
+      node,
+      map,
+      { kind: "status", countsDirty: true },
+      QUICK_MS,
+    );
     const status =
       typeof reply === "string" ? mapStatus(map, host.limits, reply) : (reply as VolumeStatus);
     if (status.state !== "suspended" || host.monotonicMs() >= untilMs) return status;

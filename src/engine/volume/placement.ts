@@ -23,7 +23,7 @@ const ranked = <Node extends string>(
 ): Node[] => nodes.toSorted((a, b) => cost(a) - cost(b));
 
 /** What is known about the nodes when a mirror is placed. */
-export type Sites = {
+export type PlacementInputs = {
   readonly maps: readonly VolumeMap[];
   readonly presences: Presences;
   readonly places: Topology;
@@ -31,14 +31,14 @@ export type Sites = {
 
 export const nodesOf = ({ mirrors }: VolumeMap): string[] => mirrors.map(({ node }) => node);
 
-function byLoad({ maps, presences, places }: Sites): NodeId[] {
+function byLoad({ maps, presences, places }: PlacementInputs): NodeId[] {
   const count = (node: string): number => maps.filter((map) => nodesOf(map).includes(node)).length;
   const cost = (node: string): number => (count(node) + 1) / weightOf(places, node);
   return ranked([...presences.keys()].sort(), cost) as NodeId[];
 }
 
 /** Sorts the nodes for a new volume's mirrors, best first. Nodes that are down come last. */
-export function byMirrors(sites: Sites): NodeId[] {
+export function rankForMirrors(sites: PlacementInputs): NodeId[] {
   const nodes = byLoad(sites);
   const up = nodes.filter((node) => isUp(sites.presences.get(node)));
   const down = nodes.filter((node) => !up.includes(node));
@@ -46,7 +46,7 @@ export function byMirrors(sites: Sites): NodeId[] {
 }
 
 /** The nodes that are up, the best owner first. */
-export function byOwners<Node extends string>(
+export function rankForOwner<Node extends string>(
   nodes: readonly Node[],
   maps: readonly VolumeMap[],
   presences: Presences,
@@ -58,7 +58,11 @@ export function byOwners<Node extends string>(
 }
 
 /** The nodes that are up and have no mirror of this volume, the best for those on `replaced` first. */
-export function sparesFor(map: VolumeMap, replaced: readonly string[], sites: Sites): NodeId[] {
+export function sparesFor(
+  map: VolumeMap,
+  replaced: readonly string[],
+  sites: PlacementInputs,
+): NodeId[] {
   const held = nodesOf(map);
   const spares = byLoad(sites).filter(
     (node) => isUp(sites.presences.get(node)) && !held.includes(node),
@@ -99,7 +103,7 @@ export function spreadingMove(
 }
 
 /** Why an owner could not start and answer writes; null if it could. */
-export function obstacleTo(map: VolumeMap, presences: Presences): string | null {
+export function whyCannotServe(map: VolumeMap, presences: Presences): string | null {
   const clean = cleanNodes(map);
   const down = clean.filter((node) => !isUp(presences.get(node)));
   const needed = Math.max(answersNeeded(map), map.writeQuorum);

@@ -7,20 +7,20 @@ import type { NodeId } from "../base/ids.ts";
 import { sleep } from "../host/host.ts";
 import type { Task } from "../host/task.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
-import type { Calls } from "./calls.ts";
+import type { VolumeCalls } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
 import type { Mirror } from "./mirror/mirror.ts";
-import type { Compared } from "./owner/verify.ts";
+import type { RegionComparison } from "./owner/verify.ts";
 
 const REGION_MS = 60_000;
 const RETRY_MS = 2_000;
 
 type RefillNode = {
   readonly host: VolumeHost;
-  readonly calls: Calls;
+  readonly calls: VolumeCalls;
   mapOf(volume: number): VolumeMap | undefined;
 };
-type Region = Compared & { readonly end: number; readonly mirrors: readonly string[] };
+type Region = RegionComparison & { readonly end: number; readonly mirrors: readonly string[] };
 
 /** Repairs the mirror. It ends early if the mirror is closed, or no longer belongs to the volume. */
 export function* refill(node: RefillNode, mirror: Mirror): Task {

@@ -8,7 +8,7 @@ import type { NodeId } from "../base/ids.ts";
 import { type Task, TaskScope } from "../host/task.ts";
 import { isFromFirstVolumeRelease } from "../wire/released-sentences.ts";
 import type { VolumeMessage, VolumeMessageOf } from "../wire/volume-messages.ts";
-import type { Calls } from "./calls.ts";
+import type { VolumeCalls } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
 
 /** A member's state. `old` means release 0.2.0. A `stopping` member is current, but takes no new work. */
@@ -41,23 +41,23 @@ export const probeReply = (
   json: JSON.stringify({ ...reply, level: LEVEL }),
 });
 
-export class Releases {
+export class PeerReleases {
   /** When another member last answered a probe. */
   heardMs = 0;
   /** Some member has seen every member run this release. */
   private hasHeardOfUpgrade = false;
   private readonly host: VolumeHost;
-  private readonly calls: Calls;
+  private readonly calls: VolumeCalls;
   private readonly tasks = new TaskScope();
   /** Each member's release, cached until its link breaks, as it does at a restart. */
   private readonly known = new Map<NodeId, "current" | "old">();
   /** The release that each member last reported, kept even after its link breaks. */
-  private readonly lastSaid = new Map<string, "current" | "old">();
+  private readonly lastReported = new Map<string, "current" | "old">();
   private readonly levels = new Map<NodeId, number>();
   private readonly freeBytes = new Map<string, number>();
   private readonly asking = new Set<NodeId>();
 
-  constructor(host: VolumeHost, calls: Calls) {
+  constructor(host: VolumeHost, calls: VolumeCalls) {
     this.host = host;
     this.calls = calls;
   }
@@ -79,7 +79,7 @@ export class Releases {
   /** Whether a member that is down can read what came after release 0.2.0. */
   wasCurrent(node: string): boolean {
     if (this.hasHeardOfUpgrade) return true;
-    const reply = this.lastSaid.get(node);
+    const reply = this.lastReported.get(node);
     return reply === undefined ? this.host.wasFinalized() : reply === "current";
   }
 
@@ -115,7 +115,7 @@ export class Releases {
       this.heardMs = this.host.monotonicMs();
     if (reply.kind === "volume.result") {
       this.known.set(node, "current");
-      this.lastSaid.set(node, "current");
+      this.lastReported.set(node, "current");
       const response = JSON.parse(reply.json) as Probed & { level?: number }; // made by a member
       this.levels.set(node, response.level ?? 0);
       this.freeBytes.set(node, response.freeBytes);
@@ -124,7 +124,7 @@ export class Releases {
     }
     if (!isOld) return "down";
     this.known.set(node, "old");
-    this.lastSaid.set(node, "old");
+    this.lastReported.set(node, "old");
     return "old";
   }
 
@@ -135,7 +135,7 @@ export class Releases {
   }
 
   /** Whether the node had space for a mirror of this size at its last probe. True if it never reported its space. */
-  hasRoom(node: string, bytes: number): boolean {
+  hasSpace(node: string, bytes: number): boolean {
     const { reserveBytes, segmentBytes } = this.host.limits;
     return (
       (this.freeBytes.get(node) ?? Number.POSITIVE_INFINITY) >=

@@ -6,9 +6,9 @@
 import { EngineError } from "../base/errors.ts";
 import { type Task, TaskScope } from "../host/task.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
-import { askPaxos, findMap } from "./asking.ts";
 import { lookUpName } from "./names.ts";
 import type { VolumeNode } from "./node.ts";
+import { callPaxos, findMap } from "./owner-calls.ts";
 
 type Asking = { readonly node: VolumeNode; readonly timeoutMs: number };
 type Named = Asking & { readonly name: string };
@@ -33,12 +33,12 @@ export const unfinishedText = (name: string): string =>
   `the restore of the volume ${name} has not finished`;
 
 function* setMark({ node, timeoutMs }: Asking, name: string, isRetired: boolean): Task {
-  yield* askPaxos(node, { kind: "volume.retire", name, isRetired }, "volume.name", timeoutMs);
+  yield* callPaxos(node, { kind: "volume.retire", name, isRetired }, "volume.name", timeoutMs);
 }
 
 function* hasMark({ node, timeoutMs }: Asking, name: string): Task<boolean> {
   const request = { kind: "volume.name-req", local: false, name } as const;
-  return (yield* askPaxos(node, request, "volume.name", timeoutMs)).isRetired;
+  return (yield* callPaxos(node, request, "volume.name", timeoutMs)).isRetired;
 }
 
 export function* beginRestore(options: Asking, map: VolumeMap, restore: string): Task {

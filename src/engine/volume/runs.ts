@@ -8,7 +8,7 @@ import { AREA_BLOCKS } from "../wire/volume-layers.ts";
 import { BLOCK_BYTES, type BlockRun, bodyBytes, DATA, SUM_BYTES } from "../wire/volume-messages.ts";
 
 /** Blocks `[first, first + count)`. */
-export type Range = { readonly first: number; readonly count: number };
+export type BlockRange = { readonly first: number; readonly count: number };
 /** A number of consecutive blocks of one kind. */
 export type Extent = { readonly kind: number; readonly count: number };
 
@@ -20,7 +20,7 @@ export const contentHashOf = (bytes: Uint8Array): number =>
   Number(BigInt.asUintN(32, Bun.hash.xxHash3(bytes)));
 
 /** Where the data of the run's block number `index` starts in its body. */
-export const dataOffset = ({ count }: Range, index: number): number =>
+export const dataOffset = ({ count }: BlockRange, index: number): number =>
   count * SUM_BYTES + index * BLOCK_BYTES;
 
 export function fillSums(volume: number, run: BlockRun): void {
@@ -40,7 +40,7 @@ export function sumsMatch(volume: number, run: BlockRun): boolean {
 }
 
 /** The part of a run that lies in `range`. */
-export function sliceRun(run: BlockRun, { first, count }: Range): BlockRun {
+export function sliceRun(run: BlockRun, { first, count }: BlockRange): BlockRun {
   if (count === run.count) return run;
   const body = new Uint8Array(bodyBytes(run.kind, count));
   if (run.kind === DATA) {
@@ -81,21 +81,24 @@ export function addExtent(
   else extents.push({ kind, count });
 }
 
-export const blocksIn = (ranges: readonly Range[]): number =>
+export const blocksIn = (ranges: readonly BlockRange[]): number =>
   ranges.reduce((sum, { count }) => sum + count, 0);
 
-export const overlaps = (a: Range, b: Range): boolean =>
+export const overlaps = (a: BlockRange, b: BlockRange): boolean =>
   a.first < b.first + b.count && b.first < a.first + a.count;
 
 /** Formats a block range in bytes, such as `[4096, 8192)`. */
-export function rangeText({ first, count }: Range): string {
+export function rangeText({ first, count }: BlockRange): string {
   const [area, offset] = [Math.floor(first / AREA_BLOCKS), (first % AREA_BLOCKS) * BLOCK_BYTES];
   return `[${offset}, ${offset + count * BLOCK_BYTES})${area === 0 ? "" : ` of area ${area}`}`;
 }
 
 /** Intersects two lists of ranges, which must both be in ascending order. */
-export function intersection(left: readonly Range[], right: readonly Range[]): Range[] {
-  const both: Range[] = [];
+export function intersection(
+  left: readonly BlockRange[],
+  right: readonly BlockRange[],
+): BlockRange[] {
+  const both: BlockRange[] = [];
   for (let a = 0, b = 0; ; ) {
     const one = left[a];
     const other = right[b];
@@ -109,5 +112,5 @@ export function intersection(left: readonly Range[], right: readonly Range[]): R
 }
 
 /** The block after the last of these ranges. */
-export const endOfLast = (ranges: readonly Range[]): number =>
+export const endOfLast = (ranges: readonly BlockRange[]): number =>
   ranges.reduce((end, { first, count }) => Math.max(end, first + count), 0);

@@ -11,7 +11,7 @@ import type { Peer, ResyncFigures } from "./owner/peer.ts";
 import type { OwnerState } from "./owner/state.ts";
 import { missingSource } from "./owner/takeover.ts";
 import type { Txn } from "./owner/window.ts";
-import { obstacleTo, type Presences } from "./placement.ts";
+import { type Presences, whyCannotServe } from "./placement.ts";
 import { isUp } from "./releases.ts";
 import { stampText } from "./stamp.ts";
 
@@ -126,7 +126,7 @@ export function unusedStatus(
   { presences, hasQuorum }: { readonly presences: Presences; readonly hasQuorum: boolean },
 ): VolumeStatus {
   const reason =
-    obstacleTo(map, presences) ?? (hasQuorum ? null : "its first use needs a Paxos quorum");
+    whyCannotServe(map, presences) ?? (hasQuorum ? null : "its first use needs a Paxos quorum");
   const known = mapStatus(map, limits, reason);
   const mirrors = known.mirrors.map((mirror) =>
     isUp(presences.get(mirror.node)) ? mirror : { ...mirror, reason: "its node is down" },

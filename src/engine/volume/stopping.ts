@@ -5,20 +5,20 @@
 
 import { sleep } from "../host/host.ts";
 import { allOf, type Task, until } from "../host/task.ts";
-import type { Gateway } from "./attach/gateway.ts";
+import type { VolumeGateway } from "./attach/gateway.ts";
 import { drain, type HandoverNode, handOver } from "./handover.ts";
 import type { LocalMirrors } from "./local-mirrors.ts";
 import { cleanNodes } from "./map.ts";
 import type { Mirror } from "./mirror/mirror.ts";
-import type { Attachments } from "./names.ts";
+import type { ClientRecords } from "./names.ts";
 import { lacksFlush } from "./owner/flush-record.ts";
 import type { Owner } from "./owner/owner.ts";
 import { swapMap } from "./owner/swap.ts";
 
 export type StoppingNode = HandoverNode & {
-  readonly gateways: ReadonlyMap<number, Gateway>;
+  readonly gateways: ReadonlyMap<number, VolumeGateway>;
   readonly mirrors: LocalMirrors;
-  readonly attachments: Attachments;
+  readonly attachments: ClientRecords;
 };
 
 /** The timeout for local clients' requests, and for the last flush of an owner without a successor. */

@@ -5,14 +5,14 @@
 import type { VolumeMessage, VolumeMessageOf } from "../wire/volume-messages.ts";
 
 type Streamed = Extract<VolumeMessage, { number: number }>;
-export type OwnerSays = VolumeMessageOf<
+export type FromOwner = VolumeMessageOf<
   | "volume.client-joined"
   | "volume.client-answer"
   | "volume.client-check"
   | "volume.client-detached"
   | "volume.client-pong"
 >;
-export type GatewaySays = Exclude<Streamed, OwnerSays>;
+export type FromGateway = Exclude<Streamed, FromOwner>;
 
 export class Stream<Received extends Streamed> {
   readonly volume: number;

@@ -7,20 +7,20 @@ import type { Task, TaskScope } from "../host/task.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import type { VolumeHost } from "./host.ts";
 import { newMirror, wasActivated } from "./map.ts";
-import { askSwap } from "./owner/swap.ts";
+import { requestSwap } from "./owner/swap.ts";
 import {
-  byOwners,
   nodesOf,
-  obstacleTo,
   type Presences,
+  rankForOwner,
   sparesFor,
   spreadingMove,
+  whyCannotServe,
 } from "./placement.ts";
-import { isUp, type Releases } from "./releases.ts";
+import { isUp, type PeerReleases } from "./releases.ts";
 
 export type UnusedNode = {
   readonly host: VolumeHost;
-  readonly releases: Releases;
+  readonly releases: PeerReleases;
   maps(): VolumeMap[];
   learn(id: number, map: VolumeMap | null): void;
   announce(): void;
@@ -88,7 +88,7 @@ export class UnusedVolumes {
       if (map === undefined || wasActivated(map) || !(isInCharge || wanted.has(id))) continue;
       const next = this.moved(map, presences, wanted.has(id));
       if (next === null) continue;
-      const answer = yield* askSwap(host, next);
+      const answer = yield* requestSwap(host, next);
       if (answer.kind !== "volume.map" || answer.map?.id !== id) continue;
       const nodes = answer.map.mirrors.map((row) => row.node).join(", ");
       host.mark(
@@ -104,7 +104,7 @@ export class UnusedVolumes {
   private moved(map: VolumeMap, presences: Presences, isWanted: boolean): VolumeMap | null {
     const { host } = this.node;
     const { replaceMs, leaseMs } = host.limits;
-    const isUrgent = isWanted && obstacleTo(map, presences) !== null;
+    const isUrgent = isWanted && whyCannotServe(map, presences) !== null;
     const limitMs = isUrgent ? Math.min(replaceMs, URGENT_FACTOR * leaseMs) : replaceMs;
     const isDue = (node: string): boolean =>
       !presences.has(node) ||
@@ -123,7 +123,7 @@ export class UnusedVolumes {
     });
     if (mirrors.every((row, at) => row === map.mirrors[at])) return null;
     const nodes = mirrors.map((row) => row.node);
-    const owner = nodes.includes(map.owner) ? map.owner : byOwners(nodes, maps, presences)[0];
+    const owner = nodes.includes(map.owner) ? map.owner : rankForOwner(nodes, maps, presences)[0];
     return { ...map, version: map.version + 1, mirrors, owner: owner ?? map.owner };
   }
 }

@@ -9,14 +9,14 @@ import { backedOffMs } from "../base/progress.ts";
 import { sleep } from "../host/host.ts";
 import { type Task, TaskScope } from "../host/task.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
-import type { Calls } from "./calls.ts";
+import type { VolumeCalls } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
 import { answersNeeded, cleanNodes } from "./map.ts";
-import { askSwap } from "./owner/swap.ts";
+import { requestSwap } from "./owner/swap.ts";
 
 export type WatchNode = {
   readonly host: VolumeHost;
-  readonly calls: Calls;
+  readonly calls: VolumeCalls;
   /** Takes the map that Paxos returned for a claim; `isWon` if it is the one that was proposed. */
   claimed(id: number, map: VolumeMap | null, how: { isWon: boolean; isForced: boolean }): void;
   refresh(): void;
@@ -26,7 +26,7 @@ export type WatchNode = {
 const STAGGER_MS = 200;
 const POLL_MS = 200;
 
-export class Watch {
+export class OwnerWatch {
   map: VolumeMap;
   /** `volume recover`: the next claim is forced, with an epoch above this one. */
   forcedAbove: number | null = null;
@@ -143,7 +143,7 @@ export class Watch {
       epoch,
       session: host.random(),
     };
-    const answer = yield* askSwap(host, map);
+    const answer = yield* requestSwap(host, map);
     // After an unknown outcome, the next claim finds out: it fails and returns the map.
     if (answer.kind !== "volume.map") return yield* sleep(host, host.limits.tickMs, "campaign");
     const isWon = answer.map?.session === map.session;

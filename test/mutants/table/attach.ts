@@ -42,7 +42,7 @@ export const attachMutants: readonly Mutant[] = [
   seeded("orphans-replayed", ["lineage?.isHolder === true", "true"]),
   seeded("everyone-holds", [
     "volume/attach/lineage",
-    "hostIn(map.exclusive, caller) === map.exclusive?.holder",
+    "effectiveHost(map.exclusive, caller) === map.exclusive?.holder",
     "true",
   ]),
   seeded("flattened-is-another", ["flattenedBranch(tree.branch)", "state.host.random()"]),
@@ -178,7 +178,7 @@ export const attachMutants: readonly Mutant[] = [
     "false",
   ]),
   simulated("old-connection-stays", "closes an earlier connection", [
-    "this.generations.note(id)",
+    "this.generations.record(id)",
     "false",
   ]),
   simulated("owner-fails-in-outage", "through a long outage", [

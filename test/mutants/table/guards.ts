@@ -191,7 +191,7 @@ export const guardMutants: readonly Mutant[] = [
   {
     name: "volume.stall-unnoticed",
     test: ["sim/volume-clients", "an old pong"],
-    edits: [["«this.noteStall();» // a message", ";"]],
+    edits: [["«this.detectStall();» // a message", ";"]],
   },
   {
     name: "paxos.own-link-deposes",

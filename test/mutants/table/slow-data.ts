@@ -79,7 +79,7 @@ export const slowDataMutants: readonly Mutant[] = [
     "true",
   ]),
   owner("mirror-reads-flood-link", "room for heartbeats", [
-    "this.hasRoom(each, replyBytes)",
+    "this.fitsReadWindow(each, replyBytes)",
     "true",
   ]),
   owner("backlog-stops-pings", "has a backlog", [

@@ -70,7 +70,7 @@ export const snapshotMutants: readonly Mutant[] = [
   ]),
   byTest("record-on-full-disk", "the disks are full", [
     "owner/writes",
-    "owner.quorumOf(roomOf) <= 0",
+    "owner.quorumOf(freeBytesOfPeer) <= 0",
     "false",
   ]),
   byTest("clone-untouched", "no inherited block for a hole", [
@@ -100,7 +100,7 @@ export const snapshotMutants: readonly Mutant[] = [
   ]),
   byChangesTest("recovered-trusted", "also in a clone", [
     "layers/record",
-    "«isForced» ? recovered",
+    "«isForced» ? flagRecovered",
     "false",
   ]),
   byChangesTest("foreign-mirror-trusted", "was not put back", [

@@ -98,7 +98,7 @@ export const volumeSyncMutants: readonly Mutant[] = [
   bug("no-sync-after-replay", KILL, ["replay", "yield* files.sync(tail);", ";"]),
   bug("state-not-rewritten", KILL, [
     "open-store",
-    "found !== null && «!(yield* writeState(host.files, writes, folder, found))»",
+    "found !== null && «!(yield* writeMirrorState(host.files, writes, folder, found))»",
     "false",
   ]),
   bug("tail-not-rewritten", FAILED_SYNC, [

@@ -173,7 +173,7 @@ export const volumeMutants: readonly Mutant[] = [
   byRevertTest(
     "window-not-compared",
     "the same last write of an abandoned history is resynced when",
-    ["histories", "hash !== hashOf(run)", "false"],
+    ["histories", "hash !== hashTxn(run)", "false"],
   ),
   byRevertTest("table-not-compared", "as many writes of an abandoned history is resynced after", [
     "histories",

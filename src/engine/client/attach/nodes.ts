@@ -7,7 +7,7 @@ import type { NodeStatus } from "../../admin/answers.ts";
 import { EngineError } from "../../base/errors.ts";
 import { memberFingerprint } from "../../node/http/fingerprint.ts";
 import { isLoopback, isWildcard } from "../../node/os/endpoint.ts";
-import { type Report, Roster } from "../../volume/attach/roster.ts";
+import { Roster, type RosterReport } from "../../volume/attach/roster.ts";
 import { type ClientCluster, type ClientNode, fetchStatuses, resolveCluster } from "../cluster.ts";
 import { withAllMembers } from "../discover.ts";
 import { clusterAt, fetchClusterPin } from "../follow.ts";
@@ -42,7 +42,11 @@ async function nbdOf(
   return isLoopback(bare(url.hostname)) && !(await isThisMachine(hostname)) ? null : url.href;
 }
 
-async function reportOf(node: ClientNode, status: NodeStatus, isPartial: boolean): Promise<Report> {
+async function reportOf(
+  node: ClientNode,
+  status: NodeStatus,
+  isPartial: boolean,
+): Promise<RosterReport> {
   const { id, fingerprint = null, paxos } = status;
   const members = status.members.map((member) => ({
     id: member.id,

@@ -1,5 +1,5 @@
 /**
- * Serves one volume over NBD on a Unix socket that only its user can open, from a `Failover`.
+ * Serves one volume over NBD on a Unix socket that only its user can open, from a `FailoverGateway`.
  */
 import { writeSync } from "node:fs";
 import { lstat, unlink } from "node:fs/promises";
@@ -7,9 +7,14 @@ import { EngineError } from "../../base/errors.ts";
 import { type Task, until } from "../../host/task.ts";
 import { fileError } from "../../node/os/write-file.ts";
 import { ClientSocket } from "../../node/volume/client-socket.ts";
-import type { Failover, Granted } from "../../volume/attach/failover.ts";
-import { type Export, Handshake, type Refusal, type Terms } from "../../volume/nbd/handshake.ts";
-import { Session, type SessionOptions } from "../../volume/nbd/session.ts";
+import type { FailoverGateway, GrantedExport } from "../../volume/attach/failover.ts";
+import {
+  type Export,
+  type ExportRefusal,
+  Handshake,
+  type NegotiatedOptions,
+} from "../../volume/nbd/handshake.ts";
+import { NbdSession, type SessionOptions } from "../../volume/nbd/session.ts";
 
 import { DATA_BLOCKS_MAX } from "../../wire/volume-messages.ts";
 
@@ -52,12 +57,12 @@ function readIfClosed(socket: Bun.Socket<ClientSocket>): void {
 
 export class SocketServer {
   private readonly name: string;
-  private readonly failover: Failover;
+  private readonly failover: FailoverGateway;
   /** Each client has a timer that watches for its close. */
   private readonly clients = new Map<ClientSocket, Timer>();
   private listener: Bun.UnixSocketListener<ClientSocket> | null = null;
 
-  constructor(name: string, failover: Failover) {
+  constructor(name: string, failover: FailoverGateway) {
     this.name = name;
     this.failover = failover;
   }
@@ -111,19 +116,19 @@ export class SocketServer {
   /** A client that only asks about the export holds the volume open until it leaves. */
   private negotiate(client: ClientSocket): void {
     const { name, failover } = this;
-    let granted: Granted | null = null;
-    let agreed: Terms = { isStructured: false, hasContext: false };
+    let granted: GrantedExport | null = null;
+    let agreed: NegotiatedOptions = { isStructured: false, hasContext: false };
     let cancel = (): void => {};
-    const exportOf = ({ sizeBytes, isReadOnly }: Omit<Granted, "connection">): Export => ({
+    const exportOf = ({ sizeBytes, isReadOnly }: Omit<GrantedExport, "connection">): Export => ({
       ...{ name, sizeBytes, isReadOnly },
       description: "Cairn volume",
     });
-    function* find(requested: string): Task<Export | Refusal> {
+    function* find(requested: string): Task<Export | ExportRefusal> {
       if (requested !== "" && requested !== name)
         return { refused: `this socket serves only ${name}`, isTemporary: false };
       const outcome =
         granted ??
-        (yield* until<Granted | Refusal>((done) => {
+        (yield* until<GrantedExport | ExportRefusal>((done) => {
           cancel = failover.join(done);
         }));
       if ("refused" in outcome) return outcome;
@@ -145,7 +150,7 @@ export class SocketServer {
         const connect: SessionOptions["connect"] = (session) =>
           Object.assign(connection, { client: session });
         const served = exportOf(granted);
-        client.served = new Session({
+        client.served = new NbdSession({
           host,
           id: name,
           transport: client,

@@ -9,17 +9,17 @@ import type { NodeId } from "../../base/ids.ts";
 import { Countdown } from "../../host/countdown.ts";
 import { sleep } from "../../host/host.ts";
 import { allOf, type Task, TaskScope, taskOf, until } from "../../host/task.ts";
-import { admits, asKnownTo, type Caller } from "../../volume/access.ts";
+import { admitsWriter, resolveAlias, type VolumeCaller } from "../../volume/access.ts";
 import type { Connection } from "../../volume/attach/connection.ts";
 import { lineageOf } from "../../volume/attach/lineage.ts";
-import { askExtents, snapshotDisk } from "../../volume/layers/snapshot-disk.ts";
+import { requestExtents, snapshotDisk } from "../../volume/layers/snapshot-disk.ts";
 import { readySnapshots } from "../../volume/layers/tree.ts";
 import { mirrorDisk } from "../../volume/mirror-disk.ts";
 import { isRetired } from "../../volume/names.ts";
-import type { Changes } from "../../volume/nbd/block-status.ts";
-import type { Export, Refusal, Terms } from "../../volume/nbd/handshake.ts";
+import type { FetchChanges } from "../../volume/nbd/block-status.ts";
+import type { Export, ExportRefusal, NegotiatedOptions } from "../../volume/nbd/handshake.ts";
 import type { Transport } from "../../volume/nbd/output.ts";
-import { Session, type SessionOptions } from "../../volume/nbd/session.ts";
+import { NbdSession, type SessionOptions } from "../../volume/nbd/session.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { CompleteVolumes, unfinishedText } from "../../volume/restoring.ts";
 import type { RequestOf, WireRequest } from "../../wire/messages.ts";
@@ -60,8 +60,8 @@ export type Dial = (to: NodeId, first: WireRequest, hooks: StreamHooks) => Chann
 
 const REVIEW_MS = 100;
 
-const unknown = (refused: string): Refusal => ({ refused, isTemporary: false });
-const notNow = (refused: string): Refusal => ({ refused, isTemporary: true });
+const unknown = (refused: string): ExportRefusal => ({ refused, isTemporary: false });
+const notNow = (refused: string): ExportRefusal => ({ refused, isTemporary: true });
 const STOPPING = notNow("this node is stopping");
 
 export class NbdExports {
@@ -70,7 +70,7 @@ export class NbdExports {
   private readonly addressOf: (node: NodeId) => string;
   /** The open relays, each with the ID of its volume. */
   private readonly relays = new Map<Relay, number>();
-  private readonly relayed = new Set<Session>();
+  private readonly relayed = new Set<NbdSession>();
   private readonly complete: CompleteVolumes;
 
   constructor(node: VolumeNode, dial: Dial, addressOf: (node: NodeId) => string) {
@@ -97,7 +97,7 @@ export class NbdExports {
   }
 
   /** Looks up an export. The empty name means the oldest volume, until such a default volume is deleted. */
-  *find(name: string): Task<VolumeExport | Refusal> {
+  *find(name: string): Task<VolumeExport | ExportRefusal> {
     const { node } = this;
     using wait = new Countdown(node.host, OPEN_MS / 2);
     while (!this.isStopping) {
@@ -120,7 +120,7 @@ export class NbdExports {
     return { ...served, machines: yield* taskOf(hostAliasesOf(this.addressOf(host.self), hosts)) };
   }
 
-  private *lookUp(name: string, isCurrent: boolean): Task<VolumeExport | Refusal> {
+  private *lookUp(name: string, isCurrent: boolean): Task<VolumeExport | ExportRefusal> {
     const [path = "", mirror = null, ...rest] = name.split("@");
     const [, volume = "", snapshot] = /^([^:]*)(?::(.*))?$/s.exec(path) ?? [];
     const map = this.node.maps().find((each) => volume === "" || each.name === volume);
@@ -144,12 +144,16 @@ export class NbdExports {
   }
 
   /** Describes an export from the volume map alone, so that a query neither wakes a volume nor awaits its owner. */
-  describe(served: VolumeExport, terms: Terms, client: ClientSocket): Export {
-    const isAdmitted = admits(served.map.exclusive, this.callerOf(served, client, terms));
+  describe(served: VolumeExport, terms: NegotiatedOptions, client: ClientSocket): Export {
+    const isAdmitted = admitsWriter(served.map.exclusive, this.callerOf(served, client, terms));
     return { ...served, isReadOnly: served.isReadOnly || !isAdmitted };
   }
 
-  *open(served: VolumeExport, terms: Terms, client: ClientSocket): Task<OpenedExport | Refusal> {
+  *open(
+    served: VolumeExport,
+    terms: NegotiatedOptions,
+    client: ClientSocket,
+  ): Task<OpenedExport | ExportRefusal> {
     const { node } = this;
     const { host } = node;
     const { id, name } = served.map;
@@ -245,17 +249,21 @@ export class NbdExports {
     this.node.host.timer(REVIEW_MS, "relays", () => this.review());
   }
 
-  private *refusalOfUnfinished(map: VolumeMap): Task<Refusal | null> {
+  private *refusalOfUnfinished(map: VolumeMap): Task<ExportRefusal | null> {
     const isComplete = yield* this.complete.has(map);
     if (isComplete === null) return notNow("this node cannot read its store now");
     return isComplete ? null : notNow(`${unfinishedText(map.name)}; see \`cairn doctor\``);
   }
 
-  private callerOf(served: VolumeExport, { id }: ClientSocket, { tag = "" }: Terms): Caller {
+  private callerOf(
+    served: VolumeExport,
+    { id }: ClientSocket,
+    { tag = "" }: NegotiatedOptions,
+  ): VolumeCaller {
     const caller = { id: id + tag, host: this.hostOf(id, this.node.host.self) };
     const aliases = served.machines?.find((names) => names.includes(caller.host));
     const { exclusive } = served.map;
-    return aliases && exclusive ? asKnownTo(exclusive, caller, aliases) : caller;
+    return aliases && exclusive ? resolveAlias(exclusive, caller, aliases) : caller;
   }
 
   /** Identifies a client's machine. A loopback address means a different host on each gateway. */
@@ -269,23 +277,26 @@ export class NbdExports {
     id: string,
     transport: Transport,
     served: VolumeExport,
-    terms: Terms,
+    terms: NegotiatedOptions,
     connect: SessionOptions["connect"],
-  ): Session {
+  ): NbdSession {
     const { node } = this;
     const { map, snapshot } = served;
-    const changes: Changes = (context, range, done) => {
+    const changes: FetchChanges = (context, range, done) => {
       const since = readySnapshots(map).find(({ name }) => CHANGES + name === context);
       if (since === undefined) done(null);
       else
-        new TaskScope().run(askExtents(node, { volume: map.id, snapshot, range }, since.id), done);
+        new TaskScope().run(
+          requestExtents(node, { volume: map.id, snapshot, range }, since.id),
+          done,
+        );
     };
-    return new Session({ host: node.host, id, transport, served, terms, changes, connect });
+    return new NbdSession({ host: node.host, id, transport, served, terms, changes, connect });
   }
 
   private *relay(
     map: VolumeMap,
-    terms: Terms,
+    terms: NegotiatedOptions,
     client: ClientSocket,
     wait: Countdown,
   ): Task<OpenedExport | null> {
@@ -339,7 +350,7 @@ function exportOf(map: VolumeMap, mirror: NodeId | null): VolumeExport {
   };
 }
 
-function snapshotExport(map: VolumeMap, name: string): VolumeExport | Refusal {
+function snapshotExport(map: VolumeMap, name: string): VolumeExport | ExportRefusal {
   const found = readySnapshots(map).find((each) => each.name === name);
   if (found === undefined)
     return unknown(`no such snapshot; \`cairn volume snapshot list ${map.name}\` shows them`);

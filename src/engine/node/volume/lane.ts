@@ -13,7 +13,7 @@ import { handOverVolumes } from "../../operations/drain.ts";
 import type { MemberLayout } from "../../volume/host.ts";
 import { LanePlace } from "../../volume/lanes.ts";
 import { VolumeNode } from "../../volume/node.ts";
-import type { Releases } from "../../volume/releases.ts";
+import type { PeerReleases } from "../../volume/releases.ts";
 import type { WireRequest } from "../../wire/messages.ts";
 import type { VolumeMessage } from "../../wire/volume-messages.ts";
 import type { LaneHostOptions } from "../host/host.ts";
@@ -149,7 +149,7 @@ class OpenVolumes {
     const first: WireRequest =
       lane.number === 0 ? { kind: "volume.link" } : { kind: "volume.lane-link", lane: lane.number };
     // Declared early, because a `VolumeNode` already sends messages from its constructor.
-    let releases: Releases | null = null;
+    let releases: PeerReleases | null = null;
     this.links = new VolumeLinks(config.self.name, {
       dial: (to, hooks) => openStream(addressOf(to), first, hooks),
       receive: (from, message) => this.host.isOver || this.node.receive(from, message),

@@ -6,7 +6,12 @@
 
 import { type Task, TaskScope, until } from "../../host/task.ts";
 import { HandshakeDeadline } from "../../volume/nbd/deadline.ts";
-import { type Export, Handshake, type Progress, type Refusal } from "../../volume/nbd/handshake.ts";
+import {
+  type Export,
+  type ExportRefusal,
+  Handshake,
+  type HandshakeProgress,
+} from "../../volume/nbd/handshake.ts";
 import { startTls } from "../http/certificate.ts";
 import type { MovedClient } from "../lane/port.ts";
 import { adoptSocket } from "../os/move-socket.ts";
@@ -22,7 +27,7 @@ const HANDSHAKE_UNSENT_BYTES_MAX = 256 * 1_024;
 
 /** An NBD connection. `progress` is the state of a handshake that another worker began. */
 export type NbdClient = MovedClient & {
-  readonly progress?: Progress;
+  readonly progress?: HandshakeProgress;
   readonly fingerprint?: string;
 };
 /** An NBD client that must move to the worker that hosts `volume`. */
@@ -116,11 +121,11 @@ export class NbdServer {
           };
     let opened: OpenedExport | null = null;
     /** Runs to its end even if the client leaves, so that a relay is never left open. */
-    const open = (task: Task<OpenedExport | Refusal>): Task<Export | Refusal> =>
+    const open = (task: Task<OpenedExport | ExportRefusal>): Task<Export | ExportRefusal> =>
       until((done) => {
         // A client that has come this far moves to the end of the eviction order.
         if (this.handshakes.delete(client)) this.handshakes.set(client, deadline);
-        new TaskScope().run(deadline.excuse(task), (result) => {
+        new TaskScope().run(deadline.pauseDuring(task), (result) => {
           if (!("refused" in result)) opened = result;
           if (client.isClosing) opened?.cancel();
           else done("refused" in result ? result : result.served);
@@ -135,8 +140,8 @@ export class NbdServer {
             ? this.giveUp(client)
             : client.write(bytes),
         close: () => this.giveUp(client),
-        list: () => deadline.excuse(exports.list()),
-        find: (name) => deadline.excuse(exports.find(name)),
+        list: () => deadline.pauseDuring(exports.list()),
+        find: (name) => deadline.pauseDuring(exports.find(name)),
         describe: (found, terms) => exports.describe(found, terms, client),
         open: (found, terms) => open(exports.open(found, terms, client)),
         moves: ({ map }, progressNow) => {

@@ -17,7 +17,7 @@ import { gauge, type Metric } from "../../http/metrics.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { MemberLayout } from "../../volume/host.ts";
 import { laneOfName, newTallies } from "../../volume/lanes.ts";
-import type { Compared } from "../../volume/owner/verify.ts";
+import type { RegionComparison } from "../../volume/owner/verify.ts";
 import type { WireRequest } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { fingerprintOf } from "../http/fingerprint.ts";
@@ -122,10 +122,10 @@ export class Volumes {
   }
 
   /** Verifies one region for `volume verify --repair`. */
-  verify(name: string, first: number): Promise<Compared> {
+  verify(name: string, first: number): Promise<RegionComparison> {
     const call = { route: "POST /volumes/:name/verify", target: "", name, snapshot: "" } as const;
     const body = { first, deep: true, repair: true };
-    return this.answer({ ...NO_BODY, ...call, body }) as Promise<Compared>;
+    return this.answer({ ...NO_BODY, ...call, body }) as Promise<RegionComparison>;
   }
 
   /** Collects the volume metrics, and omits those of any worker that does not reply. */

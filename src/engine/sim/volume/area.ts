@@ -3,7 +3,7 @@
  */
 
 import { VOLUME_LIMITS, type VolumeLimits } from "../../volume/host.ts";
-import { isUntidy, treeOf } from "../../volume/layers/tree.ts";
+import { needsCleanup, treeOf } from "../../volume/layers/tree.ts";
 import { NODES_MAX } from "../paxos/world.ts";
 import { type Area, type Condition, defineArea } from "../scenario/area.ts";
 import { markNames } from "../scenario/mark-names.ts";
@@ -88,7 +88,8 @@ export const volumeConditions: readonly Condition<VolumeSim>[] = [
     name: "MERGED",
     summary:
       "MERGED or MERGED(v): the layers of deleted snapshots are merged, and their space is free",
-    holds: ({ scenario }, name) => !isUntidy(treeOf(scenario.mapOf(scenario.volume(name || null)))),
+    holds: ({ scenario }, name) =>
+      !needsCleanup(treeOf(scenario.mapOf(scenario.volume(name || null)))),
   },
   {
     name: "ANSWERED",

@@ -4,7 +4,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import type { Connection, GatewayClient } from "../../volume/attach/connection.ts";
-import type { Done } from "../../volume/disk.ts";
+import type { IoDone } from "../../volume/disk.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { ClientHistory, WriterHistory } from "./client-history.ts";
@@ -145,7 +145,7 @@ export class AttachedClient implements GatewayClient {
   private prepare(io: Io): () => void {
     const { history, keepsAnswered } = this.options;
     const { request } = io;
-    const answer = (judge: () => Partial<IoOutcome> | undefined): Done => {
+    const answer = (judge: () => Partial<IoOutcome> | undefined): IoDone => {
       return (error) => {
         if (this.open.has(io)) this.end(io, { ...(error === null ? judge() : {}), error });
       };
@@ -175,10 +175,10 @@ export class AttachedClient implements GatewayClient {
   }
 
   /** FUA is implemented as a flush after the write. */
-  private write(request: Extract<IoRequest, { kind: "write" }>, done: Done): void {
+  private write(request: Extract<IoRequest, { kind: "write" }>, done: IoDone): void {
     let left = request.isFua ? 2 : 1;
-    let failure: Parameters<Done>[0] = null;
-    const finish: Done = (error) => {
+    let failure: Parameters<IoDone>[0] = null;
+    const finish: IoDone = (error) => {
       failure ??= error;
       if (--left === 0) done(failure);
     };

@@ -9,11 +9,11 @@ import { BrokenInvariant } from "../../base/invariant.ts";
 import { type Prng, pickRandom } from "../../base/prng.ts";
 import { until } from "../../host/task.ts";
 import { runCommand } from "../../volume/commands.ts";
-import { isUntidy, startOf, treeOf } from "../../volume/layers/tree.ts";
+import { needsCleanup, startOf, treeOf } from "../../volume/layers/tree.ts";
 import type { BlockStore } from "../../volume/mirror/store.ts";
 import { hasBit, kindAt, PAGE_BLOCKS, takesSpace } from "../../volume/mirror/table-page.ts";
 import { mirrorDisk } from "../../volume/mirror-disk.ts";
-import { type Range, rangeText } from "../../volume/runs.ts";
+import { type BlockRange, rangeText } from "../../volume/runs.ts";
 import { compareStamps, NO_STAMP } from "../../volume/stamp.ts";
 import { ownerStatus } from "../../volume/status.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
@@ -31,7 +31,7 @@ export function readMirror(
   cluster: VolumeCluster,
   map: VolumeMap,
   mirror: NodeId,
-  range: Range,
+  range: BlockRange,
 ): Uint8Array | null {
   const data = new Uint8Array(range.count * BLOCK_BYTES);
   const error = cluster.finish(cluster.awakeNode(), WHOLE_MS, (node) => {
@@ -53,7 +53,7 @@ function checkAccounts({ table, budget, host }: BlockStore): void {
       else freedBlocks++;
     }
   const found = [owedBlocks, freedBlocks, table.dirty.size, table.cachedCount].join();
-  const counted = [budget.owedBlocks, table.freedBlocks, budget.dirtyPages, budget.cachedPages];
+  const counted = [budget.pendingBlocks, table.freedBlocks, budget.dirtyPages, budget.cachedPages];
   if (found !== counted.join() || budget.cachedPages > host.limits.cachedPages)
     throw new BrokenInvariant(
       `V12 ${host.self} counts ${counted} owed and freed blocks and dirty and cached pages, and has ${found}`,
@@ -82,7 +82,8 @@ export class VolumeAudit {
   awaitWhole(): void {
     const { cluster, map, workload } = this;
     cluster.wake(cluster.awakeNode(), map);
-    const isTidy = (): boolean => !isUntidy(treeOf(cluster.activeOwner(map.id)?.state.map ?? map));
+    const isTidy = (): boolean =>
+      !needsCleanup(treeOf(cluster.activeOwner(map.id)?.state.map ?? map));
     if (this.wait(() => cluster.isWhole(map.id) && workload.openCount === 0 && isTidy())) return;
     const owners = cluster.ownersOf(map.id).map(({ state }) => {
       const { owner, reason, mirrors, window } = ownerStatus(state);

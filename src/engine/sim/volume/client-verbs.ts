@@ -5,11 +5,11 @@
 import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
-import { commandOwner, findMap, RETRY_MS } from "../../volume/asking.ts";
-import { checkMove, type Edit } from "../../volume/edits.ts";
+import { checkMove, type MapEdit } from "../../volume/edits.ts";
 import { ANSWER_MODES } from "../../volume/map.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { editVolume } from "../../volume/operator.ts";
+import { commandOwner, findMap, RETRY_MS } from "../../volume/owner-calls.ts";
 import type { VolumeStatus } from "../../volume/status.ts";
 import type { Verb } from "../scenario/area.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
@@ -26,7 +26,7 @@ function edit(
   scenario: ScriptedVolumes,
   words: VerbArgs,
   volume: ScenarioVolume,
-  change: Edit,
+  change: MapEdit,
 ): string[] {
   const { name } = volume.map;
   return scenario.operate(

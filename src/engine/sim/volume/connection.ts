@@ -5,9 +5,9 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { invariant, unreachable } from "../../base/invariant.ts";
-import type { Client, Disk, Done, IoError, Write } from "../../volume/disk.ts";
+import type { Client, Disk, IoDone, IoError, Write } from "../../volume/disk.ts";
 import type { Owner } from "../../volume/owner/owner.ts";
-import { dataOffset, type Extent, type Range } from "../../volume/runs.ts";
+import { type BlockRange, dataOffset, type Extent } from "../../volume/runs.ts";
 import { BLOCK_BYTES, bodyBytes, DATA, HOLE, ZERO } from "../../wire/volume-messages.ts";
 import { SECTOR_BYTES } from "../host/files.ts";
 import type { VolumeCluster } from "./cluster.ts";
@@ -24,7 +24,7 @@ export type WriteRequest = {
 };
 export type IoRequest =
   | WriteRequest
-  | { readonly kind: "read" | "extents"; readonly range: Range }
+  | { readonly kind: "read" | "extents"; readonly range: BlockRange }
   | { readonly kind: "flush" };
 
 export type IoOutcome = {
@@ -35,12 +35,16 @@ export type IoOutcome = {
 export type Io = { readonly request: IoRequest; outcome: IoOutcome | null; onEnd: () => void };
 
 export const BLOCK_SECTORS = BLOCK_BYTES / SECTOR_BYTES;
-export const sectorsOf = ({ first, count }: Range): Sectors => ({
+export const sectorsOf = ({ first, count }: BlockRange): Sectors => ({
   from: first * BLOCK_SECTORS,
   to: (first + count) * BLOCK_SECTORS,
 });
 
-export function writeOf({ content, sectors, value }: WriteRequest, done: Done, disk?: Disk): Write {
+export function writeOf(
+  { content, sectors, value }: WriteRequest,
+  done: IoDone,
+  disk?: Disk,
+): Write {
   const first = Math.floor(sectors.from / BLOCK_SECTORS);
   const range = { first, count: Math.ceil(sectors.to / BLOCK_SECTORS) - first };
   const keepHead = (sectors.from - sectorsOf(range).from) * SECTOR_BYTES;
@@ -167,7 +171,7 @@ export class OwnerConnection implements Client {
     };
     let left = isFua ? 2 : 1;
     let failure: IoError | null = null;
-    const finish: Done = (error) => {
+    const finish: IoDone = (error) => {
       failure ??= error;
       if (--left > 0) return;
       if (failure === null && isFua) history.flushed([entered()]);
@@ -185,7 +189,7 @@ export class OwnerConnection implements Client {
     else this.onAdmitted = onAdmitted;
   }
 
-  private flush(disk: Disk, done: Done): void {
+  private flush(disk: Disk, done: IoDone): void {
     const { history } = this.options;
     const covered = history.toFlush(this.epoch);
     disk.flush(
@@ -196,7 +200,7 @@ export class OwnerConnection implements Client {
     );
   }
 
-  private extents(disk: Disk, io: Io, range: Range): void {
+  private extents(disk: Disk, io: Io, range: BlockRange): void {
     const { history } = this.options;
     const bounds = history.boundsNow(this.epoch, sectorsOf(range));
     let extents: readonly Extent[] = [];
@@ -216,7 +220,7 @@ export class OwnerConnection implements Client {
   }
 
   /** An answer that comes after the connection closed reaches nobody. */
-  private once(done: Done): Done {
+  private once(done: IoDone): IoDone {
     let isAnswered = false;
     return (error) => {
       invariant(!isAnswered, `V7 a request of client ${this.id} is answered once`);

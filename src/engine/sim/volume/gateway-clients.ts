@@ -4,7 +4,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, pickRandom } from "../../base/prng.ts";
-import type { Range } from "../../volume/runs.ts";
+import type { BlockRange } from "../../volume/runs.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { AttachedClient } from "./attached.ts";
 import { ClientHistory } from "./client-history.ts";
@@ -18,13 +18,13 @@ export type GatewayClientsOptions = {
   readonly cluster: VolumeCluster;
   readonly rng: Prng;
   readonly map: VolumeMap;
-  readonly region: Range;
+  readonly region: BlockRange;
   readonly keepsAnswered: boolean;
-  draw(regions: readonly Range[]): IoRequest;
+  draw(regions: readonly BlockRange[]): IoRequest;
 };
 
 export class GatewayClients {
-  readonly region: Range;
+  readonly region: BlockRange;
   private readonly options: GatewayClientsOptions;
   private readonly history: ClientHistory;
   private readonly clients: (AttachedClient | undefined)[] = [];

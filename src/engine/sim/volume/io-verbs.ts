@@ -4,7 +4,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { WRITE_BLOCKS_MAX } from "../../volume/disk.ts";
-import { type Extent, type Range, rangeText } from "../../volume/runs.ts";
+import { type BlockRange, type Extent, rangeText } from "../../volume/runs.ts";
 import {
   BLOCK_BYTES,
   DATA,
@@ -46,7 +46,7 @@ function checkSpan(words: VerbArgs, map: VolumeMap, at: number, bytes: number, u
     );
 }
 
-export function readRangeArgs(words: VerbArgs, map: VolumeMap, blocksMax: number): Range {
+export function readRangeArgs(words: VerbArgs, map: VolumeMap, blocksMax: number): BlockRange {
   const at = parseSizeArg(words, "at", words.key("at") ?? "0");
   const count = words.count("count", 1, blocksMax);
   checkSpan(words, map, at, count * BLOCK_BYTES, BLOCK_BYTES);

@@ -4,13 +4,13 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
-import { commandOwner } from "../../volume/asking.ts";
 import type { CompareResult } from "../../volume/commands.ts";
 import { cloneSnapshot, flattenVolume } from "../../volume/layers/operator.ts";
 import { ANSWER_MODES, type VolumeDraft } from "../../volume/map.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { createVolume, deleteVolume, recoverVolume } from "../../volume/operator.ts";
-import { blocksIn, type Range, rangeText } from "../../volume/runs.ts";
+import { commandOwner } from "../../volume/owner-calls.ts";
+import { type BlockRange, blocksIn, rangeText } from "../../volume/runs.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { Verb } from "../scenario/area.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
@@ -56,7 +56,7 @@ type Comparing = { readonly mirrors: readonly string[] | null; readonly repairs:
 
 /** Reads the data of the whole volume on each mirror, and returns the result as one line. */
 function* compare(node: VolumeNode, map: VolumeMap, how: Comparing, trace: Trace): Task<string> {
-  const differing: Range[] = [];
+  const differing: BlockRange[] = [];
   let repaired = 0;
   let lost = 0;
   let mirrors = "";

@@ -4,7 +4,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { nextChance, type Prng, pickRandom } from "../../base/prng.ts";
-import type { Report, Roster } from "../../volume/attach/roster.ts";
+import type { Roster, RosterReport } from "../../volume/attach/roster.ts";
 import type { VolumeCluster } from "./cluster.ts";
 
 export const BALANCER = "balancer";
@@ -16,7 +16,7 @@ export type AddressedServer = {
   readonly id: string;
   readonly fingerprint: string | null;
   /** The stale report that the server keeps sending once it is no longer a member. */
-  readonly report?: Report;
+  readonly report?: RosterReport;
 };
 
 const serverOf = (node: NodeId, id: string, cluster = OWN_CLUSTER): AddressedServer => ({
@@ -29,7 +29,7 @@ function reportOf(
   { id, fingerprint }: AddressedServer,
   all: readonly AddressedServer[],
   version: number,
-): Report {
+): RosterReport {
   const members = all.map((each) => ({ ...each, admin: each.id }));
   return { id, fingerprint, nbd: id, members, version, isLeader: false };
 }

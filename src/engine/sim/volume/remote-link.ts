@@ -4,9 +4,9 @@
  */
 import { nextBelow, type Prng } from "../../base/prng.ts";
 import type { Connection, GatewayClient } from "../../volume/attach/connection.ts";
-import type { Answered, Link, LinkHooks, Sendable } from "../../volume/attach/finder.ts";
+import type { ExportLink, LinkHooks, ReplyCallback, Sendable } from "../../volume/attach/finder.ts";
 import { type Lineage, lineageOf } from "../../volume/attach/lineage.ts";
-import type { Done, IoError } from "../../volume/disk.ts";
+import type { IoDone, IoError } from "../../volume/disk.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { VolumeCluster } from "./cluster.ts";
@@ -24,7 +24,7 @@ export type LinkOptions = {
 };
 type Call = { readonly address: string; readonly server: AddressedServer; readonly id: string };
 
-export class SimulatedLink implements Link {
+export class SimulatedLink implements ExportLink {
   readonly node: string;
   private readonly call: Call;
   sizeBytes = 0;
@@ -50,16 +50,16 @@ export class SimulatedLink implements Link {
     this.hooks = hooks;
     this.process = options.cluster.nodeOf(call.server.node);
     const greeted = (): void => {
-      const objection = hooks.objection?.(call.server.fingerprint) ?? null;
+      const objection = hooks.whyRejected?.(call.server.fingerprint) ?? null;
       if (objection === null) this.atNode((lane) => this.join(lane));
       else this.end();
     };
     this.atNode(() => this.inbox.push(greeted));
   }
 
-  send(operation: Sendable, done: Answered): void {
+  send(operation: Sendable, done: ReplyCallback): void {
     if (this.cutUntilMs !== null || this.isClosed) return;
-    const answer: Done = (error) => void this.inbox.push(() => done(error));
+    const answer: IoDone = (error) => void this.inbox.push(() => done(error));
     if (operation.kind === "write") {
       const write = { ...operation.write, body: operation.write.body.slice(), done: answer };
       this.socket.push((connection) => {
@@ -77,7 +77,7 @@ export class SimulatedLink implements Link {
         operation.target.set(data, operation.at);
         done(error);
       };
-      const read: Done = (error) => void this.inbox.push(() => arrive(error));
+      const read: IoDone = (error) => void this.inbox.push(() => arrive(error));
       this.socket.push((connection) => connection.read(operation.range, data, 0, read));
     }
     this.atNode((lane) =>

@@ -4,13 +4,13 @@
  */
 import { nextChance, pickRandom } from "../../base/prng.ts";
 import type { Connection } from "../../volume/attach/connection.ts";
-import { Failover } from "../../volume/attach/failover.ts";
-import type { Link, LinkHooks } from "../../volume/attach/finder.ts";
+import { FailoverGateway } from "../../volume/attach/failover.ts";
+import type { ExportLink, LinkHooks } from "../../volume/attach/finder.ts";
 import type { Roster } from "../../volume/attach/roster.ts";
 import { BufferPool } from "../../volume/buffer-pool.ts";
-import type { Done } from "../../volume/disk.ts";
+import type { IoDone } from "../../volume/disk.ts";
 import { attachmentTag, RUN_DIGITS } from "../../volume/owner/generations.ts";
-import type { Range } from "../../volume/runs.ts";
+import type { BlockRange } from "../../volume/runs.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import type { ClientHistory, WriterHistory } from "./client-history.ts";
 import { type IoRequest, sectorsOf, writeOf } from "./connection.ts";
@@ -21,11 +21,11 @@ const OPEN_MAX = 8;
 
 export type RemoteOptions = LinkOptions & {
   readonly id: string;
-  readonly region: Range;
+  readonly region: BlockRange;
   readonly roster: Roster;
   readonly addresses: RemoteAddresses;
   readonly history: ClientHistory;
-  draw(regions: readonly Range[]): IoRequest;
+  draw(regions: readonly BlockRange[]): IoRequest;
   report(invariant: string): void;
 };
 
@@ -42,7 +42,7 @@ type Client = WriterHistory & {
 export class RemoteClient {
   client: Client | null = null;
   private readonly options: RemoteOptions;
-  private failover: Failover;
+  private failover: FailoverGateway;
   private links: SimulatedLink[] = [];
   private cancelJoin = (): void => {};
   private runCount = 0;
@@ -88,7 +88,7 @@ export class RemoteClient {
     const { history, map, report } = this.options;
     this.client ??= this.connect();
     const { client } = this;
-    const answer = (judge: () => void): Done => {
+    const answer = (judge: () => void): IoDone => {
       client.openCount++;
       return (error) => {
         client.openCount--;
@@ -120,10 +120,10 @@ export class RemoteClient {
     }
   }
 
-  private start(): Failover {
+  private start(): FailoverGateway {
     const { cluster, roster, id } = this.options;
     const run = String(++this.runCount).padStart(RUN_DIGITS, "0");
-    return new Failover({
+    return new FailoverGateway({
       limits: cluster.limits,
       bufferPool: new BufferPool(true),
       roster,
@@ -133,7 +133,7 @@ export class RemoteClient {
     });
   }
 
-  private dial(address: string, tag: string, hooks: LinkHooks): Link {
+  private dial(address: string, tag: string, hooks: LinkHooks): ExportLink {
     const { addresses, report } = this.options;
     const server = addresses.serverAt(address);
     const opened = (): void => {

@@ -6,13 +6,13 @@ import { BrokenInvariant } from "../../base/invariant.ts";
 import { nextBelow, nextChance, pickRandom } from "../../base/prng.ts";
 import type { Task } from "../../host/task.ts";
 import { Roster } from "../../volume/attach/roster.ts";
-import { recovered } from "../../volume/layers/descent.ts";
+import { flagRecovered } from "../../volume/layers/descent.ts";
 import { cloneSnapshot, flattenVolume, takeSnapshot } from "../../volume/layers/operator.ts";
-import { changed, treeOf } from "../../volume/layers/tree.ts";
+import { treeOf, updateTree } from "../../volume/layers/tree.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { deleteVolume, editVolume } from "../../volume/operator.ts";
 import { ID_DIGITS } from "../../volume/owner/generations.ts";
-import { idleMap, swapMap } from "../../volume/owner/swap.ts";
+import { awaitIdleMap, swapMap } from "../../volume/owner/swap.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import { runFor } from "../world/steer.ts";
 import { ClientHistory } from "./client-history.ts";
@@ -164,9 +164,9 @@ export class RemoteAttachments {
     return cluster.finish(owner.host.self, ANSWERS_MS, function* (node): Task<VolumeMap> {
       const options = { node, name: ORIGIN, snapshot: "base", timeoutMs: ANSWERS_MS };
       yield* takeSnapshot(options);
-      yield* idleMap(owner);
+      yield* awaitIdleMap(owner);
       const tree = treeOf(owner.map);
-      yield* swapMap(owner, { tree: changed(tree, { snapshots: recovered(tree) }) });
+      yield* swapMap(owner, { tree: updateTree(tree, { snapshots: flagRecovered(tree) }) });
       yield* cloneSnapshot(options, draft);
       const clone = node.maps().find(({ name }) => name === CLONE);
       if (clone === undefined) throw new BrokenInvariant("L1 a new clone is not listed");

@@ -11,7 +11,7 @@ import { LONG_WRITE_BLOCKS_MAX } from "../../volume/disk.ts";
 import { VOLUME_LIMITS, type VolumeLimits } from "../../volume/host.ts";
 import { ANSWER_MODES } from "../../volume/map.ts";
 import { EXTENT_BLOCKS, PAGE_BLOCKS } from "../../volume/mirror/table-page.ts";
-import type { Range } from "../../volume/runs.ts";
+import type { BlockRange } from "../../volume/runs.ts";
 import { BLOCK_BYTES, DATA_BLOCKS_MAX, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { FilesCopy } from "../host/files.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
@@ -33,10 +33,10 @@ const SEED_EVENTS = 5_000;
 const QUIET_MS = 250;
 const KIB = 1_024;
 /** The region of the attached clients, between the two regions of `drawRegions`. */
-const VISITED: Range = { first: 100, count: 4 };
-const REMOTE: Range = { first: 110, count: 4 };
+const VISITED: BlockRange = { first: 100, count: 4 };
+const REMOTE: BlockRange = { first: 110, count: 4 };
 /** The longest read lies here, after both regions, and the longest write at its start. */
-const LONGEST: Range = { first: EXTENT_BLOCKS + PAGE_BLOCKS, count: DATA_BLOCKS_MAX };
+const LONGEST: BlockRange = { first: EXTENT_BLOCKS + PAGE_BLOCKS, count: DATA_BLOCKS_MAX };
 const ROOM_FOR_LONGEST = { windowBytes: 4_096 * KIB, segmentBytes: 2_048 * KIB };
 const WAITING = { onOutage: "wait", requestMs: 800 } as const;
 /** Paxos elects faster than on a real node, like everything else here. */
@@ -76,7 +76,7 @@ export const drawLimits = (rng: Prng): VolumeLimits => ({
 });
 
 /** One region starts the volume. The other crosses the border of a table page, or of an extent. */
-function drawRegions(rng: Prng): Range[] {
+function drawRegions(rng: Prng): BlockRange[] {
   const count = pickRandom(rng, [6, 20, 40]);
   const border = pickRandom(rng, [PAGE_BLOCKS, EXTENT_BLOCKS]);
   return [
@@ -169,7 +169,7 @@ type Setting = Extras & {
   readonly cluster: VolumeCluster;
   readonly rng: Prng;
   readonly map: VolumeMap;
-  readonly regions: readonly Range[];
+  readonly regions: readonly BlockRange[];
   readonly losesPower: boolean;
 };
 
@@ -199,7 +199,7 @@ class VolumePart implements SeedPart {
     this.keeper = setting.hasSnapshots
       ? new SnapshotOperator({ ...setting, workload, audit, faults })
       : null;
-    const draw = (regions: readonly Range[]): IoRequest => workload.draw(regions);
+    const draw = (regions: readonly BlockRange[]): IoRequest => workload.draw(regions);
     this.remote = setting.hasRemote
       ? new RemoteAttachments({ ...setting, region: REMOTE, draw })
       : null;

@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng, pickRandom } from "../../base/prng.ts";
 import { type Task, TaskScope } from "../../host/task.ts";
-import type { Edit } from "../../volume/edits.ts";
+import type { MapEdit } from "../../volume/edits.ts";
 import { editVolume } from "../../volume/operator.ts";
 import type { Owner } from "../../volume/owner/owner.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
@@ -172,7 +172,7 @@ export class FaultSequences {
   changeMirror(id: NodeId): void {
     const { cluster, rng, map } = this.options;
     const kind = this.owner?.state.peerOf(id) === undefined ? "add" : "remove";
-    const edit: Edit = nextChance(rng, 0.3)
+    const edit: MapEdit = nextChance(rng, 0.3)
       ? { kind: "set", writeQuorum: 1 + nextBelow(rng, 3) }
       : { kind, node: id, keepsQuorum: nextChance(rng, 0.3) };
     let isOver = false;

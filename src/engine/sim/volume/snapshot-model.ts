@@ -2,7 +2,7 @@
  * What one snapshot of a seed may show (invariant V13 of docs/design/simulator.md): for each sector
  * a value that the volume had while the snapshot was taken, and after its first read only that one.
  */
-import type { Range } from "../../volume/runs.ts";
+import type { BlockRange } from "../../volume/runs.ts";
 import type { Snapshot } from "../../wire/volume-layers.ts";
 import { sectorsOf } from "./connection.ts";
 import { hex, sectorValuesIn, type VolumeHistory } from "./history.ts";
@@ -18,7 +18,7 @@ export class SnapshotModel {
   private readonly epoch: number;
   private readonly ends: ((isWithinEpoch: boolean) => void)[];
 
-  constructor(name: string, history: VolumeHistory, epoch: number, regions: readonly Range[]) {
+  constructor(name: string, history: VolumeHistory, epoch: number, regions: readonly BlockRange[]) {
     this.name = name;
     this.epoch = epoch;
     this.ends = regions.map(sectorsOf).map((sectors) => {
@@ -45,7 +45,7 @@ export class SnapshotModel {
   }
 
   /** Returns what is wrong with the data of a read, or null. */
-  judge(range: Range, data: Uint8Array): string | null {
+  judge(range: BlockRange, data: Uint8Array): string | null {
     const { from } = sectorsOf(range);
     for (const [at, value] of sectorValuesIn(data).entries()) {
       const allowed = this.allowed.get(from + at) ?? new Set<number>();

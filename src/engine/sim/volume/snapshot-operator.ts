@@ -9,18 +9,18 @@ import { BrokenInvariant } from "../../base/invariant.ts";
 import { nextBelow, nextChance, type Prng, pickRandom } from "../../base/prng.ts";
 import { type Task, TaskScope } from "../../host/task.ts";
 import {
-  type Asking,
   cloneSnapshot,
   deleteSnapshot,
   flattenVolume,
   rollBack,
+  type SnapshotRequest,
   takeSnapshot,
 } from "../../volume/layers/operator.ts";
-import { askExtents, readSnapshot, type Since } from "../../volume/layers/snapshot-disk.ts";
+import { type DiffBase, readSnapshot, requestExtents } from "../../volume/layers/snapshot-disk.ts";
 import { readySnapshots, treeOf } from "../../volume/layers/tree.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { deleteVolume, editVolume } from "../../volume/operator.ts";
-import { blocksIn, type Range, rangeText } from "../../volume/runs.ts";
+import { type BlockRange, blocksIn, rangeText } from "../../volume/runs.ts";
 import { BLOCK_BYTES, DATA, type VolumeMap } from "../../wire/volume-messages.ts";
 import { runFor } from "../world/steer.ts";
 import { VolumeAudit } from "./audit.ts";
@@ -48,7 +48,7 @@ const CLONES_MAX = 2;
 const COMMAND_MS = 3_000;
 const SURE_MS = 30_000;
 /** The region of a clone's attached clients, next to that of the first volume's. */
-const visitedOf = (clone: number): Range => ({ first: 100 + 4 * clone, count: 4 });
+const visitedOf = (clone: number): BlockRange => ({ first: 100 + 4 * clone, count: 4 });
 
 export class SnapshotOperator {
   private readonly options: SnapshotOperatorOptions;
@@ -185,7 +185,7 @@ export class SnapshotOperator {
     node: VolumeNode,
     { map }: Subject,
     taken: SnapshotModel,
-    range: Range,
+    range: BlockRange,
   ): Task<boolean> {
     const { world } = this.options.cluster;
     const data = new Uint8Array(blocksIn([range]) * BLOCK_BYTES).fill(0xee);
@@ -293,13 +293,13 @@ export class SnapshotOperator {
     { map, workload }: Subject,
     newer: SnapshotModel,
     older: SnapshotModel,
-    since: Since,
+    since: DiffBase,
   ): void {
     const [one, other] = [newer.content, older.content];
     if (one === null || other === null) return;
     for (const range of workload.regions) {
       const part = { volume: map.id, snapshot: newer.row?.id ?? 0, range };
-      const extents = this.sure((node) => askExtents(node, part, since)) ?? [];
+      const extents = this.sure((node) => requestExtents(node, part, since)) ?? [];
       const flags = extents.flatMap(({ kind, count }) => new Array<number>(count).fill(kind));
       const { from, to } = sectorsOf(range);
       for (let sector = from; sector < to; sector++)
@@ -330,9 +330,9 @@ const askingOf = (
   { map }: Subject,
   snapshot: string,
   timeoutMs = COMMAND_MS,
-): Asking => ({ node, name: map.name, snapshot, timeoutMs });
+): SnapshotRequest => ({ node, name: map.name, snapshot, timeoutMs });
 
-function* flattening(options: Asking): Task {
+function* flattening(options: SnapshotRequest): Task {
   while (!(yield* flattenVolume(options)).isFlat);
 }
 

@@ -4,10 +4,10 @@
 import { sizeText } from "../../base/text.ts";
 import type { Task } from "../../host/task.ts";
 import {
-  type Asking,
   deleteSnapshot,
   findSnapshot,
   rollBack,
+  type SnapshotRequest,
   takeSnapshot,
 } from "../../volume/layers/operator.ts";
 import { readSnapshot } from "../../volume/layers/snapshot-disk.ts";
@@ -30,7 +30,7 @@ const TRANSACTION_MARK = /\[volume\.(admitted|applied|released)\]$/;
 /** `layers` looks at the first 64 MiB. */
 const SHOWN_BLOCKS = 16_384;
 
-type Which = { readonly volume: ScenarioVolume; readonly asked: Omit<Asking, "node"> };
+type Which = { readonly volume: ScenarioVolume; readonly asked: Omit<SnapshotRequest, "node"> };
 
 /** A new snapshot without a name is named after the time. */
 function named(scenario: ScriptedVolumes, words: VerbArgs, isNew = false): Which {
@@ -43,7 +43,7 @@ function named(scenario: ScriptedVolumes, words: VerbArgs, isNew = false): Which
 function commandVerb(
   name: string,
   summary: string,
-  command: (options: Asking) => Task<unknown>,
+  command: (options: SnapshotRequest) => Task<unknown>,
 ): Verb<VolumeSim> {
   return {
     name: `snapshot ${name}`,

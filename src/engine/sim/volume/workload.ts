@@ -5,7 +5,7 @@
  */
 import { nextBelow, nextChance, type Prng, pickRandom } from "../../base/prng.ts";
 import type { Owner } from "../../volume/owner/owner.ts";
-import type { Range } from "../../volume/runs.ts";
+import type { BlockRange } from "../../volume/runs.ts";
 import { DATA, HOLE, type VolumeMap, ZERO } from "../../wire/volume-messages.ts";
 import type { VolumeCluster } from "./cluster.ts";
 import { BLOCK_SECTORS, type IoRequest, OwnerConnection, sectorsOf } from "./connection.ts";
@@ -21,13 +21,13 @@ export type WorkloadOptions = {
   readonly cluster: VolumeCluster;
   readonly rng: Prng;
   readonly map: VolumeMap;
-  readonly regions: readonly Range[];
-  readonly visited: Range;
+  readonly regions: readonly BlockRange[];
+  readonly visited: BlockRange;
   readonly keepsAnswered: boolean;
 };
 
 export class Workload {
-  readonly regions: readonly Range[];
+  readonly regions: readonly BlockRange[];
   readonly visitors: GatewayClients;
   readonly history: VolumeHistory;
   private readonly options: WorkloadOptions;
@@ -49,7 +49,7 @@ export class Workload {
     );
     this.flushShare = pickRandom(options.rng, [3, 10, 25]);
     this.visitorShare = pickRandom(options.rng, [0, 0, 0.3, 0.9]);
-    const draw = (regions: readonly Range[]): IoRequest => this.draw(regions);
+    const draw = (regions: readonly BlockRange[]): IoRequest => this.draw(regions);
     this.visitors = new GatewayClients({ ...options, region: options.visited, draw });
   }
 
@@ -105,7 +105,7 @@ export class Workload {
       client.submit(this.draw(this.regions));
   }
 
-  drawRange(blocksMax: number, regions = this.regions): Range {
+  drawRange(blocksMax: number, regions = this.regions): BlockRange {
     const { rng } = this.options;
     const region = pickRandom(rng, regions);
     const count = 1 + nextBelow(rng, Math.min(region.count, pickRandom(rng, [1, 3, blocksMax])));
@@ -113,12 +113,12 @@ export class Workload {
   }
 
   /** A write of a value that no other write has. */
-  writeOf(range: Range): Extract<IoRequest, { kind: "write" }> {
+  writeOf(range: BlockRange): Extract<IoRequest, { kind: "write" }> {
     const sectors = sectorsOf(range);
     return { kind: "write", content: DATA, sectors, value: ++this.lastValue, isFua: false };
   }
 
-  draw(regions: readonly Range[]): IoRequest {
+  draw(regions: readonly BlockRange[]): IoRequest {
     const { rng } = this.options;
     if (nextBelow(rng, 100) < this.flushShare) return { kind: "flush" };
     const roll = nextBelow(rng, 100);

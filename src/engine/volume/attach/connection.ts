@@ -2,8 +2,8 @@
  * One client's connection at its gateway. It is the client's `Disk`, and stays the same while owners
  * come and go. Hot path.
  */
-import type { Client, Disk, Done, IoError, Write } from "../disk.ts";
-import type { Extent, Range } from "../runs.ts";
+import type { Client, Disk, IoDone, IoError, Write } from "../disk.ts";
+import type { BlockRange, Extent } from "../runs.ts";
 import { NO_STAMP, type Stamp } from "../stamp.ts";
 
 export type GatewayClient = Client & {
@@ -19,25 +19,25 @@ export type WriteOperation = {
   /** The stamp of the transaction with which the owner acknowledged the write, or null until then. */
   stamp: Stamp | null;
 };
-export type Operation =
+export type IoOperation =
   | WriteOperation
   | {
       readonly kind: "read";
-      readonly range: Range;
+      readonly range: BlockRange;
       readonly target: Uint8Array;
       readonly at: number;
-      readonly done: Done;
+      readonly done: IoDone;
     }
   | {
       readonly kind: "extents";
-      readonly range: Range;
+      readonly range: BlockRange;
       readonly done: (extents: readonly Extent[] | null) => void;
     }
-  | { readonly kind: "flush"; readonly done: Done };
+  | { readonly kind: "flush"; readonly done: IoDone };
 
 /** What a connection needs from its gateway. */
 export type ConnectionHooks = {
-  submit(connection: Connection, operation: Operation): void;
+  submit(connection: Connection, operation: IoOperation): void;
   newBody(length: number): Uint8Array;
   isFull(connection: Connection): boolean;
   /** The owner's disk for this connection, if the owner is on this node and can be read now. */
@@ -45,7 +45,7 @@ export type ConnectionHooks = {
   leave(connection: Connection, isClosedByClient: boolean): void;
 };
 
-export function fail(operation: Operation, error: IoError): void {
+export function failOperation(operation: IoOperation, error: IoError): void {
   if (operation.kind === "extents") operation.done(null);
   else (operation.kind === "write" ? operation.write : operation).done(error);
 }
@@ -78,15 +78,15 @@ export class Connection implements Disk {
     this.host = host;
   }
 
-  read(range: Range, target: Uint8Array, at: number, done: Done): void {
+  read(range: BlockRange, target: Uint8Array, at: number, done: IoDone): void {
     this.submit({ kind: "read", range, target, at, done });
   }
 
-  readNow(range: Range, target: Uint8Array, at: number): boolean {
+  readNow(range: BlockRange, target: Uint8Array, at: number): boolean {
     return this.gateway.localDisk(this)?.readNow?.(range, target, at) === true;
   }
 
-  isKnownHole(range: Range): boolean {
+  isKnownHole(range: BlockRange): boolean {
     return this.gateway.localDisk(this)?.isKnownHole?.(range) === true;
   }
 
@@ -110,12 +110,12 @@ export class Connection implements Disk {
     return !this.isWaiting;
   }
 
-  flush(done: Done): void {
+  flush(done: IoDone): void {
     this.hasFlushed = true;
     this.submit({ kind: "flush", done });
   }
 
-  extents(range: Range, done: (extents: readonly Extent[] | null) => void): void {
+  extents(range: BlockRange, done: (extents: readonly Extent[] | null) => void): void {
     this.submit({ kind: "extents", range, done });
   }
 
@@ -136,8 +136,8 @@ export class Connection implements Disk {
     this.client?.resume();
   }
 
-  private submit(operation: Operation): void {
-    if (this.state === "ended") fail(operation, this.error);
+  private submit(operation: IoOperation): void {
+    if (this.state === "ended") failOperation(operation, this.error);
     else this.gateway.submit(this, operation);
   }
 }

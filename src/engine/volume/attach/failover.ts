@@ -7,21 +7,21 @@ import { BLOCK_BYTES, DATA } from "../../wire/volume-messages.ts";
 import type { BufferPool } from "../buffer-pool.ts";
 import type { IoError } from "../disk.ts";
 import type { VolumeLimits } from "../host.ts";
-import type { Refusal } from "../nbd/handshake.ts";
+import type { ExportRefusal } from "../nbd/handshake.ts";
 import type { Stamp } from "../stamp.ts";
-import { Connection, type ConnectionHooks, fail, type Operation } from "./connection.ts";
+import { Connection, type ConnectionHooks, failOperation, type IoOperation } from "./connection.ts";
 import {
-  type Answered,
   type Dialer,
-  Finder,
+  type ExportLink,
+  type ExportOffer,
   type FinderHooks,
-  type Link,
-  type Offer,
+  NodeFinder,
+  type ReplyCallback,
   type Sendable,
 } from "./finder.ts";
 import { hasLost, isSameVolume } from "./lineage.ts";
-import { isReplay, type Request, Requests } from "./requests.ts";
-import { type Sample, Samples } from "./samples.ts";
+import { type HeldRequest, HeldRequests, isReplay } from "./requests.ts";
+import { type BlockSample, BlockSamples } from "./samples.ts";
 
 /** The cap on the timeout for a silent node. The timeout starts at one lease, and grows on a slow volume. */
 const CALL_TIMEOUT_MS_MAX = 60_000;
@@ -35,33 +35,33 @@ export type FailoverDeps = Dialer & {
   notify(event: "resumed" | "moves" | "failed", text: string): void;
 };
 
-export type Granted = Offer & { readonly connection: Connection };
-type Joining = (outcome: Granted | Refusal) => void;
+export type GrantedExport = ExportOffer & { readonly connection: Connection };
+type Joining = (outcome: GrantedExport | ExportRefusal) => void;
 
-const isOrphan = ({ connection }: Request): boolean => connection?.state === "ended";
+const isOrphan = ({ connection }: HeldRequest): boolean => connection?.state === "ended";
 
-export class Failover implements ConnectionHooks, FinderHooks {
-  readonly requests: Requests;
+export class FailoverGateway implements ConnectionHooks, FinderHooks {
+  readonly requests: HeldRequests;
   /** Why clients get EIO, or null. It is cleared once they have all disconnected. */
   failure: string | null = null;
   private readonly deps: FailoverDeps;
-  private readonly finder: Finder;
+  private readonly finder: NodeFinder;
   private readonly connections = new Set<Connection>();
   private readonly joining = new Set<Joining>();
-  private readonly samples = new Samples();
+  private readonly samples = new BlockSamples();
   /** The requests that got EIO on one connection. Their result on the next connection is final. */
-  private readonly doubted = new WeakSet<Request>();
+  private readonly doubted = new WeakSet<HeldRequest>();
   /** Samples of the unflushed writes that clients have left behind. Null once they are flushed. */
-  private orphans: Samples | null = null;
+  private orphans: BlockSamples | null = null;
   /** Whether the last client has left. */
   private isDeserted = false;
-  private link: Link | null = null;
+  private link: ExportLink | null = null;
   /** The extra link that queries the size and access to offer a new client. */
-  private probe: Link | null = null;
+  private probe: ExportLink | null = null;
   /** Whether the link has verified the volume and replayed the retained writes. */
   private isResumed = false;
   /** What the newest client was offered, while there are clients. */
-  private offer: Offer | null = null;
+  private offer: ExportOffer | null = null;
   private identity: string | undefined;
   /** The volume's stamp up to which this gateway's writes are flushed. */
   private flushed: Stamp | null = null;
@@ -79,8 +79,8 @@ export class Failover implements ConnectionHooks, FinderHooks {
 
   constructor(deps: FailoverDeps) {
     this.deps = deps;
-    this.requests = new Requests({ bytes: 0 }, deps.bufferPool);
-    this.finder = new Finder(deps, this);
+    this.requests = new HeldRequests({ bytes: 0 }, deps.bufferPool);
+    this.finder = new NodeFinder(deps, this);
     this.timeoutMs = deps.limits.leaseMs;
   }
 
@@ -118,8 +118,8 @@ export class Failover implements ConnectionHooks, FinderHooks {
   }
 
   /** Submits a request. Block status reports only data, which is always valid: extents need structured replies. */
-  submit(connection: Connection | null, operation: Operation): void {
-    if (this.failure !== null) fail(operation, "EIO");
+  submit(connection: Connection | null, operation: IoOperation): void {
+    if (this.failure !== null) failOperation(operation, "EIO");
     else if (operation.kind === "extents")
       operation.done([{ kind: DATA, count: operation.range.count }]);
     else {
@@ -155,7 +155,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     this.isDeserted = this.connections.size === 0;
     if (connection.hasWritten) {
       const writes = requests.writes();
-      this.orphans ??= new Samples();
+      this.orphans ??= new BlockSamples();
       this.orphans.take(writes, Number.POSITIVE_INFINITY, writes.filter(isOrphan));
     }
     const abandoned = this.openWrites().filter(
@@ -171,7 +171,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
   }
 
   /** Switches to another node that serves the volume, while the current node is silent or gone. */
-  found(link: Link): void {
+  found(link: ExportLink): void {
     this.drop("another node serves the volume");
     this.link = link;
     const identity = link.lineage?.identity;
@@ -188,17 +188,17 @@ export class Failover implements ConnectionHooks, FinderHooks {
     else this.check(link, () => this.retreat("it does not know the volume's new size"));
   }
 
-  lost(link: Link, why: string): void {
+  lost(link: ExportLink, why: string): void {
     if (link === this.link) this.drop(why);
   }
 
   /** Handles a refusal. Once the volume is open, only its deletion is fatal. */
-  refused(refusal: Refusal): void {
+  refused(refusal: ExportRefusal): void {
     if (this.offer === null) this.refuse(refusal);
     else if (this.link === null && !refusal.isTemporary) this.giveUp(refusal.refused);
   }
 
-  private refuse(refusal: Refusal): void {
+  private refuse(refusal: ExportRefusal): void {
     for (const done of [...this.joining]) if (this.joining.delete(done)) done(refusal);
   }
 
@@ -243,10 +243,10 @@ export class Failover implements ConnectionHooks, FinderHooks {
   }
 
   /** Verifies the volume on a new link. Stamps detect a rollback or recovery, and samples another host's writes. */
-  private check({ lineage }: Link, then: () => void): void {
+  private check({ lineage }: ExportLink, then: () => void): void {
     const { flushed } = this;
     const judge = (operation: Sendable, isLost: (newest?: Stamp) => boolean, what: string): void =>
-      this.ask(operation, (error, newest) => {
+      this.sendOnLink(operation, (error, newest) => {
         if (error === "ESHUTDOWN") this.disconnect();
         else if (error === "EIO" && operation.kind === "flush") this.retreat("it has answered EIO");
         else if (error === null && isLost(newest)) this.giveUp(`the volume has lost ${what}`);
@@ -261,7 +261,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     // A remaining client's writes may precede the orphaned ones, and then all must be resent.
     if (orphans !== null && this.requests.writes().filter(isReplay).every(isOrphan))
       this.forgetAnswered();
-    const compare = ({ block, matches }: Sample, what: string): void => {
+    const compare = ({ block, matches }: BlockSample, what: string): void => {
       const range = { first: block, count: 1 };
       const target = new Uint8Array(BLOCK_BYTES);
       const read = { kind: "read", range, target, at: 0, done() {} } as const;
@@ -273,7 +273,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
   }
 
   /** Resends all writes first, in their original order. No read or flush may overtake a write that could still fail. */
-  private replay(link: Link): void {
+  private replay(link: ExportLink): void {
     const { requests } = this;
     requests.reopenAll();
     const writes = this.openWrites();
@@ -285,7 +285,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     this.resumeIfReplayed();
   }
 
-  private openWrites(): Request[] {
+  private openWrites(): HeldRequest[] {
     return [...this.requests.open.values()].filter(({ operation }) => operation.kind === "write");
   }
 
@@ -303,7 +303,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
   }
 
   /** Sends a request on the current link. The reply is ignored if the link has been dropped. */
-  private ask(operation: Sendable, done: Answered): void {
+  private sendOnLink(operation: Sendable, done: ReplyCallback): void {
     const { link } = this;
     this.unansweredCount++;
     link?.send(operation, (error, flushed) => {
@@ -315,8 +315,8 @@ export class Failover implements ConnectionHooks, FinderHooks {
     });
   }
 
-  private send(request: Request): void {
-    this.ask(request.operation as Sendable, (error, flushed) => {
+  private send(request: HeldRequest): void {
+    this.sendOnLink(request.operation as Sendable, (error, flushed) => {
       // An epoch without a transaction leaves no trace in the history.
       if (flushed !== undefined && flushed.seq > 0) this.flushed = flushed;
       if (error === null) this.succeed(request);
@@ -326,14 +326,14 @@ export class Failover implements ConnectionHooks, FinderHooks {
   }
 
   /** Completes a request. A node starts a connection's requests in order, so a flush covers all earlier writes. */
-  private succeed(request: Request): void {
+  private succeed(request: HeldRequest): void {
     const { requests } = this;
     const { id, operation } = request;
     const wasAnswered = isReplay(request);
     if (operation.kind === "flush") {
       this.samples.take(requests.writes(), id);
       this.flushedId = Math.max(this.flushedId, id);
-      this.bePatient(2 * this.slowestMs);
+      this.setSilenceTimeout(2 * this.slowestMs);
       this.slowestMs = 0;
     }
     const isCovered = operation.kind === "write" && id < this.flushedId;
@@ -345,14 +345,14 @@ export class Failover implements ConnectionHooks, FinderHooks {
   }
 
   /** Handles a failed request. A node that lost acknowledged writes returns EIO, though this gateway still has them. */
-  private onError(request: Request, error: IoError): void {
+  private onError(request: HeldRequest, error: IoError): void {
     if (error === "ESHUTDOWN") this.disconnect();
     else if (error === "EIO" && !this.doubted.has(request)) {
       this.doubted.add(request);
       this.drop("it has answered EIO");
     } else if (!isReplay(request)) {
       this.requests.end(request, null);
-      fail(request.operation, error);
+      failOperation(request.operation, error);
       this.relieve();
     } else if (error === "ENOSPC") this.retreat("the volume has no room for the kept writes");
     else this.giveUp(`an answered write was refused with ${error}`);
@@ -377,7 +377,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
   }
 
   /** Sets the silence timeout, so that a volume that is merely slow causes no repeated failovers. */
-  private bePatient(forMs: number): void {
+  private setSilenceTimeout(forMs: number): void {
     this.timeoutMs = Math.min(Math.max(forMs, this.deps.limits.leaseMs), CALL_TIMEOUT_MS_MAX);
   }
 
@@ -398,7 +398,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     const { link } = this;
     if (link === null) return;
     const isSilent = this.silentMs >= this.timeoutMs;
-    if (isSilent) this.bePatient(2 * this.timeoutMs);
+    if (isSilent) this.setSilenceTimeout(2 * this.timeoutMs);
     const silence = `it has not answered for ${Math.round(this.silentMs / 1_000)} s`;
     this.deps.notify("moves", `leaves ${link.node}: ${isSilent ? silence : why}`);
     this.unlink(isOrderly);
@@ -428,7 +428,7 @@ export class Failover implements ConnectionHooks, FinderHooks {
     this.forgetAnswered();
     for (const request of [...requests.open.values()]) {
       requests.end(request, null);
-      fail(request.operation, "EIO");
+      failOperation(request.operation, "EIO");
     }
     for (const connection of this.connections) connection.resume();
   }

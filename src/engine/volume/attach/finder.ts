@@ -1,23 +1,23 @@
 /**
- * Finds a node that serves a volume, for `Failover`. It dials the nodes concurrently, since a hung node
+ * Finds a node that serves a volume, for `FailoverGateway`. It dials the nodes concurrently, since a hung node
  * reports no error, and takes the first that completes its handshake.
  */
 import type { IoError } from "../disk.ts";
-import type { Refusal } from "../nbd/handshake.ts";
+import type { ExportRefusal } from "../nbd/handshake.ts";
 import type { Stamp } from "../stamp.ts";
-import type { Operation } from "./connection.ts";
+import type { IoOperation } from "./connection.ts";
 import type { Lineage } from "./lineage.ts";
 import type { Roster } from "./roster.ts";
 
 const RETRY_MS = 250;
 
-export type Sendable = Exclude<Operation, { kind: "extents" }>;
+export type Sendable = Exclude<IoOperation, { kind: "extents" }>;
 
 /** A request's callback. A node that reports a lineage also gives the stamp that a flush has reached. */
-export type Answered = (error: IoError | null, flushed?: Stamp) => void;
+export type ReplyCallback = (error: IoError | null, flushed?: Stamp) => void;
 
 /** One connection to a node. It never calls back synchronously. */
-export type Link = {
+export type ExportLink = {
   readonly node: string;
   /** The size, access and lineage are known once the link has opened. */
   readonly sizeBytes: number;
@@ -25,18 +25,18 @@ export type Link = {
   /** The volume's identity and history, or null from a node of 0.4.0. */
   readonly lineage: Lineage | null;
   /** Sends an operation, and calls `done` in place of the operation's own callback. */
-  send(operation: Sendable, done: Answered): void;
+  send(operation: Sendable, done: ReplyCallback): void;
   /** Closes the link. No callback runs afterwards. */
   close(isOrderly: boolean): void;
 };
 
-export type Offer = Pick<Link, "sizeBytes" | "isReadOnly">;
+export type ExportOffer = Pick<ExportLink, "sizeBytes" | "isReadOnly">;
 
 /** Why a link ended. `isMisconfigured` marks a lasting error that still must not fail an open volume. */
-export type LinkEnd = Refusal & { readonly isMisconfigured?: boolean };
+export type LinkEnd = ExportRefusal & { readonly isMisconfigured?: boolean };
 export type LinkHooks = {
   /** Returns a reason to reject the server, or null. The link calls it before it names the volume. */
-  objection?(fingerprint: string | null): string | null;
+  whyRejected?(fingerprint: string | null): string | null;
   opened(): void;
   ended(why: LinkEnd): void;
 };
@@ -44,20 +44,20 @@ export type LinkHooks = {
 export type Dialer = {
   readonly roster: Roster;
   /** Opens a link to a node. The owner then closes this client's connections of earlier generations. */
-  dial(node: string, generation: number, hooks: LinkHooks): Link;
+  dial(node: string, generation: number, hooks: LinkHooks): ExportLink;
 };
 
 export type FinderHooks = {
-  found(link: Link): void;
+  found(link: ExportLink): void;
   /** Called when a link that the finder supplied has ended. */
-  lost(link: Link, why: string): void;
+  lost(link: ExportLink, why: string): void;
   /** Called when no node serves the volume, and one has refused it permanently. */
-  refused(refusal: Refusal): void;
+  refused(refusal: ExportRefusal): void;
 };
 
-type Attempt = { link: Link | null; dueMs: number; end: LinkEnd | null };
+type Attempt = { link: ExportLink | null; dueMs: number; end: LinkEnd | null };
 
-export class Finder {
+export class NodeFinder {
   private readonly dialer: Dialer;
   private readonly hooks: FinderHooks;
   /** The attempts of the present search, by node. */
@@ -96,10 +96,10 @@ export class Finder {
   }
 
   /** Opens the volume once more beside the last link, whose generation it shares. A failure gives null. */
-  measure(done: (offer: Offer | null) => void): Link {
+  measure(done: (offer: ExportOffer | null) => void): ExportLink {
     const { node, generation } = this.last;
     const link = this.dialer.dial(node, generation, {
-      objection: (fingerprint) => this.dialer.roster.objection(node, fingerprint),
+      whyRejected: (fingerprint) => this.dialer.roster.whyRejected(node, fingerprint),
       opened() {
         link.close(true);
         done(link);
@@ -135,12 +135,12 @@ export class Finder {
     let shown: string | null = null;
     const { dialer, generation } = this;
     const link = dialer.dial(node, generation, {
-      objection: (fingerprint) => {
+      whyRejected: (fingerprint) => {
         shown = fingerprint;
         const isSame = this.wantsOther && (shown ?? node) === this.last.server;
         return isSame
           ? "it leads to the node that is silent"
-          : dialer.roster.objection(node, shown);
+          : dialer.roster.whyRejected(node, shown);
       },
       opened: () => {
         dialer.roster.pin(shown);

@@ -6,17 +6,17 @@
 import type { NodeId } from "../../base/ids.ts";
 import { newSendWindow, recordAck, windowBytes } from "../../base/progress.ts";
 import type { VolumeMap, VolumeMessageOf } from "../../wire/volume-messages.ts";
-import { hostIn } from "../access.ts";
+import { effectiveHost } from "../access.ts";
 import type { Disk, IoError } from "../disk.ts";
 import { TALLY } from "../lanes.ts";
-import type { OwnerSays } from "../stream.ts";
-import { Connection, type ConnectionHooks, fail, type Operation } from "./connection.ts";
-import { isReplay, messageOf, type Request, Requests } from "./requests.ts";
-import { type GatewayNode, Uplink, type UplinkHooks, type Verdict } from "./uplink.ts";
+import type { FromOwner } from "../stream.ts";
+import { Connection, type ConnectionHooks, failOperation, type IoOperation } from "./connection.ts";
+import { type HeldRequest, HeldRequests, isReplay, messageOf } from "./requests.ts";
+import { type GatewayNode, type OpenVerdict, Uplink, type UplinkHooks } from "./uplink.ts";
 
-export class Gateway implements ConnectionHooks, UplinkHooks {
+export class VolumeGateway implements ConnectionHooks, UplinkHooks {
   readonly connections = new Map<number, Connection>();
-  readonly requests: Requests;
+  readonly requests: HeldRequests;
   readonly uplink: Uplink;
   /** The volume's history of epochs, as the owner last reported it. */
   history: VolumeMap["history"] = [];
@@ -26,7 +26,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
   /** Closed connections of a host that may hold the volume, until an owner has recorded their end. */
   private readonly leavers = new Map<number, Connection>();
   /** The open requests that this stream has not carried yet, and the bytes of those that it has. */
-  private unsent: Request[] = [];
+  private unsent: HeldRequest[] = [];
   private sentBytes = 0;
   private readonly sendWindow = newSendWindow();
   /** Whether the stream is still resending the open requests. The owner serves nobody until it is done. */
@@ -46,7 +46,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     this.node = node;
     this.volume = id;
     this.name = name;
-    this.requests = new Requests(node.kept, node.host.bufferPool);
+    this.requests = new HeldRequests(node.kept, node.host.bufferPool);
     this.uplink = new Uplink(node, id, this);
   }
 
@@ -64,7 +64,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     return connection;
   }
 
-  submit(connection: Connection | null, operation: Operation): void {
+  submit(connection: Connection | null, operation: IoOperation): void {
     this.unsent.push(this.requests.add(connection, operation, this.clockMs));
     this.sendMore();
   }
@@ -75,7 +75,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
 
   isFull({ unansweredBytes }: Connection): boolean {
     const { limits } = this.node.host;
-    return unansweredBytes >= limits.inFlightBytes || this.isCrowded();
+    return unansweredBytes >= limits.inFlightBytes || this.isBufferLow();
   }
 
   localDisk({ number }: Connection): Disk | null {
@@ -143,10 +143,10 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
   }
 
   /** Applies a new owner's verdict. It runs before the new stream is set, so nothing that it does reaches the owner. */
-  review({ history, replaysFrom, isSuperseded }: Verdict, isOldOwner = false): void {
+  review({ history, replaysFrom, isSuperseded }: OpenVerdict, isOldOwner = false): void {
     this.history = history;
     const isWhole = this.requests.reopenLost(history);
-    const isTooLate = (request: Request): boolean =>
+    const isTooLate = (request: HeldRequest): boolean =>
       isReplay(request) && (request.operation.stamp?.epoch ?? 0) < replaysFrom;
     if (!isWhole || this.requests.open.values().some(isTooLate)) this.loseWrites();
     if (!isSuperseded) return;
@@ -181,7 +181,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     this.sendMore();
   }
 
-  receive(message: OwnerSays): void {
+  receive(message: FromOwner): void {
     if (message.kind === "volume.client-answer") {
       this.onAnswer(message);
       return;
@@ -202,7 +202,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
   private expire(nowMs: number): void {
     const { requestMs } = this.node.host.limits;
     const untilMs = this.uplink.aloneMs >= requestMs ? nowMs : nowMs - 2 * requestMs;
-    const overdue: Request[] = [];
+    const overdue: HeldRequest[] = [];
     for (const request of this.requests.open.values()) {
       if (isReplay(request)) continue;
       if (request.sinceMs > untilMs) break;
@@ -211,7 +211,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     if (overdue.length === 0) return;
     for (const request of overdue) this.end(request, null);
     this.unsent = this.unsent.filter(({ id }) => this.requests.open.has(id));
-    for (const { operation } of overdue) fail(operation, "EIO");
+    for (const { operation } of overdue) failOperation(operation, "EIO");
     this.sendMore();
   }
 
@@ -224,7 +224,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     const { stream, owner } = this.uplink;
     const host = this.node.releases.readsBindings(owner)
       ? connection.host
-      : hostIn(this.node.mapOf(this.volume)?.exclusive, connection);
+      : effectiveHost(this.node.mapOf(this.volume)?.exclusive, connection);
     const isResumed = state !== "joining";
     if (stream !== null)
       this.uplink.send({
@@ -320,7 +320,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     this.end(request, error === null ? answer.stamp : null);
     if (wasAnswered) {
       if (error !== null) this.loseWrites();
-    } else if (error !== null) fail(operation, error);
+    } else if (error !== null) failOperation(operation, error);
     else if (operation.kind === "write") operation.write.done(null);
     else if (operation.kind === "extents") operation.done(answer.extents);
     else {
@@ -333,7 +333,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
   }
 
   private end(
-    request: Request,
+    request: HeldRequest,
     stamp: VolumeMessageOf<"volume.client-answer">["stamp"] | null,
   ): void {
     if (request.stream === this.uplink.stream?.id) this.sentBytes -= request.bytes;
@@ -342,13 +342,13 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
 
   /** Flushes if too many writes are retained, and resumes the clients that may write again. */
   private relieve(): void {
-    if (this.requests.keptBytes >= this.node.host.limits.syncBytes || this.isCrowded())
+    if (this.requests.keptBytes >= this.node.host.limits.syncBytes || this.isBufferLow())
       this.flush();
     for (const connection of this.connections.values())
       if (connection.isWaiting && !this.isFull(connection)) connection.resume();
   }
 
-  private isCrowded(): boolean {
+  private isBufferLow(): boolean {
     const { heldBytes } = this.requests;
     const { limits, lane } = this.node.host;
     const nodeBytes = lane.total(TALLY.keptBytes, this.node.kept.bytes);
@@ -377,11 +377,11 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     const requests = this.requestsOf(connection);
     connection.error = error;
     this.leave(connection, false);
-    for (const { operation } of requests) fail(operation, error);
+    for (const { operation } of requests) failOperation(operation, error);
     connection.resume();
   }
 
-  private requestsOf(connection: Connection): Request[] {
+  private requestsOf(connection: Connection): HeldRequest[] {
     return [...this.requests.open.values()].filter(
       (request) => request.connection === connection && !isReplay(request),
     );

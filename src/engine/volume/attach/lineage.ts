@@ -3,7 +3,7 @@
  * has what was flushed through another node.
  */
 import type { VolumeMap } from "../../wire/volume-messages.ts";
-import { type Caller, hostIn } from "../access.ts";
+import { effectiveHost, type VolumeCaller } from "../access.ts";
 import { flattenedBranch, treeOf } from "../layers/tree.ts";
 import { validPrefix } from "../map.ts";
 import { compareStamps, type Stamp } from "../stamp.ts";
@@ -19,11 +19,11 @@ export type Lineage = Pick<VolumeMap, "history"> & {
 export const lineageOf = (
   map: VolumeMap,
   history: Lineage["history"],
-  caller: Caller,
+  caller: VolumeCaller,
 ): Lineage => ({
   identity: [map.id, map.created, treeOf(map).branch].join("."),
   history,
-  isHolder: hostIn(map.exclusive, caller) === map.exclusive?.holder,
+  isHolder: effectiveHost(map.exclusive, caller) === map.exclusive?.holder,
 });
 
 /** Whether two identities match. Flattening may move a volume to the next branch, and a node's map may be stale. */

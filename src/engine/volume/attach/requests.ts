@@ -5,12 +5,12 @@
 import { BLOCK_BYTES, NO_BODY, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { BufferPool } from "../buffer-pool.ts";
 import { validPrefix } from "../map.ts";
-import { costOf } from "../owner/window.ts";
+import { txnCost } from "../owner/window.ts";
 import { compareStamps, laterStamp, NO_STAMP, type Stamp } from "../stamp.ts";
-import type { GatewaySays } from "../stream.ts";
-import type { Connection, Operation, WriteOperation } from "./connection.ts";
+import type { FromGateway } from "../stream.ts";
+import type { Connection, IoOperation, WriteOperation } from "./connection.ts";
 
-export type Request<Of extends Operation = Operation> = {
+export type HeldRequest<Of extends IoOperation = IoOperation> = {
   readonly id: number;
   /** The connection that sent the request, or null for the gateway's own flush. */
   readonly connection: Connection | null;
@@ -21,18 +21,18 @@ export type Request<Of extends Operation = Operation> = {
   /** The stream in which the request was last sent, or 0. */
   stream: number;
 };
-type Answered = Request<WriteOperation>;
+type Answered = HeldRequest<WriteOperation>;
 
 const SMALL_BYTES = 256;
 const stampOf = ({ operation }: Answered): Stamp => operation.stamp ?? NO_STAMP;
 
 /** Whether this is an acknowledged write that a takeover lost, and that is being resent. */
-export const isReplay = (request: Request): request is Answered =>
+export const isReplay = (request: HeldRequest): request is Answered =>
   request.operation.kind === "write" && request.operation.stamp !== null;
 
-export class Requests {
+export class HeldRequests {
   /** The open requests by ID, oldest first. */
-  open = new Map<number, Request>();
+  open = new Map<number, HeldRequest>();
   /** The bytes of all writes in `open` and `kept`, and of those in `kept` alone. */
   heldBytes = 0;
   keptBytes = 0;
@@ -54,10 +54,10 @@ export class Requests {
     return this.kept[0]?.sinceMs ?? Number.POSITIVE_INFINITY;
   }
 
-  add(connection: Connection | null, operation: Operation, sinceMs: number): Request {
+  add(connection: Connection | null, operation: IoOperation, sinceMs: number): HeldRequest {
     const bytes =
       operation.kind === "write"
-        ? costOf(operation.write.count, operation.write.body)
+        ? txnCost(operation.write.count, operation.write.body)
         : SMALL_BYTES + (operation.kind === "read" ? operation.range.count * BLOCK_BYTES : 0);
     const request = { id: ++this.lastId, connection, operation, bytes, sinceMs, stream: 0 };
     this.open.set(request.id, request);
@@ -67,7 +67,7 @@ export class Requests {
   }
 
   /** Takes the request out of `open`. A write that was answered with a `stamp` is kept. */
-  end(request: Request, stamp: Stamp | null): void {
+  end(request: HeldRequest, stamp: Stamp | null): void {
     const { operation, connection, bytes } = request;
     this.open.delete(request.id);
     if (operation.kind === "flush" && stamp !== null) this.release(stamp);
@@ -106,8 +106,9 @@ export class Requests {
   }
 
   /** Returns the retained writes, followed by the open ones. */
-  writes(): Request<WriteOperation>[] {
-    const isWrite = (request: Request): request is Answered => request.operation.kind === "write";
+  writes(): HeldRequest<WriteOperation>[] {
+    const isWrite = (request: HeldRequest): request is Answered =>
+      request.operation.kind === "write";
     return [...this.kept, ...this.open.values().filter(isWrite)];
   }
 
@@ -139,9 +140,9 @@ export class Requests {
 }
 
 export function messageOf(
-  { id: request, connection, operation, stream: sentIn }: Request,
+  { id: request, connection, operation, stream: sentIn }: HeldRequest,
   { volume, stream, number }: { volume: number; stream: number; number: number },
-): GatewaySays {
+): FromGateway {
   const client = connection?.number ?? 0;
   if (operation.kind === "flush")
     return { kind: "volume.client-flush", volume, stream, number, client, request };

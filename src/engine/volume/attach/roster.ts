@@ -6,17 +6,17 @@
 const REMOVED_MAX = 64;
 
 /** A member of the cluster. A node of 0.4.0 has no fingerprint. */
-export type Member = {
+export type RosterMember = {
   readonly id: string;
   readonly fingerprint: string | null;
   readonly admin: string | null;
 };
 
 /** One node's report from its admin port. */
-export type Report = Omit<Member, "admin"> & {
+export type RosterReport = Omit<RosterMember, "admin"> & {
   /** The node's NBD address: null if it offers none to this machine, and undefined while it starts. */
   readonly nbd: string | null | undefined;
-  readonly members: readonly Member[];
+  readonly members: readonly RosterMember[];
   /** The version of the node's store, which decides whose member list is newest. */
   readonly version: number;
   readonly isLeader: boolean;
@@ -25,11 +25,11 @@ export type Report = Omit<Member, "admin"> & {
 export class Roster {
   /** The cluster's part of its nodes' fingerprints. It never changes once it is known. */
   cluster: string | null = null;
-  members: readonly Member[] = [];
+  members: readonly RosterMember[] = [];
   private readonly given: readonly string[];
   /** The last report of each member that has given its address. It is kept while the node is down. */
-  private readonly reports = new Map<string, Report>();
-  private removed: readonly Member[] = [];
+  private readonly reports = new Map<string, RosterReport>();
+  private removed: readonly RosterMember[] = [];
   private version = 0;
 
   constructor(given: readonly string[] = []) {
@@ -65,18 +65,18 @@ export class Roster {
   }
 
   /** Why the server at this NBD address counts as down, or null if it may be used. */
-  objection(address: string, fingerprint: string | null): string | null {
+  whyRejected(address: string, fingerprint: string | null): string | null {
     if (this.isForeign(fingerprint)) return "it belongs to another cluster";
     if (fingerprint !== null) {
       const gone = this.removed.find((each) => each.fingerprint === fingerprint);
       return gone === undefined ? null : `${gone.id} was removed from the cluster`;
     }
-    const isOld = (report: Report): boolean => report.nbd === address && !report.fingerprint;
+    const isOld = (report: RosterReport): boolean => report.nbd === address && !report.fingerprint;
     if (this.cluster === null || this.reports.values().some(isOld)) return null;
     return "it does not show that it belongs to the cluster";
   }
 
-  learn(reports: readonly Report[]): void {
+  learn(reports: readonly RosterReport[]): void {
     for (const { fingerprint } of reports) this.pin(fingerprint);
     const own = reports.filter(({ fingerprint }) => !this.isForeign(fingerprint));
     const [newest] = own.toSorted((a, b) => b.version - a.version);
@@ -91,8 +91,8 @@ export class Roster {
     }
   }
 
-  private replaceMembers({ members, version }: Report): void {
-    const isGone = ({ id }: Member): boolean => !members.some((each) => each.id === id);
+  private replaceMembers({ members, version }: RosterReport): void {
+    const isGone = ({ id }: RosterMember): boolean => !members.some((each) => each.id === id);
     this.removed = [...this.removed, ...this.members].filter(isGone).slice(-REMOVED_MAX);
     for (const { id } of this.removed) this.reports.delete(id);
     this.members = members;
@@ -100,4 +100,4 @@ export class Roster {
   }
 }
 
-const isOfLeader = ({ isLeader }: Report): boolean => isLeader;
+const isOfLeader = ({ isLeader }: RosterReport): boolean => isLeader;

@@ -1,23 +1,23 @@
 /**
- * Hashes of the blocks that were flushed last, by which `Failover` recognises its volume on another
+ * Hashes of the blocks that were flushed last, by which `FailoverGateway` recognises its volume on another
  * node. A history is always lost from its end, so a few of the newest stand for all.
  */
 import { BLOCK_BYTES, DATA } from "../../wire/volume-messages.ts";
-import { contentHashOf, dataOffset, overlaps, type Range } from "../runs.ts";
+import { type BlockRange, contentHashOf, dataOffset, overlaps } from "../runs.ts";
 import type { WriteOperation } from "./connection.ts";
-import type { Request } from "./requests.ts";
+import type { HeldRequest } from "./requests.ts";
 
 const SAMPLES_MAX = 32;
 /** The most writes that are tried as samples, among those that one flush covers. */
 const TRIED_COUNT_MAX = 8;
 
-export type Sample = { readonly block: number; matches(content: Uint8Array): boolean };
+export type BlockSample = { readonly block: number; matches(content: Uint8Array): boolean };
 
-export class Samples {
+export class BlockSamples {
   /** The samples, oldest first. */
-  private samples: Sample[] = [];
+  private samples: BlockSample[] = [];
 
-  all(): readonly Sample[] {
+  all(): readonly BlockSample[] {
     return this.samples;
   }
 
@@ -26,20 +26,20 @@ export class Samples {
   }
 
   /** Drops the samples in a range that is about to be written. */
-  forget({ first, count }: Range): void {
-    const isIn = ({ block }: Sample): boolean => block >= first && block < first + count;
+  forget({ first, count }: BlockRange): void {
+    const isIn = ({ block }: BlockSample): boolean => block >= first && block < first + count;
     if (this.samples.some(isIn)) this.samples = this.samples.filter((each) => !isIn(each));
   }
 
   /** Samples the writes that the flush `flushId` covered. `writes` has all open and retained writes. */
-  take(writes: readonly Request<WriteOperation>[], flushId: number, among = writes): void {
-    const isSettled = ({ id, operation }: Request<WriteOperation>): boolean =>
+  take(writes: readonly HeldRequest<WriteOperation>[], flushId: number, among = writes): void {
+    const isSettled = ({ id, operation }: HeldRequest<WriteOperation>): boolean =>
       id < flushId && operation.stamp !== null;
     const covered = among.filter((each) => isSettled(each) && each.operation.write.kind === DATA);
     for (const { id, operation } of covered.slice(-TRIED_COUNT_MAX)) {
       const { first: block, count, keepHead, keepTail, body } = operation.write;
       const range = { first: block, count: 1 };
-      const mayChange = (other: Request<WriteOperation>): boolean =>
+      const mayChange = (other: HeldRequest<WriteOperation>): boolean =>
         (other.id > id || !isSettled(other)) && overlaps(other.operation.write, range);
       if (writes.some(mayChange)) continue;
       const [at, to] = [dataOffset(operation.write, 0), BLOCK_BYTES - (count === 1 ? keepTail : 0)];

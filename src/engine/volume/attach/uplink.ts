@@ -5,21 +5,21 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import type { VolumeMap, VolumeMessage, VolumeMessageOf } from "../../wire/volume-messages.ts";
-import type { Calls } from "../calls.ts";
+import type { VolumeCalls } from "../calls.ts";
 import type { Disk } from "../disk.ts";
 import type { VolumeHost } from "../host.ts";
-import type { Attachments } from "../names.ts";
+import type { ClientRecords } from "../names.ts";
 import { NO_REPLAY } from "../owner/admission.ts";
-import type { Releases } from "../releases.ts";
+import type { PeerReleases } from "../releases.ts";
 import { laterStamp, NO_STAMP, type Stamp } from "../stamp.ts";
-import { type OwnerSays, Stream } from "../stream.ts";
+import { type FromOwner, Stream } from "../stream.ts";
 
 /** What a gateway needs from its node. */
 export type GatewayNode = {
   readonly host: VolumeHost;
-  readonly calls: Calls;
-  readonly releases: Releases;
-  readonly attachments: Attachments;
+  readonly calls: VolumeCalls;
+  readonly releases: PeerReleases;
+  readonly attachments: ClientRecords;
   /** The bytes of writes that the gateways of all volumes hold. */
   readonly kept: { bytes: number };
   mapOf(volume: number): VolumeMap | undefined;
@@ -32,23 +32,23 @@ export type GatewayNode = {
   refresh(): void;
 };
 
-export type Verdict = Pick<
+export type OpenVerdict = Pick<
   VolumeMessageOf<"volume.opened">,
   "history" | "replaysFrom" | "isSuperseded"
 >;
 export type UplinkHooks = {
   unansweredWrites(): number;
   unreadBytes(): { client: number; bytes: number }[];
-  review(verdict: Verdict, isOldOwner?: boolean): void;
+  review(verdict: OpenVerdict, isOldOwner?: boolean): void;
   resume(owner: NodeId): void;
-  receive(message: OwnerSays): void;
+  receive(message: FromOwner): void;
 };
 
 /** A gateway counts as cut off after this many lease periods of silence. A takeover ends well before. */
 const AWAY_FACTOR = 5;
 
 export class Uplink {
-  stream: Stream<OwnerSays> | null = null;
+  stream: Stream<FromOwner> | null = null;
   owner: NodeId;
   /** How long there has been no stream, excluding time in which this node was stalled. */
   aloneMs = 0;
@@ -94,7 +94,7 @@ export class Uplink {
    */
   whenDelivered(done: (isDelivered: boolean) => void): void {
     const { node, stream, volume } = this;
-    node.calls.ask(
+    node.calls.request(
       this.owner,
       { kind: "volume.poll", volume },
       node.host.limits.leaseMs / 2,
@@ -136,9 +136,9 @@ export class Uplink {
 
   receive(
     from: NodeId,
-    message: VolumeMessageOf<"volume.opened" | "volume.closed"> | OwnerSays,
+    message: VolumeMessageOf<"volume.opened" | "volume.closed"> | FromOwner,
   ): void {
-    this.noteStall(); // a message that waited may be read before the next tick
+    this.detectStall(); // a message that waited may be read before the next tick
     if (message.kind === "volume.opened") this.onOpened(from, message);
     else if (message.stream !== this.stream?.id) return;
     else if (message.kind === "volume.closed") this.end();
@@ -154,7 +154,7 @@ export class Uplink {
     const { node, stream } = this;
     const { pingMs, leaseMs, resendMs } = node.host.limits;
     const map = node.mapOf(this.volume);
-    this.noteStall();
+    this.detectStall();
     if (stream !== null) {
       this.silentMs += elapsedMs;
       if (stream.isArriving(node.host.partialBytes(this.owner))) this.silentMs = 0;
@@ -191,7 +191,7 @@ export class Uplink {
   }
 
   private ask(): void {
-    this.noteStall();
+    this.detectStall();
     const { volume, attempt, seen, away } = this;
     const wasAway = away !== "no";
     // After a stall the open writes may never have been sent, so they cannot account for any new
@@ -220,7 +220,7 @@ export class Uplink {
     this.hooks.resume(from);
   }
 
-  private handle(message: OwnerSays): void {
+  private handle(message: FromOwner): void {
     this.silentMs = 0;
     if ("stamp" in message) this.seen = laterStamp(this.seen, message.stamp);
     if (message.kind === "volume.client-pong") this.seen = laterStamp(this.seen, message.seen);
@@ -228,7 +228,7 @@ export class Uplink {
   }
 
   /** Detects a stall of this node. What the stream delivers afterwards is stale, and proves no contact meanwhile. */
-  private noteStall(): void {
+  private detectStall(): void {
     const { host } = this.node;
     const nowMs = host.monotonicMs();
     const hasStalled = nowMs - this.awakeMs >= host.limits.leaseMs;

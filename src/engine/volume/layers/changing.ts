@@ -6,36 +6,37 @@ import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import { type Task, until } from "../../host/task.ts";
 import type { LayerTree } from "../../wire/volume-layers.ts";
-import type { Done, IoError } from "../disk.ts";
+import type { IoDone, IoError } from "../disk.ts";
 import type { Gateways } from "../owner/gateways.ts";
-import type { Reads } from "../owner/reads.ts";
+import type { OwnerReads } from "../owner/reads.ts";
 import type { OwnerState } from "../owner/state.ts";
-import { idleMap, swapMap } from "../owner/swap.ts";
-import type { Share } from "../owner/window.ts";
-import type { Writes } from "../owner/writes.ts";
+import { awaitIdleMap, swapMap } from "../owner/swap.ts";
+import type { WindowShare } from "../owner/window.ts";
+import type { OwnerWrites } from "../owner/writes.ts";
 import type { Stamp } from "../stamp.ts";
 import { readyId } from "./identity.ts";
-import { changed, snapshotOf, treeOf, withSpent } from "./tree.ts";
-import type { Views } from "./views.ts";
+import { snapshotOf, treeOf, updateTree, withSpent } from "./tree.ts";
+import type { LayerViews } from "./views.ts";
 
 /** The parts of an owner that these steps use. */
 export type OwnerParts = {
   readonly state: OwnerState;
-  readonly reads: Reads;
-  readonly views: Views;
-  readonly writes: Writes;
+  readonly reads: OwnerReads;
+  readonly views: LayerViews;
+  readonly writes: OwnerWrites;
   readonly gateways: Gateways;
-  readonly cleanup: { readonly mover: { readonly share: Share } };
-  flush(done: Done): void;
+  readonly cleanup: { readonly mover: { readonly share: WindowShare } };
+  flush(done: IoDone): void;
   changed(): void;
 };
 
 export const POLL_MS = 2;
 
-export const notNow = (why: string): EngineError => new EngineError("VOLUME_SUSPENDED", why);
+export const suspendedError = (why: string): EngineError =>
+  new EngineError("VOLUME_SUSPENDED", why);
 
-export function answered<T>(result: T | null): T {
-  if (result === null) throw notNow("no clean mirror answers");
+export function requireReply<T>(result: T | null): T {
+  if (result === null) throw suspendedError("no clean mirror answers");
   return result;
 }
 
@@ -48,12 +49,12 @@ export function* commitTree(
   change: (tree: LayerTree, newest: Stamp) => LayerTree,
 ): Task {
   const { state } = owner;
-  yield* idleMap(state);
+  yield* awaitIdleMap(state);
   const before = treeOf(state.map);
   const tree = change(before, { epoch: state.epoch, seq: state.window.newest });
   if (tree === before) return;
   if (!(yield* swapMap(state, { tree, flushed: state.stampOf(state.flushed) })))
-    throw notNow("its owner has changed");
+    throw suspendedError("its owner has changed");
   owner.changed();
 }
 
@@ -63,11 +64,11 @@ export function* flushAll(owner: OwnerParts, repeatsRecord = false): Task {
   const { host } = state;
   const untilMs = host.monotonicMs() + host.limits.requestMs;
   while (!writes.record(cleanup.mover.share, repeatsRecord)) {
-    if (host.monotonicMs() >= untilMs) throw notNow("its mirrors take no writes");
+    if (host.monotonicMs() >= untilMs) throw suspendedError("its mirrors take no writes");
     yield* sleep(host, POLL_MS, "layers");
   }
   const error = yield* until<IoError | null>((done) => owner.flush(done));
-  if (error !== null) throw notNow(`a flush failed with ${error}`);
+  if (error !== null) throw suspendedError(`a flush failed with ${error}`);
 }
 
 /**
@@ -83,7 +84,7 @@ export function* completeSnapshot(owner: OwnerParts, id: number): Task {
     if (found === undefined) return tree;
     state.host.mark("volume.snapshot", `${state.map.name}: the snapshot ${found.name} is durable`);
     const ready = { ...found, id: readyId(found, state.host.random()), isReady: true };
-    return changed(withSpent(tree, id), {
+    return updateTree(withSpent(tree, id), {
       snapshots: tree.snapshots.map((each) => (each === found ? ready : each)),
     });
   });

@@ -11,19 +11,19 @@ import type { Layer, LayerTree } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, HOLE } from "../../wire/volume-messages.ts";
 import { takesSpace } from "../mirror/table-page.ts";
 import { batchesOf } from "../owner/spans.ts";
-import { blocksIn, endOfLast, intersection, type Range } from "../runs.ts";
+import { type BlockRange, blocksIn, endOfLast, intersection } from "../runs.ts";
 import { NO_STAMP } from "../stamp.ts";
-import { answered, commitTree, completeSnapshot, type OwnerParts } from "./changing.ts";
-import { Flattening } from "./flatten.ts";
-import { type Level, type Piece, placeOf } from "./locate.ts";
-import { Mover } from "./mover.ts";
+import { commitTree, completeSnapshot, type OwnerParts, requireReply } from "./changing.ts";
+import { Flattener } from "./flatten.ts";
+import { type LayerPiece, type LayerRef, mirrorRangeOf } from "./locate.ts";
+import { LayerMover } from "./mover.ts";
 import {
-  changed,
   childrenOf,
   isHeld,
-  isUntidy,
   layerOf,
+  needsCleanup,
   treeOf,
+  updateTree,
   withLayerAbove,
   withoutLayer,
 } from "./tree.ts";
@@ -34,10 +34,10 @@ type Pair = { readonly lower: Layer; readonly upper: Layer };
 /** How far a pass over the volume has come, and how many blocks that take space it has counted. */
 type Progress = { first: number; blocks: number };
 
-export class Cleanup {
-  readonly mover: Mover;
+export class LayerCleanup {
+  readonly mover: LayerMover;
   /** Flattening runs in this task, after the merges: they would move the layer that it fills. */
-  readonly flattening: Flattening;
+  readonly flattening: Flattener;
   private readonly owner: OwnerParts;
   private readonly passes = new Map<string, Progress>();
   private isRunning = false;
@@ -47,8 +47,8 @@ export class Cleanup {
 
   constructor(owner: OwnerParts) {
     this.owner = owner;
-    this.mover = new Mover(owner);
-    this.flattening = new Flattening(owner, this.mover);
+    this.mover = new LayerMover(owner);
+    this.flattening = new Flattener(owner, this.mover);
   }
 
   /** Starts the work, if there is any. Lost writes of the last epoch must be replayed first. */
@@ -67,7 +67,7 @@ export class Cleanup {
     const { host } = state;
     const { flattening } = this;
     for (let tree = treeOf(state.map); !state.isStopping; tree = treeOf(state.map)) {
-      const isTidy = !isUntidy(tree) && tree.snapshots.every(({ isReady }) => isReady);
+      const isTidy = !needsCleanup(tree) && tree.snapshots.every(({ isReady }) => isReady);
       if (isTidy) {
         this.tidy = tree;
         this.passes.clear();
@@ -139,15 +139,15 @@ export class Cleanup {
   }
 
   /** The next region in which the layer may hold blocks. It is empty at the end of the volume. */
-  private *regionOf(layer: Level, { first: from }: Progress): Task<Range> {
+  private *regionOf(layer: LayerRef, { first: from }: Progress): Task<BlockRange> {
     const { state, views } = this.owner;
     const end = state.map.sizeBytes / BLOCK_BYTES;
-    const first = answered(yield* views.firstHeld([layer], { first: from, count: end - from }));
+    const first = requireReply(yield* views.firstHeld([layer], { first: from, count: end - from }));
     return { first, count: Math.min(REGION_BLOCKS, end - first) };
   }
 
-  private *piecesOf(layers: readonly Level[], range: Range): Task<Piece[]> {
-    return range.count === 0 ? [] : answered(yield* this.owner.views.locate(layers, range));
+  private *piecesOf(layers: readonly LayerRef[], range: BlockRange): Task<LayerPiece[]> {
+    return range.count === 0 ? [] : requireReply(yield* this.owner.views.locate(layers, range));
   }
 
   /** Frees what the upper layer hides. That is the space which the deleted snapshot held. */
@@ -182,7 +182,7 @@ export class Cleanup {
     const pass = this.passOf("merge", pair);
     if (this.isOver(pass)) return yield* this.remove(lower);
     const range = yield* this.regionOf(lower, pass);
-    const locating = (): Task<Piece[]> => this.piecesOf([upper, lower], range);
+    const locating = (): Task<LayerPiece[]> => this.piecesOf([upper, lower], range);
     let next = range.first + range.count;
     let isWhole: boolean;
     try {
@@ -191,8 +191,8 @@ export class Cleanup {
         const missing = (yield* locating()).filter(({ layer }) => layer === lower);
         const copied = mover.fitting(missing);
         if (blocksIn(copied) < blocksIn(missing)) next = endOfLast(copied);
-        for (const batch of batchesOf(copied.map(placeOf)))
-          for (const run of answered(yield* reads.fetchRuns(batch, seq))) yield* put(run);
+        for (const batch of batchesOf(copied.map(mirrorRangeOf)))
+          for (const run of requireReply(yield* reads.fetchRuns(batch, seq))) yield* put(run);
       });
     } finally {
       // Trim even if a full disk stopped the copy: that frees space for the rest.
@@ -210,7 +210,7 @@ export class Cleanup {
     if (this.isOver(pass)) {
       yield* this.mover.settle();
       yield* commitTree(owner, (tree) =>
-        changed(tree, { freed: tree.freed.filter((each) => each !== area) }),
+        updateTree(tree, { freed: tree.freed.filter((each) => each !== area) }),
       );
       this.passes.delete(`empty ${area}`);
       return;

@@ -14,25 +14,31 @@ import {
   NO_BODY,
   type VolumeMessageOf,
 } from "../../wire/volume-messages.ts";
-import { failed } from "../calls.ts";
+import { volumeFailed } from "../calls.ts";
 import type { VolumeHost } from "../host.ts";
 import type { Owner } from "../owner/owner.ts";
 import type { OwnerState } from "../owner/state.ts";
-import type { Extent, Range } from "../runs.ts";
+import type { BlockRange, Extent } from "../runs.ts";
 import { laterStamp } from "../stamp.ts";
-import { answered, commitTree, completeSnapshot, flushAll, notNow } from "./changing.ts";
-import { descendsFrom, hasFirmOrigin, wasRecovered } from "./descent.ts";
+import {
+  commitTree,
+  completeSnapshot,
+  flushAll,
+  requireReply,
+  suspendedError,
+} from "./changing.ts";
+import { descendsFrom, hasStableOrigin, wasRecovered } from "./descent.ts";
 import { isOfBackup } from "./identity.ts";
-import type { Level } from "./locate.ts";
-import type { Since } from "./snapshot-disk.ts";
+import type { LayerRef } from "./locate.ts";
+import type { DiffBase } from "./snapshot-disk.ts";
 import {
   chainOf,
-  changed,
   childrenOf,
   clonesOf,
   readySnapshots,
   snapshotOf,
   treeOf,
+  updateTree,
   withHead,
   withSpent,
 } from "./tree.ts";
@@ -47,7 +53,11 @@ export type LayerCommand =
   | { readonly kind: "flatten" }
   /** Counts one region of the space that only this snapshot holds. */
   | { readonly kind: "held"; readonly id: number; readonly first: number }
-  | ({ readonly kind: "extents"; readonly snapshot: number; readonly since: Since | null } & Range);
+  | ({
+      readonly kind: "extents";
+      readonly snapshot: number;
+      readonly since: DiffBase | null;
+    } & BlockRange);
 
 /** How long to wait for the owner to notice that a client has just disconnected. */
 const LEAVE_MS = 500;
@@ -55,18 +65,18 @@ const LEAVE_MS = 500;
 /** The snapshots of backups that a volume can have beyond its limit. */
 const SURPLUS_MAX = 8;
 
-export type Held = { readonly blocks: number; readonly next: number };
+export type HeldBlocks = { readonly blocks: number; readonly next: number };
 
 /** Runs a snapshot command. Throws NOT_FOUND, VOLUME_EXISTS, VOLUME_CONFLICT, or the retryable VOLUME_SUSPENDED. */
 export function* runLayerCommand(owner: Owner, command: LayerCommand): Task<object> {
-  if (owner.state.phase !== "active") throw notNow("it has no active owner yet");
+  if (owner.state.phase !== "active") throw suspendedError("it has no active owner yet");
   if (command.kind === "extents") return { extents: yield* extents(owner, command) };
   if (command.kind === "held") return yield* countHeld(owner, command.id, command.first);
   if (command.kind === "backup-snapshots")
     return { snapshots: readySnapshots(owner.state.map).filter(isOfBackup) };
   // Acknowledged writes that the previous owner lost must be replayed first.
   if (!owner.gateways.sessions.isOpen || !owner.state.isServing())
-    throw notNow("it is not serving");
+    throw suspendedError("it is not serving");
   if (command.kind === "flatten") return yield* owner.cleanup.flattening.request();
   if (command.kind === "snapshot") yield* takeSnapshot(owner, command.id, command.name);
   else if (command.kind === "forget") yield* forget(owner, command.id);
@@ -129,7 +139,7 @@ function* forget(owner: Owner, id: number): Task {
         `${map.name}:${found.name} has clones; flatten or delete them first: ${clones.join(", ")}`,
       );
     host.mark("volume.snapshot-deleted", `${map.name}: deletes the snapshot ${found.name}`);
-    return changed(withSpent(tree, id), {
+    return updateTree(withSpent(tree, id), {
       snapshots: tree.snapshots.filter((each) => each !== found),
     });
   });
@@ -142,7 +152,7 @@ function* rollBack(owner: Owner, id: number, branch: number): Task {
   const untilMs = state.host.monotonicMs() + LEAVE_MS;
   while (state.shares.size > 0 && state.host.monotonicMs() < untilMs)
     yield* sleep(state.host, state.host.limits.tickMs, "layers");
-  if (!gateways.sessions.isOpen) throw notNow("it is not serving");
+  if (!gateways.sessions.isOpen) throw suspendedError("it is not serving");
   const clients = Array.from(state.shares, ({ client }) => client.id);
   if (clients.length > 0)
     throw new EngineError(
@@ -166,7 +176,7 @@ function* rollBack(owner: Owner, id: number, branch: number): Task {
 }
 
 /** Counts the data in a snapshot's layer that no layer above still shows. */
-function* countHeld(owner: Owner, id: number, from: number): Task<Held> {
+function* countHeld(owner: Owner, id: number, from: number): Task<HeldBlocks> {
   const { views, state } = owner;
   const tree = treeOf(state.map);
   const { layer: top, sizeBytes } = readySnapshot(owner, id);
@@ -174,11 +184,11 @@ function* countHeld(owner: Owner, id: number, from: number): Task<Held> {
   const children = childrenOf(tree, layer);
   const end = sizeBytes / BLOCK_BYTES;
   const rest = { first: from, count: end - from };
-  const first = answered(yield* views.firstHeld([children[0] ?? layer], rest));
+  const first = requireReply(yield* views.firstHeld([children[0] ?? layer], rest));
   const range = { first, count: Math.min(REGION_BLOCKS, end - first) };
   const isHeld = new Uint8Array(range.count).fill(1);
   for (const each of range.count === 0 ? [] : [layer, ...children])
-    for (const piece of answered(yield* views.locate([each], range)))
+    for (const piece of requireReply(yield* views.locate([each], range)))
       if (each === layer ? piece.kind !== DATA : piece.layer === null)
         isHeld.fill(0, piece.first - first, piece.first - first + piece.count);
   return { blocks: isHeld.reduce((sum, one) => sum + one, 0), next: first + range.count };
@@ -193,22 +203,22 @@ function* extents(
   const shown = snapshot === 0 ? null : readySnapshot(owner, snapshot);
   const chain = chainOf(tree, shown?.layer ?? tree.head);
   const range = { first, count };
-  if (since === null) return answered(yield* views.extentsThrough(chain, range));
+  if (since === null) return requireReply(yield* views.extentsThrough(chain, range));
   const isComparable =
     typeof since === "number"
       ? !wasRecovered(readySnapshot(owner, since))
       : shown !== null && descendsFrom(shown, since);
-  if (!isComparable || !hasFirmOrigin(state.node, state.map)) return [{ kind: CHANGED, count }];
+  if (!isComparable || !hasStableOrigin(state.node, state.map)) return [{ kind: CHANGED, count }];
   const layers =
     typeof since === "number"
       ? difference(chain, chainOf(tree, readySnapshot(owner, since).layer))
       : chain.map(({ area, born }) => ({ area, born: laterStamp(born, since.stamp) }));
-  const found = answered(yield* views.changesIn(layers, range));
-  if (shown === null && !state.hasLease()) throw notNow("it is not serving");
+  const found = requireReply(yield* views.changesIn(layers, range));
+  if (shown === null && !state.hasLease()) throw suspendedError("it is not serving");
   return found;
 }
 
-const difference = (a: readonly Level[], b: readonly Level[]): Level[] => [
+const difference = (a: readonly LayerRef[], b: readonly LayerRef[]): LayerRef[] => [
   ...a.filter((layer) => !b.includes(layer)),
   ...b.filter((layer) => !a.includes(layer)),
 ];
@@ -220,7 +230,7 @@ export function answerSnapshotRead(
   { call, snapshot, first, count }: VolumeMessageOf<"volume.snapshot-read">,
 ): void {
   if (owner?.state.phase !== "active") {
-    host.send(from, failed(call, `${host.self} does not own the volume now`));
+    host.send(from, volumeFailed(call, `${host.self} does not own the volume now`));
     return;
   }
   const { map, tasks } = owner.state;

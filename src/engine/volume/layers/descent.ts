@@ -11,48 +11,54 @@ import { provesContent } from "./identity.ts";
 import { snapshotOf, treeOf } from "./tree.ts";
 
 /** When a snapshot was taken. */
-export type Moment = Pick<Snapshot, "branch" | "stamp">;
+export type SnapshotPoint = Pick<Snapshot, "branch" | "stamp">;
 type Maps = { mapOf(volume: number): VolumeMap | undefined };
 
 /**
  * Encodes a snapshot's change token. Earlier releases expect a volume ID first, so they treat it as
  * another volume's.
  */
-export const markOf = ({ id, branch, stamp }: Snapshot): string =>
+export const changeTokenOf = ({ id, branch, stamp }: Snapshot): string =>
   [id, branch, stamp.epoch, stamp.seq].join(".");
 
 /** Whether a change token identifies content. An earlier release's does not: its nodes trust the stamp alone. */
-export const isEvidence = (mark: string): boolean => provesContent(Number.parseInt(mark, 10));
+export const tokenProvesContent = (mark: string): boolean =>
+  provesContent(Number.parseInt(mark, 10));
 
 /** Returns a change token's point in time, if the snapshot provably descends from it. Throws BAD_OPTION. */
-export function momentOf(mark: string, node: Maps, map: VolumeMap, later: Snapshot): Moment | null {
+export function pointOfToken(
+  mark: string,
+  node: Maps,
+  map: VolumeMap,
+  later: Snapshot,
+): SnapshotPoint | null {
   if (!/^\d{1,15}(\.\d{1,15}){3}$/.test(mark))
     throw new EngineError("BAD_OPTION", `${JSON.stringify(mark)} is not the mark of a snapshot`);
   const [id = 0, branch = 0, epoch = 0, seq = 0] = mark.split(".").map(Number);
   const moment = { branch, stamp: { epoch, seq } };
   const isOfThisHistory = snapshotOf(map, id) !== undefined || treeOf(map).spent.includes(id);
-  if (!isEvidence(mark) || !isOfThisHistory) return null;
-  return descendsFrom(later, moment) && hasFirmOrigin(node, map) ? moment : null;
+  if (!tokenProvesContent(mark) || !isOfThisHistory) return null;
+  return descendsFrom(later, moment) && hasStableOrigin(node, map) ? moment : null;
 }
 
 /** Whether `later` is known to descend from `earlier`. With equal stamps, either may be the later one. */
-export const descendsFrom = (later: Moment, earlier: Moment): boolean =>
+export const descendsFrom = (later: SnapshotPoint, earlier: SnapshotPoint): boolean =>
   later.branch === earlier.branch &&
   !wasRecovered(later) &&
   compareStamps(later.stamp, earlier.stamp) > 0;
 
 /** Flags the snapshots after a recovery, which may have rolled their blocks back without new stamps. */
-export const recovered = ({ snapshots }: LayerTree): Snapshot[] =>
+export const flagRecovered = ({ snapshots }: LayerTree): Snapshot[] =>
   snapshots.map((each) => ({ ...each, stamp: LAST_STAMP }));
 
-export const wasRecovered = ({ stamp }: Moment): boolean => stamp.epoch === LAST_STAMP.epoch;
+export const wasRecovered = ({ stamp }: SnapshotPoint): boolean => stamp.epoch === LAST_STAMP.epoch;
 
 /** Whether the blocks that a clone inherits are known never to have changed. */
-export function hasFirmOrigin(node: Maps, map: VolumeMap): boolean {
+export function hasStableOrigin(node: Maps, map: VolumeMap): boolean {
   const { origin } = treeOf(map);
   if (origin === null) return true;
   const parent = node.mapOf(origin.volume);
   const snapshot = parent && snapshotOf(parent, origin.snapshot);
   if (parent === undefined || snapshot === undefined) return false;
-  return !wasRecovered(snapshot) && hasFirmOrigin(node, parent);
+  return !wasRecovered(snapshot) && hasStableOrigin(node, parent);
 }

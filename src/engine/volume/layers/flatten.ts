@@ -9,16 +9,23 @@ import type { Task } from "../../host/task.ts";
 import type { LayerTree } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, bodyBytes, DATA, UNKNOWN } from "../../wire/volume-messages.ts";
 import { batchesOf } from "../owner/spans.ts";
-import { blocksIn, dataOffset, endOfLast, intersection, type Range, rangeText } from "../runs.ts";
+import {
+  type BlockRange,
+  blocksIn,
+  dataOffset,
+  endOfLast,
+  intersection,
+  rangeText,
+} from "../runs.ts";
 import { NO_STAMP } from "../stamp.ts";
-import { answered, commitTree, flushAll, notNow, type OwnerParts } from "./changing.ts";
-import { hasFirmOrigin, recovered } from "./descent.ts";
-import type { Mover } from "./mover.ts";
-import { askExtents, readSnapshot } from "./snapshot-disk.ts";
-import { changed, flattenedBranch, treeOf } from "./tree.ts";
+import { commitTree, flushAll, type OwnerParts, requireReply, suspendedError } from "./changing.ts";
+import { flagRecovered, hasStableOrigin } from "./descent.ts";
+import type { LayerMover } from "./mover.ts";
+import { readSnapshot, requestExtents } from "./snapshot-disk.ts";
+import { flattenedBranch, treeOf, updateTree } from "./tree.ts";
 import { REGION_BLOCKS } from "./views.ts";
 
-export type Flattened = {
+export type FlattenProgress = {
   /** Whether the volume no longer reads from an origin. */
   readonly isFlat: boolean;
   /** How far through the volume the copying has come. */
@@ -31,16 +38,16 @@ type Origin = NonNullable<LayerTree["origin"]>;
 /** A request is answered after this long, with the progress so far. */
 const ANSWER_MS = 500;
 
-export class Flattening {
+export class Flattener {
   /** Why the last step failed, or that of a merge which must come first. */
   problem: string | null = null;
   private readonly owner: OwnerParts;
-  private readonly mover: Mover;
+  private readonly mover: LayerMover;
   /** The clone needs its origin for no block before this one. */
   private first = 0;
   private wantedUntilMs = 0;
 
-  constructor(owner: OwnerParts, mover: Mover) {
+  constructor(owner: OwnerParts, mover: LayerMover) {
     this.owner = owner;
     this.mover = mover;
   }
@@ -52,7 +59,7 @@ export class Flattening {
   }
 
   /** Requests flattening, which starts at the owner's next tick. Throws VOLUME_SUSPENDED while it is failing. */
-  *request(): Task<Flattened> {
+  *request(): Task<FlattenProgress> {
     const { state } = this.owner;
     const { host } = state;
     const untilMs = host.monotonicMs() + ANSWER_MS;
@@ -62,7 +69,7 @@ export class Flattening {
     const { sizeBytes } = state.map;
     const isFlat = treeOf(state.map).origin === null;
     if (isFlat) yield* flushAll(this.owner);
-    else if (this.problem !== null) throw notNow(this.problem);
+    else if (this.problem !== null) throw suspendedError(this.problem);
     return { isFlat, doneBytes: isFlat ? sizeBytes : this.first * BLOCK_BYTES, sizeBytes };
   }
 
@@ -80,7 +87,7 @@ export class Flattening {
     const { range, data } = yield* this.nextData(origin);
     let next = range.first + range.count;
     const isWhole = yield* mover.fill(lowest, range, function* (put) {
-      const pieces = range.count === 0 ? [] : answered(yield* views.locate([lowest], range));
+      const pieces = range.count === 0 ? [] : requireReply(yield* views.locate([lowest], range));
       const gaps = pieces.filter(({ layer }) => layer === null);
       const missing = intersection(data, gaps).map((each) => ({ ...each, kind: DATA }));
       const copied = mover.fitting(missing);
@@ -89,7 +96,7 @@ export class Flattening {
         const body = new Uint8Array(bodyBytes(DATA, part.count));
         const from = { ...origin, range: part };
         if (!(yield* readSnapshot(state.node, from, body, dataOffset(part, 0))))
-          throw notNow(`${nameOf(origin)} cannot be read in ${rangeText(part)}`);
+          throw suspendedError(`${nameOf(origin)} cannot be read in ${rangeText(part)}`);
         yield* put({ kind: DATA, ...part, ...NO_STAMP, body });
       }
     });
@@ -97,12 +104,12 @@ export class Flattening {
   }
 
   /** The next region in which the origin has data, and where. The region may be empty. */
-  private *nextData(origin: Origin): Task<{ range: Range; data: Range[] }> {
+  private *nextData(origin: Origin): Task<{ range: BlockRange; data: BlockRange[] }> {
     const { node, map } = this.owner.state;
     const rest = { first: this.first, count: map.sizeBytes / BLOCK_BYTES - this.first };
-    const extents = yield* askExtents(node, { ...origin, range: rest });
-    if (extents === null) throw notNow(`${nameOf(origin)} cannot be read`);
-    const data: Range[] = [];
+    const extents = yield* requestExtents(node, { ...origin, range: rest });
+    if (extents === null) throw suspendedError(`${nameOf(origin)} cannot be read`);
+    const data: BlockRange[] = [];
     let end = rest.first;
     for (const { kind, count } of extents) {
       if (kind === DATA || kind === UNKNOWN) data.push({ first: end, count });
@@ -116,9 +123,9 @@ export class Flattening {
     const { state } = this.owner;
     yield* this.mover.settle();
     yield* commitTree(this.owner, (tree) => {
-      if (hasFirmOrigin(state.node, state.map)) return changed(tree, { origin: null });
+      if (hasStableOrigin(state.node, state.map)) return updateTree(tree, { origin: null });
       const branch = flattenedBranch(tree.branch);
-      return changed(tree, { origin: null, branch, snapshots: recovered(tree) });
+      return updateTree(tree, { origin: null, branch, snapshots: flagRecovered(tree) });
     });
   }
 }

@@ -6,15 +6,15 @@ import type { Task } from "../../host/task.ts";
 import type { Layer } from "../../wire/volume-layers.ts";
 import { HOLE, UNKNOWN } from "../../wire/volume-messages.ts";
 import { compareAt, kindAt } from "../mirror/table-page.ts";
-import type { Range } from "../runs.ts";
+import type { BlockRange } from "../runs.ts";
 import { NO_STAMP } from "../stamp.ts";
 import { startOf } from "./tree.ts";
 
-export type Level = Pick<Layer, "area" | "born">;
+export type LayerRef = Pick<Layer, "area" | "born">;
 /** Blocks of one kind in one layer. `layer` is null if no layer holds them. */
-export type Piece = Range & { readonly layer: Level | null; readonly kind: number };
+export type LayerPiece = BlockRange & { readonly layer: LayerRef | null; readonly kind: number };
 /** Fetches a range's block table entries. The result is empty if nothing was written there, and null on an error. */
-export type Entries = (range: Range) => Task<Uint32Array | null>;
+export type FetchEntries = (range: BlockRange) => Task<Uint32Array | null>;
 
 export const NO_ENTRIES = new Uint32Array(0);
 
@@ -24,10 +24,10 @@ export const isDamaged = (words: Uint32Array, index: number): boolean =>
 
 /** Splits a range into ordered pieces, by the first of the layers that holds each block. */
 export function* locate(
-  layers: readonly Level[],
-  { first, count }: Range,
-  entries: Entries,
-): Task<Piece[] | null> {
+  layers: readonly LayerRef[],
+  { first, count }: BlockRange,
+  entries: FetchEntries,
+): Task<LayerPiece[] | null> {
   /** For each block: its layer's place in the list, counted from 1, times 4, plus its kind. */
   const found = new Uint16Array(count).fill(HOLE);
   let left = count;
@@ -42,7 +42,7 @@ export function* locate(
     }
     if (left === 0) break;
   }
-  const pieces: Piece[] = [];
+  const pieces: LayerPiece[] = [];
   for (let from = 0, to = 1; from < count; from = to++) {
     const place = found[from] as number;
     while (found[to] === place) to++;
@@ -54,7 +54,7 @@ export function* locate(
 }
 
 /** Converts a piece to the mirrors' block numbers. */
-export function placeOf({ first, count, layer }: Piece): Range {
+export function mirrorRangeOf({ first, count, layer }: LayerPiece): BlockRange {
   invariant(layer !== null, "only a piece that a layer holds has a place");
   return { first: startOf(layer) + first, count };
 }

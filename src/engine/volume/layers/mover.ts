@@ -15,22 +15,22 @@ import {
 } from "../../wire/volume-messages.ts";
 import { type IoError, WRITE_BLOCKS_MAX } from "../disk.ts";
 import { PAGE_BLOCKS } from "../mirror/table-page.ts";
-import type { Share } from "../owner/window.ts";
-import { type Extent, overlaps, type Range, sliceRun } from "../runs.ts";
+import type { WindowShare } from "../owner/window.ts";
+import { type BlockRange, type Extent, overlaps, sliceRun } from "../runs.ts";
 import { NO_STAMP } from "../stamp.ts";
-import { flushAll, notNow, type OwnerParts, POLL_MS } from "./changing.ts";
-import type { Level } from "./locate.ts";
+import { flushAll, type OwnerParts, POLL_MS, suspendedError } from "./changing.ts";
+import type { LayerRef } from "./locate.ts";
 import { startOf } from "./tree.ts";
 
 /** One step copies the spare space divided by this. Until a checkpoint, data takes its space twice. */
-const ROOM_SHARE = 4;
+const SPACE_DIVISOR = 4;
 
 /** Writes a run to the same blocks of the layer that is being filled. */
-export type Put = (run: BlockRun) => Task;
+export type PutRun = (run: BlockRun) => Task;
 
-export class Mover {
+export class LayerMover {
   /** The owner's own part of the window. */
-  readonly share: Share;
+  readonly share: WindowShare;
   private readonly owner: OwnerParts;
   private whenAdmitted: () => void = () => {};
 
@@ -50,9 +50,10 @@ export class Mover {
   }
 
   /** Returns as many leading blocks as one step has space for. A hole takes only a table entry. */
-  fitting<T extends Range & Extent>(wanted: readonly T[]): T[] {
-    let left = Math.floor(this.spareBlocks() / ROOM_SHARE);
-    if (left === 0 && wanted.length > 0) throw notNow("its mirrors have no room for more blocks");
+  fitting<T extends BlockRange & Extent>(wanted: readonly T[]): T[] {
+    let left = Math.floor(this.spareBlocks() / SPACE_DIVISOR);
+    if (left === 0 && wanted.length > 0)
+      throw suspendedError("its mirrors have no room for more blocks");
     return wanted.flatMap((each) => {
       const perBlock = each.kind === HOLE ? PAGE_BLOCKS : 1;
       const count = Math.min(each.count, left * perBlock);
@@ -65,7 +66,7 @@ export class Mover {
    * `copying` finds the blocks that the layer lacks in this range, and puts them. Returns false if
    * some were dropped: a copy must not replace a client's write that was admitted meanwhile.
    */
-  *fill(layer: Level, range: Range, copying: (put: Put) => Task): Task<boolean> {
+  *fill(layer: LayerRef, range: BlockRange, copying: (put: PutRun) => Task): Task<boolean> {
     const { writes } = this.owner;
     const target = { first: startOf(layer) + range.first, count: range.count };
     const overtaken = new Uint8Array(range.count);
@@ -73,7 +74,7 @@ export class Mover {
       const from = run.first - target.first;
       if (overlaps(run, target)) overtaken.fill(1, Math.max(0, from), from + run.count);
     };
-    const isWanted = ({ first, count }: Range): boolean =>
+    const isWanted = ({ first, count }: BlockRange): boolean =>
       !overtaken.subarray(first - target.first, first - target.first + count).includes(1);
     const write = (copy: BlockRun): Task<boolean> => this.write(copy, () => isWanted(copy));
     let isWhole = true;
@@ -91,7 +92,7 @@ export class Mover {
   }
 
   /** Trims blocks of a layer, once their replacements are durable and no read of them is in flight. */
-  *trim(layer: Level, ranges: readonly Range[]): Task {
+  *trim(layer: LayerRef, ranges: readonly BlockRange[]): Task {
     if (ranges.length === 0) return;
     yield* flushAll(this.owner);
     yield* this.owner.views.drained();
@@ -120,7 +121,7 @@ export class Mover {
       yield* until((resume) => {
         this.whenAdmitted = resume;
       });
-    if (error !== null && error !== "EPERM") throw notNow(`a write failed with ${error}`);
+    if (error !== null && error !== "EPERM") throw suspendedError(`a write failed with ${error}`);
     return error === null;
   }
 }

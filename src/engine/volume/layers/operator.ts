@@ -5,17 +5,30 @@ import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
 import { SNAPSHOTS_MAX, type Snapshot } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
-import { askOwner, checkLayersKnown, commandOwner, findMap, QUICK_MS } from "../asking.ts";
 import { VOLUME_NAME, type VolumeDraft } from "../map.ts";
 import type { VolumeNode } from "../node.ts";
 import { createVolume } from "../operator.ts";
-import type { Held } from "./commands.ts";
-import { markOf } from "./descent.ts";
-import type { Flattened } from "./flatten.ts";
+import {
+  checkLayersKnown,
+  commandOwner,
+  findMap,
+  QUICK_MS,
+  tryOwnerCommand,
+} from "../owner-calls.ts";
+import type { HeldBlocks } from "./commands.ts";
+import { changeTokenOf } from "./descent.ts";
+import type { FlattenProgress } from "./flatten.ts";
 import { isOfBackup } from "./identity.ts";
-import { clonesOf, isUntidy, PLAIN, readySnapshots, snapshotOf, treeOf } from "./tree.ts";
+import {
+  clonesOf,
+  needsCleanup,
+  readySnapshots,
+  SINGLE_LAYER,
+  snapshotOf,
+  treeOf,
+} from "./tree.ts";
 
-export type Asking = {
+export type SnapshotRequest = {
   readonly node: VolumeNode;
   /** The volume's name. */
   readonly name: string;
@@ -52,15 +65,15 @@ function statusOf(node: VolumeNode, map: VolumeMap, snapshot: Snapshot): Snapsho
     sizeBytes,
     heldBytes: null,
     clones: clonesOf(node.maps(), map.id, id),
-    mark: markOf(snapshot),
+    mark: changeTokenOf(snapshot),
   };
 }
 
-/** Returns the snapshots that only the owner knows of (`storedForm`), or why it did not report them. */
+/** Returns the snapshots that only the owner knows of (`storableTree`), or why it did not report them. */
 function* unstoredSnapshots(node: VolumeNode, map: VolumeMap): Task<Snapshot[] | string> {
   if (treeOf(map).snapshots.length < SNAPSHOTS_MAX) return [];
   try {
-    const reply = yield* askOwner(node, map, { kind: "backup-snapshots" }, QUICK_MS);
+    const reply = yield* tryOwnerCommand(node, map, { kind: "backup-snapshots" }, QUICK_MS);
     if (typeof reply === "string") return reply;
     const { snapshots } = reply as { snapshots: Snapshot[] }; // made by a member
     return snapshots.filter(({ id }) => snapshotOf(map, id) === undefined);
@@ -80,7 +93,11 @@ export function* allSnapshots(node: VolumeNode, map: VolumeMap): Task<Snapshot[]
 }
 
 /** Looks up a snapshot by name. Throws NOT_FOUND, VOLUME_SUSPENDED. */
-export function* findSnapshot({ node, name, snapshot }: Asking): Task<[VolumeMap, Snapshot]> {
+export function* findSnapshot({
+  node,
+  name,
+  snapshot,
+}: SnapshotRequest): Task<[VolumeMap, Snapshot]> {
   const map = yield* findMap(node, name);
   const isNamed = (each: Snapshot): boolean => each.name === snapshot;
   let found = readySnapshots(map).find(isNamed);
@@ -99,7 +116,7 @@ export function* findSnapshot({ node, name, snapshot }: Asking): Task<[VolumeMap
 }
 
 /** Takes a snapshot. Throws BAD_OPTION, NOT_FOUND, VOLUME_EXISTS, VOLUME_CONFLICT, VOLUME_SUSPENDED, UNAVAILABLE. */
-export function* takeSnapshot(options: Asking): Task<SnapshotStatus> {
+export function* takeSnapshot(options: SnapshotRequest): Task<SnapshotStatus> {
   const { node, name, snapshot, timeoutMs } = options;
   if (!VOLUME_NAME.test(snapshot))
     throw new EngineError(
@@ -115,7 +132,7 @@ export function* takeSnapshot(options: Asking): Task<SnapshotStatus> {
 
 /** Lists snapshots. `countsSpace` adds their space, newest first, for as long as the timeout allows. */
 export function* listSnapshots(
-  { node, name, timeoutMs }: Asking,
+  { node, name, timeoutMs }: SnapshotRequest,
   countsSpace: boolean,
 ): Task<SnapshotList> {
   const { host } = node;
@@ -125,27 +142,27 @@ export function* listSnapshots(
     let blocks = 0;
     for (let first = 0; first * BLOCK_BYTES < sizeBytes; ) {
       if (!countsSpace || host.monotonicMs() >= untilMs) return null;
-      const reply = yield* askOwner(node, map, { kind: "held", id, first }, QUICK_MS);
+      const reply = yield* tryOwnerCommand(node, map, { kind: "held", id, first }, QUICK_MS);
       if (typeof reply === "string") return null;
-      blocks += (reply as Held).blocks;
-      first = (reply as Held).next;
+      blocks += (reply as HeldBlocks).blocks;
+      first = (reply as HeldBlocks).next;
     }
     return blocks * BLOCK_BYTES;
   }
   const snapshots: SnapshotStatus[] = [];
   for (const each of (yield* allSnapshots(node, map)).toReversed())
     snapshots.unshift({ ...statusOf(node, map, each), heldBytes: yield* heldBy(each) });
-  return { snapshots, isFreeing: isUntidy(treeOf(map)) };
+  return { snapshots, isFreeing: needsCleanup(treeOf(map)) };
 }
 
-export function* deleteSnapshot(options: Asking): Task<object> {
+export function* deleteSnapshot(options: SnapshotRequest): Task<object> {
   const { node, name, snapshot, timeoutMs } = options;
   const [, { id }] = yield* findSnapshot(options);
   yield* commandOwner(node, name, { kind: "forget", id }, timeoutMs);
   return { volume: name, name: snapshot, deleted: true };
 }
 
-export function* rollBack(options: Asking): Task<object> {
+export function* rollBack(options: SnapshotRequest): Task<object> {
   const { node, name, snapshot, timeoutMs } = options;
   const [, { id }] = yield* findSnapshot(options);
   yield* commandOwner(node, name, { kind: "rollback", id, branch: node.host.random() }, timeoutMs);
@@ -153,7 +170,7 @@ export function* rollBack(options: Asking): Task<object> {
 }
 
 export function* cloneSnapshot(
-  options: Asking,
+  options: SnapshotRequest,
   draft: Omit<VolumeDraft, "sizeBytes"> & { readonly reusesName?: boolean },
 ): Task<object> {
   const { node, timeoutMs } = options;
@@ -167,7 +184,7 @@ export function* cloneSnapshot(
       `a clone can have at most ${ANCESTORS_MAX} ancestors; run \`cairn volume flatten ${map.name}\` first`,
     );
   const origin = { volume: map.id, volumeName: map.name, snapshot: id, snapshotName: name };
-  const tree = { ...PLAIN, origin };
+  const tree = { ...SINGLE_LAYER, origin };
   return (yield* createVolume(node, { ...draft, sizeBytes, tree }, timeoutMs)) ?? {};
 }
 
@@ -176,12 +193,17 @@ export function* flattenVolume({
   node,
   name,
   timeoutMs,
-}: Omit<Asking, "snapshot">): Task<Flattened> {
+}: Omit<SnapshotRequest, "snapshot">): Task<FlattenProgress> {
   const map = yield* findMap(node, name);
   const { sizeBytes } = map;
   if (treeOf(map).origin === null) return { isFlat: true, doneBytes: sizeBytes, sizeBytes };
   try {
-    const reply = (yield* commandOwner(node, name, { kind: "flatten" }, timeoutMs)) as Flattened; // made by a member
+    const reply = (yield* commandOwner(
+      node,
+      name,
+      { kind: "flatten" },
+      timeoutMs,
+    )) as FlattenProgress; // made by a member
     if (reply.isFlat) node.announce();
     return reply;
   } catch (error) {

@@ -10,28 +10,33 @@ import {
   ITEMS_MAX,
   UNKNOWN,
 } from "../../wire/volume-messages.ts";
-import { addExtent, copyBlocks, type Extent, type Range } from "../runs.ts";
-import type { Piece } from "./locate.ts";
-import { askExtents, type Part, type Reader, readSnapshot } from "./snapshot-disk.ts";
+import { addExtent, type BlockRange, copyBlocks, type Extent } from "../runs.ts";
+import type { LayerPiece } from "./locate.ts";
+import {
+  readSnapshot,
+  requestExtents,
+  type SnapshotRange,
+  type SnapshotReader,
+} from "./snapshot-disk.ts";
 
-export type Origin = Omit<Part, "range"> | null;
+export type Origin = Omit<SnapshotRange, "range"> | null;
 type Reading = {
   readonly target: Uint8Array;
   readonly at: number;
   /** Reads a piece that has data, or whose kind the first mirror did not know. */
-  readPiece(piece: Piece, at: number): Task<boolean>;
+  readPiece(piece: LayerPiece, at: number): Task<boolean>;
 };
 
 /** Reads the data of located pieces. Returns false if a block cannot be read. */
 export function* readPieces(
-  node: Reader,
+  node: SnapshotReader,
   origin: Origin,
-  pieces: readonly Piece[],
+  pieces: readonly LayerPiece[],
   { target, at, readPiece }: Reading,
 ): Task<boolean> {
-  const placeOf = ({ first }: Range): number =>
+  const placeOf = ({ first }: BlockRange): number =>
     at + (first - (pieces[0]?.first ?? 0)) * BLOCK_BYTES;
-  const inherit = (from: NonNullable<Origin>, range: Range): Task<boolean> =>
+  const inherit = (from: NonNullable<Origin>, range: BlockRange): Task<boolean> =>
     readSnapshot(node, { ...from, range }, target, placeOf(range));
   const gap = gapOf(pieces);
   if (origin !== null && gap !== null && !(yield* inherit(origin, gap))) {
@@ -53,7 +58,7 @@ export function* readPieces(
 /** Copies a mirror's answer for a range. Returns false unless it has every block. */
 export function copyRuns(
   runs: readonly BlockRun[] | null,
-  { first }: Range,
+  { first }: BlockRange,
   target: Uint8Array,
   at: number,
 ): boolean {
@@ -64,26 +69,26 @@ export function copyRuns(
 
 /** Returns the block kinds of the pieces, or of their beginning only. Null means an error. */
 export function* kindsOf(
-  node: Reader,
+  node: SnapshotReader,
   origin: Origin,
-  pieces: readonly Piece[],
+  pieces: readonly LayerPiece[],
 ): Task<readonly Extent[] | null> {
   const gap = gapOf(pieces);
   if (origin === null || gap === null) return extentsOf(pieces, 0, null);
-  const below = yield* askExtents(node, { ...origin, range: gap });
+  const below = yield* requestExtents(node, { ...origin, range: gap });
   return below && extentsOf(pieces, gap.first, below);
 }
 
 /** The shortest range around the pieces without a layer, or null. */
-function gapOf(pieces: readonly Piece[]): Range | null {
-  const isGap = ({ layer }: Piece): boolean => layer === null;
+function gapOf(pieces: readonly LayerPiece[]): BlockRange | null {
+  const isGap = ({ layer }: LayerPiece): boolean => layer === null;
   const [from, to] = [pieces.find(isGap), pieces.findLast(isGap)];
   return from && to ? { first: from.first, count: to.first + to.count - from.first } : null;
 }
 
 /** The kinds of the pieces. Those without a layer take theirs from `below`, which starts at `first`. */
 function extentsOf(
-  pieces: readonly Piece[],
+  pieces: readonly LayerPiece[],
   first: number,
   below: readonly Extent[] | null,
 ): Extent[] {

@@ -17,12 +17,12 @@ import {
   HOLE,
   type VolumeMap,
 } from "../../wire/volume-messages.ts";
-import type { Calls } from "../calls.ts";
+import type { VolumeCalls } from "../calls.ts";
 import type { OwnerState } from "../owner/state.ts";
 import { copyBlocks, dataOffset, fillSums, sumsMatch } from "../runs.ts";
 import { compareStamps, type Stamp } from "../stamp.ts";
-import { recovered } from "./descent.ts";
-import { PLAIN, storedForm, treeOf } from "./tree.ts";
+import { flagRecovered } from "./descent.ts";
+import { SINGLE_LAYER, storableTree, treeOf } from "./tree.ts";
 
 /** The blocks that hold the record, enough for the largest tree. */
 const RECORD = { first: END_BLOCK - AREA_BLOCKS, count: 8 };
@@ -31,7 +31,7 @@ const CALL_MS = 5_000;
 const treeRecord = record("volume tree", { sizeBytes: u53, tree: treeField });
 
 export function recordRun({ id, sizeBytes }: VolumeMap, tree: LayerTree, stamp: Stamp): BlockRun {
-  const bytes = treeRecord.encode({ sizeBytes, tree: storedForm(tree) });
+  const bytes = treeRecord.encode({ sizeBytes, tree: storableTree(tree) });
   const range = { ...RECORD, count: Math.ceil((LENGTH_BYTES + bytes.length) / BLOCK_BYTES) };
   const body = new Uint8Array(bodyBytes(DATA, range.count));
   writeU32be(body, dataOffset(range, 0), bytes.length);
@@ -45,7 +45,7 @@ type Recorded = { readonly sizeBytes: number; readonly tree: LayerTree };
 
 /** A mirror's tree, or the map's if its copy is damaged. Null if the mirror does not answer. */
 export function* readRecord(
-  calls: Calls,
+  calls: VolumeCalls,
   mirror: NodeId,
   link: number,
   map: VolumeMap,
@@ -55,7 +55,7 @@ export function* readRecord(
   if (reply.kind !== "volume.data") return null;
   const tree = treeOf(map);
   if (reply.runs[0]?.kind === HOLE)
-    return { sizeBytes: 0, tree: { ...PLAIN, origin: tree.origin } };
+    return { sizeBytes: 0, tree: { ...SINGLE_LAYER, origin: tree.origin } };
   return decoded(map.id, reply.runs) ?? { sizeBytes: 0, tree };
 }
 
@@ -77,7 +77,7 @@ export function* layersAt(
   const isNewer = found.tree.serial > tree.serial;
   if (!isNewer && (!isForced || map.tree === undefined)) return {};
   const serial = Math.max(tree.serial, found.tree.serial) + 1;
-  const snapshots = isForced ? recovered(found.tree) : found.tree.snapshots;
+  const snapshots = isForced ? flagRecovered(found.tree) : found.tree.snapshots;
   return {
     sizeBytes: Math.max(map.sizeBytes, found.sizeBytes),
     tree: { ...found.tree, serial, snapshots, branch: host.random() },

@@ -6,34 +6,42 @@ import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
 import { type Task, TaskScope } from "../../host/task.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
-import type { Call, Calls, Reply } from "../calls.ts";
+import type { VolumeCalls, VolumeReply, VolumeRpc } from "../calls.ts";
 import type { Disk } from "../disk.ts";
 import type { VolumeHost } from "../host.ts";
-import type { Extent, Range } from "../runs.ts";
-import type { Moment } from "./descent.ts";
+import type { BlockRange, Extent } from "../runs.ts";
+import type { SnapshotPoint } from "./descent.ts";
 
-export type Reader = {
+export type SnapshotReader = {
   readonly host: VolumeHost;
-  readonly calls: Calls;
+  readonly calls: VolumeCalls;
   mapOf(volume: number): VolumeMap | undefined;
   refresh(): void;
 };
-/** A range of a snapshot. Snapshot 0 is the live volume, which only `askExtents` accepts. */
-export type Part = { readonly volume: number; readonly snapshot: number; readonly range: Range };
+/** A range of a snapshot. Snapshot 0 is the live volume, which only `requestExtents` accepts. */
+export type SnapshotRange = {
+  readonly volume: number;
+  readonly snapshot: number;
+  readonly range: BlockRange;
+};
 /** A snapshot by its id, or a moment that stays known after its snapshot is deleted. */
-export type Since = number | Moment;
+export type DiffBase = number | SnapshotPoint;
 
-function* callOwner(node: Reader, volume: number, call: Call): Task<Reply | null> {
+function* callOwner(
+  node: SnapshotReader,
+  volume: number,
+  call: VolumeRpc,
+): Task<VolumeReply | null> {
   const { host, calls } = node;
   const { requestMs, leaseMs, tickMs } = host.limits;
   const startMs = host.monotonicMs();
-  function* ask(owner: NodeId): Task<Reply | undefined> {
+  function* ask(owner: NodeId): Task<VolumeReply | undefined> {
     const spentMs = host.monotonicMs() - startMs;
     if (node.mapOf(volume)?.owner !== owner || spentMs >= requestMs) return undefined;
     // The timeout starts short, for a hung owner, and grows with each try, for a slow disk.
     return yield* calls.reply(owner, call, Math.max(leaseMs, spentMs));
   }
-  function* askInTurn(owner: NodeId): Task<Reply | undefined> {
+  function* askInTurn(owner: NodeId): Task<VolumeReply | undefined> {
     if (call.kind !== "volume.snapshot-read" || owner === host.self) return yield* ask(owner);
     return yield* yield* calls.queueOf(owner).start(call.count * BLOCK_BYTES, ask(owner));
   }
@@ -50,8 +58,8 @@ function* callOwner(node: Reader, volume: number, call: Call): Task<Reply | null
 
 /** Reads at most 256 blocks. Returns false if they cannot be read, or the snapshot was deleted. */
 export function* readSnapshot(
-  node: Reader,
-  { volume, snapshot, range }: Part,
+  node: SnapshotReader,
+  { volume, snapshot, range }: SnapshotRange,
   target: Uint8Array,
   at: number,
 ): Task<boolean> {
@@ -64,10 +72,10 @@ export function* readSnapshot(
 }
 
 /** The kinds of the blocks, or with `since` which of them changed. May cover less than the range. */
-export function* askExtents(
-  node: Reader,
-  { volume, snapshot, range }: Part,
-  since: Since | null = null,
+export function* requestExtents(
+  node: SnapshotReader,
+  { volume, snapshot, range }: SnapshotRange,
+  since: DiffBase | null = null,
 ): Task<readonly Extent[] | null> {
   const { first, count } = range;
   const json = JSON.stringify({ kind: "extents", snapshot, since, first, count });
@@ -84,11 +92,11 @@ export function* askExtents(
 }
 
 /** The read-only export `VOLUME:SNAPSHOT`. */
-export function snapshotDisk(node: Reader, volume: number, snapshot: number): Disk {
+export function snapshotDisk(node: SnapshotReader, volume: number, snapshot: number): Disk {
   const tasks = new TaskScope();
   const { host } = node;
   /** Retries a read through an outage. A failure before the timeout is not an outage. */
-  function* outlasting<T>(ask: () => Task<T>): Task<T> {
+  function* retryThroughOutage<T>(ask: () => Task<T>): Task<T> {
     for (;;) {
       const untilMs = host.monotonicMs() + host.limits.requestMs;
       const result = yield* ask();
@@ -98,12 +106,12 @@ export function snapshotDisk(node: Reader, volume: number, snapshot: number): Di
   return {
     read: (range, target, at, done) =>
       tasks.run(
-        outlasting(() => readSnapshot(node, { volume, snapshot, range }, target, at)),
+        retryThroughOutage(() => readSnapshot(node, { volume, snapshot, range }, target, at)),
         (isRead) => done(isRead ? null : "EIO"),
       ),
     extents: (range, done) =>
       tasks.run(
-        outlasting(() => askExtents(node, { volume, snapshot, range })),
+        retryThroughOutage(() => requestExtents(node, { volume, snapshot, range })),
         done,
       ),
     write({ done }) {

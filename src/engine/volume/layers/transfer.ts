@@ -15,13 +15,13 @@ import {
   ITEMS_MAX,
   UNKNOWN,
 } from "../../wire/volume-messages.ts";
-import { findMap } from "../asking.ts";
 import { type IoError, WRITE_BLOCKS_MAX } from "../disk.ts";
+import { findMap } from "../owner-calls.ts";
 import { isRestoring, notRestoring } from "../restoring.ts";
-import { dataOffset, type Range } from "../runs.ts";
-import { momentOf } from "./descent.ts";
-import { type Asking, findSnapshot } from "./operator.ts";
-import { askExtents, readSnapshot } from "./snapshot-disk.ts";
+import { type BlockRange, dataOffset } from "../runs.ts";
+import { pointOfToken } from "./descent.ts";
+import { findSnapshot, type SnapshotRequest } from "./operator.ts";
+import { readSnapshot, requestExtents } from "./snapshot-disk.ts";
 import { readySnapshots } from "./tree.ts";
 import { CHANGED } from "./views.ts";
 
@@ -38,7 +38,12 @@ export type ChangedRanges = {
 };
 
 /** Splits an aligned byte range into block ranges of at most `blocksMax`. Throws BAD_OPTION. */
-function piecesOf(offset: number, bytes: number, sizeBytes: number, blocksMax: number): Range[] {
+function piecesOf(
+  offset: number,
+  bytes: number,
+  sizeBytes: number,
+  blocksMax: number,
+): BlockRange[] {
   if (offset % BLOCK_BYTES !== 0 || bytes % BLOCK_BYTES !== 0 || offset + bytes > sizeBytes)
     throw new EngineError(
       "BAD_OPTION",
@@ -51,14 +56,14 @@ function piecesOf(offset: number, bytes: number, sizeBytes: number, blocksMax: n
   }));
 }
 
-const unreadable = ({ name, snapshot }: Asking, offset: number): EngineError =>
+const unreadable = ({ name, snapshot }: SnapshotRequest, offset: number): EngineError =>
   new EngineError(
     "VOLUME_SUSPENDED",
     `${name}:${snapshot} cannot be read at ${offset}; see \`cairn volume status ${name}\` and \`cairn volume verify ${name} --deep\``,
   );
 
 /** Looks up a snapshot locally, or else through Paxos. If it was deleted since, the owner refuses the read. */
-function* known(options: Asking): Task<{ volume: number; found: Snapshot }> {
+function* known(options: SnapshotRequest): Task<{ volume: number; found: Snapshot }> {
   const { node, name, snapshot } = options;
   const map = node.maps().find((each) => each.name === name);
   const found = map && readySnapshots(map).find((each) => each.name === snapshot);
@@ -66,7 +71,11 @@ function* known(options: Asking): Task<{ volume: number; found: Snapshot }> {
   return { volume: id, found: sure };
 }
 
-export function* readBytes(options: Asking, offset: number, bytes: number): Task<Uint8Array> {
+export function* readBytes(
+  options: SnapshotRequest,
+  offset: number,
+  bytes: number,
+): Task<Uint8Array> {
   if (bytes > TRANSFER_BYTES_MAX)
     throw new EngineError("BAD_OPTION", `at most ${TRANSFER_BYTES_MAX} bytes are read at once`);
   const { volume, found } = yield* known(options);
@@ -85,7 +94,7 @@ export function* readBytes(options: Asking, offset: number, bytes: number): Task
 
 /** Returns the ranges changed since `mark`, or all ranges with data unless the snapshot provably descends from it. */
 export function* changedRanges(
-  options: Asking,
+  options: SnapshotRequest,
   offset: number,
   mark: string | null,
 ): Task<ChangedRanges> {
@@ -93,7 +102,7 @@ export function* changedRanges(
   const [map, found] = yield* findSnapshot(options);
   const { id: snapshot, sizeBytes } = found;
   piecesOf(offset, 0, sizeBytes, 1);
-  const since = mark === null ? null : momentOf(mark, node, map, found);
+  const since = mark === null ? null : pointOfToken(mark, node, map, found);
   const ranges: { offset: number; bytes: number }[] = [];
   const untilMs = node.host.monotonicMs() + CHANGES_MS;
   let next = offset;
@@ -103,7 +112,7 @@ export function* changedRanges(
     (next === offset || node.host.monotonicMs() < untilMs)
   ) {
     const range = { first: next / BLOCK_BYTES, count: (sizeBytes - next) / BLOCK_BYTES };
-    const extents = yield* askExtents(node, { volume: map.id, snapshot, range }, since);
+    const extents = yield* requestExtents(node, { volume: map.id, snapshot, range }, since);
     if (extents === null) throw unreadable(options, next);
     for (const { kind, count } of extents) {
       const bytes = count * BLOCK_BYTES;
@@ -120,7 +129,7 @@ export function* changedRanges(
 
 /** Writes data as a separate client, and flushes. With `restore`, it writes only while that restore is unfinished. */
 export function* writeBytes(
-  options: Asking,
+  options: SnapshotRequest,
   offset: number,
   data: Uint8Array,
   restore: string | null = null,

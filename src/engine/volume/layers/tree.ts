@@ -19,9 +19,9 @@ import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import { earlierStamp, NO_STAMP, type Stamp } from "../stamp.ts";
 import { isBackupId, isOfBackup } from "./identity.ts";
 
-export type Chain = readonly [Layer, ...Layer[]];
+export type LayerChain = readonly [Layer, ...Layer[]];
 
-export const PLAIN: LayerTree = {
+export const SINGLE_LAYER: LayerTree = {
   serial: 1,
   head: 1,
   branch: 0,
@@ -32,7 +32,7 @@ export const PLAIN: LayerTree = {
   origin: null,
 };
 
-export const treeOf = ({ tree }: VolumeMap): LayerTree => tree ?? PLAIN;
+export const treeOf = ({ tree }: VolumeMap): LayerTree => tree ?? SINGLE_LAYER;
 export const startOf = ({ area }: Pick<Layer, "area">): number => area * AREA_BLOCKS;
 /** Returns the block number at and after which no mirror has a block. */
 export const endOf = ({ tree, sizeBytes }: VolumeMap): number =>
@@ -60,7 +60,7 @@ export const layerOf = ({ layers }: LayerTree, id: number): Layer | undefined =>
 export const childrenOf = ({ layers }: LayerTree, { id }: Layer): Layer[] =>
   layers.filter(({ parent }) => parent === id);
 
-export function chainOf(tree: LayerTree, id: number): Chain {
+export function chainOf(tree: LayerTree, id: number): LayerChain {
   const byId = new Map(tree.layers.map((layer) => [layer.id, layer]));
   const top = byId.get(id);
   invariant(top !== undefined, "a chain starts at a layer of the tree");
@@ -70,14 +70,14 @@ export function chainOf(tree: LayerTree, id: number): Chain {
   return chain;
 }
 
-export const headChain = (tree: LayerTree): Chain => chainOf(tree, tree.head);
+export const headChain = (tree: LayerTree): LayerChain => chainOf(tree, tree.head);
 
 /** Whether the layer is the volume's head or a snapshot's layer. */
 export const isHeld = ({ head, snapshots }: LayerTree, { id }: Layer): boolean =>
   id === head || snapshots.some(({ layer }) => layer === id);
 
 /** Applies a change to a tree, and checks the result before it can be stored. Every change uses this. */
-export function changed(tree: LayerTree, change: Partial<LayerTree>): LayerTree {
+export function updateTree(tree: LayerTree, change: Partial<LayerTree>): LayerTree {
   const next = { ...tree, ...change, serial: tree.serial + 1 };
   checkTree(next);
   return next;
@@ -113,7 +113,7 @@ export function withSpent(tree: LayerTree, id: number): LayerTree {
  * The tree as Paxos and the mirrors store it. The snapshots of backups that exceed the limit stay in
  * the owner's memory. A new owner finds their layers without a name, and merges them.
  */
-export function storedForm(tree: LayerTree): LayerTree {
+export function storableTree(tree: LayerTree): LayerTree {
   const surplus = tree.snapshots.length - SNAPSHOTS_MAX;
   if (surplus <= 0) return tree;
   const unstored = tree.snapshots.filter(isOfBackup).slice(-surplus);
@@ -141,7 +141,7 @@ export function withHead(tree: LayerTree, parent: number, born: Stamp): LayerTre
       `the volume has ${taken.size} layers; wait until those of deleted snapshots are merged, or delete more`,
     );
   const head = tree.serial + 1;
-  return changed(tree, { head, layers: [...tree.layers, { id: head, parent, area, born }] });
+  return updateTree(tree, { head, layers: [...tree.layers, { id: head, parent, area, born }] });
 }
 
 /** Removes a layer that nothing needs any more. Its child, if it has one, takes its parent. */
@@ -153,7 +153,7 @@ export function withoutLayer(tree: LayerTree, gone: Layer): LayerTree {
     return { ...layer, parent: gone.parent, born };
   });
   const isFreed = !layers.some(({ area }) => area === gone.area);
-  return changed(tree, { layers, freed: isFreed ? [...tree.freed, gone.area] : tree.freed });
+  return updateTree(tree, { layers, freed: isFreed ? [...tree.freed, gone.area] : tree.freed });
 }
 
 /**
@@ -168,7 +168,7 @@ export function withLayerAbove(
 ): LayerTree {
   const id = tree.serial + 1;
   const moved = (layer: number): number => (layer === upper.id ? id : layer);
-  return changed(tree, {
+  return updateTree(tree, {
     head: moved(tree.head),
     layers: [
       ...tree.layers.map((layer) => ({ ...layer, parent: moved(layer.parent) })),
@@ -179,6 +179,6 @@ export function withLayerAbove(
 }
 
 /** Whether the space of deleted snapshots is still being reclaimed. */
-export const isUntidy = (tree: LayerTree): boolean =>
+export const needsCleanup = (tree: LayerTree): boolean =>
   tree.freed.length > 0 ||
   tree.layers.some((layer) => !isHeld(tree, layer) && childrenOf(tree, layer).length < 2);

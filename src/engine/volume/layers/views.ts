@@ -6,17 +6,24 @@ import { waitAtMost } from "../../host/host.ts";
 import { Future, spawn, type Task, until, whenAll } from "../../host/task.ts";
 import { AREA_BLOCKS } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, type BlockRun, DATA, HOLE, UNKNOWN } from "../../wire/volume-messages.ts";
-import type { Done, IoError } from "../disk.ts";
-import { SUMS_BLOCKS_MAX } from "../mirror/answers.ts";
+import type { IoDone, IoError } from "../disk.ts";
+import { SUMS_BLOCKS_MAX } from "../mirror/query-queue.ts";
 import { compareAt, ENTRY_WORDS, setEntry } from "../mirror/table-page.ts";
-import type { Reads } from "../owner/reads.ts";
+import type { OwnerReads } from "../owner/reads.ts";
 import { batchesOf, wordsOf } from "../owner/spans.ts";
 import type { OwnerState } from "../owner/state.ts";
-import { addBlock, type Extent, type Range } from "../runs.ts";
+import { addBlock, type BlockRange, type Extent } from "../runs.ts";
 import { LAST_STAMP } from "../stamp.ts";
-import { isDamaged, type Level, locate, NO_ENTRIES, type Piece, placeOf } from "./locate.ts";
+import {
+  isDamaged,
+  type LayerPiece,
+  type LayerRef,
+  locate,
+  mirrorRangeOf,
+  NO_ENTRIES,
+} from "./locate.ts";
 import { copyRuns, kindsOf, type Origin, readPieces } from "./pieces.ts";
-import { askExtents } from "./snapshot-disk.ts";
+import { requestExtents } from "./snapshot-disk.ts";
 import { startOf } from "./tree.ts";
 
 /** Blocks that are located in one step: 64 MiB. */
@@ -24,22 +31,22 @@ export const REGION_BLOCKS = SUMS_BLOCKS_MAX;
 /** The kinds of extent in a list of changes. */
 export const [SAME, CHANGED] = [0, 1];
 
-export class Views {
+export class LayerViews {
   private readonly owner: OwnerState;
-  private readonly reads: Reads;
+  private readonly reads: OwnerReads;
   /** The reads in flight. */
   private readonly open = new Set<Future<void>>();
 
   /** Where a clone's origin was last found to have only holes, and when it may be asked again. */
-  private emptyOrigin: Range = { first: 0, count: 0 };
-  private askOriginAtMs = 0;
+  private emptyOrigin: BlockRange = { first: 0, count: 0 };
+  private originRetryMs = 0;
 
-  constructor(owner: OwnerState, reads: Reads) {
+  constructor(owner: OwnerState, reads: OwnerReads) {
     this.owner = owner;
     this.reads = reads;
   }
 
-  read(range: Range, target: Uint8Array, at: number, done: Done): void {
+  read(range: BlockRange, target: Uint8Array, at: number, done: IoDone): void {
     const { chain, tasks } = this.owner;
     const flat = this.flat(range);
     const missing = flat === null ? [] : this.reads.readHere(flat, target, at);
@@ -53,14 +60,14 @@ export class Views {
   }
 
   /** Reads synchronously, or returns false if the read would have to wait. */
-  readNow(range: Range, target: Uint8Array, at: number): boolean {
+  readNow(range: BlockRange, target: Uint8Array, at: number): boolean {
     const { owner, reads } = this;
     const flat = this.flat(range);
     if (flat !== null) return reads.readHere(flat, target, at) === null;
     const pieces = locate(owner.chain, range, (each) => this.entriesAtHand(each)).next().value;
-    const isHere = (piece: Piece): boolean => {
+    const isHere = (piece: LayerPiece): boolean => {
       const to = at + (piece.first - range.first) * BLOCK_BYTES;
-      if (piece.kind === DATA) return reads.readHere(placeOf(piece), target, to) === null;
+      if (piece.kind === DATA) return reads.readHere(mirrorRangeOf(piece), target, to) === null;
       target.fill(0, to, to + piece.count * BLOCK_BYTES);
       return piece.kind !== UNKNOWN && (piece.layer !== null || this.origin === null);
     };
@@ -68,13 +75,13 @@ export class Views {
   }
 
   /** Whether nothing in the range was ever written, as far as that is known without waiting. */
-  isUntouched(range: Range): boolean {
+  isUntouched(range: BlockRange): boolean {
     return !this.mayInherit(range) && this.areLayersUntouched(range);
   }
 
   /** Whether only a clone's origin keeps `isUntouched` from knowing, so that `surveyOrigin` may help. */
-  needsOrigin(range: Range): boolean {
-    if (!this.mayInherit(range) || this.owner.host.monotonicMs() < this.askOriginAtMs) return false;
+  needsOrigin(range: BlockRange): boolean {
+    if (!this.mayInherit(range) || this.owner.host.monotonicMs() < this.originRetryMs) return false;
     return this.areLayersUntouched(range);
   }
 
@@ -84,14 +91,14 @@ export class Views {
     const { origin } = this;
     if (origin === null) return;
     const range = { first, count: map.sizeBytes / BLOCK_BYTES - first };
-    const asking = spawn(askExtents(node, { ...origin, range }), tasks);
+    const asking = spawn(requestExtents(node, { ...origin, range }), tasks);
     const extents = (yield* waitAtMost(host, host.limits.leaseMs, asking)) ? asking.result() : null;
-    if (extents === null) this.askOriginAtMs = host.monotonicMs() + host.limits.requestMs;
+    if (extents === null) this.originRetryMs = host.monotonicMs() + host.limits.requestMs;
     else if (extents[0]?.kind === HOLE) this.emptyOrigin = { first, count: extents[0].count };
   }
 
   /** The kinds of the volume's blocks from the range's start on. */
-  extents(range: Range): Task<readonly Extent[] | null> {
+  extents(range: BlockRange): Task<readonly Extent[] | null> {
     const flat = this.flat(range);
     return flat === null
       ? this.extentsThrough(this.owner.chain, range)
@@ -99,8 +106,8 @@ export class Views {
   }
 
   readThrough(
-    chain: readonly Level[],
-    range: Range,
+    chain: readonly LayerRef[],
+    range: BlockRange,
     target: Uint8Array,
     at: number,
   ): Task<IoError | null> {
@@ -110,12 +117,12 @@ export class Views {
   }
 
   /** Returns the block kinds as seen through a chain of layers, perhaps for less than the range. */
-  extentsThrough(chain: readonly Level[], range: Range): Task<readonly Extent[] | null> {
+  extentsThrough(chain: readonly LayerRef[], range: BlockRange): Task<readonly Extent[] | null> {
     return this.counted(this.fromOrigin((origin) => this.kinds(chain, range, origin), null));
   }
 
   /** Which blocks any of these layers holds. May cover less than the range. */
-  *changesIn(layers: readonly Level[], range: Range): Task<readonly Extent[] | null> {
+  *changesIn(layers: readonly LayerRef[], range: BlockRange): Task<readonly Extent[] | null> {
     const pieces = yield* this.counted(this.survey(layers, range));
     const changes = pieces?.map((each) => ({ ...each, kind: each.layer ? CHANGED : SAME }));
     return changes === undefined ? null : yield* kindsOf(this.owner.node, null, changes);
@@ -126,12 +133,12 @@ export class Views {
     return whenAll([...this.open]);
   }
 
-  locate(layers: readonly Level[], range: Range): Task<Piece[] | null> {
+  locate(layers: readonly LayerRef[], range: BlockRange): Task<LayerPiece[] | null> {
     return locate(layers, range, (each) => this.entries(each));
   }
 
   /** The first block of the range that one of the layers may hold, or its end. Null on an error. */
-  *firstHeld(layers: readonly Level[], { first, count }: Range): Task<number | null> {
+  *firstHeld(layers: readonly LayerRef[], { first, count }: BlockRange): Task<number | null> {
     const { window, map } = this.owner;
     let found = first + count;
     for (const layer of layers) {
@@ -140,7 +147,7 @@ export class Views {
         found = Math.min(found, Math.max(first, run.first - start));
       if (found === first) break;
       const scan = { volume: map.id, first: start + first, after: layer.born, upTo: LAST_STAMP };
-      const answer = yield* this.reads.ask(
+      const answer = yield* this.reads.callMirror(
         () => true,
         (link) => ({ kind: "volume.scan", link, ...scan }),
       );
@@ -154,20 +161,20 @@ export class Views {
     return this.owner.map.tree?.origin ?? null;
   }
 
-  private mayInherit({ first, count }: Range): boolean {
+  private mayInherit({ first, count }: BlockRange): boolean {
     const empty = this.emptyOrigin;
     if (this.origin === null) return false;
     return first < empty.first || first + count > empty.first + empty.count;
   }
 
-  private areLayersUntouched({ first, count }: Range): boolean {
+  private areLayersUntouched({ first, count }: BlockRange): boolean {
     for (const layer of this.owner.chain)
       if (!this.reads.isUntouched({ first: startOf(layer) + first, count })) return false;
     return true;
   }
 
   /** The range as the mirrors number it, if one layer has everything. */
-  private flat(range: Range): Range | null {
+  private flat(range: BlockRange): BlockRange | null {
     const { chain } = this.owner;
     if (chain.length > 1 || this.origin !== null) return null;
     const { area } = chain[0];
@@ -184,7 +191,7 @@ export class Views {
   }
 
   /** The pieces of one region, or a longer one that no layer holds. */
-  private *survey(layers: readonly Level[], range: Range): Task<Piece[] | null> {
+  private *survey(layers: readonly LayerRef[], range: BlockRange): Task<LayerPiece[] | null> {
     const { first, count } = range;
     const held = count <= REGION_BLOCKS ? first : yield* this.firstHeld(layers, range);
     if (held === null) return null;
@@ -206,8 +213,8 @@ export class Views {
   }
 
   private *kinds(
-    chain: readonly Level[],
-    range: Range,
+    chain: readonly LayerRef[],
+    range: BlockRange,
     origin: Origin,
   ): Task<readonly Extent[] | null> {
     const pieces = yield* this.survey(chain, range);
@@ -215,14 +222,14 @@ export class Views {
   }
 
   private *reading(
-    { chain, origin }: { readonly chain: readonly Level[]; readonly origin: Origin },
-    range: Range,
+    { chain, origin }: { readonly chain: readonly LayerRef[]; readonly origin: Origin },
+    range: BlockRange,
     target: Uint8Array,
     at: number,
   ): Task<IoError | null> {
     const { owner, reads } = this;
-    function* readPiece(piece: Piece, at: number): Task<boolean> {
-      const place = placeOf(piece);
+    function* readPiece(piece: LayerPiece, at: number): Task<boolean> {
+      const place = mirrorRangeOf(piece);
       if (piece.kind === DATA)
         return (
           (yield* until<IoError | null>((done) => reads.read(place, target, at, done))) === null
@@ -236,12 +243,12 @@ export class Views {
   }
 
   // biome-ignore lint/correctness/useYield: it has the form of a task, so that `locate` can call it
-  private *entriesAtHand(range: Range): Task<Uint32Array | null> {
+  private *entriesAtHand(range: BlockRange): Task<Uint32Array | null> {
     const words = this.localEntries(range);
     return words && overlaid(words, range, this.owner.window.runsIn(range));
   }
 
-  private localEntries(range: Range): Uint32Array | null {
+  private localEntries(range: BlockRange): Uint32Array | null {
     const { host, node, map } = this.owner;
     const peer = this.owner.peerOf(host.self);
     const mirror = node.localMirror(map.name);
@@ -251,14 +258,14 @@ export class Views {
       : mirror.entriesDirect(peer.link, range);
   }
 
-  private *entries(range: Range): Task<Uint32Array | null> {
+  private *entries(range: BlockRange): Task<Uint32Array | null> {
     const { reads } = this;
     const { window, map } = this.owner;
     // A transaction may leave the window while a mirror is being asked.
     const newer = window.runsIn(range);
     let words = this.localEntries(range);
     if (words === null) {
-      const answer = yield* reads.ask(
+      const answer = yield* reads.callMirror(
         () => true,
         (link) => ({ kind: "volume.sums", volume: map.id, link, ...range, isDeep: false }),
       );
@@ -281,7 +288,7 @@ export class Views {
 /** Overlays runs on the table entries of a range, except where an entry is newer. */
 function overlaid(
   entries: Uint32Array,
-  { first, count }: Range,
+  { first, count }: BlockRange,
   runs: readonly BlockRun[],
 ): Uint32Array {
   if (runs.length === 0) return entries;

@@ -15,9 +15,9 @@ import {
   UNKNOWN,
   type VolumeMessageOf,
 } from "../../wire/volume-messages.ts";
-import { failed, type Reply } from "../calls.ts";
+import { type VolumeReply, volumeFailed } from "../calls.ts";
 import { validPrefix } from "../map.ts";
-import { type Releases, TRAIL_LEVEL } from "../releases.ts";
+import { type PeerReleases, TRAIL_LEVEL } from "../releases.ts";
 import { rangeText, sumsMatch } from "../runs.ts";
 import {
   compareStamps,
@@ -27,10 +27,10 @@ import {
   type Stamp,
   stampText,
 } from "../stamp.ts";
+import type { CheckpointScheduler } from "./checkpoint-scheduler.ts";
 import { findBlocks, prefetchTable } from "./queries.ts";
 import type { BlockStore } from "./store.ts";
 import { compareAt, kindAt, stampAt } from "./table-page.ts";
-import type { Upkeep } from "./upkeep.ts";
 
 export type AckStatus = "applied" | "already" | "stale" | "badsum" | "nospace";
 type AckEntry = { seq: number; count: number; status: AckStatus };
@@ -38,7 +38,7 @@ type AckEntry = { seq: number; count: number; status: AckStatus };
 type Unwritten = { readonly written: Future<void>; readonly entries: AckEntry[]; applied: number };
 export type OpenMirror = {
   readonly store: BlockStore;
-  readonly upkeep: Upkeep;
+  readonly upkeep: CheckpointScheduler;
   readonly tasks: TaskScope;
 };
 
@@ -176,9 +176,10 @@ export class Attachment {
   }
 
   /** Writes blocks under their own stamps, for a resync or a repair. */
-  *copy({ call, runs }: VolumeMessageOf<"volume.copy">): Task<Reply> {
+  *copy({ call, runs }: VolumeMessageOf<"volume.copy">): Task<VolumeReply> {
     const { store } = this.mirror;
-    if (!runs.every((run) => this.isValid(run))) return failed(call, "a checksum does not match");
+    if (!runs.every((run) => this.isValid(run)))
+      return volumeFailed(call, "a checksum does not match");
     const { applied } = store.position;
     const isWhole = runs.every(
       (run) => store.table.isOutdated(run) || store.put(run, "equal", applied) !== "nospace",
@@ -187,7 +188,7 @@ export class Attachment {
     this.syncIfDue();
     yield* written;
     if (this.mirror.upkeep.pressure().isBehind) this.ack([]);
-    return isWhole ? { kind: "volume.done", call } : failed(call, "no space left");
+    return isWhole ? { kind: "volume.done", call } : volumeFailed(call, "no space left");
   }
 
   /**
@@ -195,7 +196,7 @@ export class Attachment {
    * become unknown. A rewind spares those that are not, such as the copies of an earlier resync.
    * It runs once: a repeated call only asks for the result.
    */
-  *reset(message: VolumeMessageOf<"volume.reset" | "volume.rewind">): Task<Reply | null> {
+  *reset(message: VolumeMessageOf<"volume.reset" | "volume.rewind">): Task<VolumeReply | null> {
     const { store } = this.mirror;
     const { call, base } = message;
     const lower = (stamp: Stamp): Stamp =>
@@ -203,7 +204,7 @@ export class Attachment {
     if (compareStamps(base, NO_STAMP) > 0 && compareStamps(store.table.forgottenAt, base) > 0) {
       // The next attach reports an empty prefix, so that the resync covers every block.
       store.setPosition({ isJoined: false, base: NO_STAMP, applied: 0 });
-      return failed(call, "it has dropped blocks that the volume may still have");
+      return volumeFailed(call, "it has dropped blocks that the volume may still have");
     }
     const isFirst = this.resetting === null;
     this.resetting ??= { call, isDone: null };
@@ -221,14 +222,17 @@ export class Attachment {
     if (resetting.isDone === null) return null;
     return resetting.isDone
       ? { kind: "volume.done", call: resetting.call }
-      : failed(resetting.call, "no space left");
+      : volumeFailed(resetting.call, "no space left");
   }
 
   /** Ends a resync: records durably that the mirror has every transaction up to `cut`. */
-  *join({ call, start, cut }: VolumeMessageOf<"volume.join">, releases: Releases): Task<Reply> {
+  *join(
+    { call, start, cut }: VolumeMessageOf<"volume.join">,
+    releases: PeerReleases,
+  ): Task<VolumeReply> {
     const { store } = this.mirror;
     const level = yield* releases.levelOf(this.owner);
-    if (level === null || this.isReplaced) return failed(call, "it has lost its owner");
+    if (level === null || this.isReplaced) return volumeFailed(call, "it has lost its owner");
     // An owner of an earlier release does not write the cut into the map, so it would prove nothing.
     if (level >= TRAIL_LEVEL && !store.position.isJoined)
       store.setResynced(cut === 0 ? start : { epoch: store.position.epoch, seq: cut });
@@ -239,8 +243,8 @@ export class Attachment {
     return { kind: "volume.done", call };
   }
 
-  tellTrail({ call, from }: VolumeMessageOf<"volume.trail-req">): Reply {
-    return { kind: "volume.trail", call, ...this.mirror.store.trail.tell(from) };
+  tellTrail({ call, from }: VolumeMessageOf<"volume.trail-req">): VolumeReply {
+    return { kind: "volume.trail", call, ...this.mirror.store.trail.report(from) };
   }
 
   /**

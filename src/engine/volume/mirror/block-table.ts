@@ -8,7 +8,7 @@ import { invariant } from "../../base/invariant.ts";
 import type { Files } from "../../host/files.ts";
 import { type Task, whenAll } from "../../host/task.ts";
 import { BLOCK_BYTES, type BlockRun, DATA, SUM_BYTES } from "../../wire/volume-messages.ts";
-import type { Range } from "../runs.ts";
+import type { BlockRange } from "../runs.ts";
 import { compareStamps, NO_STAMP, type Stamp } from "../stamp.ts";
 import type { MirrorBudget } from "./budget.ts";
 import {
@@ -21,18 +21,18 @@ import {
   kindAt,
   PAGE_BLOCKS,
   PAGES_PER_EXTENT,
-  type Page,
+  pageFileParts,
   pageNumberOf,
-  partsOf,
   removeChecks,
   setBit,
+  type TablePage,
   takesSpace,
   WORD,
 } from "./table-page.ts";
 import type { WriteQueue } from "./write-queue.ts";
 
 /** A table page with changes in the journal. `backed` has a bit for each block whose slot has disk space. */
-export type DirtyPage = Page & {
+export type DirtyPage = TablePage & {
   journalAt: Float64Array;
   readonly journaled: Uint8Array;
   readonly backed: Uint8Array;
@@ -51,7 +51,7 @@ export class BlockTable {
   readonly dirty = new Map<number, DirtyPage>();
   readonly extents = new Map<number, Extent>(); // the extents that were written, by number
   /** The blocks that the next checkpoint allocates, and those that it frees. */
-  owedBlocks = 0;
+  pendingBlocks = 0;
   freedBlocks = 0;
   /** Whether both slots are used. In format 1, all data is in slot 0 or in the journal. */
   hasSlots = false;
@@ -60,7 +60,7 @@ export class BlockTable {
   /** The newest stamp of each extent that `forget` has dropped, since the last resync began. */
   private readonly forgotten = new Map<number, Stamp>();
   private readonly budget: MirrorBudget;
-  private readonly cached = new Map<number, Page>(); // clean pages by number, oldest first
+  private readonly cached = new Map<number, TablePage>(); // clean pages by number, oldest first
   private readonly files: Files;
   private readonly folder: string;
 
@@ -83,7 +83,7 @@ export class BlockTable {
   }
 
   /** The blocks of a range that would need more space if they were written. */
-  unplacedIn({ first, count }: Range): number {
+  unplacedIn({ first, count }: BlockRange): number {
     let found = 0;
     for (let block = first; block < first + count; block++)
       if (!takesSpace(kindAt(this.pageOf(block).words, block & 255))) found++;
@@ -91,7 +91,7 @@ export class BlockTable {
   }
 
   /** Returns the page that holds this block. The caller must not change it. */
-  pageOf(block: number): Page {
+  pageOf(block: number): TablePage {
     const number = pageNumberOf(block);
     const found = this.dirty.get(number) ?? this.cached.get(number);
     if (found !== undefined) return found;
@@ -102,11 +102,11 @@ export class BlockTable {
   }
 
   /** Whether the range's table pages are cached, so that `pageOf` would not wait for the disk. */
-  isAtHand({ first, count }: Range): boolean {
+  isInCache({ first, count }: BlockRange): boolean {
     for (let number = pageNumberOf(first); number * PAGE_BLOCKS < first + count; number++) {
       if (this.dirty.has(number) || this.cached.has(number) || !this.isStored(number)) continue;
       const page = blankPage();
-      for (const [at, bytes] of partsOf(number, page))
+      for (const [at, bytes] of pageFileParts(number, page))
         if (this.files.readCached(this.fileOf(number), at, bytes, 0, bytes.length) === null)
           return false;
       removeChecks(number, page);
@@ -116,16 +116,16 @@ export class BlockTable {
   }
 
   /** Brings the pages of a range into the kernel's cache. */
-  *prefetch({ first, count }: Range): Task {
+  *prefetch({ first, count }: BlockRange): Task {
     const unused = blankPage();
     for (
       let block = first;
       block < first + count;
       block = (pageNumberOf(block) + 1) * PAGE_BLOCKS
     ) {
-      if (this.isAtHand({ first: block, count: 1 })) continue;
+      if (this.isInCache({ first: block, count: 1 })) continue;
       const file = this.fileOf(pageNumberOf(block));
-      const parts = partsOf(pageNumberOf(block), unused);
+      const parts = pageFileParts(pageNumberOf(block), unused);
       yield* whenAll(parts.map(([at, bytes]) => this.files.read(file, at, bytes)));
     }
   }
@@ -193,7 +193,7 @@ export class BlockTable {
     const isNewer = (offset: number): boolean => offset >= cut;
     // The read of the stored page below must not wait for the disk.
     if (this.isStored(number) && page.journalAt.some(isNewer))
-      for (const [at, bytes] of partsOf(number, blankPage()))
+      for (const [at, bytes] of pageFileParts(number, blankPage()))
         if (this.files.readCached(this.fileOf(number), at, bytes, 0, bytes.length) === null)
           yield* this.files.read(this.fileOf(number), at, bytes);
     const stored = { ...page, words: page.words.slice(), slots: page.slots.slice() };
@@ -207,7 +207,7 @@ export class BlockTable {
       }
     }
     addChecks(number, stored);
-    const parts = partsOf(number, stored).slice(0, this.hasSlots ? 2 : 1);
+    const parts = pageFileParts(number, stored).slice(0, this.hasSlots ? 2 : 1);
     const written = parts.map(([at, bytes]) => writes.attempt(this.fileOf(number), at, bytes));
     yield* whenAll(written);
     if (!written.every((each) => each.result())) return false;
@@ -233,7 +233,7 @@ export class BlockTable {
   }
 
   /** Records that a checkpoint has allocated or freed the space of a range in a slot. */
-  placed(page: DirtyPage, { first, count }: Range, slot: number, isBacked: boolean): void {
+  placed(page: DirtyPage, { first, count }: BlockRange, slot: number, isBacked: boolean): void {
     for (let index = first & 255; index < (first & 255) + count; index++) {
       this.count(page, index, -1);
       if (moveTo(page, index, slot, isBacked)) this.addSpare(pageNumberOf(first));
@@ -318,8 +318,8 @@ export class BlockTable {
     if (needsSpace === hasBit(backed, index)) return;
     if (!needsSpace) this.freedBlocks += sign;
     else {
-      this.owedBlocks += sign;
-      this.budget.owedBlocks += sign;
+      this.pendingBlocks += sign;
+      this.budget.pendingBlocks += sign;
     }
   }
 
@@ -363,15 +363,15 @@ export class BlockTable {
     return extent !== undefined && hasBit(extent.stored, number % PAGES_PER_EXTENT);
   }
 
-  private load(number: number): Page {
+  private load(number: number): TablePage {
     const page = blankPage();
-    for (const [at, bytes] of partsOf(number, page))
+    for (const [at, bytes] of pageFileParts(number, page))
       this.files.readNow(this.fileOf(number), at, bytes, 0, bytes.length);
     removeChecks(number, page);
     return page;
   }
 
-  private cache(number: number, page: Page): void {
+  private cache(number: number, page: TablePage): void {
     this.budget.makeCacheRoom();
     this.cached.set(number, page);
     this.budget.cachedPages++;

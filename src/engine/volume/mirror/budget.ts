@@ -11,7 +11,7 @@ import { PAGE_BLOCKS } from "./table-page.ts";
 
 /** The parts of a mirror's block table that the budget counts. */
 type Table = {
-  readonly owedBlocks: number;
+  readonly pendingBlocks: number;
   readonly dirty: { readonly size: number };
   readonly spare: { readonly size: number };
   readonly cachedCount: number;
@@ -30,7 +30,7 @@ const SUMS = ["dirtyPages", "dirtyTables", "cachedPages", "sparePages"] as const
 
 export class MirrorBudget {
   /** Blocks in journals that will take new space in an extent at their checkpoint. */
-  owedBlocks = 0;
+  pendingBlocks = 0;
   dirtyPages = 0; // table pages that wait for a checkpoint
   cachedPages = 0; // clean table pages in memory
   sparePages = 0; // pages whose spare places may take space
@@ -82,7 +82,7 @@ export class MirrorBudget {
     const table = this.tables.get(folder);
     if (table === undefined) return;
     this.tables.delete(folder);
-    this.owedBlocks -= table.owedBlocks;
+    this.pendingBlocks -= table.pendingBlocks;
     this.dirtyPages -= table.dirty.size;
     this.cachedPages -= table.cachedCount;
     this.sparePages -= table.spare.size;
@@ -92,7 +92,7 @@ export class MirrorBudget {
   /** The space above the reserve once every mirror has made its checkpoint. May be negative. */
   roomBytes(): number {
     const { files, limits } = this.host;
-    return files.space().freeBytes - this.owedOnDisk() * BLOCK_BYTES - limits.reserveBytes;
+    return files.space().freeBytes - this.pendingOnDisk() * BLOCK_BYTES - limits.reserveBytes;
   }
 
   /** Whether free space is so low that spare segments and spare places are not worth keeping. */
@@ -111,7 +111,7 @@ export class MirrorBudget {
   }
 
   /** Whether a write may take a second place for its blocks. */
-  hasRoomForPlaces(): boolean {
+  canUseSpareSlots(): boolean {
     return this.canPunch && this.total("sparePages") < 2 * this.sparePagesMax();
   }
 
@@ -133,10 +133,10 @@ export class MirrorBudget {
   }
 
   /** Publishes this lane's counters, and gives back the cache that other lanes have claimed. */
-  showTallies(): void {
+  publishTallies(): void {
     this.evictAbove(this.host.limits.cachedPages);
     this.writerCount();
-    this.owedOnDisk();
+    this.pendingOnDisk();
     for (const sum of SUMS) this.total(sum);
   }
 
@@ -191,8 +191,8 @@ export class MirrorBudget {
   }
 
   /** The blocks that the checkpoints of all lanes will allocate on this disk. A dirty page takes one. */
-  private owedOnDisk(): number {
-    const own = this.owedBlocks + this.dirtyPages;
+  private pendingOnDisk(): number {
+    const own = this.pendingBlocks + this.dirtyPages;
     return this.host.lane.total(TALLY.owedBlocks + this.slot, own);
   }
 }

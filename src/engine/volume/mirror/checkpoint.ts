@@ -6,7 +6,7 @@
 import { invariant } from "../../base/invariant.ts";
 import { Future, type Task, until, whenAll } from "../../host/task.ts";
 import { BLOCK_BYTES, DATA, ZERO } from "../../wire/volume-messages.ts";
-import type { Range } from "../runs.ts";
+import type { BlockRange } from "../runs.ts";
 import type { DirtyPage } from "./block-table.ts";
 import type { DeadExtents } from "./dead-extents.ts";
 import { extentOffset } from "./extents.ts";
@@ -82,7 +82,7 @@ export class Checkpointer {
       const isPlaced = kindAt(words, index) === DATA && !hasBit(page.journaled, index);
       return offset !== 0 && offset < cut && !isPlaced;
     };
-    const moves: { range: Range; slot: number; written: Future<boolean> }[] = [];
+    const moves: { range: BlockRange; slot: number; written: Future<boolean> }[] = [];
     let moved = 0;
     for (let from = 0, to = 1; from < PAGE_BLOCKS; from = to++) {
       if (!isDue(from)) continue;

@@ -9,7 +9,7 @@ import { sleep } from "../../host/host.ts";
 import { Future, type Task, whenAll } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import type { MirrorHost } from "../host.ts";
-import type { Range } from "../runs.ts";
+import type { BlockRange } from "../runs.ts";
 import type { BlockTable } from "./block-table.ts";
 import type { MirrorBudget } from "./budget.ts";
 import { EXTENT_BLOCKS, kindAt, PAGE_BLOCKS, pageNumberOf, takesSpace } from "./table-page.ts";
@@ -58,7 +58,7 @@ export class Extents {
    * change is durable, which it is below the journal offset `synced`. A range that is split among
    * the slots in short pieces gets none: it goes to the journal, and a checkpoint joins it again.
    */
-  freePlaces({ first, count }: Range, synced: number): Placement[] | null {
+  freePlaces({ first, count }: BlockRange, synced: number): Placement[] | null {
     const places: Placement[] = [];
     let last: Placement | undefined;
     for (let block = first; block < first + count; ) {

@@ -10,9 +10,9 @@ import { type Host, sleep } from "../../host/host.ts";
 import { Future, type Task, whenAll } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import { addBlock } from "../runs.ts";
+import type { MirrorDrive } from "./drives.ts";
 import { isMirrorFile } from "./folder.ts";
-import type { Home } from "./homes.ts";
-import { copiesIn } from "./state-file.ts";
+import { stateFilesIn } from "./state-file.ts";
 import { WriteQueue } from "./write-queue.ts";
 
 const PIECE_BYTES = 1_024 * 1_024;
@@ -28,7 +28,7 @@ export class FolderCopy {
   readonly watched: Files;
   private readonly host: Pick<Host, "timer">;
   private readonly source: Files;
-  private readonly target: Home;
+  private readonly target: MirrorDrive;
   private readonly folder: string;
   private readonly writes: WriteQueue;
   private readonly wanted = new Uint8Array(PIECE_BYTES); // a piece as the source has it
@@ -37,18 +37,19 @@ export class FolderCopy {
   private changes: Map<string, Change> | null = new Map();
 
   /** Prepares the copy. The mirror must be closed at this point. */
-  constructor(source: Files, target: Home, folder: string) {
+  constructor(source: Files, target: MirrorDrive, folder: string) {
     this.host = target.host;
     this.source = source;
     this.target = target;
     this.folder = folder;
     this.writes = new WriteQueue(target.disk.files, () => {});
     this.watched = this.watch(source);
-    for (const name of source.list(folder).filter(isMirrorFile)) this.note(`${folder}/${name}`);
+    for (const name of source.list(folder).filter(isMirrorFile))
+      this.markDirty(`${folder}/${name}`);
   }
 
   /** Copies in rounds while the mirror is open, until little is left. Throws an EngineError. */
-  *approach(): Task {
+  *precopy(): Task {
     for (let round = 0; round < ROUNDS_MAX; round++) {
       yield* this.round();
       const left = [...(this.changes?.values() ?? [])];
@@ -60,7 +61,7 @@ export class FolderCopy {
   /** Copies the rest of the closed mirror, which makes the copy a durable one. Throws an EngineError. */
   *finish(): Task {
     yield* this.round();
-    for (const file of copiesIn(this.folder)) {
+    for (const file of stateFilesIn(this.folder)) {
       yield* this.copy(file, { isWhole: true, pieces: new Set() });
       yield* this.target.disk.files.sync(file);
     }
@@ -73,7 +74,7 @@ export class FolderCopy {
   }
 
   private *round(): Task {
-    const states = copiesIn(this.folder);
+    const states = stateFilesIn(this.folder);
     const changed = [...(this.changes ?? [])].filter(([file]) => !states.includes(file));
     this.changes?.clear();
     for (const [file, change] of changed) yield* this.copy(file, change);
@@ -129,7 +130,7 @@ export class FolderCopy {
   }
 
   /** Marks a byte range for copying. Without a range, the whole file was replaced or removed. */
-  private note(file: string, at?: number, bytes = 0): void {
+  private markDirty(file: string, at?: number, bytes = 0): void {
     const change = this.changes?.getOrInsertComputed(file, () => ({
       isWhole: false,
       pieces: new Set(),
@@ -144,14 +145,15 @@ export class FolderCopy {
   /** Wraps the files to record each change when it completes, since a copy made earlier may lack it. */
   private watch(files: Files): Files {
     const written = (file: string, at: number, ...pieces: Uint8Array[]): void =>
-      this.note(
+      this.markDirty(
         file,
         at,
         pieces.reduce((sum, { length }) => sum + length, 0),
       );
-    const ranged = (file: string, at: number, bytes: number): void => this.note(file, at, bytes);
-    const grown = (file: string): void => this.note(file, 0);
-    const removed = (file: string): void => this.note(file);
+    const ranged = (file: string, at: number, bytes: number): void =>
+      this.markDirty(file, at, bytes);
+    const grown = (file: string): void => this.markDirty(file, 0);
+    const removed = (file: string): void => this.markDirty(file);
     const renamed = (...both: string[]): void => both.forEach(removed);
     const notes: Readonly<Record<PropertyKey, ((...words: never[]) => void) | null>> = {
       write: written,

@@ -3,7 +3,7 @@
  * disk may be shared with another program that has a `volumes/` too (docs/design/disks.md).
  */
 import type { Files } from "../../host/files.ts";
-import { copiesIn } from "./state-file.ts";
+import { stateFilesIn } from "./state-file.ts";
 
 export const isMirrorFile = (name: string): boolean =>
   /^(?:state\.[01]|(?:journal|table)\.\d+|extent\.\d+(?:\.1)?)$/.test(name);
@@ -13,7 +13,7 @@ export const hasForeignFiles = (files: Files, folder: string): boolean =>
 
 /** Removes the state files, without which a folder is no mirror. `hadState` needs the second to go first. */
 export function removeState(files: Files, folder: string): void {
-  for (const file of copiesIn(folder).reverse()) files.remove(file);
+  for (const file of stateFilesIn(folder).reverse()) files.remove(file);
 }
 
 /** Removes the folder in one step, or only the mirror's files if it has others. Nothing is synced. */
@@ -26,7 +26,7 @@ export function removeMirrorFiles(files: Files, folder: string): void {
 
 /** Whether `kept` has a mirror in this folder, and `spare` is not just another path to it. */
 export const isSecondCopy = (spare: Files, kept: Files, folder: string): boolean =>
-  copiesIn(folder).every((file) => {
+  stateFilesIn(folder).every((file) => {
     const identity = kept.identity(file);
     return identity !== null && identity !== spare.identity(file);
   });

@@ -18,7 +18,7 @@ import {
   recordBytes,
   SYNCED,
 } from "./journal-record.ts";
-import type { MirrorState, Position } from "./state-file.ts";
+import type { MirrorPosition, MirrorState } from "./state-file.ts";
 import type { WriteQueue } from "./write-queue.ts";
 
 /** A longer body is written from where it lies instead of being copied behind its header. */
@@ -27,7 +27,7 @@ const STAGED_BYTES = 256 * 1_024;
 /** Data leaves 1/32 of a segment free, so that the records of new epochs and trims fit on a full disk. */
 const SLACK_SHARE = 32;
 /** A journal file doubles only while there is free space for this many segments. */
-const ROOMY_SEGMENTS = 4;
+const AMPLE_SEGMENTS = 4;
 export const NO_RUN: BlockRun = { kind: HOLE, first: 0, count: 0, epoch: 0, seq: 0, body: NO_BODY };
 
 /** The size of a new segment's file: 1 MiB of 16. */
@@ -132,7 +132,7 @@ export class Journal {
     return this.segmentOf(this.start) < this.segmentOf(this.end);
   }
 
-  /** Whether `makeRoom` can take data records of this size without a call to the disk. */
+  /** Whether `reserve` can take data records of this size without a call to the disk. */
   isPrepared(bytes: number): boolean {
     if (this.preparing !== null) return false;
     const [here, next] = this.reachOf(bytes);
@@ -148,7 +148,7 @@ export class Journal {
   }
 
   /** Reserves space for records of this size, or returns false. Only data must respect the node's reserve. */
-  makeRoom(bytes: number, isData: boolean): boolean {
+  reserve(bytes: number, isData: boolean): boolean {
     const needed = bytes + HEADER_BYTES + (isData ? this.segmentBytes / SLACK_SHARE : 0);
     const upTo = (this.end % this.segmentBytes) + needed;
     if (upTo < this.fileBytes) return true;
@@ -168,7 +168,7 @@ export class Journal {
   }
 
   /** Appends a record into reserved space. Its body must not change until `commit` is done. */
-  append(type: number, run: BlockRun, after: Position | null): void {
+  append(type: number, run: BlockRun, after: MirrorPosition | null): void {
     const { kind, first, count, epoch, seq, body } = run;
     const bytes = recordBytes(body.length);
     const isCopied = body.length <= COPIED_BYTES_MAX;
@@ -212,7 +212,7 @@ export class Journal {
     file: string,
     at: number,
     data: Uint8Array,
-    after: Position,
+    after: MirrorPosition,
   ): void {
     this.writes.add(file, at, data);
     this.placedFiles.add(file);
@@ -236,7 +236,7 @@ export class Journal {
     const { placedEnd } = this;
     yield* until((done) => this.sync(done));
     if (this.vouched >= placedEnd) return true;
-    if (!this.makeRoom(HEADER_BYTES, false)) return false;
+    if (!this.reserve(HEADER_BYTES, false)) return false;
     this.append(SYNCED, NO_RUN, null);
     yield* until((done) => this.sync(done));
     return true;
@@ -246,9 +246,9 @@ export class Journal {
    * Records that the last records are durable. Without this, recovery could not tell a flipped
    * bit in them from a torn write, and would drop them instead of reporting the damage.
    */
-  vouch(): void {
+  recordSynced(): void {
     if (this.stated >= this.contentEnd || this.synced < this.contentEnd) return;
-    if (!this.makeRoom(HEADER_BYTES, false)) return;
+    if (!this.reserve(HEADER_BYTES, false)) return;
     this.append(SYNCED, NO_RUN, null);
     this.commit();
   }
@@ -394,7 +394,7 @@ export class Journal {
     const wanted = Math.max(
       (Math.floor(bytes / stepBytes) + 1) * stepBytes,
       firstFileBytes(segmentBytes),
-      roomBytes > ROOMY_SEGMENTS * segmentBytes ? Math.min(2 * size, segmentBytes) : 0,
+      roomBytes > AMPLE_SEGMENTS * segmentBytes ? Math.min(2 * size, segmentBytes) : 0,
     );
     return isData && wanted - size > roomBytes ? null : wanted;
   }

@@ -18,25 +18,25 @@ import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
 import { Future, spawn, type Task, TaskScope, until } from "../../host/task.ts";
 import type { VolumeMessageOf } from "../../wire/volume-messages.ts";
-import { clipReason, failed, type Reply } from "../calls.ts";
+import { clipReason, type VolumeReply, volumeFailed } from "../calls.ts";
 import type { MirrorHost } from "../host.ts";
-import type { Releases } from "../releases.ts";
-import type { Range } from "../runs.ts";
+import type { PeerReleases } from "../releases.ts";
+import type { BlockRange } from "../runs.ts";
 import { laterStamp, NO_STAMP } from "../stamp.ts";
-import { Answers, type Query } from "./answers.ts";
 import { Attachment, type OpenMirror } from "./attachment.ts";
 import type { MirrorBudget } from "./budget.ts";
-import type { Home } from "./homes.ts";
+import { CheckpointScheduler } from "./checkpoint-scheduler.ts";
+import type { MirrorDrive } from "./drives.ts";
 import { findMissingFile } from "./missing-files.ts";
 import { openStore } from "./open-store.ts";
 import { entriesOf } from "./queries.ts";
+import { type MirrorQuery, QueryQueue } from "./query-queue.ts";
 import { prefixOf } from "./state-file.ts";
 import type { VolumeIdentity } from "./store.ts";
-import { Upkeep } from "./upkeep.ts";
 import { WriteQueue } from "./write-queue.ts";
 
 export type MirrorMessage =
-  | Query
+  | MirrorQuery
   | VolumeMessageOf<
       | "volume.attach"
       | "volume.write"
@@ -56,7 +56,7 @@ const REST_MS = 1_000;
 
 export class Mirror {
   readonly volume: VolumeIdentity;
-  readonly home: Home;
+  readonly home: MirrorDrive;
   /** The open store, or null while it is being opened, after a failure and after closing. */
   open: OpenMirror | null = null;
   attachment: Attachment | null = null; // the session with the current owner
@@ -66,7 +66,7 @@ export class Mirror {
   writtenMs = Number.NEGATIVE_INFINITY;
   private readonly host: MirrorHost;
   private readonly budget: MirrorBudget;
-  private readonly releases: Releases;
+  private readonly releases: PeerReleases;
   private tasks = new TaskScope();
   /** The error that closed the store, until the next attempt to open it. */
   private failure: { readonly reason: string; readonly atMs: number } | null = null;
@@ -74,11 +74,11 @@ export class Mirror {
   private lease: { holder: NodeId | null; untilMs: number };
   /** An attach that arrived while the store was being opened. */
   private early: { from: NodeId; message: VolumeMessageOf<"volume.attach"> } | null = null;
-  private readonly answers: Answers;
+  private readonly answers: QueryQueue;
   private writes: WriteQueue | null = null;
   private restUntilMs = 0; // an idle mirror skips its ticks until then
 
-  constructor(home: Home, releases: Releases, volume: VolumeIdentity) {
+  constructor(home: MirrorDrive, releases: PeerReleases, volume: VolumeIdentity) {
     const { host, budget } = home;
     this.home = home;
     this.releases = releases;
@@ -86,7 +86,7 @@ export class Mirror {
     this.host = host;
     this.volume = volume;
     this.lease = { holder: null, untilMs: host.monotonicMs() + host.limits.leaseMs };
-    this.answers = new Answers(host, () => this.attachment?.link);
+    this.answers = new QueryQueue(host, () => this.attachment?.link);
     this.start();
   }
 
@@ -109,7 +109,7 @@ export class Mirror {
   /** Reads for an owner on this node. Returns false unless all blocks are good and cached or prefetched. */
   readDirect(
     link: number,
-    range: Range,
+    range: BlockRange,
     target: Uint8Array,
     at: number,
     isPrefetched = false,
@@ -127,7 +127,7 @@ export class Mirror {
   }
 
   /** Brings blocks into the page cache, for `readDirect`. It never resolves if the mirror closes first. */
-  prefetch(ranges: readonly Range[]): Future<void> {
+  prefetch(ranges: readonly BlockRange[]): Future<void> {
     const { open } = this;
     return open === null
       ? new Future<void>().resolve()
@@ -135,7 +135,7 @@ export class Mirror {
   }
 
   /** Tells an owner on this node whether nothing in the range was ever written. */
-  isUntouched(link: number, { first, count }: Range): boolean {
+  isUntouched(link: number, { first, count }: BlockRange): boolean {
     return (
       this.attachment?.link === link &&
       this.open?.store.table.nextTouched(first, first + count) === first + count
@@ -143,10 +143,10 @@ export class Mirror {
   }
 
   /** Gives an owner on this node the table entries of a range, or null if they need a disk read. */
-  entriesDirect(link: number, range: Range): Uint32Array | null {
+  entriesDirect(link: number, range: BlockRange): Uint32Array | null {
     const store = this.attachment?.link === link ? this.open?.store : undefined;
     try {
-      return store?.table.isAtHand(range) === true
+      return store?.table.isInCache(range) === true
         ? new Uint32Array(entriesOf(store, range, false).buffer)
         : null;
     } catch (error) {
@@ -173,7 +173,7 @@ export class Mirror {
     this.stopWork();
     if (journal === undefined) return;
     yield* until((done) => journal.sync(done));
-    this.guard(() => journal.vouch());
+    this.guard(() => journal.recordSynced());
     yield* journal.commit();
   }
 
@@ -205,7 +205,7 @@ export class Mirror {
     this.writes = writes;
     const context = { host, budget, writes, folder: volume.name };
     const { store, isDamaged } = yield* openStore(context, volume);
-    const upkeep = new Upkeep(store, tasks);
+    const upkeep = new CheckpointScheduler(store, tasks);
     const missing = findMissingFile(store);
     this.lacksFiles ||= missing !== null;
     if (missing !== null)
@@ -256,13 +256,13 @@ export class Mirror {
     if (attachment?.link !== message.link) {
       const reason = this.failure?.reason ?? "not attached";
       if ("call" in message) {
-        host.send(from, failed(message.call, reason));
+        host.send(from, volumeFailed(message.call, reason));
         return;
       }
       if (message.kind !== "volume.release") this.refuse(from, message.link, message.epoch, reason);
       return;
     }
-    const reply = (body: Reply | null): void => void (body !== null && host.send(from, body));
+    const reply = (body: VolumeReply | null): void => void (body !== null && host.send(from, body));
     switch (message.kind) {
       case "volume.write":
       case "volume.sync":
@@ -386,7 +386,7 @@ export class Mirror {
 
 const OTHER_SESSION = "it follows another owner";
 
-export const isQuery = (message: MirrorMessage): message is Query =>
+export const isQuery = (message: MirrorMessage): message is MirrorQuery =>
   message.kind === "volume.read" ||
   message.kind === "volume.extents" ||
   message.kind === "volume.sums" ||

@@ -4,21 +4,21 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { spawn, type Task, TaskScope } from "../../host/task.ts";
+import { hostOn, type MirrorDrive, unlessLost } from "./drives.ts";
 import { hasForeignFiles, removeMirrorFiles, removeState } from "./folder.ts";
 import { FolderCopy } from "./folder-copy.ts";
-import { type Home, hostOn, unlessLost } from "./homes.ts";
 import type { Mirror } from "./mirror.ts";
 import { hadState } from "./state-file.ts";
 
-export type Moving = {
+export type MoveHooks = {
   /** Closes the mirror. Returns false if somebody else had closed it. */
   shut(mirror: Mirror): Task<boolean>;
   /** Opens the mirror on a disk. Returns null if the node is stopping. */
-  open(home: Home): Mirror | null;
+  open(home: MirrorDrive): Mirror | null;
 };
 
 /** Moves a mirror. On failure it throws an EngineError and leaves the mirror on its old disk, closed or open. */
-export function* moveMirror(mirror: Mirror, to: Home, moving: Moving): Task {
+export function* moveMirror(mirror: Mirror, to: MirrorDrive, moving: MoveHooks): Task {
   const { home: from } = mirror;
   const { name } = mirror.volume;
   const interrupted = new EngineError("UNAVAILABLE", "a disk was lost, or the mirror was closed");
@@ -41,7 +41,7 @@ export function* moveMirror(mirror: Mirror, to: Home, moving: Moving): Task {
   try {
     const watched = moving.open({ ...from, host: hostOn(from.host, copy.watched) });
     if (watched === null) throw interrupted;
-    yield* onBoth(copy.approach());
+    yield* onBoth(copy.precopy());
     if (!(yield* moving.shut(watched))) throw interrupted;
     yield* onBoth(copy.finish());
   } catch (error) {
@@ -53,7 +53,7 @@ export function* moveMirror(mirror: Mirror, to: Home, moving: Moving): Task {
   yield* removeDurably(from, name);
 }
 
-function* removeDurably(home: Home, name: string): Task {
+function* removeDurably(home: MirrorDrive, name: string): Task {
   const { files } = home.disk;
   // A shared folder cannot be removed atomically, so its state goes first: a power cut must leave no
   // partial mirror.

@@ -10,17 +10,17 @@ import { Extents } from "./extents.ts";
 import { removeMirrorFiles } from "./folder.ts";
 import { firstFileBytes, segmentFile } from "./journal.ts";
 import { HASH, PLACED, POSITION, RESYNCED, RUN } from "./journal-record.ts";
-import { type Replayed, replay } from "./replay.ts";
+import { type ReplayedRecord, replay } from "./replay.ts";
 import {
   hadState,
+  type MirrorPosition,
   type MirrorState,
-  type Position,
   positionRecord,
-  readState,
-  writeState,
+  readMirrorState,
+  writeMirrorState,
 } from "./state-file.ts";
 import { BlockStore, enterRecord, type MirrorContext, type VolumeIdentity } from "./store.ts";
-import { Trail } from "./trail.ts";
+import { TxnTrail } from "./trail.ts";
 
 /** Opens and recovers a mirror's store, or creates it. Throws STORE_FULL, STORE_CORRUPT, NOT_ALLOWED. */
 export function* openStore(
@@ -28,7 +28,7 @@ export function* openStore(
   volume: VolumeIdentity,
 ): Task<{ store: BlockStore; isDamaged: boolean }> {
   const { host, budget, writes, folder } = context;
-  const found = readState(host.files, folder);
+  const found = readMirrorState(host.files, folder);
   const state = found ?? (yield* createState(context, volume));
   if (state.volume !== volume.id)
     throw new EngineError(
@@ -37,14 +37,14 @@ export function* openStore(
     );
   // A killed checkpoint may have left this state in the page cache, or in one copy only. Both must
   // have it durably before the segments that it makes unnecessary are recycled.
-  if (found !== null && !(yield* writeState(host.files, writes, folder, found)))
+  if (found !== null && !(yield* writeMirrorState(host.files, writes, folder, found)))
     throw new EngineError("STORE_FULL", `no space left for the state of volumes/${folder}`);
   const table = new BlockTable(host.files, budget, folder, state.extents);
   const extents = new Extents(host, folder, table);
-  const trail = new Trail(host.limits, state.trail ?? NO_BODY);
-  let hash: Replayed | null = null;
+  const trail = new TxnTrail(host.limits, state.trail ?? NO_BODY);
+  let hash: ReplayedRecord | null = null;
   let placedEnd = 0;
-  let position: Position = { ...state.position };
+  let position: MirrorPosition = { ...state.position };
   const { end, isDamaged } = yield* replay(context, state, extents, (record) => {
     // A hash counts only if its transaction follows. A sync in between shows that a crash lost the
     // transaction.
@@ -109,7 +109,7 @@ function* createState(
   const fileBytes = firstFileBytes(limits.segmentBytes);
   if (budget.roomBytes() >= fileBytes && files.allocateNow(segment, fileBytes)) {
     yield* files.sync(segment);
-    if (yield* writeState(files, writes, name, state)) return state;
+    if (yield* writeMirrorState(files, writes, name, state)) return state;
   }
   removeMirrorFiles(files, name);
   throw new EngineError("STORE_FULL", `no space left on ${host.self} for a mirror of ${name}`);

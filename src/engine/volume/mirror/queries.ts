@@ -19,10 +19,10 @@ import {
 import {
   addBlock,
   addExtent,
+  type BlockRange,
   contentHashOf,
   dataOffset,
   type Extent,
-  type Range,
   sliceRun,
 } from "../runs.ts";
 import type { Stamp } from "../stamp.ts";
@@ -59,7 +59,7 @@ export function* prefetchTable(
 }
 
 /** The blocks with their own stamps. A block that fails its checksum is returned as unknown. */
-export function runsOf(store: BlockStore, { first, count }: Range): BlockRun[] {
+export function runsOf(store: BlockStore, { first, count }: BlockRange): BlockRun[] {
   const runs: BlockRun[] = [];
   for (let block = first; block < first + count; ) {
     const { words } = store.table.pageOf(block);
@@ -95,7 +95,7 @@ export function runsOf(store: BlockStore, { first, count }: Range): BlockRun[] {
 }
 
 /** The kinds of the blocks from `first` on. May cover less than was asked for. */
-export function extentsOf({ table }: BlockStore, { first, count }: Range): Extent[] {
+export function extentsOf({ table }: BlockStore, { first, count }: BlockRange): Extent[] {
   const extents: { kind: number; count: number }[] = [];
   const end = first + count;
   for (
@@ -113,7 +113,11 @@ export function extentsOf({ table }: BlockStore, { first, count }: Range): Exten
 }
 
 /** The table entries of a range. With `isDeep`, blocks whose data fails its checksum are unknown. */
-export function entriesOf(store: BlockStore, { first, count }: Range, isDeep: boolean): Uint8Array {
+export function entriesOf(
+  store: BlockStore,
+  { first, count }: BlockRange,
+  isDeep: boolean,
+): Uint8Array {
   const entries = new Uint32Array(count * ENTRY_WORDS);
   const buffer = new Uint8Array(isDeep ? PAGE_BLOCKS * BLOCK_BYTES : 0);
   for (let block = first; block < first + count; block = pageEnd(block, first + count)) {
@@ -132,7 +136,7 @@ export function entriesOf(store: BlockStore, { first, count }: Range, isDeep: bo
 }
 
 /** The table entries of a range, with a hash of each block's content in place of its checksum. */
-export function hashesOf(store: BlockStore, range: Range): Uint8Array {
+export function hashesOf(store: BlockStore, range: BlockRange): Uint8Array {
   const entries = new Uint32Array(entriesOf(store, range, false).buffer);
   const data = new Uint8Array(range.count * BLOCK_BYTES);
   for (const bad of store.read(range.first, range.count, data, 0) ?? [])
@@ -155,7 +159,7 @@ export const scan = (store: BlockStore, first: number, after: Stamp, upTo: Stamp
       kindAt(words, index) === UNKNOWN,
   );
 
-type Found = { readonly ranges: Range[]; readonly next: number };
+type Found = { readonly ranges: BlockRange[]; readonly next: number };
 
 /** The wanted blocks from `first` on, in the extents that have had a stamp newer than `after`. */
 export function findBlocks(

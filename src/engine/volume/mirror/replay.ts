@@ -28,7 +28,7 @@ import type { MirrorState } from "./state-file.ts";
 import type { MirrorContext } from "./store.ts";
 
 /** A record to apply. The body of a run is cut after its checksums. */
-export type Replayed = Header & {
+export type ReplayedRecord = Header & {
   readonly offset: number;
   readonly body: Uint8Array;
   /** The slot that holds the record's data, or null if that is not in an extent. */
@@ -43,7 +43,7 @@ export type ReplayEnd = {
 /** `record` is null where the journal has a gap. */
 type Found = {
   readonly offset: number;
-  readonly record: Replayed | null;
+  readonly record: ReplayedRecord | null;
   readonly isWhole: boolean;
 };
 
@@ -52,7 +52,7 @@ export function* replay(
   context: MirrorContext,
   state: MirrorState,
   extents: Extents,
-  apply: (record: Replayed) => void,
+  apply: (record: ReplayedRecord) => void,
 ): Task<ReplayEnd> {
   const { host, budget, folder } = context;
   const { files } = host;
@@ -132,8 +132,8 @@ export function* recordsIn(
   file: string,
   segment: number,
   { salt, replayFrom, volume, segmentBytes }: MirrorState,
-): Task<(Found & { record: Replayed })[]> {
-  const found: (Found & { record: Replayed })[] = [];
+): Task<(Found & { record: ReplayedRecord })[]> {
+  const found: (Found & { record: ReplayedRecord })[] = [];
   const buffer = new RecordBuffer(segmentBytes);
   const base = segment * segmentBytes;
   if ((yield* files.read(file, 0, buffer.bytes)) < 0)

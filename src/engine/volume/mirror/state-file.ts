@@ -33,13 +33,13 @@ const positionFields = {
   allocatedBlocks: u32, // the number of blocks that hold data
 };
 /** A mirror's replication state: which owner it follows, and which transactions it has. */
-export type Position = {
+export type MirrorPosition = {
   -readonly [Key in keyof typeof positionFields]: Infer<typeof positionFields>[Key];
 };
 export const positionRecord = record("mirror position", positionFields);
 
 /** The newest transaction up to which the mirror has all of them. */
-export const prefixOf = ({ isJoined, epoch, applied, base }: Position): Stamp =>
+export const prefixOf = ({ isJoined, epoch, applied, base }: MirrorPosition): Stamp =>
   isJoined && applied > 0 ? { epoch, seq: applied } : base;
 
 const SPARE_PAGES_MAX = 65_536;
@@ -84,7 +84,10 @@ const MARK_BYTES = LENGTH_BYTES + CRC_BYTES;
 /** The encoding of a damaged trail: an impossible length, so that it reads as damaged again. */
 const DAMAGED_TRAIL = new Uint8Array(LENGTH_BYTES).fill(0xff);
 const FILE_BYTES_MAX = 256 * 1_024 * 1_024;
-export const copiesIn = (folder: string): string[] => [`${folder}/state.0`, `${folder}/state.1`];
+export const stateFilesIn = (folder: string): string[] => [
+  `${folder}/state.0`,
+  `${folder}/state.1`,
+];
 
 /** Puts a length before the content and a CRC-32 after it. */
 function sealed(content: Uint8Array, seed = 0): Uint8Array {
@@ -109,13 +112,13 @@ const trailSeedOf = ({ salt, replayFrom }: Omit<MirrorState, "trail">): number =
   (salt ^ replayFrom) >>> 0;
 
 /** Reads the state, or null if neither copy is whole. Throws STORE_CORRUPT for an unknown format. */
-export function readState(
+export function readMirrorState(
   files: Pick<Files, "size" | "readNow">,
   folder: string,
 ): MirrorState | null {
   let found: MirrorState | null = null;
   let markedFrom = -1;
-  for (const file of copiesIn(folder)) {
+  for (const file of stateFilesIn(folder)) {
     const raw = new Uint8Array(Math.min(files.size(file), FILE_BYTES_MAX));
     const content = unsealed(raw.subarray(0, files.readNow(file, 0, raw, 0, raw.length)));
     if (content === null) continue;
@@ -141,14 +144,14 @@ export function stateFileOf(state: MirrorState): Uint8Array {
 }
 
 /** Writes and syncs one copy after the other. Returns false if the disk is full. */
-export function* writeState(
+export function* writeMirrorState(
   files: Files,
   writes: WriteQueue,
   folder: string,
   state: MirrorState,
 ): Task<boolean> {
   const raw = stateFileOf(state);
-  for (const file of copiesIn(folder)) {
+  for (const file of stateFilesIn(folder)) {
     if (!(yield* writes.attempt(file, 0, raw))) return false;
     yield* files.sync(file);
   }

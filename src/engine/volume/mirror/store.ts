@@ -19,26 +19,31 @@ import {
   UNKNOWN,
 } from "../../wire/volume-messages.ts";
 import type { MirrorHost } from "../host.ts";
-import { costOf } from "../owner/window.ts";
-import { addBlock, blockSum, blocksIn, dataOffset, type Range, sliceRun } from "../runs.ts";
+import { txnCost } from "../owner/window.ts";
+import { addBlock, type BlockRange, blockSum, blocksIn, dataOffset, sliceRun } from "../runs.ts";
 import { compareStamps, type Stamp } from "../stamp.ts";
 import type { BlockTable } from "./block-table.ts";
 import type { MirrorBudget } from "./budget.ts";
 import { type Extents, extentOffset, type Placement } from "./extents.ts";
 import { Journal, NO_RUN } from "./journal.ts";
 import { HEADER_BYTES, POSITION, RESYNCED, RUN, recordBytes } from "./journal-record.ts";
-import { type MirrorState, type Position, positionRecord, writeState } from "./state-file.ts";
+import {
+  type MirrorPosition,
+  type MirrorState,
+  positionRecord,
+  writeMirrorState,
+} from "./state-file.ts";
 import {
   compareAt,
   hasBit,
   kindAt,
   PAGE_BLOCKS,
-  type Page,
   sumAt,
+  type TablePage,
   takesSpace,
   WORD,
 } from "./table-page.ts";
-import { hashOf, type Trail } from "./trail.ts";
+import { hashTxn, type TxnTrail } from "./trail.ts";
 import type { WriteQueue } from "./write-queue.ts";
 
 export type VolumeIdentity = {
@@ -61,7 +66,7 @@ export type MirrorContext = {
   readonly folder: string;
 };
 /** Blocks of one kind whose data, if any, is contiguous in one file. */
-type Stretch = Range & { readonly kind: number; readonly file: string; readonly at: number };
+type Stretch = BlockRange & { readonly kind: number; readonly file: string; readonly at: number };
 
 /** The target of reads that only fill the page cache. Nobody looks at it. */
 const UNUSED = new Uint8Array(DATA_BLOCKS_MAX * BLOCK_BYTES);
@@ -76,8 +81,8 @@ export class BlockStore {
   readonly table: BlockTable;
   readonly extents: Extents;
   readonly journal: Journal;
-  readonly trail: Trail;
-  position: Position; // includes journal records that are not durable yet
+  readonly trail: TxnTrail;
+  position: MirrorPosition; // includes journal records that are not durable yet
 
   constructor(
     { host, budget, writes, folder }: MirrorContext,
@@ -85,8 +90,8 @@ export class BlockStore {
     recovered: {
       table: BlockTable;
       extents: Extents;
-      trail: Trail;
-      position: Position;
+      trail: TxnTrail;
+      position: MirrorPosition;
       end: number;
     },
   ) {
@@ -115,11 +120,11 @@ export class BlockStore {
     let bytes = 2 * HEADER_BYTES;
     for (const { count } of places ?? []) bytes += recordBytes(count * SUM_BYTES);
     for (const part of places === null ? parts : []) bytes += recordBytes(part.body.length);
-    if (!journal.makeRoom(bytes, run.kind === DATA)) return "nospace";
+    if (!journal.reserve(bytes, run.kind === DATA)) return "nospace";
     if (takesSpace(run.kind) && !this.canPlace(parts)) return "nospace";
     if (fence === "newer") {
-      const hash = hashOf(run);
-      const cost = costOf(run.count, run.body);
+      const hash = hashTxn(run);
+      const cost = txnCost(run.count, run.body);
       this.trail.add(run, hash, cost);
       journal.appendHash(run, hash, cost);
     }
@@ -162,14 +167,14 @@ export class BlockStore {
   /** Whether `put` would take these runs without waiting for the disk. */
   isReadyFor(runs: readonly BlockRun[]): boolean {
     return (
-      this.journal.isPrepared(bytesMaxOf(runs)) && runs.every((run) => this.table.isAtHand(run))
+      this.journal.isPrepared(bytesMaxOf(runs)) && runs.every((run) => this.table.isInCache(run))
     );
   }
 
   /** Loads the table pages and allocates journal space for these runs. `put` must follow at once. */
   *getReadyFor(runs: readonly BlockRun[], tasks: TaskScope): Task {
     yield* tasks.all(
-      runs.filter((run) => !this.table.isAtHand(run)).map((run) => this.table.prefetch(run)),
+      runs.filter((run) => !this.table.isInCache(run)).map((run) => this.table.prefetch(run)),
     );
     yield* this.journal.prepare(bytesMaxOf(runs));
   }
@@ -177,19 +182,19 @@ export class BlockStore {
   /** Writes the state file with a change. Returns false if the disk is full. */
   *changeState(change: Partial<MirrorState>): Task<boolean> {
     const state = { ...this.state, ...change };
-    if (!(yield* writeState(this.host.files, this.writes, this.folder, state))) return false;
+    if (!(yield* writeMirrorState(this.host.files, this.writes, this.folder, state))) return false;
     this.state = state;
     return true;
   }
 
   /** Journals a change of the position. Throws STORE_FULL. */
-  setPosition(change: Partial<Position>): void {
+  setPosition(change: Partial<MirrorPosition>): void {
     const next = { ...this.position, ...change };
     invariant(next.epoch >= this.position.epoch, "the epoch of a mirror never falls");
     const body = positionRecord.encode(next);
     this.trail.follow(next);
     if (equalBytes(body, positionRecord.encode(this.position))) return;
-    this.needRoom(recordBytes(body.length));
+    this.requireSpace(recordBytes(body.length));
     this.position = next;
     this.journal.append(POSITION, { ...NO_RUN, first: crc32(body), body }, next);
     this.journal.commit();
@@ -197,7 +202,7 @@ export class BlockStore {
 
   /** Journals the cut of a resync that ends. Throws STORE_FULL. */
   setResynced(cut: Stamp): void {
-    this.needRoom(HEADER_BYTES);
+    this.requireSpace(HEADER_BYTES);
     this.trail.resynced = cut;
     this.journal.append(RESYNCED, { ...NO_RUN, ...cut }, null);
   }
@@ -225,9 +230,9 @@ export class BlockStore {
   }
 
   /** Reads from the page cache. Returns false unless every block is good and needed no disk access. */
-  readCached(range: Range, target: Uint8Array, at: number): boolean {
+  readCached(range: BlockRange, target: Uint8Array, at: number): boolean {
     const { first, count } = range;
-    if (!this.table.isAtHand(range)) return false;
+    if (!this.table.isInCache(range)) return false;
     for (let block = first; block < first + count; ) {
       const stretch = this.stretchAt(block, first + count);
       if (!this.readStretch(stretch, target, at + (block - first) * BLOCK_BYTES, true))
@@ -238,7 +243,7 @@ export class BlockStore {
   }
 
   /** Brings the data of these ranges into the page cache, with concurrent reads. */
-  *prefetch(ranges: readonly Range[]): Task {
+  *prefetch(ranges: readonly BlockRange[]): Task {
     const { files } = this.host;
     const reads: Future<number>[] = [];
     for (const range of ranges) {
@@ -276,8 +281,8 @@ export class BlockStore {
     return { first, count, kind, file, at };
   }
 
-  private needRoom(bytes: number): void {
-    if (!this.journal.makeRoom(bytes, false))
+  private requireSpace(bytes: number): void {
+    if (!this.journal.reserve(bytes, false))
       throw new EngineError("STORE_FULL", `no space left for the journal of ${this.folder}`);
   }
 
@@ -311,7 +316,7 @@ export class BlockStore {
   /** Where a large run is written directly in the extents, or null if its data goes to the journal. */
   private placesFor(run: BlockRun): Placement[] | null {
     const isLarge = run.kind === DATA && run.count * BLOCK_BYTES >= this.host.limits.directBytesMin;
-    return isLarge && this.table.hasSlots && this.budget.hasRoomForPlaces()
+    return isLarge && this.table.hasSlots && this.budget.canUseSpareSlots()
       ? this.extents.freePlaces(run, this.journal.synced)
       : null;
   }
@@ -342,7 +347,7 @@ function bytesMaxOf(runs: readonly BlockRun[]): number {
 }
 
 /** Where the journal has a block's data, or 0 if an extent has it. */
-const journalOffset = ({ journalAt, journaled }: Page, index: number): number =>
+const journalOffset = ({ journalAt, journaled }: TablePage, index: number): number =>
   journaled !== null && hasBit(journaled, index) ? (journalAt?.[index] ?? 0) : 0;
 
 /** Enters the run of the record at `offset` into the table. Returns what `BlockTable.set` does. */

@@ -63,7 +63,7 @@ export function setUnknown(words: Uint32Array, index: number): void {
   words[at] = (words[at] as number) | UNKNOWN;
 }
 
-export type Page = {
+export type TablePage = {
   readonly words: Uint32Array; // the entries, `ENTRY_WORDS` for each block
   readonly slots: Uint8Array; // each block's slot, 0 or 1
   /** For each block, where the journal has its last change, or 0 if it has none. Null: all are 0. */
@@ -72,7 +72,7 @@ export type Page = {
   readonly journaled: Uint8Array | null;
 };
 
-export const blankPage = (): Page => ({
+export const blankPage = (): TablePage => ({
   words: new Uint32Array(PAGE_BLOCKS * ENTRY_WORDS),
   slots: new Uint8Array(PAGE_BLOCKS),
   journalAt: null,
@@ -80,7 +80,10 @@ export const blankPage = (): Page => ({
 });
 
 /** Where the parts of a page lie in its file, each with the page's bytes for it. */
-export function partsOf(number: number, { words, slots }: Page): [at: number, Uint8Array][] {
+export function pageFileParts(
+  number: number,
+  { words, slots }: TablePage,
+): [at: number, Uint8Array][] {
   const index = number % PAGES_PER_EXTENT;
   return [
     [index * PAGE_BYTES, new Uint8Array(words.buffer)],
@@ -89,14 +92,14 @@ export function partsOf(number: number, { words, slots }: Page): [at: number, Ui
 }
 
 /** Turns a page into its stored form. */
-export function addChecks(number: number, { words }: Page): void {
+export function addChecks(number: number, { words }: TablePage): void {
   for (let index = 0; index < PAGE_BLOCKS; index++) {
     const at = index * ENTRY_WORDS + 3;
     words[at] = (words[at] as number) | (checkOf(words, index, number) << 16);
   }
 }
 
-export function removeChecks(number: number, { words, slots }: Page): void {
+export function removeChecks(number: number, { words, slots }: TablePage): void {
   for (let index = 0; index < PAGE_BLOCKS; index++) {
     const at = index * ENTRY_WORDS;
     const check = (words[at + 3] as number) >>> 16;

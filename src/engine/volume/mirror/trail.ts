@@ -17,10 +17,10 @@ import type { VolumeLimits } from "../host.ts";
 import { leadBytesOf, leadTxnsOf } from "../owner/window.ts";
 import { contentHashOf } from "../runs.ts";
 import { NO_STAMP, type Stamp } from "../stamp.ts";
-import type { Position } from "./state-file.ts";
+import type { MirrorPosition } from "./state-file.ts";
 
 /** A trail as a mirror sends it to an owner. */
-export type Told = Omit<VolumeMessageOf<"volume.trail">, "kind" | "call">;
+export type TrailReport = Omit<VolumeMessageOf<"volume.trail">, "kind" | "call">;
 
 export const HASH_BYTES = 4;
 export const PART_TXNS = 1_024;
@@ -45,12 +45,12 @@ const mixed = (hash: number, word: number): number =>
   Math.imul((hash << 13) | (hash >>> 19), 0x9e37_79b1) ^ word;
 
 /** Hashes a transaction. The result is never 0, which stands for one that the trail lacks. */
-export function hashOf({ kind, first, count, body }: BlockRun): number {
+export function hashTxn({ kind, first, count, body }: BlockRun): number {
   return mixed(mixed(mixed(kind + 1, first), count), contentHashOf(body)) >>> 0 || 1;
 }
 
 /** Combines a part's hashes, or returns 0 if one is missing. No transaction has the number 0. */
-export function digestOf(number: number, hashes: Uint8Array): number {
+export function digestTrailPart(number: number, hashes: Uint8Array): number {
   let digest = 0;
   for (let index = number === 0 ? 1 : 0; index < PART_TXNS; index++) {
     const hash = readU32be(hashes, index * HASH_BYTES);
@@ -60,7 +60,7 @@ export function digestOf(number: number, hashes: Uint8Array): number {
   return digest >>> 0 || 1;
 }
 
-export class Trail {
+export class TxnTrail {
   /** The cut of the last resync, which left the trail without the transactions up to there. */
   resynced: Stamp = NO_STAMP;
   private readonly limits: VolumeLimits;
@@ -104,7 +104,7 @@ export class Trail {
   }
 
   /** Clears the trail if the position shows that a resync has started, under any release. */
-  follow({ isJoined, applied }: Position): void {
+  follow({ isJoined, applied }: MirrorPosition): void {
     if (isJoined || applied > 0) return;
     this.clear();
     this.resynced = NO_STAMP;
@@ -124,7 +124,7 @@ export class Trail {
   }
 
   /** The hashes from transaction `from` on. */
-  tell(from: number): Told {
+  report(from: number): TrailReport {
     const numbers = [...this.parts.keys()];
     const start = numbers.length === 0 ? 0 : Math.min(...numbers);
     const hashes = new Uint8Array((Math.max(-1, ...numbers) + 1 - start) * PART_TXNS * HASH_BYTES);
@@ -150,7 +150,7 @@ export class Trail {
       this.bytes -= bytes;
       // A digest of 0 marks the history before this part as unknown.
       if (oldest !== this.firstKept) this.digests = [0];
-      this.digests.push(digestOf(oldest, hashes));
+      this.digests.push(digestTrailPart(oldest, hashes));
       this.firstKept = oldest + 1;
     }
     this.digests = this.digests.slice(-2 * Math.ceil(leadTxnsOf(this.limits) / PART_TXNS) - 1);

@@ -4,18 +4,18 @@
 import { concatBytes, writeU32be } from "../../base/bytes.ts";
 import { BLOCK_BYTES, HOLE, ZERO } from "../../wire/volume-messages.ts";
 import type { Disk } from "../disk.ts";
-import type { Extent, Range } from "../runs.ts";
+import type { BlockRange, Extent } from "../runs.ts";
 import { firstExtent } from "./first-extent.ts";
-import type { Terms } from "./handshake.ts";
+import type { NegotiatedOptions } from "./handshake.ts";
 import { ALLOCATION, CHUNK, CHUNK_BYTES, COMMAND_FLAG, putChunk } from "./protocol.ts";
 import type { NbdRequest } from "./request.ts";
 
 /** A function like `Disk.extents`, with kind 1 for blocks that have changed and 0 for the others. */
-export type Changes = (context: string, ...rest: Parameters<Disk["extents"]>) => void;
+export type FetchChanges = (context: string, ...rest: Parameters<Disk["extents"]>) => void;
 type Sources = {
-  readonly terms: Terms;
+  readonly terms: NegotiatedOptions;
   readonly disk: Disk;
-  readonly changes: Changes | undefined;
+  readonly changes: FetchChanges | undefined;
 };
 type MetaContext = Pick<Disk, "extents"> & { readonly id: number; flagsOf(kind: number): number };
 
@@ -25,7 +25,7 @@ const allocationOf = (kind: number): number =>
 /** Calls back with the whole reply, or with null on an error. */
 export function blockStatus(
   request: NbdRequest,
-  range: Range,
+  range: BlockRange,
   { terms, disk, changes }: Sources,
   done: (reply: Uint8Array | null) => void,
 ): void {

@@ -16,8 +16,8 @@ import {
 import { type Task, TaskScope, until } from "../../host/task.ts";
 import type { LinkEnd, LinkHooks } from "../attach/finder.ts";
 import type { Lineage } from "../attach/lineage.ts";
-import { Input } from "./input.ts";
-import { Output, type Transport } from "./output.ts";
+import { NbdInput } from "./input.ts";
+import { NbdOutput, type Transport } from "./output.ts";
 import {
   COMMAND,
   EXPORT_FLAG,
@@ -46,14 +46,14 @@ export type ClientOptions = {
   readonly transport: Transport;
   /** Calls back once all bytes are in TLS, with a server whose certificate is trusted. */
   readonly startTls?: ((done: () => void) => void) | undefined;
-  readonly objection?: LinkHooks["objection"];
+  readonly objection?: LinkHooks["whyRejected"];
   opened(): void;
   /** The server has refused the export or broken the protocol. */
   ended(why: LinkEnd): void;
 };
 
 /** An NBD request to send. `data` is a write's payload, or the buffer for the reply's. */
-export type Asked = {
+export type OutgoingRequest = {
   readonly type: number;
   readonly flags?: number;
   readonly offset: number;
@@ -75,14 +75,14 @@ export class ClientSession {
   /** Whether this client has aborted the handshake by the protocol, so the socket must not be reset. */
   hasAborted = false;
   private readonly options: ClientOptions;
-  private readonly input = new Input();
-  private readonly output: Output;
+  private readonly input = new NbdInput();
+  private readonly output: NbdOutput;
   private readonly tasks = new TaskScope();
   private readonly header = new Uint8Array(REQUEST_BYTES);
-  private readonly open = new Map<number, Asked>();
+  private readonly open = new Map<number, OutgoingRequest>();
   private phase: "handshake" | "open" | "closed" = "handshake";
   /** The request whose data is arriving. */
-  private reading: { readonly asked: Asked; at: number } | null = null;
+  private reading: { readonly asked: OutgoingRequest; at: number } | null = null;
   /** The data of the last acknowledged option. */
   private acknowledged = "";
   private lastCookie = 0;
@@ -90,7 +90,7 @@ export class ClientSession {
 
   constructor(options: ClientOptions) {
     this.options = options;
-    this.output = new Output(options.transport);
+    this.output = new NbdOutput(options.transport);
     this.tasks.run(this.negotiate(), (end) => {
       if (end !== null) return options.ended(end);
       this.phase = "open";
@@ -105,7 +105,7 @@ export class ClientSession {
   }
 
   /** Sends a request. The requests of one event-loop iteration share a socket write. */
-  send(request: Asked): void {
+  send(request: OutgoingRequest): void {
     const { header, output } = this;
     const { type, flags = 0, offset, length, data } = request;
     writeU32be(header, 0, REQUEST_MAGIC);

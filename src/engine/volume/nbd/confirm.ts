@@ -3,7 +3,7 @@
  * close arrives behind everything that it has sent, so the socket is read ahead until it is quiet.
  */
 import type { VolumeHost } from "../host.ts";
-import type { Input } from "./input.ts";
+import type { NbdInput } from "./input.ts";
 
 /** The read-ahead limit. It exceeds Linux's default socket buffers, so only a live client sends this much. */
 export const READ_AHEAD_BYTES = 12 * 1_024 * 1_024;
@@ -16,7 +16,7 @@ const STEPS_MAX = 50;
 /** Calls back once a close by the client would have been seen. The caller keeps the socket read. */
 export function confirmClient(
   host: Pick<VolumeHost, "timer">,
-  input: Input,
+  input: NbdInput,
   done: () => void,
 ): void {
   let [arrivedBytes, quietSteps, steps] = [input.arrivedBytes, 0, 0];

@@ -23,7 +23,7 @@ export class HandshakeDeadline {
   }
 
   /** Runs work that the client waits for, without counting that time against it. */
-  *excuse<T>(work: Task<T>): Task<T> {
+  *pauseDuring<T>(work: Task<T>): Task<T> {
     this.client.isHeld = true;
     const result = yield* work;
     this.client.isHeld = false;

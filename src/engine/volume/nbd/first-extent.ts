@@ -3,7 +3,7 @@
  * first, and at longer ones while the extent goes on, so the cost follows the answer's length.
  */
 import type { Disk } from "../disk.ts";
-import type { Extent, Range } from "../runs.ts";
+import type { BlockRange, Extent } from "../runs.ts";
 
 /** The size of the first piece: one page of the block table. */
 const FIRST_BLOCKS = 256;
@@ -12,7 +12,7 @@ const GROWTH = 16;
 /** Calls back with one extent, or with null on an error. */
 export function firstExtent(
   disk: Pick<Disk, "extents">,
-  range: Range,
+  range: BlockRange,
   done: (extents: readonly Extent[] | null) => void,
 ): void {
   const ask = (found: Extent | null, blocksMax: number): void => {

@@ -8,7 +8,7 @@ import { type Task, TaskScope } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import type { Lineage } from "../attach/lineage.ts";
 import { isTag } from "../owner/generations.ts";
-import { Input } from "./input.ts";
+import { NbdInput } from "./input.ts";
 import {
   ALLOCATION,
   EXPORT_FLAG,
@@ -35,7 +35,7 @@ export type Export = {
   readonly lineage?: Lineage;
 };
 /** What the client has negotiated. */
-export type Terms = {
+export type NegotiatedOptions = {
   readonly isStructured: boolean;
   /** Whether the client chose the meta context `base:allocation`. */
   readonly hasContext: boolean;
@@ -48,10 +48,10 @@ export type Terms = {
 };
 
 /** Why a client gets no export. `isTemporary`: the export may exist, and a later try may succeed. */
-export type Refusal = { readonly refused: string; readonly isTemporary: boolean };
+export type ExportRefusal = { readonly refused: string; readonly isTemporary: boolean };
 
 /** A handshake to resume: what was negotiated so far, and the input starting at the option that opens an export. */
-export type Progress = {
+export type HandshakeProgress = {
   readonly wantsZeroes: boolean;
   readonly isStructured: boolean;
   readonly tag: string;
@@ -66,13 +66,13 @@ export type HandshakeHooks<E extends Export> = {
   close(): void;
   list(): Task<readonly E[]>;
   /** The export of this name, or why there is none. The empty name is the default export. */
-  find(name: string): Task<E | Refusal>;
+  find(name: string): Task<E | ExportRefusal>;
   /** The export as this client would get it now. */
-  describe?(found: E, terms: Terms): Export;
+  describe?(found: E, terms: NegotiatedOptions): Export;
   /** Gets ready to serve the export. Returns it as this client gets it, or why it cannot. */
-  open(found: E, terms: Terms): Task<Export | Refusal>;
+  open(found: E, terms: NegotiatedOptions): Task<Export | ExportRefusal>;
   /** Returns true if the handshake is resumed elsewhere, from the state that `progress` returns. It then ends here. */
-  moves?(found: E, progress: () => Progress): boolean;
+  moves?(found: E, progress: () => HandshakeProgress): boolean;
   /** The transmission phase starts. `rest` is what the client has already sent for it. */
   start(rest: Uint8Array): void;
   /** The node's fingerprint, which any client may request, even before TLS. */
@@ -93,20 +93,20 @@ const names = new TextDecoder();
 
 export class Handshake<E extends Export> {
   private readonly hooks: HandshakeHooks<E>;
-  private readonly input = new Input();
+  private readonly input = new NbdInput();
   private readonly tasks = new TaskScope();
   private wantsZeroes = true;
   private isStructured = false;
   private isEncrypted = false;
   private tag = "";
   /** The meta contexts that were chosen, and for which export. */
-  private chosen: Progress["chosen"] = null;
+  private chosen: HandshakeProgress["chosen"] = null;
   /** The answer to the last option, if that was `INFO`. */
-  private told: Progress["told"] = null;
+  private told: HandshakeProgress["told"] = null;
   private hasMoved = false;
 
   /** Starts a handshake. For a `resumed` one, the caller must push the saved input. */
-  constructor(hooks: HandshakeHooks<E>, resumed: Progress | null = null) {
+  constructor(hooks: HandshakeHooks<E>, resumed: HandshakeProgress | null = null) {
     this.hooks = hooks;
     if (resumed !== null) {
       this.wantsZeroes = resumed.wantsZeroes;
@@ -301,7 +301,7 @@ export class Handshake<E extends Export> {
 
   private moves(found: E, option: number, data: Uint8Array): boolean {
     const { wantsZeroes, isStructured, chosen, tag, told: reported } = this;
-    const progress = (): Progress => {
+    const progress = (): HandshakeProgress => {
       const rest = this.input.next(this.input.bytes) as Uint8Array;
       const input = concatBytes(utf8(OPTION_MAGIC), u32be(option), u32be(data.length), data, rest);
       return { wantsZeroes, isStructured, chosen, tag, told: reported, input };
@@ -323,11 +323,11 @@ export class Handshake<E extends Export> {
   }
 
   /** Refuses an export. Clients treat "unknown" as final, and "shutdown" is NBD's only temporary error. */
-  private turnAway(option: number, { refused, isTemporary }: Refusal): null {
+  private turnAway(option: number, { refused, isTemporary }: ExportRefusal): null {
     return this.refuse(option, isTemporary ? OPTION_REPLY.shutdown : OPTION_REPLY.unknown, refused);
   }
 
-  private termsFor(name: string): Terms {
+  private termsFor(name: string): NegotiatedOptions {
     const contexts = this.chosen?.name === name ? this.chosen.contexts : [];
     const changeContexts = contexts.filter((context) => context !== ALLOCATION.name);
     const { isStructured, tag } = this;

@@ -5,7 +5,7 @@
 import { FREED_BYTES_MIN, freeBuffer } from "../../base/bytes.ts";
 import { type Task, until } from "../../host/task.ts";
 
-export class Input {
+export class NbdInput {
   bytes = 0;
   /** All bytes that have ever arrived. */
   arrivedBytes = 0;

@@ -23,7 +23,7 @@ const NO_BUFFER: Uint8Array = new Uint8Array(0);
 const spares: Uint8Array[] = [];
 const SPARES_MAX = 4;
 
-export class Output {
+export class NbdOutput {
   /** The buffer in which to build a reply. It is valid from `reserve` until the next other call. */
   buffer = NO_BUFFER;
   private readonly transport: Transport;
@@ -46,7 +46,7 @@ export class Output {
 
   /** Where in `buffer` a reply of this size can be built, or -1. `commit` then sends it. */
   reserve(bytes: number): number {
-    return this.held === null ? this.room(bytes) : -1;
+    return this.held === null ? this.allocate(bytes) : -1;
   }
 
   commit(bytes: number): void {
@@ -80,7 +80,7 @@ export class Output {
     if (spares.length < SPARES_MAX) spares.push(buffer);
   }
 
-  private room(bytes: number): number {
+  private allocate(bytes: number): number {
     if (this.used + bytes > BUFFER_BYTES) this.flush();
     if (bytes > BUFFER_BYTES) return -1;
     if (this.buffer === NO_BUFFER) this.buffer = spares.pop() ?? new Uint8Array(BUFFER_BYTES);
@@ -88,7 +88,7 @@ export class Output {
   }
 
   private add(bytes: Uint8Array): void {
-    const at = this.room(bytes.length);
+    const at = this.allocate(bytes.length);
     if (at < 0) this.transport.write(bytes);
     else {
       this.buffer.set(bytes, at);

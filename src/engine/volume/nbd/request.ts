@@ -2,7 +2,7 @@
  * An NBD request of the transmission phase: its header, and the rules by which it is refused.
  */
 import { readU32be } from "../../base/bytes.ts";
-import type { Export, Terms } from "./handshake.ts";
+import type { Export, NegotiatedOptions } from "./handshake.ts";
 import {
   COMMAND,
   COMMAND_FLAG,
@@ -62,10 +62,10 @@ const KNOWN_FLAGS = [
   fua | reqOne,
 ];
 
-export function refusalOf(
+export function requestErrno(
   { type, flags, offset, length }: NbdRequest,
   { sizeBytes, isReadOnly }: Export,
-  terms: Terms,
+  terms: NegotiatedOptions,
 ): Errno | null {
   const known = KNOWN_FLAGS[type];
   if (known === undefined || (flags & ~known) !== 0) return "EINVAL";

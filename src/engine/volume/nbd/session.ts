@@ -26,12 +26,12 @@ import {
 } from "../disk.ts";
 import type { VolumeHost } from "../host.ts";
 import { attachmentOf } from "../owner/generations.ts";
-import type { Range } from "../runs.ts";
-import { blockStatus, type Changes } from "./block-status.ts";
+import type { BlockRange } from "../runs.ts";
+import { blockStatus, type FetchChanges } from "./block-status.ts";
 import { confirmClient, READ_AHEAD_BYTES } from "./confirm.ts";
-import type { Export, Terms } from "./handshake.ts";
-import { Input } from "./input.ts";
-import { Output, type Transport } from "./output.ts";
+import type { Export, NegotiatedOptions } from "./handshake.ts";
+import { NbdInput } from "./input.ts";
+import { NbdOutput, type Transport } from "./output.ts";
 import {
   COMMAND,
   COMMAND_FLAG,
@@ -47,7 +47,7 @@ import {
   SIMPLE_BYTES,
   STAMP_BYTES,
 } from "./protocol.ts";
-import { type NbdRequest, parseRequest, refusalOf } from "./request.ts";
+import { type NbdRequest, parseRequest, requestErrno } from "./request.ts";
 
 const OPEN_REQUESTS_MAX = 128;
 /** No read starts while this much is unread, or is being read. */
@@ -63,19 +63,19 @@ export type SessionOptions = {
   readonly id: string;
   readonly transport: Transport;
   readonly served: Export;
-  readonly terms: Terms;
-  readonly changes?: Changes | undefined;
+  readonly terms: NegotiatedOptions;
+  readonly changes?: FetchChanges | undefined;
   /** The blocks in one piece of a long read. Each piece waits for the one before. */
   readonly readBlocksMax?: number;
   connect(client: GatewayClient): Disk;
 };
 
-export class Session implements GatewayClient {
+export class NbdSession implements GatewayClient {
   readonly id: string;
   private readonly options: SessionOptions;
   private readonly disk: Disk;
-  private readonly input = new Input();
-  private readonly output: Output;
+  private readonly input = new NbdInput();
+  private readonly output: NbdOutput;
   private readonly header = new Uint8Array(REQUEST_BYTES);
   /** The request whose pieces are being started. */
   private current: NbdRequest | null = null;
@@ -97,7 +97,7 @@ export class Session implements GatewayClient {
   constructor(options: SessionOptions) {
     this.options = options;
     this.id = options.id;
-    this.output = new Output(options.transport);
+    this.output = new NbdOutput(options.transport);
     this.disk = options.connect(this);
   }
 
@@ -231,7 +231,7 @@ export class Session implements GatewayClient {
       this.phase = "disconnecting";
       return null;
     }
-    request.error = refusalOf(request, options.served, options.terms);
+    request.error = requestErrno(request, options.served, options.terms);
     this.openCount++;
     this.current = request;
     return request;
@@ -353,7 +353,7 @@ export class Session implements GatewayClient {
   }
 
   /** The usual case: the piece is read straight into the output, or is a hole. */
-  private readNow(request: NbdRequest, range: Range, headerBytes: number): boolean {
+  private readNow(request: NbdRequest, range: BlockRange, headerBytes: number): boolean {
     const { output } = this;
     const length = range.count * BLOCK_BYTES;
     const { isStructured } = this.options.terms;

@@ -9,7 +9,7 @@ import type { Stamp } from "../stamp.ts";
 /** The value of `replaysFrom` which says that no epoch's writes can be replayed. */
 export const NO_REPLAY = 0xffff_ffff;
 
-export type Written = {
+export type EpochWrites = {
   readonly epoch: number;
   /** The newest transaction of an earlier epoch that left blocks in the volume. */
   readonly inherited: Stamp;
@@ -18,14 +18,14 @@ export type Written = {
 };
 
 /** The oldest epoch whose writes may be replayed. A replay must not land on top of a later write. */
-export const replaysFrom = ({ inherited, byOthers }: Written): number =>
+export const replaysFrom = ({ inherited, byOthers }: EpochWrites): number =>
   byOthers >= 0 ? NO_REPLAY : inherited.epoch;
 
 /** Whether others wrote while the gateway was away. */
 export function isSuperseded(
   { seen, unanswered }: VolumeMessageOf<"volume.open">,
   wasAway: boolean,
-  { epoch, inherited, byOthers }: Written,
+  { epoch, inherited, byOthers }: EpochWrites,
 ): boolean {
   if (seen.epoch === 0) return false;
   if (seen.epoch === epoch) return wasAway && byOthers > seen.seq;

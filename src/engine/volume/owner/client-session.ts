@@ -5,7 +5,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import { BLOCK_BYTES, NO_BODY, type VolumeMessageOf } from "../../wire/volume-messages.ts";
 import type { Client, Disk, IoError } from "../disk.ts";
-import { type Extent, overlaps, type Range } from "../runs.ts";
+import { type BlockRange, type Extent, overlaps } from "../runs.ts";
 import { NO_STAMP, type Stamp } from "../stamp.ts";
 import type { OwnerState } from "./state.ts";
 
@@ -17,16 +17,16 @@ export type SessionRequest = VolumeMessageOf<
   | "volume.client-flush"
 >;
 /** `arrival` orders the requests of all sessions. */
-export type Queued = { readonly message: SessionRequest; readonly arrival: number };
+export type QueuedRequest = { readonly message: SessionRequest; readonly arrival: number };
 
-export type Result = {
+export type IoResult = {
   readonly error: IoError | null;
   readonly stamp: Stamp;
   readonly data: Uint8Array;
   readonly extents: readonly Extent[];
 };
 const NO_EXTENTS: readonly Extent[] = [];
-export const resultOf = (error: IoError | null, stamp: Stamp = NO_STAMP): Result => ({
+export const ioResult = (error: IoError | null, stamp: Stamp = NO_STAMP): IoResult => ({
   error,
   stamp,
   data: NO_BODY,
@@ -45,7 +45,7 @@ export type SessionOptions = {
   readonly id: string;
   readonly host: string;
   connect(client: Client): Disk;
-  answer(request: number, result: Result): void;
+  answer(request: number, result: IoResult): void;
   /** Called when a write is about to become, or has become, a transaction. */
   wrote(): void;
   /** Called when the write that waited was admitted, or has failed. */
@@ -58,9 +58,9 @@ export class ClientSession implements Client {
   readonly number: number; // the gateway's number for this client
   readonly host: string; // the address that the client connects from
   readonly disk: Disk;
-  readonly queue: Queued[] = []; // requests that have not started, oldest first
+  readonly queue: QueuedRequest[] = []; // requests that have not started, oldest first
   /** The write that waits for admission. */
-  waiting: Queued | null = null;
+  waiting: QueuedRequest | null = null;
   /** The `arrival` of the client's first write while others' earlier requests may still wait; else 0. */
   firstArrival = 0;
   /** The value of `firstWriteCount` when the client was last known to be connected, or -1. */
@@ -93,8 +93,8 @@ export class ClientSession implements Client {
   }
 
   /** Whether a write to the range that arrived before `arrival` is still queued or awaits admission. */
-  isAboutToWrite(range: Range, arrival: number): boolean {
-    const isOne = ({ message, arrival: own }: Queued): boolean =>
+  isAboutToWrite(range: BlockRange, arrival: number): boolean {
+    const isOne = ({ message, arrival: own }: QueuedRequest): boolean =>
       own < arrival && message.kind === "volume.client-write" && overlaps(message, range);
     return (this.waiting !== null && isOne(this.waiting)) || this.queue.some(isOne);
   }
@@ -121,7 +121,7 @@ export class ClientSession implements Client {
     const { owner } = this.options;
     const { request } = message;
     const sinceMs = owner.host.monotonicMs();
-    const answer = (result: Result): void => {
+    const answer = (result: IoResult): void => {
       this.isStalled ||= result.error === "EIO" && isOutage(owner, sinceMs);
       if (!this.isStalled) this.options.answer(request, result);
     };
@@ -131,19 +131,19 @@ export class ClientSession implements Client {
         return;
       case "volume.client-flush": {
         const stamp = owner.stampOf(owner.window.newest);
-        this.disk.flush((error) => answer(resultOf(error, stamp)));
+        this.disk.flush((error) => answer(ioResult(error, stamp)));
         return;
       }
       case "volume.client-read": {
         const data = new Uint8Array(message.count * BLOCK_BYTES);
         this.disk.read({ first: message.first, count: message.count }, data, 0, (error) =>
-          answer(error === null ? { ...resultOf(null), data } : resultOf(error)),
+          answer(error === null ? { ...ioResult(null), data } : ioResult(error)),
         );
         return;
       }
       case "volume.client-extents":
         this.disk.extents({ first: message.first, count: message.count }, (extents) =>
-          answer(extents === null ? resultOf("EIO") : { ...resultOf(null), extents }),
+          answer(extents === null ? ioResult("EIO") : { ...ioResult(null), extents }),
         );
     }
   }
@@ -151,7 +151,7 @@ export class ClientSession implements Client {
   write(
     message: VolumeMessageOf<"volume.client-write">,
     arrival: number,
-    answer: (result: Result) => void,
+    answer: (result: IoResult) => void,
   ): void {
     const { owner, wrote } = this.options;
     const { content: kind, first, count, body, keepHead, keepTail } = message;
@@ -163,7 +163,7 @@ export class ClientSession implements Client {
     };
     const done = (error: IoError | null): void => {
       onAdmitted(); // an answer may come before `write` returns
-      answer(resultOf(error, owner.stampOf(seq)));
+      answer(ioResult(error, owner.stampOf(seq)));
     };
     if (this.disk.write({ kind, first, count, body, keepHead, keepTail, done })) onAdmitted();
     else {

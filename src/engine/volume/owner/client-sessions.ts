@@ -9,18 +9,18 @@ import type { VolumeMessageOf } from "../../wire/volume-messages.ts";
 import { compareStamps } from "../stamp.ts";
 import {
   type ClientSession,
-  type Result,
-  resultOf,
+  type IoResult,
+  ioResult,
   type SessionRequest,
 } from "./client-session.ts";
-import type { Exclusive, Verdict } from "./exclusive.ts";
+import type { AccessVerdict, ExclusiveGuard } from "./exclusive.ts";
 
 export type Replay = {
   readonly node: NodeId;
   readonly message: VolumeMessageOf<"volume.client-write">;
   /** Whether the replay's stream is still open. If not, the gateway sends the write again. */
   isWanted(): boolean;
-  answer(result: Result): void;
+  answer(result: IoResult): void;
 };
 
 export type SessionHooks = {
@@ -33,13 +33,13 @@ export type SessionHooks = {
   replayer(replay: Replay): ClientSession;
   check(session: ClientSession): void;
   joined(session: ClientSession, isReadOnly: boolean): void;
-  answer(session: ClientSession, request: number, result: Result): void;
+  answer(session: ClientSession, request: number, result: IoResult): void;
 };
 
 export class ClientSessions {
   readonly all = new Set<ClientSession>();
   private readonly hooks: SessionHooks;
-  private readonly exclusive: Exclusive;
+  private readonly exclusive: ExclusiveGuard;
   private arrivalCount = 0;
   private firstWriteCount = 0; // how often a client has begun to write
   /** The sessions whose next request waits for something other than their own previous one. */
@@ -48,13 +48,13 @@ export class ClientSessions {
   private replays: Replay[] = [];
   private isSorted = true;
   /** The started replays. They are answered together and in order, so a gateway never sees a gap. */
-  private replayed: { readonly replay: Replay; result: Result | null }[] = [];
+  private replayed: { readonly replay: Replay; result: IoResult | null }[] = [];
   private replayer: ClientSession | null = null; // the session of the latest replay
   /** A replay has timed out because the volume was suspended. */
   private wasSuspended = false;
   private isPumping = false;
 
-  constructor(hooks: SessionHooks, exclusive: Exclusive) {
+  constructor(hooks: SessionHooks, exclusive: ExclusiveGuard) {
     this.hooks = hooks;
     this.exclusive = exclusive;
   }
@@ -124,13 +124,13 @@ export class ClientSessions {
       }
       session.queue.shift();
       if (message.kind === "volume.client-join") this.hooks.joined(session, verdict === "refuse");
-      else if (verdict === "refuse") this.hooks.answer(session, message.request, resultOf("EPERM"));
+      else if (verdict === "refuse") this.hooks.answer(session, message.request, ioResult("EPERM"));
       else session.start(message, arrival);
     }
     session.isPumping = false;
   }
 
-  private verdictOn(session: ClientSession, message: SessionRequest): Verdict {
+  private verdictOn(session: ClientSession, message: SessionRequest): AccessVerdict {
     if (message.kind === "volume.client-join") return this.exclusive.mayJoin(session);
     if (message.kind !== "volume.client-write") return "go";
     if (session.confirmedAt < this.firstWriteCount) {

@@ -7,14 +7,14 @@ import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
 import { type Task, until } from "../../host/task.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
-import type { Done } from "../disk.ts";
-import { type Edit, edited } from "../edits.ts";
+import type { IoDone } from "../disk.ts";
+import { applyMapEdit, type MapEdit } from "../edits.ts";
 import { cleanNodes } from "../map.ts";
 import type { Gateways } from "./gateways.ts";
 import type { Peer } from "./peer.ts";
 import type { Replicator } from "./replicator.ts";
 import type { OwnerState } from "./state.ts";
-import { idleMap, swapMap } from "./swap.ts";
+import { awaitIdleMap, swapMap } from "./swap.ts";
 
 const POLL_MS = 2;
 
@@ -24,26 +24,26 @@ export type Editable = {
   readonly gateways: Gateways;
   readonly replicator: Replicator;
   changed(): void;
-  flush(done: Done): void;
+  flush(done: IoDone): void;
 };
 
 /** Commits an edit of the map. Throws BAD_OPTION, VOLUME_CONFLICT, or the retryable VOLUME_SUSPENDED. */
-export function* commitEdit(owner: Editable, edit: Edit): Task {
+export function* commitEdit(owner: Editable, edit: MapEdit): Task {
   const { state, gateways } = owner;
   const { host } = state;
   if (state.phase !== "active") throw again("it has no active owner yet");
   if (edit.kind === "add" && state.peerOf(edit.node) === undefined)
     yield* checkRoom(state, edit.node);
-  yield* idleMap(state);
-  if (edited(state.map, edit) === state.map) return;
-  checkQuorum(state, edited(state.map, edit));
+  yield* awaitIdleMap(state);
+  if (applyMapEdit(state.map, edit) === state.map) return;
+  checkQuorum(state, applyMapEdit(state.map, edit));
   if (edit.kind === "remove" && edit.node === host.self) {
     state.node.handOver(state.map.id);
     throw again(`${host.self} is handing the volume over`);
   }
   yield* settled(owner, edit);
   const before = state.peers;
-  const next = edited(state.map, edit);
+  const next = applyMapEdit(state.map, edit);
   if (edit.kind === "detach") gateways.detach(edit.host);
   for (const peer of state.peers) peer.isLeaving = peer.isClean && !isIn(next, peer);
   const committing = swapMap(state, { ...next, flushed: state.stampOf(state.flushed) });
@@ -74,7 +74,7 @@ function* checkRoom(state: OwnerState, node: string): Task {
   const { releases } = state.node;
   yield* releases.probe(node as NodeId);
   const bytes = state.allocatedBytes() ?? 0;
-  if (!releases.hasRoom(node, bytes))
+  if (!releases.hasSpace(node, bytes))
     throw new EngineError(
       "VOLUME_CONFLICT",
       `${node} has no room for the ${bytes} bytes of ${state.map.name}`,
@@ -91,11 +91,11 @@ function checkQuorum(state: OwnerState, next: VolumeMap): void {
 }
 
 /** Pauses the clients until enough of the mirrors that stay have what was promised. */
-function* settled(owner: Editable, edit: Edit): Task {
+function* settled(owner: Editable, edit: MapEdit): Task {
   const { state, gateways } = owner;
   const { host } = state;
   const isSettled = (): boolean => {
-    const next = edited(state.map, edit);
+    const next = applyMapEdit(state.map, edit);
     const safe = stayingIn(state, next).filter(
       (peer) => peer.durable >= state.flushed && peer.applied >= state.promisedApplied,
     );
@@ -114,7 +114,7 @@ function* settled(owner: Editable, edit: Edit): Task {
   }
 }
 
-function textOf(edit: Edit, { answer, exclusive, writeQuorum }: VolumeMap): string {
+function textOf(edit: MapEdit, { answer, exclusive, writeQuorum }: VolumeMap): string {
   if (edit.kind === "detach") return `detached ${edit.host}`;
   if (edit.kind === "resize") return `grew to ${edit.sizeBytes} bytes`;
   if (edit.kind === "set")

@@ -5,24 +5,31 @@
  */
 import type { Task } from "../../host/task.ts";
 import type { ExclusiveState } from "../../wire/volume-messages.ts";
-import { admits, type Caller, holdingAttachment, hostIn, takenBy, tidied } from "../access.ts";
+import {
+  admitsWriter,
+  effectiveHost,
+  holdingAttachment,
+  pruneBindings,
+  type VolumeCaller,
+  withWriter,
+} from "../access.ts";
 import { attachmentOf, isOtherRun } from "./generations.ts";
 import type { OwnerState } from "./state.ts";
-import { idleMap, swapMap } from "./swap.ts";
+import { awaitIdleMap, swapMap } from "./swap.ts";
 
-export type Verdict = "go" | "wait" | "refuse";
+export type AccessVerdict = "go" | "wait" | "refuse";
 
 export type ExclusiveHooks = {
-  callers(): ReadonlySet<Caller>;
-  disconnect(isMeant: (caller: Caller) => boolean): void;
+  callers(): ReadonlySet<VolumeCaller>;
+  disconnect(isMeant: (caller: VolumeCaller) => boolean): void;
   changed(): void;
 };
 
-export class Exclusive {
+export class ExclusiveGuard {
   private readonly owner: OwnerState;
   private readonly hooks: ExclusiveHooks;
   /** The access record under which each caller last wrote, so that its next write needs no parsing. */
-  private readonly writers = new WeakMap<Caller, ExclusiveState>();
+  private readonly writers = new WeakMap<VolumeCaller, ExclusiveState>();
   private changeCount = 0; // changes of the holder that are in progress
 
   constructor(owner: OwnerState, hooks: ExclusiveHooks) {
@@ -30,34 +37,34 @@ export class Exclusive {
     this.hooks = hooks;
   }
 
-  hostOf(caller: Caller): string {
-    return hostIn(this.owner.map.exclusive, caller);
+  hostOf(caller: VolumeCaller): string {
+    return effectiveHost(this.owner.map.exclusive, caller);
   }
 
-  holds(caller: Caller): boolean {
+  holds(caller: VolumeCaller): boolean {
     return this.owner.map.exclusive?.holder === this.hostOf(caller);
   }
 
-  isHeldAgainst(caller: Caller): boolean {
+  isHeldAgainst(caller: VolumeCaller): boolean {
     return (this.owner.map.exclusive?.holder ?? "") !== "" && !this.holds(caller);
   }
 
   /** Decides on a new connection. With `refuse`, the caller gets a read-only export. */
-  mayJoin(caller: Caller): Verdict {
+  mayJoin(caller: VolumeCaller): AccessVerdict {
     const { map, proposed } = this.owner;
     const { exclusive } = map;
     if (this.changeCount > 0 || (proposed ?? map).exclusive !== exclusive) return "wait";
     if (exclusive === undefined || this.writers.get(caller) === exclusive) return "go";
-    if (!admits(exclusive, caller)) return "refuse";
+    if (!admitsWriter(exclusive, caller)) return "refuse";
     return [...this.hooks.callers()].some((each) => this.mayBeClone(caller, each)) ? "wait" : "go";
   }
 
-  mayWrite(caller: Caller): Verdict {
+  mayWrite(caller: VolumeCaller): AccessVerdict {
     const verdict = this.mayJoin(caller);
     const { exclusive } = this.owner.map;
     if (verdict !== "go" || exclusive === undefined || this.writers.get(caller) === exclusive)
       return verdict;
-    if (takenBy(exclusive, caller) !== exclusive) this.change(this.taking(caller));
+    if (withWriter(exclusive, caller) !== exclusive) this.change(this.taking(caller));
     else if (this.holds(caller)) {
       this.writers.set(caller, exclusive);
       return "go";
@@ -66,7 +73,7 @@ export class Exclusive {
   }
 
   /** Whether the caller's writes cannot start before this other one has left. */
-  waitsFor(caller: Caller, other: Caller): boolean {
+  waitsFor(caller: VolumeCaller, other: VolumeCaller): boolean {
     return this.holds(other) && (!this.holds(caller) || this.mayBeClone(caller, other));
   }
 
@@ -76,7 +83,7 @@ export class Exclusive {
   }
 
   /** Whether `caller` has the attachment ID of `other`, a holder still connected from another address. */
-  private mayBeClone(caller: Caller, other: Caller): boolean {
+  private mayBeClone(caller: VolumeCaller, other: VolumeCaller): boolean {
     const { exclusive } = this.owner.map;
     if (exclusive === undefined || caller.host === other.host) return false;
     const holdingRun = holdingAttachment(exclusive)?.run;
@@ -91,11 +98,11 @@ export class Exclusive {
     });
   }
 
-  private *taking(caller: Caller): Task {
+  private *taking(caller: VolumeCaller): Task {
     const { owner } = this;
-    yield* idleMap(owner);
+    yield* awaitIdleMap(owner);
     const { exclusive: before, name } = owner.map;
-    const exclusive = before && takenBy(before, caller);
+    const exclusive = before && withWriter(before, caller);
     if (exclusive === before || !(yield* swapMap(owner, { exclusive }))) return;
     this.hooks.disconnect((each) => isOtherRun(each.id, caller.id));
     owner.host.mark("volume.holder", `${name}: ${this.hostOf(caller)} writes`);
@@ -103,10 +110,10 @@ export class Exclusive {
 
   private *releasing(host: string): Task {
     const { owner } = this;
-    yield* idleMap(owner);
+    yield* awaitIdleMap(owner);
     const { exclusive, name } = owner.map;
     if (exclusive?.holder !== host) return;
-    if (yield* swapMap(owner, { exclusive: tidied({ ...exclusive, holder: "" }) }))
+    if (yield* swapMap(owner, { exclusive: pruneBindings({ ...exclusive, holder: "" }) }))
       owner.host.mark("volume.holder", `${name}: ${host} has left`);
   }
 }

@@ -10,20 +10,20 @@ import type { Task } from "../../host/task.ts";
 import type { VolumeMessage, VolumeMessageOf } from "../../wire/volume-messages.ts";
 import type { Client, Disk } from "../disk.ts";
 import { wasActivated } from "../map.ts";
-import { type GatewaySays, Stream } from "../stream.ts";
+import { type FromGateway, Stream } from "../stream.ts";
 import { isSuperseded, newestByOthers, replaysFrom } from "./admission.ts";
-import { ClientSession, type Result, resultOf } from "./client-session.ts";
+import { ClientSession, type IoResult, ioResult } from "./client-session.ts";
 import { ClientSessions } from "./client-sessions.ts";
-import { Exclusive } from "./exclusive.ts";
+import { ExclusiveGuard } from "./exclusive.ts";
 import { Generations } from "./generations.ts";
 import type { OwnerState } from "./state.ts";
 
-export type GatewayMessage = VolumeMessageOf<"volume.open" | "volume.closed"> | GatewaySays;
+export type GatewayMessage = VolumeMessageOf<"volume.open" | "volume.closed"> | FromGateway;
 
 /** What the owner knows of one gateway. It outlives its streams. */
-type Known = {
+type GatewayPeer = {
   readonly node: NodeId;
-  stream: Stream<GatewaySays> | null;
+  stream: Stream<FromGateway> | null;
   /** The reply to the gateway's `volume.open`, cached until the stream has carried a message. */
   opened: VolumeMessageOf<"volume.opened"> | null;
   /** Whether the gateway may still send lost writes for replay. Its first ping ends that. */
@@ -47,9 +47,9 @@ export class Gateways {
   pauseCount = 0;
   private readonly owner: OwnerState;
   private readonly parts: GatewaysParts;
-  private readonly exclusive: Exclusive;
+  private readonly exclusive: ExclusiveGuard;
   private readonly generations = new Generations();
-  private readonly known = new Map<NodeId, Known>();
+  private readonly known = new Map<NodeId, GatewayPeer>();
   /** Requests for a stream that came before the epoch was active. */
   private readonly early = new Map<NodeId, VolumeMessageOf<"volume.open">>();
   /** The newest transaction from each gateway. */
@@ -62,7 +62,7 @@ export class Gateways {
   constructor(owner: OwnerState, parts: GatewaysParts) {
     this.owner = owner;
     this.parts = parts;
-    this.exclusive = new Exclusive(owner, {
+    this.exclusive = new ExclusiveGuard(owner, {
       callers: () => this.sessions.all,
       disconnect: (isMeant) => this.disconnect(isMeant),
       changed: () => this.sessions.pumpHeld(),
@@ -127,7 +127,7 @@ export class Gateways {
     this.releaseLeavers();
     for (const known of this.known.values()) {
       known.silentMs += elapsedMs;
-      this.noteArriving(known);
+      this.pongIfArriving(known);
       const isSilent = known.silentMs >= leaseMs;
       known.wasAway ||= isSilent;
       if (isSilent || known.stream?.hasLost(elapsedMs, resendMs) === true) this.end(known);
@@ -196,8 +196,8 @@ export class Gateways {
     this.owner.node.notify(node, known.opened);
   }
 
-  private add(node: NodeId, wasAway: boolean): Known {
-    const known: Known = {
+  private add(node: NodeId, wasAway: boolean): GatewayPeer {
+    const known: GatewayPeer = {
       node,
       stream: null,
       opened: null,
@@ -212,7 +212,7 @@ export class Gateways {
     return known;
   }
 
-  private end(known: Known): void {
+  private end(known: GatewayPeer): void {
     const { stream } = known;
     if (stream === null) return;
     stream.isEnded = true;
@@ -227,13 +227,13 @@ export class Gateways {
     this.sessions.pumpHeld();
   }
 
-  private resumed(known: Known): void {
+  private resumed(known: GatewayPeer): void {
     if (known.isResuming) this.resumingCount--;
     known.isResuming = false;
     invariant(this.resumingCount >= 0, "each resuming gateway was counted");
   }
 
-  private handle(known: Known, message: GatewaySays): void {
+  private handle(known: GatewayPeer, message: FromGateway): void {
     known.silentMs = 0;
     known.wasAway = false;
     known.opened = null;
@@ -247,8 +247,8 @@ export class Gateways {
   }
 
   private toSession(
-    known: Known,
-    message: Exclude<GatewaySays, { kind: "volume.client-ping" }>,
+    known: GatewayPeer,
+    message: Exclude<FromGateway, { kind: "volume.client-ping" }>,
   ): void {
     const session = known.sessions.get(message.client);
     if (session === undefined) return;
@@ -257,7 +257,7 @@ export class Gateways {
     else this.sessions.push(session, message);
   }
 
-  private onPing(known: Known, { unread }: VolumeMessageOf<"volume.client-ping">): void {
+  private onPing(known: GatewayPeer, { unread }: VolumeMessageOf<"volume.client-ping">): void {
     for (const session of known.sessions.values())
       session.unread = unread.find(({ client }) => client === session.number)?.bytes ?? 0;
     this.pong(known);
@@ -266,14 +266,14 @@ export class Gateways {
   }
 
   /** Sends unprompted pongs while a long message arrives, since the gateway's pings are queued behind it. */
-  private noteArriving(known: Known): void {
+  private pongIfArriving(known: GatewayPeer): void {
     const { host } = this.owner;
     if (known.stream?.isArriving(host.partialBytes(known.node)) !== true) return;
     known.silentMs = 0;
     if (host.monotonicMs() - known.pongMs >= 2 * host.limits.pingMs) this.pong(known);
   }
 
-  private pong(known: Known): void {
+  private pong(known: GatewayPeer): void {
     const { epoch, window, host } = this.owner;
     const seen = { epoch, seq: window.newest };
     known.pongMs = host.monotonicMs();
@@ -281,14 +281,15 @@ export class Gateways {
   }
 
   private join(
-    known: Known,
+    known: GatewayPeer,
     { client, id, host, isResumed }: VolumeMessageOf<"volume.client-join">,
   ): void {
     const name = known.node === this.owner.host.self ? id : `${id} via ${known.node}`;
     const session = this.sessionOf(known, client, name, host);
     known.sessions.set(client, session);
     this.sessions.add(session, isResumed);
-    if (this.generations.note(id)) this.disconnect((each) => this.generations.isReplaced(each.id));
+    if (this.generations.record(id))
+      this.disconnect((each) => this.generations.isReplaced(each.id));
   }
 
   private disconnect(isMeant: (session: ClientSession) => boolean): void {
@@ -327,21 +328,21 @@ export class Gateways {
     this.sessions.remove(session);
   }
 
-  private addReplay(known: Known, message: VolumeMessageOf<"volume.client-write">): void {
+  private addReplay(known: GatewayPeer, message: VolumeMessageOf<"volume.client-write">): void {
     const { node, stream } = known;
     const isWanted = (): boolean => known.stream === stream;
-    const answer = (result: Result): void => {
+    const answer = (result: IoResult): void => {
       if (isWanted()) this.answer(known, message.request, result);
     };
     this.sessions.addReplay({ node, message, isWanted, answer });
   }
 
   /** Runs a gateway's own flush at once, since it covers only acknowledged writes. */
-  private flush(known: Known, request: number): void {
+  private flush(known: GatewayPeer, request: number): void {
     const { stream } = known;
     const stamp = this.owner.stampOf(this.owner.window.newest);
     this.parts.flush((error) => {
-      if (known.stream === stream) this.answer(known, request, resultOf(error, stamp));
+      if (known.stream === stream) this.answer(known, request, ioResult(error, stamp));
     });
   }
 
@@ -352,7 +353,7 @@ export class Gateways {
     return known.replayer;
   }
 
-  private sessionOf(known: Known, number: number, id: string, host: string): ClientSession {
+  private sessionOf(known: GatewayPeer, number: number, id: string, host: string): ClientSession {
     const { owner, sessions } = this;
     const { node } = known;
     const session: ClientSession = new ClientSession({
@@ -386,7 +387,7 @@ export class Gateways {
     this.send(this.known.get(session.node), (head) => ({ kind, ...head, client: session.number }));
   }
 
-  private answer(known: Known | undefined, request: number, result: Result): void {
+  private answer(known: GatewayPeer | undefined, request: number, result: IoResult): void {
     if (known?.stream == null) return;
     const { volume, stream, number } = known.stream.next();
     const { error, stamp, data, extents } = result;
@@ -406,8 +407,8 @@ export class Gateways {
   }
 
   private send(
-    known: Known | undefined,
-    message: (head: ReturnType<Stream<GatewaySays>["next"]>) => VolumeMessage,
+    known: GatewayPeer | undefined,
+    message: (head: ReturnType<Stream<FromGateway>["next"]>) => VolumeMessage,
   ): void {
     if (known?.stream != null) this.owner.node.notify(known.node, message(known.stream.next()));
   }

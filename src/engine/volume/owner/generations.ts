@@ -39,7 +39,7 @@ export class Generations {
   private readonly newest = new Map<string, number>();
 
   /** Records the generation in a connection's ID. Returns false if the ID has no tag. */
-  note(id: string): boolean {
+  record(id: string): boolean {
     const [, client, generation] = TAG.exec(id) ?? [];
     if (client === undefined) return false;
     const newest = Math.max(Number(generation), this.newest.get(client) ?? 0);

@@ -10,24 +10,30 @@ import {
   SUM_BYTES,
   type VolumeMessageOf,
 } from "../../wire/volume-messages.ts";
-import { SUMS_BLOCKS_MAX } from "../mirror/answers.ts";
+import { SUMS_BLOCKS_MAX } from "../mirror/query-queue.ts";
 import { compareAt, kindAt, sumAt } from "../mirror/table-page.ts";
-import { digestOf, HASH_BYTES, hashOf, PART_TXNS, type Told } from "../mirror/trail.ts";
+import {
+  digestTrailPart,
+  HASH_BYTES,
+  hashTxn,
+  PART_TXNS,
+  type TrailReport,
+} from "../mirror/trail.ts";
 import { TRAIL_LEVEL } from "../releases.ts";
-import type { Range } from "../runs.ts";
+import type { BlockRange } from "../runs.ts";
 import { compareStamps, earlierStamp, laterStamp, NO_STAMP, type Stamp } from "../stamp.ts";
 import type { Peer } from "./peer.ts";
-import { spansOf, wordsOf } from "./spans.ts";
+import { coverWithSpans, wordsOf } from "./spans.ts";
 import type { OwnerState } from "./state.ts";
 import { compareTables } from "./tables.ts";
 import { leadTxnsOf, txnsMaxOf } from "./window.ts";
 
 type Report = VolumeMessageOf<"volume.attached">;
 /** A mirror that has answered a new owner, with what it reported. */
-export type Witness = {
+export type AttachedMirror = {
   readonly peer: Peer;
   readonly report: Report;
-  readonly trail: Told;
+  readonly trail: TrailReport;
   /** The mirror's prefix in the map. It has acked that much to an owner of the map's history. */
   readonly recorded: Stamp;
 };
@@ -35,7 +41,7 @@ export type Witness = {
 /** Caches for each pair of reports whether the block tables of their mirrors differ. */
 const verdicts = new WeakMap<Report, WeakMap<Report, boolean>>();
 
-export const NO_TRAIL: Told = {
+export const NO_TRAIL: TrailReport = {
   resynced: NO_STAMP,
   epoch: 0,
   keptFrom: 0,
@@ -44,33 +50,34 @@ export const NO_TRAIL: Told = {
   hashes: new Uint8Array(0),
 };
 
-const endOf = ({ first, hashes }: Told): number => first + hashes.length / HASH_BYTES;
+const endOf = ({ first, hashes }: TrailReport): number => first + hashes.length / HASH_BYTES;
 /** The hash of transaction `seq`, or 0 if the trail lacks it. */
-const hashAt = (trail: Told, seq: number): number =>
+const hashAt = (trail: TrailReport, seq: number): number =>
   seq < trail.first || seq >= endOf(trail)
     ? 0
     : readU32be(trail.hashes, (seq - trail.first) * HASH_BYTES);
 
 /** The oldest part (`PART_TXNS` transactions) for which the trail has a digest or hashes. */
-const firstPartOf = ({ keptFrom, digests }: Told): number => keptFrom / PART_TXNS - digests.length;
+const firstPartOf = ({ keptFrom, digests }: TrailReport): number =>
+  keptFrom / PART_TXNS - digests.length;
 
 /** The digest of a part, or 0 if the trail lacks one of its transactions. */
-function digestAt(trail: Told, part: number): number {
+function digestAt(trail: TrailReport, part: number): number {
   const first = part * PART_TXNS;
   if (first < trail.keptFrom) return trail.digests[part - firstPartOf(trail)] ?? 0;
   if (first < trail.first || first + PART_TXNS > endOf(trail)) return 0;
-  return digestOf(part, trail.hashes.subarray((first - trail.first) * HASH_BYTES));
+  return digestTrailPart(part, trail.hashes.subarray((first - trail.first) * HASH_BYTES));
 }
 
 const differ = (one: number, other: number): boolean => one !== other && one !== 0 && other !== 0;
 
 /** Fetches a mirror's trail, which is empty on an earlier release. Returns null without an answer. */
-export function* askTrail(
+export function* fetchTrail(
   { node, map, host }: OwnerState,
   peer: Peer,
   { link }: Report,
   from: number,
-): Task<Told | null> {
+): Task<TrailReport | null> {
   const level = yield* node.releases.levelOf(peer.node);
   if (level === null) return null;
   if (level < TRAIL_LEVEL) return NO_TRAIL;
@@ -93,7 +100,7 @@ export function* hasForeignWrites(
   const isCounted = phase === "active" && (peer.isClean || peer.isJoining);
   if (!isCounted || top.epoch !== epoch || top.seq <= peer.applied) return false;
   if (top.seq > window.newest) return true;
-  const trail = yield* askTrail(owner, peer, report, peer.applied + 1);
+  const trail = yield* fetchTrail(owner, peer, report, peer.applied + 1);
   if (trail === null) return null;
   // A trail is longer than a window, so in one history it would reach back to the last ack.
   if (trail.epoch === epoch && trail.keptFrom > peer.applied + 1) return true;
@@ -101,11 +108,11 @@ export function* hasForeignWrites(
   for (let seq = window.released + 1; seq <= top.seq; seq++) {
     const { run } = window.at(seq);
     const hash = trail.epoch === epoch ? hashAt(trail, seq) : 0;
-    if (hash !== 0 && hash !== hashOf(run)) return true;
+    if (hash !== 0 && hash !== hashTxn(run)) return true;
     if (hash === 0 && seq > peer.applied && compareStamps(run, prefix) <= 0) unhashed.push(run);
   }
   // A mirror without a trail can be checked only by its block table.
-  const spans = spansOf(unhashed, SUMS_BLOCKS_MAX);
+  const spans = coverWithSpans(unhashed, SUMS_BLOCKS_MAX);
   const found = yield* owner.tasks.all(
     spans.map((span) => lacksRuns(owner, peer, report, span, unhashed)),
   );
@@ -117,7 +124,7 @@ function* lacksRuns(
   { node, map, host }: OwnerState,
   peer: Peer,
   { link }: Report,
-  { first, count }: Range,
+  { first, count }: BlockRange,
   runs: readonly BlockRun[],
 ): Task<boolean | null> {
   const call = { kind: "volume.sums", volume: map.id, link, first, count, isDeep: false } as const;
@@ -139,13 +146,17 @@ function* lacksRuns(
 }
 
 /** Whether two clean mirrors cannot both have followed the history that the map describes. */
-export function areInConflict({ map, host }: OwnerState, a: Witness, b: Witness): boolean {
-  const isUnheardOf = ({ report, trail, recorded }: Witness): boolean =>
+export function areInConflict(
+  { map, host }: OwnerState,
+  a: AttachedMirror,
+  b: AttachedMirror,
+): boolean {
+  const isUnheardOf = ({ report, trail, recorded }: AttachedMirror): boolean =>
     report.top.epoch > (map.history.at(-1)?.epoch ?? 0) ||
     compareStamps(trail.resynced, recorded) > 0;
   if (isUnheardOf(a) !== isUnheardOf(b) || verdictOn(a, b) === true) return true;
   // In one history, a trail reaches back to the prefix of every other clean mirror that keeps one.
-  const isOutrun = (one: Witness, { report, trail }: Witness): boolean => {
+  const isOutrun = (one: AttachedMirror, { report, trail }: AttachedMirror): boolean => {
     const { prefix } = one.report;
     const reach = Math.max(
       trail.epoch === prefix.epoch ? trail.keptFrom : 0,
@@ -163,11 +174,11 @@ export function areInConflict({ map, host }: OwnerState, a: Witness, b: Witness)
   return false;
 }
 
-const endsInTrail = ({ report: { prefix }, trail }: Witness): boolean =>
+const endsInTrail = ({ report: { prefix }, trail }: AttachedMirror): boolean =>
   trail.epoch === prefix.epoch && hashAt(trail, prefix.seq) !== 0;
 
 /** Whether the mirror's trail has no gap after this stamp, such as an earlier release leaves. */
-export function hasWholeTrail(witness: Witness, after: Stamp): boolean {
+export function hasWholeTrail(witness: AttachedMirror, after: Stamp): boolean {
   const { report, trail } = witness;
   const first = after.epoch === trail.epoch ? after.seq + 1 : 1;
   const firstPart = Math.floor(first / PART_TXNS);
@@ -178,7 +189,7 @@ export function hasWholeTrail(witness: Witness, after: Stamp): boolean {
 }
 
 /** Whether the block tables of two mirrors differ, or undefined if they have not been compared. */
-const verdictOn = (a: Witness, b: Witness): boolean | undefined =>
+const verdictOn = (a: AttachedMirror, b: AttachedMirror): boolean | undefined =>
   verdicts.get(a.report)?.get(b.report) ?? verdicts.get(b.report)?.get(a.report);
 
 /**
@@ -187,8 +198,8 @@ const verdictOn = (a: Witness, b: Witness): boolean | undefined =>
  */
 export function* compareUnlessCovered(
   owner: OwnerState,
-  a: Witness,
-  b: Witness,
+  a: AttachedMirror,
+  b: AttachedMirror,
 ): Task<Peer | null> {
   const upTo = earlierStamp(a.report.prefix, b.report.prefix);
   // The histories diverge no earlier than this, because one of the two has sent the owner no ack since.

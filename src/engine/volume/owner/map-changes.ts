@@ -9,7 +9,7 @@ import type { Task } from "../../host/task.ts";
 import { cleanReason, type MirrorRow } from "../map.ts";
 import { stampText } from "../stamp.ts";
 import { FlushRecord } from "./flush-record.ts";
-import { deferIfSlow, isPacing, PACING_REASON } from "./pacing.ts";
+import { deferIfSlow, isBottleneck, PACING_REASON } from "./pacing.ts";
 import type { Peer } from "./peer.ts";
 import { dueForReplacement, replaceMirror } from "./replacing.ts";
 import type { Replicator } from "./replicator.ts";
@@ -98,7 +98,7 @@ export class MapChanges {
     if (peer.silentMs >= Math.max(allowedMs, peer.isBehind ? 0 : IDLE_FACTOR * lagMs))
       return "it does not answer";
     if (peer.lagMs >= allowedMs) return `it acked no write for ${allowedMs} ms`;
-    if (isPacing(peer)) return PACING_REASON;
+    if (isBottleneck(peer)) return PACING_REASON;
     return peer.syncLagMs >= SYNC_FACTOR * lagMs
       ? `its disk finished no sync for ${SYNC_FACTOR * lagMs} ms`
       : null;

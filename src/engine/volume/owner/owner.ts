@@ -16,64 +16,64 @@
 import type { NodeId } from "../../base/ids.ts";
 import type { Task } from "../../host/task.ts";
 import type { VolumeMap, VolumeMessageOf } from "../../wire/volume-messages.ts";
-import type { Client, Disk, Done } from "../disk.ts";
-import { Cleanup } from "../layers/cleanup.ts";
-import { Views } from "../layers/views.ts";
-import { Answers } from "./answers.ts";
+import type { Client, Disk, IoDone } from "../disk.ts";
+import { LayerCleanup } from "../layers/cleanup.ts";
+import { LayerViews } from "../layers/views.ts";
 import { lacksFlush } from "./flush-record.ts";
 import { Gateways } from "./gateways.ts";
 import { hasForeignWrites } from "./histories.ts";
 import { MapChanges } from "./map-changes.ts";
-import { Pacing } from "./pacing.ts";
+import { SlowMirrorDetector } from "./pacing.ts";
 import type { Peer } from "./peer.ts";
-import { Reads } from "./reads.ts";
+import { PendingReplies } from "./pending-replies.ts";
+import { OwnerReads } from "./reads.ts";
 import { Replicator } from "./replicator.ts";
 import { startResync } from "./resync.ts";
-import { Spreading } from "./spreading.ts";
+import { ZoneSpreader } from "./spreading.ts";
 import { type OwnerNode, OwnerState } from "./state.ts";
 import { takeOver } from "./takeover.ts";
 import { ThinLinks } from "./thin-links.ts";
-import type { Share } from "./window.ts";
-import { Writes } from "./writes.ts";
+import type { WindowShare } from "./window.ts";
+import { OwnerWrites } from "./writes.ts";
 
 export type OwnerMessage = VolumeMessageOf<"volume.attached" | "volume.refused" | "volume.ack">;
 
 export class Owner {
   readonly state: OwnerState;
-  readonly reads: Reads;
+  readonly reads: OwnerReads;
   readonly replicator: Replicator;
   readonly gateways: Gateways;
-  readonly views: Views;
-  readonly writes: Writes;
-  readonly cleanup: Cleanup;
-  private readonly answers: Answers;
+  readonly views: LayerViews;
+  readonly writes: OwnerWrites;
+  readonly cleanup: LayerCleanup;
+  private readonly answers: PendingReplies;
   private readonly changes: MapChanges;
-  private readonly pacing: Pacing;
+  private readonly pacing: SlowMirrorDetector;
   private readonly thinLinks: ThinLinks;
-  private readonly spreading = new Spreading(this);
+  private readonly spreading = new ZoneSpreader(this);
 
   /** `map` must be the committed map that names this node and its new epoch. */
   constructor(node: OwnerNode, map: VolumeMap, isForced: boolean) {
     const state = new OwnerState(node, map, isForced);
     this.state = state;
-    this.reads = new Reads(state);
-    this.views = new Views(state, this.reads);
+    this.reads = new OwnerReads(state);
+    this.views = new LayerViews(state, this.reads);
     this.replicator = new Replicator(state);
-    this.answers = new Answers(state);
-    this.writes = new Writes(state, {
+    this.answers = new PendingReplies(state);
+    this.writes = new OwnerWrites(state, {
       answers: this.answers,
       reads: this.reads,
       views: this.views,
       replicator: this.replicator,
     });
     this.changes = new MapChanges(state, this.replicator, this.changed);
-    this.pacing = new Pacing(state);
+    this.pacing = new SlowMirrorDetector(state);
     this.thinLinks = new ThinLinks(state, () => this.gateways.newestRemoteWrite);
     this.gateways = new Gateways(state, {
       connect: (client) => this.connect(client),
       flush: (done) => this.flush(done),
     });
-    this.cleanup = new Cleanup(this);
+    this.cleanup = new LayerCleanup(this);
     for (const peer of state.peers) this.replicator.tick(peer, state.startedMs, 0);
     state.tasks.run(takeOver(state), (clean) => {
       if (clean === null) return;
@@ -92,7 +92,7 @@ export class Owner {
   /** Gives a client its `Disk` and a share of the window. The epoch must be active. */
   connect(client: Client): Disk {
     const { state, answers, views, writes } = this;
-    const share: Share = { client, bytes: 0, isSlowed: false };
+    const share: WindowShare = { client, bytes: 0, isSlowed: false };
     state.shares.add(share);
     return {
       read: (range, target, at, done) =>
@@ -116,7 +116,7 @@ export class Owner {
   }
 
   /** Calls back when a write quorum has made every transaction so far durable. */
-  flush(done: Done): void {
+  flush(done: IoDone): void {
     this.answers.when("durable", this.state.window.newest, done);
     this.replicator.plan(true);
   }

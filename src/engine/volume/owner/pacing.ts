@@ -20,13 +20,13 @@ const FASTER_COUNT_MIN = 2;
 
 export const PACING_REASON = "it is much slower than the other mirrors";
 
-export const isPacing = (peer: Peer): boolean => peer.pacingMs >= PACING_MS_MAX;
+export const isBottleneck = (peer: Peer): boolean => peer.pacingMs >= PACING_MS_MAX;
 
 /** A mirror that is behind with the copies of its resync shows nothing about its pace. */
 const keepsUp = (peer: Peer): boolean =>
   peer.isClean ? !peer.isLeaving : peer.holds && !peer.isBehind;
 
-export class Pacing {
+export class SlowMirrorDetector {
   private readonly owner: OwnerState;
   /** The newest transaction at the last tick. */
   private newest = 0;
@@ -84,7 +84,7 @@ export function deferIfSlow({ host }: OwnerState, peer: Peer): void {
   const nowMs = host.monotonicMs();
   const count = nowMs - peer.deferrals.atMs < FORGET_MS ? peer.deferrals.count : 0;
   const lagsAgain = count > 0 && !peer.isDown && peer.lagMs >= host.limits.lagMs;
-  if (!isPacing(peer) && !lagsAgain) return;
+  if (!isBottleneck(peer) && !lagsAgain) return;
   peer.deferredMs = backedOffMs(DEFER_MS, count);
   peer.deferrals = { count: count + 1, atMs: nowMs };
   // The mirror becomes clean only after it has kept up long enough to bring this back to 0.

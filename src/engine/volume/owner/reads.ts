@@ -15,21 +15,21 @@ import {
   EMPTY_BLOCKS_MAX,
   UNKNOWN,
 } from "../../wire/volume-messages.ts";
-import type { Call, Reply } from "../calls.ts";
-import type { Done, IoError } from "../disk.ts";
+import type { VolumeReply, VolumeRpc } from "../calls.ts";
+import type { IoDone, IoError } from "../disk.ts";
 import {
   addBlock,
   addExtent,
+  type BlockRange,
   blocksIn,
   copyBlocks,
   type Extent,
   overlaps,
-  type Range,
   rangeText,
   sumsMatch,
 } from "../runs.ts";
-import { isOverdue } from "./answers.ts";
 import type { Peer } from "./peer.ts";
+import { isOverdue } from "./pending-replies.ts";
 import type { OwnerState } from "./state.ts";
 
 /** The timeout of a call to one mirror, after which another mirror is tried. */
@@ -39,7 +39,7 @@ const AVERAGE_WEIGHT = 1 / 64;
 /** The size of read to which `fastReadMs` applies: 128 KiB. */
 const FAST_BLOCKS = 32;
 
-export class Reads {
+export class OwnerReads {
   private readonly owner: OwnerState;
   private localMs = 0; // the moving average of the time of a read from the local disk
 
@@ -48,7 +48,7 @@ export class Reads {
   }
 
   /** Reads the range into `target` at offset `at`. Whoever answers a client must check the lease. */
-  read(range: Range, target: Uint8Array, at: number, done: Done): void {
+  read(range: BlockRange, target: Uint8Array, at: number, done: IoDone): void {
     const missing = this.readHere(range, target, at);
     if (missing === null) {
       done(null);
@@ -59,7 +59,11 @@ export class Reads {
   }
 
   /** Reads the ranges that `readHere` left. `origin` is the offset in `target` at which block 0 would be. */
-  *readMissing(ranges: readonly Range[], target: Uint8Array, origin: number): Task<IoError | null> {
+  *readMissing(
+    ranges: readonly BlockRange[],
+    target: Uint8Array,
+    origin: number,
+  ): Task<IoError | null> {
     if (yield* this.readLocalDisk(ranges, target, origin)) return null;
     const runs = yield* this.fetchRuns(ranges, 0);
     for (const run of runs ?? [])
@@ -68,7 +72,7 @@ export class Reads {
   }
 
   /** Whether the local mirror and the window show that nothing in the range was ever written. */
-  isUntouched(range: Range): boolean {
+  isUntouched(range: BlockRange): boolean {
     const { host, node, map, window } = this.owner;
     const peer = this.owner.peerOf(host.self);
     if (
@@ -82,14 +86,14 @@ export class Reads {
   }
 
   /** Whether the local mirror has space for every block of the range. Ignores the window. */
-  isPlaced(range: Range): boolean {
+  isPlaced(range: BlockRange): boolean {
     const { host, node, map } = this.owner;
     const isReadable = this.owner.peerOf(host.self)?.isReadable === true;
     return isReadable && node.localMirror(map.name)?.open?.store.table.unplacedIn(range) === 0;
   }
 
   /** Reads from the window and the local mirror. Returns the ranges that are left, or null. */
-  readHere(range: Range, target: Uint8Array, at: number): readonly Range[] | null {
+  readHere(range: BlockRange, target: Uint8Array, at: number): readonly BlockRange[] | null {
     const { window } = this.owner;
     let missing = [range];
     if (window.count > 0) {
@@ -111,7 +115,11 @@ export class Reads {
    * copy come back as unknown. Null if no mirror answered in time. `prefersLocal` is for blocks that
    * go on to another node, and should cross only one link.
    */
-  *fetchRuns(ranges: readonly Range[], seq: number, prefersLocal = false): Task<BlockRun[] | null> {
+  *fetchRuns(
+    ranges: readonly BlockRange[],
+    seq: number,
+    prefersLocal = false,
+  ): Task<BlockRun[] | null> {
     const { owner } = this;
     const good: BlockRun[] = [];
     const damaged: { peer: Peer; link: number; runs: BlockRun[] }[] = [];
@@ -127,7 +135,7 @@ export class Reads {
         this.repair(damaged, good);
         return [...good, ...last.runs];
       }
-      const request = yield* this.ask(
+      const request = yield* this.callMirror(
         (peer) => peer.applied >= seq && isLeft(peer),
         (link) => ({ kind: "volume.read", volume: owner.map.id, link, ranges: wanted }),
         { replyBytes: blocksIn(wanted) * BLOCK_BYTES, prefersLocal },
@@ -145,14 +153,14 @@ export class Reads {
   }
 
   /** The kinds of the blocks from the range's start on. Does not check the lease. */
-  *extents(request: Range): Task<readonly Extent[] | null> {
+  *extents(request: BlockRange): Task<readonly Extent[] | null> {
     const { window, map } = this.owner;
     const newer = window.all().flatMap(({ run }) => (overlaps(run, request) ? [run] : []));
     const range =
       newer.length === 0
         ? request
         : { first: request.first, count: Math.min(request.count, 4 * EMPTY_BLOCKS_MAX) };
-    const answer = yield* this.ask(
+    const answer = yield* this.callMirror(
       () => true,
       (link) => ({ kind: "volume.extents", volume: map.id, link, ...range }),
     );
@@ -172,18 +180,18 @@ export class Reads {
   }
 
   /** Calls the least busy readable mirror that suits, until one answers. Null at the deadline. */
-  *ask(
+  *callMirror(
     suits: (peer: Peer) => boolean,
-    call: (link: number) => Call,
+    call: (link: number) => VolumeRpc,
     { replyBytes, prefersLocal } = { replyBytes: 0, prefersLocal: false },
-  ): Task<{ peer: Peer; reply: Reply } | null> {
+  ): Task<{ peer: Peer; reply: VolumeReply } | null> {
     const { owner } = this;
     const { host } = owner;
     const sinceMs = host.monotonicMs();
     const avoided = new Set<Peer>();
     for (;;) {
       const peer = this.choose(
-        (each) => suits(each) && !avoided.has(each) && this.hasRoom(each, replyBytes),
+        (each) => suits(each) && !avoided.has(each) && this.fitsReadWindow(each, replyBytes),
         prefersLocal,
       );
       if (peer === null) {
@@ -195,8 +203,8 @@ export class Reads {
       const { link } = peer;
       peer.pending++;
       peer.pendingBytes += replyBytes;
-      const reply = yield* until<Reply>((done) =>
-        owner.node.calls.ask(peer.node, call(link), CALL_MS, (reply) => {
+      const reply = yield* until<VolumeReply>((done) =>
+        owner.node.calls.request(peer.node, call(link), CALL_MS, (reply) => {
           peer.pending--;
           peer.pendingBytes -= replyBytes;
           if (reply.kind === "volume.data")
@@ -214,7 +222,7 @@ export class Reads {
    * Whether a mirror's read window fits `bytes` more. Its acks renew the lease, and must not queue
    * behind much data.
    */
-  private hasRoom({ node, pendingBytes, readWindow }: Peer, bytes: number): boolean {
+  private fitsReadWindow({ node, pendingBytes, readWindow }: Peer, bytes: number): boolean {
     const { host } = this.owner;
     if (node === host.self || bytes === 0 || pendingBytes === 0) return true;
     return pendingBytes + bytes <= windowBytes(readWindow, host.monotonicMs());
@@ -236,7 +244,7 @@ export class Reads {
     return best;
   }
 
-  private readLocally(ranges: readonly Range[], target: Uint8Array, origin: number): boolean {
+  private readLocally(ranges: readonly BlockRange[], target: Uint8Array, origin: number): boolean {
     const { host, node, map } = this.owner;
     const peer = this.owner.peerOf(host.self);
     const mirror = node.localMirror(map.name);
@@ -251,7 +259,7 @@ export class Reads {
 
   /** Reads from the local mirror's disk. Returns false if it is slow, fails, or lacks a good copy. */
   private *readLocalDisk(
-    ranges: readonly Range[],
+    ranges: readonly BlockRange[],
     target: Uint8Array,
     origin: number,
   ): Task<boolean> {

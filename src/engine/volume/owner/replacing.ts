@@ -10,7 +10,7 @@ import { sparesFor } from "../placement.ts";
 import type { Peer } from "./peer.ts";
 import type { Replicator } from "./replicator.ts";
 import type { OwnerState } from "./state.ts";
-import { idleMap, swapMap } from "./swap.ts";
+import { awaitIdleMap, swapMap } from "./swap.ts";
 
 /** Returns a mirror that should be replaced, if some member could take its place. */
 export function dueForReplacement(owner: OwnerState): Peer | undefined {
@@ -33,11 +33,11 @@ function reasonFor(owner: OwnerState, peer: Peer): string | null {
 export function* replaceMirror(owner: OwnerState, peer: Peer, replicator: Replicator): Task {
   const { host, node } = owner;
   const presences = yield* node.releases.survey();
-  yield* idleMap(owner);
+  yield* awaitIdleMap(owner);
   const { map } = owner;
   const sites = { maps: node.maps(), presences, places: host.layout().places };
   const spare = sparesFor(map, [peer.node], sites).find((each) =>
-    node.releases.hasRoom(each, owner.allocatedBytes() ?? 0),
+    node.releases.hasSpace(each, owner.allocatedBytes() ?? 0),
   );
   const reason = owner.peers.includes(peer) ? reasonFor(owner, peer) : null;
   if (spare === undefined || reason === null)

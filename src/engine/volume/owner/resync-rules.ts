@@ -7,20 +7,20 @@ import { compareAt, kindAt, stampAt, sumAt, takesSpace } from "../mirror/table-p
 import type { Stamp } from "../stamp.ts";
 
 /** Decides on a block by the table entries of a clean mirror and of the resyncing one. */
-export type Wants = (source: Uint32Array, held: Uint32Array, index: number) => boolean;
+export type BlockPredicate = (source: Uint32Array, held: Uint32Array, index: number) => boolean;
 
-export const isMissing: Wants = (source, held, index) =>
+export const isBlockMissing: BlockPredicate = (source, held, index) =>
   kindAt(source, index) === UNKNOWN ||
   kindAt(held, index) === UNKNOWN ||
   compareAt(held, index, stampAt(source, index)) < 0;
 
-export const isTrimmed: Wants = (source, held, index) =>
+export const isTrimmed: BlockPredicate = (source, held, index) =>
   kindAt(source, index) === HOLE &&
   takesSpace(kindAt(held, index)) &&
-  isMissing(source, held, index);
+  isBlockMissing(source, held, index);
 
 export const isLeftOver =
-  (dead: Stamp): Wants =>
+  (dead: Stamp): BlockPredicate =>
   (source, held, index) =>
     kindAt(source, index) === HOLE &&
     takesSpace(kindAt(held, index)) &&
@@ -32,7 +32,7 @@ export const isLeftOver =
  * harm, because the copy replaces it, and neither does one that the map's history has abandoned.
  */
 export const isForeignTo =
-  (map: VolumeMap): Wants =>
+  (map: VolumeMap): BlockPredicate =>
   (source, held, index) => {
     const kind = kindAt(held, index);
     if (kind === UNKNOWN || compareAt(held, index, validPrefix(map, stampAt(held, index))) > 0)

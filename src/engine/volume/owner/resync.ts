@@ -19,13 +19,13 @@ import {
   NO_BODY,
   UNKNOWN,
 } from "../../wire/volume-messages.ts";
-import { type Call, type Reply, reasonOf } from "../calls.ts";
+import { reasonOf, type VolumeReply, type VolumeRpc } from "../calls.ts";
 import { TALLY } from "../lanes.ts";
 import { deadUpTo, endOf } from "../layers/tree.ts";
 import { validPrefix } from "../map.ts";
-import { SUMS_BLOCKS_MAX } from "../mirror/answers.ts";
+import { SUMS_BLOCKS_MAX } from "../mirror/query-queue.ts";
 import { TRAIL_LEVEL } from "../releases.ts";
-import { addBlock, blocksIn, intersection, type Range } from "../runs.ts";
+import { addBlock, type BlockRange, blocksIn, intersection } from "../runs.ts";
 import {
   compareStamps,
   earlierStamp,
@@ -37,10 +37,16 @@ import {
 import { CopySize } from "./copy-size.ts";
 import { deferIfSlow } from "./pacing.ts";
 import type { Peer, Resync } from "./peer.ts";
-import type { Reads } from "./reads.ts";
+import type { OwnerReads } from "./reads.ts";
 import type { Replicator } from "./replicator.ts";
-import { isForeignTo, isLeftOver, isMissing, isTrimmed, type Wants } from "./resync-rules.ts";
-import { batchesOf, type Span, spansOf, wordsOf } from "./spans.ts";
+import {
+  type BlockPredicate,
+  isBlockMissing,
+  isForeignTo,
+  isLeftOver,
+  isTrimmed,
+} from "./resync-rules.ts";
+import { type BlockSpan, batchesOf, coverWithSpans, wordsOf } from "./spans.ts";
 import type { OwnerNode, OwnerState } from "./state.ts";
 
 const COPIES_IN_FLIGHT = 4;
@@ -59,7 +65,7 @@ const pacedUntilMs = new WeakMap<OwnerNode, number>();
 /** A second limiter, for mirrors that move to another zone: their lower rate must not delay others. */
 const spreadUntilMs = new WeakMap<OwnerNode, number>();
 
-type Parts = { readonly reads: Reads; readonly replicator: Replicator; changed(): void };
+type Parts = { readonly reads: OwnerReads; readonly replicator: Replicator; changed(): void };
 
 /** Starts the resync of a stale mirror, which must have just been attached. */
 export function startResync(owner: OwnerState, peer: Peer, parts: Parts): void {
@@ -108,7 +114,7 @@ export function abandonResync(
 /** Counts the blocks of the clean mirrors with a stamp in `(after, upTo]`; null if none answers. */
 export function* countChanged(
   owner: OwnerState,
-  reads: Reads,
+  reads: OwnerReads,
   after: Stamp,
   upTo: number,
 ): Task<number | null> {
@@ -122,16 +128,16 @@ export function* countChanged(
   return blocks;
 }
 
-type Scanned = { readonly ranges: readonly Range[]; readonly next: number };
+type Scanned = { readonly ranges: readonly BlockRange[]; readonly next: number };
 
 function* scanClean(
   { map, epoch }: OwnerState,
-  reads: Reads,
+  reads: OwnerReads,
   first: number,
   after: Stamp,
   seq: number,
 ): Task<Scanned | null> {
-  const answer = yield* reads.ask(
+  const answer = yield* reads.callMirror(
     (source) => source.applied >= seq,
     (link) => ({ kind: "volume.scan", volume: map.id, link, first, after, upTo: { epoch, seq } }),
   );
@@ -179,7 +185,7 @@ class Resyncing {
       "volume.resync-start",
       `${map.name}: resyncs ${peer.node} from ${stampText(base)}, ${resync.changedBytes} bytes changed`,
     );
-    yield* this.copyAll((first) => this.scanChanged(first, hasLaterBlocks ? isMissing : null));
+    yield* this.copyAll((first) => this.scanChanged(first, hasLaterBlocks ? isBlockMissing : null));
     // Blocks that the mirror wrote in an abandoned history are still unknown.
     yield* this.caughtUp();
     yield* this.copyAll((first) => this.scanHeld(first, base, base));
@@ -199,7 +205,7 @@ class Resyncing {
     this.cut = window.newest;
     for (let first = 0; first < END_BLOCK; ) {
       const held = yield* this.scanHeld(first, this.base, LAST_STAMP);
-      for (const span of spansOf(held.ranges, byContent ? DATA_BLOCKS_MAX : SUMS_BLOCKS_MAX))
+      for (const span of coverWithSpans(held.ranges, byContent ? DATA_BLOCKS_MAX : SUMS_BLOCKS_MAX))
         if ((yield* this.select(span, isForeignTo(map), byContent)).length > 0) return true;
       // A mirror of release 0.2.0 scans no further than the volume's size.
       first = held.next > first ? held.next : END_BLOCK;
@@ -229,7 +235,7 @@ class Resyncing {
       node.releases.of(this.peer.node) ?? (yield* node.releases.probe(this.peer.node));
     if (release === "down") throw unavailable("it does not answer");
     const fields = { ...this.linked, base: this.base };
-    const call: Call =
+    const call: VolumeRpc =
       release === "old" || isForeign
         ? { kind: "volume.reset", ...fields }
         : { kind: "volume.rewind", ...fields, history: map.history };
@@ -263,7 +269,7 @@ class Resyncing {
       }
       const held = yield* this.scanHeld(first, NO_STAMP, LAST_STAMP);
       const inArea = intersection(held.ranges, [{ first, count: end - first }]);
-      for (const span of spansOf(inArea, SUMS_BLOCKS_MAX))
+      for (const span of coverWithSpans(inArea, SUMS_BLOCKS_MAX))
         for (const batch of batchesOf(yield* this.select(span, isLeftOver(dead)))) {
           const runs = batch.map((range) => ({ kind: HOLE, ...range, ...dead, body: NO_BODY }));
           yield* this.call({ kind: "volume.copy", ...this.linked, runs }, CALL_MS);
@@ -278,23 +284,27 @@ class Resyncing {
     while (this.peer.applied < newest) yield* sleep(this.owner.host, POLL_MS, "resync");
   }
 
-  private *scanChanged(first: number, wants: Wants | null): Task<Scanned | null> {
+  private *scanChanged(first: number, wants: BlockPredicate | null): Task<Scanned | null> {
     const { owner, resync } = this;
     const found = yield* scanClean(owner, this.parts.reads, first, this.base, this.cut);
     if (found === null || wants === null) return found;
-    const spans = spansOf(found.ranges, SUMS_BLOCKS_MAX);
+    const spans = coverWithSpans(found.ranges, SUMS_BLOCKS_MAX);
     const ranges = (yield* resync.tasks.all(spans.map((span) => this.select(span, wants)))).flat();
     const skippedBytes = (blocksIn(found.ranges) - blocksIn(ranges)) * BLOCK_BYTES;
     resync.changedBytes = Math.max(0, resync.changedBytes - skippedBytes);
     return { ranges, next: found.next };
   }
 
-  private *select({ first, count, parts }: Span, wants: Wants, byContent = false): Task<Range[]> {
+  private *select(
+    { first, count, parts }: BlockSpan,
+    wants: BlockPredicate,
+    byContent = false,
+  ): Task<BlockRange[]> {
     const { releases } = this.owner.node;
     const call = byContent
       ? ({ kind: "volume.hashes", ...this.linked, first, count } as const)
       : ({ kind: "volume.sums", ...this.linked, first, count, isDeep: false } as const);
-    const source = yield* this.parts.reads.ask(
+    const source = yield* this.parts.reads.callMirror(
       ({ applied, node }) =>
         applied >= this.cut && (!byContent || releases.keepsTrails(node) === true),
       (link) => ({ ...call, link }),
@@ -331,7 +341,7 @@ class Resyncing {
   }
 
   /** Copies batches until none is left. */
-  private *copy(batches: Iterator<Range[], undefined>): Task {
+  private *copy(batches: Iterator<BlockRange[], undefined>): Task {
     const { owner, peer, resync, size } = this;
     for (let ranges = batches.next().value; ranges !== undefined; ranges = batches.next().value) {
       const allowed = size.blocks;
@@ -369,7 +379,7 @@ class Resyncing {
     if (turnMs > nowMs) yield* sleep(host, Math.ceil(turnMs - nowMs), "resync");
   }
 
-  private *call(body: Call, timeoutMs: number): Task<Reply> {
+  private *call(body: VolumeRpc, timeoutMs: number): Task<VolumeReply> {
     const reply = yield* this.owner.node.calls.reply(this.peer.node, body, timeoutMs);
     if (reply.kind === "volume.failed") throw unavailable(reasonOf(reply));
     return reply;

@@ -4,17 +4,17 @@
  */
 import { DATA_BLOCKS_MAX } from "../../wire/volume-messages.ts";
 import { PAGE_BLOCKS } from "../mirror/table-page.ts";
-import type { Range } from "../runs.ts";
+import type { BlockRange } from "../runs.ts";
 
 /** A range that covers its `parts` and the short gaps between them. */
-export type Span = { first: number; count: number; readonly parts: Range[] };
+export type BlockSpan = { first: number; count: number; readonly parts: BlockRange[] };
 
 /** Groups ranges into batches that one read can carry. `blocksMax` is called for each batch. */
 export function* batchesOf(
-  ranges: readonly Range[],
+  ranges: readonly BlockRange[],
   blocksMax: () => number = () => DATA_BLOCKS_MAX,
-): Generator<Range[], undefined> {
-  let batch: Range[] = [];
+): Generator<BlockRange[], undefined> {
+  let batch: BlockRange[] = [];
   let room = 0;
   for (const { first, count } of ranges)
     for (let done = 0; done < count; ) {
@@ -31,8 +31,8 @@ export function* batchesOf(
 }
 
 /** Covers ranges, which may overlap, with ascending spans of at most `blocksMax` blocks. */
-export function spansOf(ranges: readonly Range[], blocksMax: number): Span[] {
-  const spans: Span[] = [];
+export function coverWithSpans(ranges: readonly BlockRange[], blocksMax: number): BlockSpan[] {
+  const spans: BlockSpan[] = [];
   let covered = 0;
   for (const range of ranges.toSorted((a, b) => a.first - b.first)) {
     const end = range.first + range.count;

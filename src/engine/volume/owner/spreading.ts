@@ -12,7 +12,7 @@ import { ADDED_REASON } from "../edits.ts";
 import { type MirrorRow, newMirror } from "../map.ts";
 import { nodesOf, sparesFor, spreadingMove } from "../placement.ts";
 import { commitEdit, type Editable } from "./editing.ts";
-import { idleMap, swapMap } from "./swap.ts";
+import { awaitIdleMap, swapMap } from "./swap.ts";
 
 /** A move must have been due for this many leases, so that an operator can finish naming the zones. */
 const SETTLE_FACTOR = 5;
@@ -24,7 +24,7 @@ const FAILURES_MAX = 6;
 const arrivingIn = ({ mirrors }: VolumeMap): MirrorRow | undefined =>
   mirrors.find((row) => displacedBy(row) !== null);
 
-export class Spreading {
+export class ZoneSpreader {
   private readonly owner: Editable;
   private isBusy = false; // a step of a move is running
   private lookedMs = 0; // when `tick` last checked for a step
@@ -84,11 +84,13 @@ export class Spreading {
     const { state } = this.owner;
     const { host, node } = state;
     const presences = yield* node.releases.survey();
-    yield* idleMap(state);
+    yield* awaitIdleMap(state);
     const { map } = state;
     const layout = host.layout();
     const spares = sparesFor(map, [], { maps: node.maps(), presences, places: layout.places });
-    const roomy = spares.filter((each) => node.releases.hasRoom(each, state.allocatedBytes() ?? 0));
+    const roomy = spares.filter((each) =>
+      node.releases.hasSpace(each, state.allocatedBytes() ?? 0),
+    );
     const move = this.isDue() ? spreadingMove(map, roomy, layout) : null;
     if (move === null) return;
     const mirrors = [...map.mirrors, newMirror(map, move.to, spreadReason(move.from))];
@@ -110,7 +112,7 @@ export class Spreading {
 
   private *end(): Task {
     const { state } = this.owner;
-    yield* idleMap(state);
+    yield* awaitIdleMap(state);
     const mirrors = state.map.mirrors.map((row) =>
       displacedBy(row) === null ? row : { ...row, reason: row.isClean ? "" : ADDED_REASON },
     );

@@ -7,21 +7,21 @@ import type { NodeId } from "../../base/ids.ts";
 import { hasZones, zoneOf } from "../../base/zones.ts";
 import { TaskScope } from "../../host/task.ts";
 import { BLOCK_BYTES, type VolumeMap, type VolumeMessage } from "../../wire/volume-messages.ts";
-import type { Calls } from "../calls.ts";
+import type { VolumeCalls } from "../calls.ts";
 import type { VolumeHost } from "../host.ts";
-import { type Chain, headChain, PLAIN, treeOf } from "../layers/tree.ts";
+import { headChain, type LayerChain, SINGLE_LAYER, treeOf } from "../layers/tree.ts";
 import { cleanNodes } from "../map.ts";
 import type { Mirror } from "../mirror/mirror.ts";
-import type { Releases } from "../releases.ts";
+import type { PeerReleases } from "../releases.ts";
 import { NO_STAMP, type Stamp } from "../stamp.ts";
 import { Peer } from "./peer.ts";
-import { type Share, Window } from "./window.ts";
+import { Window, type WindowShare } from "./window.ts";
 
 /** What an owner needs from its node. */
 export type OwnerNode = {
   readonly host: VolumeHost;
-  readonly calls: Calls;
-  readonly releases: Releases;
+  readonly calls: VolumeCalls;
+  readonly releases: PeerReleases;
   /** The bytes in the windows of all volumes. */
   readonly windows: { bytes: number };
   localMirror(name: string): Mirror | undefined;
@@ -47,7 +47,7 @@ export class OwnerState {
   readonly epoch: number;
   readonly tasks = new TaskScope(); // the tasks that stop when the epoch ends
   readonly window: Window;
-  readonly shares = new Set<Share>(); // each connected client's share of the window
+  readonly shares = new Set<WindowShare>(); // each connected client's share of the window
   readonly counters = {
     resent: 0, // transactions that were sent again
     late: 0, // acks of released transactions, or from an earlier attachment
@@ -69,7 +69,7 @@ export class OwnerState {
   /** When `proposed` was sent to Paxos, or when the Paxos leader last answered since. */
   leaderHeardMs = 0;
   /** The layers that clients read, from the one that they write to downwards. */
-  chain: Chain = headChain(PLAIN);
+  chain: LayerChain = headChain(SINGLE_LAYER);
   peers: Peer[] = []; // one for each of `map.mirrors`, in the same order
   /** The prefix that this epoch started from. */
   start: Stamp = NO_STAMP;

@@ -9,7 +9,7 @@ import { type Host, sleep, waitAtMost } from "../../host/host.ts";
 import { Future, type Task } from "../../host/task.ts";
 import type { Answer } from "../../wire/messages.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
-import { storedForm } from "../layers/tree.ts";
+import { storableTree } from "../layers/tree.ts";
 import type { OwnerState } from "./state.ts";
 
 /** A swap is sent again after this long, since the leader that got it may hang. */
@@ -18,13 +18,13 @@ const SWAP_MS = 1_000;
 const IDLE_POLL_MS = 2;
 
 /** Waits until no change of the map is in flight. */
-export function* idleMap(owner: OwnerState): Task {
+export function* awaitIdleMap(owner: OwnerState): Task {
   for (let waitMs = IDLE_POLL_MS; owner.proposed !== null; waitMs *= 2)
     yield* sleep(owner.host, Math.min(waitMs, owner.host.limits.tickMs), "map");
 }
 
 /** Asks Paxos to swap a map. Every attempt stays open, so none loses its place in a slow queue. */
-export function* askSwap(host: Pick<Host, "ask" | "timer">, map: VolumeMap): Task<Answer> {
+export function* requestSwap(host: Pick<Host, "ask" | "timer">, map: VolumeMap): Task<Answer> {
   const outcome = new Future<Answer>();
   for (let count = 0; !outcome.isDone; count++) {
     const answer = host.ask({ kind: "volume.swap", map });
@@ -55,10 +55,10 @@ export function* swapMap(owner: OwnerState, change: Partial<VolumeMap>): Task<bo
   owner.proposed = map;
   owner.leaderHeardMs = host.monotonicMs();
   owner.renewLease();
-  const stored = map.tree === undefined ? map : { ...map, tree: storedForm(map.tree) };
+  const stored = map.tree === undefined ? map : { ...map, tree: storableTree(map.tree) };
   const cancel = host.timer(SWAP_MS, "map", () => owner.tasks.run(watchLeader(owner, map)));
   for (;;) {
-    const answer = yield* askSwap(host, stored);
+    const answer = yield* requestSwap(host, stored);
     if (answer.kind === "volume.map") {
       cancel();
       const isOurs = answer.map?.session === map.session && answer.map.version === map.version;

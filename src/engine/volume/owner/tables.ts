@@ -5,17 +5,17 @@
 import type { Task } from "../../host/task.ts";
 import { AREA_BLOCKS, END_BLOCK } from "../../wire/volume-layers.ts";
 import { DATA_BLOCKS_MAX, UNKNOWN, type VolumeMessageOf } from "../../wire/volume-messages.ts";
-import type { Call, Reply } from "../calls.ts";
+import type { VolumeReply, VolumeRpc } from "../calls.ts";
 import { deadUpTo } from "../layers/tree.ts";
-import { SUMS_BLOCKS_MAX } from "../mirror/answers.ts";
+import { SUMS_BLOCKS_MAX } from "../mirror/query-queue.ts";
 import { kindAt, stampAt } from "../mirror/table-page.ts";
 import { TRAIL_LEVEL } from "../releases.ts";
-import { intersection, type Range } from "../runs.ts";
+import { type BlockRange, intersection } from "../runs.ts";
 import { compareStamps, laterStamp, type Stamp } from "../stamp.ts";
 import { Peer } from "./peer.ts";
-import { spansOf, wordsOf } from "./spans.ts";
+import { coverWithSpans, wordsOf } from "./spans.ts";
 import type { OwnerState } from "./state.ts";
-import { isSame } from "./verify.ts";
+import { isSameContent } from "./verify.ts";
 
 type Side = { readonly peer: Peer; readonly report: VolumeMessageOf<"volume.attached"> };
 type Pair = readonly [Side, Side];
@@ -48,7 +48,7 @@ export function* compareTables(
     const scanned = [{ first: from, count: first - from }];
     const changed = scans.flatMap(({ ranges }) => intersection(ranges, scanned));
     const found = yield* owner.tasks.all(
-      spansOf(changed, blocksMax).map((span) => differs(owner, pair, stamps, span, depth)),
+      coverWithSpans(changed, blocksMax).map((span) => differs(owner, pair, stamps, span, depth)),
     );
     const verdict = found.find((each) => each !== false);
     if (verdict !== undefined) return verdict;
@@ -61,7 +61,7 @@ function* differs(
   owner: OwnerState,
   pair: Pair,
   stamps: Stamps,
-  { first, count }: Range,
+  { first, count }: BlockRange,
   depth: Depth,
 ): Task<boolean | Peer> {
   const { map } = owner;
@@ -75,7 +75,7 @@ function* differs(
   const right = wordsOf(replies[1].entries);
   for (let index = 0; index < count; index++) {
     const isUnknown = kindAt(left, index) === UNKNOWN || kindAt(right, index) === UNKNOWN;
-    if (isUnknown || isSame(left, right, index)) continue;
+    if (isUnknown || isSameContent(left, right, index)) continue;
     const newest = laterStamp(stampAt(left, index), stampAt(right, index));
     // A mirror forgets the trims of blocks that no layer holds.
     const after = laterStamp(
@@ -91,13 +91,13 @@ function* differs(
   return false;
 }
 
-type Replied<Kind> = Extract<Reply, { kind: Kind }>;
+type Replied<Kind> = Extract<VolumeReply, { kind: Kind }>;
 
-function* askBoth<Kind extends Reply["kind"]>(
+function* askBoth<Kind extends VolumeReply["kind"]>(
   { node, host, tasks }: OwnerState,
   pair: Pair,
   kind: Kind,
-  callOn: (link: number) => Call,
+  callOn: (link: number) => VolumeRpc,
 ): Task<[Replied<Kind>, Replied<Kind>] | Peer> {
   const replies = yield* tasks.all(
     pair.map(({ peer, report }) =>

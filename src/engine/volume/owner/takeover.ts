@@ -10,22 +10,22 @@ import type { Task } from "../../host/task.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { layersAt } from "../layers/record.ts";
 import { answersNeeded, cleanReason, type MirrorRow, wasActivated, withEpoch } from "../map.ts";
-import type { Told } from "../mirror/trail.ts";
+import type { TrailReport } from "../mirror/trail.ts";
 import { compareStamps, earlierStamp, NO_STAMP, stampText } from "../stamp.ts";
 import {
+  type AttachedMirror,
   areInConflict,
-  askTrail,
   compareUnlessCovered,
+  fetchTrail,
   hasWholeTrail,
   NO_TRAIL,
-  type Witness,
 } from "./histories.ts";
 import type { Peer } from "./peer.ts";
 import type { OwnerState } from "./state.ts";
 import { swapMap } from "./swap.ts";
 
 /** Caches the trail that was fetched for each attach report. */
-const trails = new WeakMap<Witness["report"], Told>();
+const trails = new WeakMap<AttachedMirror["report"], TrailReport>();
 
 /** The wait for the remaining mirrors once enough have answered, which saves them a resync. */
 const STRAGGLER_MS = 750;
@@ -33,7 +33,7 @@ const POLL_MS = 10;
 const JOIN_MS = 5_000;
 
 /** Activates the epoch, and returns the mirrors that stay clean, or null if another owner came first. */
-export function* takeOver(owner: OwnerState): Task<readonly Witness[] | null> {
+export function* takeOver(owner: OwnerState): Task<readonly AttachedMirror[] | null> {
   const { host } = owner;
   for (let enoughMs: number | null = null; ; ) {
     yield* sleep(
@@ -84,7 +84,7 @@ export function missingSource(owner: OwnerState): string {
 }
 
 /** The mirrors whose answers count. Another incarnation than the map's proves nothing about flushes. */
-function answersOf({ peers, map, isForced }: OwnerState): Witness[] {
+function answersOf({ peers, map, isForced }: OwnerState): AttachedMirror[] {
   return peers.flatMap((peer, at) => {
     const { report } = peer;
     if (report === null) return [];
@@ -98,12 +98,15 @@ function answersOf({ peers, map, isForced }: OwnerState): Witness[] {
 }
 
 /** Fetches the trails, and drops silent mirrors. None is needed if the map records all that they have. */
-function* withTrails(owner: OwnerState, answers: readonly Witness[]): Task<readonly Witness[]> {
+function* withTrails(
+  owner: OwnerState,
+  answers: readonly AttachedMirror[],
+): Task<readonly AttachedMirror[]> {
   const areRecorded = answers.every((each) => compareStamps(each.report.top, each.recorded) <= 0);
   if (owner.isForced || answers.length < 2 || areRecorded) return answers;
-  function* reported(each: Witness): Task<Witness[]> {
+  function* reported(each: AttachedMirror): Task<AttachedMirror[]> {
     const { peer, report } = each;
-    const trail = trails.get(report) ?? (yield* askTrail(owner, peer, report, 0));
+    const trail = trails.get(report) ?? (yield* fetchTrail(owner, peer, report, 0));
     if (trail === null) return [];
     trails.set(report, trail);
     return [{ ...each, trail }];
@@ -112,7 +115,10 @@ function* withTrails(owner: OwnerState, answers: readonly Witness[]): Task<reado
 }
 
 /** Compares block tables where that is needed, and drops the mirrors that do not answer. */
-function* withTables(owner: OwnerState, answers: readonly Witness[]): Task<readonly Witness[]> {
+function* withTables(
+  owner: OwnerState,
+  answers: readonly AttachedMirror[],
+): Task<readonly AttachedMirror[]> {
   if (owner.isForced) return answers;
   const silent = yield* owner.tasks.all(
     answers.flatMap((one, at) =>
@@ -123,14 +129,20 @@ function* withTables(owner: OwnerState, answers: readonly Witness[]): Task<reado
 }
 
 /** If there are two histories, leaves out the mirrors that may have either. */
-function withSides(owner: OwnerState, answers: readonly Witness[]): readonly Witness[] {
+function withSides(
+  owner: OwnerState,
+  answers: readonly AttachedMirror[],
+): readonly AttachedMirror[] {
   const sided = answers.filter((one) => answers.some((other) => areInConflict(owner, one, other)));
   return owner.isForced || sided.length === 0 ? answers : sided;
 }
 
 /** The mirrors that could be the source if all had one history, the best first. */
-function candidatesOf({ map, isForced }: OwnerState, answers: readonly Witness[]): Witness[] {
-  const newestFirst = (a: Witness, b: Witness): number =>
+function candidatesOf(
+  { map, isForced }: OwnerState,
+  answers: readonly AttachedMirror[],
+): AttachedMirror[] {
+  const newestFirst = (a: AttachedMirror, b: AttachedMirror): number =>
     compareStamps(b.report.prefix, a.report.prefix) || compareStamps(b.report.top, a.report.top);
   const sorted = answers.toSorted(newestFirst);
   if (isForced) return sorted;
@@ -139,7 +151,7 @@ function candidatesOf({ map, isForced }: OwnerState, answers: readonly Witness[]
 }
 
 /** Picks the source. Its history needs enough mirrors that agree, and more than any other has. */
-function sourceOf(owner: OwnerState, answers: readonly Witness[]): Witness | null {
+function sourceOf(owner: OwnerState, answers: readonly AttachedMirror[]): AttachedMirror | null {
   const { map, isForced } = owner;
   const candidates = candidatesOf(owner, answers);
   if (isForced) return candidates[0] ?? null;
@@ -155,7 +167,7 @@ function sourceOf(owner: OwnerState, answers: readonly Witness[]): Witness | nul
 }
 
 /** Declares a forced source complete, although it may be damaged or in the middle of a resync. */
-function* joined({ node, map }: OwnerState, { peer, report }: Witness): Task<boolean> {
+function* joined({ node, map }: OwnerState, { peer, report }: AttachedMirror): Task<boolean> {
   const call = {
     kind: "volume.join",
     volume: map.id,
@@ -168,16 +180,16 @@ function* joined({ node, map }: OwnerState, { peer, report }: Witness): Task<boo
 
 function* activate(
   owner: OwnerState,
-  answers: readonly Witness[],
-  source: Witness,
+  answers: readonly AttachedMirror[],
+  source: AttachedMirror,
   layers: Partial<VolumeMap>,
-): Task<readonly Witness[] | null> {
+): Task<readonly AttachedMirror[] | null> {
   const { map, isForced, epoch } = owner;
   const { prefix: start, top } = source.report;
   const hasFlushed = compareStamps(start, map.flushed) >= 0;
   invariant(isForced || hasFlushed, "the source of a takeover has every flushed write");
   // Blocks after the source's prefix are part of the volume from now on, so the others need them.
-  const isEqual = ({ report }: Witness): boolean =>
+  const isEqual = ({ report }: AttachedMirror): boolean =>
     compareStamps(report.prefix, start) === 0 &&
     compareStamps(report.top, start) === 0 &&
     compareStamps(top, start) === 0;

@@ -6,15 +6,15 @@
 import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
 import { DATA, UNKNOWN } from "../../wire/volume-messages.ts";
-import { type Call, type Reply, reasonOf } from "../calls.ts";
+import { reasonOf, type VolumeReply, type VolumeRpc } from "../calls.ts";
 import { endOf } from "../layers/tree.ts";
-import { SUMS_BLOCKS_MAX } from "../mirror/answers.ts";
+import { SUMS_BLOCKS_MAX } from "../mirror/query-queue.ts";
 import { compareAt, kindAt, stampAt, sumAt } from "../mirror/table-page.ts";
-import { addBlock, blocksIn, type Range, sumsMatch } from "../runs.ts";
+import { addBlock, type BlockRange, blocksIn, sumsMatch } from "../runs.ts";
 import { LAST_STAMP, NO_STAMP, type Stamp } from "../stamp.ts";
 import type { Peer } from "./peer.ts";
 import { repairOn } from "./reads.ts";
-import { batchesOf, type Span, spansOf, wordsOf } from "./spans.ts";
+import { type BlockSpan, batchesOf, coverWithSpans, wordsOf } from "./spans.ts";
 import type { OwnerState } from "./state.ts";
 
 /** A deep comparison reads 4 MiB a call on each mirror, and about 16 MiB a region. */
@@ -27,10 +27,10 @@ export type Comparison = {
   readonly isDeep: boolean;
   readonly repairs: boolean;
 };
-export type Compared = {
+export type RegionComparison = {
   /** The first block that is not compared yet. */
   readonly next: number;
-  readonly differing: readonly Range[];
+  readonly differing: readonly BlockRange[];
   readonly repaired: number;
   /** Blocks of which none of these mirrors has a good copy. */
   readonly lost: number;
@@ -43,7 +43,7 @@ export function* compareRegion(
   owner: OwnerState,
   peers: readonly Peer[],
   { first, isDeep, repairs }: Comparison,
-): Task<Compared> {
+): Task<RegionComparison> {
   const settled = { epoch: owner.epoch, seq: owner.window.released };
   const unfenced = { volume: owner.map.id, link: 0 };
   const scan = { ...unfenced, first, after: NO_STAMP, upTo: LAST_STAMP };
@@ -53,9 +53,9 @@ export function* compareRegion(
   const written = scans
     .flatMap(({ ranges }) => ranges)
     .map((range) => ({ first: range.first, count: Math.min(range.count, next - range.first) }));
-  const spans: Span[] = [];
+  const spans: BlockSpan[] = [];
   let readBlocks = 0;
-  for (const span of spansOf(written, isDeep ? DEEP_BLOCKS : SUMS_BLOCKS_MAX)) {
+  for (const span of coverWithSpans(written, isDeep ? DEEP_BLOCKS : SUMS_BLOCKS_MAX)) {
     if (isDeep && readBlocks >= DEEP_REGION_BLOCKS) {
       next = span.first;
       break;
@@ -68,7 +68,7 @@ export function* compareRegion(
       callAll(owner, peers, { kind: "volume.sums", ...unfenced, first: from, count, isDeep }),
     ),
   );
-  const total = { next, differing: [] as Range[], repaired: 0, lost: 0 };
+  const total = { next, differing: [] as BlockRange[], repaired: 0, lost: 0 };
   for (const [at, span] of spans.entries()) {
     const tables = checked(owner, peers, replies[at] ?? [], "volume.entries").map(
       ({ entries }, index): Table => ({ peer: peers[index] as Peer, words: wordsOf(entries) }),
@@ -81,18 +81,22 @@ export function* compareRegion(
   return total;
 }
 
-const callAll = ({ node, tasks }: OwnerState, peers: readonly Peer[], call: Call): Task<Reply[]> =>
+const callAll = (
+  { node, tasks }: OwnerState,
+  peers: readonly Peer[],
+  call: VolumeRpc,
+): Task<VolumeReply[]> =>
   tasks.all(peers.map((peer) => node.calls.reply(peer.node, call, CALL_MS)));
 
 /** Throws UNAVAILABLE unless every mirror gave a reply of this kind. */
-function checked<Kind extends Reply["kind"]>(
+function checked<Kind extends VolumeReply["kind"]>(
   { map }: OwnerState,
   peers: readonly Peer[],
-  replies: readonly Reply[],
+  replies: readonly VolumeReply[],
   kind: Kind,
-): Extract<Reply, { kind: Kind }>[] {
+): Extract<VolumeReply, { kind: Kind }>[] {
   return replies.map((reply, at) => {
-    if (reply.kind === kind) return reply as Extract<Reply, { kind: Kind }>;
+    if (reply.kind === kind) return reply as Extract<VolumeReply, { kind: Kind }>;
     const mirror = `mirror ${peers[at]?.node} of ${map.name}`;
     throw new EngineError("UNAVAILABLE", `${mirror}: ${reasonOf(reply)}`);
   });
@@ -102,9 +106,9 @@ function checked<Kind extends Reply["kind"]>(
 function* compareTables(
   owner: OwnerState,
   tables: readonly Table[],
-  { first, count }: Range,
+  { first, count }: BlockRange,
   { settled, repairs }: { settled: Stamp; repairs: boolean },
-): Task<Omit<Compared, "next">> {
+): Task<Omit<RegionComparison, "next">> {
   const differing: { first: number; count: number }[] = [];
   /** The ranges to copy, keyed by the mirror that has them and then by the one that lacks them. */
   const copies = new Map(
@@ -115,14 +119,15 @@ function* compareTables(
   );
   let lost = 0;
   for (let index = 0; index < count; index++) {
-    if (tables.every(({ words }) => isSame(words, (tables[0] as Table).words, index))) continue;
+    if (tables.every(({ words }) => isSameContent(words, (tables[0] as Table).words, index)))
+      continue;
     if (tables.some(({ words }) => compareAt(words, index, settled) > 0)) continue;
     addBlock(differing, first + index);
     const best = newestGood(tables, index);
     if (best === null) lost++;
     else
       for (const to of tables)
-        if (!isSame(to.words, best.words, index))
+        if (!isSameContent(to.words, best.words, index))
           addBlock(copies.get(best)?.get(to) ?? [], first + index);
   }
   const repaired = new Set<number>();
@@ -135,7 +140,7 @@ function* compareTables(
 }
 
 /** Whether two entries have equal content. A hole equals zeros, and an unknown block equals nothing. */
-export function isSame(a: Uint32Array, b: Uint32Array, index: number): boolean {
+export function isSameContent(a: Uint32Array, b: Uint32Array, index: number): boolean {
   const [left, right] = [kindAt(a, index), kindAt(b, index)];
   if (left === UNKNOWN || right === UNKNOWN) return false;
   return left === DATA || right === DATA
@@ -149,7 +154,7 @@ function newestGood(tables: readonly Table[], index: number): Table | null {
     tables.every(({ words }) => compareAt(words, index, stampAt(table.words, index)) <= 0);
   const good = tables.filter((table) => kindAt(table.words, index) !== UNKNOWN && isNewest(table));
   const votes = (table: Table): number =>
-    good.filter(({ words }) => isSame(words, table.words, index)).length;
+    good.filter(({ words }) => isSameContent(words, table.words, index)).length;
   return good.toSorted((a, b) => votes(b) - votes(a))[0] ?? null;
 }
 
@@ -158,8 +163,8 @@ function* copyBetween(
   owner: OwnerState,
   from: Peer,
   to: Peer,
-  ranges: readonly Range[],
-): Task<readonly Range[]> {
+  ranges: readonly BlockRange[],
+): Task<readonly BlockRange[]> {
   const { map, node } = owner;
   if (!from.isReadable || !to.isReadable) return [];
   const reply = yield* node.calls.reply(

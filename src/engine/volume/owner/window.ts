@@ -10,14 +10,14 @@ import type { BufferPool } from "../buffer-pool.ts";
 import { type Client, WRITE_BLOCKS_MAX } from "../disk.ts";
 import { BEHIND_FACTOR, type VolumeHost, type VolumeLimits } from "../host.ts";
 import { type LanePlace, TALLY } from "../lanes.ts";
-import { overlaps, type Range } from "../runs.ts";
+import { type BlockRange, overlaps } from "../runs.ts";
 
 /** A client's part of the window. `isSlowed` says that one of its writes waits for admission. */
-export type Share = { readonly client: Client; bytes: number; isSlowed: boolean };
+export type WindowShare = { readonly client: Client; bytes: number; isSlowed: boolean };
 
 export type Txn = {
   readonly run: BlockRun; // the blocks, with their stamp and data
-  readonly share: Share; // the client that is charged
+  readonly share: WindowShare; // the client that is charged
   readonly bytes: number; // the charge, from `costOf`
   /** The bytes of all transactions of this epoch up to and including this one. */
   readonly endBytes: number;
@@ -30,7 +30,7 @@ export type Txn = {
 /** What a transaction and each of its blocks cost in memory, beside the body. */
 const TXN_BYTES = 256;
 const INDEX_BYTES = 32;
-export const costOf = (count: number, body: Uint8Array): number =>
+export const txnCost = (count: number, body: Uint8Array): number =>
   TXN_BYTES + count * INDEX_BYTES + body.length;
 /** The most transactions that a window can hold. */
 export const txnsMaxOf = ({ windowBytes }: VolumeLimits): number =>
@@ -78,19 +78,19 @@ export class Window {
     return this.newest - this.released;
   }
 
-  fits(share: Share, bytes: number): boolean {
+  fits(share: WindowShare, bytes: number): boolean {
     const allowedBytes = Math.max(FLOOR_BYTES, bytes) + Math.max(0, this.freeBytes());
     return this.bytes + bytes <= this.limits.windowBytes && share.bytes + bytes <= allowedBytes;
   }
 
   /** Whether a quarter of the window is free to share, as it is while only one client writes. */
-  isRoomy(): boolean {
+  hasHeadroom(): boolean {
     return this.freeBytes() >= this.limits.windowBytes / 4;
   }
 
-  add(run: BlockRun, share: Share, nowMs: number): Txn {
+  add(run: BlockRun, share: WindowShare, nowMs: number): Txn {
     invariant(run.seq === this.newest + 1, "transactions enter the window in order");
-    const bytes = costOf(run.count, run.body);
+    const bytes = txnCost(run.count, run.body);
     this.bytes += bytes;
     this.node.bytes += bytes;
     share.bytes += bytes;
@@ -122,7 +122,7 @@ export class Window {
   }
 
   /** The transactions that overlap a range, in no order. Some may be left out or repeated if others replace them. */
-  runsIn(range: Range): BlockRun[] {
+  runsIn(range: BlockRange): BlockRun[] {
     if (this.count <= range.count)
       return this.all().flatMap(({ run }) => (overlaps(run, range) ? [run] : []));
     const runs: BlockRun[] = [];

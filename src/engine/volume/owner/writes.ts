@@ -11,18 +11,18 @@ import type { IoError, Write } from "../disk.ts";
 import type { VolumeLimits } from "../host.ts";
 import { recordRun } from "../layers/record.ts";
 import { startOf } from "../layers/tree.ts";
-import type { Views } from "../layers/views.ts";
+import type { LayerViews } from "../layers/views.ts";
 import { dataOffset, fillSums, overlaps, rangeText } from "../runs.ts";
 import { stampText } from "../stamp.ts";
-import { type Answers, isOverdue, type Need } from "./answers.ts";
 import type { Peer } from "./peer.ts";
-import type { Reads } from "./reads.ts";
+import { isOverdue, type PendingReplies, type ReplyCondition } from "./pending-replies.ts";
+import type { OwnerReads } from "./reads.ts";
 import type { Replicator } from "./replicator.ts";
 import type { OwnerState } from "./state.ts";
-import { costOf, type Share } from "./window.ts";
+import { txnCost, type WindowShare } from "./window.ts";
 
 type Waiting = {
-  readonly share: Share;
+  readonly share: WindowShare;
   readonly write: Write;
   /**
    * For the owner's own write, which uses the mirrors' block numbers: whether it is still wanted. Null
@@ -36,20 +36,20 @@ type Waiting = {
   origin: "unasked" | "asking" | "asked";
 };
 type Parts = {
-  readonly answers: Answers;
-  readonly reads: Reads;
-  readonly views: Views;
+  readonly answers: PendingReplies;
+  readonly reads: OwnerReads;
+  readonly views: LayerViews;
   readonly replicator: Replicator;
 };
 
-const roomOf = (peer: Peer): number => peer.roomBytes;
+const freeBytesOfPeer = (peer: Peer): number => peer.roomBytes;
 const isNearlyFull = (roomBytes: number, { windowBytes }: VolumeLimits): boolean =>
   roomBytes < 4 * windowBytes;
 
 /** Clients may get this far ahead of a write quorum, which is a few seconds of its work. */
 const SEND_WINDOWS_AHEAD = 16;
 
-export class Writes {
+export class OwnerWrites {
   /** A callback for each transaction of a client. */
   watcher: ((run: BlockRun) => void) | null = null;
   private readonly owner: OwnerState;
@@ -73,13 +73,13 @@ export class Writes {
   takesLongOnes(): boolean {
     const { window, peers, host } = this.owner;
     return (
-      window.isRoomy() &&
+      window.hasHeadroom() &&
       peers.every((peer) => !peer.holds || !isNearlyFull(peer.roomBytes, host.limits))
     );
   }
 
   /** Admits, fails or queues a write. Returns false if it was queued. */
-  submit(share: Share, write: Write, isWanted: Waiting["isWanted"] = null): boolean {
+  submit(share: WindowShare, write: Write, isWanted: Waiting["isWanted"] = null): boolean {
     const hasEdges = write.keepHead + write.keepTail > 0;
     const entry: Waiting = {
       share,
@@ -99,13 +99,13 @@ export class Writes {
    * Writes the map's tree into the volume, unless that was done. On a full disk it is left for
    * later, because it would hold up the trims behind it. Returns false if the window has no room.
    */
-  record(share: Share, isRepeated = false): boolean {
+  record(share: WindowShare, isRepeated = false): boolean {
     const { owner } = this;
     const { map, window, host } = owner;
     if (map.tree === undefined || (map.tree === this.recorded && !isRepeated)) return true;
-    if (owner.quorumOf(roomOf) <= 0) return true;
+    if (owner.quorumOf(freeBytesOfPeer) <= 0) return true;
     const run = recordRun(map, map.tree, { epoch: owner.epoch, seq: window.newest + 1 });
-    if (!window.fits(share, costOf(run.count, run.body))) return false;
+    if (!window.fits(share, txnCost(run.count, run.body))) return false;
     this.recorded = map.tree;
     window.add(run, share, host.monotonicMs()).isAnswered = true;
     this.parts.replicator.plan(false);
@@ -129,7 +129,7 @@ export class Writes {
     }
   }
 
-  forget(share: Share): void {
+  forget(share: WindowShare): void {
     this.waiting = this.waiting.filter((entry) => entry.share !== share);
   }
 
@@ -144,14 +144,14 @@ export class Writes {
     const { owner } = this;
     const { write, share } = entry;
     const { window } = owner;
-    const bytes = costOf(write.count, write.body);
-    const roomBytes = owner.quorumOf(roomOf);
+    const bytes = txnCost(write.count, write.body);
+    const roomBytes = owner.quorumOf(freeBytesOfPeer);
     if (entry.isWanted?.() === false) return fail(write, "EPERM");
     if (owner.phase !== "active" || roomBytes < 0) return false;
     if (!this.record(share) || !window.fits(share, bytes)) return false;
     if (this.isFarAhead()) return false;
     for (const peer of owner.peers) if (peer.isBehind && peer.holds) return false;
-    if (write.kind !== HOLE && !this.hasRoom(entry, bytes, roomBytes)) {
+    if (write.kind !== HOLE && !this.hasSpace(entry, bytes, roomBytes)) {
       const isStuck = owner.quorumOf((peer) => (peer.isFull ? -1 : 0)) < 0;
       return (window.count === 0 || isStuck) && fail(write, "ENOSPC");
     }
@@ -174,7 +174,7 @@ export class Writes {
   }
 
   /** Whether the mirrors have space for a write. With any free space, they take overwrites one at a time. */
-  private hasRoom(entry: Waiting, bytes: number, roomBytes: number): boolean {
+  private hasSpace(entry: Waiting, bytes: number, roomBytes: number): boolean {
     const { window } = this.owner;
     const { write } = entry;
     const zeroBytes = window.zeroBytes + (write.kind === ZERO ? write.count * BLOCK_BYTES : 0);
@@ -190,7 +190,7 @@ export class Writes {
   }
 
   /** On a nearly full disk a write is answered only when it is applied, so ENOSPC reaches its client. */
-  private needOf({ kind }: Write, roomBytes: number): Need {
+  private needOf({ kind }: Write, roomBytes: number): ReplyCondition {
     const { map, host } = this.owner;
     if (map.answer === "durable") return "durable";
     return map.answer === "applied" || kind === ZERO || isNearlyFull(roomBytes, host.limits)
@@ -198,7 +198,7 @@ export class Writes {
       : "lease";
   }
 
-  private admit(entry: Waiting, need: Need): void {
+  private admit(entry: Waiting, need: ReplyCondition): void {
     const { owner } = this;
     const { window, host, map } = owner;
     const { answers, replicator } = this.parts;

@@ -28,7 +28,7 @@ export function* commandOwner(
   for (;;) {
     const map = node.maps().find((each) => each.name === name) ?? (yield* findMap(node, name));
     node.wake(map);
-    const reply = yield* askOwner(
+    const reply = yield* tryOwnerCommand(
       node,
       map,
       command,
@@ -49,7 +49,7 @@ export function* findMap(node: VolumeNode, name: string): Task<VolumeMap> {
   const found = maps.find((map) => map.name === name);
   if (found !== undefined) return found;
   // Only a quorum read can prove that the volume does not exist.
-  const listed = yield* askPaxos(
+  const listed = yield* callPaxos(
     node,
     { kind: "volume.list", local: false, stored: [] },
     "volume.maps",
@@ -68,7 +68,7 @@ export function* findMap(node: VolumeNode, name: string): Task<VolumeMap> {
 }
 
 /** The owner's result, or why there is none. Throws the owner's error. */
-export function* askOwner(
+export function* tryOwnerCommand(
   { calls }: VolumeNode,
   map: VolumeMap,
   command: OwnerCommand,
@@ -87,7 +87,7 @@ export function* askOwner(
 export const noOwnerReason = (map: VolumeMap, why: string): string =>
   `it has no owner (${why}); a takeover needs a Paxos quorum and the clean mirrors (${cleanNodes(map).join(", ")})`;
 
-export function* askPaxos<Kind extends Answer["kind"]>(
+export function* callPaxos<Kind extends Answer["kind"]>(
   { host }: VolumeNode,
   request: WireRequest,
   kind: Kind,

@@ -7,14 +7,14 @@ import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import { END_BLOCK } from "../../wire/volume-layers.ts";
 import { DATA_BLOCKS_MAX, type VolumeMessageOf } from "../../wire/volume-messages.ts";
-import { failed, type Reply } from "../calls.ts";
+import { type VolumeReply, volumeFailed } from "../calls.ts";
 import type { MirrorHost } from "../host.ts";
 import { blocksIn } from "../runs.ts";
 import type { OpenMirror } from "./attachment.ts";
 import { entriesOf, extentsOf, hashesOf, prefetchTable, runsOf, scan } from "./queries.ts";
 import type { BlockStore } from "./store.ts";
 
-export type Query = VolumeMessageOf<
+export type MirrorQuery = VolumeMessageOf<
   "volume.read" | "volume.extents" | "volume.sums" | "volume.hashes" | "volume.scan"
 >;
 
@@ -25,11 +25,11 @@ const AT_ONCE_MAX = 32;
 /** A task that answers from the cache yields to the event loop after this long. */
 const TURN_MS = 5;
 
-export class Answers {
+export class QueryQueue {
   private readonly host: MirrorHost;
   /** The link of the mirror's attachment. */
   private readonly linkOf: () => number | undefined;
-  private readonly waiting: { from: NodeId; query: Query }[] = [];
+  private readonly waiting: { from: NodeId; query: MirrorQuery }[] = [];
   private open: OpenMirror | null = null;
   private runningCount = 0; // the tasks that take queries from `waiting`
 
@@ -38,9 +38,9 @@ export class Answers {
     this.linkOf = linkOf;
   }
 
-  add(from: NodeId, query: Query): void {
+  add(from: NodeId, query: MirrorQuery): void {
     if (this.waiting.length >= WAITING_MAX)
-      this.host.send(from, failed(query.call, "too many reads are waiting"));
+      this.host.send(from, volumeFailed(query.call, "too many reads are waiting"));
     else this.waiting.push({ from, query });
     this.startMore();
   }
@@ -54,7 +54,7 @@ export class Answers {
 
   refuseAll(reason: string): void {
     for (const { from, query } of this.waiting.splice(0))
-      this.host.send(from, failed(query.call, reason));
+      this.host.send(from, volumeFailed(query.call, reason));
   }
 
   private startMore(): void {
@@ -75,7 +75,10 @@ export class Answers {
       const refusal = isFenced
         ? "not attached"
         : "the range is too long or ends outside the volume";
-      host.send(from, isValid && !isFenced ? answer(store, query) : failed(query.call, refusal));
+      host.send(
+        from,
+        isValid && !isFenced ? answer(store, query) : volumeFailed(query.call, refusal),
+      );
       if (host.monotonicMs() < untilMs || this.waiting.length === 0) continue;
       yield* sleep(host, 0, "read");
       untilMs = host.monotonicMs() + TURN_MS;
@@ -84,7 +87,7 @@ export class Answers {
   }
 }
 
-function isWithin(query: Query): boolean {
+function isWithin(query: MirrorQuery): boolean {
   if (query.kind === "volume.scan") return true;
   const ranges = query.kind === "volume.read" ? query.ranges : [query];
   const blocksMax = {
@@ -98,7 +101,7 @@ function isWithin(query: Query): boolean {
   );
 }
 
-function* prefetch(store: BlockStore, query: Query): Task {
+function* prefetch(store: BlockStore, query: MirrorQuery): Task {
   if (query.kind === "volume.scan") yield* prefetchTable(store, query.first, query.after);
   else if (query.kind === "volume.read") yield* store.prefetch(query.ranges);
   else if (query.kind === "volume.hashes" || (query.kind === "volume.sums" && query.isDeep))
@@ -106,7 +109,7 @@ function* prefetch(store: BlockStore, query: Query): Task {
   else yield* prefetchTable(store, query.first, null, query.first + query.count);
 }
 
-function answer(store: BlockStore, query: Query): Reply {
+function answer(store: BlockStore, query: MirrorQuery): VolumeReply {
   const { call } = query;
   if (query.kind === "volume.scan")
     return { kind: "volume.ranges", call, ...scan(store, query.first, query.after, query.upTo) };

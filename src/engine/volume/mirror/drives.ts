@@ -10,7 +10,7 @@ import type { MirrorHost, VolumeHost } from "../host.ts";
 import { MirrorBudget } from "./budget.ts";
 
 /** A data disk that can hold mirrors. */
-export type Home = {
+export type MirrorDrive = {
   readonly disk: DataDisk;
   readonly host: MirrorHost;
   readonly budget: MirrorBudget;
@@ -35,13 +35,16 @@ export const hostOn = (host: Omit<MirrorHost, "files">, files: Files): MirrorHos
 });
 
 /** Resolves when `work` does, or when one of its disks is lost, since it may then never end. */
-export function unlessLost(work: Future<unknown>, ...homes: readonly Home[]): Future<unknown> {
+export function unlessLost(
+  work: Future<unknown>,
+  ...homes: readonly MirrorDrive[]
+): Future<unknown> {
   const apart = homes.filter(({ disk }) => disk.isApart);
   return apart.length === 0 ? work : whenAny([work, ...apart.map(({ lost }) => lost)]);
 }
 
-export class Homes {
-  all: readonly Home[] = [];
+export class MirrorDrives {
+  all: readonly MirrorDrive[] = [];
   private readonly host: VolumeHost;
   private readonly budgets: MirrorBudget[] = [];
 
@@ -50,7 +53,7 @@ export class Homes {
   }
 
   /** Updates the list of disks from the host, and returns the new ones. `close` must close a removed disk's mirrors. */
-  follow(close: (home: Home) => void): Home[] {
+  follow(close: (home: MirrorDrive) => void): MirrorDrive[] {
     const { host, budgets, all: before } = this;
     const disks = host.disks.all;
     const gone = before.filter(({ disk }) => !disks.includes(disk));
@@ -61,7 +64,7 @@ export class Homes {
     }
     const added = disks
       .filter((disk) => !before.some((home) => home.disk === disk))
-      .map((disk): Home => {
+      .map((disk): MirrorDrive => {
         const own = hostOn(host, disk.files);
         const budget = new MirrorBudget(own, disk.slot, budgets);
         return { disk, host: own, budget, lost: new Future() };
@@ -72,10 +75,11 @@ export class Homes {
   }
 
   /** Picks the disk where a new mirror gets the most free space. Volumes are thin, so no size helps. */
-  best(roomBytesMin = Number.NEGATIVE_INFINITY): Home | undefined {
+  best(roomBytesMin = Number.NEGATIVE_INFINITY): MirrorDrive | undefined {
     const taking = this.all.filter(({ disk }) => disk.takesNew);
-    const shareOf = ({ budget }: Home): number => budget.roomBytes() / (budget.mirrorCount + 1);
-    const lowOf = ({ disk }: Home): number => Number(isLowOnInodes(disk.files.space()));
+    const shareOf = ({ budget }: MirrorDrive): number =>
+      budget.roomBytes() / (budget.mirrorCount + 1);
+    const lowOf = ({ disk }: MirrorDrive): number => Number(isLowOnInodes(disk.files.space()));
     return taking
       .filter(({ budget }) => budget.roomBytes() >= roomBytesMin)
       .sort((a, b) => lowOf(a) - lowOf(b) || shareOf(b) - shareOf(a))[0];

@@ -16,7 +16,7 @@ const RETRY_MS = 1_000;
 /** A mirror's backpressure report. A `roomBytes` of 1 allows only overwrites of allocated blocks. */
 export type Pressure = { roomBytes: number; isBehind: boolean; allocatedBlocks: number };
 
-export class Upkeep {
+export class CheckpointScheduler {
   readonly dead: DeadExtents;
   private readonly store: BlockStore;
   private readonly tasks: TaskScope;
@@ -66,7 +66,7 @@ export class Upkeep {
   tick(nowMs: number, done: () => void): void {
     const { journal, table, host, budget } = this.store;
     const { checkpointBytes, checkpointIdleMs, segmentBytes, reserveBytes } = host.limits;
-    journal.vouch();
+    journal.recordSynced();
     if (budget.isExceeded(table)) budget.addHeadroom();
     if (this.idle.end !== journal.contentEnd)
       this.idle = { end: journal.contentEnd, sinceMs: nowMs };
@@ -81,8 +81,8 @@ export class Upkeep {
     const bytes = journal.end - journal.start;
     const roomBytes = budget.roomBytes() - reserveBytes / 2;
     const shrinks = journal.hasGrown && (isIdle || roomBytes < segmentBytes);
-    // The space for `owedBlocks` is counted but not allocated, so other data could still take it.
-    const pendingBytes = Math.max(bytes, table.owedBlocks * BLOCK_BYTES);
+    // The space for `pendingBlocks` is counted but not allocated, so other data could still take it.
+    const pendingBytes = Math.max(bytes, table.pendingBlocks * BLOCK_BYTES);
     const isDue =
       isIdle ||
       this.dead.isDue ||

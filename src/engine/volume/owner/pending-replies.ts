@@ -3,29 +3,33 @@
  * transaction. The lease is checked when answering, so an owner that was paused sends no stale reply. A
  * request that runs out of time fails, but its transaction is still driven to every mirror.
  */
-import type { Done, IoError } from "../disk.ts";
+import type { IoDone, IoError } from "../disk.ts";
 import type { Peer } from "./peer.ts";
 import type { OwnerState } from "./state.ts";
 
-export type Need = "lease" | "applied" | "durable";
-type Waiting = { readonly seq: number; readonly sinceMs: number; readonly done: Done };
+export type ReplyCondition = "lease" | "applied" | "durable";
+type Waiting = { readonly seq: number; readonly sinceMs: number; readonly done: IoDone };
 
-const NEEDS: readonly Need[] = ["lease", "applied", "durable"];
+const NEEDS: readonly ReplyCondition[] = ["lease", "applied", "durable"];
 const appliedOf = (peer: Peer): number => peer.applied;
 const durableOf = (peer: Peer): number => peer.durable;
 const mayBeSource = (peer: Peer): boolean => peer.isClean || peer.isJoining;
 const lacksTrail = (peer: Peer): boolean => !peer.keepsTrail && mayBeSource(peer);
 
-export class Answers {
+export class PendingReplies {
   private readonly owner: OwnerState;
   /** The waiting requests of each need, in the order of `seq`. */
-  private readonly waiting: Record<Need, Waiting[]> = { lease: [], applied: [], durable: [] };
+  private readonly waiting: Record<ReplyCondition, Waiting[]> = {
+    lease: [],
+    applied: [],
+    durable: [],
+  };
 
   constructor(owner: OwnerState) {
     this.owner = owner;
   }
 
-  when(need: Need, seq: number, done: Done): void {
+  when(need: ReplyCondition, seq: number, done: IoDone): void {
     const { owner } = this;
     if (need === "durable") owner.syncTo = Math.max(owner.syncTo, seq);
     if (this.owner.hasLease() && seq <= this.reached(need)) this.answer(need, seq, done);
@@ -55,14 +59,18 @@ export class Answers {
       this.fail(need, "EIO", ({ sinceMs }) => isOverdue(this.owner, sinceMs, nowMs));
   }
 
-  private fail(need: Need, error: IoError, isFailed: (waiting: Waiting) => boolean): void {
+  private fail(
+    need: ReplyCondition,
+    error: IoError,
+    isFailed: (waiting: Waiting) => boolean,
+  ): void {
     const failed = this.waiting[need].filter(isFailed);
     if (failed.length === 0) return;
     this.waiting[need] = this.waiting[need].filter((each) => !isFailed(each));
     for (const { done } of failed) done(error);
   }
 
-  private reached(need: Need): number {
+  private reached(need: ReplyCondition): number {
     if (need === "lease") return Number.POSITIVE_INFINITY;
     const { owner } = this;
     if (need === "applied") return owner.spreadQuorumOf(appliedOf);
@@ -72,7 +80,7 @@ export class Answers {
     return Math.min(durable, ...owner.peers.filter(mayBeSource).map(appliedOf));
   }
 
-  private answer(need: Need, seq: number, done: Done): void {
+  private answer(need: ReplyCondition, seq: number, done: IoDone): void {
     const { owner } = this;
     if (need === "durable") owner.flushed = Math.max(owner.flushed, seq);
     if (need === "applied") owner.promisedApplied = Math.max(owner.promisedApplied, seq);
