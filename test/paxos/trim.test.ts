@@ -98,7 +98,7 @@ test("what a member has missed is kept within the room of the leader and of each
   expect(trimAt({ ...LONG, roomBytes: 800 * MIB }, missing(100))).toEqual([201, "c"]);
   expect(trimAt({ ...LONG, roomBytes: 799 * MIB }, missing(100))).toEqual([501, "count"]);
   const rooms = new Map([[B, 799 * MIB]]);
-  expect(trimAt({ ...LONG, rooms }, missing(100))).toEqual([501, "count"]);
+  expect(trimAt({ ...LONG, peerFreeBytes: rooms }, missing(100))).toEqual([501, "count"]);
 });
 
 test("nothing is kept for a member that a trim has passed, or against an operator's trim", () => {

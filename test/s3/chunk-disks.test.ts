@@ -70,7 +70,7 @@ function bench(nodeCount = 3) {
   const isAllOnOwn = (): boolean =>
     sim.checkers.chunks.every((chunk) => chunksAt(C).isIntact(chunk));
   const until = (holds: () => boolean): void => expect(runFor(world, 90_000, holds)).toBe("met");
-  const settle = (): void => finish(node.table.settler.run());
+  const settle = (): void => finish(node.table.diskMigrator.run());
   const detach = (): void => act(() => set([ownUse]));
   return {
     sim,

@@ -38,7 +38,7 @@ test("the leader leaves a resting bucket alone, until its rules change or an ope
   const sim = new Background();
   const leader = sim.at(A).table.deps.leader()!;
   const { table } = sim.at(leader);
-  table.expiryRests = new ExpiryThrottle(60_000);
+  table.expiryThrottle = new ExpiryThrottle(60_000);
   const run = (work) => sim.wait([sim.clients.operate(leader, "expire", work)]);
   const bucketId = table.deps.read(bucketOf).id;
   const setRule = (id: string): void =>

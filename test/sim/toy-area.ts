@@ -36,7 +36,7 @@ export const toyArea: Area = defineArea<ToySim>({
       },
     },
   ],
-  transitions: { chatter: { telling: ["telling"] } },
+  transitions: { chatter: { announceWhen: ["telling"] } },
   runSeed(seed, { eventsMax = 1_000 } = {}) {
     const world = chatterWorld(["a", "b", "c"], {
       seed,

@@ -61,7 +61,7 @@ test("no write or checkpoint puts data into spare places that are being punched"
   expect(slowPunch).toHaveBeenCalled();
   disk.write(0, 16, 0xcc);
   runFor(world, 100);
-  const { upkeep, tasks } = cluster.nodeOf(c)!.localMirror("v")!.open!;
+  const { checkpoints: upkeep, tasks } = cluster.nodeOf(c)!.localMirror("v")!.open!;
   cluster.act(c, () => tasks.run(upkeep.checkpoint()));
   runFor(world, 1_000);
   cluster.act(c, () => gate.resolve());

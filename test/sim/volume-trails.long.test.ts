@@ -27,7 +27,7 @@ function started(): Served {
 }
 
 function checkpoint(all: Served): void {
-  const { upkeep } = mirrorOn(all, c);
+  const { checkpoints: upkeep } = mirrorOn(all, c);
   all.cluster.finish(c, 5_000, () => upkeep.checkpoint());
 }
 
@@ -98,7 +98,7 @@ const RESTARTS: Record<string, (first: Served) => void> = {
     overwrite(first);
     checkpoint(first);
     overwrite(first);
-    const { upkeep, tasks } = mirrorOn(first, c);
+    const { checkpoints: upkeep, tasks } = mirrorOn(first, c);
     const isWritingState = (): boolean => first.world.filesOf(c).isUnsynced("v/state.0");
     first.cluster.act(c, () => tasks.run(upkeep.checkpoint()));
     runFor(first.world, 1_000, isWritingState);

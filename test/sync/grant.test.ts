@@ -120,7 +120,7 @@ test.each([
   cluster.start("c");
   let most = 0;
   const isDone = (): boolean => {
-    for (const { flying } of cluster.state(B).transfers.values())
+    for (const { inFlight: flying } of cluster.state(B).transfers.values())
       most = Math.max(most, flying.size);
     return cluster.isJoined(C);
   };

@@ -67,7 +67,7 @@ test("exactly the versions that live holds need are held", () => {
         hasLeases: true,
         isFirstTerm: false,
         isTrimming: false,
-        isCrowded: false,
+        isLowOnSpace: false,
         isFull: false,
       };
       let monotonicMs = 0;
@@ -186,7 +186,7 @@ test("exactly the versions that live holds need are held", () => {
           expect(monotonicMs - renewedMs).toBeLessThan(SYNC_TIMING.holdLeaseMs);
         if (facts.leader === A && state.leading !== null && monotonicMs < state.leading.waitUntilMs)
           expect(held).toBe(0);
-        expect(Math.max(state.holds.size, state.holdAsks.length)).toBeLessThanOrEqual(8);
+        expect(Math.max(state.holds.size, state.deferredHolds.length)).toBeLessThanOrEqual(8);
       }
     }),
     { numRuns: 150 },

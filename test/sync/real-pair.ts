@@ -105,7 +105,7 @@ export class RealPair implements AsyncDisposable {
         hasLeases: leads,
         isFirstTerm: false,
         isTrimming: false,
-        isCrowded: false,
+        isLowOnSpace: false,
         isFull: false,
       };
     };

@@ -138,7 +138,7 @@ test("a newer start after the last row does not end the copy", () => {
   cluster.start("c");
   const isLastSent = (): boolean =>
     [...(cluster.state(B)?.transfers.values() ?? [])].some(
-      ({ isReady, at, flying }) => isReady && at === null && flying.size > 0,
+      ({ isReady, at, inFlight: flying }) => isReady && at === null && flying.size > 0,
     );
   expect(cluster.runUntil(isLastSent, 60_000)).toBe(true);
   cluster.world.pauseDisk(C);

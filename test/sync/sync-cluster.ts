@@ -210,7 +210,7 @@ export class SyncCluster implements SyncClusterView {
       ...truth,
       isTrimming: isLeader && this.trimming !== null,
       mustSync: false,
-      isCrowded: false,
+      isLowOnSpace: false,
       isFull: false,
       ...this.beliefs.get(id),
     };

@@ -18,7 +18,7 @@ function peakBytesWith(options: Options): number {
   cluster.start(C);
   let peak = 0;
   const isJoined = cluster.runUntil(() => {
-    for (const { flying } of cluster.state(B).transfers.values())
+    for (const { inFlight: flying } of cluster.state(B).transfers.values())
       peak = Math.max(
         peak,
         flying.values().reduce((sum, { bytes }) => sum + bytes, 0),

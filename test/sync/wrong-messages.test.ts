@@ -171,7 +171,7 @@ describe("keys that do not ascend are refused before anything is erased", () => 
   test("children of a node", () => {
     const digest = new Uint8Array(16);
     walk.root = { level: 1, after: null, end: utf8("c"), digest };
-    walk.asked = [walk.root];
+    walk.requested = [walk.root];
     const nodes = ["b", "a", "c"].map((end) => ({ end: utf8(end), digest }));
     const about = { cluster: id, epoch: 1, birth: id, transfer: id, version: 1, level: 0 };
     expect(() =>

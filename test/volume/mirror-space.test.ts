@@ -53,7 +53,7 @@ function newNode(change: Partial<VolumeLimits> = {}) {
     const upkeep = new CheckpointScheduler(store, new TaskScope());
     return {
       store,
-      upkeep,
+      checkpoints: upkeep,
       put(kind: number, first: number, count: number): PutStatus {
         const body = new Uint8Array(bodyBytes(kind, count)).fill(++seq);
         const run = { kind, first, count, epoch: 1, seq, body };
@@ -88,7 +88,7 @@ test("mirrors that take whatever they are sent leave the reserve, also after the
 
 test("mirrors that are being written each report their share of the room", () => {
   const { files, budget, open } = newNode();
-  const { upkeep } = open("a");
+  const { checkpoints: upkeep } = open("a");
   files.leaveFree(1.5 * reserveBytes + 40 * MIB);
   expect(upkeep.pressure().roomBytes).toBe(40 * MIB);
   for (const name of "abcd") budget.noteWriter(name);
@@ -105,7 +105,7 @@ test("zeros take their space, and can all be overwritten after other data has fi
   zeroed.tick();
   files.leaveFree(reserveBytes + 3 * MIB);
   for (let first = 0; first < 2_048; first += 64) {
-    expect(zeroed.upkeep.pressure()).toMatchObject({ roomBytes: 1, isBehind: false });
+    expect(zeroed.checkpoints.pressure()).toMatchObject({ roomBytes: 1, isBehind: false });
     expect(zeroed.put(DATA, first, 64)).toBe("applied");
     zeroed.tick();
   }
@@ -145,7 +145,7 @@ test("the limits on table pages hold for all mirrors together", () => {
   const quiet = open("quiet");
   quiet.put(DATA, 0, 1);
   const waits = (): boolean[] =>
-    [...mirrors, quiet].map(({ upkeep }) => upkeep.pressure().isBehind);
+    [...mirrors, quiet].map(({ checkpoints: upkeep }) => upkeep.pressure().isBehind);
   for (let page = 0; page < 12; page++) {
     expect(waits()).not.toContain(true);
     for (const { put } of mirrors) put(DATA, page * PAGE_BLOCKS, 1);
@@ -161,7 +161,7 @@ test("the limits on table pages hold for all mirrors together", () => {
 
 test("while a checkpoint waits for the disk, writes trickle on up to a limit", () => {
   const { files, open } = newNode({ dirtyPages: 128 });
-  const { put, tick, upkeep, store } = open("v");
+  const { put, tick, checkpoints: upkeep, store } = open("v");
   files.process.later = () => {};
   let page = 0;
   const fill = (): number => {
@@ -193,7 +193,7 @@ test("overwrites do not grow a journal into the reserve, and a trim still gets t
 function layered(change: Partial<VolumeLimits> = {}) {
   const node = newNode(change);
   const mirror = node.open("v");
-  mirror.upkeep.upgrade();
+  mirror.checkpoints.upgrade();
   const overwrite = (pages: number): void => {
     for (let page = 0; page < pages; page++) mirror.put(DATA, page * PAGE_BLOCKS, PAGE_BLOCKS);
     mirror.flush();

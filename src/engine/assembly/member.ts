@@ -48,7 +48,7 @@ export type MemberOptions = {
   readonly sync: SyncConfig;
   readonly views: StoreViews;
   /** Whether the disk is too full to keep versions for others. */
-  readonly isCrowded: () => boolean;
+  readonly isLowOnSpace: () => boolean;
   /** The free space for the store, in bytes. It is unlimited by default. */
   readonly roomBytes?: () => number;
   /** Whether a client waits for changes of the store. */
@@ -113,9 +113,9 @@ class Member {
   /** Bytes that versions wrote to the store while this node was providing. */
   private writtenBytes = 0;
   /** The commit p99 from the leader's last LEASE. */
-  private toldP99Us: number | null = null;
+  private leaderP99Us: number | null = null;
   /** The facts last passed to store sync. */
-  private told: SyncFacts = {
+  private reported: SyncFacts = {
     leader: null,
     epoch: 0,
     isTrimming: false,
@@ -124,7 +124,7 @@ class Member {
     hasLeases: false,
     first: 0,
   };
-  private toldApplied = 0;
+  private reportedApplied = 0;
   private measuredVersion = Number.NEGATIVE_INFINITY;
 
   constructor(options: MemberOptions) {
@@ -144,7 +144,7 @@ class Member {
   step(event: MemberEvent, snap: Snapshot): readonly MemberEffect[] {
     const out: Effects = [[], []];
     if (event.kind === "request" && event.body.kind === "paxos.lease" && event.body.leaseMs > 0)
-      this.toldP99Us = event.body.commitP99Us;
+      this.leaderP99Us = event.body.commitP99Us;
     setWatched(this.replica.state, this.options.isWatched?.() === true || waitsForStore(this.sync));
     this.replica.state.roomBytes = this.options.roomBytes?.() ?? Number.POSITIVE_INFINITY;
     this.measureStore();
@@ -208,7 +208,7 @@ class Member {
       last,
       isTrimming,
       mustSync: mustSync !== null,
-      isCrowded: this.options.isCrowded(),
+      isLowOnSpace: this.options.isLowOnSpace(),
       isFull,
       isSettled: isSettled(state),
       hasLeases: leasesHold(state, monotonicMs),
@@ -224,7 +224,7 @@ class Member {
 
   private p99Us(monotonicMs: number): number | null {
     const { leading } = this.replica.state;
-    return leading === null ? this.toldP99Us : commitP99Us(leading, monotonicMs);
+    return leading === null ? this.leaderP99Us : commitP99Us(leading, monotonicMs);
   }
 
   /**
@@ -240,9 +240,9 @@ class Member {
       for (const effect of replica.endSync(event, snap))
         out[PAXOS].push(tagWithPart(effect, PAXOS, PARTS));
     const now = this.facts(event.monotonicMs);
-    if (!isSame(now, this.told) || replica.state.applied !== this.toldApplied) {
-      this.told = now;
-      this.toldApplied = replica.state.applied;
+    if (!isSame(now, this.reported) || replica.state.applied !== this.reportedApplied) {
+      this.reported = now;
+      this.reportedApplied = replica.state.applied;
       this.notify({ kind: "sync.facts" }, event, snap, out);
     }
     replica.hold(heldFrom(sync, event.monotonicMs));

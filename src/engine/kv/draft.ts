@@ -61,12 +61,12 @@ export const NEXT_PROPOSAL = Symbol("waits");
 class Overlay {
   readonly ops: Op[] = [];
   private readonly layer = emptyOverlay();
-  private readonly laid: View;
+  private readonly overlaid: View;
   private readonly version: number;
   private overlaidCount = 0;
 
   constructor(below: View, version: number) {
-    this.laid = overlaid(below, this.layer);
+    this.overlaid = overlaid(below, this.layer);
     this.version = version;
   }
 
@@ -75,7 +75,7 @@ class Overlay {
     if (this.overlaidCount < this.ops.length)
       addToOverlay(this.layer, this.version, this.ops.slice(this.overlaidCount));
     this.overlaidCount = this.ops.length;
-    return this.laid;
+    return this.overlaid;
   }
 
   put(key: Uint8Array, value: Uint8Array): void {

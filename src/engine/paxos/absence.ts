@@ -13,7 +13,7 @@ const STORE_SHARE = 1 / 4;
 /** The share of free space for kept versions. With its history rows, a version takes about twice its size. */
 const FREE_SPACE_SHARE = 1 / 8;
 
-function budgetBytes({ storeBytes, roomBytes, rooms }: PaxosState): number {
+function budgetBytes({ storeBytes, roomBytes, peerFreeBytes: rooms }: PaxosState): number {
   if (storeBytes < STORE_BYTES_MIN) return 0;
   return Math.min(
     storeBytes * STORE_SHARE,

@@ -31,7 +31,7 @@ export const broadcastAfterMs = ({ applying }: PaxosState): number =>
  * active.
  */
 export function pickBystanders({ state, monotonicMs }: StepContext, leading: LeaderState): void {
-  const { helped, callers, bystanders } = leading;
+  const { awaitedCounts: helped, callers, bystanders } = leading;
   bystanders.clear();
   if (isSettled(state) && Math.max(...helped.values()) >= BUSY_COUNT) {
     const others = othersOf(state).map(({ id }) => id);
@@ -54,8 +54,8 @@ export function activateFollower(
 ): void {
   leading.callers.set(member, monotonicMs);
   if (!leading.bystanders.delete(member)) return;
-  leading.told = Math.min(leading.told, leading.bystandersTold);
-  leading.telling = "now";
+  leading.announced = Math.min(leading.announced, leading.announcedToBystanders);
+  leading.announceWhen = "now";
 }
 
 /**
@@ -63,7 +63,8 @@ export function activateFollower(
  * The counts of useful ACCEPTs no longer apply.
  */
 export function activateAll(leading: LeaderState): void {
-  if (leading.bystanders.size > 0) leading.told = Math.min(leading.told, leading.bystandersTold);
+  if (leading.bystanders.size > 0)
+    leading.announced = Math.min(leading.announced, leading.announcedToBystanders);
   leading.bystanders.clear();
-  leading.helped.clear();
+  leading.awaitedCounts.clear();
 }

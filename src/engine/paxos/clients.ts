@@ -229,7 +229,7 @@ export function respond(ctx: StepContext, call: AwaitedCall, body: Answer, versi
  * Sends COMMIT in this step, because a follower's client waits until that follower has the version.
  */
 function notifyNow({ leading }: PaxosState): void {
-  if (leading !== null) leading.telling = "now";
+  if (leading !== null) leading.announceWhen = "now";
 }
 
 /**
@@ -345,8 +345,8 @@ export function mayRead(state: PaxosState, monotonicMs: number): boolean {
 /** Answers the reads that are ready, and sends one version request to the leader for all others. */
 export function pumpReads(ctx: StepContext): void {
   const { state, monotonicMs } = ctx;
-  if (state.leading !== null && state.leading.earlyAsks.length > 0)
-    for (const { id, from } of state.leading.earlyAsks.splice(0)) onVersionReq(ctx, id, from);
+  if (state.leading !== null && state.leading.earlyRequests.length > 0)
+    for (const { id, from } of state.leading.earlyRequests.splice(0)) onVersionReq(ctx, id, from);
   // Check the flag once for both lists of reads, or the first list could starve the second.
   const mayNow = !state.isReadingLater;
   if (mayNow && state.reads.length > 0 && state.leading !== null && mayRead(state, monotonicMs))
@@ -381,9 +381,9 @@ function readAll(ctx: StepContext, reads: readonly PendingRead[]): PendingRead[]
  */
 function requestVersion(ctx: StepContext, leader: NodeId): void {
   const { state } = ctx;
-  if (state.asked === null) {
+  if (state.versionRequest === null) {
     const requestId = sendPaxos(ctx, leader, { kind: "paxos.version-req", ...scopeOf(state) });
-    state.asked = { requestId, reads: state.reads.splice(0) };
+    state.versionRequest = { requestId, reads: state.reads.splice(0) };
   }
 }
 
@@ -411,8 +411,8 @@ export function onVersionReq(ctx: StepContext, id: number, from: NodeId) {
   if (state.leading === null)
     return refuse(ctx, id, notLeading(ctx), "a member asks for a version here");
   // A refusal would stall the follower's reads and writes until the next lease.
-  if (!mayRead(state, monotonicMs) && state.leading.earlyAsks.length < EARLY_REQUESTS_MAX)
-    return void state.leading.earlyAsks.push({ id, from });
+  if (!mayRead(state, monotonicMs) && state.leading.earlyRequests.length < EARLY_REQUESTS_MAX)
+    return void state.leading.earlyRequests.push({ id, from });
   if (!mayRead(state, monotonicMs))
     return refuse(
       ctx,
@@ -426,11 +426,11 @@ export function onVersionReq(ctx: StepContext, id: number, from: NodeId) {
 }
 
 export function onVersion({ state }: StepContext, requestId: number, version: number): void {
-  if (state.asked?.requestId !== requestId) return;
+  if (state.versionRequest?.requestId !== requestId) return;
   state.awaited = Math.max(state.awaited, version);
-  for (const read of state.asked.reads)
+  for (const read of state.versionRequest.reads)
     state.due.push({ ...read, onVersion: Math.max(read.onVersion, version) });
-  state.asked = null;
+  state.versionRequest = null;
 }
 
 // ------------------------------------------------------------------ forwarding
@@ -508,7 +508,7 @@ export function onCallRefused(
     state.forwards.delete(requestId);
     state.queue.push(command);
     state.queueBytes += commandBytes(command.body);
-  } else if (state.asked?.requestId === requestId) requeueReads(state);
+  } else if (state.versionRequest?.requestId === requestId) requeueReads(state);
   else return;
   if (state.leader !== from) return;
   state.leader = null; // until its next lease
@@ -532,8 +532,8 @@ export function onLinkLost(ctx: StepContext, peer: NodeId): void {
 
 /** Requeues the reads of a version request whose receiver no longer leads. */
 export function requeueReads(state: PaxosState): void {
-  if (state.asked !== null) state.reads.unshift(...state.asked.reads);
-  state.asked = null;
+  if (state.versionRequest !== null) state.reads.unshift(...state.versionRequest.reads);
+  state.versionRequest = null;
 }
 
 // ------------------------------------------------------------------ deadlines
@@ -579,7 +579,7 @@ export function expireRequests(ctx: StepContext): void {
   for (const read of state.due.filter(isLate))
     read.outcome === null ? giveUpRead(ctx, read) : giveUp(ctx, read, "PAXOS_OUTCOME_UNKNOWN");
   state.due = state.due.filter((read) => !isLate(read));
-  if (state.asked?.reads.some(isLate) === true) {
+  if (state.versionRequest?.reads.some(isLate) === true) {
     requeueReads(state);
     state.reads = sweepReads(ctx, state.reads, isLate);
   }
@@ -590,7 +590,7 @@ export function expireRequests(ctx: StepContext): void {
       state.reads.length +
       state.due.length >
       0 ||
-    state.asked !== null
+    state.versionRequest !== null
   )
     armSweep(ctx);
 }

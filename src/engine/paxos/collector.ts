@@ -122,7 +122,7 @@ export function advanceCollect(ctx: StepContext, collecting: CollectState) {
   const newest = found.reduce((map: ClusterMap, { ops }) => mapInBatch(ops) ?? map, state.map);
   if (!hasMajority(state, collecting, newest)) return;
   state.failedCollects = 0;
-  state.vainAcks = 0;
+  state.fruitlessAcks = 0;
   resetBackoff(state);
   ctx.out.push({ kind: "disarm", timer: COLLECT_TIMER });
   setPaxosPhase(ctx, "leading");

@@ -62,9 +62,13 @@ export function onElectTimer(ctx: StepContext) {
     state.phase === "looking" &&
     acked?.epoch === epoch &&
     acked.candidate !== state.config.self &&
-    state.shunned?.epoch !== epoch
+    state.ignoredCandidate?.epoch !== epoch
   )
-    state.shunned = { candidate: acked.candidate, epoch, untilMs: monotonicMs + SHUNNED_MS };
+    state.ignoredCandidate = {
+      candidate: acked.candidate,
+      epoch,
+      untilMs: monotonicMs + SHUNNED_MS,
+    };
   if (state.phase === "following") {
     mark(ctx, "paxos.leader-silent", `no lease from ${state.lease?.leader ?? "anyone"} any more`);
     becomeLooking(ctx);
@@ -111,8 +115,8 @@ function stand(ctx: StepContext, epoch: number): void {
   const self = selfOf(state);
   if (self === null) return;
   const { electMs } = state.config.timing;
-  if (state.vainAcks >= VAIN_ACKS_MAX) {
-    state.vainAcks = 0;
+  if (state.fruitlessAcks >= VAIN_ACKS_MAX) {
+    state.fruitlessAcks = 0;
     demote(ctx, "others ack it, and never a majority");
   }
   setPaxosPhase(ctx, "electing");
@@ -200,7 +204,7 @@ function awaitWinner(ctx: StepContext): void {
  */
 function shouldAck(ctx: StepContext, from: NodeId, body: RequestOf<"paxos.elect">): boolean {
   const { state, monotonicMs } = ctx;
-  const { acked, config, shunned } = state;
+  const { acked, config, ignoredCandidate: shunned } = state;
   const [member, self] = [memberOf(state.map, from), selfOf(state)];
   if (member === null || self === null) return false;
   if (shunned !== null && shunned.candidate === from && shunned.untilMs > monotonicMs) return false;
@@ -227,7 +231,7 @@ export function onAck(ctx: StepContext, from: NodeId, body: AnswerOf<"paxos.ack"
   if (!birthCounts(state.map, member.number, body.birth))
     return mark(ctx, "paxos.old-birth", `an ack of another disk of ${from} does not count`);
   electing.acks.set(member.number, body.birth);
-  state.vainAcks++;
+  state.fruitlessAcks++;
   // After a handover clients are waiting, and no better candidate is to be expected.
   const wanted = isInSuccession(state, ctx.monotonicMs)
     ? majorityOf(state.map)
@@ -295,7 +299,8 @@ export function onElectRefused(
   const { state } = ctx;
   // The shunned candidate does get our messages. Without a third voter, each would keep refusing the
   // other.
-  if (body.why === "rank" && state.shunned?.candidate === from) state.shunned = null;
+  if (body.why === "rank" && state.ignoredCandidate?.candidate === from)
+    state.ignoredCandidate = null;
   observeBallot(state, body.promised);
   if (state.electing !== null && body.epoch > state.epoch) {
     // The next attempt starts above this epoch, and writes it to disk then.

@@ -101,7 +101,7 @@ export function becomeLooking(ctx: StepContext): void {
   requeueReads(state);
   if (state.leading !== null) {
     failDeferred(ctx);
-    for (const { id } of state.leading.earlyAsks)
+    for (const { id } of state.leading.earlyRequests)
       refuse(ctx, id, "not-leader", "stopped leading before it could read");
     state.leading = null;
     ctx.out.push({ kind: "disarm", timer: RENEW_TIMER });

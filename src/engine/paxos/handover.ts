@@ -47,8 +47,8 @@ export function onStepAside(
   }
   state.demotedUntilMs = Math.max(state.demotedUntilMs, monotonicMs + forMs);
   if (state.handover === null) armTimer(ctx, HANDOVER_TIMER, roundMs(ctx, HANDOVER_MS));
-  state.handover ??= { askers: [], offer: null };
-  state.handover.askers.push(id);
+  state.handover ??= { requestIds: [], offer: null };
+  state.handover.requestIds.push(id);
 }
 
 /** Runs after every step of a handover. */
@@ -70,12 +70,18 @@ export function advanceHandover(ctx: StepContext, handover: Handover): void {
 
 export function endHandover(ctx: StepContext): void {
   const { state } = ctx;
-  for (const id of state.handover?.askers ?? []) emitAnswer(ctx, id, { kind: "paxos.noted" });
+  for (const id of state.handover?.requestIds ?? []) emitAnswer(ctx, id, { kind: "paxos.noted" });
   state.handover = null;
   ctx.out.push({ kind: "disarm", timer: HANDOVER_TIMER });
 }
 
-const hasOpenRequests = ({ queue, forwards, reads, due, asked: request }: PaxosState): boolean =>
+const hasOpenRequests = ({
+  queue,
+  forwards,
+  reads,
+  due,
+  versionRequest: request,
+}: PaxosState): boolean =>
   queue.length + forwards.size + reads.length + due.length > 0 || request !== null;
 
 /** Lists the possible successors, best first. Bystanders rank lower, since they lack the newest versions. */

@@ -117,7 +117,7 @@ export function learn(ctx: StepContext, entry: PaxosEntry): boolean {
     ctx.monotonicMs < state.restsUntilMs ? COMES_MS_MAX : COMES_MS * state.unapplied.length;
   state.comesUntilMs = ctx.monotonicMs + Math.min(comesMs, COMES_MS_MAX);
   const isLarge = entry.ops.length >= COMMIT_OPS_MAX / 8;
-  if (state.unlaid.push(entry) >= UNMERGED_COUNT_MAX || isLarge) waitingLayer(state);
+  if (state.unmerged.push(entry) >= UNMERGED_COUNT_MAX || isLarge) waitingLayer(state);
   if (isLarge) state.deletedCount += entry.ops.filter(({ op }) => op === "del").length;
   const first = firstVersionIn(entry.ops) ?? state.first;
   state.erasedCount += first - state.first;

@@ -94,8 +94,8 @@ export function renewLeaderLease(ctx: StepContext) {
     leader: state.config.self,
     untilMs: monotonicMs + leaseMs,
   };
-  leading.told = state.last;
-  leading.bystandersTold = state.last;
+  leading.announced = state.last;
+  leading.announcedToBystanders = state.last;
   pickBystanders(ctx, leading);
   for (const { id } of othersOf(state))
     leading.leases.set(sendLease(ctx, leading, id), monotonicMs);
@@ -221,8 +221,8 @@ function follow(
   state.lease = { ballot, leader: from, untilMs: monotonicMs + leaseMs };
   state.leader = from;
   state.leaderBallot = ballot;
-  state.shunned = null;
-  state.vainAcks = 0;
+  state.ignoredCandidate = null;
+  state.fruitlessAcks = 0;
   resetBackoff(state);
   setPaxosPhase(ctx, "following");
   if (epoch > state.epoch && epoch % 2 === 0) {

@@ -108,13 +108,13 @@ export function startLeading(ctx: StepContext, ballot: Ballot, found: readonly P
     renewedMs: monotonicMs,
     bystanders: new Set(),
     away: new Set(),
-    helped: new Map(),
+    awaitedCounts: new Map(),
     callers: new Map(),
-    told: state.last,
-    bystandersTold: state.last,
-    passedBy: 0,
-    isPassingBy: false,
-    telling: "never",
+    announced: state.last,
+    announcedToBystanders: state.last,
+    withheldVersion: 0,
+    isWithholding: false,
+    announceWhen: "never",
     isGathering: false,
     trimVersion: 0,
     took: [],
@@ -123,7 +123,7 @@ export function startLeading(ctx: StepContext, ballot: Ballot, found: readonly P
     histories: new Map(),
     memory: new Map(),
     isResting: false,
-    earlyAsks: [],
+    earlyRequests: [],
   };
   state.leading = leading;
   state.leader = state.config.self;
@@ -190,14 +190,14 @@ function begin(ctx: StepContext, leading: LeaderState, entry: PaxosEntry): void 
 function sendBegins(ctx: StepContext, leading: LeaderState, entry: PaxosEntry): void {
   const { out, state, monotonicMs } = ctx;
   leading.sentAtMs.set(entry.version, monotonicMs);
-  leading.told = state.last;
+  leading.announced = state.last;
   const from = out.length;
   for (const { id } of state.map.members) {
     if (id === state.config.self || leading.bystanders.has(id) || leading.away.has(id)) continue;
     if (leading.inflights.get(id)?.isBehind !== true) sendBegin(ctx, leading, id, entry);
   }
   if (leading.bystanders.size > 0) {
-    leading.passedBy = entry.version;
+    leading.withheldVersion = entry.version;
     passBy(ctx, leading);
   }
   moveBeforeWrites(ctx, from);
@@ -304,8 +304,8 @@ function hasCaughtUp(leading: LeaderState, follower: NodeId): void {
 }
 
 function passBy(ctx: StepContext, leading: LeaderState): void {
-  if (!leading.isPassingBy) armTimer(ctx, BYSTANDER_TIMER, BYSTANDER_MS);
-  leading.isPassingBy = true;
+  if (!leading.isWithholding) armTimer(ctx, BYSTANDER_TIMER, BYSTANDER_MS);
+  leading.isWithholding = true;
 }
 
 /**
@@ -316,22 +316,22 @@ export function onBystanderTimer(ctx: StepContext): void {
   const { state, monotonicMs } = ctx;
   const { leading } = state;
   if (leading === null) return;
-  leading.isPassingBy = false;
+  leading.isWithholding = false;
   if (
-    leading.passedBy > state.last &&
+    leading.withheldVersion > state.last &&
     monotonicMs - (leading.sentAtMs.get(state.last + 1) ?? monotonicMs) >= broadcastAfterMs(state)
   ) {
     activateAll(leading);
-    leading.passedBy = 0;
+    leading.withheldVersion = 0;
     const present = othersOf(state).filter(({ id }) => !leading.away.has(id));
     beginFor(ctx, leading, present, 0);
-  } else if (leading.bystandersTold < state.last) {
-    leading.bystandersTold = state.last;
+  } else if (leading.announcedToBystanders < state.last) {
+    leading.announcedToBystanders = state.last;
     for (const { id } of othersOf(state))
       if (leading.bystanders.has(id)) sendCommit(ctx, leading, id);
     for (const { id } of nonVotersOf(state.map)) sendCommit(ctx, leading, id);
   }
-  if (leading.passedBy > state.last) passBy(ctx, leading);
+  if (leading.withheldVersion > state.last) passBy(ctx, leading);
 }
 
 function sendCommit(ctx: StepContext, { ballot }: LeaderState, to: NodeId): void {
@@ -520,7 +520,8 @@ export function onAccept(ctx: StepContext, from: NodeId, body: AnswerOf<"paxos.a
   if (body.version === leading.newest) hasCaughtUp(leading, from);
   const accepts = leading.accepts.get(body.version);
   accepts?.set(member.number, body.birth);
-  if (accepts !== undefined) leading.helped.set(from, 1 + (leading.helped.get(from) ?? 0));
+  if (accepts !== undefined)
+    leading.awaitedCounts.set(from, 1 + (leading.awaitedCounts.get(from) ?? 0));
   markChosen(ctx, leading);
 }
 
@@ -575,24 +576,24 @@ export function notify(ctx: StepContext): void {
   const { state } = ctx;
   const { leading } = state;
   if (leading === null) return;
-  if (leading.told >= state.last) {
-    if (leading.telling === "now") leading.telling = "never";
+  if (leading.announced >= state.last) {
+    if (leading.announceWhen === "now") leading.announceWhen = "never";
     return;
   }
-  if (leading.telling !== "now") {
-    if (leading.telling === "never")
+  if (leading.announceWhen !== "now") {
+    if (leading.announceWhen === "never")
       armTimer(ctx, NOTIFY_TIMER, leading.bystanders.size > 0 ? BYSTANDER_MS : PIGGYBACK_MS);
-    leading.telling = "soon";
+    leading.announceWhen = "soon";
     return;
   }
-  leading.telling = "never";
-  leading.told = state.last;
+  leading.announceWhen = "never";
+  leading.announced = state.last;
   for (const { id } of othersOf(state))
     if (!leading.bystanders.has(id)) sendCommit(ctx, leading, id);
 }
 
 export function onNotifyTimer({ state }: StepContext): void {
-  if (state.leading?.telling === "soon") state.leading.telling = "now";
+  if (state.leading?.announceWhen === "soon") state.leading.announceWhen = "now";
 }
 
 /** Handles a refusal. If the member promised a newer ballot, this leader is deposed. */

@@ -138,7 +138,7 @@ export function loadReplica(state: PaxosState, snap: Snapshot): void {
   state.partsUpTo = 0;
   state.leaving = emptyOverlay();
   state.waiting = emptyOverlay();
-  state.unlaid.length = 0;
+  state.unmerged.length = 0;
   state.applying = "idle";
   state.map = storedMap(state, snap);
   loadPeerAcks(

@@ -49,23 +49,27 @@ export const firstOrFreeSpace = (state: PaxosState): number =>
     ? SPACE_REPORT_BASE + Math.max(0, freeBytesLeft(state))
     : state.first;
 
-export function onSpaceReport({ rooms }: PaxosState, member: number, reportedBytes: number): void {
+export function onSpaceReport(
+  { peerFreeBytes: rooms }: PaxosState,
+  member: number,
+  reportedBytes: number,
+): void {
   if (reportedBytes >= SPACE_REPORT_BASE) rooms.set(member, reportedBytes - SPACE_REPORT_BASE);
   else rooms.delete(member);
 }
 
 /** Deducts a proposal from each follower's free space, until the follower reports again. */
-export function deductSpace({ rooms }: PaxosState, bytes: number): void {
+export function deductSpace({ peerFreeBytes: rooms }: PaxosState, bytes: number): void {
   for (const [member, room] of rooms) rooms.set(member, room - COPY_COUNT * bytes);
 }
 
 /** Returns the free space that a majority has, counting only responsive members. */
 function majorityFreeBytes(state: PaxosState, leading: LeaderState, monotonicMs: number): number {
-  if (state.rooms.size === 0 && state.roomBytes >= REPORT_BELOW_BYTES)
+  if (state.peerFreeBytes.size === 0 && state.roomBytes >= REPORT_BELOW_BYTES)
     return Number.POSITIVE_INFINITY;
   const rooms = othersOf(state)
     .filter((member) => leaseHolds(leading, member, monotonicMs))
-    .map(({ number }) => state.rooms.get(number) ?? REPORT_BELOW_BYTES);
+    .map(({ number }) => state.peerFreeBytes.get(number) ?? REPORT_BELOW_BYTES);
   return [freeBytesLeft(state), ...rooms].sort((a, b) => b - a)[majorityOf(state.map) - 1] ?? 0;
 }
 
@@ -148,6 +152,6 @@ export function takeSmallCommit(state: PaxosState): { upTo: number; batch: Op[] 
   }
   state.leaving = leaving;
   state.waiting = waiting;
-  state.unlaid.length = 0;
+  state.unmerged.length = 0;
   return { upTo, batch: [...overlayOps(stored), putLastVersion(upTo)] };
 }

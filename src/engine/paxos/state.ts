@@ -99,20 +99,20 @@ export type LeaderState = {
   /** Members that refused to vote since the last renewal. Another BEGIN would be refused too. */
   readonly away: Set<NodeId>;
   /** How many versions waited for each member's ACCEPT since the last renewal. */
-  readonly helped: Map<NodeId, number>;
+  readonly awaitedCounts: Map<NodeId, number>;
   /** When each follower last sent a request for its clients. */
   readonly callers: Map<NodeId, number>;
   /** The newest version announced as chosen to the active followers, and to the bystanders. */
-  told: number;
-  bystandersTold: number;
+  announced: number;
+  announcedToBystanders: number;
   /** The newest version that did not go to bystanders. */
-  passedBy: number;
+  withheldVersion: number;
   /** Whether the bystander timer is armed. */
-  isPassingBy: boolean;
+  isWithholding: boolean;
   /**
    * When to send COMMIT: on its timer, or in this step because a follower's clients are waiting.
    */
-  telling: "never" | "soon" | "now";
+  announceWhen: "never" | "soon" | "now";
   /** Whether the timer for batching queued writes is armed. */
   isGathering: boolean;
   /** The shortest recent time in flight, and how much longer than usual writes are gathered. */
@@ -131,13 +131,13 @@ export type LeaderState = {
   /** Whether proposals are paused until the batching timer fires. */
   isResting: boolean;
   /** Followers' version requests that came while this leader could not read. */
-  readonly earlyAsks: { readonly id: number; readonly from: NodeId }[];
+  readonly earlyRequests: { readonly id: number; readonly from: NodeId }[];
 };
 
 /** This node was asked to step aside (`handover.ts`). While it leads, it proposes nothing new. */
 export type Handover = {
   /** The requests to answer at the end. */
-  readonly askers: number[];
+  readonly requestIds: number[];
   /** The leadership offer, set once this node has resigned. `requestId` went to the first of `successors`. */
   offer: { readonly ballot: Ballot; readonly successors: PaxosMember[]; requestId: number } | null;
 };
@@ -163,12 +163,12 @@ export const paxosTransitions: Record<PaxosPhase, readonly PaxosPhase[]> = {
 
 export type PaxosWrite =
   | { readonly kind: "vote"; readonly ballot: Ballot }
-  /** `asked` is the ID of the request that the ACCEPT answers, or null if this member leads. */
+  /** `versionRequest` is the ID of the request that the ACCEPT answers, or null if this member leads. */
   | {
       readonly kind: "accept";
       readonly version: number;
       readonly ballot: Ballot;
-      readonly asked: number | null;
+      readonly versionRequest: number | null;
     }
   | { readonly kind: "apply"; readonly upTo: number };
 
@@ -206,7 +206,7 @@ export type PaxosState = {
   leaving: RowOverlay;
   waiting: RowOverlay;
   /** The newest unapplied versions, not yet merged into `waiting` (see `waitingLayer`). */
-  readonly unlaid: PaxosEntry[];
+  readonly unmerged: PaxosEntry[];
   /**
    * Accepted rows up to this version are deleted from disk. The acceptor's next write deletes those
    * applied since.
@@ -235,7 +235,7 @@ export type PaxosState = {
   /** Bytes that the store may still take, as the driver last reported. */
   roomBytes: number;
   /** The free bytes of each follower that has reported low space, by member number (`space.ts`). */
-  readonly rooms: Map<number, number>;
+  readonly peerFreeBytes: Map<number, number>;
   /** Bytes that the store holds, as a leader last measured them. */
   storeBytes: number;
   /** Versions up to this one did not fit in the store, and no apply has succeeded since. */
@@ -264,7 +264,7 @@ export type PaxosState = {
   /** The time until which this member ranks itself last in elections. */
   demotedUntilMs: number;
   /** Acks received since there last was a leader, none of which led to a majority. */
-  vainAcks: number;
+  fruitlessAcks: number;
   /** How many elections have timed out too early since the last leader, and the newest one's epoch. */
   lateRounds: { readonly count: number; readonly epoch: number };
   /** How long this member's votes take to reach its disk. */
@@ -276,7 +276,11 @@ export type PaxosState = {
   /** The growth of the window of forwarded commands since it was last idle. */
   forwardGrowth: number;
   /** A candidate that we acked but that never led: our replies probably do not reach it. */
-  shunned: { readonly candidate: NodeId; readonly epoch: number; readonly untilMs: number } | null;
+  ignoredCandidate: {
+    readonly candidate: NodeId;
+    readonly epoch: number;
+    readonly untilMs: number;
+  } | null;
   /** The catch-up under way. */
   fetching: { readonly peer: NodeId; readonly requestId: number; readonly sentMs: number } | null;
   /** How long the last fetch took, or had taken when it timed out. */
@@ -344,7 +348,7 @@ export type PaxosState = {
   /** Reads that need the leader's version, which has not been requested yet. */
   reads: PendingRead[];
   /** The version request in flight and its reads. A later read must not join them. */
-  asked: { readonly requestId: number; readonly reads: readonly PendingRead[] } | null;
+  versionRequest: { readonly requestId: number; readonly reads: readonly PendingRead[] } | null;
   /** Reads that wait until this node has reached a version. */
   due: PendingRead[];
   isSweeping: boolean;
@@ -380,7 +384,7 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
     partsUpTo: 0,
     leaving: emptyOverlay(),
     waiting: emptyOverlay(),
-    unlaid: [],
+    unmerged: [],
     dropped: 0,
     first: 1,
     last: 0,
@@ -393,7 +397,7 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
     isFollowed: false,
     isFull: false,
     roomBytes: Number.POSITIVE_INFINITY,
-    rooms: new Map(),
+    peerFreeBytes: new Map(),
     storeBytes: 0,
     refusedUpTo: null,
     map: configMap(config.members),
@@ -410,13 +414,13 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
     succession: null,
     failedCollects: 0,
     demotedUntilMs: 0,
-    vainAcks: 0,
+    fruitlessAcks: 0,
     lateRounds: { count: 0, epoch: 0 },
     flushTime: newResponseTime(),
     leaseDelay: newResponseTime(),
     queueMovedMs: Number.NEGATIVE_INFINITY,
     forwardGrowth: 0,
-    shunned: null,
+    ignoredCandidate: null,
     fetching: null,
     fetchTookMs: 0,
     fetchNext: null,
@@ -439,7 +443,7 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
     forwards: new Map(),
     outcomes: new Map(),
     reads: [],
-    asked: null,
+    versionRequest: null,
     due: [],
     isSweeping: false,
     isReadingLater: false,

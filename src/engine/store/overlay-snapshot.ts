@@ -28,7 +28,7 @@ const UNCHECKED = { isUnchecked: true } as const;
 
 export class OverlaySnapshot extends StoredSnapshot {
   private readonly below: StoreSnapshot;
-  private laid: ByteTree = emptyTree;
+  private overlay: ByteTree = emptyTree;
   private count: number;
 
   constructor(below: StoreSnapshot) {
@@ -38,7 +38,7 @@ export class OverlaySnapshot extends StoredSnapshot {
   }
 
   get laidBytes(): number {
-    return treeBytes(this.laid);
+    return treeBytes(this.overlay);
   }
 
   /**
@@ -51,8 +51,8 @@ export class OverlaySnapshot extends StoredSnapshot {
       op.op === "delRange" ? op.end : (nextValidKey(op.key) ?? undefined),
     );
     if (op.op === "put")
-      this.laid = treePut(this.laid, op.key, encodeStored(op.key, op.value, op.wroteAt ?? 0));
-    else for (const key of gone) this.laid = treePut(this.laid, key, REMOVED);
+      this.overlay = treePut(this.overlay, op.key, encodeStored(op.key, op.value, op.wroteAt ?? 0));
+    else for (const key of gone) this.overlay = treePut(this.overlay, key, REMOVED);
     this.count += Number(op.op === "put") - gone.length;
     return gone.length;
   }
@@ -64,15 +64,15 @@ export class OverlaySnapshot extends StoredSnapshot {
   /** Lists a range's keys, unordered and without reading values: one trim can remove hundreds of 1 MiB rows. */
   private keysIn(from: Uint8Array, to: Uint8Array | undefined): Uint8Array[] {
     const keys = Array.from(this.below.keys(from, to)).filter(
-      (key) => treeGet(this.laid, key) === undefined,
+      (key) => treeGet(this.overlay, key) === undefined,
     );
-    for (const [key, stored] of treeIterate(this.laid, from, to))
+    for (const [key, stored] of treeIterate(this.overlay, from, to))
       if (stored !== REMOVED) keys.push(key);
     return keys;
   }
 
   protected override find(key: Uint8Array): Uint8Array | undefined {
-    const stored = treeGet(this.laid, key);
+    const stored = treeGet(this.overlay, key);
     if (stored !== undefined) return stored === REMOVED ? undefined : stored;
     const row = this.below.row(key);
     return row === undefined ? undefined : encodeStored(key, row.value, row.wroteAt);
@@ -92,7 +92,7 @@ export class OverlaySnapshot extends StoredSnapshot {
       "laid rows are read forwards, and to their end",
     );
     let next: Uint8Array | null = from ?? new Uint8Array(0);
-    for (const [key, stored] of treeIterate(this.laid, from, to)) {
+    for (const [key, stored] of treeIterate(this.overlay, from, to)) {
       yield* this.gap(next, key);
       if (stored !== REMOVED) yield [key.slice(), stored];
       next = nextValidKey(key);

@@ -32,7 +32,7 @@ export function neededFloor({ requester }: SyncState, own: VersionRange): number
  */
 export const requestedFloor = (state: SyncState, own: VersionRange): number =>
   state.requester.isForced && state.requester.flag === null
-    ? Math.max(state.requester.floor, state.requester.wishedLast)
+    ? Math.max(state.requester.floor, state.requester.forcedAtVersion)
     : neededFloor(state, own);
 
 /** Whether Paxos cannot catch up: every member that is ahead has trimmed the next version. */

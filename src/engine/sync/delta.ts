@@ -64,7 +64,7 @@ function compareNext(ctx: StepContext, walk: DeltaWalk): void {
     finish(ctx, walk, walk.root);
     return;
   }
-  walk.asked = nodes;
+  walk.requested = nodes;
   ask(ctx, { kind: "sync.range-req", level: first.level, ends: nodes.map(({ end }) => end) });
 }
 

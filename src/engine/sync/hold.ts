@@ -50,7 +50,7 @@ export function onHoldFacts(ctx: StepContext): void {
       );
   }
   if (!isTrimming)
-    for (const { id, from, body } of state.holdAsks.splice(0)) onHoldReq(ctx, id, from, body);
+    for (const { id, from, body } of state.deferredHolds.splice(0)) onHoldReq(ctx, id, from, body);
 }
 
 function depose(ctx: StepContext): void {
@@ -76,12 +76,12 @@ export function onHoldReq(
     return;
   }
   if (facts.isTrimming) {
-    if (state.holdAsks.length >= WAITING_MAX) {
+    if (state.deferredHolds.length >= WAITING_MAX) {
       refuse(ctx, id, body.hold, "too-many", from);
       return;
     }
     mark(ctx, "hold.waits", `hold for ${from} waits for the trim in flight`);
-    state.holdAsks.push({ id, from, body });
+    state.deferredHolds.push({ id, from, body });
     return;
   }
   const { first, last } = facts; // these include a trim that is chosen but not applied
@@ -192,7 +192,7 @@ function whyNoHold(ctx: StepContext, askedIn: number): string | null {
   if (!facts.isSettled) return "unsettled";
   // Without leases, a successor may be past its wait and trim what this hold promises.
   if (!facts.hasLeases) return "no-leases";
-  return facts.isCrowded ? "disk-pressure" : null;
+  return facts.isLowOnSpace ? "disk-pressure" : null;
 }
 
 function refuse(

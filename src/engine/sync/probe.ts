@@ -62,12 +62,12 @@ export function decideAfterProbe(ctx: StepContext): void {
     return;
   }
   const own = historyIn(snap);
-  // Under writes the others lag slightly, so only `wishedLast` is required here. Once the flag is
+  // Under writes the others lag slightly, so only `forcedAtVersion` is required here. Once the flag is
   // durable nothing more arrives, and they must have everything.
   if (
     requester.isForced &&
     requester.flag === null &&
-    countVotersWith(ctx, requester.wishedLast) < ctx.deps.majority()
+    countVotersWith(ctx, requester.forcedAtVersion) < ctx.deps.majority()
   ) {
     const tries = countRound(state);
     if (tries < FORCE_TRIES) {
@@ -78,7 +78,7 @@ export function decideAfterProbe(ctx: StepContext): void {
     mark(
       ctx,
       "sync.force-refused",
-      `too few others have ${requester.wishedLast}: this store stays`,
+      `too few others have ${requester.forcedAtVersion}: this store stays`,
     );
   }
   if (
@@ -195,6 +195,7 @@ export const haveAllReplied = ({ config, requester }: SyncState): boolean =>
  */
 export function countRound(state: SyncState): number {
   const { requester } = state;
-  requester.wishTries += requester.wishTries === 0 && !haveAllReplied(state) ? SHORT_ROUNDS : 1;
-  return requester.wishTries;
+  requester.forcedAttempts +=
+    requester.forcedAttempts === 0 && !haveAllReplied(state) ? SHORT_ROUNDS : 1;
+  return requester.forcedAttempts;
 }

@@ -104,7 +104,7 @@ export function onSyncReq(
     oldest: resumes ? oldest : null,
     phase: "holding",
     epoch: -1,
-    holdAsked: new Map(),
+    holdSentMs: new Map(),
     heldFromMs: null,
     refusedFor: null,
     ack: null,
@@ -121,7 +121,7 @@ export function onSyncReq(
     ackedDigest: new Uint8Array(32),
     sent: 0,
     acked: 0,
-    flying: new Map(),
+    inFlight: new Map(),
     sendWindow: newSendWindow(),
     creditChunks: 0,
     creditBytes: 0,
@@ -137,7 +137,7 @@ export function onSyncReq(
     steps: 0,
     heldSteps: 0,
     scan: null,
-    asks: [],
+    verifyRequests: [],
   };
   state.transfers.set(transfer.name, transfer);
   emitAnswer(ctx, id, {
@@ -205,7 +205,7 @@ function requestHold(ctx: StepContext, transfer: Transfer): void {
     { kind: "hold.req", ...scopeOf(ctx), ...body },
     { what: "hold", transfer: transfer.name, number: epoch },
   );
-  transfer.holdAsked.set(requestId, ctx.monotonicMs);
+  transfer.holdSentMs.set(requestId, ctx.monotonicMs);
   armTimer(
     ctx,
     timerOf(transfer, "renew"),
@@ -232,7 +232,7 @@ function renewHold(ctx: StepContext, transfer: Transfer, ending: boolean): void 
     { kind: "hold.renew", ...scopeOf(ctx), ...body },
     { what: "hold", transfer: transfer.name, number: epoch },
   );
-  transfer.holdAsked.set(requestId, ctx.monotonicMs);
+  transfer.holdSentMs.set(requestId, ctx.monotonicMs);
   armTimer(ctx, timerOf(transfer, "renew"), timingOf(ctx).holdRenewMs);
 }
 
@@ -253,8 +253,8 @@ export function onHoldAck(
   askedIn: number,
   ack: AnswerOf<"hold.ack">,
 ): void {
-  const sentMs = transfer.holdAsked.get(requestId);
-  transfer.holdAsked.delete(requestId);
+  const sentMs = transfer.holdSentMs.get(requestId);
+  transfer.holdSentMs.delete(requestId);
   if (sentMs === undefined || askedIn !== paxosFacts(ctx).epoch || ack.epoch !== askedIn) {
     mark(ctx, "hold.stale-ack", "a hold of an earlier leader is none");
     return;
@@ -294,7 +294,7 @@ export function onHoldRefused(
   requestId: number,
   body: AnswerOf<"hold.refused">,
 ): void {
-  transfer.holdAsked.delete(requestId);
+  transfer.holdSentMs.delete(requestId);
   transfer.refusedFor = body.reason;
   mark(ctx, "hold.was-refused", `no hold: ${body.reason}`);
   // Unknown holds and temporary refusals are retried. Any other refusal ends the transfer when the
@@ -570,7 +570,7 @@ export function closeTransfer(
   if (transfer.view !== null) deps.views.close(transfer.view);
   if (transfer.scan !== null) deps.views.close(transfer.scan.view);
   for (const timer of TIMERS) disarmTimers(ctx, timerOf(transfer, timer));
-  for (const id of transfer.asks)
+  for (const id of transfer.verifyRequests)
     emitAnswer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: transfer.id });
   if (!keepsHold) release(ctx, transfer.hold, reason);
 }

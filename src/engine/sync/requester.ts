@@ -161,10 +161,11 @@ export function onFlagged(ctx: StepContext): void {
     prepareStore(ctx);
     return;
   }
-  requester.wishTries = 0;
+  requester.forcedAttempts = 0;
   // Replies from before the flag was durable do not count: two nodes that are both being forced
   // could each count on the other.
-  for (const [id, { what }] of ctx.state.asked) if (what === "probe") ctx.state.asked.delete(id);
+  for (const [id, { what }] of ctx.state.pendingRequests)
+    if (what === "probe") ctx.state.pendingRequests.delete(id);
   probeProviders(ctx);
 }
 
@@ -191,7 +192,7 @@ function confirm(ctx: StepContext): void {
       armTimer(
         ctx,
         "x.probe",
-        Math.min(timingOf(ctx).probeMs, reprobeDelayMs(requester.wishTries)),
+        Math.min(timingOf(ctx).probeMs, reprobeDelayMs(requester.forcedAttempts)),
       );
     return;
   }

@@ -149,7 +149,7 @@ export type PaxosFacts = {
   /** On the leader: a trim is proposed and not yet applied here. */
   readonly isTrimming: boolean;
   /** Whether the disk is too full to keep versions for others. */
-  readonly isCrowded: boolean;
+  readonly isLowOnSpace: boolean;
   /** The local store is full, so it cannot catch up with the leader. */
   readonly isFull: boolean;
 };
@@ -230,8 +230,8 @@ export type Requester = {
    * This store's last version when the sync was forced, and the number of probe rounds in which too
    * few others had it.
    */
-  wishedLast: number;
-  wishTries: number;
+  forcedAtVersion: number;
+  forcedAttempts: number;
   /** Until when to avoid a member that was busy, silent or wrong. */
   avoided: Map<NodeId, number>;
   /** Failed transfers per provider since it last delivered durable progress. */
@@ -316,7 +316,7 @@ export type Transfer = {
   /** The epoch in which the hold was last requested. */
   epoch: number;
   /** Send times of the requests to the leader, by request ID. */
-  holdAsked: Map<number, number>;
+  holdSentMs: Map<number, number>;
   /** Send time of the newest request that the leader granted. The lease counts from there. */
   heldFromMs: number | null;
   /** Why the leader last refused a hold. */
@@ -367,7 +367,7 @@ export type Transfer = {
    */
   sent: number;
   acked: number;
-  flying: Map<number, InflightChunk>;
+  inFlight: Map<number, InflightChunk>;
   /** The congestion window, which limits the bytes in flight on a slow link. */
   readonly sendWindow: SendWindow;
   /** The receive window that the requester last advertised, in chunks and in bytes. */
@@ -385,7 +385,7 @@ export type Transfer = {
   /** The scan that computes the root digest for VERIFY_REQ. */
   scan: DigestScan | null;
   /** VERIFY_REQs that wait for the scan. */
-  asks: number[];
+  verifyRequests: number[];
 };
 
 /** An unacknowledged chunk, without its rows. */
@@ -439,7 +439,11 @@ export type SyncState = {
   /** Live holds by name. */
   readonly holds: Map<string, TrimHold>;
   /** HOLD_REQs that wait for a trim to end. */
-  holdAsks: { readonly id: number; readonly from: NodeId; readonly body: RequestOf<"hold.req"> }[];
+  deferredHolds: {
+    readonly id: number;
+    readonly from: NodeId;
+    readonly body: RequestOf<"hold.req">;
+  }[];
   /**
    * The epoch in which this node leads, and until when it must not trim. Null if it does not lead.
    */
@@ -447,7 +451,7 @@ export type SyncState = {
   /** The version at which a sync ended, until assembly has taken it. */
   synced: number | null;
   /** The purpose of each unanswered request, by request ID. */
-  readonly asked: Map<number, RequestPurpose>;
+  readonly pendingRequests: Map<number, RequestPurpose>;
   /** The purpose of each write in flight, by ticket. */
   readonly writing: Map<number, WritePurpose>;
   /** Counters for write tickets, request IDs, and the IDs of transfers and holds. */
@@ -466,8 +470,8 @@ export const initialSync = (config: SyncConfig): SyncState => ({
     cursor: null,
     replies: new Map(),
     probedMs: 0,
-    wishedLast: 0,
-    wishTries: 0,
+    forcedAtVersion: 0,
+    forcedAttempts: 0,
     avoided: new Map(),
     failures: new Map(),
     backoffMs: 0,
@@ -500,10 +504,10 @@ export const initialSync = (config: SyncConfig): SyncState => ({
   transfers: new Map(),
   left: new Map(),
   holds: new Map(),
-  holdAsks: [],
+  deferredHolds: [],
   leading: null,
   synced: null,
-  asked: new Map(),
+  pendingRequests: new Map(),
   writing: new Map(),
   lastTicket: 0,
   lastRequestId: 0,
@@ -534,9 +538,9 @@ export function sendSync(
   request: RequestPurpose,
 ): number {
   const requestId = ++state.lastRequestId;
-  state.asked.set(requestId, request);
-  if (state.asked.size > PENDING_REQUESTS_MAX)
-    for (const oldest of state.asked.keys().take(1)) state.asked.delete(oldest); // it will never be answered
+  state.pendingRequests.set(requestId, request);
+  if (state.pendingRequests.size > PENDING_REQUESTS_MAX)
+    for (const oldest of state.pendingRequests.keys().take(1)) state.pendingRequests.delete(oldest); // it will never be answered
   out.push({ kind: "send", to, requestId, body });
   return requestId;
 }

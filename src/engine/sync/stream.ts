@@ -55,30 +55,31 @@ export function onChunkAck(
     transfer.start = null;
     transfer.at = ack.cursor;
     if (ack.cursor === null || ack.cursor.length > 0) transfer.build = null;
-    transfer.digest = transfer.flying.get(ack.number)?.digest ?? transfer.ackedDigest;
+    transfer.digest = transfer.inFlight.get(ack.number)?.digest ?? transfer.ackedDigest;
     transfer.ackedDigest = transfer.digest;
     transfer.sent = ack.number;
     transfer.acked = ack.number;
-    transfer.flying.clear();
+    transfer.inFlight.clear();
   }
   if (ack.number > transfer.sent && !transfer.isDelta) {
     abort(ctx, transfer, "digest-mismatch");
     return;
   }
-  transfer.ackedDigest = transfer.flying.get(ack.number)?.digest ?? transfer.ackedDigest;
+  transfer.ackedDigest = transfer.inFlight.get(ack.number)?.digest ?? transfer.ackedDigest;
   for (let number = transfer.acked + 1; number <= ack.number; number++) {
-    recordBulkAck(transfer.sendWindow, transfer.flying.get(number)?.bytes ?? 0, ctx.monotonicMs);
-    transfer.flying.delete(number);
+    recordBulkAck(transfer.sendWindow, transfer.inFlight.get(number)?.bytes ?? 0, ctx.monotonicMs);
+    transfer.inFlight.delete(number);
   }
   if (ack.number > transfer.acked) transfer.steps++;
   transfer.acked = Math.max(transfer.acked, ack.number);
   transfer.creditChunks = ack.chunks;
   transfer.creditBytes = ack.bytes;
   // An ack for chunks of the previous snapshot does not acknowledge the new SYNC_START.
-  if (transfer.flying.size === 0 && transfer.start === null)
+  if (transfer.inFlight.size === 0 && transfer.start === null)
     disarmTimers(ctx, timerOf(transfer, "stall"));
   else armTimer(ctx, timerOf(transfer, "stall"), timingOf(ctx).stallMs);
-  if (transfer.isReady && transfer.at === null && transfer.flying.size === 0) drain(ctx, transfer);
+  if (transfer.isReady && transfer.at === null && transfer.inFlight.size === 0)
+    drain(ctx, transfer);
   else armTimer(ctx, timerOf(transfer, "pack"), 0);
 }
 
@@ -86,19 +87,19 @@ export function onChunkAck(
 export function pumpChunks(ctx: StepContext, transfer: Transfer): void {
   if (!transfer.isReady || transfer.at === null || transfer.view === null) return;
   let flyingBytes = 0;
-  for (const { bytes } of transfer.flying.values()) flyingBytes += bytes;
+  for (const { bytes } of transfer.inFlight.values()) flyingBytes += bytes;
   const { limits } = transfer;
   const room = Math.min(limits.windowChunks, Math.max(1, transfer.creditChunks));
   const isFull =
-    transfer.flying.size >= room ||
+    transfer.inFlight.size >= room ||
     flyingBytes >= windowBytes(transfer.sendWindow, ctx.monotonicMs) ||
-    (transfer.flying.size > 0 &&
+    (transfer.inFlight.size > 0 &&
       flyingBytes + limits.chunkBytes > Math.min(limits.windowBytes, transfer.creditBytes));
   transfer.limitedBy = isFull ? "window" : "disk";
   if (isFull) return;
   if (isViewOld(ctx, transfer)) {
     // The snapshot is replaced only once the chunks in flight are acknowledged.
-    if (transfer.flying.size === 0) renewView(ctx, transfer);
+    if (transfer.inFlight.size === 0) renewView(ctx, transfer);
     return;
   }
   adjustRate(ctx);
@@ -142,7 +143,7 @@ function sendNext(ctx: StepContext, transfer: Transfer, lo: Uint8Array, view: nu
     root: whole?.digest ?? null,
     bytes: batch.length,
   };
-  transfer.flying.set(number, chunk);
+  transfer.inFlight.set(number, chunk);
   transfer.sentBytes += batch.length;
   spendAllowance(ctx.state.rate, batch.length);
   if (chunk.last) mark(ctx, "sync.last-chunk", `chunk ${number} is the last`);
@@ -195,9 +196,9 @@ export function onStall(ctx: StepContext, transfer: Transfer): void {
   mark(
     ctx,
     "sync.sent-again",
-    `${transfer.flying.size} chunks from ${transfer.acked + 1} on are sent again`,
+    `${transfer.inFlight.size} chunks from ${transfer.acked + 1} on are sent again`,
   );
-  for (const chunk of transfer.flying.values())
+  for (const chunk of transfer.inFlight.values())
     sendChunk(ctx, transfer, chunk, packChunk(view, chunk.lo, transfer.limits, () => {}).batch);
 }
 
@@ -289,7 +290,7 @@ function recent(ctx: StepContext, transfer: Transfer, from: number): AnswerOf<"s
  * result.
  */
 function verify(ctx: StepContext, transfer: Transfer, id: number): void {
-  transfer.asks.push(id);
+  transfer.verifyRequests.push(id);
   if (transfer.scan !== null) return;
   const { views } = ctx.deps;
   const view = views.open();
@@ -322,7 +323,7 @@ export function onVerifyScan(ctx: StepContext, transfer: Transfer): void {
     root: digest,
     top,
   } as const;
-  for (const id of transfer.asks.splice(0)) emitAnswer(ctx, id, fields);
+  for (const id of transfer.verifyRequests.splice(0)) emitAnswer(ctx, id, fields);
 }
 
 /** Closes a transfer that its requester has abandoned or replaced. */

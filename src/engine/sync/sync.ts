@@ -206,8 +206,8 @@ function force(ctx: StepContext, id: number): void {
     return;
   }
   requester.isForced = true;
-  requester.wishedLast = historyIn(ctx.snap).last;
-  requester.wishTries = 0;
+  requester.forcedAtVersion = historyIn(ctx.snap).last;
+  requester.forcedAttempts = 0;
   if (requester.phase === "joined") enterRequester(state, "probing");
   probeProviders(ctx);
 }
@@ -239,7 +239,7 @@ function endedBy(ctx: StepContext, reason: string, avoidMs: number): void {
 }
 
 function onAnswer(ctx: StepContext, from: NodeId, requestId: number, body: Answer): void {
-  const { asked: requested } = ctx.state;
+  const { pendingRequests: requested } = ctx.state;
   const about = requested.get(requestId);
   if (about === undefined) {
     mark(ctx, "sync.late-answer");

@@ -85,7 +85,7 @@ export type DeltaWalk = {
   /** The provider's nodes that are still to be compared, the next one last. */
   readonly stack: ProviderNode[];
   /** The nodes in the current request. */
-  asked: readonly ProviderNode[];
+  requested: readonly ProviderNode[];
   /** The differing runs that are being repaired. */
   batch: RunBatch | null;
   /**
@@ -113,7 +113,7 @@ export const newWalk = (about: {
   own: null,
   root: null,
   stack: [],
-  asked: [],
+  requested: [],
   batch: null,
   restAt: null,
   runCount: 0,
@@ -162,7 +162,7 @@ export function takeDigests(
   walk: DeltaWalk,
   { level, groups }: AnswerOf<"sync.range-digests">,
 ): void {
-  const { asked: requested } = walk;
+  const { requested } = walk;
   if (groups.length === 0 || groups.length > Math.max(1, requested.length))
     throw wrong(`${groups.length} groups for ${requested.length} nodes`);
   if (walk.root === null) {
@@ -172,7 +172,7 @@ export function takeDigests(
     walk.stack.push(walk.root);
     return;
   }
-  walk.asked = [];
+  walk.requested = [];
   for (const node of requested.slice(groups.length).reverse()) walk.stack.push(node);
   const answered = requested.slice(0, groups.length);
   if (answered[0]?.level === 0) {

@@ -115,7 +115,7 @@ export class LocalMirrors {
 
   tick(nowMs: number): void {
     for (const mirror of this.mirrors.values()) {
-      if (this.mayUpgrade) mirror.open?.upkeep.upgrade();
+      if (this.mayUpgrade) mirror.open?.checkpoints.upgrade();
       mirror.tick(nowMs);
     }
   }
@@ -145,7 +145,7 @@ export class LocalMirrors {
       const map = this.node.mapOf(mirror.volume.id);
       if (map?.name !== mirror.volume.name || !wasActivated(map) || this.doubted.has(mirror))
         continue;
-      mirror.open?.upkeep.dead.learn(map);
+      mirror.open?.checkpoints.dead.learn(map);
       const isListed = map.mirrors.some(({ node }) => node === host.self);
       if (isListed && mirror.lacksFiles && !this.refilling.has(mirror)) {
         this.refilling.add(mirror);

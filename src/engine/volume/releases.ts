@@ -55,7 +55,7 @@ export class PeerReleases {
   private readonly lastReported = new Map<string, "current" | "old">();
   private readonly levels = new Map<NodeId, number>();
   private readonly freeBytes = new Map<string, number>();
-  private readonly asking = new Set<NodeId>();
+  private readonly probing = new Set<NodeId>();
 
   constructor(host: VolumeHost, calls: VolumeCalls) {
     this.host = host;
@@ -66,10 +66,10 @@ export class PeerReleases {
   of(node: NodeId, learned?: () => void): "current" | "old" | null {
     const known = node === this.host.self ? "current" : this.known.get(node);
     if (known !== undefined) return known;
-    if (!this.asking.has(node)) {
-      this.asking.add(node);
+    if (!this.probing.has(node)) {
+      this.probing.add(node);
       this.tasks.run(this.probe(node), () => {
-        this.asking.delete(node);
+        this.probing.delete(node);
         if (this.known.has(node)) learned?.();
       });
     }

@@ -95,7 +95,7 @@ function bench() {
       resume() {},
       startRound: (round) => void rounds.push(round),
     });
-    scrubber.doubt = doubt;
+    scrubber.startupCheck = doubt;
     scrubber.start(schedule);
     if (suspect) scrubber.suspect();
     if (rounds.length === 0) timers.at(-1)?.();

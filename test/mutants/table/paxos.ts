@@ -126,8 +126,8 @@ export const paxosMutants: readonly Mutant[] = [
     edits: [
       [
         "paxos/clients",
-        "if («state.asked === null») { const requestId",
-        "$& || void state.asked.reads.push(...state.reads.splice(0))",
+        "if («state.versionRequest === null») { const requestId",
+        "$& || void state.versionRequest.reads.push(...state.reads.splice(0))",
       ],
     ],
   },

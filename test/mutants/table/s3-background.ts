@@ -25,7 +25,7 @@ export const backgroundMutants: readonly Mutant[] = [
     "Infinity",
   ]),
   tested("sample-without-landmarks", WALK, "a node that has lost all its files", [
-    "this.landmarks.chunks()",
+    "this.canaries.chunks()",
     "[]",
   ]),
   tested("sample-never-changes", SAMPLE, "each sample is another", [

@@ -78,7 +78,7 @@ export const slowMutants: readonly Mutant[] = [
   },
   byTest("slow-storage-asked-first", "only the first receipt", ["paceMs(a) - paceMs(b)", "0"]),
   byTest("early-read-refused", "for the moments", [
-    "state.leading.earlyAsks.length < EARLY_REQUESTS_MAX",
+    "state.leading.earlyRequests.length < EARLY_REQUESTS_MAX",
     "false",
   ]),
   byTest("successor-writes-first", "hands over in four", ["!isDiskSlow(ctx)", "true"]),

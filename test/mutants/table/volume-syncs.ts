@@ -61,7 +61,11 @@ export const volumeSyncMutants: readonly Mutant[] = [
     "«this.commit()».onDone(() => { const syncs",
     "whenAll([])",
   ]),
-  bug("checkpoint-before-vouching", POWER_CUT, ["journal", "this.vouched >= placedEnd", "true"]),
+  bug("checkpoint-before-vouching", POWER_CUT, [
+    "journal",
+    "this.confirmedSynced >= placedEnd",
+    "true",
+  ]),
   bug("place-reused-before-sync", POWER_CUT, ["extents", "changedAt >= synced", "false"]),
   bug("place-taken-from-checkpoint", POWER_CUT, [
     "extents",

@@ -57,7 +57,7 @@ export const volumeMutants: readonly Mutant[] = [
   {
     name: "volume.excused-still-counts",
     area: "volume",
-    edits: [["!this.isShort && «!this.isLeaving»", "true"]],
+    edits: [["!this.hasDiverged && «!this.isLeaving»", "true"]],
   },
   {
     name: "volume.extent-before-sync",

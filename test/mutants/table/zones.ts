@@ -10,7 +10,7 @@ export const zoneMutants: readonly Mutant[] = [
   {
     name: "zones.slow-zone-dropped",
     test: ["s3/zones", "a write waits for the only store"],
-    edits: [["=> «node === this.vital»", "false"]],
+    edits: [["=> «node === this.requiredTarget»", "false"]],
   },
   {
     name: "zones.missed-zone-committed",

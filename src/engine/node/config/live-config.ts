@@ -88,9 +88,9 @@ export class LiveConfig {
    * Reloads the file, after writing the given keys into it. Returns the members whose keys changed.
    * Throws BAD_CONFIG, as a start would.
    */
-  takeKeys(told: MemberKeys | null): Promise<readonly NodeId[]> {
-    if (told === null) return this.take((text) => text);
-    const { id, ...keys } = told;
+  takeKeys(reported: MemberKeys | null): Promise<readonly NodeId[]> {
+    if (reported === null) return this.take((text) => text);
+    const { id, ...keys } = reported;
     return this.take((text) => {
       const { members, self, dir } = this.node;
       if (id === self.name)

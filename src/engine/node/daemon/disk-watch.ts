@@ -32,7 +32,7 @@ export class DiskWatch {
   space: DiskSpace | null = null;
   /** Whether the disk is too full to accept entries, or null before the first check. */
   isSpaceLow: boolean | null = null;
-  isCrowded = false;
+  isLowOnSpace = false;
   private isJournalReserved = false;
   private readonly options: DiskWatchOptions;
   private readonly ends: readonly (() => void)[];
@@ -55,7 +55,7 @@ export class DiskWatch {
   private poll(): void {
     const { dir, disk, events, onSpace } = this.options;
     this.isJournalReserved ||= reserveJournal(join(dir, JOURNAL_FILE));
-    this.isCrowded = disk.isCrowded();
+    this.isLowOnSpace = disk.isLowOnSpace();
     this.space = { ...spaceOf(dir), isFull: disk.storeRoomBytes() <= 0 };
     const low = disk.isNearlyFull();
     if (low === this.isSpaceLow) return;

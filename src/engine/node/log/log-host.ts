@@ -89,7 +89,7 @@ export class LogHost {
     try {
       if (isRebuilding(node.dir))
         throw new EngineError("STORE_CORRUPT", "its rebuild is unfinished");
-      this.scrubber.doubt = openLog(node.dir, disk);
+      this.scrubber.startupCheck = openLog(node.dir, disk);
       this.resume();
     } catch (error) {
       if (!isDamage(error)) throw error;
@@ -262,7 +262,7 @@ export class LogHost {
     this.links.close();
     await this.suspend();
     const { node, damage } = this.options;
-    if (this.scrubber.doubt === "none" && !damage.has("log")) markCleanShutdown(node.dir);
+    if (this.scrubber.startupCheck === "none" && !damage.has("log")) markCleanShutdown(node.dir);
   }
 
   private roles(): string {
@@ -279,7 +279,7 @@ export class LogHost {
   private scrubberDeps(): ScrubberDeps {
     const { node, disk, damage, events, halt } = this.options;
     const { signal } = this.stop;
-    const run = { node, disk, signal, halt, isHurried: () => this.scrubber.isHurried };
+    const run = { node, disk, signal, halt, isHurried: () => this.scrubber.isUnthrottled };
     return {
       ...REAL_CLOCK,
       config: () => node.merge,

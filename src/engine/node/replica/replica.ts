@@ -99,7 +99,7 @@ export type ReplicaHooks = {
   readonly mark: (name: string, text?: string) => void;
   readonly linkLost: (peer: NodeId, reason: EngineError) => void;
   /** Whether the disk is low on space. The value is cached, since the core reads it at every step. */
-  readonly isCrowded: () => boolean;
+  readonly isLowOnSpace: () => boolean;
 };
 
 export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): Replica {
@@ -112,7 +112,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
     registers,
     sync: syncConfig(paxos, node),
     views: disk.views(),
-    isCrowded: hooks.isCrowded,
+    isLowOnSpace: hooks.isLowOnSpace,
     roomBytes: () => disk.storeRoomBytes(),
     isWatched,
   });

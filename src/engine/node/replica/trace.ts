@@ -40,7 +40,7 @@ type Follower = {
 export class ReplicaTrace implements Tracer {
   private readonly followers = new Set<Follower>();
   /** The sender of each request, by id, since an answer does not name it. */
-  private readonly askers = new Map<number, string>();
+  private readonly requesters = new Map<number, string>();
   private isClosed = false;
 
   /** Wraps the core so that every step is traced. */
@@ -100,14 +100,14 @@ export class ReplicaTrace implements Tracer {
   }
 
   private remember(id: number, from: string): void {
-    const [oldest] = this.askers.keys();
-    if (this.askers.size >= ASKED_MAX && oldest !== undefined) this.askers.delete(oldest);
-    this.askers.set(id, from);
+    const [oldest] = this.requesters.keys();
+    if (this.requesters.size >= ASKED_MAX && oldest !== undefined) this.requesters.delete(oldest);
+    this.requesters.set(id, from);
   }
 
   private answerLine({ id, body }: Extract<Effect<WireRequest, Answer>, { kind: "answer" }>): Line {
-    const peer = this.askers.get(id);
-    this.askers.delete(id);
+    const peer = this.requesters.get(id);
+    this.requesters.delete(id);
     return {
       what: "message",
       way: "out",

@@ -194,7 +194,7 @@ export class S3Host {
     const table: S3Node = new S3Node(deps, ends);
     this.deps = deps;
     this.table = table;
-    const settling = table.every(SETTLE_MS, () => table.settler.run());
+    const settling = table.every(SETTLE_MS, () => table.diskMigrator.run());
     for (const work of [...table.start(), settling, ...startAudits(this.gateway.servicesOf(table))])
       toPromise(work).catch(fail);
     this.upgradeRows(table).catch((error) => this.failed(error));

@@ -85,7 +85,7 @@ export type Disk = {
   /** Whether too little space is left to accept anything new: below 5 % or below 1 GiB. */
   isNearlyFull(): boolean;
   /** Whether the disk is over 90% full, in which case old versions are no longer kept for other nodes. */
-  isCrowded(): boolean;
+  isLowOnSpace(): boolean;
   /** Bytes that `replicated` may still grow by, while leaving room for deletes. Cached. */
   storeRoomBytes(): number;
   /**
@@ -186,7 +186,7 @@ class RealDisk implements Disk {
   private readonly compacting = new Map<EnvironmentName, Promise<unknown>>();
   /** The compaction in progress, which concurrent callers share. */
   private compaction: Promise<readonly CompactionResult[]> | null = null;
-  private room: { readonly atMs: number; readonly bytes: number } | null = null;
+  private freeSpace: { readonly atMs: number; readonly bytes: number } | null = null;
   private dead: EngineError | null = null;
   switching: Promise<void> | null = null;
   private closed = false;
@@ -311,7 +311,7 @@ class RealDisk implements Disk {
       this.compacting.get(ENVIRONMENTS[db])?.then(() => this.perform(db, write)) ??
       this.perform(db, write);
     const settle = (): void => {
-      if (db === "replicated") this.room = null;
+      if (db === "replicated") this.freeSpace = null;
     };
     const settled = done.then(settle, settle);
     this.writing.add(settled);
@@ -398,7 +398,7 @@ class RealDisk implements Disk {
     return isNearlyFull(spaceOf(this.dir));
   }
 
-  isCrowded(): boolean {
+  isLowOnSpace(): boolean {
     const { freeBytes, totalBytes } = spaceOf(this.dir);
     return freeBytes < totalBytes * CROWDED_SHARE;
   }
@@ -406,14 +406,14 @@ class RealDisk implements Disk {
   storeRoomBytes(): number {
     const nowMs = performance.now();
     const keptMs =
-      (this.room?.bytes ?? 0) < AMPLE_ROOM_BYTES ? SPACE_CACHE_MS : AMPLE_SPACE_CACHE_MS;
-    if (this.room === null || nowMs - this.room.atMs > keptMs) {
+      (this.freeSpace?.bytes ?? 0) < AMPLE_ROOM_BYTES ? SPACE_CACHE_MS : AMPLE_SPACE_CACHE_MS;
+    if (this.freeSpace === null || nowMs - this.freeSpace.atMs > keptMs) {
       const bytes = storeFreeBytesOf(this.dataPath("store"), () =>
         this.environment("store").stat(),
       );
-      this.room = { atMs: nowMs, bytes };
+      this.freeSpace = { atMs: nowMs, bytes };
     }
-    return this.room.bytes;
+    return this.freeSpace.bytes;
   }
 
   compact(): Promise<readonly CompactionResult[]> {
@@ -477,7 +477,7 @@ class RealDisk implements Disk {
       if (!replaceByCopy(folder)) return false;
       this.pages.closing(path);
       this.environments.delete(name);
-      this.room = null;
+      this.freeSpace = null;
       this.environment(name);
       chmodSync(join(folder, "lock.mdb"), statSync(path).mode);
       return true;

@@ -51,7 +51,7 @@ export class DiskSet {
   private readonly listeners: (() => void)[] = [];
   private disks: readonly NodeDisk[] = [];
   /** The state that was last sent to the workers and written to `disks.json`. */
-  private readonly told = { chunks: "", volumes: "", known: "" };
+  private readonly reported = { chunks: "", volumes: "", known: "" };
   private saving = new Future<void>().resolve();
   private lastKey = 0;
   private isStopped = false;
@@ -65,7 +65,7 @@ export class DiskSet {
     const { nodeDir } = this.deps;
     const knownAs = (dir: string): KnownDisk | null =>
       known.find((each) => each.dir === dir) ?? null;
-    this.told.known = JSON.stringify(known);
+    this.reported.known = JSON.stringify(known);
     for (const folder of DATA_FOLDERS) this.add(ownPlace(nodeDir, folder), knownAs(folder));
     for (const each of known) if (isAbsolute(each.dir)) this.add(dataPlace(each.dir), each);
     this.list(data);
@@ -203,7 +203,7 @@ export class DiskSet {
 
   /** Notifies the workers of changes, and completes once they are saved in `disks.json`. */
   private review(): Future<void> {
-    const { told: reported } = this;
+    const { reported } = this;
     if (this.isStopped) return this.saving;
     for (const disk of this.disks) this.log(disk);
     this.forget();
@@ -227,7 +227,7 @@ export class DiskSet {
       yield* earlier;
       yield* this.deps.saveKnown(known);
     } catch (error) {
-      this.told.known = ""; // the next check tries again
+      this.reported.known = ""; // the next check tries again
       this.deps.events.warn("list of disks not saved", { reason: (error as Error).message });
     }
   }

@@ -18,7 +18,7 @@ export type ProbeLinks = {
 export type ProbeHooks = { message(from: NodeId): void; lost(peer: NodeId): void };
 
 type Probed = {
-  askedMs: number;
+  sentMs: number;
   isInFlight: boolean;
   /** When the first request since the last answer was sent. */
   unansweredMs: number | null;
@@ -40,9 +40,9 @@ export class MemberProbe {
   /** Sends the next ping if one is due. Returns true once a ping has gone unanswered for a second. */
   isSilent(config: MergeConfig, member: NodeId, monotonicMs: number): boolean {
     const probed = this.probed(member);
-    if (!probed.isInFlight && monotonicMs - probed.askedMs >= EVERY_MS) {
+    if (!probed.isInFlight && monotonicMs - probed.sentMs >= EVERY_MS) {
       probed.isInFlight = true;
-      probed.askedMs = monotonicMs;
+      probed.sentMs = monotonicMs;
       probed.unansweredMs ??= monotonicMs;
       const request = { what: PIECE.summary, level: 0, from: 0, to: 0 };
       this.transport.send(member, ++this.requestId, {

@@ -84,11 +84,11 @@ type Stuck = { readonly why: string; readonly repair: string };
 
 export class LogScrubber {
   /** Whether the current round runs unthrottled. */
-  isHurried = false;
+  isUnthrottled = false;
   /** What is wrong with the copy of the log, while it must not count as verified. */
   copyDamage: string | null = null;
   /** The check still required from startup. The driver sets it, and it becomes "none" when the first scrub begins. */
-  doubt: StartupCheck = "all";
+  startupCheck: StartupCheck = "all";
   private readonly deps: ScrubberDeps;
   /** The scrubber's state. While `resting`, it starts no round even if one is due. */
   private phase: "stopped" | "waiting" | "working" | "resting" = "stopped";
@@ -121,7 +121,7 @@ export class LogScrubber {
   start(scrubs: ScrubSchedule | "on-demand"): void {
     invariant(this.phase === "stopped", "the scrubber of a log starts once");
     this.schedule = scrubs === "on-demand" ? null : scrubs;
-    if (this.schedule !== null && this.doubt !== "none") this.begin();
+    if (this.schedule !== null && this.startupCheck !== "none") this.begin();
     else this.wait();
   }
 
@@ -194,7 +194,7 @@ export class LogScrubber {
 
   private want(): void {
     this.isWanted = true;
-    this.isHurried = true;
+    this.isUnthrottled = true;
     if (this.phase === "waiting") this.wait();
   }
 
@@ -245,8 +245,8 @@ export class LogScrubber {
   private *round(run: RepairRun): Task<boolean> {
     const { damage, resume } = this.deps;
     const jobs = this.jobs.splice(0);
-    this.isHurried = this.isWanted || this.stuck !== null;
-    const first = yield* this.scrubUndisturbed(run, !this.isHurried && jobs.length === 0);
+    this.isUnthrottled = this.isWanted || this.stuck !== null;
+    const first = yield* this.scrubUndisturbed(run, !this.isUnthrottled && jobs.length === 0);
     this.isRepairing = true;
     if (first.findings.length > 0) this.reportFindings(first.findings);
     const answer = (modes: readonly ScrubMode[], outcome: Partial<ScrubResult>): void => {
@@ -283,11 +283,11 @@ export class LogScrubber {
   /** Scrubs once. A triggered scrub reads everything, since the damage may lie before the saved cursor. */
   private *scrubOnce(run: RepairRun, mayResume = false): Task<LogScrubReport> {
     const { files } = this.deps;
-    const { schedule, doubt } = this;
+    const { schedule, startupCheck: doubt } = this;
     const hasReason = files.takeSuspect() !== null || this.isWanted || doubt === "all";
     const resumes = mayResume && !hasReason && Boolean(schedule?.position?.length);
     this.isWanted = false;
-    this.doubt = "none";
+    this.startupCheck = "none";
     if (schedule !== null && !resumes) yield* schedule.begin();
     // Pages are checked first, as LMDB may crash on a damaged one. The check pins them, so it is
     // unthrottled.
@@ -310,7 +310,7 @@ export class LogScrubber {
     let isRebuilt = false;
     try {
       for (let count = 0; findings.length > 0 || (isForced && !isRebuilt); count++) {
-        this.isHurried = true;
+        this.isUnthrottled = true;
         const mayMend: boolean =
           (isRebuilt || !isForced) && count < MEND_COUNT_MAX && !findings.some(isStructure);
         const left: LogFinding[] | null = mayMend ? yield* this.mend(run, findings) : null;

@@ -36,7 +36,7 @@ type Unapplied = {
   readonly accepted: ReadonlyMap<number, Entry>;
   readonly leaving: RowOverlay;
   readonly waiting: RowOverlay;
-  readonly unlaid: Entry[];
+  readonly unmerged: Entry[];
 };
 type Source = { readonly state: Unapplied; readonly snap: Snapshot };
 
@@ -102,7 +102,7 @@ export function layersOf({ state }: Source, version: number): RowOverlay[] {
 }
 
 /** The overlay of the versions chosen since the last commit began. */
-export function waitingLayer({ waiting, unlaid }: Unapplied): RowOverlay {
+export function waitingLayer({ waiting, unmerged: unlaid }: Unapplied): RowOverlay {
   for (const { version, ops, layer } of unlaid) {
     if (layer === null) addToOverlay(waiting, version, ops);
     else mergeOverlay(waiting, layer);

@@ -83,9 +83,9 @@ export class S3Node {
   readonly check: CopyCheck;
   readonly scrubber: ChunkScrubber;
   readonly rebalancer: Rebalancer;
-  readonly settler: DiskMigrator;
+  readonly diskMigrator: DiskMigrator;
   private readonly underReplicated: UnderReplicated;
-  private readonly expiryRests = new ExpiryThrottle();
+  private readonly expiryThrottle = new ExpiryThrottle();
 
   constructor(deps: S3Deps, lanes: LaneEnds) {
     const placement = new Placement(deps);
@@ -110,7 +110,7 @@ export class S3Node {
     this.check = new CopyCheck(this);
     this.scrubber = new ChunkScrubber(deps, this.repairer);
     this.rebalancer = new Rebalancer(this);
-    this.settler = new DiskMigrator(deps, this.store, this.repairer.lock);
+    this.diskMigrator = new DiskMigrator(deps, this.store, this.repairer.lock);
   }
 
   /** Whether this node has looked for its missing copies since its start, and fetched what it could. */
@@ -311,7 +311,7 @@ export class S3Node {
       this.clock,
       this.isGone,
       { versions: 0, uploads: 0 },
-      this.expiryRests,
+      this.expiryThrottle,
     );
   }
 
@@ -329,6 +329,6 @@ export class S3Node {
   private *afterScrub(): Task {
     yield* this.collector.sweepSoon();
     yield* this.rebalancer.balanceSoon();
-    yield* this.settler.settleSoon();
+    yield* this.diskMigrator.settleSoon();
   }
 }

@@ -42,7 +42,12 @@ export class PendingWrite {
     this.id = id;
     const targets = placement.targets(id);
     this.targets = targets;
-    return { id, targets, ackCount: placement.ackCount, vital: placement.vitalAmong(targets) };
+    return {
+      id,
+      targets,
+      ackCount: placement.ackCount,
+      requiredTarget: placement.vitalAmong(targets),
+    };
   }
 
   /** Forwards the command to the leader. `chunk` must be durable, or null for an empty or inline body. */

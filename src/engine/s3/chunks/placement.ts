@@ -136,7 +136,7 @@ export class Placement {
     return this.downSinceMs.has(node);
   }
 
-  isCrowded(node: NodeId): boolean {
+  isLowOnSpace(node: NodeId): boolean {
     return this.lowOnSpace.has(node);
   }
 

@@ -29,7 +29,7 @@ class RepairHost<T> extends SimHost {
   others: "running" | "unwanted" | "stopped" = "running";
   private readonly cluster: MergeCluster;
   private readonly work: RepairWork<T>;
-  private readonly isHurried: () => boolean;
+  private readonly isUnthrottled: () => boolean;
 
   constructor(cluster: MergeCluster, self: NodeId, work: RepairWork<T>, isHurried: () => boolean) {
     const { world, nodeIds } = cluster;
@@ -44,7 +44,7 @@ class RepairHost<T> extends SimHost {
     });
     this.cluster = cluster;
     this.work = work;
-    this.isHurried = isHurried;
+    this.isUnthrottled = isHurried;
   }
 
   protected override start(): void {
@@ -52,7 +52,7 @@ class RepairHost<T> extends SimHost {
       config: () => this.cluster.config(this.self),
       read: (work) => work(this.keyedSnapshot()),
       write: (batch) => this.write(batch),
-      isHurried: this.isHurried,
+      isHurried: this.isUnthrottled,
     });
     this.result = spawn(this.work(run, (work) => this.exclusively(work)));
     this.result.onDone(() => this.emit({ kind: "done", body: { kind: "storage.noted" } }));

@@ -231,7 +231,7 @@ export class RunningLog {
       },
       resume: () => cluster.resumeLog(self),
       startRound: (round) => {
-        const isHurried = (): boolean => this.scrubber.isHurried;
+        const isHurried = (): boolean => this.scrubber.isUnthrottled;
         startRepair(cluster, self, (run) => this.haltingOnError(round(run)), isHurried);
       },
     };

@@ -133,7 +133,7 @@ export class Operations {
       disks.list(disks.drives.config);
       return disks.check();
     });
-    this.repeat("settle", CHECK_DISKS_MS, ({ inS3 }) => inS3((table) => table.settler.run()));
+    this.repeat("settle", CHECK_DISKS_MS, ({ inS3 }) => inS3((table) => table.diskMigrator.run()));
     return this.operator.world.drivesOf(id);
   }
 

@@ -215,7 +215,7 @@ export class PaxosCluster {
             registers,
             sync: withAdded(this.syncConfigOf(paxos, sync), this.added),
             views: this.viewsOf(id),
-            isCrowded: () => this.world.node(id).faults.full !== false,
+            isLowOnSpace: () => this.world.node(id).faults.full !== false,
           });
     this.cores.set(id, core);
     const { world } = this;

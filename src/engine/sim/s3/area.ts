@@ -376,7 +376,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
     summary: "show the outcome of the last request, or of the last few",
     isReading: true,
     run: ({ clients }, words) => {
-      const lines = clients.asked.slice(-Number(words.next(/^[1-9]\d{0,3}$/) ?? 1)).map(lineOf);
+      const lines = clients.requests.slice(-Number(words.next(/^[1-9]\d{0,3}$/) ?? 1)).map(lineOf);
       return lines.length === 0 ? ["no requests yet"] : lines;
     },
   },
@@ -489,7 +489,7 @@ export const s3Conditions: readonly Condition<S3Sim>[] = [
   {
     name: "ANSWERED",
     summary: "ANSWERED: no client waits",
-    holds: ({ clients }) => clients.asked.every((request) => outcomeOf(request) !== null),
+    holds: ({ clients }) => clients.requests.every((request) => outcomeOf(request) !== null),
   },
   {
     name: "OPEN",

@@ -92,7 +92,7 @@ const LISTED_COUNT_MAX = 50;
 export class S3Clients {
   readonly bucket: string;
   /** All requests so far. The clients of all buckets share this list, `served` and `bodies`. */
-  readonly asked: SimS3Request[];
+  readonly requests: SimS3Request[];
   /** S3 requests that each node has accepted. */
   readonly served: Map<NodeId, number>;
   readonly histories = new Map<string, History>();
@@ -109,7 +109,7 @@ export class S3Clients {
     this.cluster = cluster;
     this.bucket = bucket;
     this.first = first ?? this;
-    this.asked = first?.asked ?? [];
+    this.requests = first?.requests ?? [];
     this.served = first?.served ?? new Map();
     this.bodies = first?.bodies ?? new Map();
   }
@@ -298,7 +298,7 @@ export class S3Clients {
   operate(via: NodeId, text: string, work: (table: S3Node) => Task<S3Reply>): SimS3Request {
     const { cluster } = this;
     const request: SimS3Request = { text: `${text} at ${via}`, call: null, outcome: null };
-    this.asked.push(request);
+    this.requests.push(request);
     if (cluster.nodeAt(via) === null)
       return Object.assign(request, { outcome: CONNECTION_REFUSED });
     request.call = cluster.run(via, function* (table) {

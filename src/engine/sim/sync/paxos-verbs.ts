@@ -304,11 +304,11 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
     summary: "print the results of requests made with `start`; pending ones stay on the list",
     run({ scenario }, words) {
       words.done();
-      const lines = scenario.asked.map(({ text, call }) =>
+      const lines = scenario.requests.map(({ text, call }) =>
         call.state === "waiting" ? `${text}: no answer yet` : answerText(scenario, text, call),
       );
-      const open = scenario.asked.filter(({ call }) => call.state === "waiting");
-      scenario.asked.splice(0, scenario.asked.length, ...open);
+      const open = scenario.requests.filter(({ call }) => call.state === "waiting");
+      scenario.requests.splice(0, scenario.requests.length, ...open);
       return lines.length === 0 ? ["nobody waits"] : lines;
     },
   },
@@ -405,7 +405,7 @@ function putKey(
     if (ttlSeconds === null)
       return requestOutcomeLines(scenario, text, scenario.clients.ask(id, body), isWaiting);
     // The lease ID is too high for any verb to name, and unique to this request.
-    const lease = 2n ** 62n + BigInt(scenario.world.eventCount + scenario.asked.length);
+    const lease = 2n ** 62n + BigInt(scenario.world.eventCount + scenario.requests.length);
     const command = { ...body, kind: "put-for", id: lease, ttlSeconds } as const;
     return sendCommand(scenario, text, id, command, isWaiting);
   };
@@ -463,7 +463,7 @@ export function requestOutcomeLines(
   isWaiting: boolean,
 ): string[] {
   if (isWaiting) return [answerText(scenario, text, scenario.wait(call))];
-  scenario.asked.push({ text, call });
+  scenario.requests.push({ text, call });
   scenario.world.trace.started.push(() =>
     call.state === "waiting" ? null : answerText(scenario, text, call),
   );

@@ -44,7 +44,7 @@ export class ScriptedPaxos extends PaxosCluster {
   /** Whether verbs print every message, timer and flush, or only actions and marks. */
   tracing = false;
   /** Requests of clients that did not wait. */
-  readonly asked: StartedRequest[] = [];
+  readonly requests: StartedRequest[] = [];
   /** The checkers of store sync, if this world has it. */
   readonly watched: SyncCheckers | null;
   /** Whether a verb has enabled revisions in the store. */

@@ -49,7 +49,7 @@ function checkWindow({ window, shares, host }: OwnerState): string | null {
 }
 
 function checkMirrors({ window, peers, epoch }: OwnerState): string | null {
-  for (const { node, isClean, isShort, applied } of peers)
+  for (const { node, isClean, hasDiverged: isShort, applied } of peers)
     if (isClean && !isShort && applied < window.released)
       return `V6 ${epoch}.${window.released} was released, and the clean mirror ${node} has only ${epoch}.${applied}`;
   return null;

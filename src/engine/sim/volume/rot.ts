@@ -21,6 +21,6 @@ export function injectBitRot(
   const block = Math.floor(offset / BLOCK_BYTES);
   const recordAt = store.table.pageOf(block).journalAt?.[block & 255] ?? 0;
   const { kind, file, at } = store.stretchAt(block, block + 1);
-  if (kind !== DATA || (recordAt !== 0 && recordAt >= store.journal.vouched)) return null;
+  if (kind !== DATA || (recordAt !== 0 && recordAt >= store.journal.confirmedSynced)) return null;
   return files.flip(file, at + (offset % BLOCK_BYTES)) ? file : null;
 }

@@ -292,7 +292,7 @@ class VolumePart implements SeedPart {
     else if (store !== undefined) {
       const { journal } = store;
       this.isJournalDamaged = true;
-      if (journal.start < journal.vouched) tornMax = tornCount();
+      if (journal.start < journal.confirmedSynced) tornMax = tornCount();
       files.flip(journal.fileOf(journal.start), (journal.start % journal.segmentBytes) + 12);
     }
     world.startNode(node);

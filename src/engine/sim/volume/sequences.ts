@@ -121,7 +121,7 @@ export class FaultSequences {
       id,
       (node) => {
         const mirror = node.localMirror(map.name)?.open;
-        mirror?.tasks.run(mirror.upkeep.checkpoint(), () => {
+        mirror?.tasks.run(mirror.checkpoints.checkpoint(), () => {
           isOver = true;
         });
       },

@@ -30,14 +30,14 @@ const TRANSACTION_MARK = /\[volume\.(admitted|applied|released)\]$/;
 /** `layers` looks at the first 64 MiB. */
 const SHOWN_BLOCKS = 16_384;
 
-type Which = { readonly volume: ScenarioVolume; readonly asked: Omit<SnapshotRequest, "node"> };
+type Which = { readonly volume: ScenarioVolume; readonly request: Omit<SnapshotRequest, "node"> };
 
 /** A new snapshot without a name is named after the time. */
 function named(scenario: ScriptedVolumes, words: VerbArgs, isNew = false): Which {
   const volume = scenario.volume(words.text("volume"));
   const snapshot =
     isNew && words.isEmpty ? `at-${scenario.cluster.world.nowMs}ms` : words.text("snapshot");
-  return { volume, asked: { name: volume.map.name, snapshot, timeoutMs: SETTLE_MS } };
+  return { volume, request: { name: volume.map.name, snapshot, timeoutMs: SETTLE_MS } };
 }
 
 function commandVerb(
@@ -51,7 +51,7 @@ function commandVerb(
     example: `snapshot ${name} v monday`,
     summary,
     run({ scenario }, words) {
-      const { volume, asked: request } = named(scenario, words, command === takeSnapshot);
+      const { volume, request } = named(scenario, words, command === takeSnapshot);
       const isStarted = words.endsWithStart();
       if (command === rollBack) {
         for (const client of volume.clients.values()) client.giveUp("closed");
@@ -73,7 +73,7 @@ export const snapshotVerbs: readonly Verb<VolumeSim>[] = [
     example: "snapshot read v monday count=2",
     summary: "read blocks of a snapshot",
     run({ scenario }, words) {
-      const { volume: which, asked: request } = named(scenario, words);
+      const { volume: which, request } = named(scenario, words);
       const range = readRangeArgs(words, which.map, DATA_BLOCKS_MAX);
       words.done();
       const data = new Uint8Array(range.count * BLOCK_BYTES);

@@ -53,7 +53,7 @@ export class FrameTransport<In, Ans, Send, Reply> {
   private readonly host: FrameTransportHost<In, Ans, Send, Reply>;
   private readonly options: FrameTransportOptions<In, Ans, Send, Reply>;
   /** The frames in flight by number, in the order in which they were sent. */
-  private readonly flying = new Map<number, AgendaEntry<AgendaItem<In, Ans>>>();
+  private readonly inFlight = new Map<number, AgendaEntry<AgendaItem<In, Ans>>>();
   private lastFrameId = 0;
   /** The node whose register everyone asks. Without one, each node has its own. */
   registerNode: NodeId | null = null;
@@ -115,7 +115,7 @@ export class FrameTransport<In, Ans, Send, Reply> {
 
   /** Frames in flight, oldest first, then the held ones. */
   frames(): { frame: Frame; atMs: number | null }[] {
-    const flying = [...this.flying.values()].flatMap(({ what, atMs }) =>
+    const flying = [...this.inFlight.values()].flatMap(({ what, atMs }) =>
       what.kind === "frame" ? [{ frame: what.frame, atMs }] : [],
     );
     return [...flying, ...this.host.network.held.map((frame) => ({ frame, atMs: null }))];
@@ -123,15 +123,15 @@ export class FrameTransport<In, Ans, Send, Reply> {
 
   /** Removes a frame that is in flight, held, or waiting for a paused node. */
   pluck(frame: Frame): void {
-    const entry = this.flying.get(frame.id);
+    const entry = this.inFlight.get(frame.id);
     if (entry !== undefined && !this.host.unpark(frame)) this.host.agenda.cancel(entry);
-    this.flying.delete(frame.id);
+    this.inFlight.delete(frame.id);
     this.host.network.unhold(frame);
   }
 
   /** Puts a frame in flight, bypassing all rules and faults. */
   launch(frame: Frame, afterMs: number): void {
-    this.flying.set(frame.id, this.host.agenda.push(afterMs, { kind: "frame", frame }));
+    this.inFlight.set(frame.id, this.host.agenda.push(afterMs, { kind: "frame", frame }));
   }
 
   /** A duplicate of a frame, as a faulty link would make. */
@@ -144,7 +144,7 @@ export class FrameTransport<In, Ans, Send, Reply> {
    * notifies the sender.
    */
   land(frame: Frame): Process<In, Ans, Send, Reply> | null {
-    this.flying.delete(frame.id);
+    this.inFlight.delete(frame.id);
     this.host.trace.causes.current = frame.cause;
     const target = this.targetOf(frame);
     if (target === null) {

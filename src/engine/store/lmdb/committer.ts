@@ -62,7 +62,7 @@ export class Committer {
   private readonly lock: OpenLock;
   private readonly readers: LmdbReaders;
   private readonly space: FileSpace;
-  private readonly room: CapacityCheck;
+  private readonly capacity: CapacityCheck;
   private readonly onErased: () => void;
   private readonly pause: CommitOptions["pause"];
   readonly turn: CommitOptions["turn"];
@@ -80,7 +80,7 @@ export class Committer {
     this.pause = options.pause;
     this.turn = options.turn;
     this.space = new FileSpace(dataPath, options.reserveAside);
-    this.room = new CapacityCheck(dataPath, pageBytes, this.space, readers);
+    this.capacity = new CapacityCheck(dataPath, pageBytes, this.space, readers);
   }
 
   commit(encode: () => readonly DatabaseWrite[]): Promise<void> {
@@ -148,15 +148,15 @@ export class Committer {
     // Runs under LMDB's write lock, so that no other process uses up the free space that was found.
     const applyWhereRoom = (): void => {
       this.space.onTruncated(); // another process may have truncated it
-      const refused = this.room.refusalOf(group);
+      const refused = this.capacity.refusalOf(group);
       if (refused !== null) throw refused;
       apply();
     };
     try {
       const isTight = this.space.isTight;
-      const addBytes = isTight ? 0 : this.room.growthOf(group);
-      if (!isTight) await this.room.reserveAhead(addBytes);
-      const refused = isTight ? null : this.room.refusalOf(group, addBytes);
+      const addBytes = isTight ? 0 : this.capacity.growthOf(group);
+      if (!isTight) await this.capacity.reserveAhead(addBytes);
+      const refused = isTight ? null : this.capacity.refusalOf(group, addBytes);
       if (refused !== null) return refused;
       // Only the first batch can append: the others cannot see its rows yet.
       for (const { db, encoded } of group[0]?.parts ?? [])

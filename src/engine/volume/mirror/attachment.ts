@@ -38,7 +38,7 @@ type AckEntry = { seq: number; count: number; status: AckStatus };
 type Unwritten = { readonly written: Future<void>; readonly entries: AckEntry[]; applied: number };
 export type OpenMirror = {
   readonly store: BlockStore;
-  readonly upkeep: CheckpointScheduler;
+  readonly checkpoints: CheckpointScheduler;
   readonly tasks: TaskScope;
 };
 
@@ -125,7 +125,7 @@ export class Attachment {
   /** Syncs if that is due, and notifies the owner as soon as backpressure ends. */
   tick(): void {
     this.syncIfDue();
-    if (this.isBehind && !this.mirror.upkeep.pressure().isBehind) this.ack([]);
+    if (this.isBehind && !this.mirror.checkpoints.pressure().isBehind) this.ack([]);
   }
 
   /** Syncs for a waiting client, or because enough time or data has gone by. */
@@ -158,7 +158,7 @@ export class Attachment {
   }
 
   ack(entries: readonly AckEntry[]): void {
-    const { store, upkeep } = this.mirror;
+    const { store, checkpoints: upkeep } = this.mirror;
     const { roomBytes, isBehind, allocatedBlocks } = upkeep.pressure();
     this.isBehind = isBehind;
     store.host.send(this.owner, {
@@ -187,7 +187,7 @@ export class Attachment {
     const written = store.journal.commit();
     this.syncIfDue();
     yield* written;
-    if (this.mirror.upkeep.pressure().isBehind) this.ack([]);
+    if (this.mirror.checkpoints.pressure().isBehind) this.ack([]);
     return isWhole ? { kind: "volume.done", call } : volumeFailed(call, "no space left");
   }
 
@@ -266,7 +266,7 @@ export class Attachment {
 
   /** Marks abandoned blocks as unknown. Returns false on a full disk, or if the attachment has ended. */
   private *demote(base: Stamp, lower: (stamp: Stamp) => Stamp): Task<boolean> {
-    const { store, upkeep } = this.mirror;
+    const { store, checkpoints: upkeep } = this.mirror;
     // The stamp of an unknown block must not keep a good copy out.
     const isAbandoned = (words: Uint32Array, index: number): boolean => {
       if (kindAt(words, index) === UNKNOWN) return compareAt(words, index, NO_STAMP) > 0;

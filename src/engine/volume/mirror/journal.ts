@@ -49,7 +49,7 @@ export class Journal {
   /** The end of the last record that changes blocks or the position. */
   contentEnd: number;
   /** The offset up to which a durable record confirms that the journal is synced. */
-  vouched = 0;
+  confirmedSynced = 0;
   /** The end of the last record whose data is in an extent. */
   placedEnd = 0;
   readonly segmentBytes: number;
@@ -235,7 +235,7 @@ export class Journal {
   *settle(): Task<boolean> {
     const { placedEnd } = this;
     yield* until((done) => this.sync(done));
-    if (this.vouched >= placedEnd) return true;
+    if (this.confirmedSynced >= placedEnd) return true;
     if (!this.reserve(HEADER_BYTES, false)) return false;
     this.append(SYNCED, NO_RUN, null);
     yield* until((done) => this.sync(done));
@@ -292,7 +292,7 @@ export class Journal {
   }
 
   private checkOffsets(): void {
-    const { start, synced, end, vouched } = this;
+    const { start, synced, end, confirmedSynced: vouched } = this;
     invariant(start <= synced, "a journal releases only durable records");
     invariant(synced <= end, "a journal syncs only records that it has");
     invariant(vouched <= synced, "a journal vouches only for durable records");
@@ -439,7 +439,7 @@ export class Journal {
     this.placedFiles.clear();
     const finish = (): void => {
       this.synced = end;
-      this.vouched = stated;
+      this.confirmedSynced = stated;
       this.extraBytes -= extraBytes;
       this.isSyncing = false;
       this.checkOffsets();

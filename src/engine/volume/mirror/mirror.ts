@@ -158,12 +158,12 @@ export class Mirror {
   tick(nowMs: number): void {
     if (nowMs < this.restUntilMs) return;
     this.guard(() => {
-      this.open?.upkeep.tick(
+      this.open?.checkpoints.tick(
         nowMs,
         () => this.attachment?.isOpen === true && this.attachment.ack([]),
       );
       if (this.attachment?.isOpen === true) this.attachment.tick();
-      if (this.open?.upkeep.isAtRest(nowMs) === true) this.restUntilMs = nowMs + REST_MS;
+      if (this.open?.checkpoints.isAtRest(nowMs) === true) this.restUntilMs = nowMs + REST_MS;
     });
   }
 
@@ -219,7 +219,7 @@ export class Mirror {
       yield* upkeep.checkpoint(); // or the next start would find the same damage
     }
     if (store.position.epoch === 0) this.lease.untilMs = 0;
-    this.open = { store, upkeep, tasks };
+    this.open = { store, checkpoints: upkeep, tasks };
     const { early } = this;
     this.early = null;
     if (early !== null) this.attach(early.from, early.message);
@@ -363,7 +363,7 @@ export class Mirror {
   }
 
   private answerAttach(
-    { store, upkeep }: OpenMirror,
+    { store, checkpoints: upkeep }: OpenMirror,
     { owner, link, attempt, sentMs }: Attachment,
   ): void {
     const { position } = store;

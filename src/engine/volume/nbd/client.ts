@@ -82,7 +82,7 @@ export class ClientSession {
   private readonly open = new Map<number, OutgoingRequest>();
   private phase: "handshake" | "open" | "closed" = "handshake";
   /** The request whose data is arriving. */
-  private reading: { readonly asked: OutgoingRequest; at: number } | null = null;
+  private reading: { readonly request: OutgoingRequest; at: number } | null = null;
   /** The data of the last acknowledged option. */
   private acknowledged = "";
   private lastCookie = 0;
@@ -141,7 +141,7 @@ export class ClientSession {
   private takeReply(): boolean {
     const { input, header, reading } = this;
     if (reading !== null) {
-      const { data = new Uint8Array(0), done } = reading.asked;
+      const { data = new Uint8Array(0), done } = reading.request;
       reading.at += input.take(data.length - reading.at, data, reading.at);
       if (reading.at < data.length) return false;
       this.reading = null;
@@ -156,7 +156,7 @@ export class ClientSession {
     if (request === undefined)
       this.options.ended(broken("it answered a request that was not sent"));
     else if (errno === 0 && request.type !== COMMAND.write && request.data !== undefined)
-      this.reading = { asked: request, at: 0 };
+      this.reading = { request, at: 0 };
     else request.done(errno);
     return request !== undefined;
   }

@@ -75,12 +75,12 @@ export class MapChanges {
   private leaving(): Peer[] {
     const { owner } = this;
     const clean = owner.peers.filter((peer) => peer.isClean);
-    const short = clean.filter((peer) => peer.isShort);
+    const short = clean.filter((peer) => peer.hasDiverged);
     const troubled =
       short.length > 0 ? short : clean.filter((peer) => this.troubleOf(peer) !== null);
     if (troubled.length === 0) return [];
     const staying = clean.filter((peer) => peer.isReadable && !troubled.includes(peer));
-    // The window has released what an `isShort` mirror lacks, so waiting for it could last for ever.
+    // The window has released what an `hasDiverged` mirror lacks, so waiting for it could last for ever.
     const needed = short.length > 0 ? 1 : owner.map.writeQuorum;
     const safe = staying.filter(
       (peer) => peer.durable >= owner.flushed && peer.applied >= owner.promisedApplied,
@@ -120,7 +120,7 @@ export class MapChanges {
   private *makeStale(peers: readonly Peer[]): Task {
     const { owner } = this;
     const reasons = peers.map((peer) =>
-      peer.isShort ? peer.reason : (this.troubleOf(peer) ?? ""),
+      peer.hasDiverged ? peer.reason : (this.troubleOf(peer) ?? ""),
     );
     // These mirrors leave the quorums now: Paxos may commit the change long before the owner knows.
     for (const peer of peers) peer.isLeaving = true;
@@ -163,7 +163,7 @@ export class MapChanges {
     peer.lastResync = { changedBytes, sentBytes, ms };
     peer.failures = 0;
     peer.dirtyBytes = 0;
-    if (!peer.isShort) peer.prefix = owner.stampOf(peer.applied);
+    if (!peer.hasDiverged) peer.prefix = owner.stampOf(peer.applied);
     owner.host.mark(
       "volume.resync-done",
       `${owner.map.name}: ${peer.node} is clean again, ${sentBytes} bytes copied`,

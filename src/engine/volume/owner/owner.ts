@@ -208,7 +208,7 @@ export class Owner {
     replicator.onAttached(peer, report, isForeign);
     if (state.phase === "active" && !peer.isClean && !peer.isJoining)
       startResync(state, peer, { reads: this.reads, replicator, changed: this.changed });
-    if (peer.isShort) this.changes.review();
+    if (peer.hasDiverged) this.changes.review();
     this.advance();
   }
 

@@ -24,7 +24,7 @@ export class Peer {
   isLeaving = false; // a map change that makes the mirror stale or removes it is in flight
   isJoining = false; // a map change that makes the mirror clean is in flight
   /** Whether the mirror is clean in the map, but came back without acked writes or with foreign ones. */
-  isShort = false;
+  hasDiverged = false;
   /** Why the mirror is not attached, or not clean. */
   reason = "";
 
@@ -56,7 +56,7 @@ export class Peer {
   /** The position where streaming began. The mirror had the transactions up to it, or is resynced to it. */
   cut = 0;
   /** The newest `syncTo` that the mirror was sent. */
-  syncAsked = 0;
+  syncRequested = 0;
   /** The stamp up to which the mirror was last known to have every transaction. */
   prefix: Stamp;
 
@@ -102,7 +102,7 @@ export class Peer {
 
   /** Whether the mirror's acks count for quorums, and it may be read from. */
   get counts(): boolean {
-    return this.isClean && !this.isShort && !this.isLeaving;
+    return this.isClean && !this.hasDiverged && !this.isLeaving;
   }
 
   /** Whether transactions stay in the window until this mirror has applied them. */
@@ -114,7 +114,7 @@ export class Peer {
 
   /** Whether the mirror is sent transactions now. */
   get isStreaming(): boolean {
-    return this.link !== 0 && this.holds && !this.isShort;
+    return this.link !== 0 && this.holds && !this.hasDiverged;
   }
 
   get isReadable(): boolean {

@@ -68,7 +68,7 @@ export class Replicator {
         runs.push(window.at(++peer.sent).run);
       this.write(peer, runs);
     }
-    if (peer.syncAsked < syncTo && peer.sent >= syncTo) this.sync(peer);
+    if (peer.syncRequested < syncTo && peer.sent >= syncTo) this.sync(peer);
   }
 
   resend(peer: Peer, seqs: readonly number[]): void {
@@ -114,7 +114,7 @@ export class Replicator {
     this.takePressure(peer, report);
     if (owner.phase === "active" && (peer.isClean || peer.isJoining))
       this.reattach(peer, report, isForeign);
-    if (peer.isShort) peer.prefix = earlierStamp(report.prefix, acked);
+    if (peer.hasDiverged) peer.prefix = earlierStamp(report.prefix, acked);
     owner.grantLease(peer, report.sentMs);
   }
 
@@ -126,7 +126,7 @@ export class Replicator {
     peer.report = null;
     peer.isBehind = false;
     peer.sentMs = Number.NEGATIVE_INFINITY;
-    if (!peer.isShort) peer.reason = reason;
+    if (!peer.hasDiverged) peer.reason = reason;
     peer.resync?.tasks.stop();
     peer.resync = null;
     if (wasAttached) this.owner.node.calls.abandon(peer.node, reason, this.owner.map.id);
@@ -215,7 +215,7 @@ export class Replicator {
     peer.durable = seq;
     peer.durableBytes = this.owner.window.bytesUpTo(seq);
     peer.acked = [];
-    peer.syncAsked = 0;
+    peer.syncRequested = 0;
     peer.isFull = false;
     peer.ahead.clear();
     this.progressed(peer);
@@ -235,7 +235,7 @@ export class Replicator {
     for (const peer of this.owner.peers) this.send(peer);
   }
 
-  /** Resumes a clean mirror, or marks it `isShort`. Its earlier acks are void: it may have lost power. */
+  /** Resumes a clean mirror, or marks it `hasDiverged`. Its earlier acks are void: it may have lost power. */
   private reattach(
     peer: Peer,
     { prefix, isJoined, incarnation }: VolumeMessageOf<"volume.attached">,
@@ -253,13 +253,13 @@ export class Replicator {
       isSame &&
       seq >= window.released &&
       compareStamps(prefix, owner.stampOf(seq)) === 0 &&
-      !peer.isShort
+      !peer.hasDiverged
     ) {
       peer.reason = "";
       this.startAt(peer, seq);
       return;
     }
-    peer.isShort = true;
+    peer.hasDiverged = true;
     peer.reason = isSame
       ? `it came back at ${stampText(prefix)}, ${isForeign ? "with writes that were never made here" : "without writes that it had acked"}`
       : "its copy was replaced or damaged";
@@ -321,9 +321,9 @@ export class Replicator {
   private write(peer: Peer, runs: readonly BlockRun[]): void {
     const { host, map } = this.owner;
     // A sync that is asked for before its transactions have left would run once for each batch.
-    const syncTo = peer.sent >= this.owner.syncTo ? this.owner.syncTo : peer.syncAsked;
+    const syncTo = peer.sent >= this.owner.syncTo ? this.owner.syncTo : peer.syncRequested;
     const { epoch, sentMs, hasQuorum } = this.beat(peer);
-    peer.syncAsked = syncTo;
+    peer.syncRequested = syncTo;
     host.send(peer.node, {
       kind: "volume.write",
       volume: map.id,
@@ -339,7 +339,7 @@ export class Replicator {
 
   private sync(peer: Peer): void {
     const { host, map, syncTo } = this.owner;
-    peer.syncAsked = syncTo;
+    peer.syncRequested = syncTo;
     host.send(peer.node, {
       kind: "volume.sync",
       volume: map.id,

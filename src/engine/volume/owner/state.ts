@@ -114,7 +114,7 @@ export class OwnerState {
       peer.isClean = isClean;
       peer.isLeaving = false;
       peer.isJoining = false;
-      if (!isClean) peer.isShort = false;
+      if (!isClean) peer.hasDiverged = false;
       return peer;
     });
     this.renewLease();
@@ -166,7 +166,7 @@ export class OwnerState {
     const untilMs = (map: VolumeMap): number => {
       const clean = cleanNodes(map);
       return this.highestOf(Math.min(map.writeQuorum, clean.length), (peer) =>
-        clean.includes(peer.node) && (peer.counts || (peer.isJoining && !peer.isShort))
+        clean.includes(peer.node) && (peer.counts || (peer.isJoining && !peer.hasDiverged))
           ? peer.leaseUntilMs
           : 0,
       );

@@ -56,7 +56,7 @@ export type CopySender = {
   /** The unanswered requests by ID, each with the index at which its chunk ends. */
   inFlight: Map<number, InFlight>;
   /** The number of position requests since the peer last made progress. */
-  askedCount: number;
+  requestCount: number;
   /** The peer's last reported position. */
   at: AnswerOf<"copy.at"> | null;
   /** The reply to the final message (verified or published), once it arrives. */
@@ -90,7 +90,7 @@ export const newSender = (peer: NodeId, size: number): CopySender => ({
   entriesAcked: 0,
   entriesWanted: Number.POSITIVE_INFINITY,
   inFlight: new Map(),
-  askedCount: 0,
+  requestCount: 0,
   at: null,
   result: null,
   failure: null,
@@ -102,12 +102,12 @@ export const senderTimer = (sender: CopySender): string => `peer.${sender.peer}`
 
 /** Asks for the peer's position, to start or resume a copy. */
 export function requestPosition(sender: CopySender, ctx: SendContext): SendEffect[] {
-  if (sender.askedCount >= ASK_COUNT_MAX)
+  if (sender.requestCount >= ASK_COUNT_MAX)
     return failSender(sender, {
       code: "UNAVAILABLE",
       detail: `${sender.peer} does not answer or makes no progress`,
     });
-  sender.askedCount++;
+  sender.requestCount++;
   enter(sender, "asking");
   sender.inFlight.clear();
   return [
@@ -196,7 +196,7 @@ function onAt(
 }
 
 function progress(sender: CopySender, ctx: SendContext, snap: Snapshot): SendEffect[] {
-  sender.askedCount = 0;
+  sender.requestCount = 0;
   return [watch(sender), ...pump(sender, ctx, snap)];
 }
 

@@ -22,7 +22,7 @@ export type PendingProof = {
   readonly id: number;
   readonly size: number;
   readonly root: Uint8Array;
-  readonly asked: QueuedCopyRequest;
+  readonly request: QueuedCopyRequest;
 };
 export type CopyChunk = {
   readonly id: number;

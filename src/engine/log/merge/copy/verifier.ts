@@ -48,7 +48,7 @@ export function onVerify(
   const sizes = readCopySizes(state, snap);
   if (request.size > sizes.storedSize)
     return [replyToSender(from.id, notStored(state, request.size, sizes.storedSize))];
-  return begin(state, { id: from.id, size: request.size, root: request.root, asked: from });
+  return begin(state, { id: from.id, size: request.size, root: request.root, request: from });
 }
 
 /** Records a size whose roots match, and replies once that is durable. */
@@ -60,7 +60,7 @@ function verified(
 ): ReceiverEffect[] {
   const { log } = state.config;
   const sizes = readCopySizes(state, snap);
-  const said = replyToSender(from.id, {
+  const reply = replyToSender(from.id, {
     kind: "backup.verified",
     size: request.size,
     root: request.root,
@@ -83,7 +83,7 @@ function verified(
     batch.push(
       mergeRows.putCopy(log, { ...sizes, verifiedSize: request.size, verifiedRoot: request.root }),
     );
-  return batch.length === 0 ? [said] : [commitCopy(state, batch), said];
+  return batch.length === 0 ? [reply] : [commitCopy(state, batch), reply];
 }
 
 // ------------------------------------------------------------------ backup.head
@@ -155,7 +155,7 @@ export function onPublish(
     equalBytes(published.note, request.checkpoint)
   )
     return [replyToSender(from.id, { kind: "dist.published", size: head.size })];
-  return begin(state, { id: from.id, size: head.size, root: head.root, asked: from });
+  return begin(state, { id: from.id, size: head.size, root: head.root, request: from });
 }
 
 function serve(
@@ -258,7 +258,7 @@ function conclude(
   mine: Uint8Array,
   snap: Snapshot,
 ): ReceiverEffect[] {
-  const { asked: request } = proving;
+  const { request } = proving;
   if (!equalBytes(mine, proving.root)) {
     const text = `size ${proving.size}: ${state.config.self} computes root ${toHex(mine)}, ${request.from} says ${toHex(proving.root)}`;
     return finish(state, [

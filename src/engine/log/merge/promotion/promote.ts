@@ -53,7 +53,7 @@ export type PromoteState = {
   bundle: Uint8Array | null;
   pulledCount: number;
   /** The one request in flight. */
-  asked: { readonly id: number; readonly to: NodeId };
+  inFlight: { readonly id: number; readonly to: NodeId };
   /** How often the register has answered. `unknownCount` counts its failed requests. */
   readCount: number;
   unknownCount: number;
@@ -74,7 +74,7 @@ export const initialPromote = (config: MergeConfig, backupquorum: number): Promo
   pulledTo: 0,
   bundle: null,
   pulledCount: 0,
-  asked: { id: 0, to: REGISTER },
+  inFlight: { id: 0, to: REGISTER },
   readCount: 0,
   unknownCount: 0,
   isInDoubt: false,
@@ -93,11 +93,11 @@ export function stepPromote(
       return no === null ? read(state) : finish(state, no);
     }
     case "message":
-      return event.requestId === state.asked.id ? onAnswer(state, event.body, snap) : [];
+      return event.requestId === state.inFlight.id ? onAnswer(state, event.body, snap) : [];
     case "timer":
       return onRequestFailed(state, `no answer in ${ANSWER_MS} ms`);
     case "lost":
-      return event.peer === state.asked.to ? onRequestFailed(state, "cannot be reached") : [];
+      return event.peer === state.inFlight.to ? onRequestFailed(state, "cannot be reached") : [];
     case "stored":
     case "full":
     case "request":
@@ -248,7 +248,7 @@ function pull(state: PromoteState, source: NodeId): PromoteEffect[] {
 
 /** Handles a failed request: rereads the register for the outcome, or tries the next source. */
 function onRequestFailed(state: PromoteState, why: string): PromoteEffect[] {
-  if (state.asked.to === REGISTER)
+  if (state.inFlight.to === REGISTER)
     return ++state.unknownCount < UNKNOWN_COUNT_MAX
       ? read(state)
       : giveUp(state, `the register does not answer: ${why}`);
@@ -262,9 +262,9 @@ function giveUp(state: PromoteState, why: string): PromoteEffect[] {
 }
 
 function ask(state: PromoteState, to: NodeId, body: WireRequest): PromoteEffect[] {
-  state.asked = { id: state.asked.id + 1, to };
+  state.inFlight = { id: state.inFlight.id + 1, to };
   return [
-    { kind: "send", to, requestId: state.asked.id, body },
+    { kind: "send", to, requestId: state.inFlight.id, body },
     { kind: "arm", timer: "answer", afterMs: ANSWER_MS },
   ];
 }

@@ -73,7 +73,7 @@ function onMessage(
     case "releasing":
       if (body.kind === "witness.answered")
         return onWitnessAnswer(state, { requestId, body }, snap, timeMs);
-      return state.cosignAsked.has(requestId)
+      return state.cosignRequests.has(requestId)
         ? onCosign(state, requestId, body, snap)
         : onFrontend(state, requestId, body, snap);
     default:
@@ -96,7 +96,7 @@ function onTimer(state: DistState, timer: string, snap: Snapshot, timeMs: number
 function onLost(state: DistState, peer: string, snap: Snapshot, timeMs: number): DistEffect[] {
   if (state.phase === "gating") {
     const effects: DistEffect[] = [];
-    for (const [requestId, secondary] of state.gateAsked) {
+    for (const [requestId, secondary] of state.gateRequests) {
       if (secondary === peer && !state.gateAnswers.has(secondary) && state.phase === "gating")
         effects.push(...onGate(state, requestId, "lost", snap, timeMs));
     }
@@ -105,7 +105,7 @@ function onLost(state: DistState, peer: string, snap: Snapshot, timeMs: number):
   if ((state.phase === "swapping" || state.phase === "reading") && peer === REGISTER)
     return onSwapUnknown(state);
   if (state.phase !== "releasing") return [];
-  for (const [requestId, secondary] of state.cosignAsked) {
+  for (const [requestId, secondary] of state.cosignRequests) {
     if (secondary === peer && !isPublishing(state)) return onCosign(state, requestId, "lost", snap);
   }
   return onFrontendSilence(state, peer, "lost", snap);

@@ -72,7 +72,7 @@ export function releaseHead(
     return [...effects, ...publish(state, head, state.note ?? head.note, snap)];
   for (const secondary of state.config.secondaries) {
     const requestId = ++state.lastRequestId;
-    state.cosignAsked.set(requestId, secondary);
+    state.cosignRequests.set(requestId, secondary);
     const body: RequestOf<"backup.head"> = {
       kind: "backup.head",
       ...logAndEpoch(state.config),
@@ -138,16 +138,16 @@ export function onCosign(
   body: Answer | "lost",
   snap: Snapshot,
 ): DistEffect[] {
-  const secondary = state.cosignAsked.get(requestId);
+  const secondary = state.cosignRequests.get(requestId);
   if (secondary === undefined || isPublishing(state))
     return [{ kind: "mark", name: "sign.late-answer" }];
-  state.cosignAsked.delete(requestId);
+  state.cosignRequests.delete(requestId);
   if (body !== "lost" && body.kind === "backup.cosigned") takeLine(state, secondary, body);
   else if (body !== "lost" && body.kind === "refused" && body.code !== "LOG_NOT_VERIFIED")
     state.notes.push(`${secondary} does not cosign: ${body.code}: ${body.text}`);
   const enough =
     state.cosignLines.size >= state.config.backupquorum && state.config.backupquorum > 0;
-  return enough || state.cosignAsked.size === 0 ? onCosignEnd(state, snap) : [];
+  return enough || state.cosignRequests.size === 0 ? onCosignEnd(state, snap) : [];
 }
 
 function takeLine(state: DistState, secondary: NodeId, body: AnswerOf<"backup.cosigned">): void {
@@ -328,8 +328,8 @@ export function onFrontendSilence(
   snap: Snapshot,
 ): DistEffect[] {
   if (why === "lost")
-    for (const [requestId, storage] of state.settleAsked)
-      if (storage === peer) state.settleAsked.delete(requestId);
+    for (const [requestId, storage] of state.settleRequests)
+      if (storage === peer) state.settleRequests.delete(requestId);
   const sender = state.senders.find((each) => each.peer === peer);
   const effects: DistEffect[] =
     sender === undefined ? [] : onSilence(sender, context(state, snap), why);
@@ -337,7 +337,7 @@ export function onFrontendSilence(
 }
 
 function onSettled(state: DistState, requestId: number, body: Answer): DistEffect[] {
-  if (!state.settleAsked.delete(requestId)) return [{ kind: "mark", name: "copy.late-answer" }];
+  if (!state.settleRequests.delete(requestId)) return [{ kind: "mark", name: "copy.late-answer" }];
   // A node with a full disk has not recorded what is signed, so it stays unconfirmed.
   if (body.kind !== "refused" || !body.retry) state.settleOwed--;
   return end(state);
@@ -347,7 +347,7 @@ function onSettled(state: DistState, requestId: number, body: Answer): DistEffec
 export const isPublishing = (state: DistState): boolean => state.note !== null;
 
 const everyoneIsDone = (state: DistState): boolean =>
-  state.senders.every(isSenderDone) && state.settleAsked.size === 0;
+  state.senders.every(isSenderDone) && state.settleRequests.size === 0;
 
 /** Ends the run if all peers are done. If only silent ones remain, they get a short timeout. */
 function end(state: DistState): DistEffect[] {
@@ -356,8 +356,8 @@ function end(state: DistState): DistEffect[] {
   if (state.witnessing?.outcome === null) return [];
   if (everyoneIsDone(state)) return finishDist(state, refusal(state));
   const silent = state.senders.every((sender) => isSenderDone(sender) || sender.at === null);
-  if (silent === state.hurried) return [];
-  state.hurried = silent;
+  if (silent === state.awaitsOnlySilent) return [];
+  state.awaitsOnlySilent = silent;
   if (!silent) return [{ kind: "disarm", timer: "silent" }];
   return [
     {
@@ -408,7 +408,7 @@ function settle(state: DistState, head: TreeHead, snap: Snapshot): DistEffect[] 
   state.settleOwed = covered.length;
   return covered.map(({ storage, born, seq }): DistEffect => {
     const requestId = ++state.lastRequestId;
-    state.settleAsked.set(requestId, storage as NodeId);
+    state.settleRequests.set(requestId, storage as NodeId);
     return {
       kind: "send",
       to: storage as NodeId,

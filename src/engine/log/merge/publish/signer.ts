@@ -53,7 +53,7 @@ export function startSigning(state: DistState, snap: Snapshot): DistEffect[] {
   if (state.gateNeeded) {
     for (const secondary of config.secondaries) {
       const requestId = ++state.lastRequestId;
-      state.gateAsked.set(requestId, secondary);
+      state.gateRequests.set(requestId, secondary);
       effects.push({
         kind: "send",
         to: secondary,
@@ -66,8 +66,8 @@ export function startSigning(state: DistState, snap: Snapshot): DistEffect[] {
 }
 
 function askRegister(state: DistState, body: WireRequest): DistEffect {
-  state.registerAsked = ++state.lastRequestId;
-  return { kind: "send", to: REGISTER, requestId: state.registerAsked, body };
+  state.registerRequest = ++state.lastRequestId;
+  return { kind: "send", to: REGISTER, requestId: state.registerRequest, body };
 }
 
 /** Handles a reply or a lost peer during the rollback check (the gate). The last reply decides the check. */
@@ -78,7 +78,7 @@ export function onGate(
   snap: Snapshot,
   timeMs: number,
 ): DistEffect[] {
-  if (requestId === state.registerAsked) {
+  if (requestId === state.registerRequest) {
     if (body !== "lost" && body.kind === "refused")
       return finishDist(state, { code: body.code, detail: `the register: ${body.text}` });
     if (body !== "lost" && body.kind === "register.is") {
@@ -88,7 +88,7 @@ export function onGate(
       state.head = body.head;
     }
   } else {
-    const secondary = state.gateAsked.get(requestId);
+    const secondary = state.gateRequests.get(requestId);
     if (secondary === undefined) return [{ kind: "mark", name: "sign.late-answer" }];
     state.gateAnswers.set(secondary, body !== "lost" && body.kind === "copy.at" ? body : "lost");
   }
@@ -395,7 +395,7 @@ export function onSwap(
   snap: Snapshot,
   timeMs: number,
 ): DistEffect[] {
-  if (requestId !== state.registerAsked) return [{ kind: "mark", name: "sign.late-answer" }];
+  if (requestId !== state.registerRequest) return [{ kind: "mark", name: "sign.late-answer" }];
   if (body === "lost" || body.kind === "register.unknown") return onSwapUnknown(state);
   switch (body.kind) {
     case "register.swapped":

@@ -46,9 +46,9 @@ export type DistState = {
   /** Whether the register replied during the rollback check. */
   registerAnswered: boolean;
   /** The ID of the pending request to the register. Replies to older ones are ignored. */
-  registerAsked: number;
+  registerRequest: number;
   /** The gate's requests by ID, and their replies. */
-  gateAsked: Map<number, NodeId>;
+  gateRequests: Map<number, NodeId>;
   gateAnswers: Map<NodeId, AnswerOf<"copy.at"> | "lost">;
   /** Whether the secondaries must be asked, as the gate has not passed in this daemon run. */
   gateNeeded: boolean;
@@ -61,7 +61,7 @@ export type DistState = {
   /** The signed head that this run proposes to the register. */
   candidate: TreeHead | null;
   /** Cosignature requests by ID, and the lines received by secondary. */
-  cosignAsked: Map<number, NodeId>;
+  cosignRequests: Map<number, NodeId>;
   cosignLines: Map<NodeId, string>;
   /** The note that frontends get: the register's, with cosignatures. */
   note: Uint8Array | null;
@@ -74,13 +74,13 @@ export type DistState = {
   /** The transfer to each frontend. */
   senders: CopySender[];
   /** Unanswered settle requests to storage nodes, by request ID. */
-  settleAsked: Map<number, NodeId>;
+  settleRequests: Map<number, NodeId>;
   /** How many storage nodes have not acknowledged the settle request. A later run resends it. */
   settleOwed: number;
   /** Whether the register accepted this run's candidate. */
   signedNow: boolean;
   /** Whether only silent peers remain, and the timer `silent` is armed. */
-  hurried: boolean;
+  awaitsOnlySilent: boolean;
   lastRequestId: number;
   lastTicket: number;
   /** The ticket of the write that stages the head. */
@@ -100,25 +100,25 @@ export const initialDist = (config: MergeConfig, init = false): DistState => ({
   phase: "gating",
   head: null,
   registerAnswered: false,
-  registerAsked: 0,
-  gateAsked: new Map(),
+  registerRequest: 0,
+  gateRequests: new Map(),
   gateAnswers: new Map(),
   gateNeeded: false,
   floor: 0,
   stage: null,
   resumed: false,
   candidate: null,
-  cosignAsked: new Map(),
+  cosignRequests: new Map(),
   cosignLines: new Map(),
   note: null,
   witnessing: null,
   witnessFile: null,
   ending: null,
   senders: [],
-  settleAsked: new Map(),
+  settleRequests: new Map(),
   settleOwed: 0,
   signedNow: false,
-  hurried: false,
+  awaitsOnlySilent: false,
   lastRequestId: 0,
   lastTicket: 0,
   awaited: 0,
@@ -152,7 +152,7 @@ export function finishDist(
     ...(state.awaitsZone && { awaitsZone: 1 }),
     ...(witnessing !== null && {
       witnessed: witnessing.outcome?.count ?? 0,
-      witnesses: witnessing.asked.length,
+      witnesses: witnessing.requests.length,
     }),
   };
   const body: StepResult = {

@@ -45,7 +45,7 @@ export type WitnessRound = {
   readonly head: TreeHead;
   /** When the run began to request cosignatures. */
   timeMs: number;
-  readonly asked: readonly WitnessRequest[];
+  readonly requests: readonly WitnessRequest[];
   /** The head with the secondaries' cosignatures, once those are no longer awaited. */
   base: string | null;
   isTimeUp: boolean;
@@ -86,7 +86,7 @@ export function beginWitnessing(
     };
   });
   const base = kept.length === 0 ? null : signed + ofMembers.join("");
-  return { policy, head, timeMs: 0, asked: requests, base, isTimeUp: false, outcome: null };
+  return { policy, head, timeMs: 0, requests, base, isTimeUp: false, outcome: null };
 }
 
 /** How far the time of a cosignature is ahead of `timeMs`. */
@@ -106,7 +106,7 @@ export function requestCosignatures(
   own.timeMs = timeMs;
   const canSpare =
     lacking(own, ({ line, record }) => line !== null || record.error === null) === null;
-  const due = own.asked.filter(({ line, record }) => {
+  const due = own.requests.filter(({ line, record }) => {
     const ageMs = Math.abs(timeMs - record.timeMs);
     if (record.error !== null) return !canSpare || ageMs >= RETRY_DELAY_MS;
     return line === null || ageMs >= REFRESH_MS;
@@ -148,7 +148,7 @@ export function onWitness(
   snap: Snapshot,
   timeMs: number,
 ): WitnessEffect[] {
-  const request = own.asked.find((each) => each.requestId === requestId);
+  const request = own.requests.find((each) => each.requestId === requestId);
   if (request === undefined) return [{ kind: "mark", name: "sign.late-answer" }];
   request.requestId = null;
   const { head } = own;
@@ -188,7 +188,7 @@ function fail(request: WitnessRequest, error: string, timeMs: number): WitnessEf
 /** Ends the wait for witnesses. If the run is still undecided, silent ones count as failed. */
 export function onWitnessesEnd(own: WitnessRound, timeMs: number): WitnessEffect[] {
   own.isTimeUp = true;
-  const silent = own.asked.filter(({ requestId, line }) => requestId !== null && line === null);
+  const silent = own.requests.filter(({ requestId, line }) => requestId !== null && line === null);
   return own.outcome === null ? silent.map((each) => fail(each, NO_ANSWER, timeMs)) : [];
 }
 
@@ -196,7 +196,7 @@ export const NO_ANSWER = "no answer in time";
 
 /** Returns the note to publish, the reason why this run publishes none, or null while undecided. */
 export function decidePublish(own: WitnessRound): string | CopyFailure | null {
-  const { policy, asked: requests, base, isTimeUp, outcome } = own;
+  const { policy, requests, base, isTimeUp, outcome } = own;
   if (base === null || outcome !== null) return null;
   const short = lacking(own, ({ line }) => line !== null);
   if (short !== null && !isTimeUp && requests.some(({ requestId }) => requestId !== null))
@@ -219,7 +219,7 @@ export function decidePublish(own: WitnessRound): string | CopyFailure | null {
 }
 
 const lacking = (
-  { policy, asked: requests }: WitnessRound,
+  { policy, requests }: WitnessRound,
   counts: (each: WitnessRequest) => boolean,
 ): string | null =>
   missingWitnesses(
@@ -227,12 +227,12 @@ const lacking = (
     new Set(requests.filter(counts).map(({ witness }) => witness.vkey)),
   );
 
-const noteOf = ({ base, asked: requests }: WitnessRound): string =>
+const noteOf = ({ base, requests }: WitnessRound): string =>
   base === null ? "" : base + requests.map(({ line }) => line).join("");
 
 /** The `witnesses` file for the next run, with any cosignatures that came too late to publish. */
 export const toWitnessFile = (own: WitnessRound): WitnessFile => ({
   withheld: own.outcome?.withheld?.detail ?? null,
-  witnesses: own.asked.map(({ record }) => record),
+  witnesses: own.requests.map(({ record }) => record),
   note: noteOf(own),
 });

@@ -27,9 +27,9 @@ import type { QueueBatch, QueuedBundle, QueueEffect, QueueSource, QueueState } f
 export function pullBundles(state: QueueState, batch: QueueBatch): QueueEffect[] {
   return batch.bundles.flatMap((bundle) => {
     const at = bundle.slice.source;
-    if (bundle.isAsked || !isWindowOpen(state.sources[at] as QueueSource)) return [];
+    if (bundle.isRequested || !isWindowOpen(state.sources[at] as QueueSource)) return [];
     if (isOverdue(state, batch)) return postpone(state, at);
-    bundle.isAsked = true;
+    bundle.isRequested = true;
     return askFor(state, batch, bundle, "storage.read");
   });
 }

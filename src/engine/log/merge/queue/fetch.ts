@@ -88,7 +88,7 @@ export type FetchState = {
   /** Sequence number after the last entry the node had when first asked; null until then. */
   goalSeq: number | null;
   /** Request in flight, or null. */
-  asked: number | null;
+  inFlight: number | null;
   /** Lists received and not yet being written. */
   readonly ahead: QueueItems[];
   /** File changes to apply before the next append: creating a file, or moving a corrupt one aside. */
@@ -120,7 +120,7 @@ export const initialFetch = (
   endOffset: 0,
   nextSeq: 0,
   goalSeq: null,
-  asked: null,
+  inFlight: null,
   ahead: [],
   changes: [],
   writing: null,
@@ -345,24 +345,24 @@ function advance(state: FetchState): FetchEffect[] {
       : [];
   const effects = [...(wantsMore(state) ? ask(state) : []), ...writes];
   enter(state, state.writing !== null ? "appending" : "asking");
-  if (state.writing === null && state.asked === null) effects.push(end(state, state.failure));
+  if (state.writing === null && state.inFlight === null) effects.push(end(state, state.failure));
   return effects;
 }
 
 const wantsMore = (state: FetchState): boolean =>
   state.failure === null &&
-  state.asked === null &&
+  state.inFlight === null &&
   state.ahead.length < AHEAD_COUNT_MAX &&
   (state.goalSeq === null || state.nextSeq < state.goalSeq);
 
 function ask(state: FetchState): FetchEffect[] {
   const { log, epoch } = state.config;
-  state.asked = ++state.lastRequestId;
+  state.inFlight = ++state.lastRequestId;
   return [
     {
       kind: "send",
       to: state.storage,
-      requestId: state.asked,
+      requestId: state.inFlight,
       body: { kind: "storage.list", log, epoch, fromSeq: state.nextSeq, limit: LIST_COUNT_MAX },
     },
     { kind: "arm", timer: ASK_TIMER, afterMs: LIST_TIMEOUT_MS },
@@ -399,9 +399,9 @@ function onAnswer(
   body: Answer,
   snap: Snapshot,
 ): FetchEffect[] {
-  if (from !== state.storage || requestId !== state.asked)
+  if (from !== state.storage || requestId !== state.inFlight)
     return [{ kind: "mark", name: "fetch.late", text: `${from}: answer ${requestId} is over` }];
-  state.asked = null;
+  state.inFlight = null;
   const disarm: FetchEffect = { kind: "disarm", timer: ASK_TIMER };
   if (body.kind === "storage.listed")
     return [disarm, ...onListed(state, body, snap), ...advance(state)];
@@ -481,8 +481,8 @@ function listAgain(
 }
 
 function onSilence(state: FetchState, why: string, snap: Snapshot): FetchEffect[] {
-  if (state.asked === null) return [];
-  state.asked = null;
+  if (state.inFlight === null) return [];
+  state.inFlight = null;
   const detail = `${state.storage}: ${why}; its entries wait for the next run`;
   state.failure = { code: "UNAVAILABLE", detail };
   state.notes.push(detail);

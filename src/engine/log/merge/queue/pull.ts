@@ -38,7 +38,7 @@ export const isOverdue = ({ monotonicMs }: QueueState, { readMs }: QueueBatch): 
   monotonicMs - readMs > SOURCE_BUDGET_MS;
 
 /** Whether a node may get another request. Its window starts at one, so that a slow link blocks no later run. */
-export const isWindowOpen = ({ askedCount, servedCount }: QueueSource): boolean =>
+export const isWindowOpen = ({ requestCount: askedCount, servedCount }: QueueSource): boolean =>
   askedCount <= Math.min(servedCount, 2 * IN_FLIGHT_MAX);
 
 const pullTimer = (source: QueueSource): string => `pull.${source.storage}`;
@@ -84,10 +84,10 @@ export const pullWanted = (state: QueueState, batch: QueueBatch): QueueEffect[] 
 function sendGets(state: QueueState, batch: QueueBatch, at: number): QueueEffect[] {
   const source = state.sources[at] as QueueSource;
   const effects: QueueEffect[] = [];
-  while (source.gone === null && source.wanted.length > 0 && source.askedCount < IN_FLIGHT_MAX) {
+  while (source.gone === null && source.wanted.length > 0 && source.requestCount < IN_FLIGHT_MAX) {
     if (batch.bundledCount > 0 && !isWindowOpen(source)) break;
     if (batch.bundledCount > 0 && source.servedCount > 0 && isOverdue(state, batch))
-      return source.askedCount > 0 ? [] : excludeSource(state, at, "it is slow");
+      return source.requestCount > 0 ? [] : excludeSource(state, at, "it is slow");
     const candidates = source.wanted.splice(0, chunkCount(batch, source.wanted));
     const { log, epoch } = state.config;
     const hashes = pickHashes(tableHashes(batch.table), candidates);
@@ -101,12 +101,12 @@ function sendGets(state: QueueState, batch: QueueBatch, at: number): QueueEffect
 export function sendPull(state: QueueState, get: PendingPull, body: WireRequest): QueueEffect {
   const source = state.sources[get.source] as QueueSource;
   state.gets.set(++state.lastRequestId, get);
-  source.askedCount++;
+  source.requestCount++;
   return { kind: "send", to: source.storage, requestId: state.lastRequestId, body };
 }
 
 export const watchSource = (source: QueueSource): QueueEffect =>
-  source.askedCount > 0
+  source.requestCount > 0
     ? { kind: "arm", timer: pullTimer(source), afterMs: PULL_WAIT_MS }
     : { kind: "disarm", timer: pullTimer(source) };
 
@@ -246,7 +246,7 @@ export function excludeSource(state: QueueState, at: number, why: string): Queue
     state.gets.delete(requestId);
     if (batch !== null && get.bundle !== undefined) batch.openCount--;
   }
-  source.askedCount = 0;
+  source.requestCount = 0;
   if (batch !== null) for (const candidate of orphans) assign(state, batch, candidate);
   state.notes.push(`${source.storage}: ${why}; what only it listed waits for the next run`);
   const effects: QueueEffect[] = [

@@ -45,7 +45,7 @@ export const initialQueue = (
   pulling: null,
   writing: null,
   gets: new Map(),
-  heldAsked: false,
+  hasRequestedHeld: false,
   monotonicMs: 0,
   lastRequestId: 0,
   lastTicket: 0,
@@ -180,7 +180,7 @@ function onMessage(
   if (get === undefined || batch === null || source?.storage !== from)
     return [markEffect("queue.late-answer", `${from}: answer ${requestId} is over`)];
   state.gets.delete(requestId);
-  source.askedCount--;
+  source.requestCount--;
   if (body.kind === "storage.entries") source.servedCount++;
   const effects =
     get.bundle === undefined
@@ -192,7 +192,9 @@ function onMessage(
 }
 
 function onLost(state: QueueState, peer: string, snap: Snapshot, timeMs: number): QueueEffect[] {
-  const at = state.sources.findIndex((source) => source.storage === peer && source.askedCount > 0);
+  const at = state.sources.findIndex(
+    (source) => source.storage === peer && source.requestCount > 0,
+  );
   return at < 0 ? [] : [...excludeSource(state, at, "link lost"), ...advance(state, snap, timeMs)];
 }
 

@@ -122,7 +122,7 @@ export function readBatch(
   );
   const batch = emptyBatch(Math.min(QUEUE_BATCH_COUNT_MAX, unread), state.monotonicMs);
   const reader = new LogReader(snap, state.config.log);
-  if (!state.heldAsked) retryHeld(state, batch, snap, reader);
+  if (!state.hasRequestedHeld) retryHeld(state, batch, snap, reader);
   for (let progress = true; progress; ) {
     progress = false;
     for (let source = 0; source < state.sources.length; source++) {
@@ -198,7 +198,7 @@ function readSlice(
     );
   if (isBundle) {
     const count = lines.bundledCount;
-    batch.bundles.push({ slice, firstSeq, count, hash: lines.hashes, isAsked: false });
+    batch.bundles.push({ slice, firstSeq, count, hash: lines.hashes, isRequested: false });
     batch.bundledCount += count;
     batch.bytesTotal += lines.bytes[0] as number;
   }
@@ -350,7 +350,7 @@ function findOrdered(
 
 /** Puts the entries that earlier runs held first in the batch. A node may have regained or listed them since. */
 function retryHeld(state: QueueState, batch: QueueBatch, snap: Snapshot, reader: LogReader): void {
-  state.heldAsked = true;
+  state.hasRequestedHeld = true;
   for (let source = 0; source < state.sources.length; source++) {
     const held = state.sources[source]?.cursor?.held;
     if (held === undefined || held.seqs.length === 0) continue;

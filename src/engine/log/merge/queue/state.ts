@@ -38,7 +38,7 @@ export type QueueSource = {
   /** The index in the order after the last duplicate, or -1. Duplicates come in runs. */
   nextIndex: number;
   /** Requests in flight, and candidates not asked for yet. */
-  askedCount: number;
+  requestCount: number;
   readonly wanted: number[];
   /** How many replies with entries the node has sent in this run. Each widens its window. */
   servedCount: number;
@@ -72,7 +72,7 @@ export type QueuedBundle = {
   readonly firstSeq: number;
   readonly count: number;
   readonly hash: Uint8Array;
-  isAsked: boolean;
+  isRequested: boolean;
   /** The storage node's reply. `entries` is absent if it only listed the hashes. */
   found?: {
     readonly firstSeq: number;
@@ -145,7 +145,7 @@ export type QueueState = {
    */
   readonly givenUp: ReadonlySet<string>;
   /** Whether this run has requested the entries that earlier runs held, which it does once. */
-  heldAsked: boolean;
+  hasRequestedHeld: boolean;
   /** The time of the current event. */
   monotonicMs: number;
   lastRequestId: number;

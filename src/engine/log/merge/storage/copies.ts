@@ -146,7 +146,7 @@ function lotAt(lots: readonly ReceiptLot[], seq: number): ReceiptLot | null {
 
 /** Returns the older lot that holds `seq`, if it is being replicated or may be under-replicated. */
 function oldLotAt(state: StorageState, seq: number, snap: Snapshot): ReceiptLot | null {
-  const inDoubt = seq >= state.doubt.from && seq < state.doubt.to;
+  const inDoubt = seq >= state.underReplicated.from && seq < state.underReplicated.to;
   const [oldest] = state.lots.keys(); // lots are opened in ascending order, except those in doubt
   if (!inDoubt && (oldest === undefined || seq < oldest)) return null;
   const found = receiptsAt(snap, state.config.log, seq);
@@ -161,7 +161,7 @@ function oldLotAt(state: StorageState, seq: number, snap: Snapshot): ReceiptLot 
     bundle,
     receipts: found.row,
     holders: [],
-    asked: [],
+    sentTo: [],
     silent: [],
     waiters: [],
   };
@@ -179,15 +179,15 @@ function sendToOthers(
   const byPeer = new Map<NodeId, ReceiptLot[]>();
   for (const lot of lots) {
     const ask = (peer: NodeId): void => {
-      lot.asked.push(peer);
+      lot.sentTo.push(peer);
       byPeer.set(peer, [...(byPeer.get(peer) ?? []), lot]);
     };
     const wanted = wantedElsewhere(state.config, lot);
     const far = peers.find((peer) => wanted.includes(peer));
-    if (far !== undefined && !wanted.some((peer) => lot.asked.includes(peer))) ask(far);
+    if (far !== undefined && !wanted.some((peer) => lot.sentTo.includes(peer))) ask(far);
     for (const peer of peers) {
       if (possibleCopyCount(lot) + 1 >= state.config.storagequorum) break;
-      if (!lot.asked.includes(peer) && !lot.holders.includes(peer)) ask(peer);
+      if (!lot.sentTo.includes(peer) && !lot.holders.includes(peer)) ask(peer);
     }
     if (possibleCopyCount(lot) + 1 < state.config.storagequorum)
       effects.push(...giveUp(state, lot));
@@ -201,8 +201,8 @@ function sendToOthers(
 
 /** How many other nodes have stored the lot or may still confirm it. */
 function possibleCopyCount(lot: ReceiptLot): number {
-  const before = lot.holders.filter((holder) => !lot.asked.includes(holder)).length;
-  return before + lot.asked.length - lot.silent.length;
+  const before = lot.holders.filter((holder) => !lot.sentTo.includes(holder)).length;
+  return before + lot.sentTo.length - lot.silent.length;
 }
 
 /**
@@ -415,8 +415,8 @@ function giveUp(state: StorageState, lot: ReceiptLot): StorageEffect[] {
  * an entry is added again.
  */
 function markUnderReplicated(state: StorageState, { firstSeq, count }: ReceiptLot): void {
-  const { from, to } = state.doubt;
-  state.doubt =
+  const { from, to } = state.underReplicated;
+  state.underReplicated =
     from < to
       ? { from: Math.min(from, firstSeq), to: Math.max(to, firstSeq + count) }
       : { from: firstSeq, to: firstSeq + count };

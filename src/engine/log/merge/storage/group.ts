@@ -182,7 +182,10 @@ const unreadable = (seq: number): StorageEffect =>
 
 /** The sequence number below which all entries are known to be on enough nodes. */
 function confirmedBelow(state: StorageState): number {
-  let seq = state.doubt.from < state.doubt.to ? state.doubt.from : state.storedSeq;
+  let seq =
+    state.underReplicated.from < state.underReplicated.to
+      ? state.underReplicated.from
+      : state.storedSeq;
   for (const firstSeq of state.lots.keys()) seq = Math.min(seq, firstSeq);
   return Math.max(seq, state.settledSeq);
 }
@@ -383,7 +386,7 @@ function sign(state: StorageState, forming: GroupDraft, draft: LotDraft): number
     bundle,
     receipts,
     holders: holder === null ? [] : [holder],
-    asked: [],
+    sentTo: [],
     silent: [],
     waiters: [],
   });

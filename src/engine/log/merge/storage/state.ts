@@ -137,7 +137,7 @@ export type ReceiptLot = {
   /** The other storage nodes that have the lot on disk. */
   readonly holders: NodeId[];
   /** The other storage nodes that were sent the lot, in order. Invariant: none appears twice. */
-  readonly asked: NodeId[];
+  readonly sentTo: NodeId[];
   /** The nodes that failed to store the lot, each with the reason. */
   readonly silent: { readonly node: NodeId; readonly why: string }[];
   /** The IDs of the adds that wait for this lot. */
@@ -170,7 +170,7 @@ export type StorageState = {
   /** The end of the entries whose bytes are deleted. Their receipts stay. */
   forgottenSeq: number;
   /** The entries that may be under-replicated. Adding one again replicates it again. */
-  doubt: { from: number; to: number };
+  underReplicated: { from: number; to: number };
   /** When the oldest unsettled entry arrived, or null. */
   oldestMs: number | null;
   /** Whether the node last reported low disk space. */

@@ -83,7 +83,7 @@ export const initialStorage = (config: MergeConfig): StorageState => ({
   storedSeq: 0,
   settledSeq: 0,
   forgottenSeq: 0,
-  doubt: { from: 0, to: 0 },
+  underReplicated: { from: 0, to: 0 },
   oldestMs: null,
   spaceLow: false,
   waiting: [],
@@ -510,8 +510,11 @@ function settle(state: StorageState, seq: number, snap: Snapshot, timeMs: number
   state.settled.push({ seq, timeMs });
   state.settledSeq = seq;
   state.oldestMs = oldestMs(state, snap);
-  if (state.doubt.from < seq)
-    state.doubt = { from: Math.min(seq, state.doubt.to), to: state.doubt.to };
+  if (state.underReplicated.from < seq)
+    state.underReplicated = {
+      from: Math.min(seq, state.underReplicated.to),
+      to: state.underReplicated.to,
+    };
   return state.settled.length === 1 ? armKeep(state) : [];
 }
 

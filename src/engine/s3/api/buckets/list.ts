@@ -73,7 +73,7 @@ function queryOf(
 
 /** Writes what the pages of all listings share. */
 class Listing {
-  readonly ask: PageRequest;
+  readonly request: PageRequest;
   readonly hasOwner: boolean;
   private readonly isEncoded: boolean;
   /** Caches the last formatted time, since adjacent entries were often written in the same second. */
@@ -81,7 +81,7 @@ class Listing {
 
   constructor(request: PageRequest) {
     const { given } = request;
-    this.ask = request;
+    this.request = request;
     this.hasOwner = !given.has("list-type") || given.get("fetch-owner") === "true";
     this.isEncoded = given.has("encoding-type");
   }
@@ -103,7 +103,7 @@ class Listing {
 
   /** Writes a page's common elements. ListObjects v1 clears `isPrefixEncoded`: its clients do not decode the prefix. */
   frame({ prefixes, next }: WrittenPage<unknown>, isPrefixEncoded = true): string {
-    const { prefix, delimiter } = this.ask.query;
+    const { prefix, delimiter } = this.request.query;
     return (
       (isPrefixEncoded ? this.key("Prefix", prefix) : leaf("Prefix", prefix)) +
       this.key("Delimiter", delimiter === "" ? undefined : delimiter) +
@@ -143,7 +143,7 @@ const objectXml = (listing: Listing, { key, row }: ListedObject): string =>
   `<Contents>${listing.object(key, decodeHead(row.value))}${listing.hasOwner ? OWNER_XML : ""}</Contents>`;
 
 function objectsXml(listing: Listing, page: WrittenPage<ListedObject>): string {
-  const { ask: request } = listing;
+  const { request } = listing;
   const { given, query } = request;
   const isV2 = given.has("list-type");
   const next = page.next?.marker;
@@ -193,7 +193,7 @@ function versionXml(listing: Listing, { key, head, isLatest }: ListedVersion): s
 }
 
 function versionsXml(listing: Listing, page: WrittenPage<ListedVersion>): string {
-  const { ask: request } = listing;
+  const { request } = listing;
   return xmlDocument(
     "ListVersionsResult",
     leaf("Name", request.bucketName),
@@ -227,7 +227,7 @@ const listedUploadXml = (
   );
 
 function uploadsXml(listing: Listing, page: WrittenPage<ListedUpload>, rows: S3Rows): string {
-  const { ask: request } = listing;
+  const { request } = listing;
   return xmlDocument(
     "ListMultipartUploadsResult",
     leaf("Bucket", request.bucketName),
@@ -277,7 +277,7 @@ const KINDS: Readonly<Record<PageRequest["kind"], Kind<Keyed>>> = {
 
 /** Adds a page's entries to those that are written already. */
 function write(listing: Listing, page: ListingPage<Keyed>, rows: S3Rows): Written {
-  const { kind, begun } = listing.ask;
+  const { kind, begun } = listing.request;
   const { entry } = KINDS[kind];
   let { entries = "", prefixes = "", count = 0 } = begun?.written ?? {};
   for (const each of page.entries) entries += entry(listing, each, rows);

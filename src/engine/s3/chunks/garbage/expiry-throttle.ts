@@ -12,7 +12,7 @@ const REST_MS_EACH = 10;
 type Ruled = { readonly id: number; readonly rules: readonly LifecycleRule[] };
 
 export class ExpiryThrottle {
-  private readonly rests = new Map<number, { rules: string; fromMs: number; untilMs: number }>();
+  private readonly pauses = new Map<number, { rules: string; fromMs: number; untilMs: number }>();
   private readonly restMsEach: number;
 
   constructor(restMsEach = REST_MS_EACH) {
@@ -21,17 +21,17 @@ export class ExpiryThrottle {
 
   /** Drops the pauses that are over, and those that begin after `nowMs`, which shows that a clock was wrong. */
   advanceTo(nowMs: number): void {
-    for (const [id, { fromMs, untilMs }] of this.rests)
-      if (nowMs < fromMs || nowMs >= untilMs) this.rests.delete(id);
+    for (const [id, { fromMs, untilMs }] of this.pauses)
+      if (nowMs < fromMs || nowMs >= untilMs) this.pauses.delete(id);
   }
 
   isResting({ id, rules }: Ruled): boolean {
-    return this.rests.get(id)?.rules === changeDigest(rules);
+    return this.pauses.get(id)?.rules === changeDigest(rules);
   }
 
   /** Begins a bucket's pause after a scan at the date `nowMs`, which kept `keptCount` versions. */
   scanned({ id, rules }: Ruled, nowMs: number, keptCount: number): void {
     const untilMs = Math.min(nowMs + keptCount * this.restMsEach, daysAfter(nowMs + 1, 0));
-    if (keptCount > 0) this.rests.set(id, { rules: changeDigest(rules), fromMs: nowMs, untilMs });
+    if (keptCount > 0) this.pauses.set(id, { rules: changeDigest(rules), fromMs: nowMs, untilMs });
   }
 }

@@ -64,7 +64,7 @@ export class CopyCheck {
   hasChecked = false;
   private readonly parts: Parts;
   private readonly saved: SavedCursor<CheckRow>;
-  private readonly landmarks: CanaryChunks;
+  private readonly canaries: CanaryChunks;
   private running: Running | null = null;
   /** The disk change counter at the start of the latest check, and of the latest complete check. */
   private readonly changes = { begun: 0, checked: 0 };
@@ -80,7 +80,7 @@ export class CopyCheck {
 
   constructor(parts: Parts) {
     this.parts = parts;
-    this.landmarks = new CanaryChunks(parts.deps, parts.store);
+    this.canaries = new CanaryChunks(parts.deps, parts.store);
     this.saved = new SavedCursor(parts.deps, "s3/check", checkRow, {
       disks: "",
       members: "",
@@ -114,7 +114,7 @@ export class CopyCheck {
     yield* this.beginIfDue();
     const { pass } = this.saved.value;
     if (pass?.looksAtDisks !== true) this.hasChecked = true;
-    if (pass === null) return yield* this.landmarks.renew();
+    if (pass === null) return yield* this.canaries.renew();
     const { deps } = this.parts;
     yield* catchUp(deps);
     const report = this.running?.report ?? emptyRepair();
@@ -157,7 +157,7 @@ export class CopyCheck {
     const members = changeDigest([deps.members(), deps.leaving()]);
     let areDisksNew = changes !== this.changes.begun || disks !== was.disks;
     if (isSampleDue && !areDisksNew) {
-      const sample = [...(yield* sampleChunks(deps)), ...this.landmarks.chunks()];
+      const sample = [...(yield* sampleChunks(deps)), ...this.canaries.chunks()];
       const passed = sample.filter((chunk) => this.isPassed(chunk));
       areDisksNew = (yield* repairer.newlyMissing(passed)).length > 0;
     }
@@ -189,7 +189,7 @@ export class CopyCheck {
     const members = deps.members();
     const gone = members.filter((node) => placement.isGone(node));
     if (gone.length === 0 || members.length <= COPY_COUNT) return "";
-    return `${gone} ${members.filter((node) => placement.isCrowded(node))}`;
+    return `${gone} ${members.filter((node) => placement.isLowOnSpace(node))}`;
   }
 
   private *walk(running: Running, pass: NonNullable<CheckRow["pass"]>): Task {

@@ -25,7 +25,7 @@ export class UnderReplicated {
   private readonly parts: Parts;
   /** The key at which the round goes on, or null between two rounds. */
   private from: Uint8Array | null = null;
-  private isHurried = false; // this round runs at full speed
+  private isUnthrottled = false; // this round runs at full speed
   /** The placement state and metadata version at the last round's start. A null version forces another round. */
   private seen: { readonly situation: string; version: number | null } | null = null;
 
@@ -42,7 +42,7 @@ export class UnderReplicated {
     if (this.seen === null || isNew || (this.from === null && version !== this.seen.version)) {
       this.seen = { situation, version };
       this.from = prefixes.owed;
-      this.isHurried = isNew;
+      this.isUnthrottled = isNew;
     }
     for (let { from } = this; from !== null; { from } = this) {
       const start = from;
@@ -57,7 +57,7 @@ export class UnderReplicated {
       this.from = last === undefined ? null : nextRowKey(last.key);
       if (report.failed > 0) this.seen.version = null;
       if (this.from === null) this.hasCaughtUp = true;
-      else if (this.isHurried || report.copied > 0) yield* sleep(deps, 1, "scan");
+      else if (this.isUnthrottled || report.copied > 0) yield* sleep(deps, 1, "scan");
       else return;
     }
   }

@@ -53,20 +53,20 @@ export class ChunkDisks {
   /** Starts a draft on the best disk. `bytes` is the chunk's stored size, if known. Throws CHUNK_FULL. */
   stage(id: ChunkId, bytes = 0): ChunkDraft {
     const order = this.orderOf(id).filter(
-      ({ disk, chunks }) => disk.takesNew && chunks.room.hasFile(),
+      ({ disk, chunks }) => disk.takesNew && chunks.freeSpace.hasFile(),
     );
     if (order.length === 0)
       throw new EngineError("CHUNK_FULL", "no data disk is in use and has inodes to spare");
     const withRoom = (wanted: number): ChunkDisk | undefined =>
-      order.find(({ chunks }) => wanted === 0 || chunks.room.has(wanted));
+      order.find(({ chunks }) => wanted === 0 || chunks.freeSpace.has(wanted));
     const isRoomy = ({ disk, chunks }: ChunkDisk): boolean =>
-      chunks.room.has(bytes + AMPLE_SPACE_BYTES) && !isLowOnInodes(disk.files.space());
+      chunks.freeSpace.has(bytes + AMPLE_SPACE_BYTES) && !isLowOnInodes(disk.files.space());
     const best =
       this.all.length === 1
         ? withRoom(bytes)
         : (order.find(isRoomy) ?? withRoom(bytes || this.deps.settings.blockBytes));
     if (best === undefined) throw diskFull();
-    best.chunks.room.countFile();
+    best.chunks.freeSpace.countFile();
     return best.chunks.stage(id);
   }
 

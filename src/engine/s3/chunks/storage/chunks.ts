@@ -49,7 +49,7 @@ export class DiskChunks {
   /** The bytes of a whole block on disk. */
   readonly stride: number;
   readonly groups: SealGroups;
-  readonly room: ChunkSpace;
+  readonly freeSpace: ChunkSpace;
   readonly spare: BlockPool;
   /** The file name suffix that distinguishes this lane's drafts. */
   private readonly suffix: string;
@@ -62,7 +62,7 @@ export class DiskChunks {
   isLost = false; // the disk is out of use
 
   constructor(deps: ChunkDeps, lane = 0, spare?: BlockPool) {
-    this.room = new ChunkSpace(deps.files);
+    this.freeSpace = new ChunkSpace(deps.files);
     this.suffix = lane === 0 ? "" : `.${lane}`;
     this.deps = deps;
     this.groups = new SealGroups(deps);
@@ -261,7 +261,7 @@ export class ChunkDraft implements Seal {
   private *append(index: number, block: Uint8Array): Task {
     const { chunks, path } = this;
     const { files } = chunks.deps;
-    chunks.room.take(block.length);
+    chunks.freeSpace.take(block.length);
     // The write would create the file again, without its earlier blocks.
     if (this.hasData && files.size(path) === 0)
       throw new EngineError("UNAVAILABLE", `${path} was removed`);

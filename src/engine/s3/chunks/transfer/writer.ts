@@ -37,7 +37,7 @@ export type NewChunk = {
   readonly targets: readonly NodeId[];
   readonly ackCount: number;
   /** The only target in a second zone. It is dropped if it fails, but not for being slow. */
-  readonly vital: NodeId | null;
+  readonly requiredTarget: NodeId | null;
 };
 
 type Target = {
@@ -54,7 +54,7 @@ export class ChunkWriter {
   private readonly deps: MoverDeps;
   private readonly router: ChunkRouter;
   private readonly ackCount: number;
-  private readonly vital: NodeId | null;
+  private readonly requiredTarget: NodeId | null;
   /** Unacknowledged blocks allowed per store. It shrinks when the node has many transfers. */
   private readonly window: TransferWindow;
   private readonly targets: readonly Target[];
@@ -80,7 +80,7 @@ export class ChunkWriter {
     this.startedMs = deps.monotonicMs();
     this.router = router;
     this.ackCount = chunk.ackCount;
-    this.vital = chunk.vital;
+    this.requiredTarget = chunk.requiredTarget;
     this.window = window;
     this.uploads = uploads;
     this.targets = chunk.targets.map((node) => ({
@@ -140,7 +140,7 @@ export class ChunkWriter {
 
   /** Whether to skip a slow store that has a backlog. It gets no more blocks if the other stores suffice. */
   private isSkipped({ node, pace }: Target): boolean {
-    if (!pace.isSlow || pace.droppedCount === 0 || node === this.vital) return false;
+    if (!pace.isSlow || pace.droppedCount === 0 || node === this.requiredTarget) return false;
     const others = this.live().filter((other) => other.node !== node && !other.pace.hasFailed);
     return others.length >= this.ackCount;
   }
@@ -220,7 +220,7 @@ export class ChunkWriter {
       this.changed = new Future();
       if (
         live.length - behind.length < ackCount ||
-        behind.some(({ node }) => node === this.vital)
+        behind.some(({ node }) => node === this.requiredTarget)
       ) {
         yield* this.changed;
         continue;
