@@ -346,12 +346,12 @@ describe.each(FORMATS)("a lease, in format %d", (format) => {
 
 test("the lease of an expiring key on /kv/ ends with that key, also under a new leader", () => {
   const bench = new Bench().upgraded();
-  const putFor = (key: string, id: bigint): void => {
+  const putWithTtl = (key: string, id: bigint): void => {
     const command = { ...plainPut(key, "v"), kind: "put-for", id, ttlSeconds: 100 };
     bench.propose(kvRequestOf(command as KvCommand));
   };
   bench.run({ kind: "grant", id: 9n, ttlSeconds: 100 });
-  for (const [at, key] of ["a", "a", "b", "c"].entries()) putFor(key, BigInt(at + 1));
+  for (const [at, key] of ["a", "a", "b", "c"].entries()) putWithTtl(key, BigInt(at + 1));
   for (const command of [put("d", "", 9n), remove("d"), { kind: "expire" } as const])
     bench.run(command);
   expect(leasesOf(bench, "")).toEqual([2n, 3n, 4n, 9n]);

@@ -65,7 +65,7 @@ export class Background extends S3Sim {
     const [{ bytesOf }, files] = [lane, this.world.filesOf(id, "chunks")];
     const touched = new Set<string>();
     lane.bytesOf = function (chunk: string) {
-      if (this.ports.files === files) touched.add(chunk);
+      if (this.deps.files === files) touched.add(chunk);
       return bytesOf.call(this, chunk);
     };
     try {

@@ -59,7 +59,7 @@ async function objectsIn(
     accepted: new Map(),
     leaving: emptyOverlay(),
     waiting: emptyOverlay(),
-    unlaid: [],
+    unmerged: [],
   };
   const rows = new S3Rows(viewAt({ state, snap }, 0), 0);
   const textOf = async (id: string): Promise<string> => {

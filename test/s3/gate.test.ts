@@ -6,7 +6,7 @@ import { type GatewayOptions, S3Gateway } from "../../src/engine/s3/api/gateway.
 /** `shutBy` names the missing step at a time. */
 function gatewayWith(shutBy: (nowMs: number) => string | null, minio?: object) {
   const clock = { nowMs: 0 };
-  const ports = {
+  const deps = {
     monotonicMs: () => clock.nowMs,
     timer: (ms: number, _name: string, work: () => void) =>
       setImmediate(() => {
@@ -26,7 +26,7 @@ function gatewayWith(shutBy: (nowMs: number) => string | null, minio?: object) {
     minio,
     name: "a",
     health,
-    table: () => ({ ports, mover: { sharers: 1 } }),
+    table: () => ({ deps, mover: { sharers: 1 } }),
     keyring: () => ({}),
     lanes: () => null,
   };

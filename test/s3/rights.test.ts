@@ -48,13 +48,13 @@ const newBucket = {
 
 /** An anonymous call on the leader's rows. */
 function callOf(master: Master, request: S3Request): S3Call {
-  const ports = {
+  const deps = {
     read: (work: (rows: S3Rows) => unknown) => work(master.rows),
     monotonicMs: () => 0,
     timeMs: () => 0,
     timer: () => () => {},
   };
-  const services = { table: { ports }, keyring: new Keyring(new Uint8Array(32)) };
+  const services = { table: { deps }, keyring: new Keyring(new Uint8Array(32)) };
   const call = new S3Call(services as unknown as S3Services, request, parseTarget(request, null));
   call.found = findBucket(master.rows, call.bucketName);
   return call;
@@ -88,8 +88,8 @@ test("URLs and forms expire by the majority's time, and by the node's only witho
     const time = new Future<number>();
     if (agreedMs === null) time.reject(new EngineError("NOT_READY", "too few nodes answer"));
     else time.resolve(agreedMs);
-    const ports = { timeMs: () => ownMs, monotonicMs: () => 0 };
-    const table = { ports, clock: { presentMs: () => time }, mover: { sharers: 1 } };
+    const deps = { timeMs: () => ownMs, monotonicMs: () => 0 };
+    const table = { deps, clock: { presentMs: () => time }, mover: { sharers: 1 } };
     const options = {
       domain: null,
       health: () => ({ ready: true }),

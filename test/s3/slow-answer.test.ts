@@ -32,14 +32,14 @@ const doneWith = <T>(value: T): Future<T> => {
 };
 const table = {
   mover: { sharers: 1 },
-  upgrader: { obstacle: () => doneWith(null) },
+  upgrader: { tryUpgrade: () => doneWith(null) },
   commit(command: S3Command) {
     for (let count = 0; count < beatCount; count++)
       for (const work of [...timers]) if (timers.delete(work)) work();
     rivals.shift()?.();
     return doneWith(master.run(command));
   },
-  ports: {
+  deps: {
     read: (work: (rows: S3Rows) => unknown) => work(master.rows),
     ask: () => doneWith({ kind: "table.version", version: 0 }),
     monotonicMs: () => nowMs,

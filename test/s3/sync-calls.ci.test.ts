@@ -15,7 +15,7 @@ async function callsOf(code: string): Promise<string[]> {
   await using folder = await emptyFolder();
   const [dir, log] = [realpathSync(folder.path), join(folder.path, "calls")];
   const script = `
-    const { promised } = await import("${import.meta.dir}/../../src/engine/host/task.ts");
+    const { toPromise } = await import("${import.meta.dir}/../../src/engine/host/task.ts");
     const { openChunks } = await import("${import.meta.dir}/disk-chunks.ts");
     const opened = await openChunks("${dir}");
     const { chunks, files } = opened;
@@ -38,7 +38,7 @@ test.skipIf(!hasStrace)(
     const sealing = (id: string, draft: number): string[] =>
       ["fdatasync", "rename"].map((call) => `${call} DIR/chunks/tmp/${id}.${draft}`);
     const calls = await callsOf(`for (const id of ${JSON.stringify([...ids, ids[0]])})
-      await promised(chunks.stage(id).seal(0, new Uint8Array(100_000)));`);
+      await toPromise(chunks.stage(id).seal(0, new Uint8Array(100_000)));`);
     // The folders of one chunk are synced side by side.
     const next = (count: number): string[] => calls.splice(0, count);
     expect([next(2), next(4).sort(), next(2), next(2).sort(), next(2), next(1)]).toEqual([
@@ -61,7 +61,7 @@ test.skipIf(!hasStrace || !canSyncFileSystem(tmpdir()))(
       const drafts = ${JSON.stringify(ids)}.map((id) => chunks.stage(id));
       chunks.ports.monotonicMs = () => 0;
       chunks.ports.timer = () => () => {};
-      await Promise.all(drafts.map((draft) => promised(draft.seal(0, new Uint8Array(100_000)))));`);
+      await Promise.all(drafts.map((draft) => toPromise(draft.seal(0, new Uint8Array(100_000)))));`);
     const flush = ["syncfs DIR/chunks", "fsync DIR/chunks"];
     const inChunks = calls.filter((call) => call.includes("chunks"));
     expect(inChunks.map((call) => call.replace(/^rename .*/, "rename"))).toEqual([
@@ -78,7 +78,7 @@ test.skipIf(!hasStrace || !canSyncFileSystem(tmpdir()))(
     const calls = await callsOf(`const names = Array.from({ length: 100 }, (_, at) => "f" + at);
       for (const name of names) files.writeNow(name, 0, new Uint8Array(1));
       files.canSyncAtOnce = () => true;
-      await promised(files.syncAll(names));`);
+      await toPromise(files.syncAll(names));`);
     expect(calls.slice(0, 2)).toEqual(["syncfs DIR/chunks", "fsync DIR/chunks"]);
   },
 );
@@ -89,7 +89,7 @@ test.skipIf(!hasStrace)(
     const calls = await callsOf(`const names = Array.from({ length: 64 }, (_, at) => "f" + at);
       for (const name of names) files.writeNow(name, 0, new Uint8Array(1));
       files.canSyncAtOnce = () => false;
-      await promised(files.syncAll(names));`);
+      await toPromise(files.syncAll(names));`);
     const countOf = (name: string): number => calls.filter((call) => call.startsWith(name)).length;
     expect([countOf("syncfs"), countOf("fdatasync DIR/chunks/f")]).toEqual([0, 64]);
   },

@@ -92,7 +92,7 @@ test("a walk that finds fewer rows than the store counts reports a damaged page"
   const view = treeSnapshot(applyBatch(emptyTree, [put("a", "1"), put("b", "1")], 1), "memory");
   const turnOn = (rowCount: number): StepContext =>
     ({
-      ports: {
+      deps: {
         views: { read: () => Object.assign(Object.create(view), { rowCount: () => rowCount }) },
       },
     }) as unknown as StepContext;

@@ -185,7 +185,7 @@ async function openMaps(fixture: string, undo: AsyncDisposableStack) {
     accepted: new Map(),
     leaving: emptyOverlay(),
     waiting: emptyOverlay(),
-    unlaid: [],
+    unmerged: [],
   };
   return { snap, view: viewAt({ state, snap }, 0) };
 }

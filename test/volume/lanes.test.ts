@@ -62,7 +62,7 @@ test("one lane may use the node's whole cache, and gives half of it back to a se
   const budgets = twoBudgets();
   const fill = (budget: MirrorBudget) => {
     const table = {
-      ...{ owedBlocks: 0, dirty: { size: 0 }, spare: { size: 0 }, cachedCount: 0 },
+      ...{ pendingBlocks: 0, dirty: { size: 0 }, spare: { size: 0 }, cachedCount: 0 },
       evict() {
         table.cachedCount--;
         budget.cachedPages--;

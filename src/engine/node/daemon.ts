@@ -423,7 +423,7 @@ class NodeDaemon implements Daemon, AdminParts {
     const hooks = {
       mark: (name: string, text?: string) => this.mark(name, text),
       linkLost: this.marks.linkLost,
-      isCrowded: () => this.diskWatch?.isLowOnSpace === true,
+      isLowOnSpace: () => this.diskWatch?.isLowOnSpace === true,
     };
     const replica = openReplica(this.node, disk, hooks);
     this.replica = replica;

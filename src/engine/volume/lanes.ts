@@ -25,7 +25,7 @@ export const TALLY = {
   cachedPages: 5,
   sparePages: 6,
   /** Each of these two tallies has one cell per disk slot. */
-  owedBlocks: 16,
+  pendingBlocks: 16,
   writers: 16 + DISK_SLOTS,
 } as const;
 /** The tallies of two lanes share no cache line. */

@@ -51,7 +51,7 @@ test("a look-up beyond the cache reads less than a kibibyte, and what fits stays
 test("a damaged piece of a filter hides no hash", () => {
   const [snap, find] = [filled(), finder(new FilterCache(0))];
   find(snap, SOME);
-  spyOn(snap, "glance").mockImplementation((_db, _key, from, to) => new Uint8Array(to - from));
+  spyOn(snap, "peekSlice").mockImplementation((_db, _key, from, to) => new Uint8Array(to - from));
   expect(find(snap, SOME)).toEqual(THEIR_INDEXES);
 });
 

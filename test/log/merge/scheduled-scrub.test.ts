@@ -43,13 +43,13 @@ function bench() {
   const clock = { timeMs: 0, monotonicMs: 0 };
 
   type Run = {
-    doubt?: StartupCheck;
+    startupCheck?: StartupCheck;
     stepCount?: number;
     restartsOnDamage?: boolean;
     suspect?: boolean;
   };
   /** Runs at most one round. With `stepCount`, the node restarts at that many positions. */
-  function run({ doubt = "none", stepCount = Infinity, restartsOnDamage, suspect }: Run = {}) {
+  function run({ startupCheck = "none", stepCount = Infinity, restartsOnDamage, suspect }: Run = {}) {
     const seen = {
       audits: 0,
       steps: 0,
@@ -95,7 +95,7 @@ function bench() {
       resume() {},
       startRound: (round) => void rounds.push(round),
     });
-    scrubber.startupCheck = doubt;
+    scrubber.startupCheck = startupCheck;
     scrubber.start(schedule);
     if (suspect) scrubber.suspect();
     if (rounds.length === 0) timers.at(-1)?.();
@@ -134,19 +134,19 @@ test("a scrub goes on after a restart, and the next one repairs damage behind it
   expect(run()).toEqual({ audits: 0, steps: 0, damage: null, ageMs: PERIOD_MS - 1 });
   clock.timeMs += 1;
   expect(run()).toMatchObject({ damage: expect.stringContaining("entries 0 to 255"), ageMs: 0 });
-  expect(run({ doubt: "all" })).toMatchObject({ steps: stepCount, damage: null });
+  expect(run({ startupCheck: "all" })).toMatchObject({ steps: stepCount, damage: null });
 });
 
 test("a start after a crash checks the pages before it goes on", () => {
   const { run, stepCount } = bench();
   run({ stepCount: stepCount - 2 });
-  expect(run({ doubt: "pages" })).toMatchObject({ audits: 1, steps: 3 });
-  expect(run({ doubt: "pages" })).toMatchObject({ audits: 1, steps: stepCount });
+  expect(run({ startupCheck: "pages" })).toMatchObject({ audits: 1, steps: 3 });
+  expect(run({ startupCheck: "pages" })).toMatchObject({ audits: 1, steps: stepCount });
 });
 
 test("a small log and a suspected one are read from the beginning", () => {
   const { run, flip, clock, stepCount } = bench();
-  for (const reason of [{ doubt: "all" }, { suspect: true }] as const) {
+  for (const reason of [{ startupCheck: "all" }, { suspect: true }] as const) {
     run({ stepCount: stepCount - 2 });
     flip(0);
     expect(run(reason).damage).toContain("entries 0 to 255");

@@ -316,7 +316,7 @@ export const volumeMutants: readonly Mutant[] = [
     ";",
   ]),
   byTrailTest("trailless-mirror-passed-over", "c runs an earlier release", [
-    "owner/answers",
+    "owner/pending-replies",
     "!owner.peers.some(lacksTrail)",
     "true",
   ]),

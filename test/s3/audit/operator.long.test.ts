@@ -88,7 +88,7 @@ async function editEveryStore(): Promise<void> {
       accepted: new Map(),
       leaving: emptyOverlay(),
       waiting: emptyOverlay(),
-      unlaid: [],
+      unmerged: [],
     };
     const rows = new S3Rows(viewAt({ state, snap }, 0), 0);
     for (const [name, edit] of Object.entries(EDITS))

@@ -50,7 +50,7 @@ export type KvAccess = {
       client: Pick<HttpRequest, "signal">,
     ): Promise<CollectedRead<ListPage>>;
     isCurrent(caller: KvCaller): boolean;
-    putFor(put: RequestOf<"kv.put">, ttlSeconds: number, caller: string): Promise<Answer>;
+    putWithTtl(put: RequestOf<"kv.put">, ttlSeconds: number, caller: string): Promise<Answer>;
   };
 };
 type Freshness = Pick<RequestOf<"kv.read">, "local" | "minVersion">;
@@ -91,7 +91,7 @@ function expiring(query: URLSearchParams, { caller, revisions }: KvAccess): Put 
       "USAGE",
       `ttl is ${ttl}: expected ${TTL_SECONDS_MIN} to ${TTL_SECONDS_MAX} seconds`,
     );
-  return (body) => revisions().putFor(body, ttl, caller.name);
+  return (body) => revisions().putWithTtl(body, ttl, caller.name);
 }
 
 async function read(

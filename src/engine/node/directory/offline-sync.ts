@@ -429,7 +429,7 @@ const FACTS = {
   isSettled: false,
   hasLeases: false,
   isTrimming: false,
-  isCrowded: false,
+  isLowOnSpace: false,
   isFull: false,
   isFirstTerm: false,
 } as const;

@@ -279,7 +279,7 @@ export class LogHost {
   private scrubberDeps(): ScrubberDeps {
     const { node, disk, damage, events, halt } = this.options;
     const { signal } = this.stop;
-    const run = { node, disk, signal, halt, isHurried: () => this.scrubber.isUnthrottled };
+    const run = { node, disk, signal, halt, isUnthrottled: () => this.scrubber.isUnthrottled };
     return {
       ...REAL_CLOCK,
       config: () => node.merge,

@@ -34,13 +34,13 @@ export type RunOptions = {
   readonly disk: Disk;
   /** Aborts the repair run. */
   readonly signal: AbortSignal;
-  isHurried(): boolean;
+  isUnthrottled(): boolean;
   halt(error: EngineError): void;
 };
 
 /** Each run has a host and links of its own, so an idle node keeps no link for repairs. */
 export function* withRepairRun<T>(options: RunOptions, work: (run: RepairRun) => Task<T>): Task<T> {
-  const { node, disk, signal, isHurried, halt } = options;
+  const { node, disk, signal, isUnthrottled, halt } = options;
   const request = async () => refused("NOT_ALLOWED", "a log repair does not ask the replica");
   const host = new NodeHost({ config: node, folder: "log", request, mark() {}, halt });
   const run = new RepairRun(host, {
@@ -50,7 +50,7 @@ export function* withRepairRun<T>(options: RunOptions, work: (run: RepairRun) =>
       return look(snap);
     },
     write: (batch) => futureOf(disk.write({ db: "log", batch })),
-    isHurried,
+    isUnthrottled,
   });
   const stop = (): void => run.stop();
   signal.addEventListener("abort", stop);

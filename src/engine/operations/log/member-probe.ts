@@ -60,7 +60,7 @@ export class MemberProbe {
 
   private probed(member: NodeId): Probed {
     return this.members.getOrInsertComputed(member, () => ({
-      askedMs: Number.NEGATIVE_INFINITY,
+      sentMs: Number.NEGATIVE_INFINITY,
       isInFlight: false,
       unansweredMs: null,
     }));

@@ -102,12 +102,12 @@ export function layersOf({ state }: Source, version: number): RowOverlay[] {
 }
 
 /** The overlay of the versions chosen since the last commit began. */
-export function waitingLayer({ waiting, unmerged: unlaid }: Unapplied): RowOverlay {
-  for (const { version, ops, layer } of unlaid) {
+export function waitingLayer({ waiting, unmerged }: Unapplied): RowOverlay {
+  for (const { version, ops, layer } of unmerged) {
     if (layer === null) addToOverlay(waiting, version, ops);
     else mergeOverlay(waiting, layer);
   }
-  unlaid.length = 0;
+  unmerged.length = 0;
   return waiting;
 }
 

@@ -230,10 +230,10 @@ export class Placement {
   private *ping(node: NodeId): Task<void> {
     const sentMs = this.deps.monotonicMs();
     const answer = yield* this.deps.call(node, { kind: "chunk.ping" });
-    const isCrowded = answer.kind === "refused" && answer.code === "CHUNK_FULL";
-    if (isCrowded) this.lowOnSpace.add(node);
+    const isLowOnSpace = answer.kind === "refused" && answer.code === "CHUNK_FULL";
+    if (isLowOnSpace) this.lowOnSpace.add(node);
     else this.lowOnSpace.delete(node);
-    if (answer.kind === "chunk.ack" || isCrowded) this.downSinceMs.delete(node);
+    if (answer.kind === "chunk.ack" || isLowOnSpace) this.downSinceMs.delete(node);
     else this.failed(node);
     if (node !== this.deps.self) this.recordPing(node, sentMs);
   }

@@ -31,7 +31,12 @@ class RepairHost<T> extends SimHost {
   private readonly work: RepairWork<T>;
   private readonly isUnthrottled: () => boolean;
 
-  constructor(cluster: MergeCluster, self: NodeId, work: RepairWork<T>, isHurried: () => boolean) {
+  constructor(
+    cluster: MergeCluster,
+    self: NodeId,
+    work: RepairWork<T>,
+    isUnthrottled: () => boolean,
+  ) {
     const { world, nodeIds } = cluster;
     super("repair", {
       self,
@@ -44,7 +49,7 @@ class RepairHost<T> extends SimHost {
     });
     this.cluster = cluster;
     this.work = work;
-    this.isUnthrottled = isHurried;
+    this.isUnthrottled = isUnthrottled;
   }
 
   protected override start(): void {
@@ -52,7 +57,7 @@ class RepairHost<T> extends SimHost {
       config: () => this.cluster.config(this.self),
       read: (work) => work(this.keyedSnapshot()),
       write: (batch) => this.write(batch),
-      isHurried: this.isUnthrottled,
+      isUnthrottled: this.isUnthrottled,
     });
     this.result = spawn(this.work(run, (work) => this.exclusively(work)));
     this.result.onDone(() => this.emit({ kind: "done", body: { kind: "storage.noted" } }));
@@ -88,9 +93,9 @@ export function startRepair<T>(
   cluster: MergeCluster,
   id: NodeId,
   work: RepairWork<T>,
-  isHurried: () => boolean,
+  isUnthrottled: () => boolean,
 ): { readonly host: RepairHost<T>; readonly process: MergeProcess } {
-  const host = new RepairHost(cluster, id, work, isHurried);
+  const host = new RepairHost(cluster, id, work, isUnthrottled);
   const core = host as unknown as MergeProcess["core"];
   return { host, process: cluster.world.startProcess(id, REPAIR, core) };
 }

@@ -231,8 +231,8 @@ export class RunningLog {
       },
       resume: () => cluster.resumeLog(self),
       startRound: (round) => {
-        const isHurried = (): boolean => this.scrubber.isUnthrottled;
-        startRepair(cluster, self, (run) => this.haltingOnError(round(run)), isHurried);
+        const isUnthrottled = (): boolean => this.scrubber.isUnthrottled;
+        startRepair(cluster, self, (run) => this.haltingOnError(round(run)), isUnthrottled);
       },
     };
   }

@@ -17,6 +17,6 @@ export function storeAtRest(snap: Snapshot): StoreAtRest {
     addToOverlay(waiting, version, ops);
     last = version;
   }
-  const state = { last, accepted: new Map(), leaving: emptyOverlay(), waiting, unlaid: [] };
+  const state = { last, accepted: new Map(), leaving: emptyOverlay(), waiting, unmerged: [] };
   return { version: last, view: viewAt({ state, snap }, last) };
 }

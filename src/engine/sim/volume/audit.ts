@@ -44,15 +44,15 @@ export function readMirror(
 
 /** Checks a mirror's space accounting, and throws BrokenInvariant. The node must have no other mirror. */
 function checkAccounts({ table, budget, host }: BlockStore): void {
-  let [owedBlocks, freedBlocks] = [0, 0];
+  let [pendingBlocks, freedBlocks] = [0, 0];
   for (const { words, backed } of table.dirty.values())
     for (let index = 0; index < PAGE_BLOCKS; index++) {
       const needsSpace = takesSpace(kindAt(words, index));
       if (needsSpace === hasBit(backed, index)) continue;
-      if (needsSpace) owedBlocks++;
+      if (needsSpace) pendingBlocks++;
       else freedBlocks++;
     }
-  const found = [owedBlocks, freedBlocks, table.dirty.size, table.cachedCount].join();
+  const found = [pendingBlocks, freedBlocks, table.dirty.size, table.cachedCount].join();
   const counted = [budget.pendingBlocks, table.freedBlocks, budget.dirtyPages, budget.cachedPages];
   if (found !== counted.join() || budget.cachedPages > host.limits.cachedPages)
     throw new BrokenInvariant(

@@ -67,7 +67,7 @@ export class MirrorBudget {
 
   /** Withdraws this budget from the totals, once the disk is out of use and its mirrors are closed. */
   close(): void {
-    for (const tally of [TALLY.owedBlocks, TALLY.writers])
+    for (const tally of [TALLY.pendingBlocks, TALLY.writers])
       this.host.lane.total(tally + this.slot, 0);
     this.budgets.splice(this.budgets.indexOf(this), 1);
     for (const sum of SUMS) this.total(sum);
@@ -193,6 +193,6 @@ export class MirrorBudget {
   /** The blocks that the checkpoints of all lanes will allocate on this disk. A dirty page takes one. */
   private pendingOnDisk(): number {
     const own = this.pendingBlocks + this.dirtyPages;
-    return this.host.lane.total(TALLY.owedBlocks + this.slot, own);
+    return this.host.lane.total(TALLY.pendingBlocks + this.slot, own);
   }
 }

@@ -50,7 +50,7 @@ export function openSources(snap: Snapshot, config: MergeConfig, notes: string[]
       storage,
       cursor,
       nextIndex: -1,
-      askedCount: 0,
+      requestCount: 0,
       servedCount: 0,
       wanted: [],
       gone: null,

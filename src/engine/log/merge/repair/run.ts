@@ -31,7 +31,7 @@ export type LogUnderRepair = {
   read<T>(work: (snap: KeyedSnapshot) => T): T;
   /** Commits a batch durably to the `log` database. Throws STORE_FULL. */
   write(batch: readonly Op[]): Task | Future<void>;
-  isHurried(): boolean;
+  isUnthrottled(): boolean;
 };
 
 export class RepairRun {
@@ -73,7 +73,7 @@ export class RepairRun {
   *pause(): Task {
     const workedMs = this.host.monotonicMs() - this.sliceMs;
     if (workedMs < SLICE_MS) return this.mustGoOn();
-    yield* this.wait(this.log.isHurried() ? 1 : Math.min(SLEEP_RATIO * workedMs, REST_MS_MAX));
+    yield* this.wait(this.log.isUnthrottled() ? 1 : Math.min(SLEEP_RATIO * workedMs, REST_MS_MAX));
     this.sliceMs = this.host.monotonicMs();
   }
 
