@@ -1,7 +1,7 @@
 /**
- * Every mark in the sources of the merge is met by a story, a seed run or, where no cluster brings
- * it about, one core alone: from a guard one finds the story that shows why it exists. The lists
- * are exact: a mark that a story meets may not stay on them.
+ * Every mark in the sources of the merge is met by a scenario, a seed run or, where no cluster brings
+ * it about, one core alone: from a guard one finds the scenario that shows why it exists. The lists
+ * are exact: a mark that a scenario meets may not stay on them.
  */
 import { describe, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
@@ -28,10 +28,10 @@ const root = join(import.meta.dir, "..");
 const config = configOf(P);
 const read = (path: string): string => readFileSync(join(root, path), "utf8");
 
-/** Met by these seeds only: chance finds the order of events, and a story would have to spell it out. None now. */
+/** Met by these seeds only: chance finds the order of events, and a scenario would have to spell it out. None now. */
 const BY_SEED: Readonly<Record<string, number>> = {};
 
-/** What one core has to be brought to by hand: nobody in a cluster does such a thing, or not at the size of a story. */
+/** What one core has to be brought to by hand: nobody in a cluster does such a thing, or not at the size of a scenario. */
 const BY_CORE: Readonly<Record<string, () => readonly string[]>> = {
   "fetch.nonsense"() {
     const bench = new CoreBench(stepFetch, initialFetch(config, A)).start();
@@ -117,7 +117,7 @@ function marksInSources(): string[] {
   return [...marks].sort();
 }
 
-/** Marks of every story, by the first one that meets it. */
+/** Marks of every scenario, by the first one that meets it. */
 function marksOfStories(): ReadonlyMap<string, string> {
   const met = new Map<string, string>();
   for (const file of [

@@ -1,6 +1,6 @@
 /**
  * The REPL as people and programs meet it: in a pipe it prints the transcript and nothing else, on a terminal it is
- * driven by keystrokes. The same program compares and rewrites stories.
+ * driven by keystrokes. The same program compares and rewrites scenarios.
  */
 
 import { describe, expect, test } from "bun:test";

@@ -1,5 +1,5 @@
 /**
- * Every story of `fixtures/scenarios/<area>/`: what the REPL's pipe answers must be what is
+ * Every scenario of `fixtures/scenarios/<area>/`: what the REPL's pipe answers must be what is
  * written. REWRITE=1 writes the answers of now into the files. `cli/` holds transcripts of the binary: another grammar.
  */
 import { expect, test } from "bun:test";
@@ -29,7 +29,7 @@ async function throughPipe(text: string): Promise<string> {
 
 for (const path of stories) {
   const text = readFileSync(join(root, path), "utf8");
-  test(`${path}: ${titleOf(text) ?? "a story without a title"}`, async () => {
+  test(`${path}: ${titleOf(text) ?? "a scenario without a title"}`, async () => {
     const answered = await throughPipe(text);
     const checked = answered === text ? null : checkScript(path, text, areas);
     if (checked !== null && isRewriting) writeFileSync(join(root, path), checked.transcript);
@@ -38,14 +38,14 @@ for (const path of stories) {
   });
 }
 
-test("`sim run` answers a story of each folder as the pipe does", () => {
+test("`sim run` answers a scenario of each folder as the pipe does", () => {
   for (const [path = ""] of Map.groupBy(stories, (each) => dirname(each)).values()) {
     const text = readFileSync(join(root, path), "utf8");
     expect(checkScript(path, text, areas)).toMatchObject({ transcript: text, differences: [] });
   }
 });
 
-/** Stories of one area in two folders: of deciding, and of the store's synchronisation. */
+/** Scenarios of one area in two folders: of deciding, and of the store's synchronisation. */
 const AREA_OF: Readonly<Record<string, string>> = { paxos: "sync" };
 
 test("every scenario has a title and begins with the world of its folder's area", () => {

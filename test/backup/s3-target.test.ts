@@ -76,7 +76,7 @@ describe("a failure that may pass", () => {
     expect(await faultOf(target.remove("lock"))).toEndWith("(1 try in 0 s)");
   });
 
-  test("waits as long as Retry-After asks, but not beyond its patience", async () => {
+  test("waits as long as Retry-After asks, but not beyond its timeout", async () => {
     await using bucket = new SmallBucket();
     const date = "Thu, 01 Jan 2026 00:00:00 GMT";
     const asked = ["45", "Thu, 01 Jan 2026 00:01:30 GMT", "86400"];

@@ -1,4 +1,4 @@
-/** The text of stories: what is read is what is printed. */
+/** The text of scenarios: what is read is what is printed. */
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import {
@@ -77,7 +77,7 @@ describe("round trips", () => {
     );
   });
 
-  test("stories: parse(print(x)) is x, and print(parse(text)) is text", () => {
+  test("scenarios: parse(print(x)) is x, and print(parse(text)) is text", () => {
     fc.assert(
       fc.property(scenario, (each) => {
         const text = printScenario(each);

@@ -1,4 +1,4 @@
-/** The merge as an area: what its stories cannot show themselves, because it is about verbs, words and worlds. */
+/** The merge as an area: what its scenarios cannot show themselves, because it is about verbs, words and worlds. */
 import { describe, expect, test } from "bun:test";
 import { areas } from "../../src/engine/sim/areas.ts";
 import { logArea, mergeArea } from "../../src/engine/sim/log/area.ts";

@@ -1,4 +1,4 @@
-/** Stories on a toy area: every verb of the world, errors as answers, undo, and what a check reports. */
+/** Scenarios on a toy area: every verb of the world, errors as answers, undo, and what a check reports. */
 import { describe, expect, test } from "bun:test";
 import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
 import {
@@ -18,7 +18,7 @@ function tell(...lines: string[]): string[][] {
 }
 const last = (...lines: string[]): string[] => tell("world toy nodes=a,b", ...lines).at(-1) ?? [];
 
-describe("stories", () => {
+describe("scenarios", () => {
   test("a transcript passes its own check, and running it twice gives the same bytes", () => {
     const text =
       "# Two nodes talk.\nworld toy nodes=a,b\n\nrun 25ms; status\n\ncrash b keep=torn\nrun 300ms show=marks\n----\nold\n";

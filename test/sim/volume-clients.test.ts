@@ -161,7 +161,7 @@ test.each([
   }
 });
 
-test("an heir that has died while it waited writes nothing, although its close was not read", () => {
+test("a successor that has died while it waited writes nothing, although its close was not read", () => {
   const { cluster, world, map, history, client, write } = attached(3);
   for (const change of [{ exclusive: true }, { heir: "host-2" }])
     cluster.finish(a, 10_000, (node) => editVolume(node, "v", { kind: "set", ...change }, 10_000));
@@ -192,7 +192,7 @@ test("an heir that has died while it waited writes nothing, although its close w
   expect([state.window.newest, state.map.exclusive?.holder]).toEqual([newest, ""]);
 });
 
-test("an heir writes only once the holder has left, and not after it was detached", () => {
+test("a successor writes only once the holder has left, and not after it was detached", () => {
   const { cluster, world, map, history, client, write } = attached(3);
   const edit = (change: MapEdit) =>
     cluster.finish(a, 10_000, (node) => editVolume(node, "v", change, 10_000));

@@ -1,4 +1,4 @@
-/** For each deliberate bug of store synchronisation, a story in which it breaks an invariant. */
+/** For each deliberate bug of store synchronisation, a scenario in which it breaks an invariant. */
 import { expect } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";

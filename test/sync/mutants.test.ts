@@ -1,4 +1,4 @@
-/** Each deliberate bug breaks its invariant in the story made for it, and the same story holds without it. */
+/** Each deliberate bug breaks its invariant in the scenario made for it, and the same scenario holds without it. */
 import { describe, expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { importSwitched, switchOn } from "../mutants/switched.ts";
@@ -40,7 +40,7 @@ describe("planted bugs", () => {
     ).toBeGreaterThan(0);
   });
 
-  test("every mistake of synchronisation has a story", () => {
+  test("every mistake of synchronisation has a scenario", () => {
     expect(Object.keys(stories).sort()).toEqual(syncMutants.map(({ name }) => name).sort());
   });
 });

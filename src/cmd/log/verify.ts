@@ -1,5 +1,5 @@
 /**
- * `cairn log verify`: checks one `.tlog-proof` offline, or a whole log (engine/log/verify.ts) in a
+ * `cairn log verify`: checks one `.tlog-proof` offline, or a whole log (engine/log/format/verify.ts) in a
  * C2SP directory, at a URL, in a node's data directory, or on every node of a cluster. The key is
  * --vkey, or else the one that the directory, cluster or policy names. Exits with status 7 at the first
  * mismatch, and never repairs.

@@ -161,7 +161,7 @@ function defer(draft: ProposalDraft, revision: Revision): OperationResult {
   return { kind: "deferred", revision: revision.reached, base, place: null };
 }
 
-/** Returns the fault for reading too many rows. Throws `WAITS` instead if a running bulk delete may be the cause. */
+/** Returns the fault for reading too many rows. Throws `NEXT_PROPOSAL` instead if a running bulk delete may be the cause. */
 function tooWide(draft: ProposalDraft): KvFault {
   draft.awaitRemoval();
   return new KvFault("too-wide");

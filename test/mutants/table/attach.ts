@@ -126,7 +126,7 @@ export const attachMutants: readonly Mutant[] = [
   connected("removed-node-used", "a removed node", [ROSTER, "gone === undefined", "true"]),
   connected("old-list-believed", "a removed node", ["newest.version >= this.version", "true"]),
   connected("full-socket-hides-death", "socket is full", ["socket.data.setReading(true);", ";"]),
-  simulated("dead-heir-writes", "an heir that has died", [
+  simulated("dead-heir-writes", "a successor that has died", [
     "this.exclusive.isHeldAgainst(session)",
     "false",
   ]),
@@ -190,11 +190,11 @@ export const attachMutants: readonly Mutant[] = [
     'limits.onOutage === "error"',
     "true",
   ]),
-  simulated("heir-writes-at-once", "an heir writes only", [
+  simulated("heir-writes-at-once", "a successor writes only", [
     "else if («this.holds(caller)»)",
     "true",
   ]),
-  simulated("detached-heir-stays", "an heir writes only", [
+  simulated("detached-heir-stays", "a successor writes only", [
     "successorOf(before) === host",
     "false",
   ]),

@@ -1,4 +1,4 @@
-/** Deliberate bugs in store synchronisation. `test/sync/mutants` also has a story for each. */
+/** Deliberate bugs in store synchronisation. `test/sync/mutants` also has a scenario for each. */
 import type { Mutant } from "../mutant.ts";
 
 export const syncMutants: readonly Mutant[] = [

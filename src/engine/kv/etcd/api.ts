@@ -81,7 +81,7 @@ export class EtcdApi {
     this.ids = { cluster_id: idOf(deps.clusterId), member_id: this.memberId(deps.self) };
   }
 
-  /** Serves a unary call. A long response is returned already serialised, as an `Encoded`. */
+  /** Serves a unary call. A long response is returned already serialised, as an `EncodedResponse`. */
   async call(
     name: Exclude<MethodName, "watch" | "observe">,
     request: EtcdMessage,

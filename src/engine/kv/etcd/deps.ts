@@ -47,7 +47,7 @@ export type ApiDeps = {
 /** Where the responses of a stream go. */
 export type ResponseSink = {
   readonly encoding: Encoding;
-  /** Sends a response. A long one is passed already serialised, as an `Encoded`. */
+  /** Sends a response. A long one is passed already serialised, as an `EncodedResponse`. */
   send(response: object): void;
   isFull(): boolean;
   /** Ends the stream. The transport then calls `close`. */

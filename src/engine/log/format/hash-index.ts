@@ -1,7 +1,7 @@
 /**
  * The index from leaf hash to entry index. It uses sorted runs, whose cost per entry does not grow
  * with the log; tests compare it with a plain row-per-hash index. An index with a damaged row is
- * emptied and rebuilt by the inserter (`hash-renewal.ts`).
+ * emptied and rebuilt by the inserter (`hash-rebuild.ts`).
  */
 
 import { concatBytes, dataViewOf } from "../../base/bytes.ts";

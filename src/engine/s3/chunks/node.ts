@@ -6,7 +6,7 @@
  * - A copy is durable before a command lists its node as a holder of the chunk.
  * - A chunk is live exactly while it has a row in the metadata. Its ID is never used again.
  * - A chunk without a row never gets one once its writer's commit floor has passed it
- *   (sessions.ts).
+ *   (chunk-ids.ts).
  * - The collector deletes only a copy that is not listed, and that no command in flight can list.
  *   No clock or timeout decides that (garbage/collector.ts).
  * - A block is verified when a store receives it, and again before a reader hands it on.

@@ -1,7 +1,7 @@
 /**
  * The clients of a seed run. They work on a few small regions, so that requests overlap often.
  * Half of them move to a new owner at once. The others stay until their connection is closed.
- * They go straight to the owner. Those of `visitors.ts` go through gateways, in a region of their own.
+ * They go straight to the owner. Those of `gateway-clients.ts` go through gateways, in a region of their own.
  */
 import { nextBelow, nextChance, type Prng, pickRandom } from "../../base/prng.ts";
 import type { Owner } from "../../volume/owner/owner.ts";

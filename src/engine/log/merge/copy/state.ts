@@ -48,7 +48,7 @@ export type ReceiverPhase = "following" | "verifying" | "forked";
 export type ReceiverState = {
   readonly config: MergeConfig;
   phase: ReceiverPhase;
-  /** The queued requests in arrival order. Only `pump` consumes them. */
+  /** The queued requests in arrival order. Only `pumpReceiver` consumes them. */
   waiting: QueuedCopyRequest[];
   /** Ticket of the commit in flight, or null. */
   writing: number | null;

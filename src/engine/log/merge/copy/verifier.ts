@@ -184,7 +184,7 @@ function serve(
 function begin(state: ReceiverState, proving: PendingProof): ReceiverEffect[] {
   setReceiverPhase(state, "verifying");
   state.proving = proving;
-  return []; // `pump` continues it
+  return []; // `pumpReceiver` continues it
 }
 
 /** Verifies one more chunk, or compares the roots at the end. */
@@ -286,7 +286,7 @@ function finish(state: ReceiverState, effects: ReceiverEffect[]): ReceiverEffect
 
 // ------------------------------------------------------------------ heads
 
-/** Verifies a checkpoint. Throws LOG_SIGNATURE or LOG_ENCODING, which `pump` sends as the reply. */
+/** Verifies a checkpoint. Throws LOG_SIGNATURE or LOG_ENCODING, which `pumpReceiver` sends as the reply. */
 function openHead(state: ReceiverState, note: Uint8Array, epoch: number, timeMs: number): TreeHead {
   const checkpoint: Checkpoint = openCheckpoint(note, {
     origin: state.config.origin,
