@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, beforeEach, expect, setDefaultTimeout, test } from "bun:test";
 import { randomBytes } from "node:crypto";
-import { appendFileSync, readFileSync } from "node:fs";
+import { appendFileSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { canSyncFileSystem } from "../../src/engine/node/host/syncfs.ts";
@@ -20,6 +20,15 @@ const EXTENTS = 512;
 const hasStrace = Bun.which("strace") !== null;
 const hasSyncfs = canSyncFileSystem(tmpdir());
 let cluster: VolumeCluster;
+
+/** A wrapper that hides the machine's dirty pages, since a node avoids syncfs while other programs have many. */
+function withoutDirtyPages(): string[] {
+  const path = join(cluster.bench.folder, "meminfo");
+  const real = readFileSync("/proc/meminfo", "latin1");
+  writeFileSync(path, real.replace(/^(Dirty|Writeback): *\d+/gm, "$1: 0"));
+  const script = 'mount --bind "$0" /proc/meminfo && exec "$@"';
+  return ["unshare", "--mount", "--map-root-user", "sh", "-c", script, path];
+}
 
 /** Changes enough pages for a checkpoint, in many extents. */
 async function scatter(name: string): Promise<void> {
@@ -66,12 +75,13 @@ test("a resync keeps its progress when every node is killed", async () => {
 });
 
 test.skipIf(!hasStrace)(
-  "a checkpoint over many extents takes few sync calls (strace)",
+  "a checkpoint over many extents takes few sync calls (strace, unshare)",
   async () => {
     const log = join(cluster.bench.folder, "syncs");
     await cluster.stop("a");
     const tracer = ["strace", "-f", "-qq", "--seccomp-bpf", "-y", "-o", log];
-    cluster.launch("a", [...tracer, "-e", "trace=fsync,fdatasync,syncfs", ...COMPILED]);
+    const filter = ["-e", "trace=fsync,fdatasync,syncfs"];
+    cluster.launch("a", [...withoutDirtyPages(), ...tracer, ...filter, ...COMPILED]);
     await cluster.serves("a");
     await cluster.create("scattered", EXTENTS * GIB, "a");
     const state = () => cluster.stateFile("a", "scattered");
