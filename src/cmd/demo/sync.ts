@@ -89,7 +89,7 @@ async function writePast(stage: DemoStage, others: ClientCluster, last: number):
   const lanes = Promise.all(Array.from({ length: LANES }, lane));
   lanes.catch(() => {}); // awaited below
   try {
-    for (let isTold = false; ; await setTimeout(ASK_EVERY_MS, undefined, { signal })) {
+    for (let isReported = false; ; await setTimeout(ASK_EVERY_MS, undefined, { signal })) {
       const views = await Promise.all(others.nodes.map(paxosOf));
       const first = Math.max(...views.map((view) => view.first));
       if (first > last + 1) {
@@ -98,11 +98,11 @@ async function writePast(stage: DemoStage, others: ClientCluster, last: number):
         return { last, first, written };
       }
       const waitMs = Math.max(...views.map((view) => view.waitMs));
-      if (waitMs > 0 && !isTold)
+      if (waitMs > 0 && !isReported)
         stage.say(
           `   a new leader trims nothing for ${Math.ceil(waitMs / 1_000)} s: the previous leader's holds may still be live`,
         );
-      isTold ||= waitMs > 0;
+      isReported ||= waitMs > 0;
       if (performance.now() > deadline)
         throw new EngineError(
           "TIMEOUT",

@@ -43,11 +43,14 @@ const ifVersionOption = {
   description: "only if the key has this version, as shown by `kv get --json`",
 } as const;
 
-type Asked = Pick<Context, "cluster" | "timeoutMs">;
+type KvContext = Pick<Context, "cluster" | "timeoutMs">;
 type Ask = Parameters<typeof requestKv>[1];
 
 /** Builds the query for a TTL, which a node of 0.1.0 would ignore. No such node is left once revisions exist. */
-async function checkedTtlQuery({ cluster, timeoutMs }: Asked, seconds: number): Promise<string> {
+async function checkedTtlQuery(
+  { cluster, timeoutMs }: KvContext,
+  seconds: number,
+): Promise<string> {
   if (seconds < TTL_SECONDS_MIN)
     throw new EngineError("USAGE", `--ttl is ${seconds}s: expected at least ${TTL_SECONDS_MIN}s`);
   const options = { timeoutMs, mayRepeat: true };
@@ -55,7 +58,7 @@ async function checkedTtlQuery({ cluster, timeoutMs }: Asked, seconds: number): 
   return `?ttl=${seconds}`;
 }
 
-async function request({ cluster, timeoutMs }: Asked, what: Ask): Promise<KvReply> {
+async function request({ cluster, timeoutMs }: KvContext, what: Ask): Promise<KvReply> {
   return requestKv(await resolveCluster(cluster), what, timeoutMs);
 }
 
@@ -149,7 +152,7 @@ type Write = {
 };
 
 async function write(
-  ctx: Asked & Pick<Context, "answer" | "logLine">,
+  ctx: KvContext & Pick<Context, "answer" | "logLine">,
   wanted: Write,
 ): Promise<void> {
   const { key, expect, ttl } = wanted;
@@ -157,7 +160,7 @@ async function write(
   const path = pathOf(key);
   const body = await inputOf(wanted.value, ctx.logLine);
   const query = ttl === undefined ? "" : await checkedTtlQuery(ctx, Math.ceil(ttl / 1_000));
-  const put = (headers: Record<string, string>, params: Asked = ctx): Promise<KvReply> =>
+  const put = (headers: Record<string, string>, params: KvContext = ctx): Promise<KvReply> =>
     request(params, { method: "PUT", path: path + query, headers, body });
   const reply = await (expect === undefined
     ? put(conditions)
@@ -214,7 +217,7 @@ type Swap = {
   readonly key: string;
   readonly path: string;
   readonly expect: string;
-  put(headers: Record<string, string>, request: Asked): Promise<KvReply>;
+  put(headers: Record<string, string>, request: KvContext): Promise<KvReply>;
 };
 
 /**
@@ -222,12 +225,12 @@ type Swap = {
  * writer may have written the same value.
  */
 async function swap(
-  { cluster, timeoutMs }: Asked,
+  { cluster, timeoutMs }: KvContext,
   { key, path, expect, put }: Swap,
 ): Promise<KvReply> {
   const wanted = argumentBytes("the expected value", expect);
   const untilMs = performance.now() + timeoutMs;
-  const left = (): Asked => ({ cluster, timeoutMs: Math.max(1, untilMs - performance.now()) });
+  const left = (): KvContext => ({ cluster, timeoutMs: Math.max(1, untilMs - performance.now()) });
   for (;;) {
     const now = await request(left(), { method: "GET", path });
     if (now.status === 404)
@@ -324,14 +327,14 @@ type Row = {
 /** Keys per request. */
 const PAGE_COUNT = 1_024;
 
-const WATCH_TOLD =
+const WATCH_NOTICE =
   "To miss no change, pass the version from --read-version to `kv watch --from`. After a scan of several pages, the watch may repeat some changes.";
 
 const scan = command({
   name: "kv list",
   spellings: ["kv scan"],
   summary: "List keys with their versions and values, in key order",
-  details: `${ESCAPING_HELP}\n--timeout applies to each page of ${PAGE_COUNT} keys, so a long scan may take longer.\n${WATCH_TOLD}`,
+  details: `${ESCAPING_HELP}\n--timeout applies to each page of ${PAGE_COUNT} keys, so a long scan may take longer.\n${WATCH_NOTICE}`,
   args: [{ name: "prefix", optional: true, description: "only keys with this prefix" }],
   options: [
     {
@@ -361,15 +364,15 @@ const scan = command({
     const query = `prefix=${encodeKey(argumentBytes("the prefix", ctx.args.prefix ?? ""))}${local ? "&consistency=local" : ""}`;
     let behind = after === undefined ? "" : `&after=${encodeKey(keyOfCell(after))}`;
     let headers: Record<string, string> = {};
-    let mustTell = ctx.options["read-version"];
+    let mustPrintVersion = ctx.options["read-version"];
     for (let left = limit; ; ) {
       const { body, hasMore, header } = await request(ctx, {
         method: "GET",
         path: `?${query}${behind}&limit=${Math.min(left, PAGE_COUNT)}`,
         headers,
       });
-      if (mustTell) {
-        mustTell = false;
+      if (mustPrintVersion) {
+        mustPrintVersion = false;
         const readVersion = header("x-cairn-read-version");
         await ctx.answer({ readVersion }, String(readVersion));
         // With --local, the next page may come from a node that lags.

@@ -29,7 +29,7 @@ const TILE_LIMIT: SizeLimit = {
   code: "LOG_ENCODING",
 };
 
-type Asked = Pick<Context, "cluster" | "timeoutMs" | "logLine"> & {
+type TargetContext = Pick<Context, "cluster" | "timeoutMs" | "logLine"> & {
   readonly options: { readonly log: string };
 };
 
@@ -44,7 +44,7 @@ export type VerifyTarget = {
 };
 
 export async function findVerifyTargets(
-  ctx: Asked,
+  ctx: TargetContext,
   target: string | undefined,
 ): Promise<readonly (() => Promise<VerifyTarget>)[]> {
   if (target === undefined) {
@@ -82,14 +82,14 @@ const isFile = (path: string): Promise<boolean> =>
 const nothing = async (): Promise<void> => {};
 
 /** An address of our cluster is verified with the cluster's keys; any other needs a given key. */
-async function urlTarget(ctx: Asked, address: string): Promise<VerifyTarget> {
+async function urlTarget(ctx: TargetContext, address: string): Promise<VerifyTarget> {
   const own = await ownCluster(ctx, address);
   const vkey = own?.vkey == null ? null : parseLogKeyOption(own.vkey);
   return addressTarget(ctx, address, vkey, await knownCosigners(own));
 }
 
 /** The selected cluster, if it serves its log at this address. */
-async function ownCluster(ctx: Asked, address: string): Promise<ClientCluster | null> {
+async function ownCluster(ctx: TargetContext, address: string): Promise<ClientCluster | null> {
   const cluster = await resolveCluster(ctx.cluster).catch(() => null);
   const found =
     cluster === null ? null : await logAddresses(cluster, ctx.timeoutMs).catch(() => null);
@@ -97,13 +97,13 @@ async function ownCluster(ctx: Asked, address: string): Promise<ClientCluster | 
 }
 
 function addressTarget(
-  ctx: Pick<Asked, "timeoutMs" | "logLine">,
+  ctx: Pick<TargetContext, "timeoutMs" | "logLine">,
   address: string,
   vkey: Vkey | null,
   cosigners: readonly Vkey[],
 ): VerifyTarget {
   const plain = urlSource(address, ctx.timeoutMs);
-  const patient = retryingSource(plain, retryPolicyOf(ctx), "LOG_ENCODING");
+  const retrying = retryingSource(plain, retryPolicyOf(ctx), "LOG_ENCODING");
   let hasAnswered = false;
   // A server that cannot be reached at all is reported at once.
   const read = async (path: string): Promise<Uint8Array | null> => {
@@ -112,7 +112,7 @@ function addressTarget(
         if (!(error instanceof HttpRefusal)) throw error;
       });
     hasAnswered = true;
-    return patient.read(path);
+    return retrying.read(path);
   };
   return { name: address, source: { read }, vkey, cosigners, close: nothing };
 }

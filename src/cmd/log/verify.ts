@@ -209,7 +209,7 @@ async function proofKey(
 
 // ------------------------------------------------------------------ whole logs
 
-type Asked = {
+type VerifyRequest = {
   readonly given: Vkey | null;
   readonly old: readonly { readonly file: string; readonly note: Uint8Array }[];
   readonly cosigners: readonly Vkey[];
@@ -236,7 +236,7 @@ async function verifyLogs(ctx: VerifyContext, target: string | undefined): Promi
 async function verifyTarget(
   ctx: VerifyContext,
   target: VerifyTarget,
-  request: Asked,
+  request: VerifyRequest,
 ): Promise<void> {
   const startedMs = performance.now();
   let notedMs = startedMs;
@@ -273,7 +273,7 @@ async function verifyTarget(
 async function awaitOlder(
   ctx: VerifyContext,
   target: VerifyTarget,
-  request: Asked,
+  request: VerifyRequest,
 ): Promise<Newest> {
   const sizeOfOlder = (vkey: LogKey): number =>
     Math.max(

@@ -29,7 +29,7 @@ export const endpointOption = {
   description: "an S3 address to use with CAIRN_S3_KEY, instead of asking the cluster",
 } as const;
 
-type Asked = Pick<Context, "cluster" | "timeoutMs"> & {
+type S3Context = Pick<Context, "cluster" | "timeoutMs"> & {
   readonly options: { readonly node: string | undefined; readonly endpoint?: string | undefined };
 };
 
@@ -51,7 +51,7 @@ function givenKey(): S3Credentials | null {
 }
 
 /** Opens an S3 client. It signs with the root key, or with CAIRN_S3_KEY (`ACCESSKEY:SECRETKEY`) if that is set. */
-export async function openS3Client({ cluster, timeoutMs, options }: Asked): Promise<S3Client> {
+export async function openS3Client({ cluster, timeoutMs, options }: S3Context): Promise<S3Client> {
   if (options.endpoint === undefined) {
     const access = await findGateway(await discoverCluster(cluster), options.node, timeoutMs);
     return new S3Client({ ...access, ...givenKey() }, timeoutMs);
@@ -64,7 +64,7 @@ export async function openS3Client({ cluster, timeoutMs, options }: Asked): Prom
 }
 
 /** Opens a client for presigned URLs. Other programs use those, so they cannot go through a relay. */
-export async function openPresigner(ctx: Asked & Pick<Context, "logLine">): Promise<S3Client> {
+export async function openPresigner(ctx: S3Context & Pick<Context, "logLine">): Promise<S3Client> {
   const { cluster, timeoutMs, options } = ctx;
   if (options.endpoint !== undefined) return openS3Client(ctx);
   const gateway = await findGateway(await discoverCluster(cluster), options.node, timeoutMs);

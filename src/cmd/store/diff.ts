@@ -86,7 +86,7 @@ export const storeDiff = command({
     const db = databaseNamed(ctx.options.db);
     if (at !== undefined && db !== "replicated")
       throw new EngineError("USAGE", `--at: ${db} has no versions`);
-    const request: Asked = {
+    const request: DiffContext = {
       cluster: ctx.cluster,
       timeoutMs: ctx.timeoutMs,
       db,
@@ -136,7 +136,7 @@ function behindText(a: DiffSide, b: DiffSide): string {
   return `: they are at versions ${a.last} and ${b.last}${how}`;
 }
 
-type Asked = Pick<AnyContext, "cluster" | "timeoutMs"> & {
+type DiffContext = Pick<AnyContext, "cluster" | "timeoutMs"> & {
   readonly db: Database;
   readonly bounds: KeyBounds;
   readonly hasValues: boolean;
@@ -149,7 +149,7 @@ type Asked = Pick<AnyContext, "cluster" | "timeoutMs"> & {
 
 function withSides(
   given: { readonly a: string; readonly b: string },
-  request: Asked,
+  request: DiffContext,
   logLine: LineLogger,
   work: (a: DiffSide, b: DiffSide) => Promise<void>,
 ): Promise<void> {
@@ -171,7 +171,7 @@ function withSides(
 
 async function withSide(
   given: string,
-  request: Asked,
+  request: DiffContext,
   work: (side: DiffSide) => Promise<void>,
 ): Promise<void> {
   const node = await findLiveNode(given, request);
@@ -246,10 +246,10 @@ const NOTHING: ChangedKeys = { keys: [], ranges: [] };
 
 // ------------------------------------------------------------------ rows side by side
 
-type Tell = ReturnType<typeof slowWorkReporter>;
+type ShowProgress = ReturnType<typeof slowWorkReporter>;
 /** Interval between progress checks. */
 const LOOK_MS = 500;
-const TOLD_ROWS = 4_096;
+const PROGRESS_ROWS = 4_096;
 
 /**
  * `rows` counts the rows compared, `a` and `b` those of each side. `left` counts keys skipped
@@ -263,7 +263,7 @@ async function* differences(
   b: DiffSide,
   common: Common | null,
   seen: Seen,
-  showProgress: Tell,
+  showProgress: ShowProgress,
 ): AsyncGenerator<Difference> {
   const heard = (): void => showProgress(() => `${seen.rows} rows compared`);
   const passed = (rowCount: number): void => {
@@ -297,7 +297,7 @@ async function* sideBySide(
     let x = await next(left);
     let y = await next(right);
     while (x !== null || y !== null) {
-      if (++seen.rows % TOLD_ROWS === 0) heard();
+      if (++seen.rows % PROGRESS_ROWS === 0) heard();
       const order = x === null ? 1 : y === null ? -1 : compareBytes(x.key, y.key);
       const [onlyA, onlyB] = [order <= 0 ? x : null, order >= 0 ? y : null];
       const key = (onlyA ?? onlyB)?.key ?? new Uint8Array(0);
@@ -328,7 +328,7 @@ async function unequalNodes(
   a: DiffSide,
   b: DiffSide,
   seen: Seen,
-  showProgress: Tell,
+  showProgress: ShowProgress,
 ): Promise<readonly [NodeSet, NodeSet]> {
   const timer = setInterval(
     () =>

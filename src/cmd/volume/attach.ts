@@ -61,10 +61,10 @@ const options = [
     description: "only print the systemd units that mount the volume at this directory",
   },
 ] as const;
-type Asked = Context<typeof options, readonly [typeof volumeNameArg]>;
+type AttachContext = Context<typeof options, readonly [typeof volumeNameArg]>;
 
 /** Returns a list of the cluster's nodes that is kept up to date. */
-async function watchNodes(ctx: Asked, until: AbortSignal): Promise<Roster> {
+async function watchNodes(ctx: AttachContext, until: AbortSignal): Promise<Roster> {
   if (ctx.options.nodes !== undefined) return givenRoster(ctx.options.nodes, ctx.logLine);
   const addresses = new NodeAddresses(ctx.cluster);
   await addresses.refresh();
@@ -88,7 +88,7 @@ function unlessEngineError(error: unknown): void {
 
 /** Each reason why a node cannot be used is reported once, until a node serves again. */
 function failoverOf(
-  ctx: Asked,
+  ctx: AttachContext,
   roster: Roster,
   failures: string[],
   bufferPool: BufferPool,
@@ -123,7 +123,10 @@ function failoverOf(
 }
 
 /** Waits until the volume is open. Returns null if a signal arrives first. */
-async function opened(ctx: Asked, failover: FailoverGateway): Promise<GrantedExport | null> {
+async function opened(
+  ctx: AttachContext,
+  failover: FailoverGateway,
+): Promise<GrantedExport | null> {
   const { promise, resolve } = Promise.withResolvers<GrantedExport | ExportRefusal | null>();
   const cancel = failover.join(resolve);
   if (ctx.signal.aborted) resolve(null);
@@ -136,7 +139,7 @@ async function opened(ctx: Asked, failover: FailoverGateway): Promise<GrantedExp
 
 /** Waits for `isMet`, and prints `text` if that takes long. A second signal ends the process. */
 async function waitUntil(
-  ctx: Asked,
+  ctx: AttachContext,
   isMet: () => boolean | Promise<boolean>,
   text: string,
 ): Promise<void> {
@@ -148,7 +151,7 @@ async function waitUntil(
 }
 
 /** Watches the device. An error is left unhandled, so that the process exits without an orderly stop's waits. */
-async function watchDevice(ctx: Asked, failover: FailoverGateway): Promise<never> {
+async function watchDevice(ctx: AttachContext, failover: FailoverGateway): Promise<never> {
   const { name } = ctx.args;
   const watchdog = new Watchdog({ isShuttingDown, unmount: () => unmount(name) });
   for (;;) {
@@ -163,7 +166,7 @@ async function watchDevice(ctx: Asked, failover: FailoverGateway): Promise<never
 }
 
 async function serve(
-  ctx: Asked,
+  ctx: AttachContext,
   failover: FailoverGateway,
   stack: AsyncDisposableStack,
 ): Promise<void> {

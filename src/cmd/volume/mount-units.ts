@@ -14,10 +14,10 @@ import { quoteUnitWord, unitNameOf } from "../node/unit.ts";
 const DROP_INS = "remote-fs.target.d";
 const TLS_VARIABLES = ["CAIRN_CA", "CAIRN_CERT", "CAIRN_KEY"];
 
-type Asked = Pick<Context, "cluster" | "answer">;
+type UnitContext = Pick<Context, "cluster" | "answer">;
 
 /** The options that name the cluster in a unit. They avoid the admin ports, so that it holds no token. */
-async function clusterWords(ctx: Asked, nodes: string | undefined): Promise<string[]> {
+async function clusterWords(ctx: UnitContext, nodes: string | undefined): Promise<string[]> {
   if (nodes !== undefined) return ["--nodes", nodesOption(await givenRoster(nodes))];
   const cluster = await resolveCluster(ctx.cluster);
   if (cluster.isPartial !== true) return ["--cluster", cluster.name];
@@ -29,7 +29,7 @@ async function clusterWords(ctx: Asked, nodes: string | undefined): Promise<stri
 }
 
 export async function printUnits(
-  ctx: Asked,
+  ctx: UnitContext,
   name: string,
   dir: string,
   nodes: string | undefined,

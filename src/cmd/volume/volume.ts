@@ -279,8 +279,8 @@ const recover = command({
       );
     const plan = `${name} is suspended: ${before.reason}.\nStart again from the most recent mirror that answers. Writes that it lacks are lost, and the other mirrors are overwritten.`;
     if (!(await ctx.confirm(plan))) return;
-    const patient = new VolumeClient(client.cluster, Math.max(ctx.timeoutMs, 30_000));
-    const after = await patient.request("POST /volumes/:name/recover", {
+    const slowClient = new VolumeClient(client.cluster, Math.max(ctx.timeoutMs, 30_000));
+    const after = await slowClient.request("POST /volumes/:name/recover", {
       name,
       body: { acceptLoss: true },
     });

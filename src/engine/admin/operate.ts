@@ -75,7 +75,7 @@ export const operateHandlers = (
     const check = (id: string, mayLower: boolean) => taskOf(checkRemoved(id, mayLower));
     return toPromise(answerRemove((request) => taskOf(ask(request)), check, call.body));
   },
-  "POST /members/keys": (call) => notify(open(call), call.body),
+  "POST /members/keys": (call) => updateMemberKeys(open(call), call.body),
   "POST /paxos/trim": async (call) => {
     const answer = await open(call).ask({ kind: "paxos.trim" });
     const { kind: _, ...trimmed } = expectKind(answer, "paxos.trimmed");
@@ -172,7 +172,7 @@ export function* answerRemove(
  * to reload the config. With `"isDecided": true` the keys belong to a replacement, and the
  * cluster's latest decision overrides them.
  */
-async function notify(
+async function updateMemberKeys(
   { takeKeys }: ReplicaOperator,
   body: BodyOf<"POST /members/keys">,
 ): Promise<object> {

@@ -45,7 +45,7 @@ const DEFAULT_MS = 10_000;
 const TIMEOUT_MS_MAX = 30_000;
 
 type Named = Pick<AdminCall, "name" | "snapshot" | "timeoutMs">;
-type Asking = Parameters<typeof takeSnapshot>[0];
+type SnapshotCall = Parameters<typeof takeSnapshot>[0];
 
 type VolumeRoute = RoutesBelow<"/volumes">;
 
@@ -107,7 +107,7 @@ export function* answerVolumes(node: VolumeNode): Task<{ volumes: VolumeStatus[]
 }
 
 export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(0)): LaneHandlers {
-  const run = <T>(call: Named, task: (options: Asking) => Task<T>): Task<T> => {
+  const run = <T>(call: Named, task: (options: SnapshotCall) => Task<T>): Task<T> => {
     const timeoutMs = volumeCallMs(call);
     return task({ node, name: call.name, snapshot: call.snapshot, timeoutMs });
   };

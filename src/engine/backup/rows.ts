@@ -34,7 +34,7 @@ const REGISTERS = replicatedKeys.register(new Uint8Array(0));
 /** A sample key of the log's register. A longer key belongs to a term. */
 const REGISTER = replicatedKeys.register(new Uint8Array(8));
 
-const TELLING = Object.values(UNFINISHED_ROWS);
+const UNFINISHED_KEYS = Object.values(UNFINISHED_ROWS);
 
 const unfinishedAmong = (rows: readonly PutOp[]): UnfinishedWork =>
   unfinishedIn((prefix) => rows.filter(({ key }) => hasPrefix(key, prefix)));
@@ -74,7 +74,7 @@ export const saveRows = (
     const note = ({ key, value }: PutOp): void => {
       if (hasPrefix(key, KV)) return void store.keys++;
       chunks.addRow(key, value);
-      if (TELLING.some((prefix) => hasPrefix(key, prefix)))
+      if (UNFINISHED_KEYS.some((prefix) => hasPrefix(key, prefix)))
         telling.push({ op: "put", key: new Uint8Array(key), value: new Uint8Array(value) });
       if (hasPrefix(key, prefixes.current)) {
         found.objectCount++;
@@ -137,7 +137,7 @@ export async function savedContents(
 ): Promise<{ readonly buckets: string[]; readonly unfinished: UnfinishedWork }> {
   const found: PutOp[] = [];
   const search = await RowSearch.open(blobs, manifest);
-  await search.each(prefixesOf(...TELLING), (row) => found.push(row));
+  await search.each(prefixesOf(...UNFINISHED_KEYS), (row) => found.push(row));
   const buckets = found.filter(({ key }) => hasPrefix(key, prefixes.bucket));
   return {
     buckets: buckets.map(({ key }) => keyParts.name(key)),

@@ -13,7 +13,7 @@ import { GC_HOLD_MS } from "../node/daemon/backup-routes.ts";
 import { callAdminPort } from "../node/http/admin-client.ts";
 import { random } from "../node/os/random.ts";
 import type { RouteArgs } from "../operations/admin-calls.ts";
-import { IDEMPOTENT_RETRY_CODES, reported } from "../operations/round-robin.ts";
+import { IDEMPOTENT_RETRY_CODES, mostUsefulError } from "../operations/round-robin.ts";
 
 const RENEW_MS = GC_HOLD_MS / 6;
 /** The timeout of a short request. A running node answers within milliseconds. */
@@ -54,7 +54,7 @@ export class BackupSource implements AsyncDisposable {
   static async open({ cluster, timeoutMs, logLine }: SourceOptions): Promise<BackupSource> {
     const source = new BackupSource(await discoverCluster(cluster), timeoutMs);
     const failed = await source.hold();
-    if (source.usable.length === 0) throw reported(failed, source.cluster.name);
+    if (source.usable.length === 0) throw mostUsefulError(failed, source.cluster.name);
     for (const { message } of failed) logLine(`going on without a node: ${message}`);
     source.timer = setInterval(() => void source.hold(), RENEW_MS).unref();
     return source;
@@ -74,7 +74,7 @@ export class BackupSource implements AsyncDisposable {
       }
       untilMs = Math.min(untilMs, performance.now() + this.timeoutMs);
       if (this.usable.length > 0 && failed.length < this.cluster.nodes.length) continue;
-      if (performance.now() >= untilMs) throw reported(failed.slice(-1), this.cluster.name);
+      if (performance.now() >= untilMs) throw mostUsefulError(failed.slice(-1), this.cluster.name);
       await Bun.sleep(AGAIN_MS);
       if (this.usable.length === 0) failed.push(...(await this.hold()));
     }

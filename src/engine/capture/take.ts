@@ -179,7 +179,7 @@ const hasNewEpoch = (before: ClusterReports, after: ClusterReports): boolean =>
 const OLDER =
   "it runs an older release, which cannot make a capture; upgrade it, or stop it and run this command where its directory is";
 
-type Asking = Pick<CaptureOptions, "timeoutMs" | "signal"> & { readonly key: string };
+type CallOptions = Pick<CaptureOptions, "timeoutMs" | "signal"> & { readonly key: string };
 
 /** Captures one node. If it stops answering or is not trusted, its capture begins again from its directory. */
 class Source {
@@ -188,7 +188,7 @@ class Source {
   merge: ImageSettings["merge"] | null = null;
   private readonly node: ClientNode;
   private readonly events: readonly string[];
-  private readonly asking: Asking;
+  private readonly options: CallOptions;
   private readonly write: (record: CaptureRecord) => Promise<void>;
   /** The TLS error that rules out the admin port of a running node. */
   private distrust: EngineError | null = null;
@@ -197,12 +197,12 @@ class Source {
   constructor(
     node: ClientNode,
     events: readonly string[] | null,
-    options: Asking,
+    options: CallOptions,
     write: Source["write"],
   ) {
     this.node = node;
     this.events = events ?? [];
-    this.asking = options;
+    this.options = options;
     this.write = write;
     this.result = { id: node.id, state: events === null ? "down" : "running", problems: [] };
   }
@@ -215,7 +215,7 @@ class Source {
       await this.copy(part);
       if (this.merge === null) result.state = "absent";
     } catch (cause) {
-      this.asking.signal.throwIfAborted();
+      this.options.signal.throwIfAborted();
       const error = asFailure(cause);
       const isOlder = error instanceof OlderRelease;
       if (!isOlder && !isSilence(error) && !isUntrusted(error)) throw error;
@@ -265,7 +265,7 @@ class Source {
 
   private frames(part: CapturePart): AsyncIterable<Uint8Array> {
     const { node } = this;
-    const { key, timeoutMs, signal } = this.asking;
+    const { key, timeoutMs, signal } = this.options;
     const body = { key, part };
     if (this.isAsked)
       return streamNode(

@@ -56,7 +56,7 @@ export type LogAccess = LogAddresses & {
   readonly timeoutMs: number;
 };
 export type HttpReply = { readonly status: number; readonly body: Uint8Array };
-type Asked = {
+type RequestOptions = {
   readonly timeoutMs: number;
   readonly body?: Uint8Array;
   readonly headers?: Record<string, string>;
@@ -81,7 +81,9 @@ export async function openLogAccess(
   const cluster = typeof given === "object" ? given : await resolveCluster(given);
   mustBeMainLog(options.log, cluster.name);
   const found = await addressesOf(cluster, timeoutMs);
-  const vkey = parseVkey(cluster.vkey ?? (await firstAnswer(found.addresses, timeoutMs, toldVkey)));
+  const vkey = parseVkey(
+    cluster.vkey ?? (await firstAnswer(found.addresses, timeoutMs, fetchVkey)),
+  );
   return { cluster, ...found, vkey, timeoutMs };
 }
 
@@ -107,7 +109,7 @@ export function mustBeMainLog(log: string, where: string): void {
     throw new EngineError("NOT_FOUND", `unknown log ${log}: ${where} has only main`);
 }
 
-async function toldVkey(address: string, timeoutMs: number): Promise<string> {
+async function fetchVkey(address: string, timeoutMs: number): Promise<string> {
   const { body } = await requestLog(`${address}/`, { timeoutMs, bytesMax: INFO_BYTES_MAX });
   const info = parseObject(body);
   if (typeof info?.["vkey"] !== "string")
@@ -242,7 +244,7 @@ export function urlSource(address: string, timeoutMs: number, signal?: AbortSign
  */
 export async function requestLog(
   url: string,
-  { timeoutMs, body, headers = {}, bytesMax = READ_BYTES_MAX, signal }: Asked,
+  { timeoutMs, body, headers = {}, bytesMax = READ_BYTES_MAX, signal }: RequestOptions,
 ): Promise<HttpReply> {
   const within = AbortSignal.timeout(timeoutMs);
   const request = body === undefined ? {} : { method: "POST", body: new Uint8Array(body) };

@@ -22,13 +22,13 @@ export type AdminAccess = {
 /** Who may call a route besides the administrator. Each of the first three includes the later ones. */
 export type Audience = "anyone" | "submitter" | "reader" | "application";
 type Caller = "admin" | "reader" | "submitter" | "anonymous";
-type Asking = Pick<HttpRequest, "header">;
+type WithHeaders = Pick<HttpRequest, "header">;
 
 const LOOPBACK_HOSTS = ["localhost", "127.0.0.1", "[::1]"];
 
 /** Authenticates the caller. Throws NOT_ALLOWED unless the caller is in the route's audience. */
 export function admitCaller(
-  request: Asking,
+  request: WithHeaders,
   who: Audience | undefined,
   access: AdminAccess,
 ): Caller {
@@ -64,7 +64,7 @@ export function isToken(given: string | null, ...wanted: (string | null | undefi
   return wanted.some((each) => each != null && timingSafeEqual(digest(given), digest(each)));
 }
 
-export function mustBeLocal(request: Asking, hosts: readonly string[]): void {
+export function mustBeLocal(request: WithHeaders, hosts: readonly string[]): void {
   // browsers send this header with cross-site posts, which need no consent from the user
   if (request.header("origin") !== undefined)
     throw refusal("requests from web pages require the node's token");

@@ -88,7 +88,7 @@ export function* tryRoundRobin<Node extends AdminNode, T>(
     const isHopeless =
       failed.every(({ code }) => code === "TLS_UNTRUSTED") ||
       (!isAdmitted && failed.some(({ code }) => code === "NOT_ALLOWED"));
-    if (isHopeless || leftMs() < AGAIN_MS + ROUND_MS_MIN) throw reported(failed, name);
+    if (isHopeless || leftMs() < AGAIN_MS + ROUND_MS_MIN) throw mostUsefulError(failed, name);
     yield* sleep(deps, AGAIN_MS, "again");
   }
 }
@@ -108,7 +108,7 @@ function* probeLiveness(
  * Prefers the error of a node that responded, which says more than a failed connection. Otherwise
  * lists all the errors.
  */
-export function reported(failed: readonly EngineError[], name: string): EngineError {
+export function mostUsefulError(failed: readonly EngineError[], name: string): EngineError {
   const knows = failed.findLast(({ code }) => code !== "UNAVAILABLE" && code !== "TIMEOUT");
   const last = failed.at(-1);
   if (knows !== undefined || last === undefined)

@@ -89,7 +89,7 @@ import {
   BYSTANDER_TIMER,
   markChosen,
   NOTIFY_TIMER,
-  notify,
+  notifyFollowers,
   onAccept,
   onBeginAnswered,
   onBeginRefused,
@@ -183,7 +183,7 @@ function advanceAll(ctx: StepContext): void {
     forward(ctx, state.leader);
   pumpReads(ctx);
   moveBeforeWrites(ctx, from);
-  notify(ctx);
+  notifyFollowers(ctx);
   if (state.handover !== null) advanceHandover(ctx, state.handover);
   applyBacklog(ctx);
 }

@@ -572,7 +572,7 @@ function isChosen({ state }: StepContext, leading: LeaderState, entry: PaxosEntr
  * Sends COMMIT to followers, unless a BEGIN or LEASE has carried it: at once if a follower's client is
  * waiting, otherwise after a short timer.
  */
-export function notify(ctx: StepContext): void {
+export function notifyFollowers(ctx: StepContext): void {
   const { state } = ctx;
   const { leading } = state;
   if (leading === null) return;

@@ -17,7 +17,12 @@ type Question = { readonly passTo?: NodeId };
 /** The times in a probe's reply. `arrivedMs` is on the replying node's clock. */
 export type ProbeTimes = { readonly arrivedMs?: number; readonly passedMs?: number };
 
-function* request({ calls }: Prober, to: NodeId, question: Question, bytes = 0): Task<ProbeTimes> {
+function* sendProbe(
+  { calls }: Prober,
+  to: NodeId,
+  question: Question,
+  bytes = 0,
+): Task<ProbeTimes> {
   const json = JSON.stringify(question).padEnd(bytes);
   const reply = yield* calls.reply(
     to,
@@ -32,7 +37,7 @@ export function* probeTimesFor(node: Prober, json: string): Task<ProbeTimes> {
   const arrivedMs = node.host.monotonicMs();
   const { passTo } = JSON.parse(json) as Question; // made by a member
   if (passTo === undefined) return { arrivedMs };
-  const passed = yield* request(node, passTo, {}, PADDING_BYTES);
+  const passed = yield* sendProbe(node, passTo, {}, PADDING_BYTES);
   return passed.arrivedMs === undefined ? {} : { passedMs: node.host.monotonicMs() - arrivedMs };
 }
 
@@ -41,12 +46,12 @@ export function* probeTimesFor(node: Prober, json: string): Task<ProbeTimes> {
  * probe excludes queueing and latency.
  */
 export function* ownLinkMs(node: Prober, to: NodeId): Task<number> {
-  const pair = yield* allOf([request(node, to, {}), request(node, to, {}, PADDING_BYTES)]);
+  const pair = yield* allOf([sendProbe(node, to, {}), sendProbe(node, to, {}, PADDING_BYTES)]);
   const [bareMs, paddedMs] = pair.map(({ arrivedMs }) => arrivedMs);
   return bareMs === undefined || paddedMs === undefined ? 0 : paddedMs - bareMs;
 }
 
 /** An upper bound of the padding's time in the link between two other nodes. */
 export function* otherLinkMs(node: Prober, from: NodeId, to: NodeId): Task<number> {
-  return (yield* request(node, from, { passTo: to })).passedMs ?? Number.POSITIVE_INFINITY;
+  return (yield* sendProbe(node, from, { passTo: to })).passedMs ?? Number.POSITIVE_INFINITY;
 }

@@ -10,8 +10,8 @@ import { lookUpName } from "./names.ts";
 import type { VolumeNode } from "./node.ts";
 import { callPaxos, findMap } from "./owner-calls.ts";
 
-type Asking = { readonly node: VolumeNode; readonly timeoutMs: number };
-type Named = Asking & { readonly name: string };
+type CallOptions = { readonly node: VolumeNode; readonly timeoutMs: number };
+type Named = CallOptions & { readonly name: string };
 
 /** The ID of a restore or an import is a hash of what it writes. */
 export const workIdOf = (content: string | Uint8Array): string =>
@@ -32,16 +32,16 @@ const sourceMark = ({ id }: VolumeMap, restore: string): string =>
 export const unfinishedText = (name: string): string =>
   `the restore of the volume ${name} has not finished`;
 
-function* setMark({ node, timeoutMs }: Asking, name: string, isRetired: boolean): Task {
+function* setMark({ node, timeoutMs }: CallOptions, name: string, isRetired: boolean): Task {
   yield* callPaxos(node, { kind: "volume.retire", name, isRetired }, "volume.name", timeoutMs);
 }
 
-function* hasMark({ node, timeoutMs }: Asking, name: string): Task<boolean> {
+function* hasMark({ node, timeoutMs }: CallOptions, name: string): Task<boolean> {
   const request = { kind: "volume.name-req", local: false, name } as const;
   return (yield* callPaxos(node, request, "volume.name", timeoutMs)).isRetired;
 }
 
-export function* beginRestore(options: Asking, map: VolumeMap, restore: string): Task {
+export function* beginRestore(options: CallOptions, map: VolumeMap, restore: string): Task {
   yield* setMark(options, sourceMark(map, restore), true);
   yield* setMark(options, VOLUME_MARK + map.id, true);
 }
@@ -82,7 +82,7 @@ export class CompleteVolumes {
 }
 
 /** Whether this restore created the volume, and has not ended. */
-export function* isRestoring(options: Asking, map: VolumeMap, restore: string): Task<boolean> {
+export function* isRestoring(options: CallOptions, map: VolumeMap, restore: string): Task<boolean> {
   return (
     (yield* hasMark(options, sourceMark(map, restore))) &&
     (yield* hasMark(options, VOLUME_MARK + map.id))

@@ -12,7 +12,7 @@ import { historyLine } from "./history.ts";
 import { uncheckedWitnessLines } from "./unchecked.ts";
 
 /** The audit's options that affect its report. `file` is the value of --state. */
-type Asked = Pick<AuditPlan, "saved" | "isDeep" | "acceptCode"> & {
+type ReportOptions = Pick<AuditPlan, "saved" | "isDeep" | "acceptCode"> & {
   readonly file: string | undefined;
 };
 
@@ -22,11 +22,11 @@ const byKey = ({ key: a = "" }: AuditFinding, { key: b = "" }: AuditFinding): nu
 
 const isAdded = ({ change }: KeyChange): boolean => change === "added";
 
-function newCountOf({ saved: { first, count } }: AuditReport, { saved }: Asked): number {
+function newCountOf({ saved: { first, count } }: AuditReport, { saved }: ReportOptions): number {
   return Math.max(0, count - Math.max(first, saved?.count ?? 0));
 }
 
-export function auditReportJson(report: AuditReport, request: Asked): object {
+export function auditReportJson(report: AuditReport, request: ReportOptions): object {
   const { verdict, saved, log, hashed, skipped, findings, acceptCode, acceptedCount } = report;
   const isFirst = request.saved === null;
   const changes = report.changes.filter((each) => !isAdded(each));
@@ -56,7 +56,7 @@ export function auditReportJson(report: AuditReport, request: Asked): object {
   };
 }
 
-function verdictLine(report: AuditReport, request: Asked): string {
+function verdictLine(report: AuditReport, request: ReportOptions): string {
   const { verdict, saved, findings, hashed, skipped } = report;
   const { bucket } = saved;
   if (verdict === "unfinished") return `the audit of ${bucket} could not finish`;
@@ -76,7 +76,7 @@ function verdictLine(report: AuditReport, request: Asked): string {
   );
 }
 
-function idLine({ saved: { id, first } }: AuditReport, { saved, file }: Asked): string {
+function idLine({ saved: { id, first } }: AuditReport, { saved, file }: ReportOptions): string {
   if (saved !== null) return `audit ${id}`;
   const why =
     file === undefined ? "there is no --state" : `${quoteIfUnsafe(file)} does not exist yet`;
@@ -84,7 +84,7 @@ function idLine({ saved: { id, first } }: AuditReport, { saved, file }: Asked): 
   return `audit ${id}; this is a first audit, since ${why}${since}`;
 }
 
-function evidenceLines({ log, saved }: AuditReport, request: Asked): string[] {
+function evidenceLines({ log, saved }: AuditReport, request: ReportOptions): string[] {
   if (log === null) return [];
   const { cosignedMs, cosigned, doubt } = log.head;
   const unasked = uncheckedWitnessLines(log.witnesses);
@@ -102,7 +102,7 @@ function evidenceLines({ log, saved }: AuditReport, request: Asked): string[] {
 }
 
 /** Lists the changes. A first audit only counts them, since they may span the bucket's whole history. */
-function changeLines({ changes }: AuditReport, { saved }: Asked): string[] {
+function changeLines({ changes }: AuditReport, { saved }: ReportOptions): string[] {
   const added = changes.filter(isAdded).length;
   const removed = changes.filter(
     ({ change }) => change === "deleted" || change === "hidden",
@@ -119,7 +119,7 @@ function changeLines({ changes }: AuditReport, { saved }: Asked): string[] {
 
 function adviceLines(
   { verdict, findings, acceptCode, saved }: AuditReport,
-  request: Asked,
+  request: ReportOptions,
 ): string[] {
   const { file } = request;
   if (file === undefined) return [];
@@ -138,7 +138,7 @@ function adviceLines(
   ];
 }
 
-export function auditReportText(report: AuditReport, request: Asked): string {
+export function auditReportText(report: AuditReport, request: ReportOptions): string {
   const { findings, obstacles, acceptedCount } = report;
   return [
     verdictLine(report, request),

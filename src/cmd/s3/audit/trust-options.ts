@@ -50,7 +50,7 @@ export const LIVE_LOG_ERRORS = [
   "TIMEOUT",
 ] as const;
 
-type Asked = Pick<Context, "logLine"> & {
+type TrustContext = Pick<Context, "logLine"> & {
   readonly options: {
     readonly vkey: string | undefined;
     readonly policy: string | undefined;
@@ -58,7 +58,10 @@ type Asked = Pick<Context, "logLine"> & {
   };
 };
 
-export async function readTrustOptions({ options, logLine: notify }: Asked): Promise<LogTrust> {
+export async function readTrustOptions({
+  options,
+  logLine: notify,
+}: TrustContext): Promise<LogTrust> {
   const given = options.vkey === undefined ? null : parseLogKeyOption(options.vkey);
   const policy = await readPolicy(options.policy, notify);
   if (given === null && policy === undefined)

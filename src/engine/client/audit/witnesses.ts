@@ -36,7 +36,7 @@ export type WitnessStatement = WitnessReport & {
 };
 
 export type WitnessCalls = Partial<Pick<WitnessLinks, "post" | "get">>;
-type Asking = RetryPolicy & WitnessCalls & { readonly trust: LogTrust };
+type CallOptions = RetryPolicy & WitnessCalls & { readonly trust: LogTrust };
 
 const refusalIn = ({ status, body }: { status: number; body: Uint8Array }): HttpRefusal =>
   new HttpRefusal(
@@ -45,7 +45,7 @@ const refusalIn = ({ status, body }: { status: number; body: Uint8Array }): Http
   );
 
 export function queryWitnesses(
-  options: Asking,
+  options: CallOptions,
   head: TrustedCheckpoint,
 ): Promise<WitnessStatement[]> {
   const links = new WitnessLinks(Math.min(options.waitMs, ANSWER_MS_MAX));

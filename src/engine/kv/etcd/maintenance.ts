@@ -21,7 +21,7 @@ const GET = 0;
 const ACTIVATE = 1;
 const NO_SPACE = 1;
 
-type Asked = {
+type MaintenanceCall = {
   readonly request: EtcdMessage;
   readonly caller: KvCaller;
   readonly client: WaitingClient;
@@ -60,7 +60,7 @@ function status(api: EtcdService): object {
 }
 
 /** The only alarm is a full disk. It ends by itself, so there is never one to disarm. */
-function alarm(api: EtcdService, { request }: Asked): object {
+function alarm(api: EtcdService, { request }: MaintenanceCall): object {
   if (request["action"] === ACTIVATE)
     throw new EtcdError("unimplemented", "Cairn raises no alarms on request");
   const { store, isFull } = api.deps;
@@ -70,7 +70,10 @@ function alarm(api: EtcdService, { request }: Asked): object {
   return { header: api.header(), alarms };
 }
 
-async function hashKv(api: EtcdService, { request, caller, client }: Asked): Promise<object> {
+async function hashKv(
+  api: EtcdService,
+  { request, caller, client }: MaintenanceCall,
+): Promise<object> {
   mustBeAdministrator(caller);
   const { store } = api.deps;
   const requested = Math.max(0, numberField(request["revision"]));
@@ -86,7 +89,7 @@ async function hashKv(api: EtcdService, { request, caller, client }: Asked): Pro
   };
 }
 
-async function defragment(api: EtcdService, { caller }: Asked): Promise<object> {
+async function defragment(api: EtcdService, { caller }: MaintenanceCall): Promise<object> {
   mustBeAdministrator(caller);
   await api.deps.defragment();
   return { header: api.header() };

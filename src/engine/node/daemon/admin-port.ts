@@ -118,7 +118,7 @@ export type AdminParts = {
 
 type ProcessStatus = ReturnType<typeof statusOf> &
   SentJson<Pick<typeof nodeStatus, "pid" | "addresses" | "canTakeOver" | "runsMerge">>;
-type S3Teller = { readonly id: string; readonly fingerprint: string };
+type NodeIdentity = { readonly id: string; readonly fingerprint: string };
 type TimedCall = Pick<AdminCall, "timeoutMs">;
 
 export function adminHandler(parts: AdminParts): HttpHandler {
@@ -314,7 +314,7 @@ const processMetrics = ({ marks, damage }: AdminParts): Metric[] => [
 
 const s3Handlers = (
   { admin, secret }: S3Host,
-  node: S3Teller,
+  node: NodeIdentity,
 ): AdminHandlers<RoutesBelow<"/s3/">> => ({
   "GET /s3/status": () => admin.status(),
   "GET /s3/access": async () => ({ ...(await admin.access()), node }),

@@ -9,8 +9,8 @@ import { bytesAnswer, type HttpAnswer } from "../../http/types.ts";
 import { IdleTimeout } from "../os/idle-timeout.ts";
 import { selfCommand, selfEnvironment } from "../os/self.ts";
 
-type Asked = BodyOf<"POST /capture">;
-export type CapturePart = Asked["part"];
+type CaptureRequest = BodyOf<"POST /capture">;
+export type CapturePart = CaptureRequest["part"];
 
 const CHILDREN_MAX = 2;
 const SILENCE_MS = 600_000;
@@ -18,7 +18,7 @@ const SILENCE_MS = 600_000;
 /** The frames of one part of a capture. They end early if the child fails, or is silent for too long. */
 export async function* readCapturePart(
   dir: string,
-  { key, part }: Asked,
+  { key, part }: CaptureRequest,
   signal: AbortSignal,
   silenceMs = SILENCE_MS,
 ): AsyncGenerator<Uint8Array> {
@@ -47,7 +47,9 @@ export async function* readCapturePart(
   }
 }
 
-export function captureRoute(dir: string): (request: Asked, signal: AbortSignal) => HttpAnswer {
+export function captureRoute(
+  dir: string,
+): (request: CaptureRequest, signal: AbortSignal) => HttpAnswer {
   let childCount = 0;
   async function* counted(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
     childCount++;

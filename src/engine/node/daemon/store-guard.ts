@@ -75,10 +75,10 @@ export class StoreGuard {
       existsSync(this.trialFile) ||
       fileBytesOf(path) <= READ_WHOLE_BYTES_MAX;
     suspicion.isRaised = false;
-    let toldMs = performance.now();
+    let reportedMs = performance.now();
     const fault = await storeFault(node.dir, isWhole ? "values" : "branches", (pages) => {
-      if (performance.now() - toldMs < PROGRESS_EVERY_MS) return;
-      toldMs = performance.now();
+      if (performance.now() - reportedMs < PROGRESS_EVERY_MS) return;
+      reportedMs = performance.now();
       events.info("checking the store", { pages });
     });
     if (fault !== null) await this.replaceStore(fault);

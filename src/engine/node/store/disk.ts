@@ -136,7 +136,7 @@ const DATABASES: Readonly<Record<EnvironmentName, readonly LmdbName[]>> = {
 /** The share of the disk reserved for accepted work, since merging and trimming write before they free space. */
 const NEARLY_FULL_SHARE = 0.05;
 const NEARLY_FULL_BYTES = 1_024 ** 3;
-const CROWDED_SHARE = 0.1;
+const LOW_SPACE_SHARE = 0.1;
 /** How long the store's free space is cached if no commit changes it. */
 const SPACE_CACHE_MS = 250;
 /** The longer cache time for when so much space is free that no writer can use it up meanwhile. */
@@ -400,7 +400,7 @@ class RealDisk implements Disk {
 
   isLowOnSpace(): boolean {
     const { freeBytes, totalBytes } = spaceOf(this.dir);
-    return freeBytes < totalBytes * CROWDED_SHARE;
+    return freeBytes < totalBytes * LOW_SPACE_SHARE;
   }
 
   storeRoomBytes(): number {

@@ -11,7 +11,7 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Task } from "../../host/task.ts";
 import type { PaxosMember } from "../../paxos/cluster-map.ts";
 import type { CommandDeps } from "../deps.ts";
-import { IDEMPOTENT_RETRY_CODES, reported } from "../round-robin.ts";
+import { IDEMPOTENT_RETRY_CODES, mostUsefulError } from "../round-robin.ts";
 import { attempt } from "../tasks.ts";
 
 export type MapMember = ReceivedJson<typeof mapMember> & { readonly votes?: false };
@@ -33,7 +33,7 @@ export function* membersNow(deps: Omit<CommandDeps, "terminal">): Task<readonly 
         ...(map.nonVoters ?? []).map((each) => ({ ...each, votes: false as const })),
       ];
   }
-  const cause = reported(failed, name);
+  const cause = mostUsefulError(failed, name);
   if (!IDEMPOTENT_RETRY_CODES.includes(cause.code)) throw cause;
   throw new EngineError(
     cause.code,

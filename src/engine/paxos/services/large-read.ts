@@ -66,7 +66,7 @@ export async function collectRead<Result>(
   }
 }
 
-type LaidRow = NonNullable<ReturnType<RowOverlay["rows"]["get"]>>;
+type OverlayRow = NonNullable<ReturnType<RowOverlay["rows"]["get"]>>;
 
 const COUNT_MAX = 2 ** 32 - 1;
 const overlayRow = struct({
@@ -96,7 +96,7 @@ export function unappliedIn(
     const newer = layers.slice(0, at);
     for (const { from, end } of spans)
       for (const name of overlayKeys(layer, toHex(from), toHex(end))) {
-        const row = layer.rows.get(name) as LaidRow;
+        const row = layer.rows.get(name) as OverlayRow;
         if (newer.every((each) => overlayRowAt(each, row.key, name) === undefined))
           rows.push(row.op === "put" ? row : { key: row.key, value: null, wroteAt: 0 });
       }

@@ -41,16 +41,16 @@ type Unapplied = {
 type Source = { readonly state: Unapplied; readonly snap: Snapshot };
 
 /** The state as of `version`: at most what this leader proposed, at least what is chosen. */
-export function viewAt(turn: Source, version: number): View {
-  let laidOver: readonly RowOverlay[] | null = null; // most writes look nothing up
-  const { snap } = turn;
+export function viewAt(ctx: Source, version: number): View {
+  let overlays: readonly RowOverlay[] | null = null; // most writes look nothing up
+  const { snap } = ctx;
   const get = (key: Uint8Array): ViewValue | null => {
-    laidOver ??= layersOf(turn, version);
-    return lookUpRow(snap, laidOver, key);
+    overlays ??= layersOf(ctx, version);
+    return lookUpRow(snap, overlays, key);
   };
   return {
     get,
-    range: (from, to, options) => rangeOf(snap, layersOf(turn, version), from, to, options),
+    range: (from, to, options) => rangeOf(snap, layersOf(ctx, version), from, to, options),
   };
 }
 
@@ -62,9 +62,9 @@ export const storedView = (snap: Snapshot): View => ({
 /** A view with one more layer over it. The layer may grow between reads. */
 export function overlaid(view: View, layer: RowOverlay): View {
   const get = (key: Uint8Array): ViewValue | null => {
-    const laid = layer.rows.size === 0 ? undefined : overlayRowAt(layer, key, toHex(key));
-    if (laid === undefined) return view.get(key);
-    return laid.op === "del" ? null : { value: laid.value, version: laid.wroteAt };
+    const overlaid = layer.rows.size === 0 ? undefined : overlayRowAt(layer, key, toHex(key));
+    if (overlaid === undefined) return view.get(key);
+    return overlaid.op === "del" ? null : { value: overlaid.value, version: overlaid.wroteAt };
   };
   return {
     get,
@@ -81,9 +81,9 @@ export function lookUpRow(
 ): ViewValue | null {
   const name = layers.length > 0 ? toHex(key) : "";
   for (const layer of layers) {
-    const laid = overlayRowAt(layer, key, name);
-    if (laid !== undefined)
-      return laid.op === "del" ? null : { value: laid.value, version: laid.wroteAt };
+    const overlaid = overlayRowAt(layer, key, name);
+    if (overlaid !== undefined)
+      return overlaid.op === "del" ? null : { value: overlaid.value, version: overlaid.wroteAt };
   }
   const row = snap.row("replicated", key);
   return row === undefined ? null : { value: row.value, version: row.wroteAt };
@@ -176,29 +176,29 @@ function keysInOverlays(layers: readonly RowOverlay[], from: Uint8Array, to: Uin
 /** Merges the underlying rows with the overlay's keys, whose rows come from `get`. Each key appears once, in order. */
 const merged = (
   below: Iterable<FoundRow>,
-  laid: readonly string[],
+  overlaid: readonly string[],
   get: View["get"],
-): Iterable<FoundRow> => (laid.length === 0 ? below : interleaved(below, laid, get));
+): Iterable<FoundRow> => (overlaid.length === 0 ? below : interleaved(below, overlaid, get));
 
 function* interleaved(
   below: Iterable<FoundRow>,
-  laid: readonly string[],
+  overlaid: readonly string[],
   get: View["get"],
 ): Generator<FoundRow> {
-  function* laidRow(name: string): Generator<FoundRow> {
+  function* overlayRow(name: string): Generator<FoundRow> {
     const key = Uint8Array.fromHex(name);
     const found = get(key);
     if (found !== null) yield { key, ...found };
   }
   let at = 0;
   for (const row of below) {
-    const name = at < laid.length ? toHex(row.key) : "";
-    let isLaid = false;
-    for (let next = laid[at]; next !== undefined && next <= name; next = laid[++at]) {
-      isLaid = next === name;
-      yield* laidRow(next);
+    const name = at < overlaid.length ? toHex(row.key) : "";
+    let isOverlaid = false;
+    for (let next = overlaid[at]; next !== undefined && next <= name; next = overlaid[++at]) {
+      isOverlaid = next === name;
+      yield* overlayRow(next);
     }
-    if (!isLaid) yield row;
+    if (!isOverlaid) yield row;
   }
-  for (const name of laid.slice(at)) yield* laidRow(name);
+  for (const name of overlaid.slice(at)) yield* overlayRow(name);
 }

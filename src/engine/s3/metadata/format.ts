@@ -1,6 +1,6 @@
 /**
  * The format of the S3 rows. A node of an older release stops at a version that records a format
- * which it cannot read (paxos/formats.ts). So the format is raised by a command of its own, once every
+ * which it cannot read (paxos/services/formats.ts). So the format is raised by a command of its own, once every
  * member reads it, and until then the leader refuses every command that would write a newer row.
  */
 import { GARBAGE_FORMAT, ZONES_FORMAT } from "../../paxos/finalized.ts";

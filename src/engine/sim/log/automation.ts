@@ -150,12 +150,12 @@ export class LogAutomation {
 
   private ended({ id, node, name, end }: MergeProcess): void {
     const { ownSteps, stoppedLogs, world } = this.cluster;
-    const tellNode = ownSteps.get(id);
-    if (tellNode !== undefined) {
+    const notifyNode = ownSteps.get(id);
+    if (notifyNode !== undefined) {
       ownSteps.delete(id);
       // A world would otherwise keep, and copy into each checkpoint, every run of an idle loop.
       world.processes.delete(id);
-      tellNode();
+      notifyNode();
     }
     if (name === DAEMON) stoppedLogs.delete(node);
     // On a real node, the log's core and its repairs are parts of the daemon.

@@ -14,7 +14,7 @@ import type { Verb } from "../scenario/area.ts";
 import type { VerbArgs } from "../scenario/words.ts";
 import { type DiskImage, flipBit, readDiskFile, setFile } from "../world/disk.ts";
 import { runNow } from "../world/steer.ts";
-import { reported, statusLine } from "./report.ts";
+import { statusLine, withTrace } from "./report.ts";
 import type { MergeOverrides } from "./scripted.ts";
 import { findNodeInRole, type MergeSim } from "./verbs.ts";
 
@@ -57,7 +57,7 @@ export const mergeFaultVerbs: readonly Verb<MergeSim>[] = [
       const node = findNodeInRole(scenario.shape.storages, words.text("node"), "storage node");
       const low = words.either("low", "enough");
       words.done();
-      return reported(scenario, () => {
+      return withTrace(scenario, () => {
         scenario.world.request(node, { kind: "space", low });
         runNow(scenario.world);
         return [];
@@ -125,7 +125,7 @@ function knob({ scenario }: MergeSim, words: VerbArgs): string[] {
   if (Object.keys(knobs).length === 0) throw words.refuse("no setting is given");
   const named = words.rest().map((name) => findNodeInRole(scenario.nodesByRole, name, "node"));
   const ids: readonly NodeId[] = named.length === 0 ? scenario.nodesByRole : named;
-  return reported(scenario, () => {
+  return withTrace(scenario, () => {
     const { trace } = scenario.world;
     trace.recording = false; // the restart is reported below
     scenario.turn(ids, knobs);

@@ -26,7 +26,7 @@ import { reportError } from "../scenario/verbs.ts";
 import type { DiskSnapshot } from "../world/disk.ts";
 import { DAEMON } from "../world/process.ts";
 import { runRepair } from "./repair.ts";
-import { reported, shortenHashes } from "./report.ts";
+import { shortenHashes, withTrace } from "./report.ts";
 import type { ScriptedLog } from "./scripted.ts";
 import { findNodeInRole, type MergeSim } from "./verbs.ts";
 
@@ -115,7 +115,7 @@ export const logVerbs: readonly Verb<MergeSim>[] = [
         named === null
           ? keepersOf(scenario).filter((id) => scenario.world.running(id, DAEMON) !== null)
           : [findNodeInRole(scenario.nodesByRole, named, "node")];
-      return reported(scenario, () => ids.flatMap((id) => scrub(scenario, id, isRepairing)));
+      return withTrace(scenario, () => ids.flatMap((id) => scrub(scenario, id, isRepairing)));
     },
   },
   {

@@ -11,10 +11,10 @@ import { logService } from "../../paxos/services/log.ts";
 import { lookUpRow, type View } from "../../paxos/services/view.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 
-type Asked = { readonly id: number; readonly from: NodeId; readonly body: WireRequest };
+type Pending = { readonly id: number; readonly from: NodeId; readonly body: WireRequest };
 type State = {
   /** Requests wait here while a write is on its way to disk. */
-  readonly waiting: Asked[];
+  readonly waiting: Pending[];
   writing: { readonly ticket: number; readonly id: number } | null;
   lastTicket: number;
 };
@@ -28,7 +28,7 @@ export function simulatedRegister(
   const service = logService([config]);
   const state: State = { waiting: [], writing: null, lastTicket: 0 };
 
-  const serve = ({ id, from, body }: Asked, snap: Snapshot): Out[] => {
+  const serve = ({ id, from, body }: Pending, snap: Snapshot): Out[] => {
     const view: View = { get: (key) => lookUpRow(snap, [], key), range: () => [] };
     if (service.keysOf(body).length === 0) return [answer(id, service.read(body, view, 0))];
     const command = { from, body } as PaxosCommand;
@@ -49,12 +49,12 @@ export function simulatedRegister(
 
   const step = (event: Event<WireRequest, Answer>, snap: Snapshot): Out[] => {
     const effects: Out[] = [];
-    if (event.kind === "request") state.waiting.push(event as Asked);
+    if (event.kind === "request") state.waiting.push(event as Pending);
     if (event.kind === "full" && state.writing !== null)
       effects.push(answer(state.writing.id, refused("STORE_FULL", "the register's disk is full")));
     if (event.kind === "full" || event.kind === "stored") state.writing = null;
     while (state.writing === null && state.waiting.length > 0)
-      effects.push(...serve(state.waiting.shift() as Asked, snap));
+      effects.push(...serve(state.waiting.shift() as Pending, snap));
     return effects;
   };
   return { name: "register", memory: state, step };

@@ -32,7 +32,7 @@ export const shortenHashes = (text: string): string =>
  * The trace of `act`, then the lines that it returns. With `trace on` the whole trace, otherwise
  * only marks and endings.
  */
-export function reported(scenario: ScriptedLog, act: () => readonly string[]): string[] {
+export function withTrace(scenario: ScriptedLog, act: () => readonly string[]): string[] {
   const { trace } = scenario.world;
   const before = trace.position;
   const lines = act();

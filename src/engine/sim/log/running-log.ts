@@ -102,7 +102,7 @@ export class RunningLog {
     if (isNeeded && this.loop === null) this.startLoop();
     if (isAll) this.zones.look(node.replica.map());
     cluster.elsewhere.set(node.self, isAll ? this.zones.answering : []);
-    this.tellSigner(isAll ? this.zones.awaitedBySigner() : []);
+    this.notifySigner(isAll ? this.zones.awaitedBySigner() : []);
   }
 
   private get config(): MergeConfig {
@@ -120,7 +120,7 @@ export class RunningLog {
     this.wake(failure instanceof EngineError ? TERM_RETRY_MS : TERM_CHECK_MS);
   }
 
-  private tellSigner(awaited: readonly NodeId[]): void {
+  private notifySigner(awaited: readonly NodeId[]): void {
     const { world, self } = this.node;
     const path = mergeFilePath(this.cluster.common, OTHER_ZONES_FILE);
     const line = awaited.length === 0 ? null : utf8(otherZonesLine(awaited));

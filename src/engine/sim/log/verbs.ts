@@ -17,7 +17,7 @@ import type { VerbArgs } from "../scenario/words.ts";
 import { type ClientCall, DAEMON } from "../world/process.ts";
 import { runFor, runNow } from "../world/steer.ts";
 import { receiptOf } from "./adds.ts";
-import { explainLines, reported, shortenHashes, statusLines, stepLines } from "./report.ts";
+import { explainLines, shortenHashes, statusLines, stepLines, withTrace } from "./report.ts";
 import type { ScriptedLog } from "./scripted.ts";
 import { type MergeProcess, type MergeReply, stepResultOf } from "./world.ts";
 
@@ -178,8 +178,8 @@ function add(scenario: ScriptedLog, words: VerbArgs): string[] {
   ];
   if (entries.length === 0) throw words.refuse("no entry is given");
   if (!isStarted)
-    return reported(scenario, () => addLines(scenario, scenario.add(storage, entries), entries));
-  return reported(scenario, () => {
+    return withTrace(scenario, () => addLines(scenario, scenario.add(storage, entries), entries));
+  return withTrace(scenario, () => {
     const call = scenario.add(storage, entries, 0);
     scenario.world.trace.started.push(() =>
       call.state === "waiting"
@@ -246,7 +246,7 @@ function round(scenario: ScriptedLog, words: VerbArgs): string[] {
       count,
       Math.max(0, scenario.nextEntry - (i === 0 ? 0 : repeat)),
     );
-    return reported(scenario, () => addLines(scenario, scenario.add(storage, entries), entries));
+    return withTrace(scenario, () => addLines(scenario, scenario.add(storage, entries), entries));
   });
   return [...added, ...groups.flatMap((group) => runGroup(scenario, group))];
 }
@@ -279,7 +279,7 @@ export function runStepVerb(
   const isStart = words.flag("start");
   words.done();
   if (!isStart) return groups.flatMap((group) => runGroup(scenario, group));
-  return reported(scenario, () => {
+  return withTrace(scenario, () => {
     const started = (groups[0] ?? []).map((step) => scenario.startStep(step));
     runNow(scenario.world);
     return started.map((process) => `${process.node} ${process.name}: started`);
@@ -287,7 +287,7 @@ export function runStepVerb(
 }
 
 function runGroup(scenario: ScriptedLog, group: readonly StepName[]): string[] {
-  return reported(scenario, () => {
+  return withTrace(scenario, () => {
     const before = scenario.world.trace.position;
     const ended = scenario.runSteps(group);
     const traced = scenario.world.trace.since(before);
@@ -305,7 +305,7 @@ function backup(scenario: ScriptedLog, words: VerbArgs): string[] {
     ]);
   const chunks = words.count("chunks", 1);
   words.done();
-  return reported(scenario, () => backupSome(scenario, targets[0] as NodeId, chunks));
+  return withTrace(scenario, () => backupSome(scenario, targets[0] as NodeId, chunks));
 }
 
 /** An interrupted copy: kills the step once this many chunks of entries are acknowledged. */
@@ -345,7 +345,7 @@ function runRounds(scenario: ScriptedLog, words: VerbArgs): string[] {
     const changed =
       mode === "sequence"
         ? scenario.roundSteps.flatMap((group) =>
-            reported(scenario, () => changes(scenario, scenario.runSteps(group))),
+            withTrace(scenario, () => changes(scenario, scenario.runSteps(group))),
           )
         : sideBySide(scenario);
     lines.push(...changed.map((line) => `${number}: ${line}`));
@@ -359,7 +359,7 @@ function runRounds(scenario: ScriptedLog, words: VerbArgs): string[] {
  */
 function sideBySide(scenario: ScriptedLog): string[] {
   const { world, primary } = scenario;
-  return reported(scenario, () => {
+  return withTrace(scenario, () => {
     for (const step of scenario.roundSteps.flat())
       if (world.running(primary, stepKey(step)) === null) scenario.startStep(step);
     const running = scenario.steps().filter(({ node }) => node === primary);

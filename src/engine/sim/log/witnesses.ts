@@ -24,14 +24,14 @@ export const WITNESS_POLICY_KINDS = ["quorum", "none", "unset"] as const;
 export type WitnessShape = { readonly count: number; readonly needed: number };
 type LogKeys = Pick<MergeConfig, "origin" | "logPublicKey" | "secondaries">;
 type Out = Effect<WireRequest, Answer>;
-type Asked = {
+type Pending = {
   readonly id: number;
   readonly body: RequestOf<"witness.add">;
   readonly timeMs: number;
 };
 type State = {
   /** Requests wait here while a write is on its way to disk. */
-  readonly waiting: Asked[];
+  readonly waiting: Pending[];
   isWriting: boolean;
   lastTicket: number;
   previous: AnswerOf<"witness.answered"> | null;
@@ -102,13 +102,13 @@ export class Witnesses {
       if (event.kind === "full" || event.kind === "stored") state.isWriting = false;
       const effects: Out[] = [];
       while (!state.isWriting && state.waiting.length > 0)
-        effects.push(...this.serve(id, state, state.waiting.shift() as Asked, snap));
+        effects.push(...this.serve(id, state, state.waiting.shift() as Pending, snap));
       return effects;
     };
     return { name: "witness", memory: state, step };
   }
 
-  private serve(self: NodeId, state: State, { id, body, timeMs }: Asked, snap: Snapshot): Out[] {
+  private serve(self: NodeId, state: State, { id, body, timeMs }: Pending, snap: Snapshot): Out[] {
     const conduct = this.conducts.get(self);
     const { previous } = state;
     state.previous = null;

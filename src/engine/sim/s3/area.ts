@@ -73,7 +73,7 @@ const lineOf = (request: SimS3Request): string =>
   `${request.text}: ${outcomeOf(request) ?? "waiting"}`;
 
 /** What happens during `act`: everything with `trace on`, and otherwise the marks of S3. */
-function reported(sim: S3Sim, act: () => readonly string[]): string[] {
+function withTrace(sim: S3Sim, act: () => readonly string[]): string[] {
   const { trace } = sim.world;
   const before = trace.position;
   using marks = trace.follow(
@@ -107,7 +107,7 @@ function request(sim: S3Sim, words: VerbArgs, send: (via: NodeId) => SimS3Reques
   const chosen = named === "*" ? inTurn.find((id) => cluster.isGateOpen(id)) : named;
   const via = nodeAmong(cluster.ids, chosen ?? inTurn[0] ?? "");
   const isStarted = words.endsWithStart();
-  return reported(sim, () => awaitOutcomes(sim, [send(via)], isStarted));
+  return withTrace(sim, () => awaitOutcomes(sim, [send(via)], isStarted));
 }
 
 /** The bucket that the user named. By default it is `docs`, or else the first. Throws NOT_FOUND. */
@@ -410,7 +410,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
         awaitOutcomes(sim, ids.map(send), false);
       const counts = new Map<NodeId | undefined, number>();
       const expire = (id: NodeId): SimS3Request => sim.expire(id, (count) => counts.set(id, count));
-      return reported(sim, () => [
+      return withTrace(sim, () => [
         ...everywhere(expire).filter((_, at) => counts.get(ids[at]) !== 0),
         ...everywhere((id) => sim.collect(id, false, graceMs)),
       ]);
@@ -424,7 +424,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
     run(sim, words) {
       const ids = nodesIn(sim, words);
       const isStarted = words.endsWithStart();
-      return reported(sim, () =>
+      return withTrace(sim, () =>
         awaitOutcomes(
           sim,
           ids.map((id) => sim.scrub(id)),

@@ -63,7 +63,11 @@ export type PromoteState = {
 };
 
 type PromoteEffect = Effect<WireRequest, StepResult>;
-type Said = { readonly epoch: number; readonly primary: string; readonly head: TreeHead | null };
+type RegisterReply = {
+  readonly epoch: number;
+  readonly primary: string;
+  readonly head: TreeHead | null;
+};
 
 export const initialPromote = (config: MergeConfig, backupquorum: number): PromoteState => ({
   config,
@@ -177,7 +181,7 @@ function read(state: PromoteState): PromoteEffect[] {
   return ask(state, REGISTER, { kind: "register.read", ...logAndEpoch(state.config) });
 }
 
-function onRegister(state: PromoteState, reply: Said, snap: Snapshot): PromoteEffect[] {
+function onRegister(state: PromoteState, reply: RegisterReply, snap: Snapshot): PromoteEffect[] {
   const { config, backupquorum } = state;
   const { epoch, primary } = reply;
   state.head = reply.head ?? state.head;
