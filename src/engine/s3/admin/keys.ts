@@ -27,7 +27,7 @@ import type { S3Admin } from "./routes.ts";
 /** The shortest secret key, as in MinIO. */
 const SECRET_BYTES_MIN = 8;
 const SECRET_BYTES_MAX = 128;
-/** The author names of changes that no access key made. */
+/** The author names in audit records for changes that no access key made. No key may have such a name. */
 const AUTHORS = [OWNER_ID, "lifecycle", "anonymous"];
 
 type Described = {
@@ -59,7 +59,7 @@ function checkDescription({ grants = [], name = "" }: Given<Described>): void {
     throw usage(`a key's name is one line of at most ${KEY_NAME_BYTES_MAX} bytes`);
 }
 
-/** The request's validated credentials, or null if it leaves them to the node. */
+/** Returns the validated credentials of a request, or null if the node is to generate them. */
 export function credentialsIn({
   accessKey,
   secretKey,
@@ -142,7 +142,8 @@ export function* updateKey(
     if (row.isRevoked) throw new EngineError("NOT_FOUND", `the access key ${accessKey} is revoked`);
     return row;
   };
-  // A mistyped key must not raise the format.
+  // Check that the key exists first: the commit may upgrade the metadata format, which a typo must not
+  // do.
   yield* catchUp(table.deps);
   read();
   yield* table.commit({ kind: "update-key", accessKey, grants: grants ? [...grants] : null, name });

@@ -1,5 +1,5 @@
 /**
- * Finds the keys and open buckets that settings once gave and no longer name
+ * Finds the keys and open buckets that a node's settings once created and no longer list
  * (docs/reference/settings.md). They stay effective, since clients may still use them, so each start
  * and `doctor` report them.
  */
@@ -15,7 +15,7 @@ import { ACCESS_TRAITS, PRESET_KEY_NAME, type Presets, settingFor } from "./pres
 /** The Compose file of 0.5.0 made this key with a published secret. */
 const SAMPLE_KEY = "developer";
 const GENERATED_KEY = /^CK[0-9A-F]{18}$/;
-/** The most leftovers in a report. Others are reported once these are fixed. */
+/** The maximum number of stale keys and rules in one report. The rest appear once these are fixed. */
 const LEFTOVERS_MAX = 100;
 
 /** A key or bucket rule that the settings no longer name. `id` is the same on every node. */
@@ -25,7 +25,7 @@ export type AccessReport = {
   readonly named: readonly string[];
 };
 
-/** Finds the leftovers in this node's own rows, which needs no quorum. */
+/** Finds keys and bucket rules left by earlier settings. It reads the local metadata, so it needs no quorum. */
 export function* findStalePresets(deps: S3Deps, presets: Presets | undefined): Task<AccessReport> {
   const { key = null, buckets = [] } = presets ?? {};
   const named = new Set(

@@ -20,7 +20,7 @@ import { type Bucket, keyRow, presetRow, rowKeys, settingRow } from "../metadata
 import { createKey, listKeys } from "./keys.ts";
 import type { S3Admin } from "./routes.ts";
 
-/** The traits that open a bucket. The cluster records them, so that a restart never reopens a closed bucket. */
+/** The bucket options that grant access. The cluster records them, so a restart never reopens a closed bucket. */
 export const ACCESS_TRAITS = ["public", "cors"] as const;
 const TRAITS = [...ACCESS_TRAITS, "versioned", "audited"] as const;
 const BUCKETS_MAX = 1_000;
@@ -37,7 +37,7 @@ type PresetBucket = {
 export type Presets = {
   readonly key: S3Credentials | null;
   readonly buckets: readonly PresetBucket[];
-  /** Set if the key is the root user of `cairn server`. `folders` are that server's empty folders. */
+  /** Present if `key` is the root user of `cairn server`. `folders` are empty data folders that become buckets. */
   readonly server?: { readonly folders: readonly string[] };
 };
 type ReportChange = (
@@ -113,7 +113,7 @@ function* applyKey(
     return notify("info", "access key created", { accessKey });
   }
   if (!keyring.isUnreadable(accessKey, row) && hasSecret()) return;
-  // An older node would go on accepting the secret that it has read.
+  // A node of an older release would keep accepting the key's old secret from its cache.
   yield* table.upgrader.require(PRESET_FORMAT, "a new secret for an access key");
   const items = [{ key: rowKey, was: row.sealed, now: keyring.seal(key, view.random) }];
   yield* commit(admin, { kind: "reseal", items });
@@ -123,8 +123,8 @@ function* applyKey(
 }
 
 /**
- * Creates a bucket per folder at the first start. That start lasts until its key exists, so a crash
- * loses no bucket.
+ * Creates a bucket per folder, at the first start only. Every start counts as the first until an access
+ * key exists, so a crash loses no bucket.
  */
 function* applyFolders(admin: S3Admin, folders: readonly string[], notify: ReportChange): Task {
   const isFirstStart = (yield* listKeys(admin)).keys.every(({ isRoot }) => isRoot);
@@ -134,7 +134,7 @@ function* applyFolders(admin: S3Admin, folders: readonly string[], notify: Repor
       notify("warn", "only a first start makes a bucket of a folder", { folder: name });
 }
 
-/** Sets the root user. A former one gets an unknown secret, since a revoked key could never be used again. */
+/** Sets the root user. A former root user gets a random secret, since a revoked ID could never be reused. */
 function* applyRootUser(admin: S3Admin, root: S3Credentials, notify: ReportChange): Task {
   yield* applyKey(admin, { ...root, name: PRESET_KEY_NAME }, notify);
   for (const { accessKey, name, isRevoked, isRoot } of (yield* listKeys(admin)).keys) {
@@ -150,7 +150,10 @@ function* applyRootUser(admin: S3Admin, root: S3Credentials, notify: ReportChang
   }
 }
 
-/** Marks a key as coming from settings. A later start does it if it would prevent a rollback or wait for a member. */
+/**
+ * Labels an access key as created by settings. This is left to a later start if the format upgrade that
+ * it needs would prevent a rollback or wait for a member.
+ */
 function* nameKey(admin: S3Admin, accessKey: string): Task {
   const { deps, upgrader } = admin.table;
   yield* catchUp(deps);
@@ -235,7 +238,7 @@ function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, notify: Re
   yield* commit(admin, { kind: "preset", name, openings: wanted });
 }
 
-/** Whether an operator has given the bucket something that the settings must not replace or override. */
+/** Whether an operator has set a policy, CORS rules or an access block that the presets must not override. */
 function hasOwnRules(rows: S3Rows, bucket: Bucket, name: "policy" | "cors", json: string): boolean {
   const stored = rows.get(rowKeys.setting(bucket.id, name), settingRow)?.json;
   if (stored !== undefined) return stored !== json;

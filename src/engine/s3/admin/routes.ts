@@ -39,9 +39,9 @@ export type RotationResult = {
 };
 
 export type SecretView = {
-  /** Returns null unless the node has the cluster's current secret. */
+  /** Returns the keyring, or null if this node lacks the cluster's current secret. */
   keyring(): Keyring | null;
-  /** Whether the store names a secret that this node does not have. */
+  /** Whether the replicated store requires a cluster secret that this node does not have. */
   isWrong(): boolean;
 };
 
@@ -55,7 +55,7 @@ export type S3View = {
 
 type JobRequest = {
   readonly name: "expire" | "collect" | "scrub" | "census" | "relieve" | "reseal";
-  /** The member that `census` and `relieve` are about. */
+  /** The ID of the node whose chunks a `census` job counts, or a `relieve` job moves away. */
   readonly node: string | undefined;
   readonly graceMs: number | undefined;
   readonly isDryRun: boolean | undefined;

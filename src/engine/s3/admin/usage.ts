@@ -27,7 +27,7 @@ const BUCKETS_PAGE = 1_000;
 const COUNTING_MS = 1_000;
 
 type Query<Name> = { get(name: Name): string | null };
-/** What one request has counted. `next` is the `from` of the next one, or null at the end. */
+/** The bucket usage that one request counted. `next` is the cursor for the next request, or null at the end. */
 export type UsagePage = Omit<Usage, "countedTo"> & { readonly next: string | null };
 type QuotaRequest = { readonly bucket: string; readonly quotaBytes: number | null };
 type QuotaAnswer = { readonly isSet: boolean; readonly usedBytes: number };

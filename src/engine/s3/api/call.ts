@@ -35,10 +35,10 @@ export const BODY_BYTES_MAX = 5 * 1_024 ** 3;
 
 import type { ListBudget } from "./buckets/list-budget.ts";
 
-/** Under `cairn server`: the region to report, and who may call a bucket that has no CORS rules. */
+/** The MinIO settings of `cairn server`: the region to report, and the origins allowed without CORS rules. */
 export type MinioMode = { readonly region: string; readonly origins: readonly string[] };
 
-/** What an operation can use. The `DataPath` is that of the main thread. */
+/** The services that an S3 operation can use, including the main thread's data path. */
 export type S3Services = DataPath & {
   readonly lanes: LaneJobs;
   readonly large: LargeReads;
@@ -89,14 +89,14 @@ export class S3Call {
   /** Headers to add to the response, even if it is an error. */
   readonly responseHeaders: Record<string, string> = {};
   caller: S3Caller = ANONYMOUS;
-  /** The key that the signature names. It proves nothing until it has become the `caller`. */
+  /** The access key that the request's signature names. It is unverified until it has become the `caller`. */
   claimed: AccessKey | null = null;
   found: Bucket | null = null;
-  /** The majority's time when the request began. It is known only if a policy needs it. */
+  /** The time that a majority of nodes agreed on for this request. Null unless a policy or an expiry needed it. */
   agreedMs: number | null = null;
   /** The request ID that the response reports. */
   id = "";
-  /** The head of the response and its XML declaration have been sent ahead. */
+  /** Whether the response's headers and XML declaration were sent early, to keep the client waiting. */
   isAnswerBegun = false;
   private readonly path: string;
 
@@ -165,7 +165,7 @@ export class S3Call {
     return toPromise(this.services.table.upgrader.require(format, feature));
   }
 
-  /** Whether rows of format 3 can be written. A command that needs them gets 503 until then. */
+  /** Tries to upgrade the metadata to format 3, and returns whether that format can now be written. */
   async isUpgraded(): Promise<boolean> {
     return (await toPromise(this.services.table.upgrader.tryUpgrade())) === null;
   }

@@ -112,7 +112,7 @@ const REFUSALS: ReadonlyMap<string, readonly [S3Code, string]> = new Map(
   } as const),
 );
 
-/** The error for a code that the leader returned. */
+/** Converts the code with which the leader refused a command into an S3 error. */
 export function leaderError(code: string): S3Error {
   const refusal = REFUSALS.get(code);
   if (refusal !== undefined) return new S3Error(...refusal);
@@ -122,11 +122,11 @@ export function leaderError(code: string): S3Error {
 export const notImplemented = (what: string): S3Error =>
   new S3Error("NotImplemented", `${what} is not implemented.`);
 
-/** The error for a request with MinIO's parameter `events`. */
+/** The error for a request to listen for bucket notifications (MinIO's `?events`). */
 export const noNotifications = (): S3Error =>
   new S3Error("NotImplemented", "Cairn has no bucket notifications, which `mc watch` listens for.");
 
-/** Converts an error for the client. Returns null for one that is a bug. */
+/** Converts a thrown error into an S3 error for the client. Returns null if the error is a bug. */
 export function asS3Error(error: unknown): S3Error | null {
   if (error instanceof S3Error) return error;
   if (!(error instanceof EngineError)) return null;
@@ -139,13 +139,13 @@ export function asS3Error(error: unknown): S3Error | null {
   });
 }
 
-/** `cairn s3 cp` goes on with a multipart copy when it gets this message. */
+/** The error message for a copy of over 5 GiB. `cairn s3 cp` recognises it and switches to a multipart copy. */
 export const REWRITE_TOO_LARGE =
   "This copy must rewrite its data, and one request rewrites at most 5 GiB. Use a multipart copy.";
 
 export type S3RefusalReason = "locked" | "rewrite-too-large" | "unreadable";
 
-/** Recognises the errors that S3 has no code for. Released nodes send these messages, so they are a format. */
+/** Classifies, by message, the errors that S3 has no code for. Released nodes send these texts, so keep them. */
 export function reasonOfRefusal(code: string | null, message: string): S3RefusalReason | null {
   if (code === "AccessDenied" && message.startsWith(LOCKED)) return "locked";
   if (code === "InternalError" && message.startsWith("CHUNK_UNREADABLE")) return "unreadable";

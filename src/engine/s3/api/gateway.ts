@@ -1,5 +1,5 @@
 /**
- * The S3 gateway: every request passes through `answer`, in one order. The start-up gate, parsing,
+ * The S3 gateway: every request passes through `answer`, in one order. The readiness check, parsing,
  * authentication and authorisation all come before the operation, and so before any of the body is
  * read. Access is denied unless something allows it. This layer knows no sockets.
  */
@@ -60,17 +60,17 @@ export type GatewayOptions = {
   lanes(): S3Services["lanes"];
   readonly large: S3Services["large"];
   logRoles(): LogRoles;
-  /** Returns null unless the node has the cluster's current secret. */
+  /** Returns the keyring, or null if this node lacks the cluster's current secret. */
   keyring(): Keyring | null;
   onBug(error: unknown): void;
 };
 
-/** The JavaScript SDK presigns a PUT with the checksum of an empty body, whatever is sent later. */
+/** The CRC32 of an empty body. The JavaScript SDK presigns every PUT with it, so it is ignored in a URL. */
 const EMPTY_CRC32 = "AAAAAA==";
 /** A request waits this long for a leader, as the store's own requests do. */
 const ELECTION_MS = 5_000;
 const ELECTION_POLL_MS = 20;
-/** The most concurrent listings. Each may need a snapshot, and cannot wait for one once it is admitted. */
+/** The limit on concurrent listings. Each may need a store snapshot, and cannot wait for it once authorised. */
 const LISTINGS_MAX = 64;
 const LISTINGS: readonly string[] = [
   "ListBucket",
@@ -79,7 +79,7 @@ const LISTINGS: readonly string[] = [
 ];
 
 export class S3Gateway {
-  /** Answered requests by `operation status`. */
+  /** The number of answered requests, keyed by operation name and HTTP status. */
   readonly counts = new Map<string, number>();
   private readonly options: GatewayOptions;
   private readonly listings = new Semaphore(LISTINGS_MAX);
@@ -92,7 +92,7 @@ export class S3Gateway {
     this.options = options;
   }
 
-  /** Answers a request, and never rejects. Returns null if the request has no lane and needs one. */
+  /** Answers a request, and never rejects. Returns null if the request must be repeated on a worker thread. */
   async answer(request: S3Request): Promise<S3Response | null> {
     const id = `${this.options.name}-${++this.requestCount}`;
     let call: S3Call | null = null;
@@ -172,7 +172,7 @@ export class S3Gateway {
     this.election = "none";
   }
 
-  /** Whether the first requests wait, under `cairn server`: setups for MinIO start clients once the port answers. */
+  /** Whether requests wait for the node's first readiness. MinIO setups start clients as soon as the port opens. */
   private get isStarting(): boolean {
     return this.options.minio !== undefined && this.election === "never-open";
   }
@@ -192,10 +192,7 @@ export class S3Gateway {
     return this.servicesOf(table);
   }
 
-  /**
-   * Waits through an election if the node has been ready before. A node that is not ready for another
-   * reason refuses.
-   */
+  /** Waits for a leader election if the node has been ready before. Throws 503 if it is then still not ready. */
   private async afterElection(): Promise<S3Services> {
     const table = this.options.table();
     const lacksLeader = (): boolean => this.options.health().missing[0]?.step === "quorum";
@@ -307,7 +304,7 @@ function isAllowed(call: S3Call, { access }: S3Route): boolean {
   }
 }
 
-/** A presigned URL carries its `x-amz-*` headers and its conditions as query parameters. */
+/** Copies a presigned URL's `x-amz-*` and `if-*` query parameters into the request's headers. */
 function hoistHeaders({ headers }: S3Request, { query }: RequestTarget): void {
   for (const [given, value] of query) {
     const name = given.toLowerCase();
@@ -318,11 +315,11 @@ function hoistHeaders({ headers }: S3Request, { query }: RequestTarget): void {
   }
 }
 
-/** The fields by which S3 names what an error is about. */
+/** Returns the fields of an error document that name the missing bucket, key, version or upload. */
 function subjectOf({ code }: S3Error, call: S3Call): Record<string, string | undefined> {
   const { bucketName: BucketName, key, query, headers } = call;
   if (code === "NoSuchUpload") return { UploadId: query.get("uploadId") };
-  // In a copy, what is missing may be the source.
+  // In a copy, the missing bucket or key may be the source's, so do not name the target.
   if (headers.has("x-amz-copy-source") && call.found !== null) return {};
   if (code === "NoSuchKey") return { Key: key || undefined };
   if (code === "NoSuchVersion") return { Key: key, VersionId: query.get("versionId") };

@@ -25,15 +25,15 @@ export type S3Request = {
   /** Sends part of the body early, preceded by `head` the first time. The final response then adds only its body. */
   sendAhead(head: ResponseHead, text: string): void;
   /**
-   * The piece of the body that begins at `offset`, which is the reader's own count of what it has read.
-   * Null means that the connection received exactly that much. The first call sends `100 Continue`.
+   * Reads the next piece of the request body. `offset` is the number of bytes that the caller has read
+   * so far. Returns null if the body ends exactly there. The first call sends `100 Continue`.
    */
   read(offset: number): Promise<Uint8Array | null>;
   /** The lane (worker thread) that has the connection, or null if the main thread has it. */
   readonly lane: RequestLane | null;
 };
 
-/** Ends a request that has changed nothing yet, so that a lane can take it from its start. */
+/** Thrown before a request has changed anything, to have a worker thread run it again from the start. */
 export class LaneNeeded extends Error {}
 
 export function laneOf({ lane }: S3Request): RequestLane {
@@ -43,7 +43,7 @@ export function laneOf({ lane }: S3Request): RequestLane {
 
 export type S3Response = ResponseHead & {
   readonly body?: string | Uint8Array;
-  /** A plan that replaces a large body. The request's lane reads the data and sends the response. */
+  /** Replaces `body` for a large download: the connection's worker thread reads this data and sends it. */
   readonly download?: ReadPlan;
 };
 
@@ -100,7 +100,7 @@ export function parseQuery(text: string): Map<string, string> {
   return query;
 }
 
-/** With a `domain`, a host name below it names the bucket (virtual-host style). */
+/** Parses a request's bucket, key and query. A host name below `domain` names the bucket (virtual-host style). */
 export function parseTarget({ target, headers }: S3Request, domain: string | null): RequestTarget {
   if (!target.startsWith("/")) throw new S3Error("InvalidURI");
   const mark = target.indexOf("?");
@@ -121,7 +121,7 @@ export function parseTarget({ target, headers }: S3Request, domain: string | nul
   return { path, query, bucket, key };
 }
 
-/** What the header `x-amz-copy-source` names. */
+/** Parses the header `x-amz-copy-source` into a bucket, a key and a query. */
 export function copySourceOf(header: string): Omit<RequestTarget, "path"> {
   // As in S3, a plus sign is a space. Some clients leave spaces and UTF-8 as they are.
   const [path = "", query = ""] = header

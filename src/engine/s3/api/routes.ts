@@ -69,7 +69,7 @@ export type S3Route = {
   readonly name: string;
   readonly access: RouteAccess;
   readonly run: (call: S3Call) => S3Response | Promise<S3Response>;
-  /** The `SELECTORS` that the route honours. */
+  /** The query parameters among `SELECTORS`, such as `versionId`, that the route supports. */
   readonly parameters: readonly string[];
   /** The conditional headers that the route honours. */
   readonly conditions: readonly string[];
@@ -89,7 +89,7 @@ const route = (
   conditions: conditions.split(" "),
 });
 
-/** An operation that has the name of its action. */
+/** Makes the route of an operation that has the same name as its policy action. */
 const named = (action: Action, run: S3Route["run"], parameters = "", conditions = ""): S3Route =>
   route(action, action, run, parameters, conditions);
 

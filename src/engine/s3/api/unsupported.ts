@@ -21,7 +21,7 @@ const OF_OBJECTS: ReadonlySet<string> = new Set(OBJECT_SUBRESOURCES.split(/\s+/)
 export const SUBRESOURCES: ReadonlySet<string> = OF_OBJECTS.union(
   new Set(BUCKET_SUBRESOURCES.split(/\s+/)),
 );
-/** The parameters that narrow an operation to a part of its target. */
+/** The query parameters that narrow an operation to one version, part or upload. */
 export const SELECTORS = ["versionId", "partNumber", "uploadId", "max-directory-buckets"];
 
 /** Whether a parameter that the route does not understand is refused, rather than ignored. */
@@ -48,9 +48,9 @@ const ONLY_VALUES: ReadonlyMap<string, string> = new Map([
   ["x-amz-confirm-remove-self-bucket-access", "false"],
 ]);
 
-/** Conditions and limits. Each is refused unless the route honours it. */
+/** Matches the conditional, range and copy source headers. Each is refused unless the route supports it. */
 const CONDITION = /^(x-amz-(.*-)?)?if-|^(content-|x-amz-copy-source-)?range$|^x-amz-copy-source$/;
-/** A read that ignores these returns the whole document, which HTTP allows. */
+/** The conditional headers that HTTP lets a read ignore, by returning the whole document. */
 const OPTIONAL_IN_READS = ["if-none-match", "if-modified-since", "if-range", "range"];
 const OWNER_CHECKS = ["x-amz-expected-bucket-owner", "x-amz-source-expected-bucket-owner"];
 

@@ -25,7 +25,7 @@ import {
 import { auditOf, isRecorded } from "./trail.ts";
 
 const PAGE_VERSIONS = 256;
-/** A command goes out once its versions have this many parts or bytes. */
+/** A batch of hashed versions is committed once it has this many parts, or `READ_BYTES_MAX` bytes. */
 const DIGEST_COUNT_MAX = 1_000;
 const READ_BYTES_MAX = 64 * 1_024 * 1_024;
 const RETRY_MS = 10_000;

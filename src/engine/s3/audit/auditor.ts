@@ -23,7 +23,7 @@ export type KeyChange = Pick<AuditRecord, "seq" | "timeMs" | "by" | "detail"> & 
   readonly versionId: string;
 };
 
-/** All that one audit passes on to the next, besides the log's checkpoint. */
+/** The state that one run of the auditor saves for the next, apart from the log's checkpoint. */
 export type AuditorState = ChainState & {
   readonly isReady: boolean;
   /** The time of the last record. */
@@ -50,7 +50,7 @@ export function reportRestart(findings: AuditFindings, oldId: string, newId: str
 }
 
 export class Auditor extends AuditChain {
-  /** Whether every version has a record under the present ID. */
+  /** Whether every object version has a record under the audit's current ID. */
   isReady: boolean;
   /** Whether the auditor knows every version, even while a restarted audit records them again. */
   knowsAll: boolean;
@@ -62,7 +62,7 @@ export class Auditor extends AuditChain {
   private unconfirmed = new Set<RecordedVersion>();
   /** The version IDs that have changed since `watch`, by key. */
   private changed: Map<string, Set<string>> | null = null;
-  /** The earlier audit, while the records that precede it are replayed. Nothing is reported meanwhile. */
+  /** An earlier audit's state, while the records that it covered are replayed. Nothing is reported meanwhile. */
   private earlier: Earlier | null = null;
 
   constructor(memory: AuditorState, rules: LockRules, findings: AuditFindings) {
@@ -88,7 +88,7 @@ export class Auditor extends AuditChain {
     return { ...chain, isReady, timeMs, changes, versions: this.known.all() };
   }
 
-  /** The changes of the records before `count`. The others wait for a later call. */
+  /** Removes and returns the key changes made by the records numbered below `count`. */
   takeChanges(count: number): KeyChange[] {
     const { changes } = this;
     this.changes = changes.filter(({ seq }) => seq >= count);
@@ -112,7 +112,7 @@ export class Auditor extends AuditChain {
     return record;
   }
 
-  /** Ends a replay, and names what differs from the earlier audit. Call it once the records are read. */
+  /** Ends a replay of the records, and reports how the resulting versions differ from the earlier audit's. */
   catchUp(): void {
     const { earlier, known } = this;
     if (earlier === null) return;
@@ -151,7 +151,7 @@ export class Auditor extends AuditChain {
     return this.changed?.has(key) === true;
   }
 
-  /** A restored bucket shares the records up to its backup, and wrote the others after the earlier audit. */
+  /** Ends a replay at the first record that the earlier audit did not see. After a restore, its date shows that. */
   protected override meet({ seq, timeMs }: AuditRecord): void {
     if (this.earlier === null) return;
     const { count, isContinued, timeMs: earlierMs } = this.earlier;

@@ -41,7 +41,7 @@ export class AuditChain {
   first: number;
   count: number;
   head: string;
-  /** The leaves of a chain that began before this record are not checked once another has replaced it. */
+  /** A chain that a restart has replaced is checked against the log only if it began at this record or later. */
   checkedFrom: number;
   protected awaited: Map<number, Awaited>;
   /** The chains that a restart has replaced, by ID. Their last records may never get a leaf. */
@@ -57,7 +57,7 @@ export class AuditChain {
     this.awaited = new Map(memory.awaited.map(([seq, hash]) => [seq, { hash }]));
   }
 
-  /** The log has the leaves of all records before this one. */
+  /** The number of leading records whose leaves have all been seen in the log. */
   get loggedCount(): number {
     const [seq = this.count] = this.awaited.keys();
     return seq;

@@ -6,7 +6,7 @@ import type { Auditor } from "./auditor.ts";
 import { versionName } from "./findings.ts";
 import type { RecordedVersion } from "./versions.ts";
 
-/** An entry of ListObjects. A delete marker has neither size nor ETag. */
+/** An entry of a bucket listing. A delete marker has neither size nor ETag. */
 export type ListingEntry = Pick<RecordedVersion, "key" | "size" | "etag"> & {
   readonly dateS: number;
 };
@@ -69,7 +69,7 @@ export function compareVersions(
   return new Set(gone);
 }
 
-/** ListObjects must show the newest versions of `listing`, which `compareVersions` ties to the records. */
+/** Checks that ListObjects shows exactly the newest versions of the version listing. */
 export function compareObjects(
   auditor: Auditor,
   listing: Iterable<VersionListingEntry>,

@@ -5,7 +5,7 @@
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import { auditHash } from "./record.ts";
 
-/** The kinds of finding. The first four concern one object version. */
+/** The kinds of audit finding. `gone`, `different`, `new` and `lock` concern one object version. */
 export type FindingKind = "gone" | "different" | "new" | "lock" | "records" | "restart" | "log";
 
 export type AuditFinding = {
@@ -54,7 +54,7 @@ export class AuditFindings {
     return this.foundAgain.size;
   }
 
-  /** A code for exactly these findings, so that accepting them cannot accept a later one. */
+  /** Returns the code by which the user accepts exactly the current findings, and no later ones. */
   acceptCode(): string {
     return auditHash([...this.found.keys()].sort().join()).slice(0, MARK_LENGTH);
   }

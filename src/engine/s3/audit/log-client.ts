@@ -29,7 +29,7 @@ export class LogClient {
     this.roles = roles;
   }
 
-  /** Switches to the next nodes. A node that replies may still be cut off from the merge. */
+  /** Moves on to the log's next storage node and frontend. A node may reply and yet be cut off from the rest. */
   rotateNodes(): void {
     this.turn++;
   }
@@ -42,13 +42,13 @@ export class LogClient {
     );
   }
 
-  /** How many of the first leaves are published. With `proves`, also the proof of the first one. */
+  /** Asks how many of `leaves`, from the first on, are published. `proves` also fetches the first one's proof. */
   *find(leaves: readonly Hash[], proves = false): Task<AnswerOf<"chunk.log-has">> {
     const request = { kind: "chunk.log-find", hashes: joinBytes(leaves), proves } as const;
     return yield* this.request("frontends", request, "chunk.log-has");
   }
 
-  /** Tries each node of the role once, this one first. */
+  /** Sends a request to each of the log's nodes with that role until one answers, starting at the last that did. */
   private *request<Kind extends Answer["kind"]>(
     role: keyof LogRoles,
     request: WireRequest,

@@ -18,7 +18,7 @@ export const objectProofText = ({ record, parts, leaf, proof }: Texts): string =
 export type ObjectProof = {
   readonly id: string;
   readonly record: AuditRecord;
-  /** The digests that the object's pieces must have. */
+  /** The digest of each part of the object, or a single digest if it has no parts. */
   readonly pieces: readonly Digest[];
   readonly leaf: Uint8Array;
   readonly proof: LogProof;
@@ -26,7 +26,7 @@ export type ObjectProof = {
 
 const wrong = (detail: string): EngineError => new EngineError("S3_PROOF", detail);
 
-/** Checks all but the tlog-proof, which needs the log's key, and the object's bytes. */
+/** Parses and checks an object's proof. The caller must still verify the tlog-proof and the object's bytes. */
 export function openObjectProof(text: string): ObjectProof {
   const gap = text.indexOf("\n\n");
   const [header, recordLine = "", ...rest] = text.slice(0, Math.max(0, gap)).split("\n");

@@ -20,12 +20,12 @@ export type AuditRecord = {
   readonly op: string;
   readonly key?: string | undefined;
   readonly version?: string | undefined;
-  /** Orders the versions of a key. */
+  /** The commit position of the write that made the version. It orders the versions of a key. */
   readonly stamp?: number | undefined;
   readonly size?: number | undefined;
   /** The version's ETag. A delete marker has none. */
   readonly etag?: string | undefined;
-  /** The hash of the data, or with `parts` of their list. It is absent under a customer key. */
+  /** The hash of the object's data, or of its list of parts if it is multipart. Absent under a customer key. */
   readonly sha256?: string | undefined;
   readonly parts?: number | undefined;
   /** A version's locks, the new ID in an `end`, or a human-readable setting or value. */
@@ -149,7 +149,7 @@ export class PieceHasher {
   }
 }
 
-/** What a record's `sha256` is for these pieces. */
+/** Computes an audit record's `sha256`: the data's hash, or for a multipart object the hash of its part list. */
 export const objectDigest = (
   pieces: readonly Digest[],
   isMultipart: boolean,
@@ -169,11 +169,11 @@ export function signLeaf(seed: Uint8Array, { id, seq, hash }: AuditLeaf): Uint8A
   return utf8(`${body} ${signEd25519(seed, utf8(body)).toBase64()}`);
 }
 
-/** The ID that an entry names, if it is a leaf. Nothing is verified. */
+/** Reads the audit ID from a log entry, without verifying that the entry is a signed audit leaf. */
 export const claimedId = (entry: Uint8Array): string =>
   lenientText(entry.subarray(LEAF_START.length + 1, LEAF_START.length + 1 + ID_LENGTH));
 
-/** The record number that an entry names, if it is a leaf. Nothing is verified. */
+/** Reads the record number from a log entry, without verifying that the entry is a signed audit leaf. */
 export const claimedSeq = (entry: Uint8Array): number =>
   Number.parseInt(
     lenientText(entry.subarray(LEAF_START.length + ID_LENGTH + 2, LEAF_BYTES_MAX)),
@@ -191,7 +191,7 @@ function claimedBy(entry: Uint8Array, wantedId: string): Claimed | null {
   return [{ id, seq: Number(seq), hash }, Uint8Array.fromHex(id), utf8(body), signature];
 }
 
-/** Verifies a leaf. Returns null unless the key of this ID signed it. Without an ID, any key will do. */
+/** Parses an audit leaf and verifies its signature. Null if it is invalid, or not signed by a given `wantedId`. */
 export function openLeaf(entry: Uint8Array, wantedId = ""): AuditLeaf | null {
   const claimed = claimedBy(entry, wantedId);
   if (claimed === null) return null;
@@ -199,7 +199,7 @@ export function openLeaf(entry: Uint8Array, wantedId = ""): AuditLeaf | null {
   return verifyEd25519(...signed) ? leaf : null;
 }
 
-/** Does what `openLeaf` does, but verifies the signature on another thread. */
+/** Parses an audit leaf and verifies its signature on another thread. Returns null if it is invalid. */
 export async function openLeafInPool(entry: Uint8Array, wantedId = ""): Promise<AuditLeaf | null> {
   const claimed = claimedBy(entry, wantedId);
   if (claimed === null) return null;

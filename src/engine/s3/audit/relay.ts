@@ -22,10 +22,10 @@ import { auditOf } from "./trail.ts";
 const WINDOW_COUNT = 8_192;
 /** The most leaves that are signed in one event-loop iteration. */
 const BATCH_COUNT = 64;
-/** After this long without a published leaf, all are sent again. */
+/** If the log publishes no leaf for this long, all leaves in flight are sent again. */
 const STALL_MS = 5_000;
 const SAVE_MS = 1_000;
-/** After this many leaves, later ones are batched, since a round of the merge costs as much as dozens of PUTs. */
+/** After sending this many leaves at once, the relay pauses to batch: a log merge costs as much as dozens of PUTs. */
 const BUSY_COUNT = 8;
 const GATHER_MS_MAX = 1_000;
 /** The shortest batching delay. The delay shrinks if a batch would otherwise exceed one request. */
@@ -53,9 +53,9 @@ export class AuditRelay {
   private readonly deps: S3Deps;
   private readonly log: LogClient;
   private readonly seedOf: OpenAuditSeed;
-  /** What is in flight to the log, in the order of sending, and so in order within each bucket. */
+  /** The leaves that were added to the log but are not published yet, in the order of sending. */
   private flight: Sent[] = [];
-  /** Each bucket's next record after those that were sent, and after those seen in the log. */
+  /** For each bucket, the number of the next record to send. `published` has the next to appear in the log. */
   private readonly sent = new Map<number, number>();
   private readonly published = new Map<number, number>();
   /** The buckets take turns: the next batch begins at this row. */
@@ -139,7 +139,7 @@ export class AuditRelay {
     return batch.length;
   }
 
-  /** Signs the next batch of leaves. `signed` is like `sent`, but includes the leaves that are about to be added. */
+  /** Signs the next batch of leaves. `signed` has each bucket's first record that is not signed yet. */
   private nextBatch(rows: S3Rows, signed: ReadonlyMap<number, number>): Signed[] {
     const batch: Signed[] = [];
     const page = rows.page(prefixes.auditWork, this.from, AUDIT_ITEMS_MAX);
@@ -169,7 +169,7 @@ export class AuditRelay {
     return batch.length === 0 && isResumed ? this.nextBatch(rows, signed) : batch;
   }
 
-  /** Commits the cursors. That also lets the leader remove the records of deleted buckets. */
+  /** Commits how many of each bucket's records are published, so that those of deleted buckets can be removed. */
   private *save(): Task {
     const { deps, published, sent } = this;
     const items = deps.read((rows) => {

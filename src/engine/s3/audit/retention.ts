@@ -22,7 +22,7 @@ export type LockRules = {
 
 const NO_LOCK: RecordedLock = { untilMs: 0, isCompliance: false, isHeld: false };
 
-/** The lock after a `put`, `adopt`, `retain` or `hold`, whose detail is from `locksText`. */
+/** Returns a version's Object Lock after an audit record, by parsing the `detail` that `locksText` wrote. */
 export function lockAfter(
   { op, detail = "" }: AuditRecord,
   before: RecordedLock = NO_LOCK,
@@ -37,7 +37,7 @@ export function lockAfter(
 export const isWeakened = (before: RecordedLock, after: RecordedLock = NO_LOCK): boolean =>
   after.untilMs < before.untilMs || (before.isCompliance && !after.isCompliance);
 
-/** Why the retention could not end at this record, or null. Dating the record ahead does not help. */
+/** Explains why a retention was still in force at a record, or returns null. Future dates count as now. */
 export function whyStillRetained(
   { untilMs, isCompliance }: RecordedLock,
   { timeMs }: AuditRecord,

@@ -22,7 +22,7 @@ import { type AuditRecord, auditHash, objectDigest, recordText } from "./record.
 
 /** With this many records waiting for the log, the bucket refuses changes. */
 export const BACKLOG_COUNT_MAX = 1_000_000;
-/** Rows of deleted buckets that one command removes. */
+/** The limit on the audit rows of deleted buckets that one command removes. */
 const FORGOTTEN_COUNT_MAX = 4_096;
 const SALT_LENGTH = 32;
 
@@ -44,9 +44,9 @@ function putAudit(rows: S3Rows, bucketId: number, audit: Audit): void {
 export const isRecorded = ({ first }: Audit, { auditSeq }: ObjectVersion): boolean =>
   auditSeq !== null && auditSeq >= first;
 
-/** The records of one command. In a bucket that is not audited, it does nothing. */
+/** Writes the audit records of one command. It does nothing in a bucket that is not audited. */
 export class AuditTrail {
-  /** Who makes the next change. */
+  /** The author of the next audit record: an access key, or a reserved name such as `lifecycle`. */
   by: string;
   private readonly rows: S3Rows;
   private readonly cause: ChangeOrigin;
@@ -147,7 +147,7 @@ export class AuditTrail {
     if (isMarker) return this.record({ op: op === "put" ? "mark" : op, ...named });
     // The gateway read the body before the audit began. The client sends it again.
     if (digests === null) throw new LeaderRefusal("AuditBegan");
-    // Only the client may reveal anything about the data under its key.
+    // Record no hashes of data under a customer key, since they would reveal something about it.
     const pieces = encryption?.isCustomer === true ? [] : digests;
     const parts = manifest === null || pieces.length === 0 ? undefined : pieces.length;
     const sha256 = objectDigest(pieces, manifest !== null);
@@ -164,7 +164,7 @@ export class AuditTrail {
   }
 }
 
-/** Moves the cursors of the relay. A deleted bucket's records go once all of them are in the log. */
+/** Records how many audit records are in the log. A deleted bucket's records are removed once all of them are. */
 export function advanceLogged(rows: S3Rows, { items }: CommandOf<"audit-logged">): void {
   let room = FORGOTTEN_COUNT_MAX;
   for (const { bucketId, count } of items) {

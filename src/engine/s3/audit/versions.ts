@@ -5,7 +5,7 @@
 import type { AuditRecord } from "./record.ts";
 import { isWeakened, lockAfter, type RecordedLock } from "./retention.ts";
 
-/** What the records say of a version that exists. */
+/** An existing object version, as the audit records describe it. */
 export type RecordedVersion = Pick<AuditRecord, "seq" | "size" | "etag" | "sha256" | "parts"> & {
   readonly key: string;
   readonly version: string;
@@ -72,7 +72,7 @@ export class RecordedVersions {
     return all;
   }
 
-  /** Returns the versions whose key has a newer version that `counts` accepts. */
+  /** Returns the noncurrent versions: for each key with several, all but the newest that `counts` accepts. */
   covered(counts: (recorded: RecordedVersion) => boolean): Set<RecordedVersion> {
     const covered = new Set<RecordedVersion>();
     for (const found of this.keys.values()) {

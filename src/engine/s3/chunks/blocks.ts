@@ -18,10 +18,7 @@ export const blockCountOf = (size: number, blockBytes: number): number =>
 export const storedBytesOf = (size: number, blockBytes: number): number =>
   size + blockCountOf(size, blockBytes) * CHECKSUM_BYTES;
 
-/**
- * The format has a 32-bit seed. This runtime's XXH3 would ignore the upper half by itself, but a
- * later one may not.
- */
+/** Computes a block's checksum. The format's seed has 32 bits, so it is masked whatever the runtime's XXH3 does. */
 const checksumOf = (id: ChunkId, index: number, data: Uint8Array): bigint =>
   Bun.hash.xxHash3(data, Bun.hash.xxHash3(`${id}/${index}`) & 0xffff_ffffn);
 

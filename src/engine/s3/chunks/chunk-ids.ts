@@ -23,7 +23,7 @@ type Boot = {
   readonly number: number; // the stamp of the `boot` command
   next: number; // the counter of the next chunk
   floor: number; // the last floor that is known to be committed
-  /** Counters that may still be committed, in ascending order. */
+  /** The counters of the chunk IDs that are allocated and may still be committed, in ascending order. */
   readonly open: Set<number>;
 };
 
@@ -41,7 +41,7 @@ export class ChunkIdAllocator {
     return this.boot?.number ?? null;
   }
 
-  /** A new chunk ID, which stays above the floor until `close`. */
+  /** Allocates a chunk ID. Until `close`, the chunk may be committed and is safe from garbage collection. */
   *open(): Task<ChunkId> {
     const boot = yield* this.booted();
     boot.open.add(boot.next);
@@ -65,7 +65,10 @@ export class ChunkIdAllocator {
     }
   }
 
-  /** Raises the floor to the oldest open ID. After a restart or a fence, takes a new boot instead. */
+  /**
+   * Raises the commit floor, below which no chunk ID can be committed, to the oldest ID in use. After a
+   * restart or a fence, it takes a new boot number instead.
+   */
   *raiseFloor(): Task<void> {
     const { deps, bootNumber } = this;
     if (bootNumber !== null && !deps.read((rows) => rows.has(rowKeys.boot(bootNumber))))

@@ -21,16 +21,16 @@ import {
 } from "../metadata/schema.ts";
 import { type S3Deps, scanPages } from "./deps.ts";
 
-/** The size limit of a batch. It is copied whole before any copy is recorded, and a restart repeats it. */
+/** The size limit of a batch of chunks. Copies are recorded only per batch, so a restart repeats this much. */
 export const CHUNK_BATCH_BYTES_MAX = 256 * 1_024 * 1_024;
 /** With fewer chunks than this, the sample has them all. */
 const WHOLE_COUNT = 1_024;
-/** A sample has the oldest chunks, some random ones, and the last ones of the newest and of the current boots. */
+/** How many chunks a sample takes: the oldest, random ones, and the last written by each recent node process. */
 const SAMPLE = { oldestCount: 512, drawnCount: 512, bootCount: 32, lastCount: 32 };
 const BOOTS_PER_TURN = 8;
 const DRAWS_PER_TURN = 128;
 
-/** The counters `[from, to)` of a boot, from its first live chunk to its last. */
+/** The range `[from, to)` of the counters of the live chunks that one boot (a node's process) wrote. */
 type BootRange = { readonly boot: number; readonly from: number; readonly to: number };
 
 export const decodeChunkRow = ({ key, value }: S3Row): Chunk => ({
@@ -43,7 +43,7 @@ export function chunkAt(rows: S3Rows, id: ChunkId): Chunk | null {
   return row && { id, ...row };
 }
 
-/** Cuts chunks into runs that end where their cost reaches `costMax`. */
+/** Splits chunks into batches. A batch ends once its total cost reaches `costMax`. */
 export function* batchesOf(
   chunks: readonly Chunk[],
   costMax = CHUNK_BATCH_BYTES_MAX,
@@ -74,13 +74,13 @@ export function scanChunks(
   return scanPages(deps, prefix, visit, rowKeys.chunk(first));
 }
 
-/** For each current boot, its first chunk that may still be committed. */
+/** Returns, for each node's current process, the lowest chunk ID that it may still commit. */
 export const commitFloors = (rows: S3Rows): ChunkId[] =>
   Array.from(rows.scan(prefixes.boot), ({ key, value }) =>
     chunkIdOf(keyParts.number(key), bootRow.decode(value).floor),
   );
 
-/** Whether there are so few chunks that the sample has them all. */
+/** Whether the cluster has so few chunks that `sampleChunks` returns them all. */
 export const isSampleWhole = (rows: S3Rows): boolean =>
   rows.page(prefixes.chunk, prefixes.chunk, WHOLE_COUNT).length < WHOLE_COUNT;
 

@@ -22,9 +22,9 @@ const ANSWER_MS = 2_000;
 const REUSE_MS = 1_000;
 /** Once a majority's clocks agree within this, the poll waits for no other voter. */
 const CLOSE_MS = 250;
-/** The longest wait for the remaining voters, if the answers so far will do. */
+/** How long a clock poll waits for slow voters once it has enough answers. */
 const LAGGARD_MS = 100;
-/** The most that the voters' clocks may differ for Object Lock: as much as a client's may. */
+/** The largest difference between the voters' clocks that Object Lock tolerates. It equals S3's limit for clients. */
 const SPREAD_MS_MAX = 15 * 60_000;
 /** How long a poll is cached for dating objects. The leader detects a clock that jumps meanwhile. */
 const DATES_REUSE_MS = 10_000;
@@ -39,7 +39,7 @@ const DATED_KINDS: readonly S3Command["kind"][] = [
   "complete",
 ];
 
-/** `steadyMs` is the wall clock without the steps forward that it has made since the node started. */
+/** One node's clock reading. `steadyMs` is `wallMs` without any jumps forward since the node started. */
 type Reading = { readonly wallMs: number; readonly steadyMs: number };
 /** One poll of the voters' clocks. The readings are relative to this node's monotonic clock. */
 type Round = {
@@ -48,7 +48,7 @@ type Round = {
   /** The number of voters whose release cannot report its time. */
   olderCount: number;
 };
-/** The time for dates, as an offset from the monotonic clock. Without `isAgreed`, it is the later of two bounds. */
+/** The cluster's time, as an offset from the local monotonic clock. `isAgreed` is false if the voters differ. */
 type Present = { readonly offsetMs: number; readonly isAgreed: boolean };
 
 /** Returns times such that a majority is at or after `low`, and a majority at or before `high`; or null. */
@@ -86,7 +86,7 @@ export class AgreedClock {
   private originMs: number | null = null;
   /** The latest poll, which callers share while it runs and for `REUSE_MS` from its start. */
   private last: { readonly atMs: number; readonly round: Future<Round> } | null = null;
-  /** The time from the newest round that a majority answered. */
+  /** The cluster's time, from the latest clock poll that a majority answered. */
   private present: Present | null = null;
   private presentAtMs = Number.NEGATIVE_INFINITY;
   /** How far the leader's clock was ahead of the majority's when it last refused a date. */
@@ -119,7 +119,7 @@ export class AgreedClock {
     );
   }
 
-  /** Sends a command with the times that it needs. It is sent again only if its date was refused. */
+  /** Commits a command with the cluster's agreed time. It retries only if the leader refuses that time. */
   *commit(given: S3Command): Task<CommitResult> {
     const { deps } = this;
     for (let attempt = 0; attempt < DATING_ATTEMPTS_MAX; attempt++) {
@@ -140,7 +140,7 @@ export class AgreedClock {
     throw new EngineError("NOT_READY", "the leader's clock keeps moving; run `cairn doctor`");
   }
 
-  /** Makes sure that this node can date a command, unless older releases prevent that. Throws NOT_READY. */
+  /** Polls the voters' clocks if the cached time is stale. Throws NOT_READY if too few voters can be reached. */
   *refresh(): Task<void> {
     const { deps } = this;
     if (deps.monotonicMs() < this.presentAtMs + DATES_REUSE_MS) return;
@@ -154,7 +154,7 @@ export class AgreedClock {
     return present && Math.max(0, Math.floor(present.offsetMs + deps.monotonicMs()));
   }
 
-  /** The command with the time that Object Lock needs, if any. */
+  /** Adds the cluster's agreed time to a command, if the bucket's Object Lock needs it. */
   private *forLocks(command: S3Command): Task<S3Command> {
     if (!("agreedMs" in command)) return command;
     const lock = this.deps.read(

@@ -24,7 +24,7 @@ import type { CommitResult } from "../metadata/service.ts";
 import type { StorePaces } from "./transfer/store-paces.ts";
 
 export type S3Settings = {
-  /** `slaves-only`: the leader serves no S3 requests and is given no new chunks. */
+  /** Which nodes serve S3. With `slaves-only`, the leader serves no requests and is given no new chunks. */
   readonly gateway: "all" | "slaves-only";
   /** Garbage is kept this long, so that downloads in progress can finish. */
   readonly gcGraceMs: number;
@@ -54,11 +54,11 @@ export const DEFAULT_SETTINGS: S3Settings = {
 
 export const SMALL_BYTES_MAX = 64 * 1_024;
 
-/** The database `small`, by chunk ID. */
+/** The local database that stores small chunks as rows, keyed by chunk ID. */
 export type SmallRows = {
   /** The largest chunk that is stored as a row. It must also fit one block. */
   readonly bytesMax: number;
-  /** Returns undefined for a missing or damaged row. */
+  /** Reads a small chunk's row. Returns undefined if it is missing or damaged. */
   get(key: Uint8Array): Uint8Array | undefined;
   keys(from: Uint8Array, countMax: number): readonly Uint8Array[];
   /** Resolves when the batch is durable, or with false if the disk is full. */
@@ -77,9 +77,9 @@ export type S3Deps = Host & {
   readonly settings: S3Settings;
   readonly small: SmallRows;
   readonly notes: CursorRows;
-  /** Reads the newest chosen state that this node knows. Throws NOT_READY during a store sync. */
+  /** Runs `work` on this node's replica of the S3 metadata. Throws NOT_READY during a store sync. */
   read<T>(work: (rows: S3Rows) => T): T;
-  /** The rows that all calls of `read` have read. The simulator does not count them. */
+  /** The total number of metadata rows read so far, for metrics. The simulator does not count them. */
   readonly rowReadCount?: number;
   /** The space of each file system that takes new chunk files. */
   chunkSpaces(): readonly Space[];
@@ -109,7 +109,8 @@ export function* commit(
   const answer = yield* deps.ask({ kind: "table.command", body: encodeDated(command, dating) });
   if (answer.kind === "table.done") return answer;
   if (answer.kind !== "refused" || answer.code !== "USAGE") throw unexpected(answer);
-  // A leader of an older release has not evaluated the command, and dates by its own clock.
+  // A leader of an older release rejects dated commands unevaluated, so resend the command without a
+  // date.
   if (dating !== null) return yield* commit(deps, command);
   throw new EngineError("NOT_READY", "the leader runs an older release; upgrade every node");
 }
@@ -172,7 +173,7 @@ export type MoverDeps = Pick<Host, "self" | "call" | "timer" | "monotonicMs" | "
   readonly settings: Pick<S3Settings, "blockBytes">;
 };
 
-/** What the writers and readers of one thread share. */
+/** The state that all chunk writers and readers of one thread share. */
 export type MoverParts = {
   readonly deps: MoverDeps;
   readonly router: ChunkRouter;

@@ -1,8 +1,8 @@
 /**
- * The part of the S3 data path that runs in a lane (docs/design/lanes.md): the chunk files, and the
- * writers and readers of all but small bodies. It verifies each block on arrival, and acknowledges the
- * last one only when the whole chunk is durable. It has no replica, so the main thread tells it what
- * to copy, check and delete.
+ * The part of the S3 data path that runs in a lane, or worker thread (docs/design/lanes.md): the chunk
+ * files, and the writers and readers of all but small bodies. It verifies each block on arrival, and
+ * acknowledges the last one only when the whole chunk is durable. It has no replica, so the main thread
+ * tells it what to copy, check and delete.
  */
 
 import { EngineError } from "../../base/errors.ts";
@@ -29,30 +29,30 @@ import { ChunkMover } from "./transfer/mover.ts";
 import { BlockReader } from "./transfer/reader.ts";
 import { WINDOW_BLOCKS_MAX } from "./transfer/transfer-window.ts";
 
-/** A sentinel chunk ID. A lane reads it first on each link, which makes the peer hand the link to a lane. */
+/** A sentinel chunk ID. Reading it first on a link makes the peer hand that link to a worker thread. */
 export const LANE_CHUNK = chunkIdOf(0, 1);
-/** The most unsealed chunks at a time: one for each connection of 16 gateways. */
+/** The limit on chunks being received at once: one for each connection of 16 gateways. */
 const STAGED_COUNT_MAX = 65_536;
-/** The most new chunks that are remembered for the collector. A sweep finds the garbage among others. */
+/** The limit on new chunks queued for the garbage collector. A later sweep of the disks finds the rest. */
 export const SEALED_COUNT_MAX = 65_536;
 export const ACK: Answer = { kind: "chunk.ack" };
 
-/** How a copy is checked: by its size, or by reading it, perhaps at a limited rate. */
+/** How thoroughly a chunk's copy is checked: by size only, or by reading it, optionally at a limited rate. */
 export type CheckDepth = { readonly reads: boolean; readonly bytesPerMs?: number };
 
 /** A chunk, and its bytes on disk. */
 export type StoredChunk = { readonly id: ChunkId; readonly bytes: number };
 
-/** The bytes that a thread's chunk store has written and read. The main thread reads the lanes' counters. */
+/** A thread's counters of chunk bytes, indexed by `WRITTEN` and `READ`. The main thread sums all threads'. */
 export type Traffic = Float64Array;
 export const WRITTEN = 0;
 export const READ = 1;
 
-/** The dependencies of a chunk lane. Its `call` can also reach the lane itself. */
+/** The dependencies of a worker thread's chunk store. Its `call` can also reach this thread itself. */
 export type LaneDeps = Omit<Host, "files"> & {
   readonly disks: Disks;
   readonly settings: S3Settings;
-  /** Which lane this is, and how many the node may have. */
+  /** The index of this worker thread, out of `laneCount`. */
   readonly number: number;
   readonly laneCount: number;
   readonly smallBytesMax: number;
@@ -60,7 +60,7 @@ export type LaneDeps = Omit<Host, "files"> & {
 };
 
 export type MainChunkCalls = ChunkRouter & {
-  /** Answers a request that needs no file. A read finds only a small chunk. */
+  /** Answers a chunk request on the main thread, which has only the small chunks and no chunk files. */
   answerWithoutFiles(body: WireRequest): Task<Answer>;
 };
 
@@ -117,7 +117,7 @@ export class ChunkLane {
     }
   }
 
-  /** What the main thread may call. */
+  /** Returns the functions of this worker thread that the main thread may call. */
   private functions() {
     const { chunks } = this;
     return {

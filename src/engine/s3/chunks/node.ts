@@ -74,9 +74,9 @@ export class S3Node {
   readonly manifests = new ManifestCache();
   /** The report of the newest garbage collection, or null before the first. */
   lastCollect: CollectReport | null = null;
-  /** Moves small bodies, and counts the transfers of all threads. */
+  /** Transfers small objects' data on the main thread, and counts the transfers of all threads. */
   readonly mover: ChunkMover;
-  /** This node is the leader of a slaves-only cluster, and has closed its S3 port. */
+  /** Whether this node has closed its S3 port, because it is the leader and only followers are to serve S3. */
   isWithdrawn = false;
   private leadsSinceMs = 0; // when this node started, or last saw that it was not the leader
   readonly repairer: Repairer;
@@ -130,7 +130,7 @@ export class S3Node {
     return this.deps.isGateOpen() ? { kind: "chunk.ack" } : refused("NOT_READY", "gate shut");
   }
 
-  /** Sends a command to the leader, after upgrading the rows if it needs that. */
+  /** Sends a command to the leader, after upgrading the metadata format if the command needs that. */
   *commit(command: S3Command): Task<CommitResult> {
     yield* this.upgrader.require(formatNeededBy(command));
     // A new cluster upgrades now, while it has all its nodes. Later, one that is down would delay that.
@@ -139,8 +139,8 @@ export class S3Node {
   }
 
   /**
-   * The largest object that may be inline now. Every member stores such an object, so there is none
-   * while the leader is to carry no data, or while a member is short of space.
+   * Returns the largest object size to store inside the metadata. Every member stores such objects, so
+   * it is 0 while the leader is to carry no data, or while a member is short of space.
    */
   inlineBytesMax(): number {
     const { deps, placement, store } = this;
@@ -154,7 +154,7 @@ export class S3Node {
     return new PendingWrite(this);
   }
 
-  /** First half of `cairn s3 gc`, on every node: expires metadata and raises the commit floor. */
+  /** The first half of `cairn s3 gc`: applies lifecycle rules, and turns failed uploads' chunks into garbage. */
   *prepareCollect(report: ExpiryReport): Task<void> {
     yield* catchUp(this.deps);
     yield* runExpiry(this.deps, this.clock, this.isGone, report);
@@ -205,7 +205,7 @@ export class S3Node {
     yield* this.repairer.pass(report, { reads: false }, node);
   }
 
-  /** Starts the background work. A future that fails shows a bug. */
+  /** Starts the background tasks. Their futures reject only on a bug. */
   start(): Future<void>[] {
     const { deps, placement, repairer } = this;
     const down = (): NodeId[] => deps.members().filter((node) => placement.isDown(node));
@@ -261,7 +261,7 @@ export class S3Node {
     return failed;
   }
 
-  /** Repeats work that a failure only postpones, once the cluster uses S3. */
+  /** Runs background work periodically, once the cluster uses S3. After an EngineError it tries again next time. */
   every(periodMs: PeriodMs, work: () => Task<void>): Future<void> {
     const { deps } = this;
     return this.repeat(periodMs, function* () {

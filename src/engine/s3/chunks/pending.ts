@@ -24,7 +24,7 @@ type Parts = {
   readonly clock: AgreedClock;
 };
 
-/** One body, from the allocation of its chunk to its commit. The caller must `close` it at the end. */
+/** Tracks one uploaded body from the allocation of its chunk ID to its commit. The caller must `close` it. */
 export class PendingWrite {
   private readonly parts: Parts;
   private id: ChunkId | null = null;

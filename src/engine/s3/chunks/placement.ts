@@ -40,7 +40,7 @@ function byScore(places: Topology, nodes: readonly NodeId[], id: ChunkId): NodeI
     .map(({ node }) => node);
 }
 
-/** Where a chunk belongs among these nodes. */
+/** Returns the nodes that should hold a chunk, by rendezvous hash and spread over the zones. */
 export const preferredNodes = (
   nodes: readonly NodeId[],
   id: ChunkId,
@@ -50,7 +50,7 @@ export const preferredNodes = (
 export class Placement {
   /** The round-trip times of pings to the other stores. */
   readonly roundTrips = new LatencyByName();
-  /** Stores that did not answer their last ping. One that is only slow is down, but not silent. */
+  /** The nodes that failed their last ping. A node that is only slow counts as down, but is not listed here. */
   readonly silent = new Set<NodeId>();
   private readonly deps: S3Deps;
   /** Stores that failed or were slow, with the time of the first failure. */
@@ -76,7 +76,7 @@ export class Placement {
     );
   }
 
-  /** A fingerprint of the inputs of `order`, for detecting a change. */
+  /** A fingerprint of the node states and topology that decide chunk placement, for detecting a change. */
   get situation(): string {
     const states = this.staying().map((node) => [
       node,
@@ -107,8 +107,8 @@ export class Placement {
   }
 
   /**
-   * The holders whose place this node may take. Those of its own zone come first, so that several
-   * moves at once never leave a chunk in fewer zones.
+   * Returns the holders of a chunk that this node may replace. It prefers holders in its own zone, so
+   * that several moves at once never leave a chunk in fewer zones.
    */
   displaced(id: ChunkId, holders: readonly NodeId[]): NodeId[] {
     const places = this.deps.places();
@@ -119,7 +119,7 @@ export class Placement {
     return [near, doubled].find(({ length }) => length > 0) ?? strays;
   }
 
-  /** Whether this node may take over chunks that have all their copies elsewhere. */
+  /** Whether rebalancing may move chunks to this node: all members are up, and it is not a dedicated leader. */
   get isSettled(): boolean {
     const { deps } = this;
     return (
@@ -152,7 +152,7 @@ export class Placement {
     yield* forEachTask(nodes, nodes.length, (node) => this.ping(node));
   }
 
-  /** The members that stay and are not among `holders`, the best place for a further copy first. */
+  /** Ranks the nodes for another copy of a chunk, best first. It omits `holders` and members being removed. */
   order(id: ChunkId, holders: readonly NodeId[] = []): NodeId[] {
     const places = this.deps.places();
     const leader = this.dedicatedLeader();
@@ -167,7 +167,7 @@ export class Placement {
     return order;
   }
 
-  /** Where a new chunk goes. Stores that are down are tried only if the others are too few. */
+  /** Picks the nodes that store a new chunk. Nodes that are down are included only if the others are too few. */
   targets(id: ChunkId): NodeId[] {
     const order = this.order(id);
     const best = order.slice(0, this.copyCount);
@@ -178,14 +178,14 @@ export class Placement {
     return up.length >= this.ackCount ? up : best;
   }
 
-  /** The target without which the others would lie in one zone. */
+  /** Returns the only target in a second zone, without which all copies would share one zone; or null. */
   vitalAmong(targets: readonly NodeId[]): NodeId | null {
     const places = this.deps.places();
     if (targets.length <= ACK_COUNT || zoneCount(places, targets) !== 2) return null;
     return targets.find((node) => countInZone(places, targets, node) === 1) ?? null;
   }
 
-  /** Returns a reachable store in a second zone that was not a target, if all holders are in one zone. */
+  /** If all of a chunk's copies are in one zone, returns an untried node that answers in another zone; else null. */
   *missedZone(holders: readonly NodeId[], targets: readonly NodeId[]): Task<NodeId | null> {
     const untried = this.staying().filter((node) => !targets.includes(node));
     const answering: NodeId[] = [];
@@ -203,7 +203,7 @@ export class Placement {
     return holders.toSorted((a, b) => rankOf(a) - rankOf(b));
   }
 
-  /** The order for a background copy, which spreads the reads over all holders that answer. */
+  /** Orders a chunk's holders as sources for a repair, so that the reads are spread over all that are up. */
   copySources(id: ChunkId, holders: readonly NodeId[]): NodeId[] {
     const leader = this.dedicatedLeader();
     const rankOf = (node: NodeId): number =>
@@ -211,7 +211,7 @@ export class Placement {
     return byScore(this.deps.places(), holders, id).sort((a, b) => rankOf(a) - rankOf(b));
   }
 
-  /** If `holders` lie in one zone, those of `nodes` that are up in another. */
+  /** If all `holders` are in one zone, returns the `nodes` that are up in another zone. */
   private upElsewhere(holders: readonly NodeId[], nodes: readonly NodeId[]): NodeId[] {
     const places = this.deps.places();
     if (holders.length < ACK_COUNT || zoneCount(places, holders) > 1) return [];

@@ -20,14 +20,14 @@ import {
 import { chunkIdOf } from "../metadata/schema.ts";
 import { commit, type S3Deps } from "./deps.ts";
 
-/** The ID of the reserved chunk. No real chunk has it, since no boot has the number 0. */
+/** The reserved chunk ID that a node reads from a peer to learn the peer's formats and capacity. */
 export const FORMAT_CHUNK = chunkIdOf(0, 0);
 const CAPACITY_AT = 2;
 const ANSWER_MS = 2_000;
-/** Requests reuse a failed attempt for this long. */
+/** After a failed format upgrade, requests get the same failure for this long before another attempt. */
 const RETRY_MS = 1_000;
 
-/** A poll of formats. `faults` lists the members not known to read the format. All that replied read `common`. */
+/** The result of asking members for their formats: the obstacles, and the highest format that all replies share. */
 type Poll = { readonly faults: string[]; common: number };
 
 export class FormatUpgrader {
@@ -40,7 +40,7 @@ export class FormatUpgrader {
     this.deps = deps;
   }
 
-  /** The contents of `FORMAT_CHUNK`. */
+  /** Encodes this node's S3 format, release format and capacity, as the reply to a read of `FORMAT_CHUNK`. */
   report(capacityBytes: number): Uint8Array {
     return concatBytes(Uint8Array.of(S3_FORMAT, RELEASE_FORMAT), u64be(capacityBytes));
   }
@@ -53,7 +53,7 @@ export class FormatUpgrader {
     return (block && readU64be(block, CAPACITY_AT)) || null;
   }
 
-  /** Upgrades if that is possible. Returns null once it is done, and otherwise what prevents it. */
+  /** Tries to raise the metadata format. Returns null on success, and otherwise what prevents it. */
   *tryUpgrade(format = AUTOMATIC_FORMAT): Task<string | null> {
     const { deps } = this;
     if (format === 0 || deps.read(s3FormatOf) >= format) return null;
@@ -68,7 +68,7 @@ export class FormatUpgrader {
     return yield* attempt;
   }
 
-  /** Raises the rows to `format` for the sake of `feature`. Throws NOT_READY if it cannot yet. */
+  /** Raises the metadata to `format`. Throws NOT_READY, naming `feature`, if some member prevents that. */
   *require(format = AUTOMATIC_FORMAT, feature = "this request"): Task<void> {
     const obstacle = yield* this.tryUpgrade(format);
     if (obstacle === null) return;
@@ -82,14 +82,14 @@ export class FormatUpgrader {
     );
   }
 
-  /** Why these nodes are not all known to read format 3, or null. It changes nothing. */
+  /** Explains why some of these nodes may not read metadata format 3, or returns null if all do. */
   *whyNotUpgradable(nodes: readonly NodeId[], mayBeDown: string | null): Task<string | null> {
     if (this.deps.read(isUpgraded)) return null;
     const { faults } = yield* this.poll(nodes, AUTOMATIC_FORMAT, mayBeDown);
     return faults.sort().join(", and ") || null;
   }
 
-  /** Why these nodes are not all known to read every format of a release, or null. */
+  /** Explains why some of these nodes may run a release older than `release`, or returns null if none does. */
   *whyNotOnRelease(nodes: readonly NodeId[], release: number): Task<string | null> {
     const { faults } = yield* this.poll(nodes, 0, null, release);
     return faults.sort().join(", and ") || null;

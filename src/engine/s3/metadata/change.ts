@@ -26,7 +26,7 @@ import {
 } from "./schema.ts";
 import { UsageMeter } from "./usage.ts";
 
-/** What a command did to one key. */
+/** The version or delete marker that a command created, changed or deleted for one object key. */
 export type KeyResult = { readonly versionId: string; readonly isMarker: boolean };
 export const NO_RESULT: KeyResult = { versionId: "", isMarker: false };
 
@@ -38,7 +38,7 @@ const mapRow = { decode: decodeMap, encode: () => NO_VALUE };
 export const votersIn = (rows: S3Rows): readonly NodeId[] =>
   rows.get(replicatedKeys.clusterMap(), mapRow)?.members.map(({ id }) => id) ?? [];
 
-/** Whether the leader would still accept a first reference to this chunk. Once false, it stays so. */
+/** Whether this chunk ID can still be committed, because its writer has not given it up. False is final. */
 export function isAboveFloor(rows: S3Rows, id: ChunkId): boolean {
   const boot = rows.get(rowKeys.boot(bootOf(id)), bootRow);
   return boot !== null && counterOf(id) >= boot.floor;
@@ -51,9 +51,9 @@ export class MetadataTxn {
   /** The usage counts of the command's bucket. */
   readonly meter: UsageMeter;
   readonly trail: AuditTrail;
-  /** The chunks that this command takes from their holders. */
+  /** The chunk copies that this command frees, for the garbage queue. */
   readonly garbage: Chunk[] = [];
-  /** Chunks that this command may still release. It bounds the work of every node. */
+  /** How many more chunks this command may free. The limit bounds every node's work per command. */
   private dropBudget = FREED_COUNT_MAX;
 
   constructor(rows: S3Rows, stamp: number, timeMs: number, cause: ChangeOrigin) {
@@ -64,7 +64,7 @@ export class MetadataTxn {
     this.timeMs = timeMs;
   }
 
-  /** Adds the first reference to a chunk. Refuses one below its writer's commit floor. */
+  /** Registers a new chunk. Refuses an ID that its writer has given up, since it may be collected already. */
   addChunk(chunk: Chunk | null): void {
     if (chunk === null) return;
     if (!isAboveFloor(this.rows, chunk.id)) throw new LeaderRefusal("SessionOver");
@@ -118,14 +118,14 @@ export class MetadataTxn {
     else this.rows.put(rowKeys.dropped(upload), NO_VALUE);
   }
 
-  /** Frees the chunks of parts that no object has. If they are many, they become a dropped manifest. */
+  /** Frees the chunks of unused upload parts. If there are too many, it stores their list for later commands. */
   dropParts(parts: PartList): void {
     if (this.dropAtOnce(parts)) return;
     this.rows.put(rowKeys.manifest(this.stamp), manifestRow.encode({ parts }));
     this.rows.put(rowKeys.dropped(this.stamp), NO_VALUE);
   }
 
-  /** Frees the last chunks of a dropped manifest, which keeps the others. */
+  /** Frees as many chunks from the end of a deleted object's part list as one command may, and stores the rest. */
   shortenDropped(upload: number): void {
     const key = rowKeys.manifest(upload);
     const parts = this.rows.get(key, manifestRow)?.parts;

@@ -75,7 +75,7 @@ const copied = { source: addedField(3, source) };
 const digested = { digests: addedField(5, digests) };
 /** The time on which the voters agree, in a bucket with Object Lock. `chunks/clock.ts` fills it in. */
 const dated = { agreedMs: addedField(8, u53) };
-/** `bypasses`: the sender asks to bypass governance retention, and is allowed to. */
+/** The fields that let a command end a retention: the agreed time, and an authorised governance bypass. */
 const release = { ...dated, bypasses: addedField(9, flag) };
 const adopted = struct({ key: objectKey, versionId: text(16), stamp: u53, digests });
 const deletion = struct({
@@ -84,18 +84,18 @@ const deletion = struct({
   ifMatch: nullable(etag),
   ifSize: nullable(u53),
   ifModifiedS: nullable(u53),
-  /** Lifecycle expiry deletes only the version that it examined. */
+  /** If set, only the version with this stamp is deleted. Lifecycle expiry uses it to spare newer writes. */
   ifStamp: nullable(u53),
 });
 
 export const commands = messages({
   boot: [1, { node: nodeName }],
   floor: [2, { boot: u53, floor: u53 }],
-  /** Ends the boot of a node that is gone, so that its uncommitted chunks become garbage. */
+  /** Invalidates the chunk IDs of a vanished node's process, so that its uncommitted chunks become garbage. */
   fence: [3, { boot: u53 }],
-  /** Lists a node as a chunk's holder. `guard` is a fresh chunk ID, so the sender's commit floor fences this too. */
+  /** Adds a node to a chunk's holders. `guard` is a fresh chunk ID, by which the sender can void a late command. */
   placed: [4, { guard: chunkId, chunk: chunkId, node: nodeName, replaces: holders }],
-  /** Removes some of what a closed upload has left: rows of parts, and a manifest that is dropped. */
+  /** Removes a batch of a finished or aborted upload's leftovers: its part rows, or its unused chunks. */
   "drop-manifest": [5, { upload: u53 }],
   "forget-completed": [6, { uploads: list(u53, DELETE_COUNT_MAX) }],
   "expire-upload": [7, { bucketId: u53, key: objectKey, upload: u53, activeMs: u53 }],
@@ -147,9 +147,9 @@ export const commands = messages({
     { ...ofUpload, parts: partList, etag, checksum, ...conditions, ...digested, ...dated },
   ],
   abort: [20, ofUpload],
-  /** Raises the format. `readers` are the nodes that have reported that they read it. */
+  /** Raises the S3 metadata format. `readers` are the nodes that have confirmed that they can read it. */
   upgrade: [21, { format: u8, readers: list(nodeName, 256) }],
-  /** With `ifStamp`, only the version that the sender examined is changed. */
+  /** Sets an object's ACL. With `ifStamp`, only the version that the sender examined is changed. */
   "set-acl": [
     22,
     { ...inBucket, key: objectKey, versionId, acl: nullable(aclName), ifStamp: nullable(u53) },
@@ -158,9 +158,9 @@ export const commands = messages({
   count: [23, inBucket],
   /** Sets the quota of a bucket that has been counted. Null removes the counts too. */
   "set-quota": [24, { ...inBucket, quotaBytes: nullable(u53) }],
-  /** Ends the hold that a recovery put on garbage collection. */
+  /** Lets garbage collection delete chunks from before a recovery, which are kept until this command. */
   "release-gc": [25, {}],
-  /** Sets the cluster secret, if `replaces` is the current one, or null while the store names none. */
+  /** Sets the cluster secret, as a compare-and-swap: `replaces` is the current secret's ID, or null at first. */
   "set-secret": [
     26,
     {
@@ -196,7 +196,7 @@ export const commands = messages({
     29,
     { ...inBucket, id: auditKeyFields.id, items: list(adopted, AUDIT_ITEMS_MAX), isLast: flag },
   ],
-  /** The first `count` records of each bucket are published. */
+  /** Records that the log has published the first `count` audit records of each of these buckets. */
   "audit-logged": [30, { items: list(struct({ bucketId: u53, count: u53 }), AUDIT_ITEMS_MAX) }],
   /** Turns Object Lock on, or changes the default retention. */
   "set-lock": [31, { ...inBucket, rule: nullable(retentionRule) }],
@@ -207,9 +207,9 @@ export const commands = messages({
   hold: [33, { ...inBucket, key: objectKey, versionId, isHeld: flag }],
   /** Updates an access key. A null field stays unchanged, and an empty name removes the name. */
   "update-key": [40, { accessKey, grants: nullable(grants), name: nullable(keyName) }],
-  /** Reports that a node has durably deleted its queued garbage below this stamp. */
+  /** Reports that a node has durably deleted its chunks in the garbage queue before position `below`. */
   collected: [41, { node: nodeName, below: u53 }],
-  /** Records the traits with which the settings opened a bucket. An empty list removes the row. */
+  /** Records which of `public` and `cors` the node settings gave a bucket. An empty list removes the record. */
   preset: [42, { name: bucketName, openings }],
 });
 

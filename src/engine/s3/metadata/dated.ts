@@ -10,7 +10,7 @@ import { LeaderRefusal } from "./refusal.ts";
 
 /** Two clocks that differ by no more than this agree. */
 const AGREEING_MS_MAX = 60_000;
-/** The leader's refusal of a date. Nothing has changed, and the sender looks at the clocks again. */
+/** The code with which the leader refuses a command's time. The sender then polls the clocks and retries. */
 export const CLOCK_MOVED = "ClockMoved";
 /** The tag of a dated command. No plain command has it, so an older release's leader rejects the message. */
 const DATED_TAG = 255;

@@ -19,15 +19,15 @@ import {
 
 /** The newest format that this build reads. docs/design/s3.md lists what each one adds. */
 export const S3_FORMAT = 5;
-/** The first format in which garbage is queued and small chunks lie on the data disks. */
+/** The first metadata format that has a garbage queue, and stores small chunks on the data disks. */
 export const QUEUE_FORMAT = 5;
-/** The first format that records which buckets the settings opened, and lets a key's secret change. */
+/** The first metadata format that records the access given by `--s3-buckets`, and lets a key's secret change. */
 export const PRESET_FORMAT = 5;
-/** The cluster raises its rows to this format by itself. A later one waits for its first use, or `node finalize`. */
+/** The metadata format that a cluster adopts by itself. Later ones wait for first use, or `node finalize`. */
 export const AUTOMATIC_FORMAT = 3;
 
 export const FORMAT_KEY = replicatedKeys.serviceFormat("table");
-/** An older release notices a newer format only in a row of one byte. */
+/** The codec of a format number. It must stay one byte, or older releases would not notice a newer format. */
 const formatRow: RecordCodec<number> = {
   encode: (format) => Uint8Array.of(format),
   decode: (raw) => raw[0] ?? 0,
@@ -41,17 +41,17 @@ export const s3FormatOf = (rows: S3Rows): number => rows.get(FORMAT_KEY, formatR
 
 export const isUpgraded = (rows: S3Rows): boolean => s3FormatOf(rows) >= AUTOMATIC_FORMAT;
 
-/** The newest format of the release under which the cluster was finalized, or 0. */
+/** Returns the highest S3 metadata format that `node finalize` has permitted, or 0. */
 export function allowedFormatOf(rows: S3Rows): number {
   const release = rows.get(replicatedKeys.finalized(), formatRow) ?? 0;
   return release >= GARBAGE_FORMAT ? S3_FORMAT : release >= ZONES_FORMAT ? 4 : 0;
 }
 
-/** The version that last changed a row of S3. */
+/** Returns the Paxos version that last changed the S3 metadata. */
 export const changedAt = (rows: S3Rows): number =>
   rows.writtenAt(replicatedKeys.serviceLast("table")) ?? 0;
 
-/** The version since which the rows have at least format 3. */
+/** Returns the Paxos version at which the S3 metadata first reached format 3 or higher. */
 const upgradedAt = (rows: S3Rows): number =>
   rows.get(rowKeys.upgraded(), upgradedRow)?.version ?? rows.writtenAt(FORMAT_KEY) ?? 0;
 
@@ -73,7 +73,7 @@ export function uploadIdOf(rows: S3Rows, stamp: number): string {
 
 export const parseUploadId = (id: string): number | null => parseStampId(id.replace(/^u/, ""));
 
-/** The format that the rows must have before this command, or 0 if any will do. */
+/** Returns the lowest metadata format in which this command is allowed, or 0 if any will do. */
 export function formatNeededBy(command: S3Command): number {
   if (command.kind === "collected") return QUEUE_FORMAT;
   if (command.kind === "preset") return PRESET_FORMAT;
@@ -85,10 +85,10 @@ const isNewAlgorithm = (name: string): boolean =>
 
 function needsFormat4(command: S3Command): boolean {
   switch (command.kind) {
-    // An older node never reads a key's grants again.
+    // A node of an older release caches a key's grants for good, and would miss the update.
     case "update-key":
       return true;
-    // An older node could not revoke an access key with other characters.
+    // A node of an older release could not revoke an access key that contains punctuation.
     case "create-key":
       return command.name !== null || /\W/.test(command.accessKey);
     case "begin":

@@ -8,7 +8,7 @@ import type { CommandOf } from "./commands.ts";
 import type { S3Rows } from "./rows.ts";
 import { keyParts, prefixes, rowKeys, stampRow, versionOf } from "./schema.ts";
 
-/** The queue waits this many versions for a member. One that is further behind lists its disks instead. */
+/** How many Paxos versions the garbage queue is kept for a lagging member, which must then sweep its disks. */
 export const QUEUED_VERSIONS_MAX = 10_000_000;
 /** The limits on the rows that one command erases. */
 const ERASED_COUNT_MAX = 500;
@@ -20,7 +20,7 @@ export const collectedBelow = (rows: S3Rows, node: NodeId): number =>
 export const erasedBelow = (rows: S3Rows): number =>
   rows.get(rowKeys.erased(), stampRow)?.stamp ?? 0;
 
-/** Returns the stamps of the oldest rows that may be erased. */
+/** Returns the positions of the oldest garbage queue rows that all members have read, or that have expired. */
 export function erasableStamps(
   rows: S3Rows,
   members: readonly NodeId[],

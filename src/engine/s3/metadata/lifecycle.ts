@@ -15,7 +15,7 @@ export type LifecycleRule = {
   readonly id: string;
   readonly isEnabled: boolean;
   readonly prefix: string;
-  /** The client wrote the prefix outside a `Filter` element, and gets it back the same way. */
+  /** Whether the client wrote the rule's prefix outside a `Filter` element. It is returned the same way. */
   readonly isLegacy: boolean;
   readonly tags: NameValues;
   readonly sizeAbove: number | null;

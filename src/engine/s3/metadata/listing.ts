@@ -21,7 +21,7 @@ export type ListQuery = {
   readonly delimiter: string;
   /** The page begins after this key. Empty: at the first key. */
   readonly marker: string;
-  /** A page of versions or uploads begins inside the marker's key, after this stamp. */
+  /** The version or upload of the key `marker` after which the page begins, or null to skip that whole key. */
   readonly stampMarker: number | null;
   readonly countMax: number;
   /** The page ends early once it has cost this much. */
@@ -108,7 +108,7 @@ function olderStart(
   return nextRowKey(rowKeys.older(bucket, marker, stampMarker));
 }
 
-/** The current and the older rows merged: for each key, its newest version first. */
+/** Yields a bucket's current and noncurrent versions in key order, and each key's newest first. */
 function* versions(
   rows: S3Rows,
   query: ListQuery,

@@ -43,7 +43,7 @@ export function checkNewRetention(
   if (code !== null) throw new LeaderRefusal(code);
 }
 
-/** Only a bucket with Object Lock keeps every version, so only it may have locks. */
+/** Refuses a retention or legal hold in a bucket without Object Lock, which may not keep every version. */
 export function checkLockable({ lock }: Bucket, { retention, isHeld }: Locks): void {
   if (lock === null && (retention ?? isHeld) !== null) throw new LeaderRefusal("NoObjectLock");
 }
@@ -60,7 +60,7 @@ export function newLocks(bucket: Bucket, given: Locks, agreedMs: number | null):
   const rule = bucket.lock?.rule ?? null;
   checkLockable(bucket, given);
   if (retention !== null || rule === null) return { retention, isHeld };
-  // The sender did not know of the rule yet. The client sends the request again.
+  // The gateway sent no time, since it did not know of the default retention yet. The client retries.
   if (agreedMs === null) throw new LeaderRefusal("SlowDown");
   return { retention: { mode: rule.mode, untilMs: endOf(rule, agreedMs) }, isHeld };
 }

@@ -47,7 +47,7 @@ export function partSizeIn(row: Uint8Array): number {
 export class PartList implements Iterable<S3Part> {
   readonly encoded: Uint8Array;
   readonly length: number;
-  /** The offset of each part in `encoded`, and of its data in the object. One more entry ends each. */
+  /** The offset of each part's entry in `encoded`, followed by the offset of the end. */
   private readonly offsets: Uint32Array;
   private readonly starts: Float64Array;
 

@@ -53,8 +53,8 @@ const MARKER: Content = {
 };
 
 /**
- * A delete in a versioned bucket rewrites a whole row for each key, so one command could exceed the
- * size of a proposal. It stops after this many bytes, or when so many keys need a new current version.
+ * A delete command stops after writing this many bytes, or after `PROMOTED_COUNT_MAX` keys have lost
+ * their newest version. Otherwise deletes in a versioned bucket could exceed the size of a proposal.
  */
 const DELETE_BYTES_MAX = 256 * 1_024;
 const PROMOTED_COUNT_MAX = 64;
@@ -95,7 +95,7 @@ export function findVersion(
     : null;
 }
 
-/** An inline version's data as it is stored, so perhaps encrypted, or null for any other version. */
+/** Returns the data of an object that is stored in the metadata, still encrypted if it was; otherwise null. */
 export const inlineOf = (rows: S3Rows, version: ObjectVersion): Uint8Array | null =>
   isInline(version) ? (rows.get(rowKeys.inline(version.stamp), inlineRow)?.data ?? null) : null;
 
@@ -178,7 +178,7 @@ export function checkConditions(
     throw new LeaderRefusal("PreconditionFailed");
 }
 
-/** Refuses a copy whose source has been replaced or deleted since it was read. */
+/** Returns a copy's source version. Refuses the copy if the source was replaced or deleted since it was read. */
 export function sourceOf(
   rows: S3Rows,
   { bucket: name, key, versionId, stamp }: CopySource,
@@ -227,7 +227,7 @@ export function putObject(
   );
 }
 
-/** As in Ceph, conditions on ETag, size and time hold for a key or version that does not exist. */
+/** Whether a delete's preconditions hold. As in Ceph, those on ETag, size and time hold for a missing object. */
 function mayDelete(item: Deletion, found: ObjectVersion | undefined): boolean {
   if (item.ifStamp !== null) return found?.stamp === item.ifStamp;
   if (found === undefined) return true;
@@ -242,8 +242,8 @@ function mayDelete(item: Deletion, found: ObjectVersion | undefined): boolean {
 type Headless = Map<string, number>;
 
 /**
- * One result for each item that was reached: an error code, and no change, if it is refused. The sender
- * asks again for the rest. A key's next version becomes current once, at the end: to look for it after
+ * Deletes objects, and returns a result or an error code for each. It may stop early, and the sender
+ * then resends the rest. A key's next version becomes current once, at the end: to look for it after
  * each item would step over all the rows deleted so far.
  */
 export function deleteObjects(

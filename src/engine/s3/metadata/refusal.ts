@@ -2,7 +2,7 @@
  * How the leader refuses an S3 command.
  */
 
-/** Ends a command without any change. `code` is an S3 error code, or `SessionOver`. */
+/** Thrown to end a command without any change. `code` is S3's, or an internal one such as `SessionOver`. */
 export class LeaderRefusal {
   readonly code: string;
   constructor(code: string) {

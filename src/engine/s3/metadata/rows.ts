@@ -17,16 +17,16 @@ import { prefixes } from "./schema.ts";
 
 export type S3Row = { readonly key: Uint8Array; readonly value: Uint8Array };
 
-/** Longer keys are split here. A stub is one byte longer, so it is never a row's own key. */
+/** Row keys longer than this are split. Their placeholder key is one byte longer, so it collides with no row. */
 export const SPLIT_BYTES = 960;
 const ZERO = Uint8Array.of(0);
 export const NO_VALUE = new Uint8Array(0);
-/** The codec of a row that has no fields. */
+/** A codec that passes a row's bytes through unchanged. */
 export const AS_STORED: RecordCodec<Uint8Array> = { encode: (raw) => raw, decode: (raw) => raw };
 
 const stubOf = (key: Uint8Array): Uint8Array => concatBytes(key.slice(0, SPLIT_BYTES), ZERO);
 
-/** The prefix under which the long rows of a stub are stored. */
+/** Returns the prefix under which the rows are stored whose long keys share this key's first `SPLIT_BYTES`. */
 export function tailsOf(key: Uint8Array): Uint8Array {
   return concatBytes(prefixes.tail, sha256(key.slice(0, SPLIT_BYTES)));
 }
@@ -34,7 +34,7 @@ export function tailsOf(key: Uint8Array): Uint8Array {
 const storedKey = (key: Uint8Array): Uint8Array =>
   key.length <= SPLIT_BYTES ? key : concatBytes(tailsOf(key), key.slice(SPLIT_BYTES));
 
-/** The stored rows that a scan of these prefixes may read. */
+/** Returns the key ranges of the store that a scan of these prefixes may read, including those of long keys. */
 export const spansUnder = (...starts: readonly Uint8Array[]): RowSpan[] =>
   [...starts.map((start) => start.slice(0, SPLIT_BYTES)), prefixes.tail].map(rowsUnder);
 
@@ -46,11 +46,11 @@ export class S3Rows {
   readonly version: number;
   /** The size of the keys and values that were written. */
   writtenBytes = 0;
-  /** The lookups, and the rows that scans have passed. */
+  /** The number of rows read so far, by lookups and scans. */
   readCount = 0;
   private readonly written = emptyOverlay();
   private readonly view: View;
-  /** The stubs that may have lost their last row, by their tails' prefix. */
+  /** The placeholders of long keys whose last row may have been deleted. `ops` removes the empty ones. */
   private readonly doubtful = new Map<string, Uint8Array>();
 
   constructor(view: View, version: number) {

@@ -28,25 +28,26 @@ import { sealedSizeOf } from "./segments.ts";
 
 export const OBJECT_KEY_BYTES_MAX = 1_024;
 export const PART_COUNT_MAX = 10_000;
-/** The highest setting for the size of an inline object. With encryption it is still one segment. */
+/** The highest allowed size limit for objects stored in the metadata. It fits one encryption segment. */
 export const INLINE_BYTES_MAX = 32 * 1_024;
 export const GRANT_COUNT_MAX = 100;
 /** Copies of each chunk, in a cluster with at least that many members. */
 export const COPY_COUNT = 3;
 
 /**
- * A stamp has 53 bits. Their lower half numbers the versions that count up from 1. The upper half
- * numbers the much larger ones that follow a recovery (paxos/version-jump.ts), with fewer bits for the index.
+ * The commands per Paxos version that a stamp (a command's 53-bit ID) can number. The upper half of the
+ * range is for the much larger versions after a recovery (paxos/version-jump.ts), with fewer commands
+ * each.
  */
 const INDEX_COUNT = 65_536;
 const UPPER_INDEX_COUNT = 128;
 const UPPER_FROM = PLAIN_VERSIONS_END * INDEX_COUNT;
 
-/** How many commands of this version can have a stamp. */
+/** Returns how many S3 commands one Paxos version can contain, since each needs its own ID (stamp). */
 export const indexCountAt = (version: number): number =>
   version < CLOCK_VERSIONS_FROM ? INDEX_COUNT : UPPER_INDEX_COUNT;
 
-/** The stamp of a command, or null if the version is too large to have stamps. */
+/** Packs a Paxos version and a command's index into the command's ID (stamp). Null if the version is too large. */
 export function stampOf(version: number, index: number): number | null {
   if (version < PLAIN_VERSIONS_END) return version * INDEX_COUNT + index;
   const stamp = UPPER_FROM + (version - CLOCK_VERSIONS_FROM) * UPPER_INDEX_COUNT + index;
@@ -61,13 +62,13 @@ export const versionOf = (stamp: number): number =>
 export const stampText = (stamp: number): string =>
   `${versionOf(stamp)}.${stamp % indexCountAt(versionOf(stamp))}`;
 
-/** A stamp as S3 clients see it: a version ID, or the digits of an upload ID. */
+/** Formats a command's ID (stamp) as S3 clients see it: as a version ID, or the digits of an upload ID. */
 export const stampId = (stamp: number): string => stamp.toString(16).padStart(16, "0");
 export function parseStampId(id: string): number | null {
   return /^00[01][0-9a-f]{13}$/.test(id) ? Number.parseInt(id, 16) : null;
 }
 
-/** The boot number of the gateway that wrote the chunk, then its counter, in hex. */
+/** A chunk's ID, in hex: the boot number of the process that wrote it, then that process's counter. */
 export type ChunkId = string;
 export const chunkIdOf = (boot: number, counter: number): ChunkId =>
   stampId(boot) + stampId(counter);
@@ -84,7 +85,7 @@ export const holders = list(nodeName, 32);
 export const pairs = list(struct({ name: text(1_024), value: text(65_536) }), 256);
 export type NameValues = ReturnType<typeof pairs.read>;
 
-/** `value` is base64, with `-N` appended where it was computed from N part checksums. */
+/** An object's or part's checksum. `value` is base64, ending in `-N` if it was made from N part checksums. */
 export const checksum = nullable(struct({ algorithm: text(16), value: text(128) }));
 export type Checksum = NonNullable<ReturnType<typeof checksum.read>>;
 
@@ -107,10 +108,10 @@ export const bucketRow = record("bucket", {
 });
 export type Bucket = ReturnType<typeof bucketRow.decode>;
 
-/** What a listing shows of a version. These fields come first, so that it need not decode more. */
+/** The fields of an object version that listings show. They come first, so that listings decode no more. */
 const headFields = {
   stamp: u53,
-  /** The version ID is "null": it was written while versioning was not enabled. */
+  /** Whether the version's ID is "null", because it was written while versioning was not enabled. */
   isNull: flag,
   isMarker: flag,
   modifiedMs: u53,
@@ -120,15 +121,15 @@ const headFields = {
 };
 /** The attributes that a client sets on an object. `isReduced` means the storage class REDUCED_REDUNDANCY. */
 export const attributeFields = { isReduced: flag, headers: pairs, tags: pairs };
-/** The canned ACL that the client named; null if it named none. */
+/** The name of a canned ACL, such as `public-read`. */
 export const aclName = text(32);
-/** The key of the data, sealed with the client's key or else with one from the cluster secret. */
+/** An object's data key, encrypted with the customer's key or with a key derived from the cluster secret. */
 const encryption = struct({ isCustomer: flag, sealedKey: bytes(64) });
 export type Encryption = ReturnType<typeof encryption.read>;
-/** `isHeld` is null until a legal hold is placed or lifted. */
+/** A version's Object Lock fields. `isHeld` is null until a legal hold is placed or lifted. */
 const lockFields = { retention: addedField(6, retention), isHeld: addedField(7, flag) };
 export type Locks = Infer<typeof lockFields>;
-/** What format 3 adds to an object or upload. These fields end a row or a command. */
+/** The fields that metadata format 3 adds to an object or upload. They follow all older fields. */
 export const addedFields = {
   acl: addedField(1, aclName),
   encryption: addedField(2, encryption),
@@ -147,7 +148,7 @@ export const objectRow = record("object", {
   headers: pairs,
   tags: pairs,
   checksum,
-  /** The data is one chunk, or the manifest of an upload. With neither it is inline, or empty. */
+  /** The chunk with the object's data. Null if it is multipart (see `manifest`), inline or empty. */
   chunk: nullable(chunkId),
   manifest: nullable(u53),
   ...addedFields,
@@ -228,7 +229,7 @@ export const sharesRow = record("shares", { count: u53 });
 
 const tally = struct({ count: u53, bytes: u53 });
 export const usageRow = record("usage", {
-  /** Delete markers are not counted. */
+  /** The count and size of the bucket's current versions, without delete markers. */
   current: tally,
   older: tally,
   parts: tally,
@@ -244,7 +245,7 @@ export const auditRow = record("audit", {
   bucket: bucketName,
   ...auditKeyFields,
   phase: text(16) as Field<string> as Field<"adopting" | "ready" | "deleted">,
-  /** The records `[first, count)` are under this ID. Those below `logged` are published. */
+  /** The number of the audit's first record under this ID. Records end at `count`, and are published to `logged`. */
   first: u53,
   count: u53,
   logged: u53,
@@ -253,14 +254,14 @@ export const auditRow = record("audit", {
 });
 export type Audit = ReturnType<typeof auditRow.decode>;
 
-/** Chunks of this boot with a counter below `floor` can no longer be committed. */
+/** A node's current process. Its chunk IDs with a counter below `floor` can no longer be committed. */
 export const bootRow = record("boot", { node: nodeName, floor: u53 });
 export const stampRow = record("stamp", { stamp: u53 });
 
-/** Written by the recovery at `version`. While it exists, no chunk from before then is deleted. */
+/** The row that a recovery writes at `version`. While it exists, no chunk from before then is deleted. */
 export const gcHoldRow = record("garbage collection hold", { version: u53 });
 
-/** The version that raised the rows to format 3, once the format has been raised again. */
+/** The Paxos version that introduced metadata format 3. It is stored once the format is raised further. */
 export const upgradedRow = record("upgrade", { version: u53 });
 
 export const grants = list(text(1_200), GRANT_COUNT_MAX);
@@ -342,20 +343,20 @@ const newestFirst = (stamp: number): Uint8Array => u64be(Number.MAX_SAFE_INTEGER
 
 export const rowKeys = {
   bucket: (name: string) => concatBytes(prefixes.bucket, utf8(name)),
-  /** A preset is keyed by name, so that it also holds for a bucket that is restored in this one's place. */
+  /** The key of the access that settings gave a bucket. It uses the name, so it also covers a restored bucket. */
   preset: (bucket: string) => concatBytes(prefixes.preset, utf8(bucket)),
   setting: (bucket: number, name: SettingName) =>
     concatBytes(prefixes.setting, u64be(bucket), utf8(name)),
-  /** The newest version of a key, unless that is a delete marker. */
+  /** The row key of an object's newest version, unless that is a delete marker. */
   current: (bucket: number, key: string) => concatBytes(prefixes.current, u64be(bucket), utf8(key)),
-  /** The start of all older versions whose key has this prefix. It lacks a key's end and stamp. */
+  /** The row key prefix of the noncurrent versions of all objects whose key begins with `prefix`. */
   olderFrom: (bucket: number, prefix: string) =>
     concatBytes(prefixes.older, u64be(bucket), utf8(prefix)),
   olderOf: (bucket: number, key: string) => concatBytes(rowKeys.olderFrom(bucket, key), END),
-  /** Noncurrent versions and all delete markers. */
+  /** The row key of a noncurrent version or a delete marker. Newer versions sort first. */
   older: (bucket: number, key: string, stamp: number) =>
     concatBytes(rowKeys.olderOf(bucket, key), newestFirst(stamp)),
-  /** The stamp of the "null" version, while that is among the older ones. */
+  /** The key of the row that points to an object's "null" version while that version is noncurrent. */
   nullVersion: (bucket: number, key: string) =>
     concatBytes(prefixes.nullVersion, u64be(bucket), utf8(key)),
   inline: (stamp: number) => concatBytes(prefixes.inline, u64be(stamp)),
@@ -367,7 +368,7 @@ export const rowKeys = {
   part: (upload: number, number: number) => concatBytes(rowKeys.partsOf(upload), u64be(number)),
   manifest: (upload: number) => concatBytes(prefixes.manifest, u64be(upload)),
   completed: (upload: number) => concatBytes(prefixes.completed, u64be(upload)),
-  /** A manifest that no object uses any more, and whose chunk rows are still to be deleted. */
+  /** The key that marks a deleted multipart object whose chunks are still to be freed. */
   dropped: (upload: number) => concatBytes(prefixes.dropped, u64be(upload)),
   chunk: (id: ChunkId) => concatBytes(prefixes.chunk, Uint8Array.fromHex(id)),
   chunksOf: (boot: number) => concatBytes(prefixes.chunk, u64be(boot)),
@@ -377,20 +378,20 @@ export const rowKeys = {
   /** The key that marks a chunk as under-replicated. */
   owed: (id: ChunkId) => concatBytes(prefixes.owed, Uint8Array.fromHex(id)),
   garbage: (stamp: number) => concatBytes(prefixes.garbage, u64be(stamp)),
-  /** The stamp below which a node has collected the queued garbage. */
+  /** The key of a node's position in the garbage queue. */
   collected: (node: NodeId) => concatBytes(prefixes.collected, utf8(node)),
-  /** The stamp below which the queue is erased. No node has an empty name. */
+  /** The key of the position up to which the garbage queue is erased. No node's key collides with it. */
   erased: () => prefixes.collected,
   boot: (boot: number) => concatBytes(prefixes.boot, u64be(boot)),
   /** The newest boot number of a node. */
   node: (node: string) => concatBytes(prefixes.node, utf8(node)),
   audit: (bucket: number) => concatBytes(prefixes.audit, u64be(bucket)),
-  /** An audited bucket for which the leader has work. */
+  /** The key that marks an audited bucket for which the leader has background work. */
   auditWork: (bucket: number) => concatBytes(prefixes.auditWork, u64be(bucket)),
   recordsOf: (bucket: number) => concatBytes(prefixes.record, u64be(bucket)),
   recordTexts: (bucket: number) => concatBytes(rowKeys.recordsOf(bucket), Uint8Array.of(0)),
   record: (bucket: number, seq: number) => concatBytes(rowKeys.recordTexts(bucket), u64be(seq)),
-  /** The parts that the record of a multipart object covers. */
+  /** The key of the part digests that belong to a multipart object's audit record. */
   recordParts: (bucket: number, seq: number) =>
     concatBytes(rowKeys.recordsOf(bucket), Uint8Array.of(1), u64be(seq)),
   secret: () => prefixes.secret,
@@ -402,7 +403,7 @@ export const rowKeys = {
 const KEY_AT = PREFIX_BYTES + 8;
 const STAMP_TAIL_BYTES = 9;
 
-/** The parts of row keys. */
+/** Functions that extract a name, number or ID from a row key. */
 export const keyParts = {
   name: (raw: Uint8Array): string => fromUtf8(raw.slice(PREFIX_BYTES)),
   number: (raw: Uint8Array): number => readU64be(raw, PREFIX_BYTES) ?? 0,

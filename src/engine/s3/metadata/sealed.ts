@@ -18,14 +18,14 @@ import {
   uploadRow,
 } from "./schema.ts";
 
-/** The rows with sealed keys, in the order in which a data key moves, so that a scan does not miss it. */
+/** The prefixes of rows with encrypted keys. A data key moves through them in this order, so scans miss none. */
 export const SEALED_ROWS = [prefixes.accessKey, prefixes.upload, prefixes.current, prefixes.older];
 
 type Sealed = { readonly sealed: Uint8Array; rowWith(sealed: Uint8Array): Uint8Array };
 
 const RAW: RecordCodec<Uint8Array> = { encode: (raw) => raw, decode: (raw) => raw };
 
-/** What the cluster secret seals in a row, or null if it seals nothing there. */
+/** Returns the key in a row that the cluster secret encrypts, with a way to replace it; or null without one. */
 export function sealedIn(key: Uint8Array, value: Uint8Array): Sealed | null {
   const prefix = SEALED_ROWS.find((each) => equalBytes(each, key.subarray(0, PREFIX_BYTES)));
   if (prefix === undefined) return null;

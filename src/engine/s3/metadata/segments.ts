@@ -3,7 +3,7 @@
  * a range can be read alone. A block of the chunk store holds a whole number of segments.
  */
 export const SEGMENT_BYTES = 64 * 1_024;
-/** A nonce before the data, and a tag after it. */
+/** The size of the nonce before each encrypted segment. The authentication tag follows the data. */
 export const NONCE_BYTES = 12;
 export const TAG_BYTES = 16;
 const OVERHEAD_BYTES = NONCE_BYTES + TAG_BYTES;
@@ -13,7 +13,7 @@ export const SEGMENT_DATA_BYTES = SEGMENT_BYTES - OVERHEAD_BYTES;
 export const sealedSizeOf = (size: number): number =>
   size + Math.ceil(size / SEGMENT_DATA_BYTES) * OVERHEAD_BYTES;
 
-/** The size of the data in a chunk. */
+/** Returns the plaintext size of a chunk, without any encryption overhead. */
 export const dataSizeOf = (
   chunk: { readonly size: number } | null,
   isEncrypted: boolean,

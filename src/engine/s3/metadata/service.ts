@@ -52,11 +52,11 @@ type Outcome = Partial<Pick<CommitResult, "error" | "versionId" | "isMarker" | "
 type InBucket = Extract<S3Command, { bucketId: number; bucket: string }>;
 
 const WRITES = [prefixes.bucket];
-/** The history of this service is not read, so it keeps only each row's kind. */
+/** The length of `table/` and the letter of a row's kind. The change history keeps only that letter. */
 const NAME_BYTES = 7;
 /**
- * A longer command is proposed alone. Its rows may be too large to be proposed beside other versions,
- * and the leader would evaluate it again at every event until those are chosen.
+ * A command larger than this is proposed alone. Its rows may be too large to be proposed beside other
+ * versions, and the leader would evaluate it again at every event until those are chosen.
  */
 const BATCHED_BYTES_MAX = 256 * 1_024;
 

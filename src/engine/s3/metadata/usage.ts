@@ -8,9 +8,9 @@ import { partSizeIn } from "./manifest.ts";
 import { NO_VALUE, type S3Row, type S3Rows } from "./rows.ts";
 import { decodeHead, keyParts, rowKeys, type Usage, usageRow } from "./schema.ts";
 
-/** Rows that one step of a count reads, besides the parts of its last upload. */
+/** How many rows one step of a bucket's usage count reads. An upload's parts are never split across steps. */
 const COUNT_ROWS_MAX = 1_024;
-/** Each this many bytes of a row count as one more row. */
+/** When limiting the work of a usage count, every this many bytes of a row count as one extra row. */
 const ROW_BYTES = 512;
 const NONE = { count: 0, bytes: 0 };
 export const UNCOUNTED: Usage = {
@@ -26,7 +26,7 @@ type Kind = "current" | "older" | "parts";
 export const usageOf = (rows: S3Rows, bucket: number): Usage | null =>
   rows.get(rowKeys.usage(bucket), usageRow);
 
-/** What the quota limits. A copy counts in full, although it shares its data. */
+/** Returns the bytes that count against a bucket's quota. A copy counts in full, although it shares its data. */
 export const usedBytesOf = ({ current, older, parts }: Usage): number =>
   current.bytes + older.bytes + parts.bytes;
 
@@ -76,7 +76,7 @@ export function countMore(rows: S3Rows, bucket: number): void {
   rows.put(rowKeys.usage(bucket), usageRow.encode(usage));
 }
 
-/** Adds the next rows whose object key has this prefix. */
+/** Continues a usage count: adds the next batch of objects and uploads whose key has this prefix. */
 export function countNextRows(rows: S3Rows, bucket: number, prefix: string, before: Usage): Usage {
   const from = before.countedTo;
   if (from === null) return before;

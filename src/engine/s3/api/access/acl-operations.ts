@@ -71,7 +71,7 @@ function cannedOf(document: XmlElement): Acl {
   return found[0] as Acl;
 }
 
-/** Reads the ACL from the header or the body, and checks that the caller may set that one. */
+/** Reads the ACL from the header or the body, and checks that the caller may set this ACL. */
 async function requestedAcl(call: S3Call): Promise<Acl> {
   const { headers, query, key } = call;
   const named = aclIn(headers);
@@ -111,7 +111,7 @@ export async function putObjectAcl(call: S3Call): Promise<S3Response> {
   const { inBucket, bucket, key, query } = call;
   const versionId = checkVersionId(query.get("versionId"));
   const acl = storedAcl(bucket, await requestedAcl(call));
-  // Until the rows are upgraded, no object has an ACL that could be removed.
+  // Until the metadata format is upgraded, no object has an ACL that could be removed.
   if (acl === null && !(await call.isUpgraded())) openTarget(call);
   else await call.commit({ kind: "set-acl", ...inBucket, key, versionId, acl, ifStamp: null });
   return ok();

@@ -82,7 +82,7 @@ export const isOnObject = (action: string): boolean =>
 export const versionedAction = (action: string): string =>
   Object.hasOwn(ON_VERSIONS, action) ? action.replace("Object", "ObjectVersion") : action;
 
-/** The actions whose Deny refuses a request. Naming or listing versions leads to the same data. */
+/** Returns the actions whose Deny refuses this one. Denying a plain action also denies its version variant. */
 export function denyingActions(action: Action, namesVersion: boolean): readonly string[] {
   if (action === "ListBucketVersions") return [action, "ListBucket"];
   return namesVersion ? [action, versionedAction(action)] : [action];

@@ -10,7 +10,7 @@ const PRIVATE_PREFIX_LENGTH_MIN = { v4: 8, v6: 32 };
 
 type Kind = "address" | "flag" | "text" | "number" | "date";
 
-/** The keys, in lower case, and the kind of operator that each takes. Format 3 has only these. */
+/** The policy condition keys of metadata format 3, in lower case, with the kind of operator that each takes. */
 const FIRST_KEYS = {
   "aws:sourceip": "address",
   "aws:securetransport": "flag",
@@ -21,7 +21,7 @@ const FIRST_KEYS = {
   "s3:x-amz-server-side-encryption-customer-algorithm": "text",
 } as const;
 
-/** The condition keys that need format 5. */
+/** The policy condition keys that need metadata format 5. */
 const LATEST_KEYS = {
   "s3:if-match": "text",
   "s3:if-none-match": "text",
@@ -175,7 +175,8 @@ export function parseCondition(
   if (matchers.includes(null)) throw unsupportedInPolicy(`operator for ${name},`, operator);
   const fits = (value: string): boolean =>
     matchers.some((matches) => matches?.(value)) !== isNegated;
-  // "For all" is true of no values, and "for any" is false. A plain negation is a "for all".
+  // If the request lacks the key, ForAllValues holds and ForAnyValue fails. A negated operator is a
+  // ForAllValues.
   const isForAll = set === undefined ? isNegated : set === "ForAllValues";
   return {
     ...about,

@@ -61,13 +61,13 @@ export async function fetchAgreedTime(call: S3Call): Promise<void> {
   }
 }
 
-/** The time by which a presigned URL or form expires: the majority's, or this node's if there is none. */
+/** Returns the time to check a presigned URL's or form's expiry against: the cluster's, or else this node's. */
 export async function timeForExpiry(call: S3Call): Promise<number> {
   await fetchAgreedTime(call);
   return call.agreedMs ?? call.nowMs;
 }
 
-/** The agreed time, never this node's own: a wrong clock must not open or close a bucket. */
+/** Returns the time on which a majority of nodes agree. One wrong clock must not open or close a bucket. */
 function timeOf({ agreedMs }: S3Call): number {
   if (agreedMs !== null) return agreedMs;
   throw new S3Error(

@@ -25,7 +25,7 @@ export function wildcard(pattern: string): Matcher {
   };
 }
 
-/** The characters after the first star, which a match has to search for. */
+/** Counts a pattern's characters after its first star. They determine the cost of a match. */
 export const searchedLength = (pattern: string): number =>
   pattern.replace(/^[^*]*/, "").replaceAll("*", "").length;
 

@@ -36,7 +36,7 @@ type AccessCheck = {
   readonly etag?: string | undefined;
   /** The right that a grant needs, if it is not the action's usual one. */
   readonly right?: Right | null;
-  /** Whether the written values are in a body that is still unread. The operation checks again after reading it. */
+  /** True if the values to write are in the still unread body. The operation checks again after reading it. */
   readonly isBodyUnread?: boolean;
 };
 
@@ -45,7 +45,7 @@ export class Permissions {
   private readonly name: string;
   private readonly bucket: Bucket;
   private readonly headers: S3Call["headers"];
-  /** The statements that are about this caller. */
+  /** The statements of the bucket's policy that apply to this caller. */
   private readonly policy: BucketPolicy;
   /** Caches, by action and prefix, the conditions that are the same for every object of the request. */
   private readonly settled = new Map<string, Map<Condition, boolean>>();
@@ -75,12 +75,12 @@ export class Permissions {
     if (!this.allows(ask)) throw new S3Error("AccessDenied");
   }
 
-  /** Checks an action that only the policy can allow, and no ACL. */
+  /** Throws AccessDenied unless the bucket's policy allows the action. Grants and ACLs do not count. */
   requireAllow(ask: AccessCheck): void {
     if (this.effectOf(ask) !== "allow") throw new S3Error("AccessDenied");
   }
 
-  /** Checks a request that needs no Allow of this action, but would get round a Deny of it. */
+  /** Throws AccessDenied if the policy denies the action. For requests that could otherwise evade that Deny. */
   requireNoDeny(ask: AccessCheck): void {
     if (this.effectOf(ask) === "deny") throw new S3Error("AccessDenied");
   }
@@ -129,7 +129,7 @@ export class Permissions {
     return true;
   }
 
-  /** Returns true if a governance bypass is requested and allowed. Otherwise null, which an older leader can decode. */
+  /** Returns true if a governance bypass is requested and allowed, or else null: older leaders cannot decode false. */
   bypassesGovernance(key: string): true | null {
     const isAsked = this.bucket.lock !== null && flagIn(this.headers, BYPASS_HEADER);
     return (isAsked && this.allows({ action: "BypassGovernanceRetention", key })) || null;
@@ -172,7 +172,7 @@ export class Permissions {
       return versionId === null && this.allows({ action: "ListBucket", key, right: "r" });
     }
     if (effect === "allow") return true;
-    // A version that was replaced or deleted is no longer published.
+    // A public ACL exposes only the current version of an object.
     const isPublished = action === "GetObject" && found.isCurrent;
     return isPublished && this.mayReadUnder(objectAclOf(this.bucket, found.version));
   }

@@ -33,9 +33,9 @@ export type Statement = {
   /** Matches the statement's resources against `BUCKET` or `BUCKET/KEY`. */
   readonly covers: Matcher;
   readonly conditions: readonly Condition[];
-  /** Each entry of `Action` as written, with those of its actions that can apply to a request. */
+  /** Each entry of the statement's `Action`: its text, and the actions that it matches and that can take effect. */
   readonly entries: readonly { readonly text: string; readonly met: readonly string[] }[];
-  /** Whether a node that reads only format 3 would fail on this statement, or ignore a Deny. */
+  /** Whether a node that reads only metadata format 3 would fail on this statement, or ignore a Deny. */
   readonly needsFormat4: boolean;
 };
 export type BucketPolicy = readonly Statement[];
@@ -78,7 +78,7 @@ function actionsIn(text: string): string[] {
   return named;
 }
 
-/** Attribute reads, each with its object read. In format 3, denying the first works only if the second is denied. */
+/** Pairs each attribute read with its object read. Metadata format 3 can deny the first only with the second. */
 const ATTRIBUTE_READS = [
   ["GetObjectAttributes", "GetObject"],
   ["GetObjectVersionAttributes", "GetObjectVersion"],
@@ -177,7 +177,7 @@ export function parsePolicy(text: string, bucket: string): BucketPolicy {
   } catch {
     throw malformedPolicy(`The policy is not valid JSON in line ${jsonErrorLine(text)}.`);
   }
-  // MinIO writes ID for Id.
+  // MinIO spells the policy's `Id` element as `ID`.
   const { Version, ID, Statement } = fieldsOf("The policy", document, "Version Id ID Statement");
   if (Version !== undefined && Version !== "2012-10-17" && Version !== "2008-10-17")
     throw malformedPolicy("Version must be 2012-10-17.");

@@ -35,7 +35,7 @@ export const bucketAclOf = (rows: S3Rows, bucket: Bucket): Acl =>
 export const objectAclOf = (bucket: Bucket, { acl }: ObjectVersion): Acl =>
   (acl as Acl | null) ?? defaultAclOf(bucket);
 
-/** Returns the ACL to store. The bucket's default is null, so that requesting it also works during an upgrade. */
+/** Returns the ACL to store for an object: null for the bucket's default, which needs no format upgrade. */
 export const storedAcl = (bucket: Bucket, acl: Acl | null): Acl | null =>
   acl === defaultAclOf(bucket) ? null : acl;
 
@@ -54,7 +54,7 @@ export const accessBlocksOf = (rows: S3Rows, { id }: Bucket): readonly AccessBlo
 export const isBlocked = (rows: S3Rows, bucket: Bucket, block: AccessBlock): boolean =>
   accessBlocksOf(rows, bucket)?.includes(block) === true;
 
-/** The one object ownership that has an effect with one account: it turns ACLs off. */
+/** The object ownership setting that turns ACLs off. The others have no effect, since there is one account. */
 export const ACLS_OFF = "BucketOwnerEnforced";
 
 export function checkOwnership(text: string): string {

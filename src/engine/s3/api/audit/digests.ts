@@ -54,7 +54,7 @@ function recordedDigests(
   return rows.get(rowKeys.recordParts(bucket.id, record.seq), digestsRow)?.digests ?? null;
 }
 
-/** The digests of a copy that shares data in the bucket `name`, or null unless its target is audited. */
+/** Returns the audit digests for a copy of `source`, in bucket `name`. Null if the target is not audited. */
 export async function digestsOfCopy(
   call: S3Call,
   name: string,

@@ -1,5 +1,5 @@
 /**
- * The key that signs the leaves of a bucket. The store has it only sealed with the cluster secret.
+ * The key that signs an audited bucket's log entries. It is stored encrypted under the cluster secret.
  */
 import { ED25519_SEED_BYTES, publicKeyOf } from "../../../base/ed25519.ts";
 import { EngineError } from "../../../base/errors.ts";

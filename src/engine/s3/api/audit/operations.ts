@@ -41,7 +41,7 @@ function mustBeAudited(audit: Audit | null): Audit {
   return audit;
 }
 
-/** The state of the audit as one line of JSON, and then a line for each record. */
+/** Builds a JSON Lines response: the audit's state, and then one line for each record. */
 function recordsResponse(audit: Audit, records: readonly Uint8Array[]): S3Response {
   const { id, phase, first, count, logged } = audit;
   const lines = [utf8(JSON.stringify({ id, phase, first, count, logged })), ...records];
@@ -71,7 +71,7 @@ export async function putAudit(call: S3Call): Promise<S3Response> {
 
 export function getAudit(call: S3Call): S3Response {
   const { query, bucket } = call;
-  // Records name every key, so permission to list only a prefix or one level is not enough.
+  // Audit records name every object, so permission to list only a prefix or one level is not enough.
   if (query.has("delimiter")) throw new S3Error("InvalidArgument", "Records have no delimiter.");
   const permissions = new Permissions(call);
   permissions.require({ action: "ListBucketVersions" });
@@ -99,7 +99,7 @@ const notYet = (message: string): S3Error =>
 
 export async function getProof(call: S3Call): Promise<S3Response> {
   const { services, bucket, caller } = call;
-  // A record names the access key that wrote it.
+  // Anonymous callers need an explicit Allow, since the proof reveals the writer's access key.
   const permissions = new Permissions(call);
   if (caller.key === null) permissions.requireAllow({ action: "GetObjectProof", key: call.key });
   else permissions.requireNoDeny({ action: "GetObjectProof", key: call.key });

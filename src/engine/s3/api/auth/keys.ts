@@ -13,8 +13,8 @@ import { isBucketName } from "../request.ts";
 import { signingKey } from "./sigv4.ts";
 
 /**
- * Read, write, list, delete; admin: create, delete and configure the bucket; keep: set retentions and
- * legal holds; and bypass governance retention.
+ * A right in an access key's grant: read, write, list, delete, admin (create, delete and configure the
+ * bucket), keep (set retentions and legal holds), or bypass governance retention.
  */
 export type Right = "r" | "w" | "l" | "d" | "a" | "k" | "b";
 export type Grant = {
@@ -31,7 +31,7 @@ export const isAccessKey = (text: string): boolean =>
   /^[!-~]{1,128}$/.test(text) && !/[,/*?]/.test(text);
 
 export const ALL_RIGHTS = "*:rwldakb";
-/** Signatures are accepted for any region. This one is reported to clients. */
+/** The region that is reported to clients. Signatures are accepted for any region. */
 export const REGION = "us-east-1";
 export const KEY_RANDOM_BYTES = 42;
 export const DATA_KEY_CONTEXT = "cairn s3 data key";
@@ -80,15 +80,15 @@ export const deriveFromSecret = (secret: Uint8Array, purpose: string, length: nu
 export const rootCredentials = (clusterSecret: Uint8Array): S3Credentials =>
   credentialsOf(deriveFromSecret(clusterSecret, "cairn s3 root key", KEY_RANDOM_BYTES));
 
-/** Names a secret without revealing it. */
+/** Derives a public ID from a cluster secret, without revealing the secret. */
 export const secretIdOf = (clusterSecret: Uint8Array): string =>
   deriveFromSecret(clusterSecret, "cairn secret id", SECRET_ID_BYTES).toHex();
 
-/** What is sealed: the secret of an access key, or the key of an encrypted object. */
+/** The kind of value that the keyring encrypts: an access key's secret, or an object's data key. */
 export type SealPurpose = "access" | "data";
 const SEALING = { access: "cairn s3 key sealing", data: "cairn s3 data key sealing" } as const;
 
-/** Seals with the current cluster secret, and also opens what the older ones sealed. */
+/** Encrypts stored keys under the current cluster secret, and decrypts them with it or an earlier secret. */
 export class Keyring {
   readonly id: string;
   readonly secret: Uint8Array;
@@ -131,7 +131,7 @@ export class Keyring {
     return null;
   }
 
-  /** Seals a value again under the current secret. Returns null unless an older one sealed it. */
+  /** Re-encrypts a value under the current cluster secret. Returns null unless an earlier secret encrypted it. */
   resealed(
     purpose: SealPurpose,
     context: string,

@@ -8,7 +8,7 @@ import { S3Error } from "../errors.ts";
 import { headerValue, type RequestTarget, type S3Request } from "../request.ts";
 import { SELECTORS, SUBRESOURCES } from "../unsupported.ts";
 
-/** Every parameter that chooses the operation is signed, so a link cannot be turned into another. */
+/** Whether SigV2 signs a query parameter. All that select the operation are, so a link cannot be repurposed. */
 const isSigned = (name: string): boolean =>
   SUBRESOURCES.has(name) || SELECTORS.includes(name) || name.startsWith("response-");
 
@@ -23,7 +23,7 @@ function signedQuery(query: RequestTarget["query"]): string {
     .filter(([name]) => isSigned(name))
     .sort(([a], [b]) => (a < b ? -1 : 1))
     .map(([name, value]) => {
-      // Values are signed without encoding, so this one would read as two parameters.
+      // Values are signed without encoding, so a value such as `x&acl` would read as two parameters.
       if (value.split("&").some((part, at) => at > 0 && isSigned(part.split("=")[0] ?? "")))
         throw new S3Error("InvalidArgument", `The value of ${name} names another parameter.`);
       return headerValue(name, value === "" ? name : `${name}=${value}`);

@@ -140,7 +140,7 @@ type Summed = { readonly size: number; readonly checksum: Checksum | null };
 const digestOf = ({ checksum }: Summed): Uint8Array =>
   fromBase64(checksum?.value ?? "") ?? new Uint8Array(0);
 
-/** The checksum of the parts' checksums, with their number. */
+/** Returns a multipart object's composite checksum: the hash of its parts' checksums, then `-COUNT`. */
 export function compositeChecksum(algorithm: Algorithm, parts: readonly Summed[]): string {
   const hasher = hasherOf(algorithm);
   hasher.update(joinBytes(parts.map(digestOf)));
@@ -154,7 +154,7 @@ const halvesOf = (value: bigint): Halves => [
   Number(value & 0xffff_ffffn) | 0,
 ];
 
-/** The product modulo a CRC's polynomial. As in the CRC, the highest of the `bits` stands for 1. */
+/** Multiplies two polynomials modulo a CRC's polynomial. Bits are reflected: the highest stands for x^0. */
 function multiply(a: Halves, b: Halves, polynomial: Halves, bits: number): Halves {
   let [high, low, termHigh, termLow] = [0, 0, b[0], b[1]];
   for (let bit = bits - 1; bit >= 0; bit--) {
@@ -168,7 +168,7 @@ function multiply(a: Halves, b: Halves, polynomial: Halves, bits: number): Halve
   return [high, low];
 }
 
-/** crc(A ‖ B) = crc(A) · x^(8·|B|) + crc(B), in the field of the CRC's polynomial. */
+/** Combines the parts' CRCs into the object's: crc(A ‖ B) = crc(A) · x^(8·|B|) + crc(B), modulo the polynomial. */
 export function combinedCrcOf(algorithm: Algorithm, parts: readonly Summed[]): string {
   const { bytes, polynomial } = ALGORITHMS[algorithm];
   invariant(polynomial !== null, "only CRCs are combined");

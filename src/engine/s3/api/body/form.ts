@@ -72,7 +72,7 @@ export class MultipartForm {
     throw new S3Error("InvalidArgument", "The form has no field named file.");
   }
 
-  /** What another thread needs to read the file. */
+  /** Returns the parser's state, with which another thread can go on to read the form's file. */
   rest(): FormPosition & { readonly headers: ReadonlyMap<string, string> } {
     return { headers: this.request.headers, buffered: this.buffered, offset: this.offset };
   }
@@ -128,7 +128,7 @@ export class MultipartForm {
   }
 }
 
-/** The file of a form whose fields have been read. */
+/** Returns a form's file as a source of object data. The form's fields must have been read. */
 export function formFileSource(form: MultipartForm, checks: FileChecks): BodySource {
   const { min, max, checksum } = checks;
   return {

@@ -1,6 +1,7 @@
 /**
  * The two XML bodies that may have megabytes: the keys of a DeleteObjects, and the parts of a
- * CompleteMultipartUpload. A lane parses a long one, and the main thread works on it in slices.
+ * CompleteMultipartUpload. A worker thread parses a long body, and the main thread works on it in
+ * slices.
  */
 import { sleep } from "../../../host/host.ts";
 import { toPromise } from "../../../host/task.ts";
@@ -16,7 +17,7 @@ const SHORT_BYTES = 16 * 1_024;
 /** JSON above this length is parsed in its own event-loop iteration. */
 const LONG_JSON_LENGTH = 512 * 1_024;
 const SLICE_COUNT = 500;
-/** Each this many characters of a key count as one more item in a slice. */
+/** A long object key counts as one extra item of a slice for every this many characters. */
 const ITEM_LENGTH = 64;
 
 const LISTS = {
@@ -50,7 +51,7 @@ function parseList(root: ListRoot, body: Uint8Array): LongList {
   return { items, isQuiet: xml.text("Quiet") === "true" };
 }
 
-/** Parses a list in a lane, and packs it for the main thread. Keys may be six times as long in JSON. */
+/** Parses an XML list in a worker thread. Parts return as JSON; keys do not, as escapes can grow them sixfold. */
 export function packedList(root: ListRoot, body: Uint8Array): LongList | string {
   const list = parseList(root, body);
   return root === "Delete" ? list : JSON.stringify(list);

@@ -34,7 +34,7 @@ export type Sink = (data: Uint8Array) => Promise<void> | void;
 export type BodySource = {
   /** The algorithm of the checksum that came with the data. */
   readonly algorithm: Algorithm | null;
-  /** Returns how a lane can read this data, or null if it is small and this thread calls `pipe` instead. */
+  /** Describes the source for a worker thread to read. Null if the data is small: the caller then uses `pipe`. */
   plan(): SourcePlan | null;
   pipe(sink: Sink, algorithm: Algorithm): Promise<BodyDigests>;
 };
@@ -142,7 +142,7 @@ export class Payload implements BodySource {
     return digested;
   }
 
-  /** The whole body of a request that carries a document. */
+  /** Reads and verifies the whole body, for requests that carry an XML or JSON document. */
   async bytes(): Promise<Uint8Array> {
     const pieces: Uint8Array[] = [];
     try {

@@ -40,7 +40,7 @@ export function escapeXml(text: string): string {
 export const leaf = (name: string, value: string | number | boolean | null | undefined): string =>
   value === null || value === undefined ? "" : `<${name}>${escapeXml(String(value))}</${name}>`;
 
-/** An element that holds XML. */
+/** Builds an element around children that are already XML. */
 export const element = (name: string, ...children: readonly string[]): string =>
   `<${name}>${children.join("")}</${name}>`;
 
@@ -51,7 +51,7 @@ export function xmlDocument(root: string, ...children: readonly string[]): strin
   return [XML_DECLARATION, `<${open}>`, ...children, `</${root}>`].join("");
 }
 
-/** Builds a document from encoded children. Megabytes of text cost far more to join and pass to a lane. */
+/** Builds an XML document from UTF-8 children. Large strings cost far more to join and pass between threads. */
 export function xmlBytes(root: string, children: readonly Uint8Array[]): Uint8Array {
   const close = `</${root}>`;
   return joinBytes([utf8(xmlDocument(root).slice(0, -close.length)), ...children, utf8(close)]);
@@ -134,8 +134,8 @@ export class XmlElement {
 }
 
 /**
- * A key may have control characters, and listings write them as character references, which XML 1.0
- * forbids. They pass the parser as `MASK` and their code in four hex digits.
+ * The escape that hides control characters from the XML parser: each becomes `MASK` and four hex
+ * digits. Object keys may contain them, but XML 1.0 forbids them, even as character references.
  */
 const MASK = "\ufdd0";
 // biome-ignore lint/suspicious/noControlCharactersInRegex: these are what must be masked

@@ -29,8 +29,10 @@ const NAME_LENGTH_MAX = 63;
 /** A header of CreateBucket. Beside `x-amz-acl: public-read`, it makes objects without an ACL public. */
 export const PUBLIC_OBJECTS_HEADER = "x-cairn-public-objects";
 
-/** The buckets on which the caller has any grant, unless their policies say otherwise. */
-/** A long list is read in slices, so it is not a consistent snapshot. */
+/**
+ * Lists the buckets on which the caller has any grant, unless their policies say otherwise. A long list
+ * is read in slices, so it is not a consistent snapshot.
+ */
 export async function listBuckets(call: S3Call): Promise<S3Response> {
   const { query, caller } = call;
   const countMax = Math.min(
@@ -92,7 +94,7 @@ export async function createBucket(call: S3Call): Promise<S3Response> {
   const body = await call.payload(XML_BYTES_MAX).bytes();
   const tags = body.length === 0 ? null : parseXml(body, "CreateBucketConfiguration").child("Tags");
   const tagging = tags === null ? [] : bucketTagsIn(tags);
-  // As in us-east-1, creating a bucket again succeeds, unless the request names a region.
+  // As in us-east-1, creating a bucket again succeeds, unless the request has a body or other settings.
   const isRepeat =
     found !== null &&
     body.length === 0 &&
@@ -139,7 +141,7 @@ export const getLocation = (call: S3Call): S3Response =>
 export const getRequestPayment = (): S3Response =>
   xmlResponse("RequestPaymentConfiguration", leaf("Payer", "BucketOwner"));
 
-/** Reads a setting that no bucket can have. S3 answers with an empty document or with an error. */
+/** Makes the GET handler of a bucket setting that Cairn lacks. It returns an empty document. */
 export const emptySetting = (root: string) => (): S3Response => xmlResponse(root);
 export const missingSetting = (code: S3Code) => (): never => {
   throw new S3Error(code);

@@ -27,7 +27,7 @@ export const OPEN_CORS: readonly CorsRule[] = [
   { id: null, origins: ["*"], methods: METHODS, headers: ["*"], exposed: ["*"], maxAgeS: null },
 ];
 
-/** The exposed headers are also named, since a browser ignores `*` for a request with credentials. */
+/** The response headers that CORS exposes by default. Browsers ignore `*` for requests with credentials. */
 const MINIO_EXPOSED = ["ETag", "Accept-Ranges", "Content-Range", "Content-Disposition", "*"];
 
 const defaultRules = ({ services: { minio } }: S3Call): readonly CorsRule[] =>

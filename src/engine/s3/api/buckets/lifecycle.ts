@@ -13,15 +13,15 @@ const RULES_MAX = 1_000;
 const ID_LENGTH_MAX = 255;
 const DAYS_MAX = 1_000_000;
 const PREDICATES = ["Prefix", "Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan"];
-/** This header concerns only transitions, so it has no effect. Terraform waits until it reads it back. */
+/** A lifecycle header for storage class transitions. It has no effect, but Terraform waits to read it back. */
 const MINIMUM_HEADER = "x-amz-transition-default-minimum-object-size";
 const MINIMUMS = ["all_storage_classes_128K", "varies_by_storage_class"] as const;
 
-/** A rule, with the details needed to return it exactly as written. Terraform waits until it reads that back. */
+/** A lifecycle rule, with the details needed to return it exactly as written, which Terraform waits for. */
 type StoredRule = LifecycleRule & {
   /** The value of `MINIMUM_HEADER`. The setting is a list of rules, so each rule carries it. */
   readonly minimum?: string;
-  /** Whether the filter has these elements, even if they are empty. */
+  /** Whether the rule had a `Prefix` element, even an empty one. `hasAnd` does the same for `And`. */
   readonly hasPrefix?: boolean;
   readonly hasAnd?: boolean;
 };

@@ -1,13 +1,13 @@
 /**
- * Bounds the work on listings in one event-loop iteration of the main thread. Passing a page to a lane
- * costs a third as much as making it, so only the pages beyond this budget go there. Costs are those of
- * `Page`.
+ * Bounds the work on listings in one event-loop iteration of the main thread. Passing a page to a
+ * worker thread costs a third as much as making it, so only the pages beyond this budget go there. The
+ * unit is `ListingPage.cost`.
  */
 import type { Host } from "../../../host/host.ts";
 
-/** The budget of one page, which covers 1,000 entries with keys of 60 characters and few headers. */
+/** The cost limit of one listing page: enough for 1,000 entries with 60-character keys and few headers. */
 export const PAGE_COST_MAX = 2_000;
-/** No further page begins in an event-loop iteration that has cost this much. */
+/** Once listings have cost this much in one event-loop iteration, the main thread starts no further page. */
 const TURN_COST_MAX = 1_000;
 
 export class ListBudget {

@@ -1,6 +1,6 @@
 /**
- * ListObjects (both versions), ListObjectVersions and ListMultipartUploads. Each page is read from
- * one version of the metadata. A lane makes what exceeds the main thread's budget
+ * ListObjects (both versions), ListObjectVersions and ListMultipartUploads. Each page is read from one
+ * version of the metadata. A worker thread lists whatever exceeds the main thread's budget
  * (docs/design/lanes.md).
  */
 import { fromUtf8, utf8 } from "../../../base/bytes.ts";
@@ -44,7 +44,7 @@ type PageRequest = {
   readonly bucketName: string;
   readonly given: S3Call["query"];
   readonly query: ListQuery;
-  /** The start of the page that is written already, and the query for the rest. */
+  /** The XML that the main thread has already written for this page, and the query for the remaining entries. */
   readonly begun: { readonly written: Written; readonly rest: ListQuery } | null;
 };
 
@@ -71,7 +71,7 @@ function queryOf(
   return { bucket: call.bucket.id, prefix, delimiter, marker, stampMarker, countMax };
 }
 
-/** Writes what the pages of all listings share. */
+/** Builds the XML elements that all kinds of listing share. */
 class Listing {
   readonly request: PageRequest;
   readonly hasOwner: boolean;
@@ -275,7 +275,7 @@ const KINDS: Readonly<Record<PageRequest["kind"], Kind<Keyed>>> = {
   } satisfies Kind<ListedUpload>,
 };
 
-/** Adds a page's entries to those that are written already. */
+/** Appends the XML of a page's entries to the XML that the main thread has already written. */
 function write(listing: Listing, page: ListingPage<Keyed>, rows: S3Rows): Written {
   const { kind, begun } = listing.request;
   const { entry } = KINDS[kind];
@@ -296,7 +296,7 @@ function documentOf(request: PageRequest, page: ListingPage<Keyed>, rows: S3Rows
   );
 }
 
-/** Starts a page on the main thread. Returns the whole document, or the request with which a lane finishes it. */
+/** Starts a listing page on the main thread. Returns the finished XML, or a request for a worker to finish it. */
 function beginPage(request: PageRequest, rows: S3Rows, budget: ListBudget): string | PageRequest {
   if (budget.isSpent) return request;
   const { query } = request;
@@ -333,7 +333,7 @@ const pageRead: LargeRead<PageRequest, Uint8Array> = {
 
 export const READS = [pageRead];
 
-/** Responds with a page. The main thread and the lane both read the version on which the request was authorised. */
+/** Responds with a listing page. Both threads read the metadata version on which the request was authorised. */
 function respond(
   call: S3Call,
   kind: PageRequest["kind"],

@@ -20,7 +20,7 @@ const isList = (parent: string, name: string): boolean =>
   LISTS.includes(name) || (parent === "And" && name === "Tag");
 /** Elements that hold a number or a truth value. */
 const LITERAL = /Days|Versions$|Seconds$|^ObjectSize|Marker$/;
-/** The usual ways to say "none" or "the whole bucket", by the member's name. Any other empty member is a mistake. */
+/** For each empty JSON value, the members that may have it to mean "none" or "the whole bucket". */
 const MEANT_EMPTY: Readonly<Record<string, readonly string[]>> = {
   '""': ["Prefix", "Value", "ID"],
   "{}": ["Filter", "Expiration", "NoncurrentVersionExpiration", "AbortIncompleteMultipartUpload"],

@@ -1,6 +1,6 @@
 /**
- * AES-256-GCM for object data, in the segments of `s3/metadata/segments.ts`, and for the keys of that data.
- * Every nonce is random. A segment is bound to its chunk and its place there.
+ * AES-256-GCM for object data, in the segments of `s3/metadata/segments.ts`, and for data keys. Every
+ * nonce is random. A segment is bound to its chunk and its place there.
  */
 import { createCipheriv, createDecipheriv } from "node:crypto";
 import { freeBuffer, joinBytes, utf8 } from "../../../base/bytes.ts";
@@ -99,7 +99,7 @@ export class Encryptor {
   }
 }
 
-/** The whole segments that hold a span of encrypted data. */
+/** Maps a plaintext range of a chunk to the range of whole encrypted segments that contains it. */
 export function sealedSpanOf({ id, size, from, to }: ChunkSpan): ChunkSpan {
   const sealedSize = sealedSizeOf(size);
   return {
@@ -115,7 +115,7 @@ export class Decryptor {
   private readonly key: Uint8Array;
   private readonly spans: readonly ChunkSpan[];
   private spanAt = 0;
-  /** The bytes of the current span that are done. */
+  /** How many bytes of the current span have been decrypted. */
   private doneBytes = 0;
 
   constructor(key: Uint8Array, spans: readonly ChunkSpan[]) {

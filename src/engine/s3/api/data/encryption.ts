@@ -77,14 +77,14 @@ export function wrappingKeyFor(call: S3Call, headers: Headers = call.headers): W
 export const newDataKey = (sealer: WrappingKey | null, random: Random): DataKey | null =>
   sealer && { sealer, key: random(KEY_BYTES) };
 
-/** What a row stores of a data key. */
+/** Wraps (encrypts) an object's data key, for storing in the object's metadata. */
 export const encryptionOf = (data: DataKey | null, random: Random): Encryption | null =>
   data && {
     isCustomer: data.sealer.isCustomer,
     sealedKey: seal(data.sealer.key, DATA_KEY_CONTEXT, data.key, random),
   };
 
-/** The key of stored data. The request must bring a customer key if, and only if, the data has one. */
+/** Unwraps an object's data key. The request must have a customer key exactly if the object was stored with one. */
 export function dataKeyOf(
   call: S3Call,
   encryption: Encryption | null,
@@ -115,7 +115,7 @@ export function dataKeyOf(
   );
 }
 
-/** Refuses a wrong customer key in an operation on an upload that touches no data, and so needs none. */
+/** Verifies a customer key if the request has one. For upload operations that touch no data and need no key. */
 export function checkGivenKey(call: S3Call, encryption: Encryption | null): void {
   if (customerSealer(call, call.headers, SSE) !== null) dataKeyOf(call, encryption, "part");
 }

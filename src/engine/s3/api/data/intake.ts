@@ -1,6 +1,6 @@
 /**
- * Takes one body from its source to the chunk stores, or keeps it if it may be inline. It is encrypted
- * before it leaves the gateway. This runs in a lane, unless the body is small.
+ * Streams one request body to the chunk stores, or buffers it if it is small enough to store in the
+ * metadata. Any encryption happens here. This runs in a worker thread, unless the body is small.
  */
 
 import { joinBytes } from "../../../base/bytes.ts";
@@ -53,7 +53,7 @@ export class BodyIngest {
     this.inlineBytesLeft = plan.inlineBytesMax;
   }
 
-  /** The number of blocks sent. The writer holds the last block back until `finish`. */
+  /** The number of blocks sent to the chunk stores. The last block is sent only by `finish`. */
   get sentBlocks(): number {
     return Math.max(0, Math.ceil(this.sentBytes / this.path.mover.deps.settings.blockBytes) - 1);
   }
@@ -65,7 +65,7 @@ export class BodyIngest {
     return digested;
   }
 
-  /** Returns once the chunk is durable. */
+  /** Completes the upload, and returns once its chunk is durable. */
   async finish(digested: BodyDigests): Promise<IngestedBody> {
     const { held, plan, writer } = this;
     const plain = held.length === 0 ? null : joinBytes(held);

@@ -1,6 +1,6 @@
 /**
- * The jobs that the gateway gives a lane (docs/design/lanes.md), as the lane runs them. Each is plain
- * data, and none of an object's bytes pass through the main thread.
+ * The object data jobs that a worker thread runs for the gateway (docs/design/lanes.md). A job is
+ * described by plain data, so none of an object's bytes pass through the main thread.
  */
 import { joinBytes } from "../../../base/bytes.ts";
 import { forEachTask, toPromise } from "../../../host/task.ts";
@@ -81,7 +81,7 @@ export async function hashSpans(
   return hashAll(openSpans(path, plan), sizes).finally(end);
 }
 
-/** The stored bytes of some spans, joined. */
+/** Reads ranges of chunks into one buffer, without decrypting them. */
 export async function readWhole(
   mover: ChunkMover,
   spans: readonly ChunkSpan[],

@@ -1,6 +1,6 @@
 /**
- * Object data between a request and the chunk stores, or the metadata if it is small. The gateway
- * moves a small body itself, and gives every other one to a lane.
+ * Moves object data between a request and the chunk stores, or the metadata for tiny objects. The main
+ * thread moves small bodies itself, and gives the others to a worker thread.
  */
 
 import { joinBytes } from "../../../base/bytes.ts";
@@ -34,13 +34,13 @@ import type { ReleaseSlot } from "./transfers.ts";
 
 /** The checksum for an object whose client sends none. S3's default costs twenty times as much. */
 const OBJECT_ALGORITHM: Algorithm = "CRC32";
-/** A part gets S3's default checksum, because a completion may name it although the upload declared none. */
+/** The checksum for a part whose client sends none. It is S3's default, which a completion may ask to verify. */
 export const PART_ALGORITHM: Algorithm = "CRC64NVME";
 
 export type ObjectSums = { readonly etag: string; readonly checksum: Checksum | null };
 export type StoredObject = ObjectSums & { readonly size: number; readonly done: CommitResult };
 
-/** At most one of `chunk` and `inline` is given. Only an audited bucket needs `digests`. */
+/** Where an uploaded body is stored: in a `chunk` or `inline`. Only an audited bucket needs `digests`. */
 type Data = { chunk: Chunk | null; inline: Uint8Array | null; digests: Digest[] | null };
 
 type Storing = {
@@ -122,7 +122,7 @@ export function checkQuota(call: S3Call, size: number, freedBytes: (rows: S3Rows
 
 export type ObjectRange = { readonly from: number; readonly to: number };
 
-/** A range of an object. `plan` is null if the main thread is to read it, with `open`. */
+/** A prepared read of an object's range: a `plan` for a worker thread, or if that is null, `open` on this one. */
 export type ObjectRead = { readonly plan: ReadPlan | null; open(): NextPiece };
 
 export function prepareRead(
@@ -148,7 +148,7 @@ export function preparePiecesRead(
   return { plan: isSmallRead(plan) ? null : plan, open: () => openSpans(services, plan) };
 }
 
-/** The body of a response. */
+/** Returns a GET response's body: the bytes of a small read, or else a plan for a worker thread to stream. */
 export async function bodyOf(
   call: S3Call,
   { plan, open }: ObjectRead,

@@ -1,5 +1,6 @@
 /**
- * Reads object data from the chunk stores, and decrypts it. This runs in a lane, unless the range is small.
+ * Reads object data from the chunk stores, and decrypts it. This runs in a worker thread, unless the
+ * range is small.
  */
 
 import { toPromise } from "../../../host/task.ts";

@@ -1,5 +1,6 @@
 /**
- * The requests that the gateway sends a lane for object data, and their results. All are plain data.
+ * The requests that the gateway sends a worker thread for object data, and their results. All are plain
+ * data.
  */
 
 import type { NodeId } from "../../../base/ids.ts";
@@ -9,7 +10,7 @@ import { PartList } from "../../metadata/manifest.ts";
 import type { Checksum, Chunk, Digest } from "../../metadata/schema.ts";
 import type { Algorithm } from "../body/checksums.ts";
 
-/** Up to this size, a body or a range is moved by the main thread, which costs less than a job. */
+/** Up to this size the main thread moves object data itself, which costs less than a job for a worker thread. */
 const SMALL_BODY_BYTES = 64 * 1_024;
 
 /** Whether a body is known to be small. This affects only speed: any thread can read any body. */
@@ -19,14 +20,14 @@ export const isSmallBody = (bytes: number | null): boolean =>
 /** A read of object data. `spans` use plaintext offsets, and `key` is the data key or null. */
 export type ReadPlan = {
   readonly spans: readonly ChunkSpan[];
-  /** The rest of a range over many parts, with the encoded part list. The lane computes its spans. */
+  /** The remainder of a range that covers many parts. The worker thread computes its spans from the part list. */
   readonly rest?: { readonly parts: Uint8Array; readonly from: number; readonly to: number };
   readonly key: Uint8Array | null;
-  /** The nodes that have the first span. Without them, the lane asks the main thread. */
+  /** The nodes that hold the first chunk to read. If absent, the worker thread asks the main thread. */
   readonly firstSources?: readonly NodeId[];
 };
 
-/** The main thread makes at most this many spans for a read. */
+/** The main thread computes at most this many chunk ranges for a read, and leaves the rest to a worker thread. */
 const SPANS_MAX = 64;
 
 export function planRead(
@@ -69,11 +70,11 @@ export type PayloadOptions = {
   readonly hash: string;
   readonly signing: ChunkSigning | null;
   readonly bytesMax: number;
-  /** In CompleteMultipartUpload, a checksum header describes the object and not the body. */
+  /** Whether a checksum header covers the request body. In CompleteMultipartUpload it covers the object. */
   readonly isChecksumOfBody: boolean;
 };
 
-/** What a form's policy and fields ask of its file. */
+/** The size limits and checksums that the file of a browser form upload must meet. */
 export type FileChecks = {
   readonly min: number;
   readonly max: number;
@@ -98,7 +99,7 @@ export type SourcePlan =
 export type IntakePlan = {
   /** The algorithm of the checksum that is stored. */
   readonly algorithm: Algorithm;
-  /** The data key, or null. */
+  /** The key that encrypts the object's data, or null to store it unencrypted. */
   readonly key: Uint8Array | null;
   readonly inlineBytesMax: number;
   readonly wantsDigests: boolean;
@@ -119,23 +120,23 @@ export type IngestedBody = BodyDigests & {
 
 export type ResponseHead = { readonly status: number; readonly headers: Record<string, string> };
 
-/** The lane that has a request's connection. */
+/** The jobs that only the worker thread with a request's connection can run. */
 export type RequestLane = {
   store(source: SourcePlan, plan: IntakePlan, chunk: NewChunk): Promise<IngestedBody>;
   /**
-   * Responds with these spans as the body, and calls `ended` after them. Resolves once their first
-   * piece is read. If that fails, nothing has been sent.
+   * Streams object data as the response's body, and then calls `ended`. Resolves once the first piece
+   * is read. If that read fails, nothing has been sent.
    */
   download(head: ResponseHead, plan: ReadPlan, ended: () => void): Promise<void>;
 };
 
 export type ListRoot = "Delete" | "CompleteMultipartUpload";
 
-/** The texts of an item's elements, by their names. */
+/** One `Object` or `Part` of a request's XML list: the text of each child element, by name. */
 export type ListItem = Readonly<Record<string, string | undefined>>;
 export type LongList = { readonly items: readonly ListItem[]; readonly isQuiet: boolean };
 
-/** Jobs for any lane. */
+/** The jobs that any worker thread can run, since they need no client connection. */
 export type LaneJobs = {
   hash(plan: ReadPlan, sizes: readonly number[]): Promise<Digest[]>;
   /** Parses a long XML list. A string result is its JSON, which is cheaper to pass between threads than objects. */

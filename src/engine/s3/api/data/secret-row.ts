@@ -36,7 +36,7 @@ export function secretRowOf(
   };
 }
 
-/** Decrypts this node's copy of the secret. Returns null without one, as on a node that joined later. */
+/** Decrypts this node's copy of the cluster secret. Null if it has none, as when it joined after the rotation. */
 export function secretFor(row: SecretRow, self: NodeId, seed: Uint8Array): Uint8Array | null {
   const copy = row.copies.find(({ node }) => node === self);
   const shared = copy && x25519(exchangeSecretOf(seed), copy.ephemeral);
@@ -45,7 +45,7 @@ export function secretFor(row: SecretRow, self: NodeId, seed: Uint8Array): Uint8
     : null;
 }
 
-/** Builds the keyring from whichever of the secrets is the row's. Returns null if none is. */
+/** Builds the keyring from the candidate secret whose ID the row names. Returns null if no candidate matches. */
 export function keyringFor(
   row: SecretRow,
   secrets: readonly (Uint8Array | null)[],

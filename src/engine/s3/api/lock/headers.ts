@@ -67,7 +67,7 @@ export function parseLocks(headers: Headers, call: S3Call): Locks {
   return { retention, isHeld: lock === null || hold === "" ? null : hold === "ON" };
 }
 
-/** An upload gets its locks when it begins. A completion that names others must not seem to set them. */
+/** Refuses a multipart completion whose lock headers differ from the locks that the upload was created with. */
 export function checkRepeatedLocks(headers: Headers, { retention, isHeld }: Locks): void {
   const given = retentionIn(headers, 0);
   const isSame = given?.mode === retention?.mode && given?.untilMs === retention?.untilMs;
@@ -75,7 +75,7 @@ export function checkRepeatedLocks(headers: Headers, { retention, isHeld }: Lock
     throw new S3Error("InvalidRequest", "The locks of an upload are set when it is created.");
 }
 
-/** What a write with these headers needs besides PutObject. */
+/** Returns the permissions, besides PutObject, that a write needs because of its Object Lock headers. */
 export function lockActionsOf(headers: Headers): Action[] {
   const actions: Action[] = [];
   if (headers.get(MODE_HEADER)) actions.push("PutObjectRetention");

@@ -81,7 +81,7 @@ export function attributesIn(call: S3Call, headers = call.headers): Attributes {
   };
 }
 
-/** Strips an ETag's quotes. A text that is too long for one is shortened, and still matches nothing. */
+/** Strips an ETag's quotes. Overlong input is truncated, to a length that still matches no ETag. */
 export const unquoted = (etag: string): string =>
   etag
     .trim()

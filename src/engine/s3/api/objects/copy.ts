@@ -72,7 +72,7 @@ function openSource(call: S3Call): Original {
   };
 }
 
-/** Runs `copy` on the source, and again on its successor if the leader finds it replaced. */
+/** Runs `copy` on the source object, and retries with the new version if the source is replaced meanwhile. */
 async function fromSource(
   call: S3Call,
   sealer: WrappingKey | null,
@@ -165,7 +165,8 @@ function copyObject(call: S3Call): Promise<S3Response> {
       agreedMs: null,
     } as const;
     const isUpgraded = await call.isUpgraded();
-    // A checksum that is asked for is of the whole object, and not of its parts.
+    // A requested checksum must cover the whole object, so the source's per-part checksum cannot be
+    // reused.
     const isComposite = version.checksum !== null && checksumType(version.checksum) === "COMPOSITE";
     const isShared =
       isUpgraded &&
@@ -189,7 +190,8 @@ function copyObject(call: S3Call): Promise<S3Response> {
       setEncryptionHeaders(call, sealer);
       return objectResult(version, done);
     }
-    // Before the upgrade, only an ETag can guard a copy onto itself.
+    // Until the metadata format is upgraded, only an ETag condition can guard a copy of an object onto
+    // itself.
     const ifMatch =
       source === null && isTarget ? guardOf(conditions.ifMatch, version.etag) : conditions.ifMatch;
     checkQuotaFor(call, key, version.size);

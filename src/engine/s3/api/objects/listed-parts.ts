@@ -91,7 +91,7 @@ export function etagOf(parts: readonly S3Part[]): string {
   return `${Bun.MD5.hash(digests, "hex")}-${parts.length}`;
 }
 
-/** An upload without a declared algorithm still gets a checksum if its parts share a CRC. */
+/** Computes a multipart object's checksum. Without a declared algorithm, all parts must have the same CRC type. */
 export async function objectChecksum(
   call: S3Call,
   upload: Upload,

@@ -52,7 +52,7 @@ export function partNumberOf(text: string | undefined): number | null {
   return number;
 }
 
-/** Throws if there is no such version, or if it is a delete marker. */
+/** Looks up an object version. Throws if it does not exist or is a delete marker. */
 function findObject(call: S3Call, bucket: Bucket, key: string, id: string | null): Found {
   return call.read((rows) => {
     const found = findVersion(rows, bucket, key, id);

@@ -31,9 +31,9 @@ import {
 } from "./attributes.ts";
 import { checkVersionId } from "./object-read.ts";
 
-/** The limit on the total length of a command's keys, since the leader evaluates a command in one step. */
+/** The limit on the total length of the object keys in one delete command, which blocks the leader as it runs. */
 const COMMAND_KEYS_LENGTH_MAX = 8 * 1_024;
-/** A result above this length is copied to its lane in a later event-loop iteration. */
+/** A DeleteObjects response above this size goes to the worker thread in a later event-loop iteration. */
 const LONG_RESULT_LENGTH = 1_024 * 1_024;
 
 /** The body of a PutObject or UploadPart. */

@@ -84,7 +84,7 @@ function conditionsOf(policy: string, nowMs: number): readonly unknown[] {
   return conditions;
 }
 
-/** Returns the sizes that the policy allows for the file. */
+/** Checks a form's fields against its POST policy, and returns the file sizes that the policy allows. */
 function checkPolicy(fields: Fields, nowMs: number): Sizes {
   let sizes: Sizes = { min: 0, max: BODY_BYTES_MAX };
   if (!fields.has("policy")) return sizes;
@@ -119,7 +119,7 @@ function checkPolicy(fields: Fields, nowMs: number): Sizes {
   return sizes;
 }
 
-/** The fields as the headers of the equivalent PUT. */
+/** Converts a form's fields into the headers of the equivalent PUT. */
 function headersOf(fields: Fields): Map<string, string> {
   const headers = new Map<string, string>();
   for (const [name, value] of fields) {

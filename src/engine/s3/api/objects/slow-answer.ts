@@ -11,7 +11,7 @@ import { setEncryptionHeaders } from "../data/encryption.ts";
 const SILENT_MS = 15_000;
 const BLANK_MS = 5_000;
 
-/** Keeps the client waiting until disposed. The body must have been read. `sealer` is the stored data's encryption. */
+/** Sends keep-alive spaces until disposed. Read the request body first. `sealer` gives the encryption headers. */
 export function keepWaiting(
   call: S3Call,
   sealer: Parameters<typeof setEncryptionHeaders>[1],

@@ -44,14 +44,14 @@ const HOLD_COUNT_MAX = 64;
 const SWEEP_PAUSE_MS = 20;
 
 /**
- * The state of a stored copy. It is `live` if the chunk's row lists this node, and `pending` if a
- * command could still make it so. The others are garbage: a `dead` chunk has no row and can never
- * get one, and a `surplus` copy is of a chunk with enough other holders.
+ * The state of this node's copy of a chunk. It is `live` if the chunk's row lists this node, and
+ * `pending` if a command could still make it so. The others are garbage: a `dead` chunk has no row and
+ * can never get one, and a `surplus` copy is of a chunk with enough other holders.
  */
 export type ChunkState = "live" | "pending" | "dead" | "surplus";
 
 type Tally = { chunks: number; bytes: number };
-/** Garbage is `waiting` during its grace period or a backup, and `held` after a recovery. */
+/** The chunks that a collection saw. Garbage is `waiting` in its grace period or a backup, `held` after a recovery. */
 export type CollectReport = Record<"live" | "pending" | "waiting" | "held" | "deleted", Tally>;
 
 export type CollectOptions = {
@@ -67,11 +67,11 @@ export function emptyCollect(): CollectReport {
 
 const tally = struct({ chunks: u53, bytes: u53 });
 const collectorRow = record("collector", {
-  /** A digest of the disks, recovery hold and format at the last sweep's start. Empty forces a sweep. */
+  /** A digest of the disks, recovery state and format at the last sweep. If it changes or is empty, a sweep runs. */
   basis: text(16),
-  /** The sweep that has not ended, and what it has counted before `from`. */
+  /** The unfinished sweep of the disks, if any: where it resumes, and its counts so far. */
   sweep: nullable(struct({ from: text(32), stored: tally, held: tally })),
-  /** All copies: what the last sweep counted, with those that have come and gone since. */
+  /** The total of this node's stored chunks: the last sweep's count, adjusted for later writes and deletions. */
   stored: tally,
   held: tally, // the garbage that the last sweep kept because of a recovery
 });
@@ -89,17 +89,17 @@ const keptIn = ({ live, pending, waiting, held }: CollectReport): Tally =>
 type Candidate = { readonly id: ChunkId; readonly sinceMs: number | null };
 
 export class ChunkCollector {
-  /** Whether the last pass kept a copy only because this node had not fenced its own commands. */
+  /** Whether the last collection kept a surplus copy because a command of this node might still list it as a holder. */
   wantsFence = false;
   private readonly deps: S3Deps;
   private readonly repairer: Repairer;
   private readonly store: ChunkStore;
   private readonly queue: GarbageQueue;
   private readonly saved: SavedCursor<CollectorRow>; // the state that survives a restart
-  /** The `sinceMs` of stored chunks that are not live. */
+  /** The stored chunks that are not live, each with the time when it was first seen as garbage, or null. */
   private readonly watched = new Map<ChunkId, number | null>();
-  private diskChanges = 0; // `ports.diskChanges()` at the last round
-  /** The holds of the running backups, by their IDs. Each keeps what became garbage from `sinceMs` on. */
+  private diskChanges = 0; // `deps.diskChanges()` at the last round
+  /** The running backups, by ID. Each keeps the chunks that became garbage from `sinceMs` on from being deleted. */
   private readonly holds = new Map<
     string,
     { readonly sinceMs: number; readonly untilMs: number }
@@ -114,12 +114,12 @@ export class ChunkCollector {
     this.saved = new SavedCursor<CollectorRow>(deps, "s3/collector", collectorRow, blank);
   }
 
-  /** The size of all copies. It is exact after a sweep, but each restart loses the last minutes' count. */
+  /** The total size of this node's chunks. It is exact after a sweep; a restart loses the last minutes' changes. */
   get storedBytes(): number {
     return this.saved.value.stored.bytes;
   }
 
-  /** Keeps the chunks that are not yet known to be garbage, until `forMs` after the last call. */
+  /** Protects every chunk that is not garbage yet from deletion, for a backup. Renew it within `forMs`. */
   hold(id: string, forMs: number): void {
     const nowMs = this.deps.monotonicMs();
     this.endHolds();
@@ -151,7 +151,7 @@ export class ChunkCollector {
     return "pending";
   }
 
-  /** Watches the new chunks that are not live. */
+  /** Adds the newly stored chunks to `watched`, unless the metadata already lists this node as their holder. */
   *watchSealed(): Task {
     const { deps, saved } = this;
     const sealed = yield* this.store.takeSealed();
@@ -167,12 +167,12 @@ export class ChunkCollector {
     }
   }
 
-  /** Makes the next round begin with a sweep. */
+  /** Makes the next collection begin with a sweep, which lists every chunk on the disks. */
   *sweepSoon(): Task {
     yield* this.saved.save({ basis: "" });
   }
 
-  /** A sweep at full speed, for the operator. */
+  /** Lists every stored chunk and deletes the garbage, without throttling, for `cairn s3 gc`. */
   *pass(report: CollectReport, options: CollectOptions): Task {
     this.wantsFence = false;
     if (!options.isDryRun) yield* this.discardDrafts();
@@ -301,7 +301,7 @@ export class ChunkCollector {
       const bytes = sizes[at] ?? 0;
       const sinceMs = each.sinceMs ?? nowMs;
       const isHeld = versionOf(bootOf(id)) < heldBelow;
-      // An empty file, or a damaged row, serves no download.
+      // An empty file or a damaged row needs no grace period, since no download can be using it.
       const isDue = bytes === 0 || this.isDue(sinceMs, options);
       const fate = state === "pending" ? state : isHeld ? "held" : isDue ? "deleted" : "waiting";
       const isDeleted = fate === "deleted" && !options.isDryRun;

@@ -6,7 +6,7 @@
 import { daysAfter, type LifecycleRule } from "../../metadata/lifecycle.ts";
 import { changeDigest } from "../deps.ts";
 
-/** The pause for each version that a scan kept. Up to 60,000 versions, it ends before the next round. */
+/** The pause after a lifecycle scan, per version that it kept. Buckets of up to 60,000 versions skip no round. */
 const REST_MS_EACH = 10;
 
 type Ruled = { readonly id: number; readonly rules: readonly LifecycleRule[] };

@@ -40,12 +40,12 @@ import { commit, type S3Deps, scanPages } from "../deps.ts";
 import { ExpiryThrottle } from "./expiry-throttle.ts";
 
 const PAGE_VERSIONS = 256;
-/** The pause between `drop-manifest` commands, so that nodes do not write the rows of many at once. */
+/** The pause between the commands that free a deleted upload's chunks, which spreads out the nodes' writes. */
 const SWEEP_PAUSE_MS = 10;
 
 export type ExpiryReport = { versions: number; uploads: number };
 type Ruled = Bucket & { readonly name: string; readonly rules: readonly LifecycleRule[] };
-/** The versions of one key that a scan has passed. */
+/** What a lifecycle scan has seen of the current key's newer versions: their count, and the last one's date. */
 type Newer = { key: string; noncurrentCount: number; modifiedMs: number };
 
 export function* runExpiry(
@@ -127,7 +127,7 @@ function* passedMs(deps: S3Deps, clock: AgreedClock): Task<number> {
   }
 }
 
-/** Returns a lower bound for dates in a bucket: its creation. An older release's leader may have a slow clock. */
+/** Returns a bucket's creation time, as a floor for object dates that a leader with a slow clock may have set. */
 const earliestIn = (bucket: Bucket | undefined, nowMs: number): number =>
   bucket === undefined || bucket.createdMs > nowMs ? 0 : bucket.createdMs;
 
@@ -143,7 +143,8 @@ function* sweepParts(deps: S3Deps, isClosed: (upload: number) => boolean): Task<
     if (first === null) return;
     const upload = keyParts.number(first.key);
     if (isClosed(upload)) yield* sweep(deps, upload);
-    // A leader of an older release removes nothing.
+    // Skip to the next upload if the row remains: the upload is open, or an older leader removed
+    // nothing.
     if (deps.read((rows) => rows.has(first.key))) from = rowKeys.partsOf(upload + 1);
     if (count % PAGE_VERSIONS === 0) yield* sleep(deps, 1, "scan");
   }

@@ -20,16 +20,16 @@ import type { ChunkStore } from "../storage/store.ts";
 
 /** The bytes of rows that are read in one turn of the event loop. */
 const PAGE_BYTES = 16 * 1_024;
-/** A restart repeats at most this many pages. */
+/** The queue position is committed after this many pages, so a restart repeats no more than that. */
 const PAGES_PER_REPORT = 256;
 
-/** A chunk of the queue, and when this process first knew of its row. */
+/** A chunk in the garbage queue, with its row's position and the time when this process first saw that row. */
 export type QueuedGarbage = Chunk & { readonly stamp: number; readonly sinceMs: number };
 
 export class GarbageQueue {
   private readonly deps: S3Deps;
   private readonly store: ChunkStore;
-  /** When each round began, and the version that the replica had. No clock of another node is used. */
+  /** The local time and metadata version at each collection's start. They date queue rows without other clocks. */
   private rounds: { readonly version: number; readonly atMs: number }[] = [];
 
   constructor(deps: S3Deps, store: ChunkStore) {
@@ -37,7 +37,7 @@ export class GarbageQueue {
     this.store = store;
   }
 
-  /** Whether rows were erased that this node has not read. */
+  /** Whether rows of the garbage queue were erased before this node read them. */
   get hasGap(): boolean {
     return this.deps.read((rows) => collectedBelow(rows, this.deps.self) < erasedBelow(rows));
   }
@@ -78,7 +78,7 @@ export class GarbageQueue {
       .map((chunk) => ({ ...chunk, stamp, sinceMs: round.atMs }));
   }
 
-  /** Syncs the removals and commits the position. Each command also erases rows that all nodes have read. */
+  /** Makes the deletions durable, and commits this node's queue position, which erases rows that all have read. */
   private *report(below: number): Task {
     const { deps } = this;
     const isNew = (): boolean => deps.read((rows) => below > collectedBelow(rows, deps.self));

@@ -16,7 +16,7 @@ import type { ChunkStore } from "../storage/store.ts";
 
 const LANDMARK_COUNT = 16;
 const PLACE_COUNT_MAX = 1_024;
-/** After a search, the node pauses for this multiple of the search's duration. */
+/** After searching for canary chunks, the node pauses for this multiple of the search's duration. */
 const REST_FACTOR = 100;
 
 const landmarksRow = record("landmarks of chunks", {

@@ -28,7 +28,7 @@ import { CanaryChunks } from "./canaries.ts";
 import { emptyRepair, RETRY_MS, type Repairer, type RepairReport } from "./repair.ts";
 
 const SAMPLE_MS = 600_000;
-/** The check after a start counts as a refill once it has taken this long: it may be resuming one. */
+/** The start-up check for missing chunks is reported as a refill after this long, since it may be resuming one. */
 const CHECK_MS_MAX = 10_000;
 
 const checkRow = record("check of chunks", {
@@ -48,7 +48,7 @@ type Running = {
   readonly sinceMs: number;
   /** The chunk rows that this run has checked. */
   passedCount: number;
-  /** The rows before this run's starting point, and all rows. It is null until they are counted. */
+  /** The number of chunk rows before this check's starting point, and in all. Null until they are counted. */
   counts: { readonly before: number; readonly all: number } | null;
 };
 
@@ -73,8 +73,8 @@ export class CopyCheck {
   /** Whether a missing copy was found that no running check will reach. */
   private hasSeenLoss = false;
   /**
-   * A second check, from these commit floors on. A chunk that a lost disk had acknowledged may get
-   * its row only after the first check has passed it.
+   * A delayed second check of the chunk IDs from `floors` on. A chunk that a lost disk had acknowledged
+   * may be committed only after the first check has passed its ID.
    */
   private late: { readonly floors: readonly ChunkId[]; readonly dueMs: number } | null = null;
 
@@ -177,7 +177,7 @@ export class CopyCheck {
     this.goneSeen = gone;
   }
 
-  /** Whether this chunk is outside the remaining range of any running disk check. */
+  /** Whether no running disk check will still reach this chunk. */
   private isPassed({ id }: Chunk): boolean {
     const { pass } = this.saved.value;
     return pass?.looksAtDisks !== true || id < pass.from;

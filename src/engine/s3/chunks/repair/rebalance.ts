@@ -52,7 +52,7 @@ type Parts = {
 };
 
 export class Rebalancer {
-  /** The newest survey, or null without zones. `facts` are all that its result depends on. */
+  /** The latest count of how chunks are spread over zones, or null without zones. `facts` has its inputs. */
   lastSurvey: (ZoneSurvey & { layout: string; facts: string; dueMs: number }) | null = null;
   private readonly parts: Parts;
   private readonly saved: SavedCursor<BalanceRow>;
@@ -66,7 +66,7 @@ export class Rebalancer {
     });
   }
 
-  /** The survey's `confined` counts, or null until one has run with the present members and zones. */
+  /** Per zone, the chunks with no reachable copy outside it. Null until counted with the current members. */
   get confined(): ReadonlyMap<string, number> | null {
     if (!this.parts.deps.read(isS3Used)) return new Map();
     return this.lastSurvey?.layout === this.layout() ? this.lastSurvey.confined : null;
@@ -95,7 +95,7 @@ export class Rebalancer {
     this.lastSurvey = { ...survey, layout, facts, dueMs };
   }
 
-  /** Runs when the layout has changed, when a survey asks for it, and after each scheduled scrub. */
+  /** Moves this node's share of chunks here: after a topology change or a scrub, or to spread them over zones. */
   *run(): Task {
     const { saved, rest } = this;
     const { deps, placement } = this.parts;
@@ -185,7 +185,7 @@ function* surveyZones({ deps, placement }: Pick<Parts, "deps" | "placement">): T
   return survey;
 }
 
-/** The chunks that are listed on one node. */
+/** Counts of the chunks that one node holds, which show whether the node can be removed. */
 export type HolderCensus = {
   chunks: number;
   bytes: number;

@@ -20,20 +20,20 @@ import type { Placement } from "../placement.ts";
 import type { ChunkStore } from "../storage/store.ts";
 import type { ChunkMover } from "../transfer/mover.ts";
 
-/** Chunks that are copied at the same time: while clients move data through this node, and otherwise. */
+/** How many chunks a repair copies at once: `busy` while clients move data through this node, else `idle`. */
 const COPY_WIDTH = { busy: 8, idle: 32 };
 const READ_WIDTH = 8;
-/** `placed` commands that are sent together. The leader commits them in a version or two. */
+/** How many commands that register new copies are sent at once. The leader commits them in a batch or two. */
 const LIST_WIDTH = 64;
 /** The most failed copies that are tracked. A check finds the others again once the list has shrunk. */
 const UNRESTORED_MAX = 10_000;
 export const RETRY_MS = 30_000;
 
 export type RepairReport = {
-  /** Chunks that this node is listed for, and their size. */
+  /** The number of checked chunks that this node should hold. */
   chunks: number;
   bytes: number;
-  /** This node's copies that were damaged or missing, and how many of them were replaced. */
+  /** The number of this node's copies that were found damaged or missing. */
   damaged: number;
   repaired: number;
   /** The copies that this node added to chunks with too few. */
@@ -51,7 +51,7 @@ export const emptyRepair = (): RepairReport => ({
   failed: 0,
 });
 
-/** A failed copy. `isLost` says that no holder has an intact one. */
+/** A failed attempt to copy a chunk here. `isLost` means that no holder has an intact copy. */
 type Failure = { readonly isLost: boolean; readonly triedMs: number };
 /** Marks a new copy as replacing a holder: `lacking`, which has lost its copy, or else a misplaced holder. */
 type Move = { readonly lacking?: NodeId };
@@ -67,7 +67,7 @@ type Parts = {
 export class Repairer {
   /** Held while chunks are copied or deleted, so that the collector never races a copy. */
   readonly lock = new TaskMutex();
-  /** A callback for a missing copy that a reader or the scrubber meets, and this node did not know of. */
+  /** Called when a reader or the scrubber finds a copy missing that this node did not know to be missing. */
   onMissing: (chunk: Chunk) => void = () => {};
   private readonly deps: S3Deps;
   private readonly placement: Placement;
@@ -77,9 +77,9 @@ export class Repairer {
   /** Copies that this node should have and could not make. `retryFailures` takes them in turn. */
   private readonly unrestored = new Map<ChunkId, Failure>();
   private hasOverflowed = false; // a failure did not fit into `unrestored`
-  /** The passes that are running. They find the other missing copies themselves. */
+  /** The number of full repair passes in progress. While one runs, a missing copy need not trigger another. */
   private passCount = 0;
-  /** The guard of this process's newest `placed` command: a fresh chunk ID, which the floor fences. */
+  /** The fencing token of this process's latest `placed` command: a chunk ID that the commit floor can void. */
   private lastGuard: ChunkId | null = null;
 
   constructor({ deps, placement, sessions, store, mover }: Parts) {
@@ -100,12 +100,12 @@ export class Repairer {
     return this.lastGuard !== null && isAboveFloor(rows, this.lastGuard);
   }
 
-  /** The chunks that this node failed to copy: those that are lost, or else the others. */
+  /** Returns the chunks that this node failed to copy: with `isLost`, those with no intact copy; else the rest. */
   failures(isLost: boolean): ChunkId[] {
     return [...this.unrestored].filter(([, each]) => each.isLost === isLost).map(([id]) => id);
   }
 
-  /** Returns true once after an overflow of `unrestored`, when half of it is free again. */
+  /** Returns true, once, when the list of failed copies has overflowed and is half empty again. */
   takeOverflow(): boolean {
     const isDue = this.hasOverflowed && this.unrestored.size <= UNRESTORED_MAX / 2;
     if (isDue) this.hasOverflowed = false;
@@ -153,7 +153,7 @@ export class Repairer {
     return this.chunksOf(lacking.map(({ id }) => id)).filter(isOwn);
   }
 
-  /** Walks all chunks, or those that are listed on one node. */
+  /** Checks and repairs all chunks, or only those that `node` holds. */
   *pass(report: RepairReport, depth: CheckDepth, node?: NodeId): Task {
     const isChosen = ({ holders }: Chunk): boolean => node === undefined || holders.includes(node);
     this.passCount++;
@@ -164,7 +164,7 @@ export class Repairer {
     }
   }
 
-  /** Copies the chunks that lack a copy here. With `depth`, also replaces this node's bad copies. */
+  /** Adds a local copy to each under-replicated chunk that belongs here. `depth` also checks existing copies. */
   *visit(
     chunks: readonly Chunk[],
     report: RepairReport,
@@ -191,7 +191,7 @@ export class Repairer {
     return now.every(({ holders }) => holders.includes(this.deps.self));
   }
 
-  /** The chunks that still have a row. */
+  /** Looks up chunks in the metadata. Deleted chunks are omitted, and their recorded failures are forgotten. */
   chunksOf(ids: readonly ChunkId[]): Chunk[] {
     const chunks =
       ids.length === 0 ? [] : this.deps.read((rows) => ids.map((id) => chunkAt(rows, id)));
@@ -199,7 +199,7 @@ export class Repairer {
     return chunks.filter((chunk) => chunk !== null);
   }
 
-  /** Takes over a chunk from a holder that reported it for lack of space to restore its own copy. */
+  /** Takes over a chunk from a holder that has lost its copy and has no space to restore it. */
   private *replaceFullHolder(id: ChunkId, report: RepairReport): Task {
     const { deps } = this;
     const [chunk] = this.chunksOf([id]);
@@ -254,7 +254,7 @@ export class Repairer {
     return placement.order(id, holders).slice(0, lacking).includes(deps.self);
   }
 
-  /** Makes durable copies here, and then lists the new ones in their rows. The caller holds the lock. */
+  /** Copies chunks here durably, and then registers this node as their holder. The caller holds the lock. */
   private *restore(wanted: readonly Chunk[], report: RepairReport, move: Move | null): Task {
     const isOwn = ({ holders }: Chunk): boolean => holders.includes(this.deps.self);
     const bad = new Set(wanted.filter(isOwn).map(({ id }) => id));
@@ -309,7 +309,7 @@ export class Repairer {
       return;
     }
     this.unrestored.set(id, { isLost, triedMs: this.deps.monotonicMs() });
-    // An under-replicated chunk needs no marker file: its `owed` row outlasts this process.
+    // An under-replicated chunk needs no marker file, since the metadata records it across restarts.
     if (isNew && !this.deps.read((rows) => rows.has(rowKeys.owed(id)) && !this.isListed(rows, id)))
       yield* this.store.lane.call("markDamaged", id);
   }

@@ -10,7 +10,7 @@ import { scanChunks } from "../chunk-rows.ts";
 import { catchUp, type S3Deps } from "../deps.ts";
 import { emptyRepair, type Repairer } from "./repair.ts";
 
-/** Each stream reads 16 MiB/s. The scrubber has enough of them to end within half its period. */
+/** The read rate of one scrub stream, 16 MiB/s. The scrubber runs enough streams to finish in half its period. */
 const STREAM_BYTES_PER_MS = 16_777;
 const STREAM_COUNT_MAX = 64;
 
@@ -28,7 +28,7 @@ export class ChunkScrubber {
     this.schedule = new ScrubSchedule(deps, "chunks", deps.settings.scrubPeriodMs);
   }
 
-  /** Reads the copies if that is due, and then runs `afterwards`, which a restart may repeat. */
+  /** Scrubs this node's chunks if a scrub is due, and then runs `afterwards`, which a restart may repeat. */
   *run(storedBytes: () => number, afterwards: () => Task): Task {
     const { deps, repairer, schedule } = this;
     const position = yield* schedule.due();

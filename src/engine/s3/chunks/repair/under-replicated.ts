@@ -23,7 +23,7 @@ export class UnderReplicated {
   /** Whether this node has tried to make every copy that it missed before its start. */
   hasCaughtUp = false;
   private readonly parts: Parts;
-  /** The key at which the round goes on, or null between two rounds. */
+  /** The key at which the scan of under-replicated chunks continues, or null between scans. */
   private from: Uint8Array | null = null;
   private isUnthrottled = false; // this round runs at full speed
   /** The placement state and metadata version at the last round's start. A null version forces another round. */

@@ -32,7 +32,7 @@ export class ChunkDisks {
     this.follow();
   }
 
-  /** Removes what the last process left unsealed. A separate data disk comes without drafts. */
+  /** Deletes the unfinished chunk files of the last process. Separate data disks are already clean. */
   removeDrafts(): void {
     for (const { disk, chunks } of this.all) if (!disk.isApart) chunks.removeDrafts();
   }
@@ -50,7 +50,7 @@ export class ChunkDisks {
     for (const each of this.all) attempt(each, undefined, (chunks) => chunks.unmarkDamaged(id));
   }
 
-  /** Starts a draft on the best disk. `bytes` is the chunk's stored size, if known. Throws CHUNK_FULL. */
+  /** Starts a temporary chunk file on the best disk. `bytes` is its final size, if known. Throws CHUNK_FULL. */
   stage(id: ChunkId, bytes = 0): ChunkDraft {
     const order = this.orderOf(id).filter(
       ({ disk, chunks }) => disk.takesNew && chunks.freeSpace.hasFile(),
@@ -97,7 +97,7 @@ export class ChunkDisks {
     return this.fromAll((chunks) => chunks.shards());
   }
 
-  /** The chunks in this folder of any disk, and those that are on two disks or on one that is being emptied. */
+  /** Lists the chunks in one shard folder of all disks. `misplaced` ones are duplicated or on a disk being emptied. */
   *list(shard: string): Task<Record<"all" | "misplaced", ChunkId[]>> {
     const [all, misplaced] = [new Set<ChunkId>(), new Set<ChunkId>()];
     for (const each of this.all) {
@@ -112,7 +112,7 @@ export class ChunkDisks {
     return { all: [...all], misplaced: [...misplaced] };
   }
 
-  /** Up to `count` chunks in this folder of one disk. */
+  /** Returns up to `count` chunk IDs from one shard folder of the named disk. */
   *someOn(name: string, shard: string, count: number): Task<ChunkId[]> {
     const each = this.all.find(({ disk }) => disk.name === name);
     if (each === undefined) return [];
@@ -133,7 +133,7 @@ export class ChunkDisks {
     for (const each of this.all) yield* removeFrom(each, ids);
   }
 
-  /** Removes the chunk from the other disks, but only while `kept` is in use and has another file of it. */
+  /** Deletes a chunk's files from all disks but `kept`, provided that `kept` is in use and has its own file. */
   *removeDuplicates(id: ChunkId, kept: DiskChunks): Task {
     for (const each of this.all) {
       if (each.chunks === kept || kept.isLost) continue;
@@ -187,7 +187,7 @@ function* removeFrom({ disk, chunks }: ChunkDisk, ids: readonly ChunkId[]): Task
 const bytesOn = (each: ChunkDisk, id: ChunkId): number =>
   attempt(each, 0, (chunks) => chunks.bytesOf(id));
 
-/** Runs `work` on a disk. A separate data disk that fails is taken out of use, and gives `absent`. */
+/** Runs `work` on a disk. If a separate data disk fails, it is taken out of use and `absent` is returned. */
 function attempt<T>({ disk, chunks }: ChunkDisk, absent: T, work: (chunks: DiskChunks) => T): T {
   try {
     return chunks.isLost ? absent : work(chunks);

@@ -15,7 +15,7 @@ import { BlockPool } from "../transfer/block-pool.ts";
 import { type Seal, SealGroups } from "./seal-groups.ts";
 import { ChunkSpace, diskFull } from "./space.ts";
 
-/** The folder of the chunks in the node's directory. The next three are inside it. */
+/** The folder for chunk files in the node's directory. */
 export const CHUNKS_FOLDER = "chunks";
 export const SEALED_FOLDER = "v1";
 export const DRAFTS_FOLDER = "tmp";
@@ -25,7 +25,7 @@ export const SYNC_EVERY_BLOCKS = 128;
 
 export type ChunkDeps = Pick<S3Deps, "files" | "halt" | "monotonicMs" | "timer"> & {
   readonly settings: Pick<S3Deps["settings"], "blockBytes">;
-  /** Whether the disk can be lost while the node runs. */
+  /** Whether this is a separate data disk, which can fail while the node keeps running. */
   readonly isApart?: boolean;
 };
 
@@ -51,12 +51,12 @@ export class DiskChunks {
   readonly groups: SealGroups;
   readonly freeSpace: ChunkSpace;
   readonly spare: BlockPool;
-  /** The file name suffix that distinguishes this lane's drafts. */
+  /** The suffix of this worker thread's temporary files, which keeps their names distinct from other threads'. */
   private readonly suffix: string;
   private draftCount = 0;
-  /** The work that `abandon` ends. */
+  /** The disk operations in flight, which `abandon` rejects when the disk is lost. */
   private readonly open = new Set<Future<unknown>>();
-  /** The folders from which chunks were removed, with `removedCount` at the last removal. */
+  /** The folders with deletions that are not synced yet, each with `removedCount` at its last deletion. */
   private readonly unsynced = new Map<string, number>();
   private removedCount = 0;
   isLost = false; // the disk is out of use
@@ -90,19 +90,19 @@ export class DiskChunks {
     }
   }
 
-  /** Removes what the last process left unsealed. */
+  /** Deletes the unfinished chunk files that the last process left. */
   removeDrafts(): void {
     const { files } = this.deps;
     for (const name of files.list(DRAFTS_FOLDER).filter(isDraftName))
       files.remove(`${DRAFTS_FOLDER}/${name}`);
   }
 
-  /** The chunks that `markDamaged` has named, in any process. */
+  /** Lists the chunks that have a damage marker file, from this process or an earlier one. */
   markedDamaged(): ChunkId[] {
     return this.deps.files.list(DAMAGED_FOLDER).filter(isChunkId);
   }
 
-  /** Creates a marker file, whose name alone counts. If that fails, the next scrub finds the damage. */
+  /** Records a chunk as damaged, in a marker file. If that fails, the next scrub finds the damage again. */
   *markDamaged(id: ChunkId): Task {
     const { files } = this.deps;
     const path = `${DAMAGED_FOLDER}/${id}`;
@@ -159,7 +159,7 @@ export class DiskChunks {
     return yield* this.unlessLost(this.deps.files.listLater(`${SEALED_FOLDER}/${shard}`));
   }
 
-  /** Makes a chunk that was found here durable. Its writer may have died right after the rename. */
+  /** Syncs the name of an existing chunk file, whose writer may have died right after renaming it. */
   *adopt(id: ChunkId): Task {
     yield* this.unlessLost(this.deps.files.syncNames(parentFolder(chunkPath(id))));
   }
@@ -262,7 +262,7 @@ export class ChunkDraft implements Seal {
     const { chunks, path } = this;
     const { files } = chunks.deps;
     chunks.freeSpace.take(block.length);
-    // The write would create the file again, without its earlier blocks.
+    // The temporary file was deleted. Writing would recreate it without its earlier blocks.
     if (this.hasData && files.size(path) === 0)
       throw new EngineError("UNAVAILABLE", `${path} was removed`);
     if (!(yield* files.write(path, index * chunks.stride, block))) throw diskFull();

@@ -16,7 +16,7 @@ import { disksDigest, type S3Deps } from "../deps.ts";
 import { RETRY_MS } from "../repair/repair.ts";
 import type { ChunkStore } from "./store.ts";
 
-/** Chunks that move at the same time, while the repair and the collector wait. */
+/** How many chunks move between disks at once. Repair and garbage collection wait for each such batch. */
 const WIDTH = { files: 4, rows: 32 };
 
 /** The stored digest of the disks on which the last pass found no misplaced chunk. */
@@ -51,7 +51,7 @@ export class DiskMigrator {
     yield* this.settleFiles();
   }
 
-  /** Runs after the disks have changed, until a repeated pass finds nothing to do. */
+  /** Moves misplaced chunk files after the disks have changed, until a repeated pass finds none. */
   private *settleFiles(): Task {
     const { deps, saved, tried } = this;
     const changes = deps.diskChanges();

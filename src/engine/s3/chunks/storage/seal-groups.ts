@@ -5,18 +5,18 @@
 import type { Host } from "../../../host/host.ts";
 import { Future, spawn, type Task, whenAll } from "../../../host/task.ts";
 
-/** The smallest group. Fewer chunks are sealed sooner one by one. */
+/** The fewest chunks that share their syncs. For fewer, separate syncs are faster. */
 export const GROUP_COUNT_MIN = 4;
-/** A group of this size waits for no more. */
+/** Once this many chunks wait for a shared sync, it starts without waiting for more. */
 export const GROUP_COUNT_FULL = 8;
-/** The full size of a group that has only background copies, for which no client waits. */
+/** How many repair copies are collected for a shared sync. No client waits for them, so the group is larger. */
 const COPIES_COUNT_FULL = 32;
 /** The longest wait for other chunks. It is well below the time after which a writer drops a store. */
 export const GROUP_WAIT_MS = 100;
-/** A draft that is older than this is long or slow, and no group waits for it. */
+/** A shared sync does not wait for a chunk whose upload has already taken this long. */
 export const DRAFT_AGE_MS_MAX = 250;
 
-/** The steps that seal a chunk, in order. A group replaces the two syncs. */
+/** The steps that make a chunk file durable, in order. Group commit replaces the two syncs with shared ones. */
 export type Seal = {
   readonly isCopy?: boolean;
   syncContent(): Task;
@@ -29,7 +29,7 @@ type Member = { readonly seal: Seal; readonly turn: Future<Future<void>> };
 
 export class SealGroups {
   private readonly deps: GroupDeps;
-  /** When each draft that may still join began, oldest first. */
+  /** The start time of each unfinished chunk that may still join a shared sync, oldest first. */
   private readonly expected = new Map<Seal, number>();
   private waiting: Member[] = []; // the complete drafts that form the next group
   private cancelTimer: (() => void) | null = null;
@@ -38,7 +38,7 @@ export class SealGroups {
     this.deps = deps;
   }
 
-  /** Announces a draft that may join a group. `seal` or `forget` must follow. */
+  /** Announces a chunk being written, so that a shared sync may wait for it. `seal` or `forget` must follow. */
   expect(draft: Seal): void {
     this.expected.set(draft, this.deps.monotonicMs());
   }

@@ -25,7 +25,7 @@ export class SmallChunks {
     return this.rows.get(Uint8Array.fromHex(id)) ?? null;
   }
 
-  /** Returns when the chunk is durable. Replaces any copy. Throws CHUNK_FULL. */
+  /** Stores a small chunk durably, replacing any existing copy. Throws CHUNK_FULL. */
   *write(id: ChunkId, block: Uint8Array): Task {
     this.freeSpace.take(block.length);
     const put = { op: "put", key: Uint8Array.fromHex(id), value: block } as const;

@@ -37,16 +37,16 @@ import { AMPLE_SPACE_BYTES, ChunkSpace, diskFull, reserveOf } from "./space.ts";
 const SUSPECT_COUNT_MAX = 4_096;
 
 const ID_BYTES = FIRST_CHUNK.length / 2;
-/** A lane may seal a chunk this long after its last block has come. */
+/** A worker thread may finish a chunk up to this long after it received the last block. */
 const SEAL_MS = CALL_TIMEOUT_MS;
-/** The number of file sizes that a lane looks up in one step. */
+/** The number of file sizes that a worker thread looks up in one step. */
 const SIZED_COUNT = 64;
 
-/** Some stored chunks. `position` is set where a listing can go on after a restart. */
+/** A page of stored chunk IDs. If `position` is set, a listing can resume there after a restart. */
 export type ChunkPage = { readonly ids: readonly ChunkId[]; readonly position: string | null };
 
 export type LaneEnd = { readonly pipe: Pipe<LaneChunkCalls>; readonly traffic: Traffic };
-/** The lanes that are running. The driver adds further ones. */
+/** The main thread's connections to the running worker threads. The list grows as more are started. */
 export type LaneEnds = readonly [LaneEnd, ...LaneEnd[]];
 
 export class ChunkStore {
@@ -60,7 +60,7 @@ export class ChunkStore {
   private readonly mover: MoverParts;
   private readonly ownTraffic = new Float64Array(2);
   private readonly sealed: StoredChunk[] = []; // new chunks that the collector has not taken yet
-  /** Each lane's count of written bytes at the last `takeSealed`, and when it was seen to change. */
+  /** Each worker thread's count of written bytes at the last `takeSealed`, and when it was seen to change. */
   private readonly written: { readonly bytes: number; readonly atMs: number }[] = [];
   private mayUseFiles = false; // the format allows small chunks as files
 
@@ -77,7 +77,7 @@ export class ChunkStore {
     return this.lanes[0].pipe;
   }
 
-  /** Whether a new small chunk becomes a row. With data disks it is a file, as a large one is. */
+  /** Whether new small chunks go into the local database. On a node with data disks they become files. */
   get takesRows(): boolean {
     const disks = this.deps.chunkDisks();
     if (disks.length === 1 && disks[0]?.isApart === false && !disks[0].isEmptying) return true;
@@ -105,7 +105,7 @@ export class ChunkStore {
     return { writtenBytes: sum(WRITTEN), readBytes: sum(READ) };
   }
 
-  /** Answers a chunk request on the main thread. Earlier releases send theirs here, while lanes talk to lanes. */
+  /** Answers a chunk request on the main thread, and passes it to a worker thread if it needs a file. */
   *answer(body: WireRequest): Task<Answer> {
     const needsFiles =
       body.kind === "chunk.abandon" ||
@@ -145,13 +145,13 @@ export class ChunkStore {
     if (this.suspects.size < SUSPECT_COUNT_MAX) this.suspects.add(id);
   }
 
-  /** Discards the unsealed chunks that their writers are done with. No timeout decides that: a client may be slow. */
+  /** Deletes the unfinished chunks that `overOf` reports as abandoned. There is no timeout: a client may be slow. */
   *discardDrafts(overOf: (ids: readonly ChunkId[]) => readonly ChunkId[]): Task {
     for (const { pipe } of this.lanes)
       yield* pipe.call("discard", overOf(yield* pipe.call("staged")));
   }
 
-  /** The chunks that were stored since the last call. Lanes that have written nothing are not woken. */
+  /** Returns the chunks that were stored since the last call. Idle worker threads are not woken. */
   *takeSealed(): Task<StoredChunk[]> {
     const sealed = this.sealed.splice(0);
     for (const [at, { pipe, traffic }] of this.lanes.entries()) {
@@ -249,7 +249,7 @@ export class ChunkStore {
     yield* this.lane.call("remove", [chunk.id]);
   }
 
-  /** Makes a chunk that was found here durable. Any lane may have renamed it and not synced that yet. */
+  /** Syncs the name of an existing chunk file, which any worker thread may have renamed without syncing yet. */
   *adopt(chunk: ChunkRef): Task {
     const lanes = this.isSmall(chunk) && this.small.has(chunk.id) ? [] : this.lanes;
     yield* forEachTask(lanes, lanes.length, function* ({ pipe }) {

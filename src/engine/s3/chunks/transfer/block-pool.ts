@@ -15,7 +15,7 @@ export class BlockPool {
   private readonly blockLength: number;
   private readonly lent = new WeakMap<ArrayBufferLike, Uint8Array>();
   private readonly spare: Uint8Array[] = [];
-  /** The buffers that came back since the timer was set, or null without a timer. */
+  /** How many buffers were returned since the idle timer was set, or null if no timer is running. */
   private keptCount: number | null = null;
 
   constructor(host: Pick<Host, "timer">, blockLength: number) {

@@ -1,6 +1,6 @@
 /**
- * Opens the writers and readers of chunks in one thread. Each lane has one, and the main thread has
- * one for small bodies.
+ * Opens the writers and readers of chunks in one thread. Each worker thread has a mover, and the main
+ * thread has one for small bodies.
  */
 import type { NodeId } from "../../../base/ids.ts";
 import { TransferQueue } from "../../../host/transfer-queue.ts";
@@ -18,7 +18,7 @@ export class ChunkMover {
   readonly router: ChunkRouter;
   readonly paces = new StorePaces();
   readonly uploads: TransferQueue;
-  /** This many threads share the node's limits. */
+  /** The number of threads among which the node's limits on blocks in flight are divided. */
   readonly sharers: number;
   /** Uploads and downloads in progress. */
   transferCount = 0;

@@ -27,7 +27,7 @@ import type { TransferWindow } from "./transfer-window.ts";
 /** After this long, a block is also requested from the next holder, unless that holder is as slow. */
 const SLOW_MS = 1_000;
 const REMEMBERED_BYTES_MAX = 16 * 1_024 * 1_024;
-/** The fewest parts of a cached manifest. A shorter one costs no more to read than the object's row. */
+/** A part list is cached only from this length on. A shorter list costs no more to read than the object's row. */
 const REMEMBERED_PARTS_MIN = 256;
 
 /** Bytes `[from, to)` of a chunk. */
@@ -78,7 +78,7 @@ export const locate = (
   inline: inlineOf(rows, version),
 });
 
-/** The spans that hold bytes `[from, to)` of an object made of these parts, or of one piece. */
+/** Maps bytes `[from, to)` of an object to ranges of its chunks. `pieces` is its parts, or its only chunk. */
 export function chunkSpans(
   pieces: PartList | readonly [Piece],
   from: number,
@@ -156,7 +156,7 @@ export class BlockReader {
     return call;
   }
 
-  /** Returns how long to wait before `next` is asked too. */
+  /** Returns how long to wait for a block before also requesting it from the holder `next`. */
   private slowMs(next: NodeId): number {
     const { deps, paces } = this.parts;
     return timeoutAfter(SLOW_MS, slowestMs(paces.of(next).readTime, deps.monotonicMs()));

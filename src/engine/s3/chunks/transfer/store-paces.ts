@@ -5,7 +5,7 @@
 import type { NodeId } from "../../../base/ids.ts";
 import { newResponseTime } from "../../../base/progress.ts";
 
-/** A store is slow once it has held up this many chunks, one after the other. */
+/** A store counts as slow once it has delayed this many consecutive uploads. */
 const LATE_COUNT_MIN = 3;
 
 export class StorePace {

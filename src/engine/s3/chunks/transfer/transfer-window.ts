@@ -17,7 +17,7 @@ import type { MoverDeps } from "../deps.ts";
 export const WINDOW_BLOCKS_MAX = 32;
 /** The largest window towards a store that is near. More blocks would only crowd the CPU's caches. */
 const NEAR_BLOCKS_MAX = 8;
-/** A store is far if no block has taken less than this. */
+/** A store counts as distant if even its fastest block took this long. */
 const FAR_MS = 10;
 const INITIAL_BYTES = 1_024 * 1_024;
 
@@ -25,7 +25,7 @@ type Deps = Pick<MoverDeps, "monotonicMs" | "settings">;
 
 export class TransferWindow {
   private readonly deps: Deps;
-  /** Returns the transfer's part of its thread's memory, in blocks. */
+  /** Returns this transfer's share of the blocks that its thread may have in flight. */
   private readonly shareOf: (isFar: boolean) => number;
   private readonly window = newSendWindow();
   private readonly blockTime = newResponseTime();

@@ -18,11 +18,11 @@ import type { ChunkRouter, MoverDeps, MoverParts } from "../deps.ts";
 import type { StorePace } from "./store-paces.ts";
 import type { TransferWindow } from "./transfer-window.ts";
 
-/** Once enough stores have caught up, the others get at least this long in all before they are dropped. */
+/** The time for which stores beyond the required number may delay a chunk, before they are dropped. */
 const LAG_MS = 500;
 /** A store that lags by more than this is late. A store known to be slow is dropped after this long. */
 const BRIEF_LAG_MS = 50;
-/** Lagging stores may also add this share to the time that the chunk takes without them. */
+/** Lagging stores may additionally delay a chunk by this fraction of the time that it takes without them. */
 const LAG_SHARE = 0.5;
 /** A block that takes this long shows that the links are congested. */
 const CONGESTED_MS = 1_000;
@@ -31,7 +31,7 @@ const TICKET_BLOCKS = 32;
 /** A block's pieces are joined at this count. A slow client sends many, each costing more memory than its data. */
 const PIECE_COUNT_MAX = 512;
 
-/** A chunk that may be written, and how many of its targets must acknowledge it. */
+/** A newly allocated chunk: its ID, the nodes to write it to, and how many of them must acknowledge it. */
 export type NewChunk = {
   readonly id: ChunkId;
   readonly targets: readonly NodeId[];
@@ -44,7 +44,7 @@ type Target = {
   readonly node: NodeId;
   readonly pace: StorePace;
   pending: number; // blocks that the store has not answered
-  /** The time for which the store has held up the chunk without being needed. */
+  /** How long the upload has waited for this store after enough others had answered. */
   laggedMs: number;
   failure: string | null; // why the store was dropped
 };
@@ -66,7 +66,7 @@ export class ChunkWriter {
   private size = 0; // the bytes of the chunk so far
   private index = 0; // the index of the next block
   private readonly startedMs: number;
-  /** The time spent waiting for stores that were not needed. */
+  /** How long the upload has waited for lagging stores after enough others had answered. */
   private laggedMs = 0;
   private changed = new Future<void>(); // resolves at the next answer of a store
 
@@ -116,7 +116,7 @@ export class ChunkWriter {
     yield* this.drainTo(0, this.window);
   }
 
-  /** Returns when enough copies are durable. Throws CHUNK_FULL or UNAVAILABLE otherwise. */
+  /** Sends the last block, and waits until enough copies are durable. Throws CHUNK_FULL or UNAVAILABLE. */
   *finish(): Task<Chunk> {
     yield* this.drainTo(0);
     this.send(true);
@@ -237,7 +237,7 @@ export class ChunkWriter {
     }
   }
 
-  /** Returns how long the other stores get for a step that the needed ones made in `tookMs`. */
+  /** Returns how much longer to wait for lagging stores, after enough others have answered in `tookMs`. */
   private allowedLagMs(behind: readonly Target[], tookMs: number): number {
     const lagMs = behind.every(({ pace }) => pace.isSlow) ? BRIEF_LAG_MS : LAG_MS;
     const stepMs = Math.max(timeoutAfter(LAG_MS, this.window.slowestMs), tookMs);
