@@ -13,19 +13,19 @@ const BOUND_HOST_BYTES_MAX = 100;
 const SIGN = ">";
 const isSigned = (entry: string): boolean => entry.startsWith(SIGN);
 
-/** A client connection: its ID, which may end with a tag, and its address as the gateway sees it. */
+/** An NBD client connection: its ID, which may name a `cairn volume attach` process, and its address. */
 export type VolumeCaller = { readonly id: string; readonly host: string };
-/** Ties an attachment to a host. `formerRun` is the attachment's previous run, or empty. */
+/** Ties a `cairn volume attach` instance to a host. `formerRun` identifies its previous process, or is empty. */
 type Binding = Attachment & { readonly formerRun: string; readonly host: string };
 
-/** The successor that waits for an exclusive volume, or empty if there is none. */
+/** Returns the host that may take over an exclusive volume once its holder leaves, or "" if there is none. */
 export const successorOf = ({ detached }: ExclusiveState): string =>
   detached.find(isSigned)?.slice(SIGN.length) ?? "";
 
 export const detachedOf = ({ detached }: ExclusiveState): string[] =>
   detached.filter((entry) => !isSigned(entry));
 
-/** Returns the live bindings. A binding ends when its host neither holds the volume nor is detached. */
+/** Returns which attach instance stands for which host. Only the holder and detached hosts have such bindings. */
 function bindingsOf({ holder, detached }: ExclusiveState): Binding[] {
   const [, ...entries] = detached.filter(isSigned);
   return entries.flatMap((entry) => {
@@ -37,7 +37,7 @@ function bindingsOf({ holder, detached }: ExclusiveState): Binding[] {
 export const holdingAttachment = (access: ExclusiveState): Binding | undefined =>
   bindingsOf(access).find(({ host }) => host === access.holder);
 
-/** Sets the successor, which is stored first even if it is empty. A full list evicts the oldest bindings. */
+/** Sets the host that may write next to an exclusive volume. If the list is full, the oldest bindings go. */
 export function withSuccessor(
   access: ExclusiveState,
   successor: string,
@@ -51,11 +51,14 @@ export function withSuccessor(
   return { ...access, detached: [...hosts, ...signed.map((entry) => SIGN + entry)] };
 }
 
-/** Drops the bindings that have ended or no longer fit. */
+/** Drops the attach-to-host bindings that have ended, or that no longer fit into the volume's map. */
 export const pruneBindings = (access: ExclusiveState): ExclusiveState =>
   withSuccessor(access, successorOf(access));
 
-/** Returns the host that a connection counts as. Another attachment at the holder's address is a different host. */
+/**
+ * Returns the host that a connection counts as for exclusive access. A second `cairn volume attach` at
+ * the holder's address counts as a different host.
+ */
 export function effectiveHost(
   access: ExclusiveState | undefined,
   { id, host }: VolumeCaller,
@@ -78,7 +81,7 @@ export function admitsWriter(access: ExclusiveState | undefined, caller: VolumeC
   return access.holder === "" || successorOf(access) === caller.host;
 }
 
-/** Renames the caller to the alias of its machine under which the map bars or admits it. */
+/** Returns the caller under whichever address of its machine the volume's map bars or admits. */
 export function resolveAlias(
   access: ExclusiveState,
   caller: VolumeCaller,
@@ -93,7 +96,7 @@ export function resolveAlias(
   );
 }
 
-/** Returns the access to commit before the caller writes: `access` itself if nothing changes or it may not write. */
+/** Returns the exclusive state with the caller as holder. Returns `access` itself if unchanged or not allowed. */
 export function withWriter(access: ExclusiveState, caller: VolumeCaller): ExclusiveState {
   const host = effectiveHost(access, caller);
   if (access.holder === "" && admitsWriter(access, caller)) {

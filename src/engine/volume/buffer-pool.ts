@@ -19,7 +19,7 @@ export class BufferPool {
   private readonly wanted = new Set<number>();
   private readonly spoils: boolean;
 
-  /** With `spoils`, a buffer is overwritten when it becomes free, so that any later use shows. */
+  /** With `spoils`, freed buffers are filled with junk, which exposes any use after release. */
   constructor(spoils: boolean) {
     this.spoils = spoils;
   }

@@ -1,6 +1,6 @@
 /**
  * Request and reply on top of the one-way volume links. A call that gets no reply ends with
- * `volume.volumeFailed`.
+ * `volume.failed`.
  */
 import type { NodeId } from "../base/ids.ts";
 import { OpenCalls } from "../host/calls.ts";
@@ -19,7 +19,7 @@ export class VolumeCalls extends OpenCalls<VolumeReply> {
   private readonly host: VolumeHost;
   private readonly queues = new Map<NodeId, TransferQueue>();
 
-  /** IDs start at random, so that a reply to an earlier run of this node matches nothing. */
+  /** Call IDs start at a random number, so that a reply to an earlier process of this node matches nothing. */
   constructor(host: VolumeHost) {
     super(host.lane.number * CALLS_PER_LANE + (host.random() % (CALLS_PER_LANE / 2)), volumeFailed);
     this.host = host;
@@ -34,7 +34,7 @@ export class VolumeCalls extends OpenCalls<VolumeReply> {
     );
   }
 
-  /** Sends a request. One that belongs to an attachment is grouped by its volume. */
+  /** Sends a request, and calls `done` with its reply or failure. Calls to attached mirrors are grouped by volume. */
   request(
     to: NodeId,
     body: VolumeRpc,
@@ -46,13 +46,13 @@ export class VolumeCalls extends OpenCalls<VolumeReply> {
     this.host.send(to, { ...body, call });
   }
 
-  /** Makes a call as `request` does, and returns the reply to a task. */
+  /** Sends a request and waits for its reply, which is `volume.failed` after a timeout. */
   reply(to: NodeId, body: VolumeRpc, timeoutMs: number): Task<VolumeReply> {
     return until((done) => this.request(to, body, timeoutMs, done));
   }
 }
 
-/** Keeps a reason within its field, whatever characters it has. */
+/** The length limit of a failure's text, which keeps it within its wire field in any encoding. */
 const REASON_CHARS_MAX = 300;
 export const clipReason = (reason: string): string =>
   reason.slice(0, REASON_CHARS_MAX).toWellFormed();

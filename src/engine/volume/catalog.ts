@@ -17,14 +17,14 @@ type Hooks = {
 };
 
 export class Catalog {
-  /** Whether the last read came from a quorum. */
+  /** Whether the volume maps were last read through a Paxos quorum, and not from the local replica alone. */
   isCurrent = false;
   private readonly host: VolumeHost;
   private readonly hooks: Hooks;
   private readonly tasks = new TaskScope();
   private counter = 0;
   private isReading = false;
-  /** The callers that need a read which starts after they asked, or null if there is none. */
+  /** The callbacks that wait for the next read of the volume maps, or null if no read is requested. */
   private next: (() => void)[] | null = null;
 
   constructor(host: VolumeHost, hooks: Hooks) {

@@ -24,11 +24,11 @@ export type OwnerCommand =
   | { readonly kind: "txns" }
   | { readonly kind: "edit"; readonly edit: MapEdit }
   | { readonly kind: "resync"; readonly mirror: string | null }
-  /** Without `mirrors`, compares all clean ones. */
+  /** Compares the content of the named mirrors, or of all up-to-date mirrors if `mirrors` is null. */
   | ({ readonly kind: "compare"; readonly mirrors: readonly string[] | null } & Comparison);
 
 export type CompareResult = RegionComparison & {
-  /** The end position. The comparison is complete once `next` reaches it. */
+  /** The block number at which the volume ends. The comparison is complete once `next` reaches it. */
   readonly end: number;
   readonly mirrors: readonly string[];
   readonly skipped: readonly string[];

@@ -21,9 +21,9 @@ export const LONG_WRITE_BLOCKS_MAX = 128;
 export type Write = BlockRange & {
   /** `DATA`, `ZERO` or `HOLE`. */
   readonly kind: number;
-  /** The data, in the layout of a run's body but without checksums. The volume takes ownership of it. */
+  /** The data, preceded by unfilled room for a checksum per block. The volume takes ownership of the buffer. */
   readonly body: Uint8Array;
-  /** Bytes at the start of the first block and at the end of the last that keep their content. */
+  /** How many bytes at the start of the first block stay unchanged. `keepTail` is the same for the last's end. */
   readonly keepHead: number;
   readonly keepTail: number;
   readonly done: IoDone;
@@ -49,12 +49,12 @@ export type Disk = {
   isKnownHole?(range: BlockRange): boolean;
   /** Whether the next write may have `LONG_WRITE_BLOCKS_MAX` blocks, which costs less than two of the usual size. */
   takesLongWrites?(): boolean;
-  /** A buffer for the body of a write. It may contain an earlier one. */
+  /** Allocates a buffer for a write's data. It is pooled, so it may contain an earlier write. */
   newBody?(length: number): Uint8Array;
-  /** Returns false if the write has to wait. The client then sends no other until `resume`. */
+  /** Submits a write. Returns false for backpressure: the client then sends no other until `resume`. */
   write(write: Write): boolean;
   flush(done: IoDone): void;
-  /** The stamp up to which the flush that is being answered has made writes durable. */
+  /** The newest transaction that this connection's latest flush has made durable. */
   readonly flushedUpTo?: Stamp;
   /** Reports the block status, perhaps of less than the range, or null on an error. */
   extents(range: BlockRange, done: (extents: readonly Extent[] | null) => void): void;

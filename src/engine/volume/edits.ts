@@ -27,18 +27,18 @@ export type MapSettings = {
   readonly exclusive?: boolean | undefined;
   /** A detached host that may write again. */
   readonly admit?: string | undefined;
-  /** The host that may take over from the holder. Empty: none. */
+  /** The host that may take over an exclusive volume from its holder, or "" for none. */
   readonly heir?: string | undefined;
 };
 
 export type MapEdit =
   | ({ readonly kind: "set" } & MapSettings)
   | { readonly kind: "resize"; readonly sizeBytes: number }
-  /** A detach names its host, so that a repeated command cannot cut off the next holder. */
+  /** Cuts a host off from an exclusive volume. It names the host, so that a retry cannot hit the next holder. */
   | { readonly kind: "detach"; readonly host: string }
   /** Adding a mirror keeps the write quorum, since an empty mirror cannot help to meet a higher one. */
   | { readonly kind: "add"; readonly node: string }
-  /** `keepsQuorum` is set if the removal is the second half of a move. */
+  /** Removes a mirror. `keepsQuorum` is set if the removal is the second half of a move. */
   | { readonly kind: "remove"; readonly node: string; readonly keepsQuorum: boolean };
 
 /** Why a mirror that an operator added is stale, until it has been filled. */

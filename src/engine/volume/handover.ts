@@ -27,7 +27,7 @@ export type HandoverNode = {
 const POLL_MS = 2;
 const ACTIVE_POLL_MS = 20;
 
-/** Hands over the volumes that have a successor, and waits up to a lease for their new epochs. */
+/** Passes each volume to a node with an up-to-date mirror, and waits up to a lease for the new owners to start. */
 export function* handOver(
   node: HandoverNode,
   owners: readonly Owner[],

@@ -14,14 +14,14 @@ export type VolumeHost = Omit<Host, "files"> & {
   readonly limits: VolumeLimits;
   readonly bufferPool: BufferPool;
   readonly lane: LanePlace;
-  /** Whether marks for single transactions are wanted. They cost time in the hot path. */
+  /** Whether trace events for single transactions are wanted. They cost time in the hot path. */
   readonly isTracing: boolean;
   /**
-   * Sends a message, best effort, even to this node. It never calls back synchronously, and holds the
-   * bodies it keeps.
+   * Sends a message, best effort, even to this node. It never calls back synchronously, and takes a
+   * reference to any pooled buffer that it queues.
    */
   send(to: NodeId, message: VolumeMessage): void;
-  /** Copies a message to `takePassed` of another lane, which starts if needed. Null means all running lanes. */
+  /** Forwards a message to another worker thread, starting it if needed. Null means all running threads. */
   pass(lane: number | null, from: NodeId, message: VolumeMessage): void;
   /** Whether earlier messages to that peer are still queued. */
   isBacklogged(to: NodeId): boolean;
@@ -48,7 +48,7 @@ export type MemberLayout = { readonly places: Topology; readonly leaving: readon
 
 const MIB = 1_024 * 1_024;
 
-/** Writes wait for a mirror at this multiple of the amounts that start a sync or a checkpoint. */
+/** A mirror applies backpressure at this multiple of the backlog that starts a sync or a checkpoint. */
 export const BEHIND_FACTOR = 4;
 
 export const VOLUME_LIMITS = {
@@ -59,7 +59,7 @@ export const VOLUME_LIMITS = {
   leaseMs: 2_000,
   /** A mirror that acks nothing for this long while it has work is marked stale. */
   lagMs: 500,
-  /** An answered flush is written into the map after this long. */
+  /** The delay after which the owner records a completed flush in the volume's map. */
   recordMs: 500,
   resendMs: 200,
   resendMaxMs: 5_000,
@@ -69,17 +69,19 @@ export const VOLUME_LIMITS = {
   onOutage: "wait" as "wait" | "error",
   /** A mirror whose node is down for this long is replaced on a spare node. 0: never. */
   replaceMs: 600_000,
-  /** Bytes of a client's writes that its node keeps until they are flushed: for a volume, and for all. */
+  /** The limit on the unflushed client writes that a gateway retains for one volume, in bytes. */
   keptBytes: 64 * MIB,
+  /** The limit on the unflushed client writes that a node retains for all volumes, in bytes. */
   nodeKeptBytes: 192 * MIB,
   /** Writes that no client waits for are collected for this long before they are sent. */
   batchMs: 5,
   /** A read from the local disk that is faster than this is not worth sending to another mirror. */
   fastReadMs: 0.25,
-  /** Bytes of transactions that an owner holds for one volume, and for all volumes together. */
+  /** The limit on the transactions in flight that an owner buffers for one volume, in bytes. */
   windowBytes: 64 * MIB,
+  /** The limit on the transactions in flight that a node buffers for all volumes, in bytes. */
   nodeWindowBytes: 192 * MIB,
-  /** Bytes that are sent to one mirror and not acked yet. */
+  /** The limit on the unacknowledged bytes that are sent to one mirror. */
   inFlightBytes: 8 * MIB,
   /** The total rate limit for the resyncs of all volumes that this node owns. 0 means no limit. */
   resyncBytesPerSecond: 0,
@@ -87,7 +89,7 @@ export const VOLUME_LIMITS = {
   spreadBytesPerSecond: 32 * MIB,
   /** A write of this size goes straight to its extent. A smaller one goes through the journal. */
   directBytesMin: 32 * 1_024,
-  /** Pages (1 MiB of a volume each) of a node that keep the space of overwritten blocks while they are written. */
+  /** How many 1 MiB pages on a node may keep the disk space of overwritten blocks, for reuse by later writes. */
   sparePages: 4_096,
   segmentBytes: 16 * MIB,
   /** The journal is synced at this age or size even if no client flushes. */
@@ -98,7 +100,10 @@ export const VOLUME_LIMITS = {
   checkpointIdleMs: 30_000,
   /** Pages of block tables (1 MiB of a volume each) that a node caches, at 4 KiB each. */
   cachedPages: 8_192,
-  /** Changed pages of a node, at 6 KiB each, that start checkpoints. Never more than about four times that. */
+  /**
+   * The number of changed table pages (6 KiB each) on a node that starts checkpoints. At most 4 times
+   * as many exist.
+   */
   dirtyPages: 4_096,
   /** Free space that volumes leave for the node's other data. */
   reserveBytes: 32 * MIB,

@@ -1,34 +1,35 @@
 /**
- * How a node's volumes are spread over its lanes (docs/design/lanes.md): which lane has a volume, which
- * one a message is for, and the amounts that all of them count against the node's limits.
+ * How a node's volumes are spread over its lanes, or worker threads (docs/design/lanes.md): which lane
+ * has a volume, which one a message is for, and the amounts that all of them count against the node's
+ * limits.
  */
 import { crc32 } from "node:zlib";
 import { DISK_SLOTS } from "../host/disks.ts";
 import type { VolumeMessage } from "../wire/volume-messages.ts";
 
-/** A volume's lane follows from its name, so that successive volumes in one folder have the same one. */
+/** Picks a volume's worker thread by its name, so that volumes which reuse a folder get the same thread. */
 export const laneOfName = (name: string, count: number): number =>
   count === 1 ? 0 : crc32(name) % count;
 
-/** A call's ID is its lane times this, plus a number below it. A reply names no volume. */
+/** The size of each worker thread's range of call IDs. A reply names no volume, so its ID routes it. */
 export const CALLS_PER_LANE = 2 ** 48;
-/** The most volumes whose name is cached from an attach alone. */
+/** The most volume names that are cached from owners' attach messages, for routing without a map. */
 const ATTACHED_MAX = 1_024;
 
 export const TALLY = {
   windowBytes: 0,
   keptBytes: 1,
-  /** Lanes with a resync. */
+  /** The number of worker threads that are running a resync. */
   resyncing: 2,
   dirtyPages: 3,
   dirtyTables: 4,
   cachedPages: 5,
   sparePages: 6,
-  /** Each of these two tallies has one cell per disk slot. */
+  /** The blocks that checkpoints will allocate. Like `writers`, this counter has one cell per disk. */
   pendingBlocks: 16,
   writers: 16 + DISK_SLOTS,
 } as const;
-/** The tallies of two lanes share no cache line. */
+/** The number of shared counters of each worker thread, chosen so that two threads share no cache line. */
 const CELLS_PER_LANE = 16 + 2 * DISK_SLOTS;
 
 export const newTallies = (laneCount: number): Float64Array =>
@@ -37,18 +38,19 @@ export const newTallies = (laneCount: number): Float64Array =>
   );
 
 /**
- * A node that is copying its store has no maps, and knows its mirrors' lanes only from their attaches.
- * The first lane sees them all, so it can direct a call without a link, which may arrive in any lane.
+ * Whether a message for an unknown volume is routed through the first worker thread. A node that is
+ * copying its store has no maps, and only that thread sees every attach message, which names the
+ * volume.
  */
 export const mayGoByFirstLane = (message: VolumeMessage): boolean =>
   message.kind === "volume.attach" ||
   ("call" in message && "link" in message && message.link === 0);
 
-/** One lane's place among those of its node. */
+/** A worker thread's index on its node, with the message routing and the counters that all threads share. */
 export class LanePlace {
   readonly number: number;
   readonly count: number;
-  /** The shared counters of all lanes. Each lane writes only its own cells. */
+  /** The counters of all worker threads, in shared memory. Each thread writes only its own cells. */
   private readonly tallies: Float64Array;
   private readonly attached = new Map<number, string>();
 
@@ -62,7 +64,7 @@ export class LanePlace {
     return laneOfName(name, this.count) === this.number;
   }
 
-  /** Publishes this lane's amount, and returns the node's total. Hot path. */
+  /** Publishes this thread's value of a shared counter, and returns the sum over all threads. Hot path. */
   total(tally: number, own: number): number {
     if (this.count === 1) return own;
     const { tallies } = this;
@@ -72,10 +74,7 @@ export class LanePlace {
     return sum;
   }
 
-  /**
-   * Returns a message's lane. One for an unknown volume stays here and is refused, unless
-   * `mayGoByFirstLane`. Hot path.
-   */
+  /** Returns the index of the worker thread that must handle a message. Hot path. */
   destinationOf(message: VolumeMessage, nameOf: (volume: number) => string | undefined): number {
     if (this.count === 1) return 0;
     if (message.kind === "volume.attach") {

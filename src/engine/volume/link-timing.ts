@@ -51,7 +51,7 @@ export function* ownLinkMs(node: Prober, to: NodeId): Task<number> {
   return bareMs === undefined || paddedMs === undefined ? 0 : paddedMs - bareMs;
 }
 
-/** An upper bound of the padding's time in the link between two other nodes. */
+/** Returns an upper bound on the time that a padded probe takes between two other nodes. */
 export function* otherLinkMs(node: Prober, from: NodeId, to: NodeId): Task<number> {
   return (yield* sendProbe(node, from, { passTo: to })).passedMs ?? Number.POSITIVE_INFINITY;
 }

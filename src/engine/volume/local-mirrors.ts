@@ -1,7 +1,8 @@
 /**
- * The mirrors of one lane on this node's disks. One is made when an owner first attaches it, and its files are
- * removed only on evidence: the volume's tombstone, or an owner that is whole without it. If several disks
- * have a folder of one name, one is the mirror and the others are extras (docs/design/disks.md).
+ * The mirrors of one worker thread on this node's disks. One is made when an owner first attaches it,
+ * and its files are removed only on evidence: the volume's tombstone, or an owner that is whole without
+ * it. If several disks have a folder of one name, one is the mirror and the others are extras
+ * (docs/design/disks.md).
  */
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -53,12 +54,12 @@ export class LocalMirrors {
   /** The mirrors by volume name, which is the name of the folder. */
   private readonly mirrors = new Map<string, Mirror>();
   private readonly extras = new Map<string, readonly Stored[]>();
-  /** The mirrors whose owner is being asked whether it needs them, or their extras. */
+  /** The mirrors for which the owner is being asked whether they, or their duplicate folders, can be deleted. */
   private readonly doubted = new Set<Mirror>();
   private readonly refilling = new Set<Mirror>();
-  /** The folders that are being removed, moved or exchanged. They are looked for again afterwards. */
+  /** The names of the mirror folders that are being removed, moved or swapped. They are rescanned afterwards. */
   private readonly busy = new Set<string>();
-  /** The earliest time for the next move. Only one mirror moves at a time. */
+  /** The earliest time at which the next mirror may move to another disk. Only one moves at a time. */
   private nextMoveMs = 0;
   private moveFailures = 0;
 
@@ -158,7 +159,7 @@ export class LocalMirrors {
     this.moveIfDue();
   }
 
-  /** Takes no more transactions, and ends when all earlier ones are durable. */
+  /** Stops all mirrors from accepting transactions, and waits until the earlier ones are durable. */
   *drain(): Task {
     const mirrors = this.all();
     this.mirrors.clear();
@@ -169,7 +170,7 @@ export class LocalMirrors {
     return [...this.all(), ...[...this.extras.values()].flat()].map(({ volume }) => volume);
   }
 
-  /** Enables format 2 once every member can read it. An existing mirror in that format proves that they can. */
+  /** Enables mirror format 2 once every member can read it. An existing mirror in that format proves that they can. */
   private checkFormat(): void {
     if (this.mayUpgrade || this.mirrors.size === 0) return;
     const { host, releases } = this.node;
@@ -238,7 +239,7 @@ export class LocalMirrors {
     });
   }
 
-  /** Finds a volume's mirror. An operator's copy has the same ID, so without a map the attachment decides. */
+  /** Finds a volume's mirror. A copied folder has the same ID, so without a map the attached one is chosen. */
   private find(id: number, name = this.node.mapOf(id)?.name): Mirror | undefined {
     const found =
       name === undefined
@@ -366,7 +367,7 @@ export class LocalMirrors {
     return rows.some((row) => row.node === this.node.host.self && row.incarnation === incarnation);
   }
 
-  /** Whether the choice among several folders for a mirror must wait for the map, which alone decides it. */
+  /** Whether an attach must wait, because several disks have the mirror's folder and the map must pick one. */
   private isUndecided({ volume, name }: { volume: number; name: string }): boolean {
     const mirror = this.mirrors.get(name);
     if (mirror === undefined || !this.extras.has(name)) return false;
@@ -375,7 +376,7 @@ export class LocalMirrors {
     return true;
   }
 
-  /** Switches back to the folder that the map names, unless the open mirror is about to replace it in the map. */
+  /** Closes a mirror in favour of a duplicate folder that the volume's map names. Returns whether it does so. */
   private exchange(mirror: Mirror): boolean {
     const { volume, home, open, attachment } = mirror;
     const { name } = volume;

@@ -31,7 +31,7 @@ export const defaultQuorum = (mirrorCount: number): number => Math.ceil(mirrorCo
 export type VolumeDraft = {
   readonly name: string;
   readonly sizeBytes: number;
-  /** How many mirrors, or on which nodes. Three by default, or all nodes of a smaller cluster. */
+  /** The number of mirrors: three by default, or all nodes of a smaller cluster. `on` names their nodes instead. */
   readonly mirrors?: number | undefined;
   readonly on?: readonly string[] | undefined;
   readonly writeQuorum?: number | undefined;
@@ -80,7 +80,7 @@ export function checkMember(node: string, members: readonly NodeId[]): void {
     );
 }
 
-/** An empty mirror. It is clean while the volume has never been used, and else stale for `reason`. */
+/** Builds a new mirror's map entry. It is up to date if the volume was never used, and else stale for `reason`. */
 export function newMirror(
   map: Pick<VolumeMap, "history">,
   node: string,
@@ -90,7 +90,7 @@ export function newMirror(
   return { node, isClean, incarnation: 0, prefix: NO_STAMP, reason: isClean ? "" : reason };
 }
 
-/** The reason that a mirror keeps when it becomes clean. */
+/** Returns a mirror's `reason` once it is up to date: empty, unless it records which mirror this one replaces. */
 export const cleanReason = (row: MirrorRow): string =>
   displacedBy(row) === null ? "" : row.reason;
 
@@ -132,7 +132,7 @@ export function newMap(id: number, draft: VolumeDraft, members: readonly NodeId[
 export const cleanNodes = ({ mirrors }: VolumeMap): NodeId[] =>
   mirrors.filter(({ isClean }) => isClean).map(({ node }) => node as NodeId);
 
-/** Any set of this many clean mirrors shares a mirror with every write quorum. */
+/** Returns how many up-to-date mirrors a new owner must hear from, to overlap with every write quorum. */
 export const answersNeeded = (map: VolumeMap): number =>
   Math.max(1, cleanNodes(map).length - map.writeQuorum + 1);
 
@@ -140,7 +140,7 @@ export const answersNeeded = (map: VolumeMap): number =>
 export const wasActivated = ({ history }: Pick<VolumeMap, "history">): boolean =>
   history.length > 0;
 
-/** Records that `epoch` starts from `from`. At the limit the oldest entry is replaced by "keep nothing". */
+/** Adds an epoch and its starting transaction to the history. If it is full, the oldest epochs become invalid. */
 export function withEpoch(
   history: VolumeMap["history"],
   epoch: number,
@@ -152,7 +152,7 @@ export function withEpoch(
   return [{ epoch: second.epoch, from: NO_STAMP }, ...rest];
 }
 
-/** Truncates a mirror's prefix to exclude the transactions that later takeovers dropped. */
+/** Lowers a mirror's last applied transaction, to exclude those that later takeovers have dropped. */
 export function validPrefix({ history }: Pick<VolumeMap, "history">, prefix: Stamp): Stamp {
   return history.reduce(
     (valid, { epoch, from }) => (prefix.epoch < epoch ? earlierStamp(valid, from) : valid),

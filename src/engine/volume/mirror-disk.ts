@@ -32,7 +32,7 @@ export function mirrorDisk(node: SnapshotReader, mapNow: () => VolumeMap, mirror
     return wasActivated(mapNow()) ? null : NO_ENTRIES; // a volume has no files before its first use
   }
 
-  /** Locates a range by the mirror's own tree, before and after `use`: blocks may move between layers. */
+  /** Runs `use` on the layers that hold a range, and repeats it if blocks have moved between layers meanwhile. */
   function* steadily<T>(range: BlockRange, use: (pieces: LayerPiece[]) => Task<T>): Task<T | null> {
     function* look(): Task<LayerPiece[] | null> {
       const map = mapNow();

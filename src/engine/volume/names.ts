@@ -16,13 +16,16 @@ type Named = { readonly id: number; readonly name: string };
 const NAME_TIMEOUT_MS = 500;
 const recordOf = (volume: number, node: string): string => `${volume}@${node}`;
 
-/** Returns whether the name is retired, or null without an answer. */
+/** Sends a request about an export name to Paxos. Returns whether the name is retired, or null on failure. */
 function* params({ host }: NameLookupNode, request: WireRequest): Task<boolean | null> {
   const answer = yield* host.ask(request, NAME_TIMEOUT_MS);
   return answer.kind === "volume.name" ? answer.isRetired : null;
 }
 
-/** Whether a name is retired. Without a Paxos quorum it goes by this node's replica, and is null if that cannot be read. */
+/**
+ * Whether an export name is retired (barred from reuse). Without a quorum, the local replica decides.
+ * Returns null if that cannot be read either.
+ */
 export function* lookUpName(
   node: NameLookupNode,
   name: string,
@@ -32,14 +35,14 @@ export function* lookUpName(
   return found ?? (local ? null : yield* lookUpName(node, name, true));
 }
 
-/** Whether a name is retired. A failed lookup counts as retired. */
+/** Whether an export name is retired (barred from reuse). A failed lookup counts as retired. */
 export function* isRetired(node: NameLookupNode, name: string): Task<boolean> {
   return (yield* lookUpName(node, name, false)) ?? true;
 }
 
 /**
- * The retired names that go with a tombstone. The first says that the volume's name is on record, and
- * the second is that record. A leader before release 0.5.0 writes neither.
+ * Returns the two markers that record a deleted volume's name: one says that the name is known, and the
+ * other holds its hash. They are stored as retired names. Leaders before 0.5.0 write neither.
  */
 export const tombstoneNames = ({ id, name }: Named): [string, string] => [
   `${id}/`,
@@ -70,9 +73,9 @@ export function* clearAttachments(node: NameLookupNode, volume: number): Task {
 
 type Clients = {
   count: number;
-  /** Some connection ended without its client closing it, in this run of the node or an earlier one. */
+  /** Whether a connection ended without its client closing it, in this process or an earlier one. */
   wasCut: boolean;
-  /** The stored record's value: `unread` before the first read, and `unknown` after an unanswered write. */
+  /** Whether Paxos records that this node has clients: `unread` at first, `unknown` after an unanswered write. */
   recorded: boolean | "unread" | "unknown";
   isWriting: boolean;
 };

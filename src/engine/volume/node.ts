@@ -1,7 +1,7 @@
 /**
- * The volumes of one lane of a node (docs/design/volumes.md): its mirrors, the volumes that it owns, the
- * gateways of its clients, and its watch on the others. Routes messages, and runs the one timer that
- * all of them share. It knows the maps of the other lanes' volumes too.
+ * The volumes of one lane (worker thread) of a node (docs/design/volumes.md): its mirrors, the volumes
+ * that it owns, the gateways of its clients, and its watch on the others. Routes messages, and runs the
+ * one timer that all of them share. It knows the maps of the other lanes' volumes too.
  */
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -38,7 +38,7 @@ export class VolumeNode {
   readonly calls: VolumeCalls;
   readonly releases: PeerReleases;
   readonly windows = { bytes: 0 };
-  /** The next three maps are keyed by volume ID. */
+  /** Each volume's map and the monitor of its owner's liveness, by volume ID. */
   readonly watches = new Map<number, OwnerWatch>();
   readonly owners = new Map<number, Owner>();
   readonly gateways = new Map<number, VolumeGateway>();
@@ -57,7 +57,7 @@ export class VolumeNode {
   private listedVersion = 0;
   private tickedMs: number;
   private isTickPlanned = false;
-  /** The other lanes that this one has started. */
+  /** The indexes of the other worker threads that this thread has started. */
   private readonly started = new Set<number>();
   private readonly nameOf = (volume: number): string | undefined => this.mapOf(volume)?.name;
 
@@ -102,7 +102,7 @@ export class VolumeNode {
     return gateway;
   }
 
-  /** Makes sure that the volume's lane runs. */
+  /** Starts the worker thread that handles the named volume, unless it is running already. */
   startLaneOf(name: string): void {
     const { lane, self } = this.host;
     const number = laneOfName(name, lane.count);
@@ -177,7 +177,7 @@ export class VolumeNode {
     this.announce();
   }
 
-  /** Ends this node's epoch. With `above`, the next one is forced and has a higher number than that. */
+  /** Closes this node's owner of a volume. A nonzero `above` forces a recovery, with an epoch higher than that. */
   restart(id: number, above: number): void {
     const watch = this.watches.get(id);
     this.closeOwner(id);
@@ -210,7 +210,7 @@ export class VolumeNode {
     if (this.owners.get(id)?.state.isForced === true) this.closeOwner(id);
   }
 
-  /** Takes a message for any lane. */
+  /** Handles a message, or forwards it to the worker thread that has its volume. */
   receive(from: NodeId, message: VolumeMessage): void {
     const { host } = this;
     const lane = host.lane.destinationOf(message, this.nameOf);
@@ -223,7 +223,7 @@ export class VolumeNode {
     this.take(from, message);
   }
 
-  /** Takes a message from another lane. */
+  /** Handles a message that another worker thread has forwarded. */
   takePassed(from: NodeId, message: VolumeMessage): void {
     if (this.host.lane.number === 0 && mayGoByFirstLane(message)) this.receive(from, message);
     else this.take(from, message);
@@ -268,8 +268,7 @@ export class VolumeNode {
         this.onHandover(from, message);
         return;
       case "volume.poll": {
-        // An owner that is still looking for its source counts as alive: the polling node would do no
-        // better.
+        // An owner in the middle of its takeover counts as alive: the polling node would do no better.
         const owner = this.owners.get(message.volume)?.state;
         const hearsOwner =
           owner === undefined
@@ -305,7 +304,7 @@ export class VolumeNode {
     }
   }
 
-  /** The link to this node broke, or could not be opened. */
+  /** Handles a link to a peer that broke or could not be opened. */
   lost(peer: NodeId): void {
     this.releases.lost(peer);
     for (const owner of [...this.owners.values()]) owner.lost(peer);
@@ -339,7 +338,7 @@ export class VolumeNode {
     return owner === this.host.self || mirrors.some(({ node }) => node === this.host.self);
   }
 
-  /** Publishes this lane's counters. Otherwise the other lanes would not see them fall. */
+  /** Publishes this thread's shared counters. Otherwise the other threads would not see them fall. */
   private publishTallies(): void {
     const { lane } = this.host;
     if (lane.count === 1) return;

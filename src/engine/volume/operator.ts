@@ -32,7 +32,7 @@ import { mapStatus, unusedStatus, type VolumeStatus } from "./status.ts";
 
 /** The timeout of a status request. It outlasts a takeover, so that a takeover is not reported as a suspension. */
 const STATUS_MS = 4_000;
-/** The wait for the record of a client that has just left to be cleared. */
+/** How long a delete waits for the record of a just disconnected client to be cleared. */
 const LEAVE_MS = 500;
 
 /**
@@ -110,7 +110,7 @@ export function* createVolume(
   return unusedStatus(found, host.limits, { presences, hasQuorum: true });
 }
 
-/** Unless the operator has named the nodes, the first owner is the one that owns the fewest volumes. */
+/** Picks a new volume's first owner: the node that owns the fewest, unless the operator has named the nodes. */
 function placed(
   map: VolumeMap,
   { on }: VolumeDraft,
@@ -160,7 +160,7 @@ export function* deleteVolume(
   return { name, deleted: true, retired };
 }
 
-/** The names that a client of this volume may ask for again. */
+/** Returns the export names under which a client of this volume may reconnect. "" is the default export. */
 function* namesInUse(node: VolumeNode, map: VolumeMap): Task<string[]> {
   if (!wasActivated(map)) return [];
   const presences = yield* node.releases.survey();

@@ -67,7 +67,7 @@ export function* findMap(node: VolumeNode, name: string): Task<VolumeMap> {
   throw new EngineError("NOT_FOUND", `no volume named ${JSON.stringify(name)}; ${others}`);
 }
 
-/** The owner's result, or why there is none. Throws the owner's error. */
+/** Sends a command to a volume's owner once. Returns the result, or a reason to retry. Throws other errors. */
 export function* tryOwnerCommand(
   { calls }: VolumeNode,
   map: VolumeMap,
@@ -123,7 +123,7 @@ export function checkUpgraded(
       );
 }
 
-/** Throws UNAVAILABLE unless every member can read layers. */
+/** Throws UNAVAILABLE unless every member runs a release that can read snapshot layers. */
 export function* checkLayersKnown(node: VolumeNode, what: string): Task {
   if (node.maps().some(({ tree }) => tree !== undefined)) return;
   checkUpgraded(node, yield* node.releases.survey(), what);

@@ -45,7 +45,7 @@ export function rankForMirrors(sites: PlacementInputs): NodeId[] {
   return [...spreadOverZones(sites.places, up), ...spreadOverZones(sites.places, down, up)];
 }
 
-/** The nodes that are up, the best owner first. */
+/** Sorts the nodes that are up as candidates for ownership: those that own the fewest volumes first. */
 export function rankForOwner<Node extends string>(
   nodes: readonly Node[],
   maps: readonly VolumeMap[],
@@ -57,7 +57,7 @@ export function rankForOwner<Node extends string>(
   );
 }
 
-/** The nodes that are up and have no mirror of this volume, the best for those on `replaced` first. */
+/** Returns the live nodes without a mirror of this volume, sorted by how well they would replace `replaced`. */
 export function sparesFor(
   map: VolumeMap,
   replaced: readonly string[],
@@ -77,9 +77,9 @@ export function sparesFor(
 export type Move = { readonly from: string; readonly to: NodeId };
 
 /**
- * A move to the first of `spares` whose zone has at least two mirrors fewer than the fullest one, or
- * null. The owner's mirror stays. A node without a zone gets none, since it may be about to report its
- * zone.
+ * Picks a mirror to move to the first of `spares` whose zone has at least two mirrors fewer than the
+ * fullest one, or null. The owner's mirror stays. A node without a zone gets none, since it may be
+ * about to report its zone.
  */
 export function spreadingMove(
   map: VolumeMap,
@@ -102,7 +102,7 @@ export function spreadingMove(
   return to === undefined ? null : { from, to };
 }
 
-/** Why an owner could not start and answer writes; null if it could. */
+/** Explains why too few of a volume's mirrors are up for it to serve writes, or returns null. */
 export function whyCannotServe(map: VolumeMap, presences: Presences): string | null {
   const clean = cleanNodes(map);
   const down = clean.filter((node) => !isUp(presences.get(node)));

@@ -16,7 +16,7 @@ export type Presence = "current" | "old" | "stopping" | "down";
 
 /** The volume ID of a probe. No real volume has it. */
 export const PROBED_VOLUME = 0;
-/** Each protocol level adds messages to the previous one. A release that reports none has level 0. */
+/** The first protocol level at which mirrors keep transaction hashes. A release that reports no level has 0. */
 export const TRAIL_LEVEL = 1;
 const LANES_LEVEL = 2;
 const BINDINGS_LEVEL = 3;
@@ -44,7 +44,7 @@ export const probeReply = (
 export class PeerReleases {
   /** When another member last answered a probe. */
   heardMs = 0;
-  /** Some member has seen every member run this release. */
+  /** Whether some member has reported that it saw every member run this release. */
   private hasHeardOfUpgrade = false;
   private readonly host: VolumeHost;
   private readonly calls: VolumeCalls;
@@ -62,7 +62,7 @@ export class PeerReleases {
     this.calls = calls;
   }
 
-  /** A node's release, or null if unknown. It is then asked, and `learned` is called if it answers. */
+  /** Returns a node's cached release. If unknown, it returns null, probes the node, and then calls `learned`. */
   of(node: NodeId, learned?: () => void): "current" | "old" | null {
     const known = node === this.host.self ? "current" : this.known.get(node);
     if (known !== undefined) return known;
@@ -83,17 +83,17 @@ export class PeerReleases {
     return reply === undefined ? this.host.wasFinalized() : reply === "current";
   }
 
-  /** Whether the node is known to take a link from each lane. If that is not known yet, it is asked. */
+  /** Whether a peer is known to accept a separate link from each worker thread. An unknown peer is probed. */
   takesLaneLinks(node: NodeId): boolean {
     return this.of(node) !== null && (this.levels.get(node) ?? 0) >= LANES_LEVEL;
   }
 
-  /** Whether the node, as an owner, is known to tell attachments apart by their IDs. */
+  /** Whether a node, as an owner, is known to tell `cairn volume attach` clients apart by their IDs. */
   readsBindings(node: NodeId): boolean {
     return node === this.host.self || (this.levels.get(node) ?? 0) >= BINDINGS_LEVEL;
   }
 
-  /** Whether the node's mirrors keep trails. Null if that is not known yet; the node is then asked. */
+  /** Whether a node's mirrors keep transaction hashes. If that is unknown, it returns null and probes the node. */
   keepsTrails(node: NodeId): boolean | null {
     if (this.of(node) === null) return null;
     return node === this.host.self || (this.levels.get(node) ?? 0) >= TRAIL_LEVEL;
@@ -143,7 +143,7 @@ export class PeerReleases {
     );
   }
 
-  /** Asks every member in the background, to renew `heardMs`. */
+  /** Probes every member in the background, to learn whether this node is cut off from all of them. */
   listen(): void {
     this.tasks.run(this.survey());
   }

@@ -13,7 +13,7 @@ import { callPaxos, findMap } from "./owner-calls.ts";
 type CallOptions = { readonly node: VolumeNode; readonly timeoutMs: number };
 type Named = CallOptions & { readonly name: string };
 
-/** The ID of a restore or an import is a hash of what it writes. */
+/** Computes the ID of a restore or an import, as a hash of what it writes. */
 export const workIdOf = (content: string | Uint8Array): string =>
   Bun.SHA256.hash(content, "hex").slice(0, 32);
 
@@ -23,7 +23,7 @@ export function checkedWorkId(id: string): string {
   throw new EngineError("USAGE", `the ID ${JSON.stringify(id)} must be 32 hex digits`);
 }
 
-/** The prefix, before the volume's ID, of the marker that stays until the restore ends. */
+/** The prefix of the marker in Paxos that flags a volume's restore as unfinished. The volume's ID follows. */
 export const VOLUME_MARK = "!volume:";
 /** The permanent marker that records which restore created the volume. */
 const sourceMark = ({ id }: VolumeMap, restore: string): string =>
@@ -54,8 +54,8 @@ export const isUnfinished = (node: VolumeNode, { id }: VolumeMap): Task<boolean 
   lookUpName(node, VOLUME_MARK + id, !node.isCurrent);
 
 /**
- * The volumes that are known to be complete. Each is looked up when its map is read, so that a node
- * still serves it while the store is being synchronised and cannot be read.
+ * The volumes that are known to have no unfinished restore. Each is looked up when its map is read, so
+ * that a node still serves it while the store is being synchronised and cannot be read.
  */
 export class CompleteVolumes {
   private readonly node: VolumeNode;

@@ -1,7 +1,7 @@
 /**
- * Checksums and slices of runs. The owner computes one CRC-32 for each block, seeded with the
- * volume and the block number, so a correct block in the wrong place fails too. The same four
- * bytes are checked when a mirror receives the block and whenever anyone reads it.
+ * Checksums and slices of runs (consecutive blocks with their data). The owner computes one CRC-32 for
+ * each block, seeded with the volume and the block number, so a correct block in the wrong place fails
+ * too. The same four bytes are checked when a mirror receives the block and whenever anyone reads it.
  */
 import { readU32be, writeU32be } from "../base/bytes.ts";
 import { AREA_BLOCKS } from "../wire/volume-layers.ts";
@@ -19,7 +19,7 @@ export const blockSum = (volume: number, block: number, bytes: Uint8Array, at: n
 export const contentHashOf = (bytes: Uint8Array): number =>
   Number(BigInt.asUintN(32, Bun.hash.xxHash3(bytes)));
 
-/** Where the data of the run's block number `index` starts in its body. */
+/** Returns the offset of block `index` in a write's buffer, where all checksums precede the data. */
 export const dataOffset = ({ count }: BlockRange, index: number): number =>
   count * SUM_BYTES + index * BLOCK_BYTES;
 
@@ -39,7 +39,7 @@ export function sumsMatch(volume: number, run: BlockRun): boolean {
   return true;
 }
 
-/** The part of a run that lies in `range`. */
+/** Cuts a sub-range, with its checksums and data, out of a run of consecutive blocks. */
 export function sliceRun(run: BlockRun, { first, count }: BlockRange): BlockRun {
   if (count === run.count) return run;
   const body = new Uint8Array(bodyBytes(run.kind, count));

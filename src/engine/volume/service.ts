@@ -98,7 +98,7 @@ function hasOrigin({ tree }: VolumeMap, view: View): boolean {
   return row !== null && snapshotOf(mapRow.decode(row.value).map, snapshot) !== undefined;
 }
 
-/** Whether a change deletes the snapshot of a clone. A new epoch may have to: its source lacks it. */
+/** Whether a map change deletes a snapshot that has a clone. A takeover may, since its mirrors may lack it. */
 function leavesClone(before: VolumeMap, after: VolumeMap, view: View): boolean {
   if (before.history.at(-1)?.epoch !== after.history.at(-1)?.epoch) return false;
   return treeOf(before).snapshots.some(

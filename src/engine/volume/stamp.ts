@@ -4,7 +4,7 @@
  */
 export type Stamp = { readonly epoch: number; readonly seq: number };
 
-/** The stamp of a block that was never written. */
+/** The lowest transaction ID, which a block has until it is first written. */
 export const NO_STAMP: Stamp = { epoch: 0, seq: 0 };
 export const LAST_STAMP: Stamp = { epoch: 0xffff_ffff, seq: 0 };
 

@@ -119,7 +119,7 @@ export function mapStatus(
   };
 }
 
-/** A volume that was never used has no owner to ask. Its state is what a first client would find. */
+/** Builds the status of a never used volume, which has no owner to ask: what a first client would find. */
 export function unusedStatus(
   map: VolumeMap,
   limits: VolumeLimits,

@@ -23,7 +23,7 @@ export type StoppingNode = HandoverNode & {
 
 /** The timeout for local clients' requests, and for the last flush of an owner without a successor. */
 const REQUESTS_MS = 3_000;
-/** The timeout of steps that only spare the other nodes some work. */
+/** The timeout of optional shutdown steps, which only spare the other nodes some work. */
 const COURTESY_MS = 500;
 const QUIET_MS = 100;
 const POLL_MS = 5;
@@ -50,7 +50,7 @@ function* waitFor({ host }: StoppingNode, limitMs: number, isMet: () => boolean)
     yield* sleep(host, POLL_MS, "stop");
 }
 
-/** When the whole cluster stops, the other gateways are finishing their clients' requests too. */
+/** Whether an owner has no clients or no writes. When the whole cluster stops, remote clients are finishing too. */
 const isIdle = ({ state }: Owner): boolean => state.shares.size === 0 || state.window.newest === 0;
 
 function* stopGateways(node: StoppingNode, untilMs: number): Task {
@@ -72,8 +72,8 @@ function recordFlush({ state }: Owner): void {
 }
 
 /**
- * A mirror that is still being written must be made stale, or its owner's window fills up. That
- * takes Paxos, so this node stays until then: it may be the leader.
+ * Stops this node's mirrors. One that is still being written must be marked stale, or its volume
+ * stalls. That takes Paxos, so this node stays until then: it may be the leader.
  */
 function* stopMirrors(node: StoppingNode): Task {
   const { host } = node;

@@ -7,6 +7,6 @@ import { wasActivated } from "./map.ts";
 
 export const mapRow = record("volume map", { map: volumeMapField });
 
-/** Returns false if the volume is known to be all zeros. */
+/** Whether a volume may have data: it has been used, or is a clone. Otherwise it is all zeros. */
 export const mayHoldData = (map: VolumeMap): boolean =>
   wasActivated(map) || map.tree?.origin != null;

@@ -21,7 +21,7 @@ export class Stream<Received extends Streamed> {
   private readonly handle: (message: Received) => void;
   private sentCount = 0;
   private handledCount = 0;
-  /** Messages that came before an earlier one, and for how long that one has been missing. */
+  /** The messages that arrived out of order, by number, until the missing one comes. */
   private readonly ahead = new Map<number, Received>();
   private gapMs = 0;
   private partialBytes = 0;
@@ -32,7 +32,7 @@ export class Stream<Received extends Streamed> {
     this.handle = handle;
   }
 
-  /** The first fields of the next message to send. */
+  /** Returns the header of the next message to send, and advances the stream's message number. */
   next(): { volume: number; stream: number; number: number } {
     return { volume: this.volume, stream: this.id, number: ++this.sentCount };
   }

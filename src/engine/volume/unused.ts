@@ -26,8 +26,9 @@ export type UnusedNode = {
   announce(): void;
 };
 
-/** The time between two checks, and how long a client waits before a mirror is moved, in leases. */
+/** The time between two checks of the never used volumes, in lease periods. */
 const LOOK_FACTOR = 5;
+/** While a client waits for a new volume, a mirror that is down is moved after this many lease periods. */
 const URGENT_FACTOR = 2;
 
 export class UnusedVolumes {

@@ -17,7 +17,7 @@ import { requestSwap } from "./owner/swap.ts";
 export type WatchNode = {
   readonly host: VolumeHost;
   readonly calls: VolumeCalls;
-  /** Takes the map that Paxos returned for a claim; `isWon` if it is the one that was proposed. */
+  /** Called with the volume's map after an attempt to claim ownership. `isWon` means that the claim succeeded. */
   claimed(id: number, map: VolumeMap | null, how: { isWon: boolean; isForced: boolean }): void;
   refresh(): void;
 };
@@ -28,15 +28,15 @@ const POLL_MS = 200;
 
 export class OwnerWatch {
   map: VolumeMap;
-  /** `volume recover`: the next claim is forced, with an epoch above this one. */
+  /** Set by `volume recover`: the next claim is forced, and takes an epoch above this number. */
   forcedAbove: number | null = null;
   private readonly node: WatchNode;
   private readonly tasks = new TaskScope();
-  /** Whether the volume is in this lane. Otherwise the watch only keeps its map. */
+  /** Whether this worker thread handles the volume. If not, this object only stores its map. */
   private readonly isHere: boolean;
   private isAwake = false;
   private isBusy = false;
-  /** The polls since an owner was last heard. */
+  /** How often the other mirrors were polled since an owner was last heard. It sets the backoff. */
   private pollCount = 0;
   /** The time until which this node, having resigned, leaves the volume to the others. */
   private resignedMs = 0;
@@ -54,7 +54,7 @@ export class OwnerWatch {
     return this.isHere && (this.isAwake || this.map.epoch > 0);
   }
 
-  /** Takes a newer map. A new owner gets time to make itself heard. */
+  /** Stores a newer version of the volume's map. A new owner gets one lease period to make itself heard. */
   update(map: VolumeMap): void {
     if (map.version <= this.map.version) return;
     if (map.epoch > this.map.epoch) {
@@ -75,7 +75,7 @@ export class OwnerWatch {
     this.heard = { from, untilMs: host.monotonicMs() + host.limits.leaseMs };
   }
 
-  /** The connection to this node broke, or it gave up the volume. */
+  /** Stops counting a peer as a live owner, because its connection broke or it gave up the volume. */
   lost(peer: NodeId): void {
     if (this.heard.from === peer) this.heard.untilMs = 0;
   }
@@ -101,7 +101,7 @@ export class OwnerWatch {
     this.resignedMs = host.monotonicMs() + host.limits.leaseMs;
   }
 
-  /** The owner has given the volume up and chosen this node, so the others need not be polled. */
+  /** Claims a volume that its owner has handed to this node, without polling the other mirrors. */
   inherit(from: NodeId): void {
     this.resignedMs = 0;
     if (this.map.owner === from) this.tasks.run(this.claim(this.map));

@@ -49,6 +49,7 @@ export class PartList implements Iterable<S3Part> {
   readonly length: number;
   /** The offset of each part's entry in `encoded`, followed by the offset of the end. */
   private readonly offsets: Uint32Array;
+  /** The offset of each part's data in the object, followed by the object's size. */
   private readonly starts: Float64Array;
 
   /** Indexes an encoded list, and ignores any trailing bytes. Throws FRAME_CORRUPT. */

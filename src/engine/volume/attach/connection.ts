@@ -16,7 +16,7 @@ export type WriteOperation = {
   readonly write: Write;
   /** Whether this is the connection's first write. */
   readonly isFirst: boolean;
-  /** The stamp of the transaction with which the owner acknowledged the write, or null until then. */
+  /** The epoch and sequence number under which the owner acknowledged the write, or null until then. */
   stamp: Stamp | null;
 };
 export type IoOperation =
@@ -63,7 +63,7 @@ export class Connection implements Disk {
   isReadOnly = false;
   hasWritten = false;
   hasFlushed = false;
-  /** The stamp up to which the flush that is being answered has made writes durable. */
+  /** The newest transaction that this connection's latest flush has made durable. */
   flushedUpTo = NO_STAMP;
   /** The bytes of this connection's unacknowledged writes. */
   unansweredBytes = 0;

@@ -49,9 +49,9 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
   private readonly connections = new Set<Connection>();
   private readonly joining = new Set<Joining>();
   private readonly samples = new BlockSamples();
-  /** The requests that got EIO on one connection. Their result on the next connection is final. */
+  /** The requests that got EIO once and are retried on a new link. A second EIO goes to the client. */
   private readonly doubted = new WeakSet<HeldRequest>();
-  /** Samples of the unflushed writes that clients have left behind. Null once they are flushed. */
+  /** Block hashes of the unflushed writes of clients that have disconnected. Null once those are flushed. */
   private orphans: BlockSamples | null = null;
   /** Whether the last client has left. */
   private isDeserted = false;
@@ -60,20 +60,20 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
   private probe: ExportLink | null = null;
   /** Whether the link has verified the volume and replayed the retained writes. */
   private isResumed = false;
-  /** What the newest client was offered, while there are clients. */
+  /** The export size and access that the newest client was given, or null without clients. */
   private offer: ExportOffer | null = null;
   private identity: string | undefined;
-  /** The volume's stamp up to which this gateway's writes are flushed. */
+  /** The newest transaction of the volume that one of this gateway's flushes has made durable. */
   private flushed: Stamp | null = null;
   private unansweredCount = 0;
-  /** The newest request that a flush on this link has covered. */
+  /** The ID of the newest flush that succeeded on this link. It covers all requests with lower IDs. */
   private flushedId = 0;
   private isFlushing = false;
   private hadWriter = false;
   private flushAtMs = 0;
   private clockMs = 0;
   private silentMs = 0;
-  /** The longest silence since the last flush. */
+  /** The longest wait for a reply from the node since the last flush. It sets the failover timeout. */
   private slowestMs = 0;
   private timeoutMs: number;
 
@@ -84,7 +84,7 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
     this.timeoutMs = deps.limits.leaseMs;
   }
 
-  /** Whether there is no client, no open request and no held write. */
+  /** Whether the gateway has no clients, no unanswered requests and no unflushed writes. */
   get isIdle(): boolean {
     const { connections, joining, requests } = this;
     return connections.size + joining.size + requests.open.size + requests.heldBytes === 0;
@@ -192,7 +192,7 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
     if (link === this.link) this.drop(why);
   }
 
-  /** Handles a refusal. Once the volume is open, only its deletion is fatal. */
+  /** Handles the nodes' refusal to serve the volume. Once the volume is open, only a permanent one is fatal. */
   refused(refusal: ExportRefusal): void {
     if (this.offer === null) this.refuse(refusal);
     else if (this.link === null && !refusal.isTemporary) this.giveUp(refusal.refused);
@@ -202,10 +202,7 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
     for (const done of [...this.joining]) if (this.joining.delete(done)) done(refusal);
   }
 
-  /**
-   * Probes the volume's current size and access. A link keeps those that it opened with, so a gain
-   * needs a new link.
-   */
+  /** Probes the volume's size and access for new clients. If either has increased, the link is reopened. */
   private measure(): void {
     if (this.probe !== null || this.isParting()) return;
     const joining = [...this.joining];
@@ -220,7 +217,7 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
     });
   }
 
-  /** Whether the last client's exit is unfinished. New clients wait, so that none reads a write that may be dropped. */
+  /** Whether the last client's final flush is pending. New clients wait, lest they read a write that is dropped. */
   private isParting(): boolean {
     const { open, heldBytes } = this.requests;
     // Writes whose flush has failed pass to the next client, which may free space.
@@ -242,7 +239,10 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
     }
   }
 
-  /** Verifies the volume on a new link. Stamps detect a rollback or recovery, and samples another host's writes. */
+  /**
+   * Checks on a new link that the volume still has this gateway's writes. Its history reveals a
+   * rollback or a recovery, and sampled blocks reveal another host's writes.
+   */
   private check({ lineage }: ExportLink, then: () => void): void {
     const { flushed } = this;
     const judge = (operation: Sendable, isLost: (newest?: Stamp) => boolean, what: string): void =>
@@ -317,7 +317,7 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
 
   private send(request: HeldRequest): void {
     this.sendOnLink(request.operation as Sendable, (error, flushed) => {
-      // An epoch without a transaction leaves no trace in the history.
+      // Ignore sequence number 0: an epoch without transactions may vanish from the volume's history.
       if (flushed !== undefined && flushed.seq > 0) this.flushed = flushed;
       if (error === null) this.succeed(request);
       else this.onError(request, error);
@@ -365,7 +365,7 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
       if (connection.isWaiting && !this.isFull(connection)) connection.resume();
   }
 
-  /** Flushes the kept writes. A failure is retried a period later, so that a full volume gets a pause. */
+  /** Flushes the retained writes. After a failure it waits before retrying, since the volume may be full. */
   private flush(): void {
     if (this.isFlushing || this.requests.keptBytes === 0 || this.clockMs < this.flushAtMs) return;
     this.isFlushing = true;

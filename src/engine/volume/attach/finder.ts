@@ -13,13 +13,13 @@ const RETRY_MS = 250;
 
 export type Sendable = Exclude<IoOperation, { kind: "extents" }>;
 
-/** A request's callback. A node that reports a lineage also gives the stamp that a flush has reached. */
+/** The callback for a node's reply. For a flush, newer nodes also report the last durable transaction. */
 export type ReplyCallback = (error: IoError | null, flushed?: Stamp) => void;
 
 /** One connection to a node. It never calls back synchronously. */
 export type ExportLink = {
   readonly node: string;
-  /** The size, access and lineage are known once the link has opened. */
+  /** The volume's size, which is known once the link has opened. */
   readonly sizeBytes: number;
   readonly isReadOnly: boolean;
   /** The volume's identity and history, or null from a node of 0.4.0. */
@@ -66,7 +66,7 @@ export class NodeFinder {
   private nowMs = 0;
   private restsUntilMs = 0;
   private avoided: string | null = null;
-  /** The link that was found last. `server` is the fingerprint of its node, or else its address. */
+  /** The most recently opened link. `server` is the fingerprint of its node, or else its address. */
   private last = { node: "", server: "", generation: 0 };
   private wantsOther = false;
 
@@ -95,7 +95,7 @@ export class NodeFinder {
     this.dial(node);
   }
 
-  /** Opens the volume once more beside the last link, whose generation it shares. A failure gives null. */
+  /** Opens a brief second link to the current node, to learn the volume's size and access. Null on failure. */
   measure(done: (offer: ExportOffer | null) => void): ExportLink {
     const { node, generation } = this.last;
     const link = this.dialer.dial(node, generation, {
@@ -109,7 +109,7 @@ export class NodeFinder {
     return link;
   }
 
-  /** The next search asks this node last. */
+  /** Makes the next search for a serving node try this node last. */
   avoid(node: string): void {
     this.avoided = node;
   }

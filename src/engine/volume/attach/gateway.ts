@@ -25,16 +25,14 @@ export class VolumeGateway implements ConnectionHooks, UplinkHooks {
   private readonly name: string;
   /** Closed connections of a host that may hold the volume, until an owner has recorded their end. */
   private readonly leavers = new Map<number, Connection>();
-  /** The open requests that this stream has not carried yet, and the bytes of those that it has. */
+  /** The unanswered requests that have not been sent on the current stream to the owner. */
   private unsent: HeldRequest[] = [];
+  /** The bytes of the unanswered requests that were sent on the current stream. */
   private sentBytes = 0;
   private readonly sendWindow = newSendWindow();
   /** Whether the stream is still resending the open requests. The owner serves nobody until it is done. */
   private isResuming = false;
-  /**
-   * The current round of resent requests. The owner sends no replies while resuming, so each round is
-   * one send window.
-   */
+  /** The batch of requests being resent. The owner does not reply meanwhile, so each batch is one send window. */
   private round = { bytes: 0, isFull: false };
   private isSending = false;
   private isFlushing = false;
@@ -109,7 +107,7 @@ export class VolumeGateway implements ConnectionHooks, UplinkHooks {
     this.failConnections("EIO");
   }
 
-  /** Starts a flush of the kept writes, unless one is running. */
+  /** Starts a flush of the acknowledged but unflushed writes, unless one is running. */
   flush(): void {
     if (this.isFlushing || this.requests.keptBytes === 0) return;
     this.isFlushing = true;
@@ -142,7 +140,10 @@ export class VolumeGateway implements ConnectionHooks, UplinkHooks {
     })).filter(({ bytes }) => bytes > 0);
   }
 
-  /** Applies a new owner's verdict. It runs before the new stream is set, so nothing that it does reaches the owner. */
+  /**
+   * Applies a new owner's verdict on which writes were lost and whether clients may go on writing. It
+   * runs before the new stream is set, so it sends nothing to the owner.
+   */
   review({ history, replaysFrom, isSuperseded }: OpenVerdict, isOldOwner = false): void {
     this.history = history;
     const isWhole = this.requests.reopenLost(history);
@@ -198,7 +199,7 @@ export class VolumeGateway implements ConnectionHooks, UplinkHooks {
     }
   }
 
-  /** Times out old requests, except replays. A request that the owner has started times out there first. */
+  /** Fails overdue requests with EIO, except resent writes. Those that the owner has started time out there first. */
   private expire(nowMs: number): void {
     const { requestMs } = this.node.host.limits;
     const untilMs = this.uplink.aloneMs >= requestMs ? nowMs : nowMs - 2 * requestMs;
@@ -215,10 +216,7 @@ export class VolumeGateway implements ConnectionHooks, UplinkHooks {
     this.sendMore();
   }
 
-  /**
-   * Announces a connection to the owner. 0.5.0 compares only hosts, so it gets the host that an
-   * attachment counts as.
-   */
+  /** Announces a client connection to the owner. An owner of 0.5.0 is sent the result of `effectiveHost`. */
   private announce(connection: Connection): void {
     const { number: client, id, state } = connection;
     const { stream, owner } = this.uplink;

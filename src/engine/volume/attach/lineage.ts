@@ -15,7 +15,7 @@ export type Lineage = Pick<VolumeMap, "history"> & {
   readonly isHolder?: boolean;
 };
 
-/** Builds a lineage. `history` comes from the owner, since this node's map may lack the newest epoch. */
+/** Builds a volume's identity and epoch history. `history` is the owner's, since this node's map may lag. */
 export const lineageOf = (
   map: VolumeMap,
   history: Lineage["history"],
@@ -26,14 +26,14 @@ export const lineageOf = (
   isHolder: effectiveHost(map.exclusive, caller) === map.exclusive?.holder,
 });
 
-/** Whether two identities match. Flattening may move a volume to the next branch, and a node's map may be stale. */
+/** Whether two identity strings name the same volume content, allowing for a flatten that only one reflects. */
 export function isSameVolume(one: string, other: string): boolean {
   const flattened = (identity: string): string =>
     identity.replace(/\d+$/, (branch) => String(flattenedBranch(Number(branch))));
   return one === other || flattened(one) === other || one === flattened(other);
 }
 
-/** Whether flushed writes are lost. `newest` is the stamp of a fresh flush. The history drops its oldest epochs. */
+/** Whether the volume has lost transactions up to `flushed`. `newest` is the last one that it has now. */
 export function hasLost({ history }: Lineage, flushed: Stamp, newest: Stamp): boolean {
   const isKnown = flushed.epoch >= (history[0]?.epoch ?? 0);
   const kept = isKnown ? validPrefix({ history }, flushed) : flushed;

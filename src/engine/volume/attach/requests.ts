@@ -31,13 +31,14 @@ export const isReplay = (request: HeldRequest): request is Answered =>
   request.operation.kind === "write" && request.operation.stamp !== null;
 
 export class HeldRequests {
-  /** The open requests by ID, oldest first. */
+  /** The requests that wait for the owner's answer, by ID, oldest first. */
   open = new Map<number, HeldRequest>();
-  /** The bytes of all writes in `open` and `kept`, and of those in `kept` alone. */
+  /** The bytes of all writes that the gateway retains: unanswered ones, and those answered but not flushed. */
   heldBytes = 0;
+  /** The bytes of the writes that are answered but not flushed. */
   keptBytes = 0;
   private kept: Answered[] = [];
-  /** Flushed writes reach up to this transaction. */
+  /** The newest transaction up to which this gateway's writes are flushed. */
   private flushed = NO_STAMP;
   private lastId = 0;
   /** The total of held bytes, shared by the gateways of all volumes on this node. */
@@ -49,7 +50,7 @@ export class HeldRequests {
     this.node = node;
   }
 
-  /** When the oldest kept write was made. */
+  /** When the oldest acknowledged but unflushed write arrived. */
   get keptSinceMs(): number {
     return this.kept[0]?.sinceMs ?? Number.POSITIVE_INFINITY;
   }
@@ -66,7 +67,7 @@ export class HeldRequests {
     return request;
   }
 
-  /** Takes the request out of `open`. A write that was answered with a `stamp` is kept. */
+  /** Marks a request as answered. A write that succeeded, with a `stamp`, is retained until it is flushed. */
   end(request: HeldRequest, stamp: Stamp | null): void {
     const { operation, connection, bytes } = request;
     this.open.delete(request.id);
@@ -98,14 +99,14 @@ export class HeldRequests {
     return isWhole;
   }
 
-  /** Makes every kept write open again, in the order in which the requests were made. */
+  /** Queues all unflushed writes for sending again, in their original order. */
   reopenAll(): void {
     const all = [...this.kept, ...this.open.values()].sort((a, b) => a.id - b.id);
     this.keep([]);
     this.open = new Map(all.map((request) => [request.id, request]));
   }
 
-  /** Returns the retained writes, followed by the open ones. */
+  /** Returns all unflushed writes: first the acknowledged ones, then the unanswered ones. */
   writes(): HeldRequest<WriteOperation>[] {
     const isWrite = (request: HeldRequest): request is Answered =>
       request.operation.kind === "write";
@@ -166,7 +167,8 @@ export function messageOf(
     keepTail,
     isFirst: operation.isFirst,
     lost: operation.stamp ?? NO_STAMP,
-    // An owner on this node fills the kept bytes in place, and may still be using the first copy.
+    // Copy a resent partial write: a local owner completes its blocks in place, and may still use the
+    // buffer.
     body:
       body.length === 0 ? NO_BODY : sentIn !== 0 && keepHead + keepTail > 0 ? body.slice() : body,
   };

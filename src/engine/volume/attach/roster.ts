@@ -23,7 +23,7 @@ export type RosterReport = Omit<RosterMember, "admin"> & {
 };
 
 export class Roster {
-  /** The cluster's part of its nodes' fingerprints. It never changes once it is known. */
+  /** The fingerprint prefix that all nodes of the cluster share. It never changes once it is known. */
   cluster: string | null = null;
   members: readonly RosterMember[] = [];
   private readonly given: readonly string[];

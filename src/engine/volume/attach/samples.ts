@@ -31,7 +31,7 @@ export class BlockSamples {
     if (this.samples.some(isIn)) this.samples = this.samples.filter((each) => !isIn(each));
   }
 
-  /** Samples the writes that the flush `flushId` covered. `writes` has all open and retained writes. */
+  /** Stores hashes of a few blocks that the flush `flushId` made durable. `writes` has all unflushed writes. */
   take(writes: readonly HeldRequest<WriteOperation>[], flushId: number, among = writes): void {
     const isSettled = ({ id, operation }: HeldRequest<WriteOperation>): boolean =>
       id < flushId && operation.stamp !== null;

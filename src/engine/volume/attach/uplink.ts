@@ -26,7 +26,7 @@ export type GatewayNode = {
   /** Sends like `host.send`, but a message to this node itself is handled at once. */
   notify(to: NodeId, message: VolumeMessage): void;
   localDisk(volume: number, stream: number, client: number): Disk | null;
-  /** The newest transaction of the owner on this node, if there is one. */
+  /** Returns a volume's newest transaction, if this node owns the volume. */
   localNewest(volume: number): Stamp;
   wake(map: VolumeMap): void;
   refresh(): void;
@@ -50,7 +50,7 @@ const AWAY_FACTOR = 5;
 export class Uplink {
   stream: Stream<FromOwner> | null = null;
   owner: NodeId;
-  /** How long there has been no stream, excluding time in which this node was stalled. */
+  /** How long the gateway has had no stream to an owner, excluding time in which this node was stalled. */
   aloneMs = 0;
   private readonly node: GatewayNode;
   private readonly volume: number;
@@ -107,7 +107,7 @@ export class Uplink {
     );
   }
 
-  /** A new owner has announced itself, perhaps before this node's store knows of it. */
+  /** Opens a stream to a new owner that has announced itself, perhaps before this node's map names it. */
   reclaim(from: NodeId, epoch: number): void {
     if (epoch < this.epoch || (epoch === this.epoch && this.stream !== null)) return;
     this.end();

@@ -18,7 +18,7 @@ import { readyId } from "./identity.ts";
 import { snapshotOf, treeOf, updateTree, withSpent } from "./tree.ts";
 import type { LayerViews } from "./views.ts";
 
-/** The parts of an owner that these steps use. */
+/** The parts of a volume's owner that are needed to change its tree of snapshot layers. */
 export type OwnerParts = {
   readonly state: OwnerState;
   readonly reads: OwnerReads;
@@ -40,10 +40,7 @@ export function requireReply<T>(result: T | null): T {
   return result;
 }
 
-/**
- * Commits a change of the tree. `change` gets the current tree, which it may return, and a stamp that
- * no block exceeds.
- */
+/** Commits a change to a volume's layer tree. `change` gets the current tree and the newest transaction. */
 export function* commitTree(
   owner: OwnerParts,
   change: (tree: LayerTree, newest: Stamp) => LayerTree,
@@ -58,7 +55,7 @@ export function* commitTree(
   owner.changed();
 }
 
-/** Makes every transaction so far durable, and the mirrors' copy of the tree with them. */
+/** Makes all transactions so far durable, together with the mirrors' copy of the layer tree. */
 export function* flushAll(owner: OwnerParts, repeatsRecord = false): Task {
   const { state, writes, cleanup } = owner;
   const { host } = state;

@@ -36,13 +36,14 @@ type Progress = { first: number; blocks: number };
 
 export class LayerCleanup {
   readonly mover: LayerMover;
-  /** Flattening runs in this task, after the merges: they would move the layer that it fills. */
+  /** Copies a clone's inherited blocks. It runs only after all merges, which would move the layer that it fills. */
   readonly flattening: Flattener;
   private readonly owner: OwnerParts;
   private readonly passes = new Map<string, Progress>();
   private isRunning = false;
-  /** The last tree that needed no cleanup, and the last tree that all open reads use. */
+  /** The last layer tree that was found to need no cleanup. */
   private tidy: LayerTree | undefined;
+  /** The last layer tree for which all reads through older trees have ended. */
   private drained: LayerTree | undefined;
 
   constructor(owner: OwnerParts) {
@@ -51,7 +52,7 @@ export class LayerCleanup {
     this.flattening = new Flattener(owner, this.mover);
   }
 
-  /** Starts the work, if there is any. Lost writes of the last epoch must be replayed first. */
+  /** Starts merging or flattening layers if needed, but not before the last epoch's lost writes are replayed. */
   wake(): void {
     const { state, gateways } = this.owner;
     if (this.isRunning || !gateways.sessions.isOpen) return;
@@ -150,7 +151,7 @@ export class LayerCleanup {
     return range.count === 0 ? [] : requireReply(yield* this.owner.views.locate(layers, range));
   }
 
-  /** Frees what the upper layer hides. That is the space which the deleted snapshot held. */
+  /** Frees one region of the lower layer's blocks that the upper hides. Only the deleted snapshot needed them. */
   private *trimHidden(pair: Pair): Task {
     const { lower, upper } = pair;
     const pass = this.passOf("trim", pair);

@@ -48,7 +48,7 @@ export type LayerCommand =
   | { readonly kind: "snapshot"; readonly id: number; readonly name: string }
   | { readonly kind: "forget"; readonly id: number }
   | { readonly kind: "rollback"; readonly id: number; readonly branch: number }
-  // These two must have no `id`, since an owner of an earlier release treats them as a rollback.
+  // This command and `flatten` must have no `id`, since an older owner would treat them as a rollback.
   | { readonly kind: "backup-snapshots" }
   | { readonly kind: "flatten" }
   /** Counts one region of the space that only this snapshot holds. */
@@ -62,7 +62,7 @@ export type LayerCommand =
 /** How long to wait for the owner to notice that a client has just disconnected. */
 const LEAVE_MS = 500;
 
-/** The snapshots of backups that a volume can have beyond its limit. */
+/** How many snapshots backups may add to a volume that has reached its snapshot limit. */
 const SURPLUS_MAX = 8;
 
 export type HeldBlocks = { readonly blocks: number; readonly next: number };
@@ -175,7 +175,7 @@ function* rollBack(owner: Owner, id: number, branch: number): Task {
   }
 }
 
-/** Counts the data in a snapshot's layer that no layer above still shows. */
+/** Counts, in one region, the data blocks that deleting a snapshot would free. */
 function* countHeld(owner: Owner, id: number, from: number): Task<HeldBlocks> {
   const { views, state } = owner;
   const tree = treeOf(state.map);

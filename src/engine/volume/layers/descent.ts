@@ -10,18 +10,15 @@ import { compareStamps, LAST_STAMP } from "../stamp.ts";
 import { provesContent } from "./identity.ts";
 import { snapshotOf, treeOf } from "./tree.ts";
 
-/** When a snapshot was taken. */
+/** A snapshot's position in its volume's history: the branch, and the last transaction that it contains. */
 export type SnapshotPoint = Pick<Snapshot, "branch" | "stamp">;
 type Maps = { mapOf(volume: number): VolumeMap | undefined };
 
-/**
- * Encodes a snapshot's change token. Earlier releases expect a volume ID first, so they treat it as
- * another volume's.
- */
+/** Encodes a snapshot's position as a token for incremental backups. Older releases reject it as foreign. */
 export const changeTokenOf = ({ id, branch, stamp }: Snapshot): string =>
   [id, branch, stamp.epoch, stamp.seq].join(".");
 
-/** Whether a change token identifies content. An earlier release's does not: its nodes trust the stamp alone. */
+/** Whether a backup's change token names exact content. Tokens from earlier releases do not. */
 export const tokenProvesContent = (mark: string): boolean =>
   provesContent(Number.parseInt(mark, 10));
 
@@ -47,7 +44,7 @@ export const descendsFrom = (later: SnapshotPoint, earlier: SnapshotPoint): bool
   !wasRecovered(later) &&
   compareStamps(later.stamp, earlier.stamp) > 0;
 
-/** Flags the snapshots after a recovery, which may have rolled their blocks back without new stamps. */
+/** Marks all snapshots as unusable for diffs, since a recovery may have rolled their blocks back unnoticed. */
 export const flagRecovered = ({ snapshots }: LayerTree): Snapshot[] =>
   snapshots.map((each) => ({ ...each, stamp: LAST_STAMP }));
 

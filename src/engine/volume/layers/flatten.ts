@@ -35,15 +35,15 @@ export type FlattenProgress = {
 
 type Origin = NonNullable<LayerTree["origin"]>;
 
-/** A request is answered after this long, with the progress so far. */
+/** A flatten request is answered after this long, with the progress so far. */
 const ANSWER_MS = 500;
 
 export class Flattener {
-  /** Why the last step failed, or that of a merge which must come first. */
+  /** Why the last step of flattening, or of a layer merge that precedes it, has failed; or null. */
   problem: string | null = null;
   private readonly owner: OwnerParts;
   private readonly mover: LayerMover;
-  /** The clone needs its origin for no block before this one. */
+  /** The next block to copy from the clone's origin. All earlier blocks are done. */
   private first = 0;
   private wantedUntilMs = 0;
 
@@ -73,7 +73,7 @@ export class Flattener {
     return { isFlat, doneBytes: isFlat ? sizeBytes : this.first * BLOCK_BYTES, sizeBytes };
   }
 
-  /** Copies one region. The tree must need no cleanup. */
+  /** Copies one region from the clone's origin. No layer merge may be pending. */
   *step({ layers, origin }: LayerTree): Task {
     const { owner, mover } = this;
     const { state, views } = owner;

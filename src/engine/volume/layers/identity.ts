@@ -7,7 +7,7 @@ const READY_IDS_ABOVE = 2 ** 48;
 const BACKUP_IDS_ABOVE = 2 ** 49;
 const BACKUP_NAME = /^cairn-backup\.([0-9a-f]{8})\.(.+)$/;
 
-/** A backup names its snapshots after its hold, and after the node that it asks. */
+/** Builds the name of a backup's snapshot, from the backup's ID and the node that takes the snapshot. */
 export const backupSnapshotName = (hold: string, taker: string): string =>
   `cairn-backup.${hold}.${taker}`;
 

@@ -18,7 +18,7 @@ export type FetchEntries = (range: BlockRange) => Task<Uint32Array | null>;
 
 export const NO_ENTRIES = new Uint32Array(0);
 
-/** A damaged entry has lost its stamp, so no layer below it can be trusted for that block. */
+/** Whether a block's table entry is damaged. It has lost its version, so lower layers cannot stand in for it. */
 export const isDamaged = (words: Uint32Array, index: number): boolean =>
   kindAt(words, index) === UNKNOWN && compareAt(words, index, NO_STAMP) === 0;
 
@@ -53,7 +53,7 @@ export function* locate(
   return pieces;
 }
 
-/** Converts a piece to the mirrors' block numbers. */
+/** Converts a block range within a layer to the block numbers under which the mirrors store it. */
 export function mirrorRangeOf({ first, count, layer }: LayerPiece): BlockRange {
   invariant(layer !== null, "only a piece that a layer holds has a place");
   return { first: startOf(layer) + first, count };

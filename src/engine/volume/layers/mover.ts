@@ -25,11 +25,11 @@ import { startOf } from "./tree.ts";
 /** One step copies the spare space divided by this. Until a checkpoint, data takes its space twice. */
 const SPACE_DIVISOR = 4;
 
-/** Writes a run to the same blocks of the layer that is being filled. */
+/** Writes a range of blocks, at the same offset, into the layer that is being filled. */
 export type PutRun = (run: BlockRun) => Task;
 
 export class LayerMover {
-  /** The owner's own part of the window. */
+  /** The share of the write window (transactions in flight) that these background writes use. */
   readonly share: WindowShare;
   private readonly owner: OwnerParts;
   private whenAdmitted: () => void = () => {};
@@ -63,8 +63,8 @@ export class LayerMover {
   }
 
   /**
-   * `copying` finds the blocks that the layer lacks in this range, and puts them. Returns false if
-   * some were dropped: a copy must not replace a client's write that was admitted meanwhile.
+   * Runs `copying`, which writes the blocks that a layer lacks in this range. Returns false if some
+   * were skipped because a client wrote them meanwhile.
    */
   *fill(layer: LayerRef, range: BlockRange, copying: (put: PutRun) => Task): Task<boolean> {
     const { writes } = this.owner;
@@ -102,7 +102,7 @@ export class LayerMover {
     }
   }
 
-  /** Ends when every transaction so far is durable, and every clean mirror has it. */
+  /** Waits until every transaction so far is durable, and every up-to-date mirror has it. */
   *settle(): Task {
     const { window, host } = this.owner.state;
     const { newest } = window;

@@ -69,7 +69,7 @@ function statusOf(node: VolumeNode, map: VolumeMap, snapshot: Snapshot): Snapsho
   };
 }
 
-/** Returns the snapshots that only the owner knows of (`storableTree`), or why it did not report them. */
+/** Asks the owner for the backup snapshots that exceed the map's limit. A string result says why that failed. */
 function* unstoredSnapshots(node: VolumeNode, map: VolumeMap): Task<Snapshot[] | string> {
   if (treeOf(map).snapshots.length < SNAPSHOTS_MAX) return [];
   try {
@@ -86,7 +86,7 @@ function* unstoredSnapshots(node: VolumeNode, map: VolumeMap): Task<Snapshot[] |
 const isNotFound = (error: unknown): boolean =>
   error instanceof EngineError && error.code === "NOT_FOUND";
 
-/** The ready snapshots, with the unstored ones if the owner answers. */
+/** Returns a volume's completed snapshots, including those that exist only in the owner's memory. */
 export function* allSnapshots(node: VolumeNode, map: VolumeMap): Task<Snapshot[]> {
   const unstored = yield* unstoredSnapshots(node, map);
   return [...readySnapshots(map), ...(typeof unstored === "string" ? [] : unstored)];

@@ -23,11 +23,11 @@ export type Origin = Omit<SnapshotRange, "range"> | null;
 type Reading = {
   readonly target: Uint8Array;
   readonly at: number;
-  /** Reads a piece that has data, or whose kind the first mirror did not know. */
+  /** Reads a range of one layer into `target`. It is called for data blocks, and for blocks of unknown kind. */
   readPiece(piece: LayerPiece, at: number): Task<boolean>;
 };
 
-/** Reads the data of located pieces. Returns false if a block cannot be read. */
+/** Reads block ranges from their layers or the clone's origin. Returns false if a block cannot be read. */
 export function* readPieces(
   node: SnapshotReader,
   origin: Origin,
@@ -55,7 +55,7 @@ export function* readPieces(
   return !(yield* allOf(reads)).includes(false);
 }
 
-/** Copies a mirror's answer for a range. Returns false unless it has every block. */
+/** Copies the blocks that a mirror returned into `target`. Returns false if any block is missing. */
 export function copyRuns(
   runs: readonly BlockRun[] | null,
   { first }: BlockRange,
@@ -67,7 +67,7 @@ export function copyRuns(
   return runs?.every(({ kind }) => kind !== UNKNOWN) === true;
 }
 
-/** Returns the block kinds of the pieces, or of their beginning only. Null means an error. */
+/** Returns the block status (data, zero or hole) of located ranges, perhaps only of the first. Null on error. */
 export function* kindsOf(
   node: SnapshotReader,
   origin: Origin,
@@ -79,7 +79,7 @@ export function* kindsOf(
   return below && extentsOf(pieces, gap.first, below);
 }
 
-/** The shortest range around the pieces without a layer, or null. */
+/** Returns the shortest range that covers all blocks which no layer holds, or null if there are none. */
 function gapOf(pieces: readonly LayerPiece[]): BlockRange | null {
   const isGap = ({ layer }: LayerPiece): boolean => layer === null;
   const [from, to] = [pieces.find(isGap), pieces.findLast(isGap)];

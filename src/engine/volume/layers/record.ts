@@ -24,7 +24,7 @@ import { compareStamps, type Stamp } from "../stamp.ts";
 import { flagRecovered } from "./descent.ts";
 import { SINGLE_LAYER, storableTree, treeOf } from "./tree.ts";
 
-/** The blocks that hold the record, enough for the largest tree. */
+/** The reserved blocks in which a mirror stores the volume's layer tree. They fit the largest tree. */
 const RECORD = { first: END_BLOCK - AREA_BLOCKS, count: 8 };
 const LENGTH_BYTES = 4;
 const CALL_MS = 5_000;
@@ -43,7 +43,7 @@ export function recordRun({ id, sizeBytes }: VolumeMap, tree: LayerTree, stamp: 
 
 type Recorded = { readonly sizeBytes: number; readonly tree: LayerTree };
 
-/** A mirror's tree, or the map's if its copy is damaged. Null if the mirror does not answer. */
+/** Reads a mirror's copy of the layer tree, or the map's if it is damaged. Null if the mirror does not answer. */
 export function* readRecord(
   calls: VolumeCalls,
   mirror: NodeId,
@@ -59,7 +59,7 @@ export function* readRecord(
   return decoded(map.id, reply.runs) ?? { sizeBytes: 0, tree };
 }
 
-/** What a new epoch changes in the map to fit its source. Null if the source does not answer. */
+/** Returns the map changes that adopt the layer tree of a takeover's source mirror. Null if it does not answer. */
 export function* layersAt(
   { node, map, host, isForced }: OwnerState,
   source: NodeId,

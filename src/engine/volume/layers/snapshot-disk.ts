@@ -24,7 +24,7 @@ export type SnapshotRange = {
   readonly snapshot: number;
   readonly range: BlockRange;
 };
-/** A snapshot by its id, or a moment that stays known after its snapshot is deleted. */
+/** The base of a diff: a snapshot's ID, or a position in history that outlives its snapshot. */
 export type DiffBase = number | SnapshotPoint;
 
 function* callOwner(
@@ -71,7 +71,7 @@ export function* readSnapshot(
   return true;
 }
 
-/** The kinds of the blocks, or with `since` which of them changed. May cover less than the range. */
+/** Asks the owner for a range's block status, or with `since` for its changes. May cover less than the range. */
 export function* requestExtents(
   node: SnapshotReader,
   { volume, snapshot, range }: SnapshotRange,

@@ -80,7 +80,7 @@ export function* readBytes(
     throw new EngineError("BAD_OPTION", `at most ${TRANSFER_BYTES_MAX} bytes are read at once`);
   const { volume, found } = yield* known(options);
   const data = new Uint8Array(bytes);
-  // Smaller pieces let heartbeats pass on a thin link.
+  // Smaller reads from a remote owner let heartbeats pass on a slow link.
   const isLocal = options.node.mapOf(volume)?.owner === options.node.host.self;
   const blocksMax = isLocal ? DATA_BLOCKS_MAX : WRITE_BLOCKS_MAX;
   const reads = piecesOf(offset, bytes, found.sizeBytes, blocksMax).map((range) => {
@@ -92,7 +92,7 @@ export function* readBytes(
   throw unreadable(options, offset);
 }
 
-/** Returns the ranges changed since `mark`, or all ranges with data unless the snapshot provably descends from it. */
+/** Returns a snapshot's ranges that changed since the token `mark`, or all its data if the token is unusable. */
 export function* changedRanges(
   options: SnapshotRequest,
   offset: number,

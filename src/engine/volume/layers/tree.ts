@@ -38,7 +38,7 @@ export const startOf = ({ area }: Pick<Layer, "area">): number => area * AREA_BL
 export const endOf = ({ tree, sizeBytes }: VolumeMap): number =>
   tree === undefined ? sizeBytes / BLOCK_BYTES : END_BLOCK;
 
-/** Returns the branch after a flatten. Other branches are random, so a client can see that no content changed. */
+/** Returns a volume's branch ID after a flatten. Other IDs are random, so a client can tell that no data changed. */
 export const flattenedBranch = (branch: number): number => branch + 1;
 
 export const snapshotOf = (map: VolumeMap, id: number): Snapshot | undefined =>
@@ -100,7 +100,10 @@ function checkTree(tree: LayerTree): void {
   invariant(!layers.some(({ area }) => freed.includes(area)), "no freed area has a layer");
 }
 
-/** Adds a snapshot ID to `spent`. Half of the list is reserved for backups, since the next backup needs the last ID. */
+/**
+ * Remembers a snapshot or rollback ID as used, so that a retried command has no effect. Half of the
+ * list is reserved for backups, since the next backup needs the last one's ID.
+ */
 export function withSpent(tree: LayerTree, id: number): LayerTree {
   const spent = [...tree.spent, id];
   if (spent.length <= SPENT_IDS_MAX) return { ...tree, spent };
@@ -121,7 +124,7 @@ export function storableTree(tree: LayerTree): LayerTree {
   return { ...tree, snapshots: tree.snapshots.filter((each) => !unstored.includes(each)) };
 }
 
-/** Returns the stamp up to which this area's blocks are dead: no current or future layer holds them. */
+/** Returns the transaction up to which the blocks of a storage area are dead: no layer can hold them any more. */
 export function deadUpTo(map: VolumeMap, area: number): Stamp {
   if (area === AREAS_MAX - 1) return NO_STAMP;
   return treeOf(map).layers.reduce(
@@ -130,7 +133,7 @@ export function deadUpTo(map: VolumeMap, area: number): Stamp {
   );
 }
 
-/** Puts an empty head on a layer. `born` is the newest stamp so far. Throws VOLUME_CONFLICT. */
+/** Adds an empty writable layer on top of `parent`. `born` is the newest transaction. Throws VOLUME_CONFLICT. */
 export function withHead(tree: LayerTree, parent: number, born: Stamp): LayerTree {
   const taken = new Set([...tree.freed, ...tree.layers.map(({ area }) => area)]);
   let area = 0;

@@ -26,7 +26,7 @@ import { copyRuns, kindsOf, type Origin, readPieces } from "./pieces.ts";
 import { requestExtents } from "./snapshot-disk.ts";
 import { startOf } from "./tree.ts";
 
-/** Blocks that are located in one step: 64 MiB. */
+/** The number of blocks (64 MiB) that one step of a layer lookup or merge covers. */
 export const REGION_BLOCKS = SUMS_BLOCKS_MAX;
 /** The kinds of extent in a list of changes. */
 export const [SAME, CHANGED] = [0, 1];
@@ -37,7 +37,7 @@ export class LayerViews {
   /** The reads in flight. */
   private readonly open = new Set<Future<void>>();
 
-  /** Where a clone's origin was last found to have only holes, and when it may be asked again. */
+  /** The range in which a clone's origin was last found to have only holes. */
   private emptyOrigin: BlockRange = { first: 0, count: 0 };
   private originRetryMs = 0;
 
@@ -79,7 +79,7 @@ export class LayerViews {
     return !this.mayInherit(range) && this.areLayersUntouched(range);
   }
 
-  /** Whether only a clone's origin keeps `isUntouched` from knowing, so that `surveyOrigin` may help. */
+  /** Whether a clone never wrote this range, so that asking its origin may show the range to be a hole. */
   needsOrigin(range: BlockRange): boolean {
     if (!this.mayInherit(range) || this.owner.host.monotonicMs() < this.originRetryMs) return false;
     return this.areLayersUntouched(range);
@@ -97,7 +97,7 @@ export class LayerViews {
     else if (extents[0]?.kind === HOLE) this.emptyOrigin = { first, count: extents[0].count };
   }
 
-  /** The kinds of the volume's blocks from the range's start on. */
+  /** Returns the block status (data, zero or hole) of the live volume, from the range's start on. */
   extents(range: BlockRange): Task<readonly Extent[] | null> {
     const flat = this.flat(range);
     return flat === null
@@ -121,7 +121,7 @@ export class LayerViews {
     return this.counted(this.fromOrigin((origin) => this.kinds(chain, range, origin), null));
   }
 
-  /** Which blocks any of these layers holds. May cover less than the range. */
+  /** Reports blocks as changed if any of these layers holds them. May cover less than the range. */
   *changesIn(layers: readonly LayerRef[], range: BlockRange): Task<readonly Extent[] | null> {
     const pieces = yield* this.counted(this.survey(layers, range));
     const changes = pieces?.map((each) => ({ ...each, kind: each.layer ? CHANGED : SAME }));
@@ -173,7 +173,7 @@ export class LayerViews {
     return true;
   }
 
-  /** The range as the mirrors number it, if one layer has everything. */
+  /** Converts a range to the mirrors' block numbers, if the volume has one layer and no origin; else null. */
   private flat(range: BlockRange): BlockRange | null {
     const { chain } = this.owner;
     if (chain.length > 1 || this.origin !== null) return null;
@@ -190,7 +190,7 @@ export class LayerViews {
     return result;
   }
 
-  /** The pieces of one region, or a longer one that no layer holds. */
+  /** Finds the layers that hold the range's first region. A leading gap that no layer holds is returned whole. */
   private *survey(layers: readonly LayerRef[], range: BlockRange): Task<LayerPiece[] | null> {
     const { first, count } = range;
     const held = count <= REGION_BLOCKS ? first : yield* this.firstHeld(layers, range);

@@ -34,7 +34,7 @@ import { compareAt, kindAt, stampAt } from "./table-page.ts";
 
 export type AckStatus = "applied" | "already" | "stale" | "badsum" | "nospace";
 type AckEntry = { seq: number; count: number; status: AckStatus };
-/** Transactions whose writes end together. `applied` is the position's value before them. */
+/** A batch of transactions whose journal write is pending. `applied` is the mirror's sequence number before it. */
 type Unwritten = { readonly written: Future<void>; readonly entries: AckEntry[]; applied: number };
 export type OpenMirror = {
   readonly store: BlockStore;
@@ -62,7 +62,7 @@ export class Attachment {
   /** Every transaction up to this one is durable. */
   durable: number;
   private readonly mirror: OpenMirror;
-  /** Transactions that arrived before an earlier one. */
+  /** The sequence numbers of the transactions that were applied out of order, after a gap. */
   private readonly ahead = new Set<number>();
   /** The batches whose acks wait until the kernel has their writes, oldest first. */
   private readonly unwritten: Unwritten[] = [];
@@ -71,7 +71,7 @@ export class Attachment {
   private syncedMs: number; // when a sync last started, or nothing was left to sync
   /** The backpressure flag of the last ack. */
   private isBehind = false;
-  /** The newest call that requested the reset, and the reset's result once it has ended. */
+  /** The reset that begins a resync: the newest call that asked for it, and its success, or null while it runs. */
   private resetting: { call: number; isDone: boolean | null } | null = null;
 
   constructor(
@@ -175,7 +175,7 @@ export class Attachment {
     });
   }
 
-  /** Writes blocks under their own stamps, for a resync or a repair. */
+  /** Writes blocks from a resync or a repair, keeping the transaction IDs with which they were first written. */
   *copy({ call, runs }: VolumeMessageOf<"volume.copy">): Task<VolumeReply> {
     const { store } = this.mirror;
     if (!runs.every((run) => this.isValid(run)))
@@ -202,7 +202,7 @@ export class Attachment {
     const lower = (stamp: Stamp): Stamp =>
       message.kind === "volume.rewind" ? validPrefix(message, stamp) : earlierStamp(stamp, base);
     if (compareStamps(base, NO_STAMP) > 0 && compareStamps(store.table.forgottenAt, base) > 0) {
-      // The next attach reports an empty prefix, so that the resync covers every block.
+      // The next attach reports no applied transactions, so that the resync covers every block.
       store.setPosition({ isJoined: false, base: NO_STAMP, applied: 0 });
       return volumeFailed(call, "it has dropped blocks that the volume may still have");
     }
@@ -211,8 +211,8 @@ export class Attachment {
     const { resetting } = this;
     resetting.call = Math.max(resetting.call, call);
     if (isFirst) {
-      // Foreign blocks must go before the mirror is marked unjoined: an owner compares content only
-      // with a joined one.
+      // Invalidate foreign blocks before marking the mirror as resyncing, after which no owner checks
+      // its content.
       const mayLeave =
         message.kind === "volume.rewind" ||
         !store.position.isJoined ||
@@ -233,7 +233,8 @@ export class Attachment {
     const { store } = this.mirror;
     const level = yield* releases.levelOf(this.owner);
     if (level === null || this.isReplaced) return volumeFailed(call, "it has lost its owner");
-    // An owner of an earlier release does not write the cut into the map, so it would prove nothing.
+    // An older owner does not record the resync's end in the map, so the mirror's record would prove
+    // nothing.
     if (level >= TRAIL_LEVEL && !store.position.isJoined)
       store.setResynced(cut === 0 ? start : { epoch: store.position.epoch, seq: cut });
     const applied = Math.max(store.position.applied, cut);
@@ -247,10 +248,7 @@ export class Attachment {
     return { kind: "volume.trail", call, ...this.mirror.store.trail.report(from) };
   }
 
-  /**
-   * Sets the prefix back to `base` for a resync, and marks abandoned blocks unknown. Returns false if
-   * `demote` does.
-   */
+  /** Rewinds the mirror to transaction `base` for a resync. Returns false on a full disk or a new attach. */
   private *leave(base: Stamp, lower: (stamp: Stamp) => Stamp): Task<boolean> {
     const { store } = this.mirror;
     store.setPosition({ isJoined: false, base, applied: 0 });
@@ -267,7 +265,7 @@ export class Attachment {
   /** Marks abandoned blocks as unknown. Returns false on a full disk, or if the attachment has ended. */
   private *demote(base: Stamp, lower: (stamp: Stamp) => Stamp): Task<boolean> {
     const { store, checkpoints: upkeep } = this.mirror;
-    // The stamp of an unknown block must not keep a good copy out.
+    // An unknown block's version is reset too, or it could make the mirror refuse a good copy as older.
     const isAbandoned = (words: Uint32Array, index: number): boolean => {
       if (kindAt(words, index) === UNKNOWN) return compareAt(words, index, NO_STAMP) > 0;
       return (

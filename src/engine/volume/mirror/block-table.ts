@@ -37,27 +37,28 @@ export type DirtyPage = TablePage & {
   readonly journaled: Uint8Array;
   readonly backed: Uint8Array;
 };
-/** An extent's metadata. `top` is the newest stamp that it has had, and `stored` has a bit per table page on disk. */
+/** Metadata of 1 GiB of blocks: the newest transaction written there, and a bit per table page that is on disk. */
 export type ExtentRow = { readonly number: number; top: Stamp; readonly stored: Uint8Array };
-/** `touched` has a bit for each page that is stored or dirty. */
+/** An extent's metadata in memory. `touched` has a bit for each table page that is on disk or dirty. */
 type Extent = ExtentRow & { readonly touched: Uint8Array };
 
 const BLANK = blankPage();
-/** A pseudo-extent without blocks. Its `top` is the mirror's prefix when it last dropped an extent. */
+/** A pseudo-extent without blocks, whose `top` stores the mirror's position when it last dropped an extent. */
 const FORGETTING_EXTENT = EXTENTS_MAX - 1;
 
 export class BlockTable {
   /** Pages with blocks in the journal, by page number. */
   readonly dirty = new Map<number, DirtyPage>();
   readonly extents = new Map<number, Extent>(); // the extents that were written, by number
-  /** The blocks that the next checkpoint allocates, and those that it frees. */
+  /** The number of blocks for which the next checkpoint must allocate disk space. */
   pendingBlocks = 0;
+  /** The number of trimmed blocks whose disk space the next checkpoint frees. */
   freedBlocks = 0;
-  /** Whether both slots are used. In format 1, all data is in slot 0 or in the journal. */
+  /** Whether each block has two alternating places (slots) on disk. Mirror format 1 uses only slot 0. */
   hasSlots = false;
-  /** Pages with blocks whose other slot may still take space. Least recently written first. */
+  /** The pages whose blocks may still take disk space in their unused slot, least recently written first. */
   readonly spare = new Set<number>();
-  /** The newest stamp of each extent that `forget` has dropped, since the last resync began. */
+  /** For each extent dropped since the last resync began, the newest transaction that had written to it. */
   private readonly forgotten = new Map<number, Stamp>();
   private readonly budget: MirrorBudget;
   private readonly cached = new Map<number, TablePage>(); // clean pages by number, oldest first
@@ -131,8 +132,9 @@ export class BlockTable {
   }
 
   /**
-   * Enters a run whose data is in `slot`, or else in the journal. `journalAt` is the offset of that
-   * data, or of the record. Returns by how much the number of data blocks grew.
+   * Updates the entries of a written block range, whose data is in `slot`, or else in the journal.
+   * `journalAt` is the offset of that data, or of the record. Returns by how much the number of data
+   * blocks grew.
    */
   set(run: BlockRun, journalAt: number, slot: number | null): number {
     const { kind, first, count, epoch, seq, body } = run;
@@ -260,18 +262,18 @@ export class BlockTable {
     return true;
   }
 
-  /** The prefix at the last `forget`. No stamp shows what was dropped, so no rewind can go before it. */
+  /** The mirror's position when it last dropped an extent. A partial resync cannot start before it. */
   get forgottenAt(): Stamp {
     return this.extents.get(FORGETTING_EXTENT)?.top ?? NO_STAMP;
   }
 
-  /** Resets `forgotten` for a resync. If that compares every block, `forgottenAt` is reset too. */
+  /** Clears the record of dropped extents for a resync. A full resync also resets `forgottenAt`. */
   beginResync(isWhole: boolean): void {
     this.forgotten.clear();
     if (isWhole) this.extents.delete(FORGETTING_EXTENT);
   }
 
-  /** Whether a trim in a dropped extent would have fenced off this late copy. */
+  /** Whether a late resync copy is older than the trims of a dropped extent, and so must not be written. */
   isOutdated(run: BlockRun): boolean {
     const top = this.forgotten.get(Math.floor(run.first / EXTENT_BLOCKS));
     return top !== undefined && takesSpace(run.kind) && compareStamps(run, top) <= 0;

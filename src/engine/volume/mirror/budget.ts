@@ -18,13 +18,13 @@ type Table = {
   evict(): void;
 };
 
-/** A mirror counts as being written for one to two such periods after its last write. */
+/** A mirror counts as an active writer for between one and two times this long after its last write. */
 const WRITER_MS = 1_000;
 /** Writes wait when the dirty pages reach this multiple of the checkpoint threshold, plus headroom. */
 const WAIT_FACTOR = 3;
-/** The headroom is used up in this many ticks. */
+/** The number of ticks over which the extra allowance of dirty pages is granted to waiting writes. */
 const HEADROOM_STEPS = 128;
-/** Spare places (extents.ts) may take the free space divided by this. */
+/** The old copies of overwritten blocks may occupy the disk's free space divided by this. */
 const SPARE_SHARE = 16;
 const SUMS = ["dirtyPages", "dirtyTables", "cachedPages", "sparePages"] as const;
 
@@ -34,7 +34,7 @@ export class MirrorBudget {
   dirtyPages = 0; // table pages that wait for a checkpoint
   cachedPages = 0; // clean table pages in memory
   sparePages = 0; // pages whose spare places may take space
-  /** Whether the file system can punch holes. If it cannot, a spare place would keep its space. */
+  /** Whether the file system can punch holes, which is needed to free the old copies of overwritten blocks. */
   canPunch = true;
   /** Bounds the memory of recovery, which reads whole segments: hundreds of mirrors may open at once. */
   readonly replayLock = new TaskMutex();
@@ -95,12 +95,12 @@ export class MirrorBudget {
     return files.space().freeBytes - this.pendingOnDisk() * BLOCK_BYTES - limits.reserveBytes;
   }
 
-  /** Whether free space is so low that spare segments and spare places are not worth keeping. */
+  /** Whether the disk is too full to keep unused journal segments and old block copies for reuse. */
   isDiskTight(): boolean {
     return this.roomBytes() < 2 * this.host.limits.checkpointBytes;
   }
 
-  /** The pages that may keep their spare places. Writing to those is faster than to new space. */
+  /** Returns how many pages may keep the space of overwritten blocks, which is faster to write than new space. */
   sparePagesMax(): number {
     const roomPages = this.roomBytes() / (PAGE_BLOCKS * BLOCK_BYTES);
     return this.isDiskTight() ? 0 : Math.min(this.host.limits.sparePages, roomPages / SPARE_SHARE);
@@ -110,7 +110,7 @@ export class MirrorBudget {
     return this.total("sparePages") > this.sparePagesMax();
   }
 
-  /** Whether a write may take a second place for its blocks. */
+  /** Whether a large write may bypass the journal, by taking a second place on disk for its blocks. */
   canUseSpareSlots(): boolean {
     return this.canPunch && this.total("sparePages") < 2 * this.sparePagesMax();
   }
@@ -132,7 +132,7 @@ export class MirrorBudget {
     this.evictAbove(this.host.limits.cachedPages - 1);
   }
 
-  /** Publishes this lane's counters, and gives back the cache that other lanes have claimed. */
+  /** Publishes this thread's counters, and evicts table pages if all threads together cache too many. */
   publishTallies(): void {
     this.evictAbove(this.host.limits.cachedPages);
     this.writerCount();
@@ -154,7 +154,7 @@ export class MirrorBudget {
     return this.isOverShare(table, WAIT_FACTOR * this.host.limits.dirtyPages + this.headroomPages);
   }
 
-  /** Called for each tick in which a table's writes wait. */
+  /** Raises the limit on dirty pages a little. It is called for each tick in which writes wait. */
   addHeadroom(): void {
     const { dirtyPages } = this.host.limits;
     this.headroomPages = Math.min(dirtyPages, this.headroomPages + dirtyPages / HEADROOM_STEPS);
@@ -167,7 +167,7 @@ export class MirrorBudget {
     );
   }
 
-  /** Evicts pages from the table that caches the most. A lane may always keep its share. */
+  /** Evicts pages from the table that caches the most. A worker thread may always keep its share. */
   private evictAbove(pagesMax: number): void {
     const share = Math.floor(pagesMax / this.host.lane.count);
     while (this.total("cachedPages") > pagesMax && this.inLane("cachedPages") > share) {
@@ -190,7 +190,7 @@ export class MirrorBudget {
     return amount;
   }
 
-  /** The blocks that the checkpoints of all lanes will allocate on this disk. A dirty page takes one. */
+  /** The blocks that the checkpoints of all threads will allocate on this disk. A dirty page takes one. */
   private pendingOnDisk(): number {
     const own = this.pendingBlocks + this.dirtyPages;
     return this.host.lane.total(TALLY.pendingBlocks + this.slot, own);

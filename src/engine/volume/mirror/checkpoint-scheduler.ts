@@ -38,7 +38,7 @@ export class CheckpointScheduler {
     this.idle = { end: store.journal.contentEnd, sinceMs: this.freedMs };
   }
 
-  /** What the owner needs to pace its writes. */
+  /** Returns the mirror's free space and backpressure flag, by which the owner paces its writes. */
   pressure(): Pressure {
     const { journal, table, host, budget, position } = this.store;
     const { syncBytes, checkpointBytes, segmentBytes, reserveBytes } = host.limits;

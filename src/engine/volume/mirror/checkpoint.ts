@@ -13,9 +13,9 @@ import { extentOffset } from "./extents.ts";
 import type { BlockStore } from "./store.ts";
 import { hasBit, kindAt, PAGE_BLOCKS } from "./table-page.ts";
 
-/** Storing a table page, and freeing or provisioning a run, each count as this many blocks. */
+/** The cost, in blocks, of storing a table page or of freeing or allocating a range. It paces the syncs. */
 const CALL_COST = 8;
-/** The extents are synced after this many blocks (32 MiB), so the kernel never has to throttle us. */
+/** The extents are synced after this many blocks (32 MiB), so that the kernel never throttles the writes. */
 const SYNC_BLOCKS = 8_192;
 
 export class Checkpointer {
@@ -58,7 +58,7 @@ export class Checkpointer {
     const spare = [...table.spare];
     yield* this.startSync();
     yield* this.syncing;
-    // A block that was written again after the cut was skipped: its newer record must be durable.
+    // Blocks rewritten since the checkpoint began were skipped, so their newer records must be durable.
     yield* until((done) => journal.sync(done));
     const change = { replayFrom: cut, position, trail, extents: [...table.extents.values()] };
     if (!(yield* this.store.changeState(table.hasSlots ? { ...change, spare } : change)))
@@ -68,7 +68,7 @@ export class Checkpointer {
     return true;
   }
 
-  /** Moves the page's blocks whose records lie before `cut`. Returns the cost, or -1 without space. */
+  /** Copies a page's blocks journaled before `cut` to the extent files. Returns the cost, or -1 on a full disk. */
   private *movePage(
     number: number,
     page: DirtyPage,

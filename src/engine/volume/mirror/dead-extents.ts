@@ -21,9 +21,9 @@ export class DeadExtents {
   private readonly store: BlockStore;
   /** The volume's map. An old one is safe: a block that is dead by any committed map stays dead. */
   private map: VolumeMap | null = null;
-  /** The `top` of each extent when it was last found to hold more than holes. */
+  /** For each extent found to hold data, its newest transaction then. It is not rescanned until that changes. */
   private readonly occupied = new Map<number, Stamp>();
-  /** The last process may have ended between dropping an extent and removing its files. */
+  /** Whether files of dropped extents may remain, as after a crash between dropping and deleting them. */
   private mayHaveStrayFiles = true;
 
   constructor(store: BlockStore) {

@@ -1,6 +1,6 @@
 /**
- * The disks of a lane as its mirrors see them (docs/design/disks.md). A mirror lives on one of them,
- * and gets a host whose files are that disk's.
+ * The disks of a worker thread as its mirrors see them (docs/design/disks.md). A mirror lives on one of
+ * them, and gets a host whose files are that disk's.
  */
 
 import { type DataDisk, isLowOnInodes } from "../../host/disks.ts";

@@ -26,9 +26,9 @@ export const extentFile = (folder: string, extent: number, slot: number): string
   `${folder}/extent.${extent}${slot === 0 ? "" : `.${slot}`}`;
 
 export class Extents {
-  /** The page in which a checkpoint is writing, to either slot. */
+  /** The 1 MiB page whose blocks a checkpoint is writing. Direct writes to it go through the journal meanwhile. */
   busyPage: number | null = null;
-  /** The page whose spare places are being punched. Nothing is written to its extents until then. */
+  /** The page whose unused slots are being freed. Nothing is written to its extent files until `done`. */
   swept: { readonly page: number; readonly done: Future<void> } | null = null;
   /** Files that the next checkpoint must sync. */
   readonly unsynced = new Set<string>();
@@ -54,8 +54,8 @@ export class Extents {
   }
 
   /**
-   * Free places for all blocks of a range, or null. A block's other slot is free once its last
-   * change is durable, which it is below the journal offset `synced`. A range that is split among
+   * Picks the free slots for a direct write, or returns null. A block's other slot is free once its
+   * last change is durable, which it is below the journal offset `synced`. A range that is split among
    * the slots in short pieces gets none: it goes to the journal, and a checkpoint joins it again.
    */
   freePlaces({ first, count }: BlockRange, synced: number): Placement[] | null {
@@ -100,7 +100,7 @@ export class Extents {
       yield* table.prefetch({ first, count: 1 });
       if (!isWanted()) return;
       const { slots, journalAt } = table.pageOf(first);
-      // Until a change is durable, the spare place holds the flushed version.
+      // Until a block's change is durable, its other slot holds the flushed version and must stay.
       if (number === this.busyPage || journalAt?.some((offset) => offset >= synced())) continue;
       const done = new Future<void>();
       const punches: Future<boolean>[] = [];

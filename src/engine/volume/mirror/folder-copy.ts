@@ -16,9 +16,9 @@ import { stateFilesIn } from "./state-file.ts";
 import { WriteQueue } from "./write-queue.ts";
 
 const PIECE_BYTES = 1_024 * 1_024;
-/** The final round, for which the mirror is closed, starts when at most this many pieces are dirty. */
+/** The mirror is closed for the final round of its copy once at most this many 1 MiB pieces are dirty. */
 const LAST_PIECES_MAX = 16;
-/** The most rounds while the mirror is open. One whose writes outpace the copy is closed for longer. */
+/** The most copy rounds while the mirror stays open. If writes outpace them, the final pause is longer. */
 const ROUNDS_MAX = 8;
 
 type Change = { isWhole: boolean; readonly pieces: Set<number> };
@@ -58,7 +58,7 @@ export class FolderCopy {
     }
   }
 
-  /** Copies the rest of the closed mirror, which makes the copy a durable one. Throws an EngineError. */
+  /** Copies the rest of the closed mirror, and its state files last, durably. Throws an EngineError. */
   *finish(): Task {
     yield* this.round();
     for (const file of stateFilesIn(this.folder)) {

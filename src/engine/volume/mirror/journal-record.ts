@@ -1,8 +1,8 @@
 /**
- * The records of a mirror's journal: a 56-byte little-endian header, then the body.
- * The header's CRC-32 is seeded with the mirror's salt and the record's offset, so the old records
- * of a recycled segment are invalid. Records are physical: they hold only blocks that passed the
- * fence, and replay applies them in order without comparing stamps.
+ * The records of a mirror's journal: a 56-byte little-endian header, then the body. The header's CRC-32
+ * is seeded with the mirror's salt and the record's offset, so the old records of a recycled segment
+ * are invalid. Records are physical: they hold only blocks that were newer than the stored ones, so
+ * replay applies them in order without comparing versions.
  */
 import { crc32 } from "node:zlib";
 import type { BlockRun } from "../../wire/volume-messages.ts";
@@ -10,35 +10,35 @@ import type { BlockRun } from "../../wire/volume-messages.ts";
 export const HEADER_BYTES = 56;
 export const MAGIC = 0x6a76_7263;
 
-/** A run of blocks. */
+/** The journal record type for a range of blocks, with any data in its body. */
 export const RUN = 1;
-/** A new position, with the CRC-32 of its body in `first` and its length in `count`. */
+/** The journal record type for a new `MirrorPosition`. The header's `first` has the CRC-32 of the body. */
 export const POSITION = 2;
 /** A record that only says how far the journal is synced. */
 export const SYNCED = 3;
 /** The last record of a segment. */
 export const END = 4;
-/** Format 2: a run whose data is in the slot that `kind` names. Its body has only the checksums. */
+/** The record type (format 2) for data written directly to the extent slot in `kind`. Its body has checksums. */
 export const PLACED = 5;
 /**
- * A record that precedes those of a transaction, with its hash in `first` and its cost in `count`.
- * Earlier releases skip this type and the next.
+ * The record type that precedes a transaction, with its hash in `first` and its buffer cost in `count`.
+ * Earlier releases skip it, as they do `RESYNCED`.
  */
 export const HASH = 6;
-/** The end of a resync. The record's stamp is the resync's cut. */
+/** The record type for the end of a resync. It names the last transaction that the resync's copies covered. */
 export const RESYNCED = 7;
 
 export type Header = Omit<BlockRun, "body"> & {
   readonly type: number;
   /** Everything before this offset was durable when the record was written. */
   readonly synced: number;
-  /** The mirror's `applied` and `allocatedBlocks` after this record. */
+  /** The sequence number up to which the mirror has applied every transaction, after this record. */
   readonly applied: number;
   readonly allocatedBlocks: number;
   readonly bodyBytes: number;
 };
 
-/** Records start at multiples of four bytes. */
+/** Returns a journal record's size: its header, and its body padded to a multiple of four bytes. */
 export const recordBytes = (bodyBytes: number): number => HEADER_BYTES + ((bodyBytes + 3) & ~3);
 
 const seedOf = (salt: number, offset: number): number =>
@@ -53,7 +53,7 @@ export class RecordBuffer {
     this.view = new DataView(this.bytes.buffer);
   }
 
-  /** Puts the header of the record with this journal offset at `at`. */
+  /** Encodes a record's header at `at` in this buffer. `offset`, its journal position, seeds the checksum. */
   put(at: number, header: Header, salt: number, offset: number): void {
     const { view } = this;
     view.setUint32(at, MAGIC, true);

@@ -21,7 +21,7 @@ import {
 import type { MirrorPosition, MirrorState } from "./state-file.ts";
 import type { WriteQueue } from "./write-queue.ts";
 
-/** A longer body is written from where it lies instead of being copied behind its header. */
+/** A record body up to this size is copied behind its header. A longer body is written from its own buffer. */
 const COPIED_BYTES_MAX = 32 * 1_024;
 const STAGED_BYTES = 256 * 1_024;
 /** Data leaves 1/32 of a segment free, so that the records of new epochs and trims fit on a full disk. */
@@ -30,7 +30,7 @@ const SLACK_SHARE = 32;
 const AMPLE_SEGMENTS = 4;
 export const NO_RUN: BlockRun = { kind: HOLE, first: 0, count: 0, epoch: 0, seq: 0, body: NO_BODY };
 
-/** The size of a new segment's file: 1 MiB of 16. */
+/** Returns the initial file size of a journal segment: a sixteenth of its full size. */
 export const firstFileBytes = (segmentBytes: number): number => (2 * segmentBytes) / SLACK_SHARE;
 
 export const segmentFile = (folder: string, segment: number): string =>
@@ -42,15 +42,15 @@ export function segmentsIn(files: Pick<Files, "list">, folder: string): number[]
 }
 
 export class Journal {
-  /** Records in `[start, end)` are not checkpointed yet. Those before `synced` are durable. */
+  /** The journal offset of the first record that is not checkpointed. Records before `synced` are durable. */
   start: number;
   end: number;
   synced: number;
-  /** The end of the last record that changes blocks or the position. */
+  /** The journal offset after the last record that changes blocks or the mirror's replication state. */
   contentEnd: number;
   /** The offset up to which a durable record confirms that the journal is synced. */
   confirmedSynced = 0;
-  /** The end of the last record whose data is in an extent. */
+  /** The journal offset after the last record whose data was written directly to an extent file. */
   placedEnd = 0;
   readonly segmentBytes: number;
   private readonly writes: WriteQueue;
@@ -58,25 +58,25 @@ export class Journal {
   private readonly folder: string;
   private readonly salt: number;
   private readonly roomBytes: () => number;
-  /** The size of the file that holds `end`. */
+  /** The allocated size of the segment file that is being appended to. */
   private fileBytes: number;
   /** The size of the next segment's file, or 0 if it has not been prepared. */
   private nextFileBytes = 0;
   /** Resolves when the files are no longer being grown or renamed in the background. */
   private preparing: Future<void> | null = null;
-  /** Segments before `start`, to be recycled. */
+  /** The numbers of the checkpointed segments whose files can be recycled. */
   private readonly spares: number[];
   /** Holds records until they are written. Those in `[queuedBytes, stagedBytes)` are not queued yet. */
   private staged = new RecordBuffer(STAGED_BYTES);
-  /** The last full buffer, once it is free again. */
+  /** The previous staging buffer, kept for reuse once its records have been written. */
   private written: RecordBuffer | null = null;
   private queuedBytes = 0;
   private stagedBytes = 0;
   /** The extent files with direct writes for which no sync has started. */
   private readonly placedFiles = new Set<string>();
-  /** What unsynced records add to `unsyncedBytes` beside their size: data in extents, and window cost. */
+  /** The unsynced bytes outside the journal itself: direct writes to extents, and per-transaction overhead. */
   private extraBytes = 0;
-  /** The `synced` of the newest record. */
+  /** The synced offset that the newest record's header reports. */
   private stated = 0;
   private waiting: (() => void)[] = []; // the callbacks of the next sync
   private isSyncing = false;
@@ -139,7 +139,7 @@ export class Journal {
     return here < this.fileBytes && next < this.nextFileBytes;
   }
 
-  /** Makes `isPrepared` true, unless space is short. */
+  /** Allocates journal file space for this many bytes in the background, unless the disk is nearly full. */
   *prepare(bytes: number): Task {
     while (!this.isPrepared(bytes)) {
       if (this.preparing !== null) yield* this.preparing;
@@ -198,14 +198,14 @@ export class Journal {
     if (after !== null) this.contentEnd = this.end;
   }
 
-  /** Adds a transaction's hash. `unsyncedBytes` will grow by at least its cost, also for a trim. */
+  /** Appends a record with a transaction's hash. `cost` counts towards `unsyncedBytes`, even for a trim. */
   appendHash({ epoch, seq, body }: BlockRun, hash: number, cost: number): void {
     const { kind } = NO_RUN;
     this.append(HASH, { kind, first: hash, count: cost, epoch, seq, body: NO_BODY }, null);
     this.extraBytes += cost - body.length;
   }
 
-  /** Writes a run's data to a free place, and adds a record that says so. */
+  /** Writes blocks directly to a free slot of an extent file, and appends a journal record that points to them. */
   place(
     run: BlockRun,
     slot: number,
@@ -228,9 +228,8 @@ export class Journal {
   }
 
   /**
-   * Syncs the records so far, and if needed a record that says so. Until then, recovery checks a
-   * placed record against its extent, so that place must not be used again. Returns false without
-   * space.
+   * Syncs the records so far, and if needed a record that says so. Until then, recovery checks a direct
+   * write against its extent, so that place must not be used again. Returns false without space.
    */
   *settle(): Task<boolean> {
     const { placedEnd } = this;
@@ -302,7 +301,7 @@ export class Journal {
     return segmentFile(this.folder, this.segmentOf(this.end) + 1);
   }
 
-  /** The offsets that data records of this size may reach in this file and the next. -1: none. */
+  /** Returns how far this many bytes of records may reach into the current segment, and into the next (or -1). */
   private reachOf(bytes: number): [here: number, next: number] {
     const last = this.segmentBytes - 1;
     const needed = bytes + HEADER_BYTES + this.segmentBytes / SLACK_SHARE;

@@ -134,7 +134,7 @@ export class Mirror {
       : spawn(open.store.prefetch(ranges), open.tasks);
   }
 
-  /** Tells an owner on this node whether nothing in the range was ever written. */
+  /** Whether nothing in the range was ever written. It is a shortcut for an owner on this node. */
   isUntouched(link: number, { first, count }: BlockRange): boolean {
     return (
       this.attachment?.link === link &&
@@ -167,7 +167,7 @@ export class Mirror {
     });
   }
 
-  /** Takes no more transactions, and ends when all earlier ones are durable. */
+  /** Stops accepting transactions, and waits until all earlier ones are durable. */
   *drain(): Task {
     const journal = this.open?.store.journal;
     this.stopWork();
@@ -348,7 +348,8 @@ export class Mirror {
 
   private *attaching(open: OpenMirror, attachment: Attachment): Task {
     const { host } = this;
-    // The promise must be durable, and so must everything that the answer reports.
+    // The promise to refuse older epochs must be durable, and so must everything that the answer
+    // reports.
     yield* until((done) => open.store.journal.sync(done));
     // A node has one owner at a time, so its own earlier lease cannot be in use.
     while (

@@ -33,7 +33,7 @@ export function* moveMirror(mirror: Mirror, to: MirrorDrive, moving: MoveHooks):
     done.result();
   }
   if (!(yield* moving.shut(mirror)) || isAnyLost()) throw interrupted;
-  // That folder is a damaged mirror, or a second path to this one.
+  // A folder of this name on the target disk is a damaged mirror, or a second path to this one.
   if (hadState(to.disk.files, name))
     throw new EngineError("NOT_ALLOWED", `${to.disk.name} has a mirror of that name already`);
   removeMirrorFiles(to.disk.files, name);
@@ -49,7 +49,8 @@ export function* moveMirror(mirror: Mirror, to: MirrorDrive, moving: MoveHooks):
     yield* removeDurably(to, name);
     throw error;
   }
-  // Once the copy is written, the original would be an older mirror with the same incarnation.
+  // Delete the original durably: once the copy takes writes, it would be an outdated mirror with the
+  // same ID.
   yield* removeDurably(from, name);
 }
 

@@ -69,7 +69,8 @@ export function* openStore(
     table.addSpare(page);
   const store = new BlockStore(context, state, { table, extents, trail, position, end });
   store.journal.placedEnd = placedEnd;
-  // Without its trail, a mirror of an abandoned history could look like one that is merely ahead.
+  // Without its transaction hashes, a mirror that has diverged could look like one that is merely
+  // ahead.
   return { store, isDamaged: isDamaged || state.trail === null };
 }
 

@@ -38,7 +38,7 @@ import {
   sumAt,
 } from "./table-page.ts";
 
-/** Table pages that one answer looks at: 256 MiB of the volume. */
+/** The most block table pages that one query examines: 256 MiB of the volume. */
 const PAGES_MAX = 256;
 
 const pageEnd = (block: number, end: number): number =>
@@ -58,7 +58,7 @@ export function* prefetchTable(
   }
 }
 
-/** The blocks with their own stamps. A block that fails its checksum is returned as unknown. */
+/** Reads blocks with the IDs of the transactions that wrote them. A block with a bad checksum is `UNKNOWN`. */
 export function runsOf(store: BlockStore, { first, count }: BlockRange): BlockRun[] {
   const runs: BlockRun[] = [];
   for (let block = first; block < first + count; ) {
@@ -94,7 +94,7 @@ export function runsOf(store: BlockStore, { first, count }: BlockRange): BlockRu
   return runs;
 }
 
-/** The kinds of the blocks from `first` on. May cover less than was asked for. */
+/** Returns the block status (data, zero or hole) of a range. It may cover only the range's beginning. */
 export function extentsOf({ table }: BlockStore, { first, count }: BlockRange): Extent[] {
   const extents: { kind: number; count: number }[] = [];
   const end = first + count;
@@ -148,7 +148,7 @@ export function hashesOf(store: BlockStore, range: BlockRange): Uint8Array {
   return new Uint8Array(entries.buffer);
 }
 
-/** Blocks from `first` on that are unknown or have a stamp in `(after, upTo]`, and where to go on. */
+/** Finds the blocks from `first` on that are unknown, or were written by a transaction in `(after, upTo]`. */
 export const scan = (store: BlockStore, first: number, after: Stamp, upTo: Stamp): Found =>
   findBlocks(
     store,
@@ -161,7 +161,7 @@ export const scan = (store: BlockStore, first: number, after: Stamp, upTo: Stamp
 
 type Found = { readonly ranges: BlockRange[]; readonly next: number };
 
-/** The wanted blocks from `first` on, in the extents that have had a stamp newer than `after`. */
+/** Finds the blocks from `first` on that `isWanted` accepts, skipping extents unchanged since `after`. */
 export function findBlocks(
   { table }: BlockStore,
   first: number,

@@ -18,7 +18,7 @@ export type MirrorQuery = VolumeMessageOf<
   "volume.read" | "volume.extents" | "volume.sums" | "volume.hashes" | "volume.scan"
 >;
 
-/** The most blocks that one `volume.sums` may ask for. */
+/** The most blocks whose table entries one `volume.sums` query may request. */
 export const SUMS_BLOCKS_MAX = 16_384;
 const WAITING_MAX = 32_768;
 const AT_ONCE_MAX = 32;
@@ -27,7 +27,7 @@ const TURN_MS = 5;
 
 export class QueryQueue {
   private readonly host: MirrorHost;
-  /** The link of the mirror's attachment. */
+  /** Returns the ID of the mirror's current session with its owner. Queries with another ID are refused. */
   private readonly linkOf: () => number | undefined;
   private readonly waiting: { from: NodeId; query: MirrorQuery }[] = [];
   private open: OpenMirror | null = null;

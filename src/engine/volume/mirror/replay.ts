@@ -27,7 +27,7 @@ import {
 import type { MirrorState } from "./state-file.ts";
 import type { MirrorContext } from "./store.ts";
 
-/** A record to apply. The body of a run is cut after its checksums. */
+/** A journal record that recovery applies. For blocks, `body` has only their checksums. */
 export type ReplayedRecord = Header & {
   readonly offset: number;
   readonly body: Uint8Array;
@@ -40,7 +40,7 @@ export type ReplayEnd = {
   readonly isDamaged: boolean;
 };
 
-/** `record` is null where the journal has a gap. */
+/** What recovery found at a journal offset. `record` is null where the journal has a gap. */
 type Found = {
   readonly offset: number;
   readonly record: ReplayedRecord | null;
@@ -96,8 +96,8 @@ export function* replay(
 }
 
 /**
- * The offset of the first record that is not whole. The data of a placed record is checked in its
- * extent. If it is whole, it is written and synced again, as the journal's tail is.
+ * Returns the offset of the journal's first torn record, or null. Directly written data is checked in
+ * its extent file, and if intact is rewritten and synced, as the journal's tail is.
  */
 function* firstTorn(
   { host, writes }: MirrorContext,
@@ -160,7 +160,7 @@ export function* recordsIn(
   return found;
 }
 
-/** Erases the records after the cut, which would otherwise reappear behind new ones. */
+/** Erases the records after the journal's recovered end, which would otherwise reappear behind new ones. */
 function* cutTail(
   context: MirrorContext,
   { segmentBytes }: MirrorState,

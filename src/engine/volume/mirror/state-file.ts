@@ -17,18 +17,18 @@ import { EXTENTS_MAX, PAGES_PER_EXTENT } from "./table-page.ts";
 import type { WriteQueue } from "./write-queue.ts";
 
 const positionFields = {
-  /** The random ID of this copy. A new or damaged one gets another, and is no longer the map's mirror. */
+  /** The random ID of this copy. A recreated or damaged mirror gets a new ID, which the map does not trust. */
   incarnation: u53,
   /** The newest epoch that this mirror has promised to follow, and its session. */
   epoch: u32,
   session: u53,
   /** Whether the copy is complete. During a resync it is not: the mirror lacks blocks after `base`. */
   isJoined: flag,
-  /** The prefix while no transaction of `epoch` extends it. */
+  /** The transaction up to which the mirror was complete when the epoch or the resync began. */
   base: stampField,
   /** Every transaction of `epoch` up to this one is applied, or is left to the resync. */
   applied: u53,
-  /** The newest stamp of any block. */
+  /** The newest transaction that wrote any of this mirror's blocks. */
   top: stampField,
   allocatedBlocks: u32, // the number of blocks that hold data
 };
@@ -38,7 +38,7 @@ export type MirrorPosition = {
 };
 export const positionRecord = record("mirror position", positionFields);
 
-/** The newest transaction up to which the mirror has all of them. */
+/** Returns the mirror's prefix: the newest transaction up to which it has applied all, without a gap. */
 export const prefixOf = ({ isJoined, epoch, applied, base }: MirrorPosition): Stamp =>
   isJoined && applied > 0 ? { epoch, seq: applied } : base;
 
@@ -54,18 +54,18 @@ const stateFields = {
   /** The journal offset at which replay starts. It only rises. */
   replayFrom: u53,
   position: struct(positionFields),
-  /** For each extent that was written: its newest stamp, and a bit for each stored table page. */
+  /** For each written 1 GiB extent: its newest transaction, and a bit for each table page that is on disk. */
   extents: list(
     struct({ number: u32, top: stampField, stored: fixed(PAGES_PER_EXTENT / 8) }),
     EXTENTS_MAX,
   ),
 };
-/** Format 2 adds the pages whose spare places may still take space. */
+/** The state file's fields in format 2, which adds the pages that may have old block copies to free. */
 const slottedFields = { ...stateFields, spare: list(u32, SPARE_PAGES_MAX) };
 export type MirrorState = Infer<typeof stateFields> & {
-  /** The pages whose spare places may still take space, or null in format 1. */
+  /** The pages in which old copies of overwritten blocks may still take disk space, or null in format 1. */
   readonly spare: readonly number[] | null;
-  /** The encoded trail at `replayFrom`. Empty after a checkpoint of an earlier release, and null if it is damaged. */
+  /** The encoded hashes of recent transactions. Empty if an earlier release wrote the state; null if damaged. */
   readonly trail: Uint8Array | null;
 };
 const firstRecord = record("mirror state", stateFields);
@@ -81,7 +81,7 @@ const decodeState = (raw: Uint8Array): Omit<MirrorState, "trail"> =>
 const CRC_BYTES = 4;
 const LENGTH_BYTES = 4;
 const MARK_BYTES = LENGTH_BYTES + CRC_BYTES;
-/** The encoding of a damaged trail: an impossible length, so that it reads as damaged again. */
+/** The stored form of damaged transaction hashes: an impossible length, so that they read as damaged again. */
 const DAMAGED_TRAIL = new Uint8Array(LENGTH_BYTES).fill(0xff);
 const FILE_BYTES_MAX = 256 * 1_024 * 1_024;
 export const stateFilesIn = (folder: string): string[] => [
@@ -107,7 +107,7 @@ function unsealed(raw: Uint8Array, seed = 0): Uint8Array | null {
   return isWhole ? raw.subarray(LENGTH_BYTES, end) : null;
 }
 
-/** The trail's checksum seed. It changes with each checkpoint, which voids a trail that an earlier release leaves. */
+/** The checksum seed of the stored transaction hashes. It changes with each checkpoint, so stale ones fail. */
 const trailSeedOf = ({ salt, replayFrom }: Omit<MirrorState, "trail">): number =>
   (salt ^ replayFrom) >>> 0;
 
@@ -133,7 +133,7 @@ export function readMirrorState(
   return found;
 }
 
-/** Whether a state was ever written completely: the second copy is started only after that. */
+/** Whether the folder ever had a complete state file. `state.1` is started only after `state.0` is synced. */
 export const hadState = (files: Files, folder: string): boolean =>
   files.size(`${folder}/state.1`) > 0;
 

@@ -52,8 +52,8 @@ export type VolumeIdentity = {
   readonly sizeBytes: number;
 };
 /**
- * The stamp that a write needs to replace a block. A transaction needs a `newer` one. A copy may
- * have an `equal` one, so that it replaces a damaged block. Marking a block unknown takes `any`.
+ * The version (stamp) that a write needs to replace a block. A transaction needs a `newer` one. A copy
+ * may have an `equal` one, so that it replaces a damaged block. Marking a block unknown takes `any`.
  */
 export type Fence = "newer" | "equal" | "any";
 export type PutStatus = "applied" | "stale" | "nospace";
@@ -109,8 +109,8 @@ export class BlockStore {
   }
 
   /**
-   * Stores the blocks of a run that pass the fence. `applied` is the position's value after it.
-   * The run's body must stay as it is until the journal's `commit` is done.
+   * Writes the blocks of `run` that are new enough for `fence`, and advances the position to `applied`.
+   * The body must stay as it is until the journal's `commit` is done.
    */
   put(run: BlockRun, fence: Fence, applied: number): PutStatus {
     const { position, journal } = this;
@@ -164,7 +164,7 @@ export class BlockStore {
     return "stale";
   }
 
-  /** Whether `put` would take these runs without waiting for the disk. */
+  /** Whether `put` could store these blocks without waiting for the disk. */
   isReadyFor(runs: readonly BlockRun[]): boolean {
     return (
       this.journal.isPrepared(bytesMaxOf(runs)) && runs.every((run) => this.table.isInCache(run))
@@ -187,7 +187,7 @@ export class BlockStore {
     return true;
   }
 
-  /** Journals a change of the position. Throws STORE_FULL. */
+  /** Journals a change of the mirror's replication state. Throws STORE_FULL. */
   setPosition(change: Partial<MirrorPosition>): void {
     const next = { ...this.position, ...change };
     invariant(next.epoch >= this.position.epoch, "the epoch of a mirror never falls");
@@ -200,7 +200,7 @@ export class BlockStore {
     this.journal.commit();
   }
 
-  /** Journals the cut of a resync that ends. Throws STORE_FULL. */
+  /** Journals the end of a resync, with the last transaction that its copies covered. Throws STORE_FULL. */
   setResynced(cut: Stamp): void {
     this.requireSpace(HEADER_BYTES);
     this.trail.resynced = cut;
@@ -258,7 +258,7 @@ export class BlockStore {
     yield* whenAll(reads);
   }
 
-  /** The longest stretch from `first` on that ends by `end`, within one page. */
+  /** Returns the longest range from `first` that has one kind and is contiguous on disk, within one table page. */
   stretchAt(first: number, end: number): Stretch {
     const page = this.table.pageOf(first);
     const index = first & 255;
@@ -286,7 +286,7 @@ export class BlockStore {
       throw new EngineError("STORE_FULL", `no space left for the journal of ${this.folder}`);
   }
 
-  /** Returns whether all blocks of the stretch were read and match their checksums. */
+  /** Reads blocks that are contiguous on disk. Returns whether all were read and match their checksums. */
   private readStretch(
     stretch: Stretch,
     into: Uint8Array,
@@ -313,7 +313,7 @@ export class BlockStore {
     return true;
   }
 
-  /** Where a large run is written directly in the extents, or null if its data goes to the journal. */
+  /** Picks the extent slots for a large write that bypasses the journal, or returns null to journal its data. */
   private placesFor(run: BlockRun): Placement[] | null {
     const isLarge = run.kind === DATA && run.count * BLOCK_BYTES >= this.host.limits.directBytesMin;
     return isLarge && this.table.hasSlots && this.budget.canUseSpareSlots()
@@ -321,7 +321,7 @@ export class BlockStore {
       : null;
   }
 
-  /** Whether the extents can take these runs without the node's reserve. */
+  /** Whether the disk has space for these blocks without using the node's reserve. */
   private canPlace(runs: readonly BlockRun[]): boolean {
     const roomBlocks = Math.max(0, this.budget.roomBytes() / BLOCK_BYTES);
     return (
@@ -350,7 +350,7 @@ function bytesMaxOf(runs: readonly BlockRun[]): number {
 const journalOffset = ({ journalAt, journaled }: TablePage, index: number): number =>
   journaled !== null && hasBit(journaled, index) ? (journalAt?.[index] ?? 0) : 0;
 
-/** Enters the run of the record at `offset` into the table. Returns what `BlockTable.set` does. */
+/** Applies the journal record at `offset` to the block table. Returns the growth in the number of data blocks. */
 export function enterRecord(
   table: BlockTable,
   run: BlockRun,

@@ -34,7 +34,7 @@ export const stampAt = (words: Uint32Array, index: number): Stamp => ({
   epoch: epochAt(words, index),
   seq: seqAt(words, index),
 });
-/** Compares an entry's stamp with `stamp`. The result is positive if the entry is newer. */
+/** Compares the transaction that last wrote a block with `stamp`. Positive if the block is newer. */
 export const compareAt = (words: Uint32Array, index: number, stamp: Stamp): number =>
   epochAt(words, index) - stamp.epoch || seqAt(words, index) - stamp.seq;
 
@@ -50,7 +50,7 @@ export function setBit(bits: Uint8Array, bit: number, isSet: boolean): void {
   bits[bit >>> 3] = isSet ? byte | mask : byte & ~mask;
 }
 
-/** Sets an entry's stamp and kind, but not its checksum. */
+/** Sets the transaction ID and kind in a block's table entry, but not its checksum. */
 export function setEntry(words: Uint32Array, index: number, run: Stamp & { kind: number }): void {
   const at = index * ENTRY_WORDS;
   words[at + 1] = run.epoch;
@@ -79,7 +79,7 @@ export const blankPage = (): TablePage => ({
   journaled: null,
 });
 
-/** Where the parts of a page lie in its file, each with the page's bytes for it. */
+/** Returns the file offset and buffer of each of a table page's two parts: its entries, and its slot numbers. */
 export function pageFileParts(
   number: number,
   { words, slots }: TablePage,
@@ -91,7 +91,7 @@ export function pageFileParts(
   ];
 }
 
-/** Turns a page into its stored form. */
+/** Adds a 16-bit checksum to each entry of a table page, in place, before the page is written to disk. */
 export function addChecks(number: number, { words }: TablePage): void {
   for (let index = 0; index < PAGE_BLOCKS; index++) {
     const at = index * ENTRY_WORDS + 3;

@@ -19,7 +19,7 @@ import { contentHashOf } from "../runs.ts";
 import { NO_STAMP, type Stamp } from "../stamp.ts";
 import type { MirrorPosition } from "./state-file.ts";
 
-/** A trail as a mirror sends it to an owner. */
+/** A mirror's hashes of its recent transactions, as it sends them to an owner. */
 export type TrailReport = Omit<VolumeMessageOf<"volume.trail">, "kind" | "call">;
 
 export const HASH_BYTES = 4;
@@ -38,18 +38,18 @@ const trailFields = {
   ),
 };
 const trailRecord = record("mirror trail", trailFields, FORMAT);
-/** The hashes of `PART_TXNS` transactions, and their cost in a window. */
+/** The hashes of `PART_TXNS` consecutive transactions, and the bytes that they took in the owner's buffer. */
 type Part = { readonly hashes: Uint8Array; bytes: number };
 
 const mixed = (hash: number, word: number): number =>
   Math.imul((hash << 13) | (hash >>> 19), 0x9e37_79b1) ^ word;
 
-/** Hashes a transaction. The result is never 0, which stands for one that the trail lacks. */
+/** Hashes a transaction's range and content. The result is never 0, which stands for a missing hash. */
 export function hashTxn({ kind, first, count, body }: BlockRun): number {
   return mixed(mixed(mixed(kind + 1, first), count), contentHashOf(body)) >>> 0 || 1;
 }
 
-/** Combines a part's hashes, or returns 0 if one is missing. No transaction has the number 0. */
+/** Combines the hashes of `PART_TXNS` transactions into one digest, or returns 0 if a hash is missing. */
 export function digestTrailPart(number: number, hashes: Uint8Array): number {
   let digest = 0;
   for (let index = number === 0 ? 1 : 0; index < PART_TXNS; index++) {
@@ -61,13 +61,13 @@ export function digestTrailPart(number: number, hashes: Uint8Array): number {
 }
 
 export class TxnTrail {
-  /** The cut of the last resync, which left the trail without the transactions up to there. */
+  /** The last transaction that the latest resync covered by copying. No hashes exist up to there. */
   resynced: Stamp = NO_STAMP;
   private readonly limits: VolumeLimits;
   private epoch = 0; // the trail covers the transactions of this epoch only
   private readonly parts = new Map<number, Part>(); // keyed by `seq / PART_TXNS`, rounded down
   private bytes = 0; // the window cost of all transactions in `parts`
-  /** The parts before this one were dropped. */
+  /** The number of the oldest batch of transaction hashes that is still kept in full. */
   private firstKept = 0;
   /**
    * The digests of the parts just before `firstKept`. Two histories can diverge one lead
@@ -90,7 +90,7 @@ export class TxnTrail {
     }
   }
 
-  /** Adds a transaction's hash. `bytes` is the transaction's cost in a window. */
+  /** Records a transaction's hash. `bytes`, its size in the owner's buffer, decides when old hashes are dropped. */
   add({ epoch, seq }: Stamp, hash: number, bytes: number): void {
     if (epoch !== this.epoch) this.clear();
     this.epoch = epoch;
@@ -103,7 +103,7 @@ export class TxnTrail {
     this.bytes += added;
   }
 
-  /** Clears the trail if the position shows that a resync has started, under any release. */
+  /** Drops all transaction hashes if the mirror's new state shows that a resync has started. */
   follow({ isJoined, applied }: MirrorPosition): void {
     if (isJoined || applied > 0) return;
     this.clear();
@@ -123,7 +123,7 @@ export class TxnTrail {
     return trailRecord.encode({ resynced, epoch, firstKept, digests, parts });
   }
 
-  /** The hashes from transaction `from` on. */
+  /** Builds the report for an owner, with the hashes of the transactions from sequence number `from` on. */
   report(from: number): TrailReport {
     const numbers = [...this.parts.keys()];
     const start = numbers.length === 0 ? 0 : Math.min(...numbers);

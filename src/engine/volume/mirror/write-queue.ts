@@ -22,7 +22,7 @@ export class WriteQueue {
   private readonly started = new Set<Future<unknown>>(); // the file operations that `stop` awaits
   private isStopped = false;
 
-  /** `fail` gets the error of a queued write. No later write is made. */
+  /** `fail` is called with the error of the first queued write that fails. No later write is made. */
   constructor(files: Files, fail: (error: unknown) => void) {
     this.files = files;
     this.fail = fail;
@@ -82,7 +82,7 @@ export class WriteQueue {
     return whenAll([...this.started]);
   }
 
-  /** Makes `stop` wait for another change of the mirror's files too. */
+  /** Registers a file operation that runs outside the queue, so that `stop` waits for it too. */
   track<T>(written: Future<T>): Future<T> {
     this.started.add(written);
     written.onDone(() => this.started.delete(written));

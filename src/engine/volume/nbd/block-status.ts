@@ -10,7 +10,7 @@ import type { NegotiatedOptions } from "./handshake.ts";
 import { ALLOCATION, CHUNK, CHUNK_BYTES, COMMAND_FLAG, putChunk } from "./protocol.ts";
 import type { NbdRequest } from "./request.ts";
 
-/** A function like `Disk.extents`, with kind 1 for blocks that have changed and 0 for the others. */
+/** Fetches the changed-block status for an NBD meta context: kind 1 for changed blocks, and 0 for the others. */
 export type FetchChanges = (context: string, ...rest: Parameters<Disk["extents"]>) => void;
 type Sources = {
   readonly terms: NegotiatedOptions;
@@ -22,7 +22,7 @@ type MetaContext = Pick<Disk, "extents"> & { readonly id: number; flagsOf(kind: 
 const allocationOf = (kind: number): number =>
   kind === HOLE ? ALLOCATION.hole | ALLOCATION.zero : kind === ZERO ? ALLOCATION.zero : 0;
 
-/** Calls back with the whole reply, or with null on an error. */
+/** Builds the reply to an NBD block status request. Calls back with it, or with null on an error. */
 export function blockStatus(
   request: NbdRequest,
   range: BlockRange,

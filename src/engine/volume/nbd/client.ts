@@ -41,14 +41,14 @@ const EXPORT_INFO_BYTES = 12;
 
 export type ClientOptions = {
   readonly name: string;
-  /** Tells Cairn's nodes which earlier connections this one replaces. */
+  /** This client's ID and generation, which tell a Cairn node which earlier connections this one replaces. */
   readonly tag?: string;
   readonly transport: Transport;
-  /** Calls back once all bytes are in TLS, with a server whose certificate is trusted. */
+  /** Upgrades the connection to TLS, and calls back once the server's certificate has been verified. */
   readonly startTls?: ((done: () => void) => void) | undefined;
   readonly objection?: LinkHooks["whyRejected"];
   opened(): void;
-  /** The server has refused the export or broken the protocol. */
+  /** Called when the server has refused the export or broken the protocol. */
   ended(why: LinkEnd): void;
 };
 
@@ -83,7 +83,7 @@ export class ClientSession {
   private phase: "handshake" | "open" | "closed" = "handshake";
   /** The request whose data is arriving. */
   private reading: { readonly request: OutgoingRequest; at: number } | null = null;
-  /** The data of the last acknowledged option. */
+  /** The payload of the server's last acknowledgement of an NBD option. */
   private acknowledged = "";
   private lastCookie = 0;
   private isFlushPlanned = false;
@@ -183,7 +183,7 @@ export class ClientSession {
     return end === null ? null : this.abort(end);
   }
 
-  /** The soft disconnect of the handshake. */
+  /** Ends the handshake in an orderly way, by sending NBD_OPT_ABORT. */
   private abort(end: LinkEnd): LinkEnd {
     this.sendOption(OPTION.abort, new Uint8Array(0));
     this.hasAborted = true;

@@ -13,7 +13,7 @@ const QUIET_STEPS = 3;
 /** A client that keeps sending for this many steps is alive. */
 const STEPS_MAX = 50;
 
-/** Calls back once a close by the client would have been seen. The caller keeps the socket read. */
+/** Calls back once the socket has been drained far enough to reveal a close. The caller must keep reading it. */
 export function confirmClient(
   host: Pick<VolumeHost, "timer">,
   input: NbdInput,

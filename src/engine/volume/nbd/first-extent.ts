@@ -5,11 +5,11 @@
 import type { Disk } from "../disk.ts";
 import type { BlockRange, Extent } from "../runs.ts";
 
-/** The size of the first piece: one page of the block table. */
+/** The number of blocks that the first block status query covers: one page of the block table. */
 const FIRST_BLOCKS = 256;
 const GROWTH = 16;
 
-/** Calls back with one extent, or with null on an error. */
+/** Finds a range's leading blocks of one kind (data, zero or hole). Calls back with null on an error. */
 export function firstExtent(
   disk: Pick<Disk, "extents">,
   range: BlockRange,

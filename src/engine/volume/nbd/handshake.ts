@@ -31,7 +31,7 @@ export type Export = {
   readonly isReadOnly: boolean;
   /** The meta contexts that tell which blocks have changed. */
   readonly changeContexts?: readonly string[];
-  /** The volume's identity and history, which only a client that has sent a tag gets. */
+  /** The volume's identity and epoch history. Only `cairn volume attach` is sent them. */
   readonly lineage?: Lineage;
 };
 /** What the client has negotiated. */
@@ -41,7 +41,7 @@ export type NegotiatedOptions = {
   readonly hasContext: boolean;
   /** The tag with which a connection of `cairn volume attach` identified itself. */
   readonly tag?: string;
-  /** The read-only flag that `INFO` has just reported, which `GO` must repeat. */
+  /** The read-only flag that NBD_OPT_INFO has just reported, which NBD_OPT_GO must repeat. */
   readonly isReadOnly?: boolean;
   /** The meta contexts for changed blocks. Their IDs follow that of `base:allocation`. */
   readonly changeContexts?: readonly string[];
@@ -71,9 +71,9 @@ export type HandshakeHooks<E extends Export> = {
   describe?(found: E, terms: NegotiatedOptions): Export;
   /** Gets ready to serve the export. Returns it as this client gets it, or why it cannot. */
   open(found: E, terms: NegotiatedOptions): Task<Export | ExportRefusal>;
-  /** Returns true if the handshake is resumed elsewhere, from the state that `progress` returns. It then ends here. */
+  /** Offers to continue the handshake elsewhere, from the state that `progress` returns. True ends it here. */
   moves?(found: E, progress: () => HandshakeProgress): boolean;
-  /** The transmission phase starts. `rest` is what the client has already sent for it. */
+  /** Starts NBD's transmission phase. `rest` is what the client has already sent for it. */
   start(rest: Uint8Array): void;
   /** The node's fingerprint, which any client may request, even before TLS. */
   readonly fingerprint?: string | undefined;
@@ -101,7 +101,7 @@ export class Handshake<E extends Export> {
   private tag = "";
   /** The meta contexts that were chosen, and for which export. */
   private chosen: HandshakeProgress["chosen"] = null;
-  /** The answer to the last option, if that was `INFO`. */
+  /** The export and access that the last option reported, if that option was NBD_OPT_INFO. */
   private told: HandshakeProgress["told"] = null;
   private hasMoved = false;
 
@@ -375,14 +375,14 @@ export class Handshake<E extends Export> {
   }
 }
 
-/** A string with a 32-bit length before it; null if it does not fit in the data. */
+/** Reads a string with a 32-bit length prefix. Returns null if it runs past the end of the data. */
 function stringAt(data: Uint8Array, at: number): { text: string; end: number } | null {
   if (at + 4 > data.length) return null;
   const end = at + 4 + readU32be(data, at);
   return end > data.length ? null : { text: names.decode(data.subarray(at + 4, end)), end };
 }
 
-/** A count and that many strings, which must end with the data. */
+/** Reads a count and that many length-prefixed strings. Returns null unless they end exactly with the data. */
 function stringsAt(data: Uint8Array, start: number): string[] | null {
   if (start + 4 > data.length) return null;
   const strings: string[] = [];

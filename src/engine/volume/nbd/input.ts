@@ -48,7 +48,7 @@ export class NbdInput {
     return taken;
   }
 
-  /** Exactly `length` bytes, or null if fewer have arrived. */
+  /** Consumes exactly `length` bytes, or returns null if fewer have arrived. */
   next(length: number): Uint8Array | null {
     if (this.bytes < length) return null;
     const bytes = new Uint8Array(length);
@@ -56,7 +56,7 @@ export class NbdInput {
     return bytes;
   }
 
-  /** Exactly `length` bytes. While fewer have arrived, it waits for `wake`. */
+  /** Consumes exactly `length` bytes, waiting for more input (signalled by `wake`) if needed. */
   *waitFor(length: number): Task<Uint8Array> {
     while (this.bytes < length)
       yield* until((done) => {

@@ -6,13 +6,13 @@
 
 /** A connection's socket, or the relay link that stands for it. */
 export type Transport = {
-  /** Takes all the bytes, and copies what cannot leave yet. */
+  /** Sends all the bytes. Those that cannot be sent yet are copied, so the caller may reuse its buffer. */
   write(bytes: Uint8Array): void;
   unsentBytes(): number;
   setReading(isOn: boolean): void;
   /** Whether the client has closed its side. */
   readonly hasEnded?: boolean;
-  /** Closes after what was written. */
+  /** Closes the connection once all written bytes are sent. */
   close(): void;
 };
 
@@ -61,7 +61,7 @@ export class NbdOutput {
     }
   }
 
-  /** A piece of a reply that must not be interrupted. */
+  /** Sends one piece of a long reply. Other replies are held back until its last piece. */
   piece(bytes: Uint8Array, isLast: boolean): void {
     const held = this.held ?? [];
     this.add(bytes);

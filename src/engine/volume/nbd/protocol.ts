@@ -13,7 +13,7 @@ const STRUCTURED_REPLY_MAGIC = 0x668e_33ef;
 
 export const REQUEST_BYTES = 28;
 export const SIMPLE_BYTES = 16;
-/** The size of the stamp (epoch and sequence number) after a flush's reply, on an export with a lineage. */
+/** The size of the transaction ID that Cairn appends to a flush's reply for `cairn volume attach`. */
 export const STAMP_BYTES = 12;
 export const CHUNK_BYTES = 20;
 /** The largest read that is served, and the advertised maximum. */
@@ -94,7 +94,7 @@ export const ERRNO = {
 } as const;
 export type Errno = keyof typeof ERRNO;
 
-/** The only metadata context, its id, and its flags. */
+/** NBD's standard meta context for block status: its name, the ID that Cairn gives it, and its flags. */
 export const ALLOCATION = { name: "base:allocation", id: 1, hole: 1, zero: 2 } as const;
 
 /** A request's cookie, as two halves: it is opaque and may use all 64 bits. */
@@ -137,7 +137,7 @@ export function putChunk(
   writeU32be(to, at + 16, length);
 }
 
-/** The header of a data chunk is followed by the offset. */
+/** The header size of a data chunk in a structured reply, including its 8-byte offset. */
 export const DATA_CHUNK_BYTES = CHUNK_BYTES + 8;
 
 export function putDataChunk(

@@ -25,7 +25,7 @@ export type NbdRequest = Cookie & {
   readonly length: number;
   /** Bytes that were handed to the volume so far. */
   started: number;
-  /** Pieces that are not finished, plus one until the last has started. */
+  /** The request's unfinished pieces, plus one until the last has started. The reply is sent at 0. */
   open: number;
   error: Errno | null;
 };

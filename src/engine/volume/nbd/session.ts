@@ -50,7 +50,7 @@ import {
 import { type NbdRequest, parseRequest, requestErrno } from "./request.ts";
 
 const OPEN_REQUESTS_MAX = 128;
-/** No read starts while this much is unread, or is being read. */
+/** No read starts while the client has more than this many bytes of replies left to read. */
 const UNREAD_BYTES_MAX = 1_024 * 1_024;
 const READING_BYTES_MAX = 2 * 1_024 * 1_024;
 /** Other connections and Paxos get their turn after this much work, counted in bytes. */
@@ -81,7 +81,7 @@ export class NbdSession implements GatewayClient {
   private current: NbdRequest | null = null;
   /** A write piece whose payload is arriving, at `[at, end)` of its body. */
   private arriving: { write: Write; at: number; end: number } | null = null;
-  /** A write waits for admission, or a long read for its current piece. */
+  /** Whether processing is paused, until a write is admitted or a long read's current piece arrives. */
   private isWaiting = false;
   private openCount = 0;
   private readingBytes = 0;
@@ -91,7 +91,7 @@ export class NbdSession implements GatewayClient {
   private isPlanned = false;
   private isReading = true;
   private confirmingCount = 0;
-  /** No request is read that begins at or after this byte of the input. */
+  /** The input offset at which a shutdown stops accepting new requests. */
   private lastByte = Number.POSITIVE_INFINITY;
 
   constructor(options: SessionOptions) {
@@ -140,7 +140,7 @@ export class NbdSession implements GatewayClient {
     this.plan();
   }
 
-  /** Closes the session. An attachment releases its volume only with `DISC`, since a proxy may close the socket. */
+  /** Closes the session. `cairn volume attach` releases its volume only by NBD_CMD_DISC, not by a closed socket. */
   close(isByClient = false): void {
     if (this.phase === "closed") return;
     const isMeant =
@@ -280,7 +280,7 @@ export class NbdSession implements GatewayClient {
   private pieceOf(request: NbdRequest, kind: number, blocksMax: number): Write {
     const { first, count, head, length } = nextPiece(request, blocksMax);
     const bytes = bodyBytes(kind, count);
-    // Only a payload of whole blocks replaces all that a used buffer holds.
+    // A pooled buffer has old data, so use one only if the payload overwrites all of it.
     const isFilled = request.type === COMMAND.write && length === count * BLOCK_BYTES;
     const used = isFilled ? this.disk.newBody?.(bytes) : undefined;
     return {
@@ -301,7 +301,7 @@ export class NbdSession implements GatewayClient {
     if (!this.disk.write(write)) this.isWaiting = true;
   }
 
-  /** The pieces of a long read are read one after the other, as the client takes them. */
+  /** Starts the next piece of a read. A long read's pieces run one at a time, at the client's pace. */
   private stepRead(request: NbdRequest): boolean {
     if (this.output.unreadBytes > UNREAD_BYTES_MAX || this.readingBytes > READING_BYTES_MAX)
       return false;
@@ -352,7 +352,7 @@ export class NbdSession implements GatewayClient {
     return true;
   }
 
-  /** The usual case: the piece is read straight into the output, or is a hole. */
+  /** The fast path of a read: replies at once with cached data or a hole. Returns false if it would have to wait. */
   private readNow(request: NbdRequest, range: BlockRange, headerBytes: number): boolean {
     const { output } = this;
     const length = range.count * BLOCK_BYTES;
@@ -405,7 +405,7 @@ export class NbdSession implements GatewayClient {
     );
   }
 
-  /** One piece of the request has ended. After the last, the request is answered. */
+  /** Completes one piece of a request, and sends the reply after the last. */
   private finish(request: NbdRequest, error: IoError | null): void {
     request.error ??= error;
     if (--request.open > 0) return;
@@ -434,7 +434,7 @@ export class NbdSession implements GatewayClient {
   }
 }
 
-/** FUA is a flush after the request's last piece has been admitted. */
+/** Whether a request ends with a flush: a flush command, or a write with FUA. */
 function needsFlush({ type, flags }: NbdRequest): boolean {
   const isWrite = type === COMMAND.write || type === COMMAND.trim || type === COMMAND.writeZeroes;
   return type === COMMAND.flush || (isWrite && (flags & COMMAND_FLAG.fua) !== 0);

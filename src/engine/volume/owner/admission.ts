@@ -21,7 +21,7 @@ export type EpochWrites = {
 export const replaysFrom = ({ inherited, byOthers }: EpochWrites): number =>
   byOthers >= 0 ? NO_REPLAY : inherited.epoch;
 
-/** Whether others wrote while the gateway was away. */
+/** Whether other clients wrote to the volume while this gateway was disconnected from the owner. */
 export function isSuperseded(
   { seen, unanswered }: VolumeMessageOf<"volume.open">,
   wasAway: boolean,

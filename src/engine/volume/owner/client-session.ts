@@ -16,7 +16,7 @@ export type SessionRequest = VolumeMessageOf<
   | "volume.client-extents"
   | "volume.client-flush"
 >;
-/** `arrival` orders the requests of all sessions. */
+/** A client request that has not started. `arrival` orders the requests of all sessions. */
 export type QueuedRequest = { readonly message: SessionRequest; readonly arrival: number };
 
 export type IoResult = {
@@ -61,11 +61,11 @@ export class ClientSession implements Client {
   readonly queue: QueuedRequest[] = []; // requests that have not started, oldest first
   /** The write that waits for admission. */
   waiting: QueuedRequest | null = null;
-  /** The `arrival` of the client's first write while others' earlier requests may still wait; else 0. */
+  /** The arrival number of this client's first write, while other clients' earlier requests may wait; else 0. */
   firstArrival = 0;
-  /** The value of `firstWriteCount` when the client was last known to be connected, or -1. */
+  /** The number of clients that had begun to write when this client was last confirmed as connected, or -1. */
   confirmedAt = -1;
-  /** The value of `firstWriteCount` when the pending connection check was sent, or null. */
+  /** The number of clients that had begun to write when the pending liveness check was sent, or null. */
   askedAt: number | null = null;
   /** Whether the next write has waited for another host to release the exclusive volume. */
   hasAwaitedHolder = false;
@@ -75,7 +75,7 @@ export class ClientSession implements Client {
   /** Set when a request times out. The session gets no more answers, and its gateway will resend all. */
   isStalled = false;
   private readonly options: SessionOptions;
-  /** Records the transaction of the write that waits. */
+  /** The callback that records the waiting write's sequence number once the write is admitted. */
   private onAdmitted: (() => void) | null = null;
 
   constructor(options: SessionOptions) {

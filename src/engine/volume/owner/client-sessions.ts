@@ -24,12 +24,12 @@ export type Replay = {
 };
 
 export type SessionHooks = {
-  /** Whether some gateway may still bring lost writes. */
+  /** Whether some gateway may still resend acknowledged writes that the takeover lost. */
   isGathering(): boolean;
   /** Whether the owner has paused its clients. */
   isPaused(): boolean;
   isServing(): boolean;
-  /** The session that writes this replay. */
+  /** Returns the session through which a lost write is written again. */
   replayer(replay: Replay): ClientSession;
   check(session: ClientSession): void;
   joined(session: ClientSession, isReadOnly: boolean): void;
@@ -42,15 +42,15 @@ export class ClientSessions {
   private readonly exclusive: ExclusiveGuard;
   private arrivalCount = 0;
   private firstWriteCount = 0; // how often a client has begun to write
-  /** The sessions whose next request waits for something other than their own previous one. */
+  /** The sessions that are blocked by something other than their own previous request, such as a pause. */
   private readonly held = new Set<ClientSession>();
-  /** The replays that have not started, newest first if `isSorted`. */
+  /** The lost writes that gateways have resent and that have not started. Newest first if `isSorted`. */
   private replays: Replay[] = [];
   private isSorted = true;
-  /** The started replays. They are answered together and in order, so a gateway never sees a gap. */
+  /** The resent writes that have started. They are answered together and in order, so a gateway sees no gap. */
   private replayed: { readonly replay: Replay; result: IoResult | null }[] = [];
   private replayer: ClientSession | null = null; // the session of the latest replay
-  /** A replay has timed out because the volume was suspended. */
+  /** Whether a resent write has timed out because the volume was suspended. */
   private wasSuspended = false;
   private isPumping = false;
 
@@ -59,7 +59,7 @@ export class ClientSessions {
     this.exclusive = exclusive;
   }
 
-  /** Whether requests start now. */
+  /** Whether client requests may start: all lost writes are replayed, and the clients are not paused. */
   get isOpen(): boolean {
     const { hooks } = this;
     const hasReplays = this.replays.length + this.replayed.length > 0;
@@ -100,7 +100,7 @@ export class ClientSessions {
     this.pumpHeld();
   }
 
-  /** Retries the replays and the held sessions, after a change that they may have waited for. */
+  /** Retries the resent writes and the blocked sessions, after a change that they may have waited for. */
   pumpHeld(): void {
     if (this.isPumping) return;
     this.isPumping = true;
@@ -154,13 +154,14 @@ export class ClientSessions {
     const verdict = this.exclusive.mayWrite(session);
     if (verdict === "wait") session.hasAwaitedHolder ||= this.exclusive.isHeldAgainst(session);
     if (verdict !== "go" || !session.hasAwaitedHolder) return verdict;
-    // The holder wrote meanwhile, and a full socket would hide that this client has died.
+    // Recheck that the client is alive: another host wrote meanwhile, and a full socket would hide a
+    // close.
     session.hasAwaitedHolder = false;
     session.confirmedAt = -1;
     return this.verdictOn(session, message);
   }
 
-  /** Writes the replays one after the other, in the order of their original stamps. */
+  /** Applies the lost writes that gateways have resent, one after the other, in their original order. */
   private replay(): void {
     if (!this.isSorted) this.replays.sort((a, b) => compareStamps(b.message.lost, a.message.lost));
     this.isSorted = true;

@@ -90,7 +90,7 @@ function checkQuorum(state: OwnerState, next: VolumeMap): void {
     );
 }
 
-/** Pauses the clients until enough of the mirrors that stay have what was promised. */
+/** Pauses the clients until enough of the mirrors that an edit keeps have every acknowledged write. */
 function* settled(owner: Editable, edit: MapEdit): Task {
   const { state, gateways } = owner;
   const { host } = state;

@@ -28,7 +28,7 @@ export type ExclusiveHooks = {
 export class ExclusiveGuard {
   private readonly owner: OwnerState;
   private readonly hooks: ExclusiveHooks;
-  /** The access record under which each caller last wrote, so that its next write needs no parsing. */
+  /** Caches the exclusive state under which each connection was last allowed to write. */
   private readonly writers = new WeakMap<VolumeCaller, ExclusiveState>();
   private changeCount = 0; // changes of the holder that are in progress
 
@@ -72,7 +72,7 @@ export class ExclusiveGuard {
     return "wait";
   }
 
-  /** Whether the caller's writes cannot start before this other one has left. */
+  /** Whether the writes of `caller` cannot start until `other`, the volume's holder, has disconnected. */
   waitsFor(caller: VolumeCaller, other: VolumeCaller): boolean {
     return this.holds(other) && (!this.holds(caller) || this.mayBeClone(caller, other));
   }
@@ -82,7 +82,7 @@ export class ExclusiveGuard {
     if (this.owner.map.exclusive?.holder === host) this.change(this.releasing(host));
   }
 
-  /** Whether `caller` has the attachment ID of `other`, a holder still connected from another address. */
+  /** Whether `caller` may be a cloned machine: it has the ID of the connected holder `other`, at another address. */
   private mayBeClone(caller: VolumeCaller, other: VolumeCaller): boolean {
     const { exclusive } = this.owner.map;
     if (exclusive === undefined || caller.host === other.host) return false;

@@ -54,7 +54,7 @@ export class Gateways {
   private readonly early = new Map<NodeId, VolumeMessageOf<"volume.open">>();
   /** The newest transaction from each gateway. */
   private readonly writers = new Map<NodeId, number>();
-  /** The holder, once it has closed a writing connection and until its others have ended too. */
+  /** The hosts that have closed a writing connection. Each releases the exclusive volume when its last one ends. */
   private readonly leavers = new Set<string>();
   private isReclaiming: boolean; // the members are still being asked for lost writes
   private resumingCount = 0; // gateways with `isResuming`
@@ -148,7 +148,7 @@ export class Gateways {
     this.disconnect((session) => this.exclusive.hostOf(session) === host);
   }
 
-  /** Makes the newest transaction count as another client's write, for each gateway that is disconnected now. */
+  /** Treats the newest transaction as a foreign write, so that clients of disconnected gateways stop writing. */
   supersede(): void {
     this.writers.set(NO_GATEWAY, this.owner.window.newest);
     for (const known of this.known.values()) known.wasAway ||= known.stream === null;
@@ -168,7 +168,7 @@ export class Gateways {
     yield* calls.reply(node, call, host.limits.leaseMs / 2);
   }
 
-  /** Opens a gateway's stream. `isLate` matters only for a gateway that this epoch has not seen before. */
+  /** Opens a stream for a gateway. `isLate` marks a gateway new to this epoch as having been out of touch. */
   private open(node: NodeId, message: VolumeMessageOf<"volume.open">, isLate: boolean): void {
     const { host, map, epoch, inherited } = this.owner;
     const known = this.known.get(node) ?? this.add(node, isLate);

@@ -9,26 +9,26 @@ const TAG = /#([0-9a-f]{16})\.(\d{1,10})/;
 export const ID_DIGITS = 10;
 export const RUN_DIGITS = 6;
 
-/** An attach client, in hexadecimal. `id` outlasts a restart, and each process draws its own `run`. */
+/** The identity of a `cairn volume attach` client, in hex. `id` survives restarts; `run` is new in each process. */
 export type Attachment = { readonly id: string; readonly run: string };
 
-/** The tag that an attach client of 0.5.0 sends in its handshake. */
+/** Formats the client ID and connection generation that `cairn volume attach` sends in its NBD handshake. */
 export const tagOf = (client: string, generation: number | string): string =>
   `#${client}.${generation}`;
 export const isTag = (text: string): boolean => TAG.exec(text)?.[0] === text;
 
-/** Builds a tag. A zero before the generation signals that the client part begins with an ID. 0.5.0 passes it on. */
+/** Builds an attach client's handshake tag. A leading zero in the generation signals that it has a lasting ID. */
 export const attachmentTag = ({ id, run }: Attachment, generation: number): string =>
   tagOf(id + run, `0${generation}`);
 
-/** Parses the `attachmentTag` in a connection's ID. Returns null if there is none. */
+/** Extracts the attach client's identity from a connection's ID. Returns null for other clients. */
 export function attachmentOf(id: string): Attachment | null {
   const [, client = "", generation = ""] = TAG.exec(id) ?? [];
   if (!generation.startsWith("0")) return null;
   return { id: client.slice(0, ID_DIGITS), run: client.slice(ID_DIGITS) };
 }
 
-/** Whether two connections come from different processes with one ID. */
+/** Whether two connections come from different processes of the same `cairn volume attach` client. */
 export function isOtherRun(id: string, otherId: string): boolean {
   const [one, other] = [attachmentOf(id), attachmentOf(otherId)];
   return one?.id === other?.id && one?.run !== other?.run;

@@ -34,7 +34,7 @@ export type AttachedMirror = {
   readonly peer: Peer;
   readonly report: Report;
   readonly trail: TrailReport;
-  /** The mirror's prefix in the map. It has acked that much to an owner of the map's history. */
+  /** The transaction up to which the volume's map records this mirror as having acknowledged everything. */
   readonly recorded: Stamp;
 };
 
@@ -51,17 +51,17 @@ export const NO_TRAIL: TrailReport = {
 };
 
 const endOf = ({ first, hashes }: TrailReport): number => first + hashes.length / HASH_BYTES;
-/** The hash of transaction `seq`, or 0 if the trail lacks it. */
+/** Returns a mirror's hash of transaction `seq`, or 0 if it has none. */
 const hashAt = (trail: TrailReport, seq: number): number =>
   seq < trail.first || seq >= endOf(trail)
     ? 0
     : readU32be(trail.hashes, (seq - trail.first) * HASH_BYTES);
 
-/** The oldest part (`PART_TXNS` transactions) for which the trail has a digest or hashes. */
+/** Returns the oldest batch of `PART_TXNS` transactions for which a mirror reported a digest or hashes. */
 const firstPartOf = ({ keptFrom, digests }: TrailReport): number =>
   keptFrom / PART_TXNS - digests.length;
 
-/** The digest of a part, or 0 if the trail lacks one of its transactions. */
+/** Returns the digest of one batch of transaction hashes, or 0 if the mirror lacks any of them. */
 function digestAt(trail: TrailReport, part: number): number {
   const first = part * PART_TXNS;
   if (first < trail.keptFrom) return trail.digests[part - firstPartOf(trail)] ?? 0;
@@ -71,7 +71,7 @@ function digestAt(trail: TrailReport, part: number): number {
 
 const differ = (one: number, other: number): boolean => one !== other && one !== 0 && other !== 0;
 
-/** Fetches a mirror's trail, which is empty on an earlier release. Returns null without an answer. */
+/** Fetches a mirror's recent transaction hashes, which earlier releases lack. Returns null without an answer. */
 export function* fetchTrail(
   { node, map, host }: OwnerState,
   peer: Peer,
@@ -102,7 +102,8 @@ export function* hasForeignWrites(
   if (top.seq > window.newest) return true;
   const trail = yield* fetchTrail(owner, peer, report, peer.applied + 1);
   if (trail === null) return null;
-  // A trail is longer than a window, so in one history it would reach back to the last ack.
+  // A mirror keeps more hashes than can be in flight, so without divergence they reach back to its last
+  // ack.
   if (trail.epoch === epoch && trail.keptFrom > peer.applied + 1) return true;
   const unhashed: BlockRun[] = [];
   for (let seq = window.released + 1; seq <= top.seq; seq++) {
@@ -111,7 +112,7 @@ export function* hasForeignWrites(
     if (hash !== 0 && hash !== hashTxn(run)) return true;
     if (hash === 0 && seq > peer.applied && compareStamps(run, prefix) <= 0) unhashed.push(run);
   }
-  // A mirror without a trail can be checked only by its block table.
+  // Transactions without a hash can be checked only against the mirror's block table.
   const spans = coverWithSpans(unhashed, SUMS_BLOCKS_MAX);
   const found = yield* owner.tasks.all(
     spans.map((span) => lacksRuns(owner, peer, report, span, unhashed)),
@@ -119,7 +120,7 @@ export function* hasForeignWrites(
   return found.includes(null) ? null : found.includes(true);
 }
 
-/** Whether a block of these runs in the span is older on the mirror, or differs under the same stamp. */
+/** Whether the mirror lacks a block that these transactions wrote in this range, or has other content for it. */
 function* lacksRuns(
   { node, map, host }: OwnerState,
   peer: Peer,
@@ -155,7 +156,7 @@ export function areInConflict(
     report.top.epoch > (map.history.at(-1)?.epoch ?? 0) ||
     compareStamps(trail.resynced, recorded) > 0;
   if (isUnheardOf(a) !== isUnheardOf(b) || verdictOn(a, b) === true) return true;
-  // In one history, a trail reaches back to the prefix of every other clean mirror that keeps one.
+  // Without divergence, a mirror's hashes reach back to the position of every other up-to-date mirror.
   const isOutrun = (one: AttachedMirror, { report, trail }: AttachedMirror): boolean => {
     const { prefix } = one.report;
     const reach = Math.max(
@@ -177,7 +178,7 @@ export function areInConflict(
 const endsInTrail = ({ report: { prefix }, trail }: AttachedMirror): boolean =>
   trail.epoch === prefix.epoch && hashAt(trail, prefix.seq) !== 0;
 
-/** Whether the mirror's trail has no gap after this stamp, such as an earlier release leaves. */
+/** Whether a mirror has hashes of all its transactions after this one. An earlier release leaves gaps. */
 export function hasWholeTrail(witness: AttachedMirror, after: Stamp): boolean {
   const { report, trail } = witness;
   const first = after.epoch === trail.epoch ? after.seq + 1 : 1;
@@ -193,8 +194,8 @@ const verdictOn = (a: AttachedMirror, b: AttachedMirror): boolean | undefined =>
   verdicts.get(a.report)?.get(b.report) ?? verdicts.get(b.report)?.get(a.report);
 
 /**
- * Compares the tables of two mirrors, unless the map or their trails cover all that both have.
- * Returns the mirror that did not answer, if there is one.
+ * Compares the tables of two mirrors, unless the map or their transaction hashes cover all that both
+ * have. Returns the mirror that did not answer, if there is one.
  */
 export function* compareUnlessCovered(
   owner: OwnerState,

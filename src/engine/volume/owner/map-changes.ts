@@ -19,8 +19,9 @@ import { swapMap } from "./swap.ts";
 
 /** The lag allowed for a mirror whose link is known to be broken. A merely silent mirror gets longer. */
 const DOWN_MS = 50;
-/** The timeouts of an idle mirror's silence and of a disk's sync, as multiples of `lagMs`. */
+/** The timeout for an idle mirror's silence, as a multiple of `lagMs`. */
 const IDLE_FACTOR = 4;
+/** The timeout for a sync of a mirror's disk, as a multiple of `lagMs`. */
 const SYNC_FACTOR = 20;
 
 export class MapChanges {
@@ -37,7 +38,7 @@ export class MapChanges {
     this.flushRecord = new FlushRecord(owner);
   }
 
-  /** Starts the next change that is due. */
+  /** Abandons failing resyncs, and starts the next change of the volume's map that is due. */
   review(): void {
     const { owner } = this;
     if (owner.phase !== "active" || owner.isStopping) return;
@@ -80,7 +81,8 @@ export class MapChanges {
       short.length > 0 ? short : clean.filter((peer) => this.troubleOf(peer) !== null);
     if (troubled.length === 0) return [];
     const staying = clean.filter((peer) => peer.isReadable && !troubled.includes(peer));
-    // The window has released what an `hasDiverged` mirror lacks, so waiting for it could last for ever.
+    // The owner no longer has the transactions that a diverged mirror lacks, so it must not wait for a
+    // quorum.
     const needed = short.length > 0 ? 1 : owner.map.writeQuorum;
     const safe = staying.filter(
       (peer) => peer.durable >= owner.flushed && peer.applied >= owner.promisedApplied,
@@ -182,7 +184,8 @@ export class MapChanges {
 
   private commit(change: (row: MirrorRow) => MirrorRow): Task<boolean> {
     const { owner } = this;
-    // Record each mirror's acked prefix. If it misses a takeover, it is compared from there on.
+    // Record how far each mirror has acked. If it misses a takeover, its blocks are compared from there
+    // on.
     const acked = (row: MirrorRow): MirrorRow => {
       const peer = owner.peerOf(row.node);
       return peer?.counts === true ? { ...row, prefix: peer.prefix } : row;

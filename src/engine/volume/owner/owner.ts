@@ -89,7 +89,7 @@ export class Owner {
     });
   }
 
-  /** Gives a client its `Disk` and a share of the window. The epoch must be active. */
+  /** Gives a client its `Disk`, and a share of the buffer for writes in flight. The epoch must be active. */
   connect(client: Client): Disk {
     const { state, answers, views, writes } = this;
     const share: WindowShare = { client, bytes: 0, isSlowed: false };
@@ -230,7 +230,7 @@ export class Owner {
     else state.node.refresh();
   }
 
-  /** Releases what every mirror has, then answers and admits what that allows. */
+  /** Frees the transactions that every mirror has applied, and then answers and admits the waiting requests. */
   private advance(): void {
     const { state } = this;
     const { window, host } = state;

@@ -7,9 +7,9 @@ import { backedOffMs } from "../../base/progress.ts";
 import type { Peer } from "./peer.ts";
 import type { OwnerState } from "./state.ts";
 
-/** A mirror whose `pacingMs` reaches this limit is too slow to stay clean. */
+/** A mirror is marked stale once writes have waited for it alone for this long, less the time that it kept up. */
 const PACING_MS_MAX = 2_000;
-/** The resync is put off for this long under load, and twice as long each further time. */
+/** A slow mirror's resync is delayed by this long under load, and twice as long each further time. */
 const DEFER_MS = 30_000;
 /** The delay of a resync runs down this many times as fast while nothing is written. */
 const QUIET_FACTOR = 15;
@@ -22,7 +22,7 @@ export const PACING_REASON = "it is much slower than the other mirrors";
 
 export const isBottleneck = (peer: Peer): boolean => peer.pacingMs >= PACING_MS_MAX;
 
-/** A mirror that is behind with the copies of its resync shows nothing about its pace. */
+/** Whether a mirror counts as keeping up. One that is busy with its resync's copies does not. */
 const keepsUp = (peer: Peer): boolean =>
   peer.isClean ? !peer.isLeaving : peer.holds && !peer.isBehind;
 
@@ -71,7 +71,7 @@ export class SlowMirrorDetector {
     return idle.length >= Math.max(FASTER_COUNT_MIN, map.writeQuorum);
   }
 
-  /** Compares the disks' syncs. `isBehind` proves nothing: one of several equal disks reports it first. */
+  /** Whether the disk of `one` syncs faster. Backpressure proves nothing: among equal disks, some disk is first. */
   private syncsFaster(one: Peer, other: Peer): boolean {
     const { syncBytes, syncMs } = this.owner.host.limits;
     if (one.durableBytes - other.durableBytes > 2 * syncBytes) return true;

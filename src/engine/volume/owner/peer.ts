@@ -13,7 +13,7 @@ export type ResyncFigures = { changedBytes: number; sentBytes: number; ms: numbe
 export type Resync = ResyncFigures & {
   readonly tasks: TaskScope;
   readonly startedMs: number;
-  /** A `streaming` mirror gets every new transaction. A `done` one has all, and waits for the map. */
+  /** The resync's phase. A `streaming` mirror gets all new transactions; a `done` one awaits the map's change. */
   phase: "resetting" | "streaming" | "done";
 };
 
@@ -28,7 +28,7 @@ export class Peer {
   /** Why the mirror is not attached, or not clean. */
   reason = "";
 
-  /** Whether the mirror's release keeps a trail (mirror/trail.ts), as of its last answer. */
+  /** Whether the mirror's release keeps hashes of its recent transactions, as of its last answer. */
   keepsTrail = false;
 
   /** The ID that the mirror gave to the current attachment, or 0 while it is not attached. */
@@ -44,20 +44,23 @@ export class Peer {
   retryMs = 0;
   leaseUntilMs = 0; // when the lease from this mirror ends, by the owner's clock
 
-  /** The positions up to which the mirror was sent, has applied and has synced every transaction. */
+  /** The sequence number up to which this mirror has been sent every transaction. */
   sent = 0;
+  /** The sequence number up to which this mirror has applied every transaction. */
   applied = 0;
+  /** The sequence number up to which this mirror has synced every transaction. */
   durable = 0;
-  /** `Window.bytesUpTo` at `durable`, and at each later ack, oldest first. */
+  /** The total bytes of this epoch's transactions that the mirror has synced. */
   durableBytes = 0;
+  /** The mirror's acks that no sync covers yet, oldest first, each with the epoch's bytes up to it. */
   acked: { readonly seq: number; readonly bytes: number }[] = [];
   /** The transactions that the mirror has applied after a gap. */
   readonly ahead = new Set<number>();
-  /** The position where streaming began. The mirror had the transactions up to it, or is resynced to it. */
+  /** The sequence number after which this mirror is sent transactions. It has earlier ones, or a resync copies them. */
   cut = 0;
-  /** The newest `syncTo` that the mirror was sent. */
+  /** The highest sequence number up to which this mirror has been asked to sync. */
   syncRequested = 0;
-  /** The stamp up to which the mirror was last known to have every transaction. */
+  /** The transaction up to which this mirror was last known to have all, without a gap. */
   prefix: Stamp;
 
   roomBytes = Number.MAX_SAFE_INTEGER; // the free space that the mirror last reported
@@ -73,12 +76,13 @@ export class Peer {
   readonly sendWindow = newSendWindow(); // limits the bytes that are sent but not acked
   /** A leaky bucket of time: it fills while writes wait for this mirror alone (pacing.ts). */
   pacingMs = 0;
-  /** The remaining delay of a slow mirror's resync, and the count and last time of such delays. */
+  /** The remaining delay before a slow mirror's resync may start. */
   deferredMs = 0;
+  /** How often this mirror's resync has been delayed for slowness, and when it last was. */
   deferrals = { count: 0, atMs: 0 };
   /** The time for which the mirror has been stale for lack of space. */
   fullMs = 0;
-  /** The lag at which unacked transactions are sent again, and the wait after that. */
+  /** The value of `lagMs` at which this mirror's unacknowledged transactions are sent again. */
   resendAtMs = 0;
   backoffMs = 0;
   pending = 0; // reads in flight
@@ -105,7 +109,7 @@ export class Peer {
     return this.isClean && !this.hasDiverged && !this.isLeaving;
   }
 
-  /** Whether transactions stay in the window until this mirror has applied them. */
+  /** Whether the owner keeps each transaction in memory until this mirror has applied it. */
   get holds(): boolean {
     return (
       this.isClean || this.isJoining || (this.resync !== null && this.resync.phase !== "resetting")

@@ -18,7 +18,7 @@ const lacksTrail = (peer: Peer): boolean => !peer.keepsTrail && mayBeSource(peer
 
 export class PendingReplies {
   private readonly owner: OwnerState;
-  /** The waiting requests of each need, in the order of `seq`. */
+  /** The requests that wait for each condition, in the order of their sequence numbers. */
   private readonly waiting: Record<ReplyCondition, Waiting[]> = {
     lease: [],
     applied: [],
@@ -36,7 +36,7 @@ export class PendingReplies {
     else this.waiting[need].push({ seq, sinceMs: owner.host.monotonicMs(), done });
   }
 
-  /** Answers what can be answered now. */
+  /** Answers the waiting requests whose condition now holds, and fails those that full mirrors block. */
   settle(): void {
     for (const need of NEEDS) {
       const queue = this.waiting[need];
@@ -76,7 +76,7 @@ export class PendingReplies {
     if (need === "applied") return owner.spreadQuorumOf(appliedOf);
     const durable = owner.spreadQuorumOf(durableOf);
     if (!owner.peers.some(lacksTrail)) return durable;
-    // A takeover could not detect whether a mirror that this flush skips has diverged.
+    // Some mirror keeps no transaction hashes, so wait for all: a takeover could not detect divergence.
     return Math.min(durable, ...owner.peers.filter(mayBeSource).map(appliedOf));
   }
 
@@ -88,7 +88,7 @@ export class PendingReplies {
   }
 }
 
-/** Once a volume has been suspended for the whole timeout, requests fail without waiting again. */
+/** Whether a request has timed out. Once a volume has been suspended that long, new requests fail at once. */
 export const isOverdue = (
   { suspendedMs, host }: OwnerState,
   sinceMs: number,

@@ -71,7 +71,7 @@ export class OwnerReads {
     return runs === null || runs.some(({ kind }) => kind === UNKNOWN) ? "EIO" : null;
   }
 
-  /** Whether the local mirror and the window show that nothing in the range was ever written. */
+  /** Whether nothing in the range was ever written, going by the local mirror and the writes in flight. */
   isUntouched(range: BlockRange): boolean {
     const { host, node, map, window } = this.owner;
     const peer = this.owner.peerOf(host.self);
@@ -85,14 +85,14 @@ export class OwnerReads {
     return true;
   }
 
-  /** Whether the local mirror has space for every block of the range. Ignores the window. */
+  /** Whether the local mirror has disk space allocated for the whole range. Writes in flight do not count. */
   isPlaced(range: BlockRange): boolean {
     const { host, node, map } = this.owner;
     const isReadable = this.owner.peerOf(host.self)?.isReadable === true;
     return isReadable && node.localMirror(map.name)?.open?.store.table.unplacedIn(range) === 0;
   }
 
-  /** Reads from the window and the local mirror. Returns the ranges that are left, or null. */
+  /** Reads from the writes in flight and the local mirror's cache. Returns the ranges still unread, or null. */
   readHere(range: BlockRange, target: Uint8Array, at: number): readonly BlockRange[] | null {
     const { window } = this.owner;
     let missing = [range];
@@ -111,9 +111,9 @@ export class OwnerReads {
   }
 
   /**
-   * Blocks with their stamps, from clean mirrors that have applied `seq`. Blocks without a good
-   * copy come back as unknown. Null if no mirror answered in time. `prefersLocal` is for blocks that
-   * go on to another node, and should cross only one link.
+   * Reads blocks and their versions from clean mirrors that have applied `seq`. Blocks without a good
+   * copy come back as unknown. Null if no mirror answered in time. `prefersLocal` is for blocks that go
+   * on to another node, and should cross only one link.
    */
   *fetchRuns(
     ranges: readonly BlockRange[],
@@ -152,7 +152,7 @@ export class OwnerReads {
     return good;
   }
 
-  /** The kinds of the blocks from the range's start on. Does not check the lease. */
+  /** Returns a range's block status, including the writes in flight. It does not check the lease. */
   *extents(request: BlockRange): Task<readonly Extent[] | null> {
     const { window, map } = this.owner;
     const newer = window.all().flatMap(({ run }) => (overlaps(run, request) ? [run] : []));
@@ -297,7 +297,7 @@ export class OwnerReads {
   }
 }
 
-/** Rewrites blocks on one mirror under their own stamps, so that a newer write still wins. */
+/** Rewrites damaged blocks on one mirror with their original versions, so that a newer write still wins. */
 export function* repairOn(
   owner: OwnerState,
   peer: Peer,

@@ -1,7 +1,7 @@
 /**
- * The owner's side of the links to the mirrors: attaches them, sends transactions in batches,
- * takes their acks and resends what stays unacked, with backoff. A resend is the same bytes, and
- * the mirror's fence makes it harmless. Hot path.
+ * The owner's side of the links to the mirrors: attaches them, sends transactions in batches, takes
+ * their acks and resends what stays unacked, with backoff. A resend is the same bytes, which the mirror
+ * recognises and skips. Hot path.
  */
 
 import { recordAck, recordResponse, transferMs, windowBytes } from "../../base/progress.ts";
@@ -24,7 +24,7 @@ export class Replicator {
   private readonly owner: OwnerState;
   private isSoonPlanned = false; // a timer will send the batch at once
   private isLaterPlanned = false; // a timer will send the batch after `batchMs`
-  /** The newest transaction when the last batch left. */
+  /** The sequence number of the newest transaction that has been released for sending to the mirrors. */
   private batched = 0;
 
   constructor(owner: OwnerState) {
@@ -118,7 +118,7 @@ export class Replicator {
     owner.grantLease(peer, report.sentMs);
   }
 
-  /** Gives up the link and any resync. Calls that were made under it fail. */
+  /** Ends the session with a mirror, and any resync. The calls in flight to that mirror fail. */
   detach(peer: Peer, reason: string): void {
     const wasAttached = peer.link !== 0;
     peer.link = 0;
@@ -188,7 +188,7 @@ export class Replicator {
     }
   }
 
-  /** Returns how long the oldest unacked batch may still be in a link that works. */
+  /** Estimates how long a mirror's oldest unacknowledged batch may take to cross a slow but working link. */
   transitMs(peer: Peer): number {
     const { window } = this.owner;
     const bytes = window.bytesUpTo(peer.sent) - window.bytesUpTo(peer.applied);
@@ -222,7 +222,7 @@ export class Replicator {
     this.send(peer);
   }
 
-  /** Mirrors with nothing to do are pinged less often, and those of all volumes in the same tick. */
+  /** Whether to ping a mirror now. Idle mirrors are pinged less often, and all in the same tick. */
   private isPingDue(peer: Peer, nowMs: number): boolean {
     const { pingMs, leaseMs, lagMs } = this.owner.host.limits;
     if (!this.isIdle(peer)) return nowMs - peer.sentMs >= pingMs;
@@ -320,7 +320,7 @@ export class Replicator {
 
   private write(peer: Peer, runs: readonly BlockRun[]): void {
     const { host, map } = this.owner;
-    // A sync that is asked for before its transactions have left would run once for each batch.
+    // Request a sync only with its last transaction, or the mirror would sync once for each batch.
     const syncTo = peer.sent >= this.owner.syncTo ? this.owner.syncTo : peer.syncRequested;
     const { epoch, sentMs, hasQuorum } = this.beat(peer);
     peer.syncRequested = syncTo;

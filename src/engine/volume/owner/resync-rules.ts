@@ -6,7 +6,7 @@ import { validPrefix } from "../map.ts";
 import { compareAt, kindAt, stampAt, sumAt, takesSpace } from "../mirror/table-page.ts";
 import type { Stamp } from "../stamp.ts";
 
-/** Decides on a block by the table entries of a clean mirror and of the resyncing one. */
+/** A test on one block, given the table entries of an up-to-date mirror and of the mirror being resynced. */
 export type BlockPredicate = (source: Uint32Array, held: Uint32Array, index: number) => boolean;
 
 export const isBlockMissing: BlockPredicate = (source, held, index) =>
@@ -27,9 +27,9 @@ export const isLeftOver =
     compareAt(held, index, dead) <= 0;
 
 /**
- * Whether the block is of a history that the other machines left when they were rolled back: no
- * clean mirror has come as far, or one has other content under its stamp. An older stamp does no
- * harm, because the copy replaces it, and neither does one that the map's history has abandoned.
+ * Whether a stale mirror's block is of a history that the other machines left when they were rolled
+ * back: no clean mirror has come as far, or one has other content under its stamp. An older stamp does
+ * no harm, because the copy replaces it, and neither does one that the map's history has abandoned.
  */
 export const isForeignTo =
   (map: VolumeMap): BlockPredicate =>

@@ -111,7 +111,7 @@ export function abandonResync(
     host.monotonicMs() + Math.min(RETRY_MAX_MS, host.limits.pingMs * 2 ** peer.failures++);
 }
 
-/** Counts the blocks of the clean mirrors with a stamp in `(after, upTo]`; null if none answers. */
+/** Counts the blocks last written by a transaction in `(after, upTo]`. Null if no up-to-date mirror answers. */
 export function* countChanged(
   owner: OwnerState,
   reads: OwnerReads,
@@ -150,7 +150,7 @@ class Resyncing {
   private readonly resync: Resync;
   private readonly parts: Parts;
   private readonly linked: { volume: number; link: number };
-  /** The mirror has everything up to `base`, and is sent every transaction after `cut`. */
+  /** The transaction up to which the stale mirror has everything. The resync copies from there up to `cut`. */
   private readonly base: Stamp;
   private cut = 0;
   private readonly size: CopySize;
@@ -163,7 +163,8 @@ class Resyncing {
     this.size = new CopySize(owner.host.limits.lagMs / 4);
     this.linked = { volume: owner.map.id, link: peer.link };
     const known = owner.map.mirrors.find(({ node }) => node === peer.node)?.prefix ?? NO_STAMP;
-    // If the other machines were rolled back, the stamps after the map's were given out twice.
+    // Trust no more than the map records: after a rollback of the other machines, later IDs were
+    // reused.
     this.base = earlierStamp(validPrefix(owner.map, peer.prefix), validPrefix(owner.map, known));
   }
 
@@ -190,7 +191,8 @@ class Resyncing {
     yield* this.caughtUp();
     yield* this.copyAll((first) => this.scanHeld(first, base, base));
     if (owner.map.tree !== undefined) yield* this.trimDead();
-    // A write after the cut may hide an older one that was not copied, so the mirror needs those too.
+    // A write during the resync may hide an older one that was not copied, so wait until the mirror has
+    // it.
     yield* this.caughtUp();
     yield* this.call({ kind: "volume.join", ...linked, start: owner.start, cut }, CALL_MS);
     resync.changedBytes = Math.max(resync.changedBytes, resync.sentBytes);
@@ -228,7 +230,7 @@ class Resyncing {
     return true;
   }
 
-  /** Repeats the call until it is answered: it, or its reply, may have been lost. */
+  /** Has the mirror invalidate its blocks from abandoned histories. The call is repeated until it is answered. */
   private *reset(isForeign: boolean): Task {
     const { host, node, map } = this.owner;
     const release =
@@ -320,7 +322,7 @@ class Resyncing {
     return wanted;
   }
 
-  /** The mirror's blocks that are unknown, or have a stamp in `(after, upTo]`. */
+  /** Asks the stale mirror for its blocks that are unknown, or were written by a transaction in `(after, upTo]`. */
   private *scanHeld(first: number, after: Stamp, upTo: Stamp): Task<Scanned> {
     const scan = { kind: "volume.scan", ...this.linked, first, after, upTo } as const;
     const reply = yield* this.call(scan, CALL_MS);

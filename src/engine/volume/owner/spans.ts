@@ -50,6 +50,6 @@ export function coverWithSpans(ranges: readonly BlockRange[], blocksMax: number)
   return spans;
 }
 
-/** The table entries of a reply, as words. */
+/** Copies the block table entries from a mirror's reply into an aligned array of 32-bit words. */
 export const wordsOf = (entries: Uint8Array): Uint32Array =>
   new Uint32Array(new Uint8Array(entries).buffer);

@@ -14,7 +14,7 @@ import { nodesOf, sparesFor, spreadingMove } from "../placement.ts";
 import { commitEdit, type Editable } from "./editing.ts";
 import { awaitIdleMap, swapMap } from "./swap.ts";
 
-/** A move must have been due for this many leases, so that an operator can finish naming the zones. */
+/** A mirror moves to another zone only after this many lease periods, so an operator can finish naming zones. */
 const SETTLE_FACTOR = 5;
 /** A move is given up when the new mirror has been silent for this many leases. */
 const SILENT_FACTOR = 15;

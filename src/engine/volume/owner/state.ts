@@ -22,7 +22,7 @@ export type OwnerNode = {
   readonly host: VolumeHost;
   readonly calls: VolumeCalls;
   readonly releases: PeerReleases;
-  /** The bytes in the windows of all volumes. */
+  /** The total bytes of transactions in flight, over all volumes of this worker thread. */
   readonly windows: { bytes: number };
   localMirror(name: string): Mirror | undefined;
   maps(): VolumeMap[];
@@ -31,9 +31,9 @@ export type OwnerNode = {
   notify(to: NodeId, message: VolumeMessage): void;
   /** Starts to give the volume to another clean mirror. */
   handOver(id: number, drainMs?: number): void;
-  /** Takes a map that Paxos returned; null if the volume is gone. May close the owner. */
+  /** Records a volume's map from Paxos, or null if it was deleted. This may close the volume's owner. */
   learn(id: number, map: VolumeMap | null): void;
-  /** Reads the maps again. */
+  /** Reads the volume maps from Paxos again. */
   refresh(): void;
   /** Closes the owner and starts another epoch, above `epoch`. */
   restart(id: number, epoch: number): void;
@@ -63,20 +63,22 @@ export class OwnerState {
   readonly startedMs: number; // when the takeover began
   /** When the takeover began, last finished a step of comparing tables, or heard the leader. */
   progressMs: number;
-  /** The committed map, and the one that is in flight. */
+  /** The volume's map as Paxos last committed it. */
   map: VolumeMap;
+  /** The changed map that Paxos has been asked to commit, or null if no change is in flight. */
   proposed: VolumeMap | null = null;
   /** When `proposed` was sent to Paxos, or when the Paxos leader last answered since. */
   leaderHeardMs = 0;
-  /** The layers that clients read, from the one that they write to downwards. */
+  /** The snapshot layers that make up the live volume, from the writable layer down to the oldest. */
   chain: LayerChain = headChain(SINGLE_LAYER);
   peers: Peer[] = []; // one for each of `map.mirrors`, in the same order
-  /** The prefix that this epoch started from. */
+  /** The last transaction that this epoch took over from earlier ones. */
   start: Stamp = NO_STAMP;
   /** The newest transaction of an earlier epoch that left blocks in the volume. */
   inherited: Stamp = NO_STAMP;
-  /** The newest transactions that were acknowledged to a client as durable, and as applied, on a write quorum. */
+  /** The sequence number up to which clients have been told that their writes are durable. */
   flushed = 0;
+  /** The sequence number up to which clients have been told that a write quorum applied their writes. */
   promisedApplied = 0;
   /** The newest transaction that a client waits to be durable. */
   syncTo = 0;
@@ -130,15 +132,15 @@ export class OwnerState {
     return seq === 0 ? this.start : { epoch: this.epoch, seq };
   }
 
-  /** The highest value that a write quorum of the counting mirrors has reached; -1 if too few count. */
+  /** Returns the highest value that a write quorum of up-to-date mirrors has reached, or -1 if there are too few. */
   quorumOf(measure: (peer: Peer) => number): number {
     const count = Math.max(this.map.writeQuorum, this.proposed?.writeQuorum ?? 0);
     return this.highestOf(count, (peer) => (peer.counts ? measure(peer) : -1));
   }
 
   /**
-   * Returns `quorumOf` for what clients are promised: the value must also have been reached in two
-   * zones, unless the counting mirrors that are not known to be down lie in one.
+   * Returns the highest value that a write quorum has reached, and that mirrors in two zones have
+   * reached too. The zones are ignored if all up-to-date, reachable mirrors are in one.
    */
   spreadQuorumOf(measure: (peer: Peer) => number): number {
     const quorum = this.quorumOf(measure);

@@ -12,7 +12,7 @@ import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { storableTree } from "../layers/tree.ts";
 import type { OwnerState } from "./state.ts";
 
-/** A swap is sent again after this long, since the leader that got it may hang. */
+/** A compare-and-swap of a volume's map is resent after this long, since the leader that got it may hang. */
 const SWAP_MS = 1_000;
 
 const IDLE_POLL_MS = 2;
@@ -47,7 +47,7 @@ function* watchLeader(owner: OwnerState, map: VolumeMap): Task {
   }
 }
 
-/** Commits a change. Returns false if another owner changed the map first, or the volume was deleted. */
+/** Commits a change to the volume's map. False if another owner changed it first, or the volume was deleted. */
 export function* swapMap(owner: OwnerState, change: Partial<VolumeMap>): Task<boolean> {
   const { host } = owner;
   invariant(owner.proposed === null, "an owner proposes one change of its map at a time");

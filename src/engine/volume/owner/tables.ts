@@ -23,7 +23,7 @@ type Stamps = { readonly after: Stamp; readonly upTo: Stamp };
 /** How blocks are compared: by stored checksum, by verified checksum, or (newer releases) by hash. */
 type Depth = "table" | "checked" | "content";
 
-/** Whether a block with a stamp in `(after, upTo]` differs, or else a mirror that did not answer. */
+/** Returns whether two mirrors differ in a block written in `(after, upTo]`, or a mirror that did not answer. */
 export function* compareTables(
   owner: OwnerState,
   pair: Pair,

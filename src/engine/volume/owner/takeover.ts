@@ -24,7 +24,7 @@ import type { Peer } from "./peer.ts";
 import type { OwnerState } from "./state.ts";
 import { swapMap } from "./swap.ts";
 
-/** Caches the trail that was fetched for each attach report. */
+/** Caches each mirror's transaction hashes, by its answer to the attach. */
 const trails = new WeakMap<AttachedMirror["report"], TrailReport>();
 
 /** The wait for the remaining mirrors once enough have answered, which saves them a resync. */
@@ -52,7 +52,8 @@ export function* takeOver(owner: OwnerState): Task<readonly AttachedMirror[] | n
     if (owner.peers.some(isAwaited) && host.monotonicMs() - enoughMs < graceMs) continue;
     const compared = yield* withTables(owner, yield* withTrails(owner, answersOf(owner)));
     const answers = withSides(owner, compared);
-    // If the mirrors with whole trails meet every write quorum, what only others have was never flushed.
+    // Prefer mirrors with complete hashes. If they meet every write quorum, they have all that was
+    // flushed.
     const proven = answers.filter((each) => hasWholeTrail(each, each.recorded));
     const source = sourceOf(owner, proven) ?? sourceOf(owner, answers);
     if (source === null) {
@@ -65,7 +66,7 @@ export function* takeOver(owner: OwnerState): Task<readonly AttachedMirror[] | n
   }
 }
 
-/** Why the epoch cannot start yet. */
+/** Explains why a new owner cannot finish its takeover yet, for the volume's status. */
 export function missingSource(owner: OwnerState): string {
   const { map, peers } = owner;
   const answers = answersOf(owner);
@@ -83,7 +84,7 @@ export function missingSource(owner: OwnerState): string {
   return `no mirror that answered has the flushed write ${stampText(map.flushed)}${lacking}`;
 }
 
-/** The mirrors whose answers count. Another incarnation than the map's proves nothing about flushes. */
+/** Returns the attached mirrors that count for a takeover. A recreated copy proves nothing about flushes. */
 function answersOf({ peers, map, isForced }: OwnerState): AttachedMirror[] {
   return peers.flatMap((peer, at) => {
     const { report } = peer;
@@ -97,7 +98,7 @@ function answersOf({ peers, map, isForced }: OwnerState): AttachedMirror[] {
   });
 }
 
-/** Fetches the trails, and drops silent mirrors. None is needed if the map records all that they have. */
+/** Fetches the mirrors' transaction hashes, unless the map covers all that they have. Drops silent mirrors. */
 function* withTrails(
   owner: OwnerState,
   answers: readonly AttachedMirror[],
@@ -128,7 +129,7 @@ function* withTables(
   return answers.filter(({ peer }) => !silent.includes(peer));
 }
 
-/** If there are two histories, leaves out the mirrors that may have either. */
+/** If some mirrors have diverged, drops those that conflict with none: they may belong to either history. */
 function withSides(
   owner: OwnerState,
   answers: readonly AttachedMirror[],
@@ -137,7 +138,7 @@ function withSides(
   return owner.isForced || sided.length === 0 ? answers : sided;
 }
 
-/** The mirrors that could be the source if all had one history, the best first. */
+/** Returns the mirrors from which the new epoch could start if none has diverged, newest first. */
 function candidatesOf(
   { map, isForced }: OwnerState,
   answers: readonly AttachedMirror[],
@@ -150,7 +151,7 @@ function candidatesOf(
   return sorted.filter(({ report }) => compareStamps(report.prefix, map.flushed) >= 0);
 }
 
-/** Picks the source. Its history needs enough mirrors that agree, and more than any other has. */
+/** Picks the mirror from which the new epoch starts. Enough mirrors must share its history, and more than any other. */
 function sourceOf(owner: OwnerState, answers: readonly AttachedMirror[]): AttachedMirror | null {
   const { map, isForced } = owner;
   const candidates = candidatesOf(owner, answers);
@@ -166,7 +167,7 @@ function sourceOf(owner: OwnerState, answers: readonly AttachedMirror[]): Attach
   return best.count >= answersNeeded(map) ? best.source : null;
 }
 
-/** Declares a forced source complete, although it may be damaged or in the middle of a resync. */
+/** Marks the mirror that a forced recovery starts from as complete, even if it is damaged or half resynced. */
 function* joined({ node, map }: OwnerState, { peer, report }: AttachedMirror): Task<boolean> {
   const call = {
     kind: "volume.join",
@@ -188,7 +189,8 @@ function* activate(
   const { prefix: start, top } = source.report;
   const hasFlushed = compareStamps(start, map.flushed) >= 0;
   invariant(isForced || hasFlushed, "the source of a takeover has every flushed write");
-  // Blocks after the source's prefix are part of the volume from now on, so the others need them.
+  // The source's out-of-order writes become part of the volume, so with any of them, all others need a
+  // resync.
   const isEqual = ({ report }: AttachedMirror): boolean =>
     compareStamps(report.prefix, start) === 0 &&
     compareStamps(report.top, start) === 0 &&
@@ -211,7 +213,8 @@ function* activate(
       report === undefined
         ? "it did not answer the new owner"
         : "it differed from the other mirrors at a takeover";
-    // A mirror's writes beyond the map's prefix may be of another history, so its resync compares them.
+    // Writes beyond what the map records may be of another history, so the mirror's resync compares
+    // them.
     const prefix = earlierStamp(earlierStamp(report?.prefix ?? start, start), row.prefix);
     return { ...row, isClean: false, prefix, reason: row.isClean ? why : row.reason };
   });

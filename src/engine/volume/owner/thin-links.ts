@@ -9,24 +9,24 @@ import { otherLinkMs, ownLinkMs, PADDING_BYTES } from "../link-timing.ts";
 import type { Peer } from "./peer.ts";
 import type { OwnerState } from "./state.ts";
 
-/** A link that carries less than 50 Mbit/s is thin. */
+/** The rate below which a link counts as slow: 50 Mbit/s. */
 const THIN_BYTES_PER_MS = 6_250;
 const THIN_MS = PADDING_BYTES / THIN_BYTES_PER_MS;
-/** The links are measured if all had this much in flight for a quarter of a period. */
+/** The owner measures its links if each had this much in flight for a quarter of `PERIOD_MS`. */
 const BUSY_BYTES = 32 * 1_024;
 const PERIOD_MS = 2_000;
-/** The other links must be this many times as fast, for several rounds in a row. */
+/** The owner hands over only if the other mirrors' links are this many times as fast as its own. */
 const FASTER_FACTOR = 4;
 const ROUND_COUNT = 3;
-/** The least time between two measurements. */
+/** The minimum time between two measurements of the links' speed. */
 const REST_MS = 30_000;
-/** The writes in the window get this long to reach the mirrors, which would otherwise need a resync. */
+/** Before a handover, writes in flight get this long to reach the mirrors, which would else need a resync. */
 const DRAIN_MS = 15_000;
 
 export class ThinLinks {
   private readonly owner: OwnerState;
   private readonly newestRemoteWrite: () => number;
-  /** The current measuring period. `seq` and `bytes` are the window's values at its start. */
+  /** The current period of throughput sampling. `seq` and `bytes` are the epoch's totals at its start. */
   private period = { ms: 0, busyMs: 0, seq: 0, bytes: 0 };
   private restsUntilMs = 0;
 

@@ -12,7 +12,7 @@ import { BEHIND_FACTOR, type VolumeHost, type VolumeLimits } from "../host.ts";
 import { type LanePlace, TALLY } from "../lanes.ts";
 import { type BlockRange, overlaps } from "../runs.ts";
 
-/** A client's part of the window. `isSlowed` says that one of its writes waits for admission. */
+/** A client's share of the owner's buffer for writes in flight. `isSlowed`: a write waits for admission. */
 export type WindowShare = { readonly client: Client; bytes: number; isSlowed: boolean };
 
 export type Txn = {
@@ -32,7 +32,7 @@ const TXN_BYTES = 256;
 const INDEX_BYTES = 32;
 export const txnCost = (count: number, body: Uint8Array): number =>
   TXN_BYTES + count * INDEX_BYTES + body.length;
-/** The most transactions that a window can hold. */
+/** Returns the most transactions that an owner can have in flight for one volume. */
 export const txnsMaxOf = ({ windowBytes }: VolumeLimits): number =>
   Math.ceil(windowBytes / TXN_BYTES);
 /**
@@ -43,27 +43,27 @@ export const leadBytesOf = ({ windowBytes, syncBytes }: VolumeLimits): number =>
   BEHIND_FACTOR * syncBytes + 2 * windowBytes;
 export const leadTxnsOf = (limits: VolumeLimits): number =>
   Math.ceil(leadBytesOf(limits) / TXN_BYTES);
-/** A client's minimum share: one write of the usual size. A longer write is its own floor. */
+/** The buffer space that every client is guaranteed: one write of the usual size. */
 const FLOOR_BYTES = TXN_BYTES + WRITE_BLOCKS_MAX * (INDEX_BYTES + SUM_BYTES + BLOCK_BYTES);
-/** The fraction of the window that clients compete for. The rest is kept for their floors. */
+/** The fraction of the write buffer that clients compete for. The rest covers their guaranteed minimums. */
 const SHARED_PART = 3 / 4;
 
 export class Window {
   bytes = 0; // the cost of all transactions in the window
-  /** The bytes that the window's transactions provision with zeros. */
+  /** The disk space that the write-zeroes transactions in flight will allocate. */
   zeroBytes = 0;
-  /** The window holds the transactions `(released, newest]`. */
+  /** The sequence number up to which all mirrors have applied. Transactions `(released, newest]` are in memory. */
   released = 0;
   newest = 0;
   private releasedBytes = 0; // the cost of all transactions up to `released`
   private txns: (Txn | undefined)[] = [];
   /** The index of transaction `released + 1` in `txns`. */
   private head = 0;
-  /** The newest transaction of each block. */
+  /** For each block with a write in flight, the newest such transaction. */
   private readonly byBlock = new Map<number, Txn>();
   private readonly limits: VolumeLimits;
   private readonly lane: LanePlace;
-  /** The total of the windows of all volumes in this lane (worker thread). */
+  /** The bytes of transactions in flight for all volumes of this worker thread. */
   private readonly node: { bytes: number };
   private readonly bufferPool: BufferPool;
 

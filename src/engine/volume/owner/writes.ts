@@ -32,7 +32,7 @@ type Waiting = {
   readonly sinceMs: number;
   /** The state of the read-modify-write of partial blocks. An overlapping write restarts it. */
   edges: "unread" | "reading" | "overtaken" | "merged" | "failed";
-  /** A clone's trim waits to learn whether its origin has anything there to hide. */
+  /** The state of a clone's query whether its origin has data in a trimmed range. If not, the trim is skipped. */
   origin: "unasked" | "asking" | "asked";
 };
 type Parts = {
@@ -46,7 +46,7 @@ const freeBytesOfPeer = (peer: Peer): number => peer.roomBytes;
 const isNearlyFull = (roomBytes: number, { windowBytes }: VolumeLimits): boolean =>
   roomBytes < 4 * windowBytes;
 
-/** Clients may get this far ahead of a write quorum, which is a few seconds of its work. */
+/** How many send windows clients may write ahead of a write quorum, which is a few seconds of its work. */
 const SEND_WINDOWS_AHEAD = 16;
 
 export class OwnerWrites {
@@ -96,7 +96,7 @@ export class OwnerWrites {
   }
 
   /**
-   * Writes the map's tree into the volume, unless that was done. On a full disk it is left for
+   * Writes the snapshot layer tree to the mirrors, unless that was done. On a full disk it is left for
    * later, because it would hold up the trims behind it. Returns false if the window has no room.
    */
   record(share: WindowShare, isRepeated = false): boolean {
@@ -139,7 +139,7 @@ export class OwnerWrites {
     share.client.resume();
   }
 
-  /** Returns whether the write was admitted or has failed. */
+  /** Tries to admit a write. Returns true if it was admitted or has failed, and false if it must wait. */
   private attempt(entry: Waiting): boolean {
     const { owner } = this;
     const { write, share } = entry;
@@ -189,7 +189,7 @@ export class OwnerWrites {
     return write.first + (isWanted === null ? startOf(this.owner.chain[0]) : 0);
   }
 
-  /** On a nearly full disk a write is answered only when it is applied, so ENOSPC reaches its client. */
+  /** Returns when a write may be answered. On a nearly full disk it must be applied, so that ENOSPC is reported. */
   private needOf({ kind }: Write, roomBytes: number): ReplyCondition {
     const { map, host } = this.owner;
     if (map.answer === "durable") return "durable";
