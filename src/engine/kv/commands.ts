@@ -127,7 +127,7 @@ export type TxnOperation =
   | ({ readonly kind: "delete" } & Infer<typeof deleteFields>)
   | Txn;
 
-/** A list of messages inside a message of the same set. */
+/** A codec field for a list of recursively nested messages, such as the operations of a transaction. */
 function nested<T>(
   codec: () => { encode(value: T): Uint8Array; decode(raw: Uint8Array): T },
 ): Field<readonly T[]> {
@@ -159,14 +159,14 @@ export const kvCommandCodec = messages({
   revoke: [7, { id: i64 }],
   renew: [8, { ids: list(i64, RENEWALS_MAX) }],
   "time-to-live": [9, { id: i64, wantsKeys: flag }],
-  /** Revokes leases whose time is up. */
+  /** Revokes the leases that have expired. */
   expire: [10, {}],
   /** Erases compacted events, and compacts what exceeds `keepBytes`. */
   sweep: [11, { keepBytes: u53 }],
   announce: [12, { node, url: text(512) }],
   "create-token": [13, { name: tokenName, ...tokenFields }],
   "revoke-token": [14, { name: tokenName }],
-  /** A `kv.put` that also grants the key a lease. It has the answers of `kv.put`. */
+  /** A `kv.put` with a TTL: it also grants the key a lease. Its replies are the same as for `kv.put`. */
   "put-for": [
     15,
     { key, value, ifMatch: nullable(u53), ifNoneMatch: flag, id: i64, ttlSeconds: u53 },
@@ -175,9 +175,9 @@ export const kvCommandCodec = messages({
   finish: [16, { revision: u53 }],
   /** Gives a token a second secret. A null hash revokes the old secret. */
   "rotate-token": [17, { name: tokenName, hash: tokenFields.hash }],
-  /** Raises the revision of an empty store above `revision`, which is that of the source. */
+  /** Starts an import: raises an empty store's revision above `revision`, the source store's revision. */
   "begin-import": [18, { revision: u53 }],
-  /** `since` is the revision that `begin-import` gave. */
+  /** Imports a batch of keys and leases. `since` is the revision that `begin-import` returned. */
   import: [
     19,
     {
@@ -186,7 +186,7 @@ export const kvCommandCodec = messages({
       entries: list(struct(entryFields), IMPORT_COUNT_MAX),
     },
   ],
-  /** A watch is still reading the compacted events from this revision on. */
+  /** Asks the leader to retain the compacted events from `revision` on, which a watch is still reading. */
   keep: [20, { revision: u53 }],
 });
 export type KvCommand = MessageOf<typeof kvCommandCodec>;
@@ -194,8 +194,9 @@ export type KvCommand = MessageOf<typeof kvCommandCodec>;
 const rangeResult = { revision: u53, entries, more: flag, count: u53 };
 export type RangeResult = { readonly kind: "range" } & Infer<typeof rangeResult>;
 /**
- * An operation whose result was too long for the leader's step. The client's node reads it at `base`,
- * the revision before the request. For a delete, `place` is its span's among those of the removal.
+ * Stands in for a result too large for the leader to compute inline. The client's node reads it at
+ * `base`, the revision before the request. For a delete, `place` is the index of its range in the bulk
+ * delete.
  */
 const deferredResult = { revision: u53, base: u53, place: nullable(u53) };
 export type DeferredResult = { readonly kind: "deferred" } & Infer<typeof deferredResult>;
@@ -238,7 +239,7 @@ export const kvResultCodec = messages({
   failed: [7, { fault: choice(FAULTS) }],
   /** Each lease's TTL in request order, or 0 if there is no such lease. */
   renewed: [8, { revision: u53, ttlsSeconds: list(u53, RENEWALS_MAX) }],
-  /** The number of keys that a finished removal deleted from each span. */
+  /** The number of keys that a finished bulk delete removed from each key range. */
   removed: [10, { revision: u53, counts: list(u53, NESTED_OPS_MAX) }],
 });
 export type KvResult = MessageOf<typeof kvResultCodec>;
@@ -255,7 +256,7 @@ export const isRepeatable = (command: KvCommand): boolean =>
     ? command.success.every(isRepeatable) && command.failure.every(isRepeatable)
     : ["range", "renew", "time-to-live", "finish"].includes(command.kind);
 
-/** `caller` is the name of the client's token. */
+/** Wraps a KV command in a Paxos request. `caller` is the name of the client's token. */
 export const kvRequestOf = (command: KvCommand, caller = ""): RequestOf<"kv.command"> => ({
   kind: "kv.command",
   caller,

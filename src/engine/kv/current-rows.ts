@@ -1,6 +1,6 @@
 /**
- * The rows of the `kv` service for a backup (docs/design/backup.md): what the store would hold once
- * its removal had finished and all its history was erased. No row has a value that was replaced or
+ * The rows of the `kv` service for a backup (docs/design/backup.md): what the store would hold once any
+ * bulk delete had finished and all its history was erased. No row has a value that was replaced or
  * deleted, or the name of a deleted key.
  */
 import { equalBytes, readU64be, u64be, utf8 } from "../base/bytes.ts";
@@ -24,7 +24,7 @@ const HISTORY = [OLDEST_HISTORY, utf8("kv/hist/"), rowKeys.events, rowKeys.gones
 /** The size of the revision or lease ID that some rows have between their prefix and the key. */
 const NUMBER_BYTES = 8;
 
-/** Yields the rows of each step of the scan, in key order. */
+/** Yields the KV rows that belong in a backup, in batches and in key order. */
 export function* currentRows(stored: StoreSnapshot): Generator<Op[]> {
   const view: View = {
     get(key) {
@@ -51,7 +51,7 @@ export function* currentRows(stored: StoreSnapshot): Generator<Op[]> {
   }
 }
 
-/** `source` is null in format 1. */
+/** Whether a row holds live data rather than history or a deleted key. `source` is null in format 1. */
 function isCurrent(source: KvView | null, row: Uint8Array): boolean {
   const isUnder = (prefix: Uint8Array): boolean => prefix.every((byte, at) => row[at] === byte);
   if (HISTORY.some(isUnder)) return false;

@@ -1,6 +1,6 @@
 /**
- * The writes of one proposal, and of one revision in it (docs/design/revisions.md). A revision is
- * staged separately, so a request that fails leaves nothing behind.
+ * Stages the KV writes of a Paxos proposal, and of each revision in it (docs/design/revisions.md). A
+ * revision is staged separately, so a request that fails leaves nothing behind.
  */
 
 import { toHex } from "../base/bytes.ts";
@@ -37,14 +37,14 @@ import { isRemoved, type KeyState, type KvView, newestHead } from "./stored.ts";
 const TOUCHED_BYTES_MAX = 3.5 * 1_024 * 1_024;
 /** A proposal ends once its commands have read or changed this many keys. */
 const PROPOSAL_ROWS = 2_000;
-/** A larger request must be the first of its proposal. */
+/** A request that touches more bytes than this must be the first in its proposal. */
 const SHARING_BYTES_MAX = 1_024 * 1_024;
 /** The rows that the leader reads or deletes inline for one request in format 3. The rest is deferred. */
 export const LEADER_ROWS_MAX = 1_000;
 export const LEADER_BYTES_MAX = 1_024 * 1_024;
 /** The maximum number of batch operations needed to delete one key. */
 export const OPS_PER_DELETE = 4;
-/** For size estimates: the most rows that repeat a changed key, and the fixed overhead of a change. */
+/** For size estimates: the maximum number of rows that contain a copy of a changed key. */
 const KEY_COPY_COUNT = 7;
 const CHANGE_BYTES = 200;
 /** Roughly what the rows of one change take in the history, without its key and old value. */
@@ -57,7 +57,7 @@ export const deleteBytesOf = ({ key, value }: KeyState): number =>
 /** Thrown to defer a command to the next proposal, because this one is full or already writes its key. */
 export const NEXT_PROPOSAL = Symbol("waits");
 
-/** A view that includes the writes which are added to it. */
+/** Staged writes, layered over a read-only view of the store. */
 class Overlay {
   readonly ops: Op[] = [];
   private readonly layer = emptyOverlay();
@@ -125,14 +125,14 @@ export class ProposalDraft extends Overlay implements KvView {
     return newestHead({ view: this.before, state: this.state }, key);
   }
 
-  /** Throws WAITS while a removal is in progress. */
+  /** If a bulk delete is in progress, defers the current command by throwing `NEXT_PROPOSAL`. */
   awaitRemoval(): void {
     if (this.state.removal === null) return;
     this.isRemovalAwaited = true;
     throw NEXT_PROPOSAL;
   }
 
-  /** Makes `changes` the next revision, or its first part. `bytes` is their share of the history. */
+  /** Records `changes` as the next revision, or as the first part of a bulk delete. The history grows by `bytes`. */
   advance(changes: RevisionEvent, bytes: number, removal: Removal | null): void {
     const { state } = this;
     const revision = state.revision + 1;
@@ -162,7 +162,7 @@ export class ProposalDraft extends Overlay implements KvView {
     if (this.unwrittenChanges >= GROUP_CHANGES_MAX) this.writeEvents();
   }
 
-  /** Writes the events that have no row yet. */
+  /** Flushes the buffered events into one history row. */
   writeEvents(): void {
     if (this.unwritten.length === 0) return;
     const group = { bytes: this.unwrittenBytes, events: this.unwritten };
@@ -192,12 +192,12 @@ export class Revision {
     this.number = draft.state.revision + 1;
   }
 
-  /** The store's revision, with the changes so far. */
+  /** The store's revision number, counting this request's changes so far. */
   get reached(): number {
     return this.changes.size > 0 || this.removal !== null ? this.number : this.number - 1;
   }
 
-  /** The store with the changes so far. */
+  /** A view of the store that includes this request's changes so far. */
   get source(): KvView {
     const { draft, ops, removal } = this;
     if (ops.length === 0 && removal === null) return draft;
@@ -214,7 +214,7 @@ export class Revision {
     return Math.floor((this.draft.term.opsMax - this.ops.length - 2) / OPS_PER_DELETE);
   }
 
-  /** Throws WAITS if the key cannot be changed in this proposal. */
+  /** Throws `NEXT_PROPOSAL` if the key cannot be changed in this proposal. */
   claim(key: Uint8Array): void {
     const { draft } = this;
     if (this.removal?.spans.some((span) => spanContains(span, key)))
@@ -235,8 +235,8 @@ export class Revision {
   }
 
   /**
-   * Deletes a span or the keys of a lease, whose rows later versions erase. Returns the span's place
-   * in the removal. Throws WAITS, because only one can be in progress.
+   * Starts a bulk delete of a key range or of a lease's keys, and returns the range's index within it.
+   * Throws `NEXT_PROPOSAL` if another is in progress, or the proposal has already changed keys.
    */
   remove(keys: KeySpan | bigint): number {
     const { draft, number: revision } = this;
@@ -276,7 +276,7 @@ export class Revision {
         this.ops.push({ op: "del", key: rowKeys.meta(key) });
         this.meter.spend(0, key.length);
       }
-      // A watch of `/kv/` finds the value in the batch, just before its head.
+      // Order matters: a `/kv/` watch expects the value row just before the key's metadata row.
       this.ops.push(
         { op: "put", key: valueKey(state, this.number, key), value },
         { op: "put", key: replicatedKeys.kv(key), value: headRow.encode(after) },
@@ -286,7 +286,7 @@ export class Revision {
       this.ops.push({ op: "put", key: rowKeys.leased(lease, key), value: NO_BYTES });
   }
 
-  /** The meter has already been charged for a value that `before` holds. */
+  /** Deletes a key. The caller must already have charged `meter` for `before.value`. */
   delete(before: KeyState): void {
     const { key, modRevision } = before;
     this.record({ key, before, after: null }, before);
@@ -295,7 +295,7 @@ export class Revision {
       this.ops.push({ op: "del", key: rowKeys.meta(key) });
   }
 
-  /** On a nearly full disk no old value is kept, so that a delete frees space. */
+  /** Adds a change to the history. On a nearly full disk the old value is dropped, so that a delete frees space. */
   private record(change: KvKeyChange, before: KeyState | null): void {
     const { key } = change;
     const { state, term } = this.draft;
@@ -317,14 +317,14 @@ export class Revision {
     }
   }
 
-  /** Charges the proposal for the work, whether or not it is kept. */
+  /** Charges the proposal's budget for this revision's work, whether or not the revision was committed. */
   close(): void {
     const { meter, share, draft } = this;
     draft.meter.spend(TOUCHED_COUNT_MAX - meter.rows, TOUCHED_BYTES_MAX - meter.bytes);
     draft.meter.spend(LEADER_ROWS_MAX - share.rows, LEADER_BYTES_MAX - share.bytes);
   }
 
-  /** Adds the changes, if there are any, to the proposal. Throws WAITS, or a KvFault. */
+  /** Adds the changes, if there are any, to the proposal. Throws `NEXT_PROPOSAL` or a KvFault. */
   commit(): void {
     const { draft, changes, number, historyBytes, removal } = this;
     if (changes.size === 0 && removal === null) return;

@@ -24,7 +24,7 @@ const SWEEP_BYTES = 512 * 1_024;
 /** How long history is pinned, so that a node can start reading a deferred result or reporting a bulk delete. */
 const HOLD_MS = 10_000;
 
-/** Pins the events from a revision on until `untilMs`. `counts` are the key counts of that revision's bulk delete. */
+/** Keeps history from being erased until `untilMs`. For a bulk delete, `counts` has the keys deleted per range. */
 type Hold = { readonly untilMs: number; readonly counts?: readonly number[] | undefined };
 
 /** Returns the history pins by revision, in order of expiry. They exist only in the leader's memory. */
@@ -54,7 +54,7 @@ export function pinHistory(
 /** How long compacted events are kept for watches, unless a node asks again. */
 export const WATCH_RETENTION_MS = 1_500;
 
-/** The expiry time of each revision from which watches may still read. */
+/** Returns the revisions that are retained for watches, each with the time at which its retention ends. */
 function keptOf({ term: { memory, monotonicMs } }: ProposalDraft): Map<number, number> {
   if (!memory.has("kv.kept")) memory.set("kv.kept", new Map());
   const kept = memory.get("kv.kept") as Map<number, number>;
@@ -117,7 +117,8 @@ export function sweepHistory(draft: ProposalDraft, keepBytes: number): KvResult 
       const { key, before } = changes[at] as KvKeyChange;
       return valueKey(state, before?.modRevision ?? 0, key);
     };
-    // A large row stays until several sweeps have erased its values, which they do in order.
+    // A large history row takes several sweeps. Its values are erased in order, so search for the first
+    // left.
     const searchedCount = changes.length >= leftCount ? changes.length : 0;
     const from = binarySearch(0, searchedCount, (at) => draft.view.get(oldAt(at)) !== null);
     for (let at = from; at < Math.min(changes.length, from + leftCount); at++)

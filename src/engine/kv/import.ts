@@ -1,6 +1,6 @@
 /**
- * Takes over the keys of another store with their revisions (docs/design/revisions.md). They get no
- * events, so each step counts as a compaction, and a watcher of the store lists again.
+ * Imports another store's keys with their revisions (docs/design/revisions.md). Imported keys produce
+ * no events, so each step counts as a compaction, which makes watchers list the keys again.
  */
 import { toHex } from "../base/bytes.ts";
 import { prefixEnd, replicatedKeys } from "../store/keys.ts";

@@ -1,7 +1,7 @@
 /**
  * Leases (docs/design/revisions.md). The store has each lease and its keys. Only the leader's memory
- * has the deadlines, so a new leader starts every lease's time afresh. Renewing and expiring are
- * commands that see all that is proposed, which puts them in one order.
+ * has the deadlines, so a new leader starts every lease's time afresh. Renewals and expiries are
+ * commands that see all proposed writes, so they are totally ordered.
  */
 import { invariant } from "../base/invariant.ts";
 import type { View } from "../paxos/services/view.ts";
@@ -46,7 +46,7 @@ type Clock = {
   readonly deadlines: LeaseDeadlines;
   /** Leases that may be gone, half revoked, or without the key that they were made for. */
   readonly doubtful: Set<bigint>;
-  /** The first row that this leader has not read; null once it has read all. */
+  /** The next lease row that this leader must load, or null once it has loaded all leases. */
   unread: Uint8Array | null;
 };
 
@@ -66,7 +66,7 @@ function restart(draft: ProposalDraft, id: bigint, { ttlSeconds }: Lease, earlie
   return deadlineMs;
 }
 
-/** Has the next `expireLeases` look at the leases that this proposal ended or took keys from. */
+/** Flags the leases that this proposal ended or took keys from, so that the next `expireLeases` checks them. */
 export function flagVacatedLeases(draft: ProposalDraft): void {
   for (const id of draft.vacated) clockOf(draft).doubtful.add(id);
 }
@@ -76,7 +76,7 @@ function storedLease({ view }: KvView, id: bigint): Lease | null {
   return row === null ? null : leaseRow.decode(row.value);
 }
 
-/** Throws "denied" unless the caller granted the lease, or has this right to all its keys. */
+/** Returns a live lease, or null. Throws "denied" unless the caller owns it or has `use` access to all its keys. */
 export function liveLease(
   draft: ProposalDraft,
   id: bigint,
@@ -242,7 +242,7 @@ function isOver(draft: ProposalDraft, id: bigint, lease: Lease): boolean {
   return key === undefined;
 }
 
-/** The proposal may be discarded, so a deadline is forgotten only once its lease is seen to be gone. */
+/** Revokes expired leases. The proposal may be discarded, so a deadline stays until its lease's row is gone. */
 export function expireLeases(draft: ProposalDraft): KvResult {
   const clock = clockOf(draft);
   const { deadlines, doubtful } = clock;

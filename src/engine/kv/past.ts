@@ -1,6 +1,6 @@
 /**
- * Finds what a read at an old revision has to undo (docs/design/revisions.md): the first change of
- * each of its keys since then. Two searches take turns, and the one that ends first has the answer.
+ * Finds what a read at an old revision has to undo (docs/design/revisions.md): the first change of each
+ * of its keys since then. A forward and a backward search alternate, and the first to finish wins.
  */
 import { readU64be, toHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
@@ -67,7 +67,7 @@ class FirstChanges {
   }
 }
 
-/** The row of a revision, or the parts of its event. */
+/** Yields the history rows of a revision: one row, or several for a bulk delete. */
 function* rowsAt(source: KvView, revision: number, at: number): Generator<EventSlice> {
   for (let part = 0, isCut = true; isCut; part++) {
     const row = historyRowAt(source, revision, part);
@@ -77,7 +77,7 @@ function* rowsAt(source: KvView, revision: number, at: number): Generator<EventS
   }
 }
 
-/** Reads every event since the revision, or for one key those up to its first change. */
+/** Searches forward through every event after `changes.at`. For a single key, it stops at the first change. */
 function* forward(source: KvView, changes: FirstChanges): Search<FirstChanges> {
   const { span, at } = changes;
   for (let next = at + 1; next <= source.state.revision; )
@@ -89,7 +89,7 @@ function* forward(source: KvView, changes: FirstChanges): Search<FirstChanges> {
   return changes;
 }
 
-/** Reads only the events that delete keys, and those that the span's keys lead back to. */
+/** Searches backward from the range's current keys and from all deletes, following each key's earlier revisions. */
 function* backward(source: KvView, changes: FirstChanges): Search<FirstChanges> {
   const { view, state, unwritten = [] } = source;
   const { span, at } = changes;
@@ -114,8 +114,8 @@ function* backward(source: KvView, changes: FirstChanges): Search<FirstChanges> 
 }
 
 /**
- * Each key's first change after revision `at`, in key order. Those of revision `at + 1` within
- * `applied` do not count.
+ * Finds each key's first change after revision `at`, in key order. Changes that revision `at + 1` made
+ * within the ranges `applied` are ignored.
  */
 export function* firstChanges(
   span: KeySpan,
@@ -125,7 +125,7 @@ export function* firstChanges(
 ): Search<KvKeyChange[]> {
   const ahead = forward(source, new FirstChanges(span, at, applied));
   const back = backward(source, new FirstChanges(span, at, applied));
-  // Format 2 does not mark its deletes.
+  // Format 2 has no index of its deletes, so only the forward search works there.
   let lead = hasValueRow(source.state, at + 1) ? -HEAD_START_ROWS : Number.NEGATIVE_INFINITY;
   try {
     for (;;) {

@@ -1,6 +1,6 @@
 /**
- * Reads keys at a revision (docs/design/revisions.md): the newest rows, with the later events
- * undone. It first finds their heads, and values that have rows of their own are read afterwards.
+ * Reads keys at a revision (docs/design/revisions.md): the newest rows, with the later events undone.
+ * The keys' metadata is found first, and separately stored values are read afterwards.
  */
 import { compareBytes } from "../base/bytes.ts";
 import { userKeyOf } from "../paxos/services/kv.ts";
@@ -41,7 +41,7 @@ export class WorkBudget {
   }
 }
 
-/** The items of a long answer, in parts that each take a few milliseconds to encode, or `times` as long. */
+/** Splits a response's items into parts that take a few milliseconds to encode. `times` scales the part size. */
 export function* splitIntoParts<T>(
   items: readonly T[],
   sizeOf: (item: T) => number,
@@ -84,7 +84,7 @@ export function canAfford(heads: readonly KeyState[], meter: WorkBudget): boolea
 export type FindOptions = {
   /** The number of keys in the range. With it, the scan ends once the limit is reached. */
   readonly knownCount?: number | undefined;
-  /** The key ranges in which the changes of the next revision are visible too. */
+  /** Key ranges that the transaction has already written, in which the read also sees the next revision. */
   readonly applied?: readonly KeySpan[] | undefined;
   /** Collects the matches. If the caller drains it at each pause, the result has only the remainder. */
   readonly found?: RangeMatches;
@@ -186,13 +186,13 @@ const withoutValue = (head: KeyState, lease = head.lease): KeyState => ({
   lease,
 });
 
-/** The keys that a range has found so far, without those that its limit excludes. They come in order. */
+/** Collects the keys that a range scan finds, and applies the request's filter, sort order and limit. */
 export class RangeMatches {
   count = 0;
   private readonly ask: KvRange;
   /** Whether the response lists the keys in scan order, so that no sort is needed. */
   private readonly isInOrder: boolean;
-  /** The limit picks the first keys. As in etcd, it also does if a sort has a target but no order. */
+  /** Whether the limit applies in key order. As in etcd, it also does if a sort has a target but no direction. */
   private readonly isFirstKeys: boolean;
   private heads: KeyState[] = [];
   private listedCount = 0;
@@ -204,7 +204,7 @@ export class RangeMatches {
     this.isFirstKeys = this.isInOrder || (request.order === "none" && request.filter === null);
   }
 
-  /** No higher key can be part of the answer. */
+  /** Whether the result is complete, so that further keys are only counted. */
   get isFull(): boolean {
     return this.ask.countOnly || (this.isFirstKeys && this.hasMore);
   }
@@ -231,7 +231,7 @@ export class RangeMatches {
       throw new KvFault("too-large");
   }
 
-  /** Removes the heads whose place in the answer is known. */
+  /** Drains the matches so far, or returns none if they must still be sorted. */
   take(): KeyState[] {
     return this.isInOrder ? this.heads.splice(0) : [];
   }

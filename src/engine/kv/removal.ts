@@ -30,7 +30,7 @@ export function finishRemoval(draft: ProposalDraft, revision: number): KvResult 
   return { kind: "removed", revision: state.revision, counts };
 }
 
-/** The rows of a lease's keys, from a key on. */
+/** Yields the keys attached to a lease, starting at `from`. */
 export function* leasedKeys(
   { view }: Pick<KvView, "view">,
   id: bigint,
@@ -41,7 +41,7 @@ export function* leasedKeys(
     yield key.slice(prefix.length);
 }
 
-/** Whether the removal in progress may still add a key of this span to its event. */
+/** Whether the bulk delete in progress may still report a deleted key within `span`. */
 export function mayStillRemove(source: KvView, span: KeySpan): boolean {
   const { removal } = source.state;
   if (removal === null) return false;
@@ -71,7 +71,7 @@ function* headsLeft(source: KvView, { lease, spans: [span], from }: Removal): Ge
   }
 }
 
-/** Erases the rows of some keys, after the proposal's last command. */
+/** Runs one step of the bulk delete in progress, after the proposal's last command: erases some keys' rows. */
 export function advanceRemoval(draft: ProposalDraft): void {
   const { removal } = draft.state;
   const countMax = Math.min(STEP_KEYS, Math.floor((draft.opsLeft - 2) / OPS_PER_DELETE));

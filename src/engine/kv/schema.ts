@@ -74,22 +74,22 @@ export const rowKeys = {
   metas: metas(),
   /** The key of the history row whose last event has this revision. */
   event: (revision: number) => events(u64be(revision)),
-  /** The first part of a removal's revision is its `event` row, and the others follow it. */
+  /** The key of one part of a bulk delete's history. Part 0 is the revision's `event` row. */
   part: (revision: number, part: number) =>
     part === 0 ? events(u64be(revision)) : events(u64be(revision), u64be(part)),
   events: events(),
-  /** Format 3: an empty row for each row of events that deletes a key. */
+  /** Format 3: the key of an empty index row, which flags a history row that contains a delete. */
   gone: (revision: number) => gone(u64be(revision)),
   gones: gone(),
   olds: olds(),
   values: values(),
   lease: (id: bigint) => leases(i64be(id)),
   leases: leases(),
-  /** An empty row for each key of a lease. */
+  /** The key of an empty index row, which attaches a key to a lease. */
   leased: (id: bigint, key: Uint8Array) => leased(i64be(id), key),
   allLeased: leased(),
   token: (name: string) => utf8(`kv/token/${name}`),
-  /** The URL of a member's etcd port. */
+  /** The key of the row that holds the URL of a member's etcd port. */
   port: (node: string) => utf8(`kv/port/${node}`),
 } as const;
 
@@ -128,7 +128,7 @@ const stateFields = {
   /** The size of the events and old values that are not erased. */
   historyBytes: u53,
   leaseCount: u32,
-  /** Format 3: the keys that were written after this version and revision have heads. */
+  /** When format 3 began. Keys written later keep their metadata (head) and their value in separate rows. */
   headsAfter: addedField(1, struct({ version: u53, revision: u53 })),
   removal: addedField(2, struct(removalFields)),
 };
@@ -141,7 +141,7 @@ export function kvStateOf(view: Pick<View, "get">): KvState | null {
   return found === null ? null : stateRow.decode(found.value);
 }
 
-/** Like `kvStateOf`, and cheaper in format 1: the format's row is found sooner than a row is proved missing. */
+/** Reads the KV state row, or null in format 1. Checks the format first, which is faster than a failed lookup. */
 export const kvStateIfAny = (view: Pick<View, "get">): KvState | null =>
   (view.get(FORMAT_KEY)?.value[0] ?? 0) < REVISIONS_FORMAT ? null : kvStateOf(view);
 
@@ -154,7 +154,7 @@ export function putState(state: KvState): Op {
   return { op: "put", key: rowKeys.state, value: stateRow.encode(state) };
 }
 
-/** `version` counts the puts since the key was created. `lease` is 0 if it has none. */
+/** A key's metadata. `version` counts the puts since its creation, and `lease` is 0 if it has no lease. */
 export const metaFields = { createRevision: u53, modRevision: u53, version: u53, lease: i64 };
 export type KeyMeta = Infer<typeof metaFields>;
 export const metaRow = record("kv meta", metaFields);
@@ -166,7 +166,7 @@ export const headRow = record("kv head", { ...metaFields, valueBytes: u32 });
 export const hasValueRow = ({ headsAfter }: KvState, modRevision: number): boolean =>
   headsAfter !== null && modRevision > headsAfter.revision;
 
-/** The row of the value that a key got at `modRevision`. Format 2 writes it when it replaces that value. */
+/** The row key of the value written at `modRevision`. Format 2 creates the row only when the value is replaced. */
 export const valueKey = (state: KvState, modRevision: number, key: Uint8Array): Uint8Array =>
   (hasValueRow(state, modRevision) ? values : olds)(u64be(modRevision), key);
 
@@ -182,10 +182,10 @@ const event = list(struct(changeFields), TOUCHED_COUNT_MAX);
 export const GROUP_CHANGES_MAX = 128;
 const GROUP_FORMAT = 2;
 const PART_FORMAT = 3;
-/** Format 2 has a row for each event. `bytes` is the row's share of `historyBytes`. */
+/** A format 2 history row, which holds one revision's changes. `bytes` is its share of `historyBytes`. */
 export const eventRow = record("kv revision", { bytes: u53, changes: event });
 const groupFields = { bytes: u53, events: list(event, GROUP_CHANGES_MAX) };
-/** Format 3 puts consecutive events of one version in one row, under the last of their revisions. */
+/** A format 3 history row: consecutive events of one Paxos version, keyed by the last event's revision. */
 export const groupRow = record("kv revisions", groupFields, GROUP_FORMAT);
 
 /** A history row with one part of a bulk delete's changes. */
@@ -220,7 +220,7 @@ export const tokenFields = {
 };
 const storedTokenFields = {
   ...tokenFields,
-  /** Format 3: the hash of the former secret, which is valid until the change is finished. */
+  /** Format 3: the hash of the former secret, which is valid until the rotation is finished. */
   oldHash: addedField(1, fixed(32)),
 };
 export type Token = Infer<typeof storedTokenFields>;
@@ -233,14 +233,14 @@ export const tokenRow = record("kv token", storedTokenFields);
  */
 export const REVISIONS_PER_VERSION = 4;
 /**
- * The revisions per version that a recovery tries, until it passes the current revision, which an
- * import or a wrong clock may have raised. Releases up to 0.4.0 always took the last, so a store that
- * they recovered keeps to it.
+ * The multiples of the version that a recovery tries in turn, until one exceeds the current revision,
+ * which an import or a wrong clock may have raised. Releases up to 0.4.0 always used the last multiple,
+ * so a store that they recovered goes on using it.
  */
 const MULTIPLES: readonly number[] = [REVISIONS_PER_VERSION, 8, 16, 100];
 const LOST_REVISIONS_MAX = 1_000_000_000_000;
 
-/** What a recovery writes: a revision above every earlier one, which is also a compaction. */
+/** Returns the writes with which a recovery jumps above every earlier revision and compacts the history. */
 export function revisionJumpOps(
   view: Pick<View, "get">,
   { version, isFromClock }: VersionJump,

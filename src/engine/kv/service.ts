@@ -51,10 +51,10 @@ import { transact } from "./txn.ts";
 const WRITES = [rowKeys.state];
 /** The largest batch to which a step of a bulk delete may still be added. */
 const STEP_BESIDE_BYTES_MAX = 1_536 * 1_024;
-/** A keep-alive for more than about 60 leases waits in the queue, where its work is metered. */
+/** The largest keep-alive that bypasses the command queue and its work budget: about 60 leases. */
 const URGENT_BYTES_MAX = 512;
 
-/** The reads of one step share a view, and so read the service's state once. */
+/** Caches the last `plainView`, so that the reads of one step decode the KV state row only once. */
 let lastRead: { view?: View; version?: number; plain?: View } = {};
 
 export const storeService: PaxosService = {
@@ -78,7 +78,7 @@ export const storeService: PaxosService = {
   answerAhead(command, chosen, proposed, term) {
     const state = kvStateIfAny(chosen);
     if (state === null) return null;
-    // Both answers name the chosen revision, so they differ only in what they say of the leases.
+    // Evaluate against the chosen and the proposed state. The replies differ only if the leases differ.
     const [now, later] = [chosen, proposed].map(
       (view) =>
         proposalOf(new ProposalDraft(view, 0, state, term)).evaluate(command, true)?.outcome,
@@ -105,7 +105,7 @@ const done = (result: KvResult): Answer => ({
 
 type Upgrade = RequestOf<"kv.upgrade">;
 
-/** `readers` are the nodes that are known to read the format. */
+/** Returns why a format upgrade is refused, or null. `readers` are the nodes known to read the new format. */
 function refusalOf({ readers, format }: Upgrade, view: View): Answer | null {
   if (format !== null && format !== KV_FORMAT)
     return refused("USAGE", `the keys cannot be raised to format ${format}`);

@@ -41,7 +41,7 @@ export type KeyState = KeyMeta & {
 
 const KEYS_END = prefixEnd(replicatedKeys.kv(NO_BYTES));
 
-/** The rows of the newest state that a range scans. */
+/** Maps a range of user keys to the range of store rows that hold their current state. */
 export function rowSpanOf(request: KeySpan): RowSpan {
   return {
     from: replicatedKeys.kv(request.key),
@@ -49,11 +49,11 @@ export function rowSpanOf(request: KeySpan): RowSpan {
   };
 }
 
-/** A value of an older format may look like a head, so only the row's version tells them apart. */
+/** Whether a key's row holds format 3 metadata. An old value may look the same, so the row's version decides. */
 const isHead = ({ headsAfter }: KvState, row: ViewValue): boolean =>
   headsAfter !== null && (headsAfter.version === 0 || row.version > headsAfter.version);
 
-/** A key that was last written in format 1 has no meta row. Its version is its revision. */
+/** Reads the metadata of a key from before format 3. Format 1 has none, so the row's version is the revision. */
 function metaOf(view: View, key: Uint8Array, row: ViewValue): KeyMeta {
   const found = view.get(rowKeys.meta(key));
   if (found !== null) return metaRow.decode(found.value);
@@ -69,7 +69,7 @@ export function decodeKeyState({ view, state }: KvView, key: Uint8Array, row: Vi
   return { key, value, valueBytes, createRevision, modRevision, version, lease };
 }
 
-/** Whether this row of `kv/key/` is of a deleted key, and a removal has yet to erase it. */
+/** Whether a bulk delete in progress has deleted this key, but not yet erased its row. */
 export function isRemoved(source: KvView, key: Uint8Array, row: ViewValue): boolean {
   const { removal } = source.state;
   if (removal === null) return false;
@@ -94,7 +94,7 @@ export const entryOf = (key: Uint8Array, value: Uint8Array, meta: KeyMeta): KvEn
 export const withValue = (source: KvView, head: KeyState): KvEntry =>
   head.value === null ? entryAt(source, head.key, head) : entryOf(head.key, head.value, head);
 
-/** A key as `meta` describes it, which must be the newest state or in the retained history. */
+/** Reads a key's value at `meta.modRevision`, which must be current or in the retained history. */
 export const entryAt = (source: KvView, key: Uint8Array, meta: KeyMeta): KvEntry =>
   entryOf(key, valueAt(source, key, meta.modRevision), meta);
 
@@ -112,7 +112,7 @@ export const hasValue = (source: KvView, key: Uint8Array, { modRevision }: KeyMe
   source.view.get(valueKey(source.state, modRevision, key)) !== null ||
   newestHead(source, key)?.modRevision === modRevision;
 
-/** The rows under `kv/key/` as format 1 has them: each with its value. */
+/** Wraps a view so that rows under `kv/key/` hold their values, as in format 1. */
 export function plainView(view: View): View {
   const state = kvStateIfAny(view);
   if (state === null || state.headsAfter === null) return view;
@@ -138,14 +138,14 @@ export function plainView(view: View): View {
   };
 }
 
-/** The events of consecutive revisions. With `isCut` there is only one, and it goes on in the next part. */
+/** The events of consecutive revisions. `isCut` means a single event that continues in the next history row. */
 export type EventSlice = {
   readonly first: number;
   readonly events: readonly RevisionEvent[];
   readonly isCut: boolean;
 };
 
-/** The row that has a revision's event, or null if that is erased. */
+/** Reads the history row that holds a revision's event. Returns null if the row has been erased. */
 export function historyRowAt(source: KvView, revision: number, part = 0): EventSlice | null {
   const { view, state, unwritten = [] } = source;
   const firstUnwritten = state.revision + 1 - unwritten.length;

@@ -57,7 +57,7 @@ export function createToken(
   draft.put(rowKeys.token(name), tokenRow.encode({ ...token, oldHash: null }));
 }
 
-/** A second rotation replaces the new secret, so one whose answer was lost can be repeated. */
+/** Gives a token a new secret, or with a null `hash` revokes the old one. A retry replaces only the new secret. */
 export function rotateToken(draft: ProposalDraft, name: string, hash: Uint8Array | null): void {
   const token = tokenOf(draft.view, name);
   if (token === null) throw new KvFault("token-not-found");
@@ -84,7 +84,7 @@ export function mayUse({ grants }: KvCaller, span: KeySpan, use: KeyAccess): boo
   });
 }
 
-/** A transaction needs the rights for both of its branches. */
+/** Whether the caller's grants allow an operation. A transaction needs the rights for both branches. */
 export function mayPerform(caller: KvCaller, operation: TxnOperation): boolean {
   if (caller.grants === null) return true;
   if (operation.kind === "txn")

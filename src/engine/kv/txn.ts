@@ -1,8 +1,8 @@
 /**
- * Evaluates a put, a delete, a range or a transaction as one revision. As in etcd, every comparison
- * and every check sees the state before it, also in a nested transaction, and each range sees the
+ * Evaluates a put, a delete, a range or a transaction as one revision. As in etcd, every comparison and
+ * every check sees the state before it, also in a nested transaction, and each range sees the
  * operations before it. A result that is too long for the leader's step is deferred, and a delete of
- * many keys begins a removal.
+ * many keys begins a bulk delete.
  */
 
 import { compareBytes } from "../base/bytes.ts";
@@ -26,7 +26,7 @@ import { type KeyState, type KvView, withValue } from "./stored.ts";
 /** Comparisons may read more than other operations, because their reads are neither stored nor returned. */
 const COMPARED_BYTES_MAX = 16 * 1_024 * 1_024;
 
-/** Throws a KvFault, or WAITS. */
+/** Evaluates an operation as one revision. May throw a KvFault or `NEXT_PROPOSAL`. */
 export function transact(
   draft: ProposalDraft,
   operation: TxnOperation,
@@ -48,7 +48,7 @@ type Preparing = {
   readonly meter: WorkBudget;
 };
 
-/** Chooses the branches, and checks their operations. */
+/** Evaluates a transaction's comparisons to choose its branches, and validates their operations. */
 function prepare(draft: ProposalDraft, operation: TxnOperation, preparing: Preparing): void {
   const { caller, outcomes, meter } = preparing;
   if (operation.kind === "txn") {
@@ -205,7 +205,7 @@ const ABSENT: KeyState = {
   lease: 0n,
 };
 
-/** Whether a comparison holds for every key in its span. One on a missing key's value fails. */
+/** Whether a comparison holds for every key in its range. Comparing a missing key's value always fails. */
 function holds(compare: Compare, draft: ProposalDraft, meter: WorkBudget): boolean {
   const { target, relation, number, value } = compare;
   const found = headsIn(compare, draft, meter);

@@ -39,7 +39,7 @@ export class SpanIndex<Item extends HexSpan & ListNode<Item>> {
     this.count(stem.length, -1);
   }
 
-  /** The items whose span has this key, which is in hex. Each may be deleted when it is yielded. */
+  /** Yields the items whose range contains the hex key `name`. The caller may delete each yielded item. */
   *having(name: string): Generator<Item> {
     for (const length of this.lengths.keys())
       for (const item of (length <= name.length && largeGet(this.byStem, name.slice(0, length))) ||

@@ -17,7 +17,7 @@ import {
   type KvView,
 } from "./stored.ts";
 
-/** A page ends after the revision that reaches either limit. */
+/** A page of watch events ends after the revision that reaches this size or `PAGE_CHANGES`. */
 const PAGE_BYTES = 256 * 1_024;
 const PAGE_CHANGES = 1_000;
 /** The hard limits at which a page is split within a revision. The byte limit is etcd's fragment size. */

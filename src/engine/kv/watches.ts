@@ -1,7 +1,7 @@
 /**
- * The watches of one node (docs/design/revisions.md). A watch is a position in the store's events
- * and has no queue, so a client that does not read only falls behind. One that is up to date waits in
- * an index, where only a change of its keys finds it. Those that are behind take turns, one page each.
+ * The watches of one node (docs/design/revisions.md). A watch is a position in the store's events and
+ * has no queue, so a client that does not read only falls behind. An up-to-date watch waits in an index
+ * until one of its keys changes. Lagging watches are served round-robin, a page at a time.
  */
 import {
   type LargeMap,
@@ -26,14 +26,14 @@ import {
 } from "./watch-pages.ts";
 
 export const WATCH_COUNT_MAX = 200_000;
-/** The most watches of closed streams that one call cleans up. */
+/** The maximum number of watches that one `removeClosed` call removes from closed streams. */
 const REMOVED_COUNT_MAX = 2_000;
 const OVERTAKEN_MAX = 1_000;
 /** Sending a notice costs about as much as reading this many rows. */
 const SEND_COST = 8;
 /** The cost, in row reads, of moving a watch into or out of the index. */
 const TAKE_COST = 1 / 8;
-/** The memory limit for partly encoded revisions. Above it, only the oldest watch that has one may continue. */
+/** The memory limit for partly encoded large revisions. Above it, only the watch that began first continues. */
 const GATHERED_BYTES_MAX = 64 * 1_024 * 1_024;
 /** The watch ID in a notification that concerns no particular watch. */
 export const NO_WATCH = -1n;
@@ -57,7 +57,7 @@ export type WatchNotice = {
   readonly events?: readonly WatchEvent[];
   /** The already encoded events of one large revision, which replace `events`. */
   readonly parts?: readonly Uint8Array[];
-  /** Each part may be a response of its own. */
+  /** Whether each of `parts` may be sent as a separate response. */
   readonly mayFragment?: boolean;
   readonly isCreated?: boolean;
   readonly isCanceled?: boolean;
@@ -80,11 +80,11 @@ type Watch = HistoryCursor &
   HexSpan &
   Omit<WatchRequest, keyof KeySpan> & {
     readonly stream: WatchStream;
-    /** The list that the watch is in: its stream's `late` or `held`, or one of the index. */
+    /** The list that the watch is in: its stream's `late` or `held`, or a bucket of the index. */
     chain: LinkedList<Watch> | null;
     before: Watch | null;
     after: Watch | null;
-    /** `Wanted.since`, or null until the watch is known not to begin at a compacted revision. */
+    /** The compacted revision when the watch began, or null until its start is known not to be compacted. */
     since: number | null;
     /** Whether the watch has had no event since the last round of progress notices. */
     isQuiet: boolean;
@@ -96,9 +96,9 @@ export type WatchStream = {
   readonly watches: LargeMap<bigint, Watch>;
   /** The lagging watches, which are not in the index, in round-robin order. */
   readonly late: LinkedList<Watch>;
-  /** Watches that wait for the end of a removal. They are neither late nor in the index. */
+  /** The watches that are paused until a bulk delete ends. They are neither in `late` nor in the index. */
   readonly held: LinkedList<Watch>;
-  /** Watches that a compaction ended. As in etcd, a client that cancels one still gets an answer. */
+  /** The IDs of watches that a compaction ended. As in etcd, cancelling such a watch still gets a reply. */
   readonly overtaken: Set<bigint>;
   nextId: bigint;
   /** The lowest revision that a progress notification may report, given earlier requests and events. */
@@ -107,26 +107,26 @@ export type WatchStream = {
 
 export class Watches {
   count = 0;
-  /** The streams that have had a watch, until they are closed and have none. */
+  /** The streams that have created a watch. A stream stays until it is closed and its watches are removed. */
   private readonly streams = new Set<WatchStream>();
   private readonly index = new SpanIndex<Watch>();
   /** The streams that have lagging watches and are not under backpressure. */
   private readonly behind = new Set<WatchStream>();
   /** Closed streams whose watches are not all removed yet. */
   private readonly closed = new Set<WatchStream>();
-  /** The encoded events of watches that are within a long revision. */
+  /** For each watch that is partway through a large revision, the events encoded so far. */
   private readonly gathered = new Map<Watch, Uint8Array[]>();
   private gatheredBytes = 0;
   private readonly pages = new WatchPager();
   private readonly awaitingProgress = new Set<WatchStream>();
   /** The watches that the present round of progress notices has yet to visit. */
   private unnotified: Iterator<Watch, undefined> | null = null;
-  /** The index has been searched for every change up to this revision, and for some parts of the next. */
+  /** The revision up to which all changes have been matched against the indexed watches. */
   private revision = 0;
   private searchedParts = 0;
-  /** The watches that have yet to be compared with the removal at the next revision. */
+  /** The watches still to be checked for overlap with the bulk delete at the next revision. */
   private uncompared: Iterator<Watch, undefined> | "none" | null = null;
-  /** The streams with held watches, and the revision of the removal that holds them. */
+  /** The streams with watches that are paused until the bulk delete at revision `heldAt` ends. */
   private readonly holding = new Set<WatchStream>();
   private heldAt = 0;
   /** The oldest revision that a watch has read since `takeOldestRead`. */
@@ -214,7 +214,7 @@ export class Watches {
     stream.listener.send({ id, revision, isCanceled: true });
   }
 
-  /** Requests a progress notification after all events up to `revision`. As in etcd, a future watch suppresses it. */
+  /** Requests a progress notification at `revision`. As in etcd, it is skipped if a watch starts in the future. */
   requestProgress(stream: WatchStream, revision: number): void {
     if (largeSize(stream.watches) === 0) return;
     for (const part of stream.watches)
@@ -232,7 +232,7 @@ export class Watches {
     if (!stream.late.isEmpty) this.behind.add(stream);
   }
 
-  /** The oldest revision that a watch has read since the last call, or that one waits to read. */
+  /** Returns and resets the oldest revision that any watch has read, or is waiting to read. */
   takeOldestRead(): number {
     const { oldestRead } = this;
     this.oldestRead = Number.POSITIVE_INFINITY;
@@ -364,7 +364,7 @@ export class Watches {
       const [oldest] = this.gathered.keys();
       if (oldest !== watch) return;
     }
-    // A watch enters the revision of a removal only by way of `serve`.
+    // Stop before a running bulk delete's revision: `serve` decides whether the watch must wait for it.
     const open = source.state.removal?.revision ?? 0;
     const last = watch.next < open ? Math.min(this.revision, open - 1) : this.revision;
     this.oldestRead = Math.min(this.oldestRead, watch.next);

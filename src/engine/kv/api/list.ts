@@ -13,7 +13,7 @@ import { plainView } from "../stored.ts";
 import { encodeKvLines } from "./page-lines.ts";
 
 const SHORT_ROWS = 128;
-/** Enlarges the parts, so that a page of short rows fits in one and the main thread need not join them. */
+/** Multiplies the size of a response part, so that a page of short rows fits in one and needs no joining. */
 const PART_TIMES = 2;
 
 export type KvListRequest = Pick<RequestOf<"kv.scan">, "prefix" | "after" | "limit">;

@@ -1,6 +1,6 @@
 /**
- * The lines of a page of `/kv/`, as `kvLine` formats them. A row of printable ASCII is written
- * straight into the page's bytes, at a third of the cost of its strings. Hot path.
+ * Encodes a page of `GET /kv/` in the format of `kvLine`. A row of printable ASCII is written straight
+ * into the output buffer, which costs a third as much as building strings. Hot path.
  */
 import { joinBytes, utf8 } from "../../base/bytes.ts";
 import { type KvLine, kvLine } from "./line.ts";
@@ -40,7 +40,7 @@ export function encodeKvLines(rows: readonly Row[]): Uint8Array {
   return joinBytes([...parts, to.subarray(0, at), utf8(others)]);
 }
 
-/** Returns where the line ends, or -1 if the row is not printable ASCII. */
+/** Writes a row's JSON line at `start`. Returns its end offset, or -1 if the row is not printable ASCII. */
 function putLine(to: Uint8Array, start: number, { key, version, value }: Row): number {
   let at = putEscaped(to, put(to, start, KEY), key);
   if (at < 0) return -1;

@@ -227,8 +227,8 @@ async function watch(
 }
 
 /**
- * A version that is not applied here may still be decided. One that does not exist yet is an error,
- * because writes up to it would never be reported.
+ * Throws NOT_FOUND if the cluster has not reached `version`, since a watch would never report the
+ * writes up to it. The read is linearizable, because this node may lag.
  */
 async function mustExist(version: number, ask: CallReplica): Promise<void> {
   const { readVersion } = expectKind(
@@ -281,7 +281,7 @@ const versionHeaders = (version: number, readVersion = version): Record<string, 
   "x-cairn-read-version": String(readVersion),
 });
 
-/** Like `versionHeaders` for a response with a body, plus an ETag for later conditional requests. */
+/** Builds the headers of a response with a body: versions, content type, and an ETag for conditional requests. */
 function tagged(type: string, version: number, readVersion: number): Record<string, string> {
   const headers = versionHeaders(version, readVersion);
   headers["etag"] = `"${version}"`;
@@ -341,8 +341,8 @@ function matchOf(header: string | undefined): readonly number[] | null {
 }
 
 /**
- * A write carries one version as its condition. If it fails and the key has another of the listed
- * versions, it is repeated with that one. A key's version only rises, so this ends.
+ * Writes if the key has any of `versions`. A write can name only one, so after a conflict it is retried
+ * with the key's actual version, if that is listed. Versions only rise, so the retries end.
  */
 async function writeIfAmong(
   versions: readonly number[] | null,
@@ -383,7 +383,7 @@ function keyIn(target: string, name: "prefix" | "after"): Uint8Array | null {
   return raw === undefined ? null : checkedKey(percentDecoded(raw.replaceAll("+", " ")));
 }
 
-/** A percent sign without two hex digits is taken literally. */
+/** Percent-decodes text to bytes. A percent sign without two hex digits is taken literally. */
 function percentDecoded(text: string): Uint8Array {
   // Fast path: every request has a key, and few have escapes.
   if (!text.includes("%")) return utf8(text);

@@ -31,10 +31,7 @@ export type AppliedStore = {
   read<T>(work: (snap: Snapshot) => T): T;
   /** Resolves when a version after `behind` is applied, on timeout, or on abort. */
   moved(behind: number, withinMs: number, signal: AbortSignal): Promise<void>;
-  /**
-   * If this store has not received decided versions for longer than an election takes, the reason;
-   * otherwise null.
-   */
+  /** Returns why this replica has received no versions for longer than an election takes, or null if it has. */
   stuck(): string | null;
 };
 
@@ -51,7 +48,7 @@ type Keyed = Pick<KvLine, "key">;
 /** The key changes of one version. */
 type Changes<Change> = { readonly changes: readonly Change[]; readonly batchBytes: number };
 
-/** A page ends after the version that reaches either limit. */
+/** A page of watch events ends after the version that reaches this size or `PAGE_VERSIONS`. */
 const PAGE_BYTES = 256 * 1_024;
 const PAGE_VERSIONS = 1_024;
 /** Interval of progress lines while nothing changes. Shorter than any connection timeout. */
@@ -72,7 +69,7 @@ const LINE_COST_BYTES = 160;
 const KV = "kv";
 const KEY_PREFIX = replicatedKeys.kv(new Uint8Array(0));
 
-/** Throws SYNC_TRIMMED if versions after `after` have been trimmed. */
+/** Reads a page of changes under `prefix` since version `after`. Throws SYNC_TRIMMED if they were trimmed. */
 export function changesAfter<Change extends Keyed>(
   snap: Snapshot,
   { prefix, after }: PrefixWatch,
@@ -108,7 +105,7 @@ export function changesOfVersion(rows: ReplicatedReader, version: number): Chang
   if (batch === undefined)
     throw new EngineError("STORE_CORRUPT", `version ${version} should be stored, but is missing`);
   const changes: KvLine[] = [];
-  /** In format 3, the put of a value comes just before that of its key's head. */
+  /** In format 3, a batch puts a key's value row just before the key's metadata row. */
   let apart: Uint8Array | null = null;
   for (const op of decodeBatch(batch).batch) {
     if (op.op !== "delRange" && begins(op.key, KEY_PREFIX))
@@ -140,11 +137,11 @@ const begins = (key: Uint8Array, head: Uint8Array): boolean =>
 
 /** An encoded page of changes, ready to be sent to watchers. */
 export type EncodedWatchPage = PrefixWatch & Reach & { readonly pieces: readonly Uint8Array[] };
-/** An encoded change; bytes if it is large. */
+/** A change encoded as a JSON line: a string if it is short, bytes if it is large. */
 type Line = Keyed & { readonly text: string | Uint8Array };
 /** State shared by the watchers of one store. */
 type Shared = {
-  /** The most recent pages. Many watchers wait for the same one. */
+  /** A cache of the most recent pages, since many watchers wait for the same page. */
   pages: readonly EncodedWatchPage[];
   /** Lines of large versions, for all prefixes, least recently used first. */
   readonly versions: Map<number, Changes<Line>>;
@@ -185,7 +182,7 @@ export function nextWatchPage(
   return notice;
 }
 
-/** The lines of a version; includes at least those that match the prefix. */
+/** Encodes a version's changes under `prefix`. A large version is encoded whole, and cached for all watchers. */
 function linesOf(
   rows: ReplicatedReader,
   version: number,
@@ -219,7 +216,7 @@ function share(shared: Shared, version: number, lines: Changes<Line>): Changes<L
 const bytesOf = ({ changes }: Changes<Line>): number =>
   changes.reduce((sum, { key, text }) => sum + LINE_COST_BYTES + key.length + text.length, 0);
 
-/** Joins small lines. Large lines are not copied. */
+/** Turns lines into buffers to send, ending with a progress line. Small lines are joined; large are not copied. */
 function piecesOf(lines: readonly Line[], upTo: number): Uint8Array[] {
   const pieces: Uint8Array[] = [];
   let small = "";
@@ -243,8 +240,8 @@ const placeAt = ({ upTo, more, pieces }: EncodedWatchPage): WatchPosition => ({
 });
 
 /**
- * The first page is read before the response starts, so an error there becomes the HTTP status. A
- * later error becomes the last line, also one of `admit`, which is called before each page.
+ * Streams a watch as JSON lines. The caller reads the `first` page, so that an error there becomes the
+ * HTTP status. A later error becomes the last line. `admit` rechecks access before each later page.
  */
 export const watchLines = (
   store: AppliedStore,

@@ -16,7 +16,7 @@ export const tokenText = (name: string, secret: Uint8Array): string =>
   `cairn_${name}_${secret.toHex()}`;
 export const tokenHash = (text: string): Uint8Array => sha256Of(utf8(text));
 
-/** The name of a certificate's token. A common name that is too long for one ends in its hash. */
+/** Maps a certificate's common name to a token name. A long name is truncated, and its hash is appended. */
 export function certificateToken(commonName: string): string {
   const bytes = utf8(commonName);
   if (bytes.length <= NAME_BYTES_MAX) return commonName;
@@ -56,7 +56,7 @@ function callerNow(
   return access.token === null ? ADMINISTRATOR : null;
 }
 
-/** Like `callerNow`, but also recognises a token that was just created on another node. */
+/** Authenticates a caller, or returns null. For an unknown token, this node first catches up with the leader. */
 export async function callerOf(
   credentials: KvCredentials,
   access: AdminAccess,

@@ -139,7 +139,7 @@ export class EtcdApi {
     }
   }
 
-  /** `needsLeader`: the client wants the stream to end if this node is cut off. */
+  /** Opens a streaming call. With `needsLeader`, the stream ends if this node loses contact with the leader. */
   stream(
     name: StreamName,
     credentials: KvCredentials,
@@ -214,7 +214,7 @@ export class EtcdApi {
     throw etcdError("invalid", "user name is empty");
   }
 
-  /** The password is its own token, so it works on every node and never has to be renewed. */
+  /** Checks a password and returns it as the auth token, which thus works on every node and never expires. */
   private async authenticate(secret: string): Promise<object> {
     const { access, store } = this.deps;
     if (access.token === null && !isApplicationToken(secret))
@@ -255,7 +255,7 @@ export class EtcdApi {
     return { ...this.headed(result), ID: int64(id), TTL: ttlSeconds };
   }
 
-  /** A lease with very many keys takes several steps, which the leader may finish first. */
+  /** Revokes a lease. Very many keys take several commands, and the leader may finish the job in between. */
   private async revoke(id: bigint, { name }: KvCaller): Promise<object> {
     const { store } = this.deps;
     let result = await store.command({ kind: "revoke", id }, name);

@@ -1,6 +1,6 @@
 /**
- * The interfaces between the etcd API (api.ts) and its node, its transports, and the services built on
- * it.
+ * The interfaces between the etcd API (api.ts) and its node, its transports, and the lock and election
+ * services.
  */
 
 import type { AdminAccess } from "../../http/access.ts";

@@ -64,7 +64,7 @@ function whileLeader(
   return delegate.call("txn", { compare, success: [operation] });
 }
 
-/** The leader's key at a revision that this node has seen, or at the newest if that is 0 or compacted. */
+/** Reads the election leader's key at `revision`, or at the newest revision if that is 0 or compacted. */
 async function firstIn(
   request: EtcdMessage,
   revision: number,
@@ -83,7 +83,7 @@ async function firstIn(
   }
 }
 
-/** Reports each leader, and each value that it proclaims. */
+/** Serves etcd's `Observe` call: streams each leader of an election, and each value that it proclaims. */
 export function observeElection(
   api: EtcdService,
   credentials: KvCredentials,

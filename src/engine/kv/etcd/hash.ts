@@ -1,6 +1,6 @@
 /**
- * The checksum of `HashKV`, which a lane computes (docs/design/lanes.md). It covers the keys as they
- * were at one revision, and not how they are stored, so it is the same on all nodes.
+ * The checksum of `HashKV`, which a worker thread computes (docs/design/lanes.md). It covers the keys
+ * as they were at one revision, and not how they are stored, so it is the same on all nodes.
  */
 import { crc32 } from "node:zlib";
 import { invariant } from "../../base/invariant.ts";

@@ -22,12 +22,12 @@ import { etcdMetrics } from "./metrics.ts";
 import { EncodedResponse } from "./pieces.ts";
 import { BY_JSON_PATH, ETCD_METHODS, type EtcdMessage } from "./proto.ts";
 
-/** The size limit of a range for Cairn's own commands, which buffer it and retry with a smaller page. */
+/** The size limit of a range response to Cairn's CLI, which buffers it and retries with a smaller page. */
 const OWN_RANGE_BYTES_MAX = 64 * 1_024 * 1_024;
 /** Parsing a body above this size gets an event-loop iteration of its own. */
 const LONG_BODY_BYTES = 256 * 1_024;
 const UNSENT_BYTES_MAX = 64 * 1_024;
-/** A longer line of a watch is sent in several chunks. */
+/** A watch response above this size is sent in several HTTP chunks. */
 const CHUNK_BYTES_MAX = 16 * 1_024 * 1_024;
 /** The heartbeat interval of an idle stream, without which the HTTP server would time it out. */
 const ALIVE_MS = 10_000;

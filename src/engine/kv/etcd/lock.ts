@@ -31,7 +31,7 @@ const read = (range: EtcdMessage): EtcdMessage => ({
   request_range: { sort_order: 0, sort_target: 0, keys_only: true, ...range },
 });
 
-/** Joins the queue with the request's `name`, `lease` and `value`, and waits to be its first. */
+/** Joins the lock queue with the request's `name`, `lease` and `value`, and waits to reach the front. */
 export async function waitInLockQueue(
   request: EtcdMessage,
   delegate: EtcdDelegate,

@@ -1,7 +1,7 @@
 /**
- * The answers that a lane reads and encodes (docs/design/lanes.md): ranges, lists of leases and their
- * keys, and the deferred results of writes. It first measures each list, and encodes it only as the
- * client reads, so an answer of any size takes little memory.
+ * Large etcd responses, built on a worker thread (docs/design/lanes.md): ranges, lists of leases and
+ * their keys, and the deferred results of writes. Each list is first measured, and then encoded only as
+ * the client reads, so a response of any size takes little memory.
  */
 import { utf8 } from "../../base/bytes.ts";
 import { invariant } from "../../base/invariant.ts";
@@ -60,12 +60,12 @@ import {
 /** The number of rows that a worker thread scans in one step. */
 const STEP_ROWS = 1_024;
 const STEP_BYTES = 4 * 1_024 * 1_024;
-/** The values of this many parts of an answer are read together. */
+/** The number of response parts whose values are read from the store in one batch. */
 const PARTS_PER_GROUP = 4;
 /** The memory limit for caching items between the sizing pass and the encoding pass. The rest are read again. */
 const KEPT_BYTES_MAX = 16 * 1_024 * 1_024;
 const ITEM_BYTES = 160;
-/** The numbers of `TxnResponse.responses`, and of the fields of its items. */
+/** The protobuf field number of `TxnResponse.responses`. */
 const RESPONSES_FIELD = 3;
 const OPERATION_FIELDS = { range: 1, put: 2, delete: 3, txn: 4 } as const;
 
@@ -81,7 +81,7 @@ type ResponseContext = {
 };
 
 type Lister<Item, Result> = {
-  /** Finds the items, and yields the new ones every few milliseconds. */
+  /** Scans for the list's items, and yields a batch every few milliseconds. */
   find(): Generator<readonly Item[], Result, undefined>;
   /** An item's size in protobuf. */
   sizeOf(item: Item): number;
@@ -89,7 +89,7 @@ type Lister<Item, Result> = {
   encode(items: readonly Item[]): ReadSteps<void>;
 };
 
-/** The outcome of the sizing pass. `runs` holds the list, unless the list is empty. */
+/** The outcome of measuring a list. `runs` holds the lazily encoded list, or nothing if it has no items. */
 type Measured<Result> = { readonly runs: Pieces[]; readonly result: Result };
 
 function* measure<Item, Result>(
@@ -141,7 +141,7 @@ const keyValueBytes = (head: KeyState): number =>
       numberBytes(head.lease),
   );
 
-/** Values are stored in the order of their revisions. Read in that order, they share pages. */
+/** Reads the keys' values in revision order, which is how they are stored, so that reads share disk pages. */
 function* keyValuesOf(source: KvView, heads: readonly KeyState[]): ReadSteps<KeyValue[]> {
   const kvs: KeyValue[] = new Array(heads.length);
   const revisions = heads.map(({ modRevision }) => modRevision);
@@ -231,7 +231,7 @@ function rowsAs<Item>(
 export type EncodingRequest = { readonly encoding: Encoding; readonly header: object };
 type Built<Result> = { readonly pieces: Pieces; readonly result: Result };
 
-/** Nothing is sent before `build` has returned, so a fault that it throws is the whole answer. */
+/** Defines a large etcd read. Nothing is sent until `build` returns, so a KvFault from it replaces the response. */
 function answer<Ask extends EncodingRequest, Result>(
   name: string,
   spansOf: (ask: Ask) => readonly RowSpan[],
@@ -347,7 +347,7 @@ export const leaseKeysAnswer = answer(
   },
 );
 
-/** A request and its result, both encoded. `counts` are those of its removal. */
+/** An encoded write and its encoded result. `counts` has the keys that its bulk delete removed from each range. */
 type ResultRequest = EncodingRequest & {
   readonly request: Uint8Array;
   readonly result: Uint8Array;
@@ -429,7 +429,7 @@ function* resultPieces(
   return ETCD_METHODS.txn.withList("responses", runs, { header, succeeded }, encoding);
 }
 
-/** The result of a write or a transaction that is long, or has deferred parts. */
+/** Builds the response to a write or transaction whose result is large, or was deferred by the leader. */
 export const resultAnswer = answer(
   "etcd.result",
   ({ spans }: ResultRequest) =>

@@ -47,7 +47,7 @@ export function varintBytes(value: number | bigint): number {
   return count;
 }
 
-/** The length of a field of bytes, or of a message, whose number is below 16. */
+/** The encoded size of a length-delimited protobuf field whose field number is below 16. */
 export const fieldBytes = (length: number): number => 1 + varintBytes(length) + length;
 
 /** Wraps an encoded message as field `number` of an enclosing protobuf message. */

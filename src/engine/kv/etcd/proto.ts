@@ -117,7 +117,7 @@ protobuf.util.base64.encode = (bytes) => (bytes.length === 0 ? "" : bytes.toBase
 protobuf.util.base64.decode = (text, into) => into.setFromBase64(text).written;
 
 const { root } = protobuf.parse(MESSAGES, { keepCase: true });
-/** etcd's JSON has the fields' own names, where protobuf's rule is camel case. It reads both. */
+/** A second copy of the schema for responses, since etcd's JSON uses snake case, not protobuf's camel case. */
 const { root: answering } = protobuf.parse(MESSAGES, { keepCase: true });
 for (const type of answering.nestedArray)
   for (const field of (type as protobuf.Type).fieldsArray)
@@ -129,7 +129,7 @@ const WRITER_BYTES_MAX = 64 * 1_024;
 
 export type Int64 = number | protobuf.Long;
 
-/** The library takes a large number as text too, but parses it slowly. */
+/** Converts a bigint for the protobuf library, which would also take a string but parses it slowly. */
 export const int64 = (value: bigint): Int64 =>
   Number.isSafeInteger(Number(value))
     ? Number(value)
@@ -170,7 +170,7 @@ export class EtcdMethod {
     });
   }
 
-  /** Encodes a run of items for a repeated field of the response. */
+  /** Encodes a batch of items for a repeated field of the response. */
   encodeItems(list: string, items: readonly unknown[], encoding: Encoding): Uint8Array {
     // Protobuf parses concatenated messages as one message, and joins their repeated fields.
     if (encoding === "protobuf")
@@ -185,7 +185,7 @@ export class EtcdMethod {
       : this.encode(response);
   }
 
-  /** A response whose list has these runs of encoded items. `rest` has its header and other fields. */
+  /** Assembles a response from `runs`, the encoded batches of its repeated field `list`, and the fields in `rest`. */
   withList<P extends SizedPiece>(
     list: string,
     runs: readonly (readonly P[])[],
@@ -214,7 +214,7 @@ export class EtcdMethod {
   }
 }
 
-/** A client may send a lease's ID as a number, which has more digits than a double holds. */
+/** Parses JSON, keeping large integers as strings: a lease ID may have more digits than a double holds. */
 function parseExactly(text: string): unknown {
   if (!/[\s:]-?\d{16}/.test(text)) return JSON.parse(text);
   return JSON.parse(text, (_, value: unknown, context?: { readonly source?: string }) =>

@@ -43,7 +43,7 @@ export type ReadClient = { readonly client: WaitingClient; readonly encoding: En
 const pageName = ({ revision, key, end }: Pick<KvRange, "revision" | "key" | "end">): string =>
   `${revision} ${toHex(key)} ${toHex(end)}`;
 
-/** The items that are not null, unless there are more than the meter allows. */
+/** Collects the non-null items. Returns null if reading them exceeds the budget. */
 function affordable<Item>(items: Iterable<Item | null>, meter: WorkBudget): Item[] | null {
   const found: Item[] = [];
   for (const item of items) {
@@ -70,7 +70,7 @@ export function deferredOpsIn(operation: TxnOperation, result: OperationResult):
 export class EtcdReads {
   private readonly store: RevisionStore;
   private readonly headerOf: (revision?: number) => object;
-  /** The number of keys from the next page of a list on, by `pageName`. */
+  /** For paginated ranges: the cached number of keys that remain, keyed by the `pageName` of the next page. */
   private readonly restCounts = new Map<string, number>();
 
   constructor(store: RevisionStore, headerOf: (revision?: number) => object) {
@@ -130,7 +130,7 @@ export class EtcdReads {
     return { header: this.headerOf(), ID: int64(id), ...times, keys };
   }
 
-  /** The answer to a request whose encoded result is long, or has deferred parts. */
+  /** Builds, on a worker thread, the response to a write whose result is large or was deferred by the leader. */
   async result(
     operation: TxnOperation,
     result: Uint8Array,
@@ -158,7 +158,7 @@ export class EtcdReads {
     }
   }
 
-  /** Drives a removal to its end, and returns the number of keys in each of its spans. */
+  /** Drives a bulk delete to its end, and returns the number of keys deleted from each of its ranges. */
   private async finished(revision: number): Promise<readonly number[]> {
     for (;;) {
       const result = await this.store.command({ kind: "finish", revision });

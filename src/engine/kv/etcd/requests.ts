@@ -160,7 +160,7 @@ export function parseEtcdTxn(message: EtcdMessage, txnOpsMax: number): TxnOperat
   return txn;
 }
 
-/** Returns the length of the longest value that an operation puts. */
+/** Returns the length of the longest value that an operation puts or compares with. */
 export function longestValueIn(operation: TxnOperation): number {
   if (operation.kind !== "txn") return operation.kind === "put" ? operation.value.length : 0;
   const { compares, success, failure } = operation;

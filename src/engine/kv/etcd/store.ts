@@ -1,7 +1,7 @@
 /**
- * The store with revisions, as one node offers it to its clients: commands go to the leader, and
- * reads and watches are served from this node's copy. This thread does a little of that in each turn
- * of its event loop, and leaves large reads to a lane.
+ * One node's front end to the revisioned KV store: commands go to the leader, and reads and watches are
+ * served from the local replica. The main thread does a bounded amount of reading in each event-loop
+ * iteration, and leaves large reads to a worker thread.
  */
 import { fromUtf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -52,7 +52,7 @@ const LONG_COMMAND_BYTES = 256 * 1_024;
 /** The maximum number of attempts for an idempotent command. */
 const SEND_TRIES = 3;
 
-/** A waiting client. `signal` aborts when it stops waiting, which short requests never check. */
+/** The client of a request. `signal` aborts when the client gives up; only long requests check it. */
 export type WaitingClient = { readonly signal: AbortSignal; readonly rangeBytesMax?: number };
 
 export type StoreDeps = {
@@ -60,7 +60,7 @@ export type StoreDeps = {
   /** Reads the newest chosen state. Throws NOT_READY. */
   chosen<T>(work: (view: View, version: number) => T): T;
   readonly large: LargeReads;
-  /** Every member's name, and the format to start with. Throws NOT_READY unless all read format 2. */
+  /** Returns the arguments of the first `kv.upgrade`. Throws NOT_READY unless all members can read format 2. */
   firstUpgrade(): Promise<Omit<RequestOf<"kv.upgrade">, "kind">>;
   leader(): string | null;
   /** Yields to the event loop, so that pending events run first. */
@@ -158,7 +158,7 @@ export class RevisionStore {
     throw new EngineError("LOG_BUSY", "the cluster has too many leases");
   }
 
-  /** Raises the store's format if this is its first use. Throws NOT_READY. */
+  /** Upgrades the store to a format with revisions, unless it has them already. May throw NOT_READY. */
   async open(): Promise<void> {
     this.isUpgraded ||= this.state() !== null;
     if (this.isUpgraded) return;
@@ -168,7 +168,7 @@ export class RevisionStore {
     await this.upgrading;
   }
 
-  /** Requires the newest format, before a command that an older leader would not know. May throw a KvFault. */
+  /** Throws a KvFault unless the store has the newest format. Guards commands that older leaders do not know. */
   async mustHaveNewestFormat(): Promise<void> {
     await this.open();
     if (this.state()?.headsAfter == null) await this.catchUp();
@@ -195,7 +195,7 @@ export class RevisionStore {
     return decodeKvResult(await this.send(command, caller));
   }
 
-  /** Like `command`, but returns the reply undecoded. */
+  /** Sends a command to the leader, and returns the reply undecoded. */
   send(command: KvCommand, caller: string): Promise<Answer> {
     const request = kvRequestOf(command, caller);
     const ask = (): Promise<Answer> =>
@@ -231,7 +231,8 @@ export class RevisionStore {
   /** A page of `GET /kv/`. */
   async list(request: KvListRequest, client: WaitingClient): Promise<CollectedRead<ListPage>> {
     const short = await this.tryShortRead((meter) =>
-      // A scan cannot pause among the rows that a removal has yet to erase.
+      // During a bulk delete a worker thread lists, since the scan cannot pause while it skips deleted
+      // rows.
       this.state()?.removal != null
         ? null
         : this.deps.chosen((view, version) => readShortList(request, view, version, meter)),
@@ -266,7 +267,7 @@ export class RevisionStore {
     return done.some((result) => result?.kind === "done" && result.more);
   }
 
-  /** To be called when a version is chosen, or a watch has something new to do. */
+  /** Advances the watches, and resends commands to a new leader. Call it on each new version or watch request. */
   wake(): void {
     if (this.tokens.size > 0) this.tokens.clear();
     if (this.unanswered.size === 0) this.leader = null;
