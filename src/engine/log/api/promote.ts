@@ -19,7 +19,7 @@ export type PromoteResult = {
   readonly primary: string;
   readonly epoch: number;
   readonly backupquorum: number;
-  /** The size that was signed when the epoch began. */
+  /** The log's signed size when the new epoch began. */
   readonly size: number;
 };
 

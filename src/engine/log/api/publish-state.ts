@@ -11,7 +11,7 @@ export type PublishState = {
   readonly target: string;
   /** The size of the target's checkpoint, or null if it is not known yet. */
   readonly size: number | null;
-  /** Why the last attempt failed. */
+  /** Why the last attempt to publish to this target failed. */
   readonly error: { readonly code: string; readonly message: string } | null;
 };
 

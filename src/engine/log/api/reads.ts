@@ -1,8 +1,8 @@
 /**
- * The log's HTTP read endpoints (C2SP tlog-tiles; docs/http-api.md): checkpoint, tiles, bundles,
- * proofs and the log's description, as a pure function of the target and a snapshot. Nothing beyond
- * the size that this frontend has published is served. Each tile has exactly one path, so a cache
- * never holds it twice. Entries are checked against their hashes in the order before they are sent.
+ * The log's HTTP read endpoints (C2SP tlog-tiles; docs/http-api.md): checkpoint, tiles, bundles, proofs
+ * and the log's description, as a pure function of the target and a snapshot. Nothing beyond the size
+ * that this frontend has published is served. Each tile has exactly one path, so a cache never holds it
+ * twice. Entries are checked against their stored leaf hashes before they are sent.
  */
 import { fromHex, fromUtf8 } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
@@ -32,7 +32,7 @@ import { mergeRows } from "../merge/records.ts";
 
 const TEXT = "text/plain; charset=utf-8";
 const IMMUTABLE = { "cache-control": "public, max-age=31536000, immutable" } as const;
-/** This cache lifetime lets a burst of readers share a response, and is short beside the time to sign a head. */
+/** Caches a checkpoint long enough for a burst of readers to share it, but briefly compared with signing. */
 const FRESH = { "cache-control": "max-age=2" } as const;
 const TILE_HEADERS = { "content-type": "application/octet-stream", ...IMMUTABLE } as const;
 /** The most bytes of a bundle that one step reads. A bundle may have 16 MiB. */
@@ -43,7 +43,7 @@ export const logVkey = (config: Pick<MergeConfig, "origin" | "logPublicKey">): s
   vkeyOf(config.origin, 1, config.logPublicKey);
 
 type Snapshots = () => Snapshot & Disposable;
-/** The steps that read and check a bundle, and then give the answer. No snapshot is open between them. */
+/** Reads and verifies an entry bundle in steps, then returns the response. No snapshot spans two steps. */
 type Proving = Generator<number, HttpAnswer>;
 
 /** Serves a read. `path` is relative to the log's URL: `checkpoint`, `tile/0/000`, or empty for the log itself. */
@@ -111,7 +111,7 @@ function tileAnswer(
   };
 }
 
-/** Checks the entries against the order, so that corruption is an error and is never served. */
+/** Serves an entry bundle after checking it against the stored leaf hashes, so corruption is never served. */
 function* bundleAnswer(
   from: number,
   to: number,
@@ -153,7 +153,7 @@ function proofAnswer(
   return textAnswer(200, TEXT, proofText(new LogReader(snap, config.log), index, head), NO_STORE);
 }
 
-/** A `.tlog-proof` of one entry in one published head. */
+/** Builds the `.tlog-proof` text that proves an entry's inclusion in a published checkpoint. */
 export const proofText = (reader: LogReader, index: number, head: TreeHead): string =>
   encodeProof({
     extra: null,

@@ -7,7 +7,7 @@
 import { EngineError } from "../../base/errors.ts";
 import type { Future } from "../../host/task.ts";
 
-/** Results are kept for this many scrubs, and no more may wait. */
+/** The maximum number of scrubs that are tracked, whether pending or finished. */
 const TICKET_COUNT_MAX = 64;
 
 export type ScrubMode = "check" | "repair" | "rebuild";
@@ -21,7 +21,7 @@ export type ScrubResult = {
   readonly damage: readonly string[];
   readonly isRepaired: boolean;
   readonly isRebuilt: boolean;
-  /** Why a repair could not finish, and the command to run then. Otherwise null. */
+  /** Why the repair could not finish, or null. `repair` then names the command to run. */
   readonly why: string | null;
   readonly repair: string | null;
 };
@@ -31,7 +31,7 @@ export type ScrubRunner = { scrub(mode: ScrubMode): Future<ScrubResult> };
 export class ScrubRoute {
   /** Each scrub's result by ticket, oldest first. It is null until the scrub has ended. */
   private readonly results = new Map<string, ScrubResult | null>();
-  /** Tickets begin with the name of the daemon's run, so that none is valid after a restart. */
+  /** The daemon's boot ID. It prefixes each ticket, so that no ticket is valid after a restart. */
   private readonly boot: string;
   private lastTicket = 0;
 

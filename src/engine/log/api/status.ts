@@ -24,9 +24,7 @@ export type LogStatus = {
   readonly primary: string;
   readonly backupquorum: number;
   readonly storagequorum: number;
-  /**
-   * Number of entries for which this node has the order, has the bytes, and has verified the root.
-   */
+  /** The number of entries whose leaf hashes this node has. It may have stored and verified fewer. */
   readonly orderSize: number;
   readonly storedSize: number;
   readonly verifiedSize: number;
@@ -44,34 +42,32 @@ export type MergeStatus = {
   /** Each secondary's verified size. A missing or unreadable file is 0, as `dist` counts it. */
   readonly positions: Readonly<Record<string, number>>;
   readonly latch: { readonly code: string; readonly detail: string } | null;
-  /** backupquorum: the index into the formula's descending list. */
+  /** The `backupquorum`: how many secondaries must verify a size before it is signed. */
   readonly k: number;
-  /** The size that could be signed now, and the formula that gives it. */
+  /** The largest tree size that could be signed now. */
   readonly size: number;
   readonly formula: string;
   /**
-   * The size that the formula gives for the secondaries' positions alone. It is only displayed, and is
-   * null unless there are more than k secondaries.
+   * The signable size if the formula counted only the secondaries' positions, without the primary's. It
+   * is only displayed, and is null unless there are more than `k` secondaries.
    */
   readonly otherReading: number | null;
   readonly standings: readonly SecondaryPosition[];
-  /**
-   * Secondaries that verified `size`, and those below currentsize; `missingCount` more of the
-   * latter must reach it.
-   */
+  /** The secondaries that have verified `size`. To sign all entries, `missingCount` of `behind` must catch up. */
   readonly counted: readonly string[];
   readonly behind: readonly string[];
   readonly missingCount: number;
   /**
-   * The signer's rollback check, or null before the first dist. It is open, from size `floor` on,
-   * for the daemon run that found enough secondaries.
+   * The signer's check against a rolled-back directory, or null before the first `dist`. It is `open`
+   * once enough secondaries have confirmed the log since the daemon started. `floor` is the least size
+   * to sign.
    */
   readonly gate: { readonly open: boolean; readonly floor: number } | null;
   /** Notes about files that are ignored and about missing safeguards. */
   readonly notes: readonly string[];
   /** The targets of `[merge] publish`. */
   readonly publish: readonly PublishState[];
-  /** The witnesses of `[merge] witnessPolicy`, and why the signed head is not published. */
+  /** The state of each witness in `[merge] witnessPolicy`. */
   readonly witnesses: readonly WitnessRecord[];
   readonly withheld: string | null;
 };
@@ -86,8 +82,7 @@ const UNGUARDED =
 export function logStatus(snap: Snapshot, config: MergeConfig): LogStatus {
   const edgeSize = readEdge(snap, config.log).size;
   const isPrimary = config.self === config.primary;
-  // On the primary, the queue handler owns the order and the bytes. A copy keeps its sizes in its
-  // own rows.
+  // On the primary, all three sizes are the tree's size. A replica records them in a row.
   const sizes = isPrimary
     ? { orderSize: edgeSize, storedSize: edgeSize, verifiedSize: edgeSize }
     : mergeRows.copy(snap, config.log);

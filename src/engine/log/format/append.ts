@@ -29,8 +29,8 @@ import { hashCount, TILE_LEVELS, TILE_WIDTH } from "./tile.ts";
 const TILE_BYTES = TILE_WIDTH * HASH_BYTES;
 
 /**
- * Appends hashes to the tiles of one level, after its first `count` hashes. The first tile keeps
- * its stored prefix and loses the rest, since an order whose end was replaced may be longer there.
+ * Appends hashes to the tiles of one level, after its first `count` hashes. Any hashes that the first
+ * tile holds beyond `count` belong to a replaced end of the log, and are dropped.
  */
 function appendHashes(
   snap: Snapshot,
@@ -64,7 +64,7 @@ function storedPrefix(snap: Snapshot, key: Uint8Array, length: number): Uint8Arr
   return stored.subarray(0, length);
 }
 
-/** Writes the order from `start` on, replacing whatever its tile held at or after `start`. */
+/** Returns the writes that store leaf hashes from index `start` on, replacing the rest of that tile. */
 export function orderOps(snap: Snapshot, log: LogId, start: number, hashes: Uint8Array): Op[] {
   return appendHashes(snap, (n) => logKeys.order(log, n), start, hashes);
 }
@@ -124,7 +124,7 @@ export function entryOps(
   return ops;
 }
 
-/** Returns a bundle's stored entries below `to`, followed by `added`. */
+/** Joins a bundle's stored entries below index `to` with the new entries in `added`. */
 function afterStored(
   snap: Snapshot,
   log: LogId,
@@ -148,9 +148,9 @@ function afterStored(
 }
 
 /**
- * Drops the order, entries and upper tiles of `[from, to)`, the end of the log. A tile keeps its
- * prefix, and a bundle that is cut in the middle becomes single rows again. The result equals a log
- * that never had that end.
+ * Truncates the log: drops the leaf hashes, entries and upper tiles of `[from, to)`, the end of the
+ * log. A tile keeps its prefix, and a bundle that is cut in the middle becomes single rows again. The
+ * result equals a log that never had that end.
  */
 export function orderCutOps(snap: Snapshot, log: LogId, from: number, to: number): Op[] {
   invariant(from <= to, `a cut of [${from}, ${to})`);
@@ -162,7 +162,7 @@ export function orderCutOps(snap: Snapshot, log: LogId, from: number, to: number
   ];
 }
 
-/** Keeps the first `from` of a level's `to` hashes. */
+/** Truncates one tile level from `to` hashes to `from`. */
 function cutHashes(
   snap: Snapshot,
   keyOf: (n: number) => Uint8Array,

@@ -26,7 +26,7 @@ export const peekBundle = (snap: Snapshot, log: LogId, n: number): Uint8Array | 
 
 export const hasContinuation = (row: Uint8Array): boolean => row.length === VALUE_BYTES_MAX;
 
-/** A copy of full bundle n. */
+/** Reads full entry bundle `n` into a new buffer, joining its rows if it has several. */
 export function readBundle(snap: Snapshot, log: LogId, n: number): Uint8Array | undefined {
   const first = peekBundle(snap, log, n);
   if (first === undefined || !hasContinuation(first)) return first?.slice();
@@ -52,7 +52,7 @@ export function sliceBundleRows(
   const offsets = [0];
   let next = 0;
   let rowAt = 0;
-  // A record's length may begin with the last byte of the row before.
+  // The previous row's last byte, since an entry's two-byte length may straddle two rows.
   let lastByte = 0;
   for (let count = 1, row: Uint8Array | undefined = first; row !== undefined; count++) {
     while (next + LENGTH_BYTES <= rowAt + row.length && offsets.length <= BUNDLE_COUNT) {
@@ -101,7 +101,7 @@ export const dropBundles = (log: LogId, from: number, to: number): Op => ({
   end: logKeys.bundle(log, to),
 });
 
-/** Removes single entries `[from, to)`. */
+/** Deletes the rows of entries `[from, to)`, which are not yet part of a full bundle. */
 export const dropTail = (log: LogId, from: number, to: number): Op => ({
   op: "delRange",
   key: logKeys.tail(log, from),

@@ -14,7 +14,7 @@ export type Checkpoint = { readonly origin: string; readonly size: TreeSize; rea
 
 const DECIMAL = /^(0|[1-9][0-9]*)$/;
 
-/** The text that is signed. */
+/** Formats the part of a checkpoint that is signed: origin, size and root. */
 export function checkpointBody({ origin, size, root }: Checkpoint): string {
   invariant(
     Number.isSafeInteger(size) && size >= 0 && root.length === HASH_BYTES,

@@ -23,7 +23,7 @@ import {
 
 const TIME_BYTES = 8;
 const CLAIM_COUNT_MAX = 4;
-/** In the ML-DSA-44 message, a name has a length of one byte. */
+/** The longest name in an ML-DSA-44 cosigned message, whose length prefix is one byte. */
 const NAME_BYTES_MAX = 255;
 
 /** The name under which a secondary cosigns. */
@@ -32,10 +32,7 @@ export const cosignerName = (origin: string, secondary: string): string => `${or
 const message = (body: string, timeSeconds: number | bigint): Uint8Array =>
   utf8(`cosignature/v1\ntime ${timeSeconds}\n${body}`);
 
-/**
- * The line to append to the checkpoint `note`. Throws LOG_ENCODING if it is not a checkpoint, since
- * nothing else is ever cosigned.
- */
+/** Cosigns a checkpoint, and returns the signature line. Throws LOG_ENCODING if `note` is not a checkpoint. */
 export function cosign(options: {
   readonly name: string;
   readonly seed: Uint8Array;

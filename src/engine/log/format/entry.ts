@@ -9,9 +9,9 @@ import { EngineError } from "../../base/errors.ts";
 
 /** The largest entry, limited by its two-byte length prefix. */
 export const ENTRY_BYTES_MAX = 65_535;
-/** Entries of a full bundle: as many as a tile has hashes. */
+/** The number of entries in a full bundle, which equals the hashes in a full tile. */
 export const BUNDLE_COUNT = 256;
-/** Bytes of the length before each entry. */
+/** The size of the length prefix before each entry in a bundle. */
 export const LENGTH_BYTES = 2;
 /** Cap on the initial offsets array, since an empty first entry says nothing about the others. */
 const GUESS_COUNT_MAX = 16_384;

@@ -19,22 +19,22 @@ const PROBE_COUNT = 8;
 /** Blocks per row: four store pages, minus the store's own overhead. */
 const ROW_BLOCKS = 252;
 const ROW_BYTES = ROW_BLOCKS * BLOCK_BYTES;
-/** Blocks that one look-up beyond the cache reads. Their checksums take 10 MB per billion records. */
+/** The filter blocks that an uncached lookup reads, with one checksum: 10 MB of checksums per billion records. */
 const PIECE_BLOCKS = 12;
 const PIECE_BYTES = PIECE_BLOCKS * BLOCK_BYTES;
 /** The cache's size limit, which fits the filters of thirty million records. */
 const FILTER_CACHE_BYTES_MAX = 64 * 1_024 * 1_024;
-/** The most cached filters, far more than a log has runs. This evicts runs that another process has merged away. */
+/** The limit on cached Bloom filters. It exists to evict those of runs that another process has merged away. */
 const FILTER_COUNT_MAX = 256;
 
 /** The number of 64-byte blocks for this many records. */
 export const filterBlocks = (recordCount: number): number =>
   Math.max(1, Math.ceil((recordCount * BITS_PER_RECORD) / BLOCK_BITS));
-/** A row to which no record has mapped is not stored. */
+/** An all-zero filter row. Rows with no bits set are not stored. */
 const emptyRow = (blockCount: number, row: number): Uint8Array =>
   new Uint8Array(Math.min(ROW_BLOCKS, blockCount - row * ROW_BLOCKS) * BLOCK_BYTES);
 
-/** The parts of a hash that the filters use. */
+/** The bits of a leaf hash that select its positions in a Bloom filter. */
 export type BloomProbe = {
   /** The leading 32 bits, which select the block. */
   lead: number;
@@ -80,7 +80,7 @@ export class FilterWriter {
   private readonly snap: Snapshot;
   private readonly keyOf: (row: number) => Uint8Array;
   private readonly blockCount: number;
-  /** The row of the last record. Consecutive records usually share one. */
+  /** The filter row that the previous record used. Consecutive records usually use the same row. */
   private lastRow = -1;
   private last: Uint8Array = new Uint8Array(0);
 
@@ -111,7 +111,7 @@ export class FilterWriter {
   }
 }
 
-/** Returns a piece's checksum. It is never 0, which marks a piece that has not been read. */
+/** The checksum of a slice of a filter row. It is never 0, which stands for a slice that has not been read. */
 const sumOf = (piece: Uint8Array): number => Bun.hash.xxHash32(piece) || 1;
 
 /**
@@ -154,7 +154,7 @@ class Filter {
     return hasBits(this.rows[n], (block - n * ROW_BLOCKS) * BLOCK_BYTES, probe);
   }
 
-  /** Returns the piece that holds this block. Its whole row is read the first time, and if its checksum differs. */
+  /** Reads the slice of a filter row that holds `block`. Without a matching checksum, it reads the whole row. */
   private piece(snap: Snapshot, key: Uint8Array, block: number): Uint8Array {
     this.sums ??= new Uint32Array(Math.ceil(this.blockCount / PIECE_BLOCKS));
     const number = Math.floor(block / PIECE_BLOCKS);
@@ -169,8 +169,9 @@ class Filter {
 }
 
 /**
- * Filters by run name, least recently used first. A name identifies the content: see `Run.stamp`.
- * Every look-up asks every filter, so the smallest ones get the memory: they save the most reads for it.
+ * Filters by run name, least recently used first. A name identifies the content: see `SortedRun.stamp`.
+ * Every look-up asks every filter, so the smallest ones get the memory: they save the most reads for
+ * it.
  */
 export class FilterCache {
   private readonly filters = new Map<string, Filter>();

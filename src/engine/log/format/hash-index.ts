@@ -35,7 +35,7 @@ const filters = new FilterCache();
 const engineIndex = runsIndex(filters);
 const tailTables = new Map<IndexSpace, TailTable>();
 
-/** A row of the index itself is unreadable. The index's writer then rebuilds it. */
+/** Thrown when a row of the hash index is unreadable. The index's writer then rebuilds the index. */
 export class DamagedIndex extends EngineError {
   constructor(cause: unknown) {
     super(
@@ -46,10 +46,7 @@ export class DamagedIndex extends EngineError {
   }
 }
 
-/**
- * For each hash, the smallest index that `fullHashAt` confirms, or −1. Stale records from a
- * truncated end of the log are skipped.
- */
+/** Returns each hash's index, as confirmed by `fullHashAt`, or −1. Records of truncated entries are skipped. */
 export function findHashes(
   snap: Snapshot,
   log: LogId,
@@ -89,8 +86,8 @@ function findRecorded(
 }
 
 /**
- * Operations that index these hashes from `firstIndex` on. At most one call per batch, log and
- * space. With `mayDefer` they begin a tail, if there is none.
+ * Returns the writes that index `hashes` from `firstIndex` on. Call it at most once per batch and
+ * index. With `mayDefer`, only their range may be recorded, as the index's tail (hash-tail.ts).
  */
 export function insertOps(
   snap: Snapshot,
@@ -120,7 +117,7 @@ export function insertOps(
   return [...ops, { op: "del", key: tailKey(at) }];
 }
 
-/** Runs work that reads only rows of the index. */
+/** Runs `work`, which reads only index rows, and rethrows STORE_CORRUPT as `DamagedIndex`. */
 function inIndex<T>(work: () => T): T {
   try {
     return work();
@@ -131,7 +128,7 @@ function inIndex<T>(work: () => T): T {
   }
 }
 
-/** The hashes of space `i` are the leaves of the tree. */
+/** Returns a reader of the tree's leaf hashes, which are what index space `i` covers. */
 const treeHashes =
   (snap: Snapshot, log: LogId): ReadHashes =>
   (from, to) => {

@@ -27,7 +27,7 @@ const RUN_COUNT_MAX = 1_024;
 const runFields = {
   /** The run's ID, which an index never reuses. */
   id: u53,
-  /** A run of level n has from 1,024 · 4^(n − 1) records up to four times as many. */
+  /** The run's size tier. A run of level n has 1,024 · 4^(n − 1) records, or up to four times as many. */
   level: u8,
   recordCount: u53,
   filterBlockCount: u32,
@@ -54,7 +54,7 @@ export type RunMerge = Infer<typeof mergeFields>;
 const leavingFields = {
   id: u53,
   recordCount: u53,
-  /** Blocks whose first four bytes are below this value have been removed. */
+  /** The deletion cursor: the run's blocks whose first four key bytes are below this value are gone. */
   from: u53,
 };
 export type ObsoleteRun = Infer<typeof leavingFields>;
@@ -73,7 +73,7 @@ export type IndexManifest = {
   leaving: readonly ObsoleteRun[];
 };
 
-/** Where one index keeps its rows. */
+/** Identifies one hash index: its log and its key space. */
 export type IndexRef = { readonly log: LogId; readonly space: IndexSpace };
 const rest = (at: IndexRef, tag: number, ...parts: readonly Uint8Array[]): Uint8Array =>
   logKeys.index(at.log, at.space, concatBytes(Uint8Array.of(tag), ...parts));
@@ -87,7 +87,7 @@ export const rebuildKey = (at: IndexRef): Uint8Array => rest(at, 4);
 export const tailKey = (at: IndexRef): Uint8Array => rest(at, 5);
 /** A key that sorts after every row of an index. */
 export const indexEnd = (at: IndexRef): Uint8Array => rest(at, 0xff);
-/** A block is keyed by its first record. `from` may be any prefix of a record. */
+/** The row key of a sorted run's block. `from` is the block's first record, or a prefix of it for a seek. */
 export const blockKey = (at: IndexRef, id: number, from: Uint8Array): Uint8Array =>
   rest(at, 2, u64be(id), from);
 export const filterKey = (at: IndexRef, id: number, row: number): Uint8Array =>

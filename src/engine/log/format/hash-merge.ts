@@ -20,13 +20,13 @@ import { compareRecords, copyRecord, prefixHigh, RECORD_BYTES, wordsOf } from ".
 const BLOCK_RECORDS = 250;
 const STAMP_LIMIT = 2 ** 48;
 
-/** The records that a slice has read from one source, starting near the merge position. */
+/** The records that one merge step has read from one input run, starting near the merge position. */
 type Source = {
   readonly view: DataView;
   readonly words: Int32Array;
   /** The first 6 bytes of each record, which almost always decide a comparison. */
   readonly highs: Float64Array;
-  /** Number of the next record. */
+  /** The index of the next record to merge. */
   next: number;
   /** Whether the run continues after what was read. */
   readonly more: boolean;

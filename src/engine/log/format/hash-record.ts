@@ -31,8 +31,8 @@ export interface HashIndex {
     fullHashAt: FullHashAt,
   ): Float64Array;
   /**
-   * Operations that index the hashes from `firstIndex` on. One call per batch. Merges have yet to
-   * advance for `newCount` of the hashes.
+   * Returns the writes that index `hashes` from `firstIndex` on. Call it at most once per batch.
+   * `newCount` paces the run merges: it counts the hashes for which no merge work has been done yet.
    */
   insertOps(
     snap: Snapshot,
@@ -49,7 +49,7 @@ const RECORD_WORDS = RECORD_BYTES / 4;
 export const PREFIX_BYTES = 10;
 const INDEX_LIMIT = 2 ** 48;
 
-/** The first 6 bytes of a hash or record as a number, and the next 4. */
+/** The first 6 bytes of a hash or index record, as a number. */
 export const prefixHigh = (view: DataView, at: number): number =>
   view.getUint32(at) * 0x1_0000 + view.getUint16(at + 4);
 export const prefixLow = (view: DataView, at: number): number => view.getUint32(at + 6);
@@ -81,10 +81,7 @@ const DIGIT_BITS = 11;
 const DIGIT_MASK = (1 << DIGIT_BITS) - 1;
 const digitStarts = new Uint32Array(1 << DIGIT_BITS);
 
-/**
- * The item numbers `[0, count)`, sorted by the 4 bytes at `i · stride`. A stable radix sort, least
- * significant digit first.
- */
+/** Returns the indexes of `count` items, `stride` bytes apart, sorted by their first 4 bytes (stable radix sort). */
 export function sortedByHash(view: DataView, count: number, stride: number): Uint32Array {
   const keys = new Int32Array(count);
   let items = new Uint32Array(count);
@@ -225,7 +222,7 @@ export function newSearch(hashes: Uint8Array, fullHashAt: FullHashAt): HashSearc
   };
 }
 
-/** Whether the full hash at an index is hash i. */
+/** Checks a candidate `index` against the full i-th hash of the search, and records it if they match. */
 export function confirmHit(
   { hashes, fullHashAt, found }: HashSearch,
   i: number,

@@ -38,7 +38,7 @@ import {
 
 /** Fewer records than this are kept in one row of at most 16 KiB, which each insert rewrites. */
 export const RUN_RECORDS_MIN = 1_024;
-/** Runs of one level that are merged into one. */
+/** The number of sorted runs of one level that are merged together. */
 const MERGE_WIDTH = 4;
 /**
  * Records that each merge moves per newly inserted record. A merge thus finishes once half its size
@@ -58,7 +58,7 @@ const levelOf = (recordCount: number): number => {
   return level;
 };
 
-/** An index over runs; indexes of one process may share a cache. */
+/** Creates a hash index that is stored as sorted runs. A process's indexes may share the Bloom filter cache. */
 export function runsIndex(cache: FilterCache = new FilterCache()): HashIndex {
   return {
     find(snap, log, space, hashes, fullHashAt) {

@@ -1,7 +1,7 @@
 /**
- * The newest part of a hash index, which has no records (docs/design/log.md). One row names its range.
- * A process that looks hashes up reads them from the tiles or receipts, and keeps a table of them.
- * Hot path: a look-up reads only the hashes that came since the last one.
+ * The tail of a hash index: its newest hashes, which have no index records yet (docs/design/log.md).
+ * One row stores their range. A process reads them from the tiles or receipts into an in-memory table.
+ * Hot path: a lookup reads only the hashes added since the previous lookup.
  */
 import { crc32 } from "node:zlib";
 import { dataViewOf } from "../../base/bytes.ts";
@@ -12,7 +12,7 @@ import { record } from "../../wire/record.ts";
 import { type IndexRef, tailKey } from "./hash-manifest.ts";
 import { confirmHit, type HashSearch } from "./hash-record.ts";
 
-/** A tail of this many hashes becomes one run, which saves three levels of merges. */
+/** At this many hashes, the unindexed tail is written as one sorted run, which saves three levels of merges. */
 export const TAIL_COUNT_MAX = 65_536;
 /** A tail also becomes a run after this many inserts, since each may have left a row that a restart must read. */
 export const TAIL_INSERTS_MAX = 256;
@@ -23,7 +23,7 @@ const SLOT_MASK = 2 * TAIL_COUNT_MAX - 1;
 /** Returns the hashes `[from, to)`, or fewer if the log has been truncated. */
 export type ReadHashes = (from: number, to: number) => Uint8Array;
 
-/** `sum` is the CRC-32 of the tail's hashes. It shows whether a cached table holds a prefix of this tail. */
+/** The range of hashes that have no index records yet. `sum` is their CRC-32, which validates a cached table. */
 const tailRecord = record("index tail", { from: u53, to: u53, insertCount: u32, sum: u32 });
 export type IndexTail = ReturnType<typeof tailRecord.decode>;
 

@@ -32,7 +32,7 @@ export function isPublicKey(type: KeyType, key: Uint8Array): boolean {
   );
 }
 
-/** Never throws: a malformed key or signature does not verify. */
+/** Verifies a signature of any supported key type. A malformed key or signature gives false, not an error. */
 export function verifySignature(
   { type, publicKey }: { readonly type: KeyType; readonly publicKey: Uint8Array },
   message: Uint8Array,

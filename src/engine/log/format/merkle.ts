@@ -16,10 +16,7 @@ export const EMPTY_EDGE: MerkleEdge = { size: 0, nodes: new Uint8Array(0) };
 export const EMPTY_ROOT: Hash = sha256(new Uint8Array(0));
 
 const HASH_WORDS = HASH_BYTES / 4;
-/**
- * Folds of up to this many leaves share one buffer. A small separate buffer would be moved whenever
- * a view of it is made.
- */
+/** Appends of up to this many leaves share a scratch buffer, since taking a view of a small new array moves it. */
 const SHARED_LEAVES_MAX = 1_024;
 /**
  * Views of the leaf buffer are cached up to this length. For longer entries, hashing costs more
@@ -38,7 +35,7 @@ const LEAF_BYTES_MAX = 1 + 65_535;
 const STAGE_BYTES = 262_144;
 const leafInput = new Uint8Array(LEAF_BYTES_MAX + STAGE_BYTES);
 const leafViews: Uint8Array[] = [];
-/** 01 ‖ left ‖ right, placed so that the hashes lie on word boundaries. */
+/** The input of an inner node's hash, 01 ‖ left ‖ right, offset so that both hashes are word-aligned. */
 const nodeBuffer = new ArrayBuffer(8 + 2 * HASH_BYTES);
 const nodeInput = new Uint8Array(nodeBuffer, 7);
 const nodeWords = new Int32Array(nodeBuffer, 8);
@@ -223,7 +220,7 @@ export function merkleRoot(hashes: Uint8Array): Hash {
   return edgeRoot(foldEdge(EMPTY_EDGE, hashes));
 }
 
-/** Length of the nodes of an edge of this size: one hash per set bit. */
+/** The size in bytes of the right edge of a tree of `size` leaves: one hash per set bit. */
 export const edgeBytes = (size: number): number => HASH_BYTES * bitCount(size);
 
 /** Number of set bits of a safe integer. */

@@ -31,13 +31,13 @@ export type Vkey = {
   readonly publicKey: Uint8Array;
 };
 export type NoteSigner = { readonly name: string; readonly type: 1; readonly seed: Uint8Array };
-/** `signature` is what follows the key id. */
+/** One parsed signature line of a note. `signature` holds the bytes after the key ID. */
 export type NoteSignature = {
   readonly name: string;
   readonly keyId: Uint8Array;
   readonly signature: Uint8Array;
 };
-/** `body` is the signed text with its last LF, without the empty line. */
+/** A parsed signed note. `body` is the signed text, with its last LF but without the empty line. */
 export type SignedNote = { readonly body: string; readonly signatures: readonly NoteSignature[] };
 
 /**
@@ -150,7 +150,7 @@ export function parseNote(text: string): SignedNote {
   return { body: text.slice(0, gap + 1), signatures: lines.map(parseSignatureLine) };
 }
 
-/** A signature line without its LF; throws LOG_ENCODING. */
+/** Parses a note's signature line, given without its LF. Throws LOG_ENCODING. */
 export function parseSignatureLine(line: string): NoteSignature {
   const fields = line.startsWith(DASH) ? line.slice(DASH.length).split(" ") : [];
   const [name = "", base64 = ""] = fields;

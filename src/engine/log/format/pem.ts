@@ -24,7 +24,7 @@ const DER_SEQUENCE = 0x30;
 type Block = { readonly label: string; readonly line: number; readonly base64: string[] };
 
 /**
- * Yields the certificates in order. `onSkip` is called for every other block, and of anything that
+ * Yields the certificates in order. `onSkip` is called for every other block, and for anything that
  * resembles a certificate but is not read as one. `allows` judges the DER of the trust settings that
  * follow a certificate. Throws LOG_ENCODING with the line number.
  */

@@ -41,7 +41,7 @@ export type PolicyMember =
       readonly threshold: number;
       readonly members: readonly PolicyMember[];
     };
-/** If `quorum` is null, no cosignature is required. */
+/** A parsed trust policy. If `quorum` is null, no cosignature is required. */
 export type TrustPolicy = {
   readonly logs: readonly PolicyLog[];
   readonly witnesses: readonly Vkey[];
@@ -300,7 +300,7 @@ function witnessed(member: PolicyMember, keys: Pick<ReadonlySet<Vkey>, "has">): 
   return member.members.filter((each) => witnessed(each, keys)).length >= member.threshold;
 }
 
-/** Describes what an unsatisfied member lacks. */
+/** Describes the cosignatures that a witness or group of the policy lacks. */
 function shortfall(member: PolicyMember, times: ReadonlyMap<Vkey, number>): string {
   if (member.kind === "witness") return `no cosignature of ${member.name}`;
   const missing = member.members.filter((each) => !witnessed(each, times));

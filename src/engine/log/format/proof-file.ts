@@ -12,7 +12,7 @@ import { type LogKey, verifyCheckpoint } from "./log-key.ts";
 import { NOTE_BYTES_MAX } from "./note.ts";
 import { checkInclusion, PATH_COUNT_MAX } from "./proof.ts";
 
-/** `checkpoint` is the note's text, verbatim; `path` leads from the leaf to its root. */
+/** A parsed `.tlog-proof`. `checkpoint` is the note's text, verbatim, and `path` leads from the leaf to the root. */
 export type LogProof = {
   readonly index: number;
   readonly path: Uint8Array;
@@ -37,7 +37,7 @@ export function encodeProof({ index, path, checkpoint, extra }: LogProof): strin
   return `${text}\n${checkpoint}`;
 }
 
-/** The inverse of `encodeProof`, nothing verified yet; throws LOG_ENCODING. */
+/** Parses a `.tlog-proof` file without verifying it. Throws LOG_ENCODING. */
 export function parseProof(text: string): LogProof {
   if (text.length > PROOF_TEXT_MAX)
     throw malformed(`${text.length} characters, at most ${PROOF_TEXT_MAX}`);

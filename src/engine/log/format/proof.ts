@@ -69,7 +69,7 @@ export function checkConsistency(proof: ConsistencyProof): void {
 const titleOf = ({ oldSize, newSize }: ConsistencyProof): string =>
   `consistency of size ${oldSize} with ${newSize}`;
 
-/** The two roots that the path leads to. Throws LOG_PROOF if it does not fit the sizes. */
+/** Computes the old and new roots from a consistency proof. Throws LOG_PROOF if its length is wrong. */
 export function rootsFromProof(proof: ConsistencyProof): [oldNode: Hash, newNode: Hash] {
   const { oldSize, oldRoot, newSize, newRoot, path } = proof;
   const what = titleOf(proof);

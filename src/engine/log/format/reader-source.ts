@@ -8,10 +8,7 @@ import type { LogReader } from "./reader.ts";
 import { parseTilePath } from "./tile.ts";
 import type { LogSource } from "./verify.ts";
 
-/**
- * `checkpoint` is the note to serve. Reads return null for paths that are not the log's or lie
- * beyond what is stored.
- */
+/** Exposes a local log and its `checkpoint` by tlog-tiles path. Unknown or unstored paths read as null. */
 export function readerSource(reader: LogReader, checkpoint: Uint8Array): LogSource {
   return { read: async (path) => (path === "checkpoint" ? checkpoint : pieceAt(reader, path)) };
 }

@@ -24,7 +24,7 @@ import { TILE_LEVELS, TILE_WIDTH } from "./tile.ts";
 
 /** Tiles cached per reader, 8 KiB each: enough for both ends of a proof on every possible level. */
 const TILES_KEPT_MAX = 16;
-/** Tile number and level in one safe integer: a tile number stays below 2^45. */
+/** The multiplier that packs a tile's level and number into one cache key. Tile numbers stay below 2^45. */
 const LEVEL_STRIDE = 2 ** 45;
 
 export class LogReader {
@@ -73,7 +73,7 @@ export class LogReader {
     return value.subarray(from * HASH_BYTES, to * HASH_BYTES);
   }
 
-  /** Leaf hashes `[from, to)`, 32 bytes each. Throws LOG_RANGE beyond the order. */
+  /** Reads leaf hashes `[from, to)`, 32 bytes each. Throws LOG_RANGE if they are not all stored. */
   orderHashes(from: number, to: number): Uint8Array {
     const hashes = new Uint8Array(Math.max(0, to - from) * HASH_BYTES);
     for (let at = from; at < to; ) {
@@ -89,8 +89,8 @@ export class LogReader {
   }
 
   /**
-   * Returns leaf hashes `[from, to)` for an index rebuild, and hashes the entries if the order is
-   * damaged. Lookups are still confirmed against the order alone.
+   * Reads leaf hashes `[from, to)` for an index rebuild. If their tiles are damaged, it hashes the
+   * entries instead. Lookups still confirm their hits against the tiles alone.
    */
   indexHashes(from: number, to: number): Uint8Array {
     return (
@@ -99,7 +99,7 @@ export class LogReader {
     );
   }
 
-  /** The leaf hash at an index, or null beyond the order. */
+  /** The leaf hash at an index, or null beyond the end of the log. */
   hashAt(index: number): Hash | null {
     const n = Math.floor(index / TILE_WIDTH);
     const at = (index - n * TILE_WIDTH) * HASH_BYTES;
@@ -133,7 +133,7 @@ export class LogReader {
     return { bundle: used === bundle.length ? bundle : bundle.subarray(0, used), to: end };
   }
 
-  /** Returns the leaf hashes of what `entries` would return, without assembling a bundle. */
+  /** Hashes the stored entries from `from` on, stopping at `to` or `bytesMax`, without assembling a bundle. */
   entryHashes(from: number, to: number, bytesMax: number): { hashes: Uint8Array; to: number } {
     const hashes = new Uint8Array(Math.max(0, to - from) * HASH_BYTES);
     let used = 0;
@@ -328,7 +328,7 @@ function grown(
 
 const withOffsets = (found: Uint8Array) => ({ found, offsets: bundleOffsets(found) });
 
-/** The largest level of a complete subtree that `count` leaves begin with. */
+/** The height of the largest complete subtree that fits in `count` leaves: ⌊log2(count)⌋. */
 function levelBelow(count: number): number {
   let level = 0;
   while (2 ** (level + 1) <= count) level++;

@@ -13,7 +13,7 @@ const TILE_LEVEL_MAX = 63;
 
 /** A tile of hashes, or the bundle of the entries below a tile of level 0. */
 export type TileLevel = number | "entries";
-/** Width 256 is a full tile. */
+/** Identifies a tile by level, number and width. A full tile has width 256. */
 export type TileAddress = { readonly level: TileLevel; readonly n: number; readonly width: number };
 /**
  * One level of a tree: full tiles `[0, fullCount)`, followed by a partial one unless `width` is 0.

@@ -75,7 +75,7 @@ type Upper = { n: number; count: number; readonly derived: Uint8Array };
 type Walk = {
   readonly source: LogSource;
   readonly head: Checkpoint;
-  /** Older heads that the fold has not reached yet, smallest first. */
+  /** The older checkpoints whose sizes the verification has not reached yet, smallest first. */
   readonly older: Checkpoint[];
   /** The tile being filled at each level above 0. */
   readonly uppers: (Upper | undefined)[];
@@ -86,9 +86,7 @@ type Walk = {
   bytes: number;
 };
 
-/**
- * Throws an error with exit status 7 at the first mismatch, or NOT_FOUND if there is no checkpoint.
- */
+/** Verifies a whole log. Throws at the first mismatch (exit status 7), or NOT_FOUND without a checkpoint. */
 export async function verifyLog(source: LogSource, options: VerifyOptions): Promise<VerifyReport> {
   const note = options.checkpoint ?? (await source.read("checkpoint"));
   if (note === null)
@@ -143,7 +141,7 @@ export function checkCosigners(
   return cosigned;
 }
 
-/** An older head may be signed by another of the policy's keys for the same origin. */
+/** Verifies an older checkpoint, which may be signed by another of the policy's keys for the same origin. */
 export function verifyOlder(
   note: Uint8Array,
   { vkey, policy }: Pick<VerifyOptions, "vkey" | "policy">,
@@ -154,10 +152,7 @@ export function verifyOlder(
   return verifyCheckpoint(note, { ...(listed ?? vkey), origin: vkey.origin ?? vkey.name });
 }
 
-/**
- * Checks that two checkpoints agree, as far as is possible without the tree. `foldEdge` gives the roots
- * for the rest.
- */
+/** Checks two checkpoints for a rollback or fork that shows without reading the tree. */
 function compareHeads(old: Checkpoint, head: Checkpoint): void {
   if (old.size > head.size)
     throw new EngineError(
@@ -249,7 +244,7 @@ function checkOlder(old: Checkpoint, edge: MerkleEdge): void {
 
 // ------------------------------------------------------------------ upper tiles
 
-/** Keeps what the fold completed on the levels that tiles store: 8, 16, 24… Level 0 was compared already. */
+/** Collects the computed nodes of the tree levels that upper tiles store (8, 16, 24…), to compare them later. */
 function takeNodes(walk: Walk, level: number, nodes: Uint8Array): void {
   if (level === 0 || level % TILE_LEVELS !== 0 || nodes.length === 0) return;
   const slot = level / TILE_LEVELS;
@@ -292,7 +287,7 @@ async function checkUpper(walk: Walk, level: number, upper: Upper): Promise<Uint
   return stored;
 }
 
-/** The bits of the size that a tile level spans are the width of its partial tile, so its nodes are that tile's own edge. */
+/** Computes the tree's right edge from the stored partial tiles, by joining each tile's own edge. */
 function rightEdgeOf({ head, rightEdge }: Walk): MerkleEdge {
   const parts = [...rightEdge]
     .reverse()

@@ -19,7 +19,7 @@ export function addCheckpointBody(oldSize: number, proof: Uint8Array, note: stri
 }
 
 export type WitnessAnswer = {
-  /** The two sizes of the request. */
+  /** The old tree size that the request named. `size` is the size of the checkpoint that it submitted. */
   readonly oldSize: number;
   readonly size: number;
   /** The HTTP status, or 0 without a response. `body` then holds the reason. For a redirect it holds the target. */
@@ -33,7 +33,7 @@ export type WitnessVerdict =
   | { readonly kind: "elsewhere"; readonly size: number }
   | { readonly kind: "failed"; readonly why: string };
 
-/** The size in the body of a 409. */
+/** Parses the witness's latest tree size from the body of a 409 response. */
 export const parseConflictSize = (text: string): number | null =>
   /^\d{1,15}\n?$/.test(text) ? Number(text) : null;
 

@@ -12,18 +12,18 @@ import type { Vkey } from "../format/note.ts";
 import type { PolicyMember } from "../format/policy.ts";
 
 export type MergeConfig = {
-  /** First 8 bytes of SHA-256(origin). */
+  /** The log's ID: the first 8 bytes of SHA-256(origin). */
   readonly log: LogId;
   readonly origin: string;
-  /** Name of the log in commands: `main`, later `objects`. */
+  /** The log's name in commands, such as `main`. */
   readonly logName: string;
   /** Folder of the hand-over files, relative to the node's folder: `merge`, or `merge/<log name>`. */
   readonly folder: string;
   readonly self: NodeId;
   readonly epoch: number;
   /**
-   * A unique name for this run of the node's daemon, or null if none is running. The signer's gate
-   * stays open for one run, and a storage role names its disk after the run that first wrote to it.
+   * The boot ID of the node's daemon, or null if none is running. The signer's rollback check is valid
+   * for one boot, and a storage role's disk ID comes from the boot that first wrote to the disk.
    */
   readonly boot: string | null;
   readonly primary: NodeId;
@@ -48,19 +48,19 @@ export type MergeConfig = {
   readonly largeCount?: number;
   /** Whether a secondary promotes itself when the primary is down. */
   readonly failover?: "off" | "auto";
-  /** The parsed `[merge] witnessPolicy`. It is set only for a run of dist. */
+  /** The parsed `[merge] witnessPolicy`. It is set only for the `dist` step. */
   readonly witnessPolicy?: WitnessPolicy;
-  /** Ed25519 public keys, 32 bytes: the log's, and by node the cosigner's and the receipt signer's. */
+  /** The log's Ed25519 public key, 32 bytes. The next two fields hold each node's public keys. */
   readonly logPublicKey: Uint8Array;
   readonly cosignerKeys: Readonly<Record<string, Uint8Array>>;
   readonly receiptKeys: Readonly<Record<string, Uint8Array>>;
-  /** Ed25519 seeds, 32 bytes, of this node only; the log's is null except on the primary. */
+  /** The seed of the log's Ed25519 signing key, 32 bytes. It is null except on the primary. */
   readonly logSeed: Uint8Array | null;
   readonly cosignerSeed: Uint8Array;
   readonly receiptSeed: Uint8Array;
 };
 
-/** The entry count from which the work per entry costs more than messages and commits. */
+/** A batch of this many entries is large: its per-entry work costs more than its messages and commits. */
 export const LARGE_COUNT = 64;
 
 export const isLargeBatch = ({ largeCount = LARGE_COUNT }: MergeConfig, count: number): boolean =>
@@ -84,7 +84,7 @@ export type WitnessPolicy = {
   readonly problem: string | null;
 };
 
-/** A signed tree head, as the register and local rows store it. `note` is the checkpoint. */
+/** A signed tree head, as it is stored. `note` is the signed checkpoint. */
 export type TreeHead = {
   readonly epoch: number;
   readonly size: number;
@@ -93,7 +93,7 @@ export type TreeHead = {
   readonly timeMs: number;
 };
 
-/** The line of JSON that a step prints. Counts are in entries. */
+/** The outcome of one merge step, which is printed as a line of JSON. Counts are in entries. */
 export type StepResult = {
   readonly step: "fetch" | "queue" | "backup" | "dist" | "init" | "promote";
   readonly log: string;
@@ -109,7 +109,7 @@ export type StepResult = {
   readonly error?: { readonly code: string; readonly detail: string };
 };
 
-/** A request to the storage role from its own node's HTTP server, not from the wire. */
+/** A request to add entries to the log, from a node's HTTP server to its own storage role. */
 export type AddRequest = {
   readonly kind: "add";
   /** C2SP bundle of the entries as submitted. */
@@ -118,7 +118,7 @@ export type AddRequest = {
   readonly receipts?: ReceiptFormat;
   /** The entries' leaf hashes, if the server has computed them. */
   readonly hashes?: Uint8Array;
-  /** Whether the server prints the receipts itself if that takes long. */
+  /** Whether the HTTP server can format the receipts itself, which spares the core that work for a large add. */
   readonly canPrint?: boolean;
 };
 /**
@@ -126,7 +126,7 @@ export type AddRequest = {
  * entry's path can be derived.
  */
 export type ReceiptFormat = "entry" | "batch";
-/** One receipt batch signs up to 256 entries; `lines` is the receipts in the form asked for, each with LF, in the order submitted. */
+/** The reply to an add. `lines` has the receipts in the requested format and in submission order, each with LF. */
 export type AddAnswer = {
   readonly kind: "added";
   readonly lines: Uint8Array;

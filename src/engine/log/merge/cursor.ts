@@ -11,10 +11,7 @@ import { logKeys } from "../../store/keys.ts";
 import { hashes, list, struct, text, u53 } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
 
-/**
- * Limit on held entries: those that a storage node listed but no node can serve. Every run requests
- * them again.
- */
+/** The limit on held entries, which a storage node listed but no node can serve. Every fetch asks for them again. */
 export const HELD_COUNT_MAX = 1_024;
 const STORAGE_COUNT_MAX = 64;
 
@@ -23,13 +20,13 @@ export type QueueCursor = {
   /** The ID of the storage node's disk that `seq` and `held` refer to. */
   readonly born: string;
   readonly generation: number;
-  /** The byte offset in that generation. Earlier lines are sequenced, duplicates, or held. */
+  /** The byte offset reached in the queue file. Earlier lines are sequenced, duplicates, or listed in `held`. */
   readonly offset: number;
   /** The sequence number after the last processed line. */
   readonly seq: number;
   readonly held: HeldEntries;
 };
-/** A watermark: every entry that this storage node's disk listed below `seq` is in the order. */
+/** A watermark: every entry that this storage node's disk listed below `seq` has been sequenced. */
 export type Watermark = { readonly storage: string; readonly born: string; readonly seq: number };
 
 export const NO_HELD: HeldEntries = { seqs: [], hashes: new Uint8Array(0) };
@@ -84,15 +81,13 @@ export const putWatermarks = (log: LogId, size: number, storages: readonly Water
   value: coveredRecord.encode({ storages }),
 });
 
-/** The watermarks for an order of `size`: those of the last batch that ends at or below it. */
+/** Reads the storage nodes' watermarks for a log of `size`, from the last batch that ends at or below it. */
 export function readWatermarks(snap: Snapshot, log: LogId, size: number): readonly Watermark[] {
   const found = watermarkRow(snap, log, size);
   return found === null ? [] : coveredRecord.decode(found.value).storages;
 }
 
-/**
- * Deletes the rows before the one that `signedSize` uses, which no signed size can need any more.
- */
+/** Deletes the watermark rows that precede the row for `signedSize`, since nothing can need them any more. */
 export function dropWatermarks(snap: Snapshot, log: LogId, signedSize: number): Op[] {
   const found = watermarkRow(snap, log, signedSize);
   return found === null || found.size === 0

@@ -13,16 +13,16 @@ import type { MergeConfig } from "./config.ts";
 /** The size limit of a hand-over file. The largest is `sth`, with an escaped note of up to 64 KiB. */
 const FILE_BYTES_MAX = 256 * 1_024;
 
-/** Why there is no value. `why` is a readable line. */
+/** Why a file gave no value. `why` is a message for the operator. */
 type Absent<Kind extends string> = { readonly kind: Kind; readonly why: string };
-/** The value, or why there is none: no such file, an incomplete line, or a line of another log. */
+/** The result of reading a merge file: its value, or that it is missing, torn, or from another log. */
 export type FileRead<T> =
   | { readonly kind: "ok"; readonly value: T }
   | Absent<"missing">
   | Absent<"torn">
   | Absent<"foreign">;
 
-/** Index and leaf hash of the last sequenced entry: each reader checks it against the order. */
+/** The index and leaf hash of the last sequenced entry, with which a reader can match a file to the log. */
 export type LastEntry = { readonly index: number; readonly hash: Hash };
 export type CurrentSize = {
   readonly epoch: number;
@@ -54,7 +54,7 @@ export type SignerLatch = {
   readonly timeMs: number;
 };
 
-/** Path of a hand-over file, relative to the node's folder. */
+/** The path of a file that the merge steps share, relative to the node's folder. */
 export const mergeFilePath = (config: Pick<MergeConfig, "folder">, name: string): string =>
   `${config.folder}/${name}`;
 
@@ -109,7 +109,7 @@ export function latchFile(config: MergeConfig, { code, detail, timeMs }: SignerL
   return replaceFile(config, "latch", { format: 1, code, detail, timeMs });
 }
 
-/** The file, written by the daemon, that lists members in other zones. One must verify a size before it is signed. */
+/** The daemon's file of members in other zones, one of which must verify a size before it is signed. */
 export const OTHER_ZONES_FILE = "elsewhere";
 
 export const otherZonesLine = (members: readonly string[]): string =>

@@ -1,5 +1,5 @@
 /**
- * `log.findHashes`: looks up entries by leaf hash. Any node answers it from its own index and heads.
+ * Serves `log.find`: looks up entries by leaf hash. Any node answers it from its own index and heads.
  * Read-only.
  */
 import type { Snapshot } from "../../base/effects.ts";
@@ -9,7 +9,7 @@ import { LogReader } from "../format/reader.ts";
 import type { MergeConfig } from "./config.ts";
 import { mergeRows, readEdge } from "./records.ts";
 
-/** The index of each hash or null, in request order, with the sizes to compare them with. */
+/** Looks up each leaf hash's log index, or null. Also returns the log's current and published sizes. */
 export function findEntries(
   snap: Snapshot,
   config: MergeConfig,

@@ -26,15 +26,12 @@ export const emptyTable = (countHint = 0): HashTable => {
 export const tableHashes = (table: HashTable): Uint8Array =>
   table.hashes.subarray(0, table.count * 32);
 
-/** Number of the hash at `from[at …]`, or -1. */
+/** Returns the insertion index of the hash at offset `at` of `from`, or -1 if it is not in the table. */
 export function tableFind(table: HashTable, from: Uint8Array, at: number): number {
   return (table.slots[slotOf(table, from, at)] as number) - 1;
 }
 
-/**
- * Adds the hash at `from[at …]` and returns its number, which equals the previous count if it is
- * new.
- */
+/** Adds the hash at offset `at` of `from` unless it is present, and returns its insertion index. */
 export function tableAdd(table: HashTable, from: Uint8Array, at: number): number {
   if (table.count * 2 >= table.slots.length) grow(table);
   const slot = slotOf(table, from, at);

@@ -9,13 +9,13 @@ import { isLargeBatch, type MergeConfig } from "./config.ts";
 
 export const PUT_BUNDLE_FORMAT: Op = { op: "put", key: LOG_FORMAT_KEY, value: Uint8Array.of(2) };
 
-/** Whether the log has format 2. If damage to a nearby row fails the read, the keys decide. */
+/** Whether the log database has format 2. If nearby damage fails the lookup, a keys-only scan decides. */
 export const hasBundleFormat = (snap: Snapshot): boolean =>
   unlessDamaged(() => snap.peek("log", LOG_FORMAT_KEY) !== undefined) ??
   [...snap.range("log", LOG_FORMAT_KEY, prefixEnd(LOG_FORMAT_KEY), { isKeysOnly: true })].length >
     0;
 
-/** Whether to upgrade to format 2. The local store goes first, as it locks older releases out. */
+/** Whether to upgrade the log to format 2. It waits for the cluster's format, which locks older releases out. */
 export const isFormatDue = (snap: Snapshot): boolean =>
   !hasBundleFormat(snap) &&
   (snap.get("replicated", replicatedKeys.serviceFormat("cluster"))?.[0] ?? 0) >= BUNDLES_FORMAT;

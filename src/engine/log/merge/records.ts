@@ -17,7 +17,7 @@ import type { TreeHead } from "./config.ts";
 const hash = fixed(32);
 const headFields = { epoch: u53, size: u53, root: hash, note: bytes(64 * 1_024), timeMs: u53 };
 
-/** Sizes of a copy. Invariant: verifiedSize ≤ storedSize ≤ orderSize. */
+/** How many entries a replica has ordered, stored and verified. Invariant: verifiedSize ≤ storedSize ≤ orderSize. */
 const copyRecord = record("copy sizes", {
   orderSize: u53,
   storedSize: u53,
@@ -32,7 +32,7 @@ export type CopySizes = Infer<{
 }>;
 
 const pairFields = { number: u32, k: u32, secondaries: list(text(32), 64) };
-/** A numbered pair of backupquorum and list of secondaries (docs/design/log.md). */
+/** A numbered quorum configuration: `backupquorum` and the list of secondaries (docs/design/log.md). */
 export type QuorumPair = Infer<typeof pairFields>;
 const fenceRecord = record("fence", {
   epoch: u53,
@@ -66,7 +66,7 @@ export type StagedHead = {
 };
 
 const gateRecord = record("gate", { boot: text(64), floor: u53 });
-/** A passed rollback check, valid for one daemon run. Nothing below `floor` is signed. */
+/** Records that the signer's rollback check passed in daemon boot `boot`. No size below `floor` is signed. */
 export type SignerGate = { readonly boot: string; readonly floor: number };
 
 const NO_COPY: CopySizes = {
@@ -76,7 +76,7 @@ const NO_COPY: CopySizes = {
   verifiedRoot: EMPTY_ROOT,
 };
 
-/** Named accessors for these rows, so that no other file spells a key or a codec. */
+/** Reads and writes the merge's bookkeeping rows, so that no other file needs their keys or codecs. */
 export const mergeRows = {
   copy: (snap: Snapshot, log: LogId): CopySizes => {
     const raw = snap.get("log", logKeys.copy(log));
@@ -125,7 +125,7 @@ export const mergeRows = {
 const decodeHead = (raw: Uint8Array | undefined): TreeHead | null =>
   raw === undefined ? null : headRecord.decode(raw);
 
-/** The tree's right edge: on the primary the whole order, on a copy what was re-read and folded. */
+/** Reads the Merkle tree's right edge. It covers all entries on the primary, and the rehashed ones on a replica. */
 export function readEdge(snap: Snapshot, log: LogId): MerkleEdge {
   const raw = snap.get("log", logKeys.edge(log));
   return raw === undefined ? EMPTY_EDGE : decodeEdge(raw);
@@ -134,10 +134,7 @@ export function readEdge(snap: Snapshot, log: LogId): MerkleEdge {
 export const putEdge = (log: LogId, edge: MerkleEdge) =>
   ({ op: "put", key: logKeys.edge(log), value: encodeEdge(edge) }) as const;
 
-/**
- * Drops a copy's order and entries beyond what it has verified. Empty if there are none, as on a
- * primary's own log.
- */
+/** Returns the writes that truncate a replica's log to what it has verified. There are none on the primary. */
 export function unverifiedCutOps(snap: Snapshot, log: LogId): Op[] {
   const sizes = mergeRows.copy(snap, log);
   const { size } = readEdge(snap, log);

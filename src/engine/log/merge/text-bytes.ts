@@ -23,7 +23,7 @@ export function putHashHex(to: DataView, at: number, from: Uint8Array, fromAt: n
   return at + 64;
 }
 
-/** Reads `2·length` hex digits; false where one is not a lower-case digit. */
+/** Decodes `length` bytes of hex into `to`. Returns false unless all digits are lower-case hex. */
 export function readHex(
   from: Uint8Array,
   at: number,
@@ -41,7 +41,7 @@ export function readHex(
   return seen < 16;
 }
 
-/** The number in eight lower-case hex digits, or -1. */
+/** Parses eight lower-case hex digits. Returns -1 if they are invalid. */
 export function readHexU32(from: Uint8Array, at: number): number {
   let value = 0;
   for (let i = 0; i < 8; i++) {
@@ -64,7 +64,7 @@ export function putDigits(to: Uint8Array, end: number, value: number): number {
   return at;
 }
 
-/** `putTextBytes` and `putNumber` return the offset after what they wrote. */
+/** Copies `bytes` to offset `at`, and returns the offset after them. */
 export function putTextBytes(to: Uint8Array, at: number, bytes: Uint8Array): number {
   to.set(bytes, at);
   return at + bytes.length;
@@ -82,7 +82,7 @@ function digitCount(value: number): number {
   return count;
 }
 
-/** End of the run of digits at `at`, at most 16 of them. */
+/** Returns the offset after the decimal digits that start at `at`, reading at most 16. */
 export function digitsEnd(from: Uint8Array, at: number): number {
   let end = at;
   while (end < at + 16 && (from[end] as number) >= DIGIT_0 && (from[end] as number) <= DIGIT_9)
@@ -90,7 +90,7 @@ export function digitsEnd(from: Uint8Array, at: number): number {
   return end;
 }
 
-/** The count in the digits `[at, end)`, or -1 where there is none, a leading zero, or more than 2^53 − 1. */
+/** Parses the decimal digits `[at, end)`. Returns -1 if empty, with a leading zero, or above 2^53 − 1. */
 export function readDigits(from: Uint8Array, at: number, end: number): number {
   if (end === at || (from[at] === DIGIT_0 && end - at > 1)) return -1;
   let value = 0;

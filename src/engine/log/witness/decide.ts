@@ -82,7 +82,7 @@ function verified(body: Uint8Array, logs: readonly LogKey[]): CheckpointOffer | 
   return { oldSize: Number(old), path: joinBytes(hashes), checkpoint, note };
 }
 
-/** Why an offer is refused, or null to store and cosign it. A new log's `known` is empty. */
+/** Returns why a checkpoint is refused, or null to cosign it. `known` is the last cosigned tree, or an empty one. */
 export function checkOffer(offer: CheckpointOffer, known: WitnessedTree): OfferRefusal | null {
   const { oldSize, checkpoint } = offer;
   const isTwin = checkpoint.size === known.size && !equalBytes(checkpoint.root, known.root);
@@ -99,7 +99,7 @@ export function checkOffer(offer: CheckpointOffer, known: WitnessedTree): OfferR
   return conflict === null ? null : { ...INCONSISTENT, conflict };
 }
 
-/** A path that leads to the new root shows what the new tree held at the old size. */
+/** Checks a consistency proof. If it leads to the new root but not the known one, it proves a fork. */
 function conflictOf(
   { checkpoint, path }: CheckpointOffer,
   known: WitnessedTree,

@@ -36,9 +36,9 @@ import {
 export type BackupState = {
   readonly config: MergeConfig;
   readonly secondary: NodeId;
-  /** A `currentsize` that was ahead of the rows at the start. It is kept for comparison with a newer snapshot. */
+  /** A `currentsize` file that was ahead of the database at the start, kept to recheck against a newer snapshot. */
   ahead: CurrentSize | null;
-  /** Root of `sender.size`, from our own tiles. */
+  /** The tree's root at `sender.size`, computed from the primary's own tiles. */
   root: Uint8Array | null;
   /** The transfer to the secondary, or null until `currentsize` has been checked. */
   sender: CopySender | null;
@@ -46,9 +46,9 @@ export type BackupState = {
   position: number;
   lastRequestId: number;
   lastTicket: number;
-  /** The write in flight and whether it is the run's last. */
+  /** The position file's write in flight, and whether the step ends after it. */
   recording: { readonly ticket: number; readonly last: boolean } | null;
-  /** Whether this run moved the position, up or down. */
+  /** Whether this step changed the secondary's recorded position, up or down. */
   changed: boolean;
   notes: string[];
 };
@@ -147,10 +147,7 @@ function begin(state: BackupState, current: CurrentSize, snap: Snapshot): Backup
   return requestPosition(state.sender, context(state, snap));
 }
 
-/**
- * The position according to the file, or 0 if it is unreadable, is beyond the order, or has a root
- * that is not ours.
- */
+/** The secondary's recorded position, or 0 if its file is unreadable or does not match the local tree. */
 function knownPosition(state: BackupState, reader: LogReader, snap: Snapshot): number {
   const found = readPosition(snap, state.config, state.secondary);
   if (found.kind !== "ok") {
@@ -231,7 +228,7 @@ function copying(
   return effects;
 }
 
-/** Ends a refused run. A damaged copy's position drops to 0 until it has verified again. */
+/** Ends the step after a failed transfer. If the secondary's copy is damaged, its position is reset to 0. */
 function onRefused(
   state: BackupState,
   { peer, failure }: CopySender,

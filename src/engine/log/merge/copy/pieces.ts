@@ -20,7 +20,7 @@ import { TILE_WIDTH } from "../../format/tile.ts";
 import type { MergeConfig, TreeHead } from "../config.ts";
 import { type CopySizes, headRecord, mergeRows } from "../records.ts";
 
-/** The values of `what` in a request. */
+/** The kinds of data that a `copy.read` request can ask for, as values of its field `what`. */
 export const PIECE = {
   /** Leaf hashes `[from, to)`. */
   order: 0,
@@ -59,7 +59,7 @@ export function decodeSummary(raw: Uint8Array): CopySummary {
   return { size, root, published: published.length === 0 ? null : headRecord.decode(published) };
 }
 
-/** Throws LOG_RANGE or STORE_CORRUPT if this copy lacks the piece. */
+/** Answers a `copy.read` request from the local log. Fails with LOG_RANGE or STORE_CORRUPT if it lacks the data. */
 export function readCopyPiece(
   { log, self }: MergeConfig,
   sizes: CopySizes,

@@ -174,14 +174,14 @@ function onFull(state: ReceiverState, ticket: number, snap: Snapshot): ReceiverE
   ];
 }
 
-/** Refuses every request of the current group. Without a reply, the sender would wait until its link times out. */
+/** Refuses all requests being processed. Without a reply, the sender would wait until its link times out. */
 function refuseTaken(state: ReceiverState, no: AnswerOf<"refused">): ReceiverEffect[] {
   if (state.proving !== null) setReceiverPhase(state, "following");
   state.proving = null;
   return state.taken.map((id) => replyToSender(id, no));
 }
 
-/** Takes requests in order while nothing is being written. */
+/** Processes the queued replication requests in order, until one of them starts a commit. */
 export function pumpReceiver(state: ReceiverState, snap: Snapshot): ReceiverEffect[] {
   const effects: ReceiverEffect[] = [];
   while (state.writing === null) {
@@ -215,10 +215,7 @@ export function pumpReceiver(state: ReceiverState, snap: Snapshot): ReceiverEffe
   return effects;
 }
 
-/**
- * Repairs what can be rebuilt, so that the next run continues the copy. Otherwise only another copy
- * of the directory helps.
- */
+/** After a corrupt read, rebuilds the tree's right edge if possible, so that the sender's next attempt succeeds. */
 function repairCopy(
   state: ReceiverState,
   { message }: EngineError,
@@ -340,7 +337,7 @@ function onOrder(
   const cut = differs === null ? [] : cutOps(state, snap, at, sizes);
   const next: CopySizes = { ...sizes, orderSize: end, storedSize: Math.min(sizes.storedSize, at) };
   const fresh = hashes.subarray((at - first.start) * 32);
-  // orderOps keeps the tile's prefix below `at` and rewrites the rest, so it need not see the cut.
+  // `orderOps` rewrites its tile from `at` on, so it need not see the truncation in the same batch.
   const batch = [
     ...cut,
     ...orderOps(snap, config.log, at, fresh),

@@ -43,10 +43,10 @@ type InFlight = { readonly what: "where" | "order" | "entries" | "last"; readonl
 
 export type CopySender = {
   readonly peer: NodeId;
-  /** Size this run brings the peer to. */
+  /** The log size that this transfer brings the peer to. */
   readonly size: number;
   phase: SenderPhase;
-  /** The end indexes sent and acknowledged. Invariant: acked ≤ sent ≤ size; entries ≤ order. */
+  /** Progress, as end indexes of leaf hashes (order) and entries. Invariant: acked ≤ sent ≤ size; entries ≤ order. */
   orderSent: number;
   orderAcked: number;
   entriesSent: number;
@@ -70,7 +70,7 @@ export type SendContext = {
   readonly config: MergeConfig;
   /** Allocates the process's next request ID. */
   nextRequestId(): number;
-  /** The message that ends a copy: a verify or a publish. */
+  /** Builds the request that ends the transfer: `backup.verify` or `dist.publish`. */
   last(sender: CopySender): WireRequest;
   /** Checks the peer's position before anything is sent. A failure ends the copy. */
   inspect(sender: CopySender, at: AnswerOf<"copy.at">): CopyFailure | null;
@@ -185,8 +185,7 @@ function onAt(
     enter(sender, "done");
     return [{ kind: "disarm", timer: senderTimer(sender) }];
   }
-  // The peer's order beyond its verified size may differ from ours, so it is resent for the peer to
-  // compare.
+  // The peer's unverified leaf hashes may differ from ours, so they are resent for the peer to compare.
   sender.orderSent = Math.min(at.verifiedSize, sender.size);
   sender.orderAcked = sender.orderSent;
   sender.entriesSent = Math.min(at.storedSize, sender.entriesWanted, sender.size);
@@ -200,10 +199,7 @@ function progress(sender: CopySender, ctx: SendContext, snap: Snapshot): SendEff
   return [watch(sender), ...pump(sender, ctx, snap)];
 }
 
-/**
- * Fills the window: the order first, then its entries, and the final message once all is
- * acknowledged.
- */
+/** Fills the window: leaf hashes, then their entries, and the final message once all is acknowledged. */
 function pump(sender: CopySender, ctx: SendContext, snap: Snapshot): SendEffect[] {
   const effects: SendEffect[] = [];
   const reader = new LogReader(snap, ctx.config.log);

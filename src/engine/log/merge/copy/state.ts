@@ -17,7 +17,7 @@ export type QueuedCopyRequest = {
   readonly body: WireRequest;
   readonly timeMs: number;
 };
-/** A range being proven for a verify or a publish. Invariant: the edge on disk is at most `size`, or the range is proven. */
+/** A verify or publish request that waits while the local tree is recomputed up to `size`, to compare roots. */
 export type PendingProof = {
   readonly id: number;
   readonly size: number;
@@ -52,16 +52,14 @@ export type ReceiverState = {
   waiting: QueuedCopyRequest[];
   /** Ticket of the commit in flight, or null. */
   writing: number | null;
-  /** Checked entries that fill a long bundle, while its earlier entries are read step by step. */
+  /** Entries that complete a large bundle, and wait while its earlier entries are read in steps. */
   storing: PendingEntries | null;
-  /**
-   * The requests of the current group, which wait for that commit or for a verification to finish.
-   */
+  /** The IDs of the requests being processed, which wait for a commit or a verification to finish. */
   taken: number[];
   lastTicket: number;
-  /** The range being re-read and folded, chunk by chunk, for a verify or a publish. */
+  /** The verification in progress, which rereads and hashes the stored entries chunk by chunk. */
   proving: PendingProof | null;
-  /** Both values of the first entry that differs below the verified size. Once set, nothing more is copied. */
+  /** The first verified leaf hash that the primary contradicted, with both values. Once set, replication stops. */
   fork: Fork | null;
 };
 
@@ -85,7 +83,7 @@ export const initialReceiver = (config: MergeConfig): ReceiverState => ({
   fork: null,
 });
 
-/** This copy's sizes. On the primary all three are the size of the queue handler's tree. */
+/** How many entries this node has ordered, stored and verified. On the primary, each is the tree's size. */
 export function readCopySizes(state: ReceiverState, snap: Snapshot): CopySizes {
   if (state.config.self !== state.config.primary) return mergeRows.copy(snap, state.config.log);
   const edge = readEdge(snap, state.config.log);
@@ -103,7 +101,7 @@ export const replyToSender = (id: number, body: Answer): ReceiverEffect => ({
   body,
 });
 
-/** The write that the current requests wait for. Their replies are listed after it. */
+/** Starts the receiver's commit. Replies that depend on it must follow it in the list of effects. */
 export function commitCopy(state: ReceiverState, batch: readonly Op[]): ReceiverEffect {
   const ticket = ++state.lastTicket;
   state.writing = ticket;

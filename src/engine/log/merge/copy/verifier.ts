@@ -31,9 +31,7 @@ import {
   setReceiverPhase,
 } from "./state.ts";
 
-/**
- * Entries folded per commit: enough to amortise the fsync, few enough to serve others in between.
- */
+/** The entries verified per commit: enough to amortise the fsync, few enough to serve other requests in between. */
 const PROVE_COUNT_MAX = 8_192;
 const PROVE_BYTES_MAX = 4 * 1_024 * 1_024;
 
@@ -240,7 +238,7 @@ export function verifyNextChunk(
   return [commitCopy(state, [...tiles.ops, ...index, putEdge(log, tiles.edge)])];
 }
 
-/** Drops the unverified part, which the next run copies again. */
+/** Refuses the request and drops the log's unverified end, which the primary then sends again. */
 const copyAgain = (
   state: ReceiverState,
   proving: PendingProof,

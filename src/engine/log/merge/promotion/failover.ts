@@ -91,7 +91,7 @@ export class LogFailover {
     return true;
   }
 
-  /** Whether this node could sign, and the secondaries before it have had their turns since `dueMs`. */
+  /** Whether this node may take over now: it could sign, and the secondaries before it have had their chance. */
   private isNextInLine(
     { self, secondaries, backupquorum }: Roles,
     { monotonicMs, hasQuorum, isDown }: FailoverSample,

@@ -17,7 +17,7 @@ import { LogReader } from "../../format/reader.ts";
 import type { MergeConfig } from "../config.ts";
 import { type EpochFence, mergeRows, putEdge, readEdge } from "../records.ts";
 
-/** The terms that a node has missed. */
+/** The first and last of the primaries' terms that began after this node's epoch. */
 export type MissedTerms = { readonly first: LogTerm; readonly last: LogTerm };
 
 export type FollowPlan = {
@@ -27,14 +27,14 @@ export type FollowPlan = {
   readonly droppedCount: number;
 };
 
-/** Matches the hand-over files that depend on the entry order. The signed head and the latch do not. */
+/** Matches the merge files that depend on the order of entries, which `sth` and `latch` do not. */
 export const ORDER_FILE = /^(?:currentsize|logorder|position\..+|queue\..+)$/;
 
 /** The epoch and the primary that this node's log follows. */
 export const currentFence = (snap: Snapshot, { log, epoch, primary }: MergeConfig): EpochFence =>
   mergeRows.fence(snap, log) ?? { epoch, primary, pairs: [] };
 
-/** The terms after `epoch` in the register, or null if there are none. */
+/** Reads the first and last primary terms after `epoch` from the replicated store, or null if there are none. */
 export function termsAfter(snap: Snapshot, log: LogId, epoch: number): MissedTerms | null {
   const row = replicatedKeys.register(log);
   const [from, to] = [termKey(row, epoch + 1), termKey(row, Number.MAX_SAFE_INTEGER)];
@@ -46,7 +46,7 @@ export function termsAfter(snap: Snapshot, log: LogId, epoch: number): MissedTer
   return first === undefined || last === undefined ? null : { first, last };
 }
 
-/** The changes for following the `missed` terms. Throws if the log's end is unreadable. */
+/** Plans the truncation and resets with which this node follows a new primary. Throws if the log's end is damaged. */
 export function planFollow(snap: Snapshot, config: MergeConfig, missed: MissedTerms): FollowPlan {
   const { log, self } = config;
   const copy = mergeRows.copy(snap, log);
@@ -89,7 +89,7 @@ function keptSize(snap: Snapshot, log: LogId, heldSize: number, { size, root }: 
   return isSame ? Math.max(size, provenSize) : provenSize;
 }
 
-/** Deletes the queue cursors, so that a primary lists all that the storage nodes still have. */
+/** Deletes the queue cursors and watermarks, so that a primary refetches every entry on the storage nodes. */
 const forgetOps = (log: LogId): Op[] => [
   { op: "delRange", key: logKeys.cursor(log, ""), end: logKeys.cursor(log, AFTER_ALL_NAMES) },
   {

@@ -24,7 +24,7 @@ import { otherCopies } from "../repair/findings.ts";
 
 /** The timeout of each request. */
 const ANSWER_MS = 3_000;
-/** Limit on attempts, since a running primary may sign again between the read and the request. */
+/** The limit on promotion attempts. An attempt fails if the old primary signs again after its head was read. */
 const READ_COUNT_MAX = 64;
 const UNKNOWN_COUNT_MAX = 3;
 
@@ -43,18 +43,18 @@ export type PromoteState = {
   /** The backupquorum of the new term. */
   readonly backupquorum: number;
   phase: PromotePhase;
-  /** The register's head as last read. */
+  /** The log's newest signed head, as last read from the replicated register. */
   head: Pick<TreeHead, "size" | "root">;
-  /** The copies that may still supply the head. The first is being used. */
+  /** The nodes that may still supply the signed entries that this node lacks. The first is in use. */
   sources: NodeId[];
   /** Entries below this index are in this node's copy. */
   pulledTo: number;
-  /** The entries from `pulledTo`, while their order is being stored. */
+  /** The fetched entries from `pulledTo` on, kept while their leaf hashes are stored first. */
   bundle: Uint8Array | null;
   pulledCount: number;
   /** The one request in flight. */
   inFlight: { readonly id: number; readonly to: NodeId };
-  /** How often the register has answered. `unknownCount` counts its failed requests. */
+  /** The number of promotion attempts so far, each of which starts from a reply of the head register. */
   readCount: number;
   unknownCount: number;
   /** A request to promote was sent, and no answer has ruled out that it succeeded. */
@@ -111,7 +111,7 @@ export function stepPromote(
   }
 }
 
-/** Why this node cannot become the primary, whatever its copy holds; or null. */
+/** Returns why the configuration forbids promoting this node to primary, or null. */
 export function whyNotPromotable(
   { self, primary, secondaries }: Pick<MergeConfig, "self" | "primary" | "secondaries">,
   backupquorum: number,
@@ -225,7 +225,7 @@ function requestSourceSize(state: PromoteState): PromoteEffect[] {
   return ask(state, source, { kind: "copy.where", ...logAndEpoch(config) });
 }
 
-/** Fetches entries, or verifies the copy. The local receiver checks them like the primary's. */
+/** Fetches the next missing entries from `source`, or, once all are stored, verifies the local copy. */
 function pull(state: PromoteState, source: NodeId): PromoteEffect[] {
   const { config, head, pulledTo: from } = state;
   if (from < head.size) {

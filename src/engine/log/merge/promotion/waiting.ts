@@ -9,7 +9,7 @@ import { readCounters } from "../storage/state.ts";
 
 const HASH_BYTES = 32;
 
-/** Whether entries await signing. The newest is looked up, as `settledSeq` may lag far behind. */
+/** Whether this node stores entries that await signing. It looks up the newest, since `settledSeq` may lag. */
 export function hasUnsignedEntries(
   snap: Snapshot,
   config: MergeConfig,

@@ -14,15 +14,15 @@ import { readEdge } from "../records.ts";
 
 export type SecondaryPosition = {
   readonly secondary: NodeId;
-  /** The size that counts: 0 if the file is missing, torn or foreign, or its root is not ours. */
+  /** The secondary's verified size, or 0 if its position file is missing, unreadable or does not match the tree. */
   readonly size: number;
   readonly timeMs: number | null;
-  /** Why an existing file is ignored. */
+  /** Why the secondary's position file exists but is ignored, or null. */
   readonly why: string | null;
 };
 
 export type SizeChoice = {
-  /** The size in `currentsize`, or 0 if the file is unreadable or does not match the order. */
+  /** The size in `currentsize`, or 0 if the file is unreadable or does not match the tree. */
   readonly currentSize: number;
   readonly currentWhy: string | null;
   readonly standings: readonly SecondaryPosition[];
@@ -45,7 +45,7 @@ export type SizeChoice = {
 
 const desc = (sizes: readonly number[]): number[] => [...sizes].sort((a, b) => b - a);
 
-/** Computes `desc([currentsize, …positions])[k]`. There is no result if k exceeds the number of positions. */
+/** The largest size that the primary and `k` secondaries all have, or null with fewer than `k` positions. */
 export function quorumSize(
   currentSize: number,
   positions: readonly number[],
@@ -87,7 +87,7 @@ export function chooseSize(
   };
 }
 
-/** Reads `currentsize`. A file that is ahead of the order, or has another root, counts as 0. */
+/** Reads the `currentsize` file. It counts as 0 if it is ahead of the tree or has another root. */
 function readCurrent(
   snap: Snapshot,
   config: MergeConfig,
@@ -139,7 +139,7 @@ function standing(
   return { secondary, size, timeMs, why: null };
 }
 
-/** The formula with its numbers, as one readable line. */
+/** Formats the computation of the signable size, with its numbers, as one line for operators. */
 export function quorumFormula(choice: SizeChoice): string {
   const sizes = desc([choice.currentSize, ...choice.standings.map((each) => each.size)]);
   const left = `desc([${sizes.join(", ")}])[${choice.k}]`;

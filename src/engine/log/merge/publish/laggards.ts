@@ -3,7 +3,7 @@
  * for such a secondary, even if it is the only one in another zone (docs/design/log.md).
  */
 
-/** How long a position may stay behind without moving: less than the log's stall timeout. */
+/** How long a lagging secondary may make no progress before it counts as stalled. Below the log's stall timeout. */
 export const LAGGING_MS = 10_000;
 
 export class StalledSecondaries {

@@ -1,7 +1,7 @@
 /**
- * The part of dist after the swap (docs/design/log.md): writes `sth`, collects cosignatures,
- * publishes to frontends, and tells storage nodes what is signed. Whatever fails here is retried by
- * the next run, with the identical head.
+ * The part of the `dist` step after a new head is committed (docs/design/log.md): writes `sth`,
+ * collects cosignatures, publishes to frontends, and tells storage nodes what is signed. Whatever fails
+ * here is retried by the next run, with the identical head.
  */
 import { equalBytes, fromUtf8, utf8 } from "../../../base/bytes.ts";
 import type { FileChange, Op, Snapshot } from "../../../base/effects.ts";
@@ -47,8 +47,8 @@ const PUBLISH_WAIT_MS = 1_000;
 /** The timeout for a frontend to report its position. A reply and a commit usually take a few milliseconds. */
 const SILENT_WAIT_MS = 150;
 /**
- * The longer timeouts for a run with nothing to sign: for a lagging frontend, and for a silent one to
- * reconnect on a busy machine.
+ * The longer wait for a lagging frontend when there is nothing new to sign. The next constant likewise
+ * gives a silent frontend time to reconnect on a busy machine.
  */
 const CATCH_UP_MS = 10_000;
 const SILENT_CATCH_UP_MS = 1_000;
@@ -94,7 +94,7 @@ function earlierNote(state: DistState, head: TreeHead, snap: Snapshot): Uint8Arr
     : null;
 }
 
-/** Writes `sth` to match the register, and deletes the stage. */
+/** Writes the committed head to the `sth` file, and deletes the staged head's row. */
 function recordSth(state: DistState, head: TreeHead, snap: Snapshot): DistEffect[] {
   const { config, stage } = state;
   const old = readSth(snap, config);
@@ -112,7 +112,7 @@ function recordSth(state: DistState, head: TreeHead, snap: Snapshot): DistEffect
         [sthFile(config, { epoch, size, root, counted, timeMs, note: fromUtf8(note) })],
       ),
     );
-  // The stage is deleted after the file is written, so that a crash keeps the list of counted
+  // The staged head is deleted after the file is written, so that a crash keeps the list of counted
   // secondaries.
   if (stage !== null) effects.push(write(state, [mergeRows.delStage(config.log)], []));
   return effects;
@@ -181,10 +181,7 @@ export function onCosignEnd(state: DistState, snap: Snapshot): DistEffect[] {
 
 // ------------------------------------------------------------------ witnesses
 
-/**
- * Asks the witnesses, except in `log init`: an empty tree promises nothing, and they may not know
- * the log yet.
- */
+/** Starts collecting witness cosignatures. `log init` skips it, since witnesses may not know the log yet. */
 function startWitnessing(
   state: DistState,
   { head, isNeeded }: { readonly head: TreeHead; readonly isNeeded: boolean },
@@ -343,13 +340,13 @@ function onSettled(state: DistState, requestId: number, body: Answer): DistEffec
   return end(state);
 }
 
-/** Whether the secondaries' cosignatures are no longer awaited. */
+/** Whether publishing has begun, which ends the wait for the secondaries' cosignatures. */
 export const isPublishing = (state: DistState): boolean => state.note !== null;
 
 const everyoneIsDone = (state: DistState): boolean =>
   state.senders.every(isSenderDone) && state.settleRequests.size === 0;
 
-/** Ends the run if all peers are done. If only silent ones remain, they get a short timeout. */
+/** Ends the `dist` step if all peers are done. If only unresponsive peers remain, it arms a short timeout. */
 function end(state: DistState): DistEffect[] {
   // A link that is lost before publishing begins belongs to an earlier run.
   if (state.phase !== "releasing" || !isPublishing(state)) return [];

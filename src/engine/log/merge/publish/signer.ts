@@ -1,8 +1,9 @@
 /**
- * The signing part of dist, in the order that Sunlight uses: gate, choose, reread, stage, swap
- * (docs/design/log.md). A signature leaves this process only in the swap request, and only the
- * register sees it until it replies `swapped`. Each size is signed with one root. The body has no
- * timestamp, so signing again gives the same bytes.
+ * The signing part of dist, in the order that Sunlight uses: check for a rollback (the gate), choose a
+ * size, reread, stage on disk, and compare-and-swap the head into its register (docs/design/log.md). A
+ * signature leaves this process only in the swap request, and only the register sees it until it
+ * replies `swapped`. Each size is signed with one root. The body has no timestamp, so signing again
+ * gives the same bytes.
  */
 import { equalBytes, toHex } from "../../../base/bytes.ts";
 import type { Snapshot } from "../../../base/effects.ts";
@@ -21,9 +22,9 @@ import { releaseHead } from "./release.ts";
 import { type DistEffect, type DistState, finishDist, latchSigner, setDistPhase } from "./state.ts";
 import { needsWitnesses, nextWitnessFlag, withWitnessFlag } from "./witness-policy.ts";
 
-/** The timeout of the gate: the check that the register and secondaries are not ahead of us. */
+/** The timeout of the rollback check, which confirms that no signed head or secondary is ahead of this node. */
 const GATE_MS = 2_000;
-/** If a swap's outcome is unknown after this long, the register is read. */
+/** The timeout of the head's compare-and-swap. After it, the head is read back to learn the outcome. */
 const SWAP_MS = 10_000;
 const READ_BYTES_MAX = 8 * 1_024 * 1_024;
 const READ_COUNT_MAX = 65_536;
@@ -106,7 +107,7 @@ const fencedBy = (
   detail: `the register is at epoch ${epoch} of ${primary}; this directory signs for epoch ${config.epoch} of ${config.self}`,
 });
 
-/** Decides whether signing may proceed, once all peers have answered or the gate has timed out. */
+/** Decides whether signing may proceed, once all peers have answered or the rollback check has timed out. */
 export function decideGate(state: DistState, snap: Snapshot, timeMs: number): DistEffect[] {
   const { config, head } = state;
   const edgeSize = readEdge(snap, config.log).size;
@@ -163,7 +164,7 @@ export function decideGate(state: DistState, snap: Snapshot, timeMs: number): Di
   return [...opened, ...choosing(state, snap, timeMs)];
 }
 
-/** Why the register's head forbids signing from this directory, or null. */
+/** Returns why the last committed head forbids signing from this data directory, or null. */
 function whyHeadForbids(
   state: DistState,
   head: TreeHead | null,
@@ -224,7 +225,7 @@ function choosing(state: DistState, snap: Snapshot, timeMs: number): DistEffect[
   const size = choice.size;
   state.awaitsZone = choice.awaited.length > 0;
   if (size <= head.size || size < state.floor) {
-    // The head is swapped again, so that even an idle log's next primary knows of the witnesses.
+    // Commit the same head with the new witness flag, so that even an idle log's next primary sees it.
     if (nextWitnessFlag(head, config.witnessPolicy) !== needsWitnesses(head))
       return stageIt(state, {
         epoch: config.epoch,
@@ -387,7 +388,7 @@ function swap(state: DistState): DistEffect[] {
   ];
 }
 
-/** Handles the register's reply to the swap, or to the read after an unknown outcome. */
+/** Handles the reply to the head's compare-and-swap, or to the read that follows an unknown outcome. */
 export function onSwap(
   state: DistState,
   requestId: number,
@@ -421,7 +422,7 @@ export function onSwap(
   }
 }
 
-/** Reads the register to learn the outcome of a swap. If that read fails too, the run ends. */
+/** Reads the committed head to learn whether a compare-and-swap succeeded. If the read fails too, `dist` ends. */
 export function onSwapUnknown(state: DistState): DistEffect[] {
   if (state.phase === "reading")
     return finishDist(state, {
@@ -480,6 +481,6 @@ function isOldHead(state: DistState, head: TreeHead | null): boolean {
   return sameTree(head, state.head);
 }
 
-/** Compares heads without notes, as an earlier run's late swap can change the witness flag. */
+/** Compares two heads by size and root only, since a late write by an earlier run can change the witness flag. */
 const sameTree = (a: TreeHead, b: TreeHead): boolean =>
   a.size === b.size && equalBytes(a.root, b.root);

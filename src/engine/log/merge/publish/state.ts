@@ -41,18 +41,18 @@ export type DistState = {
   /** Whether this run is `log init`, which signs the first head, of size 0. */
   readonly init: boolean;
   phase: DistPhase;
-  /** The register's head as last read in this run. */
+  /** The log's committed head, as this run last read it from the replicated register. */
   head: TreeHead | null;
   /** Whether the register replied during the rollback check. */
   registerAnswered: boolean;
   /** The ID of the pending request to the register. Replies to older ones are ignored. */
   registerRequest: number;
-  /** The gate's requests by ID, and their replies. */
+  /** The secondary to which each request of the rollback check went, by request ID. */
   gateRequests: Map<number, NodeId>;
   gateAnswers: Map<NodeId, AnswerOf<"copy.at"> | "lost">;
-  /** Whether the secondaries must be asked, as the gate has not passed in this daemon run. */
+  /** Whether the rollback check must query the secondaries, because it has not passed since the daemon started. */
   gateNeeded: boolean;
-  /** The largest verified size seen at the gate. Nothing smaller is signed. */
+  /** The largest size that a secondary reported as verified in the rollback check. Nothing smaller is signed. */
   floor: number;
   /** The durable record of the size and root to sign. */
   stage: StagedHead | null;
@@ -60,10 +60,10 @@ export type DistState = {
   resumed: boolean;
   /** The signed head that this run proposes to the register. */
   candidate: TreeHead | null;
-  /** Cosignature requests by ID, and the lines received by secondary. */
+  /** The secondary to which each unanswered cosignature request went, by request ID. */
   cosignRequests: Map<number, NodeId>;
   cosignLines: Map<NodeId, string>;
-  /** The note that frontends get: the register's, with cosignatures. */
+  /** The signed checkpoint with its cosignatures, which the frontends get. */
   note: Uint8Array | null;
   /** The collection of witness cosignatures, or null for a log without outside witnesses. */
   witnessing: WitnessRound | null;
@@ -73,11 +73,11 @@ export type DistState = {
   ending: StepResult | null;
   /** The transfer to each frontend. */
   senders: CopySender[];
-  /** Unanswered settle requests to storage nodes, by request ID. */
+  /** The unanswered `storage.settle` requests, which tell storage nodes what is signed, by request ID. */
   settleRequests: Map<number, NodeId>;
-  /** How many storage nodes have not acknowledged the settle request. A later run resends it. */
+  /** How many storage nodes have not acknowledged which entries are signed. A later run tells them again. */
   settleOwed: number;
-  /** Whether the register accepted this run's candidate. */
+  /** Whether this run signed a new head and committed it. */
   signedNow: boolean;
   /** Whether only silent peers remain, and the timer `silent` is armed. */
   awaitsOnlySilent: boolean;

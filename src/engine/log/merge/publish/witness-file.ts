@@ -38,7 +38,7 @@ export function readWitnessFile(snap: Snapshot, config: MergeConfig): WitnessFil
   return read.kind === "ok" ? read.value : NO_WITNESSES;
 }
 
-/** The well-formed records of a list. Others are skipped. */
+/** Parses a list of witness records, and skips the malformed ones. */
 const witnessRecordsOf = (list: readonly unknown[]): WitnessRecord[] =>
   list
     .filter(isFields)

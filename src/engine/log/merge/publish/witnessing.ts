@@ -18,13 +18,13 @@ import type { CopyFailure } from "../copy/sender.ts";
 import { mergeRows } from "../records.ts";
 import type { WitnessFile, WitnessRecord } from "./witness-file.ts";
 
-/** The timeout for one request, and for a run's wait for the quorum. */
+/** The timeout for a request to a witness, and for the whole wait for the witness quorum. */
 export const WITNESS_WAIT_MS = 5_000;
 /** The retry delay for a witness that failed, if the others can form the quorum. */
 const RETRY_DELAY_MS = 2_000;
 /** An idle log's checkpoint is cosigned again at this age, which shows that it is still the newest. */
 const REFRESH_MS = 600_000;
-/** Limits on a cosignature's clock skew. An audit gains little from an older time, and nothing from a later one. */
+/** How far a cosignature's timestamp may lag our clock. An audit gains little from an older timestamp. */
 const BEHIND_MS_MAX = 3_600_000;
 const AHEAD_MS_MAX = 300_000;
 /** The most requests per witness and run: one each for an earlier run's response, a 409, and the cosignature. */
@@ -35,7 +35,7 @@ type WitnessRequest = {
   record: WitnessRecord;
   /** The witness's cosignature of the head. */
   line: string | null;
-  /** The request in flight. */
+  /** The ID of the request in flight to this witness, or null. */
   requestId: number | null;
   requestCount: number;
 };
@@ -46,14 +46,14 @@ export type WitnessRound = {
   /** When the run began to request cosignatures. */
   timeMs: number;
   readonly requests: readonly WitnessRequest[];
-  /** The head with the secondaries' cosignatures, once those are no longer awaited. */
+  /** The checkpoint with the secondaries' cosignatures, to which witnesses' are added. Null until they are in. */
   base: string | null;
   isTimeUp: boolean;
   /** The decision whether to publish, or null until it is made. */
   outcome: { readonly withheld: CopyFailure | null; readonly count: number } | null;
 };
 
-/** What this file needs of the run's state. */
+/** The part of the `dist` step's state that witnessing needs. */
 type Run = { readonly config: MergeConfig; lastRequestId: number };
 type WitnessEffect = Effect<WireRequest, never>;
 
@@ -96,7 +96,7 @@ const leadMsOf = (line: string, timeMs: number): number =>
 const isTimelyLead = (leadMs: number): boolean =>
   -BEHIND_MS_MAX <= leadMs && leadMs <= AHEAD_MS_MAX;
 
-/** Asks the witnesses that are due. A clock jump is harmless, as time never voids a cosignature. */
+/** Requests missing or stale cosignatures. A clock jump is harmless, since a cosignature never expires. */
 export function requestCosignatures(
   run: Run,
   own: WitnessRound,

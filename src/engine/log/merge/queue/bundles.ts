@@ -23,7 +23,7 @@ import {
 import { takeLines } from "./read.ts";
 import type { QueueBatch, QueuedBundle, QueueEffect, QueueSource, QueueState } from "./state.ts";
 
-/** Asks each node for its next bundles. */
+/** Requests the batch's next entry bundles from their storage nodes, as far as each node's window allows. */
 export function pullBundles(state: QueueState, batch: QueueBatch): QueueEffect[] {
   return batch.bundles.flatMap((bundle) => {
     const at = bundle.slice.source;

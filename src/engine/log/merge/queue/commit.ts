@@ -36,10 +36,7 @@ import type {
   QueueState,
 } from "./state.ts";
 
-/**
- * The write for a batch whose entries have all arrived or been left out. Empty if it adds nothing
- * and moves no cursor.
- */
+/** Builds the commit of a fully fetched batch. There is none if the batch adds nothing and moves no cursor. */
 export function commitBatch(
   state: QueueState,
   batch: QueueBatch,
@@ -110,7 +107,7 @@ function appendOps(
   };
 }
 
-/** The entries in order as one bundle. Adjacent entries of a chunk are copied together. */
+/** Joins the fetched entries into one bundle, in sequence order. Adjacent entries are copied together. */
 function joinEntries(batch: QueueBatch, got: readonly number[]): Uint8Array {
   let total = 0;
   for (const candidate of got)
@@ -144,8 +141,8 @@ function tableOf(hashes: Uint8Array): HashTable {
 }
 
 /**
- * Advances each source's cursor over its lines in this batch that are sequenced, duplicate or held.
- * If every entry arrived, that is all of them.
+ * Advances each queue file's cursor past the batch's lines that were sequenced, were duplicates, or are
+ * held for a retry. If every entry arrived, that is all lines.
  */
 function moveCursors(
   state: QueueState,
@@ -207,12 +204,10 @@ function moveCursors(
   return ops;
 }
 
-/** The list of held entries that is being built while a cursor advances. */
+/** The entries that no node could serve, collected for a later retry while a queue cursor advances. */
 type Holding = { readonly seqs: number[]; readonly hashes: Uint8Array[] };
 
-/**
- * The entries that earlier runs held, minus those that this batch got or found, and those given up.
- */
+/** Returns the entries still held for a retry: the earlier ones, minus those now sequenced or given up. */
 function stillHeld(
   state: QueueState,
   batch: QueueBatch,
@@ -252,8 +247,8 @@ function isGivenUp(
 }
 
 /**
- * Returns the entries that stay held, or none if the cursor moves to another disk, since their numbers
- * belong to the lost disk. Any other node that has such an entry has listed it too.
+ * Returns the entries still held for a retry, or none if the storage node has a new disk, since their
+ * numbers belong to the lost disk. Any other node that has such an entry has listed it too.
  */
 function heldOfDisk(
   state: QueueState,
@@ -276,9 +271,7 @@ function hold(holding: Holding, seq: number, hashes: Uint8Array, i: number): voi
   holding.hashes.push(hashes.slice(i * 32, i * 32 + 32));
 }
 
-/**
- * How many entries the cursor may pass. Entries that this node listed but lacks are added to `held`.
- */
+/** Returns how many of a slice's entries the cursor may pass. Those that their node lacks are added to `held`. */
 function firstOpen(batch: QueueBatch, slice: QueueSlice, source: number, held: Holding): number {
   if (slice.candidates === null) return 0;
   for (let i = 0; i < slice.seqs.length; i++) {
@@ -293,10 +286,7 @@ function firstOpen(batch: QueueBatch, slice: QueueSlice, source: number, held: H
   return slice.seqs.length;
 }
 
-/**
- * For each storage node, the sequence number below which everything is in the order after this
- * batch.
- */
+/** For each storage node, the sequence number below which all its entries are sequenced after this batch. */
 function watermarksOf(state: QueueState): Watermark[] {
   const coveredSeq = ({ seq, held }: QueueCursor): number =>
     held.seqs.reduce((low, each) => Math.min(low, each), seq);

@@ -33,14 +33,14 @@ import {
   readQueueStart,
 } from "./file.ts";
 
-/** Timeout for a reply. A slower node is skipped until the next run, and nothing is lost. */
+/** The timeout of a `storage.list` request. A slower node is skipped until the next fetch, and nothing is lost. */
 export const LIST_TIMEOUT_MS = 10_000;
 /**
  * A cursor that has not moved for this long may be stuck at a line that was damaged since, so the
  * file is rescanned.
  */
 export const RECHECK_MS = 2_000;
-/** Limit on lists buffered during a write: 32,768 lines, which share one fdatasync. */
+/** The limit on list replies buffered during a write. They make 32,768 lines, which share one fdatasync. */
 const AHEAD_COUNT_MAX = 4;
 const SCAN_COUNT = 8_192;
 const ASK_TIMER = "ask";
@@ -53,15 +53,12 @@ export const fetchTransitions: Record<FetchPhase, readonly FetchPhase[]> = {
   failed: [],
 };
 
-/**
- * The end of a queue file as a run of this process left it. All lines before it were valid and
- * durable.
- */
+/** Where a queue file ended after this process's last fetch. All lines before it were valid and durable. */
 export type QueueEnd = {
   readonly generation: number;
   readonly offset: number;
   readonly nextSeq: number;
-  /** Where the queue handler's cursor was, and since when. */
+  /** The sequencer's read offset in the queue file, unchanged since `cursorMs`. */
   readonly cursorOffset: number;
   readonly cursorMs: number;
 };
@@ -87,9 +84,9 @@ export type FetchState = {
   nextSeq: number;
   /** Sequence number after the last entry the node had when first asked; null until then. */
   goalSeq: number | null;
-  /** Request in flight, or null. */
+  /** The ID of the list request in flight, or null. */
   inFlight: number | null;
-  /** Lists received and not yet being written. */
+  /** The storage node's list replies that wait to be appended to the queue file. */
   readonly ahead: QueueItems[];
   /** File changes to apply before the next append: creating a file, or moving a corrupt one aside. */
   readonly changes: FileChange[];
@@ -193,8 +190,7 @@ function resume(state: FetchState, snap: Snapshot, timeMs: number): FetchEffect[
     return begin(state, { born, generation: generation + 1, firstSeq }, "fetch.new-queue");
   const passed = cursorForFile(cursor, header);
   const size = snap.fileSize(queueFile(config, storage)) ?? 0;
-  // The tail was read before it was durable, then lost in a power cut. What the cursor covers is in
-  // the order.
+  // A power cut lost the file's tail after it had been read. All that the cursor covers is sequenced.
   if (passed !== null && passed.offset > size)
     return begin(
       state,
@@ -253,10 +249,7 @@ function skipCheckedLines(state: FetchState, size: number, timeMs: number): void
   state.nextSeq = known.nextSeq;
 }
 
-/**
- * What the next run of this process may skip. Known only if this run succeeded, since all that it
- * wrote is then durable.
- */
+/** Returns the queue file's verified end, where the next fetch may resume. Null unless this fetch succeeded. */
 export function queueEnd({
   phase,
   known,
@@ -284,7 +277,7 @@ function scan(state: FetchState, snap: Snapshot, size: number): boolean {
   }
 }
 
-/** A queue file's header fields. `born` is null until the node has reported it. */
+/** A queue file's header fields. `born`, the storage node's disk ID, is null until the node reports it. */
 type Beginning = {
   readonly born: string | null;
   readonly generation: number;
@@ -319,7 +312,7 @@ function putHeader(state: FetchState, born: string): void {
   state.endOffset = header.length;
 }
 
-/** Keeps the bad file for inspection. Listing its range again is harmless. */
+/** Renames a corrupt queue file for inspection, and starts a new one. Listing its entries again is harmless. */
 function putAside(
   state: FetchState,
   { born, generation, firstSeq }: Beginning,
@@ -449,8 +442,8 @@ function onInvalidReply(state: FetchState, detail: string): FetchEffect[] {
 }
 
 /**
- * The node restarted its numbering, because its disk is new or an older copy. The same numbers now
- * name different entries, so listing restarts too. Entries listed before are in the order, or are
+ * The node restarted its numbering, because its disk is new or an older copy. The same numbers now name
+ * different entries, so listing restarts too. Entries listed before are already sequenced, or are
  * listed by the other nodes that store them.
  */
 function listAgain(

@@ -27,7 +27,7 @@ import {
 export const QUEUE_BYTES_MAX = 16 * 1_024 * 1_024;
 /** The entry count at which a file is rotated too, since a repair may list all of them again. */
 export const QUEUE_COUNT_MAX = 131_072;
-/** Limits on the bundle that one line names. A link of 1 Mbit/s carries such a bundle in two seconds. */
+/** The size limit of the entries that one queue line names. A 1 Mbit/s link carries this in two seconds. */
 export const BUNDLED_BYTES_MAX = 256 * 1_024;
 const BUNDLED_COUNT_MAX = 4_096;
 /** Upper bound on a header's length: an origin has at most a few hundred bytes. */
@@ -58,7 +58,7 @@ export type QueueHeader = {
 /** A parsed header. `end` is the offset of the first entry line. */
 export type QueueStart = { readonly header: QueueHeader; readonly end: number };
 
-/** Entries `[firstSeq …]` of one storage node: hashes 32 bytes each, one after the other. */
+/** Consecutive entries that a storage node listed from `firstSeq` on: their leaf hashes and lengths. */
 export type QueueItems = {
   readonly firstSeq: number;
   readonly hashes: Uint8Array;
@@ -67,7 +67,7 @@ export type QueueItems = {
   readonly isBundled?: boolean;
 };
 
-/** Lines of one entry each, or one line that names a bundle. */
+/** Parsed lines of a queue file: either lines of one entry each, or a single line that names a bundle. */
 export type QueueLines = {
   readonly count: number;
   /** The number of entries in the bundle, or 0 for single lines. */
@@ -280,7 +280,7 @@ function parseOne(
   return readHexU32(raw, crcAt + crcText.length) === crc32(raw.subarray(at, crcAt)) ? count : 0;
 }
 
-/** The field `count` in `[at, end)`, or 0. */
+/** Parses a queue line's `count` field from bytes `[at, end)`. Returns 0 if it is invalid. */
 function readCount(raw: Uint8Array, at: number, end: number): number {
   const from = at + countText.length;
   const count =

@@ -20,7 +20,7 @@ const template = utf8(`{"index":${" ".repeat(INDEX_WIDTH)},"hash":"${"0".repeat(
 
 export const orderFile = (config: MergeConfig): string => mergeFilePath(config, "logorder");
 
-/** Lines of the entries from index `start` on, one for each of the hashes. */
+/** Encodes the `logorder` lines for these leaf hashes, the first of which has index `start`. */
 export function orderLines(start: number, hashes: Uint8Array): Uint8Array {
   const count = hashes.length / 32;
   const lines = new Uint8Array(count * ORDER_LINE_BYTES);
@@ -43,7 +43,7 @@ export function orderFileSize(
   return { count: Math.floor(size / ORDER_LINE_BYTES), torn: size % ORDER_LINE_BYTES };
 }
 
-/** Hash in line `index`, or null where there is no such line or it is not byte for byte ours. */
+/** Reads the leaf hash from line `index` of `logorder`. Returns null if the line is missing or malformed. */
 export function readOrderLine(snap: Snapshot, config: MergeConfig, index: number): Hash | null {
   const line = snap.fileRead(
     orderFile(config),

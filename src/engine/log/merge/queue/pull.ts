@@ -19,7 +19,7 @@ import { equalAt, pickHashes, tableHashes } from "../hash-table.ts";
 import { BUNDLED_BYTES_MAX } from "./file.ts";
 import type { PendingPull, QueueBatch, QueueEffect, QueueSource, QueueState } from "./state.ts";
 
-/** The usual timeout for a peer's reply. After it, the storage node is left out of this run. */
+/** The timeout for a storage node to send entries. After it, the sequencer skips the node until its next run. */
 export const PULL_WAIT_MS = 10_000;
 const IN_FLIGHT_MAX = 4;
 /**
@@ -28,22 +28,19 @@ const IN_FLIGHT_MAX = 4;
  */
 const RUN_COUNT = 512;
 
-/**
- * A node's time budget per batch. A slower one gets no more requests in this run, since all others
- * wait for it.
- */
+/** A storage node's time budget per batch. A slower node gets no more requests, since it delays all others. */
 export const SOURCE_BUDGET_MS = 2_000;
 
 export const isOverdue = ({ monotonicMs }: QueueState, { readMs }: QueueBatch): boolean =>
   monotonicMs - readMs > SOURCE_BUDGET_MS;
 
-/** Whether a node may get another request. Its window starts at one, so that a slow link blocks no later run. */
+/** Whether a storage node may get another request. Its window starts at one, so as not to clog a slow link. */
 export const isWindowOpen = ({ requestCount: askedCount, servedCount }: QueueSource): boolean =>
   askedCount <= Math.min(servedCount, 2 * IN_FLIGHT_MAX);
 
 const pullTimer = (source: QueueSource): string => `pull.${source.storage}`;
 
-/** Distributes the batch in runs among the nodes that listed it, each run to the least loaded. */
+/** Starts fetching a batch's entries. Each stretch goes to the least loaded storage node that listed it. */
 export function startPull(state: QueueState, batch: QueueBatch): QueueEffect[] {
   let source = -1;
   for (let candidate = 0; candidate < batch.table.count; candidate++) {
@@ -58,8 +55,8 @@ export function startPull(state: QueueState, batch: QueueBatch): QueueEffect[] {
 }
 
 /**
- * Assigns the candidate to a node that listed it and returns that source. Returns -1 if there is
- * none, which leaves it out of this batch.
+ * Assigns an entry to the least loaded storage node that listed it, and returns that node's index.
+ * Returns -1 if there is none, which leaves the entry out of this batch.
  */
 function assign(state: QueueState, batch: QueueBatch, candidate: number): number {
   const left = (batch.listers[candidate] as number) & ~(batch.absent[candidate] as number);

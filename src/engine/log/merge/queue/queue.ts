@@ -1,11 +1,11 @@
 /**
- * The queue handler is the log's sequencer: the only process that orders entries
- * (docs/design/log.md). It reads what the fetchers queued, drops duplicates, pulls each entry once,
- * and commits in batches. The next batch is read and pulled while one is being written.
+ * The queue handler is the log's sequencer: the only process that orders entries (docs/design/log.md).
+ * It reads what the fetchers queued, drops duplicates, pulls each entry once, and commits in batches.
+ * The next batch is read and pulled while one is being written.
  *
  * Invariants:
  * - The order has no duplicate and no gap.
- * - A cursor commits with its entries. One that no node can serve is "held" in it, and retried.
+ * - A cursor commits with its entries. An entry that no node can serve is "held" there, and retried.
  * - `logorder` and `currentsize` are written after the commit, so they are never ahead of LMDB.
  *
  * It runs once, up to what the queue files held at its start, and never signs or writes to them.
@@ -118,7 +118,8 @@ function onStart(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
       }),
     ];
   state.size = readEdge(snap, state.config.log).size;
-  // The first head has size 0. Entries ordered before it would look like a lost register.
+  // Wait for the first head, of size 0: entries without any head would look as if the head had been
+  // lost.
   if (state.size === 0 && readSth(snap, state.config).kind === "missing") {
     state.notes.push("the log has no first head yet: `cairn log init` makes it");
     return [markEffect("queue.uninitialised", "waits for the first head"), end(state, null)];
@@ -126,7 +127,7 @@ function onStart(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
   return recover(state, snap, timeMs);
 }
 
-/** Repairs the files first: nothing is read until they match LMDB. */
+/** Runs one step of startup recovery. The queues are read only once the index and files match the database. */
 function recover(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect[] {
   // If `log/` came from a secondary, its unverified tail is the old primary's order. Those entries
   // are listed and ordered again.

@@ -25,8 +25,8 @@ import {
 import type { QueueBatch, QueueEffect, QueueSlice, QueueSource, QueueState } from "./state.ts";
 
 /**
- * Limits on a batch. Compared with 4,096, this count saves a quarter of the CPU per entry here, and
- * each later stage gets larger pieces.
+ * The most entries in a sequenced batch. Compared with 4,096, this saves a quarter of the CPU per entry
+ * here, and gives each later stage larger pieces.
  */
 export const QUEUE_BATCH_COUNT_MAX = 16_384;
 export const QUEUE_BATCH_BYTES_MAX = 8 * 1_024 * 1_024;
@@ -34,7 +34,7 @@ export const QUEUE_BATCH_BYTES_MAX = 8 * 1_024 * 1_024;
 const BATCH_LINES_MAX = 65_536;
 /** Lines taken from one storage node before the next one's turn. */
 const SLICE_COUNT = 2_048;
-/** The most queue files, since each is one bit of a 32-bit integer. */
+/** The maximum number of storage nodes, since each is one bit in a 32-bit mask. */
 const SOURCE_COUNT_MAX = 31;
 
 /** Opens each queue file at its cursor. */
@@ -110,7 +110,7 @@ const emptyBatch = (countHint: number, readMs: number): QueueBatch => ({
   openCount: 0,
 });
 
-/** The next batch, or null where the run has nothing more to read. */
+/** Reads the next batch from the queue files. Returns null if nothing is left. */
 export function readBatch(
   state: QueueState,
   snap: Snapshot,
@@ -209,16 +209,13 @@ function readSlice(
   return true;
 }
 
-/** Whether lines may join the batch. Bundles join last, so later single lines would overtake. */
+/** Whether queue lines may join the batch. Bundles are sequenced last, so single lines may not follow one. */
 const mayFollow = (batch: QueueBatch, source: number, { bundledCount }: QueueLines): boolean =>
   bundledCount > 0
     ? batch.table.count + batch.bundledCount + bundledCount <= QUEUE_BATCH_COUNT_MAX
     : !batch.bundles.some(({ slice }) => slice.source === source);
 
-/**
- * The lines whose entries fit in the remaining bytes, at least one for an empty batch. Null if
- * there are lines and none fits.
- */
+/** Reads as many queue lines as fit in `bytesMax`, and at least one if `isFirst`. Returns null if none fits. */
 function fitting(
   state: QueueState,
   source: QueueSource,
@@ -240,7 +237,7 @@ function fitting(
     : readQueueLines(snap, state.config, source.storage, { ...range, countMax: fit });
 }
 
-/** Adds lines to the batch. Returns each one's candidate number, or -1 if already sequenced. */
+/** Adds listed entries to the batch. Returns each entry's index in the batch, or -1 if it is already sequenced. */
 export function takeLines(
   state: QueueState,
   batch: QueueBatch,
@@ -317,10 +314,7 @@ function addCandidate(
   return candidate;
 }
 
-/**
- * Whether the entry is in the batch being written, or follows the source's last duplicate in the
- * order.
- */
+/** A cheap duplicate check: the entry is being written, or follows this source's previous duplicate in the log. */
 function isSequenced(
   state: QueueState,
   source: QueueSource,
@@ -348,7 +342,7 @@ function findOrdered(
   );
 }
 
-/** Puts the entries that earlier runs held first in the batch. A node may have regained or listed them since. */
+/** Starts the batch with the entries that no node could serve earlier. A node may have regained them since. */
 function retryHeld(state: QueueState, batch: QueueBatch, snap: Snapshot, reader: LogReader): void {
   state.hasRequestedHeld = true;
   for (let source = 0; source < state.sources.length; source++) {

@@ -70,7 +70,7 @@ export function recoverFiles(snap: Snapshot, config: MergeConfig, timeMs: number
   return { kind: "ok", files: [currentSizeFile(config, current)], why };
 }
 
-/** What `currentsize` should contain for the order in this snapshot. */
+/** Computes what the `currentsize` file should contain for the log in this snapshot. */
 export function currentSizeAt(snap: Snapshot, config: MergeConfig, timeMs: number): CurrentSize {
   const edge = readEdge(snap, config.log);
   const hash = edge.size === 0 ? null : new LogReader(snap, config.log).hashAt(edge.size - 1);

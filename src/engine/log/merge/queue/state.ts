@@ -23,35 +23,32 @@ export const queueTransitions: Record<QueuePhase, readonly QueuePhase[]> = {
   latched: [],
 };
 
-/** One storage node's queue file in this run. */
+/** The sequencer's state for one storage node: its queue file, and the requests for its entries. */
 export type QueueSource = {
   readonly storage: NodeId;
   /** The committed cursor, if any. Invariant: earlier lines are sequenced, duplicates, or held. */
   cursor: QueueCursor | null;
-  /** The read position, at or after the cursor: disk ID, file generation, byte and entry. */
+  /** The storage node's disk ID. With the next three fields, it forms the read position in the queue file. */
   readonly born: string;
   readonly generation: number;
   offset: number;
   seq: number;
   /** Reading stops here: at the file's size at the start of the run, or at a bad line. */
   limit: number;
-  /** The index in the order after the last duplicate, or -1. Duplicates come in runs. */
+  /** The log index after this source's last duplicate, or -1. Its next entry is probably found there. */
   nextIndex: number;
-  /** Requests in flight, and candidates not asked for yet. */
+  /** The number of requests in flight to this storage node. */
   requestCount: number;
   readonly wanted: number[];
   /** How many replies with entries the node has sent in this run. Each widens its window. */
   servedCount: number;
   /** Why the node is no longer asked in this run. */
   gone: string | null;
-  /**
-   * The cursor cannot advance in this run: an entry could not be requested, or the held list is
-   * full.
-   */
+  /** Whether the cursor is stuck for this run: an entry could not be requested, or too many await a retry. */
   blocked: boolean;
 };
 
-/** Lines of one source in a batch, in file order. */
+/** Consecutive lines of one storage node's queue file that are part of a batch. */
 export type QueueSlice = {
   /** The index in `sources`. The lines are the bytes `[offset, end)` of its file. */
   readonly source: number;
@@ -62,11 +59,11 @@ export type QueueSlice = {
   readonly isBundle: boolean;
   /** Each entry's sequence number. A pending bundle has only the first that is past the cursor. */
   seqs: Float64Array;
-  /** Each entry's candidate number, or -1 if already sequenced. Null while a bundle is pending. */
+  /** Each entry's index in the batch, or -1 if it is already sequenced. Null until a bundle has arrived. */
   candidates: Int32Array | null;
 };
 
-/** A line that names several entries. */
+/** A queue file's line that stands for a bundle of several entries. */
 export type QueuedBundle = {
   readonly slice: QueueSlice;
   readonly firstSeq: number;
@@ -82,29 +79,29 @@ export type QueuedBundle = {
   };
 };
 
-/** A request in flight, for candidates or for a bundle. */
+/** A request in flight to a storage node, for single entries or for a bundle. */
 export type PendingPull = {
   readonly source: number;
   readonly candidates: readonly number[];
   readonly bundle?: QueuedBundle;
 };
 
-/** An entry that an earlier run held, and that is requested again. */
+/** An entry that no storage node could serve in an earlier run, and that is requested again. */
 export type HeldLine = {
   readonly source: number;
   readonly seq: number;
   readonly candidate: number;
 };
 
-/** The candidates: entries to be sequenced, in order. Their numbers in `table` index the arrays. */
+/** A batch of entries ("candidates") to be sequenced. An entry's position in `table` indexes the arrays. */
 export type QueueBatch = {
   readonly table: HashTable;
-  /** The largest length that any node listed for the candidate. */
+  /** For each entry, the largest length that any storage node listed. */
   readonly bytes: number[];
-  /** Bit i of `listers`: source i listed it. Bit i of `absent`: source i does not have it. */
+  /** For each entry, a bit mask of the sources that listed it. `absent` masks those that turned out to lack it. */
   readonly listers: number[];
   readonly absent: number[];
-  /** Each candidate's location: its chunk number (-1 until it arrives) and the offsets of its record there. */
+  /** For each entry, its buffer's index in `chunks`, or -1 until it arrives. `from` and `to` are its offsets. */
   readonly chunk: number[];
   readonly from: number[];
   readonly to: number[];
@@ -112,15 +109,15 @@ export type QueueBatch = {
   readonly chunks: Uint8Array[];
   readonly slices: QueueSlice[];
   readonly held: HeldLine[];
-  /** The bundles whose entries are not candidates yet, and the number of those entries. */
+  /** The queued bundles whose entries have not yet been added to `table`. */
   readonly bundles: QueuedBundle[];
   bundledCount: number;
   /** When the current round of requests began: first for bundles, then for missing entries. */
   readMs: number;
-  /** The listed size of the batch's entries, and the number of queue lines read for it. */
+  /** The total size of the batch's entries, as the storage nodes listed it. */
   bytesTotal: number;
   lineCount: number;
-  /** How many candidates and bundles are still awaited. */
+  /** How many entries and bundles have yet to arrive from the storage nodes. */
   openCount: number;
 };
 
@@ -140,19 +137,19 @@ export type QueueState = {
   /** The requests in flight, by request ID. */
   readonly gets: Map<number, PendingPull>;
   /**
-   * Hex hashes that an operator gave up. They stop being held once their storage node confirms
-   * again that it lacks them.
+   * The hex hashes of lost entries that an operator gave up. They are no longer retried once their
+   * storage node confirms again that it lacks them.
    */
   readonly givenUp: ReadonlySet<string>;
-  /** Whether this run has requested the entries that earlier runs held, which it does once. */
+  /** Whether this run has already retried the entries that no node could serve earlier. */
   hasRequestedHeld: boolean;
   /** The time of the current event. */
   monotonicMs: number;
   lastRequestId: number;
   lastTicket: number;
-  /** The committed length of the order. */
+  /** The number of entries that are sequenced and committed. */
   size: number;
-  /** How many entries this run has appended, and how many duplicates it has dropped. */
+  /** How many entries this run has appended to the log. */
   sequencedCount: number;
   repeatCount: number;
   /** Whether a file that another step reads has changed. */

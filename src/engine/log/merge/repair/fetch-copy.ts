@@ -26,12 +26,12 @@ type SizeAndRoot = Pick<TreeHead, "size" | "root">;
 
 export type CopySurvey = {
   readonly copies: ReadonlyMap<NodeId, CopySummary>;
-  /** The copies and storage nodes that are silent, damaged, or behind a promotion. */
+  /** The members that gave no usable summary: they are unreachable, damaged, or still in an older epoch. */
   readonly missing: readonly NodeId[];
 };
 
 export type FetchTarget = SizeAndRoot & {
-  /** The copy that has verified this tree. */
+  /** The member whose copy of the log has verified this tree. */
   readonly holder: NodeId;
   /** The newest signed checkpoint that is known. The tree must extend it. */
   readonly signed: SizeAndRoot;
@@ -139,7 +139,7 @@ function* fetchEdge(
   );
 }
 
-/** Fetches the earlier checkpoints, which serve proofs of their sizes. */
+/** Fetches the earlier checkpoints from other frontends, so that this node can serve proofs for their sizes. */
 function* fetchHeads(run: RepairRun, sources: RepairSources, size: number): Task {
   const { log, self, frontends } = run.config;
   let from = 0;

@@ -9,10 +9,10 @@ import type { MergeConfig } from "../config.ts";
 export type TreeFinding = {
   readonly kind: "tile" | "entries";
   readonly detail: string;
-  /** The range of leaves that the piece covers. */
+  /** The first leaf that the damaged tile or bundle covers. `to` is exclusive. */
   readonly from: number;
   readonly to: number;
-  /** Whether the piece is partial, so that the merge still appends to it. */
+  /** Whether the tile or bundle is partial, so that the log still appends to it. */
   readonly isGrowing: boolean;
 };
 /** A row that fails its checksum. */
@@ -28,7 +28,7 @@ export type LogFinding = TreeFinding | RowFinding | StructureFinding;
 export const isTreeFinding = (finding: LogFinding): finding is TreeFinding =>
   finding.kind === "tile" || finding.kind === "entries";
 
-/** Limit on one scrub's findings. The rest are left to the next. */
+/** The most damaged items that one scrub reports. The next scrub finds the rest. */
 export const FINDING_COUNT_MAX = 1_024;
 
 /** Whether an error says that a row is damaged or missing. */

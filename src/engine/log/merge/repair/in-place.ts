@@ -65,7 +65,8 @@ export function* repairLog(
           { sources, only: inTree },
         );
   const left: LogFinding[] = unproven.filter((each) => !each.isGrowing);
-  // While a piece is missing, its row cannot be told from a stray one, so none is deleted.
+  // While a tile or bundle is missing, its row cannot be told from a stray one, so no tree row is
+  // deleted.
   const damaged = findings
     .filter((each) => each.kind === "row")
     .filter((row) => isStillDamaged(run, row) && !(left.length > 0 && isTreeRow(row)));
@@ -163,7 +164,8 @@ function rowOps(snap: Snapshot, config: MergeConfig, key: Uint8Array, timeMs: nu
         ...config.storages.map((name): Op => ({ op: "del", key: logKeys.cursor(log, name) })),
       ];
     default:
-      // The fence, gate, stage and cosigned head follow from the config and the tree.
+      // The other rows (epoch fence, rollback check, staged and cosigned heads) are recreated when
+      // needed.
       return drop;
   }
 }
@@ -199,7 +201,7 @@ function copyEnd(snap: Snapshot, { log }: MergeConfig): End {
   return { size, known: { size, root } };
 }
 
-/** Rebuilds a copy's sizes. It is verified up to its newest checkpoint, and redoes the rest. */
+/** Rebuilds a replica's row of sizes. Only entries up to its newest checkpoint count as verified. */
 function copyOps(snap: Snapshot, { log }: MergeConfig): Op[] {
   const { size } = readEdge(snap, log);
   const [verified = NOTHING_KNOWN] = [mergeRows.published, mergeRows.cosigned]

@@ -11,10 +11,10 @@ import { Future, type Task } from "../../../host/task.ts";
 import type { Answer, WireRequest } from "../../../wire/messages.ts";
 import type { MergeConfig } from "../config.ts";
 
-/** The request timeout. A piece takes milliseconds, but may queue behind a large verification. */
+/** The timeout of a repair's request to a peer. It takes milliseconds, but may queue behind a verification. */
 const REQUEST_TIMEOUT_MS = 5_000;
 const SLICE_MS = 4;
-/** The throttle: unless it is urgent, a run sleeps this many times as long as it worked. */
+/** Unless it is urgent, a scrub or repair sleeps this many times as long as it has worked. */
 const SLEEP_RATIO = 50;
 const REST_MS_MAX = 1_000;
 
@@ -41,7 +41,7 @@ export class RepairRun {
   private readonly log: LogUnderRepair;
   /** The new disk ID for the storage role, if the repair has to assign one. */
   private readonly boot: string;
-  /** The waits that `stop` ends. */
+  /** The pending sleeps and requests, which `stop` cancels. */
   private readonly waits = new Set<Future<Answer | null>>();
   private sliceMs: number;
   private isStopped = false;
@@ -69,7 +69,7 @@ export class RepairRun {
     return answer?.kind === "refused" && answer.code === "UNAVAILABLE" ? null : answer;
   }
 
-  /** Lets other work run, once this slice is used up. */
+  /** Yields to other work if the repair has used up its time slice. */
   *pause(): Task {
     const workedMs = this.host.monotonicMs() - this.sliceMs;
     if (workedMs < SLICE_MS) return this.mustGoOn();

@@ -24,10 +24,7 @@ const BATCH_BYTES_MAX = 4 * 1_024 * 1_024;
 /** The key tags of entries, tiles, the edge, the copy's sizes, and checkpoints. */
 const TREE_TAGS = "aboteyghp";
 
-/**
- * Keeps the tree as far as it is intact. Throws UNAVAILABLE if it ends before `signedSize`: nothing
- * could be signed on it.
- */
+/** Copies the tree's intact rows into the new database. Throws UNAVAILABLE if they end before `signedSize`. */
 export function* salvageTree(run: RepairRun, rows: IntactRows, signedSize: number): Task {
   const { log } = run.config;
   let endSize = 0;
@@ -44,7 +41,7 @@ export function* salvageTree(run: RepairRun, rows: IntactRows, signedSize: numbe
   yield* run.write(eraseIndexOps({ log, space: "i" }));
 }
 
-/** Keeps the storage role's entries, under new sequence numbers and a new disk ID. */
+/** Copies the storage role's intact entries into the new database, with new sequence numbers and a new disk ID. */
 export function* salvagePending(run: RepairRun, rows: IntactRows): Task {
   const { config } = run;
   const { log } = config;

@@ -28,7 +28,7 @@ const PAGE_COUNT_MAX = 256;
 const PAGE_BYTES_MAX = 1_024 * 1_024;
 const TAG_AT = 8;
 
-/** The next row to read. Once all are read, `key` is null, and `leaf` is the next one to prove. */
+/** The scrub's saved cursor: the next row's `key`, or, once that is null, the next `leaf` to verify. */
 const positionRow = record("log scrub position", { key: nullable(bytes(1_025)), leaf: u53 });
 
 /** The minimum and maximum number of bytes after each tag in a key of `store/keys.ts`. */

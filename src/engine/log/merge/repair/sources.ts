@@ -117,7 +117,7 @@ export class RepairSources {
     return published === null || isSigned(this.run.config, published) ? summary : null;
   }
 
-  /** Entries after the last full bundle have a row each, and some may be intact. */
+  /** Takes wanted entries from this node's own single-entry rows, some of which may be intact. */
   private offerOwnRows(from: number, wanted: WantedEntries): void {
     const { log } = this.run.config;
     this.run.read((snap) => {

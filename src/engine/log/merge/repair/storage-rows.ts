@@ -32,7 +32,7 @@ function endRow(
 export const lastRow = (snap: Snapshot, keyOf: (n: number) => Uint8Array): NumberedRow | null =>
   endRow(snap, keyOf, true);
 
-/** Whether the pending row with this first sequence number holds no entry that waits to be signed. */
+/** Whether all entries of the stored batch that starts at `firstSeq` are known to be signed. */
 export function isSettled(snap: Snapshot, config: MergeConfig, firstSeq: number): boolean {
   const batch = receiptsAt(snap, config.log, firstSeq);
   const endSeq = batch === null ? 0 : batch.firstSeq + receiptCount(batch.row);

@@ -29,7 +29,7 @@ import { FINDING_COUNT_MAX, readOrDamage, type TreeFinding } from "./findings.ts
 import type { RepairRun } from "./run.ts";
 import { hashAt, type RepairSources } from "./sources.ts";
 
-/** Pieces share a commit up to this size. */
+/** Repaired tiles and bundles share a commit up to this size. */
 const BATCH_BYTES_MAX = 4 * 1_024 * 1_024;
 
 export type WalkOptions = {
@@ -39,14 +39,14 @@ export type WalkOptions = {
   readonly isExclusive?: boolean;
   /** Visits only the full tiles over these leaves. Partial tiles are always visited. */
   readonly only?: readonly { readonly from: number; readonly to: number }[];
-  /** Reports that all leaves before this one are intact. It is not called after a finding. */
+  /** A progress callback: all leaves before `leaf` are intact. It is not called once damage has been found. */
   readonly reached?: (leaf: number) => Task;
 };
 
 type Tile = { readonly level: number; readonly n: number; readonly width: number };
 type Test = (hashes: Uint8Array) => boolean;
 
-/** Checks the tree, and returns the damaged pieces that were not replaced. It skips such a tile's subtree. */
+/** Verifies the tree, repairs it if it has `sources`, and returns the tiles and bundles that remain damaged. */
 export function* walkTree(
   run: RepairRun,
   edge: MerkleEdge,
@@ -142,7 +142,7 @@ class Walk {
     ]);
   }
 
-  /** A full tile or bundle never changes, so it may be written beside the running merge. */
+  /** Whether a tile may be replaced now. Full tiles never change, but partial ones need the log's writers stopped. */
   private mayWrite({ width }: Tile): boolean {
     const { sources, isExclusive = false } = this.options;
     return sources !== undefined && (isExclusive || width === TILE_WIDTH);

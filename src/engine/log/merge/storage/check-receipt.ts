@@ -47,10 +47,7 @@ export const receiptVkey = ({ origin, storage, publicKey }: ReceiptSigner): Vkey
   publicKey,
 });
 
-/**
- * Like `checkReceipt`, for a parsed line. `open` verifies a note and returns its text; up to 256
- * receipts share one.
- */
+/** Verifies a parsed receipt. `open` verifies the signed note, which up to 256 receipts share, and returns its text. */
 export function checkReceiptFields(
   fields: Readonly<Record<string, unknown>>,
   { leaf, bytes }: ReceiptSubject,

@@ -43,18 +43,18 @@ import {
 } from "./state.ts";
 
 /**
- * The timeout of a put. A storage node commits in milliseconds. A slower one is replaced, which leaves
- * time to try two more before the client's timeout. The time grows if this node's own disk is slow too,
- * and with the bytes in flight.
+ * The timeout for copying entries to another storage node, which normally takes milliseconds. A slower
+ * node is replaced, which leaves time to try two more before the client's timeout. The time grows if
+ * this node's own disk is slow too, and with the bytes in flight.
  */
 export const PUT_WAIT_MS = 2_000;
 /** Nodes that acknowledge a put within this time count as equally fast. */
 const QUICK_PUT_MS = 150;
-/** Limits on the receipts printed in one step: the total, and those that need a disk read. */
+/** The most receipts that the storage role formats itself for one add. The HTTP server formats more. */
 const PRINTED_COUNT_MAX = 4_096;
 const READ_COUNT_MAX = 32;
 
-/** Limit on the entries of a put, since the receiver hashes them in one step. */
+/** The most entries in one `storage.put`, since the receiver hashes them without yielding. */
 const PUT_COUNT_MAX = 8_192;
 
 const putTimer = (requestId: number): string => `put.${requestId}`;
@@ -90,7 +90,7 @@ export function replicateGroup(
 const isKept = (config: MergeConfig, lot: ReceiptLot): boolean =>
   lot.holders.length + 1 >= config.storagequorum && wantedElsewhere(config, lot).length === 0;
 
-/** Returns the storage nodes in other zones that may still store the lot, or none once one of them has it. */
+/** Returns the nodes in other zones that could store this batch of entries, or none if one already has it. */
 function wantedElsewhere(
   { elsewhere = [], storages, storagequorum }: MergeConfig,
   lot: ReceiptLot,
@@ -108,8 +108,8 @@ function open(state: StorageState, lot: ReceiptLot, wanting: ReceiptLot[]): void
 }
 
 /**
- * Returns the lots that an add must wait for. A lot that may be under-replicated, after a restart or a
- * failed copy, is copied again.
+ * Returns the entry batches whose replication an add must wait for. A batch that may be
+ * under-replicated, after a restart or a failed copy, is copied again.
  */
 function lotsOf(
   state: StorageState,
@@ -137,14 +137,14 @@ function lotsOf(
   return lots;
 }
 
-/** The lot that contains a sequence number, or null. `lots` is in ascending order. */
+/** Finds the entry batch that contains sequence number `seq`, or null. `lots` must be in ascending order. */
 function lotAt(lots: readonly ReceiptLot[], seq: number): ReceiptLot | null {
   const lot =
     lots[binarySearch(1, lots.length, (at) => (lots[at] as ReceiptLot).firstSeq > seq) - 1];
   return lot !== undefined && seq >= lot.firstSeq && seq < lot.firstSeq + lot.count ? lot : null;
 }
 
-/** Returns the older lot that holds `seq`, if it is being replicated or may be under-replicated. */
+/** Returns the earlier entry batch that contains `seq`, if it is being replicated or may be under-replicated. */
 function oldLotAt(state: StorageState, seq: number, snap: Snapshot): ReceiptLot | null {
   const inDoubt = seq >= state.underReplicated.from && seq < state.underReplicated.to;
   const [oldest] = state.lots.keys(); // lots are opened in ascending order, except those in doubt
@@ -167,7 +167,7 @@ function oldLotAt(state: StorageState, seq: number, snap: Snapshot): ReceiptLot 
   };
 }
 
-/** Sends each lot to as many more storage nodes as its quorum needs, and fails it if too few are left. */
+/** Sends each entry batch to enough further storage nodes for its quorum, or fails it if too few are left. */
 function sendToOthers(
   state: StorageState,
   lots: readonly ReceiptLot[],
@@ -199,15 +199,15 @@ function sendToOthers(
   return effects;
 }
 
-/** How many other nodes have stored the lot or may still confirm it. */
+/** How many other nodes have stored this batch of entries or may still confirm it. */
 function possibleCopyCount(lot: ReceiptLot): number {
   const before = lot.holders.filter((holder) => !lot.sentTo.includes(holder)).length;
   return before + lot.sentTo.length - lot.silent.length;
 }
 
 /**
- * The other storage nodes, starting with the next by name. Those that failed recently come last, or
- * every add would first wait for a dead one. Slow ones come before them, the slowest last.
+ * The other storage nodes in order of preference: the fast ones, starting with the next by name, then
+ * the slow ones, then those that failed recently. Otherwise every add could first wait for a dead node.
  */
 function others({
   config: { storages, self },
@@ -227,7 +227,7 @@ function others({
   ];
 }
 
-/** Groups consecutive lots so that each group's bundles fit one message. */
+/** Groups consecutive entry batches so that each group fits in one message. */
 function packed(lots: readonly ReceiptLot[]): ReceiptLot[][] {
   const parts: ReceiptLot[][] = [];
   let bytes = Number.POSITIVE_INFINITY;
@@ -264,7 +264,8 @@ function sendPut(
   const { log, epoch, boot, backupquorum } = state.config;
   const bundle = joinBundles(lots.map((lot) => lot.bundle));
   const endSeq = lots.reduce((seq, lot) => Math.max(seq, lot.firstSeq + lot.count), 0);
-  // A spare is deleted once its entries are signed, so a secondary must have them by then.
+  // A spare (an unindexed copy) is deleted once its entries are signed, so a secondary must have them
+  // by then.
   const isSpare = boot !== null && backupquorum > 0 && shouldBundle(snap, state.config, count);
   if (isSpare) state.sparedTo.set(to, state.storedSeq);
   const body: WireRequest = isSpare
@@ -324,7 +325,7 @@ function onKept(state: StorageState, requestId: number, snap: Snapshot): Storage
   return advance(state, lots, snap);
 }
 
-/** Answers the adds whose lots all have their quorum, and asks more nodes for the other lots. */
+/** Answers the adds whose entry batches have all reached their quorum, and sends the other batches to more nodes. */
 function advance(
   state: StorageState,
   lots: readonly ReceiptLot[],
@@ -391,7 +392,7 @@ function onSilent(
   return advance(state, [...again], snap);
 }
 
-/** Refuses the adds of a lot that cannot reach its quorum. Its entries stay, as under-replicated, until signed. */
+/** Fails the adds whose entry batch cannot reach its quorum. The entries stay stored, and are still merged. */
 function giveUp(state: StorageState, lot: ReceiptLot): StorageEffect[] {
   close(state, lot);
   markUnderReplicated(state, lot);

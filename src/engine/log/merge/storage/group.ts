@@ -36,24 +36,21 @@ import {
   type StorageState,
 } from "./state.ts";
 
-/** Limits on the requests in one write. The rest are answered a few milliseconds later. */
+/** The byte limit of one group commit. Further requests wait a few milliseconds for the next. */
 const GROUP_BYTES_MAX = 8 * 1_024 * 1_024;
 const GROUP_COUNT_MAX = 16_384;
-/**
- * While this many bytes wait for other storage nodes, adds wait too. Puts never do, or two full
- * nodes would deadlock.
- */
+/** Clients' adds wait while this many bytes await replication. Peers' puts never wait, which could deadlock. */
 const LOT_BYTES_MAX = 32 * 1_024 * 1_024;
 
 /**
- * Adds also wait while this many entries await replication. A receipt takes about 500 bytes, and all
- * receipts that wait for one node are written at once.
+ * Clients' adds wait while this many entries await replication. A receipt takes about 500 bytes, and
+ * all receipts that wait for one node are written at once.
  */
 const OPEN_COUNT_MAX = 65_536;
 
 /** The work budget of one step. Looking up, signing or indexing one new entry costs 1. */
 const STEP_COST = 4_096;
-/** The cost of finding a known entry, which also reads its rows. */
+/** The work units charged for finding an already stored entry, which also reads its rows. */
 const KNOWN_COST = 32;
 /** The hashes per index lookup. Larger batches are cheaper, but a batch of known entries must fit one step. */
 const LOOKUP_COUNT = 256;
@@ -173,7 +170,7 @@ function rebuildIndex(state: StorageState, batch: Op[]): StorageEffect[] {
   return [mark, { kind: "write", ticket: state.lastTicket, db: "log", batch }];
 }
 
-/** An entry that cannot be served does not count as stored, so adding it again repairs it. */
+/** The trace event for a damaged row of entries. They no longer count as stored, so adding them again repairs it. */
 const unreadable = (seq: number): StorageEffect =>
   markEffect(
     "storage.unreadable",
@@ -218,10 +215,7 @@ function take(state: StorageState): QueuedWrite[] {
   return taken;
 }
 
-/**
- * The sequence number below which bytes may be dropped: signed for `storageKeepMs`, and at a lot
- * boundary.
- */
+/** The batch boundary below which entries have been signed for `storageKeepMs`, so their bytes may be dropped. */
 function forgettable(state: StorageState, snap: Snapshot, timeMs: number): number {
   let seq = state.forgottenSeq;
   while (
@@ -285,14 +279,11 @@ function putOf(request: QueuedWrite): GroupCommit["puts"] {
   return request.kind === "put" ? [{ id: request.id, count: request.hashes.length / 32 }] : [];
 }
 
-/** Returns the peer that also has a request's entries on disk. An adopted spare has none: its sender may be lost. */
+/** The peer known to have a request's entries on disk, or null. An adopted spare copy's sender may be lost. */
 const holderOf = (request: IncomingEntries): NodeId | null =>
   request.kind === "put" ? request.from : null;
 
-/**
- * Orders requests by source, clients first and then storage nodes by name, so that each lot has one
- * source and lots stay large.
- */
+/** Sorts requests by sender, clients first. A receipt batch has one sender, so this keeps the batches large. */
 function bySource(taken: readonly QueuedWrite[]): IncomingEntries[] {
   const nameOf = (request: IncomingEntries): string => holderOf(request) ?? "";
   return taken
@@ -325,7 +316,7 @@ function openAdd(
   };
 }
 
-/** Splits the new entries, in sequence order, into lots of up to 256 entries and 1 MiB. */
+/** Splits the new entries, in sequence order, into receipt batches of up to 256 entries and 1 MiB. */
 function cutLots(state: StorageState, { requests, seqs, slots }: GroupDraft): LotDraft[] {
   const lots: LotDraft[] = [];
   let next = state.storedSeq;
@@ -363,7 +354,7 @@ function addPart(lot: LotDraft, bundle: Uint8Array, from: number, to: number): v
   lot.bytes += to - from;
 }
 
-/** Signs a lot, and adds its rows. Returns the cost. */
+/** Signs the receipts of one batch of entries, and adds its rows to the commit. Returns the work units used. */
 function sign(state: StorageState, forming: GroupDraft, draft: LotDraft): number {
   const { ops, timeMs, fresh } = forming;
   const { log } = state.config;

@@ -24,9 +24,9 @@ import {
 const BATCH_LINES_BYTES_MAX = 8 * 1_024 * 1_024;
 const TOO_MANY_BATCHES =
   "receipts=batch: these entries were added earlier in too many batches for one response; request receipts per entry, or send fewer entries";
-/** The cost of reading a batch, in receipts printed. */
+/** Reading a receipt batch from disk costs as much as formatting this many receipts. */
 const READ_COST = 32;
-/** Entries whose numbers are this close are mostly in one batch. */
+/** The bucket width of the batch cache: sequence numbers this close are mostly in the same receipt batch. */
 const NEAR_COUNT = 16;
 
 type Signer = Pick<MergeConfig, "origin" | "self" | "log">;
@@ -55,13 +55,13 @@ export const printReceipts = (
     ? batchLines(config, seqs, batchAt)
     : entryLines(config, seqs, batchAt, printers);
 
-/** The entries `[from, to)` of an add, which are neighbours in it and lie in one batch. */
+/** Consecutive entries `[from, to)` of an add request that lie in the same receipt batch. */
 type Run = ReceiptBatch & { readonly from: number; readonly to: number };
 
 const holds = ({ firstSeq, row }: ReceiptBatch, seq: number): boolean =>
   seq >= firstSeq && seq < firstSeq + receiptCount(row);
 
-/** Splits entries into runs. Batches are cached, or a random order would read one per entry. */
+/** Groups consecutive entries by receipt batch. Batches are cached, or a random order would read one per entry. */
 function* runsOf(seqs: Float64Array, batchAt: BatchAt): Generator<Run> {
   const byFirstSeq = new Map<number, ReceiptBatch>();
   const nearby = new Map<number, ReceiptBatch>();
@@ -81,7 +81,7 @@ function* runsOf(seqs: Float64Array, batchAt: BatchAt): Generator<Run> {
   }
 }
 
-/** A line for each entry, in the order submitted. */
+/** Formats one receipt line for each entry, in the order submitted. */
 function* entryLines(
   config: Signer,
   seqs: Float64Array,
@@ -113,7 +113,7 @@ function* entryLines(
   return lines.subarray(0, at);
 }
 
-/** A line for each batch that holds some of the entries, oldest first. */
+/** Formats one receipt line for each batch that holds some of the entries, oldest first. */
 function* batchLines(config: Signer, submitted: Float64Array, batchAt: BatchAt): Printing {
   const seqs = submitted.toSorted(); // so that each batch comes once
   const lines: Uint8Array[] = [];

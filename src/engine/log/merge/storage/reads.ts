@@ -30,7 +30,7 @@ import {
 } from "./receipt.ts";
 import type { StorageState } from "./state.ts";
 
-/** Serves `storage.list` with entries `[nextSeq − n, nextSeq)`. `lastSeq` and `oldestPendingSeq` are exclusive too. */
+/** Serves `storage.list`: the hashes and lengths of stored entries from `fromSeq` on. All ends are exclusive. */
 export function readList(
   state: StorageState,
   request: Pick<RequestOf<"storage.list">, "fromSeq" | "limit">,
@@ -69,7 +69,7 @@ export function readList(
   };
 }
 
-/** The entries for the first requested hashes, up to 1 MiB. The caller requests the rest again. */
+/** Serves `storage.get`: the entries with the requested hashes, up to 1 MiB. The caller asks again for the rest. */
 export function readEntries(
   state: StorageState,
   request: RequestOf<"storage.get">,
@@ -104,12 +104,13 @@ export function readEntries(
   };
 }
 
-/** Entries this old are listed without their bytes, since the primary may have them from an adopted spare. */
+/** For entries this old, `storage.read` returns only hashes: the primary may have them from another node's copy. */
 export const LISTED_AFTER_MS = 8_000;
 
 /**
- * The entries from `fromSeq` on, up to 512 KiB or the first row that is missing or damaged. Old ones
- * are only listed, so that a thin link need not carry what the primary has already.
+ * Serves `storage.read`: the entries from `fromSeq` on, up to 512 KiB or the first row that is missing
+ * or damaged. Old ones are only listed, so that a thin link need not carry what the primary has
+ * already.
  */
 export function readRange(
   state: StorageState,
@@ -146,7 +147,7 @@ export function readRange(
   };
 }
 
-/** Neighbouring entries of one lot, as bytes of its bundle. */
+/** A byte range of a stored bundle that holds consecutive entries. */
 type Run = { readonly bundle: Uint8Array; readonly from: number; to: number };
 
 /** A receipt batch with its entries. */
@@ -170,7 +171,7 @@ const NO_LOT: OpenLot = {
 class LotWalk {
   private readonly state: StorageState;
   private readonly snap: Snapshot;
-  /** The lot of the entry found last. */
+  /** The receipt batch that holds the entry found last. */
   lot: OpenLot = NO_LOT;
   private nextSeq = 0;
 
@@ -179,10 +180,7 @@ class LotWalk {
     this.snap = snap;
   }
 
-  /**
-   * The entry's sequence number, with `lot` set to its lot. -1 if it is unknown, dropped or
-   * unreadable.
-   */
+  /** Returns an entry's sequence number and loads its batch into `lot`, or -1 if the entry cannot be served. */
   find(hashes: Uint8Array, at: number): number {
     const next = this.nextSeq;
     if (this.open(next) && equalAt(this.lot.hashes, (next - this.lot.firstSeq) * 32, hashes, at))
@@ -196,7 +194,7 @@ class LotWalk {
     return seq;
   }
 
-  /** Sets `lot` to the lot that holds `seq`. Returns false if it is missing or unreadable. */
+  /** Loads the receipt batch that holds `seq` into `lot`. Returns false if it is missing or unreadable. */
   private open(seq: number): boolean {
     if (seq < this.state.forgottenSeq || seq >= this.state.storedSeq) return false;
     if (seq >= this.lot.firstSeq && seq < this.lot.firstSeq + this.lot.offsets.length - 1)
@@ -209,7 +207,7 @@ class LotWalk {
   }
 }
 
-/** The lot with that sequence number, or null if one of its rows is missing or unreadable. */
+/** Reads the receipt batch that holds entry `seq`, with its entries. Null if a row is missing or unreadable. */
 function openLot(
   snap: Snapshot,
   log: LogId,
@@ -250,10 +248,9 @@ export function revokeLostReceipts({ config, lost }: StorageState): Op[] {
 }
 
 /**
- * The sequence numbers of entries that need not be stored again: signed ones, whose bytes nobody
- * requests here, and those that can be served. Each row is checked once, and `lostSeqs` collects
- * the first number of each bad one. Rows that came with another node's `log/` do not count, since
- * their receipts are not this node's.
+ * Returns each hash's sequence number if its entry is already signed or readable here, and otherwise
+ * -1. `lostSeqs` collects the first sequence number of each damaged batch. Rows copied from another
+ * node's `log/` do not count, since their receipts are not this node's.
  */
 export function findStoredSeqs(
   state: StorageState,

@@ -88,7 +88,7 @@ export function signReceipts(
   return row;
 }
 
-/** Whether this node's receipt key, as it is now, made the signature. */
+/** Whether a receipt batch's signature line names this node's current receipt key. It is not verified. */
 export function isSignedBy(
   { origin, self, receiptKeys }: Pick<MergeConfig, "origin" | "self" | "receiptKeys">,
   { note }: ReceiptRow,
@@ -119,7 +119,7 @@ export const decodeReceipts = (raw: Uint8Array): ReceiptRow => receiptRecord.dec
 
 export type ReceiptBatch = { readonly firstSeq: number; readonly row: ReceiptRow };
 
-/** The batch that holds sequence number `seq`, or null. */
+/** Reads the receipt batch that holds the entry with sequence number `seq`, or null. */
 export function receiptsAt(snap: Snapshot, log: LogId, seq: number): ReceiptBatch | null {
   for (const [key, value] of snap.range(
     "log",
@@ -134,7 +134,7 @@ export function receiptsAt(snap: Snapshot, log: LogId, seq: number): ReceiptBatc
   return null;
 }
 
-/** Batches with entries in `[fromSeq, toSeq)`: the first one may begin before it. */
+/** Yields the receipt batches that overlap the sequence numbers `[fromSeq, toSeq)`. */
 export function* receiptRows(
   snap: Snapshot,
   log: LogId,
@@ -268,7 +268,7 @@ export function putReceiptLine(
   return at + same;
 }
 
-/** Siblings on the path of a leaf from this level up: a last odd node has none. */
+/** Counts the hashes in a leaf's audit path from `fromLevel` up. A level's last odd node has no sibling. */
 function stepCount(levels: readonly Uint8Array[], leaf: number, fromLevel: number): number {
   let count = 0;
   for (let level = fromLevel; level < levels.length - 1; level++)
@@ -302,7 +302,7 @@ export function batchReceiptLine(
   return utf8(`${JSON.stringify(line)}\n`);
 }
 
-/** The path's steps below level `toLevel`. */
+/** Writes a leaf's audit path below `toLevel` as JSON strings, and returns the end offset. */
 function putPath(
   to: DataView,
   start: number,

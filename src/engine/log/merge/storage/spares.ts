@@ -22,11 +22,11 @@ import {
 
 export const SPARE_TIMER = "spares";
 const LOOK_MS = 500;
-/** A sender that releases no spare for this long counts as lost. A false alarm costs only time. */
+/** If a sender releases none of its spare copies for this long, this node adopts them. A false alarm is harmless. */
 export const RELEASE_WAIT_MS = 3_000;
-/** The longest that a spare waits for its release, as a share of `promiseMs`. */
+/** The longest that a spare copy waits for its sender to release it, as a fraction of `promiseMs`. */
 const PROMISE_SHARE = 1 / 10;
-/** Adoption pauses while this many bytes wait for a write. */
+/** No spare copy is turned into this node's own entries while this many bytes wait to be written. */
 const ADOPTED_BYTES_MAX = 8 * 1_024 * 1_024;
 
 export function spareNumbers(snap: Snapshot, log: LogId): number[] {
@@ -35,7 +35,7 @@ export function spareNumbers(snap: Snapshot, log: LogId): number[] {
   return Array.from(rows, ([key]) => readU64be(key, key.length - 8) ?? 0);
 }
 
-/** Loads the spares of an earlier run. No one can release them, so they are due for adoption. */
+/** Loads the spare copies left from before a restart. No sender can release them, so they are adopted at once. */
 export function findSpares(state: StorageState, snap: Snapshot): StorageEffect[] {
   for (const number of spareNumbers(snap, state.config.log)) {
     state.spares.push({ number, sender: "", endSeq: 0, dueMs: 0, lastDueMs: 0, phase: "kept" });
@@ -47,10 +47,10 @@ export function findSpares(state: StorageState, snap: Snapshot): StorageEffect[]
 const lookAfter = (state: StorageState, afterMs: number): StorageEffect[] =>
   state.spares.length === 0 ? [] : [{ kind: "arm", timer: SPARE_TIMER, afterMs }];
 
-/** A sender's identity includes its run, since a restored disk reuses sequence numbers. */
+/** Identifies a sender by node and boot ID, since a restored disk reuses sequence numbers. */
 const senderOf = (from: NodeId, { boot }: { readonly boot: string }): string => `${from}/${boot}`;
 
-/** Queues a spare's write. It is tracked at once, because its release may overtake the write. */
+/** Queues the write of a peer's spare copy. It is tracked at once, since its release may overtake the write. */
 export function keepSpare(
   state: StorageState,
   request: { readonly id: number; readonly from: NodeId; readonly count: number },
@@ -80,7 +80,7 @@ export function onSpareRelease(
   }
 }
 
-/** Notifies the holders of this node's spares of what is signed. If the message is lost, they adopt the spares. */
+/** Tells peers which spare copies are signed and may be deleted. If the message is lost, they adopt the copies. */
 export function sendReleases(state: StorageState): StorageEffect[] {
   const { settledSeq, config } = state;
   const { log, epoch, boot } = config;
@@ -91,7 +91,7 @@ export function sendReleases(state: StorageState): StorageEffect[] {
   });
 }
 
-/** Drops the released spares, and adopts one that is due. */
+/** Deletes the spare copies that their senders released, and adopts one overdue copy as this node's own entries. */
 export function onSpareTimer(state: StorageState, snap: Snapshot): StorageEffect[] {
   const kept = state.spares.filter(({ phase }) => phase === "kept");
   for (const spare of kept) if (spare.isReleased === true) drop(state, spare);
@@ -138,7 +138,7 @@ export function spareOps(log: LogId, request: QueuedWrite): Op[] {
   ];
 }
 
-/** Updates the spares of a finished write. A write that found no space has changed no row. */
+/** Updates the phase of each spare copy after a write. `isStored` is false if the disk was full. */
 export function afterSpareWrite(
   state: StorageState,
   spares: readonly SpareBundle[],

@@ -41,7 +41,7 @@ export type IncomingEntries = {
   | { readonly kind: "adopt"; readonly spare: SpareBundle }
 );
 
-/** A request that needs a write. */
+/** A request to the storage role that waits for the next group commit. */
 export type QueuedWrite =
   | IncomingEntries
   | {
@@ -54,13 +54,13 @@ export type QueuedWrite =
   | { readonly kind: "drop"; readonly spare: SpareBundle }
   | { readonly kind: "settle"; readonly id: number; readonly seq: number };
 
-/** A bundle that is kept for another storage node. */
+/** A spare: an unindexed copy of another storage node's entries, kept until they are signed. */
 export type SpareBundle = {
   readonly number: number;
   readonly sender: string;
   /** The sender's sequence number after the spare's last entry. */
   readonly endSeq: number;
-  /** The deadlines for adoption: the earlier one applies. The sender's progress extends `dueMs`. */
+  /** When this node adopts the copy as its own. The sender's progress postpones it, at most until `lastDueMs`. */
   dueMs: number;
   lastDueMs: number;
   isReleased?: boolean;
@@ -77,7 +77,7 @@ export function enqueueWrite(state: StorageState, request: QueuedWrite): void {
   state.waitingBytes += heldBytes(request);
 }
 
-/** The next write, while it is being formed. A slot is the position of a hash in `hashes`. */
+/** The next group commit, while it is being prepared. A "slot" is the position of a hash in `hashes`. */
 export type GroupDraft = Pick<
   GroupCommit,
   "puts" | "spares" | "settles" | "settledSeq" | "forgottenSeq"
@@ -85,24 +85,24 @@ export type GroupDraft = Pick<
   readonly requests: readonly IncomingEntries[];
   readonly ops: Op[];
   readonly timeMs: number;
-  /** The first sequence numbers of the pending rows that were found unreadable. */
+  /** The first sequence number of each stored entry batch that turned out to be unreadable. */
   readonly lostSeqs: Set<number>;
   /** The distinct hashes of all requests. */
   readonly hashes: Uint8Array;
-  /** For each request, the slots of its entries. */
+  /** For each request, the positions of its entries in `hashes`. */
   readonly slots: readonly Int32Array[];
-  /** Each slot's sequence number. The first `numberedCount` are set. */
+  /** The sequence number of each entry in `hashes`. Only the first `numberedCount` are assigned so far. */
   readonly seqs: Float64Array;
   numberedCount: number;
-  /** The slots of the new entries. */
+  /** The positions in `hashes` of the entries that are not stored yet. */
   readonly fresh: number[];
-  /** The lots still to be signed, or null until the new entries are split into lots. */
+  /** The receipt batches still to be signed, or null until the new entries are split into batches. */
   unsigned: LotDraft[] | null;
   readonly lots: ReceiptLot[];
   isIndexed: boolean;
 };
 
-/** New entries from one source. `parts` are runs of neighbouring entries of one request. */
+/** A receipt batch before it is signed: new entries from one sender. `parts` are byte ranges of the requests. */
 export type LotDraft = {
   readonly firstSeq: number;
   /** The storage node that sent the entries, or null if clients did. */
@@ -112,7 +112,7 @@ export type LotDraft = {
   readonly parts: { bundle: Uint8Array; from: number; to: number }[];
 };
 
-/** One group commit: its new entries, in lots, and the requests to answer once it is durable. */
+/** One group commit: its new entries, in receipt batches, and the requests to answer once it is durable. */
 export type GroupCommit = {
   readonly ticket: number;
   /** The sequence number after the group's last entry. */
@@ -121,7 +121,7 @@ export type GroupCommit = {
   readonly puts: readonly { readonly id: number; readonly count: number }[];
   /** The IDs of the requests that report entries as signed. */
   readonly settles: readonly number[];
-  /** The spares that this commit writes or deletes. */
+  /** The spare copies of peers' entries that this commit writes or deletes. */
   readonly spares: readonly SpareBundle[];
   readonly lots: readonly ReceiptLot[];
   readonly settledSeq: number;
@@ -134,13 +134,13 @@ export type ReceiptLot = {
   readonly count: number;
   readonly bundle: Uint8Array;
   readonly receipts: ReceiptRow;
-  /** The other storage nodes that have the lot on disk. */
+  /** The other storage nodes that have this batch of entries on disk. */
   readonly holders: NodeId[];
-  /** The other storage nodes that were sent the lot, in order. Invariant: none appears twice. */
+  /** The other storage nodes that were sent this batch, in order. Invariant: none appears twice. */
   readonly sentTo: NodeId[];
-  /** The nodes that failed to store the lot, each with the reason. */
+  /** The nodes that failed to store this batch of entries, each with the reason. */
   readonly silent: { readonly node: NodeId; readonly why: string }[];
-  /** The IDs of the adds that wait for this lot. */
+  /** The IDs of the add requests that wait for this batch to be replicated. */
   readonly waiters: number[];
 };
 
@@ -152,41 +152,41 @@ export type PendingAdd = {
   readonly hashes: Uint8Array;
   /** Sequence number of each entry, in the order submitted. */
   readonly seqs: Float64Array;
-  /** The first sequence number of each lot that this add waits for. */
+  /** The first sequence number of each entry batch whose replication this add waits for. */
   readonly lots: number[];
-  /** How many of `lots` still lack their quorum. */
+  /** How many of this add's entry batches are not yet on enough storage nodes. */
   missingCount: number;
 };
 
 export type StorageState = {
   readonly config: MergeConfig;
   phase: StoragePhase;
-  /** The disk ID: the name of the daemon run that first wrote to this disk. */
+  /** The disk ID: the boot ID of the daemon that first wrote to this disk. */
   born: string;
-  /** The end of the durable entries. Invariant: forgottenSeq ≤ settledSeq ≤ storedSeq. */
+  /** The sequence number after the last durable entry. Invariant: forgottenSeq ≤ settledSeq ≤ storedSeq. */
   storedSeq: number;
-  /** The end of the "settled" entries: those that the primary has reported as signed. */
+  /** The primary has reported all entries below this sequence number as signed ("settled"). */
   settledSeq: number;
-  /** The end of the entries whose bytes are deleted. Their receipts stay. */
+  /** The entries below this sequence number have been deleted. Their receipts stay. */
   forgottenSeq: number;
-  /** The entries that may be under-replicated. Adding one again replicates it again. */
+  /** The sequence numbers that may be under-replicated. Adding such an entry again replicates it again. */
   underReplicated: { from: number; to: number };
-  /** When the oldest unsettled entry arrived, or null. */
+  /** When the oldest entry that is not yet signed arrived, or null. */
   oldestMs: number | null;
   /** Whether the node last reported low disk space. */
   spaceLow: boolean;
-  /** The requests queued for the next write, and the memory that they hold. */
+  /** The requests queued for the next group commit. */
   readonly waiting: QueuedWrite[];
   waitingBytes: number;
-  /** The commit being prepared, and the one in flight. Invariant: at most one is set. */
+  /** The group commit being prepared. Invariant: it is null while another is in flight (`writing`). */
   forming: GroupDraft | null;
   writing: GroupCommit | null;
-  /** When the write in progress began, and how long the last one took. */
+  /** When the write in progress began. */
   writingSinceMs: number;
   writeTookMs: number;
   /** Whether the hash index is being rebuilt. Meanwhile nothing is looked up, and writes wait. */
   isRenewing: boolean;
-  /** The lots being replicated, by first sequence number. `lotBytes` is their total size. */
+  /** The entry batches being replicated, by first sequence number. `lotBytes` is their total size. */
   readonly lots: Map<number, ReceiptLot>;
   lotBytes: number;
   /** The adds that are durable here and wait for replication, by request ID. */
@@ -207,7 +207,7 @@ export type StorageState = {
    * last.
    */
   readonly failing: Set<NodeId>;
-  /** How long each storage node has lately taken for a put. */
+  /** Each storage node's recent latency for storing a copy of our entries. */
   readonly putTimes: Map<NodeId, ResponseTime>;
   /** The time of the current event. */
   monotonicMs: number;
@@ -221,7 +221,7 @@ export type StorageState = {
   /** The bundles kept for other nodes, in arrival order. `lastSpare` is the newest row number. */
   spares: SpareBundle[];
   lastSpare: number;
-  /** The nodes that keep this node's spares, each with `storedSeq` as of the last one sent. */
+  /** The nodes that keep spare copies of this node's entries, each with `storedSeq` when it got its last copy. */
   readonly sparedTo: Map<NodeId, number>;
   lastRequestId: number;
   lastTicket: number;
@@ -254,7 +254,7 @@ export type StorageCounters = ReturnType<typeof countersRecord.decode>;
 export const encodeCounters = countersRecord.encode;
 export const decodeCounters = countersRecord.decode;
 
-/** Reads the counters. A new disk gets this daemon run's name as ID, stored by the first write. */
+/** Reads the storage role's counters. A new disk takes the daemon's boot ID as its ID. */
 export function readCounters(snap: Snapshot, config: MergeConfig): StorageCounters {
   const raw = snap.get("log", logKeys.storage(config.log));
   return raw === undefined

@@ -53,10 +53,7 @@ import {
   storageReply,
 } from "./state.ts";
 
-/**
- * Limits on one `add`: the body that HTTP takes, and as many entries as one answer of receipts may
- * hold (about 64 MiB of text).
- */
+/** The size limit of one `add`. The count limit below keeps its receipts to about 64 MiB of text. */
 export const ADD_BYTES_MAX = 8 * 1_024 * 1_024;
 export const ADD_COUNT_MAX = 65_536;
 /**
@@ -73,7 +70,7 @@ const SPACE_TIMER = "space";
  * freed without notice.
  */
 const SPACE_WAIT_MS = 1_000;
-/** Settled sizes are tracked in this many steps of `storageKeepMs`. */
+/** The retention of signed entries is tracked in this many time buckets per `storageKeepMs`. */
 const KEEP_STEPS = 16;
 
 export const initialStorage = (config: MergeConfig): StorageState => ({
@@ -121,7 +118,7 @@ const OWN_KINDS: readonly string[] = [
   "storage.settle",
 ];
 
-/** Whether a request to the daemon is one for this core. */
+/** Whether the storage role handles this kind of request. */
 export const isStorageRequest = (body: { readonly kind: string }): body is StorageRequest =>
   OWN_KINDS.includes(body.kind);
 
@@ -196,7 +193,7 @@ function onStart(state: StorageState, snap: Snapshot, timeMs: number): StorageEf
     forgottenSeq,
     doubt: { from: confirmedSeq, to: nextSeq },
   });
-  // A run that finds damage halts, so a rebuild always begins at a start.
+  // The role halts when it finds a damaged index, so a rebuild always begins here, at startup.
   state.isRenewing = rebuiltCount(snap, { log: state.config.log, space: "j" }) !== null;
   state.oldestMs = oldestMs(state, snap);
   if (settledSeq > forgottenSeq) state.settled.push({ seq: settledSeq, timeMs });
@@ -320,7 +317,7 @@ function onAdd(
 const busy = ({ config }: StorageState, why: string): AnswerOf<"refused"> =>
   refused("LOG_BUSY", `${config.self}: ${why}`, { retry: true });
 
-/** Why no add is accepted now, or null. Entries already promised are still merged. */
+/** Returns why an add must be refused now (disk full, too large, or overloaded), or null. */
 function admission(state: StorageState, bundle: Uint8Array): AnswerOf<"refused"> | null {
   const { self } = state.config;
   if (state.phase === "full")
@@ -400,7 +397,7 @@ function onPut(
     ];
   if (body.kind === "storage.spare" && hasBundleFormat(snap))
     return keepSpare(state, { id, from, count: offsets.length - 1 }, body);
-  // The link frees a spare's bytes once it is answered, and a lot may live longer.
+  // Copy the bundle: the link frees a `storage.spare` request's bytes once it is answered.
   const own = body.kind === "storage.spare" ? bundle.slice() : bundle;
   enqueueWrite(state, {
     kind: "put",
@@ -498,10 +495,7 @@ function ready(state: StorageState): StorageEffect {
   };
 }
 
-/**
- * Records that bytes below `seq` may be dropped `storageKeepMs` from now. Sizes settled within one
- * step share a record.
- */
+/** Records that the entries below `seq` are signed, and schedules their deletion after `storageKeepMs`. */
 function settle(state: StorageState, seq: number, snap: Snapshot, timeMs: number): StorageEffect[] {
   const stepMs = Math.ceil(state.config.storageKeepMs / KEEP_STEPS);
   const last = state.settled[state.settled.length - 1];
@@ -518,7 +512,7 @@ function settle(state: StorageState, seq: number, snap: Snapshot, timeMs: number
   return state.settled.length === 1 ? armKeep(state) : [];
 }
 
-/** When the oldest unsettled entry arrived, or null. */
+/** Reads when the oldest entry that is not yet signed arrived, or null if all are signed. */
 function oldestMs(state: StorageState, snap: Snapshot): number | null {
   return state.settledSeq < state.storedSeq
     ? (receiptsAt(snap, state.config.log, state.settledSeq)?.row.timeMs ?? null)
