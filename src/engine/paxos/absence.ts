@@ -7,7 +7,7 @@ import type { PaxosMember } from "./cluster-map.ts";
 import { isFirstTerm } from "./queries.ts";
 import type { LeaderState, PaxosState } from "./state.ts";
 
-/** No extra history is kept for a store below this size, which syncs in a moment. */
+/** A store below this size syncs in a moment, so no extra history is kept for absent members. */
 const STORE_BYTES_MIN = 16 * 1_024 * 1_024;
 const STORE_SHARE = 1 / 4;
 /** The share of free space for kept versions. With its history rows, a version takes about twice its size. */
@@ -21,7 +21,7 @@ function budgetBytes({ storeBytes, roomBytes, peerFreeBytes: rooms }: PaxosState
   );
 }
 
-/** The oldest version that is kept for the member, or null if it will have to sync. */
+/** The oldest version that trimming keeps for a lagging member, or null if it will need a full store sync. */
 export function oldestKeptFor(
   state: PaxosState,
   leading: LeaderState,
@@ -37,7 +37,7 @@ export function oldestKeptFor(
   return missedBytes(state, leading, number, from) <= budget ? from : null;
 }
 
-/** Estimates the bytes that a member missed. It assumes that earlier leaders' versions are as large as this one's. */
+/** Estimates the size of the versions that a member missed, from the average size of this leader's versions. */
 function missedBytes(
   { last }: PaxosState,
   leading: LeaderState,

@@ -27,10 +27,7 @@ import type { PaxosEffect, PaxosEntry, PaxosState, StepContext } from "./state.t
 
 /** Limit on accepted but unapplied bytes: after a restart they must all fit in one LAST frame. */
 const ACCEPTED_BYTES_MAX = 12 * 1_024 * 1_024;
-/**
- * Capacity reserved for future leaders' first versions, which hold one row each. A leader cannot serve
- * reads until its own first version is chosen.
- */
+/** Accept slots reserved for new leaders' first versions, without which they cannot serve reads. */
 const OWN_COUNT = 32;
 const OWN_BYTES = 64 * 1_024;
 
@@ -54,8 +51,7 @@ export function onCollect(
     );
   if (compareBallots(body.ballot, state.promised) < 0)
     return refuse(ctx, id, "promised", `${ballotText(state.promised)} is promised`);
-  // A leader adopts everything it finds, on top of what it has not applied. After it crashes, that
-  // may be more than one LAST can carry.
+  // A former leader may hold more accepted versions than one LAST reply can carry.
   if (state.accepted.has(Math.max(body.last, state.last) + ACCEPTED_COUNT_MAX + 1))
     return refuse(
       ctx,
@@ -72,10 +68,7 @@ export function onCollect(
   emitAnswer(ctx, id, lastOf(ctx, body.ballot, body.last));
 }
 
-/**
- * What this member accepted, and its newest version. The collector learns newer commits before it
- * selects values.
- */
+/** Builds LAST, the reply to COLLECT: this member's accepted values and its newest chosen version. */
 function lastOf(
   { state, snap }: StepContext,
   ballot: Ballot,
@@ -225,10 +218,7 @@ function hasRoom(ctx: StepContext, id: number, from: NodeId, entry: PaxosEntry):
   return false;
 }
 
-/**
- * Writes the entry, then answers the leader's request. `requested` is null if this member is the
- * leader.
- */
+/** Accepts an entry: writes it, then answers the BEGIN with ID `requested`, which is null for a local accept. */
 export function accept(ctx: StepContext, entry: PaxosEntry, requested: number | null): void {
   const { state, out } = ctx;
   const { version, ballot } = entry;

@@ -9,7 +9,7 @@ import { majorityOf } from "./cluster-map.ts";
 import { isSettled, newestMap, othersOf } from "./queries.ts";
 import type { LeaderState, PaxosState, StepContext } from "./state.ts";
 
-/** The interval at which bystanders are notified of chosen versions. */
+/** How often the leader sends COMMIT to bystanders: the followers that it does not ask to vote. */
 export const BYSTANDER_MS = 25;
 /**
  * How long a version waits before it goes to bystanders, while the leader commits its store. Followers
@@ -26,10 +26,7 @@ const BUSY_COUNT = 8;
 export const broadcastAfterMs = ({ applying }: PaxosState): number =>
   applying === "asked" ? APPLYING_MS : BYSTANDER_MS;
 
-/**
- * Runs at each renewal. The followers whose ACCEPT was needed most often since the last one stay
- * active.
- */
+/** Picks the followers that are spared from voting: those whose ACCEPT was least needed since the last renewal. */
 export function pickBystanders({ state, monotonicMs }: StepContext, leading: LeaderState): void {
   const { awaitedCounts: helped, callers, bystanders } = leading;
   bystanders.clear();
@@ -58,10 +55,7 @@ export function activateFollower(
   leading.announceWhen = "now";
 }
 
-/**
- * Makes all followers active, because one is not answering or the membership is about to change.
- * The counts of useful ACCEPTs no longer apply.
- */
+/** Has all followers vote again, because a follower is not answering or the membership is about to change. */
 export function activateAll(leading: LeaderState): void {
   if (leading.bystanders.size > 0)
     leading.announced = Math.min(leading.announced, leading.announcedToBystanders);

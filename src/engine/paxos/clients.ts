@@ -45,8 +45,8 @@ import { tryBypassQueue } from "./urgent.ts";
 const QUEUE_COUNT_MAX = 16_384;
 const QUEUE_BYTES_MAX = 64 * 1_024 * 1_024;
 /**
- * A follower forwards few commands at first, since a lost leader leaves their outcome unknown. While
- * more are waiting, each answer widens the window by FORWARDS_STEP.
+ * A follower's initial window of forwarded commands. It is small, since a lost leader leaves their
+ * outcome unknown. While more commands wait, each reply widens it by `FORWARDS_STEP`.
  */
 const FORWARDS_MIN = 48;
 const FORWARDS_STEP = 3;
@@ -61,7 +61,7 @@ const RUNS_REMEMBERED = 4;
 const QUEUED_MS_MAX = 30_000;
 /** On slow disks, a write may wait for this many flushes: its own, and those of the versions before it. */
 const WRITE_FLUSHES = 10;
-/** The most version requests that may wait until the leader can serve reads. Each node sends one at a time. */
+/** The limit on followers' read-version requests that wait for the leader to be ready. Each node sends only one. */
 const EARLY_REQUESTS_MAX = 32;
 const SWEEP_MS = 250;
 export const SWEEP_TIMER = "sweep";
@@ -173,7 +173,8 @@ const notLeading = ({ state, monotonicMs }: StepContext): PaxosRefusal =>
  */
 function isNew({ calls }: PaxosState, peer: NodeId, run: number, number: number): boolean {
   const runs = calls.getOrInsertComputed(peer, () => []);
-  // The wall clock cannot tell which run is later.
+  // Several of the peer's processes are tracked, because the wall clock cannot tell which started
+  // later.
   let known = runs.find((each) => each.run === run);
   if (known === undefined) {
     known = { run, numbers: new Set(), forgottenUpTo: -1 };
@@ -305,8 +306,8 @@ export function awaitVersion(
 }
 
 /**
- * A deposed leader fails the outcomes that it evaluated without proposing: the versions that they
- * depend on may never be chosen.
+ * When a leader is deposed, fails the commands that it evaluated without a write: the versions that
+ * their results depend on may never be chosen.
  */
 export function failDeferred(ctx: StepContext): void {
   const { state } = ctx;
@@ -314,10 +315,7 @@ export function failDeferred(ctx: StepContext): void {
   state.reads = state.reads.filter(({ outcome }) => outcome === null);
 }
 
-/**
- * Queues outcomes that changed nothing. They are answered only when a read of that version could
- * be.
- */
+/** Queues the results of commands that wrote nothing. They are sent once `onVersion` is safe to read. */
 export function deferOutcomes(
   { state }: StepContext,
   outcomes: readonly CallOutcome[],
@@ -376,8 +374,9 @@ function readAll(ctx: StepContext, reads: readonly PendingRead[]): PendingRead[]
 }
 
 /**
- * A read must not join a version request that is already in flight. The leader may have answered
- * before a write that this client has since seen, which would break linearizability.
+ * Asks the leader which version the waiting reads must see. A read must not join a request that is
+ * already in flight. The leader may have answered before a write that this client has since seen, which
+ * would break linearizability.
  */
 function requestVersion(ctx: StepContext, leader: NodeId): void {
   const { state } = ctx;
@@ -492,10 +491,7 @@ export function onResult(
   });
 }
 
-/**
- * The receiver was not the leader and did nothing, so the request waits for the next leader, which
- * may be this member.
- */
+/** Requeues a forwarded request that a non-leader refused. It waits for the next leader, which may be this node. */
 export function onCallRefused(
   ctx: StepContext,
   from: NodeId,
@@ -530,7 +526,7 @@ export function onLinkLost(ctx: StepContext, peer: NodeId): void {
   state.leader = null;
 }
 
-/** Requeues the reads of a version request whose receiver no longer leads. */
+/** Requeues the reads that were waiting for a former leader to report its version. */
 export function requeueReads(state: PaxosState): void {
   if (state.versionRequest !== null) state.reads.unshift(...state.versionRequest.reads);
   state.versionRequest = null;

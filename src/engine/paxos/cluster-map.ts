@@ -20,8 +20,8 @@ import {
 import { record } from "../wire/record.ts";
 
 /**
- * `number` is never reused. The eligible member with the lowest `rank` leads. `birth` is the ID of
- * the disk that it votes with.
+ * A cluster member. `number` is never reused. The eligible member with the lowest `rank` leads. `birth`
+ * is the ID of the disk that it votes with.
  */
 export type PaxosMember = {
   readonly id: NodeId;
@@ -35,7 +35,7 @@ export type MemberSettings = {
   readonly id: string;
   /** Whether the node joins as a voter. It is read only when the node joins. */
   readonly votes: boolean;
-  /** The member's log roles, with `secondary` for the primary too. Null defers to the configs. */
+  /** The member's roles in the log; the primary is listed as `secondary`. If null, the config files decide. */
   readonly roles: readonly string[] | null;
   /** The member is being removed: it gets no new chunks, and others copy those that it has. */
   readonly isLeaving: boolean;
@@ -49,13 +49,13 @@ export const SETTINGS_FORMAT = 2;
 export const SETTINGS_COUNT_MAX = 64;
 
 /**
- * `version` is the version that set this map, or 0 for the config's map. `lastNumber` is the
- * highest member number ever assigned.
+ * The cluster's membership. `version` is the Paxos version that set it, or 0 if it comes from the
+ * config. `lastNumber` is the highest member number ever assigned.
  */
 export type ClusterMap = {
   readonly version: number;
   readonly lastNumber: number;
-  /** The voters. */
+  /** The members that vote. */
   readonly members: readonly PaxosMember[];
   /** Members that learn what is chosen and serve clients, but count towards no majority. */
   readonly nonVoters?: readonly PaxosMember[];
@@ -125,7 +125,7 @@ export const configMap = (members: readonly PaxosMember[]): ClusterMap => ({
   members,
 });
 
-/** The map that a batch puts, or null. */
+/** Returns the cluster map that a batch writes, or null if it leaves the map unchanged. */
 export function mapInBatch(ops: WriteBatch): ClusterMap | null {
   for (const op of ops)
     if (op.op === "put" && equalBytes(op.key, MAP_KEY)) return decodeMap(op.value);
@@ -167,7 +167,7 @@ export const leavingMembers = ({ settings = [] }: ClusterMap): NodeId[] =>
 /** A majority of all voting members, including those that are down. */
 export const majorityOf = (map: ClusterMap): number => majorityAmong(map.members.length);
 
-/** Whether this disk's vote counts, which it does if the map names it. */
+/** Whether a vote counts: the cluster map must list disk ID `birth` for the member with this `number`. */
 export function birthCounts(map: ClusterMap, number: number, birth: Uint8Array): boolean {
   for (const member of map.members)
     if (member.number === number) return equalBytes(member.birth, birth);

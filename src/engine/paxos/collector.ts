@@ -82,7 +82,7 @@ export function onLast(ctx: StepContext, from: NodeId, body: AnswerOf<"paxos.las
     return mark(ctx, "paxos.bad-batch", `an accepted entry of ${from} does not decode`);
   // The peer's `last` may be only in its memory, not yet on its disk.
   const stored = Math.max(0, ...accepted.map(({ version }) => version));
-  // Entries up to this member's own `last` are not reported, so their absence proves nothing.
+  // A peer reports no entries that are already chosen here, so their absence does not show data loss.
   if (
     hasLostAcked(state.memory, member.number, body.birth, Math.max(stored, body.last, state.last))
   )

@@ -14,9 +14,7 @@ export type PaxosTiming = {
   readonly collectMs: number;
   /** Timeout of a client request. */
   readonly requestMs: number;
-  /**
-   * A new leader does not trim for this long, by which time its predecessor's holds have expired.
-   */
+  /** A new leader trims nothing for this long, so that its predecessor's trim holds for store syncs have expired. */
   readonly trimWaitMs: number;
 };
 
@@ -35,9 +33,9 @@ export type PaxosConfig = {
   readonly self: NodeId;
   /** The disk ID: random, created with the data directory. */
   readonly birth: Uint8Array;
-  /** The disk is a backup that has not been recovered, so it has no vote. */
+  /** Whether the disk is a backup that has not been recovered, and so may not vote. */
   readonly isBackup?: boolean;
-  /** The cluster map of version 0. */
+  /** The initial members: the cluster map until the first version is chosen. */
   readonly members: readonly PaxosMember[];
   /** The rows that a new cluster's first version writes in addition to the cluster map. */
   readonly foundingOps?: readonly Op[];
@@ -50,8 +48,8 @@ export type PaxosConfig = {
    */
   readonly lagCount: number;
   /**
-   * After a commit of the store, even slow writes count as steady for this multiple of its duration.
-   * The simulator leaves it out, so that its faults meet more commits.
+   * For this multiple of a store commit's duration after it, even sparse writes postpone the next
+   * commit. The simulator leaves it out, so that its faults meet more commits.
    */
   readonly restFactor?: number;
 };

@@ -37,7 +37,7 @@ const LAST_RANK = 2 ** 32 - 1;
 const SHUNNED_MS = 5_000;
 /** After an ack, wait this many election timeouts for the winner. */
 const ACK_WAIT = 4;
-/** Once a majority has acked, the rest get the election timeout divided by this. */
+/** Once a majority has acked, the candidate waits for the others for the election timeout divided by this. */
 const LAST_CALL = 5;
 /**
  * After this many acks without a majority, a candidate demotes itself. It lacks a link to a needed
@@ -180,7 +180,7 @@ export function onElect(
   awaitWinner(ctx);
 }
 
-/** Whether this candidate would wait out a long round, while another is in a later epoch already. */
+/** Whether this candidate should abandon its slow election round, because a rival is already in a later epoch. */
 function isOvertaken(ctx: StepContext, epoch: number): boolean {
   const { state } = ctx;
   const { electing, map } = state;
@@ -287,10 +287,7 @@ export function onVictory(
   );
 }
 
-/**
- * A refusal may reveal a newer epoch or promise to start above, a leader to wait for, or versions
- * to learn.
- */
+/** Learns from a peer's refusal: a newer epoch or ballot to start above, or versions to fetch. */
 export function onElectRefused(
   ctx: StepContext,
   from: NodeId,

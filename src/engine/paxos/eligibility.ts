@@ -41,10 +41,7 @@ export function whyAbstains({ state, monotonicMs }: StepContext): PaxosRefusal |
   return hasGrantedLease(state, monotonicMs) ? "leased" : null;
 }
 
-/**
- * Whether the sender is not a member, or has a disk that the newest map known to either side cannot
- * name.
- */
+/** Whether the sender is not a member, or has a disk ID other than the one in the cluster map. */
 export function isUnknownDisk(
   state: PaxosState,
   from: string,

@@ -12,11 +12,11 @@ import type { View } from "./services/view.ts";
  * a release that adds one to any service raises it.
  */
 export const RELEASE_FORMAT = 5;
-/** The release format of 0.6.0, which added format 2 of the `log` database. */
+/** The format number of release 0.6.0, which added format 2 of the `log` database. */
 export const BUNDLES_FORMAT = 5;
-/** The release format of 0.5.0, which added format 5 of the S3 rows. */
+/** The format number of release 0.5.0, which added format 5 of the S3 rows. */
 export const GARBAGE_FORMAT = 4;
-/** The release format of 0.4.0, which added zones, KV format 3 and format 4 of the S3 rows. */
+/** The format number of release 0.4.0, which added zones, KV format 3 and format 4 of the S3 rows. */
 export const ZONES_FORMAT = 3;
 
 /** Marks the cluster as finalized. A new cluster's first version has this row too. Earlier releases ignore it. */
@@ -26,7 +26,7 @@ export const PUT_FINALIZED: Op = {
   value: Uint8Array.of(RELEASE_FORMAT),
 };
 
-/** The writes of a finalize. They lock out earlier releases, so every member must be known to run this release. */
+/** The writes that finalize an upgrade. They lock out earlier releases, so all members must run this release. */
 export const FINALIZE_OPS: readonly Op[] = [
   PUT_FINALIZED,
   { ...PUT_FINALIZED, key: replicatedKeys.serviceFormat("cluster") },

@@ -61,7 +61,7 @@ const waiting = (reason: string, isMistake = false): FoundingWait => ({
 export type ClusterEvidence = {
   /** The nodes other than founders that connect to the peer port. Null until this node has listened long enough. */
   readonly callers: readonly string[] | null;
-  /** A data disk that an earlier directory of this node has marked, or may have. */
+  /** A data disk that carries, or may carry, the ownership marker of an earlier directory of this node. */
   readonly markedDisk: string | null;
 };
 
@@ -106,8 +106,8 @@ export class Founder {
   }
 
   /**
-   * Decides the next step. The round must have begun after the previous call, and include every listed
-   * node, this one too. After `found` there is no further call, so the proposal stays.
+   * Decides the next bootstrap step from a poll of every listed node, this node included. The poll must
+   * have begun after the previous call. After `found` there is no further call, so the proposal stays.
    */
   next(request: PollRound): FoundingStep {
     const own = request.get(this.name);
@@ -187,10 +187,10 @@ export function checkSameCluster(
     : waiting(reason, true);
 }
 
-/** Whether a member has promised a ballot or knows a version. */
+/** Whether a member's disk has been used: it has promised a ballot or holds a version. */
 export type PriorUse = { readonly kind: "used" | "unused" } | NoReply;
 
-/** A prepared directory's reply until its replica is open. `birth` is null once the disk has a new ID. */
+/** The reply to peers during a prepared directory's first start. `birth` is its disk ID, or null once replaced. */
 export const firstStartAnswer = (birth: Uint8Array | null): Answer =>
   birth === null
     ? refused("NOT_READY", "it waits to be admitted", { retry: true })

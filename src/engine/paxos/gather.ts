@@ -12,11 +12,11 @@ import type { LeaderState, StepContext } from "./state.ts";
  */
 const GATHER_MS = 2;
 /**
- * A version that takes longer than the shortest recent one has waited for a processor or a disk,
- * and more versions would only add to that queue. The wait grows by twice the difference, up to this.
+ * The cap on the extra batching delay under load. A version slower than the recent minimum has queued
+ * for a CPU or disk, which more versions would worsen, so the delay grows by twice the excess.
  */
 const GATHER_MORE_MS_MAX = 30;
-/** Each version moves the minimum latency this share towards its own, so that the minimum follows a route change. */
+/** The weight with which each sample pulls the minimum latency upwards, so that it adapts to a slower route. */
 const SHORTEST_DRIFT = 0.002;
 /** A queue of this many bytes is proposed without waiting. */
 const GATHER_BYTES = 64 * 1_024;

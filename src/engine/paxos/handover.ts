@@ -25,7 +25,7 @@ import {
 import { roundMs } from "./timeouts.ts";
 
 export const HANDOVER_TIMER = "handover";
-/** The handover's timeout. The request is then answered regardless, and a member that still leads continues. */
+/** The timeout of a leadership transfer. The request is then answered, and a member that still leads continues. */
 const HANDOVER_MS = 2_000;
 /** The most versions that a successor may lack, since clients wait while it fetches them. */
 const BEHIND_COUNT_MAX = 256;
@@ -51,7 +51,7 @@ export function onStepAside(
   state.handover.requestIds.push(id);
 }
 
-/** Runs after every step of a handover. */
+/** Advances a leadership transfer: resigns once nothing is in flight, and ends once another member leads. */
 export function advanceHandover(ctx: StepContext, handover: Handover): void {
   const { state, monotonicMs } = ctx;
   const { leading } = state;
@@ -84,7 +84,7 @@ const hasOpenRequests = ({
 }: PaxosState): boolean =>
   queue.length + forwards.size + reads.length + due.length > 0 || request !== null;
 
-/** Lists the possible successors, best first. Bystanders rank lower, since they lack the newest versions. */
+/** Lists the followers that could take over, best first. Those spared from voting lag, so they come last. */
 function successorsOf(state: PaxosState, leading: LeaderState, monotonicMs: number): PaxosMember[] {
   const lag = ({ id }: PaxosMember): number => Number(leading.bystanders.has(id));
   return othersOf(state)
@@ -143,7 +143,7 @@ export function onOfferFailed(ctx: StepContext, from: NodeId, requestId: number 
   offer(ctx, offered);
 }
 
-/** Handles a lease of 0 ms. A late one must not end the lease of a newer leader. */
+/** Handles a resigning leader's lease of 0 ms. If it arrives late, it must not end a newer leader's lease. */
 export function onLeaseRelease(
   ctx: StepContext,
   id: number,

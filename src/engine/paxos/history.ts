@@ -24,8 +24,8 @@ import type { PaxosEntry, PaxosState, StepContext } from "./state.ts";
 import { firstVersionIn, hasErasedEnough } from "./trim.ts";
 
 /**
- * `lagCount` of a real node: about a second of one client's puts. The rest of the accept limit is
- * for versions in flight and for future leaders.
+ * How many chosen versions may await applying in production: about a second of one client's puts. The
+ * rest of the accept limit is for versions in flight and for future leaders.
  */
 export const LAG_COUNT = ACCEPTED_COUNT_MAX - 128;
 /**
@@ -40,7 +40,7 @@ const LAG_BYTES_MAX = 8 * 1_024 * 1_024;
  * rewritten.
  */
 const APPLY_SHARE = 0.66;
-/** With a large `lagCount`, apply this many versions before the limit, since more arrive during the commit. */
+/** With a large `lagCount`, a commit starts this many versions short of it, since more arrive meanwhile. */
 const APPLY_MARGIN_COUNT = 128;
 const APPLY_BYTES = 2 * 1_024 * 1_024;
 /**
@@ -56,17 +56,17 @@ export const APPLY_APPENDED_COUNT = 512;
 export const COMMIT_OPS_MAX = 1_024;
 const APPLY_MS = 20;
 const APPLY_WAITS_MAX = 100;
-/** Replaces APPLY_WAITS_MAX while a client is watching the store. */
+/** How many `APPLY_MS` periods a store commit may be postponed while a client is watching the store. */
 const FOLLOWED_WAITS_MAX = 2;
 /**
- * Writes count as still arriving for this long per unapplied version, up to the maximum. The larger
- * the backlog, the more an early commit costs.
+ * Writes count as still arriving, which postpones a commit, for this long per unapplied version after
+ * the last write. The larger the backlog, the more an early commit costs.
  */
 const COMES_MS = 5;
 const COMES_MS_MAX = 50;
 /**
- * `restFactor` of a real node. Without it, a disk that takes 10 ms for a vote gets a commit after every
- * second vote, and becomes slower still.
+ * After a store commit, sparse writes postpone the next for this multiple of its duration. Otherwise a
+ * disk that takes 10 ms for a vote gets a commit after every second vote, and becomes slower still.
  */
 export const REST_FACTOR = 10;
 /**
@@ -80,10 +80,7 @@ export const APPLY_TIMER = "apply";
 export const hasApplyCapacity = ({ config, unapplied, unappliedBytes }: PaxosState): boolean =>
   unapplied.length < config.lagCount && unappliedBytes < LAG_BYTES_MAX;
 
-/**
- * With a full store, clients may use only this share of the lag, because each future leader needs a
- * version of its own.
- */
+/** The share of the apply backlog that clients may fill while the store is full. The rest is for new leaders. */
 const FULL_SHARE = 3 / 4;
 /** The most deletes in the apply backlog. A delete is short, but costs reads and commits as much as any row. */
 const LAG_DELETES_MAX = 2 * COMMIT_OPS_MAX;
@@ -92,7 +89,7 @@ export const hasClientCapacity = (state: PaxosState): boolean =>
   state.deletedCount < LAG_DELETES_MAX &&
   !(state.refusedUpTo !== null && state.unapplied.length >= state.config.lagCount * FULL_SHARE);
 
-/** Records a version as chosen. Returns false if it does not fit and the node is halting. */
+/** Records a version as chosen. Returns false, and halts the node, on a broken hash chain or a newer format. */
 export function learn(ctx: StepContext, entry: PaxosEntry): boolean {
   const { state } = ctx;
   if (entry.version !== state.last + 1 || !follows(entry, state.lastHash)) {

@@ -5,7 +5,7 @@
  */
 import { transferMs } from "../base/progress.ts";
 
-/** A version counts as large from this size on. */
+/** A version of at least this size counts as large, and its BEGIN is tracked while in flight. */
 export const LARGE_BATCH_BYTES = 16 * 1_024;
 const INFLIGHT_BYTES_MAX = 8 * 1_024 * 1_024;
 

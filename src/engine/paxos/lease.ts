@@ -1,8 +1,8 @@
 /**
- * Leader leases (docs/design/paxos.md). A follower promises not to ack or promise anyone else for a
- * while, and the leader serves reads locally while a majority's leases are valid. The leader counts
- * from sending, minus a margin for clock drift; the follower counts from receipt. A lease writes
- * nothing to disk. LEASE also carries the newest chosen version and its chain hash.
+ * Leader leases (docs/design/paxos.md). A follower promises not to vote for another leader for a while,
+ * and the leader serves reads locally while a majority's leases are valid. The leader counts from
+ * sending, minus a margin for clock drift; the follower counts from receipt. A lease writes nothing to
+ * disk. LEASE also carries the newest chosen version and its chain hash.
  */
 
 import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
@@ -47,7 +47,7 @@ const STALL_FACTOR = 16;
 
 /** A disk that takes this long for one write counts as hung. */
 const HUNG_MS = 10_000;
-/** The shorter timeout for a leader whose disk alone delays clients, so that the next leader can still answer them. */
+/** A leader steps down after a write stalls this long if only its own disk delays clients, before they time out. */
 const OUTPACED_MS = 2_500;
 
 /** Gives every member, this one included, a new lease. */
@@ -155,7 +155,7 @@ function chosenFor(
   return hash === null ? { reached: state.last, hash: state.lastHash } : { reached, hash };
 }
 
-/** Whether a LEASE comes from the newest known leader. If not, this function has already handled the request. */
+/** Returns true if a LEASE comes from the newest known leader. Otherwise it refuses the request, or halts. */
 export function admitsLease(
   ctx: StepContext,
   id: number,

@@ -113,7 +113,7 @@ const FLUSH_MS_MAX = 1_500;
 const SPACE_TIMER = "space";
 const SPACE_MS = 500;
 
-/** Whether a request is one for the replica: of Paxos itself, or of a service. */
+/** Whether the Paxos replica handles this request: a Paxos message, or a request to one of its services. */
 export const isPaxosRequest = (services: readonly PaxosService[], body: WireRequest): boolean =>
   body.kind.startsWith("paxos.") || serviceOf(services, body) !== null;
 
@@ -136,7 +136,7 @@ export function stepPaxos(
   return ctx.out;
 }
 
-/** Client requests that arrive together share one proposal, or are read from one state. */
+/** Whether more client requests follow at once. Processing then waits, so that they share a proposal or a view. */
 const isAmongMany = (
   event: Event<WireRequest, Answer>,
   services: readonly PaxosService[],
@@ -209,10 +209,7 @@ function onStart(ctx: StepContext) {
   armElection(ctx);
 }
 
-/**
- * Elections never advance an epoch or round by this much. Adopting such a number could leave no
- * room for a later election.
- */
+/** The largest believable jump in a peer's epoch or round. Adopting more could exhaust the numbers for elections. */
 const LEAP_MAX = 2 ** 32;
 
 function leaps({ state }: StepContext, body: WireRequest | Answer): boolean {
@@ -277,8 +274,8 @@ function onRequest(ctx: StepContext, { id, from, body, timeoutMs }: RequestEvent
 }
 
 /**
- * Builds a probe reply, in any phase. It reports only what is on disk, because a forced sync clears
- * another store if this one has its versions.
+ * Builds a probe reply. It reports only versions on disk, since a forced sync may wipe the asker's
+ * store on the strength of it.
  */
 function probeReply({ state, snap }: StepContext): AnswerOf<"paxos.probe-reply"> {
   const { promised, phase, leader, leading } = state;
@@ -476,7 +473,8 @@ function readAgain(ctx: StepContext): void {
 
 function onLost(ctx: StepContext, peer: NodeId): void {
   const { state } = ctx;
-  // Store sync has a link to its own node. A leader that loses it still leads, and keeps its holds.
+  // Store sync has a link to its own node. A leader that loses it still leads, and keeps its trim
+  // holds.
   if (peer === state.config.self) return;
   if (state.unansweredMs.has(peer) || peer === state.leader)
     state.unansweredMs.set(peer, Number.NEGATIVE_INFINITY);
@@ -499,13 +497,13 @@ export type ReplicaFacts = {
   readonly first: number;
   readonly last: number;
   readonly applied: number;
-  /** This node leads, every value it found and one of its own are chosen, and a majority's leases hold. */
+  /** Whether this node leads, has got its first own version chosen, and holds a majority's leases. */
   readonly isSettledLeader: boolean;
-  /** A trim is proposed: a hold granted now would not stop it. */
+  /** Whether a trim is in flight, which a trim hold granted now could not stop. */
   readonly isTrimming: boolean;
   /** The peer that showed that this node needs a store sync, or null. */
   readonly mustSync: NodeId | null;
-  /** This disk is an old copy and needs `cairn node replace`. */
+  /** Whether this disk is an old copy that has lost acknowledged data, and needs `cairn node replace`. */
   readonly isRegressed: boolean;
   /** A write found no space. Voting or applying is suspended until one succeeds. */
   readonly isFull: boolean;
@@ -532,7 +530,7 @@ export function replicaFacts(state: PaxosState, monotonicMs: number): ReplicaFac
   };
 }
 
-/** Records the lowest version that live holds protect from trimming, or null if there is no hold. */
+/** Sets the lowest version that running store syncs protect from trimming, or null if there are none. */
 export function setHeld(state: PaxosState, lowest: number | null): void {
   state.held = lowest;
 }
@@ -542,7 +540,7 @@ export function setWatched(state: PaxosState, isFollowed: boolean): void {
   state.isFollowed = isFollowed;
 }
 
-/** `sync/synchronizing` is on disk, or about to be: from here on this node does not vote, lead or serve. */
+/** Suspends the replica for a store sync: from here on it does not vote, lead or serve. */
 export function beginSync(
   state: PaxosState,
   services: readonly PaxosService[],
@@ -556,7 +554,7 @@ export function beginSync(
   return ctx.out;
 }
 
-/** The sync flag is cleared: reloads all state and looks for a leader. */
+/** Resumes the replica after a store sync: reloads all state and looks for a leader. */
 export function endSync(
   state: PaxosState,
   services: readonly PaxosService[],

@@ -1,9 +1,9 @@
 /**
- * Detects a member that was restored from an old copy of its disk (docs/design/paxos.md). Each
- * member remembers the newest ballot and version that each peer acked or requested, and reports
- * them to that peer when it starts. A peer that has less abstains, as after a disk loss. Any other
- * discards what it began under its own ballots, because a leader's own vote is acked to nobody.
- * Replies to requests sent before a peer's restart come from its previous process and are dropped.
+ * Detects a member that was restored from an old copy of its disk (docs/design/paxos.md). Each member
+ * remembers the newest ballot and version that each peer acked or requested, and reports them to that
+ * peer when it starts. A peer that has less abstains, as after a disk loss. Any other peer re-accepts
+ * what it proposed under its own ballots, because a leader's own vote is acked to nobody. Replies to
+ * requests sent before a peer's restart come from its previous process and are dropped.
  */
 import { emitAnswer, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";

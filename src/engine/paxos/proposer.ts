@@ -1,8 +1,8 @@
 /**
- * The proposer: the leader's side of Paxos (docs/design/paxos.md). A batch is sent to followers
- * while it is written locally. A version is chosen once a majority of all voting members has it on
- * disk, and versions are chosen in order. At most four new versions are in flight. All waiting
- * writes become one proposal, without waiting for a batch to fill.
+ * The proposer: the leader's side of Paxos (docs/design/paxos.md). A batch is sent to followers while
+ * it is written locally. A version is chosen once a majority of all voting members has it on disk, and
+ * versions are chosen in order. At most four new versions are in flight. Waiting writes share a
+ * proposal, and may wait briefly for more (gather.ts).
  */
 import { utf8 } from "../base/bytes.ts";
 import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
@@ -234,7 +234,7 @@ function sendBegin(
   inflights.begins.set(requestId, { version, bytes: batch.length });
 }
 
-/** A follower has accepted or refused a request, which may be a large BEGIN. */
+/** Removes a large BEGIN from a follower's in-flight window once the follower has accepted or refused it. */
 export function onBeginAnswered(
   { state, monotonicMs }: StepContext,
   from: NodeId,
@@ -287,7 +287,7 @@ function beginFor(
   }
 }
 
-/** A lagging follower has caught up, so it can now accept the versions in flight. */
+/** Sends the versions in flight to a follower that has just caught up, and so can now accept them. */
 export function sendMissedBegins(ctx: StepContext, to: NodeId): void {
   const { state } = ctx;
   const { leading } = state;
@@ -464,9 +464,7 @@ function refusalOf(
   return refused("PAXOS_NO_QUORUM", text, { retry: true });
 }
 
-/**
- * A membership change is proposed alone, and only after this leader's own first version is chosen.
- */
+/** Whether the next queued command must be proposed alone, as a membership change must. */
 function isNextAlone({ state, services }: StepContext): boolean {
   const [next] = state.queue;
   return next !== undefined && serviceOf(services, next.body)?.isAlone(next.body) === true;
@@ -493,8 +491,8 @@ const trimEnd = (ops: readonly Op[]): string => {
 };
 
 /**
- * Client proposals need a majority's recent acks, so that in a minority they fail definitely instead
- * of being left in doubt.
+ * Whether clients' writes may be proposed now. That needs a majority's recent acks, so that writes in a
+ * minority fail definitely instead of being left in doubt.
  */
 function mayPropose(ctx: StepContext, leading: LeaderState): boolean {
   const { state, monotonicMs } = ctx;

@@ -13,14 +13,14 @@ import {
 } from "./cluster-map.ts";
 import type { ChosenEntry, LeaderState, PaxosState } from "./state.ts";
 
-/** A chosen version that is not applied. */
+/** Returns a version's entry if it is chosen but not yet applied to the store. */
 export const unappliedAt = ({ unapplied }: PaxosState, version: number): ChosenEntry | undefined =>
   unapplied[version - (unapplied[0]?.version ?? 0)];
 
 export const selfOf = (state: PaxosState): PaxosMember | null =>
   memberOf(state.map, state.config.self);
 
-/** Members other than this node: nobody sends to itself. */
+/** The voting members other than this node. */
 export const othersOf = ({ map, config }: PaxosState): readonly PaxosMember[] =>
   map.members.filter(({ id }) => id !== config.self);
 
@@ -65,10 +65,7 @@ export const mapForPeer = (state: PaxosState, peer: NodeId): ClusterMap =>
 export const mapForVersion = ({ leading, map }: PaxosState, version: number): ClusterMap =>
   leading?.maps.findLast((each) => each.version < version)?.map ?? map;
 
-/**
- * Whether this is the cluster's first settled leader: a majority had neither chosen nor accepted
- * anything, so no hold was ever granted.
- */
+/** Whether this is the cluster's very first leader, so that no earlier leader can have granted a trim hold. */
 export const isFirstTerm = ({ ownVersion }: LeaderState): boolean => ownVersion === 1;
 
 export const isSettled = ({ leading, last }: PaxosState): boolean =>

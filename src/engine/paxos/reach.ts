@@ -10,9 +10,9 @@ export type Reachability = "answers" | NoReply["kind"];
 
 export type PeerContacts = {
   readonly self: string;
-  /** The results for all nodes, this one too. */
+  /** The result of calling each node, including this node itself. */
   readonly reach: PollRound<Reachability>;
-  /** The nodes that have called this one lately, or null until it has listened long enough. */
+  /** The nodes that have recently connected to this node, or null until it has listened long enough. */
   readonly callers: readonly string[] | null;
 };
 
@@ -20,7 +20,7 @@ export type PeerContacts = {
 const unreachedCallers = ({ reach, callers }: PeerContacts): string[] =>
   (callers ?? []).filter((name) => reach.get(name) !== "answers");
 
-/** Why a node that serves may have links in one direction only, or null. */
+/** Returns why this node's network links may work in only one direction, or null. */
 export function oneWayReason(
   contacts: PeerContacts,
   { wasCalled }: { readonly wasCalled: boolean },
@@ -43,7 +43,7 @@ export function oneWayReason(
 const startsBefore = (a: string, b: string): boolean =>
   a.length === b.length ? a < b : a.length < b.length;
 
-/** Whether some node has not been started, and nothing suggests that this one is cut off. */
+/** Whether this node is merely waiting for a peer to be started, with no sign of a partition. */
 export function awaitsStart(
   contacts: PeerContacts,
   { isFirstStart }: { readonly isFirstStart: boolean },

@@ -78,7 +78,7 @@ export function decodedEntry(
   return unlessFailed(() => entryOf(version, ballot, batch.slice()));
 }
 
-/** Whether an entry follows a version with this hash. */
+/** Whether an entry chains to `hash`, the hash of the previous version. */
 export const follows = (entry: Pick<PaxosEntry, "prev" | "version">, hash: Hash): boolean =>
   entry.prev === null ? entry.version === 1 : entry.version > 1 && equalBytes(entry.prev, hash);
 

@@ -14,7 +14,7 @@ const fields = { birth: fixed(8), round: u53, member: u32, version: u53 };
 export const rememberedRow = record("paxos peer", fields);
 export type PeerAck = Infer<typeof fields>;
 
-/** The rows by member number, and the numbers whose row on disk is out of date. */
+/** What each peer is known to have acked, by member number. `unwritten` lists the members not yet saved. */
 export type PeerAcks = { readonly rows: Map<number, PeerAck>; readonly unwritten: Set<number> };
 
 /** Loads the peers' rows from disk. Rows already in memory are kept, since they may be newer. */
@@ -42,7 +42,7 @@ export function recordPeerAck(
   unwritten.add(number);
 }
 
-/** What a disk is remembered to have acked. */
+/** Returns the newest ballot and version that a member acked with disk ID `birth`, or zeros. */
 export function peerAckOf({ rows }: PeerAcks, number: number, birth: Uint8Array): PeerAck {
   const known = rows.get(number);
   return known !== undefined && equalBytes(known.birth, birth)
@@ -50,7 +50,7 @@ export function peerAckOf({ rows }: PeerAcks, number: number, birth: Uint8Array)
     : { birth, round: 0, member: 0, version: 0 };
 }
 
-/** Whether a disk reports less than it once acked. */
+/** Whether a member's disk reports a lower version than it once acked, which shows that it lost data. */
 export const hasLostAcked = (
   memory: PeerAcks,
   number: number,
@@ -58,7 +58,7 @@ export const hasLostAcked = (
   version: number,
 ): boolean => version < peerAckOf(memory, number, birth).version;
 
-/** Appends the unwritten rows to the operations of the next write. */
+/** Adds the peers' acks that are not yet on disk to `ops`, the batch of the next write. */
 export function takeUnwritten({ rows, unwritten }: PeerAcks, ops: Op[]): void {
   if (unwritten.size === 0) return;
   for (const number of unwritten) {

@@ -16,16 +16,10 @@ const SILENT_LEASES = 2;
 /** A gap of this many lease periods between two acks is an outage, however slow the member is. */
 const LATE_LEASES_MAX = 4;
 
-/**
- * The shorter threshold used when a client's request has timed out: a healthy member answers in a
- * few milliseconds.
- */
+/** When a client's request times out, its error names the members that have not answered for this long. */
 const ASKED_MS = 100;
 
-/**
- * On a leader, the members without a valid lease. Elsewhere, those that have not answered for
- * `afterMs`.
- */
+/** Lists the unresponsive voters: on a leader, those without a valid lease; elsewhere, those silent for `afterMs`. */
 export function silentMembers(
   state: PaxosState,
   monotonicMs: number,
@@ -80,7 +74,7 @@ function isOnlyLate(
   );
 }
 
-/** Returns the silent members, without those that are only late. A node reports these. */
+/** Lists the members to report as down: the silent ones, except those whose acks are merely slow. */
 export function lostMembers(state: PaxosState, monotonicMs: number): NodeId[] {
   const silent = silentMembers(state, monotonicMs);
   return othersOf(state)
@@ -88,7 +82,7 @@ export function lostMembers(state: PaxosState, monotonicMs: number): NodeId[] {
     .map(({ id }) => id);
 }
 
-/** Whether this member leads, and has not lost its majority. That gives it no right to read. */
+/** Whether this member leads and a majority is responsive. This is for display, and does not permit reads. */
 export const leadsMajority = (state: PaxosState, monotonicMs: number): boolean =>
   isSettled(state) &&
   state.map.members.length - lostMembers(state, monotonicMs).length >= majorityOf(state.map);

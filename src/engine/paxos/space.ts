@@ -17,7 +17,7 @@ import type { LeaderState, PaxosState } from "./state.ts";
 
 /** The copies of a value on disk: under its key, in its version, and for a while in the journal. */
 const COPY_COUNT = 3;
-/** The free space below which work is done in small steps. */
+/** Below this much free disk space, proposals, trims and commits are kept small. */
 const TIGHT_BYTES = 32 * 1_024 * 1_024;
 /** The most commands per proposal, and versions per trim, when disk space is low. */
 export const LOW_SPACE_COUNT = 32;
@@ -43,7 +43,7 @@ function freeBytesLeft({ roomBytes, unappliedBytes, accepted }: PaxosState): num
   return roomBytes - COPY_COUNT * bytes;
 }
 
-/** The field `first` of this member's LEASE_ACK. */
+/** The value of LEASE_ACK's field `first`: this member's first version, or its free space if that is low. */
 export const firstOrFreeSpace = (state: PaxosState): number =>
   state.roomBytes < REPORT_BELOW_BYTES
     ? SPACE_REPORT_BASE + Math.max(0, freeBytesLeft(state))
@@ -76,7 +76,7 @@ function majorityFreeBytes(state: PaxosState, leading: LeaderState, monotonicMs:
 export const isMajorityLowOnSpace = (state: PaxosState, monotonicMs: number): boolean =>
   state.leading !== null && majorityFreeBytes(state, state.leading, monotonicMs) < TIGHT_BYTES;
 
-/** The operations of one version that a majority can certainly store. */
+/** The most operations in one version for which a majority certainly has disk space. */
 export function affordableOps(
   state: PaxosState,
   leading: LeaderState,
@@ -88,7 +88,7 @@ export function affordableOps(
 }
 
 type Admitted = {
-  /** The commands for the next proposal, and those that wait for a later one. */
+  /** The commands admitted to the next proposal. */
   readonly now: readonly PaxosCommand[];
   readonly later: readonly PaxosCommand[];
   /** The puts for which there is no disk space. */

@@ -25,7 +25,7 @@ import type { PaxosService } from "./services/services.ts";
  */
 export type ChosenEntry = Pick<PaxosEntry, "version" | "ballot" | "batch">;
 
-/** A version above `last`, accepted or about to be learned. */
+/** A Paxos version that is not yet known to be chosen here: accepted, or about to be learned. */
 export type PaxosEntry = {
   readonly version: number;
   readonly ballot: Ballot;
@@ -39,7 +39,7 @@ export type PaxosEntry = {
   stored: boolean;
 };
 
-/** A read, or an outcome that changed nothing, which may be sent only when a read could be. */
+/** A waiting read, or the result of a command that wrote nothing. Both wait until `onVersion` is safe to read. */
 export type PendingRead = AwaitedCall & {
   readonly ask: WireRequest | null;
   readonly outcome: Answer | null;
@@ -62,7 +62,7 @@ export type LeaderState = {
   /** The ballot as text, which each version records. */
   readonly name: Uint8Array;
   readonly sinceMs: number;
-  /** The first version that is this leader's own: it is settled once that is chosen. */
+  /** The first version that this leader proposed itself. It may serve reads once that is chosen. */
   readonly ownVersion: number;
   /** Newest version proposed. */
   newest: number;
@@ -71,7 +71,7 @@ export type LeaderState = {
   /** For each version in flight, the disk IDs that accepted it, by member number. */
   readonly accepts: Map<number, Map<number, Uint8Array>>;
   readonly sentAtMs: Map<number, number>;
-  /** Until when each member's lease may be counted on. */
+  /** When each follower's lease expires by the leader's clock, by member number. */
   readonly heldUntilMs: Map<number, number>;
   /** When each member last acked a lease, however late. This gives no right to read. */
   readonly ackedMs: Map<number, number>;
@@ -91,7 +91,7 @@ export type LeaderState = {
   proposedBytes: number;
   /** `proposedBytes` when each member last answered and was not far behind (`absence.ts`). */
   readonly nearAtBytes: Map<number, number>;
-  /** When a majority last counted as present, and when the leases were last renewed. */
+  /** When the leader last found that a majority had recently acked its leases. */
   lastHeldMs: number;
   renewedMs: number;
   /** Followers that a proposal is not sent to at once (`bystanders.ts`). */
@@ -102,12 +102,12 @@ export type LeaderState = {
   readonly awaitedCounts: Map<NodeId, number>;
   /** When each follower last sent a request for its clients. */
   readonly callers: Map<NodeId, number>;
-  /** The newest version announced as chosen to the active followers, and to the bystanders. */
+  /** The newest version that the leader has announced as chosen to the followers that currently vote. */
   announced: number;
   announcedToBystanders: number;
-  /** The newest version that did not go to bystanders. */
+  /** The newest version that was proposed to only some followers, skipping the bystanders. */
   withheldVersion: number;
-  /** Whether the bystander timer is armed. */
+  /** Whether the timer is armed that updates the followers whom proposals skip. */
   isWithholding: boolean;
   /**
    * When to send COMMIT: on its timer, or in this step because a follower's clients are waiting.
@@ -115,7 +115,7 @@ export type LeaderState = {
   announceWhen: "never" | "soon" | "now";
   /** Whether the timer for batching queued writes is armed. */
   isGathering: boolean;
-  /** The shortest recent time in flight, and how much longer than usual writes are gathered. */
+  /** The shortest recent time from proposing a version to its being chosen. `queuedMs` is the extra batching delay. */
   shortestMs: number | null;
   queuedMs: number;
   trimVersion: number;
@@ -126,17 +126,17 @@ export type LeaderState = {
    * chosen, or the leader steps down.
    */
   readonly histories: Map<string, number>;
-  /** What the services keep for as long as this leader leads. */
+  /** The services' in-memory state, such as lease deadlines, which lasts for this leader's term. */
   readonly memory: Map<string, unknown>;
   /** Whether proposals are paused until the batching timer fires. */
   isResting: boolean;
-  /** Followers' version requests that came while this leader could not read. */
+  /** Followers' requests for the read version, queued until this leader may serve reads. */
   readonly earlyRequests: { readonly id: number; readonly from: NodeId }[];
 };
 
-/** This node was asked to step aside (`handover.ts`). While it leads, it proposes nothing new. */
+/** A leadership transfer in progress (`handover.ts`). Meanwhile the leader proposes nothing new. */
 export type Handover = {
-  /** The requests to answer at the end. */
+  /** The IDs of the `paxos.step-aside` requests to answer when the transfer ends. */
   readonly requestIds: number[];
   /** The leadership offer, set once this node has resigned. `requestId` went to the first of `successors`. */
   offer: { readonly ballot: Ballot; readonly successors: PaxosMember[]; requestId: number } | null;
@@ -163,7 +163,7 @@ export const paxosTransitions: Record<PaxosPhase, readonly PaxosPhase[]> = {
 
 export type PaxosWrite =
   | { readonly kind: "vote"; readonly ballot: Ballot }
-  /** `versionRequest` is the ID of the request that the ACCEPT answers, or null if this member leads. */
+  /** The write of an accepted entry. `versionRequest` is the ID of the BEGIN to answer, or null on the leader. */
   | {
       readonly kind: "accept";
       readonly version: number;
@@ -193,16 +193,13 @@ export type PaxosState = {
   unappliedBytes: number;
   /** Versions that trims erased since the store's last commit began: the next one deletes their rows. */
   erasedCount: number;
-  /** Rows that were appended since the last commit began, without the first of each version. */
+  /** The append-only rows chosen since the store's last commit began, not counting each version's first. */
   appendedCount: number;
   /** Rows that large versions have deleted since the last commit began. */
   deletedCount: number;
-  /** The versions up to this one reach the store in several commits. */
+  /** The last version of a large backlog that is being applied in several commits. */
   partsUpTo: number;
-  /**
-   * Overlays of the unapplied versions, used by reads: `leaving` is being committed, and `waiting`
-   * came since.
-   */
+  /** The row changes being committed to the store. Reads overlay these, and the newer ones in `waiting`. */
   leaving: RowOverlay;
   waiting: RowOverlay;
   /** The newest unapplied versions, not yet merged into `waiting` (see `waitingLayer`). */
@@ -212,33 +209,30 @@ export type PaxosState = {
    * applied since.
    */
   dropped: number;
-  /** Versions held: chosen ones are `[first, last]`, of which those up to `applied` are in the store. */
+  /** The oldest retained version. Versions `[first, last]` are chosen, and those up to `applied` are in the store. */
   first: number;
   last: number;
-  /** SHA-256 of the batch of `last`: zeros where there is none. */
+  /** The SHA-256 of the newest chosen version's batch, or zeros if there is none. */
   lastHash: Hash;
   applied: number;
   /** Whether applying is idle, waiting for more versions, due, or being written. */
   applying: "idle" | "waits" | "due" | "asked";
-  /**
-   * How often the apply timer has fired for this backlog, and until when more versions are
-   * expected.
-   */
+  /** How many times the apply timer has postponed the commit of the current backlog. */
   applyWaits: number;
   comesUntilMs: number;
-  /** Until this time, each new version delays the next commit by the maximum. */
+  /** The end of the pause after a store commit, during which even sparse writes postpone the next commit. */
   restsUntilMs: number;
   /** A client is watching the store, so applying must not be delayed long. */
   isFollowed: boolean;
   /** A write found no space: applying is tried again after a while. */
   isFull: boolean;
-  /** Bytes that the store may still take, as the driver last reported. */
+  /** The free disk space for the store, as the driver last reported it. */
   roomBytes: number;
   /** The free bytes of each follower that has reported low space, by member number (`space.ts`). */
   readonly peerFreeBytes: Map<number, number>;
   /** Bytes that the store holds, as a leader last measured them. */
   storeBytes: number;
-  /** Versions up to this one did not fit in the store, and no apply has succeeded since. */
+  /** The last version of a commit that failed on a full disk, or null once a commit has succeeded. */
   refusedUpTo: number | null;
   map: ClusterMap;
   /** No ack or promise before this time: a lease granted before the restart may still be valid. */
@@ -251,7 +245,7 @@ export type PaxosState = {
   leaderBallot: Ballot;
   /** Identifies this process to a leader: the wall clock at its start. */
   run: number;
-  /** The one candidate acked in an epoch. */
+  /** The candidate that this member last voted for, with the epoch. There is one vote per epoch. */
   acked: { readonly epoch: number; readonly candidate: NodeId } | null;
   electing: { readonly epoch: number; readonly acks: Map<number, Uint8Array> } | null;
   collecting: CollectState | null;
@@ -271,7 +265,7 @@ export type PaxosState = {
   readonly flushTime: ResponseTime;
   /** The recent delay of the leader's leases beyond their due time. */
   readonly leaseDelay: ResponseTime;
-  /** When a large version or the leader's answer last showed that a long queue of writes is moving. */
+  /** When a long write queue last made progress. Progress extends the deadlines of queued requests. */
   queueMovedMs: number;
   /** The growth of the window of forwarded commands since it was last idle. */
   forwardGrowth: number;
@@ -281,7 +275,7 @@ export type PaxosState = {
     readonly epoch: number;
     readonly untilMs: number;
   } | null;
-  /** The catch-up under way. */
+  /** The request in flight for chosen versions that this node lacks. */
   fetching: { readonly peer: NodeId; readonly requestId: number; readonly sentMs: number } | null;
   /** How long the last fetch took, or had taken when it timed out. */
   fetchTookMs: number;
@@ -292,11 +286,11 @@ export type PaxosState = {
    * no proposals, so it fetches that far.
    */
   awaited: number;
-  /** A peer whose first version is too new for this node to catch up. */
+  /** A peer that has trimmed versions which this node lacks, so that a store sync is needed; or null. */
   mustSync: NodeId | null;
-  /** The lowest version that a hold protects from trimming. */
+  /** The lowest version that running store syncs protect from trimming, or null. */
   held: number | null;
-  /** What other members have acked to this one or requested from it. */
+  /** The newest ballot and version that each peer has acked, kept to detect a peer restored from an old disk. */
   readonly memory: PeerAcks;
   /**
    * When each member was asked what it remembers of this disk. Infinity once it has answered this
@@ -343,11 +337,11 @@ export type PaxosState = {
   >;
   /** Commands forwarded to a leader, by request ID. */
   readonly forwards: Map<number, { readonly command: PaxosCommand; readonly to: NodeId }>;
-  /** Outcomes by the version they were computed on, and the hash that it must have. */
+  /** The replies that wait for a version to be chosen, by version, with the hash that its batch must have. */
   readonly outcomes: Map<number, { readonly hash: Hash; readonly list: readonly CallOutcome[] }>;
   /** Reads that need the leader's version, which has not been requested yet. */
   reads: PendingRead[];
-  /** The version request in flight and its reads. A later read must not join them. */
+  /** The request in flight for the leader's version, and the reads that wait for it. Later reads must not join. */
   versionRequest: { readonly requestId: number; readonly reads: readonly PendingRead[] } | null;
   /** Reads that wait until this node has reached a version. */
   due: PendingRead[];

@@ -1,10 +1,10 @@
 /**
- * Trimming of old versions (docs/design/paxos.md). A committed proposal erases `[first, t)` of
- * Paxos and of every service's history in one batch. `t` is computed from committed state only. It
- * keeps the newest `keepCount` versions and removes at most 500 at a time. It never passes a live
- * hold, or a current or just-departed follower that can still catch up. Unless an operator asks, it
- * also keeps what a member has missed, within the limits of `absence.ts`. A long backlog is spread
- * over several store commits.
+ * Trimming of old versions (docs/design/paxos.md). A committed proposal erases `[first, t)` of Paxos
+ * and of every service's history in one batch. `t` is computed from committed state only. It keeps the
+ * newest `keepCount` versions and removes at most 500 at a time. It never passes a store sync's hold,
+ * or a current or just-departed follower that can still catch up. Unless an operator asks, it also
+ * keeps what a member has missed, within the limits of `absence.ts`. A long backlog is spread over
+ * several store commits.
  */
 import { equalBytes, readU64be } from "../base/bytes.ts";
 import type { Op, WriteBatch } from "../base/effects.ts";
@@ -37,7 +37,7 @@ export const hasErasedEnough = ({ erasedCount }: PaxosState): boolean =>
 
 const FIRST_KEY = replicatedKeys.first();
 
-/** The new first version that a batch puts, or null. */
+/** Returns the oldest retained version that a trim in this batch sets, or null if the batch has no trim. */
 export function firstVersionIn(ops: WriteBatch): number | null {
   for (const op of ops)
     if (op.op === "put" && equalBytes(op.key, FIRST_KEY)) return readU64be(op.value);
@@ -94,7 +94,7 @@ function lower(best: { limit: number; by: string }, limit: number, by: string): 
   best.by = by;
 }
 
-/** How much longer a new leader must not trim, because its predecessor's holds may be live. */
+/** How much longer a new leader must not trim, because store syncs may still rely on its predecessor's holds. */
 export const trimWaitMs = ({ leading, config }: PaxosState, monotonicMs: number): number =>
   leading === null || isFirstTerm(leading)
     ? 0

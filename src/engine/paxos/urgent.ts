@@ -7,7 +7,7 @@ import { serviceOf } from "./services/services.ts";
 import { viewAt } from "./services/view.ts";
 import type { StepContext } from "./state.ts";
 
-/** With this many answers held back, further commands stay in the queue, which is evaluated in parts. */
+/** While this many reads and replies are waiting, no further command bypasses the leader's queue. */
 const HELD_COUNT_MAX = 256;
 
 /** Tries to evaluate a command ahead of the queue, and returns whether it did. The reply waits as a read's does. */

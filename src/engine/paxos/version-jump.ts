@@ -8,22 +8,22 @@
  * earlier history, whichever backup it began from, has then stayed below it.
  */
 
-/** The lowest version taken from the clock. Years of writes and jumps stay below it. */
+/** The lowest version that a recovery derives from the clock. Years of writes and fixed jumps stay below it. */
 export const CLOCK_VERSIONS_FROM = 1_000_000_000_000;
 const CLOCK_FROM_MS = 1_577_836_800_000; // 2020-01-01
 /** The rate at which clock-based versions rise. With an fsync per version, a busy cluster uses a fraction of it. */
 const VERSIONS_PER_MS = 20;
-/** The jump where the clock is of no use: an upper bound on how far the lost disks were ahead. */
+/** A recovery's version jump if the clock is unusable: an upper bound on how far ahead the lost disks were. */
 const LOST_VERSIONS_MAX = 10_000_000_000;
 /**
- * Fixed jumps can lead to versions from here up to CLOCK_VERSIONS_FROM. Their S3 stamps would
- * collide with those of versions from the clock (s3/metadata/schema.ts).
+ * Fixed jumps can lead to versions from here up to CLOCK_VERSIONS_FROM. Their S3 stamps would collide
+ * with those of versions from the clock (s3/metadata/schema.ts).
  */
 export const PLAIN_VERSIONS_END = 2 ** 36;
 
 export type VersionJump = {
   readonly version: number;
-  /** Whether the clock set the jump. Another recovery from the same data repeats a fixed one. */
+  /** Whether the version came from the wall clock. A fixed jump would repeat if the same backup is restored again. */
   readonly isFromClock: boolean;
 };
 

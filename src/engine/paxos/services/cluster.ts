@@ -1,11 +1,11 @@
 /**
- * The `cluster` service (docs/design/paxos.md). It stores the members and their disk IDs, the keys
- * of members that got a new identity, the addresses of added members, their zones, and the
- * reservation of a drain. Each proposal makes at most one membership change, effective from
- * the next version. A replacement disk is admitted by a proposal that is decided without its vote.
- * A new node is first invited: it copies the store without voting, finds the invitation there, and
- * asks to join. `cluster.updateSettings`, `cluster.move`, `cluster.place` and `cluster.finalize` raise the
- * service's format, so their sender first makes sure that every member reads it.
+ * The `cluster` service (docs/design/paxos.md). It stores the members and their disk IDs, the keys of
+ * members that got a new identity, the addresses of added members, their zones, and the reservation of
+ * a drain. Each proposal makes at most one membership change, effective from the next version. A
+ * replacement disk is admitted by a proposal that is decided without its vote. A new node is first
+ * invited: it copies the store without voting, finds the invitation there, and asks to join.
+ * `cluster.amend`, `cluster.move`, `cluster.place` and `cluster.finalize` raise the service's format,
+ * so their sender first makes sure that every member reads it.
  */
 import { equalBytes, fromUtf8 } from "../../base/bytes.ts";
 import type { Op } from "../../base/effects.ts";
@@ -214,7 +214,7 @@ function place(
   return { ops: [putMap(next), raiseFormat(view, ZONES_FORMAT)], outcome: mapAnswer(next) };
 }
 
-/** The second step of a removal. It does nothing if the name was invited again since the first. */
+/** Clears a removed member's address, unless a node of that name has been invited or has joined since. */
 function forget(id: string, map: ClusterMap, view: View): CommandResult {
   const isBack = anyMemberOf(map, id) !== null || view.get(replicatedKeys.invitation(id)) !== null;
   return { ops: isBack ? [] : [putAddress(id, null)], outcome: mapAnswer(map) };
@@ -280,7 +280,7 @@ function updateSettings(
   return { ops: [putMap(next), raiseFormat(view, SETTINGS_FORMAT)], outcome: mapAnswer(next) };
 }
 
-/** The nodes that may still become members. */
+/** Lists the nodes that are invited but have not joined yet. */
 export function invitedNodes(view: View): string[] {
   const from = replicatedKeys.invitation("");
   const rows = view.range(from, replicatedKeys.invitation(AFTER_ALL_NAMES));
@@ -355,7 +355,7 @@ function clashOf(body: Invite | Renew, map: ClusterMap, view: View): Answer | nu
     : refused("NODE_EXISTS", `${owner.id} is a member, with the key of ${body.id}`);
 }
 
-/** A member's keys are valid only with the disk that they were registered with. */
+/** Whether `key` is registered for this node. A key is valid only with the disk ID it was registered with. */
 function hasKey({ id, birth }: Disk, key: Uint8Array, view: View): boolean {
   const found = view.get(replicatedKeys.memberKeys(id));
   const keys = found === null ? null : memberKeysRow.decode(found.value);

@@ -12,7 +12,7 @@ import { record } from "../../wire/record.ts";
 import { emptyOverlay, overlayKeys, overlayRowAt, type RowOverlay } from "./overlay.ts";
 import { overlaid, type View } from "./view.ts";
 
-/** Rows `[from, end)`. */
+/** A range of row keys, `[from, end)`. */
 export type RowSpan = RowOverlay["ranges"][number];
 export const rowsUnder = (prefix: Uint8Array): RowSpan => ({
   from: prefix,
@@ -28,7 +28,7 @@ export type ReadSteps<Result> = Generator<Uint8Array | undefined, Result, undefi
 export type FrozenState = {
   readonly view: View;
   readonly version: number;
-  /** The snapshot alone, which may be of an earlier version. */
+  /** The store's snapshot without the unapplied changes, so it may be older than `version`. */
   readonly stored: StoreSnapshot;
 };
 
@@ -80,7 +80,7 @@ export const overlayRows = record("unapplied rows", { rows: list(overlayRow, COU
 export type UnappliedChanges = {
   readonly version: number;
   readonly spans: readonly RowSpan[];
-  /** The rows, encoded as `overlayRows`. In a message to a lane, each array costs far more than its bytes. */
+  /** The changed rows, encoded as one buffer, because each array in a message to a worker thread is costly. */
   readonly rows: Uint8Array;
   readonly erased: readonly RowSpan[];
 };

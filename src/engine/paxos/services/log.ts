@@ -1,6 +1,6 @@
 /**
- * The `log` service: the signer's guard register in the replicated store (docs/design/log.md).
- * Replication ensures that no single disk can lose it.
+ * The `log` service (docs/design/log.md). It replicates the log's register: the compare-and-swap record
+ * of its epoch, primary and signed head. No single disk can therefore lose that record.
  */
 import { invariant } from "../../base/invariant.ts";
 import { replicatedKeys } from "../../store/keys.ts";
@@ -16,7 +16,7 @@ import {
 import { type PaxosService, prefixStripper } from "./services.ts";
 import type { View } from "./view.ts";
 
-/** Who may create the register's first row: the log's primary, in its epoch. */
+/** A log's ID, with the initial epoch and primary that may commit its first signed head. */
 export type RegisterOwner = {
   readonly log: Uint8Array;
   readonly epoch: number;

@@ -30,7 +30,7 @@ export type RowOverlay = {
 
 export const emptyOverlay = (): RowOverlay => ({ rows: new Map(), ranges: [], order: null });
 
-/** More new keys than this are sorted in together, and not inserted one by one. */
+/** Above this many new keys, the overlay's key index is sorted again instead of inserting them one by one. */
 const INSERT_COUNT_MAX = 256;
 
 /** An explicit comparator lets the sort merge presorted runs. The default sort visits every character. */
@@ -51,7 +51,7 @@ export function overlayKeys(layer: RowOverlay, from: string, to: string): string
   return order.sorted.slice(lowerBoundOf(order.sorted, from), lowerBoundOf(order.sorted, to));
 }
 
-/** The index of the first name that is not below this one. */
+/** Returns the index of the first string in `sorted` that is not less than `name`. */
 export function lowerBoundOf(sorted: readonly string[], name: string): number {
   return binarySearch(0, sorted.length, (at) => (sorted[at] as string) >= name);
 }
@@ -89,7 +89,7 @@ function erase(layer: RowOverlay, from: Uint8Array, end: Uint8Array): void {
   ranges.push({ from: joined?.from ?? from, end });
 }
 
-/** The row in this layer, or undefined if the layer does not affect the key. */
+/** Returns the overlay's put or delete for a key, or undefined if it has none. `name` is the key in hex. */
 export function overlayRowAt(
   { rows, ranges }: RowOverlay,
   key: Uint8Array,

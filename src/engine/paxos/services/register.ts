@@ -1,8 +1,8 @@
 /**
- * The rows and rules of the signer's guard register (docs/design/log.md). A swap is rejected
- * if it has another epoch or primary, an `expect` that is not the current head, a smaller size, or
- * the same size with another root. A promotion begins the next epoch (docs/design/promotion.md).
- * The `log` service keeps the rows in the replicated store.
+ * The rows and rules of the register, the compare-and-swap record of a log's signed head
+ * (docs/design/log.md). A swap is rejected if it has another epoch or primary, an `expect` that is not
+ * the current head, a smaller size, or the same size with another root. A promotion begins the next
+ * epoch (docs/design/promotion.md). The `log` service keeps the rows in the replicated store.
  */
 
 import { equalBytes } from "../../base/bytes.ts";
@@ -34,11 +34,11 @@ export type RegisterWrite = RequestOf<"register.swap" | "register.promote">;
 export const isRegisterWrite = (body: WireRequest): body is RegisterWrite =>
   body.kind === "register.swap" || body.kind === "register.promote";
 
-/** The rows that the request changes if it is accepted. `key` is that of the register's row. */
+/** The row keys that a head swap or a promotion writes if it is accepted. `key` is the register's own row key. */
 export const keysWrittenBy = (body: RegisterWrite, key: Uint8Array): Uint8Array[] =>
   body.kind === "register.swap" ? [key] : [key, termKey(key, body.epoch + 1)];
 
-/** The new row and the writes, or why the request is rejected. */
+/** Evaluates a head swap or a promotion. Returns the new row and its writes, or why it is rejected. */
 export function decideRegisterWrite(
   from: string,
   body: RegisterWrite,
@@ -64,7 +64,7 @@ export function decideRegisterWrite(
   return { next, ops: [put(next), { op: "put", key: termKey(key, next.epoch), value }] };
 }
 
-/** Why this swap may not happen, or null where it may. */
+/** Returns why a compare-and-swap of the signed head must be rejected, or null. */
 function whySwapRejected(
   from: string,
   swap: RequestOf<"register.swap">,

@@ -1,8 +1,8 @@
 /**
- * The interface between Paxos and its services (docs/design/paxos.md). A service defines its reads,
- * the one row that each command writes, and a pure evaluation, which the leader runs in arrival
- * order on the newest proposed state. The bookkeeping rows of every service (`first`, `last`,
- * `hist/<n>`, `format`) are written here, once per batch. The list of services is in assembly/.
+ * The interface between Paxos and its services (docs/design/paxos.md). A service defines its reads, the
+ * rows that each command writes, and a pure evaluation, which the leader runs in arrival order on the
+ * newest proposed state. The bookkeeping rows of every service (`first`, `last`, `hist/<n>`, `format`)
+ * are written here, once per batch. The list of services is in assembly/.
  */
 import {
   compareSlices,
@@ -40,7 +40,7 @@ export type CommandPosition = {
 /** What a service may know of the leader that evaluates its commands. */
 export type LeaderTerm = {
   readonly monotonicMs: number;
-  /** The disks of a majority are nearly full. */
+  /** Whether the disks of a majority are nearly full. */
   readonly isTight: boolean;
   /** The most operations per version. A larger version might never fit a majority's disks, and block all later ones. */
   readonly opsMax: number;
@@ -64,7 +64,7 @@ export type PaxosService = {
   readonly format: number;
   /** The format that a version writes, where that may be lower than `format`. */
   formatAt?(version: number): number;
-  /** How many leading positions of a version the service's commands may take. Later commands are deferred. */
+  /** The service's commands must be among the first this many of a proposal. Later ones wait for the next. */
   placesAt?(version: number): number;
   readonly handles: (body: WireRequest) => boolean;
   /** The rows that a command may write; none where it only reads. */
@@ -83,21 +83,21 @@ export type PaxosService = {
    * They never wait for a row, and `keysOf` only has to tell writes from reads.
    */
   readonly seesBatch?: boolean;
-  /** Starts evaluating a proposal. A non-null result replaces `evaluate`, and its commands never wait for a row. */
+  /** Starts a stateful evaluation of one proposal. If it returns one, that is used instead of `evaluate`. */
   begin?(view: View, version: number, term: LeaderTerm): Proposal | null;
   /** Whether a command never writes, and is to be answered without waiting for a disk. */
   isUrgent?(body: WireRequest): boolean;
-  /** A command's answer on the `chosen` state, or null if what is `proposed` would change it. */
+  /** Answers a command without queueing it, from the `chosen` state. Null if `proposed` writes would change that. */
   answerAhead?(
     command: PaxosCommand,
     chosen: View,
     proposed: View,
     term: LeaderTerm,
   ): Answer | null;
-  /** The prefix of rows that are written once, at the end of their range. */
+  /** The key prefix of the service's append-only rows, which are never rewritten. */
   readonly appended?: Uint8Array;
   read(body: WireRequest, view: View, readVersion: number): Answer;
-  /** The name of a key in the history: the key as users see it. Null leaves it out. */
+  /** Maps a row key to the user-visible key that the change history records, or to null to leave it out. */
   nameOf(key: Uint8Array): Uint8Array | null;
 };
 
@@ -123,7 +123,7 @@ export function serviceOf(
   return null;
 }
 
-/** Counts the rows that a version appends. */
+/** Counts a batch's puts of append-only rows. */
 export function countAppended(services: readonly PaxosService[], ops: WriteBatch): number {
   let count = 0;
   for (const { appended } of services) {
@@ -292,10 +292,7 @@ export function formatOps(service: PaxosService, view: View, version: number): O
     : [{ op: "put", key, value: Uint8Array.of(format) }];
 }
 
-/**
- * `format u8 | version u64 | (deleted u8 | key length u16 | key)…`: the changed keys, without
- * values.
- */
+/** Encodes the keys that a version changed: `format u8 | version u64 | (deleted u8 | key length u16 | key)…`. */
 function encodeHistory(service: PaxosService, ops: readonly Op[], version: number): Uint8Array {
   const to = new WireWriter();
   to.u8(1);

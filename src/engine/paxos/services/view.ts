@@ -29,7 +29,7 @@ export type View = {
   range(from: Uint8Array, to: Uint8Array, options?: KeysOnly): Iterable<FoundRow>;
 };
 
-/** What a view needs of a version, and of the replica's state. `state.ts` describes the fields. */
+/** The fields of a `PaxosEntry` that a view needs. `state.ts` describes them. */
 type Entry = { readonly version: number; readonly ops: WriteBatch; layer: RowOverlay | null };
 type Unapplied = {
   readonly last: number;
@@ -40,7 +40,7 @@ type Unapplied = {
 };
 type Source = { readonly state: Unapplied; readonly snap: Snapshot };
 
-/** The state as of `version`: at most what this leader proposed, at least what is chosen. */
+/** A view of the state at `version`, which lies between the newest chosen and the newest proposed version. */
 export function viewAt(ctx: Source, version: number): View {
   let overlays: readonly RowOverlay[] | null = null; // most writes look nothing up
   const { snap } = ctx;
@@ -59,7 +59,7 @@ export const storedView = (snap: Snapshot): View => ({
   range: (from, to, options) => rangeOf(snap, [], from, to, options),
 });
 
-/** A view with one more layer over it. The layer may grow between reads. */
+/** Returns `view` with an overlay of row changes on top. The overlay may grow between reads. */
 export function overlaid(view: View, layer: RowOverlay): View {
   const get = (key: Uint8Array): ViewValue | null => {
     const overlaid = layer.rows.size === 0 ? undefined : overlayRowAt(layer, key, toHex(key));
