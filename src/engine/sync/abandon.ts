@@ -11,7 +11,7 @@ import { enterRequester, type StepContext, scopeOf, sendSync, timingOf, write } 
 /** The abort reasons that are not the provider's fault, and do not count against it. */
 const BLAMELESS: readonly string[] = ["disk-full", "unconfirmed", "busy"];
 
-/** Ends the transfer. Durable state stays, including the flag and cursor, and the node retries. */
+/** Abandons the current transfer and schedules a retry. The durable sync flag and copy cursor stay. */
 export function abandon(ctx: StepContext, reason: string, avoidMs = 0): void {
   const { state, monotonicMs } = ctx;
   const { requester } = state;

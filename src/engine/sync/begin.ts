@@ -109,10 +109,7 @@ export function beginCopy(ctx: StepContext): void {
   emitAnswer(ctx, start.id, chunkAck(ctx, requester.cursor));
 }
 
-/**
- * Starts a walk of the snapshot from its first key, skipping whatever an earlier walk made equal.
- * From here on the store is not intact.
- */
+/** Starts a delta copy, which compares the snapshot from its first key. The store then no longer counts as intact. */
 function beginWalk(
   ctx: StepContext,
   transfer: Uint8Array,
@@ -155,7 +152,7 @@ const freshCursor = (transfer: Uint8Array, version: number, hash: Uint8Array): C
   isDelta: false,
 });
 
-/** An ack with the durable position and the remaining window. */
+/** Builds a CHUNK_ACK with the copy's position and the requester's remaining receive window. */
 export function chunkAck(ctx: StepContext, row: CursorRow): AnswerOf<"sync.chunk-ack"> {
   const { config, requester } = ctx.state;
   let bytes = config.limits.windowBytes;

@@ -1,8 +1,8 @@
 /**
  * Chooses a sync provider (docs/design/store-sync.md). A candidate must have joined, not be syncing
- * itself, belong to this cluster, and not be below the floor. Preferred, in order: members that
- * have what a resumed copy needs, followers, fast responders, lower ranks. Each member's last reply
- * is kept, so that the choice can be explained. Sends nothing.
+ * itself, belong to this cluster, and have every version that this node has had. Preferred, in order:
+ * members that have what a resumed copy needs, followers, fast responders, lower ranks. Each member's
+ * last reply is kept, so that the choice can be explained. Sends nothing.
  */
 import { equalBytes } from "../base/bytes.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -10,10 +10,7 @@ import type { VersionRange } from "../store/versions.ts";
 import { type ResumePoint, resumePoint } from "./records.ts";
 import type { SyncState, TimedProbeReply } from "./state.ts";
 
-/**
- * `why` is the reason why the member cannot provide, or null. `behind` is why it ranks below the
- * best candidate, unless only its rank does.
- */
+/** A member rated as a sync provider. `why` says why it cannot provide, and `behind` why another is preferred. */
 export type ProviderCandidate = {
   readonly peer: NodeId;
   readonly why: string | null;
@@ -26,9 +23,9 @@ export function neededFloor({ requester }: SyncState, own: VersionRange): number
 }
 
 /**
- * The floor that a request asks for. A forced sync uses the version at the time of the request,
- * since under writes every probe reply would look behind. Versions received since then are replayed
- * before the flag is cleared.
+ * The minimum version that a sync request demands of its provider. A forced sync uses the version at
+ * the time of the request, since under writes every probe reply would look behind. Versions received
+ * since then are replayed before the flag is cleared.
  */
 export const requestedFloor = (state: SyncState, own: VersionRange): number =>
   state.requester.isForced && state.requester.flag === null
@@ -46,7 +43,7 @@ export function cannotCatchUp(own: VersionRange, replies: Iterable<TimedProbeRep
   return isBehind;
 }
 
-/** Reply times are compared in steps of this size. */
+/** Providers' probe latencies are compared in buckets of this width. */
 const PROBE_STEP_MS = 5;
 /**
  * After this many failed transfers in a row from one provider, any other is preferred, even one
@@ -58,7 +55,7 @@ const PROVIDER_FAILURES_MAX = 3;
 export const resumeOf = ({ config, requester: { cursor } }: SyncState): ResumePoint | null =>
   cursor === null || cursor.isDelta || !config.isResuming ? null : resumePoint(cursor);
 
-/** Whether a member has all versions since the copy's start, but has applied less than the copy. */
+/** Whether a member could resume the partial copy, except that it has not yet reached the copy's version. */
 export const isBehindCopy = (
   { first, last }: VersionRange,
   { oldest, version }: ResumePoint,

@@ -32,7 +32,7 @@ import {
   wantedRuns,
 } from "./walk.ts";
 
-/** Rows per request. The provider replies with one chunk. */
+/** The most rows that a delta copy asks for in one request. The provider replies with at most one chunk. */
 const WANT_ITEMS_MAX = 2_000;
 
 type Question =
@@ -44,7 +44,7 @@ type Question =
   | Wanted;
 type Wanted = { readonly kind: "sync.range-want"; readonly runs: ReturnType<typeof wantedRuns> };
 
-/** Advances the walk, unless it is waiting for a commit or a reply. */
+/** Takes the next step of a delta copy's tree comparison, unless it is waiting for a commit or a reply. */
 export function advanceWalk(ctx: StepContext): void {
   const { requester } = ctx.state;
   const { walk, question, awaited, phase } = requester;
@@ -108,7 +108,7 @@ export function onRangeRows(
   apply(ctx, batch);
 }
 
-/** Returns the walk if this reply answers its current request. */
+/** Returns the delta copy's state if this reply answers its pending request, or null for a stale reply. */
 function answered(
   ctx: StepContext,
   requestId: number,
@@ -172,7 +172,7 @@ function store(ctx: StepContext, row: CursorRow, batch: readonly Op[]): void {
   write(ctx, "copy", { db: "replicated", batch, local: [syncRows.putCursor(row)] });
 }
 
-/** Ends the walk by deleting the local rows after the provider's last key, in bounded steps. */
+/** Ends a delta copy by deleting the local rows after the provider's last key, in bounded steps. */
 function finish(ctx: StepContext, walk: DeltaWalk, root: NonNullable<DeltaWalk["root"]>): void {
   const { requester } = ctx.state;
   if (requester.cursor === null) return;

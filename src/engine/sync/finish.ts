@@ -48,8 +48,7 @@ function replayNext(ctx: StepContext): void {
   if (cursor === null || provider === null || transfer === null) return;
   if (verify !== null && verify.version === cursor.position) startScan(ctx);
   else if (verify !== null || requester.newest !== cursor.position) requestRecent(ctx);
-  // The floor has risen above this provider's version since the grant. Another provider continues the
-  // copy.
+  // This node now needs a newer version than the provider has, so another provider continues the copy.
   else if (cursor.position < requester.floor) abandon(ctx, "behind", avoidProviderMs(ctx));
   else
     sendSync(
@@ -100,7 +99,7 @@ export function onRecent(ctx: StepContext, body: AnswerOf<"sync.recent">): void 
   let erasedCount = 0;
   try {
     for (const raw of body.batches) {
-      // Trims come in a burst after a hold, so the rows that one commit deletes are bounded.
+      // Bound the rows that one commit deletes, since trims come in a burst once a trim hold ends.
       if (position === upTo || erasedCount >= SINGLE_DELETES_MAX) break;
       const decoded = decodeNext(raw, position + 1, positionHash);
       for (const op of decoded.batch)

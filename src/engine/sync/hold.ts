@@ -1,9 +1,9 @@
 /**
- * Holds: the leader's promise not to trim versions that a transfer needs
- * (docs/design/store-sync.md). A hold is granted only while the leader is settled, a majority's
- * leases are valid and no trim is in flight. The provider renews it, or it expires. It has a grace
- * period while the requester catches up. A new leader does not trim for a while, since its
- * predecessor's holds may still be live. Paxos calls `heldFrom` before it proposes a trim.
+ * Holds: the leader's promise not to trim versions that a transfer needs (docs/design/store-sync.md). A
+ * hold is granted only while the leader is settled, a majority's leases are valid and no trim is in
+ * flight. The provider renews it, or it expires. It has a grace period while the requester catches up.
+ * A new leader does not trim for a while, since its predecessor's holds may still be live. Assembly
+ * passes `heldFrom` to Paxos, which trims no further.
  */
 import { armTimer, disarmTimers, emitAnswer, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -20,11 +20,11 @@ import {
   timingOf,
 } from "./state.ts";
 
-/** Limit on HOLD_REQs waiting for a trim to finish: as many as there can be holds. */
+/** The most trim-hold requests that may wait for a trim in flight to finish. */
 const WAITING_MAX = HOLDS_MAX;
 const timerOf = (name: string): string => `h.${name}`;
 
-/** The lowest version that must stay: 0 while a new leader waits, null where nothing is held. */
+/** The lowest version that trimming must keep for syncs: 0 while a new leader waits, or null without any hold. */
 export function heldFrom({ holds, leading }: SyncState, monotonicMs: number): number | null {
   if (leading !== null && monotonicMs < leading.waitUntilMs) return 0;
   let lowest: number | null = null;
@@ -33,7 +33,7 @@ export function heldFrom({ holds, leading }: SyncState, monotonicMs: number): nu
   return lowest;
 }
 
-/** Updates the holds after a possible change of the leader or of the trim in flight. */
+/** Updates the trim holds after the leader may have changed, or a trim may have finished. */
 export function onHoldFacts(ctx: StepContext): void {
   const { state, monotonicMs } = ctx;
   const { leader, epoch, isTrimming, isFirstTerm } = paxosFacts(ctx);
@@ -171,7 +171,7 @@ export function onHoldRelease(
   emitAnswer(ctx, id, { kind: "sync.noted", ...scopeOf(ctx), transfer: body.hold });
 }
 
-/** Expires a hold that was not renewed, so that a dead provider cannot block trimming. */
+/** Expires a trim hold that was not renewed, so that a dead provider cannot block trimming. */
 export function onHoldTimer(ctx: StepContext, name: string): void {
   const hold = ctx.state.holds.get(name);
   if (hold === undefined) return;
@@ -184,7 +184,7 @@ export function onHoldTimer(ctx: StepContext, name: string): void {
   );
 }
 
-/** Why this node may not grant a hold at all, or null. */
+/** Returns why this node may not promise to suspend trimming, or null. */
 function whyNoHold(ctx: StepContext, askedIn: number): string | null {
   const facts = paxosFacts(ctx);
   if (facts.leader !== ctx.state.config.self) return "not-leader";

@@ -7,8 +7,9 @@
 import type { Requester, StepContext } from "./state.ts";
 
 /**
- * Whether this store may hold a copy that made a version chosen. A cleared store has nothing left
- * to lose, and no cluster map that says who votes.
+ * Whether this store may be part of the majority that holds a chosen version, so that clearing it needs
+ * the others' confirmation. A cleared store has nothing left to lose, and no cluster map that says who
+ * votes.
  */
 export const mayHoldACopy = ({ isForced, flag }: Requester): boolean =>
   isForced && flag?.isCleared !== true;

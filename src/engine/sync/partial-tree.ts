@@ -27,10 +27,7 @@ import { digestStep } from "./scan-step.ts";
 const TREE_ROWS_MAX = 262_144;
 /** Average number of children per node. */
 const FAN_OUT = 16;
-/**
- * The share of `TREE_ROWS_MAX` that may be in opened subtrees: what one request for the level above
- * the leaves covers.
- */
+/** The share of `TREE_ROWS_MAX` that may be in rebuilt subtrees: enough for one request just above the leaves. */
 const OPEN_SHARE = 1 / 4;
 
 type TreeLimits = { readonly treeRowsMax?: number | undefined };
@@ -38,12 +35,12 @@ type TreeLimits = { readonly treeRowsMax?: number | undefined };
 export type PartialTree = {
   readonly root: DigestNode;
   readonly seed: number;
-  /** The lowest level that is kept; 0: all are. */
+  /** The lowest level of the digest tree that is kept in memory. With 0, the whole tree is. */
   readonly lowest: number;
   readonly openRowsMax: number;
-  /** The opened nodes of level `lowest`, each with its full subtree. */
+  /** The full subtrees that have been rebuilt on demand, by their node at level `lowest`. */
   opened: Map<DigestNode, DigestNode>;
-  /** The nodes that a request is waiting for, and how far the first has been read. */
+  /** The nodes whose subtrees must be rebuilt before the pending request can be answered. */
   wanted: FoundNode[];
   reading: { readonly build: DigestBuild; at: Uint8Array } | null;
 };
@@ -72,10 +69,7 @@ export const newPartialTree = (
 
 const isKept = ({ lowest }: PartialTree, level: number): boolean => lowest === 0 || level > lowest;
 
-/**
- * How many of these nodes one reply covers, at least one. Sets `wanted` to the nodes that must be
- * opened for them.
- */
+/** Returns how many of the requested nodes one reply can cover, and queues the subtrees to rebuild for them. */
 export function prepareNodes(
   tree: PartialTree,
   level: number,
@@ -101,7 +95,7 @@ export function prepareNodes(
   return count;
 }
 
-/** One step of opening the wanted nodes. Throws STORE_CORRUPT. */
+/** Runs one step of rebuilding the subtrees in `tree.wanted` from the snapshot. Throws STORE_CORRUPT. */
 export function openNextNodes(tree: PartialTree, view: StoreSnapshot): void {
   const [first] = tree.wanted;
   if (first === undefined) return;
@@ -127,7 +121,7 @@ export function openNextNodes(tree: PartialTree, view: StoreSnapshot): void {
   tree.reading = null;
 }
 
-/** Like `findNode`, for a node that was prepared, so it comes with its children. */
+/** Finds a digest node, with its children, by level and end key. `prepareNodes` must have covered it. */
 export function findPrepared(tree: PartialTree, level: number, end: Uint8Array): FoundNode | null {
   if (isKept(tree, level)) return findNode(tree.root, level, end);
   const over = coveringNode(tree.root, tree.lowest, end);

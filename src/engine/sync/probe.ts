@@ -35,7 +35,7 @@ const REPROBE_MS = 20;
 
 const REPROBE_GROWTH = 4;
 
-/** How many short rounds a first probe round counts as if it timed out. */
+/** A first probe round that timed out counts as this many attempts, since it took as long as the quick retries. */
 const SHORT_ROUNDS = 4;
 
 export function probeProviders(ctx: StepContext): void {
@@ -189,10 +189,7 @@ export const reprobeDelayMs = (tries: number): number => REPROBE_MS * REPROBE_GR
 export const haveAllReplied = ({ config, requester }: SyncState): boolean =>
   requester.replies.size === config.members.length - 1;
 
-/**
- * Counts a probe round that confirmed too little. If not everyone answered the first, the short
- * rounds count as used.
- */
+/** Counts a probe round in which too few members confirmed a forced sync. Returns the attempts used so far. */
 export function countRound(state: SyncState): number {
   const { requester } = state;
   requester.forcedAttempts +=

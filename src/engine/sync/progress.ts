@@ -7,20 +7,17 @@
 export type ViewStat = { readonly keyCount: number; readonly liveBytes: number };
 
 export type SyncProgress = {
-  /** Totals of the provider's snapshot, as it reported them. */
+  /** The number of keys in the provider's snapshot, as the provider reported it. */
   readonly keys: number;
   readonly bytes: number;
   readonly sinceMs: number;
-  /**
-   * Totals stored here, including by earlier transfers. Chunk bytes and page bytes are mixed, which
-   * is close enough.
-   */
+  /** The number of keys copied so far, including by earlier transfers. `bytesDone` is only approximate. */
   keysDone: number;
   bytesDone: number;
-  /** Time spent in local commits since `sinceMs`, and when the current one began. */
+  /** The time spent in local commits since the copy began. */
   diskMs: number;
   writingSinceMs: number | null;
-  /** The rate over the last complete window. */
+  /** The copy's throughput over the last complete measuring window. */
   bytesPerS: number;
   windowBytes: number;
   windowSinceMs: number;

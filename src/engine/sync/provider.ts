@@ -37,12 +37,9 @@ import {
 } from "./state.ts";
 
 const BUSY_MS = 1_000;
-/**
- * Refusals from a leader that is not trimming either: it is not settled, or cannot be sure that it
- * still leads.
- */
+/** The reasons for refusing a trim hold which imply that the leader is not trimming either. */
 const UNSETTLED: readonly string[] = ["unsettled", "no-leases"];
-/** How much the file may grow while one view is open: by a quarter, but at least 16 MiB. */
+/** How much the store's file may grow while a snapshot is open: by a quarter, but at least 16 MiB. */
 const GROWTH_MAX = 0.25;
 const GROWTH_BYTES_MIN = 16 * MIB;
 const ID_BYTES = 8;
@@ -183,10 +180,7 @@ function isHere(ctx: StepContext, version: number, hash: Uint8Array): boolean {
 
 // ------------------------------------------------------------------ the hold
 
-/**
- * Requests the hold: at the start, after a timeout, and in every new epoch, always under the same
- * name.
- */
+/** Asks the leader to suspend trimming for this transfer. Retries and new leaders get the same hold ID. */
 function requestHold(ctx: StepContext, transfer: Transfer): void {
   const { leader, epoch } = paxosFacts(ctx);
   if (leader === null) {
@@ -237,8 +231,8 @@ function renewHold(ctx: StepContext, transfer: Transfer, ending: boolean): void 
 }
 
 /**
- * The lowest version to hold. In the `seed` profile, and before the snapshot (while first versions
- * are compared), that is all of them. Afterwards it is this copy's oldest snapshot.
+ * The lowest version to protect from trimming: that of the copy's oldest snapshot. Before there is a
+ * snapshot, and in the `seed` profile, all versions are protected.
  */
 function lowestOf(ctx: StepContext, { oldest, version, view, phase }: Transfer): number {
   if (ctx.state.config.holdsAll || (view === null && phase === "holding"))
@@ -334,8 +328,8 @@ export function onRenewTimer(ctx: StepContext, transfer: Transfer): void {
 }
 
 /**
- * Whether the hold is still valid. The lease is counted from this node's send, minus a margin: the
- * leader's count started later, but its clock may be faster.
+ * Whether the transfer's trim hold is still valid. The lease is counted from this node's send, minus a
+ * margin: the leader's count started later, but its clock may be faster.
  */
 export const isHeld = (
   { state, monotonicMs }: Pick<StepContext, "state" | "monotonicMs">,
@@ -346,7 +340,7 @@ export const isHeld = (
 
 // ------------------------------------------------------------------ the snapshot
 
-/** Adjusts the rate once a second. All of this node's transfers share it. */
+/** Adjusts the send rate limit, at most once a second. All of this node's transfers share the limit. */
 export function adjustRate({ state, deps, monotonicMs }: StepContext): void {
   let isStreaming = false;
   for (const { phase } of state.transfers.values()) isStreaming ||= phase === "streaming";
@@ -371,8 +365,8 @@ export function onProviderFacts(ctx: StepContext): void {
 }
 
 /**
- * Starts streaming. First versions are compared only after this node has applied what the leader
- * had, since the last trim may not have arrived before that.
+ * Starts streaming once this node has applied what the leader had when it granted the trim hold. Until
+ * then their oldest versions may differ, since the last trim may not have arrived.
  */
 function startStream(ctx: StepContext, transfer: Transfer): void {
   const { ack } = transfer;
@@ -395,9 +389,9 @@ function startStream(ctx: StepContext, transfer: Transfer): void {
 }
 
 /**
- * Streams without a hold, because there is no settled leader. Then nobody trims either, and the
- * requester's vote may be the missing one. The local history shows if too much gets trimmed, and a
- * hold starts as soon as a leader can grant it.
+ * Streams without a trim hold, because there is no settled leader. Then nobody trims either, and the
+ * requester's vote may be the missing one. The local history shows if too much gets trimmed, and a hold
+ * starts as soon as a leader can grant it.
  */
 function streamUnheld(ctx: StepContext, transfer: Transfer): void {
   if (transfer.oldest !== null && historyIn(ctx.snap).first > transfer.oldest + 1)
@@ -510,7 +504,7 @@ export function onSilence(
   closeTransfer(ctx, transfer, what === "expire" ? "expired" : "drained");
 }
 
-/** Starts the grace period: the hold stays while the requester begins to catch up through Paxos. */
+/** Starts the trim hold's grace period, in which the requester begins to catch up through Paxos. */
 export function endHold(ctx: StepContext, transfer: Transfer): void {
   renewHold(ctx, transfer, true);
 }
@@ -528,8 +522,8 @@ export function abort(ctx: StepContext, transfer: Transfer, reason: string): voi
 }
 
 /**
- * Closes a transfer that the requester ended. The hold stays until it expires or the next transfer has
- * its own, because the copy will resume from versions that a busy cluster would trim at once.
+ * Closes a transfer that the requester ended. Its trim hold stays until it expires or the next transfer
+ * has its own, because the copy will resume from versions that a busy cluster would trim at once.
  */
 export function closeAbandoned(ctx: StepContext, transfer: Transfer, reason: string): void {
   const isBegun = transfer.acked > 0 || transfer.oldest !== null;
@@ -587,7 +581,7 @@ export function setProviderPhase(transfer: Transfer, next: ProviderPhase): void 
   transfer.phase = next;
 }
 
-/** A unique 8-byte name, derived from this process's nonce. */
+/** Generates a unique 8-byte ID for a transfer or a trim hold, from this process's nonce. */
 function nextName({ state }: StepContext): Uint8Array {
   return chainHash(state.config.nonce, utf8(String(++state.lastName))).slice(0, ID_BYTES);
 }

@@ -147,8 +147,8 @@ const bytesOf = (groups: Groups): number =>
   );
 
 /**
- * The children of inner nodes, or the row digests of runs, for as many of `ends` as fit in one
- * reply. Null if the transfer was aborted.
+ * The children of inner nodes, or the row digests of leaves, for as many of `ends` as fit in one reply.
+ * Null if the transfer was aborted.
  */
 function below(
   ctx: StepContext,
@@ -183,7 +183,7 @@ function below(
   return groups;
 }
 
-/** Writes the digests of a run's rows into `items`, and returns the bytes read. */
+/** Writes the row digests of one leaf of the digest tree into `items`, and returns the bytes read. */
 function listItems(
   { deps }: StepContext,
   { view, id }: Transfer,

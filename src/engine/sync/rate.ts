@@ -4,7 +4,7 @@
  * recover. It never falls below a floor or below twice the cluster's write rate, so every transfer
  * ends. Times come from the process's own clock. Sends nothing and arms no timer.
  */
-/** Thresholds for the commit p99, as multiples of its value with no transfer running. */
+/** A commit p99 above this multiple of its idle value halves the send rate. Below the next one, the rate grows. */
 const SLOW_P99_FACTOR = 2.5;
 const HEALTHY_P99_FACTOR = 1.5;
 const ADJUST_MS = 1_000;
@@ -26,7 +26,7 @@ export type SendRate = {
   bytesPerS: number | null;
   /** The lowest limit allowed. Invariant: at least RATE_FLOOR. */
   floorBytesPerS: number;
-  /** What the cluster had written at the last adjustment. */
+  /** The cluster's running total of written bytes at the last rate adjustment. */
   writtenBytes: number;
   /** The commit p99 in microseconds while no transfer was running. */
   idleP99Us: number | null;
@@ -98,7 +98,7 @@ function limit(rate: SendRate, bytesPerS: number, monotonicMs: number): void {
   rate.bytesPerS = bytesPerS > RATE_MAX ? null : bytesPerS;
 }
 
-/** Milliseconds until something may be sent again; 0: now. */
+/** Returns how many milliseconds the rate limit delays the next send, or 0. */
 export function waitMs(rate: SendRate, monotonicMs: number): number {
   fill(rate, monotonicMs);
   if (rate.bytesPerS === null || rate.allowance >= 0) return 0;

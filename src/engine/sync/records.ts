@@ -1,7 +1,7 @@
 /**
- * The durable state of a sync, as rows of `local` under `sync/`: the flag, the floor and the cursor
- * (docs/design/store-sync.md). Also replays one version over a copy. `store/versions.ts` reads the
- * replicated history itself.
+ * The durable state of a sync, as rows of `local` under `sync/`: the in-progress flag, the floor (the
+ * version that the copy must reach) and the copy's cursor (docs/design/store-sync.md). Also replays one
+ * version over a copy. `store/versions.ts` reads the replicated history itself.
  */
 import { equalBytes, joinBytes, u64be, utf8 } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";
@@ -17,10 +17,7 @@ import { record } from "../wire/record.ts";
 const flagFields = {
   provider: text(32),
   transfer: fixed(8),
-  /**
-   * The sync was forced, not caused by lag, so this store may be one of the copies that made a
-   * version chosen.
-   */
+  /** Whether the sync was forced rather than caused by lag, so that this store may hold data that others lack. */
   isForced: flag,
   /**
    * Whether the store is no longer intact. It is set by the commit that clears the store, or before
@@ -37,23 +34,20 @@ export type FlagRow = Infer<typeof flagFields>;
 
 const cursorFields = {
   transfer: fixed(8),
-  /** The first snapshot of this copy and the hash of its batch. Replay starts after it. */
+  /** The version of this copy's first snapshot. Replay starts after it. */
   oldest: u53,
   oldestHash: fixed(32),
-  /** The newest snapshot. */
+  /** The version of the newest snapshot from which rows were copied. */
   version: u53,
   /** Rows with keys below `cursor` are stored; null means all rows. */
   cursor: nullable(bytes(1_024)),
-  /** How many chunks of this transfer are stored, and their running digest. */
+  /** The number of this transfer's chunks that are stored. */
   number: u53,
   digest: fixed(32),
   /** Versions up to `position` were replayed over the copy. Invariant: oldest ≤ position. */
   position: u53,
   positionHash: fixed(32),
-  /**
-   * Nothing was cleared, so rows from `cursor` on are unchanged. A delta copy cannot resume from
-   * the cursor: it walks again.
-   */
+  /** Whether this is a delta copy. Nothing was cleared, and after a restart it compares from the first key again. */
   isDelta: flag,
 };
 const cursorRecord = record("sync cursor", cursorFields);
@@ -123,7 +117,7 @@ export const runningDigest = (before: Hash, batch: Uint8Array): Hash =>
 /** SHA-256 of the concatenated parts. */
 export const chainHash = (...parts: readonly Uint8Array[]): Hash => sha256(joinBytes(parts));
 
-/** Throws PAXOS_FORK unless the batch is the one that follows a version of this hash. */
+/** Decodes a version's batch. Throws PAXOS_FORK unless it chains to `hashBefore`. */
 export function decodeNext(raw: Uint8Array, version: number, hashBefore: Hash): EncodedBatch {
   const decoded = decodeBatch(raw);
   const prev = decoded.prev ?? ZERO_HASH;

@@ -1,8 +1,8 @@
 /**
- * The requester between its start and an empty store (docs/design/store-sync.md). Its data stays
- * intact until a grant arrives. It then makes the flag and floor durable, and only then clears
- * `replicated` and nothing else. Once the flag is set, the node abstains from voting until
- * `finish.ts` has verified the copy. A node that starts with the flag set resumes here.
+ * The requester between its start and an empty store (docs/design/store-sync.md). Its data stays intact
+ * until a grant arrives. It then makes the sync flag and the floor (the version to reach) durable, and
+ * only then clears `replicated` and nothing else. Once the flag is set, the node abstains from voting
+ * until `finish.ts` has verified the copy. A node that starts with the flag set resumes here.
  */
 
 import { equalBytes } from "../base/bytes.ts";
@@ -49,7 +49,7 @@ const CLEAR: WriteBatch = [
   { op: "del", key: LAST_KEY },
 ];
 
-/** Reads the disk first: a flag found there leads to a sync, never to an election. */
+/** Starts the requester from its durable state. If the sync flag is set, the node syncs and does not vote. */
 export function startRequester(ctx: StepContext): void {
   const { requester } = ctx.state;
   reload(ctx);
@@ -80,8 +80,8 @@ export function onProbeReply(
 }
 
 /**
- * Handles a grant by setting the sync flag, so this node stops voting. The flag, the floor and all
- * Paxos promises are durable before any key is cleared.
+ * Handles a grant by setting the sync flag, so this node stops voting. The flag, the version to reach
+ * and all Paxos promises are durable before any key is cleared.
  */
 export function onGrant(
   ctx: StepContext,
@@ -170,18 +170,15 @@ export function onFlagged(ctx: StepContext): void {
 }
 
 /**
- * Probes again, or gives up. The others had everything when the flag was requested, but those that
- * have gone since may never return, and this store is still intact.
+ * Probes again for a majority that has this store's versions, or gives up the forced sync. Members that
+ * have gone down may never return, and this store is still intact.
  */
 export function confirmLater(ctx: StepContext): void {
   if (countRound(ctx.state) < CONFIRM_TRIES) probeProviders(ctx);
   else abandon(ctx, "unconfirmed");
 }
 
-/**
- * This node may hold one of the copies that made a version chosen, so it is cleared only once
- * enough others show that they have it.
- */
+/** Proceeds with a forced sync once a majority without this node has every version that this store has. */
 function confirm(ctx: StepContext): void {
   const { state } = ctx;
   const { requester } = state;
@@ -249,5 +246,5 @@ export function onWithdrawn(ctx: StepContext): void {
   if (requester.phase === "probing") probeProviders(ctx);
 }
 
-/** The node does not vote, lead, read or provide while keys may be missing or inconsistent. */
+/** Whether the sync flag is set: the store may be incomplete, so the node must not vote, lead, read or provide. */
 export const abstains = ({ flag }: Requester): boolean => flag !== null;

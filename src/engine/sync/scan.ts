@@ -8,10 +8,7 @@ import { requireAllRows } from "../store/steps.ts";
 import { digestStep, stepRowCount } from "./scan-step.ts";
 import type { DigestScan, StepContext, SyncConfig } from "./state.ts";
 
-/**
- * The tree's hash seed comes from the cluster ID, so that outsiders cannot choose keys that never
- * end a run.
- */
+/** The digest tree's hash seed. It comes from the cluster ID, so outsiders cannot craft keys that make a huge leaf. */
 export const digestSeed = ({ cluster }: SyncConfig): number => readU32be(cluster, 0);
 
 /**

@@ -44,24 +44,22 @@ export type SyncTiming = {
   readonly expireMs: number;
   /** Unacknowledged chunks are resent after this long. */
   readonly stallMs: number;
-  /** How long a provider waits for its first hold. */
+  /** How long a provider waits for the leader to grant a transfer's first trim hold. */
   readonly holdAnswerMs: number;
   /**
-   * Replaces `holdAnswerMs` when there is no leader. It outlasts an election, since the requester
-   * may be the missing voter.
+   * How long a provider waits for a leader before it streams without a trim hold. It outlasts an
+   * election, but is short, since the requester may be the missing voter.
    */
   readonly leaderlessMs: number;
   readonly holdRetryMs: number;
   readonly holdRenewMs: number;
-  /** A hold's lease. The provider counts it from its send, and the leader from receipt. */
+  /** How long a trim hold lasts without renewal. The provider counts from sending, and the leader from receipt. */
   readonly holdLeaseMs: number;
-  /**
-   * A new leader does not trim for this long. Invariant: longer than a hold's lease and its grace.
-   */
+  /** A new leader does not trim for this long. Invariant: longer than a trim hold's lease and grace period. */
   readonly holdWaitMs: number;
-  /** The age after which the leader no longer renews a hold. */
+  /** The age after which the leader no longer renews a trim hold. */
   readonly holdAgeMaxMs: number;
-  /** A draining transfer's idle timeout. Paxos catch-up restarts it for at most `drainMaxMs`. */
+  /** A transfer's idle timeout after its last chunk. The requester's catch-up extends it, up to `drainMaxMs`. */
   readonly drainMs: number;
   readonly drainMaxMs: number;
   readonly snapshotAgeMaxMs: number;
@@ -103,7 +101,7 @@ export type SyncConfig = {
    * profile.
    */
   readonly isResuming: boolean;
-  /** Hold all versions, not only those from the snapshot on. On in the `seed` profile. */
+  /** Whether a transfer protects all versions from trimming, not only those since its snapshot (`seed` profile). */
   readonly holdsAll: boolean;
   /** What a node with an existing store requests: a full copy, or only the differences. */
   readonly mode: "full" | "delta";
@@ -124,7 +122,7 @@ export const SEED_LIMITS: SyncLimits = { ...DEFAULT_LIMITS, windowChunks: 1 };
 export const TRANSFERS_MAX = 2;
 export const HOLDS_MAX = 8;
 
-/** Paxos as this node sees it now. */
+/** The local Paxos replica's state, as far as store sync needs it. */
 export type PaxosFacts = {
   /**
    * Identifies the term of the current leader, which may be this node. Each leader has a different
@@ -132,21 +130,18 @@ export type PaxosFacts = {
    */
   readonly epoch: number;
   readonly leader: NodeId | null;
-  /**
-   * A peer's first version was too new for this node to catch up, and no peer has shown a usable
-   * one since.
-   */
+  /** Whether peers have trimmed versions that this node lacks, so that it needs a store sync. */
   readonly mustSync: boolean;
-  /** Versions known to be chosen, applied here or not. */
+  /** The oldest retained version. Versions `[first, last]` are chosen, though perhaps not yet applied here. */
   readonly first: number;
   readonly last: number;
-  /** On the leader: its own first version and every value that it found are chosen. */
+  /** Whether this node leads, and both the values that it inherited and its own first version are chosen. */
   readonly isSettled: boolean;
-  /** On the leader: no earlier leader can have granted a hold. */
+  /** Whether this node is the cluster's very first leader, so that no earlier trim hold can exist. */
   readonly isFirstTerm: boolean;
   /** On the leader: a majority's leases are valid now. */
   readonly hasLeases: boolean;
-  /** On the leader: a trim is proposed and not yet applied here. */
+  /** Whether this node leads, and has proposed a trim that is not yet chosen. */
   readonly isTrimming: boolean;
   /** Whether the disk is too full to keep versions for others. */
   readonly isLowOnSpace: boolean;
@@ -178,13 +173,13 @@ export type SyncDeps = {
   readonly views: StoreViews;
 };
 
-/** Calls to the core from its own node. */
+/** The requests that a node makes to its own store sync. */
 export type SyncCall =
-  /** Something that `facts` or the history shows has changed. */
+  /** The Paxos state or the store's version range has changed. */
   | { readonly kind: "sync.facts" }
   /** An operator wants this store replaced. */
   | { readonly kind: "sync.force" }
-  /** A peer asked Paxos for recent versions, so its draining transfer is still needed. */
+  /** A peer is catching up through Paxos, so its finished transfer must still hold off trimming. */
   | { readonly kind: "sync.recent-asked"; readonly peer: NodeId };
 export type SyncEvent = Event<WireRequest | SyncCall, Answer>;
 export type SyncEffect = Effect<WireRequest, Answer>;
@@ -218,18 +213,15 @@ export type Requester = {
   flag: FlagRow | null;
   /** The version that a copy must reach: the highest that this store had at any sync. */
   floor: number;
-  /** The cursor on disk. */
+  /** The copy's position as it is durable on disk. */
   durable: CursorRow | null;
   /** The cursor including the write in flight. Invariant: never behind `durable`. */
   cursor: CursorRow | null;
   /** Each member's latest reply in this probe round. */
   replies: Map<NodeId, TimedProbeReply>;
-  /** When this round began. */
+  /** When the current probe round began. */
   probedMs: number;
-  /**
-   * This store's last version when the sync was forced, and the number of probe rounds in which too
-   * few others had it.
-   */
+  /** This store's newest version when an operator forced the sync. A majority of others must have it. */
   forcedAtVersion: number;
   forcedAttempts: number;
   /** Until when to avoid a member that was busy, silent or wrong. */
@@ -242,7 +234,7 @@ export type Requester = {
   aheadSinceMs: number | null;
   /** An operator wants this store replaced. */
   isForced: boolean;
-  /** This disk has no vote according to its own map, so no leader is waiting for it. */
+  /** Whether this disk has no vote according to its own cluster map, so that no election waits for it. */
   isVoteless: boolean;
   /** The member that was asked for the current transfer. */
   provider: NodeId | null;
@@ -259,13 +251,13 @@ export type Requester = {
   isCleared: boolean;
   /** Whether the request was for a delta copy, which fetches only the rows that differ. */
   isDelta: boolean;
-  /** The roots differed, so the differences are being fetched, once. */
+  /** Whether the copy failed its root digest check, so that a delta copy is repairing it. This is tried once. */
   isRepairing: boolean;
   /** Whether a delta copy was refused or did not help since the last successful sync. */
   avoidsDelta: boolean;
-  /** The walk of a delta copy. */
+  /** The state of a delta copy's comparison of digest trees, or null. */
   walk: DeltaWalk | null;
-  /** The walk's request in flight. */
+  /** The delta copy's request in flight, for digests or rows. */
   question: {
     readonly requestId: number;
     readonly body: RequestOf<"sync.range-req"> | RequestOf<"sync.range-want">;
@@ -278,15 +270,15 @@ export type Requester = {
   acking: readonly number[];
   /** The ticket of the one write in flight, or 0. */
   awaited: number;
-  /** The root sent with the last chunk, if all chunks came from one snapshot. */
+  /** The root digest sent with the last chunk, if all chunks came from one snapshot. */
   root: Uint8Array | null;
-  /** The provider's root at a version. */
+  /** The provider's root digest at a version, against which the copy is verified. */
   verify: { readonly version: number; readonly root: Uint8Array } | null;
   /** The newest version that the provider has reported. */
   newest: number;
   /** The last write failed for lack of space. */
   isFull: boolean;
-  /** The versions after those being written: requested, received, or null if not yet requested. */
+  /** The replay's prefetch of the next versions: "asked" while in flight, then the reply; or null. */
   ahead: "asked" | AnswerOf<"sync.recent"> | null;
   /** The read-back of the copy, which computes the local root digest. */
   scan: DigestScan | null;
@@ -306,29 +298,29 @@ export type Transfer = {
   readonly requester: NodeId;
   /** The version that the requester needs at least. */
   readonly floor: number;
-  /** The ID of this transfer's hold. */
+  /** The ID of the hold with which the leader suspends trimming for this transfer. */
   hold: Uint8Array;
   /** The chunk and window limits: the lower of the requester's and this node's. */
   readonly limits: SyncLimits;
   /** When resuming an earlier copy, the version after which replay starts. */
   oldest: number | null;
   phase: ProviderPhase;
-  /** The epoch in which the hold was last requested. */
+  /** The leader's epoch in which the trim hold was last requested. */
   epoch: number;
-  /** Send times of the requests to the leader, by request ID. */
+  /** When each unanswered trim-hold request was sent to the leader, by request ID. */
   holdSentMs: Map<number, number>;
-  /** Send time of the newest request that the leader granted. The lease counts from there. */
+  /** When the last granted trim-hold request was sent. The hold's lease counts from then. */
   heldFromMs: number | null;
-  /** Why the leader last refused a hold. */
+  /** Why the leader last refused to suspend trimming for this transfer. */
   refusedFor: string | null;
-  /** The leader's version range when the latest hold began. */
+  /** The leader's version range when the latest trim hold began. */
   ack: { readonly first: number; readonly last: number } | null;
   /** The handle of the open snapshot, which was taken at `viewSinceMs`. */
   view: number | null;
   viewSinceMs: number;
-  /** The size of the store's file when the view was taken. */
+  /** The size of the store's file when the snapshot was taken. */
   viewFileBytes: number;
-  /** The file's growth since then, as last measured. */
+  /** How much the store's file has grown since the snapshot was taken. */
   grownBytes: number;
   /** The snapshot's version, or 0 before the first snapshot. */
   version: number;
@@ -337,14 +329,14 @@ export type Transfer = {
   /** The scan that digests the snapshot for a delta copy. Its result is `tree`. */
   treeScan: DigestScan | null;
   tree: PartialTree | null;
-  /** The requester has asked for something below the root. */
+  /** Whether the requester of a delta copy has asked for more than the digest tree's root. */
   isWalked: boolean;
-  /** The requester's unanswered request. */
+  /** The delta copy's pending request for digests or rows, which this provider has yet to answer. */
   question: {
     readonly id: number;
     readonly body: RequestOf<"sync.range-req"> | RequestOf<"sync.range-want">;
   } | null;
-  /** The digest tree of the rows packed so far, as long as they are the whole copy. */
+  /** The digest tree of the rows sent so far. Null unless the whole copy comes from this one snapshot. */
   build: DigestBuild | null;
   /** The SYNC_START to resend until the requester reports its position. */
   start: RequestOf<"sync.start"> | null;
@@ -375,11 +367,14 @@ export type Transfer = {
   creditBytes: number;
   sentBytes: number;
   limitedBy: SendLimit;
-  /** When the requester was last heard from while draining. */
+  /** When the requester last sent a request after it had received all rows. */
   heardMs: number;
-  /** The next version that the requester asked for. */
+  /** The highest version from which the requester has asked to replay. */
   replayedTo: number;
-  /** A count of the requester's advances. `heldSteps` is its value when the hold began. */
+  /**
+   * Counts the requester's progress: new chunk acks and replay requests. A trim hold that reaches its
+   * age limit is replaced only if this exceeds `heldSteps`, its value when that hold began.
+   */
   steps: number;
   heldSteps: number;
   /** The scan that computes the root digest for VERIFY_REQ. */
@@ -399,9 +394,9 @@ export type TrimHold = {
   readonly name: string;
   readonly provider: NodeId;
   phase: HoldPhase;
-  /** First version that the provider, or its requester, still reads. Invariant: never falls. */
+  /** The lowest version that this hold protects from trimming. Invariant: it never falls. */
   lowest: number;
-  /** When the hold was granted. It expires `leaseMs` after `renewedMs`. */
+  /** When the trim hold was granted. It expires `leaseMs` after `renewedMs`. */
   readonly sinceMs: number;
   renewedMs: number;
   leaseMs: number;
@@ -434,11 +429,11 @@ export type SyncState = {
   readonly rate: SendRate;
   /** Live transfers by name, oldest first. */
   readonly transfers: Map<string, Transfer>;
-  /** For each requester that abandoned a copy, the hold that is still kept for it. */
+  /** For each requester that abandoned a copy, the ID of the trim hold that is kept so that it can resume. */
   readonly left: Map<NodeId, Uint8Array>;
-  /** Live holds by name. */
+  /** The trim holds that this node has granted as leader, by hex ID. */
   readonly holds: Map<string, TrimHold>;
-  /** HOLD_REQs that wait for a trim to end. */
+  /** The requests for trim holds that wait for the trim in flight to end. */
   deferredHolds: {
     readonly id: number;
     readonly from: NodeId;
@@ -448,7 +443,7 @@ export type SyncState = {
    * The epoch in which this node leads, and until when it must not trim. Null if it does not lead.
    */
   leading: { readonly epoch: number; readonly waitUntilMs: number } | null;
-  /** The version at which a sync ended, until assembly has taken it. */
+  /** The version at which a sync just ended, until `takeSynced` passes it on to Paxos. */
   synced: number | null;
   /** The purpose of each unanswered request, by request ID. */
   readonly pendingRequests: Map<number, RequestPurpose>;
@@ -547,7 +542,7 @@ export function sendSync(
 
 type Write = Omit<Extract<SyncEffect, { kind: "write" }>, "kind" | "ticket">;
 
-/** Adds a requester's write. Effects listed after it wait for it. */
+/** Issues a disk write for the requester. Effects listed after it wait until it is durable. */
 export function write(
   { state, out, monotonicMs }: StepContext,
   purpose: WritePurpose,
@@ -560,7 +555,7 @@ export function write(
   out.push({ kind: "write", ticket, ...what });
 }
 
-/** The sender's fields in every message. */
+/** The fields that identify the sender in every sync message: cluster, epoch and disk ID. */
 export function scopeOf(ctx: StepContext): {
   readonly cluster: Uint8Array;
   readonly epoch: number;

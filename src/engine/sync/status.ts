@@ -48,9 +48,9 @@ export type SyncStatus = {
     readonly lowest: number;
     readonly leftMs: number;
   }[];
-  /** The send rate limit and whether it is at the floor; null if unlimited. */
+  /** The send rate limit and whether it is at its minimum; null if unlimited. */
   readonly rate: { readonly bytesPerS: number; readonly isFloor: boolean } | null;
-  /** The lowest version that trimming must leave: 0 while a new leader waits, null where nothing is held. */
+  /** The lowest version that trimming must keep for syncs: 0 while a new leader waits, or null without any hold. */
   readonly heldFrom: number | null;
 };
 
@@ -134,7 +134,7 @@ export function explainSyncState(
   ];
 }
 
-/** Describes the rate limit, which applies only if commits slow down. At the floor, a transfer continues regardless. */
+/** Describes the provider's send rate limit for `sync explain`, if slow commits have caused one. */
 function rateLines({ rate, transfers }: SyncState): string[] {
   if (rate.bytesPerS === null || transfers.size === 0) return [];
   const isFloor = rate.bytesPerS <= rate.floorBytesPerS;

@@ -226,7 +226,7 @@ function drain(ctx: StepContext, transfer: Transfer): void {
   armTimer(ctx, timerOf(transfer, "drain"), timingOf(ctx).drainMs);
 }
 
-/** Handles the requester's requests while it finishes. */
+/** Handles a requester's keepalive, replay, verification and completion requests. */
 export function onDrainRequest(
   ctx: StepContext,
   from: NodeId,

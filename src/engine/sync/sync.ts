@@ -80,7 +80,7 @@ const CALL_KINDS: readonly string[] = [
 ] satisfies SyncCall["kind"][];
 /** Refusals which mean that the provider cannot serve a delta copy, only a full one. */
 const NO_DIFFERENCES: readonly string[] = ["mode", "no-delta"];
-/** Whether a daemon's request is for this core. */
+/** Whether store sync handles this kind of request. */
 export const isSyncRequest = ({ kind }: { readonly kind: string }): boolean =>
   Object.hasOwn(syncRequests, kind) || CALL_KINDS.includes(kind);
 
@@ -458,7 +458,7 @@ function onLost(ctx: StepContext, peer: NodeId): void {
 /** Whether this node must not vote, lead, serve reads or provide. */
 export const mustAbstain = ({ requester }: SyncState): boolean => abstains(requester);
 
-/** Returns the version at which a sync ended, only once. */
+/** Returns the version at which a sync just ended, or null, and clears it. */
 export function takeSynced(state: SyncState): number | null {
   const { synced } = state;
   state.synced = null;

@@ -53,10 +53,10 @@ type ProviderRun = {
 /** Local rows `[from, to]` that are all to be deleted: at most `rowCount`, all read in one step. */
 type Span = { readonly from: Uint8Array; to: Uint8Array; rowCount: number };
 
-/** Runs that are repaired together. */
+/** Differing leaves ("runs" of rows) of the digest tree that are repaired together. */
 export type RunBatch = {
   readonly runs: readonly ProviderRun[];
-  /** How many runs have had their local rows read, and the first unread key in the next. */
+  /** How many of `runs` have been compared with the local rows. `readAt` is the resume key in the next. */
   readCount: number;
   readAt: Uint8Array | null;
   /** Local rows that the provider lacks, in key order. */
@@ -72,27 +72,27 @@ export type DeltaWalk = {
   readonly version: number;
   /** The salt of the row digests: the transfer ID, so that a collision does not repeat. */
   readonly salt: Uint8Array;
-  /** The local store at the start of the walk. Past the cursor it is still unchanged. */
+  /** The handle of the local snapshot from the start of the delta copy. Past the cursor, the store still equals it. */
   readonly view: number;
   /** The local digest tree so far. It covers the `rowCount` rows before key `at`. */
   readonly build: DigestBuild;
   at: Uint8Array;
   rowCount: number;
-  /** The local root; null until every local row is digested. */
+  /** The root of the local digest tree, or null until every local row is digested. */
   own: DigestNode | null;
-  /** The provider's root; null until it is received. */
+  /** The root of the provider's digest tree, or null until it is received. */
   root: ProviderNode | null;
   /** The provider's nodes that are still to be compared, the next one last. */
   readonly stack: ProviderNode[];
-  /** The nodes in the current request. */
+  /** The provider's tree nodes whose children or row digests the pending request asks for. */
   requested: readonly ProviderNode[];
-  /** The differing runs that are being repaired. */
+  /** The differing leaves of the digest tree that are being repaired. */
   batch: RunBatch | null;
   /**
    * The first remaining local row after the provider's last key; null until some have been deleted.
    */
   restAt: Uint8Array | null;
-  /** Counts of the differences, for display. */
+  /** The number of differing leaves. It and the counts of fetched and deleted rows are only displayed. */
   runCount: number;
   takenCount: number;
   erasedCount: number;
@@ -271,7 +271,7 @@ export function compareLocalRows(
   return true;
 }
 
-/** The first rows wanted, as RANGE_WANT names them. */
+/** Groups the first `countMax` missing rows by tree leaf, for a RANGE_WANT request. */
 export function wantedRuns(
   { wanted }: RunBatch,
   countMax: number,
@@ -326,7 +326,7 @@ export function commitEndKey({ stale }: RunBatch, goal: Uint8Array): Uint8Array 
   return goal;
 }
 
-/** The deletions up to a key. Later ones stay in the batch. */
+/** Returns the deletes for the stale local rows up to key `upTo`. Later rows stay in the batch. */
 export function erasures(batch: RunBatch, upTo: Uint8Array): Op[] {
   const ops: Op[] = [];
   const later: Span[] = [];
