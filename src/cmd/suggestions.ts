@@ -35,7 +35,7 @@ export async function suggestValues(
       files: false,
     };
   }
-  if (command === "node add") return null; // it takes a new name
+  if (command === "node add") return null; // this command takes a new name
   if (NODE_SLOTS.includes(name) || (!isOption && NODE_COMMANDS.test(command)))
     return offer(await nodeNames(cluster), "node", true);
   return null;

@@ -204,7 +204,7 @@ async function runPeer(
 }
 
 function readPeer(value: unknown): PeerNumbers | null {
-  const peer = value as PeerNumbers | null; // checked here
+  const peer = value as PeerNumbers | null; // the fields are validated below
   return peer?.verified === true &&
     [...COMPARED, "entries" as const].every((key) => Number.isFinite(peer[key]))
     ? peer

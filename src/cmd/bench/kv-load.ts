@@ -147,7 +147,7 @@ export async function killLeader(cluster: BenchCluster, signal: AbortSignal): Pr
       signal,
       withinMs,
     );
-  await Promise.all(left.map((node) => write(node, REQUEST_MS))); // one of them may just have come back
+  await Promise.all(left.map((node) => write(node, REQUEST_MS))); // a remaining node may just have restarted
   const beganMs = performance.now();
   process.kill(leader.livePid, "SIGKILL");
   let wroteMs: number | null = null;

@@ -117,7 +117,7 @@ async function runProgram(
 }
 
 function readSide(value: unknown): Side | null {
-  const side = value as Partial<Side> | null; // checked here
+  const side = value as Partial<Side> | null; // the fields are validated below
   const isWhole =
     typeof side?.peer === "string" &&
     Array.isArray(side.killedMs) &&

@@ -124,7 +124,7 @@ function runPeer(
 }
 
 function readPeer(value: unknown): PeerRound | null {
-  const peer = value as Partial<PeerRound> | null; // checked here
+  const peer = value as Partial<PeerRound> | null; // the fields are validated below
   const figures = [
     peer?.seconds,
     peer?.payloadMiBPerSecond,
@@ -220,7 +220,7 @@ async function whileWriting(
   };
   const writing = Promise.all(Array.from({ length: WRITERS }, writer));
   try {
-    await Promise.race([work(), writing]); // a writer that fails ends it
+    await Promise.race([work(), writing]); // a failed writer ends the wait
   } finally {
     isOver = true;
   }
@@ -291,7 +291,7 @@ class MemoryWatch implements Disposable {
 }
 
 function residentBytes(pid: number): number {
-  const status = readTextOrNull(`/proc/${pid}/status`) ?? ""; // It may have exited, or there is no /proc.
+  const status = readTextOrNull(`/proc/${pid}/status`) ?? ""; // the process may have exited, or there is no /proc
   const [, kib = "0"] = /^VmRSS:\s+(\d+) kB/m.exec(status) ?? [];
   return Number(kib) * 1_024;
 }

@@ -114,7 +114,7 @@ function readProcess(pid: number): Seen | null {
   const fields = statFields(pid);
   const words = readText(pid, "cmdline");
   const status = readText(pid, "status");
-  if (fields === null || words === null || words === "" || status === null) return null; // it ended just now
+  if (fields === null || words === null || words === "" || status === null) return null; // the process has just exited
   const peakBytes = numberAfter(status, "VmHWM:") * 1_024;
   return {
     part: partOf(words.split("\0")),

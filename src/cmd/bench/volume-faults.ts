@@ -56,7 +56,7 @@ async function unreadGrowth(owner: BenchNode): Promise<number> {
     const client = clients.use(await NbdClient.connect(owner.nbd));
     client.stopReading();
     for (let at = 0; at < UNREAD_REPLIES; at++)
-      client.read((at * MIB) % client.sizeBytes, MIB).catch(() => {}); // never answered
+      client.read((at * MIB) % client.sizeBytes, MIB).catch(() => {}); // the reply is never read
   }
   let peak = before;
   for (

@@ -34,6 +34,6 @@ function isPipe(fd: number): boolean {
   try {
     return fstatSync(fd).isFIFO();
   } catch {
-    return false; // closed
+    return false; // the descriptor is closed
   }
 }

@@ -140,7 +140,7 @@ async function heard(printing: Promise<void>): Promise<void> {
   const late = Promise.withResolvers<void>();
   const timer = setTimeout(late.resolve, FINAL_OUTPUT_MS);
   await Promise.race([printing, late.promise]);
-  clearTimeout(timer); // it would keep the process alive
+  clearTimeout(timer); // a pending timer would keep the process alive
 }
 
 async function report(

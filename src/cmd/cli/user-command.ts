@@ -170,6 +170,6 @@ function unlessGone(read: () => string[]): string[] {
   try {
     return read();
   } catch {
-    return []; // it has exited, or there is no /proc
+    return []; // the process has exited, or there is no /proc
   }
 }

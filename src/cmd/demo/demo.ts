@@ -204,7 +204,7 @@ async function perform(
 
   show.act(`2  kill -9 ${victim} while the other ${entries.length - half} are added`);
   const others = cluster.nodes.filter(({ id }) => id !== victim);
-  const killedAt = half + Math.ceil((entries.length - half) / 4); // the rest is added after it is dead, whatever the machine's speed
+  const killedAt = half + Math.ceil((entries.length - half) / 4); // the rest is added after the kill, whatever the machine's speed
   receipts += await show.add(entries.slice(half, killedAt), others);
   cluster.kill(victim);
   receipts += await show.add(entries.slice(killedAt), others);

@@ -117,7 +117,7 @@ export const logAdd = command({
     const show = async ({ lines }: BatchResult): Promise<void> => {
       const nowMs = performance.now();
       if (receipts > 0 && nowMs - notedMs >= PROGRESS_MS) {
-        notedMs = nowMs; // only when more has arrived: after the last batch the command ends
+        notedMs = nowMs; // progress is printed only when another batch has arrived
         ctx.logLine(
           `${countedEntries(receipts)} kept, ${Math.round((receipts * 1_000) / (nowMs - startedMs))}/s`,
         );

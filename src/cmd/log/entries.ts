@@ -153,7 +153,7 @@ async function* readLines(input: TextInput, remarks: Remarks): AsyncGenerator<Ui
       number++;
     }
     rest = text.slice(from);
-    checked(withoutCr(rest), where); // its LF may come next
+    checked(withoutCr(rest), where); // a trailing CR may be half of a CRLF
   }
   if (number === 1 && withoutCr(rest).includes(CR))
     throw new EngineError(
@@ -189,7 +189,7 @@ async function* readBundle(
   { name, bytes, logLine }: TextInput,
   remarks: Remarks,
 ): AsyncGenerator<Uint8Array> {
-  let offset = 0; // of the record that `rest` begins with
+  let offset = 0; // the offset of the first record in `rest`
   let rest: Uint8Array = new Uint8Array(0);
   for await (const part of bytes) {
     const text = rest.length === 0 ? part : concatBytes(rest, part);

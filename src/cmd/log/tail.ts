@@ -189,7 +189,7 @@ export function describeEntry(entry: Uint8Array): Readable {
 }
 
 function certificateOf(entry: Uint8Array): Readable | null {
-  if (entry[0] !== 0x30) return null; // DER of a sequence
+  if (entry[0] !== 0x30) return null; // a certificate begins with DER's SEQUENCE tag
   try {
     const { subject, issuer, validFromDate, validToDate, serialNumber } = new X509Certificate(
       entry,

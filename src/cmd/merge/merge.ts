@@ -373,7 +373,7 @@ const unlatch = command({
   errors: ["NOT_FOUND", "NEEDS_ANSWER"],
   examples: ["cairn merge unlatch --yes"],
   async run(ctx) {
-    const node = await openNode(ctx); // a former primary keeps its latch
+    const node = await openNode(ctx); // a former primary can still be latched
     const { openDisk } = await import("../../engine/node/store/disk.ts");
     const { planUnlatch } = await import("../../engine/operations/log/unlatch.ts");
     const disk = await openDisk(node.dir, { create: false });

@@ -134,7 +134,7 @@ export async function runNode(
       onWait: (ready) => void notify(ready).catch(() => {}),
     }).catch((error: unknown) => {
       if (announced === undefined || !signal.aborted) throw error;
-      return null; // it was stopped while it waited for the other nodes
+      return null; // the node was stopped while it waited for the others
     });
     if (daemon === null) return;
     const { id, pid, admin } = daemon.ready;

@@ -156,7 +156,7 @@ export const upCommand = command({
     });
     closers.defer(() => processes.stop());
     const nodes = await Promise.race([processes.start(), stopRequested]);
-    if (nodes === null) return; // told to stop before it was ready
+    if (nodes === null) return; // a stop was requested before the cluster was ready
     if ((await Promise.race([createFirstVolumes(dir, volumes, logLine), stopRequested])) === null)
       return;
     closers.defer(

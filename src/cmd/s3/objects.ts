@@ -63,7 +63,7 @@ export const bucketCreate = command({
       }),
       ...(ctx.options.lock && { [LOCK_ENABLED_HEADER]: "true" }),
     };
-    const body = "<CreateBucketConfiguration/>"; // without one, an existing bucket is no error
+    const body = "<CreateBucketConfiguration/>"; // without a body, an existing bucket is no error
     const client = await openS3Client(ctx);
     await client.headersOf({ method: "PUT", path: bucket, headers, body });
     if (!ctx.options.audit) return ctx.answer({ bucket, created: true }, `created ${bucket}`);

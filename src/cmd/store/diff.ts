@@ -212,7 +212,7 @@ async function advanceSide(
   if (side.broughtTo === null || (side.last ?? 0) >= version) return side;
   try {
     const later = await side.broughtTo(version);
-    side.close(); // or its node would keep reading every row for it
+    side.close(); // otherwise the node keeps reading rows for the old side
     return later;
   } catch (error) {
     if (!(error instanceof EngineError) || !CANNOT_ADVANCE_CODES.includes(error.code)) throw error;

@@ -73,7 +73,7 @@ export async function compareMirrors(
     total.lost += region.lost;
     total.skipped = [...new Set([...total.skipped, ...region.skipped])];
     total.mirrors = region.mirrors.filter((mirror) => !total.skipped.includes(mirror));
-    [first, end] = [region.next, region.end ?? end]; // an older release does not say
+    [first, end] = [region.next, region.end ?? end]; // an older release does not report `end`
   }
   return total;
 }

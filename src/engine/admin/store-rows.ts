@@ -135,7 +135,7 @@ async function inTurns<T>(
     const steps = stepsOf(pinned.rows);
     for (let step = steps.next(); ; step = steps.next()) {
       if (step.done) return step.value;
-      await store.pause(0, signal); // votes go first
+      await store.pause(0, signal); // Paxos votes have priority over this scan
       if (signal.aborted) throw new EngineError("UNAVAILABLE", "the client disconnected"); // after an abort, `pause` no longer yields
       pinned.stepped();
     }

@@ -73,7 +73,7 @@ async function auditsBehindLog(
     }
     from = to;
     advance(bundle.length);
-    await nextTurn(); // A signal can stop the restore only between turns.
+    await nextTurn(); // lets the event loop handle a stop signal
   }
   return audits.filter(({ id }) => !intactCounts.has(id));
 }

@@ -15,7 +15,7 @@ export async function* mapInOrder<Item, Result>(
   try {
     for await (const item of items) {
       const result = work(item);
-      result.catch(() => {}); // it is thrown in its turn
+      result.catch(() => {}); // the error is thrown when this result is awaited
       if (running.push(result) >= width) yield await (running.shift() as Promise<Result>);
     }
     while (running.length > 0) yield await (running.shift() as Promise<Result>);

@@ -327,7 +327,7 @@ function parseReady(text: string): Pick<ClientCluster, "vkey" | "nodes"> | null 
     const log = value["log"] as JsonFields | undefined;
     return { vkey: typeof log?.["vkey"] === "string" ? log["vkey"] : null, nodes };
   } catch {
-    return null; // the caller names the file
+    return null; // the caller reports the error with the file's name
   }
 }
 

@@ -87,7 +87,7 @@ export class NbdLink implements ExportLink {
       this.end({ refused: `it closed the connection${why}`, isTemporary: true });
     },
     error: (_, error) => {
-      if (!this.isProving) throw error; // ours: a connection's own errors close it
+      if (!this.isProving) throw error; // our own bug: a connection error closes the socket instead
       this.distrust(error);
     },
   } satisfies Bun.SocketHandler<unknown, "uint8array">;

@@ -220,7 +220,7 @@ function answeringNode({ admin, metrics }: NodeReport, status: NodeStatus): Node
     s3: {
       isServing: ready && sum(METRICS.s3Listening) === 1 && status.secret?.isWrong !== true,
       requests: sum(METRICS.s3Requests),
-      failedRequests: sum(METRICS.s3Requests, "5"), // no operation's name begins with a digit
+      failedRequests: sum(METRICS.s3Requests, "5"), // "5" matches only 5xx statuses: no operation's name begins with a digit
       writtenBytes: sum(METRICS.chunkIoBytes, "written"),
       readBytes: sum(METRICS.chunkIoBytes, "read"),
       storedBytes: metricSum(metrics, METRICS.chunkBytes, "live"),

@@ -79,7 +79,7 @@ function drain(): void {
     for (let next = settled.shift(); next !== undefined; next = settled.shift()) next();
   } finally {
     isDraining = false;
-    settled.length = 0; // what a waiter throws ends the process, or the simulated run
+    settled.length = 0; // entries remain only if a waiter threw, which is fatal
   }
 }
 

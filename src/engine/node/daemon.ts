@@ -295,7 +295,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.followCluster(replica, core, volumes, parts);
     const log = await this.listenLog(disk, core);
     this.ports = { peer: listener.port, admin: admin.port, log: log.port };
-    this.lifecycle.defer(() => this.s3.close()); // its requests end while the replica still runs
+    this.lifecycle.defer(() => this.s3.close()); // S3 requests must end while the replica still runs
 
     this.watchDisk(disk, core);
     const fail = (error: unknown): void => {

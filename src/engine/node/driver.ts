@@ -281,7 +281,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
           if (this.ending !== null) return;
           if (token !== undefined && !this.fired(event, token)) continue;
           if (event.kind === "request" && next?.kind === "request")
-            event.more = this.joins(event.body) && this.joins(next.body); // duty 11
+            event.more = this.joins(event.body) && this.joins(next.body); // lets the core batch this request with the next
           event.monotonicMs = performance.now(); // the time of delivery, not of arrival: a lease may have expired in between
           this.take(this.core.step(event, snap));
           if (this.turnMs === null) continue;

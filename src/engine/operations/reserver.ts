@@ -60,7 +60,7 @@ export class DrainReserver {
     const reports = nodes.flatMap(({ status }) => status ?? []);
     if (reports.length > 0 && reports.every(({ run }) => run === undefined)) return false;
     this.choose(nodes);
-    if (this.able.length === 0) this.able = this.deps.cluster.nodes; // their errors say why
+    if (this.able.length === 0) this.able = this.deps.cluster.nodes; // try every node, so that the errors give the reason
     return (yield* this.ask("POST /drain/cancel", { id: this.id }, timeoutMs)).wasReserved;
   }
 

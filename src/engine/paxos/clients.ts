@@ -507,7 +507,7 @@ export function onCallRefused(
   } else if (state.versionRequest?.requestId === requestId) requeueReads(state);
   else return;
   if (state.leader !== from) return;
-  state.leader = null; // until its next lease
+  state.leader = null; // the leader is unknown until the next lease message
   // The resigned leader's lease release travels on another link, and may arrive later.
   if (why === "resigned" && !isInSuccession(state, ctx.monotonicMs)) expectSuccessor(ctx, null);
 }

@@ -215,7 +215,7 @@ function shouldAck(ctx: StepContext, from: NodeId, body: RequestOf<"paxos.elect"
     acked.candidate !== config.self
   )
     return false;
-  if (state.mustSync !== null) return true; // it cannot lead itself
+  if (state.mustSync !== null) return true; // a node that needs a store sync cannot lead
   if (isSuccessor(state, member, monotonicMs)) return true;
   const own = rankOf(state, monotonicMs);
   return body.rank < own || (body.rank === own && member.number < self.number);

@@ -217,7 +217,7 @@ export function onApplied(
 ): void {
   state.restsUntilMs = monotonicMs + (state.config.restFactor ?? 0) * (monotonicMs - sinceMs);
   state.applying = "idle";
-  if (state.refusedUpTo !== null) state.demotedUntilMs = 0; // there is room again
+  if (state.refusedUpTo !== null) state.demotedUntilMs = 0; // the disk has free space again
   state.refusedUpTo = null;
   if (upTo >= state.partsUpTo) state.leaving = emptyOverlay();
   state.applied = upTo;

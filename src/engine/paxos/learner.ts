@@ -35,7 +35,7 @@ export function commitUpTo(ctx: StepContext, from: NodeId, ballot: Ballot, reach
     if (next === undefined || !sameBallot(next.ballot, ballot)) break;
     if (!learn(ctx, next)) return;
   }
-  if (state.last < reached && hasApplyCapacity(state)) fetchFrom(ctx, from); // without room, the next message that carries `reached` resumes
+  if (state.last < reached && hasApplyCapacity(state)) fetchFrom(ctx, from); // otherwise the next message that carries `reached` resumes the fetch
 }
 
 export function fetchFrom(ctx: StepContext, peer: NodeId): void {

@@ -99,7 +99,7 @@ export function renewLeaderLease(ctx: StepContext) {
   pickBystanders(ctx, leading);
   for (const { id } of othersOf(state))
     leading.leases.set(sendLease(ctx, leading, id), monotonicMs);
-  for (const { id } of nonVotersOf(state.map)) sendLease(ctx, leading, id); // it only names the leader
+  for (const { id } of nonVotersOf(state.map)) sendLease(ctx, leading, id); // non-voters only learn who leads
   armTimer(ctx, RENEW_TIMER, renewMs);
 }
 

@@ -454,7 +454,7 @@ function onVotesFull(ctx: StepContext): void {
   state.fetchNext = null;
   // The fetch's request and timer may have followed a sync write that was also rejected.
   state.fetching = null;
-  state.isSweeping = false; // and the deadline timer may have followed this write
+  state.isSweeping = false; // the deadline timer may have been dropped with this write
   armSweep(ctx);
   mark(ctx, "paxos.full", "disk full: votes nothing until it has been read again");
   demote(ctx, "its disk is full");

@@ -41,7 +41,7 @@ function announceTo(ctx: StepContext, to: NodeId, isAnew: boolean): void {
  */
 export function requestRemembered(ctx: StepContext, from: NodeId): void {
   const { state, monotonicMs } = ctx;
-  if (isNonVoter(state.map, state.config.self)) return; // it has no votes to be reminded of
+  if (isNonVoter(state.map, state.config.self)) return; // a non-voter has no votes to recover
   if (
     monotonicMs - (state.remindedMs.get(from) ?? Number.NEGATIVE_INFINITY) <
     state.config.timing.renewMs

@@ -127,7 +127,7 @@ export function startLeading(ctx: StepContext, ballot: Ballot, found: readonly P
   };
   state.leading = leading;
   state.leader = state.config.self;
-  state.mustSync = null; // what was missing came from another member
+  state.mustSync = null; // another member supplied the missing versions
   mark(
     ctx,
     "paxos.leads",
@@ -402,7 +402,7 @@ function proposeQueue(ctx: StepContext, leading: LeaderState): boolean {
   const { state, services } = ctx;
   const isDrained = leading.newest === state.last;
   const isAlone = isNextAlone(ctx);
-  if (isAlone && !(isDrained && isSettled(state))) return false; // drain, propose, commit, go on
+  if (isAlone && !(isDrained && isSettled(state))) return false; // earlier proposals must be committed first
   const { now, later, full } = admitBySpace(state, leading, ctx.monotonicMs);
   if (full.length > 0) {
     for (const command of full) respond(ctx, command, NO_SPACE_REPLY, state.last);

@@ -535,7 +535,7 @@ export function sendSync(
   const requestId = ++state.lastRequestId;
   state.pendingRequests.set(requestId, request);
   if (state.pendingRequests.size > PENDING_REQUESTS_MAX)
-    for (const oldest of state.pendingRequests.keys().take(1)) state.pendingRequests.delete(oldest); // it will never be answered
+    for (const oldest of state.pendingRequests.keys().take(1)) state.pendingRequests.delete(oldest); // the oldest request will never be answered
   out.push({ kind: "send", to, requestId, body });
   return requestId;
 }

@@ -244,7 +244,7 @@ export function onDrainRequest(
   }
   if (transfer.phase === "draining") transfer.heardMs = ctx.monotonicMs;
   if (transfer.isDelta && transfer.view !== null && isViewOld(ctx, transfer))
-    dropView(ctx, transfer); // it may have no more range requests
+    dropView(ctx, transfer); // there may be no further range request to release the view
   stayAlive(ctx, transfer);
   if (body.kind === "sync.done" && transfer.phase === "streaming" && transfer.isDelta)
     drain(ctx, transfer); // a delta requester fetched the last rows itself

@@ -29,13 +29,13 @@ function* sendProbe(
     { kind: "volume.command", volume: PROBED_VOLUME, json },
     TIMEOUT_MS,
   );
-  return reply.kind === "volume.result" ? (JSON.parse(reply.json) as ProbeTimes) : {}; // made by a member
+  return reply.kind === "volume.result" ? (JSON.parse(reply.json) as ProbeTimes) : {}; // trusted: a member sent it
 }
 
 /** Returns the times for the answer to a probe that has just arrived. */
 export function* probeTimesFor(node: Prober, json: string): Task<ProbeTimes> {
   const arrivedMs = node.host.monotonicMs();
-  const { passTo } = JSON.parse(json) as Question; // made by a member
+  const { passTo } = JSON.parse(json) as Question; // trusted: a member sent it
   if (passTo === undefined) return { arrivedMs };
   const passed = yield* sendProbe(node, passTo, {}, PADDING_BYTES);
   return passed.arrivedMs === undefined ? {} : { passedMs: node.host.monotonicMs() - arrivedMs };

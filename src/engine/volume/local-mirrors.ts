@@ -98,7 +98,7 @@ export class LocalMirrors {
     const { host } = this.node;
     const { volume } = message;
     const isAttach = message.kind === "volume.attach";
-    if (isAttach && this.isUndecided(message)) return; // the owner asks again
+    if (isAttach && this.isUndecided(message)) return; // the owner retries
     const mirror = isAttach
       ? (this.find(volume, message.name) ?? this.create(message))
       : (this.find(volume) ?? null);
@@ -201,7 +201,7 @@ export class LocalMirrors {
     const call = { kind: "volume.command", volume: id, json } as const;
     const reply = yield* calls.reply(owner as NodeId, call, host.limits.leaseMs);
     if (reply.kind !== "volume.result") return;
-    const { value } = JSON.parse(reply.json) as { value?: VolumeStatus }; // made by a member
+    const { value } = JSON.parse(reply.json) as { value?: VolumeStatus }; // trusted: a member sent it
     if (value?.state !== "ok") return;
     if (this.mirrors.get(name) !== mirror || mirror.attachment !== attachment) return;
     const isSpare = ({ volume, home }: Stored): boolean =>
@@ -216,7 +216,7 @@ export class LocalMirrors {
   private remove(mirror: Mirror, why: string): void {
     const { name } = mirror.volume;
     const { home } = mirror;
-    if (this.busy.has(name)) return; // it is moving, and is looked at again afterwards
+    if (this.busy.has(name)) return; // the mirror is being moved, and is checked again afterwards
     this.mirrors.delete(name);
     this.busy.add(name);
     unlessLost(mirror.close(), home).onDone(() => {

@@ -297,7 +297,7 @@ export class VolumeNode {
         answerSnapshotRead(this.host, this.owners.get(message.volume), from, message);
         return;
       case "volume.beats":
-        return; // the links unpack it
+        return; // the link layer unpacks batched heartbeats
       default:
         "volume" in message ? this.toMirror(from, message) : this.calls.end(message.call, message);
         return;
@@ -430,7 +430,7 @@ export class VolumeNode {
       this.host.send(from, { kind: "volume.result", call, json: JSON.stringify(result) });
     function* attempt(running: Owner): Task<object> {
       try {
-        return { value: yield* runCommand(running, JSON.parse(json) as OwnerCommand) }; // made by a member
+        return { value: yield* runCommand(running, JSON.parse(json) as OwnerCommand) }; // trusted: a member sent it
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;
         return { code: error.code, message: error.message };

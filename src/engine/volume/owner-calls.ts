@@ -77,7 +77,7 @@ export function* tryOwnerCommand(
   const call = { kind: "volume.command", volume: map.id, json: JSON.stringify(command) } as const;
   const reply = yield* calls.reply(map.owner as NodeId, call, timeoutMs);
   if (reply.kind !== "volume.result") return noOwnerReason(map, reasonOf(reply));
-  const response = JSON.parse(reply.json) as { value?: object; code?: string; message?: string }; // made by a member
+  const response = JSON.parse(reply.json) as { value?: object; code?: string; message?: string }; // trusted: a member sent it
   if (response.code === "VOLUME_SUSPENDED") return response.message ?? "";
   if (response.value === undefined)
     throw new EngineError(errorCodeOf(response.code ?? ""), response.message ?? "");

@@ -62,7 +62,7 @@ function* repairRegion(
   const call = { kind: "volume.command", volume: map.id, json } as const;
   const reply = yield* calls.reply(map.owner as NodeId, call, REGION_MS);
   if (reply.kind !== "volume.result") return null;
-  const { value } = JSON.parse(reply.json) as { value?: Region }; // made by a member
+  const { value } = JSON.parse(reply.json) as { value?: Region }; // trusted: a member sent it
   if (value === undefined || !value.mirrors.includes(host.self)) return null;
   return value.lost > 0 && value.mirrors.length < map.mirrors.length ? null : value;
 }

@@ -116,7 +116,7 @@ export class PeerReleases {
     if (reply.kind === "volume.result") {
       this.known.set(node, "current");
       this.lastReported.set(node, "current");
-      const response = JSON.parse(reply.json) as Probed & { level?: number }; // made by a member
+      const response = JSON.parse(reply.json) as Probed & { level?: number }; // trusted: a member sent it
       this.levels.set(node, response.level ?? 0);
       this.freeBytes.set(node, response.freeBytes);
       this.hasHeardOfUpgrade ||= response.mayUpgrade;

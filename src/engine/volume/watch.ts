@@ -128,7 +128,7 @@ export class OwnerWatch {
       1 + replies.filter((reply) => reply.kind === "volume.polled" && !reply.hearsOwner).length;
     if (this.hearsOwner()) return;
     if (deaf >= answersNeeded(map)) return yield* this.claim(map);
-    this.node.refresh(); // the clean mirrors may be others by now
+    this.node.refresh(); // the set of clean mirrors may have changed
     yield* sleep(host, host.limits.pingMs, "campaign");
   }
 

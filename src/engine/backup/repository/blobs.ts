@@ -304,7 +304,7 @@ export class BlobStore {
     const { index, target } = this;
     const read = async ({ first, last }: Run) => {
       const [{ pack, from }, { to }] = [index.placeAt(first), index.placeAt(last)];
-      if (!this.isStored(pack)) await this.store(); // it is still being written
+      if (!this.isStored(pack)) await this.store(); // the pack is still being written
       const reading = target.read(packPath(pack.name), { from, to });
       this.reads.add(reading);
       const bytes = await reading.finally(() => this.reads.delete(reading));

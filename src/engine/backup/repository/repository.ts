@@ -63,7 +63,7 @@ export class Repository implements AsyncDisposable {
     target: StorageTarget,
     purpose: LockPurpose | null,
     passphrase: Passphrase,
-    beforeNew: () => void = () => {}, // it throws to forbid a new repository
+    beforeNew: () => void = () => {}, // throws to forbid creating a repository
   ): Promise<Repository> {
     const file = await target.read(KEY_FILE);
     if (file !== null)

@@ -60,7 +60,7 @@ function mappedZeros(bytes: number): Uint8Array | null {
     return mapped;
   } catch {
     if (fd !== null) rmSync(path, { force: true });
-    if (fd !== null) ftruncateSync(fd, 0); // its mapping would keep the space
+    if (fd !== null) ftruncateSync(fd, 0); // a memory mapping would keep the space allocated
     return null;
   } finally {
     if (fd !== null) closeSync(fd);

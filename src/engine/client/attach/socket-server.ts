@@ -80,7 +80,7 @@ export class SocketServer {
         data.onClose(DISC_GRACE_MS);
       },
       error: (_, error) => {
-        throw error; // ours: a connection's own errors close it
+        throw error; // our own bug: a connection error closes the socket instead
       },
     } satisfies Bun.SocketHandler<ClientSocket, "uint8array">;
     await clear(path);

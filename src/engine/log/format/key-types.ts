@@ -50,7 +50,7 @@ export function verifySignature(
 
 function parseSpki(der: Uint8Array): KeyObject | null {
   try {
-    return createPublicKey({ key: der as never, format: "der", type: "spki" }); // any bytes will do
+    return createPublicKey({ key: der as never, format: "der", type: "spki" }); // any byte array works, despite the declared type
   } catch {
     return null;
   }

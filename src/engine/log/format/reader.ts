@@ -42,7 +42,7 @@ export class LogReader {
     const slot = level * LEVEL_STRIDE + n;
     const kept = this.tiles.get(slot);
     if (kept !== undefined) {
-      this.tiles.delete(slot); // and back in as the newest
+      this.tiles.delete(slot); // the tile is reinserted as the most recently used
       this.tiles.set(slot, kept);
       return kept;
     }
@@ -175,7 +175,7 @@ export class LogReader {
         );
       room -= bytes;
       at += count;
-      if (at < end) break; // no room left, or no entries
+      if (at < end) break; // the byte limit is reached, or the entries have run out
     }
     if (at === from && from < to)
       throw new EngineError("LOG_RANGE", `entry ${from} asked for: it is not stored here`);

@@ -49,7 +49,7 @@ function slotOf(table: HashTable, from: Uint8Array, at: number): number {
     ((from[at + 4] as number) << 16) |
     ((from[at + 5] as number) << 8) |
     (from[at + 6] as number) |
-    1; // odd, so that it visits every slot
+    1; // an odd stride visits every slot
   let slot =
     (((from[at] as number) << 24) |
       ((from[at + 1] as number) << 16) |

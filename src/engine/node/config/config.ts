@@ -148,7 +148,7 @@ const keySchema: TomlSchema<Uint8Array> = {
     try {
       return typeof value === "string" ? parsePublicKey(value) : null;
     } catch {
-      return null; // the section reports it, with file and line
+      return null; // the caller reports the bad value, with file and line
     }
   },
 };

@@ -115,7 +115,7 @@ async function open(node: NodeConfig, { member, at }: Hop, gone: AbortSignal): P
   const far = tls === null ? connect(at) : connectTls({ ...at, ...tls });
   const late = setTimeout(() => far.destroy(new Error("it does not answer")), CONNECT_MS);
   gone.addEventListener("abort", () => far.destroy(new Error("the client has left")));
-  far.on("error", () => {}); // whoever reads the socket learns of it
+  far.on("error", () => {}); // the socket's reader sees the error
   await once(far, tls === null ? "connect" : "secureConnect").finally(() => clearTimeout(late));
   return far;
 }

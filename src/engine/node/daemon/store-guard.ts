@@ -68,7 +68,7 @@ export class StoreGuard {
   async prepare(): Promise<void> {
     const { node, suspicion, events } = this.parts;
     const path = storeFile(node.dir);
-    if (!existsSync(path)) return; // the open says so
+    if (!existsSync(path)) return; // opening the store reports the missing file
     const isWhole =
       suspicion.isRaised ||
       mustRecheck(node.dir) ||
@@ -115,7 +115,7 @@ export class StoreGuard {
     this.parts.suspicion.isRaised = true;
     if (this.replica?.sync().synchronizing === true) return;
     this.report("store", error.message, true);
-    queueMicrotask(() => this.parts.halt(error)); // the read is still under way
+    queueMicrotask(() => this.parts.halt(error)); // deferred, because the failed read is still running
   };
 
   /** Runs until `close`: reports the end of a repair, and rereads the journal now and then. */

@@ -70,7 +70,7 @@ export async function beginBackup(
   });
   try {
     if (existsSync(join(to, CONFIG_FILE)))
-      throw new EngineError("NODE_EXISTS", `${to} already contains a complete backup`); // it finished since we looked, or only the marker was left to remove
+      throw new EngineError("NODE_EXISTS", `${to} already contains a complete backup`); // another backup has finished since the check, or only its marker was left to remove
     const { secrets, plain, rewritten } = nodeDirContents(node);
     for (const name of [...secrets, ...plain, ...rewritten])
       await rm(join(to, name), { recursive: true, force: true });

@@ -325,7 +325,7 @@ export function parseCluster(dir: string, text: string): Cluster | null {
     const parsed = nodes.map((each: unknown) => parseNode(dir, each));
     return { dir, id: clusterId, origin, vkey, nodes: parsed };
   } catch {
-    return null; // the caller names the file
+    return null; // the caller reports the error with the file's name
   }
 }
 

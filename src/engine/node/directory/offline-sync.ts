@@ -115,7 +115,7 @@ export async function openOfflineSync(
       );
     const source = await openDisk(from.dir, { create: false });
     closers.defer(() => source.close());
-    becomeOwnerOf(to.dir); // only now, since the source may be root's
+    becomeOwnerOf(to.dir); // privileges are dropped only now, since root may own the source
     const lock = await lockFile(join(to.dir, "lock.node"), { busy: "NODE_RUNNING" });
     closers.defer(() => lock.release());
     const target = await openDisk(to.dir, { create: false });

@@ -349,7 +349,7 @@ export class DiskFiles implements Files {
     this.open.drop(file);
     const removing = async (): Promise<void> => {
       await unlink(join(this.root, file));
-      this.open.drop(file); // a read may have opened it again meanwhile
+      this.open.drop(file); // a read may have reopened the file meanwhile
       this.syncfs.evicted.delete(file);
       this.names.changed(parentFolder(file));
       this.free.forget();

@@ -99,7 +99,7 @@ export class OpenFiles {
       this.drop(entry[0]);
       return;
     }
-    if (oldest === undefined) return; // the operations in progress are limited too
+    if (oldest === undefined) return; // exceeding the limit is safe: operations in flight are bounded
     this.evicting(...oldest);
     this.drop(oldest[0]);
   }

@@ -75,7 +75,7 @@ export function serveGrpc(socket: Http2Socket, api: EtcdApi): void {
   });
   server.on("sessionError", () => socket.cut());
   server.on("stream", (stream: ServerHttp2Stream, headers) => {
-    stream.on("error", () => {}); // it closes next
+    stream.on("error", () => {}); // a `close` event follows
     const { id = 0 } = stream;
     stream.once("close", () => windows.forget(id));
     if (isLeaving || !api.deps.canServe()) {
@@ -332,7 +332,7 @@ class Call {
       const requests = messages.map((message) => ETCD_METHODS[name].decode(message));
       if (opened !== null) await opened.receive(requests);
       else if (name !== "watch" && name !== "observe") {
-        if (bytes > WRITE_BYTES) await new Promise<void>(atTickEnd); // decoding it was enough for a turn
+        if (bytes > WRITE_BYTES) await new Promise<void>(atTickEnd); // yield to the event loop after decoding a large request
         const response = await this.api.call(
           name,
           requests[0] ?? {},

@@ -289,7 +289,7 @@ export class EtcdHost {
           hasMore = await store.maintain(node.historyBytes, keepsLeases);
         if (store.urlOf(self) !== url) await store.command({ kind: "announce", node: self, url });
       } catch (error) {
-        if (!(error instanceof EngineError)) throw error; // it is tried again
+        if (!(error instanceof EngineError)) throw error; // an EngineError is retried in the next round
       }
     }
   }

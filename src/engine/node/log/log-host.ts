@@ -337,7 +337,7 @@ export class LogHost {
     void core.ended.then(async (end) => {
       if (end.kind !== "halt") return;
       if (end.code !== "STORE_CORRUPT") return halt(new EngineError(end.code, end.detail));
-      await core.close(); // waits for its writes
+      await core.close(); // waits for the core's writes in flight
       if (this.core === core) this.core = null;
       this.scrubber.found(end.detail);
     });

@@ -280,7 +280,7 @@ async function soughtLines(
     const found =
       size > seenSize ? await findAll(port.disk, merge, added.hashes, wait.until) : null;
     if (found !== null) return foundLines(port.disk, merge, added, found);
-    seenSize = size; // until it grows, there is nothing new to find
+    seenSize = size; // no search is needed until the log grows
     const leftMs = deadline - performance.now();
     if (leftMs <= 0) break;
     await Bun.sleep(

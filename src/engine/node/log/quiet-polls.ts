@@ -47,7 +47,7 @@ export function openPeerProbe(
   const calls = new MemberCalls(node);
   const own = logAndEpoch(node.merge);
   const close = (): void => {
-    calls.cut(node.members.map(({ name }) => name)); // ends the probes that wait
+    calls.cut(node.members.map(({ name }) => name)); // aborts the pending probes
     calls.close();
   };
   signal.addEventListener("abort", close);

@@ -75,7 +75,7 @@ function mayBeInherited(fd: number): boolean {
   try {
     return (fstatSync(fd).mode & constants.S_IFMT) !== 0;
   } catch {
-    return false; // it was the listing's own
+    return false; // this was the descriptor of the directory listing, now closed
   }
 }
 

@@ -106,7 +106,7 @@ export function watchDecidedMembers(
     if (changed.length === 0) return;
     const { epoch } = node.merge;
     await hooks.take((text) => {
-      if (node.merge.epoch !== epoch) return text; // a promotion came first: look again
+      if (node.merge.epoch !== epoch) return text; // a promotion intervened, so these changes may be stale
       const edited = changed.reduce((all, { id, roles }) => withRoles(all, id, roles), text);
       return withReachableQuorums(edited);
     });

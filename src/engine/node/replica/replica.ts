@@ -314,7 +314,7 @@ class AppliedReplica implements AppliedStore, PinnedStore {
       if (waiter.behind >= this.core.state.applied) continue;
       if (++count > WOKEN_MAX && !this.isClosed) {
         this.isWaking = true;
-        setImmediate(() => setTimeout(() => this.wakeSome(), performance.now() - beganMs)); // by then they have read
+        setImmediate(() => setTimeout(() => this.wakeSome(), performance.now() - beganMs)); // the woken waiters finish their reads first
         return;
       }
       this.waiting.delete(waiter);

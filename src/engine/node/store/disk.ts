@@ -446,7 +446,7 @@ class RealDisk implements Disk {
   private async compactOne(name: EnvironmentName): Promise<CompactionResult> {
     const folder = join(this.dir, name);
     const old = this.environment(name);
-    await Promise.all(this.writing); // those that come later wait for the compaction
+    await Promise.all(this.writing); // later writes wait for the compaction
     const bytesBefore = old.stat().fileBytes;
     // The last close of a replaced file frees its pages and blocks, so a thread of the pool does it.
     await using _last = await open(this.dataPath(name));
@@ -505,7 +505,7 @@ class RealDisk implements Disk {
     await Promise.all([...this.writing, this.logClosed, ...this.compacting.values()]);
     for (const environment of this.environments.values()) await environment.close();
     this.environments.clear();
-    if (this.dead === null) await this.accepts?.seal().catch(() => {}); // every vote is durable without it
+    if (this.dead === null) await this.accepts?.seal().catch(() => {}); // votes are durable even if sealing fails
     await this.accepts?.close();
   }
 

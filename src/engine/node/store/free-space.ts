@@ -35,7 +35,7 @@ export function reserveJournal(path: string): boolean {
   try {
     for (const number of [0, 1]) {
       const fd = openSync(`${path}.${number}`, "a");
-      fallocate(fd, "reserve", 0, JOURNAL_BYTES); // not every file system can
+      fallocate(fd, "reserve", 0, JOURNAL_BYTES); // best effort: some file systems lack fallocate
       closeSync(fd);
     }
     return true;

@@ -261,7 +261,7 @@ async function servesHead(url: string): Promise<boolean> {
     await answer.arrayBuffer();
     return answer.ok;
   } catch {
-    return false; // not yet: the caller has the deadline
+    return false; // not ready yet; the caller enforces the deadline
   }
 }
 
@@ -277,7 +277,7 @@ async function missingOf(url: string, token: string | null): Promise<string | nu
     const text = (await answer.text()).trim();
     return answer.ok ? null : text;
   } catch (error) {
-    if (error instanceof EngineError) throw error; // an untrusted certificate stays so
+    if (error instanceof EngineError) throw error; // a retry cannot fix an untrusted certificate
     return fetchReason(error);
   }
 }

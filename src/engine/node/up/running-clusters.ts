@@ -76,7 +76,7 @@ async function readEntry(path: string): Promise<{ dir: string; timeMs: number } 
       return null;
     return isAlive(pid, started) ? { dir, timeMs } : null;
   } catch {
-    return null; // torn, or gone since it was listed
+    return null; // the file is torn, or was removed since the listing
   }
 }
 

@@ -49,7 +49,7 @@ export class NbdServer {
     end: ({ data }) => data?.onEnd(),
     close: ({ data }) => this.forget(data),
     error: (_, error) => {
-      throw error; // ours: a connection's own errors close it
+      throw error; // our own bug: a connection error closes the socket instead
     },
   } satisfies Bun.SocketHandler<ClientSocket | null, "uint8array">;
 

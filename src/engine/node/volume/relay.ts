@@ -47,7 +47,7 @@ export class Relay implements NbdClientHandler {
   }
 
   push(chunk: Uint8Array): void {
-    if (chunk.length === 0) return; // an empty frame is the link's goodbye
+    if (chunk.length === 0) return; // an empty frame would signal the end of the link
     this.channel?.send([chunk]);
     // The channel writes at the end of this loop iteration, and reports nothing if all of it leaves.
     if ((this.channel?.queuedBytes() ?? 0) > BUFFERED_BYTES_MAX)

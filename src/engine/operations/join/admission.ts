@@ -110,7 +110,7 @@ export function* admitApplicant(admitter: Admitter, applicant: Applicant): Task<
 function* changeMembers(admitter: Admitter, applicant: Applicant): Task<Admission> {
   const { address, ...disk } = applicant;
   const { id } = disk;
-  knownAddress(admitter, applicant); // This mistake is named without a majority too.
+  knownAddress(admitter, applicant); // Validated first, so that the error needs no majority.
   yield* decide(admitter, { kind: "cluster.read" });
   if (isAdmitted(admitter, applicant)) return "known";
   const map = admitter.map();

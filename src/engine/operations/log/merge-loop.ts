@@ -169,7 +169,7 @@ export class MergeLoop {
     // head.
     if ((counts["resumed"] ?? 0) > 0) this.want("dist");
     const { published = 0, owed = 0, witnessed = 0, witnesses, awaitsZone } = counts;
-    if (awaitsZone !== undefined) return REPUBLISH_MS; // the daemon may give that zone up
+    if (awaitsZone !== undefined) return REPUBLISH_MS; // the daemon may stop waiting for that zone
     if (published < frontends.length || owed > 0 || witnessed < (witnesses ?? 0))
       return REPUBLISH_MS;
     return witnesses === undefined ? null : WITNESSED_MS;

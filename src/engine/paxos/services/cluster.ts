@@ -77,7 +77,7 @@ export const clusterService: PaxosService = {
     body.kind === "cluster.move" ||
     body.kind === "cluster.invite" ||
     body.kind === "cluster.place" ||
-    body.kind === "cluster.renew", // two in one proposal would not see each other
+    body.kind === "cluster.renew", // two of these in one proposal would not see each other's changes
   evaluate: ({ body }: PaxosCommand, view, version) => {
     invariant(isWrite(body), `cluster does not write ${body.kind}`);
     if (body.kind === "cluster.boot") return boot(body.id, view, version);

@@ -56,7 +56,7 @@ function evaluate({ body }: PaxosCommand, view: View, version: number): CommandR
   const { ifMatch } = body;
   const isAbsentWanted = body.kind === "kv.put" && body.ifNoneMatch;
   if (body.kind === "kv.put" && ifMatch === null && !isAbsentWanted)
-    return put(key, body.value, version); // what was there does not matter
+    return put(key, body.value, version); // the previous value does not matter
   const found = view.get(key);
   if ((isAbsentWanted && found !== null) || (ifMatch !== null && !matches(found, ifMatch)))
     return {

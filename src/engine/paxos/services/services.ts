@@ -166,7 +166,7 @@ export function evaluate(
   const proposals = new Map<PaxosService, Proposal | null>();
   let isSpent = false;
   let bytes = 0;
-  let isEnded = false; // by a command that must be proposed alone
+  let isEnded = false; // set by a command that must be proposed alone
   for (const command of commands) {
     const service = serviceOf(services, command.body);
     invariant(service !== null, "a command is one of a service");

@@ -42,7 +42,7 @@ type Source = { readonly state: Unapplied; readonly snap: Snapshot };
 
 /** A view of the state at `version`, which lies between the newest chosen and the newest proposed version. */
 export function viewAt(ctx: Source, version: number): View {
-  let overlays: readonly RowOverlay[] | null = null; // most writes look nothing up
+  let overlays: readonly RowOverlay[] | null = null; // built lazily, since most writes read nothing
   const { snap } = ctx;
   const get = (key: Uint8Array): ViewValue | null => {
     overlays ??= layersOf(ctx, version);

@@ -108,7 +108,7 @@ function* applyKey(
       accessKey,
     });
   if (row === null) {
-    if (hasSecret()) return; // It is the root key.
+    if (hasSecret()) return; // The configured key is the root key.
     yield* createKey(admin, { ...key, grants: [ALL_RIGHTS] });
     return notify("info", "access key created", { accessKey });
   }

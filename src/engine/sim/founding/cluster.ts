@@ -79,7 +79,7 @@ export class FoundingCluster extends ScriptedPaxos {
   }
 
   override birthOf(id: NodeId): Uint8Array {
-    return this.dirs?.get(id)?.birth ?? super.birthOf(id); // The constructor of the base asks too.
+    return this.dirs?.get(id)?.birth ?? super.birthOf(id); // The base constructor calls this before `dirs` is set.
   }
 
   /** The node's `join` process, or null while the node is down. */

@@ -140,7 +140,7 @@ class FoundingPart implements SeedPart {
     const isWhole = (): boolean => nodeIds.every((id) => cluster.votes(id));
     const endMs = world.nowMs + (this.hasLostMajority ? LATE_MS : WHOLE_MS);
     while (world.nowMs < endMs && !isWhole() && !isBroken()) {
-      cluster.startNodes(); // A spare exits for as long as the founders have shorter lists.
+      cluster.startNodes(); // A spare node keeps exiting until the founders list it.
       runFor(world, RESTART_MS, isBroken);
     }
     if (isBroken() || (this.hasLostMajority && !isWhole())) return null;
@@ -231,7 +231,7 @@ class FoundingPart implements SeedPart {
         const name = pickRandom(rng, nodeIds);
         if (cluster.prepared !== null || !cluster.hasAddress(name)) break;
         cluster.startTwin(name, nextChance(rng, 0.5));
-        world.network.cut(TWIN, name); // Otherwise it finds the other at once, and exits.
+        world.network.cut(TWIN, name); // Otherwise the duplicate detects the original and exits.
       }
     }
   }

@@ -81,7 +81,7 @@ export class MergeCheckers {
     if (this.registerVersion !== this.cluster.registerVersion) {
       for (const row of this.cluster.registerRowsAfter(this.registerVersion)) {
         const wrong = this.checkRegister(row);
-        if (wrong !== null) return wrong; // its head is not final yet, so it is checked again
+        if (wrong !== null) return wrong; // the row's head is not final yet, so the row is checked again
       }
       this.registerVersion = this.cluster.registerVersion;
     }

@@ -89,7 +89,7 @@ export function stepLines(
   if (process.end === null) return [`${label}: still at work`];
   if (process.end.kind !== "done") {
     world.trace.report("FAILED", `${label} did not finish`);
-    return []; // The trace shows how it ended.
+    return []; // The trace shows how the step ended.
   }
   const result = process.end.body as StepResult;
   const marked = traced.filter((line) => MARKED.test(line));

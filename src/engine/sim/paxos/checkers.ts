@@ -314,7 +314,7 @@ export class PaxosCheckers {
   }
 
   private foldRange(version: number, { key, end }: Extract<Op, { op: "delRange" }>): void {
-    const [from, to] = [toHex(key), toHex(end)]; // in the order of the bytes
+    const [from, to] = [toHex(key), toHex(end)]; // hex sorts like the bytes
     for (const [name, writes] of this.keys)
       if (from <= name && name < to) writes.push({ version, value: null });
   }

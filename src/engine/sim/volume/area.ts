@@ -42,7 +42,7 @@ function makeWorld(words: VerbArgs): VolumeSim {
   if (name === undefined && volume !== "none")
     throw words.refuse(`volume is ${volume}, expected NAME:SIZE or none`);
   const draft = name === undefined ? null : draftOf(words, name, size);
-  if (draft === null) words.key("answer"); // a fixture always has it
+  if (draft === null) words.key("answer"); // accepted and ignored: fixtures always pass this option
   const zones = zonesOf(words, nodeCount);
   words.done();
   const limits = { ...SCENARIO_LIMITS, windowBytes };

@@ -202,7 +202,7 @@ class Audit {
     const isRight = isEmpty
       ? depth === 0 && rowCountIn(record) === 0
       : depth > 0 && depth <= DEPTH_MAX && page <= this.lastPage;
-    const isFreeList = record.buffer === this.meta.buffer; // or the table, whose flags are checked
+    const isFreeList = record.buffer === this.meta.buffer; // also true for the main table, whose flags are checked
     if (
       !isRight ||
       pageCount > this.lastPage ||

@@ -103,7 +103,7 @@ export class Committer {
 
   /** Commits all queued batches. It never rejects, but settles each batch's own promise. */
   private async drain(): Promise<void> {
-    await null; // batches asked for in the same turn go together
+    await null; // group the batches submitted in the same tick
     while (this.queue.length > 0) {
       const group = this.nextGroup();
       for (const { parts } of group)
@@ -147,7 +147,7 @@ export class Committer {
     };
     // Runs under LMDB's write lock, so that no other process uses up the free space that was found.
     const applyWhereRoom = (): void => {
-      this.space.onTruncated(); // another process may have truncated it
+      this.space.onTruncated(); // another process may have truncated the file
       const refused = this.capacity.refusalOf(group);
       if (refused !== null) throw refused;
       apply();
@@ -170,7 +170,7 @@ export class Committer {
       this.readers.follow();
       return null;
     } catch (error) {
-      if (error instanceof EngineError) return error; // there was no room
+      if (error instanceof EngineError) return error; // the disk is full
       const cause = await commitCause(error);
       const failure = this.classify(
         cause,

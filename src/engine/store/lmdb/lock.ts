@@ -130,7 +130,7 @@ function mustHaveOwnPid(dir: string): void {
   if (process.platform !== "linux" || !existsSync(path)) return;
   libc ??= bindFcntl();
   if (libc === null) return;
-  const pid = libc.getpid(); // as LMDB gets it
+  const pid = libc.getpid(); // the same call that LMDB uses
   const lock = new DataView(new ArrayBuffer(FLOCK_BYTES));
   lock.setInt16(0, F_WRLCK, true);
   lock.setBigInt64(8, BigInt(pid), true);

@@ -290,7 +290,7 @@ export class LmdbSnapshot extends TreeSnapshot {
     if (stored !== undefined || this.place.trustsMisses) return stored;
     const { place } = this;
     const cursor = place.missCursor ?? new TreeCursor(place.file, place.label);
-    place.missCursor = null; // one that throws is not used again
+    place.missCursor = null; // a cursor that throws is not reused
     if (cursor.use(this.transaction.sharedRootOf(place.name)).verify(key))
       throw cursor.misplaced(key);
     place.missCursor = cursor;

@@ -155,7 +155,7 @@ function openAlone<Name extends string>(
   try {
     return new LmdbEnvironment(files, native, names, options).asStore();
   } catch (error) {
-    void native.close().catch(() => {}); // why it did not open is what matters
+    void native.close().catch(() => {}); // the error of the open is the one to report
     throw pageFailure(dir, error);
   }
 }

@@ -173,7 +173,7 @@ export class TreeCursor {
         const to = block.addValue(length);
         if (to === null) return;
         if (large !== null) block.bytes.set(large, to);
-        else run.bytes.copy(block.bytes, to, base + keyEnd, base + keyEnd + length); // a view of it would cost as much as the copy
+        else run.bytes.copy(block.bytes, to, base + keyEnd, base + keyEnd + length); // a view of the value would cost as much as the copy
       }
       leaf.index = count - 1;
     }

@@ -312,7 +312,7 @@ export class VolumeGateway implements ConnectionHooks, UplinkHooks {
     const request = this.requests.open.get(answer.request);
     if (request === undefined) return;
     const { operation } = request;
-    const error = (answer.error || null) as IoError | null; // made by a member
+    const error = (answer.error || null) as IoError | null; // trusted: a member sent it
     const wasAnswered = isReplay(request);
     recordAck(this.sendWindow, request.bytes, this.node.host.monotonicMs());
     this.end(request, error === null ? answer.stamp : null);

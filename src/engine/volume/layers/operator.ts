@@ -75,7 +75,7 @@ function* unstoredSnapshots(node: VolumeNode, map: VolumeMap): Task<Snapshot[] |
   try {
     const reply = yield* tryOwnerCommand(node, map, { kind: "backup-snapshots" }, QUICK_MS);
     if (typeof reply === "string") return reply;
-    const { snapshots } = reply as { snapshots: Snapshot[] }; // made by a member
+    const { snapshots } = reply as { snapshots: Snapshot[] }; // trusted: a member sent it
     return snapshots.filter(({ id }) => snapshotOf(map, id) === undefined);
   } catch (error) {
     if (isNotFound(error)) return []; // the owner runs an earlier release
@@ -203,7 +203,7 @@ export function* flattenVolume({
       name,
       { kind: "flatten" },
       timeoutMs,
-    )) as FlattenProgress; // made by a member
+    )) as FlattenProgress; // trusted: a member sent it
     if (reply.isFlat) node.announce();
     return reply;
   } catch (error) {

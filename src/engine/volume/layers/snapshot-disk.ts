@@ -84,7 +84,7 @@ export function* requestExtents(
   while (host.monotonicMs() < untilMs) {
     const reply = yield* callOwner(node, volume, { kind: "volume.command", volume, json });
     if (reply?.kind !== "volume.result") break;
-    const response = JSON.parse(reply.json) as { value?: { extents: Extent[] }; code?: string }; // made by a member
+    const response = JSON.parse(reply.json) as { value?: { extents: Extent[] }; code?: string }; // trusted: a member sent it
     if (response.code !== "VOLUME_SUSPENDED") return response.value?.extents ?? null;
     yield* sleep(host, host.limits.tickMs, "snapshot");
   }

@@ -33,7 +33,7 @@ export class MirrorBudget {
   pendingBlocks = 0;
   dirtyPages = 0; // table pages that wait for a checkpoint
   cachedPages = 0; // clean table pages in memory
-  sparePages = 0; // pages whose spare places may take space
+  sparePages = 0; // pages whose blocks' unused slots may still take disk space
   /** Whether the file system can punch holes, which is needed to free the old copies of overwritten blocks. */
   canPunch = true;
   /** Bounds the memory of recovery, which reads whole segments: hundreds of mirrors may open at once. */

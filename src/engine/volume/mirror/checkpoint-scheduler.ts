@@ -22,10 +22,10 @@ export class CheckpointScheduler {
   private readonly tasks: TaskScope;
   private readonly checkpointer: Checkpointer;
   private isRunning = false; // a checkpoint or a format upgrade is in progress
-  private isSweeping = false; // spare places are being punched out
+  private isSweeping = false; // holes are being punched in unused block slots
   /** When the last checkpoint found the disk full, or null. */
   private failedMs: number | null = null;
-  private idle: { end: number; sinceMs: number }; // the journal's `contentEnd`, and since when
+  private idle: { end: number; sinceMs: number }; // the journal's `contentEnd`, and when it last changed
   /** The last time that a checkpoint ended, or that no trimmed block waited for one to free its space. */
   private freedMs: number;
 

@@ -216,7 +216,7 @@ export class Mirror {
         `${volume.name}: the ${store.state.trail === null ? "trail" : "journal"} is damaged; this mirror needs a full copy`,
       );
       store.setPosition({ incarnation: host.random(), isJoined: false, base: NO_STAMP });
-      yield* upkeep.checkpoint(); // or the next start would find the same damage
+      yield* upkeep.checkpoint(); // otherwise the next start finds the same damage
     }
     if (store.position.epoch === 0) this.lease.untilMs = 0;
     this.open = { store, checkpoints: upkeep, tasks };

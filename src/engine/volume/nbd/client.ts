@@ -215,7 +215,7 @@ export class ClientSession {
         return type === OPTION_REPLY.shutdown ? { refused, isTemporary: true } : broken(refused);
       }
       if (tag !== undefined && readU16be(body, 0) === INFO.cairnLineage)
-        this.lineage = JSON.parse(lenientText(body.subarray(2))); // made by a node
+        this.lineage = JSON.parse(lenientText(body.subarray(2))); // trusted: a node sent it
       if (length !== EXPORT_INFO_BYTES || readU16be(body, 0) !== INFO.export) continue;
       this.sizeBytes = readU64be(body, 2) ?? 0;
       this.isReadOnly = (readU16be(body, 10) & EXPORT_FLAG.readOnly) !== 0;

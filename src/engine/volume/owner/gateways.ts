@@ -349,7 +349,7 @@ export class Gateways {
   private replayerOf(node: NodeId): ClientSession {
     const known = this.known.get(node) ?? this.add(node, true);
     known.replayer ??= this.sessionOf(known, 0, `replay via ${node}`, "");
-    known.replayer.disk.close(); // it is no client, and is not listed as one
+    known.replayer.disk.close(); // a replay session must not be listed as a client
     return known.replayer;
   }
 

@@ -91,7 +91,7 @@ export class Peer {
   readonly readWindow = newSendWindow(); // limits `pendingBytes`
 
   resync: Resync | null = null; // the resync in progress
-  lastResync: ResyncFigures | null = null; // the figures of the last one that succeeded
+  lastResync: ResyncFigures | null = null; // the statistics of the last successful resync
   /** Resyncs that failed in a row. */
   failures = 0;
   /** The bytes that a stale mirror lacked when they were last counted. */

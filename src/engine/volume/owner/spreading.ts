@@ -106,7 +106,7 @@ export class ZoneSpreader {
     try {
       yield* commitEdit(this.owner, { kind: "remove", node, keepsQuorum: true });
     } catch (error) {
-      if (!(error instanceof EngineError)) throw error; // the next look tries again
+      if (!(error instanceof EngineError)) throw error; // a later tick retries
     }
   }
 

@@ -17,8 +17,8 @@ export type WindowShare = { readonly client: Client; bytes: number; isSlowed: bo
 
 export type Txn = {
   readonly run: BlockRun; // the blocks, with their stamp and data
-  readonly share: WindowShare; // the client that is charged
-  readonly bytes: number; // the charge, from `txnCost`
+  readonly share: WindowShare; // the window share of the client that wrote
+  readonly bytes: number; // the window cost, from `txnCost`
   /** The bytes of all transactions of this epoch up to and including this one. */
   readonly endBytes: number;
   readonly admittedMs: number;

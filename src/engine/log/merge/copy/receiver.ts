@@ -333,7 +333,7 @@ function onOrder(
       orderSize: Math.max(end, differs === null ? sizes.orderSize : 0),
     }),
   );
-  if (at >= end) return answers; // all known already
+  if (at >= end) return answers; // every entry is already known
   const cut = differs === null ? [] : cutOps(state, snap, at, sizes);
   const next: CopySizes = { ...sizes, orderSize: end, storedSize: Math.min(sizes.storedSize, at) };
   const fresh = hashes.subarray((at - first.start) * 32);
@@ -389,7 +389,7 @@ function onEntries(
   const end = first.start + offsets.length - 1;
   // Entries resent after the last full bundle are stored again, which repairs `unreadable` ones.
   const start = Math.max(first.start, sizes.storedSize - (sizes.storedSize % BUNDLE_COUNT));
-  if (end <= start) return storedAnswers(group); // all stored already
+  if (end <= start) return storedAnswers(group); // every entry is already stored
   if (end > sizes.orderSize) return group.map((each) => gap(each.id, state, sizes.orderSize, end));
   const skipped = start - first.start;
   const fresh = bundle.subarray(offsets[skipped] as number);
@@ -500,7 +500,7 @@ function wholeChunk(body: RequestOf<"copy.entries">): Omit<CopyChunk, "id"> | nu
     const chunk = entriesChunk(body);
     return chunk.count > 0 ? chunk : null;
   } catch {
-    return null; // malformed: it gets its own refusal when its turn comes
+    return null; // a malformed request is rejected later, on its own
   }
 }
 

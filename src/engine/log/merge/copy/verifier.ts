@@ -182,7 +182,7 @@ function serve(
 function begin(state: ReceiverState, proving: PendingProof): ReceiverEffect[] {
   setReceiverPhase(state, "verifying");
   state.proving = proving;
-  return []; // `pumpReceiver` continues it
+  return []; // `pumpReceiver` continues the verification
 }
 
 /** Verifies one more chunk, or compares the roots at the end. */

@@ -13,7 +13,7 @@ import { putDigits, putHashHex, readHex } from "../text-bytes.ts";
 
 export const ORDER_LINE_BYTES = 96;
 const INDEX_AT = 9; // after `{"index":`
-const INDEX_WIDTH = 11; // padded with blanks: up to 10^11 entries keep their place
+const INDEX_WIDTH = 11; // space-padded, so that offsets are fixed for up to 10^11 entries
 const HASH_AT = 29;
 
 const template = utf8(`{"index":${" ".repeat(INDEX_WIDTH)},"hash":"${"0".repeat(64)}"}\n`);

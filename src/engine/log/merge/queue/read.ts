@@ -160,7 +160,7 @@ function readSlice(
     QUEUE_BATCH_BYTES_MAX - batch.bytesTotal,
     batch.table.count + batch.bundledCount === 0,
   );
-  if (lines === null || !mayFollow(batch, at, lines)) return false; // for the next batch
+  if (lines === null || !mayFollow(batch, at, lines)) return false; // the lines are left for the next batch
   const now = readQueueStart(snap, state.config, source.storage);
   if (now.kind !== "ok" || now.value.header.generation !== source.generation) {
     source.limit = source.offset; // replaced while we read: the next run begins with the new generation
@@ -353,7 +353,7 @@ function retryHeld(state: QueueState, batch: QueueBatch, snap: Snapshot, reader:
       const candidate =
         (found[i] as number) >= 0
           ? -1
-          : addCandidate(state, batch, held.hashes, i * 32, ENTRY_BYTES_MAX, source); // a cursor keeps no lengths
+          : addCandidate(state, batch, held.hashes, i * 32, ENTRY_BYTES_MAX, source); // a cursor stores no lengths, so assume the maximum
       batch.held.push({ source, seq: held.seqs[i] as number, candidate });
     }
   }

@@ -284,7 +284,7 @@ export function onPutAnswer(
   body: Answer,
   snap: Snapshot,
 ): StorageEffect[] {
-  if (body.kind === "storage.kept") state.failing.delete(from); // however late
+  if (body.kind === "storage.kept") state.failing.delete(from); // even a late ack shows that the peer works
   const put = state.puts.get(requestId);
   if (put === undefined || put.to !== from)
     return body.kind === "storage.noted"
@@ -318,7 +318,7 @@ function onKept(state: StorageState, requestId: number, snap: Snapshot): Storage
   const lots: ReceiptLot[] = [];
   for (const firstSeq of put?.lots ?? []) {
     const lot = state.lots.get(firstSeq);
-    if (put === undefined || lot === undefined) continue; // given up meanwhile
+    if (put === undefined || lot === undefined) continue; // the request was abandoned meanwhile
     lot.holders.push(put.to);
     lots.push(lot);
   }

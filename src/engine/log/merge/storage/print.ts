@@ -115,7 +115,7 @@ function* entryLines(
 
 /** Formats one receipt line for each batch that holds some of the entries, oldest first. */
 function* batchLines(config: Signer, submitted: Float64Array, batchAt: BatchAt): Printing {
-  const seqs = submitted.toSorted(); // so that each batch comes once
+  const seqs = submitted.toSorted(); // sorted, so that each batch is visited once
   const lines: Uint8Array[] = [];
   let bytes = 0;
   for (const { firstSeq, row, from, to } of runsOf(seqs, batchAt)) {

@@ -326,7 +326,7 @@ function putPath(
 /** Levels of the batch's tree from the leaves to the root. */
 function pathLevels(leaves: Uint8Array): Uint8Array[] {
   const levels: Uint8Array[] = [];
-  let last: Uint8Array | null = null; // a node above fewer leaves than its level has room for
+  let last: Uint8Array | null = null; // the root of the incomplete subtree at the right edge
   foldEdge(EMPTY_EDGE, leaves, (_, complete) => {
     levels.push(last === null ? complete.slice() : concatBytes(complete, last));
     const odd = complete.length % 64 === 0 ? null : complete.slice(complete.length - 32);

@@ -28,7 +28,7 @@ export class CanaryChunks {
   private readonly deps: S3Deps;
   private readonly store: ChunkStore;
   private readonly saved: SavedCursor<LandmarksRow>;
-  private isNeeded = false; // there have been too many chunks for the sample to have them all
+  private isNeeded = false; // the chunks have outnumbered what one sample covers
   private renewed = { facts: "", restsUntilMs: 0 };
 
   constructor(deps: S3Deps, store: ChunkStore) {

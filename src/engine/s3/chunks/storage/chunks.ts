@@ -238,7 +238,7 @@ export class ChunkDraft implements Seal {
         if (isApart !== true) files.remove(this.path);
         else if (!this.chunks.isLost) files.removeLater(this.path);
       } catch (error) {
-        if (!(error instanceof EngineError)) throw error; // the next start removes it
+        if (!(error instanceof EngineError)) throw error; // the next start removes the file
       }
     });
   }

@@ -22,7 +22,7 @@ export const diskFull = (): EngineError => new EngineError("CHUNK_FULL", "the di
 export class ChunkSpace {
   private readonly files: Files;
   private readonly freePageBytes: () => number;
-  private measured: Space | null = null; // the measurement that the next two count down from
+  private measured: Space | null = null; // the baseline for `leftBytes` and `leftFiles`
   private leftBytes = 0;
   private leftFiles = 0;
 

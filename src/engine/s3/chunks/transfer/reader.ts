@@ -173,7 +173,7 @@ export class ChunkReader {
   private readonly blocks: BlockReader;
   private readonly window: TransferWindow;
   private readonly planned: Generator<Task<Uint8Array>>; // the block reads that have not started
-  private readonly ahead: Future<Uint8Array>[] = []; // the started ones, in order
+  private readonly ahead: Future<Uint8Array>[] = []; // the block reads in flight, in order
 
   constructor(
     parts: MoverParts,

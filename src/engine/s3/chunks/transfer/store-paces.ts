@@ -14,7 +14,7 @@ export class StorePace {
   droppedCount = 0;
   /** Whether the store's last write failed. */
   hasFailed = false;
-  private lateCount = 0; // the chunks in a row that the store has held up
+  private lateCount = 0; // consecutive chunks that the store has delayed
   private lateMs = 0; // when `lateCount` last rose
 
   get isSlow(): boolean {
