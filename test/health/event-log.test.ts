@@ -7,7 +7,11 @@ import {
   REPEATS_MAX,
 } from "../../src/engine/node/events/event-log.ts";
 import { MarkRecorder } from "../../src/engine/node/events/marks.ts";
-import { logMergeLine } from "../../src/engine/node/events/merge-lines.ts";
+import {
+  logMergeLine,
+  mergeLine,
+  recoveredLine,
+} from "../../src/engine/node/events/merge-lines.ts";
 import { MergeWarnings } from "../../src/engine/node/log/loop-trouble.ts";
 import { formatNodeLine } from "../../src/engine/node/up/node-lines.ts";
 import { emptyCollect } from "../../src/engine/s3/chunks/garbage/collector.ts";
@@ -92,11 +96,13 @@ test("marks become events, with the volume as their subject", () => {
 test("the lines of the merge loop become events", () => {
   const { events, taken } = open();
   logMergeLine(events, new MergeWarnings().lasts("queue", 31_000));
-  logMergeLine(events, "merge backup.c: recovered after 20 s");
+  logMergeLine(events, recoveredLine("backup.c", 20));
+  logMergeLine(events, mergeLine("dist", "b: no answer"));
   logMergeLine(events, "error[STORE_FULL]: no room");
   expect(taken()).toEqual([
     'WARN merge step slow step=queue detail="has been running for 30 s"',
     "INFO merge step recovered step=backup.c seconds=20",
+    'WARN merge step failed step=dist detail="b: no answer"',
     'WARN merge loop failed detail="error[STORE_FULL]: no room"',
   ]);
 });

@@ -5,7 +5,7 @@
  * error, which the runtime would otherwise print and ignore.
  */
 import { constants } from "node:os";
-import { EngineError, type ErrorCode, errorTable } from "../../engine/base/errors.ts";
+import { EngineError, type ErrorCode, errorTable, hintLine } from "../../engine/base/errors.ts";
 import { confirmPlan } from "./confirm.ts";
 import { helpText } from "./help.ts";
 import { ErrorWithFields, type OutputStream, openOutput, PipeClosed } from "./out.ts";
@@ -158,7 +158,7 @@ async function report(
       await stdout
         .write(jsonLines({ ...facts, error: { code, message: detail, hint, exit, retryable } }))
         .catch(quiet);
-    await stderr.write(`error[${code}]: ${detail}\nhint: ${hint}\n`).catch(quiet);
+    await stderr.write(`error[${code}]: ${detail}\n${hintLine(hint)}\n`).catch(quiet);
     if (process.env["CAIRN_TRACE"] !== undefined) await stderr.write(withLf(stack)).catch(quiet);
   };
   await heard(say());

@@ -13,6 +13,7 @@ import { primaryDir } from "../../engine/client/cluster.ts";
 import { taskOf, toPromise } from "../../engine/host/task.ts";
 import type { MergeConfig, StepResult } from "../../engine/log/merge/config.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";
+import { mergeLine } from "../../engine/node/events/merge-lines.ts";
 import { PROCESS_LAYOUTS } from "../../engine/node/log/layout.ts";
 import { widenThreadPool } from "../../engine/node/os/thread-pool.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
@@ -323,7 +324,7 @@ const run = command({
           printed = printed.then(() => ctx.answer(result, stepResultText(result)));
       },
       onTrouble: (step: { readonly key: string }, text: string) =>
-        ctx.logLine(`merge ${step.key}: ${text}`),
+        ctx.logLine(mergeLine(step.key, text)),
       onLong: (step: { readonly key: string }) => say(troubles.lasts(step.key, performance.now())),
     };
     const { publishOnce, startPublisher } = await import(

@@ -4,6 +4,7 @@
  * The caller supplies the colours.
  */
 
+import { withoutSubject } from "../../engine/base/errors.ts";
 import { escapeLine } from "../../engine/base/text.ts";
 import type { MergeView, NodeView, PrimaryView } from "../../engine/operations/log/view.ts";
 import {
@@ -181,7 +182,7 @@ function footer(merge: PrimaryView, paint: Paint): string[] {
         ? `publish ${target}: ${size === null ? "not yet" : `size ${size}`}`
         : paint(
             "bad",
-            `publish ${target}: ${size === null ? "" : `size ${size}, `}${error.code}: ${error.message.replace(`${target}: `, "")}`,
+            `publish ${target}: ${size === null ? "" : `size ${size}, `}${error.code}: ${withoutSubject(target, error.message)}`,
           ),
     ),
     ...merge.notes.map((note) => paint("late", `note    ${note}`)),

@@ -791,3 +791,12 @@ export function unlessFailed<T>(work: () => T): T | null {
     throw cause;
   }
 }
+
+/** The line that follows an error on stderr. A parent process skips it in its child's output. */
+export const hintLine = (hint: string): string => `hint: ${hint}`;
+export const isHintLine = (line: string): boolean => line.startsWith("hint:");
+
+/** An error message that begins with what it is about, such as a verb or a publishing target. */
+export const withSubject = (subject: string, detail: string): string => `${subject}: ${detail}`;
+export const withoutSubject = (subject: string, message: string): string =>
+  message.replace(withSubject(subject, ""), "");

@@ -6,7 +6,7 @@
  */
 
 import { equalBytes, toHex } from "../../base/bytes.ts";
-import { EngineError } from "../../base/errors.ts";
+import { EngineError, withSubject } from "../../base/errors.ts";
 import { forEachConcurrent } from "../../base/in-order.ts";
 import type { Checkpoint } from "../../log/format/checkpoint.ts";
 import { claimedTime } from "../../log/format/cosignature.ts";
@@ -81,7 +81,7 @@ export async function copyLog(target: StorageTarget, options: CopyOptions): Prom
   }
   throw new EngineError(
     "UNAVAILABLE",
-    `${target.name}: another publisher keeps replacing the checkpoint`,
+    withSubject(target.name, "another publisher keeps replacing the checkpoint"),
   );
 }
 
@@ -143,7 +143,7 @@ function supersedes(note: Uint8Array, old: Uint8Array): boolean {
 }
 
 const conflict = (target: StorageTarget, what: string, cause?: unknown): EngineError =>
-  new EngineError("LOG_PUBLISH_CONFLICT", `${target.name}: ${what}`, { cause });
+  new EngineError("LOG_PUBLISH_CONFLICT", withSubject(target.name, what), { cause });
 
 function publishedHead(target: StorageTarget, note: Uint8Array, vkey: Vkey): Checkpoint {
   try {
@@ -159,11 +159,10 @@ async function mustExtend(
   tiles: ProvenTiles,
   old: Checkpoint,
 ): Promise<void> {
-  if (old.size > tiles.head.size)
-    throw new EngineError(
-      "LOG_HEAD_ROLLBACK",
-      `${target.name}: its checkpoint has size ${old.size}, the cluster's only ${tiles.head.size}`,
-    );
+  if (old.size > tiles.head.size) {
+    const detail = `its checkpoint has size ${old.size}, the cluster's only ${tiles.head.size}`;
+    throw new EngineError("LOG_HEAD_ROLLBACK", withSubject(target.name, detail));
+  }
   const root = await tiles.compute((reader) => reader.rootAt(old.size));
   if (!equalBytes(root, old.root))
     throw conflict(
@@ -203,8 +202,10 @@ async function create(target: StorageTarget, path: string, bytes: Uint8Array): P
     if (await target.replace(path, bytes, null)) return true;
     stored = await target.read(path);
   }
-  if (stored === null)
-    throw new EngineError("UNAVAILABLE", `${target.name}: another publisher is writing ${path}`);
+  if (stored === null) {
+    const detail = `another publisher is writing ${path}`;
+    throw new EngineError("UNAVAILABLE", withSubject(target.name, detail));
+  }
   if (!equalBytes(stored, bytes)) throw conflict(target, `${path} exists with other bytes`);
   return false;
 }

@@ -5,10 +5,11 @@
  */
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
-import { EngineError } from "../../base/errors.ts";
+import { EngineError, withSubject } from "../../base/errors.ts";
 import { PUBLISH_FILE, type PublishState } from "../../log/api/publish-state.ts";
 import type { NodeConfig } from "../../node/config/config.ts";
 import type { PublishTarget } from "../../node/config/publish-config.ts";
+import { mergeLine, recoveredLine } from "../../node/events/merge-lines.ts";
 import { type FileLock, lockFile } from "../../node/os/lock.ts";
 import { pause } from "../../node/os/pause.ts";
 import { replaceFile } from "../../node/os/replace-file.ts";
@@ -108,11 +109,10 @@ class Publisher {
       const failure = await this.attempt(target);
       if (this.signal.aborted) return;
       const nowMs = performance.now();
-      // The daemon turns lines of these two forms into events.
       if (failure !== null && failedMs === null)
-        this.logLine(`merge publish: ${failure.code}: ${failure.message}`);
+        this.logLine(mergeLine("publish", `${failure.code}: ${failure.message}`));
       if (failure === null && failedMs !== null)
-        this.logLine(`merge publish: recovered after ${Math.round((nowMs - failedMs) / 1_000)} s`);
+        this.logLine(recoveredLine("publish", Math.round((nowMs - failedMs) / 1_000)));
       failedMs = failure === null ? null : (failedMs ?? nowMs);
       waitMs = failure === null ? POLL_MS : Math.min(RETRY_MS_MAX, 2 * waitMs);
     }
@@ -155,7 +155,7 @@ class Publisher {
       const failure =
         cause instanceof EngineError
           ? cause
-          : new EngineError("FAILED", `${where.name}: ${String(cause)}`, { cause });
+          : new EngineError("FAILED", withSubject(where.name, String(cause)), { cause });
       await this.update({ ...state, error: { code: failure.code, message: failure.message } });
       return failure;
     }

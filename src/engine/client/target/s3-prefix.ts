@@ -6,7 +6,7 @@
 
 import { unescape as unescapePath } from "node:querystring";
 import { getCACertificates } from "node:tls";
-import { EngineError } from "../../base/errors.ts";
+import { EngineError, withSubject } from "../../base/errors.ts";
 import {
   endpointUrlSchema,
   type PublishTarget,
@@ -100,7 +100,7 @@ export class S3Prefix {
         body:
           answer.body === null
             ? new Uint8Array(0)
-            : await readStream(answer.body, `${this.name}: ${path}`, this.limit),
+            : await readStream(answer.body, withSubject(this.name, path), this.limit),
       };
     } catch (cause) {
       if (cause instanceof EngineError) throw cause;
@@ -112,7 +112,7 @@ export class S3Prefix {
   }
 
   refusal({ method, path }: S3Request, reply: TargetReply): EngineError {
-    return targetErrorOf(`${this.name}: ${method} ${path}`, reply, this.region);
+    return targetErrorOf(withSubject(this.name, `${method} ${path}`), reply, this.region);
   }
 }
 
@@ -133,7 +133,8 @@ function resolveAccess(
   { name, bucket }: PublishTarget & { kind: "s3" },
   access: S3Access,
 ): Resolved {
-  const wrong = (what: string): EngineError => new EngineError("BAD_OPTION", `${name}: ${what}`);
+  const wrong = (what: string): EngineError =>
+    new EngineError("BAD_OPTION", withSubject(name, what));
   const pattern =
     access.endpoint ??
     fromEnvironment("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT", "S3_ENDPOINT");

@@ -26,27 +26,31 @@ export class EtcdError extends Error {
   readonly grpc: number;
   readonly http: number;
   readonly code: ErrorCode;
-  constructor(status: Status, message: string) {
-    super(message);
+  /** The message without etcd's prefix. */
+  readonly detail: string;
+  constructor(status: Status, detail: string, prefix = "") {
+    super(prefix + detail);
+    this.detail = detail;
     [this.grpc, this.http, this.code] = STATUSES[status];
   }
 }
 
+const ETCD_PREFIX = "etcdserver: ";
 export const etcdError = (status: Status, text: string): EtcdError =>
-  new EtcdError(status, `etcdserver: ${text}`);
+  new EtcdError(status, text, ETCD_PREFIX);
 export const tooLarge = (): EtcdError => etcdError("invalid", "request is too large");
 export const tooBusy = (): EtcdError => etcdError("exhausted", "too many requests");
 export const noLeader = (): EtcdError => etcdError("unavailable", "no leader");
 export const serverStopped = (): EtcdError => etcdError("unavailable", "server stopped");
 
-const FAULTS: Readonly<Record<KvFaultCode, readonly [Status, string]>> = {
-  compacted: ["range", "etcdserver: mvcc: required revision has been compacted"],
-  "future-revision": ["range", "etcdserver: mvcc: required revision is a future revision"],
-  "key-not-found": ["invalid", "etcdserver: key not found"],
-  "duplicate-key": ["invalid", "etcdserver: duplicate key given in txn request"],
-  "lease-not-found": ["missing", "etcdserver: requested lease not found"],
-  "lease-exists": ["conflict", "etcdserver: lease already exists"],
-  denied: ["denied", "etcdserver: permission denied"],
+const FAULTS: Readonly<Record<KvFaultCode, readonly [Status, string, prefix?: string]>> = {
+  compacted: ["range", "mvcc: required revision has been compacted", ETCD_PREFIX],
+  "future-revision": ["range", "mvcc: required revision is a future revision", ETCD_PREFIX],
+  "key-not-found": ["invalid", "key not found", ETCD_PREFIX],
+  "duplicate-key": ["invalid", "duplicate key given in txn request", ETCD_PREFIX],
+  "lease-not-found": ["missing", "requested lease not found", ETCD_PREFIX],
+  "lease-exists": ["conflict", "lease already exists", ETCD_PREFIX],
+  denied: ["denied", "permission denied", ETCD_PREFIX],
   "too-many-leases": ["exhausted", "the cluster has too many leases: it takes 1,000,000"],
   "too-wide": [
     "exhausted",
@@ -56,7 +60,7 @@ const FAULTS: Readonly<Record<KvFaultCode, readonly [Status, string]>> = {
     "exhausted",
     "the answer is too large: it may have 2 GiB, or 1,000,000 keys and 256 MiB to sort, so set a limit",
   ],
-  "result-lost": ["unavailable", "etcdserver: request timed out"],
+  "result-lost": ["unavailable", "request timed out", ETCD_PREFIX],
   "not-finalized": [
     "conflict",
     "this needs the newest format of the store: run `cairn node finalize`",

@@ -1,8 +1,14 @@
 /**
- * Turns the lines that the merge loop writes to its stderr (`merge/loop-trouble.ts`) into events of
- * the primary.
+ * The format of the lines that the merge loop writes to its stderr: their printers, and the parser
+ * that turns them into events of the primary.
  */
 import type { EventLog } from "./event-log.ts";
+
+export const mergeLine = (step: string, detail: string): string => `merge ${step}: ${detail}`;
+export const recoveredLine = (step: string, seconds: number): string =>
+  mergeLine(step, `recovered after ${seconds} s`);
+export const slowStepLine = (step: string, seconds: number): string =>
+  mergeLine(step, `has been running for ${seconds} s`);
 
 export function logMergeLine(events: EventLog, line: string): void {
   const [, step, detail = line] = /^merge (\S+): (.*)$/.exec(line) ?? [];

@@ -129,8 +129,8 @@ export class EtcdHost {
       return await work(this);
     } catch (cause) {
       if (cause instanceof EngineError) throw cause;
-      const { code, message } = toEtcdError(cause);
-      throw new EngineError(code, message.replace("etcdserver: ", ""), { cause });
+      const { code, detail } = toEtcdError(cause);
+      throw new EngineError(code, detail, { cause });
     }
   }
 

@@ -4,6 +4,7 @@
  * loop never outlives its node.
  */
 
+import { isHintLine } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { describeFailure } from "../driver.ts";
 import type { EventLog } from "../events/event-log.ts";
@@ -96,5 +97,5 @@ async function runOnce(dir: string, events: EventLog, stop: Stop): Promise<void>
 
 async function forward({ stderr }: Child, events: EventLog): Promise<void> {
   for await (const line of streamTextLines(stderr))
-    if (line.trim() !== "" && !line.startsWith("hint:")) logMergeLine(events, line);
+    if (line.trim() !== "" && !isHintLine(line)) logMergeLine(events, line);
 }

@@ -4,6 +4,7 @@
  * the time.
  */
 import type { StepResult } from "../../log/merge/config.ts";
+import { mergeLine, recoveredLine, slowStepLine } from "../events/merge-lines.ts";
 
 /** How long a step must keep failing before it is reported. A restarting peer is back sooner. */
 const LASTS_MS = 3_000;
@@ -22,19 +23,19 @@ export class MergeWarnings {
       this.byStep.delete(step);
       return known === undefined || known.text === null
         ? null
-        : `merge ${step}: recovered after ${Math.round((nowMs - known.sinceMs) / 1_000)} s`;
+        : recoveredLine(step, Math.round((nowMs - known.sinceMs) / 1_000));
     }
     const trouble = known ?? { sinceMs: nowMs, text: null };
     this.byStep.set(step, trouble);
     const text = `error[${result.error.code}]: ${result.error.detail}`;
     if (nowMs - trouble.sinceMs < LASTS_MS || trouble.text === text) return null;
     trouble.text = text;
-    return `merge ${step}: ${text}`;
+    return mergeLine(step, text);
   }
 
   /** The log line for a run that is still going after `LONG_RUN_MS`. */
   lasts(step: string, nowMs: number): string {
     this.byStep.set(step, { sinceMs: nowMs - LONG_RUN_MS, text: "" });
-    return `merge ${step}: has been running for ${LONG_RUN_MS / 1_000} s`;
+    return slowStepLine(step, LONG_RUN_MS / 1_000);
   }
 }

@@ -3,6 +3,7 @@
  * `go` with one run and one result line.
  */
 
+import { isHintLine } from "../../base/errors.ts";
 import { jsonObjectIn } from "../../base/json-text.ts";
 import type { StepResult } from "../../log/merge/config.ts";
 import { mergeEnvironment, selfCommand, writeToChild } from "../os/self.ts";
@@ -145,6 +146,6 @@ export async function* streamTextLines(stream: ReadableStream<Uint8Array>): Asyn
 async function lastLine(stream: ReadableStream<Uint8Array>): Promise<string> {
   let last = "";
   for await (const line of streamTextLines(stream))
-    if (line.trim() !== "" && !line.startsWith("hint:")) last = line;
+    if (line.trim() !== "" && !isHintLine(line)) last = line;
   return last;
 }

@@ -5,6 +5,7 @@
 import type { NodeSetup } from "../../assembly/image.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { DataFolder } from "../../host/disks.ts";
+import type { LineKind } from "../world/causes.ts";
 import { DAEMON, type KeptOnCrash, type Process, type ProcessEnd } from "../world/process.ts";
 import { World, type WorldOptions } from "../world/world.ts";
 import { Drives } from "./drives.ts";
@@ -21,7 +22,7 @@ const SOUND_SETUP: NodeSetup = {
 
 export class HostWorld<In, Ans, Send = In, Reply = Ans> extends World<In, Ans, Send, Reply> {
   /** Hooks that run before a daemon starts. Each returns why the node must stay down, or null. */
-  readonly beforeStart: ((id: NodeId) => string | null)[] = [];
+  readonly beforeStart: ((id: NodeId) => { text: string; kind: LineKind } | null)[] = [];
   readonly setups = new Map<NodeId, NodeSetup>();
   private readonly drives = new Map<NodeId, Drives>();
   private readonly folders = new Map<NodeId, Map<DataFolder, SimFiles>>();
@@ -59,7 +60,7 @@ export class HostWorld<In, Ans, Send = In, Reply = Ans> extends World<In, Ans, S
     const checks = this.running(id, DAEMON) === null ? this.beforeStart : [];
     const [obstacle] = checks.flatMap((check) => check(id) ?? []);
     if (obstacle === undefined) super.startNode(id);
-    else this.trace.say(`${id}: ${obstacle}`);
+    else this.trace.say(`${id}: ${obstacle.text}`, obstacle.kind);
   }
 
   override crashNode(id: NodeId, keep: KeptOnCrash = this.keep): void {

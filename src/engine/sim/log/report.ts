@@ -6,6 +6,7 @@
 
 import type { NodeId } from "../../base/ids.ts";
 import type { StepResult } from "../../log/merge/config.ts";
+import { parseFailureDetail } from "../../log/merge/failure-text.ts";
 import { readCurrentSize, readLatch, readPosition } from "../../log/merge/files.ts";
 import { chooseSize, quorumFormula } from "../../log/merge/publish/choose.ts";
 import { mergeRows, readEdge } from "../../log/merge/records.ts";
@@ -59,8 +60,7 @@ function merged(traced: readonly string[], lines: readonly string[]): string[] {
 function repeats(traced: string, line: string): boolean {
   const text = MARKED.exec(traced)?.[1];
   if (text === undefined) return false;
-  const words = text.slice(text.indexOf(": ") + 2);
-  const detail = words.replace(/^([A-Z_]+|gate shut|latched: [A-Z_]+): /, "");
+  const detail = parseFailureDetail(text.slice(text.indexOf(": ") + 2));
   return detail.length > 16 && line.includes(detail);
 }
 

@@ -459,7 +459,8 @@ export class MergeCluster {
     if (name.step !== "promote" && config.primary !== id)
       throw new EngineError("NOT_READY", `${id} does not know yet that it is the primary`);
     const core = assembleStep(config, name) as unknown as MergeCore;
-    return this.world.startProcess(id, core.name, core);
+    const isOfLoop = ["fetch", "queue", "backup", "dist"].includes(name.step);
+    return this.world.startProcess(id, core.name, core, isOfLoop ? "step-start" : "start");
   }
 
   private nodeOf(name: StepName): NodeId {

@@ -60,8 +60,8 @@ export const auditVerb: Verb<AuditSim> = {
     if (step === "records") return recordLines(sim, bucket);
     if (step === "leaves") return leafLines(sim);
     const request = audit[step === "on" ? "begin" : "check"](s3.cluster.newest(), bucket);
-    return awaitOutcomes(s3, [request], isStarted).map((line) =>
-      line.replace(/ yet$/, "$&; `run 2s` sends the leaves, and `round` puts them in the log"),
-    );
+    const [line = ""] = awaitOutcomes(s3, [request], isStarted);
+    if (typeof request.outcome === "string" || !request.outcome?.isLagging) return [line];
+    return [`${line}; \`run 2s\` sends the leaves, and \`round\` puts them in the log`];
   },
 };

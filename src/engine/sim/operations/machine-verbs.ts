@@ -5,9 +5,10 @@
 import type { NodeId } from "../../base/ids.ts";
 import { CHECK_DISKS_MS } from "../../operations/disks/disk-set.ts";
 import { attempt } from "../../operations/tasks.ts";
-import { collectTrace, type Verb } from "../scenario/area.ts";
+import type { Verb } from "../scenario/area.ts";
 import { reportError } from "../scenario/verbs.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
+import type { LineKind } from "../world/causes.ts";
 import { runFor, runNow } from "../world/steer.ts";
 import { assessWorld } from "./assessment.ts";
 import type { MemberSim } from "./member-verbs.ts";
@@ -18,6 +19,7 @@ const STOP_MS = 30_000;
 const RESTART_MS = 1_000;
 const WAIT_MS = 120_000;
 const POLL_MS = 250;
+const BRIEF_KINDS: readonly LineKind[] = ["start", "step-start", "start-refused", "rejoin", "halt"];
 
 /** `all` leaves out the nodes whose real disks the world lacks. */
 function nodesIn({ store: { scenario } }: MemberSim, words: VerbArgs): NodeId[] {
@@ -40,13 +42,14 @@ function stop({ world, operations, store }: MemberSim, ids: readonly NodeId[]): 
 }
 
 /** Returns the trace of the start. The verb fails if a real node would not run. */
-function start({ store: { scenario }, members }: MemberSim, ids: readonly NodeId[]): string[] {
+function start({ store, members }: MemberSim, ids: readonly NodeId[], isBrief: boolean): string[] {
+  const { scenario } = store;
   const { world } = scenario;
   const stopped = ids.filter((id) => !scenario.isUp(id));
-  const lines = collectTrace(world, () => {
-    for (const id of ids) world.startNode(id);
-    runNow(world);
-  });
+  const before = world.trace.position;
+  for (const id of ids) world.startNode(id);
+  runNow(world);
+  const lines = world.trace.since(before, (_, kind) => !isBrief || BRIEF_KINDS.includes(kind));
   for (const id of stopped) {
     const { startedFrom, startRefusal } = world.setupOf(id);
     const isEmpty = members.emptied.has(id);
@@ -64,9 +67,6 @@ function start({ store: { scenario }, members }: MemberSim, ids: readonly NodeId
   }
   return lines;
 }
-
-const briefly = (lines: readonly string[]): string[] =>
-  lines.filter((line) => /: (starts|halts|exits|cannot start)/.test(line));
 
 function unhealthyText({ operations }: MemberSim): string | null {
   const { state, problems } = assessWorld(operations).overview;
@@ -114,8 +114,7 @@ export const machineVerbs: readonly Verb<MemberSim>[] = [
     run(sim, words) {
       const isAll = words.peek("node") === "all";
       const ids = nodesIn(sim, words);
-      const lines = start(sim, ids);
-      return isAll || ids.length > 1 ? briefly(lines) : lines;
+      return start(sim, ids, isAll || ids.length > 1);
     },
   },
   {
@@ -134,7 +133,7 @@ export const machineVerbs: readonly Verb<MemberSim>[] = [
       const ids = nodesIn(sim, words);
       const stopped = stop(sim, ids);
       runFor(sim.world, RESTART_MS);
-      return [...stopped, ...briefly(start(sim, ids))];
+      return [...stopped, ...start(sim, ids, true)];
     },
   },
   {

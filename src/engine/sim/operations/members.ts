@@ -59,10 +59,12 @@ export class SimMembership {
     const { world } = this.services.paxos;
     world.beforeStart.push((id) => {
       const { startedFrom, startRefusal } = world.setupOf(id);
-      if (startRefusal) return `exits with ${startRefusal}, as the real node would`;
+      const refusal = `exits with ${startRefusal}, as the real node would`;
+      if (startRefusal) return { kind: "start-refused", text: refusal };
       if (!this.emptied.has(id) || startedFrom !== "peers") return null;
       operations.operator.start(`${id} joins`, this.rejoin(operations, id));
-      return "starts on an empty directory, and asks the members to admit it";
+      const text = "starts on an empty directory, and asks the members to admit it";
+      return { kind: "rejoin", text };
     });
   }
 

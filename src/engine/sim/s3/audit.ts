@@ -29,7 +29,7 @@ import type { MergeCluster } from "../log/world.ts";
 import { inBucket } from "./clients.ts";
 import { BUCKET, bucketOf } from "./cluster.ts";
 import type { NodeAudit } from "./node.ts";
-import { failedReply, type SimS3Request } from "./replies.ts";
+import { failedReply, LAGGING, type SimS3Request } from "./replies.ts";
 import type { S3Sim } from "./simulation.ts";
 
 /** There is no cluster secret here, so the seed is stored as it is. */
@@ -167,9 +167,9 @@ export class SimulatedAudit implements NodeAudit {
     return clients.operate(via, "audit check", function* (table) {
       const objects = table.deps.read(checkRows);
       const { loggedCount, count } = auditor;
-      if (!auditor.isReady) return failedReply("NOT_READY", "not all objects have a record yet");
+      if (!auditor.isReady) return { ...LAGGING, message: "not all objects have a record yet" };
       if (loggedCount < count)
-        return failedReply("NOT_READY", `record ${loggedCount} is not in the log yet`);
+        return { ...LAGGING, message: `record ${loggedCount} is not in the log yet` };
       for (const recorded of auditor.known.all()) {
         const located = objects.get(recorded.key) as LocatedVersion;
         if (

@@ -8,7 +8,7 @@ import type { ClientCall } from "../world/process.ts";
 import type { VerbFailure } from "../world/trace.ts";
 
 /** A response: plain text for a success, or else a failure. */
-export type S3Reply = string | VerbFailure;
+export type S3Reply = string | (VerbFailure & { readonly isLagging?: true });
 
 /** A request. It has an outcome once it is answered, and never if its node dies first. */
 export type SimS3Request = {
@@ -27,6 +27,8 @@ const REFUSALS: Readonly<Record<string, readonly [status: number, code: ErrorCod
 };
 
 export const failedReply = (code: ErrorCode, message: string): VerbFailure => ({ code, message });
+/** The fields of the reply to an audit that must wait for records to reach the log. */
+export const LAGGING = { code: "NOT_READY", isLagging: true } as const;
 export const NO_SUCH_KEY = failedReply("NOT_FOUND", "404 NoSuchKey");
 export const CONNECTION_REFUSED = failedReply("UNAVAILABLE", "connection refused");
 

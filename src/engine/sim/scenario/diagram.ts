@@ -98,7 +98,8 @@ function rowOf(event: TracedEvent, isWanted: (name: string) => boolean): Diagram
     return isWanted(name) ? { event, kind, from, to, label } : null;
   }
   const [, node = "", text = "", mark] = NOTE.exec(event.text) ?? [];
-  const isRestart = text === "starts" && event.cause !== NO_CAUSE && isWanted(text);
+  const isStart = event.kind === "start" || event.kind === "step-start";
+  const isRestart = isStart && event.cause !== NO_CAUSE && isWanted(text);
   const isShown = mark === undefined ? isNeverHidden(event.kind) || isRestart : isWanted(mark);
   const process = event.text.slice(node.length + 1, event.text.indexOf(":"));
   const label = plainText(process === "" ? text : `${process}: ${text}`);

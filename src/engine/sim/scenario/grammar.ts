@@ -239,3 +239,7 @@ export class GrammarError extends EngineError {
     this.atPrompt = lineNumber === 1 ? what : this.message;
   }
 }
+
+/** The line of an answer that reports a breakpoint which was hit. */
+export const breakLine = (text: string): string => `break: ${text}`;
+export const isBreakLine = (line: string): boolean => line.startsWith(breakLine(""));

@@ -2,7 +2,7 @@
  * One command as `save` writes it. A long `run` is saved with `show=none`, which changes nothing but
  * its output, so that the file stays small enough to read and to load.
  */
-import { printCalls, type Stanza, type VerbCall } from "./grammar.ts";
+import { isBreakLine, printCalls, type Stanza, type VerbCall } from "./grammar.ts";
 
 const RUN_LINES_MAX = 2_000;
 
@@ -17,6 +17,6 @@ export function savedStanza(
     return { lineNumber: 0, lines: [line], answer };
   }
   const quiet = [...call.filter(({ key }) => key !== "show"), { key: "show", value: "none" }];
-  const kept = answer.filter((line) => line.startsWith("break: ") || errors.includes(line));
+  const kept = answer.filter((line) => isBreakLine(line) || errors.includes(line));
   return { ...savedStanza(quiet, [], []), answer: kept };
 }

@@ -3,7 +3,7 @@
  * and produce one output. The first verb creates the world. An error is printed as output and the
  * scenario continues; only a line that cannot be parsed stops it.
  */
-import { EngineError } from "../../base/errors.ts";
+import { EngineError, withoutSubject } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { RehearsalRunner, rehearseVerb } from "../rehearse/director.ts";
 import type { VerbFailure } from "../world/trace.ts";
@@ -13,6 +13,7 @@ import { completionsOf } from "./completion.ts";
 import { filePaths } from "./file-verbs.ts";
 import {
   answerLine,
+  isBreakLine,
   linesIn,
   parseCalls,
   parseScenario,
@@ -397,7 +398,7 @@ export function runToBreak(text: string, areas: readonly Area[], what: string): 
       const printed = scenario.answer([call]);
       answer.push(...printed);
       if (call[0]?.value === "world") setBreak(scenario, what, set);
-      if (!printed.some((line) => line.startsWith("break: "))) continue;
+      if (!printed.some(isBreakLine)) continue;
       answer.push(...scenario.answer([[{ key: null, value: "queue" }]]));
       return printScenario([...played, { ...stanza, answer }]);
     }
@@ -414,9 +415,10 @@ const callsOf = (stanzas: readonly Stanza[]): readonly VerbCall[] =>
 /** Rejects an invalid breakpoint, which would never be hit. */
 function setBreak(scenario: Scenario, what: string, call: VerbCall): void {
   scenario.answer([call]);
-  const detail = scenario.failures[0]?.message.replace(/^break: /, "");
-  if (detail !== undefined)
-    throw new EngineError("BAD_OPTION", `--break ${JSON.stringify(what)}: ${detail}`);
+  const [failure] = scenario.failures;
+  if (failure === undefined) return;
+  const detail = withoutSubject("break", failure.message);
+  throw new EngineError("BAD_OPTION", `--break ${JSON.stringify(what)}: ${detail}`);
 }
 
 /** Runs a scenario and compares each answer with the one that is written. */

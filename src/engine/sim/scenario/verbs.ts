@@ -21,6 +21,7 @@ import type { Breakpoints } from "./breaks.ts";
 import { PERIODIC_TIMER } from "./cause-of.ts";
 import { diskVerbs } from "./disk-verbs.ts";
 import { fileVerbs } from "./file-verbs.ts";
+import { breakLine } from "./grammar.ts";
 import { slowVerb } from "./slow-verb.ts";
 import { MESSAGE_LINE, messagesBefore } from "./why.ts";
 import { nodeAmong, type VerbArgs } from "./words.ts";
@@ -295,7 +296,7 @@ function run({ world, open, breaks }: ScenarioSim, words: VerbArgs): readonly st
   const lines = [...shown].sort(([left], [right]) => left - right).map(([, line]) => line);
   const printed =
     show === "all" ? world.trace.since(before) : show === "marks" ? lines : foldMarks(lines);
-  const output = [...printed, ...met.map((text) => `break: ${text}`)];
+  const output = [...printed, ...met.map(breakLine)];
   if (met.length > 0 || (until !== null && isMet())) return output;
   if (awaitsAnswer && end === "time")
     return [...output, reportError(world, "TIMEOUT", `no answer in ${ANSWER_MS_MAX} ms`)];
@@ -314,7 +315,6 @@ function run({ world, open, breaks }: ScenarioSim, words: VerbArgs): readonly st
 
 const MARK = / \[([\w-]+)\.([\w-]+)\]$/;
 const ORDINARY = /^(late-|unheard$)/;
-const COMMIT = /^\S+: \w+ committed, /;
 
 /**
  * The filter for `show=` other than `all`: `none`, `marks`, or a list. A list may hold areas of
@@ -330,7 +330,7 @@ function isShown(show: string): LineFilter {
     const [, area = "", name = ""] = MARK.exec(line) ?? [];
     if ((wanted.has(area) && !ORDINARY.test(name)) || wanted.has(`${area}.${name}`)) return true;
     return (
-      wanted.has(MESSAGE_LINE.exec(line)?.[1] ?? "") || (wanted.has("commits") && COMMIT.test(line))
+      wanted.has(MESSAGE_LINE.exec(line)?.[1] ?? "") || (wanted.has("commits") && kind === "commit")
     );
   };
 }

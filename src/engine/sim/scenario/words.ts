@@ -2,7 +2,7 @@
  * Reads a verb's arguments: by name if the call has `name=value`, otherwise the next positional
  * word. Each reader's error says what it expected, and `done` rejects leftover arguments.
  */
-import { EngineError } from "../../base/errors.ts";
+import { EngineError, withSubject } from "../../base/errors.ts";
 import { type NodeId, nodeId, REGISTER } from "../../base/ids.ts";
 import { nearestWord } from "../../base/nearest.ts";
 import { answers, requests } from "../../wire/messages.ts";
@@ -212,7 +212,7 @@ export class VerbArgs {
   }
 
   refuse(what: string): EngineError {
-    return new EngineError("PARSE", `${this.verb}: ${what}`);
+    return new EngineError("PARSE", withSubject(this.verb, what));
   }
 
   /** Makes one word of a route that was typed with spaces. */

@@ -16,6 +16,7 @@ import { PaxosCheckers } from "../paxos/checkers.ts";
 import { kvPutRequest, PaxosClients } from "../paxos/clients.ts";
 import { type PaxosCall, PaxosCluster, type PaxosWorldOptions } from "../paxos/world.ts";
 import { reportError } from "../scenario/verbs.ts";
+import type { LineKind } from "../world/causes.ts";
 import { runFor } from "../world/steer.ts";
 import { foldMarks, isNeverHidden } from "../world/trace.ts";
 import type { SyncCheckers } from "./checkers.ts";
@@ -30,8 +31,8 @@ const TRIM_WAIT_MS = 61_000;
 const QUIET_MS = 5;
 const MAINTAIN_MS = 200;
 const MARKED = / \[[a-z]+\.[a-z-]+\]$/;
-/** Matches full disks and process starts, except the steps of a merge loop, which start all the time. */
-const ENDINGS = /(?<! (?:fetch\.\S+|backup\.\S+|queue|dist)): starts|: no space/;
+/** The unmarked lines that are shown. The steps of a merge loop start too often to be among them. */
+const SHOWN: readonly LineKind[] = ["start", "rejoin", "no-space"];
 /** Marks of routine traffic, shown only with `trace on`. */
 const ORDINARY = /\[(paxos|sync|hold)\.(late-[a-z-]+|unheard)\]$/;
 
@@ -183,7 +184,7 @@ export class ScriptedPaxos extends PaxosCluster {
     const before = trace.position;
     using actions = trace.follow(
       (line, kind) =>
-        (MARKED.test(line) && !ORDINARY.test(line)) || ENDINGS.test(line) || isNeverHidden(kind),
+        (MARKED.test(line) && !ORDINARY.test(line)) || SHOWN.includes(kind) || isNeverHidden(kind),
     );
     const lines = act();
     return [...(this.tracing ? trace.since(before) : foldMarks(actions.lines)), ...lines];

@@ -10,8 +10,20 @@ const EVENTS_MAX = 50_000;
 /** Longer texts are cut, so that the count bounds the memory. */
 const TEXT_LENGTH_MAX = 300;
 
-/** What a trace line reports, for filters. An `end` is a crash, a kill or a halt. */
-export type LineKind = "answer" | "end" | "crash-point" | "disk-replaced" | "other";
+/** What a trace line reports, for filters. An `end` is a crash or a kill. */
+export type LineKind =
+  | "answer"
+  | "start"
+  | "step-start" // a step of the merge loop starts
+  | "start-refused"
+  | "rejoin" // a node starts on an empty directory
+  | "commit" // a daemon commits to a database
+  | "no-space"
+  | "halt"
+  | "end"
+  | "crash-point"
+  | "disk-replaced"
+  | "other";
 
 export type TracedEvent = {
   /** Events are numbered from 1, in the order in which they happened. */

@@ -15,7 +15,8 @@ const MARK_COLUMN = 34;
 export type LineFilter = (line: string, kind: LineKind) => boolean;
 
 /** Crashes, halts and the answers to started requests are shown regardless of filters. */
-export const isNeverHidden = (kind: LineKind): boolean => kind === "answer" || kind === "end";
+export const isNeverHidden = (kind: LineKind): boolean =>
+  kind === "answer" || kind === "end" || kind === "halt";
 
 /** A trace line that ends with a mark: `a: ignores it                     [hold.late-ask]`. */
 export const withMark = (text: string, mark: string): string =>

@@ -12,7 +12,7 @@ import { BrokenInvariant, invariant, unreachable } from "../../base/invariant.ts
 import { type Prng, prng } from "../../base/prng.ts";
 import { Agenda, type AgendaEntry } from "./agenda.ts";
 import type { AnyWorld, Violation } from "./any-world.ts";
-import { NO_CAUSE } from "./causes.ts";
+import { type LineKind, NO_CAUSE } from "./causes.ts";
 import { FrameTransport, type WireCodec } from "./courier.ts";
 import { nextRunMs } from "./cpu-share.ts";
 import { CrashPoints } from "./crash-points.ts";
@@ -140,7 +140,8 @@ export class World<In, Ans, Send = In, Reply = Ans>
   /** Starts those of a node's services that are not running. */
   startNode(id: NodeId): void {
     const { hasDirectory, services, running } = this.node(id);
-    if (!hasDirectory) this.trace.say(`${id}: cannot start, because its directory is deleted`);
+    if (!hasDirectory)
+      this.trace.say(`${id}: cannot start, because its directory is deleted`, "start-refused");
     else
       for (const [name, make] of services)
         if (!running.has(name)) this.startProcess(id, name, make());
@@ -154,6 +155,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     id: NodeId,
     name: string,
     core: Core<In, Ans, Send, Reply>,
+    lineKind: LineKind = "start",
   ): Process<In, Ans, Send, Reply> {
     const node = this.node(id);
     const holder = node.running.get(name);
@@ -179,7 +181,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.processes.set(process.id, process);
     this.alivePerId.set(process.id, process);
     node.running.set(name, process.id);
-    this.trace.say(`${labelOf(process)}: starts`);
+    this.trace.say(`${labelOf(process)}: starts`, lineKind);
     const cause = this.trace.recording ? this.trace.causes.last : NO_CAUSE;
     this.agenda.push(0, { kind: "event", process: process.id, event: { kind: "start" }, cause });
     for (const listener of this.onStart) listener(process);
@@ -547,7 +549,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
   }
 
   halt(process: Process<In, Ans, Send, Reply>, code: ErrorCode, detail: string): void {
-    this.trace.say(`${labelOf(process)}: halts, error[${code}]: ${detail}`, "end");
+    this.trace.say(`${labelOf(process)}: halts, error[${code}]: ${detail}`, "halt");
     this.end(process, { kind: "halted", code, detail });
   }
 
@@ -565,7 +567,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
         ? error.message
         : `${process.core.name} threw: ${error instanceof Error ? error.stack : String(error)}`;
     this.violations.push({ invariant: detail, at: this.eventCount });
-    this.trace.say(`${labelOf(process)}: halts, ${detail}`, "end");
+    this.trace.say(`${labelOf(process)}: halts, ${detail}`, "halt");
     this.end(process, { kind: "halted", code: "BROKEN_INVARIANT", detail });
   }
 

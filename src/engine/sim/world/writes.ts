@@ -14,6 +14,7 @@ import { applyFlush, type Flush, flushTarget, flushText, tearFlush } from "./dis
 import {
   type AgendaItem,
   type BoundaryKind,
+  DAEMON,
   type KeptOnCrash,
   labelOf,
   type PendingWrite,
@@ -152,7 +153,9 @@ export class Writes<In, Ans, Send, Reply> {
     if (flush.change === "commit" && flush.db !== "accepts")
       for (const op of flush.batch)
         if (op.op === "put") this.committedBytes += op.key.length + op.value.length;
-    if (host.trace.recording) host.trace.recordAsCause(`${labelOf(process)}: ${flushText(flush)}`);
+    const kind = flush.change === "commit" && process.name === DAEMON ? "commit" : "other";
+    if (host.trace.recording)
+      host.trace.recordAsCause(`${labelOf(process)}: ${flushText(flush)}`, kind);
     return !host.crashesHere(process, flush.change, target, "after");
   }
 
@@ -176,6 +179,7 @@ export class Writes<In, Ans, Send, Reply> {
     for (const later of process.writes) if (later.step === write.step) later.waiting = [];
     this.host.trace.recordAsCause(
       `${labelOf(process)}: no space for ${write.flushes.map(flushTarget).join(", ")}`,
+      "no-space",
     );
     this.host.stepper.deliver(process, { kind: "full", ticket: write.ticket });
   }

@@ -138,7 +138,7 @@ export class Uplink {
     from: NodeId,
     message: VolumeMessageOf<"volume.opened" | "volume.closed"> | FromOwner,
   ): void {
-    this.detectStall(); // after a stall, a queued message may arrive before the next tick
+    this.detectStall(); // a message queued during a stall may be read before the next tick
     if (message.kind === "volume.opened") this.onOpened(from, message);
     else if (message.stream !== this.stream?.id) return;
     else if (message.kind === "volume.closed") this.end();

@@ -18,6 +18,7 @@ import {
 import { BUNDLE_COUNT } from "../../format/entry.ts";
 import { LogReader } from "../../format/reader.ts";
 import type { MergeConfig } from "../config.ts";
+import { copyFailureText } from "../failure-text.ts";
 
 /** The send window. Four chunks hide a round trip and a commit; more only use the peer's memory. */
 export const CHUNKS_IN_FLIGHT_MAX = 4;
@@ -274,7 +275,7 @@ export function failSender(sender: CopySender, failure: CopyFailure): SendEffect
   sender.inFlight.clear();
   return [
     { kind: "disarm", timer: senderTimer(sender) },
-    { kind: "mark", name: "copy.refused", text: `${failure.code}: ${failure.detail}` },
+    { kind: "mark", name: "copy.refused", text: copyFailureText(failure) },
   ];
 }
 

@@ -15,6 +15,7 @@ import { rootsFromProof } from "../../format/proof.ts";
 import { LogReader } from "../../format/reader.ts";
 import { isLargeBatch, type TreeHead } from "../config.ts";
 import { type CopyFailure, compareCopy, logAndEpoch } from "../copy/sender.ts";
+import { gateShutText } from "../failure-text.ts";
 import { readLatch } from "../files.ts";
 import { mergeRows, readEdge, type StagedHead } from "../records.ts";
 import { chooseSize, quorumFormula } from "./choose.ts";
@@ -119,7 +120,7 @@ export function decideGate(state: DistState, snap: Snapshot, timeMs: number): Di
   const no = whyHeadForbids(state, head, edgeSize, snap);
   if (no !== null)
     return [
-      { kind: "mark", name: "gate.behind", text: `gate shut: ${no.detail}` },
+      { kind: "mark", name: "gate.behind", text: gateShutText(no.detail) },
       ...finishDist(state, no),
     ];
   if (!state.gateNeeded) return choosing(state, snap, timeMs);
@@ -134,7 +135,7 @@ export function decideGate(state: DistState, snap: Snapshot, timeMs: number): Di
     const wrong = compareCopy(secondary, size, root, reader, edgeSize);
     if (wrong !== null)
       return [
-        { kind: "mark", name: "gate.behind", text: `gate shut: ${wrong.detail}` },
+        { kind: "mark", name: "gate.behind", text: gateShutText(wrong.detail) },
         ...finishDist(state, wrong),
       ];
     state.floor = Math.max(state.floor, at.verifiedSize);

@@ -8,6 +8,7 @@ import { invariant } from "../../../base/invariant.ts";
 import type { AnswerOf, WireRequest } from "../../../wire/messages.ts";
 import type { MergeConfig, StepResult, TreeHead } from "../config.ts";
 import type { CopyFailure, CopySender } from "../copy/sender.ts";
+import { latchedText } from "../failure-text.ts";
 import { latchFile } from "../files.ts";
 import type { StagedHead } from "../records.ts";
 import { NO_WITNESSES, type WitnessFile, witnessFile } from "./witness-file.ts";
@@ -179,7 +180,7 @@ export function latchSigner(state: DistState, failure: CopyFailure, timeMs: numb
   setDistPhase(state, "latched");
   const ticket = ++state.lastTicket;
   return [
-    { kind: "mark", name: "sign.latched", text: `latched: ${failure.code}: ${failure.detail}` },
+    { kind: "mark", name: "sign.latched", text: latchedText(failure) },
     {
       kind: "write",
       ticket,
