@@ -36,7 +36,7 @@ export const toyArea: Area = defineArea<ToySim>({
       },
     },
   ],
-  transitions: { chatter: { announceWhen: ["telling"] } },
+  transitions: { chatter: { telling: ["telling"] } },
   runSeed(seed, { eventsMax = 1_000 } = {}) {
     const world = chatterWorld(["a", "b", "c"], {
       seed,
