@@ -186,13 +186,11 @@ function onStart(state: StorageState, snap: Snapshot, timeMs: number): StorageEf
     snap,
     state.config,
   );
-  Object.assign(state, {
-    born,
-    storedSeq: nextSeq,
-    settledSeq,
-    forgottenSeq,
-    doubt: { from: confirmedSeq, to: nextSeq },
-  });
+  state.born = born;
+  state.storedSeq = nextSeq;
+  state.settledSeq = settledSeq;
+  state.forgottenSeq = forgottenSeq;
+  state.underReplicated = { from: confirmedSeq, to: nextSeq };
   // The role halts when it finds a damaged index, so a rebuild always begins here, at startup.
   state.isRenewing = rebuiltCount(snap, { log: state.config.log, space: "j" }) !== null;
   state.oldestMs = oldestMs(state, snap);
