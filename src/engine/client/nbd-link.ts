@@ -171,19 +171,19 @@ export class NbdLink implements ExportLink {
     }
     socket.setNoDelay(true);
     socket.setKeepAlive(true, KEEPALIVE_MS);
-    const { whyRejected: objection } = this.hooks;
+    const { whyRejected } = this.hooks;
     const judge = (fingerprint: string | null): string | null => {
       this.limit(HANDSHAKE_MS);
-      return objection?.(fingerprint) ?? null;
+      return whyRejected?.(fingerprint) ?? null;
     };
-    this.limit(objection === undefined ? HANDSHAKE_MS : FINGERPRINT_MS);
+    this.limit(whyRejected === undefined ? HANDSHAKE_MS : FINGERPRINT_MS);
     const transport = new ClientSocket(socket);
     this.socket = socket;
     this.transport = transport;
     this.session = new ClientSession({
       ...wanted,
       transport,
-      objection: objection && judge,
+      whyRejected: whyRejected && judge,
       startTls: isSecure ? (done) => void this.startTls(socket, transport, done) : undefined,
       opened: () => {
         clearTimeout(this.deadline);

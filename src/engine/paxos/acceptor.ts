@@ -244,7 +244,7 @@ export function accept(ctx: StepContext, entry: PaxosEntry, requested: number | 
     compareBallots(entry.ballot, state.storedPromise) > 0
       ? [putVote(state), putAccepted(entry)]
       : [putAccepted(entry)];
-  writeVote(ctx, { kind: "accept", version, ballot, versionRequest: requested }, rows);
+  writeVote(ctx, { kind: "accept", version, ballot, beginId: requested }, rows);
   if (reply !== null) out.push(reply);
 }
 

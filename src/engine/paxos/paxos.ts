@@ -416,8 +416,8 @@ function onFull(ctx: StepContext, ticket: number): void {
   armTimer(ctx, SPACE_TIMER, SPACE_MS);
   if (purpose?.kind === "apply") onStoreFull(ctx, purpose.upTo);
   else onVotesFull(ctx);
-  if (purpose?.kind === "accept" && purpose.versionRequest !== null)
-    refuse(ctx, purpose.versionRequest, "busy", `no room for version ${purpose.version}`);
+  if (purpose?.kind === "accept" && purpose.beginId !== null)
+    refuse(ctx, purpose.beginId, "busy", `no room for version ${purpose.version}`);
   readAgain(ctx);
 }
 

@@ -163,12 +163,12 @@ export const paxosTransitions: Record<PaxosPhase, readonly PaxosPhase[]> = {
 
 export type PaxosWrite =
   | { readonly kind: "vote"; readonly ballot: Ballot }
-  /** The write of an accepted entry. `versionRequest` is the ID of the BEGIN to answer, or null on the leader. */
+  /** The write of an accepted entry. `beginId` is the ID of the BEGIN to answer, or null on the leader. */
   | {
       readonly kind: "accept";
       readonly version: number;
       readonly ballot: Ballot;
-      readonly versionRequest: number | null;
+      readonly beginId: number | null;
     }
   | { readonly kind: "apply"; readonly upTo: number };
 

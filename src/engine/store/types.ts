@@ -57,7 +57,7 @@ export interface StoreSnapshot extends Disposable {
   /** Like `get`, but borrowed: read-only, and invalid after the next read of any store. */
   peek(key: Uint8Array): Uint8Array | undefined;
   /** Bytes `[from, to)` of the value, borrowed and unchecked. Only a store in a file has it. */
-  glance?(key: Uint8Array, from: number, to: number): Uint8Array | undefined;
+  peekSlice?(key: Uint8Array, from: number, to: number): Uint8Array | undefined;
   /** `get` and `wroteAt` in one lookup. */
   row(key: Uint8Array): VersionedRow | undefined;
   /** The version passed to the commit that wrote this key, or undefined where there is no key. */

@@ -49,7 +49,12 @@ function bench() {
     suspect?: boolean;
   };
   /** Runs at most one round. With `stepCount`, the node restarts at that many positions. */
-  function run({ startupCheck = "none", stepCount = Infinity, restartsOnDamage, suspect }: Run = {}) {
+  function run({
+    startupCheck = "none",
+    stepCount = Infinity,
+    restartsOnDamage,
+    suspect,
+  }: Run = {}) {
     const seen = {
       audits: 0,
       steps: 0,

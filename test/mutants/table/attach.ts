@@ -116,7 +116,7 @@ export const attachMutants: readonly Mutant[] = [
   ]),
   connected("fingerprint-unasked", "a stored address", [
     "volume/nbd/client",
-    "objection !== undefined",
+    "whyRejected !== undefined",
     "false",
   ]),
   connected("handshake-dropped", "a stored address", [

@@ -55,7 +55,7 @@ export class DiskSnapshot implements KeyedSnapshot, Disposable {
   }
 
   peekSlice(db: Db, key: Uint8Array, from: number, to: number): Uint8Array | undefined {
-    return this.store(db)?.glance?.(key, from, to);
+    return this.store(db)?.peekSlice?.(key, from, to);
   }
 
   row(db: Db, key: Uint8Array): VersionedRow | undefined {

@@ -46,7 +46,7 @@ export abstract class TreeSnapshot extends StoredSnapshot {
   override rowCount(): number {
     return rowCountIn(this.record());
   }
-  glance(key: Uint8Array, from: number, to: number): Uint8Array | undefined {
+  peekSlice(key: Uint8Array, from: number, to: number): Uint8Array | undefined {
     this.checkPagesKept();
     try {
       const cursor = this.takeCursor();

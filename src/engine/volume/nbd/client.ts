@@ -46,7 +46,7 @@ export type ClientOptions = {
   readonly transport: Transport;
   /** Upgrades the connection to TLS, and calls back once the server's certificate has been verified. */
   readonly startTls?: ((done: () => void) => void) | undefined;
-  readonly objection?: LinkHooks["whyRejected"];
+  readonly whyRejected?: LinkHooks["whyRejected"];
   opened(): void;
   /** Called when the server has refused the export or broken the protocol. */
   ended(why: LinkEnd): void;
@@ -163,7 +163,7 @@ export class ClientSession {
 
   /** Performs the handshake. Returns why it failed, or null once the export is open. */
   private *negotiate(): Task<LinkEnd | null> {
-    const { name, tag, transport, startTls, objection } = this.options;
+    const { name, tag, transport, startTls, whyRejected } = this.options;
     const greeting = lenientText(yield* this.input.waitFor(GREETING.length + 2));
     if (!greeting.startsWith(GREETING)) return broken("this is not an NBD port");
     transport.write(u32be(HANDSHAKE.fixedNewstyle | HANDSHAKE.noZeroes));
@@ -172,9 +172,9 @@ export class ClientSession {
         return broken("it does not offer TLS: use nbd://");
       yield* until(startTls);
     }
-    if (objection !== undefined) {
+    if (whyRejected !== undefined) {
       const isShown = (yield* this.option(OPTION.cairnNode)) === null;
-      const refused = objection(isShown ? this.acknowledged : null);
+      const refused = whyRejected(isShown ? this.acknowledged : null);
       if (refused !== null) return this.abort({ refused, isTemporary: true });
     }
     // Other servers refuse this option, and that does no harm.
