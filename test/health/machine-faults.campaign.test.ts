@@ -220,7 +220,7 @@ test.skipIf(Bun.which("openssl") === null)("an expired certificate (openssl)", a
   expect(await runOn(cluster.path("a"), ...capture)).toMatch(/^c: not captured; .*expired/m);
   expect(unreproducedIn(statusOfWorld())).toContain("node c is unreachable");
   expect(await runOn(folder, "rehearse", "run 1s", "--runs", "1")).toMatch(
-    /^c: its report .*not checked: not reproduced .*: node c is unreachable.*not checked: node c: its report .*exit 0/ms,
+    /^c: its report .*not checked: not reproduced .*: node c is unreachable.*not checked: node c: its report .*^unknown: .*node c.*exit 8/ms,
   );
 
   // With the wrong authority no node is trusted, and that is the caller's mistake.
