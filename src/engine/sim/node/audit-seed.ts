@@ -13,7 +13,7 @@ import { MergeRun } from "../log/run.ts";
 import { PaxosCluster } from "../paxos/world.ts";
 import { SimulatedAudit } from "../s3/audit.ts";
 import { inBucket, NO_ATTRIBUTES } from "../s3/clients.ts";
-import { outcomeOf } from "../s3/replies.ts";
+import { failureCodeOf, outcomeOf } from "../s3/replies.ts";
 import { drawSettings, s3Part } from "../s3/seed.ts";
 import { S3Sim } from "../s3/simulation.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
@@ -103,9 +103,7 @@ function auditParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
       if (!isDone()) return "A-audit the relay does not finish after the faults have ended";
       const request = audit.check(first);
       s3.wait([request]);
-      return outcomeOf(request)?.startsWith("passes") === true
-        ? null
-        : `A-audit ${outcomeOf(request)}`;
+      return failureCodeOf(request) === null ? null : `A-audit ${outcomeOf(request)}`;
     },
   };
 }

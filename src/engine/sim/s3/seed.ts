@@ -13,7 +13,7 @@ import { healLinks, healNode, runSeed, type SeedPart } from "../seeds/seed-run.t
 import { assignZonesRequest, zonesOfSeed } from "../seeds/zones.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
-import { outcomeOf, type SimS3Request } from "./replies.ts";
+import { failureCodeOf, outcomeOf, type SimS3Request } from "./replies.ts";
 import { S3Sim } from "./simulation.ts";
 
 const EVENTS_MAX = 4_000;
@@ -260,7 +260,7 @@ function tidy(sim: S3Sim, byRounds: boolean): string | null {
     clients.get(ids[at % ids.length] as NodeId, key),
   );
   sim.wait(gets);
-  const failed = gets.find((get) => !/^(200|404)/.test(outcomeOf(get) ?? ""));
+  const failed = gets.find((get) => ![null, "NOT_FOUND"].includes(failureCodeOf(get)));
   if (failed !== undefined) return `S-live ${failed.text}: ${outcomeOf(failed)}`;
   return checkers.checkClean() ?? (byRounds ? checkers.checkQueueIsEmpty() : null);
 }
