@@ -8,7 +8,7 @@ import type { CommandSpec } from "./cli/spec.ts";
 
 type LoadGroup = () => Promise<readonly CommandSpec[]>;
 
-/** The key is the first word of a command. A command that is missing here only starts more slowly. */
+/** The loader of each command group, by first word. Other commands still work, but load the whole registry. */
 const GROUPS: ReadonlyMap<string, LoadGroup> = new Map<string, LoadGroup>([
   ["backup", async () => (await import("./backup/backup.ts")).backupCommands],
   ["doctor", async () => [(await import("./doctor/doctor.ts")).doctor]],
@@ -26,7 +26,7 @@ const GROUPS: ReadonlyMap<string, LoadGroup> = new Map<string, LoadGroup>([
   ["volume", async () => (await import("./volume/volume.ts")).volumeCommands],
 ]);
 
-/** Help and usage errors get the whole registry, because they mention other commands. */
+/** Loads only the group of the command to run. Help and usage errors get all commands, since they name others. */
 export async function loadCommands(words: readonly string[]): Promise<readonly CommandSpec[]> {
   const first = words[leadingOptions(words).length] ?? "";
   const group = (await GROUPS.get(first)?.())?.map(withListedName);

@@ -9,7 +9,7 @@ import { openVolumeClient } from "./volume/arguments.ts";
 /** Exit statuses by priority: lost data, then a difference, then a part that could not be checked. */
 const BY_WEIGHT = [errorTable.STORE_CORRUPT.exit, errorTable.DIFFERENCES.exit];
 
-/** The registry is passed in, because this command is part of it. */
+/** Builds `cairn scrub`. The list of commands is passed as a function, because it includes this command. */
 export const scrubCommand = (specs: () => readonly CommandSpec[]): CommandSpec =>
   command({
     name: "scrub",
@@ -38,7 +38,7 @@ export const scrubCommand = (specs: () => readonly CommandSpec[]): CommandSpec =
     },
   });
 
-/** Returns the exit status that the command would have had, or null after a signal. */
+/** Runs one scrub command in this process. Returns its exit status, or null after a signal. */
 async function runPart(
   ctx: AnyContext,
   words: readonly string[],

@@ -1,6 +1,6 @@
 /**
- * The kinds of world that the commands offer: those of the simulator, and `real`, whose state comes
- * from files.
+ * The kinds of simulated cluster that the commands offer: the simulator's own, and `real`, loaded from
+ * files.
  */
 import { existsSync, statSync } from "node:fs";
 import broken from "../../fixtures/clusters/broken.capture" with { type: "file" };
@@ -13,7 +13,7 @@ import { realArea } from "../engine/sim/real/area.ts";
 import type { Area } from "../engine/sim/scenario/area.ts";
 import { printCalls } from "../engine/sim/scenario/grammar.ts";
 
-/** The path that stands for the capture of the tour `repair`, which is compiled in. */
+/** A pseudo-path for the built-in capture that the tour `repair` opens. */
 const TOUR_PATH = "@broken";
 
 /** Opens a capture or node directories. Throws USAGE if a capture is not the only path. */

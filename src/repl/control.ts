@@ -33,7 +33,7 @@ export class CommandWatch implements CommandMonitor {
   private readonly startMs = performance.now();
   private pollAtMs: number;
   private drawAtMs = PROGRESS_AFTER_MS;
-  /** Undoes what the first poll set up. */
+  /** Restores the signal handlers and closes the terminal descriptor that the first poll took over. */
   private cleanup: DisposableStack | null = null;
   private keyboard: number | null = null;
   private typed: Uint8Array = new Uint8Array();
@@ -110,7 +110,7 @@ function openKeyboard(): number | null {
     try {
       return openSync(path, constants.O_RDONLY | constants.O_NONBLOCK | constants.O_NOCTTY);
     } catch {
-      // Try the next way.
+      // This path cannot be opened, so try the next.
     }
   }
   return null;

@@ -48,7 +48,7 @@ const builtIn: ReadonlyMap<string, Table> = new Map(
 
 export const fixtureNames: readonly string[] = [...builtIn.keys()];
 
-/** The built-in fixtures of these areas. */
+/** The built-in fixtures whose simulator subsystem is one of `areas`. */
 export const builtInFixtures = (areas: readonly Area[]): Fixture[] =>
   [...builtIn]
     .filter(([, table]) => areas.some(({ name }) => name === table["area"]))
@@ -86,7 +86,7 @@ function parseToml(name: string, text: string): Table {
   }
 }
 
-/** Why no world can be made of these words, or null. */
+/** Tries to create a simulated cluster from these `world` arguments. Returns the error's message, or null. */
 function refusalOf(area: Area, words: VerbCall): string | null {
   try {
     area.open(words);
@@ -97,7 +97,7 @@ function refusalOf(area: Area, words: VerbCall): string | null {
   }
 }
 
-/** `source` is the text of a user's file. */
+/** Validates a fixture's parsed TOML. `source` is the file's text, for line numbers in errors; "" if built in. */
 function fixtureOf(name: string, table: Table, areas: readonly Area[], source = ""): Fixture {
   const refuse = (key: string | undefined, what: string): EngineError => {
     const line = source.split("\n").findIndex((each) => tomlKeyIn(each) === key) + 1;
@@ -132,7 +132,8 @@ function fixtureOf(name: string, table: Table, areas: readonly Area[], source = 
   });
   for (const [key, value] of Object.entries(area.fixtureDefaults ?? {}))
     if (!words.some((word) => word.key === key)) words.push({ key, value });
-  // The errors of a real cluster are about its directories, and have codes of their own.
+  // Try the settings out, except for a real cluster, whose errors concern its directories and have
+  // their own codes.
   const refusal = source === "" || area.name === "real" ? null : refusalOf(area, words);
   if (refusal !== null) {
     // The line to blame is the last one without which this error does not occur.
@@ -151,11 +152,11 @@ function valueText(value: unknown): string | null {
   return Array.isArray(value) && value.every(isLine) ? value.join(",") : null;
 }
 
-/** Worlds that take a count of nodes name them a, b, c and so on. */
+/** Whether a list of node names is a, b, c and so on, and so can be given to `world` as a count. */
 const isAlphabet = (value: unknown): value is readonly string[] =>
   Array.isArray(value) && value.every((name, at) => name === String.fromCharCode(97 + at));
 
-/** Text that is safe to print on a terminal. */
+/** Whether a value is one line of text without control characters, and so safe to print. */
 const isLine = (value: unknown): value is string =>
   typeof value === "string" && !/\p{Cc}/u.test(value);
 

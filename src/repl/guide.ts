@@ -18,7 +18,7 @@ export class TourGuide implements PromptBackend {
   private readonly session: ReplSession;
   /** The index of the step that Enter runs. Past the last one, the tour is over. */
   private next = 0;
-  /** What `scenario` printed after the last step. */
+  /** The output of the `story` command after the last step. It differs once the user has changed the simulation. */
   private expected: string;
 
   constructor(tour: Tour, session: ReplSession) {
@@ -97,7 +97,7 @@ export class TourGuide implements PromptBackend {
     return "(Back to where the tour left off.)";
   }
 
-  /** The next step, or the tour's ending. */
+  /** The text that introduces the tour's next step, or its closing text. */
   private announcement(): OutputLine[] {
     const { name, steps, ending } = this.tour;
     const step = steps[this.next];

@@ -9,18 +9,21 @@ import { dirname, join } from "node:path";
 import { readText, SCENARIO_LIMIT } from "../engine/node/os/read-whole.ts";
 import { replaceFile } from "../engine/node/os/replace-file.ts";
 
-/** Older lines are forgotten. */
+/** The number of REPL history lines that are kept. */
 export const HISTORY_COUNT_MAX = 1_000;
 /** A longer line is not saved, which keeps the file small enough to read. */
 const LINE_LENGTH_MAX = 4_096;
 
-/** The live prompt has a file of its own, so that the up arrow never brings an experiment to real data. */
+/**
+ * The history file's path. The live prompt has its own, so that the up arrow never replays an
+ * experiment on real data.
+ */
 export function historyFile(isLive: boolean): string {
   const state = process.env["XDG_STATE_HOME"] || join(homedir(), ".local", "state");
   return join(state, "cairn", isLive ? "live-history" : "repl-history");
 }
 
-/** Gives the newest line first, as readline wants it, and shortens a file that has grown long. */
+/** Reads the history, newest line first as readline expects, and trims the file if it has grown long. */
 export async function openHistory(file: string): Promise<string[]> {
   const text = await readText(file, SCENARIO_LIMIT).catch(() => "");
   const lines = text.split("\n").filter((line) => line !== "");

@@ -22,7 +22,7 @@ import { CommandWatch, type ControlOptions } from "./control.ts";
 /** Recognises a scenario by lines that no TOML file has. */
 const SCENARIO = /^[ \t]*(world[ \t]+[a-z]|----)/m;
 
-/** `timeoutMs` limits each command. `onTimeout` is called when that ends one in a pipe. */
+/** Gives a simulation file access and Ctrl-C handling. `onTimeout` is called if a piped command exceeds `timeoutMs`. */
 export function replHost(timeoutMs?: number, onTimeout: () => void = () => {}): ScenarioHost {
   const isInteractive = process.stdin.isTTY === true && process.stdout.isTTY === true;
   const options: ControlOptions = {
@@ -56,7 +56,7 @@ function readBytes(path: string): Uint8Array {
   }
 }
 
-/** Replaces the file only once the new text is complete. What it writes, `read` can read. */
+/** Replaces a file atomically. Refuses text that is too large to be loaded again. */
 function write(path: string, text: string): void {
   if (utf8(text).length > SCENARIO_LIMIT.bytesMax) throw tooLarge(path, SCENARIO_LIMIT);
   try {
@@ -75,6 +75,6 @@ function write(path: string, text: string): void {
   }
 }
 
-/** `ENOENT: no such file or directory, open 'x'` as `no such file or directory`. */
+/** Reduces an error such as `ENOENT: no such file or directory, open 'x'` to `no such file or directory`. */
 const reasonOf = (cause: unknown): string =>
   cause instanceof Error ? cause.message.replace(/^E[A-Z]+: |, \w+ '.*$/g, "") : String(cause);

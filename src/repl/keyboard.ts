@@ -6,8 +6,8 @@ import type { Key } from "node:readline";
 
 const BRACKETED_PASTE = { on: "\x1b[?2004h", off: "\x1b[?2004l" };
 /**
- * Taking the terminal stops a job that is in the background. A shell's `kill` continues the job after
- * its signal, which therefore gets this long to end the process first.
+ * The delay before raw mode is restored after SIGCONT. Restoring it stops a background job again, so
+ * the signal from a shell's `kill`, which also sends SIGCONT, must get time to end the process.
  */
 const RETAKE_AFTER_MS = 100;
 /** These signals would end the process with the terminal still in raw mode. */
@@ -27,7 +27,7 @@ type Hooks = {
 
 export class Keyboard implements Disposable {
   private readonly hooks: Hooks;
-  /** The keys that were typed ahead of a command that has the terminal. Null if none has it. */
+  /** Keystrokes queued while a command has the terminal. Null while the prompt has it. */
   private typedAhead: Keystroke[] | null = null;
   private retaking: Timer | undefined;
 
@@ -45,7 +45,8 @@ export class Keyboard implements Disposable {
     this.typedAhead = typedAhead;
     releaseTerminal();
     await job();
-    // If the output did not end its line, this wraps, so that the prompt does not erase it.
+    // A row of spaces wraps only if the command's output ended mid-line, so the prompt does not
+    // overwrite it.
     process.stdout.write(`${" ".repeat(process.stdout.columns)}\r`);
     this.typedAhead = null;
     takeTerminal();
@@ -70,7 +71,7 @@ export class Keyboard implements Disposable {
     } else this.hooks.take(stroke);
   };
 
-  /** A shell resets the terminal's modes while this process is stopped. */
+  /** Restores raw mode after SIGCONT, since the shell resets the terminal while this process is stopped. */
   private readonly onContinue = (): void => {
     clearTimeout(this.retaking);
     this.retaking = setTimeout(() => {
@@ -82,10 +83,14 @@ export class Keyboard implements Disposable {
   };
 }
 
-/** Stops the whole job, as the terminal would. Without a shell that could continue it, the kernel ignores the signal. */
+/**
+ * Suspends the process group with SIGTSTP, as Ctrl-Z does outside raw mode. Without a shell that could
+ * continue it, the kernel ignores the signal.
+ */
 export function suspend(): void {
   setTerminalModes(false);
-  // An orderly exit resets the terminal, which would stop a job that the shell kills in the background.
+  // Remove the SIGTERM handlers meanwhile: their exit resets the terminal, which would stop a
+  // background job.
   const handlers = process.listeners("SIGTERM");
   process.removeAllListeners("SIGTERM");
   process.kill(0, "SIGTSTP");

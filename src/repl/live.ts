@@ -30,7 +30,7 @@ export type LiveCommands = {
   completions(words: readonly string[]): readonly string[];
   /** Tells the user something that is not part of a command's output. */
   logLine(text: string): void;
-  /** Throws an EngineError if the words are not a valid command. */
+  /** Runs one command line. Throws an EngineError if the words are not a valid command. */
   run(words: readonly string[]): Promise<LiveOutcome>;
 };
 
@@ -64,7 +64,7 @@ export class LiveSession {
     return this.bails && this.status !== 0;
   }
 
-  /** Runs the calls in order, and hands over the output of each. Ctrl-C skips the rest. */
+  /** Runs a line's commands in order, and passes the output of each to `show`. Ctrl-C skips the rest. */
   async play({ text, calls }: TypedLine, show: (lines: readonly string[]) => void): Promise<void> {
     const syntax = shellSyntaxIn(text);
     if (syntax?.isCertain) {
@@ -117,7 +117,7 @@ export class LiveSession {
     return this.commands.run(words);
   }
 
-  /** `trace on` is how a simulated world spells it. */
+  /** Translates `trace [NODE]` to a `sync trace` command line. Also accepts `trace on`, the simulator's syntax. */
   private traceWords(given: readonly string[]): string[] {
     if (given[0] === "off")
       throw new EngineError("USAGE", "trace off: a live trace runs in the foreground until Ctrl-C");
@@ -126,7 +126,7 @@ export class LiveSession {
     return [...TRACE_COMMAND, ...node, "--all", ...words];
   }
 
-  /** Refuses a verb of the simulator, and a first word that no command has. */
+  /** Throws USAGE for a command that only the simulator has, or for an unknown first word. */
   private mustBeGroup(words: readonly string[]): void {
     const [first = ""] = words;
     const verbs = [...new Scenario(areas).verbs(), ...areas.flatMap((area) => area.verbs)];

@@ -22,7 +22,7 @@ export const suggestionLines = ({ suggestions }: Fixture): string[] =>
     ? []
     : ["Try, in this order:", ...suggestions.map((line) => `  ${line}`)];
 
-/** Adds the fixtures' names and numbers to a session's verbs. Each stands for a `world` line. */
+/** Lets the user open a fixture by typing its name or its number in the menu. */
 export function withFixtures(session: ReplSession, fixtures: readonly Fixture[]): ReplSession {
   const named = (text: string): Fixture | undefined =>
     fixtures.find(({ name }, at) => text === name || text === String(at + 1));

@@ -14,16 +14,16 @@ import {
 } from "../engine/sim/scenario/grammar.ts";
 import { beforeExit } from "./session.ts";
 
-/** A line of verbs as it was written, with those of its calls that are to run. */
+/** An input line as it was typed, and its parsed commands up to any `exit`. */
 export type TypedLine = { readonly text: string; readonly calls: readonly VerbCall[] };
 
 export type AnsweredStanza = Stanza & {
   readonly text: string;
-  /** The output that the input has below its `----`. */
+  /** The expected output, as the input script gives it below `----`. */
   readonly expected: readonly string[];
 };
 
-/** Stanzas with their answers, and the text of each as it is printed. */
+/** Runs a piped script, and yields each stanza (a block of commands) with its output and its transcript text. */
 export async function* answerPipe(
   input: AsyncIterable<Uint8Array>,
   session: {

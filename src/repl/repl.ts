@@ -34,7 +34,7 @@ export type PromptBackend = {
   readonly name: string;
   /** Whether the session's commands change real data. */
   readonly isLive?: boolean;
-  /** The lines to print, or a job that needs the terminal for itself. */
+  /** Runs a line's commands. Returns the lines to print, or a job that needs the terminal for itself. */
   answer(calls: readonly VerbCall[], typed: string): readonly OutputLine[] | Job;
   completions(words: readonly string[]): readonly string[];
   /** The answer to an empty line. */
@@ -63,9 +63,9 @@ class LineLoop implements Disposable {
   private readonly editor: Interface;
   private history: readonly string[];
   private search: HistorySearch | null = null;
-  /** The lines so far of an unfinished call. */
+  /** The text so far of a command that continues over several lines. */
   private begun = "";
-  /** True after `----`, where pasted text is an earlier answer. */
+  /** True after a pasted `----`, while the scenario's expected output is being skipped. */
   private isSkipping = false;
   private isOver = false;
 
@@ -154,7 +154,7 @@ class LineLoop implements Disposable {
     if (this.search === null) this.editor.write(text ?? "", key);
   }
 
-  /** A pasted answer ends with the paste, even in the middle of a line. */
+  /** Stops skipping a scenario's expected output when the paste ends, even in the middle of a line. */
   private endPaste(): void {
     if (!this.isSkipping) return;
     this.isSkipping = false;
@@ -192,7 +192,7 @@ class LineLoop implements Disposable {
     this.prompt();
   }
 
-  /** The complete call that this line ends; null if it continues or the line is not a call. */
+  /** The complete command that this input line ends. Null if the command continues, or the line has none. */
   private callOf(line: string): string | null {
     const typed = withoutComment(line).trim();
     if (typed === ANSWER_MARK) this.isSkipping = true;
@@ -222,10 +222,10 @@ const wrapped = (line: string, columns: number): string =>
     ? Bun.wrapAnsi(line, columns, { trim: false }).replaceAll(/ *\n\s*/g, "\n")
     : line;
 
-/** Verbs whose argument is a file. */
+/** The REPL commands whose argument is a file. */
 const FILE_VERBS = ["save", "load"];
 
-/** Completes the last word of the verb that is being typed. */
+/** Completes the last word of the REPL command that is being typed. */
 function complete(session: PromptBackend, typed: string): [string[], string] {
   const call = typed.slice(typed.lastIndexOf(";") + 1).trimStart();
   const words = call.split(/\s+/);

@@ -11,9 +11,9 @@ import type { VerbFailure } from "../engine/sim/world/trace.ts";
 export type ReplSession = {
   /** The name shown in the prompt. */
   readonly name: string;
-  /** One answer for all the calls, as non-empty lines. */
+  /** Runs the commands, and returns their combined output as non-empty lines. */
   answer(calls: readonly VerbCall[]): readonly string[];
-  /** The statuses of the verbs that failed in the last answer. */
+  /** The errors of the commands that failed in the last call of `answer`. */
   failures(): readonly VerbFailure[];
   /** Completions for the last word. */
   completions(words: readonly string[]): readonly string[];
@@ -21,7 +21,7 @@ export type ReplSession = {
 
 const EXIT_WORDS = ["exit", "quit", "q"];
 
-/** The calls before the first `exit`, or all of them. */
+/** The commands before the first `exit`, or all of them if there is none. */
 export function beforeExit(calls: readonly VerbCall[]): readonly VerbCall[] {
   const at = calls.findIndex(([verb]) => EXIT_WORDS.includes(verb?.value ?? ""));
   return at < 0 ? calls : calls.slice(0, at);

@@ -23,7 +23,7 @@ import { parseScenario, type VerbCall } from "../engine/sim/scenario/grammar.ts"
 
 export type TourStep = {
   readonly explanation: readonly string[];
-  /** The lines of verbs, as a user would type them. */
+  /** The step's command lines, as a user would type them. */
   readonly commands: readonly string[];
   readonly calls: readonly VerbCall[];
 };

@@ -35,7 +35,7 @@ export const TARGET_ERRORS = [
 
 type TargetContext<Name extends string> = Pick<Context, "timeoutMs" | "logLine"> & {
   readonly options: Readonly<Record<Name, string | undefined>>;
-  /** A command that passes its signal must run in `untilStopped`. */
+  /** Aborts the target's requests. A command that passes a signal must run inside `untilStopped`. */
   readonly signal?: AbortSignal;
 };
 
@@ -69,7 +69,10 @@ export async function becomeOwnerOfRepository(target: StorageTarget): Promise<vo
   becomeOwnerOfTarget(target, KEY_FILE);
 }
 
-/** Opens the repository without dropping root, which the destination may need. A restore writes only its lock there. */
+/**
+ * Opens the repository for a restore, which writes only a lock file to it. Keeps root's rights, since
+ * the destination may need them.
+ */
 export async function openToRestore(target: StorageTarget): Promise<Repository> {
   const { makeFolderAsOwner } = await import("../../engine/client/target/owner.ts");
   const { KEY_FILE } = await import("../../engine/backup/repository/keys.ts");

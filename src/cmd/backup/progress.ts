@@ -7,7 +7,7 @@ import { sizeText } from "../../engine/base/text.ts";
 import { slowWorkReporter } from "../cli/long-work.ts";
 import type { Context } from "../cli/spec.ts";
 
-/** Garbage is collected after this many bytes. The runtime would let hundreds of megabytes pile up first. */
+/** Forces garbage collection after this many bytes read. The runtime would let hundreds of megabytes pile up. */
 const COLLECT_BYTES = 24 * 1_024 * 1_024;
 
 export function createBackupProgress({

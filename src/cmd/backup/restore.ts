@@ -265,7 +265,7 @@ async function restoreOne(ctx: Restoring, only: string): Promise<void> {
   const backup = await repository.openBackup(ctx.options.backup);
   const { savedContents } = await import("../../engine/backup/rows.ts");
   const { damageOrRethrow } = await import("../../engine/backup/repository/repository.ts");
-  // A volume can be restored although the saved rows are damaged.
+  // Damage to the store's saved rows is ignored here, since a volume can be restored without them.
   const contents = await savedContents(backup.blobs, backup.manifest).catch(
     (error: unknown) => void damageOrRethrow(error),
   );

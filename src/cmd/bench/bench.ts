@@ -17,7 +17,7 @@ import { s3Bench } from "./s3.ts";
 import { median, roundsOption, roundToHundredths } from "./statistics.ts";
 import { benchVolume } from "./volume.ts";
 
-/** The keys that the other program's line must have. Further keys are passed through. */
+/** The keys required in the JSON result of the `--beside` program. Further keys are passed through. */
 type PeerNumbers = { readonly entries: number; readonly verified: boolean } & Readonly<
   Record<Compared, number>
 >;

@@ -10,7 +10,7 @@ export type ComparisonProgram<T> = {
   readonly command: string;
   readonly env: Readonly<Record<string, string>>;
   readonly signal: AbortSignal;
-  /** Describes the expected last line, for the error message. */
+  /** Describes the last output line that the program must print, for the error message. */
   readonly wants: string;
   /** Validates the JSON of the last line. Returns null if it is not as expected. */
   read(value: unknown): T | null;

@@ -19,7 +19,7 @@ export type BenchNode = {
   readonly log: string;
   readonly nbd: string;
 };
-/** The log's progress in entries. For several copies, that of the slowest. */
+/** How many entries have passed each stage of the merge. A stage on several nodes counts its slowest node. */
 export type BenchLogSizes = {
   readonly sequenced: number;
   readonly verified: number;
@@ -98,7 +98,7 @@ export class BenchCluster implements AsyncDisposable {
     };
   }
 
-  /** Why the signer halted, if it did, as a readable line. */
+  /** The reason why the log's signer has halted, or "not latched" if it has not. */
   latched(): string {
     return (
       readTextOrNull(join(this.nodes[0]?.dir ?? "", "merge", "latch"))?.trim() ?? "not latched"

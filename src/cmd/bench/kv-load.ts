@@ -30,13 +30,13 @@ const CLIENTS = 64;
  */
 const WARM_UP_SHARE = 0.5;
 const REQUEST_MS = 10_000;
-/** While there is no leader, each write attempt gets this long and is retried after a pause. */
+/** The timeout of each write attempt while the cluster has no leader. */
 const TRY_MS = 500;
 const PAUSE_MS = 5;
 const BACK_MS = 30_000;
 const POLL_MS = 50;
 
-/** Writes and reads, by one client and by many. The first URL is the leader's; several are taken in turn. */
+/** Measures puts and reads with 1 and 64 clients. The clients are spread over `load.urls`, the leader's first. */
 export async function loadKv(load: Load): Promise<KvNumbers> {
   const value = crypto.getRandomValues(new Uint8Array(load.bytes));
   const put = (url: string, key: number): Promise<void> =>
@@ -103,7 +103,7 @@ async function ask(
 
 // ------------------------------------------------------------------ finding and killing the leader
 
-/** The node that leads, once every node is ready and follows it. */
+/** Waits until every node is ready and follows the same leader, and returns that leader. */
 export async function awaitBenchLeader(
   cluster: BenchCluster,
   signal: AbortSignal,
@@ -136,7 +136,7 @@ async function statusOf(
   return status?.ready ? { ...status, leader: status.paxos?.leader ?? null } : null;
 }
 
-/** Milliseconds from the leader's death to the first write that another node acknowledged. `up --restart` brings it back. */
+/** Kills the leader, which `up --restart` brings back. Returns the ms until another node acknowledges a write. */
 export async function killLeader(cluster: BenchCluster, signal: AbortSignal): Promise<number> {
   const leader = await awaitBenchLeader(cluster, signal);
   const left = cluster.nodes.filter(({ id }) => id !== leader.id);

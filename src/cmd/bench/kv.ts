@@ -29,10 +29,7 @@ export type KvOptions = Readonly<Record<"seconds" | "bytes" | "rounds" | "kills"
   readonly via: string;
   readonly beside: string | undefined;
 };
-/**
- * `peer` describes what was measured and with which client. `killedMs` holds the recovery time of
- * each kill.
- */
+/** One store's results in a round. `peer` names the store and client; `killedMs` has each failover time. */
 type Side = KvNumbers & { readonly peer: string; readonly killedMs: readonly number[] };
 type KvContext = Pick<Context, "signal" | "logLine" | "answer"> & { readonly options: KvOptions };
 

@@ -37,7 +37,7 @@ export type MergeLoad = {
   published(): number;
 };
 
-/** Resolves when every entry has its receipt. */
+/** Submits all entries of the load, and resolves when each has its receipt. */
 export async function submitAll(load: MergeLoad): Promise<void> {
   let next = load.from;
   const perAdd = Math.max(
@@ -144,7 +144,7 @@ async function batchReceiptCount(answer: Response): Promise<number> {
   return count;
 }
 
-/** The lines are counted as they arrive, because the receipts of one add take megabytes. */
+/** Counts a response's lines as they arrive, because the receipts of one request take megabytes. */
 async function lineCount(answer: Response): Promise<number> {
   let count = 0;
   for await (const bytes of answer.body ?? [])

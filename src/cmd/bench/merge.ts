@@ -33,7 +33,7 @@ export type MergeSettings = {
    * cluster that has run for a minute.
    */
   readonly warmUp: number;
-  /** Entries submitted one at a time, to see how long one takes. */
+  /** How many single entries are timed for each latency figure. */
   readonly singles: number;
 };
 export type MergeBench = MergeSettings & {

@@ -30,7 +30,7 @@ type SyncContext = Pick<Context, "signal" | "logLine" | "answer"> & {
 
 export type SyncRound = {
   readonly seconds: number;
-  /** Counts only the keys and values that clients wrote. */
+  /** The sync's throughput, counting only the keys and values that clients wrote. */
   readonly payloadMiBPerSecond: number;
   readonly provider: string;
   /** The provider's peak resident memory above its starting level. */
@@ -229,10 +229,9 @@ async function whileWriting(
 }
 
 /**
- * Times a forced sync, from its start until the laggard serves what the leader had when the
- * laggard's flag was cleared. The clock starts at the response to the request. Before that the old
- * store is read in full, which a node that is merely too far behind does not do, so it is not part
- * of a copy.
+ * Forces a store sync on `laggard`, and times it until that node has every version that the leader had
+ * when the copy ended. The clock starts at the response to the request. Before responding, the node
+ * reads its old store in full, which an automatic sync does not do.
  */
 async function synced(
   laggard: BenchNode,

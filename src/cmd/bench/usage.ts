@@ -126,7 +126,7 @@ function readProcess(pid: number): Seen | null {
   };
 }
 
-/** A process's role: `node.a`, `up`, a merge step such as `queue`, or `loop` with the steps that it runs. */
+/** A process's role: `node.a`, `up`, a merge step such as `queue`, or `loop` for `merge run`. */
 function partOf(words: readonly string[]): string {
   const at = words.findIndex((word) => word === "node" || word === "merge" || word === "up");
   const behind = (flag: string): string => basename(words[words.indexOf(flag) + 1] ?? "");

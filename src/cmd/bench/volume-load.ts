@@ -15,7 +15,7 @@ type Workload = {
   readonly depth: number;
 };
 
-/** Each result is in requests a second. */
+/** The I/O patterns that are measured, each in requests a second. */
 export const WORKLOADS = {
   write4kDepth1: { rw: "randwrite", bytes: 4 * KIB, depth: 1 },
   write4kDepth32: { rw: "randwrite", bytes: 4 * KIB, depth: 32 },
@@ -35,7 +35,7 @@ export type VolumeLoad = {
   readonly signal: AbortSignal;
 };
 
-/** Overwrites the first `sizeBytes` of the export. */
+/** Runs every workload and returns its request rate. Overwrites the first `sizeBytes` of the NBD export. */
 export async function measureRates(load: VolumeLoad): Promise<VolumeRates> {
   using client = await NbdClient.connect(load.uri);
   if (client.sizeBytes < load.sizeBytes)

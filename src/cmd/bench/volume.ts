@@ -152,7 +152,7 @@ function medians<T extends Readonly<Record<string, number>>>(rounds: readonly T[
   ) as T;
 }
 
-/** A round whose mirrors differ afterwards reports no figures. */
+/** Runs one round on a fresh cluster. Throws DIFFERENCES if the volume's mirrors differ afterwards. */
 async function runRound(load: Omit<VolumeLoad, "uri">): Promise<VolumeRates & FaultFigures> {
   await using closers = new AsyncDisposableStack();
   const { nodes } = closers.use(await BenchCluster.start("--volume", `${NAME}=${load.sizeBytes}`));

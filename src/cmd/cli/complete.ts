@@ -15,7 +15,7 @@ import {
 export type ShellCandidate = { readonly value: string; readonly description: string };
 export type Completion = {
   readonly candidates: readonly ShellCandidate[];
-  /** File names are also valid. */
+  /** Whether the shell should also offer file names. */
   readonly files: boolean;
   /** Set if the word is a free-form value, for which the command table has no candidates. */
   readonly slot?: CompletionSlot;
@@ -58,7 +58,7 @@ const matching = (found: Completion, current: string): Completion => ({
   candidates: found.candidates.filter(({ value }) => value.startsWith(current)),
 });
 
-/** Like `completeCommandLine`, but also offers the values that `suggest` returns for a free-form argument. */
+/** Completes a command line from the command table or, for a free-form argument, with the values of `suggest`. */
 async function completeValues(
   words: readonly string[],
   specs: readonly CommandSpec[],
@@ -101,7 +101,7 @@ const optionAwaitingValue = (
     ({ name, short, type }) => type !== "flag" && (word === `--${name}` || word === `-${short}`),
   );
 
-/** bash makes three words of `--wait=se`: option, `=`, value. */
+/** Splits off the word being completed. Drops the `=` that bash passes as a word of its own in `--wait=se`. */
 function splitAtCursor(words: readonly string[]): { before: readonly string[]; current: string } {
   const before = words.slice(0, -1);
   const current = words.at(-1) ?? "";
@@ -165,7 +165,7 @@ function valuesOf(
   return { candidates: type.map((word) => ({ value: prefix + word, description })), files: false };
 }
 
-/** The words that continue a command's name, each once, with the summary where the name ends there. */
+/** The distinct words that can follow `before` in a command's name. A name's last word comes with its summary. */
 function nextWords(before: readonly string[], shown: readonly CommandSpec[]): ShellCandidate[] {
   const found = new Map<string, string>();
   for (const { name, summary } of shown) {

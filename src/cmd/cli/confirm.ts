@@ -6,10 +6,7 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { escapeText } from "../../engine/base/text.ts";
 
-/**
- * Returns an exit status: 0 to continue, 1 for no, and 130 for Ctrl-C, which the prompt receives as
- * a key.
- */
+/** Prints the plan and asks to continue. Returns an exit status: 0 for yes, 1 for no, and 130 for Ctrl-C. */
 export async function confirmPlan(plan: string, yes: boolean): Promise<number> {
   if (plan !== "") process.stderr.write(`${escapeText(plan)}\n`);
   if (yes) return 0;
@@ -19,7 +16,7 @@ export async function confirmPlan(plan: string, yes: boolean): Promise<number> {
       "cannot prompt: stdin or stderr is not a terminal; review the plan above, then pass --yes",
     );
   const { confirm, isCancel } = await import("@clack/prompts");
-  // The library wraps its text at this width, which is 0 on a terminal that does not know it.
+  // The prompt library wraps text at `columns`, which is 0 if the terminal does not report its width.
   process.stderr.columns ||= 80;
   const answer = await confirm({
     message: "Continue?",

@@ -63,7 +63,7 @@ export const EXIT_STATUS = [
   ["130, 143", "ended by SIGINT, SIGTERM"],
 ] as const;
 
-/** `topic` is empty, a group, a command, or one of the two general topics. */
+/** Renders the help for `topic`: a group, a command, `options`, `exit-status`, or "" for the whole program. */
 export function helpText(topic: string, specs: readonly CommandSpec[]): string {
   const shown = specs.filter((spec) => spec.hidden !== true);
   if (topic === "") return programHelp(shown);
@@ -82,7 +82,7 @@ export function helpText(topic: string, specs: readonly CommandSpec[]): string {
   throw unknownCommand(words, shown);
 }
 
-/** One line for each group, so that the list fits on a screen. */
+/** The top-level help. It has one line for each group of commands, so that it fits on a screen. */
 function programHelp(specs: readonly CommandSpec[]): string {
   const groups = Map.groupBy(specs, ({ name }) => name.replace(/ .*/, ""));
   const placed = Object.values(SECTIONS).flatMap((section) => Object.keys(section));
@@ -106,7 +106,7 @@ function programHelp(specs: readonly CommandSpec[]): string {
   ].join("\n");
 }
 
-/** Appends as many of the group's verbs as fit. */
+/** Appends as many of the group's subcommands to its help line as fit. */
 function groupLine(start: string, members: readonly CommandSpec[]): string {
   const verbs = members.flatMap(({ name }) => name.split(" ").slice(1, 2));
   const unique = [...new Set(verbs)];

@@ -78,7 +78,7 @@ export class LiveBlock {
 }
 
 export type PollResult = {
-  /** What a terminal shows. */
+  /** The lines to draw in place if stdout is a terminal. */
   readonly lines: readonly string[];
   /** Without a terminal, this row is printed as a separate result whenever `state` changes. */
   readonly row: object;

@@ -84,7 +84,7 @@ const escaped = (text: string): string =>
 const unicodeEscape = (char: string): string =>
   `\\[u${(char.codePointAt(0) ?? 0).toString(16).toUpperCase().padStart(4, "0")}]`;
 
-/** The registry is passed in, because this command is part of it. */
+/** Builds `cairn man`. The list of commands is passed as a function, because it includes this command. */
 export const manCommand = (specs: () => readonly CommandSpec[]): CommandSpec =>
   command({
     name: "man",

@@ -7,7 +7,7 @@ import type { CommandSpec } from "./spec.ts";
 
 const GUESSES_MAX = 3;
 
-/** Maps the verbs of other tools to the verbs of Cairn that the user may have meant. */
+/** Maps the command words of other tools to the Cairn commands that the user may have meant. */
 const SYNONYMS: ReadonlyMap<string, readonly string[]> = new Map(
   Object.entries({
     add: ["create"],
@@ -45,7 +45,7 @@ const DEBUG = /^((paxos|sync|store|sim|bench) |(volume (diff|txns)|capture)$)/;
 export const withListedName = (spec: CommandSpec): CommandSpec =>
   DEBUG.test(spec.name) ? underDebug(spec) : spec;
 
-/** Lists a command under `cairn debug`. That word may be left out. */
+/** Moves a command under `cairn debug`. Its name without `debug` remains as an alias. */
 const underDebug = (spec: CommandSpec): CommandSpec => ({
   ...spec,
   name: `debug ${spec.name}`,
@@ -114,7 +114,7 @@ export function unknownCommand(
   return new EngineError("USAGE", `unknown command ${JSON.stringify(wanted)}${advice}`);
 }
 
-/** Suggests commands: first a synonym in the same group, then the same verb in another, then a typo's correction. */
+/** Suggests commands: a synonym in the same group, else the same word in another group, else a typo's correction. */
 function guessesFor(
   group: readonly string[],
   [word = "", next = ""]: readonly string[],

@@ -41,7 +41,7 @@ export function openOutput(stream: NodeJS.WriteStream): OutputStream {
   const isTerminal = stream.isTTY === true;
   // A terminal that has hung up answers EIO.
   const quietCodes = isTerminal ? [...QUIET_CODES, "EIO"] : QUIET_CODES;
-  // stderr is for people, even when it gets to them through a pager or a journal.
+  // stderr is always escaped: people read it, even if through a pager or a journal.
   const safe = isTerminal || stream === process.stderr ? escaper() : null;
   return {
     isTerminal,

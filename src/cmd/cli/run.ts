@@ -16,7 +16,7 @@ import { versionLine } from "./version.ts";
 /** How long the final output waits for a stalled reader before the process exits anyway. */
 const FINAL_OUTPUT_MS = 5_000;
 
-/** `beforeRun` is called before the command has read or written anything, or watches signals. */
+/** Parses and runs a command line. `beforeRun` is called before the command does any I/O or handles signals. */
 export async function runCommandLine(
   words: readonly string[],
   specs: readonly CommandSpec[],

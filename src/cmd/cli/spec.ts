@@ -26,9 +26,9 @@ export type OptionSpec = {
   readonly hasVariable?: true;
   /** The option may be given several times. */
   readonly many?: true;
-  /** A duration that is not a timeout, for which 0 makes sense. */
+  /** Allows 0 for this duration option. A timeout of 0 is otherwise rejected. */
   readonly mayBeZero?: true;
-  /** A duration that sets no timer, and so has no maximum. */
+  /** Lifts the maximum for this duration option, which is an age and sets no timer. */
   readonly isAge?: true;
   readonly description: string;
 };
@@ -66,7 +66,7 @@ type ArgValue<A extends ArgSpec> = A extends { many: true }
 export type Context<O extends readonly OptionSpec[] = [], A extends readonly ArgSpec[] = []> = {
   readonly options: { readonly [Each in O[number] as Each["name"]]: OptionValue<Each> };
   readonly args: { readonly [Each in A[number] as Each["name"]]: ArgValue<Each> };
-  /** The common options. `cluster` falls back to CAIRN_CLUSTER. */
+  /** Whether --json was given. */
   readonly json: boolean;
   readonly cluster: string | undefined;
   readonly timeoutMs: number;
@@ -90,7 +90,7 @@ export type Context<O extends readonly OptionSpec[] = [], A extends readonly Arg
    * cannot prompt. Returns false, and sets the exit status, if the user declines.
    */
   confirm(plan: string): Promise<boolean>;
-  /** Sets the exit status of a command that ends normally but has more to report than 0. */
+  /** Sets the exit status of a command that ends without throwing. */
   exitWith(status: number): void;
 };
 
@@ -116,7 +116,7 @@ type Common = {
   readonly finishesUnread?: boolean;
   /** Error codes that the command may end with, besides USAGE and FAILED. */
   readonly errors: readonly string[];
-  /** Complete command lines; the first is shown in the README. */
+  /** Complete command lines, shown in the help and the manual page. */
   readonly examples: readonly string[];
   /** Hidden from help and completion, because it is meant for programs or another has replaced it. */
   readonly hidden?: true;

@@ -34,10 +34,7 @@ export async function raceAbort<T>(work: Promise<T>, signal: AbortSignal): Promi
   }
 }
 
-/**
- * For work without side effects: a failure after an abort is not an error, and the signal sets the
- * exit status. Returns null in that case.
- */
+/** Awaits work that has no side effects. Returns null instead of throwing if it fails after `signal` has aborted. */
 export async function nullIfAborted<T>(work: Promise<T>, signal: AbortSignal): Promise<T | null> {
   try {
     return await work;

@@ -43,7 +43,7 @@ export type CommandOptions = {
   readonly signal: AbortSignal;
   /** The command gets no input, and its output goes to `child.stdout`. */
   readonly isCaptured?: boolean;
-  /** The children that this process starts for itself while the command runs. */
+  /** Lists this process's other children, which are not the command's and must not be killed with it. */
   readonly ownPids?: () => readonly number[];
 };
 
@@ -75,7 +75,7 @@ export class UserCommand {
     if (options.signal.aborted) this.stop();
   }
 
-  /** Sends SIGTERM to the command's processes, and SIGKILL after `withinMs`. A later call can only hasten that. */
+  /** Sends SIGTERM to the command's processes, and SIGKILL after `withinMs`. Later calls only shorten the wait. */
   stop(withinMs = STOP_MS): void {
     if (this.killAtMs === null) this.send("SIGTERM", "SIGCONT");
     this.killAtMs = Math.min(this.killAtMs ?? Infinity, performance.now() + withinMs);
@@ -133,8 +133,9 @@ export class UserCommand {
   }
 
   /**
-   * The command and the adopted orphans, from which all its processes descend. An orphan that has
-   * exited is reaped, and listed this once more, since its children may have come to us only now.
+   * The PIDs of the command and of its adopted orphans, from which all its processes descend. An exited
+   * orphan is reaped but listed one last time, so that the caller polls again and finds its reparented
+   * children.
    */
   private roots(): number[] {
     const { pid, exitCode, signalCode } = this.child;

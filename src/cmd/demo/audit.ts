@@ -23,7 +23,7 @@ import type { DemoStage } from "./s3.ts";
 const WAIT_MS = 30_000;
 const AGAIN_MS = 50;
 const [BUCKET, KEY] = ["books", "ledger.csv"];
-/** The object fits in one block, but is large enough to be stored as a chunk file. */
+/** The audited object's content. It fits in one block, but is large enough to be stored as a chunk file. */
 const ledgerOf = (amount: number): Uint8Array => utf8(`rent,${amount}\n`.repeat(10_000));
 
 export type AuditDemoReport = { readonly logIndex: number; readonly finding: string };

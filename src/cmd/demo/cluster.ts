@@ -16,7 +16,7 @@ import type { ReadyLine } from "../../engine/node/daemon/start.ts";
 import { whenAborted } from "../cli/until-aborted.ts";
 
 const NODES = 3;
-/** A start takes about a second. This allows for heavily overloaded machines. */
+/** How long the cluster's start is retried. It takes about a second, unless the machine is overloaded. */
 const START_MS = 60_000;
 
 type Child = Bun.Subprocess<"pipe", "ignore", "inherit" | "ignore">;

@@ -34,7 +34,7 @@ import { type SyncReport, showSync } from "./sync.ts";
 import { cosignersOf, keepCheckpoint, proveEntries, verifyFrontends } from "./verify.ts";
 import { showVolume, type VolumeReport } from "./volume.ts";
 
-/** Nothing here takes a second on a quiet machine; on a busy one it may take many. */
+/** The timeout of each wait in the demo. Under a second is usual, but a busy machine may take many. */
 const WAIT_MS = 30_000;
 /** A node that takes longer to report its status counts as silent. */
 const STATUS_MS = 5_000;
@@ -43,10 +43,7 @@ const DRAW_EVERY_MS = 100;
 const RETRY_MS = 100;
 /** On a terminal, entries are paced so that there is something to watch. */
 const PACE_MS = 40;
-/**
- * A node whose peer just died answers an add only after switching to another peer. Later entries do
- * not wait for that.
- */
+/** Entries are added concurrently, so that they do not queue behind a node that is failing over to another peer. */
 const ADDS_IN_FLIGHT = 48;
 /** Every nth entry also goes to a second storage node. The merge must include it only once. */
 const REPEAT_EVERY = 4;
@@ -110,9 +107,7 @@ type Report = {
   readonly event: "demo";
   readonly source: string;
   readonly entries: number;
-  /**
-   * Receipts checked. Those beyond one per entry are for repeats, which the merge included once.
-   */
+  /** The number of receipts checked. It exceeds `entries`, because some entries are submitted twice. */
   readonly receipts: number;
   readonly steps: StepsReport;
   readonly killed: {
@@ -286,9 +281,7 @@ async function perform(
 const serves = ({ nodes }: MergeView, size: number, dead?: string): boolean =>
   nodes.every(({ id, publishedSize }) => id === dead || publishedSize === size);
 
-/**
- * Checks, with the quorum formula, that the head was signed on the other secondaries' verification.
- */
+/** Finds the secondaries whose verification let the head be signed while `victim` was down. Throws if none did. */
 function heldBy({ merge }: MergeView, victim: NodeId, signedWithout: number): Report["killed"] {
   const position = merge?.standings.find(({ secondary }) => secondary === victim)?.size ?? 0;
   const counted =
@@ -412,7 +405,7 @@ class Show {
   private async draw(signal: AbortSignal): Promise<void> {
     const paint = process.env["NO_COLOR"] ? paintPlain : paintColours;
     while (!signal.aborted) {
-      // Skip this frame; whoever is waiting reports the error.
+      // On an error, skip this frame. The demo's own polling in `until` reports errors.
       const view = await toPromise(
         fetchMergeView({ ...REAL_ADMIN_DEPS, cluster: this.cluster.client, timeoutMs: STATUS_MS }),
       ).catch(() => null);

@@ -24,14 +24,14 @@ const BUNDLES = [
   "/usr/local/etc/openssl/cert.pem",
   "/usr/local/share/certs/ca-root-nss.crt",
 ];
-/** A machine trusts some 150; a bundle of thousands would make the demo long, not better. */
+/** The most certificates to log. A machine trusts about 150, and thousands would only prolong the demo. */
 const COUNT_MAX = 400;
 /** With fewer certificates, none would be left to add while a node is down. */
 const COUNT_MIN = 4;
 
 export type DemoEntries = { readonly source: string; readonly entries: readonly Uint8Array[] };
 
-/** If `file` is given, it replaces the system bundles and must be readable. */
+/** Reads the certificates to log: from `file` if given, else from the system's CA bundle, else from the fixture. */
 export async function demoEntries(file: string | undefined): Promise<DemoEntries> {
   if (file !== undefined) {
     const text = await readText(file, PEM_LIMIT).catch((cause) => {

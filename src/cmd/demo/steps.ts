@@ -13,7 +13,7 @@ export type StepsReport = {
   readonly killed: string;
 };
 
-/** A step's lock file is empty for a moment whenever the step takes it. */
+/** How often to read a step's lock file, which is empty for a moment whenever the step takes the lock. */
 const READS_MAX = 200;
 const READ_AGAIN_MS = 25;
 

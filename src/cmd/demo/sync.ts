@@ -18,11 +18,9 @@ import type { DemoStage } from "./s3.ts";
 
 /** Values are large enough for the store sync to take a visible moment. */
 const VALUE_BYTES = 16 * 1_024;
-/**
- * Fewer concurrent writes than fit in one proposal, since the number of versions is what matters.
- */
+/** Concurrent writers. They are few, because writes that share a Paxos proposal produce only one version. */
 const LANES = 4;
-/** After a leader change, nothing is trimmed for a minute. */
+/** How long to wait for the Paxos log to be trimmed. A new leader trims nothing for a minute. */
 const TRIM_MS = 120_000;
 const BACK_MS = 60_000;
 const ASK_MS = 5_000;
@@ -31,7 +29,7 @@ const PAGE_COUNT = 128;
 
 export type SyncReport = {
   readonly node: string;
-  /** Versions that were trimmed while it was down. `bytes` were copied instead. */
+  /** The number of Paxos versions that the node lacked and that its peers had trimmed. */
   readonly missed: number;
   readonly from: string;
   readonly bytes: number;
@@ -114,7 +112,7 @@ async function writePast(stage: DemoStage, others: ClientCluster, last: number):
   }
 }
 
-/** Waits until the node is ready and has caught up. Returns what was observed of its copy. */
+/** Waits until the node is ready and has caught up. Returns the provider, size and duration of its store sync. */
 async function awaitSync(
   stage: DemoStage,
   node: ClientNode,

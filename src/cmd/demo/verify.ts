@@ -24,7 +24,7 @@ type Keys = {
   readonly backupquorum: number;
 };
 
-/** The signed checkpoint that a frontend serves now, and its bytes to keep. */
+/** Fetches and verifies a frontend's current checkpoint. `note` has its bytes, for later consistency checks. */
 export async function keepCheckpoint(
   { log }: Frontend,
   vkey: Vkey,

@@ -28,7 +28,7 @@ export type VolumeReport = {
 
 type Stage = { readonly cluster: DemoCluster; act(title: string): void; say(text: string): void };
 
-/** `number` is the act's place in the demo. */
+/** Runs the demo's volume section, under the heading number `number`. */
 export async function showVolume(
   stage: Stage,
   victim: NodeId,

@@ -30,7 +30,7 @@ type Report = {
   readonly nodes: readonly string[];
   readonly checks: readonly string[];
   readonly quorums: readonly { readonly name: string; readonly margin: number }[];
-  /** These secondaries would take over the log by themselves. */
+  /** The secondaries that would take over the log automatically if its primary failed. */
   readonly successors: readonly string[];
   readonly findings: readonly DoctorFinding[];
   /** An upgrade is not finalized yet. That is not a finding, because an operator may wait on purpose. */
@@ -55,7 +55,7 @@ export const doctor = command({
   },
 });
 
-/** `unsure` names the checks and quorums that lack a report. */
+/** Runs all checks. `unsure` names the checks and quorums that cannot be judged, as a node's report is missing. */
 async function examine(
   given: string | undefined,
   timeoutMs: number,

@@ -11,7 +11,7 @@ import type { Context } from "../cli/spec.ts";
 
 type Paths = Readonly<Record<"ca" | "cert" | "key", string | undefined>>;
 
-/** Without a scheme, a certificate option means HTTPS, as it does for etcdctl. */
+/** Parses etcd's URL. Without a scheme, a certificate option implies HTTPS, as it does for etcdctl. */
 function urlOf(text: string, hasTls: boolean): URL {
   const url = URL.parse(text.includes("://") ? text : `${hasTls ? "https" : "http"}://${text}`);
   const schemes = hasTls ? ["https:"] : ["http:", "https:"];

@@ -46,7 +46,7 @@ const ifVersionOption = {
 type KvContext = Pick<Context, "cluster" | "timeoutMs">;
 type Ask = Parameters<typeof requestKv>[1];
 
-/** Builds the query for a TTL, which a node of 0.1.0 would ignore. No such node is left once revisions exist. */
+/** Builds the `?ttl=` query. Nodes of 0.1.0 would ignore it, so an etcd API call first proves that none is left. */
 async function checkedTtlQuery(
   { cluster, timeoutMs }: KvContext,
   seconds: number,
@@ -62,10 +62,7 @@ async function request({ cluster, timeoutMs }: KvContext, what: Ask): Promise<Kv
   return requestKv(await resolveCluster(cluster), what, timeoutMs);
 }
 
-/**
- * Three keys have no URL: the empty key addresses all keys, and URLs drop `.` and `..` even when
- * escaped.
- */
+/** Encodes a key as a URL path. Rejects "", which addresses all keys, and `.` and `..`, which URLs drop. */
 function pathOf(key: string): string {
   if (key === "") throw new EngineError("USAGE", "the key is empty");
   if (key === "." || key === "..")
@@ -221,8 +218,8 @@ type Swap = {
 };
 
 /**
- * Compares the value here and its version at the leader. Retries on a conflict, since the other
- * writer may have written the same value.
+ * Compare-and-swap: reads the key, compares its value, and writes if its version is unchanged. Retries
+ * on a conflict, since the other writer may have written the same value.
  */
 async function swap(
   { cluster, timeoutMs }: KvContext,
@@ -271,7 +268,7 @@ async function inputOf(
       );
     parts.push(part);
   }
-  // Otherwise a script that lost its input would empty the key.
+  // Empty stdin is rejected, or a script that lost its input would erase the key's value.
   if (bytes === 0)
     throw new EngineError("USAGE", "stdin is closed or empty; to write an empty value, pass ''");
   return new Uint8Array(concatBytes(...parts));

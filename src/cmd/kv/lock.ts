@@ -25,13 +25,13 @@ import { prefixBounds } from "./many.ts";
 const TTL_MS_MIN = 2_000;
 const TTL_MS_MAX = 86_400_000;
 const POLL_MS = 100;
-/** Points in time as fractions of the lease's TTL, counted from when its last renewal was sent. */
+/** When to renew the lease, send SIGTERM and send SIGKILL, as fractions of the TTL since the last renewal was sent. */
 const RENEW_SHARE = 0.05;
 const TERM_SHARE = 0.7;
 const KILL_SHARE = 0.9;
 /** The initial timeout for each node, as a fraction of the TTL. */
 const ANSWER_SHARE = 0.15;
-/** A suspended holder would renew nothing, and its command would later go on without the lock. */
+/** These signals are caught: while suspended, this process could not renew its lease, and would lose the lock. */
 const SUSPENDING = ["SIGTSTP", "SIGTTIN", "SIGTTOU"] as const;
 
 const pause = (ms: number, signal: AbortSignal): Promise<void> =>
@@ -71,7 +71,7 @@ class Contender {
     const lease = String(granted["ID"]);
     const key = concatBytes(this.prefix, utf8(BigInt(lease).toString(16))).toBase64();
     [this.lease, this.key] = [lease, key];
-    // Renew at once, so that the TTL is counted from a request whose earliest send time is known.
+    // Renew at once, to record a send time from which the TTL can safely be counted.
     await this.renew(performance.now() + options.timeoutMs, false);
     const success = [{ request_put: { key, lease } }, { request_range: { key } }];
     const answer = await requestEtcd(cluster, "kv/txn", { success }, options);
@@ -161,7 +161,7 @@ function start(words: readonly string[], fence: number, signal: AbortSignal): Us
   }
 }
 
-/** Resolves to the command's exit status, once all that it started has ended. */
+/** Runs the command under the lock. Resolves to its exit status once all its processes have exited. */
 async function runHolding(
   words: readonly string[],
   contender: Contender,

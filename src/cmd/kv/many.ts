@@ -47,7 +47,7 @@ const bytesIn = (field: unknown): Uint8Array => Uint8Array.fromBase64(String(fie
 const behind = (row: JsonFields | undefined): string =>
   concatBytes(bytesIn(row?.["key"]), ZERO).toBase64();
 
-/** The keys of a range as they were when the first page was read. */
+/** Yields a key range in pages, all read at the revision of the first page. */
 async function* pagesOf(
   cluster: ClientCluster,
   range: Bounds & { readonly keys_only?: boolean },
@@ -253,7 +253,7 @@ function* batchesOf(rows: ReadonlyMap<string, string>): Generator<object[]> {
   if (batch.length > 0) yield batch;
 }
 
-/** An import of several transactions is marked as unfinished while only some of them may be written. */
+/** Writes the imported rows. If that takes several transactions, the store marks the import unfinished meanwhile. */
 async function writeRows(
   cluster: ClientCluster,
   rows: ReadonlyMap<string, string>,

@@ -127,8 +127,8 @@ export async function* streamKvChanges(
 }
 
 /**
- * The watch's position. It has delivered everything up to one version, plus `count` changes of a later
- * one. All nodes send changes in the same order.
+ * The watch's position: it has delivered all changes through version `upTo`, and the first `count`
+ * changes of `version`. All nodes send changes in the same order.
  */
 class DeliveredChanges {
   upTo: number;

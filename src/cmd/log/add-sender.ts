@@ -21,16 +21,16 @@ import type { ReceiptSubject } from "../../engine/log/merge/storage/check-receip
 import { countedEntries } from "./entries.ts";
 import type { ReceiptCheck } from "./receipts.ts";
 
-/** A receipt is about a kilobyte, its proof two or three. */
+/** The size limit of a batch's response. Each receipt takes about 1 KB, and each proof 2 or 3. */
 const ANSWER_BYTES_MAX = 64 * 1_024 * 1_024;
 const RETRY_MS = 100;
-/** The fraction of a node's timeout that it may spend waiting before it returns 202. */
+/** The fraction of a request's timeout for which the node may wait for the merge before it answers 202. */
 const WAIT_SHARE = 0.8;
 const WAIT_MS_MAX = 30_000;
 const ATTEMPT_MS_MIN = 250;
 
 export type AddWaitLevel = "kept" | "sequenced" | "signed";
-/** `offsets` holds the start of each record, then the end of the bundle. */
+/** The entries of one request. `offsets` has the start of each entry's record in `bundle`, then the bundle's end. */
 export type EntryBatch = {
   readonly bundle: Uint8Array;
   readonly offsets: Uint32Array;

@@ -35,7 +35,7 @@ const BATCH_BYTES_MAX = 1_024 * 1_024;
 const LANES = 4;
 const PROGRESS_MS = 2_000;
 const RECEIPT_MS = 10_000;
-/** By default, a receipt promises a signature within this time. */
+/** The default timeout of `--wait`: the delay within which a receipt promises, by default, a signed head. */
 const MERGE_MS = 60_000;
 
 export const logAdd = command({
@@ -201,7 +201,7 @@ function batchOf(entries: readonly Uint8Array[]): EntryBatch {
   return { bundle, offsets, count: entries.length, hashes: leafHashesAt(bundle, offsets) };
 }
 
-/** Shows stored entries in order, even after a failure. Returns the first failure. */
+/** Sends all batches and shows their receipts in input order, even after a failure. Returns the first failure. */
 async function sendAll(
   all: AsyncIterable<EntryBatch | null>,
   sender: BatchSender,

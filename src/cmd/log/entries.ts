@@ -21,10 +21,7 @@ import {
 
 export type EntryForm = "whole" | "lines" | "pem" | "bundle";
 
-/**
- * A CA bundle is a few hundred kilobytes. It is read whole, so that nothing is added from a damaged
- * one.
- */
+/** The size limit of a PEM file. It is read whole, so that no certificate is added from a damaged file. */
 export const PEM_LIMIT: SizeLimit = {
   of: "a PEM file",
   bytesMax: 64 * 1_024 * 1_024,
@@ -44,12 +41,12 @@ const LF = 0x0a;
 const CR = 0x0d;
 /** A pipe that yields nothing for this long counts as idle. */
 const QUIET_MS = 100;
-/** A busy pipe is never idle, so input waits at most this long for more. */
+/** Lines from a pipe that never goes idle are collected for at most this long before they are sent. */
 const COLLECT_MS = 1_000;
 
 /**
- * Yields null when lines arrive slowly, so that the caller sends what it has. `logLine` is called for
- * anything that is skipped, converted, empty or odd.
+ * Yields the entries of the files, and null whenever input is slow, so that the caller sends what it
+ * has. `logLine` reports input that is skipped, converted, empty or odd.
  */
 export async function* readEntries(
   files: readonly string[],
@@ -76,7 +73,7 @@ class Remarks {
     this.input = input;
   }
 
-  /** `kind` is a plural: "empty lines". */
+  /** Records a warning. `kind` names its category in the plural, such as "empty lines". */
   add(kind: string, place: string, text: string): void {
     const count = (this.counts.get(kind) ?? 0) + 1;
     this.counts.set(kind, count);
@@ -229,10 +226,7 @@ const tooLarge = (where: string, size: string): EngineError =>
 
 // ------------------------------------------------------------------ bytes
 
-/**
- * Reads a file of one of the log's formats, or stdin for `-`. Above the limit it cannot be valid,
- * so the error is LOG_ENCODING.
- */
+/** Reads a proof, checkpoint or policy file, or stdin for `-`. Throws LOG_ENCODING if it exceeds `limit`. */
 export const readLogFile = (file: string, limit: SizeLimit): Promise<Uint8Array> =>
   readStream(bytesOf(file), file, { ...limit, code: "LOG_ENCODING" });
 
@@ -242,10 +236,7 @@ export const readEntryFile = (file: string): Promise<Uint8Array> => wholeEntry(f
 const wholeEntry = (name: string, bytes: Bytes): Promise<Uint8Array> =>
   readStream(bytes, name, ENTRY_LIMIT);
 
-/**
- * Yields the parts, plus null repeatedly while none arrives and periodically while they keep
- * coming.
- */
+/** Yields the input's chunks, with a null after each `QUIET_MS` of silence and at least every `COLLECT_MS`. */
 async function* orQuiet(bytes: Bytes): AsyncGenerator<Uint8Array | null> {
   const parts = bytes[Symbol.asyncIterator]();
   let nullMs = performance.now();

@@ -1,6 +1,6 @@
 /**
- * `cairn log …`: the log's user commands (docs/log.md). This file has `log init`, which signs the
- * first head. Adding is in add.ts, reading in proof.ts, tail.ts and head.ts, and verification in
+ * `cairn log …`: the log's user commands (docs/log.md). This file has `log init`, which signs the first
+ * head. Adding is in add.ts, reading in proof.ts, tail.ts and checkpoint.ts, and verification in
  * verify.ts.
  */
 

@@ -96,7 +96,7 @@ export const logProof = command({
   },
 });
 
-/** Digits are an index, and 64 hex digits a hash. Write a file with such a name as ./NAME. */
+/** Parses the entry argument: an index, a leaf hash of 64 hex digits, or else the name of a file to hash. */
 async function wantedOf(text: string): Promise<Wanted> {
   const index = parseCount(text);
   if (index !== null) return { index };

@@ -16,7 +16,7 @@ import {
   receiptVkey,
 } from "../../engine/log/merge/storage/check-receipt.ts";
 
-/** Throws LOG_ENCODING, LOG_SIGNATURE or LOG_PROOF. */
+/** Verifies a storage node's receipt for an entry. Throws LOG_ENCODING, LOG_SIGNATURE or LOG_PROOF. */
 export type ReceiptCheck = (
   receipt: Readonly<Record<string, unknown>>,
   entry: ReceiptSubject,

@@ -67,10 +67,7 @@ type TailContext = Pick<Context, "cluster" | "timeoutMs" | "answer"> & {
   };
 };
 
-/**
- * Without a signal, prints only what is signed now. The signal also aborts reads, so a hung node
- * cannot block the exit.
- */
+/** Prints the signed entries and, given a `signal`, follows the log until it aborts. That also aborts hung reads. */
 async function tail(ctx: TailContext, signal?: AbortSignal): Promise<void> {
   const { from, text } = ctx.options;
   const isOver = (): boolean => signal?.aborted === true;
@@ -124,7 +121,7 @@ async function nullIfUnavailable<T>(work: Promise<T>): Promise<T | null> {
   }
 }
 
-/** A frontend that lags behind the previous one is not a rollback. */
+/** Reads the served head, and returns the larger of it and `head`. A lagging frontend is not a rollback. */
 async function newerHead(head: Checkpoint, source: LogSource, vkey: Vkey): Promise<Checkpoint> {
   const { checkpoint: found } = await readHead(source, vkey);
   if (found.size === head.size && !equalBytes(found.root, head.root))
@@ -211,7 +208,7 @@ function certificateOf(entry: Uint8Array): Readable | null {
   }
 }
 
-/** Names are untrusted, so they must not be able to fake a line of output. */
+/** Puts a certificate's subject or issuer on one line. It is untrusted, and must not fake a line of output. */
 const oneLine = (name: string | undefined): string =>
   (name ?? "")
     .split("\n")
@@ -220,7 +217,7 @@ const oneLine = (name: string | undefined): string =>
 
 const CONTROL = /[\p{Cc}\p{Cf}\u2028\u2029]/gu;
 
-/** Text without control characters other than tab and line ends, or null. */
+/** The entry as text, or null if it is not UTF-8 or has control characters other than tabs and line ends. */
 function printable(entry: Uint8Array): string | null {
   const text = utf8TextOf(entry);
   if (text === null) return null;

@@ -38,7 +38,7 @@ export async function* stripByteOrderMark(input: TextInput): AsyncGenerator<Uint
   if (convert !== undefined) yield convert();
 }
 
-/** Joins the first parts until they show the encoding. A short first line does not wait for more. */
+/** Joins the input's first chunks until they suffice to detect its encoding, or hold a whole line. */
 async function* withWholeStart(parts: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   let start: Uint8Array | null = new Uint8Array(0);
   for await (const part of parts) {
@@ -80,7 +80,7 @@ function converter(name: string, encoding: string): Convert {
   };
 }
 
-/** In UTF-16 and UTF-32, Latin text has a zero in every second byte, and so has every line feed. */
+/** Throws if the text looks like UTF-16 or UTF-32, where Latin text has a zero in every second byte. */
 function mustNotBeWide(name: string, start: Uint8Array): void {
   const sample = start.subarray(0, SAMPLE_BYTES);
   if (sample.length < START_BYTES || sample.every((byte) => byte === 0)) return;
@@ -94,7 +94,7 @@ function mustNotBeWide(name: string, start: Uint8Array): void {
 const unreadable = (name: string, what: string): EngineError =>
   new EngineError("LOG_ENCODING", `${name} ${what}; convert it to UTF-8, for example with iconv`);
 
-/** False only if `lineWarningOf` would find nothing in any non-empty line of this text. */
+/** A fast pre-check of many lines. If it is false, none of them needs a warning from `lineWarningOf`. */
 export function mayHaveOddLines(lines: Uint8Array): boolean {
   return !isUtf8(lines) || [0, CR, MARK_START].some((byte) => lines.includes(byte));
 }

@@ -43,7 +43,8 @@ export async function readSignedText(file: string, limit: SizeLimit): Promise<st
   if (!isUtf8(bytes)) throw new EngineError("LOG_ENCODING", `${file}: not valid UTF-8`);
   const text = fromUtf8(bytes);
   const lines = normalizeNewlines(text).replace(/^\n+/, "").split("\n");
-  // An origin may end in a space, but a signature never does: then something padded every line.
+  // Trim line ends only if a signature line was padded with spaces, since a log's origin may validly
+  // end in one.
   const isPadded = /^\u2014 \S+ \S+[ \t]/m.test(text);
   return (isPadded ? lines.map((line) => line.trimEnd()) : lines).join("\n");
 }

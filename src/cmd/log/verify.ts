@@ -184,10 +184,7 @@ async function leafOf({ entry, hash }: VerifyContext["options"]): Promise<Hash> 
   return bytes;
 }
 
-/**
- * The key is --vkey; or else the policy's log with that origin (of several, the one that signed);
- * or else the cluster's.
- */
+/** Picks the log key for a proof: --vkey, else the policy's key that signed the checkpoint, else the cluster's. */
 async function proofKey(
   ctx: VerifyContext,
   note: string,
@@ -269,7 +266,7 @@ async function verifyTarget(
   }
 }
 
-/** A server may lag, so it gets until the timeout to show a checkpoint as large as the older ones. */
+/** Reads the target's checkpoint. A lagging server gets until the timeout to reach the sizes given with --old. */
 async function awaitOlder(
   ctx: VerifyContext,
   target: VerifyTarget,

@@ -13,7 +13,7 @@ import { command } from "../cli/spec.ts";
 import { whenAborted } from "../cli/until-aborted.ts";
 import { parseLogKeyOption } from "./verify-input.ts";
 
-/** A name must fit both a key and a policy, in which `none` is reserved. */
+/** A witness's name must be valid in a verifier key and in a policy file, where `none` is reserved. */
 const NAME = /^(?!none$)[A-Za-z0-9][\w./:-]{0,199}$/;
 const NO_AUTHORITIES = { ca: null, clientCa: null, clientCaPorts: [], clientCertAuth: false };
 

@@ -31,9 +31,7 @@ const warmOption = {
   type: "flag",
   description: "keep running, and run the step once for each line `go` on stdin",
 } as const satisfies OptionSpec;
-/**
- * Overrides the common option, because a step may need more than ten seconds after a long pause.
- */
+/** The --timeout of a merge step. After a long pause, a step may need more than the usual ten seconds. */
 const timeoutOption = {
   name: "timeout",
   type: "duration",

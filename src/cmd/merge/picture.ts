@@ -36,8 +36,8 @@ const BAR_COLUMNS_MAX = 60;
 
 /**
  * A bar of `columns` cells for `[0, max]`, filled up to `value`. The last cell is filled only if
- * nothing is missing, so one entry short never looks complete. The mark is drawn in the cell that
- * ends at it.
+ * nothing is missing, so one entry short never looks complete. A vertical line is drawn at the value
+ * `mark`.
  */
 export function drawBar({
   value,
@@ -57,7 +57,7 @@ export function drawBar({
   return cells.join("");
 }
 
-/** Rounds down, but a non-zero value gets at least one cell. */
+/** The number of a bar's cells that `value` fills. Rounds down, but a non-zero value gets at least one. */
 function cellsOf(value: number, max: number, columns: number): number {
   if (value <= 0 || max <= 0) return 0;
   if (value >= max) return columns;

@@ -15,22 +15,16 @@ export type QuorumReading = {
   /** The signable size, `desc([currentsize, …positions])[k]`. It is null if k exceeds the number of secondaries. */
   readonly size: number | null;
   readonly formula: string;
-  /** Secondaries that verified this size. */
+  /** The secondaries that have verified at least `size` entries. */
   readonly counted: readonly string[];
-  /**
-   * `desc([…positions])[k]`: the list without the primary, which would require one more copy than
-   * configured. Displayed, never used.
-   */
+  /** The size that the formula gives without the primary, which would require one more copy. For display only. */
   readonly otherReading: number | null;
   readonly otherFormula: string;
 };
 
 export type QuorumShortfall = {
   readonly size: number;
-  /**
-   * `missingCount` of the secondaries in `behind`, listed nearest first, must verify `toGo` more
-   * entries.
-   */
+  /** How many more secondaries must verify `size` entries. `behind` lists the candidates, nearest first. */
   readonly missingCount: number;
   readonly behind: readonly { readonly secondary: string; readonly toGo: number }[];
 };
@@ -54,10 +48,7 @@ export function evaluateQuorum({ currentSize, positions }: QuorumSizes, k: numbe
   };
 }
 
-/**
- * What must happen before `wanted` entries can be signed; null if nothing is needed or it is
- * impossible.
- */
+/** Which secondaries must catch up before `wanted` entries can be signed. Null if none must, or if none could help. */
 export function quorumShortfall(
   { currentSize, positions }: QuorumSizes,
   k: number,

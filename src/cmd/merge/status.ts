@@ -34,7 +34,7 @@ import {
 } from "./quorum.ts";
 
 const WATCH_EVERY_MS = 200;
-/** A lagging position that has not moved for this long means that its secondary is slow or gone. */
+/** The age of a lagging secondary's position is shown once the position has not moved for this long. */
 const OLD_MS = 5_000;
 /** The width without a terminal, so that the output is the same everywhere. */
 const PIPE_COLUMNS = 100;
@@ -95,10 +95,7 @@ function gateText(merge: PrimaryView, view: MergeView): string {
   return gate.floor === 0 ? "gate open" : `gate open from ${gate.floor}`;
 }
 
-/**
- * After starting, a primary signs nothing until enough secondaries have shown that its directory is
- * not an old copy.
- */
+/** Explains why the primary does not sign yet: secondaries must first show that its directory is not an old copy. */
 function shutText({ standings, k }: PrimaryView, { primary, nodes }: MergeView): string {
   const own = nodes.find(({ id }) => id === primary)?.verifiedSize ?? null;
   const ahead = nodes.find(({ verifiedSize }) => own !== null && (verifiedSize ?? 0) > own);
@@ -213,12 +210,12 @@ type Explained = {
   readonly primary: string;
   readonly currentSize: number;
   readonly signedSize: number | null;
-  /** The quorum being explained, and the configured one. */
+  /** The backupquorum being explained, which --k can set to differ from the configured `backupquorum`. */
   readonly k: number;
   readonly backupquorum: number;
   readonly standings: PrimaryView["standings"];
   readonly reading: QuorumReading;
-  /** What is needed to sign the next size, and to sign everything. */
+  /** What the secondaries lack before the next size can be signed. `all` is the same for the whole log. */
   readonly next: QuorumShortfall | null;
   readonly all: QuorumShortfall | null;
   readonly each: readonly {

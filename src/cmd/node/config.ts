@@ -43,7 +43,7 @@ export const configShow = command({
   },
 });
 
-/** --cluster may name something other than a node's directory, which does not identify a node. */
+/** The node directory to read: --cluster if it names one, else the current directory. */
 async function folderOf(cluster: string | undefined): Promise<string> {
   if (cluster === undefined) return ".";
   const { hasConfig } = await import("../../engine/node/directory/replace.ts");

@@ -72,7 +72,7 @@ export const envCommand = command({
     const { node, value: status } = answers.find(isReady) ?? {};
     invariant(node !== undefined && status != null, "one of the answers is of a ready node");
     const first = await callAdminPort(node, "GET /s3/access", ctx.timeoutMs);
-    // A node with a wrong clock refuses every signature.
+    // A node with a wrong clock rejects every S3 signature, so pick another gateway.
     const other = isSkewed(first) ? await findGateway(cluster, undefined, ctx.timeoutMs) : null;
     const { accessKey, secretKey } = other ?? first;
     const usable = async (name: string, url: Text, teller = node): Promise<Text> => {
@@ -94,7 +94,7 @@ export const envCommand = command({
       { vkey: cluster.vkey ?? status.log?.vkey, accessKey, secretKey },
       [...new Set(etcd)],
     );
-    // The cluster's name leaves out a token that was given in a URL.
+    // A token that was given in a URL is not part of CAIRN_CLUSTER, so it needs its own variable.
     if (cluster.isPartial === true && node.token !== null) variables["CAIRN_TOKEN"] = node.token;
     const lines = Object.entries(variables).map(
       ([name, value]) => `export ${name}=${shellQuote(value)}`,

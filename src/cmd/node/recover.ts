@@ -54,7 +54,7 @@ export const nodeRecover = command({
     const dir = await nodeFolder(ctx.args.node, ctx.cluster);
     const node = await loadNode(dir);
     const cluster = await clusterOf(dir, ctx.cluster);
-    // A directory that the owner cannot open would look like a lost one.
+    // Check access to the other nodes' directories too: one that the owner cannot open would look lost.
     const dirs = cluster.nodes.flatMap((each) => each.dir ?? []);
     becomeOwnerOf(dir, ...dirs.filter((each) => existsSync(join(each, "store"))));
     await using recovery = await openRecovery(node, ctx.options["rewind-log"]);
@@ -107,9 +107,7 @@ async function clusterOf(dir: string, given: string | undefined): Promise<Client
   return resolveCluster(dir);
 }
 
-/**
- * Queries the other nodes, and inspects their directories. Returns those whose directory is unknown.
- */
+/** Throws if another node or its disk rules out this recovery. Returns the nodes whose directory is unknown. */
 async function inspectOthers(
   dir: string,
   cluster: ClientCluster,

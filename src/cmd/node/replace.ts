@@ -120,7 +120,8 @@ export const nodeReplace = command({
     const version = await runOperation(ctx, cluster, (deps) =>
       commitReplacement(deps, planned, disk, roles),
     );
-    // The nodes then check these keys against their stores. New addresses come only from the store.
+    // With `isDecided`, each node checks the keys against its store. New addresses come only from the
+    // store.
     const reported = { id, ...keys, isDecided: true };
     const deaf = host === undefined ? await sendMemberKeys(others, reported, ctx.timeoutMs) : [];
     await done(deaf.flatMap((each) => each.dir ?? []));
@@ -159,8 +160,8 @@ export const nodeReplace = command({
 });
 
 /**
- * A config still lists nodes that left the map when a survivor was recovered. For a node known only
- * by address, membership is unknown.
+ * Whether a configured node may still be a member. A recovery removes members but leaves them in
+ * configs. A node that is known only by address is assumed to be a member.
  */
 const mayBeMember = (id: string, members: readonly MapMember[]): boolean =>
   id.includes(":") || members.some((member) => member.id === id);

@@ -75,7 +75,7 @@ export const nodeRun = command({
   run: runNode,
 });
 
-/** Runs a node. `server` has the extra settings of `cairn server`, and `translate` reads them again. */
+/** Runs a node until it is stopped. For `cairn server`, `server` has the MinIO settings; `translate` rereads them. */
 export async function runNode(
   ctx: RunContext,
   server?: MinioTranslation,

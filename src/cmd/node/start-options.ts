@@ -91,7 +91,7 @@ export const startOptions = [
 
 type Options = Context<typeof startOptions>["options"] & { readonly hasNoConsole?: boolean };
 type TextName = Extract<(typeof startOptions)[number], { type: "string" }>["name"];
-/** The keys of one section that one option changes. An undefined value removes its key. */
+/** One option's changes to a section of config.toml. An undefined value removes its key. */
 type Change = readonly [section: string, table: TomlTable];
 
 /** An option's value: empty if the setting is to be removed, and undefined if it stays unchanged. */
@@ -142,7 +142,8 @@ function tokenChangesOf(options: Options, { verdicts, isSecretForJoining }: Judg
       "BAD_OPTION",
       "--peers needs --secret-file; `openssl rand -hex 32` makes a secret",
     );
-  // The secret becomes the admin token again, so it is no longer a join token.
+  // An empty option removes the separate admin token. The cluster secret then replaces it, and is no
+  // join token.
   const isUndone = Object.keys(admin).length > 0 && !setsAny(admin) && !keeps("secret-file");
   return [
     isUndone ? tokenValues("joinToken", "") : {},
@@ -156,7 +157,7 @@ function tokenChangesOf(options: Options, { verdicts, isSecretForJoining }: Judg
 function changesOf(typed: Options, judgement: Judgement): Change[] {
   const options = { ...typed };
   for (const { option, fate } of judgement.verdicts) if (fate !== "kept") options[option] = "";
-  /** The later `keys` depend on the first, and are removed with it. */
+  /** Maps an option to the setting `keys[0]`. An empty option removes that setting and its dependents in `keys`. */
   const value = (name: TextName, read: (text: string) => unknown, ...keys: string[]): TomlTable => {
     const given = givenIn(options, name);
     if (given === undefined) return {};
@@ -236,7 +237,7 @@ export async function startSettingsOf(options: Options): Promise<StartSettings> 
   };
 }
 
-/** A single node has a console unless its variable or the file of `--config` turns that off. */
+/** Whether to serve the console: with --console, or with --single unless CAIRN_CONSOLE or --config decides. */
 export function wantsConsole({ console, single }: Options, { values }: StartSettings): boolean {
   const isNamed = "CAIRN_CONSOLE" in process.env || "console" in (values["listen"] ?? {});
   return console || (single && !isNamed);
@@ -253,7 +254,7 @@ export async function presetsOf(options: Options): Promise<Presets | undefined> 
   try {
     const accessKey = await read(options["s3-access-key-file"], options["s3-access-key"]);
     const secretKey = await read(options["s3-secret-key-file"], process.env["CAIRN_S3_SECRET_KEY"]);
-    // The secret's variable alone requests no key, since it may be set only for `cairn s3 key create`.
+    // CAIRN_S3_SECRET_KEY alone creates no key, since it may be set only for `cairn s3 key create`.
     const isAsked = accessKey !== undefined || Boolean(options["s3-secret-key-file"]);
     const key = isAsked ? credentialsIn({ accessKey: accessKey ?? "", secretKey }) : null;
     return key === null && buckets.length === 0 ? undefined : { key, buckets };

@@ -88,7 +88,7 @@ export const unitNameOf = (dir: string): string =>
 const mountsOf = (path: string): string[] =>
   dirname(path) === path ? [] : [...mountsOf(dirname(path)), `${unitNameOf(path)}.mount`];
 
-/** The node waits for its data disks to be mounted, but also runs without one. */
+/** Renders the systemd unit. It waits for the data disks to be mounted, but starts the node even if one is missing. */
 function unitText(dir: string, user: string, disks: readonly string[], env: string | null): string {
   const words = selfCommand("node", "run", "--dir", dir);
   // `WantsMountsFor` would say the same, but only from systemd 256 on.

@@ -1,8 +1,7 @@
 /**
- * `cairn up`: runs a whole cluster of real node processes on this machine
- * (docs/getting-started.md). The data directory keeps identities, ports and data, so running `upCommand`
- * on it again resumes the cluster. With --run, it runs a command instead of waiting, and leaves
- * stdout to that command.
+ * `cairn up`: runs a whole cluster of real node processes on this machine (docs/getting-started.md).
+ * The data directory keeps identities, ports and data, so running `cairn up` on it again resumes the
+ * cluster. With --run, it runs a command instead of waiting, and leaves stdout to that command.
  */
 
 import { existsSync } from "node:fs";
@@ -25,7 +24,7 @@ import { logFormatOption, logLevelOf, logLevelOption } from "./log-options.ts";
 import { paranoidMaxOption } from "./run.ts";
 
 const NODES = 3;
-/** A timer that stays armed after all nodes have exited. Without one, the runtime busy-loops. */
+/** The interval of an idle timer. Without any timer, the runtime busy-loops once all nodes have exited. */
 const AWAKE_MS = 60_000;
 
 export const upCommand = command({
@@ -282,7 +281,7 @@ async function dataFolder({
   return dir;
 }
 
-/** A path that is one level too deep would create a second cluster inside a node of the first. */
+/** Throws if `dir` is a node's directory or directly inside one, where `up` would nest a second cluster. */
 async function mustBeNoNode(dir: string): Promise<void> {
   const { CLUSTER_FILE, readCluster } = await import(
     "../../engine/node/directory/cluster-folder.ts"
@@ -354,7 +353,7 @@ async function draftOf({
   return { nodeCount, knobs };
 }
 
-/** A lost disk is not recreated automatically. The other members must decide on its replacement. */
+/** Throws if a node's directory is lost. It is not recreated, since the members must agree on a replacement. */
 async function mustBeWhole({ nodes }: Cluster): Promise<void> {
   const { hasConfig } = await import("../../engine/node/directory/replace.ts");
   const lost = nodes.filter(({ dir }) => !hasConfig(dir));
@@ -370,10 +369,7 @@ async function mustBeWhole({ nodes }: Cluster): Promise<void> {
   );
 }
 
-/**
- * The settings of an existing log are changed in config.toml. A command line that disagrees is an
- * error.
- */
+/** Throws if an option contradicts the existing cluster's merge settings, which only config.toml can change. */
 async function checkSettings(cluster: Cluster, request: Settings): Promise<void> {
   const { loadNode } = await import("../../engine/node/config/config.ts");
   for (const { id, dir } of cluster.nodes) {

@@ -86,7 +86,7 @@ export async function copyInParts(
       .join("&"),
     ...plan.headers,
   };
-  // A copy onto itself must not undo a write that follows its last part.
+  // When an object is copied onto itself, If-Match keeps the copy from overwriting a concurrent write.
   const guard = source === path && versionId === undefined ? { "if-match": head.etag ?? "" } : {};
   const target = { ...plan, headers, conditions: { ...plan.conditions, ...guard } };
   const size = Number(head["content-length"]);
@@ -189,7 +189,8 @@ export const s3Cp = command({
     const client = await openS3Client(ctx);
     await client.headersOf({ method: "HEAD", path: to.bucket });
     await forEachName(ctx, listKeysBelow(client, from), async (name) => {
-      // The folder's own marker has no counterpart at the top of a bucket.
+      // Skip the source folder's marker object if the target is the bucket's root, where its key would
+      // be empty.
       if (to.prefix + name !== "")
         await copy(ctx, client, { source: pathBelow(from, name), path: pathBelow(to, name) });
     });

@@ -210,7 +210,7 @@ export const s3Head = command({
   },
 });
 
-/** Returns how many objects could not be deleted. */
+/** Deletes all objects below a prefix, and returns how many could not be deleted. */
 async function deleteFolder(
   ctx: Pick<Context, "answer" | "logLine">,
   client: S3Client,

@@ -147,7 +147,8 @@ export const s3Gc = command({
         ({ live, deleted }) => `${tallyText(live)} live, ${tallyText(deleted)} garbage so far`,
       ),
     );
-    // An older release reports no held chunks.
+    // `held` counts chunks that are exempt from GC after a restore. An older release does not report
+    // it.
     const isHeld = ran.some(({ result }) => "live" in result && result.held?.chunks);
     const header = ["LIVE", "PENDING", "WAITING", isDryRun ? "WOULD DELETE" : "DELETED"];
     if (isHeld)

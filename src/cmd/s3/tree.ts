@@ -49,7 +49,7 @@ export async function* listKeyPages(
   }
 }
 
-/** Yields the keys below a prefix. Throws NOT_FOUND if there are none. */
+/** Yields the keys below a prefix, relative to it. Throws NOT_FOUND if a non-empty prefix has none. */
 export async function* listKeysBelow(
   client: S3Client,
   folder: BucketPrefix,
@@ -63,7 +63,7 @@ export async function* listKeysBelow(
     throw new EngineError("NOT_FOUND", `no key begins with ${quoteIfUnsafe(pathBelow(folder))}`);
 }
 
-/** The regular files, relative to `dir`. Symbolic links are not followed. */
+/** Yields the paths of all regular files below `dir`, relative to it. Symbolic links are not followed. */
 export async function* walkLocalFiles(
   dir: string,
   logLine: Context["logLine"],
@@ -82,8 +82,8 @@ export async function* walkLocalFiles(
 }
 
 /**
- * Creates the directories of a name below `dir`, and returns its path. A name that ends in a slash
- * is a directory. Refuses a name or a symbolic link that could lead out of `dir`.
+ * Creates the parent directories for the object `name` below `dir`, and returns its local path. A name
+ * that ends in a slash is a directory. Refuses a name or a symbolic link that could lead out of `dir`.
  */
 export async function prepareLocalPath(dir: string, name: string): Promise<string> {
   const steps = name.split("/");

@@ -81,7 +81,7 @@ export const capturePart = command({
         : withDatabases(dir, wanted, (all) =>
             work(new Map(all.map((each) => [each.db, each.snapshot]))),
           );
-    // LMDB writes to its lock files, which only the store of a running node needs.
+    // Open the store through LMDB only if the node is running, since LMDB writes to its lock files.
     const isLive = await access(dir, constants.W_OK)
       .then(() => isLockedNow(join(dir, "lock.node")))
       .catch(() => false);

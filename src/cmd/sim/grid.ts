@@ -10,7 +10,7 @@ import { selfCommand, selfEnvironment } from "../../engine/node/os/self.ts";
 import type { GridCell, GridScope } from "../../engine/sim/log/grid.ts";
 import { command } from "../cli/spec.ts";
 
-/** A job has about five seconds of work, so little is lost when a grid is stopped. */
+/** Crash points per child process: about five seconds of work, so little is lost when the command is stopped. */
 const CELLS_A_JOB = 48;
 const SCOPES: readonly GridScope[] = ["node", "cluster"];
 
@@ -107,7 +107,7 @@ function cellText({ boundary, scope, at, outcome, violation, reproduce }: CellLi
   return outcome === "ok" ? `${cell}: ok` : `${cell}: not reached\n  ${reproduce}`;
 }
 
-/** The cells of all ranges in order; short grids run here, long ones in several processes. */
+/** Runs each crash point of the ranges, and yields the results in order. Long ranges run in child processes. */
 async function* cellsOf(
   ranges: readonly Range[],
   at: readonly string[],

@@ -16,11 +16,11 @@ import {
 /** Up to this many seeds run in the current process. */
 const SEEDS_ALONE_MAX = 50;
 /**
- * A job has at most four minutes of work. A job's first ten seeds take three times as long as later
- * ones, until the runtime has compiled the code.
+ * The most seeds for one child process, about four minutes of work. Large jobs amortise the JIT's
+ * warm-up, during which ten seeds take three times as long.
  */
 const SEEDS_A_JOB_MAX = 500;
-/** A job collects its garbage less often than a node, and may take more memory for it. */
+/** The heap size hint of a job's process. It exceeds a node's, so that garbage is collected less often. */
 const HEAP_HINT_BYTES = 1_024 * 1_024 * 1_024;
 
 type Job = { readonly area: string; readonly bounds: SeedBounds; readonly signal: AbortSignal };
@@ -29,7 +29,7 @@ type Job = { readonly area: string; readonly bounds: SeedBounds; readonly signal
 const JOB = "CAIRN_SEEDS_JOB";
 const isJob = process.env[JOB] !== undefined;
 
-/** Whether a process runs these seeds itself: a few, or those of its job. */
+/** Whether this process runs the seeds itself, because they are few or because it is already a child job. */
 export const runsSeedsInProcess = ({ from, to }: SeedRange): boolean =>
   isJob || to - from <= SEEDS_ALONE_MAX;
 

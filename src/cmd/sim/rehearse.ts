@@ -1,6 +1,6 @@
 /**
- * `cairn rehearse PLAN`: the REPL's verb `rehearse` for scripts. Its world is a fixture, a capture, stopped
- * nodes, or a new capture of the running cluster, which is only read.
+ * `cairn rehearse PLAN`: the REPL's `rehearse` command, for scripts. It simulates a fixture, a capture,
+ * stopped nodes, or a new capture of the running cluster, which is only read.
  */
 
 import { existsSync } from "node:fs";
@@ -117,7 +117,7 @@ export const rehearse = command({
   },
 });
 
-/** A plain word is a verb even if a file has that name, so such a file is written as `./NAME`. */
+/** Reads the plan from stdin, a file or the argument itself. A file's name must have a dot or a slash. */
 async function planText(given: string): Promise<string> {
   if (given === "-") return decodeText(await readStream(process.stdin, "stdin", SCENARIO_LIMIT));
   const isPath = /[./]/.test(given) && (!/\s/.test(given) || existsSync(given));

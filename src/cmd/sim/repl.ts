@@ -85,7 +85,7 @@ export function createReplCommand(load: () => Promise<readonly Area[]>): Command
       const { failureLine } = await import("../../engine/sim/scenario/stage.ts");
       const { answerLine } = await import("../../engine/sim/scenario/grammar.ts");
       for await (const { lines, answer, text, expected } of answerPipe(process.stdin, session)) {
-        // Without --bail, only a verb that was unexpectedly not understood sets the exit status.
+        // Without --bail, the exit status is set only by a parse error that the script does not expect.
         const failure = session
           .failures()
           .find(

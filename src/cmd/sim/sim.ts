@@ -181,7 +181,7 @@ type Answering = {
   readonly signal: AbortSignal;
 };
 
-/** Lets signals be handled between two seeds. */
+/** Yields to the event loop, so that signals are handled between seeds. */
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
 const readScenario = (file: string): Promise<string> =>

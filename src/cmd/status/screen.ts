@@ -67,7 +67,7 @@ function zoneLines({ zones = [], nodes }: OverviewAnswer): string[] {
     zone.nodes.join(),
     ...ZONE_SERVICES.map((service) => (zone[service].survives ? "survives" : "fails")),
   ]);
-  // Without Paxos no service works, so the other reasons would add little.
+  // If losing the zone stops Paxos, every service fails, so only that reason is shown.
   const reasons = zones.flatMap((zone) =>
     (zone.paxos.survives ? ZONE_SERVICES : (["paxos"] as const)).flatMap((service) =>
       zone[service].survives

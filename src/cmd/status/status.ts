@@ -56,7 +56,7 @@ async function overviewOf(cluster: ClientCluster, timeoutMs: number): Promise<Ov
   if (own.nodes.every(({ admin }) => admin !== null)) return own;
   const answered = nodes.filter((_, at) => gathered.reports[at]?.error === null);
   for (const node of answered) {
-    // A node of release 0.1.0 has no such route.
+    // A node of release 0.1.0 has no `/overview`, so a failure moves on to the next node.
     const overview = await callAdminPort(node, "GET /overview", timeoutMs).catch(asFailure);
     if (!(overview instanceof EngineError)) return overview;
   }

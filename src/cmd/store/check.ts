@@ -108,7 +108,8 @@ async function checkFolder(
     const inodes = new Map(
       databases.map(({ db, file }) => [file, db === "accepts" ? null : statSync(file).ino]),
     );
-    // The open snapshot stops a running node from reusing these pages, unless it has replaced the file.
+    // Checks a file's LMDB pages, which our snapshot keeps from being reused. Errors are ignored if a
+    // running node has replaced the file meanwhile.
     const audit = (file: string): void => {
       try {
         auditDataFile(file, [], "leaves");
@@ -158,7 +159,7 @@ async function checkFolder(
 type Checked = {
   readonly rows: number;
   readonly damaged: number;
-  /** The first few errors. */
+  /** The errors of the first `DAMAGED_NAMED` damaged rows. */
   readonly errors: readonly EngineError[];
 };
 
@@ -171,10 +172,7 @@ function damageText(dir: string, db: string, { rows, damaged, errors }: Checked)
   ].join("\n");
 }
 
-/**
- * Reading checks each row's checksum. Whole rows can also be lost, so keys must ascend and match
- * the database's count.
- */
+/** Verifies each row's checksum. To detect lost rows, it also checks the keys' order and the database's key count. */
 function checkDatabase(database: OpenDatabase): Checked & { readonly bytes: number } {
   const { db, file } = database;
   let last: Uint8Array = new Uint8Array(0);

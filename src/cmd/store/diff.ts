@@ -126,7 +126,7 @@ export const storeDiff = command({
   },
 });
 
-/** Explains that the sides are at different versions, as they always are while clients write. */
+/** The part of the error message that says that the two stores are at different versions, or "" if they are not. */
 function behindText(a: DiffSide, b: DiffSide): string {
   if (a.last === null || b.last === null || a.last === b.last) return "";
   const how =
@@ -192,8 +192,8 @@ async function withSide(
 
 type LineLogger = AnyContext["logLine"];
 /**
- * Errors which mean that the node does not reach that version, has trimmed the versions between, or has
- * no memory for them. Its earlier snapshot is still valid.
+ * Errors with which a node declines to advance its snapshot to a later version: it lags, has trimmed
+ * the versions between, or lacks memory. Its current snapshot is still valid.
  */
 const CANNOT_ADVANCE_CODES: readonly string[] = [
   "NOT_READY",
@@ -203,7 +203,7 @@ const CANNOT_ADVANCE_CODES: readonly string[] = [
   "LOG_BUSY",
 ];
 
-/** Brings a side that is behind forward to this version, if possible. */
+/** Advances a lagging node's snapshot to `version`. Returns `side` unchanged if that is needless or impossible. */
 async function advanceSide(
   side: DiffSide,
   version: number,
@@ -223,7 +223,7 @@ async function advanceSide(
 
 type Common = { readonly version: number; has(key: Uint8Array): boolean };
 
-/** The newest version that both sides have, and the keys that the side ahead changed after it. */
+/** Finds the newest version that both stores have, and the keys that the newer store has changed since. */
 async function commonOf(a: DiffSide, b: DiffSide, at: number): Promise<Common> {
   for (const { name, last } of [a, b])
     if ((last ?? 0) < at)
@@ -257,7 +257,7 @@ const PROGRESS_ROWS = 4_096;
  */
 type Seen = { left: number; rows: number; a: number; b: number };
 
-/** An ordered walk over the rows of both sides that can differ, in constant memory. */
+/** Yields the differences between the two stores in key order, skipping ranges that are known to be equal. */
 async function* differences(
   a: DiffSide,
   b: DiffSide,
@@ -353,10 +353,7 @@ async function next(rows: RowIterator): Promise<DiffRow | null> {
   return done === true ? null : value;
 }
 
-/**
- * Equal versions and checksums imply equal bytes. If the bytes are local they are compared instead,
- * so a crafted checksum hides nothing.
- */
+/** Compares two rows: by their bytes if both are local, and otherwise by version, length and checksum. */
 function isSame(a: DiffRow, b: DiffRow): boolean {
   if (a.stored !== null && b.stored !== null) return equalBytes(a.stored, b.stored);
   return (

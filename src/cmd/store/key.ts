@@ -13,7 +13,7 @@ const NUMBER_BYTES = 8;
 const PRINTABLE = /^[\x21-\x7e]*$/;
 const HEX = /^0x((?:[0-9a-f]{2})*)$/;
 const TILE = "tile";
-/** Kinds of rows whose keys end with a node's name, and those that end with parts of hashes. */
+/** The kinds of log row whose keys end with a node's name. The keys of `HASHED` end with part of a hash. */
 const NAMED: readonly string[] = ["queue-cursor"];
 const HASHED: readonly string[] = ["hash-index", "storage-hash-index"];
 

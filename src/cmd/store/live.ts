@@ -22,10 +22,7 @@ import type { DigestSet, NodeSet } from "../../engine/store/digest-levels.ts";
 import type { OptionSpec } from "../cli/spec.ts";
 import type { DiffRow, DiffSide, DiffSideOptions } from "./side.ts";
 
-/**
- * The part of the timeout reserved for the response, after the node has waited in vain for a
- * version.
- */
+/** A node stops waiting for a version this long before the client's timeout, so that its response arrives in time. */
 const ANSWER_MS = 1_000;
 /** This signal never aborts, because an interrupt ends the whole command. */
 const NEVER = new AbortController().signal;
@@ -68,8 +65,9 @@ export type LiveOptions = DiffSideOptions & {
 };
 
 /**
- * Opens a running node as one side of a diff. Its version is known from the first line; its tree
- * arrives once every row has been read. `of` names the tree whose snapshot is brought forward to `at`.
+ * Opens a running node as one side of a diff. The response gives the snapshot's version at once, and
+ * its digest tree after a full scan. With `of`, the node advances the snapshot of that open tree to
+ * `options.at`.
  */
 export async function openLiveSide(
   node: ClientNode,
@@ -137,7 +135,7 @@ export async function openLiveSide(
   };
 }
 
-/** One digest of all rows, as `digestSnapshot` computes it, and their version. */
+/** Requests the digest of a running node's replicated store, and the version at which it was taken. */
 export async function liveDigest(
   node: ClientNode,
   timeoutMs: number,

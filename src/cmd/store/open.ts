@@ -35,7 +35,7 @@ export type OpenDatabase = {
   keyCount(): number;
   /** The current size of the database's rows. */
   liveBytes(): number;
-  /** True if nothing was written since the snapshot, so that the count applies to it. */
+  /** True if nothing was written since `snapshot` was taken, so that `keyCount` is valid for the snapshot. */
   isUnchanged(): boolean;
 };
 
@@ -120,10 +120,7 @@ const countsOf = (store: Pick<Store, "stat">): Pick<OpenDatabase, "keyCount" | "
   liveBytes: () => store.stat().liveBytes,
 });
 
-/**
- * `store` and `log` are only ever created together with the journal, so if the journal exists and
- * one of them does not, it was lost.
- */
+/** Throws STORE_CORRUPT if the journal exists but `store` or `log` is missing. The three are created together. */
 export function mustHaveAllDatabases(dir: string, found: readonly OpenDatabase[]): void {
   const isThere = (names: readonly Database[]): boolean =>
     found.some(({ db }) => names.includes(db));
@@ -136,7 +133,7 @@ export function mustHaveAllDatabases(dir: string, found: readonly OpenDatabase[]
       );
 }
 
-/** The rows of `[from, to)`. Errors name the file. */
+/** Yields a database's rows within `bounds`. A read error names the database's file. */
 export function* databaseRows(
   { file, snapshot }: OpenDatabase,
   bounds: KeyBounds = {},

@@ -5,7 +5,7 @@
 import type { OptionSpec } from "../cli/spec.ts";
 import { parseKey, prefixRange } from "./key.ts";
 
-/** The default limit of a listing. Programs pass their own. */
+/** The default of --limit for listings of keys. */
 export const LIST_COUNT = "100";
 export const prefixOption = {
   name: "prefix",

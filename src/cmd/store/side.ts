@@ -31,29 +31,26 @@ export type DiffRow = {
 
 export type DiffSide = DigestSource & {
   readonly name: string;
-  /** Set if this process can read the rows directly. */
+  /** Direct access to the rows if this side is a local directory. Null for a node that is queried over HTTP. */
   readonly folder: FolderRows | null;
-  /** The newest version that the rows show; null in a database without versions. */
+  /** The store version of this side's snapshot, or null for a database without versions. */
   readonly last: number | null;
-  /** Rows read for the tree so far; the total, once the root is known. */
+  /** How many rows have been read to build the digest tree. It is the total once the root is known. */
   readCount(): number;
   /** The rows under these tree nodes, in key order. */
   rows(nodes: NodeSet): AsyncIterable<DiffRow>;
-  /** Keys that versions `(after, last]` touched. */
+  /** Lists the keys that the store versions `(after, last]` wrote or deleted. */
   touchedBehind(after: number): Promise<ChangedKeys>;
-  /**
-   * The same store at a later version, once it has reached it: a new side, which must be closed
-   * too. Null for a directory, which does not advance.
-   */
+  /** Opens the same store at a later version, as a new side that must be closed too. Null for a directory. */
   readonly broughtTo: ((version: number) => Promise<DiffSide>) | null;
   close(): void;
 };
 
-/** The rows of one snapshot. */
+/** Reads rows from one snapshot of a local database. */
 export type FolderRows = {
   readonly fill: FillBlock;
   between(bounds: KeyBounds): Iterable<DiffRow>;
-  /** Reports how many rows were found. Throws STORE_CORRUPT if a damaged page lost some. */
+  /** Checks the number of rows that a full scan found. Throws STORE_CORRUPT if a damaged page hid some. */
   found(rowCount: number): void;
 };
 

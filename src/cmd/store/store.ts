@@ -29,7 +29,7 @@ import { LIST_COUNT, parsePrefixRange, prefixOption } from "./range.ts";
 
 /** Rows printed per write: few writes, with bounded memory. */
 const PAGE_COUNT = 1_000;
-/** The limit on the values of one page of rows. Hex and the surrounding text take several times as much. */
+/** The most value bytes that `store dump` prints in one write. As hex text they take several times as much. */
 const PAGE_BYTES = 1_024 * 1_024;
 /** Bytes of each value shown in a listing. */
 const VALUE_SHOWN_BYTES = 24;

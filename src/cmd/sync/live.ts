@@ -98,7 +98,7 @@ const pairs = (fields: JsonFields): string =>
 
 // ------------------------------------------------------------------ force
 
-/** The marks that end a forced sync, and whether each means success. */
+/** The trace events that end a forced sync, and whether each means success. */
 const ENDS: Readonly<Record<string, boolean>> = {
   "sync.flag-off": true,
   "sync.force-refused": false,
@@ -138,7 +138,8 @@ export const syncForce = command({
       following,
     )) {
       if (!isAsked) {
-        // Tracing has started; the node responds once it has read everything that it will clear.
+        // Force the sync only now that tracing has begun. Not awaited: the node first reads its whole
+        // store.
         isAsked = true;
         callAdminPort(node, "POST /sync/force", Math.max(1, untilMs - performance.now())).catch(
           (cause: unknown) => refusal.abort(diedOr(cause)),
@@ -168,13 +169,13 @@ export const syncForce = command({
   },
 });
 
-/** If the node died during the request, it is no longer forcing anything. */
+/** Turns an unknown outcome into UNAVAILABLE: a node that died during the request is not forcing a sync. */
 const diedOr = (cause: unknown): unknown =>
   cause instanceof EngineError && cause.code === "PAXOS_OUTCOME_UNKNOWN"
     ? new EngineError("UNAVAILABLE", cause.message, { cause })
     : cause;
 
-/** What an unfinished node is waiting for, or the error if it no longer answers. */
+/** Asks a node what its unfinished sync is waiting for. Returns the error's message if it does not answer. */
 async function whatFor(node: ClientNode): Promise<string> {
   const status = await callAdminPort(node, "GET /status", STATUS_MS).catch(asFailure);
   if (status instanceof EngineError) return status.message;

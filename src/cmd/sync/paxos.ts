@@ -35,7 +35,8 @@ const status = command({
         ? { id: value.id, ...value.paxos, error: null }
         : { id: node.id, error: { code: error.code, message: error.message } },
     );
-    // Until a new node has a version, it believes its config, which lists it as a voter already.
+    // Take the voters from the most advanced node. A new node believes its config, where it votes
+    // already.
     const [newest] = answers
       .flatMap(({ value }) => value?.paxos ?? [])
       .sort((a, b) => b.last - a.last);
@@ -94,7 +95,8 @@ const trim = command({
     let done = await requestCluster(cluster, "POST /paxos/trim", leftMs());
     const from = done.first;
     let versions = done.version === 0 ? [] : [done.version];
-    // One proposal trims a limited number of versions, and those in flight finish by themselves.
+    // Repeat, since one proposal trims a limited number of versions, and none while others are in
+    // flight.
     while (GOES_ON.includes(done.by) && leftMs() > 1) {
       if (done.version === 0) await Bun.sleep(AGAIN_MS);
       done = await requestCluster(cluster, "POST /paxos/trim", leftMs());
@@ -113,16 +115,13 @@ const trim = command({
   },
 });
 
-/** Reasons that limit only this proposal, not trimming as a whole. */
+/** The limits on a trim that are temporary, so that another request may trim more. */
 const GOES_ON: readonly string[] = ["count", "trim", "proposals", "commit"];
 const AGAIN_MS = 50;
-/**
- * Timeout for fetching the reason. The trim is done by then, so a hung node must not delay the
- * result.
- */
+/** The timeout for fetching the leader's status. It is short, so that a hung node cannot delay the result. */
 const REASON_MS = 1_000;
 
-/** Within this time, a recent write is in every store and the leader knows it. */
+/** How long `paxos trim` first waits for all running nodes to apply recent writes. */
 const APPLIED_MS = 2_500;
 
 /** The leader's status (null if there is no leader), and the nodes that answered. */
@@ -139,9 +138,7 @@ async function fetchLeaderStatus(
   };
 }
 
-/**
- * Waits while a running node's store holds trimming back. A stopped node's store will not advance.
- */
+/** Waits until trimming is no longer limited by a running node that has yet to apply versions. */
 async function untilApplied(cluster: ClientCluster, withinMs: number): Promise<void> {
   for (
     const untilMs = performance.now() + withinMs;
@@ -154,7 +151,7 @@ async function untilApplied(cluster: ClientCluster, withinMs: number): Promise<v
   }
 }
 
-/** Why trimming goes no further, by the leader's status. */
+/** Explains why the leader cannot trim more Paxos versions. */
 export function trimLimitText(
   { by, waitMs }: { readonly by: string; readonly waitMs: number },
   status: NodeStatus | null,

@@ -1,7 +1,7 @@
 /**
- * `cairn sync`: shows the nodes that are copying another node's store, and the versions held for
- * them (docs/design/store-sync.md). It asks every node for its own view, so each row is as of that
- * node's reply.
+ * `cairn sync`: shows the nodes that are copying another node's store, and the Paxos versions kept from
+ * trimming for them (docs/design/store-sync.md). It asks every node for its own view, so each row is as
+ * of that node's reply.
  */
 
 import { EngineError } from "../../engine/base/errors.ts";
@@ -153,10 +153,7 @@ function rowOf({ node, value, error }: NodeAnswer): unknown[] {
   return [node.id, ...cells.map((cell) => cell ?? "-")];
 }
 
-/**
- * The transfers and holds that a node provides, one per line. Shown below the table, since most
- * nodes have none.
- */
+/** One line for each store transfer that a node is sending, and for each hold on trimming that it has granted. */
 function servedLines({ node: { id }, value }: NodeAnswer): string[] {
   const { provides = [], holds = [] } = value?.sync ?? {};
   const seconds = (ms: number): string => `${Math.round(ms / 1_000)} s`;

@@ -35,7 +35,7 @@ import { type Context, command } from "../cli/spec.ts";
 import { volumeNameArg } from "./arguments.ts";
 import { printUnits } from "./mount-units.ts";
 
-/** The node list is refreshed this often while a node is unknown, and otherwise rarely. */
+/** The refresh interval of the node list while some node has not answered. */
 const ASK_SOON_MS = 1_000;
 const ASK_AGAIN_MS = 10_000;
 const TRIM_MS = 10_000;
@@ -86,7 +86,7 @@ function unlessEngineError(error: unknown): void {
   if (!(error instanceof EngineError)) throw error;
 }
 
-/** Each reason why a node cannot be used is reported once, until a node serves again. */
+/** Builds the gateway that fails over between nodes. It logs each distinct refusal once, until I/O resumes. */
 function failoverOf(
   ctx: AttachContext,
   roster: Roster,
@@ -150,7 +150,10 @@ async function waitUntil(
   }
 }
 
-/** Watches the device. An error is left unhandled, so that the process exits without an orderly stop's waits. */
+/**
+ * Runs the device's watchdog. Its error is left unhandled, so that the process exits without waiting
+ * for an unmount.
+ */
 async function watchDevice(ctx: AttachContext, failover: FailoverGateway): Promise<never> {
   const { name } = ctx.args;
   const watchdog = new Watchdog({ isShuttingDown, unmount: () => unmount(name) });

@@ -29,7 +29,7 @@ const change = (
   body: { readonly node: string },
 ): Promise<VolumeAnswer> => client.request(`POST /volumes/:name/${action}-mirror`, { name, body });
 
-/** The clean mirrors other than this node's. */
+/** Counts the volume's clean mirrors on nodes other than `node`. */
 const cleanCount = ({ mirrors }: VolumeAnswer, node: string): number =>
   mirrors.filter(({ id, state }) => id !== node && state === "clean").length;
 
@@ -55,7 +55,7 @@ const add = command({
     const { name, node } = ctx.args;
     const client = await openVolumeClient(ctx);
     let status = await change(client, name, "add", { node });
-    // The remaining mirrors are counted twice: only the clean ones, and all of them.
+    // The write quorum counts as the default if it is that of either the clean or all previous mirrors.
     const counts = [cleanCount(status, node), status.mirrors.length - 1];
     const isDefault = counts.map(defaultQuorum).includes(status.writeQuorum);
     if (!isMirrorFilled(status, node)) {

@@ -16,7 +16,7 @@ const TLS_VARIABLES = ["CAIRN_CA", "CAIRN_CERT", "CAIRN_KEY"];
 
 type UnitContext = Pick<Context, "cluster" | "answer">;
 
-/** The options that name the cluster in a unit. They avoid the admin ports, so that it holds no token. */
+/** The options that name the cluster in the systemd unit. They avoid admin URLs, which would need a token. */
 async function clusterWords(ctx: UnitContext, nodes: string | undefined): Promise<string[]> {
   if (nodes !== undefined) return ["--nodes", nodesOption(await givenRoster(nodes))];
   const cluster = await resolveCluster(ctx.cluster);

@@ -58,7 +58,7 @@ export const volumeDraftOf = (
   on: options.on?.split(","),
   writeQuorum: options["write-quorum"],
   answer: options.answer,
-  // An older node refuses a field that it does not know.
+  // False is sent as undefined, since an older node rejects fields that it does not know.
   exclusive: options.exclusive || undefined,
   reuseName: options["reuse-name"] || undefined,
 });

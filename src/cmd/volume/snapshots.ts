@@ -51,8 +51,9 @@ async function take(
 }
 
 /**
- * `volume snapshot VOLUME SNAPSHOT` is a released spelling, and a volume may be called `create`, `list`
- * or `delete`. If there is such a volume, and none called `word`, this takes its snapshot `word`.
+ * Handles the older syntax `volume snapshot VOLUME SNAPSHOT` for a volume named `create`, `list` or
+ * `delete`. If a volume `verb` exists and no volume `word`, takes the snapshot `verb:word` and returns
+ * true.
  */
 async function tookOfVerb(
   ctx: Answering,

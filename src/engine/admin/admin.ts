@@ -35,17 +35,17 @@ import {
   UNKNOWN_HEADER,
 } from "./table.ts";
 
-/** A request that has passed the table's checks. */
+/** An admin request that has been authorized and validated against the route table. */
 export type AdminCall<R extends AdminRouteName = AdminRouteName> = {
   readonly request: HttpRequest;
-  /** The path parameters. Each is empty if the route does not have it. */
+  /** The path parameter `:name`. Like `snapshot`, it is empty if the route does not have it. */
   readonly name: string;
   readonly snapshot: string;
   readonly query: { get(name: QueryOf<R>): string | null };
   readonly body: BodyOf<R>;
   /** The authenticated caller, whose grants limit access to keys. */
   readonly caller: KvCaller;
-  /** How long the caller waits. An undecided request is answered with what is known before then. */
+  /** The client's timeout, from a request header. The handler should answer before it, even without an outcome. */
   readonly timeoutMs: number | undefined;
 };
 
@@ -84,7 +84,7 @@ type Resource = {
 const specOf = (route: AdminRouteName | undefined): RouteSpec =>
   route === undefined ? {} : ROUTES[route];
 
-/** A map, not an object: paths are untrusted, and every object has a `constructor`. */
+/** The routes by path. A Map, since an untrusted path such as `constructor` would match a property of an object. */
 const RESOURCES = new Map(
   Map.groupBy(Object.keys(ROUTES) as AdminRouteName[], (route) => route.replace(/^\S+ /, ""))
     .entries()
@@ -130,7 +130,8 @@ export function answerAdmin(
   const isApplication =
     secret !== null && isApplicationToken(secret) && !isToken(secret, view.token, view.old?.token);
   const who = isApplication ? "application" : admitCaller(request, spec.who, view);
-  // The error is UNAVAILABLE, so that the client tries its other nodes.
+  // Reject a request meant for another cluster with UNAVAILABLE, so that the client tries its other
+  // nodes.
   if ((request.header(CLUSTER_HEADER) ?? view.cluster) !== view.cluster)
     throw new EngineError("UNAVAILABLE", "the node at this address belongs to another cluster");
   if (who === "admin" || who === "reader") return dispatch(ADMINISTRATOR);

@@ -164,7 +164,7 @@ export const nodeStatus = {
   }),
   addresses: { log: text, nbd: sinceRelease(2, orNull(text)), etcd: sinceRelease(3, orNull(text)) },
   members: list({ id: text, roles, admin: sinceRelease(2, text) }),
-  // Each of these three fields is null while its service is not open.
+  // The log's status. Like `paxos` and `sync`, it is null while its service is not open.
   log: orNull(log),
   paxos: orNull(paxos),
   sync: orNull(sync),
@@ -189,20 +189,20 @@ export const nodeStatus = {
   disks: optional(list(dataDisk)),
   /** Whether the upgrade is finalized, or null if unknown. Releases up to 0.3.0 omit it. */
   isFinalized: optional(orNull(flag)),
-  /** `run` identifies the process, and `reserved` is the drained member. Releases up to 0.3.0 omit both. */
+  /** An ID of the node's process, new at each start. Releases up to 0.3.0 omit it and `reserved`. */
   run: optional(text),
   reserved: optional(orNull(reservationSchema)),
   /** Whether the node would take over the signing of the log by itself. */
   canTakeOver: optional(flag),
   /** Whether the node knows of unfinished restores and imports. Releases up to 0.4.0 omit it. */
   knowsUnfinished: optional(flag),
-  /** The time since each scrub. Releases up to 0.4.0 omit it. */
+  /** The time since the last scrub of each kind of data. Releases up to 0.4.0 omit it. */
   scrubAgesMs: optional(byName(orNull(number))),
-  /** The identifier that the node's ports show to any caller. A node without one does not relay. */
+  /** A public ID by which a client recognises this node's ports. A node without one cannot relay requests. */
   fingerprint: optional(text),
   /** Whether the node runs the merge loop when it is the primary. Releases up to 0.5.0 omit it. */
   runsMerge: optional(flag),
-  /** Releases up to 0.5.0 omit the timings. */
+  /** The node's recent disk and network latencies. Releases up to 0.5.0 omit them. */
   timings: optional(timings),
 };
 export type NodeStatus = ReceivedJson<typeof nodeStatus>;
@@ -211,10 +211,10 @@ export type NodeStatus = ReceivedJson<typeof nodeStatus>;
 export const releaseOf = ({ damage, secret }: NodeStatus): number =>
   secret !== undefined ? 3 : damage !== undefined ? 2 : 1;
 
-/** Identifies one run of a node's process. Earlier releases report only the process ID. */
+/** An ID that changes whenever the node restarts. For earlier releases it is the process ID. */
 export const runIdOf = ({ run, pid }: NodeStatus): string => run ?? String(pid);
 
-/** The part of `/status` that says where nodes are. The log token gets no more, and no members. */
+/** The part of `/status` with the nodes' addresses. A caller with the log token gets only this, without `members`. */
 export const nodeLocationSchema = {
   id: text,
   addresses: { log: text },
@@ -271,7 +271,7 @@ const startReport = {
   from: openEnum<"peers" | "single" | "directory">(),
   /** Why a restart would fail. It is null if the node could start again, and absent if that is unknown. */
   refusal: optional(orNull(refusal)),
-  /** The next start has other ports or witnesses, or its options change the disks, zone or quorums. */
+  /** Whether a restart would change the node's ports, witnesses, disks, zone or quorums. */
   changesSettings: flag,
   onEmptyDir: orNull({ logKey: openEnum<Origin>(), witnessPolicy: openEnum<Origin>() }),
 };
@@ -300,7 +300,7 @@ export const machineSchema = {
     needsPolicy: flag,
     /** Whether the node reaches enough witnesses for its policy. It is absent without a policy. */
     reachesWitnesses: optional(flag),
-    /** These hashes are equal on two nodes whose policies have the same quorum of keys, or the same URLs. */
+    /** Hashes of the witness policy's quorum of keys and of its URLs, to compare the policies of two nodes. */
     policyHashes: optional({ quorum: text, urls: text }),
     refusal: orNull(refusal),
   }),
@@ -315,7 +315,7 @@ export const layoutSchema = {
   members: list({ id: text, roles, votes: flag, isLeaving: flag, refusesEntries: flag }),
   backupquorum: uint,
   storagequorum: uint,
-  /** Why no setting can be changed now, or null. */
+  /** Why the members' roles cannot be changed now, or null. */
   obstacle: orNull(text),
   /** The log entries that this node has accepted, and how many of them are signed. Null if unreadable. */
   entries: orNull({ stored: uint, signed: uint }),
@@ -358,7 +358,8 @@ export const volumeSchema = {
   }),
   clients: list({ id: text, bytes: number, unreadBytes: number, slowed: flag }),
   counters: { transactions: number, resent: number, repaired: number, resyncBytes: number },
-  // Each volume's status comes from its owner, so one list may mix the formats of several releases.
+  // This and the next fields may be absent from some volumes of a list, whose owners run an older
+  // release.
   exclusive: optional(orNull({ holder: text, detached: texts, heir: optional(text) })),
   snapshotCount: optional(uint),
   isUnfinished: optional(flag),
@@ -405,7 +406,7 @@ export const s3Status = {
   isMaster: flag,
   transfers: uint,
   down: texts,
-  // Only a node that is ready counts its rows.
+  // This field and the counts below are present only if the node is ready.
   version: optional(uint),
   buckets: optional(uint),
   uploads: optional(uint),

@@ -1,5 +1,5 @@
 /**
- * Reads of every row of the store, which run in a lane (docs/design/lanes.md): the rows for a backup
+ * Full scans of the store, which run in a worker thread (docs/design/lanes.md): the rows for a backup
  * (docs/design/backup.md), and the digest of them all.
  */
 import { concatBytes, utf8, writeU32be } from "../base/bytes.ts";
@@ -79,8 +79,9 @@ async function* piecesOf(
 }
 
 /**
- * Streams every row but the history of versions and of keys, once the store has the `wanted` version. A
- * frame is a length and then a batch of rows. The last one is JSON instead: the version, or an error.
+ * Streams the store's rows for a backup, without the history of versions and keys. A frame is a length
+ * and then a batch of rows. The last frame is JSON instead: the version, or an error, which is
+ * NOT_READY if the store has not reached version `wanted`.
  */
 export const rowFrames = (reads: LargeReads, wanted: number): AsyncGenerator<Uint8Array> =>
   piecesOf(reads(rowsRead, wanted), (error) => frame(errorLine(error)));

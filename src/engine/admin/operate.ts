@@ -31,8 +31,8 @@ export type ReplicaOperator = {
   /** Throws if the member cannot be given these addresses. */
   checkMoved(member: NewMember): Promise<void>;
   /**
-   * Throws if this node cannot do without the member. Returns whether the config lists it.
-   * `mayLower`: the log's quorums may fall.
+   * Throws if the member cannot be removed, and returns whether this node's config lists it. `mayLower`
+   * allows the removal to lower the log's quorums.
    */
   checkRemoved(id: string, mayLower: boolean): Promise<boolean>;
   /** The non-voting members in the newest cluster map that this node knows. */
@@ -53,14 +53,14 @@ type Operation =
   | "POST /sync/force";
 type ShownMap = SentJson<typeof clusterMap>;
 
-/** `addressed` is the member if the change gives its addresses, which the node's config must accept. */
+/** A membership change to propose. `addressed` is set if it has new addresses, to be checked against the config. */
 type MemberChange = { readonly request: WireRequest; readonly addressed: NewMember | null };
 
 const BIRTH_BYTES = 8;
-/** The next higher rank is reserved for a member that ranks itself last. */
+/** The highest election rank that can be assigned. The next is reserved for a member that ranks itself last. */
 const RANK_MAX = 2 ** 32 - 2;
 
-/** `open` throws NOT_READY while the node has no replica. */
+/** The handlers of the membership, trim and sync routes. `open` throws NOT_READY while the node has no replica. */
 export const operateHandlers = (
   open: (call: Pick<AdminCall, "timeoutMs">) => ReplicaOperator,
 ): AdminHandlers<Operation> => ({
@@ -88,9 +88,9 @@ export const operateHandlers = (
 });
 
 /**
- * Takes `{"what", "id", "rank", "birth"}` and the node's keys, which are decided together in their
- * own proposal. A new node also gives its addresses; a replacement names the old disk in `"was"`.
- * With `"isMoved": true`, a node that the configs know gives the addresses of another machine.
+ * Converts the body of `POST /members/change` to a request for the replica. `birth` is the new disk's
+ * ID, and `was` that of the disk being replaced. Only a new node, or a known one with `isMoved`, gives
+ * addresses.
  */
 export function memberChangeOf(body: BodyOf<"POST /members/change">): MemberChange {
   const { what, rank = 0, peer, isMoved } = body;
@@ -144,8 +144,8 @@ function diskOf(body: Texts<"birth" | "was">, field: "birth" | "was"): Uint8Arra
 }
 
 /**
- * Takes `{"id", "lowerQuorums"}`. First the member stops voting, then the others stop connecting to it. If
- * interrupted in between, a repeated request finishes the job.
+ * Handles `POST /members/remove`. First the member stops voting, then the others stop connecting to it.
+ * If interrupted in between, a repeated request finishes the job.
  */
 export function* answerRemove(
   ask: (request: WireRequest) => Task<Answer>,
@@ -168,9 +168,8 @@ export function* answerRemove(
 }
 
 /**
- * Takes `{"id", "key", "cosignerKey", "receiptKey"}` for a member that lost its identity, or `{}`
- * to reload the config. With `"isDecided": true` the keys belong to a replacement, and the
- * cluster's latest decision overrides them.
+ * Handles `POST /members/keys`: stores a member's new public keys in the config or, with an empty body,
+ * reloads the config. With `isDecided`, keys that the cluster has committed override those given.
  */
 async function updateMemberKeys(
   { takeKeys }: ReplicaOperator,

@@ -7,7 +7,7 @@
 /** The state of one validation. Releases are numbered by their minor version: 0.2.0 is 2. */
 type Findings = {
   fault: string | null;
-  /** The newest release of which a field is present. */
+  /** The newest release that introduced a field which the validated value has. */
   release: number;
   readonly absent: { readonly path: string; readonly release: number }[];
 };

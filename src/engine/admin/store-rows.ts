@@ -21,21 +21,18 @@ import type { AnswerTo, ResponseLineOf } from "./table.ts";
 export type PinnedSnapshot = {
   readonly rows: StoreSnapshot;
   /**
-   * Call between the steps of a long scan, so that what was read can leave memory. Throws TIMEOUT
-   * if the snapshot pins too many old pages.
+   * Call between the steps of a long scan, to release the pages read. Throws TIMEOUT if too many old
+   * pages are pinned.
    */
   stepped(): void;
   close(): void;
 };
 export type PinnedStore = {
-  /**
-   * Pins the versions applied so far until `close`. Throws NOT_READY, or LOG_BUSY if too many
-   * snapshots are open.
-   */
+  /** Opens a snapshot of the store. Throws NOT_READY, or LOG_BUSY if too many snapshots are open. */
   pin(): PinnedSnapshot;
   /** Resolves when a version after `behind` is applied, on timeout, or on abort. */
   moved(behind: number, withinMs: number, signal: AbortSignal): Promise<void>;
-  /** Resolves on timeout or abort. It neither waits for nor hurries the applying of versions. */
+  /** Sleeps for `ms` or until aborted, without making the store apply pending versions sooner. */
   pause(ms: number, signal: AbortSignal): Promise<void>;
 };
 
@@ -43,8 +40,8 @@ export type PinnedStore = {
 const BETWEEN_VERSIONS_MAX = 10_000;
 const TOUCHED_KEYS_MAX = 100_000;
 /**
- * Memory limit for one comparison. The store is written once 4 MiB are pending, and each value is
- * also in its version's row.
+ * The memory limit for versions overlaid on a snapshot. The store applies versions once 4 MiB are
+ * pending, and each value counts twice: in its key's row and in its version's.
  */
 const OVERLAY_BYTES_MAX = 32 * 1_024 * 1_024;
 const STEP_BYTES = 1_024 * 1_024;
@@ -78,7 +75,7 @@ export async function* rowLines(
   yield jsonLine({ end: count } satisfies ResponseLineOf<"GET /store/rows">);
 }
 
-/** Keys and ranges that the versions `(after, upTo]` wrote or removed, their own rows included. */
+/** Handles `GET /store/touched`: the keys and ranges that the versions `(after, upTo]` wrote or deleted. */
 export async function answerTouched(
   request: HttpRequest,
   store: PinnedStore,
@@ -95,8 +92,8 @@ export async function answerTouched(
 }
 
 /**
- * Overlays the versions up to `upTo` on an earlier snapshot. Throws like `opsInSteps`, and USAGE if the
- * gap is empty or too large.
+ * Advances a snapshot to version `upTo` with an in-memory overlay. Throws SYNC_TRIMMED or NOT_READY if
+ * the versions between are unavailable, and USAGE if there are none or too many.
  */
 export async function overlayUpTo(
   store: PinnedStore,
@@ -124,7 +121,7 @@ export async function overlayUpTo(
   return laid;
 }
 
-/** Runs the steps on a snapshot of the current store, pausing after each. */
+/** Runs a scan on a new snapshot of the store, yielding to the event loop after each step. */
 async function inTurns<T>(
   store: PinnedStore,
   signal: AbortSignal,
@@ -152,7 +149,7 @@ export type ChangedKeys = {
 export const keysChangedBetween = (rows: StoreSnapshot, after: number, upTo: number): ChangedKeys =>
   runToCompletion(touchedInSteps(rows, after, upTo));
 
-/** Lists each key once, however often it was written. */
+/** Collects the distinct keys and the ranges that the versions `(after, upTo]` changed, yielding between steps. */
 function* touchedInSteps(
   rows: StoreSnapshot,
   after: number,

@@ -37,14 +37,11 @@ import type { AnswerTo, ResponseLineOf } from "./table.ts";
 
 /** Maximum tree nodes per request. The response lists their children, about 16 each. */
 export const TREE_NODES_MAX = 1_024;
-/** A node that has not reached the requested version within this time is reported as behind. */
+/** The longest that a request waits for the node to apply the requested version. */
 const WAIT_MS_MAX = 30_000;
 /** Scan steps between two progress lines. */
 const PROGRESS_STEPS = 64;
-/**
- * Keepalive interval while no requests arrive, and the number of keepalives after which the tree is
- * abandoned.
- */
+/** The keepalive interval of an open digest tree, which is dropped after `IDLE_BEATS_MAX` idle intervals. */
 const KEEPALIVE_MS = 5_000;
 const IDLE_BEATS_MAX = 24;
 /** An empty piece, which is yielded to let other work run without sending anything. */
@@ -56,10 +53,7 @@ type Held = {
   readonly pinned: PinnedSnapshot;
   /** The number of responses that are reading the snapshot. The last one closes it. */
   userCount: number;
-  /**
-   * Another tree overlays versions on this snapshot. The node limits snapshots, so allowing one
-   * overlay per snapshot limits such trees too.
-   */
+  /** Whether another tree overlays later versions on this snapshot. Only one may, which bounds their memory. */
   isBrought: boolean;
 };
 type OpenTree = Held & {
@@ -78,7 +72,7 @@ type Wanted = Pick<OpenTree, "from" | "to"> & {
 export class StoreTrees {
   private readonly store: PinnedStore;
   private readonly trees = new Map<string, OpenTree>();
-  /** The snapshots that trees pinned themselves, registered before their rows are read. */
+  /** The pinned snapshots by tree name. They are added before the tree is built, and overlays are not among them. */
   private readonly held = new Map<string, Held>();
 
   constructor(store: PinnedStore) {
@@ -165,10 +159,7 @@ export class StoreTrees {
     }
   }
 
-  /**
-   * Brings an open snapshot forward to `at`. A new snapshot would be at whichever version was
-   * written last.
-   */
+  /** Advances the snapshot of tree `of` to exactly version `at`. A new snapshot might be at a later version. */
   private async brought(of: string, at: number, signal: AbortSignal): Promise<PinnedSnapshot> {
     const earlier = this.held.get(of);
     if (earlier === undefined) throw notOpen(of);

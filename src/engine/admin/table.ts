@@ -73,7 +73,7 @@ const someText = optional(text);
 const someFlag = optional(flag);
 const someInteger = optional(integer);
 const someCount = optional(uint);
-/** A scan of the store reports its versions first, and then how many rows it has read. */
+/** The fields of a store scan's lines: first the range of stored versions, then the number of rows read so far. */
 const scan = { first: someCount, last: someCount, read: someCount };
 const memberKeys = { key: someText, cosignerKey: someText, receiptKey: someText };
 const token = { name: text, grants: texts, certificate: flag, isRotating: someFlag };
@@ -302,7 +302,7 @@ export const ROUTES = {
     body: { grants: texts },
     answer: { accessKey: text, secretKey: text },
   },
-  /** This is a separate route, because the first release would ignore these fields in `POST /s3/keys`. */
+  /** Separate from `POST /s3/keys`, where release 0.1.0 would silently ignore the name and the given key. */
   "POST /s3/add-key": {
     ...S3_POST,
     body: { grants: texts, name: someText, accessKey: someText, secretKey: someText },

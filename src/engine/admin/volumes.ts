@@ -49,12 +49,12 @@ type SnapshotCall = Parameters<typeof takeSnapshot>[0];
 
 type VolumeRoute = RoutesBelow<"/volumes">;
 
-/** A request as plain data, for the lane that has the volumes. */
+/** An admin request as plain data, so that it can be sent to the worker thread that runs the volumes. */
 export type VolumeCall = Named & {
   readonly route: VolumeRoute;
   readonly target: string;
   readonly body: object;
-  /** The body of a request that has no JSON. */
+  /** The raw body of `PUT /volumes/:name/data`. It is empty for other routes. */
   readonly data: Uint8Array;
 };
 
@@ -64,7 +64,7 @@ const WITH_DATA: VolumeRoute = "PUT /volumes/:name/data";
 export const volumeCallMs = ({ timeoutMs }: Named): number =>
   Math.min(timeoutMs ?? DEFAULT_MS, TIMEOUT_MS_MAX);
 
-/** Every route passes its request to `answer`, which gets the result from `answerVolumeCall`. */
+/** Builds the handlers of all volume routes. Each passes its request as plain data to `answer`. */
 export function volumeHandlers(
   answer: (call: VolumeCall) => Promise<object>,
 ): AdminHandlers<VolumeRoute> {
@@ -93,7 +93,7 @@ type LaneHandlers = {
   ) => Task<RouteResult<R>>;
 };
 
-/** Adds any unfinished restore to a status, since the owner that built it does not know of restores. */
+/** Sets `isUnfinished` in the status of a partly restored volume. The volume's owner does not track restores. */
 function* addRestore(node: VolumeNode, status: VolumeStatus): Task<VolumeStatus> {
   const map = node.maps().find(({ name }) => name === status.name);
   return map && (yield* isUnfinished(node, map)) ? { ...status, isUnfinished: true } : status;
@@ -113,7 +113,7 @@ export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(
   };
   const edit = (call: Named, change: MapEdit): Task<VolumeStatus> =>
     run(call, ({ node, name, timeoutMs }) => editVolume(node, name, change, timeoutMs));
-  /** The owner's answer is passed on as it is. The client checks it. */
+  /** Sends a command to the volume's owner. The reply is not validated here, but by the client. */
   const ofOwner = <T>(call: Named, command: OwnerCommand): Task<T> =>
     run(
       call,

@@ -125,7 +125,7 @@ export async function restoreBucketSettings(
   copy: BucketCopy,
 ): Promise<void> {
   const { gateway, cluster, name, timeoutMs, keepsAccess } = copy;
-  /** A setting that the saved bucket lacks is removed. */
+  /** Copies one setting to the new bucket, or deletes it there if the saved bucket lacks it. */
   const restore = async (setting: keyof typeof SETTINGS): Promise<void> => {
     const [query, render] = SETTINGS[setting];
     const headers = {};
@@ -167,7 +167,7 @@ type Statement = { readonly Effect: string } & Partial<
 /** The Deny statements of a policy, for a bucket of another name. Null if it has none. */
 function denialsFor(name: string, text: string): string | null {
   const policy = JSON.parse(text) as { readonly Statement: Statement | readonly Statement[] };
-  // A star in the bucket's name also matches keys, so it stays.
+  // Renames the bucket in an ARN. A `*` in the old name also matches object keys, so it is kept.
   const renamed = (resource: string): string =>
     resource.replace(
       /^(arn:aws:s3:::)([^/]*)/,

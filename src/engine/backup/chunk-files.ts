@@ -26,7 +26,7 @@ import type { RestorePhase } from "./restore-journal.ts";
 const { blockBytes } = DEFAULT_SETTINGS;
 const SMALL_BATCH_BYTES = 4 * 1_024 * 1_024;
 const WRITES_MAX = 4;
-/** The progress is saved after this many bytes or pieces. */
+/** The restore saves its progress after this many bytes, or after `SAVE_PIECES` pieces. */
 const SAVE_BYTES = 256 * 1_024 * 1_024;
 const SAVE_PIECES = 65_536;
 
@@ -38,7 +38,7 @@ type ChunkPlaces = {
   readonly step: RestorePhase<number>;
 };
 
-/** Writes the chunks to the nodes' directories in `root`. It skips the pieces that `step` counts as durable. */
+/** Writes the chunks to the nodes' directories in `root`, resuming after the pieces that `step` has recorded. */
 export async function restoreChunks(
   blobs: BlobStore,
   pieces: AsyncIterable<ChunkPiece>,
@@ -148,7 +148,7 @@ function blocksOf({ id, from }: ChunkPiece, data: Uint8Array): Uint8Array[] {
   });
 }
 
-/** Continues after a short write, which is how a full disk first shows. */
+/** Writes the blocks at `position`. Throws STORE_FULL on a short write, the first sign of a full disk. */
 async function writeAll(
   file: FileHandle,
   blocks: readonly Uint8Array[],

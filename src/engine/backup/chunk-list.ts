@@ -24,7 +24,7 @@ const SIZE_AT = 16;
 const EVIDENCE_AT = 24;
 const ENTRY_BYTES = 32;
 const PAGE_ENTRIES = 4_096;
-/** An upload's entry has a key of this size, followed by the hash of its origin. */
+/** The size of a key in `ChunkList.origins`, the table of multipart uploads. An 8-byte hash follows each key. */
 const UPLOAD_KEY_BYTES = 12;
 
 /** The fingerprint of a chunk whose content no row describes. Every backup reads such a chunk again. */
@@ -46,7 +46,7 @@ export function* decodeChunkPage(page: Uint8Array): Generator<ListedChunk> {
     };
 }
 
-/** When an object or upload was written, and the random key that encrypts it. */
+/** Identifies one write of an object or upload, by its time and its random encryption key. */
 const originOf = (timeMs: number, encryption: Encryption | null): string =>
   `${timeMs} ${encryption?.sealedKey.toHex() ?? ""}`;
 
@@ -63,7 +63,7 @@ export class ChunkList implements Iterable<ListedChunk> {
   /** The total size of the chunks. */
   bytes = 0;
   private readonly entries: ScratchArray;
-  /** The hashed origins of multipart objects and open uploads, by upload. */
+  /** For each multipart upload, open or completed, a hash of its time and encryption key. */
   private readonly origins: ScratchHashTable;
 
   constructor(scratch = new ScratchSpace()) {
@@ -71,7 +71,7 @@ export class ChunkList implements Iterable<ListedChunk> {
     this.origins = new ScratchHashTable(UPLOAD_KEY_BYTES + 8, scratch);
   }
 
-  /** Takes the store's rows in key order: a chunk comes before its objects, and those before their parts. */
+  /** Records a store row. Rows must come in key order: chunks, then their objects, then those objects' parts. */
   addRow(key: Uint8Array, value: Uint8Array): void {
     // An empty value is the stub of a very long key. The real row is under a hash, and gives no
     // fingerprint.
@@ -93,7 +93,7 @@ export class ChunkList implements Iterable<ListedChunk> {
         this.setFingerprint(part, this.originAt(keyParts.number(key)));
   }
 
-  /** The entries as they are stored. `decodeChunkPage` reads each page. */
+  /** Yields the list in pages, in the backup's format. `decodeChunkPage` parses a page. */
   *pages(): Generator<Uint8Array> {
     const { entries } = this;
     for (let at = 0; at < entries.count; at += PAGE_ENTRIES)

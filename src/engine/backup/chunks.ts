@@ -36,9 +36,9 @@ export type SaveChunksOptions = {
   read(spans: readonly ChunkSpan[], length: number): Promise<Uint8Array>;
 };
 
-/** `known` is the blob that the repository has for the piece, if it has one. */
+/** One piece of a chunk to save. `known` is its existing blob, if any; `isWanted` means that it must be read. */
 type Planned = { readonly span: ChunkSpan; known: BlobId | null; readonly isWanted: boolean };
-/** A batch of pieces, of which those to be read fit in one request. */
+/** Consecutive chunk pieces. Those that must be read total `length` bytes, and fit in one request. */
 type Group = { readonly pieces: Planned[]; length: number };
 
 export async function saveChunks(
@@ -101,7 +101,8 @@ async function earlierBlobs({
   if (previous === null) return async () => [];
   const { cluster, objects } = previous;
   if (objects.chunks === undefined) {
-    // Format 1 named a piece after its chunk's ID, so only a comparison can say that it is right.
+    // Format 1 derived blob IDs from chunk IDs, which can be reused, so the blobs' data must be
+    // compared.
     invariant(recheck !== null, "a backup after one of format 1 is a full one");
     const nameOf = ({ id, size, from }: ChunkSpan): string =>
       `chunk ${cluster} ${id} ${size} ${from}`;

@@ -212,7 +212,10 @@ async function secretsOf(source: BackupSource): Promise<[NodeSecrets, ...NodeSec
   return [first, ...others];
 }
 
-/** Picks the cluster secret with this ID. Rows without an ID predate any rotation, so most nodes have theirs. */
+/**
+ * Picks the cluster secret with this ID. A store without an ID has never rotated its secret, so the
+ * oldest secret of most nodes is taken.
+ */
 function secretIn(nodes: readonly NodeSecrets[], id: string | null): string | null {
   if (id !== null)
     return (

@@ -27,7 +27,7 @@ export const readLocalLogSeeds = ({ nodes }: ClientCluster): string[] =>
     }
   });
 
-/** The first of these seeds that belongs to the public key. */
+/** The first of these private key seeds whose public key is `key`. All are in hex. */
 export const findSeedForKey = (
   key: string,
   seeds: readonly (string | null | undefined)[],
@@ -36,7 +36,7 @@ export const findSeedForKey = (
     .filter((seed) => seed != null)
     .find((seed) => publicKeyOf(Uint8Array.fromHex(seed)).toHex() === key);
 
-/** Witnesses know a log by its origin, so a new key alone would not make it a new log. */
+/** Throws unless `origin` is valid and differs from the saved log's. Witnesses know a log by origin, not by key. */
 export function mustBeNewOrigin(origin: string, saved: Manifest["log"]): void {
   if (originSchema.parse(origin) !== null && origin !== saved.origin) return;
   throw new EngineError(
@@ -51,7 +51,7 @@ export type KeySources = {
   readonly allowsNew: boolean;
 };
 
-/** The log to restore, with a key that signs it. Throws BAD_OPTION or NOT_FOUND. */
+/** Returns the saved log with its signing key filled in, or a new key if allowed. Throws BAD_OPTION or NOT_FOUND. */
 export function logWithKey(
   { manifest: { log, time }, number, keys }: Omit<OpenBackup, "blobs">,
   { given, newest, allowsNew }: KeySources,

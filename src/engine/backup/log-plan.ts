@@ -34,7 +34,7 @@ export type LogRestorePlan = {
   readonly published: PublishedLog | undefined;
   /** The size from which the restored log goes on. */
   readonly size: number;
-  /** The entries that the file of --checkpoint has beyond that size. Null without the option. */
+  /** How many entries the --checkpoint file covers beyond the restored log's size. Null without that option. */
   readonly lostEntries: number | null;
   readonly witnesses: readonly { readonly name: string; readonly size: number | null }[];
   /** A sentence that says whether the log will fork. */

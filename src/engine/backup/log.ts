@@ -95,7 +95,7 @@ export async function saveLog(
   return { ...log, checkpoint: fromUtf8(note), size: head.size, list };
 }
 
-/** The bundles from number `first` on. A longer copy takes over after the backup's last full one. */
+/** Yields the entry bundles from number `first` on: the backup's, then those of a `longer` published copy. */
 async function* bundlesFrom(
   first: number,
   blobs: BlobStore,
@@ -117,9 +117,9 @@ async function* bundlesFrom(
 export type LogCopy = { readonly disk: Disk; readonly merge: MergeConfig };
 
 /**
- * Writes the log to every node, and returns the store's rows for it. The first copy is the primary's.
- * It is written last, so an interrupted restore goes on from the size that the primary has.
- * `seed` signs the checkpoint once all entries are verified. An unchanged key gives the same signature.
+ * Writes the log to every node, and returns the store's rows for it. `copies[0]` is the primary's. Each
+ * batch reaches it last, so an interrupted restore resumes from the primary's size. `seed` signs the
+ * checkpoint once all entries are verified; with an unchanged key, the signature is the same.
  */
 export async function restoreLog(
   blobs: BlobStore,

@@ -1,5 +1,5 @@
 /**
- * The data of a saved volume. Its layers are merged a window at a time.
+ * Reads a saved volume by merging its full and incremental layers, in windows of 1 MiB.
  */
 import { equalBytes, freeBuffer } from "../base/bytes.ts";
 import { BLOCK_BYTES } from "../wire/volume-messages.ts";
@@ -10,10 +10,10 @@ import type { SavedVolume } from "./repository/manifest.ts";
 
 const ZEROS = new Uint8Array(BLOCK_BYTES);
 
-/** The start of a window, and for each layer the first blob that is needed from there on. */
+/** Where to resume reading a saved volume: a window's byte offset, and the index of the next blob in each layer. */
 export type VolumePosition = { readonly offset: number; readonly blobs: readonly number[] };
 export const VOLUME_START: VolumePosition = { offset: 0, blobs: [] };
-/** An extent with the position of its window. */
+/** An extent of a volume, with the position from which an interrupted read would resume. */
 export type PositionedExtent = Extent & { readonly position: VolumePosition };
 
 /** Yields a saved volume's non-zero blocks in order. Throws BACKUP_DAMAGED. */
@@ -65,7 +65,7 @@ export async function* readSavedVolume(
   }
 }
 
-/** The offsets of the windows in which two sets of layers differ. */
+/** Yields the offsets of the 1 MiB windows in which two saved copies of a volume differ. */
 export async function* differingWindows(
   blobs: BlobStore,
   one: SavedVolume["layers"],

@@ -22,8 +22,8 @@ export type PublishedLog = {
   /** Throws LOG_HEAD_FORK if `other` conflicts with the copy. A larger checkpoint cannot be compared, and passes. */
   mustAgreeWith(other: Checkpoint | null, otherName: string): Promise<void>;
   /**
-   * A publisher writes its checkpoint last. If it was cut off, a signed checkpoint from elsewhere may
-   * prove further files. Returns the copy up to that one if it has them all, and otherwise this copy.
+   * Extends the copy to the checkpoint `later` if it has all the files for it, and otherwise returns it
+   * unchanged. An interrupted publisher leaves such files, since it writes its checkpoint last.
    */
   extendedTo(later: Checkpoint | null): Promise<PublishedLog>;
   /** Whether the copy has a larger checkpoint by now. False if it no longer answers. */
@@ -64,7 +64,8 @@ export async function openPublishedLog(source: LogSource, vkey: Vkey): Promise<P
           await longer.bundle(n);
         return longer;
       } catch (error) {
-        // Only missing or damaged files end the attempt, and not a server that does not answer.
+        // Missing or damaged files mean that the copy cannot be extended. A server's failure is
+        // rethrown.
         if (error instanceof EngineError && !error.row.retryable) return this;
         throw error;
       }

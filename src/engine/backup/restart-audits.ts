@@ -26,7 +26,7 @@ const SCAN_BYTES = 1_024 * 1_024;
 type BucketAudit = Audit & { readonly bucketId: number };
 export type RestartedAudit = { readonly bucket: string; readonly auditId: string };
 
-/** Returns the rows to write on every node. A new log cannot show what was lost, so all audits restart. */
+/** Restarts the audits that lost records, or all of them under a new log. Returns the rows to write on every node. */
 export async function restartAudits(
   manifest: Manifest,
   { disk, merge }: LogCopy,
@@ -47,7 +47,7 @@ export async function restartAudits(
   return { ops: rows.ops(), restarted };
 }
 
-/** A deleted bucket writes no more records, so its audit is left out. */
+/** Lists the audits of all buckets but deleted ones, which write no more records. */
 const liveAudits = (rows: S3Rows): BucketAudit[] =>
   Array.from(rows.scan(prefixes.audit), ({ key, value }) => ({
     ...auditRow.decode(value),
@@ -78,7 +78,10 @@ async function auditsBehindLog(
   return audits.filter(({ id }) => !intactCounts.has(id));
 }
 
-/** The old chain's `end` gets no leaf, as if its key were lost, because its number may have one already. */
+/**
+ * Restarts one bucket's audit under a new ID. `isKeyLost` keeps the old audit's final record out of the
+ * log, which may already have a record with that number.
+ */
 function restartInRows(
   rows: S3Rows,
   { bucket, bucketId, id: replaces }: BucketAudit,

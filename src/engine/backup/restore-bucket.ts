@@ -48,7 +48,7 @@ import { openSavedBucket, type SavedBucket } from "./saved-bucket.ts";
 
 const UPLOADS_MAX = 8;
 const NAMED_MAX = 5;
-/** Stored headers and tags may take this much of a request's head. The key and the signature need the rest. */
+/** The most bytes of an upload's HTTP headers for object metadata and tags. The key and signature need the rest. */
 const ATTRIBUTE_BYTES_MAX = HEAD_BYTES_MAX / 4;
 /**
  * A version gets the ID "null" only while its bucket's versioning is not enabled. So the versions of
@@ -128,7 +128,10 @@ function* keysOf({ read, bucket }: SavedBucket): Generator<string> {
   }
 }
 
-/** The IDs and ETags of a key's versions, newest first, and how many delete markers it has. They come first in a listing of its prefix. */
+/**
+ * Lists the IDs and ETags of one key's versions, newest first, and counts its delete markers. It lists
+ * with the key as the prefix, which puts the key's own versions first.
+ */
 async function versionsOf(client: S3Client, bucket: string, key: string) {
   const found = { ids: [] as string[], etags: [] as string[], markerCount: 0 };
   for (let from = {}; ; ) {
@@ -160,7 +163,7 @@ function* savedVersions({ read, bucket }: SavedBucket, key: string): Generator<O
 const taggingOf = ({ tags }: ObjectVersion): string =>
   tags.map(({ name, value }) => `${uriEncode(name)}=${uriEncode(value)}`).join("&");
 
-/** Tags that may not fit into the head of a version's upload get a request of their own. */
+/** A version's tags if they are too long for its upload's headers and need a request of their own, else null. */
 function lateTagsOf(version: ObjectVersion): ObjectVersion["tags"] | null {
   if (version.tags.length === 0) return null;
   const headerBytes = version.headers.reduce(
@@ -232,7 +235,7 @@ class VersionWriter {
 
   async writeKey(key: string, pass: Pass): Promise<void> {
     const { gateway, name, isResumed } = this.copy;
-    /** How many versions the new bucket has of this key, and must have before the next one. */
+    /** How many versions of this key the new bucket has already, or null until they are counted. */
     let foundCount: number | null = isResumed ? null : 0;
     let index = 0;
     let reached: Pass = "before";
@@ -261,7 +264,7 @@ class VersionWriter {
     }
   }
 
-  /** Sets the versioning that a pass needs, at its first write. */
+  /** Suspends the bucket's versioning for the pass of null versions, and enables it for the others, once per pass. */
   private enter(pass: Pass): Promise<unknown> | undefined {
     if (this.saved.bucket.versioning === "") return undefined;
     return this.entered.getOrInsertComputed(pass, () =>
@@ -346,7 +349,7 @@ class VersionWriter {
     };
   }
 
-  /** The plain data of a version, or of one of its parts. */
+  /** Streams the decrypted data of an object version, or of one of its parts. */
   private bodyOf(
     version: ObjectVersion,
     { chunk: id, size }: Pick<S3Part, "chunk" | "size">,

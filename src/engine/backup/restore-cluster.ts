@@ -72,12 +72,12 @@ const LEFT_BEHIND = [
   prefixes.gcHold,
 ];
 
-/** The keys of an unfinished import are restored, so its marker is too. */
+/** Whether a saved row is restored. An unfinished import's marker is, because its keys are. */
 const isCarried = (key: Uint8Array): boolean =>
   hasPrefix(key, UNFINISHED_ROWS.importMarks) ||
   !LEFT_BEHIND.some((prefix) => hasPrefix(key, prefix));
 
-/** After these errors the same command cannot succeed, or what it wrote cannot be trusted. */
+/** Errors after which a restore's partial work is deleted, because it cannot be resumed or trusted. */
 const FINAL: readonly ErrorCode[] = [
   "BACKUP_DAMAGED",
   "STORE_SYNC_FAILED",
@@ -90,7 +90,7 @@ export type RestoreOptions = {
   readonly nodeCount: number;
   readonly hosts: readonly string[] | undefined;
   readonly placed?: readonly PlacedNode[] | undefined;
-  /** A copy that has been compared with the backup's checkpoint, if it is long enough for that. */
+  /** The published copy of the log from --log-from. Unless shorter, it was checked against the backup's checkpoint. */
   readonly published?: PublishedLog | undefined;
   /** Makes the log a new one, with this origin and a random key. */
   readonly newOrigin?: string | undefined;
@@ -100,9 +100,9 @@ export type RestoreOptions = {
 };
 
 type Journal = RestoreJournal<{
-  /** Set once the nodes' directories exist. `configs` are their settings, which a private run replaces for a while. */
+  /** Set once the nodes' directories exist. `configs` keeps their config files, which restoring volumes swaps out. */
   created: Pick<Cluster, "vkey" | "nodes"> & { readonly configs: readonly string[] };
-  /** The pages of rows and the pieces of chunks that every node has. */
+  /** How many pages of store rows every node has received. `pieces` counts chunk pieces likewise. */
   pages: number;
   pieces: number;
   audits: readonly RestartedAudit[];
@@ -184,7 +184,7 @@ export async function restoreCluster(
   }
 }
 
-/** Makes each node's next start its first one, so no private run may follow. */
+/** Marks the nodes' stores as freshly restored. Their next start counts as the first, so this must come last. */
 async function markDisks({ nodes }: RestoredCluster): Promise<void> {
   await using closers = new AsyncDisposableStack();
   const disks = new Map<string, Disk>();
@@ -349,8 +349,8 @@ async function fillVolumes(
   options: RestoreOptions,
 ): Promise<void> {
   const space = spaceOf(cluster.dir);
-  // An overestimate if volumes hold zeros, so it is used only to explain a failure. A full mirror just
-  // drops out.
+  // The space that the volumes need. It overestimates if they hold zeros, so it is used only to explain
+  // a failure: a mirror on a full disk just drops out.
   const wantedBytes = manifest.volumes.reduce((sum, { layers, sizeBytes, mirrors }) => {
     const bytes = Math.min(
       sizeBytes,

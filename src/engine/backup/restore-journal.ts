@@ -28,7 +28,10 @@ export class RestoreJournal<Entries extends object> {
     this.entries = entries;
   }
 
-  /** Opens the journal of `what`, the source and destination. A damaged one, or another restore's, counts as empty. */
+  /**
+   * Opens the journal of the restore that `what` describes. A damaged journal, or another restore's,
+   * counts as empty.
+   */
   static async open<Entries extends object>(
     path: string,
     what: object,

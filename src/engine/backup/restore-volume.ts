@@ -47,7 +47,7 @@ type Into = RestoreDestination & {
   readonly restore?: string | undefined;
 };
 
-/** Restores into a cluster that no client can reach, so an existing volume of this name is the restore's own. */
+/** Restores a volume into a cluster that no client can reach. A volume that exists is taken for an interrupted try. */
 export async function restoreVolume(
   blobs: BlobStore,
   saved: SavedVolume,
@@ -65,7 +65,10 @@ export async function restoreVolume(
     });
 }
 
-/** Avoids nodes of earlier releases, which cannot mark a restore as unfinished, or else goes without the marker. */
+/**
+ * Adds the restore ID that marks the volume as unfinished, and leaves out older nodes, which cannot
+ * store it. If the cluster is too old for the marker, the restore goes without.
+ */
 async function withMark(
   into: Into,
   saved: SavedVolume,
@@ -89,9 +92,9 @@ async function withMark(
 }
 
 /**
- * Restores into a cluster in use. A restore that stops leaves the volume marked as unfinished, and its
- * position in a journal on this machine. Without a journal that fits, the next run writes every block
- * again. It throws VOLUME_EXISTS instead if a client may have written to the volume, or if that holds
+ * Restores a volume into a cluster in use. If interrupted, it leaves the volume marked as unfinished,
+ * and its position in a journal on this machine. Without a matching journal, the next run writes every
+ * block again. Throws VOLUME_EXISTS if a client may have written to the volume, or if the volume holds
  * other data.
  */
 export async function restoreVolumeLive(

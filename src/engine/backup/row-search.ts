@@ -17,10 +17,10 @@ import { ScratchArray } from "./repository/scratch.ts";
 /** A list of key prefixes in ascending order, none of which begins with a shorter one. */
 export type SortedPrefixes = { readonly count: number; at(index: number): Uint8Array };
 type Span = { readonly from: number; readonly to: number };
-/** `before` and `after` are the keys next to these pages, where they are known. */
+/** A range of row pages to search. `before` and `after` are the keys just outside it, if known. */
 type Pages = Span & { readonly before?: Uint8Array; readonly after?: Uint8Array };
 
-/** Up to this many pages for each prefix are read in one go, which takes far fewer requests. */
+/** With at most this many pages per wanted prefix, a range is read whole, in far fewer requests than a bisection. */
 const DENSE_PAGES = 2;
 
 export function prefixesOf(...keys: Uint8Array[]): SortedPrefixes {

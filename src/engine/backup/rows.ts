@@ -25,13 +25,13 @@ const PAGE_BYTES_MEAN = 4_096;
 const PAGE_BYTES_MAX = 256 * 1_024;
 /** The approximate heap garbage from decoding one row, however small the row is. */
 const ROW_GARBAGE_BYTES = 1_024;
-/** What one commit of a restore writes. */
+/** A restore commits store rows in batches of about this size. */
 const BATCH_BYTES = 2 * 1_024 * 1_024;
 const BATCH_ROWS = 8_192;
 const KV = replicatedKeys.kv(new Uint8Array(0));
 const VOLUMES = replicatedKeys.volumeMap("");
 const REGISTERS = replicatedKeys.register(new Uint8Array(0));
-/** A sample key of the log's register. A longer key belongs to a term. */
+/** A sample key of the row with the log's signed head. Longer keys with the same prefix record primaries' terms. */
 const REGISTER = replicatedKeys.register(new Uint8Array(8));
 
 const UNFINISHED_KEYS = Object.values(UNFINISHED_ROWS);
@@ -39,7 +39,7 @@ const UNFINISHED_KEYS = Object.values(UNFINISHED_ROWS);
 const unfinishedAmong = (rows: readonly PutOp[]): UnfinishedWork =>
   unfinishedIn((prefix) => rows.filter(({ key }) => hasPrefix(key, prefix)));
 
-/** What the rest of a backup needs to know of the rows. */
+/** What was found in the store's rows while they were saved. The later phases of the backup need it. */
 export type SavedRows = {
   readonly store: Manifest["store"];
   readonly buckets: number;
@@ -107,7 +107,7 @@ export const saveRows = (
     return { store: { ...store, list }, chunks, unfinished: unfinishedAmong(telling), ...found };
   });
 
-/** The saved rows from page `first` on, in key order and in batches that suit one commit. `next` is the page after each. */
+/** Yields the saved rows from page `first` on, in batches for one commit each. `next` is the page to resume from. */
 export async function* readRows(
   blobs: BlobStore,
   { store }: Manifest,

@@ -107,7 +107,8 @@ async function copyRows(
       if (chunk !== null) chunks.add(rowKeys.chunk(chunk));
   });
 
-  // A chunk's blobs are found by counting, which takes the sizes of all chunks. Its copied row holds their IDs.
+  // Scan all chunk rows, since a chunk's place in the blob list depends on the sizes of those before
+  // it. The copied row of a wanted chunk holds its blob IDs.
   const wanted = chunks.sorted();
   const findPieces = pieceFinder(blobs, manifest);
   if (wanted.count > 0)

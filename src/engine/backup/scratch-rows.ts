@@ -34,7 +34,7 @@ export class ScratchKeys {
   }
 }
 
-/** Rows are added in a few runs of ascending keys. A range that is read must lie within one run. */
+/** Store rows in scratch space, added as a few sorted runs. A range that is read must lie within one run. */
 export class ScratchRows implements View {
   private readonly scratch: ScratchSpace;
   private readonly places: ScratchArray;

@@ -31,7 +31,7 @@ function settingsIn(config: string): Map<string, unknown> {
   return new Map(all.filter(([name]) => !IDENTITY.test(name)));
 }
 
-/** The settings that another node has, with a value that the saved node does not share. */
+/** Names the settings whose value in any of the `others` configs differs from that in the `saved` config. */
 export function differingSettings(saved: string, others: readonly string[]): string[] {
   const own = settingsIn(saved);
   const names = others

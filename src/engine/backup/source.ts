@@ -37,11 +37,11 @@ type SourceOptions = {
 export class BackupSource implements AsyncDisposable {
   readonly cluster: ClientCluster;
   readonly timeoutMs: number;
-  /** Identifies this backup's hold on garbage collection. */
+  /** Identifies this backup's GC hold, a lease that suspends garbage collection on each node. */
   readonly holdId = random(4).toHex();
   /** The cluster's ID in hex. */
   clusterId = "";
-  /** The nodes that accepted the last hold, and have not failed since. */
+  /** The nodes that last agreed to suspend garbage collection, and have not failed since. */
   private usable: readonly ClientNode[] = [];
   private turn = 0;
   private timer: Timer | undefined;
@@ -92,7 +92,7 @@ export class BackupSource implements AsyncDisposable {
     await this.requestAll("POST /backup/hold", { body: { id: this.holdId, ms: 0 } });
   }
 
-  /** Takes or renews the hold on each node. Returns the errors of the nodes that are not usable. */
+  /** Takes or renews the lease that suspends GC on each node. Returns the errors of the nodes that are not usable. */
   private async hold(): Promise<EngineError[]> {
     const [usable, failed]: [ClientNode[], EngineError[]] = [[], []];
     const body = { id: this.holdId };

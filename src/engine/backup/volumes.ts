@@ -25,7 +25,7 @@ import type { SavedVolume } from "./repository/manifest.ts";
 import { damageOrRethrow } from "./repository/repository.ts";
 import type { BackupSource } from "./source.ts";
 
-/** A restore reads all layers side by side. After this many, a volume is saved whole again. */
+/** After this many incremental layers, a volume is saved whole again, since a restore reads all layers at once. */
 const LAYERS_MAX = 32;
 const CHANGED_RANGES_MAX = 250_000;
 /** Changes are gathered into blobs of about this size. */
@@ -51,12 +51,12 @@ export type VolumeOptions = {
   logLine(text: string): void;
 };
 
-/** `unused`: the volume has no data yet, and needs no snapshot. `deleted`: it is gone. */
+/** A volume's snapshot, or why it has none: it has no data yet, or was deleted. */
 type Taken = Snapshot | "unused" | "deleted";
 
 /**
- * All snapshots are taken first, so that the volumes are of nearly one moment. If this fails, the nodes
- * delete them when the hold ends.
+ * Snapshots all volumes at nearly one moment, and returns a function that saves them. If the backup
+ * fails, the nodes delete the snapshots when its lease on garbage collection ends.
  */
 export async function takeSnapshots(
   source: BackupSource,
@@ -128,7 +128,7 @@ async function saveVolume(
   return null;
 }
 
-/** An older node also returns NOT_FOUND for an unknown route, which says nothing about the volume. */
+/** Whether an error has this code. An older node's NOT_FOUND for an unknown route does not count. */
 const hasCode = (error: unknown, code: ErrorCode): boolean =>
   error instanceof EngineError && !(error instanceof OlderRelease) && error.code === code;
 
@@ -254,7 +254,7 @@ class VolumeSaver {
     }
   }
 
-  /** Saves ranges as a layer. A blob ends at the first window boundary after it has `blobBytes`. */
+  /** Saves volume ranges as a layer. Each blob ends at the first 1 MiB boundary after it has reached `blobBytes`. */
   private async layerOf(
     ranges: Iterable<Range> | AsyncIterable<Range>,
     blobBytes: number,

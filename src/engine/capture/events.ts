@@ -14,7 +14,7 @@ const EXPLAINED = [
   ...["log cannot sign", "this node has no vote", "sync finds no provider"],
 ];
 
-/** The allowed message prefixes. A message is cut after the first one that matches. */
+/** The event messages that a capture may contain, as prefixes. Text after the prefix is cut off. */
 export const ALLOWED_MESSAGES: readonly string[] = [
   ...EXPLAINED,
   ...["node started", "node stopped"],
@@ -72,7 +72,7 @@ export function maskedEvent({ time, level, message, fields }: LoggedEvent): stri
   return formatEvent({ time, level, message: shown, fields: Object.fromEntries(masked) }, "text");
 }
 
-/** Notes a full disk in these masked events, oldest first. A simulated disk never fills up by itself. */
+/** Returns a note if a node's events, oldest first, leave its disk full, which the simulator does not reproduce. */
 export function diskNotes(lines: readonly string[]): string[] {
   const last = lines.findLast((line) => /^\S+ \w+ disk (full|has room again)\b/.test(line));
   return last?.includes(" disk full") ? ["its real disk was full, but has room in this world"] : [];

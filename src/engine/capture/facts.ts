@@ -22,7 +22,7 @@ const SHAPES = {
   disk: { key: text, freeBytes: number },
   /** The keys of the disks in the record `faults`, in their order. */
   diskKeys: { keys: texts },
-  /** If a node has several `setup` facts, the last one counts. */
+  /** How the node was started, and what would block its restart or a log takeover. The last such fact counts. */
   setup: {
     startedFrom: optional(openEnum<"peers" | "single" | "directory">()),
     startRefusal: optional(orNull(openEnum<ErrorCode>())),

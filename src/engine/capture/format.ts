@@ -34,7 +34,7 @@ export const TOKEN_BYTES = 8;
 const FRAME_BYTES_MAX = 32 * 1_024 * 1_024;
 const HEADER_BYTES = 5;
 
-/** After this problem, the rows of the node's store and journal are ignored. */
+/** The problem text for an unreadable store. The capture's reader then ignores that node's store and journal rows. */
 export const NO_STORE = "its store is left out";
 /** The text of a problem record, which is followed by the number of damaged rows. */
 export const DAMAGED_ROWS = "the damaged rows of its store are left out";
@@ -56,26 +56,26 @@ const records = messages({
     { db, rows: list(struct({ key: bytes(KEY_BYTES_MAX), version: u53, value: blob }), ITEMS_MAX) },
   ],
   file: [3, { path: name, content: blob }],
-  /** A node without this record has no disk in the world. Since format 2, `json` also has its data `disks`. */
+  /** A node's settings. A node without them gets no simulated disk. Since format 2, `json` also lists data `disks`. */
   settings: [4, { json: text(FRAME_BYTES_MAX), isBackup: flag, hasLogKey: flag, timeMs: u53 }],
-  /** The tokens of the log's next entries. */
+  /** The next log entries in order, each as a keyed hash of its leaf hash. */
   order: [5, { tokens: blob }],
-  /** Ends the log. Without this record, the log's rows and order are ignored. */
+  /** Ends the capture's section on a node's log. Without this record, that log's rows and order are ignored. */
   log: [6, { treeSize: u53, storedSize: u53 }],
   chunks: [
     7,
     { chunks: list(struct({ id: chunkId, bytes: u53, isRow: flag, isDamaged: flag }), ITEMS_MAX) },
   ],
-  /** Runs of blocks, where later runs override earlier ones. `isFirst` begins a mirror, or restarts it. */
+  /** A mirror's run-length encoded block metadata; later runs override earlier ones. `isFirst` (re)starts a mirror. */
   pages: [8, { isFirst: flag, pages: list(struct({ number: u53, runs: blob }), ITEMS_MAX) }],
-  /** Ends a mirror. `kept` are the blocks that hold the volume's tree, and no client's data. */
+  /** Ends the capture's section on one mirror. `kept` has the blocks of the snapshot tree, and no client data. */
   mirror: [
     9,
     { name, state: blob, kept: list(struct({ block: u53, data: fixed(BLOCK_BYTES) }), 256) },
   ],
-  /** `detail` may quote a key, so it is empty in the file. */
+  /** Reports something that could not be captured. `detail` may quote a user's key, so it is empty in the file. */
   problem: [10, { what: line, code: name, detail: line }],
-  /** Ends a node's answer, or the file. */
+  /** The last record of a node's response, and of the whole capture file. */
   end: [11, {}],
   /** Since format 2: what a running node reported of its links, data disks and witnesses. */
   faults: [
@@ -94,7 +94,7 @@ export type CaptureRecord = MessageOf<typeof records>;
 export type RecordOf<Kind> = Extract<CaptureRecord, { kind: Kind }>;
 export type CapturedRow = RecordOf<"rows">["rows"][number];
 
-/** `index` is that of the run's first block within its page. */
+/** One page of a mirror's block table, run-length encoded. `index` is a run's first block within the page. */
 export const runsRecord = record("runs of a page", {
   runs: list(struct({ index: u8, count: u32, kind: u8, stamp: stampField }), 256),
 });
@@ -126,7 +126,7 @@ export class FrameReader {
     return this.heldBytes > 0;
   }
 
-  /** The records that this piece completes. Throws FRAME_CORRUPT. */
+  /** Buffers a piece of the stream, and yields the records that it completes. Throws FRAME_CORRUPT. */
   *take(piece: Uint8Array): Generator<Framed> {
     this.held.push(piece);
     this.heldBytes += piece.length;
@@ -147,7 +147,7 @@ export class FrameReader {
   }
 }
 
-/** JSON in which bytes are `{"hex":…}`. */
+/** Serialises a node's settings as JSON, with byte arrays as `{"hex":…}`. */
 export const settingsText = (settings: object): string =>
   JSON.stringify(settings, (_, value: unknown) =>
     value instanceof Uint8Array ? { hex: value.toHex() } : value,

@@ -35,13 +35,13 @@ export type HashRewriter = {
   leaves(hashes: Uint8Array): Uint8Array;
 };
 
-/** A stand-in entry is its token in hex. */
+/** The size of the placeholder for a log entry in a capture: the entry's keyed hash, in hex. */
 export const ENTRY_BYTES = 2 * TOKEN_BYTES;
 export const NO_ROOT: Hash = new Uint8Array(32);
 const REGISTER_KEY_BYTES = replicatedKeys.register(new Uint8Array(8)).length;
 const NOTHING = new Uint8Array(0);
 
-/** Gives each item of a list another width, by cutting it or by adding zeros. */
+/** Resizes each item of a packed array from `from` to `to` bytes, by truncating it or padding it with zeros. */
 export function resizeItems(items: Uint8Array, from: number, to: number): Uint8Array {
   const result = new Uint8Array((items.length / from) * to);
   for (let index = 0; index * from < items.length; index++)
@@ -55,7 +55,7 @@ export const hiddenHashes = (mask: Mask): HashRewriter => ({
   leaves: (hashes) => resizeItems(mask.tokens(hashes), TOKEN_BYTES, 32),
 });
 
-/** The merge's view of one database and some files. */
+/** Adapts one database's snapshot and a file reader to the `Snapshot` interface that the merge's code reads. */
 export const snapshotOver = (
   store: StoreSnapshot,
   fileRead: Snapshot["fileRead"] = () => null,
@@ -69,7 +69,7 @@ export const snapshotOver = (
   fileSize: () => null,
 });
 
-/** Strips a note's signatures, which would confirm a guess at its text. The one-byte flag for witnesses stays. */
+/** Zeroes a signed note's signatures, which would confirm a guess at its text. The one-byte witness flag stays. */
 function unsigned(note: string, bodyFor: (body: string) => string): string {
   const { body, signatures } = parseNote(note);
   const lines = signatures.map(({ signature, ...key }) =>
@@ -87,7 +87,7 @@ function rehashedHead(head: TreeHead, hashes: HashRewriter): TreeHead {
   return { ...head, root, note: withWitnessFlag(note, needsWitnesses(head)) };
 }
 
-/** Rewrites the hashes in the row of the log's register or of a term. */
+/** Rewrites the root hash in the replicated row of the log's signed head, or in that of a primary's term. */
 export function rehashedRegister(
   key: Uint8Array,
   value: Uint8Array,
@@ -102,8 +102,8 @@ export function rehashedRegister(
 }
 
 /**
- * The rows of `log` other than the tree, its entries and the indexes. Pending entries are empty, and
- * receipts before `fromSeq` are left out.
+ * Yields the `log` database's rows with rewritten hashes, except the tree, its entries and the indexes.
+ * Pending entries are empty, and receipts before `fromSeq` are left out.
  */
 export function* rehashedRows(
   snap: Snapshot,

@@ -92,7 +92,7 @@ function ruleFor(mask: Mask, db: StoreDb, key: Uint8Array, has: Has): MaskedRow 
   return maskedKvRow(mask, key, /^kv\/(\w+\/|state$)/.exec(chars)?.[0] ?? "", has);
 }
 
-/** The row of an accepted entry, with another batch. */
+/** Rewrites the row of an accepted Paxos proposal, passing its batch through `change`. */
 export function withBatch(
   key: Uint8Array,
   value: Uint8Array,
@@ -104,7 +104,7 @@ export function withBatch(
 
 export const valueIn = (op: Op): Uint8Array => (op.op === "put" ? op.value : NO_BYTES);
 
-/** The keyed hash of the batch's own hash, and then the batch. The reader chains them again. */
+/** Masks a Paxos batch, and prefixes the keyed hash of its real hash, so that the reader can relink the hash chain. */
 function maskedBatch(mask: Mask, encoded: Uint8Array): Uint8Array {
   const { batch, prev } = decodeBatch(encoded);
   const written = new Set(batch.flatMap(({ op, key }) => (op === "put" ? key.toHex() : [])));
@@ -133,7 +133,8 @@ function maskedKvRow(mask: Mask, key: Uint8Array, prefix: string, has: Has): Mas
   switch (prefix) {
     case "kv/key/":
       return named((value) => {
-        // A value of an older format may look like a head, but then no row has the value for it.
+        // The row is a key's header only if its value row exists. A plain value of the older format may
+        // parse as one.
         const head = unlessDamaged(() => headRow.decode(value));
         return head !== undefined && has(concatBytes(rowKeys.values, u64be(head.modRevision), name))
           ? headRow.encode({ ...head, valueBytes: MASKED_VALUE_BYTES })
@@ -185,7 +186,7 @@ function maskedHistory(mask: Mask, value: Uint8Array): Uint8Array {
   return concatBytes(value.slice(0, HISTORY_HEADER_BYTES), ...parts);
 }
 
-/** Masked keys sort differently, so a removal in progress keeps only the first key of each span. */
+/** Masks the KV state row. Masked keys sort differently, so a pending range delete keeps only each span's first key. */
 function maskedState(mask: Mask, value: Uint8Array): Uint8Array | null {
   const state = kvStateOf({ get: () => ({ value, version: 0 }) });
   if (state === null) return null;

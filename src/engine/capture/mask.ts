@@ -10,7 +10,7 @@ export const MASK_KEY_BYTES = 32;
 /** Every value of the store becomes this many hex digits. */
 export const MASKED_VALUE_BYTES = 8;
 
-/** A row after masking. Without a value, the row is left out, and a put of it becomes a delete. */
+/** How to mask a row: its new key, and a function for its value. With no value, the row is dropped or deleted. */
 export type MaskedRow = {
   readonly key: Uint8Array;
   readonly value?: (value: Uint8Array) => Uint8Array | null;
@@ -52,7 +52,7 @@ export class Mask {
     return utf8(this.hash(this.hash(key), value).toHex().slice(0, MASKED_VALUE_BYTES));
   }
 
-  /** A token for each leaf hash. Hot path: the input has one length, so it needs no HMAC. */
+  /** Masks each leaf hash as a short keyed hash. Hot path: the input has a fixed length, so it needs no HMAC. */
   tokens(hashes: Uint8Array): Uint8Array {
     const { input, output } = this;
     const tokens = new Uint8Array((hashes.length / 32) * TOKEN_BYTES);

@@ -1,7 +1,7 @@
 /**
- * Reads a mirror's folder into the records of a capture (docs/design/capture.md): the kind and stamp of
- * each block, without its data or checksum. The mirror may be in use, so its files are read as a
- * recovery would read them, and again if a checkpoint ended meanwhile.
+ * Reads a mirror's folder into the records of a capture (docs/design/capture.md): the kind and write
+ * stamp (epoch and sequence number) of each block, without its data or checksum. The mirror may be in
+ * use, so its files are read as a recovery would read them, and again if a checkpoint ended meanwhile.
  */
 import { closeSync, openSync, readdirSync, readSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -63,7 +63,7 @@ type BlockLocation = {
 };
 
 const TRIES = 5;
-/** The page that has the volume's tree (`volume/layers/record.ts`). */
+/** The page of the block table that covers the volume's snapshot tree (`volume/layers/record.ts`). */
 const TREE_PAGE = pageNumberOf(END_BLOCK - AREA_BLOCKS);
 
 export function listFolderNames(folder: string): string[] {
@@ -153,7 +153,7 @@ class MirrorReading {
         if (hasBit(stored, at)) yield this.storedPage(extent, extent * PAGES_PER_EXTENT + at);
   }
 
-  /** Reads the journal, newest segment first, so that the records which it declares durable are found in the others. */
+  /** Reads the mirror's journal, newest segment first, so that whatever a record declares synced is read after it. */
   async journal(): Promise<{ readonly record: ReplayedRecord; readonly isWhole: boolean }[]> {
     const { folder, state } = this;
     const parts = [];
@@ -181,7 +181,7 @@ class MirrorReading {
     }
   }
 
-  /** Reads the blocks of the volume's tree. One that fails its checksum may hold anything, so it becomes unknown. */
+  /** Reads the snapshot tree's blocks. A block with a bad checksum may hold user data, so it is marked unknown. */
   treeBlocks(): { kept: RecordOf<"mirror">["kept"]; lost: PageRuns[] } {
     const kept = [];
     const lost = [];
@@ -195,7 +195,7 @@ class MirrorReading {
     return { kept, lost };
   }
 
-  /** The mirror's state as after a checkpoint. The trail has content hashes, so only its damage is kept. */
+  /** The mirror's state as if just checkpointed. `trail` has content hashes, so it only keeps whether it is damaged. */
   finalState(): MirrorState {
     const { volume, sizeBytes, segmentBytes, spare, trail } = this.state;
     return {

@@ -66,7 +66,7 @@ export type NodeReading = {
 };
 
 const STORE_DBS: readonly StoreDb[] = ["replicated", "local", "accepts"];
-/** A running node may write its journal between the two snapshots, which then look like an old copy. */
+/** How often the store is snapshotted again because a running node's journal was ahead of it, as on a stale disk. */
 const SNAPSHOT_TRIES = 50;
 const ORDER_STEP = 65_536;
 
@@ -77,7 +77,7 @@ export const problemRecord = (what: string, cause: unknown): RecordOf<"problem">
   detail: (cause instanceof Error ? cause.message : String(cause)).slice(0, 1_000),
 });
 
-/** `withRows` for a stopped node, or a disk that has become read-only. It writes nothing. */
+/** Reads a node's databases without writing anything, for a stopped node or a disk that has become read-only. */
 export const withRowsAtRest =
   (dir: string): NodeReading["withRows"] =>
   async (wanted, work) => {
@@ -95,9 +95,10 @@ export async function sendPart(reading: NodeReading, part: CapturePart): Promise
   const attempt = (what: string, work: () => Promise<void>): Promise<void> =>
     work().catch((cause: unknown) => send([problemRecord(what, cause)]));
   if (part === "store") {
-    // All nodes begin together, so these times differ only as their clocks do.
+    // All nodes start their captures together, so their timestamps differ only by their clock skew.
     const timeMs = Date.now();
-    // The hand-over files are read first, since they must not be ahead of the register or of any log.
+    // The merge's state files are read first: they must not be ahead of the captured signed head or of
+    // any log.
     await attempt("its hand-over files are left out", async () => send(mergeFiles(reading)));
     await attempt(NO_STORE, () => sendStore(reading));
     return send([settingsOf(reading, timeMs), factRecord("setup", stoppedNodeSetup(node))]);
@@ -142,7 +143,7 @@ async function sendStore(reading: NodeReading): Promise<void> {
 }
 
 function settingsOf({ node, mask }: NodeReading, timeMs: number): CaptureRecord {
-  // A damaged list of disks is reported with the part `data`.
+  // If the list of disks is damaged, the capture's `data` part reports that.
   const disks = numberedDisks(unlessDamaged(() => stoppedNodeDisks(node)) ?? []);
   const settings = { ...imageSettingsOf(node), clusterId: mask.hash(node.clusterId), disks };
   const facts = { isBackup: isBackup(node.dir), hasLogKey: hasLogKey(node), timeMs };
@@ -176,8 +177,8 @@ function* storeRecords(mask: Mask, db: StoreDb, store: StoreSnapshot): Generator
 }
 
 async function sendLog(reading: NodeReading): Promise<void> {
-  // `currentsize` is read here: no copy that was read earlier may be ahead of it, nor it ahead of the
-  // log.
+  // Reread `currentsize` now: it must be no older than the other nodes' logs, and no newer than this
+  // node's.
   const current = mergeFilePath(reading.node.merge, "currentsize");
   await reading.send(mergeFiles(reading).filter(({ path }) => path === current));
   await reading.withRows(["log"], (found) =>

@@ -10,7 +10,7 @@ import type { CapturedRow } from "./format.ts";
 export type LazyRow = Omit<CapturedRow, "value"> & { readonly value: Uint8Array | LazyValue };
 export type LazyValue = { readonly length: number; make(): Uint8Array };
 
-/** A larger value is not copied, so that nodes can share it. */
+/** Values above this size are not copied into the packed buffer, so that simulated nodes can share them. */
 const PACKED_VALUE_BYTES_MAX = 1_024;
 const FIRST_BYTES = 64 * 1_024;
 

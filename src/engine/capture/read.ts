@@ -1,6 +1,6 @@
 /**
- * Reads a capture into an image (docs/design/capture.md). It gives the masked rows their stand-in
- * content, and chains the versions again.
+ * Reads a capture into a cluster image for the simulator (docs/design/capture.md). It gives the masked
+ * rows placeholder content, and relinks the hash chain of the Paxos versions.
  */
 import { readFileSync, statSync } from "node:fs";
 import { gunzipSync } from "node:zlib";
@@ -57,7 +57,7 @@ const OTHER_FILE = "it does not begin like one";
 const CUT_SHORT = "it is cut short";
 const INLINE_PREFIX = keyChars(prefixes.inline);
 
-/** Rows stay encoded until they are needed, because decoded ones take several times the memory. */
+/** One node's records in a capture. Rows stay encoded until needed, as decoded ones take several times the memory. */
 type Captured = RecordOf<"node"> & {
   readonly records: CaptureRecord[];
   readonly rowFrames: { readonly db: Db; readonly frame: Uint8Array }[];
@@ -144,7 +144,7 @@ function contentOf(frames: Uint8Array): { nodes: Captured[]; findings: string[] 
   return { nodes: [...nodes].sort(([a], [b]) => a - b).map(([, node]) => node), findings };
 }
 
-/** The primary's hand-over file `witnesses`, with the names that a world gives to its witnesses. */
+/** Builds the primary's `witnesses` status file if a witness was failing, with the simulator's witness names. */
 function witnessFiles(
   faults: RecordOf<"faults"> | undefined,
   { merge }: ImageSettings,
@@ -235,7 +235,8 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
       ]),
       events: node.events.map(escapeLine),
       notes: notesOf(problems),
-      // A missing disk and damaged rows are not gaps, because the real node runs without them too.
+      // What the capture lacks of the real node. A missing disk or damaged rows do not count: the node
+      // lacks them too.
       gaps: notesOf(
         problems.filter(({ what }) => what !== NO_DISK && !what.startsWith(DAMAGED_ROWS)),
       ),
@@ -245,7 +246,7 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
   });
 }
 
-/** The stores of all nodes. A version that was the same on two of them stays so. */
+/** Rebuilds all nodes' stores from masked rows. Paxos versions that were equal on two nodes stay equal. */
 class StandInStores {
   private readonly hashes: HashRewriter;
   /** The rebuilt batches, by the keyed hash of the real batch. */

@@ -1,6 +1,7 @@
 /**
  * The chunks and mirrors of a capture as files (docs/design/capture.md). Their content is made when it
- * is read: a chunk is zeros, and a block is its stamp and then zeros. Both have the right checksums.
+ * is read: a chunk is zeros, and a volume block is its write's epoch and sequence number, then zeros.
+ * Both have the right checksums.
  */
 import { type ImageFile, OWN_DISK } from "../assembly/image.ts";
 import { writeU32be, writeU64be } from "../base/bytes.ts";
@@ -32,7 +33,7 @@ const PAGE_BYTES = PAGE_BLOCKS * BLOCK_BYTES;
 const TABLE_PAGE_BYTES = PAGE_BLOCKS * ENTRY_WORDS * 4;
 const NOTHING = new Uint8Array(0);
 
-/** A file of pieces that are `stride` bytes apart. Zeros follow a piece that is shorter. */
+/** A virtual file made of pieces that are generated on demand. Each is padded with zeros to `stride` bytes. */
 export function piecedFile(
   size: number,
   stride: number,
@@ -97,7 +98,7 @@ export function* standInFiles(
   }
 }
 
-/** A mirror after a checkpoint, with all its blocks in slot 0. */
+/** Generates a mirror's files from its captured metadata, as after a checkpoint, with all blocks in slot 0. */
 class StandInMirror {
   private readonly record: RecordOf<"mirror">;
   private readonly pages: ReadonlyMap<number, readonly Uint8Array[]>;

@@ -47,7 +47,7 @@ function standInBundle(tokens: Uint8Array): Uint8Array {
   return bundle;
 }
 
-/** Builds a bundle of stand-in entries from `hidden`, which has a token in place of each hash. */
+/** Builds a bundle of placeholder log entries from masked leaf hashes. */
 const bundleFor = (hidden: Uint8Array): Uint8Array =>
   standInBundle(resizeItems(hidden, 32, TOKEN_BYTES));
 export const standInLeaves = (hidden: Uint8Array): Uint8Array => leafHashes(bundleFor(hidden));
@@ -58,7 +58,7 @@ const garbageOf = (op: Op): number => (op.op === "put" ? 8 * op.value.length : 0
 const snapshotOf = (tree: ByteTree, fileRead?: Snapshot["fileRead"]): Snapshot =>
   snapshotOver(treeSnapshot(tree, "capture"), fileRead);
 
-/** A log's rows after some whole steps. `tokens` are those of the last step. */
+/** A log's rows after some multiple of `STEP_COUNT` entries. `tokens` are the last batch's masked entries. */
 export type BuiltLogPrefix = {
   readonly tokens: Uint8Array;
   readonly tree: ByteTree;
@@ -71,7 +71,7 @@ export class StandInLog {
   private tree = emptyTree;
   private edge = EMPTY_EDGE;
 
-  /** `shared` has the steps of the log that was built before, so that copies take memory only once. */
+  /** `shared` caches the prefixes of the previous node's log, so that equal logs take memory only once. */
   constructor(
     merge: ImageSettings["merge"],
     order: readonly Uint8Array[],
@@ -102,7 +102,7 @@ export class StandInLog {
     return size > this.treeSize ? null : this.reader().rootAt(size);
   }
 
-  /** The whole database, with these rows of the merge. */
+  /** Adds the merge's captured rows, with placeholder hashes, and returns the complete `log` database. */
   withRows(rows: readonly CapturedRow[], hashes: HashRewriter): ByteTree {
     const { log } = this.config;
     const puts = rows.map(({ key, value }): Op => ({ op: "put", key, value }));
@@ -128,7 +128,7 @@ export class StandInLog {
     return this.tree;
   }
 
-  /** The hand-over files by path. A later record of a file replaces an earlier one. */
+  /** Yields the merge's state files by path. A later record of a file replaces an earlier one. */
   *files(
     records: readonly RecordOf<"file">[],
     hashes: HashRewriter,

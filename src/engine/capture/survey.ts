@@ -52,10 +52,7 @@ export function faultsRecord(
   };
 }
 
-/**
- * The records of a running node's report on its machine. `failover` is the setting in its config file,
- * which its world gets.
- */
+/** Builds capture records from a running node's `/doctor` report. `failover` is the setting in its config file. */
 export function machineRecords(
   node: SurveyedNode,
   survey: Survey,
@@ -83,10 +80,11 @@ function takeoverRefusalOf(
   const { takeover } = node.facts ?? {};
   if (takeover === undefined || takeover.isAutomatic !== (failover === "auto")) return undefined;
   const { refusal, hasKey, hasPolicy, needsPolicy, reachesWitnesses, isAutomatic } = takeover;
-  // The world finds a missing key or policy by itself, and a plan may supply them.
+  // A missing log key or policy is not recorded: the simulation detects it, and a rehearsed plan may
+  // supply it.
   if (refusal !== null && hasKey && (hasPolicy || !needsPolicy)) return errorCodeOf(refusal.code);
   const isChanging = survey.nodes.some(({ facts }) => facts?.start?.changesSettings);
-  // No witness may have cosigned under this policy yet.
+  // Whether a takeover would work is unknown, since no witness may have cosigned under this policy yet.
   if (hasPolicy && (!needsPolicy || isChanging)) return undefined;
   if (hasOtherPolicy(node, survey, "quorum") || hasOtherPolicy(node, survey, "urls"))
     return undefined;

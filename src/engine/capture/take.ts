@@ -53,12 +53,12 @@ export type CaptureOptions = {
 };
 type Taken = {
   readonly nodes: readonly CapturedNode[];
-  /** A mirror may follow an owner that the stores, which were read earlier, do not know. */
+  /** A volume's epoch changed during the capture, so its mirrors may know an owner that the captured stores do not. */
   readonly isTorn: boolean;
 };
 type Write = (node: number, record: CaptureRecord) => Promise<void>;
 
-/** The survey's timeout, which exceeds that of a node's link probes. An interrupted capture waits at most this long. */
+/** The timeout of the health survey. It exceeds that of a node's link probes, and bounds the wait after Ctrl-C. */
 const SURVEY_MS = 10_000;
 const TRIES_MAX = 3;
 const TORN =

@@ -6,7 +6,7 @@ import { EngineError } from "../base/errors.ts";
 import { caPath } from "../node/http/fetch-node.ts";
 import { parseEndpoint } from "../node/os/endpoint.ts";
 
-/** The timeout of the probe for the scheme. A running node answers within milliseconds. */
+/** The timeout for probing whether an address speaks HTTP or HTTPS. */
 const PROBE_MS = 2_000;
 
 export const isUrl = (text: string): boolean => /^https?:\/\//.test(text);

@@ -37,7 +37,7 @@ export type ClientCluster = {
   readonly isPartial?: boolean;
 };
 
-/** `isUnread` says that the settings of one of the nodes could not be read. */
+/** A cluster that was read from local files. `isUnread` is set if some node's config was unreadable. */
 type InFiles = ClientCluster & { readonly access?: ClusterAccess; readonly isUnread?: boolean };
 
 export type NodeAnswer<T = NodeStatus> = { readonly node: ClientNode } & (
@@ -278,10 +278,7 @@ async function securityIn(
   };
 }
 
-/**
- * A node's directory lists all members. Its token is used for all of them, since a cluster shares
- * one token.
- */
+/** Reads a cluster from one node's config, which lists all members and has the token that they share. */
 async function fromNodeFolder(dir: string): Promise<InFiles> {
   const { loadNode } = await import("../node/config/config.ts");
   const { logVkey } = await import("../log/api/reads.ts");

@@ -9,7 +9,7 @@ import { reachableBaseUrl } from "./reach.ts";
 
 /** The timeout of discovery. A running node answers within milliseconds. */
 const ASK_MS = 2_000;
-/** If every node returns one of these errors, it is reported, since it would cause any later failure. */
+/** If all given nodes fail with these errors, discovery throws, since every later request would fail too. */
 const REFUSALS: readonly string[] = ["NOT_ALLOWED", "TLS_UNTRUSTED"];
 
 /** A member's address in the nodes' network. `known` is the fingerprint of the node that reported it. */
@@ -40,7 +40,7 @@ export async function withAllMembers(cluster: ClientCluster): Promise<ClientClus
     (value?.members ?? []).map((member) => ({ ...member, teller, known: value?.fingerprint })),
   );
   const given = answers.map(({ node, value }): ClientNode => {
-    // Behind a load balancer, the next connection may lead to another node.
+    // Set `member`, so that requests are relayed to this node if a load balancer picks another.
     if (value?.fingerprint !== undefined) return { ...node, id: value.id, member: value.id };
     const id = value?.id ?? members.find(({ admin }) => admin === node.admin)?.id;
     return id === undefined ? node : { ...node, id };

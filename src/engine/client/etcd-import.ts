@@ -20,7 +20,7 @@ import type { EtcdSource } from "./etcd-source.ts";
 import { markImport } from "./import-mark.ts";
 
 const ZERO = Uint8Array.of(0);
-/** A page this long stays below a gigabyte, even if all its values fill a request of the default size. */
+/** Keys per read from etcd. A page stays below 1 GiB even if every value has etcd's default maximum size. */
 const PAGE_COUNT = IMPORT_COUNT_MAX;
 const KEYS_PAGE_COUNT = 10_000;
 const STEP_BYTES = 768 * 1_024;
@@ -58,7 +58,7 @@ function entryOf(row: EtcdMessage): KvEntry {
   };
 }
 
-/** Divides the keys into pages. etcd counts all keys up to a range's end, so a page needs a near one. */
+/** Splits etcd's keys into bounded ranges. etcd counts all keys up to a range's end, so open ranges are slow. */
 async function pagesOf(source: EtcdSource): Promise<{ pages: Page[]; revision: number }> {
   const pages: Page[] = [];
   let revision = 0;
@@ -126,7 +126,7 @@ export async function importEtcd(
   };
   const { pages, revision: sourceRevision } = await pagesOf(source);
   const since = await send({ kind: "begin-import", revision: sourceRevision });
-  // Each import from etcd begins with an empty store, so it replaces any earlier one.
+  // All imports from etcd share one ID: each needs an empty store, so it supersedes any unfinished one.
   const id = workIdOf("etcd");
   const isMarked = (await markImport(cluster, timeoutMs, { id, hasEnded: false })) !== null;
   const ttls = new Map<bigint, number>();

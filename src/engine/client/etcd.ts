@@ -9,7 +9,7 @@ import { IDEMPOTENT_RETRY_CODES, NO_EFFECT_CODES } from "../operations/round-rob
 import { tryEachNode } from "./ask-in-turn.ts";
 import type { ClientCluster, ClientNode } from "./cluster.ts";
 
-/** The largest answer to a range, in base64. */
+/** The size limit of an etcd API response: the largest range result, in base64. */
 const ANSWER_BYTES_MAX = 128 * 1_024 * 1_024;
 
 export const ETCD_ERRORS = [

@@ -30,8 +30,8 @@ export const isSkewed = ({ timeMs }: { readonly timeMs?: number | undefined }): 
   timeMs !== undefined && Math.abs(timeMs - Date.now()) > SKEW_MS_MAX;
 
 /**
- * The named node, or the first whose gateway serves. One whose clock is far from ours comes last. The
- * search goes on while a node answers that it is not ready, as in an election or at its start.
+ * Finds an S3 gateway: the named node's, or the first that serves, preferring nodes without clock skew.
+ * Retries while a node reports that it is not ready, as in an election or at its start.
  */
 export async function findGateway(
   cluster: ClientCluster,

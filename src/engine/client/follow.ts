@@ -28,7 +28,7 @@ export async function followCluster(given: string | undefined): Promise<Followed
     if (inFiles(cluster) === null) return;
     const found = await clusterFromPath(cluster.name).catch(() => null);
     if (found?.access === undefined || inFiles(found) !== pinned) return;
-    // The process may have given up the right to read the nodes' settings.
+    // Keep the old tokens if the configs have become unreadable, as after dropping root.
     if (found.isUnread === true) return;
     trustCluster(found.access);
     cluster = found;
@@ -51,7 +51,7 @@ export async function followCluster(given: string | undefined): Promise<Followed
 const inFiles = ({ nodes: [first] }: ClientCluster): string | null =>
   first?.clusterId === undefined ? null : clusterFingerprint(first.clusterId);
 
-/** The cluster's part of the fingerprint, or null while no node reports it. */
+/** The fingerprint that identifies the cluster, from its files or its nodes. Null while no node reports it. */
 export async function fetchClusterPin(cluster: ClientCluster): Promise<string | null> {
   const { nodes } = cluster;
   const refuses = (admin: string): Promise<boolean> =>
@@ -64,7 +64,7 @@ export async function fetchClusterPin(cluster: ClientCluster): Promise<string | 
   return inFiles(cluster) ?? clusterAt(addresses, "--cluster or CAIRN_CLUSTER", refuses);
 }
 
-/** The cluster that most addresses lead to, or null if none reports one. `source` is where they were given. */
+/** The fingerprint of the cluster that most addresses lead to, or null. `source` names their option, for errors. */
 export async function clusterAt(
   given: readonly string[],
   source: string,

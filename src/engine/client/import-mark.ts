@@ -10,7 +10,7 @@ import type { ClientCluster } from "./cluster.ts";
 
 type Import = { readonly id: string; readonly hasEnded: boolean };
 
-/** Returns whether the import was unfinished before, or null if no node that answers can mark it. */
+/** Marks an import as begun or ended. Returns whether it was unfinished, or null if no node supports the marker. */
 export function markImport(
   cluster: ClientCluster,
   timeoutMs: number,

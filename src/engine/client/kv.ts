@@ -26,7 +26,7 @@ export type KvHttpRequest = {
   readonly body?: Uint8Array<ArrayBuffer>;
 };
 
-/** A page of a scan is up to 4 MiB of keys and values, six characters a byte where JSON escapes each of them. */
+/** The size limit of a response. A scan's page has up to 4 MiB, and JSON may escape each byte as six characters. */
 const ANSWER_BYTES_MAX = 32 * 1_024 * 1_024;
 
 /** Percent-encodes a key for a path or query. */
@@ -55,7 +55,7 @@ export const escapeCell = (text: unknown, base64: unknown): string =>
         (char) => NAMED_ESCAPES[char] ?? `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`,
       );
 
-/** The inverse of `escapeCell`. Throws USAGE if the cell is malformed. */
+/** Parses a key in the escaped form that `kv list` prints. Throws USAGE if it is malformed. */
 export function keyOfCell(cell: string): Uint8Array<ArrayBuffer> {
   const [, base64] = /^base64:(.*)$/s.exec(cell) ?? [];
   if (base64 !== undefined) {

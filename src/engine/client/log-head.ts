@@ -20,15 +20,12 @@ import {
 type FoundHead = VerifiedHead & { readonly address: string };
 export type VerifiedHead = { readonly checkpoint: Checkpoint; readonly note: Uint8Array };
 
-/**
- * How long to wait for other heads after the first. A lagging frontend answers as fast as a current
- * one.
- */
+/** How long to wait for other frontends' checkpoints after the first, which may come from a lagging one. */
 const LATER_MS = 500;
 
 /**
- * The log as files, with the newest head of any frontend. That frontend is asked first for the
- * rest.
+ * Reads a log's files from a cluster, taking the newest checkpoint of any frontend and then preferring
+ * that frontend.
  */
 export function newestSource(access: LogAccess, signal?: AbortSignal): LogSource {
   const { addresses } = access;
@@ -47,9 +44,7 @@ export function newestSource(access: LogAccess, signal?: AbortSignal): LogSource
   };
 }
 
-/**
- * Asks all frontends at once, so a hung one causes no delay. Heads that do not verify are ignored.
- */
+/** Fetches the largest valid checkpoint from all frontends in parallel, waiting only briefly for slow ones. */
 async function newestHead(
   { addresses, timeoutMs, vkey }: LogAccess,
   signal?: AbortSignal,
@@ -81,7 +76,7 @@ async function newestHead(
   return newest ?? null;
 }
 
-/** The newest head, or that of an exact size where `size` is given and was published. */
+/** Reads and verifies the log's newest checkpoint or, with `size`, the published checkpoint of exactly that size. */
 export async function readHead(
   source: LogSource,
   vkey: Vkey,
@@ -93,7 +88,7 @@ export async function readHead(
   return headOfSize(source, { newest, vkey, size });
 }
 
-/** As `readHead`, for a caller that has read the newest checkpoint. */
+/** Verifies the checkpoint `newest`. With a smaller `size`, fetches and verifies the checkpoint of that size. */
 export async function headOfSize(
   source: LogSource,
   {
@@ -124,10 +119,7 @@ export async function headOfSize(
   return older;
 }
 
-/**
- * Every head that the log ever signed verifies, so a head requested by size must be checked for
- * that size.
- */
+/** Throws unless a checkpoint has the requested size. Its signature alone would let any older checkpoint pass. */
 export function mustHaveSize({ size }: Checkpoint, wanted: number | undefined): void {
   if (wanted !== undefined && size !== wanted)
     throw new EngineError(

@@ -26,10 +26,7 @@ import { HttpRefusal, retryAfterMsOf } from "./retry.ts";
 /** The largest answer: a bundle of 256 entries of 65,535 bytes. */
 const READ_BYTES_MAX = 17 * 1_024 * 1_024;
 const INFO_BYTES_MAX = 1_024 * 1_024;
-/**
- * Errors after which another frontend may still have a path that this one lags behind on or has
- * lost.
- */
+/** The errors after which the next frontend is tried, since the failed one may lag or have lost the file. */
 const TRY_NEXT: readonly string[] = [
   "UNAVAILABLE",
   "TIMEOUT",
@@ -87,7 +84,7 @@ export async function openLogAccess(
   return { cluster, ...found, vkey, timeoutMs };
 }
 
-/** When any node will do, avoids waiting for a hung node if another reports its address at once. */
+/** Finds the nodes' log addresses with a short timeout first, so that one hung node causes little delay. */
 export async function quickLogAddresses(
   cluster: ClientCluster,
   timeoutMs: number,
@@ -149,10 +146,7 @@ export const cosignersOf = ({
       : [{ name: cosignerName(origin, name), type: 4, publicKey }];
   });
 
-/**
- * The first successful answer, giving each address a share of the time. Otherwise throws the most
- * informative error.
- */
+/** Tries the addresses in turn, each with a share of the timeout. If all fail, throws the most informative error. */
 export async function firstAnswer<T>(
   addresses: readonly string[],
   timeoutMs: number,
@@ -171,7 +165,7 @@ export async function firstAnswer<T>(
   throw mostInformativeError(failures);
 }
 
-/** One error for all addresses that failed. */
+/** Reduces the errors of several addresses to one, preferring any that says more than "unavailable". */
 export function mostInformativeError(failures: readonly EngineError[]): EngineError {
   const telling = failures.find(({ code }) => !SAYS_LITTLE.includes(code));
   if (telling !== undefined) return telling;

@@ -34,7 +34,7 @@ export async function uploadInParts<Part>(
     const end = { method: "POST", path, query: { uploadId }, headers: conditions, body };
     return (await client.xml(end, "CompleteMultipartUploadResult")).required("ETag");
   } catch (error) {
-    // If this fails too, the upload expires on its own.
+    // Abort the upload. If that fails too, it expires on its own.
     await client.headersOf({ method: "DELETE", path, query: { uploadId } }).catch(() => {});
     throw error;
   }

@@ -72,7 +72,7 @@ export class NbdLink implements ExportLink {
   private isClosed = false;
   /** True from STARTTLS until the export is open. */
   private isProving = false;
-  /** After STARTTLS, the plain socket still reports the encrypted bytes. */
+  /** The socket's handlers. After STARTTLS they ignore the plain socket, which still reports the encrypted bytes. */
   private readonly handlers = {
     binaryType: "uint8array",
     data: (socket, chunk: Uint8Array) => {

@@ -23,7 +23,7 @@ import type { LogSource } from "../log/format/verify.ts";
 
 /** Full tiles cached, 8 KiB each. A proof touches two per level. */
 const TILES_KEPT_MAX = 64;
-/** The reader puts a log's id before its keys; there is only one log here. */
+/** A dummy log ID for `LogReader`, which prefixes its keys with one. */
 const ONLY_LOG: LogId = new Uint8Array(8);
 const ORDER_TAG = 0x6f;
 
@@ -86,7 +86,7 @@ export class ProvenTiles {
     });
   }
 
-  /** The file of tile or bundle `n`, as wide as it is under this head. */
+  /** The verified bytes of tile or bundle `n`, cut to its width under the checkpoint `head`. */
   async file(level: TileLevel, n: number): Promise<Uint8Array> {
     if (level !== "entries") return this.tile(level, n);
     const from = n * BUNDLE_COUNT;

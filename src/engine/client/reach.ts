@@ -17,7 +17,7 @@ import { GREETING, HANDSHAKE, OPTION, OPTION_MAGIC, OPTION_REPLY } from "../volu
 const DIRECT_MS = 500;
 /** The probe's timeout for a client that cannot fall back to the relay. */
 const USABLE_MS = 2_000;
-/** The greeting with its flags, and the head of an option's reply, which ends in a length. */
+/** The size of NBD's greeting with its flags, plus the header of an option reply, which ends in a length. */
 const NBD_HEAD_BYTES = GREETING.length + 2 + 20;
 
 /** The member to reach. Earlier releases have no fingerprint or relay, so their addresses are used unchecked. */
@@ -42,8 +42,8 @@ export async function reachableBaseUrl(
 }
 
 /**
- * For clients that cannot use the relay: `inner`, or the same port on the host that was given, if a node
- * of the cluster answers there. Otherwise null.
+ * Finds a direct URL for clients that cannot use the relay: the advertised `inner`, or its port on the
+ * host of `teller`. Returns null unless a node of this cluster answers at one of them.
  */
 export async function usableUrl(
   teller: RelayNode,

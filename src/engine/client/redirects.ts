@@ -8,7 +8,7 @@ const REDIRECTS_MAX = 10;
 const REDIRECT_STATUSES: readonly number[] = [301, 302, 303, 307, 308];
 
 /**
- * `get` sends one request without following redirects. It may send credentials only if
+ * Fetches `url`, following redirects. `get` sends a single request. It may send credentials only if
  * `isSameOrigin`, which stays false once a redirect has left the first origin.
  */
 export async function followRedirects(

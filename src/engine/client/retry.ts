@@ -13,7 +13,7 @@ const FIRST_WAIT_MS = 100;
 const USUAL_WAIT_MS_MAX = 2_000;
 const ASKED_WAIT_MS_MAX = 120_000;
 const PASSING_STATUSES: readonly number[] = [408, 429, 500, 502, 503, 504];
-/** A long run survives this many rejections of one request, however long the server's `Retry-After` is. */
+/** The minimum attempts per request in a long job such as an audit, even if `Retry-After` exceeds the timeout. */
 export const LONG_RUN_TRIES = 3;
 
 export type Clock = { nowMs(): number; pause(forMs: number): Promise<unknown> };
@@ -27,14 +27,14 @@ export type RetryPolicy = {
   readonly clock?: Clock;
 };
 
-/** `Retry-After` has seconds, or a date by the server's clock (RFC 9110 section 10.2.3). */
+/** Parses `Retry-After` into milliseconds. It has seconds, or a date by the server's clock (RFC 9110, 10.2.3). */
 export function retryAfterMsOf(header: (name: string) => unknown): number {
   const text = String(header("retry-after") ?? "");
   if (/^\d+$/.test(text)) return 1_000 * Number(text);
   return Date.parse(text) - (Date.parse(String(header("date"))) || Date.now()) || 0;
 }
 
-/** `s3Code` is from an S3 error document, which a proxy's own page lacks. */
+/** The details of an HTTP error response. `s3Code` comes from an S3 error document, which a proxy's page lacks. */
 type Refusal = {
   readonly status: number;
   readonly retryAfterMs?: number;
@@ -42,7 +42,7 @@ type Refusal = {
   readonly reason?: S3RefusalReason | null;
 };
 
-/** An HTTP answer that is a failure. */
+/** The error for an HTTP response with a failure status. */
 export class HttpRefusal extends EngineError {
   readonly answer: Refusal;
 
@@ -85,7 +85,7 @@ export async function withRetries<T>(retryPolicy: RetryPolicy, ask: () => Promis
     } catch (error) {
       if (!(error instanceof EngineError && mayPass(error))) throw error;
       const leftMs = tries < triesMin ? ASKED_WAIT_MS_MAX : untilMs - clock.nowMs();
-      // FAILED stands for a bare HTTP status. A cause that the server has named keeps its code.
+      // Report a bare HTTP status (FAILED) as UNAVAILABLE. An error code from the server is kept.
       const code = error.code === "FAILED" ? "UNAVAILABLE" : error.code;
       if (leftMs <= 0) throw new EngineError(code, error.message, { cause: error });
       progress?.(() => `trying again: ${error.message}`);
@@ -96,7 +96,7 @@ export async function withRetries<T>(retryPolicy: RetryPolicy, ask: () => Promis
   }
 }
 
-/** Adds retries to a log source, also for a missing tile: a server may lag behind the one with the checkpoint. */
+/** Adds retries to a log source. A missing tile is retried too, since its server may lag behind the checkpoint's. */
 export function retryingSource(
   log: LogSource,
   retryPolicy: RetryPolicy,

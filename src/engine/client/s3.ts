@@ -47,7 +47,7 @@ export type S3Access = S3Credentials & {
   readonly region: string;
 };
 
-/** A body that is not signed. An error of `parts` ends the request. */
+/** A streamed request body, sent as an unsigned payload. If `parts` throws, the request fails. */
 export type S3Stream = { readonly length: number; readonly parts: AsyncIterable<Uint8Array> };
 
 export type S3ClientRequest = {
@@ -60,7 +60,7 @@ export type S3ClientRequest = {
   readonly stream?: S3Stream;
   /** The SHA-256 of the body in hex, if the caller has it. */
   readonly payloadHash?: string;
-  /** How much longer than usual the server may stay silent. */
+  /** Extra time added to the idle timeout, for a request on which the server works silently. */
   readonly workMs?: number;
 };
 

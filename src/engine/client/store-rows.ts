@@ -20,7 +20,7 @@ const JSON_START = "{".charCodeAt(0);
 const KV_FORMAT = replicatedKeys.serviceFormat("kv");
 const KV_KEYS = replicatedKeys.kv(new Uint8Array(0));
 
-/** Reads the frames of `/backup/rows`, and sets the version at their end. */
+/** Yields batches of store rows from `GET /backup/rows`. At the end it sets `store.version` to their version. */
 export async function* streamRowBatches(
   node: ClientNode,
   timeoutMs: number,
@@ -48,8 +48,8 @@ export async function* streamRowBatches(
 }
 
 /**
- * Gives `take` the keys with this prefix, if the store has no revisions. The etcd API would enable
- * revisions permanently. Returns false, before any key, if that API is needed.
+ * Passes the keys with this prefix to `take` without using the etcd API, which would permanently enable
+ * revisions. Returns false, before any key, if the store has revisions already.
  */
 export async function readPlainKeys(
   cluster: ClientCluster,
@@ -66,7 +66,8 @@ export async function readPlainKeys(
       return { batches, first: await batches.next() };
     },
   }).catch(asFailure);
-  // Only a store with revisions has tokens for applications.
+  // A refused token may be an application's, which only a store with revisions has. The etcd API
+  // accepts it.
   if (begun instanceof EngineError && begun.code === "NOT_ALLOWED") return false;
   if (begun instanceof EngineError) throw begun;
   const { batches } = begun;
@@ -75,7 +76,7 @@ export async function readPlainKeys(
   try {
     for (let next = begun.first; next.done !== true; next = await batches.next()) {
       const rows = next.value;
-      // The format's row comes before the keys.
+      // A KV format above 1 means that the store has revisions. That row sorts before all keys.
       if (rows.some(({ key, value }) => equalBytes(key, KV_FORMAT) && (value[0] ?? 1) > 1))
         return false;
       const wanted = rows.filter((row) => orderOf(row) === 0);

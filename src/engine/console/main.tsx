@@ -78,7 +78,7 @@ addEventListener(
   "beforeunload",
   (event) => uploads.value.some(isUploadPending) && event.preventDefault(),
 );
-// A file that is dropped beside its target would replace the page.
+// Stop the browser from opening a file that is dropped outside the drop zone.
 for (const name of ["dragover", "drop"]) addEventListener(name, (event) => event.preventDefault());
 await resume().catch(() => {});
 render(<Console />, document.body);

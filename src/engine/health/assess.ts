@@ -56,7 +56,7 @@ const VOLUME_PROBLEMS_MAX = 5;
 
 /** An overview, and the details that commands need beside it. */
 export type Assessment = Pick<ObservedCluster, "brokenLinks" | "nodes"> & {
-  /** Whether the counts of S3 are missing. */
+  /** Whether no node reported the S3 totals, such as buckets and under-replicated chunks. */
   readonly isS3Unknown: boolean;
   readonly overview: Overview;
   readonly problems: readonly Problem[];
@@ -169,7 +169,7 @@ function degradedBy(verdict: Verdict, problems: readonly Problem[] = []): Verdic
   return { ...verdict, state, problems: [...verdict.problems, ...problems] };
 }
 
-/** Reports that contradict each other can fail a service without naming a cause. */
+/** A generic problem for each unhealthy service, for when contradictory reports leave no specific cause. */
 const unexplained = (verdicts: Readonly<Record<ServiceName, Verdict>>): Problem[] =>
   Object.entries(verdicts)
     .filter(([, { state }]) => state !== "healthy")
@@ -212,7 +212,7 @@ const lostQuorums = (quorums: readonly JudgedQuorum[]): Problem[] =>
     fix: quorumFix(quorum),
   }));
 
-/** Whether a member is missing that no quorum lists, such as one that awaits its replacement. */
+/** Whether any member is unreachable, including one in no quorum, such as a node that awaits its replacement. */
 const lacksNode = ({ nodes }: ObservedCluster): boolean =>
   nodes.some(({ isReached }) => !isReached);
 /** Whether any node's report is incomplete. That node may be the one that knows of a stalled log or lost chunks. */
@@ -280,7 +280,8 @@ function assessLog(
     origin,
     primary,
     backupquorum,
-    // Only the primary sees a latch, or that the log has no checkpoint.
+    // Without the primary's report, signing is unknown: only it sees a halted merge or a missing first
+    // checkpoint.
     signing: signing.state === "ok" && merge === undefined ? "unknown" : signing.state,
     publishedSize,
     merge: merge

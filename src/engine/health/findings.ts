@@ -18,7 +18,8 @@ export function runDoctorChecks(survey: Survey): Readonly<Record<string, readonl
     survey.health.problems
       .filter(({ check }) => check === name)
       .map(({ node, text, gist, fix }) => ({ node, problem: text, gist, fix }));
-  // The nodes' own probes name addresses and causes. The margins include the lost quorums.
+  // Prefer the nodes' own link probes to the health model's problems, since they name addresses and
+  // causes.
   const unreached = machines.checkReachability(survey);
   return {
     reachability: unreached.length > 0 ? unreached : shared("reachability"),
@@ -47,11 +48,11 @@ export function findingSummaries(survey: Survey): string[] {
   return [...new Set(all.map(({ gist }) => gist))];
 }
 
-/** A margin of 0 is a finding, unless the service has only one node and so was never meant to have any. */
+/** Reports each quorum that is lost or cannot lose another node, except a working quorum of a single member. */
 function margins({ health }: Survey): Found[] {
   return health.quorums.flatMap((quorum) => {
     const { members, unknown, loss } = quorum;
-    // A member whose state is unknown is a finding of its own.
+    // Members in an unknown state count as working here, since each is reported separately.
     const margin = quorum.margin + unknown.length;
     if (margin > 0 || (margin === 0 && members.length === 1)) return [];
     const effect = margin < 0 ? `so ${loss}` : `so after one more failure ${loss}`;
@@ -95,12 +96,12 @@ function takeoverObstacle(node: machines.SurveyedNode, survey: Survey): string |
   if (refusal != null) return refusal.text;
   if (hasOtherPolicy(node, survey, "quorum"))
     return "its witness policy has other keys or another quorum";
-  // Witnesses that no node reaches are a finding of their own.
+  // If no node reaches the witnesses, that is reported separately, and not blamed on this node.
   const areReachable = survey.nodes.some(({ facts }) => facts?.takeover?.reachesWitnesses);
   return reachesWitnesses === false && areReachable ? "it reaches too few of its witnesses" : null;
 }
 
-/** A secondary without automatic failover may get the key only when it is promoted. */
+/** Finds secondaries that could not take over the log. Skips those with neither automatic failover nor its key. */
 const refusedTakeovers = (survey: Survey): Found[] =>
   survey.nodes.flatMap((node) => {
     const { id, status, facts } = node;
@@ -113,7 +114,7 @@ const refusedTakeovers = (survey: Survey): Found[] =>
     return { node: id, problem, gist: `node ${id} could not take over the log`, fix };
   });
 
-/** The secondaries that would take over by themselves, and would still have a backup quorum. */
+/** The secondaries that would take over the log automatically. Empty if no quorum would remain without the primary. */
 export function successorsOf(survey: Survey): string[] {
   const { nodes, health } = survey;
   const needed = health.quorums.filter(({ name }) => name === LOG_SECONDARIES || name === "Paxos");

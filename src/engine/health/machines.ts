@@ -46,7 +46,7 @@ const isOlder = ({ status, error }: SurveyedNode): boolean =>
   status !== null && error?.code === "NOT_FOUND";
 
 export function checkReachability({ nodes, health }: Survey): CheckFinding[] {
-  // Replacing a node takes a decision of Paxos.
+  // `node replace` needs a Paxos quorum, so without one the advice differs.
   const lacksQuorum = health.quorums.some((each) => each.name === "Paxos" && isQuorumLost(each));
   const ifLost = (id: string): string =>
     lacksQuorum
@@ -168,7 +168,7 @@ export const checkKeyFiles = ({ nodes }: Survey): CheckFinding[] =>
     })),
   );
 
-/** The nodes' settings may differ, so access is left over only if none of them names it. */
+/** Reports access keys and public buckets that earlier settings created, and that no node's settings name now. */
 export function leftoverAccess({ nodes }: Survey): CheckFinding[] {
   const reports = nodes.flatMap(({ facts }) => facts?.access ?? []);
   const named = new Set(reports.flatMap((report) => report.named));
@@ -227,7 +227,7 @@ export function checkOpenPorts({ nodes, health }: Survey): CheckFinding[] {
   });
 }
 
-/** A node does not start with an open admin port and no token, so that is not checked. */
+/** The security weaknesses of an exposed port, with fixes. An exposed admin port always has a token. */
 function weaknesses(port: string, facts: SurveyedNode["facts"]): (readonly [string, string])[] {
   const isPlain = facts?.hasTls !== true;
   if (port === "nbd") {

@@ -21,7 +21,7 @@ import { hasBulkInOwnDir, INODES_FIX, nodeStoredBytes, ownDiskFix } from "./spac
 /** A node, with what it reported. The report is empty if it did not answer. */
 export type ObservedNode = NodeOverview &
   Pick<NodeReport, "status" | "metrics" | "events"> & {
-    /** What is missing from the node's report, or null. No quorum counts on a node with a gap. */
+    /** What is missing from the node's report, or null. A node with an incomplete report counts towards no quorum. */
     readonly gap: string | null;
   };
 
@@ -62,7 +62,7 @@ export function observeCluster(reports: readonly NodeReport[]): ObservedCluster 
     reports.find((each) => each.id === id);
   const isBroken = (from: string | undefined, to: string): boolean => {
     const status = reportOf(to)?.status;
-    // A release without `/peers` may not know the ping either.
+    // A failed ping proves nothing for a release before 0.3.0, which may not answer pings.
     const knowsPing = status == null || releaseOf(status) >= 3;
     return knowsPing && reportOf(from)?.unreached?.includes(to) === true;
   };
@@ -94,14 +94,14 @@ export function observeCluster(reports: readonly NodeReport[]): ObservedCluster 
   };
 }
 
-/** The drain's reservation, according to the node with the newest store. Earlier releases do not report it. */
+/** Which node `node drain` has reserved for a restart, according to the node with the newest store. */
 export function reservationSeenBy(nodes: readonly ObservedNode[]): DrainReservation | null {
   const telling = nodes.flatMap(({ status }) => (status?.reserved === undefined ? [] : status));
   const lastOf = ({ paxos, ready }: NodeStatus): number => (ready ? (paxos?.last ?? 0) : 0);
   return telling.sort((a, b) => lastOf(b) - lastOf(a))[0]?.reserved ?? null;
 }
 
-/** Whether the reserved node has restarted and serves. */
+/** Whether the node that `node drain` reserved has restarted since, and is ready. */
 export const hasReservedReturned = (
   nodes: readonly ObservedNode[],
   { id, run }: DrainReservation,
@@ -136,7 +136,7 @@ const hears = (
 ): boolean =>
   !silent.includes(id) && (members === undefined || [...members, ...nonVoters].includes(id));
 
-/** A node may wait for the S3 secret and still have a quorum. */
+/** Whether a node knows a leader, and waits for nothing but the cluster secret, which a quorum does not need. */
 const hasQuorum = ({ paxos, missing }: NodeStatus): boolean =>
   paxos?.leader != null && missing.every(({ step }) => step === "secret");
 
@@ -229,11 +229,11 @@ function answeringNode({ admin, metrics }: NodeReport, status: NodeStatus): Node
   };
 }
 
-/** Whether a gauge of the node is 1. One that is missing is a gap, if its release has it. */
+/** Whether a gauge in the node's metrics is 1. A missing gauge counts as unset, and `gapIn` reports it. */
 export const isGaugeSet = ({ metrics }: ObservedNode, name: MetricName, label?: string): boolean =>
   metricSum(metrics, name, label) === 1;
 
-/** A file system that has no fixed number of inodes reports 0 of 0. */
+/** Whether the node's file system is out of inodes. One without a fixed number reports 0 of 0, and never is. */
 export const hasNoInodes = ({ disk }: ObservedNode): boolean =>
   disk !== null && disk.totalInodes > 0 && disk.freeInodes === 0;
 

@@ -12,7 +12,7 @@ export type ServiceName = "kv" | "log" | "volumes" | "s3";
 export const REQUEST_SERVICES = ["kv", "log", "s3"] as const;
 export type RequestService = (typeof REQUEST_SERVICES)[number];
 
-/** A certificate that expires sooner is due for renewal. */
+/** A TLS certificate with less validity left than this is reported as due for renewal. */
 export const CERTIFICATE_MS_MIN = 14 * 86_400_000;
 
 export const AWAITS_FINALIZE =
@@ -69,7 +69,7 @@ export type SlowPart = {
   readonly node: string;
   /** The disk's folder or path, or the node at the link's other end. */
   readonly name: string | null;
-  /** The flush time, the round trip, or the delay of the node's timers. */
+  /** The measured latency: a disk's flush time, a link's round trip, or the delay of a node's timers. */
   readonly ms: number;
   readonly text: string;
   readonly fix: string;
@@ -106,7 +106,7 @@ export type Overview = {
     Record<ServiceName, { readonly state: ServiceState; readonly summary: string }>
   >;
   readonly problems: readonly string[];
-  /** Slow parts are not problems, and change no state. */
+  /** Slow disks, links and CPUs. They do not count as problems, and do not affect `state`. */
   readonly slow: readonly SlowPart[];
   readonly nodes: readonly NodeOverview[];
   /** The quorums of Paxos, the log and S3. */
@@ -166,7 +166,7 @@ export type NodeOverview = {
   readonly requests: Readonly<
     Record<RequestService, Readonly<Record<"count" | "failed" | "seconds", number>>>
   > | null;
-  /** S3 counters since the node started. The last two are from its last garbage collection, and null before it. */
+  /** S3 counters since the node started. `storedBytes` and `garbageBytes` come from its last GC, or are null. */
   readonly s3: {
     readonly isServing: boolean;
     readonly requests: number;
@@ -178,7 +178,7 @@ export type NodeOverview = {
   } | null;
 };
 
-/** Only a disk that is `ok`, `full` or `emptying` is in use. */
+/** The state of a data disk. Only one that is `ok`, `full` or `emptying` is in use. */
 export type DiskState =
   | "ok"
   | "full"
@@ -193,7 +193,7 @@ export type DiskOverview = {
   readonly dir: string;
   readonly state: DiskState;
   readonly reason: string | null;
-  /** False for a plain folder in the node's directory. */
+  /** Whether this is a separate data disk, and not a plain folder in the node's directory. */
   readonly isSeparate: boolean;
   /** The free space, or null while the disk is out of use. */
   readonly freeBytes: number | null;
@@ -203,7 +203,7 @@ export type DiskOverview = {
   readonly totalInodes: number | undefined;
   /** For one of `[data] dirs`: another directory of the node on the same file system. */
   readonly sharesWith: string | null;
-  /** For a foreign disk: the directory under which the node has its files already. */
+  /** For a disk in the state `foreign`: another path under which the node already uses the same files. */
   readonly sameAs: string | undefined;
   /** Whether the disk should be emptied, but is out of use. */
   readonly isStranded: boolean | undefined;
@@ -258,7 +258,7 @@ export type S3Overview = {
   readonly missingCopies: number;
   /** Chunks without any intact copy, as found by the node that has found the most. */
   readonly lostChunks: number;
-  /** Records of audited buckets that are not in the log yet, and the age of the oldest. */
+  /** The number of bucket audit records that are not in the log yet. `auditWaitMs` is the age of the oldest. */
   readonly auditBacklog: number;
   readonly auditWaitMs: number;
   /** The first 100 audited buckets, or null if the queried node runs an earlier release. */
@@ -297,7 +297,7 @@ export const backupAge = (overview: {
     ? `${roughDuration(Math.max(0, Date.parse(overview.time) - Date.parse(overview.lastBackup)))} ago`
     : "none";
 
-/** Notes on voters that are spread unevenly over zones. They are not findings: there may be only two sites. */
+/** A note for each zone whose loss would stop Paxos. These are not findings, since there may be only two sites. */
 export const unevenVotes = ({ zones }: Pick<Overview, "zones">): string[] =>
   zones
     .filter(({ paxos }) => zones.length > 1 && !paxos.survives)

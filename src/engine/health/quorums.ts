@@ -111,7 +111,8 @@ export function quorumsOf(
         },
         mirrors.map(({ node }) => node),
         writeQuorum,
-        // The map may call a mirror clean whose blocks are gone. The volume is then suspended.
+        // A suspended volume has no working mirror, even if its map still lists one with lost blocks as
+        // clean.
         (node) =>
           state !== "suspended" &&
           !isGaugeSet(node, METRICS.diskFull) &&
@@ -121,7 +122,7 @@ export function quorumsOf(
   ].filter(({ needed }) => needed > 0);
 }
 
-/** A node that waits for one of these startup steps still does part of its work, so each quorum judges it. */
+/** The startup steps during which a node still does part of its work, and so may count towards some quorums. */
 const PARTIAL_STEPS: readonly string[] = ["secret", "quorum", "sync", "space", "replace"];
 
 /** Whether a node is starting or stopping, or is not ready for a reason that this release does not know. */

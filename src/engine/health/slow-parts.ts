@@ -9,9 +9,9 @@ import type { SlowPart } from "./overview.ts";
 const SLOW_FLUSH_MS = 100;
 const SLOW_ROUND_TRIP_MS = 50;
 const SLOW_TIMER_MS = 25;
-/** A flush that takes this long makes its disk slow. After twice this time the disk is stalled, a problem. */
+/** A flush pending for this long marks its disk as slow. After twice this time, the disk counts as stalled. */
 const OPEN_FLUSH_MS = 5_000;
-/** A node that waits for a CPU sees every call end late, by up to this multiple of its timers' delay. */
+/** A CPU-starved node overstates latencies, so this multiple of its timer delay is added to the thresholds. */
 const TIMER_DELAY_FACTOR = 10;
 
 type Timed = Timings & { readonly id: string };

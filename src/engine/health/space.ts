@@ -6,7 +6,7 @@ import { shellQuote, sizeText } from "../base/text.ts";
 import { METRICS, metricSum } from "../http/metrics.ts";
 import type { DiskOverview, ObservedVolume } from "./overview.ts";
 
-/** Without `--grace 0`, the data of deleted objects stays for an hour. */
+/** The advice for freeing S3 space. Without `--grace 0`, the data of deleted objects stays for an hour. */
 const FREE_OBJECTS = "delete objects and their old versions, then run `cairn s3 gc --grace 0`";
 
 export const INODES_FIX = `each chunk file of S3 takes an inode: ${FREE_OBJECTS}; or delete other programs' files there, or add a disk to [data] dirs`;

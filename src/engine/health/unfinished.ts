@@ -34,7 +34,7 @@ export const UNFINISHED_ROWS = {
 const SETTING_NAME_AT = prefixes.setting.length + 8;
 const TAGGING = rowKeys.setting(0, "tagging").subarray(SETTING_NAME_AT);
 
-/** Volumes and buckets by name, and imports by ID. */
+/** The volumes and buckets whose restore is unfinished, by name, and the unfinished KV imports, by ID. */
 export type UnfinishedWork = Readonly<Record<"volumes" | "buckets" | "imports", readonly string[]>>;
 export type RowsUnder = (prefix: Uint8Array) => Iterable<S3Row>;
 

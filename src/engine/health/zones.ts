@@ -118,7 +118,7 @@ function chunkRisk({ s3 }: ZoneFacts, { zone }: Loss): string | null {
   return count === undefined ? null : `it has the only copies of ${pluralized(count, "chunk")}`;
 }
 
-/** A new owner must hear from enough clean mirrors to intersect every write quorum. */
+/** Why a volume would not survive the zone's loss, or null. A new owner must reach a mirror of every write quorum. */
 function volumeRisk(volume: ObservedVolume, loss: Loss): string | null {
   const { name, owner, writeQuorum, mirrors } = volume;
   const cleanCount = mirrors.filter(({ state }) => state === "clean").length;

@@ -54,7 +54,7 @@ export function MergePanel({ overview: { log, nodes }, history }: Shown): JSX.El
 }
 
 export function S3Panel({ overview: { s3, nodes, services }, history }: Shown): JSX.Element {
-  // A node that gives no report may be the one that knows of a fault.
+  // Hide the fault counts while a node's report is missing, since that node may know of more.
   const faults = services.s3.state === "unknown" ? null : s3;
   const line = (label: string, colour: string, counter: Counter): PlotLine => ({
     label,

@@ -6,7 +6,7 @@ import { useEffect, useState } from "preact/hooks";
 import type { Overview } from "../health/overview.ts";
 
 const POLL_MS = 1_000;
-/** A node needs up to nine seconds if other nodes hang. */
+/** The timeout of the page's requests. An overview takes up to nine seconds if other nodes hang. */
 const TIMEOUT_MS = 11_000;
 const HISTORY_MS = 5 * 60_000;
 const TOKEN_KEY = "cairn-token";

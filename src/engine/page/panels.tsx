@@ -70,7 +70,7 @@ export function ServicesPanel({ overview }: Shown): JSX.Element {
   );
 }
 
-/** On a phone each row becomes a card, and each cell shows its column's name. */
+/** A responsive table: on a phone each row becomes a card, and each cell shows its column's name. */
 function Table(props: {
   columns: readonly string[];
   rows: readonly (readonly [string, ...ComponentChildren[]])[];

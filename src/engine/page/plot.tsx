@@ -40,7 +40,7 @@ type PlotProps = {
 
 export function Plot(props: PlotProps): JSX.Element {
   const { history, lines, height, format } = props;
-  // A rate is idle at zero, and a position while it stays the same.
+  // The chart is not drawn if nothing has happened: all rates are zero, or all positions are constant.
   const isIdle = lines.every(({ values }) => {
     const known = values.filter((value) => value !== null);
     return known.every((value) => value === (props.isFromZero ? 0 : known[0]));

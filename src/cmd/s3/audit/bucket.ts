@@ -18,7 +18,7 @@ import { bucketPath, nodeOption, openS3Client, S3_ERRORS } from "../address.ts";
 const POLL_MS = 100;
 const PROGRESS_MS = 2_000;
 
-/** Returns once every object of the bucket has a record. The leader goes on if the command ends. */
+/** Starts a bucket's audit, and waits until each object has an audit record. The leader finishes it in any case. */
 export async function beginAudit(
   ctx: Pick<Context, "logLine" | "timeoutMs">,
   client: S3Client,

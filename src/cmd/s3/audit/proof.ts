@@ -29,7 +29,7 @@ import { readTrustOptions, trustOptions } from "./trust-options.ts";
 
 /** The proof of an object with 10,000 parts takes about 800 kB. */
 const PROOF_LIMIT = { of: "a proof", bytesMax: 4 * 1_024 * 1_024 };
-/** The gateway holds a request this long while the log catches up. */
+/** How long the gateway may delay a proof request, while it waits for the log to publish the record. */
 const HELD_MS = 5_000;
 
 export async function fetchProof(

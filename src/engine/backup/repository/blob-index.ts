@@ -44,7 +44,10 @@ export class BlobIndex {
     return pack;
   }
 
-  /** Appends a blob to the newest pack. Lookups prefer this copy to an earlier one, unless `isDoubtful` is set. */
+  /**
+   * Appends a blob to the newest pack. Lookups prefer it to an earlier copy of the blob, unless
+   * `isDoubtful` is set.
+   */
   add(id: BlobId, length: number, isDoubtful = false): void {
     const pack = this.packs.at(-1);
     invariant(pack !== undefined, "a blob is added to a pack that has begun");
@@ -57,7 +60,7 @@ export class BlobIndex {
     pack.size += length;
   }
 
-  /** The blob's entry, or -1. */
+  /** The number of the blob's index entry, or -1 if it has none. */
   find(id: BlobId): number {
     requested.setFromHex(id);
     return this.table.find(requested);

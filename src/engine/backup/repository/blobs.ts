@@ -39,7 +39,7 @@ const STALLS_MAX = 5;
 
 type Sealed = { readonly id: BlobId; readonly sealed: Uint8Array };
 
-/** A full index file leaves tens of megabytes of garbage, which the runtime would let pile up. */
+/** Forces garbage collection after a full index file, which leaves tens of megabytes that would pile up. */
 function collectAfter(blobCount: number): void {
   if (blobCount >= INDEX_BLOBS) Bun.gc(true);
 }
@@ -58,7 +58,7 @@ export class BlobStore {
   private filling: { readonly pack: Pack; readonly parts: Uint8Array[] } | null = null;
   private readonly writes: Promise<void>[] = [];
   private readonly reads = new Set<Promise<unknown>>();
-  /** The first write that failed. The index still has the blobs of its pack, so no work may follow. */
+  /** The first failed pack write. The index still lists that pack's blobs, so all later writes must fail too. */
   private failure: { readonly error: unknown } | null = null;
   /** Packs that no index file lists. */
   private readonly unlisted: Pack[] = [];
@@ -96,14 +96,14 @@ export class BlobStore {
     if (!this.has(id)) await this.append({ id, sealed: this.keys.seal(id, data) });
   }
 
-  /** Like `put`, but derives the blob's ID from its content. */
+  /** Adds a blob under an ID that is derived from its content, and returns the ID. */
   async putContent(data: Uint8Array): Promise<BlobId> {
     const id = this.keys.idOf(data);
     await this.put(id, data);
     return id;
   }
 
-  /** Stores these entries again, in new packs. */
+  /** Verifies the blobs of these index entries, and copies them into new packs. */
   async copy(entries: Iterable<number>): Promise<void> {
     for await (const { id, sealed } of this.readSealed(entries, READS_MAX)) {
       freeBuffer(this.unsealed({ id, sealed }));
@@ -127,7 +127,7 @@ export class BlobStore {
     await this.writeIndex(this.unlisted.splice(0));
   }
 
-  /** Reads these entries. Throws BACKUP_DAMAGED. */
+  /** Reads and authenticates the blobs of these index entries. Throws BACKUP_DAMAGED. */
   async check(entries: Iterable<number>): Promise<void> {
     for await (const each of this.readSealed(entries, READS_MAX)) freeBuffer(this.unsealed(each));
   }
@@ -141,7 +141,7 @@ export class BlobStore {
       throw new EngineError("BACKUP_LOCKED", `${this.target.name}: ${path} was removed meanwhile`);
   }
 
-  /** After a failure: waits for the writes that have begun. The next run finds those packs. */
+  /** Waits for the pack writes in flight after a failure, so that the next backup can reuse those packs. */
   async abandon(): Promise<void> {
     await Promise.all(this.writes.splice(0));
   }
@@ -233,7 +233,7 @@ export class BlobStore {
       if (data === null) this.damaged.push(path);
       for (const { name, size, blobs } of data === null ? [] : indexFile.decode(data).packs) {
         const pack = packPath(name.toHex());
-        // An interrupted prune leaves packs that two files list.
+        // After an interrupted prune, two index files may list the same pack. It is added once.
         if (files.get(pack) !== size) this.lost.add(pack);
         else if (!known.has(pack)) add(name.toHex(), blobs);
         known.add(pack);
@@ -335,5 +335,5 @@ export class BlobStore {
   }
 }
 
-/** Entries that follow each other in one pack. */
+/** A range of index entries whose blobs are adjacent in one pack, and are read together. */
 type Run = { readonly first: number; last: number };

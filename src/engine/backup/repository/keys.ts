@@ -103,7 +103,7 @@ export async function decryptMasterKey(
   file: Uint8Array,
   passphrase: () => Promise<string>,
 ): Promise<Uint8Array> {
-  // A copy that was kept in a password manager or a mail may have other white space.
+  // Normalise white space, which a password manager or a mail program may have changed in the key file.
   const whole = `${new TextDecoder().decode(file.subarray(0, 4_096))}\n`
     .replace(/[ \t\r\n]*[\r\n][ \t\r\n]*/g, "\n")
     .replace(/^[ \t\n]+/, "");

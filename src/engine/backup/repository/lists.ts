@@ -23,7 +23,7 @@ export async function writeBlobList(
   return pages;
 }
 
-/** The IDs from the one at index `first` on. Throws BACKUP_DAMAGED. */
+/** Yields a stored list's blob IDs, starting at index `first`. Throws BACKUP_DAMAGED. */
 export async function* readBlobList(
   blobs: BlobStore,
   list: BlobList,
@@ -37,7 +37,7 @@ export async function* readBlobList(
   }
 }
 
-/** The entry of each blob that these lists need. Throws BACKUP_DAMAGED if one is missing. */
+/** Yields the index entry of every blob in these lists, and of their pages. Throws BACKUP_DAMAGED if one is missing. */
 export async function* entriesOfLists(
   blobs: BlobStore,
   lists: readonly BlobList[],

@@ -20,9 +20,9 @@ export const LOCKS_DIR = "locks/";
 const RENEW_MS = 20_000;
 /** A lock that was not renewed for this long belongs to a process that has died. */
 const STALE_MS = 120_000;
-/** A lock that is dated further ahead is from before the clock was corrected. No time zone explains it. */
+/** A lock dated further in the future counts as stale: it predates a clock correction, as no time zone explains it. */
 const AHEAD_MS_MAX = 86_400_000;
-/** The limit on consecutive renewals that are too slow to count. */
+/** `confirm` gives up after this many renewals in a row that each took over half of `STALE_MS`. */
 const SLOW_RENEWALS_MAX = 5;
 const NAME = /^locks\/(create|prune|read)\.([\w-]+)\.(\w+)\.(\d+)\.\w+(\.tmp)?$/;
 
@@ -66,7 +66,7 @@ export class RepositoryLock implements AsyncDisposable {
   /** Every file of this lock has this ID in its name. */
   private readonly id = random(8).toHex();
   private path: string;
-  /** While the lock has no file: the manifests that the target had at first. */
+  /** Set while the target is too full for a lock file: its manifests when the lock was taken, to detect new backups. */
   private seenBackups: ReadonlySet<string> | null = null;
   private isRenewing = false;
   /** The time of the last renewal, by the wall clock, which also runs while the machine sleeps. */
@@ -109,7 +109,8 @@ export class RepositoryLock implements AsyncDisposable {
   /** Call before each step that relies on the lock. Throws BACKUP_LOCKED if it was lost. */
   async confirm(): Promise<void> {
     if (this.seenBackups !== null) await this.renew();
-    // A renewal that had to wait for the target is itself old when it ends.
+    // Renew until the lock is fresh. A renewal that waited long for the target is already old when it
+    // ends.
     for (let count = 0; Math.abs(Date.now() - this.renewedMs) > STALE_MS / 2; count++) {
       if (count === SLOW_RENEWALS_MAX)
         throw new EngineError("TIMEOUT", `${this.target.name} is too slow to keep a lock in`);
@@ -147,7 +148,7 @@ export class RepositoryLock implements AsyncDisposable {
     await this.target.remove(this.path).catch(() => {});
   }
 
-  /** Throws BACKUP_LOCKED if another command is running, or has made a backup since the lock began. */
+  /** Retries writing the lock file to a full target. Throws BACKUP_LOCKED if another command runs or added a backup. */
   private async tryToWrite(seen: ReadonlySet<string>): Promise<void> {
     const { target } = this;
     const startMs = Date.now();
@@ -178,7 +179,10 @@ export class RepositoryLock implements AsyncDisposable {
     return `${LOCKS_DIR}${this.purpose}.${host}.${this.space}.${process.pid}.${this.id}${random(4).toHex()}`;
   }
 
-  /** Removes stale locks and returns whether there were any. Their holders may have renewed them meanwhile. */
+  /**
+   * Removes stale lock files, and throws BACKUP_LOCKED for a conflicting live one. After a removal it
+   * returns true, and the caller must look again, since the holder may have renewed meanwhile.
+   */
   private async removeStale(): Promise<boolean> {
     const { target } = this;
     const files: StoredFile[] = await Array.fromAsync(target.list(LOCKS_DIR));

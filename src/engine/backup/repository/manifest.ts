@@ -44,7 +44,7 @@ export type Manifest = {
     /** The total size of all chunks. */
     readonly bytes: number;
     readonly list: BlobList;
-    /** The pages of `chunk-list.ts`. Format 1 has none. */
+    /** The blobs that list each chunk's ID, size and fingerprint. Backups of format 1 lack them. */
     readonly chunks?: BlobList;
   };
   readonly log: {

@@ -10,7 +10,7 @@ import { decryptMasterKey, KEY_FILE, newKeyFile, type ScryptCost } from "./keys.
 import { LOCKS_DIR, RepositoryLock } from "./lock.ts";
 import type { Passphrase } from "./repository.ts";
 
-/** Returns false if an earlier run has made this change. */
+/** Re-encrypts the key file with a new passphrase. Returns false if the file already has that passphrase. */
 export async function changePassphrase(
   target: StorageTarget,
   passphrase: Passphrase,
@@ -41,7 +41,7 @@ async function replaceKeyFile(
 ): Promise<void> {
   const { name } = target;
   await using lock = await RepositoryLock.take(target, "create");
-  // Unlike the repository's lock, this one survives a pause, so no command renames another's temporary
+  // Also take a file lock, which cannot expire, so that no command renames another's temporary key
   // file.
   await using _draft = await target.lock(LOCKS_DIR + KEY_FILE).catch((cause: unknown) => {
     if (!(cause instanceof EngineError) || cause.code !== "MERGE_STEP_BUSY") throw cause;
@@ -56,7 +56,8 @@ async function replaceKeyFile(
       );
   };
   await mustHold(old);
-  // A conflict proves nothing, because a request whose response was lost may have written the file.
+  // Read back instead of trusting the result: a conflict may come from our own write, whose reply was
+  // lost.
   await target.replace(KEY_FILE, next, old, async () => lock?.confirm());
   await mustHold(next);
 }

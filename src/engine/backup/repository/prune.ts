@@ -86,7 +86,8 @@ async function checkedPlan(
     (pack) => blobs.isMarked(pack) || usedBytesOf(pack) < USED_SHARE_MIN * pack.size,
   );
 
-  // If all the backups to be removed need a damaged blob too, the damage is no reason to keep them.
+  // Flag the blobs to verify. One that every pruned backup needs too is exempt: its damage is no reason
+  // to keep them.
   const [isDoubtful, flags] = [scratch.take(index.count), scratch.take(index.count)];
   for (const number of doomed) {
     const needed = await neededBy(number, flags.fill(0)).catch(
@@ -96,7 +97,7 @@ async function checkedPlan(
       if (isNeeded === 0) isDoubtful[entry] = 1;
   }
   for (const { first, count } of sparse) isDoubtful.fill(1, first, first + count);
-  // An unused entry may be a second copy of a used one, and the only one that is intact.
+  // Verify a used blob before its unused duplicate is removed, which may be the only intact copy.
   for (const [entry, isNeeded] of isUsed.entries())
     if (isNeeded === 0) isDoubtful[index.find(index.idAt(entry))] = 1;
   function* doubtful(): Generator<number> {
@@ -164,7 +165,7 @@ async function carryOut(
   };
 
   await lock.renew();
-  // Even an empty file may not fit: a folder needs a block to grow, and a quota refuses any.
+  // Writes a backup's "pruned" marker. Returns false if the target is too full even for an empty file.
   const mark = (number: number): Promise<boolean> =>
     target.write(repository.prunedPath(number), []).then(
       () => true,
@@ -176,7 +177,7 @@ async function carryOut(
     gone.push(number);
   }
   await forEachConcurrent(unused, REMOVALS_MAX, remove);
-  // Only the marker at the upper end of each gap is needed.
+  // Each gap in the backups' numbers needs only one "pruned" marker, for its highest number.
   const gaps = kept.slice(1).flatMap((number) => (kept.includes(number - 1) ? [] : [number - 1]));
   const marks = new Set(await Array.fromAsync(target.list(PRUNED_DIR), ({ path }) => path));
   for (const number of gaps)

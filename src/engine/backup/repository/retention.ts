@@ -13,7 +13,7 @@ const PERIODS = {
   monthly: (ms: number): number => 12 * new Date(ms).getUTCFullYear() + new Date(ms).getUTCMonth(),
 } as const;
 
-/** The name under which the keys of the store count as one copy. */
+/** The name of the key-value data in retention rules, beside `volume:NAME` and `bucket:NAME`. */
 export const STORE_KEYS = "store:keys";
 
 export type RetentionPolicy = Readonly<Record<"last" | keyof typeof PERIODS, number>> & {
@@ -27,7 +27,7 @@ export type PruneCandidate = {
   readonly number: number;
   /** The backup's time, or null if its manifest is damaged. */
   readonly timeMs: number | null;
-  /** What the backup holds completely, and what it skipped on purpose or found unfinished, as `KIND:NAME`. */
+  /** The volumes, buckets and keys of which the backup has a complete copy, as `KIND:NAME`. */
   readonly holds: readonly string[];
   readonly skipped: readonly string[];
 };
@@ -93,7 +93,7 @@ function inOrderOfTime(
   untilMs: number,
 ): Map<PruneCandidate, number> {
   type Link = { readonly backup: PruneCandidate; readonly timeMs: number; readonly before?: Link };
-  /** For each length, the sequence that ends earliest. */
+  /** Longest non-decreasing subsequence: `ends[n]` is the sequence of n + 1 backups that ends earliest. */
   const ends: Link[] = [];
   for (const backup of backups) {
     const { timeMs } = backup;

@@ -12,11 +12,11 @@ import { random } from "../../node/os/random.ts";
 
 /** The memory that one table may use before it spills to files. */
 const MEMORY_BYTES_MAX = 8 * 1_024 * 1_024;
-/** The least size of a file, since a process can have only some 65,000 mappings. */
+/** The minimum size of a scratch file. Each is memory-mapped, and a process has only about 65,000 mappings. */
 const FILE_BYTES_MIN = 16 * 1_024 * 1_024;
 const ZEROS_BYTES = 64 * 1_024;
 const SEGMENT_ENTRIES = 4_096;
-/** Garbage is collected after this many views. The runtime counts mapped files as heap, and would wait too long. */
+/** Forces garbage collection after this many array views. The runtime counts mapped files as heap, and would wait. */
 const COLLECT_VIEWS = 131_072;
 
 export class ScratchSpace {
@@ -54,7 +54,8 @@ function mappedZeros(bytes: number): Uint8Array | null {
     ftruncateSync(fd, bytes);
     const mapped = Bun.mmap(path);
     unlinkSync(path);
-    // On a full disk, the first write to a hole in a mapped file would end the process.
+    // Allocate the file's blocks now: on a full disk, a write to a hole in a mapping would kill the
+    // process.
     const zeros = new Uint8Array(ZEROS_BYTES);
     for (let at = 0; at < bytes; ) at += writeSync(fd, zeros.subarray(0, bytes - at));
     return mapped;
@@ -134,7 +135,7 @@ export class ScratchHashTable {
     return entry;
   }
 
-  /** The entry's number, or -1. */
+  /** The index in `entries` of the entry with this key, or -1. */
   find(key: Uint8Array): number {
     return (this.slots[this.slotOf(key)] ?? 0) - 1;
   }

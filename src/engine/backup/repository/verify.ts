@@ -17,7 +17,7 @@ import { ScratchSpace } from "./scratch.ts";
 const READS_MAX = 2;
 
 export type RepositoryReport = {
-  /** Files read, and their size. */
+  /** The number of files read. */
   readonly files: number;
   readonly bytes: number;
   /** One sentence for each file that is damaged or missing. */
@@ -92,7 +92,8 @@ export async function verifyRepository(
       damaged.add(number);
     }
   }
-  // If a prune took the lock during a long wait for the target, what it has removed is no damage.
+  // Confirm the lock before reporting damage: if it expired, a prune may have removed the missing
+  // files.
   if (faults.size > 0) await repository.lock?.confirm();
   return {
     files: 1 + blobs.files.size + numbers.length,

@@ -13,7 +13,7 @@ const TOOL_PATH = `${process.env["PATH"]}:/usr/sbin:/sbin`;
 
 export const devicePath = (name: string): string => `/dev/cairn/${name}`;
 export const socketPath = (name: string): string => `/run/cairn-volumes/${name}.sock`;
-/** systemd waits for udev to announce any path below /dev, so its mount units use this link. */
+/** The device link for mount units. It is outside /dev, where systemd would wait for udev to announce it. */
 export const mountablePath = (name: string): string => `/run/cairn-volumes/${name}.disk`;
 
 const missing = (what: string): EngineError =>
@@ -40,7 +40,8 @@ export async function prepareDevices(): Promise<void> {
     );
   const failure = existsSync("/sys/block/nbd0") ? null : await run("modprobe", "nbd");
   if (failure !== null) throw missing(`the kernel's nbd module cannot be loaded: ${failure}`);
-  // When memory is short, this thread must not wait for writes that only it can carry out.
+  // PR_SET_IO_FLUSHER avoids a deadlock: memory reclaim must not make this thread wait for its own
+  // writeback.
   const { i32, u64 } = FFIType;
   const libc = fromLibc({ prctl: { args: [i32, u64, u64, u64, u64], returns: i32 } });
   libc?.prctl(PR_SET_IO_FLUSHER, 1, 0, 0, 0);
@@ -54,7 +55,7 @@ export const unmount = (name: string): Promise<unknown> =>
 
 const pidPath = (device: string): string => `/sys/block/${basename(device)}/pid`;
 const isConnected = (device: string): boolean => existsSync(pidPath(device));
-/** This file records the PID from `pidPath`, which distinguishes this connection from a later one. */
+/** The file that saves the kernel's PID for the nbd device, to tell this connection from a later one. */
 const savedPidPath = (name: string): string => `/run/cairn-volumes/${name}.pid`;
 /** This file records the systemd invocation that connected the device. */
 const invocationPath = (name: string): string => `/run/cairn-volumes/${name}.invocation`;
@@ -70,7 +71,8 @@ export async function endDeadDevice(name: string): Promise<void> {
   await rm(devicePath(name), { force: true });
   if (noted !== null && noted === shown) {
     await run("nbd-client", "-d", device);
-    // A new device would not revive that mount, but would make its service look healthy.
+    // The dead device is still mounted. A new device would not revive the mount, only make its unit
+    // look healthy.
     if (await isDeviceBusy(device))
       throw new EngineError(
         "VOLUME_WRITES_LOST",
@@ -80,7 +82,7 @@ export async function endDeadDevice(name: string): Promise<void> {
   await rm(mountablePath(name));
 }
 
-/** `endDeadDevice` as a command for `ExecStopPost`, since systemd restarts nothing while an unmount hangs. */
+/** The `ExecStopPost` command that disconnects a dead device. systemd restarts nothing while an unmount hangs. */
 export const endDeadDeviceCommand = (name: string): string =>
   [
     `grep -qsx $INVOCATION_ID ${invocationPath(name)}`,
@@ -110,8 +112,8 @@ export class NbdDevice {
   }
 
   /**
-   * Connects a free device, with no timeout, so that the kernel waits through an outage. Another
-   * process may take a free device first.
+   * Connects the socket to a free nbd device, trying the next if another process takes it first. No
+   * timeout is set, so the kernel waits through an outage.
    */
   static async connect(name: string, socket: string): Promise<NbdDevice> {
     const devices = (await readdir("/sys/block")).filter((each) => /^nbd\d+$/.test(each));

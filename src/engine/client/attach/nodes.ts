@@ -63,8 +63,7 @@ async function reportOf(
 /** Parses `URL,…`. An address may name its cluster after a `#`. Throws BAD_OPTION. */
 export async function givenRoster(list: string, logLine?: (text: string) => void): Promise<Roster> {
   const urls = list.split(",").map(parseNbdUri);
-  // A wildcard only warns: units of 0.5.0 may have one, and their volume must still mount after an
-  // upgrade.
+  // A wildcard address is only a warning: systemd units from 0.5.0 may have one, and must keep working.
   for (const { host } of urls.filter(({ hostname }) => isWildcard(hostname)))
     logLine?.(`${host} leads only to this machine: name each node's own address in --nodes`);
   const [named, other] = new Set(urls.flatMap(({ hash }) => hash.slice(1) || []));
@@ -75,7 +74,10 @@ export async function givenRoster(list: string, logLine?: (text: string) => void
   return roster;
 }
 
-/** The value of `--nodes` with which a later process stays with the same cluster. */
+/**
+ * Formats the node list for `--nodes`, with the cluster's fingerprint, so that a later process uses no
+ * other cluster.
+ */
 export function nodesOption(roster: Roster): string {
   const suffix = roster.cluster === null ? "" : `#${roster.cluster}`;
   return roster
@@ -86,7 +88,7 @@ export function nodesOption(roster: Roster): string {
 
 export class NodeAddresses {
   readonly roster = new Roster();
-  /** Why the first node that is silent has not answered. */
+  /** Why the cluster cannot be reached yet, for the user: usually the first failed node's error. */
   reason = "its addresses lead to another cluster";
   private readonly cluster: string | undefined;
   private given: ClientCluster | null = null;
@@ -122,7 +124,10 @@ export class NodeAddresses {
       );
   }
 
-  /** The files are read again for new tokens. A removed node's directory may be gone. */
+  /**
+   * Rereads the cluster's files for new tokens. Keeps the last result on failure, as when a node's
+   * directory is gone.
+   */
   private async resolve(): Promise<ClientCluster> {
     const before = this.given;
     const reading = resolveCluster(this.cluster ?? before?.name);

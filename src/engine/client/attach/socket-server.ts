@@ -21,7 +21,7 @@ import { DATA_BLOCKS_MAX } from "../../wire/volume-messages.ts";
 const CLIENTS_MAX = 64;
 const WATCH_MS = 50;
 const OWNER_ONLY = 0o177;
-/** NBD requires finishing the requests before DISC. After this time they could overwrite another writer's data. */
+/** How long requests sent before NBD_CMD_DISC may still run. Later they could overwrite another writer's data. */
 const DISC_GRACE_MS = 2_000;
 
 const host: SessionOptions["host"] = {
@@ -99,7 +99,7 @@ export class SocketServer {
     }
   }
 
-  /** Every connection finishes the requests that have arrived. The runtime removes the socket's file. */
+  /** Stops listening, and lets each connection finish its pending requests. The runtime removes the socket's file. */
   shutDown(): void {
     this.listener?.stop();
     for (const client of this.clients.keys()) client.served.shutDown();
@@ -113,7 +113,7 @@ export class SocketServer {
     else this.negotiate(client);
   }
 
-  /** A client that only asks about the export holds the volume open until it leaves. */
+  /** Runs a client's NBD handshake. Even a query about the export holds the volume open until the client leaves. */
   private negotiate(client: ClientSocket): void {
     const { name, failover } = this;
     let granted: GrantedExport | null = null;

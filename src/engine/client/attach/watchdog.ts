@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 export const WATCH_MS = 1_000;
 /** A request counts as stalled after this time. A slow volume may take a minute to answer. */
 const STALLED_MS = 90_000;
-/** By default systemd kills a service that has not stopped after 90 s. */
+/** How long a shutdown waits for the unmount. It exceeds the 90 s after which systemd kills the mount's users. */
 const BUSY_MS = 120_000;
 
 export type DeviceHealth = {
@@ -50,7 +50,7 @@ export class Watchdog {
     this.busyMs += WATCH_MS;
     if (this.busyMs >= BUSY_MS)
       throw lost("the machine is shutting down, and the device is in use");
-    // systemd does not repeat an unmount that has failed. This one may hang, so nothing waits for it.
+    // Retry the unmount, which systemd does not do after a failure. It may hang, so it is not awaited.
     this.unmounting ??= this.machine.unmount().finally(() => {
       this.unmounting = null;
     });

@@ -21,7 +21,7 @@ export type DeepCounts = { readonly hashed: number; readonly skipped: number };
 
 type Deep = {
   readonly auditor: Auditor;
-  /** The versions that the listing lacks, which need not be named twice. */
+  /** The object versions that were already reported as missing from the listing. They are not read. */
   readonly gone: ReadonlySet<RecordedVersion>;
   readonly obstacles: EngineError[];
   readRecords(): Promise<void>;
@@ -83,7 +83,7 @@ async function download(
   }
 }
 
-/** Compares a version with its record, and returns null if they match. Without `isById`, it reads the newest. */
+/** Hashes an object version, and returns null if it matches its audit record. Without `isById`, it is read by key. */
 async function check(
   gateway: AuditGateway,
   recorded: RecordedVersion,

@@ -1,6 +1,6 @@
 /**
- * Feeds a `AuditChain` with a live bucket's records and with the log, for an audit or a history. Clients
- * may write meanwhile, so records are always read after the checkpoint that they must explain.
+ * Feeds an `AuditChain` with a live bucket's records and with the log, for an audit or a history.
+ * Clients may write meanwhile, so records are always read after the checkpoint that they must explain.
  */
 import { equalBytes, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -44,7 +44,7 @@ export type OpenedLog = {
 const sourceOf = (trusted: TrustedLog): LogSource =>
   retryingSource(trusted.log, trusted, "LOG_BEHIND");
 
-/** A checkpoint that lacks its cosignatures still shows what a restore has lost. */
+/** Opens a checkpoint. Missing cosignatures only set `doubt`, since it can still show what a restore has lost. */
 function evidenceIn(note: string, trust: LogTrust): TrustedCheckpoint {
   try {
     return trust.open(note);
@@ -56,8 +56,8 @@ function evidenceIn(note: string, trust: LogTrust): TrustedCheckpoint {
 }
 
 /**
- * The newest checkpoint, once it has `sizeMin` entries and is fresh, or when the wait is over. A frontend
- * or a cache may lag, and a cluster that has just started renews its cosignatures.
+ * Polls the log's checkpoint until it has `sizeMin` entries and fresh cosignatures, or until the
+ * timeout. A frontend or a cache may lag, and a cluster that has just started renews its cosignatures.
  */
 async function newestHead(trusted: TrustedLog, sizeMin: number): Promise<TrustedCheckpoint> {
   const { clock = REAL_CLOCK, waitMs } = trusted;
@@ -138,7 +138,7 @@ export class AuditFollower {
     }
   }
 
-  /** Matches the entries from `from` on with the records, which must have been read after `tiles.head`. */
+  /** Matches log entries from index `from` on with the audit records, which must have been read after `tiles.head`. */
   async scan(tiles: ProvenTiles, from: number): Promise<void> {
     const { chain } = this;
     const { size } = tiles.head;

@@ -18,7 +18,7 @@ export type HistoryPlan = AuditGateway & {
   onRecord(record: AuditRecord): Promise<void>;
 };
 
-/** Shows every record that it can read, and then throws the first finding, if any. */
+/** Passes each readable audit record to `plan.onRecord`, and then throws the first inconsistency found, if any. */
 export async function readHistory(plan: HistoryPlan): Promise<AuditState> {
   const { bucket, wantedId } = plan;
   const findings = new AuditFindings();
@@ -36,7 +36,8 @@ export async function readHistory(plan: HistoryPlan): Promise<AuditState> {
   const { head, witnesses, testimonies } = await openLog(trusted, 0);
   plan.onWitnesses?.(witnesses);
   if (head.doubt !== null) throw head.doubt;
-  // A record that the gateway held back at first is shown now, or else its leaf is a finding.
+  // Read the records again after the checkpoint. One that the gateway still withholds shows up in the
+  // log's scan.
   await follower.readRecords();
   follower.onRecord = null;
   const tiles = await tilesExtending(trusted, head, null);

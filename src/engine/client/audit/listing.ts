@@ -18,7 +18,7 @@ import type { RecordedVersion } from "../../s3/audit/versions.ts";
 import { isS3NotFound } from "../retry.ts";
 import { type AuditGateway, fetchAuditBytes } from "./records.ts";
 
-/** A listing repeats a key if its marker was deleted meanwhile, but not this often. */
+/** The plausible listing entries per audit record. A key repeats if a page's marker is deleted, but not this often. */
 const LISTED_PER_RECORD_MAX = 4;
 /** The report names up to this many objects that no record accounts for. */
 const PLANTED_COUNT_MAX = 100_000;
@@ -49,7 +49,7 @@ const OBJECTS: Kind = {
 
 const ENTRY_NAMES = ["Version", "DeleteMarker", "Contents"];
 const FIRST_ENTRY = new RegExp(`<(?:${ENTRY_NAMES.join("|")})>`);
-/** An entry as Cairn writes it, which a pattern reads several times faster than the XML parser. */
+/** Matches a listing entry in the form that Cairn writes. It is several times faster than the XML parser. */
 const USUAL_ENTRY = new RegExp(
   `<(${ENTRY_NAMES.join("|")})><Key>([^<&]*)</Key><LastModified>([^<&]*)</LastModified>` +
     "(?:<ETag>&quot;([^<&]*)&quot;</ETag><Size>(\\d+)</Size><StorageClass>\\w*</StorageClass>)?" +
@@ -125,7 +125,10 @@ async function* pagesOf(gateway: AuditGateway, kind: Kind): AsyncGenerator<Versi
   }
 }
 
-/** Returns the versions that are gone. If a listing fails, it compares what it has before it throws. */
+/**
+ * Compares the bucket's listings with its audit records, and returns the recorded versions that are
+ * missing. If a listing fails, it compares the part that it has before it throws.
+ */
 export async function compareListings(
   gateway: AuditGateway,
   auditor: Auditor,

@@ -89,7 +89,7 @@ export function checkStart(chain: AuditChain, { id, first }: AuditState): boolea
   return false;
 }
 
-/** Why an earlier audit cannot be continued. Null if the bucket still has its last record, or the next one. */
+/** Why the bucket's records do not continue a saved audit, or null if they link to its last record. */
 export async function whyNotContinued(
   gateway: AuditGateway,
   { count, head }: ChainState,

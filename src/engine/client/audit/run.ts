@@ -31,7 +31,7 @@ import {
 import type { SavedAudit } from "./state-file.ts";
 import { compareRoots } from "./witnesses.ts";
 
-/** Tiles are not signed, so one that contradicts the checkpoint may be a cache's. */
+/** Errors of a log tile that contradicts the checkpoint. Tiles are unsigned, so a stale cache may be the cause. */
 const TILE_ERRORS: readonly ErrorCode[] = ["LOG_ROOT_MISMATCH", "LOG_ENTRY_MISMATCH"];
 
 export type AuditPlan = TrustedLog &
@@ -40,7 +40,7 @@ export type AuditPlan = TrustedLog &
     readonly wantedId: string | undefined;
     readonly isDeep: boolean;
     readonly allowsBypass?: boolean;
-    /** The code of the findings that the auditor accepts. */
+    /** The value of --accept: a code from an earlier report, with which the user accepts exactly its findings. */
     readonly acceptCode?: string | undefined;
   };
 
@@ -48,11 +48,11 @@ export type AuditVerdict = "passed" | "unfinished" | "tampered";
 
 export type AuditReport = DeepCounts & {
   readonly verdict: AuditVerdict;
-  /** If the audit has passed, these are the findings that this run accepted. */
+  /** The discrepancies found. If the audit has passed, the user has accepted them with --accept. */
   readonly findings: readonly AuditFinding[];
   /** The code that accepts these findings. Null if there are none, or the audit did not finish. */
   readonly acceptCode: string | null;
-  /** The findings that were accepted before, and still hold. */
+  /** The number of findings that an earlier audit accepted, and that still hold. */
   readonly acceptedCount: number;
   /** What kept the audit from finishing. */
   readonly obstacles: readonly EngineError[];
@@ -116,7 +116,8 @@ class Run {
     if (scannable !== null)
       await this.attempt(() => compareRoots(this.log?.testimonies ?? [], scannable.tiles));
     if (loss !== null) findings.add("records", loss, { evidence: `lost ${saved?.head}` });
-    // An older state file lacks dates or locks, which are in the records.
+    // Replay all records if the saved state cannot be continued, or is from a release that saved no
+    // dates.
     const isReplayed = isRestarted || loss !== null || scannable?.from === 0 || !saved?.hasDates;
     const auditor =
       saved !== null && isReplayed
@@ -146,7 +147,8 @@ class Run {
         findings.add("log", message, { code, evidence: evidence + more });
         return { tiles: await tilesExtending(plan, head, null), from: 0 };
       };
-      // A policy may list both logs, and the new one may begin with all entries of the old one.
+      // Compare origins explicitly: a policy may trust both logs, and a new log may extend the old
+      // one's entries.
       const oldOrigin = claimedOrigin(evidence);
       if (head.origin !== oldOrigin) {
         const message = `an earlier audit saw another log: ${oldOrigin}, not ${head.origin}`;
@@ -168,7 +170,7 @@ class Run {
     });
   }
 
-  /** Opens the saved checkpoint. Its cosignatures were checked when it was new, and the policy may have changed. */
+  /** Verifies only the log's signature on the saved checkpoint, since the witness policy may have changed. */
   private savedCheckpoint(note: string): Checkpoint | EngineError {
     try {
       return verifyCheckpoint(utf8(note), this.plan.trust.keyFor(note));

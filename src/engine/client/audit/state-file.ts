@@ -13,7 +13,7 @@ import type { RecordedVersion } from "../../s3/audit/versions.ts";
 const HEADER = "cairn/s3-audit-state@v1";
 const STATE_LIMIT = { of: "a state file", bytesMax: 1_024 * 1_024 * 1_024 };
 
-/** The state that an audit saves. The first release with audits kept no locks, changes or time: `timeMs` is 0. */
+/** The state saved for a bucket's next audit. The oldest state files lack locks and changes, and have `timeMs` 0. */
 export type SavedAudit = AuditorState & {
   readonly checkpoint: string;
   /** The identifiers of the findings that the auditor has accepted. */
@@ -22,7 +22,7 @@ export type SavedAudit = AuditorState & {
   readonly hasDates: boolean;
 };
 
-/** A version without its field names. A delete marker has nulls after its number. */
+/** An object version as an array, as the state file stores it. A delete marker has nulls after `seq`. */
 type Row = [
   string,
   string,

@@ -17,7 +17,7 @@ export const MAX_AGE_MS = 86_400_000;
 export type TrustedCheckpoint = Checkpoint & {
   readonly note: string;
   readonly cosigned: readonly string[];
-  /** When a whole quorum last knew no newer checkpoint. Null if there is no such time. */
+  /** The time since which a full quorum of witnesses has cosigned this checkpoint, or null if there is none. */
   readonly cosignedMs: number | null;
   /** Why the checkpoint may be stale. Null if it is fresh, or if no witnesses are required. */
   readonly doubt: EngineError | null;

@@ -1,8 +1,8 @@
 /**
  * Asks a policy's witnesses what they have cosigned, and compares that with the log. The first request
- * offers a checkpoint as its own predecessor, so it moves no witness. Its answer is not signed, and can
- * only make an audit stale. A witness at another size is then asked for its checkpoint. The log has
- * signed that one, so it can prove a fork.
+ * offers a checkpoint as its own predecessor, so it changes no witness's state. The reply is unsigned,
+ * so it can at most mark the checkpoint as stale. A witness at another size is then asked for its own
+ * checkpoint, which the log has signed and which can therefore prove a fork.
  */
 import { equalBytes, lenientText } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -102,7 +102,7 @@ export function queryWitnesses(
   );
 }
 
-/** A witness that has cosigned `head` has compared it with its own earlier checkpoints. */
+/** Reports on a witness. Its `problem` is dropped if it has cosigned `head`, and so checked consistency itself. */
 export function witnessReportOn(
   { name, size, objects, problem, vkey }: WitnessStatement,
   head: TrustedCheckpoint,
@@ -116,7 +116,7 @@ export function witnessReportOn(
   return { name, size, objects, problem: isCovered ? null : problem };
 }
 
-/** Throws LOG_HEAD_FORK if a witness has another root. One that is ahead of the log is left to `stalenessErrorOf`. */
+/** Throws LOG_HEAD_FORK unless the log extends each witness's checkpoint. Witnesses ahead of the log are skipped. */
 export async function compareRoots(
   testimonies: readonly WitnessStatement[],
   tiles: ProvenTiles,
@@ -132,7 +132,7 @@ export async function compareRoots(
   }
 }
 
-/** Returns an error if a witness knows more than this checkpoint, and otherwise null. */
+/** Returns LOG_BEHIND if a witness claims more than `size` entries or a different history, and otherwise null. */
 export function stalenessErrorOf(
   reports: readonly WitnessReport[],
   size: number,

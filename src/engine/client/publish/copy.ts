@@ -64,7 +64,7 @@ export type LogCopyResult = {
 
 /** Files in flight. A bundle may have 16 MiB. */
 const LANES = 8;
-/** Attempts when another publisher replaces the checkpoint in between. */
+/** How often a copy is tried if another publisher keeps replacing the target's checkpoint. */
 const ATTEMPTS_MAX = 5;
 
 type Piece = { readonly level: TileLevel; readonly n: number };
@@ -125,8 +125,9 @@ async function removePartials(target: StorageTarget, folder: string): Promise<vo
 }
 
 /**
- * Whether `note` should replace `old`, since witnesses may cosign late or again. A note that lacks one
- * of the old cosignatures does so only if it renews another: a witness may have left the policy.
+ * Whether the checkpoint `note` should replace `old` of the same size, as witnesses may cosign late or
+ * again. It must keep all old signers, or else renew a cosignature, since a witness may have left the
+ * policy.
  */
 function supersedes(note: Uint8Array, old: Uint8Array): boolean {
   const timesIn = (bytes: Uint8Array): Map<string, number> =>

@@ -19,7 +19,7 @@ import { newestSource, readHead } from "../log-head.ts";
 import { openTarget } from "../target/open-target.ts";
 import { copyLog, PUBLISHED_FILES } from "./copy.ts";
 
-/** A target gets at most one checkpoint in this time. */
+/** The interval between checks for a new checkpoint to publish. */
 const POLL_MS = 1_000;
 const RETRY_MS_MAX = 15_000;
 /** The timeout for one file, which may be as large as 16 MiB. */
@@ -39,7 +39,7 @@ export function startPublisher(node: NodeConfig, logLine: LineLogger): AsyncDisp
   };
 }
 
-/** Tries each target once and throws the first failure. Does nothing while a loop publishes. */
+/** Publishes to each target once, and throws the first failure. Does nothing if another publisher holds the lock. */
 export const publishOnce = (
   node: NodeConfig,
   logLine: LineLogger,

@@ -55,7 +55,8 @@ export class DirTarget implements StorageTarget {
       await using file = await this.files.open(name, "r").catch(unlessMissing);
       if (file === null) return null;
       const { from, to } = range ?? { from: 0, to: (await file.stat()).size };
-      // A file above the limit is cut where it cannot equal a valid one.
+      // Read at most one byte past the size limit, so that an oversized file cannot pass for a valid
+      // one.
       const bytes = new Uint8Array(Math.min(to - from, this.kind.limit.bytesMax + 1));
       for (let at = 0; at < bytes.length; ) {
         const { bytesRead } = await file.read(bytes, at, bytes.length - at, from + at);
@@ -111,7 +112,8 @@ export class DirTarget implements StorageTarget {
   /** Syncs the folders. A file is synced before it is renamed, so only directory entries can be at risk. */
   async sync(): Promise<void> {
     await this.syncBelow("");
-    // A killed process may have created the parent folders too, but none that this user cannot sync.
+    // Sync the parent folders too, which a killed process may have created. One that cannot be synced
+    // is not ours.
     for (let folder = this.root; folder !== dirname(folder); folder = dirname(folder))
       await this.syncFolder(dirname(folder)).catch(() => {});
   }
@@ -142,7 +144,7 @@ export class DirTarget implements StorageTarget {
     return this.at(path, (name) => this.files.lstat(name).catch(unlessMissing));
   }
 
-  /** Syncs the parent of each new folder, or a power cut could lose the files in it. */
+  /** Creates a folder and its parents. Syncs the parent of each new one, or a power cut could lose the files in it. */
   private async makeFolder(path: string): Promise<void> {
     const mode = this.kind.isPublic ? 0o777 : 0o700;
     const first = await this.files.mkdir(path, { recursive: true, mode });

@@ -18,7 +18,7 @@ export type FileSystem = {
     options: { withFileTypes: true },
   ): Promise<Pick<Dirent, "name" | "isFile">[]>;
   lstat(path: string): Promise<Pick<Stats, "size" | "mtimeMs" | "isFile" | "isDirectory">>;
-  /** Returns the first folder that it made. */
+  /** Creates a folder and its parents. Returns the topmost one that it created, if any. */
   mkdir(path: string, options: { recursive: true; mode: number }): Promise<string | undefined>;
   open(path: string, flags: "r" | "wx", mode?: number): Promise<OpenFile>;
   rename(from: string, to: string): Promise<void>;

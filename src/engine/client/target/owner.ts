@@ -24,7 +24,7 @@ export function becomeOwnerOfTarget(target: StorageTarget, mainFile: string): vo
   if (dir !== null) becomeOwnerOf(dir);
 }
 
-/** Creates a folder as the target's owner, who can then remove what a command that stays root leaves in it. */
+/** Creates a folder as the target's owner, so that the owner can delete files that root leaves in it. */
 export function makeFolderAsOwner(target: StorageTarget, mainFile: string, folder: string): void {
   const dir = dirToKeep(target, mainFile);
   if (dir === null || !existsSync(join(dir, mainFile))) return;

@@ -20,7 +20,10 @@ const REAL_CLOCK = { nowMs: () => performance.now(), pause };
 export type RetryableFailure = { readonly error: EngineError; readonly waitMs: number };
 
 export type RetryableRequest<Answer> = {
-  /** Throws UNAVAILABLE or TIMEOUT if there is no answer. The timeout is multiplied by `stretch`. */
+  /**
+   * Sends the request once, with its timeout multiplied by `stretch`. Throws UNAVAILABLE or TIMEOUT
+   * without an answer.
+   */
   send(stretch: number): Promise<Answer>;
   /** The retryable failure in a response, or null if the response is final. */
   setbackIn(answer: Answer): RetryableFailure | null;

@@ -31,7 +31,7 @@ export type S3Request = {
   readonly method: "GET" | "PUT" | "DELETE";
   /** The object's path, relative to the prefix. */
   readonly path: string;
-  /** The request goes to the bucket instead, and `path` is only for errors. */
+  /** Addresses the bucket itself, as a listing does. `path` then appears only in errors. */
   readonly isForBucket?: boolean;
   readonly query?: Query;
   readonly headers?: Readonly<Record<string, string>>;
@@ -48,7 +48,10 @@ export type Deadline = {
 export class S3Prefix {
   private readonly name: string;
   private readonly prefix: string;
-  /** The segments of the bucket's path: any of the endpoint, and then its name unless the host has that. */
+  /**
+   * The URL path segments of the bucket: the endpoint's own, then the bucket's name unless that is in
+   * the host name.
+   */
   private readonly bucket: readonly string[];
   private readonly region: string;
   private readonly client: S3Client;
@@ -116,7 +119,7 @@ export class S3Prefix {
   }
 }
 
-/** An empty variable counts as unset. */
+/** The value of the first of these environment variables that is set and not empty. */
 const fromEnvironment = (...names: readonly string[]): string | null =>
   names.map((name) => process.env[name]).find((value) => value !== undefined && value !== "") ??
   null;
@@ -128,7 +131,7 @@ type Resolved = S3Credentials & {
   readonly sessionToken: string | null;
 };
 
-/** There is no default endpoint, so that data never goes to a provider that nobody named. */
+/** Fills in the endpoint, key and region from the environment. With no default endpoint, data cannot go astray. */
 function resolveAccess(
   { name, bucket }: PublishTarget & { kind: "s3" },
   access: S3Access,
@@ -146,7 +149,8 @@ function resolveAccess(
   const secretKey = access.secretKey ?? fromEnvironment("AWS_SECRET_ACCESS_KEY");
   if (accessKey === null || secretKey === null)
     throw wrong("no key; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
-  // The token belongs to the key in the environment, and must not go out with another.
+  // AWS_SESSION_TOKEN belongs to the access key in the environment, and must not be sent with another
+  // key.
   const sessionToken = access.accessKey === null ? fromEnvironment("AWS_SESSION_TOKEN") : null;
   return {
     endpoint: new URL(endpoint),
@@ -158,7 +162,7 @@ function resolveAccess(
   };
 }
 
-/** The target may be a public service, so the cluster's authority is trusted beside the public ones. */
+/** The TLS options for an S3 target, which may be a public service: trusts the public CAs and the cluster's. */
 async function targetTls(): Promise<Bun.TLSOptions> {
   const tls = await clientTls();
   return tls.ca === undefined ? tls : { ...tls, ca: [tls.ca, ...getCACertificates()] };

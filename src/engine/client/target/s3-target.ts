@@ -27,7 +27,7 @@ import type {
 
 /** A transfer gets more time than the timeout, as if it ran at 64 KiB/s. */
 const SLOWEST_BYTES_PER_MS = 64;
-/** The timeout of a removal after the signal. */
+/** The timeout of a DELETE that is sent after an abort, to release a lock. */
 const CLEANUP_MS = 3_000;
 
 type Sending = S3Request & {
@@ -122,7 +122,8 @@ export class S3Target implements StorageTarget {
     const condition =
       old === null ? { "if-none-match": "*" } : etag === undefined ? {} : { "if-match": etag };
     let reply = await this.put(path, bytes, condition, check);
-    // This store has no conditional writes. The caller has just looked at the file.
+    // The server seems to lack conditional writes. Write unconditionally, relying on the caller's
+    // recent read.
     if (reply.status === 501 || (reply.status === 400 && !isTransientReply(reply)))
       reply = await this.put(path, bytes, {}, check);
     if (reply.status === 412 || s3CodeOf(reply) === "ConditionalRequestConflict") return false;
@@ -130,7 +131,7 @@ export class S3Target implements StorageTarget {
     return true;
   }
 
-  /** Deletes an object but never its old versions, since those are what survives an intruder. */
+  /** Deletes an object, but never its old versions, which protect the backups against a malicious deletion. */
   async remove(path: string, beforeRepeat?: BeforeRepeat): Promise<"freed" | "retained"> {
     const request = { method: "DELETE", path, beforeRepeat } as const;
     const versionId = this.emptyVersions?.get(path);
@@ -148,7 +149,7 @@ export class S3Target implements StorageTarget {
     for await (const file of this.list(`${path}/`)) await this.remove(file.path);
   }
 
-  /** A bucket shows an object only once it is durable. */
+  /** Does nothing: an S3 object is durable as soon as it is visible. */
   async sync(): Promise<void> {}
 
   async lock(): Promise<null> {

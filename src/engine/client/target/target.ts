@@ -16,10 +16,10 @@ export type StoredFile = {
 /** Bytes `[from, to)`. */
 export type FileRange = { readonly from: number; readonly to: number };
 
-/** What differs between the files of backups and those of a published log. */
+/** The settings in which a target for backups differs from one for a published log. */
 export type FileKind = {
   readonly limit: SizeLimit;
-  /** The error codes for a full directory, and for one whose disk fails a write. */
+  /** The error code for a full directory. `brokenCode` is that for an I/O error in a write. */
   readonly fullCode: ErrorCode;
   readonly brokenCode: ErrorCode;
   /** The error code for a full bucket, or null if the HTTP status decides. */
@@ -46,16 +46,16 @@ export type TargetRetryOptions = {
   readonly clock?: { nowMs(): number; pause(forMs: number, signal: AbortSignal): Promise<void> };
 };
 
-/** Runs after a wait, before a request is sent again. It throws if that is no longer safe. */
+/** A hook that runs before each retry of a request. It throws if retrying is no longer safe, as without the lock. */
 export type BeforeRepeat = () => Promise<void>;
 
 export type StorageTarget = {
   readonly name: string;
-  /** All files below a folder, which is empty or ends in a slash. */
+  /** Lists all files below `folder`, which is "" for the root and otherwise ends in a slash. */
   list(folder: string): AsyncIterable<StoredFile>;
   /** Reads a file, or returns null if it does not exist. A file that is too short gives fewer bytes. */
   read(path: string, range?: FileRange): Promise<Uint8Array | null>;
-  /** Returns when the file is durable. */
+  /** Writes a file atomically from `parts`, and resolves once it is durable. */
   write(path: string, parts: readonly Uint8Array[]): Promise<void>;
   /**
    * Writes a file unless another writer has changed it, and says whether it did. `old` is the array
@@ -68,14 +68,14 @@ export type StorageTarget = {
     check?: BeforeRepeat,
   ): Promise<boolean>;
   /**
-   * Returns when the removal is durable, and says whether a bucket keeps the bytes as an old version.
+   * Removes a file durably. Returns "retained" if a versioned bucket keeps its bytes as an old version.
    * Succeeds also if the file is not there. It also runs after an abort, to release locks.
    */
   remove(path: string, check?: BeforeRepeat): Promise<"freed" | "retained">;
   /** Removes a folder, whose path has no slash at its end. A power cut may undo this. */
   removeFolder(path: string): Promise<void>;
-  /** Makes durable what a process had written or removed just before it was killed. */
+  /** Makes all visible changes durable, including those of a process that was killed before it could sync. */
   sync(): Promise<void>;
-  /** Waits for the system's lock on a file. Null if the target has no such locks. */
+  /** Waits for an operating system lock on a file. Returns null for a bucket, which has no such locks. */
   lock(path: string): Promise<AsyncDisposable | null>;
 };

@@ -57,7 +57,7 @@ export async function listPage(
   return { items: all.map(entryIn), next: xml.flag("IsTruncated") ? next : null };
 }
 
-/** The objects that were chosen, and all that lie below the chosen folders. */
+/** Yields pages of the selected objects, and of all objects below the selected folders. */
 export async function* listSelectedPages(
   bucket: string,
   chosen: readonly ObjectEntry[],
@@ -82,8 +82,9 @@ export async function* listSelectedPages(
 }
 
 /**
- * The ACL for an object that replaces these versions, where null is the current one. Without it, the
- * object would be public in a public bucket. An ACL that this key cannot read counts as private.
+ * The ACL for an object that replaces these versions (null is the current one): public only if all of
+ * them are. Without an ACL, a public bucket would expose the object. An unreadable ACL counts as
+ * private.
  */
 export async function aclForReplacement(
   path: string,
@@ -102,7 +103,7 @@ export async function aclForReplacement(
 const isForAll = (grant: XmlElement): boolean =>
   grant.child("Grantee")?.text("URI")?.endsWith("/AllUsers") === true;
 
-/** Deletes every entry that it may, and then throws the first error, if any. */
+/** Deletes the entries in one DeleteObjects request. If some are refused, throws an error that names the first. */
 export async function deletePage(bucket: string, entries: readonly ObjectEntry[]): Promise<void> {
   if (entries.length === 0) return;
   const objects = entries.map(({ key, versionId }) =>

@@ -52,7 +52,7 @@ export async function signIn(login: Login, isKept: boolean): Promise<void> {
   if (!isAccessKey(keys.accessKey)) throw new RequestFailure(403, "InvalidAccessKeyId");
   const { grants } = await callS3({ path: "", query: { "cairn-grants": "" } }, keys).then(
     ({ responseText }) => JSON.parse(responseText),
-    // The token still manages keys if the root key is deleted.
+    // With the admin token, sign in even if the root key is deleted, so that keys can still be managed.
     (error: unknown) => (token === null ? Promise.reject(error) : { grants: [] }),
   );
   if (isKept) sessionStorage.setItem(STORED, JSON.stringify(login));
@@ -64,7 +64,7 @@ export async function resume(): Promise<void> {
   if (stored !== null) await signIn(JSON.parse(stored), true);
 }
 
-/** Loading the page again leaves nothing of the session in memory. */
+/** Signs out and reloads the page, so that no credentials stay in memory. */
 export function signOut(): void {
   sessionStorage.removeItem(STORED);
   location.replace(location.pathname);
@@ -123,7 +123,7 @@ export const putSetting = (bucket: string, name: string, body = ""): Promise<unk
 export const presignedLink = (ask: UnsignedRequest, lastsS = 3_600): string =>
   signedUrl(signedIn(), ask, nowMs(), lastsS);
 
-/** The prefixes at which this key's grants begin in a bucket. They guide the user, and decide nothing. */
+/** The prefixes of a bucket that the signed-in key has grants for. They guide navigation, and enforce nothing. */
 export function grantedPrefixes(bucket: string): string[] {
   const { grants } = signedIn();
   const prefixes = grants.flatMap((grant) =>

@@ -11,7 +11,7 @@ import { type ConsoleCall, callS3, fetchXml } from "./session.ts";
 
 const PART_BYTES = 16 * 1_024 * 1_024;
 const PARTS_MAX = 10_000;
-/** A browser opens six connections to a host, and browsing needs some. */
+/** Concurrent upload requests. A browser opens six connections to a host, and navigation needs some. */
 const REQUESTS_MAX = 4;
 /** Uploads are retried for long enough that a node can restart. */
 const TIMEOUT_MS = 120_000;

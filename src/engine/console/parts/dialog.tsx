@@ -55,7 +55,7 @@ export function Dialog(props: DialogProps): JSX.Element {
     close();
   });
   const onClose = (): void => dialog.set(dialog.value === own.current ? null : dialog.value);
-  // Only the button stops an action, so that Escape cannot leave one half done.
+  // Ignore Escape while the dialog's action runs, so that it is not left half done by accident.
   const onCancel = (event: Event): unknown => isBusy && event.preventDefault();
   return (
     <dialog ref={element} onClose={onClose} onCancel={onCancel} aria-labelledby="dialog-title">

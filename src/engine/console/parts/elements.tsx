@@ -45,7 +45,7 @@ export const Problem = ({ error }: { error: unknown }): JSX.Element | null =>
     </p>
   );
 
-/** Shows what was loaded, or why it is not there. */
+/** Renders a loaded value, its error, or a loading notice. */
 export function Await<T>(props: {
   for: Loaded<T>;
   children(value: T): ComponentChildren;
@@ -148,7 +148,7 @@ export function Copyable({ text }: { text: string }): JSX.Element {
   );
 }
 
-/** A plain link, which is signed again when it is used. */
+/** A download link. Its URL is presigned again on each click, so that it has not expired. */
 export function Download({
   ask,
   label = "Download",

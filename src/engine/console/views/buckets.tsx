@@ -18,7 +18,7 @@ import { Dialog, DialogButton, type Fields } from "../parts/dialog.tsx";
 import { Await, Copyable, Field, Name, Section, Table, timeText } from "../parts/elements.tsx";
 import { type Loaded, navigateTo, useLoad, usePages } from "../parts/state.ts";
 
-/** Buckets are counted one at a time. One without a quota has no counters, so a node scans it for up to a second. */
+/** Limits usage requests to one at a time. For a bucket without a quota, the node scans rows for up to a second. */
 const counting = new Semaphore(1);
 
 export const useTotals = (bucket: string): Loaded<BucketTotals> =>

@@ -28,7 +28,7 @@ export function Folder(listing: Listing): JSX.Element {
   const [dropError, setDropError] = useState<unknown>(undefined);
   const pages = usePages(async (from: StringMap | undefined) => {
     const { items, next } = await listPage(listing, { ...from, delimiter: "/" });
-    // An empty object with the folder's own name only stands for the folder.
+    // Hide old versions, and the empty marker object of the folder itself.
     const isShown = ({ key, size, isLatest }: ObjectEntry): boolean =>
       isLatest && (key !== folder || size > 0);
     return { items: items.filter(isShown), next };

@@ -101,7 +101,8 @@ export function ObjectHistory({
     return (await found.catch(unlessMissing)) !== null;
   }, proof === null).value;
   if (!isAudited) return null;
-  // Only a plain file name is used, since a browser changes other names when it saves a file.
+  // The file name for the example command. An unusual name becomes FILE, since the browser changes it
+  // on saving.
   const file = /(?:^|\/)(\w[\w -]*(?:\.\w+)*)$/.exec(name)?.[1] ?? "FILE";
   const words = [`${file}.proof`, "--object", file, "--bucket", bucket];
   if (escapeLine(name) === name) words.push(`--key=${name}`);

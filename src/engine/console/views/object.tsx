@@ -34,7 +34,7 @@ const LINK_SPANS_S = [600, 3_600, 86_400, 604_800];
 
 type Shown = { readonly ask: UnsignedRequest; readonly head: XMLHttpRequest };
 
-/** A proxy that compresses may drop the Content-Length. */
+/** The object's size from its HEAD response, or NaN if a compressing proxy has dropped Content-Length. */
 const sizeIn = (head: XMLHttpRequest): number =>
   Number(head.getResponseHeader("content-length") ?? Number.NaN);
 
@@ -132,7 +132,7 @@ function Details({ ask, head }: Shown): JSX.Element {
   );
 }
 
-/** Only an image without scripts is drawn. HTML and SVG show as their text. */
+/** Previews an object. Only image types that cannot hold scripts are drawn; HTML and SVG are shown as text. */
 function Preview({ ask, head }: Shown): JSX.Element {
   const size = sizeIn(head);
   const preview = useLoad(async (signal) => {

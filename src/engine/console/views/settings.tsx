@@ -74,7 +74,8 @@ function Size({ bucket }: Props): JSX.Element {
       bucket,
       quotaBytes: field("GiB") ? Math.round(Number(field("GiB")) * 2 ** 30) : null,
     };
-    // Each request counts some more of the bucket.
+    // Repeat until the quota is set: the node must first count the bucket's usage, a part with each
+    // request.
     for (let isSet = false; !isSet; )
       ({ isSet } = await callAdmin<{ isSet: boolean }>("quota", body));
   };

@@ -34,7 +34,8 @@ export function UploadPanel(): JSX.Element | null {
   const [open, done] = [all.filter(isUploadPending), having("done")];
   const [taken, failed] = [having("exists"), having("failed")];
   const running = having("sending", "retrying");
-  // The browser blocks to learn a file's size, so those of waiting files are not read.
+  // Progress counts files and not bytes, since reading the size of each queued file would block the
+  // browser.
   const shares = running.reduce(
     (sum, { sentBytes, file }) => sum + sentBytes / (file.size || 1),
     0,
