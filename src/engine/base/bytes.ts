@@ -37,7 +37,7 @@ export function utf8TextOf(bytes: Uint8Array): string | null {
 /** Decodes untrusted bytes as UTF-8. Invalid sequences become U+FFFD. */
 export const lenientText = (bytes: Uint8Array): string => lenientDecoder.decode(bytes);
 
-/** Unsigned byte order, shorter first on a common prefix: the order of every store. */
+/** Compares in unsigned byte order, the key order of every store. A prefix sorts before its extensions. */
 export function compareBytes(a: Uint8Array, b: Uint8Array): number {
   const length = Math.min(a.length, b.length);
   for (let i = 0; i < length; i++) {
@@ -70,7 +70,7 @@ export function equalBytes(a: Uint8Array, b: Uint8Array): boolean {
   return true;
 }
 
-/** `target.set(bytes, at)`. The caller ensures that there is room. */
+/** Copies `bytes` into `target` at an offset, faster than `set` for short arrays. They must fit. */
 export function putBytes(target: Uint8Array, at: number, bytes: Uint8Array): void {
   if (bytes.length > SHORT_BYTES_MAX) target.set(bytes, at);
   else for (let i = 0; i < bytes.length; i++) target[at + i] = bytes[i] as number;
@@ -79,7 +79,7 @@ export function putBytes(target: Uint8Array, at: number, bytes: Uint8Array): voi
 /** One new array holding the parts in order. */
 export const concatBytes = (...parts: readonly Uint8Array[]): Uint8Array => joinBytes(parts);
 
-/** Like `concatBytes`, for a list of parts. */
+/** Concatenates a list of byte arrays into a new array. */
 export function joinBytes(parts: readonly Uint8Array[]): Uint8Array {
   let total = 0;
   for (const part of parts) total += part.length;
@@ -92,7 +92,7 @@ export function joinBytes(parts: readonly Uint8Array[]): Uint8Array {
   return joined;
 }
 
-/** Smaller arrays are left to the garbage collector. */
+/** The smallest array that `freeBuffer` frees. Smaller ones are left to the garbage collector. */
 export const FREED_BYTES_MIN = 64 * 1_024;
 
 /**
@@ -127,9 +127,9 @@ export function fromBase64(text: string): Uint8Array | null {
 }
 
 /**
- * For large arrays only. A short array is stored inline in its object, and the first `.buffer`,
- * `subarray` or view moves it out, which costs about 300 ns. The functions below therefore read and
- * write numbers byte by byte, and `piece` copies short slices.
+ * Returns a DataView of `bytes`. Use it only for large arrays: a short array is stored inline, and its
+ * first `.buffer`, `subarray` or view moves it out, which costs about 300 ns. The functions below
+ * therefore read and write numbers byte by byte, and `sliceOrView` copies short slices.
  */
 export const dataViewOf = (bytes: Uint8Array): DataView =>
   new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
@@ -141,7 +141,7 @@ const PIECE_COPY_BYTES_MAX = 1_000;
 export const sliceOrView = (bytes: Uint8Array, from: number, to: number): Uint8Array =>
   to - from <= PIECE_COPY_BYTES_MAX ? bytes.slice(from, to) : bytes.subarray(from, to);
 
-/** Like `piece`, but always a plain Uint8Array: a `Buffer`'s `slice` is a view, not a copy. */
+/** Returns bytes `[from, to)` as a plain Uint8Array, never a `Buffer`: a copy if short, otherwise a view. */
 export function plainSliceOrView(bytes: Uint8Array, from: number, to: number): Uint8Array {
   if (to - from > PIECE_COPY_BYTES_MAX)
     return new Uint8Array(bytes.buffer, bytes.byteOffset + from, to - from);

@@ -76,7 +76,7 @@ export type FileChange =
   /** Rename `file` to `to`, fsync the folder. */
   | { readonly change: "rename"; readonly file: string; readonly to: string };
 
-/** A value and the version kept with it. */
+/** A stored value and the store version at which it was written. */
 export type VersionedRow = { readonly value: Uint8Array; readonly wroteAt: number };
 
 /**
@@ -92,9 +92,9 @@ export interface Snapshot {
   peek(db: Db, key: Uint8Array): Uint8Array | undefined;
   /** Reads only bytes `[from, to)` of a value. They are borrowed, and the caller must check them. */
   peekSlice?(db: Db, key: Uint8Array, from: number, to: number): Uint8Array | undefined;
-  /** `get` and `wroteAt` in one lookup. */
+  /** Returns a key's value and the version at which it was written, in one lookup. */
   row(db: Db, key: Uint8Array): VersionedRow | undefined;
-  /** The version kept with the value of this key, or undefined where there is no such key. */
+  /** Returns the store version at which a key was written, or undefined if the key does not exist. */
   wroteAt(db: Db, key: Uint8Array): number | undefined;
   /** Rows with `from <= key < to` in key order, or from the high end when `reverse`. With `isKeysOnly`, and no other option, the values may be empty. With `isBorrowed`, each is valid only until the next read. */
   range(
@@ -127,7 +127,7 @@ export type Clocks = {
 export const CLOCK_MARGIN = 0.1;
 
 export type EventBody<Request, Answer> =
-  /** First event of every process: the snapshot is what the disk held. */
+  /** The first event of every process. Its snapshot shows the state found on disk. */
   | { readonly kind: "start" }
   /**
    * `more`: another request follows at once, so work that normally runs after every event may be
@@ -158,8 +158,8 @@ export type Effect<Send, Reply> =
   /** Sends a request to a peer. `requestId` comes back with the answer; the core owns the counter. */
   | { readonly kind: "send"; readonly to: NodeId; readonly requestId: number; readonly body: Send }
   /**
-   * `copied`: rows to put before the batch. `local`: changes to the `local` database, in the same
-   * commit as a batch for `replicated`.
+   * Commits `batch` to `db`. The `copied` rows, from another node, are put first. The `local` changes
+   * go to the `local` database, in the same commit as a batch for `replicated`.
    */
   | {
       readonly kind: "write";
@@ -186,12 +186,12 @@ export type Effect<Send, Reply> =
   /** A named trace event, visible to tests, the trace and the REPL. `text` is a readable line. */
   | { readonly kind: "mark"; readonly name: string; readonly text?: string };
 
-/** A core bound to its state. A driver sees only this. */
+/** A deterministic state machine bound to its state, as the driver that feeds it events sees it. */
 export type Core<Request, Answer, Send, Reply> = {
   readonly name: string;
   /**
-   * State that only `step` refers to. No driver reads it, but the REPL's checkpoints must reach
-   * everything that changes through properties.
+   * The core's private state, exposed only so that the REPL's checkpoints can reach and copy it. No
+   * driver reads it.
    */
   readonly memory?: object;
   step(event: Event<Request, Answer>, snap: Snapshot): readonly Effect<Send, Reply>[];

@@ -30,7 +30,7 @@ export function nodeId(text: string): NodeId {
   return text as NodeId;
 }
 
-/** The peer name of the signer's guard register (docs/design/log.md). */
+/** The peer name of the guard register: the replicated record of the log's last head (docs/design/log.md). */
 export const REGISTER = "register" as NodeId;
 /** A client outside the cluster, as the sender of a request. */
 export const CLIENT = "client" as NodeId;

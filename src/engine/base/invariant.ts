@@ -11,7 +11,7 @@ export function invariant(holds: boolean, what: string): asserts holds {
   if (!holds) throw new BrokenInvariant(`broken invariant: ${what}`);
 }
 
-/** The end of a switch over a closed union. */
+/** Throws for an unhandled case of a switch, and makes the compiler check that there is none. */
 export function unreachable(value: never): never {
   throw new BrokenInvariant(`broken invariant: unexpected ${JSON.stringify(value)}`);
 }

@@ -4,7 +4,7 @@
  * depends on none of this. The state is plain data, so that cores can hold it.
  */
 
-/** No timeout grows beyond this multiple of its floor. */
+/** No timeout grows beyond this multiple of its initial value. */
 const GROWTH_MAX = 16;
 /** A response may take this many times as long as the slowest recent one. */
 const RESPONSE_FACTOR = 3;
@@ -12,7 +12,7 @@ const RESPONSE_FACTOR = 3;
 const HALF_LIFE_MS = 30_000;
 /** The lowest throughput assumed for a connection: a quarter of a 20 Mbit/s link. */
 const SLOWEST_BYTES_PER_MS = 625;
-/** A send window holds what the peer acknowledges in this time, which is well below a volume's lease. */
+/** A send window is the bytes that the peer acknowledges in this time, which is well below a volume's lease. */
 const WINDOW_MS = 400;
 const WINDOW_BYTES_MIN = 512 * 1_024;
 
@@ -57,8 +57,8 @@ export function recordAck(window: SendWindow, bytes: number, nowMs: number): voi
 }
 
 /**
- * Records an ack in a transfer that always has more to send. A slow disk acknowledges much at once,
- * after long gaps. A smaller window would not shorten those, so they count as short ones.
+ * Records an ack in a bulk transfer, capping the time since the previous ack. A slow disk acknowledges
+ * in bursts after long gaps, and shrinking the send window would not shorten the gaps.
  */
 export function recordBulkAck(window: SendWindow, bytes: number, nowMs: number): void {
   window.atMs = Math.max(window.atMs, nowMs - WINDOW_MS / RESPONSE_FACTOR);

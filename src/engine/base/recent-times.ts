@@ -24,7 +24,7 @@ export class RecentLatency {
     last.count += count;
   }
 
-  /** Returns the mean that most periods of the last minute have reached, or null if they are too few. */
+  /** Returns about the median of the last minute's 5-second means, or null if there are too few samples. */
   usualMs(nowMs: number): number | null {
     const means = this.recent(nowMs).map(({ totalMs, count }) => totalMs / count);
     const usualMs = means.sort((a, b) => b - a)[Math.max(HICCUP_PERIODS, means.length >> 1)];
@@ -36,7 +36,7 @@ export class RecentLatency {
   }
 }
 
-/** The recent times of several disks or peers. */
+/** The recent latencies of several disks or peers, by name. */
 export class LatencyByName {
   private readonly times = new Map<string, RecentLatency>();
 

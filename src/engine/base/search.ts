@@ -2,7 +2,7 @@
  * Binary search over anything that has an index.
  */
 
-/** The first index in `[from, to)` that passes, or `to`. Every index after that one must pass too. */
+/** Returns the first index in `[from, to)` at which the monotonic predicate `passes` is true, or `to`. */
 export function binarySearch(from: number, to: number, passes: (index: number) => boolean): number {
   let [low, high] = [from, to];
   while (low < high) {

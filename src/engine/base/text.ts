@@ -57,7 +57,7 @@ const escaped = (char: string): string => `\\u${char.charCodeAt(0).toString(16).
 /** Makes text safe for a terminal. Tabs and line endings are kept. */
 export const escapeText = (text: string): string => text.replace(UNSAFE_IN_TEXT, escaped);
 
-/** As `escapeText`, for something that must stay on one line. */
+/** Escapes all control characters, including tabs and line breaks, so that text prints on one line. */
 export const escapeLine = (text: string): string => text.replace(UNSAFE, escaped);
 
 const SIZE_UNITS = ["B", "KiB", "MiB", "GiB", "TiB"];

@@ -41,7 +41,7 @@ export function countInZone(places: Topology, nodes: readonly string[], id: stri
 export const zoneCount = (places: Topology, nodes: readonly string[]): number =>
   new Set(nodes.map((node) => zoneOf(places, node))).size;
 
-/** A member whose capacity is not recorded weighs as much as the mean of the others. */
+/** Returns a member's placement weight: its capacity, or the mean of the others' if none is recorded. */
 export function weightOf(places: Topology, id: string): number {
   const own = topologyOf(places, id).capacityBytes;
   if (own > 0) return own;
@@ -73,10 +73,10 @@ export function spreadOverZones<Node extends string>(
     .map(({ node }) => node);
 }
 
-/** Capacities within this factor of their weights move no data. */
+/** The factor by which capacities may deviate from the placement weights before data is rebalanced. */
 const CAPACITY_TOLERANCE = 1.25;
 
-/** Whether placement is far from proportional to these capacities. */
+/** Whether the members' placement weights are far from proportional to their measured capacities. */
 export function isMisweighted(places: Topology, capacities: ReadonlyMap<string, number>): boolean {
   const ratios = Array.from(capacities, ([id, bytes]) => bytes / weightOf(places, id));
   return Math.max(...ratios) > CAPACITY_TOLERANCE * Math.min(...ratios);

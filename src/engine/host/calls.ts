@@ -16,7 +16,7 @@ export class OpenCalls<Reply> {
   private readonly failure: (id: number, reason: string) => Reply;
   private lastId: number;
 
-  /** IDs count up from `lastId`. */
+  /** Call IDs count up from `lastId`. `failure` builds the reply for a call that fails. */
   constructor(lastId: number, failure: (id: number, reason: string) => Reply) {
     this.lastId = lastId;
     this.failure = failure;
@@ -26,7 +26,7 @@ export class OpenCalls<Reply> {
     return this.open.size;
   }
 
-  /** Returns the ID to send with the request. The calls of a `group` can be abandoned alone. */
+  /** Registers a call and returns the ID to send with it. `abandon` can fail the calls of one `group`. */
   add(
     to: NodeId,
     done: (reply: Reply) => void,

@@ -1,6 +1,6 @@
 /**
- * The disks on which a lane keeps chunks or mirrors (docs/design/disks.md). The driver adds and removes
- * them while the service runs.
+ * The disks on which a thread keeps chunks or mirrors (docs/design/disks.md). The driver adds and
+ * removes them while the service runs.
  */
 import type { EngineError } from "../base/errors.ts";
 import type { Inodes, Space } from "../store/os/file-system.ts";
@@ -8,10 +8,10 @@ import type { Files } from "./files.ts";
 
 /** Limit on the entries of `[data] dirs`. */
 export const DATA_DIRS_MAX = 32;
-/** Slots for the listed disks, and for as many more that are being emptied. */
+/** The number of disk indexes: enough for the configured disks and as many more that are being emptied. */
 export const DISK_SLOTS = 2 * DATA_DIRS_MAX;
 
-/** New chunks and mirrors leave this many inodes to the merge, the mirrors' journals and the node's own files. */
+/** The inodes that new chunks and mirrors must leave free for the log, journals and the node's own files. */
 export const RESERVE_INODES = 64;
 /** A disk with fewer free inodes than this count or share is reported, and is chosen last. */
 const LOW_INODES = { count: 100, share: 0.01 };
@@ -85,7 +85,7 @@ export const totalSpace = (spaces: readonly Space[]): Space => ({
   totalBytes: spaces.reduce((sum, { totalBytes }) => sum + totalBytes, 0),
 });
 
-/** The service's folder in the node's directory, on the disk of the store. */
+/** Describes the node's own directory as a data disk. Its failure halts the node, since it holds the store. */
 export const ownDisk = (files: Files, halt: DataDisk["fail"]): DataDisk => ({
   files,
   slot: 0,

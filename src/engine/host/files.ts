@@ -30,10 +30,10 @@ export type Files = {
   identity(file: string): string | object | null;
   /** Returns the offset of the first data from `at` on, skipping holes, or Infinity if no data follows. */
   nextData(file: string, at: number): number;
-  /** Returns the byte count: fewer at the end of the file, 0 without a file, -1 on a media error. */
+  /** Reads from an offset. Returns the bytes read: fewer at the end, 0 if there is no file, -1 on a media error. */
   read(file: string, at: number, into: Uint8Array): Future<number>;
   readNow(file: string, at: number, into: Uint8Array, offset: number, length: number): number;
-  /** Like `readNow`, but returns null if the range may not be in the page cache. A `read` caches it. */
+  /** Reads synchronously, or returns null if the range may not be in the page cache. `read` brings it there. */
   readCached(
     file: string,
     at: number,

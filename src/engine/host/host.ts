@@ -20,7 +20,7 @@ export type Host = {
   /** A random integer from 1 to 2^48. The sequence does not repeat after a VM snapshot is restored. */
   random(): number;
   /**
-   * With 0 ms, the work runs after the input that is waiting now. `name` is for traces.
+   * Runs `work` after `ms`, or after the pending input if `ms` is 0. `name` labels the timer in traces.
    * Returns a function that cancels the timer.
    */
   timer(ms: number, name: string, work: () => void): () => void;

@@ -8,13 +8,13 @@ import { EngineError, type ErrorCode } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 import { Future, futureOf, spawn, type Task } from "./task.ts";
 
-/** A call with the id 0 gets no answer. */
+/** A call between two threads, or its result. A call with the ID 0 gets no reply. */
 export type PipeMessage =
   | readonly [kind: "call", id: number, name: string, args: readonly unknown[]]
   | readonly [kind: "done", id: number, value: unknown]
   | readonly [kind: "failed", id: number, code: ErrorCode, message: string];
 
-/** A function may return its result, or a task, future or promise of it. */
+/** The functions that the other thread may call, by name. Each returns a value, task, future or promise. */
 export type PipeHandlers = Record<string, (...args: never[]) => unknown>;
 
 type ResultOf<Returned> =
@@ -70,7 +70,7 @@ export class Pipe<Far extends PipeHandlers> {
     else result?.reject(new EngineError(message[2], message[3]));
   }
 
-  /** The open calls and all later ones fail with `reason`. */
+  /** Closes the pipe. Pending and later calls fail with `reason`. */
   close(reason: EngineError): void {
     this.end ??= reason;
     const open = [...this.open.values()];

@@ -29,7 +29,7 @@ export class SavedCursor<T> {
   private saved: Uint8Array = new Uint8Array(0);
   private savedMs = Number.NEGATIVE_INFINITY;
 
-  /** `blank` stands for a row that is missing or unreadable. */
+  /** `blank` is the cursor's value if its stored row is missing or unreadable. */
   constructor(deps: CursorDeps, name: string, codec: RecordCodec<T>, blank: T) {
     this.deps = deps;
     this.key = localKeys.note(name);
@@ -50,7 +50,7 @@ export class SavedCursor<T> {
     this.known = { ...this.value, ...change };
   }
 
-  /** Returns when the change is durable, or at once if the disk is full. */
+  /** Updates the cursor and waits until it is durable. On a full disk the change stays in memory only. */
   *save(change: Partial<T> = {}): Task {
     this.set(change);
     const value = this.codec.encode(this.value);

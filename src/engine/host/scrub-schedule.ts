@@ -79,7 +79,7 @@ export class ScrubSchedule {
     yield* this.saved.advance({ position });
   }
 
-  /** `beganMs` is given for a scrub that did not come from `due`, such as the operator's. */
+  /** Records a complete scrub. A scrub outside the schedule, such as a manual one, passes its start time. */
   *finish(beganMs = this.saved.value.beganMs): Task {
     yield* this.saved.save({ beganMs, endedMs: this.nowMs(), position: null });
   }

@@ -8,7 +8,7 @@
 type Wait = (resume: (value: unknown) => void) => void;
 export type Task<T = void> = Generator<Wait, T, unknown>;
 
-/** Waits until `start` calls back, and returns what it passed. The task goes on within that call. */
+/** Suspends a task until `start` calls `done`, and returns the value passed. The task resumes inside `done`. */
 export function* until<T = void>(start: (done: (value: T) => void) => void): Task<T> {
   return (yield start) as T;
 }
@@ -146,7 +146,7 @@ function* outcomeOf<T>(task: Task<T>): Task<Outcome<T>> {
   }
 }
 
-/** Starts a task from the queue of waiters, as if a future had resumed it. It must not throw. */
+/** Starts a task after the queued callbacks of settled futures have run. The task must not throw. */
 export function spawnQueued(task: Task): void {
   settled.push(() => spawn(task));
   drain();

@@ -10,8 +10,8 @@ export class PendingRequests {
   private readonly timeoutMs: number;
   private readonly waiting = new Map<number, Sent>();
   /**
-   * The requests in the order sent, with some that are answered. Finding the first entry of a map
-   * would pass over all that were deleted before it.
+   * The requests in the order sent, including some answered ones. The oldest is looked up here, because
+   * finding a map's first entry scans over its deleted entries.
    */
   private readonly order: Sent[] = [];
   private progressMs = Number.NEGATIVE_INFINITY;
@@ -24,7 +24,7 @@ export class PendingRequests {
     return this.order[0]?.id;
   }
 
-  /** A request that is sent again moves to the end. */
+  /** Records a sent request. One that is sent again moves to the end of the queue. */
   add(id: number, nowMs: number): void {
     const sent = { id, sentMs: nowMs };
     this.forget(id);

@@ -13,13 +13,13 @@ export type AdminAccess = {
   readonly logToken?: string | null;
   /** The tokens' former values, while they are being changed. */
   readonly old?: Pick<AdminAccess, "token" | "readToken" | "logToken">;
-  /** On the etcd port, every verified client certificate allows everything. */
+  /** Whether a verified client certificate grants full access on the etcd port. */
   readonly trustsCertificates?: boolean;
   /** Host names accepted by a port without a token, besides the loopback ones. */
   readonly hosts: readonly string[];
 };
 
-/** Who may call a route besides the administrator. Each of the first three includes the later ones. */
+/** Who may call a route besides the administrator. A `submitter` route also admits readers. */
 export type Audience = "anyone" | "submitter" | "reader" | "application";
 type Caller = "admin" | "reader" | "submitter" | "anonymous";
 type WithHeaders = Pick<HttpRequest, "header">;

@@ -29,7 +29,7 @@ export type HttpAnswer = {
   readonly status: number;
   readonly headers: Readonly<Record<string, string>>;
   readonly body: Uint8Array;
-  /** The rest of a long body. */
+  /** The further parts of a long response body, sent after `body`. */
   readonly more?: readonly Uint8Array[];
   /**
    * Replaces `body`: yields pieces until it ends or `signal` is aborted. The next piece is
@@ -79,10 +79,10 @@ export const bytesAnswer = (body: Uint8Array): HttpAnswer => ({
   body,
 });
 
-/** `json` is never set. It tells the compiler what the body holds. */
+/** A response whose body is the JSON of a `T`. The `json` field only carries the type, and is never set. */
 export type JsonAnswer<T> = HttpAnswer & { readonly json?: T };
 
-/** One line of JSON. */
+/** Builds a response whose body is `value` as one line of JSON. */
 export const jsonAnswer = <T>(
   status: number,
   value: T,

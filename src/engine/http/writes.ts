@@ -38,7 +38,7 @@ export function rejectUnsupported(
     );
 }
 
-/** Throws USAGE if the body has one of these fields, which `what` would ignore. */
+/** Throws USAGE if the request body sets any of `fields`, which do not apply to the operation `what`. */
 export function rejectFields<Body>(
   body: Body,
   fields: (keyof Body & string)[],

@@ -235,8 +235,8 @@ class NodeDaemon implements Daemon, AdminParts {
     const relaying = withRelay(node, this.clients.entrance("admin").slots, answerAdmin);
     const admin = this.serve(await this.clients.listen("admin", withFingerprint(node, relaying)));
 
-    // A data disk marked by an earlier directory stays untouched until the first start has seen that
-    // marker.
+    // A data disk claimed by a previous node directory is opened only after `startPrepared` has seen
+    // its marker file.
     const hasMarkedDisk = (await markedDiskOf(node)) !== null;
     if (!hasMarkedDisk) this.lifecycle.defer(await this.dataDisks.follow(node.data));
     const chunkLanes = this.openLanes("chunks");
@@ -497,7 +497,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.lifecycle.defer(() => terms.close());
   }
 
-  /** Hands over the volumes, the log and the leadership, and keeps serving. */
+  /** Moves volume ownership, the log's primary role and the leadership to other nodes. This node keeps serving. */
   async drain(): Promise<void> {
     const { nodeParts, volumes, terms } = this;
     if (!this.lifecycle.isGraceful || this.isClosing || nodeParts === null)

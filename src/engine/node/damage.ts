@@ -23,8 +23,8 @@ export class DamageRegistry {
   }
 
   /**
-   * Replaces the part's report. Prints a line only if the part was intact or the next step has
-   * changed, so it may be called for every failed read.
+   * Records damage in the store, journal or log. Logs only new damage or changed repair advice, so it
+   * may be called for every failed read.
    */
   report(report: DamageReport): void {
     const { part, detail, repair, isRepairing } = report;
@@ -37,7 +37,7 @@ export class DamageRegistry {
     this.logLine(`the ${part} is damaged: ${detail}; ${next}`, "error");
   }
 
-  /** Does nothing if the part has no report. */
+  /** Records that the store, journal or log is repaired. Does nothing if it was not damaged. */
   clear(part: DamagePart): void {
     if (this.current.delete(part)) this.logLine(`the ${part} is repaired`, "info");
   }

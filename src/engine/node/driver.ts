@@ -17,17 +17,16 @@ import type { Disk, DiskWrite } from "./store/disk.ts";
  */
 const REQUESTS_OPEN_MAX = 16_384;
 /**
- * A core may leave a request unanswered, because it came too late or its answer depended on a write
- * that found no space. It is rejected after this time plus the caller's own timeout. A caller that
- * wants the root of a very large store asks again.
+ * The time, on top of the caller's own timeout, after which an unanswered request is rejected. A core
+ * may drop a request that came too late, or whose write found no space.
  */
 const REQUEST_MS = 90_000;
-/** Deadlines are checked this many times within that period. */
+/** How many times per request timeout the driver looks for overdue requests. */
 const EXPIRY_CHECKS = 9;
 /** The longest wait that one system timer can hold. */
 const TIMER_MS_MAX = 2 ** 31 - 1;
 
-/** Steps shorter than this do not count towards `turnMs`, so they never force a yield to the event loop. */
+/** Shorter steps do not count towards the time budget (`turnMs`), so they never force a yield to the event loop. */
 const LONG_STEP_MS = 0.25;
 
 /** A core's time budget per event-loop iteration. A large request's pieces arrive together, and each is slow. */
@@ -58,10 +57,7 @@ export type DriverOptions<Request, Answer, Send, Reply> = {
   readonly disk: Pick<Disk, "snapshot" | "write">;
   readonly connect: OpenTransport<Answer, Send>;
   readonly mark?: (name: string, text: string | undefined) => void;
-  /**
-   * Selects requests that wait for the end of the event loop's turn, unless they arrive alone, so
-   * that those of one turn are stepped together (duty 11).
-   */
+  /** Whether a request may be batched with the others of the same event-loop iteration (driver duty 11). */
   readonly joins?: (body: Request) => boolean;
   /** The error for an accepted request that gets no answer, instead of TIMEOUT or NOT_READY. */
   readonly unanswered?: (body: Request, cause: EngineError) => EngineError;
@@ -72,7 +68,7 @@ export type DriverOptions<Request, Answer, Send, Reply> = {
 };
 
 export type Driver<Request, Reply> = {
-  /** Delivers the first event. */
+  /** Delivers the `start` event to the core. */
   start(): void;
   /**
    * Resolves with the core's answer. Rejects with LOG_BUSY at the request limit, TIMEOUT if no
@@ -96,14 +92,14 @@ type Waiter<Request, Reply> = {
   reject(error: EngineError): void;
 };
 type Armed = { readonly token: number; readonly cancel: () => void };
-/** One write of a step and the effects listed between it and the step's next write. `step` is shared by all of them. */
+/** One write of a core's step, and the effects that wait for it. All writes of a step share the `step` object. */
 type Segment<Send, Reply> = {
   readonly step: { refused: boolean };
   readonly after: DeferredEffect<Send, Reply>[];
   readonly accepts: boolean;
   ended: Promise<void>;
 };
-/** An effect that waits for a write. An `arm` keeps its place among all arms and disarms of its timer. */
+/** An effect that waits for a write. `order` lets a later arm or disarm of the same timer supersede it. */
 type DeferredEffect<Send, Reply> = { readonly effect: Effect<Send, Reply>; readonly order: number };
 
 /** Creates a driver whose core has not yet received `start`. */
@@ -131,10 +127,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   private stepping = false;
   /** A callback is scheduled for the end of this turn of the event loop. */
   private gathering = false;
-  /**
-   * The number of joinable requests in this turn, and whether the last turn that had any had only
-   * one.
-   */
+  /** The number of batchable requests in this event-loop iteration. `wasAlone`: the last batch had only one. */
   private joinCount = 0;
   private wasAlone = false;
   private ending: DriverExit<Reply> | null = null;
@@ -143,12 +136,12 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   private expiryTimer: NodeJS.Timeout | undefined;
   private lastRequestId = 0;
   private readonly timers = new Map<string, Armed>();
-  /** Order of the last arm or disarm listed for each timer: a late arm that is not the last is dropped. */
+  /** The sequence number of each timer's latest `arm`. A deferred `arm` with another number is dropped. */
   private readonly timerOrders = new Map<string, number>();
   private lastOrder = 0;
-  /** Resolves when all writes requested so far have finished, except those to `accepts`. */
+  /** Resolves when all writes requested so far have finished, except those to the Paxos journal (`accepts`). */
   private writes: Promise<void> = Promise.resolve();
-  /** Resolves when all writes to `accepts` requested so far have finished. */
+  /** Resolves when all writes to the Paxos journal (`accepts`) requested so far have finished. */
   private accepts: Promise<void> = Promise.resolve();
   private inFlightCount = 0;
   private inFlightAccepts = 0;
@@ -266,7 +259,10 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     if (!this.stepping) this.pump();
   }
 
-  /** Duty 1: one event at a time. Duty 5: one snapshot serves a whole round, since `stored` never arrives within one. */
+  /**
+   * Delivers the queued events to the core, one at a time (driver duty 1). They share one snapshot,
+   * since no write can complete meanwhile (duty 5).
+   */
   private pump(): void {
     if (this.isSpent) return;
     this.stepping = true;
@@ -313,7 +309,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     this.goOn();
   };
 
-  /** Duty 6: a timer disarmed or replaced after its time came, but before its turn, does not fire. */
+  /** Consumes an expired timer. Returns false if it was disarmed or replaced while its event was queued (duty 6). */
   private fired(event: QueuedEvent<Request, Answer>, token: number): boolean {
     if (event.kind !== "timer" || this.timers.get(event.timer)?.token !== token) return false;
     this.timers.delete(event.timer);
@@ -322,7 +318,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     return true;
   }
 
-  /** Duties 2 and 3: what follows a write waits in that write's segment. */
+  /** Performs a step's effects. Those listed after a write wait until it is durable (driver duties 2 and 3). */
   private take(effects: readonly Effect<Send, Reply>[]): void {
     const step = { refused: false };
     let segment: Segment<Send, Reply> | null = null;
@@ -373,8 +369,8 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   }
 
   /**
-   * Duty 3: each write waits for the one before. Only plain commits of one database go to the disk together: its queue
-   * keeps their order, and one fsync then serves them all.
+   * Starts a write once the earlier ones are done (driver duty 3). Commits to the same database without
+   * file changes need not wait: the disk keeps their order, and one fsync serves them all.
    */
   private write(
     effect: Extract<Effect<Send, Reply>, { kind: "write" }>,
@@ -414,10 +410,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     segment.ended = this.writes;
   }
 
-  /**
-   * Writes to `accepts` are grouped too. They wait for another write only if their own step lists
-   * it first.
-   */
+  /** Starts a write to the Paxos journal. It waits for other databases only if its own step wrote to them first. */
   private accept(
     { ticket, db, batch }: Extract<Effect<Send, Reply>, { kind: "write" }>,
     segment: Segment<Send, Reply>,
@@ -475,10 +468,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     else void AT_ONCE.then(this.goOn);
   }
 
-  /**
-   * Duty 4: only a full disk is survivable, and then no effect that waited for this step's writes
-   * is performed.
-   */
+  /** Handles a failed write. A full disk drops the effects that waited for it; any other error halts (duty 4). */
   private unstored(ticket: number, segment: Segment<Send, Reply>, error: unknown): void {
     if (error instanceof EngineError && error.code === "STORE_FULL") {
       segment.step.refused = true;
@@ -513,7 +503,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     this.timers.delete(timer);
   }
 
-  /** Duty 8: only the first answer counts, and the caller may be gone. */
+  /** Resolves a pending request. A repeated answer, or one to an expired request, is dropped (driver duty 8). */
   private answer(id: number, body: Reply): void {
     const waiter = this.waiters.get(id);
     this.waiters.delete(id);

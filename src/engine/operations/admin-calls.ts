@@ -6,10 +6,10 @@ import { type ReceivedJson, type Shape, schemaErrorIn } from "../admin/shape.ts"
 import type { AdminRouteName, AnswerTo, BodyOf, JsonRoute, QueryOf } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
 
-/** A node checks its deadlines four times per second. This margin lets it report who is not answering. */
+/** How much earlier than its caller a node times out, so that its error arrives. It checks every 250 ms. */
 const MARGIN_MS = 400;
 
-/** A node, and how a request identifies itself there. A node of another cluster refuses it. */
+/** A node's admin address, and the credentials that requests to it carry. */
 export type AdminNode = {
   /** The node's name, or its address if the name is unknown. */
   readonly id: string;
@@ -60,7 +60,7 @@ export const isWrite = (route: AdminRouteName): boolean => !route.startsWith("GE
 export const describeAdminNode = ({ id, admin }: Pick<AdminNode, "id" | "admin">): string =>
   `${id} at ${admin}`;
 
-/** The node gets a deadline early enough for its answer to arrive in time. */
+/** Returns the timeout to send to a node: shorter than the caller's own, so that the reply arrives in time. */
 export const serverTimeoutWithin = (timeoutMs: number): number =>
   Math.floor(Math.max(timeoutMs - MARGIN_MS, timeoutMs / 2, 1));
 
@@ -86,7 +86,7 @@ export function noReplyError(
     : new EngineError("UNAVAILABLE", `${describeAdminNode(node)}: ${detail}`, { cause });
 }
 
-/** Throws UNAVAILABLE, or for a write PAXOS_OUTCOME_UNKNOWN, unless the value has the shape. */
+/** Checks a reply against its schema. A mismatch is UNAVAILABLE, or PAXOS_OUTCOME_UNKNOWN for a write. */
 export function validateReply<S extends Shape>(
   from: string,
   route: AdminRouteName,

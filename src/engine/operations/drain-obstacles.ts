@@ -9,10 +9,10 @@ import { LOG_PRIMARY, LOG_SECONDARIES } from "../health/quorums.ts";
 import { METRICS } from "../http/metrics.ts";
 import { OlderRelease } from "./admin-calls.ts";
 
-/** A node votes in no election for 1.1 s after its start. */
+/** A node with less uptime counts as just started. It votes in no election for its first 1.1 s. */
 const STARTING_MS = 2_000;
 
-/** A node with several disks may still serve the only copy of a chunk from one of them. */
+/** Whether a node's whole chunk store is stalled. With a working separate disk, it may still serve chunks. */
 const isChunkStoreStalled = (node: Assessment["nodes"][number]): boolean =>
   isGaugeSet(node, METRICS.dataDiskStalled, "chunks") &&
   node.disks.every(({ isSeparate, freeBytes }) => !isSeparate || freeBytes === null);
@@ -37,7 +37,8 @@ export function drainObstacles(health: Assessment, id: string): string[] {
     return `${name} needs ${needed} and would have ${left} (${why})`;
   });
   for (const node of nodes.filter(({ isReached }) => isReached)) {
-    // The node itself may be on its way down. If it is only `up`, another node has its address.
+    // An incomplete report blocks the drain, unless it is from the drained node and that node is going
+    // down.
     if (node.gap !== null && (node.id !== id || node.state === "ready" || node.state === "up"))
       reasons.push(
         node.state === "unreachable"
@@ -55,7 +56,8 @@ export function drainObstacles(health: Assessment, id: string): string[] {
     if (from !== id && to !== id) reasons.push(`${from} cannot reach ${to}`);
   if (volumes === null) reasons.push("no node could list the volumes");
   if (isS3Unknown) reasons.push("no node could count the chunks of S3");
-  // The copies that a node lacks while it is down or stalled cannot be made before it returns.
+  // Missing S3 copies do not block the drain of a down or stalled node, since only its return can
+  // restore them.
   const isUp = nodes.some((node) => node.id === id && node.isReached && !isChunkStoreStalled(node));
   if (isUp && (s3?.underReplicated ?? 0) + (s3?.missingCopies ?? 0) > 0)
     reasons.push("S3 has chunks with too few copies");
@@ -65,7 +67,7 @@ export function drainObstacles(health: Assessment, id: string): string[] {
 export const isOtherNode = ({ nodes }: Assessment, id: string, other: string): boolean =>
   other !== id && nodes.some((node) => node.id === other && node.isReached);
 
-/** A gateway avoids a chunk store that has failed until its next probe, even if the node is back. */
+/** Lists the S3 gateways that still avoid a running node's chunk store, as they do until their next probe. */
 export const avoidedStores = (
   health: Assessment,
   id: string,

@@ -21,9 +21,9 @@ import { attempt, joinTasks } from "./tasks.ts";
 const POLL_MS = 250;
 /** The timeout for a handover. It exceeds the sum of the node's deadlines for volumes, log and leadership. */
 const HAND_OVER_MS = 15_000;
-/** A node that probes a silent member answers `/doctor` after four seconds. */
+/** The timeout for `/doctor`, which takes four seconds if the node probes a silent member. */
 const DOCTOR_MS = 6_000;
-/** More reasons than this are counted, not named. */
+/** The most obstacles to a drain that a message lists. The rest are only counted. */
 const REASONS_MAX = 5;
 /** A drained node avoids the leadership for this long, or until it restarts. */
 const ASIDE_MS = 600_000;
@@ -65,7 +65,7 @@ export function* drain(deps: CommandDeps, node: AdminNode): Task<DrainResult> {
       terminal.logLine(
         `${id} runs an older release, which hands nothing over: clients will see a pause`,
       );
-    // The log's roles may have changed.
+    // Check the cluster again, since the handover may have changed the log's roles.
     after = yield* wait.untilSpare();
   } catch (error) {
     if ((yield* attempt(reserver.undo())) instanceof EngineError)
@@ -91,7 +91,7 @@ export function* cancelDrain(deps: CommandDeps, { id }: AdminNode): Task<DrainCa
   return { id, wasReserved: yield* new DrainReserver(deps, id).cancel(nodes, deps.timeoutMs) };
 }
 
-/** The waits of one drain, which share its deadline. */
+/** Waits until the cluster can spare a node. All waits of one drain share a deadline. */
 class SpareWait {
   readonly reserver: DrainReserver;
   private readonly deps: CommandDeps;
@@ -107,7 +107,7 @@ class SpareWait {
     this.untilMs = deps.monotonicMs() + deps.timeoutMs;
   }
 
-  /** Returns an assessment without obstacles, which was begun after the node was reserved. */
+  /** Polls until the node is reserved and can safely stop. Returns the last health assessment. */
   *untilSpare(): Task<Assessment> {
     const { deps, reserver, id } = this;
     for (; ; yield* sleep(deps, POLL_MS, "drain")) {
@@ -171,7 +171,7 @@ export function* requestHandover(deps: AdminDeps, node: AdminNode): Task<boolean
   throw answer;
 }
 
-/** `POST /drain`. The leadership goes last, because the handovers of the services need a leader. */
+/** Hands over the node's services, then the leadership, which those handovers need. Serves `POST /drain`. */
 export function* handOverDuties(
   node: Pick<NodeParts, "ask" | "timer">,
   ofServices: readonly Task[],
@@ -187,7 +187,7 @@ export function* stepAside(node: Pick<NodeParts, "ask" | "timer">): Task {
   yield* waitAtMost(node, STEP_ASIDE_MS, answer);
 }
 
-/** Gives each volume that a lane owns to another clean mirror, if it has one. */
+/** Transfers the ownership of each of a worker's volumes to another clean mirror, if there is one. */
 export function* handOverVolumes(
   lane: VolumeNode,
   clock: Pick<NodeParts, "timer" | "monotonicMs">,

@@ -23,7 +23,7 @@ import type { CommandDeps, NodeParts } from "./deps.ts";
 import { callAnyNode } from "./round-robin.ts";
 import { attempt } from "./tasks.ts";
 
-/** How often a node runs `Finalizer.follow`. */
+/** How often a node checks whether a finalized cluster has data formats left to upgrade. */
 export const FOLLOW_FORMATS_MS = 5_000;
 const PLAN =
   "Raise the cluster's data to the formats of this release. No node can go back to an earlier release afterwards.";
@@ -94,14 +94,14 @@ export class Finalizer {
     return this.invitedDoubt() ?? (yield* this.doubtAbout(members, ZONES_FORMAT));
   }
 
-  /** The leader raises the formats that are left behind after a restore or an interruption. */
+  /** On the leader, upgrades the data formats that a restore or an interrupted finalization left behind. */
   *follow(): Task {
     const { replica } = this.parts;
     if (replica.facts().isSettledLeader && replica.chosen(finalizedFormatOf) >= ZONES_FORMAT)
       yield* this.raiseFormats();
   }
 
-  /** Two releases may found a cluster. The leader locks out the older release once no member runs it. */
+  /** Completes the finalization of a newly founded cluster, once no member runs an older release. */
   *endFounding(): Task {
     const { replica } = this.parts;
     if (this.isFoundingEnded || !replica.facts().isSettledLeader) return;
@@ -134,7 +134,7 @@ export class Finalizer {
     return { isFinalized: false, obstacle: doubt && obstacleOf(doubt), readers };
   }
 
-  /** A service that is not in use yet starts with its newest format. */
+  /** Upgrades the KV and S3 data to the newest formats. An unused service is skipped: it starts with them. */
   private *raiseFormats(): Task {
     const { replica } = this.parts;
     if (replica.chosen(kvStateOf)?.headsAfter === null) {

@@ -20,7 +20,7 @@ export type ReportRoute =
   `GET /${"status" | "metrics" | "events" | "peers" | "volumes" | "s3/status" | "doctor" | "unfinished"}`;
 
 export type ReportSource = Pick<AdminNode, "id" | "admin"> & {
-  /** Throws an EngineError if no usable answer arrives. */
+  /** Fetches one of the node's reports. Throws an EngineError if no usable reply arrives. */
   read<R extends ReportRoute>(route: R): Task<AdminAnswer<R>>;
   /** The node's secret files that others can read, if its directory is on this machine. */
   exposedFiles?(): SurveyedNode["exposed"];
@@ -32,7 +32,7 @@ type Ready = {
   readonly knowsUnfinished: boolean;
 };
 
-/** Only `/doctor` gets more than ASK_MS, since it probes the node's links. */
+/** Reads a node's reports through its admin port. Only `/doctor` may take longer than `REPORT_TIMEOUT_MS`. */
 export const reportSourceOf = (
   deps: AdminDeps,
   node: AdminNode,
@@ -56,7 +56,7 @@ export function* assessmentOf(
   return assessInDetail(gathered, new Date(clock.timeMs()));
 }
 
-/** Adds what `cairn doctor` judges beside the health model: each node's `/doctor`. */
+/** Collects the input of `cairn doctor`: the health reports, plus each node's `/doctor`. */
 export function* surveyNodes(clock: WallClock, sources: readonly ReportSource[]): Task<Survey> {
   const [nodes, gathered] = yield* joinTasks([
     joinTasks(sources.map((source) => surveyNode(clock, source))),

@@ -70,7 +70,7 @@ export function* untilResynced(
   }
 }
 
-/** Removes the old mirror only once the new one is clean. */
+/** Moves a volume's mirror to another node: adds the new mirror, awaits its resync, then removes the old one. */
 export function* moveMirror(
   deps: NoPromptDeps,
   { name, from, to }: Readonly<Record<"name" | "from" | "to", string>>,

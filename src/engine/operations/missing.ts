@@ -91,7 +91,7 @@ function syncStep({ phase, provider, copy }: SyncStatus): PendingStep {
   };
 }
 
-/** A node cannot serve without its store. Any other disk holds up only its own service. */
+/** Reports a stalled store disk as a reason for not being ready. Other disks block only their own service. */
 export const stalledStoreSteps = (isStalled: boolean): PendingStep[] =>
   isStalled ? [pendingStep("store", "disk", 0, "the disk that has store/ does not answer")] : [];
 

@@ -51,7 +51,7 @@ export type MonitorParts = {
   read<T>(work: (snap: Snapshot) => T): T;
   /** Whether the member's chunk store did not answer its last ping. */
   isDown(member: NodeId): boolean;
-  /** Whether calls on the store's files do not finish. */
+  /** Whether I/O on the store's files is stalled. */
   isStoreStalled(): boolean;
 };
 

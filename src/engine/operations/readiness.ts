@@ -18,7 +18,7 @@ import type { ReplicaView } from "./replica-view.ts";
 
 /** How long the readiness result is cached, since the route needs no authentication. */
 const KEEP_MS = 500;
-/** In a working cluster, even idle followers call each other within this time. */
+/** In a working cluster, even idle followers contact each other's peer port within this time. */
 const IDLE_CALL_MS = 20_000;
 /** The readiness steps that may depend on members that are not running. */
 const SHARED_STEPS: readonly string[] = ["quorum", "secret", "presets", "copies"];
@@ -77,7 +77,7 @@ export class Readiness {
     return health;
   }
 
-  /** The chunk stores ping each other, which shows a node that has lost all its outgoing links. */
+  /** Whether this node's pings to all other members fail, which suggests that its outgoing links are down. */
   private doAllPingsFail(): boolean {
     const { self, isDown, replica } = this.parts;
     const others = (replica()?.memberIds() ?? []).filter((id) => id !== self);
@@ -89,7 +89,7 @@ export class Readiness {
     return { self, reach: yield* reach(), callers: callers()?.recent(calledWithinMs) ?? null };
   }
 
-  /** Whether all that is missing may be due to a node that has not been started. */
+  /** Whether the node waits only for peers that have not been started, so that a rolling start may proceed. */
   private *mayGoOn(missing: readonly PendingStep[]): Task<boolean> {
     const firstStart = this.parts.firstStart();
     const needsOthers =

@@ -23,16 +23,16 @@ export type OtherDisk = {
   /** The directory's name in error messages. */
   readonly label: string;
   readonly isBackup: boolean;
-  /** Throws an EngineError if the databases are missing, truncated or damaged. */
+  /** Reads the stopped member's databases. Throws an EngineError if they are missing, truncated or damaged. */
   read<T>(dbs: readonly Db[], work: (rows: DiskRows) => T): Task<T>;
 };
 
-/** What is known of the members that `recoveryAffects` names. */
+/** The state of the other members that a recovery would remove, or whose votes it counts. */
 export type RecoveryPeers = {
   /** Whether the survivor's own store is marked as a backup. */
   readonly isBackup: boolean;
   readonly running: readonly { readonly id: string; readonly hasVote: boolean }[];
-  /** The directories that were found. */
+  /** The other members' directories that could be found. */
   readonly disks: readonly OtherDisk[];
 };
 
@@ -95,11 +95,14 @@ function mustNotRun(recovery: Recovery, running: RecoveryPeers["running"]): void
     );
 }
 
-/** What one database holds, compared with the survivor. */
+/** The Paxos versions in one database of another member, compared with the node being recovered. */
 type Held = {
   /** The database's newest chosen version, or its accepted versions. */
   readonly versions: readonly number[];
-  /** The first of the survivor's entries that a different, higher-priority entry there overrides. */
+  /**
+   * The first version at which this database overrides the survivor: a different value, chosen or of a
+   * higher ballot.
+   */
   readonly contested: number | null;
   /** Whether the database has accepted the version that follows the survivor's last. */
   readonly goesOn: boolean;
@@ -107,9 +110,9 @@ type Held = {
 const NOTHING: Held = { versions: [], contested: null, goesOn: false };
 
 /**
- * `top` is the version that a directory would reach if it were recovered. Entries accepted after a
- * gap, as a bystander may have, do not count. Nor do entries beyond the survivor's that follow another
- * version than its last. A database that cannot be read counts as lost, and the other one still counts.
+ * Compares another member's Paxos versions with the survivor's. `top` is the version that it would
+ * reach if recovered, ignoring accepted versions after a gap or on a diverging history. An unreadable
+ * database counts as empty.
  */
 function* versionsOn(
   disk: OtherDisk,

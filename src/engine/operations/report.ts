@@ -88,7 +88,7 @@ export function statusOf(view: NodeView): SharedStatus {
   };
 }
 
-/** The members that do not answer a ping now. A full chunk store answers too. */
+/** Pings the members, and returns those that do not reply. A member with a full disk still replies. */
 export function* unreachableMembers(
   host: Pick<Host, "self" | "timer" | "call">,
   members: readonly NodeId[],

@@ -11,7 +11,7 @@ import { expectKind } from "../kv/api/routes.ts";
 import { type DrainReservation, reservationIn } from "../paxos/reservation.ts";
 import type { NodeParts } from "./deps.ts";
 
-/** How often a node runs `Reservations.endOwn`. */
+/** How often a restarted node checks whether it can release its own drain reservation. */
 export const END_RESERVATION_MS = 250;
 const RUN_PATTERN = /^[0-9a-f]{0,32}$/;
 
@@ -26,12 +26,12 @@ export class Reservations {
     this.parts = parts;
   }
 
-  /** The current reservation, as far as this node's replica knows. */
+  /** Returns the reservation of the node that is being drained, as far as this replica knows. */
   status(): DrainReservation | null {
     return unlessFailed(() => this.known());
   }
 
-  /** Reserves a node for a drain, and returns the reservation in force. It is null if the leader is too old. */
+  /** Reserves a node for a drain, and returns the reservation in force, or null if the leader's release lacks them. */
   *reserve({ id, run }: BodyOf<"POST /drain/reserve">): Task<AnswerTo<"POST /drain/reserve">> {
     if (!RUN_PATTERN.test(run)) throw new EngineError("USAGE", '"run" must be up to 32 hex digits');
     const answer = yield* this.parts.ask({ kind: "cluster.reserve", id: nodeId(id), run });
@@ -43,7 +43,7 @@ export class Reservations {
     return { reserved, isNew: code === null };
   }
 
-  /** Cancels a node's reservation. With `run`, it cancels only that of this process run. */
+  /** Cancels a node's drain reservation. With `run`, only if it was made for the process with that ID. */
   *cancel({ id, run }: BodyOf<"POST /drain/cancel">): Task<AnswerTo<"POST /drain/cancel">> {
     const held = yield* this.newest();
     const wasReserved = held?.id === id && (run ?? held.run) === held.run;

@@ -34,14 +34,14 @@ export class DrainReserver {
     this.id = id;
   }
 
-  /** What the node must wait for, as far as the reports show. */
+  /** Describes an earlier drain's reservation that blocks this drain, or returns null. */
   *obstacle(nodes: Nodes): Task<string | null> {
     this.choose(nodes);
     const held = reservationSeenBy(nodes);
     return held && (yield* this.obstacleIn(held, nodes));
   }
 
-  /** Reserves the node, or returns what it must wait for. With older releases it may do neither. */
+  /** Reserves the node for this drain, or returns what blocks that. With older releases it may do neither. */
   *reserve(nodes: Nodes): Task<string | null> {
     const { id } = this;
     const status = nodes.find((node) => node.id === id)?.status;

@@ -17,10 +17,10 @@ import { attempt, deadline } from "./tasks.ts";
 const AGAIN_MS = 200;
 /** The timeout of a liveness probe. A running node replies within milliseconds, even on a busy machine. */
 const LIVENESS_MS = 1_000;
-/** The least time in which another round is tried. With less it would only time out. */
+/** The least time left for which the nodes are tried again. With less, the request would only time out. */
 const ROUND_MS_MIN = 500;
 
-/** After these errors the node certainly did nothing, and another may do it. */
+/** The errors which guarantee that a request had no effect, so that it may be sent to another node. */
 export const NO_EFFECT_CODES: readonly ErrorCode[] = [
   "PAXOS_NO_QUORUM",
   "NOT_READY",

@@ -28,7 +28,7 @@ export function* statusesOf(
   return withNames(yield* joinTasks(nodes.map(answerOf)));
 }
 
-/** A node that was given by its address gets its name, which is what other commands take. */
+/** Replaces the address with the node's name, in the replies of nodes that were specified by address. */
 export function withNames<Node extends AdminNode>(
   answers: readonly StatusAnswer<Node>[],
 ): StatusAnswer<Node>[] {

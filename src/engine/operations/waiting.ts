@@ -15,7 +15,7 @@ export type ProgressDisplay = Disposable & {
 /** The dependencies of a command that never prompts the operator. */
 export type NoPromptDeps = Omit<CommandDeps, "terminal"> & {
   readonly terminal: Pick<Terminal, "logLine">;
-  /** Shows how far a copy is, until it is disposed of. */
+  /** Opens a progress display for a data copy. Disposing of the result closes it. */
   progress?(): ProgressDisplay;
 };
 

@@ -62,7 +62,7 @@ export class Zones {
     yield* this.place([{ ...KEEP, id: nodeId(id), zone }]);
   }
 
-  /** Records the zone of this node's settings, if it has changed there. */
+  /** Commits this node's `[node] zone` setting to the cluster map, if the setting has changed. */
   *recordOwn(zone: string | null): Task {
     const { self: id, replica, events } = this.parts;
     if (zone === null || !replica.isMember() || !replica.hasQuorum()) return;

@@ -24,7 +24,10 @@ export const ensureSecret = (dir: string, secret?: Uint8Array): Uint8Array =>
 export const writeSecret = (path: string, secret: Uint8Array): Promise<void> =>
   replaceFile(path, seedFileText(secret), 0o600);
 
-/** Replaces the cluster secret. An old one that is not in `older` may be unique, so returns the path of its backup. */
+/**
+ * Replaces the cluster secret. If the previous secret is not in `older`, it may be the only copy, so it
+ * is kept in a backup file, whose path is returned.
+ */
 export async function replaceSecret(
   dir: string,
   secret: Uint8Array,

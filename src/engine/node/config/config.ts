@@ -95,7 +95,7 @@ export type NodeConfig = NodeTokens & {
   } & Readonly<Record<ServicePort | "console", Endpoint | null>>;
   /** Whether NBD clients may connect without TLS, and to an address other than loopback. */
   readonly nbdAllowPlain: boolean;
-  /** Where clients reach the etcd port, if that is not its address. */
+  /** The URL advertised to etcd clients, if it differs from the listen address. */
   readonly etcdUrl: string | null;
   readonly tls: TlsFiles | null;
   /** Ed25519 seed of this node's links. */
@@ -119,7 +119,7 @@ export type NodeConfig = NodeTokens & {
    * differences (docs/design/store-sync.md).
    */
   readonly syncMode: "full" | "delta";
-  /** How much of the store's past revisions is kept, while this node leads. */
+  /** The size limit of the store's past revisions, which applies while this node is the leader. */
   readonly historyBytes: number;
   readonly etcdLimits: EtcdLimits;
   readonly scrubPeriodsMs: Readonly<Record<"store" | "log" | "volumes", number>>;
@@ -297,7 +297,7 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
   };
 }
 
-/** The members as Paxos sees them before its first version. They are ranked by their numbers. */
+/** Returns the cluster's initial Paxos voters, ranked by member number. */
 export const votersOf = ({ members }: Pick<NodeConfig, "members">): Voter[] =>
   members.flatMap(({ name, voter }) =>
     voter === null ? [] : [{ id: name, ...voter, rank: voter.number }],
@@ -469,8 +469,8 @@ function readKnobs(
       "storagequorum",
       `is ${merge.storagequorum}, and there are ${storages.length} storage nodes (${storages.join(", ")})`,
     );
-  // Admission stops when the oldest pending entry has used half its promised merge delay: one round
-  // must fit well below that.
+  // New log entries are rejected once the oldest pending one has waited half of `promiseMs`, so a merge
+  // round must take much less than that.
   const roundMs = merge.intervalMs + merge.cosignWaitMs;
   if (roundMs * 4 > merge.promiseMs)
     section.refuse(

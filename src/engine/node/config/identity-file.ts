@@ -32,8 +32,8 @@ const OTHERS_MODE = 0o007;
 const SET_GROUP_ID = 0o2000;
 
 /**
- * Kubernetes's `fsGroup` gives a volume's files to a group of the pod at each mount, opens them to it,
- * and sets the set-group-ID bit of their folders. In such a folder the group may have access.
+ * Returns the permission bits that a key file must not have. Group access is allowed in a set-group-ID
+ * folder of one of our groups, because Kubernetes's `fsGroup` grants it at each mount.
  */
 export function forbiddenModeOf(path: string, gid: number): number {
   const folder = statSync(dirname(path));
@@ -47,8 +47,8 @@ export const seedFileText = (seed: Uint8Array): string =>
 const FILE_BYTES = seedFileText(new Uint8Array(SEED_BYTES)).length;
 
 /**
- * Throws NOT_FOUND; IDENTITY_MODE if group or others have any access; IDENTITY_CORRUPT if the file
- * is not what `createSeedFile` writes.
+ * Reads a key file's seed. Throws NOT_FOUND, IDENTITY_MODE if its permissions are too open, or
+ * IDENTITY_CORRUPT if it is not what `createSeedFile` writes.
  */
 export function readSeedFile(path: string): Uint8Array {
   const file = openFile(path);

@@ -85,8 +85,8 @@ export class LiveConfig {
   }
 
   /**
-   * Reloads the file, after writing the given keys into it. Returns the members whose keys changed.
-   * Throws BAD_CONFIG, as a start would.
+   * Writes a member's reported public keys into `config.toml` and reloads it. Returns the members whose
+   * keys changed. Throws BAD_CONFIG if the result is invalid.
    */
   takeKeys(reported: MemberKeys | null): Promise<readonly NodeId[]> {
     if (reported === null) return this.take((text) => text);
@@ -113,7 +113,7 @@ export class LiveConfig {
     return this.serialized(() => this.takeNext(edit));
   }
 
-  /** Writes a promotion into the file and applies it. The log's part of the node must be stopped. */
+  /** Writes a new log primary and epoch into `config.toml` and applies them. The log service must be stopped. */
   takeTerm(term: LogTerm): Promise<void> {
     return this.serialized(async () => {
       const { now, node } = this;
@@ -129,7 +129,7 @@ export class LiveConfig {
     });
   }
 
-  /** The config under this term. Throws whatever a start with it would throw. */
+  /** Validates and returns the config as it would be with a new log primary and epoch. Writes nothing. */
   async checkTerm(
     term: TermRoles,
   ): Promise<{ readonly text: string; readonly loaded: NodeConfig }> {
@@ -140,8 +140,8 @@ export class LiveConfig {
   }
 
   /**
-   * Throws what `takeTerm` would, and returns the config under this term. The file is replaced by
-   * itself, which fails if it is a mount point.
+   * Rehearses a change of log primary, and returns the resulting config. Also rewrites `config.toml`
+   * unchanged, to detect a file that cannot be replaced, such as a mount point.
    */
   tryTerm(term: TermRoles): Promise<NodeConfig> {
     return this.serialized(async () => {
@@ -167,13 +167,13 @@ export class LiveConfig {
     return taken;
   }
 
-  /** Throws whatever a start with this member would throw. */
+  /** Throws if adding this member would make the config invalid. */
   async checkAdded({ id: name, ...texts }: NewMember): Promise<void> {
     const roles = this.node.members.find((each) => each.name === name)?.roles ?? ADDED_ROLES;
     await this.check((text) => withMember(text, { name, roles, ...texts }));
   }
 
-  /** Throws whatever a start without this member would throw, and returns whether the member exists. */
+  /** Throws if removing this member would make the config invalid. Returns whether the member exists. */
   async checkRemoved(id: string, current: readonly string[], mayLower = false): Promise<boolean> {
     const members = roleHoldersOf(this.node);
     const { before, after } = rolesAroundRemoval(

@@ -22,7 +22,7 @@ export const logKeyOf = (holder: Holder): LogKey => ({
   give: (seed) => void giveLogKey(holder, seed),
 });
 
-/** Stores the key unless the node has one. Returns whether it did. Throws BAD_OPTION for another log's. */
+/** Stores the log's signing key if the node lacks it, and returns whether it did. A wrong key is BAD_OPTION. */
 export function giveLogKey({ dir, merge }: Holder, seed: Uint8Array): boolean {
   const { publicKey } = keyPairOf(seed);
   if (!equalBytes(publicKey, merge.logPublicKey))

@@ -11,7 +11,7 @@ import { checkedEdit, type TomlTable, tableIn } from "./checked-edit.ts";
 import { type MemberConfig, type NodeConfig, type Role, SERVICE_PORTS } from "./config.ts";
 import { tomlHeaderIn, tomlKeyIn } from "./toml-section.ts";
 
-/** A section's values as written in the file. */
+/** The values of one `[[member]]` section, as written in `config.toml`. */
 export type MemberText = {
   readonly name: string;
   readonly roles: readonly Role[];

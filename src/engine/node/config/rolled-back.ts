@@ -54,7 +54,10 @@ const LOSSES: readonly Loss[] = [
 const markerOf = ({ section, key }: Loss): string => `rolled-back.${section}.${key}`;
 export const ROLLBACK_MARKERS = LOSSES.map(markerOf);
 
-/** Updates the rollback markers. One is deleted once its setting is given again or removed explicitly. */
+/**
+ * Writes a marker file for each security setting that a rollback removed. Deletes the marker once the
+ * setting is given again or removed explicitly.
+ */
 export async function markRollbacks(
   node: NodeConfig,
   values: ConfigValues,

@@ -15,7 +15,7 @@ const RUNNING_FILE = "running.json";
 
 export type RunningDaemon = {
   readonly pid: number;
-  /** Random name of this run of the daemon. */
+  /** A random ID that changes at every start of the daemon. */
   readonly boot: string;
   readonly ports: { readonly peer: number; readonly admin: number; readonly log: number };
 };

@@ -24,7 +24,7 @@ export type NodeTokens = {
   readonly readToken: string | null;
   /** The token that allows adding log entries. If it is not set, anyone may add them. */
   readonly logToken: string | null;
-  /** Admits an empty node to the cluster, as the admin token does. */
+  /** The token that lets an empty node join the cluster. The admin token allows that too. */
   readonly joinToken: string | null;
   /** The previous admin token, which stays valid during a rotation. */
   readonly oldAdminToken: string | null;
@@ -67,7 +67,10 @@ export const TOKEN_NAMES = ["adminToken", "readToken", "logToken", "joinToken"] 
 export const ALL_TOKEN_NAMES = [...TOKEN_NAMES, ...Object.values(OLD_TOKEN_NAMES)];
 const TOKEN_FILE_BYTES_MAX = 1_024;
 
-/** Reads a token file: the token, and during a rotation the old one on a second line. A string is an error. */
+/**
+ * Reads the current token from a file, and the old one from an optional second line. Returns an error
+ * message if the file is invalid.
+ */
 export function tokensInFile(path: string): [token: string, old: string | null] | string {
   let text: string;
   try {

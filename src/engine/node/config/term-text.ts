@@ -11,7 +11,7 @@ import { withRoles } from "./member-text.ts";
 
 export type TermRoles = Pick<LogTerm, "epoch" | "primary" | "backupquorum">;
 
-/** Writes a term into the config text that `node` was loaded from. Throws UNKNOWN_NODE if it lacks the primary. */
+/** Writes a new log primary and epoch into `node`'s config text. Throws UNKNOWN_NODE for an unlisted primary. */
 export function withTerm(text: string, node: NodeConfig, term: TermRoles): string {
   if (!node.members.some(({ name }) => name === term.primary))
     throw new EngineError("UNKNOWN_NODE", `${term.primary} is not a member in config.toml yet`);
@@ -27,7 +27,7 @@ export function withTerm(text: string, node: NodeConfig, term: TermRoles): strin
     : withNumber(edited, "merge", "backupquorum", term.backupquorum);
 }
 
-/** Lowers the quorums that the file sets to the number of members that have their roles. */
+/** Lowers each log quorum in a config text to the number of members that have the matching role. */
 export function withReachableQuorums(text: string): string {
   const { member = [], merge = {} } = Bun.TOML.parse(text) as {
     member?: { roles?: string[] }[];

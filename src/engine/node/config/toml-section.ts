@@ -63,7 +63,7 @@ export const tomlHeaderIn = (line: string): string | null =>
 export const tomlKeyIn = (line: string): string | null =>
   /^\s*["']?([^\s"'=[#]+)["']?\s*=/.exec(line)?.[1] ?? null;
 
-/** A whole file. `settings` lists keys in the order in which they are read. */
+/** A parsed TOML file. `settings` records its keys in the order in which they are read. */
 export class TomlFile {
   readonly settings: Setting[] = [];
   /** The file's path, for error messages. */
@@ -207,7 +207,7 @@ export function parseToml(file: string, text: string): object {
   }
 }
 
-/** The parser does not report a position, so take the line after the longest prefix that parses. */
+/** Finds the line of a TOML syntax error, which the parser omits: the line after the longest valid prefix. */
 export function tomlErrorLine(text: string): number {
   const lines = text.split("\n");
   for (let count = Math.min(lines.length, LINES_TRIED_MAX); count > 0; count--) {

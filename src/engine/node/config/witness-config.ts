@@ -46,7 +46,7 @@ export function readWitnessPolicy({
   }
 }
 
-/** Throws BAD_CONFIG if the node could not publish as the primary. */
+/** Throws BAD_CONFIG if the node's witness policy is unusable, or is missing although the log needs one. */
 export function requireWitnessPolicy(node: Holder, needsWitnesses: boolean): void {
   const policy = readWitnessPolicy(node);
   const problem =
@@ -63,7 +63,10 @@ export function witnessPolicyBytes({ dir, witnessPolicy: path }: PolicyOwner): U
   }
 }
 
-/** Copies the file into another node's directory or a backup, to where the same setting finds it. */
+/**
+ * Copies the witness policy file into another node's directory or a backup, at the same relative path.
+ * A file from outside the node's directory is copied as `POLICY_FILE`.
+ */
 export async function copyWitnessPolicy(from: PolicyOwner, to: string): Promise<void> {
   const bytes = witnessPolicyBytes(from);
   if (bytes === null || from.witnessPolicy === null) return;

@@ -2,15 +2,15 @@
  * Types and constants shared by the console's server and its browser script.
  */
 
-/** The answer of `GET /about`, which needs no key. */
+/** The response to the web console's `GET /about`, which needs no credentials. */
 export type ConsoleInfo = {
   readonly timeMs: number;
-  /** The S3 port, as the node knows it. */
+  /** The URL of the node's S3 port. */
   readonly s3: string | null;
   readonly hasAdminToken: boolean;
 };
 
-/** Requests are signed for this host, since a proxy may change the real one. */
+/** The fixed host name for which the console signs S3 requests, since a proxy may change the real one. */
 export const SIGNED_HOST = "console";
 /** The headers in which the console relays S3's original Content-Type and Content-Encoding. */
 export const TYPE_HEADER = "x-cairn-content-type";

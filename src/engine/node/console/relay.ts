@@ -30,7 +30,8 @@ export async function relayS3(
   // An Authorization header with a non-AWS scheme is meant for a proxy, and is dropped.
   if (headers.get("authorization")?.startsWith("AWS") === false) headers.delete("authorization");
   const isLink = query.has("X-Amz-Signature") && (method === "GET" || method === "HEAD");
-  // Another site could send an unsigned request from an address that a policy trusts.
+  // Unsigned requests are rejected: another website could send them from an IP address that a bucket
+  // policy trusts.
   if (!isLink && !headers.has("authorization"))
     throw new EngineError("NOT_ALLOWED", "the console's port takes only signed requests");
   const name = path.slice(path.lastIndexOf("/") + 1) + (query.has("cairn-proof") ? ".proof" : "");
@@ -60,7 +61,7 @@ function harmless({ status, headers }: ResponseHead, name: string): ResponseHead
       // its proof.
       ...(encoding && { [ENCODING_HEADER]: encoding }),
       "content-type": PLAIN_IMAGE.test(type) ? type : "application/octet-stream",
-      // A browser would report a refused download without its reason.
+      // Errors are sent as plain text, since a browser would hide the reason of a failed download.
       ...(status >= 400
         ? { "content-type": "text/plain; charset=utf-8" }
         : { "content-disposition": `attachment; filename*=UTF-8''${uriEncode(name)}` }),

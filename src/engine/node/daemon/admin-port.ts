@@ -278,7 +278,7 @@ export function adminView(parts: AdminParts): AdminView {
   return view;
 }
 
-/** The keys keep their released order, since scripts without a JSON parser rely on it. */
+/** Builds the body of `/status`. The JSON keys keep their order, since scripts without a parser rely on it. */
 function processStatus(parts: AdminParts): ProcessStatus {
   const { config, ready, listener } = parts;
   const { admin, peer, log: logAddress, nbd, etcd, pid, dir } = ready;

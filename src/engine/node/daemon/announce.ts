@@ -7,7 +7,7 @@ import { type RunningDaemon, removeRunning, writeRunning } from "../config/runni
 import { SPACE_EVERY_MS } from "./disk-watch.ts";
 
 export type AnnounceHooks = {
-  /** Starts the processes that need the file. */
+  /** Called once `running.json` is written, to start the processes that read it. */
   begin(): void;
   isClosing(): boolean;
   /** Registers something to do when the node stops. */

@@ -25,9 +25,9 @@ import type { Replica } from "../replica/replica.ts";
 import type { S3Host } from "../s3/host.ts";
 import type { Volumes } from "../volume/volumes.ts";
 
-/** A backup's hold on garbage collection expires this long after its last renewal. */
+/** How long a backup keeps garbage collection paused after it last renewed the pause. */
 export const GC_HOLD_MS = 60_000;
-/** Limits of one request for object data. */
+/** The most byte ranges, and bytes, that a backup may read in one request for object data. */
 export const SPAN_COUNT_MAX = 256;
 export const SPAN_BYTES_MAX = 1_024 * 1_024;
 /** The timeout for a decided version to reach the store, which normally takes at most two seconds. */
@@ -53,7 +53,8 @@ export class BackupRoutes {
   constructor(parts: Parts) {
     this.parts = parts;
     this.lastMs = readLast(parts.config.node.dir);
-    // The first sweep waits a full period, so that a running backup can renew its hold after a restart.
+    // Leftover backup snapshots are first deleted after a full period, so that a running backup can
+    // renew its GC pause after this node restarts.
     const timer = setInterval(
       () => (parts.isClosing ? clearInterval(timer) : void this.sweep(null)),
       GC_HOLD_MS,
@@ -93,7 +94,10 @@ export class BackupRoutes {
     return { cluster: clusterId.toHex(), node: self.name, ms };
   }
 
-  /** Deletes the snapshots of one hold, or of all that have ended. Any node does so for a former member. */
+  /**
+   * Deletes the volume snapshots that ended backups took through this node or a former member. `only`
+   * limits this to one backup's ID.
+   */
   private async sweep(only: string | null): Promise<void> {
     const { volumes, s3, config } = this.parts;
     if (volumes === null) return;

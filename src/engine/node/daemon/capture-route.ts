@@ -15,7 +15,7 @@ export type CapturePart = CaptureRequest["part"];
 const CHILDREN_MAX = 2;
 const SILENCE_MS = 600_000;
 
-/** The frames of one part of a capture. They end early if the child fails, or is silent for too long. */
+/** Streams one part of a debug capture from a child process. Ends early if the child fails or stalls. */
 export async function* readCapturePart(
   dir: string,
   { key, part }: CaptureRequest,

@@ -20,7 +20,7 @@ type Parts = {
 };
 
 const WAIT_MS = 20_000;
-/** How long an uncollected result is kept for a client that is between two polls. */
+/** How long a finished compaction's result is kept for a client that is between two polls. */
 const KEPT_MS = 2_000;
 
 export function compactRoute(parts: Parts): () => Promise<RouteResult<"POST /store/compact">> {

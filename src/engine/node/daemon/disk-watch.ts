@@ -16,7 +16,7 @@ import { JOURNAL_FILE } from "../store/journal.ts";
 export const SPACE_EVERY_MS = 1_000;
 /** How often store snapshots held by dead processes are released. */
 const READERS_EVERY_MS = 60_000;
-/** How soon an idle node ends its cached read transaction on the log after the merge has committed. */
+/** The interval at which an idle node renews its cached read transaction on the log's database. */
 const FOLLOW_EVERY_MS = BEAT_MS;
 
 export type DiskWatchOptions = {

@@ -34,10 +34,7 @@ export class Lifecycle {
     this.closers.push(closer);
   }
 
-  /**
-   * A core halted during startup. Closes whatever was opened since, and fails the start with the
-   * core's error.
-   */
+  /** Aborts a start during which the node began to stop: closes what was opened since, and throws any halt error. */
   async endEarly(): Promise<void> {
     await this.closing;
     await this.closeAll();
@@ -66,13 +63,13 @@ export class Lifecycle {
     if (failures.length > 0) throw failures[0];
   }
 
-  /** A halted core or disk ends the node: it stops answering, and the process reports why. */
+  /** Stops the node after a fatal error. After a failed fsync, it also blocks log signing until an operator acts. */
   halt(error: EngineError): void {
     if (error.code === "STORE_SYNC_FAILED") void latchAfterSyncFailure(this.node, error.message); // the process exits afterwards
     this.stopWith(error);
   }
 
-  /** Like `halt`, but does not latch the log, which a failure of volume or chunk files does not affect. */
+  /** Stops the node with an error, without blocking log signing. For failures of volume or chunk files. */
   stopWith(error: EngineError): void {
     this.isGraceful = false;
     this.settle.reject(error);

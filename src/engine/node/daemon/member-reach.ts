@@ -18,7 +18,7 @@ const CALL_MS = 4_000;
 
 export class MemberReach {
   private readonly node: NodeConfig;
-  /** The calls whose results have not been reported, by member. */
+  /** The reachability probes whose results have not been returned yet, by member. */
   private readonly calls = new Map<string, Promise<Reachability>>();
   private results: ReadonlyMap<string, Reachability> = new Map();
 

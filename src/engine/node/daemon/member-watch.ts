@@ -51,7 +51,10 @@ export class MemberWatch {
     };
   }
 
-  /** Like `LiveConfig.takeKeys`. `isDecided` says whether the keys come from a decision or from an operator. */
+  /**
+   * Stores a member's new public keys and drops its links. `isDecided` is true if the keys come from a
+   * Paxos decision, and false if from an operator.
+   */
   async takeKeys(keys: MemberKeys | null, isDecided: boolean): Promise<readonly NodeId[]> {
     const changed = await this.relink(this.parts.config.takeKeys(keys));
     if (keys !== null) this.decided?.told(keys.id, isDecided);

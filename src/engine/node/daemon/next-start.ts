@@ -26,7 +26,7 @@ export function startRefusalOf(error: unknown): StartRefusal {
   return { code, text: detail };
 }
 
-/** Reads the files that a start needs beside those of `loadNode`, and throws what it would. */
+/** Checks the TLS files, the cluster secret and access to the data files. Throws what a start would. */
 async function readStartFiles(node: NodeConfig): Promise<void> {
   if (node.tls !== null) await readCertificate(node.tls);
   readSecret(node.dir);
@@ -44,7 +44,7 @@ const contactsOf = ({ listen, tls, witnessPolicy }: NodeConfig): unknown => [
   witnessPolicy,
 ];
 
-/** The settings that a capture reads from config.toml, and that start options may overwrite. */
+/** The settings that a debug capture reads from config.toml, and that start options may overwrite. */
 const placementOf = ({ data, zone, merge }: NodeConfig): unknown => [
   data,
   zone,

@@ -44,7 +44,7 @@ export function listenOnPeerPort(
   });
 }
 
-/** Peers can only be sent answers that exist on the wire. */
+/** Rejects the log's `added` answer, which has no encoding in the peer protocol. */
 function wireAnswer(answer: DaemonAnswer): Answer {
   if (answer.kind === "added")
     throw new EngineError("NOT_ALLOWED", "entries are added over HTTP, not by a peer");

@@ -24,7 +24,7 @@ import { bindAddressOf } from "../os/own-name.ts";
 
 const CONNECT_MS = 3_000;
 const TARGET = /^\/via\/([^/]+)\/(admin|log|s3)(\/.*)$/;
-/** These paths of the log port show hashes and sizes, and no entry. */
+/** The log paths that the read-only token may access. They expose hashes and sizes, but no entries. */
 const WITHOUT_ENTRIES = /^\/log(\/|\/checkpoint|\/proof|\/tile\/\d+(\/x?\d+)+(\.p\/\d+)?)?(\?|$)/;
 const HOP_HEADERS = ["connection", FINGERPRINT_HEADER, MEMBER_HEADER];
 const LOOPBACK_OF: Readonly<Record<string, string>> = { "0.0.0.0": LOOPBACK_HOST, "::": "::1" };
@@ -33,7 +33,7 @@ type Hop = {
   readonly member: string;
   readonly at: Endpoint;
   readonly target: string;
-  /** The far port relays the request once more, and needs the caller's token for that. */
+  /** Whether the next hop relays the request again, and so needs the caller's token. */
   readonly isRelay: boolean;
   readonly signedHost?: string | undefined;
 };
@@ -108,7 +108,7 @@ function hopOf(node: NodeConfig, request: HttpRequest, path: string): Hop {
   return { ...hop, signedHost, at: { host: LOOPBACK_OF[host] ?? host, port: number } };
 }
 
-/** The socket is destroyed when `gone` is aborted, which the end of the request does too. */
+/** Connects to the next hop. The socket is destroyed when `gone` aborts: the client left or the request ended. */
 async function open(node: NodeConfig, { member, at }: Hop, gone: AbortSignal): Promise<Socket> {
   const tls = node.tls === null ? null : await tlsFor(node, member, at.host);
   gone.throwIfAborted();

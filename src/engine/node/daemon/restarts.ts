@@ -11,7 +11,7 @@ import type { DaemonOptions } from "./start.ts";
 const RESTARTS_MAX = 3;
 const PERIOD_MS = 600_000;
 
-/** Like `startDaemon`. `load` reads the node's config, which a daemon may have changed. */
+/** Starts a daemon, and restarts it to repair a corrupt store. `load` rereads the config for each start. */
 export async function startWithAutoRepair(
   load: () => Promise<NodeConfig>,
   options: DaemonOptions,

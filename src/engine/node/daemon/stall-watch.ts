@@ -24,10 +24,10 @@ const CHECK_MS = BEAT_MS;
 const STALLED_MS = 10_000;
 /** The shutdown timeout with a stalled disk, which suffices to hand over the duties that need no disk. */
 const STOP_MS = 5_000;
-/** The gauge of the delay covers the last one or two of these periods. */
+/** The maximum timer delay in the metrics covers the current and the previous period of this length. */
 const DELAY_PERIOD_MS = 30_000;
 
-/** `store` stands for the journal and the databases. A directory of `[data] dirs` goes by its path. */
+/** A location watched for I/O stalls. `store` is the journal and databases; a data disk goes by its path. */
 type Folder = "store" | "volumes" | "chunks" | (string & {});
 
 type Watched = {

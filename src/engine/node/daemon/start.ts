@@ -27,20 +27,20 @@ export type DaemonOptions = {
   readonly version: string;
   /** Logs a plain sentence. */
   readonly logLine: LineLogger;
-  /** The event log. By default, events are written to `logLine`. */
+  /** The node's event log. By default, events are written to `logLine`. */
   readonly events?: EventLog;
   /** Ends a start that is waiting for other nodes. */
   readonly signal?: AbortSignal;
   readonly suspicion?: DamageFlag;
   /** The nodes given by `--peers`. If they are set, the primary initialises the log by itself. */
   readonly listed?: readonly Peer[] | undefined;
-  /** The key and the buckets that must exist before the node is ready. */
+  /** The S3 access key and the buckets that must exist before the node is ready. */
   readonly presets?: Presets | undefined;
   readonly starting?: StartInputs;
   readonly minio?: MinioMode | undefined;
   /** Whether the start settings removed `[node] zone`, so that the member leaves that zone. */
   readonly leavesZone?: boolean;
-  /** Called if a first start has to wait for the other nodes, which a parent may start only then. */
+  /** Called if a first start must wait for other nodes, so that a parent process can go on to start them. */
   readonly onWait?: (ready: ReadyLine) => void;
 };
 

@@ -30,8 +30,8 @@ import {
 } from "../store/store-repair.ts";
 
 /**
- * A store of up to this size is read whole at every start, in a fraction of a second. Of a larger
- * one, the start reads the pages above the leaves and leaves the rest to the scrub.
+ * The largest store that is verified in full at every start. For a larger store, a start reads only the
+ * B-tree's branch pages and leaves the rest to the scrub.
  */
 const READ_WHOLE_BYTES_MAX = 64 * 1_024 * 1_024;
 /** The interval between progress reports, well below the time that `cairn up` waits for output. */
@@ -49,7 +49,7 @@ export type GuardParts = {
   readonly damage: DamageRegistry;
   readonly events: EventLog;
   readonly suspicion: DamageFlag;
-  /** Ends the wait for another member. */
+  /** Aborts the wait for a member that can provide a copy of the store. */
   readonly signal: AbortSignal;
   halt(error: EngineError): void;
 };
@@ -64,7 +64,7 @@ export class StoreGuard {
     this.parts = parts;
   }
 
-  /** Call before the store is opened. Throws the damage if the node cannot repair it by itself. */
+  /** Checks the store before it is opened, and resets a damaged one for a resync. Throws if it cannot be repaired. */
   async prepare(): Promise<void> {
     const { node, suspicion, events } = this.parts;
     const path = storeFile(node.dir);
@@ -133,8 +133,8 @@ export class StoreGuard {
   }
 
   /**
-   * LMDB can crash on a damaged leaf, which the start of a large store does not read. This file
-   * outlasts a crash soon after such a start, and makes the next one read everything.
+   * A marker file that exists for a while after a start that skipped the store's leaf pages. If LMDB
+   * crashes on a damaged leaf, the file remains and makes the next start verify every page.
    */
   private get trialFile(): string {
     return join(this.parts.node.dir, "store", "on-trial");

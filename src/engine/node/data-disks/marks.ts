@@ -1,6 +1,6 @@
 /**
- * The two files by which a node knows its data disks (docs/design/disks.md): the mark on each disk, and
- * the list of them in the node's directory. A node that has only one disk has neither.
+ * The two files by which a node knows its data disks (docs/design/disks.md): the ownership marker on
+ * each disk, and the list of disks in the node's directory. A node that has only one disk has neither.
  */
 import { open, rm } from "node:fs/promises";
 import { join } from "node:path";

@@ -107,7 +107,7 @@ export async function holdsData(place: DiskLocation): Promise<boolean> {
   return false;
 }
 
-/** A folder that the node may not read is not known to be empty. */
+/** Whether a folder holds a volume mirror's files. An unreadable folder is assumed to. */
 async function mayBeMirror(path: string): Promise<boolean> {
   try {
     return (await namesIn(path)).some(isMirrorFile);

@@ -42,7 +42,7 @@ export type AddPlan = {
   readonly host: string | null;
 };
 
-/** Throws if the directory already holds a node, or if the other nodes could not reach this one. */
+/** Plans a new node's directory. Throws if it holds another or a used node, or if the host is unsuitable. */
 export async function planAddedNode(
   id: NodeId,
   dir: string,
@@ -88,16 +88,13 @@ export async function planAddedNode(
 export type AddedNodeDir = {
   readonly member: NewMember;
   readonly birth: Uint8Array;
-  /**
-   * Call once the cluster has invited the node. From its next start, `cairn up` on the sibling's
-   * data directory runs this node too.
-   */
+  /** Adds a local node to `cluster.json`, so that `cairn up` runs it. Call it once the cluster has invited the node. */
   done(): Promise<void>;
 };
 
 /**
- * Creates whatever the directory lacks. `voters` are the current members. Throws NODE_RUNNING, and
- * whatever planning or starting would throw.
+ * Creates the new node's store, identity and config where they are missing. `voters` are the current
+ * members. Throws NODE_RUNNING, and whatever planning or starting would throw.
  */
 export async function createAddedNode(
   { id, dir, sibling, host }: AddPlan,
@@ -105,7 +102,7 @@ export async function createAddedNode(
 ): Promise<AddedNodeDir> {
   await mkdir(dir, { recursive: true, mode: 0o700 });
   await using _lock = await lockFile(join(dir, "lock.node"), { busy: "NODE_RUNNING" });
-  // Another run may have created the directory since the plan.
+  // Plan again under the lock, since another process may have created the directory meanwhile.
   const now = await planAddedNode(id, dir, sibling, host ?? undefined);
   if (now.host !== host)
     throw new EngineError(

@@ -50,8 +50,8 @@ export const SYSTEM_NAMES = [
 ];
 
 /**
- * Accepts an empty directory, or one with an interrupted backup, whose files it removes. Throws
- * NODE_EXISTS or STORE_FULL.
+ * Locks and prepares a backup's target directory, which must be empty or hold an interrupted backup.
+ * Throws NODE_EXISTS or STORE_FULL.
  */
 export async function beginBackup(
   node: NodeConfig,
@@ -143,7 +143,7 @@ export async function finishBackup(
   return secrets;
 }
 
-/** Loads the copy with the token files that it would find in the place of `dir`. */
+/** Checks that a node could start from the backup in `to`, if it were moved to `dir`. Throws BAD_CONFIG. */
 async function mustLoad(dir: string, to: string, config: string): Promise<void> {
   const { listen = {} } = parseToml(CONFIG_FILE, config) as ConfigValues;
   const files = TOKEN_NAMES.map((name) => `${name}File`)

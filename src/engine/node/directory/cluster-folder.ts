@@ -43,9 +43,9 @@ import { replaceFile, rewriteFile } from "../os/replace-file.ts";
 import { startCommand } from "../os/start-command.ts";
 
 export const CLUSTER_FILE = "cluster.json";
-/** A restore puts the saved config beside the nodes' folders. */
+/** The file beside the nodes' folders in which a restore saves the backed-up cluster's config. */
 export const OLD_CONFIG_FILE = "old-config.toml";
-/** A restore builds its cluster in this folder, and then moves it up. */
+/** The staging folder in which a restore builds the cluster before moving it into place. */
 export const RESTORE_FOLDER = "unfinished-restore";
 /** A marker file that exists while a cluster is being created. */
 const MARK_FILE = "making";
@@ -184,7 +184,8 @@ export async function createCluster(dir: string, draft: ClusterDraft): Promise<C
 
 async function placeNodes({ nodeCount, hosts }: ClusterDraft): Promise<PlacedNode[]> {
   const ports = hosts === undefined ? await freePorts(nodeCount * 3) : null;
-  // Names may stand for several loopback addresses of this machine, and each needs its own for NBD.
+  // Host names may resolve to different loopback addresses. Each node then binds NBD to its own
+  // address.
   const loopbacks = hosts === undefined ? null : await loopbackAddressesOf(hosts);
   return Array.from({ length: nodeCount }, (_, at) => {
     const host = hosts?.[at] ?? LOOPBACK_HOST;

@@ -9,7 +9,7 @@ import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, type NodeConfig } from "../co
 import { ROLLBACK_MARKERS } from "../config/rolled-back.ts";
 import { POLICY_FILE } from "../config/witness-config.ts";
 
-/** This empty file says that the directory has run as a single node. */
+/** An empty marker file, which records that the directory has run as a single-node cluster. */
 export const SINGLE_FILE = "single";
 export const KEY_FILES = [IDENTITY_FILE, LOG_KEY_FILE, SECRET_FILE];
 /** The files that a running node keeps writing. Their newest modification time shows when it stopped. */
@@ -33,7 +33,7 @@ export function pathWithin(dir: string, path: string): string | null {
   return within.startsWith("../") ? null : within;
 }
 
-/** A token or TLS file belongs to the directory if the config names it and it lies there. */
+/** Lists a node's files by how a backup treats them. Token and TLS files count only if they are inside `dir`. */
 export function nodeDirContents({
   dir,
   merge,

@@ -19,7 +19,7 @@ import { loopbackAddressesOf } from "../os/own-name.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { HOST_PORTS } from "./cluster-folder.ts";
 
-/** Throws BAD_OPTION if the node `id` cannot run on this machine. */
+/** Throws BAD_OPTION if another member already runs on `host`, or the cluster is unreachable from there. */
 export function mustBeFreeFor(
   { self, members }: Pick<NodeSettings, "self" | "members">,
   id: NodeId,
@@ -49,8 +49,8 @@ export function portsOn(
 }
 
 /**
- * The config text of `own`. It lists `voters` with their numbers and disks, since a node with an empty
- * store knows no other map, and those in the sibling's config may be long outdated.
+ * Derives the config text of the new node `own` from an existing member's. It lists the current
+ * `voters`, since an empty store has no cluster map and the existing config may be outdated.
  */
 export async function derivedConfig(
   sibling: NodeSettings,
@@ -67,10 +67,9 @@ export async function derivedConfig(
 }
 
 /**
- * Turns the text of `sibling`'s config into that of `own`, which it lists. On a machine of its own,
- * the node listens as the sibling does: on all addresses, on loopback, or on its own address, and for
- * NBD, S3 and etcd on the same ports. If the names of both stand for loopback addresses of this
- * machine, the node takes its own wherever the sibling listens on the sibling's.
+ * Adapts an existing member's config text to the new node `own`. On another machine, the new node
+ * listens like that member (on all addresses, loopback or its own address), with the same NBD, S3 and
+ * etcd ports. If both host names resolve to loopback addresses, the new node uses its own.
  */
 function configLike(
   { listen, self }: NodeSettings,
@@ -80,7 +79,8 @@ function configLike(
 ): string {
   let edited = configTextFor(text, own.name);
   if (own.peer.host === self.peer.host) return edited;
-  // Loopback addresses stand for one machine, where two nodes cannot share an address.
+  // Whether the new node can reuse a listen host: a wildcard or loopback one, if it is on another
+  // machine.
   const isShared = (host: string): boolean =>
     !isLoopback(own.peer.host) && (isWildcard(host) || isLoopback(host));
   const hostLike = (host: string): string =>

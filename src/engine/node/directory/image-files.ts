@@ -113,7 +113,7 @@ function addDisk(files: Listed, disk: Listed): void {
     if (mirrorOf(name) === null ? !files.has(name) : isNewer(name)) files.set(name, file);
 }
 
-/** The data disks outside the node's directory. `notes` name those that the node would not use. */
+/** Lists the data disks outside the node's directory. `notes` describes those that are missing or not its own. */
 export function externalDisksOf({ dir, data, merge, clusterId }: NodeSettings): {
   bases: string[];
   notes: string[];
@@ -131,7 +131,7 @@ export function externalDisksOf({ dir, data, merge, clusterId }: NodeSettings): 
   return { bases, notes };
 }
 
-/** The disks that a node would find at its next start, as far as their marks tell. */
+/** Predicts the state of a stopped node's disks at its next start, from their ownership markers. */
 export function stoppedNodeDisks(node: NodeSettings): ImageDisk[] {
   const { dirs, useOwnDir } = node.data;
   if (dirs.length === 0) return [];
@@ -157,7 +157,7 @@ export function stoppedNodeDisks(node: NodeSettings): ImageDisk[] {
 
 export type UsedDisk = { readonly base: string; readonly key: string; readonly freeBytes: number };
 
-/** The disks that hold the node's files. Its own folders may be mounts, and the fuller one counts. */
+/** Lists a node's disks with their free space: the lower of `chunks/` and `volumes/`, which may be mounts. */
 export function usedDisksOf(node: NodeSettings): UsedDisk[] {
   return [node.dir, ...externalDisksOf(node).bases].map((base, at) => {
     const folders = DATA_FOLDERS.map((folder) => join(base, folder));
@@ -167,7 +167,7 @@ export function usedDisksOf(node: NodeSettings): UsedDisk[] {
   });
 }
 
-/** Throws INPUT_TOO_LARGE, or what the system does. */
+/** Lists a stopped node's merge, volume and chunk files on all disks. Throws INPUT_TOO_LARGE or a system error. */
 export function listNodeFiles(node: NodeSettings): {
   files: ReadonlyMap<string, ImageFile>;
   notes: string[];

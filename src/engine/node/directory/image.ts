@@ -54,7 +54,10 @@ export function imageSettingsOf(node: NodeSettings): ImageSettings {
   };
 }
 
-/** A file that is missing here proves nothing, since the directory may be a copy from another machine. */
+/**
+ * Reports whether a stopped node could start. A missing key, TLS or policy file makes that unknown,
+ * since the directory may be a copy from another machine.
+ */
 export function stoppedNodeSetup(node: NodeSettings): NodeSetup {
   const { dir, tls, witnessPolicy } = node;
   const needed = [join(dir, IDENTITY_FILE), tls?.cert, tls?.key, tls?.ca, witnessPolicy];
@@ -97,7 +100,7 @@ function nodeDirsIn(path: string): string[] {
   return found;
 }
 
-/** `node init --hosts` and `backup restore --hosts` write no cluster file. */
+/** Finds candidate node directories without `cluster.json`, which commands run with `--hosts` do not write. */
 const unlistedDirsIn = (path: string): string[] =>
   existsSync(path) && !existsSync(join(path, CONFIG_FILE))
     ? readdirSync(path)
@@ -106,8 +109,9 @@ const unlistedDirsIn = (path: string): string[] =>
     : [path];
 
 /**
- * `opened` gets the files that stay open. Throws NODE_RUNNING, BAD_CONFIG, STORE_CORRUPT,
- * STORE_TRUNCATED, INPUT_TOO_LARGE, or NOT_ALLOWED if a file cannot be read.
+ * Reads a stopped node's directory for the simulator, and adds the files that stay open to `opened`.
+ * Throws NODE_RUNNING, BAD_CONFIG, STORE_CORRUPT, STORE_TRUNCATED, INPUT_TOO_LARGE, or NOT_ALLOWED if a
+ * file cannot be read.
  */
 export const readNodeImage = (dir: string, opened: DisposableStack): NodeImage =>
   orRefused(dir, () => nodeImageOf(dir, opened));

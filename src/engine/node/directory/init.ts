@@ -39,7 +39,7 @@ export async function createStore(dir: string): Promise<Uint8Array> {
   }
 }
 
-/** Creates the store of a node that starts from settings, and returns its disk ID. Throws NODE_EXISTS. */
+/** Creates the store at a node's first start from options, and returns its disk ID. Throws NODE_EXISTS. */
 export async function createStartedStore(dir: string): Promise<Uint8Array> {
   const disk = await openDisk(dir, { create: true });
   try {

@@ -54,10 +54,10 @@ export type OfflinePlan = {
     readonly first: number;
     readonly last: number;
     readonly floor: number;
-    /** An earlier copy was interrupted. */
+    /** Whether the destination store is incomplete, because an earlier copy was interrupted. */
     readonly isHalf: boolean;
   };
-  /** Nothing is cleared: the copy continues where an earlier one stopped. */
+  /** Whether the copy resumes an interrupted one, instead of clearing the destination store. */
   readonly resumes: boolean;
 };
 export type OfflineResult = {
@@ -86,15 +86,15 @@ type Pipe = Driver<WireRequest | SyncCall, Answer>;
 export type OfflineSync = AsyncDisposable & {
   readonly plan: OfflinePlan;
   /**
-   * Returns null if aborted. Throws STORE_CORRUPT if the finished copy differs. `mark` reports what
-   * the cores do.
+   * Copies the store, and reports progress to `mark`. Returns null if aborted. Throws STORE_CORRUPT if
+   * the finished copy differs from the source.
    */
   run(mark: (text: string) => void, signal: AbortSignal): Promise<OfflineResult | null>;
 };
 
 /**
- * Opens both directories, TO under its node's lock. Throws NODE_RUNNING, NOT_ALLOWED, SYNC_BEHIND
- * or NOT_READY.
+ * Opens the source and destination directories of a store copy, and locks the destination. Throws
+ * NODE_RUNNING, NOT_ALLOWED, SYNC_BEHIND or NOT_READY.
  */
 export async function openOfflineSync(
   from: NodeConfig,
@@ -133,7 +133,7 @@ export async function openOfflineSync(
   }
 }
 
-/** A read-only snapshot of FROM. What its node writes meanwhile is not copied. */
+/** A read-only snapshot of the source store. What its node writes meanwhile is not copied. */
 class Source {
   readonly node: NodeConfig;
   readonly disk: Disk;
@@ -198,7 +198,7 @@ class OfflineCopy {
   private planned(): OfflinePlan {
     const { source, target, mode } = this;
     using snap = target.disk.snapshot();
-    // A copy repairs only the store; a disk that lost its votes must be replaced.
+    // Reading the vote throws if the Paxos journal is damaged, which a store copy cannot repair.
     snap.get("accepts", acceptsKeys.vote());
     const own = historyIn(snap);
     const floor = syncRows.floor(snap);
@@ -263,8 +263,8 @@ class OfflineCopy {
   }
 
   /**
-   * An earlier run stopped before clearing anything. Drops its flag, which would put the store back
-   * into service.
+   * Removes the sync flag of an earlier forced sync that stopped before it cleared the store. Left in
+   * place, it would put the old store back into service.
    */
   private async clearSyncRequest(): Promise<void> {
     const { disk } = this.target;
@@ -274,7 +274,7 @@ class OfflineCopy {
       await disk.write({ db: "local", batch: [syncRows.dropFlag(), syncRows.dropCursor()] });
   }
 
-  /** Reads every row again, independently of the cores' own verification. */
+  /** Compares the copy's digest with the source's, by rereading every row. Throws STORE_CORRUPT. */
   private compared(wanted: string): OfflineResult {
     const { source, target, chunks, bytes } = this;
     const views = target.disk.views();
@@ -347,8 +347,8 @@ class OfflineCopy {
     provider: () => Pipe,
   ): Pipe {
     const { node, disk } = this.target;
-    // the other voters are not asked: their state is unknown here, and FROM has everything this
-    // store ever served
+    // The other voters are not consulted: the source has every version that the destination ever
+    // served.
     const state = initialSync(
       this.config(node, disk, [node.self.name, this.source.node.self.name]),
     );
@@ -434,7 +434,7 @@ const FACTS = {
   isFirstTerm: false,
 } as const;
 
-/** Sends a request through the pipe. Without a receiver it counts as lost. */
+/** Passes a request to the other sync core in this process. It is dropped if that core does not exist. */
 function carry(
   to: Pipe | undefined,
   from: NodeId,

@@ -24,13 +24,14 @@ import { type Disk, openDisk } from "../store/disk.ts";
 
 export type Recovery = AsyncDisposable &
   Omit<PlannedRecovery, "batch" | "version"> & {
-    /** Returns the first version that this member decides alone. */
+    /** Writes the recovery into the store. Returns the first store version that this member decides alone. */
     run(): Promise<number>;
   };
 
 /**
- * Opens the directory under its node's lock. Throws NODE_RUNNING, NOT_READY, PAXOS_REGRESSED or
- * UNKNOWN_NODE. With `rewindsLog`, signed entries that this node lacks are given up.
+ * Locks a surviving node's directory and plans its recovery from a lost quorum. Throws NODE_RUNNING,
+ * NOT_READY, PAXOS_REGRESSED or UNKNOWN_NODE. With `rewindsLog`, signed entries that this node lacks
+ * are given up.
  */
 export async function openRecovery(node: NodeConfig, rewindsLog = false): Promise<Recovery> {
   const closers = new AsyncDisposableStack();
@@ -50,8 +51,8 @@ export async function openRecovery(node: NodeConfig, rewindsLog = false): Promis
 }
 
 /**
- * Recovers a backup of a cluster's only member, so no other member has to be removed. Returns the
- * version from which it goes on, or null for any other directory. The caller holds the node's lock.
+ * Makes a restored backup of a single-node cluster usable, and returns the store version at which it
+ * resumes. Returns null for any other directory. The caller holds the node's lock.
  */
 export async function recoverLoneBackup(node: NodeConfig, disk: Disk): Promise<number | null> {
   if (!isBackup(node.dir)) return null;
@@ -89,8 +90,8 @@ function planned(
 }
 
 /**
- * The first version of a new cluster whose store was filled from a backup. Every node writes the same
- * batch. `changes` are further rows of that version.
+ * Builds the first commit of a cluster restored from a backup, including the extra `changes`. Every
+ * node writes the same batch.
  */
 export function afterRestore(
   node: NodeConfig,

@@ -43,7 +43,7 @@ import { withServicePorts } from "./service-ports.ts";
 const MARK_FILE = "replacing";
 
 export type ReplaceOptions = {
-  /** Another machine for the node to run on. */
+  /** The host of the replacement node, if it moves to another machine. */
   readonly host?: string | undefined;
   /** The voters in the cluster map. By default, those that a sibling's config lists. */
   readonly voters?: readonly Voter[];
@@ -54,12 +54,9 @@ export type Replacement = {
   readonly node: NodeConfig;
   readonly birth: Uint8Array;
   readonly keys: Pick<NodeKeys, "key" | "cosignerKey" | "receiptKey">;
-  /** This run generated the keys. */
+  /** Whether new keys were generated for the replacement node. */
   readonly isNewIdentity: boolean;
-  /**
-   * The keys are known to be the old ones. This is unknown after an interrupted run, which may have
-   * generated them.
-   */
+  /** Whether the node certainly has its old keys. False after an interrupted attempt, which may have made new ones. */
   readonly areKeysKnown: boolean;
   /** The node is the log's primary and will not sign until it has its entries back. */
   readonly lacksLog: boolean;
@@ -100,7 +97,8 @@ export async function checkReplaceable(
   const { merge, ...known } = await loadSettings(sibling ?? dir);
   if (host !== undefined) {
     mustBeFreeFor(known, id, host);
-    // The other members take a new address together with new keys.
+    // Moving to another host requires a new identity, since members accept a new address only with new
+    // keys.
     const isOwn = isBegun && (!hasConfig(dir) || (await loadNode(dir)).self.peer.host === host);
     if (!isOwn && (hasConfig(dir) || existsSync(join(dir, IDENTITY_FILE))))
       throw new EngineError(
@@ -116,10 +114,7 @@ export async function checkReplaceable(
   return { isNewIdentity: !existsSync(join(dir, IDENTITY_FILE)), isDamaged };
 }
 
-/**
- * The marker file remains if a run's last response was lost, and the node may have been started
- * since. Its store is then an ordinary one.
- */
+/** Whether the store in this node directory has any committed version. */
 export async function wasStoreUsed(dir: string): Promise<boolean> {
   const environment = await openEnvironment(join(dir, "store"), ["replicated"]);
   try {
@@ -141,7 +136,7 @@ async function hasLog({ dir, merge }: NodeConfig): Promise<boolean> {
   }
 }
 
-/** Throws NODE_RUNNING, and what `checkReplaceable` does. */
+/** Prepares the directory that replaces a member's lost disk. Throws NODE_RUNNING, or as `checkReplaceable` does. */
 export async function replaceNode(
   dir: string,
   id: NodeId,
@@ -154,7 +149,7 @@ export async function replaceNode(
   const areKeysKnown = !isNewIdentity && !existsSync(join(dir, MARK_FILE));
   await replaceFile(join(dir, MARK_FILE), `${id}\n`, 0o600);
   if (isDamaged) retireStore(dir);
-  // the lost disk's promises do not apply to the new one
+  // The Paxos promises in the old journal do not apply to the new disk.
   if (!existsSync(join(dir, "store", "data.mdb"))) await removeJournal(join(dir, JOURNAL_FILE));
   const birth = await createStore(dir);
   const path = join(dir, IDENTITY_FILE);

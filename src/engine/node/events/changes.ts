@@ -35,9 +35,9 @@ type ConditionLog = { began(): unknown; ended(seconds: number): unknown };
 
 export class StateChangeLogger {
   private readonly events: EventLog;
-  /** The conditions that hold now. Each is logged once it has lasted. */
+  /** The current problems, such as a lost peer, by name. Each is logged once it has lasted `LASTS_MS`. */
   private readonly conditions = new Map<string, { readonly sinceMs: number; isLogged: boolean }>();
-  /** The conditions that were once absent while there was a quorum, and so are not left over from startup. */
+  /** The problems that were absent at some time with a quorum, so that a later occurrence is not startup noise. */
   private readonly cleared = new Set<string>();
   private last: StateSample | null = null;
   /** The leader and round that were logged last. */

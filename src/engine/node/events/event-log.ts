@@ -15,7 +15,7 @@ import {
 /** The rate limit: how many events with the same message and subject are written in one window. */
 export const REPEATS_MAX = 5;
 export const REPEAT_WINDOW_MS = 30_000;
-/** With more subjects than this in a window, the events of the others share one limit. */
+/** The most subjects (peers, volumes) with a rate limit of their own. Further ones share one limit per level. */
 const SUBJECTS_MAX = 256;
 const RECENT_MAX = 100;
 /** Longer messages and values are cut. */
@@ -86,7 +86,7 @@ export class EventLog {
     return this.newest;
   }
 
-  /** Writes the repeats that are still held back. */
+  /** Writes the repeated events that the rate limit is still suppressing. */
   flush(): void {
     for (const key of this.windows.keys()) this.endWindow(key);
   }

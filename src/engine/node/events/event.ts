@@ -11,7 +11,7 @@ export type LogFormat = "text" | "json";
 export const isAtLeast = (level: LogLevel, lowest: LogLevel): boolean =>
   LOG_LEVELS.indexOf(level) >= LOG_LEVELS.indexOf(lowest);
 
-/** The fields of an event. Undefined ones are omitted from the output. */
+/** One entry of the event log. Its undefined `fields` are omitted from the output. */
 
 export type LoggedEvent = {
   /** The event's time in ISO 8601 format, in UTC. */
@@ -36,7 +36,7 @@ export function formatEvent(event: LoggedEvent, format: LogFormat): string {
   return printable(JSON.stringify({ ...head, ...fields, ...head }));
 }
 
-/** `message key=value`, without time and level. */
+/** Formats an event as `message key=value`, without its time and level. */
 export function describeEvent({ message, fields }: LoggedEvent): string {
   const pairs = Object.entries(fields).flatMap(([key, value]) => {
     if (value === undefined) return [];

@@ -58,7 +58,7 @@ export class MarkRecorder {
     if (this.events.isDebugging) this.events.debug("mark", { name, detail: text || undefined });
     const event = EVENTS.get(name);
     if (event === undefined) return;
-    // The text of a volume's mark starts with the volume's name.
+    // The text of a volume's trace event starts with the volume's name.
     const [, volume, rest] = (name.startsWith("volume.") && /^(\S+): (.*)$/s.exec(text)) || [];
     this.events.log(...event, { volume, detail: rest ?? (text || undefined) });
     // A mirror that becomes stale in a takeover has no trace event of its own.

@@ -58,7 +58,7 @@ const AT_ONCE_MAX = 16;
 const SYNCFS_FILES_MIN = 64;
 /** The concurrent fsyncs of one `syncAll`, kept low to leave pool threads for the journals. */
 const SYNCS_AT_ONCE = 2;
-/** A longer read goes to the thread pool even if it is cached. */
+/** The longest read that is first tried from the page cache. Longer ones always go to the thread pool. */
 const CACHED_BYTES_MAX = 2 * 1_024 * 1_024;
 const NEW_FOLDER = { recursive: true, mode: 0o700 } as const;
 const CREATE = constants.O_RDWR | constants.O_CREAT;
@@ -401,7 +401,7 @@ export class DiskFiles implements Files {
     this.syncfs.close();
   }
 
-  /** `recover` turns a failure into a result, or throws. */
+  /** Wraps a file operation in a future that never completes after `close`. `recover` maps errors, or throws. */
   private futureOf<T>(work: Promise<T>, recover: (cause: unknown) => T): Future<T> {
     const future = new Future<T>();
     work.catch(recover).then(
@@ -445,7 +445,7 @@ export class DiskFiles implements Files {
     return this.activity.during(IO_TRANSFER, opening);
   }
 
-  /** Makes the folders of `file` if `work` misses them. */
+  /** Runs `work` on a file's path. If the path is missing, creates the parent folders and retries. */
   private async inFolder<T>(file: string, work: (path: string) => Promise<T>): Promise<T> {
     try {
       return await work(join(this.root, file));

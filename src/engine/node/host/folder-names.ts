@@ -16,7 +16,7 @@ export class DirtyFolders {
   private readonly nodeDir: string;
   private readonly root: string;
   private readonly syncFolder: (path: string) => Promise<void>;
-  /** By folder: null if its names have changed, or else the sync that covers its last change. */
+  /** For each dirty folder: the running fsync that covers its last change, or null if none has started. */
   private readonly folders = new Map<string, Promise<void> | null>();
   /** The folders that this process has used. A previous process may have left any folder's entries unsynced. */
   private readonly seen = new Set<string>();
@@ -40,7 +40,7 @@ export class DirtyFolders {
     }
   }
 
-  /** `first` is the highest folder that mkdir had to create, if any. */
+  /** Records a recursive mkdir, so that the new folders' parents get synced. `first` is the topmost new folder. */
   made(folder: string, first: string | undefined): void {
     if (first === join(this.root, folder)) this.seen.delete(folder);
     else if (first !== undefined) for (const each of lineOf(folder)) this.seen.delete(each);

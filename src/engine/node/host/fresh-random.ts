@@ -13,7 +13,7 @@ const loadEntropy = () =>
   fromLibc({ getentropy: { args: [FFIType.ptr, FFIType.u64], returns: FFIType.i32 } });
 let libc: ReturnType<typeof loadEntropy> | undefined;
 
-/** An integer from 1 to 2^48. */
+/** Returns a random integer from 1 to 2^48 that does not repeat after a VM snapshot is restored. */
 export function freshRandom(): number {
   if (libc === undefined) libc = loadEntropy();
   const seed = random(SEED_BYTES);

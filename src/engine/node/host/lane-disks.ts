@@ -1,6 +1,6 @@
 /**
- * The real `Disks` of a lane (docs/design/disks.md). The main thread says which disks are in use. The
- * lane opens its folder on each, and drops a disk by itself as soon as that fails.
+ * The data disks of a worker thread (docs/design/disks.md). The main thread says which disks are in
+ * use. The worker opens its folder on each, and drops a disk by itself as soon as that disk fails.
  */
 import { existsSync } from "node:fs";
 import { EngineError } from "../../base/errors.ts";
@@ -11,9 +11,9 @@ import { descriptorShare } from "../os/descriptors.ts";
 import { IO_KINDS, IoActivity, type IoCounters } from "../store/activity.ts";
 import { DiskFiles, OPEN_FILES_MAX } from "./files.ts";
 
-/** One disk, from the moment that it is taken into use until it leaves. */
+/** A data disk as described to a worker thread. A disk that fails and returns gets a new description. */
 export type DiskUse = Omit<DataDisk, "files" | "fail"> & {
-  /** A unique ID for this period of use, which is never reused. */
+  /** An ID that is new each time the disk is taken into use. */
   readonly key: number;
   /** The directory that has the service's folder. */
   readonly base: string;
@@ -79,7 +79,7 @@ export class LaneDisks extends Disks {
   private uses: readonly DiskUse[];
   private hooks: LaneDiskHooks | null = null;
   private opened: readonly Opened[] = [];
-  /** The folder on the store's disk is never closed before the lane, so that all its calls end. */
+  /** The files on the store's disk. They stay open until the worker stops, so that all their I/O completes. */
   private own: DiskFiles | null = null;
   /** The keys of disks that failed in this worker, until the main thread has taken them out of use. */
   private readonly failedKeys = new Set<number>();

@@ -37,7 +37,7 @@ export class LinkPool<Link extends Closable> {
     this.options = options;
   }
 
-  /** The link, opened if need be, or the reason why there is none. */
+  /** Returns the link to a peer, opening it if needed. During a reconnect backoff, returns the last error. */
   linkTo(to: NodeId): Link | EngineError {
     if (this.isClosed) return new EngineError("UNAVAILABLE", "this node is stopping");
     let peer = this.peers.get(to);
@@ -64,7 +64,7 @@ export class LinkPool<Link extends Closable> {
     if (peer.wait !== null) this.endWait(from, peer);
   }
 
-  /** Closes the link without a call of `lost`. Returns whether there was one. */
+  /** Closes the link to a peer without reporting it as lost. Returns whether a link was open. */
   cut(to: NodeId): boolean {
     const peer = this.peers.get(to);
     if (peer === undefined || peer.link === null) return false;

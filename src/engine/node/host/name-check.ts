@@ -1,7 +1,7 @@
 /**
- * Detects open files that another program has removed or replaced. The node's own renames and
- * removals run on the thread pool, so a name changes on disk before the table of open files does.
- * Such a name proves nothing until that call has returned.
+ * Detects open files that another program has removed or replaced. The node's own renames and removals
+ * run on the thread pool, so a name changes on disk before the table of open files does. Files with a
+ * rename or removal in flight are therefore not checked.
  */
 import { fstatSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -12,7 +12,7 @@ const CHECKED_AT_ONCE = 64;
 export class UnlinkDetector {
   private readonly root: string;
   private readonly open: OpenFiles;
-  /** For each name, the number of calls in progress that change it. */
+  /** The number of renames and removals in flight, by file name. */
   private readonly changing = new Map<string, number>();
   private unchecked: string[] = [];
 
@@ -37,7 +37,7 @@ export class UnlinkDetector {
     return this.unchecked.splice(-CHECKED_AT_ONCE);
   }
 
-  /** Throws if the file is open, and its name no longer leads to it. */
+  /** Throws if an open file was removed or replaced: its path no longer leads to the same inode. */
   check(file: string): void {
     const opened = this.open.get(file);
     if (opened === undefined || this.changing.has(file)) return;

@@ -62,7 +62,7 @@ export class OpenFiles {
     if (--file.users === 0 && file.isDropped) close(file.fd, () => {});
   }
 
-  /** Returns a function that records the writes up to now as synced. */
+  /** Call before a syncfs. Returns a function that marks all writes completed before this call as synced. */
   coverAll(): () => void {
     const covered = [...this.open.values()].map((file) => [file, file.writes] as const);
     return () => {

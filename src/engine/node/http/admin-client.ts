@@ -40,7 +40,7 @@ const ANSWER_BYTES_MAX = 16 * 1_024 * 1_024;
 const ERROR_BYTES_MAX = 64 * 1_024;
 /** Error codes of a connection that was never made, so the request was not received. */
 const CONNECT_ERRORS = ["ConnectionRefused", "ECONNREFUSED", "FailedToOpenSocket"];
-/** How the releases up to 0.3.0 refuse a route or a field that they lack. Later ones send a header. */
+/** Matches how releases up to 0.3.0 reject an unknown route or field. Later releases set a header instead. */
 const OLD_REFUSAL =
   /^(?:unknown (?:path|field) |\S+: (?:there are (?:GET )?\/|the volume routes are ))/;
 
@@ -87,7 +87,7 @@ export async function fetchAdmin<R extends AdminRouteName>(
   }
 }
 
-/** Follows a stream until `signal` is aborted. Once it has begun, it may be silent for `silenceMs`. */
+/** Options for an endless response stream: `signal` ends it, and `silenceMs` is its idle timeout. */
 export type StreamOptions = { readonly signal: AbortSignal; readonly silenceMs: number };
 
 /**
@@ -139,7 +139,7 @@ export async function* streamNode<R extends AdminRouteName>(
   }
 }
 
-/** With `leftMs`, the node gets a deadline early enough for its response to arrive in time. */
+/** Sends an admin request. `leftMs` gives the node a deadline early enough for its response to arrive in time. */
 function send(
   node: AdminNode,
   route: AdminRouteName,
@@ -173,7 +173,7 @@ function send(
   });
 }
 
-/** The JSON object in a reply, also in a 503 that says what is missing. Throws like `callAdminPort`. */
+/** Validates the JSON object in an admin reply, which may be a 503 health report. Throws the node's error. */
 export function parseReply<S extends Shape>(
   node: AdminNode,
   route: AdminRouteName,
@@ -191,7 +191,7 @@ export function parseReply<S extends Shape>(
   return validateReply(describeAdminNode(node), route, shape, fields);
 }
 
-/** Parses a reply into the result that a task expects. Throws like `callAdminPort`. */
+/** Parses an admin reply as the route's JSON, or as text if the route has no schema. Throws the node's error. */
 export function parseAdminReply<R extends AdminRoute>(
   node: AdminNode,
   route: R,
@@ -203,7 +203,7 @@ export function parseAdminReply<R extends AdminRoute>(
   return new TextDecoder().decode(reply.body) as AdminAnswer<R>;
 }
 
-/** The error that a reply stands for. A proxy sends 502 to 504 when it has lost its node. */
+/** Converts a failed admin reply into an error. A proxy's 502 to 504 counts as a broken connection. */
 export function replyError(node: AdminNode, mayHaveActed: boolean, reply: AdminReply): EngineError {
   const { status, headers, body } = reply;
   const reported = parseErrorBody(parseObject(body));

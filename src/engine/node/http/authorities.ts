@@ -15,7 +15,7 @@ const ANY_USAGE = "0604551d2500";
 const TRUSTED_TAG = 0x30;
 const REJECTED_TAG = 0xa0;
 
-/** Returns the CAs in a bundle that are trusted for this side. Throws if one is damaged or none is left. */
+/** Returns the CAs in a PEM bundle that are trusted for `side`. Throws if any is damaged or none is trusted. */
 export function parseCaBundle(pem: string, side: keyof typeof USAGES): X509Certificate[] {
   const names = (list: Element): boolean =>
     elementsOf(list.body).some(({ whole }) => [USAGES[side], ANY_USAGE].includes(whole.toHex()));

@@ -139,7 +139,7 @@ export function startTls<Data, Binary extends Bun.BinaryType>(
   return sockets;
 }
 
-/** ALPN's list (RFC 7301). A client that offers both gets HTTP/1.1, and gRPC's offer only HTTP/2. */
+/** The ALPN protocol list (RFC 7301). HTTP/1.1 is preferred; gRPC clients offer only HTTP/2. */
 const PROTOCOLS = "\x08http/1.1\x02h2";
 
 export function withHttp2(certificate: Certificate): Certificate {

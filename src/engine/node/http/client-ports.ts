@@ -66,7 +66,7 @@ export class ClientPorts {
     };
   }
 
-  /** The console leads to S3 and to admin routes, so it wants a client certificate if either port does. */
+  /** The console port's accept policy. It requires a client certificate if the S3 or the admin port does. */
   consoleEntrance(): AcceptPolicy {
     const guarded = this.node.tls?.clientCaPorts.includes("admin") === true ? "admin" : "s3";
     return { ...this.entrance(guarded), slots: this.descriptors.of("s3") };
@@ -118,7 +118,7 @@ export class ClientPorts {
     return { security, descriptors: this.descriptors.status() };
   }
 
-  /** Loads the certificate. Any is accepted at startup, but a reload is refused if it would add a new fault. */
+  /** Loads the TLS certificate. A fault such as expiry is a warning at startup, but a reload may add no new fault. */
   private async load(): Promise<void> {
     const { tls, self } = this.node;
     if (tls === null) return;
@@ -133,7 +133,7 @@ export class ClientPorts {
     }
     this.certificate = next;
     trustCluster(this.node, { isWatched: true });
-    // The client certificate is cached now, since the files may next hold one that is refused.
+    // Cache the client certificate now, before its files can be replaced with an invalid one.
     await clientTls().catch(() => {});
     const fields = { cert: tls.cert, expires: next.expires.toISOString() };
     if (faults.length === 0) this.events.info("certificate loaded", fields);

@@ -60,22 +60,19 @@ export class HttpConnection {
   private deadlineMs = 0;
   /** When the client last read something or was given a piece of a stream. */
   tookMs = 0;
-  /** The common name of the client's certificate. Only a port that also serves HTTP/2 sets it and grants it rights. */
+  /** The common name in the client's TLS certificate. Only the etcd port sets it, for authentication. */
   certificateName: string | null = null;
   private readonly socket: ClientSocket;
   private readonly host: ConnectionHost;
   private phase: "open" | "lingers" | "over" = "open";
   private inbox: Buffer = NOTHING;
-  /**
-   * How much of the inbox is the current request's head. This avoids creating a view of a body that
-   * arrived with it.
-   */
+  /** The length of the current request's head in `inbox`. An offset avoids slicing off a body that came with it. */
   private headBytes = 0;
   private isPaused = false;
   private takenBytes = 0;
   /** The request that is being answered. */
   private exchange: HttpExchange | null = null;
-  /** The whole response has been written or queued; the client has only to read it. */
+  /** Whether the whole response has been written to the socket or queued for it. */
   private isAnswered = false;
   /** The client closed its side (FIN) and may still read. */
   isHalfClosed = false;
@@ -117,7 +114,7 @@ export class HttpConnection {
     atTickEnd(() => this.phase === "open" && this.read());
   }
 
-  /** The client has read some of the pending output. */
+  /** Writes queued output to the socket, once the client has read some of the earlier output. */
   drain(): void {
     while (this.outbox.length > 0) {
       const [first] = this.outbox as [Uint8Array];
@@ -137,8 +134,8 @@ export class HttpConnection {
   }
 
   /**
-   * The client closed its side. A complete request is still answered. A stream is not, because only
-   * an open side shows when the client leaves.
+   * Handles the client's half-close (FIN). A complete request is still answered. A streamed response
+   * ends, since the client's departure could no longer be detected.
    */
   peerEnded(): void {
     this.isHalfClosed = true;
@@ -146,7 +143,7 @@ export class HttpConnection {
     else if (this.far !== null) this.hangUp();
   }
 
-  /** The socket is closed or abandoned. */
+  /** Releases the connection's buffers and its request, after the socket was closed or abandoned. */
   over(): void {
     this.phase = "over";
     for (const { length } of this.outbox) this.host.unread(-length);
@@ -210,7 +207,7 @@ export class HttpConnection {
     void this.serve(head);
   }
 
-  /** For an incomplete head: null, or an error status if it cannot become valid. */
+  /** Checks an incomplete request head. Returns 400 if its first line ends without a CR, and otherwise null. */
   private begun(): 400 | null {
     const lf = this.inbox.indexOf(0x0a);
     return lf >= 0 && this.inbox[lf - 1] !== 0x0d ? 400 : null;
@@ -260,8 +257,8 @@ export class HttpConnection {
   }
 
   /**
-   * Sends the pieces in turn; the client must read each in time. If the stream fails, the
-   * connection is reset so that the client does not see a normal end.
+   * Streams a response body, with a deadline for the client to read each piece. If the stream fails,
+   * the connection is reset so that the client does not see a normal end.
    */
   private async stream(
     exchange: HttpExchange,
@@ -272,7 +269,7 @@ export class HttpConnection {
     exchange.isLast ||= !isChunked;
     exchange.isStream = true;
     if (this.host.isClosing) exchange.stopStream();
-    // Otherwise nginx holds the pieces back until its buffer is full.
+    // This header keeps nginx from buffering the streamed response.
     const head = { ...answer, headers: { ...answer.headers, "x-accel-buffering": "no" } };
     this.write(
       joinHeadAndBody(headText(head, isChunked ? "chunked" : null, exchange.isLast), NOTHING),
@@ -328,7 +325,7 @@ export class HttpConnection {
     this.socket.pause();
   }
 
-  /** A large piece may be shared with other streams, and is not copied. */
+  /** Writes one piece of a streamed response. A large piece, which other streams may share, is not copied. */
   private writePiece(bytes: Uint8Array, isChunked: boolean): void {
     this.host.makeRoom(bytes.length);
     this.tookMs = performance.now();
@@ -415,13 +412,13 @@ export class HttpConnection {
     });
   }
 
-  /** Passes on what arrived after the head before the handler asked for the body. */
+  /** Feeds the body reader the bytes that arrived before the handler requested the body. */
   takeInbox(body: BodyReader): void {
     this.dropInbox(body.push(this.inbox, this.headBytes));
     this.read();
   }
 
-  /** Usually nothing is left, and then no view is created. */
+  /** Discards the first `bytes` of the buffered input, without creating a view if nothing is left. */
   private dropInbox(bytes: number): void {
     this.inbox = bytes < this.inbox.length ? this.inbox.subarray(bytes) : NOTHING;
     this.headBytes = 0;
@@ -430,7 +427,7 @@ export class HttpConnection {
 
 // ------------------------------------------------------------------ text
 
-/** `framing` tells the client where the body ends: a length, or chunked encoding. */
+/** Formats a response's status line and headers. `framing` is the body's length, or chunked encoding. */
 export function headText(
   { status, headers }: HttpAnswer,
   framing: number | "chunked" | null,

@@ -29,7 +29,7 @@ type Carrier = {
   readonly certificateName: string | null;
   readonly isHalfClosed: boolean;
   write(bytes: Uint8Array): void;
-  /** Sets a new deadline. */
+  /** Sets the connection's deadline to `withinMs` from now. */
   expect(withinMs: number): void;
   /**
    * Offers the bytes received after the head. What the body does not take belongs to the next
@@ -129,10 +129,7 @@ export class HttpExchange implements HttpRequest {
     }
   }
 
-  /**
-   * Reserves what has arrived, not what was announced, so a client that sends nothing blocks no
-   * one.
-   */
+  /** Reserves memory for the body bytes received, not those announced, so an idle client blocks no one. */
   private reserveFor({ heldBytes }: BodyReader): void {
     this.host.reserve(heldBytes - this.reservedBytes);
     this.reservedBytes = heldBytes;
@@ -157,7 +154,7 @@ export class HttpExchange implements HttpRequest {
     if (this.isStream) this.gone?.abort();
   }
 
-  /** The response is sent, or the client has disconnected. */
+  /** Releases the request's memory and aborts its signal, after the response or a disconnect. */
   end(): void {
     this.isOver = true;
     if (this.isReading) this.stopReading(({ reject }) => reject(goneError()));

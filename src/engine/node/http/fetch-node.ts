@@ -49,7 +49,7 @@ export const credentialHeaders = ({
   ...(member && { [MEMBER_HEADER]: member }),
 });
 
-/** The token for each admin port that relays for this process, by origin. */
+/** The tokens of the admin ports through which this process relays requests, by URL origin. */
 const relays = new Map<string, string | null>();
 
 export const useRelay = (origin: string, token: string | null): void =>
@@ -71,8 +71,9 @@ let expected = (): string | null => null;
 let ownName: Promise<string | null> | null = null;
 
 /**
- * Uses a node's TLS settings and tokens where the environment gives none, and rereads their files. With
- * `isWatched` they are not reread again, since the caller validates each change first.
+ * Makes this process's requests use a node's TLS files and tokens, unless the environment overrides
+ * them. With `isWatched`, the files are reread only after the next call, since the caller validates
+ * changes.
  */
 export function trustCluster(access: ClusterAccess, { isWatched = false } = {}): void {
   cluster = access;
@@ -81,14 +82,17 @@ export function trustCluster(access: ClusterAccess, { isWatched = false } = {}):
   ownName = null;
 }
 
-/** Each later request names the cluster with this fingerprint, unless it is null. */
+/** Adds the expected cluster's fingerprint to all later requests, so that other clusters reject them. */
 export function expectCluster(fingerprint: () => string | null): void {
   expected = fingerprint;
 }
 
 export const caPath = (): string | null => process.env["CAIRN_CA"] || (cluster.tls?.ca ?? null);
 
-/** The TLS options of a client. Any certificate in the file ends a chain. Without a file, the public authorities do. */
+/**
+ * Returns this process's TLS client options. Every certificate in the CA file is a trust anchor.
+ * Without a CA file, the public authorities are trusted.
+ */
 export function clientTls(): Promise<ClientTls> {
   const [ca, cert, key] = [caPath(), process.env["CAIRN_CERT"], process.env["CAIRN_KEY"]];
   const paths = JSON.stringify([ca, cert, key, cluster.tls?.clientCert]);
@@ -99,7 +103,7 @@ export function clientTls(): Promise<ClientTls> {
     ...(await (cert ? readIdentity(cert, key || cert) : nodeIdentity(last))),
     rejectUnauthorized: true,
   });
-  // Amid a renewal, a file may be missing, or a key may not fit its certificate.
+  // A failed reload keeps the old options: during a renewal, a file may be missing or mismatched.
   loaded = { paths, tls: last === null ? load() : load().catch(() => last) };
   keptUntilMs = performance.now() + keepMs;
   return loaded.tls;

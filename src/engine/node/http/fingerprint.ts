@@ -18,7 +18,7 @@ const digest = (data: string | Uint8Array): string => Bun.SHA256.hash(data, "hex
 export const clusterFingerprint = (clusterId: Uint8Array): string => digest(clusterId);
 export const clusterPartOf = (fingerprint: string): string => fingerprint.replace(/\..*/s, "");
 
-/** The fingerprint of the member `name`, from that of any node of its cluster. */
+/** Derives the fingerprint of the member `name` from the `known` fingerprint of any node in its cluster. */
 export function memberFingerprint(known: string, name: string): string {
   const cluster = clusterPartOf(known);
   return `${cluster}.${digest(`${cluster}.${name}`)}`;

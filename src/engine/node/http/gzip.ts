@@ -6,7 +6,7 @@ import { once } from "node:events";
 import { createGzip } from "node:zlib";
 import { bodyBytesOf, bodyOf, type HttpAnswer, type HttpRequest } from "../../http/types.ts";
 
-/** While this much waits to be compressed, further responses are sent as they are. */
+/** The limit on bytes waiting to be compressed. Above it, responses are sent uncompressed. */
 const WAITING_BYTES_MAX = 32 * 1_024 * 1_024;
 const FASTEST = { level: 1, chunkSize: 256 * 1_024 };
 

@@ -8,7 +8,7 @@ import { jsonObjectIn } from "../../base/json-text.ts";
 
 export type JsonFields = Readonly<Record<string, unknown>>;
 
-/** The fields of an object, or none. */
+/** Returns a JSON value as an object, or an empty object if it is a primitive. */
 export const fieldsOf = (value: unknown): JsonFields =>
   typeof value === "object" && value !== null ? (value as JsonFields) : {};
 

@@ -15,7 +15,7 @@ const GATHERED_BYTES_MAX = 64 * 1_024;
 export type Http2Server = {
   /** Consumes input. Returns false to pause further input until `resume`. */
   take(bytes: Buffer): boolean;
-  /** Sends what it can of the responses. */
+  /** Sends as much of the queued responses as flow control allows. */
   flush(): void;
   ping(): void;
   check(nowMs: number): void;
@@ -39,7 +39,7 @@ export class Http2Socket {
   private early: Buffer[] = [];
   private gathered: Uint8Array[] = [];
   private gatheredBytes = 0;
-  /** What the socket has not taken yet. */
+  /** The remaining output of a partial socket write, or null. */
   private writing: Uint8Array | null = null;
   /** The callback of a write that is blocked until all pending output is sent. */
   private onDrained: (() => void) | null = null;
@@ -94,7 +94,7 @@ export class Http2Socket {
     this.server?.over();
   }
 
-  /** A client that answers no ping is gone. */
+  /** Pings an idle HTTP/2 client, and closes the connection if it does not reply in time. */
   checkDeadlines(nowMs: number): void {
     const silentMs = nowMs - this.heardMs;
     if (silentMs > PING_MS + this.host.limits.answerMs) return void this.cut();
@@ -160,7 +160,7 @@ export class Http2Socket {
     if (mayRefuse) this.host.mustHaveRoom(bytes, 1);
   }
 
-  /** Counts a response until `sent` is called for it. */
+  /** Counts a queued response against the server's output budget, until `sent` releases it. */
   queued(bytes: number): void {
     if (this.unsentBytes === 0) this.tookMs = performance.now();
     else if (!this.isFlushDue) {

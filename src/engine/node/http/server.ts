@@ -48,10 +48,7 @@ export const HTTP_LIMITS: HttpLimits = {
 /** A response up to this size is sent however much output is pending. */
 const SMALL_BYTES = 64 * 1_024;
 
-/**
- * Factor on the output limit for responses to writes: the entries are already stored, so a refusal
- * would be false.
- */
+/** Responses to writes may exceed the output limit by this factor: the data is stored, so an error would mislead. */
 const DONE_SHARE = 4;
 
 /** The TCP keepalive delay on a port with HTTP/2, whose clients may be idle for hours. */
@@ -131,7 +128,7 @@ class HttpService implements HttpServer, ConnectionHost {
       throw error; // our own bug: a connection error closes the socket instead
     },
   };
-  /** Sees the bytes below TLS. A client that starts with plain HTTP is told what is wrong. */
+  /** Handlers for the raw bytes on a TLS port. They send an error to a client that speaks plain HTTP. */
   private readonly beforeTls: Bun.SocketHandler<Admitted> = {
     data: (socket, bytes) => {
       if (socket.data !== null && bytes[0] !== TLS_HANDSHAKE) socket.write(plainRefusal());
@@ -216,8 +213,8 @@ class HttpService implements HttpServer, ConnectionHost {
   }
 
   /**
-   * Closes the streams whose clients have been idle longest. A stream has no end to wait for, and
-   * its client can request it again.
+   * Frees output memory by closing the streamed responses whose clients have not read for longest.
+   * Those clients can request the stream again.
    */
   makeRoom(bytes: number): void {
     if (bytes <= SMALL_BYTES) return;
@@ -231,7 +228,7 @@ class HttpService implements HttpServer, ConnectionHost {
     }
   }
 
-  /** A single response may exceed the limit if nothing else is pending. */
+  /** Throws LOG_BUSY if a large response would exceed the output limit, unless no other output is pending. */
   mustHaveRoom(bytes: number, share: number): void {
     if (bytes <= SMALL_BYTES) return;
     const unreadBytesMax = this.limits.unreadBytesMax * share;
@@ -305,10 +302,7 @@ class HttpService implements HttpServer, ConnectionHost {
     return slots.take() || (this.cutHalfClosed() && slots.take());
   }
 
-  /**
-   * A half-closed client may be waiting for its response or may have given up, so it makes way for
-   * a client that is certainly there.
-   */
+  /** Frees a slot by closing one half-closed connection, whose client may have left. Returns whether it did. */
   private cutHalfClosed(): boolean {
     for (const connection of this.connections)
       if (connection.isHalfClosed) {

@@ -37,7 +37,7 @@ const dataDiskDeps = (node: DiskSettings): DataDiskDeps => ({
   },
 });
 
-/** A data disk that an earlier directory of this node has marked, or null. */
+/** Returns the path of a data disk that a previous directory of this node has claimed, or null. */
 export const markedDiskOf = (node: DiskSettings): Promise<string | null> =>
   toPromise(findMarkedDisk(dataDiskDeps(node)));
 

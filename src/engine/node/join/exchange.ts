@@ -35,12 +35,12 @@ import type { Peer } from "./settings.ts";
 export const JOIN_PATH = "/join";
 const HELLO_MS = 2_000;
 const ENTER_MS = 15_000;
-/** A refusal without this header comes from an earlier release, or from another program. */
+/** The response header that marks a wrong join secret. Older releases and other programs do not send it. */
 const JOIN_HEADER = "x-cairn-join";
 const REQUEST_BYTES_MAX = 16 * 1_024;
 const ANSWER_BYTES_MAX = 4 * 1_024 * 1_024;
 
-/** Keys and addresses are written as in `config.toml`. */
+/** The schema of a joining node's name, disk ID, addresses and keys, written as in `config.toml`. */
 const newcomer = {
   ...{ name: text, birth: text, peer: text, admin: text, log: text },
   ...{ key: text, cosignerKey: text, receiptKey: text },

@@ -11,7 +11,7 @@ import { loopbackAddressesOf } from "../os/own-name.ts";
 
 type Peer = { readonly name?: unknown; readonly peer: Endpoint };
 
-/** A node's ports follow its peer port in this order. */
+/** A node's ports in the order of their consecutive numbers, starting with the peer port. */
 export const NODE_PORT_NAMES = ["peer", "admin", "log", "nbd", "s3", "etcd"] as const;
 type Port = (typeof NODE_PORT_NAMES)[number];
 
@@ -21,7 +21,7 @@ export const portOf = ({ port }: Endpoint, name: Port): number =>
 /** The values of `--s3-port` and the like, by the port's name. Each is `PORT` or `HOST:PORT`. */
 export type ChosenPorts = Readonly<Record<string, string>>;
 
-/** Converts port options to `[listen]` values. A bare number keeps the port's host, or takes a similar port's. */
+/** Converts port options to `[listen]` values. A bare number keeps the configured host, or gets a default one. */
 export function portValues(ports: ChosenPorts = {}, listen: TomlTable = {}): ConfigValues {
   const changed: TomlTable = {};
   for (const [name, text] of Object.entries(ports)) {
@@ -53,8 +53,8 @@ export function anyAddress(): string {
 }
 
 /**
- * A name may not resolve before its container runs, and may resolve to a gateway afterwards. So a
- * node listens on all addresses, unless every node is on this machine's loopback.
+ * Chooses a node's listen addresses: by default the wildcard, unless all peers are on loopback. Its
+ * host name is not used, since in a container it may not resolve yet, or resolve to a gateway.
  */
 export async function listenAddresses(
   { peer }: Peer,
@@ -78,8 +78,8 @@ export const consoleAddress = ({ listen }: Pick<NodeConfig, "listen">): Endpoint
     : { host: listen.s3.host, port: listen.peer.port + NODE_PORT_NAMES.length };
 
 /**
- * What `--listen` changes in a stored config: the host of the peer port, and of the others that are
- * on the same one. NBD moves only through the config.
+ * Returns the config changes for `--listen`: a new host for the peer port and for all ports that shared
+ * its old host, except NBD.
  */
 export async function listenValues(
   {

@@ -94,7 +94,7 @@ export async function translateMinio(
   };
 }
 
-/** `backup restore` puts the node into a folder of the drive, which the same command line must find. */
+/** Returns the node's directory on a MinIO-style drive: the drive, or the subfolder that a restore created. */
 function nodeDirIn(drive: string): string {
   const has = (name: string): boolean => existsSync(join(drive, name));
   const isTaken = [CONFIG_FILE, CLUSTER_FILE, RESTORE_FOLDER].some(has);
@@ -120,7 +120,10 @@ function entriesOf(folder: string): string[] | null {
   }
 }
 
-/** MinIO turns TLS on if it finds a certificate. Its image looks below /root, and Bitnami's in /certs. */
+/**
+ * Throws BAD_OPTION if MinIO would enable TLS, as it does when it finds a certificate. Its image looks
+ * below /root, and Bitnami's in /certs.
+ */
 function rejectMinioTls(given: string | undefined, env: Variables): void {
   const fix = "set CAIRN_TLS_CERT, CAIRN_TLS_KEY and CAIRN_TLS_CA";
   if (/^https$/i.test(env["MINIO_SCHEME"] ?? "")) refuse(`MINIO_SCHEME asks for TLS: ${fix}`);
@@ -157,7 +160,7 @@ function listenWords(options: Options, env: Variables): string[] {
   ];
 }
 
-/** Every start names each address, so that a port closes again when its variable is removed. */
+/** Builds the options for all ports but S3. All are given, so that unsetting a variable restores the default. */
 function otherPortWords(env: Variables): string[] {
   const host = parseListenHost(env["CAIRN_LISTEN"] || LOOPBACK_HOST);
   const first = { host, port: HOST_PORTS[0] ?? 0 };
@@ -169,7 +172,7 @@ function otherPortWords(env: Variables): string[] {
   });
 }
 
-/** As in MinIO, a file wins over a value, and the older names count only without the newer ones. */
+/** Reads MinIO's root credentials. As in MinIO, `_FILE` variables win, and the legacy names are a fallback. */
 async function rootUserOf(env: Variables): Promise<S3Credentials> {
   const isSet = (name: string): boolean => Boolean(env[name] || env[`${name}_FILE`]);
   const newer = ["MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"] as const;
@@ -189,7 +192,7 @@ async function rootUserOf(env: Variables): Promise<S3Credentials> {
   }
 }
 
-/** Bitnami's image takes `NAME[:POLICY],…`, with the policies of `mc anonymous set`. */
+/** Parses Bitnami's `MINIO_DEFAULT_BUCKETS`: `NAME[:POLICY],…`, with the policies of `mc anonymous set`. */
 function bucketsOf(env: Variables, warnings: string[]): Presets["buckets"] {
   const items = [...new Set(env["MINIO_DEFAULT_BUCKETS"]?.match(/[^\s,;]+/g))].map((item) => {
     const [, name = "", policy] =

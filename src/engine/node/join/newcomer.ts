@@ -75,7 +75,7 @@ export type PeeredSettings = StartSettings & {
 };
 type Disk = NewDisk & { readonly share: string };
 
-/** The first founder by name is the log's primary. All have its key, so any can take over. */
+/** Builds a new cluster's config. The first founder by name is the log's primary, and all get the signing key. */
 function foundingConfig(disks: readonly Disk[], origin: unknown): JoinWelcome {
   const shares = disks.map(({ share }) => share);
   const id = foundingSeed("cluster", shares);
@@ -98,7 +98,7 @@ function foundingConfig(disks: readonly Disk[], origin: unknown): JoinWelcome {
   return { config, logSeed: logSeed.toHex(), witnessPolicy: null };
 }
 
-/** The node's own part of its config. */
+/** Returns the config values that are specific to this node: its name, listen addresses and start options. */
 async function ownValues({
   self,
   peers,
@@ -114,8 +114,8 @@ async function ownValues({
 }
 
 /**
- * The settings as they would be in a cluster of the listed nodes, with made-up keys. They say how to
- * reach the others, and show a mistake before anything is founded. Throws BAD_CONFIG.
+ * Builds provisional settings from `--peers`, with placeholder keys. They serve to contact the other
+ * nodes, and to reject a bad setting before the cluster is founded. Throws BAD_CONFIG.
  */
 async function draftSettings(listed: PeeredSettings): Promise<() => NodeSettings> {
   const disks = listed.peers.map((peer): Disk => {

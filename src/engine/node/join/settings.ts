@@ -45,7 +45,7 @@ export type StartSettings = {
   readonly peers: readonly Peer[] | null;
   /** Whether this node becomes a voter when it joins a running cluster. */
   readonly votes: boolean;
-  /** The node is its whole cluster, and needs no `peers`. */
+  /** Whether the node runs as a single-node cluster (`--single`), which needs no `peers`. */
   readonly isSingle: boolean;
   /** The address to listen on. An empty string selects the default, and null keeps the stored address. */
   readonly listenHost: string | null;
@@ -107,7 +107,7 @@ export function mergeConfigValues(...all: readonly ConfigValues[]): ConfigValues
   return result;
 }
 
-/** The file of `--config`, in which an empty string removes its key. Throws BAD_CONFIG. */
+/** Reads the TOML file given by `--config`, where an empty string removes a setting. Throws BAD_CONFIG. */
 export async function readConfigValues(path: string): Promise<ConfigValues> {
   const text = await readText(path, CONFIG_LIMIT).catch((cause: Error) => {
     throw new EngineError("BAD_CONFIG", `--config ${path} cannot be read: ${cause.message}`, {
@@ -127,7 +127,7 @@ export async function readConfigValues(path: string): Promise<ConfigValues> {
   return values;
 }
 
-/** The values in `config.toml`, of which a new directory has none. */
+/** Returns the parsed `config.toml` of a directory, or no values if the file does not exist. */
 export async function storedValues(dir: string): Promise<ConfigValues> {
   const path = join(dir, CONFIG_FILE);
   return existsSync(path) ? (parseToml(path, await readConfig(dir)) as ConfigValues) : {};
@@ -168,7 +168,8 @@ export async function applySettings(
   const { values, emptyVariables = [] } = settings;
   await using _lock =
     text === null ? null : await lockFile(join(node.dir, "lock.node"), { busy: "NODE_RUNNING" });
-  // The markers are written first, so that a crash cannot leave a removed protection unreported.
+  // The rollback markers are written first, so that a crash cannot leave a removed security setting
+  // unreported.
   await markRollbacks(
     node,
     values,

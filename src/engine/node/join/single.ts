@@ -37,7 +37,7 @@ export async function singleSettings(
   const stored = await storedValues(dir);
   const members = [stored["member"] ?? []].flat().map((member) => member["name"]);
   mustBeSingleNode(dir, members);
-  // A restored directory has the ports of its restore, and gets those of a single node once.
+  // The first `--single` start sets the default ports, even in a restored directory that has others.
   const isFirst = isNew || !existsSync(join(dir, SINGLE_FILE));
   const listenHost = singleListenHost(settings.listenHost, isFirst, anyAddress);
   const values = mergeConfigValues(isFirst ? await usualPorts(listenHost) : {}, settings.values);
@@ -76,7 +76,7 @@ async function usualPorts(host: string | null): Promise<ConfigValues> {
   return { listen: Object.fromEntries(addresses.map(([port, at]) => [port, endpointText(at)])) };
 }
 
-/** Returns the name of the secret's file in the directory. */
+/** Creates the admin token's file if it is missing, and returns its name within the directory. */
 async function keepSecret(dir: string, events: EventLog): Promise<string> {
   const file = join(dir, TOKEN_FILE);
   if (existsSync(file)) return TOKEN_FILE;

@@ -81,7 +81,7 @@ function mustAwaitNoRestore(dir: string): void {
     );
 }
 
-/** `backup restore` and `cairn up` write a folder for each node, and an empty cluster must not serve beside them. */
+/** Throws NODE_EXISTS if `dir` holds node folders of a restore or `cairn up`, which a new cluster would hide. */
 function mustHoldNoNodes(dir: string): void {
   if (![OLD_CONFIG_FILE, CLUSTER_FILE].some((name) => existsSync(join(dir, name)))) return;
   const inner = readdirSync(dir).find((name) => existsSync(join(dir, name, CONFIG_FILE)));
@@ -105,7 +105,7 @@ async function mustBelong(listed: PeeredSettings, events: EventLog): Promise<voi
     });
 }
 
-/** Returns whether every listed node has said that it is a member. Throws BAD_CONFIG. */
+/** Polls the `--peers`, and returns whether all confirm that they are in this cluster. Throws BAD_CONFIG. */
 async function checkPeers(
   node: JoinCredentials & Pick<NodeConfig, "dir" | "clusterId">,
   peers: readonly Peer[],
@@ -116,7 +116,7 @@ async function checkPeers(
   return confirmCluster(node, round, events);
 }
 
-/** Rejects if most of the listed nodes turn out to be another cluster. */
+/** Polls the `--peers` after startup, and rejects if most of them belong to another cluster. */
 export async function watchPeers(
   node: NodeConfig,
   peers: readonly Peer[],

@@ -30,18 +30,18 @@ const STREAMS_MAX = 4_096;
 const CALLS_MAX = 32_768;
 const UNSENT_BYTES_MAX = 64 * 1_024;
 const WRITE_BYTES = 512 * 1_024;
-/** A long answer is read only this far ahead of its client. */
+/** The most bytes of a long gRPC response that are buffered ahead of the client. */
 const AHEAD_BYTES = 2 * 1_024 * 1_024;
 /**
- * What a client may send unacknowledged, on a stream and on its connection: 50 MB/s or more at 20 ms.
- * The two must be equal, or the runtime never renews the window of a stream.
+ * The HTTP/2 receive window of a stream and of its connection, enough for 50 MB/s at 20 ms. The two
+ * must be equal, or the runtime never renews a stream's window.
  */
 const WINDOW_BYTES = 2 * 1_024 * 1_024;
 const UNLIMITED = 2 ** 32 - 1;
 const OPTIONS: ServerOptions & Record<`streamReset${"Burst" | "Rate"}`, number> = {
   settings: { maxConcurrentStreams: STREAMS_MAX, initialWindowSize: WINDOW_BYTES },
-  // Each of these limits would end a connection. The port has its own budgets, and clients reset a
-  // stream whenever they are done with it.
+  // The runtime's limits are lifted, since exceeding one closes the connection. The port has its own
+  // budgets, and gRPC clients routinely reset streams.
   maxSessionMemory: 4_096,
   maxSessionRejectedStreams: UNLIMITED,
   streamResetBurst: UNLIMITED,
@@ -128,7 +128,7 @@ export function serveGrpc(socket: Http2Socket, api: EtcdApi): void {
   });
 }
 
-/** Tells the client that nothing was done, so that it asks another node (RFC 9113 section 8.7). */
+/** Resets a stream with REFUSED_STREAM, so that the client retries on another node (RFC 9113 section 8.7). */
 function refuse(stream: ServerHttp2Stream): void {
   // The runtime would first end the stream in the normal way, which a client takes for a failed call.
   stream._final = (done) => done();
@@ -156,7 +156,7 @@ class Call {
   private readonly outbox: Uint8Array[] = [];
   private deadlineMs = Number.POSITIVE_INFINITY;
   private trailers: Record<string, string> | null = null;
-  /** A long write is under way, and the next waits for it. */
+  /** Whether a large write to the stream is in flight, which delays the next write. */
   private isPacing = false;
   private onSent: (() => void) | null = null;
   private isGzip = false;
@@ -211,7 +211,7 @@ class Call {
     });
   }
 
-  /** Ends a call whose request does not arrive, or whose client leaves a snapshot waiting. */
+  /** Ends a call whose request is overdue, or whose client has stopped reading a long response. */
   check(nowMs: number): void {
     if (nowMs <= this.deadlineMs) return;
     if (this.onSent === null) this.fail(new EtcdError("invalid", "the request took too long"));
@@ -221,7 +221,8 @@ class Call {
   close(): void {
     if (this.isClosed) return;
     this.isClosed = true;
-    // Resets are not limited, so a call counts for as long as its work goes on.
+    // A cancelled call counts towards `CALLS_MAX` until its work ends, since stream resets are not
+    // rate-limited.
     if (!this.isWorking) callCount--;
     if (this.isCounted)
       this.api.calls.handled(this.name, Number(this.trailers?.["grpc-status"] ?? CANCELED));
@@ -282,7 +283,7 @@ class Call {
     this.stream.resume();
   }
 
-  /** Requests are handled in order, and only while the client reads the responses. */
+  /** Handles the next buffered request, unless one is in progress or the client is not reading the responses. */
   private next(): void {
     if (this.isWorking || this.isFull) return;
     if (this.inboxBytes < this.wantedBytes) {
@@ -352,7 +353,7 @@ class Call {
     else this.next();
   }
 
-  /** Sends the only response of a call. The rest of a long one is read as the client takes it. */
+  /** Sends the response of a unary call. A long one is produced only as fast as the client reads it. */
   private async answer({ parts, rest }: EncodedResponse): Promise<void> {
     this.send(parts, rest === null ? OK : null);
     if (rest === null) return;
@@ -370,7 +371,7 @@ class Call {
     this.finish(OK);
   }
 
-  /** With `trailers`, these are the call's last bytes. */
+  /** Queues response bytes, and ends the call after them if `trailers` is given. */
   private send(parts: readonly Uint8Array[], trailers: typeof OK | null = null): void {
     if (this.isOver) return;
     const bytes = parts.reduce((sum, { length }) => sum + length, 0);
@@ -461,9 +462,8 @@ class Call {
 }
 
 /**
- * The whole messages with which `bytes` begin, and how many bytes they take there. A client with many
- * leases sends their keep-alives faster than the leader can be asked, so they are handled together.
- * `inflatedBytesMax` is null unless the call uses gzip.
+ * Splits up to `countMax` complete gRPC messages off `bytes`, and returns them with the bytes consumed.
+ * This lets lease keep-alives be batched. `inflatedBytesMax` is null unless the call uses gzip.
  */
 function messagesIn(
   bytes: Buffer,

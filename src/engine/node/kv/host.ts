@@ -41,7 +41,8 @@ const SWEPT_MS = WATCH_RETENTION_MS + 3 * MAINTAIN_MS;
 const GRACE_MS = 2_000;
 const LIMITS = {
   ...HTTP_LIMITS,
-  // Every client keeps a connection, and in JSON every watch does.
+  // The limit is high: every etcd client keeps a connection open, and so does every watch in the JSON
+  // API.
   connectionsMax: 4_096,
   connectionsPerClientMax: 2_048,
   // Leaves room for a few answers of the largest size.
@@ -56,9 +57,9 @@ export type EtcdParts = {
   readonly clients: ClientPorts;
   readonly keepsLeases: boolean;
   isReady(): boolean;
-  /** Why these members are not all known to run this release, or null. */
+  /** Returns null if these members are all known to run this release, and otherwise the reason for doubt. */
   doubtAbout(members: readonly NodeId[]): Promise<string | null>;
-  /** The cluster is finalized, and these members are known to read its newest formats. */
+  /** Whether the cluster's upgrade is finalized, and these members can read the newest data formats. */
   mayUseNewest(members: readonly NodeId[]): Promise<boolean>;
 };
 
@@ -215,7 +216,7 @@ export class EtcdHost {
     };
   }
 
-  /** Waits a moment for the sweep of a compaction that has just been asked for. */
+  /** Waits briefly until the revisions dropped by the last etcd compaction have been deleted. */
   private async swept(): Promise<void> {
     for (const untilMs = performance.now() + SWEPT_MS; performance.now() < untilMs; ) {
       const state = this.store.state();
@@ -224,7 +225,7 @@ export class EtcdHost {
     }
   }
 
-  /** A node without a leader still serves local reads. */
+  /** Whether this node should accept etcd clients. It does so even without a leader, for local reads. */
   private canServe(): boolean {
     const { phase, mustSync } = this.parts.replica.facts();
     return phase !== "syncing" && mustSync === null && !this.isOutOfService();
@@ -237,7 +238,7 @@ export class EtcdHost {
     return (isFull && leader !== null && leader !== node.self.name) || !replica.isMember();
   }
 
-  /** A client that replaces its endpoints with this list must not lose the other nodes. */
+  /** Lists the members for etcd clients. Waits briefly for missing URLs, since clients adopt them as endpoints. */
   private async members(): ReturnType<ApiDeps["members"]> {
     const { node, replica } = this.parts;
     const urls = (): (string | null)[] =>

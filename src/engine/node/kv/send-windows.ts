@@ -19,7 +19,7 @@ const INT31_MAX = 2 ** 31 - 1;
 const CHANGES_AT_ONCE_MAX = 32;
 const NOTHING: Buffer = Buffer.alloc(0);
 
-/** The bytes that a stream may be sent in its whole life, as the client and the runtime count them. */
+/** A stream's total flow-control credit in bytes: as `given` by the client, and as `known` to the runtime. */
 type Credit = { given: number; known: number };
 
 export class SendWindows {

@@ -14,7 +14,7 @@ export type LanePortOptions = {
   readonly at: Endpoint;
   readonly entrance: AcceptPolicy;
   readonly connectionsMax: number;
-  /** Settles when the connection has ended. */
+  /** Serves an accepted client on a worker thread. Settles when the connection has ended. */
   serve(client: MovedClient): Promise<unknown>;
 };
 

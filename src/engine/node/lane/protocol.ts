@@ -45,7 +45,7 @@ export type LaneCalls = {
   close(): Promise<void>;
 };
 
-/** The output of some steps of a large read. `bug` is the stack of an error that is no `EngineError`. */
+/** The output of one time slice of a large read, or in `bug` the stack trace of an unexpected error. */
 export type ReadStep =
   | { readonly parts: readonly Uint8Array[]; readonly end: { readonly result: unknown } | null }
   | { readonly bug: string };

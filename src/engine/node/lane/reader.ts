@@ -1,6 +1,6 @@
 /**
- * Runs large reads in a lane, a few steps for each call of the main thread (docs/design/lanes.md). It
- * reads the store's data file, and never opens the environment.
+ * Runs large reads in a worker thread, a few steps for each call of the main thread
+ * (docs/design/lanes.md). It reads the store's data file, and never opens the environment.
  */
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
@@ -22,7 +22,7 @@ const MODULES: Readonly<Record<string, () => Promise<Reads>>> = {
   tokens: () => import("../../kv/etcd/token-routes.ts"),
 };
 
-/** The time slice of one call. A round trip between the threads costs a twentieth of it. */
+/** How long a worker runs a large read before it replies. A round trip between threads costs a twentieth of that. */
 const TIME_SLICE_MS = 6;
 
 export function serveReads(main: Pipe<MainReadCalls>, turnMs = TIME_SLICE_MS): void {

@@ -48,12 +48,14 @@ export class LaneReads {
   ): AsyncGenerator<Uint8Array | undefined, Result, undefined> {
     const { replica, disk } = this.parts;
     const unapplied = replica.unapplied(read.spansOf?.(ask) ?? []);
-    // A compaction waits until no snapshot is open. No row changes meanwhile.
+    // Wait for a compaction that is switching data files, which needs all snapshots closed. No row
+    // changes meanwhile.
     if (disk.switching !== null) await disk.switching;
     const pinned = read.spansOf === null ? replica.pinDump() : replica.hold();
     try {
       const location = pinned.rows.location?.();
-      // With `--paranoid`, the copy in memory that checks each read is in this thread.
+      // With `--paranoid` the read runs on the main thread, which has the in-memory copy that it is
+      // checked against.
       await using steps =
         location === undefined
           ? inTurns(read.run(frozenState(pinned.rows, unapplied), ask))

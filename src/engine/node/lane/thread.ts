@@ -1,5 +1,5 @@
 /**
- * The entry point of a lane's thread (docs/design/lanes.md). It connects the worker's service to the
+ * The entry point of a worker thread (docs/design/lanes.md). It connects the worker's service to the
  * main thread, and serves the peers' links that it is handed.
  */
 
@@ -18,7 +18,7 @@ import { ThreadChannel } from "./thread-channel.ts";
 
 const start = workerData as LaneStart;
 const config = { ...start.config };
-// Each lane loads only its own code. Messages wait in the port until `ThreadChannel` listens.
+// Each worker loads only its own code. Messages wait in the port until `ThreadChannel` listens.
 const ofVolumes = start.duty === "volumes" ? await import("../volume/lane.ts") : null;
 const ofChunks = start.duty === "chunks" ? await import("../s3/lane.ts") : null;
 const ofReads = start.duty === "reads" ? await import("./reader.ts") : null;
@@ -66,7 +66,7 @@ main.serve<LaneCalls>({
 
 setInterval(idleHeapShrinker(REAL_IDLE_DEPS), IDLE_CHECK_MS).unref();
 
-/** In a worker, this ends only its thread. */
+/** Flushes pending messages and ends this worker. In a worker, `process.exit` ends only the thread. */
 function end(): never {
   channel.flush();
   process.exit();

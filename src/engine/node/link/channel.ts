@@ -32,7 +32,7 @@ const LINGER_MS = 1_000;
 /** TCP keepalive time, so that a connection to a machine that lost power ends. */
 const KEEPALIVE_MS = 15_000;
 
-/** A write may take fewer bytes than it was given; `drain` signals when there is room again. */
+/** The socket methods that a channel uses. A write may be partial; `drain` then signals free buffer space. */
 export type ChannelSocket = Pick<
   Bun.Socket<unknown>,
   "write" | "shutdown" | "end" | "pause" | "resume" | "setNoDelay" | "setKeepAlive" | "close"
@@ -50,7 +50,7 @@ export type MovedChannel = {
 
 /** Socket handlers other than `open`. The socket's data is null for a refused connection. */
 export const channelHandlers = {
-  binaryType: "uint8array", // a piece of a `Buffer` is always a view (see `viewOf`)
+  binaryType: "uint8array", // a piece of a `Buffer` is always a view (see `dataViewOf`)
   data: ({ data }, bytes: Uint8Array) => {
     if (data?.take(bytes) === true) freeBuffer(bytes);
   },
@@ -76,10 +76,10 @@ export const CHANNEL_LIMITS: ChannelLimits = {
 };
 
 export type ChannelHooks = {
-  /** The handshake is done. */
+  /** Called when the handshake is done. */
   opened(session: LinkSession): void;
   frame(payload: Uint8Array): void;
-  /** The pending output has shrunk. */
+  /** Called when queued output has been written to the socket. */
   drained(): void;
   /**
    * Called once, as the last hook; `reason` is null if the peer said goodbye. Not called after
@@ -112,9 +112,7 @@ export class Channel {
   private isBlocked = false;
   private isReading = true;
   private isPumping = false;
-  /**
-   * `leaves`: pending output is still sent, then the socket is closed; no more hooks are called.
-   */
+  /** The channel's state. While it `leaves`, it sends its remaining output and calls no more hooks. */
   private phase: "open" | "leaves" | "over" = "open";
   private deadline: NodeJS.Timeout;
   private stall: NodeJS.Timeout | undefined;
@@ -162,7 +160,7 @@ export class Channel {
     return fd === null ? null : { fd, name, session, firstPayload, rest };
   }
 
-  /** Goes on where `move` has stopped, and delivers the first frame again. */
+  /** Continues a connection that was moved from another thread, and delivers its first frame again. */
   resume(socket: ChannelSocket, { session, firstPayload, rest }: MovedChannel): void {
     this.start(session).skip(firstPayload.length);
     this.session = null;
@@ -199,15 +197,12 @@ export class Channel {
     return this.decoder.partialBytes;
   }
 
-  /** Bytes that wait for the peer to take more. */
+  /** Returns the bytes that are queued for the peer and not yet written to the socket. */
   queuedBytes(): number {
     return this.waitingBytes;
   }
 
-  /**
-   * Queues one frame made of `parts`. Returns false if it keeps the parts themselves, as it does
-   * before the handshake finishes.
-   */
+  /** Queues one frame. Returns whether the caller may reuse `parts`, which is false during the handshake. */
   send(parts: readonly Uint8Array[]): boolean {
     if (this.isOver) return true;
     if (this.sealer === null) {
@@ -231,7 +226,7 @@ export class Channel {
     this.waitingBytes += piece.length;
   }
 
-  /** While off, no frames are delivered and the socket is not read. */
+  /** Pauses or resumes reading from the socket and delivering frames. */
   setReading(on: boolean): void {
     if (this.isOver || this.isReading === on) return;
     this.isReading = on;
@@ -291,7 +286,7 @@ export class Channel {
       );
   }
 
-  /** An aborted handshake carries no reason, because neither side tells an unauthenticated peer. */
+  /** Builds the error for a lost connection. A failed handshake has no exact reason, since the peer sends none. */
   private cutOff(): EngineError {
     if (this.handshake === null)
       return new EngineError(
@@ -373,7 +368,7 @@ export class Channel {
     return frame === null || this.opener === null ? null : this.opener.open(frame);
   };
 
-  /** A protocol error by the peer ends the channel. Any other error is our bug and is rethrown. */
+  /** Runs `work`. An EngineError, such as a peer's protocol violation, fails the channel and returns null. */
   attempt<T>(work: () => T): T | null {
     try {
       return work();
@@ -385,8 +380,8 @@ export class Channel {
   }
 
   /**
-   * The first frame of an event-loop iteration is sent at once, since a put waits for it, unless the
-   * last iteration had several. Later frames are sent together.
+   * Schedules a write of the queued frames. The first frame of an event-loop iteration is sent at once
+   * for low latency, unless the last iteration had several. Later frames are sent together.
    */
   private planFlush(): void {
     if (this.isFlushPlanned) this.hadSeveral = true;

@@ -53,7 +53,7 @@ const LINK_LIMITS: LinkLimits = {
 
 const REQUEST_ID_BYTES = 8;
 
-/** Key pairs cost milliseconds to derive, and an identity is the same for all its links. */
+/** Caches each identity's handshake keys, which take milliseconds to derive. */
 const keysOf = new WeakMap<LinkIdentity, HandshakeKeys>();
 export function identityKeys(identity: LinkIdentity): HandshakeKeys {
   return keysOf.getOrInsertComputed(identity, () => handshakeKeys(identity.seed, identity.cluster));
@@ -80,8 +80,9 @@ export function readPayload<Body>(
 
 export type Link = {
   /**
-   * Best effort. `requestId` comes back with the answer; resending an unanswered one renews its
-   * deadline. Returns true if `body` was copied or dropped, so that the caller may reuse its bytes.
+   * Sends a request, best effort. `requestId` comes back with the answer; resending an unanswered one
+   * renews its deadline. Returns true if `body` was copied or dropped, so that the caller may reuse its
+   * bytes.
    */
   send(requestId: number, body: WireRequest): boolean;
   /** Bytes waiting to be sent. */
@@ -95,16 +96,13 @@ export type LinkAddress = {
   readonly host: string;
   readonly port: number;
   readonly identity: LinkIdentity;
-  /** The Ed25519 key that `to` must prove. */
+  /** The Ed25519 public key with which the peer must authenticate. */
   readonly peerKey: Uint8Array;
 };
 
 export type LinkOptions = LinkAddress & {
   onAnswer(requestId: number, body: Answer): void;
-  /**
-   * Called once, never from within `send`. Unanswered requests may or may not have been carried
-   * out.
-   */
+  /** Called once when the link breaks, never from within `send`. Unanswered requests have an unknown outcome. */
   onLost(reason: EngineError): void;
   readonly limits?: Partial<LinkLimits>;
 };
@@ -115,14 +113,13 @@ export type LinkOptions = LinkAddress & {
  */
 const UNTIMED_MAX = 256;
 /**
- * Requests without a deadline. Some are answered only after a whole store is read, which takes time
- * in proportion to its size. The sync requester has its own timers for all of them, and its
- * KEEPALIVE has the normal deadline.
+ * Whether a request is exempt from the link's deadline. Store sync requests may wait for a whole store
+ * to be read, and have their own timers. Only their keepalive has the normal deadline.
  */
 const mayTakeLong = ({ kind }: WireRequest): boolean =>
   kind.startsWith("sync.") && kind !== "sync.keepalive";
 
-/** Connects at once. Anything sent before the handshake finishes is queued. */
+/** Starts connecting to a peer. Requests sent before the handshake finishes are queued. */
 export function openLink(options: LinkOptions): Link {
   return new OpenLink(options);
 }
@@ -148,7 +145,7 @@ async function dial(
   }
 }
 
-/** Opens a connection that carries frames of its own after the request `first` (see `onStream`). */
+/** Opens an encrypted connection that sends the request `first`, and then carries the caller's raw frames. */
 export function openStream(
   options: LinkAddress,
   first: WireRequest,
@@ -247,7 +244,7 @@ class OpenLink implements Link {
     this.options.onAnswer(answer.requestId, answer.body);
   }
 
-  /** One timer, for the oldest request. Answers do not reset it; it checks when it fires. */
+  /** Arms the timeout of the oldest pending request. Replies do not reset the timer, which rechecks when it fires. */
   private watch(): void {
     if (this.timer !== undefined) return;
     const { oldest } = this.unanswered;

@@ -57,7 +57,7 @@ const LISTEN_LIMITS: ListenLimits = {
 
 export type StreamHooks = Omit<ChannelHooks, "opened">;
 
-/** With the port 0, a free one is picked. */
+/** The options of a peer listener. With port 0, a free port is picked. */
 export type ListenOptions = ConnectionOptions & Endpoint;
 
 type ConnectionOptions = {
@@ -67,14 +67,14 @@ type ConnectionOptions = {
    * removed key is disconnected at once.
    */
   allow(): ReadonlyMap<string, NodeId>;
-  /** An EngineError becomes a `refused` answer. Any other error is a bug and stops the node. */
+  /** Handles a peer's request. An EngineError becomes a `refused` answer; any other error stops the node. */
   onRequest(from: NodeId, body: WireRequest): Promise<Answer>;
   /**
    * Called for a connection's first request. A returned function hands the connection to another
    * thread, and resolves when it has ended there.
    */
   moverOf?(body: WireRequest): ((link: MovedChannel) => Promise<void>) | null;
-  /** Called after `moverOf`. If it returns hooks, the request is not answered and they get all further frames. */
+  /** Lets a request turn its connection into a raw stream: the returned hooks get all further frames. */
   onStream?(from: NodeId, body: WireRequest, channel: Channel): StreamHooks | null;
   /** Reports, for logging, why a connection was refused or ended without a goodbye. */
   onRefused?(reason: EngineError): void;
@@ -85,11 +85,9 @@ export type ListenStats = {
   readonly openCount: number;
   readonly halfOpenCount: number;
   readonly inFlightCount: number;
-  /**
-   * Totals since the start: evicted unauthenticated connections, and ends without a goodbye by
-   * reason.
-   */
+  /** The number of unauthenticated connections evicted since the start. */
   readonly evictedCount: number;
+  /** The number of connections that were refused or broke since the start, by error code. */
   readonly endedCount: Readonly<Partial<Record<ErrorCode, number>>>;
 };
 
@@ -239,7 +237,7 @@ export class Connections {
     };
   }
 
-  /** Resolves when the last socket has closed. */
+  /** Closes all connections. Resolves when the last socket has closed. */
   close(): Promise<void> {
     const empty = new Promise<void>((resolve) => {
       this.whenEmpty = resolve;
@@ -261,10 +259,7 @@ export class Connections {
     this.options.onRefused?.(reason);
   }
 
-  /**
-   * Evicts peers that have not shown the cluster id first, so a flood needs that id to displace
-   * anyone else.
-   */
+  /** Closes the oldest unauthenticated connection, preferring one that has not proved that it knows the cluster ID. */
   private evict(): void {
     let victim: Connection | undefined;
     for (const each of this.halfOpen) {

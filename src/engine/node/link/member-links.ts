@@ -28,7 +28,7 @@ export const identityOf = (node: LinkConfig): LinkIdentity => ({
   cluster: node.clusterId,
 });
 
-/** Returns a function that says how to reach a member now. It throws UNKNOWN_NODE. */
+/** Returns a function that looks up a member's current address and key, or throws UNKNOWN_NODE. */
 export function addressesOf(node: LinkConfig): (to: NodeId) => LinkAddress {
   const identity = identityOf(node);
   return (to) => {
@@ -39,7 +39,7 @@ export function addressesOf(node: LinkConfig): (to: NodeId) => LinkAddress {
   };
 }
 
-/** Links to the members, shared by the runs of this process. */
+/** Links to the members, shared by all drivers in this process, such as successive runs of a merge step. */
 export class MemberLinks {
   private readonly byPurpose: Readonly<Record<LinkPurpose, PeerTransport>>;
   private readonly transports: readonly PeerTransport[];
@@ -48,7 +48,7 @@ export class MemberLinks {
   private lastWireId = 0;
   /** Peers that failed to authenticate or did not recognise us. Waiting will not fix this. */
   private readonly refusals = new Map<NodeId, EngineError>();
-  /** For each request in flight, by wire id: the run that sent it and that run's own request id. */
+  /** The requests in flight, by their ID on the wire, each with its sender and the sender's own request ID. */
   private readonly asked = new Map<
     number,
     { readonly run: Hooks; readonly to: NodeId; readonly requestId: number }
@@ -80,12 +80,12 @@ export class MemberLinks {
     this.transports = Object.values(this.byPurpose);
   }
 
-  /** Why the last attempt to reach the peer failed, if retrying is useless. */
+  /** Returns the authentication error of the last attempt to reach a peer, if it had one. */
   refusalOf(peer: NodeId): EngineError | undefined {
     return this.refusals.get(peer);
   }
 
-  /** The transport of one run. */
+  /** Opens a transport over the shared links for one driver. */
   readonly connect: OpenTransport<Answer, WireRequest> = (run) => {
     this.runs.add(run);
     return {
@@ -126,7 +126,7 @@ export class MemberLinks {
     request.run.message(request.to, request.requestId, body);
   }
 
-  /** Open requests to this peer will not be answered. */
+  /** Drops the pending requests to a peer whose link broke, and notifies all drivers. */
   private lost(peer: NodeId): void {
     const lost = peer === this.self ? [peer, REGISTER] : [peer];
     for (const [wireId, request] of this.asked)
@@ -134,7 +134,7 @@ export class MemberLinks {
     for (const run of [...this.runs]) for (const each of lost) run.lost(each);
   }
 
-  /** Drops a run together with its unanswered requests. */
+  /** Unregisters a driver's transport, and drops its pending requests. */
   private forget(run: Hooks): void {
     this.runs.delete(run);
     for (const [wireId, request] of this.asked) if (request.run === run) this.asked.delete(wireId);

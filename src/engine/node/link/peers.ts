@@ -15,12 +15,12 @@ const BACKOFF_MAX_MS = 2_000;
 const HELD_MAX = 64;
 
 export type PeerLink = { send(requestId: number, body: WireRequest): boolean; close(): void };
-/** As with a link, `send` returns true if the caller may reuse the bytes of `body`. */
+/** Links to all peers, opened on demand. `send` returns true if the caller may reuse the bytes of `body`. */
 export type PeerTransport = {
   send(to: NodeId, requestId: number, body: WireRequest): boolean;
   /** Closes the link to a peer whose identity has changed. The next send reconnects. */
   cut(to: NodeId): void;
-  /** The peer has answered on another link, so this one need not wait to be opened again. */
+  /** Ends the reconnect backoff for a peer that has replied on another link. */
   heard(from: NodeId): void;
   close(): void;
 };

@@ -14,12 +14,9 @@ import { streamTextLines } from "./step-process.ts";
 
 const RESTART_FIRST_MS = 200;
 const RESTART_MAX_MS = 10_000;
-/** A loop that ran this long was healthy: the next restart is quick again. */
+/** After the merge loop has run for this long, its restart backoff is reset. */
 const HEALTHY_MS = 30_000;
-/**
- * Running steps must end within this time, or their process is killed. They resume from their
- * files.
- */
+/** How long the merge loop gets to exit before it is killed. Its steps later resume from their files. */
 const CLOSE_MS = 5_000;
 
 export type MergeChild = {
@@ -29,7 +26,7 @@ export type MergeChild = {
 };
 type Child = Bun.Subprocess<"pipe", "ignore", "pipe">;
 
-/** `after` is the end of the previous loop, which this one waits for. */
+/** Starts the merge loop's process once `after` resolves, which marks the exit of the previous one. */
 export function startMergeChild(dir: string, events: EventLog, after: Promise<void>): MergeChild {
   const stop = Promise.withResolvers<void>();
   let stopping = false;

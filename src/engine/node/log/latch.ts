@@ -10,7 +10,7 @@ import { latchFile } from "../../log/merge/files.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { replaceFile } from "../os/replace-file.ts";
 
-/** Writes the latch, best effort. Returns true if `queue` and `dist` are now stopped until an operator intervenes. */
+/** On the primary, writes the file that blocks log signing until an operator clears it. Returns whether it did. */
 export async function latchAfterSyncFailure(node: NodeConfig, detail: string): Promise<boolean> {
   if (node.merge.self !== node.merge.primary) return false;
   const latch = latchFile(node.merge, { code: "STORE_SYNC_FAILED", detail, timeMs: Date.now() });

@@ -25,7 +25,7 @@ const SUSPECT_FILE = "log.suspect";
 /** The marker file for a clean shutdown of a large log with no known damage. */
 const STOPPED_FILE = "log.stopped";
 
-/** A larger file's leaves are left to the scrub, so that the node starts quickly. */
+/** The largest log database whose leaf pages are checked at startup. A larger one leaves them to the scrub. */
 const AUDITED_AT_START_BYTES_MAX = 64 * 1_024 * 1_024;
 
 const dataFile = (dir: string): string => join(dir, "log", "data.mdb");
@@ -50,7 +50,7 @@ export function markCleanShutdown(dir: string): void {
   } catch {} // the next start only checks more
 }
 
-/** What is wrong with LMDB's own pages of the open log, or null. */
+/** Checks the LMDB page structure of the open log. Returns a description of any damage, or null. */
 export async function auditLog(
   dir: string,
   disk: Disk,
@@ -119,7 +119,7 @@ export function flagLogDamage(dir: string, detail: string): void {
   } catch {}
 }
 
-/** What a step has reported since the last call, or null. */
+/** Returns and clears a merge step's report of an unreadable log row, or null if there is none. */
 export function takeLogDamageFlag(dir: string): string | null {
   const path = join(dir, SUSPECT_FILE);
   if (!existsSync(path)) return null;

@@ -35,9 +35,9 @@ import { type MergeChild, startMergeChild } from "./child.ts";
 import { isRebuilding, markCleanShutdown, openLog } from "./log-files.ts";
 import { logFilesOf, withRepairRun } from "./scrubber-deps.ts";
 
-/** A step that was started by hand gets this long to end before a repair gives up for now. */
+/** How long a log repair waits for a manually started merge step to release its lock. */
 const STEP_WAIT_MS = 30_000;
-/** Entries wait at most this long for a node that takes a new role. */
+/** The longest that new log entries are delayed while this node switches between primary and secondary. */
 const HOLD_MS = 5_000;
 
 export type LogHostOptions = {
@@ -56,7 +56,7 @@ export class LogHost {
   readonly scrubber: LogScrubber;
   readonly schedule: ScrubSchedule;
   readonly connect: MemberLinks["connect"];
-  /** The members that answer in other zones. */
+  /** The reachable members in other zones than this node's. */
   elsewhere: readonly NodeId[] = [];
   private readonly options: LogHostOptions;
   private readonly links: MemberLinks;
@@ -65,18 +65,18 @@ export class LogHost {
   private readonly stop = new AbortController();
   private core: Driver<DaemonRequest, DaemonAnswer> | null = null;
   private loop: MergeChild | null = null;
-  /** Resolves when the previous loop has ended. */
+  /** Resolves when the previous merge loop's process has ended. */
   private loopEnded: Promise<void> = Promise.resolve();
   /** Resolves when the latest round of the scrubber has ended. */
   private roundEnded: Promise<void> = Promise.resolve();
   private roleTaken: Promise<void> | null = null;
-  /** The roles that the loop was started with. */
+  /** The members' log roles, as JSON, at the time when the merge loop was started. */
   private loopRoles = "";
   private isLoopWanted = false;
   private isStopped = true;
   private isSpaceLow = false;
 
-  /** Throws if `log/` cannot be opened, for any reason but damage. */
+  /** Opens the log's database. Damage starts a repair; any other failure is thrown. */
   constructor(options: LogHostOptions) {
     const { node, disk, marks, halt } = options;
     this.options = options;
@@ -112,7 +112,7 @@ export class LogHost {
     }
   }
 
-  /** While the core restarts in a new role, new entries wait for it instead of being refused. */
+  /** Delays new log entries, instead of rejecting them, until the result is disposed. Used for a role change. */
   holdEntries(): Disposable {
     const { promise, resolve } = Promise.withResolvers<void>();
     const timer = setTimeout(resolve, HOLD_MS);
@@ -141,7 +141,7 @@ export class LogHost {
     return answer;
   }
 
-  /** Runs a read of the log port, which looks at `log/` directly. */
+  /** Runs a direct read of the log's database, and reports corruption to the scrubber. Throws during a rebuild. */
   readonly guard = <T>(read: () => T): T => {
     if (this.scrubber.isClosed) throw new EngineError("NOT_READY", this.whyStopped());
     try {
@@ -191,7 +191,7 @@ export class LogHost {
     this.loop = startMergeChild(node.dir, events, this.loopEnded);
   }
 
-  /** Members, keys or roles have changed. The loop reads the config at startup, so it is restarted. */
+  /** Drops the links to changed members, and restarts the merge loop, which reads the config only at startup. */
   cutLinks(changed: readonly NodeId[]): void {
     this.links.cut(changed);
     this.calls.cut(changed);
@@ -306,7 +306,8 @@ export class LogHost {
     const elsewhere = (): readonly NodeId[] => this.elsewhere;
     const config: MergeConfig = {
       ...node.merge,
-      // A fresh ID, since it names a new disk of the storage role, and one daemon may create several.
+      // A fresh ID for each core: it identifies a new log database, and a daemon may rebuild that
+      // several times.
       boot: toHex(random(16)),
       get storages() {
         return node.merge.storages; // the current ones: a removed node stores nothing for others

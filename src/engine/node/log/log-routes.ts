@@ -86,7 +86,7 @@ export function answerLog(port: LogPort): HttpHandler {
   };
 }
 
-/** Any web page may read the log, and its errors too: a missing tile is a normal answer. */
+/** Serves a log read with CORS open to any origin. Errors get the header too, since a missing tile is normal. */
 async function publicRead(port: LogPort, request: HttpRequest, path: string): Promise<HttpAnswer> {
   let answer: HttpAnswer;
   try {
@@ -240,8 +240,8 @@ function readWait(query: URLSearchParams): Wait {
 }
 
 /**
- * Waits as `?wait=` requests. Stored entries never produce an error. If this node's copy is corrupt,
- * readers are told, but the submitter still gets the receipts.
+ * Waits until added entries are sequenced or signed, as `?wait=` specifies. After a timeout, or if this
+ * node's copy is corrupt, it responds with 202 and the receipts, since the entries are stored.
  */
 async function waited(
   port: LogPort,
@@ -263,10 +263,7 @@ async function waited(
   };
 }
 
-/**
- * Polls this node's own copy, in the end once per interval; entries sequenced elsewhere arrive with the next
- * step. Returns null on timeout.
- */
+/** Polls this node's log until it has all added entries, and returns the response lines, or null on timeout. */
 async function soughtLines(
   port: LogPort,
   request: HttpRequest,
@@ -290,7 +287,7 @@ async function soughtLines(
   return null;
 }
 
-/** The size of this node's copy. Reads one row. */
+/** Returns the number of signed or sequenced entries in this node's copy of the log. */
 function knownSize(disk: Disk, merge: MergeConfig, until: Wait["until"]): number {
   if (until === "signed") return publishedHead(disk, merge)?.size ?? 0;
   using snap = disk.snapshot();
@@ -302,10 +299,10 @@ function publishedHead(disk: Disk, merge: MergeConfig): TreeHead | null {
   return mergeRows.published(snap, merge.log);
 }
 
-/** `head` is the head to prove the entries against; null if no proofs were requested. */
+/** The log indexes of added entries, and the tree head to prove them against, if proofs were requested. */
 type Found = { readonly indexes: readonly number[]; readonly head: TreeHead | null };
 
-/** The entries' indexes; null while any of them is missing. */
+/** Looks up entries in the log by leaf hash. Returns null while any is not yet sequenced or signed. */
 async function findAll(
   disk: Disk,
   merge: MergeConfig,
@@ -330,7 +327,7 @@ async function findAll(
   return { indexes, head };
 }
 
-/** One line per receipt, with its index and, if there is a head, its proof. */
+/** Builds one JSON line per added entry: its index, its receipt and, given a tree head, its inclusion proof. */
 async function foundLines(
   disk: Disk,
   merge: MergeConfig,

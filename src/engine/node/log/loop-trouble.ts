@@ -8,7 +8,7 @@ import { mergeLine, recoveredLine, slowStepLine } from "../events/merge-lines.ts
 
 /** How long a step must keep failing before it is reported. A restarting peer is back sooner. */
 const LASTS_MS = 3_000;
-/** A run that lasts this long is reported. Only catching up on hours of backlog should take longer. */
+/** A merge step that runs for this long is reported. Only hours of backlog should take longer. */
 export const LONG_RUN_MS = 30_000;
 
 type Trouble = { readonly sinceMs: number; text: string | null };
@@ -16,7 +16,7 @@ type Trouble = { readonly sinceMs: number; text: string | null };
 export class MergeWarnings {
   private readonly byStep = new Map<string, Trouble>();
 
-  /** A log line about a run that ended, or null. */
+  /** Records a merge step's result. Returns a warning or recovery message to log, or null. */
   ended(step: string, result: StepResult, nowMs: number): string | null {
     const known = this.byStep.get(step);
     if (result.error === undefined) {
@@ -33,7 +33,7 @@ export class MergeWarnings {
     return mergeLine(step, text);
   }
 
-  /** The log line for a run that is still going after `LONG_RUN_MS`. */
+  /** Returns the warning for a merge step that is still running after `LONG_RUN_MS`. */
   lasts(step: string, nowMs: number): string {
     this.byStep.set(step, { sinceMs: nowMs - LONG_RUN_MS, text: "" });
     return slowStepLine(step, LONG_RUN_MS / 1_000);

@@ -20,11 +20,11 @@ export type LoopOptions = {
    * for the run.
    */
   readonly run: (step: LoopStep, isPoll?: boolean) => Promise<MergeRunOutcome>;
-  /** Called with every result line. */
+  /** Called with the result of each run of a merge step. */
   readonly onResult: (step: LoopStep, result: StepResult) => void;
   /** Called when a step process exits unexpectedly, with its last message. */
   readonly onTrouble: (step: LoopStep, text: string) => void;
-  /** Called when a run has lasted for `LONG_RUN_MS`. */
+  /** Called when a merge step has been running for `LONG_RUN_MS`. */
   readonly onLong: (step: LoopStep) => void;
   readonly signal: AbortSignal;
   /** Subscribes to hints that a storage node has new entries. A lost hint only causes a delay. */

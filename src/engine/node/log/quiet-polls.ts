@@ -14,15 +14,16 @@ import type { NodeConfig } from "../config/config.ts";
 import { MemberCalls } from "../host/member-calls.ts";
 import type { LoopOptions, LoopStep } from "./loop.ts";
 
-/** The state of a step's peer, as text to compare. Null if the peer is silent or refuses. */
+/** Probes the peer of a fetch or backup step. Returns its state as comparable text, or null on failure. */
 export type StepPeerProbe = (step: LoopStep) => Promise<string | null>;
 type Run = LoopOptions["run"];
 
 export function skipQuietPolls(run: Run, probe: StepPeerProbe, signal: AbortSignal): Run {
-  /** By step: a poll that found nothing, and the peer's state both before and after it. */
+  /** For each merge step, its last run that found no work, and the peer's state during that run. */
   const quiet = new Map<string, { readonly peer: string; readonly result: StepResult }>();
   return async (step, isPoll) => {
-    // Queue and dist may be waiting for a hand-over file that only a real run repairs.
+    // The queue and dist steps may need a file that only a real fetch or backup repairs, so stop
+    // skipping those.
     if (step.name.step === "queue" || step.name.step === "dist") {
       quiet.clear();
       return run(step);

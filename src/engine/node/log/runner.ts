@@ -60,7 +60,7 @@ export async function openRunner(
   };
 }
 
-/** Starts a new process for every run. */
+/** A runner that starts a new process for every run of a merge step. */
 export const oneShotRunner = (node: NodeConfig): StepRunner => ({
   run: (step) => runInProcess(wordsOf(step, node)),
   [Symbol.asyncDispose]: async () => {},

@@ -38,7 +38,7 @@ export type RunOptions = {
   halt(error: EngineError): void;
 };
 
-/** Each run has a host and links of its own, so an idle node keeps no link for repairs. */
+/** Runs a log repair on links of its own and closes them afterwards, so an idle node keeps no repair links. */
 export function* withRepairRun<T>(options: RunOptions, work: (run: RepairRun) => Task<T>): Task<T> {
   const { node, disk, signal, isUnthrottled, halt } = options;
   const request = async () => refused("NOT_ALLOWED", "a log repair does not ask the replica");

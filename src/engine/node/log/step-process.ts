@@ -9,19 +9,16 @@ import type { StepResult } from "../../log/merge/config.ts";
 import { mergeEnvironment, selfCommand, writeToChild } from "../os/self.ts";
 import { STEP_TOTAL_MS } from "./steps.ts";
 
-/**
- * At shutdown, a run in progress gets this long to finish. One that waits for a dead peer would
- * take many seconds.
- */
+/** How long a running merge step gets to finish at shutdown. One that waits for a dead peer would take seconds. */
 export const STEP_GRACE_MS = 300;
-/** A warm process exits when it has had no run for this long. A start takes about 0.1 s. */
+/** The idle time after which a merge step's process exits. Starting it again takes about 0.1 s. */
 const IDLE_MS = 10_000;
 /** A step ends its own run after `STEP_TOTAL_MS`. A process that has not answered by now is hung. */
 const HUNG_MS = STEP_TOTAL_MS + 10_000;
 /** A process that is stopped or stuck never handles SIGTERM, so it is killed after this long. */
 const KILL_MS = 3_000;
 
-/** A run's result, or the last message of a process that ended without one. */
+/** A merge step's result, or the last error message of a process that exited without one. */
 export type MergeRunOutcome = StepResult | { readonly trouble: string };
 
 type Child = Bun.Subprocess<"pipe", "pipe", "pipe">;
@@ -59,10 +56,7 @@ export class WarmProcess {
     return outcome;
   }
 
-  /**
-   * The process exits at the end of its stdin, after the current run. If that takes too long, it is
-   * interrupted.
-   */
+  /** Stops the step's process by closing its stdin, and with signals if it does not exit in time. */
   async close(): Promise<void> {
     clearTimeout(this.idle);
     if (this.started !== null)

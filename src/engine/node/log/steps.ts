@@ -22,14 +22,11 @@ import { latchAfterSyncFailure } from "./latch.ts";
 import { flagLogDamage, isRebuilding, logFileId } from "./log-files.ts";
 import { WitnessLinks } from "./witness-links.ts";
 
-/** The timeout of one run, which handles all pending entries: six million at 10,000 per second. */
+/** The timeout of one run of a merge step, enough for a backlog of six million entries at 10,000 per second. */
 export const STEP_TOTAL_MS = 600_000;
-/** The delay between attempts, chosen because electing a new leader takes about a second. */
+/** The delay between attempts to sign the first tree head. Electing a leader takes about a second. */
 const TRY_AGAIN_MS = 500;
-/**
- * An attempt waits two seconds for the register. With less time left, another attempt would only
- * end in an uninformative timeout.
- */
+/** The least time left for another attempt to be useful: each may wait two seconds for the replicated store. */
 const TRY_MS = 3_000;
 
 export type StepOptions = {
@@ -42,10 +39,7 @@ export type StepOptions = {
 };
 
 export type StepHost = {
-  /**
-   * Never rejects: errors are in the result's `error`. After STORE_SYNC_FAILED, every run fails
-   * with that code.
-   */
+  /** Runs a merge step, and returns any error in the result. After STORE_SYNC_FAILED, all runs fail with it. */
   run(step: StepName, options?: StepOptions): Promise<StepResult>;
   close(): Promise<void>;
 };

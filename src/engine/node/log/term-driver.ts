@@ -37,7 +37,7 @@ import { removeOrderFiles } from "./log-files.ts";
 import type { LogHost } from "./log-host.ts";
 import { WitnessLinks } from "./witness-links.ts";
 
-/** The retry delay for a term check that was postponed, for example by a repair of the log. */
+/** The longest interval between checks for a new log primary, so that a postponed check is retried. */
 const QUIET_LOOK_MS = 1_000;
 
 export type TermDriverOptions = Pick<TermDeps, "events" | "halt"> & {
@@ -70,7 +70,7 @@ export class TermDriver {
   /** Probes the members for automatic failover. It is null without `failover = "auto"`. */
   private readonly probe: MemberProbe | null;
   private readonly ended: Promise<void>;
-  /** The version of the store before the last term check. */
+  /** The store's version at the last check for a new log primary. */
   private lookedAt = 0;
   private lastStep: Promise<StepResult> | null = null;
 
@@ -98,7 +98,7 @@ export class TermDriver {
     return toPromise(this.watch.handOver());
   }
 
-  /** Makes the checks of a promotion, and changes nothing. */
+  /** Reports whether this node could take over as the log's primary. Changes nothing. */
   async takeover(): Promise<RestartOutlook["takeover"]> {
     const { config } = this.options;
     const { epoch, self: primary, backupquorum, failover } = config.node.merge;
@@ -134,7 +134,7 @@ export class TermDriver {
     }
   }
 
-  /** Waits for the next term check. Terms live in the store, so without failover only a commit can change them. */
+  /** Waits until the next check for a new log primary. Without failover, only a store commit can bring one. */
   private async untilNews(): Promise<void> {
     const { signal } = this.stop;
     if (this.probe !== null) return pause(TERM_CHECK_MS, signal);
@@ -200,8 +200,8 @@ export class TermDriver {
   private async runStep(backupquorum: number): Promise<StepResult> {
     const { config, disk, log } = this.options;
     const { merge } = config.node;
-    // The config is tried first: once the register changes, signing stops until this node takes its
-    // role.
+    // Test the config change first: once the promotion is committed, signing stops until this node
+    // takes its role.
     const next = await config.tryTerm({
       epoch: merge.epoch + 1,
       primary: merge.self,

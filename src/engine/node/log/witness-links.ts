@@ -25,10 +25,10 @@ const ANSWER_LIMIT = { of: "a witness's answer", bytesMax: WITNESS_ANSWER_BYTES_
 const PROBE_EVERY_MS = 60_000;
 
 export class WitnessLinks {
-  /** For each witness, the request whose reply has not yet been delivered to a run. */
+  /** For each witness, the request whose reply has not yet been delivered to the `dist` step. */
   private readonly exchanges = new Map<string, Exchange>();
   private readonly inFlight = new Set<AbortController>();
-  /** By URL: when a probe was last answered. */
+  /** When each witness last replied to a probe, by URL. */
   private readonly probedMs = new Map<string, number>();
   private readonly timeoutMs: number;
 
@@ -36,7 +36,7 @@ export class WitnessLinks {
     this.timeoutMs = timeoutMs;
   }
 
-  /** The transport of one run. Whatever is not for a witness goes to `members`. */
+  /** Wraps the transport to the members, so that requests to witnesses go over HTTP instead. */
   beside(members: OpenTransport<Answer, WireRequest>): OpenTransport<Answer, WireRequest> {
     return (run) => {
       const others = members(run);

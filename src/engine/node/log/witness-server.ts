@@ -44,7 +44,7 @@ export type WitnessOptions = Pick<WitnessDeps, "dir" | "logs" | "logLine"> & {
   readonly certificate: Certificate | null;
 };
 
-/** Serves until `during` ends. Throws STORE_SYNC_FAILED at once if a sync fails. */
+/** Runs a log witness's HTTP server until `during` ends. Throws STORE_SYNC_FAILED at once if an fsync fails. */
 export async function serveWitness(
   options: WitnessOptions,
   during: (witness: LogWitness, port: number) => Promise<unknown>,
@@ -73,7 +73,7 @@ export async function serveWitness(
   await Promise.race([during(witness, server.port), halted.promise]);
 }
 
-/** Any prefix is accepted, so a proxy need not rewrite the path. */
+/** Serves a request to the witness. Any URL path prefix is accepted, so a proxy need not rewrite it. */
 async function answer(witness: LogWitness, request: HttpRequest): Promise<HttpAnswer> {
   const { method } = request;
   const { path } = splitTarget(request.target);

@@ -18,7 +18,7 @@ export class ZoneFile {
   private readonly log: LogHost;
   private readonly probe: MemberProbe;
   private readonly zones: RemoteZoneWatch;
-  /** Whether the file may exist. */
+  /** Whether `merge/elsewhere` may exist. It starts as true, since an earlier process may have written it. */
   private hasFile = true;
 
   constructor(node: NodeConfig, log: LogHost) {
@@ -33,13 +33,13 @@ export class ZoneFile {
     });
   }
 
-  /** Passes the members to await in other zones to the storage role. */
+  /** Updates the list of reachable members in other zones, whose copies the log's storage role waits for. */
   look(map: ClusterMap): void {
     this.zones.look(map);
     this.log.elsewhere = this.zones.answering;
   }
 
-  /** Passes the members to await to the signer, through the file. Throws if it cannot be written. */
+  /** Writes `merge/elsewhere`: the members in other zones whose copies the log's signer must wait for. */
   async record(): Promise<void> {
     const { dir, merge } = this.node;
     const path = join(dir, merge.folder, OTHER_ZONES_FILE);

@@ -21,7 +21,7 @@ export type LockOptions = {
   readonly wait?: boolean;
   /** The longest wait, after which the lock is refused. */
   readonly waitMs?: number;
-  /** Ends the wait. */
+  /** Aborts the wait for the lock. */
   readonly signal?: AbortSignal | undefined;
   /**
    * The error on refusal: a code, to which the path and owner are added, or a function that builds
@@ -64,7 +64,7 @@ export async function isLocked(path: string): Promise<boolean> {
   return file !== null && !flock(file.fd, "shared");
 }
 
-/** The synchronous form of `isLocked`. Throws the system's error if the file cannot be read. */
+/** Checks synchronously whether a process holds the lock. Throws if the file cannot be read. */
 export function isLockedNow(path: string): boolean {
   if (!existsSync(path)) return false;
   const fd = openSync(path, "r");

@@ -34,7 +34,7 @@ export async function makeFolder(option: string, dir: string): Promise<void> {
   }
 }
 
-/** Like `makeFolder`, but also checks write access, since a mounted volume often belongs to root. */
+/** Creates the directory that an option names, and checks write access: a mounted volume is often root's. */
 export async function makeWritableFolder(option: string, dir: string): Promise<void> {
   await makeFolder(option, dir);
   await access(dir, constants.W_OK | constants.X_OK).catch((cause: NodeJS.ErrnoException) => {
@@ -51,7 +51,7 @@ export async function makeWritableFolder(option: string, dir: string): Promise<v
   });
 }
 
-/** Syncs the parent of each new folder, or a power cut could lose the files in it. */
+/** Creates a folder recursively, and fsyncs the parent of each new one so that it survives a power cut. */
 export async function makeDurableFolder(path: string, mode = 0o777): Promise<void> {
   const first = await mkdir(path, { recursive: true, mode });
   if (first === undefined) return;

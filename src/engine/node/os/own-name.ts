@@ -21,8 +21,8 @@ export type LoopbackName = {
 };
 
 /**
- * Finds the `listened` hosts that are loopback only by their resolution. If one of the `others`,
- * the hosts of the other members, is on another machine, `bindAddressOf` then widens them.
+ * Finds the host names in `listened` that resolve to loopback. If any of the other members' hosts is
+ * remote, `bindAddressOf` then returns a wildcard address for those names.
  */
 export async function findLoopbackNames(
   listened: readonly string[],
@@ -43,7 +43,7 @@ export async function findLoopbackNames(
   return found;
 }
 
-/** The address of each host, if all of them are on this machine's loopback. */
+/** Resolves the hosts to their loopback addresses, or returns null if any of them is not on loopback. */
 export async function loopbackAddressesOf(hosts: readonly string[]): Promise<string[] | null> {
   const found = await Promise.all(
     hosts.map((host) => (isLoopback(host) ? [host] : addressesOf(host))),
@@ -59,7 +59,7 @@ export const bindAddressOf = ({ host, port }: Endpoint): Endpoint => ({
   port,
 });
 
-/** Each of the members' hosts that is a name, followed by the addresses at which the others see it. */
+/** Returns one list for each member's host name: the name, then the IP addresses at which the others see it. */
 export async function hostAliasesOf(own: string, hosts: readonly string[]): Promise<string[][]> {
   const names = hosts.filter((host) => isIP(host) === 0 && !isLoopback(host));
   if (names.length === 0) return [];

@@ -22,7 +22,7 @@ export const POLICY_LIMIT: SizeLimit = { of: "a policy", bytesMax: MIB };
 export const FIXTURE_LIMIT: SizeLimit = { of: "a fixture", bytesMax: MIB };
 export const SCENARIO_LIMIT: SizeLimit = { of: "a scenario", bytesMax: 16 * MIB };
 
-/** Throws as soon as `parts` exceed the limit. `name` is for the error. */
+/** Reads a stream into memory, and throws as soon as it exceeds the limit. `name` labels the error. */
 export async function readStream(
   parts: AsyncIterable<Uint8Array>,
   name: string,
@@ -46,7 +46,7 @@ export const readBytes = (path: string, limit: SizeLimit): Promise<Uint8Array> =
 export const readText = async (path: string, limit: SizeLimit): Promise<string> =>
   decodeText(await readBytes(path, limit));
 
-/** The synchronous form of `readText`. Returns null if there is no such regular file. */
+/** Reads a text file synchronously, up to a limit. Returns null if there is no such regular file. */
 export function readTextNow(path: string, limit: SizeLimit): string | null {
   const found = existsSync(path) ? statSync(path) : null;
   if (found?.isFile() !== true) return null;

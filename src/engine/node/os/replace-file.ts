@@ -9,8 +9,9 @@ import { EngineError } from "../../base/errors.ts";
 import { errnoOf, isNoSpace, syncFolder } from "../../store/os/file-system.ts";
 
 /**
- * If `old` is given, its owner and permissions are kept. Throws STORE_FULL or STORE_SYNC_FAILED,
- * naming the file. Other errors, such as a missing directory, pass through.
+ * Replaces a file atomically and durably, with the owner and permissions of `old` if given. Throws
+ * STORE_FULL or STORE_SYNC_FAILED, naming the file. Other errors, such as a missing directory, pass
+ * through.
  */
 export async function replaceFile(
   path: string,

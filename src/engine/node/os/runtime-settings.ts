@@ -16,7 +16,8 @@ export const RUNTIME_SETTINGS: Readonly<Record<string, string>> = {
   BUN_JSC_largeHeapSize: String(64 * MIB),
   // The compiler's top tier costs more than it gains, except in the hottest loops. The default is 64,000.
   BUN_JSC_thresholdForFTLOptimizeAfterWarmUp: "1000000",
-  // Freed memory is soon needed again, and a page that was given back costs a fault. Both are in ms.
+  // Delay, in ms, the return of freed memory to the system: it is soon needed again, at the cost of a
+  // page fault.
   MIMALLOC_PURGE_DELAY: "10000",
   MIMALLOC_PURGE_HOLES_MIN_INTERVAL: "5000",
 };
@@ -27,8 +28,8 @@ const FIONCLEX = 0x5450;
 const AT_EXECFN = 31;
 
 /**
- * Starts this program again in the same process if it lacks one of the settings. It returns if there is
- * no need, or no way, as outside Linux. Call it before any input is read or any file is opened.
+ * Re-executes this program if its environment lacks one of `RUNTIME_SETTINGS`. Returns if that is
+ * unnecessary or impossible, as outside Linux. Call it before reading input or opening files.
  */
 export function restartWithSettings(): void {
   const missing = Object.entries(RUNTIME_SETTINGS).filter(([name]) => !(name in process.env));
@@ -51,7 +52,7 @@ export function restartWithSettings(): void {
   libc.execv(Buffer.from(`${path}\0`), addressesIn(own.words));
 }
 
-/** A process is named after the path that started it, so a link is used again if it leads here. */
+/** Returns the path to re-execute. The symlink that started this process is kept, since it gives the process name. */
 function ownPath(started: string): string {
   try {
     return realpathSync(started) === process.execPath ? started : process.execPath;
@@ -60,7 +61,7 @@ function ownPath(started: string): string {
   }
 }
 
-/** The command line, in which a zero byte ends each word, and what may be inherited. Null without /proc. */
+/** Reads this process's NUL-separated command line and its inherited descriptors. Returns null without /proc. */
 function ownProcess(): { words: Buffer; descriptors: number[] } | null {
   try {
     const descriptors = readdirSync("/proc/self/fd").map(Number).filter(mayBeInherited);

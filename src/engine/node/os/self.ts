@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { Worker } from "node:worker_threads";
 import { RUNTIME_SETTINGS } from "./runtime-settings.ts";
 
-/** A compiled program's modules are in a virtual file system inside the binary. */
+/** Whether this is the compiled binary, whose modules are in a virtual file system. */
 const isCompiled = (): boolean =>
   Bun.main.startsWith("/$bunfs/") || Bun.main.startsWith("B:/~BUN/");
 
@@ -24,12 +24,12 @@ export function startThread(entry: string, name: string, workerData?: unknown): 
   return new Worker(path, { name, workerData });
 }
 
-/** The runtime sizes its heap by the machine's memory, so a helper is told that there is this much. */
+/** The RAM size reported to a helper process's runtime, which sizes its heap by it. */
 const HEAP_HINT_BYTES = 160 * 1_024 * 1_024;
 
 type Environment = Record<string, string | undefined>;
 
-/** Our environment without the variables that would make a child another program. */
+/** Returns this process's environment without the Bun variables that would change what a child runs. */
 export function plainEnvironment(): Environment {
   const { BUN_OPTIONS: _options, BUN_BE_BUN: _bun, ...rest } = process.env;
   return rest;

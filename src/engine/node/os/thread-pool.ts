@@ -5,7 +5,7 @@
 import { FFIType } from "bun:ffi";
 import { fromLibc } from "../../store/os/libc.ts";
 
-/** The largest pool that the runtime allows. The workers of one kind use at most half (`host/files.ts`). */
+/** The largest I/O thread pool that the runtime allows. The volume or chunk workers use at most half of it. */
 const THREADS_MAX = 1_024;
 
 /**

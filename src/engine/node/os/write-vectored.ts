@@ -20,8 +20,9 @@ const load = () =>
 let libc: ReturnType<typeof load> | undefined;
 
 /**
- * Returns how many bytes the socket took. No piece may be empty. The caller gives the rest to the
- * socket's own `write`, which asks for a `drain` event and meets any error again.
+ * Writes non-empty buffers to a socket in one system call, and returns the bytes written, or 0 on
+ * error. The caller passes the rest to the socket's own `write`, which handles errors and `drain`
+ * events.
  */
 export function writeVectored(socket: object, pieces: readonly Uint8Array[]): number {
   if (libc === undefined) libc = load();

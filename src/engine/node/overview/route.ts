@@ -21,15 +21,15 @@ import { urlOf } from "../config/security-config.ts";
 import { type AdminReply, fetchAdmin, parseAdminReply } from "../http/admin-client.ts";
 import { REAL_CLOCK } from "../task-deps.ts";
 
-/** The least time between the end of one round and the start of the next. */
+/** The minimum pause between two polls of all members for the cluster overview. */
 const PAUSE_MS = 200;
-/** The pause between rounds of findings is longer, since each node then probes every other for up to 4 s. */
+/** The minimum pause between two runs of the `doctor` checks, in which each node probes every other for up to 4 s. */
 const FINDINGS_PAUSE_MS = 2_000;
 const DOCTOR_MS = 6_000;
 
 type Route<T> = (request: HttpRequest) => Promise<T>;
 
-/** `local` answers this node's own admin routes. It gets the credentials of the caller. */
+/** Builds the handler of `GET /overview`. It queries this node through `local`, with the caller's credentials. */
 export const overviewRoute = (node: NodeConfig, local: HttpHandler): Route<Overview> =>
   inRounds(PAUSE_MS, async (request) =>
     assessHealth(
@@ -62,7 +62,7 @@ function inRounds<T>(pauseMs: number, round: Route<T>): Route<T> {
   };
 }
 
-/** `get` throws an EngineError if no response arrives. */
+/** Reads a node's status reports over HTTP with `get`, which throws an EngineError if no response arrives. */
 export const httpReportSource = (
   node: AdminNode,
   get: (route: ReportRoute) => Promise<AdminReply>,
@@ -85,7 +85,7 @@ function sourcesOf(node: NodeConfig, local: HttpHandler, request: HttpRequest): 
         const answer = await local(getRequest(request, route.slice("GET ".length), askMs));
         return { ...answer, headers: new Headers(answer.headers) };
       }
-      // The admin token goes only to a member that does not know the read-only one.
+      // Try the read-only token first, and send the admin token only if the member rejects it.
       const reply = await fetchAdmin({ ...callee, token: readToken ?? adminToken }, route, askMs);
       return readToken !== null && reply.status === 403 ? fetchAdmin(callee, route, askMs) : reply;
     };

@@ -64,7 +64,7 @@ export function watchDecidedMembers(
   node: Watched,
   hooks: DecidedHooks,
 ): DecidedMembers {
-  /** Keys that were already applied, or that an operator overrode. */
+  /** The members' public keys to skip: those already written to the config, or overridden by an operator. */
   const passed = new Set<string>();
   /** How many checks have seen each member as removed. */
   const farewells = new Map<NodeId, number>();
@@ -117,7 +117,8 @@ export function watchDecidedMembers(
     const looks = (farewells.get(id) ?? 0) + 1;
     farewells.set(id, looks);
     if (looks < REMOVAL_GRACE_CHECKS) return;
-    // The remover may not have known this directory, or was interrupted.
+    // Update `cluster.json` here too: the removal command may not have known this directory, or was
+    // interrupted.
     await putClusterNode(node.dir, id, null);
     // The config is edited last, because that ends the retries.
     await hooks.take((text) =>
@@ -169,7 +170,7 @@ type Decided = {
   readonly removed: readonly NodeId[];
 };
 
-/** How the decided members differ from the config. Throws STORE_CORRUPT. */
+/** Compares the membership in the replicated store with the node's config. Throws STORE_CORRUPT. */
 function decidedIn(snap: Snapshot, node: Watched): Decided {
   const raw = snap.get("replicated", replicatedKeys.clusterMap());
   if (raw === undefined) return { map: null, isMember: false, taken: [], removed: [] };
@@ -184,7 +185,7 @@ function decidedIn(snap: Snapshot, node: Watched): Decided {
   };
 }
 
-/** The config change for a member: its whole section, or only its keys if it was never added. */
+/** Returns the config edit for a member with new keys in the store: a whole section, or only the keys. */
 function takenOf(
   snap: Snapshot,
   { members, dir }: Watched,
@@ -209,7 +210,7 @@ function takenOf(
   // starts afresh
   const isReplaced =
     address === null || (known?.voter === null && endpointText(known.peer) === address.peer);
-  // A member that moved to another machine has its roles in the map, which does not say who is primary.
+  // A member that moved keeps its configured roles, since the cluster map does not record the primary.
   const roles = (settingsOf(map, id).roles && known?.roles) ?? ADDED_ROLES;
   const edit: EditConfig = (text) =>
     isReplaced

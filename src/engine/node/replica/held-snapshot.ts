@@ -11,7 +11,7 @@ import { type StoreViews, SYNC_TIMING } from "../../sync/state.ts";
 export type SnapshotLimits = {
   /** The growth of the store that is always tolerated while the snapshot is held. */
   growthBytes(): number;
-  /** Whether the limit on the snapshot's age counts from its last step. */
+  /** Whether each step of the read resets the snapshot's age limit. */
   readonly isRenewed: boolean;
 };
 
@@ -47,7 +47,7 @@ export const CLIENT_READ_LIMITS: SnapshotLimits = {
   isRenewed: false,
 };
 
-/** A dump goes on while it makes progress, until the store has taken half of the free space. */
+/** The snapshot limits of a store dump: it may run until it stalls, or the store has used half the free space. */
 export const dumpLimits = (roomBytes: () => number): SnapshotLimits => ({
   growthBytes: roomBytes,
   isRenewed: true,

@@ -52,17 +52,14 @@ import {
 import { withRecentRows } from "./recent-rows.ts";
 import { ReplicaTrace } from "./trace.ts";
 
-/** Number of versions that a trim keeps. */
+/** The number of recent Paxos versions that are kept when the history is trimmed. */
 const KEEP_COUNT = 500;
 /** The first bytes of the cluster's id that every message carries. */
 const CLUSTER_BYTES = 8;
 const NONCE_BYTES = 8;
-/**
- * Maximum watchers woken at once. Votes are handled before the next group, and get an equal share
- * of the time.
- */
+/** The most KV watchers woken in one batch. Batches are spaced out, so that Paxos gets half of the time. */
 const WOKEN_MAX = 16;
-/** Maximum snapshots open for comparisons. Each pins the pages that later commits free. */
+/** The limit on snapshots open for store comparisons and dumps. Each pins the pages that later commits free. */
 const PINNED_MAX = 4;
 /** A store that receives no decided versions for this long counts as stuck. This outlasts an election. */
 const STUCK_MS = 4_000;
@@ -74,17 +71,17 @@ export type Replica = ReplicaView &
     /** Sends a request on behalf of this node's own clients. */
     readonly ask: CallReplica;
     readonly birth: Uint8Array;
-    /** Whether a peer's request is the replica's. */
+    /** Whether a peer's request should be routed to the replica. */
     handles(body: WireRequest): boolean;
     /** Returns the chosen changes in these ranges that are not yet applied to the store. Throws like `chosen`. */
     unapplied(spans: readonly RowSpan[]): UnappliedChanges;
-    /** Like `store.pin`, for a caller that limits its own snapshots. */
+    /** Pins a store snapshot for a client's long read. The caller must limit how many are open. */
     hold(): PinnedSnapshot;
-    /** Like `store.pin`, for a read of every row, which may take any time. */
+    /** Pins a store snapshot for a full dump, which may take any time while it makes progress. */
     pinDump(): PinnedSnapshot;
     /** Sets the one listener that is called, within the core's step, when a version is chosen. */
     onChosen(listener: () => void): void;
-    /** Reopens the links to these members, whose old disks are lost. */
+    /** Drops the links to members whose keys or addresses have changed. The next send reconnects. */
     cutLinks(members: readonly NodeId[]): void;
     /** Requests a forced sync of this store. The sync rules decide whether it happens. */
     force(): Promise<Answer>;
@@ -182,7 +179,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
     trees: new StoreTrees(applied),
     trace,
     close: async () => {
-      // A non-voter has no other durable copy of the versions that it has learned.
+      // Wait until chosen versions are applied: a non-voter has no other durable copy of them.
       if (isRunning)
         await applied.moved(core.state.last - 1, LAST_COMMIT_MS, new AbortController().signal);
       trace.close();
@@ -205,7 +202,7 @@ class AppliedReplica implements AppliedStore, PinnedStore {
   private readonly waiting = new Set<{ behind: number; resolve(): void }>();
   /** One group of watchers was woken, and the next is waiting for its turn. */
   private isWaking = false;
-  /** The last time at which nothing kept new versions from reaching the store. */
+  /** When this replica last had a leader and free space, and so could apply new versions. */
   private followedMs = performance.now();
   private pinned = 0;
   private isClosed = false;
@@ -334,7 +331,7 @@ function readAccepts(disk: Disk): void {
   snap.get("accepts", acceptsKeys.vote());
 }
 
-/** A request that any member answers in any state. */
+/** Builds a Paxos probe, which any member answers in any state. */
 export const probeRequestOf = ({ clusterId }: NodeConfig): WireRequest => ({
   kind: "paxos.probe",
   cluster: clusterId.slice(0, CLUSTER_BYTES),
@@ -359,8 +356,8 @@ function paxosConfig(node: NodeConfig, birth: Uint8Array): PaxosConfig {
 }
 
 /**
- * The member list is live, so that an added node can provide a store even to one whose own store
- * does not know it.
+ * Builds the store sync config. Its member list follows `config.toml`, so that a newly added node can
+ * serve as a source even if the local store does not list it yet.
  */
 function syncConfig({ cluster, self, birth }: PaxosConfig, node: NodeConfig): SyncConfig {
   const nonce = random(NONCE_BYTES);

@@ -24,10 +24,7 @@ const ASKED_MAX = 4_096;
 const SHOWN_BYTES = 8;
 /** Fields that are the same in all of a node's messages, or of no interest. */
 const HIDDEN = ["kind", "cluster", "birth"];
-/**
- * Which of the member's two parts is sync. It appears as a timer's prefix and as a ticket's
- * remainder modulo 2.
- */
+/** The index of store sync in the combined core. It prefixes sync's timer names, and is its tickets' parity. */
 const SYNC_PART = 1;
 
 type Follower = {

@@ -26,7 +26,7 @@ export async function rejectDuplicateNode(node: NodeConfig): Promise<void> {
   );
 }
 
-/** Opens a fresh link to a member and asks it once. The error is TIMEOUT if it is silent. */
+/** Sends one request to a member on a new link. Returns the reply or the error, such as TIMEOUT. */
 export async function callMemberOnce(
   node: NodeConfig,
   member: MemberConfig,

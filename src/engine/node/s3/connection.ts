@@ -76,7 +76,10 @@ export type ConnectionOptions = {
   leave(unread: Uint8Array): void;
 };
 
-/** Signatures join repeated headers without a space, and the gateway explains a bad target itself. */
+/**
+ * The S3 port's lenient parsing rules. Signatures join repeated headers without a space, and the
+ * gateway reports an invalid URL itself.
+ */
 const HEAD_RULES: HeadRules = {
   requestLine: /^[!#$%&'*+.^_`|~0-9A-Za-z-]+ [!-~\x80-\xff]+ HTTP\/\d\.\d$/,
   headersMax: 2_000,
@@ -84,7 +87,7 @@ const HEAD_RULES: HeadRules = {
   ignoresExpectations: true,
 };
 const NO_LIMIT = { bytesMax: Number.MAX_SAFE_INTEGER, tooLarge: "HTTP_BODY_TOO_LARGE" } as const;
-/** The socket is not read while more than this waits for the gateway. */
+/** The limit on buffered request bytes that the S3 gateway has not consumed. Above it, the socket is paused. */
 const UNREAD_BYTES_MAX = 64 * 1_024;
 /** A response body up to this size is copied after the head and sent in the same write. */
 const JOINED_BYTES_MAX = 64 * 1_024;
@@ -96,11 +99,11 @@ const NO_FIELD = /[^\t -~\x80-\xff]/;
 
 export class S3Connection {
   private readonly options: ConnectionOptions;
-  /** `lingers`: the last response is out, and input is discarded. */
+  /** The connection's state. While it `lingers`, the last response has been sent and input is discarded. */
   private phase: "open" | "lingers" | "over" = "open";
   private inbox: Buffer = NOTHING;
   private exchange: Exchange | null = null;
-  /** Every byte since the start of the request, for as long as it may be declined. */
+  /** The raw bytes of the current request, kept while it may still be handed to another thread. */
   private received: Buffer[] | null = null;
   private unsent: Uint8Array = NOTHING;
   private whenTaken: (() => void) | null = null;
@@ -135,7 +138,7 @@ export class S3Connection {
     if (this.unsent.length === 0) this.wakeWriter();
   }
 
-  /** The socket is closed or abandoned. */
+  /** Drops the connection's buffers and cancels its request, after the socket was closed or abandoned. */
   over(): void {
     if (this.phase === "over") return;
     this.phase = "over";
@@ -152,8 +155,8 @@ export class S3Connection {
   }
 
   /**
-   * The client sends no more. It may have given up, so a write that has not been sent to the leader
-   * is dropped. It may also be waiting, as nc and socat do, so it still gets its response.
+   * Handles the client's half-close (FIN). A write not yet sent to the leader is dropped, as the client
+   * may have given up. The response is still sent, since nc and socat wait for it.
    */
   peerEnded(): void {
     this.exchange?.leave();
@@ -245,7 +248,7 @@ export class S3Connection {
     });
   }
 
-  /** For an incomplete head: null, or an error status if it cannot become valid, as with TLS. */
+  /** Returns 400 if an incomplete request head can never become valid, such as a TLS handshake. Otherwise null. */
   private begun(): 400 | null {
     const lf = this.inbox.indexOf(0x0a);
     const [first = 0x20] = this.inbox;
@@ -352,8 +355,8 @@ export class S3Connection {
 }
 
 /**
- * One request, and the only owner of its body. Each reader says how much it has read, so one that
- * missed some bytes fails instead of seeing a shorter body.
+ * One S3 request and its buffered body. Readers pass their offset, so that skipped bytes cause an error
+ * instead of a truncated body.
  */
 class Exchange implements ClientRequest {
   readonly method: string;
@@ -458,7 +461,7 @@ class Exchange implements ClientRequest {
     }
   }
 
-  /** Returns how many of the bytes belong to the body. After a failure, all do. */
+  /** Consumes received bytes, and returns how many belong to the body. After a failure, it discards all of them. */
   take(bytes: Uint8Array): number {
     if (this.failure !== null) return bytes.length;
     try {

@@ -54,8 +54,9 @@ import { ClusterSecret } from "./secret.ts";
 const CONNECTIONS_MAX = 4_096;
 const UPGRADE_RETRY_MS = 5_000;
 const SETTLE_MS = 1_000;
-/** The grace period for requests in progress when the node stops, and when a new leader withdraws. */
+/** The grace period for S3 requests in progress when the node stops. */
 const STOP_GRACE_MS = 2_000;
+/** The grace period for S3 requests when a new leader closes its S3 port. */
 const WITHDRAW_GRACE_MS = 30_000;
 
 export type S3Hooks = {
@@ -131,7 +132,7 @@ export class S3Host {
     await loadChecksums();
   }
 
-  /** `http://HOST:PORT`; null if this node has no S3 port. */
+  /** The URL of this node's S3 port, or null if it has none. */
   get url(): string | null {
     const at = this.node.listen.s3;
     return at === null || this.port === 0 ? null : ownUrlOf(this.node, { ...at, port: this.port });
@@ -184,7 +185,7 @@ export class S3Host {
       this.failed(cause);
       hooks.halt(new EngineError("FAILED", `S3 background work failed: ${cause}`));
     };
-    // A lane's call may arrive after the store is closed.
+    // A worker thread's call may arrive after the store is closed, so each looks the service up again.
     const forLanes: MainChunkCalls = {
       sourcesOf: (id) => this.openTable().mover.router.sourcesOf(id),
       failed: (node) => this.table?.placement.failed(node),
@@ -202,7 +203,7 @@ export class S3Host {
     hooks.presets.run(this.admin, hooks.health).catch(fail);
   }
 
-  /** The steps that the gateway waits for, beside those of the node. */
+  /** Lists what S3 still needs to be ready: the cluster secret, or the preset key and buckets. */
   missing(): PendingStep[] {
     if (this.node.listen.s3 === null || !this.secret.isMissing) return this.hooks.presets.missing();
     return [
@@ -215,7 +216,7 @@ export class S3Host {
     ];
   }
 
-  /** Reports the access that start settings granted. It is undefined if the rows are unreadable, as health reports. */
+  /** Reports the S3 access that startup settings have granted, or undefined if the store cannot be read. */
   async accessFromSettings(): Promise<AccessReport | undefined> {
     if (this.isClosed) return undefined;
     try {
@@ -234,7 +235,7 @@ export class S3Host {
     return kind.startsWith("chunk.");
   }
 
-  /** Takes a peer's connection if its first request shows that it comes from a lane. */
+  /** Returns a function that moves a peer's connection to a worker, if the peer's own worker thread opened it. */
   moverOf(body: WireRequest): ((link: MovedChannel) => Promise<void>) | null {
     const isOfLane = body.kind === "chunk.read" && body.id === LANE_CHUNK;
     return isOfLane && this.table !== null ? this.openLanes().takeLink : null;
@@ -276,7 +277,7 @@ export class S3Host {
     return this.table?.placement.roundTrips.usualMs(this.table.deps.monotonicMs()) ?? {};
   }
 
-  /** The members that do not answer a ping now. A full store answers too. */
+  /** Pings the members, and returns those that do not reply. A member with a full disk still replies. */
   async unreached(): Promise<NodeId[]> {
     const { deps, node } = this;
     if (deps === null || this.table === null) return [];
@@ -286,7 +287,7 @@ export class S3Host {
     return toPromise(unreachableMembers(host, members));
   }
 
-  /** Why these members are not all known to run this release, or null. */
+  /** Returns null if these members are all known to run this release, and otherwise the reason for doubt. */
   async doubtAbout(members: readonly NodeId[]): Promise<string | null> {
     return toPromise(this.openTable().upgrader.whyNotUpgradable(members, null));
   }
@@ -355,7 +356,7 @@ export class S3Host {
     else this.hooks.logLine(`S3: ${JSON.stringify(error instanceof Error ? error.stack : error)}`);
   }
 
-  /** The leader upgrades the rows of a cluster that uses S3 as soon as every member reads them. */
+  /** On the leader, upgrades the S3 metadata format once S3 is in use and every member can read the new format. */
   private async upgradeRows({ deps, upgrader }: S3Node): Promise<void> {
     for (;;) {
       await sleep(UPGRADE_RETRY_MS, undefined, { ref: false });

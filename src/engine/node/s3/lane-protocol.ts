@@ -1,6 +1,6 @@
 /**
- * The calls about S3 clients between the main thread (`lanes.ts`) and a lane (`lane.ts`). A lane
- * numbers its requests, and the jobs for one name it by that number.
+ * The calls about S3 clients between the main thread (`lanes.ts`) and a worker thread (`lane.ts`). A
+ * worker numbers its requests, and all calls about a request carry that number.
  */
 
 import type {
@@ -18,7 +18,7 @@ import type { Traffic } from "../../s3/chunks/lane.ts";
 import type { NewChunk } from "../../s3/chunks/transfer/writer.ts";
 import type { S3Client } from "./server.ts";
 
-/** An `S3Error` travels as a result, since a pipe knows only `EngineError`. */
+/** A value or an `S3Error`, as sent between threads, where only an `EngineError` can be thrown. */
 export type S3Outcome<T> = { readonly value: T } | { readonly refusal: S3Refusal };
 
 export const wrapS3Outcome = <T>(work: Promise<T>): Promise<S3Outcome<T>> =>
@@ -46,7 +46,10 @@ export type PackedRequestHead = readonly [
 ];
 
 export type S3MainCalls = {
-  /** `body` is a copy of a small body that has arrived. The answer is `respond`, or a `download` that succeeds. */
+  /**
+   * Passes an S3 request to the main thread, with its body if that is small and complete. The main
+   * thread replies by calling `respond` or `download`.
+   */
   request(request: number, head: string, body: Uint8Array | null): Promise<void>;
   gone(request: number): void;
   /** Reports that a download has ended. */
@@ -62,7 +65,7 @@ export type S3LaneCalls = Omit<LaneJobs, "parseList"> & {
   closeChunks(): void;
   /** Serves a client. Resolves to null when it disconnects, or to the client if it returns to the main thread. */
   serve(client: S3Client): Promise<S3Client | null>;
-  /** Ends the connections that the lane has now. Requests in progress get `graceMs` to finish. */
+  /** Closes the worker's client connections. Requests in progress get `graceMs` to finish. */
   closeClients(graceMs: number): Promise<void>;
   read(request: number, offset: number): Promise<S3Outcome<Uint8Array | null>>;
   store(
@@ -72,7 +75,7 @@ export type S3LaneCalls = Omit<LaneJobs, "parseList"> & {
     chunk: NewChunk,
   ): Promise<S3Outcome<IngestedBody>>;
   sendAhead(request: number, head: ResponseHead, text: string): void;
-  /** `head` is a `ResponseHead`, as JSON. */
+  /** Sends the response to a client's request. `head` is a `ResponseHead` as JSON. */
   respond(request: number, head: string, body?: string | Uint8Array): void;
   download(request: number, head: string, plan: ReadPlan): Promise<void>;
 };

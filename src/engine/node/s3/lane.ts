@@ -1,6 +1,6 @@
 /**
- * Hosts S3 in a lane: its clients' connections, its chunk files and its links. It passes the head of
- * each request to the main thread, which decides, and runs the jobs that come back.
+ * Hosts S3 in a worker thread: its clients' connections, its chunk files and its links. It passes the
+ * head of each request to the main thread, which decides, and runs the jobs that come back.
  */
 import { freeBuffer } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -32,7 +32,7 @@ import {
 } from "./lane-protocol.ts";
 import { S3Servers } from "./server.ts";
 
-/** After this many small requests in a row, a plain connection returns to the main thread. */
+/** After this many small requests in a row, a non-TLS connection moves back to the main thread. */
 const SMALL_RUN_MAX = 8;
 
 type Options = LaneHostOptions & { readonly config: LaneConfig };
@@ -195,7 +195,7 @@ export class S3Lane {
     }
   }
 
-  /** As on the main thread, a bug that one request meets fails only that request. */
+  /** Runs a job for one request. An unexpected exception fails only that request, not the worker. */
   private async contained<T>(job: () => Promise<T>): Promise<T> {
     try {
       return await job();

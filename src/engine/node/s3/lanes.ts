@@ -1,7 +1,7 @@
 /**
- * The main thread's end of S3 in the lanes. It serves a plain connection itself while its requests are
- * small. It gives every other client, each peer's link and each job to the lane that has the fewest of
- * them, and turns the heads that come back into requests for the gateway.
+ * Distributes S3 work over the worker threads. The main thread serves a non-TLS connection itself while
+ * its requests are small. Other clients, peer links and jobs go to the least loaded worker, which sends
+ * request heads back to the gateway on the main thread.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "../../base/errors.ts";
@@ -38,9 +38,12 @@ export class S3Lanes implements LaneJobs {
   private readonly lanes: Lanes;
   private readonly hooks: GatewayHooks;
   private readonly joined: [JoinedLane, ...JoinedLane[]];
-  /** Both ends of the workers' chunk stores, or null until the chunk store is open. */
+  /** The pipes to the workers' chunk stores and the handlers for their calls, or null before they are open. */
   private chunks: { readonly ends: LaneEnd[]; readonly main: MainChunkCalls } | null = null;
-  /** Whether more workers may start. The first must finish deleting stale drafts, or it could delete theirs. */
+  /**
+   * Whether more workers may start. The first must finish deleting leftover unsealed chunks, or would
+   * delete theirs.
+   */
   private mayStartMore = false;
   private readonly servers = new S3Servers((isConsole) => this.newHandler(isConsole));
 
@@ -50,7 +53,7 @@ export class S3Lanes implements LaneJobs {
     this.joined = [new JoinedLane(lanes.first, hooks)];
   }
 
-  /** Opens the chunk store of the first lane. */
+  /** Opens the chunk store of the first worker thread. */
   openChunks(main: MainChunkCalls, fail: (error: unknown) => void): LaneEnds {
     const ends: [LaneEnd] = [this.joined[0].openChunks(main)];
     this.chunks = { ends, main };
@@ -60,7 +63,7 @@ export class S3Lanes implements LaneJobs {
     return ends;
   }
 
-  /** Resolves when the connection has ended. */
+  /** Serves an S3 connection until it ends, moving it between the main thread and workers as needed. */
   async serve(accepted: S3Client): Promise<void> {
     const server = this.servers.current;
     for (let client: S3Client | null = accepted; client !== null; ) {

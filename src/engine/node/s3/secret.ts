@@ -31,7 +31,7 @@ import { ensureSecret, readSecret, replaceSecret } from "../config/cluster-secre
 import type { NodeConfig } from "../config/config.ts";
 
 const ROUND_MS = 500;
-/** While a key may be unreadable, the keys are counted again after this many rounds. */
+/** While an access key may be undecryptable, the keys are rechecked after this many polling rounds. */
 const COUNT_ROUNDS = 4;
 
 export class ClusterSecret implements SecretView {
@@ -81,7 +81,7 @@ export class ClusterSecret implements SecretView {
     return { id: this.held?.id ?? null, isAgreed: this.row !== null, isWrong, unreadableKeys };
   }
 
-  /** The answer to `chunk.secret`. */
+  /** Replies to a member's request for the cluster secret. With `create`, a missing secret is generated. */
   answer(create: boolean): Answer {
     const { dir } = this.node;
     return { kind: "chunk.secret-is", secret: create ? ensureSecret(dir) : readSecret(dir) };
@@ -138,7 +138,7 @@ export class ClusterSecret implements SecretView {
     return { secretId: next.id, rootKey: next.root.accessKey, oldRootKeys };
   }
 
-  /** Takes up a rotation at once, so that no request meets rows that are newer than its keyring. */
+  /** Rereads the store's record of the cluster secret, so that a rotation takes effect before the next request. */
   private readRow(): void {
     try {
       this.table?.deps.read((rows) => {
@@ -177,7 +177,7 @@ export class ClusterSecret implements SecretView {
       await this.agree(table, keyring);
   }
 
-  /** Looks for the secret that the store names. Returns the members that did not answer. */
+  /** Fetches the current cluster secret from the members. Returns those that did not reply. */
   private async search(table: S3Node): Promise<NodeId[]> {
     const { secrets, silent } = await this.pollMembers(table);
     this.take(secrets);
@@ -218,8 +218,8 @@ export class ClusterSecret implements SecretView {
   }
 
   /**
-   * If every member says that it has no secret, the first member by name generates it. No other
-   * node ever does, so a cluster cannot end up with two.
+   * Gets the cluster secret for a node that has none. If no member has one, only the first member by
+   * name generates it, so a cluster cannot end up with two.
    */
   private async fetchFirst(table: S3Node): Promise<void> {
     const { secrets, silent, first } = await this.pollMembers(table);

@@ -14,7 +14,7 @@ export type S3Client = MovedClient & {
   readonly isConsole: boolean;
   /** The bytes already received, starting with the request that another thread declined. */
   readonly unread?: Uint8Array;
-  /** The port has closed meanwhile, so the connection ends after that request. */
+  /** Whether the connection must close after its pending request, because the port has closed. */
   readonly isLast?: boolean;
 };
 
@@ -48,7 +48,7 @@ export class S3Server {
     this.limits = limits;
   }
 
-  /** Resolves with null when the connection has ended, or with the client if it leaves this thread. */
+  /** Serves a client's socket. Resolves to null when it closes, or to the client if it moves to another thread. */
   async serve({ fd, pem, isConsole, unread, isLast }: S3Client): Promise<S3Client | null> {
     const { limits, connections } = this;
     const handler = this.newHandler(isConsole);
@@ -106,7 +106,7 @@ export class S3Server {
   }
 }
 
-/** Keeps a new `S3Server` for each period in which the port is open. It closes while the node is not ready. */
+/** Keeps one `S3Server` for each period in which the S3 port is open. With `slaves-only`, the leader closes it. */
 export class S3Servers {
   current: S3Server;
   private readonly newHandler: NewHandler;

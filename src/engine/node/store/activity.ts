@@ -56,7 +56,7 @@ export class IoActivity {
     return { count: (count - taken.count) >>> 0, totalMs: ((us - taken.us) >>> 0) / 1_000 };
   }
 
-  /** How many calls of this kind have ended, or null if none is open. */
+  /** Returns the number of completed I/O calls of this kind, or null if none is in flight. */
   progressOf(kind: IoKind): number | null {
     const ended = Atomics.load(this.counts, 2 * kind + 1);
     return Atomics.load(this.counts, 2 * kind) === ended ? null : ended;

@@ -32,7 +32,7 @@ export function birthOf(disk: Disk, dir: string): Uint8Array {
 
 const LIVES: readonly DiskStage[] = ["prepared", "reborn", "started"];
 
-/** Whether the disk has a vote or a version. This detects use by older releases, which wrote no lifecycle row. */
+/** Whether the disk has ever voted or received data. Older releases wrote no lifecycle row that would say so. */
 export const isDiskUsed = (disk: Disk): boolean => {
   using snap = disk.snapshot();
   const traces = [

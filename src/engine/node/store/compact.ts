@@ -83,9 +83,9 @@ export async function writeCompactedCopy<Name extends string>(
 }
 
 /**
- * Puts the copy in the data file's place. The lock file describes the old one, so it goes first.
- * Other processes that have the old file open keep reading it, and none opens the environment
- * meanwhile (store/lmdb/lock.ts). False, with nothing changed, if one is opening it now.
+ * Renames the compacted copy over the data file, after removing the old lock file. Processes that have
+ * the old file open keep reading it. Returns false, with nothing changed, if another process is opening
+ * the database right now (store/lmdb/lock.ts).
  */
 export function replaceByCopy(folder: string): boolean {
   const [from, to] = [join(folder, COPY_FOLDER, "data.mdb"), join(folder, "data.mdb")];
@@ -108,7 +108,7 @@ export const removeCopy = (folder: string): void =>
 /** How long a compaction waits for snapshots of the old file to end. */
 const READERS_END_MS = 3_000;
 
-/** Calls `trySwitch` until it succeeds. Throws LOG_BUSY. */
+/** Retries the switch to a compacted file until the old one has no readers. Throws LOG_BUSY on timeout. */
 export async function retryUntilNoReaders(folder: string, trySwitch: () => boolean): Promise<void> {
   for (const untilMs = performance.now() + READERS_END_MS; !trySwitch(); await Bun.sleep(1))
     if (performance.now() > untilMs)

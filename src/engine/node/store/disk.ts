@@ -53,7 +53,7 @@ export type DiskWrite = {
   readonly db: Db;
   /** The operations to commit. Except for `small`, their bytes must not change until the write has ended. */
   readonly batch: WriteBatch;
-  /** Rows to put before the batch. */
+  /** Rows copied from another store, which are put before the batch. */
   readonly copied?: CopiedRows;
   /** Changes to the `local` database, which share the commit of a batch for `replicated`. */
   readonly local?: WriteBatch;
@@ -93,17 +93,17 @@ export type Disk = {
    * until it is done. The caller holds the node's lock. Throws STORE_FULL, STORE_CORRUPT, LOG_BUSY.
    */
   compact(): Promise<readonly CompactionResult[]>;
-  /** Pending while a compaction waits for snapshots to end, and otherwise null. Writes are blocked for longer. */
+  /** Pending while a compaction waits for open snapshots before it switches files. Otherwise null. */
   readonly switching: Promise<void> | null;
   /** Removes what an interrupted compaction left. The caller holds the node's lock. */
   dropCopies(): void;
-  /** Frees what snapshots of dead processes hold. Called each minute. */
+  /** Releases the LMDB read snapshots that dead processes left open. Called each minute. */
   clearDeadReaders(): void;
-  /** Frees the pages of `log/` that other processes' commits have replaced. */
+  /** Moves the log's cached read transaction to the newest commit, so that old pages can be reused. */
   followLog(): void;
   /** Opens `log/` after `withoutLog` or `closeLog`. */
   openLog(options: { readonly create: boolean }): void;
-  /** Until `openLog`, using the `log` database is STORE_CORRUPT. No write to it may be in flight. */
+  /** Closes the log's database, which must have no write in flight. Using it is STORE_CORRUPT until `openLog`. */
   closeLog(): Promise<void>;
   close(): Promise<void>;
 };
@@ -144,7 +144,7 @@ const AMPLE_SPACE_CACHE_MS = 5_000;
 const AMPLE_ROOM_BYTES = 16 * 1_024 ** 3;
 /** The environments that are compacted. `log` is not: other processes write it, and little is deleted from it. */
 const COMPACTED: readonly EnvironmentName[] = ["store", "small"];
-/** How many reads a copied chunk counts as. */
+/** The number of reads that one chunk of a compaction counts as, when tracking resident mapped memory. */
 const COPIED_READS = 256;
 /** How often a commit checks whether another process has finished opening its environment. */
 const OPENED_MS = 1;
@@ -213,7 +213,7 @@ class RealDisk implements Disk {
     await this.logClosed;
   }
 
-  /** `log` is opened only if `create` is given. */
+  /** Returns an LMDB environment, opening it on first use. `log` is opened only if `create` is passed. */
   environment(name: EnvironmentName, create?: boolean): Environment<LmdbName> {
     let found = this.environments.get(name);
     if (found === undefined) {
@@ -335,7 +335,8 @@ class RealDisk implements Disk {
     const hasBatch = batch.length + copied.length + local.length > 0;
     if (hasBatch && files.length > 0) this.requireRoom(batch, files);
     invariant(local.length === 0 || db === "replicated", "local rows go beside replicated ones");
-    // Only a sync writes local rows alongside. It may replace damaged rows, and verifies its result.
+    // Store sync, the only writer with `local` rows, skips the damage check: it replaces rows and
+    // verifies them.
     if (db === "replicated" && local.length === 0) this.environment("store").checkPlaces(db, batch);
     const batches = local.length === 0 ? { [db]: batch } : { [db]: batch, local };
     const commit = (): Promise<void> =>
@@ -344,7 +345,7 @@ class RealDisk implements Disk {
         wroteAt,
         copied.length === 0 ? undefined : { [db]: copied },
       );
-    // A commit of the log may also wait for the merge's processes.
+    // Log commits are exempt from stall detection, since they may be waiting for a merge process.
     const watched = (): Promise<void> =>
       (db === "log" ? null : this.flusher)?.watch(commit()) ?? commit();
     if (hasBatch)
@@ -448,7 +449,8 @@ class RealDisk implements Disk {
     const old = this.environment(name);
     await Promise.all(this.writing); // later writes wait for the compaction
     const bytesBefore = old.stat().fileBytes;
-    // The last close of a replaced file frees its pages and blocks, so a thread of the pool does it.
+    // Keep the old file open, so that its last close, which slowly frees its blocks, runs on the thread
+    // pool.
     await using _last = await open(this.dataPath(name));
     try {
       const rows = await writeCompactedCopy(folder, old, DATABASES[name], () => {
@@ -468,7 +470,7 @@ class RealDisk implements Disk {
     }
   }
 
-  /** Switches to the compacted file synchronously, so that no read intervenes. Returns false while it has readers. */
+  /** Switches to the compacted file synchronously. Returns false while the old file still has readers. */
   private switchToCopy(name: EnvironmentName): boolean {
     this.mustBeUsable();
     if (this.environment(name).stat().openSnapshotCount > 0) return false;

@@ -173,7 +173,7 @@ export function fileRead(dir: string, file: string, from: number, to: number): U
     let done = 0;
     while (done < bytes.length) {
       const count = readSync(fd, bytes, done, bytes.length - done, from + done);
-      // Another process truncated it after we read its size.
+      // Another process truncated the file after we read its size.
       if (count === 0) return bytes.slice(0, done);
       done += count;
     }

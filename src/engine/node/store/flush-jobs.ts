@@ -14,7 +14,7 @@ export type FlushResult = boolean | readonly [code: unknown, message: string];
 /** The size of the shared slot, which fits the largest vote. Pages that were never written take no memory. */
 export const SLOT_BYTES = 5 * 1_024 * 1_024;
 const HEAD_BYTES = 32;
-/** Indexes of `words`. The length is 0 while the slot is empty. */
+/** The indexes of the shared slot's header fields. `LENGTH` is 0 while the slot is empty. */
 const JOB_COUNT = 0;
 const LENGTH = 1;
 const FD = 2;

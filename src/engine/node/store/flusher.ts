@@ -1,7 +1,7 @@
 /**
  * Writes and flushes a running node's journal, and reserves its store's space, in a thread of their
  * own. On the main thread a stalled disk would hang the node, and in the runtime's thread pool a vote
- * would wait behind the lanes' writes.
+ * would wait behind volume and chunk writes.
  */
 
 import type { Worker } from "node:worker_threads";
@@ -48,12 +48,12 @@ export class Flusher implements JournalCalls {
     journalCalls.datasyncNow(fd);
   };
 
-  /** Counts a commit of LMDB, which has a thread of its own, among the store's disk calls. */
+  /** Counts an LMDB commit, which runs on its own thread, as pending I/O for stall detection. */
   watch<T>(commit: Promise<T>): Promise<T> {
     return this.activity.during(IO_TRANSFER, commit);
   }
 
-  /** Resolves to false if the space could not be reserved. */
+  /** Preallocates a range of a file on the flusher thread. Resolves to false if that fails. */
   readonly reserve = async (fd: number, from: number, bytes: number): Promise<boolean> =>
     (await this.run(["reserve", fd, from, bytes])) === true;
 

@@ -14,7 +14,7 @@ import { type ByteTree, emptyTree, treeBytes } from "../../store/tree.ts";
 export const SEGMENT_BYTES = 4 * 1_024 * 1_024;
 export const mayRotateJournal = (end: number, rows: () => ByteTree): boolean =>
   end >= SEGMENT_BYTES && end >= 2 * treeBytes(rows());
-/** Files grow in steps of this size, so only those flushes write metadata. */
+/** Journal files grow in steps of this size, so that most flushes need not write file metadata. */
 export const GROW_BYTES = 1_024 * 1_024;
 
 export const journalExists = (path: string): boolean =>
@@ -94,9 +94,8 @@ export function journalFaultBefore(path: string, end: number): string | null {
 }
 
 /**
- * A file grows durably in whole steps before anything is written to the new part. The only record
- * beyond the last whole step can be the one that created the journal. If there are more, the file
- * was truncated and acknowledged records are lost.
+ * Throws STORE_TRUNCATED if a journal file was cut short. Files grow durably in whole steps before they
+ * are written, so only the journal's very first record may end beyond the last whole step.
  */
 function mustHaveGrown(path: string, bytes: number, ends: readonly number[]): void {
   const grown = bytes - (bytes % GROW_BYTES);
@@ -109,11 +108,9 @@ function mustHaveGrown(path: string, bytes: number, ends: readonly number[]): vo
 }
 
 /**
- * Called when the newer file is long enough for a switch and the other does not start with a
- * complete record. Either a crash tore that record during the switch, or the other file was the
- * newest and is lost with everything acknowledged in it. If the files have switched before, the
- * other file is long and never shrinks. Gap: if the process was killed during the first switch,
- * before the final record of `leave`, a lost file looks the same as one never started.
+ * Throws STORE_TRUNCATED if the journal's other file is too short to be a torn rotation, and so may
+ * have lost acknowledged records. Once the journal has rotated, both files are long and never shrink.
+ * Gap: after a kill during the first rotation, before `leave`, a lost file looks like an unused one.
  */
 function mustBeLeftWhole(path: string, bytes: number, first: JournalRecord): void {
   if (first.batches.length > 0 && bytes < SEGMENT_BYTES)

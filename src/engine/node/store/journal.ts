@@ -53,7 +53,7 @@ import {
  */
 export const JOURNAL_FILE = "accepts";
 
-/** A read can fail because of a concurrent write. This many failures in a row mean corruption. */
+/** The attempts to read another process's journal, where a concurrent write can look like corruption. */
 const READS_MAX = 5;
 const PAGE_BYTES = 4_096;
 const PAGE = new Uint8Array(PAGE_BYTES);
@@ -64,11 +64,11 @@ const GROUP_BYTES_MAX = 4 * 1_024 * 1_024;
 /** After a commit that was this slow, the next one waits briefly so that more batches can share it. */
 const SLOW_COMMIT_MS = 200;
 /**
- * The files switch when at most this many new rows must be carried over, as just after an erasure.
- * Carrying two thousand stalls the node for 30 ms.
+ * The journal rotates only when at most this many new rows must be copied, as just after old votes were
+ * deleted. Copying two thousand stalls the node for 30 ms.
  */
 const CARRIED_COUNT = 256;
-/** At this length the files switch without waiting for an erasure. */
+/** The file length at which the journal rotates however many rows must be copied. */
 const OVERDUE_BYTES = 2 * SEGMENT_BYTES;
 /** The rows of a full record are split into batches of this size. */
 const PART_BYTES = 2 * 1_024 * 1_024;
@@ -81,10 +81,7 @@ export type JournalStore = Store & {
   faultOnDisk(): string | null;
   /** Writes all rows to the other file, so that nothing in the current one is needed any more. */
   rewrite(): Promise<void>;
-  /**
-   * Appends a record without content. Damage in the last record looks like a torn write, which is
-   * dropped. After this, the last record is not a vote.
-   */
+  /** Appends an empty record, so that later damage to the last vote is not mistaken for a torn write and dropped. */
   seal(): Promise<void>;
 };
 
@@ -150,7 +147,7 @@ export function readJournal(path: string): Pick<Store, "snapshot" | "stat"> {
     try {
       return new Journal(path, journalCalls, recoverJournal(path)).asStore();
     } catch (error) {
-      // Otherwise retry: a record may have been written during the read.
+      // Retry until the last attempt, since a record may have been written during the read.
       if (left === 1) throw error;
     }
 }
@@ -206,7 +203,7 @@ class Journal {
   private running: Promise<void> | null = null;
   private broken: EngineError | null = null;
   private mustRotate = false;
-  /** This process has added no rows after the last record without content. */
+  /** Whether `seal` has nothing to do: this process has written no rows since its last empty record. */
   private isSealed = true;
   private openCount = 0;
   private closed = false;
@@ -310,7 +307,7 @@ class Journal {
     const parts = group.map(({ encoded }) => encoded);
     const sequence = this.sequence + 1;
     const mayRotate = this.rows.unreadCount <= CARRIED_COUNT || this.end >= OVERDUE_BYTES;
-    // From this length on, `mayRotateJournal` copies the rows that nobody has read.
+    // Yield first: at this file length, the rotation check builds the tree of rows, which can be slow.
     if (mayRotate && this.end >= SEGMENT_BYTES) await new Promise<void>(afterNextTick);
     const { mustRotate } = this;
     const rotates = mustRotate || (mayRotate && mayRotateJournal(this.end, this.rows.tree));
@@ -361,9 +358,8 @@ class Journal {
   }
 
   /**
-   * The growth is made durable before a record is written there, or a power cut could leave the
-   * record in a file that is too short for it. Growth by a killed process may exist only in the
-   * page cache.
+   * Extends a journal file with zeros and syncs it, so that a power cut cannot leave it too short for
+   * its records. It syncs even a file that is long enough, which a killed process may have grown.
    */
   private async grow(segment: Segment, wanted: number): Promise<void> {
     const fd = openSync(segment.path, "r+");
@@ -406,7 +402,7 @@ class Journal {
     }
   }
 
-  /** A record that did not fit has been erased, and the next one overwrites it. */
+  /** Converts a write error. A full disk is recoverable; any other error breaks the journal for good. */
   private failed(error: unknown): EngineError {
     const what = error instanceof Error ? error.message : String(error);
     if (isNoSpace(error))
@@ -427,10 +423,7 @@ class Journal {
   }
 }
 
-/**
- * Fills the last page with zeros if the record is the first in it. A part of a page that is not cached
- * could be written only after reading the rest from the disk.
- */
+/** Pads a record with zeros to the end of a page that it starts, to avoid a read-modify-write of that page. */
 function withNewPages(record: Uint8Array, at: number): Uint8Array {
   const pageEnd = Math.ceil((at + record.length) / PAGE_BYTES) * PAGE_BYTES;
   if (pageEnd - PAGE_BYTES < at) return record;

@@ -20,10 +20,7 @@ const MADV_DONTNEED = 4;
  * not accumulate.
  */
 const KEPT_BYTES = 8 * 1_024 * 1_024;
-/**
- * The limit if only single rows were read since the last check. Remapping them repeatedly cost a
- * twelfth of each read.
- */
+/** The higher limit on resident mapped memory under point reads only, where remapping cost 8% of each read. */
 const POINT_READ_KEPT_BYTES = 64 * 1_024 * 1_024;
 /** The delay before resident memory is checked after only a few reads, as on an idle node. */
 const QUIET_LOOK_MS = 1_000;
@@ -36,7 +33,7 @@ const READS_MAX = 32;
 /** How many reads an erased row counts as. Most share their pages with the previous row. */
 const ERASED_READS = 1 / 4;
 
-/** The mappings of one disk, and the number of reads since the last check. */
+/** Limits the resident memory of one node's LMDB mappings, by releasing their pages as reads add up. */
 export class MappedPages {
   /** The memory mappings of each data file. */
   private readonly mappings = new Map<string, Mapping[]>();
@@ -85,9 +82,7 @@ export class MappedPages {
     else this.pollSoon();
   }
 
-  /**
-   * A commit also reads pages, on its own thread: those that it changes and those that it frees.
-   */
+  /** Runs a commit while polling resident memory, since LMDB's writer thread maps pages too. */
   async whileWriting<T>(write: () => Promise<T>, isScattered = false): Promise<T> {
     this.writingCount++;
     if (isScattered) this.scatteredCount++;
@@ -141,7 +136,7 @@ export class MappedPages {
     if (known.length === 0 || !existsSync(file)) return known;
     const fileBytes = statSync(file, { throwIfNoEntry: false })?.size ?? 0;
     if (known.some(({ bytes }) => bytes >= fileBytes)) return known;
-    // Another file may have taken the name, and its mappings may go at any time.
+    // Match by inode: another file may have taken the name, and its mappings may vanish at any time.
     const found = mappingsOf(file).filter(({ inode }) => inode === known[0]?.inode);
     this.mappings.set(file, found);
     return found;
@@ -198,7 +193,7 @@ export function releasePages({ start, bytes }: Mapping): void {
 type Madvise = (start: number, length: number, advice: number) => number;
 let madvise: Madvise | null = null;
 
-/** Without madvise, nothing is released. */
+/** Loads madvise(2), or returns a no-op if it is unavailable. */
 function openMadvise(): Madvise {
   return (
     fromLibc({ madvise: { args: [FFIType.u64, FFIType.u64, FFIType.i32], returns: FFIType.i32 } })

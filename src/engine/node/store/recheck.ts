@@ -22,12 +22,9 @@ import type { Disk } from "./disk.ts";
 const MARK_FILE = "recheck";
 /** The databases to recheck. The log has its own scrubber, which also repairs (`operations/log/scrubber.ts`). */
 const DATABASES: readonly Db[] = ["replicated", "local", "accepts", "small"];
-/** Limits for one turn of the event loop, so that `/health` is still answered. */
+/** The most rows and bytes checked per event-loop iteration, so that `/health` is still answered. */
 const PAGE: PageLimits = { count: 4_096, bytes: 16 * 1_024 * 1_024 };
-/**
- * The background scrub reads up to 1,280 rows per second, and uses at most a fiftieth of the
- * time on a slow disk.
- */
+/** The databases of the background scrub, which reads up to 1,280 rows per second, in at most 2% of the time. */
 const SCRUBBED: readonly Db[] = ["replicated", "local"];
 const SCRUB_PAGE: PageLimits = { count: 128, bytes: 128 * 1_024 };
 const SCRUB_PAUSE_MS = 100;
@@ -134,10 +131,7 @@ export async function mustBeClearable(
   }
 }
 
-/**
- * A partial copy is not served, and is read in full when the copy ends. A damaged row in it is
- * copied again, so it must not keep the node down.
- */
+/** Whether a database should be verified. A store in mid-sync is skipped: the sync verifies and repairs it. */
 function isOwn(disk: Pick<Disk, "snapshot">, db: Db): boolean {
   if (db !== "replicated") return true;
   using snap = disk.snapshot();

@@ -1,6 +1,6 @@
 /**
- * The row by which a restored disk knows that it has not been started (docs/design/founding.md). Such a
- * disk has versions, and has votes too if the restore ran the nodes to fill their volumes.
+ * Records that a restored disk has not been started yet (docs/design/founding.md). Its contents cannot
+ * show that: it has versions, and has votes too if the restore ran the nodes to fill their volumes.
  */
 import type { Snapshot } from "../../base/effects.ts";
 import type { Ballot } from "../../paxos/ballot.ts";
@@ -13,7 +13,7 @@ import type { Disk } from "./disk.ts";
 
 const MEMBER_COUNT_MAX = 256;
 const restoredRow = record("restored disk", {
-  /** This disk's newest version and its epoch. The row counts only while both are unchanged. */
+  /** The disk's newest store version after the restore. The record is void once this or `epoch` changes. */
   last: u53,
   epoch: u53,
   promises: list(struct({ name: text(32), round: u53, member: u32 }), MEMBER_COUNT_MAX),
@@ -24,7 +24,7 @@ const progressIn = (snap: Snapshot): { readonly last: number; readonly epoch: nu
   epoch: storedVote(snap).epoch,
 });
 
-/** Writes the row on all disks of a restored cluster, which are given by their nodes' names. */
+/** Marks all disks of a cluster, given by node name, as restored and not yet started. */
 export async function markRestored(disks: ReadonlyMap<string, Disk>): Promise<void> {
   const states = [...disks].map(([name, disk]) => {
     using snap = disk.snapshot();
@@ -38,8 +38,8 @@ export async function markRestored(disks: ReadonlyMap<string, Disk>): Promise<vo
 }
 
 /**
- * What each member had promised when the restore ended. Null unless this disk is as a restore left it:
- * `cairn up`, `node recover` and earlier releases use a disk without erasing the row.
+ * Returns each member's Paxos promise at the end of a restore, or null unless this disk is restored and
+ * unused. `cairn up`, `node recover` and earlier releases use a disk without erasing the record.
  */
 export function restoredPromises(disk: Disk): ReadonlyMap<string, Ballot> | null {
   using snap = disk.snapshot();

@@ -21,7 +21,7 @@ export const ENVIRONMENTS: Readonly<Record<LmdbName, EnvironmentName>> = {
 /** The assumed row count of a range without a limit. Most ranges are short. */
 export const RANGE_READS = 4;
 
-/** Opens a read transaction only for the environments that are read. */
+/** A snapshot of a node's databases. It opens each LMDB read transaction on first use. */
 export class DiskSnapshot implements KeyedSnapshot, Disposable {
   private readonly dir: string;
   private readonly open: (name: EnvironmentName) => EnvironmentSnapshot<LmdbName> | null;

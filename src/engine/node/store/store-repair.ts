@@ -21,7 +21,7 @@ import { JOURNAL_FILE, readJournal } from "./journal.ts";
 const DATABASES = ["replicated", "local"] as const;
 
 export const storeFile = (dir: string): string => join(dir, "store", "data.mdb");
-/** Where the damaged file is kept until the sync ends. It may hold the last copy of a version. */
+/** Where a damaged store file is kept until the resync ends. It may hold the last copy of a version. */
 export const damagedFile = (dir: string): string => join(dir, "store", "damaged.mdb");
 
 /** Checks the store and returns its first fault, or null. The callback gets the number of pages read so far. */
@@ -67,9 +67,9 @@ export type SalvagedState = {
 };
 
 /**
- * A vote leaves the journal only in the commit that records that its version is applied. So every
- * version that this node helped to choose is still in the journal or at most that record, whatever
- * is readable of the store. Throws if the journal is damaged.
+ * Recovers the disk ID of a damaged store, and the version that its replacement must reach. That
+ * version covers every vote no longer in the journal, since votes are deleted only together with a
+ * record of the applied version. Throws if the journal is damaged.
  */
 export function salvageState(dir: string): SalvagedState {
   const salvage = (db: string, key: Uint8Array): Uint8Array | undefined => {

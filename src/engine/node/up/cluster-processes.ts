@@ -38,9 +38,8 @@ const TRY_AGAIN_MS = 500;
 const STOP_MS = 10_000;
 const RESTART_FIRST_MS = 200;
 const RESTART_MAX_MS = 10_000;
-/** A node that ran this long was healthy: its next restart is quick again. */
+/** After a node has run for this long, its restart backoff is reset. */
 const HEALTHY_MS = 30_000;
-/** How much of a node's last stderr line is kept for the message about its exit. */
 
 export type LocalClusterOptions = {
   readonly merge: boolean;
@@ -78,7 +77,10 @@ export class ClusterProcesses {
     this.options = options;
   }
 
-  /** Resolves when every node is ready and with `needsLog` serves a head; on any failure nothing is left running. */
+  /**
+   * Starts all nodes, and waits until they are ready and, with `needsLog`, serve a signed checkpoint.
+   * On any failure nothing is left running.
+   */
   async start({ needsLog } = { needsLog: true }): Promise<readonly ReadyLine[]> {
     this.starting = this.startAll(needsLog);
     try {
@@ -147,7 +149,7 @@ export class ClusterProcesses {
     return [...this.children].map(({ pid }) => pid);
   }
 
-  /** `delayMs` is the restart delay if the node exits soon. */
+  /** Spawns a node's process and waits for its ready line. `delayMs` is the restart backoff if it exits soon. */
   private async startNode(node: ClusterNode, delayMs = RESTART_FIRST_MS): Promise<void> {
     await Promise.race([awaitEnd(node), this.stopped.promise]);
     if (this.isStopping) throw stoppingError();
@@ -265,7 +267,7 @@ async function servesHead(url: string): Promise<boolean> {
   }
 }
 
-/** Why a node is not ready, or null where it is. */
+/** Fetches a node's `/health`, and returns why the node is not ready, or null if it is. */
 async function missingOf(url: string, token: string | null): Promise<string | null> {
   try {
     const headers: Record<string, string> =
@@ -351,8 +353,8 @@ async function endChild(child: Child): Promise<void> {
 type NodeError = { readonly code: string; readonly message: string };
 
 /**
- * `ready` is the node's ready line; null if it exited or was silent for too long. `reported` is the error that
- * it printed as JSON, once its output has ended. The lines of its stderr are forwarded.
+ * Reads a node process's output and forwards its stderr. `ready` is its ready line, or null if it
+ * exited or timed out. `reported` is the error that it printed as JSON, once its output has ended.
  */
 export function readNodeOutput(
   { stdout, stderr }: Pick<Child, "stdout" | "stderr">,
@@ -385,7 +387,7 @@ async function readStdout(
   return error;
 }
 
-/** The line comes from this program, unless the runtime has crashed. */
+/** Parses a JSON line from a node's stdout. Returns null for other output, such as a crash report. */
 function parseLine(line: string): { readonly event?: string; readonly error?: NodeError } | null {
   try {
     return JSON.parse(line);
@@ -396,7 +398,7 @@ function parseLine(line: string): { readonly event?: string; readonly error?: No
 
 const isFault = (signal: unknown): boolean => signal === "SIGSEGV" || signal === "SIGBUS";
 
-/** Rethrows the node's error as ours, so that a code such as NODE_RUNNING keeps its exit status. */
+/** Builds the error for a node that exited, with the node's own code, so that the exit status is kept. */
 function startFailure(node: ClusterNode, reported: NodeError | null, child: Child): EngineError {
   const how = `node ${node.id} did not start (${child.exitCode ?? child.signalCode})`;
   if (reported !== null && isErrorCode(reported.code))

@@ -1,7 +1,7 @@
 /**
- * The snapshots that backups take of volumes (docs/design/backup.md). Each is named after its backup's
- * hold and the node that was asked for it. That node deletes it once the hold has ended, so a backup
- * that dies leaves none behind.
+ * Cleans up the snapshots that backups take of volumes (docs/design/backup.md). Each is named after its
+ * backup's ID and the node that took it. That node deletes it once the backup's GC pause has ended, so
+ * a backup that dies leaves none behind.
  */
 import type { Task } from "../../host/task.ts";
 import { attempt } from "../../operations/tasks.ts";

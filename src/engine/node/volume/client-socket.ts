@@ -10,7 +10,7 @@ import { releaseSocket } from "../os/move-socket.ts";
 
 /** A client that is being closed has this long to read its last replies. */
 const LINGER_MS = 2_000;
-/** A client that has sent DISC and closed its side gets its open requests answered for this long. */
+/** How long pending requests are still answered after an NBD client has sent NBD_CMD_DISC and half-closed. */
 const HALF_CLOSED_MS = 60_000;
 
 export type NbdClientHandler = {
@@ -19,7 +19,7 @@ export type NbdClientHandler = {
   drained(): void;
   /** Called when the node is stopping. */
   shutDown(): void;
-  /** The socket has closed. `isByClient`: in an orderly way, and not by a timeout or a reset. */
+  /** Called when the socket has closed. `isByClient` is true for an orderly close, not a timeout or a reset. */
   close(isByClient?: boolean): void;
 };
 
@@ -32,7 +32,7 @@ export class ClientSocket implements Transport {
   private readonly queue: Uint8Array[] = [];
   private queuedBytes = 0;
   private linger: Timer | undefined;
-  /** A copy of the last bytes that arrived. */
+  /** A copy of the last bytes received, to detect whether the client ended with NBD_CMD_DISC. */
   private tail: Uint8Array = new Uint8Array(0);
 
   constructor(socket: Bun.Socket<unknown>) {
@@ -40,7 +40,7 @@ export class ClientSocket implements Transport {
     this.id = `${socket.remoteAddress}:${socket.remotePort}`;
   }
 
-  /** Continues on the socket that `upgrade` returns, unless clear text is still waiting to leave. */
+  /** Switches to the TLS socket that `upgrade` returns. Closes instead if unencrypted output is still queued. */
   replaceSocket(upgrade: () => Bun.Socket<unknown>): void {
     if (this.queue.length > 0) this.close();
     else if (!this.isClosing) this.socket = upgrade();
@@ -88,7 +88,7 @@ export class ClientSocket implements Transport {
     if (!this.isClosing) this.served.push(chunk);
   }
 
-  /** The client sends no more. After DISC it may still wait for replies, as libnbd does. */
+  /** Handles the client's half-close. After NBD_CMD_DISC it may still wait for replies, as libnbd does. */
   onEnd(): void {
     this.hasEnded = true;
     if (isDisconnect(this.tail.subarray(-REQUEST_BYTES)))
@@ -113,7 +113,7 @@ export class ClientSocket implements Transport {
     else if (this.queue.length === 0) this.socket.end();
   }
 
-  /** If the client has sent DISC, its open requests get `graceMs` to finish. */
+  /** Handles a closed socket. After NBD_CMD_DISC, the client's pending requests get `graceMs` to finish. */
   onClose(graceMs = 0): void {
     this.isClosing = true;
     clearTimeout(this.linger);

@@ -31,7 +31,7 @@ import { hostAliasesOf } from "../os/own-name.ts";
 import type { ClientSocket, NbdClientHandler } from "./client-socket.ts";
 import { RELAY_ACCEPTED, Relay, relayTransport } from "./relay.ts";
 
-/** A client waits this long for an owner: enough for an election and a takeover after it. */
+/** How long an NBD client waits for a volume to get an owner: enough for an election and a takeover. */
 const OPEN_MS = 15_000;
 const RETRY_MS = 20;
 const REFRESH_MS = 250;
@@ -50,7 +50,7 @@ export type VolumeExport = Export & {
   /** For an exclusive volume, the name and the addresses of each member's machine. */
   readonly machines?: readonly (readonly string[])[];
 };
-/** Starts serving a client whose handshake has ended. */
+/** An NBD export that was opened for a client. `serve` starts the session once the handshake has ended. */
 export type OpenedExport = {
   readonly served: Export;
   serve(client: ClientSocket): NbdClientHandler;
@@ -96,7 +96,7 @@ export class NbdExports {
     return maps.filter((_, at) => refusals[at] === null).map((map) => exportOf(map, null));
   }
 
-  /** Looks up an export. The empty name means the oldest volume, until such a default volume is deleted. */
+  /** Looks up an NBD export. The empty name means the oldest volume, unless a default volume was ever deleted. */
   *find(name: string): Task<VolumeExport | ExportRefusal> {
     const { node } = this;
     using wait = new Countdown(node.host, OPEN_MS / 2);
@@ -128,7 +128,8 @@ export class NbdExports {
       return isCurrent || rest.length > 0
         ? unknown("no such volume; `cairn volume list` shows them")
         : notNow("this node does not know the volume, and has no Paxos quorum to ask");
-    // The name is retired before the volume is deleted, so it is looked up after the maps.
+    // A deletion retires the default name before it removes the volume, so check that after reading the
+    // maps.
     if (volume === "" && (yield* isRetired(this.node, "")))
       return unknown("the default volume was deleted; name the volume that you want");
     const refusal = yield* this.refusalOfUnfinished(map);
@@ -187,7 +188,8 @@ export class NbdExports {
       const lineage = terms.tag && {
         lineage: lineageOf(node.mapOf(id) ?? served.map, gateway.history, connection),
       };
-      // The holder may have changed since `INFO`. The owner checks each write in any case.
+      // Keep the read-only flag from `INFO`, even if the exclusive writer has changed. The owner checks
+      // each write.
       const isReadOnly = terms.isReadOnly ?? connection.isReadOnly;
       const granted = { ...served, isReadOnly, ...lineage };
       const serve = (socket: ClientSocket): NbdClientHandler =>
@@ -236,7 +238,7 @@ export class NbdExports {
     for (const session of this.relayed) session.shutDown();
   }
 
-  /** Ends the relays to an owner that has been replaced: a paused one would never close them. */
+  /** Closes NBD relays to a volume's former owner, which would never close them itself if it is paused. */
   private review(): void {
     for (const [relay, id] of this.relays) {
       if (this.node.watches.get(id)?.map.epoch !== relay.epoch) relay.close();

@@ -1,6 +1,6 @@
 /**
- * Hosts the volumes of a lane: gives the volume code the real clock, files and links, and serves the
- * NBD clients and the admin requests that the main thread hands it (`volumes.ts`).
+ * Hosts the volumes of a worker thread: gives the volume code the real clock, files and links, and
+ * serves the NBD clients and the admin requests that the main thread hands it (`volumes.ts`).
  */
 
 import { answerVolumeCall, type VolumeCall } from "../../admin/volumes.ts";
@@ -39,9 +39,9 @@ export type VolumeLaneCalls = {
   /** Serves an NBD client until it disconnects or must move to another worker. */
   serveNbd(client: NbdClient): Promise<NbdHandoff | null>;
   takePassed(from: NodeId, message: VolumeMessage): void;
-  /** Sends a message for another lane. */
+  /** Sends a volume message to a peer on behalf of another worker thread. */
   send(to: NodeId, message: VolumeMessage): void;
-  /** Another lane has lost a link, which may have carried this one's messages. */
+  /** Reports that another worker lost its link to a peer, which may have carried this worker's messages. */
   lost(peer: NodeId): void;
   nameOf(volume: number): string | undefined;
   answer(call: VolumeCall): object;

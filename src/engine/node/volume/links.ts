@@ -1,7 +1,7 @@
 /**
- * The volume links of a lane: one sealed connection to each peer that it sends to, apart from those
- * of Paxos, so no vote waits behind block data. Messages go one way. A node of an older release
- * closes the connection at its first frame, and so counts as unreachable. The pings of one tick
+ * The volume links of a worker thread: one encrypted connection to each peer that it sends to, apart
+ * from those of Paxos, so no vote waits behind block data. Messages go one way. A node of an older
+ * release closes the connection at its first frame, and so counts as unreachable. The pings of one tick
  * share a frame, and so do their acks: sealing a frame costs more than handling a ping. Hot path.
  */
 import { freeBuffer } from "../../base/bytes.ts";
@@ -17,7 +17,7 @@ import { DATA_BACKOFF_MAX_MS, LinkPool } from "../host/link-pool.ts";
 import type { Channel } from "../link/channel.ts";
 import type { StreamHooks } from "../link/listener.ts";
 
-/** A peer that leaves this much unread is cut off. The owner's limits keep a link far below it. */
+/** The limit on bytes queued for a peer, above which its link is closed. Flow control normally stays far below it. */
 const QUEUE_BYTES_MAX = 128 * 1_024 * 1_024;
 const BACKLOG_BYTES = 256 * 1_024;
 /** The size of the encoding buffer, which exceeds an owner's largest batch of small writes. */
@@ -28,9 +28,9 @@ export type LinkHooks = {
   dial(to: NodeId, hooks: StreamHooks): Channel;
   receive(from: NodeId, message: VolumeMessage): void;
   lost(peer: NodeId): void;
-  /** Whether the peer is known to understand `volume.beats`. */
+  /** Whether the peer is known to understand batched pings and acks (`volume.beats`). */
   takesBeats(peer: NodeId): boolean;
-  /** Returns true if another lane sends the message, because the peer may take only one link. */
+  /** Sends a message through the first worker if the peer may accept only one link. Returns whether it did. */
   delegates(to: NodeId, message: VolumeMessage): boolean;
 };
 
@@ -81,7 +81,7 @@ export class VolumeLinks {
     else this.transmit(to, message);
   }
 
-  /** Frees the frame of a write that came from a peer, or the bodies of this node's own. */
+  /** Frees a write message's buffers: its received frame, or its pooled data if it came from this node. */
   release(message: VolumeMessage): void {
     const payload = this.payloads.get(message);
     if (payload === undefined) this.bufferPool.releaseAll(message);
@@ -99,7 +99,7 @@ export class VolumeLinks {
     return bytes;
   }
 
-  /** Takes a link that a peer's lane has opened. It replaces that lane's earlier one. */
+  /** Accepts a link from one of a peer's worker threads, and closes that worker's previous link. */
   accept(from: NodeId, channel: Channel, lane = 0): StreamHooks {
     const key = `${from} ${lane}`;
     this.incoming.get(key)?.close();
@@ -141,7 +141,8 @@ export class VolumeLinks {
         undefined,
         isBatch ? this.batch : undefined,
       );
-      // Before its handshake has ended, a channel keeps the pieces themselves.
+      // During its handshake a channel keeps the buffers instead of copying them, so they must not be
+      // reused.
       if (!channel.send(pieces)) {
         this.bufferPool.holdAll(message);
         this.batch = undefined;

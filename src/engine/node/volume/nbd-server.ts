@@ -1,7 +1,7 @@
 /**
- * Serves the connections of a node's NBD port. It bounds those that have not finished their
- * handshake, in number and in time. With a certificate it offers STARTTLS. Only TLS
- * authenticates clients: see docs/security.md. A client moves to its volume's lane when it opens it.
+ * Serves the connections of a node's NBD port. It bounds those that have not finished their handshake,
+ * in number and in time. With a certificate it offers STARTTLS. Only TLS authenticates clients: see
+ * docs/security.md. A client that opens a volume moves to the worker thread that hosts it.
  */
 
 import { type Task, TaskScope, until } from "../../host/task.ts";
@@ -22,7 +22,7 @@ import type { NbdExports, OpenedExport, VolumeExport } from "./exports.ts";
 /** The limit on concurrent NBD handshakes. A further one evicts the oldest. */
 const HANDSHAKES_MAX = 64;
 const KEEPALIVE_MS = 15_000;
-/** The answers to options are small, so a client with this much unread is not reading them. */
+/** The limit on unread output during an NBD handshake. Replies are small, so more means a client that is stuck. */
 const HANDSHAKE_UNSENT_BYTES_MAX = 256 * 1_024;
 
 /** An NBD connection. `progress` is the state of a handshake that another worker began. */
@@ -69,7 +69,7 @@ export class NbdServer {
       : null;
   }
 
-  /** Every connection finishes the requests that have arrived. Handshakes get the shutdown error. */
+  /** Starts a graceful shutdown: sessions finish their pending requests, and handshakes get NBD's shutdown error. */
   shutDown(): void {
     for (const client of [...this.clients.keys()]) client.served.shutDown();
   }
@@ -120,7 +120,7 @@ export class NbdServer {
               }),
           };
     let opened: OpenedExport | null = null;
-    /** Runs to its end even if the client leaves, so that a relay is never left open. */
+    /** Opening an export runs to completion even if the client leaves, so that its relay can be closed. */
     const open = (task: Task<OpenedExport | ExportRefusal>): Task<Export | ExportRefusal> =>
       until((done) => {
         // A client that has come this far moves to the end of the eviction order.

@@ -10,13 +10,13 @@ import type { ClientSocket, NbdClientHandler } from "./client-socket.ts";
 
 /** The backpressure limit: one side is not read while this much is queued for the other. */
 const BUFFERED_BYTES_MAX = 512 * 1_024;
-/** The owner's first frame: it serves the volume, and the rest is NBD. */
+/** The first frame from a volume's owner, which accepts the relay. All later frames carry NBD traffic. */
 export const RELAY_ACCEPTED = Uint8Array.of(1);
 
-/** The side of the node that the client connected to. */
+/** Forwards an NBD client's connection to the volume's owner on another node. */
 export class Relay implements NbdClientHandler {
   state: "opening" | "open" | "closed" = "opening";
-  /** The epoch that the owner was believed to have. A newer one ends the relay. */
+  /** The volume's epoch when the relay was opened. A newer epoch closes the relay. */
   readonly epoch: number;
   private readonly channel: Channel | null;
   private client: ClientSocket | null = null;
@@ -49,7 +49,8 @@ export class Relay implements NbdClientHandler {
   push(chunk: Uint8Array): void {
     if (chunk.length === 0) return; // an empty frame would signal the end of the link
     this.channel?.send([chunk]);
-    // The channel writes at the end of this loop iteration, and reports nothing if all of it leaves.
+    // Check backpressure after the channel's flush, which raises no `drained` event if it sends
+    // everything.
     if ((this.channel?.queuedBytes() ?? 0) > BUFFERED_BYTES_MAX)
       queueMicrotask(() => this.throttle());
   }
@@ -73,7 +74,7 @@ export class Relay implements NbdClientHandler {
   }
 }
 
-/** The owner's side: the link stands for the client's socket. */
+/** Wraps a relay's link as an NBD client's socket, on the node that owns the volume. */
 export function relayTransport(
   channel: Channel,
   hooks: { drained(): void; closed(): void },

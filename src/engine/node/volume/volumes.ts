@@ -1,7 +1,7 @@
 /**
- * The volumes of a running node, as its main thread sees them. They run in the lanes (`lane.ts`). The
- * main thread opens the NBD port, hands each client, link and request to its lane, carries messages
- * between the lanes, and tells them when the store has changed a volume's map.
+ * The volumes of a running node, as its main thread sees them. They run in worker threads (`lane.ts`).
+ * The main thread opens the NBD port, hands each client, link and request to its worker, carries
+ * messages between the workers, and notifies them when a volume's map has changed.
  */
 
 import { closeSync } from "node:fs";
@@ -37,7 +37,7 @@ const MAPS_MS = 250;
 const METRICS_MS = 1_000;
 /** The timeout for a worker to stop, which exceeds its own timeouts for a stop and a handover. */
 const STOP_MS = 9_000;
-/** A lane gets this long beyond a request's own limit. */
+/** The extra time that a worker thread gets to reply, beyond the request's own timeout. */
 const LATE_MS = 5_000;
 const NO_BODY = { body: {}, data: new Uint8Array(0), timeoutMs: undefined };
 
@@ -63,7 +63,8 @@ export class Volumes {
     this.config = config;
     this.disk = disk;
     this.lanes = lanes;
-    // A client names its volume inside TLS, and the runtime cannot move a TLS session to another thread.
+    // With TLS, one worker hosts all volumes: a client names its volume inside TLS, whose session
+    // cannot move.
     this.laneCount = config.tls !== null && config.listen.nbd !== null ? 1 : config.lanes;
     this.tallies = newTallies(this.laneCount);
     this.mapCounter = this.readMapCounter();
@@ -142,7 +143,7 @@ export class Volumes {
     return [gauge("cairn_nbd_connections", "Open NBD connections.", count), ...byName.values()];
   }
 
-  /** Deletes the snapshots of one backup, or of all, if `isLeft` says that it has ended. */
+  /** Deletes the volume snapshots of the backups that `isLeft` reports as ended. `only` selects one backup's ID. */
   async deleteLeftSnapshots(only: string | null, isLeft: VolumeMainCalls["isLeft"]): Promise<void> {
     this.isLeft = isLeft;
     await toPromise(this.first.pipe.call("deleteLeftSnapshots", only));
@@ -153,7 +154,7 @@ export class Volumes {
     for (const { pipe } of this.opened.values()) pipe.notify("setLayout", layout);
   }
 
-  /** Tells the lanes once the store says that the cluster was finalized. */
+  /** Notifies the worker threads once the store shows that the cluster's upgrade was finalized. */
   followFinalized(formatOf: () => number): void {
     if (this.isFinalized || formatOf() === 0) return;
     this.isFinalized = true;
@@ -166,7 +167,7 @@ export class Volumes {
 
   async close(): Promise<void> {
     this.isClosing = true;
-    // A lane that has failed has nothing to stop.
+    // Errors are ignored, since a worker that has failed has nothing to stop.
     await this.callAll((pipe) => orLate(pipe.call("stop"), STOP_MS).catch(() => {}));
     for (const { pipe } of this.opened.values()) pipe.notify("end");
     this.port?.stop();
@@ -210,7 +211,7 @@ export class Volumes {
     return Promise.all(this.opened.values().map(({ pipe }) => ask(pipe)));
   }
 
-  /** The handshake begins in the first lane. It can move again if the default volume has changed. */
+  /** Serves an NBD client. Its handshake starts on the first worker, and moves to the one that hosts its volume. */
   private async serveNbd(client: NbdClient): Promise<void> {
     let moving = await toPromise(this.first.pipe.call("serveNbd", client));
     while (moving !== null) {

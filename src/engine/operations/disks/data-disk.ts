@@ -26,7 +26,7 @@ import {
   nextDiskPhase,
 } from "./phase.ts";
 
-/** The number of checks between two probes of a disk. */
+/** A disk gets a test write once in this many health checks. */
 const PROBE_EVERY = 10;
 /** The free space for chunks below which a disk counts as full. */
 const FULL_BYTES = 1_024 * 1_024;
@@ -49,7 +49,7 @@ export type DiskDeps = Pick<Clock, "timer"> & {
   removeDraft(place: DiskLocation, draft: string): Task;
   /** Replaces `disks.json`. */
   saveKnown(disks: readonly KnownDisk[]): Task;
-  /** Runs a call that makes the disk count as stalled if it does not end. */
+  /** Runs a disk operation under stall detection. */
   watched<T>(place: DiskLocation, call: Task<T>): Task<T>;
   isStalled(place: DiskLocation): boolean;
 };
@@ -68,9 +68,9 @@ export class NodeDisk {
   readonly slot: number;
   /** The disk's lifecycle phase. Only `apply` changes it. */
   phase: DiskPhase = { name: "unchecked", isListed: true };
-  /** What the node has recorded about the disk, or null until the disk has been marked. */
+  /** The disk's entry in the node's list of known disks, or null until it has an ownership marker. */
   known: KnownDisk | null;
-  /** What the last check found. */
+  /** What the disk's last health check observed. */
   observed: DiskObservation | null = null;
   /** The disk's state that was last logged. */
   logged: string | null = null;
@@ -196,7 +196,7 @@ export class NodeDisk {
   private failedCheck(error: unknown): void {
     const reason = error instanceof Error ? error.message : String(error);
     const code = errnoOf(error);
-    // The store's disk is not judged here, and a disk may be unmounted in the middle of a check.
+    // These errors may be transient: too many open files, or an unmount in the middle of the check.
     const mayPass = code === "EMFILE" || code === "ENFILE" || code === "ENOENT";
     if (this.use === null) this.leave({ state: "failed", reason });
     else if (this.use.isApart && !mayPass) this.fail(reason);
@@ -253,7 +253,8 @@ export class NodeDisk {
     const { place } = this;
     for (const draft of isApart ? yield* this.counted(deps.draftsIn(place)) : [])
       yield* this.counted(deps.removeDraft(place, draft));
-    // A second name for the same disk may have been checked side by side with this one.
+    // Check for duplicates again, since another path to the same disk may have been checked
+    // concurrently.
     const trouble = this.isStalled ? STALLED : this.twinTrouble();
     if (trouble !== null) this.leave(trouble);
     else this.apply({ kind: "usable", use: { key: this.owner.newKey(), isApart } });

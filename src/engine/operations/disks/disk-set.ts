@@ -1,7 +1,7 @@
 /**
  * The disks on which a node keeps chunks and mirrors (docs/design/disks.md): its own `chunks/` and
- * `volumes/`, and those of `[data] dirs`. It decides which ones the lanes use, and which ones the node
- * remembers. Its driver passes on the config, and has each disk checked every second.
+ * `volumes/`, and those of `[data] dirs`. It decides which ones the worker threads use, and which ones
+ * the node remembers. Its driver passes on the config, and has each disk checked every second.
  */
 import { isAbsolute, join, resolve } from "node:path";
 import { EngineError } from "../../base/errors.ts";
@@ -24,7 +24,7 @@ import type { DiskUsePeriod } from "./phase.ts";
 export const CHECK_DISKS_MS = 1_000;
 /** A start, and an operator's request, wait this long for a disk to answer. */
 const ANSWER_MS = 10_000;
-/** The node looks for the return of this many disks that were given up, and forgets older ones. */
+/** The most abandoned disks that the node remembers, in case they return. */
 const GIVEN_UP_MAX = 8;
 
 export type DiskInUse = Omit<DataDisk, "files" | "fail"> &
@@ -45,7 +45,7 @@ const dataPlace = (dir: string): DiskLocation => ({
 });
 
 export class DiskSet {
-  /** The counter behind `S3Ports.diskChanges`. */
+  /** Counts changes to the disks that hold chunks, for `S3Deps.diskChanges`. */
   chunkChanges = 0;
   readonly deps: DiskDeps;
   private readonly listeners: (() => void)[] = [];
@@ -128,7 +128,7 @@ export class DiskSet {
     return [...spaces.values()];
   }
 
-  /** See `NodeDisk.accept`. Throws NOT_FOUND, and NOT_ALLOWED if the disk stays out of use. */
+  /** Puts a failed or unmarked disk into use, at an operator's request. Throws NOT_FOUND or NOT_ALLOWED. */
   *accept(dir: string): Task<DiskOverview> {
     const { nodeDir } = this.deps;
     const { node } = this.deps.names;
@@ -255,8 +255,8 @@ export class DiskSet {
 }
 
 /**
- * Whether `other` wins over a directory with the same mark or folder. The one in use wins. If
- * neither is, the node's own folder does, or the directory that had the mark before.
+ * Whether `other` takes precedence over `disk` when both have the same marker or folder. A disk in use
+ * wins, then the node's own folder, then the directory that had the marker before.
  */
 const comesBefore = (other: NodeDisk, disk: NodeDisk): boolean => {
   if (other === disk) return false;

@@ -11,8 +11,8 @@ export const diskMarkerShape = { cluster: text, node: text, id: text };
 export type DiskMarker = ReceivedJson<typeof diskMarkerShape>;
 
 /**
- * `dir` is absolute, or the name of a folder in the node's directory. `leaving` is `emptying` or
- * `given-up` once the disk is off the list.
+ * The schema of an entry in `disks.json`. `dir` is absolute, or a folder in the node's directory.
+ * `leaving` is `emptying` or `given-up` once the disk was removed from the config.
  */
 export const knownDiskShape = { dir: text, id: text, isMounted: flag, leaving: optional(text) };
 export type KnownDisk = ReceivedJson<typeof knownDiskShape>;
@@ -20,7 +20,7 @@ export type KnownDisk = ReceivedJson<typeof knownDiskShape>;
 /** A directory of `[data] dirs`, or the node's own `chunks/` or `volumes/`. */
 export type DiskLocation = {
   readonly dir: string;
-  /** The directory that has `folders`. */
+  /** The parent directory of the disk's `chunks/` and `volumes/` folders. */
   readonly base: string;
   readonly folders: readonly DataFolder[];
   readonly isOwn: boolean;
@@ -49,7 +49,7 @@ export type ExpectedDisk = Pick<DiskMarker, "cluster" | "node"> & {
   readonly isOwn: boolean;
   /** The disk as the node last saw it. */
   readonly known: Pick<KnownDisk, "isMounted"> | null;
-  /** The operator has said that the node may use what is there. */
+  /** Whether the operator has run `use-disk`, which overrides a missing or damaged marker. */
   readonly isAccepted: boolean;
 };
 
@@ -73,7 +73,7 @@ export function diskProblemOf(
   }
   if (isAccepted) return null;
   if (mark === "damaged") return missing("its mark is damaged");
-  // A further directory may have been used, and marked, before a disk was mounted on it.
+  // A `[data] dirs` mount point may have a marker of its own, from a use before its disk was mounted.
   if (known?.isMounted === true && !isMounted && (mark === null || !isOwn))
     return missing("its disk is not mounted");
   if (mark === null && known !== null) return missing("it has lost its mark");

@@ -4,16 +4,16 @@
  */
 import { invariant } from "../../base/invariant.ts";
 
-/** One period in which the lanes use a disk. The next one has another key. */
+/** One uninterrupted period in which a disk is in use, identified by a unique `key`. */
 export type DiskUsePeriod = { readonly key: number; readonly isApart: boolean };
 
 /** Why a disk is out of use. */
 export type DiskProblem = {
   readonly state: "missing" | "foreign" | "failed" | "stalled";
   readonly reason: string;
-  /** The disk failed while it was in use, so no check tries it again. */
+  /** Whether the disk failed while in use, so that health checks do not put it back into use. */
   readonly isLasting?: boolean;
-  /** The directory under which the node has these files already. */
+  /** The directory of the other disk that this one duplicates. */
   readonly sameAs?: string;
 };
 
@@ -21,13 +21,13 @@ export type DiskPhase =
   /** The disk's first check has not ended. */
   | { readonly name: "unchecked"; readonly isListed: boolean }
   | { readonly name: "serving"; readonly use: DiskUsePeriod }
-  /** The disk is listed but out of use. `wasLeaving`: it was unlisted since its last use. */
+  /** The disk is configured but unusable. `wasLeaving`: it was removed from the config since its last use. */
   | { readonly name: "out"; readonly trouble: DiskProblem; readonly wasLeaving: boolean }
-  /** The disk is unlisted but in use. The last `emptyCount` checks found no data on it. */
+  /** The disk was removed from the config and is being emptied. The last `emptyCount` checks found no data. */
   | { readonly name: "emptying"; readonly use: DiskUsePeriod; readonly emptyCount: number }
   /** The disk is to be emptied, but out of use. The node reports it and waits. */
   | { readonly name: "stranded"; readonly trouble: DiskProblem }
-  /** The operator took it off the list while it was lost. If it returns, it is still emptied. */
+  /** The disk was removed from the config while it was lost. If it returns, it is still emptied. */
   | { readonly name: "given-up"; readonly trouble: DiskProblem }
   | { readonly name: "emptied" };
 
@@ -35,7 +35,7 @@ export type DiskEvent =
   | { readonly kind: "listed" | "unlisted" }
   /** The operator has run `use-disk`. */
   | { readonly kind: "accepted" }
-  /** The disk's mark is in use under another path. */
+  /** The disk's ownership marker was found under another path, which is in use. */
   | { readonly kind: "moved" }
   | { readonly kind: "usable"; readonly use: DiskUsePeriod }
   | { readonly kind: "troubled"; readonly trouble: DiskProblem }
@@ -45,7 +45,7 @@ export const DISK_UNRESPONSIVE: DiskProblem = {
   state: "stalled",
   reason: "it has not answered yet",
 };
-/** A disk must be found empty this many times in a row, so that every lane has stopped filling it. */
+/** A disk must be found empty this many times in a row, so that every worker has stopped filling it. */
 const EMPTY_CHECKS = 3;
 
 export const isListedIn = (phase: DiskPhase): boolean =>

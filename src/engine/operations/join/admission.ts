@@ -46,7 +46,7 @@ export type Admitter = Pick<Host, "mark"> & {
   ask(body: WireRequest): Task<Answer>;
   /** Asks the node at this admin address to identify itself. */
   askBack(admin: string): Task<FounderReport>;
-  /** Checks that the config can take the applicant, and gives it roles unless it has them. */
+  /** Checks that the config stays valid with the joining node, and assigns that node's roles unless it has them. */
   makeRoom(hasRoles: boolean): Task;
 };
 
@@ -57,7 +57,7 @@ function invitedDisk(admitter: Admitter, id: string): Uint8Array | null {
   return row && invitationRow.decode(row).birth;
 }
 
-/** Whether the disk is a founder or was already admitted. Without a config it never voted, so no quorum is needed. */
+/** Whether the joining disk is already a member or invited. It has never voted, so a local read is enough. */
 function isAdmitted(admitter: Admitter, { id, birth }: Applicant): boolean {
   const known = anyMemberOf(admitter.map(), id)?.birth ?? invitedDisk(admitter, id);
   return known !== null && equalBytes(known, birth);
@@ -81,7 +81,7 @@ function* decide(admitter: Admitter, body: WireRequest): Task {
 
 const diskText = ({ id, birth }: Applicant): string => `disk ${birth.toHex()} of ${id}`;
 
-/** Returns once the applicant may have a config. Throws the EngineError with which it is refused. */
+/** Admits an empty node as a new member, or in place of a lost disk. Throws an EngineError if it is refused. */
 export function* admitApplicant(admitter: Admitter, applicant: Applicant): Task<Admission> {
   const { id } = applicant;
   try {
@@ -135,7 +135,7 @@ function* changeMembers(admitter: Admitter, applicant: Applicant): Task<Admissio
   return "invited";
 }
 
-/** Checks who runs at the address, or a second node with a member's name could take its place. */
+/** Throws unless the joining node is the one at the member's address, so that a namesake cannot take its place. */
 function mustBeApplicant({ name }: Admitter, { id, birth }: Applicant, found: FounderReport): void {
   if ("detail" in found)
     throw new EngineError("UNAVAILABLE", `${name} cannot ask back: ${id} ${found.detail}`);
@@ -147,8 +147,8 @@ function mustBeApplicant({ name }: Admitter, { id, birth }: Applicant, found: Fo
 }
 
 /**
- * The voters for the config of an admitted disk. Only a founder votes before it has the store, whose
- * map then names its disk. Any other is listed with `unusedBirth`.
+ * Returns the voters for a joining node's config. Unless that node is a founder, its own entry gets the
+ * dummy disk ID `unusedBirth`, so that it cannot vote before it has copied the store.
  */
 export function votersFor(admitter: Admitter, id: string, unusedBirth: Uint8Array): PaxosMember[] {
   const map = admitter.map();
@@ -157,7 +157,7 @@ export function votersFor(admitter: Admitter, id: string, unusedBirth: Uint8Arra
   return map.members.map((each) => (each === own ? { ...each, birth: unusedBirth } : each));
 }
 
-/** Whether an admitted node gets the log's key: it is the primary, or a failover may make it that. */
+/** Whether a joining node gets the log's signing key: it is the primary, or may become it by failover. */
 export function getsLogKey(
   admitter: Admitter,
   { name, votes }: { readonly name: string; readonly votes: boolean },
@@ -167,7 +167,7 @@ export function getsLogKey(
   return (admitter.isPrimary(name) || mayTakeOver) && admitter.hasLogKey();
 }
 
-/** A voter gets the roles of a founder, since a load balancer sends log entries to any node. */
+/** Assigns a joining node's log roles. A voter gets all, since a load balancer sends entries to any node. */
 export function* assignJoinerRoles(parts: SettingsParts, id: string, votes: boolean): Task {
   const layout = yield* answerLayout(parts, null);
   if (layout.obstacle !== null && votes) return;

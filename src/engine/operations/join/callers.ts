@@ -6,11 +6,11 @@ import type { Host } from "../../host/host.ts";
 
 /** How long to listen for members, which retry their connections at least every two seconds. */
 export const LISTEN_MS = 3_000;
-/** A caller counts for this long, so that a busy one is not taken for stopped. */
+/** How long a peer counts as running after it last connected. */
 const RECENT_MS = 5_000;
 const CALLER_COUNT_MAX = 256;
 
-/** The recent callers of a port that has just been opened. */
+/** Tracks which peers have recently connected to this node's peer port. */
 export class RecentCallers {
   private readonly clock: Pick<Host, "monotonicMs">;
   private readonly listenedMs: number;

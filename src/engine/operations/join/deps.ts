@@ -15,7 +15,7 @@ export type DataDiskDeps = {
   dataDirs(): readonly string[];
   /** Whether the node's own directory lists any data disk. */
   knowsDataDisks(): Task<boolean>;
-  /** A damaged mark and a disk that does not answer are both `unreadable`. */
+  /** Reads a disk's ownership marker. A damaged marker and a stalled disk are both `unreadable`. */
   readMark(dir: string): Task<DiskMark>;
 };
 

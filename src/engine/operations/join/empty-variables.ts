@@ -7,7 +7,7 @@ type Table = Readonly<Record<string, unknown>>;
 /** Parsed TOML, by section and key. */
 type Values = Readonly<Record<string, Table>>;
 
-/** The config section and setting behind each security option. The secret may set the join token instead. */
+/** The config section and key that each security option sets. `secret-file` may set the join token instead. */
 export const SECURITY_OPTIONS = {
   "admin-token-file": ["listen", "adminToken"],
   "secret-file": ["listen", "adminToken"],
@@ -25,7 +25,7 @@ export type VariableVerdict = EmptyVariable & {
   readonly section: string;
   /** The key that `config.toml` has, such as `logToken` or `logTokenFile`. */
   readonly key: string;
-  /** "overridden" means that the file of `--config` removes or replaces the setting. */
+  /** What happens to the setting. It is `overridden` if the `--config` file removes or replaces it. */
   readonly fate: "kept" | "rolled-back" | "overridden";
 };
 
@@ -33,7 +33,7 @@ type Start = {
   /** Whether a file is known not to exist. A relative path starts at the node's directory. */
   isGone(path: string): boolean;
   readonly stored: Values;
-  /** The file of `--config`. */
+  /** The values from the `--config` file. */
   readonly file: Values;
   /** The secret given for this start, as a token or an absolute path. */
   readonly secret: string | undefined;

@@ -6,7 +6,7 @@ import { createHash } from "node:crypto";
 import type { FounderReport, PollRound } from "../../paxos/founding.ts";
 import type { Role } from "../members/roles.ts";
 
-/** The reports of the empty nodes in a round, with this node's own report in its place. */
+/** Returns the reports of the empty nodes in a poll of `--peers`, with `own` as this node's report. */
 export const foundersIn = <R extends FounderReport>(round: PollRound<R>, self: string, own: R) =>
   [...new Map(round).set(self, own).values()].filter(
     (each): each is Extract<R, { kind: "empty" }> => each.kind === "empty",

@@ -22,7 +22,7 @@ const ROUND_MS = 250;
 /** The errors that a retry cannot fix. */
 const FINAL_CODES: readonly string[] = ["BAD_CONFIG", "NODE_RUNNING", "USAGE"];
 
-/** `Said` is a report with whatever else the driver sends along, and `Welcome` holds a config. */
+/** The dependencies of an empty node's first start. `Said` is a peer's report, and `Welcome` holds a config. */
 export type NewcomerDeps<Said extends FounderReport, Welcome> = FirstStartDeps & {
   /** Requests the state of every listed node, including this one. */
   askRound(): Task<PollRound<Said>>;
@@ -45,7 +45,7 @@ export class Newcomer<Said extends FounderReport, Welcome> {
   isAwaitingStart = false;
   private readonly deps: NewcomerDeps<Said, Welcome>;
   private listener: { readonly callers: RecentCallers; close(): void } | null = null;
-  /** This node has found no sign of a cluster. Later calls come from faster founders. */
+  /** Set once no sign of an existing cluster was found. Later peer connections come from faster co-founders. */
   private mayFound = false;
 
   /** `terms` are the settings on which founders must agree. */
@@ -109,13 +109,13 @@ export class Newcomer<Said extends FounderReport, Welcome> {
     return this.listener.callers.recent();
   }
 
-  /** Before it proposes a founding, the node looks for signs that its cluster exists. */
+  /** Returns a reason not to found a cluster, such as a sign that one already exists, or null. */
   private *objection(
     round: PollRound,
     callers: readonly string[] | null,
   ): Task<FoundingWait | null> {
     const { name, birth } = this.founder.report();
-    // A node need not reach itself, as before its own name resolves.
+    // A node may fail to reach itself, for example before its own host name resolves.
     const isFounder = ([id, reasons]: [string, FounderReport]): boolean =>
       reasons.kind === "empty"
         ? id !== name || reasons.birth === birth

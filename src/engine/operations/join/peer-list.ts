@@ -10,9 +10,8 @@ type Endpoint = { readonly host: string; readonly port: number };
 type Addressed = { readonly name: string } & Readonly<Record<"peer" | "admin" | "log", Endpoint>>;
 
 /**
- * Returns a function to call whenever the members may have changed. It warns once of each change. A node
- * that has lost its disk finds its cluster through the list, and founds another if every listed node is
- * empty too.
+ * Returns a check that warns, once per change, if `--peers` lacks a member. A node that has lost its
+ * disk finds its cluster through that list, and founds another if every listed node is empty too.
  */
 export function peerListCheck(
   node: { readonly members: readonly { readonly name: string }[] },

@@ -64,7 +64,7 @@ const isRefusal = (answer: Answer, code: string): boolean =>
 export class PreparedStart {
   private readonly deps: PreparedDeps;
   private readonly report: WaitReport;
-  /** The callers that the config lacks. Null until the node has listened long enough. */
+  /** The peers that connected but are not in the config, or null until the node has listened long enough. */
   private unlisted: readonly string[] | null = null;
 
   constructor(deps: PreparedDeps) {
@@ -72,7 +72,7 @@ export class PreparedStart {
     this.report = new WaitReport(deps);
   }
 
-  /** The answer to any request of a member. */
+  /** Returns the reply that every peer request gets while this node is in its first start. */
   answer(): Answer {
     return firstStartAnswer(this.deps.life() === "reborn" ? null : this.deps.birth());
   }
@@ -148,7 +148,7 @@ export class PreparedStart {
     };
   }
 
-  /** Returns the member's last answer, which is `cluster.is` if the new disk ID is decided. */
+  /** Asks one member to commit this node's new disk ID. Returns its last reply: `cluster.is` on success. */
   private *renewThrough(member: NodeId): Task<Answer> {
     const { deps } = this;
     function* ask(body: WireRequest): Task<Answer> {

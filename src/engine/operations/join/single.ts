@@ -11,7 +11,7 @@ export function mustBeSingleNode(dir: string, members: readonly unknown[]): void
     );
 }
 
-/** Returns null to keep the stored host. The first start and an empty `--listen` use all addresses. */
+/** Picks a single node's listen host, or null for the stored one. A first start defaults to all addresses. */
 export const singleListenHost = (
   given: string | null,
   isFirst: boolean,

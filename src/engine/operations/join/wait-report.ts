@@ -4,12 +4,12 @@
 import type { FoundingWait } from "../../paxos/founding.ts";
 import type { FirstStartDeps } from "./deps.ts";
 
-/** Nodes that start together see each other within this time, and have nothing to report. */
+/** A wait for the other nodes is logged only after this long, since nodes that start together need a moment. */
 const QUIET_MS = 1_000;
 
 export class WaitReport {
   reason = "the other nodes have not been asked yet";
-  /** Only an operator can end the wait. */
+  /** Whether the wait is due to a mistake that only an operator can fix. */
   isMistake = false;
   private readonly deps: Pick<FirstStartDeps, "monotonicMs" | "mark" | "events">;
   private readonly sinceMs: number;

@@ -17,15 +17,15 @@ export type LogLossReport = {
   /** The signed entries that are lost, or null if none is. */
   readonly signedLost: Range | null;
   /**
-   * Entries that are sequenced but not signed, and in no remaining order. A storage node that has
-   * them lists them again under the old receipts.
+   * The sequenced but unsigned entries that no surviving node has in its log. A storage node that has
+   * them submits them again under the old receipts.
    */
   readonly unsignedLost: Range | null;
-  /** Whether receipts may be broken for entries that are in no remaining order. */
+  /** Whether so many storage nodes are lost that an unmerged entry with a receipt may be gone. */
   readonly receiptsBroken: boolean;
   readonly storagesLost: readonly string[];
   readonly storagequorum: number | null;
-  /** Signed entries are lost only if all of these nodes are. Empty if nothing is signed. */
+  /** The nodes that have every signed entry, all of which must be lost to lose one. Empty if nothing is signed. */
   readonly smallest: readonly string[];
 };
 

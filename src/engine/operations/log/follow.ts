@@ -17,26 +17,26 @@ import type { LogTerm } from "../../paxos/services/register.ts";
 export type FollowDeps = {
   /** Returns the current merge config, which `recordTerm` changes. */
   config(): MergeConfig;
-  /** Reads the node's log and its replica of the register. */
+  /** Runs `work` on a snapshot of the node's log and its replicated store. */
   read<T>(work: (snap: Snapshot) => T): T;
-  /** Throws if the config could not record the term. */
+  /** Throws if the config would be invalid with this primary and epoch. */
   checkTerm(term: LogTerm): Task;
   /** Runs the work while nothing else writes the log, and then starts the log's part of the node again. */
   whileStopped<T>(work: Task<T>): Task<T>;
-  /** Removes the hand-over files that describe an order, and then commits the batch to the log. */
+  /** Truncates the log by committing the batch, after deleting the merge files that refer to the old entries. */
   cutLog(batch: readonly Op[]): Task;
   recordTerm(term: LogTerm): Task;
 };
 
-/** The newest term in the register, unless both the log and the config follow it already. */
+/** Returns the log's newest committed primary and epoch, or null if this node already follows them. */
 export function termToFollow(snap: Snapshot, config: MergeConfig): LogTerm | null {
   const epoch = Math.min(config.epoch, currentFence(snap, config).epoch);
   return termsAfter(snap, config.log, epoch)?.last ?? null;
 }
 
 /**
- * Moves this node to a new term, changing the log before the config. After a crash in between, only the
- * config is left to do, and the result is null.
+ * Switches this node to a new primary and epoch: first its log, then its config. Returns null if the
+ * log had already switched, as after a crash in between.
  */
 export function* followTerm(deps: FollowDeps, term: LogTerm): Task<FollowPlan | null> {
   yield* deps.checkTerm(term);

@@ -26,7 +26,7 @@ export function* giveUpLost({ config, read, confirm, runSteps }: GiveUpDeps): Ta
   let lost = yield* read((snap) => lostEntries(snap, config));
   if (lost.length === 0)
     throw new EngineError("NOT_FOUND", "no entry is lost: every listed entry could be served");
-  // The queue handler tracks a limited number at a time, and finds the next ones once these are gone.
+  // The queue step tracks only a limited number of lost entries, so repeat until it finds no more.
   while (lost.length > 0) {
     const named = lost.map(({ storage, seq, hash }) => `${storage} seq ${seq}  ${hash}`).join("\n");
     const question = `${named}\nNo node can serve these entries, so their receipts will not be honoured. Anyone who has such an entry can add it again, now or later.`;

@@ -18,9 +18,9 @@ const RETRY_MS_MAX = 2_000;
 const IDLE_MS_MAX = 1_000;
 /** How often to retry frontends and witnesses that lack the newest head. */
 const REPUBLISH_MS = 1_000;
-/** An idle log with witnesses looks this often for an edited policy, and for cosignatures that are old. */
+/** How often an idle log with witnesses checks for an edited policy and for stale cosignatures. */
 const WITNESSED_MS = 15_000;
-/** Secondaries are polled even when nothing is new, since one may have lost its log. */
+/** The interval for polling idle secondaries, which detects one that has lost its log. */
 const BACKUP_POLL_MS = 10_000;
 
 /** Every step of one round, in order. The steps of a group may run side by side. */
@@ -43,7 +43,7 @@ export function stepKey(name: StepName): string {
 }
 
 export type LoopDeps = Pick<Host, "monotonicMs" | "timer"> & {
-  /** Starts one run, whose end goes to `ended`. `isPoll` means that only a timer asked for it. */
+  /** Starts a merge step, whose result must go to `MergeLoop.ended`. `isPoll`: only a timer triggered it. */
   start(name: StepName, isPoll: boolean): void;
 };
 
@@ -92,7 +92,7 @@ export class MergeLoop {
     this.steps.clear();
   }
 
-  /** A storage node has new entries. A lost hint only causes a delay. */
+  /** Schedules a fetch from a storage node that reports new entries. A lost hint only causes a delay. */
   hint(storage: string): void {
     this.want(`fetch.${storage}`);
   }
@@ -104,7 +104,8 @@ export class MergeLoop {
     invariant(step.phase === "running", `only a running step ends, and ${stepKey(name)} is not`);
     const pollMs = result === null ? null : this.pollAfter(step, result);
     const hasFailed = result === null || result.error !== undefined;
-    // A step that failed or died may have written first, and will find nothing new when it reruns.
+    // Trigger the downstream steps even after a failure: the step may have written output before it
+    // failed.
     if (hasFailed || result.changed) this.wantReadersOf(name);
     const { retryMs } = step;
     step.retryMs = hasFailed ? Math.min(2 * retryMs, RETRY_MS_MAX) : RETRY_MS;
@@ -165,8 +166,8 @@ export class MergeLoop {
       if (!changed && (counts["repeats"] ?? 0) > 0) this.want("dist");
       return notes.length > 0 ? REPUBLISH_MS : null;
     }
-    // Run `dist` again, since nothing else may trigger signing what was verified beyond the resumed
-    // head.
+    // `dist` only finished an interrupted tree head. Run it again, or newer entries might stay
+    // unsigned.
     if ((counts["resumed"] ?? 0) > 0) this.want("dist");
     const { published = 0, owed = 0, witnessed = 0, witnesses, awaitsZone } = counts;
     if (awaitsZone !== undefined) return REPUBLISH_MS; // the daemon may stop waiting for that zone

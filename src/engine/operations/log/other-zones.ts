@@ -44,7 +44,7 @@ export class RemoteZoneWatch {
     this.wereSilent = silent;
   }
 
-  /** Returns the members that the signer waits for. It signs no size above their highest verified position. */
+  /** Returns the members in other zones of which one must verify entries before they are signed. */
   awaitedBySigner(): readonly NodeId[] {
     const { answering, deps } = this;
     const { self, primary } = deps.config();

@@ -13,7 +13,7 @@ import { mergeViewOf, type NodeView } from "./view.ts";
 
 /** The timeout for a status request. A running node replies within milliseconds. */
 const STATUS_MS = 2_000;
-/** The other running nodes get this long to follow before the command returns. */
+/** How long `cairn log promote` waits for the other running nodes to follow the new primary. */
 const FOLLOW_MS = 10_000;
 const ASK_EVERY_MS = 100;
 
@@ -93,10 +93,7 @@ type Plan = {
   readonly targets: readonly string[];
 };
 
-/**
- * A node of 0.1.0 would stay in the old epoch and refuse the new primary. Its status is the only one
- * without a list of damage.
- */
+/** Throws if a node runs release 0.1.0, which cannot follow a new primary. Only its status lacks `damage`. */
 function mustAllFollow(answers: readonly StatusAnswer[]): void {
   const old = answers.filter(({ value }) => value !== null && value.damage === undefined);
   if (old.length > 0)

@@ -24,17 +24,17 @@ export const DAMAGED_LOG_DIR = "log.damaged";
 /** While this file exists, `log/` is incomplete and nothing may use it. */
 export const REBUILD_FILE = "log.rebuild";
 
-/** A node's `log/` as a whole. */
+/** Operations on a node's whole log database: checking, closing and rebuilding it. */
 export type LogFiles = {
   /** What is wrong with the database's own pages, or null. */
   auditPages(): Task<string | null>;
-  /** The read that a merge step has failed since the last call, or null. */
+  /** Returns and clears a merge step's report of a failed read, or null if there is none. */
   takeSuspect(): string | null;
   close(): Task;
   isRebuilding(): boolean;
   /**
-   * Opens an empty log in place of the old one, and removes the hand-over files of its order. After a
-   * crash it may be called again: only the first `log/` is set aside.
+   * Sets the damaged log aside, opens an empty one, and deletes the merge files that refer to the old
+   * one. After a crash it may be called again: only the first `log/` is kept.
    */
   beginRebuild(): Task;
   /** The rows that are intact in the log that was set aside, from this key on. */
@@ -46,8 +46,9 @@ export type LogFiles = {
 export type RebuildWhen = "if-safe" | "always" | "or-salvage";
 
 /**
- * The tree to fetch, or null to keep what is intact in the damaged file. Throws NOT_ALLOWED if only
- * a forced rebuild can go ahead, and UNAVAILABLE if no other node has every signed entry.
+ * Chooses the member's copy from which to rebuild the log, or null to salvage the damaged file. Throws
+ * NOT_ALLOWED if only a forced rebuild can go ahead, and UNAVAILABLE if no other node has every signed
+ * entry.
  */
 export function* planRebuild(
   files: LogFiles,

@@ -109,7 +109,7 @@ export function scrubLines({
   ];
 }
 
-/** The error whose exit status a scrub with these results has, or null. */
+/** Returns the error code that sets the exit status of `cairn log scrub`, or null on success. */
 export function scrubCodeOf(rows: readonly ScrubRow[]): ErrorCode | null {
   if (rows.some(({ state }) => state === "damaged")) return "STORE_CORRUPT";
   return rows.some(({ state, why }) => state === "unknown" || why !== null) ? "UNAVAILABLE" : null;

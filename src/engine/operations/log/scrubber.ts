@@ -33,7 +33,7 @@ import {
   rebuildLog,
 } from "./rebuild.ts";
 
-/** How often the merge steps are asked whether a read has failed. */
+/** How often the scrubber checks whether a merge step has reported a failed read. */
 const LOOK_MS = 1_000;
 /** A repair that must wait is tried again after this time, which doubles up to the limit. */
 const RETRY_MS = 500;
@@ -85,7 +85,7 @@ type Stuck = { readonly why: string; readonly repair: string };
 export class LogScrubber {
   /** Whether the current round runs unthrottled. */
   isUnthrottled = false;
-  /** What is wrong with the copy of the log, while it must not count as verified. */
+  /** The damage that keeps this node's copy of the log from counting as verified, or null. */
   copyDamage: string | null = null;
   /** The check still required from startup. The driver sets it, and it becomes "none" when the first scrub begins. */
   startupCheck: StartupCheck = "all";
@@ -94,7 +94,7 @@ export class LogScrubber {
   private phase: "stopped" | "waiting" | "working" | "resting" = "stopped";
   /** The schedule of periodic scrubs, or null if there are none. */
   private schedule: ScrubSchedule | null = null;
-  /** When a repair that must wait is tried again. */
+  /** The time at which a blocked repair is retried. */
   private dueMs = Number.POSITIVE_INFINITY;
   private retryMs = RETRY_MS;
   private cancelTimer: (() => void) | null = null;
@@ -102,7 +102,7 @@ export class LogScrubber {
   private closedWhy: string | null = null;
   private stuck: Stuck | null = null;
   private jobs: Job[] = [];
-  /** There is a reason to scrub that the last scrub may not have seen. */
+  /** Whether a scrub was requested, or damage reported, since the last scrub began. */
   private isWanted = false;
   private suspectedMs = Number.NEGATIVE_INFINITY;
   private isRepairing = false;
@@ -178,8 +178,8 @@ export class LogScrubber {
   }
 
   /**
-   * Runs work that shortens the log, unless a repair is under way. A scrub that it overlaps is
-   * repeated, since it would take the change for damage.
+   * Runs work that changes the log, such as a truncation, or skips it during a repair. An overlapping
+   * scrub is repeated, since it would mistake the change for damage.
    */
   *alone(work: Task): Task {
     if (this.isRepairing) return;
@@ -232,7 +232,7 @@ export class LogScrubber {
     const wasDamaged = yield* this.round(run);
     if (this.phase === "stopped") return;
     const isStuck = this.stuck !== null;
-    // A read that keeps failing though no scrub finds a reason must not keep the node busy.
+    // Pause after a round with damage, so that a read that keeps failing cannot keep the scrubber busy.
     const pauseMs = wasDamaged && this.jobs.length === 0 ? RETRY_MS : 0;
     const waitMs = Math.max(this.retryMs, RETRY_SHARE * (monotonicMs() - beganMs));
     this.dueMs = isStuck ? monotonicMs() + pauseMs + waitMs : Number.POSITIVE_INFINITY;
@@ -401,7 +401,7 @@ export class LogScrubber {
 
 const UNTOUCHED = { isRepaired: false, isRebuilt: false, why: null, repair: null } as const;
 
-/** Whether the answer would let another node rely on this copy. */
+/** Whether answering this request would let another node rely on this node's copy of the log. */
 function vouchesFor({ self, secondaries }: MergeConfig, body: DaemonRequest): boolean {
   if (body.kind === "copy.read") return body.what === PIECE.summary;
   const isBackup = ["copy.where", "backup.verify", "backup.head"].includes(body.kind);
@@ -411,13 +411,13 @@ function vouchesFor({ self, secondaries }: MergeConfig, body: DaemonRequest): bo
 const isStructure = ({ kind }: LogFinding): boolean => kind === "structure";
 
 /**
- * Entries that wait to be signed are no part of the copy. Their damage must not keep the copy from
- * counting, or they might never be signed.
+ * Whether a finding affects the log itself, and not just pending entries. Damage in those must not
+ * disqualify this node's copy, or they might never be signed.
  */
 const isInCopy = (finding: LogFinding): boolean =>
   finding.kind !== "row" || !["q", "w"].includes(tagOf(finding.key));
 
-/** A damaged tile or bundle is found twice: as a row, and as a piece of the tree. */
+/** Returns the findings' messages without duplicates: a damaged tile or bundle is also found as a damaged row. */
 function shown(findings: readonly LogFinding[]): string[] {
   const hasPiece = findings.some(isTreeFinding);
   return findings.filter((each) => !(hasPiece && isTreeRow(each))).map(({ detail }) => detail);

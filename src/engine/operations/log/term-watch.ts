@@ -26,9 +26,9 @@ import { type FollowDeps, followTerm, termToFollow } from "./follow.ts";
 import type { MemberProbe } from "./member-probe.ts";
 import type { LogScrubber } from "./scrubber.ts";
 
-/** How often a node runs `TermWatch.look`. */
+/** How often a node with automatic failover checks on the log's primary. */
 export const TERM_CHECK_MS = 200;
-/** A term that could not be followed is tried again after this time. */
+/** The retry delay after a node has failed to switch to a new log primary. */
 export const TERM_RETRY_MS = 2_000;
 /** A promoted node gets this long to take its role before the request is answered. */
 const FOLLOW_WAIT_MS = 30_000;
@@ -51,13 +51,13 @@ export type TermDeps = FollowDeps &
     readonly scrubber: LogScrubber;
     readonly events: Events;
     readonly key: LogKey;
-    /** The node's directory, as a command names it. */
+    /** The node's directory, for commands suggested in error messages. */
     readonly dir: string;
     /** The members' admin ports, in the order in which they are asked to take over. */
     members(): readonly AdminNode[];
     /** Runs the promote step, unless the node could not take the role afterwards. */
     runPromoteStep(backupquorum: number): Task<StepResult>;
-    /** Commits `PUT_BUNDLE_FORMAT`, beside the log's other writers. */
+    /** Commits the log's format upgrade (`PUT_BUNDLE_FORMAT`), without stopping its other writers. */
     raiseFormat(): Task;
     /** Starts a task that nobody waits for. */
     background(name: string, task: Task): void;
@@ -80,7 +80,7 @@ export class TermWatch {
     this.deps = deps;
   }
 
-  /** Follows a new term or format. With a probe, it also considers a failover. Its errors go to `failed`. */
+  /** Applies a newly committed log primary or format. With a probe, it also considers a failover. */
   *look(probe: MemberProbe | null): Task {
     const { replica, scrubber, read } = this.deps;
     if (replica.sync().synchronizing || scrubber.isClosed) return;
@@ -153,7 +153,7 @@ export class TermWatch {
     }
   }
 
-  /** Throws if its copy, its latch or its key keeps this node from becoming the primary. */
+  /** Throws if this node cannot be the primary: its log is damaged, signing is halted, or it has no valid key. */
   mustBeFit(): void {
     const { scrubber, key, dir, read } = this.deps;
     const config = this.deps.config();
@@ -221,8 +221,8 @@ export class TermWatch {
   }
 
   /**
-   * A primary keeps its role if it has halted on purpose, or if an operator runs its steps by hand. If it
-   * has signed more than this node knows, this node is the one that is stuck.
+   * Takes over from a primary that responds but signs nothing. Does not if the primary halted on
+   * purpose, is run by hand, or has signed more than this node knows.
    */
   private *replaceStuck(signedSize: number): Task {
     const { deps } = this;

@@ -14,12 +14,12 @@ import type { Answer, WireRequest } from "../../wire/messages.ts";
 export const LOG_USE_CHECK_MS = 1_000;
 
 export class LogUseWatch {
-  /** Whether any node is known to have had an entry. The driver sets it on a hint. */
+  /** Whether any node is known to have received a log entry. */
   isUsed = false;
   private readonly members: Pick<Host, "call">;
   /** The log's status, or null while the log cannot be read. */
   private readonly status: () => LogStatus | null;
-  /** The newest poll by member and request, and whether the one before it showed work. */
+  /** The latest poll for each member and request kind, and whether the previous poll found work for the merge. */
   private readonly polls = new Map<string, { answer: Future<Answer>; hasWork: boolean }>();
 
   constructor(members: Pick<Host, "call">, status: () => LogStatus | null) {
@@ -32,7 +32,8 @@ export class LogUseWatch {
     if (this.isUsed || hasOutsiders) return true;
     const status = this.status();
     this.isUsed = status !== null && status.orderSize > 0;
-    // The loop opens the gate and writes its files first, so that the status is that of any idle log.
+    // Keep the loop running until it has passed its startup check and written its files, so the status
+    // looks normal.
     if (status?.merge?.gate?.open !== true || status.needsWitnesses) return true;
     if (status.merge.currentSize !== 0 || status.merge.signedSize !== 0) return true;
     const list: WireRequest = {

@@ -31,7 +31,7 @@ export function* membersBeforeAdd(deps: CommandDeps, id: string): Task<readonly 
   throw new EngineError("NODE_EXISTS", `${id} is already a member (number ${member.number})`);
 }
 
-/** Adds a member, or returns null if the operator declines. `makeDirectory` must return the same disk on a rerun. */
+/** Adds a member, or returns null if the operator declines. On a rerun, `makeDirectory` must keep its disk ID. */
 export function* addMember<Made extends Directory>(
   deps: CommandDeps,
   members: readonly MapMember[],

@@ -14,10 +14,7 @@ import {
 import { replicatedKeys } from "../../store/keys.ts";
 import { areSameRoles, decidedRoles, type RoleHolder } from "./roles.ts";
 
-/**
- * How often the decided members are checked. Until then, a new member or one with a new identity is
- * not recognised.
- */
+/** How often a node applies committed membership changes. Until it does, it rejects a member's new keys. */
 export const MEMBER_CHECK_MS = 1_000;
 
 /** Returns the members whose configured roles differ from the committed ones, with the committed roles. */

@@ -50,7 +50,7 @@ export function mayHoldLastCopy(
   return epoch > 0 && isAlone && clean.some(({ node }) => node === id);
 }
 
-/** A sentence for the plan of `node remove` or `node replace`, with a leading space; or nothing. */
+/** Describes what happens to a member's mirrors, for a confirmation prompt. Starts with a space unless empty. */
 export function mirrorsText(id: string, volumes: readonly VolumeAnswer[], fate: string): string {
   if (volumes.length === 0) return "";
   const names = (list: readonly VolumeAnswer[]): string => list.map(({ name }) => name).join(", ");

@@ -29,7 +29,7 @@ const POLL_MS = 100;
 /** The timeout for a status request, which bounds the delay that a hung node causes. */
 export const STATUS_TIMEOUT_MS = 1_000;
 
-/** The members' roles, or null from an older release. `mayBeDown` need not report its release. */
+/** Fetches the members' log roles, or null from an older release. `mayBeDown` is exempt from the release check. */
 export function* fetchRoleLayout(
   deps: NoPromptDeps,
   mayBeDown?: string,
@@ -44,7 +44,7 @@ export function* fetchRoleLayout(
 export const obstacleIn = (layout: ClusterLayout | null): string | null =>
   layout === null ? "a member runs an older release" : layout.obstacle;
 
-/** Throws NOT_READY unless the settings can be changed. */
+/** Returns the role layout, or throws NOT_READY if the members' settings cannot be changed now. */
 export function requireAmendable(layout: ClusterLayout | null): ClusterLayout {
   if (layout?.obstacle === null) return layout;
   throw new EngineError("NOT_READY", obstacleIn(layout) ?? "");
@@ -68,7 +68,7 @@ export function* statusesByName(deps: NoPromptDeps): Task<ReadonlyMap<string, No
   return new Map(answers.flatMap(({ value }) => (value ? [[value.id, value]] : [])));
 }
 
-/** What is still missing, or null. The timeout starts again whenever that text changes. */
+/** Polls a condition: returns what is still missing, or null once it holds. A new text restarts the timeout. */
 type Missing = () => Task<string | null>;
 
 function* until(deps: NoPromptDeps, missing: Missing): Task {

@@ -16,10 +16,7 @@ import { attempt } from "../tasks.ts";
 
 export type MapMember = ReceivedJson<typeof mapMember> & { readonly votes?: false };
 
-/**
- * The newest cluster map, confirmed by a majority. Without one nothing can be decided, so nothing
- * should be created. A member that does not vote has `votes: false`.
- */
+/** Fetches the members from the newest cluster map, as confirmed by a majority. Non-voters have `votes: false`. */
 export function* membersNow(deps: Omit<CommandDeps, "terminal">): Task<readonly MapMember[]> {
   const { nodes, name } = deps.cluster;
   if (nodes.length === 0) throw new EngineError("UNAVAILABLE", `${name}: there is no other node`);
@@ -82,6 +79,6 @@ const memberText = (birth: string | undefined): string =>
 export const memberNamesText = (members: readonly { readonly id: string }[]): string =>
   members.map(({ id }) => id).join(", ");
 
-/** An unused rank after all others, so the newest member is the last to lead. */
+/** Returns the election rank for a new member: after all others, so that it is the last choice as leader. */
 export const nextRank = (members: readonly MapMember[]): number =>
   Math.max(0, ...members.map(({ rank }) => rank)) + 1;

@@ -106,7 +106,7 @@ export function mirrorTarget(
   );
 }
 
-/** Moves each mirror that has somewhere to go, also of volumes that are created meanwhile. */
+/** Moves a leaving member's volume mirrors to other members, including those of volumes created meanwhile. */
 export function* moveMirrors(
   others: NoPromptDeps,
   id: string,

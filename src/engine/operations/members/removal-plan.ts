@@ -39,14 +39,14 @@ export type RemovalPlan = RemovalRequest & {
   readonly isRunning: boolean;
   /** Why the member's data cannot be moved first, or null. */
   readonly obstacle: string | null;
-  /** The members that stay, with their roles afterwards, and those of them that gain one. */
+  /** The remaining members with their new roles. `heirs` are those that gain a role. */
   readonly staying: readonly MemberRoles[];
   readonly heirs: readonly MemberRoles[];
   /** The members that may get a mirror. */
   readonly candidates: readonly string[];
   readonly lowered: readonly string[];
   readonly census: MemberChunkCount | null;
-  /** The member's mirrors that will be moved, and the others that have data. */
+  /** The volumes whose mirror on this member will be moved. `left` has its other mirrors that hold data. */
   readonly moved: readonly VolumeAnswer[];
   readonly left: readonly VolumeAnswer[];
   /** A description of the data that would be lost with the member, or null. */

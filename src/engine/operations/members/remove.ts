@@ -113,7 +113,7 @@ function* handOver(removal: RemovalPlan): Task {
   const left = volumesOn(yield* volumesIn(others), id);
   if (!acceptsLoss) requireSpareMirrors(id, left);
   refuse(lastCopiesText(id, null, left));
-  // A leader that removes itself leaves the cluster without one until the next election.
+  // Hand over the leadership first, or removing the leader would force an election.
   const node = all.cluster.nodes.find((each) => each.id === id);
   if (!isRunning || node === undefined) return;
   const answer = yield* attempt(requestHandover(all, node));

@@ -38,7 +38,7 @@ const LIST_MS = 3_000;
 export type ReplacementPlan = {
   readonly id: string;
   readonly members: readonly MapMember[];
-  /** The node's entry in the map, or null if it left the map when a survivor was recovered. */
+  /** The node's entry in the cluster map, or null if `node recover` removed it. */
   readonly member: MapMember | null;
 };
 
@@ -47,7 +47,7 @@ type NewDirectory = {
   /** The machine that the node moves to. */
   readonly host?: string | undefined;
   readonly isNewIdentity: boolean;
-  /** A further sentence of the plan, with a leading space. */
+  /** An extra sentence for the confirmation prompt, with a leading space. */
   readonly remark?: string;
 };
 
@@ -105,7 +105,7 @@ function planText({ id, member }: ReplacementPlan, { dir, isNewIdentity }: NewDi
   return `${id}, member ${member.number}, starts again in ${dir} with an empty disk; ${who}. The old disk (ID ${member.birth}) can never rejoin. The other members commit this change without ${id}.`;
 }
 
-/** Returns the version from which the old disk can never vote. A node that moves needs its `roles`. */
+/** Commits a member's new disk ID, and returns that store version. `roles` is needed if the node changes host. */
 export function* commitReplacement(
   deps: NoPromptDeps,
   { id, members, member }: ReplacementPlan,
@@ -135,10 +135,7 @@ function* mustBeStopped(deps: NoPromptDeps, id: string): Task {
     throw new EngineError("NODE_RUNNING", `${id} is running at ${node.admin}: stop it first`);
 }
 
-/**
- * A node that left the map when a survivor was recovered returns as a new member. Its old number is
- * never reused.
- */
+/** Builds the membership change: a disk replacement, or an addition if `node recover` had removed the node. */
 function changeOf(
   members: readonly MapMember[],
   member: MapMember | null,
@@ -149,8 +146,8 @@ function changeOf(
 }
 
 /**
- * A read can still succeed under expiring leases, so check that enough voters are really up. Nodes
- * may be known only by address. Those that run may be in an election, as after a change of members.
+ * Throws PAXOS_NO_QUORUM unless a majority of voters is up without `id`, waiting out any election. A
+ * successful read would not prove that, since leases may still be valid.
  */
 function* mustBeMajority(deps: NoPromptDeps, members: readonly MapMember[], id: string): Task {
   const rest = members.flatMap((member) => (member.id === id ? [] : [member.id]));
@@ -183,7 +180,7 @@ function* mustBeMajority(deps: NoPromptDeps, members: readonly MapMember[], id: 
   );
 }
 
-/** Returns the phase of each of these nodes that answers. */
+/** Returns the Paxos phase of each of these nodes that replies. */
 function* phasesOf(deps: NoPromptDeps, ids: readonly string[]): Task<Map<string, string>> {
   const answers = yield* statusesOf(deps, deps.cluster.nodes, deps.timeoutMs);
   return new Map(
@@ -194,8 +191,8 @@ function* phasesOf(deps: NoPromptDeps, ids: readonly string[]): Task<Map<string,
 }
 
 /**
- * Waits until a majority has stored the version. If the leader's disk were lost before another
- * store had it, no one would count the new disk's vote.
+ * Waits until a majority has applied the replacement's version. If only the leader had, and its disk
+ * were lost, no member would count the new disk's vote.
  */
 function* untilStored(
   deps: NoPromptDeps,

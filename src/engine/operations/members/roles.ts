@@ -13,10 +13,7 @@ export type RoleHolder = { readonly id: string; readonly roles: readonly Role[] 
 export const CHANGEABLE_ROLES = ["secondary", "storage", "frontend"] as const;
 export type ChangeableRole = (typeof CHANGEABLE_ROLES)[number];
 
-/**
- * An invited node serves the log and has no other role in it. The roles that count towards quorums
- * come from the cluster map, once it has joined.
- */
+/** The log roles of an invited node. Those that count towards quorums come from the cluster map once it joins. */
 export const ADDED_ROLES: readonly Role[] = ["frontend"];
 
 /** Each quorum, the role that it counts, and its default in a cluster with enough nodes. */
@@ -52,8 +49,8 @@ export type RoleChange = {
 };
 
 /**
- * Describes the quorums that a change lowers, as in `backupquorum from 1 to 0`. Throws
- * MERGE_QUORUM_IMPOSSIBLE if it may not, and if it takes away the last storage node or frontend.
+ * Returns the quorums that a role change lowers, as in `backupquorum from 1 to 0`. Throws
+ * MERGE_QUORUM_IMPOSSIBLE if any is lowered without `mayLower`, or no storage node or frontend is left.
  */
 export function checkRoleChange({ before, after, quorums, mayLower }: RoleChange): string[] {
   const countIn = (members: readonly RoleHolder[], role: Role): number =>

@@ -30,12 +30,12 @@ import {
 } from "./roles.ts";
 
 export type SettingsParts = Pick<NodeParts, "replica" | "ask" | "inS3"> & {
-  /** What the node's own config says now. */
+  /** Returns the log quorums and member roles in the node's current config. */
   config(): Quorums & { readonly members: readonly RoleHolder[] };
   entries(): ClusterLayout["entries"];
 };
 
-/** Why a node takes no log entries from clients, or null. Nobody would fetch those of a former member. */
+/** Returns why this node must reject new log entries, or null. The merge does not fetch from former members. */
 export function entriesRefusal(replica: ReplicaView, self: NodeId): string | null {
   if (!replica.isMember()) return `${self} is not a member of the cluster`;
   return settingsOf(replica.map(), self).refusesEntries
