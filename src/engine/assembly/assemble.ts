@@ -61,7 +61,7 @@ export type StepName =
   | { readonly step: "backup"; readonly secondary: NodeId }
   | { readonly step: "dist" }
   | { readonly step: "init" }
-  /** The only step that runs on a secondary. */
+  /** Promotion is the only merge step that runs on a secondary. */
   | { readonly step: "promote"; readonly node: NodeId; readonly backupquorum: number };
 
 type Part = {
@@ -134,9 +134,7 @@ function stepFind(
 /** For each storage node, where the fetcher's last run ended in its queue file, so that it need not reread it. */
 export type CachedQueueEnds = Map<NodeId, QueueEnd | null>;
 
-/**
- * A row that fails its checksum fails the request, not the node: another node's copy may be intact.
- */
+/** Answers `log.find`. A corrupt row fails the request, not the node: another node's copy may be intact. */
 function found(config: MergeConfig, hashes: Uint8Array, snap: Snapshot): Answer {
   try {
     return findEntries(snap, config, hashes);
@@ -221,13 +219,13 @@ export type ReplicaCore = Core<WireRequest, Answer, WireRequest, Answer> & {
   facts(monotonicMs: number): ReplicaFacts;
   /** Sets the lowest version that a sync needs to be kept from trimming, or null for none. */
   hold(lowest: number | null): void;
-  /** The sync flag is being set, or was found set: abstain from now on. */
+  /** Makes the replica abstain from voting, because a store sync is starting or was left unfinished. */
   beginSync(clocks: Clocks, snap: Snapshot): readonly Effect<WireRequest, Answer>[];
-  /** The sync flag is cleared and the store is complete. */
+  /** Lets the replica vote again, now that the store sync has finished and the store is complete. */
   endSync(clocks: Clocks, snap: Snapshot): readonly Effect<WireRequest, Answer>[];
 };
 
-/** One member of the cluster: Paxos with the services `cluster`, `kv` and `log`. */
+/** Builds a Paxos replica with the services `cluster`, `kv`, `log`, `volume` and `s3`. */
 export function assembleReplica(
   config: PaxosConfig,
   registers: readonly RegisterOwner[],

@@ -13,7 +13,7 @@ import type { S3Settings } from "../s3/chunks/deps.ts";
 import type { RankedRows } from "../store/ranked.ts";
 import type { VolumeLimits } from "../volume/host.ts";
 
-/** The disk key of the node's own directory. */
+/** The key that identifies the disk which holds the node's own directory. */
 export const OWN_DISK = "";
 
 /** Identifies a data disk by its absolute path, which a capture leaves out. */
@@ -35,7 +35,7 @@ export type ImageSettings = {
   readonly clusterId: Uint8Array;
   /** Every member that the node knows, sorted by name. */
   readonly memberIds: readonly NodeId[];
-  /** The voters before the first version. Later ones are in the store's cluster map. */
+  /** The cluster's initial voters. Later membership is in the store's cluster map. */
   readonly founders: readonly PaxosMember[];
   /** The log's roles, quorums and public keys. */
   readonly merge: Omit<MergeConfig, "boot" | "logSeed" | "cosignerSeed" | "receiptSeed">;
@@ -54,7 +54,7 @@ export type ClientPort = (typeof CLIENT_PORTS)[number];
 
 const NO_SEED = new Uint8Array(0);
 
-/** A config that is enough to read and write the merge's rows and files. */
+/** A merge config without private keys, which is enough to read and write the merge's rows and files. */
 export const withoutSeeds = (merge: ImageSettings["merge"]): MergeConfig => ({
   ...merge,
   ...{ boot: null, logSeed: null, cosignerSeed: NO_SEED, receiptSeed: NO_SEED },
@@ -72,12 +72,12 @@ export const DISK_STATES = [
 ] as const;
 
 export type ImageDisk = {
-  /** `chunks` and `volumes` are the node's own folders. Any other disk takes both kinds of data. */
+  /** The disk's directory. `chunks` and `volumes` are the node's own folders; other disks take both kinds of data. */
   readonly dir: string;
   readonly state: (typeof DISK_STATES)[number];
-  /** False for a plain folder in the node's directory. */
+  /** Whether this is a disk of its own, not a plain folder in the node's directory. */
   readonly isSeparate: boolean;
-  /** See `diskKeyOf`. A capture of release 0.5.0 lacks it. */
+  /** A hash of the disk's path (`diskKeyOf`). A capture of release 0.5.0 lacks it. */
   readonly key?: string | undefined;
 };
 
@@ -114,7 +114,7 @@ export type NodeImage = {
   readonly files: ReadonlyMap<string, ImageFile>;
   /** The node's data disks. The list is empty if all its data is on the disk of its directory. */
   readonly disks: readonly ImageDisk[];
-  /** The free space by disk key. The map is empty exactly if the files do not name their disks. */
+  /** Each disk's free space, by disk key. Empty exactly if the image does not say which disk holds each file. */
   readonly freeBytes: ReadonlyMap<string, number>;
   readonly setup: Readonly<NodeSetup>;
   /** The running members to which the node could not open a link. */

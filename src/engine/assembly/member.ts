@@ -47,7 +47,7 @@ export type MemberOptions = {
   readonly registers: readonly RegisterOwner[];
   readonly sync: SyncConfig;
   readonly views: StoreViews;
-  /** Whether the disk is too full to keep versions for others. */
+  /** Whether the disk is too full to keep old Paxos versions for lagging members. */
   readonly isLowOnSpace: () => boolean;
   /** The free space for the store, in bytes. It is unlimited by default. */
   readonly roomBytes?: () => number;
@@ -55,16 +55,16 @@ export type MemberOptions = {
   readonly isWatched?: () => boolean;
 };
 
-/** Versions between two measurements of the store. */
+/** The leader measures the store's size once per this many Paxos versions. */
 const MEASURE_COUNT = 128;
 const PAXOS = 0;
 const SYNC = 1;
 type Effects = readonly [paxos: MemberEffect[], sync: MemberEffect[]];
 const PARTS = 2;
-/** The request ID of a call from one part to the other, whose reply is discarded. */
+/** The request ID of an internal notification to store sync, whose reply is discarded. */
 const NO_REPLY_ID = 0;
 
-/** Client requests that share a proposal, or a read view, if they arrive together (duty 11). */
+/** Whether client requests of this kind share one proposal or read view if they arrive together (duty 11). */
 export const isBatchable = ({ kind }: MemberRequest): boolean =>
   kind.startsWith("kv.") || kind.startsWith("table.");
 
@@ -110,11 +110,11 @@ class Member {
   readonly sync: SyncState;
   private readonly options: MemberOptions;
   private readonly deps: SyncDeps;
-  /** Bytes that versions wrote to the store while this node was providing. */
+  /** Bytes that Paxos wrote to the store while this node was the source of a store sync. */
   private writtenBytes = 0;
-  /** The commit p99 from the leader's last LEASE. */
+  /** The leader's p99 commit latency, from its last LEASE message. */
   private leaderP99Us: number | null = null;
-  /** The facts last passed to store sync. */
+  /** The Paxos state that was last reported to store sync. */
   private reported: SyncFacts = {
     leader: null,
     epoch: 0,
@@ -155,7 +155,7 @@ class Member {
     // A peer that is catching up through Paxos keeps its draining transfer alive.
     if (event.kind === "request" && event.body.kind === "paxos.recent-req")
       this.notify({ kind: "sync.recent-asked", peer: event.from }, event, snap, out);
-    // If more requests follow at once, the last of them passes on the changes.
+    // In a batch of requests, Paxos and store sync exchange their changes only after the last request.
     if (event.kind !== "request" || event.more !== true) this.carry(event, snap, out);
     return inOrder(out);
   }
@@ -228,8 +228,8 @@ class Member {
   }
 
   /**
-   * Passes changes between Paxos and store sync. Abstaining comes first, so that the rest of this
-   * step already acts as a flagged node.
+   * Passes changes between Paxos and store sync. Abstaining comes first, so that the rest of this step
+   * already acts as a node whose store is incomplete.
    */
   private carry(event: MemberEvent, snap: Snapshot, out: Effects): void {
     const { replica, sync } = this;
@@ -250,8 +250,8 @@ class Member {
 }
 
 /**
- * Duty 4 drops the effects listed after a write that finds no space. The part that writes nothing
- * therefore goes first, so that its timers and messages never depend on the other's write.
+ * Orders the effects of Paxos and store sync. The driver drops the effects after a write that finds no
+ * space (duty 4), so the part that writes nothing goes first and never depends on the other's write.
  */
 function inOrder({ [PAXOS]: paxos, [SYNC]: sync }: Effects): readonly MemberEffect[] {
   if (sync.length === 0) return paxos;

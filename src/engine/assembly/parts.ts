@@ -8,7 +8,7 @@ import type { Effect, Event } from "../base/effects.ts";
 /** The part number of an event that goes to every part. */
 export const EVERY_PART = -1;
 
-/** The part that an event is for. `ofRequest` decides for requests. */
+/** The number of the core (part) that an event is for. `ofRequest` decides for requests. */
 export function partForEvent<Request, Answer>(
   event: Event<Request, Answer>,
   count: number,
@@ -30,7 +30,7 @@ export function partForEvent<Request, Answer>(
   }
 }
 
-/** An event with the part number removed. */
+/** Removes the part number from an event's ticket, request ID or timer name. */
 export function stripPartNumber<Request, Answer>(
   event: Event<Request, Answer>,
   count: number,
@@ -56,7 +56,7 @@ export function stripPartNumber<Request, Answer>(
   }
 }
 
-/** A part's effect, tagged with its number. */
+/** Adds the part number to an effect's ticket, request ID or timer name, so that the reply can be routed. */
 export function tagWithPart<Send, Reply>(
   effect: Effect<Send, Reply>,
   part: number,

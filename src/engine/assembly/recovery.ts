@@ -55,7 +55,7 @@ export type Survivor = {
   /** The survivor's name in error messages. */
   readonly label: string;
   readonly birth: Uint8Array;
-  /** The voters before the first version. */
+  /** The cluster's initial voters. */
   readonly founders: readonly PaxosMember[];
   readonly merge: MergeConfig;
 };
@@ -64,25 +64,25 @@ export type RecoveryPlan = {
   readonly id: NodeId;
   /** The newest version that is known to be chosen. */
   readonly last: number;
-  /** Later versions that this disk accepted, which become chosen. */
+  /** The versions after `last` that the survivor accepted. The recovery treats them as chosen. */
   readonly accepted: readonly number[];
-  /** Members that leave the map, as it stands after the accepted versions. */
+  /** The members that the recovery removes: all others in the cluster map after the accepted versions. */
   readonly leaving: readonly NodeId[];
 };
 
 export type PlannedRecovery = {
   readonly plan: RecoveryPlan;
-  /** The other members as of `last`. If enough of their disks survive, nothing is lost. */
+  /** The other voters as of the newest chosen version. If enough of their disks survive, nothing is lost. */
   readonly voters: readonly PaxosMember[];
-  /** The entries that the plan's `accepted` lists. */
+  /** The Paxos entries of the versions in `plan.accepted`. */
   readonly entries: readonly Pick<PaxosEntry, "version" | "ballot" | "hash">[];
-  /** Hash of the last of those entries, or of version `last`. */
+  /** The chain hash of the last accepted entry, or else of the newest chosen version. */
   readonly hash: Hash;
   /** False if the clock could not be used to choose the new version numbers. */
   readonly isFromClock: boolean;
-  /** Set if entries were signed that this node lacks. */
+  /** Set if the log has signed entries that the survivor lacks. */
   readonly logGap: LogGap | null;
-  /** The one commit to `replicated`. */
+  /** All writes of the recovery, as one commit to the `replicated` database. */
   readonly batch: readonly Op[];
   /** The first version that this member decides alone. */
   readonly version: number;
@@ -175,8 +175,8 @@ export function clusterMapInRows(
 }
 
 /**
- * Makes the map name this disk, even if nothing was decided yet, another disk had its place, it had
- * no vote, or its removal was accepted.
+ * Makes the cluster map list the survivor's disk as a voter, even if nothing was decided yet, another
+ * disk had its place, it had no vote, or its removal was accepted.
  */
 function settledMap(map: ClusterMap, self: PaxosMember, version: number): Op[] {
   const known = memberOf(map, self.id);

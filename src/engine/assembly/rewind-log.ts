@@ -51,7 +51,7 @@ export function logGapOf(
 const withoutCosignatures = (note: string): Uint8Array =>
   utf8(note.slice(0, note.indexOf("\n", note.indexOf("\n\n") + 2) + 1));
 
-/** Puts the survivor's newest checkpoint into the register. Throws NOT_FOUND if it has none. */
+/** The write that makes the survivor's newest checkpoint the log's signed head. Throws NOT_FOUND without one. */
 export function rewindOp(snap: Snapshot, store: ReplicatedReader, config: MergeConfig): Op {
   const register = registerIn(store, config);
   const held = heldHead(snap, config);

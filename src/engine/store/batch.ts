@@ -138,7 +138,7 @@ export function decodeBatch(bytes: Uint8Array): EncodedBatch {
   return { batch, prev };
 }
 
-/** Copied rows as put operations. */
+/** Decodes the chunks of a store sync into put operations. */
 export const copiedOps = (copied: CopiedRows): WriteBatch =>
   copied.flatMap((bytes) => decodeBatch(bytes).batch);
 
@@ -266,9 +266,7 @@ function readStored(from: Cursor, key: Uint8Array): Op {
   return { op: "put", key, value, wroteAt };
 }
 
-/**
- * Reads numbers in place: creating a view of a few bytes would cost more than the rest of the work.
- */
+/** A reader over an encoded batch. It reads numbers in place, since creating small views would dominate the cost. */
 class Cursor {
   private readonly bytes: Uint8Array;
   private at: number;

@@ -49,7 +49,7 @@ export function* differingRanges(
 export const digestSnapshot = (snapshot: StoreSnapshot, bounds: KeyBounds = {}): Hash =>
   runToCompletion(digestInSteps(snapshot, bounds));
 
-/** Like `digestSnapshot`, but pauses between steps (see `scanInSteps`). */
+/** Computes the SHA-256 digest of a store's rows, yielding between steps so as not to block the event loop. */
 export function* digestInSteps(
   snapshot: StoreSnapshot,
   bounds: KeyBounds = {},

@@ -10,7 +10,7 @@ import { nextValidKey } from "./keys.ts";
 import { type KeyBounds, scanInSteps } from "./steps.ts";
 import type { StoreSnapshot } from "./types.ts";
 
-/** Nodes of one level, by their numbers, ascending. Level 0 are the runs of rows. */
+/** Digest tree nodes of one level, by their ascending numbers. Level 0 holds the leaves, which cover rows. */
 export type NodeSet = { readonly level: number; readonly nodes: readonly number[] };
 /** A node set with each node's digest in hex. */
 export type DigestSet = NodeSet & { readonly digests: readonly string[] };
@@ -18,7 +18,7 @@ export type DigestSet = NodeSet & { readonly digests: readonly string[] };
 export type DigestSource = {
   /** Returns the root node, or an empty set for an empty tree. */
   root(): Promise<DigestSet>;
-  /** The children of all these nodes, in order. */
+  /** Returns the children of all the given nodes, in order. */
   below(nodes: NodeSet): Promise<DigestSet>;
 };
 
@@ -28,7 +28,7 @@ export type DigestSource = {
  */
 const NODES_MAX = 16_384;
 
-/** The nodes to compare row by row; none if the trees are equal. */
+/** Walks two digest trees, and returns each side's nodes whose rows must be compared. Empty if the trees are equal. */
 export async function differingNodes(
   a: DigestSource,
   b: DigestSource,
@@ -55,7 +55,7 @@ function without({ level, nodes, digests }: DigestSet, other: DigestSet): Digest
   return { level, nodes: nodes.filter(isLeft), digests: digests.filter(isLeft) };
 }
 
-/** A tree with its nodes numbered. */
+/** A digest tree whose nodes are numbered from the left on each level. */
 export class DigestLevels {
   readonly root: DigestNode;
   private readonly levels: readonly (readonly DigestNode[])[];
@@ -130,7 +130,7 @@ export class DigestLevels {
   }
 }
 
-/** The tree of a store, or of some of its rows; see `scanInSteps`. */
+/** Builds the digest tree of a store's key range, yielding between steps as `scanInSteps` does. */
 export function* digestLevelsOf(
   snapshot: StoreSnapshot,
   bounds: KeyBounds,

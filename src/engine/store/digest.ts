@@ -19,10 +19,7 @@ export const DIGEST_BYTES = 16;
 const LEVEL_BITS = 4;
 /** The highest level, given 32 hash bits. A node of this level covers about 16^8 keys. */
 const LEVEL_MAX = 8;
-/**
- * The "stamp" that a run hashes for each value: its checksum and version, which follow the format
- * byte.
- */
+/** The offset of the part of a stored value that the digest covers (its "stamp"): its checksum and version. */
 const STAMP_AT = 1;
 const STAMP_BYTES = STORED_HEADER_BYTES - STAMP_AT;
 const RUN_BYTES = 4_096;
@@ -32,10 +29,7 @@ export type DigestNode = {
   readonly level: number;
   /** The node's last key; null in the empty tree. */
   readonly end: Uint8Array | null;
-  /**
-   * The level at which its last key ends a run. If that is above `level`, the node is complete: no
-   * later key belongs to it.
-   */
+  /** The boundary level of the node's last key. If it exceeds `level`, no later key belongs to this node. */
   readonly endLevel: number;
   readonly rowCount: number;
   readonly digest: Uint8Array;
@@ -47,7 +41,7 @@ export type DigestNode = {
 /** A node and the last key before it. */
 export type FoundNode = { readonly node: DigestNode; readonly after: Uint8Array | null };
 
-/** As a build's lowest level, this keeps only the root and its children. */
+/** A value for `DigestBuild.lowest` that keeps only the root and its children in memory. */
 export const DIGEST_TOP_ONLY = LEVEL_MAX + 1;
 
 /** A tree that is being built from rows in key order. Plain data: a scan may be cut into steps. */
@@ -64,7 +58,7 @@ export type DigestBuild = {
   groups: DigestNode[][];
 };
 
-/** `seed` (u32, from the cluster ID) keeps outsiders from choosing keys that never end a run. */
+/** Begins a digest tree. `seed` (u32, from the cluster ID) keeps outsiders from choosing keys that never end a leaf. */
 export const newDigestBuild = (seed: number, lowest = 0): DigestBuild => ({
   seed,
   lowest,
@@ -149,7 +143,7 @@ export function coveringNode(root: DigestNode, level: number, key: Uint8Array): 
   return { node, after };
 }
 
-/** The rows of a run. Each value is borrowed until the next. */
+/** The rows with keys in `(after, end]`, as a digest leaf covers them. Each value is valid until the next row. */
 export const rowsBetween = (
   snapshot: StoreSnapshot,
   after: Uint8Array | null,
@@ -158,7 +152,7 @@ export const rowsBetween = (
 ): ReturnType<StoreSnapshot["stored"]> =>
   snapshot.peekStored(after === null ? undefined : keySuccessor(after), keySuccessor(end), options);
 
-/** A short digest of one row, for lists that are compared once: SHA-256 over salt, key and stamp, cut to `length` bytes. */
+/** A short digest of one row: SHA-256 of the salt, key, checksum and version, cut to `length` bytes. */
 export function itemDigest(
   salt: Uint8Array,
   key: Uint8Array,
@@ -185,7 +179,7 @@ export class DigestTree {
     this.root = { ...finishDigest(newDigestBuild(seed)), dirty: true };
   }
 
-  /** Marks the keys of a committed batch. */
+  /** Marks the tree nodes that cover a committed batch's keys as dirty. */
   touch(batch: WriteBatch): void {
     for (const op of batch) {
       if (op.op === "put") markKey(this.root, op.key);
@@ -271,10 +265,7 @@ function grown(run: Uint8Array, length: number): Uint8Array {
 
 // ------------------------------------------------------------------ incremental updates
 
-/**
- * Children cover the key space without gaps: each from after its predecessor to its own end, and
- * the last one to infinity.
- */
+/** Marks the path to a key as dirty. Children cover the key space without gaps, and the last reaches to infinity. */
 function markKey(root: DigestNode, key: Uint8Array): void {
   let node: DigestNode | undefined = root;
   while (node !== undefined) {
@@ -330,7 +321,7 @@ function rebuild(
   }
 }
 
-/** Whether nothing below `level` is open, so that a node of that level may follow. */
+/** Whether the build has no unfinished node below `level`, so that a whole node of that level may follow. */
 function standsAt(build: DigestBuild, level: number): boolean {
   if (build.rowCount > 0) return false;
   for (let below = 0; below < level; below++)

@@ -79,8 +79,8 @@ export function decodeRecord(bytes: Uint8Array, at: number, wanted?: number): Jo
 }
 
 /**
- * The sequence number must be in `[from, to)`. It is checked before the CRC, because client data
- * could look like a long record at every offset.
+ * Parses the record at `at`, if its sequence number is in `[from, to)`. The number is checked before
+ * the CRC, because client data could look like a long record at every offset.
  */
 function headAt(bytes: Uint8Array, at: number, from: number, to: number): FramedRecord | null {
   if (at + HEADER_BYTES > bytes.length) return null;
@@ -101,7 +101,7 @@ function headAt(bytes: Uint8Array, at: number, from: number, to: number): Framed
  */
 const LATER_COUNT = 1_024;
 
-/** Whether a record with this sequence number, or one of the next, exists anywhere after `from`. */
+/** Whether an intact record numbered `sequence` or slightly later exists anywhere after the offset `from`. */
 export function holdsRecordFrom(bytes: Uint8Array, from: number, sequence: number): boolean {
   for (let at = aligned(from); at + HEADER_BYTES <= bytes.length; at += ALIGN_BYTES) {
     if (bytes[at] !== MAGIC >>> 24) continue;

@@ -17,7 +17,7 @@ export class JournalRows {
     this.root = root;
   }
 
-  /** The batch's bytes are kept, so the caller must not modify them. */
+  /** Adds a batch to the journal's rows. Its bytes are kept, so the caller must not modify them. */
   add(batch: WriteBatch): void {
     for (const op of batch) {
       if (op.op === "delRange") this.erase(op);

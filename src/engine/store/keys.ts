@@ -20,32 +20,32 @@ function key(log: LogId, tag: string, ...rest: readonly Uint8Array[]): Uint8Arra
  * numerically.
  */
 export const logKeys = {
-  /** Up to 256 leaf hashes of tile n: also the level-0 tile. */
+  /** The key of up to 256 leaf hashes in log order, which are also a level-0 tile of the Merkle tree. */
   order: (log: LogId, tile: number) => key(log, "o", u64be(tile)),
-  /** Hashes of tile (level ≥ 1, n); only complete subtrees below. */
+  /** The key of a Merkle tile above level 0, which holds only the hashes of complete subtrees. */
   tile: (log: LogId, level: number, n: number) => key(log, "t", Uint8Array.of(level), u64be(n)),
   /** A full bundle of 256 entries. */
   bundle: (log: LogId, n: number) => key(log, "b", u64be(n)),
   /** Single entries after the last full bundle: at most 255. */
   tail: (log: LogId, index: number) => key(log, "a", u64be(index)),
-  /** Size, root and right-edge hashes: all that appending needs. */
+  /** The key of the Merkle tree's size, root and right-edge hashes: all that appending needs. */
   edge: (log: LogId) => key(log, "e"),
   /** The sizes of this node's copy of the log (ordered and stored), and its proven size and root. */
   copy: (log: LogId) => key(log, "y"),
-  /** Epoch and primary this node promised to follow, and the pairs it was told. */
+  /** The key of the epoch and primary that this node promised to follow, and of the quorum settings it was sent. */
   fence: (log: LogId) => key(log, "f"),
-  /** The highest head this node cosigned or published, with its note. */
+  /** The keys of the largest tree heads that this node published and cosigned, each with its signed checkpoint. */
   published: (log: LogId) => key(log, "p"),
   cosigned: (log: LogId) => key(log, "g"),
-  /** Each head this node published, by size: note bytes. */
+  /** The key of the tree head that this node published at a given log size. */
   head: (log: LogId, size: number) => key(log, "h", u64be(size)),
   /** The tree head that the signer is about to sign. */
   stage: (log: LogId) => key(log, "s"),
-  /** The signer's open gate: for which run of the daemon, and the floor it met. */
+  /** The key that records the signer's passed rollback check: for which daemon process, and against which size. */
   gate: (log: LogId) => key(log, "k"),
-  /** The queue handler's cursor of one storage node. */
+  /** The key of the position up to which the sequencer has read one storage node's queue. */
   cursor: (log: LogId, storage: string) => key(log, "c", utf8(storage)),
-  /** Storage sequence numbers that the order of this size covers. */
+  /** The key of the storage nodes' sequence numbers that the log includes at a given size. */
   covered: (log: LogId, size: number) => key(log, "v", u64be(size)),
   /** Storage role: entries by arrival, packed by accepted batch under their first sequence number. */
   pending: (log: LogId, seq: number) => key(log, "q", u64be(seq)),
@@ -53,7 +53,7 @@ export const logKeys = {
   spare: (log: LogId, number: number) => key(log, "w", u64be(number)),
   /** Storage role: a receipt batch, by its first sequence number. */
   receipt: (log: LogId, batch: number) => key(log, "r", u64be(batch)),
-  /** Storage role: the name of its disk, and counters (next sequence number, settled up to). */
+  /** Storage role: the key of its disk's ID, its next sequence number, and the number up to which all is signed. */
   storage: (log: LogId) => key(log, "n"),
   /** Hash index: space `i` maps leaf hashes to log indexes, `j` to storage sequence numbers. */
   index: (log: LogId, space: "i" | "j", rest: Uint8Array) => key(log, space, rest),
@@ -62,7 +62,7 @@ export const logKeys = {
 /** The format belongs to the whole `log` database, so its key has zeros for a log's ID. */
 export const LOG_FORMAT_KEY: Uint8Array = key(new Uint8Array(8), "m");
 
-/** Hot path: fixed keys and prefixes are encoded once. Keys must not be modified. */
+/** Returns a getter for a constant key, encoded once for the hot path. The key must not be modified. */
 function fixed(text: string): () => Uint8Array {
   const bytes = utf8(text);
   return () => bytes;
@@ -118,13 +118,13 @@ export const acceptsKeys = {
   accepted: numbered("paxos/accepted/"),
   /** The version that the store had reached. A store with less is an old copy. */
   applied: fixed("paxos/applied"),
-  /** What a member has acked to this one, by member number. */
+  /** The key of what a peer has acknowledged to this member, by the peer's member number. */
   peer: numbered("paxos/peer/"),
   /** The marker of a rolled-back disk, set once a peer remembered more than this disk shows. */
   regressed: fixed("paxos/regressed"),
 } as const;
 
-/** A term of the log's primary, next to the register's row. */
+/** The key of the log primary's term in an epoch. It extends the key of the log's register (signed head). */
 export const termKey = (register: Uint8Array, epoch: number): Uint8Array =>
   concatBytes(register, u64be(epoch));
 
@@ -162,7 +162,7 @@ export const replicatedKeys = {
   invitation: (id: string) => utf8(`cluster/invited/${id}`),
   /** The member that a drain has reserved (paxos/reservation.ts). */
   reservation: fixed("cluster/reserved"),
-  /** A counter whose next step ends a node's reservation. */
+  /** The key of a node's boot number. Incrementing it ends a drain's reservation of the node. */
   boot: (node: string) => utf8(`cluster/boot/${node}`),
   /** A user key of the `kv` service. The prefix keeps it apart from the service's own rows. */
   kv: under("kv/key/"),

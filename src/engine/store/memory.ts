@@ -43,13 +43,13 @@ export function applyBatch(tree: ByteTree, batch: WriteBatch, wroteAt: number): 
   return next;
 }
 
-/** Statistics of a root, as if it were a file with no free space. */
+/** The store statistics of an in-memory tree, as if it were a file with no free space. */
 export function treeStat(tree: ByteTree): Pick<StoreStat, "keyCount" | "liveBytes" | "fileBytes"> {
   const liveBytes = treeBytes(tree);
   return { keyCount: treeCount(tree), liveBytes, fileBytes: liveBytes };
 }
 
-/** Read access to a root. `onClose` is called once. */
+/** A store snapshot over an in-memory tree. `onClose` is called once. */
 export function treeSnapshot(tree: ByteTree, name: string, onClose?: () => void): StoreSnapshot {
   return new TreeSnapshot(tree, name, onClose);
 }

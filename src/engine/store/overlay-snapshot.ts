@@ -23,7 +23,7 @@ import { encodeStored } from "./value.ts";
 
 /** Marks a removed row. No stored value is empty. */
 const REMOVED = new Uint8Array(0);
-/** The reader of this snapshot checks the rows itself. */
+/** Reads the underlying rows without their checksums, which the overlay's own reads verify. */
 const UNCHECKED = { isUnchecked: true } as const;
 
 export class OverlaySnapshot extends StoredSnapshot {

@@ -18,7 +18,7 @@ export type RankedRows = {
 /** The smallest subtree that is cached. Smaller ones are rebuilt on each visit, so a scan retains few nodes. */
 const KEPT_COUNT_MIN = 64;
 
-/** `rows` are sorted by key, with values in stored form. */
+/** Wraps an array of rows, sorted by key and with values in stored form, for access by rank. */
 export function rankedRowsOf(rows: readonly TreeRow[]): RankedRows {
   const sums = new Float64Array(rows.length + 1);
   for (const [at, [key, stored]] of rows.entries())

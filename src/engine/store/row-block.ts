@@ -7,7 +7,7 @@ import { compareBytes, equalBytes, readU32be, writeU32be } from "../base/bytes.t
 import { BATCH_HEADER_BYTES, closeBatch, PUT_STORED } from "./batch.ts";
 import { checkStored, isValidStored, STORED_HEADER_BYTES } from "./value.ts";
 
-/** At most this many bytes and rows, or one larger row, all with keys below `to`. */
+/** Limits on a block of rows: its bytes (unless it has one row), its row count, and an exclusive end key. */
 export type BlockLimits = {
   readonly bytes: number;
   readonly keys: number;

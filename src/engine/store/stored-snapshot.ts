@@ -45,7 +45,7 @@ export abstract class StoredSnapshot implements StoreSnapshot {
     options?: RangeOptions,
   ): Iterable<readonly [Uint8Array, Uint8Array]>;
 
-  /** Sees every error of a read, and returns the one to throw. */
+  /** A hook for every error of a read. It returns the error to throw. */
   protected failed(error: unknown): unknown {
     return error;
   }

@@ -119,7 +119,7 @@ function node(key: Uint8Array, value: Uint8Array, left: ByteTree, right: ByteTre
   };
 }
 
-/** A node whose subtrees may be off balance by one insertion or removal. */
+/** Builds a balanced node from subtrees that may be off balance by one insertion or removal. */
 function balance(key: Uint8Array, value: Uint8Array, left: ByteTree, right: ByteTree): TreeNode {
   const leftCount = treeCount(left);
   const rightCount = treeCount(right);

@@ -19,7 +19,7 @@ export type StoreStat = {
 export type RangeOptions = {
   readonly reverse?: boolean;
   readonly limit?: number;
-  /** For `iterate`, without other options: the values may be empty. */
+  /** Makes `iterate` skip the values, which may then be empty. It cannot be combined with other options. */
   readonly isKeysOnly?: boolean;
   /** For `iterate`: a value may be a view that the next read overwrites. */
   readonly isBorrowed?: boolean;
@@ -29,8 +29,8 @@ export type RangeOptions = {
    */
   readonly onDamaged?: (error: EngineError) => void;
   /**
-   * For rows in stored form: skips the checksum, for a caller that has already read this snapshot
-   * and needs only the stamps.
+   * Skips verifying stored values, for a caller that has verified this snapshot before and needs only
+   * their headers.
    */
   readonly isUnchecked?: boolean;
 };
@@ -56,9 +56,9 @@ export interface StoreSnapshot extends Disposable {
   get(key: Uint8Array): Uint8Array | undefined;
   /** Like `get`, but borrowed: read-only, and invalid after the next read of any store. */
   peek(key: Uint8Array): Uint8Array | undefined;
-  /** Bytes `[from, to)` of the value, borrowed and unchecked. Only a store in a file has it. */
+  /** Bytes `[from, to)` of a value, borrowed and unchecked. Only file-backed stores have this method. */
   peekSlice?(key: Uint8Array, from: number, to: number): Uint8Array | undefined;
-  /** `get` and `wroteAt` in one lookup. */
+  /** A key's value and the version that wrote it, in one lookup. */
   row(key: Uint8Array): VersionedRow | undefined;
   /** The version passed to the commit that wrote this key, or undefined where there is no key. */
   wroteAt(key: Uint8Array): number | undefined;

@@ -67,7 +67,7 @@ export function encodeStored(key: Uint8Array, value: Uint8Array, wroteAt: number
 export const openStored = (store: string, key: Uint8Array, stored: Uint8Array): Uint8Array =>
   checked(store, key, stored, payloadOf);
 
-/** Like `openStored`, but returns a view. */
+/** Verifies a stored value's checksum, and returns its payload as a view. Throws STORE_CORRUPT. */
 export const viewStored = (store: string, key: Uint8Array, stored: Uint8Array): Uint8Array =>
   checked(store, key, stored, payloadView);
 
@@ -112,7 +112,7 @@ export function checkStored(store: string, key: Uint8Array, stored: Uint8Array):
   viewStored(store, key, stored);
 }
 
-/** These accessors assume that the bytes were already checked. */
+/** A copy of a stored value's payload. This and the accessors below do not verify the checksum. */
 export const payloadOf = (stored: Uint8Array): Uint8Array => stored.slice(STORED_HEADER_BYTES);
 export const payloadView = (stored: Uint8Array): Uint8Array => stored.subarray(STORED_HEADER_BYTES);
 export const wroteAtOf = (stored: Uint8Array, at = 0): number =>
@@ -120,10 +120,7 @@ export const wroteAtOf = (stored: Uint8Array, at = 0): number =>
 export const checksumOf = (stored: Uint8Array): Uint8Array =>
   sliceOrView(stored, CHECKSUM_AT, WROTE_AT);
 
-/**
- * A readable key, as `store get` accepts it: printable ASCII as it is, and otherwise hex from the
- * slash before the first other byte.
- */
+/** Formats a key as `store get` accepts it. From the first path segment with an unprintable byte on, it is in hex. */
 export function keyText(key: Uint8Array): string {
   const odd = key.findIndex((byte) => byte < 0x21 || byte > 0x7e);
   if (odd < 0) return String.fromCharCode(...key);

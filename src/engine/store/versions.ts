@@ -18,7 +18,7 @@ export type VersionRange = { readonly first: number; readonly last: number };
 
 /** The chain's hash before the first version. */
 export const ZERO_HASH: Hash = new Uint8Array(32);
-/** Byte limit of one reply, unless it holds a single larger version. */
+/** The byte limit of the versions in one catch-up reply, unless it holds a single larger version. */
 const RECENT_BYTES_MAX = 1_024 * 1_024;
 const RECENT_OPS_MAX = 8_192;
 
@@ -40,7 +40,7 @@ export const batchOf = (rows: ReplicatedReader, version: number): Uint8Array | u
 /** The chain's hash of an encoded batch. */
 export const sha256Of = (batch: Uint8Array): Hash => sha256(batch);
 
-/** The chain's hash at a version; null where it is not held. */
+/** The hash of a version in the history's hash chain, or null if the store lacks that version. */
 export function chainHashAt(rows: ReplicatedReader, version: number): Hash | null {
   if (version === 0) return ZERO_HASH;
   const batch = batchOf(rows, version);
@@ -84,7 +84,7 @@ export function versionOps(version: number, encoded: Uint8Array, batch: WriteBat
   return ops;
 }
 
-/** The most numbered rows that one trim, or several in a row, may delete one by one. */
+/** The most rows that consecutive history trims may delete individually, rather than as a range. */
 export const SINGLE_DELETES_MAX = 4_096;
 const NUMBER_BYTES = 8;
 
@@ -121,7 +121,7 @@ export function numberedSpan(
   return first === null || last === null ? null : { first, count: last - first };
 }
 
-/** Whether this version was lost in a recovery, so that no store that continued has it. */
+/** Whether a disaster recovery skipped this version number, because only lost disks could have used it. */
 export function isSkippedVersion(rows: ReplicatedReader, version: number): boolean {
   const raw = rows.get(replicatedKeys.passedOver()) ?? new Uint8Array(0);
   for (let at = 0; at < raw.length; at += 16)
@@ -137,7 +137,7 @@ export const putLastVersion = (version: number): Op => ({
   wroteAt: version,
 });
 
-/** A stored number, null where there is none. Throws STORE_CORRUPT. */
+/** Decodes a stored u64. Returns null for a missing row, and throws STORE_CORRUPT for a malformed one. */
 export function storedNumber(raw: Uint8Array | undefined): number | null {
   if (raw === undefined) return null;
   const value = raw.length === 8 ? readU64be(raw) : null;

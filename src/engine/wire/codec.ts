@@ -19,7 +19,7 @@ import { invariant } from "../base/invariant.ts";
 /** A byte order mark is text like any other: dropping it would give one value two encodings. */
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
-/** From this length on, a separate piece is cheaper than a copy. */
+/** A field of at least this many bytes is cheaper to send as a separate piece than to copy. */
 export const ZERO_COPY_BYTES_MIN = 16_384;
 
 /** The size of a writer's initial buffer, which most messages fit in. */
@@ -102,7 +102,7 @@ export class WireWriter {
 export class WireReader {
   private readonly bytes: Uint8Array;
   private at: number;
-  /** Never hands out a `Buffer`, even where it was given one: a `Buffer`'s `slice` is no copy. */
+  /** Wraps a `Buffer` in a plain Uint8Array, because a `Buffer`'s `slice` does not copy. */
   constructor(bytes: Uint8Array, at = 0) {
     this.at = at;
     this.bytes =
@@ -193,7 +193,7 @@ export const flag: Field<boolean> = {
   },
 };
 
-/** Exactly `length` bytes; read as a copy. */
+/** A codec for exactly `length` bytes. Decoding returns a copy. */
 export const fixed = (length: number): Field<Uint8Array> => ({
   write: (to, value) => {
     invariant(value.length === length, "a fixed field is given as many bytes as it has");
@@ -202,7 +202,7 @@ export const fixed = (length: number): Field<Uint8Array> => ({
   read: (from, what) => from.copy(length, what),
 });
 
-/** Up to `bytesMax` bytes; read as a view of the frame where they are many. */
+/** A codec for up to `bytesMax` bytes. A long value is decoded as a view of the frame. */
 export const bytes = (bytesMax: number): Field<Uint8Array> => ({
   write: (to, value) => {
     invariant(value.length <= bytesMax, "a bytes or text field is given no more than its cap");
@@ -232,7 +232,7 @@ export const text = (bytesMax: number): Field<string> => {
   };
 };
 
-/** Hashes one after the other, as one array of 32·n bytes; read as a view of the frame where they are many. */
+/** A codec for concatenated 32-byte hashes. A long list is decoded as a view of the frame. */
 export const hashes = (countMax: number): Field<Uint8Array> => {
   const field = bytes(countMax * 32);
   return {
@@ -293,7 +293,7 @@ export const addedField = <T>(tag: number, item: Field<T>): Field<T | null> => (
   },
 });
 
-/** `readInto` adds the fields to an existing object. */
+/** A codec for an object of named fields. `readInto` decodes them into an existing object. */
 type Struct<T> = Field<T> & {
   readInto<Given extends object>(value: Given, from: WireReader, what: string): Given & T;
 };
@@ -334,7 +334,7 @@ const within = (what: string, cause: unknown): unknown =>
     ? new EngineError(cause.code, `${what}.${cause.message}`, { cause: cause.cause })
     : cause;
 
-/** A closed set of messages, each with a number of its own on the wire. */
+/** Builds the codec for a fixed set of messages, from each message's wire tag and fields. */
 export function messages<
   Table extends Record<string, readonly [tag: number, fields: Record<string, AnyField>]>,
 >(table: Table) {

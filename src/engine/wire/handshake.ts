@@ -39,10 +39,10 @@ export const EPHEMERAL_SEED_BYTES = 32;
 export const HELLO_BYTES = 64;
 const PROOF_BYTES = 112;
 const ACCEPT_BYTES = 80;
-/** Boxes 3 and 4 are each the only one under their key, so a nonce of zeros repeats nothing. */
+/** A zero nonce is safe, since handshake messages 3 and 4 are each encrypted under a key used only once. */
 const NONCE = new Uint8Array(24);
 
-/** What a node keeps for all its handshakes. */
+/** A node's long-term keys and cluster ID, which all its handshakes use. */
 export type HandshakeKeys = {
   readonly identity: KeyPair;
   readonly exchangeSecret: Uint8Array;
@@ -97,7 +97,7 @@ export type Handshake =
 /** Bytes to send now (none: empty), and the state that takes the next message. */
 export type HandshakeStep = { readonly send: Uint8Array; readonly next: Handshake };
 
-/** `ephemeral`: 32 random bytes, used for this handshake only. */
+/** Begins a handshake as the client. `ephemeral` is 32 random bytes, used for this handshake only. */
 export function startClient(
   keys: HandshakeKeys,
   peerKey: Uint8Array,
@@ -270,7 +270,7 @@ function hello(cluster: Uint8Array, ephemeral: Uint8Array): Uint8Array {
   return concatBytes(clusterMac(cluster, publicKey), publicKey);
 }
 
-/** The one-time key of a hello made by a holder of the cluster id. */
+/** Verifies that a hello's sender knows the cluster ID, and returns the sender's ephemeral public key. */
 function checkedHello(cluster: Uint8Array, message: Uint8Array): Uint8Array {
   const publicKey = message.slice(32);
   if (!nacl.verify(clusterMac(cluster, publicKey), message.subarray(0, 32)))

@@ -28,7 +28,7 @@ import { s3Answers, s3Requests } from "./s3-messages.ts";
 import { syncAnswers, syncRequests } from "./sync-messages.ts";
 import { volumeAnswers, volumeRequests } from "./volume-messages.ts";
 
-/** A bundle on the wire: never less than one entry, so a little above the 1 MiB of entries that senders aim for. */
+/** The size that senders aim for in a bundle of log entries. The wire allows one maximal entry more. */
 export const BUNDLE_BYTES_MAX = 1_024 * 1_024;
 export const LIST_COUNT_MAX = 8_192;
 export const GET_COUNT_MAX = 1_024;
@@ -89,7 +89,10 @@ export const requests = messages({
   "register.promote": [18, { ...scope, verifiedSize: u53, backupquorum: u32 }],
   /** An HTTP request of C2SP tlog-witness. Only the simulator encodes it, and every member refuses it. */
   "witness.add": [19, { url: text(4_096), oldSize: u53, size: u53, body: bytes(NOTE_BYTES_MAX) }],
-  /** The entries lie below `endSeq` in this run of the sender. These three need format 2 of the log. */
+  /**
+   * Leaves a spare copy of entries, numbered below `endSeq`, with another storage node. It and the next
+   * two messages need format 2 of the log.
+   */
   "storage.spare": [250, { ...scope, boot: born, endSeq: u53, bundle }],
   "storage.release": [251, { ...scope, boot: born, settledSeq: u53 }],
   /**
@@ -121,8 +124,8 @@ export const answers = messages({
     },
   ],
   /**
-   * The first `served` of the requested hashes, minus the absent ones, in request order. The caller
-   * requests the rest again.
+   * The entries for the first `served` requested hashes, in order, except the `absent`. The caller asks
+   * again for the rest.
    */
   "storage.entries": [103, { bundle, served: u32, absent: list(u32, GET_COUNT_MAX) }],
   "storage.settled": [104, { settledSeq: u53 }],
@@ -185,7 +188,7 @@ export const answers = messages({
       retry: flag,
     },
   ],
-  /** A `WitnessAnswer` of `log/witness.ts`. */
+  /** A witness's HTTP response to `witness.add` (`WitnessAnswer` in `log/witness.ts`). */
   "witness.answered": [121, { oldSize: u53, size: u53, status: u32, body: bytes(NOTE_BYTES_MAX) }],
   ...paxosAnswers,
   ...syncAnswers,
@@ -204,7 +207,7 @@ function clip(detail: string, bytesMax: number): string {
   return fromUtf8(raw.subarray(0, end));
 }
 
-/** A refusal with only the fields that matter. */
+/** Builds a `refused` answer. The fields that are not given are zero or empty. */
 export function refused(
   code: string,
   detail: string,

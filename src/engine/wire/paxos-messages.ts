@@ -1,9 +1,9 @@
 /**
- * The Paxos messages as field tables: wire tags 40–59, 80–83 and 140–159 (docs/design/paxos.md). BEGIN
- * is answered by ACCEPT, COLLECT by LAST, LEASE by LEASE_ACK, ELECT by ACK, PROBE by PROBE_REPLY
- * and RECENT_REQ by RECENT; any of them may get `paxos.refused` instead. The client messages
- * follow. A follower forwards a write as `paxos.call`, and requests the leader's version once for
- * many reads. `wire/messages.ts` includes these tables.
+ * The Paxos messages as field tables: wire tags 40–59, 79–90 and 140–159 (docs/design/paxos.md). BEGIN
+ * is answered by ACCEPT, COLLECT by LAST, LEASE by LEASE_ACK, ELECT by ACK, PROBE by PROBE_REPLY and
+ * RECENT_REQ by RECENT; any of them may get `paxos.refused` instead. The client messages follow. A
+ * follower forwards a write as `paxos.call`, and requests the leader's version once for many reads.
+ * `wire/messages.ts` includes these tables.
  */
 import {
   addedField,
@@ -21,10 +21,7 @@ import {
 
 /** The size limit of an encoded batch, the same as in store/batch.ts. */
 const BATCH_BYTES_MAX = 8 * 1_024 * 1_024;
-/**
- * Limit on the accepted entries in one LAST. An acceptor takes no more than this above what it
- * knows to be chosen.
- */
+/** The most accepted entries in a phase 1 reply (LAST). An acceptor holds no more above its newest chosen version. */
 export const ACCEPTED_COUNT_MAX = 2_560;
 /** The most versions in one RECENT message, which is also limited to 1 MiB unless it has only one. */
 export const RECENT_COUNT_MAX = 1_024;
@@ -71,7 +68,7 @@ export const memberSettings = {
 };
 /** The name of a zone, or empty for none. */
 export const zone = text(63);
-/** Names one process of a node. It is empty for a node that is down. */
+/** The ID of one run of a node's process. It is empty for a node that is down. */
 export const nodeRun = text(32);
 const kvKey = bytes(KV_KEY_BYTES_MAX);
 const kvValue = bytes(ETCD_VALUE_BYTES_MAX);
@@ -85,7 +82,7 @@ const freshness = { local: flag, minVersion: u53 };
 
 export type LinkPurpose = "leases" | "calls" | "storage" | "general";
 
-/** What the merge asks of a storage node, and the answers. */
+/** The kinds of message between the log's merge steps and a storage node. */
 const STORAGE_KINDS = new Set(
   ["list", "listed", "get", "read", "entries", "settle", "settled"].map(
     (name) => `storage.${name}`,
@@ -132,11 +129,11 @@ export const paxosRequests = {
   "kv.delete": [51, { key: kvKey, ifMatch: nullable(u53) }],
   "kv.read": [52, { key: kvKey, ...freshness }],
   "kv.scan": [53, { prefix: kvKey, after: nullable(kvKey), limit: u32, ...freshness }],
-  /** `caller`: the name of the client's token. `needsRoom`: it is refused if the disks are full. */
+  /** A transaction or lease command. `caller` names the client's token. With `needsRoom`, full disks refuse it. */
   "kv.command": [84, { caller: text(64), needsRoom: flag, body: bytes(KV_COMMAND_BYTES_MAX) }],
-  /** Raises the format of the `kv` service, if `readers` has every member. Null stands for 2. */
+  /** Raises the `kv` service's format (to 2 if null), provided that `readers` lists every member as able to read it. */
   "kv.upgrade": [85, { readers: list(name, 2 * MEMBERS_COUNT_MAX), format: addedField(1, u8) }],
-  /** `what`: add, remove, replace (another disk), or join, which a node that was added asks for itself; `rank` is that of a new member. */
+  /** Changes the membership. `what` is add, remove, replace (the disk), or join (sent by an added node itself). */
   "cluster.change": [54, { what: name, id: name, rank: u32, birth: fixed(8) }],
   "cluster.read": [55, {}],
   /** Increments a node's boot number, which ends its reservation. */
@@ -152,14 +149,14 @@ export const paxosRequests = {
   "cluster.invite": [81, { id: name, rank: u32, address: memberAddress, ...memberKeys }],
   /** Sets a member's settings, unless the map has changed since `ifVersion`. Needs format 2. */
   "cluster.amend": [82, { ...memberSettings, ifVersion: nullable(u53) }],
-  /** A `cluster.renew` for a node that continues on another machine. Needs format 2. */
+  /** Gives a node that moves to another machine a new disk, keys and address. Needs format 2. */
   "cluster.move": [
     83,
     { id: name, rank: u32, was: nullable(fixed(8)), address: memberAddress, ...memberKeys },
   ],
   /** Finalizes an upgrade, if `readers` has every member and every invited node. */
   "cluster.finalize": [88, { readers: list(name, 2 * MEMBERS_COUNT_MAX) }],
-  /** Sets zones and capacities. Null keeps a value. The first one needs `readers` as `cluster.finalize` does. */
+  /** Sets members' zones and capacities; null keeps a value. On first use, `readers` must list every node. */
   "cluster.place": [
     89,
     {
@@ -175,7 +172,7 @@ export const paxosRequests = {
       ),
     },
   ],
-  /** Reserves a member for a stop, unless one is reserved. A leader of an earlier release refuses it. */
+  /** Reserves a member for a planned stop, unless a member is already reserved. Earlier releases refuse it. */
   "cluster.reserve": [90, { id: name, run: nodeRun }],
   /**
    * Asks what the receiver remembers of the sender's disk. `isAnew`: the sender's process has just
@@ -219,10 +216,10 @@ export const paxosAnswers = {
     145,
     { ...scope, why: name, promised: ballot, first: u53, last: u53, leader: name },
   ],
-  /** A follower with little disk space reports that in `first` (paxos/space.ts). */
+  /** Acknowledges a lease. A follower that is low on disk space reports that in `first` (paxos/space.ts). */
   "paxos.lease-ack": [146, { ...scope, ballot, first: u53, last: u53 }],
   "paxos.recent": [147, { ...scope, from: u53, last: u53, batches: list(batch, RECENT_COUNT_MAX) }],
-  /** The outcome of a call, and the version that it was computed on. */
+  /** The outcome of a forwarded command, and the store version on which it was computed. */
   "paxos.result": [148, { ...scope, version: u53, body: bytes(CALL_BYTES_MAX) }],
   "paxos.version": [149, { ...scope, version: u53 }],
   "kv.written": [150, { version: u53 }],
@@ -241,8 +238,8 @@ export const paxosAnswers = {
   "cluster.is": [154, { version: u53, members: list(member, MEMBERS_COUNT_MAX) }],
   "cluster.booted": [155, { boot: u53, version: u53 }],
   /**
-   * What the requester is remembered to have acked, and the accepted entries that were begun under
-   * its own ballots.
+   * The reply to `paxos.return`: what the requester had acknowledged, and its own proposals that were
+   * accepted here.
    */
   "paxos.own": [
     156,

@@ -9,7 +9,7 @@ type Refusal = Pick<AnswerOf<"refused">, "text" | "mine">;
 /** The refusal of a prepared directory that still has its original disk ID. */
 export const FIRST_START = "this is its first start";
 
-/** The ID of the disk that gave this refusal at its first start, or null. Up to 0.4.0 it is `prepared`. */
+/** The disk ID of a node that refused because it is on its first start, or null. Up to 0.4.0 that is `prepared`. */
 export function firstStartBirthIn(
   { text, mine }: Refusal,
   prepared: Uint8Array | undefined,
@@ -18,7 +18,7 @@ export function firstStartBirthIn(
   return text === FIRST_START ? (prepared ?? null) : null;
 }
 
-/** The disk that is already invited, from the refusal of another one, or null. */
+/** Extracts the ID of the already invited disk from a refused invitation, or returns null. */
 export function invitedDiskIn({ text, mine }: Refusal): Uint8Array | null {
   if (mine.length > 0) return mine;
   const hex = /invited, with disk ([0-9a-f]{16}),/.exec(text)?.[1];
@@ -27,10 +27,10 @@ export function invitedDiskIn({ text, mine }: Refusal): Uint8Array | null {
 
 const SPREAD_REASON = "it spreads the zones, in the place of the mirror on ";
 
-/** The stored reason for a mirror that replaces the one on `from`. It stays in the map until that one is gone. */
+/** The `reason` of a mirror added to spread zones. It stays in the volume map until the mirror on `from` is gone. */
 export const spreadReason = (from: string): string => SPREAD_REASON + from;
 
-/** The node whose mirror this one is to replace, or null. */
+/** The node whose mirror the given mirror is to replace to spread zones, or null. */
 export const displacedBy = ({ reason }: { readonly reason: string }): string | null =>
   reason.startsWith(SPREAD_REASON) ? reason.slice(SPREAD_REASON.length) : null;
 

@@ -1,7 +1,7 @@
 /**
- * The messages of the S3 service, tags 220 to 250. `table.command` carries one metadata change to
- * the Paxos leader (`s3/metadata/commands.ts` has its body). `chunk.*` moves object data between a
- * gateway and the chunk stores, on links of their own.
+ * The messages of the S3 service, tags 220 to 249. `table.command` carries one metadata change to the
+ * Paxos leader (`s3/metadata/commands.ts` has its body). `chunk.*` moves object data between a gateway
+ * and the chunk stores, on links of their own.
  */
 import { fromHex, toHex } from "../base/bytes.ts";
 import { invariant } from "../base/invariant.ts";
@@ -48,14 +48,14 @@ export function hex(length: number): Field<string> {
 export const chunkId = hex(16);
 
 const block = bytes(BLOCK_BYTES_MAX);
-/** `error` is an S3 error code, or empty. `versionId` is empty in a bucket without versioning. */
+/** The outcome of an S3 change. `error` is an S3 error code or empty. `versionId` is empty without versioning. */
 const effect = { error: text(64), versionId: text(16), isMarker: flag };
 
 export const s3Requests = {
   "table.command": [220, { body: bytes(COMMAND_BYTES_MAX) }],
   /** Answered once this replica has the leader's newest version, or `minVersion` if `local`. */
   "table.read": [221, { local: flag, minVersion: u53 }],
-  /** The answer to the last block means that the whole chunk is durable. */
+  /** Writes one block of a chunk. The answer to the last block means that the whole chunk is durable. */
   "chunk.write": [222, { id: chunkId, index: u32, isLast: flag, block }],
   "chunk.abandon": [223, { id: chunkId }],
   "chunk.read": [224, { id: chunkId, index: u32 }],
@@ -83,8 +83,8 @@ export const s3Answers = {
   "chunk.ack": [242, {}],
   "chunk.block": [243, { block: nullable(block) }],
   "chunk.secret-is": [244, { secret: nullable(fixed(32)) }],
-  /** `proof` is the tlog-proof of the first leaf, if that was asked for and is published. */
+  /** How many of the requested leaves are published, with the first leaf's inclusion proof if that was requested. */
   "chunk.log-has": [245, { count: u32, proof: text(PROOF_BYTES_MAX) }],
-  /** `steadyMs` leaves out the steps forward that the wall clock has made since the node started. */
+  /** A voter's time. `steadyMs` omits the wall clock's forward jumps since the node started. */
   "chunk.clock-is": [246, { wallMs: u53, steadyMs: u53 }],
 } as const;

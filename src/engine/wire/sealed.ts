@@ -157,7 +157,7 @@ export class FrameDecryptor {
     return this.decipher;
   }
 
-  /** Counts a frame of this many bytes of plaintext, which another opener with the same key has opened. */
+  /** Advances past a frame of `length` plaintext bytes that another decryptor with the same key has decrypted. */
   skip(length: number): void {
     this.prepare();
     this.decipher = null;

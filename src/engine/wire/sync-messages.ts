@@ -1,9 +1,9 @@
 /**
- * The store sync messages as field tables: wire tags 60–79 and 160–179 (docs/design/store-sync.md).
- * X is the requester and Y the provider. SYNC_REQ is answered by SYNC_GRANT, HOLD_REQ and
- * HOLD_RENEW by HOLD_ACK, SYNC_START and CHUNK by CHUNK_ACK, RECENT_REQ by RECENT, VERIFY_REQ by
- * VERIFY, RANGE_REQ by RANGE_DIGESTS, RANGE_WANT by RANGE_ROWS, and the rest by `sync.noted`. Any
- * request may instead get `sync.aborted` (refused) or `sync.no-transfer` (unknown transfer).
+ * The store sync messages as field tables: wire tags 60–78 and 160–179 (docs/design/store-sync.md).
+ * SYNC_REQ is answered by SYNC_GRANT, HOLD_REQ and HOLD_RENEW by HOLD_ACK, SYNC_START and CHUNK by
+ * CHUNK_ACK, RECENT_REQ by RECENT, VERIFY_REQ by VERIFY, RANGE_REQ by RANGE_DIGESTS, RANGE_WANT by
+ * RANGE_ROWS, and the rest by `sync.noted`. Any request may instead get `sync.aborted` (refused) or
+ * `sync.no-transfer` (unknown transfer).
  */
 import { bytes, fixed, flag, list, nullable, struct, text, u8, u32, u53 } from "./codec.ts";
 
@@ -21,7 +21,7 @@ export const RANGE_NODES_MAX = 256;
 export const RANGE_CHILDREN_MAX = 4_096;
 /** Length of one row's digest, which is salted with the transfer ID. */
 export const ROW_DIGEST_BYTES = 8;
-/** SYNC_REQ's `mode`. */
+/** The values of `mode` in `sync.req`: copy the whole store, or only the rows that differ. */
 export const MODE_FULL = 0;
 export const MODE_DELTA = 1;
 
@@ -36,7 +36,10 @@ const key = bytes(KEY_BYTES_MAX);
 const limits = struct({ chunkBytes: u32, chunkKeys: u32, windowChunks: u32, windowBytes: u32 });
 
 export const syncRequests = {
-  /** `resume`: the oldest snapshot a copy was begun from, its chain hash, the newest, and the first key that is missing (null: none). */
+  /**
+   * Requests a copy of the store. `resume` describes a partial copy: its oldest snapshot's version and
+   * chain hash, its newest version, and its first missing key (null if none).
+   */
   "sync.req": [
     60,
     {
@@ -56,12 +59,15 @@ export const syncRequests = {
     { ...scope, hold: fixed(8), lowest: u53, leaseMs: u32, bytes: u53, ending: flag },
   ],
   "hold.release": [63, { ...scope, hold: fixed(8), reason }],
-  /** `keys` and `bytes` are estimates. */
+  /** Announces the snapshot that the provider will send. `keys` and `bytes` are estimates of its size. */
   "sync.start": [
     64,
     { ...scope, transfer, version: u53, hash, first: u53, keys: u53, bytes: u53, limits },
   ],
-  /** The rows of keys `[lo, hi)`, without `hi` to the end: an absent key is a deleted one. `digest` runs over all chunks. */
+  /**
+   * All rows in `[lo, hi)`, or to the end if `hi` is null. Absent keys are deleted. `digest` covers all
+   * chunks so far.
+   */
   "sync.chunk": [
     65,
     {
@@ -89,7 +95,7 @@ export const syncRequests = {
     71,
     { ...scope, transfer, version: u53, level: u8, ends: list(key, RANGE_NODES_MAX) },
   ],
-  /** Rows of runs, by their places in the lists of RANGE_DIGESTS. */
+  /** Requests rows of digest tree leaves, by their positions in the lists of `sync.range-digests`. */
   "sync.range-want": [
     72,
     {
@@ -102,7 +108,7 @@ export const syncRequests = {
 } as const;
 
 export const syncAnswers = {
-  /** `resumes`: the copy goes on from the cursor asked for; otherwise it starts over. */
+  /** Grants a transfer. With `resumes`, the copy continues from the requested cursor; otherwise it starts over. */
   "sync.grant": [160, { ...scope, transfer, resumes: flag, limits }],
   "sync.aborted": [161, { ...scope, transfer, reason, retryAfterMs: u32 }],
   "hold.ack": [162, { ...scope, hold: fixed(8), first: u53, last: u53, leaseMs: u32 }],
@@ -137,10 +143,7 @@ export const syncAnswers = {
   ],
   "sync.noted": [167, { ...scope, transfer }],
   "sync.no-transfer": [168, { ...scope, transfer }],
-  /**
-   * For the first of the requested nodes: their children, which are on `level`, or the 8-byte
-   * digests of a run's rows.
-   */
+  /** Answers as many requested tree nodes as fit, with their children on `level` or a leaf's 8-byte row digests. */
   "sync.range-digests": [
     169,
     {
@@ -157,6 +160,6 @@ export const syncAnswers = {
       ),
     },
   ],
-  /** The first of the requested rows, in order. */
+  /** The rows that `sync.range-want` requested, in order, as many as fit. */
   "sync.range-rows": [170, { ...scope, transfer, version: u53, batch: bytes(BATCH_BYTES_MAX) }],
 } as const;

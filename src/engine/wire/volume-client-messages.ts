@@ -43,9 +43,12 @@ export const clientMessages = <Stamp, History, Extents>({
     "volume.reclaim": [70, { call: u53, volume: u53, epoch: u32 }],
     /** A call in which an owner that has released the volume asks a clean mirror to claim it. */
     "volume.handover": [71, { call: u53, volume: u53 }],
-    /** `seen`: the newest transaction that the gateway knows of. `unanswered`: how many after it may be its own. */
+    /**
+     * A gateway opens a stream. `seen` is the newest transaction it knows of; `unanswered` later ones
+     * may be its own.
+     */
     "volume.open": [72, { volume: u53, attempt: u53, seen: stamp, unanswered: u32, wasAway: flag }],
-    /** Lost writes of an epoch before `replaysFrom` cannot be replayed. */
+    /** The owner grants a stream. Lost writes of an epoch before `replaysFrom` cannot be replayed. */
     "volume.opened": [
       73,
       {
@@ -65,7 +68,10 @@ export const clientMessages = <Stamp, History, Extents>({
     "volume.client-join": [80, { ...ofClient, id: text(128), host: text(128), isResumed: flag }],
     /** `isClosedByClient`: the client itself ended the connection. `wasWriter`: it wrote or flushed. */
     "volume.client-leave": [81, { ...ofClient, isClosedByClient: flag, wasWriter: flag }],
-    /** `lost`: the stamp of an answered write that is replayed, or 0.0. */
+    /**
+     * A client's write. If it replays an acknowledged write, `lost` is the original transaction ID, and
+     * otherwise 0.0.
+     */
     "volume.client-write": [
       82,
       {
@@ -91,7 +97,7 @@ export const clientMessages = <Stamp, History, Extents>({
 
     // The following messages go from the owner to the gateway.
     "volume.client-joined": [90, { ...ofClient, isReadOnly: flag }],
-    /** `stamp` is that of the write, or for a flush the newest that it covers. */
+    /** Answers a client's request. `stamp` is the write's transaction ID, or the newest that a flush covers. */
     "volume.client-answer": [
       91,
       { ...streamed, request: u53, error: text(8), stamp, data: bytes(BODY_BYTES_MAX), extents },

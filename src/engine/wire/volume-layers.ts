@@ -23,7 +23,10 @@ export const END_BLOCK = AREAS_MAX * AREA_BLOCKS;
 export const SNAPSHOTS_MAX = 128;
 export const SPENT_IDS_MAX = 32;
 
-/** Release 0.2.0 knows only area 0, and takes `END` for a block after it. */
+/**
+ * Escape values of a 32-bit block number: a longer number follows, or the end. Release 0.2.0 knows only
+ * area 0, and reads `END` as a block beyond it.
+ */
 const [WIDE, END] = [0xffff_fffe, 0xffff_ffff];
 
 export const blockField: Field<number> = {
@@ -48,7 +51,7 @@ const layerFields = {
   /** The ID of the parent layer, or 0 if there is none. */
   parent: u53,
   area: u8,
-  /** The layer holds the blocks of its area whose stamps are newer than this one. */
+  /** A transaction ID (stamp): the layer holds the blocks of its area that were written after it. */
   born: stampField,
 };
 const snapshotFields = {
@@ -60,7 +63,10 @@ const snapshotFields = {
   takenMs: u53,
   /** Whether a write quorum has synced the whole snapshot. */
   isReady: flag,
-  /** Every later write on the same branch has a newer stamp. A recovery sets the highest stamp. */
+  /**
+   * The snapshot's line of history. Later writes on it are newer than `stamp`, which a recovery sets to
+   * the maximum.
+   */
   branch: u53,
   stamp: stampField,
 };
@@ -72,7 +78,7 @@ const treeFields = {
   /** The ID of the current line of history, chosen at random by each rollback and recovery. */
   branch: u53,
   layers: list(struct(layerFields), AREAS_MAX),
-  /** Areas without a layer that still take space. */
+  /** The block address areas that no longer have a layer, but whose space is not yet released. */
   freed: list(u8, AREAS_MAX),
   /** The volume's snapshots, oldest first. */
   snapshots: list(struct(snapshotFields), SNAPSHOTS_MAX),

@@ -45,7 +45,7 @@ export const DATA = 1;
 export const ZERO = 2;
 export const UNKNOWN = 3;
 
-/** Consecutive blocks of one kind and one stamp: a transaction, or a copy of its result. */
+/** Consecutive blocks of one kind, written by one transaction: the write itself, or a copy of its result. */
 export type BlockRun = {
   readonly kind: number;
   readonly first: number;
@@ -115,9 +115,9 @@ const mapFields = {
   epoch: u32,
   /** A random ID for each epoch, so that a rolled-back cluster cannot reuse an epoch number. */
   session: u53,
-  /** The newest flush that was answered before the last change. */
+  /** The newest transaction that an acknowledged flush had covered when the map last changed. */
   flushed: stampField,
-  /** Each entry says that `epoch` started from `from`: older epochs count no further than that. */
+  /** The transaction from which each epoch started. Later transactions of older epochs were abandoned. */
   history: list(struct({ epoch: u32, from: stampField }), HISTORY_MAX),
   mirrors: list(
     struct({ node, isClean: flag, incarnation: u53, prefix: stampField, reason }),
@@ -132,7 +132,10 @@ const accessFields = {
   detached: list(clientHost, DETACHED_MAX),
 };
 export type ExclusiveState = Infer<typeof accessFields>;
-/** Only an exclusive volume has `exclusive`, and only one that had a snapshot, grew or is a clone has `tree`. */
+/**
+ * A volume's replicated metadata. `exclusive` is set for an exclusive volume, and `tree` for one that
+ * had a snapshot, grew or is a clone.
+ */
 export type VolumeMap = Infer<typeof mapFields> & {
   readonly exclusive?: ExclusiveState | undefined;
   readonly tree?: LayerTree | undefined;
@@ -169,26 +172,29 @@ const ids = list(u53, ITEMS_MAX);
 
 export const volumeRequests = {
   "volume.create": [200, { map }],
-  /** Replaces the map whose version is one lower. */
+  /** Compare-and-swap of a volume's map: it replaces the stored map only if that is exactly one version older. */
   "volume.swap": [201, { map }],
   "volume.delete": [202, { name, id: u53 }],
-  /** `stored`: the volumes that the asking node has folders for. */
+  /** Lists the volume maps. `stored` has the IDs of the volumes for which the requesting node has folders. */
   "volume.list": [203, { local: flag, stored: ids }],
   /** The first frame of a connection that carries `volumeMessages` from then on. */
   "volume.link": [204, {}],
   /** The first frame of a connection that carries the bytes of one NBD client to the owner. */
   "volume.relay": [205, { volume: u53, client: text(128), isStructured: flag, hasContext: flag }],
-  /** Keeps an export name, which may be empty, from meaning another volume; or allows that again. */
+  /** Retires an NBD export name, which may be empty, so that no other volume can take it; or frees it again. */
   "volume.retire": [206, { name, isRetired: flag }],
   "volume.name-req": [207, { local: flag, name }],
-  /** Like `volume.link`, from a lane other than the first. */
+  /**
+   * The first frame of a connection that carries the volume messages of one worker thread (lane), other
+   * than lane 0.
+   */
   "volume.lane-link": [208, { lane: u8 }],
 } as const;
 
 export const volumeAnswers = {
   /** The map after the command, whether or not the command changed it. */
   "volume.map": [200, { map: nullable(map) }],
-  /** `deleted`: those of `stored` that were deleted. `isUsed`: a volume was created at some time. */
+  /** All volume maps. `deleted` has the request's `stored` IDs that were deleted. `isUsed`: a volume ever existed. */
   "volume.maps": [
     201,
     { maps: list(map, VOLUMES_MAX), deleted: ids, isUsed: flag, readVersion: u53 },
@@ -227,9 +233,9 @@ export const volumeMessages = messages({
       ...pressure,
     },
   ],
-  /** `link` is the refused link or attach attempt. `promised` is 0 unless the epoch is too old. */
+  /** A mirror refuses the link or attach attempt `link`. `promised` is 0 unless the owner's epoch is too old. */
   "volume.refused": [3, { ...linked, promised: u32, reason }],
-  /** `cut`: a resyncing mirror is sent no transaction up to this one. */
+  /** Sends transactions to a mirror. A resyncing mirror gets only those after the sequence number `cut`. */
   "volume.write": [4, { ...linked, ...beat, syncTo: u53, cut: u53, runs }],
   "volume.sync": [5, { ...linked, ...beat, syncTo: u53 }],
   "volume.ping": [6, ping],
@@ -241,26 +247,27 @@ export const volumeMessages = messages({
   ],
   "volume.release": [8, { ...linked }],
 
-  // Calls to a mirror. Those that only read also take link 0, which skips the fence.
+  // Calls to a mirror follow. A read-only call may pass link 0, which skips the check of the current
+  // attachment.
   "volume.read": [20, { ...call, ...linked, ranges }],
   "volume.extents": [21, { ...call, ...linked, first: blockField, count: u32 }],
   "volume.sums": [22, { ...call, ...linked, first: blockField, count: u32, isDeep: flag }],
-  /** Blocks from `first` on that are unknown or have a stamp in `(after, upTo]`. */
+  /** Asks for the blocks from `first` on that are unknown, or were written by a transaction in `(after, upTo]`. */
   "volume.scan": [
     23,
     { ...call, ...linked, first: blockField, after: stampField, upTo: stampField },
   ],
   "volume.copy": [24, { ...call, ...linked, runs }],
-  /** Starts a resync: forget what is newer than `base`. */
+  /** Starts a resync: the mirror forgets the blocks written after the transaction `base`. */
   "volume.reset": [25, { ...call, ...linked, base: stampField }],
-  /** Ends a resync. `start` is where the epoch started. */
+  /** Ends a mirror's resync. `start` is the transaction from which the current epoch started. */
   "volume.join": [26, { ...call, ...linked, start: stampField, cut: u53 }],
 
-  /** Like `volume.reset`, but keeps the blocks that `history` has not abandoned. */
+  /** Starts a resync in which the mirror forgets only the writes that later epochs in `history` abandoned. */
   "volume.rewind": [50, { ...call, ...linked, base: stampField, history: mapFields.history }],
   /** Asks for the hashes of the mirror's latest transactions, from the one with this `seq` on. */
   "volume.trail-req": [52, { ...call, ...linked, from: u53 }],
-  /** Like a deep `volume.sums`, but each block's entry has a hash of its content in place of the checksum. */
+  /** Asks a mirror to read blocks, and to return each block's transaction ID with a hash of its content. */
   "volume.hashes": [53, { ...call, ...linked, first: blockField, count: u32 }],
 
   // The following calls go between any two nodes, whatever their roles.
@@ -268,7 +275,7 @@ export const volumeMessages = messages({
   "volume.command": [31, { ...call, volume: u53, json: text(JSON_BYTES_MAX) }],
   "volume.wake": [32, { volume: u53 }],
   "volume.changed": [33, {}],
-  /** A call to the owner. */
+  /** Asks a volume's owner for blocks of a snapshot. */
   "volume.snapshot-read": [34, { ...call, volume: u53, snapshot: u53, first: u32, count: u32 }],
 
   // Replies to calls.
@@ -276,14 +283,14 @@ export const volumeMessages = messages({
   "volume.failed": [41, { ...call, reason }],
   "volume.data": [42, { ...call, runs }],
   "volume.kinds": [43, { ...call, extents }],
-  /** `next`: the first block after these that may ever have been written. */
+  /** Per-block checksums or hashes. `next` is the first later block that may ever have been written. */
   "volume.entries": [44, { ...call, entries: bytes(ENTRIES_BYTES_MAX), next: blockField }],
   "volume.ranges": [45, { ...call, ranges, next: blockField }],
   "volume.polled": [46, { ...call, hearsOwner: flag }],
   "volume.result": [47, { ...call, json: text(JSON_BYTES_MAX) }],
-  /** `data` is empty if the blocks cannot be read. */
+  /** The requested blocks of a snapshot. `data` is empty if they cannot be read. */
   "volume.blocks": [48, { ...call, data: bytes(DATA_BLOCKS_MAX * BLOCK_BYTES) }],
-  /** `hashes` begin at transaction `first`. Those before `keptFrom` were dropped, but for their `digests`. */
+  /** A mirror's transaction hashes from `first` on. Of those before `keptFrom`, only the `digests` remain. */
   "volume.trail": [
     49,
     {

@@ -43,7 +43,7 @@ export type FoundingOptions = Omit<PaxosWorldOptions, "recording"> & {
 
 export class FoundingCluster extends ScriptedPaxos {
   readonly founders: readonly NodeId[] = this.members.map(({ id }) => id);
-  /** The config that `node init` wrote, if it did. */
+  /** The config that `node init` wrote, or null if the nodes start empty. */
   readonly prepared: JoinConfig | null;
   /** The IDs of lost disks that had voted, in hex. */
   readonly spent = new Set<string>();
@@ -54,7 +54,7 @@ export class FoundingCluster extends ScriptedPaxos {
   private pastCluster: string | null = null;
   private readonly dataDisks = new Map<NodeId, DataDisk>();
   private readonly dirs = new Map<NodeId, JoinDirectory>();
-  /** The directories that a chosen map has named. */
+  /** The node directories whose disk ID has appeared in a chosen cluster map. */
   private readonly named = new Set<JoinDirectory>();
   private checkedMap: ClusterMap | null = null;
 
@@ -137,7 +137,7 @@ export class FoundingCluster extends ScriptedPaxos {
     world.startNode(TWIN);
   }
 
-  /** Whether the cluster has an address for this name, so that a twin has no right to it. */
+  /** Whether the cluster has an address for this name, so that it must refuse a second node of that name. */
   hasAddress(id: NodeId): boolean {
     return this.founders.includes(id) || this.dirOf(id).config !== null;
   }
@@ -247,7 +247,7 @@ export class FoundingCluster extends ScriptedPaxos {
     };
   }
 
-  /** A node's view of its store. Its config never learns of new nodes, which is the worst lag of a real one. */
+  /** A node's view of its store. The config never learns of new nodes, which models the worst possible lag. */
   private storeOf(name: NodeId, config: JoinConfig): ReturnType<JoinMachine["store"]> {
     const open = (): PaxosState => {
       const state = this.stateOf(name);

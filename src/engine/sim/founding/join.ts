@@ -56,9 +56,9 @@ export type JoinMachine = {
 
 export const JOIN = "join";
 const HELLO_MS = 2_000;
-/** The timeout of a join request is a third of the real one, so that two members more often handle the same one. */
+/** The timeout of a join request: a third of the real value, so that two members more often handle one request. */
 const ENTER_MS = 5_000;
-/** A crash within this time loses the write. */
+/** How long a write to the node's directory takes. A crash within this time loses the write. */
 const WRITE_MS = 5;
 const DATA_DIR = "/data";
 /** Events are discarded, since the trace's marks have the same information. */
@@ -148,7 +148,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
     return refused("PEER_UNKNOWN", `${name} does not list ${from}`);
   }
 
-  /** Sends a request to a node. It throws if the link is lost or the request times out. */
+  /** Sends a request to a node. Returns an error if the link is lost or the request times out. */
   private *askNode(
     to: NodeId,
     body: JoinRequest,
@@ -263,7 +263,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
     }
   }
 
-  /** This world has no log and no roles. */
+  /** What a member needs in order to admit a node. This world has no log, and so no log roles. */
   private admitterOf(config: JoinConfig): Admitter {
     const { name } = this.machine;
     return {

@@ -40,7 +40,7 @@ const FAULTS = [
   "replay",
   "twin",
 ] as const;
-/** After one of these marks, a fault is likely. */
+/** The trace marks of the founding protocol's steps. A fault is likely to be injected after each. */
 const STEPS = ["proposes", "founds", "asks-back", "renews", "invites", "keeps", "reborn"].map(
   (name) => `founding.${name}`,
 );
@@ -164,7 +164,8 @@ class FoundingPart implements SeedPart {
     if (!hasCaller) for (const id of later) world.crashNode(id);
     for (const id of founders) {
       cluster.diskReplaced(id);
-      // An empty founder waits for the proposals of all, but a prepared one sees only its own signs.
+      // An empty founder waits for all proposals. A prepared founder sees only its own data disk, so
+      // each keeps it.
       const keepsDataDisk = !hasCaller && (id === founders[0] || cluster.prepared !== null);
       if (keepsDataDisk) cluster.loseDirectory(id);
       else cluster.loseDisk(id);
@@ -251,7 +252,7 @@ class FoundingPart implements SeedPart {
     return true;
   }
 
-  /** Whether the other disks can decide, in the cluster and in any that may yet be founded. */
+  /** Whether a majority remains without this node's disk, in the cluster and in any that may yet be founded. */
   private leavesMajority(id: NodeId): boolean {
     const { cluster } = this;
     const { founders, nodeIds, keepCount } = cluster;

@@ -11,7 +11,7 @@ export type BaseFile = {
   readonly size: number;
   /** Reads into `into`. Bytes beyond the end of the file are zeros. */
   read(at: number, into: Uint8Array): void;
-  /** Where the hole at `at` ends, or Infinity. */
+  /** The offset of the first data at or after `at`, or Infinity if only a hole follows. */
   nextData(at: number): number;
   /** The page's content, or undefined in a hole. */
   page(number: number): Uint8Array | undefined;

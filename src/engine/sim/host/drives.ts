@@ -33,7 +33,7 @@ export class Drives {
   /** The directories of a real machine's disks, by the keys of their real paths. */
   readonly dirsByKey = new Map<string, string>();
 
-  /** The directory that a user means, who may type the real path of a captured disk. */
+  /** Resolves a path that a user typed, which may be the real path of a captured disk, to a data directory. */
   dirOf(typed: string): string {
     return this.dirsByKey.get(diskKeyOf(typed)) ?? resolve(NODE_DIR, typed);
   }
@@ -45,7 +45,7 @@ export class Drives {
     return drive;
   }
 
-  /** Applies an action to a data directory. It gets a disk when first listed. Without any, the node uses its own. */
+  /** Applies an action to a data directory, which gets a disk on first use. With none listed, the node uses its own. */
   change(dir: string, action: (typeof DRIVE_ACTIONS)[number]): void {
     const isOwn = isOwnDir(dir);
     const found = this.byDir.get(dir) ?? (isOwn ? new Drive() : this.plug(dir));

@@ -15,7 +15,7 @@ import { type BaseFile, type BaseFiles, PAGE_BYTES } from "./base-files.ts";
 export const SECTOR_BYTES = 512;
 const CAPACITY_BYTES = 2 ** 40;
 
-/** Pages are never changed in place, so versions and copies share them. */
+/** A file's content. Pages are never changed in place, so versions and copies share them. */
 type Content = {
   readonly pages: Map<number, Uint8Array>;
   size: number;
@@ -41,7 +41,7 @@ type Inode = {
   readonly uncached: Set<number>;
   reservedBytes: number;
 };
-/** Names that change together. A null inode removes the name. */
+/** An atomic change of file names. A null inode removes the name. */
 type Renaming = {
   readonly order: number;
   /** The folder whose sync makes this rename durable. */
@@ -89,7 +89,7 @@ export class SimFiles implements Files {
   transferMs: readonly [min: number, max: number] = [0, 1];
   /** Makes the next sync of a file with unsynced writes fail. */
   failsNextSync = false;
-  /** Counts the removals, power cuts and restores, after which a checker looks again. */
+  /** Counts the removals, power cuts and restores, so that a checker knows when to reread the files. */
   lossCount = 0;
   process: FilesProcess = { later() {}, halt() {} };
   private capacityBytes = CAPACITY_BYTES;
@@ -457,7 +457,7 @@ export class SimFiles implements Files {
     return true;
   }
 
-  /** Stores the chosen name changes, and the earlier ones that they build on. */
+  /** Makes the chosen name changes durable, and the earlier ones that they build on. */
   private storeNames(isChosen: (renaming: Renaming) => boolean): void {
     const needed = new Set<string>();
     const due = new Set<Renaming>();
@@ -485,7 +485,7 @@ function rename(table: Map<string, Inode>, { names }: Renaming): void {
     else table.set(file, inode);
 }
 
-/** The change with about half of its sectors left as they were. */
+/** Simulates a torn write: about half of the page's sectors keep their old content. */
 function torn(content: Content, change: Change, rng: Prng): Change {
   if (change.page === null) return change;
   const page = pageOf(content, change.number)?.slice() ?? new Uint8Array(PAGE_BYTES);

@@ -39,7 +39,7 @@ export type SimHostOptions<Body> = {
 };
 export type HostRequestEvent<Body> = Extract<Event<Body, Answer>, { kind: "request" }>;
 
-/** `Extra` is what this world carries beside the requests of the real links. */
+/** The simulated host of one service. `Extra` are request types that exist only in the simulation. */
 export abstract class SimHost<Extra = never>
   implements Host, Core<WireRequest | Extra, Answer, WireRequest | Extra, Answer>
 {
@@ -267,7 +267,7 @@ export abstract class SimHost<Extra = never>
     return answer;
   }
 
-  /** An answer to the service's own request becomes a timer, which waits for the same writes. */
+  /** Steps the inner core. Its answers to the service become timers, which wait for the same writes. */
   private stepInner(event: Event<WireRequest | Extra, Answer>): void {
     const { snap, later } = this.now;
     for (const effect of this.options.inner.step(event, snap)) {

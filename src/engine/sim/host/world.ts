@@ -46,7 +46,7 @@ export class HostWorld<In, Ans, Send = In, Reply = Ans> extends World<In, Ans, S
     return this.drives.getOrInsertComputed(id, () => new Drives());
   }
 
-  /** The folder in the node's directory, and on each of its data disks, mounted or not. */
+  /** Every instance of a data folder: in the node's directory, and on each of its data disks, mounted or not. */
   allFilesOf(id: NodeId, folder: DataFolder = "volumes"): [SimFiles, ...SimFiles[]] {
     const { byDir } = this.drivesOf(id);
     const all: [SimFiles, ...SimFiles[]] = [this.filesOf(id, folder)];

@@ -33,7 +33,7 @@ import { witnessVerbs } from "./witness-verbs.ts";
 import type { WitnessShape } from "./witnesses.ts";
 import { type MergeShape, REGISTER_NODE } from "./world.ts";
 
-/** Larger logs are built by a scenario's own rounds, or by a campaign. */
+/** The largest initial log. Larger logs are built by a scenario's own rounds, or by a campaign. */
 const SIZE_MAX = 100_000;
 const WITNESS_COUNT_MAX = 9;
 

@@ -22,7 +22,7 @@ import { type DiskImage, DiskSnapshot } from "../world/disk.ts";
 import { witnessedBy } from "./witnesses.ts";
 import type { MergeCluster } from "./world.ts";
 
-/** The root of a prefix of the log, and who attested it. */
+/** The Merkle root of the log at some size, and who attested it. */
 type AttestedRoot = { readonly root: string; readonly by: string };
 
 export class MergeCheckers {
@@ -32,12 +32,12 @@ export class MergeCheckers {
   private readonly seen = new Map<NodeId, DiskImage>();
   /** Cache of leaf hashes for each stored row of pending entries. */
   private readonly held = new WeakMap<Uint8Array, ReadonlySet<string>>();
-  /** I2: the one root for each size, across all nodes, files and notes, for the whole run. */
+  /** Invariant I2: the only root that may be signed for each log size, across all nodes and the whole run. */
   private readonly roots = new Map<number, AttestedRoot>();
-  /** Heads that became final in a register, by size. */
+  /** The roots of the signed heads that the register accepted (final heads), by log size. */
   private readonly final = new Map<number, string>();
   private finalMax = -1;
-  /** The size of the last final head of each epoch. */
+  /** The log size of the last head that the register accepted in each epoch. */
   private readonly finalBy = new Map<number, number>();
   private registerEpoch = 1;
   /** The epoch of the primary whose order is in `ordered`. */
@@ -56,7 +56,7 @@ export class MergeCheckers {
   private readonly keptBefore = new Map<NodeId, ReadonlySet<string>>();
   /** Each node's disk before it was last wiped or restored. */
   private readonly replaced = new Map<NodeId, DiskImage>();
-  /** Hashes in the primary's order so far. `orderedSize` is how far it has been checked. */
+  /** The leaf hashes that the primary has sequenced, as far as they have been checked. */
   private ordered = new Set<string>();
   /** Hashes that were ever in the primary's order, including in directories that were replaced. */
   private readonly everOrdered = new Set<string>();
@@ -65,7 +65,7 @@ export class MergeCheckers {
   private readonly witnessed = new Set<string>();
   /** Hashes for which a client holds a receipt. */
   readonly receipts = new Set<string>();
-  /** Set when a disk is damaged on purpose, so that a latch is expected. */
+  /** Set when a disk is damaged on purpose, so that a halt of the signer (a latch) is no violation. */
   doubtful = false;
 
   constructor(cluster: MergeCluster) {
@@ -100,10 +100,7 @@ export class MergeCheckers {
     return this.checkWitnesses();
   }
 
-  /**
-   * Notes that a disk was wiped or restored from an older copy. Remembers what it held and resets
-   * its floors.
-   */
+  /** Records that a disk was wiped or restored: remembers what it held, and allows its log sizes to shrink. */
   diskReplaced(id: NodeId): void {
     const before = this.seen.get(id);
     if (before !== undefined) this.replaced.set(id, before);
@@ -303,7 +300,7 @@ export class MergeCheckers {
     return null;
   }
 
-  /** I4: nobody shows a head that is not final. */
+  /** I4: no node publishes or cosigns a head that the register has not accepted. */
   private wasFinal(head: Pick<TreeHead, "size" | "root"> | null, by: string): string | null {
     if (head === null) return null;
     const wrong = this.oneRoot(head.size, head.root, by, true);
@@ -315,7 +312,7 @@ export class MergeCheckers {
 
   // ── the primary ──────────────────────────────────────────────────────────────────────────────────────────────────
 
-  /** I5: no hash twice, and each entry's bytes are there. */
+  /** I5: the primary's order has no hash twice. Also, it never shrinks (I3), and its tiles match its root (I4). */
   private checkOrder(id: NodeId, snap: DiskSnapshot): string | null {
     if (this.orderedEpoch !== this.cluster.epochOf(id)) {
       this.orderedEpoch = this.cluster.epochOf(id);
@@ -363,7 +360,7 @@ export class MergeCheckers {
     return null;
   }
 
-  /** Whether `head` extends the last final one. A swap can outlive the disk that it was sent from. */
+  /** Whether `head` extends the last final head. The signer's disk may have been replaced since it sent `head`. */
   private signerExtends(id: NodeId, head: TreeHead, lastRoot: string): boolean {
     return [this.cluster.world.diskOf(id), this.replaced.get(id)].some((disk) => {
       const snap = disk === undefined ? null : new DiskSnapshot(disk, id);

@@ -140,7 +140,7 @@ function knob({ scenario }: MergeSim, words: VerbArgs): string[] {
 
 type Damage = (disk: DiskImage, key: Uint8Array, bit: number) => DiskImage;
 
-/** Returns null if no log row is named, so that the general verb handles the call. */
+/** Damages the log row that the command names. Returns null if it names none, so that the general verb runs. */
 function damage(
   { scenario }: MergeSim,
   words: VerbArgs,

@@ -12,10 +12,10 @@ import { type MergeShape, parseNodeIds } from "./world.ts";
 export type GridScope = "node" | "cluster";
 
 export type GridCell = {
-  /** Number of the boundary, from 1. */
+  /** The crash point's position among the run's effects and flushes, from 1. */
   readonly boundary: number;
   readonly scope: GridScope;
-  /** What happens at that boundary, for example `p queue commit log`. */
+  /** The effect or flush after which the crash happens, for example `p queue commit log`. */
   readonly at: string;
   readonly outcome: "ok" | "not reached";
   readonly violation: { readonly invariant: string; readonly at: number } | null;
@@ -34,7 +34,7 @@ const SEED = 9_001;
 /** Three batches of different sizes, so that first, middle and last ones all occur, across a tile boundary. */
 const BATCHES = [7, 300, 40];
 
-/** The run that the grid crashes: three times, adds followed by a round. */
+/** The fixed workload of the crash grid: three batches of adds, each followed by a merge round. */
 function play(run: MergeRun): void {
   const { cluster } = run;
   let next = 0;
@@ -56,7 +56,7 @@ function play(run: MergeRun): void {
 const newRun = (): MergeRun =>
   new MergeRun({ seed: SEED, shape: SHAPE, recording: false, flushMs: [1, 1], keep: "torn" });
 
-/** Every boundary of the run without a crash, in order. */
+/** Lists the possible crash points: every effect and flush of the workload when nothing crashes. */
 export function gridBoundaries(): readonly Boundary[] {
   const run = newRun();
   const seen: Boundary[] = [];
@@ -70,7 +70,7 @@ export function gridBoundaries(): readonly Boundary[] {
 export const boundaryText = ({ node, process, kind, what }: Boundary): string =>
   `${node} ${process} ${kind} ${what}`.trimEnd();
 
-/** One cell: a crash right after the nth boundary of the run. */
+/** Runs the workload with a crash right after its nth effect or flush, and checks the recovery. */
 export function runGridCell(boundary: number, at: string, scope: GridScope): GridCell {
   const run = newRun();
   const { world } = run.cluster;

@@ -176,7 +176,7 @@ type Found = {
   readonly reader: LogReader;
 };
 
-/** A node's head: published, else cosigned, else the register's; or the published head of exactly this size. */
+/** A node's newest tree head (published, else cosigned, else signed), or its published head of exactly `size`. */
 function headOf(scenario: ScriptedLog, node: string | null, size: number | null): Found {
   const id =
     node === null

@@ -61,7 +61,7 @@ export function promotionPart(run: MergeRun, rng: Prng): SeedPart {
   return { act, recover: () => run.heal() };
 }
 
-/** Two to four nodes that can be the primary. Sometimes other nodes store and serve. */
+/** Draws random roles: two to four nodes can be the primary, and sometimes other nodes store and serve. */
 export function drawShape(rng: Prng): MergeShape {
   const [primary, ...secondaries] = parseNodeIds("a,b,c,d").slice(0, 2 + nextBelow(rng, 3)) as [
     NodeId,

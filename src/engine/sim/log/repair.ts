@@ -25,7 +25,7 @@ export type RepairWork<T> = (run: RepairRun, exclusively: RunExclusive) => Task<
 class RepairHost<T> extends SimHost {
   override readonly name = REPAIR;
   result: Future<T> | null = null;
-  /** The work waits until the node's other processes are stopped. Only the world can stop them. */
+  /** The state of the node's other processes. Exclusive repair work waits until `runRepair` has stopped them. */
   others: "running" | "unwanted" | "stopped" = "running";
   private readonly cluster: MergeCluster;
   private readonly work: RepairWork<T>;
@@ -88,7 +88,7 @@ class RepairHost<T> extends SimHost {
   }
 }
 
-/** Starts the work as a process of the node, which ends with it. */
+/** Starts a repair task as a process on the node. The process ends when the task does. */
 export function startRepair<T>(
   cluster: MergeCluster,
   id: NodeId,

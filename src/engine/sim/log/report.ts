@@ -22,7 +22,7 @@ const MARKED = /^(.*?)\s+\[([\w.-]+)\]$/;
 /** The kinds of trace line that a step cannot report itself, because the event killed the step. */
 const ENDINGS: readonly LineKind[] = ["crash-point", "disk-replaced"];
 
-/** A position's age is shown once it is this old. */
+/** The age of a secondary's recorded position is shown once it is this old. */
 const OLD_MS = 10_000;
 
 /** Shortens every hash to its first eight digits. */
@@ -79,7 +79,7 @@ function manyTimes(line: string, count: number): string {
 
 // ------------------------------------------------------------------ results of steps
 
-/** Lines about a step's process, whether or not it has ended. */
+/** The output lines for a merge step's process, whether or not it has ended. */
 export function stepLines(
   { world }: ScriptedLog,
   process: MergeProcess,
@@ -160,7 +160,7 @@ export function statusLine(scenario: ScriptedLog): string {
   ].join(", ");
 }
 
-/** Files of the primary, then each copy and storage node from its own disk. */
+/** The output of `merge status`: the sizes on the primary, then on each secondary, frontend and storage node. */
 export function statusLines(scenario: ScriptedLog): string[] {
   const { primary, secondaries, frontends, storages } = scenario.shape;
   const config = scenario.config(primary);

@@ -20,7 +20,7 @@ const HEALED_ROUNDS_MAX = 12;
 /** The longest delay of any message. */
 const LATE_MS = 6_000;
 
-/** Two seeds in three run on format 2, where an add of a few entries counts as large. */
+/** Two seeds in three use log format 2, set up so that an add of a few entries counts as large. */
 export const logFormatForSeed = (seed: number): Pick<MergeShape, "largeCount"> =>
   seed % 3 === 0 ? {} : { largeCount: 2 * (seed % 3) };
 
@@ -82,7 +82,7 @@ export class MergeRun {
     }
   }
 
-  /** Ends every fault, restarts every node, and runs rounds until nothing is outstanding. Returns what still is. */
+  /** Ends every fault, restarts every node, and runs merge rounds. Returns what stays unfinished, or null. */
   heal(): string | null {
     const { world, nodeIds } = this.cluster;
     this.endFaults((id) => world.crashNode(id, "none"));

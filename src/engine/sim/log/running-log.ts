@@ -148,7 +148,7 @@ export class RunningLog {
 
   private startLoopStep(schedule: MergeLoop, name: StepName): void {
     const { node, cluster, scrubber } = this;
-    // A verb may run the same step, or may have made the node follow a new term.
+    // A scenario command may be running the same step, or may have made the node follow a new term.
     const isBusy = node.world.running(node.self, stepKey(name)) !== null;
     if (isBusy || this.loop?.epoch !== cluster.epochOf(node.self))
       node.timer(0, "busy", () => schedule.ended(name, null));

@@ -87,7 +87,7 @@ export class ScriptedLog extends MergeCluster {
     super.recordTerm(id, term);
   }
 
-  /** A roster is made from the quorums that an operator has set. */
+  /** New roles (a roster) already include the quorums that an operator has set, so the overrides are dropped. */
   override takeRoster(id: NodeId, roster: LogRoster): void {
     delete this.knobs.get(id)?.backupquorum;
     delete this.knobs.get(id)?.storagequorum;

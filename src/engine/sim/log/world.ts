@@ -54,12 +54,15 @@ export type MergeShape = {
   readonly backupquorum: number;
   readonly storagequorum: number;
   readonly cosign: "prefer" | "require";
-  /** The register is served by a node of its own instead of the primary, and so outlives it. */
+  /**
+   * Whether a secondary can take over. The register of signed heads then has its own node, and outlives
+   * the primary.
+   */
   readonly isPromotable?: boolean;
   readonly witnesses?: WitnessShape;
   /** An add of this many entries counts as large. If this is set, every log starts in format 2. */
   readonly largeCount?: number;
-  /** Automatic failover works only in a world of whole nodes. */
+  /** Whether a secondary takes over by itself. This works only in a world of whole nodes. */
   readonly failover?: "off" | "auto";
 };
 type OpenShape = { -readonly [Name in keyof MergeShape]: MergeShape[Name] };
@@ -73,7 +76,7 @@ export type MergeWorldOptions = {
   readonly link?: Partial<LinkFaults>;
   readonly flushMs?: readonly [number, number];
   readonly keep?: KeptOnCrash;
-  /** The log runs on these nodes, and its register is theirs. Without them it has a world of its own. */
+  /** The Paxos cluster that hosts the log and its register. Without it, the log gets a world of its own. */
   readonly replicas?: Replicas;
 };
 
@@ -100,7 +103,7 @@ const wire: WireCodec<MergeIn, Answer, WireRequest, MergeReply> = {
   decodeAnswer: (raw) => answers.decode(raw),
 };
 
-/** What the daemon of a whole node does around the log's core. */
+/** Hooks through which a whole node's daemon filters the log core's requests and observes its effects. */
 export type DaemonHooks = {
   /** The answer to a request that must not reach the core, or null. */
   refusalOf(id: NodeId, from: NodeId, body: MergeIn): Answer | null;
@@ -111,7 +114,7 @@ type Roles = Pick<MergeConfig, "primary" | "secondaries" | "backupquorum">;
 /** The roles and quorums in a node's config. */
 export type LogRoster = Roles & Pick<MergeConfig, "storages" | "frontends" | "storagequorum">;
 
-/** The new primary leaves the secondaries, and the previous one joins them. */
+/** The log's roles after a promotion: the new primary leaves the secondaries, and the old primary joins them. */
 function rolesUnder({ primary, secondaries }: Roles, term: LogTerm): Roles {
   return {
     primary: nodeId(term.primary),
@@ -120,7 +123,7 @@ function rolesUnder({ primary, secondaries }: Roles, term: LogTerm): Roles {
   };
 }
 
-/** A node that gets an old or empty directory catches up with the replicated store. */
+/** A world in which wiping or restoring a node's directory keeps its replicated store, as if it had caught up. */
 class ReplicatedWorld extends World<MergeIn, Answer, WireRequest, MergeReply> {
   override restoreFolder(id: NodeId, name: string | null): void {
     const { replicated } = this.diskOf(id).dbs;
@@ -131,7 +134,7 @@ class ReplicatedWorld extends World<MergeIn, Answer, WireRequest, MergeReply> {
 
 /** A merge cluster in a world: what scenarios and seed runs act on. */
 export class MergeCluster {
-  /** Called when a node has followed a term, with the disk and the epoch that it had before. */
+  /** Called when a node has switched to a new primary's term, with the node's previous disk and epoch. */
   onFollow: ((id: NodeId, before: DiskImage, epoch: number) => void) | null = null;
   /** Called before a node's log is emptied for a rebuild. */
   onRebuild: ((id: NodeId) => void) | null = null;
@@ -140,7 +143,7 @@ export class MergeCluster {
   readonly ownSteps = new Map<number, () => void>();
   /** The nodes that have `log.key`. */
   readonly keyHolders: Set<NodeId>;
-  /** Whether the real log has witnesses, which its world may go without. */
+  /** Whether the real cluster's log requires witnesses, even if the simulation has none. */
   needsWitnesses = false;
   /** For each node, the members that answer in other zones. */
   readonly elsewhere = new Map<NodeId, readonly NodeId[]>();
@@ -150,10 +153,10 @@ export class MergeCluster {
   readonly setAsideLogs = new Map<NodeId, ByteTree>();
   /** The roles and quorums of each node whose config a membership change has rewritten. */
   readonly rosters = new Map<NodeId, LogRoster>();
-  /** Earlier rosters. Nodes learn of a membership change one by one, so the checkers accept any of them. */
+  /** Earlier roles and quorums. Nodes learn of a change one by one, so the checkers accept any of them. */
   readonly pastRosters: LogRoster[] = [];
   protected readonly open: OpenShape;
-  /** The term that each node follows, once there is one. */
+  /** The log term (epoch and primary) that each node follows. Empty until the first promotion. */
   private readonly terms = new Map<NodeId, LogTerm>();
   private newestEpoch: number;
   readonly nodeIds: NodeId[];
@@ -163,7 +166,7 @@ export class MergeCluster {
   readonly service: string;
   private readonly seed: number;
   private readonly replicas: Replicas | undefined;
-  /** How often each node's daemon has started, which names its runs. */
+  /** How often each node's daemon has started. The count is part of its boot ID. */
   private readonly boots = new Map<NodeId, number>();
   /** The config shared by all nodes. Cached, since deriving keys is slow. */
   readonly common: Omit<MergeConfig, "self" | "boot" | "logSeed" | "cosignerSeed" | "receiptSeed">;
@@ -206,7 +209,7 @@ export class MergeCluster {
     if (shape.isPromotable === true) this.world.courier.registerNode = REGISTER_NODE;
   }
 
-  /** Gives the log to a new machine. Its config is a copy of the sibling's. */
+  /** Sets up the log on a new machine, with a copy of the config of the node `sibling`. */
   addMachine(id: NodeId, sibling: NodeId): void {
     const term = this.terms.get(sibling);
     const settings = this.replicas?.settings?.get(sibling);
@@ -267,7 +270,7 @@ export class MergeCluster {
     return this.open;
   }
 
-  /** The node that has the register. With replicas, each has a copy. */
+  /** The node that stores the log's register (its signed head and epoch). With Paxos, every node has a copy. */
   get registerNode(): NodeId {
     const isApart = this.shape.isPromotable === true && this.replicas === undefined;
     return isApart ? REGISTER_NODE : this.shape.primary;
@@ -307,7 +310,7 @@ export class MergeCluster {
     return found;
   }
 
-  /** The steps that run now. */
+  /** The processes of the merge steps that are running. */
   steps(): MergeProcess[] {
     return [...this.world.live()].filter(
       ({ node, name }) => !this.world.node(node).services.has(name),
@@ -363,7 +366,7 @@ export class MergeCluster {
     };
   }
 
-  /** Kills what writes the node's log, until `resumeLog`. Without replicas, that is every process. */
+  /** Kills the processes that write the node's log, until `resumeLog`. Without Paxos, that is every process. */
   stopLog(id: NodeId): void {
     this.stoppedLogs.add(id);
     for (const process of [...this.world.live()])
@@ -487,7 +490,7 @@ export class MergeCluster {
     return started;
   }
 
-  /** Makes the first head; the nodes must be up. */
+  /** Signs the log's first, empty tree head. The nodes must be up. */
   init(): void {
     const [made] = this.runSteps([{ step: "init" }]);
     const result = made === undefined ? null : stepResultOf(made);

@@ -108,7 +108,7 @@ function auditParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
   };
 }
 
-/** An empty object that the next expiry pass deletes. The clients' checkers do not know it. */
+/** Writes an empty object that the next expiry pass deletes. The clients' checkers do not track it. */
 function putExpired({ clients }: S3Sim, via: NodeId, key: string): void {
   const data = { etag: "empty", chunk: null, digests: [{ size: 0, sha256: auditHash(utf8("")) }] };
   const conditions = { ifMatch: null, ifNoneMatch: null };

@@ -27,7 +27,7 @@ import { runFor } from "../world/steer.ts";
 import { ALL_MESSAGES, logRoles } from "./cluster.ts";
 
 const SEED_EVENTS = 15_000;
-/** A log that runs by itself takes more events to recover, so its faults stop earlier. */
+/** The event budget of a seed whose log merges automatically. It is lower, since recovery takes more events. */
 const AUTOMATIC_SEED_EVENTS = 12_000;
 /** The chance, per action, that the store's fsync fails. Each service's part fails the syncs of its own files. */
 const STORE_FSYNC_CHANCE = 0.002;
@@ -35,7 +35,7 @@ const OPERATOR_CHANCE = 0.15;
 const BURST_COUNT = 6;
 const BURST_PAUSE_MS = 30;
 
-/** Whether the log runs by itself. In the other seeds, the seed starts each merge step. */
+/** Whether the log merges automatically in this seed. Otherwise the seed run starts each merge step. */
 const isLogAutomatic = (seed: number): boolean => seed % 3 === 0;
 
 /** Only every second seed has an operator, because the operator ends faults to let its drains succeed. */
@@ -120,7 +120,7 @@ function allParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
   };
 }
 
-/** The log signs only after four steps in a row, so it gets several actions for each turn. */
+/** Gives a seed part several actions per turn, since the log signs only after four merge steps in a row. */
 export const inBursts = (part: SeedPart, { world }: PaxosCluster, rng: Prng): SeedPart => ({
   act() {
     for (let left = BURST_COUNT; left > 0 && world.violations.length === 0; left--) {

@@ -32,7 +32,7 @@ type Result<R extends AdminRoute> = AdminRouteTable[R] extends { answer: infer S
   ? SentJson<S>
   : string;
 
-/** A handler answers at once, or with a task. It refuses by throwing an EngineError. */
+/** The handlers of admin routes. Each returns its answer or a task, and refuses by throwing an EngineError. */
 export type SimAdminHandlers<Node> = {
   readonly [R in AdminRoute]?: (node: Node, call: Call<R>) => Result<R> | Task<Result<R>>;
 };

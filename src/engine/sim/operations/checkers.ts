@@ -23,7 +23,7 @@ type Quorum = {
   readonly needed: number;
 };
 
-/** The newest maps that a running node knows to be chosen. */
+/** The newest volume maps that a running node knows to be chosen. */
 export function volumeMapsOf(operations: Operations): VolumeMap[] {
   const { s3, paxos } = operations.services;
   const id = s3.newest();
@@ -70,7 +70,7 @@ export class DrainWatch {
     }
   }
 
-  /** What is wrong with letting this drain pass, or null. */
+  /** The violation (a lost quorum) that letting this drain pass would be, or null. */
   verdict(): string | null {
     for (const [name, { working, needed }] of this.quorums)
       if (working.size < needed)
@@ -86,7 +86,7 @@ export class DrainWatch {
   }
 }
 
-/** Checks O-healthy. A silently corrupted copy is unknown to every node, and so does not count as missing. */
+/** Checks that every copy exists if `status` says healthy (O-healthy). Silent corruption does not count. */
 export function checkHealthy(operations: Operations, s3Checkers: S3Checkers): string | null {
   const { paxos, s3, volumes } = operations.services;
   if (assessWorld(operations).overview.state !== "healthy") return null;

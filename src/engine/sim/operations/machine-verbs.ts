@@ -21,7 +21,7 @@ const WAIT_MS = 120_000;
 const POLL_MS = 250;
 const BRIEF_KINDS: readonly LineKind[] = ["start", "step-start", "start-refused", "rejoin", "halt"];
 
-/** `all` leaves out the nodes whose real disks the world lacks. */
+/** The nodes that a command names. `all` leaves out those whose real disks were not captured. */
 function nodesIn({ store: { scenario } }: MemberSim, words: VerbArgs): NodeId[] {
   const names = [words.text("node"), ...words.rest()];
   words.done();
@@ -41,7 +41,7 @@ function stop({ world, operations, store }: MemberSim, ids: readonly NodeId[]): 
   });
 }
 
-/** Returns the trace of the start. The verb fails if a real node would not run. */
+/** Starts nodes and returns their trace lines. The command fails if a real node would not start. */
 function start({ store, members }: MemberSim, ids: readonly NodeId[], isBrief: boolean): string[] {
   const { scenario } = store;
   const { world } = scenario;

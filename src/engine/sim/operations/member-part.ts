@@ -68,7 +68,7 @@ function* change(parts: Parts, deps: CommandDeps, id: NodeId): Task<string | nul
   for (const { name, mirrors } of volumeMapsOf(operations)) {
     if (!mirrors.some(({ node, isClean }) => isClean && node !== id))
       return `O-removed ${id} had the last clean mirror of ${name}`;
-    // A mirror that had nowhere to go would stay stale.
+    // Drop a mirror that the removal could not move to another node, or it would stay stale.
     const mirror = { name, body: { node: id } };
     if (mirrors.some(({ node }) => node === id))
       yield* repeat(() => callVolumeRoute(deps, "POST /volumes/:name/remove-mirror", mirror));
@@ -90,7 +90,7 @@ function* repeated(deps: CommandDeps, rng: Prng, command: () => Task<unknown>): 
   }
 }
 
-/** Whether the others have all that this disk has, even if one more copy of a chunk is damaged. */
+/** Whether the node's disk can be lost without losing data, even if one more copy of a chunk is damaged. */
 function mayLose({ operations, s3Checkers }: Parts, id: NodeId): boolean {
   const { paxos, volumes, log } = operations.services;
   const areVolumesSafe = volumeMapsOf(operations).every(

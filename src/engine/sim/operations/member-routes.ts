@@ -37,7 +37,7 @@ function checkRemoved(node: RunningNode, id: string, mayLower: boolean): boolean
 const inLane = (route: keyof ReturnType<typeof volumeTasks>) => (node: RunningNode, call: object) =>
   node.inVolumes((lane) => volumeTasks(lane)[route](call as never) as Task<never>);
 
-/** `onChange` is called before a request that may change what the configs must say. */
+/** The admin routes for membership. `onChange` is called before a request that may change the nodes' configs. */
 export const memberRoutes = (onChange: () => void): SimAdminHandlers<RunningNode> => ({
   "GET /members/roles": (node, { query }) =>
     answerLayout(settingsPartsOf(node), query.get("mayBeDown")),

@@ -46,7 +46,7 @@ export class SimMembership {
   private readonly services: SimServices;
   private readonly auto: LogAutomation;
   private readonly checkers: readonly Checker[];
-  /** The disks that `node add` has made, until their nodes are invited. */
+  /** The IDs of the disks that `node add` has prepared, until their nodes are invited. */
   private readonly prepared = new Map<NodeId, Uint8Array>();
 
   constructor(operations: Operations, auto: LogAutomation, checkers: readonly Checker[]) {
@@ -68,7 +68,7 @@ export class SimMembership {
     });
   }
 
-  /** Gives the machine empty disks. Settings list the same data disks again, and a lost config does not. */
+  /** Gives the machine empty disks. Only a node that starts from settings keeps its list of data directories. */
   loseAllDisks(id: NodeId): void {
     const { world } = this.services.paxos;
     const old = world.drivesOf(id);
@@ -165,7 +165,7 @@ export class SimMembership {
   }
 }
 
-/** Writes the decided roles into a node's config. A quorum at its default counts as not set there. */
+/** Writes the decided roles into a node's config. A quorum that equals its default is treated as unset. */
 function followDecided(node: RunningNode): void {
   const { self, services } = node;
   const { paxos, log } = services;

@@ -58,7 +58,7 @@ export class Operations {
   readonly operator: SimMachine;
   /** What a drained node hands over besides its volumes and the leadership. */
   readonly handovers: ((node: RunningNode) => Task)[] = [];
-  /** The run ID for a node's next daemon, if that represents a real process. */
+  /** The run ID that a node's next daemon takes over from the real process that it simulates. */
   readonly nextRuns = new Map<NodeId, string>();
   /** Each node's daemon, as of the last lookup. */
   private readonly nodes = new Map<NodeId, RunningNode>();
@@ -102,7 +102,7 @@ export class Operations {
     return !this.nodes.has(id);
   }
 
-  /** Null while the node is down. */
+  /** A node's running daemon, or null while the node is down. */
   nodeAt(id: NodeId): RunningNode | null {
     const daemon = this.services.paxos.world.running(id, DAEMON);
     if (daemon === null) return null;
@@ -122,12 +122,12 @@ export class Operations {
     for (const id of this.services.paxos.nodeIds) this.arm(id, name);
   }
 
-  /** Starts the task that ends each node's reservation. Before the first drain it would only add events. */
+  /** Starts the periodic task that releases drain reservations. Before the first drain it would only add events. */
   endReservations(): void {
     this.repeat("reservation", END_RESERVATION_MS, ({ reservations }) => reservations.endOwn());
   }
 
-  /** Has each node check and empty its disks from now on. Without any, that would only add events. */
+  /** Starts every node's periodic tasks that check and empty data disks. Returns the drives of the node `id`. */
   watchDrives(id: NodeId): Drives {
     this.repeat("disks", CHECK_DISKS_MS, ({ disks }) => {
       disks.list(disks.drives.config);
@@ -164,7 +164,7 @@ export class Operations {
     return { id: node.self };
   }
 
-  /** Sampling only reads the nodes, so it needs no events of its own. */
+  /** Samples each node's health metrics when due. This only reads, so it needs no simulator event. */
   private sampleNodes(): void {
     const { world, nodeIds } = this.services.paxos;
     if (world.nowMs < this.sampleDueMs) return;

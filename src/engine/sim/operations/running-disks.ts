@@ -60,7 +60,8 @@ function portsOf({ self, world, events, timer }: Node, cluster: string, drives: 
     removeMark: (place) =>
       write(place, (drive) => {
         drive.mark = null;
-        // A file system makes the removals that came before this one durable first.
+        // Sync the folders: on a real file system, earlier removals become durable before the marker's
+        // does.
         for (const folder of place.folders) drive.files[folder].cutPower("all", world.rng);
       }),
     probe: (place) => write(place, () => {}),

@@ -137,7 +137,7 @@ export class RunningNode extends SimMachine implements NodeParts {
     return this.world.nowMs - this.startedMs;
   }
 
-  /** The members that its settings would list: those of its cluster map, and those with a role in the log. */
+  /** The members that the node's config would list: those in its cluster map, and those with a role in the log. */
   configured(): NodeId[] {
     const { primary, secondaries, storages, frontends } = this.services.log.config(this.self);
     const mapped = allMembers(this.replica.map()).map(({ id }) => id);
@@ -211,7 +211,7 @@ export class RunningNode extends SimMachine implements NodeParts {
       }),
     );
 
-  /** Runs a task in a lane of the volumes. */
+  /** Runs a task in one of the volume service's lanes (worker threads). */
   inVolumes<T>(work: (lane: VolumeNode) => Task<T>, laneNumber = 0): Task<T> {
     return this.awaited<T>("volumes", (done) =>
       this.services.volumes.actInLane(
@@ -224,7 +224,7 @@ export class RunningNode extends SimMachine implements NodeParts {
 
   readonly probe = (member: NodeId): Task<Reachability> => this.probing(member);
 
-  /** What a probe would find now. */
+  /** Whether this node could reach `member` right now, as a probe would report it. */
   reachOf(member: NodeId): Reachability {
     const { world, self } = this;
     if (!world.nodes.has(member)) return "unresolved";

@@ -72,7 +72,7 @@ export class OperatorPart implements SeedPart {
     runFor(world, 0);
   }
 
-  /** The other parts must have recovered. One step of a rolling restart must then succeed. */
+  /** Checks that one step of a rolling restart succeeds. The seed's other parts must have recovered first. */
   recover(): string | null {
     const { operations, world } = this;
     const runUntil = (isMet: () => boolean): boolean => runFor(world, HEALED_MS, isMet) === "met";
@@ -83,7 +83,8 @@ export class OperatorPart implements SeedPart {
       quorums.some(({ name, members, needed }) => name !== LOG_PRIMARY && needed >= members.length)
     )
       return checkHealthy(operations, this.s3Checkers);
-    // Whichever node is still reserved, a drain of the same node need not wait for it.
+    // Prefer the node that an earlier drain still reserves, since its own drain need not wait for the
+    // reservation.
     const id = (overview.reserved as NodeId | null) ?? pickRandom(this.rng, this.nodeIds);
     const command = this.startDrain(id, HEALED_MS);
     const end = command && operations.finish(command, HEALED_MS);

@@ -23,8 +23,9 @@ export type OperatedSim = Simulation & {
 };
 
 /**
- * Runs a command to its end. Returns the marks on the way, its notes, and the lines of its result. With
- * `start`, the command goes on while time passes, and its last line becomes a line of the trace.
+ * Runs an operator's command to its end. Returns the trace marks that it hit, its progress lines and
+ * its result. With `start`, the command goes on while time passes, and its result becomes a line of the
+ * trace.
  */
 export function runCommand(
   { store, operations, world }: OperatedSim,

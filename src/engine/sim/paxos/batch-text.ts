@@ -11,7 +11,7 @@ import { keyOwner } from "../../store/keys.ts";
 const CHANGES_SHOWN_MAX = 3;
 const NAME_BYTES_MAX = 40;
 
-/** The rows that mean something to a client. The name of the thing begins `nameAt` bytes after the prefix. */
+/** The key prefixes of client-visible rows, with their labels. A name begins `nameAt` bytes after its prefix. */
 const ROWS: readonly { prefix: string; put: string; del?: string; nameAt?: number }[] = [
   { prefix: "kv/key/", put: "put", del: "delete", nameAt: 0 },
   { prefix: "kv/lease/", put: "lease", del: "end of a lease" },

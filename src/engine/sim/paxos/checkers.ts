@@ -33,10 +33,10 @@ type Chosen = {
   readonly hash: Uint8Array;
   readonly ops: WriteBatch;
   readonly by: NodeId;
-  /** The ballot of the leader that learned it first. */
+  /** The ballot under which the version was first seen to be chosen. */
   readonly ballot: Ballot;
 };
-/** What was last seen of a node. */
+/** A node's state as of the checker's last look at it. */
 type Seen = {
   disk: DiskImage | null;
   last: number;
@@ -146,7 +146,7 @@ export class PaxosCheckers {
     return this.maps.at(-1) ?? null;
   }
 
-  /** The newest map, unless it is the first, which changes no member. */
+  /** The cluster map of the latest membership change, or null if there has been none. */
   get change(): ClusterMap | null {
     return this.maps.length > 1 ? this.map : null;
   }
@@ -161,7 +161,7 @@ export class PaxosCheckers {
     return historyIn(this.cluster.snapOf(id)).last;
   }
 
-  /** What a key was as of a version. */
+  /** A key's value as of a Paxos version, with the version that wrote it. */
   valueAt(
     key: Uint8Array,
     version: number,
@@ -293,7 +293,7 @@ export class PaxosCheckers {
     return this.fold(version, ops) ?? this.onChosen?.(version, ops) ?? null;
   }
 
-  /** I6, the oracle's half: a version names one value of each key. */
+  /** Applies a version to the checker's model of the keys, and checks that it writes no key twice (I6). */
   private fold(version: number, ops: WriteBatch): string | null {
     const written = new Set<string>();
     for (const op of ops) {
@@ -319,7 +319,7 @@ export class PaxosCheckers {
       if (from <= name && name < to) writes.push({ version, value: null });
   }
 
-  /** I3, and I2's other half: one leader an epoch, and each holds all that was acknowledged before it proposes. */
+  /** Checks that an epoch has one leader (I3), which has every acknowledged version before it proposes (I2). */
   private checkLeader(id: NodeId, state: PaxosState): string | null {
     const { leading } = state;
     if (leading === null) return null;
@@ -417,8 +417,8 @@ export class PaxosCheckers {
   }
 
   /**
-   * Call before a disk is lost or restored from an older copy. Its past state no longer binds it,
-   * but what it held still counts as having been held.
+   * Call before a node's disk is lost or restored from an older copy. The checker forgets the node's
+   * promises, but still counts the disk as having held its versions.
    */
   diskReplaced(id: NodeId): void {
     const snap = this.cluster.snapOf(id);

@@ -9,7 +9,7 @@ import { kvPutRequest, kvReadRequest, type PaxosClients } from "./clients.ts";
 import type { PaxosCluster } from "./world.ts";
 
 const SHARE = 0.25;
-/** Percentage of such a seed's actions that are handovers. */
+/** The percentage of actions that are leadership handovers, in seeds that have them. */
 const HANDOVER_PERCENT = 4;
 const ASIDE_MS = 1_500;
 const OPEN_MAX = 24;

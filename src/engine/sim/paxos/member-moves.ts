@@ -18,7 +18,7 @@ const MEMBERS_MIN = 2;
 /** Share of the additions that are without a vote. */
 const NON_VOTER_SHARE = 0.5;
 const AGAIN_MS = 500;
-/** The time to settle exceeds the timeout of a client's request. */
+/** How long pending membership changes get to settle. It exceeds the timeout of a client's request. */
 const SETTLE_MS = 5_000;
 
 export class RandomMemberChanges {
@@ -107,10 +107,7 @@ export class RandomMemberChanges {
     this.ask(at, "add", id);
   }
 
-  /**
-   * The remaining members must be able to decide, since a laggard needs a leader to sync, and a
-   * leader needs a majority.
-   */
+  /** Whether the other members could still decide: a laggard needs a leader to sync, and a leader a majority. */
   private mayLeave(id: NodeId): boolean {
     const others = this.members.filter((member) => member.id !== id);
     return (

@@ -40,7 +40,7 @@ import { lagCountOf, PaxosCluster } from "./world.ts";
 
 /** Default length of the safety phase: a few dozen seconds of virtual time with a dozen faults. */
 export const SEED_EVENTS = 6_000;
-/** Versions that a trim leaves. */
+/** The number of Paxos versions that a trim keeps. */
 const KEEP_COUNT = 12;
 const FAULTS = [
   "crash",
@@ -390,7 +390,7 @@ class PaxosPart implements SeedPart {
     );
   }
 
-  /** Whether a node's disk is not the one that votes. */
+  /** Whether a node's disk differs from the disk that the cluster map lists for it. */
   private isForeign(id: NodeId): boolean {
     const member = this.clients.checkers.map?.members.find((each) => each.id === id);
     return member !== undefined && !equalBytes(member.birth, this.cluster.birthOf(id));

@@ -97,14 +97,14 @@ const nameAt = (at: number): NodeId => String.fromCharCode(97 + at) as NodeId;
 
 export class PaxosCluster {
   readonly world: PaxosWorld;
-  /** The other services share this list, which changes with the members. */
+  /** The names of all nodes. The other services share this array, which changes with the membership. */
   readonly nodeIds: NodeId[];
   /** The machines that `node add` has made, with the voters that their configs list. */
   protected readonly added = new Map<NodeId, readonly PaxosMember[]>();
-  /** Members of version 0. */
+  /** The cluster's initial voters. */
   readonly members: readonly PaxosMember[];
   readonly keepCount: number;
-  /** The log whose register the service `log` holds. */
+  /** The ID of the cluster's log, whose signed head the Paxos service `log` stores. */
   readonly log: Uint8Array;
   readonly options: PaxosWorldOptions;
   private readonly clusterId: Uint8Array;
@@ -159,17 +159,14 @@ export class PaxosCluster {
     for (const id of this.nodeIds) this.world.addNode(id, { daemon: () => this.start(id) });
   }
 
-  /** Adds a machine that is down, or uses that of a removed node again. */
+  /** Adds a stopped machine to the cluster. A removed node's machine is reused. */
   addMachine(id: NodeId, voters: readonly PaxosMember[]): void {
     if (!this.world.nodes.has(id)) this.world.addNode(id, { daemon: () => this.start(id) });
     this.added.set(id, voters);
     this.nodeIds.push(id);
   }
 
-  /**
-   * Adds a service to every daemon that starts from now on. Returns the world as one that carries
-   * its messages.
-   */
+  /** Adds a service to every daemon that starts from now on. Returns the world, typed for the service's messages. */
   addLayer<Body>(folder: DataFolder, wrap: Layer<Body>): HostWorld<Body, Answer> {
     this.layers.push({ folder, wrap: wrap as unknown as Layer<never> });
     return this.world as unknown as HostWorld<Body, Answer>;
@@ -189,7 +186,7 @@ export class PaxosCluster {
     return digest(`${this.options.seed}/${id}/${this.world.eventCount}`).slice(0, 8);
   }
 
-  /** Replaces the node's disk by the one with the ID `next`, an earlier or empty one. Returns the old disk's ID. */
+  /** Swaps the node's disk for the disk with the ID `next`, saved earlier or else empty. Returns the old ID. */
   loseDisk(id: NodeId, next: Uint8Array | null = null): Uint8Array {
     if (this.isUp(id)) this.world.crashNode(id, "none");
     const was = this.birthOf(id);
@@ -236,7 +233,7 @@ export class PaxosCluster {
     );
   }
 
-  /** Who may sign before the register has a row. */
+  /** The log's initial primary and epoch, which apply until the first head is signed. */
   protected registerOwnerOf(_self: NodeId): RegisterOwner {
     return { log: this.log, epoch: 1, primary: this.options.primary ?? "a" };
   }
@@ -265,7 +262,7 @@ export class PaxosCluster {
     return this.views.get(id)?.size ?? 0;
   }
 
-  /** Snapshots of a process: roots of its node's disk. */
+  /** The store snapshots of a node's process. Each pins the root of the disk's immutable tree. */
   private viewsOf(id: NodeId): StoreViews {
     const open = new Map<number, ByteTree>();
     this.views.set(id, open);
@@ -310,7 +307,7 @@ export class PaxosCluster {
     return this.isUp(id) ? (this.cores.get(id)?.state ?? null) : null;
   }
 
-  /** The newest state that a node knows to be chosen; null if it has none, or no revisions. */
+  /** The key-value store at a node's newest chosen version. Null if the node is down, syncing or without revisions. */
   revisionsOf(id: NodeId): KvView | null {
     const paxos = this.stateOf(id);
     if (paxos === null || this.isCopying(id)) return null;
@@ -361,7 +358,7 @@ export class PaxosCluster {
     for (const id of this.nodeIds) this.world.startNode(id);
   }
 
-  /** The settled leader of the newest ballot, or null. */
+  /** The running node that leads under the newest ballot, or null. It may not have settled yet. */
   leader(): NodeId | null {
     let best: { id: NodeId; round: number } | null = null;
     for (const id of this.nodeIds) {
@@ -378,7 +375,7 @@ export class PaxosCluster {
   }
 }
 
-/** A running node may copy the store of one that was added after it had started. */
+/** Extends a sync config, so that a running node may copy the store of a member that was added later. */
 const withAdded = (config: SyncConfig, added: ReadonlyMap<NodeId, unknown>): SyncConfig => ({
   ...config,
   get members() {
@@ -404,14 +401,15 @@ export function describePaxos(body: unknown): string {
     shown["accepted"] = (body.accepted as readonly { version: number; ballot: Ballot }[]).map(
       (entry) => `${entry.version}:${ballotText(entry.ballot)}`,
     );
-  // A chunk of a store's copy is a batch too, but of rows rather than changes.
+  // Only Paxos batches are summarised. A store sync chunk also has a `batch`, but of rows rather than
+  // changes.
   if ("batch" in body && kindOf(body).startsWith("paxos."))
     shown["batch"] = batchText(body.batch as Uint8Array);
   if ("batches" in body) shown["batches"] = (body.batches as Uint8Array[]).map(batchText);
   return describeBody(shown);
 }
 
-/** Fields that hold a chunk's bounds or a copy's cursor. */
+/** Whether a message field holds a store key: a bound of a sync chunk, or a sync's cursor. */
 const isBound = (name: string, value: unknown): value is Uint8Array =>
   value instanceof Uint8Array && ["lo", "hi", "cursor"].includes(name);
 /** A readable store key. Numbers after the last slash are in hex. */
@@ -426,8 +424,8 @@ const isBallot = (value: unknown): value is Ballot =>
 export const digest = (text: string): Uint8Array => sha256(utf8(text));
 
 /**
- * In every fourth seed, as on a real node, more versions may await the store than a trim keeps or a
- * new leader sends ahead.
+ * How many chosen versions may wait to be applied. In every fourth seed, as on a real node, that is
+ * more than a trim keeps or a new leader sends ahead.
  */
 export const lagCountOf = (seed: number, usual: number): number =>
   seed % 4 === 3 ? 8 * usual : usual;

@@ -13,7 +13,7 @@ import { type RealSim, realSimOf, WRITTEN_BYTES_MAX } from "./simulation.ts";
 import { realStatus } from "./status.ts";
 import { realVerbs } from "./verbs.ts";
 
-/** `audit` would sign with a real bucket's key, and `chunks` would read every chunk. */
+/** The verbs that a real cluster's world lacks: `audit` would sign with a real key, and `chunks` read every chunk. */
 const LEFT_OUT = /^(audit|chunks)\b/;
 
 /** The area `node` leaves out `log init`, but a real cluster may need it. */

@@ -17,7 +17,7 @@ type Called = {
   readonly words: readonly string[];
   /** The member that the first argument names. */
   readonly id: NodeId;
-  /** Whether that member had an intact store before the verb. */
+  /** Whether the member `id` had an intact store before the verb ran. */
   readonly hadStore: boolean;
 };
 

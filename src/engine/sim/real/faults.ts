@@ -30,7 +30,7 @@ export function unreproducedIn({ paxos, operations }: Parts, gists: readonly str
   }
 }
 
-/** `unreproduced` is null for a capture that has no findings. */
+/** Lists the real cluster's findings that the simulation lacks. Pass null for a capture that recorded none. */
 export function unreproducedLines(unreproduced: readonly string[] | null): string[] {
   if (unreproduced === null)
     return [

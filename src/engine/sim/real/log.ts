@@ -22,7 +22,7 @@ import { DAEMON } from "../world/process.ts";
 import { witnessShapeOf } from "./faults.ts";
 import type { RealStore } from "./store.ts";
 
-/** A log whose witnesses all work goes on without them. */
+/** The empty policy: if all real witnesses work, the simulated log runs without any. */
 const NO_WITNESSES: WitnessPolicy = { witnesses: [], quorum: null, problem: null };
 
 function hasWitnesses(paxos: RealStore): boolean {

@@ -17,7 +17,7 @@ export type RealMember = Pick<
   readonly settings: ImageSettings;
   /** Whether the image says which disk has each file, and how much space is free. */
   readonly knowsDisks: boolean;
-  /** False for a member whose directory is not in the image. It has an empty disk. */
+  /** Whether the image has the member's directory. If not, the member gets an empty disk. */
   readonly hasImage: boolean;
 };
 
@@ -67,7 +67,7 @@ export function membersOf(nodes: readonly NodeImage[]): RealMembers {
   return { byId: new Map(ids.map((id) => [id, memberOf(id)])), newest };
 }
 
-/** A real node that missed a change of the members rewrites its config once it has caught up. */
+/** Updates a node's settings to the newest members, as a real node does once it has caught up. */
 function withMembers(own: ImageSettings, newest: ImageSettings): ImageSettings {
   if (own.memberIds.join() === newest.memberIds.join()) return own;
   const { epoch, primary } = own.merge;

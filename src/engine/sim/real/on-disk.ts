@@ -25,7 +25,7 @@ import { NOT_RUNNING } from "../operations/assessment.ts";
 import type { RealSim } from "./simulation.ts";
 import type { NewestStore, RealStore } from "./store.ts";
 
-/** The problems of the services, if no node runs or none has taken a step. */
+/** The services' problems as read from the disks, for when no node runs or none has taken a step. */
 export function problemsAtRest(sim: RealSim, known: NewestStore): string[] {
   const { paxos, volumes } = sim;
   const up = paxos.nodeIds.filter((id) => paxos.isUp(id));
@@ -110,7 +110,7 @@ function signingAtRest(
   });
 }
 
-/** The log's work that is left. A world does it only on request, or with `auto on`. */
+/** Describes the log's pending work, which a simulation does only on request or with `auto on`. */
 export function pendingLogWork(sim: RealSim): string[] {
   const { paxos } = sim;
   const { scenario } = sim.log;

@@ -32,7 +32,7 @@ import type { RealMember, RealMembers } from "./members.ts";
 /** The number of versions that a trim keeps, as on a real node. */
 const KEEP_COUNT = 500;
 const CLUSTER_BYTES = 8;
-/** A file of the merge is read whole. `logorder` reaches this at eleven million entries. */
+/** The size limit of a merge file, which is read whole. `logorder` reaches it at eleven million entries. */
 const MERGE_FILE_BYTES_MAX = 1_024 ** 3;
 /** The properties of a node that `node add` has created. */
 const ADDED = {
@@ -50,7 +50,7 @@ export type NewestStore = { readonly id: NodeId; readonly version: number; reado
 
 export class RealStore extends ScriptedPaxos {
   readonly real: RealMembers;
-  /** Nodes whose backup has been recovered, or lost. */
+  /** The nodes whose captured disk was recovered or replaced, and so no longer counts as a backup or as unseen. */
   readonly unmarked = new Set<NodeId>();
 
   constructor(real: RealMembers, nodes: readonly NodeImage[], seed: number) {
@@ -87,8 +87,8 @@ export class RealStore extends ScriptedPaxos {
   }
 
   /**
-   * The checkers of all services compare the disks with a history that they have seen from its
-   * start, so this removes them. The cores still check their own invariants.
+   * Removes the checkers of all services, which need to have seen a cluster's history from its start.
+   * The cores still check their own invariants.
    */
   dropCheckers(): void {
     this.world.check = () => this.maintain();
@@ -165,7 +165,7 @@ export class RealStore extends ScriptedPaxos {
     return this.memberOf(self).settings.merge;
   }
 
-  /** A real node that finds damage neither votes nor serves until it has copied another's store. */
+  /** Flags a node's store for a full sync, as a real node does on damage. Until then it neither votes nor serves. */
   private demandCopy(id: NodeId): void {
     const snap = this.snapOf(id);
     const applied = storedNumber(snap.get("accepts", acceptsKeys.applied())) ?? 0;
@@ -176,7 +176,7 @@ export class RealStore extends ScriptedPaxos {
   }
 }
 
-/** The latest time, unless only a minority has reached it. One wrong clock must not expire anything. */
+/** The latest of the nodes' clocks, ignoring any far ahead of the median, which would expire data early. */
 function usualTimeOf(nodes: readonly NodeImage[]): number {
   const times = nodes.map(({ timeMs }) => timeMs).sort((a, b) => a - b);
   const median = times[times.length >> 1] as number;
@@ -197,7 +197,7 @@ function diskOver(node: NodeImage): DiskImage {
   };
 }
 
-/** `elsewhere` is left out: only a real daemon keeps it up to date. */
+/** A node's merge files as rows. The file `elsewhere` is left out: only a real daemon keeps it up to date. */
 function mergeFilesOf({ id, files, settings: { merge } }: NodeImage): RankedRows {
   const rows = [...files]
     .filter(([path]) => path.startsWith(`${merge.folder}/`))

@@ -53,7 +53,7 @@ function recover(sim: RealSim, words: VerbArgs): string[] {
   ];
 }
 
-/** The operator of a world reaches every directory, and every daemon that is not paused. */
+/** The other nodes as `node recover` sees them. It reaches every directory, and every daemon that is not paused. */
 function surroundingsOf({ paxos, operations }: RealSim, recovery: PlannedRecovery): RecoveryPeers {
   const others = paxos.nodeIds.filter((id) => recoveryAffects(recovery, id));
   return {

@@ -46,7 +46,7 @@ export class RehearsalClient {
   /** The index of the client's current node among those of the probe. */
   private turn: number;
   private dueMs = 0;
-  /** When the current wait began. Null between an acknowledgement and the next write. */
+  /** When the client began to wait for an acknowledgement. Null between an acknowledgement and the next write. */
   private waitsSinceMs: number | null = null;
   private longestMs = 0;
 
@@ -67,12 +67,12 @@ export class RehearsalClient {
     if (via !== undefined) this.open.push({ attempt: this.probe.write(via), via, sentMs: nowMs });
   }
 
-  /** The longest wait so far, with the present one. */
+  /** The client's longest wait for an acknowledged write, including a wait that is still going on. */
   longestWaitMs(nowMs: number): number {
     return Math.max(this.longestMs, nowMs - (this.waitsSinceMs ?? nowMs) - TICK_MS);
   }
 
-  /** Forgets the waits until now. */
+  /** Resets the client's longest wait, so that the warm-up does not count. */
   beginMeasuring(nowMs: number): void {
     this.longestMs = 0;
     if (this.waitsSinceMs !== null) this.waitsSinceMs = nowMs;

@@ -17,9 +17,9 @@ export const RUNS_MAX = 1_000;
 export type RehearsalRequest = {
   readonly plan: readonly VerbCall[];
   readonly runCount: number;
-  /** Whether each run has one more fault, at a drawn moment. */
+  /** Whether each run gets an extra fault at a random moment. */
   readonly hasFault: boolean;
-  /** A service that pauses for longer has an outage. Without this limit, only one that stays down has. */
+  /** A longer pause of a service counts as an outage. If unset, only a service that stays down counts. */
   readonly outageMsMax?: number | undefined;
   /** Explains why no verb accepts a step. */
   whatIsWrong(step: VerbCall): string;
@@ -34,9 +34,9 @@ export type RefusedStep = {
 export type RehearsalRun = {
   /** The run's number, starting at 1. */
   readonly number: number;
-  /** The run's verbs, without the steps after a refusal. */
+  /** The commands that the run executed. Plan steps after a refused step are left out. */
   readonly calls: readonly VerbCall[];
-  /** The verb of the run's extra fault, or null. */
+  /** The command that injected the run's extra fault, or null. */
   readonly fault: string | null;
   readonly refusal: RefusedStep | null;
   readonly verdict: RunVerdict;
@@ -55,7 +55,7 @@ export type Rehearsal = {
 /** A step of the plan, or a verb that the rehearsal adds. */
 type Step = { readonly call: VerbCall; readonly isOfPlan: boolean };
 
-/** These errors mean that the plan is wrong in any run. */
+/** The error codes that mean the plan itself is invalid, whatever the schedule. */
 const BAD_INPUT: readonly ErrorCode[] = ["PARSE", "UNKNOWN_NODE", "BAD_NODE_NAME", "BAD_OPTION"];
 const OWN_VERBS = ["workload", "verdict", "schedule"];
 /** The operator's pause between two steps. The minimum is the clients' polling interval. */

@@ -35,7 +35,7 @@ export type RehearsalReport = {
   readonly runs: number;
   /** How many runs had each outcome. */
   readonly outcomes: Readonly<Record<RehearsalOutcome, number>>;
-  /** The first run with the worst outcome, and the verb of its extra fault. */
+  /** The first run with the worst outcome, and the command that injected its extra fault. */
   readonly worstRun: { readonly number: number; readonly fault: string | null };
   readonly services: readonly ServiceReport[];
   readonly refusals: readonly Found<RefusedStep>[];

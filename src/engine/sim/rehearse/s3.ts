@@ -23,7 +23,7 @@ import { decidingStores } from "./kv.ts";
 const BUCKET = "rehearsal";
 /** Objects exceed the inline limit by this much, so that they need a disk for chunks. */
 const EXTRA_BYTES = 500;
-/** While the verdict waits for the service, it looks only at the oldest chunks. */
+/** The number of chunks, oldest first, that are checked for readability while waiting for S3 to return. */
 const SAMPLED_CHUNKS = 1_000;
 
 export class S3Probe implements ServiceProbe {

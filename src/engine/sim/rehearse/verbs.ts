@@ -20,9 +20,9 @@ export class RehearsalState {
   /** The number of faults that have not ended yet. */
   faultCount = 0;
   hasSlowPart = false;
-  /** What this world lacks of its real cluster, and what its verbs leave to the operator. */
+  /** What the simulation leaves unchecked: missing parts of the real cluster, and steps left to the operator. */
   readonly gaps: string[] = [];
-  /** The missing facts on which something in this world has depended. */
+  /** The unknown facts about the real cluster on which this run has depended. */
   readonly assumptions: Assumption[] = [];
   /** The nodes and disks that may still be catching up in reality, each with its node. */
   readonly filling = new Map<string, NodeId>();

@@ -22,7 +22,7 @@ export type DataLoss = {
 /** A fact of the real cluster that its world lacks, and on which a run depends. */
 export type Assumption = {
   readonly text: string;
-  /** The world took the better case, so whatever went wrong in it would go wrong in reality too. */
+  /** Whether the simulation assumed the better case, so that its failures would also happen in reality. */
   readonly isOptimistic: boolean;
 };
 
@@ -35,7 +35,7 @@ export type RunVerdict = {
   readonly violations: readonly string[];
   /** The run's assumptions. A run that has any is not `ok`. */
   readonly assumptions: readonly Assumption[];
-  /** What the run leaves to the operator, or what no step depends on. */
+  /** What the run did not check: steps left to the operator, and gaps on which no step depends. */
   readonly unchecked: readonly string[];
 };
 

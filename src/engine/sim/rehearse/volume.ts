@@ -13,7 +13,7 @@ import { type ScenarioVolume, type ScriptedVolumes, SETTLE_MS } from "../volume/
 import { runFor } from "../world/steer.ts";
 import type { PollWrite, ProbeFindings, ServiceProbe } from "./client.ts";
 
-/** The value of the first write. It differs from any byte that a verb repeats. */
+/** The data pattern of the first write. It differs from any pattern that a user's `write` can produce. */
 const FIRST_VALUE = 0x5200_0001;
 
 export class VolumeProbe implements ServiceProbe {
@@ -21,7 +21,7 @@ export class VolumeProbe implements ServiceProbe {
   private readonly volume: ScenarioVolume;
   private readonly scenario: ScriptedVolumes;
   private readonly paxos: ScriptedPaxos;
-  /** The ledger judges the reads, so this history reports nothing. */
+  /** A client history that ignores violations, since `check` compares the reads with `acknowledged`. */
   private readonly history = new ClientHistory(() => {});
   private connection: AttachedClient | null = null;
   /** The newest volume map seen so far. The nodes that are left at the end may know only an older one. */

@@ -29,7 +29,7 @@ export type WorkloadServices = {
 
 /** The nodes of a capture elect a leader and open their volumes within this time. */
 const WARM_UP_MS = 10_000;
-/** A fault of the last step shows within this time, since leases are shorter. */
+/** A fault caused by the plan's last step shows within this time, since leases are shorter. */
 const AFTERMATH_MS = 2_000;
 /** A service that takes longer to return counts as staying down. A takeover or a failover takes less. */
 export const SERVICE_RETURN_MS = 30_000;
@@ -170,7 +170,7 @@ export class Workload {
       runFor(world, TICK_MS);
   }
 
-  /** Only its owner can read a volume. To tell unavailable from lost, every node is started for it. */
+  /** Starts every node if a volume has no owner to read it, to tell unavailable data from lost data. */
   private reviveForVolumes(): void {
     const { store } = this.services;
     const hasOwners = (): boolean => this.volumes.values().every(({ isServed }) => isServed);
@@ -187,7 +187,7 @@ const isServed = (
   checksAll = false,
 ): boolean => servedMs >= sinceMs && probe.isReadable?.(checksAll) !== false;
 
-/** One volume of each placement comes before any second one, and fewer clean mirrors come first. */
+/** Sorts volumes by fewest clean mirrors, with one volume of each placement before any duplicates. */
 function mostExposedFirst(volumes: readonly ScenarioVolume[]): ScenarioVolume[] {
   const cleanOf = ({ map }: ScenarioVolume): string[] =>
     map.mirrors.filter(({ isClean }) => isClean).map(({ node }) => node);

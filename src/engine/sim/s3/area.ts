@@ -72,7 +72,7 @@ function status({ cluster }: S3Sim): string[] {
 const lineOf = (request: SimS3Request): string =>
   `${request.text}: ${outcomeOf(request) ?? "waiting"}`;
 
-/** What happens during `act`: everything with `trace on`, and otherwise the marks of S3. */
+/** Runs `act` and puts its trace before its output: every line with `trace on`, otherwise only S3's marks. */
 function withTrace(sim: S3Sim, act: () => readonly string[]): string[] {
   const { trace } = sim.world;
   const before = trace.position;
@@ -150,7 +150,7 @@ function bucket(sim: S3Sim, words: VerbArgs): string[] {
 
 const sizeIn = (words: VerbArgs): number => words.count("bytes", undefined, OBJECT_BYTES_MAX);
 
-/** The named node, or all that run. */
+/** The node that the command names, or else all running nodes. */
 function nodesIn({ cluster }: S3Sim, words: VerbArgs): readonly NodeId[] {
   const name = words.key("node") ?? words.next(/^(?!start$)/);
   return name === null
@@ -198,7 +198,7 @@ function upload(sim: S3Sim, words: VerbArgs): string[] {
   return request(sim, words, (via) => clients.part(via, key, number, size));
 }
 
-/** Each client tries the nodes in turn, from its own first choice, until one takes the connection. */
+/** PUTs and then GETs `count` objects at once. Each client tries the nodes in turn until it can connect. */
 function load(sim: S3Sim, count: number, size: number): string[] {
   const { cluster } = sim;
   const clients = sim.clientsOf(bucketNamed(sim, null));

@@ -32,7 +32,7 @@ import type { NodeAudit } from "./node.ts";
 import { failedReply, LAGGING, type SimS3Request } from "./replies.ts";
 import type { S3Sim } from "./simulation.ts";
 
-/** There is no cluster secret here, so the seed is stored as it is. */
+/** A bucket's audit key. The simulation has no cluster secret, so the key's seed is stored unencrypted. */
 function keyOf(bucket: string): { id: string; sealedSeed: Uint8Array; saltKey: string } {
   const seed =
     bucket === BUCKET ? new Uint8Array(32).fill(7) : Uint8Array.fromHex(auditHash(bucket));
@@ -103,7 +103,7 @@ export class SimulatedAudit implements NodeAudit {
     for (const work of all) work.onDone(() => work.result());
   }
 
-  /** An add is acknowledged before its receipt, so here it is lost far more often than in a real log. */
+  /** Answers the audit relay. An add is acknowledged before its receipt, so it is lost more often than in reality. */
   answer(
     node: NodeId,
     snap: Snapshot,

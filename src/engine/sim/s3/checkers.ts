@@ -97,7 +97,7 @@ export class S3Checkers {
   private queuedBelow = 0;
   /** `node/chunk` of the copies that a fault has damaged or removed. */
   private readonly harmed = new Set<string>();
-  /** The copies that were found intact, while the disk has not lost anything since. */
+  /** For each node, a cache of the chunk copies found intact. It is reset when the disk may have lost data. */
   private readonly disks = new Map<
     NodeId,
     { small: ByteTree; lossCount: number; intact: Set<ChunkId> }
@@ -161,7 +161,7 @@ export class S3Checkers {
     return true;
   }
 
-  /** Call before the node's disk is lost. */
+  /** Excuses the loss of the node's chunk copies. Call it before the node's disk is lost. */
   diskReplaced(node: NodeId): void {
     for (const id of this.cluster.chunksAt(node).ids()) this.harmed.add(`${node}/${id}`);
   }

@@ -55,17 +55,17 @@ import {
 } from "./replies.ts";
 
 type History = {
-  /** The stamp of the newest acknowledged write or delete. */
+  /** The commit stamp (position in the write order) of the key's newest acknowledged write or delete. */
   stamp: number;
   isDeleted: boolean;
   /** Deletes that were sent and not acknowledged. They may take effect at any time. */
   openDeletes: number;
-  /** Whether anything but a conditional PUT was sent. */
+  /** Whether the key got any write other than a PUT with If-None-Match. */
   isMixed: boolean;
   winners: number;
   /** The stamps of all acknowledged writes and deletes. */
   readonly stamps: number[];
-  /** For each copy from this key, the stamp that it read and its own stamp. */
+  /** For each copy from this key, the commit stamps of the source version and of the copy. */
   readonly copies: (readonly [number, number])[];
 };
 
@@ -194,7 +194,7 @@ export class S3Clients {
     return this.request(via, text, (table) => this.copying(table, origin, from, key, number));
   }
 
-  /** Begins the running counts of the bucket, as a quota does. */
+  /** Turns on the bucket's usage counters, as setting a quota does. */
   count(via: NodeId): SimS3Request {
     const { bucket } = this;
     return this.operate(via, "count", function* (table) {
@@ -312,12 +312,12 @@ export class S3Clients {
     return request;
   }
 
-  /** In output, the bucket `docs` is left out. */
+  /** An object's name for output: `bucket/key`, or only the key in the default bucket. */
   private nameOf(key: string): string {
     return escapeLine(this.bucket === BUCKET ? key : `${this.bucket}/${key}`);
   }
 
-  /** `itemsIn` returns null if the key does not exist. */
+  /** Sends a linearizable metadata read. `itemsIn` returns null if the key does not exist. */
   private read(
     via: NodeId,
     text: string,
@@ -552,7 +552,7 @@ export class S3Clients {
 
 const nodeOf = ({ deps }: S3Node): SimulatedNode => deps as SimulatedNode;
 
-/** As on a real node, the main thread moves only a small body. */
+/** Runs a transfer on the main thread if the body is small, and otherwise on a worker thread, as a real node does. */
 function withMover<T>(table: S3Node, size: number, move: (mover: ChunkMover) => Task<T>): Task<T> {
   const node = nodeOf(table);
   return size <= node.smallBytesMax ? move(table.mover) : node.inLane(({ mover }) => move(mover));

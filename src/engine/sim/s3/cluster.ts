@@ -39,7 +39,7 @@ export class S3Cluster {
   readonly settings: S3Settings;
   private readonly nodes = new Map<NodeId, SimulatedNode>();
   private audit: NodeAudit | null = null;
-  /** Seeds delay the messages between each node's main thread and its lane. */
+  /** The delay of a message between a node's main thread and its worker thread. Seed runs randomise it. */
   laneDelayMs = (): number => 0;
 
   constructor({ settings, ...options }: S3ClusterOptions) {
@@ -88,7 +88,7 @@ export class S3Cluster {
     runFor(world, QUIET_MS);
   }
 
-  /** Starts the relay on the nodes that run, and on each that starts later. */
+  /** Starts the audit relay on the running nodes, and on each node that starts later. */
   runAudit(audit: NodeAudit): void {
     if (this.audit !== null) return;
     this.audit = audit;
@@ -102,7 +102,7 @@ export class S3Cluster {
     }
   }
 
-  /** Null while the node is down. */
+  /** A node's S3 service, or null while the node is down. */
   nodeAt(id: NodeId): SimulatedNode | null {
     return this.world.node(id).running.has(DAEMON) ? (this.nodes.get(id) ?? null) : null;
   }

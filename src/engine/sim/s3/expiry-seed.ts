@@ -60,7 +60,10 @@ const NO_RULE: LifecycleRule = {
   noncurrentKept: null,
   abortDays: null,
 };
-/** No key of `plain` is written twice. `history` has versions, and `vault` a default retention too. */
+/**
+ * Lifecycle rules by bucket. `plain` never overwrites a key, `history` is versioned, and `vault` also
+ * has retention.
+ */
 const RULES = {
   plain: [
     { ...NO_RULE, days: DAYS.current },
@@ -86,7 +89,7 @@ const uploadsIn = (rows: S3Rows) =>
 const partsIn = (rows: S3Rows, upload: number) =>
   Array.from(rows.scan(rowKeys.partsOf(upload)), ({ value }) => partRow.decode(value));
 
-/** The stamps of the versions that are no delete markers. */
+/** The commit stamps of the object versions under these key prefixes, without delete markers. */
 const stampsIn = (rows: S3Rows, ...from: Uint8Array[]): number[] =>
   from
     .flatMap((prefix) => Array.from(rows.scan(prefix), ({ value }) => decodeHead(value)))
@@ -165,7 +168,10 @@ class ExpiryRun implements SeedPart {
     pickRandom(this.rng, this.weighted)(pickRandom(this.rng, this.sim.cluster.ids));
   }
 
-  /** Without a majority of right clocks, a date may have been a year ahead. */
+  /**
+   * Checks that everything expires. It skips over a year, since a wrong clock may have dated an item
+   * that far ahead.
+   */
   recover(): string | null {
     const { sim } = this;
     this.setClock(0);

@@ -1,6 +1,6 @@
 /**
- * The S3 data path of one simulated node (`table/data`), on a simulated host. A request to the
- * node's own chunk store is a message to itself.
+ * The S3 data path of one simulated node, on a simulated host. A request to the node's own chunk store
+ * is a message to itself.
  */
 
 import type { ReplicaCore } from "../../assembly/assemble.ts";
@@ -38,7 +38,7 @@ import { type HostRequestEvent, SimHost, type SimHostOptions } from "../host/hos
 export type SimS3Job = { readonly kind: "job"; readonly run: (table: S3Node) => Task };
 export type NodeRequest = WireRequest | SimS3Job;
 
-/** Joins a node to the log, in a world that has one. */
+/** Connects a node's audit relay to the simulated log, in a world that has a log. */
 export type NodeAudit = {
   startOn(table: S3Node): void;
   answer(node: NodeId, snap: Snapshot, body: RequestOf<"chunk.log-add" | "chunk.log-find">): Answer;
@@ -49,18 +49,18 @@ const PERIODIC_TIMER = /^table\.period\./;
 type Replica = Pick<ReplicaCore, "state" | "facts">;
 type NodeOptions = SimHostOptions<NodeRequest> & {
   readonly settings: S3Settings;
-  /** The replica within `inner`. */
+  /** The node's Paxos replica, which is part of the core `inner`. */
   readonly replica: Replica;
-  /** How long the next message between the main thread and the lane takes. */
+  /** How long the next message between the main thread and the worker thread takes. */
   laneDelayMs(): number;
-  /** The disk between two steps, for the node's reports. */
+  /** A snapshot of the node's disk, for status reports that run outside a step. */
   snapBetweenSteps(): Snapshot;
 };
 
 export class SimulatedNode extends SimHost<SimS3Job> implements S3Deps, LaneDeps {
   readonly settings: S3Settings;
   readonly table: S3Node;
-  /** The node's only lane, which shares this host. */
+  /** The node's only lane (worker thread), which shares this host. */
   readonly lane: ChunkLane;
   readonly number = 0;
   readonly laneCount = 1;
@@ -70,7 +70,7 @@ export class SimulatedNode extends SimHost<SimS3Job> implements S3Deps, LaneDeps
   private readonly snapBetweenSteps: () => Snapshot;
   /** False while a dedicated leader has closed its S3 port. */
   isServing = true;
-  /** The rows for small chunks, which are those of one block. */
+  /** Storage for chunks of at most one block, which are kept as rows and not as files. */
   readonly small: SmallRows;
   readonly notes: CursorRows;
   readonly replica: Replica;
@@ -107,7 +107,7 @@ export class SimulatedNode extends SimHost<SimS3Job> implements S3Deps, LaneDeps
     });
   }
 
-  /** False while the node copies another node's store. */
+  /** Whether the node's store is complete, which it is not during a store sync. */
   get isWhole(): boolean {
     return this.replica.state.phase !== "syncing";
   }
@@ -160,7 +160,7 @@ export class SimulatedNode extends SimHost<SimS3Job> implements S3Deps, LaneDeps
     return new Future<void>().resolve();
   }
 
-  /** Runs a job in the lane: it gets there and back as messages do. */
+  /** Runs a job on the worker thread, with a message delay on the way there and on the way back. */
   *inLane<T>(job: (lane: ChunkLane) => Task<T>): Task<T> {
     yield* this.hop();
     try {

@@ -64,7 +64,7 @@ export const drawSettings = (rng: Prng): Partial<S3Settings> => ({
   scrubPeriodMs: pickRandom(rng, [3_000, SCRUB_PERIOD_MS, SCRUB_PERIOD_MS]),
 });
 
-/** Starts the nodes and creates the bucket. */
+/** Starts the nodes, creates the bucket, and returns the S3 clients and faults of a seed run. */
 export function s3Part(sim: S3Sim, rng: Prng): SeedPart {
   sim.cluster.begin();
   const laneMs = pickRandom(rng, [0, 2, 40]);
@@ -176,7 +176,7 @@ class Actions {
       for (const to of cluster.ids) if (world.network.isCut(from, to)) world.network.heal(from, to);
   }
 
-  /** The next command of this node reaches the leader after its sender has given up and collected. */
+  /** Delays a node's PUT commit until the node has given up on it and garbage has been collected. */
   private delayCommand(id: NodeId, size: number): void {
     const { sim, rng } = this;
     const { world, cluster } = sim;
@@ -193,7 +193,7 @@ class Actions {
     for (const frame of frames) world.courier.launch(frame, 1);
   }
 
-  /** A holder dies, and this node's `placed` command is late: it collects before that arrives. */
+  /** Crashes a chunk's holder, and delays the repair's `placed` command until this node has collected garbage. */
   private delayRepair(id: NodeId): void {
     const { sim, rng } = this;
     const { world, cluster } = sim;
@@ -212,7 +212,7 @@ class Actions {
     world.startNode(victim);
   }
 
-  /** A node that is cut off from Paxos stores a chunk from a boot that it does not know, and collects garbage. */
+  /** A node cut off from Paxos stores a chunk from a writer whose restart it has missed, then collects garbage. */
   private collectBehind(id: NodeId, size: number): void {
     const { sim } = this;
     const { world, cluster } = sim;

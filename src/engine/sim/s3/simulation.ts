@@ -59,7 +59,7 @@ export class S3Sim {
     runFor(this.world, ANSWER_MS, () => requests.every((each) => outcomeOf(each) !== null));
   }
 
-  /** Runs the expiry pass on a node and raises its commit floor. */
+  /** Runs the expiry pass on a node, and raises its commit floor, below which its chunks can no longer commit. */
   expire(id: NodeId, onExpired?: (uploadCount: number) => void): SimS3Request {
     return this.clients.operate(id, "expire", function* (table) {
       const report = { versions: 0, uploads: 0 };

@@ -16,10 +16,7 @@ import { didYouMean, VerbArgs, withFreeTextArgs } from "./words.ts";
 export type Simulation = { readonly world: AnyWorld };
 
 export type Verb<S extends Simulation> = VerbInfo & {
-  /**
-   * Returns the answer's lines, or null if the words do not match its forms and another verb of
-   * that name should be tried.
-   */
+  /** Runs the verb and returns its output. Null if the arguments fit no usage, so that a namesake verb is tried. */
   run(sim: S, words: VerbArgs): readonly string[] | null;
 };
 
@@ -27,7 +24,7 @@ export type Verb<S extends Simulation> = VerbInfo & {
 export type Condition<S extends Simulation> = {
   readonly name: string;
   readonly summary: string;
-  /** An earlier spelling, which help and completion leave out. */
+  /** Marks an old spelling of a condition, which help and completion leave out. */
   readonly isHidden?: true;
   holds(sim: S, argument: string): boolean;
 };
@@ -42,7 +39,7 @@ export type SeedReport = {
 
 /** The parameters of a seed that the user may fix. The rest are random. */
 export type SeedBounds = {
-  /** Events before the faults stop. */
+  /** The number of simulator events after which the run stops injecting faults. */
   readonly eventsMax?: number | undefined;
   readonly nodeCount?: number | undefined;
 };
@@ -50,7 +47,7 @@ export type SeedBounds = {
 export type SeedOptions = SeedBounds & {
   /** Called with each world that the seed creates, before anything happens in it. */
   readonly onWorld?: ((world: AnyWorld) => void) | undefined;
-  /** Records the actions, or replays a subset. */
+  /** Records the run's random actions, or replays a subset of them for shrinking. */
   readonly tape?: ActionRecording | undefined;
 };
 
@@ -66,7 +63,7 @@ export type AreaSpec<S extends Simulation> = {
   makeWorld(words: VerbArgs): S;
   readonly verbs: readonly Verb<S>[];
   readonly conditions: readonly Condition<S>[];
-  /** What `world` and `status` answer. */
+  /** The lines that the verbs `world` and `status` print. */
   status(sim: S): readonly string[];
   /** The phases of the area's cores and what may follow each, for `help states`. */
   readonly transitions?: Readonly<Record<string, Readonly<Record<string, readonly string[]>>>>;
@@ -78,15 +75,15 @@ export type AreaSpec<S extends Simulation> = {
   /** The marks that the area's worlds can reach. Without this, a breakpoint may name any. */
   readonly marks?: readonly string[];
   /**
-   * Whether all state that can still change is reachable from the simulation through properties now,
-   * with none in a closure or a generator. Only then is a checkpoint taken. Never, by default.
+   * Whether a checkpoint can be taken now: no mutable state may be hidden in a closure or a generator.
+   * False by default.
    */
   isPlain?(sim: S): boolean;
   /** Whether a request waits for its answer. By default, only those that were sent with `start` count. */
   isWaiting?(sim: S): boolean;
-  /** What the last `verdict` found, in an area that has this verb. */
+  /** The result of the last `verdict` command, in an area that supports rehearsals. */
   verdict?(sim: S): RunVerdict | null;
-  /** The keys for which a fixture file has the default of a real cluster, while a `world` line has a simpler one. */
+  /** Defaults for fixture files, which follow a real cluster where a `world` line has a simpler default. */
   readonly fixtureDefaults?: Readonly<Record<string, string>>;
   /** The area's nodes always have something in flight, so a run needs an explicit end. */
   readonly isRestless?: boolean;
@@ -160,7 +157,7 @@ export function defineArea<S extends Simulation>(spec: AreaSpec<S>): Area {
   };
 }
 
-/** Runs the first verb of this name that takes these words; null where none does. */
+/** Runs the first verb of this name that accepts the call's arguments. Returns null if none does. */
 export function runVerb<S extends Simulation>(
   verbs: readonly Verb<S>[],
   sim: S,
@@ -180,7 +177,7 @@ export function runVerb<S extends Simulation>(
   return null;
 }
 
-/** Keys that a verb's forms name. */
+/** The `key=` arguments that a verb's usage lines name. */
 export const verbKeysOf = ({ usages }: Pick<VerbInfo, "usages">): string[] => [
   ...new Set(
     usages.flatMap((form) => [...form.matchAll(/([A-Za-z][\w.-]*)=/g)].map(([, key = ""]) => key)),

@@ -27,7 +27,7 @@ type Break = {
   watch(): () => string | null;
 };
 
-/** The breakpoints of a world. One keeps its number when others are deleted. */
+/** The breakpoints of a world. A breakpoint keeps its number when others are deleted. */
 export class Breakpoints {
   readonly byNumber = new Map<number, Break>();
   lastNumber = 0;
@@ -198,7 +198,7 @@ function changed(
   };
 }
 
-/** A value that no commit touched is the same object in both trees. */
+/** Whether a key, or `PREFIX*`, is unchanged. An untouched value is the same object in both trees. */
 function sameAt(before: ByteTree, now: ByteTree, key: string): boolean {
   if (!key.endsWith("*")) return treeGet(before, keyOf(key)) === treeGet(now, keyOf(key));
   const left = rowsAt(before, keyOf(key.slice(0, -1)));

@@ -8,7 +8,7 @@ import { type Causes, NO_CAUSE, type TracedEvent } from "../world/causes.ts";
 /** Timers that a healthy node arms again and again, whatever its clients do. */
 export const PERIODIC_TIMER =
   /^((0\.)?(renew|sweep)|table\.period\.\d+|volume\.(tick|catalog)\.\d+|.*\.keep)$/;
-/** With these timers a simulated host hands a call over within one node. */
+/** Matches the timers with which a simulated host passes a call between parts of one node. */
 const HANDOVER_TIMER = /^\w+\.(ask|answer|local)\.\d+$/;
 /** The ID of a volume's transaction, such as 1.2, or of a chunk, such as 3.0/1. */
 const DATA_ID = /^\d+\.\d+(\/\d+)?$/;
@@ -23,7 +23,7 @@ export const tokensOf = ({ text }: TracedEvent): string[] =>
 
 export const isPeriodic = (event: TracedEvent): boolean => PERIODIC_TIMER.test(timerOf(event));
 
-/** `isDirect` is false if a periodic timer lies between the two events. */
+/** The event that explains another. `isDirect` is false if a periodic timer lies between the two. */
 export type Cause = { readonly number: number; readonly isDirect: boolean };
 
 export function causeOf(causes: Causes, event: TracedEvent, nodes: readonly string[]): Cause {
@@ -37,8 +37,9 @@ export function causeOf(causes: Causes, event: TracedEvent, nodes: readonly stri
 }
 
 /**
- * The last event between the same nodes that names the same data, or that is a lost message of the
- * timer's service. A message that is still held has no event, and then the data's first event will do.
+ * Finds the last event between the same nodes that names the same transaction or chunk, or is a lost
+ * message of the timer's service. A held message has no event, so the fallback is the first event about
+ * that data.
  */
 function lastRelated(
   causes: Causes,

@@ -11,9 +11,9 @@ const KEPT_MAX = 32;
 
 type Kept = {
   readonly stage: VerbRunner;
-  /** How many commands the world had run. */
+  /** The number of commands that the world had run when the checkpoint was taken. */
   readonly position: number;
-  /** Events and commands since the world was made. */
+  /** The cost of replaying up to the checkpoint, in events plus commands. */
   readonly work: number;
   readonly checkpoint: Checkpoint;
 };

@@ -13,7 +13,7 @@ export type CommandMapping = {
   readonly spellings?: readonly string[];
   /** The verb that implements the command. By default it has the command's name. */
   readonly verb?: string;
-  /** What the verb lacks of the real command. A world's own verb of the command's name replaces such a row. */
+  /** The parts of the real command that the verb omits. A world's own verb of that name overrides this mapping. */
   readonly leavesOut?: string;
   /** The verb's service, needed only if two services have a verb of that name. */
   readonly service?: VerbService;
@@ -22,15 +22,15 @@ export type CommandMapping = {
   readonly example?: string;
   /** The summary in the help. It defaults to the verb's. */
   readonly summary?: string;
-  /** Each option as help shows it, and the verb's words for it. `$` is its value. */
+  /** Maps each option, as help shows it, to the verb's arguments for it. `$` stands for the option's value. */
   readonly options?: Readonly<Record<string, string>>;
-  /** The verb's words before those of the options, if they are not just the arguments. */
+  /** Translates the command's arguments into the verb's. By default they are passed on unchanged. */
   readonly words?: (args: readonly string[], given: GivenOptions) => readonly (string | Keyed)[];
-  /** Whether this row applies. All rows of one name that apply run in the order of the table. */
+  /** Whether this mapping handles the arguments. All matching mappings of one command run in table order. */
   readonly applies?: (args: readonly string[], isStarted: boolean) => boolean;
-  /** Verbs that complete the command, unless it was only started. */
+  /** Further verbs that run afterwards to complete the command, unless it was given `start`. */
   readonly after?: (given: GivenOptions) => string;
-  /** The verb's word for `start`, if it has another. */
+  /** How the verb spells the argument `start` (do not wait), if differently. */
   readonly start?: string;
 };
 

@@ -34,13 +34,13 @@ export function stripProgramName(typed: VerbCall): VerbCall {
   return isHelp(call.at(-1) ?? bare("")) ? [bare("help"), ...call.slice(0, -1)] : call;
 }
 
-/** The rows that a world with these verbs can run, each with its verb. */
+/** The command mappings that a world with these verbs can run, each with its verb. */
 function rowsFor(
   verbs: readonly VerbInfo[],
   among: readonly CommandMapping[] = COMMANDS,
 ): { row: CommandMapping; verb: VerbInfo }[] {
   const own = verbs.filter(({ standsFor }) => standsFor === undefined);
-  // A world's own verb of a command's name replaces the rows that lead elsewhere.
+  // A world's own verb with a command's name overrides that command's mappings to other verbs.
   const isReplaced = ({ name, leavesOut }: CommandMapping): boolean =>
     own.some((verb) => verb.name === name) &&
     (leavesOut !== undefined ||
@@ -54,7 +54,7 @@ function rowsFor(
   });
 }
 
-/** Leaves out the options that stand for a key which only another world's verb has. */
+/** Removes a command's options whose `key=` this world's verb does not accept. */
 function withOptionsOf(row: CommandMapping, verbs: readonly VerbInfo[]): CommandMapping {
   if (row.options === undefined) return row;
   const usages = verbs.flatMap(({ name, usages }) =>
@@ -95,7 +95,7 @@ export function withCommands(verbs: readonly VerbInfo[]): VerbInfo[] {
   return [...commands, ...own];
 }
 
-/** The rows of the longest name that the call begins with, and the words after that name. */
+/** The mappings of the longest command name that the call begins with, and the words after that name. */
 function match(
   call: VerbCall,
   verbs: readonly VerbInfo[],
@@ -118,7 +118,7 @@ type Parsed = {
   readonly words: VerbCall;
   readonly args: readonly string[];
   readonly given: GivenOptions;
-  /** The verb's words for the options. */
+  /** The command's options, translated into the verb's arguments. */
   readonly options: VerbCall;
   readonly isStarted: boolean;
 };
@@ -213,11 +213,11 @@ function callsOf(
   ];
 }
 
-/** The calls of verbs that do what this call asks for. A call that is no command stays as it is. */
+/** Translates a CLI command into calls of simulator verbs. Any other call is returned unchanged. */
 export function verbCalls(call: VerbCall, verbs: readonly VerbInfo[]): readonly VerbCall[] {
   const { rows, rest } = match(call, verbs);
   const calls = rows.flatMap((row) => {
-    // Rows of one name share their options.
+    // All mappings of one command share their options.
     const options = Object.assign({}, ...rows.map((each) => each.options));
     const parsed = parse({ ...row, options }, rest);
     return row.applies?.(parsed.args, parsed.isStarted) === false ? [] : callsOf(row, parsed);
@@ -226,8 +226,8 @@ export function verbCalls(call: VerbCall, verbs: readonly VerbInfo[]): readonly 
 }
 
 /**
- * Replaces the files that `s3 put` and `log add` name by what a world takes from them, so that a
- * replay needs none. `read` returns null if there is no such file.
+ * Replaces the files that `s3 put` and `log add` name by their size or content, so that a replay needs
+ * no files. `read` returns null if there is no such file.
  */
 export function inlineFileArgs(
   call: VerbCall,

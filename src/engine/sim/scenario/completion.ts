@@ -59,7 +59,7 @@ function candidates(offered: HelpContext, words: readonly string[], typed: strin
 const keyWords = (usages: readonly Pick<VerbInfo, "usages">[]): string[] =>
   usages.flatMap((each) => verbKeysOf(each).map((key) => `${key}=`));
 
-/** Words that the forms spell out: `on`, and for a key with a choice `keep=torn`. */
+/** The literal words in a verb's usage lines, such as `on` or `keep=torn`. */
 function choicesOf({ usages }: VerbInfo): string[] {
   const tokens = usages.flatMap((form) => form.replaceAll(/[[\]]/g, "").split(" "));
   return tokens.flatMap((token) => {
@@ -75,7 +75,7 @@ const wantsKind = ({ usages }: VerbInfo, words: readonly string[]): boolean =>
     form.replace("[", "").startsWith([...words.slice(1, -1), "KIND"].join(" ")),
   );
 
-/** Values that no form spells out: conditions, and points to crash at. */
+/** Completions that no usage line lists: conditions for `until=`, and crash points for `at=`. */
 function valuesOf(verb: string, area: Area | null): string[] {
   if (verb === "crash") return BOUNDARY_KINDS.map((kind) => `at=${kind}`);
   return verb === "run" || verb === "continue"

@@ -6,7 +6,7 @@ import type { TracedEvent } from "../world/causes.ts";
 
 export type DiagramRow = {
   readonly event: TracedEvent;
-  /** A missed message was lost, held, or found nobody. A note is on the lane `from`. */
+  /** `missed` is a message that was lost, held or had no receiver. A `note` is drawn in the column of `from`. */
   readonly kind: "arrived" | "missed" | "note";
   readonly from: string;
   readonly to: string;

@@ -24,7 +24,7 @@ const COLUMNS = 80;
 const LABEL_LENGTH_MIN = 32;
 const LANE_WIDTH_MIN = 7;
 const MESSAGE = /^(\S+) → (\S+) {2}((\S+).*?)(?: {2}\(([^()]+)\))?$/;
-/** The remarks of an undelivered message. With any other, such as `1.2 dropped`, the rest of it arrived. */
+/** The trace remarks of an undelivered message. With any other, such as `1.2 dropped`, part of the message arrived. */
 const MISSED = ["held", "lost", "cut", "corrupt", "dropped", "nobody there"];
 const FIRST_FIELD = /^([^=…]*?)(?: …)? \w+=[\w.-]+(?= \w+=)/;
 const NOTE = /^([^\s:]+)[^:]*: (.*?)(?: +\[([\w-]+\.[\w-]+)\])?$/;

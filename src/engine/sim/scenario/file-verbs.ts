@@ -14,7 +14,7 @@ export const filePaths = (disk: DiskImage): string[] =>
     fromUtf8(path),
   );
 
-/** A file may be named without its folder, and with wildcards. */
+/** The paths that match a file name, which may omit the folder and have wildcards. */
 function filesNamed(disk: DiskImage, name: string): string[] {
   if (readDiskFile(disk, name) !== undefined) return [name];
   const pattern = new Bun.Glob(`**/${name.replace(/^\.\//, "")}`);

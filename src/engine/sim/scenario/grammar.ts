@@ -8,7 +8,7 @@ import { EngineError } from "../../base/errors.ts";
 
 /** One argument, `word` or `key=value`, with its quotes removed. */
 export type Word = { readonly key: string | null; readonly value: string };
-/** A verb with its words; the first has no key. */
+/** One call of a scenario command: its name, followed by its arguments. */
 export type VerbCall = readonly Word[];
 
 export type ScenarioLine =
@@ -26,7 +26,7 @@ export const ANSWER_MARK = "----";
 /** Stands for an empty line, which would end the answer. */
 const EMPTY_ANSWER = ".";
 const KEY = /^[A-Za-z][\w.-]*$/;
-/** A stanza's limit exceeds what a trace can hold. Without it, a pipe with no empty line would fill memory. */
+/** The most lines in a stanza: more than a trace holds, but a pipe with no empty line cannot fill memory. */
 const STANZA_LINES_MAX = 200_000;
 
 /** The lines of a file, whichever line ends it has. */
@@ -151,7 +151,7 @@ export function parseLine(text: string, lineNumber = 1): ScenarioLine {
   };
 }
 
-/** Verbs of one line, separated by `; `. */
+/** Parses the commands of one line, which `; ` separates. */
 export function parseCalls(line: string, lineNumber = 1): VerbCall[] {
   const calls: Word[][] = [[]];
   let at = 0;

@@ -36,7 +36,7 @@ const GROUPS: Readonly<Record<string, string>> = {
   session: "world story save load rehearse help",
 };
 const COLUMNS_MAX = 80;
-/** This many verbs of one family fit on a line. */
+/** The most subcommands that help joins into one item such as `kv put|get`. */
 const FAMILY_MAX = 9;
 
 const SYNTAX: readonly string[] = [
@@ -177,7 +177,7 @@ function overview(offered: HelpContext): string[] {
   ];
 }
 
-/** These verbs do more than their commands, or are commands themselves. */
+/** Verbs that help lists although a command maps to them, since they do more or are commands themselves. */
 const SHOWN_TOO = /^(audit|member|diff|trim|scrub|log scrub|volume status)$/;
 
 /** A title and a list, wrapped under the list's first item. */

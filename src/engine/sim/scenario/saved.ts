@@ -6,7 +6,7 @@ import { isBreakLine, printCalls, type Stanza, type VerbCall } from "./grammar.t
 
 const RUN_LINES_MAX = 2_000;
 
-/** `run` prints its breakpoints and its `errors` even with `show=none`. */
+/** Builds the saved stanza of one command. A silenced `run` keeps its breakpoint lines and `errors`. */
 export function savedStanza(
   call: VerbCall,
   answer: readonly string[],

@@ -30,7 +30,7 @@ import { VerbArgs } from "./words.ts";
 
 /** Watches one command, and may end it between two events. */
 export type CommandMonitor = Disposable & {
-  /** Why the command is to stop. Once set, it stays. */
+  /** Why the command must stop, or null. It is never cleared once set. */
   readonly stop:
     | { readonly kind: "user" }
     | { readonly kind: "timeout"; readonly afterMs: number }
@@ -38,7 +38,7 @@ export type CommandMonitor = Disposable & {
   shouldStop(progress: () => string): boolean;
 };
 
-/** What the REPL adds to a scenario. One that is checked or loaded touches no files. */
+/** The facilities that the REPL gives a scenario. A checked or loaded scenario has no file access. */
 export type ScenarioHost = {
   readonly files?: {
     isFile(path: string): boolean;
@@ -94,7 +94,7 @@ const scenarioVerbs: readonly VerbInfo[] = [
   },
 ];
 
-/** One world and what was done to it. */
+/** A scenario or REPL session: one simulated world, and the commands that ran in it. */
 export class Scenario {
   /** The statuses of the verbs that failed in the last answer, in order. */
   failures: VerbFailure[] = [];
@@ -128,7 +128,7 @@ export class Scenario {
     return answers.flat().map(answerLine);
   }
 
-  /** Replaces the session by a scenario's. It is unchanged after an error or an interruption. */
+  /** Replaces the session by replaying a scenario file. An error or an interruption leaves the session unchanged. */
   private load(path: string, watch: CommandMonitor): readonly string[] {
     const stanzas = parseScenarioFile(path, this.filesFor("load").read(path));
     const loaded = new Scenario(this.areas, {
@@ -341,7 +341,7 @@ export class Scenario {
     return this.timeline.stage.open.status();
   }
 
-  /** If the name is that of a core, the message names the area that runs it. */
+  /** The error text for an unknown area. If the name is that of a core, it names the area that runs the core. */
   private noSuchArea(requested: string): string {
     const home = this.areas.find(({ transitions }) => Object.hasOwn(transitions ?? {}, requested));
     const where = home === undefined ? "" : `; ${requested} runs in \`world ${home.name}\``;

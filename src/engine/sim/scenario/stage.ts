@@ -25,7 +25,7 @@ export type VerbOutcome = {
   /** The command that has the same effect in a replay. Null if nothing changed. */
   readonly kept: VerbCall | null;
   readonly isInterrupted: boolean;
-  /** Null if the verb succeeded. */
+  /** The verb's error, or null if it succeeded. */
   readonly failure: VerbFailure | null;
 };
 
@@ -46,7 +46,7 @@ export class VerbRunner {
   readonly area: Area;
   readonly sim: ScenarioSim;
 
-  /** `words` are those after `world AREA`. */
+  /** Creates the area's world from `words`, the arguments after `world AREA`. */
   constructor(area: Area, words: VerbCall) {
     const open = area.open(words);
     this.area = area;
@@ -122,7 +122,7 @@ export class VerbRunner {
     }
   }
 
-  /** A command may take several verbs. It ends with the first that does not fit its words. */
+  /** Runs the verbs that a command maps to. Returns null as soon as a verb rejects its arguments. */
   private dispatch(call: VerbCall, files: DiagramFiles["files"]): readonly string[] | null {
     const answers: (readonly string[])[] = [];
     for (const each of verbCalls(call, this.area.verbs)) {
@@ -133,10 +133,7 @@ export class VerbRunner {
     return answers.flat();
   }
 
-  /**
-   * Two-word area verbs take precedence over one-word verbs. An area may add forms to a general
-   * verb.
-   */
+  /** Two-word area verbs take precedence over one-word verbs. An area may add usages to a general verb. */
   private runVerb(call: VerbCall, files: DiagramFiles["files"]): readonly string[] | null {
     const [first, second, ...rest] = call;
     const name = first?.value ?? "";

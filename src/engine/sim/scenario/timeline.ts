@@ -55,7 +55,7 @@ export class Timeline {
   private readonly calls: VerbCall[];
   /** How many of the commands the world has run. */
   private position = 1;
-  /** The beginning of the next command, if travel was interrupted inside it. */
+  /** The part of the next command that has run, if `undo`, `redo` or `goto` was interrupted inside it. */
   private partial: VerbCall | null = null;
 
   private readonly checkpoints: Checkpoints | null;
@@ -91,8 +91,8 @@ export class Timeline {
   }
 
   /**
-   * Lets `work` act on a world in the present state, and leaves this one as it is. That world is a
-   * replay, unless a checkpoint can be taken. Null if the replay was interrupted.
+   * Runs `work` on the present state without changing the session: it restores a checkpoint afterwards,
+   * or else uses a replayed copy. Returns null if the replay was interrupted.
    */
   aside<T>(work: (stage: VerbRunner) => T, shouldStop: ShouldStop): T | null {
     const { stage } = this;

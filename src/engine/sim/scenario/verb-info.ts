@@ -9,10 +9,7 @@ export type VerbService = (typeof SERVICES)[number];
 export type VerbInfo = {
   /** The verb's name: one word, or two as in `merge queue`. A command may have three. */
   readonly name: string;
-  /**
-   * Each form without the verb's name: `[50ms] [until=COND]`. The allowed keys are parsed from
-   * these.
-   */
+  /** The verb's usage lines, without its name: `[50ms] [until=COND]`. The allowed keys are parsed from these. */
   readonly usages: readonly string[];
   readonly example: string;
   readonly summary: string;

@@ -425,7 +425,7 @@ function delay(world: AnyWorld, words: VerbArgs): string[] {
   return [`${world.courier.lineOf(found.frame)}  (${ms}ms later)`];
 }
 
-/** A message that waits for a paused node is already overdue. */
+/** The time until a message is due. It is 0 for an overdue message, such as one for a paused node. */
 const msUntil = (world: AnyWorld, atMs: number | null): number =>
   Math.max(0, (atMs ?? 0) - world.nowMs);
 

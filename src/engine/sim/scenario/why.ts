@@ -21,7 +21,7 @@ const PRINTED_SEARCHED = 100;
 /** Matches a remark, which may be appended to an event after its line was printed. */
 const REMARK = / {2}\([^()]+\)$/;
 
-/** One event of a chain, which stands for `count` equal ones in a row. */
+/** One step in a chain of causes, which stands for `count` equal events in a row. */
 type Link = { readonly event: TracedEvent; count: number; readonly isDirect: boolean };
 
 export const whyVerbs: readonly Verb<Simulation>[] = [
@@ -62,10 +62,7 @@ export const whyVerbs: readonly Verb<Simulation>[] = [
   },
 ];
 
-/**
- * After the command with this number, `why` explains the last event that it printed. If it printed
- * none, that is the last one that happened.
- */
+/** Chooses the event that `why` explains after a command: the last that it printed, or else the last of all. */
 export function focusAfter(causes: Causes, command: number, answer: readonly string[]): void {
   if (causes.last === command) return;
   const printed = new Set(answer.slice(-PRINTED_SEARCHED));

@@ -47,7 +47,7 @@ export class VerbArgs {
     return this.key(name) ?? this.bare.shift() ?? null;
   }
 
-  /** What `optional` would return. It is not consumed. */
+  /** The value of `name=`, or else the next positional argument, without consuming it. */
   peek(name: string): string | null {
     return this.keyed.get(name) ?? this.bare[0] ?? null;
   }
@@ -197,7 +197,7 @@ export class VerbArgs {
     return { kind, from, to };
   }
 
-  /** Whether the last word is `start`. Throws if any other is left. */
+  /** Consumes a final `start` and returns whether it was there. Throws if any other argument is left. */
   endsWithStart(): boolean {
     const isStarted = this.flag("start");
     this.done();
@@ -270,7 +270,7 @@ export function nodeAmong(nodes: readonly NodeId[], name: string): NodeId {
   return found;
 }
 
-/** Placeholders in a verb's forms that stand for any text. */
+/** Matches the placeholders in a verb's usage line that stand for free text. */
 const FREE_TEXT = /^\[?(KEY|VALUE|TEXT|PREFIX|WHY)…?\]?$/;
 
 /**

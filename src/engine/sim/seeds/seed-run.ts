@@ -32,7 +32,7 @@ export type SeedPlan = {
   /** The most events, and the most time, that pass between two actions. */
   readonly driftMax: number;
   readonly driftMs?: number;
-  /** Starts what does not run yet. */
+  /** Starts the nodes and services that are not running yet, and returns the run's clients and faults. */
   begin(): SeedPart;
 };
 

@@ -77,7 +77,7 @@ export function runActions(area: Area, wanted: Wanted, actions: readonly number[
   return runOn(area, wanted, tapeOf(area, wanted).rewind(actions));
 }
 
-/** The trace up to the violation, and what was in flight then. */
+/** Replays only these actions of a seed. Returns the trace up to the violation, and the messages then in flight. */
 export function actionsToStop(
   area: Area,
   wanted: Wanted,

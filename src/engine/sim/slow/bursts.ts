@@ -21,7 +21,7 @@ export type Burst = {
   readonly name: string;
   /** The size of the burst's data. */
   readonly bytes: number;
-  /** How often the data must cross a link, if the client's node has no role. */
+  /** How many links the burst's data must cross, if the client's node is not the leader, owner or primary. */
   readonly crossings: number;
   send(cluster: SlowCluster, via: NodeId): PollWrite[];
 };

@@ -31,13 +31,13 @@ const LASTING_MS = 40_000;
 const WRITE_PAUSE_MS = 3_000;
 /** A node is lost up to this long after its clients have sent a second burst. */
 const INTO_BURST_MS_MAX = 4_000;
-/** A role may leave a faulty part, and once more if it has gone to the other end of a faulty link. */
+/** How often a leader, owner or primary may change: off a faulty node, and again off a faulty link's other end. */
 const ROLE_CHANGES_MAX = 2;
-/** Links may carry this multiple of what a burst needs. */
+/** The links may carry at most this multiple of the bytes that a burst of requests needs. */
 const OVERHEAD_MAX = 1.1;
-/** Headers and heartbeats may add this much. */
+/** The allowance for headers and heartbeats, beyond the bytes of a burst. */
 const CHATTER_BYTES = 256 * 1_024;
-/** The long writes need twice this time to cross a link of 10 Mbit/s. */
+/** The time limit for the burst of long writes: half of what it would take over a link of 10 Mbit/s. */
 const UNPACED_MS = 6_700;
 
 export function runSlowSeed(seed: number, how: SeedOptions = {}): SeedReport {
@@ -123,7 +123,7 @@ function checkServedUntil(cluster: SlowCluster, via: () => NodeId, endMs: number
   }
 }
 
-/** Each service gets one write, and another whenever that fails. */
+/** Checks that every service acknowledges a write through `via`. Failed writes are retried. */
 function checkServed(cluster: SlowCluster, via: NodeId, rule: string): string | null {
   const open = new Map(cluster.probes.map((probe) => [probe, probe.write(via)]));
   waitUntil(cluster, () => {
@@ -163,7 +163,7 @@ function checkBurst(
   return `P2 ${burst.name} through ${via} are sent ${crossings.toFixed(1)} times`;
 }
 
-/** The first burst shows the volume which node is slow, and the second is timed. */
+/** Checks that one slow node does not throttle a volume. The first burst reveals the node, and the second is timed. */
 function checkUnpaced(cluster: SlowCluster, via: NodeId): string | null {
   for (const limitMs of [SERVED_MS, UNPACED_MS]) {
     const startMs = cluster.world.nowMs;

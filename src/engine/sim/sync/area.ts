@@ -27,7 +27,7 @@ import { syncVerbs } from "./verbs.ts";
 /** Scenarios use a sync window so small that a small store fills it. */
 const SCENARIO_LIMITS: SyncLimits = { ...DEFAULT_LIMITS, windowChunks: 8 };
 
-/** Longer histories are built by a scenario's own writes. */
+/** The most versions that a world may begin with. Longer histories are built by a scenario's own writes. */
 const LAST_MAX = 10_000;
 const KEEP_COUNT = 500;
 /** With a laggard, a trim keeps this little by default, so that a short history leaves it behind. */

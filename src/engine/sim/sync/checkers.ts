@@ -25,15 +25,15 @@ export type SyncClusterView = {
   syncOf(id: NodeId): SyncState | null;
   monotonicMs(id: NodeId): number;
   isPaused(id: NodeId): boolean;
-  /** The node leads, is settled, and a majority's leases hold now. */
+  /** Whether the node may grant a hold against trimming: it is a settled leader with a majority's leases. */
   mayGrant(id: NodeId): boolean;
-  /** The first version that a chosen trim left. */
+  /** The oldest Paxos version that remains after the latest chosen trim. */
   chosenFirst(): number;
   /** `replicated` as it was at a version, where that is known. */
   treeAt(version: number): ByteTree | undefined;
   /** Records the store that a serving node has at this version. */
   showTree(version: number, tree: ByteTree): void;
-  /** How often a mark was made. */
+  /** How often a mark (a named trace event) has occurred. */
   markCount(name: string): number;
 };
 
@@ -53,12 +53,9 @@ export class SyncCheckers {
   damaged = false;
   private readonly cluster: SyncClusterView;
   private readonly seen = new Map<NodeId, OnDisk>();
-  /**
-   * When a node was last seen paused. Its timers are then late, and holding something too long is
-   * harmless.
-   */
+  /** When each node was last seen paused. Its timers are then late, so its trim holds may outlive their leases. */
   private readonly pausedMs = new Map<NodeId, number>();
-  /** When each leader's hold was granted or renewed last. */
+  /** When each hold against trimming was last granted or renewed. */
   private readonly renewed = new Map<TrimHold, number>();
   /** Cache of subtrees with equal rows. A version shares most of them with the previous one. */
   private readonly equal = new WeakMap<TreeNode, TreeNode>();
@@ -89,10 +86,7 @@ export class SyncCheckers {
       : null;
   }
 
-  /**
-   * Notes that a disk was lost or restored from an older copy, so its past state no longer binds
-   * it.
-   */
+  /** Forgets a node's earlier state, after its disk was lost or restored from an older copy. */
   diskReplaced(id: NodeId): void {
     this.seen.delete(id);
   }
@@ -181,8 +175,8 @@ export class SyncCheckers {
     if (flag !== null && state.transfers.size > 0) return "I8 flagged, and it provides";
     for (const transfer of state.transfers.values()) {
       const row = this.seen.get(transfer.requester)?.row ?? null;
-      // A newer snapshot may restart the count. Until the requester reports its position, the number is
-      // the older snapshot's.
+      // A newer snapshot may restart the chunk numbers. Until the requester is ready, `acked` refers to
+      // the old snapshot.
       if (
         row !== null &&
         transfer.isReady &&

@@ -85,10 +85,13 @@ export class SyncFaults {
   private readonly maySpoil: boolean;
   /** Whether a fault is waiting for a copy that has a row to corrupt. */
   private spoils = false;
-  /** From now on, each new transfer receives chunks of older ones. */
+  /** Whether each new transfer also receives replayed chunks of older transfers. */
   private echoes = false;
   private echoed = "";
-  /** A few seeds lose disks. They use their own generator, so that other seeds are unaffected. */
+  /**
+   * The random generator for disk losses, or null if this seed has none. It is separate, to leave other
+   * seeds alone.
+   */
   private readonly losses: Prng | null;
   /** Nodes that lost their disks, until the new ones vote, with the IDs of the old disks. */
   private readonly lost = new Map<NodeId, Uint8Array>();
@@ -192,7 +195,7 @@ export class SyncFaults {
         courier.launch(courier.copyOf(frame), nextBelow(this.rng, ECHO_MS));
   }
 
-  /** Changes a copied row and gives it a valid checksum, so that only the root reveals it. */
+  /** Changes a copied row and gives it a valid checksum, so that only the root digest reveals it. */
   private corruptCopy(id: NodeId): void {
     const { world } = this.cluster;
     if (syncRows.flag(this.cluster.snapOf(id))?.isCleared !== true) return;

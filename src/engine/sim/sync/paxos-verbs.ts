@@ -381,7 +381,7 @@ function conditionOf(
   return { ifMatch: text === "*" ? 0 : Number(text), ifNoneMatch: false };
 }
 
-/** `--NAME-absent` and `--NAME-version V`, each as `if=` would say it, or null. */
+/** Reads `--NAME-absent` and `--NAME-version V`. Each gives the equivalent value of `if=`, or null. */
 const versionOptions = (words: VerbArgs, name: string): (string | null)[] => [
   words.option(`${name}-absent`) ? "absent" : null,
   words.optionValue(`${name}-version`),
@@ -438,7 +438,7 @@ function ask(
   return scenario.withTrace(() => requestOutcomeLines(scenario, text, send(id), isWaiting));
 }
 
-/** As on a real cluster, the first command enables revisions in the store. */
+/** Sends a transaction or lease command. As on a real cluster, the first one enables revisions in the store. */
 export function sendCommand(
   scenario: ScriptedPaxos,
   text: string,
@@ -521,7 +521,7 @@ function register(scenario: ScriptedPaxos, words: VerbArgs): string[] {
   ]);
 }
 
-/** Every service that ever wrote something. */
+/** The services whose change history the verb `history` shows. */
 const SERVICES: readonly string[] = ["cluster", "kv", "log"];
 
 function historyLines(scenario: ScriptedPaxos, node: NodeId): string[] {

@@ -31,12 +31,12 @@ const TRIM_WAIT_MS = 61_000;
 const QUIET_MS = 5;
 const MAINTAIN_MS = 200;
 const MARKED = / \[[a-z]+\.[a-z-]+\]$/;
-/** The unmarked lines that are shown. The steps of a merge loop start too often to be among them. */
+/** The kinds of trace line shown besides marks. Merge steps start too often to be among them. */
 const SHOWN: readonly LineKind[] = ["start", "rejoin", "no-space"];
 /** Marks of routine traffic, shown only with `trace on`. */
 const ORDINARY = /\[(paxos|sync|hold)\.(late-[a-z-]+|unheard)\]$/;
 
-/** Nodes that are down at an early version. */
+/** Nodes that stopped at the Paxos version `at`, and lag behind the others. */
 export type Laggards = { readonly ids: readonly NodeId[]; readonly at: number };
 export type StartedRequest = { readonly text: string; readonly call: PaxosCall };
 
@@ -44,7 +44,7 @@ export class ScriptedPaxos extends PaxosCluster {
   readonly clients: PaxosClients;
   /** Whether verbs print every message, timer and flush, or only actions and marks. */
   tracing = false;
-  /** Requests of clients that did not wait. */
+  /** The client requests that were sent with `start`, until `answers` reports their results. */
   readonly requests: StartedRequest[] = [];
   /** The checkers of store sync, if this world has it. */
   readonly watched: SyncCheckers | null;
@@ -64,7 +64,7 @@ export class ScriptedPaxos extends PaxosCluster {
     this.world.addCheck(() => this.maintain());
   }
 
-  /** Whether the real node has a disk that its world lacks. */
+  /** Whether the node stands for a real node whose disk was not captured. */
   hasUnseenDisk(_id: NodeId): boolean {
     return false;
   }
@@ -98,7 +98,7 @@ export class ScriptedPaxos extends PaxosCluster {
     world.trace.recording = true;
   }
 
-  /** Makes the history of a world whose other services have written their first versions already. */
+  /** Writes Paxos versions up to `last`, in a world that is already running other services. */
   extend(last: number, laggards: Laggards | null): void {
     const { trace } = this.world;
     const at = Math.max(laggards?.at ?? last, this.clients.checkers.newest);
@@ -177,7 +177,7 @@ export class ScriptedPaxos extends PaxosCluster {
     return call;
   }
 
-  // ── what is told ─────────────────────────────────────────────────────────────────────────────────────────────────
+  // ── output ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
   withTrace(act: () => readonly string[]): string[] {
     const { trace } = this.world;

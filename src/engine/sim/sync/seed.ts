@@ -68,7 +68,7 @@ export function runSyncSeed(seed: number, how: SeedOptions = {}): SeedReport {
   return runSeed(world, how, { seed, rng, events: SYNC_SEED_EVENTS, driftMax: 40, begin });
 }
 
-/** Members that trim early and copy in small chunks. The basic protocol has no window and no resume. */
+/** Random settings for members that trim early and sync in small chunks. `isBasic` disables windowing and resume. */
 export function drawMembers(
   seed: number,
   rng: Prng,
@@ -103,7 +103,7 @@ type Setting = {
   readonly seed: number;
   readonly rng: Prng;
   readonly cluster: PaxosCluster;
-  /** Without other services, disks may be replaced, members may change and a minority may stay down. */
+  /** Whether no other service runs. Only then may disks be replaced, members change and a minority stay down. */
   readonly isAlone: boolean;
 };
 
@@ -117,10 +117,7 @@ export class SyncPart implements SeedPart {
   private readonly moves: RandomMemberChanges;
   private readonly swap: DiskSwap;
   private readonly faultShare: number;
-  /**
-   * The nodes that run at the end. If no disk is lost, a minority stays down, since a majority must
-   * suffice.
-   */
+  /** The nodes that run at the end. Without disk losses or other services, that is a bare majority. */
   private readonly left: readonly NodeId[];
 
   constructor({ seed, rng, cluster, isAlone }: Setting) {

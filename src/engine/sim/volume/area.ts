@@ -26,7 +26,7 @@ export const SCENARIO_LIMITS: VolumeLimits = {
   segmentBytes: MIB,
   checkpointBytes: 4 * MIB,
 };
-/** The window must hold the largest write. */
+/** The owner's window of unacknowledged writes must be able to hold the largest write. */
 const WINDOW_BYTES_MIN = 512 * 1_024;
 
 function makeWorld(words: VerbArgs): VolumeSim {

@@ -13,7 +13,7 @@ import { type Io, type IoOutcome, type IoRequest, sectorsOf, writeOf } from "./c
 
 export type AttachedOptions = {
   readonly id: string;
-  /** By default each client is a host of its own. */
+  /** The name of the client's machine. By default each client has its own. */
   readonly host?: string | undefined;
   readonly cluster: VolumeCluster;
   readonly history: ClientHistory;

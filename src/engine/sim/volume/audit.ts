@@ -23,7 +23,7 @@ import type { IoOutcome, IoRequest } from "./connection.ts";
 import type { Workload } from "./workload.ts";
 
 const WHOLE_MS = 60_000;
-/** A claim that was made before the faults ended may still replace the owner. */
+/** How often the final checks connect, since a takeover begun before the faults ended may still replace the owner. */
 const CONNECTIONS_MAX = 3;
 
 /** The content of one mirror, read through any node. Null if a block is unreadable. */
@@ -118,8 +118,8 @@ export class VolumeAudit {
   }
 
   /**
-   * Every node stops, and all mirrors but one go back to a copy from before the last flush. They
-   * start first, and must wait for that one.
+   * Stops every node, and rolls all mirrors but one back to before the last flush. The rolled-back
+   * mirrors start first, and must wait for the intact mirror.
    */
   rollBackOthers(rng: Prng): void {
     const { cluster, map, workload } = this;

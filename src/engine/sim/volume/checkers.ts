@@ -21,7 +21,7 @@ export function checkOwners(cluster: VolumeCluster, volume: number): string | nu
   return null;
 }
 
-/** Crashes and full disks damage nothing. The flags say what the run has damaged on purpose. */
+/** Checks that mirrors report only the damage that the run injected (V9). Crashes and full disks must cause none. */
 export function checkDamage(
   marks: ReadonlyMap<string, number>,
   damaged: { readonly blocks: boolean; readonly journal: boolean },

@@ -5,7 +5,7 @@
 import { SECTOR_BYTES } from "../host/files.ts";
 import { hex, type Sectors, sectorValuesIn } from "./history.ts";
 
-/** One connection. The times are counts of events in this history. */
+/** When a client connection first wrote and when it left, in the history's logical time. */
 export type WriterHistory = { firstWriteAt: number | null; leftAt: number | null };
 export type SentWrite = {
   readonly writer: WriterHistory;
@@ -15,7 +15,10 @@ export type SentWrite = {
   /** No failure may lose this write, whatever becomes of its client's node. */
   isKept: boolean;
 };
-/** For each sector: when the newest write that binds a read was sent, and when its connection began to write. */
+/**
+ * For each sector, the newest write that a read must reflect: when it was sent, and when its connection
+ * first wrote.
+ */
 export type ClientReadBounds = Sectors & {
   readonly newest: readonly { sentAt: number; beganAt: number }[];
 };
@@ -61,7 +64,7 @@ export class ClientHistory {
     for (const sent of writes) sent.isKept = true;
   }
 
-  /** An operator accepted the loss of flushed writes. */
+  /** Stops expecting the flushed writes, because an operator has accepted their loss. */
   acceptLoss(): void {
     for (const sent of this.all) sent.isKept = false;
   }
@@ -81,7 +84,7 @@ export class ClientHistory {
     return { ...sectors, newest };
   }
 
-  /** Judges the data that a read returned. */
+  /** Checks the data that a read returned against the clients' writes, and reports a violation. */
   read({ from, newest }: ClientReadBounds, data: Uint8Array): void {
     for (const [index, value] of sectorValuesIn(data).entries()) {
       const { sentAt = 0, beganAt = 0 } = newest[index] ?? {};

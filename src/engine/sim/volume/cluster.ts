@@ -28,7 +28,7 @@ import { TxnFaultFilter } from "./txn-faults.ts";
 /** Either a cluster that has other services too, or the options of a new one. */
 export type VolumeClusterOptions = {
   readonly limits: VolumeLimits;
-  /** The number of lanes of each node. The default is one. */
+  /** The number of lanes (worker threads) of each node. The default is one. */
   readonly laneCounts?: readonly number[] | undefined;
 } & (PaxosWorldOptions | { readonly paxos: PaxosCluster });
 
@@ -36,7 +36,7 @@ const CREATE_MS = 5_000;
 const REQUEST_PREFIX = Uint8Array.of(0);
 const VOLUME_PREFIX = Uint8Array.of(1);
 
-/** Real nodes use separate connections for the two tables. Here the first byte tells them apart. */
+/** A codec for both requests and volume messages, told apart by a first byte. Real nodes use separate connections. */
 export const volumeWire: WireCodec<DaemonMessage, Answer, DaemonMessage, Answer> = {
   encodeRequest: (body) =>
     isVolumeMessage(body)
@@ -47,7 +47,7 @@ export const volumeWire: WireCodec<DaemonMessage, Answer, DaemonMessage, Answer>
   decodeAnswer: (raw) => answers.decode(raw),
 };
 
-/** Random numbers, clock readings and space reports, which say nothing about the protocol. */
+/** The message fields that traces omit: random IDs, clock readings, space reports and data. */
 const OMITTED = new Set([
   ...["volume", "link", "call", "attempt", "session", "incarnation", "sentMs", "hasQuorum"],
   ...["roomBytes", "isBehind", "allocatedBlocks"],
@@ -91,13 +91,13 @@ export class VolumeCluster {
     return [...this.daemons].every(([id, daemon]) => !this.isUp(id) || daemon.isAtRest);
   }
 
-  /** The lane of the volume with this name, or the first. Null while it does not run. */
+  /** A node's worker (lane) for the named volume, by default its first. Null while it does not run. */
   nodeOf(id: NodeId, name = ""): VolumeNode | null {
     const daemon = this.isUp(id) ? this.daemons.get(id) : undefined;
     return daemon?.lanes.get(laneOfName(name, daemon.laneCount)) ?? null;
   }
 
-  /** The node's owner of the volume, in whichever lane. */
+  /** The node's `Owner` of a volume, whichever worker thread has it, if the node believes that it owns the volume. */
   ownerOn(id: NodeId, volume: number): Owner | undefined {
     for (const { owners } of (this.isUp(id) && this.daemons.get(id)?.lanes.values()) || [])
       if (owners.has(volume)) return owners.get(volume);
@@ -139,7 +139,7 @@ export class VolumeCluster {
     );
   }
 
-  /** Runs the work in a step of the node's daemon: at once, or when a paused node resumes. `name` is as for `nodeOf`. */
+  /** Runs `work` in the node's worker for the volume `name`: at once, or when a paused node resumes. */
   act(id: NodeId, work: (node: VolumeNode) => void, name = ""): void {
     this.actInLane(id, work, laneOfName(name, this.daemons.get(id)?.laneCount ?? 1));
   }
@@ -157,7 +157,7 @@ export class VolumeCluster {
     this.world.inject(process, { kind: "timer", timer }, "a client's request");
   }
 
-  /** Starts a task on a node. The list gets its result or its error. */
+  /** Starts a task on a node. Returns an empty array, which receives the task's result or error. */
   begin<T>(id: NodeId, task: (node: VolumeNode) => Task<T>): ({ value: T } | EngineError)[] {
     const ends: ({ value: T } | EngineError)[] = [];
     function* attempt(node: VolumeNode): Task {
@@ -202,7 +202,7 @@ export class VolumeCluster {
     });
   }
 
-  /** What a node does for a client that finds no owner. It matters only before the first epoch. */
+  /** Has a node request an owner for a volume, as it does for a client. It matters only before the first epoch. */
   wake(id: NodeId, map: VolumeMap): void {
     this.act(id, (node) => node.wake(node.watches.get(map.id)?.map ?? map));
   }

@@ -116,7 +116,7 @@ export class OwnerConnection implements Client {
     this.pump();
   }
 
-  /** Called within a step, by the owner or for a client that leaves. */
+  /** Closes the connection and fails its open requests. It must be called within a simulator step. */
   close(): void {
     this.isClosed = true;
     this.disk?.close();
@@ -219,7 +219,7 @@ export class OwnerConnection implements Client {
     });
   }
 
-  /** An answer that comes after the connection closed reaches nobody. */
+  /** Wraps a request's callback: checks that it runs only once, and drops the answer if the connection has closed. */
   private once(done: IoDone): IoDone {
     let isAnswered = false;
     return (error) => {

@@ -19,7 +19,7 @@ const VOLUME_KINDS: ReadonlySet<string> = new Set(volumeMessages.kinds);
 export const isVolumeMessage = (body: DaemonMessage): body is VolumeMessage =>
   VOLUME_KINDS.has(body.kind);
 
-/** Timers whose work is a plain call, rather than the rest of a task. */
+/** Matches the timers that run a plain callback rather than resume a task, and so allow a checkpoint. */
 const PLAIN_TIMER = /^volume\.(tick|catalog|send|local)\./;
 const PASS_MS = 1;
 const MAPS_CHANGED = replicatedKeys.serviceLast("volume");
@@ -60,7 +60,7 @@ export class VolumeDaemon extends SimHost<VolumeMessage> {
     );
   }
 
-  /** Starts the lane if need be, so it must be called within a step. */
+  /** Returns a lane (worker thread), starting it if need be. It must be called within a simulator step. */
   lane(number: number): VolumeNode {
     return this.lanes.getOrInsertComputed(number, () => new VolumeNode(this.hostOf(number)));
   }

@@ -119,7 +119,7 @@ export class VolumeFaults {
     made[fault]();
   }
 
-  /** The last fault of a seed. No later write hides what it has damaged. */
+  /** Cuts every node's power as a seed's last fault, so that no later write hides the damage. */
   cutAllPower(): void {
     const { cluster, rng, losesPower } = this.options;
     if (losesPower)

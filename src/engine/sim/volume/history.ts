@@ -8,15 +8,15 @@ import { SECTOR_BYTES } from "../host/files.ts";
 /** Sectors `[from, to)`. */
 export type Sectors = { readonly from: number; readonly to: number };
 export type RankedWrite = Sectors & { readonly value: number; readonly rank: number };
-/** What a read must at least return: a rank for each of its sectors. */
+/** For each sector of a read, the rank (position in the write order) of the oldest write that it may return. */
 export type ReadBounds = Sectors & { readonly epoch: number; readonly ranks: readonly number[] };
 
 type Sector = {
   /** The writes that the sector may still hold. */
   writes: Pick<RankedWrite, "value" | "rank">[];
-  /** The newest write that no failure may lose. */
+  /** The rank of the sector's newest durable write, which no failure may lose. */
   kept: number;
-  /** The newest write that was answered or read. It binds only its own epoch. */
+  /** The rank of the sector's newest acknowledged or observed write. Only reads in the same epoch must reflect it. */
   seen: number;
 };
 
@@ -43,7 +43,7 @@ export class VolumeHistory {
   private readonly sectors = new Map<number, Sector>();
   /** Answered writes that no answered flush has covered. */
   private unflushed: RankedWrite[] = [];
-  /** For each copy that is being taken, the writes that were admitted meanwhile. */
+  /** For each snapshot that is being taken, the writes that were admitted meanwhile. */
   private readonly copies = new Set<RankedWrite[]>();
   private writeCount = 0;
   private answeringEpoch = 0;
@@ -60,7 +60,7 @@ export class VolumeHistory {
     return written;
   }
 
-  /** Called for every successful answer. */
+  /** Checks that no owner answers a client after the owner of a newer epoch has (V3). */
   answered(epoch: number): void {
     if (epoch < this.answeringEpoch)
       this.report(`V3 epoch ${epoch} answered a client after epoch ${this.answeringEpoch} had`);
@@ -92,8 +92,8 @@ export class VolumeHistory {
   }
 
   /**
-   * A copy of these sectors is taken between now and the call of the result, which gives the values
-   * that each may hold. Unless it is taken within `epoch`, it may lack writes that were not flushed.
+   * Begins modelling a snapshot of these sectors. The returned function ends it, and gives each
+   * sector's possible values. A snapshot that completes in a later epoch may lack unflushed writes.
    */
   copyFromNow(epoch: number, sectors: Sectors): (isWithinEpoch: boolean) => Set<number>[] {
     const before = this.each(sectors).map((sector) => ({ ...sector, writes: [...sector.writes] }));
@@ -111,7 +111,7 @@ export class VolumeHistory {
     };
   }
 
-  /** Judges the data that a read returned. */
+  /** Checks the data that a read returned against the admitted writes, and reports a violation. */
   read(bounds: ReadBounds, data: Uint8Array): void {
     for (const [index, value] of sectorValuesIn(data).entries()) {
       const number = bounds.from + index;
@@ -151,7 +151,8 @@ export class VolumeHistory {
       return false;
     }
     if (epochOf(oldest) === epoch) sector.seen = Math.max(sector.seen, oldest);
-    // What an epoch inherited is decided once: the other writes of earlier epochs are gone.
+    // Once a read shows which earlier write an epoch inherited, no other write of an earlier epoch may
+    // reappear.
     if (epochOf(newest) < epoch && sector.writes.length > 1)
       sector.writes = sector.writes.filter(
         (write) => write.value === value || epochOf(write.rank) >= epoch,

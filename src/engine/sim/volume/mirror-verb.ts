@@ -11,7 +11,7 @@ import { parseSizeArg } from "./io-verbs.ts";
 import { injectBitRot } from "./rot.ts";
 import type { ScriptedVolumes, VolumeSim } from "./scripted.ts";
 
-/** Reads its arguments, and returns the function that acts. */
+/** A fault of the verb `mirror`. It parses its arguments, and returns the function that injects the fault. */
 type Action = (scenario: ScriptedVolumes, id: NodeId, words: VerbArgs) => () => string | null;
 
 /** The first of the node's disks that has mirrors, or else its own directory. */

@@ -66,7 +66,10 @@ export class RemoteAddresses {
     this.members = members.with(members.indexOf(old), serverOf(old.node, old.node + others.length));
   }
 
-  /** Queries the admin ports, of which the user gave the first node's. Returns whether a member answered. */
+  /**
+   * Refreshes the client's member list, starting from the first node's admin port. Returns whether a
+   * member answered.
+   */
   refresh(roster: Roster): boolean {
     const { cluster, members, others } = this;
     const requested = roster.admins(cluster.nodeIds.slice(0, 1)).map((each) => this.serverAt(each));

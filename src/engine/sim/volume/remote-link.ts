@@ -19,7 +19,7 @@ export type LinkOptions = {
   readonly cluster: VolumeCluster;
   readonly rng: Prng;
   readonly map: VolumeMap;
-  /** Whether a cut also swallows a close. Only an exclusive volume is then safe from two writers. */
+  /** Whether a cut link also loses the client's close. Only an exclusive volume is then safe from two writers. */
   readonly losesCloses: boolean;
 };
 type Call = { readonly address: string; readonly server: AddressedServer; readonly id: string };
@@ -30,7 +30,7 @@ export class SimulatedLink implements ExportLink {
   sizeBytes = 0;
   isReadOnly = false;
   lineage: Lineage | null = null;
-  /** What has reached the client's machine. */
+  /** The replies that have reached the client's machine and wait to be handled. */
   private readonly inbox: (() => void)[] = [];
   private readonly socket: ((connection: Connection) => void)[] = [];
   private readonly options: LinkOptions;
@@ -91,7 +91,7 @@ export class SimulatedLink implements ExportLink {
     if (this.hasCloseArrived) this.atNode(() => this.connection?.close(isOrderly));
   }
 
-  /** Runs on the client's machine. A cut ends with a reset once it has healed. */
+  /** Hands the received replies to the client. A cut connection is reset once the cut has ended. */
   deliver(): void {
     const { cluster } = this.options;
     const isCut = this.cutUntilMs !== null;
@@ -109,7 +109,7 @@ export class SimulatedLink implements ExportLink {
     if (isGone && !this.isClosed) this.end();
   }
 
-  /** All attachments have the same address, which differs from node to node. */
+  /** Joins the node's gateway. As behind a proxy, all clients of one node appear to come from the same host. */
   private join(lane: VolumeNode): void {
     const first = this.options.map;
     const gateway = lane.gatewayOf(first);

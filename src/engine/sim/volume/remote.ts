@@ -68,7 +68,7 @@ export class RemoteClient {
     for (const link of this.links) link.cutUntilMs ??= this.options.cluster.world.nowMs + forMs;
   }
 
-  /** The next request comes from a new client. */
+  /** Kills the NBD client, so that the next request comes from a new client. */
   killClient(): void {
     const { client } = this;
     if (client === null) return;

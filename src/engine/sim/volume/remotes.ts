@@ -78,7 +78,7 @@ export class RemoteAttachments {
       this.addresses.replaceOne();
   }
 
-  /** Runs rounds that each reach a hard case. It follows the faults, which let few requests through. */
+  /** Forces failovers amid requests. It runs after the random faults, during which few requests get through. */
   drill(): void {
     const { cluster, rng, region, draw } = this.options;
     for (let round = 0; round < ROUNDS; round++) {

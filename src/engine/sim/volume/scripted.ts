@@ -44,7 +44,7 @@ export type IoRequester = {
 
 /** A verb waits this long for an answer, which is less than any timeout of the protocol. */
 const ANSWER_MS = 100;
-/** The time to settle exceeds that of a takeover, and of a scenario's resync. */
+/** How long a command waits for a volume to settle: longer than a takeover, or a scenario's resync. */
 export const SETTLE_MS = 10_000;
 const VOLUME_MARK = /\[volume\.[\w-]+\]$/;
 
@@ -53,7 +53,7 @@ export class ScriptedVolumes {
   private readonly known = new Map<string, ScenarioVolume>();
   /** The IDs of deleted volumes, which a node that is cut off may still list. */
   private readonly deleted = new Set<number>();
-  /** What `mirror NODE save` kept. */
+  /** The copy of each node's mirror files that `mirror NODE save` made. */
   readonly saved = new Map<NodeId, FilesCopy>();
 
   constructor(options: VolumeClusterOptions, { isBooted } = { isBooted: true }) {
@@ -162,7 +162,7 @@ export class ScriptedVolumes {
     );
   }
 
-  /** The volume events and crashes during `act`, and then the lines that it returns. */
+  /** Runs `act`, and puts the volume events and crashes that it caused before its output. */
   shown(act: () => readonly string[]): string[] {
     const isShown: LineFilter = (line, kind) => VOLUME_MARK.test(line) || isNeverHidden(kind);
     using seen = this.cluster.world.trace.follow(isShown);
@@ -255,7 +255,7 @@ export class ScriptedVolumes {
     return owned ?? this.catalog().find(({ id }) => id === map.id) ?? map;
   }
 
-  /** A volume gets its first owner when a client comes. */
+  /** Whether the volume has never had an owner, which it gets only with its first client. */
   private isUnused({ map }: ScenarioVolume): boolean {
     return (
       this.cluster.ownersOf(map.id).length === 0 &&

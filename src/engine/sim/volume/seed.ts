@@ -35,11 +35,11 @@ const KIB = 1_024;
 /** The region of the attached clients, between the two regions of `drawRegions`. */
 const VISITED: BlockRange = { first: 100, count: 4 };
 const REMOTE: BlockRange = { first: 110, count: 4 };
-/** The longest read lies here, after both regions, and the longest write at its start. */
+/** The blocks for maximum-size reads and writes, beyond the workload's two regions. */
 const LONGEST: BlockRange = { first: EXTENT_BLOCKS + PAGE_BLOCKS, count: DATA_BLOCKS_MAX };
 const ROOM_FOR_LONGEST = { windowBytes: 4_096 * KIB, segmentBytes: 2_048 * KIB };
 const WAITING = { onOutage: "wait", requestMs: 800 } as const;
-/** Paxos elects faster than on a real node, like everything else here. */
+/** Shortened Paxos timeouts, to match the other timeouts of a seed run. */
 export const FAST_PAXOS = {
   leaseMs: 600,
   renewMs: 200,
@@ -88,7 +88,7 @@ function drawRegions(rng: Prng): BlockRange[] {
 export const runSnapshotSeed = (seed: number, how: SeedOptions = {}): SeedReport =>
   runVolumeSeed(seed, how, { hasSnapshots: true });
 
-/** Requests wait through outages here, and more clients go through `cairn volume attach`. */
+/** A volume seed run with extra clients that use `cairn volume attach`. Requests wait through outages. */
 export const runAttachSeed = (seed: number, how: SeedOptions = {}): SeedReport =>
   runVolumeSeed(seed, how, { hasRemote: true });
 
@@ -99,7 +99,7 @@ type Extras = {
   readonly hasLongest?: boolean;
 };
 
-/** In every third seed, the nodes have one to three lanes. */
+/** Each node's number of lanes (worker threads): one to three in every third seed, and otherwise the default. */
 export const laneCountsOf = (seed: number): number[] =>
   seed % 3 === 0 ? [0, 1, 2, 3, 4].map((at) => 1 + ((seed / 3 + at) % 3)) : [];
 
@@ -143,7 +143,10 @@ export function runVolumeSeed(
   });
 }
 
-/** Starts the nodes and creates a volume. Beside other services, the power may always fail. */
+/**
+ * Starts the nodes, creates a volume, and returns its clients and faults. Unless `isAlone`, these
+ * include power cuts.
+ */
 export function volumePart(
   cluster: VolumeCluster,
   rng: Prng,
@@ -270,7 +273,8 @@ class VolumePart implements SeedPart {
 
   /**
    * Rolls back, wipes or damages a mirror other than the owner's. No other fault accompanies it, since
-   * a rolled-back mirror looks complete to a new owner. Returns false if there is only one mirror.
+   * a rolled-back mirror looks complete to a new owner. Returns false without an owner or a second
+   * mirror.
    */
   private spoilOneMirror(): boolean {
     const { cluster, rng, map } = this.setting;

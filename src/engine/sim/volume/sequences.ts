@@ -100,7 +100,7 @@ export class FaultSequences {
     world.startNode(id);
   }
 
-  /** A flushed block is written again just as a checkpoint starts. Returns early in it, or at its end. */
+  /** Rewrites a flushed block just as a mirror's checkpoint starts. Returns early in the checkpoint, or at its end. */
   rewriteDuringCheckpoint(id: NodeId): void {
     const { cluster, rng, map, workload } = this.options;
     const { world } = cluster;
@@ -188,7 +188,7 @@ export class FaultSequences {
     this.workUntil(() => isOver, pickRandom(rng, [50, WAIT_MS]));
   }
 
-  /** A client's node hangs with a write in its socket. The client writes that block through another. */
+  /** Pauses a client's node with a write in its socket. The client then writes that block through another node. */
   abandonPausedNode(): void {
     const { cluster, rng, workload } = this.options;
     const { world, nodeIds, limits } = cluster;

@@ -30,7 +30,7 @@ export class SnapshotModel {
     });
   }
 
-  /** The value of each sector, if only one is possible for all of them. */
+  /** The value of each sector of the snapshot, or null while any sector has several possible values. */
   get content(): Map<number, number> | null {
     const known = [...this.allowed].flatMap(([sector, [value, other]]) =>
       value === undefined || other !== undefined ? [] : [[sector, value] as const],

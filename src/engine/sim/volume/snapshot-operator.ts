@@ -127,7 +127,7 @@ export class SnapshotOperator {
     const dataBlocks = [...workload.regions, workload.visitors.region]
       .flatMap((range) => audit.succeed({ kind: "extents", range }).extents ?? [])
       .reduce((sum, { kind, count }) => sum + (kind === DATA ? count : 0), 0);
-    // One extra block is allowed for the copy of the tree.
+    // One extra block is allowed for the mirror's copy of the layer tree.
     if (layers.length > 1 || usedBytes > (dataBlocks + 1) * BLOCK_BYTES)
       throw new BrokenInvariant(
         `V14 without snapshots, ${dataBlocks} blocks take ${usedBytes} bytes in ${layers.length} layers`,

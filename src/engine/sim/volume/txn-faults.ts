@@ -1,12 +1,12 @@
 /**
- * Faults of single transactions. The network knows only whole messages, and one message carries
- * many transactions, so the gate takes a transaction out of its message on arrival at a mirror.
+ * Faults of single transactions. The network knows only whole messages, and one message carries many
+ * transactions, so this filter takes a transaction out of its message on arrival at a mirror.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { compareStamps, type Stamp, stampText } from "../../volume/stamp.ts";
 import type { BlockRun, VolumeMessage, VolumeMessageOf } from "../../wire/volume-messages.ts";
 
-/** The copies of a transaction on their way to one mirror. Without a stamp, of any transaction. */
+/** Selects the copies of a transaction that are sent to one mirror. A null `stamp` selects every transaction. */
 export type TxnCopies = {
   readonly volume: number;
   readonly to: NodeId;

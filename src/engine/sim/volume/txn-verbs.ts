@@ -73,7 +73,7 @@ function txnLine(scenario: ScriptedVolumes, state: OwnerState, txn: Txn): string
   return `${id} ${kind} ${rangeText(txn.run)} of client ${client}, ${answered ? "answered" : "not answered"}: ${state.peers.map(copyText).join("; ")}`;
 }
 
-/** The rules that keep a transaction unanswered, not durable, or in the window. */
+/** Explains what keeps a transaction unanswered, not durable, or in the owner's window. */
 function reasons(state: OwnerState, { run, isAnswered }: Txn): string[] {
   const { writeQuorum, answer } = state.map;
   const have = (isReached: (peer: Peer) => boolean): string[] =>

@@ -14,7 +14,7 @@ import { VolumeHistory } from "./history.ts";
 
 const CLIENTS = 4;
 const OPEN_MAX = 8;
-/** A run must fit in one journal segment of a seed. */
+/** The most blocks in a write, which must fit in one of a seed run's small journal segments. */
 const WRITE_BLOCKS_MAX = 12;
 
 export type WorkloadOptions = {

@@ -19,7 +19,7 @@ const isWork = ({ kind }: { readonly kind: string }): boolean =>
 
 export class Agenda<T extends { readonly kind: string }> {
   nowMs = 0;
-  /** The number of entries other than timers and steps of tasks. The world is not settled while there are any. */
+  /** The number of queued events other than timers and task steps. The world is settled only when it is 0. */
   workCount = 0;
   lastSeq = 0;
   private readonly heap: AgendaEntry<T>[] = [];

@@ -32,7 +32,7 @@ export interface AnyWorld {
   diskOf(id: NodeId): DiskImage;
   /** Damages or repairs a disk without the node's knowledge. */
   changeDisk(id: NodeId, change: (disk: DiskImage) => DiskImage): void;
-  /** Faults of a node's disk, to be set; a paused disk is resumed by `resumeDisk`. */
+  /** The mutable fault settings of a node's disk. Use `resumeDisk` to end a pause. */
   diskFaults(id: NodeId): DiskFaults;
   setCpuShare(id: NodeId, percent: number): void;
   /** Shifts a node's wall clock and returns its total skew. */
@@ -56,9 +56,9 @@ export interface AnyWorld {
   /** A saved copy of a node's directory. Throws NOT_FOUND if none has this name. */
   savedFolder(id: NodeId, name: string | null): DiskImage;
   restoreFolder(id: NodeId, name: string | null): void;
-  /** Frames in flight. */
+  /** The transport that carries the frames in flight. */
   readonly courier: {
-    /** The node whose register everyone asks. Without one, each node has its own. */
+    /** The node that serves the log's register (signed head) to all. If null, each node uses its own. */
     readonly registerNode: NodeId | null;
     /** Frames in flight, oldest first, then the held ones (without a time). */
     frames(): { frame: Frame; atMs: number | null }[];

@@ -38,7 +38,7 @@ export type TracedEvent = {
 export class Causes {
   /** The event that is being handled. Whatever is sent, armed or written now is caused by it. */
   current = NO_CAUSE;
-  /** What `why` explains by default. */
+  /** The number of the event that `why` explains by default. */
   inFocus = NO_CAUSE;
   private readonly clock: { readonly nowMs: number };
   private forgottenCount = 0;
@@ -60,7 +60,7 @@ export class Causes {
     return this.forgottenCount + this.texts.length;
   }
 
-  /** Returns the new event's number. */
+  /** Records an event, and returns its number. */
   add(text: string, cause = this.current, kind: LineKind = "other"): number {
     this.texts.push(text.length > TEXT_LENGTH_MAX ? `${text.slice(0, TEXT_LENGTH_MAX)}…` : text);
     this.kinds.push(kind);
@@ -74,7 +74,7 @@ export class Causes {
     return this.last;
   }
 
-  /** Adds to the text of the event that is being handled, such as a message that was not taken. */
+  /** Appends a remark, such as `dropped`, to the text of the event that is being handled. */
   remark(text: string): void {
     const index = this.current - this.first;
     if (index >= 0) this.texts[index] += `  (${text})`;

@@ -8,7 +8,7 @@
 
 type Fields = Record<string, unknown>;
 
-/** Shorter byte strings are many, such as keys and hashes, and are copied into one buffer. */
+/** Byte strings below this length, such as keys and hashes, are numerous and share one buffer in a checkpoint. */
 const LONG_BYTES_MIN = 512;
 
 export class Checkpoint {
@@ -20,7 +20,7 @@ export class Checkpoint {
   private readonly short: Uint8Array[] = [];
   private readonly shortCopies: Uint8Array;
 
-  /** Long byte strings that have not changed since `earlier` share its copy. */
+  /** Saves all that `root` leads to. Long byte strings unchanged since the checkpoint `earlier` share its copies. */
   constructor(root: object, earlier?: Checkpoint) {
     const reached = new Set<object>([root]);
     const reach = (value: unknown): void => {
@@ -92,7 +92,7 @@ function restoreFields(object: Fields, fields: Fields): void {
     if (!Object.is(object[name], fields[name])) Reflect.set(object, name, fields[name]);
 }
 
-/** An array may have holes, which `filter` and `map` skip. */
+/** Restores an array's items, including its holes, which `filter` and `map` skip. */
 function restoreItems(array: unknown[], items: readonly unknown[]): void {
   if (array.length !== items.length) array.length = items.length;
   for (let at = 0; at < items.length; at++) {
@@ -106,6 +106,6 @@ const bytesOf = (view: ArrayBufferView): Uint8Array =>
     ? (view as Uint8Array)
     : new Uint8Array(view.buffer, view.byteOffset, view.byteLength);
 
-/** The trees of `store/tree.ts` never change, so the rows of a disk cost nothing here. */
+/** Recognises the immutable nodes of `store/tree.ts`, which a checkpoint need not copy. */
 const isTreeNode = (object: object): boolean =>
   "left" in object && "right" in object && "key" in object && "bytes" in object;

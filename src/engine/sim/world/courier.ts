@@ -19,7 +19,7 @@ import {
 } from "./process.ts";
 import type { Trace } from "./trace.ts";
 
-/** How bodies become frames, both ways. */
+/** Encodes and decodes the bodies of requests and answers. */
 export type WireCodec<In, Ans, Send, Reply> = {
   encodeRequest(body: Send): Uint8Array;
   decodeRequest(raw: Uint8Array): In;
@@ -27,7 +27,7 @@ export type WireCodec<In, Ans, Send, Reply> = {
   decodeAnswer(raw: Uint8Array): Ans;
 };
 
-/** What a courier needs of its world. */
+/** What the frame transport needs of its world. */
 export type FrameTransportHost<In, Ans, Send, Reply> = {
   readonly agenda: Agenda<AgendaItem<In, Ans>>;
   readonly network: Network;
@@ -55,7 +55,7 @@ export class FrameTransport<In, Ans, Send, Reply> {
   /** The frames in flight by number, in the order in which they were sent. */
   private readonly inFlight = new Map<number, AgendaEntry<AgendaItem<In, Ans>>>();
   private lastFrameId = 0;
-  /** The node whose register everyone asks. Without one, each node has its own. */
+  /** The node that serves the log's register (signed head) to all. If null, each node uses its own. */
   registerNode: NodeId | null = null;
   /** The name of the process that a request is for. */
   serviceOf = ({ server }: Frame): string => (server === REGISTER ? REGISTER : DAEMON);

@@ -177,7 +177,7 @@ export function setFile(disk: DiskImage, file: string, bytes: Uint8Array | null)
 export const readDiskFile = (disk: DiskImage, file: string): Uint8Array | undefined =>
   treeGet(disk.files, utf8(file));
 
-/** Borrowed bytes are overwritten with this value. None of our rows starts with it. */
+/** The byte that overwrites an expired borrowed value, to expose later uses. No real row starts with it. */
 const SPOILED = 0xdd;
 
 /** Read access to an image for one step; `expire` ends it, and later reads are a broken invariant. */
@@ -201,7 +201,7 @@ export class DiskSnapshot implements Snapshot {
     return stored === undefined ? undefined : checkedValue(this.owner, db, key, stored);
   }
 
-  /** The result is overwritten by the next read, as on the real disk. */
+  /** Reads a borrowed value, which the next read overwrites, as in the real store. */
   peek(db: Db, key: Uint8Array): Uint8Array | undefined {
     const value = this.get(db, key);
     this.lent = value ?? null;

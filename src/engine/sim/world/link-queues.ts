@@ -14,14 +14,14 @@ type Frame = Readonly<Record<"from" | "to" | "toward" | "kind", string>> & {
 const SHARED_QUEUE_MS = 50;
 const BYTES_PER_MS_AT_ONE_MBIT = 125;
 
-/** A real node has separate connections for blocks, for chunks, and for each purpose of the rest. */
+/** Names a frame's connection. A real node has separate ones for volumes, for chunks and for each `LinkPurpose`. */
 function connectionOf({ client, toward, kind }: Frame): string {
   const purpose = /^(volume|chunk)\./.exec(kind)?.[1] ?? linkPurposeOf(kind);
   return `${client} ${toward} ${purpose}`;
 }
 
 export class LinkQueues {
-  /** The bytes of all frames that have crossed a link with a rate. */
+  /** The total bytes of the frames sent over rate-limited links. */
   sentBytes = 0;
   /** For each route, the time at which each of its busy connections has sent everything. */
   private readonly routes = new Map<string, Map<string, number>>();

@@ -11,11 +11,11 @@ import { LinkQueues } from "./link-queues.ts";
 export type LinkFaults = {
   /** The inclusive range of a frame's delay. A wide range reorders frames. */
   readonly delayMs: readonly [min: number, max: number];
-  /** Probabilities per frame, 0 to 1. */
+  /** The probability, from 0 to 1, that a frame is lost. The next two are for duplication and corruption. */
   readonly loss: number;
   readonly repeat: number;
   readonly corrupt: number;
-  /** Without a rate, or with 0, a frame's size costs no time. */
+  /** The link's bandwidth. If it is unset or 0, a frame's size costs no time. */
   readonly mbitPerSecond?: number;
 };
 
@@ -58,7 +58,7 @@ export type FrameFate =
   | { readonly fate: "cut" }
   | { readonly fate: "corrupt" };
 
-/** Delivered frames that can still be repeated by hand. */
+/** How many delivered frames are remembered, so that they can be delivered again. */
 const HISTORY_COUNT_MAX = 256;
 
 const routeOf = (from: string, to: string): string => `${from}→${to}`;

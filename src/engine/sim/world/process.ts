@@ -11,7 +11,7 @@ import type { Frame } from "./network.ts";
 
 /** Name of the process that a message to a node reaches. */
 export const DAEMON = "daemon";
-/** The log's part of a daemon that has other services too. It restarts alone under a new primary. */
+/** The name of the process that runs the log's part of a whole node. It restarts alone under a new primary. */
 export const LOG = "log";
 
 /**
@@ -49,7 +49,7 @@ export type AgendaItem<In, Ans> =
       readonly cause: number;
     };
 
-/** Writes of one queue wait for each other (duty 3): those of `accepts`, and all others. */
+/** A process's two write queues: the Paxos vote journal, and all else. Each keeps its writes in order (duty 3). */
 export type WriteQueue = "accepts" | "store";
 export const WRITE_QUEUES: readonly WriteQueue[] = ["accepts", "store"];
 
@@ -105,7 +105,7 @@ export type Process<In, Ans, Send, Reply> = {
   /** Number of this instance, unique in the world. */
   readonly id: number;
   readonly node: NodeId;
-  /** `daemon`, `register`, or a step's name: `fetch:a`. */
+  /** The process's name: a service such as `daemon` or `register`, or a merge step such as `fetch.a`. */
   readonly name: string;
   readonly core: Core<In, Ans, Send, Reply>;
   /** When the process started, in virtual time. */
@@ -133,9 +133,9 @@ export type DiskFaults = {
    * since that journal is preallocated.
    */
   full: boolean | "store";
-  /** This many next writes are refused for lack of space. */
+  /** The number of upcoming writes that will be refused for lack of space. */
   fullNext: number;
-  /** This many next flushes fail, which halts their process. */
+  /** The number of upcoming flushes that will fail, which halts their process. */
   failNext: number;
   /** Each flush takes this much longer. */
   flushMs: number;
@@ -146,13 +146,13 @@ export type SimNode<In, Ans, Send, Reply> = {
   disk: DiskImage;
   /** The disk's faults, which scenarios and seeds set. */
   readonly faults: DiskFaults;
-  /** Copies of the folder, by name. */
+  /** Saved copies of the node's directory, by name. */
   readonly saved: Map<string, DiskImage>;
   /** Long-running processes by name, started with the node. */
   readonly services: Map<string, () => Core<In, Ans, Send, Reply>>;
-  /** Live processes by name: instance numbers. */
+  /** The IDs of the node's running processes, by name. */
   readonly running: Map<string, number>;
-  /** Added to virtual time in every event of this node. */
+  /** The offset of the node's wall clock from virtual time. */
   clockSkewMs: number;
   /**
    * The speed of this node's clock and timers relative to virtual time. Real clocks are off by far
@@ -161,9 +161,9 @@ export type SimNode<In, Ans, Send, Reply> = {
   clockRate: number;
   /** The share of a core that the node gets (`cpu-share.ts`). */
   cpuPercent: number;
-  /** Stopped as by SIGSTOP: its agenda items are parked. */
+  /** Whether the node is frozen, as by SIGSTOP. Its events wait until it resumes. */
   paused: boolean;
-  /** Each process of this name stands still, while the rest of the node runs. */
+  /** The name of a process that is frozen, even after a restart, while the rest of the node runs. */
   stuckProcess: string | null;
   /** Nothing starts on a node whose directory was deleted. */
   hasDirectory: boolean;
@@ -192,7 +192,7 @@ export type CrashPoint = {
   readonly node?: NodeId;
   readonly process?: string;
   readonly kind?: BoundaryKind;
-  /** Start of the message kind, file, database, timer or mark. */
+  /** A prefix of the message kind, file, database, timer or mark at which to crash. */
   readonly what?: string;
   readonly when?: "before" | "after";
   /** Which matching boundary crashes, counted from 1. */

@@ -4,7 +4,7 @@
  */
 import type { AnyWorld } from "./any-world.ts";
 
-/** An unbounded run stops after this many events, since something is evidently looping. */
+/** Any run of the simulator stops after this many events, since something is evidently looping. */
 const RUN_EVENTS_MAX = 1_000_000;
 /** Virtual time that a run without a limit may take. */
 const RUN_MS_MAX = 10 * 60_000;
@@ -26,7 +26,7 @@ export function runUntil(world: AnyWorld, met: () => boolean = () => false): Run
   return isMet ? "met" : end === "quiet" && !world.idle ? "bound" : end;
 }
 
-/** Runs for `ms` of virtual time, and leaves the clock at the end of that period. */
+/** Runs for `ms` of virtual time and moves the clock to the end of it, unless `met` holds earlier. */
 export function runFor(world: AnyWorld, ms: number, met: () => boolean = () => false): RunEnd {
   const endMs = world.nowMs + ms;
   let isMet = false;

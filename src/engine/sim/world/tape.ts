@@ -9,7 +9,7 @@ import type { Prng } from "../../base/prng.ts";
 type Action = { readonly before: Prng; readonly after: Prng };
 type Run = { readonly actions: Action[]; end: Prng };
 
-/** The safety phase of one run. */
+/** The fault phase of a seed run, in which random actions alternate with passing time. */
 export type SeedActions = {
   readonly rng: Prng;
   /** Whether there is time for another action. A broken invariant ends any run. */
@@ -20,7 +20,7 @@ export type SeedActions = {
   drift(): void;
 };
 
-/** Performs the actions, at random or as recorded on the tape. */
+/** Performs a seed run's random actions. With `tape`, it records or replays them. */
 export function doActions(actions: SeedActions, tape: ActionRecording | undefined): void {
   if (tape !== undefined) {
     tape.run(actions);
@@ -68,7 +68,7 @@ export class ActionRecording {
     run.end = { ...rng };
   }
 
-  /** A run that the recording never reached has no actions. */
+  /** Replays the kept actions of one run. A run that the recording never reached has none. */
   private play(
     { rng, isBroken, act, drift }: SeedActions,
     kept: ReadonlySet<number>,

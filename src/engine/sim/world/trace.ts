@@ -54,7 +54,7 @@ export class Trace {
   /** How often each mark was hit. */
   readonly marks = new Map<string, number>();
   readonly causes: Causes;
-  /** For each request that a verb only started: its answer, or null while it waits. */
+  /** Pollers for the requests sent with `start`. Each returns its answer, or null while it is pending. */
   started: (() => string | null)[] = [];
   /** The first failure during the present verb: its own, or that of a request which was started earlier. */
   failure: VerbFailure | null = null;
@@ -108,7 +108,7 @@ export class Trace {
     this.marks.set(name, (this.marks.get(name) ?? 0) + 1);
   }
 
-  /** Position to give to `since`. */
+  /** The number of trace lines so far, to pass to `since` later. */
   get position(): number {
     return this.droppedCount + this.lines.length;
   }

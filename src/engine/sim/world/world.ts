@@ -45,7 +45,7 @@ export type WorldOptions<In, Ans, Send, Reply> = {
   readonly flushMs?: readonly [min: number, max: number];
   /** Delay until a sender learns that a link is cut. */
   readonly lostAfterMs?: number;
-  /** What crashes keep by default. */
+  /** How much of a flush in progress survives a crash, by default. */
   readonly keep?: KeptOnCrash;
   /** Whether to record readable trace lines, as scenarios do and seed runs do not. */
   readonly recording?: boolean;
@@ -62,7 +62,7 @@ export type WorldOptions<In, Ans, Send, Reply> = {
 
 /** Virtual time starts at 2025-01-01T00:00:00Z. */
 const EPOCH_MS = 1_735_689_600_000;
-/** Numbers for the trace hash. */
+/** The number that each kind of event contributes to the trace hash. */
 const ITEM_CODES = { event: 1, frame: 2, timer: 3, flush: 4, lost: 5, task: 6 } as const;
 
 export class World<In, Ans, Send = In, Reply = Ans>
@@ -83,12 +83,12 @@ export class World<In, Ans, Send = In, Reply = Ans>
   eventCount = 0;
   /** The number of crash boundaries so far, which a crash grid iterates over. */
   boundaryCount = 0;
-  /** Called at every boundary, so that they can be listed. */
+  /** Called at every possible crash point: before and after each effect and flush. */
   onBoundary: ((boundary: Boundary) => void) | null = null;
   /** Called after each event. Returns the violated invariant, or throws BrokenInvariant. */
   check: (() => string | null) | null = null;
   beforeEvent: (() => void) | null = null;
-  /** Like `beforeEvent`, but of the world itself: it throws if the world must not go on. */
+  /** Called before every event. It throws if the world must not go on, such as beyond its memory limit. */
   guard: (() => void) | null = null;
   /** These hooks are called when a process has started, and when one has ended. */
   readonly onStart: ((process: Process<In, Ans, Send, Reply>) => void)[] = [];
@@ -264,7 +264,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.unparkAll();
   }
 
-  /** Freezes every run of one process of a node, or none. */
+  /** Freezes the node's process of this name, including later instances. Null unfreezes it. */
   setStuckProcess(id: NodeId, name: string | null): void {
     this.node(id).stuckProcess = name;
     this.unparkAll();
@@ -313,7 +313,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     return this.agenda.nowMs;
   }
 
-  /** Takes the next item of the agenda; false when none is due before `endMs`. */
+  /** Runs the next event. Returns false if none is due before `endMs`. */
   step(endMs = Number.POSITIVE_INFINITY): boolean {
     const entry = this.due();
     if (entry === undefined || entry.atMs >= endMs) return false;
@@ -337,7 +337,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.trace.fold((ITEM_CODES[what.kind] << 24) ^ atMs);
   }
 
-  /** Time of the next item, or null. */
+  /** The virtual time of the next event, or null. */
   nextMs(): number | null {
     return this.due()?.atMs ?? null;
   }
@@ -489,7 +489,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     );
   }
 
-  /** Puts an item of a paused node aside, or puts it off until its node has the processor. */
+  /** Holds back an event whose node is paused or has used up its CPU share. Returns whether it did. */
   private park(atMs: number, item: AgendaItem<In, Ans>): boolean {
     const process =
       item.kind === "frame" ? this.courier.targetOf(item.frame) : this.alive(item.process ?? 0);
@@ -516,7 +516,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
 
   // Crashes and halts
 
-  /** Counts boundaries, and crashes where that was asked for; true when the process is gone. */
+  /** Passes a possible crash point, and crashes if one was requested here. Returns whether the process has ended. */
   crashesHere(
     process: Process<In, Ans, Send, Reply>,
     kind: BoundaryKind,

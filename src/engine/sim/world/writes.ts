@@ -86,7 +86,7 @@ export class Writes<In, Ans, Send, Reply> {
     }
   }
 
-  /** Returns the time that a slow disk adds. The votes that wait share it, as in the real journal. */
+  /** The extra time of a flush on a slow disk. Waiting Paxos votes share one flush, as in the real journal. */
   private beginSlowFlush(
     process: Process<In, Ans, Send, Reply>,
     write: PendingWrite<Send, Reply>,
@@ -131,7 +131,7 @@ export class Writes<In, Ans, Send, Reply> {
     }
   }
 
-  /** Returns whether the process survived. */
+  /** Applies one flush to the node's disk. Returns whether the process survived. */
   private makeDurable(process: Process<In, Ans, Send, Reply>, flush: Flush): boolean {
     const { host } = this;
     const node = host.node(process.node);

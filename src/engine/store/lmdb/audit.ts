@@ -53,15 +53,15 @@ import { type CursorLevel, TreeCursor } from "./tree.ts";
  */
 export type AuditDepth = "names" | "branches" | "leaves" | "values";
 
-/** The flags that set how keys are ordered, and those of the free list: integer keys. */
+/** The mask of the database flags that determine key order. The free list has `INTEGER_KEYS`. */
 const ORDER_FLAGS = 0x7e;
 const INTEGER_KEYS = 0x08;
 const NO_PAGE = 2 ** 64;
 /** The most by which a valid file may be shorter than its meta page says. */
 const UNWRITTEN_BYTES_MAX = 1_024 ** 3;
-/** Pages read between two pauses: a few milliseconds. */
+/** The pages that an audit reads between two pauses, which takes a few milliseconds. */
 const STEP_PAGES = 512;
-/** The retry limit. A meta page may be read while it is written, so a failure counts only if both are unchanged. */
+/** The audit's retry limit. A meta page may be read mid-write, so a failure counts only if neither has changed. */
 const TRIES_MAX = 16;
 
 /** Audits a file that must hold these databases. Throws STORE_CORRUPT or STORE_TRUNCATED at the first fault. */
@@ -180,8 +180,9 @@ class Audit {
   }
 
   /**
-   * A damaged commit number can make the older meta page look newer, which would undo a commit.
-   * Gap: a newest number that is lowered by two looks like a commit whose meta page failed to write.
+   * Checks that the newer meta page leads to the newer data. A damaged commit number can make the older
+   * meta page look newer, which would undo a commit. Gap: a newest number that is lowered by two looks
+   * like a commit whose meta page failed to write.
    */
   private checkNewest(): void {
     const writtenBy = (meta: Uint8Array): number => {
@@ -296,8 +297,8 @@ class Audit {
   }
 
   /**
-   * A row of the free list is a count and as many i64: a page, zero for nothing, or minus the
-   * length of a run that starts at the page after it.
+   * Checks a row of LMDB's free list. It is a count and that many i64, each a page number, zero for
+   * nothing, or the negated length of a page range whose first page follows.
    */
   private checkFreed(leaf: Uint8Array, node: number): void {
     const wrong = (): EngineError =>

@@ -47,7 +47,7 @@ export class CapacityCheck {
     this.readers = readers;
   }
 
-  /** Lets another thread reserve what `refusalOf` will ask for. */
+  /** Preallocates a transaction's space on another thread, so that `refusalOf` does not block on the disk. */
   reserveAhead(addBytes: number): Promise<void> {
     return this.space.reserveAhead(addBytes + SPARE_PAGES * this.pageBytes);
   }
@@ -71,7 +71,7 @@ export class CapacityCheck {
     return rowBytes + pageBytes;
   }
 
-  /** Detects a full disk before LMDB runs into it (lmdb/space.ts). */
+  /** Reserves a transaction's space before LMDB can run out of it. Returns STORE_FULL if it does not fit, or null. */
   refusalOf(group: Group, addBytes = this.growthOf(group)): EngineError | null {
     const fullSpareBytes = SPARE_PAGES * this.pageBytes;
     const fileBytes = fileBytesOf(this.dataPath);

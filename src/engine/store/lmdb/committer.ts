@@ -222,7 +222,7 @@ export class Committer {
   }
 }
 
-/** lmdb rejects with a general error that carries a promise of the real one. */
+/** Unwraps a commit's error: the `lmdb` package rejects with a general error that holds a promise of the cause. */
 async function commitCause(error: unknown): Promise<unknown> {
   if (!(error instanceof Error) || !("commitError" in error)) return error;
   try {

@@ -78,7 +78,7 @@ export class OpenLock {
     }
   }
 
-  /** Call after closing the environment. */
+  /** Closes the lock's descriptors. Call it after closing the LMDB environment. */
   close(): void {
     const count = (openCounts.get(this.name) ?? 1) - 1;
     if (count === 0) openCounts.delete(this.name);

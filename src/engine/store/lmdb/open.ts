@@ -20,7 +20,7 @@ import { EngineError } from "../../base/errors.ts";
 import { errnoOf, isNoSpace } from "../os/file-system.ts";
 import { fromLibc } from "../os/libc.ts";
 
-/** LMDB opens the data file twice and the lock file once, and Cairn keeps five more. */
+/** The file descriptors that an environment needs: three for LMDB's data and lock files, and five for Cairn. */
 const DESCRIPTORS = 8;
 /** The disk space that a new environment needs: two meta pages and one of the lock file, each up to 64 KiB. */
 const FIRST_BYTES = 3 * 64 * 1_024;
@@ -28,7 +28,7 @@ const PROT_READ = 1;
 const PROT_READ_WRITE = 3;
 const MAP_SHARED = 1;
 
-/** Throws NOT_ALLOWED, STORE_FULL, or FAILED if the files cannot be opened or mapped. */
+/** Checks that LMDB could open and map its files in `dir`. Throws NOT_ALLOWED, STORE_FULL or FAILED. */
 export function mustBeOpenable(dir: string, mapBytes: number): void {
   const paths = ["data.mdb", "lock.mdb"].map((name) => join(dir, name));
   for (const path of paths) mustBeWritable(dir, path);

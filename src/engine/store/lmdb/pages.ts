@@ -25,7 +25,7 @@ export const OVERFLOW = 0x04;
 const META = 0x08;
 
 export const NODE_HEADER_BYTES = 8;
-/** A node's flags. */
+/** The flags of a node, which is LMDB's term for one entry of a page. */
 export const NODE_BIG = 0x01;
 export const NODE_DATABASE = 0x02;
 /** What a leaf keeps of a large value: its first page, commit and page count, each a u64. */
@@ -68,14 +68,14 @@ export const u16 = (bytes: Uint8Array, at: number): number =>
   (bytes[at] as number) | ((bytes[at + 1] as number) << 8);
 export const u32 = (bytes: Uint8Array, at: number): number =>
   u16(bytes, at) + u16(bytes, at + 2) * 0x1_0000;
-/** A branch node stores only 48 bits of a page number. The key length follows. */
+/** Reads a little-endian 48-bit number, which is how a branch node stores a page number. */
 export const u48 = (bytes: Uint8Array, at: number): number =>
   u32(bytes, at) + u16(bytes, at + 4) * 0x1_0000_0000;
 /** Reads a little-endian u64. It is inexact above 2^53, which no intact page number or count reaches. */
 export const u64 = (bytes: Uint8Array, at: number): number =>
   u32(bytes, at) + u32(bytes, at + 4) * 0x1_0000_0000;
 
-/** The offset of a page's node, and the fields of the node at an offset. */
+/** The byte offset of a page's node (entry) with this index. */
 export const nodeOffset = (page: Uint8Array, index: number): number =>
   PAGE_HEADER_BYTES + u16(page, PAGE_HEADER_BYTES + 2 * index);
 export const nodeFlags = (page: Uint8Array, node: number): number => u16(page, node + 4);
@@ -109,7 +109,7 @@ export class PageFile {
   private readonly lengths: Uint16Array;
   private large = new Uint8Array(0);
 
-  /** Throws STORE_TRUNCATED or STORE_CORRUPT if the first meta page is unusable. */
+  /** Opens a data file. Throws STORE_TRUNCATED or STORE_CORRUPT if its first meta page is unusable. */
   constructor(path: string) {
     this.path = path;
     this.fd = openSync(path, "r");

@@ -66,7 +66,7 @@ class FileRows implements RankedRows {
   readonly count: number;
   private readonly file: PageFile;
   private readonly beforeRead: () => void;
-  /** For each leaf, and then for the end: its page, and the rows and bytes before it. */
+  /** Each leaf's page number. `ranks` and `sums` hold the rows and bytes before each leaf, and then the totals. */
   private readonly pages: number[] = [];
   private readonly ranks: number[] = [0];
   private readonly sums: number[] = [0];

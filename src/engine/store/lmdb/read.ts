@@ -15,7 +15,7 @@ import { type TreeRoot, treeRootIn } from "./pages.ts";
 import { TreeCursor } from "./tree.ts";
 import { isEmptyRange, type TreeFile, TreeSnapshot } from "./tree-snapshot.ts";
 
-/** What is used of lmdb's database handle: its own types leave some of this out. */
+/** The methods that Cairn uses of the `lmdb` package's database handle, whose own types lack some of them. */
 export interface LmdbHandle {
   put(
     key: Uint8Array | BorrowedRow,
@@ -135,7 +135,7 @@ export function pageFailure(name: string, cause: unknown): unknown {
 /** A transaction of LMDB, which ends when the last reader that joined it leaves. */
 export class SharedTransaction {
   readonly through: { readonly transaction: Transaction };
-  /** Each database's root. A cursor keeps its pages for as long as it gets the same object. */
+  /** Each database's root. A cursor keeps its cached pages while it is given the same root object. */
   readonly roots = new Map<string, TreeRoot>();
   private readerCount = 0;
   constructor(root: LmdbRootHandle) {
@@ -180,10 +180,7 @@ export class ReadTransaction {
     const range = db.getKeys({ start: startOf(from), end: to, ...this.shared.through });
     return this.walk(name, range);
   }
-  /**
-   * An LMDB cursor must be closed before its transaction, so ending the transaction ends this walk
-   * too.
-   */
+  /** Iterates over an LMDB cursor, which is closed when the transaction ends, as LMDB requires. */
   private *walk(name: string, range: Iterable<Uint8Array>): Generator<Uint8Array> {
     const iterator = range[Symbol.iterator]();
     this.iterators.add(iterator);
@@ -231,10 +228,10 @@ export class ReadTransaction {
 const startOf = (from?: Uint8Array): Uint8Array =>
   from === undefined || from.length === 0 ? LEAST_KEY : from;
 
-/** Where the rows of one database are found. */
+/** One named LMDB database: its handle, its data file and its cursors. */
 export type Database = TreeFile &
   Named & {
-    /** This cursor keeps its pages from one snapshot to the next, if they share a transaction. */
+    /** The cursor that verifies missing keys. It keeps its pages across snapshots that share a transaction. */
     missCursor: TreeCursor | null;
   };
 
@@ -302,7 +299,7 @@ export class LmdbSnapshot extends TreeSnapshot {
   override *keys(from?: Uint8Array, to?: Uint8Array): Generator<Uint8Array> {
     yield* this.transaction.keys(this, from, to);
   }
-  /** A damaged branch page may make a scan skip a row, or send a lookup to the wrong leaf. */
+  /** Lists all keys and looks each up, since a damaged branch page may mislead either a scan or a lookup. */
   override *checkedKeys(): Generator<Uint8Array> {
     let last: Uint8Array = new Uint8Array(0);
     for (const key of this.transaction.keys(this)) {

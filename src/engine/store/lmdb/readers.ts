@@ -12,7 +12,7 @@ import {
   SharedTransaction,
 } from "./read.ts";
 
-/** Who commits while a transaction is kept: only this environment, or other processes too. */
+/** Who may commit while a read transaction is cached: only this process's environment, or other processes too. */
 export type WriterScope = "this" | "any";
 
 type NativePages = {
@@ -67,7 +67,7 @@ export class LmdbReaders {
 
   private readonly forget = (ended: ReadTransaction): void => void this.open.delete(ended);
 
-  /** Lets the next read see the newest commit. The `lmdb` package reuses a transaction that does. */
+  /** Lets the next read see the newest commit. The `lmdb` package reuses a transaction that is still current. */
   catchUp(): void {
     const old = this.kept;
     this.kept = null;
@@ -79,7 +79,7 @@ export class LmdbReaders {
     }
   }
 
-  /** Like `catchUp`, for use after a commit. It never throws. */
+  /** Moves the cached read transaction to the newest commit, and ignores errors. Called after a commit. */
   follow(): void {
     try {
       this.catchUp();

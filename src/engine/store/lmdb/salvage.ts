@@ -43,7 +43,7 @@ export function* intactRows(
       .toSorted((a, b) => metaCommitId(b) - metaCommitId(a))
       .map((meta) => [...reachable(file, treeRootIn(recordAt(meta, MAIN_DB_AT)).page)])
       .find((rows) => rows.length > 0);
-    // The only database is the wanted one, even if its name is damaged.
+    // If the file has only one database, take it even if its name is damaged.
     const [, record] =
       table?.find(([key]) => table.length === 1 || equalBytes(key, utf8(`${name}\0`))) ?? [];
     if (record?.length !== RECORD_BYTES) return;

@@ -83,7 +83,7 @@ export class FileSpace {
 
 /** The extra space that is preallocated if available, so that most commits need no system call. */
 const AHEAD_BYTES = 4 * 1_024 * 1_024;
-/** Below this much free space the disk is nearly full. It exceeds one transaction each of several processes. */
+/** Below this much free space the disk counts as nearly full. It covers concurrent commits of several processes. */
 const TIGHT_BYTES = 256 * 1_024 * 1_024;
 /** The unit of `stat`'s block count, on every file system. */
 const BLOCK_BYTES = 512;

@@ -33,7 +33,7 @@ import { LmdbReaders, pagesOf, type WriterScope } from "./readers.ts";
 import { type DatabaseWrite, encodeWrites } from "./write.ts";
 
 export type EnvironmentOptions = CommitOptions & {
-  /** Make the environment where there is none; otherwise that is NOT_FOUND. */
+  /** Whether to create a missing environment, instead of throwing NOT_FOUND. */
   readonly create?: boolean;
   /** The least address space to map. LMDB maps the file again, twice as long, when it outgrows that. */
   readonly mapBytes?: number;
@@ -47,9 +47,9 @@ export type EnvironmentOptions = CommitOptions & {
 
 export type EnvironmentStat = {
   readonly fileBytes: number;
-  /** Pages of live data, of the tables around it and of the free list. */
+  /** The bytes of the pages in use: the data, the table of databases and the free list. */
   readonly liveBytes: number;
-  /** Pages in the file that hold nothing any more; commits use them before the file grows. */
+  /** The bytes of the file's free pages, which commits reuse before the file grows. */
   readonly freeBytes: number;
   readonly pageBytes: number;
   readonly openSnapshotCount: number;
@@ -63,7 +63,7 @@ export type EnvironmentSnapshot<Name extends string> = {
 
 export type Environment<Name extends string> = {
   readonly stores: Readonly<Record<Name, Store>>;
-  /** One commit over several databases: all of it or nothing. Otherwise as `Store.commit`. */
+  /** Commits batches to several databases atomically, and resolves once they are durable. */
   commit(
     batches: Readonly<Partial<Record<Name, WriteBatch>>>,
     wroteAt?: number,
@@ -76,7 +76,7 @@ export type Environment<Name extends string> = {
   stat(): EnvironmentStat;
   /** Frees the reader slots of processes that died: until then their snapshots pin freed pages. Called each minute. */
   clearDeadReaders(): number;
-  /** Moves the kept transaction to the newest commit, which may be another process's. */
+  /** Moves the cached read transaction to the newest commit, which may be another process's. */
   followCommits(): void;
   /** Waits for pending commits, and ends every open snapshot. */
   close(): Promise<void>;
@@ -84,7 +84,7 @@ export type Environment<Name extends string> = {
 
 /** The initial mapping: small enough for an emulator or limited address space, yet rarely outgrown. */
 const MAP_BYTES = 1_024 ** 3;
-/** Snapshots open at once over all processes that share the environment. */
+/** The most snapshots that may be open at once, across all processes that share the environment. */
 const READERS_MAX = 512;
 const DATABASES_MAX = 16;
 
@@ -96,7 +96,7 @@ export async function openEnvironment<Name extends string>(
   return openEnvironmentSync(dir, names, options);
 }
 
-/** The synchronous form, for a caller that needs the environment in the middle of a read. */
+/** Opens an LMDB environment synchronously, for a caller that needs it in the middle of a read. */
 export function openEnvironmentSync<Name extends string>(
   dir: string,
   names: readonly Name[],
@@ -121,7 +121,7 @@ export function openEnvironmentSync<Name extends string>(
       throw error;
     }
   };
-  // Even a reader creates and writes `lock.mdb`.
+  // Open as the directory's owner, since even a reader creates and writes `lock.mdb`.
   return isNew ? openNow() : asOwnerOf(dirname(dir), openNow);
 }
 

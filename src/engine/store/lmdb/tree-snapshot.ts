@@ -16,7 +16,7 @@ import { TreeCursor } from "./tree.ts";
 export type TreeFile = {
   readonly label: string;
   readonly file: PageFile;
-  /** Cursors that no read is using. The last still holds the pages of the last read. */
+  /** The pool of idle cursors. The last of them still caches the pages of the latest read. */
   readonly cursors: TreeCursor[];
   /** A read-ahead cursor for copying whole blocks, created on first use. */
   blockCursor: TreeCursor | null;
@@ -61,7 +61,7 @@ export abstract class TreeSnapshot extends StoredSnapshot {
     if (error instanceof EngineError && error.code === "STORE_CORRUPT") this.place.onDamage(error);
     return error;
   }
-  /** The rows just outside the range are checked too: a damaged key may belong inside it. */
+  /** Scans a key range. The rows just outside it are checked too, since a damaged key may belong inside. */
   protected override *rows(
     from?: Uint8Array,
     to?: Uint8Array,

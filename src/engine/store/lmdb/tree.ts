@@ -90,7 +90,7 @@ export class TreeCursor {
     for (let at = 0; at < depth; at++) {
       const level = this.load(at);
       const isLeaf = at === depth - 1;
-      // A branch's first node has no key, and its last node that is not above the key leads to it.
+      // In a branch page, follow the last node whose key is not above `key`. The first node has no key.
       let [low, high] = [isLeaf ? 0 : 1, level.count];
       while (low < high) {
         const middle = (low + high) >> 1;
@@ -217,7 +217,7 @@ export class TreeCursor {
     file.intact.set(page, stamp);
   }
 
-  /** Throws unless the current row is intact and on this side of the key. */
+  /** Throws unless the current row is intact, and at or after `key` (`side` 1) or before it (-1). */
   private checkBeside(key: Uint8Array, side: 1 | -1): void {
     this.checkRow();
     const order = this.compare(key);
@@ -239,7 +239,10 @@ export class TreeCursor {
     return this.verifyFromRoot(key);
   }
 
-  /** Like `verify`, and the branch pages must lead to the key's place, as a scan needs. */
+  /**
+   * Whether the key exists, searched from the root as a scan would. Throws if its row or its neighbours
+   * are damaged.
+   */
   verifyFromRoot(key: Uint8Array): boolean {
     let before: Uint8Array | null = null;
     if (this.seek(key)) {
@@ -257,7 +260,7 @@ export class TreeCursor {
     return new EngineError("STORE_CORRUPT", `${this.name}: key ${keyText(key)} is out of place`);
   }
 
-  /** A batch's keys come in order, so the next is often a few rows further on in the same leaf. */
+  /** Looks for the key in the next few rows of the current leaf, where a sorted batch's next key often is. */
   private findAhead(key: Uint8Array): boolean {
     const { leaf } = this;
     if (leaf.page === 0) return false;
@@ -300,7 +303,7 @@ export class TreeCursor {
     return nodeOffset(bytes, index);
   }
 
-  /** Moves the lowest level from `at` upwards that has another node. Returns it, or -1. */
+  /** Steps to the next node on the deepest level, from `at` upwards, that has one. Returns that level, or -1. */
   private advance(at: number, by: 1 | -1): number {
     while (at >= 0 && !canMove(this.levels[at] as CursorLevel, by)) at--;
     if (at >= 0) (this.levels[at] as CursorLevel).index += by;
@@ -347,7 +350,7 @@ export class TreeCursor {
     return run.views[page - run.first] as Uint8Array;
   }
 
-  /** A damaged page number can lead to an intact leaf that holds other keys. */
+  /** Throws if a leaf's keys lie outside its parents' range: a damaged page number can lead to another intact leaf. */
   private checkBelongs({ bytes: leaf, count, page }: CursorLevel, height: number): void {
     const [first, last] = [nodeOffset(leaf, 0), nodeOffset(leaf, count - 1)];
     for (let at = 0; at < height; at++) {

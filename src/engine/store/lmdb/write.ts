@@ -46,7 +46,7 @@ const APPEND = { append: true };
  */
 const RANGE_KEYS_MAX = 512;
 
-/** A longer batch whose values are lent is copied in steps of about this size. */
+/** A large batch that the caller keeps unchanged (`isLent`) is copied in steps of about this size. */
 const COPY_BYTES = 2 * 1_024 * 1_024;
 
 /** The encoded operations for one database, in order. With `isLent`, the batch must not change until it is committed. */
@@ -138,7 +138,7 @@ function encodeOps(batch: WriteBatch, wroteAt: number, isLent: boolean): Encoded
   };
 }
 
-/** Copied rows, left in place. */
+/** Prepares a store sync's rows for LMDB, without copying them out of their chunks. */
 function encodeCopied(copied: CopiedRows): EncodedOps {
   const cursors = (): CopiedRowCursor[] => copied.map((chunk) => new CopiedRowCursor(chunk, true));
   let [count, bytes] = [0, 0];

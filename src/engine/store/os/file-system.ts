@@ -42,7 +42,7 @@ export function syncFolderNow(path: string): void {
 
 /** `reserve` keeps the file's length (FALLOC_FL_KEEP_SIZE), and `punch` frees the range. */
 const FALLOCATE_MODES = { allocate: 0, reserve: 1, punch: 3 };
-/** File systems and sandboxes have several ways to say that they lack a call or a mode. */
+/** The error codes with which file systems and sandboxes report that they lack a system call or mode. */
 const LACKING = ["ENOTSUP", "EOPNOTSUPP", "ENOSYS", "EINVAL", "EPERM"];
 const loadCalls = () =>
   fromLibc({

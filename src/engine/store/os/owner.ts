@@ -43,7 +43,7 @@ function userOf(dir: string): Owner | null {
   return uid === 0 || !target.isDirectory() ? null : { uid, gid: gid || NO_GROUP };
 }
 
-/** A link on the way to `path` that is not root's. Its owner chooses where the path leads. */
+/** Finds a symbolic link in `path` that root does not own. The link's owner controls where the path leads. */
 function usersLinkIn(path: string): Owner | null {
   const parent = dirname(path);
   if (parent === path) return null;
@@ -54,8 +54,8 @@ function usersLinkIn(path: string): Owner | null {
 }
 
 /**
- * The user to act as. Null if there is no need to. Nothing in the directory can keep root's rights,
- * since its owner may give any file there any name. Throws NOT_ALLOWED.
+ * The user that root must act as in `dir`, or null. No file there can exempt it, since the directory's
+ * owner may give any file any name. Throws NOT_ALLOWED if root owns one of the node's files.
  */
 function ownerOf(dir: string): Owner | null {
   const user = userOf(dir);
