@@ -8,7 +8,7 @@ import type { Manifest } from "../../src/engine/backup/repository/manifest.ts";
 import { prefixesOf, RowSearch } from "../../src/engine/backup/row-search.ts";
 import { openSavedBucket } from "../../src/engine/backup/saved-bucket.ts";
 import { nextBelow, nextBytes, prng } from "../../src/engine/base/prng.ts";
-import { inlineOf } from "../../src/engine/s3/metadata/objects.ts";
+import { inlineDataOf } from "../../src/engine/s3/metadata/objects.ts";
 import type { S3Row } from "../../src/engine/s3/metadata/rows.ts";
 import { objectRow, prefixes, rowKeys } from "../../src/engine/s3/metadata/schema.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
@@ -90,9 +90,9 @@ test("a small bucket is opened without most pages of a large one, and with none 
   expect(saved.piecesOf(chunk)).toMatchObject([{ blob: pieces[1], to: 7 }]);
   saved.read((rows) => {
     for (const { key, inline } of own)
-      expect(inlineOf(rows, rows.get(rowKeys.current(inBucket.bucketId, key), objectRow)!)).toEqual(
-        inline,
-      );
+      expect(
+        inlineDataOf(rows, rows.get(rowKeys.current(inBucket.bucketId, key), objectRow)!),
+      ).toEqual(inline);
     const counts = [prefixes.current, prefixes.inline, prefixes.tail, prefixes.chunk].map(
       (prefix) => [...rows.scan(prefix)].length,
     );

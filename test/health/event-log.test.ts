@@ -14,7 +14,7 @@ import {
 } from "../../src/engine/node/events/merge-lines.ts";
 import { MergeWarnings } from "../../src/engine/node/log/loop-trouble.ts";
 import { formatNodeLine } from "../../src/engine/node/up/node-lines.ts";
-import { emptyCollect } from "../../src/engine/s3/chunks/garbage/collector.ts";
+import { emptyGcReport } from "../../src/engine/s3/chunks/garbage/collector.ts";
 
 beforeEach(() => jest.useFakeTimers());
 afterEach(() => jest.useRealTimers());
@@ -188,7 +188,7 @@ test("syncs, membership changes, a stalled merge and garbage are logged", () => 
   ]);
   hold(1);
   expect(hold(5, { isStalled: true })).toEqual(['WARN merge stalled see="cairn merge explain"']);
-  const collected = { ...emptyCollect(), deleted: { chunks: 2, bytes: 10 } };
+  const collected = { ...emptyGcReport(), deleted: { chunks: 2, bytes: 10 } };
   expect(hold(5, { collected })).toEqual([
     "INFO merge resumed",
     "INFO garbage collected chunks=2 bytes=10 waitingBytes=0",

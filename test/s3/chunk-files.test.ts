@@ -6,7 +6,7 @@ import { Future, toPromise } from "../../src/engine/host/task.ts";
 import { CHECKSUM_BYTES } from "../../src/engine/s3/chunks/blocks.ts";
 import { DEFAULT_SETTINGS } from "../../src/engine/s3/chunks/deps.ts";
 import { SYNC_EVERY_BLOCKS } from "../../src/engine/s3/chunks/storage/chunks.ts";
-import { reserveOf } from "../../src/engine/s3/chunks/storage/space.ts";
+import { diskReserveOf } from "../../src/engine/s3/chunks/storage/space.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 import { openChunks } from "./disk-chunks.ts";
@@ -23,7 +23,7 @@ test("on a full disk, small chunks reuse the space of deleted ones", async () =>
   const ids = Array.from({ length: 20 }, (_, at) => chunkIdOf(1, at));
   await Promise.all(ids.map((id) => put(id)));
   const space = files.space();
-  files.space = () => ({ ...space, freeBytes: reserveOf(space) });
+  files.space = () => ({ ...space, freeBytes: diskReserveOf(space) });
   await toPromise(small.remove(ids));
   await put(chunkIdOf(2, 0));
   const file = chunks.stage(chunkIdOf(2, 1)).seal(0, new Uint8Array(200_000));

@@ -17,7 +17,7 @@ import {
   type S3Command,
 } from "../../src/engine/s3/metadata/commands.ts";
 import {
-  isUpgraded,
+  hasFormat3,
   S3_FORMAT,
   s3FormatOf,
   uploadIdOf,
@@ -34,7 +34,7 @@ import {
   versionIdOf,
 } from "../../src/engine/s3/metadata/schema.ts";
 import { s3Service } from "../../src/engine/s3/metadata/service.ts";
-import { countNextRows, UNCOUNTED, usageOf } from "../../src/engine/s3/metadata/usage.ts";
+import { countNextRows, INITIAL_USAGE, usageOf } from "../../src/engine/s3/metadata/usage.ts";
 import { referenceFault } from "../../src/engine/sim/s3/checkers.ts";
 import { type Answer, refused } from "../../src/engine/wire/messages.ts";
 import { DELETE, inBucket, Master, MEMBERS, PLAIN } from "./master.ts";
@@ -148,7 +148,7 @@ test("a new leader records the format of a first upgrade, and never lowers it", 
     const body = { kind: "table.command", body: commands.encode(command) } as const;
     const queue = [{ id: 1, isForwarded: false, deadlineMs: 0, from: CLIENT, body }];
     addToOverlay(layer, version, evaluate([s3Service], queue, view, version).operations);
-    expect(isUpgraded(new S3Rows(view, version))).toBe(true);
+    expect(hasFormat3(new S3Rows(view, version))).toBe(true);
   }
 });
 
@@ -178,7 +178,7 @@ test("an upgrade waits for a member that is old or silent, and goes no further t
   const upgrader = upgraderOf(master, reports);
   const require = (format: number) => () => spawn(upgrader.require(format, "a feature")).result();
   expect(require(3)).toThrow("b runs an older one, and c does not answer");
-  expect(isUpgraded(master.rows)).toBe(false);
+  expect(hasFormat3(master.rows)).toBe(false);
   Object.assign(reports, { b: [3], c: [4] });
   require(3)();
   expect(require(4)).toThrow(/^a feature needs .* b runs an older one; .* format 4/);
@@ -368,7 +368,7 @@ test("after any commands, references and counts are exact, and each key's newest
         } else master.setVersioning(kind);
         const { rows } = master;
         expect(referenceFault(rows)).toBeNull();
-        expect(usageOf(rows, bucketId)).toEqual(countNextRows(rows, bucketId, "", UNCOUNTED));
+        expect(usageOf(rows, bucketId)).toEqual(countNextRows(rows, bucketId, "", INITIAL_USAGE));
         const newest = versionsIn(master).filter(
           ({ isLatest, head }) => isLatest && !head.isMarker,
         );

@@ -1,7 +1,7 @@
 /** The leader's commands at their limits. Cost is counted in rows read and bytes written, never in time. */
 import { expect, test } from "bun:test";
 import { PROPOSAL_BYTES_MAX } from "../../src/engine/paxos/services/services.ts";
-import { FREED_COUNT_MAX } from "../../src/engine/s3/metadata/change.ts";
+import { FREED_CHUNKS_MAX } from "../../src/engine/s3/metadata/change.ts";
 import { commands, type Deletion, deletionOf } from "../../src/engine/s3/metadata/commands.ts";
 import { PartList } from "../../src/engine/s3/metadata/manifest.ts";
 import { keyParts, PART_COUNT_MAX, prefixes } from "../../src/engine/s3/metadata/schema.ts";
@@ -18,7 +18,7 @@ const ITEMS = Array.from({ length: DELETE_COUNT_MAX }, (_, at) => at);
 const READS_PER_KEY = 12;
 const READS_PER_PART = 1.5;
 /** Every node has to apply each of them. */
-const OPS_MAX = 2 * FREED_COUNT_MAX + 20;
+const OPS_MAX = 2 * FREED_CHUNKS_MAX + 20;
 /** The leader proposes a larger version only while no other is in flight. */
 const BYTES_MAX = 2 * PROPOSAL_BYTES_MAX;
 const LARGEST = {

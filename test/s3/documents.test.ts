@@ -5,9 +5,9 @@ import fc from "fast-check";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { addressRange, wildcard } from "../../src/engine/s3/api/access/patterns.ts";
 import {
-  checkEffects,
   isPublicPolicy,
   parsePolicy,
+  rejectNoOpActions,
 } from "../../src/engine/s3/api/access/policy.ts";
 import { element, leaf, parseXml } from "../../src/engine/s3/api/body/xml.ts";
 
@@ -116,7 +116,7 @@ test.each<[string, object]>([
   "a policy with %s is read where it is stored, but has an action without effect",
   (_, changes) => {
     const policy = parsePolicy(textWith(changes), "docs").slice(1);
-    expect(() => checkEffects(policy)).toThrow(
+    expect(() => rejectNoOpActions(policy)).toThrow(
       expect.objectContaining({ code: "MalformedPolicy" }),
     );
   },

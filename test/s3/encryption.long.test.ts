@@ -5,7 +5,7 @@ import { join } from "node:path";
 import type { GetObjectCommandInput, S3 } from "@aws-sdk/client-s3";
 import type { S3Call } from "../../src/engine/s3/api/call.ts";
 import { Decryptor, Encryptor } from "../../src/engine/s3/api/data/cipher.ts";
-import { dataKeyOf, encryptionOf, newDataKey } from "../../src/engine/s3/api/data/encryption.ts";
+import { dataKeyOf, newDataKey, wrapDataKey } from "../../src/engine/s3/api/data/encryption.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 import { SEGMENT_DATA_BYTES as SEGMENT } from "../../src/engine/s3/metadata/segments.ts";
 import { liveCluster } from "../cluster/cluster.ts";
@@ -261,7 +261,7 @@ test("a customer key from another machine needs TLS, at the node or at a proxy",
     [`${prefix}-key`]: MINE.SSECustomerKey,
     [`${prefix}-key-md5`]: MINE.SSECustomerKeyMD5,
   };
-  const stored = encryptionOf(
+  const stored = wrapDataKey(
     newDataKey({ isCustomer: true, key: SECRET }, randomBytes),
     randomBytes,
   );

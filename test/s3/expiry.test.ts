@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { Future } from "../../src/engine/host/task.ts";
 import { commit, type S3Deps } from "../../src/engine/s3/chunks/deps.ts";
-import { FORMAT_CHUNK } from "../../src/engine/s3/chunks/upgrade.ts";
+import { FORMAT_PROBE_ID } from "../../src/engine/s3/chunks/upgrade.ts";
 import { commands, type S3Command } from "../../src/engine/s3/metadata/commands.ts";
 import { DAY_MS } from "../../src/engine/s3/metadata/lifecycle.ts";
 import { listVersions } from "../../src/engine/s3/metadata/listing.ts";
@@ -130,7 +130,7 @@ test("writes go on under a leader of an older release, and among voters that can
       : null,
   );
   const kinds = bucket.tap(C, (request) =>
-    request.kind === "chunk.read" && request.id === FORMAT_CHUNK
+    request.kind === "chunk.read" && request.id === FORMAT_PROBE_ID
       ? { kind: "chunk.block", block: null }
       : null,
   );

@@ -1,6 +1,6 @@
 /** The periodic collection looks at what was freed, and at new chunks that did not become live. */
 import { expect, test } from "bun:test";
-import { QUEUED_VERSIONS_MAX } from "../../src/engine/s3/metadata/garbage.ts";
+import { GC_QUEUE_LAG_MAX } from "../../src/engine/s3/metadata/garbage.ts";
 import { keyParts, prefixes } from "../../src/engine/s3/metadata/schema.ts";
 import { outcomeOf } from "../../src/engine/sim/s3/replies.ts";
 import { A, B, Background, C, FILE_BYTES } from "./background-bench.ts";
@@ -114,7 +114,7 @@ test("the leader erases the rows that all have passed, and does not wait for eve
   report(0, stamps[0]!);
   report(1, stamps[0]!);
   expect(queued()).toEqual(stamps);
-  master["version"] += QUEUED_VERSIONS_MAX;
+  master["version"] += GC_QUEUE_LAG_MAX;
   report(0, stamps[0]!);
   expect(queued()).toEqual([stamps[1]!]);
 });

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { chunkSpans, ManifestCache } from "../../src/engine/s3/chunks/transfer/reader.ts";
-import { FREED_COUNT_MAX } from "../../src/engine/s3/metadata/change.ts";
+import { FREED_CHUNKS_MAX } from "../../src/engine/s3/metadata/change.ts";
 import { manifestRow, PartList, partList } from "../../src/engine/s3/metadata/manifest.ts";
 import type { S3Rows } from "../../src/engine/s3/metadata/rows.ts";
 import {
@@ -103,7 +103,7 @@ test("expiry removes all that a large aborted upload leaves, and no part of an o
   const bucketId = bucketOf(cluster.rowsAt(node)!).id;
   const named = { ...PLAIN, bucketId, key: "large", upload: clients.uploads.get("large")! };
   sim.wait(
-    Array.from({ length: 2 * FREED_COUNT_MAX + 1 }, (_, at) =>
+    Array.from({ length: 2 * FREED_CHUNKS_MAX + 1 }, (_, at) =>
       clients.operate(node, "part", function* (table) {
         return (yield* table.commit({ kind: "part", ...named, number: at + 1 })).error;
       }),
@@ -114,7 +114,7 @@ test("expiry removes all that a large aborted upload leaves, and no part of an o
       (prefix) => [...cluster.rowsAt(node)!.scan(prefix)].length,
     );
   sim.wait([clients.abort(node, "large")]);
-  expect(counts()).toEqual([FREED_COUNT_MAX + 2, 1, 1]);
+  expect(counts()).toEqual([FREED_CHUNKS_MAX + 2, 1, 1]);
   sim.wait([sim.expire(node)]);
   expect(counts()).toEqual([1, 0, 0]);
 });

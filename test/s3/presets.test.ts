@@ -11,7 +11,7 @@ import { policyOf } from "../../src/engine/s3/api/access/settings.ts";
 import { Keyring } from "../../src/engine/s3/api/auth/keys.ts";
 import { findBucket } from "../../src/engine/s3/api/call.ts";
 import { auditOf } from "../../src/engine/s3/audit/trail.ts";
-import { changedAt, s3FormatOf } from "../../src/engine/s3/metadata/format.ts";
+import { lastS3Version, s3FormatOf } from "../../src/engine/s3/metadata/format.ts";
 import { settingOf } from "../../src/engine/s3/metadata/lifecycle.ts";
 import { presetRow, rowKeys } from "../../src/engine/s3/metadata/schema.ts";
 import { outcomeOf } from "../../src/engine/sim/s3/replies.ts";
@@ -124,9 +124,9 @@ test("three nodes apply the same settings at once, and a repeat or a shorter lis
     ["versioned", "audited"],
   ]);
   expect(sim.key()).toMatchObject({ ...KEY, grants: [{ bucket: "*", rights: "rwldakb" }] });
-  const version = sim.rows(changedAt);
+  const version = sim.rows(lastS3Version);
   expect([sim.start([A, B, C], buckets, KEY), sim.start([B], "one")]).toEqual([[], []]);
-  expect(sim.rows(changedAt)).toBe(version);
+  expect(sim.rows(lastS3Version)).toBe(version);
 });
 
 test("a restart neither opens what an operator has closed, nor replaces an operator's rules", () => {

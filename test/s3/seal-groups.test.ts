@@ -7,9 +7,9 @@ import { makeBlock } from "../../src/engine/s3/chunks/blocks.ts";
 import { chunkPath, DiskChunks } from "../../src/engine/s3/chunks/storage/chunks.ts";
 import {
   DRAFT_AGE_MS_MAX,
-  GROUP_COUNT_FULL,
-  GROUP_COUNT_MIN,
   GROUP_WAIT_MS,
+  SYNC_BATCH_FULL,
+  SYNC_BATCH_MIN,
 } from "../../src/engine/s3/chunks/storage/seal-groups.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 import { SimFiles } from "../../src/engine/sim/host/files.ts";
@@ -94,7 +94,7 @@ function cutAtEveryStep(prepare: (bench: Bench) => void): string[] {
     for (const keep of ["none", "all", "torn", "torn", "torn"] as const) {
       const bench = new Bench();
       prepare(bench);
-      const begun = bench.begin(GROUP_COUNT_MIN);
+      const begun = bench.begin(SYNC_BATCH_MIN);
       const seals = begun.map(({ seal }) => seal());
       let steps = 0;
       while (steps < count && bench.step()) steps++;
@@ -102,7 +102,7 @@ function cutAtEveryStep(prepare: (bench: Bench) => void): string[] {
       for (const [at, { state }] of begun.entries())
         expect(state()).toMatch(seals[at]!.isDone ? /whole/ : /whole|absent/);
       if (steps === count) continue;
-      expect(seals.map((seal) => seal.result())).toHaveLength(GROUP_COUNT_MIN);
+      expect(seals.map((seal) => seal.result())).toHaveLength(SYNC_BATCH_MIN);
       return bench.run();
     }
 }
@@ -119,12 +119,12 @@ test("where the system cannot sync at once after all, each chunk of a group sync
   const syncs = cutAtEveryStep(({ files }) => {
     files.syncAtOnce = () => new Future<boolean>().resolve(false);
   });
-  expect(syncs).toEqual(Array(2 * GROUP_COUNT_MIN).fill("fsync"));
+  expect(syncs).toEqual(Array(2 * SYNC_BATCH_MIN).fill("fsync"));
 });
 
 test("a failed shared sync stops the node, and no chunk is sealed", () => {
   const bench = new Bench();
-  const begun = bench.begin(GROUP_COUNT_MIN);
+  const begun = bench.begin(SYNC_BATCH_MIN);
   bench.files.failsNextSync = true;
   const seals = begun.map(({ seal }) => seal());
   bench.run();
@@ -135,7 +135,7 @@ test("a failed shared sync stops the node, and no chunk is sealed", () => {
 
 test("a chunk whose rename finds the disk full fails alone", () => {
   const bench = new Bench();
-  const begun = bench.begin(GROUP_COUNT_MIN);
+  const begun = bench.begin(SYNC_BATCH_MIN);
   const rename = bench.files.rename.bind(bench.files);
   bench.files.rename = (from, to) =>
     from.endsWith(".1") ? new Future<boolean>().resolve(false) : rename(from, to);
@@ -150,10 +150,10 @@ const ALONE = ["fsync", "fsync"];
 const SHARED = ["syncfs", "syncfs"];
 
 test.each([
-  ["one chunk beside too few others does not wait", GROUP_COUNT_MIN - 1, 1, ALONE],
-  ["one chunk waits a limited time for enough others", GROUP_COUNT_MIN, 1, ["group", ...ALONE]],
-  ["a group waits a limited time for more", 9, GROUP_COUNT_MIN, ["group", ...SHARED]],
-  ["a full group does not wait", 9, GROUP_COUNT_FULL, SHARED],
+  ["one chunk beside too few others does not wait", SYNC_BATCH_MIN - 1, 1, ALONE],
+  ["one chunk waits a limited time for enough others", SYNC_BATCH_MIN, 1, ["group", ...ALONE]],
+  ["a group waits a limited time for more", 9, SYNC_BATCH_MIN, ["group", ...SHARED]],
+  ["a full group does not wait", 9, SYNC_BATCH_FULL, SHARED],
 ])("%s", (_, begunCount, sealedCount, events) => {
   const bench = new Bench();
   const begun = bench.begin(begunCount).slice(0, sealedCount);
@@ -168,7 +168,7 @@ test.each([
   ["a client's chunk among copies does not", 1, SHARED],
 ])("%s", (_, clientCount, events) => {
   const bench = new Bench();
-  const begun = bench.begin(9).slice(0, GROUP_COUNT_FULL);
+  const begun = bench.begin(9).slice(0, SYNC_BATCH_FULL);
   for (const { draft } of begun.slice(clientCount)) draft.isCopy = true;
   for (const { seal } of begun) seal();
   expect(bench.run()).toEqual(events);
@@ -189,7 +189,7 @@ const reasons: Record<string, (bench: Bench, others: Others) => void> = {
 
 test.each(Object.entries(reasons))("nobody waits for drafts that %s", (_, prepare) => {
   const bench = new Bench();
-  const [first, ...others] = bench.begin(GROUP_COUNT_FULL);
+  const [first, ...others] = bench.begin(SYNC_BATCH_FULL);
   prepare(bench, others);
   first!.seal();
   expect(bench.run()).toEqual(ALONE);

@@ -8,7 +8,11 @@ import { futureOf, toPromise } from "../../src/engine/host/task.ts";
 import { DATA_KEY_CONTEXT, Keyring } from "../../src/engine/s3/api/auth/keys.ts";
 import { seal } from "../../src/engine/s3/api/data/cipher.ts";
 import { reseal } from "../../src/engine/s3/api/data/reseal.ts";
-import { keyringFor, secretFor, secretRowOf } from "../../src/engine/s3/api/data/secret-row.ts";
+import {
+  decryptOwnSecret,
+  keyringFor,
+  secretRowOf,
+} from "../../src/engine/s3/api/data/secret-row.ts";
 import type { S3Deps } from "../../src/engine/s3/chunks/deps.ts";
 import type { S3Rows } from "../../src/engine/s3/metadata/rows.ts";
 import { objectRow, rowKeys, secretRow } from "../../src/engine/s3/metadata/schema.ts";
@@ -22,10 +26,10 @@ const next = new Keyring(randomBytes(32), [old.secret]);
 test("a member's identity opens the stored row, and the old secret does not", () => {
   const row = secretRow.decode(Uint8Array.fromHex(fixture.row));
   const oldSecret = Uint8Array.fromHex(fixture.oldSecret);
-  const secret = secretFor(row, MEMBERS[0]!, Uint8Array.fromHex(fixture.identity));
+  const secret = decryptOwnSecret(row, MEMBERS[0]!, Uint8Array.fromHex(fixture.identity));
   const keyring = keyringFor(row, [oldSecret, secret]);
   expect([keyring?.root.accessKey, keyring?.older]).toEqual([fixture.rootKey, [oldSecret]]);
-  expect(keyringFor(row, [oldSecret, secretFor(row, MEMBERS[0]!, oldSecret)])).toBeNull();
+  expect(keyringFor(row, [oldSecret, decryptOwnSecret(row, MEMBERS[0]!, oldSecret)])).toBeNull();
 });
 
 test("a secret is set only once every member reads it, and only in place of the current one", () => {

@@ -1,6 +1,6 @@
 /** What a restart, a return and the walk of a simulated node touch, and where they go on after a crash. */
 import { expect, test } from "bun:test";
-import { streamCountFor } from "../../src/engine/s3/chunks/repair/scrubber.ts";
+import { scrubStreamCount } from "../../src/engine/s3/chunks/repair/scrubber.ts";
 import { prefixes } from "../../src/engine/s3/metadata/schema.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { A, B, Background, C, D } from "./background-bench.ts";
@@ -121,7 +121,7 @@ test("the walk is due by the date, and after a crash goes on where it was", () =
 }, 120_000);
 
 test("the walk reads faster where one stream would need over half its period", () => {
-  const counts = [0, 1e12, 20e12, 1e16].map((bytes) => streamCountFor(bytes, 7 * DAY_MS));
+  const counts = [0, 1e12, 20e12, 1e16].map((bytes) => scrubStreamCount(bytes, 7 * DAY_MS));
   expect(counts).toEqual([1, 1, 4, 64]);
 });
 

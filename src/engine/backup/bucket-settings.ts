@@ -17,7 +17,7 @@ import { element, leaf } from "../s3/api/body/xml.ts";
 import { PUBLIC_OBJECTS_HEADER } from "../s3/api/buckets/bucket.ts";
 import { getCors } from "../s3/api/buckets/cors.ts";
 import { getLifecycle } from "../s3/api/buckets/lifecycle.ts";
-import type { BucketRead } from "../s3/api/call.ts";
+import type { SettingCall } from "../s3/api/call.ts";
 import { getBucketEncryption } from "../s3/api/data/encryption.ts";
 import { configurationXml } from "../s3/api/lock/operations.ts";
 import { getBucketTagging } from "../s3/api/objects/attributes.ts";
@@ -32,7 +32,7 @@ import type { SavedBucket } from "./saved-bucket.ts";
 /** The query parameter and the renderer of each setting. `restoreBucketSettings` sets the ACL and the policy itself. */
 const SETTINGS: Record<
   Exclude<SettingName, "acl" | "policy">,
-  readonly [query: string, render: (call: BucketRead) => S3Response]
+  readonly [query: string, render: (call: SettingCall) => S3Response]
 > = {
   cors: ["cors", getCors],
   lifecycle: ["lifecycle", getLifecycle],

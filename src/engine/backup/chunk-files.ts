@@ -14,7 +14,7 @@ import { mapInOrder } from "../base/in-order.ts";
 import { canSyncFileSystem, syncFileSystem } from "../node/host/syncfs.ts";
 import type { Disk } from "../node/store/disk.ts";
 import { CHECKSUM_BYTES, makeBlock } from "../s3/chunks/blocks.ts";
-import { DEFAULT_SETTINGS, SMALL_BYTES_MAX } from "../s3/chunks/deps.ts";
+import { DEFAULT_SETTINGS, SMALL_CHUNK_BYTES } from "../s3/chunks/deps.ts";
 import { preferredNodes } from "../s3/chunks/placement.ts";
 import { CHUNKS_FOLDER, chunkPath } from "../s3/chunks/storage/chunks.ts";
 import { syncFolder } from "../store/os/file-system.ts";
@@ -79,7 +79,7 @@ export async function restoreChunks(
     const first = piece.from / blockBytes;
     const { length } = data;
     freeBuffer(data);
-    if (piece.size <= SMALL_BYTES_MAX) {
+    if (piece.size <= SMALL_CHUNK_BYTES) {
       const put = {
         op: "put",
         key: Uint8Array.fromHex(piece.id),

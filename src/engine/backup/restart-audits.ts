@@ -12,7 +12,7 @@ import { random } from "../node/os/random.ts";
 import { storedView } from "../paxos/services/view.ts";
 import { newAuditKey } from "../s3/api/audit/keys.ts";
 import type { Keyring } from "../s3/api/auth/keys.ts";
-import { claimedId, claimedSeq, openLeaf } from "../s3/audit/record.ts";
+import { claimedAuditId, claimedSeq, verifyAuditLeaf } from "../s3/audit/record.ts";
 import { AuditTrail } from "../s3/audit/trail.ts";
 import { S3Rows } from "../s3/metadata/rows.ts";
 import { type Audit, auditRow, keyParts, prefixes } from "../s3/metadata/schema.ts";
@@ -66,9 +66,9 @@ async function auditsBehindLog(
     const offsets = bundleOffsets(bundle);
     for (let at = 0; at < to - from; at++) {
       const entry = entryAt(bundle, offsets, at);
-      const id = claimedId(entry);
+      const id = claimedAuditId(entry);
       const count = intactCounts.get(id);
-      if (count !== undefined && claimedSeq(entry) >= count && openLeaf(entry) !== null)
+      if (count !== undefined && claimedSeq(entry) >= count && verifyAuditLeaf(entry) !== null)
         intactCounts.delete(id);
     }
     from = to;

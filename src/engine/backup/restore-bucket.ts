@@ -13,13 +13,13 @@ import { HEAD_BYTES_MAX } from "../http/head.ts";
 import { DATA_KEY_CONTEXT } from "../s3/api/auth/keys.ts";
 import { checksumHeaderOf, checksumType, isCrc, parseAlgorithm } from "../s3/api/body/checksums.ts";
 import { element, leaf } from "../s3/api/body/xml.ts";
-import { Decryptor, openInline } from "../s3/api/data/cipher.ts";
-import { holdText } from "../s3/api/lock/headers.ts";
-import { ANY_DATE_HEADER, retentionXml } from "../s3/api/lock/operations.ts";
+import { Decryptor, decryptInline } from "../s3/api/data/cipher.ts";
+import { legalHoldText } from "../s3/api/lock/headers.ts";
+import { PAST_DATE_HEADER, retentionXml } from "../s3/api/lock/operations.ts";
 import { tagXml } from "../s3/api/objects/attributes.ts";
 import { isBucketName, uriDecode, uriEncode } from "../s3/api/request.ts";
 import { readManifestParts } from "../s3/chunks/transfer/reader.ts";
-import { inlineOf } from "../s3/metadata/objects.ts";
+import { inlineDataOf } from "../s3/metadata/objects.ts";
 import { nextRowKey } from "../s3/metadata/rows.ts";
 import {
   type Checksum,
@@ -194,7 +194,7 @@ async function finishKey(saved: SavedBucket, { gateway, name }: BucketCopy, key:
           method: "PUT",
           path: `${name}/${key}`,
           query: { [subresource]: "", versionId },
-          headers: { [ANY_DATE_HEADER]: "true" },
+          headers: { [PAST_DATE_HEADER]: "true" },
           body,
         }),
       );
@@ -202,7 +202,7 @@ async function finishKey(saved: SavedBucket, { gateway, name }: BucketCopy, key:
       await put("tagging", element("Tagging", element("TagSet", ...tags.map(tagXml))));
     if (retention !== null) await put("retention", element("Retention", retentionXml(retention)));
     if (isHeld !== null)
-      await put("legal-hold", element("LegalHold", leaf("Status", holdText(isHeld))));
+      await put("legal-hold", element("LegalHold", leaf("Status", legalHoldText(isHeld))));
   }
 }
 
@@ -365,8 +365,8 @@ class VersionWriter {
         "the saved cluster secret does not open an encrypted object",
       );
     async function* parts(): AsyncGenerator<Uint8Array> {
-      const inline = saved.read((rows) => inlineOf(rows, version));
-      if (inline !== null) yield dataKey ? openInline(dataKey, inline) : inline;
+      const inline = saved.read((rows) => inlineDataOf(rows, version));
+      if (inline !== null) yield dataKey ? decryptInline(dataKey, inline) : inline;
       if (id === null) return;
       const decryptor = dataKey && new Decryptor(dataKey, [{ id, size, from: 0, to: size }]);
       const pieces = saved.piecesOf({ id, size: dataKey ? sealedSizeOf(size) : size });

@@ -36,7 +36,7 @@ import type { Disk } from "../node/store/disk.ts";
 import { openDisk } from "../node/store/disk.ts";
 import { markRestored } from "../node/store/restored.ts";
 import { preferredNodes } from "../s3/chunks/placement.ts";
-import { reserveOf } from "../s3/chunks/storage/space.ts";
+import { diskReserveOf } from "../s3/chunks/storage/space.ts";
 import { nextRowKey } from "../s3/metadata/rows.ts";
 import { chunkRow, keyParts, prefixes, rowKeys } from "../s3/metadata/schema.ts";
 import { prefixEnd } from "../store/keys.ts";
@@ -357,7 +357,7 @@ async function fillVolumes(
       layers.reduce((all, layer) => all + layer.bytes, 0),
     );
     return sum + bytes * Math.min(mirrors, options.nodeCount);
-  }, reserveOf(space));
+  }, diskReserveOf(space));
   await runPrivately(cluster, async (running) => {
     for (const volume of manifest.volumes)
       await restoreVolume(

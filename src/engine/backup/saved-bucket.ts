@@ -8,7 +8,13 @@ import { EngineError } from "../base/errors.ts";
 import { Keyring } from "../s3/api/auth/keys.ts";
 import { keyringFor } from "../s3/api/data/secret-row.ts";
 import { manifestRow } from "../s3/metadata/manifest.ts";
-import { AS_STORED, type S3Row, S3Rows, SPLIT_BYTES, tailsOf } from "../s3/metadata/rows.ts";
+import {
+  KEY_SPLIT_BYTES,
+  longKeyPrefix,
+  RAW_CODEC,
+  type S3Row,
+  S3Rows,
+} from "../s3/metadata/rows.ts";
 import {
   type Bucket,
   bucketRow,
@@ -52,7 +58,7 @@ export async function openSavedBucket(
     work(new S3Rows(copied, manifest.store.version));
   const keyring = read((rows) => savedKeyring(rows, manifest));
   const piecesOf = (chunk: SizedChunk): ChunkPiece[] => {
-    const ids = read((rows) => rows.get(rowKeys.chunk(chunk.id), AS_STORED));
+    const ids = read((rows) => rows.get(rowKeys.chunk(chunk.id), RAW_CODEC));
     if (ids === null)
       throw new EngineError("BACKUP_DAMAGED", `backup ${number} lacks the chunk ${chunk.id}`);
     return Array.from(pieceSpansOf(chunk), (span, at) => ({
@@ -98,7 +104,7 @@ async function copyRows(
   };
   await copy(ofBucket(SETTINGS));
   await copy(ofBucket(VERSIONS), (row) =>
-    row.key.length > SPLIT_BYTES ? tails.add(tailsOf(row.key)) : followVersion(row),
+    row.key.length > KEY_SPLIT_BYTES ? tails.add(longKeyPrefix(row.key)) : followVersion(row),
   );
   await copy(tails.sorted(), followVersion);
   await copy(inline.sorted());

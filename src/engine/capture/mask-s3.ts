@@ -8,7 +8,7 @@ import { publicKeyOf } from "../base/ed25519.ts";
 import { parseRecord, recordText } from "../s3/audit/record.ts";
 import type { LifecycleRule } from "../s3/metadata/lifecycle.ts";
 import { manifestRow, PartList } from "../s3/metadata/manifest.ts";
-import { SPLIT_BYTES } from "../s3/metadata/rows.ts";
+import { KEY_SPLIT_BYTES } from "../s3/metadata/rows.ts";
 import {
   auditRow,
   completedRow,
@@ -65,7 +65,7 @@ const maskedPart = (mask: Mask, { number, size, etag, chunk }: S3Part): S3Part =
 
 export function maskedS3Row(mask: Mask, key: Uint8Array): MaskedRow | null {
   const kind = KINDS.get(lenientText(key.slice(0, PREFIX_BYTES)));
-  if (kind === undefined || key.length > SPLIT_BYTES) return null;
+  if (kind === undefined || key.length > KEY_SPLIT_BYTES) return null;
   const named = (from: number, tailBytes = 0): Uint8Array => {
     const to = key.length - tailBytes;
     return concatBytes(key.slice(0, from), mask.name(key.slice(from, to)), key.slice(to));

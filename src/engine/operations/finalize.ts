@@ -17,7 +17,7 @@ import {
   ZONES_FORMAT,
 } from "../paxos/finalized.ts";
 import { invitedNodes } from "../paxos/services/cluster.ts";
-import { allowedFormatOf, isS3Used } from "../s3/metadata/format.ts";
+import { finalizedS3Format, isS3Used } from "../s3/metadata/format.ts";
 import { OlderRelease } from "./admin-calls.ts";
 import type { CommandDeps, NodeParts } from "./deps.ts";
 import { callAnyNode } from "./round-robin.ts";
@@ -147,7 +147,7 @@ export class Finalizer {
       );
     }
     yield* this.parts.inS3(function* ({ deps, upgrader }) {
-      if (deps.read(isS3Used)) yield* upgrader.require(deps.read(allowedFormatOf), "finalizing");
+      if (deps.read(isS3Used)) yield* upgrader.require(deps.read(finalizedS3Format), "finalizing");
     });
   }
 }

@@ -257,7 +257,7 @@ export const backupMutants: readonly Mutant[] = [
   {
     name: "backup.log.forged-leaf-restarts",
     test: [RESTORED_LOG, "lost nothing"],
-    edits: [["count && «openLeaf(entry) !== null»", "true"]],
+    edits: [["count && «verifyAuditLeaf(entry) !== null»", "true"]],
   },
   {
     name: "backup.log.plain-restore-restarts",

@@ -32,7 +32,7 @@ export const guardMutants: readonly Mutant[] = [
   {
     name: "s3.parts-skip-all-conditions",
     test: ["s3/rights", "the parts of an upload meet"],
-    edits: [["isWriteUnknown && «isWriteKey(each.key)»", "true"]],
+    edits: [["isWriteUnknown && «isWriteCondition(each.key)»", "true"]],
   },
   {
     name: "s3.write-once-takes-etag",
@@ -67,7 +67,7 @@ export const guardMutants: readonly Mutant[] = [
   {
     name: "s3.old-cluster-gets-newest-format",
     test: ["s3/commands", "only a finalized cluster"],
-    edits: [["s3/chunks/upgrade", "deps.read(allowedFormatOf)", "S3_FORMAT"]],
+    edits: [["s3/chunks/upgrade", "deps.read(finalizedS3Format)", "S3_FORMAT"]],
   },
   {
     name: "s3.newest-format-beside-older-member",

@@ -21,7 +21,7 @@ export const backgroundMutants: readonly Mutant[] = [
   seeded("queue-passes-kept-chunk", ["Math.min(from, ...kept.map(({ stamp }) => stamp))", "from"]),
   seeded("queue-never-erased", ["«stamp < slowest» ||", "false"]),
   tested("lifecycle-rests-past-midnight", "s3/expiry-rests", "again at midnight", [
-    "daysAfter(nowMs + 1, 0)",
+    "midnightAfterDays(nowMs + 1, 0)",
     "Infinity",
   ]),
   tested("sample-without-landmarks", WALK, "a node that has lost all its files", [
@@ -43,13 +43,13 @@ export const backgroundMutants: readonly Mutant[] = [
   ]),
   tested("chunks-take-last-inodes", DISKS, "low on inodes", ["this.leftFiles--;", ";"]),
   tested("resent-part-is-invalid", "s3/slow-answer", "a part overtakes", [
-    'asRace("InvalidPart")',
-    'asRace("NoSuchKey")',
+    'rethrowAsRace("InvalidPart")',
+    'rethrowAsRace("NoSuchKey")',
   ]),
   seeded("walk-without-sweep", ["yield* this.collector.sweepSoon();", ";"]),
   tested("queue-erased-early", QUEUE, "for a node that is down", ["«stamp < slowest» ||", "true"]),
   tested("queue-before-format", QUEUE, "from before the queue", [
-    "s3FormatOf(this.rows) >= QUEUE_FORMAT",
+    "s3FormatOf(this.rows) >= GC_QUEUE_FORMAT",
     "true",
   ]),
   tested("earlier-garbage-stays", QUEUE, "from before the queue", [
@@ -81,7 +81,7 @@ export const backgroundMutants: readonly Mutant[] = [
     "FIRST_CHUNK",
   ]),
   tested("small-file-before-format", "s3/chunk-disks", "small chunks go", [
-    "(unlessFailed(() => this.deps.read(s3FormatOf)) ?? 0) >= QUEUE_FORMAT",
+    "(unlessFailed(() => this.deps.read(s3FormatOf)) ?? 0) >= GC_QUEUE_FORMAT",
     "true",
   ]),
 ];

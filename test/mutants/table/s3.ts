@@ -135,12 +135,12 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.floor-ignored",
     area: "table",
-    edits: [['«isAboveFloor(rows, id)» ? "pending"', "false"]],
+    edits: [['«isCommittable(rows, id)» ? "pending"', "false"]],
   },
   {
     name: "table.floor-not-checked",
     area: "table",
-    edits: [["!isAboveFloor(this.rows, chunk.id)", "false"]],
+    edits: [["!isCommittable(this.rows, chunk.id)", "false"]],
   },
   {
     name: "table.floor-not-raised",
@@ -155,7 +155,7 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.inline-data-not-copied",
     area: "table",
-    edits: [["inlineOf(change.rows, shared)", "null"]],
+    edits: [["inlineDataOf(change.rows, shared)", "null"]],
   },
   {
     name: "table.old-chunk-kept",
@@ -175,7 +175,7 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.placed-not-fenced",
     area: "table",
-    edits: [["!isAboveFloor(change.rows, guard)", "false"]],
+    edits: [["!isCommittable(change.rows, guard)", "false"]],
   },
   {
     name: "table.placed-without-copy",
@@ -190,7 +190,7 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.read-not-verified",
     area: "table",
-    edits: [["isBlockOf(chunk, index, block, deps.settings.blockBytes)", "true"]],
+    edits: [["isValidBlock(chunk, index, block, deps.settings.blockBytes)", "true"]],
   },
   {
     name: "table.read-skips-master",

@@ -95,7 +95,7 @@ export const settingsMutants: readonly Mutant[] = [
   tested("own-rules-replaced", "s3/presets", CLOSED, [PRESETS, "stored !== json", "false"]),
   tested("public-block-ignored", "s3/presets", CLOSED, [
     PRESETS,
-    'isBlocked(rows, bucket, "BlockPublicPolicy")',
+    'hasAccessBlock(rows, bucket, "BlockPublicPolicy")',
     "false",
   ]),
   tested("key-not-remembered", "s3/presets", "no longer name", [
@@ -105,7 +105,7 @@ export const settingsMutants: readonly Mutant[] = [
   ]),
   tested("key-name-raises-format", "s3/presets", "without a name", [
     PRESETS,
-    "Math.max(deps.read(s3FormatOf), deps.read(allowedFormatOf))",
+    "Math.max(deps.read(s3FormatOf), deps.read(finalizedS3Format))",
     "9",
   ]),
   tested("copy-not-loaded", "node/copied-files", "stays unfinished", [

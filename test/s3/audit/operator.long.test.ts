@@ -15,7 +15,7 @@ import type { AuditFinding } from "../../../src/engine/s3/audit/findings.ts";
 import { auditHash, parseRecord, recordText } from "../../../src/engine/s3/audit/record.ts";
 import { auditOf } from "../../../src/engine/s3/audit/trail.ts";
 import { SEALED_FOLDER } from "../../../src/engine/s3/chunks/storage/chunks.ts";
-import { AS_STORED, NO_VALUE, S3Rows } from "../../../src/engine/s3/metadata/rows.ts";
+import { NO_VALUE, RAW_CODEC, S3Rows } from "../../../src/engine/s3/metadata/rows.ts";
 import { auditRow, bucketRow, objectRow, rowKeys } from "../../../src/engine/s3/metadata/schema.ts";
 import { eventually } from "../../cluster/eventually.ts";
 import { chunkFiles, flipBit, randomBytes, sdkAt } from "../cluster.ts";
@@ -25,7 +25,7 @@ setDefaultTimeout(120_000);
 
 type Edit = (rows: S3Rows, bucket: number) => void;
 const recordAt = (rows: S3Rows, bucket: number, seq: number) =>
-  rows.get(rowKeys.record(bucket, seq), AS_STORED)!;
+  rows.get(rowKeys.record(bucket, seq), RAW_CODEC)!;
 
 /** Each bucket has the records start, ready, put a, put b, put c. */
 const EDITS: Record<string, Edit> = {
@@ -35,7 +35,7 @@ const EDITS: Record<string, Edit> = {
   },
   removed: (rows, bucket) => rows.delete(rowKeys.current(bucket, "b")),
   planted: (rows, bucket) =>
-    rows.put(rowKeys.current(bucket, "d"), rows.get(rowKeys.current(bucket, "b"), AS_STORED)!),
+    rows.put(rowKeys.current(bucket, "d"), rows.get(rowKeys.current(bucket, "b"), RAW_CODEC)!),
   dropped: (rows, bucket) => rows.delete(rowKeys.record(bucket, 3)),
   reordered(rows, bucket) {
     const [third, fourth] = [recordAt(rows, bucket, 3), recordAt(rows, bucket, 4)];

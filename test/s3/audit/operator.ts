@@ -21,7 +21,7 @@ import { leafHashes, merkleRoot } from "../../../src/engine/log/format/merkle.ts
 import { parseVkey, vkeyOf } from "../../../src/engine/log/format/note.ts";
 import { parsePolicy } from "../../../src/engine/log/format/policy.ts";
 import { type AuditRecord, auditHash } from "../../../src/engine/s3/audit/record.ts";
-import { leafOf } from "../../../src/engine/s3/audit/relay.ts";
+import { signedLeafOf } from "../../../src/engine/s3/audit/relay.ts";
 import { auditOf } from "../../../src/engine/s3/audit/trail.ts";
 import type { CommandOf } from "../../../src/engine/s3/metadata/commands.ts";
 import { listVersions } from "../../../src/engine/s3/metadata/listing.ts";
@@ -145,7 +145,7 @@ export class Operator {
       const bucketId = keyParts.number(key);
       const audit = auditOf(rows, bucketId)!;
       for (let seq = audit.logged; seq < audit.count; seq++) {
-        const leaf = leafOf(rows, bucketId, seq, audit, audit.sealedSeed);
+        const leaf = signedLeafOf(rows, bucketId, seq, audit, audit.sealedSeed);
         if (!this.entries.some((each) => equalBytes(each, leaf))) this.entries.push(leaf);
       }
       return { bucketId, count: audit.count };

@@ -12,11 +12,11 @@ import {
 import { AuditFindings } from "../../../src/engine/s3/audit/findings.ts";
 import {
   auditHash,
-  openLeaf,
-  openLeafInPool,
   PieceHasher,
   parseRecord,
   signLeaf,
+  verifyAuditLeaf,
+  verifyLeafInPool,
 } from "../../../src/engine/s3/audit/record.ts";
 import { AuditRelay } from "../../../src/engine/s3/audit/relay.ts";
 import { AuditTrail, auditOf, BACKLOG_COUNT_MAX } from "../../../src/engine/s3/audit/trail.ts";
@@ -354,12 +354,12 @@ test("a second leaf, another one, or one beyond the records is a finding, and an
     ].map(utf8),
   ];
   const add = (entry: Uint8Array, index: number) =>
-    check(auditor, () => auditor.addLeaf(openLeaf(entry, ID), index));
+    check(auditor, () => auditor.addLeaf(verifyAuditLeaf(entry, ID), index));
   add(real, 0);
   for (const entry of imitations) add(entry, 1);
   for (const entry of [real, ...imitations])
-    expect(await openLeafInPool(entry, ID)).toEqual(openLeaf(entry, ID));
-  expect(openLeaf(real)).toEqual({ id: ID, seq: 4, hash: auditHash(texts[4]!) });
+    expect(await verifyLeafInPool(entry, ID)).toEqual(verifyAuditLeaf(entry, ID));
+  expect(verifyAuditLeaf(real)).toEqual({ id: ID, seq: 4, hash: auditHash(texts[4]!) });
   expect(auditor.memory().awaited.map(([seq]) => seq)).toEqual([0, 1, 2, 3]);
   expect(() => add(leafFor(other), 7)).toThrow("entry 7 of the log commits to");
   expect(() => add(leafFor(texts[3]!.replace('"a"', '"z"')), 7)).toThrow("two histories");

@@ -10,7 +10,7 @@ import { reasonOfRefusal } from "../../../src/engine/s3/api/errors.ts";
 import type { S3Response } from "../../../src/engine/s3/api/request.ts";
 import { partsText } from "../../../src/engine/s3/audit/record.ts";
 import { auditOf } from "../../../src/engine/s3/audit/trail.ts";
-import { chunkSpans, locate } from "../../../src/engine/s3/chunks/transfer/reader.ts";
+import { chunkSpans, locateData } from "../../../src/engine/s3/chunks/transfer/reader.ts";
 import { findVersion } from "../../../src/engine/s3/metadata/objects.ts";
 import type { S3Rows } from "../../../src/engine/s3/metadata/rows.ts";
 import {
@@ -32,7 +32,7 @@ export function refusal(status: number, s3Code: string | null, text = "", retryA
 
 /** The bytes of each part, or of the whole version. */
 export function piecesOf({ rows, chunks }: Held, version: ObjectVersion): Uint8Array[] {
-  const { parts, inline } = locate(rows, version);
+  const { parts, inline } = locateData(rows, version);
   if (inline !== null) return [inline.subarray(0, version.size)];
   return chunkSpans(parts ?? [version], 0, version.size).map(({ id, size, from, to }) => {
     const bytes = chunks.get(id);

@@ -10,7 +10,7 @@ import { verifyCheckpoint } from "../../log/format/log-key.ts";
 import { noteText } from "../../log/format/note.ts";
 import type { LogSource } from "../../log/format/verify.ts";
 import type { AuditChain } from "../../s3/audit/chain.ts";
-import { type AuditRecord, claimedId, openLeafInPool } from "../../s3/audit/record.ts";
+import { type AuditRecord, claimedAuditId, verifyLeafInPool } from "../../s3/audit/record.ts";
 import { ProvenTiles } from "../proven-tiles.ts";
 import { REAL_CLOCK, type RetryPolicy, retryingSource } from "../retry.ts";
 import { type AuditGateway, fetchAuditRecords } from "./records.ts";
@@ -146,7 +146,7 @@ export class AuditFollower {
       const end = Math.min(size, (Math.floor(at / BUNDLE_COUNT) + 1) * BUNDLE_COUNT);
       const leaves = await Promise.all(
         (await tiles.entries(at, end)).map(({ entry }) =>
-          chain.checks(claimedId(entry)) ? openLeafInPool(entry) : null,
+          chain.checks(claimedAuditId(entry)) ? verifyLeafInPool(entry) : null,
         ),
       );
       for (const [offset, leaf] of leaves.entries()) chain.addLeaf(leaf, at + offset);

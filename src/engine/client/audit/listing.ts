@@ -7,7 +7,7 @@ import { lenientText, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { malformedXml, parseXml, type XmlElement } from "../../s3/api/body/xml.ts";
 import { S3Error } from "../../s3/api/errors.ts";
-import { unquoted } from "../../s3/api/objects/attributes.ts";
+import { unquoteEtag } from "../../s3/api/objects/attributes.ts";
 import type { Auditor } from "../../s3/audit/auditor.ts";
 import {
   compareObjects,
@@ -96,7 +96,7 @@ const listedInXml = (page: XmlElement): VersionListingEntry[] =>
       version: each.text("VersionId") ?? "",
       isLatest: each.text("IsLatest") === "true",
       size: size === null ? undefined : Number(size),
-      etag: etag === null ? undefined : unquoted(etag),
+      etag: etag === null ? undefined : unquoteEtag(etag),
       dateS: secondsOf(each.required("LastModified")),
     };
   });

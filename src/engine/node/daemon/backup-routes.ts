@@ -13,7 +13,7 @@ import { toPromise } from "../../host/task.ts";
 import { gauge, type Metric } from "../../http/metrics.ts";
 import { bytesAnswer, type HttpAnswer, type HttpRequest } from "../../http/types.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
-import { catchUp } from "../../s3/chunks/deps.ts";
+import { readBarrier } from "../../s3/chunks/deps.ts";
 import type { ChunkSpan } from "../../s3/chunks/transfer/reader.ts";
 import { type NodeConfig, readLogSeed } from "../config/config.ts";
 import { hasLogKey } from "../config/log-key.ts";
@@ -113,7 +113,7 @@ export class BackupRoutes {
 
   private async rows({ signal }: HttpRequest): Promise<HttpAnswer> {
     const { deps } = this.parts.s3.openTable();
-    await toPromise(catchUp(deps));
+    await toPromise(readBarrier(deps));
     const version = deps.read((rows) => rows.version);
     const store = this.parts.replica?.store;
     if (store === undefined) throw new EngineError("NOT_READY", "the node's store is not open");

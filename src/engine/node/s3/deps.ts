@@ -8,8 +8,8 @@ import type { Topology } from "../../base/zones.ts";
 import type { CursorRows } from "../../host/saved-cursor.ts";
 import type { Future } from "../../host/task.ts";
 import { allMembers, leavingMembers, placesOf } from "../../paxos/cluster-map.ts";
-import type { S3Deps, S3Settings, SmallRows, UsedDisk } from "../../s3/chunks/deps.ts";
-import { SMALL_BYTES_MAX } from "../../s3/chunks/deps.ts";
+import type { ChunkDiskInfo, S3Deps, S3Settings, SmallChunkDb } from "../../s3/chunks/deps.ts";
+import { SMALL_CHUNK_BYTES } from "../../s3/chunks/deps.ts";
 import { S3Rows } from "../../s3/metadata/rows.ts";
 import { LAST_KEY } from "../../store/keys.ts";
 import type { Space } from "../../store/os/file-system.ts";
@@ -33,7 +33,7 @@ type Options = Pick<HostOptions, "mark" | "halt"> &
 
 export class NodeS3Deps extends NodeHost implements S3Deps {
   readonly settings: S3Settings;
-  readonly small: SmallRows;
+  readonly small: SmallChunkDb;
   readonly notes: CursorRows;
   readonly isGateOpen: S3Deps["isGateOpen"];
   readonly setServing: S3Deps["setServing"];
@@ -85,7 +85,7 @@ export class NodeS3Deps extends NodeHost implements S3Deps {
     return this.dataDisks.spacesOf("chunks");
   }
 
-  chunkDisks(): readonly UsedDisk[] {
+  chunkDisks(): readonly ChunkDiskInfo[] {
     return this.dataDisks.inUse("chunks");
   }
 
@@ -98,9 +98,9 @@ export class NodeS3Deps extends NodeHost implements S3Deps {
   }
 }
 
-export function smallChunksOn(disk: Disk, halt: (error: EngineError) => void): SmallRows {
+export function smallChunksOn(disk: Disk, halt: (error: EngineError) => void): SmallChunkDb {
   return {
-    bytesMax: SMALL_BYTES_MAX,
+    bytesMax: SMALL_CHUNK_BYTES,
     get(key) {
       using snap = disk.snapshot();
       return unlessDamaged(() => snap.get("small", key));

@@ -15,18 +15,18 @@ import type { HttpHandler } from "../../http/types.ts";
 import { pendingStep } from "../../operations/missing.ts";
 import { unreachableMembers } from "../../operations/report.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
-import type { AccessReport } from "../../s3/admin/leftovers.ts";
+import type { StalePresetReport } from "../../s3/admin/leftovers.ts";
 import { S3Admin, s3Metrics } from "../../s3/admin/routes.ts";
 import { startAudits } from "../../s3/api/audit/work.ts";
 import { loadChecksums } from "../../s3/api/body/checksums.ts";
-import { readWhole } from "../../s3/api/data/jobs.ts";
+import { readRawSpans } from "../../s3/api/data/jobs.ts";
 import { type GatewayOptions, S3Gateway } from "../../s3/api/gateway.ts";
 import type { S3Request, S3Response } from "../../s3/api/request.ts";
-import { SMALL_BYTES_MAX } from "../../s3/chunks/deps.ts";
-import { LANE_CHUNK, type MainChunkCalls } from "../../s3/chunks/lane.ts";
+import { SMALL_CHUNK_BYTES } from "../../s3/chunks/deps.ts";
+import { HANDOFF_CHUNK_ID, type MainChunkCalls } from "../../s3/chunks/lane.ts";
 import { S3Node } from "../../s3/chunks/node.ts";
 import type { ChunkSpan } from "../../s3/chunks/transfer/reader.ts";
-import { isS3Used, isUpgraded } from "../../s3/metadata/format.ts";
+import { hasFormat3, isS3Used } from "../../s3/metadata/format.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { ownUrlOf } from "../config/security-config.ts";
@@ -217,7 +217,7 @@ export class S3Host {
   }
 
   /** Reports the S3 access that startup settings have granted, or undefined if the store cannot be read. */
-  async accessFromSettings(): Promise<AccessReport | undefined> {
+  async accessFromSettings(): Promise<StalePresetReport | undefined> {
     if (this.isClosed) return undefined;
     try {
       return await this.hooks.presets.access(this.admin);
@@ -237,15 +237,15 @@ export class S3Host {
 
   /** Returns a function that moves a peer's connection to a worker, if the peer's own worker thread opened it. */
   moverOf(body: WireRequest): ((link: MovedChannel) => Promise<void>) | null {
-    const isOfLane = body.kind === "chunk.read" && body.id === LANE_CHUNK;
+    const isOfLane = body.kind === "chunk.read" && body.id === HANDOFF_CHUNK_ID;
     return isOfLane && this.table !== null ? this.openLanes().takeLink : null;
   }
 
   /** The stored bytes of some chunks, for a backup. */
   readSpans(spans: readonly ChunkSpan[]): Promise<Uint8Array> {
     const { mover } = this.openTable();
-    const areSmall = spans.every(({ size }) => size <= SMALL_BYTES_MAX);
-    return areSmall ? readWhole(mover, spans) : this.openLanes().readWhole(spans);
+    const areSmall = spans.every(({ size }) => size <= SMALL_CHUNK_BYTES);
+    return areSmall ? readRawSpans(mover, spans) : this.openLanes().readWhole(spans);
   }
 
   /** Handles a request from another member. */
@@ -362,7 +362,7 @@ export class S3Host {
       await sleep(UPGRADE_RETRY_MS, undefined, { ref: false });
       if (this.isClosed) return;
       try {
-        if (deps.read(isUpgraded)) return;
+        if (deps.read(hasFormat3)) return;
         if (deps.leader() === deps.self && deps.read(isS3Used))
           await toPromise(upgrader.tryUpgrade());
       } catch (error) {

@@ -5,21 +5,21 @@
 
 import type {
   IngestedBody,
-  IntakePlan,
+  IngestPlan,
   LaneJobs,
-  ListRoot,
-  LongList,
   ReadPlan,
   ResponseHead,
   SourcePlan,
+  XmlList,
+  XmlListRoot,
 } from "../../s3/api/data/plans.ts";
-import { S3Error, type S3Refusal } from "../../s3/api/errors.ts";
-import type { Traffic } from "../../s3/chunks/lane.ts";
+import { S3Error, type S3ErrorData } from "../../s3/api/errors.ts";
+import type { IoByteCounts } from "../../s3/chunks/lane.ts";
 import type { NewChunk } from "../../s3/chunks/transfer/writer.ts";
 import type { S3Client } from "./server.ts";
 
 /** A value or an `S3Error`, as sent between threads, where only an `EngineError` can be thrown. */
-export type S3Outcome<T> = { readonly value: T } | { readonly refusal: S3Refusal };
+export type S3Outcome<T> = { readonly value: T } | { readonly refusal: S3ErrorData };
 
 export const wrapS3Outcome = <T>(work: Promise<T>): Promise<S3Outcome<T>> =>
   work.then(
@@ -59,9 +59,9 @@ export type S3MainCalls = {
 };
 
 export type S3LaneCalls = Omit<LaneJobs, "parseList"> & {
-  parseList(root: ListRoot, body: Uint8Array): Promise<S3Outcome<LongList | string>>;
+  parseList(root: XmlListRoot, body: Uint8Array): Promise<S3Outcome<XmlList | string>>;
   /** Starts the chunk store. It must be called before any job. */
-  openChunks(traffic: Traffic): void;
+  openChunks(traffic: IoByteCounts): void;
   closeChunks(): void;
   /** Serves a client. Resolves to null when it disconnects, or to the client if it returns to the main thread. */
   serve(client: S3Client): Promise<S3Client | null>;
@@ -71,7 +71,7 @@ export type S3LaneCalls = Omit<LaneJobs, "parseList"> & {
   store(
     request: number,
     source: SourcePlan,
-    plan: IntakePlan,
+    plan: IngestPlan,
     chunk: NewChunk,
   ): Promise<S3Outcome<IngestedBody>>;
   sendAhead(request: number, head: ResponseHead, text: string): void;

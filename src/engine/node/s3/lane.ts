@@ -9,15 +9,20 @@ import { invariant } from "../../base/invariant.ts";
 import type { Pipe } from "../../host/pipe.ts";
 import { type Future, spawn, toPromise } from "../../host/task.ts";
 import { loadChecksums } from "../../s3/api/body/checksums.ts";
-import { packedList } from "../../s3/api/body/long-lists.ts";
+import { parseListInWorker } from "../../s3/api/body/long-lists.ts";
 import type { DataPath } from "../../s3/api/data/intake.ts";
-import { hashSpans, readWhole, storeBody } from "../../s3/api/data/jobs.ts";
-import { openSpans } from "../../s3/api/data/outflow.ts";
+import { hashSpans, readRawSpans, storeBody } from "../../s3/api/data/jobs.ts";
+import { openDataStream } from "../../s3/api/data/outflow.ts";
 import type { ReadPlan, ResponseHead } from "../../s3/api/data/plans.ts";
 import { TransferSlots } from "../../s3/api/data/transfers.ts";
 import { S3Error } from "../../s3/api/errors.ts";
-import { type S3Settings, SMALL_BYTES_MAX } from "../../s3/chunks/deps.ts";
-import { ChunkLane, LANE_CHUNK, type LaneDeps, type Traffic } from "../../s3/chunks/lane.ts";
+import { type S3Settings, SMALL_CHUNK_BYTES } from "../../s3/chunks/deps.ts";
+import {
+  ChunkLane,
+  HANDOFF_CHUNK_ID,
+  type IoByteCounts,
+  type LaneDeps,
+} from "../../s3/chunks/lane.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import { LaneHost, type LaneHostOptions } from "../host/host.ts";
 import type { LaneConfig } from "../lane/protocol.ts";
@@ -47,14 +52,17 @@ class NodeLaneDeps extends LaneHost implements LaneDeps {
   readonly settings: S3Settings;
   readonly number: number;
   readonly laneCount: number;
-  readonly smallBytesMax = SMALL_BYTES_MAX;
-  readonly traffic: Traffic;
+  readonly smallBytesMax = SMALL_CHUNK_BYTES;
+  readonly traffic: IoByteCounts;
   /** Sends a request to this worker's own chunk store. */
   own: ((request: WireRequest) => Future<Answer>) | null = null;
 
-  constructor(options: Options, number: number, traffic: Traffic) {
+  constructor(options: Options, number: number, traffic: IoByteCounts) {
     const { s3, lanes } = options.config;
-    super({ ...options, firstRequest: { kind: "chunk.read", id: LANE_CHUNK, index: 1 } }, lanes);
+    super(
+      { ...options, firstRequest: { kind: "chunk.read", id: HANDOFF_CHUNK_ID, index: 1 } },
+      lanes,
+    );
     this.settings = s3;
     this.number = number;
     this.laneCount = lanes;
@@ -102,8 +110,9 @@ export class S3Lane {
       respond: (id, head, body) => this.respond(id, head, { body }),
       download: (id, head, plan) => this.contained(() => this.download(id, head, plan)),
       hash: (plan, sizes) => hashSpans(this.path, plan, sizes),
-      parseList: (root, body) => wrapS3Outcome(this.contained(async () => packedList(root, body))),
-      readWhole: (spans) => readWhole(this.path.mover, spans),
+      parseList: (root, body) =>
+        wrapS3Outcome(this.contained(async () => parseListInWorker(root, body))),
+      readWhole: (spans) => readRawSpans(this.path.mover, spans),
     });
   }
 
@@ -181,7 +190,7 @@ export class S3Lane {
       this.main.notify("ended", id);
     };
     try {
-      const read = openSpans(this.path, plan);
+      const read = openDataStream(this.path, plan);
       let last: Uint8Array | null = null;
       const next = async (): Promise<Uint8Array | null> => {
         if (last !== null) this.chunks?.lane.chunks.spare.release(last);

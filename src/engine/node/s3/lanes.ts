@@ -11,7 +11,7 @@ import { toPromise } from "../../host/task.ts";
 import type { LaneJobs, ResponseHead } from "../../s3/api/data/plans.ts";
 import type { S3Request, S3Response } from "../../s3/api/request.ts";
 import type { LaneChunkCalls, MainChunkCalls } from "../../s3/chunks/lane.ts";
-import type { LaneEnd, LaneEnds } from "../../s3/chunks/storage/store.ts";
+import type { ChunkWorker, ChunkWorkers } from "../../s3/chunks/storage/store.ts";
 import type { Lane, Lanes } from "../lane/lanes.ts";
 import type { MovedChannel } from "../link/channel.ts";
 import type { ClientRequest, S3Handler } from "./connection.ts";
@@ -39,7 +39,7 @@ export class S3Lanes implements LaneJobs {
   private readonly hooks: GatewayHooks;
   private readonly joined: [JoinedLane, ...JoinedLane[]];
   /** The pipes to the workers' chunk stores and the handlers for their calls, or null before they are open. */
-  private chunks: { readonly ends: LaneEnd[]; readonly main: MainChunkCalls } | null = null;
+  private chunks: { readonly ends: ChunkWorker[]; readonly main: MainChunkCalls } | null = null;
   /**
    * Whether more workers may start. The first must finish deleting leftover unsealed chunks, or would
    * delete theirs.
@@ -54,8 +54,8 @@ export class S3Lanes implements LaneJobs {
   }
 
   /** Opens the chunk store of the first worker thread. */
-  openChunks(main: MainChunkCalls, fail: (error: unknown) => void): LaneEnds {
-    const ends: [LaneEnd] = [this.joined[0].openChunks(main)];
+  openChunks(main: MainChunkCalls, fail: (error: unknown) => void): ChunkWorkers {
+    const ends: [ChunkWorker] = [this.joined[0].openChunks(main)];
     this.chunks = { ends, main };
     toPromise(ends[0].pipe.call("removeDrafts")).then(() => {
       this.mayStartMore = true;
@@ -186,7 +186,7 @@ class JoinedLane {
     });
   }
 
-  openChunks(main: MainChunkCalls): LaneEnd {
+  openChunks(main: MainChunkCalls): ChunkWorker {
     const traffic = new Float64Array(new SharedArrayBuffer(2 * Float64Array.BYTES_PER_ELEMENT));
     const pipe = this.lane.channel.pipe<LaneChunkCalls>("chunks");
     pipe.serve(main);

@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import { toPromise } from "../../host/task.ts";
 import type { Health, PendingStep } from "../../http/health.ts";
 import { pendingStep } from "../../operations/missing.ts";
-import { type AccessReport, findStalePresets } from "../../s3/admin/leftovers.ts";
+import { findStalePresets, type StalePresetReport } from "../../s3/admin/leftovers.ts";
 import { applyPresets, type Presets } from "../../s3/admin/presets.ts";
 import type { S3Admin } from "../../s3/admin/routes.ts";
 import type { EventLog } from "../events/event-log.ts";
@@ -74,7 +74,7 @@ export class PresetStart {
     }
   }
 
-  access(admin: S3Admin): Promise<AccessReport> {
+  access(admin: S3Admin): Promise<StalePresetReport> {
     return toPromise(findStalePresets(admin.table.deps, this.presets));
   }
 

@@ -10,13 +10,13 @@ import type { SentJson } from "../../admin/shape.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { toPromise } from "../../host/task.ts";
-import type { RotationResult, SecretView } from "../../s3/admin/routes.ts";
+import type { KeyringSource, RotationResult } from "../../s3/admin/routes.ts";
 import { ALL_RIGHTS, Keyring, secretIdOf } from "../../s3/api/auth/keys.ts";
 import { KEY_BYTES, type Random } from "../../s3/api/data/cipher.ts";
-import { keyringFor, secretFor, secretRowOf } from "../../s3/api/data/secret-row.ts";
-import { catchUp, commit, scanPages } from "../../s3/chunks/deps.ts";
+import { decryptOwnSecret, keyringFor, secretRowOf } from "../../s3/api/data/secret-row.ts";
+import { commit, readBarrier, scanPages } from "../../s3/chunks/deps.ts";
 import type { S3Node } from "../../s3/chunks/node.ts";
-import { isUpgraded } from "../../s3/metadata/format.ts";
+import { hasFormat3 } from "../../s3/metadata/format.ts";
 import {
   keyParts,
   keyRow,
@@ -34,7 +34,7 @@ const ROUND_MS = 500;
 /** While an access key may be undecryptable, the keys are rechecked after this many polling rounds. */
 const COUNT_ROUNDS = 4;
 
-export class ClusterSecret implements SecretView {
+export class ClusterSecret implements KeyringSource {
   /** Why a node without any secret has not got one yet. */
   lacking = "no member has been asked yet";
   private readonly node: NodeConfig;
@@ -107,7 +107,7 @@ export class ClusterSecret implements SecretView {
   async rotate(table: S3Node, acceptsLoss: boolean): Promise<RotationResult> {
     const { node, random } = this;
     await toPromise(table.upgrader.require());
-    await toPromise(catchUp(table.deps));
+    await toPromise(readBarrier(table.deps));
     const silent = this.isWrong() ? await this.search(table) : [];
     const old = this.keyring();
     const replaces = this.row?.id ?? null;
@@ -148,7 +148,10 @@ export class ClusterSecret implements SecretView {
         this.row = row;
         this.seenVersion = rows.version;
         if (row === null || !isNew) return;
-        this.take([this.held?.secret ?? null, secretFor(row, this.node.self.name, this.node.seed)]);
+        this.take([
+          this.held?.secret ?? null,
+          decryptOwnSecret(row, this.node.self.name, this.node.seed),
+        ]);
       });
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
@@ -167,13 +170,13 @@ export class ClusterSecret implements SecretView {
     if (keyring === null) return;
     if (keyring.id !== this.storedId) {
       // A replica that lags must not put an older secret in the place of the current one.
-      await toPromise(catchUp(deps));
+      await toPromise(readBarrier(deps));
       if (this.keyring() === keyring) await this.store(keyring);
     }
     const isInDoubt = this.row === null || this.counted?.unreadable !== 0;
     if (this.counted?.by !== keyring || (isInDoubt && round % COUNT_ROUNDS === 0))
       await this.count(table, keyring);
-    if (this.row === null && this.counted?.unreadable === 0 && deps.read(isUpgraded))
+    if (this.row === null && this.counted?.unreadable === 0 && deps.read(hasFormat3))
       await this.agree(table, keyring);
   }
 
@@ -194,7 +197,7 @@ export class ClusterSecret implements SecretView {
   private async agree(table: S3Node, keyring: Keyring): Promise<void> {
     const ids = (await this.pollMembers(table)).secrets.map(secretIdOf);
     if (2 * ids.filter((id) => id === keyring.id).length < ids.length) return;
-    await toPromise(catchUp(table.deps));
+    await toPromise(readBarrier(table.deps));
     if (this.keyring() !== keyring || this.row !== null) return;
     if ((await this.count(table, keyring)) > 0) return;
     const row = secretRowOf(keyring, [], this.random);

@@ -5,7 +5,7 @@
 import type { DiskOverview } from "../../health/overview.ts";
 import { filesLeftIn } from "../../host/disks.ts";
 import { Future, spawn, type Task } from "../../host/task.ts";
-import { reserveOf } from "../../s3/chunks/storage/space.ts";
+import { diskReserveOf } from "../../s3/chunks/storage/space.ts";
 import { errnoOf, isNoSpace } from "../../store/os/file-system.ts";
 import { VOLUME_LIMITS } from "../../volume/host.ts";
 import type { Clock, Events } from "../deps.ts";
@@ -153,7 +153,7 @@ export class NodeDisk {
     if (!this.isListed) return { state: "emptying", reason: null };
     const { space } = this.observed;
     const keptBytes = this.place.folders.includes("chunks")
-      ? reserveOf(space) + FULL_BYTES
+      ? diskReserveOf(space) + FULL_BYTES
       : 2 * VOLUME_LIMITS.reserveBytes;
     if (filesLeftIn(space) <= 0) return { state: "full", reason: "it has too few free inodes" };
     return { state: space.freeBytes < keptBytes ? "full" : "ok", reason: null };

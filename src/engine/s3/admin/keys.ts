@@ -6,14 +6,14 @@ import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
 import {
   ALL_RIGHTS,
-  credentialsOf,
   isAccessKey,
   KEY_RANDOM_BYTES,
+  makeCredentials,
   parseGrant,
   type S3Credentials,
 } from "../api/auth/keys.ts";
 import { OWNER_ID } from "../api/unsupported.ts";
-import { catchUp, commit, scanPages } from "../chunks/deps.ts";
+import { commit, readBarrier, scanPages } from "../chunks/deps.ts";
 import {
   GRANT_COUNT_MAX,
   KEY_NAME_BYTES_MAX,
@@ -80,7 +80,7 @@ export function credentialsIn({
 
 export function* listKeys(admin: S3Admin): Task<{ readonly keys: readonly ListedKey[] }> {
   const { deps } = admin.table;
-  yield* catchUp(deps);
+  yield* readBarrier(deps);
   const keyring = admin.view.secret.isWrong() ? null : admin.keyring;
   const root = keyring?.root.accessKey;
   const oldRoots = new Set(keyring?.oldRootKeys());
@@ -110,7 +110,7 @@ export function* createKey(
   request: Given<S3Credentials & Described> & Pick<Described, "grants">,
 ): Task<S3Credentials & Described> {
   checkDescription(request);
-  const credentials = credentialsIn(request) ?? credentialsOf(view.random(KEY_RANDOM_BYTES));
+  const credentials = credentialsIn(request) ?? makeCredentials(view.random(KEY_RANDOM_BYTES));
   const { accessKey } = credentials;
   const grants = [...request.grants];
   const name = request.name || null;
@@ -144,7 +144,7 @@ export function* updateKey(
   };
   // Check that the key exists first: the commit may upgrade the metadata format, which a typo must not
   // do.
-  yield* catchUp(table.deps);
+  yield* readBarrier(table.deps);
   read();
   yield* table.commit({ kind: "update-key", accessKey, grants: grants ? [...grants] : null, name });
   const row = read();
@@ -156,7 +156,7 @@ export function* revokeKey(
   accessKey: string,
 ): Task<{ accessKey: string; isRevoked: true; isRoot: true | undefined }> {
   const { deps } = admin.table;
-  yield* catchUp(deps);
+  yield* readBarrier(deps);
   const isKnown =
     isAccessKey(accessKey) &&
     (deps.read((rows) => rows.has(rowKeys.accessKey(accessKey))) ||

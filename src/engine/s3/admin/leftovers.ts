@@ -10,7 +10,7 @@ import { findBucket } from "../api/call.ts";
 import { type S3Deps, scanPages } from "../chunks/deps.ts";
 import type { S3Rows } from "../metadata/rows.ts";
 import { keyParts, keyRow, prefixes, presetRow, rowKeys, settingRow } from "../metadata/schema.ts";
-import { ACCESS_TRAITS, PRESET_KEY_NAME, type Presets, settingFor } from "./presets.ts";
+import { ACCESS_TRAITS, PRESET_KEY_NAME, type Presets, traitSetting } from "./presets.ts";
 
 /** The Compose file of 0.5.0 made this key with a published secret. */
 const SAMPLE_KEY = "developer";
@@ -20,13 +20,16 @@ const LEFTOVERS_MAX = 100;
 
 /** A key or bucket rule that the settings no longer name. `id` is the same on every node. */
 export type StalePreset = { readonly id: string; readonly problem: string; readonly fix: string };
-export type AccessReport = {
+export type StalePresetReport = {
   readonly leftovers: readonly StalePreset[];
   readonly named: readonly string[];
 };
 
 /** Finds keys and bucket rules left by earlier settings. It reads the local metadata, so it needs no quorum. */
-export function* findStalePresets(deps: S3Deps, presets: Presets | undefined): Task<AccessReport> {
+export function* findStalePresets(
+  deps: S3Deps,
+  presets: Presets | undefined,
+): Task<StalePresetReport> {
   const { key = null, buckets = [] } = presets ?? {};
   const named = new Set(
     buckets.flatMap(({ name, traits }) => traits.map((each) => `${each} ${name}`)),
@@ -75,7 +78,7 @@ function openingsOf(rows: S3Rows, name: string, value: Uint8Array): StalePreset[
   if (bucket === null) return [];
   const { openings } = presetRow.decode(value);
   return ACCESS_TRAITS.filter((opening) => openings.includes(opening)).flatMap((opening) => {
-    const { name: setting, json } = settingFor(opening, name);
+    const { name: setting, json } = traitSetting(opening, name);
     if (rows.get(rowKeys.setting(bucket.id, setting), settingRow)?.json !== json) return [];
     const who = opening === "public" ? "anyone read" : "pages of every origin call";
     return {

@@ -4,7 +4,7 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
-import { isBlocked } from "../api/access/settings.ts";
+import { hasAccessBlock } from "../api/access/settings.ts";
 import { newAuditKey } from "../api/audit/keys.ts";
 import { ALL_RIGHTS, KEY_RANDOM_BYTES, type S3Credentials } from "../api/auth/keys.ts";
 import { OPEN_CORS } from "../api/buckets/cors.ts";
@@ -12,9 +12,9 @@ import { findBucket } from "../api/call.ts";
 import { isBucketName } from "../api/request.ts";
 import { OWNER_ID } from "../api/unsupported.ts";
 import { auditOf } from "../audit/trail.ts";
-import { catchUp } from "../chunks/deps.ts";
+import { readBarrier } from "../chunks/deps.ts";
 import type { S3Command } from "../metadata/commands.ts";
-import { allowedFormatOf, PRESET_FORMAT, s3FormatOf } from "../metadata/format.ts";
+import { finalizedS3Format, PRESET_FORMAT, s3FormatOf } from "../metadata/format.ts";
 import type { S3Rows } from "../metadata/rows.ts";
 import { type Bucket, keyRow, presetRow, rowKeys, settingRow } from "../metadata/schema.ts";
 import { createKey, listKeys } from "./keys.ts";
@@ -75,7 +75,7 @@ export function* applyPresets(
   { key, buckets, server }: Presets,
   notify: ReportChange,
 ): Task {
-  yield* catchUp(admin.table.deps);
+  yield* readBarrier(admin.table.deps);
   if (key !== null && server !== undefined) {
     yield* applyFolders(admin, server.folders, notify);
     yield* applyRootUser(admin, key, notify);
@@ -117,7 +117,7 @@ function* applyKey(
   yield* table.upgrader.require(PRESET_FORMAT, "a new secret for an access key");
   const items = [{ key: rowKey, was: row.sealed, now: keyring.seal(key, view.random) }];
   yield* commit(admin, { kind: "reseal", items });
-  yield* catchUp(table.deps);
+  yield* readBarrier(table.deps);
   if (!hasSecret()) throw new EngineError("S3_CONFLICT", `${accessKey} has just changed`);
   notify("warn", "access key has the new secret of the settings", { accessKey });
 }
@@ -156,10 +156,10 @@ function* applyRootUser(admin: S3Admin, root: S3Credentials, notify: ReportChang
  */
 function* nameKey(admin: S3Admin, accessKey: string): Task {
   const { deps, upgrader } = admin.table;
-  yield* catchUp(deps);
+  yield* readBarrier(deps);
   const row = deps.read((rows) => rows.get(rowKeys.accessKey(accessKey), keyRow));
   if (row === null || row.isRevoked || row.name !== null) return;
-  if (Math.max(deps.read(s3FormatOf), deps.read(allowedFormatOf)) < KEY_NAME_FORMAT) return;
+  if (Math.max(deps.read(s3FormatOf), deps.read(finalizedS3Format)) < KEY_NAME_FORMAT) return;
   if ((yield* upgrader.tryUpgrade(KEY_NAME_FORMAT)) !== null) return;
   yield* commit(admin, { kind: "update-key", accessKey, grants: null, name: PRESET_KEY_NAME });
 }
@@ -178,7 +178,7 @@ const publicPolicy = (bucket: string): string =>
     ],
   });
 
-export const settingFor = (
+export const traitSetting = (
   opening: Opening,
   bucket: string,
 ): { name: "policy" | "cors"; json: string } =>
@@ -195,7 +195,7 @@ function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, notify: Re
     yield* admin.table.upgrader.require(PRESET_FORMAT, `${changed.join(" and ")} in --s3-buckets`);
   const named = { by: OWNER_ID, bucket: name };
   if (deps.read((rows) => findBucket(rows, name)) === null) {
-    const opened = wanted.map((opening) => settingFor(opening, name));
+    const opened = wanted.map((opening) => traitSetting(opening, name));
     const settings = opened.length === 0 ? null : opened;
     yield* commit(admin, {
       kind: "create-bucket",
@@ -205,7 +205,7 @@ function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, notify: Re
       lock: null,
     });
     notify("info", "bucket created", { bucket: name });
-    yield* catchUp(deps);
+    yield* readBarrier(deps);
   }
   const bucket = deps.read((rows) => findBucket(rows, name));
   if (bucket === null) throw new EngineError("S3_CONFLICT", `${name} has just been deleted`);
@@ -225,7 +225,7 @@ function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, notify: Re
   }
   if (changed.length === 0) return;
   for (const opening of changed) {
-    const { name: setting, json } = settingFor(opening, name);
+    const { name: setting, json } = traitSetting(opening, name);
     const isWanted = wanted.includes(opening);
     if (deps.read((rows) => hasOwnRules(rows, bucket, setting, json)))
       notify("warn", "bucket keeps its own rules", { bucket: name, setting });
@@ -242,5 +242,5 @@ function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, notify: Re
 function hasOwnRules(rows: S3Rows, bucket: Bucket, name: "policy" | "cors", json: string): boolean {
   const stored = rows.get(rowKeys.setting(bucket.id, name), settingRow)?.json;
   if (stored !== undefined) return stored !== json;
-  return name === "policy" && isBlocked(rows, bucket, "BlockPublicPolicy");
+  return name === "policy" && hasAccessBlock(rows, bucket, "BlockPublicPolicy");
 }

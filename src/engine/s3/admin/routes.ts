@@ -20,16 +20,16 @@ import {
   backlogOf,
   type RelayBacklog,
 } from "../audit/backlog.ts";
-import { type CollectReport, emptyCollect } from "../chunks/garbage/collector.ts";
+import { type CollectReport, emptyGcReport } from "../chunks/garbage/collector.ts";
 import type { ExpiryReport } from "../chunks/garbage/expiry.ts";
 import type { S3Node } from "../chunks/node.ts";
 import { emptyCensus, type HolderCensus } from "../chunks/repair/rebalance.ts";
-import { emptyRepair, type RepairReport } from "../chunks/repair/repair.ts";
+import { newRepairReport, type RepairReport } from "../chunks/repair/repair.ts";
 import type { S3Rows } from "../metadata/rows.ts";
 import { prefixes, rowKeys } from "../metadata/schema.ts";
 
 /** `/s3/status` counts rows of each kind up to this many. */
-export const COUNTED_MAX = 10_000;
+export const STATUS_ROWS_MAX = 10_000;
 
 export type RotationResult = {
   readonly secretId: string;
@@ -38,18 +38,18 @@ export type RotationResult = {
   readonly oldRootKeys: readonly string[];
 };
 
-export type SecretView = {
+export type KeyringSource = {
   /** Returns the keyring, or null if this node lacks the cluster's current secret. */
   keyring(): Keyring | null;
   /** Whether the replicated store requires a cluster secret that this node does not have. */
   isWrong(): boolean;
 };
 
-export type S3View = {
+export type S3AdminDeps = {
   url(): string | null;
   health(): Health;
   table(): S3Node | null;
-  readonly secret: SecretView;
+  readonly secret: KeyringSource;
   random(length: number): Uint8Array;
 };
 
@@ -92,10 +92,10 @@ const UNCOUNTED: Record<keyof Counts, undefined> = {
 };
 
 export class S3Admin {
-  readonly view: S3View;
+  readonly view: S3AdminDeps;
   private job: Job | null = null;
 
-  constructor(view: S3View) {
+  constructor(view: S3AdminDeps) {
     this.view = view;
   }
 
@@ -160,7 +160,7 @@ export class S3Admin {
     if (name === "expire")
       this.job = run({ versions: 0, uploads: 0 }, (report) => table.prepareCollect(report));
     else if (name === "collect")
-      this.job = run(emptyCollect(), (report) => table.collect(report, options));
+      this.job = run(emptyGcReport(), (report) => table.collect(report, options));
     else if (name === "reseal")
       this.job = run({ keys: 0, objects: 0 }, (report) =>
         reseal(table.deps, () => this.keyring, this.view.random, report),
@@ -168,8 +168,8 @@ export class S3Admin {
     else if (node !== undefined && name === "census")
       this.job = run(emptyCensus(), (report) => table.census(node, report));
     else if (node !== undefined)
-      this.job = run(emptyRepair(), (report) => table.relieve(node, report));
-    else this.job = run(emptyRepair(), (report) => table.scrub(report));
+      this.job = run(newRepairReport(), (report) => table.relieve(node, report));
+    else this.job = run(newRepairReport(), (report) => table.scrub(report));
     return this.jobStatus();
   }
 
@@ -192,7 +192,7 @@ export function s3StatusOf(table: S3Node, { url, health, isSecretWrong }: Gatewa
   const { deps, placement, isWithdrawn, mover, store } = table;
   const { ready, missing } = health;
   const count = (rows: S3Rows, prefix: Uint8Array): number =>
-    rows.page(prefix, prefix, COUNTED_MAX).length;
+    rows.page(prefix, prefix, STATUS_ROWS_MAX).length;
   const confined = ready ? table.rebalancer.confined : null;
   const counts = (rows: S3Rows): Counts => ({
     version: rows.version,

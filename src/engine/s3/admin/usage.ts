@@ -9,7 +9,7 @@ import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import { findBucket } from "../api/call.ts";
 import { isBucketName } from "../api/request.ts";
-import { catchUp } from "../chunks/deps.ts";
+import { readBarrier } from "../chunks/deps.ts";
 import type { S3Node } from "../chunks/node.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import { nextRowKey, type S3Rows } from "../metadata/rows.ts";
@@ -21,7 +21,7 @@ import {
   rowKeys,
   type Usage,
 } from "../metadata/schema.ts";
-import { countNextRows, UNCOUNTED, usageOf, usedBytesOf } from "../metadata/usage.ts";
+import { countNextRows, INITIAL_USAGE, usageOf, usedBytesOf } from "../metadata/usage.ts";
 
 const BUCKETS_PAGE = 1_000;
 const COUNTING_MS = 1_000;
@@ -43,7 +43,7 @@ export function* bucketNames({ deps }: S3Node, query: Query<"after">): Task<{ bu
   const last = query.get("after") ?? "";
   if (last !== "" && !isBucketName(last))
     throw new EngineError("USAGE", "after must be the name of a bucket");
-  yield* catchUp(deps);
+  yield* readBarrier(deps);
   const page = deps.read((rows) =>
     rows.page(prefixes.bucket, nextRowKey(rowKeys.bucket(last)), BUCKETS_PAGE),
   );
@@ -64,13 +64,13 @@ export function* readUsage(
     );
   if (countedTo === null)
     throw new EngineError("USAGE", "from must be the next of an earlier answer");
-  yield* catchUp(deps);
+  yield* readBarrier(deps);
   const { id } = deps.read((rows) => bucketNamed(rows, query.get("bucket") ?? undefined));
   const kept = deps.read((rows) => usageOf(rows, id));
   const isKept = kept?.countedTo === null && prefix === "" && from === "";
   let usage: Usage = isKept
     ? kept
-    : { ...UNCOUNTED, quotaBytes: kept?.quotaBytes ?? null, countedTo };
+    : { ...INITIAL_USAGE, quotaBytes: kept?.quotaBytes ?? null, countedTo };
   for (
     const untilMs = deps.monotonicMs() + COUNTING_MS;
     usage.countedTo !== null && deps.monotonicMs() < untilMs;
@@ -87,13 +87,13 @@ export function* setQuota(
   { bucket: name, quotaBytes }: QuotaRequest,
 ): Task<QuotaAnswer> {
   const { deps } = table;
-  yield* catchUp(deps);
+  yield* readBarrier(deps);
   const { id } = deps.read((rows) => bucketNamed(rows, name));
   const inBucket = { by: "", bucket: name, bucketId: id };
   const kept = (): Usage | null => deps.read((rows) => usageOf(rows, id));
   const answer = (isSet: boolean): QuotaAnswer => ({
     isSet,
-    usedBytes: usedBytesOf(kept() ?? UNCOUNTED),
+    usedBytes: usedBytesOf(kept() ?? INITIAL_USAGE),
   });
   function* succeeds(command: S3Command): Task<boolean> {
     const { error } = yield* table.commit(command);

@@ -77,7 +77,7 @@ export const findBucket = (rows: S3Rows, name: string): Bucket | null =>
   isBucketName(name) ? rows.get(rowKeys.bucket(name), bucketRow) : null;
 
 /** The parts of a call that are needed to read a bucket's setting. */
-export type BucketRead = Pick<S3Call, "bucket" | "read" | "responseHeaders">;
+export type SettingCall = Pick<S3Call, "bucket" | "read" | "responseHeaders">;
 
 export class S3Call {
   readonly services: S3Services;

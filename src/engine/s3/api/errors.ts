@@ -153,4 +153,4 @@ export function reasonOfRefusal(code: string | null, message: string): S3Refusal
 }
 
 /** An `S3Error` as plain data. */
-export type S3Refusal = readonly [code: S3Code, message: string, extras: Extras];
+export type S3ErrorData = readonly [code: S3Code, message: string, extras: Extras];

@@ -22,7 +22,7 @@ export const SUBRESOURCES: ReadonlySet<string> = OF_OBJECTS.union(
   new Set(BUCKET_SUBRESOURCES.split(/\s+/)),
 );
 /** The query parameters that narrow an operation to one version, part or upload. */
-export const SELECTORS = ["versionId", "partNumber", "uploadId", "max-directory-buckets"];
+export const SELECTOR_PARAMS = ["versionId", "partNumber", "uploadId", "max-directory-buckets"];
 
 /** Whether a parameter that the route does not understand is refused, rather than ignored. */
 export function isRefusedParameter(
@@ -30,7 +30,7 @@ export function isRefusedParameter(
   name: string,
   value: string,
 ): boolean {
-  if (SELECTORS.includes(name)) return true;
+  if (SELECTOR_PARAMS.includes(name)) return true;
   // Browsers and caches add parameters of any name to downloads.
   if (method === "GET" || method === "HEAD")
     return (isObject ? OF_OBJECTS : SUBRESOURCES).has(name);

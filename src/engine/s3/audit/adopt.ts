@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import { commit, type S3Deps, scanPages } from "../chunks/deps.ts";
-import { type LocatedVersion, locate } from "../chunks/transfer/reader.ts";
+import { type LocatedVersion, locateData } from "../chunks/transfer/reader.ts";
 import type { AdoptedVersion } from "../metadata/commands.ts";
 import { type ListQuery, listVersions } from "../metadata/listing.ts";
 import { findVersion } from "../metadata/objects.ts";
@@ -22,7 +22,7 @@ import {
   rowKeys,
   versionIdOf,
 } from "../metadata/schema.ts";
-import { auditOf, isRecorded } from "./trail.ts";
+import { auditOf, hasAuditRecord } from "./trail.ts";
 
 const PAGE_VERSIONS = 256;
 /** A batch of hashed versions is committed once it has this many parts, or `READ_BYTES_MAX` bytes. */
@@ -31,13 +31,17 @@ const READ_BYTES_MAX = 64 * 1_024 * 1_024;
 const RETRY_MS = 10_000;
 
 /** Reads a version, and returns the digest of each part, or a single digest if it has no parts. */
-export type HashVersion = (located: LocatedVersion) => Task<readonly Digest[]>;
+export type VersionHasher = (located: LocatedVersion) => Task<readonly Digest[]>;
 
 /**
  * Records the existing versions of newly audited buckets. `retryAtMs` has each audit's retry time after
  * a failed read.
  */
-export function* adoptAll(deps: S3Deps, hash: HashVersion, retryAtMs: Map<string, number>): Task {
+export function* recordOldVersions(
+  deps: S3Deps,
+  hash: VersionHasher,
+  retryAtMs: Map<string, number>,
+): Task {
   for (const [id, atMs] of retryAtMs) if (deps.monotonicMs() >= atMs) retryAtMs.delete(id);
   if (deps.leader() !== deps.self) return;
   yield* scanPages(deps, prefixes.auditWork, function* (page) {
@@ -51,7 +55,7 @@ export function* adoptAll(deps: S3Deps, hash: HashVersion, retryAtMs: Map<string
   });
 }
 
-function* adopt(deps: S3Deps, hash: HashVersion, bucketId: number, audit: Audit): Task {
+function* adopt(deps: S3Deps, hash: VersionHasher, bucketId: number, audit: Audit): Task {
   const named = { by: "", bucket: audit.bucket, bucketId, id: audit.id };
   const items: AdoptedVersion[] = [];
   const unsent = { digestCount: 0, bytes: 0 };
@@ -70,7 +74,7 @@ function* adopt(deps: S3Deps, hash: HashVersion, bucketId: number, audit: Audit)
   for (let query: ListQuery = { ...fixed, marker: "", stampMarker: null }; ; ) {
     const { entries, next } = deps.read((rows) => listVersions(rows, query));
     for (const { key, row, head } of entries) {
-      if (isRecorded(audit, objectRow.decode(row.value))) continue;
+      if (hasAuditRecord(audit, objectRow.decode(row.value))) continue;
       const item = { key, versionId: versionIdOf(head), stamp: head.stamp };
       const located = deps.read((rows) => stillThere(rows, audit.bucket, item));
       if (located === null) continue;
@@ -107,5 +111,5 @@ function stillThere(
 ): LocatedVersion | null {
   const bucket = rows.get(rowKeys.bucket(name), bucketRow);
   const version = bucket && findVersion(rows, bucket, key, versionId)?.version;
-  return version?.stamp === stamp ? locate(rows, version) : null;
+  return version?.stamp === stamp ? locateData(rows, version) : null;
 }

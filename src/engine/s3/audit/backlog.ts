@@ -2,7 +2,7 @@
  * The audited buckets, and their records that are not in the log yet, for status and metrics.
  */
 import { fromUtf8 } from "../../base/bytes.ts";
-import { AS_STORED, type S3Rows } from "../metadata/rows.ts";
+import { RAW_CODEC, type S3Rows } from "../metadata/rows.ts";
 import { keyParts, prefixes, rowKeys } from "../metadata/schema.ts";
 import { parseRecord } from "./record.ts";
 import { auditOf } from "./trail.ts";
@@ -23,7 +23,7 @@ export function backlogOf(rows: S3Rows): RelayBacklog {
     const bucketId = keyParts.number(key);
     const { count = 0, logged = 0 } = auditOf(rows, bucketId) ?? {};
     auditBacklog += count - logged;
-    const oldest = rows.get(rowKeys.record(bucketId, logged), AS_STORED);
+    const oldest = rows.get(rowKeys.record(bucketId, logged), RAW_CODEC);
     const record = oldest && parseRecord(fromUtf8(oldest));
     if (record) times.push(record.timeMs);
   }

@@ -101,7 +101,7 @@ export class AuditChain {
   }
 
   /**
-   * Matches a log entry from `openLeaf` with its record. The records must have been read after the
+   * Matches a log entry from `verifyAuditLeaf` with its record. The records must have been read after the
    * log's checkpoint.
    */
   addLeaf(leaf: AuditLeaf | null, index: number): void {

@@ -6,7 +6,7 @@ import { utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { type LogProof, parseProof } from "../../log/format/proof-file.ts";
 import type { Digest } from "../metadata/schema.ts";
-import { type AuditRecord, auditHash, openLeaf, parseParts, parseRecord } from "./record.ts";
+import { type AuditRecord, auditHash, parseParts, parseRecord, verifyAuditLeaf } from "./record.ts";
 
 const HEADER = "cairn/s3-proof@v1";
 
@@ -33,7 +33,7 @@ export function openObjectProof(text: string): ObjectProof {
   if (header !== HEADER) throw wrong(`not the proof of an object, which begins with ${HEADER}`);
   const entry = utf8(rest.pop() ?? "");
   const record = parseRecord(recordLine);
-  const leaf = openLeaf(entry);
+  const leaf = verifyAuditLeaf(entry);
   if (record === null) throw wrong("its record is not valid");
   if (leaf === null) throw wrong("its leaf is not signed by the key that it names");
   if (leaf.hash !== auditHash(recordLine) || leaf.seq !== record.seq)

@@ -170,7 +170,7 @@ export function signLeaf(seed: Uint8Array, { id, seq, hash }: AuditLeaf): Uint8A
 }
 
 /** Reads the audit ID from a log entry, without verifying that the entry is a signed audit leaf. */
-export const claimedId = (entry: Uint8Array): string =>
+export const claimedAuditId = (entry: Uint8Array): string =>
   lenientText(entry.subarray(LEAF_START.length + 1, LEAF_START.length + 1 + ID_LENGTH));
 
 /** Reads the record number from a log entry, without verifying that the entry is a signed audit leaf. */
@@ -192,7 +192,7 @@ function claimedBy(entry: Uint8Array, wantedId: string): Claimed | null {
 }
 
 /** Parses an audit leaf and verifies its signature. Null if it is invalid, or not signed by a given `wantedId`. */
-export function openLeaf(entry: Uint8Array, wantedId = ""): AuditLeaf | null {
+export function verifyAuditLeaf(entry: Uint8Array, wantedId = ""): AuditLeaf | null {
   const claimed = claimedBy(entry, wantedId);
   if (claimed === null) return null;
   const [leaf, ...signed] = claimed;
@@ -200,7 +200,10 @@ export function openLeaf(entry: Uint8Array, wantedId = ""): AuditLeaf | null {
 }
 
 /** Parses an audit leaf and verifies its signature on another thread. Returns null if it is invalid. */
-export async function openLeafInPool(entry: Uint8Array, wantedId = ""): Promise<AuditLeaf | null> {
+export async function verifyLeafInPool(
+  entry: Uint8Array,
+  wantedId = "",
+): Promise<AuditLeaf | null> {
   const claimed = claimedBy(entry, wantedId);
   if (claimed === null) return null;
   const [leaf, ...signed] = claimed;

@@ -12,7 +12,7 @@ import type { Task } from "../../host/task.ts";
 import { leafHash } from "../../log/format/merkle.ts";
 import { AUDIT_ITEMS_MAX, LEAF_COUNT_MAX } from "../../wire/s3-messages.ts";
 import { commit, type S3Deps } from "../chunks/deps.ts";
-import { AS_STORED, nextRowKey, type S3Rows } from "../metadata/rows.ts";
+import { nextRowKey, RAW_CODEC, type S3Rows } from "../metadata/rows.ts";
 import { type Audit, keyParts, prefixes, rowKeys } from "../metadata/schema.ts";
 import type { LogClient } from "./log-client.ts";
 import { auditHash, signLeaf } from "./record.ts";
@@ -33,18 +33,18 @@ const GATHER_MS_MIN = 500;
 const GATHERED_COUNT = 0.9 * LEAF_COUNT_MAX;
 
 /** Opens the signing key of a bucket. Throws an EngineError if this node cannot. */
-export type OpenAuditSeed = (audit: Audit) => Uint8Array;
+export type AuditKeySource = (audit: Audit) => Uint8Array;
 type Signed = { readonly bucketId: number; readonly seq: number; readonly leaf: Uint8Array };
 type Sent = { readonly bucketId: number; readonly seq: number; readonly hash: Hash };
 
-export function leafOf(
+export function signedLeafOf(
   rows: S3Rows,
   bucketId: number,
   seq: number,
   audit: Audit,
   seed: Uint8Array,
 ): Uint8Array {
-  const text = rows.get(rowKeys.record(bucketId, seq), AS_STORED);
+  const text = rows.get(rowKeys.record(bucketId, seq), RAW_CODEC);
   if (text === null) throw new EngineError("NOT_FOUND", `record ${seq} of ${audit.id} is missing`);
   return signLeaf(seed, { id: audit.id, seq, hash: auditHash(text) });
 }
@@ -52,7 +52,7 @@ export function leafOf(
 export class AuditRelay {
   private readonly deps: S3Deps;
   private readonly log: LogClient;
-  private readonly seedOf: OpenAuditSeed;
+  private readonly seedOf: AuditKeySource;
   /** The leaves that were added to the log but are not published yet, in the order of sending. */
   private flight: Sent[] = [];
   /** For each bucket, the number of the next record to send. `published` has the next to appear in the log. */
@@ -65,7 +65,7 @@ export class AuditRelay {
   private gathersUntilMs = 0;
   private savedMs = Number.NEGATIVE_INFINITY;
 
-  constructor(deps: S3Deps, log: LogClient, seedOf: OpenAuditSeed) {
+  constructor(deps: S3Deps, log: LogClient, seedOf: AuditKeySource) {
     this.deps = deps;
     this.log = log;
     this.seedOf = seedOf;
@@ -156,7 +156,7 @@ export class AuditRelay {
       try {
         const seed = this.seedOf(audit);
         for (let seq = from; seq < to; seq++)
-          batch.push({ bucketId, seq, leaf: leafOf(rows, bucketId, seq, audit, seed) });
+          batch.push({ bucketId, seq, leaf: signedLeafOf(rows, bucketId, seq, audit, seed) });
       } catch (error) {
         // A lost key or record holds up only its own bucket.
         if (!(error instanceof EngineError)) throw error;

@@ -8,7 +8,7 @@ import { invariant } from "../../base/invariant.ts";
 import type { CommandOf } from "../metadata/commands.ts";
 import { locksText } from "../metadata/locks.ts";
 import { LeaderRefusal } from "../metadata/refusal.ts";
-import { AS_STORED, NO_VALUE, type S3Rows } from "../metadata/rows.ts";
+import { NO_VALUE, RAW_CODEC, type S3Rows } from "../metadata/rows.ts";
 import {
   type Audit,
   auditRow,
@@ -41,7 +41,7 @@ function putAudit(rows: S3Rows, bucketId: number, audit: Audit): void {
 }
 
 /** Whether the version has a record under the audit's current ID. */
-export const isRecorded = ({ first }: Audit, { auditSeq }: ObjectVersion): boolean =>
+export const hasAuditRecord = ({ first }: Audit, { auditSeq }: ObjectVersion): boolean =>
   auditSeq !== null && auditSeq >= first;
 
 /** Writes the audit records of one command. It does nothing in a bucket that is not audited. */
@@ -92,7 +92,7 @@ export class AuditTrail {
     const { count: seq } = old;
     this.state = { ...old, logged: seq };
     this.record({ op: "end", detail: nextId });
-    const text = rows.get(rowKeys.record(this.cause.bucketId, seq), AS_STORED);
+    const text = rows.get(rowKeys.record(this.cause.bucketId, seq), RAW_CODEC);
     invariant(text !== null, "audit: the record that was just written is there");
     if (spareId === null) return;
     rows.put(rowKeys.record(spareId, seq), text);
@@ -165,7 +165,7 @@ export class AuditTrail {
 }
 
 /** Records how many audit records are in the log. A deleted bucket's records are removed once all of them are. */
-export function advanceLogged(rows: S3Rows, { items }: CommandOf<"audit-logged">): void {
+export function advanceLogCursors(rows: S3Rows, { items }: CommandOf<"audit-logged">): void {
   let room = FORGOTTEN_COUNT_MAX;
   for (const { bucketId, count } of items) {
     const before = auditOf(rows, bucketId);

@@ -4,9 +4,9 @@
 import type { Future } from "../../host/task.ts";
 import type { S3Node } from "../chunks/node.ts";
 import { prefixes } from "../metadata/schema.ts";
-import { adoptAll, type HashVersion } from "./adopt.ts";
+import { recordOldVersions, type VersionHasher } from "./adopt.ts";
 import type { LogClient } from "./log-client.ts";
-import { AuditRelay, type OpenAuditSeed } from "./relay.ts";
+import { type AuditKeySource, AuditRelay } from "./relay.ts";
 
 const RELAY_MS = 100;
 const IDLE_MS = 1_000;
@@ -15,8 +15,8 @@ const IDLE_MS = 1_000;
 export function startAuditWork(
   table: S3Node,
   log: LogClient,
-  seedOf: OpenAuditSeed,
-  hash: HashVersion,
+  seedOf: AuditKeySource,
+  hash: VersionHasher,
 ): Future<void>[] {
   const { deps } = table;
   const relay = new AuditRelay(deps, log, seedOf);
@@ -29,6 +29,6 @@ export function startAuditWork(
   }
   return [
     table.every(() => (isNeeded ? RELAY_MS : IDLE_MS), turn),
-    table.every(IDLE_MS, () => adoptAll(deps, hash, retryAtMs)),
+    table.every(IDLE_MS, () => recordOldVersions(deps, hash, retryAtMs)),
   ];
 }

@@ -53,7 +53,7 @@ export function isIntact(id: ChunkId, index: number, block: Uint8Array): boolean
 
 export type ChunkRef = { readonly id: ChunkId; readonly size: number };
 
-export function isBlockOf(
+export function isValidBlock(
   { id, size }: ChunkRef,
   index: number,
   block: Uint8Array,

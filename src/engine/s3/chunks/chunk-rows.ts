@@ -81,7 +81,7 @@ export const commitFloors = (rows: S3Rows): ChunkId[] =>
   );
 
 /** Whether the cluster has so few chunks that `sampleChunks` returns them all. */
-export const isSampleWhole = (rows: S3Rows): boolean =>
+export const sampleCoversAll = (rows: S3Rows): boolean =>
   rows.page(prefixes.chunk, prefixes.chunk, WHOLE_COUNT).length < WHOLE_COUNT;
 
 /** Draws a new sample of chunks. It always includes the newest, which an old copy of a disk lacks. */

@@ -11,11 +11,11 @@ import { Future, spawn, type Task } from "../../host/task.ts";
 import { votersIn } from "../metadata/change.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import { CLOCK_MOVED, clocksAgree } from "../metadata/dated.ts";
-import { AUTOMATIC_FORMAT, isUpgraded } from "../metadata/format.ts";
+import { AUTOMATIC_FORMAT, hasFormat3 } from "../metadata/format.ts";
 import { bucketRow, rowKeys } from "../metadata/schema.ts";
 import type { CommitResult } from "../metadata/service.ts";
 import { commit, type S3Deps } from "./deps.ts";
-import { FORMAT_CHUNK } from "./upgrade.ts";
+import { FORMAT_PROBE_ID } from "./upgrade.ts";
 
 const ANSWER_MS = 2_000;
 /** How long one poll of the voters' clocks is cached. */
@@ -187,7 +187,7 @@ export class AgreedClock {
   private *ask(): Task<Round> {
     const { deps } = this;
     const voters = deps.read(votersIn);
-    const areAllAble = deps.read(isUpgraded);
+    const areAllAble = deps.read(hasFormat3);
     const round: Round = { readings: [], majority: majorityAmong(voters.length), olderCount: 0 };
     const enough = new Future<void>();
     let waitingCount = voters.length;
@@ -216,7 +216,7 @@ export class AgreedClock {
   private *pollVoter(voter: NodeId, round: Round, isAble: boolean): Task<void> {
     const { deps } = this;
     if (!isAble) {
-      const format = yield* deps.call(voter, { kind: "chunk.read", id: FORMAT_CHUNK, index: 0 });
+      const format = yield* deps.call(voter, { kind: "chunk.read", id: FORMAT_PROBE_ID, index: 0 });
       if (format.kind !== "chunk.block") return;
       if ((format.block?.[0] ?? 0) < AUTOMATIC_FORMAT) {
         round.olderCount++;

@@ -21,7 +21,7 @@ import { type CommandTimes, encodeDated } from "../metadata/dated.ts";
 import { nextRowKey, type S3Row, type S3Rows } from "../metadata/rows.ts";
 import type { ChunkId } from "../metadata/schema.ts";
 import type { CommitResult } from "../metadata/service.ts";
-import type { StorePaces } from "./transfer/store-paces.ts";
+import type { StoreSpeeds } from "./transfer/store-paces.ts";
 
 export type S3Settings = {
   /** Which nodes serve S3. With `slaves-only`, the leader serves no requests and is given no new chunks. */
@@ -52,10 +52,10 @@ export const DEFAULT_SETTINGS: S3Settings = {
   blockBytes: 256 * 1_024,
 };
 
-export const SMALL_BYTES_MAX = 64 * 1_024;
+export const SMALL_CHUNK_BYTES = 64 * 1_024;
 
 /** The local database that stores small chunks as rows, keyed by chunk ID. */
-export type SmallRows = {
+export type SmallChunkDb = {
   /** The largest chunk that is stored as a row. It must also fit one block. */
   readonly bytesMax: number;
   /** Reads a small chunk's row. Returns undefined if it is missing or damaged. */
@@ -68,14 +68,14 @@ export type SmallRows = {
 };
 
 /** A disk that holds chunks. `seenId` is the ID in its marker file. */
-export type UsedDisk = Pick<DataDisk, "name" | "isApart" | "isEmptying"> & {
+export type ChunkDiskInfo = Pick<DataDisk, "name" | "isApart" | "isEmptying"> & {
   readonly seenId?: string | null;
 };
 
 /** The data path's dependencies. `files` is on the small chunks' disk, and `call` also reaches the local store. */
 export type S3Deps = Host & {
   readonly settings: S3Settings;
-  readonly small: SmallRows;
+  readonly small: SmallChunkDb;
   readonly notes: CursorRows;
   /** Runs `work` on this node's replica of the S3 metadata. Throws NOT_READY during a store sync. */
   read<T>(work: (rows: S3Rows) => T): T;
@@ -84,7 +84,7 @@ export type S3Deps = Host & {
   /** The space of each file system that takes new chunk files. */
   chunkSpaces(): readonly Space[];
   /** The disks that are in use for chunks. */
-  chunkDisks(): readonly UsedDisk[];
+  chunkDisks(): readonly ChunkDiskInfo[];
   /** A counter from 0, which rises when a disk for chunks comes, goes or begins to be emptied. */
   diskChanges(): number;
   leader(): NodeId | null;
@@ -116,7 +116,7 @@ export function* commit(
 }
 
 /** Waits until this replica has all that the leader committed, or only `minVersion` if `local`. */
-export function* catchUp(deps: S3Deps, local = false, minVersion = 0): Task<void> {
+export function* readBarrier(deps: S3Deps, local = false, minVersion = 0): Task<void> {
   const answer = yield* deps.ask({ kind: "table.read", local, minVersion });
   if (answer.kind !== "table.version") throw unexpected(answer);
 }
@@ -130,7 +130,7 @@ export function* awaitFreshness(
 ): Task {
   // A write is never admitted on older metadata, which could lack a Deny of the policy.
   const isLocal = request.isRead && request.mode === "local";
-  if (!isLocal || request.minVersion > 0) yield* catchUp(deps, isLocal, request.minVersion);
+  if (!isLocal || request.minVersion > 0) yield* readBarrier(deps, isLocal, request.minVersion);
 }
 
 const unexpected = (answer: Answer): EngineError =>
@@ -174,10 +174,10 @@ export type MoverDeps = Pick<Host, "self" | "call" | "timer" | "monotonicMs" | "
 };
 
 /** The state that all chunk writers and readers of one thread share. */
-export type MoverParts = {
+export type TransferContext = {
   readonly deps: MoverDeps;
   readonly router: ChunkRouter;
-  readonly paces: StorePaces;
+  readonly paces: StoreSpeeds;
   /** The queue in which uploads take turns once their links are congested. */
   readonly uploads: TransferQueue;
 };

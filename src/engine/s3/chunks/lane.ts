@@ -18,7 +18,7 @@ import {
   blockCountOf,
   CHECKSUM_BYTES,
   type ChunkRef,
-  isBlockOf,
+  isValidBlock,
   requireIntact,
   storedBytesOf,
 } from "./blocks.ts";
@@ -30,11 +30,11 @@ import { BlockReader } from "./transfer/reader.ts";
 import { WINDOW_BLOCKS_MAX } from "./transfer/transfer-window.ts";
 
 /** A sentinel chunk ID. Reading it first on a link makes the peer hand that link to a worker thread. */
-export const LANE_CHUNK = chunkIdOf(0, 1);
+export const HANDOFF_CHUNK_ID = chunkIdOf(0, 1);
 /** The limit on chunks being received at once: one for each connection of 16 gateways. */
 const STAGED_COUNT_MAX = 65_536;
 /** The limit on new chunks queued for the garbage collector. A later sweep of the disks finds the rest. */
-export const SEALED_COUNT_MAX = 65_536;
+export const NEW_CHUNKS_MAX = 65_536;
 export const ACK: Answer = { kind: "chunk.ack" };
 
 /** How thoroughly a chunk's copy is checked: by size only, or by reading it, optionally at a limited rate. */
@@ -43,10 +43,10 @@ export type CheckDepth = { readonly reads: boolean; readonly bytesPerMs?: number
 /** A chunk, and its bytes on disk. */
 export type StoredChunk = { readonly id: ChunkId; readonly bytes: number };
 
-/** A thread's counters of chunk bytes, indexed by `WRITTEN` and `READ`. The main thread sums all threads'. */
-export type Traffic = Float64Array;
-export const WRITTEN = 0;
-export const READ = 1;
+/** A thread's counters of chunk bytes, indexed by `WRITTEN_SLOT` and `READ_SLOT`. The main thread sums all threads'. */
+export type IoByteCounts = Float64Array;
+export const WRITTEN_SLOT = 0;
+export const READ_SLOT = 1;
 
 /** The dependencies of a worker thread's chunk store. Its `call` can also reach this thread itself. */
 export type LaneDeps = Omit<Host, "files"> & {
@@ -56,7 +56,7 @@ export type LaneDeps = Omit<Host, "files"> & {
   readonly number: number;
   readonly laneCount: number;
   readonly smallBytesMax: number;
-  readonly traffic: Traffic;
+  readonly traffic: IoByteCounts;
 };
 
 export type MainChunkCalls = ChunkRouter & {
@@ -107,7 +107,7 @@ export class ChunkLane {
       }
       if (body.kind === "chunk.read") {
         const block = yield* this.chunks.read(body.id, body.index);
-        countTraffic(this.deps.traffic, READ, block?.length ?? 0);
+        countTraffic(this.deps.traffic, READ_SLOT, block?.length ?? 0);
         if (block !== null || body.index > 0) return { kind: "chunk.block", block };
       }
       return yield* this.main.call("answerWithoutFiles", body);
@@ -160,7 +160,7 @@ export class ChunkLane {
   private *write(body: RequestOf<"chunk.write">): Task<void> {
     const { id, index, isLast, block } = body;
     requireIntact(body, this.deps.settings.blockBytes);
-    countTraffic(this.deps.traffic, WRITTEN, block.length);
+    countTraffic(this.deps.traffic, WRITTEN_SLOT, block.length);
     if (isLast) return yield* this.seal(id, index, block);
     const staging = this.staging.get(id) ?? this.stage(id);
     yield* staging.file.write(index, block);
@@ -186,7 +186,7 @@ export class ChunkLane {
     this.staging.delete(id);
     yield* (staging?.file ?? this.chunks.stage(id)).seal(index, block);
     const bytes = index * (this.deps.settings.blockBytes + CHECKSUM_BYTES) + block.length;
-    if (this.sealed.length < SEALED_COUNT_MAX) this.sealed.push({ id, bytes });
+    if (this.sealed.length < NEW_CHUNKS_MAX) this.sealed.push({ id, bytes });
   }
 
   /** Leaves one intact copy of a chunk, on a disk that is not being emptied. `size` is null if it has no row. */
@@ -215,7 +215,7 @@ export class ChunkLane {
     if (!reads) return true;
     for (let index = 0; index < blockCountOf(chunk.size, blockBytes); index++) {
       const block = yield* chunks.read(chunk.id, index);
-      if (block === null || !isBlockOf(chunk, index, block, blockBytes)) return false;
+      if (block === null || !isValidBlock(chunk, index, block, blockBytes)) return false;
       if (bytesPerMs !== undefined)
         yield* sleep(deps, Math.ceil(block.length / bytesPerMs), "scrub");
     }
@@ -268,6 +268,6 @@ export const isSmallWrite = (
   smallBytesMax: number,
 ): boolean => index === 0 && isLast && block.length <= storedBytesOf(smallBytesMax, smallBytesMax);
 
-export function countTraffic(traffic: Traffic, direction: number, bytes: number): void {
+export function countTraffic(traffic: IoByteCounts, direction: number, bytes: number): void {
   traffic[direction] = (traffic[direction] ?? 0) + bytes;
 }

@@ -22,33 +22,33 @@ import { waitAtMost } from "../../host/host.ts";
 import { Future, spawn, spawnQueued, type Task } from "../../host/task.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import type { S3Command } from "../metadata/commands.ts";
-import { formatNeededBy, isS3Used, isUpgraded } from "../metadata/format.ts";
+import { formatNeededBy, hasFormat3, isS3Used } from "../metadata/format.ts";
 import { chunkRow, rowKeys } from "../metadata/schema.ts";
 import type { CommitResult } from "../metadata/service.ts";
 import { ChunkIdAllocator } from "./chunk-ids.ts";
 import { AgreedClock } from "./clock.ts";
-import { type ChunkRouter, catchUp, type S3Deps } from "./deps.ts";
+import { type ChunkRouter, readBarrier, type S3Deps } from "./deps.ts";
 import {
   ChunkCollector,
   type CollectOptions,
   type CollectReport,
-  emptyCollect,
+  emptyGcReport,
 } from "./garbage/collector.ts";
 import { type ExpiryReport, runExpiry } from "./garbage/expiry.ts";
 import { ExpiryThrottle } from "./garbage/expiry-throttle.ts";
 import { PendingWrite } from "./pending.ts";
 import { Placement } from "./placement.ts";
-import { CopyCheck } from "./repair/check.ts";
+import { MissingCopyCheck } from "./repair/check.ts";
 import { findLostObjects } from "./repair/lost.ts";
-import { type HolderCensus, Rebalancer, takeCensus } from "./repair/rebalance.ts";
-import { emptyRepair, Repairer, type RepairReport } from "./repair/repair.ts";
+import { countNodeChunks, type HolderCensus, Rebalancer } from "./repair/rebalance.ts";
+import { newRepairReport, Repairer, type RepairReport } from "./repair/repair.ts";
 import { ChunkScrubber } from "./repair/scrubber.ts";
-import { UnderReplicated } from "./repair/under-replicated.ts";
+import { ReplicaBackfill } from "./repair/under-replicated.ts";
 import { DiskMigrator } from "./storage/migrate.ts";
-import { ChunkStore, type LaneEnds } from "./storage/store.ts";
+import { ChunkStore, type ChunkWorkers } from "./storage/store.ts";
 import { ChunkMover } from "./transfer/mover.ts";
 import { ManifestCache } from "./transfer/reader.ts";
-import { FORMAT_CHUNK, FormatUpgrader } from "./upgrade.ts";
+import { FORMAT_PROBE_ID, FormatUpgrader } from "./upgrade.ts";
 
 const PROBE_DOWN_MS = 1_000;
 const PROBE_ALL_MS = 15_000;
@@ -80,14 +80,14 @@ export class S3Node {
   isWithdrawn = false;
   private leadsSinceMs = 0; // when this node started, or last saw that it was not the leader
   readonly repairer: Repairer;
-  readonly check: CopyCheck;
+  readonly check: MissingCopyCheck;
   readonly scrubber: ChunkScrubber;
   readonly rebalancer: Rebalancer;
   readonly diskMigrator: DiskMigrator;
-  private readonly underReplicated: UnderReplicated;
+  private readonly underReplicated: ReplicaBackfill;
   private readonly expiryThrottle = new ExpiryThrottle();
 
-  constructor(deps: S3Deps, lanes: LaneEnds) {
+  constructor(deps: S3Deps, lanes: ChunkWorkers) {
     const placement = new Placement(deps);
     const router: ChunkRouter = {
       *sourcesOf(id) {
@@ -106,8 +106,8 @@ export class S3Node {
     this.sessions = new ChunkIdAllocator(deps);
     this.repairer = new Repairer(this);
     this.collector = new ChunkCollector(deps, this.repairer, this.store);
-    this.underReplicated = new UnderReplicated(this);
-    this.check = new CopyCheck(this);
+    this.underReplicated = new ReplicaBackfill(this);
+    this.check = new MissingCopyCheck(this);
     this.scrubber = new ChunkScrubber(deps, this.repairer);
     this.rebalancer = new Rebalancer(this);
     this.diskMigrator = new DiskMigrator(deps, this.store, this.repairer.lock);
@@ -120,7 +120,7 @@ export class S3Node {
 
   /** Answers a `chunk.*` request. */
   *answer(body: WireRequest): Task<Answer> {
-    if (body.kind === "chunk.read" && body.id === FORMAT_CHUNK)
+    if (body.kind === "chunk.read" && body.id === FORMAT_PROBE_ID)
       return {
         kind: "chunk.block",
         block: this.upgrader.report(this.store.space().totalBytes),
@@ -146,7 +146,7 @@ export class S3Node {
     const { deps, placement, store } = this;
     const { gateway, inlineBytes } = deps.settings;
     const isAllowed =
-      gateway === "all" && !placement.isAnyCrowded && store.isRoomy && deps.read(isUpgraded);
+      gateway === "all" && !placement.isAnyCrowded && store.isRoomy && deps.read(hasFormat3);
     return isAllowed ? inlineBytes : 0;
   }
 
@@ -156,19 +156,19 @@ export class S3Node {
 
   /** The first half of `cairn s3 gc`: applies lifecycle rules, and turns failed uploads' chunks into garbage. */
   *prepareCollect(report: ExpiryReport): Task<void> {
-    yield* catchUp(this.deps);
+    yield* readBarrier(this.deps);
     yield* runExpiry(this.deps, this.clock, this.isGone, report);
     yield* this.sessions.raiseFloor();
   }
 
   /** Collects garbage: in a `pass` over all chunks for the operator, or in a periodic `round`. */
   *collect(report: CollectReport, options: CollectOptions, how: "pass" | "round" = "pass"): Task {
-    yield* catchUp(this.deps);
+    yield* readBarrier(this.deps);
     yield* this.collector[how](report, options);
     if (this.collector.wantsFence && !options.isDryRun) {
       yield* this.sessions.booted();
       yield* this.sessions.raiseFloor();
-      Object.assign(report, { ...emptyCollect(), deleted: report.deleted });
+      Object.assign(report, { ...emptyGcReport(), deleted: report.deleted });
       yield* this.collector[how](report, options);
     }
     if (!options.isDryRun) this.lastCollect = report;
@@ -179,7 +179,7 @@ export class S3Node {
    * chunks are lost, it adds `LostObjects` to the report.
    */
   *scrub(report: RepairReport): Task<void> {
-    yield* catchUp(this.deps);
+    yield* readBarrier(this.deps);
     yield* this.placement.probe(this.deps.members());
     const { schedule } = this.scrubber;
     const beganMs = schedule.nowMs();
@@ -193,14 +193,14 @@ export class S3Node {
 
   /** Counts the chunks that depend on a node. */
   *census(node: NodeId, census: HolderCensus): Task<void> {
-    yield* catchUp(this.deps);
+    yield* readBarrier(this.deps);
     yield* this.placement.probe(this.deps.members());
-    yield* takeCensus(this, node, census);
+    yield* countNodeChunks(this, node, census);
   }
 
   /** Copies this node's share of a leaving node's chunks, and checks its own copies of the others. */
   *relieve(node: NodeId, report: RepairReport): Task<void> {
-    yield* catchUp(this.deps);
+    yield* readBarrier(this.deps);
     yield* this.placement.probe(this.deps.members());
     yield* this.repairer.pass(report, { reads: false }, node);
   }
@@ -225,7 +225,7 @@ export class S3Node {
       this.every(REBALANCE_MS, () => this.rebalancer.run()),
       this.every(FLOOR_MS, () => this.sessions.raiseFloor()),
       this.every(collectMs, () =>
-        this.collect(emptyCollect(), { graceMs, isDryRun: false }, "round"),
+        this.collect(emptyGcReport(), { graceMs, isDryRun: false }, "round"),
       ),
       this.every(EXPIRE_MS, () => this.expireAtLeader()),
       this.every(Math.min(SCRUB_CHECK_MS, deps.settings.scrubPeriodMs), () =>
@@ -317,7 +317,7 @@ export class S3Node {
 
   /** Runs the repairs that failed copies, readers and under-replicated writes have queued. */
   private *repair(): Task {
-    const report = emptyRepair();
+    const report = newRepairReport();
     yield* this.repairer.retryFailures(report);
     yield* this.repairer.checkSuspects(report);
     yield* this.collector.watchSealed();

@@ -12,8 +12,8 @@ import { type Future, forEachTask, spawn, type Task } from "../../host/task.ts";
 import { RELEASE_FORMAT } from "../../paxos/finalized.ts";
 import {
   AUTOMATIC_FORMAT,
-  allowedFormatOf,
-  isUpgraded,
+  finalizedS3Format,
+  hasFormat3,
   S3_FORMAT,
   s3FormatOf,
 } from "../metadata/format.ts";
@@ -21,7 +21,7 @@ import { chunkIdOf } from "../metadata/schema.ts";
 import { commit, type S3Deps } from "./deps.ts";
 
 /** The reserved chunk ID that a node reads from a peer to learn the peer's formats and capacity. */
-export const FORMAT_CHUNK = chunkIdOf(0, 0);
+export const FORMAT_PROBE_ID = chunkIdOf(0, 0);
 const CAPACITY_AT = 2;
 const ANSWER_MS = 2_000;
 /** After a failed format upgrade, requests get the same failure for this long before another attempt. */
@@ -40,14 +40,14 @@ export class FormatUpgrader {
     this.deps = deps;
   }
 
-  /** Encodes this node's S3 format, release format and capacity, as the reply to a read of `FORMAT_CHUNK`. */
+  /** Encodes this node's S3 format, release format and capacity, as the reply to a read of `FORMAT_PROBE_ID`. */
   report(capacityBytes: number): Uint8Array {
     return concatBytes(Uint8Array.of(S3_FORMAT, RELEASE_FORMAT), u64be(capacityBytes));
   }
 
   /** Returns the capacity of a node's chunk store, or null if the node does not report it. */
   *capacityOf(node: NodeId): Task<number | null> {
-    const call = this.deps.call(node, { kind: "chunk.read", id: FORMAT_CHUNK, index: 0 });
+    const call = this.deps.call(node, { kind: "chunk.read", id: FORMAT_PROBE_ID, index: 0 });
     const answer = (yield* waitAtMost(this.deps, ANSWER_MS, call)) ? call.result() : null;
     const block = answer?.kind === "chunk.block" ? answer.block : null;
     return (block && readU64be(block, CAPACITY_AT)) || null;
@@ -84,7 +84,7 @@ export class FormatUpgrader {
 
   /** Explains why some of these nodes may not read metadata format 3, or returns null if all do. */
   *whyNotUpgradable(nodes: readonly NodeId[], mayBeDown: string | null): Task<string | null> {
-    if (this.deps.read(isUpgraded)) return null;
+    if (this.deps.read(hasFormat3)) return null;
     const { faults } = yield* this.poll(nodes, AUTOMATIC_FORMAT, mayBeDown);
     return faults.sort().join(", and ") || null;
   }
@@ -100,7 +100,7 @@ export class FormatUpgrader {
     const readers = deps.members();
     const { faults, common } = yield* this.poll(readers, wanted, null);
     if (faults.length === 0) {
-      const format = Math.max(wanted, Math.min(common, deps.read(allowedFormatOf)));
+      const format = Math.max(wanted, Math.min(common, deps.read(finalizedS3Format)));
       const { error } = yield* commit(deps, { kind: "upgrade", format, readers });
       if (error === "") return null;
       faults.push("the members have just changed");
@@ -118,7 +118,7 @@ export class FormatUpgrader {
     const { deps } = this;
     const poll: Poll = { faults: [], common: S3_FORMAT };
     yield* forEachTask(nodes, nodes.length, function* (node) {
-      const call = deps.call(node, { kind: "chunk.read", id: FORMAT_CHUNK, index: 0 });
+      const call = deps.call(node, { kind: "chunk.read", id: FORMAT_PROBE_ID, index: 0 });
       const answer = (yield* waitAtMost(deps, ANSWER_MS, call)) ? call.result() : null;
       if (answer?.kind !== "chunk.block") {
         if (node !== mayBeDown) poll.faults.push(`${node} does not answer`);

@@ -8,7 +8,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { allMembers, decodeMap, leavingMembers } from "../../paxos/cluster-map.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import { AuditTrail, type ChangeOrigin } from "../audit/trail.ts";
-import { QUEUE_FORMAT, s3FormatOf } from "./format.ts";
+import { GC_QUEUE_FORMAT, s3FormatOf } from "./format.ts";
 import { manifestRow, type PartList } from "./manifest.ts";
 import { LeaderRefusal } from "./refusal.ts";
 import { NO_VALUE, type S3Rows } from "./rows.ts";
@@ -31,7 +31,7 @@ export type KeyResult = { readonly versionId: string; readonly isMarker: boolean
 export const NO_RESULT: KeyResult = { versionId: "", isMarker: false };
 
 /** The most chunks that one command frees, and the most part rows that it removes. Later commands do the rest. */
-export const FREED_COUNT_MAX = 500;
+export const FREED_CHUNKS_MAX = 500;
 
 const mapRow = { decode: decodeMap, encode: () => NO_VALUE };
 
@@ -39,7 +39,7 @@ export const votersIn = (rows: S3Rows): readonly NodeId[] =>
   rows.get(replicatedKeys.clusterMap(), mapRow)?.members.map(({ id }) => id) ?? [];
 
 /** Whether this chunk ID can still be committed, because its writer has not given it up. False is final. */
-export function isAboveFloor(rows: S3Rows, id: ChunkId): boolean {
+export function isCommittable(rows: S3Rows, id: ChunkId): boolean {
   const boot = rows.get(rowKeys.boot(bootOf(id)), bootRow);
   return boot !== null && counterOf(id) >= boot.floor;
 }
@@ -54,7 +54,7 @@ export class MetadataTxn {
   /** The chunk copies that this command frees, for the garbage queue. */
   readonly garbage: Chunk[] = [];
   /** How many more chunks this command may free. The limit bounds every node's work per command. */
-  private dropBudget = FREED_COUNT_MAX;
+  private dropBudget = FREED_CHUNKS_MAX;
 
   constructor(rows: S3Rows, stamp: number, timeMs: number, cause: ChangeOrigin) {
     this.meter = new UsageMeter(rows, cause.bucketId);
@@ -67,7 +67,7 @@ export class MetadataTxn {
   /** Registers a new chunk. Refuses an ID that its writer has given up, since it may be collected already. */
   addChunk(chunk: Chunk | null): void {
     if (chunk === null) return;
-    if (!isAboveFloor(this.rows, chunk.id)) throw new LeaderRefusal("SessionOver");
+    if (!isCommittable(this.rows, chunk.id)) throw new LeaderRefusal("SessionOver");
     this.putChunk(chunk);
   }
 
@@ -101,7 +101,7 @@ export class MetadataTxn {
 
   /** Writes the chunks that the command freed into the queue of garbage, as its last step. */
   queueGarbage(): void {
-    if (this.garbage.length > 0 && s3FormatOf(this.rows) >= QUEUE_FORMAT)
+    if (this.garbage.length > 0 && s3FormatOf(this.rows) >= GC_QUEUE_FORMAT)
       this.rows.put(rowKeys.garbage(this.stamp), garbageRow.encode({ chunks: this.garbage }));
   }
 

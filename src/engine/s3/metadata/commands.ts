@@ -21,7 +21,6 @@ import { AUDIT_ITEMS_MAX, chunkId, DELETE_COUNT_MAX } from "../../wire/s3-messag
 import { partList } from "./manifest.ts";
 import {
   aclName,
-  addedFields,
   attributeFields,
   auditKeyFields,
   bucketLock,
@@ -29,6 +28,7 @@ import {
   checksum,
   conditions,
   digests,
+  format3Fields,
   grants,
   holders,
   inlineData,
@@ -127,7 +127,7 @@ export const commands = messages({
       checksum,
       chunk,
       ...conditions,
-      ...addedFields,
+      ...format3Fields,
       ...copied,
       /** The data of an inline object, in place of `chunk`. */
       inline: addedField(4, inlineData),
@@ -139,7 +139,13 @@ export const commands = messages({
   tag: [16, { ...inBucket, key: objectKey, versionId, tags: pairs }],
   begin: [
     17,
-    { ...inBucket, key: objectKey, ...uploadFields, ...addedFields, conditions: uploadConditions },
+    {
+      ...inBucket,
+      key: objectKey,
+      ...uploadFields,
+      ...format3Fields,
+      conditions: uploadConditions,
+    },
   ],
   part: [18, { ...ofUpload, number: u32, etag, checksum, chunk, ...copied, ...digested }],
   complete: [

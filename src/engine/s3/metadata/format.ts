@@ -9,7 +9,7 @@ import type { RecordCodec } from "../../wire/record.ts";
 import type { S3Command } from "./commands.ts";
 import type { S3Rows } from "./rows.ts";
 import {
-  FIRST_SETTING_NAMES,
+  BASE_SETTING_NAMES,
   parseStampId,
   rowKeys,
   stampId,
@@ -20,7 +20,7 @@ import {
 /** The newest format that this build reads. docs/design/s3.md lists what each one adds. */
 export const S3_FORMAT = 5;
 /** The first metadata format that has a garbage queue, and stores small chunks on the data disks. */
-export const QUEUE_FORMAT = 5;
+export const GC_QUEUE_FORMAT = 5;
 /** The first metadata format that records the access given by `--s3-buckets`, and lets a key's secret change. */
 export const PRESET_FORMAT = 5;
 /** The metadata format that a cluster adopts by itself. Later ones wait for first use, or `node finalize`. */
@@ -39,16 +39,16 @@ export const isS3Used = (rows: S3Rows): boolean => rows.has(replicatedKeys.servi
 /** The format of the S3 rows, which never falls. */
 export const s3FormatOf = (rows: S3Rows): number => rows.get(FORMAT_KEY, formatRow) ?? 0;
 
-export const isUpgraded = (rows: S3Rows): boolean => s3FormatOf(rows) >= AUTOMATIC_FORMAT;
+export const hasFormat3 = (rows: S3Rows): boolean => s3FormatOf(rows) >= AUTOMATIC_FORMAT;
 
 /** Returns the highest S3 metadata format that `node finalize` has permitted, or 0. */
-export function allowedFormatOf(rows: S3Rows): number {
+export function finalizedS3Format(rows: S3Rows): number {
   const release = rows.get(replicatedKeys.finalized(), formatRow) ?? 0;
   return release >= GARBAGE_FORMAT ? S3_FORMAT : release >= ZONES_FORMAT ? 4 : 0;
 }
 
 /** Returns the Paxos version that last changed the S3 metadata. */
-export const changedAt = (rows: S3Rows): number =>
+export const lastS3Version = (rows: S3Rows): number =>
   rows.writtenAt(replicatedKeys.serviceLast("table")) ?? 0;
 
 /** Returns the Paxos version at which the S3 metadata first reached format 3 or higher. */
@@ -57,7 +57,7 @@ const upgradedAt = (rows: S3Rows): number =>
 
 export function raiseFormat(rows: S3Rows, format: number): void {
   if (s3FormatOf(rows) >= format) return;
-  if (isUpgraded(rows))
+  if (hasFormat3(rows))
     rows.put(rowKeys.upgraded(), upgradedRow.encode({ version: upgradedAt(rows) }));
   rows.put(FORMAT_KEY, formatRow.encode(format));
 }
@@ -67,7 +67,7 @@ export function raiseFormat(rows: S3Rows, format: number): void {
  * one of only digits as a number. Uploads from before the upgrade keep the ID that older nodes know.
  */
 export function uploadIdOf(rows: S3Rows, stamp: number): string {
-  const isNew = isUpgraded(rows) && versionOf(stamp) >= upgradedAt(rows);
+  const isNew = hasFormat3(rows) && versionOf(stamp) >= upgradedAt(rows);
   return (isNew ? "u" : "") + stampId(stamp);
 }
 
@@ -75,7 +75,7 @@ export const parseUploadId = (id: string): number | null => parseStampId(id.repl
 
 /** Returns the lowest metadata format in which this command is allowed, or 0 if any will do. */
 export function formatNeededBy(command: S3Command): number {
-  if (command.kind === "collected") return QUEUE_FORMAT;
+  if (command.kind === "collected") return GC_QUEUE_FORMAT;
   if (command.kind === "preset") return PRESET_FORMAT;
   return needsFormat4(command) ? 4 : needsFormat3(command) ? 3 : 0;
 }
@@ -116,7 +116,7 @@ function needsFormat3(command: S3Command): boolean {
     case "create-bucket":
       return (command.settings ?? command.lock) !== null;
     case "configure":
-      return command.json !== null && !FIRST_SETTING_NAMES.some((name) => name === command.name);
+      return command.json !== null && !BASE_SETTING_NAMES.some((name) => name === command.name);
     case "put":
       return (command.acl ?? command.encryption ?? command.source ?? command.inline) !== null;
     case "begin":

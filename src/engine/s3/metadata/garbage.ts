@@ -9,15 +9,15 @@ import type { S3Rows } from "./rows.ts";
 import { keyParts, prefixes, rowKeys, stampRow, versionOf } from "./schema.ts";
 
 /** How many Paxos versions the garbage queue is kept for a lagging member, which must then sweep its disks. */
-export const QUEUED_VERSIONS_MAX = 10_000_000;
+export const GC_QUEUE_LAG_MAX = 10_000_000;
 /** The limits on the rows that one command erases. */
 const ERASED_COUNT_MAX = 500;
 const ERASED_BYTES_MAX = 1_024 * 1_024;
 
-export const collectedBelow = (rows: S3Rows, node: NodeId): number =>
+export const gcCursorOf = (rows: S3Rows, node: NodeId): number =>
   rows.get(rowKeys.collected(node), stampRow)?.stamp ?? 0;
 
-export const erasedBelow = (rows: S3Rows): number =>
+export const gcQueueStart = (rows: S3Rows): number =>
   rows.get(rowKeys.erased(), stampRow)?.stamp ?? 0;
 
 /** Returns the positions of the oldest garbage queue rows that all members have read, or that have expired. */
@@ -26,21 +26,21 @@ export function erasableStamps(
   members: readonly NodeId[],
   countMax: number,
 ): number[] {
-  const marks = members.map((node) => collectedBelow(rows, node));
+  const marks = members.map((node) => gcCursorOf(rows, node));
   const [slowest, fastest] = [Math.min(...marks), Math.max(...marks)];
-  const isOld = (stamp: number): boolean => versionOf(stamp) < rows.version - QUEUED_VERSIONS_MAX;
+  const isOld = (stamp: number): boolean => versionOf(stamp) < rows.version - GC_QUEUE_LAG_MAX;
   return rows
     .page(prefixes.garbage, prefixes.garbage, countMax, ERASED_BYTES_MAX)
     .map(({ key }) => keyParts.number(key))
     .filter((stamp) => stamp < fastest && (stamp < slowest || isOld(stamp)));
 }
 
-export function recordCollected(
+export function advanceGcCursor(
   rows: S3Rows,
   members: readonly NodeId[],
   { node, below }: CommandOf<"collected">,
 ): void {
-  if (below > collectedBelow(rows, node))
+  if (below > gcCursorOf(rows, node))
     rows.put(rowKeys.collected(node), stampRow.encode({ stamp: below }));
   const stamps = erasableStamps(rows, members, ERASED_COUNT_MAX);
   for (const stamp of stamps) rows.delete(rowKeys.garbage(stamp));

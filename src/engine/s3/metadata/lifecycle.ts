@@ -53,7 +53,7 @@ export function expiringPrefixes(rules: readonly LifecycleRule[]): string[] {
   return outermost;
 }
 
-export const daysAfter = (ms: number, days: number): number =>
+export const midnightAfterDays = (ms: number, days: number): number =>
   Math.ceil((ms + days * DAY_MS) / DAY_MS) * DAY_MS;
 
 type Subject = Pick<ObjectVersion, "size" | "tags" | "modifiedMs">;
@@ -77,7 +77,8 @@ export function expiryOf(
 ): { readonly atMs: number; readonly rule: string } | null {
   let earliest: { atMs: number; rule: string } | null = null;
   for (const rule of rules) {
-    const atMs = rule.days === null ? rule.dateMs : daysAfter(version.modifiedMs, rule.days);
+    const atMs =
+      rule.days === null ? rule.dateMs : midnightAfterDays(version.modifiedMs, rule.days);
     if (atMs === null || !ruleApplies(rule, key, version)) continue;
     if (earliest === null || atMs < earliest.atMs) earliest = { atMs, rule: rule.id };
   }

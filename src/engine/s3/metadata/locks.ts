@@ -27,7 +27,7 @@ function retainedBy(
 }
 
 /** The lock that protects a version, or null if it may be deleted. */
-export const lockOn = (
+export const blockingLock = (
   { retention, isHeld }: Locks,
   release: RetentionOverride,
 ): LockCode | null => (isHeld === true ? "LegalHold" : retainedBy(retention, release));

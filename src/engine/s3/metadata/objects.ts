@@ -4,13 +4,13 @@
  * so that ListObjects never steps over them.
  */
 
-import { isRecorded } from "../audit/trail.ts";
+import { hasAuditRecord } from "../audit/trail.ts";
 import { type KeyResult, type MetadataTxn, NO_RESULT } from "./change.ts";
 import type { CommandOf, CopySource, Deletion } from "./commands.ts";
 import {
+  blockingLock,
   checkLockable,
   checkNewRetention,
-  lockOn,
   locksText,
   NO_LOCKS,
   newLocks,
@@ -32,7 +32,7 @@ import {
   stampRow,
   versionIdOf,
 } from "./schema.ts";
-import { dataSizeOf } from "./segments.ts";
+import { plainSizeOf } from "./segments.ts";
 
 type Content = Omit<ObjectVersion, "stamp" | "isNull" | "modifiedMs" | "auditSeq">;
 type Located = { readonly version: ObjectVersion; readonly isCurrent: boolean };
@@ -96,7 +96,7 @@ export function findVersion(
 }
 
 /** Returns the data of an object that is stored in the metadata, still encrypted if it was; otherwise null. */
-export const inlineOf = (rows: S3Rows, version: ObjectVersion): Uint8Array | null =>
+export const inlineDataOf = (rows: S3Rows, version: ObjectVersion): Uint8Array | null =>
   isInline(version) ? (rows.get(rowKeys.inline(version.stamp), inlineRow)?.data ?? null) : null;
 
 const rowOf = (bucket: number, key: string, { version, isCurrent }: Located): Uint8Array =>
@@ -179,7 +179,7 @@ export function checkConditions(
 }
 
 /** Returns a copy's source version. Refuses the copy if the source was replaced or deleted since it was read. */
-export function sourceOf(
+export function requireCopySource(
   rows: S3Rows,
   { bucket: name, key, versionId, stamp }: CopySource,
 ): ObjectVersion {
@@ -195,13 +195,13 @@ export function putObject(
   command: CommandOf<"put">,
 ): KeyResult {
   const { key, chunk, source, etag, checksum, isReduced, headers, acl, encryption } = command;
-  const original = source && sourceOf(change.rows, source);
+  const original = source && requireCopySource(change.rows, source);
   checkConditions(change.rows, command);
   const shared = source?.isShared === true ? original : null;
   // Add the reference before removing the old version, which may be the copy's source.
   if (shared === null) change.addChunk(chunk);
   else change.share(shared);
-  const data = shared === null ? command.inline : inlineOf(change.rows, shared);
+  const data = shared === null ? command.inline : inlineDataOf(change.rows, shared);
   if (data !== null) change.rows.put(rowKeys.inline(change.stamp), inlineRow.encode({ data }));
   return addVersion(
     change,
@@ -211,7 +211,7 @@ export function putObject(
       isMarker: false,
       size:
         shared?.size ??
-        dataSizeOf(data === null ? chunk : { size: data.length }, encryption !== null),
+        plainSizeOf(data === null ? chunk : { size: data.length }, encryption !== null),
       etag,
       isReduced,
       headers,
@@ -289,7 +289,7 @@ function deleteObject(
   if (versionId === null && bucket.versioning !== "")
     return addVersion(change, bucket, key, MARKER, null);
   if (found === null) return versionId === null ? NO_RESULT : { versionId, isMarker: false };
-  const lock = lockOn(found.version, release);
+  const lock = blockingLock(found.version, release);
   if (lock !== null) return lock;
   const { stamp, isMarker } = found.version;
   if (bucket.versioning !== "" && !headless.has(key)) {
@@ -299,7 +299,7 @@ function deleteObject(
     if (isNewest) headless.set(key, stamp);
   }
   erase(change, bucket.id, key, found);
-  const isBypassed = lockOn(found.version, { ...release, bypasses: false }) !== null;
+  const isBypassed = blockingLock(found.version, { ...release, bypasses: false }) !== null;
   change.trail.notBefore(release.agreedMs);
   change.trail.recordChange(
     "delete",
@@ -388,7 +388,7 @@ export function adoptVersions(
   trail.by = "cairn";
   for (const { key, versionId, stamp, digests } of items) {
     const found = findVersion(rows, bucket, key, versionId);
-    if (found?.version.stamp !== stamp || isRecorded(audit, found.version)) continue;
+    if (found?.version.stamp !== stamp || hasAuditRecord(audit, found.version)) continue;
     const auditSeq = trail.recordVersion("adopt", key, found.version, digests);
     rows.put(rowOf(bucket.id, key, found), objectRow.encode({ ...found.version, auditSeq }));
   }

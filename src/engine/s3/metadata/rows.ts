@@ -18,25 +18,25 @@ import { prefixes } from "./schema.ts";
 export type S3Row = { readonly key: Uint8Array; readonly value: Uint8Array };
 
 /** Row keys longer than this are split. Their placeholder key is one byte longer, so it collides with no row. */
-export const SPLIT_BYTES = 960;
+export const KEY_SPLIT_BYTES = 960;
 const ZERO = Uint8Array.of(0);
 export const NO_VALUE = new Uint8Array(0);
 /** A codec that passes a row's bytes through unchanged. */
-export const AS_STORED: RecordCodec<Uint8Array> = { encode: (raw) => raw, decode: (raw) => raw };
+export const RAW_CODEC: RecordCodec<Uint8Array> = { encode: (raw) => raw, decode: (raw) => raw };
 
-const stubOf = (key: Uint8Array): Uint8Array => concatBytes(key.slice(0, SPLIT_BYTES), ZERO);
+const stubOf = (key: Uint8Array): Uint8Array => concatBytes(key.slice(0, KEY_SPLIT_BYTES), ZERO);
 
-/** Returns the prefix under which the rows are stored whose long keys share this key's first `SPLIT_BYTES`. */
-export function tailsOf(key: Uint8Array): Uint8Array {
-  return concatBytes(prefixes.tail, sha256(key.slice(0, SPLIT_BYTES)));
+/** Returns the prefix under which the rows are stored whose long keys share this key's first `KEY_SPLIT_BYTES`. */
+export function longKeyPrefix(key: Uint8Array): Uint8Array {
+  return concatBytes(prefixes.tail, sha256(key.slice(0, KEY_SPLIT_BYTES)));
 }
 
 const storedKey = (key: Uint8Array): Uint8Array =>
-  key.length <= SPLIT_BYTES ? key : concatBytes(tailsOf(key), key.slice(SPLIT_BYTES));
+  key.length <= KEY_SPLIT_BYTES ? key : concatBytes(longKeyPrefix(key), key.slice(KEY_SPLIT_BYTES));
 
 /** Returns the key ranges of the store that a scan of these prefixes may read, including those of long keys. */
-export const spansUnder = (...starts: readonly Uint8Array[]): RowSpan[] =>
-  [...starts.map((start) => start.slice(0, SPLIT_BYTES)), prefixes.tail].map(rowsUnder);
+export const keyRangesFor = (...starts: readonly Uint8Array[]): RowSpan[] =>
+  [...starts.map((start) => start.slice(0, KEY_SPLIT_BYTES)), prefixes.tail].map(rowsUnder);
 
 /** The first key after this one. */
 export const nextRowKey = (key: Uint8Array): Uint8Array => concatBytes(key, ZERO);
@@ -78,12 +78,12 @@ export class S3Rows {
   *scan(prefix: Uint8Array, from: Uint8Array = prefix): Generator<S3Row> {
     const [low, high] = [compareBytes(from, prefix) > 0 ? from : prefix, prefixEnd(prefix)];
     if (compareBytes(low, high) >= 0) return;
-    const isLong = low.length > SPLIT_BYTES;
-    const storedHigh = high.length > SPLIT_BYTES ? nextRowKey(stubOf(high)) : high;
+    const isLong = low.length > KEY_SPLIT_BYTES;
+    const storedHigh = high.length > KEY_SPLIT_BYTES ? nextRowKey(stubOf(high)) : high;
     for (const row of this.view.range(isLong ? stubOf(low) : low, storedHigh)) {
       this.readCount++;
-      if (row.key.length <= SPLIT_BYTES) yield row;
-      else yield* this.longRows(row.key.slice(0, SPLIT_BYTES), low, high);
+      if (row.key.length <= KEY_SPLIT_BYTES) yield row;
+      else yield* this.longRows(row.key.slice(0, KEY_SPLIT_BYTES), low, high);
     }
   }
 
@@ -109,19 +109,19 @@ export class S3Rows {
   }
 
   put(key: Uint8Array, value: Uint8Array): void {
-    if (key.length > SPLIT_BYTES) this.write({ op: "put", key: stubOf(key), value: NO_VALUE });
+    if (key.length > KEY_SPLIT_BYTES) this.write({ op: "put", key: stubOf(key), value: NO_VALUE });
     this.write({ op: "put", key: storedKey(key), value });
   }
 
   delete(key: Uint8Array): void {
     this.write({ op: "del", key: storedKey(key) });
-    if (key.length > SPLIT_BYTES) this.doubtful.set(tailsOf(key).toHex(), stubOf(key));
+    if (key.length > KEY_SPLIT_BYTES) this.doubtful.set(longKeyPrefix(key).toHex(), stubOf(key));
   }
 
   /** Returns the writes as operations, one per row. */
   ops(): Op[] {
     for (const stub of this.doubtful.values())
-      if (this.first(tailsOf(stub)) === null) this.write({ op: "del", key: stub });
+      if (this.first(longKeyPrefix(stub)) === null) this.write({ op: "del", key: stub });
     this.doubtful.clear();
     return overlayOps(this.written);
   }
@@ -132,7 +132,7 @@ export class S3Rows {
   }
 
   private *longRows(start: Uint8Array, low: Uint8Array, high: Uint8Array): Generator<S3Row> {
-    const tails = tailsOf(start);
+    const tails = longKeyPrefix(start);
     const from = compareBytes(low, start) > 0 ? storedKey(low) : tails;
     for (const { key: stored, value } of this.view.range(from, prefixEnd(tails))) {
       const key = concatBytes(start, stored.slice(tails.length));

@@ -44,7 +44,7 @@ const UPPER_INDEX_COUNT = 128;
 const UPPER_FROM = PLAIN_VERSIONS_END * INDEX_COUNT;
 
 /** Returns how many S3 commands one Paxos version can contain, since each needs its own ID (stamp). */
-export const indexCountAt = (version: number): number =>
+export const stampsPerVersion = (version: number): number =>
   version < CLOCK_VERSIONS_FROM ? INDEX_COUNT : UPPER_INDEX_COUNT;
 
 /** Packs a Paxos version and a command's index into the command's ID (stamp). Null if the version is too large. */
@@ -60,7 +60,7 @@ export const versionOf = (stamp: number): number =>
     : CLOCK_VERSIONS_FROM + Math.floor((stamp - UPPER_FROM) / UPPER_INDEX_COUNT);
 
 export const stampText = (stamp: number): string =>
-  `${versionOf(stamp)}.${stamp % indexCountAt(versionOf(stamp))}`;
+  `${versionOf(stamp)}.${stamp % stampsPerVersion(versionOf(stamp))}`;
 
 /** Formats a command's ID (stamp) as S3 clients see it: as a version ID, or the digits of an upload ID. */
 export const stampId = (stamp: number): string => stamp.toString(16).padStart(16, "0");
@@ -130,12 +130,12 @@ export type Encryption = ReturnType<typeof encryption.read>;
 const lockFields = { retention: addedField(6, retention), isHeld: addedField(7, flag) };
 export type Locks = Infer<typeof lockFields>;
 /** The fields that metadata format 3 adds to an object or upload. They follow all older fields. */
-export const addedFields = {
+export const format3Fields = {
   acl: addedField(1, aclName),
   encryption: addedField(2, encryption),
   ...lockFields,
 };
-export type Attributes = Infer<typeof attributeFields & Omit<typeof addedFields, "encryption">>;
+export type Attributes = Infer<typeof attributeFields & Omit<typeof format3Fields, "encryption">>;
 
 /** The digest of an object's bytes or of one of its parts, in an audited bucket. */
 const digest = struct({ size: u53, sha256: hex(32) });
@@ -151,7 +151,7 @@ export const objectRow = record("object", {
   /** The chunk with the object's data. Null if it is multipart (see `manifest`), inline or empty. */
   chunk: nullable(chunkId),
   manifest: nullable(u53),
-  ...addedFields,
+  ...format3Fields,
   /** The number of the audit record that stored or adopted this version. */
   auditSeq: addedField(5, u53),
 });
@@ -189,7 +189,7 @@ export const uploadRow = record("upload", {
   ...uploadFields,
   begunMs: u53,
   activeMs: u53,
-  ...addedFields,
+  ...format3Fields,
   conditions: uploadConditions,
 });
 export type Upload = ReturnType<typeof uploadRow.decode>;
@@ -285,10 +285,10 @@ export const secretFields = {
 export const secretRow = record("cluster secret", secretFields);
 export type SecretRow = Infer<typeof secretFields>;
 
-export const FIRST_SETTING_NAMES = ["cors", "lifecycle", "tagging"] as const;
-/** All bucket settings. Those beyond `FIRST_SETTING_NAMES` need format 3. */
+export const BASE_SETTING_NAMES = ["cors", "lifecycle", "tagging"] as const;
+/** All bucket settings. Those beyond `BASE_SETTING_NAMES` need format 3. */
 export const SETTING_NAMES = [
-  ...FIRST_SETTING_NAMES,
+  ...BASE_SETTING_NAMES,
   "policy",
   "encryption",
   "acl",

@@ -19,15 +19,20 @@ import {
 } from "./schema.ts";
 
 /** The prefixes of rows with encrypted keys. A data key moves through them in this order, so scans miss none. */
-export const SEALED_ROWS = [prefixes.accessKey, prefixes.upload, prefixes.current, prefixes.older];
+export const SEALED_PREFIXES = [
+  prefixes.accessKey,
+  prefixes.upload,
+  prefixes.current,
+  prefixes.older,
+];
 
 type Sealed = { readonly sealed: Uint8Array; rowWith(sealed: Uint8Array): Uint8Array };
 
 const RAW: RecordCodec<Uint8Array> = { encode: (raw) => raw, decode: (raw) => raw };
 
 /** Returns the key in a row that the cluster secret encrypts, with a way to replace it; or null without one. */
-export function sealedIn(key: Uint8Array, value: Uint8Array): Sealed | null {
-  const prefix = SEALED_ROWS.find((each) => equalBytes(each, key.subarray(0, PREFIX_BYTES)));
+export function sealedKeyIn(key: Uint8Array, value: Uint8Array): Sealed | null {
+  const prefix = SEALED_PREFIXES.find((each) => equalBytes(each, key.subarray(0, PREFIX_BYTES)));
   if (prefix === undefined) return null;
   if (prefix === prefixes.upload) return dataKeyIn(uploadRow, value);
   if (prefix !== prefixes.accessKey) return dataKeyIn(objectRow, value);
@@ -63,7 +68,7 @@ export function setSecret({ rows, timeMs }: MetadataTxn, command: CommandOf<"set
 export function resealRows({ rows }: MetadataTxn, { items }: CommandOf<"reseal">): void {
   for (const { key, was, now } of items) {
     const value = rows.get(key, RAW);
-    const found = value && sealedIn(key, value);
+    const found = value && sealedKeyIn(key, value);
     if (found && equalBytes(found.sealed, was)) rows.put(key, found.rowWith(now));
   }
 }

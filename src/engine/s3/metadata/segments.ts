@@ -14,7 +14,7 @@ export const sealedSizeOf = (size: number): number =>
   size + Math.ceil(size / SEGMENT_DATA_BYTES) * OVERHEAD_BYTES;
 
 /** Returns the plaintext size of a chunk, without any encryption overhead. */
-export const dataSizeOf = (
+export const plainSizeOf = (
   chunk: { readonly size: number } | null,
   isEncrypted: boolean,
 ): number => {

@@ -8,12 +8,12 @@ import { invariant, unreachable } from "../../base/invariant.ts";
 import type { CommandResult, PaxosService } from "../../paxos/services/services.ts";
 import { CLOCK_VERSIONS_FROM } from "../../paxos/version-jump.ts";
 import { type AnswerOf, refused } from "../../wire/messages.ts";
-import { advanceLogged } from "../audit/trail.ts";
-import { isAboveFloor, MetadataTxn, NO_RESULT } from "./change.ts";
+import { advanceLogCursors } from "../audit/trail.ts";
+import { isCommittable, MetadataTxn, NO_RESULT } from "./change.ts";
 import type { CommandOf, S3Command } from "./commands.ts";
 import { dateOf, decodeDated } from "./dated.ts";
 import { AUTOMATIC_FORMAT, formatNeededBy, raiseFormat, S3_FORMAT, s3FormatOf } from "./format.ts";
-import { recordCollected } from "./garbage.ts";
+import { advanceGcCursor } from "./garbage.ts";
 import { ruleText } from "./locks.ts";
 import {
   adoptVersions,
@@ -32,7 +32,6 @@ import {
   bucketRow,
   COPY_COUNT,
   chunkRow,
-  indexCountAt,
   keyRow,
   prefixes,
   presetRow,
@@ -41,11 +40,12 @@ import {
   settingRow,
   stampOf,
   stampRow,
+  stampsPerVersion,
   usageRow,
 } from "./schema.ts";
 import { resealRows, setSecret } from "./sealed.ts";
 import { abortUpload, beginUpload, completeUpload, putPart, sweepUpload } from "./uploads.ts";
-import { countMore, usageOf } from "./usage.ts";
+import { advanceUsageCount, usageOf } from "./usage.ts";
 
 export type CommitResult = AnswerOf<"table.done">;
 type Outcome = Partial<Pick<CommitResult, "error" | "versionId" | "isMarker" | "items">>;
@@ -64,7 +64,7 @@ export const s3Service: PaxosService = {
   name: "table",
   format: S3_FORMAT,
   formatAt: (version) => (version < CLOCK_VERSIONS_FROM ? 1 : 2),
-  placesAt: indexCountAt,
+  placesAt: stampsPerVersion,
   seesBatch: true,
   handles: ({ kind }) => kind === "table.command" || kind === "table.read",
   keysOf: ({ kind }) => (kind === "table.command" ? WRITES : []),
@@ -98,7 +98,7 @@ export const s3Service: PaxosService = {
       if (ops.length > 0 || isFirst !== true) return { ops, outcome };
       // The reply must not name a version that may never be written, since a later read would wait for
       // it.
-      const last = stampOf(version - 1, indexCountAt(version - 1) - 1) ?? stamp;
+      const last = stampOf(version - 1, stampsPerVersion(version - 1) - 1) ?? stamp;
       return { ops, outcome: { ...outcome, stamp: last } };
     } catch (error) {
       if (error instanceof LeaderRefusal)
@@ -149,7 +149,7 @@ function apply(change: MetadataTxn, command: S3Command): Outcome {
       place(change, command);
       return {};
     case "collected":
-      recordCollected(rows, change.members(), command);
+      advanceGcCursor(rows, change.members(), command);
       return {};
     case "drop-manifest":
       sweepUpload(change, command.upload);
@@ -187,7 +187,7 @@ function apply(change: MetadataTxn, command: S3Command): Outcome {
       resealRows(change, command);
       return {};
     case "audit-logged":
-      advanceLogged(rows, command);
+      advanceLogCursors(rows, command);
       return {};
     case "preset":
       if (command.openings.length === 0) rows.delete(rowKeys.preset(command.name));
@@ -264,7 +264,7 @@ function applyInBucket(change: MetadataTxn, bucket: Bucket, command: InBucket): 
       return { items };
     }
     case "count":
-      countMore(rows, bucket.id);
+      advanceUsageCount(rows, bucket.id);
       return {};
     case "set-quota": {
       trail.by = "cairn";
@@ -325,7 +325,7 @@ function place(
   change: MetadataTxn,
   { guard, chunk: id, node, replaces }: CommandOf<"placed">,
 ): void {
-  if (!isAboveFloor(change.rows, guard)) throw new LeaderRefusal("SessionOver");
+  if (!isCommittable(change.rows, guard)) throw new LeaderRefusal("SessionOver");
   const chunk = change.rows.get(rowKeys.chunk(id), chunkRow);
   if (chunk === null || chunk.holders.includes(node)) return;
   const isComplete = chunk.holders.length >= COPY_COUNT;

@@ -3,14 +3,14 @@
  * writes the object and removes the upload in one command, so no expiry can abort a finished object.
  * The rows of many parts outlast their upload. They then hold no reference, and later commands remove them.
  */
-import { FREED_COUNT_MAX, type KeyResult, type MetadataTxn } from "./change.ts";
+import { FREED_CHUNKS_MAX, type KeyResult, type MetadataTxn } from "./change.ts";
 import type { CommandOf } from "./commands.ts";
 import { checkLockable, newLocks } from "./locks.ts";
 import { encodedPartIn, manifestRow, PartList } from "./manifest.ts";
-import { addVersion, checkConditions, sourceOf } from "./objects.ts";
+import { addVersion, checkConditions, requireCopySource } from "./objects.ts";
 import { LeaderRefusal } from "./refusal.ts";
 import { type Bucket, completedRow, partRow, rowKeys, type Upload, uploadRow } from "./schema.ts";
-import { dataSizeOf } from "./segments.ts";
+import { plainSizeOf } from "./segments.ts";
 
 type Named = { readonly bucketId: number; readonly key: string; readonly upload: number };
 
@@ -42,7 +42,7 @@ function closeUpload(change: MetadataTxn, named: Named, kept: PartList): void {
 
 function removePartRows({ rows }: MetadataTxn, upload: number): void {
   const prefix = rowKeys.partsOf(upload);
-  for (const { key } of rows.page(prefix, prefix, FREED_COUNT_MAX)) rows.delete(key);
+  for (const { key } of rows.page(prefix, prefix, FREED_CHUNKS_MAX)) rows.delete(key);
 }
 
 /** Removes some leftovers of an upload. The sender has seen that it is closed, and an upload never reopens. */
@@ -66,7 +66,7 @@ export function putPart(change: MetadataTxn, command: CommandOf<"part">): void {
   const { rows, timeMs } = change;
   const { chunk, source } = command;
   const upload = openUpload(change, command);
-  if (source !== null) sourceOf(rows, source);
+  if (source !== null) requireCopySource(rows, source);
   // The chunks of a version never change, so the source still has the one that the sender saw.
   if (source?.isShared === true) change.share({ chunk: chunk?.id ?? null, manifest: null });
   else change.addChunk(chunk);
@@ -76,7 +76,7 @@ export function putPart(change: MetadataTxn, command: CommandOf<"part">): void {
     change.dropChunk(replaced.chunk);
     change.meter.account("parts", keyOf(command), -1, replaced.size);
   }
-  const size = dataSizeOf(chunk, upload.encryption !== null);
+  const size = plainSizeOf(chunk, upload.encryption !== null);
   rows.put(key, partRow.encode({ ...command, size, chunk: chunk?.id ?? null, modifiedMs: timeMs }));
   change.meter.account("parts", keyOf(command), 1, size);
   rows.put(keyOf(command), uploadRow.encode({ ...upload, activeMs: timeMs }));

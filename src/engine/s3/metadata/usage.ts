@@ -13,7 +13,7 @@ const COUNT_ROWS_MAX = 1_024;
 /** When limiting the work of a usage count, every this many bytes of a row count as one extra row. */
 const ROW_BYTES = 512;
 const NONE = { count: 0, bytes: 0 };
-export const UNCOUNTED: Usage = {
+export const INITIAL_USAGE: Usage = {
   current: NONE,
   older: NONE,
   parts: NONE,
@@ -71,8 +71,8 @@ export class UsageMeter {
   }
 }
 
-export function countMore(rows: S3Rows, bucket: number): void {
-  const usage = countNextRows(rows, bucket, "", usageOf(rows, bucket) ?? UNCOUNTED);
+export function advanceUsageCount(rows: S3Rows, bucket: number): void {
+  const usage = countNextRows(rows, bucket, "", usageOf(rows, bucket) ?? INITIAL_USAGE);
   rows.put(rowKeys.usage(bucket), usageRow.encode(usage));
 }
 

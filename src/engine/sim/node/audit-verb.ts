@@ -2,7 +2,7 @@
  * The verb `audit` of whole nodes, which follows a bucket's changes into the log.
  */
 import { EngineError } from "../../base/errors.ts";
-import { auditHash, openLeaf, parseRecord } from "../../s3/audit/record.ts";
+import { auditHash, parseRecord, verifyAuditLeaf } from "../../s3/audit/record.ts";
 import { awaitOutcomes, bucketNamed } from "../s3/area.ts";
 import type { SimulatedAudit } from "../s3/audit.ts";
 import type { S3Sim } from "../s3/simulation.ts";
@@ -30,7 +30,7 @@ function recordLines({ s3: { cluster }, audit }: AuditSim, bucket: string): stri
 function leafLines({ s3: { cluster }, audit }: AuditSim): string[] {
   const node = cluster.newest();
   const lines = audit.entries(node, cluster.snapOf(node)).flatMap((entry, index) => {
-    const leaf = openLeaf(entry);
+    const leaf = verifyAuditLeaf(entry);
     return leaf === null
       ? []
       : `entry ${index}: audit ${short(leaf.id)}, record ${leaf.seq}, hash ${short(leaf.hash)}`;

@@ -15,7 +15,7 @@ import { readLatch } from "../../log/merge/files.ts";
 import { mergeRows as logRows, readEdge } from "../../log/merge/records.ts";
 import { allMembers, majorityOf } from "../../paxos/cluster-map.ts";
 import { isOldCopy } from "../../paxos/records.ts";
-import { COUNTED_MAX } from "../../s3/admin/routes.ts";
+import { STATUS_ROWS_MAX } from "../../s3/admin/routes.ts";
 import { S3Rows } from "../../s3/metadata/rows.ts";
 import { prefixes } from "../../s3/metadata/schema.ts";
 import { historyIn } from "../../store/versions.ts";
@@ -48,7 +48,7 @@ export function problemsAtRest(sim: RealSim, known: NewestStore): string[] {
   const owed = new S3Rows(known.view, known.version).page(
     prefixes.owed,
     prefixes.owed,
-    COUNTED_MAX,
+    STATUS_ROWS_MAX,
   );
   return [
     ...down.map((id) => `node ${id} is down: ${NOT_RUNNING}`),

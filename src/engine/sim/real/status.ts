@@ -4,7 +4,7 @@
  */
 
 import { pluralized } from "../../base/text.ts";
-import { COUNTED_MAX } from "../../s3/admin/routes.ts";
+import { STATUS_ROWS_MAX } from "../../s3/admin/routes.ts";
 import { backlogOf } from "../../s3/audit/backlog.ts";
 import { S3Rows } from "../../s3/metadata/rows.ts";
 import { prefixes } from "../../s3/metadata/schema.ts";
@@ -64,7 +64,7 @@ function volumeLines({ volumes: { scenario } }: RealSim, { view }: NewestStore):
 }
 
 function s3Line({ s3: { cluster } }: RealSim, { view, version }: NewestStore): string {
-  const buckets = new S3Rows(view, version).page(prefixes.bucket, prefixes.bucket, COUNTED_MAX);
+  const buckets = new S3Rows(view, version).page(prefixes.bucket, prefixes.bucket, STATUS_ROWS_MAX);
   const open = cluster.ids.filter((id) => cluster.isGateOpen(id));
   return `s3: ${pluralized(buckets.length, "bucket")}, ${open.join(" ") || "no node"} serving`;
 }

@@ -3,7 +3,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { chunkAt } from "../../s3/chunks/chunk-rows.ts";
-import { SMALL_BYTES_MAX } from "../../s3/chunks/deps.ts";
+import { SMALL_CHUNK_BYTES } from "../../s3/chunks/deps.ts";
 import { findVersion } from "../../s3/metadata/objects.ts";
 import { S3Rows } from "../../s3/metadata/rows.ts";
 import {
@@ -51,7 +51,7 @@ export class S3Probe implements ServiceProbe {
     }
     const key = String(world.nowMs);
     const { inlineBytes, blockBytes } = cluster.settings;
-    const keptBytes = Math.max(inlineBytes, Math.min(blockBytes, SMALL_BYTES_MAX));
+    const keptBytes = Math.max(inlineBytes, Math.min(blockBytes, SMALL_CHUNK_BYTES));
     const request = clients.put(via, key, keptBytes + EXTRA_BYTES);
     return () => {
       if (outcomeOf(request) === null) return "waiting";

@@ -15,11 +15,11 @@ import { Auditor, newAuditorState } from "../../s3/audit/auditor.ts";
 import { compareVersions, type VersionListingEntry } from "../../s3/audit/comparison.ts";
 import { AuditFindings, versionName } from "../../s3/audit/findings.ts";
 import { LogClient } from "../../s3/audit/log-client.ts";
-import { auditHash, objectDigest, openLeaf, PieceHasher } from "../../s3/audit/record.ts";
+import { auditHash, objectDigest, PieceHasher, verifyAuditLeaf } from "../../s3/audit/record.ts";
 import { auditOf } from "../../s3/audit/trail.ts";
 import { startAuditWork } from "../../s3/audit/work.ts";
 import type { S3Node } from "../../s3/chunks/node.ts";
-import { chunkSpans, type LocatedVersion, locate } from "../../s3/chunks/transfer/reader.ts";
+import { chunkSpans, type LocatedVersion, locateData } from "../../s3/chunks/transfer/reader.ts";
 import { listVersions } from "../../s3/metadata/listing.ts";
 import { findVersion } from "../../s3/metadata/objects.ts";
 import type { S3Rows } from "../../s3/metadata/rows.ts";
@@ -153,14 +153,14 @@ export class SimulatedAudit implements NodeAudit {
     const checkRows = (rows: S3Rows): Map<string, LocatedVersion> => {
       for (const text of this.records(rows, name)) auditor.addRecord(text);
       for (const [index, entry] of this.entries(via, cluster.snapOf(via)).entries())
-        auditor.addLeaf(openLeaf(entry, auditor.id), index);
+        auditor.addLeaf(verifyAuditLeaf(entry, auditor.id), index);
       const bucket = bucketOf(rows, name);
       if (auditor.isReady) compareVersions(auditor, listedIn(rows, bucket.id));
       findings.throwFirst();
       return new Map(
         auditor.known.all().flatMap(({ key }) => {
           const found = findVersion(rows, bucket, key, null);
-          return found === null ? [] : [[key, locate(rows, found.version)]];
+          return found === null ? [] : [[key, locateData(rows, found.version)]];
         }),
       );
     };

@@ -10,7 +10,7 @@
  *   S-clean    every chunk has all its copies, intact, and the disks hold nothing else
  */
 import type { NodeId } from "../../base/ids.ts";
-import { collectedBelow } from "../../s3/metadata/garbage.ts";
+import { gcCursorOf } from "../../s3/metadata/garbage.ts";
 import { manifestRow } from "../../s3/metadata/manifest.ts";
 import type { S3Rows } from "../../s3/metadata/rows.ts";
 import {
@@ -29,7 +29,7 @@ import {
   sharesRow,
   stampText,
 } from "../../s3/metadata/schema.ts";
-import { countNextRows, UNCOUNTED, usageOf } from "../../s3/metadata/usage.ts";
+import { countNextRows, INITIAL_USAGE, usageOf } from "../../s3/metadata/usage.ts";
 import type { ByteTree } from "../../store/tree.ts";
 import type { SimFiles } from "../host/files.ts";
 import { BUCKET, bucketOf, type S3Cluster } from "./cluster.ts";
@@ -84,7 +84,7 @@ function isUsageRight(rows: S3Rows): boolean {
   if (!rows.has(rowKeys.bucket(BUCKET))) return true;
   const { id } = bucketOf(rows);
   const kept = usageOf(rows, id);
-  return kept === null || Bun.deepEquals(kept, countNextRows(rows, id, "", UNCOUNTED));
+  return kept === null || Bun.deepEquals(kept, countNextRows(rows, id, "", INITIAL_USAGE));
 }
 
 export class S3Checkers {
@@ -176,8 +176,7 @@ export class S3Checkers {
           this.freed.push({ node, id, stamp, isCollected: false });
     }
     this.freed.splice(0, this.freed.length - FREED_COUNT_MAX);
-    for (const each of this.freed)
-      each.isCollected ||= each.stamp < collectedBelow(rows, each.node);
+    for (const each of this.freed) each.isCollected ||= each.stamp < gcCursorOf(rows, each.node);
   }
 
   /**

@@ -15,7 +15,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { nextBytes, prng } from "../../base/prng.ts";
 import { escapeLine } from "../../base/text.ts";
 import { type Task, until } from "../../host/task.ts";
-import { sealedSpanOf } from "../../s3/api/data/cipher.ts";
+import { ciphertextSpan } from "../../s3/api/data/cipher.ts";
 import { auditHash } from "../../s3/audit/record.ts";
 import { auditOf } from "../../s3/audit/trail.ts";
 import { awaitFreshness, type Consistency, commit } from "../../s3/chunks/deps.ts";
@@ -26,7 +26,7 @@ import { chunkSpans, readManifestParts } from "../../s3/chunks/transfer/reader.t
 import { type CommandOf, deletionOf, type S3Command } from "../../s3/metadata/commands.ts";
 import { listObjects } from "../../s3/metadata/listing.ts";
 import { PartList } from "../../s3/metadata/manifest.ts";
-import { findVersion, inlineOf } from "../../s3/metadata/objects.ts";
+import { findVersion, inlineDataOf } from "../../s3/metadata/objects.ts";
 import type { S3Rows } from "../../s3/metadata/rows.ts";
 import type { Chunk } from "../../s3/metadata/schema.ts";
 import {
@@ -510,7 +510,7 @@ export class S3Clients {
       return {
         version,
         parts: version && readManifestParts(rows, version),
-        inline: version && inlineOf(rows, version),
+        inline: version && inlineDataOf(rows, version),
       };
     });
     if (version === undefined) {
@@ -530,7 +530,7 @@ export class S3Clients {
     try {
       yield* withMover(table, size, function* (mover) {
         const spans = chunkSpans(parts ?? [version], 0, size);
-        const reader = mover.openReader(encryption === null ? spans : spans.map(sealedSpanOf));
+        const reader = mover.openReader(encryption === null ? spans : spans.map(ciphertextSpan));
         for (let piece = yield* reader.next(); piece !== null; piece = yield* reader.next()) {
           hasher.update(piece);
           readBytes += piece.length;

@@ -15,11 +15,11 @@ import { Future, type Task, TaskScope } from "../../host/task.ts";
 import { allMembers, leavingMembers, placesOf } from "../../paxos/cluster-map.ts";
 import { viewAt } from "../../paxos/services/view.ts";
 import {
+  type ChunkDiskInfo,
   type S3Deps,
   type S3Settings,
-  SMALL_BYTES_MAX,
-  type SmallRows,
-  type UsedDisk,
+  SMALL_CHUNK_BYTES,
+  type SmallChunkDb,
 } from "../../s3/chunks/deps.ts";
 import {
   ChunkLane,
@@ -71,7 +71,7 @@ export class SimulatedNode extends SimHost<SimS3Job> implements S3Deps, LaneDeps
   /** False while a dedicated leader has closed its S3 port. */
   isServing = true;
   /** Storage for chunks of at most one block, which are kept as rows and not as files. */
-  readonly small: SmallRows;
+  readonly small: SmallChunkDb;
   readonly notes: CursorRows;
   readonly replica: Replica;
   audit: NodeAudit | null = null;
@@ -87,7 +87,7 @@ export class SimulatedNode extends SimHost<SimS3Job> implements S3Deps, LaneDeps
     this.settings = settings;
     this.replica = replica;
     this.small = {
-      bytesMax: Math.min(settings.blockBytes, SMALL_BYTES_MAX),
+      bytesMax: Math.min(settings.blockBytes, SMALL_CHUNK_BYTES),
       get: (key) => unlessDamaged(() => this.snap.get("small", key)),
       keys: (from, countMax) => smallKeysIn(this.snap, from, countMax),
       commit: (batch) => this.commit("small", batch),
@@ -136,7 +136,7 @@ export class SimulatedNode extends SimHost<SimS3Job> implements S3Deps, LaneDeps
     return this.disks.all.filter(({ takesNew }) => takesNew).map(({ files }) => files.space());
   }
 
-  chunkDisks(): readonly UsedDisk[] {
+  chunkDisks(): readonly ChunkDiskInfo[] {
     return this.disks.all;
   }
 

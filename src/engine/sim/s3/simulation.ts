@@ -6,9 +6,9 @@ import type { NodeId } from "../../base/ids.ts";
 import { escapeLine, pluralized, sizeText } from "../../base/text.ts";
 import { sleep } from "../../host/host.ts";
 import { readUsage, type UsagePage } from "../../s3/admin/usage.ts";
-import { emptyCollect } from "../../s3/chunks/garbage/collector.ts";
-import { emptyRepair } from "../../s3/chunks/repair/repair.ts";
-import { QUEUE_FORMAT } from "../../s3/metadata/format.ts";
+import { emptyGcReport } from "../../s3/chunks/garbage/collector.ts";
+import { newRepairReport } from "../../s3/chunks/repair/repair.ts";
+import { GC_QUEUE_FORMAT } from "../../s3/metadata/format.ts";
 import { runFor } from "../world/steer.ts";
 import { S3Checkers } from "./checkers.ts";
 import { bucketsIn, S3Clients } from "./clients.ts";
@@ -72,7 +72,7 @@ export class S3Sim {
   /** Collects garbage on a node. With `isStale`, it relies on its own replica without asking the leader. */
   collect(id: NodeId, isStale = false, graceMs = 0): SimS3Request {
     return this.clients.operate(id, "gc", function* (table) {
-      const report = emptyCollect();
+      const report = emptyGcReport();
       const options = { graceMs, isDryRun: false };
       yield* isStale ? table.collector.pass(report, options) : table.collect(report, options);
       const { live, pending, deleted } = report;
@@ -83,7 +83,7 @@ export class S3Sim {
   /** Runs the collector's periodic round now. */
   round(id: NodeId, isStale = false, graceMs = 0): SimS3Request {
     return this.clients.operate(id, "gc", function* (table) {
-      const report = emptyCollect();
+      const report = emptyGcReport();
       const options = { graceMs, isDryRun: false };
       yield* isStale
         ? table.collector.round(report, options)
@@ -95,9 +95,9 @@ export class S3Sim {
   /** Upgrades the metadata to the format that has the garbage queue. */
   useQueue(): void {
     const upgrade = this.clients.operate(this.cluster.newest(), "upgrade", function* (table) {
-      while ((yield* table.upgrader.tryUpgrade(QUEUE_FORMAT)) !== null)
+      while ((yield* table.upgrader.tryUpgrade(GC_QUEUE_FORMAT)) !== null)
         yield* sleep(table.deps, UPGRADE_RETRY_MS, "upgrade");
-      return `format ${QUEUE_FORMAT}`;
+      return `format ${GC_QUEUE_FORMAT}`;
     });
     this.wait([upgrade]);
   }
@@ -123,7 +123,7 @@ export class S3Sim {
 
   scrub(id: NodeId): SimS3Request {
     return this.clients.operate(id, "scrub", function* (table) {
-      const report = emptyRepair();
+      const report = newRepairReport();
       yield* table.scrub(report);
       const { chunks, damaged, repaired, copied, failed } = report;
       const message = `${chunks} read, ${damaged} damaged, ${repaired} repaired, ${copied} copied, ${failed} failed`;

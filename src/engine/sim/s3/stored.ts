@@ -3,7 +3,7 @@
  */
 
 import type { NodeId } from "../../base/ids.ts";
-import { CHECKSUM_BYTES, isBlockOf, storedBytesOf } from "../../s3/chunks/blocks.ts";
+import { CHECKSUM_BYTES, isValidBlock, storedBytesOf } from "../../s3/chunks/blocks.ts";
 import {
   chunkPath,
   DAMAGED_FOLDER,
@@ -73,7 +73,7 @@ export class StoredChunks {
       const content = this.contentOf(chunk.id, files);
       const stride = this.blockBytes + CHECKSUM_BYTES;
       for (let at = 0; at < content.length; at += stride)
-        if (!isBlockOf(chunk, at / stride, content.subarray(at, at + stride), this.blockBytes))
+        if (!isValidBlock(chunk, at / stride, content.subarray(at, at + stride), this.blockBytes))
           return false;
       return content.length === storedBytesOf(chunk.size, this.blockBytes);
     });

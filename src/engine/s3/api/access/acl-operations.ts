@@ -7,7 +7,7 @@ import { element, leaf, parseXml, type XmlElement, xmlResponse } from "../body/x
 import { type S3Call, XML_BYTES_MAX } from "../call.ts";
 import { notImplemented, S3Error } from "../errors.ts";
 import { OWNER, ok } from "../objects/attributes.ts";
-import { checkVersionId, openTarget } from "../objects/object-read.ts";
+import { checkVersionId, targetVersion } from "../objects/object-read.ts";
 import type { S3Response } from "../request.ts";
 import { OWNER_ID } from "../unsupported.ts";
 import { Permissions } from "./permissions.ts";
@@ -45,7 +45,7 @@ export function getAcl(call: S3Call): S3Response {
   const acl =
     key === ""
       ? call.read((rows) => bucketAclOf(rows, bucket))
-      : objectAclOf(bucket, openTarget(call).version);
+      : objectAclOf(bucket, targetVersion(call).version);
   const groups = GRANTS[isIgnored ? "private" : acl].map((grant) => {
     const [uri, permission] = grant.split(" ");
     return grantXml("Group", leaf("URI", uri), permission);
@@ -112,7 +112,7 @@ export async function putObjectAcl(call: S3Call): Promise<S3Response> {
   const versionId = checkVersionId(query.get("versionId"));
   const acl = storedAcl(bucket, await requestedAcl(call));
   // Until the metadata format is upgraded, no object has an ACL that could be removed.
-  if (acl === null && !(await call.isUpgraded())) openTarget(call);
+  if (acl === null && !(await call.isUpgraded())) targetVersion(call);
   else await call.commit({ kind: "set-acl", ...inBucket, key, versionId, acl, ifStamp: null });
   return ok();
 }

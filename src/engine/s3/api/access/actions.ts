@@ -71,13 +71,13 @@ const ON_BUCKETS = {
 const BY_NAME_ONLY = { HeadBucket: null, ListAllMyBuckets: null, GetObjectProof: "r" } as const;
 
 export type Action = keyof typeof ON_OBJECTS | keyof typeof ON_BUCKETS | keyof typeof BY_NAME_ONLY;
-export const RIGHT_OF: Readonly<Record<Action, Right | null>> = {
+export const REQUIRED_RIGHT: Readonly<Record<Action, Right | null>> = {
   ...ON_OBJECTS,
   ...ON_BUCKETS,
   ...BY_NAME_ONLY,
 };
 
-export const isOnObject = (action: string): boolean =>
+export const isObjectAction = (action: string): boolean =>
   Object.hasOwn(ON_OBJECTS, action) || action === "GetObjectProof";
 export const versionedAction = (action: string): string =>
   Object.hasOwn(ON_VERSIONS, action) ? action.replace("Object", "ObjectVersion") : action;
@@ -97,4 +97,4 @@ export const OBJECT_ACTIONS: readonly string[] = [
   "RestoreObject",
 ];
 export const BUCKET_ACTIONS: readonly string[] = Object.keys(ON_BUCKETS);
-export const NAMED_ACTIONS: readonly string[] = Object.keys(BY_NAME_ONLY);
+export const NO_WILDCARD_ACTIONS: readonly string[] = Object.keys(BY_NAME_ONLY);

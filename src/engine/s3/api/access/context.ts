@@ -7,7 +7,7 @@ import { toPromise } from "../../../host/task.ts";
 import type { NameValues } from "../../metadata/schema.ts";
 import { findBucket, type S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
-import { unquoted } from "../objects/attributes.ts";
+import { unquoteEtag } from "../objects/attributes.ts";
 import { copySourceOf, uriEncode } from "../request.ts";
 import type { Condition, ConditionKey } from "./conditions.ts";
 import { policyOf } from "./settings.ts";
@@ -30,11 +30,11 @@ export type PolicyContext = {
 };
 
 /** Whether a condition key's value can differ between the objects of one request. */
-export const isPerObjectKey = (key: ConditionKey): boolean =>
+export const variesByObject = (key: ConditionKey): boolean =>
   key === "s3:existingobjecttag/" || key === "s3:versionid" || key === "s3:if-match";
 
 /** Whether a condition key describes what a write stores. The copy source does not: each part names its own. */
-export const isWriteKey = (key: ConditionKey): boolean =>
+export const isWriteCondition = (key: ConditionKey): boolean =>
   /^s3:(x-amz-(?!copy-source)|object-lock-|requestobjecttag)/.test(key);
 
 /** Returns a copy of the headers with these tags as `x-amz-tagging`. */
@@ -103,11 +103,11 @@ function lookUp({ key, tag }: Condition, context: PolicyContext): Found {
     case "s3:if-match": {
       const isDelete = action === "DeleteObject";
       const etag = isDelete ? (context.etag ?? call.headers.get("if-match")) : ofWrite("if-match");
-      return etag && unquoted(etag);
+      return etag && unquoteEtag(etag);
     }
     case "s3:if-none-match":
       // Only `*` counts: with an ETag in `If-None-Match`, a write can still replace an object.
-      return unquoted(ofWrite("if-none-match") ?? "") === "*" ? "*" : undefined;
+      return unquoteEtag(ofWrite("if-none-match") ?? "") === "*" ? "*" : undefined;
     case "s3:objectcreationoperation": {
       const isStep = query.has(request.method === "PUT" ? "uploadId" : "uploads");
       return action === "PutObject" ? !isStep : undefined;

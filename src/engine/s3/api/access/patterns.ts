@@ -26,7 +26,7 @@ export function wildcard(pattern: string): Matcher {
 }
 
 /** Counts a pattern's characters after its first star. They determine the cost of a match. */
-export const searchedLength = (pattern: string): number =>
+export const lengthAfterStar = (pattern: string): number =>
   pattern.replace(/^[^*]*/, "").replaceAll("*", "").length;
 
 /** An address as 32 or 128 binary digits. An IPv4 address inside an IPv6 one counts as IPv4. */

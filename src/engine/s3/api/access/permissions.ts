@@ -10,9 +10,20 @@ import { grantsAllow, type Right } from "../auth/keys.ts";
 import type { S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import { BYPASS_HEADER, flagIn, lockActionsOf } from "../lock/headers.ts";
-import { type Action, denyingActions, isOnObject, RIGHT_OF, versionedAction } from "./actions.ts";
+import {
+  type Action,
+  denyingActions,
+  isObjectAction,
+  REQUIRED_RIGHT,
+  versionedAction,
+} from "./actions.ts";
 import type { Condition } from "./conditions.ts";
-import { conditionValues, isPerObjectKey, isWriteKey, type PolicyContext } from "./context.ts";
+import {
+  conditionValues,
+  isWriteCondition,
+  type PolicyContext,
+  variesByObject,
+} from "./context.ts";
 import { type BucketPolicy, isPublicPolicy, type Statement } from "./policy.ts";
 import {
   type Acl,
@@ -20,7 +31,7 @@ import {
   areAclsIgnored,
   bucketAclOf,
   checkNewAcl,
-  isBlocked,
+  hasAccessBlock,
   objectAclOf,
   policyOf,
 } from "./settings.ts";
@@ -63,7 +74,7 @@ export class Permissions {
     const isShutOut =
       call.accessKey === "" &&
       isPublicPolicy(all) &&
-      this.read((rows) => isBlocked(rows, this.bucket, "RestrictPublicBuckets"));
+      this.read((rows) => hasAccessBlock(rows, this.bucket, "RestrictPublicBuckets"));
     this.policy = all.filter(
       ({ isAllow, principals }) =>
         (principals.includes(call.accessKey) || principals.includes("*")) &&
@@ -145,7 +156,7 @@ export class Permissions {
           (actions.has("DeleteObject") || actions.has(versionedAction("DeleteObject"))) &&
           conditions.every(
             (each) =>
-              isPerObjectKey(each.key) ||
+              variesByObject(each.key) ||
               this.holds(each, this.contextOf({ action: "DeleteObject" })),
           ),
       ) ||
@@ -155,7 +166,7 @@ export class Permissions {
 
   /** Whether the action is allowed. `aclAction` is the action that an ACL must allow, if that differs. */
   allows(ask: AccessCheck, aclAction: Action = ask.action): boolean {
-    const { action, key, versionId = null, right = RIGHT_OF[action] } = ask;
+    const { action, key, versionId = null, right = REQUIRED_RIGHT[action] } = ask;
     const { caller, services } = this.call;
     if (caller.key === services.keyring.root && ROOT_KEEPS.includes(action)) return true;
     const effect = this.effectOf(ask);
@@ -163,7 +174,7 @@ export class Permissions {
     const granted = right === "l" ? (key ?? "") : (key ?? null);
     if (grantsAllow(caller.key?.grants ?? [], right, this.name, granted)) return true;
     if (action === "ListAllMyBuckets") return effect === "allow";
-    if (RIGHT_OF[action] !== "r")
+    if (REQUIRED_RIGHT[action] !== "r")
       return effect === "allow" || this.isAllowedByAcl({ ...ask, action: aclAction });
     const found = this.read((rows) => findVersion(rows, this.bucket, key ?? "", versionId));
     // As in S3, only those who may list the bucket learn that a key does not exist.
@@ -181,7 +192,7 @@ export class Permissions {
   private isAllowedByAcl({ action, versionId = null }: AccessCheck): boolean {
     const acl = this.read((rows) => bucketAclOf(rows, this.bucket));
     if (!this.mayReadUnder(acl)) return false;
-    if (action === "ListBucket" || RIGHT_OF[action] === null) return true;
+    if (action === "ListBucket" || REQUIRED_RIGHT[action] === null) return true;
     const isWrite = ["PutObject", "DeleteObject", "AbortMultipartUpload"].includes(action);
     return isWrite && versionId === null && acl === "public-read-write";
   }
@@ -194,7 +205,7 @@ export class Permissions {
   private effectOf(ask: AccessCheck, policy: BucketPolicy = this.policy): "allow" | "deny" | null {
     if (policy.length === 0) return null;
     const { action, key, versionId = null } = ask;
-    const resource = isOnObject(action) ? `${this.name}/${key}` : this.name;
+    const resource = isObjectAction(action) ? `${this.name}/${key}` : this.name;
     const allowing = [versionId === null ? action : versionedAction(action)];
     const denying = denyingActions(action, versionId !== null);
     const context = this.contextOf(ask);
@@ -205,7 +216,7 @@ export class Permissions {
       (isAllow ? allowing : denying).some((each) => actions.has(each)) &&
       covers(resource) &&
       conditions.every((each) =>
-        isWriteUnknown && isWriteKey(each.key) ? isAllow : this.holds(each, context),
+        isWriteUnknown && isWriteCondition(each.key) ? isAllow : this.holds(each, context),
       );
     const found = policy.filter(applies);
     if (found.length === 0) return null;
@@ -214,20 +225,20 @@ export class Permissions {
 
   private contextOf({ action, key, versionId = null, etag }: AccessCheck): PolicyContext {
     const { call, headers, bucket } = this;
-    let tags: NameValues | null = isOnObject(action) ? null : [];
+    let tags: NameValues | null = isObjectAction(action) ? null : [];
     const existingTags = (): NameValues => {
       tags ??= this.read(
         (rows) => findVersion(rows, bucket, key ?? "", versionId)?.version.tags ?? [],
       );
       return tags;
     };
-    const prefix = isOnObject(action) ? undefined : key;
+    const prefix = isObjectAction(action) ? undefined : key;
     return { call, headers, action, prefix, versionId: versionId ?? undefined, etag, existingTags };
   }
 
   private holds(condition: Condition, context: PolicyContext): boolean {
     const evaluate = (): boolean => condition.holds(conditionValues(condition, context));
-    if (isPerObjectKey(condition.key)) return evaluate();
+    if (variesByObject(condition.key)) return evaluate();
     const { action, prefix } = context;
     const id = prefix === undefined ? action : `${action} ${prefix}`;
     const known = this.settled.get(id) ?? new Map<Condition, boolean>();

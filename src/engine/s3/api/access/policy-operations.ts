@@ -5,20 +5,20 @@
 import { utf8TextOf } from "../../../base/bytes.ts";
 import { rowKeys } from "../../metadata/schema.ts";
 import { element, leaf, malformedXml, xmlResponse } from "../body/xml.ts";
-import type { BucketRead, S3Call } from "../call.ts";
+import type { S3Call, SettingCall } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import { flagIn } from "../lock/headers.ts";
 import { NO_CONTENT, ok } from "../objects/attributes.ts";
 import { type S3Response, uriEncode } from "../request.ts";
-import { checkEffects, isPublicPolicy, POLICY_BYTES_MAX, parsePolicy } from "./policy.ts";
+import { isPublicPolicy, POLICY_BYTES_MAX, parsePolicy, rejectNoOpActions } from "./policy.ts";
 import {
+  ACCESS_BLOCKS,
   ACLS_OFF,
   accessBlocksOf,
   areAclsIgnored,
-  BLOCK_NAMES,
   bucketAclOf,
   checkOwnership,
-  isBlocked,
+  hasAccessBlock,
   ownershipOf,
   policyOf,
   policyTextOf,
@@ -43,7 +43,7 @@ export async function putPolicy(call: S3Call): Promise<S3Response> {
   if (text === null) throw new S3Error("MalformedPolicy", "The policy is not UTF-8.");
   const policy = parsePolicy(text, call.bucketName);
   const isRestored = flagIn(call.headers, UNKNOWN_KEYS_HEADER);
-  if (!isRestored) checkEffects(policy);
+  if (!isRestored) rejectNoOpActions(policy);
   const known = ["*", call.services.keyring.root.accessKey];
   const unknown = [...new Set(policy.flatMap(({ principals }) => principals))].filter(
     (name) => !known.includes(name) && !call.read((rows) => rows.has(rowKeys.accessKey(name))),
@@ -56,7 +56,7 @@ export async function putPolicy(call: S3Call): Promise<S3Response> {
     );
   if (
     isPublicPolicy(policy) &&
-    call.read((rows) => isBlocked(rows, call.bucket, "BlockPublicPolicy"))
+    call.read((rows) => hasAccessBlock(rows, call.bucket, "BlockPublicPolicy"))
   )
     throw new S3Error("AccessDenied", "The bucket blocks public policies.");
   if (policy.some(({ actions }) => actions.has("GetObjectProof")))
@@ -82,21 +82,21 @@ export function getPolicyStatus(call: S3Call): S3Response {
   return xmlResponse("PolicyStatus", leaf("IsPublic", isPublic));
 }
 
-export function getPublicAccessBlock(call: BucketRead): S3Response {
+export function getPublicAccessBlock(call: SettingCall): S3Response {
   const blocks = call.read((rows) => accessBlocksOf(rows, call.bucket));
   if (blocks === null) throw new S3Error("NoSuchPublicAccessBlockConfiguration");
-  const flags = BLOCK_NAMES.map((name) => leaf(name, blocks.includes(name)));
+  const flags = ACCESS_BLOCKS.map((name) => leaf(name, blocks.includes(name)));
   return xmlResponse("PublicAccessBlockConfiguration", ...flags);
 }
 
 export async function putPublicAccessBlock(call: S3Call): Promise<S3Response> {
   const root = await call.xml("PublicAccessBlockConfiguration");
-  const json = JSON.stringify(BLOCK_NAMES.filter((name) => root.flag(name) === true));
+  const json = JSON.stringify(ACCESS_BLOCKS.filter((name) => root.flag(name) === true));
   await call.commit({ kind: "configure", ...call.inBucket, name: "publicAccessBlock", json });
   return ok();
 }
 
-export function getOwnership(call: BucketRead): S3Response {
+export function getOwnership(call: SettingCall): S3Response {
   const ownership = call.read((rows) => ownershipOf(rows, call.bucket));
   if (ownership === null) throw new S3Error("OwnershipControlsNotFoundError");
   return xmlResponse("OwnershipControls", element("Rule", leaf("ObjectOwnership", ownership)));

@@ -6,8 +6,8 @@ import { hasDuplicateKey, jsonErrorLine } from "../../../base/json-text.ts";
 import { isAccessKey } from "../auth/keys.ts";
 import {
   BUCKET_ACTIONS,
-  isOnObject,
-  NAMED_ACTIONS,
+  isObjectAction,
+  NO_WILDCARD_ACTIONS,
   OBJECT_ACTIONS,
   UNCHECKED_ACTIONS,
 } from "./actions.ts";
@@ -17,7 +17,7 @@ import {
   parseCondition,
   unsupportedInPolicy,
 } from "./conditions.ts";
-import { type Matcher, searchedLength, wildcard } from "./patterns.ts";
+import { lengthAfterStar, type Matcher, wildcard } from "./patterns.ts";
 
 export const POLICY_BYTES_MAX = 20 * 1_024;
 /** The limit on the text after a wildcard. It bounds one match, which a DeleteObjects repeats for 1,000 keys. */
@@ -72,7 +72,7 @@ function actionsIn(text: string): string[] {
   const nameOf = (action: string): string => `s3:${action.toLowerCase()}`;
   const named = [
     ...[...OBJECT_ACTIONS, ...BUCKET_ACTIONS].filter((action) => matches(nameOf(action))),
-    ...NAMED_ACTIONS.filter((action) => nameOf(action) === pattern),
+    ...NO_WILDCARD_ACTIONS.filter((action) => nameOf(action) === pattern),
   ];
   if (named.length === 0) throw unsupportedInPolicy("action", text);
   return named;
@@ -105,7 +105,7 @@ class Parser {
     const hasObjects = isInverted || paths.some((path) => /[/*]/.test(path));
     const hasBucket = paths.some((path) => !path.includes("/")) !== isInverted;
     const applies = (action: string): boolean =>
-      OBJECT_ACTIONS.includes(action) || isOnObject(action) ? hasObjects : hasBucket;
+      OBJECT_ACTIONS.includes(action) || isObjectAction(action) ? hasObjects : hasBucket;
     const isMet = (action: string): boolean =>
       applies(action) && !UNCHECKED_ACTIONS.includes(action);
     const named = textsOf("Action", Action).map((text) => ({ text, all: actionsIn(text) }));
@@ -127,7 +127,7 @@ class Parser {
         isInverted ||
         conditions.some(({ needsFormat4 }) => needsFormat4) ||
         principals.some((name) => name !== "*" && /\W/.test(name)) ||
-        NAMED_ACTIONS.some((action) => actions.has(action)) ||
+        NO_WILDCARD_ACTIONS.some((action) => actions.has(action)) ||
         (Effect === "Deny" &&
           ATTRIBUTE_READS.some(([own, read]) => actions.has(own) && !actions.has(read))),
     };
@@ -143,7 +143,7 @@ class Parser {
   }
 
   private readonly pattern = (text: string): Matcher => {
-    this.searchedLength += searchedLength(text);
+    this.searchedLength += lengthAfterStar(text);
     if (this.searchedLength > SEARCHED_LENGTH_MAX)
       throw malformedPolicy(
         `At most ${SEARCHED_LENGTH_MAX} characters of all patterns may follow a *.`,
@@ -192,7 +192,7 @@ export function parsePolicy(text: string, bucket: string): BucketPolicy {
 }
 
 /** Throws MalformedPolicy if an action would have no effect. Stored policies are exempt. */
-export function checkEffects(policy: BucketPolicy): void {
+export function rejectNoOpActions(policy: BucketPolicy): void {
   const isAllowed = (action: string): boolean =>
     policy.some(({ isAllow, actions }) => isAllow && actions.has(action));
   // Reading attributes needs only an Allow to read the object.

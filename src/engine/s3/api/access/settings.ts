@@ -39,19 +39,19 @@ export const objectAclOf = (bucket: Bucket, { acl }: ObjectVersion): Acl =>
 export const storedAcl = (bucket: Bucket, acl: Acl | null): Acl | null =>
   acl === defaultAclOf(bucket) ? null : acl;
 
-export const BLOCK_NAMES = [
+export const ACCESS_BLOCKS = [
   "BlockPublicAcls",
   "IgnorePublicAcls",
   "BlockPublicPolicy",
   "RestrictPublicBuckets",
 ] as const;
-export type AccessBlock = (typeof BLOCK_NAMES)[number];
+export type AccessBlock = (typeof ACCESS_BLOCKS)[number];
 
 /** The parts of the public access block that are on. Null if the bucket has none. */
 export const accessBlocksOf = (rows: S3Rows, { id }: Bucket): readonly AccessBlock[] | null =>
   settingOf<AccessBlock[]>(rows, id, "publicAccessBlock");
 
-export const isBlocked = (rows: S3Rows, bucket: Bucket, block: AccessBlock): boolean =>
+export const hasAccessBlock = (rows: S3Rows, bucket: Bucket, block: AccessBlock): boolean =>
   accessBlocksOf(rows, bucket)?.includes(block) === true;
 
 /** The object ownership setting that turns ACLs off. The others have no effect, since there is one account. */
@@ -67,13 +67,13 @@ export const ownershipOf = (rows: S3Rows, { id }: Bucket): string | null =>
   settingOf<string>(rows, id, "ownership");
 
 export const areAclsIgnored = (rows: S3Rows, bucket: Bucket): boolean =>
-  ownershipOf(rows, bucket) === ACLS_OFF || isBlocked(rows, bucket, "IgnorePublicAcls");
+  ownershipOf(rows, bucket) === ACLS_OFF || hasAccessBlock(rows, bucket, "IgnorePublicAcls");
 
 /** Throws if the bucket's settings forbid giving it, or one of its objects, this ACL. */
 export function checkNewAcl(rows: S3Rows, bucket: Bucket, acl: Acl): void {
   if (acl === "private") return;
   if (ownershipOf(rows, bucket) === ACLS_OFF) throw new S3Error("AccessControlListNotSupported");
-  if (isBlocked(rows, bucket, "BlockPublicAcls"))
+  if (hasAccessBlock(rows, bucket, "BlockPublicAcls"))
     throw new S3Error("AccessDenied", "The bucket blocks public ACLs.");
 }
 

@@ -4,7 +4,7 @@
 import { fromUtf8 } from "../../../base/bytes.ts";
 import { parseRecord } from "../../audit/record.ts";
 import type { LocatedVersion } from "../../chunks/transfer/reader.ts";
-import { AS_STORED, type S3Rows } from "../../metadata/rows.ts";
+import { RAW_CODEC, type S3Rows } from "../../metadata/rows.ts";
 import {
   type Digest,
   digestsRow,
@@ -15,15 +15,16 @@ import {
 } from "../../metadata/schema.ts";
 import { BODY_BYTES_MAX, findBucket, type S3Call, type S3Services } from "../call.ts";
 import { openDataKey } from "../data/encryption.ts";
-import { hashAll } from "../data/jobs.ts";
-import { type ObjectRead, preparePiecesRead, prepareRead } from "../data/object-data.ts";
+import { hashStream } from "../data/jobs.ts";
+import { type ObjectRead, prepareChunksRead, prepareRead } from "../data/object-data.ts";
 import { REWRITE_TOO_LARGE, S3Error } from "../errors.ts";
 
 const hashOf = (
   services: S3Services,
   { plan, open }: ObjectRead,
   sizes: readonly number[],
-): Promise<Digest[]> => (plan === null ? hashAll(open(), sizes) : services.lanes.hash(plan, sizes));
+): Promise<Digest[]> =>
+  plan === null ? hashStream(open(), sizes) : services.lanes.hash(plan, sizes);
 
 /** Reads and hashes a version's data, which must not be under a customer key. */
 export async function hashVersion(
@@ -47,7 +48,7 @@ function recordedDigests(
 ): readonly Digest[] | null {
   const bucket = findBucket(rows, name);
   if (bucket === null || version.auditSeq === null) return null;
-  const text = rows.get(rowKeys.record(bucket.id, version.auditSeq), AS_STORED);
+  const text = rows.get(rowKeys.record(bucket.id, version.auditSeq), RAW_CODEC);
   const record = text && parseRecord(fromUtf8(text));
   if (record?.stamp !== version.stamp || record.sha256 === undefined) return null;
   if (record.parts === undefined) return [{ size: version.size, sha256: record.sha256 }];
@@ -83,7 +84,7 @@ export async function digestsOfParts(
       ...(part.digests ??
         (await hashOf(
           services,
-          preparePiecesRead(services, [part], { from: 0, to: part.size }, key),
+          prepareChunksRead(services, [part], { from: 0, to: part.size }, key),
           [],
         ))),
     );

@@ -8,14 +8,14 @@ import { toPromise } from "../../../host/task.ts";
 import { leafHash } from "../../../log/format/merkle.ts";
 import { objectProofText } from "../../audit/proof.ts";
 import { partsText } from "../../audit/record.ts";
-import { leafOf } from "../../audit/relay.ts";
-import { auditOf, isRecorded } from "../../audit/trail.ts";
-import { AS_STORED, type S3Rows } from "../../metadata/rows.ts";
+import { signedLeafOf } from "../../audit/relay.ts";
+import { auditOf, hasAuditRecord } from "../../audit/trail.ts";
+import { RAW_CODEC, type S3Rows } from "../../metadata/rows.ts";
 import { type Audit, digestsRow, rowKeys } from "../../metadata/schema.ts";
 import { Permissions } from "../access/permissions.ts";
 import type { S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
-import { openTarget } from "../objects/object-read.ts";
+import { targetVersion } from "../objects/object-read.ts";
 import { parseS3Count, type S3Response } from "../request.ts";
 import { newAuditKey, openAuditSeed } from "./keys.ts";
 import { requireRecordAccess } from "./record-access.ts";
@@ -103,18 +103,18 @@ export async function getProof(call: S3Call): Promise<S3Response> {
   const permissions = new Permissions(call);
   if (caller.key === null) permissions.requireAllow({ action: "GetObjectProof", key: call.key });
   else permissions.requireNoDeny({ action: "GetObjectProof", key: call.key });
-  const { version } = openTarget(call);
+  const { version } = targetVersion(call);
   const audit = mustBeAudited(call.audit());
   if (version.encryption?.isCustomer === true)
     throw new S3Error(
       "InvalidRequest",
       "Data under a customer key is not hashed, and has no proof.",
     );
-  if (!isRecorded(audit, version)) throw notYet("The audit has not reached this object yet.");
+  if (!hasAuditRecord(audit, version)) throw notYet("The audit has not reached this object yet.");
   const seq = version.auditSeq ?? 0;
   const { leaf, record, parts } = services.table.deps.read((rows) => ({
-    leaf: leafOf(rows, bucket.id, seq, audit, openAuditSeed(services, audit)),
-    record: fromUtf8(rows.get(rowKeys.record(bucket.id, seq), AS_STORED) ?? NEWLINE),
+    leaf: signedLeafOf(rows, bucket.id, seq, audit, openAuditSeed(services, audit)),
+    record: fromUtf8(rows.get(rowKeys.record(bucket.id, seq), RAW_CODEC) ?? NEWLINE),
     parts: partsTextOf(rows, bucket.id, seq),
   }));
   requireRecordAccess(permissions, [utf8(record)]);

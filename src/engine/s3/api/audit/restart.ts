@@ -5,7 +5,7 @@
 import { EngineError } from "../../../base/errors.ts";
 import type { Task } from "../../../host/task.ts";
 import { auditOf } from "../../audit/trail.ts";
-import { catchUp } from "../../chunks/deps.ts";
+import { readBarrier } from "../../chunks/deps.ts";
 import type { S3Node } from "../../chunks/node.ts";
 import { findBucket, type S3Services } from "../call.ts";
 import { hasAuditKey, newAuditKey } from "./keys.ts";
@@ -17,7 +17,7 @@ export function* restartAudit(
 ): Task<{ readonly auditId: string }> {
   if (!/^[0-9a-f]{64}$/.test(replaces))
     throw new EngineError("USAGE", "replaces must be the ID of the bucket's audit");
-  yield* catchUp(table.deps);
+  yield* readBarrier(table.deps);
   const found = table.deps.read((rows) => findBucket(rows, bucket));
   if (found === null) throw new EngineError("NOT_FOUND", `no bucket ${JSON.stringify(bucket)}`);
   const key = newAuditKey(secrets);

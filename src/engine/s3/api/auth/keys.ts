@@ -66,7 +66,7 @@ export function grantsAllow(
 }
 
 /** Makes an access key and its secret from `KEY_RANDOM_BYTES` secret bytes. */
-export const credentialsOf = (random: Uint8Array): S3Credentials => ({
+export const makeCredentials = (random: Uint8Array): S3Credentials => ({
   accessKey: `CK${random.slice(0, 9).toHex().toUpperCase()}`,
   secretKey: random
     .slice(12, KEY_RANDOM_BYTES)
@@ -78,7 +78,7 @@ export const deriveFromSecret = (secret: Uint8Array, purpose: string, length: nu
   new Uint8Array(hkdfSync("sha256", secret, new Uint8Array(0), utf8(purpose), length));
 
 export const rootCredentials = (clusterSecret: Uint8Array): S3Credentials =>
-  credentialsOf(deriveFromSecret(clusterSecret, "cairn s3 root key", KEY_RANDOM_BYTES));
+  makeCredentials(deriveFromSecret(clusterSecret, "cairn s3 root key", KEY_RANDOM_BYTES));
 
 /** Derives a public ID from a cluster secret, without revealing the secret. */
 export const secretIdOf = (clusterSecret: Uint8Array): string =>

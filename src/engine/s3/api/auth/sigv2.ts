@@ -6,11 +6,11 @@
 import { utf8 } from "../../../base/bytes.ts";
 import { S3Error } from "../errors.ts";
 import { headerValue, type RequestTarget, type S3Request } from "../request.ts";
-import { SELECTORS, SUBRESOURCES } from "../unsupported.ts";
+import { SELECTOR_PARAMS, SUBRESOURCES } from "../unsupported.ts";
 
 /** Whether SigV2 signs a query parameter. All that select the operation are, so a link cannot be repurposed. */
 const isSigned = (name: string): boolean =>
-  SUBRESOURCES.has(name) || SELECTORS.includes(name) || name.startsWith("response-");
+  SUBRESOURCES.has(name) || SELECTOR_PARAMS.includes(name) || name.startsWith("response-");
 
 /** Signs text whose characters are bytes, as in header values. */
 export const signatureV2 = (secret: string, text: string): string =>

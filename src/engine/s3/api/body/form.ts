@@ -4,9 +4,9 @@
  */
 
 import { concatBytes, fromUtf8, joinBytes, utf8 } from "../../../base/bytes.ts";
-import type { FileChecks } from "../data/plans.ts";
+import type { FormFileChecks } from "../data/plans.ts";
 import { S3Error } from "../errors.ts";
-import { type BodyRequest, type BodySource, digestInto } from "./payload.ts";
+import { type BodyRequest, type BodySource, pipeAndHash } from "./payload.ts";
 
 /** The size limit of everything before the file's data, which is read before authentication. */
 const FIELDS_BYTES_MAX = 20 * 1_024;
@@ -129,13 +129,13 @@ export class MultipartForm {
 }
 
 /** Returns a form's file as a source of object data. The form's fields must have been read. */
-export function formFileSource(form: MultipartForm, checks: FileChecks): BodySource {
+export function formFileSource(form: MultipartForm, checks: FormFileChecks): BodySource {
   const { min, max, checksum } = checks;
   return {
     algorithm: checksum?.algorithm ?? null,
     plan: () => ({ kind: "form", ...form.rest(), checks }),
     async pipe(sink, algorithm) {
-      const digested = await digestInto(() => form.readFile(), sink, algorithm, max);
+      const digested = await pipeAndHash(() => form.readFile(), sink, algorithm, max);
       if (digested.size < min) throw new S3Error("EntityTooSmall");
       const md5 = Uint8Array.fromHex(digested.etag).toBase64();
       const isWrong = checksum !== null && checksum.value !== digested.checksum.value;

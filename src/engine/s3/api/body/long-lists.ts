@@ -8,7 +8,7 @@ import { toPromise } from "../../../host/task.ts";
 import { DELETE_COUNT_MAX } from "../../../wire/s3-messages.ts";
 import { PART_COUNT_MAX } from "../../metadata/schema.ts";
 import { LONG_XML_BYTES_MAX, type S3Call } from "../call.ts";
-import type { ListItem, ListRoot, LongList } from "../data/plans.ts";
+import type { XmlList, XmlListItem, XmlListRoot } from "../data/plans.ts";
 import { ALGORITHM_NAMES } from "./checksums.ts";
 import { malformedXml, parseXml } from "./xml.ts";
 
@@ -35,7 +35,7 @@ const LISTS = {
   },
 } as const;
 
-function parseList(root: ListRoot, body: Uint8Array): LongList {
+function parseList(root: XmlListRoot, body: Uint8Array): XmlList {
   const { item, fields, countMax, rule } = LISTS[root];
   const xml = parseXml(body, root);
   const all = xml.all(item);
@@ -52,12 +52,12 @@ function parseList(root: ListRoot, body: Uint8Array): LongList {
 }
 
 /** Parses an XML list in a worker thread. Parts return as JSON; keys do not, as escapes can grow them sixfold. */
-export function packedList(root: ListRoot, body: Uint8Array): LongList | string {
+export function parseListInWorker(root: XmlListRoot, body: Uint8Array): XmlList | string {
   const list = parseList(root, body);
   return root === "Delete" ? list : JSON.stringify(list);
 }
 
-export async function readLongList(call: S3Call, root: ListRoot): Promise<LongList> {
+export async function readLongList(call: S3Call, root: XmlListRoot): Promise<XmlList> {
   const body = await call.payload(LONG_XML_BYTES_MAX, root === "Delete").bytes();
   if (body.length <= SHORT_BYTES) return parseList(root, body);
   const json = await call.services.lanes.parseList(root, body);
@@ -69,7 +69,7 @@ export async function readLongList(call: S3Call, root: ListRoot): Promise<LongLi
   return list;
 }
 
-export function requiredField(item: ListItem, itemName: string, name: string): string {
+export function requiredField(item: XmlListItem, itemName: string, name: string): string {
   const text = item[name];
   if (text === undefined) throw malformedXml(`${itemName} has no ${name}.`);
   return text;
@@ -79,7 +79,7 @@ export const yieldToLoop = ({ services }: S3Call): Promise<void> =>
   toPromise(sleep(services.table.deps, 1, "parts"));
 
 /** Runs `work` on slices of the items and joins the results. Other work runs between slices. */
-export async function inSlices<T, Result>(
+export async function mapInSlices<T, Result>(
   call: S3Call,
   items: Iterable<T>,
   work: (slice: readonly T[]) => readonly Result[],

@@ -40,7 +40,7 @@ export type BodySource = {
 };
 
 /** Passes data to a sink, and computes its MD5 and checksum. */
-export async function digestInto(
+export async function pipeAndHash(
   read: () => Promise<Uint8Array | null>,
   sink: Sink,
   algorithm: Algorithm,
@@ -132,7 +132,7 @@ export class Payload implements BodySource {
       }
       return data;
     };
-    const digested = await digestInto(read, sink, algorithm, this.bytesMax);
+    const digested = await pipeAndHash(read, sink, algorithm, this.bytesMax);
     if (length !== null && digested.size !== length) throw new S3Error("IncompleteBody");
     if (sha256 !== null && sha256.digest("hex") !== this.sha256)
       throw new S3Error("XAmzContentSHA256Mismatch");

@@ -142,8 +142,8 @@ export const getRequestPayment = (): S3Response =>
   xmlResponse("RequestPaymentConfiguration", leaf("Payer", "BucketOwner"));
 
 /** Makes the GET handler of a bucket setting that Cairn lacks. It returns an empty document. */
-export const emptySetting = (root: string) => (): S3Response => xmlResponse(root);
-export const missingSetting = (code: S3Code) => (): never => {
+export const getEmptySetting = (root: string) => (): S3Response => xmlResponse(root);
+export const getAbsentSetting = (code: S3Code) => (): never => {
   throw new S3Error(code);
 };
 

@@ -4,7 +4,7 @@
  */
 import { settingOf } from "../../metadata/lifecycle.ts";
 import { element, leaf, malformedXml, type XmlElement, xmlResponse } from "../body/xml.ts";
-import type { BucketRead, S3Call } from "../call.ts";
+import type { S3Call, SettingCall } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import { ok } from "../objects/attributes.ts";
 import { parseS3Count, type S3Response } from "../request.ts";
@@ -61,10 +61,10 @@ export async function putCors(call: S3Call): Promise<S3Response> {
   return ok();
 }
 
-const rulesOf = (call: BucketRead): readonly CorsRule[] | null =>
+const rulesOf = (call: SettingCall): readonly CorsRule[] | null =>
   call.read((rows) => settingOf<CorsRule[]>(rows, call.bucket.id, "cors"));
 
-export function getCors(call: BucketRead): S3Response {
+export function getCors(call: SettingCall): S3Response {
   const rules = rulesOf(call);
   if (rules === null) throw new S3Error("NoSuchCORSConfiguration");
   const leaves = (name: string, values: readonly string[]): string =>

@@ -4,7 +4,7 @@
  */
 import { DAY_MS, type LifecycleRule, settingOf } from "../../metadata/lifecycle.ts";
 import { element, isoTime, leaf, malformedXml, type XmlElement, xmlResponse } from "../body/xml.ts";
-import type { BucketRead, S3Call } from "../call.ts";
+import type { S3Call, SettingCall } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import { ok, tagIn, tagXml } from "../objects/attributes.ts";
 import { parseS3Count, type S3Response } from "../request.ts";
@@ -144,7 +144,7 @@ const ruleXml = (rule: StoredRule): string =>
     unlessEmpty("AbortIncompleteMultipartUpload", leaf("DaysAfterInitiation", rule.abortDays)),
   );
 
-export function getLifecycle(call: BucketRead): S3Response {
+export function getLifecycle(call: SettingCall): S3Response {
   const rules = call.read((rows) => settingOf<StoredRule[]>(rows, call.bucket.id, "lifecycle"));
   if (rules === null) throw new S3Error("NoSuchLifecycleConfiguration");
   call.responseHeaders[MINIMUM_HEADER] = rules[0]?.minimum ?? MINIMUMS[0];

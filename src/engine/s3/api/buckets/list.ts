@@ -17,7 +17,7 @@ import {
   listVersions,
 } from "../../metadata/listing.ts";
 import { findVersion } from "../../metadata/objects.ts";
-import { S3Rows, spansUnder } from "../../metadata/rows.ts";
+import { keyRangesFor, S3Rows } from "../../metadata/rows.ts";
 import {
   decodeHead,
   OBJECT_KEY_BYTES_MAX,
@@ -313,7 +313,7 @@ function beginPage(request: PageRequest, rows: S3Rows, budget: ListBudget): stri
 const pageRead: LargeRead<PageRequest, Uint8Array> = {
   name: "s3.page",
   spansOf: ({ kind, query }) =>
-    spansUnder(
+    keyRangesFor(
       ...KINDS[kind].starts.map((startOf) => startOf(query.bucket, query.prefix)),
       FORMAT_KEY,
       rowKeys.upgraded(),

@@ -53,11 +53,11 @@ export function unseal(key: Uint8Array, context: string, sealed: Uint8Array): Ui
 
 const INLINE_CONTEXT = "inline";
 
-export const sealInline = (key: Uint8Array, data: Uint8Array, random: Random): Uint8Array =>
+export const encryptInline = (key: Uint8Array, data: Uint8Array, random: Random): Uint8Array =>
   seal(key, INLINE_CONTEXT, data, random);
 
 /** Decrypts an inline object. Throws CHUNK_UNREADABLE. */
-export function openInline(key: Uint8Array, sealed: Uint8Array): Uint8Array {
+export function decryptInline(key: Uint8Array, sealed: Uint8Array): Uint8Array {
   const data = unseal(key, INLINE_CONTEXT, sealed);
   if (data === null) throw new EngineError("CHUNK_UNREADABLE", "the object does not decrypt");
   return data;
@@ -100,7 +100,7 @@ export class Encryptor {
 }
 
 /** Maps a plaintext range of a chunk to the range of whole encrypted segments that contains it. */
-export function sealedSpanOf({ id, size, from, to }: ChunkSpan): ChunkSpan {
+export function ciphertextSpan({ id, size, from, to }: ChunkSpan): ChunkSpan {
   const sealedSize = sealedSizeOf(size);
   return {
     id,

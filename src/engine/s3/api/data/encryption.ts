@@ -10,7 +10,7 @@ import { settingOf } from "../../metadata/lifecycle.ts";
 import type { Encryption } from "../../metadata/schema.ts";
 import { DATA_KEY_CONTEXT, type Keyring } from "../auth/keys.ts";
 import { element, leaf, malformedXml, xmlResponse } from "../body/xml.ts";
-import type { BucketRead, S3Call } from "../call.ts";
+import type { S3Call, SettingCall } from "../call.ts";
 import { notImplemented, S3Error } from "../errors.ts";
 import type { S3Response } from "../request.ts";
 import { KEY_BYTES, type Random, seal, unseal } from "./cipher.ts";
@@ -78,7 +78,7 @@ export const newDataKey = (sealer: WrappingKey | null, random: Random): DataKey 
   sealer && { sealer, key: random(KEY_BYTES) };
 
 /** Wraps (encrypts) an object's data key, for storing in the object's metadata. */
-export const encryptionOf = (data: DataKey | null, random: Random): Encryption | null =>
+export const wrapDataKey = (data: DataKey | null, random: Random): Encryption | null =>
   data && {
     isCustomer: data.sealer.isCustomer,
     sealedKey: seal(data.sealer.key, DATA_KEY_CONTEXT, data.key, random),
@@ -116,7 +116,7 @@ export function dataKeyOf(
 }
 
 /** Verifies a customer key if the request has one. For upload operations that touch no data and need no key. */
-export function checkGivenKey(call: S3Call, encryption: Encryption | null): void {
+export function checkCustomerKey(call: S3Call, encryption: Encryption | null): void {
   if (customerSealer(call, call.headers, SSE) !== null) dataKeyOf(call, encryption, "part");
 }
 
@@ -137,7 +137,7 @@ export function setEncryptionHeaders(
     responseHeaders[`${SSE}-customer-key-md5`] = md5Of(sealer.key);
 }
 
-export function getBucketEncryption(call: BucketRead): S3Response {
+export function getBucketEncryption(call: SettingCall): S3Response {
   const setting = call.read((rows) => settingOf<BucketDefault>(rows, call.bucket.id, "encryption"));
   if (setting === null) throw new S3Error("ServerSideEncryptionConfigurationNotFoundError");
   return xmlResponse(

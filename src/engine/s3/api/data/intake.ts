@@ -11,8 +11,8 @@ import type { ChunkMover } from "../../chunks/transfer/mover.ts";
 import type { ChunkWriter, NewChunk } from "../../chunks/transfer/writer.ts";
 import { sealedSizeOf } from "../../metadata/segments.ts";
 import type { BodySource } from "../body/payload.ts";
-import { Encryptor, type Random, sealInline } from "./cipher.ts";
-import type { BodyDigests, IngestedBody, IntakePlan } from "./plans.ts";
+import { Encryptor, encryptInline, type Random } from "./cipher.ts";
+import type { BodyDigests, IngestedBody, IngestPlan } from "./plans.ts";
 import type { TransferSlots } from "./transfers.ts";
 
 /** The components that move object data in one thread. */
@@ -35,7 +35,7 @@ export function checkStoredSize(
 /** The upload of one body. Call `read`, then `finish`, and in any case `abandon`. */
 export class BodyIngest {
   private readonly path: DataPath;
-  private readonly plan: IntakePlan;
+  private readonly plan: IngestPlan;
   private readonly open: () => Promise<NewChunk>;
   private readonly hasher: PieceHasher | null;
   private writer: ChunkWriter | null = null;
@@ -45,7 +45,7 @@ export class BodyIngest {
   private readonly held: Uint8Array[] = [];
   private inlineBytesLeft: number;
 
-  constructor(path: DataPath, plan: IntakePlan, open: () => Promise<NewChunk>) {
+  constructor(path: DataPath, plan: IngestPlan, open: () => Promise<NewChunk>) {
     this.path = path;
     this.plan = plan;
     this.open = open;
@@ -69,7 +69,7 @@ export class BodyIngest {
   async finish(digested: BodyDigests): Promise<IngestedBody> {
     const { held, plan, writer } = this;
     const plain = held.length === 0 ? null : joinBytes(held);
-    const inline = plain && plan.key ? sealInline(plan.key, plain, this.path.random) : plain;
+    const inline = plain && plan.key ? encryptInline(plan.key, plain, this.path.random) : plain;
     const chunk = writer && (await toPromise(writer.finish()));
     this.writer = null;
     return { ...digested, chunk, inline, digests: this.hasher?.finish() ?? [] };

@@ -10,14 +10,14 @@ import type { ChunkSpan } from "../../chunks/transfer/reader.ts";
 import type { NewChunk } from "../../chunks/transfer/writer.ts";
 import type { Digest } from "../../metadata/schema.ts";
 import { formFileSource, MultipartForm } from "../body/form.ts";
-import { type BodySource, digestInto, Payload } from "../body/payload.ts";
+import { type BodySource, Payload, pipeAndHash } from "../body/payload.ts";
 import { S3Error } from "../errors.ts";
 import type { S3Request } from "../request.ts";
 import { BodyIngest, type DataPath } from "./intake.ts";
-import { type NextPiece, openSpans } from "./outflow.ts";
-import type { IngestedBody, IntakePlan, ReadPlan, SourcePlan } from "./plans.ts";
+import { openDataStream, type PieceReader } from "./outflow.ts";
+import type { IngestedBody, IngestPlan, ReadPlan, SourcePlan } from "./plans.ts";
 
-/** Spans that `readWhole` reads at the same time. */
+/** Spans that `readRawSpans` reads at the same time. */
 const SPAN_WIDTH = 8;
 
 type Client = Pick<S3Request, "read" | "isGone">;
@@ -26,7 +26,7 @@ export async function storeBody(
   path: DataPath,
   client: Client,
   source: SourcePlan,
-  plan: IntakePlan,
+  plan: IngestPlan,
   chunk: NewChunk,
 ): Promise<IngestedBody> {
   const intake = new BodyIngest(path, plan, async () => chunk);
@@ -45,7 +45,7 @@ export async function storeBody(
 
 function sourceOf(path: DataPath, client: Client, plan: SourcePlan): BodySource {
   if (plan.kind === "object")
-    return copyOf(openSpans(path, plan.read), plan.bytesMax, () => client.isGone());
+    return copyOf(openDataStream(path, plan.read), plan.bytesMax, () => client.isGone());
   const request = { headers: plan.headers, read: (offset: number) => client.read(offset) };
   return plan.kind === "body"
     ? new Payload(request, plan.options)
@@ -53,7 +53,7 @@ function sourceOf(path: DataPath, client: Client, plan: SourcePlan): BodySource 
 }
 
 /** Wraps the data of a copy as a source, which fails once the client has disconnected. */
-function copyOf(next: NextPiece, bytesMax: number, isGone: () => boolean): BodySource {
+function copyOf(next: PieceReader, bytesMax: number, isGone: () => boolean): BodySource {
   const read = (): Promise<Uint8Array | null> => {
     if (isGone()) throw new S3Error("RequestTimeout", "The client closed the connection.");
     return next();
@@ -61,12 +61,12 @@ function copyOf(next: NextPiece, bytesMax: number, isGone: () => boolean): BodyS
   return {
     algorithm: null,
     plan: () => null,
-    pipe: (sink, used) => digestInto(read, sink, used, bytesMax),
+    pipe: (sink, used) => pipeAndHash(read, sink, used, bytesMax),
   };
 }
 
 /** Hashes a stream in pieces of these sizes, or as a whole if `sizes` is empty. */
-export async function hashAll(next: NextPiece, sizes: readonly number[]): Promise<Digest[]> {
+export async function hashStream(next: PieceReader, sizes: readonly number[]): Promise<Digest[]> {
   const hasher = new PieceHasher(sizes);
   for (let piece = await next(); piece !== null; piece = await next()) hasher.update(piece);
   return hasher.finish();
@@ -78,11 +78,11 @@ export async function hashSpans(
   sizes: readonly number[],
 ): Promise<Digest[]> {
   const end = path.transfers.begin();
-  return hashAll(openSpans(path, plan), sizes).finally(end);
+  return hashStream(openDataStream(path, plan), sizes).finally(end);
 }
 
 /** Reads ranges of chunks into one buffer, without decrypting them. */
-export async function readWhole(
+export async function readRawSpans(
   mover: ChunkMover,
   spans: readonly ChunkSpan[],
 ): Promise<Uint8Array> {

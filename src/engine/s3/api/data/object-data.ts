@@ -19,10 +19,10 @@ import type { BodySource } from "../body/payload.ts";
 import type { S3Call, S3Services } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import { laneOf, type S3Response } from "../request.ts";
-import { openInline } from "./cipher.ts";
+import { decryptInline } from "./cipher.ts";
 import { type DataKey, setEncryptionHeaders, storedEtag } from "./encryption.ts";
 import { BodyIngest, checkStoredSize } from "./intake.ts";
-import { type NextPiece, openSpans } from "./outflow.ts";
+import { openDataStream, type PieceReader } from "./outflow.ts";
 import {
   type IngestedBody,
   isSmallRead,
@@ -35,7 +35,7 @@ import type { ReleaseSlot } from "./transfers.ts";
 /** The checksum for an object whose client sends none. S3's default costs twenty times as much. */
 const OBJECT_ALGORITHM: Algorithm = "CRC32";
 /** The checksum for a part whose client sends none. It is S3's default, which a completion may ask to verify. */
-export const PART_ALGORITHM: Algorithm = "CRC64NVME";
+export const PART_CHECKSUM: Algorithm = "CRC64NVME";
 
 export type ObjectSums = { readonly etag: string; readonly checksum: Checksum | null };
 export type StoredObject = ObjectSums & { readonly size: number; readonly done: CommitResult };
@@ -63,7 +63,7 @@ export async function storeData(
   const isCustomer = dataKey?.sealer.isCustomer === true;
   const isAudited = call.audit() !== null;
   const plan = {
-    algorithm: algorithm ?? (isPart ? PART_ALGORITHM : OBJECT_ALGORITHM),
+    algorithm: algorithm ?? (isPart ? PART_CHECKSUM : OBJECT_ALGORITHM),
     key: dataKey?.key ?? null,
     inlineBytesMax: isPart ? 0 : table.inlineBytesMax(),
     wantsDigests: isAudited && !isCustomer,
@@ -123,7 +123,7 @@ export function checkQuota(call: S3Call, size: number, freedBytes: (rows: S3Rows
 export type ObjectRange = { readonly from: number; readonly to: number };
 
 /** A prepared read of an object's range: a `plan` for a worker thread, or if that is null, `open` on this one. */
-export type ObjectRead = { readonly plan: ReadPlan | null; open(): NextPiece };
+export type ObjectRead = { readonly plan: ReadPlan | null; open(): PieceReader };
 
 export function prepareRead(
   services: S3Services,
@@ -131,25 +131,25 @@ export function prepareRead(
   { from, to }: ObjectRange,
   key: Uint8Array | null,
 ): ObjectRead {
-  if (!isInline(version)) return preparePiecesRead(services, parts ?? [version], { from, to }, key);
+  if (!isInline(version)) return prepareChunksRead(services, parts ?? [version], { from, to }, key);
   if (inline === null) throw new EngineError("CHUNK_UNREADABLE", "the object's data is missing");
-  const pieces = [(key === null ? inline : openInline(key, inline)).slice(from, to)];
+  const pieces = [(key === null ? inline : decryptInline(key, inline)).slice(from, to)];
   return { plan: null, open: () => async () => pieces.pop() ?? null };
 }
 
 /** Prepares to read a range of chunks that need not be an object yet. */
-export function preparePiecesRead(
+export function prepareChunksRead(
   services: S3Services,
   pieces: Parameters<typeof planRead>[0],
   { from, to }: ObjectRange,
   key: Uint8Array | null,
 ): ObjectRead {
   const plan = planRead(pieces, from, to, key);
-  return { plan: isSmallRead(plan) ? null : plan, open: () => openSpans(services, plan) };
+  return { plan: isSmallRead(plan) ? null : plan, open: () => openDataStream(services, plan) };
 }
 
 /** Returns a GET response's body: the bytes of a small read, or else a plan for a worker thread to stream. */
-export async function bodyOf(
+export async function responseBodyOf(
   call: S3Call,
   { plan, open }: ObjectRead,
 ): Promise<Pick<S3Response, "body" | "download">> {

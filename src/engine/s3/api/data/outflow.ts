@@ -4,17 +4,17 @@
  */
 
 import { toPromise } from "../../../host/task.ts";
-import { Decryptor, sealedSpanOf } from "./cipher.ts";
+import { ciphertextSpan, Decryptor } from "./cipher.ts";
 import type { DataPath } from "./intake.ts";
 import { allSpansOf, type ReadPlan } from "./plans.ts";
 
 /** Gives the next piece of data, or null after the last. */
-export type NextPiece = () => Promise<Uint8Array | null>;
+export type PieceReader = () => Promise<Uint8Array | null>;
 
-export function openSpans({ mover, transfers }: DataPath, plan: ReadPlan): NextPiece {
+export function openDataStream({ mover, transfers }: DataPath, plan: ReadPlan): PieceReader {
   const { key, firstSources } = plan;
   const spans = allSpansOf(plan);
-  const reader = mover.openReader(key === null ? spans : spans.map(sealedSpanOf), firstSources);
+  const reader = mover.openReader(key === null ? spans : spans.map(ciphertextSpan), firstSources);
   const decryptor = key && new Decryptor(key, spans);
   return async () => {
     const release = await transfers.takeRead();

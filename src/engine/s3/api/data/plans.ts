@@ -75,7 +75,7 @@ export type PayloadOptions = {
 };
 
 /** The size limits and checksums that the file of a browser form upload must meet. */
-export type FileChecks = {
+export type FormFileChecks = {
   readonly min: number;
   readonly max: number;
   readonly checksum: { readonly algorithm: Algorithm; readonly value: string } | null;
@@ -92,11 +92,11 @@ export type SourcePlan =
       readonly headers: Headers;
       readonly buffered: Uint8Array;
       readonly offset: number;
-      readonly checks: FileChecks;
+      readonly checks: FormFileChecks;
     }
   | { readonly kind: "object"; readonly read: ReadPlan; readonly bytesMax: number };
 
-export type IntakePlan = {
+export type IngestPlan = {
   /** The algorithm of the checksum that is stored. */
   readonly algorithm: Algorithm;
   /** The key that encrypts the object's data, or null to store it unencrypted. */
@@ -122,7 +122,7 @@ export type ResponseHead = { readonly status: number; readonly headers: Record<s
 
 /** The jobs that only the worker thread with a request's connection can run. */
 export type RequestLane = {
-  store(source: SourcePlan, plan: IntakePlan, chunk: NewChunk): Promise<IngestedBody>;
+  store(source: SourcePlan, plan: IngestPlan, chunk: NewChunk): Promise<IngestedBody>;
   /**
    * Streams object data as the response's body, and then calls `ended`. Resolves once the first piece
    * is read. If that read fails, nothing has been sent.
@@ -130,16 +130,16 @@ export type RequestLane = {
   download(head: ResponseHead, plan: ReadPlan, ended: () => void): Promise<void>;
 };
 
-export type ListRoot = "Delete" | "CompleteMultipartUpload";
+export type XmlListRoot = "Delete" | "CompleteMultipartUpload";
 
 /** One `Object` or `Part` of a request's XML list: the text of each child element, by name. */
-export type ListItem = Readonly<Record<string, string | undefined>>;
-export type LongList = { readonly items: readonly ListItem[]; readonly isQuiet: boolean };
+export type XmlListItem = Readonly<Record<string, string | undefined>>;
+export type XmlList = { readonly items: readonly XmlListItem[]; readonly isQuiet: boolean };
 
 /** The jobs that any worker thread can run, since they need no client connection. */
 export type LaneJobs = {
   hash(plan: ReadPlan, sizes: readonly number[]): Promise<Digest[]>;
   /** Parses a long XML list. A string result is its JSON, which is cheaper to pass between threads than objects. */
-  parseList(root: ListRoot, body: Uint8Array): Promise<LongList | string>;
+  parseList(root: XmlListRoot, body: Uint8Array): Promise<XmlList | string>;
   readWhole(spans: readonly ChunkSpan[]): Promise<Uint8Array>;
 };

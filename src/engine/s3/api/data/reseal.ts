@@ -4,9 +4,9 @@
  * older secrets.
  */
 import type { Task } from "../../../host/task.ts";
-import { catchUp, commit, type S3Deps, scanPages } from "../../chunks/deps.ts";
+import { commit, readBarrier, type S3Deps, scanPages } from "../../chunks/deps.ts";
 import { keyParts, prefixes } from "../../metadata/schema.ts";
-import { SEALED_ROWS, sealedIn } from "../../metadata/sealed.ts";
+import { SEALED_PREFIXES, sealedKeyIn } from "../../metadata/sealed.ts";
 import { DATA_KEY_CONTEXT, type Keyring, type SealPurpose } from "../auth/keys.ts";
 import type { Random } from "./cipher.ts";
 
@@ -18,13 +18,13 @@ export function* reseal(
   random: Random,
   report: ResealReport,
 ): Task<void> {
-  yield* catchUp(deps);
-  for (const prefix of SEALED_ROWS) {
+  yield* readBarrier(deps);
+  for (const prefix of SEALED_PREFIXES) {
     const purpose: SealPurpose = prefix === prefixes.accessKey ? "access" : "data";
     yield* scanPages(deps, prefix, function* (page) {
       const current = keyring();
       const items = page.flatMap(({ key, value }) => {
-        const was = sealedIn(key, value)?.sealed;
+        const was = sealedKeyIn(key, value)?.sealed;
         const context = purpose === "access" ? keyParts.name(key) : DATA_KEY_CONTEXT;
         const now = was && current.resealed(purpose, context, was, random);
         return was && now ? { key, was, now } : [];

@@ -37,7 +37,11 @@ export function secretRowOf(
 }
 
 /** Decrypts this node's copy of the cluster secret. Null if it has none, as when it joined after the rotation. */
-export function secretFor(row: SecretRow, self: NodeId, seed: Uint8Array): Uint8Array | null {
+export function decryptOwnSecret(
+  row: SecretRow,
+  self: NodeId,
+  seed: Uint8Array,
+): Uint8Array | null {
   const copy = row.copies.find(({ node }) => node === self);
   const shared = copy && x25519(exchangeSecretOf(seed), copy.ephemeral);
   return copy && shared

@@ -35,8 +35,8 @@ export function parseRetainUntil(text: string, afterMs: number): number {
   return untilMs;
 }
 
-export const untilText = ({ untilMs }: Retention): string => new Date(untilMs).toISOString();
-export const holdText = (isHeld: boolean): string => (isHeld ? "ON" : "OFF");
+export const retainUntilText = ({ untilMs }: Retention): string => new Date(untilMs).toISOString();
+export const legalHoldText = (isHeld: boolean): string => (isHeld ? "ON" : "OFF");
 
 export function flagIn(headers: Headers, name: string): boolean {
   const value = headers.get(name)?.toLowerCase() || "false";
@@ -68,7 +68,7 @@ export function parseLocks(headers: Headers, call: S3Call): Locks {
 }
 
 /** Refuses a multipart completion whose lock headers differ from the locks that the upload was created with. */
-export function checkRepeatedLocks(headers: Headers, { retention, isHeld }: Locks): void {
+export function checkSameLocks(headers: Headers, { retention, isHeld }: Locks): void {
   const given = retentionIn(headers, 0);
   const isSame = given?.mode === retention?.mode && given?.untilMs === retention?.untilMs;
   if ((given !== null && !isSame) || (holdIn(headers) === "ON" && isHeld !== true))
@@ -92,8 +92,9 @@ export function lockHeaders(
     ...(retention !== null &&
       allows("GetObjectRetention") && {
         [MODE_HEADER]: retention.mode,
-        [UNTIL_HEADER]: untilText(retention),
+        [UNTIL_HEADER]: retainUntilText(retention),
       }),
-    ...(isHeld !== null && allows("GetObjectLegalHold") && { [HOLD_HEADER]: holdText(isHeld) }),
+    ...(isHeld !== null &&
+      allows("GetObjectLegalHold") && { [HOLD_HEADER]: legalHoldText(isHeld) }),
   };
 }

@@ -10,21 +10,21 @@ import { element, leaf, malformedXml, type XmlElement, xmlResponse } from "../bo
 import type { S3Call } from "../call.ts";
 import { leaderError, S3Error } from "../errors.ts";
 import { ok } from "../objects/attributes.ts";
-import { checkVersionId, openTarget } from "../objects/object-read.ts";
+import { checkVersionId, targetVersion } from "../objects/object-read.ts";
 import type { S3Response } from "../request.ts";
 import {
   flagIn,
-  holdText,
   isLockMode,
+  legalHoldText,
   lockHeaders,
   parseRetainUntil,
-  untilText,
+  retainUntilText,
 } from "./headers.ts";
 
 const YEARS_MAX = 100;
 const DAYS_MAX = 36_500;
 /** This header lets PutObjectRetention take a past date: a restore must not judge by its own clock. */
-export const ANY_DATE_HEADER = "x-cairn-any-date";
+export const PAST_DATE_HEADER = "x-cairn-any-date";
 
 const ruleXml = ({ mode, count, isYears }: RetentionRule): string =>
   element(
@@ -36,7 +36,7 @@ export const configurationXml = (rule: RetentionRule | null): string =>
   leaf("ObjectLockEnabled", "Enabled") + (rule === null ? "" : ruleXml(rule));
 
 export const retentionXml = (retention: Retention): string =>
-  leaf("Mode", retention.mode) + leaf("RetainUntilDate", untilText(retention));
+  leaf("Mode", retention.mode) + leaf("RetainUntilDate", retainUntilText(retention));
 
 export function getLockConfiguration({ bucket: { lock } }: S3Call): S3Response {
   if (lock === null) throw new S3Error("ObjectLockConfigurationNotFoundError");
@@ -97,7 +97,7 @@ function requireFor(call: S3Call, action: Action, locks: Locks): void {
 
 export function getRetention(call: S3Call): S3Response {
   requireLock(call);
-  const { retention } = openTarget(call).version;
+  const { retention } = targetVersion(call).version;
   if (retention === null) throw new S3Error("NoSuchObjectLockConfiguration");
   return xmlResponse("Retention", retentionXml(retention));
 }
@@ -107,7 +107,7 @@ export async function putRetention(call: S3Call): Promise<S3Response> {
   const named = versionNamedBy(call);
   const bypasses = new Permissions(call).bypassesGovernance(call.key);
   const root = await call.xml("Retention");
-  const afterMs = flagIn(call.headers, ANY_DATE_HEADER) ? 0 : call.nowMs;
+  const afterMs = flagIn(call.headers, PAST_DATE_HEADER) ? 0 : call.nowMs;
   const retention =
     root.text("Mode") || root.text("RetainUntilDate")
       ? { mode: modeIn(root), untilMs: parseRetainUntil(root.required("RetainUntilDate"), afterMs) }
@@ -119,9 +119,9 @@ export async function putRetention(call: S3Call): Promise<S3Response> {
 
 export function getLegalHold(call: S3Call): S3Response {
   requireLock(call);
-  const { isHeld } = openTarget(call).version;
+  const { isHeld } = targetVersion(call).version;
   if (isHeld === null) throw new S3Error("NoSuchObjectLockConfiguration");
-  return xmlResponse("LegalHold", leaf("Status", holdText(isHeld)));
+  return xmlResponse("LegalHold", leaf("Status", legalHoldText(isHeld)));
 }
 
 export async function putLegalHold(call: S3Call): Promise<S3Response> {

@@ -6,7 +6,7 @@ import { expiryOf, lifecycleOf, settingOf } from "../../metadata/lifecycle.ts";
 import type { Attributes, NameValues, ObjectVersion } from "../../metadata/schema.ts";
 import { aclIn, storedAcl } from "../access/settings.ts";
 import { element, leaf, malformedXml, type XmlElement, xmlResponse } from "../body/xml.ts";
-import type { BucketRead, S3Call } from "../call.ts";
+import type { S3Call, SettingCall } from "../call.ts";
 import { notImplemented, S3Error } from "../errors.ts";
 import { parseLocks } from "../lock/headers.ts";
 import { type S3Response, uriEncode } from "../request.ts";
@@ -82,7 +82,7 @@ export function attributesIn(call: S3Call, headers = call.headers): Attributes {
 }
 
 /** Strips an ETag's quotes. Overlong input is truncated, to a length that still matches no ETag. */
-export const unquoted = (etag: string): string =>
+export const unquoteEtag = (etag: string): string =>
   etag
     .trim()
     .replace(/^"(.*)"$/s, "$1")
@@ -96,7 +96,7 @@ export function writeConditions({ headers }: S3Call): {
   const [ifMatch = null, ifNoneMatch = null] = ["if-match", "if-none-match"].map((name) => {
     const value = headers.get(name);
     if (value?.includes(",")) throw notImplemented(`A list of ETags in ${name} of a write`);
-    return value === undefined ? null : unquoted(value);
+    return value === undefined ? null : unquoteEtag(value);
   });
   return { ifMatch, ifNoneMatch };
 }
@@ -142,7 +142,7 @@ export const taggingResponse = (tags: NameValues): S3Response =>
 export const bucketTagsIn = (tags: XmlElement): NameValues =>
   checkedTags(tags.all("Tag").map(tagIn), BUCKET_TAGS_MAX);
 
-export function getBucketTagging(call: BucketRead): S3Response {
+export function getBucketTagging(call: SettingCall): S3Response {
   const tags = call.read((rows) => settingOf<NameValues>(rows, call.bucket.id, "tagging"));
   if (tags === null) throw new S3Error("NoSuchTagSet");
   return taggingResponse(tags);

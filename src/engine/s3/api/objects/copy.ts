@@ -12,33 +12,33 @@ import { fetchAgreedTime, policyNeedsTime, withTags } from "../access/context.ts
 import { Permissions } from "../access/permissions.ts";
 import { digestsOfCopy } from "../audit/digests.ts";
 import { type Algorithm, checksumType, parseAlgorithm } from "../body/checksums.ts";
-import { type BodySource, digestInto } from "../body/payload.ts";
+import { type BodySource, pipeAndHash } from "../body/payload.ts";
 import { isoTime, leaf, xmlResponse } from "../body/xml.ts";
 import { BODY_BYTES_MAX, findBucket, type S3Call } from "../call.ts";
 import {
   type DataKey,
   dataKeyOf,
-  encryptionOf,
   newDataKey,
   setEncryptionHeaders,
   type WrappingKey,
+  wrapDataKey,
   wrappingKeyFor,
 } from "../data/encryption.ts";
 import { type ObjectRange, type ObjectSums, prepareRead, storeData } from "../data/object-data.ts";
 import { REWRITE_TOO_LARGE, S3Error } from "../errors.ts";
 import { copySourceOf, type S3Response } from "../request.ts";
 import { attributesIn, writeConditions } from "./attributes.ts";
-import { openPart, receivePart, storePart } from "./multipart.ts";
+import { partTargetOf, receivePart, storePart } from "./multipart.ts";
 import {
   checksumXml,
   checkVersionId,
+  evalPreconditions,
   type OpenedObject,
   openObject,
-  readConditions,
 } from "./object-read.ts";
 import { checkQuotaFor, receiveObject } from "./object-write.ts";
-import { asRace, retryOnRace } from "./races.ts";
-import { keepWaiting } from "./slow-answer.ts";
+import { rethrowAsRace, retryOnRace } from "./races.ts";
+import { startKeepAlive } from "./slow-answer.ts";
 
 type Original = OpenedObject & {
   readonly dataKey: DataKey | null;
@@ -60,7 +60,7 @@ function openSource(call: S3Call): Original {
   permissions.require({ action: "GetObject", key, versionId });
   const opened = openObject(call, bucket, key, versionId);
   const dataKey = dataKeyOf(call, opened.version.encryption, "copy");
-  if (readConditions(call.headers, "x-amz-copy-source-", opened.version) !== "met")
+  if (evalPreconditions(call.headers, "x-amz-copy-source-", opened.version) !== "met")
     throw new S3Error("PreconditionFailed");
   if (bucket.versioning !== "")
     call.responseHeaders["x-amz-copy-source-version-id"] = versionIdOf(opened.version);
@@ -78,7 +78,7 @@ async function fromSource(
   sealer: WrappingKey | null,
   copy: (original: Original) => Promise<S3Response>,
 ): Promise<S3Response> {
-  using _ = keepWaiting(call, sealer);
+  using _ = startKeepAlive(call, sealer);
   if (call.agreedMs === null && policyNeedsTime(call, sourceIn(call).name))
     await fetchAgreedTime(call);
   return await retryOnRace(call, "The source was replaced during the copy.", () =>
@@ -93,7 +93,7 @@ function dataOf(call: S3Call, original: Original, range: ObjectRange): BodySourc
   return {
     algorithm: null,
     plan: () => plan && { kind: "object", read: plan, bytesMax: BODY_BYTES_MAX },
-    pipe: (sink, used) => digestInto(open(), sink, used, BODY_BYTES_MAX),
+    pipe: (sink, used) => pipeAndHash(open(), sink, used, BODY_BYTES_MAX),
   };
 }
 
@@ -176,7 +176,7 @@ function copyObject(call: S3Call): Promise<S3Response> {
     const source = isUpgraded ? { ...named, isShared, keepsTags } : null;
     if (isShared) {
       const { etag, checksum } = version;
-      const encryption = encryptionOf(oldKey && sealer && { sealer, key: oldKey.key }, random);
+      const encryption = wrapDataKey(oldKey && sealer && { sealer, key: oldKey.key }, random);
       const done = await call.commit({
         ...put,
         etag,
@@ -205,12 +205,14 @@ function copyObject(call: S3Call): Promise<S3Response> {
         ...summary,
         ifMatch,
         ...data,
-        encryption: encryptionOf(dataKey, random),
+        encryption: wrapDataKey(dataKey, random),
         source,
       }),
     });
     const hasOnlyGuard = ifMatch !== conditions.ifMatch && conditions.ifNoneMatch === null;
-    const stored = await (hasOnlyGuard ? storing.catch(asRace("PreconditionFailed")) : storing);
+    const stored = await (hasOnlyGuard
+      ? storing.catch(rethrowAsRace("PreconditionFailed"))
+      : storing);
     return objectResult(stored, stored.done);
   });
 }
@@ -233,7 +235,7 @@ function rangeIn({ headers }: S3Call, size: number): ObjectRange {
 
 /** Handles UploadPartCopy. The part shares a chunk if it is exactly that chunk, and neither side is encrypted. */
 function copyPart(call: S3Call): Promise<S3Response> {
-  const target = openPart(call);
+  const target = partTargetOf(call);
   const { algorithm, named } = target;
   const result = ({ etag, checksum }: ObjectSums, done: CommitResult): S3Response =>
     xmlResponse("CopyPartResult", resultXml({ etag, checksum: algorithm && checksum }, done));

@@ -21,12 +21,12 @@ import {
   isCrc,
   parseAlgorithm,
 } from "../body/checksums.ts";
-import { inSlices, requiredField, yieldToLoop } from "../body/long-lists.ts";
+import { mapInSlices, requiredField, yieldToLoop } from "../body/long-lists.ts";
 import type { S3Call } from "../call.ts";
-import type { ListItem } from "../data/plans.ts";
+import type { XmlListItem } from "../data/plans.ts";
 import { S3Error } from "../errors.ts";
 import { parseS3Count } from "../request.ts";
-import { unquoted } from "./attributes.ts";
+import { unquoteEtag } from "./attributes.ts";
 
 const PART_BYTES_MIN = 5 * 1_024 * 1_024;
 
@@ -43,13 +43,13 @@ export async function uploadedParts({ services }: S3Call, upload: number): Promi
 }
 
 /** The stored parts that the request lists, after checking their order, ETags and checksums. */
-export async function chosenParts(
+export async function matchListedParts(
   call: S3Call,
-  listed: readonly ListItem[],
+  listed: readonly XmlListItem[],
   all: Iterable<S3Part>,
 ): Promise<S3Part[]> {
-  const stored = new Map(await inSlices(call, all, (slice) => slice.map(byNumber)));
-  const numbered = await inSlices(call, listed, (slice) =>
+  const stored = new Map(await mapInSlices(call, all, (slice) => slice.map(byNumber)));
+  const numbered = await mapInSlices(call, listed, (slice) =>
     slice.map((xml) => ({
       xml,
       number: parseS3Count("PartNumber", requiredField(xml, "Part", "PartNumber")) ?? 0,
@@ -57,7 +57,7 @@ export async function chosenParts(
   );
   if (numbered.some(({ number }, at) => number <= (numbered[at - 1]?.number ?? -1)))
     throw new S3Error("InvalidPartOrder");
-  const parts = await inSlices(call, numbered, (slice) =>
+  const parts = await mapInSlices(call, numbered, (slice) =>
     slice.map(({ xml, number }) => checkedPart(xml, stored.get(number))),
   );
   if (parts.slice(0, -1).some(({ size }) => size < PART_BYTES_MIN))
@@ -67,8 +67,8 @@ export async function chosenParts(
 
 const byNumber = (part: S3Part): [number, S3Part] => [part.number, part];
 
-function checkedPart(wanted: ListItem, part: S3Part | undefined): S3Part {
-  if (part?.etag !== unquoted(requiredField(wanted, "Part", "ETag")))
+function checkedPart(wanted: XmlListItem, part: S3Part | undefined): S3Part {
+  if (part?.etag !== unquoteEtag(requiredField(wanted, "Part", "ETag")))
     throw new S3Error("InvalidPart");
   for (const algorithm of ALGORITHM_NAMES) {
     const value = wanted[`Checksum${algorithm}`];
@@ -79,7 +79,7 @@ function checkedPart(wanted: ListItem, part: S3Part | undefined): S3Part {
 }
 
 export async function manifestOf(call: S3Call, parts: readonly S3Part[]): Promise<PartList> {
-  const slices = await inSlices(call, parts, (slice) => [joinBytes(slice.map(encodePart))]);
+  const slices = await mapInSlices(call, parts, (slice) => [joinBytes(slice.map(encodePart))]);
   const manifest = PartList.joined(slices, parts.length);
   // Yield first: the leader, which may be this node, reads every part's row in one step.
   if (slices.length > 1) await yieldToLoop(call);
@@ -103,7 +103,7 @@ export async function objectChecksum(
   if (upload.algorithm !== "" && !upload.isFullObject)
     return { algorithm, value: compositeChecksum(algorithm, parts) };
   if (!isCrc(algorithm)) return null;
-  const slices = await inSlices(call, parts, (slice) => [
+  const slices = await mapInSlices(call, parts, (slice) => [
     {
       size: slice.reduce((sum, { size }) => sum + size, 0),
       checksum: { algorithm, value: combinedCrcOf(algorithm, slice) },

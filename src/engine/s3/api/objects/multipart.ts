@@ -28,31 +28,37 @@ import type { BodySource } from "../body/payload.ts";
 import { element, isoTime, leaf, xmlResponse } from "../body/xml.ts";
 import type { S3Call } from "../call.ts";
 import {
-  checkGivenKey,
+  checkCustomerKey,
   type DataKey,
   dataKeyOf,
-  encryptionOf,
   newDataKey,
   setEncryptionHeaders,
+  wrapDataKey,
   wrappingKeyFor,
 } from "../data/encryption.ts";
 import {
   checkQuota,
   type ObjectSums,
-  PART_ALGORITHM,
+  PART_CHECKSUM,
   type StoredObject,
   storeData,
 } from "../data/object-data.ts";
-import type { ListItem } from "../data/plans.ts";
+import type { XmlListItem } from "../data/plans.ts";
 import { S3Error } from "../errors.ts";
-import { checkRepeatedLocks } from "../lock/headers.ts";
+import { checkSameLocks } from "../lock/headers.ts";
 import { parseS3Count, type S3Response } from "../request.ts";
 import { attributesIn, NO_CONTENT, OWNER, storageClassOf, writeConditions } from "./attributes.ts";
-import { chosenParts, etagOf, manifestOf, objectChecksum, uploadedParts } from "./listed-parts.ts";
+import {
+  etagOf,
+  manifestOf,
+  matchListedParts,
+  objectChecksum,
+  uploadedParts,
+} from "./listed-parts.ts";
 import { checksumXml, partNumberOf } from "./object-read.ts";
 import { dataPayload } from "./object-write.ts";
-import { asRace, retryOnRace } from "./races.ts";
-import { keepWaiting } from "./slow-answer.ts";
+import { rethrowAsRace, retryOnRace } from "./races.ts";
+import { startKeepAlive } from "./slow-answer.ts";
 
 const OBJECT_BYTES_MAX = 5 * 1_024 ** 4;
 const PARTS_PAGE = 1_000;
@@ -93,7 +99,7 @@ export async function createUpload(call: S3Call): Promise<S3Response> {
     conditions: (conditions.ifMatch ?? conditions.ifNoneMatch) === null ? null : conditions,
     algorithm: algorithm ?? "",
     isFullObject,
-    encryption: encryptionOf(newDataKey(sealer, random), random),
+    encryption: wrapDataKey(newDataKey(sealer, random), random),
   };
   const { stamp } = await call.commit({ kind: "begin", ...call.inBucket, key, ...upload });
   setEncryptionHeaders(call, sealer);
@@ -122,7 +128,7 @@ export type PartTarget = {
   readonly dataKey: DataKey | null;
 };
 
-export function openPart(call: S3Call): PartTarget {
+export function partTargetOf(call: S3Call): PartTarget {
   const number = partNumberOf(call.query.get("partNumber"));
   if (number === null) throw new S3Error("InvalidArgument", "partNumber is missing.");
   const upload = uploadIn(call);
@@ -164,7 +170,7 @@ export function storePart(
 }
 
 export async function receivePart(call: S3Call): Promise<S3Response> {
-  const target = openPart(call);
+  const target = partTargetOf(call);
   const payload = dataPayload(call);
   const { etag, checksum } = await storePart(call, target, payload, payload.length ?? 0, null);
   const shown = (target.algorithm ?? payload.algorithm) && checksum;
@@ -198,7 +204,7 @@ export async function completeUpload(call: S3Call): Promise<S3Response> {
 async function completeListed(
   call: S3Call,
   id: number,
-  listed: readonly ListItem[],
+  listed: readonly XmlListItem[],
 ): Promise<S3Response> {
   const { key, bucket } = call;
   const uploadKey = rowKeys.upload(bucket.id, key, id);
@@ -212,16 +218,16 @@ async function completeListed(
     const isRepeat = completed?.bucket === bucket.id && completed.key === key;
     if (
       !isRepeat ||
-      (kept && etagOf(await chosenParts(call, listed, kept.parts)) !== completed.etag)
+      (kept && etagOf(await matchListedParts(call, listed, kept.parts)) !== completed.etag)
     )
       throw new S3Error("NoSuchUpload");
     if (completed.versionId !== "") call.responseHeaders["x-amz-version-id"] = completed.versionId;
     return completion(call, completed, namesChecksum(call, listed));
   }
-  checkGivenKey(call, upload.encryption);
-  checkRepeatedLocks(call.headers, upload);
-  using _ = keepWaiting(call, upload.encryption);
-  const parts = await chosenParts(call, listed, stored);
+  checkCustomerKey(call, upload.encryption);
+  checkSameLocks(call.headers, upload);
+  using _ = startKeepAlive(call, upload.encryption);
+  const parts = await matchListedParts(call, listed, stored);
   const result = { etag: etagOf(parts), checksum: await objectChecksum(call, upload, parts) };
   const size = parts.reduce((sum, part) => sum + part.size, 0);
   checkObject(call, result.checksum, size);
@@ -244,12 +250,12 @@ async function completeListed(
       digests,
       agreedMs: null,
     })
-    .catch(asRace("InvalidPart"));
+    .catch(rethrowAsRace("InvalidPart"));
   setEncryptionHeaders(call, upload.encryption);
   return completion(call, result, upload.algorithm !== "" || namesChecksum(call, listed));
 }
 
-const namesChecksum = ({ headers }: S3Call, listed: readonly ListItem[]): boolean =>
+const namesChecksum = ({ headers }: S3Call, listed: readonly XmlListItem[]): boolean =>
   ALGORITHM_NAMES.some(
     (name) => headers.has(checksumHeaderOf(name)) || listed[0]?.[`Checksum${name}`],
   );
@@ -263,7 +269,7 @@ function completion(
   { etag, checksum: stored }: ObjectSums,
   usesChecksums: boolean,
 ): S3Response {
-  const checksum = usesChecksums || stored?.algorithm !== PART_ALGORITHM ? stored : null;
+  const checksum = usesChecksums || stored?.algorithm !== PART_CHECKSUM ? stored : null;
   return xmlResponse(
     "CompleteMultipartUploadResult",
     leaf("Location", call.urlOf(call.key)),
@@ -292,7 +298,7 @@ export function listParts(call: S3Call): S3Response {
   const { query } = call;
   const id = uploadIn(call);
   const upload = openUpload(call, id);
-  checkGivenKey(call, upload.encryption);
+  checkCustomerKey(call, upload.encryption);
   const marker = parseS3Count("part-number-marker", query.get("part-number-marker")) ?? 0;
   const countMax = Math.min(
     parseS3Count("max-parts", query.get("max-parts")) ?? PARTS_PAGE,

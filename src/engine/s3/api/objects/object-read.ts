@@ -3,7 +3,7 @@
  * version of the metadata. The first block is read and verified before the status line is sent.
  */
 
-import { type LocatedVersion, locate } from "../../chunks/transfer/reader.ts";
+import { type LocatedVersion, locateData } from "../../chunks/transfer/reader.ts";
 import { findVersion } from "../../metadata/objects.ts";
 import {
   type Bucket,
@@ -20,7 +20,7 @@ import { checksumHeaderOf, checksumHeaders, checksumType } from "../body/checksu
 import { element, leaf, xmlResponse } from "../body/xml.ts";
 import type { S3Call } from "../call.ts";
 import { dataKeyOf, setEncryptionHeaders } from "../data/encryption.ts";
-import { bodyOf, type ObjectRange, prepareRead } from "../data/object-data.ts";
+import { type ObjectRange, prepareRead, responseBodyOf } from "../data/object-data.ts";
 import { S3Error } from "../errors.ts";
 import { lockHeaders } from "../lock/headers.ts";
 import { headerValue, parseS3Count, type S3Response } from "../request.ts";
@@ -29,10 +29,10 @@ import {
   expirationHeader,
   storageClassOf,
   taggingResponse,
-  unquoted,
+  unquoteEtag,
 } from "./attributes.ts";
 
-export const OVERRIDES = CONTENT_HEADERS.map((name) => `response-${name}`);
+export const HEADER_OVERRIDES = CONTENT_HEADERS.map((name) => `response-${name}`);
 const PARTS_PAGE = 1_000;
 
 type Found = { readonly version: ObjectVersion; readonly isCurrent: boolean };
@@ -70,7 +70,7 @@ function findObject(call: S3Call, bucket: Bucket, key: string, id: string | null
 /** Adds a version's data locations. Call it without yielding after the lookup, so that both read one state. */
 const withData = (call: S3Call, found: Found): OpenedObject => ({
   ...found,
-  ...call.read((rows) => locate(rows, found.version, call.services.table.manifests)),
+  ...call.read((rows) => locateData(rows, found.version, call.services.table.manifests)),
 });
 
 export const openObject = (
@@ -80,7 +80,7 @@ export const openObject = (
   id: string | null,
 ): OpenedObject => withData(call, findObject(call, bucket, key, id));
 
-export function openTarget(call: S3Call): Found {
+export function targetVersion(call: S3Call): Found {
   const { bucket, key, query, responseHeaders } = call;
   const opened = findObject(call, bucket, key, checkVersionId(query.get("versionId")));
   responseHeaders["x-cairn-version"] = String(versionOf(opened.version.stamp));
@@ -89,7 +89,7 @@ export function openTarget(call: S3Call): Found {
 }
 
 /** Evaluates read preconditions (RFC 9110 section 13.2.2). `prefix` is empty, or selects a copy source's headers. */
-export function readConditions(
+export function evalPreconditions(
   headers: S3Call["headers"],
   prefix: string,
   { etag, modifiedMs }: ObjectVersion,
@@ -97,7 +97,7 @@ export function readConditions(
   const matches = (list: string, isWeak: boolean): boolean =>
     list
       .split(",")
-      .map((each) => unquoted(isWeak ? each.trim().replace(/^W\//, "") : each))
+      .map((each) => unquoteEtag(isWeak ? each.trim().replace(/^W\//, "") : each))
       .some((each) => each === "*" || each === etag);
   const modified = modifiedMs - (modifiedMs % 1_000);
   const dateIn = (name: string): number => Date.parse(headers.get(prefix + name) ?? "");
@@ -146,7 +146,7 @@ function objectHeaders(call: S3Call, { version, isCurrent }: Found): Record<stri
   if (isCurrent) Object.assign(headers, expirationHeader(call, version));
   if (call.bucket.lock !== null) Object.assign(headers, lockHeaders(version, allows));
   for (const [name, value] of call.query) {
-    if (!OVERRIDES.includes(name)) continue;
+    if (!HEADER_OVERRIDES.includes(name)) continue;
     if (call.caller.key === null)
       throw new S3Error("InvalidRequest", `${name} is only allowed in a signed request.`);
     headers[name.slice("response-".length)] = headerValue(name, value);
@@ -156,14 +156,14 @@ function objectHeaders(call: S3Call, { version, isCurrent }: Found): Record<stri
 
 /** Handles GetObject and HeadObject. */
 export async function getObject(call: S3Call): Promise<S3Response> {
-  const found = openTarget(call);
+  const found = targetVersion(call);
   const needsData = call.request.method !== "HEAD" || call.query.has("partNumber");
   const opened = needsData ? withData(call, found) : { ...found, parts: null, inline: null };
   const { version, parts } = opened;
   const dataKey = dataKeyOf(call, version.encryption, "read");
   setEncryptionHeaders(call, dataKey?.sealer);
   const headers = objectHeaders(call, opened);
-  const outcome = readConditions(call.headers, "", version);
+  const outcome = evalPreconditions(call.headers, "", version);
   if (outcome === "failed") throw new S3Error("PreconditionFailed");
   if (outcome === "not-modified") return { status: 304, headers };
   const number = partNumberOf(call.query.get("partNumber"));
@@ -190,17 +190,17 @@ export async function getObject(call: S3Call): Promise<S3Response> {
   const status = isPartial ? 206 : 200;
   if (call.request.method === "HEAD" || length === 0) return { status, headers };
   const reading = prepareRead(call.services, opened, range, dataKey?.key ?? null);
-  return { status, headers, ...(await bodyOf(call, reading)) };
+  return { status, headers, ...(await responseBodyOf(call, reading)) };
 }
 
 export const getObjectTagging = (call: S3Call): S3Response =>
-  taggingResponse(openTarget(call).version.tags);
+  taggingResponse(targetVersion(call).version.tags);
 
 export const checksumXml = (checksum: S3Part["checksum"]): string =>
   checksum === null ? "" : leaf(`Checksum${checksum.algorithm}`, checksum.value);
 
 export function getObjectAttributes(call: S3Call): S3Response {
-  const found = openTarget(call);
+  const found = targetVersion(call);
   const { version } = found;
   dataKeyOf(call, version.encryption, "read");
   const { checksum } = version;

@@ -12,13 +12,13 @@ import type { CommitResult } from "../../metadata/service.ts";
 import { withTags } from "../access/context.ts";
 import { Permissions } from "../access/permissions.ts";
 import { checksumHeaders } from "../body/checksums.ts";
-import { inSlices, readLongList, requiredField, yieldToLoop } from "../body/long-lists.ts";
+import { mapInSlices, readLongList, requiredField, yieldToLoop } from "../body/long-lists.ts";
 import type { BodySource, Payload } from "../body/payload.ts";
 import { documentResponse, element, leaf, xmlBytes } from "../body/xml.ts";
 import { BODY_BYTES_MAX, type S3Call } from "../call.ts";
-import { encryptionOf, newDataKey, wrappingKeyFor } from "../data/encryption.ts";
+import { newDataKey, wrapDataKey, wrappingKeyFor } from "../data/encryption.ts";
 import { checkQuota, type StoredObject, storeData } from "../data/object-data.ts";
-import type { ListItem } from "../data/plans.ts";
+import type { XmlListItem } from "../data/plans.ts";
 import { asS3Error, leaderError, S3Error } from "../errors.ts";
 import { checkKey, parseS3Count, type S3Response } from "../request.ts";
 import {
@@ -26,7 +26,7 @@ import {
   expirationHeader,
   NO_CONTENT,
   tagsIn,
-  unquoted,
+  unquoteEtag,
   writeConditions,
 } from "./attributes.ts";
 import { checkVersionId } from "./object-read.ts";
@@ -69,7 +69,7 @@ export function storeObject(
     key,
     ...attributes,
     ...writeConditions(call),
-    encryption: encryptionOf(dataKey, random),
+    encryption: wrapDataKey(dataKey, random),
     source: null,
     agreedMs: null,
   };
@@ -106,7 +106,7 @@ function conditional(base: Deletion, etag: Given, size: Given, modified: Given):
     throw new S3Error("InvalidArgument", "The last-modified time of the condition is not valid.");
   return {
     ...base,
-    ifMatch: typeof etag === "string" ? unquoted(etag) : null,
+    ifMatch: typeof etag === "string" ? unquoteEtag(etag) : null,
     ifSize: parseS3Count("The size of the condition", size),
     ifModifiedS: modifiedMs === null ? null : Math.floor(modifiedMs / 1_000),
   };
@@ -127,7 +127,7 @@ export async function deleteObject(call: S3Call): Promise<S3Response> {
   return NO_CONTENT();
 }
 
-function deletionIn(permissions: Permissions, object: ListItem): Deletion | S3Error {
+function deletionIn(permissions: Permissions, object: XmlListItem): Deletion | S3Error {
   const key = requiredField(object, "Object", "Key");
   try {
     if (key === "") throw new S3Error("InvalidArgument", "The key is empty.");
@@ -151,7 +151,7 @@ async function deleteAll(
   all: readonly Deletion[],
 ): Promise<CommitResult["items"]> {
   const results: CommitResult["items"][number][] = [];
-  const bypassing = await inSlices(
+  const bypassing = await mapInSlices(
     call,
     all,
     (slice) => slice.map(({ key }) => permissions.bypassesGovernance(key)),
@@ -183,7 +183,7 @@ async function deleteAll(
 export async function deleteObjects(call: S3Call): Promise<S3Response> {
   const { items: objects, isQuiet } = await readLongList(call, "Delete");
   const permissions = new Permissions(call);
-  const conditions = await inSlices(
+  const conditions = await mapInSlices(
     call,
     objects,
     (slice) => slice.map((object) => ({ object, item: deletionIn(permissions, object) })),
@@ -201,7 +201,7 @@ export async function deleteObjects(call: S3Call): Promise<S3Response> {
     const marker = leaf("DeleteMarker", true) + leaf("DeleteMarkerVersionId", result.versionId);
     return isQuiet ? "" : element("Deleted", named, result.isMarker ? marker : "");
   };
-  const lines = await inSlices(
+  const lines = await mapInSlices(
     call,
     conditions,
     (slice) => [utf8(slice.map(lineOf).join(""))],

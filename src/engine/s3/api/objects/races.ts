@@ -3,7 +3,7 @@
  * it. That is no error of the client: the next attempt judges the request by the new rows.
  */
 import { toPromise } from "../../../host/task.ts";
-import { catchUp } from "../../chunks/deps.ts";
+import { readBarrier } from "../../chunks/deps.ts";
 import type { S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
 
@@ -24,13 +24,13 @@ export async function retryOnRace<T>(
     } catch (error) {
       if (!(error instanceof S3Error) || error.code !== RACE) throw error;
     }
-    await toPromise(catchUp(deps));
+    await toPromise(readBarrier(deps));
   }
   throw new S3Error("SlowDown", message);
 }
 
 /** Returns an error handler that treats this code from the leader as a race to retry. */
-export const asRace =
+export const rethrowAsRace =
   (code: S3Error["code"]) =>
   (error: unknown): never => {
     throw error instanceof S3Error && error.code === code ? new S3Error(RACE) : error;

@@ -12,7 +12,7 @@ const SILENT_MS = 15_000;
 const BLANK_MS = 5_000;
 
 /** Sends keep-alive spaces until disposed. Read the request body first. `sealer` gives the encryption headers. */
-export function keepWaiting(
+export function startKeepAlive(
   call: S3Call,
   sealer: Parameters<typeof setEncryptionHeaders>[1],
 ): Disposable {

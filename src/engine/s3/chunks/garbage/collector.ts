@@ -17,8 +17,8 @@ import { SavedCursor } from "../../../host/saved-cursor.ts";
 import type { Task } from "../../../host/task.ts";
 import { nullable, struct, text, u53 } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
-import { isAboveFloor } from "../../metadata/change.ts";
-import { QUEUE_FORMAT, s3FormatOf } from "../../metadata/format.ts";
+import { isCommittable } from "../../metadata/change.ts";
+import { GC_QUEUE_FORMAT, s3FormatOf } from "../../metadata/format.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
 import {
   bootOf,
@@ -60,7 +60,7 @@ export type CollectOptions = {
   readonly isDryRun: boolean;
 };
 
-export function emptyCollect(): CollectReport {
+export function emptyGcReport(): CollectReport {
   const tally = (): Tally => ({ chunks: 0, bytes: 0 });
   return { live: tally(), pending: tally(), waiting: tally(), held: tally(), deleted: tally() };
 }
@@ -142,7 +142,7 @@ export class ChunkCollector {
     if (row === null) {
       // A replica that has not reached the writer's boot yet knows nothing about this chunk.
       if (rows.version < versionOf(bootOf(id))) return "pending";
-      return isAboveFloor(rows, id) ? "pending" : "dead";
+      return isCommittable(rows, id) ? "pending" : "dead";
     }
     if (row.holders.includes(this.deps.self)) return "live";
     if (row.holders.length < COPY_COUNT) return "pending";
@@ -192,7 +192,7 @@ export class ChunkCollector {
     this.wantsFence = false;
     yield* this.discardDrafts();
     yield* this.watchSealed();
-    const isQueued = deps.read(s3FormatOf) >= QUEUE_FORMAT;
+    const isQueued = deps.read(s3FormatOf) >= GC_QUEUE_FORMAT;
     yield* this.sweepIfDue(report.deleted, options, isQueued);
     const ids = [...this.watched.keys()];
     for (let at = 0; at < ids.length; at += PAGE_ROWS) {
@@ -217,7 +217,7 @@ export class ChunkCollector {
     this.diskChanges = changes;
     const { sweep } = saved.value;
     if (sweep === null) return;
-    const found = { ...emptyCollect(), deleted };
+    const found = { ...emptyGcReport(), deleted };
     const counted = () => ({
       stored: plus(sweep.stored, keptIn(found)),
       held: plus(sweep.held, found.held),

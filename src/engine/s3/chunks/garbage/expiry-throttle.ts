@@ -3,7 +3,7 @@
  * scan is repeated on each new day and after a change of the rules. Otherwise the scanner pauses in
  * proportion to the versions that it has read.
  */
-import { daysAfter, type LifecycleRule } from "../../metadata/lifecycle.ts";
+import { type LifecycleRule, midnightAfterDays } from "../../metadata/lifecycle.ts";
 import { changeDigest } from "../deps.ts";
 
 /** The pause after a lifecycle scan, per version that it kept. Buckets of up to 60,000 versions skip no round. */
@@ -31,7 +31,7 @@ export class ExpiryThrottle {
 
   /** Begins a bucket's pause after a scan at the date `nowMs`, which kept `keptCount` versions. */
   scanned({ id, rules }: Ruled, nowMs: number, keptCount: number): void {
-    const untilMs = Math.min(nowMs + keptCount * this.restMsEach, daysAfter(nowMs + 1, 0));
+    const untilMs = Math.min(nowMs + keptCount * this.restMsEach, midnightAfterDays(nowMs + 1, 0));
     if (keptCount > 0) this.pauses.set(id, { rules: changeDigest(rules), fromMs: nowMs, untilMs });
   }
 }

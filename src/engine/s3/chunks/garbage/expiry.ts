@@ -12,15 +12,15 @@ import type { Task } from "../../../host/task.ts";
 import { type Deletion, deletionOf } from "../../metadata/commands.ts";
 import {
   DAY_MS,
-  daysAfter,
   expiringPrefixes,
   expiryOf,
   type LifecycleRule,
   lifecycleOf,
+  midnightAfterDays,
   ruleApplies,
 } from "../../metadata/lifecycle.ts";
 import { type ListedVersion, type ListQuery, listVersions } from "../../metadata/listing.ts";
-import { lockOn } from "../../metadata/locks.ts";
+import { blockingLock } from "../../metadata/locks.ts";
 import { nextRowKey, type S3Rows } from "../../metadata/rows.ts";
 import {
   type Bucket,
@@ -85,7 +85,9 @@ export function* runExpiry(
       const rules = bucket?.rules;
       const begunMs = Math.max(dates.begunMs, earliestIn(bucket, nowMs));
       const isOver = ({ abortDays, prefix }: LifecycleRule): boolean =>
-        abortDays !== null && key.startsWith(prefix) && daysAfter(begunMs, abortDays) <= nowMs;
+        abortDays !== null &&
+        key.startsWith(prefix) &&
+        midnightAfterDays(begunMs, abortDays) <= nowMs;
       // A bucket that the scan did not find is deleted, unless it was created during the scan.
       const isOrphan = rules === undefined && versionOf(bucketId) <= knownVersion;
       const isIdle = nowMs - Math.max(activeMs, begunMs) >= deps.settings.uploadExpiryMs;
@@ -219,7 +221,8 @@ function dueDeletion(
   const isOld = ({ noncurrentDays, noncurrentKept }: LifecycleRule): boolean =>
     (noncurrentDays === null
       ? noncurrentKept !== null
-      : daysAfter(replacedMs, noncurrentDays) <= nowMs) && noncurrentCount >= (noncurrentKept ?? 0);
-  const isFree = lockOn(version, { agreedMs: nowMs, bypasses: null }) === null;
+      : midnightAfterDays(replacedMs, noncurrentDays) <= nowMs) &&
+    noncurrentCount >= (noncurrentKept ?? 0);
+  const isFree = blockingLock(version, { agreedMs: nowMs, bypasses: null }) === null;
   return hasNewer && isFree && matching.some(isOld) ? permanent : [];
 }

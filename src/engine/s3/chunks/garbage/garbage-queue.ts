@@ -6,7 +6,7 @@
 import { invariant } from "../../../base/invariant.ts";
 import { sleep } from "../../../host/host.ts";
 import type { Task } from "../../../host/task.ts";
-import { collectedBelow, erasableStamps, erasedBelow } from "../../metadata/garbage.ts";
+import { erasableStamps, gcCursorOf, gcQueueStart } from "../../metadata/garbage.ts";
 import {
   type Chunk,
   garbageRow,
@@ -39,14 +39,14 @@ export class GarbageQueue {
 
   /** Whether rows of the garbage queue were erased before this node read them. */
   get hasGap(): boolean {
-    return this.deps.read((rows) => collectedBelow(rows, this.deps.self) < erasedBelow(rows));
+    return this.deps.read((rows) => gcCursorOf(rows, this.deps.self) < gcQueueStart(rows));
   }
 
   /** Passes the queued chunks to `collect`. The cursor stops at the first chunk that `collect` returns. */
   *drain(collect: (chunks: readonly QueuedGarbage[]) => Task<readonly QueuedGarbage[]>): Task {
     const { deps } = this;
     const version = deps.read((rows) => rows.version);
-    let below = deps.read((rows) => Math.max(collectedBelow(rows, deps.self), erasedBelow(rows)));
+    let below = deps.read((rows) => Math.max(gcCursorOf(rows, deps.self), gcQueueStart(rows)));
     this.rounds = this.rounds.filter((round) => round.version >= versionOf(below));
     this.rounds.push({ version, atMs: deps.monotonicMs() });
     let isStuck = false;
@@ -81,7 +81,7 @@ export class GarbageQueue {
   /** Makes the deletions durable, and commits this node's queue position, which erases rows that all have read. */
   private *report(below: number): Task {
     const { deps } = this;
-    const isNew = (): boolean => deps.read((rows) => below > collectedBelow(rows, deps.self));
+    const isNew = (): boolean => deps.read((rows) => below > gcCursorOf(rows, deps.self));
     if (isNew()) yield* this.store.lane.call("syncRemovals");
     while (isNew() || deps.read((rows) => erasableStamps(rows, deps.members(), 1)).length > 0) {
       const { error } = yield* commit(deps, { kind: "collected", node: deps.self, below });

@@ -8,9 +8,9 @@ import type { Task } from "../../../host/task.ts";
 import { list, struct, text } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
 import { chunkId } from "../../../wire/s3-messages.ts";
-import { changedAt } from "../../metadata/format.ts";
+import { lastS3Version } from "../../metadata/format.ts";
 import type { Chunk, ChunkId } from "../../metadata/schema.ts";
-import { chunkAt, isSampleWhole } from "../chunk-rows.ts";
+import { chunkAt, sampleCoversAll } from "../chunk-rows.ts";
 import { changeDigest, type S3Deps } from "../deps.ts";
 import type { ChunkStore } from "../storage/store.ts";
 
@@ -44,10 +44,10 @@ export class CanaryChunks {
   /** Picks new canaries for each location that has none, or has lost half of them to deletes. */
   *renew(): Task {
     const { deps } = this;
-    const facts = `${deps.read(changedAt)} ${deps.diskChanges()}`;
+    const facts = `${deps.read(lastS3Version)} ${deps.diskChanges()}`;
     const startMs = deps.monotonicMs();
     if (facts === this.renewed.facts || startMs < this.renewed.restsUntilMs) return;
-    this.isNeeded ||= !deps.read(isSampleWhole);
+    this.isNeeded ||= !deps.read(sampleCoversAll);
     const disks = this.isNeeded ? [null, ...deps.chunkDisks().map(({ name }) => name)] : [];
     const places: LandmarksRow["places"][number][] = [];
     for (const disk of disks.slice(0, PLACE_COUNT_MAX)) {

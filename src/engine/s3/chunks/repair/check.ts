@@ -21,11 +21,11 @@ import {
   rowKeys,
 } from "../../metadata/schema.ts";
 import { commitFloors, sampleChunks, scanChunks } from "../chunk-rows.ts";
-import { catchUp, changeDigest, disksDigest, type S3Deps, scanPages } from "../deps.ts";
+import { changeDigest, disksDigest, readBarrier, type S3Deps, scanPages } from "../deps.ts";
 import type { Placement } from "../placement.ts";
 import type { ChunkStore } from "../storage/store.ts";
 import { CanaryChunks } from "./canaries.ts";
-import { emptyRepair, RETRY_MS, type Repairer, type RepairReport } from "./repair.ts";
+import { newRepairReport, RETRY_MS, type Repairer, type RepairReport } from "./repair.ts";
 
 const SAMPLE_MS = 600_000;
 /** The start-up check for missing chunks is reported as a refill after this long, since it may be resuming one. */
@@ -59,7 +59,7 @@ type Parts = {
   readonly store: ChunkStore;
 };
 
-export class CopyCheck {
+export class MissingCopyCheck {
   /** Whether this node has looked for its missing copies since its start, and fetched what it could. */
   hasChecked = false;
   private readonly parts: Parts;
@@ -116,8 +116,8 @@ export class CopyCheck {
     if (pass?.looksAtDisks !== true) this.hasChecked = true;
     if (pass === null) return yield* this.canaries.renew();
     const { deps } = this.parts;
-    yield* catchUp(deps);
-    const report = this.running?.report ?? emptyRepair();
+    yield* readBarrier(deps);
+    const report = this.running?.report ?? newRepairReport();
     const running: Running = { report, sinceMs: deps.monotonicMs(), passedCount: 0, counts: null };
     this.running = running;
     yield* forEachTask(
@@ -135,11 +135,11 @@ export class CopyCheck {
     const { late } = this;
     const { deps, repairer } = this.parts;
     if (late === null || deps.monotonicMs() < late.dueMs) return;
-    yield* catchUp(deps);
+    yield* readBarrier(deps);
     for (const floor of late.floors)
       yield* scanChunks(
         deps,
-        (batch) => repairer.visit(batch, emptyRepair(), { reads: false }),
+        (batch) => repairer.visit(batch, newRepairReport(), { reads: false }),
         floor,
         rowKeys.chunksOf(bootOf(floor)),
       );
@@ -149,7 +149,7 @@ export class CopyCheck {
   private *beginIfDue(): Task {
     const { deps, repairer } = this.parts;
     const isSampleDue = deps.monotonicMs() - this.sampledMs >= SAMPLE_MS;
-    if (isSampleDue) yield* catchUp(deps);
+    if (isSampleDue) yield* readBarrier(deps);
     const was = this.saved.value;
     const changes = deps.diskChanges();
     const disks = disksDigest(deps);

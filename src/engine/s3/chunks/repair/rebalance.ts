@@ -13,7 +13,7 @@ import type { Task } from "../../../host/task.ts";
 import { flag, nullable, struct, text } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
 import { chunkId } from "../../../wire/s3-messages.ts";
-import { changedAt, isS3Used } from "../../metadata/format.ts";
+import { isS3Used, lastS3Version } from "../../metadata/format.ts";
 import {
   type Chunk,
   COPY_COUNT,
@@ -23,10 +23,10 @@ import {
   prefixes,
 } from "../../metadata/schema.ts";
 import { batchesOf, CHUNK_BATCH_BYTES_MAX, scanChunks } from "../chunk-rows.ts";
-import { catchUp, changeDigest, type S3Deps, scanPages } from "../deps.ts";
+import { changeDigest, readBarrier, type S3Deps, scanPages } from "../deps.ts";
 import type { Placement } from "../placement.ts";
 import type { ChunkStore } from "../storage/store.ts";
-import { emptyRepair, RETRY_MS, type Repairer } from "./repair.ts";
+import { newRepairReport, RETRY_MS, type Repairer } from "./repair.ts";
 
 /** Each move is a row to commit and a file to sync, so a smaller chunk counts as this much. */
 const MOVE_BYTES_MIN = 64 * 1_024;
@@ -86,7 +86,7 @@ export class Rebalancer {
     const layout = this.layout();
     const startMs = deps.monotonicMs();
     const down = deps.members().filter((node) => placement.isDown(node));
-    const facts = `${deps.read(changedAt)} ${down}`;
+    const facts = `${deps.read(lastS3Version)} ${down}`;
     if (lastSurvey?.layout === layout && (startMs < lastSurvey.dueMs || facts === lastSurvey.facts))
       return;
     const survey = yield* surveyZones(this.parts);
@@ -108,7 +108,7 @@ export class Rebalancer {
       yield* saved.save({ layout, pass: { from: FIRST_CHUNK, hasMissed: false } });
     }
     if (saved.value.pass === null) return;
-    yield* catchUp(deps);
+    yield* readBarrier(deps);
     yield* scanChunks(deps, (batch) => this.takeShareOf(batch), saved.value.pass.from);
     const hasMissed = saved.value.pass?.hasMissed === true;
     yield* saved.save({ pass: null, ...(hasMissed ? { layout: "" } : {}) });
@@ -150,7 +150,7 @@ export class Rebalancer {
     )) {
       if (!this.mayMove())
         throw new EngineError("UNAVAILABLE", "chunks move only while all answer and there is room");
-      if (!(yield* repairer.takeOver(batch, emptyRepair())))
+      if (!(yield* repairer.takeOver(batch, newRepairReport())))
         saved.set({ pass: { ...pass, hasMissed: true } });
       const seconds = batch.reduce((sum, chunk) => sum + costOf(chunk), 0) / rate;
       yield* sleep(deps, Math.ceil(1_000 * seconds), "rebalance");
@@ -206,7 +206,7 @@ export const emptyCensus = (): HolderCensus => ({
   lastBytes: 0,
 });
 
-export function* takeCensus(
+export function* countNodeChunks(
   { deps, placement }: Pick<Parts, "deps" | "placement">,
   node: NodeId,
   census: HolderCensus,

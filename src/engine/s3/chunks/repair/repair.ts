@@ -8,7 +8,7 @@ import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { invariant } from "../../../base/invariant.ts";
 import { forEachTask, type Task, TaskMutex } from "../../../host/task.ts";
-import { isAboveFloor } from "../../metadata/change.ts";
+import { isCommittable } from "../../metadata/change.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
 import { type Chunk, type ChunkId, chunkName, rowKeys } from "../../metadata/schema.ts";
 import { storedBytesOf } from "../blocks.ts";
@@ -42,7 +42,7 @@ export type RepairReport = {
   failed: number;
 };
 
-export const emptyRepair = (): RepairReport => ({
+export const newRepairReport = (): RepairReport => ({
   chunks: 0,
   bytes: 0,
   damaged: 0,
@@ -97,7 +97,7 @@ export class Repairer {
   mayStillPlace(rows: S3Rows): boolean {
     const boot = this.sessions.bootNumber;
     if (boot === null || !rows.has(rowKeys.boot(boot))) return true;
-    return this.lastGuard !== null && isAboveFloor(rows, this.lastGuard);
+    return this.lastGuard !== null && isCommittable(rows, this.lastGuard);
   }
 
   /** Returns the chunks that this node failed to copy: with `isLost`, those with no intact copy; else the rest. */

@@ -7,14 +7,14 @@ import { ScrubSchedule } from "../../../host/scrub-schedule.ts";
 import type { Task } from "../../../host/task.ts";
 import { FIRST_CHUNK } from "../../metadata/schema.ts";
 import { scanChunks } from "../chunk-rows.ts";
-import { catchUp, type S3Deps } from "../deps.ts";
-import { emptyRepair, type Repairer } from "./repair.ts";
+import { readBarrier, type S3Deps } from "../deps.ts";
+import { newRepairReport, type Repairer } from "./repair.ts";
 
 /** The read rate of one scrub stream, 16 MiB/s. The scrubber runs enough streams to finish in half its period. */
 const STREAM_BYTES_PER_MS = 16_777;
 const STREAM_COUNT_MAX = 64;
 
-export const streamCountFor = (bytes: number, periodMs: number): number =>
+export const scrubStreamCount = (bytes: number, periodMs: number): number =>
   Math.min(STREAM_COUNT_MAX, Math.ceil((2 * bytes) / periodMs / STREAM_BYTES_PER_MS) || 1);
 
 export class ChunkScrubber {
@@ -33,14 +33,14 @@ export class ChunkScrubber {
     const { deps, repairer, schedule } = this;
     const position = yield* schedule.due();
     if (position === null) return;
-    yield* catchUp(deps);
+    yield* readBarrier(deps);
     const depth = { reads: true, bytesPerMs: STREAM_BYTES_PER_MS };
     yield* scanChunks(
       deps,
       function* (batch) {
         yield* schedule.reached(Uint8Array.fromHex(batch[0].id));
-        const width = streamCountFor(storedBytes(), deps.settings.scrubPeriodMs);
-        yield* repairer.visit(batch, emptyRepair(), depth, width);
+        const width = scrubStreamCount(storedBytes(), deps.settings.scrubPeriodMs);
+        yield* repairer.visit(batch, newRepairReport(), depth, width);
       },
       position.toHex() || FIRST_CHUNK,
     );

@@ -6,12 +6,12 @@
  */
 import { sleep } from "../../../host/host.ts";
 import type { Task } from "../../../host/task.ts";
-import { changedAt } from "../../metadata/format.ts";
+import { lastS3Version } from "../../metadata/format.ts";
 import { nextRowKey } from "../../metadata/rows.ts";
 import { keyParts, prefixes } from "../../metadata/schema.ts";
-import { catchUp, PAGE_ROWS, type S3Deps } from "../deps.ts";
+import { PAGE_ROWS, readBarrier, type S3Deps } from "../deps.ts";
 import type { Placement } from "../placement.ts";
-import { emptyRepair, type Repairer } from "./repair.ts";
+import { newRepairReport, type Repairer } from "./repair.ts";
 
 type Parts = {
   readonly deps: S3Deps;
@@ -19,7 +19,7 @@ type Parts = {
   readonly repairer: Repairer;
 };
 
-export class UnderReplicated {
+export class ReplicaBackfill {
   /** Whether this node has tried to make every copy that it missed before its start. */
   hasCaughtUp = false;
   private readonly parts: Parts;
@@ -35,9 +35,9 @@ export class UnderReplicated {
 
   *repair(): Task {
     const { deps, placement, repairer } = this.parts;
-    if (!this.hasCaughtUp) yield* catchUp(deps);
+    if (!this.hasCaughtUp) yield* readBarrier(deps);
     const { situation } = placement;
-    const version = deps.read(changedAt);
+    const version = deps.read(lastS3Version);
     const isNew = situation !== this.seen?.situation;
     if (this.seen === null || isNew || (this.from === null && version !== this.seen.version)) {
       this.seen = { situation, version };
@@ -46,7 +46,7 @@ export class UnderReplicated {
     }
     for (let { from } = this; from !== null; { from } = this) {
       const start = from;
-      const report = emptyRepair();
+      const report = newRepairReport();
       const page = deps.read((rows) => rows.page(prefixes.owed, start, PAGE_ROWS));
       yield* repairer.visit(
         repairer.chunksOf(page.map(({ key }) => keyParts.chunk(key))),

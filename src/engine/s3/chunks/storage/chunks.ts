@@ -12,7 +12,7 @@ import type { ChunkId } from "../../metadata/schema.ts";
 import { CHECKSUM_BYTES } from "../blocks.ts";
 import type { S3Deps } from "../deps.ts";
 import { BlockPool } from "../transfer/block-pool.ts";
-import { type Seal, SealGroups } from "./seal-groups.ts";
+import { SealBatcher, type SealSteps } from "./seal-groups.ts";
 import { ChunkSpace, diskFull } from "./space.ts";
 
 /** The folder for chunk files in the node's directory. */
@@ -48,7 +48,7 @@ export class DiskChunks {
   readonly deps: ChunkDeps;
   /** The bytes of a whole block on disk. */
   readonly stride: number;
-  readonly groups: SealGroups;
+  readonly groups: SealBatcher;
   readonly freeSpace: ChunkSpace;
   readonly spare: BlockPool;
   /** The suffix of this worker thread's temporary files, which keeps their names distinct from other threads'. */
@@ -65,7 +65,7 @@ export class DiskChunks {
     this.freeSpace = new ChunkSpace(deps.files);
     this.suffix = lane === 0 ? "" : `.${lane}`;
     this.deps = deps;
-    this.groups = new SealGroups(deps);
+    this.groups = new SealBatcher(deps);
     this.stride = deps.settings.blockBytes + CHECKSUM_BYTES;
     this.spare = spare ?? new BlockPool(deps, this.stride);
   }
@@ -191,7 +191,7 @@ export class DiskChunks {
 }
 
 /** A chunk that is being written. Nobody can read it before it is sealed. */
-export class ChunkDraft implements Seal {
+export class ChunkDraft implements SealSteps {
   readonly chunks: DiskChunks;
   /** Whether a repair or a move writes this draft, and not a client. */
   isCopy = false;

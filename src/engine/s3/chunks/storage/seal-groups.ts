@@ -6,9 +6,9 @@ import type { Host } from "../../../host/host.ts";
 import { Future, spawn, type Task, whenAll } from "../../../host/task.ts";
 
 /** The fewest chunks that share their syncs. For fewer, separate syncs are faster. */
-export const GROUP_COUNT_MIN = 4;
+export const SYNC_BATCH_MIN = 4;
 /** Once this many chunks wait for a shared sync, it starts without waiting for more. */
-export const GROUP_COUNT_FULL = 8;
+export const SYNC_BATCH_FULL = 8;
 /** How many repair copies are collected for a shared sync. No client waits for them, so the group is larger. */
 const COPIES_COUNT_FULL = 32;
 /** The longest wait for other chunks. It is well below the time after which a writer drops a store. */
@@ -17,7 +17,7 @@ export const GROUP_WAIT_MS = 100;
 export const DRAFT_AGE_MS_MAX = 250;
 
 /** The steps that make a chunk file durable, in order. Group commit replaces the two syncs with shared ones. */
-export type Seal = {
+export type SealSteps = {
   readonly isCopy?: boolean;
   syncContent(): Task;
   rename(): Task;
@@ -25,12 +25,12 @@ export type Seal = {
 };
 
 export type GroupDeps = Pick<Host, "files" | "monotonicMs" | "timer">;
-type Member = { readonly seal: Seal; readonly turn: Future<Future<void>> };
+type Member = { readonly seal: SealSteps; readonly turn: Future<Future<void>> };
 
-export class SealGroups {
+export class SealBatcher {
   private readonly deps: GroupDeps;
   /** The start time of each unfinished chunk that may still join a shared sync, oldest first. */
-  private readonly expected = new Map<Seal, number>();
+  private readonly expected = new Map<SealSteps, number>();
   private waiting: Member[] = []; // the complete drafts that form the next group
   private cancelTimer: (() => void) | null = null;
 
@@ -39,16 +39,16 @@ export class SealGroups {
   }
 
   /** Announces a chunk being written, so that a shared sync may wait for it. `seal` or `forget` must follow. */
-  expect(draft: Seal): void {
+  expect(draft: SealSteps): void {
     this.expected.set(draft, this.deps.monotonicMs());
   }
 
-  forget(draft: Seal): void {
+  forget(draft: SealSteps): void {
     if (this.expected.delete(draft)) this.consider();
   }
 
   /** Returns when the chunk is durable under its name. */
-  *seal(seal: Seal): Task {
+  *seal(seal: SealSteps): Task {
     const turn = new Future<Future<void>>();
     this.expected.delete(seal);
     this.waiting.push({ seal, turn });
@@ -66,8 +66,8 @@ export class SealGroups {
     const areCopies = waiting.every(({ seal }) => seal.isCopy === true);
     const isWorthWaiting =
       expected.size > 0 &&
-      waiting.length < (areCopies ? COPIES_COUNT_FULL : GROUP_COUNT_FULL) &&
-      waiting.length + expected.size >= GROUP_COUNT_MIN &&
+      waiting.length < (areCopies ? COPIES_COUNT_FULL : SYNC_BATCH_FULL) &&
+      waiting.length + expected.size >= SYNC_BATCH_MIN &&
       deps.files.canSyncAtOnce();
     if (isWorthWaiting) this.cancelTimer ??= deps.timer(GROUP_WAIT_MS, "group", () => this.start());
     else this.start();
@@ -79,7 +79,7 @@ export class SealGroups {
     this.waiting = [];
     this.cancelTimer?.();
     this.cancelTimer = null;
-    if (members.length < GROUP_COUNT_MIN || !files.canSyncAtOnce()) {
+    if (members.length < SYNC_BATCH_MIN || !files.canSyncAtOnce()) {
       for (const { seal, turn } of members) turn.resolve(spawn(alone(seal)));
       return;
     }
@@ -96,18 +96,18 @@ export class SealGroups {
   }
 }
 
-function* alone(seal: Seal): Task {
+function* alone(seal: SealSteps): Task {
   yield* seal.syncContent();
   yield* seal.rename();
   yield* seal.syncName();
 }
 
-function* renameAfter(contents: Future<boolean>, seal: Seal): Task {
+function* renameAfter(contents: Future<boolean>, seal: SealSteps): Task {
   if (!(yield* contents)) yield* seal.syncContent();
   yield* seal.rename();
 }
 
-function* finish(renamed: Future<void>, names: Future<boolean>, seal: Seal): Task {
+function* finish(renamed: Future<void>, names: Future<boolean>, seal: SealSteps): Task {
   yield* renamed;
   if (!(yield* names)) yield* seal.syncName();
 }

@@ -5,15 +5,15 @@
 import type { Task } from "../../../host/task.ts";
 import { nextRowKey } from "../../metadata/rows.ts";
 import { type ChunkId, FIRST_CHUNK } from "../../metadata/schema.ts";
-import type { S3Deps, SmallRows } from "../deps.ts";
+import type { S3Deps, SmallChunkDb } from "../deps.ts";
 import { ChunkSpace, diskFull } from "./space.ts";
 
-export const PAGE_COUNT = 256;
+export const IDS_PER_PAGE = 256;
 
 export class SmallChunks {
   /** The space for small chunks. The database file never shrinks, so its free pages count. */
   readonly freeSpace: ChunkSpace;
-  private readonly rows: SmallRows;
+  private readonly rows: SmallChunkDb;
 
   constructor({ files, small }: Pick<S3Deps, "files" | "small">) {
     this.rows = small;
@@ -40,7 +40,7 @@ export class SmallChunks {
   /** Lists the IDs from `first` on, in pages. Chunks that are written meanwhile may be missed. */
   *pages(first: ChunkId = FIRST_CHUNK): Generator<readonly ChunkId[]> {
     for (let from: Uint8Array = Uint8Array.fromHex(first); ; ) {
-      const keys = this.rows.keys(from, PAGE_COUNT);
+      const keys = this.rows.keys(from, IDS_PER_PAGE);
       const last = keys.at(-1);
       if (last === undefined) return;
       yield keys.map((key) => key.toHex());

@@ -14,7 +14,7 @@ const RESERVE_BYTES = { min: 64 * 1_024 ** 2, max: 1_024 ** 3 };
 /** With less free space than this, a node or a disk is chosen last for new chunks. */
 export const AMPLE_SPACE_BYTES = 256 * 1_024 * 1_024;
 
-export const reserveOf = ({ totalBytes }: Space): number =>
+export const diskReserveOf = ({ totalBytes }: Space): number =>
   Math.min(Math.max(RESERVE_BYTES.min, totalBytes * RESERVE_SHARE), RESERVE_BYTES.max);
 
 export const diskFull = (): EngineError => new EngineError("CHUNK_FULL", "the disk is full");
@@ -57,7 +57,7 @@ export class ChunkSpace {
   private measure(): void {
     const space = this.files.space();
     if (space === this.measured) return;
-    const reserve = reserveOf(space);
+    const reserve = diskReserveOf(space);
     // Free pages may be too scattered to use, so half of the reserve is kept in any case.
     const pages = space.freeBytes < 2 * reserve ? this.freePageBytes() : 0;
     this.measured = space;

@@ -12,26 +12,26 @@ import type { Pipe } from "../../../host/pipe.ts";
 import { forEachTask, type Task } from "../../../host/task.ts";
 import type { Space } from "../../../store/os/file-system.ts";
 import { type Answer, type RequestOf, refused, type WireRequest } from "../../../wire/messages.ts";
-import { QUEUE_FORMAT, s3FormatOf } from "../../metadata/format.ts";
+import { GC_QUEUE_FORMAT, s3FormatOf } from "../../metadata/format.ts";
 import { type ChunkId, counterOf, FIRST_CHUNK } from "../../metadata/schema.ts";
-import { type ChunkRef, isBlockOf, requireIntact, storedBytesOf } from "../blocks.ts";
-import type { MoverParts, S3Deps } from "../deps.ts";
+import { type ChunkRef, isValidBlock, requireIntact, storedBytesOf } from "../blocks.ts";
+import type { S3Deps, TransferContext } from "../deps.ts";
 import {
   ACK,
   type CheckDepth,
   countTraffic,
+  type IoByteCounts,
   isSmallWrite,
   type LaneChunkCalls,
-  READ,
-  SEALED_COUNT_MAX,
+  NEW_CHUNKS_MAX,
+  READ_SLOT,
   type StoredChunk,
-  type Traffic,
-  WRITTEN,
+  WRITTEN_SLOT,
 } from "../lane.ts";
 import { BlockReader } from "../transfer/reader.ts";
 import { isShardName } from "./chunks.ts";
-import { PAGE_COUNT, SmallChunks } from "./small.ts";
-import { AMPLE_SPACE_BYTES, ChunkSpace, diskFull, reserveOf } from "./space.ts";
+import { IDS_PER_PAGE, SmallChunks } from "./small.ts";
+import { AMPLE_SPACE_BYTES, ChunkSpace, diskFull, diskReserveOf } from "./space.ts";
 
 /** The most chunks in `suspects`. Further reports are dropped; a later read or scrub repeats them. */
 const SUSPECT_COUNT_MAX = 4_096;
@@ -45,9 +45,9 @@ const SIZED_COUNT = 64;
 /** A page of stored chunk IDs. If `position` is set, a listing can resume there after a restart. */
 export type ChunkPage = { readonly ids: readonly ChunkId[]; readonly position: string | null };
 
-export type LaneEnd = { readonly pipe: Pipe<LaneChunkCalls>; readonly traffic: Traffic };
+export type ChunkWorker = { readonly pipe: Pipe<LaneChunkCalls>; readonly traffic: IoByteCounts };
 /** The main thread's connections to the running worker threads. The list grows as more are started. */
-export type LaneEnds = readonly [LaneEnd, ...LaneEnd[]];
+export type ChunkWorkers = readonly [ChunkWorker, ...ChunkWorker[]];
 
 export class ChunkStore {
   /** Chunks that a reader or the scrubber found damaged or missing here. */
@@ -56,15 +56,15 @@ export class ChunkStore {
   /** The free space in the node's directory. */
   private readonly freeSpace: ChunkSpace;
   private readonly deps: S3Deps;
-  private readonly lanes: LaneEnds;
-  private readonly mover: MoverParts;
+  private readonly lanes: ChunkWorkers;
+  private readonly mover: TransferContext;
   private readonly ownTraffic = new Float64Array(2);
   private readonly sealed: StoredChunk[] = []; // new chunks that the collector has not taken yet
   /** Each worker thread's count of written bytes at the last `takeSealed`, and when it was seen to change. */
   private readonly written: { readonly bytes: number; readonly atMs: number }[] = [];
   private mayUseFiles = false; // the format allows small chunks as files
 
-  constructor(deps: S3Deps, lanes: LaneEnds, mover: MoverParts) {
+  constructor(deps: S3Deps, lanes: ChunkWorkers, mover: TransferContext) {
     this.lanes = lanes;
     this.deps = deps;
     this.mover = mover;
@@ -81,7 +81,7 @@ export class ChunkStore {
   get takesRows(): boolean {
     const disks = this.deps.chunkDisks();
     if (disks.length === 1 && disks[0]?.isApart === false && !disks[0].isEmptying) return true;
-    this.mayUseFiles ||= (unlessFailed(() => this.deps.read(s3FormatOf)) ?? 0) >= QUEUE_FORMAT;
+    this.mayUseFiles ||= (unlessFailed(() => this.deps.read(s3FormatOf)) ?? 0) >= GC_QUEUE_FORMAT;
     return !this.mayUseFiles;
   }
 
@@ -95,14 +95,14 @@ export class ChunkStore {
   }
 
   hasRoomForFile(bytes: number): boolean {
-    return this.deps.chunkSpaces().some((space) => bytes <= space.freeBytes - reserveOf(space));
+    return this.deps.chunkSpaces().some((space) => bytes <= space.freeBytes - diskReserveOf(space));
   }
 
   get traffic(): { readonly writtenBytes: number; readonly readBytes: number } {
     const all = [this.ownTraffic, ...this.lanes.map(({ traffic }) => traffic)];
     const sum = (direction: number): number =>
       all.reduce((bytes, each) => bytes + (each[direction] ?? 0), 0);
-    return { writtenBytes: sum(WRITTEN), readBytes: sum(READ) };
+    return { writtenBytes: sum(WRITTEN_SLOT), readBytes: sum(READ_SLOT) };
   }
 
   /** Answers a chunk request on the main thread, and passes it to a worker thread if it needs a file. */
@@ -125,7 +125,7 @@ export class ChunkStore {
           return ACK;
         case "chunk.read": {
           const block = this.small.read(body.id);
-          countTraffic(this.ownTraffic, READ, block?.length ?? 0);
+          countTraffic(this.ownTraffic, READ_SLOT, block?.length ?? 0);
           return { kind: "chunk.block", block };
         }
         case "chunk.suspect":
@@ -155,7 +155,7 @@ export class ChunkStore {
   *takeSealed(): Task<StoredChunk[]> {
     const sealed = this.sealed.splice(0);
     for (const [at, { pipe, traffic }] of this.lanes.entries()) {
-      const bytes = traffic[WRITTEN] ?? 0;
+      const bytes = traffic[WRITTEN_SLOT] ?? 0;
       const seen = this.written[at] ?? { bytes: 0, atMs: -SEAL_MS };
       this.written[at] = bytes === seen.bytes ? seen : { bytes, atMs: this.deps.monotonicMs() };
       if (this.deps.monotonicMs() - this.written[at].atMs >= SEAL_MS) continue;
@@ -166,7 +166,7 @@ export class ChunkStore {
 
   /** Queues a new copy for the collector to examine. */
   recordSealed(stored: StoredChunk): void {
-    if (this.sealed.length < SEALED_COUNT_MAX) this.sealed.push(stored);
+    if (this.sealed.length < NEW_CHUNKS_MAX) this.sealed.push(stored);
   }
 
   /**
@@ -181,7 +181,7 @@ export class ChunkStore {
   }
 
   *eachFilePage(which: "all" | "misplaced", from: string, work: (page: ChunkPage) => Task): Task {
-    const pageLength = PAGE_COUNT * FIRST_CHUNK.length;
+    const pageLength = IDS_PER_PAGE * FIRST_CHUNK.length;
     for (const shard of (yield* this.lane.call("shards")).filter((each) => each >= from)) {
       const joined = yield* this.lane.call("list", shard, which);
       for (let at = 0; at < joined.length; at += pageLength) {
@@ -228,7 +228,7 @@ export class ChunkStore {
     const { deps } = this;
     const block = this.isSmall(chunk) ? this.small.read(chunk.id) : null;
     if (block === null) return yield* this.laneOf(chunk).call("isWhole", chunk, depth);
-    if (!isBlockOf(chunk, 0, block, deps.settings.blockBytes)) return false;
+    if (!isValidBlock(chunk, 0, block, deps.settings.blockBytes)) return false;
     if (depth.bytesPerMs !== undefined)
       yield* sleep(deps, Math.ceil(block.length / depth.bytesPerMs), "scrub");
     return true;
@@ -264,7 +264,7 @@ export class ChunkStore {
   private *writeSmall(body: RequestOf<"chunk.write">): Task {
     if (!this.takesRows) return yield* this.laneOf(body).call("write", body);
     requireIntact(body, this.deps.settings.blockBytes);
-    countTraffic(this.ownTraffic, WRITTEN, body.block.length);
+    countTraffic(this.ownTraffic, WRITTEN_SLOT, body.block.length);
     const stored = { id: body.id, bytes: body.block.length };
     yield* this.small.write(body.id, body.block);
     this.recordSealed(stored);

@@ -6,7 +6,7 @@ import type { NodeId } from "../../../base/ids.ts";
 import { TransferQueue } from "../../../host/transfer-queue.ts";
 import type { ChunkRouter, MoverDeps } from "../deps.ts";
 import { ChunkReader, type ChunkSpan } from "./reader.ts";
-import { StorePaces } from "./store-paces.ts";
+import { StoreSpeeds } from "./store-paces.ts";
 import { TransferWindow, WINDOW_BLOCKS_MAX } from "./transfer-window.ts";
 import { ChunkWriter, type NewChunk } from "./writer.ts";
 
@@ -16,7 +16,7 @@ const BLOCKS_IN_FLIGHT = 64;
 export class ChunkMover {
   readonly deps: MoverDeps;
   readonly router: ChunkRouter;
-  readonly paces = new StorePaces();
+  readonly paces = new StoreSpeeds();
   readonly uploads: TransferQueue;
   /** The number of threads among which the node's limits on blocks in flight are divided. */
   readonly sharers: number;

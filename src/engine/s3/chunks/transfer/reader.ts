@@ -11,7 +11,7 @@ import { waitAtMost } from "../../../host/host.ts";
 import { Future, spawn, type Task, whenAny } from "../../../host/task.ts";
 import type { Answer } from "../../../wire/messages.ts";
 import { manifestRow, PartList } from "../../metadata/manifest.ts";
-import { inlineOf } from "../../metadata/objects.ts";
+import { inlineDataOf } from "../../metadata/objects.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
 import {
   type ChunkId,
@@ -20,8 +20,8 @@ import {
   rowKeys,
   type S3Part,
 } from "../../metadata/schema.ts";
-import { type ChunkRef, dataOf, isBlockOf } from "../blocks.ts";
-import type { MoverParts } from "../deps.ts";
+import { type ChunkRef, dataOf, isValidBlock } from "../blocks.ts";
+import type { TransferContext } from "../deps.ts";
 import type { TransferWindow } from "./transfer-window.ts";
 
 /** After this long, a block is also requested from the next holder, unless that holder is as slow. */
@@ -68,14 +68,14 @@ export type LocatedVersion = {
   readonly inline: Uint8Array | null;
 };
 
-export const locate = (
+export const locateData = (
   rows: S3Rows,
   version: ObjectVersion,
   manifests?: ManifestCache,
 ): LocatedVersion => ({
   version,
   parts: manifests?.partsOf(rows, version) ?? readManifestParts(rows, version),
-  inline: inlineOf(rows, version),
+  inline: inlineDataOf(rows, version),
 });
 
 /** Maps bytes `[from, to)` of an object to ranges of its chunks. `pieces` is its parts, or its only chunk. */
@@ -98,11 +98,11 @@ export function chunkSpans(
 
 /** Reads the blocks of one download or copy. */
 export class BlockReader {
-  private readonly parts: MoverParts;
+  private readonly parts: TransferContext;
   /** The other nodes that have failed this reader. It asks them last. */
   private readonly avoided = new Set<NodeId>();
 
-  constructor(parts: MoverParts) {
+  constructor(parts: TransferContext) {
     this.parts = parts;
   }
 
@@ -131,7 +131,7 @@ export class BlockReader {
           continue;
         }
         const { block } = answer;
-        if (block !== null && isBlockOf(chunk, index, block, deps.settings.blockBytes))
+        if (block !== null && isValidBlock(chunk, index, block, deps.settings.blockBytes))
           return block;
         const fault = block === null ? "missing" : "damaged";
         deps.mark("table.bad-block", `block ${index} of ${chunkName(id)} is ${fault} on ${node}`);
@@ -169,14 +169,14 @@ export class BlockReader {
 }
 
 export class ChunkReader {
-  private readonly parts: MoverParts;
+  private readonly parts: TransferContext;
   private readonly blocks: BlockReader;
   private readonly window: TransferWindow;
   private readonly planned: Generator<Task<Uint8Array>>; // the block reads that have not started
   private readonly ahead: Future<Uint8Array>[] = []; // the block reads in flight, in order
 
   constructor(
-    parts: MoverParts,
+    parts: TransferContext,
     spans: readonly ChunkSpan[],
     window: TransferWindow,
     firstSources?: readonly NodeId[],

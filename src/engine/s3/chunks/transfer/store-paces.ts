@@ -8,7 +8,7 @@ import { newResponseTime } from "../../../base/progress.ts";
 /** A store counts as slow once it has delayed this many consecutive uploads. */
 const LATE_COUNT_MIN = 3;
 
-export class StorePace {
+export class StoreSpeed {
   readonly readTime = newResponseTime();
   /** The blocks still in flight to the store from writers that have dropped it. */
   droppedCount = 0;
@@ -33,10 +33,10 @@ export class StorePace {
   }
 }
 
-export class StorePaces {
-  private readonly paces = new Map<NodeId, StorePace>();
+export class StoreSpeeds {
+  private readonly paces = new Map<NodeId, StoreSpeed>();
 
-  of(node: NodeId): StorePace {
-    return this.paces.getOrInsertComputed(node, () => new StorePace());
+  of(node: NodeId): StoreSpeed {
+    return this.paces.getOrInsertComputed(node, () => new StoreSpeed());
   }
 }

@@ -14,8 +14,8 @@ import { Future, type Task, until } from "../../../host/task.ts";
 import type { TransferQueue } from "../../../host/transfer-queue.ts";
 import { type Chunk, type ChunkId, chunkName } from "../../metadata/schema.ts";
 import { makeBlock } from "../blocks.ts";
-import type { ChunkRouter, MoverDeps, MoverParts } from "../deps.ts";
-import type { StorePace } from "./store-paces.ts";
+import type { ChunkRouter, MoverDeps, TransferContext } from "../deps.ts";
+import type { StoreSpeed } from "./store-paces.ts";
 import type { TransferWindow } from "./transfer-window.ts";
 
 /** The time for which stores beyond the required number may delay a chunk, before they are dropped. */
@@ -42,7 +42,7 @@ export type NewChunk = {
 
 type Target = {
   readonly node: NodeId;
-  readonly pace: StorePace;
+  readonly pace: StoreSpeed;
   pending: number; // blocks that the store has not answered
   /** How long the upload has waited for this store after enough others had answered. */
   laggedMs: number;
@@ -71,7 +71,7 @@ export class ChunkWriter {
   private changed = new Future<void>(); // resolves at the next answer of a store
 
   constructor(
-    { deps, router, paces, uploads }: MoverParts,
+    { deps, router, paces, uploads }: TransferContext,
     chunk: NewChunk,
     window: TransferWindow,
   ) {
