@@ -11,7 +11,7 @@ import { newIoCounters } from "../../src/engine/node/store/activity.ts";
 import { DEFAULT_SETTINGS } from "../../src/engine/s3/chunks/deps.ts";
 import { ChunkLane, type LaneChunkCalls } from "../../src/engine/s3/chunks/lane.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
-import { LanePlace } from "../../src/engine/volume/lanes.ts";
+import { LaneContext } from "../../src/engine/volume/lanes.ts";
 import { LocalMirrors } from "../../src/engine/volume/local-mirrors.ts";
 
 /** Each round of work is this much later, so that whatever has failed is tried again. */
@@ -68,7 +68,7 @@ export async function startMachine(root: string, data: DataConfig, stalled: Read
 
   const limits = { ...VOLUME_LIMITS, segmentBytes: 2 ** 20 };
   const volumeNode = {
-    host: { ...host, disks: mirrorDisks, limits, lane: new LanePlace() },
+    host: { ...host, disks: mirrorDisks, limits, lane: new LaneContext() },
     releases: { of: () => "current" },
     mapOf() {},
     refresh() {},

@@ -6,11 +6,11 @@ import { AttachedClient } from "../../src/engine/sim/volume/attached.ts";
 import { sectorsOf } from "../../src/engine/sim/volume/connection.ts";
 import { ScriptedVolumes } from "../../src/engine/sim/volume/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
-import { successorOf } from "../../src/engine/volume/access.ts";
+import { nextHolderOf } from "../../src/engine/volume/access.ts";
 import type { MapEdit } from "../../src/engine/volume/edits.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
 import { editVolume } from "../../src/engine/volume/operator.ts";
-import { tagOf } from "../../src/engine/volume/owner/generations.ts";
+import { clientTagOf } from "../../src/engine/volume/owner/generations.ts";
 import { DATA } from "../../src/engine/wire/volume-messages.ts";
 
 const KIB = 1_024;
@@ -126,7 +126,7 @@ test("a paused node that first reads an old pong does not apply its client's aba
 test("the owner closes an earlier connection of an attach client, whichever joins first", () => {
   const { cluster, world, map, history } = attached(3);
   const join = (node: NodeId, generation: number, name = "00000000000000a1") => {
-    const id = `x${tagOf(name, generation)}`;
+    const id = `x${clientTagOf(name, generation)}`;
     const client = new AttachedClient({
       id,
       cluster,
@@ -219,9 +219,9 @@ test("a successor writes only once the holder has left, and not after it was det
   edit({ kind: "set", heir: "host-2" });
   write(0);
   runFor(world, 1_000);
-  expect(successorOf(cluster.activeOwner(map.id)!.state.map.exclusive!)).toBe("host-2");
+  expect(nextHolderOf(cluster.activeOwner(map.id)!.state.map.exclusive!)).toBe("host-2");
   edit({ kind: "detach", host: "host-2" });
-  expect(successorOf(cluster.activeOwner(map.id)!.state.map.exclusive!)).toBe("");
+  expect(nextHolderOf(cluster.activeOwner(map.id)!.state.map.exclusive!)).toBe("");
   expect(() => edit({ kind: "set", heir: "host-2" })).toThrow("admit it first");
   expect(writeAs("2").outcome).toEqual({ error: "EPERM" });
   edit({ kind: "set", heir: "host-3" });

@@ -4,7 +4,7 @@ import { Future } from "../../src/engine/host/task.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { tombstoneNames } from "../../src/engine/volume/names.ts";
 import { createVolume, deleteVolume } from "../../src/engine/volume/operator.ts";
-import { CompleteVolumes, workIdOf } from "../../src/engine/volume/restoring.ts";
+import { CompleteVolumes, restoreIdOf } from "../../src/engine/volume/restoring.ts";
 import { type Answer, refused } from "../../src/engine/wire/messages.ts";
 import { BLOCK, c, served } from "./served-volume.ts";
 
@@ -62,7 +62,7 @@ test("a node whose store cannot be read still knows which volumes were complete"
   const { cluster, world, on } = served();
   const node = cluster.nodeOf(c)!;
   const complete = new CompleteVolumes(node);
-  const draft = { name: "half", sizeBytes: 1_024 * BLOCK, restore: workIdOf("backup") };
+  const draft = { name: "half", sizeBytes: 1_024 * BLOCK, restore: restoreIdOf("backup") };
   on("", (asking) => createVolume(asking.node, draft, 5_000));
   runFor(world, 2_000);
   spyOn(node.host, "ask").mockImplementation(() =>

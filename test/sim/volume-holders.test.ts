@@ -4,12 +4,12 @@ import type { NodeId } from "../../src/engine/base/ids.ts";
 import { AttachedClient } from "../../src/engine/sim/volume/attached.ts";
 import { ScriptedVolumes } from "../../src/engine/sim/volume/scripted.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
-import { admitsWriter, shownAccess, withWriter } from "../../src/engine/volume/access.ts";
+import { admitsWriter, claimExclusive, exclusiveStatus } from "../../src/engine/volume/access.ts";
 import { applyMapEdit, type MapEdit } from "../../src/engine/volume/edits.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
 import { NO_HOLDER } from "../../src/engine/volume/map.ts";
 import { editVolume } from "../../src/engine/volume/operator.ts";
-import { attachmentTag, tagOf } from "../../src/engine/volume/owner/generations.ts";
+import { attachmentTag, clientTagOf } from "../../src/engine/volume/owner/generations.ts";
 import { DATA, DETACHED_MAX } from "../../src/engine/wire/volume-messages.ts";
 
 const [a, b, c] = ["a", "b", "c"] as [NodeId, NodeId, NodeId];
@@ -73,7 +73,7 @@ test("an attachment holds a volume from any address, and no other does from its 
     "EPERM",
     "EPERM",
   ]);
-  expect(shownAccess(access())).toEqual({ holder: "proxy", detached: [], heir: undefined });
+  expect(exclusiveStatus(access())).toEqual({ holder: "proxy", detached: [], heir: undefined });
   moved.close();
   expect(access()).toEqual(NO_HOLDER);
   expect(early.write()).toBe("ok");
@@ -101,7 +101,7 @@ test("a clone waits while the holder is connected from another address", () => {
 
 test("clients without an ID go by their address, and an attachment takes over their hold", () => {
   const { join } = exclusiveVolume();
-  const writers = [tagOf("a".repeat(16), 1), tagOf("b".repeat(16), 1), tag(1), "plain"];
+  const writers = [clientTagOf("a".repeat(16), 1), clientTagOf("b".repeat(16), 1), tag(1), "plain"];
   for (const id of writers) expect(join(id, "one").write()).toBe("ok");
   expect([join(tag(2), "one").write(), join(tag(1, 1, 2), "two").write()]).toEqual(["EPERM", "ok"]);
 });
@@ -128,7 +128,7 @@ test.each(["one", "two"])("an attachment at %s inherits once the holder has left
   expect([next.write(), holder.write()]).toEqual(["waits", "ok"]);
   holder.close();
   expect([next.write(), join(tag(1, 1, 3), "one").write()]).toEqual(["ok", "EPERM"]);
-  expect(shownAccess(access())).toEqual({ holder: successor, detached: [], heir: undefined });
+  expect(exclusiveStatus(access())).toEqual({ holder: successor, detached: [], heir: undefined });
 });
 
 test("an owner of 0.5.0 is told the host that each attachment counts as", () => {
@@ -148,11 +148,11 @@ test("bindings fit into the map, and take no place from detached hosts", () => {
   let { map } = exclusiveVolume();
   for (let count = 0; count < DETACHED_MAX; count++) {
     const caller = { id: tag(count), host: `${count}`.padEnd(90 + (count % 30), "x") };
-    const exclusive = withWriter(map.exclusive!, caller);
-    expect(withWriter(exclusive, caller)).toBe(exclusive);
+    const exclusive = claimExclusive(map.exclusive!, caller);
+    expect(claimExclusive(exclusive, caller)).toBe(exclusive);
     expect(exclusive.detached.length).toBeLessThanOrEqual(DETACHED_MAX);
     expect(exclusive.detached.filter(({ length }) => length > 128)).toEqual([]);
     map = applyMapEdit({ ...map, exclusive }, { kind: "detach", host: caller.host });
   }
-  expect(shownAccess(map.exclusive!).detached).toHaveLength(DETACHED_MAX);
+  expect(exclusiveStatus(map.exclusive!).detached).toHaveLength(DETACHED_MAX);
 });

@@ -9,8 +9,8 @@ import { until } from "../../src/engine/host/task.ts";
 import { readMirror } from "../../src/engine/sim/volume/audit.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { deleteSnapshot, takeSnapshot } from "../../src/engine/volume/layers/operator.ts";
-import { missingSource } from "../../src/engine/volume/owner/takeover.ts";
-import { TRAIL_LEVEL } from "../../src/engine/volume/releases.ts";
+import { whyTakeoverWaits } from "../../src/engine/volume/owner/takeover.ts";
+import { TXN_HASH_PROTOCOL } from "../../src/engine/volume/releases.ts";
 import { a, BLOCK, b, c, SELF_CHECKED, served } from "./served-volume.ts";
 
 setDefaultTimeout(120_000);
@@ -205,7 +205,7 @@ test("a takeover that cannot choose between two histories waits until one is sto
   reconnect();
   runFor(world, 10_000);
   expect(cluster.activeOwner(disk.id)).toBeUndefined();
-  expect(missingSource(cluster.ownersOf(disk.id)[0]!.state)).toContain("different histories");
+  expect(whyTakeoverWaits(cluster.ownersOf(disk.id)[0]!.state)).toContain("different histories");
   startWithoutTrail({ cluster, world }, a);
   runFor(world, 10_000);
   expect(cluster.activeOwner(disk.id)).toBeUndefined();
@@ -310,7 +310,7 @@ test("a write that was flushed on a dead owner and a restarted mirror survives",
   expect([0, 1, 2].map(disk.byteAt)).toEqual([0xcc, 0xbb, 0xaa]);
 });
 
-for (const level of [0, TRAIL_LEVEL])
+for (const level of [0, TXN_HASH_PROTOCOL])
   test(`a damaged checksum in a journal does not pass for another history, among nodes of level ${level}`, () => {
     const { cluster, world, disk } = flushedWithoutB();
     const { file, at } = cluster.nodeOf(c)!.localMirror("v")!.open!.store.stretchAt(1, 2);

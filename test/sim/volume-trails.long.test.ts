@@ -7,10 +7,10 @@ import { readU32be } from "../../src/engine/base/bytes.ts";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { until } from "../../src/engine/host/task.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
-import { HASH, RUN } from "../../src/engine/volume/mirror/journal-record.ts";
+import { BLOCKS_RECORD, HASH_RECORD } from "../../src/engine/volume/mirror/journal-record.ts";
 import { TxnTrail } from "../../src/engine/volume/mirror/trail.ts";
-import { areInConflict, hasWholeTrail } from "../../src/engine/volume/owner/histories.ts";
-import { missingSource } from "../../src/engine/volume/owner/takeover.ts";
+import { hasWholeTrail, haveDiverged } from "../../src/engine/volume/owner/histories.ts";
+import { whyTakeoverWaits } from "../../src/engine/volume/owner/takeover.ts";
 import { HOLE, NO_BODY } from "../../src/engine/wire/volume-messages.ts";
 import { a, b, c, served } from "./served-volume.ts";
 
@@ -68,7 +68,7 @@ function expectFlushToSurvive({ cluster, world, disk }: Served, meanwhile = (): 
   world.startNode(c);
   runFor(world, 10_000);
   if (cluster.activeOwner(disk.id) === undefined) {
-    expect(missingSource(cluster.ownersOf(disk.id)[0]!.state)).toContain("different histories");
+    expect(whyTakeoverWaits(cluster.ownersOf(disk.id)[0]!.state)).toContain("different histories");
     cluster.kill(c);
   }
   world.startNode(a);
@@ -293,11 +293,11 @@ test("two histories differ in transactions whose hashes the longer one has dropp
   const longer = (fifth: number) =>
     witnessOf(all, 2_100, 1_100, (seq) => (seq === 5 ? fifth : seq));
   expect(longer(5).trail.keptFrom).toBe(1_024);
-  expect(areInConflict(state, shorter, longer(5))).toBe(false);
-  expect(areInConflict(state, shorter, longer(77))).toBe(true);
-  expect(areInConflict(state, longer(77), shorter)).toBe(true);
+  expect(haveDiverged(state, shorter, longer(5))).toBe(false);
+  expect(haveDiverged(state, shorter, longer(77))).toBe(true);
+  expect(haveDiverged(state, longer(77), shorter)).toBe(true);
   // A gap proves nothing, so the tables must decide.
-  expect(areInConflict(state, shorter, longer(0))).toBe(false);
+  expect(haveDiverged(state, shorter, longer(0))).toBe(false);
   expect([5, 0].map((fifth) => hasWholeTrail(longer(fifth), shorter.recorded))).toEqual([
     true,
     false,
@@ -316,10 +316,10 @@ test("a hash whose transaction was torn off is not given to the next one with it
     body: NO_BODY,
   };
   all.cluster.finish(c, 1_000, function* () {
-    store.journal.append(HASH, { ...run, first: 7 }, null);
+    store.journal.append(HASH_RECORD, { ...run, first: 7 }, null);
     yield* until((done) => store.journal.sync(done));
     // So an earlier release goes on after its recovery.
-    store.journal.append(RUN, run, { ...store.position, applied: 2 });
+    store.journal.append(BLOCKS_RECORD, run, { ...store.position, applied: 2 });
     yield* until((done) => store.journal.sync(done));
   });
   expect(hashedAfterRestart(all, () => {})).toEqual([1]);

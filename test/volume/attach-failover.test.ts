@@ -1,7 +1,11 @@
 /** The decisions of `cairn volume attach`, against nodes that a test answers by hand. */
 import { expect, test } from "bun:test";
 import { FailoverGateway, type GrantedExport } from "../../src/engine/volume/attach/failover.ts";
-import type { LinkHooks, ReplyCallback, Sendable } from "../../src/engine/volume/attach/finder.ts";
+import type {
+  LinkHooks,
+  LinkOperation,
+  ReplyCallback,
+} from "../../src/engine/volume/attach/finder.ts";
 import type { Lineage } from "../../src/engine/volume/attach/lineage.ts";
 import { Roster } from "../../src/engine/volume/attach/roster.ts";
 import { BufferPool } from "../../src/engine/volume/buffer-pool.ts";
@@ -76,7 +80,7 @@ class FakeLink {
   /** What it tells of a flush. */
   stamp: Stamp | undefined;
   closed: "orderly" | "reset" | null = null;
-  private readonly open: [Sendable, ReplyCallback][] = [];
+  private readonly open: [LinkOperation, ReplyCallback][] = [];
 
   constructor(
     private readonly bench: Bench,
@@ -85,7 +89,7 @@ class FakeLink {
     readonly hooks: LinkHooks,
   ) {}
 
-  send(operation: Sendable, done: ReplyCallback): void {
+  send(operation: LinkOperation, done: ReplyCallback): void {
     this.open.push([operation, done]);
   }
 

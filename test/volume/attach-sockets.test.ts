@@ -10,7 +10,7 @@ import { NbdLink } from "../../src/engine/client/nbd-link.ts";
 import { until } from "../../src/engine/host/task.ts";
 import { ClientSocket } from "../../src/engine/node/volume/client-socket.ts";
 import { FailoverGateway } from "../../src/engine/volume/attach/failover.ts";
-import type { LinkEnd } from "../../src/engine/volume/attach/finder.ts";
+import type { LinkFailure } from "../../src/engine/volume/attach/finder.ts";
 import { Roster, type RosterReport } from "../../src/engine/volume/attach/roster.ts";
 import { BufferPool } from "../../src/engine/volume/buffer-pool.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
@@ -59,7 +59,7 @@ test.each([
   using node = stoppingNode(fingerprint);
   const roster = await givenRoster(`${node.url}#own`);
   const objection = (shown: string | null) => roster.whyRejected(node.url, shown);
-  const { refused } = await new Promise<LinkEnd>(
+  const { refused } = await new Promise<LinkFailure>(
     (ended) => new NbdLink(node.url, { name: "v" }, { whyRejected: objection, opened() {}, ended }),
   );
   expect([refused, await node.end]).toEqual([expect.stringContaining(why), "aborted"]);

@@ -21,13 +21,13 @@ import { checkFormats } from "../../src/engine/paxos/services/formats.ts";
 import { emptyOverlay } from "../../src/engine/paxos/services/overlay.ts";
 import { viewAt } from "../../src/engine/paxos/services/view.ts";
 import { VOLUME_LIMITS, type VolumeHost } from "../../src/engine/volume/host.ts";
-import { LanePlace } from "../../src/engine/volume/lanes.ts";
-import { readRecord } from "../../src/engine/volume/layers/record.ts";
-import { headChain, startOf } from "../../src/engine/volume/layers/tree.ts";
+import { LaneContext } from "../../src/engine/volume/lanes.ts";
+import { readMirrorTree } from "../../src/engine/volume/layers/record.ts";
+import { areaStart, headChain } from "../../src/engine/volume/layers/tree.ts";
 import { MirrorBudget } from "../../src/engine/volume/mirror/budget.ts";
 import { openStore } from "../../src/engine/volume/mirror/open-store.ts";
-import { extentsOf, runsOf } from "../../src/engine/volume/mirror/queries.ts";
-import { prefixOf, readMirrorState } from "../../src/engine/volume/mirror/state-file.ts";
+import { extentsOf, readBlockRuns } from "../../src/engine/volume/mirror/queries.ts";
+import { appliedStampOf, readMirrorState } from "../../src/engine/volume/mirror/state-file.ts";
 import type { BlockStore } from "../../src/engine/volume/mirror/store.ts";
 import { HASH_BYTES, hashTxn } from "../../src/engine/volume/mirror/trail.ts";
 import { WriteQueue } from "../../src/engine/volume/mirror/write-queue.ts";
@@ -71,7 +71,7 @@ async function openFixture(
   const host: Pick<VolumeHost, "files" | "lane" | "limits" | "timer" | "mark"> = {
     files,
     limits: VOLUME_LIMITS,
-    lane: new LanePlace(),
+    lane: new LaneContext(),
     timer: (ms, _, work) => {
       const timer = setTimeout(work, ms);
       return () => clearTimeout(timer);
@@ -113,7 +113,7 @@ test.each(["v1", "v2", "v3", "trail-v1"])(
     expect(captured.position).toEqual(real.position);
     const runsIn = (store: BlockStore) =>
       [...store.table.extents.keys()].flatMap((extent) =>
-        runsOf(store, { first: extent * SECOND_EXTENT, count: 64 }),
+        readBlockRuns(store, { first: extent * SECOND_EXTENT, count: 64 }),
       );
     const shapeOf = (store: BlockStore) =>
       runsIn(store).map((run) => ({ ...run, body: run.body.length }));
@@ -148,10 +148,10 @@ test("a mirror opens with the hashes of its state files and of its journal", asy
   await using undo = new AsyncDisposableStack();
   const store = await openFixture(join(FIXTURE, "../volume-trail-v1"), undo);
   const { epoch, hashes } = store.trail.report(1);
-  expect(prefixOf(store.state.position)).toEqual({ epoch, seq: 2 });
+  expect(appliedStampOf(store.state.position)).toEqual({ epoch, seq: 2 });
   for (const [block, text] of ["one", "two", "three"].entries()) {
     expect(blockOf(store, block)).toEqual(Buffer.alloc(BLOCK, text));
-    const [run] = runsOf(store, { first: block, count: 1 });
+    const [run] = readBlockRuns(store, { first: block, count: 1 });
     expect(readU32be(hashes, block * HASH_BYTES)).toBe(hashTxn(run!));
   }
 });
@@ -160,8 +160,8 @@ test("a mirror of format 1 opens with its checkpointed and its journalled blocks
   await using undo = new AsyncDisposableStack();
   const store = await openFixture(FIXTURE, undo);
   expect(store.state.sizeBytes).toBe(2 ** 30 + 2 ** 20);
-  expect(prefixOf(store.state.position)).toEqual({ epoch: 1, seq: 7 });
-  expect(prefixOf(store.position)).toEqual({ epoch: 1, seq: 11 });
+  expect(appliedStampOf(store.state.position)).toEqual({ epoch: 1, seq: 7 });
+  expect(appliedStampOf(store.position)).toEqual({ epoch: 1, seq: 11 });
   for (const [how, blocks] of Object.entries(WRITTEN))
     for (const block of blocks)
       expect(blockOf(store, block)).toEqual(Buffer.alloc(BLOCK, `${how} ${block};`));
@@ -217,12 +217,14 @@ test("maps of format 3 open with their layers, and the mirror has those and the 
   const tree = disk.tree!;
   expect(tree.snapshots.map(({ name }) => name)).toEqual(["one", "two"]);
   const store = await openFixture(join(FIXTURE, "../volume-v3"), undo);
-  const firstBytes = headChain(tree).map((layer) => blockOf(store, startOf(layer))[0]);
+  const firstBytes = headChain(tree).map((layer) => blockOf(store, areaStart(layer))[0]);
   expect(firstBytes).toEqual([3, 2, 1]);
   const calls = {
     reply: (_: string, { ranges }: { ranges: BlockRange[] }) =>
-      until<object>((done) => done({ kind: "volume.data", runs: runsOf(store, ranges[0]!) })),
+      until<object>((done) =>
+        done({ kind: "volume.data", runs: readBlockRuns(store, ranges[0]!) }),
+      ),
   };
-  const recorded = readRecord(calls as never, "a" as never, 0, { ...disk, tree: undefined });
+  const recorded = readMirrorTree(calls as never, "a" as never, 0, { ...disk, tree: undefined });
   expect((await toPromise(recorded))?.tree).toEqual(tree);
 });

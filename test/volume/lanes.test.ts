@@ -2,14 +2,14 @@
 import { expect, test } from "bun:test";
 import { SimFiles } from "../../src/engine/sim/host/files.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
-import { CALLS_PER_LANE, LanePlace, newTallies } from "../../src/engine/volume/lanes.ts";
+import { CALLS_PER_LANE, LaneContext, newSharedCounters } from "../../src/engine/volume/lanes.ts";
 import { MirrorBudget } from "../../src/engine/volume/mirror/budget.ts";
 import { BLOCK_BYTES } from "../../src/engine/wire/volume-messages.ts";
 
 const unknown = () => undefined;
 
 test("a message goes to the lane of its volume's name, which an attach tells before the map does", () => {
-  const lane = new LanePlace(0, newTallies(3));
+  const lane = new LaneContext(0, newSharedCounters(3));
   const release = { kind: "volume.release", volume: 7, link: 1 } as const;
   const beat = { epoch: 1, sentMs: 0, hasQuorum: true };
   const attach = { volume: 7, name: "one", sizeBytes: 0, session: 1, attempt: 1, ...beat };
@@ -20,9 +20,9 @@ test("a message goes to the lane of its volume's name, which an attach tells bef
 });
 
 test("without a map, a read that has no link finds its mirror through the first lane", () => {
-  const tallies = newTallies(3);
-  const first = new LanePlace(0, tallies);
-  const second = new LanePlace(1, tallies);
+  const tallies = newSharedCounters(3);
+  const first = new LaneContext(0, tallies);
+  const second = new LaneContext(1, tallies);
   const attach = { kind: "volume.attach", volume: 7, name: "one" } as const;
   const read = { kind: "volume.read", call: 1, volume: 7, link: 0, ranges: [] } as const;
   expect(second.destinationOf(read, unknown)).toBe(0);
@@ -33,20 +33,20 @@ test("without a map, a read that has no link finds its mirror through the first 
 });
 
 test("a reply goes to the lane that made the call", () => {
-  const lane = new LanePlace(0, newTallies(32));
+  const lane = new LaneContext(0, newSharedCounters(32));
   const reply = { kind: "volume.done", call: 31 * CALLS_PER_LANE + 5 } as const;
   expect(lane.destinationOf(reply, unknown)).toBe(31);
 });
 
 function twoBudgets(): [MirrorBudget, MirrorBudget] {
-  const tallies = newTallies(2);
+  const tallies = newSharedCounters(2);
   const node = {
     files: new SimFiles(),
     limits: { ...VOLUME_LIMITS, cachedPages: 8 },
     monotonicMs: () => 0,
   };
   const budgetOf = (lane: number) =>
-    new MirrorBudget({ ...node, lane: new LanePlace(lane, tallies) });
+    new MirrorBudget({ ...node, lane: new LaneContext(lane, tallies) });
   return [budgetOf(0), budgetOf(1)];
 }
 

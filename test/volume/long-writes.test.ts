@@ -5,7 +5,7 @@ import { messageOf } from "../../src/engine/volume/attach/requests.ts";
 import { BufferPool } from "../../src/engine/volume/buffer-pool.ts";
 import { LONG_WRITE_BLOCKS_MAX } from "../../src/engine/volume/disk.ts";
 import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
-import { LanePlace, newTallies } from "../../src/engine/volume/lanes.ts";
+import { LaneContext, newSharedCounters } from "../../src/engine/volume/lanes.ts";
 import { txnCost, Window } from "../../src/engine/volume/owner/window.ts";
 import { OwnerWrites } from "../../src/engine/volume/owner/writes.ts";
 import {
@@ -22,7 +22,7 @@ const LONG_BYTES = txnCost(DATA_BLOCKS_MAX, body);
 const newShare = () => ({ client: null, bytes: 0, isSlowed: false });
 
 function newOwner() {
-  const lane = new LanePlace(0, newTallies(1));
+  const lane = new LaneContext(0, newSharedCounters(1));
   const host = { limits: VOLUME_LIMITS, bufferPool: new BufferPool(false), lane };
   const window = new Window(host, { bytes: 0 });
   const peers = [1, 2].map(() => ({ holds: true, roomBytes: 1_024 * MIB }));

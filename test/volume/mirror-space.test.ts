@@ -4,7 +4,7 @@ import { prng } from "../../src/engine/base/prng.ts";
 import { type Task, TaskScope } from "../../src/engine/host/task.ts";
 import { SimFiles } from "../../src/engine/sim/host/files.ts";
 import { VOLUME_LIMITS, type VolumeHost, type VolumeLimits } from "../../src/engine/volume/host.ts";
-import { LanePlace } from "../../src/engine/volume/lanes.ts";
+import { LaneContext } from "../../src/engine/volume/lanes.ts";
 import { MirrorBudget } from "../../src/engine/volume/mirror/budget.ts";
 import { CheckpointScheduler } from "../../src/engine/volume/mirror/checkpoint-scheduler.ts";
 import { openStore } from "../../src/engine/volume/mirror/open-store.ts";
@@ -34,7 +34,7 @@ function newNode(change: Partial<VolumeLimits> = {}) {
       monotonicMs: () => clock.nowMs,
       random: () => 7,
     };
-  const host = { ...parts, lane: new LanePlace() } as VolumeHost;
+  const host = { ...parts, lane: new LaneContext() } as VolumeHost;
   const budget = new MirrorBudget(host);
   const capacityBytes = files.space().freeBytes;
   let seq = 0;

@@ -5,7 +5,7 @@ import { sleep } from "../../src/engine/host/host.ts";
 import { spawn, type Task, TaskScope, until } from "../../src/engine/host/task.ts";
 import { SimFiles } from "../../src/engine/sim/host/files.ts";
 import { VOLUME_LIMITS, type VolumeHost } from "../../src/engine/volume/host.ts";
-import { LanePlace } from "../../src/engine/volume/lanes.ts";
+import { LaneContext } from "../../src/engine/volume/lanes.ts";
 import { MirrorBudget } from "../../src/engine/volume/mirror/budget.ts";
 import { Checkpointer } from "../../src/engine/volume/mirror/checkpoint.ts";
 import { DeadExtents } from "../../src/engine/volume/mirror/dead-extents.ts";
@@ -56,7 +56,7 @@ class Machine {
       monotonicMs: () => 0,
       random: () => 7,
     };
-    const host = { ...parts, lane: new LanePlace(), mark() {} } as unknown as VolumeHost;
+    const host = { ...parts, lane: new LaneContext(), mark() {} } as unknown as VolumeHost;
     const writes = new WriteQueue(this.files, (error) => expect(error).toBeNull());
     const context = { host, budget: new MirrorBudget(host), writes, folder: VOLUME.name };
     const machine = this;

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { immediateTask, TaskScope } from "../../src/engine/host/task.ts";
 import { PADDING_BYTES } from "../../src/engine/volume/link-timing.ts";
 import type { OwnerState } from "../../src/engine/volume/owner/state.ts";
-import { ThinLinks } from "../../src/engine/volume/owner/thin-links.ts";
+import { SlowLinkDetector } from "../../src/engine/volume/owner/thin-links.ts";
 
 const TICK_MS = 50;
 const PACED = {
@@ -40,7 +40,7 @@ function handoversIn20s(changes: Partial<typeof PACED>): number {
     })),
     node: { calls: { reply }, handOver: () => handoverCount++ },
   };
-  const links = new ThinLinks(owner as unknown as OwnerState, () =>
+  const links = new SlowLinkDetector(owner as unknown as OwnerState, () =>
     given.isRemote ? window.newest : -1,
   );
   for (let nowMs = 0; nowMs < 20_000; nowMs += TICK_MS) {

@@ -26,7 +26,7 @@ import { callAdminPort } from "../../engine/node/http/admin-client.ts";
 import { type JsonFields, parseObject } from "../../engine/node/http/http-answer.ts";
 import { readBytes, readStream } from "../../engine/node/os/read-whole.ts";
 import { NO_EFFECT_CODES } from "../../engine/operations/round-robin.ts";
-import { workIdOf } from "../../engine/volume/restoring.ts";
+import { restoreIdOf } from "../../engine/volume/restoring.ts";
 import { ETCD_VALUE_BYTES_MAX, KV_KEY_BYTES_MAX } from "../../engine/wire/paxos-messages.ts";
 import { type Context, command } from "../cli/spec.ts";
 
@@ -357,7 +357,7 @@ export const kvImport = command({
       ? readStream(Bun.stdin.stream(), "stdin", IMPORT_LIMIT)
       : readBytes(file, IMPORT_LIMIT));
     const rows = rowsIn(input, file === "-" ? "stdin" : file);
-    await writeRows(cluster, rows, workIdOf(input), ctx.timeoutMs);
+    await writeRows(cluster, rows, restoreIdOf(input), ctx.timeoutMs);
     await ctx.answer({ imported: rows.size }, String(rows.size));
   },
 });

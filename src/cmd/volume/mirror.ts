@@ -5,7 +5,7 @@
 import type { VolumeAnswer } from "../../engine/admin/answers.ts";
 import type { VolumeClient } from "../../engine/client/volume.ts";
 import { isMirrorFilled, moveMirror } from "../../engine/operations/mirrors.ts";
-import { checkMove } from "../../engine/volume/edits.ts";
+import { checkMirrorMove } from "../../engine/volume/edits.ts";
 import { defaultQuorum } from "../../engine/volume/map.ts";
 import { runOperation } from "../cli/operate.ts";
 import { type CommandSpec, type Context, command } from "../cli/spec.ts";
@@ -106,7 +106,7 @@ const move = command({
     const before =
       (await client.list()).find((each) => each.name === name) ?? (await client.status(name));
     const nodes = before.mirrors.map(({ id }) => id);
-    checkMove({ name, from, to }, nodes, ctx.options.resume);
+    checkMirrorMove({ name, from, to }, nodes, ctx.options.resume);
     const moved = await runOperation(ctx, client.cluster, (deps) =>
       moveMirror({ ...deps, progress: () => createProgressLine(ctx.logLine) }, { name, from, to }),
     );

@@ -6,7 +6,7 @@ import { utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { spawn, type Task, toPromise, whenAll } from "../host/task.ts";
 import { bytesAnswer, jsonAnswer, splitTarget } from "../http/types.ts";
-import { SUCCESSOR_BYTES_MAX } from "../volume/access.ts";
+import { NEXT_HOLDER_BYTES } from "../volume/access.ts";
 import type { CompareResult, OwnerCommand } from "../volume/commands.ts";
 import type { MapEdit } from "../volume/edits.ts";
 import {
@@ -34,7 +34,7 @@ import {
   volumeStatus,
 } from "../volume/operator.ts";
 import { commandOwner } from "../volume/owner-calls.ts";
-import { finishRestore, isUnfinished, mustBeFinished } from "../volume/restoring.ts";
+import { finishRestore, isUnfinished, requireRestored } from "../volume/restoring.ts";
 import type { TxnStatus, VolumeStatus } from "../volume/status.ts";
 import type { AdminCall, AdminHandlers, RouteResult, RoutesBelow } from "./admin.ts";
 import { type BodyOf, ROUTES } from "./table.ts";
@@ -140,8 +140,8 @@ export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(
       ofOwner<VolumeStatus>(call, { kind: "resync", mirror: call.body.mirror ?? null }),
     "POST /volumes/:name/set": (call) => {
       const { answer, writeQuorum, exclusive, admit, heir: successor } = call.body;
-      if (utf8(successor ?? "").length > SUCCESSOR_BYTES_MAX)
-        throw new EngineError("BAD_OPTION", `a host has at most ${SUCCESSOR_BYTES_MAX} bytes`);
+      if (utf8(successor ?? "").length > NEXT_HOLDER_BYTES)
+        throw new EngineError("BAD_OPTION", `a host has at most ${NEXT_HOLDER_BYTES} bytes`);
       return edit(call, { kind: "set", answer, writeQuorum, exclusive, admit, heir: successor });
     },
     "POST /volumes/:name/detach": (call) => {
@@ -185,7 +185,7 @@ export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(
       run(call, (options) => listSnapshots(options, call.query.get("space") === "true")),
     "POST /volumes/:name/flatten": (call) => run(call, flattenVolume),
     *"POST /volumes/:name/snapshots"(call) {
-      yield* run(call, mustBeFinished);
+      yield* run(call, requireRestored);
       return yield* run({ ...call, snapshot: call.body.name ?? "" }, takeSnapshot);
     },
     "DELETE /volumes/:name/snapshots/:snapshot": (call) => run(call, deleteSnapshot),

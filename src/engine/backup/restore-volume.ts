@@ -17,7 +17,7 @@ import { makeDurableFolder } from "../node/os/make-folder.ts";
 import { stateFolder } from "../node/up/running-clusters.ts";
 import { REPORT_TIMEOUT_MS } from "../operations/gather.ts";
 import { defaultQuorum } from "../volume/map.ts";
-import { workIdOf } from "../volume/restoring.ts";
+import { restoreIdOf } from "../volume/restoring.ts";
 import {
   type PositionedExtent,
   readSavedVolume,
@@ -87,7 +87,7 @@ async function withMark(
   const nodes = answers
     .filter(({ value }) => value === null || value.knowsUnfinished)
     .map(({ node }) => node);
-  const restore = workIdOf(JSON.stringify([saved.sizeBytes, saved.layers]));
+  const restore = restoreIdOf(JSON.stringify([saved.sizeBytes, saved.layers]));
   return { ...into, cluster: { ...into.cluster, nodes }, restore, isMixed };
 }
 

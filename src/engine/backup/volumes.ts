@@ -9,7 +9,7 @@ import { mapInOrder } from "../base/in-order.ts";
 import { collectExactly } from "../client/line-stream.ts";
 import { callAdminPort, streamNode } from "../node/http/admin-client.ts";
 import { OlderRelease } from "../operations/admin-calls.ts";
-import { tokenProvesContent } from "../volume/layers/descent.ts";
+import { isContentToken } from "../volume/layers/descent.ts";
 import { backupSnapshotName } from "../volume/layers/identity.ts";
 import type { ChangedRanges } from "../volume/layers/transfer.ts";
 import { mayHoldData } from "../volume/stored-map.ts";
@@ -208,7 +208,7 @@ class VolumeSaver {
    */
   private async changesSince({ mark, layers, sizeBytes }: SavedVolume): Promise<Range[] | null> {
     const [first, ...later] = layers;
-    if (mark === null || !tokenProvesContent(mark)) return null;
+    if (mark === null || !isContentToken(mark)) return null;
     if (first === undefined || layers.length >= LAYERS_MAX) return null;
     if (sizeBytes > this.snapshot.sizeBytes) return null;
     try {

@@ -13,19 +13,19 @@ import { VOLUME_NAME } from "../volume/map.ts";
 import { extentFile, extentOffset } from "../volume/mirror/extents.ts";
 import { segmentFile, segmentsIn } from "../volume/mirror/journal.ts";
 import {
-  END,
+  BLOCKS_RECORD,
+  DIRECT_RECORD,
+  END_RECORD,
   HEADER_BYTES,
-  PLACED,
-  POSITION,
-  RUN,
+  POSITION_RECORD,
   recordBytes,
 } from "../volume/mirror/journal-record.ts";
 import { type ReplayedRecord, recordsIn } from "../volume/mirror/replay.ts";
 import {
+  encodeStateFile,
   type MirrorState,
   positionRecord,
   readMirrorState,
-  stateFileOf,
 } from "../volume/mirror/state-file.ts";
 import {
   blankPage,
@@ -36,10 +36,10 @@ import {
   PAGES_PER_EXTENT,
   pageFileParts,
   pageNumberOf,
-  removeChecks,
   setBit,
   stampAt,
   sumAt,
+  verifyEntrySums,
 } from "../volume/mirror/table-page.ts";
 import { blockSum } from "../volume/runs.ts";
 import { compareStamps, laterStamp, NO_STAMP, type Stamp } from "../volume/stamp.ts";
@@ -126,7 +126,7 @@ export async function* mirrorRecords(name: string, folder: string): AsyncGenerat
     const hasMoved = readMirrorState(files, folder)?.replayFrom !== state.replayFrom;
     if (hasMoved || (seemsDamaged && tries < TRIES)) continue;
     yield { kind: "pages", isFirst: false, pages: lost };
-    return yield { kind: "mirror", name, state: stateFileOf(mirror.finalState()), kept };
+    return yield { kind: "mirror", name, state: encodeStateFile(mirror.finalState()), kept };
   }
   throw new EngineError("NOT_READY", "it is being written too fast");
 }
@@ -172,12 +172,12 @@ class MirrorReading {
       const { offset, type } = record;
       if (offset !== expected || !isWhole) {
         if (expected >= synced) return;
-        this.isDamaged ||= offset !== expected || type !== RUN;
+        this.isDamaged ||= offset !== expected || type !== BLOCKS_RECORD;
       }
       const next = (Math.floor(offset / segmentBytes) + 1) * segmentBytes;
-      expected = type === END ? next : offset + recordBytes(record.bodyBytes);
-      if (type === POSITION && isWhole) this.position = positionRecord.decode(record.body);
-      if (type === RUN || type === PLACED) yield* this.journaledPages(record);
+      expected = type === END_RECORD ? next : offset + recordBytes(record.bodyBytes);
+      if (type === POSITION_RECORD && isWhole) this.position = positionRecord.decode(record.body);
+      if (type === BLOCKS_RECORD || type === DIRECT_RECORD) yield* this.journaledPages(record);
     }
   }
 
@@ -211,7 +211,7 @@ class MirrorReading {
     const page = blankPage();
     for (const [at, bytes] of pageFileParts(number, page))
       readNow(`${this.folder}/table.${extent}`, at, bytes);
-    removeChecks(number, page);
+    verifyEntrySums(number, page);
     const runs: (PageRun & { count: number })[] = [];
     for (let index = 0; index < PAGE_BLOCKS; index++) {
       const kind = kindAt(page.words, index);

@@ -8,10 +8,10 @@ import { writeU32be, writeU64be } from "../base/bytes.ts";
 import { CHECKSUM_BYTES, makeBlock } from "../s3/chunks/blocks.ts";
 import { CHUNKS_FOLDER, chunkPath, DAMAGED_FOLDER } from "../s3/chunks/storage/chunks.ts";
 import { extentFile } from "../volume/mirror/extents.ts";
-import { firstFileBytes, segmentFile } from "../volume/mirror/journal.ts";
+import { newSegmentBytes, segmentFile } from "../volume/mirror/journal.ts";
 import { readMirrorState, stateFilesIn } from "../volume/mirror/state-file.ts";
 import {
-  addChecks,
+  addEntrySums,
   blankPage,
   ENTRY_WORDS,
   kindAt,
@@ -120,7 +120,7 @@ class StandInMirror {
     const state = readMirrorState({ size: () => stateFile.size, readNow }, folder);
     if (state === null) throw new Error(`the state of ${folder} is damaged`);
     for (const path of stateFilesIn(folder)) yield [path, stateFile];
-    yield [segmentFile(folder, 1), imageFileOf(NOTHING, firstFileBytes(state.segmentBytes))];
+    yield [segmentFile(folder, 1), imageFileOf(NOTHING, newSegmentBytes(state.segmentBytes))];
     const numbers = [...this.pages.keys()].sort((a, b) => a - b);
     for (const [extent, own] of Map.groupBy(numbers, (n) => Math.floor(n / PAGES_PER_EXTENT))) {
       const firstPage = extent * PAGES_PER_EXTENT;
@@ -174,7 +174,7 @@ class StandInMirror {
       if (kindAt(page.words, index) === DATA)
         page.words[index * ENTRY_WORDS] = blockSum(volume, block, this.blockAt(block), 0);
     }
-    addChecks(number, page);
+    addEntrySums(number, page);
     return new Uint8Array(page.words.buffer);
   }
 }

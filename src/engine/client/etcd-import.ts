@@ -11,7 +11,7 @@ import { type EtcdMessage, int64 } from "../kv/etcd/proto.ts";
 import { bigintField, bytesField, numberField } from "../kv/etcd/requests.ts";
 import { callAdminPort } from "../node/http/admin-client.ts";
 import { IDEMPOTENT_RETRY_CODES } from "../operations/round-robin.ts";
-import { workIdOf } from "../volume/restoring.ts";
+import { restoreIdOf } from "../volume/restoring.ts";
 import { ETCD_VALUE_BYTES_MAX, KV_KEY_BYTES_MAX } from "../wire/paxos-messages.ts";
 import { tryEachNode } from "./ask-in-turn.ts";
 import type { ClientCluster } from "./cluster.ts";
@@ -127,7 +127,7 @@ export async function importEtcd(
   const { pages, revision: sourceRevision } = await pagesOf(source);
   const since = await send({ kind: "begin-import", revision: sourceRevision });
   // All imports from etcd share one ID: each needs an empty store, so it supersedes any unfinished one.
-  const id = workIdOf("etcd");
+  const id = restoreIdOf("etcd");
   const isMarked = (await markImport(cluster, timeoutMs, { id, hasEnded: false })) !== null;
   const ttls = new Map<bigint, number>();
   const leasesOf = (ids: readonly bigint[]): { id: bigint; ttlSeconds: number }[] =>

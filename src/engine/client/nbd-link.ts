@@ -10,10 +10,10 @@ import { clientTls } from "../node/http/fetch-node.ts";
 import { ClientSocket } from "../node/volume/client-socket.ts";
 import type {
   ExportLink,
-  LinkEnd,
+  LinkFailure,
   LinkHooks,
+  LinkOperation,
   ReplyCallback,
-  Sendable,
 } from "../volume/attach/finder.ts";
 import type { Lineage } from "../volume/attach/lineage.ts";
 import type { IoError } from "../volume/disk.ts";
@@ -44,7 +44,7 @@ export function parseNbdUri(uri: string): URL {
   );
 }
 
-function askedFor(operation: Sendable, done: OutgoingRequest["done"]): OutgoingRequest {
+function askedFor(operation: LinkOperation, done: OutgoingRequest["done"]): OutgoingRequest {
   if (operation.kind === "flush") return { type: COMMAND.flush, offset: 0, length: 0, done };
   if (operation.kind === "read") {
     const { range, target, at } = operation;
@@ -120,7 +120,7 @@ export class NbdLink implements ExportLink {
     return this.session?.lineage ?? null;
   }
 
-  send(operation: Sendable, done: ReplyCallback): void {
+  send(operation: LinkOperation, done: ReplyCallback): void {
     const data = operation.kind === "flush" && this.lineage ? new Uint8Array(STAMP_BYTES) : null;
     const answered = (errno: number): void => {
       if (errno !== 0) done(IO_ERRORS.find((name) => ERRNO[name] === errno) ?? "EIO");
@@ -153,7 +153,7 @@ export class NbdLink implements ExportLink {
     );
   }
 
-  private end(why: LinkEnd): void {
+  private end(why: LinkFailure): void {
     if (this.isClosed) return;
     this.close(this.session?.hasAborted === true);
     this.hooks.ended(why);

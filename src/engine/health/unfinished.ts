@@ -14,7 +14,7 @@ import {
   settingRow,
 } from "../s3/metadata/schema.ts";
 import { replicatedKeys } from "../store/keys.ts";
-import { unfinishedText, VOLUME_MARK } from "../volume/restoring.ts";
+import { RESTORING_PREFIX, unfinishedText } from "../volume/restoring.ts";
 import { mapRow } from "../volume/stored-map.ts";
 import type { Problem, ServiceName } from "./overview.ts";
 
@@ -28,7 +28,7 @@ export const UNFINISHED_ROWS = {
   buckets: prefixes.bucket,
   settings: prefixes.setting,
   maps: replicatedKeys.volumeMap(""),
-  volumeMarks: replicatedKeys.volumeRetired(VOLUME_MARK),
+  volumeMarks: replicatedKeys.volumeRetired(RESTORING_PREFIX),
   importMarks: replicatedKeys.volumeRetired(IMPORT_MARK),
 };
 const SETTING_NAME_AT = prefixes.setting.length + 8;

@@ -5,7 +5,7 @@
 import { EngineError } from "../base/errors.ts";
 import type { ScrubSchedule } from "../host/scrub-schedule.ts";
 import type { Task } from "../host/task.ts";
-import { endOf } from "../volume/layers/tree.ts";
+import { endBlockOf } from "../volume/layers/tree.ts";
 import { wasActivated } from "../volume/map.ts";
 import type { RegionComparison } from "../volume/owner/verify.ts";
 import { flag, u53 } from "../wire/codec.ts";
@@ -59,7 +59,7 @@ export class VolumeScrub {
     let at = saved.length === 0 ? START : positionRow.decode(saved);
     for (const map of maps.sort((a, b) => a.id - b.id)) {
       if (map.id > at.volume) at = { ...at, volume: map.id, first: 0 };
-      while (map.id === at.volume && at.first < endOf(map)) {
+      while (map.id === at.volume && at.first < endBlockOf(map)) {
         at = yield* this.scrubRegion(map, at);
         yield* schedule.reached(positionRow.encode(at));
       }
@@ -76,7 +76,7 @@ export class VolumeScrub {
     this.failureCount = 0;
     if (found instanceof EngineError) {
       deps.events.warn("the scrub leaves out a volume", { volume, detail: found.message });
-      return { ...at, first: endOf(map), isComplete: false };
+      return { ...at, first: endBlockOf(map), isComplete: false };
     }
     const { repaired, lost, next } = found;
     if (repaired + lost > 0)

@@ -8,7 +8,7 @@ import { utf8 } from "../base/bytes.ts";
 import { DETACHED_MAX, type ExclusiveState } from "../wire/volume-messages.ts";
 import { type Attachment, attachmentOf } from "./owner/generations.ts";
 
-export const SUCCESSOR_BYTES_MAX = 120;
+export const NEXT_HOLDER_BYTES = 120;
 const BOUND_HOST_BYTES_MAX = 100;
 const SIGN = ">";
 const isSigned = (entry: string): boolean => entry.startsWith(SIGN);
@@ -19,10 +19,10 @@ export type VolumeCaller = { readonly id: string; readonly host: string };
 type Binding = Attachment & { readonly formerRun: string; readonly host: string };
 
 /** Returns the host that may take over an exclusive volume once its holder leaves, or "" if there is none. */
-export const successorOf = ({ detached }: ExclusiveState): string =>
+export const nextHolderOf = ({ detached }: ExclusiveState): string =>
   detached.find(isSigned)?.slice(SIGN.length) ?? "";
 
-export const detachedOf = ({ detached }: ExclusiveState): string[] =>
+export const detachedHosts = ({ detached }: ExclusiveState): string[] =>
   detached.filter((entry) => !isSigned(entry));
 
 /** Returns which attach instance stands for which host. Only the holder and detached hosts have such bindings. */
@@ -38,12 +38,12 @@ export const holdingAttachment = (access: ExclusiveState): Binding | undefined =
   bindingsOf(access).find(({ host }) => host === access.holder);
 
 /** Sets the host that may write next to an exclusive volume. If the list is full, the oldest bindings go. */
-export function withSuccessor(
+export function withNextHolder(
   access: ExclusiveState,
   successor: string,
   bindings = bindingsOf(access),
 ): ExclusiveState {
-  const hosts = detachedOf(access);
+  const hosts = detachedHosts(access);
   const entries = bindings
     .slice(Math.max(0, hosts.length + 1 + bindings.length - DETACHED_MAX))
     .map(({ id, run, formerRun, host }) => [id, run, formerRun, host].join(" "));
@@ -53,7 +53,7 @@ export function withSuccessor(
 
 /** Drops the attach-to-host bindings that have ended, or that no longer fit into the volume's map. */
 export const pruneBindings = (access: ExclusiveState): ExclusiveState =>
-  withSuccessor(access, successorOf(access));
+  withNextHolder(access, nextHolderOf(access));
 
 /**
  * Returns the host that a connection counts as for exclusive access. A second `cairn volume attach` at
@@ -78,7 +78,7 @@ export function admitsWriter(access: ExclusiveState | undefined, caller: VolumeC
   const host = effectiveHost(access, caller);
   if (access === undefined || access.holder === host) return true;
   if (access.detached.includes(host)) return false;
-  return access.holder === "" || successorOf(access) === caller.host;
+  return access.holder === "" || nextHolderOf(access) === caller.host;
 }
 
 /** Returns the caller under whichever address of its machine the volume's map bars or admits. */
@@ -92,22 +92,22 @@ export function resolveAlias(
   if (holds(caller)) return caller;
   const barred = all.find(({ host }) => access.detached.includes(host));
   return (
-    barred ?? all.find(holds) ?? all.find(({ host }) => host === successorOf(access)) ?? caller
+    barred ?? all.find(holds) ?? all.find(({ host }) => host === nextHolderOf(access)) ?? caller
   );
 }
 
 /** Returns the exclusive state with the caller as holder. Returns `access` itself if unchanged or not allowed. */
-export function withWriter(access: ExclusiveState, caller: VolumeCaller): ExclusiveState {
+export function claimExclusive(access: ExclusiveState, caller: VolumeCaller): ExclusiveState {
   const host = effectiveHost(access, caller);
   if (access.holder === "" && admitsWriter(access, caller)) {
-    const successor = successorOf(access) === host ? "" : successorOf(access);
-    return withWriter({ ...withSuccessor(access, successor), holder: host }, caller);
+    const successor = nextHolderOf(access) === host ? "" : nextHolderOf(access);
+    return claimExclusive({ ...withNextHolder(access, successor), holder: host }, caller);
   }
   const attachment = attachmentOf(caller.id);
   const formerRun = holdingAttachment(access)?.run ?? "";
   if (access.holder !== host || attachment === null || attachment.run === formerRun) return access;
   const others = bindingsOf(access).filter((each) => each.host !== host);
-  const bound = withSuccessor(access, successorOf(access), [
+  const bound = withNextHolder(access, nextHolderOf(access), [
     ...others,
     { ...attachment, formerRun, host },
   ]);
@@ -115,8 +115,8 @@ export function withWriter(access: ExclusiveState, caller: VolumeCaller): Exclus
   return fits ? bound : access;
 }
 
-export type ShownAccess = ExclusiveState & { readonly heir: string | undefined };
+export type ExclusiveStatus = ExclusiveState & { readonly heir: string | undefined };
 
-export function shownAccess(access: ExclusiveState): ShownAccess {
-  return { ...access, detached: detachedOf(access), heir: successorOf(access) || undefined };
+export function exclusiveStatus(access: ExclusiveState): ExclusiveStatus {
+  return { ...access, detached: detachedHosts(access), heir: nextHolderOf(access) || undefined };
 }

@@ -8,8 +8,8 @@ import { type Task, until } from "../host/task.ts";
 import { BLOCK_BYTES } from "../wire/volume-messages.ts";
 import type { MapEdit } from "./edits.ts";
 import { type LayerCommand, runLayerCommand } from "./layers/commands.ts";
-import { endOf } from "./layers/tree.ts";
-import { validPrefix } from "./map.ts";
+import { endBlockOf } from "./layers/tree.ts";
+import { survivingStamp } from "./map.ts";
 import { commitEdit } from "./owner/editing.ts";
 import type { Owner } from "./owner/owner.ts";
 import type { Peer } from "./owner/peer.ts";
@@ -87,7 +87,7 @@ function* compare(
   command: Extract<OwnerCommand, { kind: "compare" }>,
 ): Task<CompareResult> {
   const { map, host, window } = state;
-  if (!Number.isInteger(command.first) || command.first < 0 || command.first >= endOf(map))
+  if (!Number.isInteger(command.first) || command.first < 0 || command.first >= endBlockOf(map))
     throw new EngineError("BAD_OPTION", `block ${command.first} is outside ${map.name}`);
   if (command.mirrors !== null && new Set(command.mirrors).size < 2)
     throw new EngineError("BAD_OPTION", "a comparison needs two different mirrors");
@@ -105,7 +105,7 @@ function* compare(
   const compared = yield* compareRegion(state, peers, command);
   return {
     ...compared,
-    end: endOf(map),
+    end: endBlockOf(map),
     mirrors: peers.map(({ node }) => node),
     skipped: skipped.map(({ node }) => node),
   };
@@ -120,7 +120,7 @@ function* countDirty({ state, reads }: Owner): Task {
     const blocks = yield* countChanged(
       state,
       reads,
-      validPrefix(state.map, peer.prefix),
+      survivingStamp(state.map, peer.prefix),
       state.window.released,
     );
     peer.isCounted = false;

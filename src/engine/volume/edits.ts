@@ -9,7 +9,7 @@ import {
   MIRRORS_MAX,
   type VolumeMap,
 } from "../wire/volume-messages.ts";
-import { holdingAttachment, pruneBindings, successorOf, withSuccessor } from "./access.ts";
+import { holdingAttachment, nextHolderOf, pruneBindings, withNextHolder } from "./access.ts";
 import { treeOf, updateTree } from "./layers/tree.ts";
 import {
   checkAnswerMode,
@@ -42,7 +42,7 @@ export type MapEdit =
   | { readonly kind: "remove"; readonly node: string; readonly keepsQuorum: boolean };
 
 /** Why a mirror that an operator added is stale, until it has been filled. */
-export const ADDED_REASON = "it was just added";
+export const NEW_MIRROR_REASON = "it was just added";
 
 /** Returns the map after an edit, which is idempotent. Throws BAD_OPTION, VOLUME_CONFLICT. */
 export function applyMapEdit(map: VolumeMap, edit: MapEdit): VolumeMap {
@@ -53,7 +53,7 @@ export function applyMapEdit(map: VolumeMap, edit: MapEdit): VolumeMap {
   const others = map.mirrors.filter(({ node }) => node !== edit.node);
   if (others.length < map.mirrors.length === (edit.kind === "add")) return map;
   const mirrors =
-    edit.kind === "add" ? [...others, newMirror(map, edit.node, ADDED_REASON)] : others;
+    edit.kind === "add" ? [...others, newMirror(map, edit.node, NEW_MIRROR_REASON)] : others;
   if (mirrors.length < 1 || mirrors.length > MIRRORS_MAX)
     throw new EngineError("VOLUME_CONFLICT", `a volume has 1 to ${MIRRORS_MAX} mirrors`);
   const isDefault =
@@ -119,13 +119,13 @@ function handedTo(map: VolumeMap, host: string | undefined): VolumeMap {
     );
   // Another attachment may have the address of one that holds the volume.
   const isHolder = host === access.holder && holdingAttachment(access) === undefined;
-  return withAccess(map, withSuccessor(access, isHolder ? "" : host));
+  return withAccess(map, withNextHolder(access, isHolder ? "" : host));
 }
 
 function withoutHost(map: VolumeMap, host: string): VolumeMap {
   const before = accessOf(map);
   if (before.detached.includes(host)) return map;
-  const { holder, detached } = successorOf(before) === host ? withSuccessor(before, "") : before;
+  const { holder, detached } = nextHolderOf(before) === host ? withNextHolder(before, "") : before;
   return withAccess(
     map,
     pruneBindings({ holder: holder === host ? "" : holder, detached: [...detached, host] }),
@@ -143,7 +143,7 @@ function withAccess(map: VolumeMap, exclusive: ExclusiveState): VolumeMap {
 }
 
 /** Validates a mirror's move. `nodes` hold the volume's current mirrors. Throws NOT_FOUND, BAD_OPTION. */
-export function checkMove(
+export function checkMirrorMove(
   { name, from, to }: Readonly<Record<"name" | "from" | "to", string>>,
   nodes: readonly string[],
   isResumed: boolean,

@@ -7,13 +7,13 @@ import type { Disks } from "../host/disks.ts";
 import type { Host } from "../host/host.ts";
 import type { VolumeMessage } from "../wire/volume-messages.ts";
 import type { BufferPool } from "./buffer-pool.ts";
-import type { LanePlace } from "./lanes.ts";
+import type { LaneContext } from "./lanes.ts";
 
 export type VolumeHost = Omit<Host, "files"> & {
   readonly disks: Disks;
   readonly limits: VolumeLimits;
   readonly bufferPool: BufferPool;
-  readonly lane: LanePlace;
+  readonly lane: LaneContext;
   /** Whether trace events for single transactions are wanted. They cost time in the hot path. */
   readonly isTracing: boolean;
   /**
@@ -49,7 +49,7 @@ export type MemberLayout = { readonly places: Topology; readonly leaving: readon
 const MIB = 1_024 * 1_024;
 
 /** A mirror applies backpressure at this multiple of the backlog that starts a sync or a checkpoint. */
-export const BEHIND_FACTOR = 4;
+export const BACKLOG_FACTOR = 4;
 
 export const VOLUME_LIMITS = {
   /** All timeouts are checked this often. */

@@ -16,7 +16,7 @@ export const CALLS_PER_LANE = 2 ** 48;
 /** The most volume names that are cached from owners' attach messages, for routing without a map. */
 const ATTACHED_MAX = 1_024;
 
-export const TALLY = {
+export const SHARED_COUNTER = {
   windowBytes: 0,
   keptBytes: 1,
   /** The number of worker threads that are running a resync. */
@@ -32,7 +32,7 @@ export const TALLY = {
 /** The number of shared counters of each worker thread, chosen so that two threads share no cache line. */
 const CELLS_PER_LANE = 16 + 2 * DISK_SLOTS;
 
-export const newTallies = (laneCount: number): Float64Array =>
+export const newSharedCounters = (laneCount: number): Float64Array =>
   new Float64Array(
     new SharedArrayBuffer(laneCount * CELLS_PER_LANE * Float64Array.BYTES_PER_ELEMENT),
   );
@@ -42,19 +42,19 @@ export const newTallies = (laneCount: number): Float64Array =>
  * copying its store has no maps, and only that thread sees every attach message, which names the
  * volume.
  */
-export const mayGoByFirstLane = (message: VolumeMessage): boolean =>
+export const routesViaFirstLane = (message: VolumeMessage): boolean =>
   message.kind === "volume.attach" ||
   ("call" in message && "link" in message && message.link === 0);
 
 /** A worker thread's index on its node, with the message routing and the counters that all threads share. */
-export class LanePlace {
+export class LaneContext {
   readonly number: number;
   readonly count: number;
   /** The counters of all worker threads, in shared memory. Each thread writes only its own cells. */
   private readonly tallies: Float64Array;
   private readonly attached = new Map<number, string>();
 
-  constructor(number = 0, tallies = newTallies(1)) {
+  constructor(number = 0, tallies = newSharedCounters(1)) {
     this.number = number;
     this.count = tallies.length / CELLS_PER_LANE;
     this.tallies = tallies;
@@ -85,7 +85,7 @@ export class LanePlace {
     if ("volume" in message) {
       const name = nameOf(message.volume) ?? this.attached.get(message.volume);
       if (name !== undefined) return laneOfName(name, this.count);
-      return mayGoByFirstLane(message) ? 0 : this.number;
+      return routesViaFirstLane(message) ? 0 : this.number;
     }
     return "call" in message ? Math.floor(message.call / CALLS_PER_LANE) % this.count : this.number;
   }

@@ -6,7 +6,7 @@ import type { NodeId } from "../base/ids.ts";
 import { allOf, type Task } from "../host/task.ts";
 import type { VolumeCalls } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
-import { PROBED_VOLUME } from "./releases.ts";
+import { PROBE_VOLUME_ID } from "./releases.ts";
 
 export const PADDING_BYTES = 256 * 1_024;
 const TIMEOUT_MS = 10_000;
@@ -26,7 +26,7 @@ function* sendProbe(
   const json = JSON.stringify(question).padEnd(bytes);
   const reply = yield* calls.reply(
     to,
-    { kind: "volume.command", volume: PROBED_VOLUME, json },
+    { kind: "volume.command", volume: PROBE_VOLUME_ID, json },
     TIMEOUT_MS,
   );
   return reply.kind === "volume.result" ? (JSON.parse(reply.json) as ProbeTimes) : {}; // trusted: a member sent it
@@ -45,13 +45,13 @@ export function* probeTimesFor(node: Prober, json: string): Task<ProbeTimes> {
  * Measures the padding's transfer time on this node's link, or 0 if unknown. Timing it from an unpadded
  * probe excludes queueing and latency.
  */
-export function* ownLinkMs(node: Prober, to: NodeId): Task<number> {
+export function* timeOwnLink(node: Prober, to: NodeId): Task<number> {
   const pair = yield* allOf([sendProbe(node, to, {}), sendProbe(node, to, {}, PADDING_BYTES)]);
   const [bareMs, paddedMs] = pair.map(({ arrivedMs }) => arrivedMs);
   return bareMs === undefined || paddedMs === undefined ? 0 : paddedMs - bareMs;
 }
 
 /** Returns an upper bound on the time that a padded probe takes between two other nodes. */
-export function* otherLinkMs(node: Prober, from: NodeId, to: NodeId): Task<number> {
+export function* timePeerLink(node: Prober, from: NodeId, to: NodeId): Task<number> {
   return (yield* sendProbe(node, from, { passTo: to })).passedMs ?? Number.POSITIVE_INFINITY;
 }

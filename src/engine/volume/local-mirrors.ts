@@ -11,11 +11,11 @@ import { BLOCK_BYTES, type VolumeMap } from "../wire/volume-messages.ts";
 import { type VolumeCalls, volumeFailed } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
 import { VOLUME_NAME, wasActivated } from "./map.ts";
-import { type MirrorDrive, MirrorDrives, unlessLost } from "./mirror/drives.ts";
-import { isMirrorFile, isSecondCopy, removeMirrorFiles } from "./mirror/folder.ts";
+import { type MirrorDrive, MirrorDrives, raceDiskLoss } from "./mirror/drives.ts";
+import { isDistinctCopy, isMirrorFile, removeMirrorFiles } from "./mirror/folder.ts";
 import { Mirror, type MirrorMessage } from "./mirror/mirror.ts";
 import { moveMirror } from "./mirror/move.ts";
-import { hadState, readMirrorState } from "./mirror/state-file.ts";
+import { hasStateFiles, readMirrorState } from "./mirror/state-file.ts";
 import type { VolumeIdentity } from "./mirror/store.ts";
 import { hadOtherName } from "./names.ts";
 import { refill } from "./refill.ts";
@@ -206,8 +206,9 @@ export class LocalMirrors {
     if (this.mirrors.get(name) !== mirror || mirror.attachment !== attachment) return;
     const isSpare = ({ volume, home }: Stored): boolean =>
       volume.id === id &&
-      this.onDisk(home, name, () => isSecondCopy(home.disk.files, mirror.home.disk.files, name)) ===
-        true;
+      this.onDisk(home, name, () =>
+        isDistinctCopy(home.disk.files, mirror.home.disk.files, name),
+      ) === true;
     if (!value.mirrors.some(({ node }) => node === host.self))
       this.remove(mirror, "its mirrors are on other nodes now");
     else if (wasAttached) this.removeExtras(name, "another disk has its mirror", isSpare);
@@ -219,7 +220,7 @@ export class LocalMirrors {
     if (this.busy.has(name)) return; // the mirror is being moved, and is checked again afterwards
     this.mirrors.delete(name);
     this.busy.add(name);
-    unlessLost(mirror.close(), home).onDone(() => {
+    raceDiskLoss(mirror.close(), home).onDone(() => {
       this.removeFolder(home, name, why);
       this.endBusy(name);
     });
@@ -264,7 +265,7 @@ export class LocalMirrors {
     if (this.mirrors.has(name) || this.busy.has(name) || !VOLUME_NAME.test(name)) return null;
     // A folder that failed to open is retried, and never replaced by an empty one.
     const has = (home: MirrorDrive): boolean =>
-      this.onDisk(home, name, () => hadState(home.disk.files, name)) === true;
+      this.onDisk(home, name, () => hasStateFiles(home.disk.files, name)) === true;
     const home = homes.all.find(has) ?? homes.best();
     const mirror = home === undefined ? null : this.open(home, { id, name, sizeBytes });
     this.checkFormat();
@@ -282,7 +283,7 @@ export class LocalMirrors {
   private *shut(mirror: Mirror): Task<boolean> {
     if (this.mirrors.get(mirror.volume.name) !== mirror) return false;
     this.mirrors.delete(mirror.volume.name);
-    yield* unlessLost(mirror.close(), mirror.home);
+    yield* raceDiskLoss(mirror.close(), mirror.home);
     return true;
   }
 
@@ -340,8 +341,8 @@ export class LocalMirrors {
     for (const home of this.homes.all.filter(({ disk }) => disk !== kept))
       this.onDisk(home, name, () => {
         const { files } = home.disk;
-        if (!files.list(name).some(isMirrorFile) || hadState(files, name)) return;
-        if (this.storedOn(home, name) === undefined && isSecondCopy(files, kept.files, name))
+        if (!files.list(name).some(isMirrorFile) || hasStateFiles(files, name)) return;
+        if (this.storedOn(home, name) === undefined && isDistinctCopy(files, kept.files, name))
           this.removeFolder(home, name, `the copy on ${home.disk.name} was never finished`);
       });
   }

@@ -91,7 +91,7 @@ export function newMirror(
 }
 
 /** Returns a mirror's `reason` once it is up to date: empty, unless it records which mirror this one replaces. */
-export const cleanReason = (row: MirrorRow): string =>
+export const reasonWhenClean = (row: MirrorRow): string =>
   displacedBy(row) === null ? "" : row.reason;
 
 /** The first map of a volume. `members` are in order of preference. Throws BAD_OPTION, UNKNOWN_NODE. */
@@ -133,7 +133,7 @@ export const cleanNodes = ({ mirrors }: VolumeMap): NodeId[] =>
   mirrors.filter(({ isClean }) => isClean).map(({ node }) => node as NodeId);
 
 /** Returns how many up-to-date mirrors a new owner must hear from, to overlap with every write quorum. */
-export const answersNeeded = (map: VolumeMap): number =>
+export const takeoverQuorum = (map: VolumeMap): number =>
   Math.max(1, cleanNodes(map).length - map.writeQuorum + 1);
 
 /** Whether an owner has ever started I/O. Before that, the volume is all zeros and has no files. */
@@ -153,7 +153,7 @@ export function withEpoch(
 }
 
 /** Lowers a mirror's last applied transaction, to exclude those that later takeovers have dropped. */
-export function validPrefix({ history }: Pick<VolumeMap, "history">, prefix: Stamp): Stamp {
+export function survivingStamp({ history }: Pick<VolumeMap, "history">, prefix: Stamp): Stamp {
   return history.reduce(
     (valid, { epoch, from }) => (prefix.epoch < epoch ? earlierStamp(valid, from) : valid),
     prefix,

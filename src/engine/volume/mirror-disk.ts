@@ -7,13 +7,13 @@ import { type Task, TaskScope } from "../host/task.ts";
 import { DATA, HOLE, type VolumeMap } from "../wire/volume-messages.ts";
 import type { Disk } from "./disk.ts";
 import { type LayerPiece, locate, mirrorRangeOf, NO_ENTRIES } from "./layers/locate.ts";
-import { copyRuns, kindsOf, readPieces } from "./layers/pieces.ts";
-import { readRecord } from "./layers/record.ts";
+import { blockStatusOf, copyRuns, readPieces } from "./layers/pieces.ts";
+import { readMirrorTree } from "./layers/record.ts";
 import type { SnapshotReader } from "./layers/snapshot-disk.ts";
 import { headChain, SINGLE_LAYER, treeOf } from "./layers/tree.ts";
 import { wasActivated } from "./map.ts";
 import { PAGE_BLOCKS } from "./mirror/table-page.ts";
-import { wordsOf } from "./owner/spans.ts";
+import { entryWordsOf } from "./owner/spans.ts";
 import type { BlockRange, Extent } from "./runs.ts";
 
 const CALL_MS = 10_000;
@@ -28,7 +28,7 @@ export function mirrorDisk(node: SnapshotReader, mapNow: () => VolumeMap, mirror
   function* entries(range: BlockRange): Task<Uint32Array | null> {
     const call = { kind: "volume.sums", ...unfenced, ...range, isDeep: false } as const;
     const reply = yield* calls.reply(mirror, call, CALL_MS);
-    if (reply.kind === "volume.entries") return wordsOf(reply.entries);
+    if (reply.kind === "volume.entries") return entryWordsOf(reply.entries);
     return wasActivated(mapNow()) ? null : NO_ENTRIES; // a volume has no files before its first use
   }
 
@@ -37,7 +37,7 @@ export function mirrorDisk(node: SnapshotReader, mapNow: () => VolumeMap, mirror
     function* look(): Task<LayerPiece[] | null> {
       const map = mapNow();
       const found = wasActivated(map)
-        ? yield* readRecord(calls, mirror, 0, map)
+        ? yield* readMirrorTree(calls, mirror, 0, map)
         : { tree: SINGLE_LAYER };
       return found && (yield* locate(headChain(found.tree), range, entries));
     }
@@ -67,7 +67,7 @@ export function mirrorDisk(node: SnapshotReader, mapNow: () => VolumeMap, mirror
   function* extents({ first, count }: BlockRange): Task<readonly Extent[] | null> {
     if (mapNow().tree !== undefined) {
       const range = { first, count: Math.min(count, PAGE_BLOCKS) };
-      return yield* steadily(range, (pieces) => kindsOf(node, origin, pieces));
+      return yield* steadily(range, (pieces) => blockStatusOf(node, origin, pieces));
     }
     const call = { kind: "volume.extents", ...unfenced, first, count } as const;
     const reply = yield* calls.reply(mirror, call, CALL_MS);

@@ -17,7 +17,7 @@ const NAME_TIMEOUT_MS = 500;
 const recordOf = (volume: number, node: string): string => `${volume}@${node}`;
 
 /** Sends a request about an export name to Paxos. Returns whether the name is retired, or null on failure. */
-function* params({ host }: NameLookupNode, request: WireRequest): Task<boolean | null> {
+function* sendNameRequest({ host }: NameLookupNode, request: WireRequest): Task<boolean | null> {
   const answer = yield* host.ask(request, NAME_TIMEOUT_MS);
   return answer.kind === "volume.name" ? answer.isRetired : null;
 }
@@ -26,18 +26,18 @@ function* params({ host }: NameLookupNode, request: WireRequest): Task<boolean |
  * Whether an export name is retired (barred from reuse). Without a quorum, the local replica decides.
  * Returns null if that cannot be read either.
  */
-export function* lookUpName(
+export function* lookUpRetired(
   node: NameLookupNode,
   name: string,
   local: boolean,
 ): Task<boolean | null> {
-  const found = yield* params(node, { kind: "volume.name-req", local, name });
-  return found ?? (local ? null : yield* lookUpName(node, name, true));
+  const found = yield* sendNameRequest(node, { kind: "volume.name-req", local, name });
+  return found ?? (local ? null : yield* lookUpRetired(node, name, true));
 }
 
 /** Whether an export name is retired (barred from reuse). A failed lookup counts as retired. */
 export function* isRetired(node: NameLookupNode, name: string): Task<boolean> {
-  return (yield* lookUpName(node, name, false)) ?? true;
+  return (yield* lookUpRetired(node, name, false)) ?? true;
 }
 
 /**
@@ -52,22 +52,26 @@ export const tombstoneNames = ({ id, name }: Named): [string, string] => [
 /** Whether a deleted volume is known to have had another name. Null if this node's replica cannot be read. */
 export function* hadOtherName(node: NameLookupNode, volume: Named): Task<boolean | null> {
   const [anyName, thisName] = tombstoneNames(volume);
-  const isOnRecord = yield* lookUpName(node, anyName, true);
+  const isOnRecord = yield* lookUpRetired(node, anyName, true);
   if (isOnRecord !== true) return isOnRecord;
-  const isSame = yield* lookUpName(node, thisName, true);
+  const isSame = yield* lookUpRetired(node, thisName, true);
   return isSame === null ? null : !isSame;
 }
 
 /** Whether some member has a client of the volume, or had one that did not close its connection. */
-export function* hasAttachments(node: NameLookupNode, volume: number): Task<boolean> {
+export function* mayHaveClients(node: NameLookupNode, volume: number): Task<boolean> {
   const asking = node.host.members().map((member) => isRetired(node, recordOf(volume, member)));
   return (yield* allOf(asking)).includes(true);
 }
 
 /** Clears the members' client records of a deleted volume. Best effort is enough: they are never read again. */
-export function* clearAttachments(node: NameLookupNode, volume: number): Task {
+export function* clearClientRecords(node: NameLookupNode, volume: number): Task {
   const clear = (member: string): Task<unknown> =>
-    params(node, { kind: "volume.retire", name: recordOf(volume, member), isRetired: false });
+    sendNameRequest(node, {
+      kind: "volume.retire",
+      name: recordOf(volume, member),
+      isRetired: false,
+    });
   yield* allOf(node.host.members().map(clear));
 }
 
@@ -131,7 +135,7 @@ export class ClientRecords {
       const isRetired = clients.count > 0 || clients.wasCut;
       if (clients.recorded === isRetired) return;
       const isUnread = clients.recorded === "unread";
-      const found = yield* params(
+      const found = yield* sendNameRequest(
         this,
         isUnread
           ? { kind: "volume.name-req", local: false, name }

@@ -15,7 +15,7 @@ import { type OwnerCommand, runCommand } from "./commands.ts";
 import type { Disk } from "./disk.ts";
 import { handOver } from "./handover.ts";
 import type { VolumeHost } from "./host.ts";
-import { laneOfName, mayGoByFirstLane, TALLY } from "./lanes.ts";
+import { laneOfName, routesViaFirstLane, SHARED_COUNTER } from "./lanes.ts";
 import { answerSnapshotRead } from "./layers/commands.ts";
 import { probeTimesFor } from "./link-timing.ts";
 import { LocalMirrors } from "./local-mirrors.ts";
@@ -24,7 +24,7 @@ import type { Mirror, MirrorMessage } from "./mirror/mirror.ts";
 import { ClientRecords } from "./names.ts";
 import type { GatewayMessage } from "./owner/gateways.ts";
 import { Owner } from "./owner/owner.ts";
-import { PeerReleases, PROBED_VOLUME, probeReply } from "./releases.ts";
+import { PeerReleases, PROBE_VOLUME_ID, probeReply } from "./releases.ts";
 import { NO_STAMP, type Stamp } from "./stamp.ts";
 import { stopVolumes } from "./stopping.ts";
 import { UnusedVolumes } from "./unused.ts";
@@ -225,7 +225,7 @@ export class VolumeNode {
 
   /** Handles a message that another worker thread has forwarded. */
   takePassed(from: NodeId, message: VolumeMessage): void {
-    if (this.host.lane.number === 0 && mayGoByFirstLane(message)) this.receive(from, message);
+    if (this.host.lane.number === 0 && routesViaFirstLane(message)) this.receive(from, message);
     else this.take(from, message);
   }
 
@@ -290,7 +290,7 @@ export class VolumeNode {
         this.refresh();
         return;
       case "volume.command":
-        if (message.volume === PROBED_VOLUME) this.tasks.run(this.answerProbe(from, message));
+        if (message.volume === PROBE_VOLUME_ID) this.tasks.run(this.answerProbe(from, message));
         else this.onCommand(from, message);
         return;
       case "volume.snapshot-read":
@@ -345,9 +345,9 @@ export class VolumeNode {
     const isResyncing = this.owners
       .values()
       .some(({ state }) => state.peers.some(({ resync }) => resync !== null));
-    lane.total(TALLY.windowBytes, this.windows.bytes);
-    lane.total(TALLY.keptBytes, this.kept.bytes);
-    lane.total(TALLY.resyncing, Number(isResyncing));
+    lane.total(SHARED_COUNTER.windowBytes, this.windows.bytes);
+    lane.total(SHARED_COUNTER.keptBytes, this.kept.bytes);
+    lane.total(SHARED_COUNTER.resyncing, Number(isResyncing));
     this.mirrors.showTallies();
   }
 

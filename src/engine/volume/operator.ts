@@ -9,23 +9,23 @@ import { sleep } from "../host/host.ts";
 import { allOf, type Task, until } from "../host/task.ts";
 import type { LayerTree } from "../wire/volume-layers.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
-import { detachedOf } from "./access.ts";
+import { detachedHosts } from "./access.ts";
 import { applyMapEdit, type MapEdit } from "./edits.ts";
-import { isOfBackup } from "./layers/identity.ts";
+import { isBackupSnapshot } from "./layers/identity.ts";
 import { clonesOf, treeOf } from "./layers/tree.ts";
 import { checkMember, cleanNodes, newMap, type VolumeDraft, wasActivated } from "./map.ts";
-import { clearAttachments, hasAttachments, isRetired } from "./names.ts";
+import { clearClientRecords, isRetired, mayHaveClients } from "./names.ts";
 import type { VolumeNode } from "./node.ts";
 import {
   callPaxos,
-  checkLayersKnown,
+  checkLayerSupport,
   checkUpgraded,
   findMap,
-  QUICK_MS,
+  OWNER_CALL_MS,
   RETRY_MS,
   tryOwnerCommand,
 } from "./owner-calls.ts";
-import { type Presences, rankForMirrors, rankForOwner, whyCannotServe } from "./placement.ts";
+import { type PresenceByNode, rankForMirrors, rankForOwner, whyCannotServe } from "./placement.ts";
 import { isUp } from "./releases.ts";
 import { beginRestore, isRestoring, isUnfinished } from "./restoring.ts";
 import { mapStatus, unusedStatus, type VolumeStatus } from "./status.ts";
@@ -115,7 +115,7 @@ function placed(
   map: VolumeMap,
   { on }: VolumeDraft,
   maps: readonly VolumeMap[],
-  presences: Presences,
+  presences: PresenceByNode,
 ): VolumeMap {
   const [owner = map.owner] = rankForOwner(
     cleanNodes(map),
@@ -140,7 +140,7 @@ export function* deleteVolume(
       "VOLUME_CONFLICT",
       `${name} has clones; flatten or delete them first: ${clones.join(", ")}`,
     );
-  if (!snapshots.every(isOfBackup) && !withSnapshots)
+  if (!snapshots.every(isBackupSnapshot) && !withSnapshots)
     throw new EngineError(
       "VOLUME_CONFLICT",
       `${name} has snapshots; delete them first, or add --snapshots to delete them too`,
@@ -156,7 +156,7 @@ export function* deleteVolume(
   yield* callPaxos(node, { kind: "volume.delete", name, id: map.id }, "volume.map", timeoutMs);
   node.announce();
   yield* until((done) => node.refresh(done));
-  if (retired.includes(name)) yield* clearAttachments(node, map.id);
+  if (retired.includes(name)) yield* clearClientRecords(node, map.id);
   return { name, deleted: true, retired };
 }
 
@@ -167,12 +167,12 @@ function* namesInUse(node: VolumeNode, map: VolumeMap): Task<string[]> {
   // A leader of release 0.2.0 does not know the command, and its nodes would not obey it.
   if (presences.values().some((presence) => presence === "old")) return [];
   const untilMs = node.host.monotonicMs() + LEAVE_MS;
-  let isHeld = yield* hasAttachments(node, map.id);
-  for (; isHeld && node.host.monotonicMs() < untilMs; isHeld = yield* hasAttachments(node, map.id))
+  let isHeld = yield* mayHaveClients(node, map.id);
+  for (; isHeld && node.host.monotonicMs() < untilMs; isHeld = yield* mayHaveClients(node, map.id))
     yield* sleep(node.host, RETRY_MS, "command");
   const reply = isHeld
     ? null
-    : yield* tryOwnerCommand(node, map, { kind: "status", countsDirty: false }, QUICK_MS);
+    : yield* tryOwnerCommand(node, map, { kind: "status", countsDirty: false }, OWNER_CALL_MS);
   // The newest client may not be recorded yet.
   isHeld ||= typeof reply === "object" && (reply as VolumeStatus).clients.length > 0;
   return [...(isHeld ? [map.name] : []), ...(node.maps()[0]?.id === map.id ? [""] : [])];
@@ -190,7 +190,7 @@ export function* editVolume(
   const first = yield* findMap(node, name);
   const presences = yield* node.releases.survey();
   checkEdit(node, first, edit, presences);
-  if (edit.kind === "resize") yield* checkLayersKnown(node, "a larger size");
+  if (edit.kind === "resize") yield* checkLayerSupport(node, "a larger size");
   for (let map = first; ; map = yield* findMap(node, name)) {
     if (map.id !== first.id) throw new EngineError("NOT_FOUND", `${name} was deleted`);
     let why = "its map keeps changing";
@@ -211,7 +211,7 @@ export function* editVolume(
       const presence = yield* node.releases.probe(map.owner as NodeId);
       if (presence === "old")
         checkUpgraded(node, new Map([[map.owner, presence]]), `a change of ${name}`);
-      const leftMs = Math.max(QUICK_MS, untilMs - host.monotonicMs());
+      const leftMs = Math.max(OWNER_CALL_MS, untilMs - host.monotonicMs());
       const reply =
         presence === "down"
           ? "its owner does not answer"
@@ -219,13 +219,18 @@ export function* editVolume(
       if (typeof reply !== "string") return reply as VolumeStatus;
       why = reply;
     }
-    if (host.monotonicMs() + QUICK_MS >= untilMs)
+    if (host.monotonicMs() + OWNER_CALL_MS >= untilMs)
       throw new EngineError("VOLUME_SUSPENDED", `${name}: ${why}`);
     yield* sleep(host, RETRY_MS, "command");
   }
 }
 
-function checkEdit(node: VolumeNode, map: VolumeMap, edit: MapEdit, presences: Presences): void {
+function checkEdit(
+  node: VolumeNode,
+  map: VolumeMap,
+  edit: MapEdit,
+  presences: PresenceByNode,
+): void {
   const nodes = map.mirrors.map((row) => row.node);
   if (edit.kind === "add" && !nodes.includes(edit.node)) {
     checkMember(edit.node, node.host.members());
@@ -240,7 +245,7 @@ function checkEdit(node: VolumeNode, map: VolumeMap, edit: MapEdit, presences: P
       "NOT_FOUND",
       `${map.name} has no mirror on ${JSON.stringify(edit.node)}; its mirrors are ${nodes.join(", ")}`,
     );
-  const detached = map.exclusive === undefined ? [] : detachedOf(map.exclusive);
+  const detached = map.exclusive === undefined ? [] : detachedHosts(map.exclusive);
   if (edit.kind === "set" && edit.admit !== undefined && !detached.includes(edit.admit))
     throw new EngineError(
       "NOT_FOUND",
@@ -264,7 +269,7 @@ export function* listVolumes(node: VolumeNode): Task<VolumeStatus[]> {
       node,
       map,
       { kind: "status", countsDirty: false },
-      QUICK_MS,
+      OWNER_CALL_MS,
     );
     return [
       typeof reply === "string" ? mapStatus(map, node.host.limits, reply) : (reply as VolumeStatus),
@@ -290,7 +295,7 @@ export function* volumeStatus(
       node,
       map,
       { kind: "status", countsDirty: true },
-      QUICK_MS,
+      OWNER_CALL_MS,
     );
     const status =
       typeof reply === "string" ? mapStatus(map, host.limits, reply) : (reply as VolumeStatus);

@@ -11,10 +11,10 @@ import { reasonOf } from "./calls.ts";
 import type { OwnerCommand } from "./commands.ts";
 import { cleanNodes } from "./map.ts";
 import type { VolumeNode } from "./node.ts";
-import type { Presences } from "./placement.ts";
+import type { PresenceByNode } from "./placement.ts";
 
 export const RETRY_MS = 50;
-export const QUICK_MS = 1_000;
+export const OWNER_CALL_MS = 1_000;
 
 /** Sends a command to a volume's owner. Throws the owner's error, or VOLUME_SUSPENDED. */
 export function* commandOwner(
@@ -32,10 +32,10 @@ export function* commandOwner(
       node,
       map,
       command,
-      Math.max(QUICK_MS, untilMs - host.monotonicMs()),
+      Math.max(OWNER_CALL_MS, untilMs - host.monotonicMs()),
     );
     if (typeof reply !== "string") return reply;
-    if (host.monotonicMs() + QUICK_MS >= untilMs)
+    if (host.monotonicMs() + OWNER_CALL_MS >= untilMs)
       throw new EngineError("VOLUME_SUSPENDED", `${name}: ${reply}`);
     yield* sleep(host, RETRY_MS, "command");
     yield* until((done) => node.refresh(done));
@@ -53,7 +53,7 @@ export function* findMap(node: VolumeNode, name: string): Task<VolumeMap> {
     node,
     { kind: "volume.list", local: false, stored: [] },
     "volume.maps",
-    QUICK_MS,
+    OWNER_CALL_MS,
   );
   const map = listed.maps.find((each) => each.name === name);
   if (map !== undefined) return map;
@@ -112,7 +112,7 @@ export function* callPaxos<Kind extends Answer["kind"]>(
  */
 export function checkUpgraded(
   { releases }: Pick<VolumeNode, "releases">,
-  presences: Presences,
+  presences: PresenceByNode,
   what: string,
 ): void {
   for (const [node, presence] of presences)
@@ -124,7 +124,7 @@ export function checkUpgraded(
 }
 
 /** Throws UNAVAILABLE unless every member runs a release that can read snapshot layers. */
-export function* checkLayersKnown(node: VolumeNode, what: string): Task {
+export function* checkLayerSupport(node: VolumeNode, what: string): Task {
   if (node.maps().some(({ tree }) => tree !== undefined)) return;
   checkUpgraded(node, yield* node.releases.survey(), what);
 }

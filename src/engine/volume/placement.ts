@@ -12,10 +12,10 @@ import {
 } from "../base/zones.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import type { MemberLayout } from "./host.ts";
-import { answersNeeded, cleanNodes } from "./map.ts";
+import { cleanNodes, takeoverQuorum } from "./map.ts";
 import { isUp, type Presence } from "./releases.ts";
 
-export type Presences = ReadonlyMap<string, Presence>;
+export type PresenceByNode = ReadonlyMap<string, Presence>;
 
 const ranked = <Node extends string>(
   nodes: readonly Node[],
@@ -25,7 +25,7 @@ const ranked = <Node extends string>(
 /** What is known about the nodes when a mirror is placed. */
 export type PlacementInputs = {
   readonly maps: readonly VolumeMap[];
-  readonly presences: Presences;
+  readonly presences: PresenceByNode;
   readonly places: Topology;
 };
 
@@ -49,7 +49,7 @@ export function rankForMirrors(sites: PlacementInputs): NodeId[] {
 export function rankForOwner<Node extends string>(
   nodes: readonly Node[],
   maps: readonly VolumeMap[],
-  presences: Presences,
+  presences: PresenceByNode,
 ): Node[] {
   return ranked(
     nodes.filter((node) => isUp(presences.get(node))),
@@ -58,7 +58,7 @@ export function rankForOwner<Node extends string>(
 }
 
 /** Returns the live nodes without a mirror of this volume, sorted by how well they would replace `replaced`. */
-export function sparesFor(
+export function spareNodesFor(
   map: VolumeMap,
   replaced: readonly string[],
   sites: PlacementInputs,
@@ -81,7 +81,7 @@ export type Move = { readonly from: string; readonly to: NodeId };
  * fullest one, or null. The owner's mirror stays. A node without a zone gets none, since it may be
  * about to report its zone.
  */
-export function spreadingMove(
+export function pickZoneMove(
   map: VolumeMap,
   spares: readonly NodeId[],
   { places, leaving }: MemberLayout,
@@ -103,10 +103,10 @@ export function spreadingMove(
 }
 
 /** Explains why too few of a volume's mirrors are up for it to serve writes, or returns null. */
-export function whyCannotServe(map: VolumeMap, presences: Presences): string | null {
+export function whyCannotServe(map: VolumeMap, presences: PresenceByNode): string | null {
   const clean = cleanNodes(map);
   const down = clean.filter((node) => !isUp(presences.get(node)));
-  const needed = Math.max(answersNeeded(map), map.writeQuorum);
+  const needed = Math.max(takeoverQuorum(map), map.writeQuorum);
   return clean.length - down.length >= needed
     ? null
     : `${needed} of its ${clean.length} mirrors must be up; down: ${down.join(", ")}`;

@@ -15,9 +15,9 @@ import type { VolumeHost } from "./host.ts";
 export type Presence = "current" | "old" | "stopping" | "down";
 
 /** The volume ID of a probe. No real volume has it. */
-export const PROBED_VOLUME = 0;
+export const PROBE_VOLUME_ID = 0;
 /** The first protocol level at which mirrors keep transaction hashes. A release that reports no level has 0. */
-export const TRAIL_LEVEL = 1;
+export const TXN_HASH_PROTOCOL = 1;
 const LANES_LEVEL = 2;
 const BINDINGS_LEVEL = 3;
 const LEVEL = BINDINGS_LEVEL;
@@ -96,7 +96,7 @@ export class PeerReleases {
   /** Whether a node's mirrors keep transaction hashes. If that is unknown, it returns null and probes the node. */
   keepsTrails(node: NodeId): boolean | null {
     if (this.of(node) === null) return null;
-    return node === this.host.self || (this.levels.get(node) ?? 0) >= TRAIL_LEVEL;
+    return node === this.host.self || (this.levels.get(node) ?? 0) >= TXN_HASH_PROTOCOL;
   }
 
   /** A node's protocol level, or null if it does not answer. */
@@ -108,7 +108,7 @@ export class PeerReleases {
 
   /** Probes a node's state, bypassing the cache. */
   *probe(node: NodeId): Task<Presence> {
-    const question = { kind: "volume.command", volume: PROBED_VOLUME, json: "{}" } as const;
+    const question = { kind: "volume.command", volume: PROBE_VOLUME_ID, json: "{}" } as const;
     const reply = yield* this.calls.reply(node, question, this.host.limits.leaseMs / 2);
     const isOld = reply.kind === "volume.failed" && isFromFirstVolumeRelease(reply.reason);
     if (node !== this.host.self && (isOld || reply.kind === "volume.result"))

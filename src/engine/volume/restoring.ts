@@ -6,7 +6,7 @@
 import { EngineError } from "../base/errors.ts";
 import { type Task, TaskScope } from "../host/task.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
-import { lookUpName } from "./names.ts";
+import { lookUpRetired } from "./names.ts";
 import type { VolumeNode } from "./node.ts";
 import { callPaxos, findMap } from "./owner-calls.ts";
 
@@ -14,20 +14,20 @@ type CallOptions = { readonly node: VolumeNode; readonly timeoutMs: number };
 type Named = CallOptions & { readonly name: string };
 
 /** Computes the ID of a restore or an import, as a hash of what it writes. */
-export const workIdOf = (content: string | Uint8Array): string =>
+export const restoreIdOf = (content: string | Uint8Array): string =>
   Bun.SHA256.hash(content, "hex").slice(0, 32);
 
 /** Validates the ID of a restore or an import. Throws USAGE. */
-export function checkedWorkId(id: string): string {
+export function checkRestoreId(id: string): string {
   if (/^[0-9a-f]{32}$/.test(id)) return id;
   throw new EngineError("USAGE", `the ID ${JSON.stringify(id)} must be 32 hex digits`);
 }
 
 /** The prefix of the marker in Paxos that flags a volume's restore as unfinished. The volume's ID follows. */
-export const VOLUME_MARK = "!volume:";
+export const RESTORING_PREFIX = "!volume:";
 /** The permanent marker that records which restore created the volume. */
 const sourceMark = ({ id }: VolumeMap, restore: string): string =>
-  `${id}=${checkedWorkId(restore)}`;
+  `${id}=${checkRestoreId(restore)}`;
 
 export const unfinishedText = (name: string): string =>
   `the restore of the volume ${name} has not finished`;
@@ -43,7 +43,7 @@ function* hasMark({ node, timeoutMs }: CallOptions, name: string): Task<boolean>
 
 export function* beginRestore(options: CallOptions, map: VolumeMap, restore: string): Task {
   yield* setMark(options, sourceMark(map, restore), true);
-  yield* setMark(options, VOLUME_MARK + map.id, true);
+  yield* setMark(options, RESTORING_PREFIX + map.id, true);
 }
 
 /**
@@ -51,7 +51,7 @@ export function* beginRestore(options: CallOptions, map: VolumeMap, restore: str
  * quorum this node's replica decides, as it does for the maps.
  */
 export const isUnfinished = (node: VolumeNode, { id }: VolumeMap): Task<boolean | null> =>
-  lookUpName(node, VOLUME_MARK + id, !node.isCurrent);
+  lookUpRetired(node, RESTORING_PREFIX + id, !node.isCurrent);
 
 /**
  * The volumes that are known to have no unfinished restore. Each is looked up when its map is read, so
@@ -85,26 +85,26 @@ export class CompleteVolumes {
 export function* isRestoring(options: CallOptions, map: VolumeMap, restore: string): Task<boolean> {
   return (
     (yield* hasMark(options, sourceMark(map, restore))) &&
-    (yield* hasMark(options, VOLUME_MARK + map.id))
+    (yield* hasMark(options, RESTORING_PREFIX + map.id))
   );
 }
 
-export const notRestoring = (name: string): EngineError =>
+export const restoreOverError = (name: string): EngineError =>
   new EngineError("VOLUME_EXISTS", `another command has finished or replaced the volume ${name}`);
 
 /** Ends a restore, idempotently. Throws VOLUME_EXISTS for a volume that this restore did not create. */
 export function* finishRestore(asking: Named, restore: string): Task<object> {
   const { node, name } = asking;
   const map = yield* findMap(node, name);
-  if (!(yield* hasMark(asking, sourceMark(map, restore)))) throw notRestoring(name);
-  yield* setMark(asking, VOLUME_MARK + map.id, false);
+  if (!(yield* hasMark(asking, sourceMark(map, restore)))) throw restoreOverError(name);
+  yield* setMark(asking, RESTORING_PREFIX + map.id, false);
   return { name };
 }
 
 /** Throws VOLUME_CONFLICT if the volume's restore is unfinished. */
-export function* mustBeFinished(asking: Named): Task {
+export function* requireRestored(asking: Named): Task {
   const { node, name } = asking;
   const { id } = yield* findMap(node, name);
-  if (yield* hasMark(asking, VOLUME_MARK + id))
+  if (yield* hasMark(asking, RESTORING_PREFIX + id))
     throw new EngineError("VOLUME_CONFLICT", unfinishedText(name));
 }

@@ -2,16 +2,16 @@
  * What `cairn volume status` and `cairn volume txns` show, as plain objects (docs/volumes.md).
  */
 import { BLOCK_BYTES, type VolumeMap } from "../wire/volume-messages.ts";
-import { type ShownAccess, shownAccess } from "./access.ts";
+import { type ExclusiveStatus, exclusiveStatus } from "./access.ts";
 import type { VolumeLimits } from "./host.ts";
-import { isOfBackup } from "./layers/identity.ts";
+import { isBackupSnapshot } from "./layers/identity.ts";
 import { treeOf } from "./layers/tree.ts";
 import { cleanNodes } from "./map.ts";
 import type { Peer, ResyncFigures } from "./owner/peer.ts";
 import type { OwnerState } from "./owner/state.ts";
-import { missingSource } from "./owner/takeover.ts";
+import { whyTakeoverWaits } from "./owner/takeover.ts";
 import type { Txn } from "./owner/window.ts";
-import { type Presences, whyCannotServe } from "./placement.ts";
+import { type PresenceByNode, whyCannotServe } from "./placement.ts";
 import { isUp } from "./releases.ts";
 import { stampText } from "./stamp.ts";
 
@@ -41,7 +41,7 @@ export type VolumeStatus = {
   readonly state: "ok" | "degraded" | "suspended";
   readonly answer: string;
   /** Who may write to an exclusive volume, or null for any other volume. */
-  readonly exclusive: ShownAccess | null;
+  readonly exclusive: ExclusiveStatus | null;
   /** The number of snapshots, without those of running backups. */
   readonly snapshotCount: number;
   /** The origin of a clone, as `VOLUME:SNAPSHOT`. */
@@ -87,8 +87,8 @@ export function mapStatus(
     writeQuorum,
     state: reason === null ? "ok" : "suspended",
     answer,
-    exclusive: map.exclusive === undefined ? null : shownAccess(map.exclusive),
-    snapshotCount: snapshots.filter((each) => !isOfBackup(each)).length,
+    exclusive: map.exclusive === undefined ? null : exclusiveStatus(map.exclusive),
+    snapshotCount: snapshots.filter((each) => !isBackupSnapshot(each)).length,
     origin: origin && `${origin.volumeName}:${origin.snapshotName}`,
     isUnfinished: undefined,
     reason,
@@ -123,7 +123,7 @@ export function mapStatus(
 export function unusedStatus(
   map: VolumeMap,
   limits: VolumeLimits,
-  { presences, hasQuorum }: { readonly presences: Presences; readonly hasQuorum: boolean },
+  { presences, hasQuorum }: { readonly presences: PresenceByNode; readonly hasQuorum: boolean },
 ): VolumeStatus {
   const reason =
     whyCannotServe(map, presences) ?? (hasQuorum ? null : "its first use needs a Paxos quorum");
@@ -161,7 +161,7 @@ export function ownerStatus(owner: OwnerState): VolumeStatus {
 }
 
 function suspensionOf(owner: OwnerState): string | null {
-  if (owner.phase !== "active") return missingSource(owner);
+  if (owner.phase !== "active") return whyTakeoverWaits(owner);
   if (owner.isServing()) return null;
   const { map, peers } = owner;
   const missing = peers.filter(

@@ -11,7 +11,7 @@ import type { LocalMirrors } from "./local-mirrors.ts";
 import { cleanNodes } from "./map.ts";
 import type { Mirror } from "./mirror/mirror.ts";
 import type { ClientRecords } from "./names.ts";
-import { lacksFlush } from "./owner/flush-record.ts";
+import { isFlushUnrecorded } from "./owner/flush-record.ts";
 import type { Owner } from "./owner/owner.ts";
 import { swapMap } from "./owner/swap.ts";
 
@@ -67,7 +67,7 @@ function* stopGateways(node: StoppingNode, untilMs: number): Task {
 
 /** Records the last flush in the map, so that a mirror restored from an old copy can be detected. */
 function recordFlush({ state }: Owner): void {
-  if (lacksFlush(state) && state.phase === "active" && state.proposed === null)
+  if (isFlushUnrecorded(state) && state.phase === "active" && state.proposed === null)
     state.tasks.run(swapMap(state, { flushed: state.stampOf(state.flushed) }));
 }
 

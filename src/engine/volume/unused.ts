@@ -10,15 +10,15 @@ import { newMirror, wasActivated } from "./map.ts";
 import { requestSwap } from "./owner/swap.ts";
 import {
   nodesOf,
-  type Presences,
+  type PresenceByNode,
+  pickZoneMove,
   rankForOwner,
-  sparesFor,
-  spreadingMove,
+  spareNodesFor,
   whyCannotServe,
 } from "./placement.ts";
 import { isUp, type PeerReleases } from "./releases.ts";
 
-export type UnusedNode = {
+export type UnusedVolumesDeps = {
   readonly host: VolumeHost;
   readonly releases: PeerReleases;
   maps(): VolumeMap[];
@@ -32,7 +32,7 @@ const LOOK_FACTOR = 5;
 const URGENT_FACTOR = 2;
 
 export class UnusedVolumes {
-  private readonly node: UnusedNode;
+  private readonly node: UnusedVolumesDeps;
   private readonly tasks: TaskScope;
   /** The time since which each node has been down at every check. */
   private readonly downMs = new Map<string, number>();
@@ -41,7 +41,7 @@ export class UnusedVolumes {
   private lookedMs: number;
   private isPolling = false;
 
-  constructor(node: UnusedNode, tasks: TaskScope) {
+  constructor(node: UnusedVolumesDeps, tasks: TaskScope) {
     this.node = node;
     this.tasks = tasks;
     this.lookedMs = node.host.monotonicMs();
@@ -102,7 +102,7 @@ export class UnusedVolumes {
   }
 
   /** The map after moving the mirrors that are due, or null if none is due or no node is spare. */
-  private moved(map: VolumeMap, presences: Presences, isWanted: boolean): VolumeMap | null {
+  private moved(map: VolumeMap, presences: PresenceByNode, isWanted: boolean): VolumeMap | null {
     const { host } = this.node;
     const { replaceMs, leaseMs } = host.limits;
     const isUrgent = isWanted && whyCannotServe(map, presences) !== null;
@@ -114,9 +114,9 @@ export class UnusedVolumes {
     const maps = this.node.maps();
     const layout = host.layout();
     const due = nodesOf(map).filter(isDue);
-    const spares = sparesFor(map, due, { maps, presences, places: layout.places });
+    const spares = spareNodesFor(map, due, { maps, presences, places: layout.places });
     const maySpread = due.length === 0 && !isWanted && host.limits.spreadBytesPerSecond > 0;
-    const move = maySpread ? spreadingMove(map, spares, layout) : null;
+    const move = maySpread ? pickZoneMove(map, spares, layout) : null;
     const mirrors = map.mirrors.map((row) => {
       if (row.node === move?.from) return newMirror(map, move.to, "");
       const spare = due.includes(row.node) ? spares.shift() : undefined;

@@ -11,7 +11,7 @@ import { type Task, TaskScope } from "../host/task.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import type { VolumeCalls } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
-import { answersNeeded, cleanNodes } from "./map.ts";
+import { cleanNodes, takeoverQuorum } from "./map.ts";
 import { requestSwap } from "./owner/swap.ts";
 
 export type WatchNode = {
@@ -127,7 +127,7 @@ export class OwnerWatch {
     const deaf =
       1 + replies.filter((reply) => reply.kind === "volume.polled" && !reply.hearsOwner).length;
     if (this.hearsOwner()) return;
-    if (deaf >= answersNeeded(map)) return yield* this.claim(map);
+    if (deaf >= takeoverQuorum(map)) return yield* this.claim(map);
     this.node.refresh(); // the set of clean mirrors may have changed
     yield* sleep(host, host.limits.pingMs, "campaign");
   }

@@ -102,7 +102,7 @@ export const attachMutants: readonly Mutant[] = [
   ]),
   described("alias-not-detached", "a member is one host", ["«barred» ?? all", "undefined"]),
   described("alias-does-not-hold", "a member is one host", ["all.find(holds)", "undefined"]),
-  described("alias-is-no-heir", "a member is one host", ["host === successorOf(access)", "false"]),
+  described("alias-is-no-heir", "a member is one host", ["host === nextHolderOf(access)", "false"]),
   decided("slow-node-dialled-again", "behind one address", [
     "(shown ?? node) === this.last.server",
     "false",
@@ -195,7 +195,7 @@ export const attachMutants: readonly Mutant[] = [
     "true",
   ]),
   simulated("detached-heir-stays", "a successor writes only", [
-    "successorOf(before) === host",
+    "nextHolderOf(before) === host",
     "false",
   ]),
 ];

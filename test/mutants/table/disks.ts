@@ -76,12 +76,12 @@ export const diskMutants: readonly Mutant[] = [
   {
     name: "disks.original-not-removed-durably",
     test: [MIRRORS, "original cannot come back"],
-    edits: [['yield* unlessLost(files.syncNames(""), home);', ";"]],
+    edits: [['yield* raceDiskLoss(files.syncNames(""), home);', ";"]],
   },
   {
     name: "disks.state-not-removed-durably",
     test: [MIRRORS, "original cannot come back"],
-    edits: [["yield* unlessLost(files.syncNames(name), home);", ";"]],
+    edits: [["yield* raceDiskLoss(files.syncNames(name), home);", ";"]],
   },
   {
     name: "disks.foreign-files-removed",
@@ -96,7 +96,7 @@ export const diskMutants: readonly Mutant[] = [
   {
     name: "disks.move-replaces-a-mirror",
     test: [MIRRORS, "no known mirror"],
-    edits: [["hadState(to.disk.files, name)", "false"]],
+    edits: [["hasStateFiles(to.disk.files, name)", "false"]],
   },
   {
     name: "disks.kept-disk-is-lost",

@@ -35,7 +35,7 @@ export const holderMutants: readonly Mutant[] = [
   ]),
   simulated("former-run-stays", "a restart", [
     EXCLUSIVE,
-    "isOtherRun(each.id, caller.id)",
+    "isOtherProcess(each.id, caller.id)",
     "false",
   ]),
   simulated("restart-waits", "a restart", [EXCLUSIVE, "caller.host === other.host", "false"]),

@@ -83,7 +83,7 @@ export const laneMutants: readonly Mutant[] = [
   {
     name: "lanes.limit-for-each-lane",
     test: ["volume/lanes", "owe"],
-    edits: [["this.host.lane.total(TALLY.pendingBlocks + this.slot, own)", "own"]],
+    edits: [["this.host.lane.total(SHARED_COUNTER.pendingBlocks + this.slot, own)", "own"]],
   },
   {
     name: "lanes.journal-grows-on-the-loop",

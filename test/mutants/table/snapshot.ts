@@ -95,7 +95,7 @@ export const snapshotMutants: readonly Mutant[] = [
   ]),
   byChangesTest("id-before-content", "two histories complete", [
     "layers/changing",
-    "readyId(found, «state.host.random()»)",
+    "finalSnapshotId(found, «state.host.random()»)",
     "found.id",
   ]),
   byChangesTest("recovered-trusted", "also in a clone", [
@@ -110,7 +110,7 @@ export const snapshotMutants: readonly Mutant[] = [
   ]),
   byChangesTest("foreign-prefix-trusted", "seems to cover", [
     "owner/resync",
-    "validPrefix(owner.map, known)",
+    "survivingStamp(owner.map, known)",
     "LAST_STAMP",
   ]),
   byChangesTest("foreign-content-trusted", "under the same stamp", [

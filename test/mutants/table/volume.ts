@@ -222,7 +222,7 @@ export const volumeMutants: readonly Mutant[] = [
   ]),
   byRevertTest("distant-mirror-trusted", "more writes than an owner", [
     "histories",
-    "report.prefix.seq - leadTxnsOf(host.limits)",
+    "report.prefix.seq - maxUnsyncedTxns(host.limits)",
     "0",
   ]),
   byRevertTest("damage-taken-for-history", "a damaged checksum", [
@@ -257,7 +257,7 @@ export const volumeMutants: readonly Mutant[] = [
   ]),
   byRevertTest("forgotten-trim-taken-for-history", "has forgotten", [
     "tables",
-    "deadUpTo(map, Math.floor((first + index) / AREA_BLOCKS))",
+    "deadStampOfArea(map, Math.floor((first + index) / AREA_BLOCKS))",
     "stamps.after",
   ]),
   byTrailTest("hash-not-journaled", "after a power cut", [
@@ -307,7 +307,7 @@ export const volumeMutants: readonly Mutant[] = [
   ]),
   byTrailTest("unrecorded-resync-taken-for-history", "did not record", [
     "mirror/attachment",
-    "level >= TRAIL_LEVEL",
+    "level >= TXN_HASH_PROTOCOL",
     "true",
   ]),
   byTrailTest("trims-outrun-trail", "unsynced trims", [

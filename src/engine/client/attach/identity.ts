@@ -8,7 +8,7 @@ import { existsSync } from "node:fs";
 import { hostname, networkInterfaces } from "node:os";
 import { join } from "node:path";
 import { readTextOrNull } from "../../store/os/file-system.ts";
-import { type Attachment, ID_DIGITS, RUN_DIGITS } from "../../volume/owner/generations.ts";
+import { type Attachment, ID_DIGITS, PROCESS_DIGITS } from "../../volume/owner/generations.ts";
 
 /** Linux's `addr_assign_type` for a MAC address that is drawn at each boot. */
 const RANDOM_MAC = "1";
@@ -51,6 +51,6 @@ export function thisAttachment(
   ];
   return {
     id: createHash("sha256").update(JSON.stringify(facts)).digest("hex").slice(0, ID_DIGITS),
-    run: randomBytes(RUN_DIGITS / 2).toString("hex"),
+    run: randomBytes(PROCESS_DIGITS / 2).toString("hex"),
   };
 }

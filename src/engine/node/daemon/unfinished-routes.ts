@@ -10,7 +10,7 @@ import { toPromise } from "../../host/task.ts";
 import { expectKind } from "../../kv/api/routes.ts";
 import type { NodeParts } from "../../operations/deps.ts";
 import { listUnfinished } from "../../operations/report.ts";
-import { checkedWorkId } from "../../volume/restoring.ts";
+import { checkRestoreId } from "../../volume/restoring.ts";
 
 /** The limit on markers of unfinished imports. More are unnecessary, as the store is already flagged. */
 const IMPORTS_MAX = 100;
@@ -23,7 +23,7 @@ export function unfinishedHandlers(
   const list = ({ timeoutMs }: TimedCall): Promise<AnswerTo<"GET /unfinished">> =>
     toPromise(listUnfinished(parts(), timeoutMs));
   const mark = async ({ timeoutMs }: TimedCall, id: string, isRetired: boolean): Promise<void> => {
-    const name = IMPORT_MARK + checkedWorkId(id);
+    const name = IMPORT_MARK + checkRestoreId(id);
     expectKind(
       await toPromise(parts().ask({ kind: "volume.retire", name, isRetired }, timeoutMs)),
       "volume.name",

@@ -11,7 +11,7 @@ import {
   type VolumeHost,
   type VolumeLimits,
 } from "../../volume/host.ts";
-import type { LanePlace } from "../../volume/lanes.ts";
+import type { LaneContext } from "../../volume/lanes.ts";
 import type { VolumeMessage } from "../../wire/volume-messages.ts";
 import { LaneHost, type LaneHostOptions } from "../host/host.ts";
 import type { LaneConfig } from "../lane/protocol.ts";
@@ -20,7 +20,7 @@ import type { VolumeLinks } from "./links.ts";
 export class NodeVolumeHost extends LaneHost implements VolumeHost {
   readonly limits: VolumeLimits;
   readonly bufferPool: BufferPool;
-  readonly lane: LanePlace;
+  readonly lane: LaneContext;
   readonly pass: VolumeHost["pass"];
   readonly isTracing = false;
   /** The count of volume map changes. The main thread keeps it and `memberLayout` up to date. */

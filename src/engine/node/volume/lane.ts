@@ -11,7 +11,7 @@ import type { Task } from "../../host/task.ts";
 import type { Metric } from "../../http/metrics.ts";
 import { handOverVolumes } from "../../operations/drain.ts";
 import type { MemberLayout } from "../../volume/host.ts";
-import { LanePlace } from "../../volume/lanes.ts";
+import { LaneContext } from "../../volume/lanes.ts";
 import { VolumeNode } from "../../volume/node.ts";
 import type { PeerReleases } from "../../volume/releases.ts";
 import type { WireRequest } from "../../wire/messages.ts";
@@ -80,7 +80,7 @@ export class VolumeLane {
     };
     main.serve<VolumeLaneCalls>({
       open: (counter, lane, tallies) => {
-        this.opened = new OpenVolumes(options, main, counter, new LanePlace(lane, tallies));
+        this.opened = new OpenVolumes(options, main, counter, new LaneContext(lane, tallies));
       },
       setMapCounter: (counter) => {
         open().host.counter = counter;
@@ -136,7 +136,7 @@ class OpenVolumes {
   private readonly nameChecker: Timer;
   private readonly halted = Promise.withResolvers<void>();
 
-  constructor(options: Options, main: Pipe<VolumeMainCalls>, counter: number, lane: LanePlace) {
+  constructor(options: Options, main: Pipe<VolumeMainCalls>, counter: number, lane: LaneContext) {
     const { config } = options;
     const addressOf = addressesOf(config);
     const dial: Dial = (to, first, hooks) =>

@@ -16,7 +16,7 @@ import { type Future, toPromise } from "../../host/task.ts";
 import { gauge, type Metric } from "../../http/metrics.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { MemberLayout } from "../../volume/host.ts";
-import { laneOfName, newTallies } from "../../volume/lanes.ts";
+import { laneOfName, newSharedCounters } from "../../volume/lanes.ts";
 import type { RegionComparison } from "../../volume/owner/verify.ts";
 import type { WireRequest } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
@@ -66,7 +66,7 @@ export class Volumes {
     // With TLS, one worker hosts all volumes: a client names its volume inside TLS, whose session
     // cannot move.
     this.laneCount = config.tls !== null && config.listen.nbd !== null ? 1 : config.lanes;
-    this.tallies = newTallies(this.laneCount);
+    this.tallies = newSharedCounters(this.laneCount);
     this.mapCounter = this.readMapCounter();
     this.first = this.open(lanes.first);
     this.endMapWatch = repeatEvery(MAPS_MS, () => this.watchMaps());

@@ -8,7 +8,7 @@ import { EngineError } from "../../base/errors.ts";
 import { sizeText } from "../../base/text.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
-import { ADDED_REASON } from "../../volume/edits.ts";
+import { NEW_MIRROR_REASON } from "../../volume/edits.ts";
 import { OlderRelease } from "../admin-calls.ts";
 import { moveMirror } from "../mirrors.ts";
 import { runJob } from "../s3-jobs.ts";
@@ -96,7 +96,7 @@ export function mirrorTarget(
 ): string | undefined {
   const begun = volume.mirrors.find(
     ({ node, state, reason }) =>
-      state !== "clean" && reason === ADDED_REASON && candidates.includes(node),
+      state !== "clean" && reason === NEW_MIRROR_REASON && candidates.includes(node),
   );
   const countOn = (id: string): number => volumes.filter((each) => hasMirrorOn(each, id)).length;
   const spares = candidates.filter((id) => !hasMirrorOn(volume, id));

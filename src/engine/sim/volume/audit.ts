@@ -9,7 +9,7 @@ import { BrokenInvariant } from "../../base/invariant.ts";
 import { type Prng, pickRandom } from "../../base/prng.ts";
 import { until } from "../../host/task.ts";
 import { runCommand } from "../../volume/commands.ts";
-import { needsCleanup, startOf, treeOf } from "../../volume/layers/tree.ts";
+import { areaStart, needsCleanup, treeOf } from "../../volume/layers/tree.ts";
 import type { BlockStore } from "../../volume/mirror/store.ts";
 import { hasBit, kindAt, PAGE_BLOCKS, takesSpace } from "../../volume/mirror/table-page.ts";
 import { mirrorDisk } from "../../volume/mirror-disk.ts";
@@ -171,7 +171,7 @@ export class VolumeAudit {
     }
     const { layers } = treeOf(cluster.activeOwner(map.id)?.state.map ?? map);
     const starts = layers.flatMap((layer) =>
-      workload.regions.map(({ first }) => startOf(layer) + first),
+      workload.regions.map(({ first }) => areaStart(layer) + first),
     );
     for (const first of starts) {
       this.awaitWhole();

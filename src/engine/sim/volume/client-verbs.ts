@@ -5,7 +5,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
-import { checkMove, type MapEdit } from "../../volume/edits.ts";
+import { checkMirrorMove, type MapEdit } from "../../volume/edits.ts";
 import { ANSWER_MODES } from "../../volume/map.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { editVolume } from "../../volume/operator.ts";
@@ -60,7 +60,7 @@ function moveMirror({ scenario }: VolumeSim, words: VerbArgs): string[] {
   function* move(node: VolumeNode): Task {
     const { host } = node;
     const nodes = (yield* findMap(node, name)).mirrors.map((row) => row.node);
-    checkMove({ name, from, to }, nodes, isResumed);
+    checkMirrorMove({ name, from, to }, nodes, isResumed);
     let status = yield* editVolume(node, name, { kind: "add", node: to }, SETTLE_MS);
     let untilMs = host.monotonicMs() + SETTLE_MS;
     while (!status.mirrors.some(({ node: id, state }) => id === to && state === "clean")) {

@@ -7,7 +7,7 @@ import { Disks } from "../../host/disks.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import { BufferPool } from "../../volume/buffer-pool.ts";
 import type { VolumeHost, VolumeLimits } from "../../volume/host.ts";
-import { LanePlace, laneOfName, newTallies } from "../../volume/lanes.ts";
+import { LaneContext, laneOfName, newSharedCounters } from "../../volume/lanes.ts";
 import { VolumeNode } from "../../volume/node.ts";
 import type { WireRequest } from "../../wire/messages.ts";
 import { type VolumeMessage, volumeMessages } from "../../wire/volume-messages.ts";
@@ -47,7 +47,7 @@ export class VolumeDaemon extends SimHost<VolumeMessage> {
     super("volume", options);
     this.hooks = options;
     this.laneCount = options.laneCount;
-    this.tallies = newTallies(options.laneCount);
+    this.tallies = newSharedCounters(options.laneCount);
     this.disks.onChange = () => {
       for (const { host } of this.lanes.values()) host.disks.set(this.disks.all);
     };
@@ -88,7 +88,7 @@ export class VolumeDaemon extends SimHost<VolumeMessage> {
       disks: new Disks(this.disks.all),
       bufferPool,
       limits: hooks.limits,
-      lane: new LanePlace(number, this.tallies),
+      lane: new LaneContext(number, this.tallies),
       get isTracing() {
         return hooks.isTracing();
       },

@@ -4,7 +4,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, pickRandom } from "../../base/prng.ts";
-import { startOf } from "../../volume/layers/tree.ts";
+import { areaStart } from "../../volume/layers/tree.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import { healLinks, healNode, replayOldMessage } from "../seeds/seed-run.ts";
 import { injectBitRot } from "./rot.ts";
@@ -152,7 +152,7 @@ export class VolumeFaults {
     for (let tries = 0; node !== null && tries < 4; tries++) {
       const { first } = workload.drawRange(1);
       const layers = node.mapOf(map.id)?.tree?.layers;
-      const start = layers === undefined ? 0 : startOf(pickRandom(rng, layers));
+      const start = layers === undefined ? 0 : areaStart(pickRandom(rng, layers));
       const offset = (start + first) * BLOCK_BYTES + nextBelow(rng, BLOCK_BYTES);
       if (injectBitRot(node, cluster.world.filesOf(id), map.name, offset) !== null)
         this.rotted.add(first);

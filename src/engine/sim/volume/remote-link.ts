@@ -4,7 +4,12 @@
  */
 import { nextBelow, type Prng } from "../../base/prng.ts";
 import type { Connection, GatewayClient } from "../../volume/attach/connection.ts";
-import type { ExportLink, LinkHooks, ReplyCallback, Sendable } from "../../volume/attach/finder.ts";
+import type {
+  ExportLink,
+  LinkHooks,
+  LinkOperation,
+  ReplyCallback,
+} from "../../volume/attach/finder.ts";
 import { type Lineage, lineageOf } from "../../volume/attach/lineage.ts";
 import type { IoDone, IoError } from "../../volume/disk.ts";
 import type { VolumeNode } from "../../volume/node.ts";
@@ -57,7 +62,7 @@ export class SimulatedLink implements ExportLink {
     this.atNode(() => this.inbox.push(greeted));
   }
 
-  send(operation: Sendable, done: ReplyCallback): void {
+  send(operation: LinkOperation, done: ReplyCallback): void {
     if (this.cutUntilMs !== null || this.isClosed) return;
     const answer: IoDone = (error) => void this.inbox.push(() => done(error));
     if (operation.kind === "write") {

@@ -9,7 +9,7 @@ import type { ExportLink, LinkHooks } from "../../volume/attach/finder.ts";
 import type { Roster } from "../../volume/attach/roster.ts";
 import { BufferPool } from "../../volume/buffer-pool.ts";
 import type { IoDone } from "../../volume/disk.ts";
-import { attachmentTag, RUN_DIGITS } from "../../volume/owner/generations.ts";
+import { attachmentTag, PROCESS_DIGITS } from "../../volume/owner/generations.ts";
 import type { BlockRange } from "../../volume/runs.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import type { ClientHistory, WriterHistory } from "./client-history.ts";
@@ -122,7 +122,7 @@ export class RemoteClient {
 
   private start(): FailoverGateway {
     const { cluster, roster, id } = this.options;
-    const run = String(++this.runCount).padStart(RUN_DIGITS, "0");
+    const run = String(++this.runCount).padStart(PROCESS_DIGITS, "0");
     return new FailoverGateway({
       limits: cluster.limits,
       bufferPool: new BufferPool(true),

@@ -15,12 +15,12 @@ import {
   type ExportLink,
   type ExportOffer,
   type FinderHooks,
+  type LinkOperation,
   NodeFinder,
   type ReplyCallback,
-  type Sendable,
 } from "./finder.ts";
-import { hasLost, isSameVolume } from "./lineage.ts";
-import { type HeldRequest, HeldRequests, isReplay } from "./requests.ts";
+import { hasLostWrites, isSameVolume } from "./lineage.ts";
+import { isReplay, RequestTracker, type TrackedRequest } from "./requests.ts";
 import { type BlockSample, BlockSamples } from "./samples.ts";
 
 /** The cap on the timeout for a silent node. The timeout starts at one lease, and grows on a slow volume. */
@@ -38,10 +38,10 @@ export type FailoverDeps = Dialer & {
 export type GrantedExport = ExportOffer & { readonly connection: Connection };
 type Joining = (outcome: GrantedExport | ExportRefusal) => void;
 
-const isOrphan = ({ connection }: HeldRequest): boolean => connection?.state === "ended";
+const isOrphan = ({ connection }: TrackedRequest): boolean => connection?.state === "ended";
 
 export class FailoverGateway implements ConnectionHooks, FinderHooks {
-  readonly requests: HeldRequests;
+  readonly requests: RequestTracker;
   /** Why clients get EIO, or null. It is cleared once they have all disconnected. */
   failure: string | null = null;
   private readonly deps: FailoverDeps;
@@ -50,7 +50,7 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
   private readonly joining = new Set<Joining>();
   private readonly samples = new BlockSamples();
   /** The requests that got EIO once and are retried on a new link. A second EIO goes to the client. */
-  private readonly doubted = new WeakSet<HeldRequest>();
+  private readonly doubted = new WeakSet<TrackedRequest>();
   /** Block hashes of the unflushed writes of clients that have disconnected. Null once those are flushed. */
   private orphans: BlockSamples | null = null;
   /** Whether the last client has left. */
@@ -79,7 +79,7 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
 
   constructor(deps: FailoverDeps) {
     this.deps = deps;
-    this.requests = new HeldRequests({ bytes: 0 }, deps.bufferPool);
+    this.requests = new RequestTracker({ bytes: 0 }, deps.bufferPool);
     this.finder = new NodeFinder(deps, this);
     this.timeoutMs = deps.limits.leaseMs;
   }
@@ -245,7 +245,11 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
    */
   private check({ lineage }: ExportLink, then: () => void): void {
     const { flushed } = this;
-    const judge = (operation: Sendable, isLost: (newest?: Stamp) => boolean, what: string): void =>
+    const judge = (
+      operation: LinkOperation,
+      isLost: (newest?: Stamp) => boolean,
+      what: string,
+    ): void =>
       this.sendOnLink(operation, (error, newest) => {
         if (error === "ESHUTDOWN") this.disconnect();
         else if (error === "EIO" && operation.kind === "flush") this.retreat("it has answered EIO");
@@ -253,7 +257,7 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
         else if (this.unansweredCount === 0) then();
       });
     if (lineage !== null && flushed !== null) {
-      const isLost = (newest = flushed): boolean => hasLost(lineage, flushed, newest);
+      const isLost = (newest = flushed): boolean => hasLostWrites(lineage, flushed, newest);
       judge({ kind: "flush", done() {} }, isLost, "flushed writes");
     }
     // Another writer may have followed a client that has left, unless this attachment holds the volume.
@@ -285,7 +289,7 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
     this.resumeIfReplayed();
   }
 
-  private openWrites(): HeldRequest[] {
+  private openWrites(): TrackedRequest[] {
     return [...this.requests.open.values()].filter(({ operation }) => operation.kind === "write");
   }
 
@@ -303,7 +307,7 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
   }
 
   /** Sends a request on the current link. The reply is ignored if the link has been dropped. */
-  private sendOnLink(operation: Sendable, done: ReplyCallback): void {
+  private sendOnLink(operation: LinkOperation, done: ReplyCallback): void {
     const { link } = this;
     this.unansweredCount++;
     link?.send(operation, (error, flushed) => {
@@ -315,8 +319,8 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
     });
   }
 
-  private send(request: HeldRequest): void {
-    this.sendOnLink(request.operation as Sendable, (error, flushed) => {
+  private send(request: TrackedRequest): void {
+    this.sendOnLink(request.operation as LinkOperation, (error, flushed) => {
       // Ignore sequence number 0: an epoch without transactions may vanish from the volume's history.
       if (flushed !== undefined && flushed.seq > 0) this.flushed = flushed;
       if (error === null) this.succeed(request);
@@ -326,7 +330,7 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
   }
 
   /** Completes a request. A node starts a connection's requests in order, so a flush covers all earlier writes. */
-  private succeed(request: HeldRequest): void {
+  private succeed(request: TrackedRequest): void {
     const { requests } = this;
     const { id, operation } = request;
     const wasAnswered = isReplay(request);
@@ -345,7 +349,7 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
   }
 
   /** Handles a failed request. A node that lost acknowledged writes returns EIO, though this gateway still has them. */
-  private onError(request: HeldRequest, error: IoError): void {
+  private onError(request: TrackedRequest, error: IoError): void {
     if (error === "ESHUTDOWN") this.disconnect();
     else if (error === "EIO" && !this.doubted.has(request)) {
       this.doubted.add(request);

@@ -11,7 +11,7 @@ import type { Roster } from "./roster.ts";
 
 const RETRY_MS = 250;
 
-export type Sendable = Exclude<IoOperation, { kind: "extents" }>;
+export type LinkOperation = Exclude<IoOperation, { kind: "extents" }>;
 
 /** The callback for a node's reply. For a flush, newer nodes also report the last durable transaction. */
 export type ReplyCallback = (error: IoError | null, flushed?: Stamp) => void;
@@ -25,7 +25,7 @@ export type ExportLink = {
   /** The volume's identity and history, or null from a node of 0.4.0. */
   readonly lineage: Lineage | null;
   /** Sends an operation, and calls `done` in place of the operation's own callback. */
-  send(operation: Sendable, done: ReplyCallback): void;
+  send(operation: LinkOperation, done: ReplyCallback): void;
   /** Closes the link. No callback runs afterwards. */
   close(isOrderly: boolean): void;
 };
@@ -33,12 +33,12 @@ export type ExportLink = {
 export type ExportOffer = Pick<ExportLink, "sizeBytes" | "isReadOnly">;
 
 /** Why a link ended. `isMisconfigured` marks a lasting error that still must not fail an open volume. */
-export type LinkEnd = ExportRefusal & { readonly isMisconfigured?: boolean };
+export type LinkFailure = ExportRefusal & { readonly isMisconfigured?: boolean };
 export type LinkHooks = {
   /** Returns a reason to reject the server, or null. The link calls it before it names the volume. */
   whyRejected?(fingerprint: string | null): string | null;
   opened(): void;
-  ended(why: LinkEnd): void;
+  ended(why: LinkFailure): void;
 };
 
 export type Dialer = {
@@ -55,7 +55,7 @@ export type FinderHooks = {
   refused(refusal: ExportRefusal): void;
 };
 
-type Attempt = { link: ExportLink | null; dueMs: number; end: LinkEnd | null };
+type Attempt = { link: ExportLink | null; dueMs: number; end: LinkFailure | null };
 
 export class NodeFinder {
   private readonly dialer: Dialer;

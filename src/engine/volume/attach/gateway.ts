@@ -8,15 +8,15 @@ import { newSendWindow, recordAck, windowBytes } from "../../base/progress.ts";
 import type { VolumeMap, VolumeMessageOf } from "../../wire/volume-messages.ts";
 import { effectiveHost } from "../access.ts";
 import type { Disk, IoError } from "../disk.ts";
-import { TALLY } from "../lanes.ts";
+import { SHARED_COUNTER } from "../lanes.ts";
 import type { FromOwner } from "../stream.ts";
 import { Connection, type ConnectionHooks, failOperation, type IoOperation } from "./connection.ts";
-import { type HeldRequest, HeldRequests, isReplay, messageOf } from "./requests.ts";
+import { isReplay, messageOf, RequestTracker, type TrackedRequest } from "./requests.ts";
 import { type GatewayNode, type OpenVerdict, Uplink, type UplinkHooks } from "./uplink.ts";
 
 export class VolumeGateway implements ConnectionHooks, UplinkHooks {
   readonly connections = new Map<number, Connection>();
-  readonly requests: HeldRequests;
+  readonly requests: RequestTracker;
   readonly uplink: Uplink;
   /** The volume's history of epochs, as the owner last reported it. */
   history: VolumeMap["history"] = [];
@@ -26,7 +26,7 @@ export class VolumeGateway implements ConnectionHooks, UplinkHooks {
   /** Closed connections of a host that may hold the volume, until an owner has recorded their end. */
   private readonly leavers = new Map<number, Connection>();
   /** The unanswered requests that have not been sent on the current stream to the owner. */
-  private unsent: HeldRequest[] = [];
+  private unsent: TrackedRequest[] = [];
   /** The bytes of the unanswered requests that were sent on the current stream. */
   private sentBytes = 0;
   private readonly sendWindow = newSendWindow();
@@ -44,7 +44,7 @@ export class VolumeGateway implements ConnectionHooks, UplinkHooks {
     this.node = node;
     this.volume = id;
     this.name = name;
-    this.requests = new HeldRequests(node.kept, node.host.bufferPool);
+    this.requests = new RequestTracker(node.kept, node.host.bufferPool);
     this.uplink = new Uplink(node, id, this);
   }
 
@@ -147,7 +147,7 @@ export class VolumeGateway implements ConnectionHooks, UplinkHooks {
   review({ history, replaysFrom, isSuperseded }: OpenVerdict, isOldOwner = false): void {
     this.history = history;
     const isWhole = this.requests.reopenLost(history);
-    const isTooLate = (request: HeldRequest): boolean =>
+    const isTooLate = (request: TrackedRequest): boolean =>
       isReplay(request) && (request.operation.stamp?.epoch ?? 0) < replaysFrom;
     if (!isWhole || this.requests.open.values().some(isTooLate)) this.loseWrites();
     if (!isSuperseded) return;
@@ -203,7 +203,7 @@ export class VolumeGateway implements ConnectionHooks, UplinkHooks {
   private expire(nowMs: number): void {
     const { requestMs } = this.node.host.limits;
     const untilMs = this.uplink.aloneMs >= requestMs ? nowMs : nowMs - 2 * requestMs;
-    const overdue: HeldRequest[] = [];
+    const overdue: TrackedRequest[] = [];
     for (const request of this.requests.open.values()) {
       if (isReplay(request)) continue;
       if (request.sinceMs > untilMs) break;
@@ -331,7 +331,7 @@ export class VolumeGateway implements ConnectionHooks, UplinkHooks {
   }
 
   private end(
-    request: HeldRequest,
+    request: TrackedRequest,
     stamp: VolumeMessageOf<"volume.client-answer">["stamp"] | null,
   ): void {
     if (request.stream === this.uplink.stream?.id) this.sentBytes -= request.bytes;
@@ -349,7 +349,7 @@ export class VolumeGateway implements ConnectionHooks, UplinkHooks {
   private isBufferLow(): boolean {
     const { heldBytes } = this.requests;
     const { limits, lane } = this.node.host;
-    const nodeBytes = lane.total(TALLY.keptBytes, this.node.kept.bytes);
+    const nodeBytes = lane.total(SHARED_COUNTER.keptBytes, this.node.kept.bytes);
     return heldBytes >= limits.keptBytes || (heldBytes > 0 && nodeBytes >= limits.nodeKeptBytes);
   }
 
@@ -379,7 +379,7 @@ export class VolumeGateway implements ConnectionHooks, UplinkHooks {
     connection.resume();
   }
 
-  private requestsOf(connection: Connection): HeldRequest[] {
+  private requestsOf(connection: Connection): TrackedRequest[] {
     return [...this.requests.open.values()].filter(
       (request) => request.connection === connection && !isReplay(request),
     );

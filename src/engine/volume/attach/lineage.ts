@@ -5,7 +5,7 @@
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { effectiveHost, type VolumeCaller } from "../access.ts";
 import { flattenedBranch, treeOf } from "../layers/tree.ts";
-import { validPrefix } from "../map.ts";
+import { survivingStamp } from "../map.ts";
 import { compareStamps, type Stamp } from "../stamp.ts";
 
 export type Lineage = Pick<VolumeMap, "history"> & {
@@ -34,8 +34,8 @@ export function isSameVolume(one: string, other: string): boolean {
 }
 
 /** Whether the volume has lost transactions up to `flushed`. `newest` is the last one that it has now. */
-export function hasLost({ history }: Lineage, flushed: Stamp, newest: Stamp): boolean {
+export function hasLostWrites({ history }: Lineage, flushed: Stamp, newest: Stamp): boolean {
   const isKnown = flushed.epoch >= (history[0]?.epoch ?? 0);
-  const kept = isKnown ? validPrefix({ history }, flushed) : flushed;
+  const kept = isKnown ? survivingStamp({ history }, flushed) : flushed;
   return compareStamps(kept, flushed) < 0 || compareStamps(newest, flushed) < 0;
 }

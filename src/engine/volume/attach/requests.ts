@@ -4,13 +4,13 @@
  */
 import { BLOCK_BYTES, NO_BODY, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { BufferPool } from "../buffer-pool.ts";
-import { validPrefix } from "../map.ts";
+import { survivingStamp } from "../map.ts";
 import { txnCost } from "../owner/window.ts";
 import { compareStamps, laterStamp, NO_STAMP, type Stamp } from "../stamp.ts";
 import type { FromGateway } from "../stream.ts";
 import type { Connection, IoOperation, WriteOperation } from "./connection.ts";
 
-export type HeldRequest<Of extends IoOperation = IoOperation> = {
+export type TrackedRequest<Of extends IoOperation = IoOperation> = {
   readonly id: number;
   /** The connection that sent the request, or null for the gateway's own flush. */
   readonly connection: Connection | null;
@@ -21,18 +21,18 @@ export type HeldRequest<Of extends IoOperation = IoOperation> = {
   /** The stream in which the request was last sent, or 0. */
   stream: number;
 };
-type Answered = HeldRequest<WriteOperation>;
+type Answered = TrackedRequest<WriteOperation>;
 
 const SMALL_BYTES = 256;
 const stampOf = ({ operation }: Answered): Stamp => operation.stamp ?? NO_STAMP;
 
 /** Whether this is an acknowledged write that a takeover lost, and that is being resent. */
-export const isReplay = (request: HeldRequest): request is Answered =>
+export const isReplay = (request: TrackedRequest): request is Answered =>
   request.operation.kind === "write" && request.operation.stamp !== null;
 
-export class HeldRequests {
+export class RequestTracker {
   /** The requests that wait for the owner's answer, by ID, oldest first. */
-  open = new Map<number, HeldRequest>();
+  open = new Map<number, TrackedRequest>();
   /** The bytes of all writes that the gateway retains: unanswered ones, and those answered but not flushed. */
   heldBytes = 0;
   /** The bytes of the writes that are answered but not flushed. */
@@ -55,7 +55,7 @@ export class HeldRequests {
     return this.kept[0]?.sinceMs ?? Number.POSITIVE_INFINITY;
   }
 
-  add(connection: Connection | null, operation: IoOperation, sinceMs: number): HeldRequest {
+  add(connection: Connection | null, operation: IoOperation, sinceMs: number): TrackedRequest {
     const bytes =
       operation.kind === "write"
         ? txnCost(operation.write.count, operation.write.body)
@@ -68,7 +68,7 @@ export class HeldRequests {
   }
 
   /** Marks a request as answered. A write that succeeded, with a `stamp`, is retained until it is flushed. */
-  end(request: HeldRequest, stamp: Stamp | null): void {
+  end(request: TrackedRequest, stamp: Stamp | null): void {
     const { operation, connection, bytes } = request;
     this.open.delete(request.id);
     if (operation.kind === "flush" && stamp !== null) this.release(stamp);
@@ -89,7 +89,7 @@ export class HeldRequests {
    */
   reopenLost(history: VolumeMap["history"]): boolean {
     const isLost = (stamp: Stamp): boolean =>
-      compareStamps(validPrefix({ history }, stamp), stamp) < 0;
+      compareStamps(survivingStamp({ history }, stamp), stamp) < 0;
     const lost = this.kept.filter((request) => isLost(stampOf(request)));
     this.keep(this.kept.filter((request) => !isLost(stampOf(request))));
     this.open = new Map([...lost, ...this.open.values()].map((request) => [request.id, request]));
@@ -107,8 +107,8 @@ export class HeldRequests {
   }
 
   /** Returns all unflushed writes: first the acknowledged ones, then the unanswered ones. */
-  writes(): HeldRequest<WriteOperation>[] {
-    const isWrite = (request: HeldRequest): request is Answered =>
+  writes(): TrackedRequest<WriteOperation>[] {
+    const isWrite = (request: TrackedRequest): request is Answered =>
       request.operation.kind === "write";
     return [...this.kept, ...this.open.values().filter(isWrite)];
   }
@@ -141,7 +141,7 @@ export class HeldRequests {
 }
 
 export function messageOf(
-  { id: request, connection, operation, stream: sentIn }: HeldRequest,
+  { id: request, connection, operation, stream: sentIn }: TrackedRequest,
   { volume, stream, number }: { volume: number; stream: number; number: number },
 ): FromGateway {
   const client = connection?.number ?? 0;

@@ -5,7 +5,7 @@
 import { BLOCK_BYTES, DATA } from "../../wire/volume-messages.ts";
 import { type BlockRange, contentHashOf, dataOffset, overlaps } from "../runs.ts";
 import type { WriteOperation } from "./connection.ts";
-import type { HeldRequest } from "./requests.ts";
+import type { TrackedRequest } from "./requests.ts";
 
 const SAMPLES_MAX = 32;
 /** The most writes that are tried as samples, among those that one flush covers. */
@@ -32,14 +32,14 @@ export class BlockSamples {
   }
 
   /** Stores hashes of a few blocks that the flush `flushId` made durable. `writes` has all unflushed writes. */
-  take(writes: readonly HeldRequest<WriteOperation>[], flushId: number, among = writes): void {
-    const isSettled = ({ id, operation }: HeldRequest<WriteOperation>): boolean =>
+  take(writes: readonly TrackedRequest<WriteOperation>[], flushId: number, among = writes): void {
+    const isSettled = ({ id, operation }: TrackedRequest<WriteOperation>): boolean =>
       id < flushId && operation.stamp !== null;
     const covered = among.filter((each) => isSettled(each) && each.operation.write.kind === DATA);
     for (const { id, operation } of covered.slice(-TRIED_COUNT_MAX)) {
       const { first: block, count, keepHead, keepTail, body } = operation.write;
       const range = { first: block, count: 1 };
-      const mayChange = (other: HeldRequest<WriteOperation>): boolean =>
+      const mayChange = (other: TrackedRequest<WriteOperation>): boolean =>
         (other.id > id || !isSettled(other)) && overlaps(other.operation.write, range);
       if (writes.some(mayChange)) continue;
       const [at, to] = [dataOffset(operation.write, 0), BLOCK_BYTES - (count === 1 ? keepTail : 0)];

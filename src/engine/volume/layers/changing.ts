@@ -14,8 +14,8 @@ import { awaitIdleMap, swapMap } from "../owner/swap.ts";
 import type { WindowShare } from "../owner/window.ts";
 import type { OwnerWrites } from "../owner/writes.ts";
 import type { Stamp } from "../stamp.ts";
-import { readyId } from "./identity.ts";
-import { snapshotOf, treeOf, updateTree, withSpent } from "./tree.ts";
+import { finalSnapshotId } from "./identity.ts";
+import { snapshotOf, treeOf, updateTree, withUsedId } from "./tree.ts";
 import type { LayerViews } from "./views.ts";
 
 /** The parts of a volume's owner that are needed to change its tree of snapshot layers. */
@@ -80,8 +80,8 @@ export function* completeSnapshot(owner: OwnerParts, id: number): Task {
     const found = tree.snapshots.find((each) => each.id === id && !each.isReady);
     if (found === undefined) return tree;
     state.host.mark("volume.snapshot", `${state.map.name}: the snapshot ${found.name} is durable`);
-    const ready = { ...found, id: readyId(found, state.host.random()), isReady: true };
-    return updateTree(withSpent(tree, id), {
+    const ready = { ...found, id: finalSnapshotId(found, state.host.random()), isReady: true };
+    return updateTree(withUsedId(tree, id), {
       snapshots: tree.snapshots.map((each) => (each === found ? ready : each)),
     });
   });

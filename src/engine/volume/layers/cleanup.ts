@@ -19,7 +19,7 @@ import { type LayerPiece, type LayerRef, mirrorRangeOf } from "./locate.ts";
 import { LayerMover } from "./mover.ts";
 import {
   childrenOf,
-  isHeld,
+  isLayerInUse,
   layerOf,
   needsCleanup,
   treeOf,
@@ -94,7 +94,7 @@ export class LayerCleanup {
     if (this.drained !== tree) yield* owner.views.drained();
     this.drained = tree;
     if (tree.freed[0] !== undefined) return yield* this.empty(tree.freed[0]);
-    const loose = tree.layers.filter((layer) => !isHeld(tree, layer));
+    const loose = tree.layers.filter((layer) => !isLayerInUse(tree, layer));
     const leaf = loose.find((layer) => childrenOf(tree, layer).length === 0);
     if (leaf !== undefined) return yield* this.remove(leaf);
     const pairs = loose.flatMap((lower) => {

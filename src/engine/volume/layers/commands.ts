@@ -27,8 +27,8 @@ import {
   requireReply,
   suspendedError,
 } from "./changing.ts";
-import { descendsFrom, hasStableOrigin, wasRecovered } from "./descent.ts";
-import { isOfBackup } from "./identity.ts";
+import { descendsFrom, isCloneBaseIntact, wasRecovered } from "./descent.ts";
+import { isBackupSnapshot } from "./identity.ts";
 import type { LayerRef } from "./locate.ts";
 import type { DiffBase } from "./snapshot-disk.ts";
 import {
@@ -40,7 +40,7 @@ import {
   treeOf,
   updateTree,
   withHead,
-  withSpent,
+  withUsedId,
 } from "./tree.ts";
 import { CHANGED, REGION_BLOCKS } from "./views.ts";
 
@@ -65,7 +65,7 @@ const LEAVE_MS = 500;
 /** How many snapshots backups may add to a volume that has reached its snapshot limit. */
 const SURPLUS_MAX = 8;
 
-export type HeldBlocks = { readonly blocks: number; readonly next: number };
+export type UniqueBlocks = { readonly blocks: number; readonly next: number };
 
 /** Runs a snapshot command. Throws NOT_FOUND, VOLUME_EXISTS, VOLUME_CONFLICT, or the retryable VOLUME_SUSPENDED. */
 export function* runLayerCommand(owner: Owner, command: LayerCommand): Task<object> {
@@ -73,7 +73,7 @@ export function* runLayerCommand(owner: Owner, command: LayerCommand): Task<obje
   if (command.kind === "extents") return { extents: yield* extents(owner, command) };
   if (command.kind === "held") return yield* countHeld(owner, command.id, command.first);
   if (command.kind === "backup-snapshots")
-    return { snapshots: readySnapshots(owner.state.map).filter(isOfBackup) };
+    return { snapshots: readySnapshots(owner.state.map).filter(isBackupSnapshot) };
   // Acknowledged writes that the previous owner lost must be replayed first.
   if (!owner.gateways.sessions.isOpen || !owner.state.isServing())
     throw suspendedError("it is not serving");
@@ -97,9 +97,9 @@ function readySnapshot({ state: { map } }: Owner, id: number): Snapshot {
 function hasPlaceFor(name: string, { map, node }: OwnerState): boolean {
   const { snapshots } = treeOf(map);
   if (snapshots.length < SNAPSHOTS_MAX) return true;
-  const ofBackups = snapshots.filter(isOfBackup);
+  const ofBackups = snapshots.filter(isBackupSnapshot);
   if (snapshots.length >= SNAPSHOTS_MAX + SURPLUS_MAX) return false;
-  if (isOfBackup({ name })) return true;
+  if (isBackupSnapshot({ name })) return true;
   const isCloned = ({ id }: Snapshot): boolean => clonesOf(node.maps(), map.id, id).length > 0;
   return snapshots.length - ofBackups.length < SNAPSHOTS_MAX && !ofBackups.some(isCloned);
 }
@@ -139,7 +139,7 @@ function* forget(owner: Owner, id: number): Task {
         `${map.name}:${found.name} has clones; flatten or delete them first: ${clones.join(", ")}`,
       );
     host.mark("volume.snapshot-deleted", `${map.name}: deletes the snapshot ${found.name}`);
-    return updateTree(withSpent(tree, id), {
+    return updateTree(withUsedId(tree, id), {
       snapshots: tree.snapshots.filter((each) => each !== found),
     });
   });
@@ -167,7 +167,7 @@ function* rollBack(owner: Owner, id: number, branch: number): Task {
     yield* commitTree(owner, (tree, newest) =>
       tree.spent.includes(branch)
         ? tree
-        : { ...withHead(withSpent(tree, branch), readySnapshot(owner, id).layer, newest), branch },
+        : { ...withHead(withUsedId(tree, branch), readySnapshot(owner, id).layer, newest), branch },
     );
     state.host.mark("volume.rolled-back", `${state.map.name}: is back at the snapshot ${name}`);
   } finally {
@@ -176,7 +176,7 @@ function* rollBack(owner: Owner, id: number, branch: number): Task {
 }
 
 /** Counts, in one region, the data blocks that deleting a snapshot would free. */
-function* countHeld(owner: Owner, id: number, from: number): Task<HeldBlocks> {
+function* countHeld(owner: Owner, id: number, from: number): Task<UniqueBlocks> {
   const { views, state } = owner;
   const tree = treeOf(state.map);
   const { layer: top, sizeBytes } = readySnapshot(owner, id);
@@ -208,7 +208,7 @@ function* extents(
     typeof since === "number"
       ? !wasRecovered(readySnapshot(owner, since))
       : shown !== null && descendsFrom(shown, since);
-  if (!isComparable || !hasStableOrigin(state.node, state.map)) return [{ kind: CHANGED, count }];
+  if (!isComparable || !isCloneBaseIntact(state.node, state.map)) return [{ kind: CHANGED, count }];
   const layers =
     typeof since === "number"
       ? difference(chain, chainOf(tree, readySnapshot(owner, since).layer))

@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { LayerTree, Snapshot } from "../../wire/volume-layers.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { compareStamps, LAST_STAMP } from "../stamp.ts";
-import { provesContent } from "./identity.ts";
+import { isFinalSnapshotId } from "./identity.ts";
 import { snapshotOf, treeOf } from "./tree.ts";
 
 /** A snapshot's position in its volume's history: the branch, and the last transaction that it contains. */
@@ -19,11 +19,11 @@ export const changeTokenOf = ({ id, branch, stamp }: Snapshot): string =>
   [id, branch, stamp.epoch, stamp.seq].join(".");
 
 /** Whether a backup's change token names exact content. Tokens from earlier releases do not. */
-export const tokenProvesContent = (mark: string): boolean =>
-  provesContent(Number.parseInt(mark, 10));
+export const isContentToken = (mark: string): boolean =>
+  isFinalSnapshotId(Number.parseInt(mark, 10));
 
 /** Returns a change token's point in time, if the snapshot provably descends from it. Throws BAD_OPTION. */
-export function pointOfToken(
+export function diffBaseOfToken(
   mark: string,
   node: Maps,
   map: VolumeMap,
@@ -34,8 +34,8 @@ export function pointOfToken(
   const [id = 0, branch = 0, epoch = 0, seq = 0] = mark.split(".").map(Number);
   const moment = { branch, stamp: { epoch, seq } };
   const isOfThisHistory = snapshotOf(map, id) !== undefined || treeOf(map).spent.includes(id);
-  if (!tokenProvesContent(mark) || !isOfThisHistory) return null;
-  return descendsFrom(later, moment) && hasStableOrigin(node, map) ? moment : null;
+  if (!isContentToken(mark) || !isOfThisHistory) return null;
+  return descendsFrom(later, moment) && isCloneBaseIntact(node, map) ? moment : null;
 }
 
 /** Whether `later` is known to descend from `earlier`. With equal stamps, either may be the later one. */
@@ -51,11 +51,11 @@ export const flagRecovered = ({ snapshots }: LayerTree): Snapshot[] =>
 export const wasRecovered = ({ stamp }: SnapshotPoint): boolean => stamp.epoch === LAST_STAMP.epoch;
 
 /** Whether the blocks that a clone inherits are known never to have changed. */
-export function hasStableOrigin(node: Maps, map: VolumeMap): boolean {
+export function isCloneBaseIntact(node: Maps, map: VolumeMap): boolean {
   const { origin } = treeOf(map);
   if (origin === null) return true;
   const parent = node.mapOf(origin.volume);
   const snapshot = parent && snapshotOf(parent, origin.snapshot);
   if (parent === undefined || snapshot === undefined) return false;
-  return !wasRecovered(snapshot) && hasStableOrigin(node, parent);
+  return !wasRecovered(snapshot) && isCloneBaseIntact(node, parent);
 }

@@ -19,7 +19,7 @@ import {
 } from "../runs.ts";
 import { NO_STAMP } from "../stamp.ts";
 import { commitTree, flushAll, type OwnerParts, requireReply, suspendedError } from "./changing.ts";
-import { flagRecovered, hasStableOrigin } from "./descent.ts";
+import { flagRecovered, isCloneBaseIntact } from "./descent.ts";
 import type { LayerMover } from "./mover.ts";
 import { readSnapshot, requestExtents } from "./snapshot-disk.ts";
 import { flattenedBranch, treeOf, updateTree } from "./tree.ts";
@@ -123,7 +123,7 @@ export class Flattener {
     const { state } = this.owner;
     yield* this.mover.settle();
     yield* commitTree(this.owner, (tree) => {
-      if (hasStableOrigin(state.node, state.map)) return updateTree(tree, { origin: null });
+      if (isCloneBaseIntact(state.node, state.map)) return updateTree(tree, { origin: null });
       const branch = flattenedBranch(tree.branch);
       return updateTree(tree, { origin: null, branch, snapshots: flagRecovered(tree) });
     });

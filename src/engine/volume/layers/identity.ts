@@ -16,11 +16,12 @@ export function parseBackupName(name: string): { hold: string; taker: string } |
   return hold === undefined || taker === undefined ? null : { hold, taker };
 }
 
-export const isOfBackup = ({ name }: { readonly name: string }): boolean => BACKUP_NAME.test(name);
+export const isBackupSnapshot = ({ name }: { readonly name: string }): boolean =>
+  BACKUP_NAME.test(name);
 
 /** Returns the permanent ID of a snapshot that becomes ready. `random` comes from `Host.random`. */
-export const readyId = (snapshot: { readonly name: string }, random: number): number =>
-  random + (isOfBackup(snapshot) ? BACKUP_IDS_ABOVE : READY_IDS_ABOVE);
+export const finalSnapshotId = (snapshot: { readonly name: string }, random: number): number =>
+  random + (isBackupSnapshot(snapshot) ? BACKUP_IDS_ABOVE : READY_IDS_ABOVE);
 
-export const provesContent = (id: number): boolean => id > READY_IDS_ABOVE;
+export const isFinalSnapshotId = (id: number): boolean => id > READY_IDS_ABOVE;
 export const isBackupId = (id: number): boolean => id > BACKUP_IDS_ABOVE;

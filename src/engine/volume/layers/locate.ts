@@ -8,7 +8,7 @@ import { HOLE, UNKNOWN } from "../../wire/volume-messages.ts";
 import { compareAt, kindAt } from "../mirror/table-page.ts";
 import type { BlockRange } from "../runs.ts";
 import { NO_STAMP } from "../stamp.ts";
-import { startOf } from "./tree.ts";
+import { areaStart } from "./tree.ts";
 
 export type LayerRef = Pick<Layer, "area" | "born">;
 /** Blocks of one kind in one layer. `layer` is null if no layer holds them. */
@@ -32,7 +32,7 @@ export function* locate(
   const found = new Uint16Array(count).fill(HOLE);
   let left = count;
   for (const [at, layer] of layers.entries()) {
-    const words = yield* entries({ first: startOf(layer) + first, count });
+    const words = yield* entries({ first: areaStart(layer) + first, count });
     if (words === null) return null;
     for (let index = 0; words.length > 0 && index < count; index++) {
       if (found[index] !== HOLE) continue;
@@ -56,5 +56,5 @@ export function* locate(
 /** Converts a block range within a layer to the block numbers under which the mirrors store it. */
 export function mirrorRangeOf({ first, count, layer }: LayerPiece): BlockRange {
   invariant(layer !== null, "only a piece that a layer holds has a place");
-  return { first: startOf(layer) + first, count };
+  return { first: areaStart(layer) + first, count };
 }

@@ -20,13 +20,13 @@ import { type BlockRange, type Extent, overlaps, sliceRun } from "../runs.ts";
 import { NO_STAMP } from "../stamp.ts";
 import { flushAll, type OwnerParts, POLL_MS, suspendedError } from "./changing.ts";
 import type { LayerRef } from "./locate.ts";
-import { startOf } from "./tree.ts";
+import { areaStart } from "./tree.ts";
 
 /** One step copies the spare space divided by this. Until a checkpoint, data takes its space twice. */
 const SPACE_DIVISOR = 4;
 
 /** Writes a range of blocks, at the same offset, into the layer that is being filled. */
-export type PutRun = (run: BlockRun) => Task;
+export type BlockWriter = (run: BlockRun) => Task;
 
 export class LayerMover {
   /** The share of the write window (transactions in flight) that these background writes use. */
@@ -66,9 +66,9 @@ export class LayerMover {
    * Runs `copying`, which writes the blocks that a layer lacks in this range. Returns false if some
    * were skipped because a client wrote them meanwhile.
    */
-  *fill(layer: LayerRef, range: BlockRange, copying: (put: PutRun) => Task): Task<boolean> {
+  *fill(layer: LayerRef, range: BlockRange, copying: (put: BlockWriter) => Task): Task<boolean> {
     const { writes } = this.owner;
-    const target = { first: startOf(layer) + range.first, count: range.count };
+    const target = { first: areaStart(layer) + range.first, count: range.count };
     const overtaken = new Uint8Array(range.count);
     writes.watcher = (run) => {
       const from = run.first - target.first;
@@ -81,7 +81,7 @@ export class LayerMover {
     try {
       yield* copying(function* (run) {
         for (const part of partsOf(run, WRITE_BLOCKS_MAX)) {
-          const first = startOf(layer) + (part.first % AREA_BLOCKS);
+          const first = areaStart(layer) + (part.first % AREA_BLOCKS);
           if (!(yield* write({ ...part, first }))) isWhole = false;
         }
       });
@@ -97,7 +97,13 @@ export class LayerMover {
     yield* flushAll(this.owner);
     yield* this.owner.views.drained();
     for (const { first, count } of ranges) {
-      const run = { kind: HOLE, first: startOf(layer) + first, count, ...NO_STAMP, body: NO_BODY };
+      const run = {
+        kind: HOLE,
+        first: areaStart(layer) + first,
+        count,
+        ...NO_STAMP,
+        body: NO_BODY,
+      };
       for (const part of partsOf(run, EMPTY_BLOCKS_MAX)) yield* this.write(part, () => true);
     }
   }

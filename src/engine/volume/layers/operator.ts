@@ -9,16 +9,16 @@ import { VOLUME_NAME, type VolumeDraft } from "../map.ts";
 import type { VolumeNode } from "../node.ts";
 import { createVolume } from "../operator.ts";
 import {
-  checkLayersKnown,
+  checkLayerSupport,
   commandOwner,
   findMap,
-  QUICK_MS,
+  OWNER_CALL_MS,
   tryOwnerCommand,
 } from "../owner-calls.ts";
-import type { HeldBlocks } from "./commands.ts";
+import type { UniqueBlocks } from "./commands.ts";
 import { changeTokenOf } from "./descent.ts";
 import type { FlattenProgress } from "./flatten.ts";
-import { isOfBackup } from "./identity.ts";
+import { isBackupSnapshot } from "./identity.ts";
 import {
   clonesOf,
   needsCleanup,
@@ -73,7 +73,7 @@ function statusOf(node: VolumeNode, map: VolumeMap, snapshot: Snapshot): Snapsho
 function* unstoredSnapshots(node: VolumeNode, map: VolumeMap): Task<Snapshot[] | string> {
   if (treeOf(map).snapshots.length < SNAPSHOTS_MAX) return [];
   try {
-    const reply = yield* tryOwnerCommand(node, map, { kind: "backup-snapshots" }, QUICK_MS);
+    const reply = yield* tryOwnerCommand(node, map, { kind: "backup-snapshots" }, OWNER_CALL_MS);
     if (typeof reply === "string") return reply;
     const { snapshots } = reply as { snapshots: Snapshot[] }; // trusted: a member sent it
     return snapshots.filter(({ id }) => snapshotOf(map, id) === undefined);
@@ -101,7 +101,7 @@ export function* findSnapshot({
   const map = yield* findMap(node, name);
   const isNamed = (each: Snapshot): boolean => each.name === snapshot;
   let found = readySnapshots(map).find(isNamed);
-  if (found === undefined && isOfBackup({ name: snapshot })) {
+  if (found === undefined && isBackupSnapshot({ name: snapshot })) {
     const unstored = yield* unstoredSnapshots(node, map);
     if (typeof unstored === "string")
       throw new EngineError("VOLUME_SUSPENDED", `${name}: ${unstored}`);
@@ -124,7 +124,7 @@ export function* takeSnapshot(options: SnapshotRequest): Task<SnapshotStatus> {
       `invalid snapshot name ${JSON.stringify(snapshot)}: use up to 64 lower-case letters, digits, ".", "_" and "-", starting with a letter or digit`,
     );
   yield* findMap(node, name);
-  yield* checkLayersKnown(node, "a snapshot");
+  yield* checkLayerSupport(node, "a snapshot");
   const command = { kind: "snapshot", id: node.host.random(), name: snapshot } as const;
   yield* commandOwner(node, name, command, timeoutMs);
   return statusOf(node, ...(yield* findSnapshot(options)));
@@ -142,10 +142,10 @@ export function* listSnapshots(
     let blocks = 0;
     for (let first = 0; first * BLOCK_BYTES < sizeBytes; ) {
       if (!countsSpace || host.monotonicMs() >= untilMs) return null;
-      const reply = yield* tryOwnerCommand(node, map, { kind: "held", id, first }, QUICK_MS);
+      const reply = yield* tryOwnerCommand(node, map, { kind: "held", id, first }, OWNER_CALL_MS);
       if (typeof reply === "string") return null;
-      blocks += (reply as HeldBlocks).blocks;
-      first = (reply as HeldBlocks).next;
+      blocks += (reply as UniqueBlocks).blocks;
+      first = (reply as UniqueBlocks).next;
     }
     return blocks * BLOCK_BYTES;
   }

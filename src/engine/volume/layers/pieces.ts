@@ -68,7 +68,7 @@ export function copyRuns(
 }
 
 /** Returns the block status (data, zero or hole) of located ranges, perhaps only of the first. Null on error. */
-export function* kindsOf(
+export function* blockStatusOf(
   node: SnapshotReader,
   origin: Origin,
   pieces: readonly LayerPiece[],

@@ -30,7 +30,11 @@ const LENGTH_BYTES = 4;
 const CALL_MS = 5_000;
 const treeRecord = record("volume tree", { sizeBytes: u53, tree: treeField });
 
-export function recordRun({ id, sizeBytes }: VolumeMap, tree: LayerTree, stamp: Stamp): BlockRun {
+export function encodeTreeBlocks(
+  { id, sizeBytes }: VolumeMap,
+  tree: LayerTree,
+  stamp: Stamp,
+): BlockRun {
   const bytes = treeRecord.encode({ sizeBytes, tree: storableTree(tree) });
   const range = { ...RECORD, count: Math.ceil((LENGTH_BYTES + bytes.length) / BLOCK_BYTES) };
   const body = new Uint8Array(bodyBytes(DATA, range.count));
@@ -44,7 +48,7 @@ export function recordRun({ id, sizeBytes }: VolumeMap, tree: LayerTree, stamp: 
 type Recorded = { readonly sizeBytes: number; readonly tree: LayerTree };
 
 /** Reads a mirror's copy of the layer tree, or the map's if it is damaged. Null if the mirror does not answer. */
-export function* readRecord(
+export function* readMirrorTree(
   calls: VolumeCalls,
   mirror: NodeId,
   link: number,
@@ -60,7 +64,7 @@ export function* readRecord(
 }
 
 /** Returns the map changes that adopt the layer tree of a takeover's source mirror. Null if it does not answer. */
-export function* layersAt(
+export function* adoptSourceTree(
   { node, map, host, isForced }: OwnerState,
   source: NodeId,
   link: number,
@@ -72,7 +76,7 @@ export function* layersAt(
     if (!isForced || (yield* node.releases.probe(source)) === "old") return {};
   }
   const tree = treeOf(map);
-  const found = yield* readRecord(node.calls, source, link, map);
+  const found = yield* readMirrorTree(node.calls, source, link, map);
   if (found === null) return null;
   const isNewer = found.tree.serial > tree.serial;
   if (!isNewer && (!isForced || map.tree === undefined)) return {};

@@ -17,9 +17,9 @@ import {
 } from "../../wire/volume-messages.ts";
 import { type IoError, WRITE_BLOCKS_MAX } from "../disk.ts";
 import { findMap } from "../owner-calls.ts";
-import { isRestoring, notRestoring } from "../restoring.ts";
+import { isRestoring, restoreOverError } from "../restoring.ts";
 import { type BlockRange, dataOffset } from "../runs.ts";
-import { pointOfToken } from "./descent.ts";
+import { diffBaseOfToken } from "./descent.ts";
 import { findSnapshot, type SnapshotRequest } from "./operator.ts";
 import { readSnapshot, requestExtents } from "./snapshot-disk.ts";
 import { readySnapshots } from "./tree.ts";
@@ -102,7 +102,7 @@ export function* changedRanges(
   const [map, found] = yield* findSnapshot(options);
   const { id: snapshot, sizeBytes } = found;
   piecesOf(offset, 0, sizeBytes, 1);
-  const since = mark === null ? null : pointOfToken(mark, node, map, found);
+  const since = mark === null ? null : diffBaseOfToken(mark, node, map, found);
   const ranges: { offset: number; bytes: number }[] = [];
   const untilMs = node.host.monotonicMs() + CHANGES_MS;
   let next = offset;
@@ -137,7 +137,8 @@ export function* writeBytes(
   const { node, name, timeoutMs } = options;
   const { host } = node;
   const map = yield* findMap(node, name);
-  if (restore !== null && !(yield* isRestoring(options, map, restore))) throw notRestoring(name);
+  if (restore !== null && !(yield* isRestoring(options, map, restore)))
+    throw restoreOverError(name);
   const pieces = piecesOf(offset, data.length, map.sizeBytes, WRITE_BLOCKS_MAX);
   const gateway = node.gatewayOf(map);
   const connection = gateway.join("admin port", "admin");

@@ -17,7 +17,7 @@ import {
 } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import { earlierStamp, NO_STAMP, type Stamp } from "../stamp.ts";
-import { isBackupId, isOfBackup } from "./identity.ts";
+import { isBackupId, isBackupSnapshot } from "./identity.ts";
 
 export type LayerChain = readonly [Layer, ...Layer[]];
 
@@ -33,9 +33,9 @@ export const SINGLE_LAYER: LayerTree = {
 };
 
 export const treeOf = ({ tree }: VolumeMap): LayerTree => tree ?? SINGLE_LAYER;
-export const startOf = ({ area }: Pick<Layer, "area">): number => area * AREA_BLOCKS;
+export const areaStart = ({ area }: Pick<Layer, "area">): number => area * AREA_BLOCKS;
 /** Returns the block number at and after which no mirror has a block. */
-export const endOf = ({ tree, sizeBytes }: VolumeMap): number =>
+export const endBlockOf = ({ tree, sizeBytes }: VolumeMap): number =>
   tree === undefined ? sizeBytes / BLOCK_BYTES : END_BLOCK;
 
 /** Returns a volume's branch ID after a flatten. Other IDs are random, so a client can tell that no data changed. */
@@ -73,7 +73,7 @@ export function chainOf(tree: LayerTree, id: number): LayerChain {
 export const headChain = (tree: LayerTree): LayerChain => chainOf(tree, tree.head);
 
 /** Whether the layer is the volume's head or a snapshot's layer. */
-export const isHeld = ({ head, snapshots }: LayerTree, { id }: Layer): boolean =>
+export const isLayerInUse = ({ head, snapshots }: LayerTree, { id }: Layer): boolean =>
   id === head || snapshots.some(({ layer }) => layer === id);
 
 /** Applies a change to a tree, and checks the result before it can be stored. Every change uses this. */
@@ -104,7 +104,7 @@ function checkTree(tree: LayerTree): void {
  * Remembers a snapshot or rollback ID as used, so that a retried command has no effect. Half of the
  * list is reserved for backups, since the next backup needs the last one's ID.
  */
-export function withSpent(tree: LayerTree, id: number): LayerTree {
+export function withUsedId(tree: LayerTree, id: number): LayerTree {
   const spent = [...tree.spent, id];
   if (spent.length <= SPENT_IDS_MAX) return { ...tree, spent };
   const dropsBackup = spent.filter(isBackupId).length > SPENT_IDS_MAX / 2;
@@ -119,13 +119,13 @@ export function withSpent(tree: LayerTree, id: number): LayerTree {
 export function storableTree(tree: LayerTree): LayerTree {
   const surplus = tree.snapshots.length - SNAPSHOTS_MAX;
   if (surplus <= 0) return tree;
-  const unstored = tree.snapshots.filter(isOfBackup).slice(-surplus);
+  const unstored = tree.snapshots.filter(isBackupSnapshot).slice(-surplus);
   invariant(unstored.length === surplus, "only backups exceed the limit of snapshots");
   return { ...tree, snapshots: tree.snapshots.filter((each) => !unstored.includes(each)) };
 }
 
 /** Returns the transaction up to which the blocks of a storage area are dead: no layer can hold them any more. */
-export function deadUpTo(map: VolumeMap, area: number): Stamp {
+export function deadStampOfArea(map: VolumeMap, area: number): Stamp {
   if (area === AREAS_MAX - 1) return NO_STAMP;
   return treeOf(map).layers.reduce(
     (dead, layer) => (layer.area === area ? earlierStamp(dead, layer.born) : dead),
@@ -184,4 +184,4 @@ export function withLayerAbove(
 /** Whether the space of deleted snapshots is still being reclaimed. */
 export const needsCleanup = (tree: LayerTree): boolean =>
   tree.freed.length > 0 ||
-  tree.layers.some((layer) => !isHeld(tree, layer) && childrenOf(tree, layer).length < 2);
+  tree.layers.some((layer) => !isLayerInUse(tree, layer) && childrenOf(tree, layer).length < 2);

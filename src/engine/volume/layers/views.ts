@@ -7,10 +7,10 @@ import { Future, spawn, type Task, until, whenAll } from "../../host/task.ts";
 import { AREA_BLOCKS } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, type BlockRun, DATA, HOLE, UNKNOWN } from "../../wire/volume-messages.ts";
 import type { IoDone, IoError } from "../disk.ts";
-import { SUMS_BLOCKS_MAX } from "../mirror/query-queue.ts";
+import { TABLE_QUERY_BLOCKS } from "../mirror/query-queue.ts";
 import { compareAt, ENTRY_WORDS, setEntry } from "../mirror/table-page.ts";
 import type { OwnerReads } from "../owner/reads.ts";
-import { batchesOf, wordsOf } from "../owner/spans.ts";
+import { batchesOf, entryWordsOf } from "../owner/spans.ts";
 import type { OwnerState } from "../owner/state.ts";
 import { addBlock, type BlockRange, type Extent } from "../runs.ts";
 import { LAST_STAMP } from "../stamp.ts";
@@ -22,12 +22,12 @@ import {
   mirrorRangeOf,
   NO_ENTRIES,
 } from "./locate.ts";
-import { copyRuns, kindsOf, type Origin, readPieces } from "./pieces.ts";
+import { blockStatusOf, copyRuns, type Origin, readPieces } from "./pieces.ts";
 import { requestExtents } from "./snapshot-disk.ts";
-import { startOf } from "./tree.ts";
+import { areaStart } from "./tree.ts";
 
 /** The number of blocks (64 MiB) that one step of a layer lookup or merge covers. */
-export const REGION_BLOCKS = SUMS_BLOCKS_MAX;
+export const REGION_BLOCKS = TABLE_QUERY_BLOCKS;
 /** The kinds of extent in a list of changes. */
 export const [SAME, CHANGED] = [0, 1];
 
@@ -125,7 +125,7 @@ export class LayerViews {
   *changesIn(layers: readonly LayerRef[], range: BlockRange): Task<readonly Extent[] | null> {
     const pieces = yield* this.counted(this.survey(layers, range));
     const changes = pieces?.map((each) => ({ ...each, kind: each.layer ? CHANGED : SAME }));
-    return changes === undefined ? null : yield* kindsOf(this.owner.node, null, changes);
+    return changes === undefined ? null : yield* blockStatusOf(this.owner.node, null, changes);
   }
 
   /** Resolves when the reads now in flight, which may use an older tree, have ended. */
@@ -142,7 +142,7 @@ export class LayerViews {
     const { window, map } = this.owner;
     let found = first + count;
     for (const layer of layers) {
-      const start = startOf(layer);
+      const start = areaStart(layer);
       for (const run of window.runsIn({ first: start + first, count: found - first }))
         found = Math.min(found, Math.max(first, run.first - start));
       if (found === first) break;
@@ -169,7 +169,7 @@ export class LayerViews {
 
   private areLayersUntouched({ first, count }: BlockRange): boolean {
     for (const layer of this.owner.chain)
-      if (!this.reads.isUntouched({ first: startOf(layer) + first, count })) return false;
+      if (!this.reads.isUntouched({ first: areaStart(layer) + first, count })) return false;
     return true;
   }
 
@@ -218,7 +218,7 @@ export class LayerViews {
     origin: Origin,
   ): Task<readonly Extent[] | null> {
     const pieces = yield* this.survey(chain, range);
-    return pieces && (yield* kindsOf(this.owner.node, origin, pieces));
+    return pieces && (yield* blockStatusOf(this.owner.node, origin, pieces));
   }
 
   private *reading(
@@ -270,7 +270,7 @@ export class LayerViews {
         (link) => ({ kind: "volume.sums", volume: map.id, link, ...range, isDeep: false }),
       );
       if (answer?.reply.kind !== "volume.entries") return null;
-      words = wordsOf(answer.reply.entries);
+      words = entryWordsOf(answer.reply.entries);
     }
     words = overlaid(words, range, newer);
     const damaged: { first: number; count: number }[] = [];

@@ -16,8 +16,8 @@ import {
   type VolumeMessageOf,
 } from "../../wire/volume-messages.ts";
 import { type VolumeReply, volumeFailed } from "../calls.ts";
-import { validPrefix } from "../map.ts";
-import { type PeerReleases, TRAIL_LEVEL } from "../releases.ts";
+import { survivingStamp } from "../map.ts";
+import { type PeerReleases, TXN_HASH_PROTOCOL } from "../releases.ts";
 import { rangeText, sumsMatch } from "../runs.ts";
 import {
   compareStamps,
@@ -200,7 +200,7 @@ export class Attachment {
     const { store } = this.mirror;
     const { call, base } = message;
     const lower = (stamp: Stamp): Stamp =>
-      message.kind === "volume.rewind" ? validPrefix(message, stamp) : earlierStamp(stamp, base);
+      message.kind === "volume.rewind" ? survivingStamp(message, stamp) : earlierStamp(stamp, base);
     if (compareStamps(base, NO_STAMP) > 0 && compareStamps(store.table.forgottenAt, base) > 0) {
       // The next attach reports no applied transactions, so that the resync covers every block.
       store.setPosition({ isJoined: false, base: NO_STAMP, applied: 0 });
@@ -235,7 +235,7 @@ export class Attachment {
     if (level === null || this.isReplaced) return volumeFailed(call, "it has lost its owner");
     // An older owner does not record the resync's end in the map, so the mirror's record would prove
     // nothing.
-    if (level >= TRAIL_LEVEL && !store.position.isJoined)
+    if (level >= TXN_HASH_PROTOCOL && !store.position.isJoined)
       store.setResynced(cut === 0 ? start : { epoch: store.position.epoch, seq: cut });
     const applied = Math.max(store.position.applied, cut);
     store.setPosition({ isJoined: true, base: start, applied });

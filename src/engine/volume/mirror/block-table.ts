@@ -12,7 +12,7 @@ import type { BlockRange } from "../runs.ts";
 import { compareStamps, NO_STAMP, type Stamp } from "../stamp.ts";
 import type { MirrorBudget } from "./budget.ts";
 import {
-  addChecks,
+  addEntrySums,
   blankPage,
   ENTRY_WORDS,
   EXTENT_BLOCKS,
@@ -23,11 +23,11 @@ import {
   PAGES_PER_EXTENT,
   pageFileParts,
   pageNumberOf,
-  removeChecks,
   setBit,
   type TablePage,
   takesSpace,
-  WORD,
+  U32_RANGE,
+  verifyEntrySums,
 } from "./table-page.ts";
 import type { WriteQueue } from "./write-queue.ts";
 
@@ -110,7 +110,7 @@ export class BlockTable {
       for (const [at, bytes] of pageFileParts(number, page))
         if (this.files.readCached(this.fileOf(number), at, bytes, 0, bytes.length) === null)
           return false;
-      removeChecks(number, page);
+      verifyEntrySums(number, page);
       this.cache(number, page);
     }
     return true;
@@ -138,7 +138,7 @@ export class BlockTable {
    */
   set(run: BlockRun, journalAt: number, slot: number | null): number {
     const { kind, first, count, epoch, seq, body } = run;
-    const high = (Math.floor(seq / WORD) << 2) | kind;
+    const high = (Math.floor(seq / U32_RANGE) << 2) | kind;
     const isJournaled = kind === DATA && slot === null;
     let grown = kind === DATA ? count : 0;
     for (let done = 0; done < count; ) {
@@ -208,7 +208,7 @@ export class BlockTable {
           stored.words[at] = before.words[at] as number;
       }
     }
-    addChecks(number, stored);
+    addEntrySums(number, stored);
     const parts = pageFileParts(number, stored).slice(0, this.hasSlots ? 2 : 1);
     const written = parts.map(([at, bytes]) => writes.attempt(this.fileOf(number), at, bytes));
     yield* whenAll(written);
@@ -369,7 +369,7 @@ export class BlockTable {
     const page = blankPage();
     for (const [at, bytes] of pageFileParts(number, page))
       this.files.readNow(this.fileOf(number), at, bytes, 0, bytes.length);
-    removeChecks(number, page);
+    verifyEntrySums(number, page);
     return page;
   }
 

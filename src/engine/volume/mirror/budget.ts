@@ -6,7 +6,7 @@
 import { TaskMutex } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import type { MirrorHost } from "../host.ts";
-import { TALLY } from "../lanes.ts";
+import { SHARED_COUNTER } from "../lanes.ts";
 import { PAGE_BLOCKS } from "./table-page.ts";
 
 /** The parts of a mirror's block table that the budget counts. */
@@ -67,7 +67,7 @@ export class MirrorBudget {
 
   /** Withdraws this budget from the totals, once the disk is out of use and its mirrors are closed. */
   close(): void {
-    for (const tally of [TALLY.pendingBlocks, TALLY.writers])
+    for (const tally of [SHARED_COUNTER.pendingBlocks, SHARED_COUNTER.writers])
       this.host.lane.total(tally + this.slot, 0);
     this.budgets.splice(this.budgets.indexOf(this), 1);
     for (const sum of SUMS) this.total(sum);
@@ -125,7 +125,7 @@ export class MirrorBudget {
     if (nowMs - this.writers.sinceMs >= WRITER_MS)
       this.writers = { now: new Set(), before: this.writers.now.size, sinceMs: nowMs };
     const own = Math.max(this.writers.before, this.writers.now.size);
-    return Math.max(1, this.host.lane.total(TALLY.writers + this.slot, own));
+    return Math.max(1, this.host.lane.total(SHARED_COUNTER.writers + this.slot, own));
   }
 
   makeCacheRoom(): void {
@@ -181,7 +181,7 @@ export class MirrorBudget {
   }
 
   private total(sum: (typeof SUMS)[number]): number {
-    return this.host.lane.total(TALLY[sum], this.inLane(sum));
+    return this.host.lane.total(SHARED_COUNTER[sum], this.inLane(sum));
   }
 
   private inLane(sum: (typeof SUMS)[number]): number {
@@ -193,6 +193,6 @@ export class MirrorBudget {
   /** The blocks that the checkpoints of all threads will allocate on this disk. A dirty page takes one. */
   private pendingOnDisk(): number {
     const own = this.pendingBlocks + this.dirtyPages;
-    return this.host.lane.total(TALLY.pendingBlocks + this.slot, own);
+    return this.host.lane.total(SHARED_COUNTER.pendingBlocks + this.slot, own);
   }
 }

@@ -5,10 +5,10 @@
 
 import type { Task, TaskScope } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
-import { BEHIND_FACTOR } from "../host.ts";
+import { BACKLOG_FACTOR } from "../host.ts";
 import { Checkpointer } from "./checkpoint.ts";
 import { DeadExtents } from "./dead-extents.ts";
-import { firstFileBytes } from "./journal.ts";
+import { newSegmentBytes } from "./journal.ts";
 import type { BlockStore } from "./store.ts";
 
 const RETRY_MS = 1_000;
@@ -49,15 +49,15 @@ export class CheckpointScheduler {
     const bytes = journal.end - journal.start;
     const mayGainRoom =
       table.freedBlocks + table.spare.size > 0 ||
-      (table.dirty.size > 0 && bytes >= firstFileBytes(segmentBytes) / writers);
+      (table.dirty.size > 0 && bytes >= newSegmentBytes(segmentBytes) / writers);
     const needsCheckpoint =
-      bytes > BEHIND_FACTOR * checkpointBytes ||
+      bytes > BACKLOG_FACTOR * checkpointBytes ||
       budget.isExceeded(table) ||
       (shareBytes * writers < segmentBytes && mayGainRoom);
     const isStuck = needsCheckpoint && this.failedMs !== null;
     return {
-      roomBytes: isStuck || nodeBytes < firstFileBytes(segmentBytes) ? 0 : Math.max(1, shareBytes),
-      isBehind: journal.unsyncedBytes > BEHIND_FACTOR * syncBytes || (needsCheckpoint && !isStuck),
+      roomBytes: isStuck || nodeBytes < newSegmentBytes(segmentBytes) ? 0 : Math.max(1, shareBytes),
+      isBehind: journal.unsyncedBytes > BACKLOG_FACTOR * syncBytes || (needsCheckpoint && !isStuck),
       allocatedBlocks: position.allocatedBlocks,
     };
   }

@@ -6,10 +6,10 @@
 import type { Task } from "../../host/task.ts";
 import { AREA_BLOCKS } from "../../wire/volume-layers.ts";
 import { HOLE, type VolumeMap } from "../../wire/volume-messages.ts";
-import { deadUpTo } from "../layers/tree.ts";
+import { deadStampOfArea } from "../layers/tree.ts";
 import { compareStamps, type Stamp } from "../stamp.ts";
 import type { ExtentRow } from "./block-table.ts";
-import { prefixOf } from "./state-file.ts";
+import { appliedStampOf } from "./state-file.ts";
 import type { BlockStore } from "./store.ts";
 import { EXTENT_BLOCKS, kindAt, PAGE_BLOCKS } from "./table-page.ts";
 
@@ -44,7 +44,7 @@ export class DeadExtents {
       else if (
         extent.top === top &&
         this.isDead(extent) &&
-        table.forget(number, prefixOf(this.store.position))
+        table.forget(number, appliedStampOf(this.store.position))
       )
         this.mayHaveStrayFiles = true;
     }
@@ -79,9 +79,9 @@ export class DeadExtents {
     const fitsMap =
       position.isJoined &&
       position.session === map.session &&
-      compareStamps(prefixOf(position), map.flushed) >= 0;
+      compareStamps(appliedStampOf(position), map.flushed) >= 0;
     if (!fitsMap || !map.mirrors.every(({ isClean }) => isClean)) return false;
-    return compareStamps(top, deadUpTo(map, area)) <= 0;
+    return compareStamps(top, deadStampOfArea(map, area)) <= 0;
   }
 
   private *hasOnlyHoles(extent: number): Task<boolean> {

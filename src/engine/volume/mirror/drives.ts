@@ -18,7 +18,7 @@ export type MirrorDrive = {
   readonly lost: Future<void>;
 };
 
-export const hostOn = (host: Omit<MirrorHost, "files">, files: Files): MirrorHost => ({
+export const hostWithFiles = (host: Omit<MirrorHost, "files">, files: Files): MirrorHost => ({
   files,
   self: host.self,
   limits: host.limits,
@@ -35,7 +35,7 @@ export const hostOn = (host: Omit<MirrorHost, "files">, files: Files): MirrorHos
 });
 
 /** Resolves when `work` does, or when one of its disks is lost, since it may then never end. */
-export function unlessLost(
+export function raceDiskLoss(
   work: Future<unknown>,
   ...homes: readonly MirrorDrive[]
 ): Future<unknown> {
@@ -65,7 +65,7 @@ export class MirrorDrives {
     const added = disks
       .filter((disk) => !before.some((home) => home.disk === disk))
       .map((disk): MirrorDrive => {
-        const own = hostOn(host, disk.files);
+        const own = hostWithFiles(host, disk.files);
         const budget = new MirrorBudget(own, disk.slot, budgets);
         return { disk, host: own, budget, lost: new Future() };
       });

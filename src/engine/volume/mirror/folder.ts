@@ -11,7 +11,7 @@ export const isMirrorFile = (name: string): boolean =>
 export const hasForeignFiles = (files: Files, folder: string): boolean =>
   !files.list(folder).every(isMirrorFile);
 
-/** Removes the state files, without which a folder is no mirror. `hadState` needs `state.1` to go first. */
+/** Removes the state files, without which a folder is no mirror. `hasStateFiles` needs `state.1` to go first. */
 export function removeState(files: Files, folder: string): void {
   for (const file of stateFilesIn(folder).reverse()) files.remove(file);
 }
@@ -25,7 +25,7 @@ export function removeMirrorFiles(files: Files, folder: string): void {
 }
 
 /** Whether the disk `kept` has a mirror in this folder, and `spare` is not just another path to the same files. */
-export const isSecondCopy = (spare: Files, kept: Files, folder: string): boolean =>
+export const isDistinctCopy = (spare: Files, kept: Files, folder: string): boolean =>
   stateFilesIn(folder).every((file) => {
     const identity = kept.identity(file);
     return identity !== null && identity !== spare.identity(file);

@@ -11,22 +11,22 @@ export const HEADER_BYTES = 56;
 export const MAGIC = 0x6a76_7263;
 
 /** The journal record type for a range of blocks, with any data in its body. */
-export const RUN = 1;
+export const BLOCKS_RECORD = 1;
 /** The journal record type for a new `MirrorPosition`. The header's `first` has the CRC-32 of the body. */
-export const POSITION = 2;
+export const POSITION_RECORD = 2;
 /** A record that only says how far the journal is synced. */
-export const SYNCED = 3;
+export const SYNCED_RECORD = 3;
 /** The last record of a segment. */
-export const END = 4;
+export const END_RECORD = 4;
 /** The record type (format 2) for data written directly to the extent slot in `kind`. Its body has checksums. */
-export const PLACED = 5;
+export const DIRECT_RECORD = 5;
 /**
  * The record type that precedes a transaction, with its hash in `first` and its buffer cost in `count`.
- * Earlier releases skip it, as they do `RESYNCED`.
+ * Earlier releases skip it, as they do `RESYNC_RECORD`.
  */
-export const HASH = 6;
+export const HASH_RECORD = 6;
 /** The record type for the end of a resync. It names the last transaction that the resync's copies covered. */
-export const RESYNCED = 7;
+export const RESYNC_RECORD = 7;
 
 export type Header = Omit<BlockRun, "body"> & {
   readonly type: number;

@@ -10,13 +10,13 @@ import type { Files } from "../../host/files.ts";
 import { Future, type Task, until, whenAll } from "../../host/task.ts";
 import { type BlockRun, HOLE, NO_BODY } from "../../wire/volume-messages.ts";
 import {
-  END,
-  HASH,
+  DIRECT_RECORD,
+  END_RECORD,
+  HASH_RECORD,
   HEADER_BYTES,
-  PLACED,
   RecordBuffer,
   recordBytes,
-  SYNCED,
+  SYNCED_RECORD,
 } from "./journal-record.ts";
 import type { MirrorPosition, MirrorState } from "./state-file.ts";
 import type { WriteQueue } from "./write-queue.ts";
@@ -31,7 +31,7 @@ const AMPLE_SEGMENTS = 4;
 export const NO_RUN: BlockRun = { kind: HOLE, first: 0, count: 0, epoch: 0, seq: 0, body: NO_BODY };
 
 /** Returns the initial file size of a journal segment: a sixteenth of its full size. */
-export const firstFileBytes = (segmentBytes: number): number => (2 * segmentBytes) / SLACK_SHARE;
+export const newSegmentBytes = (segmentBytes: number): number => (2 * segmentBytes) / SLACK_SHARE;
 
 export const segmentFile = (folder: string, segment: number): string =>
   `${folder}/journal.${segment}`;
@@ -124,7 +124,7 @@ export class Journal {
   }
 
   get hasGrown(): boolean {
-    return this.fileBytes > firstFileBytes(this.segmentBytes);
+    return this.fileBytes > newSegmentBytes(this.segmentBytes);
   }
 
   /** Whether a checkpoint would release a segment. */
@@ -160,7 +160,7 @@ export class Journal {
 
   /** Rolls from a grown segment file to a small one, so that the next checkpoint releases the large file. */
   *shrink(): Task {
-    const fileBytes = firstFileBytes(this.segmentBytes);
+    const fileBytes = newSegmentBytes(this.segmentBytes);
     invariant(this.preparing === null, "a journal changes its files for one task at a time");
     if (!this.hasGrown || this.files.space().freeBytes < fileBytes) return;
     yield* this.exclusively(this.rollTo(fileBytes));
@@ -201,7 +201,7 @@ export class Journal {
   /** Appends a record with a transaction's hash. `cost` counts towards `unsyncedBytes`, even for a trim. */
   appendHash({ epoch, seq, body }: BlockRun, hash: number, cost: number): void {
     const { kind } = NO_RUN;
-    this.append(HASH, { kind, first: hash, count: cost, epoch, seq, body: NO_BODY }, null);
+    this.append(HASH_RECORD, { kind, first: hash, count: cost, epoch, seq, body: NO_BODY }, null);
     this.extraBytes += cost - body.length;
   }
 
@@ -217,7 +217,7 @@ export class Journal {
     this.writes.add(file, at, data);
     this.placedFiles.add(file);
     this.extraBytes += data.length;
-    this.append(PLACED, { ...run, kind: slot }, after);
+    this.append(DIRECT_RECORD, { ...run, kind: slot }, after);
     this.placedEnd = this.end;
   }
 
@@ -236,7 +236,7 @@ export class Journal {
     yield* until((done) => this.sync(done));
     if (this.confirmedSynced >= placedEnd) return true;
     if (!this.reserve(HEADER_BYTES, false)) return false;
-    this.append(SYNCED, NO_RUN, null);
+    this.append(SYNCED_RECORD, NO_RUN, null);
     yield* until((done) => this.sync(done));
     return true;
   }
@@ -248,7 +248,7 @@ export class Journal {
   recordSynced(): void {
     if (this.stated >= this.contentEnd || this.synced < this.contentEnd) return;
     if (!this.reserve(HEADER_BYTES, false)) return;
-    this.append(SYNCED, NO_RUN, null);
+    this.append(SYNCED_RECORD, NO_RUN, null);
     this.commit();
   }
 
@@ -371,7 +371,7 @@ export class Journal {
 
   private roll(fileBytes: number): void {
     const next = this.segmentOf(this.end) + 1;
-    this.append(END, NO_RUN, null);
+    this.append(END_RECORD, NO_RUN, null);
     this.enqueue();
     this.end = next * this.segmentBytes;
     this.fileBytes = fileBytes;
@@ -392,7 +392,7 @@ export class Journal {
     const roomBytes = this.roomBytes();
     const wanted = Math.max(
       (Math.floor(bytes / stepBytes) + 1) * stepBytes,
-      firstFileBytes(segmentBytes),
+      newSegmentBytes(segmentBytes),
       roomBytes > AMPLE_SEGMENTS * segmentBytes ? Math.min(2 * size, segmentBytes) : 0,
     );
     return isData && wanted - size > roomBytes ? null : wanted;

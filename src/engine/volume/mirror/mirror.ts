@@ -31,7 +31,7 @@ import { findMissingFile } from "./missing-files.ts";
 import { openStore } from "./open-store.ts";
 import { entriesOf } from "./queries.ts";
 import { type MirrorQuery, QueryQueue } from "./query-queue.ts";
-import { prefixOf } from "./state-file.ts";
+import { appliedStampOf } from "./state-file.ts";
 import type { VolumeIdentity } from "./store.ts";
 import { WriteQueue } from "./write-queue.ts";
 
@@ -341,7 +341,7 @@ export class Mirror {
     // The mirror served this owner before a restart, so every earlier owner's lease ran out back then.
     if (epoch === position.epoch && position.applied > 0) this.lease.holder ??= from;
     if (epoch > position.epoch)
-      open.store.setPosition({ epoch, session, base: prefixOf(position), applied: 0 });
+      open.store.setPosition({ epoch, session, base: appliedStampOf(position), applied: 0 });
     this.attachment = new Attachment(open, from, message);
     this.tasks.run(this.attaching(open, this.attachment));
   }
@@ -368,7 +368,7 @@ export class Mirror {
     { owner, link, attempt, sentMs }: Attachment,
   ): void {
     const { position } = store;
-    const prefix = prefixOf(position);
+    const prefix = appliedStampOf(position);
     this.lease = { holder: owner, untilMs: this.host.monotonicMs() + this.host.limits.leaseMs };
     this.host.send(owner, {
       kind: "volume.attached",

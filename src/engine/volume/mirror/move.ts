@@ -4,11 +4,11 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { spawn, type Task, TaskScope } from "../../host/task.ts";
-import { hostOn, type MirrorDrive, unlessLost } from "./drives.ts";
+import { hostWithFiles, type MirrorDrive, raceDiskLoss } from "./drives.ts";
 import { hasForeignFiles, removeMirrorFiles, removeState } from "./folder.ts";
 import { FolderCopy } from "./folder-copy.ts";
 import type { Mirror } from "./mirror.ts";
-import { hadState } from "./state-file.ts";
+import { hasStateFiles } from "./state-file.ts";
 
 export type MoveHooks = {
   /** Closes the mirror. Returns false if somebody else had closed it. */
@@ -27,25 +27,25 @@ export function* moveMirror(mirror: Mirror, to: MirrorDrive, moving: MoveHooks):
     if (isAnyLost()) throw interrupted;
     const scope = new TaskScope();
     const done = spawn(task, scope);
-    yield* unlessLost(done, from, to);
+    yield* raceDiskLoss(done, from, to);
     scope.stop();
     if (isAnyLost()) throw interrupted;
     done.result();
   }
   if (!(yield* moving.shut(mirror)) || isAnyLost()) throw interrupted;
   // A folder of this name on the target disk is a damaged mirror, or a second path to this one.
-  if (hadState(to.disk.files, name))
+  if (hasStateFiles(to.disk.files, name))
     throw new EngineError("NOT_ALLOWED", `${to.disk.name} has a mirror of that name already`);
   removeMirrorFiles(to.disk.files, name);
   const copy = new FolderCopy(from.disk.files, to, name);
   try {
-    const watched = moving.open({ ...from, host: hostOn(from.host, copy.watched) });
+    const watched = moving.open({ ...from, host: hostWithFiles(from.host, copy.watched) });
     if (watched === null) throw interrupted;
     yield* onBoth(copy.precopy());
     if (!(yield* moving.shut(watched))) throw interrupted;
     yield* onBoth(copy.finish());
   } catch (error) {
-    yield* unlessLost(copy.stop(), to);
+    yield* raceDiskLoss(copy.stop(), to);
     yield* removeDurably(to, name);
     throw error;
   }
@@ -60,9 +60,9 @@ function* removeDurably(home: MirrorDrive, name: string): Task {
   // partial mirror.
   if (!home.lost.isDone && hasForeignFiles(files, name)) {
     removeState(files, name);
-    yield* unlessLost(files.syncNames(name), home);
+    yield* raceDiskLoss(files.syncNames(name), home);
   }
   if (home.lost.isDone) return;
   removeMirrorFiles(files, name);
-  yield* unlessLost(files.syncNames(""), home);
+  yield* raceDiskLoss(files.syncNames(""), home);
 }

@@ -8,18 +8,24 @@ import { compareStamps, NO_STAMP } from "../stamp.ts";
 import { BlockTable } from "./block-table.ts";
 import { Extents } from "./extents.ts";
 import { removeMirrorFiles } from "./folder.ts";
-import { firstFileBytes, segmentFile } from "./journal.ts";
-import { HASH, PLACED, POSITION, RESYNCED, RUN } from "./journal-record.ts";
+import { newSegmentBytes, segmentFile } from "./journal.ts";
+import {
+  BLOCKS_RECORD,
+  DIRECT_RECORD,
+  HASH_RECORD,
+  POSITION_RECORD,
+  RESYNC_RECORD,
+} from "./journal-record.ts";
 import { type ReplayedRecord, replay } from "./replay.ts";
 import {
-  hadState,
+  hasStateFiles,
   type MirrorPosition,
   type MirrorState,
   positionRecord,
   readMirrorState,
   writeMirrorState,
 } from "./state-file.ts";
-import { BlockStore, enterRecord, type MirrorContext, type VolumeIdentity } from "./store.ts";
+import { applyToTable, BlockStore, type MirrorContext, type VolumeIdentity } from "./store.ts";
 import { TxnTrail } from "./trail.ts";
 
 /** Opens and recovers a mirror's store, or creates it. Throws STORE_FULL, STORE_CORRUPT, NOT_ALLOWED. */
@@ -49,15 +55,15 @@ export function* openStore(
     // A hash counts only if its transaction follows. A sync in between shows that a crash lost the
     // transaction.
     if (hash !== null && record.synced <= hash.offset) trail.add(hash, hash.first, hash.count);
-    hash = record.type === HASH ? record : null;
-    if (record.type === RESYNCED) trail.resynced = { epoch: record.epoch, seq: record.seq };
-    if (record.type === POSITION) {
+    hash = record.type === HASH_RECORD ? record : null;
+    if (record.type === RESYNC_RECORD) trail.resynced = { epoch: record.epoch, seq: record.seq };
+    if (record.type === POSITION_RECORD) {
       position = { ...positionRecord.decode(record.body) };
       trail.follow(position);
     }
-    if (record.type !== RUN && record.type !== PLACED) return;
-    if (record.type === PLACED) placedEnd = record.offset + 1;
-    enterRecord(table, record, record.offset, record.slot);
+    if (record.type !== BLOCKS_RECORD && record.type !== DIRECT_RECORD) return;
+    if (record.type === DIRECT_RECORD) placedEnd = record.offset + 1;
+    applyToTable(table, record, record.offset, record.slot);
     position.applied = record.applied;
     position.allocatedBlocks = record.allocatedBlocks;
     if (compareStamps(record, position.top) > 0)
@@ -80,7 +86,7 @@ function* createState(
 ): Task<MirrorState> {
   const { host, budget, writes } = context;
   const { files, limits } = host;
-  if (hadState(files, name))
+  if (hasStateFiles(files, name))
     throw new EngineError(
       "STORE_CORRUPT",
       `both state files of volumes/${name} on ${host.self} are damaged; move the folder away to get a full copy`,
@@ -107,7 +113,7 @@ function* createState(
     trail: NO_BODY,
   };
   const segment = segmentFile(name, 1);
-  const fileBytes = firstFileBytes(limits.segmentBytes);
+  const fileBytes = newSegmentBytes(limits.segmentBytes);
   if (budget.roomBytes() >= fileBytes && files.allocateNow(segment, fileBytes)) {
     yield* files.sync(segment);
     if (yield* writeMirrorState(files, writes, name, state)) return state;

@@ -59,7 +59,7 @@ export function* prefetchTable(
 }
 
 /** Reads blocks with the IDs of the transactions that wrote them. A block with a bad checksum is `UNKNOWN`. */
-export function runsOf(store: BlockStore, { first, count }: BlockRange): BlockRun[] {
+export function readBlockRuns(store: BlockStore, { first, count }: BlockRange): BlockRun[] {
   const runs: BlockRun[] = [];
   for (let block = first; block < first + count; ) {
     const { words } = store.table.pageOf(block);
@@ -149,7 +149,12 @@ export function hashesOf(store: BlockStore, range: BlockRange): Uint8Array {
 }
 
 /** Finds the blocks from `first` on that are unknown, or were written by a transaction in `(after, upTo]`. */
-export const scan = (store: BlockStore, first: number, after: Stamp, upTo: Stamp): Found =>
+export const findChangedBlocks = (
+  store: BlockStore,
+  first: number,
+  after: Stamp,
+  upTo: Stamp,
+): Found =>
   findBlocks(
     store,
     first,

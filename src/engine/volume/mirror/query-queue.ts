@@ -11,7 +11,14 @@ import { type VolumeReply, volumeFailed } from "../calls.ts";
 import type { MirrorHost } from "../host.ts";
 import { blocksIn } from "../runs.ts";
 import type { OpenMirror } from "./attachment.ts";
-import { entriesOf, extentsOf, hashesOf, prefetchTable, runsOf, scan } from "./queries.ts";
+import {
+  entriesOf,
+  extentsOf,
+  findChangedBlocks,
+  hashesOf,
+  prefetchTable,
+  readBlockRuns,
+} from "./queries.ts";
 import type { BlockStore } from "./store.ts";
 
 export type MirrorQuery = VolumeMessageOf<
@@ -19,7 +26,7 @@ export type MirrorQuery = VolumeMessageOf<
 >;
 
 /** The most blocks whose table entries one `volume.sums` query may request. */
-export const SUMS_BLOCKS_MAX = 16_384;
+export const TABLE_QUERY_BLOCKS = 16_384;
 const WAITING_MAX = 32_768;
 const AT_ONCE_MAX = 32;
 /** A task that answers from the cache yields to the event loop after this long. */
@@ -92,7 +99,7 @@ function isWithin(query: MirrorQuery): boolean {
   const ranges = query.kind === "volume.read" ? query.ranges : [query];
   const blocksMax = {
     "volume.read": DATA_BLOCKS_MAX,
-    "volume.sums": SUMS_BLOCKS_MAX,
+    "volume.sums": TABLE_QUERY_BLOCKS,
     "volume.hashes": DATA_BLOCKS_MAX,
     "volume.extents": END_BLOCK,
   }[query.kind];
@@ -112,12 +119,16 @@ function* prefetch(store: BlockStore, query: MirrorQuery): Task {
 function answer(store: BlockStore, query: MirrorQuery): VolumeReply {
   const { call } = query;
   if (query.kind === "volume.scan")
-    return { kind: "volume.ranges", call, ...scan(store, query.first, query.after, query.upTo) };
+    return {
+      kind: "volume.ranges",
+      call,
+      ...findChangedBlocks(store, query.first, query.after, query.upTo),
+    };
   if (query.kind === "volume.read")
     return {
       kind: "volume.data",
       call,
-      runs: query.ranges.flatMap((range) => runsOf(store, range)),
+      runs: query.ranges.flatMap((range) => readBlockRuns(store, range)),
     };
   if (query.kind === "volume.extents")
     return { kind: "volume.kinds", call, extents: extentsOf(store, query) };

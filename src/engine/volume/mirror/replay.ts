@@ -13,15 +13,15 @@ import { spawn, type Task } from "../../host/task.ts";
 import { DATA, bodyBytes as runBytes, SUM_BYTES } from "../../wire/volume-messages.ts";
 import { sumsMatch } from "../runs.ts";
 import { type Extents, extentOffset } from "./extents.ts";
-import { firstFileBytes, segmentFile, segmentsIn } from "./journal.ts";
+import { newSegmentBytes, segmentFile, segmentsIn } from "./journal.ts";
 import {
-  END,
+  BLOCKS_RECORD,
+  DIRECT_RECORD,
+  END_RECORD,
   HEADER_BYTES,
   type Header,
-  PLACED,
-  POSITION,
+  POSITION_RECORD,
   RecordBuffer,
-  RUN,
   recordBytes,
 } from "./journal-record.ts";
 import type { MirrorState } from "./state-file.ts";
@@ -72,12 +72,12 @@ export function* replay(
       unsure.push(found);
       const { type, bodyBytes } = found.record;
       expected =
-        type === END ? (segment + 1) * segmentBytes : found.offset + recordBytes(bodyBytes);
+        type === END_RECORD ? (segment + 1) * segmentBytes : found.offset + recordBytes(bodyBytes);
       synced = Math.max(synced, found.record.synced);
     }
     for (const { offset, record, isWhole } of unsure) {
       if (offset >= synced) break;
-      if (record !== null && (isWhole || record.type === RUN)) apply(record);
+      if (record !== null && (isWhole || record.type === BLOCKS_RECORD)) apply(record);
       else isDamaged = true;
     }
     unsure = unsure.filter(({ offset }) => offset >= synced);
@@ -146,14 +146,15 @@ export function* recordsIn(
       continue;
     }
     const whole = buffer.bytes.subarray(at + HEADER_BYTES, at + HEADER_BYTES + header.bodyBytes);
-    const isPosition = header.type === POSITION;
+    const isPosition = header.type === POSITION_RECORD;
     const isWhole = isPosition
       ? crc32(whole) === header.first
-      : header.type === PLACED || sumsMatch(volume, { ...header, body: whole });
-    const place = header.type === PLACED ? { kind: DATA, slot: header.kind } : { slot: null };
+      : header.type === DIRECT_RECORD || sumsMatch(volume, { ...header, body: whole });
+    const place =
+      header.type === DIRECT_RECORD ? { kind: DATA, slot: header.kind } : { slot: null };
     const body = isPosition ? whole.slice() : whole.slice(0, header.count * SUM_BYTES);
     found.push({ offset, record: { ...header, ...place, offset, body }, isWhole });
-    if (header.type === END) break;
+    if (header.type === END_RECORD) break;
     at += recordBytes(header.bodyBytes);
   }
   freeBuffer(buffer.bytes);
@@ -173,7 +174,7 @@ function* cutTail(
   const file = segmentFile(folder, last);
   for (const segment of segmentsIn(files, folder))
     if (segment > last) files.remove(segmentFile(folder, segment));
-  let hasRoom = files.allocateNow(file, firstFileBytes(segmentBytes));
+  let hasRoom = files.allocateNow(file, newSegmentBytes(segmentBytes));
   for (const { offset } of dropped)
     if (offset < (last + 1) * segmentBytes)
       hasRoom &&= files.writeNow(file, offset % segmentBytes, new Uint8Array(HEADER_BYTES));

@@ -39,7 +39,7 @@ export type MirrorPosition = {
 export const positionRecord = record("mirror position", positionFields);
 
 /** Returns the mirror's prefix: the newest transaction up to which it has applied all, without a gap. */
-export const prefixOf = ({ isJoined, epoch, applied, base }: MirrorPosition): Stamp =>
+export const appliedStampOf = ({ isJoined, epoch, applied, base }: MirrorPosition): Stamp =>
   isJoined && applied > 0 ? { epoch, seq: applied } : base;
 
 const SPARE_PAGES_MAX = 65_536;
@@ -134,10 +134,10 @@ export function readMirrorState(
 }
 
 /** Whether the folder ever had a complete state file. `state.1` is started only after `state.0` is synced. */
-export const hadState = (files: Files, folder: string): boolean =>
+export const hasStateFiles = (files: Files, folder: string): boolean =>
   files.size(`${folder}/state.1`) > 0;
 
-export function stateFileOf(state: MirrorState): Uint8Array {
+export function encodeStateFile(state: MirrorState): Uint8Array {
   const seed = trailSeedOf(state);
   const trail = state.trail === null ? DAMAGED_TRAIL : sealed(state.trail, seed);
   return concatBytes(sealed(encodeState(state)), sealed(NO_BODY, seed), trail);
@@ -150,7 +150,7 @@ export function* writeMirrorState(
   folder: string,
   state: MirrorState,
 ): Task<boolean> {
-  const raw = stateFileOf(state);
+  const raw = encodeStateFile(state);
   for (const file of stateFilesIn(folder)) {
     if (!(yield* writes.attempt(file, 0, raw))) return false;
     yield* files.sync(file);

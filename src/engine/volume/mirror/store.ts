@@ -26,7 +26,13 @@ import type { BlockTable } from "./block-table.ts";
 import type { MirrorBudget } from "./budget.ts";
 import { type Extents, extentOffset, type Placement } from "./extents.ts";
 import { Journal, NO_RUN } from "./journal.ts";
-import { HEADER_BYTES, POSITION, RESYNCED, RUN, recordBytes } from "./journal-record.ts";
+import {
+  BLOCKS_RECORD,
+  HEADER_BYTES,
+  POSITION_RECORD,
+  RESYNC_RECORD,
+  recordBytes,
+} from "./journal-record.ts";
 import {
   type MirrorPosition,
   type MirrorState,
@@ -41,7 +47,7 @@ import {
   sumAt,
   type TablePage,
   takesSpace,
-  WORD,
+  U32_RANGE,
 } from "./table-page.ts";
 import { hashTxn, type TxnTrail } from "./trail.ts";
 import type { WriteQueue } from "./write-queue.ts";
@@ -55,7 +61,7 @@ export type VolumeIdentity = {
  * The version (stamp) that a write needs to replace a block. A transaction needs a `newer` one. A copy
  * may have an `equal` one, so that it replaces a damaged block. Marking a block unknown takes `any`.
  */
-export type Fence = "newer" | "equal" | "any";
+export type OverwriteRule = "newer" | "equal" | "any";
 export type PutStatus = "applied" | "stale" | "nospace";
 
 /** What the parts of one mirror share. */
@@ -112,7 +118,7 @@ export class BlockStore {
    * Writes the blocks of `run` that are new enough for `fence`, and advances the position to `applied`.
    * The body must stay as it is until the journal's `commit` is done.
    */
-  put(run: BlockRun, fence: Fence, applied: number): PutStatus {
+  put(run: BlockRun, fence: OverwriteRule, applied: number): PutStatus {
     const { position, journal } = this;
     const isNewest = compareStamps(run, position.top) > 0;
     const parts = isNewest || fence === "any" ? [run] : this.winningParts(run, fence);
@@ -131,8 +137,11 @@ export class BlockStore {
     if (isNewest) position.top = { epoch: run.epoch, seq: run.seq };
     let left = (places ?? parts).length;
     const enter = (part: BlockRun, slot: number | null): void => {
-      const grown = enterRecord(this.table, part, journal.end, slot);
-      position.allocatedBlocks = Math.max(0, Math.min(WORD - 1, position.allocatedBlocks + grown));
+      const grown = applyToTable(this.table, part, journal.end, slot);
+      position.allocatedBlocks = Math.max(
+        0,
+        Math.min(U32_RANGE - 1, position.allocatedBlocks + grown),
+      );
       if (--left === 0) position.applied = applied; // only the last record completes the transaction
     };
     for (const { first, count, slot } of places ?? []) {
@@ -156,11 +165,11 @@ export class BlockStore {
     }
     for (const part of places === null ? parts : []) {
       enter(part, null);
-      journal.append(RUN, part, position);
+      journal.append(BLOCKS_RECORD, part, position);
     }
     if (parts.length > 0) return "applied";
     position.applied = applied;
-    journal.append(RUN, NO_RUN, position);
+    journal.append(BLOCKS_RECORD, NO_RUN, position);
     return "stale";
   }
 
@@ -196,7 +205,7 @@ export class BlockStore {
     if (equalBytes(body, positionRecord.encode(this.position))) return;
     this.requireSpace(recordBytes(body.length));
     this.position = next;
-    this.journal.append(POSITION, { ...NO_RUN, first: crc32(body), body }, next);
+    this.journal.append(POSITION_RECORD, { ...NO_RUN, first: crc32(body), body }, next);
     this.journal.commit();
   }
 
@@ -204,7 +213,7 @@ export class BlockStore {
   setResynced(cut: Stamp): void {
     this.requireSpace(HEADER_BYTES);
     this.trail.resynced = cut;
-    this.journal.append(RESYNCED, { ...NO_RUN, ...cut }, null);
+    this.journal.append(RESYNC_RECORD, { ...NO_RUN, ...cut }, null);
   }
 
   /**
@@ -330,7 +339,7 @@ export class BlockStore {
     );
   }
 
-  private winningParts(run: BlockRun, fence: Fence): BlockRun[] {
+  private winningParts(run: BlockRun, fence: OverwriteRule): BlockRun[] {
     const ranges: { first: number; count: number }[] = [];
     for (let block = run.first; block < run.first + run.count; block++) {
       const order = compareAt(this.table.pageOf(block).words, block & 255, run);
@@ -351,7 +360,7 @@ const journalOffset = ({ journalAt, journaled }: TablePage, index: number): numb
   journaled !== null && hasBit(journaled, index) ? (journalAt?.[index] ?? 0) : 0;
 
 /** Applies the journal record at `offset` to the block table. Returns the growth in the number of data blocks. */
-export function enterRecord(
+export function applyToTable(
   table: BlockTable,
   run: BlockRun,
   offset: number,

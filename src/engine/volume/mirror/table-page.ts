@@ -17,7 +17,7 @@ export const EXTENTS_MAX = END_BLOCK / EXTENT_BLOCKS;
 /** An entry is four little-endian words: checksum, epoch, low half of seq, high half with kind. */
 export const ENTRY_WORDS = 4;
 const PAGE_BYTES = PAGE_BLOCKS * ENTRY_WORDS * 4;
-export const WORD = 2 ** 32;
+export const U32_RANGE = 2 ** 32;
 
 export const pageNumberOf = (block: number): number => Math.floor(block / PAGE_BLOCKS);
 
@@ -28,7 +28,7 @@ export const kindAt = (words: Uint32Array, index: number): number =>
 const epochAt = (words: Uint32Array, index: number): number =>
   words[index * ENTRY_WORDS + 1] as number;
 const seqAt = (words: Uint32Array, index: number): number =>
-  ((words[index * ENTRY_WORDS + 3] as number) >>> 2) * WORD +
+  ((words[index * ENTRY_WORDS + 3] as number) >>> 2) * U32_RANGE +
   (words[index * ENTRY_WORDS + 2] as number);
 export const stampAt = (words: Uint32Array, index: number): Stamp => ({
   epoch: epochAt(words, index),
@@ -55,7 +55,7 @@ export function setEntry(words: Uint32Array, index: number, run: Stamp & { kind:
   const at = index * ENTRY_WORDS;
   words[at + 1] = run.epoch;
   words[at + 2] = run.seq;
-  words[at + 3] = (Math.floor(run.seq / WORD) << 2) | run.kind;
+  words[at + 3] = (Math.floor(run.seq / U32_RANGE) << 2) | run.kind;
 }
 
 export function setUnknown(words: Uint32Array, index: number): void {
@@ -92,14 +92,14 @@ export function pageFileParts(
 }
 
 /** Adds a 16-bit checksum to each entry of a table page, in place, before the page is written to disk. */
-export function addChecks(number: number, { words }: TablePage): void {
+export function addEntrySums(number: number, { words }: TablePage): void {
   for (let index = 0; index < PAGE_BLOCKS; index++) {
     const at = index * ENTRY_WORDS + 3;
     words[at] = (words[at] as number) | (checkOf(words, index, number) << 16);
   }
 }
 
-export function removeChecks(number: number, { words, slots }: TablePage): void {
+export function verifyEntrySums(number: number, { words, slots }: TablePage): void {
   for (let index = 0; index < PAGE_BLOCKS; index++) {
     const at = index * ENTRY_WORDS;
     const check = (words[at + 3] as number) >>> 16;

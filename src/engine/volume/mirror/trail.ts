@@ -14,7 +14,7 @@ import {
   type VolumeMessageOf,
 } from "../../wire/volume-messages.ts";
 import type { VolumeLimits } from "../host.ts";
-import { leadBytesOf, leadTxnsOf } from "../owner/window.ts";
+import { maxUnsyncedBytes, maxUnsyncedTxns } from "../owner/window.ts";
 import { contentHashOf } from "../runs.ts";
 import { NO_STAMP, type Stamp } from "../stamp.ts";
 import type { MirrorPosition } from "./state-file.ts";
@@ -23,7 +23,7 @@ import type { MirrorPosition } from "./state-file.ts";
 export type TrailReport = Omit<VolumeMessageOf<"volume.trail">, "kind" | "call">;
 
 export const HASH_BYTES = 4;
-export const PART_TXNS = 1_024;
+export const TXNS_PER_DIGEST = 1_024;
 const PARTS_MAX = 1_024;
 
 const FORMAT = 1;
@@ -33,12 +33,12 @@ const trailFields = {
   firstKept: u53,
   digests: list(u32, TRAIL_DIGESTS_MAX),
   parts: list(
-    struct({ number: u53, bytes: u53, hashes: fixed(PART_TXNS * HASH_BYTES) }),
+    struct({ number: u53, bytes: u53, hashes: fixed(TXNS_PER_DIGEST * HASH_BYTES) }),
     PARTS_MAX,
   ),
 };
 const trailRecord = record("mirror trail", trailFields, FORMAT);
-/** The hashes of `PART_TXNS` consecutive transactions, and the bytes that they took in the owner's buffer. */
+/** The hashes of `TXNS_PER_DIGEST` consecutive transactions, and the bytes that they took in the owner's buffer. */
 type Part = { readonly hashes: Uint8Array; bytes: number };
 
 const mixed = (hash: number, word: number): number =>
@@ -49,10 +49,10 @@ export function hashTxn({ kind, first, count, body }: BlockRun): number {
   return mixed(mixed(mixed(kind + 1, first), count), contentHashOf(body)) >>> 0 || 1;
 }
 
-/** Combines the hashes of `PART_TXNS` transactions into one digest, or returns 0 if a hash is missing. */
+/** Combines the hashes of `TXNS_PER_DIGEST` transactions into one digest, or returns 0 if a hash is missing. */
 export function digestTrailPart(number: number, hashes: Uint8Array): number {
   let digest = 0;
-  for (let index = number === 0 ? 1 : 0; index < PART_TXNS; index++) {
+  for (let index = number === 0 ? 1 : 0; index < TXNS_PER_DIGEST; index++) {
     const hash = readU32be(hashes, index * HASH_BYTES);
     if (hash === 0) return 0;
     digest = mixed(digest, hash);
@@ -71,7 +71,7 @@ export class TxnTrail {
   private firstKept = 0;
   /**
    * The digests of the parts just before `firstKept`. Two histories can diverge one lead
-   * (`leadTxnsOf`) before the shorter one ends, and the longer one can end a lead later, so these
+   * (`maxUnsyncedTxns`) before the shorter one ends, and the longer one can end a lead later, so these
    * reach back two leads.
    */
   private digests: number[] = [];
@@ -94,9 +94,9 @@ export class TxnTrail {
   add({ epoch, seq }: Stamp, hash: number, bytes: number): void {
     if (epoch !== this.epoch) this.clear();
     this.epoch = epoch;
-    const number = Math.floor(seq / PART_TXNS);
+    const number = Math.floor(seq / TXNS_PER_DIGEST);
     const part = this.parts.get(number) ?? this.begin(number);
-    const at = (seq % PART_TXNS) * HASH_BYTES;
+    const at = (seq % TXNS_PER_DIGEST) * HASH_BYTES;
     const added = readU32be(part.hashes, at) === 0 ? bytes : 0;
     writeU32be(part.hashes, at, hash);
     part.bytes += added;
@@ -127,25 +127,27 @@ export class TxnTrail {
   report(from: number): TrailReport {
     const numbers = [...this.parts.keys()];
     const start = numbers.length === 0 ? 0 : Math.min(...numbers);
-    const hashes = new Uint8Array((Math.max(-1, ...numbers) + 1 - start) * PART_TXNS * HASH_BYTES);
+    const hashes = new Uint8Array(
+      (Math.max(-1, ...numbers) + 1 - start) * TXNS_PER_DIGEST * HASH_BYTES,
+    );
     for (const [number, part] of this.parts)
-      hashes.set(part.hashes, (number - start) * PART_TXNS * HASH_BYTES);
-    const first = Math.max(from, start * PART_TXNS);
+      hashes.set(part.hashes, (number - start) * TXNS_PER_DIGEST * HASH_BYTES);
+    const first = Math.max(from, start * TXNS_PER_DIGEST);
     return {
       resynced: this.resynced,
       epoch: this.epoch,
-      keptFrom: this.firstKept * PART_TXNS,
+      keptFrom: this.firstKept * TXNS_PER_DIGEST,
       digests: [...this.digests],
       first,
-      hashes: hashes.subarray((first - start * PART_TXNS) * HASH_BYTES),
+      hashes: hashes.subarray((first - start * TXNS_PER_DIGEST) * HASH_BYTES),
     };
   }
 
   private begin(number: number): Part {
     for (const [oldest, { bytes, hashes }] of [...this.parts].sort((a, b) => a[0] - b[0])) {
       // A gap that an earlier release left has no recorded cost, so the distance is checked too.
-      const isNear = (number - oldest - 1) * PART_TXNS <= leadTxnsOf(this.limits);
-      if (isNear && this.bytes - bytes <= leadBytesOf(this.limits)) break;
+      const isNear = (number - oldest - 1) * TXNS_PER_DIGEST <= maxUnsyncedTxns(this.limits);
+      if (isNear && this.bytes - bytes <= maxUnsyncedBytes(this.limits)) break;
       this.parts.delete(oldest);
       this.bytes -= bytes;
       // A digest of 0 marks the history before this part as unknown.
@@ -153,8 +155,10 @@ export class TxnTrail {
       this.digests.push(digestTrailPart(oldest, hashes));
       this.firstKept = oldest + 1;
     }
-    this.digests = this.digests.slice(-2 * Math.ceil(leadTxnsOf(this.limits) / PART_TXNS) - 1);
-    const part = { hashes: new Uint8Array(PART_TXNS * HASH_BYTES), bytes: 0 };
+    this.digests = this.digests.slice(
+      -2 * Math.ceil(maxUnsyncedTxns(this.limits) / TXNS_PER_DIGEST) - 1,
+    );
+    const part = { hashes: new Uint8Array(TXNS_PER_DIGEST * HASH_BYTES), bytes: 0 };
     this.parts.set(number, part);
     return part;
   }

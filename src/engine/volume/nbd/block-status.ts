@@ -7,7 +7,7 @@ import type { Disk } from "../disk.ts";
 import type { BlockRange, Extent } from "../runs.ts";
 import { firstExtent } from "./first-extent.ts";
 import type { NegotiatedOptions } from "./handshake.ts";
-import { ALLOCATION, CHUNK, CHUNK_BYTES, COMMAND_FLAG, putChunk } from "./protocol.ts";
+import { ALLOCATION, CHUNK, CHUNK_HEAD_BYTES, COMMAND_FLAG, putChunk } from "./protocol.ts";
 import type { NbdRequest } from "./request.ts";
 
 /** Fetches the changed-block status for an NBD meta context: kind 1 for changed blocks, and 0 for the others. */
@@ -62,16 +62,16 @@ function chunkOf(
   extents: readonly Extent[],
   isLast: boolean,
 ): Uint8Array {
-  const chunk = new Uint8Array(CHUNK_BYTES + 4 + 8 * extents.length);
-  putChunk(chunk, 0, request, CHUNK.blockStatus, chunk.length - CHUNK_BYTES, isLast);
-  writeU32be(chunk, CHUNK_BYTES, id);
+  const chunk = new Uint8Array(CHUNK_HEAD_BYTES + 4 + 8 * extents.length);
+  putChunk(chunk, 0, request, CHUNK.blockStatus, chunk.length - CHUNK_HEAD_BYTES, isLast);
+  writeU32be(chunk, CHUNK_HEAD_BYTES, id);
   let left = request.length;
   for (const [at, { kind, count }] of extents.entries()) {
     const head = at === 0 ? request.offset % BLOCK_BYTES : 0;
     const length = Math.min(left, count * BLOCK_BYTES - head);
     left -= length;
-    writeU32be(chunk, CHUNK_BYTES + 4 + 8 * at, length);
-    writeU32be(chunk, CHUNK_BYTES + 8 + 8 * at, flagsOf(kind));
+    writeU32be(chunk, CHUNK_HEAD_BYTES + 4 + 8 * at, length);
+    writeU32be(chunk, CHUNK_HEAD_BYTES + 8 + 8 * at, flagsOf(kind));
   }
   return chunk;
 }

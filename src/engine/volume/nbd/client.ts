@@ -14,7 +14,7 @@ import {
   writeU64be,
 } from "../../base/bytes.ts";
 import { type Task, TaskScope, until } from "../../host/task.ts";
-import type { LinkEnd, LinkHooks } from "../attach/finder.ts";
+import type { LinkFailure, LinkHooks } from "../attach/finder.ts";
 import type { Lineage } from "../attach/lineage.ts";
 import { NbdInput } from "./input.ts";
 import { NbdOutput, type Transport } from "./output.ts";
@@ -30,7 +30,7 @@ import {
   REQUEST_BYTES,
   REQUEST_MAGIC,
   readU16be,
-  SIMPLE_BYTES,
+  SIMPLE_REPLY_BYTES,
   SIMPLE_REPLY_MAGIC,
   u16be,
 } from "./protocol.ts";
@@ -49,7 +49,7 @@ export type ClientOptions = {
   readonly whyRejected?: LinkHooks["whyRejected"];
   opened(): void;
   /** Called when the server has refused the export or broken the protocol. */
-  ended(why: LinkEnd): void;
+  ended(why: LinkFailure): void;
 };
 
 /** An NBD request to send. `data` is a write's payload, or the buffer for the reply's. */
@@ -62,7 +62,7 @@ export type OutgoingRequest = {
   done(errno: number): void;
 };
 
-const broken = (refused: string): LinkEnd => ({
+const broken = (refused: string): LinkFailure => ({
   refused,
   isTemporary: true,
   isMisconfigured: true,
@@ -148,8 +148,8 @@ export class ClientSession {
       done(0);
       return true;
     }
-    if (input.bytes < SIMPLE_BYTES) return false;
-    input.take(SIMPLE_BYTES, header, 0);
+    if (input.bytes < SIMPLE_REPLY_BYTES) return false;
+    input.take(SIMPLE_REPLY_BYTES, header, 0);
     const [errno, cookie] = [readU32be(header, 4), readU64be(header, 8) ?? 0];
     const request = readU32be(header, 0) === SIMPLE_REPLY_MAGIC ? this.open.get(cookie) : undefined;
     this.open.delete(cookie);
@@ -162,7 +162,7 @@ export class ClientSession {
   }
 
   /** Performs the handshake. Returns why it failed, or null once the export is open. */
-  private *negotiate(): Task<LinkEnd | null> {
+  private *negotiate(): Task<LinkFailure | null> {
     const { name, tag, transport, startTls, whyRejected } = this.options;
     const greeting = lenientText(yield* this.input.waitFor(GREETING.length + 2));
     if (!greeting.startsWith(GREETING)) return broken("this is not an NBD port");
@@ -184,7 +184,7 @@ export class ClientSession {
   }
 
   /** Ends the handshake in an orderly way, by sending NBD_OPT_ABORT. */
-  private abort(end: LinkEnd): LinkEnd {
+  private abort(end: LinkFailure): LinkFailure {
     this.sendOption(OPTION.abort, new Uint8Array(0));
     this.hasAborted = true;
     return end;
@@ -197,7 +197,7 @@ export class ClientSession {
   }
 
   /** Sends an option. Returns why it failed, or null if the server acknowledges it. */
-  private *option(option: number, ...parts: readonly Uint8Array[]): Task<LinkEnd | null> {
+  private *option(option: number, ...parts: readonly Uint8Array[]): Task<LinkFailure | null> {
     const { tag } = this.options;
     this.sendOption(option, concatBytes(...parts));
     for (;;) {

@@ -7,7 +7,7 @@ import { concatBytes, equalBytes, readU32be, u32be, u64be, utf8 } from "../../ba
 import { type Task, TaskScope } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import type { Lineage } from "../attach/lineage.ts";
-import { isTag } from "../owner/generations.ts";
+import { isClientTag } from "../owner/generations.ts";
 import { NbdInput } from "./input.ts";
 import {
   ALLOCATION,
@@ -192,7 +192,7 @@ export class Handshake<E extends Export> {
         this.isStructured = true;
         return this.reply(option, OPTION_REPLY.ack);
       case OPTION.cairnClient:
-        if (!isTag(names.decode(data)))
+        if (!isClientTag(names.decode(data)))
           return this.refuse(option, OPTION_REPLY.invalid, "malformed option data");
         this.tag = names.decode(data);
         return this.reply(option, OPTION_REPLY.ack);

@@ -12,10 +12,10 @@ export const SIMPLE_REPLY_MAGIC = 0x6744_6698;
 const STRUCTURED_REPLY_MAGIC = 0x668e_33ef;
 
 export const REQUEST_BYTES = 28;
-export const SIMPLE_BYTES = 16;
+export const SIMPLE_REPLY_BYTES = 16;
 /** The size of the transaction ID that Cairn appends to a flush's reply for `cairn volume attach`. */
 export const STAMP_BYTES = 12;
-export const CHUNK_BYTES = 20;
+export const CHUNK_HEAD_BYTES = 20;
 /** The largest read that is served, and the advertised maximum. */
 export const PAYLOAD_BYTES_MAX = 32 * 1_024 * 1_024;
 
@@ -109,7 +109,7 @@ export function u16be(value: number): Uint8Array {
   return bytes;
 }
 
-export function putSimple(
+export function putSimpleReply(
   to: Uint8Array,
   at: number,
   { cookieHigh, cookieLow }: Cookie,
@@ -138,7 +138,7 @@ export function putChunk(
 }
 
 /** The header size of a data chunk in a structured reply, including its 8-byte offset. */
-export const DATA_CHUNK_BYTES = CHUNK_BYTES + 8;
+export const DATA_HEAD_BYTES = CHUNK_HEAD_BYTES + 8;
 
 export function putDataChunk(
   to: Uint8Array,
@@ -149,7 +149,7 @@ export function putDataChunk(
   isLast: boolean,
 ): void {
   putChunk(to, at, cookie, CHUNK.data, 8 + length, isLast);
-  writeU64be(to, at + CHUNK_BYTES, offset);
+  writeU64be(to, at + CHUNK_HEAD_BYTES, offset);
 }
 
 export function holeChunk(
@@ -158,24 +158,24 @@ export function holeChunk(
   length: number,
   isLast: boolean,
 ): Uint8Array {
-  const chunk = new Uint8Array(DATA_CHUNK_BYTES + 4);
-  putChunk(chunk, 0, cookie, CHUNK.hole, chunk.length - CHUNK_BYTES, isLast);
-  writeU64be(chunk, CHUNK_BYTES, offset);
-  writeU32be(chunk, DATA_CHUNK_BYTES, length);
+  const chunk = new Uint8Array(DATA_HEAD_BYTES + 4);
+  putChunk(chunk, 0, cookie, CHUNK.hole, chunk.length - CHUNK_HEAD_BYTES, isLast);
+  writeU64be(chunk, CHUNK_HEAD_BYTES, offset);
+  writeU32be(chunk, DATA_HEAD_BYTES, length);
   return chunk;
 }
 
 /** The last chunk of a structured reply: an error without a message, or nothing. */
 export function endChunk(cookie: Cookie, errno: number): Uint8Array {
-  const chunk = new Uint8Array(CHUNK_BYTES + (errno === 0 ? 0 : 6));
+  const chunk = new Uint8Array(CHUNK_HEAD_BYTES + (errno === 0 ? 0 : 6));
   putChunk(
     chunk,
     0,
     cookie,
     errno === 0 ? CHUNK.none : CHUNK.error,
-    chunk.length - CHUNK_BYTES,
+    chunk.length - CHUNK_HEAD_BYTES,
     true,
   );
-  if (errno !== 0) writeU32be(chunk, CHUNK_BYTES, errno);
+  if (errno !== 0) writeU32be(chunk, CHUNK_HEAD_BYTES, errno);
   return chunk;
 }

@@ -35,16 +35,16 @@ import { NbdOutput, type Transport } from "./output.ts";
 import {
   COMMAND,
   COMMAND_FLAG,
-  DATA_CHUNK_BYTES,
+  DATA_HEAD_BYTES,
   ERRNO,
   endChunk,
   holeChunk,
   PAYLOAD_BYTES_MAX,
   putDataChunk,
-  putSimple,
+  putSimpleReply,
   REQUEST_BYTES,
   REQUEST_MAGIC,
-  SIMPLE_BYTES,
+  SIMPLE_REPLY_BYTES,
   STAMP_BYTES,
 } from "./protocol.ts";
 import { type NbdRequest, parseRequest, requestErrno } from "./request.ts";
@@ -315,7 +315,7 @@ export class NbdSession implements GatewayClient {
     );
     const offset = request.offset + request.started;
     const isFirst = request.started === 0;
-    const headerBytes = isStructured ? DATA_CHUNK_BYTES : isFirst ? SIMPLE_BYTES : 0;
+    const headerBytes = isStructured ? DATA_HEAD_BYTES : isFirst ? SIMPLE_REPLY_BYTES : 0;
     request.started += length;
     const isLast = request.started === request.length;
     const isAligned = head === 0 && length === count * BLOCK_BYTES;
@@ -340,7 +340,7 @@ export class NbdSession implements GatewayClient {
         return isFirst || isStructured ? this.finish(request, error) : this.close();
       // The header goes right before the first wanted byte.
       if (isStructured) putDataChunk(buffer, head, request, offset, length, isLast);
-      else if (isFirst) putSimple(buffer, head, request, 0);
+      else if (isFirst) putSimpleReply(buffer, head, request, 0);
       const end = head + headerBytes + length;
       const reply = head === 0 && end === buffer.length ? buffer : buffer.subarray(head, end);
       if (isLast) this.openCount--;
@@ -366,7 +366,7 @@ export class NbdSession implements GatewayClient {
       if (at < 0 || this.disk.readNow?.(range, output.buffer, at + headerBytes) !== true)
         return false;
       if (isStructured) putDataChunk(output.buffer, at, request, offset, length, isLast);
-      else putSimple(output.buffer, at, request, 0);
+      else putSimpleReply(output.buffer, at, request, 0);
       output.commit(headerBytes + length);
     }
     this.turnBytes += length;
@@ -417,11 +417,11 @@ export class NbdSession implements GatewayClient {
     }
     const isStamped = request.type === COMMAND.flush && errno === 0 && this.options.served.lineage;
     const stamp = isStamped ? this.disk.flushedUpTo : undefined;
-    const reply = new Uint8Array(SIMPLE_BYTES + (stamp === undefined ? 0 : STAMP_BYTES));
-    putSimple(reply, 0, request, errno);
+    const reply = new Uint8Array(SIMPLE_REPLY_BYTES + (stamp === undefined ? 0 : STAMP_BYTES));
+    putSimpleReply(reply, 0, request, errno);
     if (stamp !== undefined) {
-      writeU32be(reply, SIMPLE_BYTES, stamp.epoch);
-      writeU64be(reply, SIMPLE_BYTES + 4, stamp.seq);
+      writeU32be(reply, SIMPLE_REPLY_BYTES, stamp.epoch);
+      writeU64be(reply, SIMPLE_REPLY_BYTES + 4, stamp.seq);
     }
     this.send(reply);
   }

@@ -6,7 +6,7 @@ import type { NodeId } from "../../base/ids.ts";
 import type { VolumeMessageOf } from "../../wire/volume-messages.ts";
 import type { Stamp } from "../stamp.ts";
 
-/** The value of `replaysFrom` which says that no epoch's writes can be replayed. */
+/** The value of `firstReplayEpoch` which says that no epoch's writes can be replayed. */
 export const NO_REPLAY = 0xffff_ffff;
 
 export type EpochWrites = {
@@ -18,7 +18,7 @@ export type EpochWrites = {
 };
 
 /** The oldest epoch whose writes may be replayed. A replay must not land on top of a later write. */
-export const replaysFrom = ({ inherited, byOthers }: EpochWrites): number =>
+export const firstReplayEpoch = ({ inherited, byOthers }: EpochWrites): number =>
   byOthers >= 0 ? NO_REPLAY : inherited.epoch;
 
 /** Whether other clients wrote to the volume while this gateway was disconnected from the owner. */
@@ -34,7 +34,7 @@ export function isSuperseded(
   return wasAway && (byOthers >= 0 || unseen > unanswered);
 }
 
-export function newestByOthers(writers: ReadonlyMap<NodeId, number>, node: NodeId): number {
+export function lastSeqByOthers(writers: ReadonlyMap<NodeId, number>, node: NodeId): number {
   let newest = -1;
   for (const [writer, seq] of writers) if (writer !== node) newest = Math.max(newest, seq);
   return newest;

@@ -19,7 +19,7 @@ import { awaitIdleMap, swapMap } from "./swap.ts";
 const POLL_MS = 2;
 
 /** What an edit needs of the volume's owner. */
-export type Editable = {
+export type MapEditDeps = {
   readonly state: OwnerState;
   readonly gateways: Gateways;
   readonly replicator: Replicator;
@@ -28,7 +28,7 @@ export type Editable = {
 };
 
 /** Commits an edit of the map. Throws BAD_OPTION, VOLUME_CONFLICT, or the retryable VOLUME_SUSPENDED. */
-export function* commitEdit(owner: Editable, edit: MapEdit): Task {
+export function* commitEdit(owner: MapEditDeps, edit: MapEdit): Task {
   const { state, gateways } = owner;
   const { host } = state;
   if (state.phase !== "active") throw again("it has no active owner yet");
@@ -91,7 +91,7 @@ function checkQuorum(state: OwnerState, next: VolumeMap): void {
 }
 
 /** Pauses the clients until enough of the mirrors that an edit keeps have every acknowledged write. */
-function* settled(owner: Editable, edit: MapEdit): Task {
+function* settled(owner: MapEditDeps, edit: MapEdit): Task {
   const { state, gateways } = owner;
   const { host } = state;
   const isSettled = (): boolean => {

@@ -7,13 +7,13 @@ import type { Task } from "../../host/task.ts";
 import type { ExclusiveState } from "../../wire/volume-messages.ts";
 import {
   admitsWriter,
+  claimExclusive,
   effectiveHost,
   holdingAttachment,
   pruneBindings,
   type VolumeCaller,
-  withWriter,
 } from "../access.ts";
-import { attachmentOf, isOtherRun } from "./generations.ts";
+import { attachmentOf, isOtherProcess } from "./generations.ts";
 import type { OwnerState } from "./state.ts";
 import { awaitIdleMap, swapMap } from "./swap.ts";
 
@@ -64,7 +64,7 @@ export class ExclusiveGuard {
     const { exclusive } = this.owner.map;
     if (verdict !== "go" || exclusive === undefined || this.writers.get(caller) === exclusive)
       return verdict;
-    if (withWriter(exclusive, caller) !== exclusive) this.change(this.taking(caller));
+    if (claimExclusive(exclusive, caller) !== exclusive) this.change(this.taking(caller));
     else if (this.holds(caller)) {
       this.writers.set(caller, exclusive);
       return "go";
@@ -87,7 +87,7 @@ export class ExclusiveGuard {
     const { exclusive } = this.owner.map;
     if (exclusive === undefined || caller.host === other.host) return false;
     const holdingRun = holdingAttachment(exclusive)?.run;
-    return isOtherRun(caller.id, other.id) && attachmentOf(other.id)?.run === holdingRun;
+    return isOtherProcess(caller.id, other.id) && attachmentOf(other.id)?.run === holdingRun;
   }
 
   private change(task: Task): void {
@@ -102,9 +102,9 @@ export class ExclusiveGuard {
     const { owner } = this;
     yield* awaitIdleMap(owner);
     const { exclusive: before, name } = owner.map;
-    const exclusive = before && withWriter(before, caller);
+    const exclusive = before && claimExclusive(before, caller);
     if (exclusive === before || !(yield* swapMap(owner, { exclusive }))) return;
-    this.hooks.disconnect((each) => isOtherRun(each.id, caller.id));
+    this.hooks.disconnect((each) => isOtherProcess(each.id, caller.id));
     owner.host.mark("volume.holder", `${name}: ${this.hostOf(caller)} writes`);
   }
 

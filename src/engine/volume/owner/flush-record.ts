@@ -7,7 +7,7 @@ import { compareStamps } from "../stamp.ts";
 import type { OwnerState } from "./state.ts";
 
 /** Whether the map lacks the newest flush. Only that record reveals that a lone mirror has lost its journal. */
-export const lacksFlush = (owner: OwnerState): boolean =>
+export const isFlushUnrecorded = (owner: OwnerState): boolean =>
   compareStamps(owner.stampOf(owner.flushed), owner.map.flushed) > 0;
 
 export class FlushRecord {
@@ -22,7 +22,7 @@ export class FlushRecord {
   /** Whether the map has lacked a flush for `recordMs`. If so, the caller must commit the map. */
   isDue(): boolean {
     const { host } = this.owner;
-    this.sinceMs = lacksFlush(this.owner) ? (this.sinceMs ?? host.monotonicMs()) : null;
+    this.sinceMs = isFlushUnrecorded(this.owner) ? (this.sinceMs ?? host.monotonicMs()) : null;
     if (this.sinceMs === null || host.monotonicMs() - this.sinceMs < host.limits.recordMs)
       return false;
     this.sinceMs = null;

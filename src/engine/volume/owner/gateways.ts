@@ -11,7 +11,7 @@ import type { VolumeMessage, VolumeMessageOf } from "../../wire/volume-messages.
 import type { Client, Disk } from "../disk.ts";
 import { wasActivated } from "../map.ts";
 import { type FromGateway, Stream } from "../stream.ts";
-import { isSuperseded, newestByOthers, replaysFrom } from "./admission.ts";
+import { firstReplayEpoch, isSuperseded, lastSeqByOthers } from "./admission.ts";
 import { ClientSession, type IoResult, ioResult } from "./client-session.ts";
 import { ClientSessions } from "./client-sessions.ts";
 import { ExclusiveGuard } from "./exclusive.ts";
@@ -90,7 +90,7 @@ export class Gateways {
 
   /** The newest transaction that came from another node. */
   get newestRemoteWrite(): number {
-    return newestByOthers(this.writers, this.owner.host.self);
+    return lastSeqByOthers(this.writers, this.owner.host.self);
   }
 
   /** Opens the streams that were requested during the takeover, now that the epoch is active. */
@@ -179,7 +179,7 @@ export class Gateways {
     }
     this.resumingCount++;
     this.end(known);
-    const written = { epoch, inherited, byOthers: newestByOthers(this.writers, node) };
+    const written = { epoch, inherited, byOthers: lastSeqByOthers(this.writers, node) };
     known.stream = new Stream(map.id, host.random(), (each) => this.handle(known, each));
     known.isResuming = true;
     known.silentMs = 0;
@@ -191,7 +191,7 @@ export class Gateways {
       epoch,
       history: map.history,
       isSuperseded: isSuperseded(message, known.wasAway, written),
-      replaysFrom: replaysFrom(written),
+      replaysFrom: firstReplayEpoch(written),
     };
     this.owner.node.notify(node, known.opened);
   }

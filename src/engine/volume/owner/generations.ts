@@ -7,19 +7,19 @@ const CLIENTS_MAX = 1_024;
 const TAG = /#([0-9a-f]{16})\.(\d{1,10})/;
 
 export const ID_DIGITS = 10;
-export const RUN_DIGITS = 6;
+export const PROCESS_DIGITS = 6;
 
 /** The identity of a `cairn volume attach` client, in hex. `id` survives restarts; `run` is new in each process. */
 export type Attachment = { readonly id: string; readonly run: string };
 
 /** Formats the client ID and connection generation that `cairn volume attach` sends in its NBD handshake. */
-export const tagOf = (client: string, generation: number | string): string =>
+export const clientTagOf = (client: string, generation: number | string): string =>
   `#${client}.${generation}`;
-export const isTag = (text: string): boolean => TAG.exec(text)?.[0] === text;
+export const isClientTag = (text: string): boolean => TAG.exec(text)?.[0] === text;
 
 /** Builds an attach client's handshake tag. A leading zero in the generation signals that it has a lasting ID. */
 export const attachmentTag = ({ id, run }: Attachment, generation: number): string =>
-  tagOf(id + run, `0${generation}`);
+  clientTagOf(id + run, `0${generation}`);
 
 /** Extracts the attach client's identity from a connection's ID. Returns null for other clients. */
 export function attachmentOf(id: string): Attachment | null {
@@ -29,7 +29,7 @@ export function attachmentOf(id: string): Attachment | null {
 }
 
 /** Whether two connections come from different processes of the same `cairn volume attach` client. */
-export function isOtherRun(id: string, otherId: string): boolean {
+export function isOtherProcess(id: string, otherId: string): boolean {
   const [one, other] = [attachmentOf(id), attachmentOf(otherId)];
   return one?.id === other?.id && one?.run !== other?.run;
 }

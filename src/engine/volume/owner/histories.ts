@@ -10,23 +10,23 @@ import {
   SUM_BYTES,
   type VolumeMessageOf,
 } from "../../wire/volume-messages.ts";
-import { SUMS_BLOCKS_MAX } from "../mirror/query-queue.ts";
+import { TABLE_QUERY_BLOCKS } from "../mirror/query-queue.ts";
 import { compareAt, kindAt, sumAt } from "../mirror/table-page.ts";
 import {
   digestTrailPart,
   HASH_BYTES,
   hashTxn,
-  PART_TXNS,
   type TrailReport,
+  TXNS_PER_DIGEST,
 } from "../mirror/trail.ts";
-import { TRAIL_LEVEL } from "../releases.ts";
+import { TXN_HASH_PROTOCOL } from "../releases.ts";
 import type { BlockRange } from "../runs.ts";
 import { compareStamps, earlierStamp, laterStamp, NO_STAMP, type Stamp } from "../stamp.ts";
 import type { Peer } from "./peer.ts";
-import { coverWithSpans, wordsOf } from "./spans.ts";
+import { coverWithSpans, entryWordsOf } from "./spans.ts";
 import type { OwnerState } from "./state.ts";
 import { compareTables } from "./tables.ts";
-import { leadTxnsOf, txnsMaxOf } from "./window.ts";
+import { maxUnsyncedTxns, maxWindowTxns } from "./window.ts";
 
 type Report = VolumeMessageOf<"volume.attached">;
 /** A mirror that has answered a new owner, with what it reported. */
@@ -57,15 +57,15 @@ const hashAt = (trail: TrailReport, seq: number): number =>
     ? 0
     : readU32be(trail.hashes, (seq - trail.first) * HASH_BYTES);
 
-/** Returns the oldest batch of `PART_TXNS` transactions for which a mirror reported a digest or hashes. */
+/** Returns the oldest batch of `TXNS_PER_DIGEST` transactions for which a mirror reported a digest or hashes. */
 const firstPartOf = ({ keptFrom, digests }: TrailReport): number =>
-  keptFrom / PART_TXNS - digests.length;
+  keptFrom / TXNS_PER_DIGEST - digests.length;
 
 /** Returns the digest of one batch of transaction hashes, or 0 if the mirror lacks any of them. */
 function digestAt(trail: TrailReport, part: number): number {
-  const first = part * PART_TXNS;
+  const first = part * TXNS_PER_DIGEST;
   if (first < trail.keptFrom) return trail.digests[part - firstPartOf(trail)] ?? 0;
-  if (first < trail.first || first + PART_TXNS > endOf(trail)) return 0;
+  if (first < trail.first || first + TXNS_PER_DIGEST > endOf(trail)) return 0;
   return digestTrailPart(part, trail.hashes.subarray((first - trail.first) * HASH_BYTES));
 }
 
@@ -80,7 +80,7 @@ export function* fetchTrail(
 ): Task<TrailReport | null> {
   const level = yield* node.releases.levelOf(peer.node);
   if (level === null) return null;
-  if (level < TRAIL_LEVEL) return NO_TRAIL;
+  if (level < TXN_HASH_PROTOCOL) return NO_TRAIL;
   const call = { kind: "volume.trail-req", volume: map.id, link, from } as const;
   const reply = yield* node.calls.reply(peer.node, call, host.limits.leaseMs / 2);
   return reply.kind === "volume.trail" ? reply : null;
@@ -113,7 +113,7 @@ export function* hasForeignWrites(
     if (hash === 0 && seq > peer.applied && compareStamps(run, prefix) <= 0) unhashed.push(run);
   }
   // Transactions without a hash can be checked only against the mirror's block table.
-  const spans = coverWithSpans(unhashed, SUMS_BLOCKS_MAX);
+  const spans = coverWithSpans(unhashed, TABLE_QUERY_BLOCKS);
   const found = yield* owner.tasks.all(
     spans.map((span) => lacksRuns(owner, peer, report, span, unhashed)),
   );
@@ -131,7 +131,7 @@ function* lacksRuns(
   const call = { kind: "volume.sums", volume: map.id, link, first, count, isDeep: false } as const;
   const reply = yield* node.calls.reply(peer.node, call, host.limits.leaseMs);
   if (reply.kind !== "volume.entries") return null;
-  const words = wordsOf(reply.entries);
+  const words = entryWordsOf(reply.entries);
   for (const run of runs) {
     const end = Math.min(first + count, run.first + run.count);
     for (let block = Math.max(first, run.first); block < end; block++) {
@@ -147,7 +147,7 @@ function* lacksRuns(
 }
 
 /** Whether two clean mirrors cannot both have followed the history that the map describes. */
-export function areInConflict(
+export function haveDiverged(
   { map, host }: OwnerState,
   a: AttachedMirror,
   b: AttachedMirror,
@@ -161,7 +161,7 @@ export function areInConflict(
     const { prefix } = one.report;
     const reach = Math.max(
       trail.epoch === prefix.epoch ? trail.keptFrom : 0,
-      report.prefix.epoch === prefix.epoch ? report.prefix.seq - leadTxnsOf(host.limits) : 0,
+      report.prefix.epoch === prefix.epoch ? report.prefix.seq - maxUnsyncedTxns(host.limits) : 0,
     );
     return endsInTrail(one) && prefix.seq < reach && compareStamps(prefix, map.flushed) >= 0;
   };
@@ -170,7 +170,7 @@ export function areInConflict(
   for (let seq = a.trail.first; seq < endOf(a.trail); seq++)
     if (differ(hashAt(a.trail, seq), hashAt(b.trail, seq))) return true;
   const later = a.trail.keptFrom > b.trail.keptFrom ? a.trail : b.trail;
-  for (let part = firstPartOf(later); part * PART_TXNS < later.keptFrom; part++)
+  for (let part = firstPartOf(later); part * TXNS_PER_DIGEST < later.keptFrom; part++)
     if (differ(digestAt(a.trail, part), digestAt(b.trail, part))) return true;
   return false;
 }
@@ -182,7 +182,7 @@ const endsInTrail = ({ report: { prefix }, trail }: AttachedMirror): boolean =>
 export function hasWholeTrail(witness: AttachedMirror, after: Stamp): boolean {
   const { report, trail } = witness;
   const first = after.epoch === trail.epoch ? after.seq + 1 : 1;
-  const firstPart = Math.floor(first / PART_TXNS);
+  const firstPart = Math.floor(first / TXNS_PER_DIGEST);
   if (trail.digests.includes(0, Math.max(0, firstPart - firstPartOf(trail)))) return false;
   for (let seq = Math.max(first, trail.keptFrom); seq < report.prefix.seq; seq++)
     if (hashAt(trail, seq) === 0) return false;
@@ -197,7 +197,7 @@ const verdictOn = (a: AttachedMirror, b: AttachedMirror): boolean | undefined =>
  * Compares the tables of two mirrors, unless the map or their transaction hashes cover all that both
  * have. Returns the mirror that did not answer, if there is one.
  */
-export function* compareUnlessCovered(
+export function* diffTablesIfNeeded(
   owner: OwnerState,
   a: AttachedMirror,
   b: AttachedMirror,
@@ -206,7 +206,7 @@ export function* compareUnlessCovered(
   // The histories diverge no earlier than this, because one of the two has sent the owner no ack since.
   const after = laterStamp(earlierStamp(a.recorded, b.recorded), {
     epoch: upTo.epoch,
-    seq: Math.max(0, upTo.seq - txnsMaxOf(owner.host.limits)),
+    seq: Math.max(0, upTo.seq - maxWindowTxns(owner.host.limits)),
   });
   const isCovered =
     compareStamps(upTo, after) <= 0 || (hasWholeTrail(a, after) && hasWholeTrail(b, after));

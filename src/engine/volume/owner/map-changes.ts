@@ -6,10 +6,10 @@
 
 import { slowestMs, timeoutAfter } from "../../base/progress.ts";
 import type { Task } from "../../host/task.ts";
-import { cleanReason, type MirrorRow } from "../map.ts";
+import { type MirrorRow, reasonWhenClean } from "../map.ts";
 import { stampText } from "../stamp.ts";
 import { FlushRecord } from "./flush-record.ts";
-import { deferIfSlow, isBottleneck, PACING_REASON } from "./pacing.ts";
+import { deferIfSlow, isBottleneck, SLOW_MIRROR_REASON } from "./pacing.ts";
 import type { Peer } from "./peer.ts";
 import { dueForReplacement, replaceMirror } from "./replacing.ts";
 import type { Replicator } from "./replicator.ts";
@@ -100,7 +100,7 @@ export class MapChanges {
     if (peer.silentMs >= Math.max(allowedMs, peer.isBehind ? 0 : IDLE_FACTOR * lagMs))
       return "it does not answer";
     if (peer.lagMs >= allowedMs) return `it acked no write for ${allowedMs} ms`;
-    if (isBottleneck(peer)) return PACING_REASON;
+    if (isBottleneck(peer)) return SLOW_MIRROR_REASON;
     return peer.syncLagMs >= SYNC_FACTOR * lagMs
       ? `its disk finished no sync for ${SYNC_FACTOR * lagMs} ms`
       : null;
@@ -157,7 +157,7 @@ export class MapChanges {
     peer.isJoining = true;
     const isDone = yield* this.commit((row) =>
       row.node === peer.node
-        ? { ...row, isClean: true, incarnation, prefix, reason: cleanReason(row) }
+        ? { ...row, isClean: true, incarnation, prefix, reason: reasonWhenClean(row) }
         : row,
     );
     if (!isDone) return;

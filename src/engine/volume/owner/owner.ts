@@ -19,7 +19,7 @@ import type { VolumeMap, VolumeMessageOf } from "../../wire/volume-messages.ts";
 import type { Client, Disk, IoDone } from "../disk.ts";
 import { LayerCleanup } from "../layers/cleanup.ts";
 import { LayerViews } from "../layers/views.ts";
-import { lacksFlush } from "./flush-record.ts";
+import { isFlushUnrecorded } from "./flush-record.ts";
 import { Gateways } from "./gateways.ts";
 import { hasForeignWrites } from "./histories.ts";
 import { MapChanges } from "./map-changes.ts";
@@ -32,7 +32,7 @@ import { startResync } from "./resync.ts";
 import { ZoneSpreader } from "./spreading.ts";
 import { type OwnerNode, OwnerState } from "./state.ts";
 import { takeOver } from "./takeover.ts";
-import { ThinLinks } from "./thin-links.ts";
+import { SlowLinkDetector } from "./thin-links.ts";
 import type { WindowShare } from "./window.ts";
 import { OwnerWrites } from "./writes.ts";
 
@@ -49,7 +49,7 @@ export class Owner {
   private readonly answers: PendingReplies;
   private readonly changes: MapChanges;
   private readonly pacing: SlowMirrorDetector;
-  private readonly thinLinks: ThinLinks;
+  private readonly thinLinks: SlowLinkDetector;
   private readonly spreading = new ZoneSpreader(this);
 
   /** `map` must be the committed map that names this node and its new epoch. */
@@ -68,7 +68,7 @@ export class Owner {
     });
     this.changes = new MapChanges(state, this.replicator, this.changed);
     this.pacing = new SlowMirrorDetector(state);
-    this.thinLinks = new ThinLinks(state, () => this.gateways.newestRemoteWrite);
+    this.thinLinks = new SlowLinkDetector(state, () => this.gateways.newestRemoteWrite);
     this.gateways = new Gateways(state, {
       connect: (client) => this.connect(client),
       flush: (done) => this.flush(done),
@@ -194,7 +194,7 @@ export class Owner {
   /** Whether no request can be waiting, and no change of the map can be due. */
   private isAtRest(nowMs: number): boolean {
     const { state } = this;
-    if (state.suspendedMs !== null || nowMs >= state.leaseUntilMs || lacksFlush(state))
+    if (state.suspendedMs !== null || nowMs >= state.leaseUntilMs || isFlushUnrecorded(state))
       return false;
     for (const peer of state.peers) if (!this.replicator.isIdle(peer)) return false;
     return true;

@@ -18,7 +18,7 @@ const FORGET_MS = 600_000;
 /** How many mirrors must be faster. The owner's local mirror needs no link, so it alone proves nothing. */
 const FASTER_COUNT_MIN = 2;
 
-export const PACING_REASON = "it is much slower than the other mirrors";
+export const SLOW_MIRROR_REASON = "it is much slower than the other mirrors";
 
 export const isBottleneck = (peer: Peer): boolean => peer.pacingMs >= PACING_MS_MAX;
 

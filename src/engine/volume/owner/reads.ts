@@ -292,13 +292,13 @@ export class OwnerReads {
   ): void {
     for (const { peer, link, runs: bad } of damaged) {
       const runs = good.filter((run) => bad.some((each) => overlaps(each, run)));
-      if (runs.length > 0) this.owner.tasks.run(repairOn(this.owner, peer, link, runs));
+      if (runs.length > 0) this.owner.tasks.run(repairBlocks(this.owner, peer, link, runs));
     }
   }
 }
 
 /** Rewrites damaged blocks on one mirror with their original versions, so that a newer write still wins. */
-export function* repairOn(
+export function* repairBlocks(
   owner: OwnerState,
   peer: Peer,
   link: number,

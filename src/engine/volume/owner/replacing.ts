@@ -6,7 +6,7 @@
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import { newMirror } from "../map.ts";
-import { sparesFor } from "../placement.ts";
+import { spareNodesFor } from "../placement.ts";
 import type { Peer } from "./peer.ts";
 import type { Replicator } from "./replicator.ts";
 import type { OwnerState } from "./state.ts";
@@ -36,7 +36,7 @@ export function* replaceMirror(owner: OwnerState, peer: Peer, replicator: Replic
   yield* awaitIdleMap(owner);
   const { map } = owner;
   const sites = { maps: node.maps(), presences, places: host.layout().places };
-  const spare = sparesFor(map, [peer.node], sites).find((each) =>
+  const spare = spareNodesFor(map, [peer.node], sites).find((each) =>
     node.releases.hasSpace(each, owner.allocatedBytes() ?? 0),
   );
   const reason = owner.peers.includes(peer) ? reasonFor(owner, peer) : null;

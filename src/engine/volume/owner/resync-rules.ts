@@ -2,7 +2,7 @@
  * What a resync concludes from the table entries that a clean mirror and a stale one have for a block.
  */
 import { HOLE, UNKNOWN, type VolumeMap } from "../../wire/volume-messages.ts";
-import { validPrefix } from "../map.ts";
+import { survivingStamp } from "../map.ts";
 import { compareAt, kindAt, stampAt, sumAt, takesSpace } from "../mirror/table-page.ts";
 import type { Stamp } from "../stamp.ts";
 
@@ -14,12 +14,12 @@ export const isBlockMissing: BlockPredicate = (source, held, index) =>
   kindAt(held, index) === UNKNOWN ||
   compareAt(held, index, stampAt(source, index)) < 0;
 
-export const isTrimmed: BlockPredicate = (source, held, index) =>
+export const isMissedTrim: BlockPredicate = (source, held, index) =>
   kindAt(source, index) === HOLE &&
   takesSpace(kindAt(held, index)) &&
   isBlockMissing(source, held, index);
 
-export const isLeftOver =
+export const isDeadBlock =
   (dead: Stamp): BlockPredicate =>
   (source, held, index) =>
     kindAt(source, index) === HOLE &&
@@ -31,11 +31,11 @@ export const isLeftOver =
  * back: no clean mirror has come as far, or one has other content under its stamp. An older stamp does
  * no harm, because the copy replaces it, and neither does one that the map's history has abandoned.
  */
-export const isForeignTo =
+export const isDivergentBlock =
   (map: VolumeMap): BlockPredicate =>
   (source, held, index) => {
     const kind = kindAt(held, index);
-    if (kind === UNKNOWN || compareAt(held, index, validPrefix(map, stampAt(held, index))) > 0)
+    if (kind === UNKNOWN || compareAt(held, index, survivingStamp(map, stampAt(held, index))) > 0)
       return false;
     const order = compareAt(held, index, stampAt(source, index));
     if (order !== 0 || kindAt(source, index) === UNKNOWN) return order > 0;

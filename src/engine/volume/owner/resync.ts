@@ -20,11 +20,11 @@ import {
   UNKNOWN,
 } from "../../wire/volume-messages.ts";
 import { reasonOf, type VolumeReply, type VolumeRpc } from "../calls.ts";
-import { TALLY } from "../lanes.ts";
-import { deadUpTo, endOf } from "../layers/tree.ts";
-import { validPrefix } from "../map.ts";
-import { SUMS_BLOCKS_MAX } from "../mirror/query-queue.ts";
-import { TRAIL_LEVEL } from "../releases.ts";
+import { SHARED_COUNTER } from "../lanes.ts";
+import { deadStampOfArea, endBlockOf } from "../layers/tree.ts";
+import { survivingStamp } from "../map.ts";
+import { TABLE_QUERY_BLOCKS } from "../mirror/query-queue.ts";
+import { TXN_HASH_PROTOCOL } from "../releases.ts";
 import { addBlock, type BlockRange, blocksIn, intersection } from "../runs.ts";
 import {
   compareStamps,
@@ -42,11 +42,11 @@ import type { Replicator } from "./replicator.ts";
 import {
   type BlockPredicate,
   isBlockMissing,
-  isForeignTo,
-  isLeftOver,
-  isTrimmed,
+  isDeadBlock,
+  isDivergentBlock,
+  isMissedTrim,
 } from "./resync-rules.ts";
-import { type BlockSpan, batchesOf, coverWithSpans, wordsOf } from "./spans.ts";
+import { type BlockSpan, batchesOf, coverWithSpans, entryWordsOf } from "./spans.ts";
 import type { OwnerNode, OwnerState } from "./state.ts";
 
 const COPIES_IN_FLIGHT = 4;
@@ -119,7 +119,7 @@ export function* countChanged(
   upTo: number,
 ): Task<number | null> {
   let blocks = 0;
-  for (let first = 0; first < endOf(owner.map); ) {
+  for (let first = 0; first < endBlockOf(owner.map); ) {
     const found = yield* scanClean(owner, reads, first, after, upTo);
     if (found === null) return null;
     blocks += blocksIn(found.ranges);
@@ -165,7 +165,10 @@ class Resyncing {
     const known = owner.map.mirrors.find(({ node }) => node === peer.node)?.prefix ?? NO_STAMP;
     // Trust no more than the map records: after a rollback of the other machines, later IDs were
     // reused.
-    this.base = earlierStamp(validPrefix(owner.map, peer.prefix), validPrefix(owner.map, known));
+    this.base = earlierStamp(
+      survivingStamp(owner.map, peer.prefix),
+      survivingStamp(owner.map, known),
+    );
   }
 
   /** Runs the resync. Throws UNAVAILABLE. */
@@ -207,8 +210,11 @@ class Resyncing {
     this.cut = window.newest;
     for (let first = 0; first < END_BLOCK; ) {
       const held = yield* this.scanHeld(first, this.base, LAST_STAMP);
-      for (const span of coverWithSpans(held.ranges, byContent ? DATA_BLOCKS_MAX : SUMS_BLOCKS_MAX))
-        if ((yield* this.select(span, isForeignTo(map), byContent)).length > 0) return true;
+      for (const span of coverWithSpans(
+        held.ranges,
+        byContent ? DATA_BLOCKS_MAX : TABLE_QUERY_BLOCKS,
+      ))
+        if ((yield* this.select(span, isDivergentBlock(map), byContent)).length > 0) return true;
       // A mirror of release 0.2.0 scans no further than the volume's size.
       first = held.next > first ? held.next : END_BLOCK;
     }
@@ -225,7 +231,7 @@ class Resyncing {
     for (const peer of peers.filter((each) => each === this.peer || each.counts)) {
       const level = yield* node.releases.levelOf(peer.node);
       if (level === null && peer === this.peer) throw unavailable("it does not answer");
-      if (level !== null && level < TRAIL_LEVEL) return false;
+      if (level !== null && level < TXN_HASH_PROTOCOL) return false;
     }
     return true;
   }
@@ -253,7 +259,7 @@ class Resyncing {
   private *freeSpace(): Task {
     const { owner, peer } = this;
     this.cut = owner.window.released;
-    yield* this.copyAll((first) => this.scanChanged(first, isTrimmed));
+    yield* this.copyAll((first) => this.scanChanged(first, isMissedTrim));
     while (peer.isBehind) yield* sleep(owner.host, owner.host.limits.tickMs, "resync");
     if (peer.roomBytes === 0) throw unavailable(NO_SPACE);
   }
@@ -264,15 +270,15 @@ class Resyncing {
     for (let first = 0; first < END_BLOCK; ) {
       const area = Math.floor(first / AREA_BLOCKS);
       const end = (area + 1) * AREA_BLOCKS;
-      const dead = earlierStamp(deadUpTo(map, area), { epoch, seq: this.cut });
+      const dead = earlierStamp(deadStampOfArea(map, area), { epoch, seq: this.cut });
       if (compareStamps(dead, this.base) <= 0) {
         first = end;
         continue;
       }
       const held = yield* this.scanHeld(first, NO_STAMP, LAST_STAMP);
       const inArea = intersection(held.ranges, [{ first, count: end - first }]);
-      for (const span of coverWithSpans(inArea, SUMS_BLOCKS_MAX))
-        for (const batch of batchesOf(yield* this.select(span, isLeftOver(dead)))) {
+      for (const span of coverWithSpans(inArea, TABLE_QUERY_BLOCKS))
+        for (const batch of batchesOf(yield* this.select(span, isDeadBlock(dead)))) {
           const runs = batch.map((range) => ({ kind: HOLE, ...range, ...dead, body: NO_BODY }));
           yield* this.call({ kind: "volume.copy", ...this.linked, runs }, CALL_MS);
         }
@@ -290,7 +296,7 @@ class Resyncing {
     const { owner, resync } = this;
     const found = yield* scanClean(owner, this.parts.reads, first, this.base, this.cut);
     if (found === null || wants === null) return found;
-    const spans = coverWithSpans(found.ranges, SUMS_BLOCKS_MAX);
+    const spans = coverWithSpans(found.ranges, TABLE_QUERY_BLOCKS);
     const ranges = (yield* resync.tasks.all(spans.map((span) => this.select(span, wants)))).flat();
     const skippedBytes = (blocksIn(found.ranges) - blocksIn(ranges)) * BLOCK_BYTES;
     resync.changedBytes = Math.max(0, resync.changedBytes - skippedBytes);
@@ -314,7 +320,10 @@ class Resyncing {
     const held = yield* this.call(call, CALL_MS);
     if (source?.reply.kind !== "volume.entries" || held.kind !== "volume.entries")
       throw unavailable("no clean mirror answers");
-    const [sourceWords, heldWords] = [wordsOf(source.reply.entries), wordsOf(held.entries)];
+    const [sourceWords, heldWords] = [
+      entryWordsOf(source.reply.entries),
+      entryWordsOf(held.entries),
+    ];
     const wanted: { first: number; count: number }[] = [];
     for (const part of parts)
       for (let block = part.first; block < part.first + part.count; block++)
@@ -331,7 +340,7 @@ class Resyncing {
   }
 
   private *copyAll(scan: (first: number) => Task<Scanned | null>): Task {
-    for (let first = 0; first < endOf(this.owner.map); ) {
+    for (let first = 0; first < endBlockOf(this.owner.map); ) {
       const found = yield* scan(first);
       if (found === null) throw unavailable("no clean mirror answers");
       const batches = batchesOf(found.ranges, () => this.size.blocks);
@@ -373,7 +382,7 @@ class Resyncing {
   /** Waits until the rate limit, which all resyncs of this node share, allows `bytes` more. */
   private *pace(bytes: number, bytesPerSecond: number, untilMs: typeof pacedUntilMs): Task {
     const { host, node } = this.owner;
-    const rate = bytesPerSecond / host.lane.total(TALLY.resyncing, 1);
+    const rate = bytesPerSecond / host.lane.total(SHARED_COUNTER.resyncing, 1);
     if (rate === 0) return;
     const nowMs = host.monotonicMs();
     const turnMs = Math.max(nowMs, untilMs.get(node) ?? 0);

@@ -51,5 +51,5 @@ export function coverWithSpans(ranges: readonly BlockRange[], blocksMax: number)
 }
 
 /** Copies the block table entries from a mirror's reply into an aligned array of 32-bit words. */
-export const wordsOf = (entries: Uint8Array): Uint32Array =>
+export const entryWordsOf = (entries: Uint8Array): Uint32Array =>
   new Uint32Array(new Uint8Array(entries).buffer);

@@ -8,10 +8,10 @@ import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
 import { displacedBy, spreadReason } from "../../wire/released-sentences.ts";
 import { MIRRORS_MAX, type VolumeMap } from "../../wire/volume-messages.ts";
-import { ADDED_REASON } from "../edits.ts";
+import { NEW_MIRROR_REASON } from "../edits.ts";
 import { type MirrorRow, newMirror } from "../map.ts";
-import { nodesOf, sparesFor, spreadingMove } from "../placement.ts";
-import { commitEdit, type Editable } from "./editing.ts";
+import { nodesOf, pickZoneMove, spareNodesFor } from "../placement.ts";
+import { commitEdit, type MapEditDeps } from "./editing.ts";
 import { awaitIdleMap, swapMap } from "./swap.ts";
 
 /** A mirror moves to another zone only after this many lease periods, so an operator can finish naming zones. */
@@ -25,12 +25,12 @@ const arrivingIn = ({ mirrors }: VolumeMap): MirrorRow | undefined =>
   mirrors.find((row) => displacedBy(row) !== null);
 
 export class ZoneSpreader {
-  private readonly owner: Editable;
+  private readonly owner: MapEditDeps;
   private isBusy = false; // a step of a move is running
   private lookedMs = 0; // when `tick` last checked for a step
   private dueSinceMs: number | null = null; // since when a move has been due without a break
 
-  constructor(owner: Editable) {
+  constructor(owner: MapEditDeps) {
     this.owner = owner;
   }
 
@@ -75,7 +75,7 @@ export class ZoneSpreader {
       host.limits.spreadBytesPerSecond > 0 &&
       peers.length < MIRRORS_MAX &&
       peers.every((peer) => peer.isReadable) &&
-      spreadingMove(map, spares, host.layout()) !== null &&
+      pickZoneMove(map, spares, host.layout()) !== null &&
       !node.maps().some((each) => each.owner === host.self && arrivingIn(each) !== undefined)
     );
   }
@@ -87,11 +87,11 @@ export class ZoneSpreader {
     yield* awaitIdleMap(state);
     const { map } = state;
     const layout = host.layout();
-    const spares = sparesFor(map, [], { maps: node.maps(), presences, places: layout.places });
+    const spares = spareNodesFor(map, [], { maps: node.maps(), presences, places: layout.places });
     const roomy = spares.filter((each) =>
       node.releases.hasSpace(each, state.allocatedBytes() ?? 0),
     );
-    const move = this.isDue() ? spreadingMove(map, roomy, layout) : null;
+    const move = this.isDue() ? pickZoneMove(map, roomy, layout) : null;
     if (move === null) return;
     const mirrors = [...map.mirrors, newMirror(map, move.to, spreadReason(move.from))];
     if (!(yield* swapMap(state, { mirrors }))) return;
@@ -114,7 +114,7 @@ export class ZoneSpreader {
     const { state } = this.owner;
     yield* awaitIdleMap(state);
     const mirrors = state.map.mirrors.map((row) =>
-      displacedBy(row) === null ? row : { ...row, reason: row.isClean ? "" : ADDED_REASON },
+      displacedBy(row) === null ? row : { ...row, reason: row.isClean ? "" : NEW_MIRROR_REASON },
     );
     if (yield* swapMap(state, { mirrors })) this.owner.changed();
   }

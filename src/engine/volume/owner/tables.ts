@@ -6,14 +6,14 @@ import type { Task } from "../../host/task.ts";
 import { AREA_BLOCKS, END_BLOCK } from "../../wire/volume-layers.ts";
 import { DATA_BLOCKS_MAX, UNKNOWN, type VolumeMessageOf } from "../../wire/volume-messages.ts";
 import type { VolumeReply, VolumeRpc } from "../calls.ts";
-import { deadUpTo } from "../layers/tree.ts";
-import { SUMS_BLOCKS_MAX } from "../mirror/query-queue.ts";
+import { deadStampOfArea } from "../layers/tree.ts";
+import { TABLE_QUERY_BLOCKS } from "../mirror/query-queue.ts";
 import { kindAt, stampAt } from "../mirror/table-page.ts";
-import { TRAIL_LEVEL } from "../releases.ts";
+import { TXN_HASH_PROTOCOL } from "../releases.ts";
 import { type BlockRange, intersection } from "../runs.ts";
 import { compareStamps, laterStamp, type Stamp } from "../stamp.ts";
 import { Peer } from "./peer.ts";
-import { coverWithSpans, wordsOf } from "./spans.ts";
+import { coverWithSpans, entryWordsOf } from "./spans.ts";
 import type { OwnerState } from "./state.ts";
 import { isSameContent } from "./verify.ts";
 
@@ -35,8 +35,8 @@ export function* compareTables(
   );
   const silent = pair.find((_, at) => levels[at] === null);
   if (silent !== undefined) return silent.peer;
-  const depth = levels.every((level) => (level ?? 0) >= TRAIL_LEVEL) ? "content" : "table";
-  const blocksMax = depth === "content" ? DATA_BLOCKS_MAX : SUMS_BLOCKS_MAX;
+  const depth = levels.every((level) => (level ?? 0) >= TXN_HASH_PROTOCOL) ? "content" : "table";
+  const blocksMax = depth === "content" ? DATA_BLOCKS_MAX : TABLE_QUERY_BLOCKS;
   for (let first = 0; first < END_BLOCK; ) {
     const from = first;
     const scans = yield* askBoth(owner, pair, "volume.ranges", (link) => {
@@ -71,8 +71,8 @@ function* differs(
     return { kind: "volume.sums", ...fields, isDeep: depth === "checked" };
   });
   if (replies instanceof Peer) return replies;
-  const left = wordsOf(replies[0].entries);
-  const right = wordsOf(replies[1].entries);
+  const left = entryWordsOf(replies[0].entries);
+  const right = entryWordsOf(replies[1].entries);
   for (let index = 0; index < count; index++) {
     const isUnknown = kindAt(left, index) === UNKNOWN || kindAt(right, index) === UNKNOWN;
     if (isUnknown || isSameContent(left, right, index)) continue;
@@ -80,7 +80,7 @@ function* differs(
     // A mirror forgets the trims of blocks that no layer holds.
     const after = laterStamp(
       stamps.after,
-      deadUpTo(map, Math.floor((first + index) / AREA_BLOCKS)),
+      deadStampOfArea(map, Math.floor((first + index) / AREA_BLOCKS)),
     );
     if (compareStamps(newest, after) <= 0 || compareStamps(newest, stamps.upTo) > 0) continue;
     // A corrupt checksum does not mean divergence, and only the block's data shows the corruption.

@@ -8,16 +8,22 @@ import { invariant } from "../../base/invariant.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
-import { layersAt } from "../layers/record.ts";
-import { answersNeeded, cleanReason, type MirrorRow, wasActivated, withEpoch } from "../map.ts";
+import { adoptSourceTree } from "../layers/record.ts";
+import {
+  type MirrorRow,
+  reasonWhenClean,
+  takeoverQuorum,
+  wasActivated,
+  withEpoch,
+} from "../map.ts";
 import type { TrailReport } from "../mirror/trail.ts";
 import { compareStamps, earlierStamp, NO_STAMP, stampText } from "../stamp.ts";
 import {
   type AttachedMirror,
-  areInConflict,
-  compareUnlessCovered,
+  diffTablesIfNeeded,
   fetchTrail,
   hasWholeTrail,
+  haveDiverged,
   NO_TRAIL,
 } from "./histories.ts";
 import type { Peer } from "./peer.ts";
@@ -61,13 +67,13 @@ export function* takeOver(owner: OwnerState): Task<readonly AttachedMirror[] | n
       continue;
     }
     if (owner.isForced && !(yield* joined(owner, source))) continue;
-    const layers = yield* layersAt(owner, source.peer.node, source.report.link);
+    const layers = yield* adoptSourceTree(owner, source.peer.node, source.report.link);
     if (layers !== null) return yield* activate(owner, answers, source, layers);
   }
 }
 
 /** Explains why a new owner cannot finish its takeover yet, for the volume's status. */
-export function missingSource(owner: OwnerState): string {
+export function whyTakeoverWaits(owner: OwnerState): string {
   const { map, peers } = owner;
   const answers = answersOf(owner);
   const silent = peers.filter(
@@ -76,8 +82,8 @@ export function missingSource(owner: OwnerState): string {
   const why = (peer: Peer): string =>
     `${peer.node} (${peer.link !== 0 ? "its copy was replaced or damaged" : peer.reason || "no answer yet"})`;
   const lacking = silent.length === 0 ? "" : `; missing: ${silent.map(why).join(", ")}`;
-  if (answers.length < answersNeeded(map))
-    return `${answersNeeded(map)} of the clean mirrors must answer, and ${answers.length} did${lacking}`;
+  if (answers.length < takeoverQuorum(map))
+    return `${takeoverQuorum(map)} of the clean mirrors must answer, and ${answers.length} did${lacking}`;
   if (withSides(owner, answers) !== answers)
     return `its mirrors have different histories, because some machines were put back to a copy; stop the nodes that were not${lacking}`;
   if (owner.proposed !== null) return "its new owner waits for Paxos to commit the takeover";
@@ -123,7 +129,7 @@ function* withTables(
   if (owner.isForced) return answers;
   const silent = yield* owner.tasks.all(
     answers.flatMap((one, at) =>
-      answers.slice(0, at).map((other) => compareUnlessCovered(owner, one, other)),
+      answers.slice(0, at).map((other) => diffTablesIfNeeded(owner, one, other)),
     ),
   );
   return answers.filter(({ peer }) => !silent.includes(peer));
@@ -134,7 +140,7 @@ function withSides(
   owner: OwnerState,
   answers: readonly AttachedMirror[],
 ): readonly AttachedMirror[] {
-  const sided = answers.filter((one) => answers.some((other) => areInConflict(owner, one, other)));
+  const sided = answers.filter((one) => answers.some((other) => haveDiverged(owner, one, other)));
   return owner.isForced || sided.length === 0 ? answers : sided;
 }
 
@@ -147,7 +153,7 @@ function candidatesOf(
     compareStamps(b.report.prefix, a.report.prefix) || compareStamps(b.report.top, a.report.top);
   const sorted = answers.toSorted(newestFirst);
   if (isForced) return sorted;
-  if (answers.length < answersNeeded(map)) return [];
+  if (answers.length < takeoverQuorum(map)) return [];
   return sorted.filter(({ report }) => compareStamps(report.prefix, map.flushed) >= 0);
 }
 
@@ -157,14 +163,14 @@ function sourceOf(owner: OwnerState, answers: readonly AttachedMirror[]): Attach
   const candidates = candidatesOf(owner, answers);
   if (isForced) return candidates[0] ?? null;
   const [best, second] = candidates
-    .filter((one, at) => candidates.slice(0, at).every((newer) => areInConflict(owner, one, newer)))
+    .filter((one, at) => candidates.slice(0, at).every((newer) => haveDiverged(owner, one, newer)))
     .map((source) => ({
       source,
-      count: answers.filter((other) => !areInConflict(owner, source, other)).length,
+      count: answers.filter((other) => !haveDiverged(owner, source, other)).length,
     }))
     .sort((a, b) => b.count - a.count);
   if (best === undefined || best.count === second?.count) return null;
-  return best.count >= answersNeeded(map) ? best.source : null;
+  return best.count >= takeoverQuorum(map) ? best.source : null;
 }
 
 /** Marks the mirror that a forced recovery starts from as complete, even if it is damaged or half resynced. */
@@ -196,8 +202,7 @@ function* activate(
     compareStamps(report.top, start) === 0 &&
     compareStamps(top, start) === 0;
   const clean = answers.filter(
-    (each) =>
-      each === source || (!isForced && isEqual(each) && !areInConflict(owner, source, each)),
+    (each) => each === source || (!isForced && isEqual(each) && !haveDiverged(owner, source, each)),
   );
   const mirrors = map.mirrors.map((row): MirrorRow => {
     const report = answers.find(({ peer }) => peer.node === row.node)?.report;
@@ -207,7 +212,7 @@ function* activate(
         isClean: true,
         incarnation: report.incarnation,
         prefix: start,
-        reason: cleanReason(row),
+        reason: reasonWhenClean(row),
       };
     const why =
       report === undefined

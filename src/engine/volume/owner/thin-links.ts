@@ -5,7 +5,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { allOf, type Task } from "../../host/task.ts";
-import { otherLinkMs, ownLinkMs, PADDING_BYTES } from "../link-timing.ts";
+import { PADDING_BYTES, timeOwnLink, timePeerLink } from "../link-timing.ts";
 import type { Peer } from "./peer.ts";
 import type { OwnerState } from "./state.ts";
 
@@ -23,7 +23,7 @@ const REST_MS = 30_000;
 /** Before a handover, writes in flight get this long to reach the mirrors, which would else need a resync. */
 const DRAIN_MS = 15_000;
 
-export class ThinLinks {
+export class SlowLinkDetector {
   private readonly owner: OwnerState;
   private readonly newestRemoteWrite: () => number;
   /** The current period of throughput sampling. `seq` and `bytes` are the epoch's totals at its start. */
@@ -72,8 +72,8 @@ export class ThinLinks {
     const ring = this.others().map((peer) => peer.node);
     if (ring.length < Math.max(2, map.writeQuorum)) return false;
     const timesMs = yield* allOf([
-      ...ring.map((from, at) => otherLinkMs(node, from, ring.at(at - 1) as NodeId)),
-      ...ring.map((to) => ownLinkMs(node, to)),
+      ...ring.map((from, at) => timePeerLink(node, from, ring.at(at - 1) as NodeId)),
+      ...ring.map((to) => timeOwnLink(node, to)),
     ]);
     const otherMs = Math.max(...timesMs.slice(0, ring.length));
     const ownMs = Math.min(...timesMs.slice(ring.length));

@@ -7,14 +7,14 @@ import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
 import { DATA, UNKNOWN } from "../../wire/volume-messages.ts";
 import { reasonOf, type VolumeReply, type VolumeRpc } from "../calls.ts";
-import { endOf } from "../layers/tree.ts";
-import { SUMS_BLOCKS_MAX } from "../mirror/query-queue.ts";
+import { endBlockOf } from "../layers/tree.ts";
+import { TABLE_QUERY_BLOCKS } from "../mirror/query-queue.ts";
 import { compareAt, kindAt, stampAt, sumAt } from "../mirror/table-page.ts";
 import { addBlock, type BlockRange, blocksIn, sumsMatch } from "../runs.ts";
 import { LAST_STAMP, NO_STAMP, type Stamp } from "../stamp.ts";
 import type { Peer } from "./peer.ts";
-import { repairOn } from "./reads.ts";
-import { type BlockSpan, batchesOf, coverWithSpans, wordsOf } from "./spans.ts";
+import { repairBlocks } from "./reads.ts";
+import { type BlockSpan, batchesOf, coverWithSpans, entryWordsOf } from "./spans.ts";
 import type { OwnerState } from "./state.ts";
 
 /** A deep comparison reads 4 MiB a call on each mirror, and about 16 MiB a region. */
@@ -49,13 +49,13 @@ export function* compareRegion(
   const scan = { ...unfenced, first, after: NO_STAMP, upTo: LAST_STAMP };
   const scanned = yield* callAll(owner, peers, { kind: "volume.scan", ...scan });
   const scans = checked(owner, peers, scanned, "volume.ranges");
-  let next = Math.min(endOf(owner.map), ...scans.map((each) => each.next));
+  let next = Math.min(endBlockOf(owner.map), ...scans.map((each) => each.next));
   const written = scans
     .flatMap(({ ranges }) => ranges)
     .map((range) => ({ first: range.first, count: Math.min(range.count, next - range.first) }));
   const spans: BlockSpan[] = [];
   let readBlocks = 0;
-  for (const span of coverWithSpans(written, isDeep ? DEEP_BLOCKS : SUMS_BLOCKS_MAX)) {
+  for (const span of coverWithSpans(written, isDeep ? DEEP_BLOCKS : TABLE_QUERY_BLOCKS)) {
     if (isDeep && readBlocks >= DEEP_REGION_BLOCKS) {
       next = span.first;
       break;
@@ -71,7 +71,7 @@ export function* compareRegion(
   const total = { next, differing: [] as BlockRange[], repaired: 0, lost: 0 };
   for (const [at, span] of spans.entries()) {
     const tables = checked(owner, peers, replies[at] ?? [], "volume.entries").map(
-      ({ entries }, index): Table => ({ peer: peers[index] as Peer, words: wordsOf(entries) }),
+      ({ entries }, index): Table => ({ peer: peers[index] as Peer, words: entryWordsOf(entries) }),
     );
     const found = yield* compareTables(owner, tables, span, { settled, repairs });
     for (const range of found.differing) total.differing.push(range);
@@ -176,5 +176,5 @@ function* copyBetween(
     reply.kind === "volume.data"
       ? reply.runs.filter((run) => run.kind !== UNKNOWN && sumsMatch(map.id, run))
       : [];
-  return runs.length > 0 && (yield* repairOn(owner, to, to.link, runs)) ? runs : [];
+  return runs.length > 0 && (yield* repairBlocks(owner, to, to.link, runs)) ? runs : [];
 }

@@ -8,8 +8,8 @@ import { invariant } from "../../base/invariant.ts";
 import { BLOCK_BYTES, type BlockRun, SUM_BYTES, ZERO } from "../../wire/volume-messages.ts";
 import type { BufferPool } from "../buffer-pool.ts";
 import { type Client, WRITE_BLOCKS_MAX } from "../disk.ts";
-import { BEHIND_FACTOR, type VolumeHost, type VolumeLimits } from "../host.ts";
-import { type LanePlace, TALLY } from "../lanes.ts";
+import { BACKLOG_FACTOR, type VolumeHost, type VolumeLimits } from "../host.ts";
+import { type LaneContext, SHARED_COUNTER } from "../lanes.ts";
 import { type BlockRange, overlaps } from "../runs.ts";
 
 /** A client's share of the owner's buffer for writes in flight. `isSlowed`: a write waits for admission. */
@@ -33,16 +33,16 @@ const INDEX_BYTES = 32;
 export const txnCost = (count: number, body: Uint8Array): number =>
   TXN_BYTES + count * INDEX_BYTES + body.length;
 /** Returns the most transactions that an owner can have in flight for one volume. */
-export const txnsMaxOf = ({ windowBytes }: VolumeLimits): number =>
+export const maxWindowTxns = ({ windowBytes }: VolumeLimits): number =>
   Math.ceil(windowBytes / TXN_BYTES);
 /**
  * The most bytes that an owner gets ahead of what a clean mirror has synced: the mirror reports
  * that it is behind at most one window late, and may then lack one more.
  */
-export const leadBytesOf = ({ windowBytes, syncBytes }: VolumeLimits): number =>
-  BEHIND_FACTOR * syncBytes + 2 * windowBytes;
-export const leadTxnsOf = (limits: VolumeLimits): number =>
-  Math.ceil(leadBytesOf(limits) / TXN_BYTES);
+export const maxUnsyncedBytes = ({ windowBytes, syncBytes }: VolumeLimits): number =>
+  BACKLOG_FACTOR * syncBytes + 2 * windowBytes;
+export const maxUnsyncedTxns = (limits: VolumeLimits): number =>
+  Math.ceil(maxUnsyncedBytes(limits) / TXN_BYTES);
 /** The buffer space that every client is guaranteed: one write of the usual size. */
 const FLOOR_BYTES = TXN_BYTES + WRITE_BLOCKS_MAX * (INDEX_BYTES + SUM_BYTES + BLOCK_BYTES);
 /** The fraction of the write buffer that clients compete for. The rest covers their guaranteed minimums. */
@@ -62,7 +62,7 @@ export class Window {
   /** For each block with a write in flight, the newest such transaction. */
   private readonly byBlock = new Map<number, Txn>();
   private readonly limits: VolumeLimits;
-  private readonly lane: LanePlace;
+  private readonly lane: LaneContext;
   /** The bytes of transactions in flight for all volumes of this worker thread. */
   private readonly node: { bytes: number };
   private readonly bufferPool: BufferPool;
@@ -170,7 +170,7 @@ export class Window {
     const { windowBytes, nodeWindowBytes } = this.limits;
     return Math.min(
       windowBytes * SHARED_PART - this.bytes,
-      nodeWindowBytes - this.lane.total(TALLY.windowBytes, this.node.bytes),
+      nodeWindowBytes - this.lane.total(SHARED_COUNTER.windowBytes, this.node.bytes),
     );
   }
 }

@@ -9,8 +9,8 @@ import type { LayerTree } from "../../wire/volume-layers.ts";
 import { BLOCK_BYTES, type BlockRun, DATA, HOLE, ZERO } from "../../wire/volume-messages.ts";
 import type { IoError, Write } from "../disk.ts";
 import type { VolumeLimits } from "../host.ts";
-import { recordRun } from "../layers/record.ts";
-import { startOf } from "../layers/tree.ts";
+import { encodeTreeBlocks } from "../layers/record.ts";
+import { areaStart } from "../layers/tree.ts";
 import type { LayerViews } from "../layers/views.ts";
 import { dataOffset, fillSums, overlaps, rangeText } from "../runs.ts";
 import { stampText } from "../stamp.ts";
@@ -104,7 +104,7 @@ export class OwnerWrites {
     const { map, window, host } = owner;
     if (map.tree === undefined || (map.tree === this.recorded && !isRepeated)) return true;
     if (owner.quorumOf(freeBytesOfPeer) <= 0) return true;
-    const run = recordRun(map, map.tree, { epoch: owner.epoch, seq: window.newest + 1 });
+    const run = encodeTreeBlocks(map, map.tree, { epoch: owner.epoch, seq: window.newest + 1 });
     if (!window.fits(share, txnCost(run.count, run.body))) return false;
     this.recorded = map.tree;
     window.add(run, share, host.monotonicMs()).isAnswered = true;
@@ -186,7 +186,7 @@ export class OwnerWrites {
 
   /** Where the mirrors put the write's first block, if it is admitted now. */
   private firstOf({ write, isWanted }: Waiting): number {
-    return write.first + (isWanted === null ? startOf(this.owner.chain[0]) : 0);
+    return write.first + (isWanted === null ? areaStart(this.owner.chain[0]) : 0);
   }
 
   /** Returns when a write may be answered. On a nearly full disk it must be applied, so that ENOSPC is reported. */
