@@ -14,9 +14,9 @@ import {
   putState,
   revisionJumpOps,
 } from "../../src/engine/kv/schema.ts";
-import { storeService } from "../../src/engine/kv/service.ts";
+import { revisionedKvService } from "../../src/engine/kv/service.ts";
 import { tokenOf } from "../../src/engine/kv/tokens.ts";
-import { wholeRange } from "../../src/engine/kv/txn.ts";
+import { unlimitedRange } from "../../src/engine/kv/txn.ts";
 import type { WatchEvent } from "../../src/engine/kv/watch-pages.ts";
 import { Watches } from "../../src/engine/kv/watches.ts";
 import { newerFormat } from "../../src/engine/paxos/services/formats.ts";
@@ -56,7 +56,7 @@ test("the store stays in format 1 until every member is known to read format 2",
     expect(bench.propose(asked)).toMatchObject([{ kind: "refused", code: "NOT_READY" }]);
   expect(newerFormat([kvService], overlayOps(bench.layer))).toBeNull();
   expect(newerFormat([kvService], overlayOps(bench.upgraded(2).layer))).toContain("format 2");
-  expect(newerFormat([storeService], overlayOps(bench.layer))).toBeNull();
+  expect(newerFormat([revisionedKvService], overlayOps(bench.layer))).toBeNull();
 });
 
 test.each([2, 3])(
@@ -118,7 +118,7 @@ test("a recovery raises the revision and compacts, also if the upgrade comes aft
 test("format 3 waits for every member, stops a release that reads format 2, and is never left", () => {
   const bench = new Bench().upgraded(2);
   const stopsEarlier = (): boolean =>
-    newerFormat([{ ...storeService, format: 2 }], overlayOps(bench.layer)) !== null;
+    newerFormat([{ ...revisionedKvService, format: 2 }], overlayOps(bench.layer)) !== null;
   for (const asked of [upgradeTo(3, ["a"]), upgradeTo(4, ["a", "b"])])
     expect(bench.propose(asked)).toMatchObject([{ kind: "refused" }]);
   bench.run(put("a", "1"));
@@ -192,8 +192,8 @@ const plainly = ({ view, version, newest }: Bench, key: string): unknown[] => {
   const fresh = { local: true, minVersion: 0 };
   const scan = { kind: "kv.scan", prefix: NO_BYTES, after: null, limit: 0, ...fresh } as const;
   return [
-    storeService.read({ kind: "kv.read", key: utf8(key), ...fresh }, view, version),
-    storeService.read(scan, view, version),
+    revisionedKvService.read({ kind: "kv.read", key: utf8(key), ...fresh }, view, version),
+    revisionedKvService.read(scan, view, version),
     changesOfVersion({ get: () => encodeBatch(newest, null) }, version).changes,
   ];
 };
@@ -220,7 +220,7 @@ test.each([1, 2, 3, 4])(
         return kvRequestOf({ kind: "compact", revision: someRevision() });
       const keeps = { keepsValue: nextChance(random, 0.5), keepsLease: nextChance(random, 0.5) };
       const read = {
-        ...wholeRange(pickRandom(random, [span(key), span("k", key)])),
+        ...unlimitedRange(pickRandom(random, [span(key), span("k", key)])),
         kind: "range",
       } as const;
       return kvRequestOf(

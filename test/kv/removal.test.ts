@@ -4,7 +4,7 @@ import { utf8 } from "../../src/engine/base/bytes.ts";
 import { nextBelow, nextChance, pickRandom, prng } from "../../src/engine/base/prng.ts";
 import { type KvCommand, kvRequestOf } from "../../src/engine/kv/commands.ts";
 import { NO_BYTES } from "../../src/engine/kv/schema.ts";
-import { storeService } from "../../src/engine/kv/service.ts";
+import { revisionedKvService } from "../../src/engine/kv/service.ts";
 import { changesAt } from "../../src/engine/kv/stored.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { Bench, fill, listed, plainPut, put, remove, resultOf, txn } from "./etcd/bench.ts";
@@ -32,7 +32,8 @@ function filled(): Bench {
 
 function plainKeys({ view, version }: Bench): number {
   const scan = { kind: "kv.scan", prefix: NO_BYTES, after: null, limit: 0, ...FRESH } as const;
-  return (storeService.read(scan, view, version) as unknown as { rows: unknown[] }).rows.length;
+  return (revisionedKvService.read(scan, view, version) as unknown as { rows: unknown[] }).rows
+    .length;
 }
 
 describe.each(WAYS)("the removal of %s", (_, command) => {
@@ -49,7 +50,9 @@ describe.each(WAYS)("the removal of %s", (_, command) => {
       expect(listed(bench, base)).toEqual(before);
       for (const key of ["k0", "k999"]) {
         const read = { kind: "kv.read", key: utf8(key), ...FRESH } as const;
-        expect(storeService.read(read, bench.view, bench.version)).toMatchObject({ value: null });
+        expect(revisionedKvService.read(read, bench.view, bench.version)).toMatchObject({
+          value: null,
+        });
       }
       // Neither a sweep nor a new leader disturbs it.
       bench.term.memory = new Map();

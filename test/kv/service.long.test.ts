@@ -8,7 +8,7 @@ import { WATCH_RETENTION_MS } from "../../src/engine/kv/history.ts";
 import { LEASE_COUNT_MAX } from "../../src/engine/kv/leases.ts";
 import { findRange, WorkBudget, withValues } from "../../src/engine/kv/range.ts";
 import { putState } from "../../src/engine/kv/schema.ts";
-import { wholeRange } from "../../src/engine/kv/txn.ts";
+import { unlimitedRange } from "../../src/engine/kv/txn.ts";
 import {
   WATCH_COUNT_MAX,
   Watches,
@@ -52,7 +52,7 @@ const replacedIn = (bench: Bench): string[] => [
 describe.each(FORMATS)("a proposal, in format %d", (format) => {
   test("gives each request a revision, and lets it see those before it", () => {
     const bench = new Bench().upgraded(format);
-    const read = kvRequestOf({ kind: "range", ...wholeRange(EVERY_KEY) });
+    const read = kvRequestOf({ kind: "range", ...unlimitedRange(EVERY_KEY) });
     const answers = bench.propose(kvRequestOf(put("a", "1")), plainPut("b", "2"), read);
     expect(answers[1]).toEqual({ kind: "kv.written", version: 3 });
     expect(resultOf(answers[2])).toMatchObject({ revision: 3, count: 2 });
@@ -73,7 +73,7 @@ describe.each(FORMATS)("a proposal, in format %d", (format) => {
   test("ends once its commands have read much, even if they write nothing", () => {
     const bench = new Bench().upgraded(format);
     fill(bench, 875);
-    const count = kvRequestOf({ kind: "range", ...wholeRange(EVERY_KEY), countOnly: true });
+    const count = kvRequestOf({ kind: "range", ...unlimitedRange(EVERY_KEY), countOnly: true });
     const answers = bench.propose(count, count, count, count);
     expect(answers.map((answer) => answer !== undefined)).toEqual([true, true, true, false]);
   });
@@ -366,7 +366,7 @@ test("a read at an old revision costs what happened to its keys, however busy th
   const readAt = (revision: number, keys = span("a", "b")) => {
     const meter = new WorkBudget(1e9, 1e9);
     const found = runToCompletion(
-      findRange({ ...wholeRange(keys), revision }, bench.source, meter),
+      findRange({ ...unlimitedRange(keys), revision }, bench.source, meter),
     );
     return { texts: withValues(bench.source, found).entries.map(textOf), rows: 1e9 - meter.rows };
   };
@@ -389,7 +389,7 @@ test("a read at an old revision costs what happened to its keys, however busy th
     if (at >= 5) expect(read.rows).toBeLessThan(1_000);
   }
   // The leader also sees the deletes of its own proposal.
-  const old = { kind: "range", ...wholeRange(span("a", "b")), revision: newest - 2 } as const;
+  const old = { kind: "range", ...unlimitedRange(span("a", "b")), revision: newest - 2 } as const;
   fill(bench, 500);
   const [, answer] = bench.propose(kvRequestOf(remove("a", "b")), kvRequestOf(old));
   expect(resultOf(answer)).toMatchObject({ count: [...states.values()].at(-1)!.length });

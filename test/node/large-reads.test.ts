@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { fromUtf8, joinBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { Pipe, type PipeHandlers } from "../../src/engine/host/pipe.ts";
-import { listRead } from "../../src/engine/kv/api/list.ts";
+import { largeListRead } from "../../src/engine/kv/api/list.ts";
 import { FORMAT_KEY } from "../../src/engine/kv/schema.ts";
 import type { Lane } from "../../src/engine/node/lane/lanes.ts";
 import { serveReads } from "../../src/engine/node/lane/reader.ts";
@@ -95,7 +95,7 @@ class Bench {
   }
 
   async list(check?: () => void): Promise<string[]> {
-    return valuesIn((await collectRead(this.reads.run(listRead, ALL), check)).parts);
+    return valuesIn((await collectRead(this.reads.run(largeListRead, ALL), check)).parts);
   }
 }
 
@@ -158,7 +158,7 @@ test("a read of rows that it did not name fails, and the lane goes on", async ()
   // The first lacks a range that the read scans, and the second a row that it looks up.
   for (const named of [[rowKey("k1"), FORMAT_KEY], [rowKey("")]]) {
     const spansOf = () => named.map(rowsUnder);
-    await expect(collectRead(bench.reads.run({ ...listRead, spansOf }, ALL))).rejects.toThrow(
+    await expect(collectRead(bench.reads.run({ ...largeListRead, spansOf }, ALL))).rejects.toThrow(
       "that it named",
     );
   }

@@ -5,7 +5,7 @@
 import { describe, expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
-import { storeService } from "../../src/engine/kv/service.ts";
+import { revisionedKvService } from "../../src/engine/kv/service.ts";
 import {
   APPLY_APPENDED_COUNT,
   APPLY_TIMER,
@@ -416,7 +416,7 @@ test("they delay no local read, and continue after a vote that finds no space", 
 test("appended rows reach the store in small commits, while other rows wait to be rewritten", () => {
   /** The version that the store has after each of these, while no timer fires. */
   const appliedAfter = (prefix: string, rowCounts: readonly number[]): number[] => {
-    const member = replicaOn(newDisk(), config, [storeService]);
+    const member = replicaOn(newDisk(), config, [revisionedKvService]);
     const scope = { ...scopeOf(B, 2), ballot: { round: 1, member: 2 } };
     let batch: Uint8Array | null = null;
     return rowCounts.map((length, at) => {
@@ -436,7 +436,7 @@ test("appended rows reach the store in small commits, while other rows wait to b
 });
 
 test("a backlog of many deletes reaches the store in several commits, and reads see all of it meanwhile", () => {
-  const member = replicaOn(newDisk(), config, [storeService]);
+  const member = replicaOn(newDisk(), config, [revisionedKvService]);
   const scope = { ...scopeOf(B, 2), ballot: { round: 1, member: 2 } };
   const kept = utf8("kv/key/kept");
   let batch: Uint8Array | null = null;

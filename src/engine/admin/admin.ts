@@ -17,7 +17,7 @@ import {
   splitTarget,
 } from "../http/types.ts";
 import { rejectUnsupported } from "../http/writes.ts";
-import { callerOf, isApplicationToken } from "../kv/etcd/access.ts";
+import { authenticateKv, isApplicationToken } from "../kv/etcd/access.ts";
 import type { RevisionStore } from "../kv/etcd/store.ts";
 import { ADMINISTRATOR, type KvCaller } from "../kv/tokens.ts";
 import type { nodeLocationSchema, nodeStatus } from "./answers.ts";
@@ -139,12 +139,14 @@ export function answerAdmin(
   if (spec.who === "anyone")
     return healthAnswer(publicHealth(route === "GET /livez" ? ALIVE : view.health()));
   if (who !== "application") return jsonAnswer(200, submitterStatus(view.status()));
-  return callerOf({ secret, certificateName: null }, view, view.revisions()).then((caller) => {
-    if (caller === null) throw new EngineError("NOT_ALLOWED", "the token is wrong");
-    if (!resource?.routes.values().some((each) => specOf(each).who === "application"))
-      throw new EngineError("NOT_ALLOWED", "this token allows only keys: use the admin token");
-    return dispatch(caller);
-  });
+  return authenticateKv({ secret, certificateName: null }, view, view.revisions()).then(
+    (caller) => {
+      if (caller === null) throw new EngineError("NOT_ALLOWED", "the token is wrong");
+      if (!resource?.routes.values().some((each) => specOf(each).who === "application"))
+        throw new EngineError("NOT_ALLOWED", "this token allows only keys: use the admin token");
+      return dispatch(caller);
+    },
+  );
 }
 
 const unknown = (what: "route" | "field", refusal: HttpAnswer): HttpAnswer => ({

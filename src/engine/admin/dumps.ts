@@ -5,7 +5,7 @@
 import { concatBytes, utf8, writeU32be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { errorLine, jsonLine } from "../kv/api/line.ts";
-import { currentRows, KV_ROWS } from "../kv/current-rows.ts";
+import { KV_ROWS, kvBackupRows } from "../kv/current-rows.ts";
 import type { LargeRead, LargeReads } from "../paxos/services/large-read.ts";
 import { encodeBatch } from "../store/batch.ts";
 import { digestInSteps } from "../store/diff.ts";
@@ -39,7 +39,7 @@ const rowsRead: LargeRead<number, void> = {
       }
     }
     yield* asStored(NOTHING, KV_ROWS.from);
-    for (const rows of currentRows(stored)) yield frame(encodeBatch(rows, null));
+    for (const rows of kvBackupRows(stored)) yield frame(encodeBatch(rows, null));
     yield* asStored(KV_ROWS.end, replicatedKeys.version(0));
     yield* asStored(replicatedKeys.version(Number.MAX_SAFE_INTEGER));
     yield frame(utf8(JSON.stringify({ version })));

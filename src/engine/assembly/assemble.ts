@@ -7,7 +7,7 @@
 import type { Clocks, Core, Effect, Event, Snapshot } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
-import { storeService } from "../kv/service.ts";
+import { revisionedKvService } from "../kv/service.ts";
 import type {
   AddAnswer,
   AddRequest,
@@ -231,7 +231,13 @@ export function assembleReplica(
   registers: readonly RegisterOwner[],
 ): ReplicaCore {
   const state = initialPaxos(config);
-  const services = [clusterService, storeService, logService(registers), volumeService, s3Service];
+  const services = [
+    clusterService,
+    revisionedKvService,
+    logService(registers),
+    volumeService,
+    s3Service,
+  ];
   return {
     name: "replica",
     state,

@@ -8,13 +8,13 @@ import type { Op } from "../base/effects.ts";
 import { EngineError, unlessDamaged } from "../base/errors.ts";
 import {
   decodeEventGroup,
+  eventGroupRow,
+  eventPartRow,
   eventRow,
-  groupRow,
   headRow,
   kvStateOf,
   leaseRow,
   NO_BYTES,
-  partRow,
   putState,
   type RevisionEvent,
   rowKeys,
@@ -171,8 +171,10 @@ function maskedEvents(mask: Mask, value: Uint8Array): Uint8Array {
     (event): RevisionEvent => event.map((change) => ({ ...change, key: mask.name(change.key) })),
   );
   const [changes = []] = events;
-  if (isLast !== undefined) return partRow.encode({ bytes, changes, isLast });
-  return value[0] === 1 ? eventRow.encode({ bytes, changes }) : groupRow.encode({ bytes, events });
+  if (isLast !== undefined) return eventPartRow.encode({ bytes, changes, isLast });
+  return value[0] === 1
+    ? eventRow.encode({ bytes, changes })
+    : eventGroupRow.encode({ bytes, events });
 }
 
 function maskedHistory(mask: Mask, value: Uint8Array): Uint8Array {

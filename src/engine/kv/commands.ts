@@ -22,14 +22,7 @@ import {
   KV_COMMAND_BYTES_MAX,
   KV_KEY_BYTES_MAX,
 } from "../wire/paxos-messages.ts";
-import {
-  i64,
-  metaFields,
-  spanFields,
-  TOUCHED_COUNT_MAX,
-  tokenFields,
-  tokenName,
-} from "./schema.ts";
+import { i64, metaFields, REQUEST_KEYS_MAX, spanFields, tokenFields, tokenName } from "./schema.ts";
 import { ETCD_LIMITS_MAX, NESTED_OPS_MAX } from "./settings.ts";
 
 const TXN_OPS_MAX = ETCD_LIMITS_MAX.txnOpsMax;
@@ -90,7 +83,7 @@ export const COMPARE_TARGETS = [
 const [key, value] = [bytes(KV_KEY_BYTES_MAX), bytes(ETCD_VALUE_BYTES_MAX)];
 const entryFields = { key, value, ...metaFields };
 export type KvEntry = Infer<typeof entryFields>;
-const entries = list(struct(entryFields), TOUCHED_COUNT_MAX);
+const entries = list(struct(entryFields), REQUEST_KEYS_MAX);
 
 /** A range request. 0 stands for no limit, the newest revision and no lower bound. */
 const rangeFields = {
@@ -234,7 +227,7 @@ export const kvResultCodec = messages({
   /** `ttlSeconds` is 0 if there is no such lease. */
   lease: [
     6,
-    { revision: u53, ttlSeconds: u53, leftSeconds: u53, keys: list(key, TOUCHED_COUNT_MAX) },
+    { revision: u53, ttlSeconds: u53, leftSeconds: u53, keys: list(key, REQUEST_KEYS_MAX) },
   ],
   failed: [7, { fault: choice(FAULTS) }],
   /** Each lease's TTL in request order, or 0 if there is no such lease. */
@@ -251,9 +244,9 @@ export const mayGrowStore = (command: KvCommand): boolean =>
     : ["put", "put-for", "grant", "import"].includes(command.kind);
 
 /** Whether a command is idempotent, so that it may be resent while its outcome is unknown. */
-export const isRepeatable = (command: KvCommand): boolean =>
+export const isIdempotent = (command: KvCommand): boolean =>
   command.kind === "txn"
-    ? command.success.every(isRepeatable) && command.failure.every(isRepeatable)
+    ? command.success.every(isIdempotent) && command.failure.every(isIdempotent)
     : ["range", "renew", "time-to-live", "finish"].includes(command.kind);
 
 /** Wraps a KV command in a Paxos request. `caller` is the name of the client's token. */

@@ -13,7 +13,7 @@ import { RowBlock } from "../store/row-block.ts";
 import { scanStep } from "../store/steps.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import { type KvState, kvStateIfAny, NO_BYTES, putState, rowKeys } from "./schema.ts";
-import { type KvView, newestHead } from "./stored.ts";
+import { currentKeyState, type KvView } from "./stored.ts";
 
 export const KV_ROWS = rowsUnder(utf8("kv/"));
 const KEYS = replicatedKeys.kv(NO_BYTES);
@@ -25,7 +25,7 @@ const HISTORY = [OLDEST_HISTORY, utf8("kv/hist/"), rowKeys.events, rowKeys.gones
 const NUMBER_BYTES = 8;
 
 /** Yields the KV rows that belong in a backup, in batches and in key order. */
-export function* currentRows(stored: StoreSnapshot): Generator<Op[]> {
+export function* kvBackupRows(stored: StoreSnapshot): Generator<Op[]> {
   const view: View = {
     get(key) {
       const row = stored.row(key);
@@ -56,7 +56,7 @@ function isCurrent(source: KvView | null, row: Uint8Array): boolean {
   const isUnder = (prefix: Uint8Array): boolean => prefix.every((byte, at) => row[at] === byte);
   if (HISTORY.some(isUnder)) return false;
   if (source === null) return true;
-  const headAt = (keyAt: number) => newestHead(source, row.subarray(keyAt));
+  const headAt = (keyAt: number) => currentKeyState(source, row.subarray(keyAt));
   if (isUnder(rowKeys.values)) {
     const { length } = rowKeys.values;
     return headAt(length + NUMBER_BYTES)?.modRevision === readU64be(row, length);

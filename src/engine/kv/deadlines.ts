@@ -13,7 +13,7 @@ export type LeaseDeadlines = {
 
 const secondOf = (ms: number): number => Math.floor(ms / 1_000);
 
-export const noDeadlines = (nowMs: number): LeaseDeadlines => ({
+export const emptyDeadlines = (nowMs: number): LeaseDeadlines => ({
   byId: [],
   bySecond: new Map(),
   firstSecond: secondOf(nowMs),

@@ -13,25 +13,25 @@ import { replicatedKeys } from "../store/keys.ts";
 import { KvFault } from "./commands.ts";
 import { WorkBudget } from "./range.ts";
 import {
+  type BulkDelete,
   deletesKey,
+  eventGroupRow,
+  eventPartRow,
   eventRow,
   GROUP_CHANGES_MAX,
-  groupRow,
   hasValueRow,
   headRow,
   type KvKeyChange,
   type KvState,
   metaRow,
   NO_BYTES,
-  partRow,
-  type Removal,
+  REQUEST_KEYS_MAX,
   type RevisionEvent,
   rowKeys,
-  TOUCHED_COUNT_MAX,
   valueKey,
 } from "./schema.ts";
 import { type KeySpan, spanContains } from "./spans.ts";
-import { isRemoved, type KeyState, type KvView, newestHead } from "./stored.ts";
+import { currentKeyState, isBulkDeleted, type KeyState, type KvView } from "./stored.ts";
 
 /** Bytes that one request may read and write. Its batch is stored as one value, of at most 4 MiB. */
 const TOUCHED_BYTES_MAX = 3.5 * 1_024 * 1_024;
@@ -40,7 +40,7 @@ const PROPOSAL_ROWS = 2_000;
 /** A request that touches more bytes than this must be the first in its proposal. */
 const SHARING_BYTES_MAX = 1_024 * 1_024;
 /** The rows that the leader reads or deletes inline for one request in format 3. The rest is deferred. */
-export const LEADER_ROWS_MAX = 1_000;
+export const INLINE_ROWS_MAX = 1_000;
 export const LEADER_BYTES_MAX = 1_024 * 1_024;
 /** The maximum number of batch operations needed to delete one key. */
 export const OPS_PER_DELETE = 4;
@@ -51,7 +51,7 @@ const CHANGE_BYTES = 200;
 const HISTORY_BYTES = 160;
 
 /** An upper bound on the bytes that deleting a key adds to a batch. */
-export const deleteBytesOf = ({ key, value }: KeyState): number =>
+export const deleteCostBytes = ({ key, value }: KeyState): number =>
   KEY_COPY_COUNT * key.length + CHANGE_BYTES + (value?.length ?? 0);
 
 /** Thrown to defer a command to the next proposal, because this one is full or already writes its key. */
@@ -122,7 +122,7 @@ export class ProposalDraft extends Overlay implements KvView {
 
   /** Reads the state of a key that this proposal has not changed. */
   headBefore(key: Uint8Array): KeyState | null {
-    return newestHead({ view: this.before, state: this.state }, key);
+    return currentKeyState({ view: this.before, state: this.state }, key);
   }
 
   /** If a bulk delete is in progress, defers the current command by throwing `NEXT_PROPOSAL`. */
@@ -133,7 +133,7 @@ export class ProposalDraft extends Overlay implements KvView {
   }
 
   /** Records `changes` as the next revision, or as the first part of a bulk delete. The history grows by `bytes`. */
-  advance(changes: RevisionEvent, bytes: number, removal: Removal | null): void {
+  advance(changes: RevisionEvent, bytes: number, removal: BulkDelete | null): void {
     const { state } = this;
     const revision = state.revision + 1;
     if (removal !== null || this.unwrittenChanges + changes.length > GROUP_CHANGES_MAX)
@@ -148,7 +148,7 @@ export class ProposalDraft extends Overlay implements KvView {
       removal: removal ?? state.removal,
     };
     if (removal !== null) {
-      this.put(rowKeys.event(revision), partRow.encode({ bytes, changes, isLast: false }));
+      this.put(rowKeys.event(revision), eventPartRow.encode({ bytes, changes, isLast: false }));
       this.put(rowKeys.gone(revision), NO_BYTES);
       return;
     }
@@ -166,7 +166,7 @@ export class ProposalDraft extends Overlay implements KvView {
   writeEvents(): void {
     if (this.unwritten.length === 0) return;
     const group = { bytes: this.unwrittenBytes, events: this.unwritten };
-    this.put(rowKeys.event(this.state.revision), groupRow.encode(group));
+    this.put(rowKeys.event(this.state.revision), eventGroupRow.encode(group));
     if (this.unwritten.some(deletesKey)) this.put(rowKeys.gone(this.state.revision), NO_BYTES);
     this.unwritten = [];
     this.unwrittenChanges = 0;
@@ -174,18 +174,18 @@ export class ProposalDraft extends Overlay implements KvView {
   }
 }
 
-export class Revision {
+export class RevisionDraft {
   /** The request's hard budget of rows and bytes. Exceeding it fails the request. */
-  readonly meter = new WorkBudget(TOUCHED_COUNT_MAX, TOUCHED_BYTES_MAX);
+  readonly meter = new WorkBudget(REQUEST_KEYS_MAX, TOUCHED_BYTES_MAX);
   /** The request's soft budget. Reads and deletes beyond it are deferred. */
-  readonly share = new WorkBudget(LEADER_ROWS_MAX, LEADER_BYTES_MAX);
+  readonly share = new WorkBudget(INLINE_ROWS_MAX, LEADER_BYTES_MAX);
   readonly ops: Op[] = [];
   readonly changes = new Map<string, KvKeyChange>();
   historyBytes = 0;
   private readonly draft: ProposalDraft;
   private readonly number: number;
   private own: Overlay | null = null;
-  private removal: Removal | null = null;
+  private removal: BulkDelete | null = null;
 
   constructor(draft: ProposalDraft) {
     this.draft = draft;
@@ -222,7 +222,7 @@ export class Revision {
     if (draft.state.removal !== null) {
       const row = draft.view.get(replicatedKeys.kv(key));
       const isInSpan = draft.state.removal.spans.some((span) => spanContains(span, key));
-      if (isInSpan || (row !== null && isRemoved(draft, key, row))) draft.awaitRemoval();
+      if (isInSpan || (row !== null && isBulkDeleted(draft, key, row))) draft.awaitRemoval();
     }
     this.nameOf(key);
   }
@@ -320,8 +320,8 @@ export class Revision {
   /** Charges the proposal's budget for this revision's work, whether or not the revision was committed. */
   close(): void {
     const { meter, share, draft } = this;
-    draft.meter.spend(TOUCHED_COUNT_MAX - meter.rows, TOUCHED_BYTES_MAX - meter.bytes);
-    draft.meter.spend(LEADER_ROWS_MAX - share.rows, LEADER_BYTES_MAX - share.bytes);
+    draft.meter.spend(REQUEST_KEYS_MAX - meter.rows, TOUCHED_BYTES_MAX - meter.bytes);
+    draft.meter.spend(INLINE_ROWS_MAX - share.rows, LEADER_BYTES_MAX - share.bytes);
   }
 
   /** Adds the changes, if there are any, to the proposal. Throws `NEXT_PROPOSAL` or a KvFault. */
@@ -341,8 +341,8 @@ export class Revision {
 }
 
 /** Runs `work` as the next revision. Nothing is written if it throws. */
-export function inNewRevision<T>(draft: ProposalDraft, work: (revision: Revision) => T): T {
-  const revision = new Revision(draft);
+export function inNewRevision<T>(draft: ProposalDraft, work: (revision: RevisionDraft) => T): T {
+  const revision = new RevisionDraft(draft);
   try {
     const result = work(revision);
     revision.commit();

@@ -9,10 +9,10 @@ import { NEXT_PROPOSAL, type ProposalDraft } from "./draft.ts";
 import {
   decodeEventGroup,
   deletesKey,
+  eventKeyRevision,
   hasValueRow,
   type KvKeyChange,
   type KvState,
-  revisionIn,
   rowKeys,
   valueKey,
 } from "./schema.ts";
@@ -102,7 +102,7 @@ export function sweepHistory(draft: ProposalDraft, keepBytes: number): KvResult 
   if (!draft.term.isTight)
     for (const revision of keptOf(draft).keys()) dueBelow = Math.min(dueBelow, revision);
   for (const { key, value } of events) {
-    const revision = revisionIn(key);
+    const revision = eventKeyRevision(key);
     const isExcess = state.historyBytes > keepBytes && revision < heldFrom;
     const isDue = revision < dueBelow || isExcess;
     more = isDue && (erased.length >= rowsMax || bytes > SWEEP_BYTES);

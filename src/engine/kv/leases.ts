@@ -10,21 +10,21 @@ import { KvFault, type KvResult } from "./commands.ts";
 import {
   clearDeadline,
   deadlineOf,
+  emptyDeadlines,
   expiredLeases,
   type LeaseDeadlines,
-  noDeadlines,
   setDeadline,
 } from "./deadlines.ts";
 import {
-  deleteBytesOf,
+  deleteCostBytes,
+  INLINE_ROWS_MAX,
   inNewRevision,
-  LEADER_ROWS_MAX,
   NEXT_PROPOSAL,
   type ProposalDraft,
 } from "./draft.ts";
 import { WorkBudget } from "./range.ts";
 import { leasedKeys } from "./removal.ts";
-import { type Lease, leaseIdIn, leaseRow, rowKeys, TOUCHED_COUNT_MAX } from "./schema.ts";
+import { type Lease, leaseIdIn, leaseRow, REQUEST_KEYS_MAX, rowKeys } from "./schema.ts";
 import { endOfSpan, isUnbounded, type KeySpan, spanContains } from "./spans.ts";
 import type { KeyState, KvView } from "./stored.ts";
 import { type KeyAccess, tokenOf } from "./tokens.ts";
@@ -53,7 +53,7 @@ type Clock = {
 function clockOf({ term: { memory, monotonicMs } }: ProposalDraft): Clock {
   if (!memory.has("kv"))
     memory.set("kv", {
-      deadlines: noDeadlines(monotonicMs),
+      deadlines: emptyDeadlines(monotonicMs),
       doubtful: new Set(),
       unread: rowKeys.leases,
     });
@@ -172,7 +172,7 @@ export function timeToLive(
   if (lease === null) return reply(draft, null);
   const deadlineMs = deadlineOf(clockOf(draft).deadlines, id) ?? restart(draft, id, lease);
   const keys: Uint8Array[] = [];
-  const meter = new WorkBudget(TOUCHED_COUNT_MAX, LISTED_BYTES_MAX);
+  const meter = new WorkBudget(REQUEST_KEYS_MAX, LISTED_BYTES_MAX);
   for (const key of wantsKeys ? leasedKeys(draft, id) : []) {
     for (const each of [meter, draft.meter]) each.spend(1, key.length);
     if (meter.isSpent) throw new KvFault("too-wide");
@@ -204,7 +204,7 @@ function end(draft: ProposalDraft, id: bigint, lease: Lease): boolean {
     const meter = mayRemove ? revision.share : revision.meter;
     const countMax = Math.min(
       revision.deletableCount,
-      lease.isEnding ? LEADER_ROWS_MAX : meter.rows,
+      lease.isEnding ? INLINE_ROWS_MAX : meter.rows,
     );
     const heads: KeyState[] = [];
     let isAll = true;
@@ -213,7 +213,7 @@ function end(draft: ProposalDraft, id: bigint, lease: Lease): boolean {
       revision.claim(key);
       const head = draft.headBefore(key);
       invariant(head?.lease === id, "kv: a lease ends only its own keys");
-      bytes += deleteBytesOf(head);
+      bytes += deleteCostBytes(head);
       isAll = heads.length < countMax && bytes <= meter.bytes;
       if (!isAll) break;
       heads.push(head);
@@ -297,7 +297,7 @@ function load(draft: ProposalDraft, clock: Clock): void {
 }
 
 /** The IDs of the leases that the caller granted or whose keys it may read, with null for each other one. */
-export function* leasesOf(caller: string, view: View): Generator<bigint | null> {
+export function* visibleLeaseIds(caller: string, view: View): Generator<bigint | null> {
   const grants = grantsOf(view, caller, "read");
   // Any writer can use a lease without keys, so only its owner learns its ID.
   const isReadable = (id: bigint): boolean =>

@@ -117,7 +117,7 @@ function* backward(source: KvView, changes: FirstChanges): Search<FirstChanges> 
  * Finds each key's first change after revision `at`, in key order. Changes that revision `at + 1` made
  * within the ranges `applied` are ignored.
  */
-export function* firstChanges(
+export function* changesToUndo(
   span: KeySpan,
   source: KvView,
   at: number,

@@ -6,12 +6,12 @@ import { compareBytes } from "../base/bytes.ts";
 import { userKeyOf } from "../paxos/services/kv.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { KvFault, type KvRange, type RangeResult } from "./commands.ts";
-import { firstChanges, missingHistoryError } from "./past.ts";
+import { changesToUndo, missingHistoryError } from "./past.ts";
 import { type KvKeyChange, NO_BYTES, valueKey } from "./schema.ts";
 import { type KeySpan, toHexSpan } from "./spans.ts";
 import {
   decodeKeyState,
-  isRemoved,
+  isBulkDeleted,
   type KeyState,
   type KvView,
   rowSpanOf,
@@ -73,7 +73,7 @@ export const withValues = (source: KvView, found: FoundRange): RangeResult => ({
 });
 
 /** Charges the budget for separately stored values before they are read, and returns whether it suffices. */
-export function canAfford(heads: readonly KeyState[], meter: WorkBudget): boolean {
+export function tryChargeValues(heads: readonly KeyState[], meter: WorkBudget): boolean {
   let bytes = 0;
   for (const { value, valueBytes } of heads) bytes += value === null ? valueBytes : 0;
   if (bytes > 0 && bytes > meter.bytes) return false;
@@ -114,7 +114,7 @@ export function* findRange(
   if (isSingle) {
     const row = view.get(replicatedKeys.kv(request.key));
     meter.spend(1, row?.value.length ?? 0);
-    if (row !== null && !(hidesRemoved && isRemoved(source, request.key, row)))
+    if (row !== null && !(hidesRemoved && isBulkDeleted(source, request.key, row)))
       current = decodeKeyState(source, request.key, row);
     if (at === revision || (current !== null && current.modRevision <= at)) {
       if (current !== null) add(current);
@@ -125,7 +125,7 @@ export function* findRange(
   if (names.from >= names.to) return found.result(revision);
 
   const undone =
-    at === revision ? [] : yield* metered(firstChanges(request, source, at, applied), meter);
+    at === revision ? [] : yield* metered(changesToUndo(request, source, at, applied), meter);
   let undoneCount = 0;
   const addUndone = (): void => {
     const { key, before } = undone[undoneCount++] as KvKeyChange;
@@ -151,7 +151,7 @@ export function* findRange(
       if (sign < 0 && meter.isSpent) yield;
     }
     if (isOver()) break;
-    if (sign === 0 || (hidesRemoved && isRemoved(source, key, row))) continue;
+    if (sign === 0 || (hidesRemoved && isBulkDeleted(source, key, row))) continue;
     if (found.isFull) found.count++;
     else add(decodeKeyState(source, key, row));
   }
@@ -175,7 +175,8 @@ function* metered<T>(work: Generator<number, T>, meter: WorkBudget): PausableRea
 
 const byKey = (a: KeyState, b: KeyState): number => compareBytes(a.key, b.key);
 export const keyStateBytes = ({ key, valueBytes }: KeyState): number => key.length + valueBytes;
-export const heldBytesOf = ({ key, value }: KeyState): number => key.length + (value?.length ?? 0);
+export const memoryBytesOf = ({ key, value }: KeyState): number =>
+  key.length + (value?.length ?? 0);
 const withoutValue = (head: KeyState, lease = head.lease): KeyState => ({
   key: head.key,
   value: NO_BYTES,
@@ -225,7 +226,7 @@ export class RangeMatches {
     const held = keysOnly && target !== "value" ? withoutValue(head, 0n) : head;
     this.heads.push(held);
     if (this.isInOrder) return;
-    this.bytes += heldBytesOf(held);
+    this.bytes += memoryBytesOf(held);
     if (limit > 0 && this.heads.length > 2 * limit + 1) this.sort();
     if (this.heads.length > SORTED_COUNT_MAX || this.bytes > SORTED_BYTES_MAX)
       throw new KvFault("too-large");
@@ -253,6 +254,6 @@ export class RangeMatches {
         : a[target] - b[target];
     this.heads.sort((a, b) => sign * byTarget(a, b) || byKey(a, b));
     if (limit > 0) this.heads.splice(limit);
-    this.bytes = this.heads.reduce((sum, head) => sum + heldBytesOf(head), 0);
+    this.bytes = this.heads.reduce((sum, head) => sum + memoryBytesOf(head), 0);
   }
 }

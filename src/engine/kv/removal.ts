@@ -8,9 +8,9 @@ import { invariant } from "../base/invariant.ts";
 import { userKeyOf } from "../paxos/services/kv.ts";
 import { prefixEnd, replicatedKeys } from "../store/keys.ts";
 import { KvFault, type KvResult } from "./commands.ts";
-import { deleteBytesOf, OPS_PER_DELETE, type ProposalDraft, Revision } from "./draft.ts";
+import { deleteCostBytes, OPS_PER_DELETE, type ProposalDraft, RevisionDraft } from "./draft.ts";
 import { historyPinOf, pinHistory } from "./history.ts";
-import { NO_BYTES, partRow, type Removal, rowKeys } from "./schema.ts";
+import { type BulkDelete, eventPartRow, NO_BYTES, rowKeys } from "./schema.ts";
 import { type KeySpan, spanContains } from "./spans.ts";
 import { decodeKeyState, type KeyState, type KvView, rowSpanOf } from "./stored.ts";
 
@@ -19,7 +19,7 @@ const STEP_KEYS = 500;
 const STEP_BYTES = 512 * 1_024;
 
 /** Reports how many keys were deleted from each range, once the bulk delete has finished. */
-export function finishRemoval(draft: ProposalDraft, revision: number): KvResult {
+export function pollBulkDelete(draft: ProposalDraft, revision: number): KvResult {
   const { state } = draft;
   if (state.removal?.revision === revision) {
     draft.isRemovalAwaited = true;
@@ -42,7 +42,7 @@ export function* leasedKeys(
 }
 
 /** Whether the bulk delete in progress may still report a deleted key within `span`. */
-export function mayStillRemove(source: KvView, span: KeySpan): boolean {
+export function isDeletePendingIn(source: KvView, span: KeySpan): boolean {
   const { removal } = source.state;
   if (removal === null) return false;
   if (removal.lease === 0n)
@@ -54,7 +54,10 @@ export function mayStillRemove(source: KvView, span: KeySpan): boolean {
 }
 
 /** Yields the keys still to be erased, from the lease or from the first key range. */
-function* headsLeft(source: KvView, { lease, spans: [span], from }: Removal): Generator<KeyState> {
+function* headsLeft(
+  source: KvView,
+  { lease, spans: [span], from }: BulkDelete,
+): Generator<KeyState> {
   const { view } = source;
   if (span !== undefined) {
     const rows = rowSpanOf(span);
@@ -72,11 +75,11 @@ function* headsLeft(source: KvView, { lease, spans: [span], from }: Removal): Ge
 }
 
 /** Runs one step of the bulk delete in progress, after the proposal's last command: erases some keys' rows. */
-export function advanceRemoval(draft: ProposalDraft): void {
+export function stepBulkDelete(draft: ProposalDraft): void {
   const { removal } = draft.state;
   const countMax = Math.min(STEP_KEYS, Math.floor((draft.opsLeft - 2) / OPS_PER_DELETE));
   if (removal === null || countMax <= 0) return;
-  const part = new Revision(draft);
+  const part = new RevisionDraft(draft);
   let bytes = 0;
   let next: Uint8Array | null = null;
   for (const head of headsLeft(draft, removal)) {
@@ -84,7 +87,7 @@ export function advanceRemoval(draft: ProposalDraft): void {
       next = head.key.slice();
       break;
     }
-    bytes += deleteBytesOf(head);
+    bytes += deleteCostBytes(head);
     part.delete(head);
   }
   const { revision, partCount, lease, spans } = removal;
@@ -96,7 +99,7 @@ export function advanceRemoval(draft: ProposalDraft): void {
       : { spans, from: next, counts };
   for (const op of part.ops) draft.ops.push(op);
   const row = { bytes: part.historyBytes, changes: [...part.changes.values()], isLast };
-  draft.put(rowKeys.part(revision, partCount), partRow.encode(row));
+  draft.put(rowKeys.part(revision, partCount), eventPartRow.encode(row));
   const endsLease = isLast && lease !== 0n;
   if (endsLease) draft.delete(rowKeys.lease(lease));
   const { state, term } = draft;

@@ -32,7 +32,7 @@ export const REVISIONS_FORMAT = 2;
 export const KV_FORMAT = 3;
 export const FORMAT_KEY = replicatedKeys.serviceFormat("kv");
 /** Keys that one request may compare, and before format 3 also read or change. */
-export const TOUCHED_COUNT_MAX = 10_000;
+export const REQUEST_KEYS_MAX = 10_000;
 export const GRANT_COUNT_MAX = 64;
 export const NO_BYTES: Uint8Array = new Uint8Array(0);
 
@@ -93,7 +93,7 @@ export const rowKeys = {
   port: (node: string) => utf8(`kv/port/${node}`),
 } as const;
 
-export const revisionIn = (eventKey: Uint8Array): number =>
+export const eventKeyRevision = (eventKey: Uint8Array): number =>
   readU64be(eventKey, rowKeys.events.length) ?? 0;
 
 export const leaseIdIn = (rowKey: Uint8Array): bigint =>
@@ -117,7 +117,7 @@ const removalFields = {
   counts: list(u53, NESTED_OPS_MAX),
 };
 /** A bulk delete: its keys vanish at one revision, but their rows are erased over several versions (removal.ts). */
-export type Removal = Infer<typeof removalFields>;
+export type BulkDelete = Infer<typeof removalFields>;
 
 const stateFields = {
   revision: u53,
@@ -177,7 +177,7 @@ export type KvKeyChange = Infer<typeof changeFields>;
 export type RevisionEvent = readonly KvKeyChange[];
 export const deletesKey = (event: RevisionEvent): boolean =>
   event.some(({ after }) => after === null);
-const event = list(struct(changeFields), TOUCHED_COUNT_MAX);
+const event = list(struct(changeFields), REQUEST_KEYS_MAX);
 /** The events in one row have at most this many changes together, unless there is only one event. */
 export const GROUP_CHANGES_MAX = 128;
 const GROUP_FORMAT = 2;
@@ -186,17 +186,21 @@ const PART_FORMAT = 3;
 export const eventRow = record("kv revision", { bytes: u53, changes: event });
 const groupFields = { bytes: u53, events: list(event, GROUP_CHANGES_MAX) };
 /** A format 3 history row: consecutive events of one Paxos version, keyed by the last event's revision. */
-export const groupRow = record("kv revisions", groupFields, GROUP_FORMAT);
+export const eventGroupRow = record("kv revisions", groupFields, GROUP_FORMAT);
 
 /** A history row with one part of a bulk delete's changes. */
-export const partRow = record("kv part", { bytes: u53, changes: event, isLast: flag }, PART_FORMAT);
+export const eventPartRow = record(
+  "kv part",
+  { bytes: u53, changes: event, isLast: flag },
+  PART_FORMAT,
+);
 
 /** The events of one history row. If `isLast` is false, its one event continues in the next. */
 export type EventGroup = Infer<typeof groupFields> & { readonly isLast?: boolean };
 
 export function decodeEventGroup(row: Uint8Array): EventGroup {
-  if (row[0] === GROUP_FORMAT) return groupRow.decode(row);
-  const { changes, ...rest } = (row[0] === PART_FORMAT ? partRow : eventRow).decode(row);
+  if (row[0] === GROUP_FORMAT) return eventGroupRow.decode(row);
+  const { changes, ...rest } = (row[0] === PART_FORMAT ? eventPartRow : eventRow).decode(row);
   return { ...rest, events: [changes] };
 }
 

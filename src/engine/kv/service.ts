@@ -33,7 +33,7 @@ import {
   revokeLease,
   timeToLive,
 } from "./leases.ts";
-import { advanceRemoval, finishRemoval } from "./removal.ts";
+import { pollBulkDelete, stepBulkDelete } from "./removal.ts";
 import {
   FORMAT_KEY,
   KV_FORMAT,
@@ -44,7 +44,7 @@ import {
   REVISIONS_PER_VERSION,
   rowKeys,
 } from "./schema.ts";
-import { plainView } from "./stored.ts";
+import { inlineValueView } from "./stored.ts";
 import { createToken, revokeToken, rotateToken } from "./tokens.ts";
 import { transact } from "./txn.ts";
 
@@ -54,10 +54,10 @@ const STEP_BESIDE_BYTES_MAX = 1_536 * 1_024;
 /** The largest keep-alive that bypasses the command queue and its work budget: about 60 leases. */
 const URGENT_BYTES_MAX = 512;
 
-/** Caches the last `plainView`, so that the reads of one step decode the KV state row only once. */
+/** Caches the last `inlineValueView`, so that the reads of one step decode the KV state row only once. */
 let lastRead: { view?: View; version?: number; plain?: View } = {};
 
-export const storeService: PaxosService = {
+export const revisionedKvService: PaxosService = {
   ...kvService,
   format: KV_FORMAT,
   formatAt: () => kvService.format,
@@ -89,7 +89,7 @@ export const storeService: PaxosService = {
   appended: rowKeys.values,
   read(body, view, readVersion) {
     if (lastRead.view !== view || lastRead.version !== readVersion)
-      lastRead = { view, version: readVersion, plain: plainView(view) };
+      lastRead = { view, version: readVersion, plain: inlineValueView(view) };
     return kvService.read(body, lastRead.plain ?? view, readVersion);
   },
   begin(view, version, term) {
@@ -176,7 +176,7 @@ function proposalOf(draft: ProposalDraft): Proposal {
       const from = draft.ops.length;
       draft.writeEvents();
       hasStepped = draft.isRemovalAwaited;
-      if (hasStepped && bytes <= STEP_BESIDE_BYTES_MAX) advanceRemoval(draft);
+      if (hasStepped && bytes <= STEP_BESIDE_BYTES_MAX) stepBulkDelete(draft);
       flagVacatedLeases(draft);
       const { state } = draft;
       invariant(state.revision >= first.revision, "kv: the revision never falls");
@@ -257,7 +257,7 @@ function perform(
     case "expire":
       return expireLeases(draft);
     case "finish":
-      return finishRemoval(draft, command.revision);
+      return pollBulkDelete(draft, command.revision);
     case "announce":
       draft.put(rowKeys.port(command.node), utf8(command.url));
       return unchanged(draft);

@@ -9,6 +9,7 @@ import { prefixEnd, replicatedKeys } from "../store/keys.ts";
 import type { KvEntry } from "./commands.ts";
 import {
   decodeEventGroup,
+  eventKeyRevision,
   GROUP_CHANGES_MAX,
   hasValueRow,
   headRow,
@@ -18,7 +19,6 @@ import {
   metaRow,
   NO_BYTES,
   type RevisionEvent,
-  revisionIn,
   rowKeys,
   valueKey,
 } from "./schema.ts";
@@ -70,19 +70,19 @@ export function decodeKeyState({ view, state }: KvView, key: Uint8Array, row: Vi
 }
 
 /** Whether a bulk delete in progress has deleted this key, but not yet erased its row. */
-export function isRemoved(source: KvView, key: Uint8Array, row: ViewValue): boolean {
+export function isBulkDeleted(source: KvView, key: Uint8Array, row: ViewValue): boolean {
   const { removal } = source.state;
   if (removal === null) return false;
   if (removal.lease !== 0n) return decodeKeyState(source, key, row).lease === removal.lease;
   return removal.spans.some((span) => spanContains(span, key));
 }
 
-export function newestHead(source: KvView, key: Uint8Array): KeyState | null {
+export function currentKeyState(source: KvView, key: Uint8Array): KeyState | null {
   const row = source.view.get(replicatedKeys.kv(key));
-  return row === null || isRemoved(source, key, row) ? null : decodeKeyState(source, key, row);
+  return row === null || isBulkDeleted(source, key, row) ? null : decodeKeyState(source, key, row);
 }
 
-export const entryOf = (key: Uint8Array, value: Uint8Array, meta: KeyMeta): KvEntry => ({
+export const toKvEntry = (key: Uint8Array, value: Uint8Array, meta: KeyMeta): KvEntry => ({
   key,
   value,
   createRevision: meta.createRevision,
@@ -92,11 +92,11 @@ export const entryOf = (key: Uint8Array, value: Uint8Array, meta: KeyMeta): KvEn
 });
 
 export const withValue = (source: KvView, head: KeyState): KvEntry =>
-  head.value === null ? entryAt(source, head.key, head) : entryOf(head.key, head.value, head);
+  head.value === null ? entryAt(source, head.key, head) : toKvEntry(head.key, head.value, head);
 
 /** Reads a key's value at `meta.modRevision`, which must be current or in the retained history. */
 export const entryAt = (source: KvView, key: Uint8Array, meta: KeyMeta): KvEntry =>
-  entryOf(key, valueAt(source, key, meta.modRevision), meta);
+  toKvEntry(key, valueAt(source, key, meta.modRevision), meta);
 
 export function valueAt({ view, state }: KvView, key: Uint8Array, modRevision: number): Uint8Array {
   const row =
@@ -108,18 +108,22 @@ export function valueAt({ view, state }: KvView, key: Uint8Array, modRevision: n
 }
 
 /** Whether `valueAt` can still find a value that may have been compacted. */
-export const hasValue = (source: KvView, key: Uint8Array, { modRevision }: KeyMeta): boolean =>
+export const isValueRetained = (
+  source: KvView,
+  key: Uint8Array,
+  { modRevision }: KeyMeta,
+): boolean =>
   source.view.get(valueKey(source.state, modRevision, key)) !== null ||
-  newestHead(source, key)?.modRevision === modRevision;
+  currentKeyState(source, key)?.modRevision === modRevision;
 
 /** Wraps a view so that rows under `kv/key/` hold their values, as in format 1. */
-export function plainView(view: View): View {
+export function inlineValueView(view: View): View {
   const state = kvStateIfAny(view);
   if (state === null || state.headsAfter === null) return view;
   const source = { view, state };
   const plain = (rowKey: Uint8Array, row: ViewValue): ViewValue | null => {
     const key = userKeyOf(rowKey);
-    if (isRemoved(source, key, row)) return null;
+    if (isBulkDeleted(source, key, row)) return null;
     if (!isHead(state, row)) return row;
     const value = valueAt(source, key, headRow.decode(row.value).modRevision);
     return { value, version: row.version };
@@ -160,7 +164,7 @@ export function historyRowAt(source: KvView, revision: number, part = 0): EventS
   const [later] = view.range(key, rowKeys.event(revision + GROUP_CHANGES_MAX));
   if (later === undefined) return null;
   const { events, isLast } = decodeEventGroup(later.value);
-  const first = revisionIn(later.key) + 1 - events.length;
+  const first = eventKeyRevision(later.key) + 1 - events.length;
   return first > revision || isLast !== undefined ? null : { first, events, isCut: false };
 }
 

@@ -75,7 +75,7 @@ export function revokeToken(draft: ProposalDraft, name: string): void {
 export type KeyAccess = "read" | "write";
 
 /** Whether the caller may read or write a key range. A single grant must cover all of it. */
-export function mayUse({ grants }: KvCaller, span: KeySpan, use: KeyAccess): boolean {
+export function mayAccess({ grants }: KvCaller, span: KeySpan, use: KeyAccess): boolean {
   if (grants === null) return true;
   const { from, to } = toHexSpan(span);
   return grants.some((grant) => {
@@ -89,9 +89,9 @@ export function mayPerform(caller: KvCaller, operation: TxnOperation): boolean {
   if (caller.grants === null) return true;
   if (operation.kind === "txn")
     return (
-      operation.compares.every((compare) => mayUse(caller, compare, "read")) &&
+      operation.compares.every((compare) => mayAccess(caller, compare, "read")) &&
       [...operation.success, ...operation.failure].every((each) => mayPerform(caller, each))
     );
   const span = operation.kind === "put" ? keySpan(operation.key) : operation;
-  return mayUse(caller, span, operation.kind === "range" ? "read" : "write");
+  return mayAccess(caller, span, operation.kind === "range" ? "read" : "write");
 }

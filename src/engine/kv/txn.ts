@@ -15,11 +15,11 @@ import {
   type Txn,
   type TxnOperation,
 } from "./commands.ts";
-import { deleteBytesOf, inNewRevision, type ProposalDraft, type Revision } from "./draft.ts";
+import { deleteCostBytes, inNewRevision, type ProposalDraft, type RevisionDraft } from "./draft.ts";
 import { pinHistory } from "./history.ts";
 import { liveLease } from "./leases.ts";
-import { canAfford, type FoundRange, findRange, WorkBudget, withValues } from "./range.ts";
-import { NO_BYTES, TOUCHED_COUNT_MAX } from "./schema.ts";
+import { type FoundRange, findRange, tryChargeValues, WorkBudget, withValues } from "./range.ts";
+import { NO_BYTES, REQUEST_KEYS_MAX } from "./schema.ts";
 import { type KeySpan, keySpan } from "./spans.ts";
 import { type KeyState, type KvView, withValue } from "./stored.ts";
 
@@ -33,11 +33,11 @@ export function transact(
   caller: string,
 ): OperationResult {
   const outcomes = new Map<Txn, boolean>();
-  const meter = new WorkBudget(TOUCHED_COUNT_MAX, COMPARED_BYTES_MAX);
+  const meter = new WorkBudget(REQUEST_KEYS_MAX, COMPARED_BYTES_MAX);
   try {
     prepare(draft, operation, { caller, outcomes, meter });
   } finally {
-    draft.meter.spend(TOUCHED_COUNT_MAX - meter.rows, COMPARED_BYTES_MAX - meter.bytes);
+    draft.meter.spend(REQUEST_KEYS_MAX - meter.rows, COMPARED_BYTES_MAX - meter.bytes);
   }
   return inNewRevision(draft, (revision) => perform(draft, revision, operation, outcomes));
 }
@@ -70,7 +70,7 @@ function prepare(draft: ProposalDraft, operation: TxnOperation, preparing: Prepa
 
 function perform(
   draft: ProposalDraft,
-  revision: Revision,
+  revision: RevisionDraft,
   operation: TxnOperation,
   outcomes: ReadonlyMap<Txn, boolean>,
 ): OperationResult {
@@ -79,7 +79,7 @@ function perform(
       const source = operation.revision === 0 ? revision.source : draft;
       const meter = meterForReads(draft, revision);
       const found = findAtOnce(operation, source, meter);
-      if (found === null || !canAfford(found.heads, meter)) return defer(draft, revision);
+      if (found === null || !tryChargeValues(found.heads, meter)) return defer(draft, revision);
       return { ...withValues(source, found), revision: revision.reached };
     }
     case "put":
@@ -99,7 +99,7 @@ function perform(
 
 function put(
   draft: ProposalDraft,
-  revision: Revision,
+  revision: RevisionDraft,
   operation: TxnOperation & { kind: "put" },
 ): OperationResult {
   const { key, value, lease, keepsValue, keepsLease, wantsPrev } = operation;
@@ -110,25 +110,25 @@ function put(
   revision.put(key, newValue, keepsLease ? (before?.lease ?? lease) : lease, before);
   mustFit(revision.meter);
   const heads = wantsPrev && before !== null ? [before] : [];
-  if (!canAfford(heads, meterForReads(draft, revision))) return defer(draft, revision);
+  if (!tryChargeValues(heads, meterForReads(draft, revision))) return defer(draft, revision);
   const prevs = heads.map((head) => withValue(draft, head));
   return { kind: "put", revision: revision.reached, prevs };
 }
 
 function remove(
   draft: ProposalDraft,
-  revision: Revision,
+  revision: RevisionDraft,
   operation: TxnOperation & { kind: "delete" },
 ): OperationResult {
   const { source, share } = revision;
   const { wantsPrev } = operation;
   const mayRemove = wantsPrev ? mayDefer(draft) : draft.state.headsAfter !== null;
   const meter = mayRemove ? share : revision.meter;
-  const heads = findAtOnce(wholeRange(operation), source, meter)?.heads ?? null;
-  if (mayRemove) for (const head of heads ?? []) share.spend(0, deleteBytesOf(head));
+  const heads = findAtOnce(unlimitedRange(operation), source, meter)?.heads ?? null;
+  if (mayRemove) for (const head of heads ?? []) share.spend(0, deleteCostBytes(head));
   const fits =
     heads !== null &&
-    canAfford(wantsPrev ? heads : [], meter) &&
+    tryChargeValues(wantsPrev ? heads : [], meter) &&
     (!mayRemove ||
       heads.length === 0 ||
       (!share.isSpent && heads.length <= revision.deletableCount));
@@ -151,10 +151,10 @@ function remove(
 const mayDefer = ({ state, term }: ProposalDraft): boolean =>
   state.headsAfter !== null && !term.isTight;
 
-const meterForReads = (draft: ProposalDraft, revision: Revision): WorkBudget =>
+const meterForReads = (draft: ProposalDraft, revision: RevisionDraft): WorkBudget =>
   mayDefer(draft) ? revision.share : revision.meter;
 
-function defer(draft: ProposalDraft, revision: Revision): OperationResult {
+function defer(draft: ProposalDraft, revision: RevisionDraft): OperationResult {
   if (!mayDefer(draft)) throw tooWide(draft);
   const base = draft.state.revision;
   pinHistory(draft, base + 1);
@@ -177,7 +177,7 @@ function findAtOnce(request: KvRange, source: KvView, meter: WorkBudget): FoundR
   return step.done === true ? step.value : null;
 }
 
-export const wholeRange = ({ key, end }: KeySpan): KvRange => ({
+export const unlimitedRange = ({ key, end }: KeySpan): KvRange => ({
   key,
   end,
   limit: 0,
@@ -190,7 +190,7 @@ export const wholeRange = ({ key, end }: KeySpan): KvRange => ({
 });
 
 function headsIn(span: KeySpan, draft: ProposalDraft, meter: WorkBudget): readonly KeyState[] {
-  const found = findAtOnce(wholeRange(span), draft, meter);
+  const found = findAtOnce(unlimitedRange(span), draft, meter);
   if (found === null || meter.isSpent) throw tooWide(draft);
   return found.heads;
 }
@@ -209,7 +209,7 @@ const ABSENT: KeyState = {
 function holds(compare: Compare, draft: ProposalDraft, meter: WorkBudget): boolean {
   const { target, relation, number, value } = compare;
   const found = headsIn(compare, draft, meter);
-  if (target === "value" && !canAfford(found, meter)) throw tooWide(draft);
+  if (target === "value" && !tryChargeValues(found, meter)) throw tooWide(draft);
   if (found.length === 0 && target === "value") return false;
   return (found.length === 0 ? [ABSENT] : found).every((head) => {
     const sign =

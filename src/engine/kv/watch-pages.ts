@@ -9,12 +9,12 @@ import { type KvKeyChange, NO_BYTES, type RevisionEvent } from "./schema.ts";
 import { type HexSpan, isInHexSpan } from "./spans.ts";
 import {
   entryAt,
-  entryOf,
   eventSliceAt,
   hasNextPart,
-  hasValue,
   historyRowAt,
+  isValueRetained,
   type KvView,
+  toKvEntry,
 } from "./stored.ts";
 
 /** A page of watch events ends after the revision that reaches this size or `PAGE_CHANGES`. */
@@ -29,7 +29,7 @@ const COMPARE_COST = 1 / 64;
 const KEPT_CHANGES_MAX = 4_096;
 
 /** Thrown when a compacted event or its value is no longer stored. */
-export const ERASED = Symbol("erased");
+export const EVENT_ERASED = Symbol("erased");
 
 export type WatchEvent = {
   readonly isDelete: boolean;
@@ -75,7 +75,7 @@ export class WatchPager {
     const name = part === 0 ? revision : `${revision} ${part}`;
     if (!this.seen.has(name)) {
       if (revision < source.state.compacted && historyRowAt(source, revision, part) === null)
-        throw ERASED;
+        throw EVENT_ERASED;
       const { events, isCut } = eventSliceAt(source, revision, part);
       for (const [at, changes] of events.entries()) {
         if (at > 0 && this.seen.has(revision + at)) break;
@@ -96,7 +96,7 @@ export class WatchPager {
 
   /**
    * Reads the next events up to revision `last`, and advances `at`. A page holds either whole revisions
-   * or a fragment of a single revision. Throws `ERASED`.
+   * or a fragment of a single revision. Throws `EVENT_ERASED`.
    */
   read(
     source: KvView,
@@ -153,15 +153,18 @@ export class WatchPager {
   ): WatchEvent {
     const { key, before, after } = change;
     const { compacted } = source.state;
-    if (revision < compacted && after !== null && !hasValue(source, key, after)) throw ERASED;
+    if (revision < compacted && after !== null && !isValueRetained(source, key, after))
+      throw EVENT_ERASED;
     const gone = { createRevision: 0, modRevision: revision, version: 0, lease: 0n };
     const read = this.values.get(change) ?? {
-      entry: after === null ? entryOf(key, NO_BYTES, gone) : entryAt(source, key, after),
+      entry: after === null ? toKvEntry(key, NO_BYTES, gone) : entryAt(source, key, after),
       prev: null,
     };
     this.values.set(change, read);
     const hasPrev =
-      wantsPrev && before !== null && (revision > compacted || hasValue(source, key, before));
+      wantsPrev &&
+      before !== null &&
+      (revision > compacted || isValueRetained(source, key, before));
     if (hasPrev) read.prev ??= entryAt(source, key, before);
     return { isDelete: after === null, entry: read.entry, prev: hasPrev ? read.prev : null };
   }

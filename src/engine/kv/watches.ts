@@ -13,12 +13,12 @@ import {
 } from "../base/large-map.ts";
 import { LinkedList } from "./linked-list.ts";
 import { WorkBudget } from "./range.ts";
-import { mayStillRemove } from "./removal.ts";
+import { isDeletePendingIn } from "./removal.ts";
 import { fromHexSpan, type HexSpan, type KeySpan, toHexSpan } from "./spans.ts";
 import { hasNextPart, type KvView } from "./stored.ts";
 import { SpanIndex } from "./watch-index.ts";
 import {
-  ERASED,
+  EVENT_ERASED,
   type HistoryCursor,
   isMidRevision,
   type WatchEvent,
@@ -36,7 +36,7 @@ const TAKE_COST = 1 / 8;
 /** The memory limit for partly encoded large revisions. Above it, only the watch that began first continues. */
 const GATHERED_BYTES_MAX = 64 * 1_024 * 1_024;
 /** The watch ID in a notification that concerns no particular watch. */
-export const NO_WATCH = -1n;
+export const NO_WATCH_ID = -1n;
 
 export type WatchRequest = KeySpan & {
   /** The watch's ID. 0 asks for the next free one. */
@@ -302,7 +302,7 @@ export class Watches {
         else if (
           isIndexed(watch) &&
           watch.next <= next &&
-          mayStillRemove(source, fromHexSpan(watch))
+          isDeletePendingIn(source, fromHexSpan(watch))
         )
           takeOut(watch);
         meter.spend(1, 0);
@@ -340,7 +340,7 @@ export class Watches {
     if (watch.next >= compacted) watch.since ??= compacted;
     if (watch.next <= this.revision) {
       if (watch.since === null) this.overtake(watch, compacted);
-      else if (watch.next === removal?.revision && mayStillRemove(source, fromHexSpan(watch))) {
+      else if (watch.next === removal?.revision && isDeletePendingIn(source, fromHexSpan(watch))) {
         stream.held.push(watch);
         this.holding.add(stream);
         this.heldAt = removal.revision;
@@ -348,7 +348,7 @@ export class Watches {
         try {
           this.sendPage(watch, source, meter);
         } catch (thrown) {
-          if (thrown !== ERASED) throw thrown;
+          if (thrown !== EVENT_ERASED) throw thrown;
           this.overtake(watch, compacted);
         }
     }
@@ -403,7 +403,7 @@ export class Watches {
       }
       if (reached < stream.floor) continue;
       this.awaitingProgress.delete(stream);
-      stream.listener.send({ id: NO_WATCH, revision: reached });
+      stream.listener.send({ id: NO_WATCH_ID, revision: reached });
     }
     while (this.unnotified !== null && !meter.isSpent) {
       const watch = this.unnotified.next().value;
@@ -439,5 +439,5 @@ const isIndexed = ({ chain, stream }: Watch): boolean =>
   chain !== stream.late && chain !== stream.held;
 
 export function refuseWatch({ listener }: WatchStream, reason: string, revision: number): void {
-  listener.send({ id: NO_WATCH, revision, isCreated: true, isCanceled: true, reason });
+  listener.send({ id: NO_WATCH_ID, revision, isCreated: true, isCanceled: true, reason });
 }

@@ -10,12 +10,12 @@ import {
   kvResultCodec,
   type TxnOperation,
 } from "../../../src/engine/kv/commands.ts";
-import { leasesOf as leasesIn } from "../../../src/engine/kv/leases.ts";
+import { visibleLeaseIds as leasesIn } from "../../../src/engine/kv/leases.ts";
 import { findRange, WorkBudget, withValues } from "../../../src/engine/kv/range.ts";
 import { KV_FORMAT, kvStateOf, NO_BYTES, REVISIONS_FORMAT } from "../../../src/engine/kv/schema.ts";
-import { storeService } from "../../../src/engine/kv/service.ts";
+import { revisionedKvService } from "../../../src/engine/kv/service.ts";
 import type { KvView } from "../../../src/engine/kv/stored.ts";
-import { wholeRange } from "../../../src/engine/kv/txn.ts";
+import { unlimitedRange } from "../../../src/engine/kv/txn.ts";
 import { configMap, putMap } from "../../../src/engine/paxos/cluster-map.ts";
 import {
   type FrozenState,
@@ -119,7 +119,7 @@ export class Bench {
       body,
     }));
     const { view, version, term } = this;
-    const done = evaluate([storeService], commands, view, version + 1, new Map(), 0, term);
+    const done = evaluate([revisionedKvService], commands, view, version + 1, new Map(), 0, term);
     const { length } = encodeBatch(done.operations, null);
     if (length > VALUE_BYTES_MAX - 1_024)
       throw new Error(`the store refuses a batch of ${length} bytes`);
@@ -184,7 +184,9 @@ export const textOf = ({ key, value, createRevision, modRevision, version }: KvE
 
 export function listed(bench: Bench, revision = 0): string[] {
   const { source } = bench;
-  const found = runToCompletion(findRange({ ...wholeRange(EVERY_KEY), revision }, source, ENDLESS));
+  const found = runToCompletion(
+    findRange({ ...unlimitedRange(EVERY_KEY), revision }, source, ENDLESS),
+  );
   return withValues(source, found).entries.map(textOf);
 }
 

@@ -1,7 +1,11 @@
 /** One node's etcd API on rows in memory. */
 import { expect } from "bun:test";
 import { fromUtf8, joinBytes, utf8 } from "../../../src/engine/base/bytes.ts";
-import { type KvCredentials, tokenHash, tokenText } from "../../../src/engine/kv/etcd/access.ts";
+import {
+  formatAppToken,
+  type KvCredentials,
+  tokenHash,
+} from "../../../src/engine/kv/etcd/access.ts";
 import { EtcdApi, type StreamName } from "../../../src/engine/kv/etcd/api.ts";
 import { toEtcdError } from "../../../src/engine/kv/etcd/errors.ts";
 import type { Encoding } from "../../../src/engine/kv/etcd/pieces.ts";
@@ -23,7 +27,7 @@ export const as = (
 });
 export const ADMIN = as("the-admin-token");
 export const secretOf = (name: string, fill = 1): string =>
-  tokenText(name, new Uint8Array(32).fill(fill));
+  formatAppToken(name, new Uint8Array(32).fill(fill));
 export const [SHOP, READER] = [as(secretOf("shop")), as(secretOf("reader"))];
 export const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 export const message = (name: MethodName, body: Json | string) =>

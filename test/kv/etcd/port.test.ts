@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { once } from "node:events";
 import { connect } from "node:net";
 import { gzipSync } from "node:zlib";
-import { answerJson, type Pause } from "../../../src/engine/kv/etcd/json.ts";
+import { type AbortableSleep, handleEtcdHttp } from "../../../src/engine/kv/etcd/json.ts";
 import type { MethodName } from "../../../src/engine/kv/etcd/proto.ts";
 import type { Http2Socket } from "../../../src/engine/node/http/http2-socket.ts";
 import { ACCEPT_ALL, HTTP_LIMITS, listenHttp } from "../../../src/engine/node/http/server.ts";
@@ -14,7 +14,8 @@ import { b64, Client, framed, type Json } from "./client.ts";
 import { ADMIN, Node, SHOP } from "./node.ts";
 
 const token = ADMIN.secret as string;
-const pause: Pause = async (_, signal) => void (signal.aborted || (await once(signal, "abort")));
+const pause: AbortableSleep = async (_, signal) =>
+  void (signal.aborted || (await once(signal, "abort")));
 
 async function open({ limits = HTTP_LIMITS, headers = {} } = {}) {
   const node = new Node();
@@ -25,7 +26,7 @@ async function open({ limits = HTTP_LIMITS, headers = {} } = {}) {
   };
   const server = await listenHttp(
     { host: "127.0.0.1", port: 0 },
-    (request) => answerJson(request, node.api, pause),
+    (request) => handleEtcdHttp(request, node.api, pause),
     limits,
     { ...ACCEPT_ALL, http2 },
   );

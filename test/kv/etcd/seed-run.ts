@@ -5,8 +5,8 @@
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { nextBelow, nextChance, pickRandom, prng } from "../../../src/engine/base/prng.ts";
 import { type KvCommand, type KvResult, kvRequestOf } from "../../../src/engine/kv/commands.ts";
-import { changesAt, entryAt, newestHead } from "../../../src/engine/kv/stored.ts";
-import { wholeRange } from "../../../src/engine/kv/txn.ts";
+import { changesAt, currentKeyState, entryAt } from "../../../src/engine/kv/stored.ts";
+import { unlimitedRange } from "../../../src/engine/kv/txn.ts";
 import { type PaxosCall, PaxosCluster } from "../../../src/engine/sim/paxos/world.ts";
 import { runFor } from "../../../src/engine/sim/world/steer.ts";
 import { put, remove, resultOf, span, txn, upgradeTo } from "./bench.ts";
@@ -112,7 +112,7 @@ function runSeed(seed: number): readonly [number, number, number] {
         relation: "=",
         value: utf8(""),
       } as const;
-      const read = { ...wholeRange(span("k")), kind: "range" } as const;
+      const read = { ...unlimitedRange(span("k")), kind: "range" } as const;
       ask({
         kind: "txn",
         compares: [{ ...compare, number: BigInt(seenMod) }],
@@ -125,7 +125,7 @@ function runSeed(seed: number): readonly [number, number, number] {
     if (step % WIDE_STEPS === 5 || step % WIDE_STEPS === 25) ask(remove("w", "x"));
     for (const source of nodeIds.map((id) => cluster.revisionsOf(id))) {
       if (source === null) continue;
-      const ends = [0, WIDE_COUNT - 1].map((at) => newestHead(source, utf8(wideKey(at))));
+      const ends = [0, WIDE_COUNT - 1].map((at) => currentKeyState(source, utf8(wideKey(at))));
       must(ends[0]?.modRevision === ends[1]?.modRevision, "a node shows half of a wide delete");
       // It is slow, so that faults meet it.
       const { removal } = source.state;

@@ -82,7 +82,7 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.watch-reads-erased-value",
     test: ["kv/compaction", "a full disk kept no value"],
-    edits: [["«!hasValue(source, key, after)»", "false"]],
+    edits: [["«!isValueRetained(source, key, after)»", "false"]],
   },
   {
     name: "kv.progress-overtakes",
@@ -109,7 +109,7 @@ export const kvMutants: readonly Mutant[] = [
     test: [API, "gets in"],
     edits: [
       [
-        "if («(await callerOf({ secret, certificateName: null }, access, store)) === null»)",
+        "if («(await authenticateKv({ secret, certificateName: null }, access, store)) === null»)",
         "false",
       ],
     ],
@@ -132,7 +132,7 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.comparison-unchecked",
     test: [API, "reaches only its keys"],
-    edits: [['mayUse(caller, compare, "read")', "true"]],
+    edits: [['mayAccess(caller, compare, "read")', "true"]],
   },
   {
     name: "kv.failure-branch-unchecked",
@@ -152,12 +152,12 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.watch-unchecked",
     test: [API, "reaches only its keys"],
-    edits: [['mayUse(caller, request, "read")', "true"]],
+    edits: [['mayAccess(caller, request, "read")', "true"]],
   },
   {
     name: "kv.anyone-compacts",
     test: [API, "reaches only its keys"],
-    edits: [['!mayUse(caller, EVERY_KEY, "write")', "false"]],
+    edits: [['!mayAccess(caller, EVERY_KEY, "write")', "false"]],
   },
   {
     name: "kv.reader-grants",
@@ -167,7 +167,7 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.lease-shows-all-keys",
     test: [API, "only its leases"],
-    edits: [['mayUse(caller, keySpan(key), "read")', "true"]],
+    edits: [['mayAccess(caller, keySpan(key), "read")', "true"]],
   },
   {
     name: "kv.all-leases-listed",
@@ -197,12 +197,12 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.write-sent-twice",
     test: [API, "stalled leader"],
-    edits: [["isRepeatable(command)", "true"]],
+    edits: [["isIdempotent(command)", "true"]],
   },
   {
     name: "kv.renewal-waits-for-old-leader",
     test: [API, "stalled leader"],
-    edits: [["isRepeatable(command)", "false"]],
+    edits: [["isIdempotent(command)", "false"]],
   },
   {
     name: "kv.lock-without-lease",
@@ -282,7 +282,7 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.removed-keys-stay-on-kv",
     test: [REMOVAL, "is whole from its first version"],
-    edits: [["if («isRemoved(source, key, row)») return null;\n    if (!isHead", "false"]],
+    edits: [["if («isBulkDeleted(source, key, row)») return null;\n    if (!isHead", "false"]],
   },
   {
     name: "kv.write-overtakes-removal",

@@ -9,7 +9,7 @@ import { replicatedKeys } from "../../store/keys.ts";
 import type { RequestOf } from "../../wire/messages.ts";
 import { splitIntoParts, type WorkBudget } from "../range.ts";
 import { FORMAT_KEY, rowKeys } from "../schema.ts";
-import { plainView } from "../stored.ts";
+import { inlineValueView } from "../stored.ts";
 import { encodeKvLines } from "./page-lines.ts";
 
 const SHORT_ROWS = 128;
@@ -29,20 +29,20 @@ export function readShortList(
   // The previous page was full, so this page probably is too.
   if (request.after !== null && request.limit > SHORT_ROWS) return null;
   const limit = Math.min(request.limit, SHORT_ROWS);
-  const { rows, more } = scan({ ...request, limit }, plainView(view), version, meter.bytes);
+  const { rows, more } = scan({ ...request, limit }, inlineValueView(view), version, meter.bytes);
   for (const { key, value } of rows) meter.spend(1, key.length + value.length);
   if (meter.isSpent || (more && rows.length < request.limit)) return null;
   return { parts: [encodeKvLines(rows)], result: { readVersion: version, more } };
 }
 
-export const listRead: LargeRead<KvListRequest, ListPage> = {
+export const largeListRead: LargeRead<KvListRequest, ListPage> = {
   name: "kv.list",
   spansOf: ({ prefix }) =>
     [replicatedKeys.kv(prefix), FORMAT_KEY, rowKeys.state, rowKeys.values, rowKeys.metas].map(
       rowsUnder,
     ),
   *run({ view, version }, request) {
-    const { rows, more } = scan(request, plainView(view), version);
+    const { rows, more } = scan(request, inlineValueView(view), version);
     for (const part of splitIntoParts(
       rows,
       ({ key, value }) => key.length + value.length,
@@ -53,4 +53,4 @@ export const listRead: LargeRead<KvListRequest, ListPage> = {
   },
 };
 
-export const READS = [listRead];
+export const READS = [largeListRead];

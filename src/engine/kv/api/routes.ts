@@ -26,7 +26,7 @@ import {
 import { KV_KEY_BYTES_MAX, KV_ROWS_MAX, KV_VALUE_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import { TTL_SECONDS_MAX, TTL_SECONDS_MIN } from "../leases.ts";
 import { keySpan, prefixSpan } from "../spans.ts";
-import { type KvCaller, mayUse } from "../tokens.ts";
+import { type KvCaller, mayAccess } from "../tokens.ts";
 import { keyText } from "./line.ts";
 import type { KvListRequest, ListPage } from "./list.ts";
 import { type AppliedStore, nextWatchPage, watchLines } from "./watch.ts";
@@ -41,7 +41,7 @@ const TAGS = new RegExp(`^\\s*${TAG}(?:\\s*,\\s*${TAG})*\\s*$`);
 /** Sends a request to the node's replica. */
 export type CallReplica = (body: WireRequest, timeoutMs?: number) => Promise<Answer>;
 /** The caller of a KV route, and the dependencies for lists, tokens and expiring keys. */
-export type KvAccess = {
+export type KvRouteContext = {
   readonly caller: KvCaller;
   revisions(): {
     readonly deps: { turn(): Promise<void> };
@@ -55,11 +55,11 @@ export type KvAccess = {
 };
 type Freshness = Pick<RequestOf<"kv.read">, "local" | "minVersion">;
 
-export function answerKv(
+export function handleKvRequest(
   request: HttpRequest,
   ask: CallReplica,
   store: AppliedStore,
-  access: KvAccess,
+  access: KvRouteContext,
 ): HttpAnswer | Promise<HttpAnswer> {
   const { path, query } = splitTarget(request.target);
   const key = decodedKey(path.slice(KV_PATH.length));
@@ -77,14 +77,14 @@ export function answerKv(
 function mustBeGranted({ method, target }: HttpRequest, key: Uint8Array, caller: KvCaller): void {
   const span = key.length > 0 ? keySpan(key) : prefixSpan(keyIn(target, "prefix") ?? NO_KEY);
   const use = method === "GET" || method === "HEAD" ? "read" : "write";
-  if (mayUse(caller, span, use)) return;
+  if (mayAccess(caller, span, use)) return;
   const what = `${key.length > 0 ? "the key" : "the prefix"} ${keyText(span.key)}`;
   throw new EngineError("NOT_ALLOWED", `the token ${caller.name} may not ${use} ${what}`);
 }
 
 type Put = (body: RequestOf<"kv.put">) => Promise<Answer>;
 
-function expiring(query: URLSearchParams, { caller, revisions }: KvAccess): Put {
+function expiring(query: URLSearchParams, { caller, revisions }: KvRouteContext): Put {
   const ttl = countOf(query.get("ttl"), "ttl") ?? 0;
   if (ttl < TTL_SECONDS_MIN || ttl > TTL_SECONDS_MAX)
     throw new EngineError(
@@ -169,7 +169,7 @@ async function scan(
   query: URLSearchParams,
   request: HttpRequest,
   ask: CallReplica,
-  { revisions }: KvAccess,
+  { revisions }: KvRouteContext,
 ): Promise<HttpAnswer> {
   const after = keyIn(request.target, "after");
   const limit = countOf(query.get("limit"), "limit") ?? KV_ROWS_MAX;
@@ -198,7 +198,7 @@ async function watch(
     ask,
     store,
     access,
-  }: { readonly ask: CallReplica; readonly store: AppliedStore; readonly access: KvAccess },
+  }: { readonly ask: CallReplica; readonly store: AppliedStore; readonly access: KvRouteContext },
 ): Promise<HttpAnswer> {
   for (const other of ["after", "limit"])
     if (query.has(other))

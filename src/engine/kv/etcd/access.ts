@@ -12,12 +12,12 @@ export const TOKEN_NAME = /^[A-Za-z0-9][A-Za-z0-9.-]{0,62}$/;
 const NAME_BYTES_MAX = 64;
 const APPLICATION_TOKEN = /^cairn_([A-Za-z0-9.-]{1,63})_[0-9a-f]{64}$/;
 
-export const tokenText = (name: string, secret: Uint8Array): string =>
+export const formatAppToken = (name: string, secret: Uint8Array): string =>
   `cairn_${name}_${secret.toHex()}`;
 export const tokenHash = (text: string): Uint8Array => sha256Of(utf8(text));
 
 /** Maps a certificate's common name to a token name. A long name is truncated, and its hash is appended. */
-export function certificateToken(commonName: string): string {
+export function certTokenName(commonName: string): string {
   const bytes = utf8(commonName);
   if (bytes.length <= NAME_BYTES_MAX) return commonName;
   return `${commonName.replace(/[^ -~]/g, "?").slice(0, 30)}~${sha256Of(bytes).toHex().slice(0, 32)}`;
@@ -40,7 +40,7 @@ function callerNow(
   if (isToken(secret, access.token, access.old?.token)) return ADMINISTRATOR;
   if (secret === null && certificateName !== null) {
     if (access.trustsCertificates === true) return ADMINISTRATOR;
-    const name = certificateToken(certificateName);
+    const name = certTokenName(certificateName);
     const token = store.view((view) => tokenOf(view, name));
     if (token !== null && matchesToken(token.version, token))
       return { name, grants: token.grants, proof: token.version };
@@ -57,7 +57,7 @@ function callerNow(
 }
 
 /** Authenticates a caller, or returns null. For an unknown token, this node first catches up with the leader. */
-export async function callerOf(
+export async function authenticateKv(
   credentials: KvCredentials,
   access: AdminAccess,
   store: RevisionStore,

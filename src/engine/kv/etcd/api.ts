@@ -15,9 +15,9 @@ import {
   type TxnOperation,
 } from "../commands.ts";
 import { TTL_SECONDS_MAX, TTL_SECONDS_MIN } from "../leases.ts";
-import { type KvCaller, mayPerform, mayUse } from "../tokens.ts";
+import { type KvCaller, mayAccess, mayPerform } from "../tokens.ts";
 import { refuseWatch, type WatchStream } from "../watches.ts";
-import { callerOf, isApplicationToken, type KvCredentials } from "./access.ts";
+import { authenticateKv, isApplicationToken, type KvCredentials } from "./access.ts";
 import { EtcdDelegate } from "./delegate.ts";
 import type { ApiDeps, ApiStream, ResponseSink } from "./deps.ts";
 import { ELECTION_METHODS, observeElection } from "./election.ts";
@@ -111,7 +111,7 @@ export class EtcdApi {
       case "txn":
         return this.perform(parseEtcdTxn(request, this.deps.limits.txnOpsMax), caller, reader);
       case "compact": {
-        if (!mayUse(caller, EVERY_KEY, "write")) throw denied();
+        if (!mayAccess(caller, EVERY_KEY, "write")) throw denied();
         const revision = numberField(request["revision"]);
         if (revision < 0) throw new KvFault("compacted");
         return this.headed(await store.command({ kind: "compact", revision }));
@@ -207,7 +207,7 @@ export class EtcdApi {
   }
 
   private async admit(credentials: KvCredentials): Promise<KvCaller> {
-    const caller = await callerOf(credentials, this.deps.access, this.deps.store);
+    const caller = await authenticateKv(credentials, this.deps.access, this.deps.store);
     if (caller !== null) return caller;
     if (credentials.secret !== null) throw etcdError("unauthenticated", "invalid auth token");
     if (credentials.certificateName !== null) throw denied();
@@ -219,7 +219,7 @@ export class EtcdApi {
     const { access, store } = this.deps;
     if (access.token === null && !isApplicationToken(secret))
       throw etcdError("conflict", "authentication is not enabled");
-    if ((await callerOf({ secret, certificateName: null }, access, store)) === null)
+    if ((await authenticateKv({ secret, certificateName: null }, access, store)) === null)
       throw etcdError("invalid", "authentication failed, invalid user ID or password");
     return { header: this.header(), token: secret };
   }
@@ -301,7 +301,7 @@ export class EtcdApi {
       const request = parseEtcdWatch(create as EtcdMessage);
       if (request.fromRevision < 0)
         refuseWatch(stream, toEtcdError(new KvFault("compacted")).message, revision);
-      else if (mayUse(caller, request, "read")) watches.create(stream, request, revision);
+      else if (mayAccess(caller, request, "read")) watches.create(stream, request, revision);
       else refuseWatch(stream, toEtcdError(denied()).message, revision);
     } else if (cancel != null)
       watches.cancel(stream, bigintField((cancel as EtcdMessage)["watch_id"]), revision);

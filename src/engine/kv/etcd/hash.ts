@@ -9,22 +9,22 @@ import { KvFault, type KvFaultCode, type KvRange } from "../commands.ts";
 import { findRange, keyStateBytes, RangeMatches, splitIntoParts, WorkBudget } from "../range.ts";
 import { kvStateOf } from "../schema.ts";
 import { withValue } from "../stored.ts";
-import { wholeRange } from "../txn.ts";
-import { rangeAnswer } from "./long-answers.ts";
+import { unlimitedRange } from "../txn.ts";
+import { largeRangeRead } from "./long-answers.ts";
 
 const STEP_ROWS = 1_024;
 const STEP_BYTES = 4 * 1_024 * 1_024;
 export const EVERY_KEY = { key: Uint8Array.of(0), end: Uint8Array.of(0) };
 
-const rangeAt = (revision: number): KvRange => ({ ...wholeRange(EVERY_KEY), revision });
+const rangeAt = (revision: number): KvRange => ({ ...unlimitedRange(EVERY_KEY), revision });
 
 type Hashed = { readonly hash: number; readonly revision: number; readonly compacted: number };
 
 /** Hashes all keys at a revision, where 0 means the newest. The result always reports the newest revision. */
-export const hashRead: LargeRead<{ readonly revision: number }, Hashed | KvFaultCode> = {
+export const hashKvRead: LargeRead<{ readonly revision: number }, Hashed | KvFaultCode> = {
   name: "hash.keys",
   spansOf: ({ revision }) =>
-    rangeAnswer.spansOf?.({
+    largeRangeRead.spansOf?.({
       range: rangeAt(revision),
       knownCount: undefined,
       encoding: "protobuf",
@@ -69,4 +69,4 @@ export const hashRead: LargeRead<{ readonly revision: number }, Hashed | KvFault
   },
 };
 
-export const READS = [hashRead];
+export const READS = [hashKvRead];

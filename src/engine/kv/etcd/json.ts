@@ -35,7 +35,7 @@ const HEADERS = { ...NO_STORE, "content-type": "application/json" };
 const NOTHING = new Uint8Array(0);
 
 /** Resolves after `ms`, or on abort. */
-export type Pause = (ms: number, signal: AbortSignal) => Promise<void>;
+export type AbortableSleep = (ms: number, signal: AbortSignal) => Promise<void>;
 
 const errorJson = ({ grpc, message }: EtcdError): object => ({
   code: grpc,
@@ -44,10 +44,10 @@ const errorJson = ({ grpc, message }: EtcdError): object => ({
 });
 
 /** Answers a request to the etcd port. */
-export async function answerJson(
+export async function handleEtcdHttp(
   request: HttpRequest,
   api: EtcdApi,
-  pause: Pause,
+  pause: AbortableSleep,
 ): Promise<HttpAnswer> {
   try {
     const { access } = api.deps;
@@ -59,7 +59,8 @@ export async function answerJson(
       if (request.certificateName?.() == null) admitCaller(request, "reader", access);
       return metricsAnswer(etcdMetrics(api.deps, api.calls));
     }
-    if (!["/health", "/readyz"].includes(path)) return await callJson(request, path, api, pause);
+    if (!["/health", "/readyz"].includes(path))
+      return await runEtcdJsonCall(request, path, api, pause);
     // Liveness probes older than `/livez` use this URL, and must not restart a node that lacks a
     // leader.
     const isLiveness = path === "/health" && /[?&]serializable=true/.test(request.target);
@@ -72,11 +73,11 @@ export async function answerJson(
 }
 
 /** Runs a JSON call, and throws its error. `isStrict` rejects unknown fields, which etcd ignores. */
-export async function callJson(
+export async function runEtcdJsonCall(
   request: HttpRequest,
   path: string,
   api: EtcdApi,
-  pause: Pause,
+  pause: AbortableSleep,
   isStrict = false,
 ): Promise<HttpAnswer> {
   const name = BY_JSON_PATH.get(path.replace(/^\/v3beta\//, "/v3/"));
@@ -162,7 +163,7 @@ async function* streamLines(
   requests: readonly EtcdMessage[],
   credentials: KvCredentials,
   signal: AbortSignal,
-  pause: Pause,
+  pause: AbortableSleep,
 ): AsyncGenerator<Uint8Array> {
   const unsent: Uint8Array[] = [];
   let bytes = 0;

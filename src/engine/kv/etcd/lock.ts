@@ -17,7 +17,7 @@ const NO_PUT = 0;
 const NEWEST = { sort_order: 2, sort_target: 2, limit: 1 };
 
 /** The head of a lock's wait queue. `created` is the revision that created its key. */
-export type QueueFront = {
+export type LockHolderKey = {
   readonly header: unknown;
   readonly key: Uint8Array;
   readonly lease: bigint;
@@ -35,7 +35,7 @@ const read = (range: EtcdMessage): EtcdMessage => ({
 export async function waitInLockQueue(
   request: EtcdMessage,
   delegate: EtcdDelegate,
-): Promise<QueueFront> {
+): Promise<LockHolderKey> {
   const txn = async (...success: EtcdMessage[]) => {
     const answer = await delegate.call("txn", { success });
     const responses = answer["responses"] as { response_range?: { kvs: EtcdMessage[] } }[];
@@ -52,7 +52,7 @@ export async function waitInLockQueue(
   const modified = numberField(own["mod_revision"]);
   const older = { range_end: queue.end, max_create_revision: created - 1, ...NEWEST };
   let isWaiting = created === modified;
-  const awaitFirstPlace = async (): Promise<QueueFront> => {
+  const awaitFirstPlace = async (): Promise<LockHolderKey> => {
     for (;;) {
       const { answer, rows } = await txn(read({ key }), read({ key: queue.key, ...older }));
       if (numberField(rows[0]?.["create_revision"]) !== created)

@@ -22,13 +22,13 @@ import {
   type OperationResult,
   type TxnOperation,
 } from "../commands.ts";
-import { leasesOf } from "../leases.ts";
+import { visibleLeaseIds } from "../leases.ts";
 import {
   type FindOptions,
   type FoundRange,
   findRange,
-  heldBytesOf,
   keyStateBytes,
+  memoryBytesOf,
   RangeMatches,
   splitIntoParts,
   WorkBudget,
@@ -38,23 +38,23 @@ import { leasedKeys } from "../removal.ts";
 import { kvStateOf, NO_BYTES, rowKeys } from "../schema.ts";
 import { type KeySpan, keySpan, spanContains } from "../spans.ts";
 import { type KeyState, type KvView, rowSpanOf, valueAt } from "../stored.ts";
-import { type KvCaller, mayUse } from "../tokens.ts";
-import { wholeRange } from "../txn.ts";
+import { type KvCaller, mayAccess } from "../tokens.ts";
+import { unlimitedRange } from "../txn.ts";
 import {
   asProtobufField,
   COMMA,
   type Encoding,
-  fieldBytes,
   frameResponse,
+  protoFieldSize,
   varintBytes,
 } from "./pieces.ts";
 import { ETCD_METHODS, type EtcdMethod, int64 } from "./proto.ts";
 import {
   etcdResponseOf,
-  innerHeader,
   type KeyValue,
   keyValueOf,
   TXN_RESPONSE_FIELDS,
+  txnOpHeader,
 } from "./responses.ts";
 
 /** The number of rows that a worker thread scans in one step. */
@@ -132,9 +132,9 @@ const numberBytes = (value: number | bigint): number =>
   value === 0 || value === 0n ? 0 : 1 + varintBytes(value);
 
 const keyValueBytes = (head: KeyState): number =>
-  fieldBytes(
-    fieldBytes(head.key.length) +
-      (head.valueBytes === 0 ? 0 : fieldBytes(head.valueBytes)) +
+  protoFieldSize(
+    protoFieldSize(head.key.length) +
+      (head.valueBytes === 0 ? 0 : protoFieldSize(head.valueBytes)) +
       numberBytes(head.createRevision) +
       numberBytes(head.modRevision) +
       numberBytes(head.version) +
@@ -191,7 +191,7 @@ function keysOf(
       }
     },
     sizeOf: keyValueBytes,
-    heldBytesOf,
+    heldBytesOf: memoryBytesOf,
     *encode(heads) {
       for (const group of splitIntoParts(heads, keyStateBytes, PARTS_PER_GROUP)) {
         const kvs = yield* keyValuesOf(source, group);
@@ -275,7 +275,7 @@ type RangeAsk = EncodingRequest & {
   readonly bytesMax?: number | undefined;
 };
 
-export const rangeAnswer = answer(
+export const largeRangeRead = answer(
   "etcd.range",
   ({ range }: RangeAsk) => [
     rowSpanOf(range),
@@ -292,17 +292,17 @@ export const rangeAnswer = answer(
   },
 );
 
-export const leaseItem = (id: bigint): object => ({ ID: int64(id) });
+export const leaseIdMessage = (id: bigint): object => ({ ID: int64(id) });
 
-export const leasesAnswer = answer(
+export const leaseListRead = answer(
   "etcd.leases",
   ({ caller }: EncodingRequest & { readonly caller: string }) =>
     [rowKeys.leases, rowKeys.allLeased, rowKeys.token(caller)].map((prefix) => rowsUnder(prefix)),
   function* (answering, { caller, header, encoding }) {
     const lister = rowsAs(
-      () => leasesOf(caller, answering.source.view),
-      (id) => fieldBytes(numberBytes(id)),
-      (ids) => ETCD_METHODS.leases.encodeItems("leases", ids.map(leaseItem), encoding),
+      () => visibleLeaseIds(caller, answering.source.view),
+      (id) => protoFieldSize(numberBytes(id)),
+      (ids) => ETCD_METHODS.leases.encodeItems("leases", ids.map(leaseIdMessage), encoding),
     );
     const { runs } = yield* measure(answering, lister);
     return {
@@ -313,14 +313,15 @@ export const leasesAnswer = answer(
 );
 
 /** The keys of a lease, with null for each that the caller may not read or that is deleted. */
-export function* readableKeys(
+export function* visibleLeaseKeys(
   source: KvView,
   id: bigint,
   caller: KvCaller,
 ): Generator<Uint8Array | null> {
   const removed = source.state.removal?.spans ?? [];
   for (const key of leasedKeys(source, id))
-    yield mayUse(caller, keySpan(key), "read") && !removed.some((span) => spanContains(span, key))
+    yield mayAccess(caller, keySpan(key), "read") &&
+    !removed.some((span) => spanContains(span, key))
       ? key
       : null;
 }
@@ -331,14 +332,14 @@ type LeaseAsk = EncodingRequest & {
   readonly times: object;
 };
 
-export const leaseKeysAnswer = answer(
+export const leaseKeysRead = answer(
   "etcd.lease-keys",
   ({ id }: LeaseAsk) => [rowsUnder(rowKeys.leased(id, NO_BYTES))],
   function* (answering, { id, caller, times, header, encoding }) {
     const method = ETCD_METHODS.timeToLive;
     const lister = rowsAs(
-      () => readableKeys(answering.source, id, caller),
-      ({ length }) => fieldBytes(length),
+      () => visibleLeaseKeys(answering.source, id, caller),
+      ({ length }) => protoFieldSize(length),
       (keys) => method.encodeItems("keys", keys, encoding),
     );
     const { runs } = yield* measure(answering, lister);
@@ -369,7 +370,7 @@ function* deferredPieces(
   const finding = { applied: !isOld && revision > base ? [...replay.written] : [] };
   const span = operation.kind === "put" ? keySpan(operation.key) : operation;
   const range = {
-    ...(operation.kind === "range" ? operation : wholeRange(span)),
+    ...(operation.kind === "range" ? operation : unlimitedRange(span)),
     ...(isOld ? {} : { revision: base }),
   };
   const method = ETCD_METHODS[operation.kind];
@@ -418,7 +419,7 @@ function* resultPieces(
   const runs: Pieces[] = [];
   for (const [at, each] of (succeeded ? operation.success : operation.failure).entries()) {
     const its = result.results[at] as OperationResult;
-    const pieces = yield* resultPieces(replay, each, its, innerHeader(its));
+    const pieces = yield* resultPieces(replay, each, its, txnOpHeader(its));
     runs.push(
       encoding === "json"
         ? [utf8(`{"${TXN_RESPONSE_FIELDS[each.kind]}":`), ...pieces, utf8("}")]
@@ -430,7 +431,7 @@ function* resultPieces(
 }
 
 /** Builds the response to a write or transaction whose result is large, or was deferred by the leader. */
-export const resultAnswer = answer(
+export const txnResultRead = answer(
   "etcd.result",
   ({ spans }: ResultRequest) =>
     spans.length === 0 ? [] : [...spans.map(rowSpanOf), ...VALUE_ROWS, ...HISTORY_ROWS],
@@ -443,4 +444,4 @@ export const resultAnswer = answer(
   },
 );
 
-export const READS = [rangeAnswer, leasesAnswer, leaseKeysAnswer, resultAnswer];
+export const READS = [largeRangeRead, leaseListRead, leaseKeysRead, txnResultRead];

@@ -6,7 +6,7 @@ import { KvFault } from "../commands.ts";
 import type { KvCaller } from "../tokens.ts";
 import type { EtcdService } from "./deps.ts";
 import { EtcdError } from "./errors.ts";
-import { hashRead } from "./hash.ts";
+import { hashKvRead } from "./hash.ts";
 import type { EtcdMessage } from "./proto.ts";
 import { numberField } from "./requests.ts";
 import type { WaitingClient } from "./store.ts";
@@ -78,7 +78,7 @@ async function hashKv(
   const { store } = api.deps;
   const requested = Math.max(0, numberField(request["revision"]));
   await store.catchUp();
-  const { result } = await store.readBuffered(hashRead, { revision: requested }, client);
+  const { result } = await store.readBuffered(hashKvRead, { revision: requested }, client);
   if (typeof result === "string") throw new KvFault(result);
   const { hash, revision, compacted } = result;
   return {

@@ -48,7 +48,7 @@ export function varintBytes(value: number | bigint): number {
 }
 
 /** The encoded size of a length-delimited protobuf field whose field number is below 16. */
-export const fieldBytes = (length: number): number => 1 + varintBytes(length) + length;
+export const protoFieldSize = (length: number): number => 1 + varintBytes(length) + length;
 
 /** Wraps an encoded message as field `number` of an enclosing protobuf message. */
 export function asProtobufField<P extends SizedPiece>(

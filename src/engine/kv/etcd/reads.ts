@@ -15,20 +15,20 @@ import {
   type OperationResult,
   type TxnOperation,
 } from "../commands.ts";
-import { leasesOf } from "../leases.ts";
-import { canAfford, findRange, type WorkBudget, withValues } from "../range.ts";
+import { visibleLeaseIds } from "../leases.ts";
+import { findRange, tryChargeValues, type WorkBudget, withValues } from "../range.ts";
 import { NO_BYTES } from "../schema.ts";
 import { type KeySpan, keySpan } from "../spans.ts";
 import type { KvCaller } from "../tokens.ts";
 import {
   type EncodingRequest,
-  leaseItem,
-  leaseKeysAnswer,
-  leasesAnswer,
+  largeRangeRead,
+  leaseIdMessage,
+  leaseKeysRead,
+  leaseListRead,
   type RangePage,
-  rangeAnswer,
-  readableKeys,
-  resultAnswer,
+  txnResultRead,
+  visibleLeaseKeys,
 } from "./long-answers.ts";
 import type { EncodedResponse, Encoding } from "./pieces.ts";
 import { int64 } from "./proto.ts";
@@ -85,13 +85,13 @@ export class EtcdReads {
     const short = await store.tryShortRead((meter) =>
       store.atNewest((source) => {
         const step = findRange(range, source, meter, { knownCount }).next();
-        if (step.done !== true || !canAfford(step.value.heads, meter)) return null;
+        if (step.done !== true || !tryChargeValues(step.value.heads, meter)) return null;
         return withValues(source, step.value);
       }),
     );
     if (short === null)
       return this.long(
-        rangeAnswer,
+        largeRangeRead,
         { range, knownCount, bytesMax: reader.client.rangeBytesMax },
         reader,
         (page) => this.cacheRestCount(range, page),
@@ -109,10 +109,10 @@ export class EtcdReads {
   async leases(caller: string, reader: ReadClient): Promise<object> {
     const { store } = this;
     const ids = await store.tryShortRead((meter) =>
-      store.view((view) => affordable(leasesOf(caller, view), meter)),
+      store.view((view) => affordable(visibleLeaseIds(caller, view), meter)),
     );
-    if (ids === null) return this.long(leasesAnswer, { caller }, reader);
-    return { header: this.headerOf(), leases: ids.map(leaseItem) };
+    if (ids === null) return this.long(leaseListRead, { caller }, reader);
+    return { header: this.headerOf(), leases: ids.map(leaseIdMessage) };
   }
 
   /** Lists the keys of a lease. `times` holds the other fields of the response. */
@@ -124,9 +124,9 @@ export class EtcdReads {
   ): Promise<object> {
     const { store } = this;
     const keys = await store.tryShortRead((meter) =>
-      store.atNewest((source) => affordable(readableKeys(source, id, caller), meter)),
+      store.atNewest((source) => affordable(visibleLeaseKeys(source, id, caller), meter)),
     );
-    if (keys === null) return this.long(leaseKeysAnswer, { id, caller, times }, reader);
+    if (keys === null) return this.long(leaseKeysRead, { id, caller, times }, reader);
     return { header: this.headerOf(), ID: int64(id), ...times, keys };
   }
 
@@ -145,7 +145,7 @@ export class EtcdReads {
       if (postponed.length > 0) await store.catchUp();
       const spans = postponed.map(({ span }) => span);
       return await this.long(
-        resultAnswer,
+        txnResultRead,
         { request: kvCommandCodec.encode(operation), result, counts, spans },
         reader,
       );

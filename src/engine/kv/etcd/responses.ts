@@ -38,7 +38,7 @@ export function etcdResponseOf(result: OperationResult, header: object): object 
       return { header, deleted: result.count, prev_kvs: result.prevs.map(keyValue) };
     case "txn": {
       const responses = result.results.map((each) => {
-        const response = etcdResponseOf(each, innerHeader(each));
+        const response = etcdResponseOf(each, txnOpHeader(each));
         return { [TXN_RESPONSE_FIELDS[each.kind as keyof typeof TXN_RESPONSE_FIELDS]]: response };
       });
       return { header, succeeded: result.succeeded, responses };
@@ -49,7 +49,7 @@ export function etcdResponseOf(result: OperationResult, header: object): object 
 }
 
 /** Builds the header of an operation in a transaction. As in etcd, it has only a revision, or is empty if nested. */
-export const innerHeader = ({ kind, revision }: OperationResult): object =>
+export const txnOpHeader = ({ kind, revision }: OperationResult): object =>
   kind === "txn" ? {} : { revision };
 
 const eventOf = ({ isDelete, entry, prev }: WatchEvent): EtcdMessage => ({

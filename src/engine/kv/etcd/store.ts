@@ -14,10 +14,10 @@ import {
 } from "../../paxos/services/large-read.ts";
 import type { View } from "../../paxos/services/view.ts";
 import type { Answer, RequestOf, WireRequest } from "../../wire/messages.ts";
-import { type KvListRequest, type ListPage, listRead, readShortList } from "../api/list.ts";
+import { type KvListRequest, type ListPage, largeListRead, readShortList } from "../api/list.ts";
 import { type CallReplica, expectKind } from "../api/routes.ts";
 import {
-  isRepeatable,
+  isIdempotent,
   type KvCommand,
   KvFault,
   type KvResult,
@@ -199,7 +199,7 @@ export class RevisionStore {
   send(command: KvCommand, caller: string): Promise<Answer> {
     const request = kvRequestOf(command, caller);
     const ask = (): Promise<Answer> =>
-      isRepeatable(command) ? this.sendToEachLeader(request) : this.deps.ask(request);
+      isIdempotent(command) ? this.sendToEachLeader(request) : this.deps.ask(request);
     const isLong = command.kind === "txn" && request.body.length > LONG_COMMAND_BYTES;
     return isLong ? this.deps.turn().then(ask) : ask();
   }
@@ -237,7 +237,7 @@ export class RevisionStore {
         ? null
         : this.deps.chosen((view, version) => readShortList(request, view, version, meter)),
     );
-    return short ?? this.readBuffered(listRead, request, client);
+    return short ?? this.readBuffered(largeListRead, request, client);
   }
 
   /** The URL of a member's etcd port; empty if it has none, and null if it has not announced one yet. */

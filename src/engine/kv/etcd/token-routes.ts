@@ -9,7 +9,7 @@ import { KV_KEY_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import { GRANT_COUNT_MAX, rowKeys, type Token } from "../schema.ts";
 import { keySpan, prefixSpan } from "../spans.ts";
 import { allTokens } from "../tokens.ts";
-import { certificateToken, TOKEN_NAME, tokenHash, tokenText } from "./access.ts";
+import { certTokenName, formatAppToken, TOKEN_NAME, tokenHash } from "./access.ts";
 import type { RevisionStore, WaitingClient } from "./store.ts";
 
 type Grant = Token["grants"][number];
@@ -51,8 +51,7 @@ function checkName(name: string): void {
 
 /** Validates a token's name and returns its stored form. A certificate's common name may be any text. */
 function storedName(commonName: string): string {
-  if (/^\P{Cc}+$/u.test(commonName) && commonName.isWellFormed())
-    return certificateToken(commonName);
+  if (/^\P{Cc}+$/u.test(commonName) && commonName.isWellFormed()) return certTokenName(commonName);
   throw new EngineError(
     "USAGE",
     `the name ${JSON.stringify(commonName)}: expected text without control characters`,
@@ -110,7 +109,7 @@ export async function createToken(
   const grants = grantTexts.map(parseGrant);
   if (grants.length === 0 || grants.length > GRANT_COUNT_MAX)
     throw new EngineError("USAGE", `${grants.length} grants: expected 1 to ${GRANT_COUNT_MAX}`);
-  const text = secret === null ? null : tokenText(name, secret);
+  const text = secret === null ? null : formatAppToken(name, secret);
   const token = { hash: text === null ? null : tokenHash(text), oldHash: null, grants };
   await store.open();
   await store.command({ kind: "create-token", name, ...token });
@@ -125,7 +124,7 @@ export async function rotateToken(
 ): Promise<{ readonly name: string; readonly token: string | null }> {
   const name = storedName(requested);
   await store.mustHaveNewestFormat();
-  const token = secret === null ? null : tokenText(name, secret);
+  const token = secret === null ? null : formatAppToken(name, secret);
   await store.command({
     kind: "rotate-token",
     name,

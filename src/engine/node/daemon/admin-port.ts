@@ -20,7 +20,7 @@ import type { AdminAccess } from "../../http/access.ts";
 import { ALIVE, type Health, healthAnswer } from "../../http/health.ts";
 import { gauge, METRICS, type Metric, metric, metricsAnswer } from "../../http/metrics.ts";
 import { type HttpAnswer, type HttpHandler, jsonAnswer } from "../../http/types.ts";
-import { answerKv, type CallReplica, KV_PATH } from "../../kv/api/routes.ts";
+import { type CallReplica, handleKvRequest, KV_PATH } from "../../kv/api/routes.ts";
 import { importStep } from "../../kv/etcd/import-route.ts";
 import { createToken, listTokens, revokeToken, rotateToken } from "../../kv/etcd/token-routes.ts";
 import { parseKeySeed } from "../../log/api/promote.ts";
@@ -151,7 +151,7 @@ export function adminView(parts: AdminParts): AdminView {
     call: Pick<AdminCall, "request" | "caller"> & TimedCall,
   ): HttpAnswer | Promise<HttpAnswer> => {
     const access = { caller: call.caller, revisions: view.revisions };
-    return answerKv(call.request, askFor(call), open(parts.replica).store, access);
+    return handleKvRequest(call.request, askFor(call), open(parts.replica).store, access);
   };
   const reach = new MemberReach(config.node);
   const readiness = new Readiness({

@@ -103,8 +103,8 @@ export class EtcdHost {
     this.server = await listenHttp(
       bindAddressOf(node.listen.etcd),
       withFingerprint(node, async (request) => {
-        const { answerJson } = await import("../../kv/etcd/json.ts");
-        return answerJson(request, await this.loaded(), this.parts.replica.store.pause);
+        const { handleEtcdHttp } = await import("../../kv/etcd/json.ts");
+        return handleEtcdHttp(request, await this.loaded(), this.parts.replica.store.pause);
       }),
       LIMITS,
       {
@@ -119,9 +119,15 @@ export class EtcdHost {
 
   /** Serves etcd's JSON API on the admin port, for Cairn's own commands. */
   async answerAdmin(request: HttpRequest): Promise<HttpAnswer> {
-    const { callJson } = await import("../../kv/etcd/json.ts");
+    const { runEtcdJsonCall } = await import("../../kv/etcd/json.ts");
     const { path } = splitTarget(request.target);
-    return callJson(request, path, await this.loaded(), this.parts.replica.store.pause, true);
+    return runEtcdJsonCall(
+      request,
+      path,
+      await this.loaded(),
+      this.parts.replica.store.pause,
+      true,
+    );
   }
 
   /** Runs work for the admin port, and converts etcd errors into that port's errors. */
