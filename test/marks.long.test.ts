@@ -7,9 +7,13 @@ import { describe, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { EMPTY_ROOT } from "../src/engine/log/format/merkle.ts";
-import { NO_HELD, putCursor } from "../src/engine/log/merge/cursor.ts";
+import { NO_UNSERVED, putCursor } from "../src/engine/log/merge/cursor.ts";
 import { initialFetch, stepFetch } from "../src/engine/log/merge/queue/fetch.ts";
-import { QUEUE_BYTES_MAX, queueHeader, queueLines } from "../src/engine/log/merge/queue/file.ts";
+import {
+  encodeQueueLines,
+  QUEUE_ROTATE_BYTES,
+  queueHeader,
+} from "../src/engine/log/merge/queue/file.ts";
 import { initialQueue, stepQueue } from "../src/engine/log/merge/queue/queue.ts";
 import { mergeRows } from "../src/engine/log/merge/records.ts";
 import { areas } from "../src/engine/sim/areas.ts";
@@ -48,9 +52,9 @@ const BY_CORE: Readonly<Record<string, () => readonly string[]>> = {
   },
   "fetch.rotated"() {
     const header = queueHeader(config, { storage: A, born: "a.1", generation: 1, firstSeq: 0 });
-    const line = queueLines(A, { firstSeq: 0, hashes: hashesOf(1), bytes: [7] });
+    const line = encodeQueueLines(A, { firstSeq: 0, hashes: hashesOf(1), bytes: [7] });
     const bytes = new Uint8Array(
-      header.length + line.length * Math.ceil(QUEUE_BYTES_MAX / line.length),
+      header.length + line.length * Math.ceil(QUEUE_ROTATE_BYTES / line.length),
     );
     bytes.set(header);
     for (let at = header.length; at < bytes.length; at += line.length) bytes.set(line, at);
@@ -59,7 +63,7 @@ const BY_CORE: Readonly<Record<string, () => readonly string[]>> = {
       generation: 1,
       offset: bytes.length,
       seq: 1,
-      held: NO_HELD,
+      held: NO_UNSERVED,
     });
     const image = applyFlush(setFile(newDisk().image, "merge/queue.a", bytes), {
       change: "commit",

@@ -9,7 +9,7 @@ import type { OpenBackup } from "../../src/engine/backup/repository/repository.t
 import { restoreCluster } from "../../src/engine/backup/restore-cluster.ts";
 import { fromUtf8, joinBytes } from "../../src/engine/base/bytes.ts";
 import { signCheckpoint } from "../../src/engine/log/format/checkpoint.ts";
-import { bundleOf } from "../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../src/engine/log/format/entry.ts";
 import { leafHashes, merkleRoot } from "../../src/engine/log/format/merkle.ts";
 import { tilePath } from "../../src/engine/log/format/tile.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
@@ -20,7 +20,7 @@ import { MemoryTarget } from "./memory-target.ts";
 type Entries = readonly Uint8Array[];
 export const SECRET = new Uint8Array(32).fill(5);
 
-const rootOver = (entries: Entries) => merkleRoot(leafHashes(bundleOf(entries)));
+const rootOver = (entries: Entries) => merkleRoot(leafHashes(encodeBundle(entries)));
 const groupsOf = (entries: Entries): Entries[] => [
   ...Map.groupBy(entries, (_, at) => at >> 8).values(),
 ];
@@ -34,8 +34,8 @@ export const noteOf = (entries: Entries, seed = LOG_SEED): string =>
 export async function publish(dir: string, entries: Entries): Promise<void> {
   const groups = groupsOf(entries);
   for (const [n, group] of groups.entries()) {
-    await Bun.write(join(dir, tilePath("entries", n, group.length)), bundleOf(group));
-    await Bun.write(join(dir, tilePath(0, n, group.length)), leafHashes(bundleOf(group)));
+    await Bun.write(join(dir, tilePath("entries", n, group.length)), encodeBundle(group));
+    await Bun.write(join(dir, tilePath(0, n, group.length)), leafHashes(encodeBundle(group)));
   }
   const roots = groups.filter(({ length }) => length === 256).map(rootOver);
   if (roots.length > 0) await Bun.write(join(dir, tilePath(1, 0, roots.length)), joinBytes(roots));
@@ -67,7 +67,7 @@ export async function backupOf(entries: Entries, master?: Master): Promise<OpenB
       seed: LOG_SEED.toHex(),
       checkpoint: entries.length === 0 ? null : noteOf(entries),
       size: entries.length,
-      list: await listOf(groupsOf(entries).map(bundleOf)),
+      list: await listOf(groupsOf(entries).map(encodeBundle)),
     },
     volumes: [],
     skipped: [],

@@ -7,7 +7,7 @@ import { mustBeNewOrigin } from "../../src/engine/backup/log-key.ts";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import type { AuditReport } from "../../src/engine/client/audit/run.ts";
 import { createLogTrust } from "../../src/engine/client/audit/trust.ts";
-import { bundleOf } from "../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../src/engine/log/format/entry.ts";
 import { verifyCheckpoint } from "../../src/engine/log/format/log-key.ts";
 import { parseVkey, vkeyOf } from "../../src/engine/log/format/note.ts";
 import { parsePolicy } from "../../src/engine/log/format/policy.ts";
@@ -68,7 +68,7 @@ async function storedOn(node: string) {
 async function expectLog(entries: Uint8Array[]): Promise<void> {
   for (const node of ["a", "b"]) {
     const { note, bundle } = await storedOn(node);
-    expect([note, Bun.hash(bundle)]).toEqual([noteOf(entries), Bun.hash(bundleOf(entries))]);
+    expect([note, Bun.hash(bundle)]).toEqual([noteOf(entries), Bun.hash(encodeBundle(entries))]);
   }
 }
 
@@ -112,7 +112,7 @@ test.each(["the same", "another"])(
   async (which) => {
     const backup = await backupOf(history(8, 8, 4_200));
     await publish(copy, history(260, 260, 4_200));
-    await Bun.write(join(copy, "tile/entries/001.p/4"), bundleOf(history(4)));
+    await Bun.write(join(copy, "tile/entries/001.p/4"), encodeBundle(history(4)));
     expect(await faultOf(restore(backup, dir, { "log-from": copy }))).toStartWith(
       "LOG_ENTRY_MISMATCH: the published copy",
     );
@@ -134,7 +134,7 @@ test("a copy that is being written is read at its first checkpoint, and its grow
   expect(await published?.hasGrown()).toBe(false);
   rmSync(copy, { recursive: true });
   await publish(copy, history(300));
-  expect(await published?.bundle(0)).toEqual(bundleOf(history(12)));
+  expect(await published?.bundle(0)).toEqual(encodeBundle(history(12)));
   expect(await published?.hasGrown()).toBe(true);
 });
 

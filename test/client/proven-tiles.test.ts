@@ -7,7 +7,7 @@ import { EngineError } from "../../src/engine/base/errors.ts";
 import { ProvenTiles } from "../../src/engine/client/proven-tiles.ts";
 import { checkConsistency, checkInclusion } from "../../src/engine/log/format/proof.ts";
 import { LogReader } from "../../src/engine/log/format/reader.ts";
-import { readerSource } from "../../src/engine/log/format/reader-source.ts";
+import { localLogSource } from "../../src/engine/log/format/reader-source.ts";
 import type { LogSource } from "../../src/engine/log/format/verify.ts";
 import { foreignFiles } from "../cmd/crafted-log.ts";
 import { entryOf, growTo, LOG } from "../log/format/grow.ts";
@@ -18,7 +18,7 @@ const LARGEST = 65_536 + 300; // three levels of tiles
 const snap = new MapSnapshot();
 growTo(snap, LARGEST, [300, 1_000]);
 const reader = new LogReader(snap, LOG);
-const honest = readerSource(reader, new Uint8Array(0));
+const honest = localLogSource(reader, new Uint8Array(0));
 const headOf = (size: number) => ({ origin: "example.org/log", size, root: reader.rootAt(size) });
 
 describe("an honest source", () => {

@@ -5,7 +5,7 @@
  */
 
 import { connect, type Socket } from "node:net";
-import { bundleOf } from "../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../src/engine/log/format/entry.ts";
 import { headOf, type Raw, signRaw } from "../s3/cluster.ts";
 import { BlockLoad } from "../volume/block-load.ts";
 import { BLOCK, MIB, RawNbd } from "../volume/raw-nbd.ts";
@@ -254,7 +254,7 @@ export class ServiceLoad {
       mustEqual(`object ${name}`, await timed(clients.s3("GET", path)), body);
     } else if (this.largeAddCount > 0 && ++this.addCount % 4 === 0) {
       const others = Array.from({ length: this.largeAddCount - 1 }, (_, at) => `${name}.${at}`);
-      const bundle = bundleOf([...others, name].map((each) => Buffer.from(each)));
+      const bundle = encodeBundle([...others, name].map((each) => Buffer.from(each)));
       await timed(clients.log("POST", "/add-many", bundle));
       this.written.log.push(...others);
     } else await timed(clients.log("POST", "/add", name));

@@ -3,7 +3,7 @@ import { concatBytes, fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../src/engine/base/ed25519.ts";
 import { signCheckpoint } from "../../src/engine/log/format/checkpoint.ts";
 import { cosign } from "../../src/engine/log/format/cosignature.ts";
-import { bundleOf } from "../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../src/engine/log/format/entry.ts";
 import { vkeyOf } from "../../src/engine/log/format/note.ts";
 import { encodeProof } from "../../src/engine/log/format/proof-file.ts";
 import { tilePath } from "../../src/engine/log/format/tile.ts";
@@ -52,6 +52,6 @@ export function foreignFiles(entries: readonly string[]): ReadonlyMap<string, Ui
       signCheckpoint({ origin: ORIGIN, size: leaves.length, root: naiveRoot(leaves) }, seedOf(1)),
     ],
     [tilePath(0, 0, leaves.length), concatBytes(...leaves)],
-    [tilePath("entries", 0, leaves.length), bundleOf(entries.map(utf8))],
+    [tilePath("entries", 0, leaves.length), encodeBundle(entries.map(utf8))],
   ]);
 }

@@ -7,7 +7,7 @@ import { afterAll, beforeAll, describe, expect, setDefaultTimeout, test } from "
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { fromBase64, fromHex, toHex, utf8 } from "../../src/engine/base/bytes.ts";
-import { bundleOf } from "../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../src/engine/log/format/entry.ts";
 import { certificatesOf } from "../../src/engine/log/format/pem.ts";
 import { tilePath, tilesOf } from "../../src/engine/log/format/tile.ts";
 import { loadNode } from "../../src/engine/node/config/config.ts";
@@ -112,7 +112,7 @@ describe("add", () => {
     write("most", new Uint8Array(65_535).fill(7));
     write("lines", `${"y".repeat(65_535)}\r\none\r\n\n\rand\r\r\ntwo\r`); // the first line end lies in two parts of what is read
     write("ca.pem", `# a comment\n${CERTIFICATE}tail\n`);
-    write("bundle", bundleOf([utf8("in a bundle"), utf8("and another")]));
+    write("bundle", encodeBundle([utf8("in a bundle"), utf8("and another")]));
     const runs = await Promise.all([
       cairn(["log", "add", "a.bin", "none", "most", "--wait", "signed"]),
       cairn(["log", "add", "--lines", "lines", "--wait", "signed"]),

@@ -9,7 +9,7 @@ import { join } from "node:path";
 import type { AnyContext, CommandSpec } from "../../src/cmd/cli/spec.ts";
 import { storeCommands } from "../../src/cmd/store/store.ts";
 import { toHex, utf8 } from "../../src/engine/base/bytes.ts";
-import { bundleOf } from "../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../src/engine/log/format/entry.ts";
 import { loadNode } from "../../src/engine/node/config/config.ts";
 import { openDisk } from "../../src/engine/node/store/disk.ts";
 import { logKeys } from "../../src/engine/store/keys.ts";
@@ -59,7 +59,7 @@ describe("of a running node", () => {
     for (const name of ["order/0", "tile/1/0", "bundle/0", "tail-entry/299", "edge", "head/0"])
       expect(keys).toContain(`${logId}/${name}`);
     expect(listed.filter(({ owner }) => owner === "unknown")).toEqual([]);
-    const bundle = toHex(bundleOf(ENTRIES.slice(0, 256).map(utf8)));
+    const bundle = toHex(encodeBundle(ENTRIES.slice(0, 256).map(utf8)));
     expect(ok(await cairn(["store", "get", "log", `${logId}/bundle/0`])).stdout).toBe(
       `${bundle}\n`,
     );

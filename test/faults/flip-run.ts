@@ -8,8 +8,8 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { withDatabase } from "../../src/cmd/store/open.ts";
 import { nextBelow, type Prng, prng } from "../../src/engine/base/prng.ts";
-import { bundleOf } from "../../src/engine/log/format/entry.ts";
-import { LARGE_COUNT } from "../../src/engine/log/merge/config.ts";
+import { encodeBundle } from "../../src/engine/log/format/entry.ts";
+import { LARGE_BATCH_MIN } from "../../src/engine/log/merge/config.ts";
 import { daemonEnvironment } from "../../src/engine/node/os/self.ts";
 import { recoverJournal } from "../../src/engine/node/store/journal-files.ts";
 import { digestSnapshot } from "../../src/engine/store/diff.ts";
@@ -331,12 +331,12 @@ class FlipCluster implements AsyncDisposable {
   private async addEverywhere({ number }: Flip): Promise<string[]> {
     const add = async ({ id, log }: ReadyNode, count: number): Promise<string[]> => {
       const entries = Array.from({ length: count }, (_, n) => `${number} ${id} ${n} of ${count}`);
-      const body = bundleOf(entries.map((entry) => Buffer.from(entry)));
+      const body = encodeBundle(entries.map((entry) => Buffer.from(entry)));
       const asked = (): Promise<Reply> => ask(`${log}/add-many`, { method: "POST", body });
       await eventually(asked, ({ status }) => status === 202, WITHIN_MS);
       return entries;
     };
-    const adds = this.nodes.flatMap((node) => [add(node, LARGE_COUNT), add(node, 1)]);
+    const adds = this.nodes.flatMap((node) => [add(node, LARGE_BATCH_MIN), add(node, 1)]);
     return (await Promise.all(adds)).flat();
   }
 

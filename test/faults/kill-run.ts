@@ -7,9 +7,9 @@
 import { fromHex, toHex, utf8 } from "../../src/engine/base/bytes.ts";
 import { nextBelow, type Prng, prng } from "../../src/engine/base/prng.ts";
 import { openCheckpoint } from "../../src/engine/log/format/checkpoint.ts";
-import { bundleOf } from "../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../src/engine/log/format/entry.ts";
 import { parseVkey } from "../../src/engine/log/format/note.ts";
-import { LARGE_COUNT } from "../../src/engine/log/merge/config.ts";
+import { LARGE_BATCH_MIN } from "../../src/engine/log/merge/config.ts";
 import { DEFAULT_LAYOUT } from "../../src/engine/node/log/layout.ts";
 import { awaitBundleFormat } from "../cluster/log-format.ts";
 import { naiveNode } from "../log/format/naive.ts";
@@ -243,11 +243,11 @@ export class KillRun implements AsyncDisposable {
     const { log } = this.cluster.node(name);
     while (!this.stopping) {
       const isLarge = nextBelow(this.rng, LARGE_ONE_IN) === 0;
-      const count = (isLarge ? LARGE_COUNT : 1) + nextBelow(this.rng, ENTRIES_A_POST_MAX);
+      const count = (isLarge ? LARGE_BATCH_MIN : 1) + nextBelow(this.rng, ENTRIES_A_POST_MAX);
       const entries = Array.from({ length: count }, () =>
         utf8(`entry ${this.next++} ${"x".repeat(nextBelow(this.rng, 200))}`),
       );
-      const answer = await post(`${log}/add-many`, bundleOf(entries));
+      const answer = await post(`${log}/add-many`, encodeBundle(entries));
       if (answer?.status === 202) {
         const receipts = answer.body.trimEnd().split("\n");
         if (receipts.length !== count)

@@ -5,8 +5,8 @@
 import { expect, test } from "bun:test";
 import { copyFile, readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
-import { bundleOf } from "../../src/engine/log/format/entry.ts";
-import { LARGE_COUNT } from "../../src/engine/log/merge/config.ts";
+import { encodeBundle } from "../../src/engine/log/format/entry.ts";
+import { LARGE_BATCH_MIN } from "../../src/engine/log/merge/config.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { awaitBundleFormat } from "../cluster/log-format.ts";
 import { HandCluster } from "./hand-cluster.ts";
@@ -26,7 +26,7 @@ const hashesOf = (lines: Line[]): string[] =>
 
 class LosingCluster extends HandCluster {
   async receiptsFor(name: string, count: number): Promise<Line[]> {
-    const body = bundleOf(Array.from({ length: count }, (_, at) => Buffer.from(`entry ${at}`)));
+    const body = encodeBundle(Array.from({ length: count }, (_, at) => Buffer.from(`entry ${at}`)));
     const add = () => fetch(`${this.node(name).log}/add-many`, { method: "POST", body });
     const answer = await eventually(add, ({ status }) => status !== 503);
     expect(answer.status).toBe(202);
@@ -54,7 +54,7 @@ class LosingCluster extends HandCluster {
 }
 
 for (const { title, lost, primary, isListed } of LOSSES)
-  test.each([LARGE_COUNT, 1])(
+  test.each([LARGE_BATCH_MIN, 1])(
     `an add of %d is signed if its storage node is lost ${title}`,
     async (count) => {
       await using cluster = await new LosingCluster().open();

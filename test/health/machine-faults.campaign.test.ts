@@ -7,7 +7,7 @@ import { appendFileSync, mkdirSync, readFileSync, renameSync, rmSync } from "nod
 import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { METRICS } from "../../src/engine/http/metrics.ts";
-import { bundleOf } from "../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../src/engine/log/format/entry.ts";
 import { problemsIn, unreproducedIn, worldOf } from "../capture/world.ts";
 import { cairn, shell } from "../cli/run-cairn.ts";
 import { Cluster } from "../cluster/cluster.ts";
@@ -111,7 +111,7 @@ test.skipIf(Bun.which("faketime") === null)(
         async provoke() {
           const texts = Array.from({ length: ENTRY_COUNT }, (_, at) => `marked-entry-${at}-text`);
           const url = `http://${cluster.listen("a").log}/log/add-many`;
-          const added = await fetch(url, { method: "POST", body: bundleOf(texts.map(utf8)) });
+          const added = await fetch(url, { method: "POST", body: encodeBundle(texts.map(utf8)) });
           expect(added.ok).toBe(true);
           await eventually(
             () => cluster.run("log", "scrub", "--json"),

@@ -8,7 +8,7 @@ import { toBase64, toHex, utf8 } from "../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../src/engine/base/ed25519.ts";
 import { followRedirects } from "../../src/engine/client/redirects.ts";
 import { cosign } from "../../src/engine/log/format/cosignature.ts";
-import { bundleOf } from "../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../src/engine/log/format/entry.ts";
 import { verifyCheckpoint } from "../../src/engine/log/format/log-key.ts";
 import { parseVkey, signNote, vkeyOf } from "../../src/engine/log/format/note.ts";
 import { checkPolicy, decodePolicy, parsePolicy } from "../../src/engine/log/format/policy.ts";
@@ -42,7 +42,7 @@ function write(path: string, content: string | Uint8Array): string {
 function logWith(checkpoint: string): string {
   write("log/checkpoint", checkpoint);
   write("log/tile/0/000.p/1", LEAF);
-  write("log/tile/entries/000.p/1", bundleOf([utf8("hello")]));
+  write("log/tile/entries/000.p/1", encodeBundle([utf8("hello")]));
   return "log";
 }
 const proofText = (checkpoint: string): string =>

@@ -7,7 +7,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
-import { bundleOf } from "../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../src/engine/log/format/entry.ts";
 import { tilePath, tilesOf } from "../../src/engine/log/format/tile.ts";
 
 const SIZES = [0, 1, 255, 256, 257, 1_000, 65_536, 70_000];
@@ -69,7 +69,7 @@ let retriesLeft = 1;
 
 async function addUpTo(size: number, from: number): Promise<void> {
   for (let at = from; at < size; at += ADD_COUNT) {
-    const bundle = bundleOf(
+    const bundle = encodeBundle(
       Array.from({ length: Math.min(ADD_COUNT, size - at) }, (_, i) => entry(at + i)),
     );
     const node = ready.nodes[((at / ADD_COUNT) % ready.nodes.length) | 0] as Ready["nodes"][number];

@@ -7,7 +7,7 @@ import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
-import { bundleOf } from "../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../src/engine/log/format/entry.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { damageOf, flipAt, lastRows } from "./log-damage.ts";
 import { COMPILED, isAlive, type ReadyNode, statusOf, UpBench } from "./up-bench.ts";
@@ -21,7 +21,7 @@ let size = 0;
 
 const textOf = (index: number): string => `entry-${index}-${"x".repeat(40)}`;
 const bundleAt = (from: number, to: number): Uint8Array =>
-  bundleOf(Array.from({ length: to - from }, (_, i) => utf8(textOf(from + i))));
+  encodeBundle(Array.from({ length: to - from }, (_, i) => utf8(textOf(from + i))));
 const cairn = (words: string): ReturnType<UpBench["run"]> =>
   bench.run(...words.split(" "), "--cluster", bench.data, "--timeout", "60s");
 const got = (url: string): Promise<string> =>

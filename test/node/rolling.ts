@@ -5,7 +5,7 @@
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { LARGE_COUNT } from "../../src/engine/log/merge/config.ts";
+import { LARGE_BATCH_MIN } from "../../src/engine/log/merge/config.ts";
 import { cairn } from "../cli/run-cairn.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
@@ -100,7 +100,7 @@ export async function runUpgrade(earlier: string): Promise<string[]> {
   const lines = /## Upgrade\n.*?```sh\n(.*?)\n *```/s.exec(manual)![1]!.trim().split(/\n */);
   await using cluster = await openCluster([earlier]);
   const load = await ServiceLoad.prepare(cluster);
-  load.largeAddCount = LARGE_COUNT;
+  load.largeAddCount = LARGE_BATCH_MIN;
   await mustRun(cluster, "node", "backup", "a", "--to", join(cluster.bench.folder, "backup"));
   const follow = async (line: string, id: string, program: readonly string[]): Promise<unknown> => {
     if (line === "systemctl stop cairn") return cluster.signal(id, "SIGTERM");

@@ -7,7 +7,7 @@ import { closeSync, openSync, readFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { bundleOf } from "../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../src/engine/log/format/entry.ts";
 import { loadNode, type NodeConfig } from "../../src/engine/node/config/config.ts";
 import { openSteps, runStep, type StepHost } from "../../src/engine/node/log/steps.ts";
 import { lockFile } from "../../src/engine/node/os/lock.ts";
@@ -91,7 +91,7 @@ test("an entry damaged on a secondary's disk is copied once more when the bundle
   closeSync(handle);
   const many = Array.from({ length: 256 }, (_, at) => utf8(`one of many ${at}`));
   expect(
-    (await fetch(`${ready.nodes[0]?.log}/add-many`, { method: "POST", body: bundleOf(many) }))
+    (await fetch(`${ready.nodes[0]?.log}/add-many`, { method: "POST", body: encodeBundle(many) }))
       .status,
   ).toBe(202);
   for (const step of [

@@ -5,10 +5,10 @@ import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { openCheckpoint } from "../../src/engine/log/format/checkpoint.ts";
-import { bundleOf } from "../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../src/engine/log/format/entry.ts";
 import { leafHashes } from "../../src/engine/log/format/merkle.ts";
 import { parseVkey } from "../../src/engine/log/format/note.ts";
-import { openProof, parseProof } from "../../src/engine/log/format/proof-file.ts";
+import { parseProof, verifyProofFile } from "../../src/engine/log/format/proof-file.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { straceInject } from "../faults/strace.ts";
 import { COMPILED, isAlive, type Ready, UpBench } from "./up-bench.ts";
@@ -30,9 +30,9 @@ async function signed(ready: Ready, node: number, at: number): Promise<number> {
   const answer = await add(ready.nodes[node]?.log ?? "", at, "?wait=signed&timeoutMs=30000");
   expect(answer.status).toBe(200);
   const { index, proof } = (await answer.json()) as { index: number; proof: string };
-  openProof(parseProof(proof), {
+  verifyProofFile(parseProof(proof), {
     vkey: parseVkey(ready.log.vkey),
-    leaf: leafHashes(bundleOf([entry(at)])),
+    leaf: leafHashes(encodeBundle([entry(at)])),
   });
   return index;
 }

@@ -4,7 +4,7 @@ import type { Snapshot } from "../../src/engine/base/effects.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { immediateTask, spawn } from "../../src/engine/host/task.ts";
-import { hasBundleFormat, isFormatDue } from "../../src/engine/log/merge/log-format.ts";
+import { hasBundleFormat, isLogUpgradeDue } from "../../src/engine/log/merge/log-format.ts";
 import type { NodeParts } from "../../src/engine/operations/deps.ts";
 import { Finalizer } from "../../src/engine/operations/finalize.ts";
 import { FINALIZE_OPS, PUT_FINALIZED } from "../../src/engine/paxos/finalized.ts";
@@ -44,7 +44,7 @@ test("every log takes format 2 after `node finalize`, and so does a replaced nod
 test("the format waits for a store that stops 0.5.0", () => {
   const due = [BY_EARLIER, [PUT_FINALIZED], FINALIZE_OPS].map((batch) => {
     const disk = applyFlush(emptyDisk, { change: "commit", db: "replicated", batch });
-    return isFormatDue(new DiskSnapshot(disk, "a"));
+    return isLogUpgradeDue(new DiskSnapshot(disk, "a"));
   });
   expect(due).toEqual([false, false, true]);
 });

@@ -4,7 +4,7 @@ import { utf8 } from "../../src/engine/base/bytes.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { prng } from "../../src/engine/base/prng.ts";
 import { PendingRequests } from "../../src/engine/host/unanswered.ts";
-import { bundleOf } from "../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../src/engine/log/format/entry.ts";
 import { latchFile } from "../../src/engine/log/merge/files.ts";
 import { mayRead } from "../../src/engine/paxos/clients.ts";
 import { kvPutRequest, kvReadRequest } from "../../src/engine/sim/paxos/clients.ts";
@@ -219,7 +219,9 @@ test("a storage node on a thin link to the primary goes on giving receipts after
   for (const id of all) cluster.log.raiseFormat(id);
   world.network.changeLink(thin, primary, { mbitPerSecond: 1 });
   world.network.changeLink(primary, thin, { mbitPerSecond: 1 });
-  const bundle = bundleOf(Array.from({ length: 250 }, (_, n) => new Uint8Array(32_000).fill(n)));
+  const bundle = encodeBundle(
+    Array.from({ length: 250 }, (_, n) => new Uint8Array(32_000).fill(n)),
+  );
   const large = world.request(thin, { kind: "add", bundle }, cluster.log.service);
   const probe = new ReceiptProbe(cluster.log);
   for (let round = 0; round < 5; round++) {

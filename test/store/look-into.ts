@@ -4,7 +4,7 @@ import type { Db, Snapshot } from "../../src/engine/base/effects.ts";
 import { edgeRoot } from "../../src/engine/log/format/merkle.ts";
 import { parseVkey } from "../../src/engine/log/format/note.ts";
 import { LogReader } from "../../src/engine/log/format/reader.ts";
-import { readerSource } from "../../src/engine/log/format/reader-source.ts";
+import { localLogSource } from "../../src/engine/log/format/reader-source.ts";
 import { verifyLog } from "../../src/engine/log/format/verify.ts";
 import { mergeRows, readEdge } from "../../src/engine/log/merge/records.ts";
 import { openDisk } from "../../src/engine/node/store/disk.ts";
@@ -56,6 +56,6 @@ export async function lookInto(dir: string, log: string, vkey: string) {
 
 /** Every entry, tile and proof below the signed head. */
 async function verifiedSize(reader: LogReader, note: Uint8Array, vkey: string): Promise<number> {
-  const { checkpoint } = await verifyLog(readerSource(reader, note), { vkey: parseVkey(vkey) });
+  const { checkpoint } = await verifyLog(localLogSource(reader, note), { vkey: parseVkey(vkey) });
   return checkpoint.size;
 }

@@ -10,7 +10,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { parseVkey, type Vkey } from "../../engine/log/format/note.ts";
 import { LogReader } from "../../engine/log/format/reader.ts";
-import { readerSource } from "../../engine/log/format/reader-source.ts";
+import { localLogSource } from "../../engine/log/format/reader-source.ts";
 import { type LogSource, verifyLog } from "../../engine/log/format/verify.ts";
 import { mergeRows } from "../../engine/log/merge/records.ts";
 import { loadNode } from "../../engine/node/config/config.ts";
@@ -310,7 +310,7 @@ async function verifyDisk({ id, dir }: BenchNode, vkey: Vkey): ReturnType<typeof
     using snap = disk.snapshot();
     const head = mergeRows.published(snap, merge.log);
     if (head === null) throw new EngineError("NOT_FOUND", `${id} has published no head`);
-    return await verifyLog(readerSource(new LogReader(snap, merge.log), head.note), { vkey });
+    return await verifyLog(localLogSource(new LogReader(snap, merge.log), head.note), { vkey });
   } finally {
     await disk.close();
   }

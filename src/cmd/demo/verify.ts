@@ -10,7 +10,7 @@ import { type Checkpoint, openCheckpoint } from "../../engine/log/format/checkpo
 import { cosignedAt } from "../../engine/log/format/cosignature.ts";
 import { leafHash } from "../../engine/log/format/merkle.ts";
 import { noteText, type Vkey } from "../../engine/log/format/note.ts";
-import { openProof, parseProof } from "../../engine/log/format/proof-file.ts";
+import { parseProof, verifyProofFile } from "../../engine/log/format/proof-file.ts";
 import { type VerifyReport, verifyLog } from "../../engine/log/format/verify.ts";
 
 const ASK_MS = 10_000;
@@ -97,7 +97,7 @@ export async function proveEntries(
         signal,
       });
       const proof = parseProof(noteText(body));
-      const checkpoint = openProof(proof, { vkey, leaf });
+      const checkpoint = verifyProofFile(proof, { vkey, leaf });
       if (!sameHead(checkpoint, head))
         throw new EngineError(
           "LOG_PROOF",

@@ -16,7 +16,7 @@ import type { Checkpoint } from "../../engine/log/format/checkpoint.ts";
 import { LENGTH_BYTES } from "../../engine/log/format/entry.ts";
 import type { Vkey } from "../../engine/log/format/note.ts";
 import { checkInclusion } from "../../engine/log/format/proof.ts";
-import { type LogProof, openProof, parseProof } from "../../engine/log/format/proof-file.ts";
+import { type LogProof, parseProof, verifyProofFile } from "../../engine/log/format/proof-file.ts";
 import type { ReceiptSubject } from "../../engine/log/merge/storage/check-receipt.ts";
 import { countedEntries } from "./entries.ts";
 import type { ReceiptCheck } from "./receipts.ts";
@@ -253,7 +253,7 @@ class LineChecker {
     if (this.opened?.note !== proof.checkpoint) {
       this.opened = {
         note: proof.checkpoint,
-        checkpoint: openProof(proof, { vkey: this.vkey, leaf }),
+        checkpoint: verifyProofFile(proof, { vkey: this.vkey, leaf }),
       };
       return proof;
     }

@@ -10,7 +10,7 @@ import { mkdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { openLogAccess } from "../../engine/client/log.ts";
-import { bundleOf, bundleOffsets, LENGTH_BYTES } from "../../engine/log/format/entry.ts";
+import { bundleOffsets, encodeBundle, LENGTH_BYTES } from "../../engine/log/format/entry.ts";
 import { leafHashesAt } from "../../engine/log/format/merkle.ts";
 import { fileError } from "../../engine/node/os/write-file.ts";
 import { command } from "../cli/spec.ts";
@@ -196,7 +196,7 @@ async function* batches(
 }
 
 function batchOf(entries: readonly Uint8Array[]): EntryBatch {
-  const bundle = bundleOf(entries);
+  const bundle = encodeBundle(entries);
   const offsets = bundleOffsets(bundle);
   return { bundle, offsets, count: entries.length, hashes: leafHashesAt(bundle, offsets) };
 }

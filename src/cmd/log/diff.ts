@@ -8,7 +8,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { openLogAccess } from "../../engine/client/log.ts";
 import { newestSource, readHead } from "../../engine/client/log-head.ts";
 import { ProvenTiles } from "../../engine/client/proven-tiles.ts";
-import { BUNDLE_COUNT } from "../../engine/log/format/entry.ts";
+import { BUNDLE_WIDTH } from "../../engine/log/format/entry.ts";
 import { checkConsistency } from "../../engine/log/format/proof.ts";
 import { command } from "../cli/spec.ts";
 import { parseCount } from "../cli/units.ts";
@@ -53,7 +53,7 @@ export const logDiff = command({
     );
     checkConsistency({ oldSize: from, oldRoot, newSize: to, newRoot, path });
     for (let at = from; at < to; ) {
-      const end = Math.min(to, (Math.floor(at / BUNDLE_COUNT) + 1) * BUNDLE_COUNT);
+      const end = Math.min(to, (Math.floor(at / BUNDLE_WIDTH) + 1) * BUNDLE_WIDTH);
       const entries = await tiles.entries(at, end);
       await ctx.answer(
         entries.map((each) => entryRow(each, ctx.options.text)),

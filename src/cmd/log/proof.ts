@@ -21,7 +21,7 @@ import { ProvenTiles } from "../../engine/client/proven-tiles.ts";
 import { leafHash } from "../../engine/log/format/merkle.ts";
 import { noteText } from "../../engine/log/format/note.ts";
 import { checkConsistency } from "../../engine/log/format/proof.ts";
-import { openProof, parseProof } from "../../engine/log/format/proof-file.ts";
+import { parseProof, verifyProofFile } from "../../engine/log/format/proof-file.ts";
 import { writeNamedFile } from "../../engine/node/os/write-file.ts";
 import { command } from "../cli/spec.ts";
 import { parseCount } from "../cli/units.ts";
@@ -140,7 +140,7 @@ async function inclusion(
       "LOG_PROOF",
       `requested index ${wanted.index}, but the proof is for ${proof.index}`,
     );
-  const checkpoint = openProof(proof, { vkey: access.vkey, leaf });
+  const checkpoint = verifyProofFile(proof, { vkey: access.vkey, leaf });
   mustHaveSize(checkpoint, size);
   return { text, fields: { index: proof.index, size: checkpoint.size, leafHash: toHex(leaf) } };
 }

@@ -11,7 +11,7 @@ import { openLogAccess, quickLogAddresses } from "../../engine/client/log.ts";
 import { newestSource, readHead } from "../../engine/client/log-head.ts";
 import { type ProvenEntry, ProvenTiles } from "../../engine/client/proven-tiles.ts";
 import type { Checkpoint } from "../../engine/log/format/checkpoint.ts";
-import { BUNDLE_COUNT } from "../../engine/log/format/entry.ts";
+import { BUNDLE_WIDTH } from "../../engine/log/format/entry.ts";
 import type { Vkey } from "../../engine/log/format/note.ts";
 import type { LogSource } from "../../engine/log/format/verify.ts";
 import { pause } from "../../engine/node/os/pause.ts";
@@ -86,7 +86,7 @@ async function tail(ctx: TailContext, signal?: AbortSignal): Promise<void> {
     if (shown !== null) await mustExtend(tiles, shown);
     shown = head;
     while (next < head.size && !isOver()) {
-      const to = Math.min(head.size, (Math.floor(next / BUNDLE_COUNT) + 1) * BUNDLE_COUNT);
+      const to = Math.min(head.size, (Math.floor(next / BUNDLE_WIDTH) + 1) * BUNDLE_WIDTH);
       const entries = await tiles.entries(next, to);
       await ctx.answer(
         entries.map((each) => entryRow(each, text)),

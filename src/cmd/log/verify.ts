@@ -17,13 +17,13 @@ import { withRetries } from "../../engine/client/retry.ts";
 import { type LogKey, verifyCheckpoint } from "../../engine/log/format/log-key.ts";
 import { leafHash } from "../../engine/log/format/merkle.ts";
 import { noteText, type Vkey } from "../../engine/log/format/note.ts";
-import { policyKey, type TrustPolicy } from "../../engine/log/format/policy.ts";
-import { openProof } from "../../engine/log/format/proof-file.ts";
+import { policyLogKey, type TrustPolicy } from "../../engine/log/format/policy.ts";
+import { verifyProofFile } from "../../engine/log/format/proof-file.ts";
 import {
   checkCosigners,
   type VerifyReport,
   verifyLog,
-  verifyOlder,
+  verifyOldCheckpoint,
 } from "../../engine/log/format/verify.ts";
 import { fileError } from "../../engine/node/os/write-file.ts";
 import { checkEachCopy } from "../cli/each-copy.ts";
@@ -148,7 +148,7 @@ async function verifyProof(ctx: VerifyContext, file: string): Promise<void> {
   const policy = await readPolicy(options.policy, ctx.logLine);
   const proof = await readProof(file);
   const vkey = await proofKey(ctx, proof.checkpoint, policy);
-  const checkpoint = withFileNameInErrors(file, () => openProof(proof, { vkey, leaf }));
+  const checkpoint = withFileNameInErrors(file, () => verifyProofFile(proof, { vkey, leaf }));
   const cosigners = options.cosigner.map(parseCosignerOption);
   const cosigned = checkCosigners(proof.checkpoint, {
     vkey,
@@ -192,7 +192,7 @@ async function proofKey(
 ): Promise<LogKey> {
   if (ctx.options.vkey !== undefined) return keyForNote(parseLogKeyOption(ctx.options.vkey), note);
   const origin = claimedOrigin(note);
-  const listed = policy === undefined ? null : policyKey(note, policy);
+  const listed = policy === undefined ? null : policyLogKey(note, policy);
   if (listed !== null) return listed;
   const cluster = await resolveCluster(ctx.cluster).catch(() => null);
   if (cluster?.vkey == null)
@@ -277,7 +277,7 @@ async function awaitOlder(
       0,
       ...request.old.map(
         ({ file, note }) =>
-          withFileNameInErrors(file, () => verifyOlder(note, { ...request, vkey })).size,
+          withFileNameInErrors(file, () => verifyOldCheckpoint(note, { ...request, vkey })).size,
       ),
     );
   let found = await newestOf(target, request);
@@ -313,7 +313,7 @@ async function newestOf(
   if (newest === null)
     throw new EngineError("NOT_FOUND", `there is no checkpoint of ${known?.name ?? "a log"} here`);
   if (given !== null) return { newest, vkey: keyForNote(given, noteText(newest)) };
-  const vkey = known ?? (policy === undefined ? null : policyKey(noteText(newest), policy));
+  const vkey = known ?? (policy === undefined ? null : policyLogKey(noteText(newest), policy));
   if (vkey === null) throw noKey(claimedOrigin(noteText(newest)));
   return { newest, vkey };
 }

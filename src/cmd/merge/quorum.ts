@@ -1,9 +1,9 @@
 /**
  * Explains the merge's quorum in words (docs/design/log.md): the two readings of the quorum
  * formula, the size that each backupquorum would sign, and which secondary the next head waits for.
- * Pure; the formula itself is the signer's `quorumSize`.
+ * Pure; the formula itself is the signer's `signableSize`.
  */
-import { quorumSize } from "../../engine/log/merge/publish/choose.ts";
+import { signableSize } from "../../engine/log/merge/publish/choose.ts";
 
 export type QuorumSizes = {
   readonly currentSize: number;
@@ -33,7 +33,7 @@ const desc = (sizes: readonly number[]): number[] => [...sizes].sort((a, b) => b
 
 export function evaluateQuorum({ currentSize, positions }: QuorumSizes, k: number): QuorumReading {
   const sizes = positions.map((each) => each.size);
-  const size = quorumSize(currentSize, sizes, k);
+  const size = signableSize(currentSize, sizes, k);
   const otherReading = desc(sizes)[k] ?? null;
   return {
     k,

@@ -11,8 +11,8 @@ import { revisionedKvService } from "../kv/service.ts";
 import type {
   AddAnswer,
   AddRequest,
+  DiskSpaceNotice,
   MergeConfig,
-  SpaceRequest,
   StepResult,
 } from "../log/merge/config.ts";
 import { initialBackup, stepBackup } from "../log/merge/copy/backup.ts";
@@ -23,7 +23,12 @@ import { currentFence } from "../log/merge/promotion/follow.ts";
 import { initialPromote, stepPromote } from "../log/merge/promotion/promote.ts";
 import { stepDist } from "../log/merge/publish/dist.ts";
 import { initialDist } from "../log/merge/publish/state.ts";
-import { initialFetch, type QueueEnd, queueEnd, stepFetch } from "../log/merge/queue/fetch.ts";
+import {
+  initialFetch,
+  type QueueEnd,
+  stepFetch,
+  verifiedQueueEnd,
+} from "../log/merge/queue/fetch.ts";
 import { initialQueue, stepQueue } from "../log/merge/queue/queue.ts";
 import { initialStorage, isStorageRequest, stepStorage } from "../log/merge/storage/storage.ts";
 import type { PaxosConfig } from "../paxos/config.ts";
@@ -48,7 +53,7 @@ import { type Answer, refused, type WireRequest } from "../wire/messages.ts";
 import { EVERY_PART, partForEvent, stripPartNumber, tagWithPart } from "./parts.ts";
 
 /** Requests to a daemon, from peers and from its own node's HTTP server. */
-export type DaemonRequest = WireRequest | AddRequest | SpaceRequest;
+export type DaemonRequest = WireRequest | AddRequest | DiskSpaceNotice;
 export type DaemonAnswer = Answer | AddAnswer;
 export type DaemonCore = Core<DaemonRequest, Answer, WireRequest, DaemonAnswer>;
 export type StepCore = Core<never, Answer, WireRequest, StepResult>;
@@ -80,7 +85,11 @@ export function assembleDaemon(config: MergeConfig): DaemonCore {
     {
       handles: isStorageRequest,
       step: (event, snap) =>
-        stepStorage(storage, event as Event<WireRequest | AddRequest | SpaceRequest, Answer>, snap),
+        stepStorage(
+          storage,
+          event as Event<WireRequest | AddRequest | DiskSpaceNotice, Answer>,
+          snap,
+        ),
     },
     {
       handles: isReceiverRequest,
@@ -169,7 +178,7 @@ function bindStep(config: MergeConfig, name: StepName, ends: CachedQueueEnds): S
       const state = initialFetch(config, storage, ends.get(storage) ?? null);
       const step: StepCore["step"] = (event, snap) => {
         const effects = stepFetch(state, event, snap);
-        ends.set(storage, queueEnd(state));
+        ends.set(storage, verifiedQueueEnd(state));
         return effects;
       };
       return { name: `fetch.${storage}`, memory: state, step };

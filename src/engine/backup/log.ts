@@ -13,9 +13,9 @@ import { invariant } from "../base/invariant.ts";
 import { logAddresses } from "../client/cluster.ts";
 import { newestSource } from "../client/log-head.ts";
 import { ProvenTiles } from "../client/proven-tiles.ts";
-import { entryOps, orderOps, tileOps } from "../log/format/append.ts";
+import { growTreeOps, putEntriesOps, putLeafHashOps } from "../log/format/append.ts";
 import { type Checkpoint, signCheckpoint } from "../log/format/checkpoint.ts";
-import { BUNDLE_COUNT, joinBundles } from "../log/format/entry.ts";
+import { BUNDLE_WIDTH, joinBundles } from "../log/format/entry.ts";
 import { rebuildStepOps } from "../log/format/hash-index.ts";
 import { eraseIndexOps } from "../log/format/hash-rebuild.ts";
 import { verifyCheckpoint } from "../log/format/log-key.ts";
@@ -72,8 +72,8 @@ export async function saveLog(
   const head = verifyCheckpoint(note, vkey);
   const tiles = await ProvenTiles.open(source, head);
   async function* bundles(): AsyncGenerator<{ n: number; id: BlobId | null }> {
-    for (let n = 0; n * BUNDLE_COUNT < head.size; n++) {
-      if ((n + 1) * BUNDLE_COUNT > head.size) return yield { n, id: null };
+    for (let n = 0; n * BUNDLE_WIDTH < head.size; n++) {
+      if ((n + 1) * BUNDLE_WIDTH > head.size) return yield { n, id: null };
       const above = await tiles.file(1, Math.floor(n / TILE_WIDTH));
       const at = (n % TILE_WIDTH) * HASH_BYTES;
       yield { n, id: keys.idOfName(`bundle ${above.subarray(at, at + HASH_BYTES).toHex()}`) };
@@ -104,12 +104,12 @@ async function* bundlesFrom(
 ): AsyncGenerator<Uint8Array> {
   let next = first;
   for await (const bundle of blobs.read(readBlobList(blobs, saved.list, first))) {
-    if (longer !== null && (next + 1) * BUNDLE_COUNT > saved.size) break;
+    if (longer !== null && (next + 1) * BUNDLE_WIDTH > saved.size) break;
     yield bundle;
     next++;
   }
   function* numbersBelow(size: number): Generator<number> {
-    while (next * BUNDLE_COUNT < size) yield next++;
+    while (next * BUNDLE_WIDTH < size) yield next++;
   }
   if (longer !== null) yield* mapInOrder(numbersBelow(longer.head.size), READS_MAX, longer.bundle);
 }
@@ -148,18 +148,18 @@ export async function restoreLog(
     const entries = joinBundles(bundles);
     const { size } = edge;
     const hashes = leafHashes(entries);
-    const tiles = tileOps(snap, log, edge, hashes);
+    const tiles = growTreeOps(snap, log, edge, hashes);
     edge = tiles.edge;
     return [
-      ...orderOps(snap, log, size, hashes),
-      ...entryOps(snap, log, size, entries),
+      ...putLeafHashOps(snap, log, size, hashes),
+      ...putEntriesOps(snap, log, size, entries),
       ...tiles.ops,
       putEdge(log, edge),
     ];
   };
   const held: Uint8Array[] = [];
   for await (const bundle of bundlesFrom(
-    Math.ceil(edge.size / BUNDLE_COUNT),
+    Math.ceil(edge.size / BUNDLE_WIDTH),
     blobs,
     saved,
     longer,

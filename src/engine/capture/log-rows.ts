@@ -15,7 +15,7 @@ import { putCursor, readCursor } from "../log/merge/cursor.ts";
 import * as files from "../log/merge/files.ts";
 import { needsWitnesses, withWitnessFlag } from "../log/merge/publish/witness-policy.ts";
 import { mergeRows } from "../log/merge/records.ts";
-import { NUMBER_END } from "../log/merge/repair/storage-rows.ts";
+import { ROW_NUMBER_LIMIT } from "../log/merge/repair/storage-rows.ts";
 import {
   decodeReceipts,
   isReceiptRevoked,
@@ -113,7 +113,7 @@ export function* rehashedRows(
 ): Generator<Op> {
   const { log } = config;
   const under = (keyOf: (n: number) => Uint8Array, from = 0, isKeysOnly = false) =>
-    snap.range("log", keyOf(from), keyOf(NUMBER_END), { isKeysOnly });
+    snap.range("log", keyOf(from), keyOf(ROW_NUMBER_LIMIT), { isKeysOnly });
   for (const key of [LOG_FORMAT_KEY, logKeys.fence(log), logKeys.gate(log), logKeys.storage(log)]) {
     const value = snap.get("log", key);
     if (value !== undefined) yield { op: "put", key, value };

@@ -17,7 +17,7 @@ import { equalBytes, readU64be } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { escapeLine, sizeText } from "../base/text.ts";
-import { witnessFile } from "../log/merge/publish/witness-file.ts";
+import { putWitnessFile } from "../log/merge/publish/witness-file.ts";
 import { fileError } from "../node/os/write-file.ts";
 import { readAccepted } from "../paxos/records.ts";
 import { rememberedRow } from "../paxos/remembered.ts";
@@ -158,7 +158,7 @@ function witnessFiles(
     timeMs,
   }));
   const withheld = faults.isWithheld ? "too few witnesses have cosigned" : null;
-  const made = witnessFile(withoutSeeds(merge), { withheld, witnesses, note: "" });
+  const made = putWitnessFile(withoutSeeds(merge), { withheld, witnesses, note: "" });
   return made.change === "replace" ? [[made.file, imageFileOf(made.bytes)]] : [];
 }
 

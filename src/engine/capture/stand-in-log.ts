@@ -6,16 +6,16 @@ import { type ImageFile, type ImageSettings, withoutSeeds } from "../assembly/im
 import { equalBytes, joinBytes } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";
 import type { Hash } from "../base/ids.ts";
-import { entryOps, orderOps, tileOps } from "../log/format/append.ts";
+import { growTreeOps, putEntriesOps, putLeafHashOps } from "../log/format/append.ts";
 import { LENGTH_BYTES } from "../log/format/entry.ts";
-import { insertOps } from "../log/format/hash-index.ts";
+import { indexInsertOps } from "../log/format/hash-index.ts";
 import { EMPTY_EDGE, leafHashes, type MerkleEdge } from "../log/format/merkle.ts";
 import { LogReader } from "../log/format/reader.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
 import { mergeFilePath } from "../log/merge/files.ts";
-import { ORDER_LINE_BYTES, orderFile, orderLines } from "../log/merge/queue/order-file.ts";
+import { ORDER_LINE_BYTES, orderFilePath, orderLines } from "../log/merge/queue/order-file.ts";
 import { putEdge } from "../log/merge/records.ts";
-import { tagOf } from "../log/merge/repair/scrub.ts";
+import { keyTagOf } from "../log/merge/repair/scrub.ts";
 import { receiptHashes, receiptRows } from "../log/merge/storage/receipt.ts";
 import { readCounters } from "../log/merge/storage/state.ts";
 import { logKeys } from "../store/keys.ts";
@@ -112,7 +112,7 @@ export class StandInLog {
       collectPeriodically();
     }
     for (const { key, value: tokens } of rows)
-      if (tagOf(key) === "w") this.apply([{ op: "put", key, value: standInBundle(tokens) }]);
+      if (keyTagOf(key) === "w") this.apply([{ op: "put", key, value: standInBundle(tokens) }]);
     const { forgottenSeq, nextSeq } = readCounters(hidden, this.config);
     for (const { firstSeq, row } of receiptRows(hidden, log, 0, nextSeq)) {
       const key = logKeys.pending(log, firstSeq);
@@ -122,7 +122,7 @@ export class StandInLog {
     for (let from = forgottenSeq; from < nextSeq; from += STEP_COUNT) {
       const snap = snapshotOf(this.tree);
       const leaves = receiptHashes(snap, log, from, Math.min(nextSeq, from + STEP_COUNT));
-      this.apply(insertOps(snap, log, "j", leaves, from));
+      this.apply(indexInsertOps(snap, log, "j", leaves, from));
       collectPeriodically();
     }
     return this.tree;
@@ -147,21 +147,21 @@ export class StandInLog {
       );
     };
     const stride = STEP_COUNT * ORDER_LINE_BYTES;
-    yield [orderFile(config), piecedFile(treeSize * ORDER_LINE_BYTES, stride, linesAt)];
+    yield [orderFilePath(config), piecedFile(treeSize * ORDER_LINE_BYTES, stride, linesAt)];
   }
 
   private append(from: number, bundle: Uint8Array, storedSize: number): void {
     const { log } = this.config;
     const snap = snapshotOf(this.tree);
     const hashes = leafHashes(bundle);
-    this.apply(orderOps(snap, log, from, hashes));
+    this.apply(putLeafHashOps(snap, log, from, hashes));
     if (from < storedSize)
-      this.apply(entryOps(snap, log, from, bundle.subarray(0, (storedSize - from) * STRIDE)));
+      this.apply(putEntriesOps(snap, log, from, bundle.subarray(0, (storedSize - from) * STRIDE)));
     if (from >= this.treeSize) return;
     const folded = hashes.subarray(0, (this.treeSize - from) * 32);
-    const { ops, edge } = tileOps(snap, log, this.edge, folded);
+    const { ops, edge } = growTreeOps(snap, log, this.edge, folded);
     this.edge = edge;
-    this.apply([...ops, putEdge(log, edge), ...insertOps(snap, log, "i", folded, from)]);
+    this.apply([...ops, putEdge(log, edge), ...indexInsertOps(snap, log, "i", folded, from)]);
   }
 
   private reader(): LogReader {

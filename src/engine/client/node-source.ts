@@ -9,7 +9,7 @@ import type { Snapshot } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { proofText } from "../log/api/reads.ts";
 import { LogReader } from "../log/format/reader.ts";
-import { readerSource } from "../log/format/reader-source.ts";
+import { localLogSource } from "../log/format/reader-source.ts";
 import type { LogSource } from "../log/format/verify.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
 import { withWitnessFlag } from "../log/merge/publish/witness-policy.ts";
@@ -18,7 +18,7 @@ import { mergeRows } from "../log/merge/records.ts";
 export function nodeSource(snap: Snapshot, config: MergeConfig): LogSource {
   const head = newestHead(snap, config);
   const reader = new LogReader(snap, config.log);
-  const tiles = readerSource(reader, head ?? new Uint8Array(0));
+  const tiles = localLogSource(reader, head ?? new Uint8Array(0));
   return {
     async read(path) {
       if (path === "checkpoint") return head;

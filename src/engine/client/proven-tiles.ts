@@ -10,13 +10,13 @@ import { EngineError } from "../base/errors.ts";
 import { HASH_BYTES, type Hash, type LogId } from "../base/ids.ts";
 import type { Checkpoint } from "../log/format/checkpoint.ts";
 import {
-  BUNDLE_COUNT,
-  bundleCount,
-  bundleOf,
+  BUNDLE_WIDTH,
   bundleOffsets,
+  encodeBundle,
   entryAt,
+  entryCountOf,
 } from "../log/format/entry.ts";
-import { EMPTY_EDGE, edgeRoot, foldEdge, leafHashes, merkleRoot } from "../log/format/merkle.ts";
+import { EMPTY_EDGE, edgeRoot, extendEdge, leafHashes, merkleRoot } from "../log/format/merkle.ts";
 import { LogReader } from "../log/format/reader.ts";
 import { TILE_WIDTH, type TileLevel, tilePath, tilesOf, tileWidth } from "../log/format/tile.ts";
 import type { LogSource } from "../log/format/verify.ts";
@@ -56,7 +56,7 @@ export class ProvenTiles {
       if (width === 0) continue;
       const hashes = await tiles.fetchTile(level, fullCount, width);
       tiles.partial.set(tilePath(level, fullCount), hashes);
-      edges.unshift(foldEdge(EMPTY_EDGE, hashes).nodes);
+      edges.unshift(extendEdge(EMPTY_EDGE, hashes).nodes);
     }
     const root = edgeRoot({ size: head.size, nodes: concatBytes(...edges) });
     if (!equalBytes(root, head.root))
@@ -69,12 +69,12 @@ export class ProvenTiles {
 
   /** Entries `[from, to)` of one bundle, each checked against its leaf hash. */
   async entries(from: number, to: number): Promise<readonly ProvenEntry[]> {
-    const n = Math.floor(from / BUNDLE_COUNT);
+    const n = Math.floor(from / BUNDLE_WIDTH);
     const [bundle, hashes] = await Promise.all([this.fetchBundle(n), this.tile(0, n)]);
     const found = leafHashes(bundle);
     const offsets = bundleOffsets(bundle);
     return Array.from({ length: to - from }, (_, i) => {
-      const at = from + i - n * BUNDLE_COUNT;
+      const at = from + i - n * BUNDLE_WIDTH;
       const leafHash = hashAt(found, at);
       const wanted = hashAt(hashes, at);
       if (!equalBytes(leafHash, wanted))
@@ -89,9 +89,9 @@ export class ProvenTiles {
   /** The verified bytes of tile or bundle `n`, cut to its width under the checkpoint `head`. */
   async file(level: TileLevel, n: number): Promise<Uint8Array> {
     if (level !== "entries") return this.tile(level, n);
-    const from = n * BUNDLE_COUNT;
+    const from = n * BUNDLE_WIDTH;
     const entries = await this.entries(from, from + tileWidth(level, n, this.head.size));
-    return bundleOf(entries.map(({ entry }) => entry));
+    return encodeBundle(entries.map(({ entry }) => entry));
   }
 
   async leafHash(index: number): Promise<Hash> {
@@ -171,7 +171,7 @@ export class ProvenTiles {
   private async fetchBundle(n: number): Promise<Uint8Array> {
     const width = tileWidth("entries", n, this.head.size);
     const { path, bytes } = await this.fetch("entries", n, width);
-    const count = bundleCount(bytes);
+    const count = entryCountOf(bytes);
     if (count < width)
       throw new EngineError("LOG_ENCODING", `${path}: ${count} entries, expected ${width}`);
     return bytes;

@@ -10,7 +10,7 @@ import { type SigningState, STALLED_MS, signingOf } from "../health/signing.ts";
 import { gauge, METRICS, type Metric } from "../http/metrics.ts";
 import { logStatus } from "../log/api/status.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
-import { ROUND_FLUSHES } from "../log/merge/promotion/failover.ts";
+import { FSYNCS_PER_ROUND } from "../log/merge/promotion/failover.ts";
 import { readCounters } from "../log/merge/storage/state.ts";
 import type { ReplicaView } from "./replica-view.ts";
 
@@ -157,7 +157,7 @@ export class Monitor {
       const isWaiting =
         nextSeq > settledSeq || (merge !== undefined && orderSize > (signedSize ?? 0));
       const point = isWaiting ? `${settledSeq} ${signedSize}` : null;
-      const roundMs = ROUND_FLUSHES * this.parts.replica.facts().flushMs;
+      const roundMs = FSYNCS_PER_ROUND * this.parts.replica.facts().flushMs;
       const isStalled =
         this.mergeStall.isStalledAt(point, monotonicMs) &&
         this.mergeStall.stoodMs(point, monotonicMs) >= roundMs;

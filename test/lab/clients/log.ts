@@ -1,9 +1,9 @@
 /** A client that adds entries to the log, waits until they are published, and reads them back. */
 import { strictEqual } from "node:assert";
-import { bundleOf } from "../../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
 import { parseProof } from "../../../src/engine/log/format/proof-file.ts";
 import { TILE_WIDTH, tilePath } from "../../../src/engine/log/format/tile.ts";
-import { LARGE_COUNT } from "../../../src/engine/log/merge/config.ts";
+import { LARGE_BATCH_MIN } from "../../../src/engine/log/merge/config.ts";
 import { type LabNode, lab, variable } from "../lab.ts";
 import { ask, type LoadClient, REQUEST_MS, Unserved } from "./client.ts";
 
@@ -56,8 +56,8 @@ export function logClient(via: LabNode, promised: Promised): LoadClient {
       await ask(`${url}/add`, { method: "POST", headers, body: entry });
       return [];
     }
-    const others = Array.from({ length: LARGE_COUNT - 1 }, () => crypto.randomUUID());
-    const body = bundleOf([...others, entry].map((each) => Buffer.from(each)));
+    const others = Array.from({ length: LARGE_BATCH_MIN - 1 }, () => crypto.randomUUID());
+    const body = encodeBundle([...others, entry].map((each) => Buffer.from(each)));
     await ask(`${url}/add-many`, { method: "POST", headers, body });
     return others;
   }

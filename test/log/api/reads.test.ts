@@ -6,10 +6,10 @@ import { afterAll, beforeAll, describe, expect, setDefaultTimeout, test } from "
 import { connect } from "node:net";
 import { concatBytes, toHex, utf8 } from "../../../src/engine/base/bytes.ts";
 import { openCheckpoint } from "../../../src/engine/log/format/checkpoint.ts";
-import { bundleOf } from "../../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
 import { leafHashes, merkleRoot } from "../../../src/engine/log/format/merkle.ts";
 import { parseVkey } from "../../../src/engine/log/format/note.ts";
-import { openProof, parseProof } from "../../../src/engine/log/format/proof-file.ts";
+import { parseProof, verifyProofFile } from "../../../src/engine/log/format/proof-file.ts";
 import { loadNode } from "../../../src/engine/node/config/config.ts";
 import type { ReadyLine } from "../../../src/engine/node/daemon/start.ts";
 import { openSteps } from "../../../src/engine/node/log/steps.ts";
@@ -77,7 +77,7 @@ describe("add", () => {
       receipt: 1,
       log: ready.log.origin,
       storage: "a",
-      leafHash: toHex(leafHashes(bundleOf([entries[0] as Uint8Array]))),
+      leafHash: toHex(leafHashes(encodeBundle([entries[0] as Uint8Array]))),
       bytes: 7,
     });
     expect(await (await post("add", entries[0] as Uint8Array)).text()).toBe(text);
@@ -118,10 +118,10 @@ describe("add", () => {
     const waiting = await post("add?wait=sequenced&timeoutMs=60", entries[0] as Uint8Array);
     expect([waiting.status, waiting.headers.get("retry-after")]).toEqual([202, "1"]);
     expect(await waiting.text()).toBe(await (await post("add", entries[0] as Uint8Array)).text());
-    const all = await post("add-many", bundleOf(entries));
+    const all = await post("add-many", encodeBundle(entries));
     expect(all.status).toBe(202);
     expect((await all.text()).trimEnd().split("\n")).toHaveLength(COUNT);
-    const held = post("add-many?wait=signed&timeoutMs=20000", bundleOf(entries.slice(0, 5)));
+    const held = post("add-many?wait=signed&timeoutMs=20000", encodeBundle(entries.slice(0, 5)));
     await round();
     const answer = await held;
     expect(answer.status).toBe(200);
@@ -134,10 +134,10 @@ describe("add", () => {
         proof: string;
         receipt: { leafHash: string };
       };
-      const leaf = leafHashes(bundleOf([entries[at] as Uint8Array]));
+      const leaf = leafHashes(encodeBundle([entries[at] as Uint8Array]));
       expect(receipt.leafHash).toBe(toHex(leaf));
       expect(parseProof(proof).index).toBe(index);
-      expect(openProof(parseProof(proof), { vkey, leaf }).size).toBe(COUNT + 2);
+      expect(verifyProofFile(parseProof(proof), { vkey, leaf }).size).toBe(COUNT + 2);
     }
   });
 });
@@ -256,27 +256,27 @@ describe("read", () => {
 
   test("proofs by index, by hash and for an older head; what cannot be proved says why", async () => {
     const vkey = parseVkey(ready.log.vkey);
-    const leaf = leafHashes(bundleOf([entries[200] as Uint8Array]));
+    const leaf = leafHashes(encodeBundle([entries[200] as Uint8Array]));
     const byHash = await fetch(`${log}/proof?hash=${toHex(leaf)}`);
     expect([byHash.headers.get("content-type"), byHash.headers.get("cache-control")]).toEqual([
       "text/plain; charset=utf-8",
       "no-store",
     ]);
     const proof = parseProof(await byHash.text());
-    expect(openProof(proof, { vkey, leaf }).size).toBe(size);
+    expect(verifyProofFile(proof, { vkey, leaf }).size).toBe(size);
     expect(await (await fetch(`${log}/proof?index=${proof.index}`)).text()).toBe(
       await (await fetch(`${log}/proof?hash=${toHex(leaf)}`)).text(),
     );
     await post("add", utf8("one more"));
     await round();
     expect(
-      openProof(
+      verifyProofFile(
         parseProof(await (await fetch(`${log}/proof?index=${proof.index}&size=${size}`)).text()),
         { vkey, leaf },
       ).size,
     ).toBe(size);
     expect(
-      openProof(parseProof(await (await fetch(`${log}/proof?index=${proof.index}`)).text()), {
+      verifyProofFile(parseProof(await (await fetch(`${log}/proof?index=${proof.index}`)).text()), {
         vkey,
         leaf,
       }).size,

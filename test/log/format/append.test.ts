@@ -3,13 +3,13 @@ import fc from "fast-check";
 import {
   decodeEdge,
   encodeEdge,
-  entryOps,
-  orderCutOps,
-  orderOps,
-  tileOps,
+  growTreeOps,
+  putEntriesOps,
+  putLeafHashOps,
+  truncateLogOps,
 } from "../../../src/engine/log/format/append.ts";
-import { bundleOf } from "../../../src/engine/log/format/entry.ts";
-import { EMPTY_EDGE, foldEdge, leafHashes } from "../../../src/engine/log/format/merkle.ts";
+import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
+import { EMPTY_EDGE, extendEdge, leafHashes } from "../../../src/engine/log/format/merkle.ts";
 import { LogReader } from "../../../src/engine/log/format/reader.ts";
 import { keyOwner, logKeys } from "../../../src/engine/store/keys.ts";
 import { VALUE_BYTES_MAX } from "../../../src/engine/store/limits.ts";
@@ -72,7 +72,7 @@ test("a third tile level is filled correctly by 65,536 + 300 entries in uneven b
   expect(reader.tile(1, 1, 1)).toEqual(reader.nodeAt(8, 256));
   expect(reader.tile(2, 0, 1)).toEqual(reader.nodeAt(16, 0));
   expect(codeOf(() => reader.tile(2, 0, 2))).toBe("LOG_RANGE");
-  expect(reader.edgeAt(65_836)).toEqual(foldEdge(EMPTY_EDGE, reader.orderHashes(0, 65_836)));
+  expect(reader.edgeAt(65_836)).toEqual(extendEdge(EMPTY_EDGE, reader.orderHashes(0, 65_836)));
 });
 
 test("property: truncating and then appending equals never having had the end", () => {
@@ -94,14 +94,14 @@ test("property: cut and append of other entries in one batch, each from the snap
     fc.property(sizes, sizes, fc.nat(600), (a, b, count) => {
       const [kept, first] = [Math.min(a, b), Math.max(a, b)];
       const other = entriesOf(10_000, 10_000 + count);
-      const bundle = bundleOf(other);
+      const bundle = encodeBundle(other);
       const snap = grown(first);
       const edge = kept === 0 ? EMPTY_EDGE : new LogReader(snap, LOG).edgeAt(kept);
-      const tiles = tileOps(snap, LOG, edge, leafHashes(bundle));
+      const tiles = growTreeOps(snap, LOG, edge, leafHashes(bundle));
       snap.apply([
-        ...orderCutOps(snap, LOG, kept, first),
-        ...orderOps(snap, LOG, kept, leafHashes(bundle)),
-        ...entryOps(snap, LOG, kept, bundle),
+        ...truncateLogOps(snap, LOG, kept, first),
+        ...putLeafHashOps(snap, LOG, kept, leafHashes(bundle)),
+        ...putEntriesOps(snap, LOG, kept, bundle),
         ...tiles.ops,
         { op: "put", key: logKeys.edge(LOG), value: encodeEdge(tiles.edge) },
       ]);
@@ -115,9 +115,9 @@ test("property: cut and append of other entries in one batch, each from the snap
 
 test("a copy whose entries and tiles end before its order can be truncated", () => {
   const snap = grown(300);
-  const hashes = leafHashes(bundleOf(entriesOf(300, 900)));
-  snap.apply(orderOps(snap, LOG, 300, hashes));
-  snap.apply(orderCutOps(snap, LOG, 300, 900));
+  const hashes = leafHashes(encodeBundle(entriesOf(300, 900)));
+  snap.apply(putLeafHashOps(snap, LOG, 300, hashes));
+  snap.apply(truncateLogOps(snap, LOG, 300, 900));
   expect(snap.dump()).toEqual(grown(300).dump());
 });
 
@@ -127,7 +127,7 @@ test("a bundle longer than the largest value is stored in parts, and truncation 
   snap.apply(growOps(snap, huge.slice(0, 100)));
   snap.apply(growOps(snap, huge.slice(100)));
   for (const value of snap.rows.values()) expect(value.length).toBeLessThanOrEqual(VALUE_BYTES_MAX);
-  expect(new LogReader(snap, LOG).entryBundle(0, 256)).toEqual(bundleOf(huge.slice(0, 256)));
+  expect(new LogReader(snap, LOG).entryBundle(0, 256)).toEqual(encodeBundle(huge.slice(0, 256)));
   cutTo(snap, 1);
   const want = new MapSnapshot();
   want.apply(growOps(want, huge.slice(0, 1)));
@@ -150,10 +150,10 @@ test("any range is read from a bundle's rows, wherever in a record the first row
       [1, 256, 200_000, 4],
     ] as const) {
       const read = new LogReader(snap, LOG).entries(from, to, bytesMax);
-      expect([read.to, Buffer.compare(read.bundle, bundleOf(entries.slice(from, end)))]).toEqual([
-        end,
-        0,
-      ]);
+      expect([
+        read.to,
+        Buffer.compare(read.bundle, encodeBundle(entries.slice(from, end))),
+      ]).toEqual([end, 0]);
     }
     snap.apply([{ op: "del", key: Uint8Array.of(...logKeys.bundle(LOG, 0), 1) }]);
     expect(codeOf(() => new LogReader(snap, LOG).entries(0, 1, 1))).toBe("STORE_CORRUPT");
@@ -162,9 +162,11 @@ test("any range is read from a bundle's rows, wherever in a record the first row
 
 test("appending beyond the end is refused", () => {
   const snap = grown(10);
-  const hashes = leafHashes(bundleOf(entriesOf(0, 300)));
-  expect(codeOf(() => orderOps(snap, LOG, 20, hashes))).toBe("LOG_RANGE");
-  expect(codeOf(() => entryOps(snap, LOG, 20, bundleOf(entriesOf(0, 300))))).toBe("LOG_RANGE");
+  const hashes = leafHashes(encodeBundle(entriesOf(0, 300)));
+  expect(codeOf(() => putLeafHashOps(snap, LOG, 20, hashes))).toBe("LOG_RANGE");
+  expect(codeOf(() => putEntriesOps(snap, LOG, 20, encodeBundle(entriesOf(0, 300))))).toBe(
+    "LOG_RANGE",
+  );
 });
 
 test("property: the edge row round-trips, and one with a damaged root or node is rejected", () => {

@@ -7,9 +7,14 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Op, Snapshot } from "../../../src/engine/base/effects.ts";
-import { encodeEdge, entryOps, orderOps, tileOps } from "../../../src/engine/log/format/append.ts";
+import {
+  encodeEdge,
+  growTreeOps,
+  putEntriesOps,
+  putLeafHashOps,
+} from "../../../src/engine/log/format/append.ts";
 import type { HashIndex } from "../../../src/engine/log/format/hash-record.ts";
-import { runsIndex } from "../../../src/engine/log/format/hash-runs.ts";
+import { sortedRunIndex } from "../../../src/engine/log/format/hash-runs.ts";
 import { EMPTY_EDGE, leafHashes } from "../../../src/engine/log/format/merkle.ts";
 import { LogReader } from "../../../src/engine/log/format/reader.ts";
 import { logKeys } from "../../../src/engine/store/keys.ts";
@@ -64,11 +69,11 @@ function appendOps(
   const edge = storedEdge(snap);
   const hashes = leafHashes(bundle);
   watch.lap("hash");
-  const ops = orderOps(snap, LOG, edge.size, hashes);
+  const ops = putLeafHashOps(snap, LOG, edge.size, hashes);
   watch.lap("order");
-  ops.push(...entryOps(snap, LOG, edge.size, bundle));
+  ops.push(...putEntriesOps(snap, LOG, edge.size, bundle));
   watch.lap("entries");
-  const tiles = tileOps(snap, LOG, edge, hashes);
+  const tiles = growTreeOps(snap, LOG, edge, hashes);
   ops.push(...tiles.ops, { op: "put", key: logKeys.edge(LOG), value: encodeEdge(tiles.edge) });
   watch.lap("tiles");
   return { ops, hashes, start: edge.size };
@@ -142,5 +147,5 @@ const snapshotOf = (store: StoreReads): Snapshot => ({
 });
 
 for (const first of [BATCH, 100, BATCH, 100]) pure(first);
-await stored("runs", runsIndex());
+await stored("runs", sortedRunIndex());
 await stored("plain rows", treeIndex);

@@ -3,12 +3,12 @@ import type { Op, Snapshot } from "../../../src/engine/base/effects.ts";
 import {
   decodeEdge,
   encodeEdge,
-  entryOps,
-  orderCutOps,
-  orderOps,
-  tileOps,
+  growTreeOps,
+  putEntriesOps,
+  putLeafHashOps,
+  truncateLogOps,
 } from "../../../src/engine/log/format/append.ts";
-import { bundleOf } from "../../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
 import { EMPTY_EDGE, leafHashes, type MerkleEdge } from "../../../src/engine/log/format/merkle.ts";
 import { LogReader } from "../../../src/engine/log/format/reader.ts";
 import { logKeys } from "../../../src/engine/store/keys.ts";
@@ -29,13 +29,13 @@ export function storedEdge(snap: Snapshot): MerkleEdge {
 
 /** Operations that append these entries behind what is stored. */
 export function growOps(snap: Snapshot, entries: readonly Uint8Array[]): Op[] {
-  const bundle = bundleOf(entries);
+  const bundle = encodeBundle(entries);
   const hashes = leafHashes(bundle);
   const edge = storedEdge(snap);
-  const tiles = tileOps(snap, LOG, edge, hashes);
+  const tiles = growTreeOps(snap, LOG, edge, hashes);
   return [
-    ...orderOps(snap, LOG, edge.size, hashes),
-    ...entryOps(snap, LOG, edge.size, bundle),
+    ...putLeafHashOps(snap, LOG, edge.size, hashes),
+    ...putEntriesOps(snap, LOG, edge.size, bundle),
     ...tiles.ops,
     { op: "put", key: logKeys.edge(LOG), value: encodeEdge(tiles.edge) },
   ];
@@ -55,7 +55,7 @@ export function cutTo(snap: MapSnapshot, size: number): void {
   const edge = size === 0 ? undefined : encodeEdge(new LogReader(snap, LOG).edgeAt(size));
   const edgeKey = logKeys.edge(LOG);
   snap.apply([
-    ...orderCutOps(snap, LOG, size, storedEdge(snap).size),
+    ...truncateLogOps(snap, LOG, size, storedEdge(snap).size),
     edge === undefined ? { op: "del", key: edgeKey } : { op: "put", key: edgeKey, value: edge },
   ]);
 }

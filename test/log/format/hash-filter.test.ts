@@ -6,7 +6,7 @@ import { join } from "node:path";
 import type { Op, Snapshot } from "../../../src/engine/base/effects.ts";
 import { nextBytes, prng } from "../../../src/engine/base/prng.ts";
 import { FilterCache } from "../../../src/engine/log/format/hash-filter.ts";
-import { runsIndex } from "../../../src/engine/log/format/hash-runs.ts";
+import { sortedRunIndex } from "../../../src/engine/log/format/hash-runs.ts";
 import { openDisk } from "../../../src/engine/node/store/disk.ts";
 import { PageFile } from "../../../src/engine/store/lmdb/pages.ts";
 import { LOG } from "./grow.ts";
@@ -17,13 +17,13 @@ const COUNT = 50_001;
 const ROW_BYTES = 252 * 64;
 const random = prng(1);
 const hashes = nextBytes(random, 32 * COUNT);
-const ops: Op[] = runsIndex().insertOps(new MapSnapshot(), LOG, "i", hashes, 0);
+const ops: Op[] = sortedRunIndex().insertOps(new MapSnapshot(), LOG, "i", hashes, 0);
 const hashAt = (at: number): Uint8Array => hashes.subarray(32 * at, 32 * at + 32);
 const SOME = hashes.subarray(0, 32 * 2_000);
 const THEIR_INDEXES = Array.from({ length: 2_000 }, (_, at) => at);
 
 function finder(cache: FilterCache) {
-  const index = runsIndex(cache);
+  const index = sortedRunIndex(cache);
   return (snap: Snapshot, asked: Uint8Array) => [...index.find(snap, LOG, "i", asked, hashAt)];
 }
 

@@ -12,7 +12,7 @@ import {
   sortRecords,
   toIndexRecords,
 } from "../../../src/engine/log/format/hash-record.ts";
-import { RUN_RECORDS_MIN, runsIndex } from "../../../src/engine/log/format/hash-runs.ts";
+import { RUN_RECORDS_MIN, sortedRunIndex } from "../../../src/engine/log/format/hash-runs.ts";
 import { onlyComputes } from "../../only-computes.ts";
 import { LOG } from "./grow.ts";
 import { treeIndex } from "./hash-tree.ts";
@@ -56,8 +56,8 @@ function someHashes(random: ReturnType<typeof prng>, count: number, oneIn = 10):
 }
 
 for (const [name, make] of [
-  ["runs", () => runsIndex(new FilterCache())],
-  ["runs without a cache worth the name", () => runsIndex(new FilterCache(0))],
+  ["runs", () => sortedRunIndex(new FilterCache())],
+  ["runs without a cache worth the name", () => sortedRunIndex(new FilterCache(0))],
   ["plain rows", () => treeIndex],
 ] as const) {
   test(`${name}: property: every hash is found at its index, and no other hash is found`, () => {
@@ -130,7 +130,7 @@ test("runs: many batches of all sizes, against the plain rows, across merges of 
   const random = prng(1);
   const [runs, plain] = [new MapSnapshot(), new MapSnapshot()];
   const [order, other] = [new Order(), new Order()];
-  const index = runsIndex(new FilterCache());
+  const index = sortedRunIndex(new FilterCache());
   let runCountMax = 0;
   let opCountMax = 0;
   for (let batch = 0; order.hashes.length < 120_000; batch++) {
@@ -160,7 +160,7 @@ test("runs: many batches of all sizes, against the plain rows, across merges of 
 
 test("runs: merged runs are removed", () => {
   const random = prng(2);
-  const [snap, order, index] = [new MapSnapshot(), new Order(), runsIndex(new FilterCache())];
+  const [snap, order, index] = [new MapSnapshot(), new Order(), sortedRunIndex(new FilterCache())];
   for (let batch = 0; batch < 100; batch++)
     insert(index, snap, order, someHashes(random, 2_000, 1_000));
   let bytes = 0;
@@ -171,7 +171,7 @@ test("runs: merged runs are removed", () => {
 
 test("runs: a hash inserted twice at one index is kept once by the next merge", () => {
   const random = prng(7);
-  const [snap, index, order] = [new MapSnapshot(), runsIndex(new FilterCache()), new Order()];
+  const [snap, index, order] = [new MapSnapshot(), sortedRunIndex(new FilterCache()), new Order()];
   insert(index, snap, order, someHashes(random, 1_500));
   for (let again = 0; again < 9; again++)
     snap.apply(index.insertOps(snap, LOG, "i", concatBytes(...order.hashes), 0));
@@ -183,7 +183,7 @@ test("runs: a hash inserted twice at one index is kept once by the next merge", 
 
 test("runs: a new hash is answered without reading a run", () => {
   const random = prng(6);
-  const [snap, order, index] = [new MapSnapshot(), new Order(), runsIndex(new FilterCache())];
+  const [snap, order, index] = [new MapSnapshot(), new Order(), sortedRunIndex(new FilterCache())];
   for (let batch = 0; batch < 30; batch++)
     insert(
       index,
@@ -203,7 +203,7 @@ test("runs: the cache keeps the filters of living runs, and no more than its lim
   const random = prng(8);
   for (const bytesMax of [1_000_000, 50_000, 0]) {
     const cache = new FilterCache(bytesMax);
-    const [snap, order, index] = [new MapSnapshot(), new Order(), runsIndex(cache)];
+    const [snap, order, index] = [new MapSnapshot(), new Order(), sortedRunIndex(cache)];
     for (let batch = 0; batch < 40; batch++) {
       insert(index, snap, order, someHashes(random, 1_500, 1_000));
       find(index, snap, order, order.hashes.slice(-1_000));

@@ -1,10 +1,10 @@
 /** The tail of the hash index answers as the log itself does, through appends, cuts and runs. */
 import { expect, test } from "bun:test";
 import { nextBelow, prng } from "../../../src/engine/base/prng.ts";
-import { bundleOf } from "../../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
 import {
   findHashes,
-  insertOps,
+  indexInsertOps,
   startRebuildOps,
 } from "../../../src/engine/log/format/hash-index.ts";
 import { readManifest } from "../../../src/engine/log/format/hash-manifest.ts";
@@ -24,11 +24,11 @@ const entriesOf = (numbers) => numbers.map((n) => Uint8Array.of(n >> 16, n >> 8,
 
 function append(snap, numbers, mayDefer = true) {
   const entries = entriesOf(numbers);
-  const index = insertOps(
+  const index = indexInsertOps(
     snap,
     LOG,
     "i",
-    leafHashes(bundleOf(entries)),
+    leafHashes(encodeBundle(entries)),
     storedEdge(snap).size,
     mayDefer,
   );
@@ -38,7 +38,7 @@ function append(snap, numbers, mayDefer = true) {
 function indexesOf(snap, numbers) {
   const reader = new LogReader(snap, LOG);
   return [
-    ...findHashes(snap, LOG, "i", leafHashes(bundleOf(entriesOf(numbers))), (index) =>
+    ...findHashes(snap, LOG, "i", leafHashes(encodeBundle(entriesOf(numbers))), (index) =>
       reader.hashAt(index),
     ),
   ];

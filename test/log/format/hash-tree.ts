@@ -9,7 +9,7 @@ import {
   confirmHit,
   type HashIndex,
   type IndexSpace,
-  newSearch,
+  newHashSearch,
 } from "../../../src/engine/log/format/hash-record.ts";
 import { logKeys } from "../../../src/engine/store/keys.ts";
 
@@ -36,7 +36,7 @@ function indexesOf(value: Uint8Array): number[] {
 
 export const treeIndex: HashIndex = {
   find(snap, log, space, hashes, fullHashAt) {
-    const search = newSearch(hashes, fullHashAt);
+    const search = newHashSearch(hashes, fullHashAt);
     for (let i = 0; i < search.found.length; i++) {
       const value = snap.get("log", rowKey(log, space, hashes, i));
       if (value !== undefined) indexesOf(value).some((index) => confirmHit(search, i, index));

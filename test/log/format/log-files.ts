@@ -3,7 +3,7 @@
  * without the reader and the packed rows that the engine serves them from.
  */
 import { signCheckpoint } from "../../../src/engine/log/format/checkpoint.ts";
-import { bundleOf } from "../../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
 import { leafHashes, merkleRoot } from "../../../src/engine/log/format/merkle.ts";
 import { TILE_WIDTH, tilePath, tilesOf, tileWidth } from "../../../src/engine/log/format/tile.ts";
 import { entriesOf } from "./grow.ts";
@@ -19,7 +19,7 @@ export type Files = Map<string, Uint8Array>;
 const known = new Map<number, Uint8Array>();
 /** Leaf hashes of the test log's first `size` entries. */
 export function hashesOf(size: number): Uint8Array {
-  const hashes = known.get(size) ?? leafHashes(bundleOf(entriesOf(0, size)));
+  const hashes = known.get(size) ?? leafHashes(encodeBundle(entriesOf(0, size)));
   known.set(size, hashes);
   return hashes;
 }
@@ -39,7 +39,7 @@ export function filesOf(size: number): Files {
       if (level === 0)
         files.set(
           tilePath("entries", n, width),
-          bundleOf(entriesOf(n * TILE_WIDTH, n * TILE_WIDTH + width)),
+          encodeBundle(entriesOf(n * TILE_WIDTH, n * TILE_WIDTH + width)),
         );
       if (width === TILE_WIDTH) roots.push(merkleRoot(tile));
     }

@@ -1,12 +1,12 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { concatBytes } from "../../../src/engine/base/bytes.ts";
-import { bundleOf } from "../../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
 import {
   EMPTY_EDGE,
   EMPTY_ROOT,
   edgeRoot,
-  foldEdge,
+  extendEdge,
   leafHash,
   leafHashes,
   merkleRoot,
@@ -27,7 +27,7 @@ test("roots of the vectors, and the oracle's paths and proofs too (RFC 6962 sect
     const leaves = entries.map(naiveLeaf);
     if (kind === "leaf") entries.push(a === "-" ? new Uint8Array(0) : Uint8Array.fromHex(a));
     if (kind === "root")
-      expect(merkleRoot(leafHashes(bundleOf(entries.slice(0, Number(a))))).toHex()).toBe(b);
+      expect(merkleRoot(leafHashes(encodeBundle(entries.slice(0, Number(a))))).toHex()).toBe(b);
     if (kind === "path")
       expect(naivePath(Number(a), leaves.slice(0, Number(b))).map((hash) => hash.toHex())).toEqual(
         rest,
@@ -52,11 +52,11 @@ test("leaf and node hashes have their own prefixes", () => {
 
 test("a returned hash is never overwritten", () => {
   const root = merkleRoot(concatBytes(...leavesOf(5)));
-  const hashes = leafHashes(bundleOf([Uint8Array.of(1), Uint8Array.of(2)]));
+  const hashes = leafHashes(encodeBundle([Uint8Array.of(1), Uint8Array.of(2)]));
   const [rootBefore, hashesBefore] = [root.toHex(), hashes.toHex()];
   edgeRoot(EMPTY_EDGE)[0] = 9;
   merkleRoot(concatBytes(...leavesOf(9)));
-  leafHashes(bundleOf([Uint8Array.of(3), Uint8Array.of(4)]));
+  leafHashes(encodeBundle([Uint8Array.of(3), Uint8Array.of(4)]));
   expect([root.toHex(), hashes.toHex(), EMPTY_ROOT.toHex()]).toEqual([
     rootBefore,
     hashesBefore,
@@ -73,7 +73,7 @@ test("property: leaf hashes of a bundle of any entries, also from inside a large
       fc.nat(255),
       (list, offset, fill) => {
         const entries = list.map((length, i) => new Uint8Array(length).fill(fill + i));
-        const bundle = concatBytes(new Uint8Array(offset), bundleOf(entries)).subarray(offset);
+        const bundle = concatBytes(new Uint8Array(offset), encodeBundle(entries)).subarray(offset);
         const before = bundle.slice();
         expect(split32(leafHashes(bundle))).toEqual(entries.map(naiveLeaf));
         expect(bundle).toEqual(before);
@@ -87,7 +87,7 @@ test("leaf hashes of a bundle far longer than what is hashed at a time: empty, s
   const entries = Array.from({ length: 80 }, (_, i) =>
     new Uint8Array(lengths[i % lengths.length] as number).fill(i),
   );
-  expect(split32(leafHashes(bundleOf(entries))).map((hash) => hash.toHex())).toEqual(
+  expect(split32(leafHashes(encodeBundle(entries))).map((hash) => hash.toHex())).toEqual(
     entries.map((entry) => naiveLeaf(entry).toHex()),
   );
 });
@@ -96,10 +96,10 @@ test("every size up to 300: root, and appending one leaf at a time ends with the
   const leaves = leavesOf(300);
   let edge = EMPTY_EDGE;
   for (let size = 0; size <= 300; size++) {
-    const whole = foldEdge(EMPTY_EDGE, concatBytes(...leaves.slice(0, size)));
+    const whole = extendEdge(EMPTY_EDGE, concatBytes(...leaves.slice(0, size)));
     expect(edge).toEqual(whole);
     expect(edgeRoot(edge)).toEqual(naiveRoot(leaves.slice(0, size)));
-    if (size < 300) edge = foldEdge(edge, leaves[size] as Uint8Array);
+    if (size < 300) edge = extendEdge(edge, leaves[size] as Uint8Array);
   }
 });
 
@@ -120,7 +120,7 @@ test("property: any split into batches gives the same edge, and each level gets 
             new Uint8Array(offset),
             ...leaves.slice(edge.size, edge.size + count),
           ).subarray(offset);
-          edge = foldEdge(edge, hashes, (level, nodes) => {
+          edge = extendEdge(edge, hashes, (level, nodes) => {
             levels[level] ??= [];
             levels[level]?.push(...split32(nodes));
           });
@@ -143,11 +143,11 @@ test("property: any split into batches gives the same edge, and each level gets 
 test("an edge near the largest possible size still gives a root", () => {
   const size = 2 ** 53 - 2;
   const nodes = concatBytes(...leavesOf(52));
-  const edge = foldEdge({ size, nodes }, naiveLeaf(Uint8Array.of(1)));
+  const edge = extendEdge({ size, nodes }, naiveLeaf(Uint8Array.of(1)));
   expect(edge.size).toBe(2 ** 53 - 1);
   expect(edge.nodes).toEqual(concatBytes(nodes, naiveLeaf(Uint8Array.of(1))));
-  expect(() => foldEdge(edge, naiveLeaf(Uint8Array.of(2)))).toThrow("tree's size");
+  expect(() => extendEdge(edge, naiveLeaf(Uint8Array.of(2)))).toThrow("tree's size");
   expect(() =>
-    foldEdge({ size: 3, nodes: leavesOf(1)[0] as Uint8Array }, new Uint8Array(0)),
+    extendEdge({ size: 3, nodes: leavesOf(1)[0] as Uint8Array }, new Uint8Array(0)),
   ).toThrow("an edge has a node");
 });

@@ -13,8 +13,8 @@ import {
 import {
   encodeProof,
   type LogProof,
-  openProof,
   parseProof,
+  verifyProofFile,
 } from "../../../src/engine/log/format/proof-file.ts";
 import { codeOf, failure } from "../../thrown.ts";
 import { naiveLeaf, naivePath, naiveProof, naiveRoot } from "./naive.ts";
@@ -271,7 +271,9 @@ describe(".tlog-proof", () => {
     }
   });
   test("proves the entry to a reader who has only the verifier key", () => {
-    expect(openProof(parseProof(encodeProof(proof)), { vkey, leaf: leafHash(utf8("6")) })).toEqual({
+    expect(
+      verifyProofFile(parseProof(encodeProof(proof)), { vkey, leaf: leafHash(utf8("6")) }),
+    ).toEqual({
       origin,
       size,
       root,
@@ -279,16 +281,18 @@ describe(".tlog-proof", () => {
   });
   test("another entry, key, index or checkpoint is refused, each with its code", () => {
     const leaf = leafHash(utf8("6"));
-    expect(codeOf(() => openProof(proof, { vkey, leaf: leafHash(utf8("7")) }))).toBe("LOG_PROOF");
-    expect(codeOf(() => openProof({ ...proof, index: 7 }, { vkey, leaf }))).toBe("LOG_PROOF");
-    expect(codeOf(() => openProof(proof, { vkey: keyOf(origin, 1, 5), leaf }))).toBe(
+    expect(codeOf(() => verifyProofFile(proof, { vkey, leaf: leafHash(utf8("7")) }))).toBe(
+      "LOG_PROOF",
+    );
+    expect(codeOf(() => verifyProofFile({ ...proof, index: 7 }, { vkey, leaf }))).toBe("LOG_PROOF");
+    expect(codeOf(() => verifyProofFile(proof, { vkey: keyOf(origin, 1, 5), leaf }))).toBe(
       "LOG_SIGNATURE",
     );
     const larger = fromUtf8(signCheckpoint({ origin, size: 14, root }, seedOf(4)));
     expect(
-      codeOf(() => openProof({ ...proof, checkpoint: larger, index: 13 }, { vkey, leaf })),
+      codeOf(() => verifyProofFile({ ...proof, checkpoint: larger, index: 13 }, { vkey, leaf })),
     ).toBe("LOG_PROOF");
-    expect(codeOf(() => openProof({ ...proof, checkpoint: "" }, { vkey, leaf }))).toBe(
+    expect(codeOf(() => verifyProofFile({ ...proof, checkpoint: "" }, { vkey, leaf }))).toBe(
       "LOG_ENCODING",
     );
   });

@@ -1,7 +1,7 @@
 import { beforeAll, expect, test } from "bun:test";
 import fc from "fast-check";
 import { concatBytes } from "../../../src/engine/base/bytes.ts";
-import { bundleOf } from "../../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
 import { EMPTY_ROOT } from "../../../src/engine/log/format/merkle.ts";
 import { LogReader } from "../../../src/engine/log/format/reader.ts";
 import { codeOf } from "../../thrown.ts";
@@ -101,14 +101,14 @@ test("a proof reads a few tiles a level, whatever the size", () => {
 
 test("partial tiles and bundles are prefixes of the stored ones", () => {
   const reader = new LogReader(small, LOG);
-  const [bundle, tile] = [bundleOf(entriesOf(0, 256)), reader.tile(0, 0, 256)];
+  const [bundle, tile] = [encodeBundle(entriesOf(0, 256)), reader.tile(0, 0, 256)];
   for (const width of [1, 2, 100, 255, 256]) {
     expect(reader.tile(0, 0, width)).toEqual(tile.subarray(0, width * 32));
     const part = reader.entryBundle(0, width);
-    expect(part).toEqual(bundleOf(entriesOf(0, width)));
+    expect(part).toEqual(encodeBundle(entriesOf(0, width)));
     expect(part).toEqual(bundle.subarray(0, part.length));
   }
-  expect(reader.entryBundle(1, 44)).toEqual(bundleOf(entriesOf(256, 300)));
+  expect(reader.entryBundle(1, 44)).toEqual(encodeBundle(entriesOf(256, 300)));
   expect(codeOf(() => reader.entryBundle(1, 45))).toBe("LOG_RANGE");
   expect(codeOf(() => reader.tile(0, 1, 45))).toBe("LOG_RANGE");
   expect(codeOf(() => reader.tile(1, 0, 2))).toBe("LOG_RANGE");
@@ -138,14 +138,15 @@ test("property: any range returns entries within the byte limit, and at least on
       (from, length, bytesMax) => {
         const end = Math.min(from + length, SMALL);
         const { bundle, to } = new LogReader(small, LOG).entries(from, end, bytesMax);
-        expect(bundle).toEqual(bundleOf(entriesOf(from, to)));
+        expect(bundle).toEqual(encodeBundle(entriesOf(from, to)));
         expect(new LogReader(small, LOG).entryHashes(from, end, bytesMax)).toEqual({
           hashes: concatBytes(...entriesOf(from, to).map(naiveLeaf)),
           to,
         });
         expect(to > from && to <= end).toBe(true);
         if (to > from + 1) expect(bundle.length).toBeLessThanOrEqual(bytesMax);
-        if (to < end) expect(bundleOf(entriesOf(from, to + 1)).length).toBeGreaterThan(bytesMax);
+        if (to < end)
+          expect(encodeBundle(entriesOf(from, to + 1)).length).toBeGreaterThan(bytesMax);
       },
     ),
   );

@@ -7,12 +7,12 @@ import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { EngineError } from "../../../src/engine/base/errors.ts";
 import { signCheckpoint } from "../../../src/engine/log/format/checkpoint.ts";
 import { addCosignature, cosign } from "../../../src/engine/log/format/cosignature.ts";
-import { bundleOf } from "../../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
 import { leafHashes, merkleRoot } from "../../../src/engine/log/format/merkle.ts";
 import { vkeyOf } from "../../../src/engine/log/format/note.ts";
 import { parsePolicy } from "../../../src/engine/log/format/policy.ts";
 import { LogReader } from "../../../src/engine/log/format/reader.ts";
-import { readerSource } from "../../../src/engine/log/format/reader-source.ts";
+import { localLogSource } from "../../../src/engine/log/format/reader-source.ts";
 import { TILE_WIDTH, tilePath } from "../../../src/engine/log/format/tile.ts";
 import {
   type LogSource,
@@ -76,7 +76,7 @@ describe("a whole log", () => {
     const snap = new MapSnapshot();
     growTo(snap, 1_000, [3, 250, 10, 300]);
     for (const size of [0, 1, 256, 700, 1_000]) {
-      const source = readerSource(new LogReader(snap, LOG), headOf(size));
+      const source = localLogSource(new LogReader(snap, LOG), headOf(size));
       expect((await verifyLog(source, { vkey })).checkpoint.size).toBe(size);
       for (const path of [
         "tile/0/999",
@@ -168,7 +168,7 @@ describe("damage", () => {
   });
   test("an entry replaced together with its leaf hash is found by the tile above", async () => {
     const entries = entriesOf(0, 256).with(9, utf8("forged"));
-    const bundle = bundleOf(entries);
+    const bundle = encodeBundle(entries);
     const forged = changed(
       changed(files, "tile/entries/000", bundle),
       "tile/0/000",
@@ -189,7 +189,7 @@ describe("damage", () => {
     ]);
   });
   test("one partial tile replaced together with its entries is found by the root", async () => {
-    const bundle = bundleOf(entriesOf(512, 600).with(80, utf8("forged")));
+    const bundle = encodeBundle(entriesOf(512, 600).with(80, utf8("forged")));
     const forged = changed(
       changed(files, "tile/entries/002.p/88", bundle),
       "tile/0/002.p/88",

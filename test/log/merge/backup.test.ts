@@ -1,6 +1,6 @@
 /** The backup step beside a queue step that commits in another process. */
 import { expect, test } from "bun:test";
-import { orderOps, tileOps } from "../../../src/engine/log/format/append.ts";
+import { growTreeOps, putLeafHashOps } from "../../../src/engine/log/format/append.ts";
 import { EMPTY_EDGE, merkleRoot } from "../../../src/engine/log/format/merkle.ts";
 import { initialBackup, stepBackup } from "../../../src/engine/log/merge/copy/backup.ts";
 import { currentSizeFile } from "../../../src/engine/log/merge/files.ts";
@@ -28,8 +28,8 @@ function startedOnOlderRows() {
 
 test("a currentsize that is newer than the step's snapshot is no foreign file", () => {
   const bench = startedOnOlderRows();
-  const { ops, edge } = tileOps(bench.snap, config.log, EMPTY_EDGE, hashes);
-  const order = orderOps(bench.snap, config.log, 0, hashes);
+  const { ops, edge } = growTreeOps(bench.snap, config.log, EMPTY_EDGE, hashes);
+  const order = putLeafHashOps(bench.snap, config.log, 0, hashes);
   write(bench, { batch: [...order, ...ops, putEdge(config.log, edge)] });
   bench.fire("newer-rows");
   expect(bench.done).toBeNull();

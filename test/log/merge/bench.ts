@@ -4,7 +4,7 @@
  * twin's; the real store does its commits in other threads.
  */
 import { CLIENT, type NodeId } from "../../../src/engine/base/ids.ts";
-import { bundleOf } from "../../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
 import type { StepResult } from "../../../src/engine/log/merge/config.ts";
 import type { Answer } from "../../../src/engine/wire/messages.ts";
 import { A, B, P, range } from "./fixture.ts";
@@ -49,7 +49,7 @@ function exchange(from: NodeId, to: NodeId): void {
 
 let receiptBytes = 0;
 for (let at = 0; at < total; at += perAdd) {
-  const bundle = bundleOf(range(at, at + perAdd).map(entryOf));
+  const bundle = encodeBundle(range(at, at + perAdd).map(entryOf));
   const [from, to] = (at / perAdd) % 2 === 0 ? [A, B] : [B, A];
   const id = timed("add", () => {
     const add = cluster.storage(from).request(CLIENT, { kind: "add", bundle });

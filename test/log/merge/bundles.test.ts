@@ -1,10 +1,10 @@
 /** Queue lines that name a bundle: how they are written, pulled and given up. */
 import { expect, test } from "bun:test";
 import { CLIENT } from "../../../src/engine/base/ids.ts";
-import { bundleOf } from "../../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
 import { readCursor } from "../../../src/engine/log/merge/cursor.ts";
 import { SOURCE_BUDGET_MS } from "../../../src/engine/log/merge/queue/pull.ts";
-import { LISTED_AFTER_MS } from "../../../src/engine/log/merge/storage/reads.ts";
+import { HASHES_ONLY_AGE_MS } from "../../../src/engine/log/merge/storage/reads.ts";
 import { applyFlush, flipBit } from "../../../src/engine/sim/world/disk.ts";
 import { logKeys } from "../../../src/engine/store/keys.ts";
 import { newDisk } from "./core-bench.ts";
@@ -57,7 +57,7 @@ test("bundles and single lines keep their node's order, and repeats are dropped"
 test("long entries are cut into several bundles", () => {
   const cluster = fetched();
   const entries = range(0, 64).map((at) => new Uint8Array(8_400).fill(at));
-  cluster.storage(A).request(CLIENT, { kind: "add", bundle: bundleOf(entries) });
+  cluster.storage(A).request(CLIENT, { kind: "add", bundle: encodeBundle(entries) });
   cluster.storage(A).storeAll();
   expect(cluster.round().counts.sequenced).toBe(64);
   expect(linesOf(cluster).map(({ count }) => count)).toEqual([31, 31, 2]);
@@ -115,7 +115,7 @@ test("a slow node gives one bundle in each run, and the others' entries do not w
   const cluster = fetched();
   const entries = range(0, 64).map((at) => new Uint8Array(8_400).fill(at));
   cluster.round(); // so that the next runs begin with their pulls
-  cluster.storage(A).request(CLIENT, { kind: "add", bundle: bundleOf(entries) });
+  cluster.storage(A).request(CLIENT, { kind: "add", bundle: encodeBundle(entries) });
   cluster.storage(A).storeAll();
   cluster.add(B, 1);
   cluster.fetchAll();
@@ -131,9 +131,9 @@ test("a slow node gives one bundle in each run, and the others' entries do not w
 test("a slow node's old entries come one message in each run too", () => {
   const cluster = fetched();
   const entries = range(0, 64).map((at) => new Uint8Array(8_400).fill(at));
-  cluster.storage(A).request(CLIENT, { kind: "add", bundle: bundleOf(entries) });
+  cluster.storage(A).request(CLIENT, { kind: "add", bundle: encodeBundle(entries) });
   cluster.storage(A).storeAll();
-  cluster.storage(A).timeMs += LISTED_AFTER_MS;
+  cluster.storage(A).timeMs += HASHES_ONLY_AGE_MS;
   cluster.fetchAll();
   const queue = cluster.queue();
   while (
@@ -158,7 +158,7 @@ test("an old bundle that another node has supplied is not sent again", () => {
   cluster.add(B, ...range(0, 100));
   cluster.round();
   cluster.add(A, ...range(0, 100));
-  cluster.storage(A).timeMs += LISTED_AFTER_MS;
+  cluster.storage(A).timeMs += HASHES_ONLY_AGE_MS;
   expect(cluster.round().counts.repeats).toBe(100);
   expect(answersOf(cluster)).not.toContain("storage.entries");
 });

@@ -1,7 +1,7 @@
 /** What one entry of a large add costs on three nodes with both quorums at 2, from the add until it is published. */
 import { expect, spyOn, test } from "bun:test";
-import { bundleOf } from "../../../src/engine/log/format/entry.ts";
-import { LARGE_COUNT } from "../../../src/engine/log/merge/config.ts";
+import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
+import { LARGE_BATCH_MIN } from "../../../src/engine/log/merge/config.ts";
 import { MergeCluster } from "../../../src/engine/sim/log/world.ts";
 import * as disk from "../../../src/engine/sim/world/disk.ts";
 import { runFor } from "../../../src/engine/sim/world/steer.ts";
@@ -20,7 +20,7 @@ test("an entry is hashed four times and written five times", () => {
     backupquorum: 2,
     storagequorum: 2,
     cosign: "prefer",
-    largeCount: LARGE_COUNT,
+    largeCount: LARGE_BATCH_MIN,
   };
   const cluster = new MergeCluster({
     seed: 1,
@@ -57,7 +57,7 @@ test("an entry is hashed four times and written five times", () => {
     for (const id of nodes)
       world.request(
         id,
-        { kind: "add", bundle: bundleOf(range(0, ADD_COUNT).map(nextEntry)) },
+        { kind: "add", bundle: encodeBundle(range(0, ADD_COUNT).map(nextEntry)) },
         cluster.service,
       );
     runFor(world, 100);

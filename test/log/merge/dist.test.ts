@@ -3,7 +3,11 @@ import { describe, expect, test } from "bun:test";
 import { fromUtf8 } from "../../../src/engine/base/bytes.ts";
 import type { Op } from "../../../src/engine/base/effects.ts";
 import { type Hash, REGISTER } from "../../../src/engine/base/ids.ts";
-import { entryOps, orderOps, tileOps } from "../../../src/engine/log/format/append.ts";
+import {
+  growTreeOps,
+  putEntriesOps,
+  putLeafHashOps,
+} from "../../../src/engine/log/format/append.ts";
 import { signCheckpoint } from "../../../src/engine/log/format/checkpoint.ts";
 import {
   EMPTY_EDGE,
@@ -57,10 +61,10 @@ function gated(change: Partial<MergeConfig> = {}, more: readonly Op[] = []): Ben
   const disk = newDisk();
   const snap = new DiskSnapshot(disk.image, "bench");
   const hashes = hashesOf(...range(0, SIZE));
-  const tiles = tileOps(snap, log, EMPTY_EDGE, hashes);
+  const tiles = growTreeOps(snap, log, EMPTY_EDGE, hashes);
   const ops = [
-    ...orderOps(snap, log, 0, hashes),
-    ...entryOps(snap, log, 0, bundle(...range(0, SIZE))),
+    ...putLeafHashOps(snap, log, 0, hashes),
+    ...putEntriesOps(snap, log, 0, bundle(...range(0, SIZE))),
     ...tiles.ops,
     putEdge(log, tiles.edge),
     mergeRows.putGate(log, { boot: "now", floor: 0 }),
@@ -264,10 +268,14 @@ describe("a frontend that answers and stores nothing", () => {
   function orderOneMore({ disk, snap }: Bench): void {
     const config = configWith({});
     const hash = hashesOf(SIZE) as Hash;
-    const { ops, edge } = tileOps(snap, config.log, readEdge(snap, config.log), hash);
+    const { ops, edge } = growTreeOps(snap, config.log, readEdge(snap, config.log), hash);
     const current = { epoch: 1, size: edge.size, root: edgeRoot(edge), timeMs: 2 };
     const files = [currentSizeFile(config, { ...current, last: { index: SIZE, hash } })];
-    const batch = [...orderOps(snap, config.log, SIZE, hash), ...ops, putEdge(config.log, edge)];
+    const batch = [
+      ...putLeafHashOps(snap, config.log, SIZE, hash),
+      ...ops,
+      putEdge(config.log, edge),
+    ];
     for (const flush of flushesOf({ db: "log", batch, files }))
       disk.image = applyFlush(disk.image, flush);
   }

@@ -2,11 +2,11 @@
 import { expect, test } from "bun:test";
 import { nodeId } from "../../../src/engine/base/ids.ts";
 import {
-  DEPOSED_MS,
+  DEPOSED_COOLDOWN_MS,
   LogFailover,
   PRIMARY_DOWN_MS,
   PROMOTE_STAGGER_MS,
-  STUCK_MS,
+  SIGNING_STALL_MS,
 } from "../../../src/engine/log/merge/promotion/failover.ts";
 
 type Case = {
@@ -57,7 +57,7 @@ test("nobody stands who could not sign, or while the primary answers or signs", 
 test("a deposed primary rests before it stands again", () => {
   const failover = new LogFailover();
   failover.deposed(0);
-  expect(dueAt({}, failover)).toBe(DEPOSED_MS);
+  expect(dueAt({}, failover)).toBe(DEPOSED_COOLDOWN_MS);
 });
 
 /** The first moment within five minutes at which b takes the primary for stuck, or null. */
@@ -80,15 +80,17 @@ function stuckAt(changeAt: (monotonicMs: number) => object): number | null {
 }
 
 test("a primary is stuck only while entries wait, a majority works, and nothing is signed", () => {
-  expect(stuckAt(() => ({}))).toBe(STUCK_MS);
+  expect(stuckAt(() => ({}))).toBe(SIGNING_STALL_MS);
   expect(stuckAt(() => ({ hasWaiting: false }))).toBeNull();
   expect(stuckAt((monotonicMs) => ({ signedSize: Math.floor(monotonicMs / 15_000) }))).toBeNull();
-  expect(stuckAt((monotonicMs) => ({ hasQuorum: monotonicMs >= 60_000 }))).toBe(60_000 + STUCK_MS);
+  expect(stuckAt((monotonicMs) => ({ hasQuorum: monotonicMs >= 60_000 }))).toBe(
+    60_000 + SIGNING_STALL_MS,
+  );
 });
 
 test("a primary gets more time on slow disks, and after another that signed nothing", () => {
-  expect(stuckAt(() => ({ flushMs: 1_000 }))).toBe(STUCK_MS + 30_000);
+  expect(stuckAt(() => ({ flushMs: 1_000 }))).toBe(SIGNING_STALL_MS + 30_000);
   expect(stuckAt((monotonicMs) => ({ epoch: monotonicMs < 5_000 ? 1 : 2 }))).toBe(
-    5_000 + 2 * STUCK_MS,
+    5_000 + 2 * SIGNING_STALL_MS,
   );
 });

@@ -4,19 +4,19 @@ import fc from "fast-check";
 import { concatBytes, fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { CLIENT } from "../../../src/engine/base/ids.ts";
 import type { StepResult } from "../../../src/engine/log/merge/config.ts";
-import { NO_HELD, putCursor } from "../../../src/engine/log/merge/cursor.ts";
+import { NO_UNSERVED, putCursor } from "../../../src/engine/log/merge/cursor.ts";
 import {
   type FetchState,
   initialFetch,
+  QUEUE_RESCAN_MS,
   type QueueEnd,
-  queueEnd,
-  RECHECK_MS,
   stepFetch,
+  verifiedQueueEnd,
 } from "../../../src/engine/log/merge/queue/fetch.ts";
 import {
-  QUEUE_BYTES_MAX,
+  encodeQueueLines,
+  QUEUE_ROTATE_BYTES,
   queueHeader,
-  queueLines,
   readQueueLines,
   readQueueStart,
 } from "../../../src/engine/log/merge/queue/file.ts";
@@ -109,12 +109,18 @@ const whole = (from: number, to: number): [number, string][] =>
   hexes(hashesOf(...range(from, to))).map((hash, i) => [from + i, hash]);
 
 const withCursor = (disk: Disk, generation: number, offset: number, seq: number): void => {
-  const op = putCursor(config.log, "a", { born: "a.1", generation, offset, seq, held: NO_HELD });
+  const op = putCursor(config.log, "a", {
+    born: "a.1",
+    generation,
+    offset,
+    seq,
+    held: NO_UNSERVED,
+  });
   disk.image = applyFlush(disk.image, { change: "commit", db: "log", batch: [op] });
 };
 const filled = (count: number, generation = 1, firstSeq = 0): Uint8Array => {
   const numbers = range(firstSeq, firstSeq + count);
-  const lines = queueLines("a", {
+  const lines = encodeQueueLines("a", {
     firstSeq,
     hashes: hashesOf(...numbers),
     bytes: numbers.map(() => 7),
@@ -213,7 +219,11 @@ describe("a run", () => {
 describe("what can go wrong", () => {
   test("a torn tail is cut by the next append", () => {
     const full = filled(4);
-    const lineBytes = queueLines("a", { firstSeq: 3, hashes: hashesOf(3), bytes: [7] }).length;
+    const lineBytes = encodeQueueLines("a", {
+      firstSeq: 3,
+      hashes: hashesOf(3),
+      bytes: [7],
+    }).length;
     for (let cut = 1; cut <= lineBytes; cut++) {
       const disk = diskWith(full.subarray(0, full.length - cut));
       finish(fetcher(disk), 6);
@@ -240,7 +250,7 @@ describe("what can go wrong", () => {
     finish(fetcher(disk), 4);
     const first = fetcher(disk); // the one before made the file
     finish(first, 6);
-    const known = queueEnd(first.state);
+    const known = verifiedQueueEnd(first.state);
     expect(known?.nextSeq).toBe(6);
     const bytes = (readDiskFile(disk.image, FILE) as Uint8Array).slice();
     bytes[bytes.length - 200] = bytes[bytes.length - 200]! ^ 1;
@@ -248,13 +258,13 @@ describe("what can go wrong", () => {
 
     const second = fetcher(disk, known);
     expect(finish(second, 9)).toMatchObject({ counts: { fetched: 3, seq: 9 }, notes: [] });
-    expect(queueEnd(second.state)).toMatchObject({
+    expect(verifiedQueueEnd(second.state)).toMatchObject({
       nextSeq: 9,
       cursorMs: known?.cursorMs,
       offset: readDiskFile(disk.image, FILE)?.length,
     });
 
-    const later = fetcher(disk, queueEnd(second.state), RECHECK_MS);
+    const later = fetcher(disk, verifiedQueueEnd(second.state), QUEUE_RESCAN_MS);
     expect(finish(later, 9).notes[0]).toContain("bad line");
     expect(linesIn(disk)).toEqual(whole(0, 9));
   });
@@ -264,7 +274,7 @@ describe("what can go wrong", () => {
     finish(fetcher(disk), 4);
     const first = fetcher(disk); // the one before made the file
     finish(first, 6);
-    const known = queueEnd(first.state) as QueueEnd;
+    const known = verifiedQueueEnd(first.state) as QueueEnd;
     const bytes = (readDiskFile(disk.image, FILE) as Uint8Array).slice();
     disk.image = setFile(disk.image, FILE, bytes.slice(0, -30));
     finish(fetcher(disk, known), 8);
@@ -276,7 +286,7 @@ describe("what can go wrong", () => {
     const [sent] = failed.takeSent();
     failed.message(A, sent!.requestId, refused("LOG_BUSY", "busy"));
     expect(failed.done).toMatchObject({ error: { code: "LOG_BUSY" } });
-    expect(queueEnd(failed.state)).toBeNull();
+    expect(verifiedQueueEnd(failed.state)).toBeNull();
   });
 
   test("an unreadable header makes a bad file; a file of another log is foreign and is left alone", () => {
@@ -302,9 +312,9 @@ describe("what can go wrong", () => {
 
   test("above 16 MiB the file is replaced, but only when the queue handler's cursor has passed its end", () => {
     const header = queueHeader(config, { storage: "a", born: "a.1", generation: 3, firstSeq: 0 });
-    const line = queueLines("a", { firstSeq: 1, hashes: hashesOf(1), bytes: [7] });
+    const line = encodeQueueLines("a", { firstSeq: 1, hashes: hashesOf(1), bytes: [7] });
     const bytes = new Uint8Array(
-      header.length + line.length * Math.ceil(QUEUE_BYTES_MAX / line.length),
+      header.length + line.length * Math.ceil(QUEUE_ROTATE_BYTES / line.length),
     );
     bytes.set(header);
     for (let at = header.length; at < bytes.length; at += line.length) bytes.set(line, at);

@@ -19,15 +19,15 @@ import {
   sthFile,
 } from "../../../src/engine/log/merge/files.ts";
 import {
-  queueFile,
+  encodeQueueLines,
   queueHeader,
-  queueLines,
+  queuePath,
   readQueueLines,
   readQueueStart,
 } from "../../../src/engine/log/merge/queue/file.ts";
 import {
+  countOrderLines,
   ORDER_LINE_BYTES,
-  orderFileSize,
   orderLines,
   readOrderLine,
 } from "../../../src/engine/log/merge/queue/order-file.ts";
@@ -159,7 +159,7 @@ describe("logorder", () => {
       "merge/logorder",
       new Uint8Array([...orderLines(0, hash(5)), ...orderLines(1, hash(6)), 0x7b]),
     );
-    expect(orderFileSize(snap, config)).toEqual({ count: 2, torn: 1 });
+    expect(countOrderLines(snap, config)).toEqual({ count: 2, torn: 1 });
     expect(readOrderLine(snap, config, 1)).toEqual(hash(6));
     expect(readOrderLine(snap, config, 2)).toBeNull();
     expect(readOrderLine(snapWith("merge/logorder", orderLines(3, hash(5))), config, 0)).toBeNull();
@@ -167,7 +167,7 @@ describe("logorder", () => {
 });
 
 describe("queue lines", () => {
-  const file = queueFile(config, "a");
+  const file = queuePath(config, "a");
   const header = queueHeader(config, { storage: "a", born: "a.1", generation: 5, firstSeq: 120 });
   const items = {
     firstSeq: 120,
@@ -185,7 +185,7 @@ describe("queue lines", () => {
     expect(fromUtf8(header)).toBe(
       `{"format":1,"log":"example.org/log","storage":"a","born":"a.1","generation":5,"firstSeq":120}\n`,
     );
-    const [line, second] = fromUtf8(queueLines("a", items)).split("\n") as [string, string];
+    const [line, second] = fromUtf8(encodeQueueLines("a", items)).split("\n") as [string, string];
     const before = `{"seq":120,"storage":"a","hash":"${hex(1)}","bytes":200`;
     expect(line).toBe(`${before},"crc":"${crc32(before).toString(16).padStart(8, "0")}"}`);
     expect(second).toStartWith(`{"seq":121,"storage":"a","hash":"${hex(2)}","bytes":0,`);
@@ -210,7 +210,7 @@ describe("queue lines", () => {
       fc.property(listing, fc.integer({ min: 1, max: 7 }), ({ firstSeq, entries }, countMax) => {
         const hashes = new Uint8Array(entries.flatMap(([each]) => [...each]));
         const bytes = entries.map(([, each]) => each);
-        const raw = queueLines("a", { firstSeq, hashes, bytes });
+        const raw = encodeQueueLines("a", { firstSeq, hashes, bytes });
         const snap = snapWith(file, raw);
         const seen: [number, string, number][] = [];
         for (let offset = 0; ; ) {
@@ -231,7 +231,7 @@ describe("queue lines", () => {
   });
 
   test("a changed byte makes its line bad, and no later line is read", () => {
-    const raw = queueLines("a", items);
+    const raw = encodeQueueLines("a", items);
     const second = raw.indexOf(0x0a) + 1;
     fc.assert(
       fc.property(fc.nat(raw.length - 1), fc.integer({ min: 1, max: 255 }), (at, flip) => {
@@ -246,7 +246,7 @@ describe("queue lines", () => {
   });
 
   test("non-canonical spellings are bad lines", () => {
-    const line = fromUtf8(queueLines("a", { ...items, bytes: [200], hashes: hash(0xab) }));
+    const line = fromUtf8(encodeQueueLines("a", { ...items, bytes: [200], hashes: hash(0xab) }));
     const withCrc = (before: string): string =>
       `${before},"crc":"${crc32(before).toString(16).padStart(8, "0")}"}\n`;
     const before = line.slice(0, line.indexOf(`,"crc"`));
@@ -266,7 +266,7 @@ describe("queue lines", () => {
   });
 
   test("bytes after the last LF are a torn tail, not a bad line", () => {
-    const raw = queueLines("a", items);
+    const raw = encodeQueueLines("a", items);
     const second = raw.indexOf(0x0a) + 1;
     for (let length = second; length < raw.length; length++)
       expect(readAll(raw.subarray(0, length))).toMatchObject({

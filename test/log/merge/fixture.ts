@@ -2,7 +2,7 @@
 import { utf8 } from "../../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../../src/engine/base/ed25519.ts";
 import { type NodeId, nodeId } from "../../../src/engine/base/ids.ts";
-import { bundleOf } from "../../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
 import { leafHashes } from "../../../src/engine/log/format/merkle.ts";
 import type { MergeConfig } from "../../../src/engine/log/merge/config.ts";
 
@@ -48,7 +48,8 @@ export function configOf(self: NodeId, change: Partial<MergeConfig> = {}): Merge
 /** Entries with these numbers: equal numbers are equal entries. */
 export const entries = (...numbers: readonly number[]): Uint8Array[] =>
   numbers.map((number) => utf8(`entry ${number}${"x".repeat(number % 40)}`));
-export const bundle = (...numbers: readonly number[]): Uint8Array => bundleOf(entries(...numbers));
+export const bundle = (...numbers: readonly number[]): Uint8Array =>
+  encodeBundle(entries(...numbers));
 export const hashesOf = (...numbers: readonly number[]): Uint8Array =>
   leafHashes(bundle(...numbers));
 export const range = (from: number, to: number): number[] =>

@@ -9,7 +9,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { gunzipSync } from "node:zlib";
 import { utf8 } from "../../../src/engine/base/bytes.ts";
-import { bundleOf } from "../../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
 import { readIndexTail } from "../../../src/engine/log/format/hash-tail.ts";
 import { leafHashes } from "../../../src/engine/log/format/merkle.ts";
 import { findEntries } from "../../../src/engine/log/merge/find.ts";
@@ -31,7 +31,7 @@ const [data, capture] = [join(folder, "data"), join(folder, "capture")];
 const hundredFrom = (first: number): number[] => Array.from({ length: 100 }, (_, at) => first + at);
 const entries = (word: string): Uint8Array[] =>
   hundredFrom(1).map((n) => utf8(`${word} entry ${n}`));
-const hashes = (word: string): Uint8Array => leafHashes(bundleOf(entries(word)));
+const hashes = (word: string): Uint8Array => leafHashes(encodeBundle(entries(word)));
 
 beforeAll(async () => {
   await unpackCluster("log-v2", data, 3);
@@ -57,7 +57,7 @@ test("the spare and the tails of both indexes read as they were written", async 
   expect(findEntries(a, merge, hashes("signed")).indexes).toEqual(hundredFrom(0));
   expect([...findSeqs(a, log, hashes("waiting"), () => true)]).toEqual(hundredFrom(101));
   const spares = spareNumbers(b, log).map((number) => b.get("log", logKeys.spare(log, number)));
-  expect(spares).toEqual([bundleOf(entries("waiting"))]);
+  expect(spares).toEqual([encodeBundle(entries("waiting"))]);
 });
 
 test("a capture has neither the entries of a spare nor their hashes", () => {

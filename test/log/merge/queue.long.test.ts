@@ -3,16 +3,16 @@ import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { CLIENT, nodeId } from "../../../src/engine/base/ids.ts";
-import { bundleOf } from "../../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
 import { leafHashes, merkleRoot } from "../../../src/engine/log/format/merkle.ts";
 import { LogReader } from "../../../src/engine/log/format/reader.ts";
 import { stepReceiver } from "../../../src/engine/log/merge/copy/receiver.ts";
 import { initialReceiver } from "../../../src/engine/log/merge/copy/state.ts";
 import {
-  HELD_COUNT_MAX,
   type QueueCursor,
   readCursor,
   readWatermarks,
+  UNSERVED_MAX,
 } from "../../../src/engine/log/merge/cursor.ts";
 import {
   currentSizeFile,
@@ -160,7 +160,7 @@ describe("a run", () => {
   test("a batch that is full at 8 MiB leaves the rest to the next one of the same run", () => {
     const cluster = new QueueCluster("a");
     for (const from of [0, 100]) {
-      const large = bundleOf(
+      const large = encodeBundle(
         range(from, from + 100).map((number) => new Uint8Array(60_000).fill(number)),
       );
       cluster.storage(A).request(CLIENT, { kind: "add", bundle: large });
@@ -263,13 +263,11 @@ describe("listers", () => {
 
   test("more lost entries than a cursor can hold stop the cursor, but not the later entries", () => {
     const cluster = new QueueCluster("a");
-    const lost = 2 * HELD_COUNT_MAX + 100; // two batches by their bytes, and some
+    const lost = 2 * UNSERVED_MAX + 100; // two batches by their bytes, and some
     const large = (from: number, to: number): Uint8Array =>
-      bundleOf(
+      encodeBundle(
         range(from, to).map((i) =>
-          new Uint8Array(QUEUE_BATCH_BYTES_MAX / HELD_COUNT_MAX)
-            .fill(i & 255, 0, 1)
-            .fill(i >> 8, 1),
+          new Uint8Array(QUEUE_BATCH_BYTES_MAX / UNSERVED_MAX).fill(i & 255, 0, 1).fill(i >> 8, 1),
         ),
       );
     const { log } = cluster.config;
@@ -284,10 +282,10 @@ describe("listers", () => {
     ];
     disk.image = applyFlush(disk.image, { change: "commit", db: "log", batch });
     cluster.add(A, 1, 2, 3);
-    expect(cluster.round()).toMatchObject({ counts: { sequenced: 3, held: HELD_COUNT_MAX } });
-    expect(readCursor(cluster.snap, log, "a")?.seq).toBe(HELD_COUNT_MAX);
+    expect(cluster.round()).toMatchObject({ counts: { sequenced: 3, held: UNSERVED_MAX } });
+    expect(readCursor(cluster.snap, log, "a")?.seq).toBe(UNSERVED_MAX);
     cluster.add(A, 4);
-    expect(cluster.round()).toMatchObject({ counts: { sequenced: 1, held: HELD_COUNT_MAX } });
+    expect(cluster.round()).toMatchObject({ counts: { sequenced: 1, held: UNSERVED_MAX } });
     checkLog(cluster);
   });
 
@@ -413,7 +411,7 @@ describe("listers", () => {
   test("one that understates entry lengths is dropped before its entries fill the memory", () => {
     const cluster = new QueueCluster();
     for (const from of [0, 100, 200]) {
-      const large = bundleOf(
+      const large = encodeBundle(
         range(from, from + 100).map((number) =>
           new Uint8Array(60_000).fill(number).fill(number >> 8, 0, 1),
         ),

@@ -10,7 +10,7 @@ import {
   type QuorumSizes,
   quorumShortfall,
 } from "../../../src/cmd/merge/quorum.ts";
-import { quorumSize } from "../../../src/engine/log/merge/publish/choose.ts";
+import { signableSize } from "../../../src/engine/log/merge/publish/choose.ts";
 
 const SECONDARIES_MAX = 4;
 
@@ -47,7 +47,7 @@ const sizesOf = ({ positions }: QuorumSizes): number[] => positions.map(({ size 
 describe("quorum", () => {
   test("the signable size is the largest that k secondaries have verified, and none with fewer than k", () => {
     eachK((sizes, k) =>
-      expect(quorumSize(sizes.currentSize, sizesOf(sizes), k)).toBe(
+      expect(signableSize(sizes.currentSize, sizesOf(sizes), k)).toBe(
         counted(sizes.currentSize, sizesOf(sizes), k),
       ),
     );
@@ -74,7 +74,7 @@ describe("quorum", () => {
 
   test("the size can be signed once all awaited secondaries have caught up, and not with one fewer", () => {
     eachK((sizes, k) => {
-      const signable = quorumSize(sizes.currentSize, sizesOf(sizes), k);
+      const signable = signableSize(sizes.currentSize, sizesOf(sizes), k);
       for (let wanted = 0; wanted <= sizes.currentSize; wanted++) {
         const wait = quorumShortfall(sizes, k, wanted);
         if (signable === null || signable >= wanted) {
@@ -89,7 +89,7 @@ describe("quorum", () => {
           const moved = sizes.positions.map(
             ({ secondary, size }) => size + (done.get(secondary) ?? 0),
           );
-          return quorumSize(sizes.currentSize, moved, k);
+          return signableSize(sizes.currentSize, moved, k);
         };
         expect(after(wait.missingCount)).toBeGreaterThanOrEqual(wanted);
         expect(after(wait.missingCount - 1)).toBeLessThan(wanted);
@@ -99,7 +99,7 @@ describe("quorum", () => {
 
   test("the next size is the smallest above the signable one, and null only if everything can be signed", () => {
     eachK((sizes, k) => {
-      const signable = quorumSize(sizes.currentSize, sizesOf(sizes), k) ?? 0;
+      const signable = signableSize(sizes.currentSize, sizesOf(sizes), k) ?? 0;
       const next = nextSignableSize(sizes, signable);
       expect(next === null).toBe(signable === sizes.currentSize);
       if (next !== null)

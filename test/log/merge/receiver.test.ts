@@ -1,6 +1,6 @@
 /** The receiving side of a copy: every request is answered, whatever the disk does. */
 import { describe, expect, test } from "bun:test";
-import { bundleOf } from "../../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
 import { EMPTY_ROOT, leafHashes, merkleRoot } from "../../../src/engine/log/format/merkle.ts";
 import { LogReader } from "../../../src/engine/log/format/reader.ts";
 import type { MergeConfig } from "../../../src/engine/log/merge/config.ts";
@@ -80,13 +80,13 @@ test("a long bundle is joined in several steps, and later requests wait for it",
       kind: "copy.entries",
       ...scope,
       start: from,
-      bundle: bundleOf(entries.slice(from, to)),
+      bundle: encodeBundle(entries.slice(from, to)),
     });
   bench.request(P, {
     kind: "copy.order",
     ...scope,
     start: 0,
-    hashes: leafHashes(bundleOf(entries)),
+    hashes: leafHashes(encodeBundle(entries)),
   });
   send(0, 255);
   bench.storeAll();
@@ -96,7 +96,7 @@ test("a long bundle is joined in several steps, and later requests wait for it",
   bench.storeAll();
   expect(ids.map((id) => said(bench, id))).toEqual(["copy.stored", "copy.stored"]);
   const { bundle } = new LogReader(bench.snap, scope.log).entries(0, 258, Number.POSITIVE_INFINITY);
-  expect(Buffer.compare(bundle, bundleOf(entries))).toBe(0);
+  expect(Buffer.compare(bundle, encodeBundle(entries))).toBe(0);
 });
 
 test("many wrong entries are stored unhashed, fail their verification, and are copied again", () => {

@@ -6,7 +6,7 @@ import { describe, expect, test } from "bun:test";
 import { utf8 } from "../../../src/engine/base/bytes.ts";
 import { type NodeId, nodeId } from "../../../src/engine/base/ids.ts";
 import { spawn } from "../../../src/engine/host/task.ts";
-import { bundleOf } from "../../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
 import { findEntries } from "../../../src/engine/log/merge/find.ts";
 import { mergeRows, readEdge } from "../../../src/engine/log/merge/records.ts";
 import {
@@ -17,7 +17,7 @@ import {
 import type { LogFinding } from "../../../src/engine/log/merge/repair/findings.ts";
 import { repairLog } from "../../../src/engine/log/merge/repair/in-place.ts";
 import { salvagePending } from "../../../src/engine/log/merge/repair/salvage.ts";
-import { scrubLog, tagOf } from "../../../src/engine/log/merge/repair/scrub.ts";
+import { keyTagOf, scrubLog } from "../../../src/engine/log/merge/repair/scrub.ts";
 import { type RepairWork, runRepair } from "../../../src/engine/sim/log/repair.ts";
 import { MergeCluster } from "../../../src/engine/sim/log/world.ts";
 import {
@@ -73,7 +73,7 @@ class Cluster extends MergeCluster {
 
   rowsOf(id: NodeId, tags?: string): (readonly [Uint8Array, Uint8Array])[] {
     const all = [...treeIterate(this.world.node(id).disk.dbs.log)];
-    return all.filter(([key]) => tags?.includes(tagOf(key)) ?? true);
+    return all.filter(([key]) => tags?.includes(keyTagOf(key)) ?? true);
   }
 
   flip(id: NodeId, key: Uint8Array): void {
@@ -129,7 +129,7 @@ describe("mending in place", () => {
     [S, "abefghijnopqrty"],
   ])("an old and the newest row of each kind on %s, with entries on their way", (id, tags) => {
     const cluster = new Cluster(1_100);
-    expect([...new Set(cluster.rowsOf(id).map(([key]) => tagOf(key)))].join("")).toBe(tags);
+    expect([...new Set(cluster.rowsOf(id).map(([key]) => keyTagOf(key)))].join("")).toBe(tags);
     // The first receipts have lost their pending row by then, which only a rebuild would mend.
     for (const tag of tags)
       for (const at of [tag === "r" ? 1 : 0, -1]) {
@@ -161,7 +161,7 @@ describe("mending in place", () => {
   test("wrong entries with a right checksum are found, and a lying copy is passed over", () => {
     const cluster = new Cluster(600);
     const { log } = cluster.config(F);
-    const value = bundleOf(range(0, 256).map((i) => utf8(`forged ${i}`)));
+    const value = encodeBundle(range(0, 256).map((i) => utf8(`forged ${i}`)));
     const batch = [{ op: "put", key: logKeys.bundle(log, 1), value }] as const;
     cluster.world.changeDisk(F, (disk) => applyFlush(disk, { change: "commit", db: "log", batch }));
     cluster.flip(F, logKeys.order(log, 0));

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { nodeId } from "../../../src/engine/base/ids.ts";
 import { ScrubSchedule } from "../../../src/engine/host/scrub-schedule.ts";
 import { immediateTask, type Task } from "../../../src/engine/host/task.ts";
-import { tagOf } from "../../../src/engine/log/merge/repair/scrub.ts";
+import { keyTagOf } from "../../../src/engine/log/merge/repair/scrub.ts";
 import type { LogFiles } from "../../../src/engine/operations/log/rebuild.ts";
 import {
   LogScrubber,
@@ -122,7 +122,7 @@ function bench() {
   };
   /** Only the reading of the rows notices this. */
   const flipIndex = (): void => {
-    const [key] = treeIterate(world.node(S).disk.dbs.log).find(([each]) => tagOf(each) === "h")!;
+    const [key] = treeIterate(world.node(S).disk.dbs.log).find(([each]) => keyTagOf(each) === "h")!;
     world.node(S).disk = flipBit(world.node(S).disk, "log", key, 20);
   };
   const { steps: stepCount } = run();

@@ -3,7 +3,7 @@ import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { fromUtf8 } from "../../../src/engine/base/bytes.ts";
 import { CLIENT, type NodeId } from "../../../src/engine/base/ids.ts";
-import { bundleCount, bundleOf } from "../../../src/engine/log/format/entry.ts";
+import { encodeBundle, entryCountOf } from "../../../src/engine/log/format/entry.ts";
 import { merkleRoot, nodeHash } from "../../../src/engine/log/format/merkle.ts";
 import { verifyNote } from "../../../src/engine/log/format/note.ts";
 import type { AddAnswer, MergeConfig } from "../../../src/engine/log/merge/config.ts";
@@ -17,9 +17,9 @@ import type {
 } from "../../../src/engine/log/merge/storage/state.ts";
 import {
   ADD_BYTES_MAX,
-  heldEntries,
   initialStorage,
   stepStorage,
+  storedEntryHashes,
 } from "../../../src/engine/log/merge/storage/storage.ts";
 import { applyFlush, type DiskImage, flipBit } from "../../../src/engine/sim/world/disk.ts";
 import { logKeys } from "../../../src/engine/store/keys.ts";
@@ -221,7 +221,7 @@ describe("receipts", () => {
       bench.storeAll();
     }
     expect(get(bench, hashesOf(1)).absent).toEqual([0]);
-    expect(heldEntries(bench.snap, scope.log).size).toBe(0);
+    expect(storedEntryHashes(bench.snap, scope.log).size).toBe(0);
     const later = lone({}, disk);
     const third = add(later, 1);
     later.storeAll();
@@ -373,7 +373,7 @@ describe("storage quorum", () => {
 
   test("puts are packed up to 1 MiB and none is lost", () => {
     const bench = storage(A);
-    const big = bundleOf(range(0, 90).map((i) => new Uint8Array(60_000).fill(i)));
+    const big = encodeBundle(range(0, 90).map((i) => new Uint8Array(60_000).fill(i)));
     const id = bench.request(CLIENT, { kind: "add", bundle: big });
     bench.storeNext();
     const sent = puts(bench);
@@ -381,8 +381,8 @@ describe("storage quorum", () => {
     for (const { body, requestId, to } of sent) {
       const { bundle } = body as Extract<WireRequest, { kind: "storage.put" }>;
       expect(bundle.length).toBeLessThanOrEqual(BUNDLE_BYTES_MAX);
-      count += bundleCount(bundle);
-      bench.message(to, requestId, kept(bundleCount(bundle)));
+      count += entryCountOf(bundle);
+      bench.message(to, requestId, kept(entryCountOf(bundle)));
     }
     expect(count).toBe(90);
     expect(linesOf(bench, id).length).toBe(90);
@@ -392,14 +392,14 @@ describe("storage quorum", () => {
     const bench = storage(A);
     bench.request(CLIENT, {
       kind: "add",
-      bundle: bundleOf(range(0, 9_000).map((i) => Uint8Array.of(i >> 8, i))),
+      bundle: encodeBundle(range(0, 9_000).map((i) => Uint8Array.of(i >> 8, i))),
     });
     while (bench.fire("form"));
     bench.storeNext();
     const bundles = puts(bench).map(
       ({ body }) => (body as Extract<WireRequest, { kind: "storage.put" }>).bundle,
     );
-    expect(bundles.map(bundleCount)).toEqual([8_192, 808]);
+    expect(bundles.map(entryCountOf)).toEqual([8_192, 808]);
   });
 
   test("a silent peer has two seconds", () => {
@@ -443,7 +443,7 @@ describe("listing and serving", () => {
       absent: [3, 6],
     });
     const large = range(0, 40).map((i) => new Uint8Array(50_000).fill(i));
-    bench.request(CLIENT, { kind: "add", bundle: bundleOf(large) });
+    bench.request(CLIENT, { kind: "add", bundle: encodeBundle(large) });
     bench.storeAll();
     const { served, bundle: got } = get(bench, list(bench, 700).hashes);
     expect([served, got.length]).toEqual([20, 20 * 50_002]);
@@ -593,10 +593,12 @@ describe("settling and admission", () => {
     bench.storeAll();
     for (let i = 0; i < 15; i++) bench.fire("keep");
     bench.storeAll();
-    expect(heldEntries(bench.snap, scope.log).size).toBe(4);
+    expect(storedEntryHashes(bench.snap, scope.log).size).toBe(4);
     for (let i = 0; i < 2; i++) bench.fire("keep");
     bench.storeAll();
-    expect([...heldEntries(bench.snap, scope.log)].sort()).toEqual(hexes(hashesOf(3, 4)).sort());
+    expect([...storedEntryHashes(bench.snap, scope.log)].sort()).toEqual(
+      hexes(hashesOf(3, 4)).sort(),
+    );
     expect(hexes(list(bench, 0).hashes)).toEqual(hexes(hashesOf(3, 4)));
   });
 
@@ -614,7 +616,7 @@ describe("settling and admission", () => {
     expect(bench.writes.length).toBe(0); // and not at once, over and over
     bench.fire("space");
     bench.storeAll();
-    expect(heldEntries(bench.snap, scope.log).size).toBe(0);
+    expect(storedEntryHashes(bench.snap, scope.log).size).toBe(0);
   });
 
   test("a full disk refuses with its error code, keeps nothing of the batch, and accepts again once there is space", () => {
@@ -665,7 +667,7 @@ describe("settling and admission", () => {
     const bench = lone();
     const body = {
       kind: "add",
-      bundle: bundleOf(range(0, 120).map((i) => new Uint8Array(65_535).fill(i))),
+      bundle: encodeBundle(range(0, 120).map((i) => new Uint8Array(65_535).fill(i))),
     } as const;
     const ids = range(0, 6).map(() => bench.request(CLIENT, body));
     expect(ids.map((id) => codeOf(bench, id))).toEqual([
@@ -811,7 +813,7 @@ describe("three storage nodes, any interleaving", () => {
                   expect(lines[i]).toBe(receipts.get(key) ?? lines[i]!);
                   receipts.set(key, lines[i]!);
                   const holders = disks.filter((_, at) =>
-                    heldEntries(benches[at]!.snap, scope.log).has(hash),
+                    storedEntryHashes(benches[at]!.snap, scope.log).has(hash),
                   ).length;
                   expect(holders).toBeGreaterThanOrEqual(storagequorum);
                 });

@@ -3,7 +3,7 @@ import { describe, expect, test } from "bun:test";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../../src/engine/base/ed25519.ts";
 import { REGISTER } from "../../../src/engine/base/ids.ts";
-import { orderOps, tileOps } from "../../../src/engine/log/format/append.ts";
+import { growTreeOps, putLeafHashOps } from "../../../src/engine/log/format/append.ts";
 import { signCheckpoint } from "../../../src/engine/log/format/checkpoint.ts";
 import { cosign } from "../../../src/engine/log/format/cosignature.ts";
 import { EMPTY_EDGE, merkleRoot } from "../../../src/engine/log/format/merkle.ts";
@@ -13,8 +13,8 @@ import type { StepResult, TreeHead } from "../../../src/engine/log/merge/config.
 import { stepDist } from "../../../src/engine/log/merge/publish/dist.ts";
 import { type DistState, initialDist } from "../../../src/engine/log/merge/publish/state.ts";
 import {
+  putWitnessFile,
   readWitnessFile,
-  witnessFile,
 } from "../../../src/engine/log/merge/publish/witness-file.ts";
 import {
   needsWitnesses,
@@ -45,9 +45,9 @@ function logDisk(): Disk {
   const { log } = base;
   const { image } = newDisk();
   const [snap, hashes] = [new DiskSnapshot(image, "bench"), hashesOf(...range(0, SIZE))];
-  const { ops, edge } = tileOps(snap, log, EMPTY_EDGE, hashes);
+  const { ops, edge } = growTreeOps(snap, log, EMPTY_EDGE, hashes);
   const gate = mergeRows.putGate(log, { boot: "now", floor: 0 });
-  const batch = [...orderOps(snap, log, 0, hashes), ...ops, putEdge(log, edge), gate];
+  const batch = [...putLeafHashOps(snap, log, 0, hashes), ...ops, putEdge(log, edge), gate];
   return { image: applyFlush(image, { change: "commit", db: "log", batch }) };
 }
 
@@ -240,7 +240,7 @@ describe("later runs", () => {
     const file = readWitnessFile(new DiskSnapshot(disk.image, "bench"), base);
     disk.image = applyFlush(
       disk.image,
-      witnessFile(base, { ...file, note: signed + lineOf(1, 4) }),
+      putWitnessFile(base, { ...file, note: signed + lineOf(1, 4) }),
     );
     expect(published(run("any", { disk }))).toBeNull();
   });

@@ -2,15 +2,18 @@
 import { expect, test } from "bun:test";
 import { utf8 } from "../../../src/engine/base/bytes.ts";
 import { CLIENT, type NodeId } from "../../../src/engine/base/ids.ts";
-import { orderOps, tileOps } from "../../../src/engine/log/format/append.ts";
+import { growTreeOps, putLeafHashOps } from "../../../src/engine/log/format/append.ts";
 import { EMPTY_EDGE, merkleRoot } from "../../../src/engine/log/format/merkle.ts";
 import {
   currentSizeFile,
   otherZonesLine,
   positionFile,
 } from "../../../src/engine/log/merge/files.ts";
-import { chooseSize, quorumFormula } from "../../../src/engine/log/merge/publish/choose.ts";
-import { LAGGING_MS, StalledSecondaries } from "../../../src/engine/log/merge/publish/laggards.ts";
+import { chooseSignSize, quorumFormula } from "../../../src/engine/log/merge/publish/choose.ts";
+import {
+  SECONDARY_STALL_MS,
+  StalledSecondaries,
+} from "../../../src/engine/log/merge/publish/laggards.ts";
 import { putEdge } from "../../../src/engine/log/merge/records.ts";
 import { initialStorage, stepStorage } from "../../../src/engine/log/merge/storage/storage.ts";
 import {
@@ -75,7 +78,7 @@ test("no more is signed than a secondary in another zone has verified", () => {
   const { log } = config;
   const hashes = hashesOf(...range(0, 5));
   const empty = new DiskSnapshot(emptyDisk, "bench");
-  const tiles = tileOps(empty, log, EMPTY_EDGE, hashes);
+  const tiles = growTreeOps(empty, log, EMPTY_EDGE, hashes);
   const at = (size: number) => ({
     epoch: 1,
     size,
@@ -88,13 +91,13 @@ test("no more is signed than a secondary in another zone has verified", () => {
       positionFile(config, { ...at(size), secondary: "bcd"[index]! }),
     ),
   ];
-  const batch = [...orderOps(empty, log, 0, hashes), ...tiles.ops, putEdge(log, tiles.edge)];
+  const batch = [...putLeafHashOps(empty, log, 0, hashes), ...tiles.ops, putEdge(log, tiles.edge)];
   const image = flushesOf({ db: "log", batch, files }).reduce(
     (each, flush) => applyFlush(each, flush),
     emptyDisk,
   );
   const chosen = (elsewhere: string[]) =>
-    chooseSize(
+    chooseSignSize(
       new DiskSnapshot(setFile(image, "merge/elsewhere", utf8(otherZonesLine(elsewhere))), "bench"),
       config,
     );
@@ -109,7 +112,7 @@ test("no more is signed than a secondary in another zone has verified", () => {
 test("a secondary is given up once it has stood behind for too long, and counts again when it moves", () => {
   const laggards = new StalledSecondaries();
   expect(laggards.among({ b: 5, c: 5 }, 5, 0)).toEqual([]);
-  expect(laggards.among({ b: 5, c: 5 }, 9, 10 * LAGGING_MS)).toEqual([]);
-  expect(laggards.among({ b: 7, c: 5 }, 9, 11 * LAGGING_MS)).toEqual(["c"]);
-  expect(laggards.among({ b: 9, c: 6 }, 9, 12 * LAGGING_MS)).toEqual([]);
+  expect(laggards.among({ b: 5, c: 5 }, 9, 10 * SECONDARY_STALL_MS)).toEqual([]);
+  expect(laggards.among({ b: 7, c: 5 }, 9, 11 * SECONDARY_STALL_MS)).toEqual(["c"]);
+  expect(laggards.among({ b: 9, c: 6 }, 9, 12 * SECONDARY_STALL_MS)).toEqual([]);
 });

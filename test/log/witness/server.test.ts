@@ -1,7 +1,7 @@
 import { expect, test } from "bun:test";
 import { chmodSync, cpSync, readdirSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { OFFER_BYTES_MAX } from "../../../src/engine/log/witness/decide.ts";
+import { ADD_CHECKPOINT_BYTES_MAX } from "../../../src/engine/log/witness/decide.ts";
 import { witnessHash } from "../../../src/engine/log/witness/directory.ts";
 import { serveWitness } from "../../../src/engine/node/log/witness-server.ts";
 import { emptyFolder } from "../../cli/run-cairn.ts";
@@ -36,7 +36,7 @@ test("a witness answers over HTTP, below any prefix, and serves what it has cosi
       "5\n",
     ]);
     expect((await fetch(`${url}/add-checkpoint`)).status).toBe(405);
-    expect((await add(url, new Uint8Array(OFFER_BYTES_MAX + 1))).status).toBe(413);
+    expect((await add(url, new Uint8Array(ADD_CHECKPOINT_BYTES_MAX + 1))).status).toBe(413);
   });
   expect(statSync(join(folder.path, "witness.key")).mode & 0o777).toBe(0o600);
 });

@@ -222,7 +222,7 @@ export const backupMutants: readonly Mutant[] = [
   {
     name: "backup.log.partial-bundle-kept",
     test: [RESTORED_LOG, "give the longer log"],
-    edits: [["(next + 1) * BUNDLE_COUNT > saved.size", "false"]],
+    edits: [["(next + 1) * BUNDLE_WIDTH > saved.size", "false"]],
   },
   {
     name: "backup.log.resumed-with-other-copy",

@@ -20,7 +20,7 @@ export const bundleMutants: readonly Mutant[] = [
   {
     name: "bundles.spares-forgotten-at-start",
     test: ["log/merge/spares", "a start adopts"],
-    edits: [["...armKeep(state), ...«findSpares(state, snap)»]", "[]"]],
+    edits: [["...armKeep(state), ...«loadSpares(state, snap)»]", "[]"]],
   },
   {
     name: "bundles.spare-overwritten",
@@ -50,7 +50,7 @@ export const bundleMutants: readonly Mutant[] = [
   {
     name: "bundles.spare-not-salvaged",
     test: ["log/merge/repair", "keeps its spares"],
-    edits: [['if («tagOf(key) === "w"») return', "false"]],
+    edits: [['if («keyTagOf(key) === "w"») return', "false"]],
   },
   {
     name: "bundles.hash-unchecked",
@@ -90,7 +90,7 @@ export const bundleMutants: readonly Mutant[] = [
   {
     name: "bundles.old-sent-again",
     test: ["log/merge/bundles", "an old bundle"],
-    edits: [["batch.row.timeMs >= «LISTED_AFTER_MS»", "Infinity"]],
+    edits: [["batch.row.timeMs >= «HASHES_ONLY_AGE_MS»", "Infinity"]],
   },
   {
     name: "bundles.signed-pulled-again",
@@ -135,6 +135,6 @@ export const bundleMutants: readonly Mutant[] = [
   {
     name: "bundles.slow-gets-pace-all",
     test: ["log/merge/bundles", "old entries come"],
-    edits: [["source.servedCount > 0 && «isOverdue(state, batch)»", "false"]],
+    edits: [["source.servedCount > 0 && «isPullOverdue(state, batch)»", "false"]],
   },
 ];

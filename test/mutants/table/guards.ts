@@ -102,7 +102,7 @@ export const guardMutants: readonly Mutant[] = [
   {
     name: "log-format.rebuild-lowers",
     test: ["operations/log-format", "a rebuild keeps"],
-    edits: [["run.read(isFormatDue)", "false"]],
+    edits: [["run.read(isLogUpgradeDue)", "false"]],
   },
   {
     name: "log-format.founding-unasked",
@@ -117,7 +117,7 @@ export const guardMutants: readonly Mutant[] = [
   {
     name: "log-format.spare-not-captured",
     test: ["log/merge/formats", "without its sender"],
-    edits: [["capture/stand-in-log", 'tagOf(key) === "w"', "false"]],
+    edits: [["capture/stand-in-log", 'keyTagOf(key) === "w"', "false"]],
   },
   {
     name: "s3.revoked-key-cached",

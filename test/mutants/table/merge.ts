@@ -110,7 +110,7 @@ export const mergeMutants: readonly Mutant[] = [
     name: "merge.gate-by-size",
     test: ["scenarios", "merge/gate-unsigned.txt"],
     edits: [
-      ["compareCopy(secondary, size, root, reader, edgeSize)", "size <= edgeSize ? null : $&"],
+      ["checkPeerRoot(secondary, size, root, reader, edgeSize)", "size <= edgeSize ? null : $&"],
     ],
   },
   {

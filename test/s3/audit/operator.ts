@@ -16,7 +16,7 @@ import { createLogTrust } from "../../../src/engine/client/audit/trust.ts";
 import { S3Client } from "../../../src/engine/client/s3.ts";
 import { signCheckpoint } from "../../../src/engine/log/format/checkpoint.ts";
 import { cosign } from "../../../src/engine/log/format/cosignature.ts";
-import { bundleOf } from "../../../src/engine/log/format/entry.ts";
+import { encodeBundle } from "../../../src/engine/log/format/entry.ts";
 import { leafHashes, merkleRoot } from "../../../src/engine/log/format/merkle.ts";
 import { parseVkey, vkeyOf } from "../../../src/engine/log/format/note.ts";
 import { parsePolicy } from "../../../src/engine/log/format/policy.ts";
@@ -155,7 +155,7 @@ export class Operator {
   }
 
   checkpoint(size = this.entries.length): string {
-    const root = merkleRoot(leafHashes(bundleOf(this.entries.slice(0, size))));
+    const root = merkleRoot(leafHashes(encodeBundle(this.entries.slice(0, size))));
     const head = { origin: this.signer.origin, size, root };
     const note = fromUtf8(signCheckpoint(head, this.signer.seed));
     const lines = this.agesMs.map((ageMs, at) => {
@@ -213,7 +213,7 @@ export class Operator {
 
   private logFile(path: string): Uint8Array {
     if (path === "checkpoint") return utf8(this.checkpoint());
-    const bundle = bundleOf(this.entries);
+    const bundle = encodeBundle(this.entries);
     return path.includes("entries") ? bundle : leafHashes(bundle);
   }
 }

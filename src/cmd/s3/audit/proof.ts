@@ -8,7 +8,7 @@ import { idOption, parseAuditIdOption } from "../../../engine/client/audit/recor
 import { withRetries } from "../../../engine/client/retry.ts";
 import type { S3Client } from "../../../engine/client/s3.ts";
 import { leafHash } from "../../../engine/log/format/merkle.ts";
-import { openProof } from "../../../engine/log/format/proof-file.ts";
+import { verifyProofFile } from "../../../engine/log/format/proof-file.ts";
 import { fileError, writeNamedFile } from "../../../engine/node/os/write-file.ts";
 import { type ObjectProof, openObjectProof } from "../../../engine/s3/audit/proof.ts";
 import { PieceHasher, partsText } from "../../../engine/s3/audit/record.ts";
@@ -159,7 +159,7 @@ export const s3Verify = command({
     const opened = withFileNameInErrors(file, () => openObjectProof(text));
     const { id, record, leaf, proof } = opened;
     const { origin, cosigned } = withFileNameInErrors(file, () => {
-      openProof(proof, { vkey: trust.keyFor(proof.checkpoint), leaf: leafHash(leaf) });
+      verifyProofFile(proof, { vkey: trust.keyFor(proof.checkpoint), leaf: leafHash(leaf) });
       return trust.open(proof.checkpoint);
     });
     const { bucket, key } = ctx.options;

@@ -5,7 +5,7 @@
 import { equalBytes, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { Checkpoint } from "../../log/format/checkpoint.ts";
-import { BUNDLE_COUNT } from "../../log/format/entry.ts";
+import { BUNDLE_WIDTH } from "../../log/format/entry.ts";
 import { verifyCheckpoint } from "../../log/format/log-key.ts";
 import { noteText } from "../../log/format/note.ts";
 import type { LogSource } from "../../log/format/verify.ts";
@@ -143,7 +143,7 @@ export class AuditFollower {
     const { chain } = this;
     const { size } = tiles.head;
     for (let at = from; at < size; ) {
-      const end = Math.min(size, (Math.floor(at / BUNDLE_COUNT) + 1) * BUNDLE_COUNT);
+      const end = Math.min(size, (Math.floor(at / BUNDLE_WIDTH) + 1) * BUNDLE_WIDTH);
       const leaves = await Promise.all(
         (await tiles.entries(at, end)).map(({ entry }) =>
           chain.checks(claimedAuditId(entry)) ? verifyLeafInPool(entry) : null,

@@ -8,7 +8,12 @@ import { roundedDuration } from "../../base/text.ts";
 import type { Checkpoint } from "../../log/format/checkpoint.ts";
 import { type LogKey, verifyCheckpoint } from "../../log/format/log-key.ts";
 import type { Vkey } from "../../log/format/note.ts";
-import { checkPolicy, policyKey, quorumTime, type TrustPolicy } from "../../log/format/policy.ts";
+import {
+  checkPolicy,
+  policyLogKey,
+  quorumTime,
+  type TrustPolicy,
+} from "../../log/format/policy.ts";
 import { CLOCK_SKEW_MS } from "../../s3/audit/retention.ts";
 import { keyForNote } from "../claimed-origin.ts";
 
@@ -41,7 +46,7 @@ export function createLogTrust(
   maxAgeMs = MAX_AGE_MS,
 ): LogTrust {
   const keyFor = (note: string): LogKey => {
-    const key = given === null ? policy && policyKey(note, policy) : keyForNote(given, note);
+    const key = given === null ? policy && policyLogKey(note, policy) : keyForNote(given, note);
     if (key) return key;
     throw new EngineError("LOG_SIGNATURE", "no log of the policy has signed the checkpoint");
   };

@@ -20,7 +20,7 @@ import {
   textAnswer,
 } from "../../http/types.ts";
 import { cosignerName } from "../format/cosignature.ts";
-import { BUNDLE_COUNT } from "../format/entry.ts";
+import { BUNDLE_WIDTH } from "../format/entry.ts";
 import { leafHashesInSteps } from "../format/merkle.ts";
 import { vkeyOf } from "../format/note.ts";
 import { encodeProof } from "../format/proof-file.ts";
@@ -47,7 +47,7 @@ type Snapshots = () => Snapshot & Disposable;
 type Proving = Generator<number, HttpAnswer>;
 
 /** Serves a read. `path` is relative to the log's URL: `checkpoint`, `tile/0/000`, or empty for the log itself. */
-export function answerLogRead(
+export function handleLogRead(
   request: Pick<HttpRequest, "method" | "target">,
   path: string,
   snapshot: Snapshots,
@@ -103,7 +103,7 @@ function tileAnswer(
       `${path}: this tile has ${there} of ${width} at the published size, ${published.size}`,
     );
   if (level === "entries")
-    return bundleAnswer(n * BUNDLE_COUNT, n * BUNDLE_COUNT + width, config, snapshot);
+    return bundleAnswer(n * BUNDLE_WIDTH, n * BUNDLE_WIDTH + width, config, snapshot);
   return {
     status: 200,
     headers: TILE_HEADERS,

@@ -9,7 +9,7 @@ import { replicatedKeys } from "../../store/keys.ts";
 import type { MergeConfig } from "../merge/config.ts";
 import { readCursor } from "../merge/cursor.ts";
 import { readCurrentSize, readLatch, readPosition, readSth } from "../merge/files.ts";
-import { chooseSize, quorumFormula, type SecondaryPosition } from "../merge/publish/choose.ts";
+import { chooseSignSize, quorumFormula, type SecondaryPosition } from "../merge/publish/choose.ts";
 import { readWitnessFile, type WitnessRecord } from "../merge/publish/witness-file.ts";
 import { needsWitnesses } from "../merge/publish/witness-policy.ts";
 import { mergeRows, readEdge } from "../merge/records.ts";
@@ -110,7 +110,7 @@ function mergeStatus(snap: Snapshot, config: MergeConfig): MergeStatus {
   const current = readCurrentSize(snap, config);
   const sth = readSth(snap, config);
   const latch = readLatch(snap, config);
-  const choice = chooseSize(snap, config);
+  const choice = chooseSignSize(snap, config);
   const { witnesses, withheld } = readWitnessFile(snap, config);
   const gate = mergeRows.gate(snap, config.log);
   const position = (secondary: string): number => {

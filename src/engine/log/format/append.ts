@@ -14,15 +14,15 @@ import { logKeys } from "../../store/keys.ts";
 import {
   type BundleTail,
   dropBundles,
-  dropTail,
+  dropEntryRows,
   newBundleTail,
   putBundle,
-  putTail,
+  putEntryRows,
   readBundle,
   readTail,
 } from "./bundle-rows.ts";
-import { BUNDLE_COUNT, bundleOffsets, joinBundles, sliceBundle } from "./entry.ts";
-import { edgeBytes, edgeRoot, foldEdge, type MerkleEdge } from "./merkle.ts";
+import { BUNDLE_WIDTH, bundleOffsets, joinBundles, sliceBundle } from "./entry.ts";
+import { edgeBytes, edgeRoot, extendEdge, type MerkleEdge } from "./merkle.ts";
 import { LogReader } from "./reader.ts";
 import { hashCount, TILE_LEVELS, TILE_WIDTH } from "./tile.ts";
 
@@ -65,7 +65,12 @@ function storedPrefix(snap: Snapshot, key: Uint8Array, length: number): Uint8Arr
 }
 
 /** Returns the writes that store leaf hashes from index `start` on, replacing the rest of that tile. */
-export function orderOps(snap: Snapshot, log: LogId, start: number, hashes: Uint8Array): Op[] {
+export function putLeafHashOps(
+  snap: Snapshot,
+  log: LogId,
+  start: number,
+  hashes: Uint8Array,
+): Op[] {
   return appendHashes(snap, (n) => logKeys.order(log, n), start, hashes);
 }
 
@@ -73,14 +78,14 @@ export function orderOps(snap: Snapshot, log: LogId, start: number, hashes: Uint
  * The upper tiles and the edge after appending these leaves. Each level from 1 up gets the roots of
  * the tiles that filled up below it.
  */
-export function tileOps(
+export function growTreeOps(
   snap: Snapshot,
   log: LogId,
   edge: MerkleEdge,
   hashes: Uint8Array,
 ): { ops: Op[]; edge: MerkleEdge } {
   const ops: Op[] = [];
-  const grown = foldEdge(edge, hashes, (height, nodes) => {
+  const grown = extendEdge(edge, hashes, (height, nodes) => {
     if (height === 0 || height % TILE_LEVELS !== 0) return;
     const level = height / TILE_LEVELS;
     ops.push(
@@ -94,33 +99,35 @@ export function tileOps(
  * Writes entries from `start`, where the stored ones end: full bundles, then one row per entry
  * after the last full bundle. `tail` is what the caller has read of the bundle in which `start` lies.
  */
-export function entryOps(
+export function putEntriesOps(
   snap: Snapshot,
   log: LogId,
   start: number,
   bundle: Uint8Array,
   offsets: Uint32Array = bundleOffsets(bundle),
-  tail: BundleTail = newBundleTail(start - (start % BUNDLE_COUNT)),
+  tail: BundleTail = newBundleTail(start - (start % BUNDLE_WIDTH)),
 ): Op[] {
   const end = start + offsets.length - 1;
-  const foldedTo = Math.floor(end / BUNDLE_COUNT) * BUNDLE_COUNT;
+  const foldedTo = Math.floor(end / BUNDLE_WIDTH) * BUNDLE_WIDTH;
   const ops: Op[] = [];
-  for (let first = start - (start % BUNDLE_COUNT); first < foldedTo; first += BUNDLE_COUNT) {
+  for (let first = start - (start % BUNDLE_WIDTH); first < foldedTo; first += BUNDLE_WIDTH) {
     const from = Math.max(first, start);
     const added = sliceBundle(bundle, offsets, {
       from: from - start,
-      to: first + BUNDLE_COUNT - start,
+      to: first + BUNDLE_WIDTH - start,
     });
-    if (from > first) ops.push(dropTail(log, first, from));
+    if (from > first) ops.push(dropEntryRows(log, first, from));
     ops.push(
       ...putBundle(
         log,
-        first / BUNDLE_COUNT,
+        first / BUNDLE_WIDTH,
         from > first ? afterStored(snap, log, tail, from, added) : added,
       ),
     );
   }
-  ops.push(...putTail(log, bundle, offsets, { start, from: Math.max(start, foldedTo), to: end }));
+  ops.push(
+    ...putEntryRows(log, bundle, offsets, { start, from: Math.max(start, foldedTo), to: end }),
+  );
   return ops;
 }
 
@@ -137,7 +144,7 @@ function afterStored(
     tail.bytes.set(added, tail.used);
     return tail.bytes.subarray(0, tail.used + added.length);
   }
-  const from = to - (to % BUNDLE_COUNT);
+  const from = to - (to % BUNDLE_WIDTH);
   const stored = new LogReader(snap, log).entries(from, to, Number.POSITIVE_INFINITY);
   if (stored.to !== to)
     throw new EngineError(
@@ -152,7 +159,7 @@ function afterStored(
  * log. A tile keeps its prefix, and a bundle that is cut in the middle becomes single rows again. The
  * result equals a log that never had that end.
  */
-export function orderCutOps(snap: Snapshot, log: LogId, from: number, to: number): Op[] {
+export function truncateLogOps(snap: Snapshot, log: LogId, from: number, to: number): Op[] {
   invariant(from <= to, `a cut of [${from}, ${to})`);
   if (from === to) return [];
   return [
@@ -197,17 +204,19 @@ function cutTiles(snap: Snapshot, log: LogId, from: number, to: number): Op[] {
 }
 
 function cutEntries(snap: Snapshot, log: LogId, from: number, to: number): Op[] {
-  const n = Math.floor(from / BUNDLE_COUNT);
-  const end = Math.floor(to / BUNDLE_COUNT);
+  const n = Math.floor(from / BUNDLE_WIDTH);
+  const end = Math.floor(to / BUNDLE_WIDTH);
   const ops: Op[] =
-    n < end ? [dropBundles(log, n, end), dropTail(log, from, to)] : [dropTail(log, from, to)];
-  const inside = from % BUNDLE_COUNT;
+    n < end
+      ? [dropBundles(log, n, end), dropEntryRows(log, from, to)]
+      : [dropEntryRows(log, from, to)];
+  const inside = from % BUNDLE_WIDTH;
   // A copy discards a damaged bundle by truncating it, and requests the missing entries again.
   const cut = inside === 0 ? undefined : unlessDamaged(() => readBundle(snap, log, n));
   if (cut !== undefined)
     ops.push(
-      ...putTail(log, cut, bundleOffsets(cut), {
-        start: n * BUNDLE_COUNT,
+      ...putEntryRows(log, cut, bundleOffsets(cut), {
+        start: n * BUNDLE_WIDTH,
         from: from - inside,
         to: from,
       }),

@@ -10,10 +10,10 @@ import { EngineError } from "../../base/errors.ts";
 import type { LogId } from "../../base/ids.ts";
 import { logKeys } from "../../store/keys.ts";
 import { VALUE_BYTES_MAX } from "../../store/limits.ts";
-import { BUNDLE_COUNT, ENTRY_BYTES_MAX, entryAt, LENGTH_BYTES, putEntry } from "./entry.ts";
+import { BUNDLE_WIDTH, ENTRY_BYTES_MAX, entryAt, LENGTH_BYTES, putEntry } from "./entry.ts";
 
 const RECORD_BYTES_MAX = LENGTH_BYTES + ENTRY_BYTES_MAX;
-const PART_COUNT_MAX = Math.ceil((BUNDLE_COUNT * RECORD_BYTES_MAX) / VALUE_BYTES_MAX);
+const PART_COUNT_MAX = Math.ceil((BUNDLE_WIDTH * RECORD_BYTES_MAX) / VALUE_BYTES_MAX);
 
 const NO_BYTES = new Uint8Array(0);
 
@@ -32,7 +32,7 @@ export function readBundle(snap: Snapshot, log: LogId, n: number): Uint8Array | 
   if (first === undefined || !hasContinuation(first)) return first?.slice();
   return sliceBundleRows(snap, log, n, first, {
     from: 0,
-    to: BUNDLE_COUNT,
+    to: BUNDLE_WIDTH,
     bytesMax: Number.POSITIVE_INFINITY,
   });
 }
@@ -55,7 +55,7 @@ export function sliceBundleRows(
   // The previous row's last byte, since an entry's two-byte length may straddle two rows.
   let lastByte = 0;
   for (let count = 1, row: Uint8Array | undefined = first; row !== undefined; count++) {
-    while (next + LENGTH_BYTES <= rowAt + row.length && offsets.length <= BUNDLE_COUNT) {
+    while (next + LENGTH_BYTES <= rowAt + row.length && offsets.length <= BUNDLE_WIDTH) {
       next +=
         LENGTH_BYTES + (row[next - rowAt] ?? lastByte) * 256 + (row[next - rowAt + 1] as number);
       offsets.push(next);
@@ -71,10 +71,10 @@ export function sliceBundleRows(
         ? snap.peek("log", partKey(log, n, count))
         : undefined;
   }
-  if (offsets.length !== BUNDLE_COUNT + 1 || next !== rowAt)
+  if (offsets.length !== BUNDLE_WIDTH + 1 || next !== rowAt)
     throw new EngineError(
       "STORE_CORRUPT",
-      `bundle ${n}: its ${rowAt} bytes are not ${BUNDLE_COUNT} entries`,
+      `bundle ${n}: its ${rowAt} bytes are not ${BUNDLE_WIDTH} entries`,
     );
   const ends = offsets.slice(from, to + 1).map((at) => at - (offsets[from] as number));
   return cut.subarray(
@@ -102,7 +102,7 @@ export const dropBundles = (log: LogId, from: number, to: number): Op => ({
 });
 
 /** Deletes the rows of entries `[from, to)`, which are not yet part of a full bundle. */
-export const dropTail = (log: LogId, from: number, to: number): Op => ({
+export const dropEntryRows = (log: LogId, from: number, to: number): Op => ({
   op: "delRange",
   key: logKeys.tail(log, from),
   end: logKeys.tail(log, to),
@@ -151,7 +151,7 @@ export function readTail(
 }
 
 /** Stores entries `[from, to)` as one row each. The bundle's first entry has index `start`. */
-export function putTail(
+export function putEntryRows(
   log: LogId,
   bundle: Uint8Array,
   offsets: Uint32Array,

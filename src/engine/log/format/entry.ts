@@ -10,14 +10,14 @@ import { EngineError } from "../../base/errors.ts";
 /** The largest entry, limited by its two-byte length prefix. */
 export const ENTRY_BYTES_MAX = 65_535;
 /** The number of entries in a full bundle, which equals the hashes in a full tile. */
-export const BUNDLE_COUNT = 256;
+export const BUNDLE_WIDTH = 256;
 /** The size of the length prefix before each entry in a bundle. */
 export const LENGTH_BYTES = 2;
 /** Cap on the initial offsets array, since an empty first entry says nothing about the others. */
 const GUESS_COUNT_MAX = 16_384;
 
 /** Encodes entries as a bundle. Throws LOG_ENTRY_TOO_LARGE. */
-export function bundleOf(entries: readonly Uint8Array[]): Uint8Array {
+export function encodeBundle(entries: readonly Uint8Array[]): Uint8Array {
   let total = 0;
   for (const entry of entries) {
     if (entry.length > ENTRY_BYTES_MAX)
@@ -56,7 +56,7 @@ function recordEnd(bundle: Uint8Array, at: number): number {
 }
 
 /** The number of entries. Throws LOG_ENCODING if the bytes are not a bundle. */
-export function bundleCount(bundle: Uint8Array): number {
+export function entryCountOf(bundle: Uint8Array): number {
   let count = 0;
   for (let at = 0; at < bundle.length; at = recordEnd(bundle, at)) count++;
   return count;

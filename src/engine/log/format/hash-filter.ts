@@ -28,7 +28,7 @@ const FILTER_CACHE_BYTES_MAX = 64 * 1_024 * 1_024;
 const FILTER_COUNT_MAX = 256;
 
 /** The number of 64-byte blocks for this many records. */
-export const filterBlocks = (recordCount: number): number =>
+export const bloomBlockCount = (recordCount: number): number =>
   Math.max(1, Math.ceil((recordCount * BITS_PER_RECORD) / BLOCK_BITS));
 /** An all-zero filter row. Rows with no bits set are not stored. */
 const emptyRow = (blockCount: number, row: number): Uint8Array =>
@@ -47,7 +47,7 @@ export type BloomProbe = {
  * Fills `probe` from the hash or record at `at`. Uses 32-bit words, because a remainder of a larger
  * number is a slow floating-point operation.
  */
-export function setProbe(probe: BloomProbe, view: DataView, at: number): void {
+export function fillBloomProbe(probe: BloomProbe, view: DataView, at: number): void {
   const low = view.getUint32(at + 6);
   probe.lead = view.getUint32(at);
   probe.start = view.getUint16(at + 4) ^ (low >>> 16);

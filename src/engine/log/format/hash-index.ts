@@ -12,10 +12,10 @@ import { invariant } from "../../base/invariant.ts";
 import { logKeys } from "../../store/keys.ts";
 import { decodeEdge } from "./append.ts";
 import { FilterCache } from "./hash-filter.ts";
-import { type IndexRef, tailKey } from "./hash-manifest.ts";
+import { type IndexRef, indexTailKey } from "./hash-manifest.ts";
 import { clearIndexOps, putRebuiltCount, rebuiltCount } from "./hash-rebuild.ts";
 import type { FullHashAt, IndexSpace } from "./hash-record.ts";
-import { mergeOps, RUN_RECORDS_MIN, runsIndex } from "./hash-runs.ts";
+import { advanceMergeOps, RUN_RECORDS_MIN, sortedRunIndex } from "./hash-runs.ts";
 import {
   extendTail,
   putIndexTail,
@@ -32,11 +32,11 @@ const REBUILD_BATCH_MAX = 8_192;
 
 /** One filter cache per process. Its keys identify the content, so stores can share it. */
 const filters = new FilterCache();
-const engineIndex = runsIndex(filters);
+const engineIndex = sortedRunIndex(filters);
 const tailTables = new Map<IndexSpace, TailTable>();
 
 /** Thrown when a row of the hash index is unreadable. The index's writer then rebuilds the index. */
-export class DamagedIndex extends EngineError {
+export class CorruptIndexError extends EngineError {
   constructor(cause: unknown) {
     super(
       "STORE_CORRUPT",
@@ -81,7 +81,7 @@ function findRecorded(
     // the unreadable row may belong to the data compared, not to the index
     if (unlessDamaged(() => engineIndex.find(snap, log, space, hashes, () => null)) !== undefined)
       throw cause;
-    throw new DamagedIndex(cause);
+    throw new CorruptIndexError(cause);
   }
 }
 
@@ -89,7 +89,7 @@ function findRecorded(
  * Returns the writes that index `hashes` from `firstIndex` on. Call it at most once per batch and
  * index. With `mayDefer`, only their range may be recorded, as the index's tail (hash-tail.ts).
  */
-export function insertOps(
+export function indexInsertOps(
   snap: Snapshot,
   log: LogId,
   space: IndexSpace,
@@ -108,22 +108,23 @@ export function insertOps(
     Math.floor(tail.to / RUN_RECORDS_MIN) - Math.floor(firstIndex / RUN_RECORDS_MIN);
   const newCount = Math.max(1, sliceCount) * RUN_RECORDS_MIN;
   if (tail.to - tail.from < TAIL_COUNT_MAX && tail.insertCount < TAIL_INSERTS_MAX) {
-    const merged = sliceCount === 0 ? [] : inIndex(() => mergeOps(snap, at, filters, newCount));
+    const merged =
+      sliceCount === 0 ? [] : inIndex(() => advanceMergeOps(snap, at, filters, newCount));
     return [...merged, putIndexTail(at, tail)];
   }
   const all = concatBytes(hashesOf(tail.from, firstIndex), hashes);
   invariant(all.length === (tail.to - tail.from) * HASH_BYTES, "a tail has all of its hashes");
   const ops = inIndex(() => engineIndex.insertOps(snap, log, space, all, tail.from, newCount));
-  return [...ops, { op: "del", key: tailKey(at) }];
+  return [...ops, { op: "del", key: indexTailKey(at) }];
 }
 
-/** Runs `work`, which reads only index rows, and rethrows STORE_CORRUPT as `DamagedIndex`. */
+/** Runs `work`, which reads only index rows, and rethrows STORE_CORRUPT as `CorruptIndexError`. */
 function inIndex<T>(work: () => T): T {
   try {
     return work();
   } catch (cause) {
     throw cause instanceof EngineError && cause.code === "STORE_CORRUPT"
-      ? new DamagedIndex(cause)
+      ? new CorruptIndexError(cause)
       : cause;
   }
 }

@@ -80,11 +80,11 @@ const rest = (at: IndexRef, tag: number, ...parts: readonly Uint8Array[]): Uint8
 
 export const manifestKey = (at: IndexRef): Uint8Array => rest(at, 0);
 /** The key of the row that buffers records until there are enough for a run. */
-export const bufferKey = (at: IndexRef): Uint8Array => rest(at, 1);
+export const indexBufferKey = (at: IndexRef): Uint8Array => rest(at, 1);
 /** The key of the row that counts the hashes reinserted so far. It exists only during a rebuild. */
 export const rebuildKey = (at: IndexRef): Uint8Array => rest(at, 4);
 /** The key of the row that holds the range of the newest hashes, which have no records yet. */
-export const tailKey = (at: IndexRef): Uint8Array => rest(at, 5);
+export const indexTailKey = (at: IndexRef): Uint8Array => rest(at, 5);
 /** A key that sorts after every row of an index. */
 export const indexEnd = (at: IndexRef): Uint8Array => rest(at, 0xff);
 /** The row key of a sorted run's block. `from` is the block's first record, or a prefix of it for a seek. */

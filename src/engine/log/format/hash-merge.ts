@@ -6,7 +6,7 @@
  */
 import { dataViewOf, keySuccessor } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
-import { type BloomProbe, FilterWriter, setProbe } from "./hash-filter.ts";
+import { type BloomProbe, FilterWriter, fillBloomProbe } from "./hash-filter.ts";
 import {
   blockKey,
   filterKey,
@@ -14,7 +14,7 @@ import {
   type RunMerge,
   type SortedRun,
 } from "./hash-manifest.ts";
-import { compareRecords, copyRecord, prefixHigh, RECORD_BYTES, wordsOf } from "./hash-record.ts";
+import { asInt32s, compareRecords, copyRecord, prefixHigh, RECORD_BYTES } from "./hash-record.ts";
 
 /** The records per block. Their 4,000 bytes and the store's overhead fit one page. */
 const BLOCK_RECORDS = 250;
@@ -46,7 +46,7 @@ export function appendRecords(
   let stamp = run.stamp;
   for (let offset = 0; offset < records.length; offset += RECORD_BYTES) {
     const high = prefixHigh(view, offset);
-    setProbe(probe, view, offset);
+    fillBloomProbe(probe, view, offset);
     filter.add(probe);
     stamp += high;
     if (stamp >= STAMP_LIMIT) stamp -= STAMP_LIMIT;
@@ -69,7 +69,7 @@ export function appendRecords(
  * Advances a merge by up to `recordsMax` records. `done` is true once the output has all source
  * records.
  */
-export function mergeSlice(
+export function stepRunMerge(
   snap: Snapshot,
   at: IndexRef,
   merge: RunMerge,
@@ -130,7 +130,7 @@ function openSource(
   const view = dataViewOf(bytes);
   const highs = new Float64Array(length / RECORD_BYTES);
   for (let i = 0; i < highs.length; i++) highs[i] = prefixHigh(view, i * RECORD_BYTES);
-  return { view, words: wordsOf(bytes), highs, next: 0, more: blocks.length === blockCount };
+  return { view, words: asInt32s(bytes), highs, next: 0, more: blocks.length === blockCount };
 }
 
 /**
@@ -139,7 +139,7 @@ function openSource(
  */
 function fill(records: Uint8Array, sources: readonly Source[]): number {
   const view = dataViewOf(records);
-  const words = wordsOf(records);
+  const words = asInt32s(records);
   const room = records.length / RECORD_BYTES;
   let count = 0;
   while (count < room) {

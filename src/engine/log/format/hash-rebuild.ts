@@ -8,14 +8,14 @@ import { readU64be, u64be } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
 import { unlessDamaged } from "../../base/errors.ts";
 import {
-  bufferKey,
   type IndexRef,
+  indexBufferKey,
   indexEnd,
+  indexTailKey,
   manifestKey,
   putManifest,
   readManifest,
   rebuildKey,
-  tailKey,
 } from "./hash-manifest.ts";
 
 /** The number of hashes reinserted so far; null if the index is complete. */
@@ -49,8 +49,8 @@ export function clearIndexOps(snap: Snapshot, at: IndexRef): Op[] {
     ...gone.map(({ id, recordCount }) => ({ id, recordCount, from: 0 })),
   ];
   return [
-    { op: "del", key: bufferKey(at) },
-    { op: "del", key: tailKey(at) },
+    { op: "del", key: indexBufferKey(at) },
+    { op: "del", key: indexTailKey(at) },
     putManifest(at, { nextId: before.nextId, runs: [], merges: [], leaving }),
     putRebuiltCount(at, 0),
   ];

@@ -121,7 +121,7 @@ function sortByDigit(keys: Int32Array, from: Uint32Array, to: Uint32Array, shift
 export function sortRecords(records: Uint8Array): Uint8Array {
   const count = records.length / RECORD_BYTES;
   const order = sortedByHash(dataViewOf(records), count, RECORD_BYTES);
-  const from = wordsOf(records);
+  const from = asInt32s(records);
   const sorted = new Int32Array(count * RECORD_WORDS);
   for (let i = 0; i < count; i++) copyRecord(from, order[i] as number, sorted, i);
   return withoutRepeats(insertionSort(new Uint8Array(sorted.buffer)));
@@ -131,7 +131,7 @@ export function sortRecords(records: Uint8Array): Uint8Array {
  * Records or hashes as 32-bit words, for copying and comparing. A view if they are word-aligned,
  * otherwise a copy. They are signed, since the runtime holds a larger integer as a float.
  */
-export function wordsOf(records: Uint8Array): Int32Array {
+export function asInt32s(records: Uint8Array): Int32Array {
   const aligned = records.byteOffset % 4 === 0 ? records : records.slice();
   return new Int32Array(aligned.buffer, aligned.byteOffset, aligned.length / 4);
 }
@@ -213,7 +213,7 @@ export type HashSearch = {
   readonly found: Float64Array;
 };
 
-export function newSearch(hashes: Uint8Array, fullHashAt: FullHashAt): HashSearch {
+export function newHashSearch(hashes: Uint8Array, fullHashAt: FullHashAt): HashSearch {
   return {
     hashes,
     view: dataViewOf(hashes),

@@ -8,24 +8,24 @@
 import { concatBytes, dataViewOf, keySuccessor, u32be } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
 import { HASH_BYTES } from "../../base/ids.ts";
-import { type BloomProbe, FilterCache, filterBlocks, setProbe } from "./hash-filter.ts";
+import { type BloomProbe, bloomBlockCount, FilterCache, fillBloomProbe } from "./hash-filter.ts";
 import {
   blockKey,
-  bufferKey,
   filterKey,
   type IndexManifest,
   type IndexRef,
+  indexBufferKey,
   type ObsoleteRun,
   putManifest,
   type RunMerge,
   readManifest,
   type SortedRun,
 } from "./hash-manifest.ts";
-import { appendRecords, mergeSlice } from "./hash-merge.ts";
+import { appendRecords, stepRunMerge } from "./hash-merge.ts";
 import {
   type HashIndex,
   type HashSearch,
-  newSearch,
+  newHashSearch,
   PREFIX_BYTES,
   prefixHigh,
   RECORD_BYTES,
@@ -59,12 +59,12 @@ const levelOf = (recordCount: number): number => {
 };
 
 /** Creates a hash index that is stored as sorted runs. A process's indexes may share the Bloom filter cache. */
-export function runsIndex(cache: FilterCache = new FilterCache()): HashIndex {
+export function sortedRunIndex(cache: FilterCache = new FilterCache()): HashIndex {
   return {
     find(snap, log, space, hashes, fullHashAt) {
       const at = { log, space };
-      const search = newSearch(hashes, fullHashAt);
-      const young = snap.get("log", bufferKey(at));
+      const search = newHashSearch(hashes, fullHashAt);
+      const young = snap.get("log", indexBufferKey(at));
       if (young !== undefined && young.length > 0) {
         const records = dataViewOf(young);
         for (let i = 0; i < search.found.length; i++) searchRecords(search, i, records);
@@ -80,13 +80,13 @@ export function runsIndex(cache: FilterCache = new FilterCache()): HashIndex {
 
     insertOps(snap, log, space, hashes, firstIndex, newCount) {
       const at = { log, space };
-      const young = snap.get("log", bufferKey(at));
+      const young = snap.get("log", indexBufferKey(at));
       const records = sortRecords(
         concatBytes(young ?? NO_BYTES, toIndexRecords(hashes, firstIndex)),
       );
       if (records.length < RUN_RECORDS_MIN * RECORD_BYTES)
-        return hashes.length === 0 ? [] : [{ op: "put", key: bufferKey(at), value: records }];
-      const ops: Op[] = young === undefined ? [] : [{ op: "del", key: bufferKey(at) }];
+        return hashes.length === 0 ? [] : [{ op: "put", key: indexBufferKey(at), value: records }];
+      const ops: Op[] = young === undefined ? [] : [{ op: "del", key: indexBufferKey(at) }];
       const added = addRun(snap, at, readManifest(snap, at), records);
       const merged = runMerges(
         snap,
@@ -101,7 +101,12 @@ export function runsIndex(cache: FilterCache = new FilterCache()): HashIndex {
 }
 
 /** Advances the merges as if `count` hashes had been inserted. */
-export function mergeOps(snap: Snapshot, at: IndexRef, cache: FilterCache, count: number): Op[] {
+export function advanceMergeOps(
+  snap: Snapshot,
+  at: IndexRef,
+  cache: FilterCache,
+  count: number,
+): Op[] {
   const before = readManifest(snap, at);
   if (before.merges.length + before.leaving.length === 0) return [];
   const { ops, manifest } = runMerges(snap, at, cache, before, MERGE_PACE * count);
@@ -135,7 +140,7 @@ function inOrder(search: HashSearch): Ordered {
   const probe: BloomProbe = { lead: 0, start: 0, step: 0 };
   for (let n = 0; n < count; n++) {
     const hashAt = (items[n] as number) * HASH_BYTES;
-    setProbe(probe, search.view, hashAt);
+    fillBloomProbe(probe, search.view, hashAt);
     probes.leads[n] = probe.lead;
     probes.starts[n] = probe.start;
     probes.steps[n] = probe.step;
@@ -216,7 +221,7 @@ function addRun(
     id: manifest.nextId,
     level: levelOf(count),
     recordCount: 0,
-    filterBlockCount: filterBlocks(count),
+    filterBlockCount: bloomBlockCount(count),
     stamp: 0,
   };
   const { ops, run } = appendRecords(snap, at, empty, records);
@@ -242,7 +247,7 @@ function runMerges(
   let manifest = startMerges({ ...before, leaving: removed.leaving });
   ops.push(...removed.ops);
   for (const merge of before.merges) {
-    const slice = mergeSlice(snap, at, merge, recordsMax);
+    const slice = stepRunMerge(snap, at, merge, recordsMax);
     ops.push(...slice.ops);
     manifest = slice.done
       ? finish(at, cache, manifest, slice.merge)
@@ -267,7 +272,7 @@ function startMerges(manifest: IndexManifest): IndexManifest {
       id: nextId++,
       level: level + 1,
       recordCount: 0,
-      filterBlockCount: filterBlocks(total),
+      filterBlockCount: bloomBlockCount(total),
       stamp: 0,
     };
     merges.push({

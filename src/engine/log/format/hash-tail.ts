@@ -9,7 +9,7 @@ import type { Op, Snapshot } from "../../base/effects.ts";
 import { HASH_BYTES } from "../../base/ids.ts";
 import { u32, u53 } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
-import { type IndexRef, tailKey } from "./hash-manifest.ts";
+import { type IndexRef, indexTailKey } from "./hash-manifest.ts";
 import { confirmHit, type HashSearch } from "./hash-record.ts";
 
 /** At this many hashes, the unindexed tail is written as one sorted run, which saves three levels of merges. */
@@ -28,13 +28,13 @@ const tailRecord = record("index tail", { from: u53, to: u53, insertCount: u32, 
 export type IndexTail = ReturnType<typeof tailRecord.decode>;
 
 export function readIndexTail(snap: Snapshot, at: IndexRef): IndexTail | null {
-  const raw = snap.get("log", tailKey(at));
+  const raw = snap.get("log", indexTailKey(at));
   return raw === undefined ? null : tailRecord.decode(raw);
 }
 
 export const putIndexTail = (at: IndexRef, tail: IndexTail): Op => ({
   op: "put",
-  key: tailKey(at),
+  key: indexTailKey(at),
   value: tailRecord.encode(tail),
 });
 

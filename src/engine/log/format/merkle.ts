@@ -2,7 +2,7 @@
  * The Merkle tree of RFC 6962 section 2.1: a leaf is SHA-256(00 ‖ entry), a node is SHA-256(01 ‖
  * left ‖ right), and the empty root is SHA-256(""). A growing tree is represented by its right
  * edge, the roots of its complete subtrees, which is all that appending needs. Never reads a store
- * or keeps a tree. Hot path: `leafHashes` and `foldEdge` see every entry, so they work level by
+ * or keeps a tree. Hot path: `leafHashes` and `extendEdge` see every entry, so they work level by
  * level in preallocated buffers, without an object per node.
  */
 import { HASH_BYTES, type Hash } from "../../base/ids.ts";
@@ -161,7 +161,7 @@ function hashPair(work: Int32Array, left: number, parent: number): void {
  * these leaves completed there: indexes `[⌊old / 2^level⌋, ⌊new / 2^level⌋)` of that level, as a
  * view that is valid during the call.
  */
-export function foldEdge(
+export function extendEdge(
   edge: MerkleEdge,
   hashes: Uint8Array,
   eachLevel?: (level: number, nodes: Uint8Array) => void,
@@ -217,7 +217,7 @@ export function edgeRoot(edge: MerkleEdge): Hash {
 
 /** The root over these leaf hashes, or over nodes of equal height. */
 export function merkleRoot(hashes: Uint8Array): Hash {
-  return edgeRoot(foldEdge(EMPTY_EDGE, hashes));
+  return edgeRoot(extendEdge(EMPTY_EDGE, hashes));
 }
 
 /** The size in bytes of the right edge of a tree of `size` leaves: one hash per set bit. */

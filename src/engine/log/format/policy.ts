@@ -226,7 +226,7 @@ const wrong = (what: string): EngineError => new EngineError("LOG_ENCODING", wha
  * used if the policy names none. Throws LOG_SIGNATURE, naming who is missing, or LOG_ENCODING.
  */
 export function checkPolicy(note: string, policy: TrustPolicy, log?: LogKey): PolicyVerdict {
-  const signer = namesLogs(policy) ? policyKey(note, policy) : (log ?? null);
+  const signer = namesLogs(policy) ? policyLogKey(note, policy) : (log ?? null);
   if (signer === null) throw unknownLogError(note, policy);
   const checkpoint = verifyCheckpoint(utf8(note), signer);
   const times = new Map<Vkey, number>();
@@ -269,7 +269,7 @@ const namesLogs = ({ logs, skipped }: TrustPolicy): boolean =>
  * Returns the policy's key for the checkpoint's origin, or null. If several match, it picks the key
  * that a signature line names. Nothing is verified yet.
  */
-export function policyKey(note: string, { logs }: TrustPolicy): Vkey | null {
+export function policyLogKey(note: string, { logs }: TrustPolicy): Vkey | null {
   const parsed = parseNote(note);
   const { origin } = parseCheckpoint(parsed.body);
   const known = logs.map(({ vkey }) => vkey).filter(({ name }) => name === origin);

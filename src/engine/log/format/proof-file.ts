@@ -74,7 +74,7 @@ export function parseProof(text: string): LogProof {
  * Returns the proof's checkpoint if the log signed it and it includes the leaf. Throws
  * LOG_SIGNATURE, LOG_ENCODING or LOG_PROOF.
  */
-export function openProof(
+export function verifyProofFile(
   proof: LogProof,
   { vkey, leaf }: { readonly vkey: LogKey; readonly leaf: Hash },
 ): Checkpoint {

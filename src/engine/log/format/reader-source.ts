@@ -9,7 +9,7 @@ import { parseTilePath } from "./tile.ts";
 import type { LogSource } from "./verify.ts";
 
 /** Exposes a local log and its `checkpoint` by tlog-tiles path. Unknown or unstored paths read as null. */
-export function readerSource(reader: LogReader, checkpoint: Uint8Array): LogSource {
+export function localLogSource(reader: LogReader, checkpoint: Uint8Array): LogSource {
   return { read: async (path) => (path === "checkpoint" ? checkpoint : pieceAt(reader, path)) };
 }
 

@@ -18,7 +18,7 @@ import {
   readTail,
   sliceBundleRows,
 } from "./bundle-rows.ts";
-import { BUNDLE_COUNT, bundleOffsets, sliceBundle } from "./entry.ts";
+import { BUNDLE_WIDTH, bundleOffsets, sliceBundle } from "./entry.ts";
 import { edgeRoot, leafHashes, leafHashesAt, type MerkleEdge, merkleRoot } from "./merkle.ts";
 import { TILE_LEVELS, TILE_WIDTH } from "./tile.ts";
 
@@ -159,11 +159,11 @@ export class LogReader {
   ): number {
     let at = from;
     for (let room = bytesMax; at < to; ) {
-      const end = Math.min(to, (Math.floor(at / BUNDLE_COUNT) + 1) * BUNDLE_COUNT);
+      const end = Math.min(to, (Math.floor(at / BUNDLE_WIDTH) + 1) * BUNDLE_WIDTH);
       const { found, offsets } = this.records(at, end, room);
       // Avoid splitting a bundle: the receiver would store its first part as single rows, and soon
       // rewrite them.
-      if (at - from >= BUNDLE_COUNT && found.length > room) break;
+      if (at - from >= BUNDLE_WIDTH && found.length > room) break;
       let count = offsets.length - 1;
       while (count > (at === from ? 1 : 0) && (offsets[count] as number) > room) count--;
       const bytes = offsets[count] as number;
@@ -184,8 +184,8 @@ export class LogReader {
 
   /** The entries of one full or partial bundle. Throws LOG_RANGE if fewer are stored. */
   entryBundle(n: number, width: number): Uint8Array {
-    const end = n * BUNDLE_COUNT + width;
-    const { found, offsets } = this.records(n * BUNDLE_COUNT, end);
+    const end = n * BUNDLE_WIDTH + width;
+    const { found, offsets } = this.records(n * BUNDLE_WIDTH, end);
     if (offsets.length - 1 !== width)
       throw new EngineError(
         "LOG_RANGE",
@@ -204,23 +204,23 @@ export class LogReader {
     to: number,
     bytesMax = Number.POSITIVE_INFINITY,
   ): { found: Uint8Array; offsets: Uint32Array } {
-    const n = Math.floor(from / BUNDLE_COUNT);
+    const n = Math.floor(from / BUNDLE_WIDTH);
     const bundle = peekBundle(this.snap, this.log, n);
     if (bundle === undefined) {
       const tail = newBundleTail(from);
       readTail(this.snap, this.log, tail, { to, bytesMax });
       return withOffsets(sliceOrView(tail.bytes, 0, tail.used));
     }
-    const within = { from: from - n * BUNDLE_COUNT, to: to - n * BUNDLE_COUNT, bytesMax };
+    const within = { from: from - n * BUNDLE_WIDTH, to: to - n * BUNDLE_WIDTH, bytesMax };
     if (hasContinuation(bundle))
       return withOffsets(sliceBundleRows(this.snap, this.log, n, bundle, within));
     const offsets = bundleOffsets(bundle);
-    if (offsets.length !== BUNDLE_COUNT + 1)
+    if (offsets.length !== BUNDLE_WIDTH + 1)
       throw new EngineError(
         "STORE_CORRUPT",
-        `bundle ${n}: ${offsets.length - 1} entries, expected ${BUNDLE_COUNT}`,
+        `bundle ${n}: ${offsets.length - 1} entries, expected ${BUNDLE_WIDTH}`,
       );
-    if (to - from === BUNDLE_COUNT) return { found: bundle, offsets };
+    if (to - from === BUNDLE_WIDTH) return { found: bundle, offsets };
     return withOffsets(sliceBundle(bundle, offsets, within));
   }
 

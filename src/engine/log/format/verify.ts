@@ -12,10 +12,10 @@ import { HASH_BYTES, type Hash } from "../../base/ids.ts";
 import type { Checkpoint } from "./checkpoint.ts";
 import { witnessedAt } from "./cosignature.ts";
 import {
-  BUNDLE_COUNT,
-  bundleCount,
+  BUNDLE_WIDTH,
   bundleOffsets,
   ENTRY_BYTES_MAX,
+  entryCountOf,
   LENGTH_BYTES,
   sliceBundle,
 } from "./entry.ts";
@@ -24,12 +24,12 @@ import {
   EMPTY_EDGE,
   EMPTY_ROOT,
   edgeRoot,
-  foldEdge,
+  extendEdge,
   leafHashes,
   type MerkleEdge,
 } from "./merkle.ts";
 import { noteText, parseNote, signaturesOf, type Vkey } from "./note.ts";
-import { checkPolicy, policyKey, type TrustPolicy } from "./policy.ts";
+import { checkPolicy, policyLogKey, type TrustPolicy } from "./policy.ts";
 import { TILE_LEVELS, TILE_WIDTH, type TileLevel, tilePath } from "./tile.ts";
 
 /**
@@ -64,7 +64,7 @@ export type VerifyReport = {
 const AHEAD_COUNT_MAX = 32;
 /** The read-ahead's byte limit. Memory stays below this plus one bundle. */
 const AHEAD_BYTES_MAX = 32 * 1_024 * 1_024;
-export const BUNDLE_BYTES_MAX = BUNDLE_COUNT * (LENGTH_BYTES + ENTRY_BYTES_MAX);
+export const BUNDLE_BYTES_MAX = BUNDLE_WIDTH * (LENGTH_BYTES + ENTRY_BYTES_MAX);
 
 /** A level-0 tile and its entries. */
 type Leaves = { readonly bundle: Uint8Array; readonly tile: Uint8Array };
@@ -97,7 +97,7 @@ export async function verifyLog(source: LogSource, options: VerifyOptions): Prom
   const head = verifyCheckpoint(note, options.vkey);
   const cosigned = checkCosigners(noteText(note), options);
   const older = (options.old ?? [])
-    .map((each) => verifyOlder(each, options))
+    .map((each) => verifyOldCheckpoint(each, options))
     .sort((a, b) => a.size - b.size);
   for (const each of older) compareHeads(each, head);
   const walk: Walk = {
@@ -142,13 +142,13 @@ export function checkCosigners(
 }
 
 /** Verifies an older checkpoint, which may be signed by another of the policy's keys for the same origin. */
-export function verifyOlder(
+export function verifyOldCheckpoint(
   note: Uint8Array,
   { vkey, policy }: Pick<VerifyOptions, "vkey" | "policy">,
 ): Checkpoint {
   const text = noteText(note);
   const isOwn = signaturesOf(parseNote(text), vkey).length > 0;
-  const listed = isOwn || policy === undefined ? null : policyKey(text, policy);
+  const listed = isOwn || policy === undefined ? null : policyLogKey(text, policy);
   return verifyCheckpoint(note, { ...(listed ?? vkey), origin: vkey.origin ?? vkey.name });
 }
 
@@ -223,7 +223,7 @@ async function checkLeaves(walk: Walk, n: number, { bundle, tile }: Leaves): Pro
     const next = walk.older[0]; // this older head's root is known when the tree reaches its size
     const room = next === undefined ? hashes.length : (next.size - walk.edge.size) * HASH_BYTES;
     const to = Math.min(hashes.length, from + room);
-    walk.edge = foldEdge(walk.edge, hashes.subarray(from, to), (level, nodes) =>
+    walk.edge = extendEdge(walk.edge, hashes.subarray(from, to), (level, nodes) =>
       takeNodes(walk, level, nodes),
     );
     from = to;
@@ -291,7 +291,7 @@ async function checkUpper(walk: Walk, level: number, upper: Upper): Promise<Uint
 function rightEdgeOf({ head, rightEdge }: Walk): MerkleEdge {
   const parts = [...rightEdge]
     .reverse()
-    .flatMap((tile) => (tile === undefined ? [] : foldEdge(EMPTY_EDGE, tile).nodes));
+    .flatMap((tile) => (tile === undefined ? [] : extendEdge(EMPTY_EDGE, tile).nodes));
   return { size: head.size, nodes: concatBytes(...parts) };
 }
 
@@ -337,7 +337,7 @@ async function readBundle(walk: Walk, n: number, width: number): Promise<Uint8Ar
 
 function countEntries(path: string, bundle: Uint8Array): number {
   try {
-    return bundleCount(bundle);
+    return entryCountOf(bundle);
   } catch (cause) {
     throw new EngineError(
       "LOG_ENCODING",

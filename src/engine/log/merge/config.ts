@@ -44,7 +44,7 @@ export type MergeConfig = {
   readonly cosignWaitMs: number;
   /** How long a storage node keeps an entry after it is signed. */
   readonly storageKeepMs: number;
-  /** Overrides `LARGE_COUNT` in the simulator, whose adds are small. */
+  /** Overrides `LARGE_BATCH_MIN` in the simulator, whose adds are small. */
   readonly largeCount?: number;
   /** Whether a secondary promotes itself when the primary is down. */
   readonly failover?: "off" | "auto";
@@ -61,10 +61,12 @@ export type MergeConfig = {
 };
 
 /** A batch of this many entries is large: its per-entry work costs more than its messages and commits. */
-export const LARGE_COUNT = 64;
+export const LARGE_BATCH_MIN = 64;
 
-export const isLargeBatch = ({ largeCount = LARGE_COUNT }: MergeConfig, count: number): boolean =>
-  count >= largeCount;
+export const isLargeBatch = (
+  { largeCount = LARGE_BATCH_MIN }: MergeConfig,
+  count: number,
+): boolean => count >= largeCount;
 
 export type WitnessTarget = {
   /** The witness's name in the policy. */
@@ -136,4 +138,4 @@ export type AddAnswer = {
 };
 
 /** Reports the free disk space. Below 5% or 1 GiB, the storage role accepts no more entries. */
-export type SpaceRequest = { readonly kind: "space"; readonly low: boolean };
+export type DiskSpaceNotice = { readonly kind: "space"; readonly low: boolean };

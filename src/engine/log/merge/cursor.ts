@@ -12,10 +12,10 @@ import { hashes, list, struct, text, u53 } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
 
 /** The limit on held entries, which a storage node listed but no node can serve. Every fetch asks for them again. */
-export const HELD_COUNT_MAX = 1_024;
+export const UNSERVED_MAX = 1_024;
 const STORAGE_COUNT_MAX = 64;
 
-export type HeldEntries = { readonly seqs: readonly number[]; readonly hashes: Uint8Array };
+export type UnservedEntries = { readonly seqs: readonly number[]; readonly hashes: Uint8Array };
 export type QueueCursor = {
   /** The ID of the storage node's disk that `seq` and `held` refer to. */
   readonly born: string;
@@ -24,12 +24,12 @@ export type QueueCursor = {
   readonly offset: number;
   /** The sequence number after the last processed line. */
   readonly seq: number;
-  readonly held: HeldEntries;
+  readonly held: UnservedEntries;
 };
 /** A watermark: every entry that this storage node's disk listed below `seq` has been sequenced. */
 export type Watermark = { readonly storage: string; readonly born: string; readonly seq: number };
 
-export const NO_HELD: HeldEntries = { seqs: [], hashes: new Uint8Array(0) };
+export const NO_UNSERVED: UnservedEntries = { seqs: [], hashes: new Uint8Array(0) };
 
 const born = text(64);
 const cursorRecord = record("queue cursor", {
@@ -37,8 +37,8 @@ const cursorRecord = record("queue cursor", {
   generation: u53,
   offset: u53,
   seq: u53,
-  heldSeqs: list(u53, HELD_COUNT_MAX),
-  heldHashes: hashes(HELD_COUNT_MAX),
+  heldSeqs: list(u53, UNSERVED_MAX),
+  heldHashes: hashes(UNSERVED_MAX),
 });
 const coveredRecord = record("covered", {
   storages: list(struct({ storage: text(32), born, seq: u53 }), STORAGE_COUNT_MAX),

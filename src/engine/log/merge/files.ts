@@ -225,13 +225,13 @@ export function parseLine(raw: Uint8Array): Fields | null {
   try {
     const text = fromUtf8(raw);
     const value: unknown = JSON.parse(text);
-    return isFields(value) && `${JSON.stringify(value)}\n` === text ? value : null;
+    return isJsonRecord(value) && `${JSON.stringify(value)}\n` === text ? value : null;
   } catch {
     return null; // not UTF-8 or not JSON, so not a line of ours
   }
 }
 
-export const isFields = (value: unknown): value is Fields =>
+export const isJsonRecord = (value: unknown): value is Fields =>
   typeof value === "object" && value !== null && !Array.isArray(value);
 const isTextList = (value: unknown): value is string[] =>
   Array.isArray(value) && value.every((each) => typeof each === "string");
@@ -245,7 +245,7 @@ function hashOf(value: unknown): Hash | null {
 
 /** Parses `last`, or returns undefined if it is invalid. Null there means an empty log. */
 function parseLast(value: unknown): LastEntry | undefined {
-  if (!isFields(value) || !isCount(value["index"])) return undefined;
+  if (!isJsonRecord(value) || !isCount(value["index"])) return undefined;
   const hash = hashOf(value["hash"]);
   return hash === null ? undefined : { index: value["index"], hash };
 }

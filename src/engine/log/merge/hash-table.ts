@@ -4,7 +4,7 @@
  * per entry (hot path of the storage role and the queue handler). Each hash has its own probe step,
  * because a few million tries would let a client craft neighbouring hashes and force linear scans.
  */
-import { wordsOf } from "../format/hash-record.ts";
+import { asInt32s } from "../format/hash-record.ts";
 
 export type HashTable = {
   count: number;
@@ -58,13 +58,13 @@ function slotOf(table: HashTable, from: Uint8Array, at: number): number {
     mask;
   for (;;) {
     const number = table.slots[slot] as number;
-    if (number === 0 || equalAt(table.hashes, (number - 1) * 32, from, at)) return slot;
+    if (number === 0 || isSameHashAt(table.hashes, (number - 1) * 32, from, at)) return slot;
     slot = (slot + step) & mask;
   }
 }
 
 /** Whether two 32-byte hashes inside larger arrays are equal. */
-export function equalAt(a: Uint8Array, aAt: number, b: Uint8Array, bAt: number): boolean {
+export function isSameHashAt(a: Uint8Array, aAt: number, b: Uint8Array, bAt: number): boolean {
   for (let i = 0; i < 32; i++) if (a[aAt + i] !== b[bAt + i]) return false;
   return true;
 }
@@ -82,7 +82,7 @@ export function pickHashes(hashes: Uint8Array, chosen: readonly number[]): Uint8
   const first = chosen[0] ?? 0;
   if (chosen.every((number, i) => number === first + i))
     return hashes.slice(first * 32, (first + chosen.length) * 32);
-  const words = wordsOf(hashes);
+  const words = asInt32s(hashes);
   const picked = new Int32Array(chosen.length * 8);
   for (let i = 0; i < chosen.length; i++)
     for (let word = 0; word < 8; word++)

@@ -16,7 +16,7 @@ export const hasBundleFormat = (snap: Snapshot): boolean =>
     0;
 
 /** Whether to upgrade the log to format 2. It waits for the cluster's format, which locks older releases out. */
-export const isFormatDue = (snap: Snapshot): boolean =>
+export const isLogUpgradeDue = (snap: Snapshot): boolean =>
   !hasBundleFormat(snap) &&
   (snap.get("replicated", replicatedKeys.serviceFormat("cluster"))?.[0] ?? 0) >= BUNDLES_FORMAT;
 

@@ -10,7 +10,7 @@ import { type RegisterRow, registerRecord } from "../../paxos/services/register.
 import { logKeys, replicatedKeys } from "../../store/keys.ts";
 import { bytes, fixed, type Infer, list, struct, text, u32, u53 } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
-import { decodeEdge, encodeEdge, orderCutOps } from "../format/append.ts";
+import { decodeEdge, encodeEdge, truncateLogOps } from "../format/append.ts";
 import { EMPTY_EDGE, EMPTY_ROOT, type MerkleEdge } from "../format/merkle.ts";
 import type { TreeHead } from "./config.ts";
 
@@ -33,7 +33,7 @@ export type CopySizes = Infer<{
 
 const pairFields = { number: u32, k: u32, secondaries: list(text(32), 64) };
 /** A numbered quorum configuration: `backupquorum` and the list of secondaries (docs/design/log.md). */
-export type QuorumPair = Infer<typeof pairFields>;
+export type QuorumConfig = Infer<typeof pairFields>;
 const fenceRecord = record("fence", {
   epoch: u53,
   primary: text(32),
@@ -42,7 +42,7 @@ const fenceRecord = record("fence", {
 export type EpochFence = {
   readonly epoch: number;
   readonly primary: string;
-  readonly pairs: readonly QuorumPair[];
+  readonly pairs: readonly QuorumConfig[];
 };
 
 export const headRecord = record("head", headFields);
@@ -67,7 +67,7 @@ export type StagedHead = {
 
 const gateRecord = record("gate", { boot: text(64), floor: u53 });
 /** Records that the signer's rollback check passed in daemon boot `boot`. No size below `floor` is signed. */
-export type SignerGate = { readonly boot: string; readonly floor: number };
+export type RollbackCheck = { readonly boot: string; readonly floor: number };
 
 const NO_COPY: CopySizes = {
   orderSize: 0,
@@ -110,11 +110,11 @@ export const mergeRows = {
   putStage: (log: LogId, stage: StagedHead) =>
     ({ op: "put", key: logKeys.stage(log), value: stageRecord.encode(stage) }) as const,
   delStage: (log: LogId) => ({ op: "del", key: logKeys.stage(log) }) as const,
-  gate: (snap: Snapshot, log: LogId): SignerGate | null => {
+  gate: (snap: Snapshot, log: LogId): RollbackCheck | null => {
     const raw = snap.get("log", logKeys.gate(log));
     return raw === undefined ? null : gateRecord.decode(raw);
   },
-  putGate: (log: LogId, gate: SignerGate) =>
+  putGate: (log: LogId, gate: RollbackCheck) =>
     ({ op: "put", key: logKeys.gate(log), value: gateRecord.encode(gate) }) as const,
   register: (snap: Snapshot, log: LogId): RegisterRow | null => {
     const raw = snap.get("replicated", replicatedKeys.register(log));
@@ -135,12 +135,12 @@ export const putEdge = (log: LogId, edge: MerkleEdge) =>
   ({ op: "put", key: logKeys.edge(log), value: encodeEdge(edge) }) as const;
 
 /** Returns the writes that truncate a replica's log to what it has verified. There are none on the primary. */
-export function unverifiedCutOps(snap: Snapshot, log: LogId): Op[] {
+export function dropUnverifiedOps(snap: Snapshot, log: LogId): Op[] {
   const sizes = mergeRows.copy(snap, log);
   const { size } = readEdge(snap, log);
   if (sizes.orderSize <= size) return [];
   return [
-    ...orderCutOps(snap, log, size, sizes.orderSize),
+    ...truncateLogOps(snap, log, size, sizes.orderSize),
     mergeRows.putCopy(log, {
       ...sizes,
       orderSize: size,

@@ -20,7 +20,7 @@ import { rootsFromProof } from "../format/proof.ts";
 
 const PROOF_LINES_MAX = 63;
 /** The size limit of a request. The lines before its checkpoint take less than 3 KiB. */
-export const OFFER_BYTES_MAX = NOTE_BYTES_MAX + 4_096;
+export const ADD_CHECKPOINT_BYTES_MAX = NOTE_BYTES_MAX + 4_096;
 
 export type WitnessedTree = Pick<Checkpoint, "size" | "root">;
 /** A request whose checkpoint a watched log has signed. `note` has only the verified signatures. */
@@ -46,7 +46,7 @@ const INCONSISTENT: OfferRefusal = { status: 422, text: "bad consistency proof\n
 export const originOf = (key: LogKey): string => key.origin ?? key.name;
 
 /** Parses an `add-checkpoint` request, and runs the checks that need no stored state. */
-export function readOffer(
+export function parseAddCheckpoint(
   body: Uint8Array,
   logs: readonly LogKey[],
 ): CheckpointOffer | OfferRefusal {

@@ -15,8 +15,8 @@ import {
   type CheckpointOffer,
   type ConflictKind,
   checkOffer,
+  parseAddCheckpoint,
   parseWitnessedTree,
-  readOffer,
 } from "./decide.ts";
 import {
   readWitnessState,
@@ -99,7 +99,7 @@ export class LogWitness {
 
   /** Answers `add-checkpoint`. Throws if the state cannot be stored. */
   *add(body: Uint8Array): Task<WitnessReply> {
-    const offer = readOffer(body, this.deps.logs);
+    const offer = parseAddCheckpoint(body, this.deps.logs);
     return "status" in offer ? offer : yield* this.lock.hold(this.decide(offer));
   }
 

@@ -7,7 +7,7 @@
 import { existsSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { readdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
-import { ORDER_FILE } from "../../log/merge/promotion/follow.ts";
+import { ORDER_FILE_PATTERN } from "../../log/merge/promotion/follow.ts";
 import type { IntactRows } from "../../log/merge/repair/salvage.ts";
 import { DAMAGED_LOG_DIR, REBUILD_FILE } from "../../operations/log/rebuild.ts";
 import type { StartupCheck } from "../../operations/log/scrubber.ts";
@@ -103,7 +103,8 @@ export async function removeOrderFiles({
   merge,
 }: Pick<NodeConfig, "dir" | "merge">): Promise<void> {
   const folder = join(dir, merge.folder);
-  for (const name of await readdir(folder)) if (ORDER_FILE.test(name)) await rm(join(folder, name));
+  for (const name of await readdir(folder))
+    if (ORDER_FILE_PATTERN.test(name)) await rm(join(folder, name));
   syncFolderNow(folder);
 }
 

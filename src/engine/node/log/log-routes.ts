@@ -22,8 +22,8 @@ import {
   splitTarget,
 } from "../../http/types.ts";
 import { rejectUnsupported, type WriteRoute } from "../../http/writes.ts";
-import { answerLogRead, proofText } from "../../log/api/reads.ts";
-import { bundleCount, bundleOf, ENTRY_BYTES_MAX } from "../../log/format/entry.ts";
+import { handleLogRead, proofText } from "../../log/api/reads.ts";
+import { ENTRY_BYTES_MAX, encodeBundle, entryCountOf } from "../../log/format/entry.ts";
 import { leafHashesInSteps } from "../../log/format/merkle.ts";
 import { LogReader } from "../../log/format/reader.ts";
 import type { AddAnswer, MergeConfig, ReceiptFormat, TreeHead } from "../../log/merge/config.ts";
@@ -108,7 +108,7 @@ async function read(port: LogPort, request: HttpRequest, path: string): Promise<
       `${port.node.self.name} is not a frontend; ask ${port.node.merge.frontends.join(", ")}`,
     );
   const answer = guarded(port, () =>
-    answerLogRead(request, path, () => port.disk.snapshot(), port.node.merge),
+    handleLogRead(request, path, () => port.disk.snapshot(), port.node.merge),
   );
   return "status" in answer
     ? answer
@@ -137,7 +137,7 @@ async function addYielding(
   bundle: Uint8Array,
   form: ReceiptFormat,
 ): Promise<DaemonAnswer> {
-  const count = bundle.length > 2 * ENTRIES_AT_ONCE ? bundleCount(bundle) : 1;
+  const count = bundle.length > 2 * ENTRIES_AT_ONCE ? entryCountOf(bundle) : 1;
   const isSmall = count <= ENTRIES_AT_ONCE && bundle.length <= BYTES_AT_ONCE;
   const isHashedHere = !isSmall && count <= ADD_COUNT_MAX;
   const known = isHashedHere ? { hashes: await runYielding(leafHashesInSteps(bundle)) } : {};
@@ -182,10 +182,10 @@ async function add(
   const receipts = readForm(query, path, wait);
   const bundle =
     path === "add"
-      ? bundleOf([await request.body(ENTRY_BYTES_MAX, "LOG_ENTRY_TOO_LARGE")])
+      ? encodeBundle([await request.body(ENTRY_BYTES_MAX, "LOG_ENTRY_TOO_LARGE")])
       : await request.body(BUNDLE_BODY_BYTES_MAX, "HTTP_BODY_TOO_LARGE");
   if (bundle.length === 0) throw new EngineError("LOG_ENCODING", "the bundle holds no entry");
-  if (wait.until === "signed" && bundleCount(bundle) > PROVED_COUNT_MAX)
+  if (wait.until === "signed" && entryCountOf(bundle) > PROVED_COUNT_MAX)
     throw new EngineError(
       "USAGE",
       `wait=signed allows at most ${PROVED_COUNT_MAX} entries per request`,

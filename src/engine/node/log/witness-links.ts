@@ -9,7 +9,7 @@ import { EngineError } from "../../base/errors.ts";
 import { missingWitnesses } from "../../log/format/policy.ts";
 import { WITNESS_ANSWER_BYTES_MAX } from "../../log/format/witness.ts";
 import type { WitnessPolicy } from "../../log/merge/config.ts";
-import { NO_ANSWER, WITNESS_WAIT_MS } from "../../log/merge/publish/witnessing.ts";
+import { WITNESS_TIMEOUT_TEXT, WITNESS_WAIT_MS } from "../../log/merge/publish/witnessing.ts";
 import type { Answer, AnswerOf, RequestOf, WireRequest } from "../../wire/messages.ts";
 import type { OpenTransport } from "../driver.ts";
 import { fetchReason, isLoopback } from "../os/endpoint.ts";
@@ -121,7 +121,7 @@ export class WitnessLinks {
       return answered(status, isRedirect ? utf8(headers.get("location") ?? "") : text);
     } catch (cause) {
       const why = cause instanceof EngineError ? cause.message : fetchReason(cause);
-      const reply = answered(0, utf8(request.signal.aborted ? NO_ANSWER : why));
+      const reply = answered(0, utf8(request.signal.aborted ? WITNESS_TIMEOUT_TEXT : why));
       request.abort(); // ends an answer that is too long
       return reply;
     } finally {

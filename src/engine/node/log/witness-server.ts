@@ -12,7 +12,7 @@ import {
   splitTarget,
   textAnswer,
 } from "../../http/types.ts";
-import { OFFER_BYTES_MAX } from "../../log/witness/decide.ts";
+import { ADD_CHECKPOINT_BYTES_MAX } from "../../log/witness/decide.ts";
 import {
   KEY_FILE,
   type LogWitness,
@@ -79,7 +79,7 @@ async function answer(witness: LogWitness, request: HttpRequest): Promise<HttpAn
   const { path } = splitTarget(request.target);
   if (path.endsWith("/add-checkpoint")) {
     if (method !== "POST") return methodRefused(method, "POST");
-    const body = await request.body(OFFER_BYTES_MAX, "HTTP_BODY_TOO_LARGE");
+    const body = await request.body(ADD_CHECKPOINT_BYTES_MAX, "HTTP_BODY_TOO_LARGE");
     const { status, text } = await toPromise(witness.add(body));
     return textAnswer(status, status === 409 ? "text/x.tlog.size" : TEXT, text);
   }

@@ -4,7 +4,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
-import { PIECE } from "../../log/merge/copy/pieces.ts";
+import { PIECE_KIND } from "../../log/merge/copy/pieces.ts";
 import { logAndEpoch } from "../../log/merge/copy/sender.ts";
 import type { WireRequest } from "../../wire/messages.ts";
 
@@ -44,7 +44,7 @@ export class MemberProbe {
       probed.isInFlight = true;
       probed.sentMs = monotonicMs;
       probed.unansweredMs ??= monotonicMs;
-      const request = { what: PIECE.summary, level: 0, from: 0, to: 0 };
+      const request = { what: PIECE_KIND.summary, level: 0, from: 0, to: 0 };
       this.transport.send(member, ++this.requestId, {
         kind: "copy.read",
         ...logAndEpoch(config),

@@ -7,7 +7,7 @@ import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
 import type { TreeHead } from "../../log/merge/config.ts";
 import { readSth } from "../../log/merge/files.ts";
-import { isFormatDue, PUT_BUNDLE_FORMAT } from "../../log/merge/log-format.ts";
+import { isLogUpgradeDue, PUT_BUNDLE_FORMAT } from "../../log/merge/log-format.ts";
 import { mergeRows } from "../../log/merge/records.ts";
 import {
   chooseTarget,
@@ -78,7 +78,8 @@ export function* planRebuild(
 /** Rebuilds `log/`. Nothing else may use it meanwhile, or after a failure, until a later call succeeds. */
 export function* rebuildLog(files: LogFiles, run: RepairRun, target: FetchTarget | null): Task {
   yield* files.beginRebuild();
-  if (unlessDamaged(() => run.read(isFormatDue)) === true) yield* run.write([PUT_BUNDLE_FORMAT]);
+  if (unlessDamaged(() => run.read(isLogUpgradeDue)) === true)
+    yield* run.write([PUT_BUNDLE_FORMAT]);
   if (target !== null) yield* fetchCopy(run, target);
   else yield* salvageTree(run, files.setAsideRows(), newestSigned(run)?.size ?? 0);
   yield* salvagePending(run, files.setAsideRows(logKeys.storage(run.config.log)));

@@ -13,16 +13,21 @@ import { Future, type Task } from "../../host/task.ts";
 import type { Damage } from "../../http/health.ts";
 import type { ScrubMode, ScrubResult } from "../../log/api/scrub.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
-import { PIECE } from "../../log/merge/copy/pieces.ts";
+import { PIECE_KIND } from "../../log/merge/copy/pieces.ts";
 import {
   isTreeFinding,
   isUnreadable,
   type LogFinding,
-  otherCopies,
+  otherLogReplicas,
 } from "../../log/merge/repair/findings.ts";
 import { type RunExclusive, repairLog } from "../../log/merge/repair/in-place.ts";
 import type { RepairRun } from "../../log/merge/repair/run.ts";
-import { isTreeRow, type LogScrubReport, scrubLog, tagOf } from "../../log/merge/repair/scrub.ts";
+import {
+  isTreeRow,
+  keyTagOf,
+  type LogScrubReport,
+  scrubLog,
+} from "../../log/merge/repair/scrub.ts";
 import { type Answer, refused } from "../../wire/messages.ts";
 import type { Clock, Events } from "../deps.ts";
 import {
@@ -403,7 +408,7 @@ const UNTOUCHED = { isRepaired: false, isRebuilt: false, why: null, repair: null
 
 /** Whether answering this request would let another node rely on this node's copy of the log. */
 function vouchesFor({ self, secondaries }: MergeConfig, body: DaemonRequest): boolean {
-  if (body.kind === "copy.read") return body.what === PIECE.summary;
+  if (body.kind === "copy.read") return body.what === PIECE_KIND.summary;
   const isBackup = ["copy.where", "backup.verify", "backup.head"].includes(body.kind);
   return isBackup && secondaries.includes(self);
 }
@@ -415,7 +420,7 @@ const isStructure = ({ kind }: LogFinding): boolean => kind === "structure";
  * disqualify this node's copy, or they might never be signed.
  */
 const isInCopy = (finding: LogFinding): boolean =>
-  finding.kind !== "row" || !["q", "w"].includes(tagOf(finding.key));
+  finding.kind !== "row" || !["q", "w"].includes(keyTagOf(finding.key));
 
 /** Returns the findings' messages without duplicates: a damaged tile or bundle is also found as a damaged row. */
 function shown(findings: readonly LogFinding[]): string[] {
@@ -429,7 +434,7 @@ function waitOf(config: MergeConfig, left: readonly LogFinding[]): Stuck {
       why: "unless another node stores them, they must be added again or given up",
       repair: "cairn merge give-up",
     };
-  return otherCopies(config).length === 0
+  return otherLogReplicas(config).length === 0
     ? { why: "only a backup has another copy", repair: "cairn node run --dir BACKUP" }
     : {
         why: "no other node supplies an intact copy",

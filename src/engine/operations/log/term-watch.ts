@@ -11,7 +11,7 @@ import type { Task } from "../../host/task.ts";
 import type { PromoteRequest, PromoteResult } from "../../log/api/promote.ts";
 import type { StepResult } from "../../log/merge/config.ts";
 import { readLatch } from "../../log/merge/files.ts";
-import { isFormatDue } from "../../log/merge/log-format.ts";
+import { isLogUpgradeDue } from "../../log/merge/log-format.ts";
 import { LogFailover } from "../../log/merge/promotion/failover.ts";
 import { whyNotPromotable } from "../../log/merge/promotion/promote.ts";
 import { hasUnsignedEntries } from "../../log/merge/promotion/waiting.ts";
@@ -95,7 +95,7 @@ export class TermWatch {
       scrubber.found("it has none of the signed entries");
     if (probe !== null && config.failover === "auto" && config.secondaries.includes(config.self))
       this.considerFailover(probe, signedSize);
-    if (read(isFormatDue)) yield* scrubber.alone(this.deps.raiseFormat());
+    if (read(isLogUpgradeDue)) yield* scrubber.alone(this.deps.raiseFormat());
   }
 
   /** Handles an error from a term check. The next check is due after `TERM_RETRY_MS`. */

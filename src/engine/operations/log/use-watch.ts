@@ -7,7 +7,7 @@ import type { Host } from "../../host/host.ts";
 import type { Future } from "../../host/task.ts";
 import type { LogStatus } from "../../log/api/status.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
-import { decodeSummary, PIECE } from "../../log/merge/copy/pieces.ts";
+import { decodeSummary, PIECE_KIND } from "../../log/merge/copy/pieces.ts";
 import { logAndEpoch } from "../../log/merge/copy/sender.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
 
@@ -42,7 +42,7 @@ export class LogUseWatch {
       fromSeq: 0,
       limit: 0,
     };
-    const summary = { what: PIECE.summary, level: 0, from: 0, to: 0 };
+    const summary = { what: PIECE_KIND.summary, level: 0, from: 0, to: 0 };
     const read: WireRequest = { kind: "copy.read", ...logAndEpoch(config), ...summary };
     const entries = config.storages.map((id) => this.poll(id, list));
     const heads = config.frontends.map((id) => this.poll(id, read));

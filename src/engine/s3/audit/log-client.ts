@@ -9,7 +9,7 @@ import type { Hash, NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import { type Host, waitAtMost } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
-import { bundleOf } from "../../log/format/entry.ts";
+import { encodeBundle } from "../../log/format/entry.ts";
 import { type Answer, type AnswerOf, refusalError, type WireRequest } from "../../wire/messages.ts";
 
 const ANSWER_MS = 2_000;
@@ -37,7 +37,7 @@ export class LogClient {
   *add(entries: readonly Uint8Array[]): Task {
     yield* this.request(
       "storages",
-      { kind: "chunk.log-add", bundle: bundleOf(entries) },
+      { kind: "chunk.log-add", bundle: encodeBundle(entries) },
       "chunk.ack",
     );
   }

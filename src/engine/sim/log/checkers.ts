@@ -12,7 +12,7 @@ import { LogReader } from "../../log/format/reader.ts";
 import type { AddAnswer, TreeHead } from "../../log/merge/config.ts";
 import { readCurrentSize, readLatch, readPosition, readSth } from "../../log/merge/files.ts";
 import { mergeRows, readEdge } from "../../log/merge/records.ts";
-import { heldEntries } from "../../log/merge/storage/storage.ts";
+import { storedEntryHashes } from "../../log/merge/storage/storage.ts";
 import type { Quorums } from "../../operations/members/roles.ts";
 import type { RegisterRow } from "../../paxos/services/register.ts";
 import { logKeys } from "../../store/keys.ts";
@@ -117,7 +117,7 @@ export class MergeCheckers {
         id,
         new Set([
           ...(this.keptBefore.get(id) ?? []),
-          ...heldEntries(new DiskSnapshot(before, id), this.log),
+          ...storedEntryHashes(new DiskSnapshot(before, id), this.log),
         ]),
       );
     if (this.cluster.shape.storages.includes(id) && this.cluster.shape.storagequorum === 1)

@@ -7,7 +7,7 @@
 import { utf8 } from "../../base/bytes.ts";
 import { nextBelow, nextChance, type Prng, pickRandom } from "../../base/prng.ts";
 import {
-  DEPOSED_MS,
+  DEPOSED_COOLDOWN_MS,
   PRIMARY_DOWN_MS,
   PROMOTE_STAGGER_MS,
 } from "../../log/merge/promotion/failover.ts";
@@ -88,7 +88,7 @@ function failsOver(run: MergeRun): string | null {
   run.add(next, [utf8("the last entry of this primary")]);
   world.crashNode(primary);
   const hasSigned = (): boolean => (cluster.register()?.head?.size ?? 0) > size;
-  if (!waitFor(run, DEPOSED_MS + HEALED_MS, hasSigned))
+  if (!waitFor(run, DEPOSED_COOLDOWN_MS + HEALED_MS, hasSigned))
     return `I11 nothing is signed while ${primary} is down`;
   world.startNode(primary);
   return finishes(run);

@@ -6,7 +6,7 @@
 import { fromUtf8, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { LogId, NodeId } from "../../base/ids.ts";
-import { BUNDLE_COUNT } from "../../log/format/entry.ts";
+import { BUNDLE_WIDTH } from "../../log/format/entry.ts";
 import { logKeys } from "../../store/keys.ts";
 import { treeGet, treePut } from "../../store/tree.ts";
 import { encodeStored, payloadOf } from "../../store/value.ts";
@@ -176,7 +176,7 @@ function rowNamed(
 
 /** The row of an entry: a bundle of 256, or the entry alone. */
 function entryKey(disk: DiskImage, log: LogId, index: number): Uint8Array {
-  const bundle = logKeys.bundle(log, Math.floor(index / BUNDLE_COUNT));
+  const bundle = logKeys.bundle(log, Math.floor(index / BUNDLE_WIDTH));
   return treeGet(disk.dbs.log, bundle) === undefined ? logKeys.tail(log, index) : bundle;
 }
 

@@ -3,7 +3,7 @@
  */
 import { fromUtf8, utf8 } from "../../base/bytes.ts";
 import { unlessDamaged } from "../../base/errors.ts";
-import { ORDER_FILE } from "../../log/merge/promotion/follow.ts";
+import { ORDER_FILE_PATTERN } from "../../log/merge/promotion/follow.ts";
 import type { IntactRows } from "../../log/merge/repair/salvage.ts";
 import { REBUILD_FILE } from "../../operations/log/rebuild.ts";
 import { type ByteTree, emptyTree, treeIterate } from "../../store/tree.ts";
@@ -13,7 +13,7 @@ import { type DiskImage, readDiskFile, setFile } from "../world/disk.ts";
 export function withoutOrderFiles(disk: DiskImage, folder: string): DiskImage {
   return [...treeIterate(disk.files, utf8(`${folder}/`), utf8(`${folder}/~`))]
     .map(([path]) => fromUtf8(path))
-    .filter((path) => ORDER_FILE.test(path.slice(folder.length + 1)))
+    .filter((path) => ORDER_FILE_PATTERN.test(path.slice(folder.length + 1)))
     .reduce((rest, path) => setFile(rest, path, null), disk);
 }
 

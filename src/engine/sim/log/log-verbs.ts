@@ -12,7 +12,7 @@ import { openCheckpoint } from "../../log/format/checkpoint.ts";
 import { LENGTH_BYTES } from "../../log/format/entry.ts";
 import { leafHash, leafHashes, merkleRoot } from "../../log/format/merkle.ts";
 import { checkConsistency } from "../../log/format/proof.ts";
-import { encodeProof, openProof, parseProof } from "../../log/format/proof-file.ts";
+import { encodeProof, parseProof, verifyProofFile } from "../../log/format/proof-file.ts";
 import { LogReader } from "../../log/format/reader.ts";
 import { TILE_WIDTH } from "../../log/format/tile.ts";
 import type { MergeConfig, TreeHead } from "../../log/merge/config.ts";
@@ -214,7 +214,7 @@ function provenEntry({ config, head, reader }: Found, index: number): Proven {
   const proof = parseProof(text);
   const { bundle } = reader.entries(index, index + 1, CHUNK_BYTES);
   const leaf = leafHashes(bundle);
-  const { size, root } = openProof(proof, {
+  const { size, root } = verifyProofFile(proof, {
     vkey: { name: config.origin, type: 1, publicKey: config.logPublicKey },
     leaf,
   });

@@ -8,7 +8,7 @@ import type { NodeId } from "../../base/ids.ts";
 import type { StepResult } from "../../log/merge/config.ts";
 import { parseFailureDetail } from "../../log/merge/failure-text.ts";
 import { readCurrentSize, readLatch, readPosition } from "../../log/merge/files.ts";
-import { chooseSize, quorumFormula } from "../../log/merge/publish/choose.ts";
+import { chooseSignSize, quorumFormula } from "../../log/merge/publish/choose.ts";
 import { mergeRows, readEdge } from "../../log/merge/records.ts";
 import { readCounters } from "../../log/merge/storage/state.ts";
 import { reportError } from "../scenario/verbs.ts";
@@ -202,7 +202,7 @@ export function statusLines(scenario: ScriptedLog): string[] {
  */
 export function explainLines(scenario: ScriptedLog, k: number): string[] {
   const { primary } = scenario.shape;
-  const choice = chooseSize(scenario.snapOf(primary), scenario.config(primary), k);
+  const choice = chooseSignSize(scenario.snapOf(primary), scenario.config(primary), k);
   const { standings, currentSize } = choice;
   const positions = standings.map(
     ({ secondary, size, timeMs }) =>

@@ -6,7 +6,7 @@
  */
 
 import type { NodeId } from "../../base/ids.ts";
-import { bundleOf } from "../../log/format/entry.ts";
+import { encodeBundle } from "../../log/format/entry.ts";
 import { mergeRows, readEdge } from "../../log/merge/records.ts";
 import { healLinks, healNode } from "../seeds/seed-run.ts";
 import { DiskSnapshot } from "../world/disk.ts";
@@ -44,7 +44,7 @@ export class MergeRun {
     this.adds.follow(
       this.cluster.world.request(
         storage,
-        { kind: "add", bundle: bundleOf(entries) },
+        { kind: "add", bundle: encodeBundle(entries) },
         this.cluster.service,
       ),
     );

@@ -9,7 +9,7 @@ import type { Core } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
-import { bundleOf } from "../../log/format/entry.ts";
+import { encodeBundle } from "../../log/format/entry.ts";
 import type { MergeConfig } from "../../log/merge/config.ts";
 import type { LogTerm } from "../../paxos/services/register.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
@@ -169,7 +169,7 @@ export class ScriptedLog extends MergeCluster {
   ): ClientCall<MergeReply> {
     const call = this.world.request(
       storage,
-      { kind: "add", bundle: bundleOf(entries) },
+      { kind: "add", bundle: encodeBundle(entries) },
       this.service,
     );
     this.adds.follow(call);

@@ -13,7 +13,7 @@ import { vkeyOf } from "../../log/format/note.ts";
 import { checkPolicy, parsePolicy, type TrustPolicy } from "../../log/format/policy.ts";
 import type { MergeConfig, TreeHead, WitnessPolicy } from "../../log/merge/config.ts";
 import { witnessPolicyOf } from "../../log/merge/publish/witness-policy.ts";
-import { checkOffer, readOffer, type WitnessedTree } from "../../log/witness/decide.ts";
+import { checkOffer, parseAddCheckpoint, type WitnessedTree } from "../../log/witness/decide.ts";
 import type { Answer, AnswerOf, RequestOf, WireRequest } from "../../wire/messages.ts";
 
 /** How a witness behaves. `late` repeats its previous response to every other request, as the real transport may. */
@@ -119,7 +119,7 @@ export class Witnesses {
       return { kind: "answer", id, body: state.previous };
     };
     const { origin, logPublicKey: publicKey } = this.log;
-    const offer = readOffer(body.body, [{ name: origin, type: 1, publicKey }]);
+    const offer = parseAddCheckpoint(body.body, [{ name: origin, type: 1, publicKey }]);
     if ("status" in offer) return [answer(offer.status, offer.text)];
     const refusal = checkOffer(offer, witnessedBy(snap));
     if (refusal !== null) return [answer(refusal.status, refusal.text)];

@@ -15,8 +15,8 @@ import { type LogStatus, logStatus } from "../../log/api/status.ts";
 import type {
   AddAnswer,
   AddRequest,
+  DiskSpaceNotice,
   MergeConfig,
-  SpaceRequest,
   StepResult,
 } from "../../log/merge/config.ts";
 import { PUT_BUNDLE_FORMAT } from "../../log/merge/log-format.ts";
@@ -40,7 +40,7 @@ import { isRebuilding, withoutOrderFiles } from "./log-files.ts";
 import { simulatedRegister } from "./register.ts";
 import { Witnesses, type WitnessShape } from "./witnesses.ts";
 
-export type MergeIn = WireRequest | AddRequest | SpaceRequest;
+export type MergeIn = WireRequest | AddRequest | DiskSpaceNotice;
 export type MergeReply = Answer | AddAnswer | StepResult;
 export type MergeWorld = World<MergeIn, Answer, WireRequest, MergeReply>;
 export type MergeProcess = Process<MergeIn, Answer, WireRequest, MergeReply>;

@@ -4,7 +4,7 @@
 import { equalBytes, utf8 } from "../../base/bytes.ts";
 import { unlessDamaged } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { bundleOf } from "../../log/format/entry.ts";
+import { encodeBundle } from "../../log/format/entry.ts";
 import { leafHashes } from "../../log/format/merkle.ts";
 import { LogReader } from "../../log/format/reader.ts";
 import type { TreeHead } from "../../log/merge/config.ts";
@@ -49,7 +49,7 @@ export class ReceiptProbe implements ServiceProbe {
 
   protected add(via: NodeId): { hash: Uint8Array; attempt: PollWrite } {
     const { world, service } = this.log;
-    const bundle = bundleOf([utf8(`${this.service} at ${world.nowMs}`)]);
+    const bundle = encodeBundle([utf8(`${this.service} at ${world.nowMs}`)]);
     const hash = leafHashes(bundle);
     const call = world.request(via, { kind: "add", bundle }, service);
     const attempt: PollWrite = () => {

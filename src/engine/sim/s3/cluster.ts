@@ -6,7 +6,7 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
-import { bundleCount } from "../../log/format/entry.ts";
+import { entryCountOf } from "../../log/format/entry.ts";
 import { commit, DEFAULT_SETTINGS, type S3Settings } from "../../s3/chunks/deps.ts";
 import { decodeDated } from "../../s3/metadata/dated.ts";
 import type { S3Rows } from "../../s3/metadata/rows.ts";
@@ -175,7 +175,7 @@ export function describeS3(unknown: unknown): string {
     case "paxos.begin":
       return `paxos.begin version=${body.version} batch=${JSON.stringify(batchText(body.batch))}`;
     case "chunk.log-add":
-      return `chunk.log-add leaves=${bundleCount(body.bundle)}`;
+      return `chunk.log-add leaves=${entryCountOf(body.bundle)}`;
     case "refused":
       return `refused ${body.code}`;
     default: {

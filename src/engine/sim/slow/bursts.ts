@@ -5,7 +5,7 @@
 
 import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { bundleOf, ENTRY_BYTES_MAX } from "../../log/format/entry.ts";
+import { ENTRY_BYTES_MAX, encodeBundle } from "../../log/format/entry.ts";
 import { LONG_WRITE_BLOCKS_MAX } from "../../volume/disk.ts";
 import { KV_VALUE_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import { BLOCK_BYTES, DATA } from "../../wire/volume-messages.ts";
@@ -79,7 +79,11 @@ function sendAdds({ log }: SlowCluster, via: NodeId): PollWrite[] {
     const entries = Array.from({ length: ENTRIES_PER_ADD }, (_, at) =>
       utf8(`${add} ${at}`.padEnd(ENTRY_BYTES_MAX)),
     );
-    const call = log.world.request(via, { kind: "add", bundle: bundleOf(entries) }, log.service);
+    const call = log.world.request(
+      via,
+      { kind: "add", bundle: encodeBundle(entries) },
+      log.service,
+    );
     return () => stateOf(call.state !== "waiting", receiptOf(call) !== null);
   });
 }

@@ -23,12 +23,12 @@ import { readEdge } from "../records.ts";
 import {
   type CopyFailure,
   type CopySender,
-  compareCopy,
+  checkPeerRoot,
   isSenderDone,
   logAndEpoch,
   newSender,
-  onAnswer,
-  onSilence,
+  onCopyReply,
+  onCopyStalled,
   requestPosition,
   type SendContext,
 } from "./sender.ts";
@@ -81,14 +81,24 @@ export function stepBackup(
       return copying(
         state,
         snap,
-        (sender, ctx) => onAnswer(sender, event.requestId, event.body, ctx, snap),
+        (sender, ctx) => onCopyReply(sender, event.requestId, event.body, ctx, snap),
         event.timeMs,
       );
     case "timer":
       if (state.ahead !== null) return begin(state, state.ahead, snap);
-      return copying(state, snap, (sender, ctx) => onSilence(sender, ctx, "timer"), event.timeMs);
+      return copying(
+        state,
+        snap,
+        (sender, ctx) => onCopyStalled(sender, ctx, "timer"),
+        event.timeMs,
+      );
     case "lost":
-      return copying(state, snap, (sender, ctx) => onSilence(sender, ctx, "lost"), event.timeMs);
+      return copying(
+        state,
+        snap,
+        (sender, ctx) => onCopyStalled(sender, ctx, "lost"),
+        event.timeMs,
+      );
     case "stored":
       return state.recording?.ticket === event.ticket && state.recording.last
         ? [done(state, null)]
@@ -201,7 +211,7 @@ function inspect(
   at: AnswerOf<"copy.at">,
   snap: Snapshot,
 ): CopyFailure | null {
-  return compareCopy(
+  return checkPeerRoot(
     sender.peer,
     at.verifiedSize,
     at.verifiedRoot,

@@ -21,7 +21,7 @@ import type { MergeConfig, TreeHead } from "../config.ts";
 import { type CopySizes, headRecord, mergeRows } from "../records.ts";
 
 /** The kinds of data that a `copy.read` request can ask for, as values of its field `what`. */
-export const PIECE = {
+export const PIECE_KIND = {
   /** Leaf hashes `[from, to)`. */
   order: 0,
   /** Entries from `from`, as many below `to` as are stored and fit in one answer. */
@@ -67,17 +67,17 @@ export function readCopyPiece(
   snap: Snapshot,
 ): Answer {
   const found = (bytes: Uint8Array): Answer => ({ kind: "copy.piece", bytes });
-  if (what === PIECE.summary) return found(summary(snap, log, sizes));
-  if (what === PIECE.heads) return found(heads(snap, log, from, to));
-  const limit = what === PIECE.entries ? sizes.storedSize : sizes.orderSize;
-  if (from >= Math.min(to, limit) || (what !== PIECE.entries && to > limit))
+  if (what === PIECE_KIND.summary) return found(summary(snap, log, sizes));
+  if (what === PIECE_KIND.heads) return found(heads(snap, log, from, to));
+  const limit = what === PIECE_KIND.entries ? sizes.storedSize : sizes.orderSize;
+  if (from >= Math.min(to, limit) || (what !== PIECE_KIND.entries && to > limit))
     return refused("LOG_RANGE", `[${from}, ${to}): ${self} has ${limit}`, { size: limit });
   const reader = new LogReader(snap, log);
-  if (what === PIECE.order)
+  if (what === PIECE_KIND.order)
     return found(reader.orderHashes(from, Math.min(to, from + LIST_COUNT_MAX)));
-  if (what === PIECE.entries)
+  if (what === PIECE_KIND.entries)
     return found(reader.entries(from, Math.min(to, limit), BUNDLE_BYTES_MAX).bundle);
-  if (what !== PIECE.tile) return refused("LOG_RANGE", `no piece of kind ${what}`);
+  if (what !== PIECE_KIND.tile) return refused("LOG_RANGE", `no piece of kind ${what}`);
   const n = Math.floor(from / TILE_WIDTH);
   const tile = reader.tile(level, n, to - n * TILE_WIDTH);
   return found(tile.subarray((from - n * TILE_WIDTH) * HASH_BYTES));

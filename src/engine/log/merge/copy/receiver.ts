@@ -23,9 +23,9 @@ import {
   refused,
   type WireRequest,
 } from "../../../wire/messages.ts";
-import { entryOps, orderCutOps, orderOps } from "../../format/append.ts";
-import { dropTail, newBundleTail, readTail } from "../../format/bundle-rows.ts";
-import { BUNDLE_COUNT, bundleCount, bundleOffsets, joinBundles } from "../../format/entry.ts";
+import { putEntriesOps, putLeafHashOps, truncateLogOps } from "../../format/append.ts";
+import { dropEntryRows, newBundleTail, readTail } from "../../format/bundle-rows.ts";
+import { BUNDLE_WIDTH, bundleOffsets, entryCountOf, joinBundles } from "../../format/entry.ts";
 import { EMPTY_ROOT, leafHashesAt } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
 import { isLargeBatch } from "../config.ts";
@@ -45,7 +45,7 @@ import {
   replyToSender,
   setReceiverPhase,
 } from "./state.ts";
-import { onHead, onPublish, onVerify, verifyNextChunk } from "./verifier.ts";
+import { onCosignRequest, onPublish, onVerify, verifyNextChunk } from "./verifier.ts";
 
 /**
  * Limit on waiting requests, well above one sender's four chunks and its queries. Beyond it the
@@ -258,7 +258,7 @@ function take(state: ReceiverState, next: QueuedCopyRequest, snap: Snapshot): Re
     case "backup.verify":
       return onVerify(state, next, body, snap);
     case "backup.head":
-      return onHead(state, next, body, snap);
+      return onCosignRequest(state, next, body, snap);
     case "dist.publish":
       return onPublish(state, next, body, snap);
     default:
@@ -337,10 +337,10 @@ function onOrder(
   const cut = differs === null ? [] : cutOps(state, snap, at, sizes);
   const next: CopySizes = { ...sizes, orderSize: end, storedSize: Math.min(sizes.storedSize, at) };
   const fresh = hashes.subarray((at - first.start) * 32);
-  // `orderOps` rewrites its tile from `at` on, so it need not see the truncation in the same batch.
+  // `putLeafHashOps` rewrites its tile from `at` on, so it need not see the truncation in the same batch.
   const batch = [
     ...cut,
-    ...orderOps(snap, config.log, at, fresh),
+    ...putLeafHashOps(snap, config.log, at, fresh),
     mergeRows.putCopy(config.log, next),
   ];
   const mark: ReceiverEffect[] =
@@ -360,7 +360,7 @@ function onOrder(
 function cutOps(state: ReceiverState, snap: Snapshot, at: number, sizes: CopySizes): Op[] {
   const { log } = state.config;
   const reader = new LogReader(snap, log);
-  const ops = orderCutOps(snap, log, at, sizes.orderSize);
+  const ops = truncateLogOps(snap, log, at, sizes.orderSize);
   if (readEdge(snap, log).size > at) ops.push(putEdge(log, reader.edgeAt(sizes.verifiedSize)));
   return ops;
 }
@@ -388,13 +388,13 @@ function onEntries(
   const offsets = bundleOffsets(bundle);
   const end = first.start + offsets.length - 1;
   // Entries resent after the last full bundle are stored again, which repairs `unreadable` ones.
-  const start = Math.max(first.start, sizes.storedSize - (sizes.storedSize % BUNDLE_COUNT));
+  const start = Math.max(first.start, sizes.storedSize - (sizes.storedSize % BUNDLE_WIDTH));
   if (end <= start) return storedAnswers(group); // every entry is already stored
   if (end > sizes.orderSize) return group.map((each) => gap(each.id, state, sizes.orderSize, end));
   const skipped = start - first.start;
   const fresh = bundle.subarray(offsets[skipped] as number);
   const freshOffsets = skipped === 0 ? offsets : bundleOffsets(fresh);
-  const tail = newBundleTail(start - (start % BUNDLE_COUNT));
+  const tail = newBundleTail(start - (start % BUNDLE_WIDTH));
   const storing = { group, start, bundle: fresh, offsets: freshOffsets, tail };
   // The verifier hashes new entries from disk, but not those that replace verified ones.
   if (start === sizes.storedSize && isLargeBatch(config, end - start))
@@ -424,7 +424,7 @@ function store(state: ReceiverState, storing: PendingEntries, snap: Snapshot): R
   const { group, start, offsets } = storing;
   state.storing = null;
   const added = storeEntriesOps(snap, log, storing);
-  if (added instanceof EngineError) return unreadable(group, start - (start % BUNDLE_COUNT), added);
+  if (added instanceof EngineError) return unreadable(group, start - (start % BUNDLE_WIDTH), added);
   if (added === null) {
     state.storing = storing;
     return [{ kind: "arm", timer: "store", afterMs: 0 }];
@@ -433,7 +433,7 @@ function store(state: ReceiverState, storing: PendingEntries, snap: Snapshot): R
   const end = start + offsets.length - 1;
   const storedSize = Math.max(sizes.storedSize, end);
   const replaced =
-    start < sizes.storedSize ? [dropTail(log, start, Math.min(sizes.storedSize, end))] : [];
+    start < sizes.storedSize ? [dropEntryRows(log, start, Math.min(sizes.storedSize, end))] : [];
   return [
     commitCopy(state, [...replaced, ...added, mergeRows.putCopy(log, { ...sizes, storedSize })]),
     ...storedAnswers(group),
@@ -449,7 +449,7 @@ function storeEntriesOps(
   log: LogId,
   { start, bundle, offsets, tail }: PendingEntries,
 ): Op[] | EngineError | null {
-  const spareBytes = offsets[BUNDLE_COUNT - (start % BUNDLE_COUNT)];
+  const spareBytes = offsets[BUNDLE_WIDTH - (start % BUNDLE_WIDTH)];
   try {
     if (
       spareBytes !== undefined &&
@@ -457,7 +457,7 @@ function storeEntriesOps(
       !readTail(snap, log, tail, { to: start, bytesMax: READ_BYTES_MAX, spareBytes })
     )
       return null;
-    return entryOps(snap, log, start, bundle, offsets, tail);
+    return putEntriesOps(snap, log, start, bundle, offsets, tail);
   } catch (cause) {
     if (
       cause instanceof EngineError &&
@@ -492,7 +492,7 @@ const orderChunk = (body: RequestOf<"copy.order">) => ({
 });
 const entriesChunk = (body: RequestOf<"copy.entries">) => ({
   start: body.start,
-  count: bundleCount(body.bundle),
+  count: entryCountOf(body.bundle),
   bytes: body.bundle,
 });
 function wholeChunk(body: RequestOf<"copy.entries">): Omit<CopyChunk, "id"> | null {

@@ -9,7 +9,7 @@ import type { Op, Snapshot } from "../../../base/effects.ts";
 import { EngineError, unlessDamaged } from "../../../base/errors.ts";
 import type { LogId } from "../../../base/ids.ts";
 import { logKeys } from "../../../store/keys.ts";
-import { orderCutOps } from "../../format/append.ts";
+import { truncateLogOps } from "../../format/append.ts";
 import { edgeRoot, merkleRoot } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
 import { TILE_WIDTH, tilesOf } from "../../format/tile.ts";
@@ -37,7 +37,7 @@ export function repairEdgeOps(snap: Snapshot, log: LogId): Op[] {
   if (edge !== undefined && tiles.length === 0 && sizes.orderSize <= size) return [];
   const kept = { ...sizes, orderSize: size, storedSize: Math.min(sizes.storedSize, size) };
   return [
-    ...orderCutOps(snap, log, size, sizes.orderSize),
+    ...truncateLogOps(snap, log, size, sizes.orderSize),
     ...tiles,
     putEdge(log, mended),
     mergeRows.putCopy(log, kept),
@@ -56,14 +56,14 @@ function tileOps(snap: Snapshot, log: LogId, reader: LogReader, size: number): O
     const value =
       level === 0
         ? reader.entryHashes(n * TILE_WIDTH, size, Number.POSITIVE_INFINITY).hashes
-        : rootsBelow(reader, level, n, width);
+        : childTileRoots(reader, level, n, width);
     reader.overrideTile(level, n, value);
     ops.push({ op: "put", key, value });
   }
   return ops;
 }
 
-export const rootsBelow = (
+export const childTileRoots = (
   reader: LogReader,
   level: number,
   n: number,

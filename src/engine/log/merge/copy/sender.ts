@@ -15,7 +15,7 @@ import {
   LIST_COUNT_MAX,
   type WireRequest,
 } from "../../../wire/messages.ts";
-import { BUNDLE_COUNT } from "../../format/entry.ts";
+import { BUNDLE_WIDTH } from "../../format/entry.ts";
 import { LogReader } from "../../format/reader.ts";
 import type { MergeConfig } from "../config.ts";
 import { copyFailureText } from "../failure-text.ts";
@@ -27,7 +27,7 @@ const CHUNK_BYTES_MAX = 1_024 * 1_024 - 65_537;
  * After this long without progress, the peer is asked for its position again. After three tries it
  * counts as silent.
  */
-export const SILENCE_MS = 10_000;
+export const COPY_TIMEOUT_MS = 10_000;
 const ASK_COUNT_MAX = 3;
 
 export type SenderPhase = "asking" | "ordering" | "filling" | "proving" | "done" | "refused";
@@ -118,7 +118,7 @@ export function requestPosition(sender: CopySender, ctx: SendContext): SendEffec
 }
 
 /** Handles a reply from the peer. Late and duplicate ones are traced and ignored. */
-export function onAnswer(
+export function onCopyReply(
   sender: CopySender,
   requestId: number,
   body: Answer,
@@ -148,7 +148,7 @@ export function onAnswer(
 }
 
 /** Retries after a timeout or a broken link. A link that breaks before any reply fails the copy. */
-export function onSilence(
+export function onCopyStalled(
   sender: CopySender,
   ctx: SendContext,
   why: "lost" | "timer",
@@ -221,7 +221,7 @@ function pump(sender: CopySender, ctx: SendContext, snap: Snapshot): SendEffect[
       enter(sender, "ordering");
       const to = Math.min(
         sender.size,
-        sender.orderSent - (sender.orderSent % BUNDLE_COUNT) + LIST_COUNT_MAX,
+        sender.orderSent - (sender.orderSent % BUNDLE_WIDTH) + LIST_COUNT_MAX,
       );
       effects.push(
         send(
@@ -257,7 +257,7 @@ function send(sender: CopySender, ctx: SendContext, what: InFlight, body: WireRe
 const watch = (sender: CopySender): SendEffect => ({
   kind: "arm",
   timer: senderTimer(sender),
-  afterMs: SILENCE_MS,
+  afterMs: COPY_TIMEOUT_MS,
 });
 
 export const logAndEpoch = (config: MergeConfig) => ({ log: config.log, epoch: config.epoch });
@@ -292,7 +292,7 @@ function enter(sender: CopySender, next: SenderPhase): void {
  * Compares a copy's verified size and root with ours; null if they agree. A peer that has verified
  * more than we have means that this directory is old. A different root means a fork.
  */
-export function compareCopy(
+export function checkPeerRoot(
   peer: NodeId,
   size: number,
   root: Uint8Array,

@@ -6,7 +6,7 @@ import type { Effect, Op, Snapshot } from "../../../base/effects.ts";
 import { invariant } from "../../../base/invariant.ts";
 import type { Answer, WireRequest } from "../../../wire/messages.ts";
 import type { BundleTail } from "../../format/bundle-rows.ts";
-import { wordsOf } from "../../format/hash-record.ts";
+import { asInt32s } from "../../format/hash-record.ts";
 import { edgeRoot } from "../../format/merkle.ts";
 import type { MergeConfig } from "../config.ts";
 import { type CopySizes, mergeRows, readEdge } from "../records.ts";
@@ -18,7 +18,7 @@ export type QueuedCopyRequest = {
   readonly timeMs: number;
 };
 /** A verify or publish request that waits while the local tree is recomputed up to `size`, to compare roots. */
-export type PendingProof = {
+export type PendingVerify = {
   readonly id: number;
   readonly size: number;
   readonly root: Uint8Array;
@@ -58,7 +58,7 @@ export type ReceiverState = {
   taken: number[];
   lastTicket: number;
   /** The verification in progress, which rereads and hashes the stored entries chunk by chunk. */
-  proving: PendingProof | null;
+  proving: PendingVerify | null;
   /** The first verified leaf hash that the primary contradicted, with both values. Once set, replication stops. */
   fork: Fork | null;
 };
@@ -119,7 +119,7 @@ export function setReceiverPhase(state: ReceiverState, next: ReceiverPhase): voi
 
 /** Index of the first hash that differs in the common length, or null. */
 export function firstDifference(a: Uint8Array, b: Uint8Array): number | null {
-  const [mine, yours] = [wordsOf(a), wordsOf(b)];
+  const [mine, yours] = [asInt32s(a), asInt32s(b)];
   const count = Math.min(mine.length, yours.length);
   for (let i = 0; i < count; i++) if (mine[i] !== yours[i]) return i >> 3;
   return null;

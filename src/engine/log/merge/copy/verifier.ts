@@ -9,20 +9,20 @@ import { equalBytes, fromUtf8, toHex } from "../../../base/bytes.ts";
 import type { Op, Snapshot } from "../../../base/effects.ts";
 import { unlessDamaged } from "../../../base/errors.ts";
 import { type AnswerOf, type RequestOf, refused } from "../../../wire/messages.ts";
-import { tileOps } from "../../format/append.ts";
+import { growTreeOps } from "../../format/append.ts";
 import { type Checkpoint, openCheckpoint } from "../../format/checkpoint.ts";
 import { cosign } from "../../format/cosignature.ts";
-import { insertOps, rebuildStepOps, startRebuildOps } from "../../format/hash-index.ts";
+import { indexInsertOps, rebuildStepOps, startRebuildOps } from "../../format/hash-index.ts";
 import { edgeRoot } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
 import type { TreeHead } from "../config.ts";
 import { shouldBundle } from "../log-format.ts";
-import { mergeRows, putEdge, type QuorumPair, readEdge } from "../records.ts";
+import { mergeRows, putEdge, type QuorumConfig, readEdge } from "../records.ts";
 import { repairEdgeOps } from "./repair-edge.ts";
 import {
   commitCopy,
   firstDifference,
-  type PendingProof,
+  type PendingVerify,
   type QueuedCopyRequest,
   type ReceiverEffect,
   type ReceiverState,
@@ -68,7 +68,7 @@ function verified(
     primary: state.config.primary,
     pairs: [],
   };
-  const pair: QuorumPair = {
+  const pair: QuorumConfig = {
     number: request.number,
     k: request.k,
     secondaries: request.secondaries,
@@ -86,7 +86,7 @@ function verified(
 
 // ------------------------------------------------------------------ backup.head
 
-export function onHead(
+export function onCosignRequest(
   state: ReceiverState,
   from: QueuedCopyRequest,
   request: RequestOf<"backup.head">,
@@ -179,7 +179,7 @@ function serve(
 
 // ------------------------------------------------------------------ proving a range
 
-function begin(state: ReceiverState, proving: PendingProof): ReceiverEffect[] {
+function begin(state: ReceiverState, proving: PendingVerify): ReceiverEffect[] {
   setReceiverPhase(state, "verifying");
   state.proving = proving;
   return []; // `pumpReceiver` continues the verification
@@ -188,7 +188,7 @@ function begin(state: ReceiverState, proving: PendingProof): ReceiverEffect[] {
 /** Verifies one more chunk, or compares the roots at the end. */
 export function verifyNextChunk(
   state: ReceiverState,
-  proving: PendingProof,
+  proving: PendingVerify,
   snap: Snapshot,
 ): ReceiverEffect[] {
   const { log, self, primary } = state.config;
@@ -230,10 +230,10 @@ export function verifyNextChunk(
       snap,
     );
   }
-  const tiles = tileOps(snap, log, edge, got);
+  const tiles = growTreeOps(snap, log, edge, got);
   const mayDefer = shouldBundle(snap, state.config, end - edge.size);
   const index =
-    unlessDamaged(() => insertOps(snap, log, "i", got, edge.size, mayDefer)) ??
+    unlessDamaged(() => indexInsertOps(snap, log, "i", got, edge.size, mayDefer)) ??
     startRebuildOps(snap, log, "i");
   return [commitCopy(state, [...tiles.ops, ...index, putEdge(log, tiles.edge)])];
 }
@@ -241,7 +241,7 @@ export function verifyNextChunk(
 /** Refuses the request and drops the log's unverified end, which the primary then sends again. */
 const copyAgain = (
   state: ReceiverState,
-  proving: PendingProof,
+  proving: PendingVerify,
   no: AnswerOf<"refused">,
   snap: Snapshot,
 ): ReceiverEffect[] =>
@@ -252,7 +252,7 @@ const copyAgain = (
 
 function conclude(
   state: ReceiverState,
-  proving: PendingProof,
+  proving: PendingVerify,
   mine: Uint8Array,
   snap: Snapshot,
 ): ReceiverEffect[] {

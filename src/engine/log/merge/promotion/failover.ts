@@ -11,12 +11,12 @@ export const PRIMARY_DOWN_MS = 3_000;
 /** The stagger between secondaries, in name order, so that one of them goes first. */
 export const PROMOTE_STAGGER_MS = 1_500;
 /** A deposed primary's cool-down. Without it, two partitioned nodes would keep deposing each other. */
-export const DEPOSED_MS = 60_000;
+export const DEPOSED_COOLDOWN_MS = 60_000;
 
 /** How long a reachable primary may leave entries unsigned, before the allowance for slow disks. */
-export const STUCK_MS = 20_000;
+export const SIGNING_STALL_MS = 20_000;
 /** An upper bound on the sequential fsyncs in one round of the merge. */
-export const ROUND_FLUSHES = 30;
+export const FSYNCS_PER_ROUND = 30;
 
 export type FailoverSample = {
   readonly monotonicMs: number;
@@ -49,7 +49,7 @@ export class LogFailover {
   private restsUntilMs = 0;
 
   deposed(monotonicMs: number): void {
-    this.restsUntilMs = monotonicMs + DEPOSED_MS;
+    this.restsUntilMs = monotonicMs + DEPOSED_COOLDOWN_MS;
   }
 
   /** Whether to take over from a primary that is down. Returning true restarts the timeout. */
@@ -82,7 +82,7 @@ export class LogFailover {
     }
     const firstEpoch = known?.firstEpoch ?? epoch;
     this.waiting = known?.epoch === epoch ? known : { monotonicMs, epoch, firstEpoch, size };
-    const waitMs = backedOffMs(STUCK_MS, epoch - firstEpoch) + ROUND_FLUSHES * flushMs;
+    const waitMs = backedOffMs(SIGNING_STALL_MS, epoch - firstEpoch) + FSYNCS_PER_ROUND * flushMs;
     const dueMs = this.waiting.monotonicMs + waitMs;
     // The other secondaries are probed only from shortly before the deadline.
     if (monotonicMs < dueMs - PRIMARY_DOWN_MS || !this.isNextInLine(roles, sample, dueMs))

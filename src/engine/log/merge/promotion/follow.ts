@@ -9,7 +9,7 @@ import type { Op, Snapshot } from "../../../base/effects.ts";
 import type { LogId } from "../../../base/ids.ts";
 import { type LogTerm, termRecord } from "../../../paxos/services/register.ts";
 import { AFTER_ALL_NAMES, logKeys, replicatedKeys, termKey } from "../../../store/keys.ts";
-import { orderCutOps } from "../../format/append.ts";
+import { truncateLogOps } from "../../format/append.ts";
 import { startRebuildOps } from "../../format/hash-index.ts";
 import { rebuiltCount } from "../../format/hash-rebuild.ts";
 import { edgeRoot } from "../../format/merkle.ts";
@@ -28,7 +28,7 @@ export type FollowPlan = {
 };
 
 /** Matches the merge files that depend on the order of entries, which `sth` and `latch` do not. */
-export const ORDER_FILE = /^(?:currentsize|logorder|position\..+|queue\..+)$/;
+export const ORDER_FILE_PATTERN = /^(?:currentsize|logorder|position\..+|queue\..+)$/;
 
 /** The epoch and the primary that this node's log follows. */
 export const currentFence = (snap: Snapshot, { log, epoch, primary }: MergeConfig): EpochFence =>
@@ -63,7 +63,7 @@ export function planFollow(snap: Snapshot, config: MergeConfig, missed: MissedTe
     verifiedRoot: edgeRoot(edge),
   };
   const batch: Op[] = [
-    ...orderCutOps(snap, log, size, end),
+    ...truncateLogOps(snap, log, size, end),
     putEdge(log, edge),
     // The index skips dropped entries, but an unfinished rebuild may be beyond the new end.
     ...(rebuiltCount(snap, { log, space: "i" }) === null ? [] : startRebuildOps(snap, log, "i")),

@@ -13,14 +13,14 @@ import type { Effect, Event, Snapshot } from "../../../base/effects.ts";
 import { type NodeId, REGISTER } from "../../../base/ids.ts";
 import { invariant, unreachable } from "../../../base/invariant.ts";
 import { type Answer, LIST_COUNT_MAX, type WireRequest } from "../../../wire/messages.ts";
-import { bundleCount } from "../../format/entry.ts";
+import { entryCountOf } from "../../format/entry.ts";
 import { EMPTY_ROOT, leafHashes } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
 import type { MergeConfig, StepResult, TreeHead } from "../config.ts";
-import { PIECE } from "../copy/pieces.ts";
-import { type CopyFailure, compareCopy, logAndEpoch } from "../copy/sender.ts";
+import { PIECE_KIND } from "../copy/pieces.ts";
+import { type CopyFailure, checkPeerRoot, logAndEpoch } from "../copy/sender.ts";
 import { mergeRows } from "../records.ts";
-import { otherCopies } from "../repair/findings.ts";
+import { otherLogReplicas } from "../repair/findings.ts";
 
 /** The timeout of each request. */
 const ANSWER_MS = 3_000;
@@ -74,7 +74,7 @@ export const initialPromote = (config: MergeConfig, backupquorum: number): Promo
   backupquorum,
   phase: "reading",
   head: { size: 0, root: EMPTY_ROOT },
-  sources: otherCopies(config),
+  sources: otherLogReplicas(config),
   pulledTo: 0,
   bundle: null,
   pulledCount: 0,
@@ -163,8 +163,8 @@ function onAnswer(state: PromoteState, body: Answer, snap: Snapshot): PromoteEff
       });
     case "copy.stored":
       invariant(bundle !== null, "entries are stored that were pulled");
-      state.pulledTo += bundleCount(bundle);
-      state.pulledCount += bundleCount(bundle);
+      state.pulledTo += entryCountOf(bundle);
+      state.pulledCount += entryCountOf(bundle);
       return pull(state, source);
     case "backup.verified":
       return [
@@ -200,7 +200,7 @@ function onRegister(state: PromoteState, reply: RegisterReply, snap: Snapshot): 
   const { size, root } = state.head;
   const { verifiedSize } = mergeRows.copy(snap, config.log);
   if (verifiedSize < size) return requestSourceSize(state);
-  const fork = compareCopy(REGISTER, size, root, new LogReader(snap, config.log), verifiedSize);
+  const fork = checkPeerRoot(REGISTER, size, root, new LogReader(snap, config.log), verifiedSize);
   if (fork !== null) return finish(state, fork);
   enter(state, "promoting");
   state.isInDoubt = true;
@@ -235,7 +235,7 @@ function pull(state: PromoteState, source: NodeId): PromoteEffect[] {
       ...logAndEpoch(config),
       from,
       to,
-      what: PIECE.entries,
+      what: PIECE_KIND.entries,
       level: 0,
     });
   }

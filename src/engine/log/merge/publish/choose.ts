@@ -21,7 +21,7 @@ export type SecondaryPosition = {
   readonly why: string | null;
 };
 
-export type SizeChoice = {
+export type SignSizeChoice = {
   /** The size in `currentsize`, or 0 if the file is unreadable or does not match the tree. */
   readonly currentSize: number;
   readonly currentWhy: string | null;
@@ -46,7 +46,7 @@ export type SizeChoice = {
 const desc = (sizes: readonly number[]): number[] => [...sizes].sort((a, b) => b - a);
 
 /** The largest size that the primary and `k` secondaries all have, or null with fewer than `k` positions. */
-export function quorumSize(
+export function signableSize(
   currentSize: number,
   positions: readonly number[],
   k: number,
@@ -54,18 +54,18 @@ export function quorumSize(
   return desc([currentSize, ...positions])[k] ?? null;
 }
 
-export function chooseSize(
+export function chooseSignSize(
   snap: Snapshot,
   config: MergeConfig,
   k: number = config.backupquorum,
-): SizeChoice {
+): SignSizeChoice {
   const reader = new LogReader(snap, config.log);
   const { currentSize, currentWhy } = readCurrent(snap, config, reader);
   const standings = config.secondaries.map((secondary) =>
     standing(snap, config, reader, secondary, currentSize),
   );
   const sizes = standings.map((each) => each.size);
-  const byQuorum = quorumSize(currentSize, sizes, k) ?? 0;
+  const byQuorum = signableSize(currentSize, sizes, k) ?? 0;
   const elsewhere = k === 0 ? [] : readOtherZones(snap, config);
   const far = standings.filter(({ secondary }) => elsewhere.includes(secondary));
   const size =
@@ -92,7 +92,7 @@ function readCurrent(
   snap: Snapshot,
   config: MergeConfig,
   reader: LogReader,
-): Pick<SizeChoice, "currentSize" | "currentWhy"> {
+): Pick<SignSizeChoice, "currentSize" | "currentWhy"> {
   const current = readCurrentSize(snap, config);
   if (current.kind !== "ok") return { currentSize: 0, currentWhy: current.why };
   const { size, root } = current.value;
@@ -140,7 +140,7 @@ function standing(
 }
 
 /** Formats the computation of the signable size, with its numbers, as one line for operators. */
-export function quorumFormula(choice: SizeChoice): string {
+export function quorumFormula(choice: SignSizeChoice): string {
   const sizes = desc([choice.currentSize, ...choice.standings.map((each) => each.size)]);
   const left = `desc([${sizes.join(", ")}])[${choice.k}]`;
   if (choice.awaited.length === 0) return `${left} = ${choice.size}`;

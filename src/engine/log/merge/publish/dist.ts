@@ -13,17 +13,24 @@ import { REGISTER } from "../../../base/ids.ts";
 import { unreachable } from "../../../base/invariant.ts";
 import type { Answer } from "../../../wire/messages.ts";
 import {
+  endCosignWait,
   isPublishing,
-  onCosign,
-  onCosignEnd,
-  onFrontend,
+  onCosignReply,
   onFrontendSilence,
-  onPublishEnd,
-  onRecheck,
+  onLaggardCheck,
+  onPublishReply,
+  onPublishTimeout,
   onWitnessAnswer,
   onWitnessTimer,
 } from "./release.ts";
-import { decideGate, onGate, onStaged, onSwap, onSwapUnknown, startSigning } from "./signer.ts";
+import {
+  endRollbackCheck,
+  onRollbackReply,
+  onSwapReply,
+  onSwapUnknown,
+  signStagedHead,
+  startSigning,
+} from "./signer.ts";
 import { type DistEffect, type DistState, finishDist } from "./state.ts";
 
 export function stepDist(
@@ -40,7 +47,9 @@ export function stepDist(
     case "message":
       return onMessage(state, event.requestId, event.body, snap, event.timeMs);
     case "stored":
-      return state.phase === "staging" && event.ticket === state.awaited ? onStaged(state) : [];
+      return state.phase === "staging" && event.ticket === state.awaited
+        ? signStagedHead(state)
+        : [];
     case "full":
       return finishDist(state, {
         code: "STORE_FULL",
@@ -66,30 +75,31 @@ function onMessage(
 ): DistEffect[] {
   switch (state.phase) {
     case "gating":
-      return onGate(state, requestId, body, snap, timeMs);
+      return onRollbackReply(state, requestId, body, snap, timeMs);
     case "swapping":
     case "reading":
-      return onSwap(state, requestId, body, snap, timeMs);
+      return onSwapReply(state, requestId, body, snap, timeMs);
     case "releasing":
       if (body.kind === "witness.answered")
         return onWitnessAnswer(state, { requestId, body }, snap, timeMs);
       return state.cosignRequests.has(requestId)
-        ? onCosign(state, requestId, body, snap)
-        : onFrontend(state, requestId, body, snap);
+        ? onCosignReply(state, requestId, body, snap)
+        : onPublishReply(state, requestId, body, snap);
     default:
       return [{ kind: "mark", name: "sign.late-answer" }];
   }
 }
 
 function onTimer(state: DistState, timer: string, snap: Snapshot, timeMs: number): DistEffect[] {
-  if (timer === "gate") return state.phase === "gating" ? decideGate(state, snap, timeMs) : [];
+  if (timer === "gate")
+    return state.phase === "gating" ? endRollbackCheck(state, snap, timeMs) : [];
   if (timer === "swap")
     return state.phase === "swapping" || state.phase === "reading" ? onSwapUnknown(state) : [];
-  if (timer === "cosign") return state.phase === "releasing" ? onCosignEnd(state, snap) : [];
+  if (timer === "cosign") return state.phase === "releasing" ? endCosignWait(state, snap) : [];
   if (timer === "witnesses") return onWitnessTimer(state, snap, timeMs);
-  if (timer === "look") return state.phase === "releasing" ? onRecheck(state, snap) : [];
+  if (timer === "look") return state.phase === "releasing" ? onLaggardCheck(state, snap) : [];
   if (timer === "publish" || timer === "silent")
-    return state.phase === "releasing" ? onPublishEnd(state) : [];
+    return state.phase === "releasing" ? onPublishTimeout(state) : [];
   return timer.startsWith("peer.") ? onFrontendSilence(state, timer.slice(5), "timer", snap) : [];
 }
 
@@ -98,7 +108,7 @@ function onLost(state: DistState, peer: string, snap: Snapshot, timeMs: number):
     const effects: DistEffect[] = [];
     for (const [requestId, secondary] of state.gateRequests) {
       if (secondary === peer && !state.gateAnswers.has(secondary) && state.phase === "gating")
-        effects.push(...onGate(state, requestId, "lost", snap, timeMs));
+        effects.push(...onRollbackReply(state, requestId, "lost", snap, timeMs));
     }
     return effects;
   }
@@ -106,7 +116,8 @@ function onLost(state: DistState, peer: string, snap: Snapshot, timeMs: number):
     return onSwapUnknown(state);
   if (state.phase !== "releasing") return [];
   for (const [requestId, secondary] of state.cosignRequests) {
-    if (secondary === peer && !isPublishing(state)) return onCosign(state, requestId, "lost", snap);
+    if (secondary === peer && !isPublishing(state))
+      return onCosignReply(state, requestId, "lost", snap);
   }
   return onFrontendSilence(state, peer, "lost", snap);
 }

@@ -4,7 +4,7 @@
  */
 
 /** How long a lagging secondary may make no progress before it counts as stalled. Below the log's stall timeout. */
-export const LAGGING_MS = 10_000;
+export const SECONDARY_STALL_MS = 10_000;
 
 export class StalledSecondaries {
   /** The position of each lagging secondary, and the time since which it has not moved. */
@@ -23,7 +23,7 @@ export class StalledSecondaries {
       }),
     );
     return [...this.standing]
-      .filter(([, { sinceMs }]) => monotonicMs - sinceMs >= LAGGING_MS)
+      .filter(([, { sinceMs }]) => monotonicMs - sinceMs >= SECONDARY_STALL_MS)
       .map(([id]) => id);
   }
 }

@@ -16,15 +16,15 @@ import {
   isSenderDone,
   logAndEpoch,
   newSender,
-  onAnswer,
-  onSilence,
+  onCopyReply,
+  onCopyStalled,
   requestPosition,
   type SendContext,
 } from "../copy/sender.ts";
 import { readWatermarks } from "../cursor.ts";
 import { readSth, sthFile } from "../files.ts";
 import { mergeRows } from "../records.ts";
-import { chooseSize } from "./choose.ts";
+import { chooseSignSize } from "./choose.ts";
 import { type DistEffect, type DistState, finishDist, setDistPhase } from "./state.ts";
 import { readWitnessFile } from "./witness-file.ts";
 import {
@@ -34,10 +34,10 @@ import {
   withWitnessFlag,
 } from "./witness-policy.ts";
 import {
+  applyWitnessReply,
   beginWitnessing,
   decidePublish,
-  onWitness,
-  onWitnessesEnd,
+  endWitnessWait,
   requestCosignatures,
   type WitnessRound,
 } from "./witnessing.ts";
@@ -132,7 +132,7 @@ const write = (
 
 // ------------------------------------------------------------------ cosignatures
 
-export function onCosign(
+export function onCosignReply(
   state: DistState,
   requestId: number,
   body: Answer | "lost",
@@ -147,7 +147,7 @@ export function onCosign(
     state.notes.push(`${secondary} does not cosign: ${body.code}: ${body.text}`);
   const enough =
     state.cosignLines.size >= state.config.backupquorum && state.config.backupquorum > 0;
-  return enough || state.cosignRequests.size === 0 ? onCosignEnd(state, snap) : [];
+  return enough || state.cosignRequests.size === 0 ? endCosignWait(state, snap) : [];
 }
 
 function takeLine(state: DistState, secondary: NodeId, body: AnswerOf<"backup.cosigned">): void {
@@ -160,7 +160,7 @@ function takeLine(state: DistState, secondary: NodeId, body: AnswerOf<"backup.co
 }
 
 /** Ends the wait for the secondaries' cosignatures. Fails the run if required ones are missing. */
-export function onCosignEnd(state: DistState, snap: Snapshot): DistEffect[] {
+export function endCosignWait(state: DistState, snap: Snapshot): DistEffect[] {
   const { config, head } = state;
   if (head === null || isPublishing(state)) return [];
   const short = state.cosignLines.size < config.backupquorum;
@@ -207,13 +207,16 @@ export function onWitnessAnswer(
 ): DistEffect[] {
   const { witnessing: own } = state;
   if (own === null) return [];
-  return [...onWitness(state, own, answer, snap, timeMs), ...publishWitnessed(state, own, snap)];
+  return [
+    ...applyWitnessReply(state, own, answer, snap, timeMs),
+    ...publishWitnessed(state, own, snap),
+  ];
 }
 
 export function onWitnessTimer(state: DistState, snap: Snapshot, timeMs: number): DistEffect[] {
   const { witnessing: own } = state;
   if (own === null) return [];
-  return [...onWitnessesEnd(own, timeMs), ...publishWitnessed(state, own, snap)];
+  return [...endWitnessWait(own, timeMs), ...publishWitnessed(state, own, snap)];
 }
 
 /** Publishes once the witness quorum has cosigned. Without it, only storage nodes are notified. */
@@ -248,11 +251,11 @@ function awaitPeers(state: DistState): DistEffect[] {
 }
 
 /** Stops waiting for a lagging minority of the frontends as soon as there is more to sign. */
-export function onRecheck(state: DistState, snap: Snapshot): DistEffect[] {
+export function onLaggardCheck(state: DistState, snap: Snapshot): DistEffect[] {
   const { config, head, senders } = state;
   const areMostDone = 2 * senders.filter(isSenderDone).length > senders.length;
-  const canSign = head !== null && chooseSize(snap, config).size > head.size;
-  return areMostDone && canSign ? onPublishEnd(state) : [LOOK_AGAIN];
+  const canSign = head !== null && chooseSignSize(snap, config).size > head.size;
+  return areMostDone && canSign ? onPublishTimeout(state) : [LOOK_AGAIN];
 }
 
 function startSenders(state: DistState, head: TreeHead, snap: Snapshot): DistEffect[] {
@@ -306,7 +309,7 @@ function inspect(
       };
 }
 
-export function onFrontend(
+export function onPublishReply(
   state: DistState,
   requestId: number,
   body: Answer,
@@ -314,7 +317,7 @@ export function onFrontend(
 ): DistEffect[] {
   const sender = state.senders.find((each) => each.inFlight.has(requestId));
   if (sender === undefined) return onSettled(state, requestId, body);
-  const effects: DistEffect[] = onAnswer(sender, requestId, body, context(state, snap), snap);
+  const effects: DistEffect[] = onCopyReply(sender, requestId, body, context(state, snap), snap);
   return [...effects, ...end(state)];
 }
 
@@ -329,7 +332,7 @@ export function onFrontendSilence(
       if (storage === peer) state.settleRequests.delete(requestId);
   const sender = state.senders.find((each) => each.peer === peer);
   const effects: DistEffect[] =
-    sender === undefined ? [] : onSilence(sender, context(state, snap), why);
+    sender === undefined ? [] : onCopyStalled(sender, context(state, snap), why);
   return [...effects, ...end(state)];
 }
 
@@ -366,7 +369,7 @@ function end(state: DistState): DistEffect[] {
 }
 
 /** Ends the run when publishing times out. A later run sends what is missing. */
-export function onPublishEnd(state: DistState): DistEffect[] {
+export function onPublishTimeout(state: DistState): DistEffect[] {
   for (const sender of state.senders)
     if (!isSenderDone(sender))
       state.notes.push(

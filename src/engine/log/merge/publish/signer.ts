@@ -10,17 +10,17 @@ import type { Snapshot } from "../../../base/effects.ts";
 import { REGISTER } from "../../../base/ids.ts";
 import type { Answer, AnswerOf, WireRequest } from "../../../wire/messages.ts";
 import { signCheckpoint } from "../../format/checkpoint.ts";
-import { EMPTY_ROOT, edgeRoot, foldEdge } from "../../format/merkle.ts";
+import { EMPTY_ROOT, edgeRoot, extendEdge } from "../../format/merkle.ts";
 import { rootsFromProof } from "../../format/proof.ts";
 import { LogReader } from "../../format/reader.ts";
 import { isLargeBatch, type TreeHead } from "../config.ts";
-import { type CopyFailure, compareCopy, logAndEpoch } from "../copy/sender.ts";
+import { type CopyFailure, checkPeerRoot, logAndEpoch } from "../copy/sender.ts";
 import { gateShutText } from "../failure-text.ts";
 import { readLatch } from "../files.ts";
 import { mergeRows, readEdge, type StagedHead } from "../records.ts";
-import { chooseSize, quorumFormula } from "./choose.ts";
+import { chooseSignSize, quorumFormula } from "./choose.ts";
 import { releaseHead } from "./release.ts";
-import { type DistEffect, type DistState, finishDist, latchSigner, setDistPhase } from "./state.ts";
+import { type DistEffect, type DistState, finishDist, haltSigner, setDistPhase } from "./state.ts";
 import { needsWitnesses, nextWitnessFlag, withWitnessFlag } from "./witness-policy.ts";
 
 /** The timeout of the rollback check, which confirms that no signed head or secondary is ahead of this node. */
@@ -73,7 +73,7 @@ function askRegister(state: DistState, body: WireRequest): DistEffect {
 }
 
 /** Handles a reply or a lost peer during the rollback check (the gate). The last reply decides the check. */
-export function onGate(
+export function onRollbackReply(
   state: DistState,
   requestId: number,
   body: Answer | "lost",
@@ -97,7 +97,7 @@ export function onGate(
   const complete =
     state.registerAnswered &&
     (!state.gateNeeded || state.gateAnswers.size === state.config.secondaries.length);
-  return complete ? decideGate(state, snap, timeMs) : [];
+  return complete ? endRollbackCheck(state, snap, timeMs) : [];
 }
 
 const fencedBy = (
@@ -109,7 +109,7 @@ const fencedBy = (
 });
 
 /** Decides whether signing may proceed, once all peers have answered or the rollback check has timed out. */
-export function decideGate(state: DistState, snap: Snapshot, timeMs: number): DistEffect[] {
+export function endRollbackCheck(state: DistState, snap: Snapshot, timeMs: number): DistEffect[] {
   const { config, head } = state;
   const edgeSize = readEdge(snap, config.log).size;
   if (!state.registerAnswered)
@@ -132,7 +132,7 @@ export function decideGate(state: DistState, snap: Snapshot, timeMs: number): Di
   for (const { secondary, at } of answered) {
     const size = Math.max(at.verifiedSize, at.headSize);
     const root = at.headSize > at.verifiedSize ? at.headRoot : at.verifiedRoot;
-    const wrong = compareCopy(secondary, size, root, reader, edgeSize);
+    const wrong = checkPeerRoot(secondary, size, root, reader, edgeSize);
     if (wrong !== null)
       return [
         { kind: "mark", name: "gate.behind", text: gateShutText(wrong.detail) },
@@ -188,7 +188,7 @@ function whyHeadForbids(
   }
   if (state.init)
     return { code: "LOG_EXISTS", detail: `log ${config.origin} has a head of size ${head.size}` };
-  return compareCopy(REGISTER, head.size, head.root, new LogReader(snap, config.log), edgeSize);
+  return checkPeerRoot(REGISTER, head.size, head.root, new LogReader(snap, config.log), edgeSize);
 }
 
 // ------------------------------------------------------------------ 2. choose
@@ -207,7 +207,7 @@ function choosing(state: DistState, snap: Snapshot, timeMs: number): DistEffect[
     const root =
       stage.size === head.size ? head.root : new LogReader(snap, config.log).rootAt(stage.size);
     if (!equalBytes(root, stage.root))
-      return latchSigner(
+      return haltSigner(
         state,
         {
           code: "LOG_HEAD_FORK",
@@ -220,7 +220,7 @@ function choosing(state: DistState, snap: Snapshot, timeMs: number): DistEffect[
       ...releaseHead(state, head, snap, timeMs),
     ];
   }
-  const choice = chooseSize(snap, config);
+  const choice = chooseSignSize(snap, config);
   if (choice.currentWhy !== null) state.notes.push(choice.currentWhy);
   for (const each of choice.standings) if (each.why !== null) state.notes.push(each.why);
   const size = choice.size;
@@ -289,7 +289,7 @@ function rehash(
   const reader = new LogReader(snap, state.config.log);
   let edge = reader.edgeAt(head.size);
   if (!equalBytes(edgeRoot(edge), head.root))
-    return latchSigner(state, mismatch(head.size, edgeRoot(edge), head.root, "the head's"), timeMs);
+    return haltSigner(state, mismatch(head.size, edgeRoot(edge), head.root, "the head's"), timeMs);
   if (stage.counted.length > 0 && isLargeBatch(state.config, stage.size - head.size)) {
     const [oldRoot, newRoot] = rootsFromProof({
       oldSize: head.size,
@@ -313,7 +313,7 @@ function rehash(
         const at = i >> 5;
         const mine = hashes.subarray(at * 32, at * 32 + 32);
         const want = order.subarray(at * 32, at * 32 + 32);
-        return latchSigner(
+        return haltSigner(
           state,
           {
             code: "LOG_ROOT_MISMATCH",
@@ -323,10 +323,10 @@ function rehash(
         );
       }
     }
-    edge = foldEdge(edge, hashes);
+    edge = extendEdge(edge, hashes);
   }
   if (!equalBytes(edgeRoot(edge), stage.root))
-    return latchSigner(
+    return haltSigner(
       state,
       mismatch(stage.size, edgeRoot(edge), stage.root, "the tiles'"),
       timeMs,
@@ -355,7 +355,7 @@ function stageIt(state: DistState, stage: StagedHead): DistEffect[] {
   return [{ kind: "write", ticket: state.awaited, db: "log", batch }];
 }
 
-export function onStaged(state: DistState): DistEffect[] {
+export function signStagedHead(state: DistState): DistEffect[] {
   const { config, stage } = state;
   if (stage === null || config.logSeed === null)
     return finishDist(state, {
@@ -390,7 +390,7 @@ function swap(state: DistState): DistEffect[] {
 }
 
 /** Handles the reply to the head's compare-and-swap, or to the read that follows an unknown outcome. */
-export function onSwap(
+export function onSwapReply(
   state: DistState,
   requestId: number,
   body: Answer | "lost",
@@ -465,7 +465,7 @@ function conflict(state: DistState, body: Answer, timeMs: number): DistEffect[] 
     state.candidate === null
       ? "nothing"
       : `size ${state.candidate.size}, root ${toHex(state.candidate.root)}`;
-  return latchSigner(
+  return haltSigner(
     state,
     { code: "REGISTER_CONFLICT", detail: `swapping to ${mine}: the register holds ${holds}` },
     timeMs,

@@ -11,7 +11,7 @@ import type { CopyFailure, CopySender } from "../copy/sender.ts";
 import { latchedText } from "../failure-text.ts";
 import { latchFile } from "../files.ts";
 import type { StagedHead } from "../records.ts";
-import { NO_WITNESSES, type WitnessFile, witnessFile } from "./witness-file.ts";
+import { NO_WITNESSES, putWitnessFile, type WitnessFile } from "./witness-file.ts";
 import { toWitnessFile, type WitnessRound } from "./witnessing.ts";
 
 export type DistPhase =
@@ -168,7 +168,7 @@ export function finishDist(
   if (state.witnessFile === null || Bun.deepEquals(file, state.witnessFile)) return [done];
   const ticket = ++state.lastTicket;
   state.ending = body;
-  const files = [witnessFile(state.config, file)];
+  const files = [putWitnessFile(state.config, file)];
   return [{ kind: "write", ticket, db: "log", batch: [], files }, done];
 }
 
@@ -176,7 +176,7 @@ export function finishDist(
  * Halts the signer, on any doubt about a signature, until an operator clears the latch. The latch
  * is a file, so it outlives the run.
  */
-export function latchSigner(state: DistState, failure: CopyFailure, timeMs: number): DistEffect[] {
+export function haltSigner(state: DistState, failure: CopyFailure, timeMs: number): DistEffect[] {
   setDistPhase(state, "latched");
   const ticket = ++state.lastTicket;
   return [

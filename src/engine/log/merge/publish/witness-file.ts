@@ -5,7 +5,7 @@
  */
 import type { FileChange, Snapshot } from "../../../base/effects.ts";
 import type { MergeConfig } from "../config.ts";
-import { isCount, isFields, readMergeFile, replaceFile } from "../files.ts";
+import { isCount, isJsonRecord, readMergeFile, replaceFile } from "../files.ts";
 
 export type WitnessRecord = {
   readonly name: string;
@@ -26,7 +26,7 @@ export type WitnessFile = {
 
 export const NO_WITNESSES: WitnessFile = { withheld: null, witnesses: [], note: "" };
 
-export const witnessFile = (config: MergeConfig, file: WitnessFile): FileChange =>
+export const putWitnessFile = (config: MergeConfig, file: WitnessFile): FileChange =>
   replaceFile(config, "witnesses", { format: 1, log: config.origin, ...file });
 
 export function readWitnessFile(snap: Snapshot, config: MergeConfig): WitnessFile {
@@ -41,7 +41,7 @@ export function readWitnessFile(snap: Snapshot, config: MergeConfig): WitnessFil
 /** Parses a list of witness records, and skips the malformed ones. */
 const witnessRecordsOf = (list: readonly unknown[]): WitnessRecord[] =>
   list
-    .filter(isFields)
+    .filter(isJsonRecord)
     .flatMap(({ name, size, error, timeMs }) =>
       typeof name === "string" &&
       (size === null || isCount(size)) &&

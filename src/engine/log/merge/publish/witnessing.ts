@@ -141,7 +141,7 @@ function ask(
   };
 }
 
-export function onWitness(
+export function applyWitnessReply(
   run: Run,
   own: WitnessRound,
   { requestId, body }: { readonly requestId: number; readonly body: AnswerOf<"witness.answered"> },
@@ -186,13 +186,13 @@ function fail(request: WitnessRequest, error: string, timeMs: number): WitnessEf
 }
 
 /** Ends the wait for witnesses. If the run is still undecided, silent ones count as failed. */
-export function onWitnessesEnd(own: WitnessRound, timeMs: number): WitnessEffect[] {
+export function endWitnessWait(own: WitnessRound, timeMs: number): WitnessEffect[] {
   own.isTimeUp = true;
   const silent = own.requests.filter(({ requestId, line }) => requestId !== null && line === null);
-  return own.outcome === null ? silent.map((each) => fail(each, NO_ANSWER, timeMs)) : [];
+  return own.outcome === null ? silent.map((each) => fail(each, WITNESS_TIMEOUT_TEXT, timeMs)) : [];
 }
 
-export const NO_ANSWER = "no answer in time";
+export const WITNESS_TIMEOUT_TEXT = "no answer in time";
 
 /** Returns the note to publish, the reason why this run publishes none, or null while undecided. */
 export function decidePublish(own: WitnessRound): string | CopyFailure | null {

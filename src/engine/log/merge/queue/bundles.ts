@@ -11,16 +11,16 @@ import { LENGTH_BYTES } from "../../format/entry.ts";
 import { LogReader } from "../../format/reader.ts";
 import { lineHash } from "./file.ts";
 import {
+  badReplyText,
   excludeSource,
-  isOverdue,
+  isPullOverdue,
   isWindowOpen,
-  openBundle,
+  parsePulled,
+  resetPullTimer,
   sendPull,
   startPull,
-  watchSource,
-  whyUnexpected,
 } from "./pull.ts";
-import { takeLines } from "./read.ts";
+import { addToBatch } from "./read.ts";
 import type { QueueBatch, QueuedBundle, QueueEffect, QueueSource, QueueState } from "./state.ts";
 
 /** Requests the batch's next entry bundles from their storage nodes, as far as each node's window allows. */
@@ -28,7 +28,7 @@ export function pullBundles(state: QueueState, batch: QueueBatch): QueueEffect[]
   return batch.bundles.flatMap((bundle) => {
     const at = bundle.slice.source;
     if (bundle.isRequested || !isWindowOpen(state.sources[at] as QueueSource)) return [];
-    if (isOverdue(state, batch)) return postpone(state, at);
+    if (isPullOverdue(state, batch)) return postpone(state, at);
     bundle.isRequested = true;
     return askFor(state, batch, bundle, "storage.read");
   });
@@ -55,11 +55,11 @@ function askFor(
   const body: WireRequest = { kind, log, epoch, fromSeq: bundle.firstSeq, limit: bundle.count };
   return [
     sendPull(state, { source: bundle.slice.source, candidates: [], bundle }, body),
-    watchSource(source),
+    resetPullTimer(source),
   ];
 }
 
-export function onBundle(
+export function onBundleReply(
   state: QueueState,
   batch: QueueBatch,
   bundle: QueuedBundle,
@@ -69,7 +69,7 @@ export function onBundle(
   const source = state.sources[slice.source] as QueueSource;
   batch.openCount--;
   if (body.kind === "storage.entries") {
-    const came = openBundle(body, count);
+    const came = parsePulled(body, count);
     if (came === null || !equalBytes(lineHash(came.hashes), bundle.hash))
       return [
         markEffect(
@@ -81,20 +81,23 @@ export function onBundle(
     const { hashes, offsets } = came;
     const bytes = offsets.subarray(1).map((end, i) => end - (offsets[i] as number) - LENGTH_BYTES);
     bundle.found = { firstSeq, hashes, bytes, entries: { bundle: body.bundle, offsets } };
-    return [watchSource(source)];
+    return [resetPullTimer(source)];
   }
-  if (body.kind !== "storage.listed")
-    return excludeSource(state, slice.source, whyUnexpected(body));
+  if (body.kind !== "storage.listed") return excludeSource(state, slice.source, badReplyText(body));
   if (body.born !== source.born || body.nextSeq < firstSeq + count)
     return excludeSource(state, slice.source, "its disk is not the one that listed these entries");
   // The list begins later if the node has dropped entries that were signed long ago.
   const { hashes, bytes, nextSeq } = body;
   bundle.found = { firstSeq: nextSeq - bytes.length, hashes, bytes: Uint32Array.from(bytes) };
-  return [watchSource(source)];
+  return [resetPullTimer(source)];
 }
 
 /** Adds the bundles' entries to the batch, in the order of their lines, and pulls those that it lacks. */
-export function takeBundles(state: QueueState, batch: QueueBatch, snap: Snapshot): QueueEffect[] {
+export function addBundleEntries(
+  state: QueueState,
+  batch: QueueBatch,
+  snap: Snapshot,
+): QueueEffect[] {
   const reader = new LogReader(snap, state.config.log);
   for (const { slice, firstSeq, count, found } of batch.bundles.splice(0)) {
     if (found === undefined) continue;
@@ -103,7 +106,7 @@ export function takeBundles(state: QueueState, batch: QueueBatch, snap: Snapshot
     const to = Math.max(from, firstSeq + count - found.firstSeq);
     const hashes = found.hashes.subarray(32 * from, 32 * to);
     const lines = { count: to - from, hashes, bytes: found.bytes.subarray(from, to) };
-    const candidates = takeLines(state, batch, slice.source, lines, snap, reader);
+    const candidates = addToBatch(state, batch, slice.source, lines, snap, reader);
     slice.candidates = candidates;
     slice.seqs = new Float64Array(lines.count).map((_, i) => found.firstSeq + from + i);
     if (found.entries !== undefined)

@@ -8,17 +8,17 @@ import { freeBuffer, toHex } from "../../../base/bytes.ts";
 import { markEffect } from "../../../base/effect-list.ts";
 import type { FileChange, Op, Snapshot } from "../../../base/effects.ts";
 import { invariant } from "../../../base/invariant.ts";
-import { entryOps, orderOps, tileOps } from "../../format/append.ts";
+import { growTreeOps, putEntriesOps, putLeafHashOps } from "../../format/append.ts";
 import { joinBundles } from "../../format/entry.ts";
-import { insertOps } from "../../format/hash-index.ts";
+import { indexInsertOps } from "../../format/hash-index.ts";
 import { edgeRoot } from "../../format/merkle.ts";
 import {
   dropWatermarks,
-  HELD_COUNT_MAX,
-  NO_HELD,
+  NO_UNSERVED,
   putCursor,
   putWatermarks,
   type QueueCursor,
+  UNSERVED_MAX,
   type Watermark,
 } from "../cursor.ts";
 import { currentSizeFile, readSth } from "../files.ts";
@@ -26,14 +26,14 @@ import { emptyTable, type HashTable, pickHashes, tableAdd, tableHashes } from ".
 import { shouldBundle } from "../log-format.ts";
 import { putEdge, readEdge } from "../records.ts";
 import { readQueueLines } from "./file.ts";
-import { ORDER_LINE_BYTES, orderFile, orderLines } from "./order-file.ts";
+import { ORDER_LINE_BYTES, orderFilePath, orderLines } from "./order-file.ts";
 import type {
-  HeldLine,
   QueueBatch,
   QueueEffect,
   QueueSlice,
   QueueSource,
   QueueState,
+  RetriedEntry,
 } from "./state.ts";
 
 /** Builds the commit of a fully fetched batch. There is none if the batch adds nothing and moves no cursor. */
@@ -83,21 +83,21 @@ function appendOps(
     `the order ends at ${start}, the queue handler left it at ${state.size}`,
   );
   if (hashes.length === 0) return { ops: [], files: [], size: start };
-  const tiles = tileOps(snap, log, edge, hashes);
+  const tiles = growTreeOps(snap, log, edge, hashes);
   const { size } = tiles.edge;
   const last = { index: size - 1, hash: hashes.subarray(hashes.length - 32) };
   return {
     ops: [
-      ...orderOps(snap, log, start, hashes),
-      ...entryOps(snap, log, start, bundle),
+      ...putLeafHashOps(snap, log, start, hashes),
+      ...putEntriesOps(snap, log, start, bundle),
       ...tiles.ops,
-      ...insertOps(snap, log, "i", hashes, start, shouldBundle(snap, config, size - start)),
+      ...indexInsertOps(snap, log, "i", hashes, start, shouldBundle(snap, config, size - start)),
       putEdge(log, tiles.edge),
     ],
     files: [
       {
         change: "append",
-        file: orderFile(config),
+        file: orderFilePath(config),
         at: start * ORDER_LINE_BYTES,
         bytes: orderLines(start, hashes),
       },
@@ -215,11 +215,11 @@ function stillHeld(
   at: number,
   effects: QueueEffect[],
 ): Holding {
-  const old = source.cursor?.held ?? NO_HELD;
+  const old = source.cursor?.held ?? NO_UNSERVED;
   const holding: Holding = { seqs: [], hashes: [] };
   if (old.seqs.length === 0) return holding;
   const requests = batch.held.filter((line) => line.source === at);
-  const isGone = (line: HeldLine): boolean =>
+  const isGone = (line: RetriedEntry): boolean =>
     line.candidate === -1 ||
     batch.chunk[line.candidate] !== -1 ||
     isGivenUp(state, batch, line, effects);
@@ -234,7 +234,7 @@ function stillHeld(
 function isGivenUp(
   state: QueueState,
   batch: QueueBatch,
-  { source, seq, candidate }: HeldLine,
+  { source, seq, candidate }: RetriedEntry,
   effects: QueueEffect[],
 ): boolean {
   const hash = toHex(pickHashes(tableHashes(batch.table), [candidate]));
@@ -280,7 +280,7 @@ function firstOpen(batch: QueueBatch, slice: QueueSlice, source: number, held: H
     const isAbsent = ((batch.absent[candidate] as number) & (1 << source)) !== 0;
     const seq = slice.seqs[i] as number;
     if (held.seqs.includes(seq)) continue;
-    if (!isAbsent || held.seqs.length >= HELD_COUNT_MAX) return i;
+    if (!isAbsent || held.seqs.length >= UNSERVED_MAX) return i;
     hold(held, seq, batch.table.hashes, candidate);
   }
   return slice.seqs.length;

@@ -22,13 +22,13 @@ import type { MergeConfig, StepResult } from "../config.ts";
 import { cursorForFile, firstSeqMax, readCursor } from "../cursor.ts";
 import { shouldBundle } from "../log-format.ts";
 import {
-  badQueueFile,
-  QUEUE_BYTES_MAX,
-  QUEUE_COUNT_MAX,
-  type QueueItems,
-  queueFile,
+  badQueuePath,
+  encodeQueueLines,
+  type ListedEntries,
+  QUEUE_ROTATE_BYTES,
+  QUEUE_ROTATE_COUNT,
   queueHeader,
-  queueLines,
+  queuePath,
   readQueueLines,
   readQueueStart,
 } from "./file.ts";
@@ -39,7 +39,7 @@ export const LIST_TIMEOUT_MS = 10_000;
  * A cursor that has not moved for this long may be stuck at a line that was damaged since, so the
  * file is rescanned.
  */
-export const RECHECK_MS = 2_000;
+export const QUEUE_RESCAN_MS = 2_000;
 /** The limit on list replies buffered during a write. They make 32,768 lines, which share one fdatasync. */
 const AHEAD_COUNT_MAX = 4;
 const SCAN_COUNT = 8_192;
@@ -87,7 +87,7 @@ export type FetchState = {
   /** The ID of the list request in flight, or null. */
   inFlight: number | null;
   /** The storage node's list replies that wait to be appended to the queue file. */
-  readonly ahead: QueueItems[];
+  readonly ahead: ListedEntries[];
   /** File changes to apply before the next append: creating a file, or moving a corrupt one aside. */
   readonly changes: FileChange[];
   /** The ticket of the write in flight, or null. */
@@ -189,7 +189,7 @@ function resume(state: FetchState, snap: Snapshot, timeMs: number): FetchEffect[
   if (header.firstSeq > firstSeq)
     return begin(state, { born, generation: generation + 1, firstSeq }, "fetch.new-queue");
   const passed = cursorForFile(cursor, header);
-  const size = snap.fileSize(queueFile(config, storage)) ?? 0;
+  const size = snap.fileSize(queuePath(config, storage)) ?? 0;
   // A power cut lost the file's tail after it had been read. All that the cursor covers is sequenced.
   if (passed !== null && passed.offset > size)
     return begin(
@@ -207,7 +207,8 @@ function resume(state: FetchState, snap: Snapshot, timeMs: number): FetchEffect[
   skipCheckedLines(state, size, timeMs);
   if (!scan(state, snap, size))
     return putAside(state, header, `bad line at byte ${state.endOffset}`);
-  const isLong = passedAt >= QUEUE_BYTES_MAX || state.nextSeq - header.firstSeq >= QUEUE_COUNT_MAX;
+  const isLong =
+    passedAt >= QUEUE_ROTATE_BYTES || state.nextSeq - header.firstSeq >= QUEUE_ROTATE_COUNT;
   if (passed !== null && passed.offset === state.endOffset && isLong)
     return begin(
       state,
@@ -241,7 +242,7 @@ function skipCheckedLines(state: FetchState, size: number, timeMs: number): void
     cursorMs,
   };
   if (known?.generation !== generation || known.offset < endOffset || known.offset > size) return;
-  if (known.offset > endOffset && timeMs - cursorMs >= RECHECK_MS) {
+  if (known.offset > endOffset && timeMs - cursorMs >= QUEUE_RESCAN_MS) {
     state.known = { ...state.known, cursorMs: timeMs };
     return;
   }
@@ -250,7 +251,7 @@ function skipCheckedLines(state: FetchState, size: number, timeMs: number): void
 }
 
 /** Returns the queue file's verified end, where the next fetch may resume. Null unless this fetch succeeded. */
-export function queueEnd({
+export function verifiedQueueEnd({
   phase,
   known,
   generation,
@@ -307,7 +308,7 @@ function begin(
 function putHeader(state: FetchState, born: string): void {
   const { config, storage, generation, nextSeq } = state;
   const header = queueHeader(config, { storage, born, generation, firstSeq: nextSeq });
-  state.changes.push({ change: "replace", file: queueFile(config, storage), bytes: header });
+  state.changes.push({ change: "replace", file: queuePath(config, storage), bytes: header });
   state.born = born;
   state.endOffset = header.length;
 }
@@ -319,8 +320,8 @@ function putAside(
   why: string,
 ): FetchEffect[] {
   const { config, storage } = state;
-  const to = badQueueFile(config, storage, generation);
-  state.changes.push({ change: "rename", file: queueFile(config, storage), to });
+  const to = badQueuePath(config, storage, generation);
+  state.changes.push({ change: "rename", file: queuePath(config, storage), to });
   state.notes.push(`queue.${storage}: ${why}; kept as ${to}, listed again from ${firstSeq}`);
   return begin(state, { born, generation: generation + 1, firstSeq }, "fetch.bad-line");
 }
@@ -366,10 +367,10 @@ function append(state: FetchState): FetchEffect {
   const files = state.changes.splice(0);
   const items = state.ahead.splice(0);
   if (items.length > 0) {
-    const bytes = concatBytes(...items.map((each) => queueLines(state.storage, each)));
+    const bytes = concatBytes(...items.map((each) => encodeQueueLines(state.storage, each)));
     files.push({
       change: "append",
-      file: queueFile(state.config, state.storage),
+      file: queuePath(state.config, state.storage),
       at: state.endOffset,
       bytes,
     });

@@ -24,9 +24,9 @@ import {
 } from "../text-bytes.ts";
 
 /** The size at which a queue file is rotated, once the queue handler has read all of it. */
-export const QUEUE_BYTES_MAX = 16 * 1_024 * 1_024;
+export const QUEUE_ROTATE_BYTES = 16 * 1_024 * 1_024;
 /** The entry count at which a file is rotated too, since a repair may list all of them again. */
-export const QUEUE_COUNT_MAX = 131_072;
+export const QUEUE_ROTATE_COUNT = 131_072;
 /** The size limit of the entries that one queue line names. A 1 Mbit/s link carries this in two seconds. */
 export const BUNDLED_BYTES_MAX = 256 * 1_024;
 const BUNDLED_COUNT_MAX = 4_096;
@@ -59,7 +59,7 @@ export type QueueHeader = {
 export type QueueStart = { readonly header: QueueHeader; readonly end: number };
 
 /** Consecutive entries that a storage node listed from `firstSeq` on: their leaf hashes and lengths. */
-export type QueueItems = {
+export type ListedEntries = {
   readonly firstSeq: number;
   readonly hashes: Uint8Array;
   readonly bytes: readonly number[];
@@ -83,9 +83,9 @@ export type QueueLines = {
   readonly badAt: number | null;
 };
 
-export const queueFile = (config: Pick<MergeConfig, "folder">, storage: string): string =>
+export const queuePath = (config: Pick<MergeConfig, "folder">, storage: string): string =>
   mergeFilePath(config, `queue.${storage}`);
-export const badQueueFile = (
+export const badQueuePath = (
   config: Pick<MergeConfig, "folder">,
   storage: string,
   generation: number,
@@ -106,7 +106,7 @@ export function readQueueStart(
   storage: string,
 ): FileRead<QueueStart> {
   const name = `queue.${storage}`;
-  const raw = snap.fileRead(queueFile(config, storage), 0, HEADER_BYTES_MAX);
+  const raw = snap.fileRead(queuePath(config, storage), 0, HEADER_BYTES_MAX);
   if (raw === null) return { kind: "missing", why: `${name} is missing` };
   const end = raw.indexOf(LF) + 1;
   const fields = end === 0 ? null : parseLine(raw.subarray(0, end));
@@ -133,7 +133,7 @@ export const lineHash = (hashes: Uint8Array): Uint8Array =>
 type Line = { readonly seq: number; count: number; bytes: number };
 
 /** Encodes the listed entries as complete lines. */
-export function queueLines(storage: string, items: QueueItems): Uint8Array {
+export function encodeQueueLines(storage: string, items: ListedEntries): Uint8Array {
   const countMax = items.isBundled === true ? BUNDLED_COUNT_MAX : 1;
   const lines: Line[] = [];
   for (let i = 0; i < items.bytes.length; ) {
@@ -194,7 +194,7 @@ export function readQueueLines(
   range: { offset: number; limit: number; countMax: number },
 ): QueueLines {
   const to = Math.min(range.limit, range.offset + range.countMax * LINE_BYTES_MAX);
-  const raw = snap.fileRead(queueFile(config, storage), range.offset, to) ?? new Uint8Array(0);
+  const raw = snap.fileRead(queuePath(config, storage), range.offset, to) ?? new Uint8Array(0);
   return parseLines(raw, storage, range.offset, range.countMax);
 }
 

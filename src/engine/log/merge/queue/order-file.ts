@@ -18,7 +18,7 @@ const HASH_AT = 29;
 
 const template = utf8(`{"index":${" ".repeat(INDEX_WIDTH)},"hash":"${"0".repeat(64)}"}\n`);
 
-export const orderFile = (config: MergeConfig): string => mergeFilePath(config, "logorder");
+export const orderFilePath = (config: MergeConfig): string => mergeFilePath(config, "logorder");
 
 /** Encodes the `logorder` lines for these leaf hashes, the first of which has index `start`. */
 export function orderLines(start: number, hashes: Uint8Array): Uint8Array {
@@ -35,18 +35,18 @@ export function orderLines(start: number, hashes: Uint8Array): Uint8Array {
 }
 
 /** Counts the complete lines from the file's size alone. `torn` is the number of leftover bytes. */
-export function orderFileSize(
+export function countOrderLines(
   snap: Snapshot,
   config: MergeConfig,
 ): { readonly count: number; readonly torn: number } {
-  const size = snap.fileSize(orderFile(config)) ?? 0;
+  const size = snap.fileSize(orderFilePath(config)) ?? 0;
   return { count: Math.floor(size / ORDER_LINE_BYTES), torn: size % ORDER_LINE_BYTES };
 }
 
 /** Reads the leaf hash from line `index` of `logorder`. Returns null if the line is missing or malformed. */
 export function readOrderLine(snap: Snapshot, config: MergeConfig, index: number): Hash | null {
   const line = snap.fileRead(
-    orderFile(config),
+    orderFilePath(config),
     index * ORDER_LINE_BYTES,
     (index + 1) * ORDER_LINE_BYTES,
   );

@@ -15,7 +15,7 @@ import {
 } from "../../../wire/messages.ts";
 import { bundleOffsets, LENGTH_BYTES } from "../../format/entry.ts";
 import { leafHashesAt } from "../../format/merkle.ts";
-import { equalAt, pickHashes, tableHashes } from "../hash-table.ts";
+import { isSameHashAt, pickHashes, tableHashes } from "../hash-table.ts";
 import { BUNDLED_BYTES_MAX } from "./file.ts";
 import type { PendingPull, QueueBatch, QueueEffect, QueueSource, QueueState } from "./state.ts";
 
@@ -31,7 +31,7 @@ const RUN_COUNT = 512;
 /** A storage node's time budget per batch. A slower node gets no more requests, since it delays all others. */
 export const SOURCE_BUDGET_MS = 2_000;
 
-export const isOverdue = ({ monotonicMs }: QueueState, { readMs }: QueueBatch): boolean =>
+export const isPullOverdue = ({ monotonicMs }: QueueState, { readMs }: QueueBatch): boolean =>
   monotonicMs - readMs > SOURCE_BUDGET_MS;
 
 /** Whether a storage node may get another request. Its window starts at one, so as not to clog a slow link. */
@@ -51,7 +51,7 @@ export function startPull(state: QueueState, batch: QueueBatch): QueueEffect[] {
       (state.sources[source] as QueueSource).wanted.push(candidate);
     else source = assign(state, batch, candidate);
   }
-  return pullWanted(state, batch);
+  return sendEntryPulls(state, batch);
 }
 
 /**
@@ -75,7 +75,7 @@ function assign(state: QueueState, batch: QueueBatch, candidate: number): number
   return best;
 }
 
-export const pullWanted = (state: QueueState, batch: QueueBatch): QueueEffect[] =>
+export const sendEntryPulls = (state: QueueState, batch: QueueBatch): QueueEffect[] =>
   state.sources.flatMap((_, at) => sendGets(state, batch, at));
 
 function sendGets(state: QueueState, batch: QueueBatch, at: number): QueueEffect[] {
@@ -83,7 +83,7 @@ function sendGets(state: QueueState, batch: QueueBatch, at: number): QueueEffect
   const effects: QueueEffect[] = [];
   while (source.gone === null && source.wanted.length > 0 && source.requestCount < IN_FLIGHT_MAX) {
     if (batch.bundledCount > 0 && !isWindowOpen(source)) break;
-    if (batch.bundledCount > 0 && source.servedCount > 0 && isOverdue(state, batch))
+    if (batch.bundledCount > 0 && source.servedCount > 0 && isPullOverdue(state, batch))
       return source.requestCount > 0 ? [] : excludeSource(state, at, "it is slow");
     const candidates = source.wanted.splice(0, chunkCount(batch, source.wanted));
     const { log, epoch } = state.config;
@@ -92,7 +92,7 @@ function sendGets(state: QueueState, batch: QueueBatch, at: number): QueueEffect
       sendPull(state, { source: at, candidates }, { kind: "storage.get", log, epoch, hashes }),
     );
   }
-  return effects.length === 0 ? [] : [...effects, watchSource(source)];
+  return effects.length === 0 ? [] : [...effects, resetPullTimer(source)];
 }
 
 export function sendPull(state: QueueState, get: PendingPull, body: WireRequest): QueueEffect {
@@ -102,12 +102,12 @@ export function sendPull(state: QueueState, get: PendingPull, body: WireRequest)
   return { kind: "send", to: source.storage, requestId: state.lastRequestId, body };
 }
 
-export const watchSource = (source: QueueSource): QueueEffect =>
+export const resetPullTimer = (source: QueueSource): QueueEffect =>
   source.requestCount > 0
     ? { kind: "arm", timer: pullTimer(source), afterMs: PULL_WAIT_MS }
     : { kind: "disarm", timer: pullTimer(source) };
 
-export const whyUnexpected = (body: Answer): string =>
+export const badReplyText = (body: Answer): string =>
   body.kind === "refused" ? `${body.code}: ${body.text}` : `answered ${body.kind}`;
 
 /** How many of the wanted entries fit in one reply. */
@@ -130,10 +130,10 @@ export function onEntries(
   const source = state.sources[get.source] as QueueSource;
   if (body.kind !== "storage.entries") {
     source.wanted.push(...get.candidates);
-    return excludeSource(state, get.source, whyUnexpected(body));
+    return excludeSource(state, get.source, badReplyText(body));
   }
   const effects = takeEntries(state, batch, get, body);
-  return [watchSource(source), ...effects];
+  return [resetPullTimer(source), ...effects];
 }
 
 function takeEntries(
@@ -142,7 +142,7 @@ function takeEntries(
   get: PendingPull,
   answer: AnswerOf<"storage.entries">,
 ): QueueEffect[] {
-  const came = openBundle(answer, get.candidates.length);
+  const came = parsePulled(answer, get.candidates.length);
   // The batch was sized by the listed lengths. Without this check it could grow to 64 KiB per
   // entry.
   const isLonger = answer.bundle.length > listedBytes(batch, get.candidates, answer.served);
@@ -166,7 +166,7 @@ function takeEntries(
       lost.push(candidate);
       continue;
     }
-    const isRight = equalAt(came.hashes, k * 32, batch.table.hashes, candidate * 32);
+    const isRight = isSameHashAt(came.hashes, k * 32, batch.table.hashes, candidate * 32);
     batch.from[candidate] = came.offsets[k] as number;
     batch.to[candidate] = came.offsets[++k] as number;
     if (!isRight) lost.push(candidate);
@@ -209,7 +209,7 @@ function reassign(
 }
 
 /** Returns the hashes and offsets of the received entries, or null if the reply is inconsistent. */
-export function openBundle(
+export function parsePulled(
   { bundle, served, absent }: AnswerOf<"storage.entries">,
   requested: number,
 ): { hashes: Uint8Array; offsets: Uint32Array } | null {
@@ -250,7 +250,7 @@ export function excludeSource(state: QueueState, at: number, why: string): Queue
     { kind: "disarm", timer: pullTimer(source) },
     markEffect("queue.left-out", `${source.storage}: ${why}`),
   ];
-  return batch === null ? effects : [...effects, ...pullWanted(state, batch)];
+  return batch === null ? effects : [...effects, ...sendEntryPulls(state, batch)];
 }
 
 export const sourceOfTimer = (state: QueueState, timer: string): number =>

@@ -15,22 +15,22 @@ import { markEffect } from "../../../base/effect-list.ts";
 import type { Event, Snapshot } from "../../../base/effects.ts";
 import { invariant, unreachable } from "../../../base/invariant.ts";
 import type { Answer } from "../../../wire/messages.ts";
-import { DamagedIndex, rebuildStepOps, startRebuildOps } from "../../format/hash-index.ts";
+import { CorruptIndexError, rebuildStepOps, startRebuildOps } from "../../format/hash-index.ts";
 import { LogReader } from "../../format/reader.ts";
 import type { MergeConfig, StepResult } from "../config.ts";
 import { readLatch, readSth } from "../files.ts";
-import { readEdge, unverifiedCutOps } from "../records.ts";
-import { onBundle, pullBundles, takeBundles } from "./bundles.ts";
+import { dropUnverifiedOps, readEdge } from "../records.ts";
+import { addBundleEntries, onBundleReply, pullBundles } from "./bundles.ts";
 import { commitBatch } from "./commit.ts";
 import {
   excludeSource,
   onEntries,
   PULL_WAIT_MS,
-  pullWanted,
+  sendEntryPulls,
   sourceOfTimer,
   startPull,
 } from "./pull.ts";
-import { openSources, readBatch } from "./read.ts";
+import { openQueueFiles, readBatch } from "./read.ts";
 import { recoverFiles } from "./recover.ts";
 import { type QueueEffect, type QueueFailure, type QueueState, setQueuePhase } from "./state.ts";
 
@@ -69,7 +69,7 @@ export function stepQueue(
   } catch (cause) {
     // A commit in flight may also write to the index. In that case, rethrow: a later run finds the
     // damage again.
-    if (!(cause instanceof DamagedIndex) || state.writing !== null) throw cause;
+    if (!(cause instanceof CorruptIndexError) || state.writing !== null) throw cause;
     const batch = startRebuildOps(snap, state.config.log, "i");
     return [
       { kind: "write", ticket: ++state.lastTicket, db: "log", batch },
@@ -131,7 +131,7 @@ function onStart(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
 function recover(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect[] {
   // If `log/` came from a secondary, its unverified tail is the old primary's order. Those entries
   // are listed and ordered again.
-  const tail = unverifiedCutOps(snap, state.config.log);
+  const tail = dropUnverifiedOps(snap, state.config.log);
   if (tail.length > 0) {
     state.writing = { ticket: ++state.lastTicket, table: null, size: state.size };
     const why = `this log was copied from a secondary: the entries beyond ${state.size} were not verified there, and are dropped`;
@@ -162,7 +162,7 @@ function recover(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
     ];
   }
   setQueuePhase(state, "reading");
-  state.sources.push(...openSources(snap, state.config, state.notes));
+  state.sources.push(...openQueueFiles(snap, state.config, state.notes));
   return advance(state, snap, timeMs);
 }
 
@@ -186,9 +186,9 @@ function onMessage(
   const effects =
     get.bundle === undefined
       ? onEntries(state, batch, get, body)
-      : onBundle(state, batch, get.bundle, body);
+      : onBundleReply(state, batch, get.bundle, body);
   // Requests for entries and for bundles share a node's window.
-  effects.push(...pullWanted(state, batch), ...pullBundles(state, batch));
+  effects.push(...sendEntryPulls(state, batch), ...pullBundles(state, batch));
   return [...effects, ...advance(state, snap, timeMs)];
 }
 
@@ -239,7 +239,7 @@ function advance(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
     setQueuePhase(state, "pulling");
     const batch = state.pulling;
     if (batch.openCount === 0 && batch.bundles.length > 0)
-      effects.push(...takeBundles(state, batch, snap));
+      effects.push(...addBundleEntries(state, batch, snap));
     invariant(batch.openCount === 0 || state.gets.size > 0, "a batch waits only for answers");
     if (batch.openCount > 0) return effects;
     state.pulling = null;

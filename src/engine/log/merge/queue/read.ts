@@ -13,12 +13,12 @@ import { findHashes } from "../../format/hash-index.ts";
 import { LogReader } from "../../format/reader.ts";
 import type { MergeConfig } from "../config.ts";
 import { cursorForFile, firstSeqMax, type QueueCursor, readCursor } from "../cursor.ts";
-import { emptyTable, equalAt, pickHashes, tableAdd, tableFind } from "../hash-table.ts";
+import { emptyTable, isSameHashAt, pickHashes, tableAdd, tableFind } from "../hash-table.ts";
 import {
   lineCountMax,
   type QueueHeader,
   type QueueLines,
-  queueFile,
+  queuePath,
   readQueueLines,
   readQueueStart,
 } from "./file.ts";
@@ -38,7 +38,11 @@ const SLICE_COUNT = 2_048;
 const SOURCE_COUNT_MAX = 31;
 
 /** Opens each queue file at its cursor. */
-export function openSources(snap: Snapshot, config: MergeConfig, notes: string[]): QueueSource[] {
+export function openQueueFiles(
+  snap: Snapshot,
+  config: MergeConfig,
+  notes: string[],
+): QueueSource[] {
   invariant(
     config.storages.length <= SOURCE_COUNT_MAX,
     `${config.storages.length} storage nodes, at most ${SOURCE_COUNT_MAX}`,
@@ -74,7 +78,7 @@ export function openSources(snap: Snapshot, config: MergeConfig, notes: string[]
       };
     }
     const { header, end } = start.value;
-    const limit = snap.fileSize(queueFile(config, storage)) ?? 0;
+    const limit = snap.fileSize(queuePath(config, storage)) ?? 0;
     const { born, generation, firstSeq } = header;
     const { offset, seq } = cursorForFile(cursor, header) ?? { offset: end, seq: firstSeq };
     return { ...source, born, generation, offset, seq, limit };
@@ -190,7 +194,7 @@ function readSlice(
     endSeq: lines.endSeq,
     isBundle,
     seqs: isBundle ? Float64Array.of(Math.max(firstSeq, source.seq)) : lines.seqs,
-    candidates: isBundle ? null : takeLines(state, batch, at, lines, snap, reader),
+    candidates: isBundle ? null : addToBatch(state, batch, at, lines, snap, reader),
   };
   if (state.repeatCount > repeats)
     effects.push(
@@ -238,7 +242,7 @@ function fitting(
 }
 
 /** Adds listed entries to the batch. Returns each entry's index in the batch, or -1 if it is already sequenced. */
-export function takeLines(
+export function addToBatch(
   state: QueueState,
   batch: QueueBatch,
   source: number,
@@ -326,7 +330,7 @@ function isSequenced(
   if (table !== null && tableFind(table, hashes, at) >= 0) return true;
   if (source.nextIndex < 0) return false;
   const next = reader.hashAt(source.nextIndex);
-  source.nextIndex = next !== null && equalAt(next, 0, hashes, at) ? source.nextIndex + 1 : -1;
+  source.nextIndex = next !== null && isSameHashAt(next, 0, hashes, at) ? source.nextIndex + 1 : -1;
   return source.nextIndex >= 0;
 }
 

@@ -11,9 +11,9 @@ import type { MergeConfig } from "../config.ts";
 import { type CurrentSize, currentSizeFile, readCurrentSize } from "../files.ts";
 import { readEdge } from "../records.ts";
 import {
+  countOrderLines,
   ORDER_LINE_BYTES,
-  orderFile,
-  orderFileSize,
+  orderFilePath,
   orderLines,
   readOrderLine,
 } from "./order-file.ts";
@@ -55,7 +55,7 @@ export function recoverFiles(snap: Snapshot, config: MergeConfig, timeMs: number
   if (wrong !== null) return wrong;
   const lines = goodLines(snap, config, edge.size, reader);
   if (typeof lines !== "number") return lines;
-  if (lines < edge.size || orderFileSize(snap, config).torn > 0)
+  if (lines < edge.size || countOrderLines(snap, config).torn > 0)
     return {
       kind: "ok",
       files: [orderAppend(config, reader, lines, edge.size)],
@@ -120,7 +120,7 @@ function goodLines(
   size: number,
   reader: LogReader,
 ): number | QueueRecovery {
-  const { count } = orderFileSize(snap, config);
+  const { count } = countOrderLines(snap, config);
   if (count > size) return foreign(`logorder has ${count} lines, the order ${size} entries`);
   for (let lines = count; lines > Math.max(0, count - TORN_COUNT_MAX); lines--) {
     const hash = readOrderLine(snap, config, lines - 1);
@@ -145,7 +145,7 @@ function orderAppend(
   const to = Math.min(size, from + REBUILD_COUNT);
   return {
     change: "append",
-    file: orderFile(config),
+    file: orderFilePath(config),
     at: from * ORDER_LINE_BYTES,
     bytes: orderLines(from, reader.orderHashes(from, to)),
   };

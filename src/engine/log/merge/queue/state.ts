@@ -87,7 +87,7 @@ export type PendingPull = {
 };
 
 /** An entry that no storage node could serve in an earlier run, and that is requested again. */
-export type HeldLine = {
+export type RetriedEntry = {
   readonly source: number;
   readonly seq: number;
   readonly candidate: number;
@@ -108,7 +108,7 @@ export type QueueBatch = {
   /** The bundles received from storage nodes. */
   readonly chunks: Uint8Array[];
   readonly slices: QueueSlice[];
-  readonly held: HeldLine[];
+  readonly held: RetriedEntry[];
   /** The queued bundles whose entries have not yet been added to `table`. */
   readonly bundles: QueuedBundle[];
   bundledCount: number;

@@ -10,13 +10,13 @@ import { EngineError } from "../../../base/errors.ts";
 import { HASH_BYTES, type NodeId } from "../../../base/ids.ts";
 import { spawn, type Task, whenAll } from "../../../host/task.ts";
 import { eraseIndexOps } from "../../format/hash-rebuild.ts";
-import { EMPTY_EDGE, edgeRoot, foldEdge, type MerkleEdge } from "../../format/merkle.ts";
+import { EMPTY_EDGE, edgeRoot, extendEdge, type MerkleEdge } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
 import { tilesOf } from "../../format/tile.ts";
 import type { MergeConfig, TreeHead } from "../config.ts";
 import type { CopySummary } from "../copy/pieces.ts";
 import { mergeRows, putEdge } from "../records.ts";
-import { otherCopies } from "./findings.ts";
+import { otherLogReplicas } from "./findings.ts";
 import { refillIndex } from "./in-place.ts";
 import type { RepairRun } from "./run.ts";
 import { RepairSources } from "./sources.ts";
@@ -42,7 +42,7 @@ export type FetchTarget = SizeAndRoot & {
 export function* surveyCopies(run: RepairRun): Task<CopySurvey> {
   const { config } = run;
   const sources = new RepairSources(run);
-  const holders = otherCopies(config);
+  const holders = otherLogReplicas(config);
   const peers = [...new Set([...holders, ...config.storages])].filter((id) => id !== config.self);
   // A promoted primary also fetches unsigned entries, so its sources must be in its epoch.
   const isPromoted = config.self === config.primary && config.epoch > 1;
@@ -123,12 +123,12 @@ function* fetchEdge(
 ): Task<MerkleEdge> {
   const partial = tilesOf(size).filter(({ width }) => width > 0);
   if (partial.length === 0) return EMPTY_EDGE;
-  for (const peer of otherCopies(config)) {
+  for (const peer of otherLogReplicas(config)) {
     const nodes: Uint8Array[] = [];
     for (const { level, fullCount: n, width } of partial.toReversed()) {
       const isWhole = (hashes: Uint8Array): boolean => hashes.length === width * HASH_BYTES;
       const hashes = yield* sources.tile({ level, n, width }, isWhole, [peer]);
-      if (hashes !== null) nodes.push(foldEdge(EMPTY_EDGE, hashes).nodes);
+      if (hashes !== null) nodes.push(extendEdge(EMPTY_EDGE, hashes).nodes);
     }
     const edge = { size, nodes: concatBytes(...nodes) };
     if (nodes.length === partial.length && equalBytes(edgeRoot(edge), root)) return edge;

@@ -47,5 +47,10 @@ export function readOrDamage<T>(read: () => T): T | EngineError {
 }
 
 /** The other members that keep a copy of the log. */
-export const otherCopies = ({ self, primary, secondaries, frontends }: MergeConfig): NodeId[] =>
+export const otherLogReplicas = ({
+  self,
+  primary,
+  secondaries,
+  frontends,
+}: MergeConfig): NodeId[] =>
   [...new Set([...secondaries, ...frontends, primary])].filter((name) => name !== self);

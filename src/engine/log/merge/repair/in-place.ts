@@ -14,7 +14,7 @@ import { EngineError } from "../../../base/errors.ts";
 import { HASH_BYTES } from "../../../base/ids.ts";
 import type { Task } from "../../../host/task.ts";
 import { logKeys } from "../../../store/keys.ts";
-import { orderCutOps } from "../../format/append.ts";
+import { truncateLogOps } from "../../format/append.ts";
 import { rebuildStepOps } from "../../format/hash-index.ts";
 import { eraseIndexOps } from "../../format/hash-rebuild.ts";
 import { EMPTY_ROOT, edgeRoot } from "../../format/merkle.ts";
@@ -23,19 +23,25 @@ import { TILE_WIDTH } from "../../format/tile.ts";
 import type { MergeConfig, TreeHead } from "../config.ts";
 import { readCurrentSize } from "../files.ts";
 import { PUT_BUNDLE_FORMAT } from "../log-format.ts";
-import { headRecord, mergeRows, putEdge, readEdge, unverifiedCutOps } from "../records.ts";
+import { dropUnverifiedOps, headRecord, mergeRows, putEdge, readEdge } from "../records.ts";
 import {
   isTreeFinding,
   type LogFinding,
-  otherCopies,
+  otherLogReplicas,
   type RowFinding,
   readOrDamage,
   type TreeFinding,
 } from "./findings.ts";
 import type { RepairRun } from "./run.ts";
-import { isTreeRow, readCheckedEdge, tagOf } from "./scrub.ts";
+import { isTreeRow, keyTagOf, readCheckedEdge } from "./scrub.ts";
 import { RepairSources } from "./sources.ts";
-import { countersOps, isSettled, lastRow, NUMBER_END, receiptOps } from "./storage-rows.ts";
+import {
+  isBatchSigned,
+  lastRow,
+  ROW_NUMBER_LIMIT,
+  repairCounterOps,
+  repairReceiptOps,
+} from "./storage-rows.ts";
 import { walkTree } from "./tree.ts";
 
 /** Runs `work` while nothing else writes to the `log` database. */
@@ -70,12 +76,12 @@ export function* repairLog(
   const damaged = findings
     .filter((each) => each.kind === "row")
     .filter((row) => isStillDamaged(run, row) && !(left.length > 0 && isTreeRow(row)));
-  const others = damaged.filter(({ key }) => tagOf(key) !== "q");
+  const others = damaged.filter(({ key }) => keyTagOf(key) !== "q");
   if (others.length > 0 || unproven.length > left.length)
     left.push(...(yield* exclusively(mendRows(run, sources, others))));
   // Another storage node supplies these entries to the merge. Once signed, they are not needed.
-  for (const row of damaged.filter(({ key }) => tagOf(key) === "q"))
-    if (run.read((snap) => isSettled(snap, config, numberOf(row.key))))
+  for (const row of damaged.filter(({ key }) => keyTagOf(key) === "q"))
+    if (run.read((snap) => isBatchSigned(snap, config, numberOf(row.key))))
       yield* run.write([{ op: "del", key: row.key }]);
     else left.push({ ...row, detail: `${row.detail}, and its entries are not signed yet` });
   return left;
@@ -95,12 +101,12 @@ export function* refillIndex(run: RepairRun): Task {
   }
 }
 
-const numberOf = (key: Uint8Array): number => readU64be(key, key.length - 8) ?? NUMBER_END;
+const numberOf = (key: Uint8Array): number => readU64be(key, key.length - 8) ?? ROW_NUMBER_LIMIT;
 
 const isStillDamaged = (run: RepairRun, { key }: RowFinding): boolean =>
   run.read((snap) =>
     readOrDamage(() =>
-      tagOf(key) === "e" ? readCheckedEdge(snap, run.config) : snap.peek("log", key),
+      keyTagOf(key) === "e" ? readCheckedEdge(snap, run.config) : snap.peek("log", key),
     ),
   ) instanceof EngineError;
 
@@ -111,18 +117,19 @@ function* mendRows(
 ): Task<LogFinding[]> {
   const { log, self, primary } = run.config;
   const left: LogFinding[] = [];
-  const rank = ({ key }: RowFinding): number => `${REPAIR_ORDER}${tagOf(key)}`.indexOf(tagOf(key));
+  const rank = ({ key }: RowFinding): number =>
+    `${REPAIR_ORDER}${keyTagOf(key)}`.indexOf(keyTagOf(key));
   for (const row of damaged.filter((each) => !isTreeRow(each)).sort((a, b) => rank(a) - rank(b))) {
     if (!isStillDamaged(run, row)) continue;
     const batch =
-      tagOf(row.key) === "h"
+      keyTagOf(row.key) === "h"
         ? yield* headOps(run, sources, row.key)
         : run.read((snap) => rowOps(snap, run.config, row.key, run.timeMs()));
     if (batch === null) left.push(row);
     else yield* run.write(batch);
   }
   // A copy drops its unverified tail, which the primary sends again.
-  if (self !== primary) yield* run.write(run.read((snap) => unverifiedCutOps(snap, log)));
+  if (self !== primary) yield* run.write(run.read((snap) => dropUnverifiedOps(snap, log)));
   const edge = run.read((snap) => readEdge(snap, log));
   const unproven = yield* walkTree(run, edge, { sources, isExclusive: true, only: [] });
   if (unproven.length > 0) return [...left, ...unproven];
@@ -134,7 +141,7 @@ function* mendRows(
 
 function rowOps(snap: Snapshot, config: MergeConfig, key: Uint8Array, timeMs: number): Op[] {
   const { log, self, primary } = config;
-  const tag = tagOf(key);
+  const tag = keyTagOf(key);
   const drop: Op[] = [{ op: "del", key }];
   switch (tag) {
     case "m":
@@ -153,9 +160,9 @@ function rowOps(snap: Snapshot, config: MergeConfig, key: Uint8Array, timeMs: nu
     case "j":
       return eraseIndexOps({ log, space: tag });
     case "r":
-      return receiptOps(snap, config, key, timeMs);
+      return repairReceiptOps(snap, config, key, timeMs);
     case "n":
-      return countersOps(snap, config);
+      return repairCounterOps(snap, config);
     case "c":
     case "v":
       // The queue handler reads its files again, skips the duplicates, and writes both rows again.
@@ -209,7 +216,7 @@ function copyOps(snap: Snapshot, { log }: MergeConfig): Op[] {
     .filter((head): head is TreeHead => head !== null && !(head instanceof EngineError))
     .sort((a, b) => b.size - a.size);
   return [
-    ...orderCutOps(snap, log, size, NUMBER_END),
+    ...truncateLogOps(snap, log, size, ROW_NUMBER_LIMIT),
     mergeRows.putCopy(log, {
       orderSize: size,
       storedSize: size,
@@ -226,7 +233,7 @@ function copyOps(snap: Snapshot, { log }: MergeConfig): Op[] {
 function* headOps(run: RepairRun, sources: RepairSources, key: Uint8Array): Task<Op[] | null> {
   const { config } = run;
   const size = numberOf(key);
-  for (const peer of otherCopies(config)) {
+  for (const peer of otherLogReplicas(config)) {
     const [head] = yield* sources.heads(peer, size, size + 1);
     if (head !== undefined) return [mergeRows.putHead(config.log, head)];
   }

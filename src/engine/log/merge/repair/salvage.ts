@@ -9,12 +9,12 @@ import type { Op } from "../../../base/effects.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { Task } from "../../../host/task.ts";
 import { logKeys } from "../../../store/keys.ts";
-import { bundleCount } from "../../format/entry.ts";
+import { entryCountOf } from "../../format/entry.ts";
 import { eraseIndexOps } from "../../format/hash-rebuild.ts";
 import { LogReader } from "../../format/reader.ts";
 import { decodeCounters, encodeCounters } from "../storage/state.ts";
 import type { RepairRun } from "./run.ts";
-import { tagOf } from "./scrub.ts";
+import { keyTagOf } from "./scrub.ts";
 import { unsignedReceipts } from "./storage-rows.ts";
 
 /** The rows that pass their checksums, in key order. */
@@ -29,8 +29,8 @@ export function* salvageTree(run: RepairRun, rows: IntactRows, signedSize: numbe
   const { log } = run.config;
   let endSize = 0;
   yield* copyRows(run, rows, (key, value) => {
-    if (tagOf(key) === "e") endSize = readU64be(value) ?? 0;
-    return TREE_TAGS.includes(tagOf(key)) ? [{ op: "put", key, value }] : [];
+    if (keyTagOf(key) === "e") endSize = readU64be(value) ?? 0;
+    return TREE_TAGS.includes(keyTagOf(key)) ? [{ op: "put", key, value }] : [];
   });
   const hasEnd = run.read((snap) => new LogReader(snap, log).hashAt(Math.max(0, signedSize - 1)));
   if (endSize < signedSize && hasEnd === null)
@@ -50,10 +50,10 @@ export function* salvagePending(run: RepairRun, rows: IntactRows): Task {
   let nextSeq = 0;
   yield* copyRows(run, rows, (key, value) => {
     if (equalBytes(key, logKeys.storage(log))) oldSettledSeq = decodeCounters(value).settledSeq;
-    if (tagOf(key) === "w") return [{ op: "put", key, value }];
-    if (tagOf(key) !== "q") return [];
+    if (keyTagOf(key) === "w") return [{ op: "put", key, value }];
+    if (keyTagOf(key) !== "q") return [];
     const seq = nextSeq;
-    const count = bundleCount(value);
+    const count = entryCountOf(value);
     nextSeq += count;
     if ((readU64be(key, key.length - 8) ?? 0) + count <= oldSettledSeq) settledSeq = nextSeq;
     return [

@@ -47,11 +47,11 @@ export type LogScrubReport = {
   readonly findings: readonly LogFinding[];
 };
 
-export const tagOf = (key: Uint8Array): string => String.fromCharCode(key[TAG_AT] ?? 0);
+export const keyTagOf = (key: Uint8Array): string => String.fromCharCode(key[TAG_AT] ?? 0);
 
 /** Whether the row is a tile, a bundle or an entry. */
 export const isTreeRow = (finding: LogFinding): boolean =>
-  finding.kind === "row" && "otba".includes(tagOf(finding.key));
+  finding.kind === "row" && "otba".includes(keyTagOf(finding.key));
 
 /** Scrubs from the saved position. The position never passes damage, so a restart finds the damage again. */
 export function* scrubLog(
@@ -127,7 +127,8 @@ function isKey(log: LogId, key: Uint8Array): boolean {
   return (
     equalBytes(key.subarray(0, TAG_AT), log) &&
     KEY_REST_BYTES.some(
-      ([tags, least, most]) => tags.includes(tagOf(key)) && restBytes >= least && restBytes <= most,
+      ([tags, least, most]) =>
+        tags.includes(keyTagOf(key)) && restBytes >= least && restBytes <= most,
     )
   );
 }

@@ -11,16 +11,16 @@ import type { Task } from "../../../host/task.ts";
 import { logKeys } from "../../../store/keys.ts";
 import type { Answer, RequestOf, WireRequest } from "../../../wire/messages.ts";
 import { openCheckpoint } from "../../format/checkpoint.ts";
-import { bundleOf, bundleOffsets, entryAt } from "../../format/entry.ts";
+import { bundleOffsets, encodeBundle, entryAt } from "../../format/entry.ts";
 import { leafHashesAt } from "../../format/merkle.ts";
 import { TILE_WIDTH } from "../../format/tile.ts";
 import type { MergeConfig, TreeHead } from "../config.ts";
-import { type CopySummary, decodeHeads, decodeSummary, PIECE } from "../copy/pieces.ts";
+import { type CopySummary, decodeHeads, decodeSummary, PIECE_KIND } from "../copy/pieces.ts";
 import { logAndEpoch } from "../copy/sender.ts";
 import { readEntries } from "../storage/reads.ts";
 import { readCounters } from "../storage/state.ts";
 import { initialStorage } from "../storage/storage.ts";
-import { otherCopies, readOrDamage } from "./findings.ts";
+import { otherLogReplicas, readOrDamage } from "./findings.ts";
 import type { RepairRun } from "./run.ts";
 
 /** Whether the log's key has signed this head's size and root. */
@@ -41,7 +41,7 @@ export class RepairSources {
 
   constructor(run: RepairRun) {
     this.run = run;
-    this.copies = otherCopies(run.config);
+    this.copies = otherLogReplicas(run.config);
   }
 
   /** Whether every member that was asked has answered. */
@@ -55,7 +55,7 @@ export class RepairSources {
     isRight: (hashes: Uint8Array) => boolean,
     peers = this.copies,
   ): Task<Uint8Array | null> {
-    const what = level === 0 ? PIECE.order : PIECE.tile;
+    const what = level === 0 ? PIECE_KIND.order : PIECE_KIND.tile;
     const from = n * TILE_WIDTH;
     for (const peer of peers) {
       const hashes = yield* this.piece(peer, { what, level, from, to: from + width });
@@ -74,7 +74,7 @@ export class RepairSources {
     for (const peer of this.copies) {
       for (let at = from; !wanted.isComplete && at < from + wanted.count; ) {
         const range = { from: at, to: from + wanted.count };
-        const count = wanted.offer(yield* this.piece(peer, { what: PIECE.entries, ...range }));
+        const count = wanted.offer(yield* this.piece(peer, { what: PIECE_KIND.entries, ...range }));
         if (count === 0) break;
         at += count;
       }
@@ -91,7 +91,7 @@ export class RepairSources {
 
   /** Some of a copy's published checkpoints with sizes in `[from, to)`, smallest first. */
   *heads(peer: NodeId, from: number, to: number): Task<TreeHead[]> {
-    const raw = yield* this.piece(peer, { what: PIECE.heads, from, to });
+    const raw = yield* this.piece(peer, { what: PIECE_KIND.heads, from, to });
     const heads = raw === null ? [] : readOrDamage(() => decodeHeads(raw));
     if (heads instanceof EngineError) return [];
     return heads.filter(
@@ -110,7 +110,7 @@ export class RepairSources {
 
   /** A member's verified size and head, or null if it is silent or knows its log to be damaged. */
   *summary(peer: NodeId): Task<CopySummary | null> {
-    const raw = yield* this.piece(peer, { what: PIECE.summary, from: 0, to: 0 });
+    const raw = yield* this.piece(peer, { what: PIECE_KIND.summary, from: 0, to: 0 });
     const summary = raw === null ? null : readOrDamage(() => decodeSummary(raw));
     if (summary === null || summary instanceof EngineError) return null;
     const { published } = summary;
@@ -123,7 +123,7 @@ export class RepairSources {
     this.run.read((snap) => {
       for (let index = from; index < from + wanted.count; index++) {
         const entry = readOrDamage(() => snap.get("log", logKeys.tail(log, index)));
-        if (entry instanceof Uint8Array) wanted.offer(bundleOf([entry]));
+        if (entry instanceof Uint8Array) wanted.offer(encodeBundle([entry]));
       }
     });
   }
@@ -212,7 +212,7 @@ class WantedEntries {
   }
 
   bundle(): Uint8Array {
-    return bundleOf(this.entries);
+    return encodeBundle(this.entries);
   }
 }
 

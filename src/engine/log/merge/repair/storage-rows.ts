@@ -14,7 +14,7 @@ import { decodeReceipts, putReceipts, receiptCount, receiptsAt } from "../storag
 import { encodeCounters, readCounters } from "../storage/state.ts";
 
 /** An upper bound on every index, size and sequence number. */
-export const NUMBER_END = 2 ** 48;
+export const ROW_NUMBER_LIMIT = 2 ** 48;
 
 type NumberedRow = { readonly number: number; readonly value: Uint8Array };
 
@@ -23,7 +23,10 @@ function endRow(
   keyOf: (n: number) => Uint8Array,
   reverse: boolean,
 ): NumberedRow | null {
-  for (const [key, value] of snap.range("log", keyOf(0), keyOf(NUMBER_END), { reverse, limit: 1 }))
+  for (const [key, value] of snap.range("log", keyOf(0), keyOf(ROW_NUMBER_LIMIT), {
+    reverse,
+    limit: 1,
+  }))
     return { number: readU64be(key, key.length - 8) ?? 0, value };
   return null;
 }
@@ -33,7 +36,7 @@ export const lastRow = (snap: Snapshot, keyOf: (n: number) => Uint8Array): Numbe
   endRow(snap, keyOf, true);
 
 /** Whether all entries of the stored batch that starts at `firstSeq` are known to be signed. */
-export function isSettled(snap: Snapshot, config: MergeConfig, firstSeq: number): boolean {
+export function isBatchSigned(snap: Snapshot, config: MergeConfig, firstSeq: number): boolean {
   const batch = receiptsAt(snap, config.log, firstSeq);
   const endSeq = batch === null ? 0 : batch.firstSeq + receiptCount(batch.row);
   return endSeq <= readCounters(snap, config).settledSeq;
@@ -43,14 +46,14 @@ export function isSettled(snap: Snapshot, config: MergeConfig, firstSeq: number)
  * Recomputes a receipt row from its entries, without its signature: adding one of them again gets a
  * new receipt. If the entries were signed and dropped long ago, so is the row.
  */
-export function receiptOps(
+export function repairReceiptOps(
   snap: Snapshot,
   config: MergeConfig,
   key: Uint8Array,
   timeMs: number,
 ): Op[] {
   const { log } = config;
-  const firstSeq = readU64be(key, key.length - 8) ?? NUMBER_END;
+  const firstSeq = readU64be(key, key.length - 8) ?? ROW_NUMBER_LIMIT;
   const bundle = snap.get("log", logKeys.pending(log, firstSeq));
   if (bundle === undefined) {
     // Damage to a key can make its row seem old. The first row that is still listed is then missing.
@@ -85,7 +88,7 @@ export function unsignedReceipts(
  * Recomputes the counters. The disk gets a new ID and all its entries count as unsigned, so the
  * primary lists them again and reports which are signed.
  */
-export function countersOps(snap: Snapshot, { log, boot }: MergeConfig): Op[] {
+export function repairCounterOps(snap: Snapshot, { log, boot }: MergeConfig): Op[] {
   const last = lastRow(snap, (seq) => logKeys.receipt(log, seq));
   const nextSeq = last === null ? 0 : last.number + receiptCount(decodeReceipts(last.value));
   const firstSeq = endRow(snap, (seq) => logKeys.pending(log, seq), false)?.number ?? nextSeq;

@@ -12,19 +12,19 @@ import { EngineError } from "../../../base/errors.ts";
 import { HASH_BYTES } from "../../../base/ids.ts";
 import type { Task } from "../../../host/task.ts";
 import { logKeys } from "../../../store/keys.ts";
-import { dropBundles, putBundle, putTail } from "../../format/bundle-rows.ts";
+import { dropBundles, putBundle, putEntryRows } from "../../format/bundle-rows.ts";
 import { bundleOffsets } from "../../format/entry.ts";
 import {
   EMPTY_EDGE,
   edgeBytes,
-  foldEdge,
+  extendEdge,
   leafHashes,
   type MerkleEdge,
   merkleRoot,
 } from "../../format/merkle.ts";
 import { LogReader } from "../../format/reader.ts";
 import { TILE_WIDTH, tilePath, tilesOf } from "../../format/tile.ts";
-import { rootsBelow } from "../copy/repair-edge.ts";
+import { childTileRoots } from "../copy/repair-edge.ts";
 import { FINDING_COUNT_MAX, readOrDamage, type TreeFinding } from "./findings.ts";
 import type { RepairRun } from "./run.ts";
 import { hashAt, type RepairSources } from "./sources.ts";
@@ -59,7 +59,7 @@ export function* walkTree(
     const nodes = edge.nodes.subarray(at, at + edgeBytes(width));
     at += nodes.length;
     yield* walk.visit({ level, n, width }, (hashes) =>
-      equalBytes(foldEdge(EMPTY_EDGE, hashes).nodes, nodes),
+      equalBytes(extendEdge(EMPTY_EDGE, hashes).nodes, nodes),
     );
   }
   yield* walk.flush();
@@ -138,7 +138,7 @@ class Walk {
       dropBundles(log, n, n + 1),
       ...(width === TILE_WIDTH
         ? putBundle(log, n, bundle)
-        : putTail(log, bundle, bundleOffsets(bundle), { start: from, from, to })),
+        : putEntryRows(log, bundle, bundleOffsets(bundle), { start: from, from, to })),
     ]);
   }
 
@@ -176,5 +176,5 @@ class Walk {
 function computeTile(reader: LogReader, tile: Tile): Uint8Array {
   const { level, n, width } = tile;
   if (level === 0) return leafHashes(reader.entryBundle(n, width));
-  return rootsBelow(reader, level, n, width);
+  return childTileRoots(reader, level, n, width);
 }

@@ -28,7 +28,7 @@ import {
   refused,
   type WireRequest,
 } from "../../../wire/messages.ts";
-import { bundleCount, joinBundles } from "../../format/entry.ts";
+import { entryCountOf, joinBundles } from "../../format/entry.ts";
 import type { MergeConfig } from "../config.ts";
 import { shouldBundle } from "../log-format.ts";
 import { printReceipts, storedBatchAt } from "./print.ts";
@@ -36,7 +36,7 @@ import { type ReceiptBatch, type ReceiptPrinter, receiptsAt } from "./receipt.ts
 import {
   type GroupCommit,
   type PendingAdd,
-  type ReceiptLot,
+  type SignedBatch,
   type StorageEffect,
   type StorageState,
   storageReply,
@@ -68,7 +68,7 @@ export function replicateGroup(
   group: GroupCommit,
   snap: Snapshot,
 ): StorageEffect[] {
-  const wanting: ReceiptLot[] = [];
+  const wanting: SignedBatch[] = [];
   const ready: PendingAdd[] = [];
   for (const add of group.adds) {
     for (const lot of lotsOf(state, group, add, snap, wanting)) {
@@ -87,13 +87,13 @@ export function replicateGroup(
   return [...answerAdds(state, ready, group.lots, snap), ...sendToOthers(state, wanting, snap)];
 }
 
-const isKept = (config: MergeConfig, lot: ReceiptLot): boolean =>
+const isKept = (config: MergeConfig, lot: SignedBatch): boolean =>
   lot.holders.length + 1 >= config.storagequorum && wantedElsewhere(config, lot).length === 0;
 
 /** Returns the nodes in other zones that could store this batch of entries, or none if one already has it. */
 function wantedElsewhere(
   { elsewhere = [], storages, storagequorum }: MergeConfig,
-  lot: ReceiptLot,
+  lot: SignedBatch,
 ): NodeId[] {
   if (storagequorum <= 1 || lot.holders.some((node) => elsewhere.includes(node))) return [];
   return elsewhere.filter(
@@ -101,7 +101,7 @@ function wantedElsewhere(
   );
 }
 
-function open(state: StorageState, lot: ReceiptLot, wanting: ReceiptLot[]): void {
+function open(state: StorageState, lot: SignedBatch, wanting: SignedBatch[]): void {
   state.lots.set(lot.firstSeq, lot);
   state.lotBytes += lot.bundle.length;
   wanting.push(lot);
@@ -116,9 +116,9 @@ function lotsOf(
   group: GroupCommit,
   add: PendingAdd,
   snap: Snapshot,
-  wanting: ReceiptLot[],
-): Set<ReceiptLot> {
-  const lots = new Set<ReceiptLot>();
+  wanting: SignedBatch[],
+): Set<SignedBatch> {
+  const lots = new Set<SignedBatch>();
   if (state.config.storagequorum <= 1) return lots;
   const firstNew = group.lots[0]?.firstSeq ?? group.endSeq;
   let end = 0;
@@ -138,14 +138,14 @@ function lotsOf(
 }
 
 /** Finds the entry batch that contains sequence number `seq`, or null. `lots` must be in ascending order. */
-function lotAt(lots: readonly ReceiptLot[], seq: number): ReceiptLot | null {
+function lotAt(lots: readonly SignedBatch[], seq: number): SignedBatch | null {
   const lot =
-    lots[binarySearch(1, lots.length, (at) => (lots[at] as ReceiptLot).firstSeq > seq) - 1];
+    lots[binarySearch(1, lots.length, (at) => (lots[at] as SignedBatch).firstSeq > seq) - 1];
   return lot !== undefined && seq >= lot.firstSeq && seq < lot.firstSeq + lot.count ? lot : null;
 }
 
 /** Returns the earlier entry batch that contains `seq`, if it is being replicated or may be under-replicated. */
-function oldLotAt(state: StorageState, seq: number, snap: Snapshot): ReceiptLot | null {
+function oldLotAt(state: StorageState, seq: number, snap: Snapshot): SignedBatch | null {
   const inDoubt = seq >= state.underReplicated.from && seq < state.underReplicated.to;
   const [oldest] = state.lots.keys(); // lots are opened in ascending order, except those in doubt
   if (!inDoubt && (oldest === undefined || seq < oldest)) return null;
@@ -157,7 +157,7 @@ function oldLotAt(state: StorageState, seq: number, snap: Snapshot): ReceiptLot 
   if (bundle === undefined) return null;
   return {
     firstSeq: found.firstSeq,
-    count: bundleCount(bundle),
+    count: entryCountOf(bundle),
     bundle,
     receipts: found.row,
     holders: [],
@@ -170,13 +170,13 @@ function oldLotAt(state: StorageState, seq: number, snap: Snapshot): ReceiptLot 
 /** Sends each entry batch to enough further storage nodes for its quorum, or fails it if too few are left. */
 function sendToOthers(
   state: StorageState,
-  lots: readonly ReceiptLot[],
+  lots: readonly SignedBatch[],
   snap: Snapshot,
 ): StorageEffect[] {
   const effects: StorageEffect[] = [];
   if (lots.length === 0) return effects;
   const peers = others(state);
-  const byPeer = new Map<NodeId, ReceiptLot[]>();
+  const byPeer = new Map<NodeId, SignedBatch[]>();
   for (const lot of lots) {
     const ask = (peer: NodeId): void => {
       lot.sentTo.push(peer);
@@ -200,7 +200,7 @@ function sendToOthers(
 }
 
 /** How many other nodes have stored this batch of entries or may still confirm it. */
-function possibleCopyCount(lot: ReceiptLot): number {
+function possibleCopyCount(lot: SignedBatch): number {
   const before = lot.holders.filter((holder) => !lot.sentTo.includes(holder)).length;
   return before + lot.sentTo.length - lot.silent.length;
 }
@@ -228,8 +228,8 @@ function others({
 }
 
 /** Groups consecutive entry batches so that each group fits in one message. */
-function packed(lots: readonly ReceiptLot[]): ReceiptLot[][] {
-  const parts: ReceiptLot[][] = [];
+function packed(lots: readonly SignedBatch[]): SignedBatch[][] {
+  const parts: SignedBatch[][] = [];
   let bytes = Number.POSITIVE_INFINITY;
   let count = 0;
   for (const lot of lots) {
@@ -248,7 +248,7 @@ function packed(lots: readonly ReceiptLot[]): ReceiptLot[][] {
 function sendPut(
   state: StorageState,
   to: NodeId,
-  lots: readonly ReceiptLot[],
+  lots: readonly SignedBatch[],
   snap: Snapshot,
 ): StorageEffect[] {
   const requestId = ++state.lastRequestId;
@@ -315,7 +315,7 @@ function onKept(state: StorageState, requestId: number, snap: Snapshot): Storage
   recordPutTime(state, requestId);
   const put = state.puts.get(requestId);
   state.puts.delete(requestId);
-  const lots: ReceiptLot[] = [];
+  const lots: SignedBatch[] = [];
   for (const firstSeq of put?.lots ?? []) {
     const lot = state.lots.get(firstSeq);
     if (put === undefined || lot === undefined) continue; // the request was abandoned meanwhile
@@ -328,7 +328,7 @@ function onKept(state: StorageState, requestId: number, snap: Snapshot): Storage
 /** Answers the adds whose entry batches have all reached their quorum, and sends the other batches to more nodes. */
 function advance(
   state: StorageState,
-  lots: readonly ReceiptLot[],
+  lots: readonly SignedBatch[],
   snap: Snapshot,
 ): StorageEffect[] {
   const ready: PendingAdd[] = [];
@@ -377,7 +377,7 @@ function onSilent(
   why: string,
   snap: Snapshot,
 ): StorageEffect[] {
-  const again = new Set<ReceiptLot>();
+  const again = new Set<SignedBatch>();
   for (const requestId of requestIds) {
     const put = state.puts.get(requestId);
     state.puts.delete(requestId);
@@ -393,7 +393,7 @@ function onSilent(
 }
 
 /** Fails the adds whose entry batch cannot reach its quorum. The entries stay stored, and are still merged. */
-function giveUp(state: StorageState, lot: ReceiptLot): StorageEffect[] {
+function giveUp(state: StorageState, lot: SignedBatch): StorageEffect[] {
   close(state, lot);
   markUnderReplicated(state, lot);
   const { self, storagequorum } = state.config;
@@ -415,7 +415,7 @@ function giveUp(state: StorageState, lot: ReceiptLot): StorageEffect[] {
  * Extends the range of possibly under-replicated entries. Too wide a range costs only an extra copy if
  * an entry is added again.
  */
-function markUnderReplicated(state: StorageState, { firstSeq, count }: ReceiptLot): void {
+function markUnderReplicated(state: StorageState, { firstSeq, count }: SignedBatch): void {
   const { from, to } = state.underReplicated;
   state.underReplicated =
     from < to
@@ -423,7 +423,7 @@ function markUnderReplicated(state: StorageState, { firstSeq, count }: ReceiptLo
       : { from: firstSeq, to: firstSeq + count };
 }
 
-function close(state: StorageState, lot: ReceiptLot): void {
+function close(state: StorageState, lot: SignedBatch): void {
   state.lots.delete(lot.firstSeq);
   state.lotBytes -= lot.bundle.length;
 }
@@ -434,7 +434,7 @@ const NO_LINES = new Uint8Array(0);
 function answerAdds(
   { config }: StorageState,
   adds: readonly PendingAdd[],
-  lots: readonly ReceiptLot[],
+  lots: readonly SignedBatch[],
   snap: Snapshot,
 ): StorageEffect[] {
   const printers = new Map<number, ReceiptPrinter>();
@@ -458,7 +458,7 @@ function answerAdds(
   });
 }
 
-function takesLong(seqs: Float64Array, lots: readonly ReceiptLot[]): boolean {
+function takesLong(seqs: Float64Array, lots: readonly SignedBatch[]): boolean {
   if (seqs.length > PRINTED_COUNT_MAX) return true;
   let readCount = 0;
   for (const seq of seqs) if (lotAt(lots, seq) === null) readCount++;

@@ -11,29 +11,29 @@ import type { NodeId } from "../../../base/ids.ts";
 import { logKeys } from "../../../store/keys.ts";
 import { BUNDLE_BYTES_MAX } from "../../../wire/messages.ts";
 import { joinBundles, LENGTH_BYTES } from "../../format/entry.ts";
-import { insertOps, rebuildStepOps } from "../../format/hash-index.ts";
+import { indexInsertOps, rebuildStepOps } from "../../format/hash-index.ts";
 import { emptyTable, pickHashes, tableAdd, tableHashes } from "../hash-table.ts";
 import { shouldBundle } from "../log-format.ts";
 import { findStoredSeqs, revokeLostReceipts } from "./reads.ts";
 import {
   putReceipts,
-  RECEIPT_COUNT_MAX,
+  RECEIPT_BATCH_MAX,
   receiptHashes,
   receiptsAt,
   signReceipts,
 } from "./receipt.ts";
 import { spareOps } from "./spares.ts";
 import {
+  type CommitDraft,
   encodeCounters,
   type GroupCommit,
-  type GroupDraft,
-  heldBytes,
   type IncomingEntries,
-  type LotDraft,
   type PendingAdd,
   type QueuedWrite,
+  queuedBytesOf,
   type StorageEffect,
   type StorageState,
+  type UnsignedBatch,
 } from "./state.ts";
 
 /** The byte limit of one group commit. Further requests wait a few milliseconds for the next. */
@@ -207,7 +207,7 @@ function take(state: StorageState): QueuedWrite[] {
     taken.push(each);
     if (!("bundle" in each)) continue;
     bytes += each.bundle.length;
-    state.waitingBytes -= heldBytes(each);
+    state.waitingBytes -= queuedBytesOf(each);
     if ("hashes" in each) count += each.hashes.length / 32;
     if (each.kind === "add") openCount += each.hashes.length / 32;
   }
@@ -228,7 +228,7 @@ function forgettable(state: StorageState, snap: Snapshot, timeMs: number): numbe
 }
 
 /** Assigns sequence numbers to some more new entries, and looks up those of known ones. Returns the cost. */
-function assignSeqs(state: StorageState, forming: GroupDraft, snap: Snapshot): number {
+function assignSeqs(state: StorageState, forming: CommitDraft, snap: Snapshot): number {
   const { seqs, fresh, numberedCount: from } = forming;
   const count = 2 * fresh.length < from ? KNOWN_LOOKUP_COUNT : LOOKUP_COUNT;
   const hashes = forming.hashes.subarray(from * 32, (from + count) * 32);
@@ -245,19 +245,19 @@ function assignSeqs(state: StorageState, forming: GroupDraft, snap: Snapshot): n
 }
 
 /** Adds the new entries to the hash index. Returns the cost. */
-function index(state: StorageState, forming: GroupDraft, snap: Snapshot): number {
+function index(state: StorageState, forming: CommitDraft, snap: Snapshot): number {
   const { hashes, fresh, seqs, ops } = forming;
   const freshHashes = fresh.length === seqs.length ? hashes : pickHashes(hashes, fresh);
   const { log } = state.config;
   const mayDefer = shouldBundle(snap, state.config, fresh.length);
   const hashesOf = (from: number, to: number): Uint8Array => receiptHashes(snap, log, from, to);
   if (fresh.length > 0)
-    ops.push(...insertOps(snap, log, "j", freshHashes, state.storedSeq, mayDefer, hashesOf));
+    ops.push(...indexInsertOps(snap, log, "j", freshHashes, state.storedSeq, mayDefer, hashesOf));
   forming.isIndexed = true;
   return fresh.length;
 }
 
-function groupOf(state: StorageState, forming: GroupDraft): GroupCommit {
+function groupOf(state: StorageState, forming: CommitDraft): GroupCommit {
   const { requests, slots, seqs, puts, spares, settles, lots, settledSeq, forgottenSeq } = forming;
   return {
     ticket: ++state.lastTicket,
@@ -317,10 +317,10 @@ function openAdd(
 }
 
 /** Splits the new entries, in sequence order, into receipt batches of up to 256 entries and 1 MiB. */
-function cutLots(state: StorageState, { requests, seqs, slots }: GroupDraft): LotDraft[] {
-  const lots: LotDraft[] = [];
+function cutLots(state: StorageState, { requests, seqs, slots }: CommitDraft): UnsignedBatch[] {
+  const lots: UnsignedBatch[] = [];
   let next = state.storedSeq;
-  let open: LotDraft | null = null;
+  let open: UnsignedBatch | null = null;
   for (const [at, request] of requests.entries()) {
     const { bundle, offsets } = request;
     const holder = holderOf(request);
@@ -333,7 +333,7 @@ function cutLots(state: StorageState, { requests, seqs, slots }: GroupDraft): Lo
       if (
         open === null ||
         open.holder !== holder ||
-        open.lengths.length === RECEIPT_COUNT_MAX ||
+        open.lengths.length === RECEIPT_BATCH_MAX ||
         open.bytes + to - from > BUNDLE_BYTES_MAX
       ) {
         open = { firstSeq: next, holder, lengths: [], bytes: 0, parts: [] };
@@ -346,7 +346,7 @@ function cutLots(state: StorageState, { requests, seqs, slots }: GroupDraft): Lo
   return lots;
 }
 
-function addPart(lot: LotDraft, bundle: Uint8Array, from: number, to: number): void {
+function addPart(lot: UnsignedBatch, bundle: Uint8Array, from: number, to: number): void {
   const last = lot.parts[lot.parts.length - 1];
   if (last !== undefined && last.bundle === bundle && last.to === from) last.to = to;
   else lot.parts.push({ bundle, from, to });
@@ -355,7 +355,7 @@ function addPart(lot: LotDraft, bundle: Uint8Array, from: number, to: number): v
 }
 
 /** Signs the receipts of one batch of entries, and adds its rows to the commit. Returns the work units used. */
-function sign(state: StorageState, forming: GroupDraft, draft: LotDraft): number {
+function sign(state: StorageState, forming: CommitDraft, draft: UnsignedBatch): number {
   const { ops, timeMs, fresh } = forming;
   const { log } = state.config;
   const { firstSeq, holder } = draft;

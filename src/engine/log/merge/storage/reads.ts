@@ -16,12 +16,12 @@ import {
   type RequestOf,
 } from "../../../wire/messages.ts";
 import { bundleOffsets, joinBundles, sliceBundle } from "../../format/entry.ts";
-import { equalAt } from "../hash-table.ts";
+import { isSameHashAt } from "../hash-table.ts";
 import {
   entryLength,
   findSeqs,
+  isOwnReceipt,
   isReceiptRevoked,
-  isSignedBy,
   type ReceiptBatch,
   receiptCount,
   receiptRows,
@@ -31,7 +31,7 @@ import {
 import type { StorageState } from "./state.ts";
 
 /** Serves `storage.list`: the hashes and lengths of stored entries from `fromSeq` on. All ends are exclusive. */
-export function readList(
+export function listEntries(
   state: StorageState,
   request: Pick<RequestOf<"storage.list">, "fromSeq" | "limit">,
   snap: Snapshot,
@@ -105,7 +105,7 @@ export function readEntries(
 }
 
 /** For entries this old, `storage.read` returns only hashes: the primary may have them from another node's copy. */
-export const LISTED_AFTER_MS = 8_000;
+export const HASHES_ONLY_AGE_MS = 8_000;
 
 /**
  * Serves `storage.read`: the entries from `fromSeq` on, up to 512 KiB or the first row that is missing
@@ -120,8 +120,8 @@ export function readRange(
 ): AnswerOf<"storage.entries" | "storage.listed"> {
   const { log } = state.config;
   const batch = receiptsAt(snap, log, fromSeq);
-  if (batch === null || timeMs - batch.row.timeMs >= LISTED_AFTER_MS)
-    return readList(state, { fromSeq, limit }, snap);
+  if (batch === null || timeMs - batch.row.timeMs >= HASHES_ONLY_AGE_MS)
+    return listEntries(state, { fromSeq, limit }, snap);
   const toSeq = Math.min(state.storedSeq, fromSeq + Math.min(limit, LIST_COUNT_MAX));
   const bundle = new Uint8Array(BUNDLE_BYTES_MAX / 2);
   let seq = fromSeq;
@@ -183,7 +183,10 @@ class LotWalk {
   /** Returns an entry's sequence number and loads its batch into `lot`, or -1 if the entry cannot be served. */
   find(hashes: Uint8Array, at: number): number {
     const next = this.nextSeq;
-    if (this.open(next) && equalAt(this.lot.hashes, (next - this.lot.firstSeq) * 32, hashes, at))
+    if (
+      this.open(next) &&
+      isSameHashAt(this.lot.hashes, (next - this.lot.firstSeq) * 32, hashes, at)
+    )
       return this.nextSeq++;
     const { log } = this.state.config;
     const seq = findSeqs(this.snap, log, hashes.subarray(at, at + 32), (_, each) =>
@@ -265,7 +268,7 @@ export function findStoredSeqs(
       lostSeqs.add(firstSeq);
       return false;
     }
-    const isOwn = ownSeqs.get(firstSeq) ?? isSignedBy(state.config, row);
+    const isOwn = ownSeqs.get(firstSeq) ?? isOwnReceipt(state.config, row);
     ownSeqs.set(firstSeq, isOwn);
     if (!isOwn) return false;
     if (seq < state.settledSeq || goodSeqs.has(firstSeq)) return true;

@@ -13,7 +13,7 @@ import { logKeys } from "../../../store/keys.ts";
 import { bytes, hashes, type Infer, u32, u53 } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
 import { findHashes } from "../../format/hash-index.ts";
-import { EMPTY_EDGE, foldEdge, nodeHash } from "../../format/merkle.ts";
+import { EMPTY_EDGE, extendEdge, nodeHash } from "../../format/merkle.ts";
 import { parseNote, signaturesOf, signNote } from "../../format/note.ts";
 import type { MergeConfig } from "../config.ts";
 import { putHashHex, putNumber, putTextBytes } from "../text-bytes.ts";
@@ -22,13 +22,13 @@ import { putHashHex, putNumber, putTextBytes } from "../text-bytes.ts";
  * Entries per signature, which gives a path of 8 hashes. More would lengthen each receipt, and
  * fewer would cost more per entry.
  */
-export const RECEIPT_COUNT_MAX = 256;
+export const RECEIPT_BATCH_MAX = 256;
 
 const rowFields = {
   timeMs: u53,
   promiseMs: u32,
-  hashes: hashes(RECEIPT_COUNT_MAX),
-  lengths: bytes(2 * RECEIPT_COUNT_MAX),
+  hashes: hashes(RECEIPT_BATCH_MAX),
+  lengths: bytes(2 * RECEIPT_BATCH_MAX),
   note: bytes(8_192),
 };
 const receiptRecord = record("receipt batch", rowFields);
@@ -89,7 +89,7 @@ export function signReceipts(
 }
 
 /** Whether a receipt batch's signature line names this node's current receipt key. It is not verified. */
-export function isSignedBy(
+export function isOwnReceipt(
   { origin, self, receiptKeys }: Pick<MergeConfig, "origin" | "self" | "receiptKeys">,
   { note }: ReceiptRow,
 ): boolean {
@@ -327,7 +327,7 @@ function putPath(
 function pathLevels(leaves: Uint8Array): Uint8Array[] {
   const levels: Uint8Array[] = [];
   let last: Uint8Array | null = null; // the root of the incomplete subtree at the right edge
-  foldEdge(EMPTY_EDGE, leaves, (_, complete) => {
+  extendEdge(EMPTY_EDGE, leaves, (_, complete) => {
     levels.push(last === null ? complete.slice() : concatBytes(complete, last));
     const odd = complete.length % 64 === 0 ? null : complete.slice(complete.length - 32);
     last = odd === null || last === null ? (odd ?? last) : nodeHash(odd, last);

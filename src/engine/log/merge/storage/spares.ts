@@ -36,7 +36,7 @@ export function spareNumbers(snap: Snapshot, log: LogId): number[] {
 }
 
 /** Loads the spare copies left from before a restart. No sender can release them, so they are adopted at once. */
-export function findSpares(state: StorageState, snap: Snapshot): StorageEffect[] {
+export function loadSpares(state: StorageState, snap: Snapshot): StorageEffect[] {
   for (const number of spareNumbers(snap, state.config.log)) {
     state.spares.push({ number, sender: "", endSeq: 0, dueMs: 0, lastDueMs: 0, phase: "kept" });
     state.lastSpare = number;
@@ -51,7 +51,7 @@ const lookAfter = (state: StorageState, afterMs: number): StorageEffect[] =>
 const senderOf = (from: NodeId, { boot }: { readonly boot: string }): string => `${from}/${boot}`;
 
 /** Queues the write of a peer's spare copy. It is tracked at once, since its release may overtake the write. */
-export function keepSpare(
+export function storeSpare(
   state: StorageState,
   request: { readonly id: number; readonly from: NodeId; readonly count: number },
   body: RequestOf<"storage.spare">,
@@ -81,7 +81,7 @@ export function onSpareRelease(
 }
 
 /** Tells peers which spare copies are signed and may be deleted. If the message is lost, they adopt the copies. */
-export function sendReleases(state: StorageState): StorageEffect[] {
+export function releaseSpares(state: StorageState): StorageEffect[] {
   const { settledSeq, config } = state;
   const { log, epoch, boot } = config;
   const body = { kind: "storage.release", log, epoch, boot: boot ?? "", settledSeq } as const;

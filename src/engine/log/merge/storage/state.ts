@@ -11,10 +11,16 @@ import { logKeys } from "../../../store/keys.ts";
 import { text, u53 } from "../../../wire/codec.ts";
 import type { Answer, WireRequest } from "../../../wire/messages.ts";
 import { record } from "../../../wire/record.ts";
-import type { AddAnswer, AddRequest, MergeConfig, ReceiptFormat, SpaceRequest } from "../config.ts";
+import type {
+  AddAnswer,
+  AddRequest,
+  DiskSpaceNotice,
+  MergeConfig,
+  ReceiptFormat,
+} from "../config.ts";
 import type { ReceiptBatch, ReceiptRow } from "./receipt.ts";
 
-export type StorageRequest = WireRequest | AddRequest | SpaceRequest;
+export type StorageRequest = WireRequest | AddRequest | DiskSpaceNotice;
 export type StorageReply = Answer | AddAnswer;
 export type StorageEffect = Effect<WireRequest, StorageReply>;
 
@@ -68,17 +74,17 @@ export type SpareBundle = {
 };
 
 /** The memory that a waiting request holds. Even an empty entry has a hash. */
-export const heldBytes = (each: QueuedWrite): number =>
+export const queuedBytesOf = (each: QueuedWrite): number =>
   ("bundle" in each ? each.bundle.length : 0) +
   ("hashes" in each ? each.hashes.length + 4 * each.offsets.length : 0);
 
 export function enqueueWrite(state: StorageState, request: QueuedWrite): void {
   state.waiting.push(request);
-  state.waitingBytes += heldBytes(request);
+  state.waitingBytes += queuedBytesOf(request);
 }
 
 /** The next group commit, while it is being prepared. A "slot" is the position of a hash in `hashes`. */
-export type GroupDraft = Pick<
+export type CommitDraft = Pick<
   GroupCommit,
   "puts" | "spares" | "settles" | "settledSeq" | "forgottenSeq"
 > & {
@@ -97,13 +103,13 @@ export type GroupDraft = Pick<
   /** The positions in `hashes` of the entries that are not stored yet. */
   readonly fresh: number[];
   /** The receipt batches still to be signed, or null until the new entries are split into batches. */
-  unsigned: LotDraft[] | null;
-  readonly lots: ReceiptLot[];
+  unsigned: UnsignedBatch[] | null;
+  readonly lots: SignedBatch[];
   isIndexed: boolean;
 };
 
 /** A receipt batch before it is signed: new entries from one sender. `parts` are byte ranges of the requests. */
-export type LotDraft = {
+export type UnsignedBatch = {
   readonly firstSeq: number;
   /** The storage node that sent the entries, or null if clients did. */
   readonly holder: NodeId | null;
@@ -123,13 +129,13 @@ export type GroupCommit = {
   readonly settles: readonly number[];
   /** The spare copies of peers' entries that this commit writes or deletes. */
   readonly spares: readonly SpareBundle[];
-  readonly lots: readonly ReceiptLot[];
+  readonly lots: readonly SignedBatch[];
   readonly settledSeq: number;
   readonly forgottenSeq: number;
 };
 
 /** The unit of replication between storage nodes: up to 256 entries with one receipt row. */
-export type ReceiptLot = {
+export type SignedBatch = {
   readonly firstSeq: number;
   readonly count: number;
   readonly bundle: Uint8Array;
@@ -179,7 +185,7 @@ export type StorageState = {
   readonly waiting: QueuedWrite[];
   waitingBytes: number;
   /** The group commit being prepared. Invariant: it is null while another is in flight (`writing`). */
-  forming: GroupDraft | null;
+  forming: CommitDraft | null;
   writing: GroupCommit | null;
   /** When the write in progress began. */
   writingSinceMs: number;
@@ -187,7 +193,7 @@ export type StorageState = {
   /** Whether the hash index is being rebuilt. Meanwhile nothing is looked up, and writes wait. */
   isRenewing: boolean;
   /** The entry batches being replicated, by first sequence number. `lotBytes` is their total size. */
-  readonly lots: Map<number, ReceiptLot>;
+  readonly lots: Map<number, SignedBatch>;
   lotBytes: number;
   /** The adds that are durable here and wait for replication, by request ID. */
   readonly adds: Map<number, PendingAdd>;

@@ -24,7 +24,7 @@ import {
   type WireRequest,
 } from "../../../wire/messages.ts";
 import { bundleOffsets } from "../../format/entry.ts";
-import { DamagedIndex, startRebuildOps } from "../../format/hash-index.ts";
+import { CorruptIndexError, startRebuildOps } from "../../format/hash-index.ts";
 import { rebuiltCount } from "../../format/hash-rebuild.ts";
 import { leafHashes, leafHashesAt } from "../../format/merkle.ts";
 import type { AddRequest, MergeConfig } from "../config.ts";
@@ -32,16 +32,16 @@ import { hasBundleFormat } from "../log-format.ts";
 import { mergeRows } from "../records.ts";
 import { onPeerLost, onPutAnswer, onPutTimer, replicateGroup } from "./copies.ts";
 import { PREPARE_TIMER, prepareGroup, pumpGroupCommit } from "./group.ts";
-import { readEntries, readList, readRange } from "./reads.ts";
+import { listEntries, readEntries, readRange } from "./reads.ts";
 import { findSeqs, receiptsAt } from "./receipt.ts";
 import {
   afterSpareWrite,
-  findSpares,
-  keepSpare,
+  loadSpares,
   onSpareRelease,
   onSpareTimer,
+  releaseSpares,
   SPARE_TIMER,
-  sendReleases,
+  storeSpare,
 } from "./spares.ts";
 import {
   enqueueWrite,
@@ -139,7 +139,7 @@ export function stepStorage(
     setStoragePhase(state, "failed"); // a local row is unreadable, so we no longer know what was promised
     // A commit in flight may also write to the index. In that case, just halt: a later run finds
     // the damage again.
-    if (!(cause instanceof DamagedIndex) || state.writing !== null)
+    if (!(cause instanceof CorruptIndexError) || state.writing !== null)
       return [{ kind: "halt", code: cause.code, detail }];
     return [
       {
@@ -195,7 +195,7 @@ function onStart(state: StorageState, snap: Snapshot, timeMs: number): StorageEf
   state.isRenewing = rebuiltCount(snap, { log: state.config.log, space: "j" }) !== null;
   state.oldestMs = oldestMs(state, snap);
   if (settledSeq > forgottenSeq) state.settled.push({ seq: settledSeq, timeMs });
-  return [...armKeep(state), ...findSpares(state, snap)];
+  return [...armKeep(state), ...loadSpares(state, snap)];
 }
 
 const armKeep = (state: StorageState): StorageEffect[] =>
@@ -230,7 +230,7 @@ function onRequest(state: StorageState, ask: Ask, snap: Snapshot): StorageEffect
     return [storageReply(id, { kind: "storage.noted" })];
   }
   if (body.kind === "storage.settle") return onSettle(state, id, body);
-  if (body.kind === "storage.list") return [storageReply(id, readList(state, body, snap))];
+  if (body.kind === "storage.list") return [storageReply(id, listEntries(state, body, snap))];
   if (body.kind === "storage.read")
     return [storageReply(id, readRange(state, body, snap, ask.timeMs))];
   if (body.kind === "storage.get" && state.isRenewing)
@@ -394,7 +394,7 @@ function onPut(
       ),
     ];
   if (body.kind === "storage.spare" && hasBundleFormat(snap))
-    return keepSpare(state, { id, from, count: offsets.length - 1 }, body);
+    return storeSpare(state, { id, from, count: offsets.length - 1 }, body);
   // Copy the bundle: the link frees a `storage.spare` request's bytes once it is answered.
   const own = body.kind === "storage.spare" ? bundle.slice() : bundle;
   enqueueWrite(state, {
@@ -474,7 +474,7 @@ function onStored(
     storageReply(id, { kind: "storage.kept", count }),
   );
   if (group.settledSeq > state.settledSeq)
-    effects.push(...settle(state, group.settledSeq, snap, timeMs), ...sendReleases(state));
+    effects.push(...settle(state, group.settledSeq, snap, timeMs), ...releaseSpares(state));
   for (const id of group.settles)
     effects.push(storageReply(id, { kind: "storage.settled", settledSeq: state.settledSeq }));
   if (state.oldestMs === null) state.oldestMs = oldestMs(state, snap);
@@ -546,7 +546,7 @@ function onFull(state: StorageState, ticket: number, timeMs: number): StorageEff
 }
 
 /** Returns the lower-case hex hash of each entry on this disk. Only checkers use it, on small disks. */
-export function heldEntries(snap: Snapshot, log: LogId): Set<string> {
+export function storedEntryHashes(snap: Snapshot, log: LogId): Set<string> {
   const held = new Set<string>();
   for (const keyOf of [logKeys.pending, logKeys.spare])
     for (const [, bundle] of snap.range(
