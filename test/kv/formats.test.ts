@@ -19,7 +19,7 @@ import { tokenOf } from "../../src/engine/kv/tokens.ts";
 import { unlimitedRange } from "../../src/engine/kv/txn.ts";
 import type { WatchEvent } from "../../src/engine/kv/watch-pages.ts";
 import { Watches } from "../../src/engine/kv/watches.ts";
-import { newerFormat } from "../../src/engine/paxos/services/formats.ts";
+import { whyFormatTooNew } from "../../src/engine/paxos/services/formats.ts";
 import { kvService } from "../../src/engine/paxos/services/kv.ts";
 import { addToOverlay, overlayOps } from "../../src/engine/paxos/services/overlay.ts";
 import { versionJumpFrom } from "../../src/engine/paxos/version-jump.ts";
@@ -54,9 +54,9 @@ test("the store stays in format 1 until every member is known to read format 2",
   bench.propose(plainPut("k", "v"));
   for (const asked of [kvRequestOf(put("k")), upgradeTo(2, ["a"])])
     expect(bench.propose(asked)).toMatchObject([{ kind: "refused", code: "NOT_READY" }]);
-  expect(newerFormat([kvService], overlayOps(bench.layer))).toBeNull();
-  expect(newerFormat([kvService], overlayOps(bench.upgraded(2).layer))).toContain("format 2");
-  expect(newerFormat([revisionedKvService], overlayOps(bench.layer))).toBeNull();
+  expect(whyFormatTooNew([kvService], overlayOps(bench.layer))).toBeNull();
+  expect(whyFormatTooNew([kvService], overlayOps(bench.upgraded(2).layer))).toContain("format 2");
+  expect(whyFormatTooNew([revisionedKvService], overlayOps(bench.layer))).toBeNull();
 });
 
 test.each([2, 3])(
@@ -118,7 +118,7 @@ test("a recovery raises the revision and compacts, also if the upgrade comes aft
 test("format 3 waits for every member, stops a release that reads format 2, and is never left", () => {
   const bench = new Bench().upgraded(2);
   const stopsEarlier = (): boolean =>
-    newerFormat([{ ...revisionedKvService, format: 2 }], overlayOps(bench.layer)) !== null;
+    whyFormatTooNew([{ ...revisionedKvService, format: 2 }], overlayOps(bench.layer)) !== null;
   for (const asked of [upgradeTo(3, ["a"]), upgradeTo(4, ["a", "b"])])
     expect(bench.propose(asked)).toMatchObject([{ kind: "refused" }]);
   bench.run(put("a", "1"));

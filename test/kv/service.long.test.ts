@@ -16,7 +16,7 @@ import {
   type WatchRequest,
 } from "../../src/engine/kv/watches.ts";
 import { addToOverlay } from "../../src/engine/paxos/services/overlay.ts";
-import { historyNames } from "../../src/engine/paxos/services/services.ts";
+import { changedKeysOf } from "../../src/engine/paxos/services/services.ts";
 import { LOW_SPACE_OPS } from "../../src/engine/paxos/space.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { runToCompletion } from "../../src/engine/store/steps.ts";
@@ -58,7 +58,7 @@ describe.each(FORMATS)("a proposal, in format %d", (format) => {
     expect(resultOf(answers[2])).toMatchObject({ revision: 3, count: 2 });
     expect(listed(bench)).toEqual(["a=1 2 2 1", "b=2 3 3 1"]);
     const history = bench.view.get(replicatedKeys.history("kv", 2))!;
-    expect(historyNames(history.value).map(fromUtf8)).toEqual(["a", "b"]);
+    expect(changedKeysOf(history.value).map(fromUtf8)).toEqual(["a", "b"]);
   });
 
   test("writes each key once, so a key and a version still name one value", () => {

@@ -10,12 +10,12 @@ import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts
 import { openRecovery } from "../../src/engine/node/directory/recover.ts";
 import { openDisk } from "../../src/engine/node/store/disk.ts";
 import {
-  configMap,
   decodeMap,
+  initialMap,
   type PaxosMember,
   putMap,
 } from "../../src/engine/paxos/cluster-map.ts";
-import { entryOf, putAccepted } from "../../src/engine/paxos/records.ts";
+import { paxosEntry, putAccepted } from "../../src/engine/paxos/records.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { acceptsKeys, localKeys, replicatedKeys } from "../../src/engine/store/keys.ts";
 import { putLastVersion, sha256Of, versionOps } from "../../src/engine/store/versions.ts";
@@ -40,7 +40,7 @@ async function recovered(
   await using bench = await UpBench.open();
   const { nodes } = await createCluster(bench.data, { nodeCount: 5, knobs: {} });
   const dirOf = (id: string): string => join(bench.data, id);
-  const first: Op[] = [putMap({ ...configMap(votersOf(await loadNode(dirOf("a")))), version: 1 })];
+  const first: Op[] = [putMap({ ...initialMap(votersOf(await loadNode(dirOf("a")))), version: 1 })];
   const firstBatch = encodeBatch(first, null);
   const second = (text: string): Op[] => [
     { op: "put", key: replicatedKeys.kv(utf8("balance")), value: utf8(text) },
@@ -67,14 +67,14 @@ async function recovered(
     });
     await disk.write({
       db: "accepts",
-      batch: [putAccepted(entryOf(2, { round, member: 1 }, batch))],
+      batch: [putAccepted(paxosEntry(2, { round, member: 1 }, batch))],
     });
     if (alsoAccepts !== undefined)
       await disk.write({
         db: "accepts",
         batch: [
           putAccepted(
-            entryOf(alsoAccepts, { round, member: 1 }, encodeBatch(ops, sha256Of(batch))),
+            paxosEntry(alsoAccepts, { round, member: 1 }, encodeBatch(ops, sha256Of(batch))),
           ),
         ],
       });
@@ -138,7 +138,7 @@ async function recoveredBeside(spoil: (dir: string, hash: Uint8Array) => unknown
   await using bench = await UpBench.open();
   await createCluster(bench.data, { nodeCount: 3, knobs: {} });
   const first: Op[] = [
-    putMap({ ...configMap(votersOf(await loadNode(join(bench.data, "b")))), version: 1 }),
+    putMap({ ...initialMap(votersOf(await loadNode(join(bench.data, "b")))), version: 1 }),
   ];
   for (const id of ["b", "c"])
     await writeTo(join(bench.data, id), "replicated", [
@@ -176,7 +176,7 @@ test("a disk that would vote makes a majority with the survivor; a damaged one, 
 test("a journal whose store is lost is not discarded silently", async () => {
   const said = await recoveredBeside(async (dir, hash) => {
     await writeTo(dir, "accepts", [
-      putAccepted(entryOf(2, { round: 1, member: 1 }, encodeBatch([], hash))),
+      putAccepted(paxosEntry(2, { round: 1, member: 1 }, encodeBatch([], hash))),
     ]);
     rmSync(join(dir, "store"), { recursive: true });
   });
@@ -201,7 +201,7 @@ test.each(changes)(
     await using bench = await UpBench.open();
     await createCluster(bench.data, { nodeCount: 3, knobs: {} });
     const node = await loadNode(join(bench.data, "b"));
-    const map = { ...configMap(votersOf(node)), version: 1 };
+    const map = { ...initialMap(votersOf(node)), version: 1 };
     const members = change(map.members);
     const first = encodeBatch([putMap(map)], null);
     const second = encodeBatch(
@@ -212,7 +212,9 @@ test.each(changes)(
       ...versionOps(1, first, [putMap(map)]),
       putLastVersion(1),
     ]);
-    await writeTo(node.dir, "accepts", [putAccepted(entryOf(2, { round: 1, member: 1 }, second))]);
+    await writeTo(node.dir, "accepts", [
+      putAccepted(paxosEntry(2, { round: 1, member: 1 }, second)),
+    ]);
     {
       await using recovery = await openRecovery(node);
       await recovery.run();

@@ -15,7 +15,7 @@ import {
 } from "../../src/engine/node/store/store-repair.ts";
 import { acceptsKeys } from "../../src/engine/store/keys.ts";
 import { putLastVersion } from "../../src/engine/store/versions.ts";
-import { isFlagged, syncRows } from "../../src/engine/sync/records.ts";
+import { hasSyncFlag, syncRows } from "../../src/engine/sync/records.ts";
 import { del, put } from "../contract/store.ts";
 
 let dir: string;
@@ -79,7 +79,11 @@ test("the fresh store abstains, with the same disk ID and votes, and the old fil
   const disk = await openDisk(dir, { create: false });
   {
     using snap = disk.snapshot();
-    expect([isFlagged(snap), syncRows.floor(snap), birthOf(disk, dir)]).toEqual([true, 42, birth]);
+    expect([hasSyncFlag(snap), syncRows.floor(snap), birthOf(disk, dir)]).toEqual([
+      true,
+      42,
+      birth,
+    ]);
     expect(snap.get("accepts", acceptsKeys.vote())).toEqual(utf8("a promise"));
   }
   await disk.close();

@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import { lockFile } from "../../src/engine/node/os/lock.ts";
 import { openDisk } from "../../src/engine/node/store/disk.ts";
-import { entryOf, putAccepted } from "../../src/engine/paxos/records.ts";
+import { paxosEntry, putAccepted } from "../../src/engine/paxos/records.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { eventually } from "../cluster/eventually.ts";
@@ -87,7 +87,7 @@ async function createShortLived(data: string): Promise<string> {
   const disk = await openDisk(dir, { create: false });
   await disk.write({
     db: "accepts",
-    batch: [putAccepted(entryOf(1, { round: 2, member: 1 }, batch))],
+    batch: [putAccepted(paxosEntry(1, { round: 2, member: 1 }, batch))],
   });
   await disk.close();
   return dir;

@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import {
-  configMap,
   decodeMap,
+  initialMap,
   placesOf,
   putMap,
   SETTINGS_FORMAT,
@@ -11,7 +11,7 @@ import {
 import { isFinalized, PUT_FINALIZED } from "../../src/engine/paxos/finalized.ts";
 import { reservationIn } from "../../src/engine/paxos/reservation.ts";
 import { clusterService } from "../../src/engine/paxos/services/cluster.ts";
-import { newerFormat } from "../../src/engine/paxos/services/formats.ts";
+import { whyFormatTooNew } from "../../src/engine/paxos/services/formats.ts";
 import { addToOverlay, emptyOverlay, overlayOps } from "../../src/engine/paxos/services/overlay.ts";
 import { evaluate } from "../../src/engine/paxos/services/services.ts";
 import { overlaid } from "../../src/engine/paxos/services/view.ts";
@@ -36,7 +36,9 @@ function cluster() {
   const view = overlaid({ get: () => null, range: () => [] }, layer);
   const member = (id: string, number: number) => ({ id: nodeId(id), number, rank: number, birth });
   let version = 1;
-  addToOverlay(layer, 1, [putMap({ ...configMap([member("a", 1)]), nonVoters: [member("b", 2)] })]);
+  addToOverlay(layer, 1, [
+    putMap({ ...initialMap([member("a", 1)]), nonVoters: [member("b", 2)] }),
+  ]);
   const run = (body: WireRequest): string | undefined => {
     const command = { id: 0, isForwarded: false, deadlineMs: 0, from: nodeId("a"), body };
     const { operations, outcomes } = evaluate([clusterService], [command], view, ++version);
@@ -50,7 +52,7 @@ function cluster() {
     run,
     map,
     reserved,
-    stopsEarlier: () => newerFormat(EARLIER, overlayOps(layer)) !== null,
+    stopsEarlier: () => whyFormatTooNew(EARLIER, overlayOps(layer)) !== null,
   };
 }
 
@@ -67,7 +69,7 @@ test("finalizing needs every member and every invited node among its readers", (
 test("only finalizing stops an earlier release, and no later change undoes that", () => {
   const { run, stopsEarlier } = cluster();
   run(AMEND);
-  expect([stopsEarlier(), newerFormat(EARLIER, [PUT_FINALIZED])]).toEqual([false, null]);
+  expect([stopsEarlier(), whyFormatTooNew(EARLIER, [PUT_FINALIZED])]).toEqual([false, null]);
   run({ kind: "cluster.finalize", readers: ["a", "b"] });
   run(AMEND);
   expect(stopsEarlier()).toBe(true);

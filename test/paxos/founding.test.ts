@@ -2,10 +2,10 @@
 import { expect, test } from "bun:test";
 import {
   checkSameCluster,
-  diskUseFrom,
+  decideFirstStart,
   Founder,
   firstStartAnswer,
-  preparedStep,
+  inferPriorUse,
 } from "../../src/engine/paxos/founding.ts";
 import { refused } from "../../src/engine/wire/messages.ts";
 
@@ -69,7 +69,7 @@ test("a directory is given up only if most of the listed nodes are another clust
 test("a prepared disk keeps its birth only in the first majority, and without a past", () => {
   const stepOf = (name: string, kinds: Record<string, string>) => {
     const round = new Map(Object.entries(kinds).map(([id, kind]) => [id, { kind, detail: "" }]));
-    return preparedStep(name, [name, ...round.keys()].sort(), round, {
+    return decideFirstStart(name, [name, ...round.keys()].sort(), round, {
       callers: [],
       markedDisk: null,
     }).kind;
@@ -87,24 +87,24 @@ test("a prepared disk keeps its birth only in the first majority, and without a 
 test("an empty member helps to found only with its prepared birth", () => {
   const birth = Uint8Array.of(1);
   const reply = { kind: "paxos.probe-reply", last: 0, promised: { round: 0 }, birth };
-  expect(diskUseFrom({ ...firstStartAnswer(birth), text: "" }, birth).kind).toBe("unused");
-  expect(diskUseFrom(firstStartAnswer(Uint8Array.of(2)), birth).kind).toBe("silent");
-  expect(diskUseFrom(firstStartAnswer(null), birth).kind).toBe("silent");
-  expect(diskUseFrom(reply, birth).kind).toBe("unused");
-  expect(diskUseFrom(reply, Uint8Array.of(2)).kind).toBe("silent");
-  expect(diskUseFrom({ ...reply, last: 1 }, Uint8Array.of(2)).kind).toBe("used");
+  expect(inferPriorUse({ ...firstStartAnswer(birth), text: "" }, birth).kind).toBe("unused");
+  expect(inferPriorUse(firstStartAnswer(Uint8Array.of(2)), birth).kind).toBe("silent");
+  expect(inferPriorUse(firstStartAnswer(null), birth).kind).toBe("silent");
+  expect(inferPriorUse(reply, birth).kind).toBe("unused");
+  expect(inferPriorUse(reply, Uint8Array.of(2)).kind).toBe("silent");
+  expect(inferPriorUse({ ...reply, last: 1 }, Uint8Array.of(2)).kind).toBe("used");
 });
 
 test("release 0.4.0 and this one understand each other's first start", () => {
   const birth = Uint8Array.of(1);
   const released = refused("NOT_READY", "this is its first start", { retry: true });
-  expect(diskUseFrom(released, birth).kind).toBe("unused");
+  expect(inferPriorUse(released, birth).kind).toBe("unused");
   expect(firstStartAnswer(birth)).toEqual({ ...released, mine: birth });
 });
 
 test("a founder listens first, and waits beside any sign of its cluster", () => {
   const stepWith = (callers, markedDisk, b = "unused") =>
-    preparedStep("a", ["a", "b"], new Map([["b", { kind: b }]]), { callers, markedDisk });
+    decideFirstStart("a", ["a", "b"], new Map([["b", { kind: b }]]), { callers, markedDisk });
   expect(stepWith(null, null)).toMatchObject({ kind: "wait", isMistake: false });
   expect(stepWith(["x"], null)).toMatchObject({ kind: "wait", isMistake: true });
   expect(stepWith([], "/disk")).toMatchObject({ kind: "wait", isMistake: true });
@@ -114,7 +114,7 @@ test("a founder listens first, and waits beside any sign of its cluster", () => 
 test("a restored member has a past once it has another promise or another birth", () => {
   const [birth, promised] = [Uint8Array.of(1), { round: 3, member: 1 }];
   const kindWith = (changes: object) =>
-    diskUseFrom(
+    inferPriorUse(
       { kind: "paxos.probe-reply", last: 5e12, promised, birth, ...changes },
       birth,
       promised,

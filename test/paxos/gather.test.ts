@@ -8,9 +8,9 @@ import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
 import { revisionedKvService } from "../../src/engine/kv/service.ts";
 import {
   APPLY_APPENDED_COUNT,
+  APPLY_PAUSE_FACTOR,
   APPLY_TIMER,
   COMMIT_OPS_MAX,
-  REST_FACTOR,
 } from "../../src/engine/paxos/history.ts";
 import { viewAt } from "../../src/engine/paxos/services/view.ts";
 import { decodeBatch, encodeBatch } from "../../src/engine/store/batch.ts";
@@ -468,7 +468,7 @@ test("a backlog of many deletes reaches the store in several commits, and reads 
 test("slow writes share a commit if the last one was slow, and reach a fast store at once", () => {
   /** The version that the store has after four, 20 ms apart, and after a pause. */
   const appliedAfter = (commitMs: number): number[] => {
-    const member = replicaOn(newDisk(), { ...config, restFactor: REST_FACTOR });
+    const member = replicaOn(newDisk(), { ...config, restFactor: APPLY_PAUSE_FACTOR });
     const scope = { ...scopeOf(B, 2), ballot: { round: 1, member: 2 } };
     const wait = (storeMs = 0): number => {
       member.fire(APPLY_TIMER);

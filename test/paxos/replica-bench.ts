@@ -2,7 +2,7 @@
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { PAXOS_TIMING, type PaxosConfig } from "../../src/engine/paxos/config.ts";
-import { LAG_COUNT } from "../../src/engine/paxos/history.ts";
+import { APPLY_LAG_MAX } from "../../src/engine/paxos/history.ts";
 import { stepPaxos } from "../../src/engine/paxos/paxos.ts";
 import { clusterService } from "../../src/engine/paxos/services/cluster.ts";
 import { kvService } from "../../src/engine/paxos/services/kv.ts";
@@ -26,7 +26,7 @@ export const config: PaxosConfig = {
   members: [A, B, C].map((id, at) => ({ id, number: at + 1, rank: at, birth: birthOf(id) })),
   timing: PAXOS_TIMING,
   keepCount: 500,
-  lagCount: LAG_COUNT,
+  lagCount: APPLY_LAG_MAX,
 };
 
 export type ReplicaBench = CoreBench<PaxosState, WireRequest, Answer, WireRequest, Answer>;

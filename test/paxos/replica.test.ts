@@ -8,7 +8,7 @@ import { assembleReplica } from "../../src/engine/assembly/assemble.ts";
 import { u64be, utf8 } from "../../src/engine/base/bytes.ts";
 import { CLIENT } from "../../src/engine/base/ids.ts";
 import { beginSync, endSync } from "../../src/engine/paxos/paxos.ts";
-import { entryOf } from "../../src/engine/paxos/records.ts";
+import { paxosEntry } from "../../src/engine/paxos/records.ts";
 import { isStillSilent, silentMembers } from "../../src/engine/paxos/silence.ts";
 import { applyFlush } from "../../src/engine/sim/world/disk.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
@@ -352,7 +352,7 @@ describe("versions", () => {
     const bench = replicaOn();
     bench.cloning = false;
     for (let version = ACCEPTED_COUNT_MAX + 1; version > 0; version--)
-      bench.state.accepted.set(version, entryOf(version, ballot(1), one));
+      bench.state.accepted.set(version, paxosEntry(version, ballot(1), one));
     const own = answerTo(bench, B, {
       kind: "paxos.return",
       ...scopeOf(B),
@@ -393,7 +393,7 @@ describe("versions", () => {
     expect(ACCEPTED_COUNT_MAX + 1 - taken).toBe(32); // left to leaders to come
     const last = answerTo(replicaOn(bench.disk), C, collect(5));
     expect(answers.decode(answers.encode(last as Answer))).toEqual(last as Answer);
-    bench.state.accepted.set(version, entryOf(version, ballot(1), batch)); // as a leader may, who takes all that it finds
+    bench.state.accepted.set(version, paxosEntry(version, ballot(1), batch)); // as a leader may, who takes all that it finds
     expect(refusal(answerTo(bench, C, collect(5)))).toBe("behind");
   });
 

@@ -10,9 +10,9 @@ import type { Op } from "../../src/engine/base/effects.ts";
 import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
 import {
   decodeMap,
+  findVoter,
   memberAddressRow,
   memberKeysRow,
-  memberOf,
   putMap,
 } from "../../src/engine/paxos/cluster-map.ts";
 import type { PaxosCommand } from "../../src/engine/paxos/services/command.ts";
@@ -396,7 +396,7 @@ test("of two replacements of one disk the second is refused and writes no keys, 
   ];
   const { said, view } = decide(d, changeOfD("join"), first, second, first);
   expect(said).toEqual(["done", "done", "done", "NODE_CHANGED, 0 rows", "done"]);
-  expect(memberOf(decodeMap(view.get(replicatedKeys.clusterMap())!.value), "d")?.birth).toEqual(
+  expect(findVoter(decodeMap(view.get(replicatedKeys.clusterMap())!.value), "d")?.birth).toEqual(
     e.birth,
   );
   expect(memberKeysRow.decode(view.get(replicatedKeys.memberKeys("d"))!.value)).toMatchObject({

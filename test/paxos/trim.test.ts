@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { CLIENT } from "../../src/engine/base/ids.ts";
-import { LAG_COUNT } from "../../src/engine/paxos/history.ts";
+import { APPLY_LAG_MAX } from "../../src/engine/paxos/history.ts";
 import type { LeaderState, PaxosState } from "../../src/engine/paxos/state.ts";
 import { trimFacts } from "../../src/engine/paxos/trim.ts";
 import { historyIn, SINGLE_DELETES_MAX } from "../../src/engine/store/versions.ts";
@@ -52,7 +52,7 @@ test("versions that are held, unapplied, or needed by a member that can still ca
   expect(trimAt({ erasedCount: SINGLE_DELETES_MAX - 499 })).toEqual([1, "commit"]);
   expect(trimAt({ erasedCount: SINGLE_DELETES_MAX - 499, held: 1 })).toEqual([1, "hold"]);
   expect(trimAt({}, { reached: new Map([[B, 200]]) })).toEqual([201, "b"]);
-  const far = { last: 1_200 + LAG_COUNT, applied: 1_200 };
+  const far = { last: 1_200 + APPLY_LAG_MAX, applied: 1_200 };
   expect(trimAt(far, { reached: new Map([[B, 200]]) })).toEqual([201, "b"]);
   expect(trimAt(far, { reached: new Map([[B, 199]]) })).toEqual([501, "count"]); // over 1,000 behind, whatever waits there: it will be synchronised
   const away = new Map([

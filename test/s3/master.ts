@@ -2,7 +2,7 @@
 import { expect } from "bun:test";
 import { u64be } from "../../src/engine/base/bytes.ts";
 import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
-import { configMap, putMap } from "../../src/engine/paxos/cluster-map.ts";
+import { initialMap, putMap } from "../../src/engine/paxos/cluster-map.ts";
 import { addToOverlay, emptyOverlay } from "../../src/engine/paxos/services/overlay.ts";
 import { overlaid, type View } from "../../src/engine/paxos/services/view.ts";
 import {
@@ -70,7 +70,7 @@ export class Master {
       rank: at,
       birth: u64be(at + 1),
     }));
-    addToOverlay(this.layer, 0, [putMap(configMap(members))]);
+    addToOverlay(this.layer, 0, [putMap(initialMap(members))]);
     this.run({ kind: "create-bucket", ...inBucket, isPublic: false, settings: null, lock: null });
   }
 

@@ -1,7 +1,7 @@
 /** Which provider a lagging node asks, and when a provider's snapshot is too old. */
 import { describe, expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { candidates } from "../../src/engine/sync/choose.ts";
+import { rankProviders } from "../../src/engine/sync/choose.ts";
 import {
   initialSync,
   MIB,
@@ -58,7 +58,7 @@ describe("the provider's order", () => {
         isCleared: true,
       };
     }
-    return candidates(state, OWN, 0)
+    return rankProviders(state, OWN, 0)
       .filter(({ why }) => why === null)
       .map(({ peer }) => peer)
       .join(" ");

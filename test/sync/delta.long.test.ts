@@ -18,8 +18,8 @@ import { SCAN_LIMITS } from "../../src/engine/sync/scan-step.ts";
 import {
   compareLocalRows,
   ERASE_ROWS_MAX,
+  type LeafBatch,
   newWalk,
-  type RunBatch,
 } from "../../src/engine/sync/walk.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { type Options, SyncCluster } from "./sync-cluster.ts";
@@ -345,7 +345,7 @@ test("large local rows are compared with the lists one megabyte per step", () =>
   const view = treeSnapshot(applyBatch(null, rows, 1), "own");
   const walk = newWalk({ version: 2, salt: new Uint8Array(8), view: 1, seed: SEED });
   const run = { after: null, end: keyOf(5), items: [], missing: new Map() };
-  const batch: RunBatch = {
+  const batch: LeafBatch = {
     runs: [run],
     readCount: 0,
     readAt: null,

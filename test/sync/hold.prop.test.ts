@@ -6,7 +6,7 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { DiskSnapshot, emptyDisk } from "../../src/engine/sim/world/disk.ts";
-import { heldFrom } from "../../src/engine/sync/hold.ts";
+import { lowestHeldVersion } from "../../src/engine/sync/hold.ts";
 import {
   DEFAULT_LIMITS,
   initialSync,
@@ -178,7 +178,7 @@ test("exactly the versions that live holds need are held", () => {
             step({ kind: "timer", timer });
           }
         }
-        const held = heldFrom(state, monotonicMs);
+        const held = lowestHeldVersion(state, monotonicMs);
         for (const { lowest: needs, untilMs } of promised.values())
           if (monotonicMs < untilMs && facts.leader === A)
             expect(held === null ? Number.POSITIVE_INFINITY : held).toBeLessThanOrEqual(needs);

@@ -15,8 +15,8 @@ import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
 import {
   findPrepared,
   newPartialTree,
-  openNextNodes,
   prepareNodes,
+  stepSubtreeRebuild,
 } from "../../src/engine/sync/partial-tree.ts";
 import type { SyncConfig } from "../../src/engine/sync/state.ts";
 
@@ -48,7 +48,7 @@ test("the cached part gives the same answers as the whole tree", () => {
         for (const { level, end } of nodesOf(whole)) {
           const key = end as Uint8Array;
           expect(prepareNodes(kept, level, [key])).toBe(1);
-          while (kept.wanted.length > 0) openNextNodes(kept, view);
+          while (kept.wanted.length > 0) stepSubtreeRebuild(kept, view);
           expect(told(findPrepared(kept, level, key))).toBe(told(findNode(whole, level, key)));
         }
       },

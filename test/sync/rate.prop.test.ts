@@ -7,7 +7,7 @@ import {
   RATE_FLOOR,
   type SendRate,
   spendAllowance,
-  waitMs,
+  throttleDelayMs,
 } from "../../src/engine/sync/rate.ts";
 
 const MIB = 1_024 * 1_024;
@@ -21,7 +21,7 @@ function second(
 ): number {
   let sent = 0;
   for (let ms = fromMs; ms < fromMs + 1_000; ms += 2) {
-    if (!isStreaming || waitMs(rate, ms) > 0) continue;
+    if (!isStreaming || throttleDelayMs(rate, ms) > 0) continue;
     spendAllowance(rate, MIB);
     sent += MIB;
   }
@@ -84,8 +84,8 @@ describe("rate", () => {
             if (limit !== null) expect(sent).toBeLessThanOrEqual(limit * 1.25 + MIB);
             if (rate.bytesPerS !== null) {
               expect(rate.bytesPerS).toBeGreaterThanOrEqual(RATE_FLOOR);
-              const wait = waitMs(rate, n * 1_000 + 1_000);
-              expect(waitMs(structuredClone(rate), n * 1_000 + 1_000 + wait)).toBe(0);
+              const wait = throttleDelayMs(rate, n * 1_000 + 1_000);
+              expect(throttleDelayMs(structuredClone(rate), n * 1_000 + 1_000 + wait)).toBe(0);
             }
           }
         },

@@ -17,7 +17,7 @@ import { decodeBatch, encodeBatch } from "../../src/engine/store/batch.ts";
 import { acceptsKeys, replicatedKeys } from "../../src/engine/store/keys.ts";
 import type { StoreSnapshot } from "../../src/engine/store/types.ts";
 import { historyIn, type historyOf, sha256Of } from "../../src/engine/store/versions.ts";
-import { applyOps } from "../../src/engine/sync/records.ts";
+import { replayOps } from "../../src/engine/sync/records.ts";
 import {
   DEFAULT_LIMITS,
   initialSync,
@@ -196,7 +196,7 @@ export class RealPair implements AsyncDisposable {
       prev = sha256Of(raw);
       await disk.write({
         db: "replicated",
-        batch: [...ops, ...applyOps(version, raw, decodeBatch(raw))],
+        batch: [...ops, ...replayOps(version, raw, decodeBatch(raw))],
       });
     }
     await disk.write({

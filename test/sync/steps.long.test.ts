@@ -6,7 +6,7 @@
 import { describe, expect, test } from "bun:test";
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
 import type { Boundary } from "../../src/engine/sim/world/process.ts";
-import { SEED_LIMITS } from "../../src/engine/sync/state.ts";
+import { STOP_AND_WAIT_LIMITS } from "../../src/engine/sync/state.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { type Options, SyncCluster } from "./sync-cluster.ts";
 
@@ -16,7 +16,7 @@ const limits = { chunkBytes: 1 << 20, chunkKeys: 6, windowChunks: 3, windowBytes
 const SEED_PROFILE: Options = {
   isResuming: false,
   holdsAll: true,
-  limits: { ...SEED_LIMITS, chunkKeys: 6 },
+  limits: { ...STOP_AND_WAIT_LIMITS, chunkKeys: 6 },
 };
 const DEFAULT: Options = { limits };
 const DELTA: Options = { limits, mode: "delta", keys: 120 };

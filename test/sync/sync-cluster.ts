@@ -19,8 +19,8 @@ import { acceptsKeys, replicatedKeys } from "../../src/engine/store/keys.ts";
 import { applyBatch, treeSnapshot, treeStat } from "../../src/engine/store/memory.ts";
 import { type ByteTree, emptyTree } from "../../src/engine/store/tree.ts";
 import { historyOf, sha256Of } from "../../src/engine/store/versions.ts";
-import { heldFrom } from "../../src/engine/sync/hold.ts";
-import { applyOps, isFlagged } from "../../src/engine/sync/records.ts";
+import { lowestHeldVersion } from "../../src/engine/sync/hold.ts";
+import { hasSyncFlag, replayOps } from "../../src/engine/sync/records.ts";
 import {
   initialSync,
   type PaxosFacts,
@@ -269,7 +269,7 @@ export class SyncCluster implements SyncClusterView {
   /** In the quorum: up, unflagged, and not looking for a provider. */
   isJoined = (id: NodeId): boolean =>
     this.isUp(id) && !this.isFlagged(id) && this.state(id).requester.phase === "joined";
-  isFlagged = (id: NodeId): boolean => isFlagged(new DiskSnapshot(this.world.node(id).disk, id));
+  isFlagged = (id: NodeId): boolean => hasSyncFlag(new DiskSnapshot(this.world.node(id).disk, id));
 
   history(id: NodeId): { first: number; last: number } {
     const snap = treeSnapshot(this.world.node(id).disk.dbs.replicated, id);
@@ -296,7 +296,7 @@ export class SyncCluster implements SyncClusterView {
     this.model.trees.push(
       applyBatch(
         this.model.trees[version - 1] as ByteTree,
-        applyOps(version, raw, decodeBatch(raw)),
+        replayOps(version, raw, decodeBatch(raw)),
         version,
       ),
     );
@@ -350,7 +350,7 @@ export class SyncCluster implements SyncClusterView {
     const { leader } = this;
     if (leader === null || this.trimming !== null || !this.isJoined(leader)) return false;
     const wanted = this.last - (this.options.keep ?? 5) + 1;
-    const held = heldFrom(this.state(leader), this.world.nowMs);
+    const held = lowestHeldVersion(this.state(leader), this.world.nowMs);
     const to = held === null ? wanted : Math.min(wanted, held);
     if (to <= this.model.first) return false;
     this.trimming = { to };

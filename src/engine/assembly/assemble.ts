@@ -38,7 +38,7 @@ import {
   isPaxosRequest,
   type ReplicaFacts,
   replicaFacts,
-  setHeld,
+  setTrimHold,
   stepPaxos,
 } from "../paxos/paxos.ts";
 import { clusterService } from "../paxos/services/cluster.ts";
@@ -254,7 +254,7 @@ export function assembleReplica(
     handles: (body) => isPaxosRequest(services, body),
     mayWrite: (body) => (serviceOf(services, body)?.keysOf(body).length ?? 0) > 0,
     facts: (monotonicMs) => replicaFacts(state, monotonicMs),
-    hold: (lowest) => setHeld(state, lowest),
+    hold: (lowest) => setTrimHold(state, lowest),
     beginSync: (clocks, snap) => beginSync(state, services, clocks, snap),
     endSync: (clocks, snap) => endSync(state, services, clocks, snap),
   };

@@ -6,14 +6,14 @@
  */
 import type { Core, Effect, Event, Snapshot } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
-import { birthCounts, majorityOf, memberOf } from "../paxos/cluster-map.ts";
+import { findVoter, isVoterDisk, majorityOf } from "../paxos/cluster-map.ts";
 import type { PaxosConfig } from "../paxos/config.ts";
 import { commitP99Us } from "../paxos/gather.ts";
 import { setWatched } from "../paxos/paxos.ts";
-import { isFirstTerm, isSettled, leasesHold } from "../paxos/queries.ts";
+import { hasLeaseQuorum, isFirstTerm, isLeaderReady } from "../paxos/queries.ts";
 import type { RegisterOwner } from "../paxos/services/log.ts";
 import type { PaxosState } from "../paxos/state.ts";
-import { heldFrom } from "../sync/hold.ts";
+import { lowestHeldVersion } from "../sync/hold.ts";
 import {
   initialSync,
   type PaxosFacts,
@@ -210,16 +210,16 @@ class Member {
       mustSync: mustSync !== null,
       isLowOnSpace: this.options.isLowOnSpace(),
       isFull,
-      isSettled: isSettled(state),
-      hasLeases: leasesHold(state, monotonicMs),
+      isSettled: isLeaderReady(state),
+      hasLeases: hasLeaseQuorum(state, monotonicMs),
       isFirstTerm: state.leading !== null && isFirstTerm(state.leading),
     };
   }
 
   private votes(peer: NodeId, birth: Uint8Array): boolean {
     const { map } = this.replica.state;
-    const member = memberOf(map, peer);
-    return member !== null && birthCounts(map, member.number, birth);
+    const member = findVoter(map, peer);
+    return member !== null && isVoterDisk(map, member.number, birth);
   }
 
   private p99Us(monotonicMs: number): number | null {
@@ -245,7 +245,7 @@ class Member {
       this.reportedApplied = replica.state.applied;
       this.notify({ kind: "sync.facts" }, event, snap, out);
     }
-    replica.hold(heldFrom(sync, event.monotonicMs));
+    replica.hold(lowestHeldVersion(sync, event.monotonicMs));
   }
 }
 

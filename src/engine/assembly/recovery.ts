@@ -16,14 +16,14 @@ import type { MergeConfig } from "../log/merge/config.ts";
 import {
   anyMemberOf,
   type ClusterMap,
-  configMap,
   decodeMap,
-  memberOf,
+  findVoter,
+  initialMap,
   nonVotersOf,
   type PaxosMember,
   putMap,
 } from "../paxos/cluster-map.ts";
-import { entryOf, follows, isOldCopy, storedAccepted } from "../paxos/records.ts";
+import { chainsTo, isOldCopy, paxosEntry, storedAccepted } from "../paxos/records.ts";
 import { clusterService } from "../paxos/services/cluster.ts";
 import { addToOverlay, emptyOverlay, overlayOps } from "../paxos/services/overlay.ts";
 import { evaluate, formatOps } from "../paxos/services/services.ts";
@@ -46,7 +46,7 @@ import {
   versionOps,
   ZERO_HASH,
 } from "../store/versions.ts";
-import { isFlagged } from "../sync/records.ts";
+import { hasSyncFlag } from "../sync/records.ts";
 import type { RequestOf } from "../wire/messages.ts";
 import { type LogGap, logGapOf, rewindOp } from "./rewind-log.ts";
 
@@ -99,7 +99,7 @@ export function planRecovery(
   rewindsLog: boolean,
 ): PlannedRecovery {
   const { id, birth } = node;
-  if (isFlagged(snap))
+  if (hasSyncFlag(snap))
     throw new EngineError(
       "NOT_READY",
       `${node.label} has an incomplete store: its sync has not finished`,
@@ -150,14 +150,14 @@ export function acceptedAbove(snap: Snapshot, last: number): PaxosEntry[] {
   const known = new Map(
     [...storedAccepted(snap)].map(({ version, ballot, batch }) => [
       version,
-      entryOf(version, ballot, batch.slice()),
+      paxosEntry(version, ballot, batch.slice()),
     ]),
   );
   const entries: PaxosEntry[] = [];
   let hash = chainHashAt(replicatedOf(snap), last) ?? ZERO_HASH;
   for (
     let next = known.get(last + 1);
-    next !== undefined && follows(next, hash);
+    next !== undefined && chainsTo(next, hash);
     next = known.get(next.version + 1)
   ) {
     entries.push(next);
@@ -171,7 +171,7 @@ export function clusterMapInRows(
   rows: ReplicatedReader,
 ): ClusterMap {
   const raw = rows.get(replicatedKeys.clusterMap());
-  return raw === undefined ? configMap(founders) : decodeMap(raw);
+  return raw === undefined ? initialMap(founders) : decodeMap(raw);
 }
 
 /**
@@ -179,7 +179,7 @@ export function clusterMapInRows(
  * disk had its place, it had no vote, or its removal was accepted.
  */
 function settledMap(map: ClusterMap, self: PaxosMember, version: number): Op[] {
-  const known = memberOf(map, self.id);
+  const known = findVoter(map, self.id);
   if (map.version > 0 && known !== null && equalBytes(known.birth, self.birth)) return [];
   if (known !== null)
     return [

@@ -21,7 +21,7 @@ import {
 } from "../kv/schema.ts";
 import { keySpan } from "../kv/spans.ts";
 import { putAccepted, readAccepted } from "../paxos/records.ts";
-import { historyNames } from "../paxos/services/services.ts";
+import { changedKeysOf } from "../paxos/services/services.ts";
 import { decodeBatch, encodeBatch } from "../store/batch.ts";
 import { sha256Of } from "../store/versions.ts";
 import { hiddenHashes, rehashedRegister } from "./log-rows.ts";
@@ -179,7 +179,7 @@ function maskedEvents(mask: Mask, value: Uint8Array): Uint8Array {
 
 function maskedHistory(mask: Mask, value: Uint8Array): Uint8Array {
   let at = HISTORY_HEADER_BYTES;
-  const parts = historyNames(value).map((name) => {
+  const parts = changedKeysOf(value).map((name) => {
     const masked = mask.name(name);
     const isDeleted = value[at] as number;
     at += 3 + name.length;

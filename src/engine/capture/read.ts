@@ -20,7 +20,7 @@ import { escapeLine, sizeText } from "../base/text.ts";
 import { putWitnessFile } from "../log/merge/publish/witness-file.ts";
 import { fileError } from "../node/os/write-file.ts";
 import { readAccepted } from "../paxos/records.ts";
-import { rememberedRow } from "../paxos/remembered.ts";
+import { peerAckRow } from "../paxos/remembered.ts";
 import { inlineRow, prefixes } from "../s3/metadata/schema.ts";
 import { decodeBatch, encodeBatch } from "../store/batch.ts";
 import { localKeys } from "../store/keys.ts";
@@ -273,7 +273,7 @@ class StandInStores {
   rowsOf(node: Captured, db: StoreDb): Iterable<LazyRow> {
     return rowsOf(node, db).flatMap((row) => {
       const isOfPeer = db === "accepts" && keyChars(row.key).startsWith("paxos/peer/");
-      if (isOfPeer && this.runningBirths.includes(rememberedRow.decode(row.value).birth.toHex()))
+      if (isOfPeer && this.runningBirths.includes(peerAckRow.decode(row.value).birth.toHex()))
         return [];
       const value = this.valueOf(row.key, row.value);
       return [value === row.value ? row : { ...row, value }];

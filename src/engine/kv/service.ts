@@ -10,7 +10,7 @@ import { invariant } from "../base/invariant.ts";
 import { allMembers, decodeMap } from "../paxos/cluster-map.ts";
 import type { PaxosCommand } from "../paxos/services/command.ts";
 import { kvService } from "../paxos/services/kv.ts";
-import type { CommandResult, PaxosService, Proposal } from "../paxos/services/services.ts";
+import type { BatchEvaluator, CommandResult, PaxosService } from "../paxos/services/services.ts";
 import type { View } from "../paxos/services/view.ts";
 import { prefixEnd, replicatedKeys } from "../store/keys.ts";
 import { type Answer, type RequestOf, refused } from "../wire/messages.ts";
@@ -154,7 +154,7 @@ function raise(draft: ProposalDraft, body: Upgrade): Answer {
   return done(unchanged(draft));
 }
 
-function proposalOf(draft: ProposalDraft): Proposal {
+function proposalOf(draft: ProposalDraft): BatchEvaluator {
   const first = draft.state;
   let hasStepped = false;
   return {

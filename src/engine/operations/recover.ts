@@ -9,7 +9,7 @@ import { EngineError } from "../base/errors.ts";
 import { majorityAmong } from "../base/majority.ts";
 import type { Task } from "../host/task.ts";
 import { compareBallots } from "../paxos/ballot.ts";
-import { entryOf, follows, isOldCopy, storedAccepted } from "../paxos/records.ts";
+import { chainsTo, isOldCopy, paxosEntry, storedAccepted } from "../paxos/records.ts";
 import { localKeys } from "../store/keys.ts";
 import { batchOf, historyOf, sha256Of } from "../store/versions.ts";
 import { attempt } from "./tasks.ts";
@@ -162,7 +162,7 @@ function acceptedIn(rows: DiskRows, recovery: Recovery): Held {
   const goesOn = theirs.some(
     ({ version, ballot, batch }) =>
       version === reachedBy(recovery) + 1 &&
-      follows(entryOf(version, ballot, batch), recovery.hash),
+      chainsTo(paxosEntry(version, ballot, batch), recovery.hash),
   );
   return {
     versions: theirs.map(({ version }) => version),

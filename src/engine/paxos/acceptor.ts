@@ -10,8 +10,8 @@ import type { NodeId } from "../base/ids.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { type Ballot, ballotText, compareBallots, sameBallot } from "./ballot.ts";
-import { memberOf } from "./cluster-map.ts";
-import { refuse, scopeOf, writeVote } from "./effects.ts";
+import { findVoter } from "./cluster-map.ts";
+import { envelope, refuse, writeVote } from "./effects.ts";
 import {
   becomeLooking,
   isDiskBacklogged,
@@ -19,9 +19,9 @@ import {
   observeBallot,
   whyAbstains,
 } from "./eligibility.ts";
-import { commitUpTo, compareHistory, fetchFrom } from "./learner.ts";
+import { checkChainHash, commitUpTo, fetchFrom } from "./learner.ts";
 import { canVote, unappliedAt } from "./queries.ts";
-import { decodedEntry, follows, heldHash, putAccepted, putVote } from "./records.ts";
+import { chainsTo, chosenHash, decodedEntry, putAccepted, putVote } from "./records.ts";
 import { recordPeerAck } from "./remembered.ts";
 import type { PaxosEffect, PaxosEntry, PaxosState, StepContext } from "./state.ts";
 
@@ -59,10 +59,10 @@ export function onCollect(
       "behind",
       `${from} has last ${body.last}, and more than ${ACCEPTED_COUNT_MAX} versions above are accepted here`,
     );
-  if (!compareHistory(ctx, from, body.last, body.hash)) return;
+  if (!checkChainHash(ctx, from, body.last, body.hash)) return;
   becomeLooking(ctx);
   state.promised = body.ballot;
-  const asker = memberOf(state.map, from);
+  const asker = findVoter(state.map, from);
   if (asker !== null) recordPeerAck(state.memory, asker.number, body.birth, body.ballot, 0);
   writeVote(ctx, { kind: "vote", ballot: body.ballot }, [putVote(state)]);
   emitAnswer(ctx, id, lastOf(ctx, body.ballot, body.last));
@@ -78,10 +78,10 @@ function lastOf(
     .filter(({ version }) => version > askersLast)
     .sort((a, b) => a.version - b.version);
   const { first, last } = state;
-  const hash = heldHash(state, snap, last) ?? state.lastHash;
+  const hash = chosenHash(state, snap, last) ?? state.lastHash;
   return {
     kind: "paxos.last",
-    ...scopeOf(state),
+    ...envelope(state),
     ballot,
     first,
     last,
@@ -152,7 +152,7 @@ function onChosenBegin(
   { version, ballot, hash }: PaxosEntry,
 ) {
   const { state, snap } = ctx;
-  const own = heldHash(state, snap, version);
+  const own = chosenHash(state, snap, version);
   if (own === null) return refuse(ctx, id, "trimmed", `version ${version} is trimmed here`);
   if (!equalBytes(own, hash))
     return refuse(
@@ -168,7 +168,7 @@ function onChosenBegin(
   const rows = [...vote, ...(waiting === undefined ? [] : [putAccepted({ ...waiting, ballot })])];
   // The version is chosen, but reaches the store only with the next apply.
   if (rows.length > 0) writeVote(ctx, { kind: "vote", ballot }, rows);
-  emitAnswer(ctx, id, { kind: "paxos.accept", ...scopeOf(state), ballot, version });
+  emitAnswer(ctx, id, { kind: "paxos.accept", ...envelope(state), ballot, version });
 }
 
 /**
@@ -185,7 +185,7 @@ function fits(
 ): boolean {
   const { state } = ctx;
   if (entry.version === state.last + 1) {
-    if (follows(entry, state.lastHash)) return hasRoom(ctx, id, from, entry);
+    if (chainsTo(entry, state.lastHash)) return hasRoom(ctx, id, from, entry);
     const text = `version ${entry.version} of ${from} does not follow the ${state.last} chosen here`;
     if (reached >= state.last) halt(ctx, "PAXOS_FORK", text);
     else refuse(ctx, id, "stale", text);
@@ -195,7 +195,7 @@ function fits(
   if (
     before !== undefined &&
     sameBallot(before.ballot, entry.ballot) &&
-    follows(entry, before.hash)
+    chainsTo(entry, before.hash)
   )
     return hasRoom(ctx, id, from, entry);
   refuse(ctx, id, "gap", `version ${entry.version} of ${from} comes before the one below it`);
@@ -222,7 +222,7 @@ function hasRoom(ctx: StepContext, id: number, from: NodeId, entry: PaxosEntry):
 export function accept(ctx: StepContext, entry: PaxosEntry, requested: number | null): void {
   const { state, out } = ctx;
   const { version, ballot } = entry;
-  const { cluster, epoch, birth } = scopeOf(state);
+  const { cluster, epoch, birth } = envelope(state);
   const reply: PaxosEffect | null =
     requested === null
       ? null

@@ -6,11 +6,11 @@
  */
 import type { NodeId } from "../base/ids.ts";
 import { majorityOf } from "./cluster-map.ts";
-import { isSettled, newestMap, othersOf } from "./queries.ts";
+import { isLeaderReady, newestMap, otherVoters } from "./queries.ts";
 import type { LeaderState, PaxosState, StepContext } from "./state.ts";
 
 /** How often the leader sends COMMIT to bystanders: the followers that it does not ask to vote. */
-export const BYSTANDER_MS = 25;
+export const LAZY_COMMIT_MS = 25;
 /**
  * How long a version waits before it goes to bystanders, while the leader commits its store. Followers
  * usually commit at the same time, so another follower would not be faster.
@@ -24,14 +24,14 @@ const BUSY_COUNT = 8;
 
 /** How long a version may be in flight before it is sent to all followers. */
 export const broadcastAfterMs = ({ applying }: PaxosState): number =>
-  applying === "asked" ? APPLYING_MS : BYSTANDER_MS;
+  applying === "asked" ? APPLYING_MS : LAZY_COMMIT_MS;
 
 /** Picks the followers that are spared from voting: those whose ACCEPT was least needed since the last renewal. */
 export function pickBystanders({ state, monotonicMs }: StepContext, leading: LeaderState): void {
   const { awaitedCounts: helped, callers, bystanders } = leading;
   bystanders.clear();
-  if (isSettled(state) && Math.max(...helped.values()) >= BUSY_COUNT) {
-    const others = othersOf(state).map(({ id }) => id);
+  if (isLeaderReady(state) && Math.max(...helped.values()) >= BUSY_COUNT) {
+    const others = otherVoters(state).map(({ id }) => id);
     const byHelp = others.toSorted((a, b) => (helped.get(b) ?? 0) - (helped.get(a) ?? 0));
     for (const id of byHelp.slice(majorityOf(newestMap(state)) - 1))
       if ((callers.get(id) ?? Number.NEGATIVE_INFINITY) < monotonicMs - state.config.timing.renewMs)
@@ -56,7 +56,7 @@ export function activateFollower(
 }
 
 /** Has all followers vote again, because a follower is not answering or the membership is about to change. */
-export function activateAll(leading: LeaderState): void {
+export function clearBystanders(leading: LeaderState): void {
   if (leading.bystanders.size > 0)
     leading.announced = Math.min(leading.announced, leading.announcedToBystanders);
   leading.bystanders.clear();

@@ -25,13 +25,13 @@ import {
 } from "../wire/messages.ts";
 import { sameBallot } from "./ballot.ts";
 import { activateFollower } from "./bystanders.ts";
-import { type PaxosRefusal, refuse, scopeOf, sendPaxos } from "./effects.ts";
+import { envelope, type PaxosRefusal, refuse, sendPaxos } from "./effects.ts";
 import { LARGE_BATCH_BYTES } from "./inflights.ts";
-import { isInSuccession, isSettled, leasesHold } from "./queries.ts";
+import { hasLeaseQuorum, isInSuccession, isLeaderReady } from "./queries.ts";
 import type { AwaitedCall, CallOutcome, PaxosCommand } from "./services/command.ts";
 import { commandBytes, serviceOf } from "./services/services.ts";
 import { type View, viewAt } from "./services/view.ts";
-import { silenceText } from "./silence.ts";
+import { timeoutReason } from "./silence.ts";
 import {
   expectSuccessor,
   type PaxosEntry,
@@ -64,7 +64,7 @@ const WRITE_FLUSHES = 10;
 /** The limit on followers' read-version requests that wait for the leader to be ready. Each node sends only one. */
 const EARLY_REQUESTS_MAX = 32;
 const SWEEP_MS = 250;
-export const SWEEP_TIMER = "sweep";
+export const EXPIRY_TIMER = "sweep";
 /**
  * Value bytes read in one step. Hundreds of clients may each want a megabyte, and votes must get
  * through in between.
@@ -73,7 +73,7 @@ const READ_BYTES_MAX = 4 * 1_024 * 1_024;
 export const READ_TIMER = "read";
 
 /** Handles a request from a client of this node. */
-export function onClient(
+export function onClientRequest(
   ctx: StepContext,
   id: number,
   from: NodeId,
@@ -120,7 +120,7 @@ export function onClient(
   if (state.reads.length + state.due.length >= QUEUE_COUNT_MAX)
     return giveUp(ctx, read, "PAXOS_NO_QUORUM");
   (isLocal ? state.due : state.reads).push(read);
-  armSweep(ctx);
+  armExpiry(ctx);
 }
 
 /**
@@ -194,13 +194,13 @@ function isNew({ calls }: PaxosState, peer: NodeId, run: number, number: number)
 
 function admit(ctx: StepContext, command: PaxosCommand) {
   const { state } = ctx;
-  if (tryBypassQueue(ctx, command)) return armSweep(ctx);
+  if (tryBypassQueue(ctx, command)) return armExpiry(ctx);
   const bytes = commandBytes(command.body);
   if (state.queue.length >= QUEUE_COUNT_MAX || state.queueBytes + bytes > QUEUE_BYTES_MAX)
     return giveUp(ctx, command, "PAXOS_NO_QUORUM");
   state.queue.push(command);
   state.queueBytes += bytes;
-  armSweep(ctx);
+  armExpiry(ctx);
 }
 
 /** Replaces the queue with what remains after proposing or forwarding. */
@@ -220,7 +220,7 @@ export function respond(ctx: StepContext, call: AwaitedCall, body: Answer, versi
   notifyNow(ctx.state);
   emitAnswer(ctx, call.id, {
     kind: "paxos.result",
-    ...scopeOf(ctx.state),
+    ...envelope(ctx.state),
     version,
     body: answers.encode(body),
   });
@@ -265,7 +265,7 @@ function giveUp(
   respond(
     ctx,
     call,
-    refused(code, `${state.config.self}: ${silenceText(state, monotonicMs)}`, { retry: true }),
+    refused(code, `${state.config.self}: ${timeoutReason(state, monotonicMs)}`, { retry: true }),
     0,
   );
 }
@@ -274,7 +274,7 @@ function giveUp(
  * Answers the requests waiting on a version that is now chosen. If another batch was chosen, none
  * of them happened.
  */
-export function settleOutcomes(ctx: StepContext, entry: PaxosEntry): void {
+export function replyToChosen(ctx: StepContext, entry: PaxosEntry): void {
   const { outcomes } = ctx.state;
   if (entry.batch.length >= LARGE_BATCH_BYTES) ctx.state.queueMovedMs = ctx.monotonicMs;
   const waiting = outcomes.get(entry.version);
@@ -291,7 +291,7 @@ export function settleOutcomes(ctx: StepContext, entry: PaxosEntry): void {
  * older ballot get an unknown outcome: that value may be on a member that this leader's COLLECT
  * missed, and the next leader may still find it.
  */
-export function awaitVersion(
+export function replyWhenChosen(
   ctx: StepContext,
   entry: PaxosEntry,
   list: readonly CallOutcome[],
@@ -309,14 +309,14 @@ export function awaitVersion(
  * When a leader is deposed, fails the commands that it evaluated without a write: the versions that
  * their results depend on may never be chosen.
  */
-export function failDeferred(ctx: StepContext): void {
+export function failNoOpReplies(ctx: StepContext): void {
   const { state } = ctx;
   for (const read of state.reads) if (read.outcome !== null) giveUp(ctx, read, "PAXOS_NO_QUORUM");
   state.reads = state.reads.filter(({ outcome }) => outcome === null);
 }
 
 /** Queues the results of commands that wrote nothing. They are sent once `onVersion` is safe to read. */
-export function deferOutcomes(
+export function queueNoOpReplies(
   { state }: StepContext,
   outcomes: readonly CallOutcome[],
   onVersion: number,
@@ -337,7 +337,7 @@ export function deferOutcomes(
 
 /** Whether this node may answer reads from its own state now. */
 export function mayRead(state: PaxosState, monotonicMs: number): boolean {
-  return leasesHold(state, monotonicMs) && isSettled(state);
+  return hasLeaseQuorum(state, monotonicMs) && isLeaderReady(state);
 }
 
 /** Answers the reads that are ready, and sends one version request to the leader for all others. */
@@ -381,7 +381,7 @@ function readAll(ctx: StepContext, reads: readonly PendingRead[]): PendingRead[]
 function requestVersion(ctx: StepContext, leader: NodeId): void {
   const { state } = ctx;
   if (state.versionRequest === null) {
-    const requestId = sendPaxos(ctx, leader, { kind: "paxos.version-req", ...scopeOf(state) });
+    const requestId = sendPaxos(ctx, leader, { kind: "paxos.version-req", ...envelope(state) });
     state.versionRequest = { requestId, reads: state.reads.splice(0) };
   }
 }
@@ -421,10 +421,10 @@ export function onVersionReq(ctx: StepContext, id: number, from: NodeId) {
     );
   activateFollower(ctx, state.leading, from);
   notifyNow(state);
-  emitAnswer(ctx, id, { kind: "paxos.version", ...scopeOf(state), version: state.last });
+  emitAnswer(ctx, id, { kind: "paxos.version", ...envelope(state), version: state.last });
 }
 
-export function onVersion({ state }: StepContext, requestId: number, version: number): void {
+export function onReadVersion({ state }: StepContext, requestId: number, version: number): void {
   if (state.versionRequest?.requestId !== requestId) return;
   state.awaited = Math.max(state.awaited, version);
   for (const read of state.versionRequest.reads)
@@ -435,7 +435,7 @@ export function onVersion({ state }: StepContext, requestId: number, version: nu
 // ------------------------------------------------------------------ forwarding
 
 /** Forwards waiting commands to the leader, as far as the window allows. */
-export function forward(ctx: StepContext, leader: NodeId): void {
+export function forwardToLeader(ctx: StepContext, leader: NodeId): void {
   const { state } = ctx;
   let [count, bytes] = [0, 0];
   for (const { command, to } of state.forwards.values())
@@ -452,7 +452,7 @@ export function forward(ctx: StepContext, leader: NodeId): void {
       const body = requests.encode(command.body);
       const call = { ballot: state.leaderBallot, run: state.run, number, from: command.from, body };
       state.forwards.set(
-        sendPaxos(ctx, leader, { kind: "paxos.call", ...scopeOf(state), ...call }),
+        sendPaxos(ctx, leader, { kind: "paxos.call", ...envelope(state), ...call }),
         {
           command,
           to: leader,
@@ -465,7 +465,7 @@ export function forward(ctx: StepContext, leader: NodeId): void {
   setQueue(state, later);
 }
 
-export function onResult(
+export function onForwardResult(
   ctx: StepContext,
   requestId: number,
   { version, body }: AnswerOf<"paxos.result">,
@@ -535,10 +535,10 @@ export function requeueReads(state: PaxosState): void {
 // ------------------------------------------------------------------ deadlines
 
 /** Arms the deadline timer, which runs while any request waits. */
-export function armSweep(ctx: StepContext): void {
+export function armExpiry(ctx: StepContext): void {
   if (ctx.state.isSweeping) return;
   ctx.state.isSweeping = true;
-  armTimer(ctx, SWEEP_TIMER, SWEEP_MS);
+  armTimer(ctx, EXPIRY_TIMER, SWEEP_MS);
 }
 
 /** Fails the requests that are past their deadline, with what is known about each. */
@@ -588,7 +588,7 @@ export function expireRequests(ctx: StepContext): void {
       0 ||
     state.versionRequest !== null
   )
-    armSweep(ctx);
+    armExpiry(ctx);
 }
 
 function sweepReads(

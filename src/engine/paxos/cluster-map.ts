@@ -119,7 +119,7 @@ export function decodeMap(raw: Uint8Array): ClusterMap {
   };
 }
 
-export const configMap = (members: readonly PaxosMember[]): ClusterMap => ({
+export const initialMap = (members: readonly PaxosMember[]): ClusterMap => ({
   version: 0,
   lastNumber: members.reduce((highest, { number }) => Math.max(highest, number), 0),
   members,
@@ -132,7 +132,7 @@ export function mapInBatch(ops: WriteBatch): ClusterMap | null {
   return null;
 }
 
-export function memberOf({ members }: ClusterMap, id: string): PaxosMember | null {
+export function findVoter({ members }: ClusterMap, id: string): PaxosMember | null {
   for (const member of members) if (member.id === id) return member;
   return null;
 }
@@ -168,7 +168,7 @@ export const leavingMembers = ({ settings = [] }: ClusterMap): NodeId[] =>
 export const majorityOf = (map: ClusterMap): number => majorityAmong(map.members.length);
 
 /** Whether a vote counts: the cluster map must list disk ID `birth` for the member with this `number`. */
-export function birthCounts(map: ClusterMap, number: number, birth: Uint8Array): boolean {
+export function isVoterDisk(map: ClusterMap, number: number, birth: Uint8Array): boolean {
   for (const member of map.members)
     if (member.number === number) return equalBytes(member.birth, birth);
   return false;

@@ -9,15 +9,21 @@ import { armTimer, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { AnswerOf } from "../wire/messages.ts";
 import { type Ballot, ballotText, compareBallots, nextBallot, sameBallot } from "./ballot.ts";
-import { birthCounts, type ClusterMap, majorityOf, mapInBatch, memberOf } from "./cluster-map.ts";
-import { scopeOf, sendPaxos, writeVote } from "./effects.ts";
-import { becomeLooking, COLLECT_TIMER, demote, ELECT_TIMER, observeBallot } from "./eligibility.ts";
+import { type ClusterMap, findVoter, isVoterDisk, majorityOf, mapInBatch } from "./cluster-map.ts";
+import { envelope, sendPaxos, writeVote } from "./effects.ts";
+import {
+  becomeLooking,
+  COLLECT_TIMER,
+  ELECT_TIMER,
+  observeBallot,
+  rankSelfLast,
+} from "./eligibility.ts";
 import { learn } from "./history.ts";
-import { checkIfBehind, compareHistory, fetchFrom } from "./learner.ts";
+import { checkChainHash, fetchFrom, flagIfNeedsSync } from "./learner.ts";
 import { renewLeaderLease } from "./lease.ts";
 import { startLeading } from "./proposer.ts";
-import { othersOf, selfOf } from "./queries.ts";
-import { decodedEntry, follows, putVote } from "./records.ts";
+import { otherVoters, selfOf } from "./queries.ts";
+import { chainsTo, decodedEntry, putVote } from "./records.ts";
 import { hasLostAcked, recordPeerAck } from "./remembered.ts";
 import {
   type CollectState,
@@ -26,7 +32,7 @@ import {
   type StepContext,
   setPaxosPhase,
 } from "./state.ts";
-import { backOff, resetBackoff, roundMs } from "./timeouts.ts";
+import { backOff, resetBackoff, roundTimeoutMs } from "./timeouts.ts";
 
 /**
  * After this many won elections in a row without a finished collect, the others evidently cannot
@@ -52,10 +58,10 @@ export function startCollect(ctx: StepContext) {
   state.collecting = { ballot, mapVersion: state.map.version, ownStored: false, lasts: new Map() };
   writeVote(ctx, { kind: "vote", ballot }, [putVote(state)]);
   const { first, last, lastHash: hash } = state;
-  for (const { id } of othersOf(state))
-    sendPaxos(ctx, id, { kind: "paxos.collect", ...scopeOf(state), ballot, first, last, hash });
+  for (const { id } of otherVoters(state))
+    sendPaxos(ctx, id, { kind: "paxos.collect", ...envelope(state), ballot, first, last, hash });
   ctx.out.push({ kind: "disarm", timer: ELECT_TIMER });
-  armTimer(ctx, COLLECT_TIMER, roundMs(ctx, state.config.timing.collectMs));
+  armTimer(ctx, COLLECT_TIMER, roundTimeoutMs(ctx, state.config.timing.collectMs));
 }
 
 export function onPromiseStored(ctx: StepContext, ballot: Ballot): void {
@@ -65,16 +71,16 @@ export function onPromiseStored(ctx: StepContext, ballot: Ballot): void {
   advanceCollect(ctx, collecting);
 }
 
-export function onLast(ctx: StepContext, from: NodeId, body: AnswerOf<"paxos.last">) {
+export function onCollectReply(ctx: StepContext, from: NodeId, body: AnswerOf<"paxos.last">) {
   const { state } = ctx;
   const { collecting } = state;
-  const member = memberOf(state.map, from);
+  const member = findVoter(state.map, from);
   if (collecting === null || !sameBallot(collecting.ballot, body.ballot) || member === null) {
     backOff(state, body.epoch);
     return mark(ctx, "paxos.late-last");
   }
-  if (checkIfBehind(ctx, from, body.first)) return becomeLooking(ctx);
-  if (!compareHistory(ctx, from, body.last, body.hash)) return;
+  if (flagIfNeedsSync(ctx, from, body.first)) return becomeLooking(ctx);
+  if (!checkChainHash(ctx, from, body.last, body.hash)) return;
   const accepted = body.accepted.map(({ version, ballot, batch }) =>
     decodedEntry(version, ballot, batch),
   );
@@ -161,7 +167,7 @@ function fetchFromNumber(ctx: StepContext, number: number): void {
  */
 function hasMajority(state: PaxosState, { lasts }: CollectState, found: ClusterMap): boolean {
   const counts = (number: number, birth: Uint8Array): boolean =>
-    birthCounts(
+    isVoterDisk(
       found.members.some((member) => member.number === number) ? found : state.map,
       number,
       birth,
@@ -186,7 +192,7 @@ function select({ state }: StepContext, { lasts }: CollectState): PaxosEntry[] {
   for (let version = state.last + 1; ; version++) {
     let best: PaxosEntry | null = null;
     for (const entry of byVersion.get(version) ?? []) {
-      if (!follows(entry, tip)) continue;
+      if (!chainsTo(entry, tip)) continue;
       if (best === null || compareBallots(entry.ballot, best.ballot) > 0) best = entry;
     }
     if (best === null) break;
@@ -207,7 +213,7 @@ export function onCollectTimer(ctx: StepContext): void {
   );
   if (++state.failedCollects >= FAILED_COLLECTS_MAX) {
     state.failedCollects = 0;
-    demote(ctx, "the others are not heard");
+    rankSelfLast(ctx, "the others are not heard");
   }
   becomeLooking(ctx);
 }

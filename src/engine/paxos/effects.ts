@@ -8,14 +8,14 @@ import type { Op, WriteBatch } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { acceptsKeys } from "../store/keys.ts";
 import type { WireRequest } from "../wire/messages.ts";
-import { takeUnwritten } from "./remembered.ts";
+import { flushPeerAcks } from "./remembered.ts";
 import type { PaxosState, PaxosWrite, StepContext } from "./state.ts";
 
 /**
  * The fields of every Paxos message. BEGIN and ACCEPT list them explicitly, to save each put the
  * cost of a spread.
  */
-export const scopeOf = ({
+export const envelope = ({
   config,
   epoch,
 }: PaxosState): {
@@ -63,7 +63,7 @@ export function refuse(ctx: StepContext, id: number, why: PaxosRefusal, text: st
   const { promised, first, last } = state;
   emitAnswer(ctx, id, {
     kind: "paxos.refused",
-    ...scopeOf(state),
+    ...envelope(state),
     why,
     promised,
     first,
@@ -95,7 +95,7 @@ export function writeVote(
     state.dropped = state.applied;
   }
   for (const row of rows) batch.push(row);
-  takeUnwritten(state.memory, batch);
+  flushPeerAcks(state.memory, batch);
   out.push({ kind: "write", ticket: ticketOf(state, purpose, monotonicMs), db: "accepts", batch });
 }
 

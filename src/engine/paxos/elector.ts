@@ -9,24 +9,30 @@ import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
-import { anyMemberOf, birthCounts, invitationRow, majorityOf, memberOf } from "./cluster-map.ts";
+import { anyMemberOf, findVoter, invitationRow, isVoterDisk, majorityOf } from "./cluster-map.ts";
 import { startCollect } from "./collector.ts";
-import { refuse, scopeOf, sendPaxos, writeVote } from "./effects.ts";
+import { envelope, refuse, sendPaxos, writeVote } from "./effects.ts";
 import {
   armElection,
   becomeLooking,
-  demote,
   ELECT_TIMER,
   isUnknownDisk,
   observeBallot,
   probeVersions,
+  rankSelfLast,
   whyAbstains,
 } from "./eligibility.ts";
 import { catchUpFrom } from "./lease.ts";
-import { canVote, isInSuccession, isSuccessor, othersOf, selfOf } from "./queries.ts";
+import { canVote, isInSuccession, isSuccessor, otherVoters, selfOf } from "./queries.ts";
 import { putVote } from "./records.ts";
 import { type PaxosState, type StepContext, setPaxosPhase } from "./state.ts";
-import { areRoundsLong, backOff, isDiskSlow, pendingVoteMs, roundMs } from "./timeouts.ts";
+import {
+  areRoundsLong,
+  backOff,
+  isDiskSlow,
+  roundTimeoutMs,
+  voteWriteSinceMs,
+} from "./timeouts.ts";
 
 /** The rank of a member that has demoted itself. */
 const LAST_RANK = 2 ** 32 - 1;
@@ -54,7 +60,7 @@ export function onElectTimer(ctx: StepContext) {
   const { state, monotonicMs } = ctx;
   if (state.electing !== null && state.electing.acks.size >= majorityOf(state.map)) return win(ctx);
   // No peer can reply while this member's request still waits for the local disk.
-  if (state.phase !== "following" && pendingVoteMs(state) !== null) return awaitWinner(ctx);
+  if (state.phase !== "following" && voteWriteSinceMs(state) !== null) return awaitWinner(ctx);
   const { acked, epoch } = state;
   // Shun a candidate only once per ack: a member that needs a sync never stands, so its epoch does not
   // advance.
@@ -117,7 +123,7 @@ function stand(ctx: StepContext, epoch: number): void {
   const { electMs } = state.config.timing;
   if (state.fruitlessAcks >= VAIN_ACKS_MAX) {
     state.fruitlessAcks = 0;
-    demote(ctx, "others ack it, and never a majority");
+    rankSelfLast(ctx, "others ack it, and never a majority");
   }
   setPaxosPhase(ctx, "electing");
   state.epoch = epoch;
@@ -125,8 +131,8 @@ function stand(ctx: StepContext, epoch: number): void {
   state.acked = { epoch, candidate: state.config.self };
   state.electing = { epoch, acks: new Map([[self.number, state.config.birth]]) };
   if (!isDiskSlow(ctx)) writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
-  for (const { id } of othersOf(state)) requestAck(ctx, id);
-  armTimer(ctx, ELECT_TIMER, roundMs(ctx, electMs), electMs);
+  for (const { id } of otherVoters(state)) requestAck(ctx, id);
+  armTimer(ctx, ELECT_TIMER, roundTimeoutMs(ctx, electMs), electMs);
 }
 
 function requestAck(ctx: StepContext, to: NodeId): void {
@@ -134,7 +140,7 @@ function requestAck(ctx: StepContext, to: NodeId): void {
   const { first, last } = state;
   sendPaxos(ctx, to, {
     kind: "paxos.elect",
-    ...scopeOf(state),
+    ...envelope(state),
     rank: rankOf(state, monotonicMs),
     first,
     last,
@@ -176,7 +182,7 @@ export function onElect(
   state.epoch = body.epoch;
   state.acked = { epoch: body.epoch, candidate: from };
   writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
-  emitAnswer(ctx, id, { kind: "paxos.ack", ...scopeOf(state) });
+  emitAnswer(ctx, id, { kind: "paxos.ack", ...envelope(state) });
   awaitWinner(ctx);
 }
 
@@ -184,7 +190,7 @@ export function onElect(
 function isOvertaken(ctx: StepContext, epoch: number): boolean {
   const { state } = ctx;
   const { electing, map } = state;
-  if (electing === null || !areRoundsLong(ctx) || pendingVoteMs(state) !== null) return false;
+  if (electing === null || !areRoundsLong(ctx) || voteWriteSinceMs(state) !== null) return false;
   return epoch > electing.epoch && electing.acks.size < majorityOf(map);
 }
 
@@ -193,7 +199,7 @@ function awaitWinner(ctx: StepContext): void {
   armTimer(
     ctx,
     ELECT_TIMER,
-    Math.max(roundMs(ctx, ACK_WAIT * electMs), 2 * roundMs(ctx, electMs)),
+    Math.max(roundTimeoutMs(ctx, ACK_WAIT * electMs), 2 * roundTimeoutMs(ctx, electMs)),
     electMs,
   );
 }
@@ -205,7 +211,7 @@ function awaitWinner(ctx: StepContext): void {
 function shouldAck(ctx: StepContext, from: NodeId, body: RequestOf<"paxos.elect">): boolean {
   const { state, monotonicMs } = ctx;
   const { acked, config, ignoredCandidate: shunned } = state;
-  const [member, self] = [memberOf(state.map, from), selfOf(state)];
+  const [member, self] = [findVoter(state.map, from), selfOf(state)];
   if (member === null || self === null) return false;
   if (shunned !== null && shunned.candidate === from && shunned.untilMs > monotonicMs) return false;
   if (
@@ -224,11 +230,11 @@ function shouldAck(ctx: StepContext, from: NodeId, body: RequestOf<"paxos.elect"
 export function onAck(ctx: StepContext, from: NodeId, body: AnswerOf<"paxos.ack">) {
   const { state } = ctx;
   const { electing } = state;
-  const member = memberOf(state.map, from);
+  const member = findVoter(state.map, from);
   if (state.phase !== "collecting" && body.epoch < state.epoch) backOff(state, body.epoch);
   if (electing === null || electing.epoch !== body.epoch || member === null)
     return mark(ctx, "paxos.late-ack");
-  if (!birthCounts(state.map, member.number, body.birth))
+  if (!isVoterDisk(state.map, member.number, body.birth))
     return mark(ctx, "paxos.old-birth", `an ack of another disk of ${from} does not count`);
   electing.acks.set(member.number, body.birth);
   state.fruitlessAcks++;
@@ -249,8 +255,8 @@ function win(ctx: StepContext): void {
   const quorum = [...electing.acks.keys()].sort((a, b) => a - b);
   state.epoch = electing.epoch + 1;
   writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
-  for (const { id } of othersOf(state))
-    sendPaxos(ctx, id, { kind: "paxos.victory", ...scopeOf(state), quorum });
+  for (const { id } of otherVoters(state))
+    sendPaxos(ctx, id, { kind: "paxos.victory", ...envelope(state), quorum });
   mark(
     ctx,
     "paxos.won",
@@ -270,7 +276,7 @@ export function onVictory(
   if (body.epoch < state.epoch) backOff(state, body.epoch);
   if (
     state.phase === "syncing" ||
-    memberOf(state.map, from) === null ||
+    findVoter(state.map, from) === null ||
     body.epoch <= state.epoch ||
     body.epoch % 2 === 1 ||
     whyAbstains(ctx) !== null
@@ -282,7 +288,7 @@ export function onVictory(
   armTimer(
     ctx,
     ELECT_TIMER,
-    2 * roundMs(ctx, state.config.timing.collectMs),
+    2 * roundTimeoutMs(ctx, state.config.timing.collectMs),
     state.config.timing.electMs,
   );
 }

@@ -6,10 +6,10 @@ import { equalBytes } from "../base/bytes.ts";
 import { armTimer, mark } from "../base/effect-list.ts";
 import { CLOCK_MARGIN } from "../base/effects.ts";
 import { type Ballot, compareBallots } from "./ballot.ts";
-import { failDeferred, requeueReads } from "./clients.ts";
-import { anyMemberOf, memberOf } from "./cluster-map.ts";
-import { type PaxosRefusal, refuse, scopeOf, sendPaxos } from "./effects.ts";
-import { canVote, hasGrantedLease, newestMap, othersOf } from "./queries.ts";
+import { failNoOpReplies, requeueReads } from "./clients.ts";
+import { anyMemberOf, findVoter } from "./cluster-map.ts";
+import { envelope, type PaxosRefusal, refuse, sendPaxos } from "./effects.ts";
+import { canVote, hasGrantedLease, newestMap, otherVoters } from "./queries.ts";
 import { type PaxosState, type StepContext, setPaxosPhase } from "./state.ts";
 
 export const ELECT_TIMER = "elect";
@@ -20,7 +20,7 @@ export const COLLECT_TIMER = "collect";
  * After a start, a member neither acks nor promises for one lease plus the margin: a lease that it
  * granted earlier is not on disk.
  */
-export function quietMs({ config }: PaxosState): number {
+export function startupQuietMs({ config }: PaxosState): number {
   return config.timing.leaseMs * (1 + CLOCK_MARGIN);
 }
 
@@ -29,8 +29,9 @@ export function quietMs({ config }: PaxosState): number {
  * is no longer read, so its leases and commits would be missed. And on a stalled disk, repeated
  * elections would queue so many votes that none would be in time.
  */
-export const WRITING_MAX = 32;
-export const isDiskBacklogged = ({ writing }: PaxosState): boolean => writing.size >= WRITING_MAX;
+export const PENDING_WRITES_MAX = 32;
+export const isDiskBacklogged = ({ writing }: PaxosState): boolean =>
+  writing.size >= PENDING_WRITES_MAX;
 
 /** Why this member cannot ack, promise or collect now, even for itself; or null. */
 export function whyAbstains({ state, monotonicMs }: StepContext): PaxosRefusal | null {
@@ -47,7 +48,7 @@ export function isUnknownDisk(
   from: string,
   sender: { readonly birth: Uint8Array; readonly last: number },
 ): boolean {
-  const member = memberOf(newestMap(state), from);
+  const member = findVoter(newestMap(state), from);
   if (member === null) return true;
   // If the sender is further ahead, our map may be the outdated one.
   return sender.last <= state.last && !equalBytes(member.birth, sender.birth);
@@ -81,7 +82,7 @@ export function observeBallot(state: PaxosState, ballot: Ballot): void {
 /** How long a member ranks itself last, so that others get to lead. */
 const DEMOTED_MS = 60_000;
 
-export function demote(ctx: StepContext, why: string): void {
+export function rankSelfLast(ctx: StepContext, why: string): void {
   const { state, monotonicMs } = ctx;
   if (monotonicMs >= state.demotedUntilMs)
     mark(ctx, "paxos.demoted", `ranks itself last for ${DEMOTED_MS / 1_000} s: ${why}`);
@@ -97,7 +98,7 @@ export function becomeLooking(ctx: StepContext): void {
   if (state.phase === "looking" || state.phase === "syncing") return;
   requeueReads(state);
   if (state.leading !== null) {
-    failDeferred(ctx);
+    failNoOpReplies(ctx);
     for (const { id } of state.leading.earlyRequests)
       refuse(ctx, id, "not-leader", "stopped leading before it could read");
     state.leading = null;
@@ -113,8 +114,8 @@ export function becomeLooking(ctx: StepContext): void {
  * needed.
  */
 export function probeVersions(ctx: StepContext): void {
-  for (const { id } of othersOf(ctx.state))
-    sendPaxos(ctx, id, { kind: "paxos.probe", ...scopeOf(ctx.state) });
+  for (const { id } of otherVoters(ctx.state))
+    sendPaxos(ctx, id, { kind: "paxos.probe", ...envelope(ctx.state) });
 }
 
 /**

@@ -65,7 +65,7 @@ export type ClusterEvidence = {
   readonly markedDisk: string | null;
 };
 
-export const LISTENING: FoundingWait = waiting(
+export const FOUNDING_UNDER_WAY: FoundingWait = waiting(
   "every founder is there, and the cluster is being founded",
 );
 
@@ -79,7 +79,7 @@ export function whyNotFoundable(
       `the data disk ${markedDisk} has this node's mark, or one that cannot be read, so the node founds no cluster. If its own directory is not mounted, mount it and restart the node. For a new cluster, give it an empty data disk`,
       true,
     );
-  if (callers === null) return LISTENING;
+  if (callers === null) return FOUNDING_UNDER_WAY;
   if (callers.length === 0) return null;
   return waiting(
     `a member of an existing cluster calls this node from ${callers[0]}, so it founds no other: ${advice}`,
@@ -201,7 +201,7 @@ export const firstStartAnswer = (birth: Uint8Array | null): Answer =>
  * seen that the cluster exists, so it is no founder even while it is empty. A restored member has
  * versions from the start, so it counts as used once its promise differs from `restored`.
  */
-export function diskUseFrom(
+export function inferPriorUse(
   answer: Answer,
   prepared: Uint8Array | undefined,
   restored?: Ballot,
@@ -229,7 +229,7 @@ const REPLACE_ADVICE = "prepare a new directory with `cairn node replace NODE --
  * copies. Only the first majority of the `voters` keeps its prepared disk IDs, so a second founding
  * needs all of those disks to be lost. `round` has the other members.
  */
-export function preparedStep(
+export function decideFirstStart(
   name: string,
   voters: readonly string[],
   round: PollRound<PriorUse>,

@@ -44,7 +44,7 @@ export function onGatherTimer({ state }: StepContext): void {
   state.leading.isResting = false;
 }
 
-export function recordChosen(
+export function recordLatency(
   { monotonicMs }: StepContext,
   leading: LeaderState,
   version: number,

@@ -9,12 +9,12 @@ import { CLIENT, type NodeId } from "../base/ids.ts";
 import { type RequestOf, refused } from "../wire/messages.ts";
 import { setQueue } from "./clients.ts";
 import type { PaxosMember } from "./cluster-map.ts";
-import { refuse, scopeOf, sendPaxos } from "./effects.ts";
+import { envelope, refuse, sendPaxos } from "./effects.ts";
 import { campaignNow } from "./elector.ts";
 import { becomeLooking, whyAbstains } from "./eligibility.ts";
-import { checkIfBehind, commitUpTo } from "./learner.ts";
+import { commitUpTo, flagIfNeedsSync } from "./learner.ts";
 import { admitsLease } from "./lease.ts";
-import { leaseHolds, othersOf, selfOf } from "./queries.ts";
+import { leaseHolds, otherVoters, selfOf } from "./queries.ts";
 import {
   expectSuccessor,
   type Handover,
@@ -22,7 +22,7 @@ import {
   type PaxosState,
   type StepContext,
 } from "./state.ts";
-import { roundMs } from "./timeouts.ts";
+import { roundTimeoutMs } from "./timeouts.ts";
 
 export const HANDOVER_TIMER = "handover";
 /** The timeout of a leadership transfer. The request is then answered, and a member that still leads continues. */
@@ -46,7 +46,7 @@ export function onStepAside(
     return;
   }
   state.demotedUntilMs = Math.max(state.demotedUntilMs, monotonicMs + forMs);
-  if (state.handover === null) armTimer(ctx, HANDOVER_TIMER, roundMs(ctx, HANDOVER_MS));
+  if (state.handover === null) armTimer(ctx, HANDOVER_TIMER, roundTimeoutMs(ctx, HANDOVER_MS));
   state.handover ??= { requestIds: [], offer: null };
   state.handover.requestIds.push(id);
 }
@@ -87,7 +87,7 @@ const hasOpenRequests = ({
 /** Lists the followers that could take over, best first. Those spared from voting lag, so they come last. */
 function successorsOf(state: PaxosState, leading: LeaderState, monotonicMs: number): PaxosMember[] {
   const lag = ({ id }: PaxosMember): number => Number(leading.bystanders.has(id));
-  return othersOf(state)
+  return otherVoters(state)
     .filter((member) => leaseHolds(leading, member, monotonicMs) && !leading.away.has(member.id))
     .sort((a, b) => lag(a) - lag(b) || a.rank - b.rank || a.number - b.number);
 }
@@ -121,7 +121,7 @@ function offer(ctx: StepContext, offered: NonNullable<Handover["offer"]>): void 
   expectSuccessor(ctx, successor.number);
   const release: RequestOf<"paxos.lease"> = {
     kind: "paxos.lease",
-    ...scopeOf(state),
+    ...envelope(state),
     ballot: offered.ballot,
     leaseMs: 0,
     reached: state.last,
@@ -129,12 +129,12 @@ function offer(ctx: StepContext, offered: NonNullable<Handover["offer"]>): void 
     first: state.first,
     commitP99Us: successor.number,
   };
-  for (const { id } of othersOf(state)) if (id !== successor.id) sendPaxos(ctx, id, release);
+  for (const { id } of otherVoters(state)) if (id !== successor.id) sendPaxos(ctx, id, release);
   offered.requestId = sendPaxos(ctx, successor.id, release);
 }
 
 /** Tries the next successor after one has refused. `requestId` is null if its link was lost. */
-export function onOfferFailed(ctx: StepContext, from: NodeId, requestId: number | null): void {
+export function tryNextSuccessor(ctx: StepContext, from: NodeId, requestId: number | null): void {
   const { handover, leader } = ctx.state;
   const offered = handover?.offer ?? null;
   if (offered === null || leader !== null || offered.successors[0]?.id !== from) return;
@@ -155,7 +155,7 @@ export function onLeaseRelease(
   if (admitsLease(ctx, id, from, body) !== true) return;
   state.lease = null;
   if (state.phase !== "electing") becomeLooking(ctx);
-  if (!checkIfBehind(ctx, from, first)) commitUpTo(ctx, from, ballot, reached);
+  if (!flagIfNeedsSync(ctx, from, first)) commitUpTo(ctx, from, ballot, reached);
   expectSuccessor(ctx, successor);
   const isNamed = selfOf(state)?.number === successor;
   const isFit =

@@ -11,23 +11,23 @@ import { decodeBatch } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { putLastVersion, versionOps } from "../store/versions.ts";
 import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
-import { settleOutcomes } from "./clients.ts";
+import { replyToChosen } from "./clients.ts";
 import { mapInBatch } from "./cluster-map.ts";
 import { moveBeforeWrites, writeApply } from "./effects.ts";
-import { follows } from "./records.ts";
-import { newerFormat } from "./services/formats.ts";
+import { chainsTo } from "./records.ts";
+import { whyFormatTooNew } from "./services/formats.ts";
 import { addToOverlay, emptyOverlay, mergeOverlay, overlayOps } from "./services/overlay.ts";
 import { countAppended } from "./services/services.ts";
-import { waitingLayer } from "./services/view.ts";
+import { mergeWaiting } from "./services/view.ts";
 import { isSmallCommitDue, takeSmallCommit } from "./space.ts";
 import type { PaxosEntry, PaxosState, StepContext } from "./state.ts";
-import { firstVersionIn, hasErasedEnough } from "./trim.ts";
+import { firstVersionIn, isTrimBacklogFull } from "./trim.ts";
 
 /**
  * How many chosen versions may await applying in production: about a second of one client's puts. The
  * rest of the accept limit is for versions in flight and for future leaders.
  */
-export const LAG_COUNT = ACCEPTED_COUNT_MAX - 128;
+export const APPLY_LAG_MAX = ACCEPTED_COUNT_MAX - 128;
 /**
  * Applying may lag by this many bytes, or by `lagCount` versions. Reads overlay the backlog on the
  * snapshot.
@@ -68,7 +68,7 @@ const COMES_MS_MAX = 50;
  * After a store commit, sparse writes postpone the next for this multiple of its duration. Otherwise a
  * disk that takes 10 ms for a vote gets a commit after every second vote, and becomes slower still.
  */
-export const REST_FACTOR = 10;
+export const APPLY_PAUSE_FACTOR = 10;
 /**
  * Chosen versions are merged into the overlay on a read, after a vote, or when this many are
  * waiting.
@@ -92,7 +92,7 @@ export const hasClientCapacity = (state: PaxosState): boolean =>
 /** Records a version as chosen. Returns false, and halts the node, on a broken hash chain or a newer format. */
 export function learn(ctx: StepContext, entry: PaxosEntry): boolean {
   const { state } = ctx;
-  if (entry.version !== state.last + 1 || !follows(entry, state.lastHash)) {
+  if (entry.version !== state.last + 1 || !chainsTo(entry, state.lastHash)) {
     halt(
       ctx,
       "PAXOS_FORK",
@@ -100,7 +100,7 @@ export function learn(ctx: StepContext, entry: PaxosEntry): boolean {
     );
     return false;
   }
-  const newer = newerFormat(ctx.services, entry.ops);
+  const newer = whyFormatTooNew(ctx.services, entry.ops);
   if (newer !== null) {
     halt(ctx, "STORE_FORMAT", `version ${entry.version}: ${newer}`);
     return false;
@@ -114,14 +114,14 @@ export function learn(ctx: StepContext, entry: PaxosEntry): boolean {
     ctx.monotonicMs < state.restsUntilMs ? COMES_MS_MAX : COMES_MS * state.unapplied.length;
   state.comesUntilMs = ctx.monotonicMs + Math.min(comesMs, COMES_MS_MAX);
   const isLarge = entry.ops.length >= COMMIT_OPS_MAX / 8;
-  if (state.unmerged.push(entry) >= UNMERGED_COUNT_MAX || isLarge) waitingLayer(state);
+  if (state.unmerged.push(entry) >= UNMERGED_COUNT_MAX || isLarge) mergeWaiting(state);
   if (isLarge) state.deletedCount += entry.ops.filter(({ op }) => op === "del").length;
   const first = firstVersionIn(entry.ops) ?? state.first;
   state.erasedCount += first - state.first;
   state.first = first;
   state.appendedCount += Math.max(0, countAppended(ctx.services, entry.ops) - 1);
   state.map = mapInBatch(entry.ops) ?? state.map;
-  settleOutcomes(ctx, entry);
+  replyToChosen(ctx, entry);
   return true;
 }
 
@@ -138,7 +138,7 @@ export function applyBacklog(ctx: StepContext): void {
     state.appendedCount >= APPLY_APPENDED_COUNT ||
     state.deletedCount >= COMMIT_OPS_MAX / 2 ||
     state.applied < state.partsUpTo ||
-    hasErasedEnough(state) ||
+    isTrimBacklogFull(state) ||
     isSmallCommitDue(state);
   if (state.applying !== "due" && !isEnough) {
     const from = ctx.out.length;
@@ -153,8 +153,8 @@ export function applyBacklog(ctx: StepContext): void {
   if (part !== null) state.partsUpTo = 0;
   else if (state.applied >= state.partsUpTo) {
     if (state.leaving.rows.size + state.leaving.ranges.length === 0)
-      state.leaving = waitingLayer(state);
-    else mergeOverlay(state.leaving, waitingLayer(state)); // the last commit failed for lack of space
+      state.leaving = mergeWaiting(state);
+    else mergeOverlay(state.leaving, mergeWaiting(state)); // the last commit failed for lack of space
     state.waiting = emptyOverlay();
     if (state.appendedCount + state.deletedCount > COMMIT_OPS_MAX) state.partsUpTo = state.last;
   } else return void writeApply(ctx, ...nextPart(state));

@@ -13,10 +13,10 @@ import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { RECENT_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { type Ballot, NO_BALLOT, sameBallot } from "./ballot.ts";
 import { isNonVoter } from "./cluster-map.ts";
-import { moveBeforeWrites, refuse, scopeOf, sendPaxos } from "./effects.ts";
+import { envelope, moveBeforeWrites, refuse, sendPaxos } from "./effects.ts";
 import { hasApplyCapacity, learn } from "./history.ts";
 import { unappliedAt } from "./queries.ts";
-import { decodedEntry, heldHash } from "./records.ts";
+import { chosenHash, decodedEntry } from "./records.ts";
 import type { StepContext } from "./state.ts";
 
 export const FETCH_TIMER = "fetch";
@@ -49,7 +49,7 @@ export function fetchFrom(ctx: StepContext, peer: NodeId): void {
   const from = ctx.out.length;
   const requestId = sendPaxos(ctx, peer, {
     kind: "paxos.recent-req",
-    ...scopeOf(state),
+    ...envelope(state),
     from: state.last + 1,
   });
   state.fetching = { peer, requestId, sentMs: ctx.monotonicMs };
@@ -87,7 +87,7 @@ function endFetch({ state, monotonicMs }: StepContext): void {
  * Sends as many versions from `from` on as fit. Returns true if the peer then has all of them. A
  * syncing node also replays from these.
  */
-export function onRecentReq(
+export function onFetchRequest(
   ctx: StepContext,
   id: number,
   { from }: RequestOf<"paxos.recent-req">,
@@ -106,11 +106,17 @@ export function onRecentReq(
   const batchAt = (version: number): Uint8Array | undefined =>
     unappliedAt(state, version)?.batch ?? batchOf(rows, version);
   const batches = recentBatches(batchAt, from, state.last, RECENT_COUNT_MAX);
-  emitAnswer(ctx, id, { kind: "paxos.recent", ...scopeOf(state), from, last: state.last, batches });
+  emitAnswer(ctx, id, {
+    kind: "paxos.recent",
+    ...envelope(state),
+    from,
+    last: state.last,
+    batches,
+  });
   return from + batches.length > state.last;
 }
 
-export function onRecent(
+export function onFetchReply(
   ctx: StepContext,
   from: NodeId,
   requestId: number,
@@ -136,7 +142,7 @@ function learnFetched(ctx: StepContext, version: number, batch: Uint8Array): boo
 }
 
 /** Handles a refused fetch: the peer has trimmed the versions that this node lacks. */
-export function onRecentRefused(
+export function onFetchRefused(
   ctx: StepContext,
   from: NodeId,
   requestId: number,
@@ -145,14 +151,14 @@ export function onRecentRefused(
   const { state } = ctx;
   if (state.fetching?.requestId !== requestId) return;
   state.fetching = null;
-  checkIfBehind(ctx, from, body.first);
+  flagIfNeedsSync(ctx, from, body.first);
 }
 
 /**
  * Checks a peer's first version. If this node cannot catch up to it, a sync is needed and this
  * returns true.
  */
-export function checkIfBehind(ctx: StepContext, peer: NodeId, first: number): boolean {
+export function flagIfNeedsSync(ctx: StepContext, peer: NodeId, first: number): boolean {
   const { state } = ctx;
   if (state.last + 1 >= first) return false;
   if (state.mustSync === null)
@@ -165,7 +171,7 @@ export function checkIfBehind(ctx: StepContext, peer: NodeId, first: number): bo
  * Compares a peer's hash of a version with ours. A mismatch means that agreement is broken, and
  * this node halts.
  */
-export function compareHistory(
+export function checkChainHash(
   ctx: StepContext,
   peer: NodeId,
   version: number,
@@ -173,7 +179,7 @@ export function compareHistory(
 ): boolean {
   const { state, snap } = ctx;
   if (version > state.last || version < state.first) return true;
-  const own = heldHash(state, snap, version);
+  const own = chosenHash(state, snap, version);
   if (own === null || equalBytes(own, hash)) return true;
   halt(
     ctx,

@@ -13,16 +13,28 @@ import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { type Ballot, ballotText, compareBallots, sameBallot } from "./ballot.ts";
 import { pickBystanders } from "./bystanders.ts";
 import { requeueReads } from "./clients.ts";
-import { birthCounts, isNonVoter, majorityOf, memberOf, nonVotersOf } from "./cluster-map.ts";
-import { refuse, scopeOf, sendPaxos, writeVote } from "./effects.ts";
-import { becomeLooking, demote, ELECT_TIMER, observeBallot, RENEW_TIMER } from "./eligibility.ts";
+import { findVoter, isNonVoter, isVoterDisk, majorityOf, nonVotersOf } from "./cluster-map.ts";
+import { envelope, refuse, sendPaxos, writeVote } from "./effects.ts";
+import {
+  becomeLooking,
+  ELECT_TIMER,
+  observeBallot,
+  RENEW_TIMER,
+  rankSelfLast,
+} from "./eligibility.ts";
 import { commitP99Us } from "./gather.ts";
 import { hasApplyCapacity } from "./history.ts";
 import { lowestVersion } from "./inflights.ts";
-import { checkIfBehind, commitUpTo, compareHistory, fetchFrom } from "./learner.ts";
+import { checkChainHash, commitUpTo, fetchFrom, flagIfNeedsSync } from "./learner.ts";
 import { resendBegins } from "./proposer.ts";
-import { hasGrantedLease, isMajorityPresent, leaseHolds, mapForPeer, othersOf } from "./queries.ts";
-import { heldHash, putVote } from "./records.ts";
+import {
+  hasGrantedLease,
+  isMajorityPresent,
+  leaseHolds,
+  mapForPeer,
+  otherVoters,
+} from "./queries.ts";
+import { chosenHash, putVote } from "./records.ts";
 import { recordAckGap } from "./silence.ts";
 import { firstOrFreeSpace, onSpaceReport } from "./space.ts";
 import { type LeaderState, type PaxosState, type StepContext, setPaxosPhase } from "./state.ts";
@@ -75,7 +87,7 @@ export function renewLeaderLease(ctx: StepContext) {
     canOthersLead(state, leading, monotonicMs)
   ) {
     // Leases need no disk, so renewing them would keep the others from leading.
-    demote(ctx, `its disk has not stored anything for ${HUNG_MS / 1_000} s`);
+    rankSelfLast(ctx, `its disk has not stored anything for ${HUNG_MS / 1_000} s`);
     return becomeLooking(ctx);
   }
   if (
@@ -83,7 +95,7 @@ export function renewLeaderLease(ctx: StepContext) {
     monotonicMs - oldest.sinceMs > OUTPACED_MS &&
     isOutpaced(ctx, leading)
   ) {
-    demote(ctx, "writes wait for its disk, and for no other");
+    rankSelfLast(ctx, "writes wait for its disk, and for no other");
     return becomeLooking(ctx);
   }
   resendBegins(ctx, leading);
@@ -97,7 +109,7 @@ export function renewLeaderLease(ctx: StepContext) {
   leading.announced = state.last;
   leading.announcedToBystanders = state.last;
   pickBystanders(ctx, leading);
-  for (const { id } of othersOf(state))
+  for (const { id } of otherVoters(state))
     leading.leases.set(sendLease(ctx, leading, id), monotonicMs);
   for (const { id } of nonVotersOf(state.map)) sendLease(ctx, leading, id); // non-voters only learn who leads
   armTimer(ctx, RENEW_TIMER, renewMs);
@@ -106,7 +118,7 @@ export function renewLeaderLease(ctx: StepContext) {
 /** Whether a majority without this member is responding. */
 function canOthersLead(state: PaxosState, leading: LeaderState, monotonicMs: number): boolean {
   return (
-    othersOf(state).filter((member) => leaseHolds(leading, member, monotonicMs)).length >=
+    otherVoters(state).filter((member) => leaseHolds(leading, member, monotonicMs)).length >=
     majorityOf(state.map)
   );
 }
@@ -114,7 +126,7 @@ function canOthersLead(state: PaxosState, leading: LeaderState, monotonicMs: num
 /** Whether writes wait for this member's store, while a majority without it has applied everything. */
 function isOutpaced({ state, monotonicMs }: StepContext, leading: LeaderState): boolean {
   if (state.queue.length === 0 || hasApplyCapacity(state)) return false;
-  const ahead = othersOf(state).filter(
+  const ahead = otherVoters(state).filter(
     (member) =>
       leaseHolds(leading, member, monotonicMs) && leading.reached.get(member.number) === state.last,
   );
@@ -132,7 +144,7 @@ function sendLease(ctx: StepContext, leading: LeaderState, to: NodeId): number {
   };
   return sendPaxos(ctx, to, {
     kind: "paxos.lease",
-    ...scopeOf(state),
+    ...envelope(state),
     ballot,
     leaseMs,
     ...announcement,
@@ -151,7 +163,7 @@ function chosenFor(
   const inflights = leading.inflights.get(to);
   const reached = inflights === undefined ? state.last : lowestVersion(inflights) - 1;
   const hash =
-    reached < state.last && reached >= state.first ? heldHash(state, snap, reached) : null;
+    reached < state.last && reached >= state.first ? chosenHash(state, snap, reached) : null;
   return hash === null ? { reached: state.last, hash: state.lastHash } : { reached, hash };
 }
 
@@ -165,7 +177,7 @@ export function admitsLease(
   const { state, monotonicMs } = ctx;
   const { ballot } = body;
   observeBallot(state, ballot);
-  if (state.phase === "syncing" || memberOf(state.map, from) === null)
+  if (state.phase === "syncing" || findVoter(state.map, from) === null)
     return refuse(ctx, id, "stranger", `no lease for ${from} here`);
   if (state.isInDoubt) return refuse(ctx, id, "busy", "no lease before the disk was read again");
   if (compareBallots(ballot, state.promised) < 0)
@@ -181,7 +193,7 @@ export function admitsLease(
     hasGrantedLease(state, monotonicMs)
   )
     return refuse(ctx, id, "leased", `a lease of ${state.lease.leader} runs`);
-  return compareHistory(ctx, from, body.reached, body.hash);
+  return checkChainHash(ctx, from, body.reached, body.hash);
 }
 
 export function onLease(
@@ -198,7 +210,7 @@ export function onLease(
   // process.
   emitAnswer(ctx, id, {
     kind: "paxos.lease-ack",
-    ...scopeOf(state),
+    ...envelope(state),
     ballot,
     first: firstOrFreeSpace(state),
     last: state.applied,
@@ -230,7 +242,7 @@ function follow(
     writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
   }
   armTimer(ctx, ELECT_TIMER, silenceMs, state.config.timing.electMs);
-  if (!checkIfBehind(ctx, from, first)) {
+  if (!flagIfNeedsSync(ctx, from, first)) {
     state.mustSync = null;
     commitUpTo(ctx, from, ballot, reached);
   }
@@ -266,7 +278,7 @@ export function onLeaseAck(
   if (isNonVoter(state.map, from)) return;
   const sentMs = leading?.leases.get(requestId);
   const map = mapForPeer(state, from);
-  const member = memberOf(map, from);
+  const member = findVoter(map, from);
   if (
     leading === null ||
     sentMs === undefined ||
@@ -277,7 +289,7 @@ export function onLeaseAck(
   leading.leases.delete(requestId);
   onSpaceReport(state, member.number, body.first);
   leading.reached.set(member.number, Math.max(body.last, leading.reached.get(member.number) ?? 0));
-  if (!birthCounts(map, member.number, body.birth))
+  if (!isVoterDisk(map, member.number, body.birth))
     return mark(ctx, "paxos.old-birth", `a lease of another disk of ${from} does not count`);
   recordAckGap(ctx, leading, member);
   leading.ackedMs.set(member.number, ctx.monotonicMs);
@@ -322,6 +334,6 @@ export function onCommit(
 /** Fetches versions from a peer that is further ahead, unless this member leads. */
 export function catchUpFrom(ctx: StepContext, peer: NodeId, first: number, last: number): void {
   const { state } = ctx;
-  if (state.leading === null && !checkIfBehind(ctx, peer, first) && last > state.last)
+  if (state.leading === null && !flagIfNeedsSync(ctx, peer, first) && last > state.last)
     fetchFrom(ctx, peer);
 }

@@ -16,39 +16,39 @@ import { type Answer, type AnswerOf, refused, type WireRequest } from "../wire/m
 import { onAcceptStored, onBegin, onCollect } from "./acceptor.ts";
 import { compareBallots, sameBallot } from "./ballot.ts";
 import {
-  armSweep,
+  armExpiry,
+  EXPIRY_TIMER,
   expireRequests,
-  forward,
+  forwardToLeader,
   onCallRefused,
-  onClient,
+  onClientRequest,
   onForwardedCall,
+  onForwardResult,
   onLinkLost,
-  onResult,
-  onVersion,
+  onReadVersion,
   onVersionReq,
   pumpReads,
   READ_TIMER,
-  SWEEP_TIMER,
 } from "./clients.ts";
 import type { PaxosMember } from "./cluster-map.ts";
 import {
   advanceCollect as chooseFound,
+  onCollectReply,
   onCollectTimer,
-  onLast,
   onPromiseStored,
 } from "./collector.ts";
-import { moveBeforeWrites, refuse, scopeOf } from "./effects.ts";
+import { envelope, moveBeforeWrites, refuse } from "./effects.ts";
 import { onAck, onElect, onElectRefused, onElectTimer, onVictory, requestJoin } from "./elector.ts";
 import {
   armElection,
   becomeLooking,
   COLLECT_TIMER,
-  demote,
   ELECT_TIMER,
   observeBallot,
   probeVersions,
-  quietMs,
   RENEW_TIMER,
+  rankSelfLast,
+  startupQuietMs,
 } from "./eligibility.ts";
 import { GATHER_TIMER, onGatherTimer } from "./gather.ts";
 import {
@@ -56,17 +56,17 @@ import {
   endHandover,
   HANDOVER_TIMER,
   onLeaseRelease,
-  onOfferFailed,
   onStepAside,
+  tryNextSuccessor,
 } from "./handover.ts";
 import { APPLY_TIMER, applyBacklog, applySoon, onApplied, onApplyTimer } from "./history.ts";
 import {
   FETCH_TIMER,
   fetchAwaited,
+  onFetchRefused,
+  onFetchReply,
+  onFetchRequest,
   onFetchTimer,
-  onRecent,
-  onRecentRefused,
-  onRecentReq,
   resumeFetch,
 } from "./learner.ts";
 import {
@@ -79,11 +79,11 @@ import {
 } from "./lease.ts";
 import {
   announceReturn,
-  isOfEarlierRun,
   onOwnVotes,
-  onReturn,
-  persistRegressed,
-  requestRemembered,
+  onPeerReturn,
+  predatesRestart,
+  requestOwnVotes,
+  saveOldCopyFlag,
 } from "./peers.ts";
 import {
   BYSTANDER_TIMER,
@@ -99,12 +99,12 @@ import {
   pumpProposals,
   sendMissedBegins,
 } from "./proposer.ts";
-import { isSettled, leaseHolds, leasesHold, othersOf } from "./queries.ts";
+import { hasLeaseQuorum, isLeaderReady, leaseHolds, otherVoters } from "./queries.ts";
 import { loadReplica, loadVotes } from "./records.ts";
-import { peerAckOf } from "./remembered.ts";
+import { newestAckOf } from "./remembered.ts";
 import { checkFormats } from "./services/formats.ts";
 import { type PaxosService, serviceOf } from "./services/services.ts";
-import { waitingLayer } from "./services/view.ts";
+import { mergeWaiting } from "./services/view.ts";
 import { type PaxosEffect, type PaxosState, type StepContext, setPaxosPhase } from "./state.ts";
 import { trimInFlight } from "./trim.ts";
 
@@ -151,7 +151,7 @@ function take(ctx: StepContext, event: Event<WireRequest, Answer>) {
       return onStart(ctx);
     case "request":
       onRequest(ctx, event);
-      if ("cluster" in event.body) requestRemembered(ctx, event.from);
+      if ("cluster" in event.body) requestOwnVotes(ctx, event.from);
       return;
     case "message":
       return onMessage(ctx, event.from, event.requestId, event.body);
@@ -180,7 +180,7 @@ function advanceAll(ctx: StepContext): void {
   fetchAwaited(ctx);
   const from = ctx.out.length;
   if (state.phase === "following" && state.leader !== null && state.queue.length > 0)
-    forward(ctx, state.leader);
+    forwardToLeader(ctx, state.leader);
   pumpReads(ctx);
   moveBeforeWrites(ctx, from);
   notifyFollowers(ctx);
@@ -194,7 +194,7 @@ function onStart(ctx: StepContext) {
   state.run = timeMs;
   loadReplica(state, snap);
   if (state.epoch % 2 === 1) state.epoch++;
-  state.quietUntilMs = monotonicMs + quietMs(state);
+  state.quietUntilMs = monotonicMs + startupQuietMs(state);
   if (snap.get("local", localKeys.synchronizing()) !== undefined)
     return setPaxosPhase(ctx, "syncing");
   checkFormats(ctx.services, snap);
@@ -244,7 +244,7 @@ function onRequest(ctx: StepContext, { id, from, body, timeoutMs }: RequestEvent
       applySoon(state);
       return emitAnswer(ctx, id, probeReply(ctx));
     case "paxos.return":
-      return onReturn(ctx, id, from, body);
+      return onPeerReturn(ctx, id, from, body);
     case "paxos.elect":
       return onElect(ctx, id, from, body);
     case "paxos.victory":
@@ -258,7 +258,7 @@ function onRequest(ctx: StepContext, { id, from, body, timeoutMs }: RequestEvent
     case "paxos.lease":
       return (body.leaseMs === 0 ? onLeaseRelease : onLease)(ctx, id, from, body);
     case "paxos.recent-req":
-      if (onRecentReq(ctx, id, body)) sendMissedBegins(ctx, from);
+      if (onFetchRequest(ctx, id, body)) sendMissedBegins(ctx, from);
       return;
     case "paxos.call":
       return onForwardedCall(ctx, id, from, body);
@@ -269,7 +269,7 @@ function onRequest(ctx: StepContext, { id, from, body, timeoutMs }: RequestEvent
     case "paxos.trim":
       return onTrim(ctx, id);
     default:
-      return onClient(ctx, id, from, body, timeoutMs);
+      return onClientRequest(ctx, id, from, body, timeoutMs);
   }
 }
 
@@ -285,7 +285,7 @@ function probeReply({ state, snap }: StepContext): AnswerOf<"paxos.probe-reply">
   const synchronizing = phase === "syncing";
   return {
     kind: "paxos.probe-reply",
-    ...scopeOf(state),
+    ...envelope(state),
     first,
     last,
     hash,
@@ -304,7 +304,7 @@ function onMessage(ctx: StepContext, from: NodeId, requestId: number, body: Answ
     ("cluster" in body && (!equalBytes(body.cluster, state.config.cluster) || leaps(ctx, body)))
   )
     return mark(ctx, "paxos.unheard");
-  if (isOfEarlierRun(state, from, requestId))
+  if (predatesRestart(state, from, requestId))
     return mark(
       ctx,
       "paxos.earlier-run",
@@ -323,18 +323,18 @@ function onMessage(ctx: StepContext, from: NodeId, requestId: number, body: Answ
     case "paxos.ack":
       return onAck(ctx, from, body);
     case "paxos.last":
-      return onLast(ctx, from, body);
+      return onCollectReply(ctx, from, body);
     case "paxos.accept":
       onBeginAnswered(ctx, from, requestId);
       return onAccept(ctx, from, body);
     case "paxos.lease-ack":
       return onLeaseAck(ctx, from, requestId, body);
     case "paxos.recent":
-      return onRecent(ctx, from, requestId, body);
+      return onFetchReply(ctx, from, requestId, body);
     case "paxos.result":
-      return onResult(ctx, requestId, body);
+      return onForwardResult(ctx, requestId, body);
     case "paxos.version":
-      return onVersion(ctx, requestId, body.version);
+      return onReadVersion(ctx, requestId, body.version);
     case "paxos.refused":
       return onRefused(ctx, from, requestId, body);
     case "paxos.noted":
@@ -352,18 +352,18 @@ function onRefused(
   body: AnswerOf<"paxos.refused">,
 ): void {
   onCallRefused(ctx, from, requestId, body.why);
-  onOfferFailed(ctx, from, requestId);
-  onRecentRefused(ctx, from, requestId, body);
+  tryNextSuccessor(ctx, from, requestId);
+  onFetchRefused(ctx, from, requestId, body);
   onBeginAnswered(ctx, from, requestId);
   onBeginRefused(ctx, from, body);
   onElectRefused(ctx, from, body);
 }
 
 function onTimer(ctx: StepContext, timer: string) {
-  if (timer === SWEEP_TIMER) return expireRequests(ctx);
+  if (timer === EXPIRY_TIMER) return expireRequests(ctx);
   if (timer === SPACE_TIMER) {
     ctx.state.isFull = false;
-    return persistRegressed(ctx);
+    return saveOldCopyFlag(ctx);
   }
   if (timer === READ_TIMER) {
     ctx.state.isReadingLater = false;
@@ -402,7 +402,7 @@ function onStored(ctx: StepContext, ticket: number): void {
   else if (purpose.kind === "accept") {
     onAcceptStored(ctx, purpose.version, purpose.ballot);
     // A good moment to merge the overlay: no client is waiting for this member.
-    waitingLayer(state);
+    mergeWaiting(state);
   } else onPromiseStored(ctx, purpose.ballot);
   if (state.isInDoubt) readAgain(ctx);
 }
@@ -430,15 +430,15 @@ function onStoreFull(ctx: StepContext, upTo: number): void {
   const { state, monotonicMs } = ctx;
   state.applying = "idle";
   state.refusedUpTo ??= upTo;
-  demote(ctx, "its store is full");
+  rankSelfLast(ctx, "its store is full");
   const { leading, refusedUpTo } = state;
   if (leading === null) return;
   const { ballot, reached } = leading;
   const votes = ({ number, birth }: PaxosMember): boolean =>
-    sameBallot(peerAckOf(state.memory, number, birth), ballot);
+    sameBallot(newestAckOf(state.memory, number, birth), ballot);
   const hasRoom = (member: PaxosMember): boolean =>
     leaseHolds(leading, member, monotonicMs) && (reached.get(member.number) ?? 0) >= refusedUpTo;
-  if (!othersOf(state).some((member) => hasRoom(member) && votes(member))) return;
+  if (!otherVoters(state).some((member) => hasRoom(member) && votes(member))) return;
   // If re-elected anyway, wait for further versions before stepping down again.
   state.refusedUpTo = state.last + 1;
   becomeLooking(ctx);
@@ -455,9 +455,9 @@ function onVotesFull(ctx: StepContext): void {
   // The fetch's request and timer may have followed a sync write that was also rejected.
   state.fetching = null;
   state.isSweeping = false; // the deadline timer may have been dropped with this write
-  armSweep(ctx);
+  armExpiry(ctx);
   mark(ctx, "paxos.full", "disk full: votes nothing until it has been read again");
-  demote(ctx, "its disk is full");
+  rankSelfLast(ctx, "its disk is full");
   becomeLooking(ctx);
 }
 
@@ -481,7 +481,7 @@ function onLost(ctx: StepContext, peer: NodeId): void {
   if (peer === state.leader) onLeaderLost(ctx);
   state.leading?.inflights.delete(peer);
   onLinkLost(ctx, peer);
-  onOfferFailed(ctx, peer, null);
+  tryNextSuccessor(ctx, peer, null);
   if (state.fetching?.peer === peer) state.fetching = null;
 }
 
@@ -521,7 +521,7 @@ export function replicaFacts(state: PaxosState, monotonicMs: number): ReplicaFac
     first,
     last,
     applied,
-    isSettledLeader: isSettled(state) && leasesHold(state, monotonicMs),
+    isSettledLeader: isLeaderReady(state) && hasLeaseQuorum(state, monotonicMs),
     isTrimming: trimInFlight(state),
     mustSync,
     isRegressed,
@@ -531,7 +531,7 @@ export function replicaFacts(state: PaxosState, monotonicMs: number): ReplicaFac
 }
 
 /** Sets the lowest version that running store syncs protect from trimming, or null if there are none. */
-export function setHeld(state: PaxosState, lowest: number | null): void {
+export function setTrimHold(state: PaxosState, lowest: number | null): void {
   state.held = lowest;
 }
 

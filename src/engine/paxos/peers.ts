@@ -12,12 +12,12 @@ import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { accept } from "./acceptor.ts";
 import { ballotText, compareBallots } from "./ballot.ts";
-import { isNonVoter, memberOf } from "./cluster-map.ts";
-import { refuse, scopeOf, sendPaxos, writeVote } from "./effects.ts";
+import { findVoter, isNonVoter } from "./cluster-map.ts";
+import { envelope, refuse, sendPaxos, writeVote } from "./effects.ts";
 import { becomeLooking } from "./eligibility.ts";
-import { canVote, newestMap, othersOf, selfOf } from "./queries.ts";
+import { canVote, newestMap, otherVoters, selfOf } from "./queries.ts";
 import { decodedEntry } from "./records.ts";
-import { peerAckOf } from "./remembered.ts";
+import { newestAckOf } from "./remembered.ts";
 import type { PaxosState, StepContext } from "./state.ts";
 
 /** The newest version that this disk holds, accepted or chosen. */
@@ -26,20 +26,20 @@ export const newestHeldVersion = ({ last, accepted }: PaxosState): number =>
 
 /** Announces to all peers that this member is back. `isAnew` means that the process has just started. */
 export function announceReturn(ctx: StepContext, isAnew: boolean): void {
-  for (const { id } of othersOf(ctx.state)) announceTo(ctx, id, isAnew);
+  for (const { id } of otherVoters(ctx.state)) announceTo(ctx, id, isAnew);
 }
 
 function announceTo(ctx: StepContext, to: NodeId, isAnew: boolean): void {
   const { state } = ctx;
   state.remindedMs.set(to, ctx.monotonicMs);
-  sendPaxos(ctx, to, { kind: "paxos.return", ...scopeOf(state), isAnew });
+  sendPaxos(ctx, to, { kind: "paxos.return", ...envelope(state), isAnew });
 }
 
 /**
  * Asks a peer what it remembers of this disk, if it was down when this process started or its reply
  * was lost. This happens as soon as the peer shows up, before it can help elect anyone.
  */
-export function requestRemembered(ctx: StepContext, from: NodeId): void {
+export function requestOwnVotes(ctx: StepContext, from: NodeId): void {
   const { state, monotonicMs } = ctx;
   if (isNonVoter(state.map, state.config.self)) return; // a non-voter has no votes to recover
   if (
@@ -47,27 +47,27 @@ export function requestRemembered(ctx: StepContext, from: NodeId): void {
     state.config.timing.renewMs
   )
     return;
-  if (state.phase !== "syncing" && othersOf(state).some(({ id }) => id === from))
+  if (state.phase !== "syncing" && otherVoters(state).some(({ id }) => id === from))
     announceTo(ctx, from, false);
 }
 
-export function onReturn(
+export function onPeerReturn(
   ctx: StepContext,
   id: number,
   from: NodeId,
   { birth, isAnew }: RequestOf<"paxos.return">,
 ) {
   const { state } = ctx;
-  const member = memberOf(newestMap(state), from);
+  const member = findVoter(newestMap(state), from);
   if (member === null) return refuse(ctx, id, "stranger", `${from} is no member`);
   if (isAnew) endEarlierRun(state, from, member.number);
   const own = [...state.accepted.values()]
     .filter(({ ballot }) => ballot.member === member.number)
     .sort((a, b) => a.version - b.version);
-  const { round, member: by, version } = peerAckOf(state.memory, member.number, birth);
+  const { round, member: by, version } = newestAckOf(state.memory, member.number, birth);
   emitAnswer(ctx, id, {
     kind: "paxos.own",
-    ...scopeOf(state),
+    ...envelope(state),
     known: { round, member: by },
     version,
     // A former leader may hold more entries than fit a reply. Send the newest, which an old disk copy
@@ -93,7 +93,7 @@ function endEarlierRun(
 }
 
 /** Whether this replies to a request sent to the peer's previous process. */
-export const isOfEarlierRun = (
+export const predatesRestart = (
   { askedBefore }: PaxosState,
   from: NodeId,
   requestId: number,
@@ -155,14 +155,14 @@ function regress(ctx: StepContext, from: NodeId, what: string): void {
   state.isRegressed = true;
   state.isToldRegressed = true;
   becomeLooking(ctx); // Before the write, so that its timer is not lost if the write is rejected.
-  persistRegressed(ctx);
+  saveOldCopyFlag(ctx);
 }
 
 /**
  * Writes the old-copy marker, again after each rejection for space. Without it, a node that had
  * caught up would vote after a restart.
  */
-export function persistRegressed(ctx: StepContext): void {
+export function saveOldCopyFlag(ctx: StepContext): void {
   const { state, snap } = ctx;
   if (!state.isToldRegressed || snap.get("accepts", acceptsKeys.regressed()) !== undefined) return;
   writeVote(ctx, { kind: "vote", ballot: state.promised }, [

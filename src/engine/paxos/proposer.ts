@@ -14,21 +14,21 @@ import { replicatedKeys } from "../store/keys.ts";
 import { type Answer, type AnswerOf, refused } from "../wire/messages.ts";
 import { accept } from "./acceptor.ts";
 import { type Ballot, ballotText, compareBallots, sameBallot } from "./ballot.ts";
-import { activateAll, BYSTANDER_MS, broadcastAfterMs } from "./bystanders.ts";
-import { armSweep, awaitVersion, deferOutcomes, respond, setQueue } from "./clients.ts";
+import { broadcastAfterMs, clearBystanders, LAZY_COMMIT_MS } from "./bystanders.ts";
+import { armExpiry, queueNoOpReplies, replyWhenChosen, respond, setQueue } from "./clients.ts";
 import {
-  birthCounts,
   type ClusterMap,
+  findVoter,
+  isVoterDisk,
   majorityOf,
   mapInBatch,
-  memberOf,
   nonVotersOf,
   type PaxosMember,
   putMap,
 } from "./cluster-map.ts";
-import { moveBeforeWrites, scopeOf, sendPaxos } from "./effects.ts";
-import { becomeLooking, observeBallot, WRITING_MAX } from "./eligibility.ts";
-import { GATHER_TIMER, recordChosen, shouldBatch } from "./gather.ts";
+import { envelope, moveBeforeWrites, sendPaxos } from "./effects.ts";
+import { becomeLooking, observeBallot, PENDING_WRITES_MAX } from "./eligibility.ts";
+import { GATHER_TIMER, recordLatency, shouldBatch } from "./gather.ts";
 import { hasClientCapacity, learn } from "./history.ts";
 import {
   areInflightsFull,
@@ -38,30 +38,30 @@ import {
   newInflights,
 } from "./inflights.ts";
 import {
+  isLeaderReady,
   isMajorityPresent,
-  isSettled,
   leaseHolds,
   mapForPeer,
   mapForVersion,
   newestMap,
-  othersOf,
+  otherVoters,
   selfOf,
 } from "./queries.ts";
-import { entryOf } from "./records.ts";
+import { paxosEntry } from "./records.ts";
 import { recordPeerAck } from "./remembered.ts";
 import type { CallOutcome } from "./services/command.ts";
 import { evaluate, PROPOSAL_BYTES_MAX, serviceOf } from "./services/services.ts";
 import { viewAt } from "./services/view.ts";
-import { silenceText } from "./silence.ts";
+import { timeoutReason } from "./silence.ts";
 import {
   admitBySpace,
-  affordableOps,
   deductSpace,
   isMajorityLowOnSpace,
   NO_SPACE_REPLY,
+  opsThatFit,
 } from "./space.ts";
 import type { LeaderState, PaxosEntry, PaxosState, StepContext } from "./state.ts";
-import { dueTrim, trimFacts } from "./trim.ts";
+import { dueTrimOps, trimFacts } from "./trim.ts";
 import { tryBypassQueue } from "./urgent.ts";
 
 const IN_FLIGHT_MAX = 4;
@@ -69,7 +69,7 @@ const IN_FLIGHT_MAX = 4;
  * A new leader may find thousands of versions. At most this many beyond the newest chosen one are
  * sent, or followers would refuse them.
  */
-const AHEAD_COUNT_MAX = WRITING_MAX / 2;
+const AHEAD_COUNT_MAX = PENDING_WRITES_MAX / 2;
 /** The pause after a proposal that took long to evaluate, in which votes and leases are handled. */
 const REST_MS = 1;
 /**
@@ -164,10 +164,10 @@ function propose(
     ...operations,
     { op: "put", key: replicatedKeys.proposer(), value: leading.name },
   ];
-  const entry = entryOf(version, leading.ballot, encodeBatch(batch, prev), { batch, prev });
+  const entry = paxosEntry(version, leading.ballot, encodeBatch(batch, prev), { batch, prev });
   deductSpace(state, entry.batch.length);
   leading.proposedBytes += entry.batch.length;
-  awaitVersion(ctx, entry, outcomes);
+  replyWhenChosen(ctx, entry, outcomes);
   begin(ctx, leading, entry);
 }
 
@@ -176,7 +176,7 @@ function begin(ctx: StepContext, leading: LeaderState, entry: PaxosEntry): void 
   leading.newest = entry.version;
   leading.accepts.set(entry.version, new Map());
   const map = mapInBatch(entry.ops);
-  if (map !== null) activateAll(leading);
+  if (map !== null) clearBystanders(leading);
   if (entry.version <= state.last + AHEAD_COUNT_MAX) sendBegins(ctx, leading, entry);
   if (map !== null) leading.maps.push({ version: entry.version, map });
   accept(ctx, entry, null);
@@ -218,7 +218,7 @@ function sendBegin(
     inflights.isBehind = true;
     return;
   }
-  const { cluster, epoch, birth } = scopeOf(state);
+  const { cluster, epoch, birth } = envelope(state);
   const requestId = sendPaxos(ctx, to, {
     kind: "paxos.begin",
     cluster,
@@ -257,7 +257,7 @@ export function resendBegins(ctx: StepContext, leading: LeaderState): void {
   for (const inflights of leading.inflights.values())
     expireInflights(inflights, answerMs, monotonicMs);
   leading.away.clear();
-  beginFor(ctx, leading, othersOf(state), answerMs);
+  beginFor(ctx, leading, otherVoters(state), answerMs);
 }
 
 /**
@@ -291,7 +291,7 @@ function beginFor(
 export function sendMissedBegins(ctx: StepContext, to: NodeId): void {
   const { state } = ctx;
   const { leading } = state;
-  const member = memberOf(state.map, to);
+  const member = findVoter(state.map, to);
   if (leading === null || member === null || leading.away.has(to)) return;
   leading.heardAtVersion.set(member.number, state.last);
   hasCaughtUp(leading, to);
@@ -304,7 +304,7 @@ function hasCaughtUp(leading: LeaderState, follower: NodeId): void {
 }
 
 function passBy(ctx: StepContext, leading: LeaderState): void {
-  if (!leading.isWithholding) armTimer(ctx, BYSTANDER_TIMER, BYSTANDER_MS);
+  if (!leading.isWithholding) armTimer(ctx, BYSTANDER_TIMER, LAZY_COMMIT_MS);
   leading.isWithholding = true;
 }
 
@@ -321,13 +321,13 @@ export function onBystanderTimer(ctx: StepContext): void {
     leading.withheldVersion > state.last &&
     monotonicMs - (leading.sentAtMs.get(state.last + 1) ?? monotonicMs) >= broadcastAfterMs(state)
   ) {
-    activateAll(leading);
+    clearBystanders(leading);
     leading.withheldVersion = 0;
-    const present = othersOf(state).filter(({ id }) => !leading.away.has(id));
+    const present = otherVoters(state).filter(({ id }) => !leading.away.has(id));
     beginFor(ctx, leading, present, 0);
   } else if (leading.announcedToBystanders < state.last) {
     leading.announcedToBystanders = state.last;
-    for (const { id } of othersOf(state))
+    for (const { id } of otherVoters(state))
       if (leading.bystanders.has(id)) sendCommit(ctx, leading, id);
     for (const { id } of nonVotersOf(state.map)) sendCommit(ctx, leading, id);
   }
@@ -336,7 +336,7 @@ export function onBystanderTimer(ctx: StepContext): void {
 
 function sendCommit(ctx: StepContext, { ballot }: LeaderState, to: NodeId): void {
   const { state } = ctx;
-  sendPaxos(ctx, to, { kind: "paxos.commit", ...scopeOf(state), ballot, reached: state.last });
+  sendPaxos(ctx, to, { kind: "paxos.commit", ...envelope(state), ballot, reached: state.last });
 }
 
 /**
@@ -355,7 +355,7 @@ export function pumpProposals(ctx: StepContext): void {
   if (state.handover?.offer === null) return;
   while (state.queue.length > 0 && mayPropose(ctx, leading) && proposeQueue(ctx, leading));
   if (!hasTrimRoom(state, leading)) return;
-  const trim = dueTrim(ctx);
+  const trim = dueTrimOps(ctx);
   if (trim !== null) proposeTrim(ctx, leading, trim);
 }
 
@@ -371,11 +371,11 @@ export function onTrim(ctx: StepContext, id: number) {
   const { leading, config } = state;
   const facts = trimFacts(state, monotonicMs, true);
   if (leading === null || facts === null) {
-    const text = `${config.self} does not lead with a majority's leases: ${state.leader === null ? silenceText(state, monotonicMs) : `it follows ${state.leader}`}`;
+    const text = `${config.self} does not lead with a majority's leases: ${state.leader === null ? timeoutReason(state, monotonicMs) : `it follows ${state.leader}`}`;
     return emitAnswer(ctx, id, refused("PAXOS_NO_QUORUM", text, { retry: true }));
   }
   const hasRoom = hasTrimRoom(state, leading);
-  const ops = hasRoom ? dueTrim(ctx, true) : null;
+  const ops = hasRoom ? dueTrimOps(ctx, true) : null;
   if (ops === null)
     return emitAnswer(ctx, id, {
       kind: "paxos.trimmed",
@@ -390,7 +390,7 @@ export function onTrim(ctx: StepContext, id: number) {
     deadlineMs: monotonicMs + config.timing.requestMs,
     body: { kind: "paxos.trimmed", ...facts, version: leading.newest + 1 },
   };
-  armSweep(ctx); // before the write, which may hang
+  armExpiry(ctx); // before the write, which may hang
   proposeTrim(ctx, leading, ops, [outcome]);
 }
 
@@ -402,7 +402,7 @@ function proposeQueue(ctx: StepContext, leading: LeaderState): boolean {
   const { state, services } = ctx;
   const isDrained = leading.newest === state.last;
   const isAlone = isNextAlone(ctx);
-  if (isAlone && !(isDrained && isSettled(state))) return false; // earlier proposals must be committed first
+  if (isAlone && !(isDrained && isLeaderReady(state))) return false; // earlier proposals must be committed first
   const { now, later, full } = admitBySpace(state, leading, ctx.monotonicMs);
   if (full.length > 0) {
     for (const command of full) respond(ctx, command, NO_SPACE_REPLY, state.last);
@@ -419,7 +419,7 @@ function proposeQueue(ctx: StepContext, leading: LeaderState): boolean {
     {
       monotonicMs: ctx.monotonicMs,
       isTight: isMajorityLowOnSpace(state, ctx.monotonicMs),
-      opsMax: affordableOps(state, leading, ctx.monotonicMs),
+      opsMax: opsThatFit(state, leading, ctx.monotonicMs),
       memory: leading.memory,
     },
   );
@@ -438,7 +438,7 @@ function proposeQueue(ctx: StepContext, leading: LeaderState): boolean {
     leading.histories.clear();
     for (const outcome of outcomes) respond(ctx, outcome, refusal, leading.newest);
   } else if (operations.length > 0) propose(ctx, leading, operations, outcomes);
-  else deferOutcomes(ctx, outcomes, leading.newest);
+  else queueNoOpReplies(ctx, outcomes, leading.newest);
   return !isLarge;
 }
 
@@ -454,8 +454,8 @@ function refusalOf(
 ): Answer | null {
   if (next === null) return null;
   const isThere = (member: PaxosMember): boolean =>
-    memberOf(state.map, member.id) === null ||
-    (birthCounts(state.map, member.number, member.birth) &&
+    findVoter(state.map, member.id) === null ||
+    (isVoterDisk(state.map, member.number, member.birth) &&
       (member.id === state.config.self || leaseHolds(leading, member, monotonicMs)));
   const absent = next.members.filter((member) => !isThere(member)).map(({ id }) => id);
   const wanted = majorityOf(next);
@@ -510,7 +510,7 @@ function mayPropose(ctx: StepContext, leading: LeaderState): boolean {
 export function onAccept(ctx: StepContext, from: NodeId, body: AnswerOf<"paxos.accept">) {
   const { state } = ctx;
   const { leading } = state;
-  const member = memberOf(mapForPeer(state, from), from);
+  const member = findVoter(mapForPeer(state, from), from);
   if (leading === null || !sameBallot(leading.ballot, body.ballot) || member === null)
     return mark(ctx, "paxos.late-accept");
   recordPeerAck(state.memory, member.number, body.birth, body.ballot, body.version);
@@ -537,12 +537,12 @@ export function markChosen(ctx: StepContext, leading: LeaderState): void {
   ) {
     if (!sameBallot(next.ballot, leading.ballot) || !isChosen(ctx, leading, next)) return;
     const { version } = next;
-    recordChosen(ctx, leading, version);
+    recordLatency(ctx, leading, version);
     if (!learn(ctx, next)) return;
     // Announce a membership change at once: whoever elects the next leader must know the voters,
     // even if this leader dies now or was just removed.
     if (mapInBatch(next.ops) !== null)
-      for (const { id } of othersOf(state)) sendCommit(ctx, leading, id);
+      for (const { id } of otherVoters(state)) sendCommit(ctx, leading, id);
     if (state.map.nonVoters !== undefined) passBy(ctx, leading);
     leading.accepts.delete(version);
     leading.sentAtMs.delete(version);
@@ -558,11 +558,11 @@ export function markChosen(ctx: StepContext, leading: LeaderState): void {
 
 function isChosen({ state }: StepContext, leading: LeaderState, entry: PaxosEntry): boolean {
   const map = mapForVersion(state, entry.version);
-  const self = memberOf(map, state.config.self);
+  const self = findVoter(map, state.config.self);
   let count =
-    entry.stored && self !== null && birthCounts(map, self.number, state.config.birth) ? 1 : 0;
+    entry.stored && self !== null && isVoterDisk(map, self.number, state.config.birth) ? 1 : 0;
   for (const [number, birth] of leading.accepts.get(entry.version) ?? [])
-    if (number !== self?.number && birthCounts(map, number, birth)) count++;
+    if (number !== self?.number && isVoterDisk(map, number, birth)) count++;
   return count >= majorityOf(map);
 }
 
@@ -580,13 +580,13 @@ export function notifyFollowers(ctx: StepContext): void {
   }
   if (leading.announceWhen !== "now") {
     if (leading.announceWhen === "never")
-      armTimer(ctx, NOTIFY_TIMER, leading.bystanders.size > 0 ? BYSTANDER_MS : PIGGYBACK_MS);
+      armTimer(ctx, NOTIFY_TIMER, leading.bystanders.size > 0 ? LAZY_COMMIT_MS : PIGGYBACK_MS);
     leading.announceWhen = "soon";
     return;
   }
   leading.announceWhen = "never";
   leading.announced = state.last;
-  for (const { id } of othersOf(state))
+  for (const { id } of otherVoters(state))
     if (!leading.bystanders.has(id)) sendCommit(ctx, leading, id);
 }
 

@@ -5,10 +5,10 @@
 import { CLOCK_MARGIN } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import {
-  birthCounts,
   type ClusterMap,
+  findVoter,
+  isVoterDisk,
   majorityOf,
-  memberOf,
   type PaxosMember,
 } from "./cluster-map.ts";
 import type { ChosenEntry, LeaderState, PaxosState } from "./state.ts";
@@ -18,10 +18,10 @@ export const unappliedAt = ({ unapplied }: PaxosState, version: number): ChosenE
   unapplied[version - (unapplied[0]?.version ?? 0)];
 
 export const selfOf = (state: PaxosState): PaxosMember | null =>
-  memberOf(state.map, state.config.self);
+  findVoter(state.map, state.config.self);
 
 /** The voting members other than this node. */
-export const othersOf = ({ map, config }: PaxosState): readonly PaxosMember[] =>
+export const otherVoters = ({ map, config }: PaxosState): readonly PaxosMember[] =>
   map.members.filter(({ id }) => id !== config.self);
 
 /** Whether this node may vote: the map names its disk, and its stored votes can be trusted. */
@@ -33,7 +33,7 @@ export function canVote(state: PaxosState): boolean {
     !state.isRegressed &&
     state.config.isBackup !== true &&
     self !== null &&
-    birthCounts(state.map, self.number, state.config.birth)
+    isVoterDisk(state.map, self.number, state.config.birth)
   );
 }
 
@@ -59,7 +59,7 @@ export const newestMap = ({ leading, map }: PaxosState): ClusterMap =>
  * removed, whose vote the removal may need.
  */
 export const mapForPeer = (state: PaxosState, peer: NodeId): ClusterMap =>
-  memberOf(newestMap(state), peer) === null ? state.map : newestMap(state);
+  findVoter(newestMap(state), peer) === null ? state.map : newestMap(state);
 
 /** The map that decides a version: the newest one from a lower version. */
 export const mapForVersion = ({ leading, map }: PaxosState, version: number): ClusterMap =>
@@ -68,7 +68,7 @@ export const mapForVersion = ({ leading, map }: PaxosState, version: number): Cl
 /** Whether this is the cluster's very first leader, so that no earlier leader can have granted a trim hold. */
 export const isFirstTerm = ({ ownVersion }: LeaderState): boolean => ownVersion === 1;
 
-export const isSettled = ({ leading, last }: PaxosState): boolean =>
+export const isLeaderReady = ({ leading, last }: PaxosState): boolean =>
   leading !== null && last >= leading.ownVersion;
 
 /** Whether a member's lease holds at this moment, as the leader counts it. */
@@ -92,7 +92,7 @@ export function isMajorityPresent(
 }
 
 /** Whether a majority's leases hold at this moment, this member's own included. */
-export function leasesHold({ leading, map, config }: PaxosState, monotonicMs: number): boolean {
+export function hasLeaseQuorum({ leading, map, config }: PaxosState, monotonicMs: number): boolean {
   if (leading === null) return false;
   let count = 0;
   for (const member of map.members)

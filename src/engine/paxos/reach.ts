@@ -44,7 +44,7 @@ const startsBefore = (a: string, b: string): boolean =>
   a.length === b.length ? a < b : a.length < b.length;
 
 /** Whether this node is merely waiting for a peer to be started, with no sign of a partition. */
-export function awaitsStart(
+export function awaitsPeerStart(
   contacts: PeerContacts,
   { isFirstStart }: { readonly isFirstStart: boolean },
 ): boolean {

@@ -21,7 +21,7 @@ import {
 import { bytes, type Infer, u32, u53 } from "../wire/codec.ts";
 import { record } from "../wire/record.ts";
 import { type Ballot, compareBallots, NO_BALLOT } from "./ballot.ts";
-import { type ClusterMap, configMap, decodeMap } from "./cluster-map.ts";
+import { type ClusterMap, decodeMap, initialMap } from "./cluster-map.ts";
 import { unappliedAt } from "./queries.ts";
 import { loadPeerAcks } from "./remembered.ts";
 import { emptyOverlay } from "./services/overlay.ts";
@@ -59,7 +59,7 @@ export const putAccepted = ({ version, ballot, batch }: StoredAccepted): Op => (
  * Builds an entry from a batch, or throws FRAME_CORRUPT. A caller that just encoded it passes the
  * contents. The bytes are kept, so the caller must not modify them.
  */
-export function entryOf(
+export function paxosEntry(
   version: number,
   ballot: Ballot,
   batch: Uint8Array,
@@ -75,15 +75,15 @@ export function decodedEntry(
   batch: Uint8Array,
 ): PaxosEntry | null {
   // Copied, because the frame's buffer is not ours.
-  return unlessFailed(() => entryOf(version, ballot, batch.slice()));
+  return unlessFailed(() => paxosEntry(version, ballot, batch.slice()));
 }
 
 /** Whether an entry chains to `hash`, the hash of the previous version. */
-export const follows = (entry: Pick<PaxosEntry, "prev" | "version">, hash: Hash): boolean =>
+export const chainsTo = (entry: Pick<PaxosEntry, "prev" | "version">, hash: Hash): boolean =>
   entry.prev === null ? entry.version === 1 : entry.version > 1 && equalBytes(entry.prev, hash);
 
 /** The hash of a chosen version, applied or not. Null if it is not chosen or was trimmed. */
-export function heldHash(state: PaxosState, snap: Snapshot, version: number): Hash | null {
+export function chosenHash(state: PaxosState, snap: Snapshot, version: number): Hash | null {
   if (version === state.last) return state.lastHash;
   const waiting = unappliedAt(state, version);
   if (waiting !== undefined) return sha256Of(waiting.batch);
@@ -166,7 +166,7 @@ export function isOldCopy(snap: Pick<Snapshot, "get">, last: number): boolean {
 
 function storedMap(state: PaxosState, snap: Snapshot): ClusterMap {
   const raw = snap.get("replicated", replicatedKeys.clusterMap());
-  return raw === undefined ? configMap(state.config.members) : decodeMap(raw);
+  return raw === undefined ? initialMap(state.config.members) : decodeMap(raw);
 }
 
 /** The highest promised ballot. An accept implies a promise, whatever the promise row says. */
@@ -189,7 +189,7 @@ export function loadVotes(state: PaxosState, snap: Snapshot): void {
   for (const { version, ballot, batch } of storedAccepted(snap)) {
     if (compareBallots(ballot, state.promised) > 0) state.promised = ballot;
     if (version > state.last)
-      state.accepted.set(version, { ...entryOf(version, ballot, batch.slice()), stored: true });
+      state.accepted.set(version, { ...paxosEntry(version, ballot, batch.slice()), stored: true });
   }
   if (compareBallots(state.seen, state.promised) < 0) state.seen = state.promised;
 }
@@ -200,7 +200,7 @@ function checkedChain(snap: Snapshot, first: number, last: number): Hash {
   const newest = batchOf(rows, last);
   if (newest === undefined)
     throw new EngineError("STORE_CORRUPT", `paxos/last says ${last}, there is no such version`);
-  let entry = entryOf(last, NO_BALLOT, newest);
+  let entry = paxosEntry(last, NO_BALLOT, newest);
   const hash = entry.hash;
   for (
     let version = last - 1, bytes = 0;
@@ -213,8 +213,8 @@ function checkedChain(snap: Snapshot, first: number, last: number): Hash {
         "STORE_CORRUPT",
         `versions ${first} to ${last} are held, ${version} is missing`,
       );
-    const before = entryOf(version, NO_BALLOT, batch);
-    if (!follows(entry, before.hash))
+    const before = paxosEntry(version, NO_BALLOT, batch);
+    if (!chainsTo(entry, before.hash))
       throw new EngineError(
         "STORE_CORRUPT",
         `version ${entry.version} does not follow the ${version} that is stored`,

@@ -11,7 +11,7 @@ import { record } from "../wire/record.ts";
 import { type Ballot, compareBallots } from "./ballot.ts";
 
 const fields = { birth: fixed(8), round: u53, member: u32, version: u53 };
-export const rememberedRow = record("paxos peer", fields);
+export const peerAckRow = record("paxos peer", fields);
 export type PeerAck = Infer<typeof fields>;
 
 /** What each peer is known to have acked, by member number. `unwritten` lists the members not yet saved. */
@@ -21,7 +21,7 @@ export type PeerAcks = { readonly rows: Map<number, PeerAck>; readonly unwritten
 export function loadPeerAcks({ rows }: PeerAcks, numbers: readonly number[], snap: Snapshot): void {
   for (const number of numbers) {
     const raw = rows.has(number) ? undefined : snap.get("accepts", acceptsKeys.peer(number));
-    if (raw !== undefined) rows.set(number, rememberedRow.decode(raw));
+    if (raw !== undefined) rows.set(number, peerAckRow.decode(raw));
   }
 }
 
@@ -34,7 +34,7 @@ export function recordPeerAck(
   version: number,
 ): void {
   const { rows, unwritten } = memory;
-  const known = peerAckOf(memory, number, birth);
+  const known = newestAckOf(memory, number, birth);
   const isNewer = compareBallots(ballot, known) > 0;
   if (!isNewer && version <= known.version) return;
   const { round, member } = isNewer ? ballot : known;
@@ -43,7 +43,7 @@ export function recordPeerAck(
 }
 
 /** Returns the newest ballot and version that a member acked with disk ID `birth`, or zeros. */
-export function peerAckOf({ rows }: PeerAcks, number: number, birth: Uint8Array): PeerAck {
+export function newestAckOf({ rows }: PeerAcks, number: number, birth: Uint8Array): PeerAck {
   const known = rows.get(number);
   return known !== undefined && equalBytes(known.birth, birth)
     ? known
@@ -56,15 +56,15 @@ export const hasLostAcked = (
   number: number,
   birth: Uint8Array,
   version: number,
-): boolean => version < peerAckOf(memory, number, birth).version;
+): boolean => version < newestAckOf(memory, number, birth).version;
 
 /** Adds the peers' acks that are not yet on disk to `ops`, the batch of the next write. */
-export function takeUnwritten({ rows, unwritten }: PeerAcks, ops: Op[]): void {
+export function flushPeerAcks({ rows, unwritten }: PeerAcks, ops: Op[]): void {
   if (unwritten.size === 0) return;
   for (const number of unwritten) {
     const known = rows.get(number);
     if (known !== undefined)
-      ops.push({ op: "put", key: acceptsKeys.peer(number), value: rememberedRow.encode(known) });
+      ops.push({ op: "put", key: acceptsKeys.peer(number), value: peerAckRow.encode(known) });
   }
   unwritten.clear();
 }

@@ -6,7 +6,7 @@
 import type { NodeId } from "../base/ids.ts";
 import { newResponseTime, recordResponse, slowestMs, timeoutAfter } from "../base/progress.ts";
 import { majorityOf, type PaxosMember } from "./cluster-map.ts";
-import { isSettled, leaseHolds, othersOf } from "./queries.ts";
+import { isLeaderReady, leaseHolds, otherVoters } from "./queries.ts";
 import type { LeaderState, PaxosState, StepContext } from "./state.ts";
 
 /**
@@ -30,7 +30,7 @@ export function silentMembers(
     leading === null
       ? monotonicMs - (unansweredMs.get(member.id) ?? monotonicMs) >= afterMs
       : !leaseHolds(leading, member, monotonicMs);
-  return othersOf(state)
+  return otherVoters(state)
     .filter(isSilent)
     .map(({ id }) => id);
 }
@@ -77,18 +77,18 @@ function isOnlyLate(
 /** Lists the members to report as down: the silent ones, except those whose acks are merely slow. */
 export function lostMembers(state: PaxosState, monotonicMs: number): NodeId[] {
   const silent = silentMembers(state, monotonicMs);
-  return othersOf(state)
+  return otherVoters(state)
     .filter((member) => silent.includes(member.id) && !isOnlyLate(state, member, monotonicMs))
     .map(({ id }) => id);
 }
 
 /** Whether this member leads and a majority is responsive. This is for display, and does not permit reads. */
 export const leadsMajority = (state: PaxosState, monotonicMs: number): boolean =>
-  isSettled(state) &&
+  isLeaderReady(state) &&
   state.map.members.length - lostMembers(state, monotonicMs).length >= majorityOf(state.map);
 
 /** The reason given to a client whose request timed out. */
-export function silenceText(state: PaxosState, monotonicMs: number): string {
+export function timeoutReason(state: PaxosState, monotonicMs: number): string {
   const silent = silentMembers(state, monotonicMs, ASKED_MS);
   if (silent.length > 0) return `no answer from ${silent.join(", ")}`;
   if (state.refusedUpTo !== null)

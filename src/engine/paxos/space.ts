@@ -9,7 +9,7 @@ import { decodeBatch } from "../store/batch.ts";
 import { putLastVersion, versionOps } from "../store/versions.ts";
 import { type Answer, refused } from "../wire/messages.ts";
 import { majorityOf } from "./cluster-map.ts";
-import { leaseHolds, othersOf } from "./queries.ts";
+import { leaseHolds, otherVoters } from "./queries.ts";
 import type { PaxosCommand } from "./services/command.ts";
 import { addToOverlay, emptyOverlay, overlayOps } from "./services/overlay.ts";
 import { commandBytes } from "./services/services.ts";
@@ -20,7 +20,7 @@ const COPY_COUNT = 3;
 /** Below this much free disk space, proposals, trims and commits are kept small. */
 const TIGHT_BYTES = 32 * 1_024 * 1_024;
 /** The most commands per proposal, and versions per trim, when disk space is low. */
-export const LOW_SPACE_COUNT = 32;
+export const LOW_SPACE_BATCH = 32;
 /** The limits of one commit when disk space is low. It must fit in the store's reserve. */
 const PART_OPS_MAX = 128;
 const PART_BYTES_MAX = 256 * 1_024;
@@ -67,7 +67,7 @@ export function deductSpace({ peerFreeBytes: rooms }: PaxosState, bytes: number)
 function majorityFreeBytes(state: PaxosState, leading: LeaderState, monotonicMs: number): number {
   if (state.peerFreeBytes.size === 0 && state.roomBytes >= REPORT_BELOW_BYTES)
     return Number.POSITIVE_INFINITY;
-  const rooms = othersOf(state)
+  const rooms = otherVoters(state)
     .filter((member) => leaseHolds(leading, member, monotonicMs))
     .map(({ number }) => state.peerFreeBytes.get(number) ?? REPORT_BELOW_BYTES);
   return [freeBytesLeft(state), ...rooms].sort((a, b) => b - a)[majorityOf(state.map) - 1] ?? 0;
@@ -77,11 +77,7 @@ export const isMajorityLowOnSpace = (state: PaxosState, monotonicMs: number): bo
   state.leading !== null && majorityFreeBytes(state, state.leading, monotonicMs) < TIGHT_BYTES;
 
 /** The most operations in one version for which a majority certainly has disk space. */
-export function affordableOps(
-  state: PaxosState,
-  leading: LeaderState,
-  monotonicMs: number,
-): number {
+export function opsThatFit(state: PaxosState, leading: LeaderState, monotonicMs: number): number {
   const room = majorityFreeBytes(state, leading, monotonicMs);
   if (room >= REPORT_BELOW_BYTES) return Number.POSITIVE_INFINITY;
   return Math.max(LOW_SPACE_OPS, Math.floor(room / OP_SPACE_BYTES));
@@ -106,7 +102,7 @@ export function admitBySpace(
   let room = majorityFreeBytes(state, leading, monotonicMs);
   if (room >= TIGHT_BYTES) return { now: queue, later: NONE, full: NONE };
   const [now, full]: [PaxosCommand[], PaxosCommand[]] = [[], []];
-  for (const command of queue.slice(0, LOW_SPACE_COUNT)) {
+  for (const command of queue.slice(0, LOW_SPACE_BATCH)) {
     const { body } = command;
     const needsRoom = body.kind === "kv.put" || (body.kind === "kv.command" && body.needsRoom);
     const bytes = needsRoom ? COPY_COUNT * commandBytes(body) : 0;
@@ -116,7 +112,7 @@ export function admitBySpace(
       room -= bytes;
     }
   }
-  return { now, later: queue.slice(LOW_SPACE_COUNT), full };
+  return { now, later: queue.slice(LOW_SPACE_BATCH), full };
 }
 
 export const NO_SPACE_REPLY: Answer = refused(
@@ -128,7 +124,7 @@ export const NO_SPACE_REPLY: Answer = refused(
 /** Whether local disk space is low, and the backlog fills one small commit. */
 export const isSmallCommitDue = ({ roomBytes, unapplied, unappliedBytes }: PaxosState): boolean =>
   roomBytes < TIGHT_BYTES &&
-  (unapplied.length >= LOW_SPACE_COUNT || unappliedBytes >= PART_BYTES_MAX);
+  (unapplied.length >= LOW_SPACE_BATCH || unappliedBytes >= PART_BYTES_MAX);
 
 /**
  * If disk space is low, splits the backlog: the oldest versions become the layer `leaving`, and are

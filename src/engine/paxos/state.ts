@@ -11,7 +11,7 @@ import { newResponseTime, type ResponseTime } from "../base/progress.ts";
 import { ZERO_HASH } from "../store/versions.ts";
 import type { Answer, WireRequest } from "../wire/messages.ts";
 import { type Ballot, NO_BALLOT } from "./ballot.ts";
-import { type ClusterMap, configMap, type PaxosMember } from "./cluster-map.ts";
+import { type ClusterMap, initialMap, type PaxosMember } from "./cluster-map.ts";
 import type { PaxosConfig } from "./config.ts";
 import type { Inflights } from "./inflights.ts";
 import type { PeerAcks } from "./remembered.ts";
@@ -202,7 +202,7 @@ export type PaxosState = {
   /** The row changes being committed to the store. Reads overlay these, and the newer ones in `waiting`. */
   leaving: RowOverlay;
   waiting: RowOverlay;
-  /** The newest unapplied versions, not yet merged into `waiting` (see `waitingLayer`). */
+  /** The newest unapplied versions, not yet merged into `waiting` (see `mergeWaiting`). */
   readonly unmerged: PaxosEntry[];
   /**
    * Accepted rows up to this version are deleted from disk. The acceptor's next write deletes those
@@ -394,7 +394,7 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
     peerFreeBytes: new Map(),
     storeBytes: 0,
     refusedUpTo: null,
-    map: configMap(config.members),
+    map: initialMap(config.members),
     quietUntilMs: 0,
     lease: null,
     leader: null,

@@ -7,14 +7,14 @@ import { backedOffMs, slowestMs, timeoutAfter } from "../base/progress.ts";
 import type { PaxosState, StepContext } from "./state.ts";
 
 /** Returns when the oldest vote write in flight was issued, or null. */
-export const pendingVoteMs = ({ writing }: PaxosState): number | null =>
+export const voteWriteSinceMs = ({ writing }: PaxosState): number | null =>
   writing.values().find(({ purpose }) => purpose.kind === "vote")?.sinceMs ?? null;
 
 /** Returns the timeout of an election step. `floorMs` is the timeout on fast disks and links. */
-export function roundMs({ state, monotonicMs }: StepContext, floorMs: number): number {
+export function roundTimeoutMs({ state, monotonicMs }: StepContext, floorMs: number): number {
   const flushMs = Math.max(
     slowestMs(state.flushTime, monotonicMs),
-    monotonicMs - (pendingVoteMs(state) ?? monotonicMs),
+    monotonicMs - (voteWriteSinceMs(state) ?? monotonicMs),
   );
   return Math.max(backedOffMs(floorMs, state.lateRounds.count), timeoutAfter(floorMs, flushMs));
 }
@@ -22,7 +22,7 @@ export function roundMs({ state, monotonicMs }: StepContext, floorMs: number): n
 /** Whether slow disks or links have lengthened the election rounds. */
 export function areRoundsLong(ctx: StepContext): boolean {
   const { electMs } = ctx.state.config.timing;
-  return roundMs(ctx, electMs) > electMs;
+  return roundTimeoutMs(ctx, electMs) > electMs;
 }
 
 /** Whether this member's recent vote writes were slow enough to lengthen the election rounds. */

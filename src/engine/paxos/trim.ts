@@ -12,10 +12,10 @@ import { binarySearch } from "../base/search.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { putNumber, SINGLE_DELETES_MAX } from "../store/versions.ts";
 import { oldestKeptFor } from "./absence.ts";
-import { isFirstTerm, isSettled, leasesHold } from "./queries.ts";
+import { hasLeaseQuorum, isFirstTerm, isLeaderReady } from "./queries.ts";
 import { historyVersion, type PaxosService } from "./services/services.ts";
 import { type View, viewAt } from "./services/view.ts";
-import { isMajorityLowOnSpace, LOW_SPACE_COUNT } from "./space.ts";
+import { isMajorityLowOnSpace, LOW_SPACE_BATCH } from "./space.ts";
 import type { PaxosState, StepContext } from "./state.ts";
 
 /** A trim is worth a proposal only once this many versions beyond `keepCount` exist. */
@@ -32,7 +32,7 @@ export const isNearlyCaughtUp = ({ last, config }: PaxosState, reached: number):
  * the store must then be committed first. After a hold ends, trims follow each other at once, and
  * one commit would otherwise erase the whole backlog as a range and block the node meanwhile.
  */
-export const hasErasedEnough = ({ erasedCount }: PaxosState): boolean =>
+export const isTrimBacklogFull = ({ erasedCount }: PaxosState): boolean =>
   erasedCount + TRIM_COUNT_MAX > SINGLE_DELETES_MAX;
 
 const FIRST_KEY = replicatedKeys.first();
@@ -57,7 +57,7 @@ function trimLimit(
   const best = { limit: last + 1 - config.keepCount, by: "keep" };
   lower(
     best,
-    first + (isMajorityLowOnSpace(state, monotonicMs) ? LOW_SPACE_COUNT : TRIM_COUNT_MAX),
+    first + (isMajorityLowOnSpace(state, monotonicMs) ? LOW_SPACE_BATCH : TRIM_COUNT_MAX),
     "count",
   );
   lower(best, applied + 1, "apply");
@@ -84,7 +84,7 @@ function trimLimit(
       reached + 1 >= first && (leading?.heardAtVersion.get(number) ?? 0) >= last - config.keepCount;
     if ((isJoined || hasJustLeft) && isNearlyCaughtUp(state, reached)) lower(best, reached + 1, id);
   }
-  if (hasErasedEnough(state)) lower(best, first, "commit");
+  if (isTrimBacklogFull(state)) lower(best, first, "commit");
   return best;
 }
 
@@ -117,7 +117,7 @@ export function trimFacts(
   isAsked = false,
 ): TrimFacts | null {
   const { leading, first } = state;
-  if (leading === null || !isSettled(state) || !leasesHold(state, monotonicMs)) return null;
+  if (leading === null || !isLeaderReady(state) || !hasLeaseQuorum(state, monotonicMs)) return null;
   const waitMs = trimWaitMs(state, monotonicMs);
   if (waitMs > 0) return { first, next: first, by: "new-leader", waitMs };
   if (trimInFlight(state)) return { first, next: first, by: "trim", waitMs: 0 };
@@ -129,7 +129,7 @@ export function trimFacts(
  * The operations of a trim that is due, or null. `isAsked`: an operator requested it, however
  * little there is to remove.
  */
-export function dueTrim(ctx: StepContext, isAsked = false): Op[] | null {
+export function dueTrimOps(ctx: StepContext, isAsked = false): Op[] | null {
   const { state, monotonicMs, services } = ctx;
   const { first, last, config } = state;
   if (!isAsked && last - first < config.keepCount + slackOf(config.keepCount)) return null;

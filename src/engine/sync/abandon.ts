@@ -6,7 +6,14 @@
  */
 import { armTimer, disarmTimers, emitAnswer, mark } from "../base/effect-list.ts";
 import { syncRows } from "./records.ts";
-import { enterRequester, type StepContext, scopeOf, sendSync, timingOf, write } from "./state.ts";
+import {
+  enterRequester,
+  type StepContext,
+  sendSync,
+  syncHeader,
+  timingOf,
+  write,
+} from "./state.ts";
 
 /** The abort reasons that are not the provider's fault, and do not count against it. */
 const BLAMELESS: readonly string[] = ["disk-full", "unconfirmed", "busy"];
@@ -25,7 +32,7 @@ export function abandon(ctx: StepContext, reason: string, avoidMs = 0): void {
     sendSync(
       ctx,
       provider,
-      { kind: "sync.abort", ...scopeOf(ctx), transfer, reason },
+      { kind: "sync.abort", ...syncHeader(ctx), transfer, reason },
       { what: "told" },
     );
   if (provider !== null && !BLAMELESS.includes(reason))
@@ -64,7 +71,7 @@ export function forgetTransfer(ctx: StepContext): void {
   ];
   if (transfer !== null)
     for (const id of open)
-      emitAnswer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer });
+      emitAnswer(ctx, id, { kind: "sync.no-transfer", ...syncHeader(ctx), transfer });
   requester.acking = [];
   closeScan(ctx);
   closeWalk(ctx);

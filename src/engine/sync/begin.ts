@@ -14,8 +14,8 @@ import {
   enterRequester,
   type Requester,
   type StepContext,
-  scopeOf,
   sendSync,
+  syncHeader,
   timingOf,
   write,
 } from "./state.ts";
@@ -30,7 +30,7 @@ export const FIRST_KEY = new Uint8Array(0);
  * snapshot that continues from the cursor. It may overtake its grant, as they travel on different
  * links.
  */
-export function onStart(
+export function onSyncStart(
   ctx: StepContext,
   id: number,
   from: NodeId,
@@ -50,7 +50,7 @@ export function onStart(
     emitAnswer(ctx, id, chunkAck(ctx, requester.durable)); // every row is here already
   } else {
     mark(ctx, "sync.foreign", `${from} speaks of another transfer`);
-    emitAnswer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: body.transfer });
+    emitAnswer(ctx, id, { kind: "sync.no-transfer", ...syncHeader(ctx), transfer: body.transfer });
   }
 }
 
@@ -163,7 +163,7 @@ export function chunkAck(ctx: StepContext, row: CursorRow): AnswerOf<"sync.chunk
   };
   return {
     kind: "sync.chunk-ack",
-    ...scopeOf(ctx),
+    ...syncHeader(ctx),
     transfer: row.transfer,
     number: row.number,
     cursor: row.cursor,
@@ -189,7 +189,7 @@ export function isCurrentTransfer(ctx: StepContext, from: NodeId, transfer: Uint
  * message is due: a provider that replies but whose own messages never arrive would be waited for
  * forever.
  */
-export function onAlive(ctx: StepContext, from: NodeId, transfer: Uint8Array): void {
+export function onKeepaliveReply(ctx: StepContext, from: NodeId, transfer: Uint8Array): void {
   const { phase, awaited, isCleared, walk } = ctx.state.requester;
   const isItsTurn =
     awaited === 0 &&
@@ -203,7 +203,7 @@ export function onKeepaliveTimer(ctx: StepContext): void {
   sendSync(
     ctx,
     provider,
-    { kind: "sync.keepalive", ...scopeOf(ctx), transfer },
+    { kind: "sync.keepalive", ...syncHeader(ctx), transfer },
     { what: "keepalive" },
   );
   armTimer(ctx, "x.keep", timingOf(ctx).keepaliveMs);

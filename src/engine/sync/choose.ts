@@ -18,7 +18,7 @@ export type ProviderCandidate = {
 };
 
 /** The version that a provider must have: the newest that this node had before, or ever served. */
-export function neededFloor({ requester }: SyncState, own: VersionRange): number {
+export function neededVersion({ requester }: SyncState, own: VersionRange): number {
   return requester.flag === null ? Math.max(requester.floor, own.last) : requester.floor;
 }
 
@@ -27,10 +27,10 @@ export function neededFloor({ requester }: SyncState, own: VersionRange): number
  * the time of the request, since under writes every probe reply would look behind. Versions received
  * since then are replayed before the flag is cleared.
  */
-export const requestedFloor = (state: SyncState, own: VersionRange): number =>
+export const minProviderVersion = (state: SyncState, own: VersionRange): number =>
   state.requester.isForced && state.requester.flag === null
     ? Math.max(state.requester.floor, state.requester.forcedAtVersion)
-    : neededFloor(state, own);
+    : neededVersion(state, own);
 
 /** Whether Paxos cannot catch up: every member that is ahead has trimmed the next version. */
 export function cannotCatchUp(own: VersionRange, replies: Iterable<TimedProbeReply>): boolean {
@@ -52,7 +52,10 @@ const PROBE_STEP_MS = 5;
 const PROVIDER_FAILURES_MAX = 3;
 
 /** Where an interrupted copy resumes, or null if there is none. */
-export const resumeOf = ({ config, requester: { cursor } }: SyncState): ResumePoint | null =>
+export const resumePointIfAny = ({
+  config,
+  requester: { cursor },
+}: SyncState): ResumePoint | null =>
   cursor === null || cursor.isDelta || !config.isResuming ? null : resumePoint(cursor);
 
 /** Whether a member could resume the partial copy, except that it has not yet reached the copy's version. */
@@ -73,13 +76,13 @@ const BEHIND = [
 ] as const;
 
 /** All other members: the best provider first, and those that cannot provide last. */
-export function candidates(
+export function rankProviders(
   state: SyncState,
   own: VersionRange,
   monotonicMs: number,
 ): readonly ProviderCandidate[] {
   const { config, requester } = state;
-  const point = resumeOf(state);
+  const point = resumePointIfAny(state);
   const rated = config.members.flatMap((peer, rank) => {
     if (peer === config.self) return [];
     const reply = requester.replies.get(peer);
@@ -134,7 +137,7 @@ function objection(
   // Without a leader, an intact voter does not sync: the election may need its vote.
   const { flag, isVoteless } = state.requester;
   if (reply.leader === "" && flag === null && own.last > 0 && !isVoteless) return "follows nobody";
-  const floor = requestedFloor(state, own);
+  const floor = minProviderVersion(state, own);
   if (reply.last < floor) return `has ${reply.last}, below the floor ${floor}`;
   if ((state.requester.avoided.get(peer) ?? 0) > monotonicMs)
     return "was busy or wrong a moment ago";

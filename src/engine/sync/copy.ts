@@ -13,11 +13,11 @@ import type { RequestOf } from "../wire/messages.ts";
 import { abandon } from "./abandon.ts";
 import { beginCopy, chunkAck, isCurrentTransfer } from "./begin.ts";
 import { advanceWalk } from "./delta.ts";
-import { afterCopy } from "./finish.ts";
+import { verifyOrReplay } from "./finish.ts";
 import { countRows } from "./packer.ts";
 import { addProgress } from "./progress.ts";
 import { type CursorRow, runningDigest, syncRows } from "./records.ts";
-import { MIB, type StepContext, scopeOf, type WaitingChunk, write } from "./state.ts";
+import { MIB, type StepContext, syncHeader, type WaitingChunk, write } from "./state.ts";
 
 /** Byte limit for the chunks of one commit. A larger fsync would delay all other writers. */
 const GROUP_BYTES_MAX = 3 * MIB;
@@ -31,7 +31,7 @@ export function onChunk(
   const { config, requester } = ctx.state;
   if (!isCurrentTransfer(ctx, from, body.transfer)) {
     mark(ctx, "sync.foreign-chunk", `chunk ${body.number} of another transfer`);
-    emitAnswer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: body.transfer });
+    emitAnswer(ctx, id, { kind: "sync.no-transfer", ...syncHeader(ctx), transfer: body.transfer });
     return;
   }
   const { durable, cursor } = requester;
@@ -125,7 +125,7 @@ export function onCopied(ctx: StepContext): void {
   }
   if (requester.phase !== "copying") return;
   if (requester.cursor?.cursor === null) {
-    afterCopy(ctx);
+    verifyOrReplay(ctx);
     return;
   }
   beginCopy(ctx); // a newer snapshot may have been announced during this write

@@ -18,15 +18,15 @@ import { addProgress } from "./progress.ts";
 import { type CursorRow, syncRows } from "./records.ts";
 import { advanceScan } from "./scan.ts";
 import { keyAfterStep, SCAN_LIMITS } from "./scan-step.ts";
-import { type StepContext, scopeOf, sendSync, timingOf, write } from "./state.ts";
+import { type StepContext, sendSync, syncHeader, timingOf, write } from "./state.ts";
 import {
   commitEndKey,
   compareLocalRows,
   type DeltaWalk,
   eraseFrom,
-  erasures,
-  nextNodes,
-  type RunBatch,
+  type LeafBatch,
+  nextDiffNodes,
+  takeDeletes,
   takeDigests,
   takeRows,
   wantedRuns,
@@ -58,7 +58,7 @@ export function advanceWalk(ctx: StepContext): void {
 
 function compareNext(ctx: StepContext, walk: DeltaWalk): void {
   if (walk.own === null || walk.root === null) return;
-  const nodes = nextNodes(walk, walk.own, (rowCount) => settle(ctx, rowCount));
+  const nodes = nextDiffNodes(walk, walk.own, (rowCount) => settle(ctx, rowCount));
   const [first] = nodes;
   if (first === undefined) {
     finish(ctx, walk, walk.root);
@@ -69,7 +69,7 @@ function compareNext(ctx: StepContext, walk: DeltaWalk): void {
 }
 
 /** Reads the local rows in steps, then requests the missing ones and deletes the extra ones. */
-function workOn(ctx: StepContext, walk: DeltaWalk, batch: RunBatch): void {
+function workOn(ctx: StepContext, walk: DeltaWalk, batch: LeafBatch): void {
   if (batch.readCount < batch.runs.length) {
     const isRead = readOwnRows(ctx, () =>
       compareLocalRows(walk, batch, ctx.deps.views.read(walk.view), SCAN_LIMITS),
@@ -148,7 +148,7 @@ function unlessInvalid<T>(ctx: StepContext, take: () => T): T | null {
  * Commits a batch's fetched rows and the deletions up to the last of them, with the cursor. If
  * there are many deletions, only the first part is committed.
  */
-function apply(ctx: StepContext, batch: RunBatch): void {
+function apply(ctx: StepContext, batch: LeafBatch): void {
   const { requester } = ctx.state;
   const { walk, cursor } = requester;
   if (walk === null || cursor === null) return;
@@ -157,7 +157,7 @@ function apply(ctx: StepContext, batch: RunBatch): void {
   const upTo = commitEndKey(batch, goal);
   const rows = batch.taken.filter(({ key }) => compareBytes(key, upTo) <= 0);
   batch.taken = batch.taken.slice(rows.length);
-  const ops = [...erasures(batch, upTo), ...rows];
+  const ops = [...takeDeletes(batch, upTo), ...rows];
   if (hasAll && upTo === goal) {
     walk.batch = null;
     for (const { items } of batch.runs) settle(ctx, items.length);
@@ -217,7 +217,7 @@ export function onWalkTimer(ctx: StepContext): void {
 function ask(ctx: StepContext, body: Question): void {
   const { provider, transfer, walk } = ctx.state.requester;
   if (provider === null || transfer === null || walk === null) return;
-  const about: WireRequest = { ...body, ...scopeOf(ctx), transfer, version: walk.version };
+  const about: WireRequest = { ...body, ...syncHeader(ctx), transfer, version: walk.version };
   ctx.state.requester.question = {
     requestId: sendSync(ctx, provider, about, { what: "range" }),
     body: about,

@@ -15,12 +15,19 @@ import type { AnswerOf } from "../wire/messages.ts";
 import { abandon, closeScan, forgetTransfer } from "./abandon.ts";
 import { chunkAck } from "./begin.ts";
 import { probeProviders } from "./probe.ts";
-import { applyOps, decodeNext, syncRows } from "./records.ts";
+import { decodeChained, replayOps, syncRows } from "./records.ts";
 import { advanceScan, newScan } from "./scan.ts";
-import { enterRequester, type StepContext, scopeOf, sendSync, timingOf, write } from "./state.ts";
+import {
+  enterRequester,
+  type StepContext,
+  sendSync,
+  syncHeader,
+  timingOf,
+  write,
+} from "./state.ts";
 
 /** Starts the verification or the replay, once every copied row is durable. */
-export function afterCopy(ctx: StepContext): void {
+export function verifyOrReplay(ctx: StepContext): void {
   const { state } = ctx;
   const { cursor, root, start } = state.requester;
   if (cursor === null) return;
@@ -54,7 +61,7 @@ function replayNext(ctx: StepContext): void {
     sendSync(
       ctx,
       provider,
-      { kind: "sync.verify-req", ...scopeOf(ctx), transfer },
+      { kind: "sync.verify-req", ...syncHeader(ctx), transfer },
       { what: "verify" },
     );
 }
@@ -65,18 +72,18 @@ function requestRecent(ctx: StepContext): void {
   sendSync(
     ctx,
     provider,
-    { kind: "sync.recent-req", ...scopeOf(ctx), transfer, from: cursor.position + 1 },
+    { kind: "sync.recent-req", ...syncHeader(ctx), transfer, from: cursor.position + 1 },
     { what: "recent" },
   );
 }
 
 /** Retries after a lost request or reply. A late reply changes nothing. */
-export function replayAgain(ctx: StepContext): void {
+export function retryReplay(ctx: StepContext): void {
   const { requester } = ctx.state;
   if (requester.phase === "replaying" && requester.awaited === 0) replayNext(ctx);
 }
 
-export function onRecent(ctx: StepContext, body: AnswerOf<"sync.recent">): void {
+export function onReplayBatch(ctx: StepContext, body: AnswerOf<"sync.recent">): void {
   const { requester } = ctx.state;
   const { cursor, verify } = requester;
   if (requester.ahead === "asked" && body.from === (cursor?.position ?? 0) + 1) {
@@ -101,10 +108,10 @@ export function onRecent(ctx: StepContext, body: AnswerOf<"sync.recent">): void 
     for (const raw of body.batches) {
       // Bound the rows that one commit deletes, since trims come in a burst once a trim hold ends.
       if (position === upTo || erasedCount >= SINGLE_DELETES_MAX) break;
-      const decoded = decodeNext(raw, position + 1, positionHash);
+      const decoded = decodeChained(raw, position + 1, positionHash);
       for (const op of decoded.batch)
         if (op.op === "delRange") erasedCount += numberedSpan(op.key, op.end)?.count ?? 0;
-      for (const op of applyOps(position + 1, raw, decoded)) ops.push(op);
+      for (const op of replayOps(position + 1, raw, decoded)) ops.push(op);
       position++;
       positionHash = sha256Of(raw);
     }
@@ -143,10 +150,10 @@ export function onReplayed(ctx: StepContext): void {
   const { ahead, verify, cursor } = requester;
   requester.ahead = null;
   if (ahead === null || verify?.version === cursor?.position) replayNext(ctx);
-  else if (ahead !== "asked") onRecent(ctx, ahead);
+  else if (ahead !== "asked") onReplayBatch(ctx, ahead);
 }
 
-export function onVerify(ctx: StepContext, body: AnswerOf<"sync.verify">): void {
+export function onProviderRoot(ctx: StepContext, body: AnswerOf<"sync.verify">): void {
   const { requester } = ctx.state;
   if (
     requester.phase !== "replaying" ||
@@ -173,7 +180,7 @@ function startScan(ctx: StepContext): void {
   armTimer(ctx, "x.scan", 0);
 }
 
-export function onScan(ctx: StepContext): void {
+export function stepLocalVerify(ctx: StepContext): void {
   const { requester } = ctx.state;
   const { scan, verify } = requester;
   if (scan === null || verify === null) return;
@@ -268,7 +275,7 @@ export function onFinished(ctx: StepContext): void {
     sendSync(
       ctx,
       provider,
-      { kind: "sync.done", ...scopeOf(ctx), transfer, version: last },
+      { kind: "sync.done", ...syncHeader(ctx), transfer, version: last },
       { what: "told" },
     );
   if (requester.phase !== "verifying") return; // abandoned meanwhile, so already probing

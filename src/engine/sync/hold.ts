@@ -3,7 +3,7 @@
  * hold is granted only while the leader is settled, a majority's leases are valid and no trim is in
  * flight. The provider renews it, or it expires. It has a grace period while the requester catches up.
  * A new leader does not trim for a while, since its predecessor's holds may still be live. Assembly
- * passes `heldFrom` to Paxos, which trims no further.
+ * passes `lowestHeldVersion` to Paxos, which trims no further.
  */
 import { armTimer, disarmTimers, emitAnswer, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -15,7 +15,7 @@ import {
   paxosFacts,
   type StepContext,
   type SyncState,
-  scopeOf,
+  syncHeader,
   type TrimHold,
   timingOf,
 } from "./state.ts";
@@ -25,7 +25,10 @@ const WAITING_MAX = HOLDS_MAX;
 const timerOf = (name: string): string => `h.${name}`;
 
 /** The lowest version that trimming must keep for syncs: 0 while a new leader waits, or null without any hold. */
-export function heldFrom({ holds, leading }: SyncState, monotonicMs: number): number | null {
+export function lowestHeldVersion(
+  { holds, leading }: SyncState,
+  monotonicMs: number,
+): number | null {
   if (leading !== null && monotonicMs < leading.waitUntilMs) return 0;
   let lowest: number | null = null;
   for (const hold of holds.values())
@@ -34,7 +37,7 @@ export function heldFrom({ holds, leading }: SyncState, monotonicMs: number): nu
 }
 
 /** Updates the trim holds after the leader may have changed, or a trim may have finished. */
-export function onHoldFacts(ctx: StepContext): void {
+export function updateTrimHolds(ctx: StepContext): void {
   const { state, monotonicMs } = ctx;
   const { leader, epoch, isTrimming, isFirstTerm } = paxosFacts(ctx);
   const leads = leader === state.config.self;
@@ -112,7 +115,14 @@ export function onHoldReq(
     );
   } else before.renewedMs = monotonicMs;
   armTimer(ctx, timerOf(name), leaseMs);
-  emitAnswer(ctx, id, { kind: "hold.ack", ...scopeOf(ctx), hold: body.hold, first, last, leaseMs });
+  emitAnswer(ctx, id, {
+    kind: "hold.ack",
+    ...syncHeader(ctx),
+    hold: body.hold,
+    first,
+    last,
+    leaseMs,
+  });
 }
 
 export function onHoldRenew(
@@ -145,7 +155,7 @@ export function onHoldRenew(
   armTimer(ctx, timerOf(hold.name), hold.leaseMs);
   emitAnswer(ctx, id, {
     kind: "hold.ack",
-    ...scopeOf(ctx),
+    ...syncHeader(ctx),
     hold: body.hold,
     first,
     last,
@@ -168,7 +178,7 @@ export function onHoldRelease(
     disarmTimers(ctx, timerOf(hold.name));
     mark(ctx, "hold.released", `hold ${hold.name.slice(0, 4)} RELEASED: ${body.reason}`);
   }
-  emitAnswer(ctx, id, { kind: "sync.noted", ...scopeOf(ctx), transfer: body.hold });
+  emitAnswer(ctx, id, { kind: "sync.noted", ...syncHeader(ctx), transfer: body.hold });
 }
 
 /** Expires a trim hold that was not renewed, so that a dead provider cannot block trimming. */
@@ -205,7 +215,7 @@ function refuse(
   mark(ctx, "hold.refused", `no hold for ${from}: ${reason}`);
   emitAnswer(ctx, id, {
     kind: "hold.refused",
-    ...scopeOf(ctx),
+    ...syncHeader(ctx),
     hold,
     reason,
     retryAfterMs: timingOf(ctx).holdRetryMs,

@@ -11,7 +11,7 @@ import type { Requester, StepContext } from "./state.ts";
  * the others' confirmation. A cleared store has nothing left to lose, and no cluster map that says who
  * votes.
  */
-export const mayHoldACopy = ({ isForced, flag }: Requester): boolean =>
+export const needsQuorumCheck = ({ isForced, flag }: Requester): boolean =>
   isForced && flag?.isCleared !== true;
 
 /**

@@ -96,7 +96,7 @@ export function prepareNodes(
 }
 
 /** Runs one step of rebuilding the subtrees in `tree.wanted` from the snapshot. Throws STORE_CORRUPT. */
-export function openNextNodes(tree: PartialTree, view: StoreSnapshot): void {
+export function stepSubtreeRebuild(tree: PartialTree, view: StoreSnapshot): void {
   const [first] = tree.wanted;
   if (first === undefined) return;
   const { node, after } = first;

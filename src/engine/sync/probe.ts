@@ -9,15 +9,21 @@ import { acceptsKeys } from "../store/keys.ts";
 import { historyIn } from "../store/versions.ts";
 import { MODE_DELTA, MODE_FULL } from "../wire/sync-messages.ts";
 import { backOff, withdrawForcedSync } from "./abandon.ts";
-import { candidates, cannotCatchUp, isBehindCopy, requestedFloor, resumeOf } from "./choose.ts";
+import {
+  cannotCatchUp,
+  isBehindCopy,
+  minProviderVersion,
+  rankProviders,
+  resumePointIfAny,
+} from "./choose.ts";
 import { countVotersWith } from "./others.ts";
 import {
   enterRequester,
   paxosFacts,
   type StepContext,
   type SyncState,
-  scopeOf,
   sendSync,
+  syncHeader,
   timingOf,
 } from "./state.ts";
 
@@ -44,7 +50,7 @@ export function probeProviders(ctx: StepContext): void {
   requester.probedMs = ctx.monotonicMs;
   for (const peer of config.members)
     if (peer !== config.self)
-      sendSync(ctx, peer, { kind: "paxos.probe", ...scopeOf(ctx) }, { what: "probe" });
+      sendSync(ctx, peer, { kind: "paxos.probe", ...syncHeader(ctx) }, { what: "probe" });
   armTimer(ctx, "x.probe", timingOf(ctx).probeMs);
   if (config.members.every((peer) => peer === config.self)) decideAfterProbe(ctx);
 }
@@ -69,7 +75,7 @@ export function decideAfterProbe(ctx: StepContext): void {
     requester.flag === null &&
     countVotersWith(ctx, requester.forcedAtVersion) < ctx.deps.majority()
   ) {
-    const tries = countRound(state);
+    const tries = countFailedProbe(state);
     if (tries < FORCE_TRIES) {
       armTimer(ctx, "x.retry", Math.min(timingOf(ctx).backoffMs, reprobeDelayMs(tries - 1)));
       return;
@@ -96,7 +102,7 @@ export function decideAfterProbe(ctx: StepContext): void {
     return;
   }
   requester.isVoteless = !ctx.deps.votes(state.config.self, state.config.birth);
-  const rated = candidates(state, own, monotonicMs);
+  const rated = rankProviders(state, own, monotonicMs);
   const [best] = rated;
   if (best === undefined || best.why !== null) {
     mark(
@@ -109,7 +115,7 @@ export function decideAfterProbe(ctx: StepContext): void {
     return;
   }
   const { first = 0, last = 0 } = requester.replies.get(best.peer) ?? {};
-  const point = resumeOf(state);
+  const point = resumePointIfAny(state);
   requester.aheadSinceMs =
     point !== null && isBehindCopy({ first, last }, point)
       ? (requester.aheadSinceMs ?? monotonicMs)
@@ -155,20 +161,20 @@ function ask(ctx: StepContext, peer: NodeId): void {
   const { config, requester } = ctx.state;
   const own = historyIn(ctx.snap);
   requester.isDelta = wantsDelta(ctx, own.last);
-  const resume = requester.isDelta ? null : resumeOf(ctx.state);
+  const resume = requester.isDelta ? null : resumePointIfAny(ctx.state);
   enterRequester(ctx.state, "requested");
   requester.provider = peer;
   const wants = {
     mode: requester.isDelta ? MODE_DELTA : MODE_FULL,
     last: newestOwn(ctx, own.last),
-    floor: requestedFloor(ctx.state, own),
+    floor: minProviderVersion(ctx.state, own),
     resume,
     limits: config.limits,
   };
   requester.grantRequest = sendSync(
     ctx,
     peer,
-    { kind: "sync.req", ...scopeOf(ctx), ...wants },
+    { kind: "sync.req", ...syncHeader(ctx), ...wants },
     { what: "grant" },
   );
   armTimer(ctx, "x.patience", timingOf(ctx).timeoutMs);
@@ -190,7 +196,7 @@ export const haveAllReplied = ({ config, requester }: SyncState): boolean =>
   requester.replies.size === config.members.length - 1;
 
 /** Counts a probe round in which too few members confirmed a forced sync. Returns the attempts used so far. */
-export function countRound(state: SyncState): number {
+export function countFailedProbe(state: SyncState): number {
   const { requester } = state;
   requester.forcedAttempts +=
     requester.forcedAttempts === 0 && !haveAllReplied(state) ? SHORT_ROUNDS : 1;

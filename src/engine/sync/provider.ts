@@ -29,8 +29,8 @@ import {
   MIB,
   paxosFacts,
   type StepContext,
-  scopeOf,
   sendSync,
+  syncHeader,
   TRANSFERS_MAX,
   type Transfer,
   timingOf,
@@ -64,7 +64,7 @@ export function onSyncReq(
     mark(ctx, "sync.refused", `${from} is refused: ${no}`);
     emitAnswer(ctx, id, {
       kind: "sync.aborted",
-      ...scopeOf(ctx),
+      ...syncHeader(ctx),
       transfer: new Uint8Array(ID_BYTES),
       reason: no,
       retryAfterMs: BUSY_MS,
@@ -139,7 +139,7 @@ export function onSyncReq(
   state.transfers.set(transfer.name, transfer);
   emitAnswer(ctx, id, {
     kind: "sync.grant",
-    ...scopeOf(ctx),
+    ...syncHeader(ctx),
     transfer: transferId,
     resumes,
     limits,
@@ -158,7 +158,7 @@ export function onSyncReq(
  * The refusal for a requester whose disk has versions that a recovery gave up. They may exist
  * nowhere else, and a copy would erase them.
  */
-export const GIVEN_UP = "given-up";
+export const DIVERGED_REASON = "given-up";
 
 /** The reason to refuse a sync request, or null. */
 function whyNotProvide(ctx: StepContext, body: RequestOf<"sync.req">): string | null {
@@ -167,7 +167,7 @@ function whyNotProvide(ctx: StepContext, body: RequestOf<"sync.req">): string | 
   if (!equalBytes(body.cluster, config.cluster)) return "foreign";
   if (requester.flag !== null) return "provider-syncing";
   if (body.mode > MODE_DELTA) return "mode";
-  if (isSkippedVersion(replicatedOf(snap), body.last)) return GIVEN_UP;
+  if (isSkippedVersion(replicatedOf(snap), body.last)) return DIVERGED_REASON;
   if (historyIn(snap).last < body.floor) return "behind";
   return state.transfers.size >= TRANSFERS_MAX || paxosFacts(ctx).isFull ? "busy" : null;
 }
@@ -196,7 +196,7 @@ function requestHold(ctx: StepContext, transfer: Transfer): void {
   const requestId = sendSync(
     ctx,
     leader,
-    { kind: "hold.req", ...scopeOf(ctx), ...body },
+    { kind: "hold.req", ...syncHeader(ctx), ...body },
     { what: "hold", transfer: transfer.name, number: epoch },
   );
   transfer.holdSentMs.set(requestId, ctx.monotonicMs);
@@ -223,7 +223,7 @@ function renewHold(ctx: StepContext, transfer: Transfer, ending: boolean): void 
   const requestId = sendSync(
     ctx,
     leader,
-    { kind: "hold.renew", ...scopeOf(ctx), ...body },
+    { kind: "hold.renew", ...syncHeader(ctx), ...body },
     { what: "hold", transfer: transfer.name, number: epoch },
   );
   transfer.holdSentMs.set(requestId, ctx.monotonicMs);
@@ -255,7 +255,7 @@ export function onHoldAck(
   }
   if (transfer.phase !== "holding") {
     // If the previous hold lapsed, a trim may have passed. If there was none, the hold starts now.
-    const isLost = transfer.heldFromMs !== null && !isHeld(ctx, transfer);
+    const isLost = transfer.heldFromMs !== null && !hasTrimHold(ctx, transfer);
     if (isLost || ack.first > (transfer.oldest ?? transfer.version) + 1)
       abort(ctx, transfer, "hold-lost");
     else transfer.heldFromMs = Math.max(transfer.heldFromMs ?? 0, sentMs);
@@ -266,7 +266,7 @@ export function onHoldAck(
     abort(ctx, transfer, "trimmed");
     return;
   }
-  if (!isHeld(ctx, transfer)) {
+  if (!hasTrimHold(ctx, transfer)) {
     // After a lapse this is a new hold. A trim may have passed in between, so only this ack counts.
     if (transfer.ack !== null)
       mark(
@@ -320,7 +320,7 @@ export function onHoldRefused(
 }
 
 export function onRenewTimer(ctx: StepContext, transfer: Transfer): void {
-  if (transfer.phase !== "holding" && transfer.heldFromMs !== null && !isHeld(ctx, transfer)) {
+  if (transfer.phase !== "holding" && transfer.heldFromMs !== null && !hasTrimHold(ctx, transfer)) {
     abort(ctx, transfer, "hold-lost");
     return;
   }
@@ -331,7 +331,7 @@ export function onRenewTimer(ctx: StepContext, transfer: Transfer): void {
  * Whether the transfer's trim hold is still valid. The lease is counted from this node's send, minus a
  * margin: the leader's count started later, but its clock may be faster.
  */
-export const isHeld = (
+export const hasTrimHold = (
   { state, monotonicMs }: Pick<StepContext, "state" | "monotonicMs">,
   { heldFromMs }: Transfer,
 ): boolean =>
@@ -353,7 +353,7 @@ export function adjustRate({ state, deps, monotonicMs }: StepContext): void {
 }
 
 /** Advances or aborts each transfer after a change of the Paxos state or the local history. */
-export function onProviderFacts(ctx: StepContext): void {
+export function updateTransfers(ctx: StepContext): void {
   adjustRate(ctx);
   for (const transfer of [...ctx.state.transfers.values()]) {
     if (paxosFacts(ctx).leader !== null && transfer.epoch !== paxosFacts(ctx).epoch)
@@ -376,7 +376,7 @@ function startStream(ctx: StepContext, transfer: Transfer): void {
     mark(ctx, "sync.first-later", `applied ${own.last}, the leader had ${ack.last}`);
     return;
   }
-  if (!isHeld(ctx, transfer)) {
+  if (!hasTrimHold(ctx, transfer)) {
     abort(ctx, transfer, "hold-lost");
     return;
   }
@@ -402,7 +402,7 @@ function streamUnheld(ctx: StepContext, transfer: Transfer): void {
 function stream(ctx: StepContext, transfer: Transfer, why: string): void {
   setProviderPhase(transfer, "streaming");
   mark(ctx, "sync.streaming", why);
-  takeView(ctx, transfer);
+  startSnapshot(ctx, transfer);
   armTimer(ctx, timerOf(transfer, "expire"), timingOf(ctx).expireMs);
 }
 
@@ -410,7 +410,7 @@ function stream(ctx: StepContext, transfer: Transfer, why: string): void {
  * Takes a snapshot, the first or a newer one, and sends SYNC_START. The requester replies with its
  * position.
  */
-export function takeView(ctx: StepContext, transfer: Transfer): void {
+export function startSnapshot(ctx: StepContext, transfer: Transfer): void {
   const { views } = ctx.deps;
   const isFirst = transfer.version === 0 && transfer.oldest === null;
   if (transfer.view !== null) views.close(transfer.view);
@@ -447,22 +447,22 @@ export function takeView(ctx: StepContext, transfer: Transfer): void {
     bytes,
     limits: transfer.limits,
   };
-  transfer.start = { kind: "sync.start", ...scopeOf(ctx), ...about };
+  transfer.start = { kind: "sync.start", ...syncHeader(ctx), ...about };
   mark(ctx, "sync.snapshot", `snapshot at ${last}`);
   sendStart(ctx, transfer, transfer.start);
 }
 
-export function isViewOld(ctx: StepContext, transfer: Transfer): boolean {
+export function isSnapshotOld(ctx: StepContext, transfer: Transfer): boolean {
   const { viewSinceMs, viewFileBytes } = transfer;
   transfer.grownBytes = ctx.deps.views.fileBytes() - viewFileBytes;
   return (
     ctx.monotonicMs - viewSinceMs > timingOf(ctx).snapshotAgeMaxMs ||
-    hasGrown(viewFileBytes, transfer.grownBytes)
+    hasGrownTooMuch(viewFileBytes, transfer.grownBytes)
   );
 }
 
 /** Whether the file has grown too much while a snapshot keeps its pages from being reused. */
-export const hasGrown = (fileBytes: number, grownBytes: number): boolean =>
+export const hasGrownTooMuch = (fileBytes: number, grownBytes: number): boolean =>
   grownBytes > Math.max(GROWTH_BYTES_MIN, fileBytes * GROWTH_MAX);
 
 export function sendStart(
@@ -480,7 +480,7 @@ export function sendStart(
 
 // ------------------------------------------------------------------ the end
 
-export function onSilence(
+export function onTransferTimeout(
   ctx: StepContext,
   transfer: Transfer,
   what: "hold" | "expire" | "drain",
@@ -505,7 +505,7 @@ export function onSilence(
 }
 
 /** Starts the trim hold's grace period, in which the requester begins to catch up through Paxos. */
-export function endHold(ctx: StepContext, transfer: Transfer): void {
+export function startHoldGrace(ctx: StepContext, transfer: Transfer): void {
   renewHold(ctx, transfer, true);
 }
 
@@ -515,7 +515,7 @@ export function abort(ctx: StepContext, transfer: Transfer, reason: string): voi
   sendSync(
     ctx,
     transfer.requester,
-    { kind: "sync.abort", ...scopeOf(ctx), transfer: transfer.id, reason },
+    { kind: "sync.abort", ...syncHeader(ctx), transfer: transfer.id, reason },
     { what: "told" },
   );
   closeTransfer(ctx, transfer, reason);
@@ -547,7 +547,7 @@ function release(ctx: StepContext, hold: Uint8Array, reason: string): void {
     sendSync(
       ctx,
       leader,
-      { kind: "hold.release", ...scopeOf(ctx), hold, reason },
+      { kind: "hold.release", ...syncHeader(ctx), hold, reason },
       { what: "told" },
     );
 }
@@ -565,7 +565,7 @@ export function closeTransfer(
   if (transfer.scan !== null) deps.views.close(transfer.scan.view);
   for (const timer of TIMERS) disarmTimers(ctx, timerOf(transfer, timer));
   for (const id of transfer.verifyRequests)
-    emitAnswer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: transfer.id });
+    emitAnswer(ctx, id, { kind: "sync.no-transfer", ...syncHeader(ctx), transfer: transfer.id });
   if (!keepsHold) release(ctx, transfer.hold, reason);
 }
 

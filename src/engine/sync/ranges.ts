@@ -14,14 +14,14 @@ import { RANGE_CHILDREN_MAX, ROW_DIGEST_BYTES } from "../wire/sync-messages.ts";
 import {
   findPrepared,
   newPartialTree,
-  openNextNodes,
   type PartialTree,
   prepareNodes,
+  stepSubtreeRebuild,
 } from "./partial-tree.ts";
-import { abort, adjustRate, isViewOld, takeView, timerOf } from "./provider.ts";
-import { spendAllowance, waitMs } from "./rate.ts";
+import { abort, adjustRate, isSnapshotOld, startSnapshot, timerOf } from "./provider.ts";
+import { spendAllowance, throttleDelayMs } from "./rate.ts";
 import { advanceScan } from "./scan.ts";
-import { MIB, type StepContext, scopeOf, type Transfer, timingOf } from "./state.ts";
+import { MIB, type StepContext, syncHeader, type Transfer, timingOf } from "./state.ts";
 
 export type DeltaRequest = RequestOf<"sync.range-req"> | RequestOf<"sync.range-want">;
 type Groups = AnswerOf<"sync.range-digests">["groups"];
@@ -39,7 +39,7 @@ const STAMPS = { isUnchecked: true };
 /** One step of digesting the whole tree, or the parts that a request is waiting for. */
 export function onTreeScan(ctx: StepContext, transfer: Transfer): void {
   const { treeScan, tree, view } = transfer;
-  if (tree !== null && view !== null) openNextNodes(tree, ctx.deps.views.read(view));
+  if (tree !== null && view !== null) stepSubtreeRebuild(tree, ctx.deps.views.read(view));
   else if (treeScan === null) return;
   else if (advanceScan(ctx, treeScan)) {
     transfer.tree = newPartialTree(ctx.state.config, treeScan.build);
@@ -63,7 +63,7 @@ export function onDeltaRequest(
     transfer.phase !== "streaming"
   ) {
     mark(ctx, "sync.no-transfer", `${from} asks in a transfer that is over`);
-    emitAnswer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: body.transfer });
+    emitAnswer(ctx, id, { kind: "sync.no-transfer", ...syncHeader(ctx), transfer: body.transfer });
     return;
   }
   armTimer(ctx, timerOf(transfer, "expire"), timingOf(ctx).expireMs);
@@ -73,12 +73,12 @@ export function onDeltaRequest(
       "sync.late-range",
       `${from} asks about ${body.version}, the snapshot is ${transfer.version}`,
     );
-  else if (isViewOld(ctx, transfer)) {
+  else if (isSnapshotOld(ctx, transfer)) {
     mark(ctx, "sync.snapshot-old", `snapshot ${transfer.version} is too old`);
     // If a snapshot expires before both sides have digested their stores, the next one would expire
     // too.
     if (!transfer.isWalked) abort(ctx, transfer, "no-delta");
-    else takeView(ctx, transfer);
+    else startSnapshot(ctx, transfer);
   } else {
     transfer.question = { id, body }; // a resent request replaces the earlier one
     replyRange(ctx, transfer);
@@ -103,7 +103,7 @@ export function replyRange(ctx: StepContext, transfer: Transfer): void {
     return;
   }
   adjustRate(ctx);
-  const pauseMs = waitMs(ctx.state.rate, ctx.monotonicMs);
+  const pauseMs = throttleDelayMs(ctx.state.rate, ctx.monotonicMs);
   if (pauseMs > 0) {
     transfer.limitedBy = "rate";
     armTimer(ctx, timerOf(transfer, "pack"), pauseMs);
@@ -112,7 +112,7 @@ export function replyRange(ctx: StepContext, transfer: Transfer): void {
   transfer.question = null;
   transfer.limitedBy = "window";
   transfer.isWalked ||= body.kind === "sync.range-want" || body.ends.length > 0;
-  const about = { ...scopeOf(ctx), transfer: transfer.id, version: transfer.version };
+  const about = { ...syncHeader(ctx), transfer: transfer.id, version: transfer.version };
   if (body.kind === "sync.range-want") {
     const batch = rowsOf(ctx, transfer, tree, body.runs.slice(0, count));
     if (batch === null) return;

@@ -99,7 +99,7 @@ function limit(rate: SendRate, bytesPerS: number, monotonicMs: number): void {
 }
 
 /** Returns how many milliseconds the rate limit delays the next send, or 0. */
-export function waitMs(rate: SendRate, monotonicMs: number): number {
+export function throttleDelayMs(rate: SendRate, monotonicMs: number): number {
   fill(rate, monotonicMs);
   if (rate.bytesPerS === null || rate.allowance >= 0) return 0;
   return Math.ceil((-rate.allowance * 1_000) / rate.bytesPerS);

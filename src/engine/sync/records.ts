@@ -30,7 +30,7 @@ const flagRecord = record("synchronizing", flagFields);
  * The sync flag. While this row exists, keys may be missing or inconsistent, and the node does not
  * vote, lead, serve or provide.
  */
-export type FlagRow = Infer<typeof flagFields>;
+export type SyncFlag = Infer<typeof flagFields>;
 
 const cursorFields = {
   transfer: fixed(8),
@@ -76,11 +76,11 @@ export const resumePoint = ({
     : { oldest, oldestHash, version, cursor };
 
 export const syncRows = {
-  flag(snap: Snapshot): FlagRow | null {
+  flag(snap: Snapshot): SyncFlag | null {
     const raw = snap.get("local", localKeys.synchronizing());
     return raw === undefined ? null : flagRecord.decode(raw);
   },
-  putFlag: (row: FlagRow): Op => ({
+  putFlag: (row: SyncFlag): Op => ({
     op: "put",
     key: localKeys.synchronizing(),
     value: flagRecord.encode(row),
@@ -103,7 +103,7 @@ export const syncRows = {
 } as const;
 
 /** Whether this disk must not vote, lead, serve or provide. */
-export const isFlagged = (snap: Snapshot): boolean => syncRows.flag(snap) !== null;
+export const hasSyncFlag = (snap: Snapshot): boolean => syncRows.flag(snap) !== null;
 
 /**
  * The running digest over a copy's chunks, which detects missing, duplicate or reordered ones:
@@ -118,7 +118,7 @@ export const runningDigest = (before: Hash, batch: Uint8Array): Hash =>
 export const chainHash = (...parts: readonly Uint8Array[]): Hash => sha256(joinBytes(parts));
 
 /** Decodes a version's batch. Throws PAXOS_FORK unless it chains to `hashBefore`. */
-export function decodeNext(raw: Uint8Array, version: number, hashBefore: Hash): EncodedBatch {
+export function decodeChained(raw: Uint8Array, version: number, hashBefore: Hash): EncodedBatch {
   const decoded = decodeBatch(raw);
   const prev = decoded.prev ?? ZERO_HASH;
   if (!equalBytes(prev, hashBefore))
@@ -130,7 +130,7 @@ export function decodeNext(raw: Uint8Array, version: number, hashBefore: Hash): 
 }
 
 /** The store operations that replay one version. */
-export const applyOps = (version: number, raw: Uint8Array, { batch }: EncodedBatch): Op[] => [
+export const replayOps = (version: number, raw: Uint8Array, { batch }: EncodedBatch): Op[] => [
   ...versionOps(version, raw, batch),
   putLastVersion(version),
 ];

@@ -14,10 +14,10 @@ import { historyIn } from "../store/versions.ts";
 import type { AnswerOf } from "../wire/messages.ts";
 import { abandon, withdrawForcedSync } from "./abandon.ts";
 import { beginCopy, FIRST_KEY } from "./begin.ts";
-import { neededFloor } from "./choose.ts";
-import { countVotersWith, mayHoldACopy } from "./others.ts";
+import { neededVersion } from "./choose.ts";
+import { countVotersWith, needsQuorumCheck } from "./others.ts";
 import {
-  countRound,
+  countFailedProbe,
   decideAfterProbe,
   haveAllReplied,
   probeProviders,
@@ -29,8 +29,8 @@ import {
   enterRequester,
   type Requester,
   type StepContext,
-  scopeOf,
   sendSync,
+  syncHeader,
   timingOf,
   write,
 } from "./state.ts";
@@ -96,14 +96,14 @@ export function onGrant(
     sendSync(
       ctx,
       from,
-      { kind: "sync.abort", ...scopeOf(ctx), transfer: grant.transfer, reason: "expired" },
+      { kind: "sync.abort", ...syncHeader(ctx), transfer: grant.transfer, reason: "expired" },
       { what: "told" },
     );
     return;
   }
   closeTransfers(ctx, "provider-syncing");
   requester.transfer = grant.transfer;
-  requester.floor = neededFloor(state, historyIn(ctx.snap));
+  requester.floor = neededVersion(state, historyIn(ctx.snap));
   requester.flag = {
     provider: from,
     transfer: grant.transfer,
@@ -130,7 +130,7 @@ export function onGrant(
  * Clears the store once the flag is durable: at once if lag caused the sync, and otherwise when a
  * majority without this node has everything that it had.
  */
-export function onFlagged(ctx: StepContext): void {
+export function onSyncFlagStored(ctx: StepContext): void {
   const { requester } = ctx.state;
   if (requester.phase !== "clearing") return;
   if (requester.cursor === null) requester.durable = null;
@@ -157,7 +157,7 @@ export function onFlagged(ctx: StepContext): void {
     beginCopy(ctx);
     return;
   }
-  if (!mayHoldACopy(requester)) {
+  if (!needsQuorumCheck(requester)) {
     prepareStore(ctx);
     return;
   }
@@ -173,8 +173,8 @@ export function onFlagged(ctx: StepContext): void {
  * Probes again for a majority that has this store's versions, or gives up the forced sync. Members that
  * have gone down may never return, and this store is still intact.
  */
-export function confirmLater(ctx: StepContext): void {
-  if (countRound(ctx.state) < CONFIRM_TRIES) probeProviders(ctx);
+export function retryQuorumCheck(ctx: StepContext): void {
+  if (countFailedProbe(ctx.state) < CONFIRM_TRIES) probeProviders(ctx);
   else abandon(ctx, "unconfirmed");
 }
 
@@ -182,7 +182,7 @@ export function confirmLater(ctx: StepContext): void {
 function confirm(ctx: StepContext): void {
   const { state } = ctx;
   const { requester } = state;
-  if (!mayHoldACopy(requester) || requester.isCleared || requester.awaited !== 0) return;
+  if (!needsQuorumCheck(requester) || requester.isCleared || requester.awaited !== 0) return;
   const count = countVotersWith(ctx, requester.floor);
   if (count < ctx.deps.majority()) {
     if (haveAllReplied(state))

@@ -21,7 +21,7 @@ import {
 } from "./phases.ts";
 import { beginWrite, type SyncProgress, type ViewStat } from "./progress.ts";
 import { newRate, type SendRate } from "./rate.ts";
-import type { CursorRow, FlagRow } from "./records.ts";
+import type { CursorRow, SyncFlag } from "./records.ts";
 import type { DeltaWalk } from "./walk.ts";
 
 export type SyncLimits = {
@@ -117,7 +117,7 @@ export const DEFAULT_LIMITS: SyncLimits = {
   windowBytes: 8 * MIB,
 };
 /** Limits of the `seed` profile, the basic protocol: one chunk, then its ack. */
-export const SEED_LIMITS: SyncLimits = { ...DEFAULT_LIMITS, windowChunks: 1 };
+export const STOP_AND_WAIT_LIMITS: SyncLimits = { ...DEFAULT_LIMITS, windowChunks: 1 };
 
 export const TRANSFERS_MAX = 2;
 export const HOLDS_MAX = 8;
@@ -210,7 +210,7 @@ export type WaitingChunk = {
 export type Requester = {
   phase: RequesterPhase;
   /** The sync flag, on disk or being written. While it is set, this node does not vote or serve. */
-  flag: FlagRow | null;
+  flag: SyncFlag | null;
   /** The version that a copy must reach: the highest that this store had at any sync. */
   floor: number;
   /** The copy's position as it is durable on disk. */
@@ -289,7 +289,7 @@ export type Requester = {
 /**
  * What last limited the provider: the requester's window, the rate limit, or its own read speed.
  */
-export type SendLimit = "window" | "rate" | "disk";
+export type SendBottleneck = "window" | "rate" | "disk";
 
 export type Transfer = {
   readonly id: Uint8Array;
@@ -366,7 +366,7 @@ export type Transfer = {
   creditChunks: number;
   creditBytes: number;
   sentBytes: number;
-  limitedBy: SendLimit;
+  limitedBy: SendBottleneck;
   /** When the requester last sent a request after it had received all rows. */
   heardMs: number;
   /** The highest version from which the requester has asked to replay. */
@@ -556,7 +556,7 @@ export function write(
 }
 
 /** The fields that identify the sender in every sync message: cluster, epoch and disk ID. */
-export function scopeOf(ctx: StepContext): {
+export function syncHeader(ctx: StepContext): {
   readonly cluster: Uint8Array;
   readonly epoch: number;
   readonly birth: Uint8Array;

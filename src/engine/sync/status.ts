@@ -5,11 +5,11 @@
  */
 
 import type { VersionRange } from "../store/versions.ts";
-import { candidates, cannotCatchUp, type ProviderCandidate } from "./choose.ts";
-import { heldFrom } from "./hold.ts";
+import { cannotCatchUp, type ProviderCandidate, rankProviders } from "./choose.ts";
+import { lowestHeldVersion } from "./hold.ts";
 import type { HoldPhase, ProviderPhase, RequesterPhase } from "./phases.ts";
 import { type ProgressStatus, progressStatus } from "./progress.ts";
-import type { SendLimit, SyncState } from "./state.ts";
+import type { SendBottleneck, SyncState } from "./state.ts";
 
 export type SyncStatus = {
   readonly phase: RequesterPhase;
@@ -37,7 +37,7 @@ export type SyncStatus = {
     readonly chunksAcknowledged: number;
     readonly bytesSent: number;
     /** The transfer's bottleneck, or null unless it is streaming. */
-    readonly limitedBy: SendLimit | null;
+    readonly limitedBy: SendBottleneck | null;
     readonly snapshotAgeMs: number | null;
     /** How much the store's file has grown while the snapshot pins its pages. */
     readonly fileGrowthBytes: number | null;
@@ -112,7 +112,7 @@ export function statusOf(state: SyncState, monotonicMs: number): SyncStatus {
             bytesPerS: state.rate.bytesPerS,
             isFloor: state.rate.bytesPerS <= state.rate.floorBytesPerS,
           },
-    heldFrom: heldFrom(state, monotonicMs),
+    heldFrom: lowestHeldVersion(state, monotonicMs),
   };
 }
 
@@ -128,7 +128,7 @@ export function explainSyncState(
     ...lines,
     waitOf(state),
     ...costLines(state),
-    ...candidates(state, own, monotonicMs).map((each) =>
+    ...rankProviders(state, own, monotonicMs).map((each) =>
       candidateLine(each, state.requester.provider),
     ),
   ];

@@ -17,21 +17,21 @@ import {
   abort,
   adjustRate,
   closeAbandoned,
-  endHold,
-  isViewOld,
+  isSnapshotOld,
   sendStart,
   setProviderPhase,
-  takeView,
+  startHoldGrace,
+  startSnapshot,
   timerOf,
 } from "./provider.ts";
-import { spendAllowance, waitMs } from "./rate.ts";
+import { spendAllowance, throttleDelayMs } from "./rate.ts";
 import { runningDigest } from "./records.ts";
 import { advanceScan, newScan } from "./scan.ts";
 import {
   type InflightChunk,
   type StepContext,
-  scopeOf,
   sendSync,
+  syncHeader,
   type Transfer,
   timingOf,
 } from "./state.ts";
@@ -97,13 +97,13 @@ export function pumpChunks(ctx: StepContext, transfer: Transfer): void {
       flyingBytes + limits.chunkBytes > Math.min(limits.windowBytes, transfer.creditBytes));
   transfer.limitedBy = isFull ? "window" : "disk";
   if (isFull) return;
-  if (isViewOld(ctx, transfer)) {
+  if (isSnapshotOld(ctx, transfer)) {
     // The snapshot is replaced only once the chunks in flight are acknowledged.
     if (transfer.inFlight.size === 0) renewView(ctx, transfer);
     return;
   }
   adjustRate(ctx);
-  const pauseMs = waitMs(ctx.state.rate, ctx.monotonicMs);
+  const pauseMs = throttleDelayMs(ctx.state.rate, ctx.monotonicMs);
   if (pauseMs > 0) {
     transfer.limitedBy = "rate";
     mark(ctx, "sync.throttled");
@@ -116,7 +116,7 @@ export function pumpChunks(ctx: StepContext, transfer: Transfer): void {
 
 function renewView(ctx: StepContext, transfer: Transfer): void {
   mark(ctx, "sync.snapshot-old", `snapshot ${transfer.version} is too old`);
-  takeView(ctx, transfer);
+  startSnapshot(ctx, transfer);
 }
 
 function sendNext(ctx: StepContext, transfer: Transfer, lo: Uint8Array, view: number): void {
@@ -158,7 +158,7 @@ function sendChunk(
 ): void {
   const body: RequestOf<"sync.chunk"> = {
     kind: "sync.chunk",
-    ...scopeOf(ctx),
+    ...syncHeader(ctx),
     transfer: transfer.id,
     ...cover,
     batch,
@@ -176,7 +176,7 @@ function sendChunk(
  * running.
  */
 export function onStall(ctx: StepContext, transfer: Transfer): void {
-  if (!transfer.isDelta && isViewOld(ctx, transfer)) {
+  if (!transfer.isDelta && isSnapshotOld(ctx, transfer)) {
     // Chunks in flight do not matter here: the requester reports how many arrived.
     renewView(ctx, transfer);
     return;
@@ -222,12 +222,12 @@ function drain(ctx: StepContext, transfer: Transfer): void {
   transfer.heardMs = ctx.monotonicMs;
   transfer.steps++;
   mark(ctx, "sync.draining", `${transfer.requester} has all of ${transfer.version}`);
-  endHold(ctx, transfer);
+  startHoldGrace(ctx, transfer);
   armTimer(ctx, timerOf(transfer, "drain"), timingOf(ctx).drainMs);
 }
 
 /** Handles a requester's keepalive, replay, verification and completion requests. */
-export function onDrainRequest(
+export function onFinishRequest(
   ctx: StepContext,
   from: NodeId,
   id: number,
@@ -239,16 +239,16 @@ export function onDrainRequest(
   const transfer = ctx.state.transfers.get(body.transfer.toHex());
   if (transfer === undefined || transfer.requester !== from) {
     mark(ctx, "sync.no-transfer", `${from} asks in a transfer that is over`);
-    emitAnswer(ctx, id, { kind: "sync.no-transfer", ...scopeOf(ctx), transfer: body.transfer });
+    emitAnswer(ctx, id, { kind: "sync.no-transfer", ...syncHeader(ctx), transfer: body.transfer });
     return;
   }
   if (transfer.phase === "draining") transfer.heardMs = ctx.monotonicMs;
-  if (transfer.isDelta && transfer.view !== null && isViewOld(ctx, transfer))
+  if (transfer.isDelta && transfer.view !== null && isSnapshotOld(ctx, transfer))
     dropView(ctx, transfer); // there may be no further range request to release the view
-  stayAlive(ctx, transfer);
+  extendTimeout(ctx, transfer);
   if (body.kind === "sync.done" && transfer.phase === "streaming" && transfer.isDelta)
     drain(ctx, transfer); // a delta requester fetched the last rows itself
-  const noted = { kind: "sync.noted", ...scopeOf(ctx), transfer: transfer.id } as const;
+  const noted = { kind: "sync.noted", ...syncHeader(ctx), transfer: transfer.id } as const;
   if (body.kind === "sync.recent-req" && body.from > transfer.replayedTo) {
     transfer.replayedTo = body.from;
     transfer.steps++;
@@ -262,7 +262,7 @@ export function onDrainRequest(
  * Extends the transfer's timeout. A finishing requester gets all the time it needs, since it reads
  * a whole store. Its Paxos catch-up afterwards is limited to `drainMaxMs`.
  */
-export function stayAlive(ctx: StepContext, transfer: Transfer): void {
+export function extendTimeout(ctx: StepContext, transfer: Transfer): void {
   if (transfer.phase === "streaming")
     armTimer(ctx, timerOf(transfer, "expire"), timingOf(ctx).expireMs);
   else if (
@@ -282,7 +282,7 @@ function recent(ctx: StepContext, transfer: Transfer, from: number): AnswerOf<"s
     last,
     SYNC_RECENT_COUNT_MAX,
   );
-  return { kind: "sync.recent", ...scopeOf(ctx), transfer: transfer.id, from, last, batches };
+  return { kind: "sync.recent", ...syncHeader(ctx), transfer: transfer.id, from, last, batches };
 }
 
 /**
@@ -317,7 +317,7 @@ export function onVerifyScan(ctx: StepContext, transfer: Transfer): void {
         );
   const fields = {
     kind: "sync.verify",
-    ...scopeOf(ctx),
+    ...syncHeader(ctx),
     transfer: transfer.id,
     version: scan.version,
     root: digest,

@@ -22,32 +22,39 @@ import { historyIn } from "../store/versions.ts";
 import type { Answer, WireRequest } from "../wire/messages.ts";
 import { syncRequests } from "../wire/sync-messages.ts";
 import { abandon } from "./abandon.ts";
-import { isCurrentTransfer, onAlive, onKeepaliveTimer, onStart } from "./begin.ts";
+import { isCurrentTransfer, onKeepaliveReply, onKeepaliveTimer, onSyncStart } from "./begin.ts";
 import { onChunk, onCopied } from "./copy.ts";
 import { onRangeDigests, onRangeRows, onWalkTimer, resendRangeRequest } from "./delta.ts";
-import { onFinished, onRecent, onReplayed, onScan, onVerify, replayAgain } from "./finish.ts";
-import { onHoldFacts, onHoldRelease, onHoldRenew, onHoldReq, onHoldTimer } from "./hold.ts";
+import {
+  onFinished,
+  onProviderRoot,
+  onReplayBatch,
+  onReplayed,
+  retryReplay,
+  stepLocalVerify,
+} from "./finish.ts";
+import { onHoldRelease, onHoldRenew, onHoldReq, onHoldTimer, updateTrimHolds } from "./hold.ts";
 import { decideAfterProbe, probeProviders } from "./probe.ts";
 import { endWrite } from "./progress.ts";
 import {
-  GIVEN_UP,
+  DIVERGED_REASON,
   onHoldAck,
   onHoldRefused,
-  onProviderFacts,
   onRenewTimer,
-  onSilence,
   onSyncReq,
+  onTransferTimeout,
+  updateTransfers,
 } from "./provider.ts";
 import { onDeltaRequest, onTreeScan, replyRange } from "./ranges.ts";
 import {
   abstains,
-  confirmLater,
   onCleared,
-  onFlagged,
   onGrant,
   onProbeReply,
+  onSyncFlagStored,
   onWithdrawn,
   reload,
+  retryQuorumCheck,
   startRequester,
 } from "./requester.ts";
 import {
@@ -60,17 +67,17 @@ import {
   type SyncEffect,
   type SyncEvent,
   type SyncState,
-  scopeOf,
+  syncHeader,
   timingOf,
 } from "./state.ts";
 import {
+  extendTimeout,
   onAbort,
   onChunkAck,
-  onDrainRequest,
+  onFinishRequest,
   onStall,
   onVerifyScan,
   pumpChunks,
-  stayAlive,
 } from "./stream.ts";
 
 const CALL_KINDS: readonly string[] = [
@@ -113,7 +120,7 @@ function take(ctx: StepContext, event: SyncEvent): void {
   switch (event.kind) {
     case "start":
       startRequester(ctx);
-      onHoldFacts(ctx);
+      updateTrimHolds(ctx);
       return;
     case "request":
       onRequest(ctx, event.id, event.from, event.body);
@@ -141,8 +148,8 @@ function take(ctx: StepContext, event: SyncEvent): void {
 function onRequest(ctx: StepContext, id: number, from: NodeId, body: WireRequest | SyncCall): void {
   switch (body.kind) {
     case "sync.facts":
-      onHoldFacts(ctx);
-      onProviderFacts(ctx);
+      updateTrimHolds(ctx);
+      updateTransfers(ctx);
       onRequesterFacts(ctx);
       return;
     case "sync.force":
@@ -150,7 +157,7 @@ function onRequest(ctx: StepContext, id: number, from: NodeId, body: WireRequest
       return;
     case "sync.recent-asked":
       for (const transfer of ctx.state.transfers.values())
-        if (transfer.requester === body.peer) stayAlive(ctx, transfer);
+        if (transfer.requester === body.peer) extendTimeout(ctx, transfer);
       return;
     case "sync.req":
       onSyncReq(ctx, id, from, body);
@@ -165,7 +172,7 @@ function onRequest(ctx: StepContext, id: number, from: NodeId, body: WireRequest
       onHoldRelease(ctx, id, from, body);
       return;
     case "sync.start":
-      onStart(ctx, id, from, body);
+      onSyncStart(ctx, id, from, body);
       return;
     case "sync.chunk":
       onChunk(ctx, id, from, body);
@@ -174,7 +181,7 @@ function onRequest(ctx: StepContext, id: number, from: NodeId, body: WireRequest
     case "sync.verify-req":
     case "sync.done":
     case "sync.keepalive":
-      onDrainRequest(ctx, from, id, body);
+      onFinishRequest(ctx, from, id, body);
       return;
     case "sync.range-req":
     case "sync.range-want":
@@ -200,7 +207,7 @@ function onRequesterFacts(ctx: StepContext): void {
 function force(ctx: StepContext, id: number): void {
   const { state } = ctx;
   const { requester } = state;
-  emitAnswer(ctx, id, { kind: "sync.noted", ...scopeOf(ctx), transfer: new Uint8Array(8) });
+  emitAnswer(ctx, id, { kind: "sync.noted", ...syncHeader(ctx), transfer: new Uint8Array(8) });
   if (requester.flag !== null || (requester.phase !== "joined" && requester.phase !== "probing")) {
     mark(ctx, "sync.under-way", "a sync is under way already");
     return;
@@ -229,7 +236,7 @@ function onAborted(
       reason === "trimmed" || reason === "provider-syncing" ? timingOf(ctx).backoffMs : 0,
     );
   else mark(ctx, "sync.foreign", `${from} ends a transfer that is over`);
-  emitAnswer(ctx, id, { kind: "sync.noted", ...scopeOf(ctx), transfer: name });
+  emitAnswer(ctx, id, { kind: "sync.noted", ...syncHeader(ctx), transfer: name });
 }
 
 /** Abandons a transfer that the provider has ended or refused. */
@@ -263,7 +270,7 @@ function onAnswer(ctx: StepContext, from: NodeId, requestId: number, body: Answe
         ctx.state.requester.phase !== "requested"
       )
         return;
-      if (body.reason === GIVEN_UP)
+      if (body.reason === DIVERGED_REASON)
         halt(
           ctx,
           "PAXOS_FORK",
@@ -272,10 +279,10 @@ function onAnswer(ctx: StepContext, from: NodeId, requestId: number, body: Answe
       else endedBy(ctx, body.reason, Math.max(timingOf(ctx).backoffMs, body.retryAfterMs));
       return;
     case "sync.recent":
-      if (isCurrentTransfer(ctx, from, body.transfer)) onRecent(ctx, body);
+      if (isCurrentTransfer(ctx, from, body.transfer)) onReplayBatch(ctx, body);
       return;
     case "sync.verify":
-      if (isCurrentTransfer(ctx, from, body.transfer)) onVerify(ctx, body);
+      if (isCurrentTransfer(ctx, from, body.transfer)) onProviderRoot(ctx, body);
       return;
     case "sync.range-digests":
       if (isCurrentTransfer(ctx, from, body.transfer)) onRangeDigests(ctx, requestId, body);
@@ -284,7 +291,7 @@ function onAnswer(ctx: StepContext, from: NodeId, requestId: number, body: Answe
       if (isCurrentTransfer(ctx, from, body.transfer)) onRangeRows(ctx, requestId, body);
       return;
     case "sync.noted":
-      if (about.what === "keepalive") onAlive(ctx, from, body.transfer);
+      if (about.what === "keepalive") onKeepaliveReply(ctx, from, body.transfer);
       return;
     case "sync.no-transfer":
       if (isCurrentTransfer(ctx, from, body.transfer)) abandon(ctx, "expired");
@@ -363,7 +370,7 @@ function onTimer(ctx: StepContext, timer: string): void {
     case "hold":
     case "expire":
     case "drain":
-      onSilence(ctx, transfer, what);
+      onTransferTimeout(ctx, transfer, what);
       return;
   }
 }
@@ -372,17 +379,17 @@ function onRequesterTimer(ctx: StepContext, what: string): void {
   const { requester } = ctx.state;
   switch (what) {
     case "probe":
-      requester.phase === "clearing" ? confirmLater(ctx) : decideAfterProbe(ctx);
+      requester.phase === "clearing" ? retryQuorumCheck(ctx) : decideAfterProbe(ctx);
       return;
     case "retry":
       if (requester.phase === "probing") probeProviders(ctx);
       return;
     case "keep":
       onKeepaliveTimer(ctx);
-      replayAgain(ctx);
+      retryReplay(ctx);
       return;
     case "scan":
-      onScan(ctx);
+      stepLocalVerify(ctx);
       return;
     case "walk":
       onWalkTimer(ctx);
@@ -406,7 +413,7 @@ function onStored(ctx: StepContext, ticket: number): void {
   if (requester.progress !== null) endWrite(requester.progress, ctx.monotonicMs);
   switch (purpose) {
     case "flag":
-      onFlagged(ctx);
+      onSyncFlagStored(ctx);
       return;
     case "clear":
       onCleared(ctx);

@@ -54,7 +54,7 @@ type ProviderRun = {
 type Span = { readonly from: Uint8Array; to: Uint8Array; rowCount: number };
 
 /** Differing leaves ("runs" of rows) of the digest tree that are repaired together. */
-export type RunBatch = {
+export type LeafBatch = {
   readonly runs: readonly ProviderRun[];
   /** How many of `runs` have been compared with the local rows. `readAt` is the resume key in the next. */
   readCount: number;
@@ -87,7 +87,7 @@ export type DeltaWalk = {
   /** The provider's tree nodes whose children or row digests the pending request asks for. */
   requested: readonly ProviderNode[];
   /** The differing leaves of the digest tree that are being repaired. */
-  batch: RunBatch | null;
+  batch: LeafBatch | null;
   /**
    * The first remaining local row after the provider's last key; null until some have been deleted.
    */
@@ -125,7 +125,7 @@ export const newWalk = (about: {
  * The nodes to request next: the first that differ, all on one level. Empty once everything is
  * compared. `onEqual` is called for each node that is skipped.
  */
-export function nextNodes(
+export function nextDiffNodes(
   walk: DeltaWalk,
   own: DigestNode,
   onEqual: (rowCount: number) => void,
@@ -215,7 +215,7 @@ function runOf({ after, end }: ProviderNode, packed: Uint8Array): ProviderRun {
   return { after, end, items, missing: new Map(items.map((item, at) => [item, at])) };
 }
 
-const newBatch = (runs: readonly ProviderRun[]): RunBatch => ({
+const newBatch = (runs: readonly ProviderRun[]): LeafBatch => ({
   runs,
   readCount: 0,
   readAt: null,
@@ -230,7 +230,7 @@ const newBatch = (runs: readonly ProviderRun[]): RunBatch => ({
  */
 export function compareLocalRows(
   walk: DeltaWalk,
-  batch: RunBatch,
+  batch: LeafBatch,
   view: StoreSnapshot,
   limits: BlockLimits,
 ): boolean {
@@ -273,7 +273,7 @@ export function compareLocalRows(
 
 /** Groups the first `countMax` missing rows by tree leaf, for a RANGE_WANT request. */
 export function wantedRuns(
-  { wanted }: RunBatch,
+  { wanted }: LeafBatch,
   countMax: number,
 ): { readonly end: Uint8Array; readonly items: readonly number[] }[] {
   const runs: { end: Uint8Array; items: number[] }[] = [];
@@ -289,7 +289,7 @@ export function wantedRuns(
  * Checks the rows of RANGE_ROWS against their listed digests and removes them from `wanted`. Throws
  * FRAME_CORRUPT.
  */
-export function takeRows(walk: DeltaWalk, batch: RunBatch, raw: Uint8Array): readonly Op[] {
+export function takeRows(walk: DeltaWalk, batch: LeafBatch, raw: Uint8Array): readonly Op[] {
   const { batch: ops, prev } = decodeBatch(raw);
   if (prev !== null || ops.length === 0 || ops.length > batch.wanted.length)
     throw wrong(`${ops.length} rows, ${batch.wanted.length} are wanted`);
@@ -297,7 +297,7 @@ export function takeRows(walk: DeltaWalk, batch: RunBatch, raw: Uint8Array): rea
   for (const [at, op] of ops.entries()) {
     if (op.op !== "put" || op.wroteAt === undefined)
       throw wrong(`copied rows were wanted, not ${op.op}`);
-    const { run, item } = batch.wanted[at] as RunBatch["wanted"][number];
+    const { run, item } = batch.wanted[at] as LeafBatch["wanted"][number];
     const digest = itemDigest(
       walk.salt,
       op.key,
@@ -314,7 +314,7 @@ export function takeRows(walk: DeltaWalk, batch: RunBatch, raw: Uint8Array): rea
 }
 
 /** The key that one commit reaches: `goal`, unless too many rows must be deleted before it. */
-export function commitEndKey({ stale }: RunBatch, goal: Uint8Array): Uint8Array {
+export function commitEndKey({ stale }: LeafBatch, goal: Uint8Array): Uint8Array {
   let rowCount = 0;
   let reached = goal;
   for (const span of stale) {
@@ -327,7 +327,7 @@ export function commitEndKey({ stale }: RunBatch, goal: Uint8Array): Uint8Array 
 }
 
 /** Returns the deletes for the stale local rows up to key `upTo`. Later rows stay in the batch. */
-export function erasures(batch: RunBatch, upTo: Uint8Array): Op[] {
+export function takeDeletes(batch: LeafBatch, upTo: Uint8Array): Op[] {
   const ops: Op[] = [];
   const later: Span[] = [];
   for (const span of batch.stale) {

@@ -16,7 +16,7 @@ import { KV_FORMAT, kvStateOf, NO_BYTES, REVISIONS_FORMAT } from "../../../src/e
 import { revisionedKvService } from "../../../src/engine/kv/service.ts";
 import type { KvView } from "../../../src/engine/kv/stored.ts";
 import { unlimitedRange } from "../../../src/engine/kv/txn.ts";
-import { configMap, putMap } from "../../../src/engine/paxos/cluster-map.ts";
+import { initialMap, putMap } from "../../../src/engine/paxos/cluster-map.ts";
 import {
   type FrozenState,
   frozenState,
@@ -97,7 +97,7 @@ export class Bench {
       rank: at + 1,
       birth: new Uint8Array(8).fill(at + 1),
     }));
-    addToOverlay(this.layer, 1, [putMap({ ...configMap(members), version: 1 })]);
+    addToOverlay(this.layer, 1, [putMap({ ...initialMap(members), version: 1 })]);
   }
 
   get source(): KvView {

@@ -46,7 +46,7 @@ export const foundingMutants: readonly Mutant[] = [
   ]),
   tested("founds-without-listening", "paxos/founding", "listens first", [
     FOUNDING,
-    "return «LISTENING»;",
+    "return «FOUNDING_UNDER_WAY»;",
     "null",
   ]),
   seeded("newcomer-ignores-callers", [NEWCOMER, "this.listener.callers.recent()", "[]"]),

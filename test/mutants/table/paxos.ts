@@ -35,8 +35,8 @@ export const paxosMutants: readonly Mutant[] = [
     name: "paxos.keep-broken-chain",
     area: "sync",
     edits: [
-      ["paxos/acceptor", "if («follows(entry, state.lastHash)») return hasRoom", "true"],
-      ["paxos/collector", "follows(entry, tip)", "true"],
+      ["paxos/acceptor", "if («chainsTo(entry, state.lastHash)») return hasRoom", "true"],
+      ["paxos/collector", "chainsTo(entry, tip)", "true"],
     ],
   },
   {
@@ -115,7 +115,7 @@ export const paxosMutants: readonly Mutant[] = [
     edits: [
       [
         "paxos/clients",
-        "leasesHold(state, monotonicMs) && «isSettled(state)»",
+        "hasLeaseQuorum(state, monotonicMs) && «isLeaderReady(state)»",
         "($& || state.leading !== null)",
       ],
     ],

@@ -26,7 +26,7 @@ export const slowMutants: readonly Mutant[] = [
       "Math.max(backedOffMs(floorMs, state.lateRounds.count), timeoutAfter(floorMs, flushMs))",
       "floorMs",
     ],
-    ["&& «pendingVoteMs(state) !== null»", "false"],
+    ["&& «voteWriteSinceMs(state) !== null»", "false"],
   ),
   bySeed("begin-resent-into-moving-link", ["hasVersion(inflights, version)", "false"]),
   bySeed("stuck-primary-keeps-log", ["this.failover.isStuck(config, sample)", "false"]),
@@ -100,7 +100,7 @@ export const slowMutants: readonly Mutant[] = [
     "false",
   ]),
   byTest("successor-never-named", "hands over in four", [
-    "roundMs(ctx, HANDOVER_MS)",
+    "roundTimeoutMs(ctx, HANDOVER_MS)",
     "HANDOVER_MS",
   ]),
   byTest("overtaken-candidate-waits", "has been overtaken", [

@@ -95,7 +95,7 @@ export const syncMutants: readonly Mutant[] = [
   {
     name: "sync.forgotten-erase",
     area: "sync",
-    edits: [["applyOps(position + 1, raw, decoded)", '$&.filter(({ op }) => op === "put")']],
+    edits: [["replayOps(position + 1, raw, decoded)", '$&.filter(({ op }) => op === "put")']],
   },
   {
     name: "sync.resume-from-newest",

@@ -12,7 +12,7 @@ import { equalBytes, utf8 } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { binarySearch } from "../../base/search.ts";
-import { historyNames, historyVersion } from "../../paxos/services/services.ts";
+import { changedKeysOf, historyVersion } from "../../paxos/services/services.ts";
 import { decodeBatch } from "../../store/batch.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import {
@@ -92,7 +92,7 @@ export function changesAfter<Change extends Keyed>(
     if (bytes >= PAGE_BYTES || versions >= PAGE_VERSIONS)
       return { changes, upTo: version - 1, more: true };
     versions++;
-    if (!historyNames(row).some((name) => begins(name, prefix))) continue;
+    if (!changedKeysOf(row).some((name) => begins(name, prefix))) continue;
     const found = read(rows, version);
     bytes += found.batchBytes;
     for (const change of found.changes) if (begins(change.key, prefix)) changes.push(change);

@@ -11,7 +11,7 @@ import { shellQuote } from "../../base/text.ts";
 import { acceptsKeys } from "../../store/keys.ts";
 import { isDamage } from "../../store/lmdb/audit.ts";
 import { fileBytesOf } from "../../store/lmdb/file.ts";
-import { isFlagged } from "../../sync/records.ts";
+import { hasSyncFlag } from "../../sync/records.ts";
 import type { Answer } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { DamageRegistry } from "../damage.ts";
@@ -183,7 +183,7 @@ export class StoreGuard {
     if (!existsSync(damagedFile(node.dir))) return;
     const isCopying = (): boolean => {
       using snap = disk.snapshot();
-      return isFlagged(snap);
+      return hasSyncFlag(snap);
     };
     if (!damage.has("store") && isCopying()) this.report("store", "found before this start", true);
     while (!signal.aborted && isCopying()) await pause(ASK_EVERY_MS, signal);

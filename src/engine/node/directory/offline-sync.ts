@@ -24,7 +24,7 @@ import {
   type VersionRange,
   ZERO_HASH,
 } from "../../store/versions.ts";
-import { isFlagged, resumePoint, syncRows } from "../../sync/records.ts";
+import { hasSyncFlag, resumePoint, syncRows } from "../../sync/records.ts";
 import {
   DEFAULT_LIMITS,
   initialSync,
@@ -145,7 +145,7 @@ class Source {
 
   constructor(node: NodeConfig, disk: Disk) {
     using now = disk.snapshot();
-    if (isFlagged(now))
+    if (hasSyncFlag(now))
       throw new EngineError(
         "NOT_READY",
         `${node.dir} has an incomplete store itself: its own sync has not finished`,
@@ -202,7 +202,7 @@ class OfflineCopy {
     snap.get("accepts", acceptsKeys.vote());
     const own = historyIn(snap);
     const floor = syncRows.floor(snap);
-    const isHalf = isFlagged(snap);
+    const isHalf = hasSyncFlag(snap);
     const needed = isHalf ? floor : Math.max(floor, own.last);
     if (source.history.last < needed)
       throw new EngineError(

@@ -11,7 +11,7 @@ import {
   planRecovery,
 } from "../../assembly/recovery.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
-import { configMap, putMap } from "../../paxos/cluster-map.ts";
+import { initialMap, putMap } from "../../paxos/cluster-map.ts";
 import { FINALIZE_OPS } from "../../paxos/finalized.ts";
 import { overlayOps } from "../../paxos/services/overlay.ts";
 import type { VersionJump } from "../../paxos/version-jump.ts";
@@ -99,7 +99,7 @@ export function afterRestore(
   changes: readonly Op[],
 ): VersionJump & { readonly batch: readonly Op[] } {
   const draft = new PlannedVersions(snap, `restored as cluster ${node.clusterId.toHex()}`);
-  const map = configMap(votersOf(node));
+  const map = initialMap(votersOf(node));
   const leap = draft.leap(Date.now(), (version) => [
     putMap({ ...map, version }),
     ...FINALIZE_OPS,

@@ -5,7 +5,7 @@
  */
 import type { PinnedSnapshot } from "../../admin/store-rows.ts";
 import { EngineError } from "../../base/errors.ts";
-import { hasGrown } from "../../sync/provider.ts";
+import { hasGrownTooMuch } from "../../sync/provider.ts";
 import { type StoreViews, SYNC_TIMING } from "../../sync/state.ts";
 
 export type SnapshotLimits = {
@@ -27,7 +27,7 @@ export function holdSnapshot(
   const stepped = (): void => {
     const nowMs = monotonicMs();
     const grownBytes = views.fileBytes() - fileBytes;
-    const hasOutgrown = hasGrown(fileBytes, grownBytes) && grownBytes > limits.growthBytes();
+    const hasOutgrown = hasGrownTooMuch(fileBytes, grownBytes) && grownBytes > limits.growthBytes();
     if (nowMs - sinceMs > SYNC_TIMING.snapshotAgeMaxMs || hasOutgrown)
       throw new EngineError(
         "TIMEOUT",

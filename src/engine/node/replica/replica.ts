@@ -23,13 +23,13 @@ import type { AppliedStore } from "../../kv/api/watch.ts";
 import { type ReplicaView, replicaView, requireNotSyncing } from "../../operations/replica-view.ts";
 import { PAXOS_TIMING, type PaxosConfig } from "../../paxos/config.ts";
 import { FINALIZE_OPS, PUT_FINALIZED } from "../../paxos/finalized.ts";
-import { LAG_COUNT, REST_FACTOR } from "../../paxos/history.ts";
+import { APPLY_LAG_MAX, APPLY_PAUSE_FACTOR } from "../../paxos/history.ts";
 import {
   type RowSpan,
   type UnappliedChanges,
   unappliedIn,
 } from "../../paxos/services/large-read.ts";
-import { layersOf } from "../../paxos/services/view.ts";
+import { overlaysAt } from "../../paxos/services/view.ts";
 import type { PaxosState } from "../../paxos/state.ts";
 import { acceptsKeys } from "../../store/keys.ts";
 import { DEFAULT_LIMITS, SYNC_TIMING, type SyncConfig } from "../../sync/state.ts";
@@ -164,7 +164,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
     unapplied: (spans) =>
       applied.read((snap) => {
         const { state } = core;
-        return unappliedIn(layersOf({ state, snap }, state.last), spans, state.last);
+        return unappliedIn(overlaysAt({ state, snap }, state.last), spans, state.last);
       }),
     hold: () => applied.hold(CLIENT_READ_LIMITS),
     pinDump: () => applied.pin(dumpLimits(() => disk.storeRoomBytes())),
@@ -350,8 +350,8 @@ function paxosConfig(node: NodeConfig, birth: Uint8Array): PaxosConfig {
     foundingOps: hasOneBinary ? FINALIZE_OPS : [PUT_FINALIZED],
     timing: PAXOS_TIMING,
     keepCount: KEEP_COUNT,
-    lagCount: LAG_COUNT,
-    restFactor: REST_FACTOR,
+    lagCount: APPLY_LAG_MAX,
+    restFactor: APPLY_PAUSE_FACTOR,
   };
 }
 

@@ -13,9 +13,9 @@ import {
   allMembers,
   anyMemberOf,
   type ClusterMap,
+  findVoter,
   invitationRow,
   memberAddressRow,
-  memberOf,
   type PaxosMember,
   settingsOf,
 } from "../../paxos/cluster-map.ts";
@@ -153,7 +153,7 @@ function mustBeApplicant({ name }: Admitter, { id, birth }: Applicant, found: Fo
 export function votersFor(admitter: Admitter, id: string, unusedBirth: Uint8Array): PaxosMember[] {
   const map = admitter.map();
   const isFirstMap = map.version === 0 && admitter.isFounder;
-  const own = isFirstMap ? null : memberOf(map, id);
+  const own = isFirstMap ? null : findVoter(map, id);
   return map.members.map((each) => (each === own ? { ...each, birth: unusedBirth } : each));
 }
 

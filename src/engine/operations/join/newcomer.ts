@@ -12,7 +12,7 @@ import {
   type PollRound,
   whyNotFoundable,
 } from "../../paxos/founding.ts";
-import { awaitsStart, type Reachability } from "../../paxos/reach.ts";
+import { awaitsPeerStart, type Reachability } from "../../paxos/reach.ts";
 import { RecentCallers } from "./callers.ts";
 import type { FirstStartDeps } from "./deps.ts";
 import { findMarkedDisk } from "./marked-disk.ts";
@@ -86,7 +86,7 @@ export class Newcomer<Said extends FounderReport, Welcome> {
     if (outcome.kind === "admitted") return outcome.welcome;
     this.report.waits(outcome);
     const contacts = { self: deps.name, reach: reachIn(round), callers };
-    this.isAwaitingStart = !outcome.isMistake && awaitsStart(contacts, { isFirstStart: true });
+    this.isAwaitingStart = !outcome.isMistake && awaitsPeerStart(contacts, { isFirstStart: true });
     yield* deps.pause(ROUND_MS);
     return null;
   }

@@ -11,12 +11,12 @@ import { invariant } from "../../base/invariant.ts";
 import type { Task } from "../../host/task.ts";
 import type { Ballot } from "../../paxos/ballot.ts";
 import {
-  diskUseFrom,
+  decideFirstStart,
+  FOUNDING_UNDER_WAY,
   type FoundingWait,
   firstStartAnswer,
-  LISTENING,
+  inferPriorUse,
   type PriorUse,
-  preparedStep,
 } from "../../paxos/founding.ts";
 import { type Answer, type RequestOf, refused, type WireRequest } from "../../wire/messages.ts";
 import { invitedDiskIn } from "../../wire/released-sentences.ts";
@@ -100,7 +100,7 @@ export class PreparedStart {
       if (deps.monotonicMs() >= listenedMs) this.unlisted ??= [];
       const isFounder = deps.life() === "prepared" && equalBytes(listedBirth, deps.birth());
       const next = isFounder
-        ? preparedStep(name, order, pasts, { callers: this.unlisted, markedDisk })
+        ? decideFirstStart(name, order, pasts, { callers: this.unlisted, markedDisk })
         : ({ kind: "renew" } as const);
       if (next.kind === "keep") deps.mark("founding.keeps", "keeps the prepared birth");
       const used = [...pasts].flatMap(([each, { kind }]) => (kind === "used" ? each : []));
@@ -109,7 +109,7 @@ export class PreparedStart {
         yield* deps.setLife("started");
         return next.kind === "renew";
       }
-      if (waiting === LISTENING) continue;
+      if (waiting === FOUNDING_UNDER_WAY) continue;
       this.report.waits(waiting);
       deps.onWait(this.report);
     }
@@ -121,7 +121,7 @@ export class PreparedStart {
     const answer = yield* deps.ask(name, deps.probe, PROBE_MS);
     if (answer instanceof EngineError)
       return [name, { kind: "silent", detail: `is not reached: ${answer.message}` }];
-    return [name, diskUseFrom(answer, voter?.birth, deps.restored?.get(name))];
+    return [name, inferPriorUse(answer, voter?.birth, deps.restored?.get(name))];
   }
 
   /** Asks members to commit the new disk ID. Returns null on success, or else why it waits. */

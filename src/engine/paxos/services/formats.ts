@@ -21,7 +21,7 @@ export function checkFormats(services: readonly PaxosService[], snap: Snapshot):
  * Why a chosen version cannot be applied, or null. Hot path: most keys differ in length or in their
  * first bytes.
  */
-export function newerFormat(services: readonly PaxosService[], ops: WriteBatch): string | null {
+export function whyFormatTooNew(services: readonly PaxosService[], ops: WriteBatch): string | null {
   for (const op of ops) {
     if (op.op !== "put" || op.value.length !== 1) continue;
     for (const { name, format } of services) {

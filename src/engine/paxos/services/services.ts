@@ -49,7 +49,7 @@ export type LeaderTerm = {
 };
 
 /** Evaluates a service's commands of one proposal. Each sees the writes of those before it. */
-export type Proposal = {
+export type BatchEvaluator = {
   /** Evaluates a command, or returns null to defer it. `isFirst` means that the proposal has no write yet. */
   evaluate(command: PaxosCommand, isFirst: boolean): CommandResult | null;
   /** Whether the proposal has used its time, so other work must run before the next command. */
@@ -84,7 +84,7 @@ export type PaxosService = {
    */
   readonly seesBatch?: boolean;
   /** Starts a stateful evaluation of one proposal. If it returns one, that is used instead of `evaluate`. */
-  begin?(view: View, version: number, term: LeaderTerm): Proposal | null;
+  begin?(view: View, version: number, term: LeaderTerm): BatchEvaluator | null;
   /** Whether a command never writes, and is to be answered without waiting for a disk. */
   isUrgent?(body: WireRequest): boolean;
   /** Answers a command without queueing it, from the `chosen` state. Null if `proposed` writes would change that. */
@@ -163,7 +163,7 @@ export function evaluate(
   const opsMax = PROPOSAL_OPS_MAX - services.length * SERVICE_ROWS;
   const written = emptyOverlay();
   const batchView = overlaid(view, written);
-  const proposals = new Map<PaxosService, Proposal | null>();
+  const proposals = new Map<PaxosService, BatchEvaluator | null>();
   let isSpent = false;
   let bytes = 0;
   let isEnded = false; // set by a command that must be proposed alone
@@ -312,7 +312,7 @@ function encodeHistory(service: PaxosService, ops: readonly Op[], version: numbe
 export const historyVersion = (row: Uint8Array): number => readU64be(row, 1) ?? 0;
 
 /** The keys that a history row lists as changed, in batch order. */
-export function historyNames(row: Uint8Array): Uint8Array[] {
+export function changedKeysOf(row: Uint8Array): Uint8Array[] {
   const names: Uint8Array[] = [];
   for (let at = 9; at + 3 <= row.length; ) {
     const end = at + 3 + (((row[at + 1] ?? 0) << 8) | (row[at + 2] ?? 0));

@@ -45,12 +45,12 @@ export function viewAt(ctx: Source, version: number): View {
   let overlays: readonly RowOverlay[] | null = null; // built lazily, since most writes read nothing
   const { snap } = ctx;
   const get = (key: Uint8Array): ViewValue | null => {
-    overlays ??= layersOf(ctx, version);
+    overlays ??= overlaysAt(ctx, version);
     return lookUpRow(snap, overlays, key);
   };
   return {
     get,
-    range: (from, to, options) => rangeOf(snap, layersOf(ctx, version), from, to, options),
+    range: (from, to, options) => rangeOf(snap, overlaysAt(ctx, version), from, to, options),
   };
 }
 
@@ -90,8 +90,8 @@ export function lookUpRow(
 }
 
 /** Returns the overlays of the unapplied versions, newest first. */
-export function layersOf({ state }: Source, version: number): RowOverlay[] {
-  const layers = [state.leaving, waitingLayer(state)].filter(
+export function overlaysAt({ state }: Source, version: number): RowOverlay[] {
+  const layers = [state.leaving, mergeWaiting(state)].filter(
     ({ rows, ranges }) => rows.size + ranges.length > 0,
   );
   for (let next = state.last + 1; next <= version; next++) {
@@ -102,7 +102,7 @@ export function layersOf({ state }: Source, version: number): RowOverlay[] {
 }
 
 /** The overlay of the versions chosen since the last commit began. */
-export function waitingLayer({ waiting, unmerged }: Unapplied): RowOverlay {
+export function mergeWaiting({ waiting, unmerged }: Unapplied): RowOverlay {
   for (const { version, ops, layer } of unmerged) {
     if (layer === null) addToOverlay(waiting, version, ops);
     else mergeOverlay(waiting, layer);

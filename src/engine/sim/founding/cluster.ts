@@ -8,7 +8,7 @@ import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { majorityAmong } from "../../base/majority.ts";
-import { type ClusterMap, memberOf } from "../../paxos/cluster-map.ts";
+import { type ClusterMap, findVoter } from "../../paxos/cluster-map.ts";
 import type { PaxosConfig } from "../../paxos/config.ts";
 import { canVote } from "../../paxos/queries.ts";
 import { storedVote } from "../../paxos/records.ts";
@@ -152,7 +152,7 @@ export class FoundingCluster extends ScriptedPaxos {
 
   diskLine(id: NodeId): string {
     const { birth, config } = this.dirOf(id);
-    const member = this.clients.checkers.map && memberOf(this.clients.checkers.map, id);
+    const member = this.clients.checkers.map && findVoter(this.clients.checkers.map, id);
     const proposal = config === null && this.joinOf(id)?.newcomer?.founder.report().proposal;
     const parts = [
       `disk ${birth.toHex()}`,
@@ -189,7 +189,7 @@ export class FoundingCluster extends ScriptedPaxos {
 
   private isNamed(id: NodeId): boolean {
     const { map } = this.clients.checkers;
-    const member = map && memberOf(map, id);
+    const member = map && findVoter(map, id);
     return member !== null && equalBytes(member.birth, this.birthOf(id));
   }
 

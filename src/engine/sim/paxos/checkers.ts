@@ -9,10 +9,10 @@ import { equalBytes, toHex } from "../../base/bytes.ts";
 import type { Op, WriteBatch } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { type Ballot, ballotText, compareBallots, NO_BALLOT } from "../../paxos/ballot.ts";
-import { type ClusterMap, configMap, majorityOf, mapInBatch } from "../../paxos/cluster-map.ts";
-import { isSettled, leasesHold } from "../../paxos/queries.ts";
+import { type ClusterMap, initialMap, majorityOf, mapInBatch } from "../../paxos/cluster-map.ts";
+import { hasLeaseQuorum, isLeaderReady } from "../../paxos/queries.ts";
 import {
-  entryOf,
+  paxosEntry,
   readAccepted,
   type StoredAccepted,
   storedAccepted,
@@ -23,7 +23,7 @@ import { acceptsKeys } from "../../store/keys.ts";
 import { treeIterate } from "../../store/tree.ts";
 import { keyText, openStored } from "../../store/value.ts";
 import { batchOf, historyIn, replicatedOf, sha256Of } from "../../store/versions.ts";
-import { isFlagged, syncRows } from "../../sync/records.ts";
+import { hasSyncFlag, syncRows } from "../../sync/records.ts";
 import { type DiskImage, DiskSnapshot } from "../world/disk.ts";
 import { DAEMON } from "../world/process.ts";
 import type { PaxosCluster } from "./world.ts";
@@ -128,8 +128,8 @@ export class PaxosCheckers {
       const { nowMs } = this.cluster.world;
       if (
         state &&
-        isSettled(state) &&
-        leasesHold(state, nowMs * this.cluster.world.node(id).clockRate)
+        isLeaderReady(state) &&
+        hasLeaseQuorum(state, nowMs * this.cluster.world.node(id).clockRate)
       )
         return `I13 ${id} may still read on its leases, and ${newest?.id} leads under ${ballotText(newest?.ballot ?? NO_BALLOT)}`;
     }
@@ -153,7 +153,7 @@ export class PaxosCheckers {
 
   /** The map that decided a version. A change takes effect from the next version on. */
   private mapFor(version: number): ClusterMap {
-    return this.maps.findLast((map) => map.version < version) ?? configMap(this.cluster.members);
+    return this.maps.findLast((map) => map.version < version) ?? initialMap(this.cluster.members);
   }
 
   /** The newest version on a node's disk. */
@@ -219,7 +219,7 @@ export class PaxosCheckers {
     }
     const state = this.cluster.stateOf(id);
     seen.state = state;
-    if (node.disk !== seen.disk) seen.isFlagged = isFlagged(this.cluster.snapOf(id));
+    if (node.disk !== seen.disk) seen.isFlagged = hasSyncFlag(this.cluster.snapOf(id));
     if (state?.phase === "syncing" || seen.isFlagged) return this.checkFlagged(id, seen);
     if (state !== null && state.last !== seen.last) {
       const wrong = this.checkHistory(id, state, seen);
@@ -268,7 +268,7 @@ export class PaxosCheckers {
       return `I5 ${id} went back from version ${seen.last} to ${state.last}`;
     for (const { version, ballot, batch } of state.unapplied) {
       if (version <= seen.last) continue;
-      const wrong = this.agree(id, entryOf(version, ballot, batch));
+      const wrong = this.agree(id, paxosEntry(version, ballot, batch));
       if (wrong !== null) return wrong;
     }
     seen.last = state.last;

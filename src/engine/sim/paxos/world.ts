@@ -20,11 +20,11 @@ import type { DataFolder } from "../../host/disks.ts";
 import { kvStateOf as revisionsIn } from "../../kv/schema.ts";
 import type { KvView } from "../../kv/stored.ts";
 import { type Ballot, ballotText } from "../../paxos/ballot.ts";
-import { SWEEP_TIMER } from "../../paxos/clients.ts";
+import { EXPIRY_TIMER } from "../../paxos/clients.ts";
 import { allMembers, type ClusterMap, type PaxosMember } from "../../paxos/cluster-map.ts";
 import { PAXOS_TIMING, type PaxosConfig, type PaxosTiming } from "../../paxos/config.ts";
 import { RENEW_TIMER } from "../../paxos/eligibility.ts";
-import { LAG_COUNT } from "../../paxos/history.ts";
+import { APPLY_LAG_MAX } from "../../paxos/history.ts";
 import type { RegisterOwner } from "../../paxos/services/log.ts";
 import { viewAt } from "../../paxos/services/view.ts";
 import type { PaxosState } from "../../paxos/state.ts";
@@ -32,7 +32,7 @@ import { treeSnapshot, treeStat } from "../../store/memory.ts";
 import type { ByteTree } from "../../store/tree.ts";
 import { keyText } from "../../store/value.ts";
 import { historyIn } from "../../store/versions.ts";
-import { isFlagged } from "../../sync/records.ts";
+import { hasSyncFlag } from "../../sync/records.ts";
 import type { StoreViews, SyncConfig, SyncState } from "../../sync/state.ts";
 import { type Answer, answers, requests, type WireRequest } from "../../wire/messages.ts";
 import type { SimHostOptions } from "../host/host.ts";
@@ -91,7 +91,7 @@ export const paxosWire: WireCodec<WireRequest, Answer, WireRequest, Answer> = {
 };
 
 /** Timers that repeat forever in a settled cluster. */
-const PERIODIC: readonly string[] = [RENEW_TIMER, SWEEP_TIMER];
+const PERIODIC: readonly string[] = [RENEW_TIMER, EXPIRY_TIMER];
 export const NODES_MAX = 9;
 const nameAt = (at: number): NodeId => String.fromCharCode(97 + at) as NodeId;
 
@@ -279,7 +279,7 @@ export class PaxosCluster {
   }
 
   protected configOf(self: NodeId): PaxosConfig {
-    const { timing, lagCount = LAG_COUNT } = this.options;
+    const { timing, lagCount = APPLY_LAG_MAX } = this.options;
     return {
       cluster: this.clusterId,
       self,
@@ -299,7 +299,7 @@ export class PaxosCluster {
 
   /** Whether the node's store is incomplete, because it is copying another's. */
   isCopying(id: NodeId): boolean {
-    return this.stateOf(id)?.phase === "syncing" || isFlagged(this.snapOf(id));
+    return this.stateOf(id)?.phase === "syncing" || hasSyncFlag(this.snapOf(id));
   }
 
   /** The state of a node's daemon, or null where it is down. */
@@ -331,7 +331,7 @@ export class PaxosCluster {
   isWhole(id: NodeId): boolean {
     const snap = this.snapOf(id);
     const first = Math.max(...this.nodeIds.map((other) => this.stateOf(other)?.first ?? 1));
-    return !isFlagged(snap) && historyIn(snap).last + 1 >= first;
+    return !hasSyncFlag(snap) && historyIn(snap).last + 1 >= first;
   }
 
   /**
@@ -342,7 +342,7 @@ export class PaxosCluster {
   isKnownWithout(id: NodeId, change: ClusterMap | null): boolean {
     if (change === null) return true;
     const hasIt = (snap: DiskSnapshot): boolean =>
-      !isFlagged(snap) && historyIn(snap).last >= change.version;
+      !hasSyncFlag(snap) && historyIn(snap).last >= change.version;
     return this.nodeIds.some((other) => other !== id && hasIt(this.snapOf(other)));
   }
 

@@ -6,7 +6,12 @@ import type { NodeId } from "../../base/ids.ts";
 import { PAXOS_TIMING } from "../../paxos/config.ts";
 import { paxosTransitions } from "../../paxos/state.ts";
 import { holdTransitions, providerTransitions, requesterTransitions } from "../../sync/phases.ts";
-import { DEFAULT_LIMITS, SEED_LIMITS, SYNC_TIMING, type SyncLimits } from "../../sync/state.ts";
+import {
+  DEFAULT_LIMITS,
+  STOP_AND_WAIT_LIMITS,
+  SYNC_TIMING,
+  type SyncLimits,
+} from "../../sync/state.ts";
 import { leaseEnded, revisionVerbs } from "../kv/verbs.ts";
 import { runPaxosSeed } from "../paxos/seed.ts";
 import { NODES_MAX, type SyncProfile } from "../paxos/world.ts";
@@ -107,7 +112,7 @@ export function profileNamed(
 ): SyncProfile {
   const isSeed = name === "seed";
   return {
-    limits: { ...(isSeed ? SEED_LIMITS : SCENARIO_LIMITS), chunkKeys },
+    limits: { ...(isSeed ? STOP_AND_WAIT_LIMITS : SCENARIO_LIMITS), chunkKeys },
     timing: SYNC_TIMING,
     isResuming: !isSeed,
     holdsAll: isSeed,

@@ -10,8 +10,8 @@ import type { NodeId } from "../../base/ids.ts";
 import { treeSnapshot } from "../../store/memory.ts";
 import { type ByteTree, type TreeNode, treeCount, treeGet, treeIterate } from "../../store/tree.ts";
 import { historyOf } from "../../store/versions.ts";
-import { heldFrom } from "../../sync/hold.ts";
-import { isHeld } from "../../sync/provider.ts";
+import { lowestHeldVersion } from "../../sync/hold.ts";
+import { hasTrimHold } from "../../sync/provider.ts";
 import { type CursorRow, syncRows } from "../../sync/records.ts";
 import type { SyncState, TrimHold } from "../../sync/state.ts";
 import { mustAbstain } from "../../sync/sync.ts";
@@ -193,7 +193,7 @@ export class SyncCheckers {
         phase === "holding"
           ? (ack?.first ?? first)
           : (isBegun ? row.position : (oldest ?? version)) + 1;
-      if (first > needs && isHeld({ state, monotonicMs }, transfer))
+      if (first > needs && hasTrimHold({ state, monotonicMs }, transfer))
         return `I7 trimmed to ${first}, a hold keeps ${needs}`;
     }
     for (const hold of state.holds.values()) {
@@ -212,7 +212,7 @@ export class SyncCheckers {
       state.holds.size === 0 &&
       state.leading !== null &&
       monotonicMs >= state.leading.waitUntilMs &&
-      heldFrom(state, monotonicMs) !== null
+      lowestHeldVersion(state, monotonicMs) !== null
     )
       return "I7 trimming is off, and nothing is held";
     return null;

@@ -9,7 +9,7 @@ import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { type KvResult, kvRequestOf, kvResultCodec } from "../../kv/commands.ts";
 import { ballotText } from "../../paxos/ballot.ts";
-import { isSettled, leasesHold } from "../../paxos/queries.ts";
+import { hasLeaseQuorum, isLeaderReady } from "../../paxos/queries.ts";
 import { historyIn } from "../../store/versions.ts";
 import type { Answer } from "../../wire/messages.ts";
 import { PaxosCheckers } from "../paxos/checkers.ts";
@@ -163,7 +163,7 @@ export class ScriptedPaxos extends PaxosCluster {
 
   isSettledAt(id: NodeId): boolean {
     const state = this.stateOf(id);
-    return state !== null && isSettled(state) && leasesHold(state, this.monotonicMs(id));
+    return state !== null && isLeaderReady(state) && hasLeaseQuorum(state, this.monotonicMs(id));
   }
 
   /** Sends a write of a new generated key. */
@@ -227,7 +227,7 @@ export class ScriptedPaxos extends PaxosCluster {
     const held =
       leading === null
         ? ""
-        : `, leases of ${this.leaseHolders(id).join(" ") || "nobody"}${isSettled(state) ? "" : ", not settled"}`;
+        : `, leases of ${this.leaseHolders(id).join(" ") || "nobody"}${isLeaderReady(state) ? "" : ", not settled"}`;
     return `${id}: ${phase}${phase === "following" ? ` ${state.leader ?? "nobody"}` : ""}, epoch ${epoch}, promised ${ballotText(promised)}, versions ${first} to ${last}, applied ${applied}${above}${held}${old}`;
   }
 

@@ -4,7 +4,7 @@
  * versions are remembered.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { isSettled, leasesHold } from "../../paxos/queries.ts";
+import { hasLeaseQuorum, isLeaderReady } from "../../paxos/queries.ts";
 import type { ByteTree } from "../../store/tree.ts";
 import type { SyncState } from "../../sync/state.ts";
 import type { PaxosCluster } from "../paxos/world.ts";
@@ -36,7 +36,7 @@ class Watched implements SyncClusterView {
   }
   mayGrant(id: NodeId): boolean {
     const state = this.cluster.stateOf(id);
-    return state !== null && isSettled(state) && leasesHold(state, this.monotonicMs(id));
+    return state !== null && isLeaderReady(state) && hasLeaseQuorum(state, this.monotonicMs(id));
   }
   chosenFirst(): number {
     let first = 1;
