@@ -1,6 +1,6 @@
 /** The answers that the primary of each release gave, as recorded in `fixtures/vectors/admin`. */
 import { expect, test } from "bun:test";
-import { releaseOf } from "../../src/engine/admin/answers.ts";
+import { inferRelease } from "../../src/engine/admin/answers.ts";
 import { schemaErrorIn } from "../../src/engine/admin/shape.ts";
 import { type JsonRoute, ROUTES } from "../../src/engine/admin/table.ts";
 
@@ -9,7 +9,7 @@ test.each([1, 2, 3])(
   async (release) => {
     const file = new URL(`../../fixtures/vectors/admin/0.${release}.0.json`, import.meta.url);
     const answers = await Bun.file(file).json();
-    expect(releaseOf(answers["GET /status"])).toBe(release);
+    expect(inferRelease(answers["GET /status"])).toBe(release);
     for (const [route, answer] of Object.entries(answers))
       expect([route, schemaErrorIn(ROUTES[route as JsonRoute].answer, answer)]).toEqual([
         route,

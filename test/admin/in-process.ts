@@ -1,5 +1,5 @@
 /** Sends requests to the admin port's dispatcher, with only the handlers that a test needs. */
-import { type AdminHandlers, type AdminView, answerAdmin } from "../../src/engine/admin/admin.ts";
+import { type AdminHandlers, type AdminView, dispatchAdmin } from "../../src/engine/admin/admin.ts";
 import { type AdminRouteName, ROUTES } from "../../src/engine/admin/table.ts";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { failureAnswer, type HttpAnswer, jsonAnswer } from "../../src/engine/http/types.ts";
@@ -36,6 +36,6 @@ export async function send(
     handlers: { ...Object.fromEntries(idle), ...handlers },
     ...view,
   } as AdminView;
-  const answer = await (async () => answerAdmin(request, whole))().catch(failureAnswer);
+  const answer = await (async () => dispatchAdmin(request, whole))().catch(failureAnswer);
   return { ...answer, said: JSON.parse(new TextDecoder().decode(answer.body)) };
 }

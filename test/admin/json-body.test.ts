@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { operateHandlers } from "../../src/engine/admin/operate.ts";
+import { replicaHandlers } from "../../src/engine/admin/operate.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { S3Admin } from "../../src/engine/s3/admin/routes.ts";
 import { publicKeysOf, publicKeyTexts } from "../../src/engine/wire/identity.ts";
@@ -17,7 +17,7 @@ const part: never = new Proxy(() => {}, {
 
 /** These check more than the table does. */
 const handlers: NonNullable<Sending["handlers"]> = {
-  ...operateHandlers(() => part),
+  ...replicaHandlers(() => part),
   "POST /s3/job": ({ body: { name, node, graceMs, isDryRun } }) => {
     const admin = new S3Admin({ url: part, health: part, table: part, secret: part, random: part });
     return admin.startJob({ name, node, graceMs, isDryRun });

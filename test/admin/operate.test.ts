@@ -1,6 +1,6 @@
 /** Changing members over the admin port: two decisions, of which the first may have been all that an earlier try came to. */
 import { expect, test } from "bun:test";
-import { operateHandlers, type ReplicaOperator } from "../../src/engine/admin/operate.ts";
+import { type ReplicaOperator, replicaHandlers } from "../../src/engine/admin/operate.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { publicKeysOf, publicKeyTexts } from "../../src/engine/wire/identity.ts";
 import { type Answer, refused, type WireRequest } from "../../src/engine/wire/messages.ts";
@@ -30,7 +30,7 @@ async function endOf(
   body: object,
   operator: Partial<ReplicaOperator>,
 ): Promise<number | string> {
-  const handlers = operateHandlers(() => operator as ReplicaOperator);
+  const handlers = replicaHandlers(() => operator as ReplicaOperator);
   const { status, said } = await send(`POST ${target}`, { body, handlers });
   return (said["error"]?.["code"] as string | undefined) ?? status;
 }

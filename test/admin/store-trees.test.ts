@@ -5,7 +5,11 @@
 
 import { expect, test } from "bun:test";
 import { digestLines } from "../../src/engine/admin/dumps.ts";
-import { answerTouched, overlayUpTo, type PinnedStore } from "../../src/engine/admin/store-rows.ts";
+import {
+  overlayUpTo,
+  type SnapshotProvider,
+  serveChangedKeys,
+} from "../../src/engine/admin/store-rows.ts";
 import { jsonLinesResponse as jsonLines, StoreTrees } from "../../src/engine/admin/store-trees.ts";
 import { u64be, utf8 } from "../../src/engine/base/bytes.ts";
 import type { WriteBatch } from "../../src/engine/base/effects.ts";
@@ -67,7 +71,7 @@ function bench(rows: ByteTree = ROWS) {
       },
     };
   };
-  const store: PinnedStore = {
+  const store: SnapshotProvider = {
     pin,
     moved: async (_, withinMs) => void open.waitsMs.push(withinMs),
     pause: async () => {},
@@ -301,11 +305,11 @@ test("the search for changed keys stops when the client leaves, so that it canno
   );
   const path = "/store/touched?after=0&upTo=4";
   expect(
-    JSON.parse(new TextDecoder().decode((await answerTouched(request(path), store)).body)),
+    JSON.parse(new TextDecoder().decode((await serveChangedKeys(request(path), store)).body)),
   ).toMatchObject({ keys: { length: 9 } }); // `last` once
   expect([open.steps, open.count]).toEqual([4, 0]);
   const gone = new AbortController();
-  const asked = answerTouched(request(path, gone.signal), store);
+  const asked = serveChangedKeys(request(path, gone.signal), store);
   gone.abort();
   await expect(asked).rejects.toMatchObject({ code: "UNAVAILABLE" });
   expect([open.steps, open.count]).toEqual([4, 0]);
@@ -319,7 +323,7 @@ test("versions that are trimmed, in the future, or too large are refused", async
     versionRows([[put("k", "1")], [put("k", "2")], range, many(0), many(50_001)], 3),
   );
   const asked = async (after: number, upTo: number): Promise<unknown> => {
-    const { body } = await answerTouched(
+    const { body } = await serveChangedKeys(
       request(`/store/touched?after=${after}&upTo=${upTo}`),
       store,
     );
@@ -342,7 +346,7 @@ test("a key counts once against the limit, however often it was written", async 
     op: "del",
     key: utf8(`k/${at}`),
   }));
-  const { body } = await answerTouched(
+  const { body } = await serveChangedKeys(
     request("/store/touched?after=0&upTo=2"),
     bench(versionRows([same, same])).store,
   );

@@ -1,5 +1,5 @@
 /** Changes of membership on a cluster of real processes. */
-import type { ClusterLayout } from "../../src/engine/admin/answers.ts";
+import type { ClusterRoles } from "../../src/engine/admin/answers.ts";
 import type { Cluster } from "./cluster.ts";
 import { eventually } from "./eventually.ts";
 
@@ -13,7 +13,7 @@ export async function must(cluster: Cluster, ...words: string[]): Promise<string
 export const adminGet = async <T>(cluster: Cluster, id: string, path: string): Promise<T> =>
   (await (await fetch(`${cluster.admin(id)}${path}`)).json()) as T;
 
-export const layoutAt = (cluster: Cluster, id: string): Promise<ClusterLayout> =>
+export const layoutAt = (cluster: Cluster, id: string): Promise<ClusterRoles> =>
   adminGet(cluster, id, "/members/roles");
 
 /** As this node's config has them. Members that are about to leave it are left out. */

@@ -3,7 +3,11 @@ import { statusLines } from "../../src/cmd/status/screen.ts";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { assessHealth, assessInDetail } from "../../src/engine/health/assess.ts";
-import { type Overview, unevenVotes, ZONE_SERVICES } from "../../src/engine/health/overview.ts";
+import {
+  type Overview,
+  ZONE_SERVICES,
+  zoneVoteWarnings,
+} from "../../src/engine/health/overview.ts";
 import { LOG_PRIMARY, LOG_SECONDARIES } from "../../src/engine/health/quorums.ts";
 import { toPromise } from "../../src/engine/host/task.ts";
 import { METRICS, metricsText } from "../../src/engine/http/metrics.ts";
@@ -503,10 +507,10 @@ test("a zone's loss is survived only if each service keeps its quorum and its da
 });
 
 test("a zone whose votes the others cannot do without is named, unless it is the only one", async () => {
-  expect(unevenVotes(await zoned("xyy"))).toEqual([
+  expect(zoneVoteWarnings(await zoned("xyy"))).toEqual([
     expect.stringContaining("without zone y, Paxos needs 2 and would have 1"),
   ]);
-  for (const zones of ["xyz", "xxx"]) expect(unevenVotes(await zoned(zones))).toEqual([]);
+  for (const zones of ["xyz", "xxx"]) expect(zoneVoteWarnings(await zoned(zones))).toEqual([]);
 });
 
 test("the screen shows the zones, and each volume names those that it needs", async () => {

@@ -1,8 +1,8 @@
 /** Notes in memory, which outlast the schedules that a test makes on them. */
-import type { CursorRows } from "../../src/engine/host/saved-cursor.ts";
+import type { CursorStore } from "../../src/engine/host/saved-cursor.ts";
 import { Future } from "../../src/engine/host/task.ts";
 
-export function memoryNotes(): CursorRows {
+export function memoryNotes(): CursorStore {
   const rows = new Map<string, Uint8Array>();
   return {
     get: (key) => rows.get(key.toHex()),

@@ -1,7 +1,7 @@
 /** Chunks on a simulated node with several disks, which are lost, come back, fill up and are emptied. */
 import { expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
-import { type DataDisk, ownDisk, RESERVE_INODES } from "../../src/engine/host/disks.ts";
+import { type DataDisk, nodeDirDisk, RESERVE_INODES } from "../../src/engine/host/disks.ts";
 import { type Future, spawn, type Task } from "../../src/engine/host/task.ts";
 import { makeBlock } from "../../src/engine/s3/chunks/blocks.ts";
 import { chunkPath, SEALED_FOLDER } from "../../src/engine/s3/chunks/storage/chunks.ts";
@@ -48,7 +48,7 @@ function bench(nodeCount = 3) {
     const fail = (): void => set([ownUse]);
     const apart = { isApart: true, name: "more", isEmptying, takesNew: !isEmptying };
     more.process = { later: own.process.later, halt: fail };
-    act(() => set([ownUse, Object.assign(node.disks.all[1] ?? ownDisk(more, fail), apart)]));
+    act(() => set([ownUse, Object.assign(node.disks.all[1] ?? nodeDirDisk(more, fail), apart)]));
   };
   const finish = <T>(task: Task<T>): T => {
     const results: Future<T>[] = [];
@@ -179,7 +179,7 @@ test("a chunk is no duplicate of one on a lost disk, of one that is gone, or of 
   copy();
   detach();
   expectSpared();
-  act(() => node.disks.set([...node.disks.all, { ...ownDisk(own, () => {}), name: "link" }]));
+  act(() => node.disks.set([...node.disks.all, { ...nodeDirDisk(own, () => {}), name: "link" }]));
   settle();
   expect(idsOn(own)).toEqual(expect.arrayContaining(before));
 });

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { prng } from "../../src/engine/base/prng.ts";
-import { type DataDisk, ownDisk } from "../../src/engine/host/disks.ts";
+import { type DataDisk, nodeDirDisk } from "../../src/engine/host/disks.ts";
 import { SimFiles } from "../../src/engine/sim/host/files.ts";
 import { SCENARIO_LIMITS } from "../../src/engine/sim/volume/area.ts";
 import { readMirror } from "../../src/engine/sim/volume/audit.ts";
@@ -23,7 +23,7 @@ function bench(id: NodeId = c) {
     for (const files of [...inUse.keys()]) if (!all.includes(files)) inUse.delete(files);
     for (const files of all.filter((each) => !inUse.has(each))) {
       const apart = { isApart: true, slot: files === one ? 1 : 2, name: files === one ? "1" : "2" };
-      const used = { ...ownDisk(files, () => {}), ...apart };
+      const used = { ...nodeDirDisk(files, () => {}), ...apart };
       inUse.set(files, used);
       const { later } = world.filesOf(id).process;
       files.process = {
@@ -205,7 +205,7 @@ test.each([[[]], [["notes"]]])(
 test("a mirror that is reached by two paths is no extra of itself", () => {
   const { one, cluster, world, expectWholeOn, incarnation } = bench();
   const before = incarnation();
-  const again = { ...ownDisk(one, () => {}), slot: 2, name: "link" };
+  const again = { ...nodeDirDisk(one, () => {}), slot: 2, name: "link" };
   cluster.act(c, ({ host }) => host.disks.set([...host.disks.all, again]));
   runFor(world, 10_000);
   expect([one.size("v/state.1") > 0, incarnation()]).toEqual([true, before]);

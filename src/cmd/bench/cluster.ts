@@ -7,7 +7,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
-import { jsonObjectIn } from "../../engine/base/json-text.ts";
+import { tryJsonObject } from "../../engine/base/json-text.ts";
 import { plainEnvironment, selfCommand } from "../../engine/node/os/self.ts";
 import { readTextOrNull } from "../../engine/store/os/file-system.ts";
 
@@ -124,7 +124,7 @@ export class BenchCluster implements AsyncDisposable {
 type Ready = { readonly nodes: readonly BenchNode[]; readonly log: { readonly vkey: string } };
 
 function parseReady(line: string): Ready | null {
-  const value = jsonObjectIn(line); // This program wrote it, and any error is on stderr.
+  const value = tryJsonObject(line); // This program wrote it, and any error is on stderr.
   return value?.["event"] === "ready" ? (value as Ready) : null;
 }
 

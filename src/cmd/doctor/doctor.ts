@@ -10,11 +10,11 @@ import { resolveCluster } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
 import type { Survey } from "../../engine/health/machines.ts";
 import {
-  AWAITS_FINALIZE,
   type DoctorFinding,
+  FINALIZE_REMINDER,
   type SlowPart,
   slowAdvice,
-  unevenVotes,
+  zoneVoteWarnings,
 } from "../../engine/health/overview.ts";
 import { LOG_PRIMARY } from "../../engine/health/quorums.ts";
 import { command } from "../cli/spec.ts";
@@ -62,10 +62,10 @@ async function examine(
   logLine: (text: string) => void,
 ): Promise<Report & { readonly unsure: readonly string[] }> {
   const { surveyCluster } = await import("../../engine/client/health.ts");
-  const { runDoctorChecks, findingsIn, successorsOf } = await import(
+  const { runDoctorChecks, findingsIn, failoverCandidates } = await import(
     "../../engine/health/findings.ts"
   );
-  const { plainQuorum } = await import("../../engine/health/assess.ts");
+  const { quorumOverview } = await import("../../engine/health/assess.ts");
   let surveyed: Survey;
   try {
     // If the given nodes refuse to name the others, the survey finds out why.
@@ -90,7 +90,7 @@ async function examine(
     };
   }
   const { health } = surveyed;
-  for (const text of unevenVotes(health.overview)) logLine(text);
+  for (const text of zoneVoteWarnings(health.overview)) logLine(text);
   const checks = runDoctorChecks(surveyed);
   const findings = findingsIn(checks);
   const unknown = [
@@ -110,11 +110,11 @@ async function examine(
     ok: findings.length === 0,
     nodes: surveyed.nodes.filter(({ status }) => status !== null).map(({ id }) => id),
     checks: Object.keys(checks),
-    quorums: health.quorums.map(plainQuorum),
+    quorums: health.quorums.map(quorumOverview),
     findings,
     awaitsFinalize: health.overview.awaitsFinalize,
     slow: health.overview.slow,
-    successors: successorsOf(surveyed),
+    successors: failoverCandidates(surveyed),
   };
 }
 
@@ -141,7 +141,7 @@ function reportText(
         .join("\n"),
     ),
     ...slow.map((part) => slowAdvice(part).map(escapeLine).join("\n")),
-    ...(awaitsFinalize ? [AWAITS_FINALIZE] : []),
+    ...(awaitsFinalize ? [FINALIZE_REMINDER] : []),
     nodes.length === 0 ? "no node answered" : escapeLine(`checked ${nodes.join(", ")}`),
   ];
   return paragraphs.join("\n\n");

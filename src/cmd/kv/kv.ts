@@ -3,7 +3,7 @@
  * Values are bytes: `get` prints them exactly, and `put` takes them from an argument or stdin.
  */
 import { isatty } from "node:tty";
-import { concatBytes, equalBytes, fromUtf8, utf8, utf8TextOf } from "../../engine/base/bytes.ts";
+import { concatBytes, equalBytes, fromUtf8, tryFromUtf8, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { requestEtcd, UPGRADE_HELP } from "../../engine/client/etcd.ts";
@@ -95,7 +95,7 @@ const get = command({
 function valueField(
   value: Uint8Array,
 ): { readonly value: string } | { readonly valueBase64: string } {
-  const text = utf8TextOf(value);
+  const text = tryFromUtf8(value);
   return text === null ? { valueBase64: value.toBase64() } : { value: text };
 }
 

@@ -4,7 +4,7 @@
  * checked against its leaf hash, and each head must extend the previous one.
  */
 import { X509Certificate } from "node:crypto";
-import { equalBytes, toBase64, toHex, utf8TextOf } from "../../engine/base/bytes.ts";
+import { equalBytes, toBase64, toHex, tryFromUtf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { followCluster } from "../../engine/client/follow.ts";
 import { openLogAccess, quickLogAddresses } from "../../engine/client/log.ts";
@@ -219,7 +219,7 @@ const CONTROL = /[\p{Cc}\p{Cf}\u2028\u2029]/gu;
 
 /** The entry as text, or null if it is not UTF-8 or has control characters other than tabs and line ends. */
 function printable(entry: Uint8Array): string | null {
-  const text = utf8TextOf(entry);
+  const text = tryFromUtf8(entry);
   if (text === null) return null;
   return text.replaceAll(/[\t\r\n]/g, "").search(CONTROL) < 0 ? text : null;
 }

@@ -6,9 +6,9 @@
 import type { OverviewAnswer } from "../../engine/admin/answers.ts";
 import { escapeLine, sizeText } from "../../engine/base/text.ts";
 import {
-  AWAITS_FINALIZE,
   backupAge,
-  reservedText,
+  drainedNodeText,
+  FINALIZE_REMINDER,
   roughDuration,
   slowLine,
   ZONE_SERVICES,
@@ -46,14 +46,14 @@ export function statusLines(overview: OverviewAnswer): string[] {
     ...zoneLines(overview),
     `last backup: ${backupAge(overview)}`,
     ...(scrubs.length === 0 ? [] : [escapeLine(`last scrub: ${scrubs.join(", ")}`)]),
-    ...(overview.awaitsFinalize === true ? [AWAITS_FINALIZE] : []),
+    ...(overview.awaitsFinalize === true ? [FINALIZE_REMINDER] : []),
     ...(overview.fewMirrors?.length
       ? [
           escapeLine(`volumes with fewer than three mirrors: ${overview.fewMirrors.join(", ")}`),
           "  to give one more, run `cairn volume mirror add VOLUME NODE`",
         ]
       : []),
-    ...(overview.reserved ? [escapeLine(reservedText(overview.reserved))] : []),
+    ...(overview.reserved ? [escapeLine(drainedNodeText(overview.reserved))] : []),
     ...(overview.slow ?? []).map((part) => escapeLine(slowLine(part))),
     ...(problems.length === 0 ? [] : ["", "PROBLEMS"]),
     ...problems.map((problem) => `- ${escapeLine(problem)}`),

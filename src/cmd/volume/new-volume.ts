@@ -5,7 +5,7 @@
 import type { VolumeAnswer } from "../../engine/admin/answers.ts";
 import type { BodyOf } from "../../engine/admin/table.ts";
 import { sizeText } from "../../engine/base/text.ts";
-import { WINDOW_RISK } from "../../engine/health/findings.ts";
+import { WINDOW_MODE_WARNING } from "../../engine/health/findings.ts";
 import { DEFAULT_ANSWER } from "../../engine/volume/map.ts";
 import type { Context } from "../cli/spec.ts";
 import { answerOption, exclusiveOption } from "./settings.ts";
@@ -72,7 +72,7 @@ export async function reportCreated(
     status,
     `created ${status.name}: ${sizeText(status.sizeBytes)}, mirrors on ${nodes}, write quorum ${status.writeQuorum}`,
   );
-  if (status.answer === "window") ctx.logLine(WINDOW_RISK);
+  if (status.answer === "window") ctx.logLine(WINDOW_MODE_WARNING);
   const down = status.mirrors.filter(({ reason }) => reason !== null).map(({ id }) => id);
   if (down.length > 0)
     ctx.logLine(`${down.join(", ")} did not answer, so the volume starts degraded`);

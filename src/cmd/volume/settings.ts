@@ -4,7 +4,7 @@
 
 import { isIP } from "node:net";
 import { EngineError } from "../../engine/base/errors.ts";
-import { WINDOW_RISK } from "../../engine/health/findings.ts";
+import { WINDOW_MODE_WARNING } from "../../engine/health/findings.ts";
 import { ANSWER_MODES } from "../../engine/volume/map.ts";
 import { command } from "../cli/spec.ts";
 import { openVolumeClient, volumeNameArg } from "./arguments.ts";
@@ -90,7 +90,7 @@ export const volumeSet = command({
       status,
       `${status.name}: answer mode ${status.answer}, write quorum ${status.writeQuorum}; ${access}`,
     );
-    if (answer === "window") ctx.logLine(WINDOW_RISK);
+    if (answer === "window") ctx.logLine(WINDOW_MODE_WARNING);
   },
 });
 

@@ -5,7 +5,7 @@
 
 import { fromUtf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import { type AdminAccess, admitCaller, bearerOf, isToken } from "../http/access.ts";
+import { type AdminAccess, admitCaller, bearerOf, isValidToken } from "../http/access.ts";
 import { ALIVE, type Health, healthAnswer, publicHealth } from "../http/health.ts";
 import {
   errorAnswer,
@@ -99,7 +99,7 @@ const RESOURCES = new Map(
 );
 const WITH_PARAMETERS = [...RESOURCES].flatMap(([path, each]) => (/[:*]/.test(path) ? each : []));
 
-export function answerAdmin(
+export function dispatchAdmin(
   request: HttpRequest,
   view: AdminView,
 ): HttpAnswer | Promise<HttpAnswer> {
@@ -128,7 +128,9 @@ export function answerAdmin(
 
   const secret = bearerOf(request);
   const isApplication =
-    secret !== null && isApplicationToken(secret) && !isToken(secret, view.token, view.old?.token);
+    secret !== null &&
+    isApplicationToken(secret) &&
+    !isValidToken(secret, view.token, view.old?.token);
   const who = isApplication ? "application" : admitCaller(request, spec.who, view);
   // Reject a request meant for another cluster with UNAVAILABLE, so that the client tries its other
   // nodes.

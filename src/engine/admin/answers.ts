@@ -7,7 +7,6 @@ import type { ReplicaFacts } from "../paxos/paxos.ts";
 import type { LostObject, LostObjects } from "../s3/chunks/repair/lost.ts";
 import type { MirrorStatus, VolumeStatus } from "../volume/status.ts";
 import {
-  anyOf,
   byName,
   flag,
   list,
@@ -23,6 +22,7 @@ import {
   text,
   texts,
   uint,
+  uncheckedObject,
 } from "./shape.ts";
 
 const roles = list(openEnum<"primary" | "secondary" | "storage" | "frontend">());
@@ -208,7 +208,7 @@ export const nodeStatus = {
 export type NodeStatus = ReceivedJson<typeof nodeStatus>;
 
 /** Infers a node's release number, as `sinceRelease` uses it, from its fields. Its version string is not reliable. */
-export const releaseOf = ({ damage, secret }: NodeStatus): number =>
+export const inferRelease = ({ damage, secret }: NodeStatus): number =>
   secret !== undefined ? 3 : damage !== undefined ? 2 : 1;
 
 /** An ID that changes whenever the node restarts. For earlier releases it is the process ID. */
@@ -309,7 +309,7 @@ export const machineSchema = {
 export const mapMember = { id: text, number: uint, rank: uint, birth: text };
 export const clusterMap = { version: uint, members: list(mapMember) };
 
-export const layoutSchema = {
+export const clusterRolesSchema = {
   /** The version of the cluster map. */
   version: uint,
   members: list({ id: text, roles, votes: flag, isLeaving: flag, refusesEntries: flag }),
@@ -320,8 +320,8 @@ export const layoutSchema = {
   /** The log entries that this node has accepted, and how many of them are signed. Null if unreadable. */
   entries: orNull({ stored: uint, signed: uint }),
 };
-export type ClusterLayout = ReceivedJson<typeof layoutSchema>;
-export type MemberRoles = ClusterLayout["members"][number];
+export type ClusterRoles = ReceivedJson<typeof clusterRolesSchema>;
+export type MemberRoles = ClusterRoles["members"][number];
 
 export const scrubResult = {
   size: uint,
@@ -458,5 +458,5 @@ export type JobReport<Name extends JobName> = ReceivedJson<(typeof JOB_REPORTS)[
 export const jobSchema = {
   name: text,
   isDone: flag,
-  report: anyOf<(typeof JOB_REPORTS)[JobName]>(),
+  report: uncheckedObject<(typeof JOB_REPORTS)[JobName]>(),
 };

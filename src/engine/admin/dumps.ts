@@ -83,7 +83,7 @@ async function* piecesOf(
  * and then a batch of rows. The last frame is JSON instead: the version, or an error, which is
  * NOT_READY if the store has not reached version `wanted`.
  */
-export const rowFrames = (reads: LargeReads, wanted: number): AsyncGenerator<Uint8Array> =>
+export const backupRowFrames = (reads: LargeReads, wanted: number): AsyncGenerator<Uint8Array> =>
   piecesOf(reads(rowsRead, wanted), (error) => frame(errorLine(error)));
 
 /** Streams the stored version range, the progress of the scan, and then the digest. */

@@ -61,7 +61,7 @@ const BIRTH_BYTES = 8;
 const RANK_MAX = 2 ** 32 - 2;
 
 /** The handlers of the membership, trim and sync routes. `open` throws NOT_READY while the node has no replica. */
-export const operateHandlers = (
+export const replicaHandlers = (
   open: (call: Pick<AdminCall, "timeoutMs">) => ReplicaOperator,
 ): AdminHandlers<Operation> => ({
   // The members and their disks, from the newest cluster map (a linearizable read).
@@ -73,7 +73,7 @@ export const operateHandlers = (
   "POST /members/remove": (call) => {
     const { ask, checkRemoved } = open(call);
     const check = (id: string, mayLower: boolean) => taskOf(checkRemoved(id, mayLower));
-    return toPromise(answerRemove((request) => taskOf(ask(request)), check, call.body));
+    return toPromise(handleRemoveMember((request) => taskOf(ask(request)), check, call.body));
   },
   "POST /members/keys": (call) => updateMemberKeys(open(call), call.body),
   "POST /paxos/trim": async (call) => {
@@ -147,7 +147,7 @@ function diskOf(body: Texts<"birth" | "was">, field: "birth" | "was"): Uint8Arra
  * Handles `POST /members/remove`. First the member stops voting, then the others stop connecting to it.
  * If interrupted in between, a repeated request finishes the job.
  */
-export function* answerRemove(
+export function* handleRemoveMember(
   ask: (request: WireRequest) => Task<Answer>,
   checkRemoved: (id: string, mayLower: boolean) => Task<boolean>,
   body: BodyOf<"POST /members/remove">,

@@ -90,7 +90,7 @@ export const oneOf = <const T extends string>(...words: T[]): JsonSchema<T> =>
   schema(`one of ${words.join(", ")}`, (value) => words.some((each) => each === value));
 
 /** An object whose schema depends on another field. The code that reads it validates it. */
-export const anyOf = <S>(): JsonSchema<object, SentJson<S>> =>
+export const uncheckedObject = <S>(): JsonSchema<object, SentJson<S>> =>
   new JsonSchema(schema("an object", isObject).check);
 
 export const list = <S extends Shape>(

@@ -27,7 +27,7 @@ export type PinnedSnapshot = {
   stepped(): void;
   close(): void;
 };
-export type PinnedStore = {
+export type SnapshotProvider = {
   /** Opens a snapshot of the store. Throws NOT_READY, or LOG_BUSY if too many snapshots are open. */
   pin(): PinnedSnapshot;
   /** Resolves when a version after `behind` is applied, on timeout, or on abort. */
@@ -76,9 +76,9 @@ export async function* rowLines(
 }
 
 /** Handles `GET /store/touched`: the keys and ranges that the versions `(after, upTo]` wrote or deleted. */
-export async function answerTouched(
+export async function serveChangedKeys(
   request: HttpRequest,
-  store: PinnedStore,
+  store: SnapshotProvider,
 ): Promise<JsonAnswer<AnswerTo<"GET /store/touched">>> {
   const { query } = splitTarget(request.target);
   const [after, upTo] = [numberParameter(query, "after") ?? 0, numberParameter(query, "upTo") ?? 0];
@@ -96,7 +96,7 @@ export async function answerTouched(
  * the versions between are unavailable, and USAGE if there are none or too many.
  */
 export async function overlayUpTo(
-  store: PinnedStore,
+  store: SnapshotProvider,
   earlier: StoreSnapshot,
   upTo: number,
   signal: AbortSignal,
@@ -123,7 +123,7 @@ export async function overlayUpTo(
 
 /** Runs a scan on a new snapshot of the store, yielding to the event loop after each step. */
 async function inTurns<T>(
-  store: PinnedStore,
+  store: SnapshotProvider,
   signal: AbortSignal,
   stepsOf: (rows: StoreSnapshot) => Generator<void, T>,
 ): Promise<T> {

@@ -30,8 +30,8 @@ import {
   numberParameter,
   overlayUpTo,
   type PinnedSnapshot,
-  type PinnedStore,
   rowLines,
+  type SnapshotProvider,
 } from "./store-rows.ts";
 import type { AnswerTo, ResponseLineOf } from "./table.ts";
 
@@ -70,12 +70,12 @@ type Wanted = Pick<OpenTree, "from" | "to"> & {
 };
 
 export class StoreTrees {
-  private readonly store: PinnedStore;
+  private readonly store: SnapshotProvider;
   private readonly trees = new Map<string, OpenTree>();
   /** The pinned snapshots by tree name. They are added before the tree is built, and overlays are not among them. */
   private readonly held = new Map<string, Held>();
 
-  constructor(store: PinnedStore) {
+  constructor(store: SnapshotProvider) {
     this.store = store;
   }
 

@@ -8,10 +8,10 @@ import type { Audience } from "../http/access.ts";
 import {
   accessKey,
   clusterMap,
+  clusterRolesSchema,
   comparisonSchema,
   dataDisk,
   jobSchema,
-  layoutSchema,
   machineSchema,
   mapMember,
   nodeStatus,
@@ -151,7 +151,7 @@ export const ROUTES = {
 
   "GET /members": { ...REPORT, answer: { ...clusterMap, nonVoters: optional(list(mapMember)) } },
   "GET /members/config": { answer: { config: text, witnessPolicy: orNull(text) } },
-  "GET /members/roles": { query: ["mayBeDown"], answer: layoutSchema },
+  "GET /members/roles": { query: ["mayBeDown"], answer: clusterRolesSchema },
   "POST /members/amend": {
     body: {
       id: text,

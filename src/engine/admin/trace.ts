@@ -21,7 +21,7 @@ export type TraceFilter = {
 /** Streams trace events. The first line confirms that tracing has started. */
 export type Tracer = { follow(filter: TraceFilter, signal: AbortSignal): AsyncGenerator<object> };
 
-export async function answerTrace(request: HttpRequest, tracer: Tracer): Promise<HttpAnswer> {
+export async function serveTrace(request: HttpRequest, tracer: Tracer): Promise<HttpAnswer> {
   const { query } = splitTarget(request.target);
   const what = (query.get("what") ?? "").split(",").filter(Boolean);
   const unknown = what.find((each) => !TRACE_LINE_TYPES.some((known) => known === each));

@@ -61,7 +61,7 @@ export type VolumeCall = Named & {
 const WITH_DATA: VolumeRoute = "PUT /volumes/:name/data";
 
 /** The timeout of a volume request. */
-export const volumeCallMs = ({ timeoutMs }: Named): number =>
+export const volumeTimeoutMs = ({ timeoutMs }: Named): number =>
   Math.min(timeoutMs ?? DEFAULT_MS, TIMEOUT_MS_MAX);
 
 /** Builds the handlers of all volume routes. Each passes its request as plain data to `answer`. */
@@ -100,7 +100,7 @@ function* addRestore(node: VolumeNode, status: VolumeStatus): Task<VolumeStatus>
 }
 
 /** Handles `GET /volumes`. */
-export function* answerVolumes(node: VolumeNode): Task<{ volumes: VolumeStatus[] }> {
+export function* serveVolumeList(node: VolumeNode): Task<{ volumes: VolumeStatus[] }> {
   const statuses = (yield* listVolumes(node)).map((status) => spawn(addRestore(node, status)));
   yield* whenAll(statuses);
   return { volumes: statuses.map((each) => each.result()) };
@@ -108,7 +108,7 @@ export function* answerVolumes(node: VolumeNode): Task<{ volumes: VolumeStatus[]
 
 export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(0)): LaneHandlers {
   const run = <T>(call: Named, task: (options: SnapshotCall) => Task<T>): Task<T> => {
-    const timeoutMs = volumeCallMs(call);
+    const timeoutMs = volumeTimeoutMs(call);
     return task({ node, name: call.name, snapshot: call.snapshot, timeoutMs });
   };
   const edit = (call: Named, change: MapEdit): Task<VolumeStatus> =>
@@ -120,7 +120,7 @@ export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(
       ({ node, name, timeoutMs }) => commandOwner(node, name, command, timeoutMs) as Task<T>,
     );
   return {
-    "GET /volumes": () => answerVolumes(node),
+    "GET /volumes": () => serveVolumeList(node),
     *"POST /volumes"(call) {
       const { sizeBytes = 0, ifUnused = false, restore } = call.body;
       const draft = { ...draftOf(call.body), sizeBytes, ifUnused, restore };
@@ -129,7 +129,7 @@ export function volumeTasks(node: VolumeNode, data: Uint8Array = new Uint8Array(
       );
     },
     *"GET /volumes/:name"(call) {
-      return yield* addRestore(node, yield* volumeStatus(node, call.name, volumeCallMs(call)));
+      return yield* addRestore(node, yield* volumeStatus(node, call.name, volumeTimeoutMs(call)));
     },
     "DELETE /volumes/:name": (call) =>
       run(call, ({ node, name, timeoutMs }) =>

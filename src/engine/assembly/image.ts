@@ -14,7 +14,7 @@ import type { RankedRows } from "../store/ranked.ts";
 import type { VolumeLimits } from "../volume/host.ts";
 
 /** The key that identifies the disk which holds the node's own directory. */
-export const OWN_DISK = "";
+export const OWN_DISK_KEY = "";
 
 /** Identifies a data disk by its absolute path, which a capture leaves out. */
 export const diskKeyOf = (dir: string): string => Bun.hash.crc32(resolve("/", dir)).toString(16);
@@ -55,7 +55,7 @@ export type ClientPort = (typeof CLIENT_PORTS)[number];
 const NO_SEED = new Uint8Array(0);
 
 /** A merge config without private keys, which is enough to read and write the merge's rows and files. */
-export const withoutSeeds = (merge: ImageSettings["merge"]): MergeConfig => ({
+export const withoutPrivateKeys = (merge: ImageSettings["merge"]): MergeConfig => ({
   ...merge,
   ...{ boot: null, logSeed: null, cosignerSeed: NO_SEED, receiptSeed: NO_SEED },
 });

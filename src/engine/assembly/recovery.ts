@@ -48,7 +48,7 @@ import {
 } from "../store/versions.ts";
 import { hasSyncFlag } from "../sync/records.ts";
 import type { RequestOf } from "../wire/messages.ts";
-import { type LogGap, logGapOf, rewindOp } from "./rewind-log.ts";
+import { findMissingSigned, type LogGap, rewindHeadOp } from "./rewind-log.ts";
 
 export type Survivor = {
   readonly id: NodeId;
@@ -120,9 +120,9 @@ export function planRecovery(
   const { hash } = draft;
   const map = clusterMapInRows(node.founders, draft.rows);
   const leaving = map.members.flatMap((each) => (each.id === id ? [] : [each.id]));
-  const logGap = logGapOf(snap, draft.rows, node.merge);
+  const logGap = findMissingSigned(snap, draft.rows, node.merge);
   const { isFromClock } = draft.leap(timeMs, (version) => [
-    ...(rewindsLog && logGap !== null ? [rewindOp(snap, draft.rows, node.merge)] : []),
+    ...(rewindsLog && logGap !== null ? [rewindHeadOp(snap, draft.rows, node.merge)] : []),
     ...settledMap(map, { ...self, birth }, version),
     { op: "put", key: rowKeys.gcHold(), value: gcHoldRow.encode({ version }) },
   ]);

@@ -33,7 +33,7 @@ function heldHead(snap: Snapshot, { log }: MergeConfig): TreeHead | null {
 }
 
 /** Finds signed entries that the survivor lacks. Returns null if there are none, or its log is too damaged. */
-export function logGapOf(
+export function findMissingSigned(
   snap: Snapshot,
   store: ReplicatedReader,
   config: MergeConfig,
@@ -52,7 +52,7 @@ const withoutCosignatures = (note: string): Uint8Array =>
   utf8(note.slice(0, note.indexOf("\n", note.indexOf("\n\n") + 2) + 1));
 
 /** The write that makes the survivor's newest checkpoint the log's signed head. Throws NOT_FOUND without one. */
-export function rewindOp(snap: Snapshot, store: ReplicatedReader, config: MergeConfig): Op {
+export function rewindHeadOp(snap: Snapshot, store: ReplicatedReader, config: MergeConfig): Op {
   const register = registerIn(store, config);
   const held = heldHead(snap, config);
   if (register === null || held === null)

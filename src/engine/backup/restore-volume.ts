@@ -5,7 +5,7 @@
 
 import { rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
-import { releaseOf, type VolumeAnswer } from "../admin/answers.ts";
+import { inferRelease, type VolumeAnswer } from "../admin/answers.ts";
 import { freeBuffer } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { mapInOrder } from "../base/in-order.ts";
@@ -82,7 +82,7 @@ async function withMark(
   if (isMixed)
     into.logLine(`warning: nodes of an earlier release serve ${saved.name} before it is complete`);
   // A leader of release 0.2.0 cannot store the marker.
-  if (isMixed && (older.length === statuses.length || older.some((each) => releaseOf(each) < 3)))
+  if (isMixed && (older.length === statuses.length || older.some((each) => inferRelease(each) < 3)))
     return { ...into, isMixed };
   const nodes = answers
     .filter(({ value }) => value === null || value.knowsUnfinished)

@@ -5,7 +5,7 @@
 
 import { equalBytes } from "../base/bytes.ts";
 import { type PutOp, streamRowBatches } from "../client/store-rows.ts";
-import { UNFINISHED_ROWS, type UnfinishedWork, unfinishedIn } from "../health/unfinished.ts";
+import { findUnfinished, UNFINISHED_ROWS, type UnfinishedWork } from "../health/unfinished.ts";
 import { registerRecord } from "../paxos/services/register.ts";
 import { keyParts, prefixes, secretRow } from "../s3/metadata/schema.ts";
 import { decodeBatch, encodeBatch } from "../store/batch.ts";
@@ -37,7 +37,7 @@ const REGISTER = replicatedKeys.register(new Uint8Array(8));
 const UNFINISHED_KEYS = Object.values(UNFINISHED_ROWS);
 
 const unfinishedAmong = (rows: readonly PutOp[]): UnfinishedWork =>
-  unfinishedIn((prefix) => rows.filter(({ key }) => hasPrefix(key, prefix)));
+  findUnfinished((prefix) => rows.filter(({ key }) => hasPrefix(key, prefix)));
 
 /** What was found in the store's rows while they were saved. The later phases of the backup need it. */
 export type SavedRows = {

@@ -26,7 +26,7 @@ export function utf8(text: string): Uint8Array {
 export const fromUtf8 = (bytes: Uint8Array): string => decoder.decode(bytes);
 
 /** Decodes UTF-8, or returns null if the bytes are invalid. */
-export function utf8TextOf(bytes: Uint8Array): string | null {
+export function tryFromUtf8(bytes: Uint8Array): string | null {
   try {
     return fromUtf8(bytes);
   } catch {
@@ -145,11 +145,11 @@ export const sliceOrView = (bytes: Uint8Array, from: number, to: number): Uint8A
 export function plainSliceOrView(bytes: Uint8Array, from: number, to: number): Uint8Array {
   if (to - from > PIECE_COPY_BYTES_MAX)
     return new Uint8Array(bytes.buffer, bytes.byteOffset + from, to - from);
-  return copyOf(to - from === bytes.length ? bytes : bytes.subarray(from, to));
+  return copyBytes(to - from === bytes.length ? bytes : bytes.subarray(from, to));
 }
 
 /** Copies into a plain Uint8Array, even from a `Buffer`. */
-export function copyOf(bytes: Uint8Array): Uint8Array {
+export function copyBytes(bytes: Uint8Array): Uint8Array {
   const copy = new Uint8Array(bytes.length);
   copy.set(bytes);
   return copy;

@@ -4,7 +4,7 @@
  */
 
 /** Parses a JSON object, or returns null if the text is anything else. */
-export function jsonObjectIn(text: string): Readonly<Record<string, unknown>> | null {
+export function tryJsonObject(text: string): Readonly<Record<string, unknown>> | null {
   try {
     const value = JSON.parse(text);
     return typeof value === "object" && !Array.isArray(value) ? value : null;

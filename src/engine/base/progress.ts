@@ -28,16 +28,16 @@ export type ResponseTime = { peakMs: number; atMs: number };
 
 export const newResponseTime = (): ResponseTime => ({ peakMs: 0, atMs: 0 });
 
-export const slowestMs = ({ peakMs, atMs }: ResponseTime, nowMs: number): number =>
+export const decayedPeakMs = ({ peakMs, atMs }: ResponseTime, nowMs: number): number =>
   peakMs * 2 ** (Math.min(0, atMs - nowMs) / HALF_LIFE_MS);
 
 export function recordResponse(time: ResponseTime, tookMs: number, nowMs: number): void {
-  time.peakMs = Math.max(tookMs, slowestMs(time, nowMs));
+  time.peakMs = Math.max(tookMs, decayedPeakMs(time, nowMs));
   time.atMs = nowMs;
 }
 
 /** Returns how long to wait for a response, if an earlier one took `tookMs`. */
-export const timeoutAfter = (floorMs: number, tookMs: number): number =>
+export const adaptiveTimeout = (floorMs: number, tookMs: number): number =>
   Math.min(Math.max(floorMs, Math.floor(RESPONSE_FACTOR * tookMs)), GROWTH_MAX * floorMs);
 
 /**

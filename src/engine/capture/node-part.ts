@@ -4,7 +4,7 @@
  */
 import { statSync } from "node:fs";
 import { join } from "node:path";
-import { withoutSeeds } from "../assembly/image.ts";
+import { withoutPrivateKeys } from "../assembly/image.ts";
 import type { Db, Snapshot } from "../base/effects.ts";
 import { EngineError, unlessDamaged } from "../base/errors.ts";
 import { leafHashes } from "../log/format/merkle.ts";
@@ -124,8 +124,9 @@ const diskRecord = ({ key, freeBytes }: UsedDisk): CaptureRecord =>
 function mergeFiles({ node, mask }: NodeReading): RecordOf<"file">[] {
   using none = openMemoryStore().snapshot();
   const snap = snapshotOver(none, (file, from, to) => fileRead(node.dir, file, from, to));
-  return [...rehashedFiles(snap, withoutSeeds(node.merge), hiddenHashes(mask))].flatMap((each) =>
-    each.change === "replace" ? { kind: "file", path: each.file, content: each.bytes } : [],
+  return [...rehashedFiles(snap, withoutPrivateKeys(node.merge), hiddenHashes(mask))].flatMap(
+    (each) =>
+      each.change === "replace" ? { kind: "file", path: each.file, content: each.bytes } : [],
   );
 }
 
@@ -187,7 +188,7 @@ async function sendLog(reading: NodeReading): Promise<void> {
 }
 
 function* logRecords({ node, mask }: NodeReading, snap: Snapshot): Generator<CaptureRecord> {
-  const config = withoutSeeds(node.merge);
+  const config = withoutPrivateKeys(node.merge);
   const { forgottenSeq } = readCounters(snap, config);
   const ops = rehashedRows(snap, config, hiddenHashes(mask), forgottenSeq);
   for (const group of batchForRecords(ops, (op) => valueIn(op).length)) {

@@ -11,7 +11,7 @@ import {
   type ImageFile,
   type ImageSettings,
   type NodeImage,
-  withoutSeeds,
+  withoutPrivateKeys,
 } from "../assembly/image.ts";
 import { equalBytes, readU64be } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
@@ -158,7 +158,7 @@ function witnessFiles(
     timeMs,
   }));
   const withheld = faults.isWithheld ? "too few witnesses have cosigned" : null;
-  const made = putWitnessFile(withoutSeeds(merge), { withheld, witnesses, note: "" });
+  const made = putWitnessFile(withoutPrivateKeys(merge), { withheld, witnesses, note: "" });
   return made.change === "replace" ? [[made.file, imageFileOf(made.bytes)]] : [];
 }
 

@@ -3,7 +3,7 @@
  * is read: a chunk is zeros, and a volume block is its write's epoch and sequence number, then zeros.
  * Both have the right checksums.
  */
-import { type ImageFile, OWN_DISK } from "../assembly/image.ts";
+import { type ImageFile, OWN_DISK_KEY } from "../assembly/image.ts";
 import { writeU32be, writeU64be } from "../base/bytes.ts";
 import { CHECKSUM_BYTES, makeBlock } from "../s3/chunks/blocks.ts";
 import { CHUNKS_FOLDER, chunkPath, DAMAGED_FOLDER } from "../s3/chunks/storage/chunks.ts";
@@ -86,7 +86,7 @@ export function* standInFiles(
       if (isDamaged)
         yield [
           `${CHUNKS_FOLDER}/${DAMAGED_FOLDER}/${id}`,
-          { ...imageFileOf(NOTHING, 1), disk: OWN_DISK },
+          { ...imageFileOf(NOTHING, 1), disk: OWN_DISK_KEY },
         ];
       if (isRow) continue;
       const blockAt = (index: number): Uint8Array => standInChunk(chunk, index, blockBytes);

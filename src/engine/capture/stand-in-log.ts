@@ -2,7 +2,7 @@
  * Builds a node's `log` database from a capture (docs/design/capture.md). Each token becomes a stand-in
  * entry, so copies agree and differ where the real ones did.
  */
-import { type ImageFile, type ImageSettings, withoutSeeds } from "../assembly/image.ts";
+import { type ImageFile, type ImageSettings, withoutPrivateKeys } from "../assembly/image.ts";
 import { equalBytes, joinBytes } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";
 import type { Hash } from "../base/ids.ts";
@@ -79,7 +79,7 @@ export class StandInLog {
     shared: BuiltLogPrefix[],
   ) {
     this.treeSize = treeSize;
-    this.config = withoutSeeds(merge);
+    this.config = withoutPrivateKeys(merge);
     const all = joinBytes(order);
     for (let step = 0; step * STEP_COUNT * TOKEN_BYTES < all.length; step++) {
       const from = step * STEP_COUNT;

@@ -6,7 +6,7 @@
 
 import { diskKeyOf, type ImageDisk, type NodeSetup } from "../assembly/image.ts";
 import { errorCodeOf } from "../base/errors.ts";
-import { findingSummaries, hasOtherPolicy } from "../health/findings.ts";
+import { findingSummaries, witnessPolicyDiffers } from "../health/findings.ts";
 import type { Survey, SurveyedNode } from "../health/machines.ts";
 import { DATA_FOLDERS } from "../host/disks.ts";
 import { factRecord } from "./facts.ts";
@@ -86,7 +86,7 @@ function takeoverRefusalOf(
   const isChanging = survey.nodes.some(({ facts }) => facts?.start?.changesSettings);
   // Whether a takeover would work is unknown, since no witness may have cosigned under this policy yet.
   if (hasPolicy && (!needsPolicy || isChanging)) return undefined;
-  if (hasOtherPolicy(node, survey, "quorum") || hasOtherPolicy(node, survey, "urls"))
+  if (witnessPolicyDiffers(node, survey, "quorum") || witnessPolicyDiffers(node, survey, "urls"))
     return undefined;
   return reachesWitnesses === false || (isAutomatic && node.status?.runsMerge === false)
     ? undefined

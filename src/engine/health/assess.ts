@@ -11,13 +11,13 @@ import { METRICS, type MetricName, metricSum } from "../http/metrics.ts";
 import { DEFAULT_MIRRORS } from "../volume/map.ts";
 import { clockProblems } from "./clocks.ts";
 import {
-  hasReservedReturned,
+  drainReservationOf,
+  isDrainedNodeBack,
   isGaugeSet,
   nodeProblems,
   type ObservedCluster,
   type ObservedNode,
   observeCluster,
-  reservationSeenBy,
 } from "./members.ts";
 import type {
   EventOverview,
@@ -31,6 +31,7 @@ import type {
   ServiceState,
 } from "./overview.ts";
 import {
+  assessQuorums,
   faultyMembers,
   isQuorumLost,
   type JudgedQuorum,
@@ -39,15 +40,14 @@ import {
   LOG_STORAGE,
   quorumFix,
   quorumGist,
-  quorumsOf,
   quorumText,
 } from "./quorums.ts";
 import { refillText } from "./refill.ts";
 import type { ClusterReports, S3Counts } from "./reports.ts";
-import { signingOf } from "./signing.ts";
+import { assessSigning } from "./signing.ts";
 import { slowParts } from "./slow-parts.ts";
 import { unfinishedProblems } from "./unfinished.ts";
-import { zonesOf } from "./zones.ts";
+import { assessZones } from "./zones.ts";
 
 const VOLUMES_MAX = 100;
 const EVENTS_MAX = 100;
@@ -80,7 +80,7 @@ export function assessInDetail(gathered: ClusterReports, time: Date): Assessment
   const isS3Unknown = gathered.s3 === null;
   const s3 = gathered.s3 === null || gathered.s3 === "none" ? null : s3Of(seen, gathered.s3, time);
   const logStatus = logStatusOf(seen);
-  const quorums = quorumsOf(seen, logStatus, volumes ?? []);
+  const quorums = assessQuorums(seen, logStatus, volumes ?? []);
   const of = (service: ServiceName): JudgedQuorum[] =>
     quorums.filter((each) => each.service === service);
   const log = assessLog(seen, logStatus, of("log"));
@@ -98,8 +98,8 @@ export function assessInDetail(gathered: ClusterReports, time: Date): Assessment
   ];
   if (leader !== null && unfinished === null) problems.push(UNFINISHED_UNKNOWN);
   if (leader !== null && problems.length === 0) problems.push(...unexplained(verdicts));
-  const zones = zonesOf({ seen, quorums, log: logStatus, s3: gathered.s3, volumes });
-  const reserved = reservationSeenBy(nodes);
+  const zones = assessZones({ seen, quorums, log: logStatus, s3: gathered.s3, volumes });
+  const reserved = drainReservationOf(nodes);
   const brief = ({ state, summary }: Verdict): Omit<Verdict, "problems"> => ({ state, summary });
   const overview: Overview = {
     state: leader === null ? "unavailable" : problems.length > 0 ? "degraded" : "healthy",
@@ -117,7 +117,7 @@ export function assessInDetail(gathered: ClusterReports, time: Date): Assessment
     nodes: nodes.map(
       ({ status: _status, metrics: _metrics, events: _events, gap: _gap, ...node }) => node,
     ),
-    quorums: quorums.filter(({ service }) => service !== "volumes").map(plainQuorum),
+    quorums: quorums.filter(({ service }) => service !== "volumes").map(quorumOverview),
     log: log.overview,
     volumes:
       volumes?.slice(0, VOLUMES_MAX).map((volume) => ({
@@ -138,7 +138,7 @@ export function assessInDetail(gathered: ClusterReports, time: Date): Assessment
         .at(-1) ?? null,
     scrubAgesMs: oldestScrubs(nodes),
     awaitsFinalize: nodes.length > 0 && nodes.every(({ status }) => status?.isFinalized === false),
-    reserved: reserved === null || hasReservedReturned(nodes, reserved) ? null : reserved.id,
+    reserved: reserved === null || isDrainedNodeBack(nodes, reserved) ? null : reserved.id,
     zones: zones.map(({ lostVolumes: _, ...zone }) => zone),
     events: eventsOf(nodes),
   };
@@ -181,12 +181,12 @@ const unexplained = (verdicts: Readonly<Record<ServiceName, Verdict>>): Problem[
       fix: "if that lasts, compare the nodes with `cairn node list`, and read their event logs",
     }));
 
-export function plainQuorum(quorum: JudgedQuorum): Overview["quorums"][number] {
+export function quorumOverview(quorum: JudgedQuorum): Overview["quorums"][number] {
   const { name, members, available, needed, margin } = quorum;
   return { name, members, available, needed, margin };
 }
 
-export const NO_LEADER = "no leader has a majority of the nodes behind it";
+export const NO_LEADER_TEXT = "no leader has a majority of the nodes behind it";
 const NO_QUORUM: Verdict = { state: "unavailable", summary: "no quorum", problems: [] };
 
 const isShort = (quorum: JudgedQuorum): boolean => faultyMembers(quorum).length > 0;
@@ -226,7 +226,7 @@ function assessKv(seen: ObservedCluster, quorums: readonly JudgedQuorum[]): Verd
       "if no election ends that within seconds, start the nodes that are down, and repair the links between them";
     return {
       ...NO_QUORUM,
-      problems: [{ check: "health", node: null, text: NO_LEADER, gist: NO_LEADER, fix }],
+      problems: [{ check: "health", node: null, text: NO_LEADER_TEXT, gist: NO_LEADER_TEXT, fix }],
     };
   }
   const version = Math.max(0, ...nodes.map(({ applied }) => applied ?? 0));
@@ -266,7 +266,7 @@ function assessLog(
     .filter(({ name }) => name === LOG_PRIMARY || name === LOG_SECONDARIES)
     .flatMap(faultyMembers);
   const down = [...unusable, ...nodes.filter(({ isReached }) => !isReached).map(({ id }) => id)];
-  const signing = signingOf({
+  const signing = assessSigning({
     primary,
     backupquorum,
     secondaries,

@@ -8,7 +8,7 @@ import type { NodeReport } from "./reports.ts";
 export const CLOCK_SKEW_MS_MAX = 60_000;
 const FIX = "set the clock, and run a time service such as chrony or systemd-timesyncd";
 
-export const wrongClock = (id: string): string => `the clock of node ${id} is wrong`;
+export const wrongClockText = (id: string): string => `the clock of node ${id} is wrong`;
 
 export function clockProblems(reports: readonly Pick<NodeReport, "id" | "clock">[]): Problem[] {
   const clocks = reports
@@ -33,6 +33,6 @@ export function clockProblems(reports: readonly Pick<NodeReport, "id" | "clock">
     .filter((each) => !agree(each, usual))
     .map((each) => {
       const text = `${apart(each, usual)} those of the other nodes`;
-      return { check: "clocks", node: each.id, text, gist: wrongClock(each.id), fix: FIX };
+      return { check: "clocks", node: each.id, text, gist: wrongClockText(each.id), fix: FIX };
     });
 }

@@ -2,9 +2,9 @@
  * The part of the health model that judges a node's data disks (docs/deployment.md). Pure.
  */
 import { shellQuote, sizeText } from "../base/text.ts";
-import { filesLeftIn, isLowOnInodes } from "../host/disks.ts";
+import { isLowOnInodes, usableInodes } from "../host/disks.ts";
 import type { DiskOverview, Problem } from "./overview.ts";
-import { dataDiskFix, INODES_FIX, type StoredBytes } from "./space.ts";
+import { dataDiskAdvice, INODES_FIX, type StoredBytes } from "./space.ts";
 
 const GIVE_UP =
   "to give up its data instead, put it back in [data] dirs, and take it off again ten seconds later";
@@ -57,7 +57,7 @@ export function diskProblems(
         if (!isSeparate) return [];
         return problem(
           `is full: ${reason ?? free}`,
-          filesLeftIn(disk) <= 0 ? INODES_FIX : dataDiskFix(holdings),
+          usableInodes(disk) <= 0 ? INODES_FIX : dataDiskAdvice(holdings),
         );
       }
       case "ok": {

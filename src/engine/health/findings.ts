@@ -9,7 +9,7 @@ import { LOG_SECONDARIES, quorumFix, quorumGist, quorumText } from "./quorums.ts
 type Survey = machines.Survey;
 type Found = machines.CheckFinding;
 
-export const WINDOW_RISK =
+export const WINDOW_MODE_WARNING =
   "in the mode window, unflushed writes are lost if the owner and the client's node die together, and a client that reconnects by itself is not told";
 
 /** The findings by check, including the checks that found nothing. */
@@ -78,7 +78,7 @@ const refusedStarts = ({ nodes }: Survey): Found[] =>
  * Whether a node's witness policy differs from the primary's, which alone is known to work. Without a
  * primary, it is compared with every other node's.
  */
-export function hasOtherPolicy(
+export function witnessPolicyDiffers(
   { facts }: machines.SurveyedNode,
   { nodes }: Survey,
   part: "quorum" | "urls",
@@ -94,7 +94,7 @@ export function hasOtherPolicy(
 function takeoverObstacle(node: machines.SurveyedNode, survey: Survey): string | null {
   const { refusal, reachesWitnesses } = node.facts?.takeover ?? {};
   if (refusal != null) return refusal.text;
-  if (hasOtherPolicy(node, survey, "quorum"))
+  if (witnessPolicyDiffers(node, survey, "quorum"))
     return "its witness policy has other keys or another quorum";
   // If no node reaches the witnesses, that is reported separately, and not blamed on this node.
   const areReachable = survey.nodes.some(({ facts }) => facts?.takeover?.reachesWitnesses);
@@ -115,7 +115,7 @@ const refusedTakeovers = (survey: Survey): Found[] =>
   });
 
 /** The secondaries that would take over the log automatically. Empty if no quorum would remain without the primary. */
-export function successorsOf(survey: Survey): string[] {
+export function failoverCandidates(survey: Survey): string[] {
   const { nodes, health } = survey;
   const needed = health.quorums.filter(({ name }) => name === LOG_SECONDARIES || name === "Paxos");
   if (needed.some(({ margin }) => margin < 1)) return [];
@@ -130,7 +130,7 @@ const answerModes = ({ volumes }: Survey): Found[] =>
     .filter(({ answer }) => answer === "window")
     .map(({ name }) => ({
       node: null,
-      problem: `volume ${name}: ${WINDOW_RISK}`,
+      problem: `volume ${name}: ${WINDOW_MODE_WARNING}`,
       gist: `volume ${name} has the answer mode window`,
       fix: `run \`cairn volume set ${name} --answer applied\``,
     }));

@@ -7,9 +7,9 @@ import type { AnswerTo } from "../admin/table.ts";
 import type { EngineError } from "../base/errors.ts";
 import { shellQuote } from "../base/text.ts";
 import type { Assessment } from "./assess.ts";
-import { wrongClock } from "./clocks.ts";
-import { cannotReach } from "./members.ts";
-import { CERTIFICATE_MS_MIN, type DoctorFinding, type Problem } from "./overview.ts";
+import { wrongClockText } from "./clocks.ts";
+import { cannotReachText } from "./members.ts";
+import { CERT_RENEW_MS, type DoctorFinding, type Problem } from "./overview.ts";
 import { isQuorumLost } from "./quorums.ts";
 import type { ClusterReports } from "./reports.ts";
 
@@ -79,7 +79,7 @@ export function checkReachability({ nodes, health }: Survey): CheckFinding[] {
     .map(({ from, peer: { id, address, error } }) => ({
       node: from,
       problem: `cannot reach ${id} at ${address}: ${error}`,
-      gist: cannotReach(from, id),
+      gist: cannotReachText(from, id),
       fix: `check name resolution and firewalls between them, and compare the [[member]] ${id} in ${from}'s config.toml with listen.peer in ${id}'s; if either runs on a disk that was replaced or removed, stop it and move its directory aside`,
     }));
   return [...silent, ...broken];
@@ -100,7 +100,7 @@ export function checkClocks({ nodes }: Survey): CheckFinding[] {
     return {
       node: id,
       problem: `its clock is ${seconds} s ${skewMs > 0 ? "ahead of" : "behind"} that of ${usual.id}`,
-      gist: wrongClock(id),
+      gist: wrongClockText(id),
       fix: "run a time service such as chrony or systemd-timesyncd on every machine",
     };
   });
@@ -216,7 +216,7 @@ export function checkOpenPorts({ nodes, health }: Survey): CheckFinding[] {
       });
     // An expired certificate is reported by the health model instead.
     const leftMs = Date.parse(String(certificateExpires)) - Date.parse(health.overview.time);
-    if (leftMs > 0 && leftMs < CERTIFICATE_MS_MIN)
+    if (leftMs > 0 && leftMs < CERT_RENEW_MS)
       found.push({
         node,
         problem: `its certificate expires at ${certificateExpires}`,

@@ -3,7 +3,7 @@
  * others reach it, and its own problems. Pure.
  */
 
-import { type NodeStatus, releaseOf, runIdOf } from "../admin/answers.ts";
+import { inferRelease, type NodeStatus, runIdOf } from "../admin/answers.ts";
 import { shellQuote, sizeText } from "../base/text.ts";
 import { isLowOnInodes } from "../host/disks.ts";
 import { METRICS, type MetricName, metricSum } from "../http/metrics.ts";
@@ -16,7 +16,7 @@ import {
   REQUEST_SERVICES,
 } from "./overview.ts";
 import { isAccessError, type NodeReport } from "./reports.ts";
-import { hasBulkInOwnDir, INODES_FIX, nodeStoredBytes, ownDiskFix } from "./space.ts";
+import { hasDataOnNodeDisk, INODES_FIX, nodeDiskAdvice, nodeStoredBytes } from "./space.ts";
 
 /** A node, with what it reported. The report is empty if it did not answer. */
 export type ObservedNode = NodeOverview &
@@ -63,7 +63,7 @@ export function observeCluster(reports: readonly NodeReport[]): ObservedCluster 
   const isBroken = (from: string | undefined, to: string): boolean => {
     const status = reportOf(to)?.status;
     // A failed ping proves nothing for a release before 0.3.0, which may not answer pings.
-    const knowsPing = status == null || releaseOf(status) >= 3;
+    const knowsPing = status == null || inferRelease(status) >= 3;
     return knowsPing && reportOf(from)?.unreached?.includes(to) === true;
   };
   const zones = new Map(Object.entries(paxos?.zones ?? {}));
@@ -95,14 +95,14 @@ export function observeCluster(reports: readonly NodeReport[]): ObservedCluster 
 }
 
 /** Which node `node drain` has reserved for a restart, according to the node with the newest store. */
-export function reservationSeenBy(nodes: readonly ObservedNode[]): DrainReservation | null {
+export function drainReservationOf(nodes: readonly ObservedNode[]): DrainReservation | null {
   const telling = nodes.flatMap(({ status }) => (status?.reserved === undefined ? [] : status));
   const lastOf = ({ paxos, ready }: NodeStatus): number => (ready ? (paxos?.last ?? 0) : 0);
   return telling.sort((a, b) => lastOf(b) - lastOf(a))[0]?.reserved ?? null;
 }
 
 /** Whether the node that `node drain` reserved has restarted since, and is ready. */
-export const hasReservedReturned = (
+export const isDrainedNodeBack = (
   nodes: readonly ObservedNode[],
   { id, run }: DrainReservation,
 ): boolean =>
@@ -113,7 +113,7 @@ export const hasReservedReturned = (
 /** What a node's report lacks although its release should have it. A damaged log is reported as damage instead. */
 function gapIn({ metrics, unreached }: NodeReport, status: NodeStatus): string | null {
   const { id, paxos, log, damage = [] } = status;
-  const release = releaseOf(status);
+  const release = inferRelease(status);
   const expected = FAULT_METRICS.slice(0, release).flat();
   const lacking = [
     ...(paxos === null ? ["its store"] : []),
@@ -239,7 +239,7 @@ export const hasNoInodes = ({ disk }: ObservedNode): boolean =>
 
 const FIREWALL_FIX = "run `cairn doctor`, and check the peer addresses and firewalls between them";
 
-export const cannotReach = (from: string, to: string): string =>
+export const cannotReachText = (from: string, to: string): string =>
   `node ${from} cannot reach node ${to}`;
 
 export function nodeProblems(
@@ -271,7 +271,7 @@ export function nodeProblems(
     ];
   });
   const links = brokenLinks.map(({ from, to }): Problem => {
-    const text = cannotReach(from, to);
+    const text = cannotReachText(from, to);
     return { check: "reachability", node: from, text, gist: text, fix: FIREWALL_FIX };
   });
   const removals = leaving.map((node): Problem => {
@@ -332,7 +332,7 @@ function localProblems(
       "disk",
       `node ${node} is low on disk space`,
       `node ${node} is low on disk space${free ?? ""}, and rejects new log entries`,
-      ownDiskFix(node, seen.disks, holdings),
+      nodeDiskAdvice(node, seen.disks, holdings),
     );
   }
   const { freeInodes = 0, totalInodes = 0 } = disk ?? {};
@@ -341,7 +341,7 @@ function localProblems(
       "disk",
       `node ${node} is low on inodes`,
       `node ${node} has ${freeInodes} of ${totalInodes} inodes free; without any it cannot create files`,
-      hasBulkInOwnDir(seen.disks)
+      hasDataOnNodeDisk(seen.disks)
         ? INODES_FIX
         : "delete files on that file system, or move the node to one with more inodes",
     );

@@ -13,12 +13,12 @@ export const REQUEST_SERVICES = ["kv", "log", "s3"] as const;
 export type RequestService = (typeof REQUEST_SERVICES)[number];
 
 /** A TLS certificate with less validity left than this is reported as due for renewal. */
-export const CERTIFICATE_MS_MIN = 14 * 86_400_000;
+export const CERT_RENEW_MS = 14 * 86_400_000;
 
-export const AWAITS_FINALIZE =
+export const FINALIZE_REMINDER =
   "the upgrade is not finalized: run `cairn node finalize` once you will not go back to the earlier release";
 
-export const reservedText = (id: string): string =>
+export const drainedNodeText = (id: string): string =>
   `${id} is drained: other drains wait until it has restarted, or for \`cairn node drain ${id} --cancel\``;
 
 /** Whether a service would go on, with all that it has acknowledged, if a zone were lost now. */
@@ -298,7 +298,7 @@ export const backupAge = (overview: {
     : "none";
 
 /** A note for each zone whose loss would stop Paxos. These are not findings, since there may be only two sites. */
-export const unevenVotes = ({ zones }: Pick<Overview, "zones">): string[] =>
+export const zoneVoteWarnings = ({ zones }: Pick<Overview, "zones">): string[] =>
   zones
     .filter(({ paxos }) => zones.length > 1 && !paxos.survives)
     .map(

@@ -30,7 +30,7 @@ export type JudgedQuorum = Quorum & {
 };
 
 /** Assesses all quorums, or none if no node answered. `log` is the status from the best-informed node. */
-export function quorumsOf(
+export function assessQuorums(
   { nodes, voters, leaving, brokenLinks }: ObservedCluster,
   log: NodeStatus["log"],
   volumes: readonly ObservedVolume[],

@@ -24,7 +24,7 @@ export type SigningFacts = {
 /** The merge is stalled if entries wait this long and none is signed. */
 export const STALLED_MS = 15_000;
 
-export function signingOf(facts: SigningFacts): SigningState {
+export function assessSigning(facts: SigningFacts): SigningState {
   if (facts.needsInit)
     return {
       state: "needs-init",

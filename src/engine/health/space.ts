@@ -34,11 +34,11 @@ function bulkAdvice({ chunkBytes, mirrorBytes }: StoredBytes): string[] {
   return mirrorBytes > (chunkBytes ?? 0) ? [volumes, objects] : [objects, volumes];
 }
 
-export const dataDiskFix = (holdings: StoredBytes): string =>
+export const dataDiskAdvice = (holdings: StoredBytes): string =>
   ["enlarge it, add a disk to [data] dirs, or free space", ...bulkAdvice(holdings)].join("; ");
 
 /** Whether chunks or mirrors may share the file system of the node's directory. */
-export const hasBulkInOwnDir = (disks: readonly DiskOverview[]): boolean =>
+export const hasDataOnNodeDisk = (disks: readonly DiskOverview[]): boolean =>
   disks.length === 0 ||
   disks.some(({ isSeparate, sharesWith, state }) =>
     isSeparate
@@ -46,14 +46,14 @@ export const hasBulkInOwnDir = (disks: readonly DiskOverview[]): boolean =>
       : state !== "empty",
   );
 
-export const ownDiskFix = (
+export const nodeDiskAdvice = (
   node: string,
   disks: readonly DiskOverview[],
   holdings: StoredBytes,
 ): string =>
   [
     "enlarge the disk, or free at least 5% and 1 GiB",
-    ...(hasBulkInOwnDir(disks) ? bulkAdvice(holdings) : []),
+    ...(hasDataOnNodeDisk(disks) ? bulkAdvice(holdings) : []),
     `for keys and small objects, delete some, then run \`cairn debug store compact ${shellQuote(node)}\``,
     "the log never shrinks",
   ].join("; ");

@@ -23,7 +23,7 @@ export const UNFINISHED_TAG = "cairn-unfinished-restore";
 /** The prefix of an unfinished import's marker, before its ID. It is stored like the markers of volumes. */
 export const IMPORT_MARK = "!import:";
 
-/** The prefixes of all rows that `unfinishedIn` reads. */
+/** The prefixes of all rows that `findUnfinished` reads. */
 export const UNFINISHED_ROWS = {
   buckets: prefixes.bucket,
   settings: prefixes.setting,
@@ -36,9 +36,9 @@ const TAGGING = rowKeys.setting(0, "tagging").subarray(SETTING_NAME_AT);
 
 /** The volumes and buckets whose restore is unfinished, by name, and the unfinished KV imports, by ID. */
 export type UnfinishedWork = Readonly<Record<"volumes" | "buckets" | "imports", readonly string[]>>;
-export type RowsUnder = (prefix: Uint8Array) => Iterable<S3Row>;
+export type PrefixScanner = (prefix: Uint8Array) => Iterable<S3Row>;
 
-export function unfinishedIn(rowsUnder: RowsUnder): UnfinishedWork {
+export function findUnfinished(rowsUnder: PrefixScanner): UnfinishedWork {
   const marks = (prefix: Uint8Array): string[] =>
     Array.from(rowsUnder(prefix), ({ key }) => fromUtf8(key.subarray(prefix.length)));
   const marked = marks(UNFINISHED_ROWS.volumeMarks);
@@ -55,7 +55,7 @@ export function unfinishedIn(rowsUnder: RowsUnder): UnfinishedWork {
   };
 }
 
-function taggedBuckets(rowsUnder: RowsUnder): string[] {
+function taggedBuckets(rowsUnder: PrefixScanner): string[] {
   const tagged = new Set<string>();
   for (const { key, value } of rowsUnder(UNFINISHED_ROWS.settings)) {
     if (!equalBytes(key.subarray(SETTING_NAME_AT), TAGGING)) continue;

@@ -35,7 +35,7 @@ type Loss = {
   readonly quorums: ReadonlyMap<string, JudgedQuorum>;
 };
 
-export function zonesOf(facts: ZoneFacts): JudgedZone[] {
+export function assessZones(facts: ZoneFacts): JudgedZone[] {
   const { nodes } = facts.seen;
   const quorums = new Map(facts.quorums.map((each) => [each.name, each]));
   return [...new Set(nodes.flatMap(({ zone }) => zone ?? []))].sort().map((zone) => {

@@ -17,7 +17,7 @@ export const RESERVE_INODES = 64;
 const LOW_INODES = { count: 100, share: 0.01 };
 
 /** The number of files that new data may still create on the disk, given the inode reserve. */
-export const filesLeftIn = ({ freeInodes = 0, totalInodes = 0 }: Inodes): number =>
+export const usableInodes = ({ freeInodes = 0, totalInodes = 0 }: Inodes): number =>
   totalInodes > 0 ? freeInodes - RESERVE_INODES : Number.POSITIVE_INFINITY;
 
 export const isLowOnInodes = ({ freeInodes = 0, totalInodes = 0 }: Inodes): boolean =>
@@ -86,7 +86,7 @@ export const totalSpace = (spaces: readonly Space[]): Space => ({
 });
 
 /** Describes the node's own directory as a data disk. Its failure halts the node, since it holds the store. */
-export const ownDisk = (files: Files, halt: DataDisk["fail"]): DataDisk => ({
+export const nodeDirDisk = (files: Files, halt: DataDisk["fail"]): DataDisk => ({
   files,
   slot: 0,
   name: "",

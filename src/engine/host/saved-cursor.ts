@@ -12,13 +12,13 @@ import type { Future, Task } from "./task.ts";
 /** The interval between saves, and so the most work that a restart repeats. */
 const SAVE_MS = 10_000;
 
-export type CursorRows = {
+export type CursorStore = {
   get(key: Uint8Array): Uint8Array | undefined;
   /** Commits a batch, and completes when it is durable. Returns false if the disk is full. */
   commit(batch: WriteBatch): Future<boolean>;
 };
 
-export type CursorDeps = { readonly notes: CursorRows; monotonicMs(): number };
+export type CursorDeps = { readonly notes: CursorStore; monotonicMs(): number };
 
 export class SavedCursor<T> {
   private readonly deps: CursorDeps;

@@ -37,16 +37,16 @@ export function admitCaller(
     return "admin";
   }
   const given = bearerOf(request);
-  if (isToken(given, access.token, access.old?.token)) return "admin";
+  if (isValidToken(given, access.token, access.old?.token)) return "admin";
   if (given === null) {
     if (who === "anyone") return "anonymous";
     throw refusal("the admin port requires `Authorization: Bearer` with the node's token");
   }
-  if (isToken(given, access.readToken, access.old?.readToken)) {
+  if (isValidToken(given, access.readToken, access.old?.readToken)) {
     if (who === "anyone" || who === "submitter" || who === "reader") return "reader";
     throw refusal("this token allows only status and metrics: use the admin token");
   }
-  if (isToken(given, access.logToken, access.old?.logToken)) {
+  if (isValidToken(given, access.logToken, access.old?.logToken)) {
     if (who === "anyone" || who === "submitter") return "submitter";
     throw refusal("this token allows only adding log entries: use the admin token");
   }
@@ -58,7 +58,10 @@ export const bearerOf = (request: Pick<HttpRequest, "header">): string | null =>
   /^bearer +(.+)$/i.exec(request.header("authorization") ?? "")?.[1] ?? null;
 
 /** Compares digests, so that timing reveals neither the token's length nor its prefix. */
-export function isToken(given: string | null, ...wanted: (string | null | undefined)[]): boolean {
+export function isValidToken(
+  given: string | null,
+  ...wanted: (string | null | undefined)[]
+): boolean {
   if (given === null) return false;
   const digest = (text: string): Uint8Array => createHash("sha256").update(text).digest();
   return wanted.some((each) => each != null && timingSafeEqual(digest(given), digest(each)));

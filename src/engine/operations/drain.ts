@@ -6,7 +6,7 @@ import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 import { escapeLine } from "../base/text.ts";
 import type { Assessment } from "../health/assess.ts";
-import { reservedText } from "../health/overview.ts";
+import { drainedNodeText } from "../health/overview.ts";
 import { sleep, waitAtMost } from "../host/host.ts";
 import { spawn, type Task } from "../host/task.ts";
 import type { VolumeNode } from "../volume/node.ts";
@@ -69,7 +69,7 @@ export function* drain(deps: CommandDeps, node: AdminNode): Task<DrainResult> {
     after = yield* wait.untilSpare();
   } catch (error) {
     if ((yield* attempt(reserver.undo())) instanceof EngineError)
-      terminal.logLine(reservedText(id));
+      terminal.logLine(drainedNodeText(id));
     throw error;
   }
   const { leader, log } = after.overview;

@@ -3,7 +3,7 @@
  * read-only token may read. `cairn status` and `doctor` run it for the nodes that they know, a node
  * runs it for `/overview`, and a simulated world for its `status`.
  */
-import { releaseOf } from "../admin/answers.ts";
+import { inferRelease } from "../admin/answers.ts";
 import { EngineError } from "../base/errors.ts";
 import { type Assessment, assessInDetail } from "../health/assess.ts";
 import type { Survey, SurveyedNode } from "../health/machines.ts";
@@ -91,7 +91,11 @@ export function* gatherReports(
     .toSorted((a, b) => isLeader(b) - isLeader(a))
     .flatMap(({ source, report: { status } }) =>
       status?.ready
-        ? { source, release: releaseOf(status), knowsUnfinished: status.knowsUnfinished === true }
+        ? {
+            source,
+            release: inferRelease(status),
+            knowsUnfinished: status.knowsUnfinished === true,
+          }
         : [],
     );
   const able = ready.filter(({ release }) => release >= 2);

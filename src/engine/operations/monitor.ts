@@ -6,7 +6,7 @@
 import type { Snapshot } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
-import { type SigningState, STALLED_MS, signingOf } from "../health/signing.ts";
+import { assessSigning, type SigningState, STALLED_MS } from "../health/signing.ts";
 import { gauge, METRICS, type Metric } from "../http/metrics.ts";
 import { logStatus } from "../log/api/status.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
@@ -161,7 +161,7 @@ export class Monitor {
       const isStalled =
         this.mergeStall.isStalledAt(point, monotonicMs) &&
         this.mergeStall.stoodMs(point, monotonicMs) >= roundMs;
-      const signing = signingOf({
+      const signing = assessSigning({
         ...config,
         down,
         hasQuorum,

@@ -6,7 +6,7 @@
 import type { nodeStatus, Timings } from "../admin/answers.ts";
 import type { SentJson } from "../admin/shape.ts";
 import type { NodeId } from "../base/ids.ts";
-import { type UnfinishedWork, unfinishedIn } from "../health/unfinished.ts";
+import { findUnfinished, type UnfinishedWork } from "../health/unfinished.ts";
 import { type Host, waitAtMost } from "../host/host.ts";
 import { type Task, whenAll } from "../host/task.ts";
 import type { Damage, Health } from "../http/health.ts";
@@ -104,7 +104,7 @@ export function* unreachableMembers(
 
 /** The unfinished operations, as far as the replica knows. Throws NOT_READY during a sync. */
 export const unfinishedOpsOn = (replica: ReplicaView): UnfinishedWork =>
-  replica.chosen((view) => unfinishedIn((prefix) => view.range(prefix, prefixEnd(prefix))));
+  replica.chosen((view) => findUnfinished((prefix) => view.range(prefix, prefixEnd(prefix))));
 
 export function* listUnfinished(
   { ask, replica }: Pick<NodeParts, "ask" | "replica">,

@@ -6,8 +6,8 @@
 import { runIdOf } from "../admin/answers.ts";
 import type { BodyOf } from "../admin/table.ts";
 import type { Assessment } from "../health/assess.ts";
-import { hasReservedReturned, reservationSeenBy } from "../health/members.ts";
-import { reservedText } from "../health/overview.ts";
+import { drainReservationOf, isDrainedNodeBack } from "../health/members.ts";
+import { drainedNodeText } from "../health/overview.ts";
 import type { Task } from "../host/task.ts";
 import type { DrainReservation } from "../paxos/reservation.ts";
 import type { AdminAnswer, AdminNode, OptionalRouteArgs } from "./admin-calls.ts";
@@ -37,7 +37,7 @@ export class DrainReserver {
   /** Describes an earlier drain's reservation that blocks this drain, or returns null. */
   *obstacle(nodes: Nodes): Task<string | null> {
     this.choose(nodes);
-    const held = reservationSeenBy(nodes);
+    const held = drainReservationOf(nodes);
     return held && (yield* this.obstacleIn(held, nodes));
   }
 
@@ -70,8 +70,8 @@ export class DrainReserver {
   }
 
   private *obstacleIn(held: DrainReservation, nodes: Nodes): Task<string | null> {
-    if (!hasReservedReturned(nodes, held))
-      return held.id === this.id ? null : reservedText(held.id);
+    if (!isDrainedNodeBack(nodes, held))
+      return held.id === this.id ? null : drainedNodeText(held.id);
     // A node of an earlier release does not end its reservation itself.
     if (!this.able.some(({ id }) => id === held.id))
       yield* this.ask("POST /drain/cancel", held, RESERVE_MS);

@@ -5,10 +5,10 @@
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import {
-  AWAITS_FINALIZE,
   type DoctorFinding,
+  drainedNodeText,
+  FINALIZE_REMINDER,
   type Overview,
-  reservedText,
   slowLine,
 } from "../health/overview.ts";
 import { fetchPageJson } from "./feed.ts";
@@ -64,8 +64,8 @@ export function Advice(props: Props): JSX.Element | null {
   const findings = useFindings(props);
   const { awaitsFinalize, reserved, slow } = props.overview;
   const notes = [
-    ...(awaitsFinalize ? [AWAITS_FINALIZE] : []),
-    ...(reserved === null ? [] : [reservedText(reserved)]),
+    ...(awaitsFinalize ? [FINALIZE_REMINDER] : []),
+    ...(reserved === null ? [] : [drainedNodeText(reserved)]),
     ...slow.map((part) => `${slowLine(part)}; ${part.fix}`),
   ];
   if (findings.length + notes.length === 0) return null;

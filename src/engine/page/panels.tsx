@@ -5,7 +5,7 @@
 import type { ComponentChildren, JSX } from "preact";
 import { sizeText } from "../base/text.ts";
 import {
-  CERTIFICATE_MS_MIN,
+  CERT_RENEW_MS,
   type NodeOverview,
   type Overview,
   roughDuration,
@@ -146,7 +146,7 @@ function Certificate({ expires, time }: { expires: string | null; time: string }
   if (expires === null) return <>–</>;
   const leftMs = Date.parse(expires) - Date.parse(time);
   if (leftMs <= 0) return <Badge state="error" text="expired" />;
-  const state = leftMs < CERTIFICATE_MS_MIN ? "warn" : "ok";
+  const state = leftMs < CERT_RENEW_MS ? "warn" : "ok";
   return <Badge state={state} text={`${roughDuration(leftMs)} left`} />;
 }
 

@@ -13,7 +13,7 @@ import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import { unlessFailed } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
-import { slowestMs } from "../base/progress.ts";
+import { decayedPeakMs } from "../base/progress.ts";
 import {
   type Answer,
   type AnswerOf,
@@ -546,7 +546,10 @@ export function expireRequests(ctx: StepContext): void {
   const { state, monotonicMs } = ctx;
   state.isSweeping = false;
   const { requestMs } = state.config.timing;
-  const slackMs = Math.max(0, WRITE_FLUSHES * slowestMs(state.flushTime, monotonicMs) - requestMs);
+  const slackMs = Math.max(
+    0,
+    WRITE_FLUSHES * decayedPeakMs(state.flushTime, monotonicMs) - requestMs,
+  );
   const movingUntilMs = state.queueMovedMs + requestMs;
   const isLate = ({ deadlineMs, queuedUntilMs = 0 }: AwaitedCall): boolean =>
     deadlineMs <= monotonicMs &&

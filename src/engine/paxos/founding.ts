@@ -6,7 +6,7 @@
 import { equalBytes } from "../base/bytes.ts";
 import { majorityAmong } from "../base/majority.ts";
 import { type Answer, refused } from "../wire/messages.ts";
-import { FIRST_START, firstStartBirthIn } from "../wire/released-sentences.ts";
+import { FIRST_START_TEXT, firstStartBirthIn } from "../wire/released-sentences.ts";
 import { type Ballot, sameBallot } from "./ballot.ts";
 
 /**
@@ -194,7 +194,7 @@ export type PriorUse = { readonly kind: "used" | "unused" } | NoReply;
 export const firstStartAnswer = (birth: Uint8Array | null): Answer =>
   birth === null
     ? refused("NOT_READY", "it waits to be admitted", { retry: true })
-    : refused("NOT_READY", FIRST_START, { retry: true, mine: birth });
+    : refused("NOT_READY", FIRST_START_TEXT, { retry: true, mine: birth });
 
 /**
  * Infers from a probe reply whether a member has been used. A disk whose ID differs from `prepared` has

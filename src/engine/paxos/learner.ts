@@ -7,7 +7,7 @@
 import { equalBytes } from "../base/bytes.ts";
 import { armTimer, emitAnswer, halt, mark } from "../base/effect-list.ts";
 import type { Hash, NodeId } from "../base/ids.ts";
-import { timeoutAfter } from "../base/progress.ts";
+import { adaptiveTimeout } from "../base/progress.ts";
 import { batchOf, recentBatches, replicatedOf } from "../store/versions.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { RECENT_COUNT_MAX } from "../wire/paxos-messages.ts";
@@ -53,7 +53,7 @@ export function fetchFrom(ctx: StepContext, peer: NodeId): void {
     from: state.last + 1,
   });
   state.fetching = { peer, requestId, sentMs: ctx.monotonicMs };
-  armTimer(ctx, FETCH_TIMER, timeoutAfter(FETCH_MS, state.fetchTookMs));
+  armTimer(ctx, FETCH_TIMER, adaptiveTimeout(FETCH_MS, state.fetchTookMs));
   moveBeforeWrites(ctx, from);
 }
 

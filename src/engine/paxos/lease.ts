@@ -8,7 +8,7 @@
 import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import { CLOCK_MARGIN } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
-import { recordResponse, slowestMs } from "../base/progress.ts";
+import { decayedPeakMs, recordResponse } from "../base/progress.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { type Ballot, ballotText, compareBallots, sameBallot } from "./ballot.ts";
 import { pickBystanders } from "./bystanders.ts";
@@ -263,7 +263,7 @@ function allowedSilenceMs(
   }
   return Math.min(
     limitMs,
-    Math.max(leaseMs, Math.floor(STALL_FACTOR * slowestMs(leaseDelay, monotonicMs))),
+    Math.max(leaseMs, Math.floor(STALL_FACTOR * decayedPeakMs(leaseDelay, monotonicMs))),
   );
 }
 

@@ -9,7 +9,7 @@ import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import type { Clocks, Event, Snapshot } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { unreachable } from "../base/invariant.ts";
-import { recordResponse, slowestMs } from "../base/progress.ts";
+import { decayedPeakMs, recordResponse } from "../base/progress.ts";
 import { localKeys } from "../store/keys.ts";
 import { chainHashAt, historyIn, replicatedOf, ZERO_HASH } from "../store/versions.ts";
 import { type Answer, type AnswerOf, refused, type WireRequest } from "../wire/messages.ts";
@@ -526,7 +526,7 @@ export function replicaFacts(state: PaxosState, monotonicMs: number): ReplicaFac
     mustSync,
     isRegressed,
     isFull: state.isFull || state.refusedUpTo !== null,
-    flushMs: Math.round(slowestMs(state.flushTime, monotonicMs)),
+    flushMs: Math.round(decayedPeakMs(state.flushTime, monotonicMs)),
   };
 }
 

@@ -8,7 +8,7 @@ import { utf8 } from "../base/bytes.ts";
 import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import type { Op } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
-import { slowestMs, timeoutAfter } from "../base/progress.ts";
+import { adaptiveTimeout, decayedPeakMs } from "../base/progress.ts";
 import { encodeBatch, encodedBatchBytes } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { type Answer, type AnswerOf, refused } from "../wire/messages.ts";
@@ -250,9 +250,9 @@ export function onBeginAnswered(
  */
 export function resendBegins(ctx: StepContext, leading: LeaderState): void {
   const { state, monotonicMs } = ctx;
-  const answerMs = timeoutAfter(
+  const answerMs = adaptiveTimeout(
     state.config.timing.renewMs,
-    slowestMs(state.flushTime, monotonicMs),
+    decayedPeakMs(state.flushTime, monotonicMs),
   );
   for (const inflights of leading.inflights.values())
     expireInflights(inflights, answerMs, monotonicMs);

@@ -7,7 +7,7 @@ import { equalBytes, readU64be } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { fixed, text, u53 } from "../wire/codec.ts";
-import { nodeRun } from "../wire/paxos-messages.ts";
+import { runIdField } from "../wire/paxos-messages.ts";
 import { record } from "../wire/record.ts";
 import { anyMemberOf, type ClusterMap, type PaxosMember } from "./cluster-map.ts";
 import type { View } from "./services/view.ts";
@@ -15,7 +15,7 @@ import type { View } from "./services/view.ts";
 /** A member that is reserved for a stop. `run` identifies the process that was drained. */
 export type DrainReservation = { readonly id: string; readonly run: string };
 
-const row = record("reservation", { id: text(32), run: nodeRun, birth: fixed(8), boot: u53 });
+const row = record("reservation", { id: text(32), run: runIdField, birth: fixed(8), boot: u53 });
 
 export function bootNumberOf(view: Pick<View, "get">, id: string): number {
   const found = view.get(replicatedKeys.boot(id));

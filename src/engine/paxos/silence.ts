@@ -4,7 +4,12 @@
  */
 
 import type { NodeId } from "../base/ids.ts";
-import { newResponseTime, recordResponse, slowestMs, timeoutAfter } from "../base/progress.ts";
+import {
+  adaptiveTimeout,
+  decayedPeakMs,
+  newResponseTime,
+  recordResponse,
+} from "../base/progress.ts";
 import { majorityOf, type PaxosMember } from "./cluster-map.ts";
 import { isLeaderReady, leaseHolds, otherVoters } from "./queries.ts";
 import type { LeaderState, PaxosState, StepContext } from "./state.ts";
@@ -68,7 +73,7 @@ function isOnlyLate(
   const ackedMs = leading?.ackedMs.get(number);
   if (gaps === undefined || ackedMs === undefined) return false;
   const { leaseMs } = config.timing;
-  const allowedMs = timeoutAfter(leaseMs, slowestMs(gaps, monotonicMs));
+  const allowedMs = adaptiveTimeout(leaseMs, decayedPeakMs(gaps, monotonicMs));
   return (
     allowedMs > leaseMs && monotonicMs - ackedMs < Math.min(allowedMs, LATE_LEASES_MAX * leaseMs)
   );

@@ -3,7 +3,7 @@
  * grow with this member's fsync latency, and with each round that timed out while its replies were in
  * flight. A member that is merely alone does not back off.
  */
-import { backedOffMs, slowestMs, timeoutAfter } from "../base/progress.ts";
+import { adaptiveTimeout, backedOffMs, decayedPeakMs } from "../base/progress.ts";
 import type { PaxosState, StepContext } from "./state.ts";
 
 /** Returns when the oldest vote write in flight was issued, or null. */
@@ -13,10 +13,10 @@ export const voteWriteSinceMs = ({ writing }: PaxosState): number | null =>
 /** Returns the timeout of an election step. `floorMs` is the timeout on fast disks and links. */
 export function roundTimeoutMs({ state, monotonicMs }: StepContext, floorMs: number): number {
   const flushMs = Math.max(
-    slowestMs(state.flushTime, monotonicMs),
+    decayedPeakMs(state.flushTime, monotonicMs),
     monotonicMs - (voteWriteSinceMs(state) ?? monotonicMs),
   );
-  return Math.max(backedOffMs(floorMs, state.lateRounds.count), timeoutAfter(floorMs, flushMs));
+  return Math.max(backedOffMs(floorMs, state.lateRounds.count), adaptiveTimeout(floorMs, flushMs));
 }
 
 /** Whether slow disks or links have lengthened the election rounds. */
@@ -28,7 +28,7 @@ export function areRoundsLong(ctx: StepContext): boolean {
 /** Whether this member's recent vote writes were slow enough to lengthen the election rounds. */
 export function isDiskSlow({ state, monotonicMs }: StepContext): boolean {
   const { electMs } = state.config.timing;
-  return timeoutAfter(electMs, slowestMs(state.flushTime, monotonicMs)) > electMs;
+  return adaptiveTimeout(electMs, decayedPeakMs(state.flushTime, monotonicMs)) > electMs;
 }
 
 /** Lengthens the timeouts, because a message of the election in `epoch` arrived after it had timed out. */

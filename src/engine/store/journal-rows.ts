@@ -3,7 +3,7 @@
  * Nearly all journal rows are erased before they are read, and those never enter the tree. Hot
  * path. Writing to disk is in `node/store/journal.ts`.
  */
-import { compareBytes, copyOf, toHex } from "../base/bytes.ts";
+import { compareBytes, copyBytes, toHex } from "../base/bytes.ts";
 import type { Op, WriteBatch } from "../base/effects.ts";
 import { applyBatch } from "./memory.ts";
 import type { ByteTree } from "./tree.ts";
@@ -47,10 +47,10 @@ export class JournalRows {
 
 /** A deep copy of an operation, with `version` as its `wroteAt` if it has none. */
 export function cloneOp(op: Op, version: number): Op {
-  const key = copyOf(op.key);
+  const key = copyBytes(op.key);
   if (op.op !== "put")
-    return op.op === "del" ? { op: "del", key } : { op: "delRange", key, end: copyOf(op.end) };
-  const value = copyOf(op.value);
+    return op.op === "del" ? { op: "del", key } : { op: "delRange", key, end: copyBytes(op.end) };
+  const value = copyBytes(op.value);
   return op.wroteAt === undefined && version === 0
     ? { op: "put", key, value }
     : { op: "put", key, value, wroteAt: op.wroteAt ?? version };

@@ -22,7 +22,7 @@ import type { BlockLimits } from "../store/row-block.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import { encodeStored } from "../store/value.ts";
 import type { AnswerOf } from "../wire/messages.ts";
-import { RANGE_NODES_MAX, ROW_DIGEST_BYTES } from "../wire/sync-messages.ts";
+import { DELTA_NODES_MAX, ROW_DIGEST_BYTES } from "../wire/sync-messages.ts";
 
 /**
  * Rows deleted in one commit. The store removes them one by one, blocking the event loop.
@@ -133,7 +133,7 @@ export function nextDiffNodes(
   const nodes: ProviderNode[] = [];
   for (
     let node = walk.stack.at(-1);
-    node !== undefined && nodes.length < RANGE_NODES_MAX;
+    node !== undefined && nodes.length < DELTA_NODES_MAX;
     node = walk.stack.at(-1)
   ) {
     const equal = equalNode(own, node);

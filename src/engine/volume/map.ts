@@ -5,7 +5,7 @@
 
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
-import { displacedBy } from "../wire/released-sentences.ts";
+import { nodeToReplace } from "../wire/released-sentences.ts";
 import {
   BLOCK_BYTES,
   type ExclusiveState,
@@ -92,7 +92,7 @@ export function newMirror(
 
 /** Returns a mirror's `reason` once it is up to date: empty, unless it records which mirror this one replaces. */
 export const reasonWhenClean = (row: MirrorRow): string =>
-  displacedBy(row) === null ? "" : row.reason;
+  nodeToReplace(row) === null ? "" : row.reason;
 
 /** The first map of a volume. `members` are in order of preference. Throws BAD_OPTION, UNKNOWN_NODE. */
 export function newMap(id: number, draft: VolumeDraft, members: readonly NodeId[]): VolumeMap {

@@ -69,7 +69,7 @@ export const memberSettings = {
 /** The name of a zone, or empty for none. */
 export const zone = text(63);
 /** The ID of one run of a node's process. It is empty for a node that is down. */
-export const nodeRun = text(32);
+export const runIdField = text(32);
 const kvKey = bytes(KV_KEY_BYTES_MAX);
 const kvValue = bytes(ETCD_VALUE_BYTES_MAX);
 /** `ifMatch`: the version that the key must have, 0 for any there is. `ifNoneMatch`: there must be no such key. */
@@ -173,7 +173,7 @@ export const paxosRequests = {
     },
   ],
   /** Reserves a member for a planned stop, unless a member is already reserved. Earlier releases refuse it. */
-  "cluster.reserve": [90, { id: name, run: nodeRun }],
+  "cluster.reserve": [90, { id: name, run: runIdField }],
   /**
    * Asks what the receiver remembers of the sender's disk. `isAnew`: the sender's process has just
    * started.

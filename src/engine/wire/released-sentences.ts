@@ -7,7 +7,7 @@ import type { AnswerOf } from "./messages.ts";
 type Refusal = Pick<AnswerOf<"refused">, "text" | "mine">;
 
 /** The refusal of a prepared directory that still has its original disk ID. */
-export const FIRST_START = "this is its first start";
+export const FIRST_START_TEXT = "this is its first start";
 
 /** The disk ID of a node that refused because it is on its first start, or null. Up to 0.4.0 that is `prepared`. */
 export function firstStartBirthIn(
@@ -15,7 +15,7 @@ export function firstStartBirthIn(
   prepared: Uint8Array | undefined,
 ): Uint8Array | null {
   if (mine.length > 0) return mine;
-  return text === FIRST_START ? (prepared ?? null) : null;
+  return text === FIRST_START_TEXT ? (prepared ?? null) : null;
 }
 
 /** Extracts the ID of the already invited disk from a refused invitation, or returns null. */
@@ -31,7 +31,7 @@ const SPREAD_REASON = "it spreads the zones, in the place of the mirror on ";
 export const spreadReason = (from: string): string => SPREAD_REASON + from;
 
 /** The node whose mirror the given mirror is to replace to spread zones, or null. */
-export const displacedBy = ({ reason }: { readonly reason: string }): string | null =>
+export const nodeToReplace = ({ reason }: { readonly reason: string }): string | null =>
   reason.startsWith(SPREAD_REASON) ? reason.slice(SPREAD_REASON.length) : null;
 
 /** Whether a mirror is stale because its disk is full. */

@@ -16,7 +16,7 @@ export const SYNC_RECENT_COUNT_MAX = 1_024;
 export const TOP_DIGESTS_MAX = 256;
 const DIGEST_BYTES = 16;
 /** Limit on the digest tree nodes in one request of a delta copy. */
-export const RANGE_NODES_MAX = 256;
+export const DELTA_NODES_MAX = 256;
 /** The limit on a digest node's children or rows, which average 16. A tree that exceeds it is copied in full. */
 export const RANGE_CHILDREN_MAX = 4_096;
 /** Length of one row's digest, which is salted with the transfer ID. */
@@ -93,7 +93,7 @@ export const syncRequests = {
    */
   "sync.range-req": [
     71,
-    { ...scope, transfer, version: u53, level: u8, ends: list(key, RANGE_NODES_MAX) },
+    { ...scope, transfer, version: u53, level: u8, ends: list(key, DELTA_NODES_MAX) },
   ],
   /** Requests rows of digest tree leaves, by their positions in the lists of `sync.range-digests`. */
   "sync.range-want": [
@@ -102,7 +102,7 @@ export const syncRequests = {
       ...scope,
       transfer,
       version: u53,
-      runs: list(struct({ end: key, items: list(u32, RANGE_CHILDREN_MAX) }), RANGE_NODES_MAX),
+      runs: list(struct({ end: key, items: list(u32, RANGE_CHILDREN_MAX) }), DELTA_NODES_MAX),
     },
   ],
 } as const;
@@ -156,7 +156,7 @@ export const syncAnswers = {
           nodes: list(struct({ end: key, digest: fixed(DIGEST_BYTES) }), RANGE_CHILDREN_MAX),
           items: bytes(RANGE_CHILDREN_MAX * ROW_DIGEST_BYTES),
         }),
-        RANGE_NODES_MAX,
+        DELTA_NODES_MAX,
       ),
     },
   ],

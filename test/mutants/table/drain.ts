@@ -48,7 +48,7 @@ export const drainMutants: readonly Mutant[] = [
   bug("takes-back-any-reservation", TAKES_BACK, [RESERVER, "if («isNew»)", "true"]),
   bug("hides-kept-reservation", "cannot take its reservation back", [
     DRAIN,
-    "terminal.logLine(reservedText(id))",
+    "terminal.logLine(drainedNodeText(id))",
     "null",
   ]),
   bug("ignores-interruption", "an interrupted drain", [

@@ -51,7 +51,7 @@ export const slowDataMutants: readonly Mutant[] = [
   stores("upload-floods-link", "thin link short", ["Math.min(wanted, limit)", "limit"]),
   stores("refills-flood-link", "thin link short", ["this.heldBytes < limitBytes", "true"]),
   stores("fixed-wait-for-holder", "a second holder", [
-    "slowestMs(paces.of(next).readTime, deps.monotonicMs())",
+    "decayedPeakMs(paces.of(next).readTime, deps.monotonicMs())",
     "0",
   ]),
   stores("slow-store-awaited", "one slow disk", [
@@ -87,7 +87,7 @@ export const slowDataMutants: readonly Mutant[] = [
     "this.isPingDue(peer, nowMs) && !host.isBacklogged(peer.node)",
   ]),
   owner("fixed-mirror-lag", "is slow too", [
-    "timeoutAfter(host.limits.lagMs, tookMs)",
+    "adaptiveTimeout(host.limits.lagMs, tookMs)",
     "host.limits.lagMs",
   ]),
   owner("no-pong-without-ping", "a long message", [

@@ -23,7 +23,7 @@ export const slowMutants: readonly Mutant[] = [
   bySeed(
     "fixed-election-timer",
     [
-      "Math.max(backedOffMs(floorMs, state.lateRounds.count), timeoutAfter(floorMs, flushMs))",
+      "Math.max(backedOffMs(floorMs, state.lateRounds.count), adaptiveTimeout(floorMs, flushMs))",
       "floorMs",
     ],
     ["&& «voteWriteSinceMs(state) !== null»", "false"],
@@ -120,7 +120,7 @@ export const slowMutants: readonly Mutant[] = [
   ]),
   byTest("lease-names-unsent", "a bounded amount", ["lowestVersion(inflights) - 1", "state.last"]),
   byTest("fetch-repeated", "a bounded amount", [
-    "timeoutAfter(FETCH_MS, state.fetchTookMs)",
+    "adaptiveTimeout(FETCH_MS, state.fetchTookMs)",
     "FETCH_MS",
   ]),
   byTest("lag-for-each-block", "does not pace", [
@@ -152,7 +152,7 @@ export const slowMutants: readonly Mutant[] = [
     "true",
   ]),
   byTest("fixed-wait-for-receipt", "a receipt waits", [
-    "timeoutAfter(PUT_WAIT_MS, state.writeTookMs)",
+    "adaptiveTimeout(PUT_WAIT_MS, state.writeTookMs)",
     "PUT_WAIT_MS",
   ]),
 ];

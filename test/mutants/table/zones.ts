@@ -30,7 +30,7 @@ export const zoneMutants: readonly Mutant[] = [
   {
     name: "zones.mirror-moves-unpaced",
     test: ["sim/volume-zones", "existing mirrors spread"],
-    edits: [["volume/owner/resync", "displacedBy(row) !== null", "false"]],
+    edits: [["volume/owner/resync", "nodeToReplace(row) !== null", "false"]],
   },
   {
     name: "zones.one-zone-gives-receipt",

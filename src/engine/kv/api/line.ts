@@ -2,7 +2,7 @@
  * Formats a `kv` row as one line of JSON, for lists and watches (docs/http-api.md). Keys and values
  * are bytes: one that is not text is printed as base64, under a different field name.
  */
-import { utf8, utf8TextOf } from "../../base/bytes.ts";
+import { tryFromUtf8, utf8 } from "../../base/bytes.ts";
 import { type EngineError, errorTable } from "../../base/errors.ts";
 
 export type KvLine = {
@@ -18,7 +18,7 @@ export function kvLine({ key, version, value }: KvLine): string {
 }
 
 function fieldOf(name: "key" | "value", bytes: Uint8Array): string {
-  const text = utf8TextOf(bytes);
+  const text = tryFromUtf8(bytes);
   return text === null
     ? `"${name}Base64":"${bytes.toBase64()}"`
     : `"${name}":${JSON.stringify(text)}`;
@@ -26,12 +26,12 @@ function fieldOf(name: "key" | "value", bytes: Uint8Array): string {
 
 /** The field as text if it is valid UTF-8, otherwise as `<name>Base64`. */
 export function textOrBase64(name: "key" | "value", bytes: Uint8Array): Record<string, string> {
-  const text = utf8TextOf(bytes);
+  const text = tryFromUtf8(bytes);
   return text === null ? { [`${name}Base64`]: bytes.toBase64() } : { [name]: text };
 }
 
 export const keyText = (key: Uint8Array): string =>
-  JSON.stringify(utf8TextOf(key) ?? `0x${key.toHex()}`);
+  JSON.stringify(tryFromUtf8(key) ?? `0x${key.toHex()}`);
 
 export const jsonLine = (value: object): Uint8Array => utf8(`${JSON.stringify(value)}\n`);
 

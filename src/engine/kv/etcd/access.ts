@@ -3,7 +3,7 @@
  * token or certificate.
  */
 import { utf8 } from "../../base/bytes.ts";
-import { type AdminAccess, isToken } from "../../http/access.ts";
+import { type AdminAccess, isValidToken } from "../../http/access.ts";
 import { sha256Of } from "../../store/versions.ts";
 import { ADMINISTRATOR, type KvCaller, matchesToken, tokenOf } from "../tokens.ts";
 import type { RevisionStore } from "./store.ts";
@@ -37,7 +37,7 @@ function callerNow(
   access: AdminAccess,
   store: RevisionStore,
 ): KvCaller | null {
-  if (isToken(secret, access.token, access.old?.token)) return ADMINISTRATOR;
+  if (isValidToken(secret, access.token, access.old?.token)) return ADMINISTRATOR;
   if (secret === null && certificateName !== null) {
     if (access.trustsCertificates === true) return ADMINISTRATOR;
     const name = certTokenName(certificateName);

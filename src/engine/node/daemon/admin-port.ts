@@ -4,14 +4,14 @@
  */
 
 import type { AdminCall, AdminHandlers, RoutesBelow } from "../../admin/admin.ts";
-import { type AdminView, answerAdmin } from "../../admin/admin.ts";
+import { type AdminView, dispatchAdmin } from "../../admin/admin.ts";
 import type { nodeStatus } from "../../admin/answers.ts";
 import { digestLines } from "../../admin/dumps.ts";
-import { operateHandlers, type ReplicaOperator } from "../../admin/operate.ts";
+import { type ReplicaOperator, replicaHandlers } from "../../admin/operate.ts";
 import type { SentJson } from "../../admin/shape.ts";
-import { answerTouched } from "../../admin/store-rows.ts";
+import { serveChangedKeys } from "../../admin/store-rows.ts";
 import { jsonLinesResponse } from "../../admin/store-trees.ts";
-import { answerTrace } from "../../admin/trace.ts";
+import { serveTrace } from "../../admin/trace.ts";
 import { volumeHandlers } from "../../admin/volumes.ts";
 import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -126,9 +126,9 @@ export function adminHandler(parts: AdminParts): HttpHandler {
   const join = joinRoute(parts);
   return (request) => {
     if (request.target.startsWith(KV_PATH))
-      return parts.clients.times.timed("kv", () => answerAdmin(request, view));
+      return parts.clients.times.timed("kv", () => dispatchAdmin(request, view));
     if (request.target === JOIN_PATH) return join(request);
-    return isPage(request) ? answerPage(request) : answerAdmin(request, view);
+    return isPage(request) ? answerPage(request) : dispatchAdmin(request, view);
   };
 }
 
@@ -137,8 +137,8 @@ export function adminView(parts: AdminParts): AdminView {
   const scrubs = new ScrubRoute(parts.boot);
   const backups = new BackupRoutes(parts);
   const capture = captureRoute(config.node.dir);
-  const overview = overviewRoute(config.node, (request) => answerAdmin(request, view));
-  const findings = findingsRoute(config.node, (request) => answerAdmin(request, view));
+  const overview = overviewRoute(config.node, (request) => dispatchAdmin(request, view));
+  const findings = findingsRoute(config.node, (request) => dispatchAdmin(request, view));
   const open = <Part>(part: Part | null, name = "store"): Part => {
     if (part !== null && !parts.isClosing) return part;
     throw new EngineError("NOT_READY", `the node's ${name} is not open`);
@@ -253,19 +253,19 @@ export function adminView(parts: AdminParts): AdminView {
       "POST /members/amend": ({ body }) => toPromise(answerAmend(settingsPartsOf(parts), body)),
       "POST /members/zone": ({ body }) =>
         toPromise(open(parts.zones).set(body.id, body.zone)).then(() => body),
-      "GET /sync/trace": ({ request }) => answerTrace(request, open(parts.replica).trace),
+      "GET /sync/trace": ({ request }) => serveTrace(request, open(parts.replica).trace),
       "GET /store/tree": ({ request }) => open(parts.replica).trees.answerTree(request),
       "GET /store/digests": ({ request }) => open(parts.replica).trees.answerDigests(request),
       "GET /store/rows": ({ request }) => open(parts.replica).trees.answerRows(request),
       "GET /store/digest": () => jsonLinesResponse(digestLines(parts.reads)),
-      "GET /store/touched": ({ request }) => answerTouched(request, open(parts.replica).store),
+      "GET /store/touched": ({ request }) => serveChangedKeys(request, open(parts.replica).store),
       "POST /store/compact": compactRoute(parts),
       "GET /log/scrub": ({ query }) => scrubs.result(query.get("ticket") ?? ""),
       "POST /log/scrub": ({ body }) =>
         jsonAnswer(202, { ticket: scrubs.start(open(parts.log, "log").scrubber, body.mode) }),
       "POST /log/promote": ({ body: { epoch, backupquorum, key } }) =>
         open(parts.terms, "log").promote({ epoch, backupquorum, key: parseKeySeed(key) }),
-      ...operateHandlers((call) =>
+      ...replicaHandlers((call) =>
         operatorOf(parts, open(parts.replica), open(parts.disk), askFor(call)),
       ),
       ...volumeHandlers((call) => open(parts.volumes, "volume service").answer(call)),

@@ -6,7 +6,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { AdminHandlers, RouteResult, RoutesBelow } from "../../admin/admin.ts";
-import { rowFrames } from "../../admin/dumps.ts";
+import { backupRowFrames } from "../../admin/dumps.ts";
 import type { BodyOf } from "../../admin/table.ts";
 import { EngineError } from "../../base/errors.ts";
 import { toPromise } from "../../host/task.ts";
@@ -118,7 +118,10 @@ export class BackupRoutes {
     const store = this.parts.replica?.store;
     if (store === undefined) throw new EngineError("NOT_READY", "the node's store is not open");
     await store.moved(version - 1, APPLIED_MS, signal);
-    return { ...bytesAnswer(new Uint8Array(0)), stream: rowFrames(this.parts.reads, version) };
+    return {
+      ...bytesAnswer(new Uint8Array(0)),
+      stream: backupRowFrames(this.parts.reads, version),
+    };
   }
 
   private async secrets(): Promise<RouteResult<"POST /backup/secrets">> {

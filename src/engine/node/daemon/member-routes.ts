@@ -3,7 +3,7 @@
  * before the store, so each part is looked up when it is needed.
  */
 
-import type { ClusterLayout } from "../../admin/answers.ts";
+import type { ClusterRoles } from "../../admin/answers.ts";
 import { EngineError } from "../../base/errors.ts";
 import { taskOf } from "../../host/task.ts";
 import { readCounters } from "../../log/merge/storage/state.ts";
@@ -40,7 +40,7 @@ export const settingsPartsOf = (parts: MemberParts): SettingsParts => ({
   entries: () => entriesOf(parts),
 });
 
-function entriesOf({ disk, log, config }: MemberParts): ClusterLayout["entries"] {
+function entriesOf({ disk, log, config }: MemberParts): ClusterRoles["entries"] {
   if (disk === null || log === null || log.scrubber.isClosed) return null;
   return log.guard(() => {
     using snap = disk.snapshot();

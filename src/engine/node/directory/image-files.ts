@@ -12,7 +12,7 @@ import {
   statSync,
 } from "node:fs";
 import { isAbsolute, join } from "node:path";
-import { diskKeyOf, type ImageDisk, type ImageFile, OWN_DISK } from "../../assembly/image.ts";
+import { diskKeyOf, type ImageDisk, type ImageFile, OWN_DISK_KEY } from "../../assembly/image.ts";
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import { DATA_FOLDERS } from "../../host/disks.ts";
 import { dataRangesIn, isFileMissing, spaceOf } from "../../store/os/file-system.ts";
@@ -31,7 +31,7 @@ export const fileChangedError = (path: string): EngineError =>
 class StoppedFile implements ImageFile {
   readonly size: number;
   readonly changedMs: number;
-  disk = OWN_DISK;
+  disk = OWN_DISK_KEY;
   private readonly path: string;
 
   constructor(path: string) {
@@ -163,7 +163,7 @@ export function usedDisksOf(node: NodeSettings): UsedDisk[] {
     const folders = DATA_FOLDERS.map((folder) => join(base, folder));
     const spaces = folders.map((folder) => spaceOf(existsSync(folder) ? folder : base));
     const freeBytes = Math.min(...spaces.map((space) => space.freeBytes));
-    return { base, key: at === 0 ? OWN_DISK : diskKeyOf(base), freeBytes };
+    return { base, key: at === 0 ? OWN_DISK_KEY : diskKeyOf(base), freeBytes };
   });
 }
 

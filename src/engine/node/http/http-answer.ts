@@ -4,7 +4,7 @@
  */
 import { concatBytes } from "../../base/bytes.ts";
 import { EngineError, errorCodeOf } from "../../base/errors.ts";
-import { jsonObjectIn } from "../../base/json-text.ts";
+import { tryJsonObject } from "../../base/json-text.ts";
 
 export type JsonFields = Readonly<Record<string, unknown>>;
 
@@ -31,7 +31,7 @@ export async function boundedBody(
 
 /** Parses a body as a JSON object. Null means that it is not one, and so is not from a Cairn node. */
 export function parseObject(body: Uint8Array): JsonFields | null {
-  return jsonObjectIn(new TextDecoder().decode(body));
+  return tryJsonObject(new TextDecoder().decode(body));
 }
 
 /** The error in a body of the form `{"error": {"code", "message"}}`, or null. */

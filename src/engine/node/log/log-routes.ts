@@ -10,7 +10,7 @@ import type { DaemonAnswer, DaemonRequest } from "../../assembly/assemble.ts";
 import { FREED_BYTES_MIN, freeBuffer, fromUtf8, joinBytes, toHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { HASH_BYTES } from "../../base/ids.ts";
-import { bearerOf, isToken } from "../../http/access.ts";
+import { bearerOf, isValidToken } from "../../http/access.ts";
 import {
   bodyOf,
   failureAnswer,
@@ -205,7 +205,7 @@ async function add(
 function mustBeSubmitter(request: HttpRequest, node: NodeConfig): void {
   const { logToken, adminToken, oldLogToken, oldAdminToken } = node;
   if (typeof logToken !== "string") return;
-  if (isToken(bearerOf(request), logToken, adminToken, oldLogToken, oldAdminToken)) return;
+  if (isValidToken(bearerOf(request), logToken, adminToken, oldLogToken, oldAdminToken)) return;
   throw new EngineError(
     "NOT_ALLOWED",
     "adding entries requires `Authorization: Bearer` with the log token or the admin token",

@@ -4,7 +4,7 @@
  */
 
 import { isHintLine } from "../../base/errors.ts";
-import { jsonObjectIn } from "../../base/json-text.ts";
+import { tryJsonObject } from "../../base/json-text.ts";
 import type { StepResult } from "../../log/merge/config.ts";
 import { mergeEnvironment, selfCommand, writeToChild } from "../os/self.ts";
 import { STEP_TOTAL_MS } from "./steps.ts";
@@ -118,7 +118,7 @@ async function nextOutcome(
 
 /** Parses a result line, or returns null for any other line. The process reports its errors on stderr. */
 function parseResult(line: string): StepResult | null {
-  const value = jsonObjectIn(line);
+  const value = tryJsonObject(line);
   return value !== null && "step" in value && "counts" in value ? (value as StepResult) : null;
 }
 

@@ -5,7 +5,7 @@
  */
 
 import { setTimeout as sleep } from "node:timers/promises";
-import type { PinnedSnapshot, PinnedStore } from "../../admin/store-rows.ts";
+import type { PinnedSnapshot, SnapshotProvider } from "../../admin/store-rows.ts";
 import { StoreTrees } from "../../admin/store-trees.ts";
 import type { Tracer } from "../../admin/trace.ts";
 import {
@@ -86,7 +86,7 @@ export type Replica = ReplicaView &
     /** Requests a forced sync of this store. The sync rules decide whether it happens. */
     force(): Promise<Answer>;
     /** The applied state, for watchers. */
-    readonly store: AppliedStore & PinnedStore;
+    readonly store: AppliedStore & SnapshotProvider;
     /** Digests of the store, for remote comparisons. */
     readonly trees: StoreTrees;
     readonly trace: Tracer;
@@ -193,7 +193,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
 /**
  * Wakes watchers when a step of the core has applied something. They read the disk, never the core.
  */
-class AppliedReplica implements AppliedStore, PinnedStore {
+class AppliedReplica implements AppliedStore, SnapshotProvider {
   /** The core, wrapped so that every step is observed. */
   readonly watched: MemberCore;
   onChosen = (): void => {};

@@ -5,7 +5,7 @@
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Topology } from "../../base/zones.ts";
-import type { CursorRows } from "../../host/saved-cursor.ts";
+import type { CursorStore } from "../../host/saved-cursor.ts";
 import type { Future } from "../../host/task.ts";
 import { allMembers, leavingMembers, placesOf } from "../../paxos/cluster-map.ts";
 import type { ChunkDiskInfo, S3Deps, S3Settings, SmallChunkDb } from "../../s3/chunks/deps.ts";
@@ -34,7 +34,7 @@ type Options = Pick<HostOptions, "mark" | "halt"> &
 export class NodeS3Deps extends NodeHost implements S3Deps {
   readonly settings: S3Settings;
   readonly small: SmallChunkDb;
-  readonly notes: CursorRows;
+  readonly notes: CursorStore;
   readonly isGateOpen: S3Deps["isGateOpen"];
   readonly setServing: S3Deps["setServing"];
   rowReadCount = 0;

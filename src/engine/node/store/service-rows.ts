@@ -3,7 +3,7 @@
  */
 import type { WriteBatch } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
-import type { CursorRows } from "../../host/saved-cursor.ts";
+import type { CursorStore } from "../../host/saved-cursor.ts";
 import { ScrubSchedule } from "../../host/scrub-schedule.ts";
 import { type Future, futureOf } from "../../host/task.ts";
 import { REAL_CLOCK } from "../task-deps.ts";
@@ -26,7 +26,7 @@ export function commitServiceRows(
   return futureOf(disk.write({ db, batch }).then(() => true, failed));
 }
 
-export function cursorRowsOn(disk: Pick<Disk, "snapshot" | "write">, halt: Halt): CursorRows {
+export function cursorRowsOn(disk: Pick<Disk, "snapshot" | "write">, halt: Halt): CursorStore {
   return {
     get(key) {
       using snap = disk.snapshot();

@@ -8,7 +8,7 @@ import { closeSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { VolumeAnswer } from "../../admin/answers.ts";
 import type { AnswerTo } from "../../admin/table.ts";
-import { type VolumeCall, volumeCallMs } from "../../admin/volumes.ts";
+import { type VolumeCall, volumeTimeoutMs } from "../../admin/volumes.ts";
 import { readU64be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { Pipe } from "../../host/pipe.ts";
@@ -107,7 +107,7 @@ export class Volumes {
   }
 
   async answer(call: VolumeCall): Promise<object> {
-    const waitMs = volumeCallMs(call) + LATE_MS;
+    const waitMs = volumeTimeoutMs(call) + LATE_MS;
     const opened = this.of(call.name);
     if (opened === null) throw new EngineError("NOT_READY", "this node is stopping");
     const result = await orLate(opened.pipe.call("answer", call), waitMs);

@@ -3,7 +3,7 @@
  * found to `nextDiskPhase`.
  */
 import type { DiskOverview } from "../../health/overview.ts";
-import { filesLeftIn } from "../../host/disks.ts";
+import { usableInodes } from "../../host/disks.ts";
 import { Future, spawn, type Task } from "../../host/task.ts";
 import { diskReserveOf } from "../../s3/chunks/storage/space.ts";
 import { errnoOf, isNoSpace } from "../../store/os/file-system.ts";
@@ -124,7 +124,7 @@ export class NodeDisk {
     return (
       this.phase.name === "serving" &&
       this.observed !== null &&
-      filesLeftIn(this.observed.space) > 0
+      usableInodes(this.observed.space) > 0
     );
   }
 
@@ -155,7 +155,7 @@ export class NodeDisk {
     const keptBytes = this.place.folders.includes("chunks")
       ? diskReserveOf(space) + FULL_BYTES
       : 2 * VOLUME_LIMITS.reserveBytes;
-    if (filesLeftIn(space) <= 0) return { state: "full", reason: "it has too few free inodes" };
+    if (usableInodes(space) <= 0) return { state: "full", reason: "it has too few free inodes" };
     return { state: space.freeBytes < keptBytes ? "full" : "ok", reason: null };
   }
 

@@ -3,7 +3,7 @@
  * the log no longer depends on a node that is about to lose one.
  */
 
-import type { ClusterLayout, MemberRoles, NodeStatus } from "../../admin/answers.ts";
+import type { ClusterRoles, MemberRoles, NodeStatus } from "../../admin/answers.ts";
 import type { BodyOf } from "../../admin/table.ts";
 import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
@@ -33,7 +33,7 @@ export const STATUS_TIMEOUT_MS = 1_000;
 export function* fetchRoleLayout(
   deps: NoPromptDeps,
   mayBeDown?: string,
-): Task<ClusterLayout | null> {
+): Task<ClusterRoles | null> {
   const answer = yield* attempt(callAnyNode(deps, "GET /members/roles", { query: { mayBeDown } }));
   if (!(answer instanceof EngineError)) return answer;
   if (answer instanceof OlderRelease) return null;
@@ -41,11 +41,11 @@ export function* fetchRoleLayout(
 }
 
 /** Why the members' settings cannot be changed now, or null. */
-export const obstacleIn = (layout: ClusterLayout | null): string | null =>
+export const obstacleIn = (layout: ClusterRoles | null): string | null =>
   layout === null ? "a member runs an older release" : layout.obstacle;
 
 /** Returns the role layout, or throws NOT_READY if the members' settings cannot be changed now. */
-export function requireAmendable(layout: ClusterLayout | null): ClusterLayout {
+export function requireAmendable(layout: ClusterRoles | null): ClusterRoles {
   if (layout?.obstacle === null) return layout;
   throw new EngineError("NOT_READY", obstacleIn(layout) ?? "");
 }

@@ -3,7 +3,7 @@
  * at all. It changes nothing.
  */
 
-import type { ClusterLayout, MemberRoles, VolumeAnswer } from "../../admin/answers.ts";
+import type { ClusterRoles, MemberRoles, VolumeAnswer } from "../../admin/answers.ts";
 import { EngineError } from "../../base/errors.ts";
 import { majorityAmong } from "../../base/majority.ts";
 import type { Task } from "../../host/task.ts";
@@ -33,7 +33,7 @@ export type RemovalPlan = RemovalRequest & {
   /** The command's context for only the other members that are serving. */
   readonly others: NoPromptDeps;
   readonly members: readonly MapMember[];
-  readonly layout: ClusterLayout | null;
+  readonly layout: ClusterRoles | null;
   /** The member's roles, or null if it is only invited, or a recovery took it out of the map. */
   readonly member: MemberRoles | null;
   readonly isRunning: boolean;
@@ -120,7 +120,7 @@ function inherited(
   leaving: MemberRoles,
   staying: readonly MemberRoles[],
   running: readonly string[],
-  layout: ClusterLayout,
+  layout: ClusterRoles,
 ): MemberRoles[] {
   const after = [...staying];
   for (const [at, member] of staying.entries()) {

@@ -4,7 +4,7 @@
  * against the newest map, and is committed only if that map is still the newest.
  */
 
-import type { ClusterLayout, MemberRoles } from "../../admin/answers.ts";
+import type { ClusterRoles, MemberRoles } from "../../admin/answers.ts";
 import type { AnswerTo, BodyOf } from "../../admin/table.ts";
 import { EngineError } from "../../base/errors.ts";
 import { type NodeId, nodeId } from "../../base/ids.ts";
@@ -32,7 +32,7 @@ import {
 export type SettingsParts = Pick<NodeParts, "replica" | "ask" | "inS3"> & {
   /** Returns the log quorums and member roles in the node's current config. */
   config(): Quorums & { readonly members: readonly RoleHolder[] };
-  entries(): ClusterLayout["entries"];
+  entries(): ClusterRoles["entries"];
 };
 
 /** Returns why this node must reject new log entries, or null. The merge does not fetch from former members. */
@@ -70,7 +70,7 @@ export function* formatObstacle(
   return doubt && `every member must be known to run this release, but ${doubt}`;
 }
 
-export function* answerLayout(parts: SettingsParts, mayBeDown: string | null): Task<ClusterLayout> {
+export function* answerLayout(parts: SettingsParts, mayBeDown: string | null): Task<ClusterRoles> {
   const map = yield* newestMap(parts);
   const config = parts.config();
   const { backupquorum, storagequorum } = config;

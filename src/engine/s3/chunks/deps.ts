@@ -10,7 +10,7 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Topology } from "../../base/zones.ts";
 import type { DataDisk } from "../../host/disks.ts";
 import { type Host, sleep } from "../../host/host.ts";
-import type { CursorRows } from "../../host/saved-cursor.ts";
+import type { CursorStore } from "../../host/saved-cursor.ts";
 import { SCRUB_PERIOD_MS } from "../../host/scrub-schedule.ts";
 import type { Future, Task } from "../../host/task.ts";
 import type { TransferQueue } from "../../host/transfer-queue.ts";
@@ -76,7 +76,7 @@ export type ChunkDiskInfo = Pick<DataDisk, "name" | "isApart" | "isEmptying"> & 
 export type S3Deps = Host & {
   readonly settings: S3Settings;
   readonly small: SmallChunkDb;
-  readonly notes: CursorRows;
+  readonly notes: CursorStore;
   /** Runs `work` on this node's replica of the S3 metadata. Throws NOT_READY during a store sync. */
   read<T>(work: (rows: S3Rows) => T): T;
   /** The total number of metadata rows read so far, for metrics. The simulator does not count them. */

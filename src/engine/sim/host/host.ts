@@ -9,9 +9,9 @@ import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import { nextBelow, nextU32, type Prng } from "../../base/prng.ts";
 import { OpenCalls } from "../../host/calls.ts";
-import { type DataDisk, Disks, ownDisk } from "../../host/disks.ts";
+import { type DataDisk, Disks, nodeDirDisk } from "../../host/disks.ts";
 import { CALL_TIMEOUT_MS, type Host } from "../../host/host.ts";
-import type { CursorRows } from "../../host/saved-cursor.ts";
+import type { CursorStore } from "../../host/saved-cursor.ts";
 import { Future } from "../../host/task.ts";
 import { PendingRequests } from "../../host/unanswered.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
@@ -74,7 +74,7 @@ export abstract class SimHost<Extra = never>
     this.options = options;
     this.self = options.self;
     this.files = options.files;
-    this.ownDisk = ownDisk(options.files, (error) => this.halt(error));
+    this.ownDisk = nodeDirDisk(options.files, (error) => this.halt(error));
     this.disks = new Disks([this.ownDisk]);
     this.lastTicket = FIRST_IDS[service];
     this.calls = new OpenCalls<Answer>(FIRST_IDS[service], (_, reason) =>
@@ -188,7 +188,7 @@ export abstract class SimHost<Extra = never>
   }
 
   /** The service's saved cursors and state. `snapOf` returns the databases, even between two steps. */
-  protected notesIn(snapOf: () => Snapshot): CursorRows {
+  protected notesIn(snapOf: () => Snapshot): CursorStore {
     return {
       get: (key) => snapOf().get("local", key),
       commit: (batch) => this.commit("local", batch),

@@ -1,7 +1,7 @@
 /**
  * How a world of whole nodes shows its real assessment: the end of `status`, and `doctor`.
  */
-import { reservedText, slowAdvice, slowLine } from "../../health/overview.ts";
+import { drainedNodeText, slowAdvice, slowLine } from "../../health/overview.ts";
 import type { Verb } from "../scenario/area.ts";
 import { assessWorld, findingsOfWorld, NOT_SIMULATED } from "./assessment.ts";
 import type { Operations } from "./operations.ts";
@@ -21,7 +21,7 @@ export function healthLines(operations: Operations): string[] {
   const states = Object.entries(services).map(([name, each]) => `${name} ${each.state}`);
   return [
     ...(state === "healthy" ? [] : [`the cluster is ${state}: ${states.join(", ")}`]),
-    ...(reserved === null ? [] : [reservedText(reserved)]),
+    ...(reserved === null ? [] : [drainedNodeText(reserved)]),
     ...slow.map(slowLine),
     ...problems.map(problemLine),
   ];

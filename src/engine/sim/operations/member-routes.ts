@@ -1,7 +1,7 @@
 /**
  * The routes of a simulated node that the changes of members need. Each calls what the real route calls.
  */
-import { answerRemove, clusterMapJson, memberChangeOf } from "../../admin/operate.ts";
+import { clusterMapJson, handleRemoveMember, memberChangeOf } from "../../admin/operate.ts";
 import { volumeTasks } from "../../admin/volumes.ts";
 import { immediateTask, type Task } from "../../host/task.ts";
 import { readCounters } from "../../log/merge/storage/state.ts";
@@ -54,7 +54,7 @@ export const memberRoutes = (onChange: () => void): SimAdminHandlers<RunningNode
     onChange();
     const check = (id: string, mayLower: boolean) =>
       immediateTask(() => checkRemoved(node, id, mayLower));
-    return answerRemove(node.ask, check, body);
+    return handleRemoveMember(node.ask, check, body);
   },
   "POST /s3/job": ({ inS3, s3Admin }, { body: { name, node, graceMs, isDryRun } }) =>
     inS3(() => immediateTask(() => s3Admin.startJob({ name, node, graceMs, isDryRun }))),

@@ -5,7 +5,7 @@
 import type { machineSchema } from "../../admin/answers.ts";
 import { membersJson } from "../../admin/operate.ts";
 import type { SentJson } from "../../admin/shape.ts";
-import { answerVolumes } from "../../admin/volumes.ts";
+import { serveVolumeList } from "../../admin/volumes.ts";
 import { listUnfinished, unreachableMembers } from "../../operations/report.ts";
 import { nonVotersOf } from "../../paxos/cluster-map.ts";
 import { adminNodeOf, type SimAdminHandlers } from "./admin-transport.ts";
@@ -66,7 +66,7 @@ export const NODE_ROUTES: SimAdminHandlers<RunningNode> = {
       unreached: yield* node.inS3(({ deps }) => unreachableMembers(deps, node.configured())),
     };
   },
-  "GET /volumes": (node) => node.inVolumes(answerVolumes),
+  "GET /volumes": (node) => node.inVolumes(serveVolumeList),
   "GET /unfinished": (node, { timeoutMs }) => listUnfinished(node, timeoutMs),
   "POST /drain/cancel": ({ reservations }, { body }) => reservations.cancel(body),
   *"GET /members"({ ask, replica }, { timeoutMs }) {

@@ -2,7 +2,7 @@
  * The data disks of a real node in its world: their states, their files and their free space.
  */
 import { resolve } from "node:path";
-import { type ImageDisk, type NodeImage, OWN_DISK } from "../../assembly/image.ts";
+import { type ImageDisk, type NodeImage, OWN_DISK_KEY } from "../../assembly/image.ts";
 import { DATA_FOLDERS } from "../../host/disks.ts";
 import { VOLUME_LIMITS } from "../../volume/host.ts";
 import { baseFilesOf } from "../host/base-files.ts";
@@ -35,7 +35,7 @@ export function mountImageDisks(
   for (const folder of DATA_FOLDERS) {
     const plain: ImageDisk = { dir: folder, state: "ok", isSeparate: false };
     const usable = [
-      { ...(own.find(({ dir }) => dir === folder) ?? plain), key: OWN_DISK },
+      { ...(own.find(({ dir }) => dir === folder) ?? plain), key: OWN_DISK_KEY },
       ...further,
     ];
     const [fallback] = [

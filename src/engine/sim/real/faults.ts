@@ -2,7 +2,7 @@
  * The faults of a real cluster that lie outside its rows and files: broken links, and witnesses that
  * fail (docs/design/capture.md). It also finds out which findings of the real cluster its world lacks.
  */
-import { type NodeImage, withoutSeeds } from "../../assembly/image.ts";
+import { type NodeImage, withoutPrivateKeys } from "../../assembly/image.ts";
 import { EngineError } from "../../base/errors.ts";
 import { readWitnessFile } from "../../log/merge/publish/witness-file.ts";
 import type { WitnessShape } from "../log/witnesses.ts";
@@ -50,7 +50,10 @@ export function injectImageFaults(
 /** Whether each witness failed when the primary last asked it, and whether that held back a checkpoint. */
 function lastHeard(paxos: RealStore): { areFailing: boolean[]; isWithheld: boolean } {
   const { merge } = paxos.real.newest;
-  const { witnesses, withheld } = readWitnessFile(paxos.snapOf(merge.primary), withoutSeeds(merge));
+  const { witnesses, withheld } = readWitnessFile(
+    paxos.snapOf(merge.primary),
+    withoutPrivateKeys(merge),
+  );
   return {
     areFailing: witnesses.map(({ error }) => error !== null),
     isWithheld: withheld !== null,

@@ -6,10 +6,10 @@
 import { equalBytes } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { pluralized } from "../../base/text.ts";
-import { fewCopiesText, NO_LEADER, volumeProblems } from "../../health/assess.ts";
+import { fewCopiesText, NO_LEADER_TEXT, volumeProblems } from "../../health/assess.ts";
 import { clockProblems } from "../../health/clocks.ts";
 import type { SigningState } from "../../health/signing.ts";
-import { signingOf } from "../../health/signing.ts";
+import { assessSigning } from "../../health/signing.ts";
 import { edgeRoot } from "../../log/format/merkle.ts";
 import { readLatch } from "../../log/merge/files.ts";
 import { mergeRows as logRows, readEdge } from "../../log/merge/records.ts";
@@ -53,7 +53,7 @@ export function problemsAtRest(sim: RealSim, known: NewestStore): string[] {
   return [
     ...down.map((id) => `node ${id} is down: ${NOT_RUNNING}`),
     ...clockProblems(clocks).map(({ text }) => text),
-    ...(hasQuorum ? [] : [NO_LEADER]),
+    ...(hasQuorum ? [] : [NO_LEADER_TEXT]),
     ...(cannotSign === null ? [] : [`the log cannot sign: ${cannotSign}`]),
     ...volumeProblems(statuses).map(({ text }) => text),
     ...(owed.length === 0 ? [] : [fewCopiesText(owed.length)]),
@@ -100,7 +100,7 @@ function signingAtRest(
   const { primary } = scenario.shape;
   const config = scenario.config(primary);
   const latch = readLatch(scenario.snapOf(primary), config);
-  return signingOf({
+  return assessSigning({
     ...config,
     down,
     hasQuorum,

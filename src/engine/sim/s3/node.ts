@@ -10,7 +10,7 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Topology } from "../../base/zones.ts";
 import { sleep } from "../../host/host.ts";
 import { Pipe, type PipeMessage } from "../../host/pipe.ts";
-import type { CursorRows } from "../../host/saved-cursor.ts";
+import type { CursorStore } from "../../host/saved-cursor.ts";
 import { Future, type Task, TaskScope } from "../../host/task.ts";
 import { allMembers, leavingMembers, placesOf } from "../../paxos/cluster-map.ts";
 import { viewAt } from "../../paxos/services/view.ts";
@@ -72,7 +72,7 @@ export class SimulatedNode extends SimHost<SimS3Job> implements S3Deps, LaneDeps
   isServing = true;
   /** Storage for chunks of at most one block, which are kept as rows and not as files. */
   readonly small: SmallChunkDb;
-  readonly notes: CursorRows;
+  readonly notes: CursorStore;
   readonly replica: Replica;
   audit: NodeAudit | null = null;
   hasStarted = false;

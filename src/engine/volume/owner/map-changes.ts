@@ -4,7 +4,7 @@
  * without a mirror's ack only once a committed map calls it stale.
  */
 
-import { slowestMs, timeoutAfter } from "../../base/progress.ts";
+import { adaptiveTimeout, decayedPeakMs } from "../../base/progress.ts";
 import type { Task } from "../../host/task.ts";
 import { type MirrorRow, reasonWhenClean } from "../map.ts";
 import { stampText } from "../stamp.ts";
@@ -112,11 +112,11 @@ export class MapChanges {
     const others = peers.filter((other) => other !== peer && other.counts);
     const tookMs = Math.max(
       0,
-      ...others.map(({ ackTime }) => slowestMs(ackTime, host.monotonicMs())),
+      ...others.map(({ ackTime }) => decayedPeakMs(ackTime, host.monotonicMs())),
     );
     // Other traffic may share its link, so large batches get more time unless clients wait for them.
     const transitMs = peer.pacingMs > 0 ? 0 : this.replicator.transitMs(peer);
-    return timeoutAfter(host.limits.lagMs, tookMs) + transitMs;
+    return adaptiveTimeout(host.limits.lagMs, tookMs) + transitMs;
   }
 
   private *makeStale(peers: readonly Peer[]): Task {

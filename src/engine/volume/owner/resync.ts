@@ -9,7 +9,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import { type Task, TaskScope } from "../../host/task.ts";
-import { displacedBy } from "../../wire/released-sentences.ts";
+import { nodeToReplace } from "../../wire/released-sentences.ts";
 import { AREA_BLOCKS, END_BLOCK } from "../../wire/volume-layers.ts";
 import {
   BLOCK_BYTES,
@@ -367,7 +367,7 @@ class Resyncing {
       const bytes = blocksIn(runs.filter(({ kind }) => kind === DATA)) * BLOCK_BYTES;
       const { resyncBytesPerSecond, spreadBytesPerSecond } = owner.host.limits;
       const row = owner.map.mirrors.find(({ node }) => node === peer.node);
-      if (row !== undefined && displacedBy(row) !== null)
+      if (row !== undefined && nodeToReplace(row) !== null)
         yield* this.pace(bytes, spreadBytesPerSecond, spreadUntilMs);
       yield* this.pace(bytes, resyncBytesPerSecond, pacedUntilMs);
       const sentMs = owner.host.monotonicMs();

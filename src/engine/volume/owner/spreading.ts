@@ -6,7 +6,7 @@
 
 import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
-import { displacedBy, spreadReason } from "../../wire/released-sentences.ts";
+import { nodeToReplace, spreadReason } from "../../wire/released-sentences.ts";
 import { MIRRORS_MAX, type VolumeMap } from "../../wire/volume-messages.ts";
 import { NEW_MIRROR_REASON } from "../edits.ts";
 import { type MirrorRow, newMirror } from "../map.ts";
@@ -22,7 +22,7 @@ const SILENT_FACTOR = 15;
 const FAILURES_MAX = 6;
 
 const arrivingIn = ({ mirrors }: VolumeMap): MirrorRow | undefined =>
-  mirrors.find((row) => displacedBy(row) !== null);
+  mirrors.find((row) => nodeToReplace(row) !== null);
 
 export class ZoneSpreader {
   private readonly owner: MapEditDeps;
@@ -59,7 +59,7 @@ export class ZoneSpreader {
   private nextOfMove(arriving: MirrorRow): Task | null {
     const { state } = this.owner;
     const peer = state.peerOf(arriving.node);
-    const old = state.peerOf(displacedBy(arriving) ?? "");
+    const old = state.peerOf(nodeToReplace(arriving) ?? "");
     if (old === undefined) return this.end();
     if (state.peers.every((each) => each === old || each.isReadable)) return this.remove(old.node);
     const isSilent = (peer?.silentMs ?? 0) >= SILENT_FACTOR * state.host.limits.leaseMs;
@@ -114,7 +114,7 @@ export class ZoneSpreader {
     const { state } = this.owner;
     yield* awaitIdleMap(state);
     const mirrors = state.map.mirrors.map((row) =>
-      displacedBy(row) === null ? row : { ...row, reason: row.isClean ? "" : NEW_MIRROR_REASON },
+      nodeToReplace(row) === null ? row : { ...row, reason: row.isClean ? "" : NEW_MIRROR_REASON },
     );
     if (yield* swapMap(state, { mirrors })) this.owner.changed();
   }

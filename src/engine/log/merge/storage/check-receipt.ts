@@ -4,7 +4,7 @@
  * node's receipt key, so it works offline. Whether the promise was kept is shown by an inclusion
  * proof, not here.
  */
-import { fromBase64, fromHex, toHex, utf8TextOf } from "../../../base/bytes.ts";
+import { fromBase64, fromHex, toHex, tryFromUtf8 } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { leafHash } from "../../format/merkle.ts";
@@ -111,7 +111,7 @@ function receiptFields(fields: Readonly<Record<string, unknown>>): Fields {
   };
 }
 
-const textOf = (line: Uint8Array): string => utf8TextOf(line) ?? "bytes that are not UTF-8";
+const textOf = (line: Uint8Array): string => tryFromUtf8(line) ?? "bytes that are not UTF-8";
 
 function mustBe(what: string, claimed: unknown, wanted: unknown): void {
   if (claimed !== wanted)

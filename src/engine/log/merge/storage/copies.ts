@@ -13,10 +13,10 @@ import type { Snapshot } from "../../../base/effects.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import {
+  adaptiveTimeout,
+  decayedPeakMs,
   newResponseTime,
   recordResponse,
-  slowestMs,
-  timeoutAfter,
   transferMs,
 } from "../../../base/progress.ts";
 import { binarySearch } from "../../../base/search.ts";
@@ -216,7 +216,7 @@ function others({
   monotonicMs,
 }: StorageState): readonly NodeId[] {
   const paceMs = (name: NodeId): number =>
-    Math.max(QUICK_PUT_MS, slowestMs(putTimes.get(name) ?? newResponseTime(), monotonicMs));
+    Math.max(QUICK_PUT_MS, decayedPeakMs(putTimes.get(name) ?? newResponseTime(), monotonicMs));
   const ring = [
     ...storages.filter((name) => name > self),
     ...storages.filter((name) => name < self),
@@ -253,7 +253,10 @@ function sendPut(
 ): StorageEffect[] {
   const requestId = ++state.lastRequestId;
   const count = lots.reduce((sum, lot) => sum + lot.count, 0);
-  const waitMs = Math.max(timeoutAfter(PUT_WAIT_MS, state.writeTookMs), transferMs(state.lotBytes));
+  const waitMs = Math.max(
+    adaptiveTimeout(PUT_WAIT_MS, state.writeTookMs),
+    transferMs(state.lotBytes),
+  );
   state.puts.set(requestId, {
     sentMs: state.monotonicMs,
     waitMs,

@@ -2,7 +2,7 @@
  * Get and put a bucket's policy, its public access block and its object ownership.
  */
 
-import { utf8TextOf } from "../../../base/bytes.ts";
+import { tryFromUtf8 } from "../../../base/bytes.ts";
 import { rowKeys } from "../../metadata/schema.ts";
 import { element, leaf, malformedXml, xmlResponse } from "../body/xml.ts";
 import type { S3Call, SettingCall } from "../call.ts";
@@ -39,7 +39,7 @@ export function getPolicy(call: S3Call): S3Response {
 
 export async function putPolicy(call: S3Call): Promise<S3Response> {
   const body = await call.payload(POLICY_BYTES_MAX).bytes();
-  const text = utf8TextOf(body);
+  const text = tryFromUtf8(body);
   if (text === null) throw new S3Error("MalformedPolicy", "The policy is not UTF-8.");
   const policy = parsePolicy(text, call.bucketName);
   const isRestored = flagIn(call.headers, UNKNOWN_KEYS_HEADER);

@@ -3,7 +3,7 @@
  * be written. Each thread measures the disk for itself, and counts what it has taken since.
  */
 import { EngineError } from "../../../base/errors.ts";
-import { filesLeftIn } from "../../../host/disks.ts";
+import { usableInodes } from "../../../host/disks.ts";
 import type { Files } from "../../../host/files.ts";
 import type { Space } from "../../../store/os/file-system.ts";
 
@@ -62,6 +62,6 @@ export class ChunkSpace {
     const pages = space.freeBytes < 2 * reserve ? this.freePageBytes() : 0;
     this.measured = space;
     this.leftBytes = space.freeBytes - reserve + Math.min(pages, reserve / 2);
-    this.leftFiles = filesLeftIn(space);
+    this.leftFiles = usableInodes(space);
   }
 }

@@ -6,7 +6,7 @@
 
 import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
-import { recordResponse, slowestMs, timeoutAfter } from "../../../base/progress.ts";
+import { adaptiveTimeout, decayedPeakMs, recordResponse } from "../../../base/progress.ts";
 import { waitAtMost } from "../../../host/host.ts";
 import { Future, spawn, type Task, whenAny } from "../../../host/task.ts";
 import type { Answer } from "../../../wire/messages.ts";
@@ -159,7 +159,7 @@ export class BlockReader {
   /** Returns how long to wait for a block before also requesting it from the holder `next`. */
   private slowMs(next: NodeId): number {
     const { deps, paces } = this.parts;
-    return timeoutAfter(SLOW_MS, slowestMs(paces.of(next).readTime, deps.monotonicMs()));
+    return adaptiveTimeout(SLOW_MS, decayedPeakMs(paces.of(next).readTime, deps.monotonicMs()));
   }
 
   private failed(node: NodeId): void {

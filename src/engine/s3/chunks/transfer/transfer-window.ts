@@ -3,12 +3,12 @@
  * long link, and so few on a thin one that its queue stays short. Hot path.
  */
 import {
+  decayedPeakMs,
   newResponseTime,
   newSendWindow,
   recordAck,
   recordBulkAck,
   recordResponse,
-  slowestMs,
   windowBytes,
 } from "../../../base/progress.ts";
 import type { MoverDeps } from "../deps.ts";
@@ -49,7 +49,7 @@ export class TransferWindow {
 
   /** The time that the slowest recent block took. */
   get slowestMs(): number {
-    return slowestMs(this.blockTime, this.deps.monotonicMs());
+    return decayedPeakMs(this.blockTime, this.deps.monotonicMs());
   }
 
   /** Records the arrival of a block that was sent or requested at `sinceMs`. */

@@ -8,7 +8,7 @@ import { freeBuffer, joinBytes } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { invariant } from "../../../base/invariant.ts";
-import { timeoutAfter } from "../../../base/progress.ts";
+import { adaptiveTimeout } from "../../../base/progress.ts";
 import { waitAtMost } from "../../../host/host.ts";
 import { Future, type Task, until } from "../../../host/task.ts";
 import type { TransferQueue } from "../../../host/transfer-queue.ts";
@@ -240,7 +240,7 @@ export class ChunkWriter {
   /** Returns how much longer to wait for lagging stores, after enough others have answered in `tookMs`. */
   private allowedLagMs(behind: readonly Target[], tookMs: number): number {
     const lagMs = behind.every(({ pace }) => pace.isSlow) ? BRIEF_LAG_MS : LAG_MS;
-    const stepMs = Math.max(timeoutAfter(LAG_MS, this.window.slowestMs), tookMs);
+    const stepMs = Math.max(adaptiveTimeout(LAG_MS, this.window.slowestMs), tookMs);
     return Math.min(stepMs, lagMs + LAG_SHARE * this.neededMs() - this.laggedMs);
   }
 
