@@ -5,7 +5,7 @@
 import { mkdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { nextBelow, pickRandom, prng } from "../../src/engine/base/prng.ts";
-import { freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
+import { findFreePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { SettingsCluster } from "../cluster/from-settings.ts";
 import { NodeClients, ServiceLoad } from "../cluster/service-load.ts";
@@ -180,7 +180,7 @@ export class PlanCluster extends SettingsCluster {
 
   private async startWitness(): Promise<void> {
     const vkey = /LOG_VKEY='?([^'\s]+)/.exec(await this.must("env"))[1];
-    const [port] = await freePorts(1);
+    const [port] = await findFreePorts(1);
     const words = [
       "witness",
       "run",

@@ -8,7 +8,7 @@ import { followCluster } from "../../src/engine/client/follow.ts";
 import { usableUrl } from "../../src/engine/client/reach.ts";
 import { jsonAnswer } from "../../src/engine/http/types.ts";
 import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
-import { clientTls, trustCluster } from "../../src/engine/node/http/fetch-node.ts";
+import { clientTls, useClusterAccess } from "../../src/engine/node/http/fetch-node.ts";
 import { fingerprintOf, withFingerprint } from "../../src/engine/node/http/fingerprint.ts";
 import { HTTP_LIMITS, listenHttp } from "../../src/engine/node/http/server.ts";
 import { emptyFolder, shell } from "../cli/run-cairn.ts";
@@ -101,7 +101,7 @@ test.skipIf(Bun.which("openssl") === null)(
     };
     const tls = { ca: at("ca"), clientCert: at("cert"), clientKey: at("key") };
     put("old", "ca", "cert", "key");
-    trustCluster({ tls });
+    useClusterAccess({ tls });
     await expectInUse("old");
     rmSync(tls.ca);
     await expectInUse("old");
@@ -109,7 +109,7 @@ test.skipIf(Bun.which("openssl") === null)(
     await expectInUse("old");
     put("new", "key");
     await expectInUse("new");
-    trustCluster({ tls }, { isWatched: true });
+    useClusterAccess({ tls }, { isWatched: true });
     await expectInUse("new");
     put("old", "cert", "key");
     await expectInUse("new");

@@ -15,7 +15,7 @@ import type { TlsFiles } from "../../src/engine/node/config/security-config.ts";
 import { withRelay } from "../../src/engine/node/daemon/relay-route.ts";
 import { callAdminPort } from "../../src/engine/node/http/admin-client.ts";
 import { readCertificate } from "../../src/engine/node/http/certificate.ts";
-import { fetchNode, trustCluster } from "../../src/engine/node/http/fetch-node.ts";
+import { fetchNode, useClusterAccess } from "../../src/engine/node/http/fetch-node.ts";
 import { fingerprintOf, withFingerprint } from "../../src/engine/node/http/fingerprint.ts";
 import { HTTP_LIMITS, type HttpServer, listenHttp } from "../../src/engine/node/http/server.ts";
 import { UNLIMITED_SLOTS } from "../../src/engine/node/os/descriptors.ts";
@@ -235,7 +235,7 @@ describe.skipIf(Bun.which("openssl") === null)("TLS (needs openssl)", () => {
     const files = { cert, key, ca: cert, clientCert: cert, clientKey: key, clientCa: cert };
     const tls = { ...files, clientCaPorts, clientCertAuth: false };
     await using nodes = await twoNodes({ tls });
-    trustCluster({ tls });
+    useClusterAccess({ tls });
     const outer = nodes.url("a", "admin").replace("127.0.0.1", "localhost");
     const headers = { authorization: "Bearer admin" };
     const answer = await fetchNode(`${outer}/via/${path}`, { headers }).catch(() => null);

@@ -1,7 +1,7 @@
 /** Nodes on loopback that are started from settings, each on six ports of its own. */
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
+import { findFreePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { type Ran, type Ready, UpBench } from "../node/up-bench.ts";
 import { Cluster } from "./cluster.ts";
 import { eventually } from "./eventually.ts";
@@ -20,7 +20,7 @@ export class SettingsCluster extends Cluster {
   async reserve(names: readonly string[]): Promise<this> {
     this.own = await UpBench.open();
     this.names = [...names];
-    [this.firstPort = 0] = await freePorts(PORT_COUNT * names.length);
+    [this.firstPort = 0] = await findFreePorts(PORT_COUNT * names.length);
     writeFileSync(this.secretFile, `${SECRET}\n`, { mode: 0o600 });
     return this;
   }

@@ -1,12 +1,12 @@
 /** Whole clusters under `fixtures/formats`, as a release left them. Their keys protect nothing. */
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
+import { findFreePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 
 /** Unpacks one into `data`, with free ports in place of its own. */
 export async function unpackCluster(name: string, data: string, nodeCount = 1): Promise<void> {
   const fixture = join(import.meta.dir, "../../fixtures/formats", name);
-  const [free, ports] = [await freePorts(6 * nodeCount), new Map<string, number | undefined>()];
+  const [free, ports] = [await findFreePorts(6 * nodeCount), new Map<string, number | undefined>()];
   const moved = (address: string): string => {
     if (!ports.has(address)) ports.set(address, free.pop());
     return `127.0.0.1:${ports.get(address)}`;

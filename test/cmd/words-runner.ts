@@ -1,5 +1,5 @@
 /** Commands as processes beside a cluster: stdin is what is given, and ends. */
-import { selfEnvironment } from "../../src/engine/node/os/self.ts";
+import { helperEnvironment } from "../../src/engine/node/os/self.ts";
 import { COMPILED, type UpBench } from "../node/up-bench.ts";
 
 export type Run = { readonly stdout: string; readonly stderr: string; readonly status: number };
@@ -16,7 +16,7 @@ export function environmentOf(
   cluster: string | null = bench.data,
 ): Record<string, string | undefined> {
   return {
-    ...selfEnvironment(),
+    ...helperEnvironment(),
     XDG_STATE_HOME: `${bench.folder}/other-state`,
     CAIRN_CLUSTER: cluster ?? undefined,
     NO_COLOR: "1",

@@ -5,7 +5,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { type Browser, chromium } from "playwright-core";
-import { createCluster, freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
+import { createCluster, findFreePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { UpBench } from "../node/up-bench.ts";
 
@@ -33,7 +33,7 @@ export class BrowserBench extends Cluster {
     const bench = await UpBench.open();
     const { nodes } = await createCluster(bench.data, { nodeCount: 3, knobs: {} });
     const taken = nodes.flatMap(({ peer, admin, log }) => [peer.port, admin.port, log.port]);
-    const ports = await freePorts(2 * nodes.length, taken);
+    const ports = await findFreePorts(2 * nodes.length, taken);
     for (const { dir } of nodes) {
       const path = join(dir, "config.toml");
       const lines = ["s3", "console"].map((name) => `${name} = "127.0.0.1:${ports.pop()}"`);

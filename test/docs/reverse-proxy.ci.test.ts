@@ -7,7 +7,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { fencedBlocks, MANUAL_ROOT } from "../../scripts/docs/pages.ts";
 import { S3Client } from "../../src/engine/client/s3.ts";
-import { freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
+import { findFreePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { UpBench } from "../node/up-bench.ts";
 
@@ -17,7 +17,7 @@ test.skipIf(!Bun.which("nginx") || !Bun.which("curl"))(
     await using bench = await UpBench.open();
     const { ready } = await bench.up("--nodes", "1", "--no-merge");
     const node = ready.nodes[0]!;
-    const [admin, s3] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
+    const [admin, s3] = (await findFreePorts(2)).map((port) => `127.0.0.1:${port}`);
     const [servers] = fencedBlocks(
       readFileSync(join(MANUAL_ROOT, "docs/deployment.md"), "utf8"),
       "nginx",

@@ -7,7 +7,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { type Browser, chromium, type Page } from "playwright-core";
-import { createCluster, freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
+import { createCluster, findFreePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { pageBundle } from "../../src/engine/node/page/bundle.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { COMPILED, UpBench } from "../node/up-bench.ts";
@@ -87,7 +87,7 @@ beforeAll(async () => {
   if (CHROMIUM === null) return;
   bench = await UpBench.open(COMPILED);
   const { nodes, origin } = await createCluster(bench.data, { nodeCount: 3, knobs: {} });
-  const s3Ports = await freePorts(nodes.length);
+  const s3Ports = await findFreePorts(nodes.length);
   for (const { id, dir, admin } of nodes) {
     const path = join(dir, "config.toml");
     const tokens = `adminToken = "${ADMIN_TOKEN}"\nreadToken = "${READ_TOKEN}"`;

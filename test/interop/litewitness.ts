@@ -2,7 +2,7 @@
 import { existsSync, mkdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { vkeyOf } from "../../src/engine/log/format/note.ts";
-import { freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
+import { findFreePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { eventually, until } from "../cluster/eventually.ts";
 
 export const lacksLitewitness = ["litewitness", "witnessctl", "ssh-agent", "go"].some(
@@ -35,7 +35,7 @@ export class Litewitness implements AsyncDisposable {
 
   async open(): Promise<void> {
     mkdirSync(this.dir);
-    [this.port = 0] = await freePorts(1);
+    [this.port = 0] = await findFreePorts(1);
     this.run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", "key");
     const socket = join(this.dir, "agent");
     this.agent = Bun.spawn(["ssh-agent", "-D", "-a", socket], { stdout: "ignore" });

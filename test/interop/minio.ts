@@ -1,12 +1,12 @@
 /** A MinIO of a test's own, on loopback. Needs `minio` on the PATH. */
 import { join } from "node:path";
-import { freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
+import { findFreePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { eventually } from "../cluster/eventually.ts";
 
 export const [USER, PASSWORD] = ["campaign", "campaign-secret"];
 
 export async function startMinio(folder: string) {
-  const [port] = await freePorts(1);
+  const [port] = await findFreePorts(1);
   const endpoint = `http://127.0.0.1:${port}`;
   await using closers = new AsyncDisposableStack();
   closers.use(

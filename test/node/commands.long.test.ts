@@ -4,7 +4,7 @@ import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { cp, readdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { loadNode } from "../../src/engine/node/config/config.ts";
-import { freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
+import { findFreePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { endpointText } from "../../src/engine/node/os/endpoint.ts";
 import { cairn } from "../cli/run-cairn.ts";
 import { eventually } from "../cluster/eventually.ts";
@@ -248,7 +248,7 @@ test("up makes no cluster inside a node's folder, and names the one around it", 
 });
 
 test("new nodes get their ports from CAIRN_PORTS, and an invalid or too small range is refused", async () => {
-  const [first = 0] = await freePorts(3);
+  const [first = 0] = await findFreePorts(3);
   const upWith = async (range: string): Promise<[number, string]> => {
     const words = [
       "up",
@@ -280,11 +280,14 @@ test("new nodes get their ports from CAIRN_PORTS, and an invalid or too small ra
 
 test("the ports of a member that is down are not given to another", async () => {
   const usual = process.env["CAIRN_PORTS"];
-  const [one, other] = (await freePorts(2)) as [number, number];
+  const [one, other] = (await findFreePorts(2)) as [number, number];
   process.env["CAIRN_PORTS"] = `${one}-${other}`;
   try {
-    expect([await freePorts(1, [one]), await freePorts(1, [other])]).toEqual([[other], [one]]);
-    await expect(freePorts(2, [other])).rejects.toMatchObject({ code: "UNAVAILABLE" });
+    expect([await findFreePorts(1, [one]), await findFreePorts(1, [other])]).toEqual([
+      [other],
+      [one],
+    ]);
+    await expect(findFreePorts(2, [other])).rejects.toMatchObject({ code: "UNAVAILABLE" });
   } finally {
     process.env["CAIRN_PORTS"] = usual ?? "";
   }

@@ -3,9 +3,9 @@ import { describe, expect, test } from "bun:test";
 import {
   configTextFor,
   type MemberText,
-  withKeys,
   withListen,
   withMember,
+  withMemberValues,
   withoutMember,
 } from "../../src/engine/node/config/member-text.ts";
 
@@ -55,7 +55,11 @@ describe.each(Object.entries(spellings))("%s", (_, text) => {
     ["remove", () => withoutMember(text, "b"), { member: [a] }],
     ["add", () => withMember(text, member("d")), { member: [a, b, member("d")] }],
     ["replace", () => withMember(text, moved), { member: [a, moved] }],
-    ["keys", () => withKeys(text, "b", { key: "new" }, ""), { member: [a, { ...b, key: "new" }] }],
+    [
+      "keys",
+      () => withMemberValues(text, "b", { key: "new" }, ""),
+      { member: [a, { ...b, key: "new" }] },
+    ],
     [
       "port",
       () => withListen(text, "nbd", { host: "a", port: 4 }),
@@ -77,5 +81,7 @@ describe.each(Object.entries(spellings))("%s", (_, text) => {
 
 test("a file that is not TOML is refused, and so is a member that it lacks", () => {
   expect(() => withoutMember(`${usual}[[`, "b")).toThrow("not TOML");
-  expect(() => withKeys(usual, "z", { key: "new" }, "there")).toThrow("z is not a member in there");
+  expect(() => withMemberValues(usual, "z", { key: "new" }, "there")).toThrow(
+    "z is not a member in there",
+  );
 });

@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { loadNode, votersOf } from "../../src/engine/node/config/config.ts";
+import { initialVoters, loadNode } from "../../src/engine/node/config/config.ts";
 import { exposedFiles } from "../../src/engine/node/config/key-files.ts";
 import {
   type MemberText,
@@ -16,7 +16,7 @@ import {
 import { readRunning, writeRunning } from "../../src/engine/node/config/running.ts";
 import {
   choiceSchema,
-  countSchema,
+  integerSchema,
   listSchema,
   TomlFile,
 } from "../../src/engine/node/config/toml-section.ts";
@@ -409,7 +409,7 @@ describe("a member's section", () => {
 
   test("of an added node has no number, so it votes only as the cluster decides, and serves the log", async () => {
     const node = await loadNode(join(data, "a"), withMember(original, d));
-    expect(votersOf(node).map(({ id }) => String(id))).toEqual(["a", "b", "c"]);
+    expect(initialVoters(node).map(({ id }) => String(id))).toEqual(["a", "b", "c"]);
     expect([node.merge.frontends, node.merge.storages, node.merge.secondaries].map(String)).toEqual(
       ["a,b,c,d", "a,b,c", "b,c"],
     );
@@ -486,8 +486,8 @@ describe("forms", () => {
 
   test("an error does not point to the same key in another section", () => {
     const file = new TomlFile("t.toml", "[one]\nx = 1\n[two]\ny = 2\nx = 300\n");
-    file.root.table("one").take("x", countSchema(0, 10));
-    expect(() => file.root.table("two").take("x", countSchema(0, 10))).toThrow(
+    file.root.table("one").take("x", integerSchema(0, 10));
+    expect(() => file.root.table("two").take("x", integerSchema(0, 10))).toThrow(
       "t.toml:5: two.x is 300",
     );
     expect(() =>

@@ -4,7 +4,7 @@ import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { checkOpenPorts } from "../../src/engine/health/machines.ts";
 import { certificateFaults } from "../../src/engine/node/http/certificate.ts";
-import { fetchNode, trustCluster } from "../../src/engine/node/http/fetch-node.ts";
+import { fetchNode, useClusterAccess } from "../../src/engine/node/http/fetch-node.ts";
 import { shell } from "../cli/run-cairn.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
@@ -125,7 +125,7 @@ describe.skipIf(!hasTools)("with tls.clientCa (needs openssl, curl and nbdinfo)"
     using server = Bun.serve({ hostname: "127.0.0.1", port: 0, tls, fetch: () => new Response() });
     const outcomes = [];
     for (const own of ["node", "elsewhere"]) {
-      trustCluster({ tls: { ca: file("ca.crt"), cert: file(`${own}.crt`) } });
+      useClusterAccess({ tls: { ca: file("ca.crt"), cert: file(`${own}.crt`) } });
       outcomes.push(
         await fetchNode(server.url.href).then(
           ({ status }) => status,
@@ -133,7 +133,7 @@ describe.skipIf(!hasTools)("with tls.clientCa (needs openssl, curl and nbdinfo)"
         ),
       );
     }
-    trustCluster({ tls: null });
+    useClusterAccess({ tls: null });
     expect(outcomes).toEqual(["TLS_UNTRUSTED", 200]);
   });
 

@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { loadNode, votersOf } from "../../src/engine/node/config/config.ts";
+import { initialVoters, loadNode } from "../../src/engine/node/config/config.ts";
 import { LiveConfig } from "../../src/engine/node/config/live-config.ts";
 import { type MemberText, withMember } from "../../src/engine/node/config/member-text.ts";
 import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
@@ -47,7 +47,7 @@ async function rolesOfD(
     if (trouble !== null) mkdirSync(blocked);
     const birth = new Uint8Array(8).fill(4);
     const members = [
-      ...votersOf(config.node).filter(({ id }) => id !== "d"),
+      ...initialVoters(config.node).filter(({ id }) => id !== "d"),
       { id: nodeId("d"), number: 4, rank: 4, birth },
     ];
     const rows: Op[] = [
@@ -121,7 +121,7 @@ test("a member that returns after a recovery is invited at its old address, and 
   const config = new LiveConfig(await loadNode(join(data, "a")));
   const birth = new Uint8Array(8).fill(4);
   const batch: Op[] = [
-    putMap({ version: 9, lastNumber: 2, members: votersOf(config.node).slice(0, 1) }),
+    putMap({ version: 9, lastNumber: 2, members: initialVoters(config.node).slice(0, 1) }),
     {
       op: "put",
       key: replicatedKeys.invitation("b"),

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { copyFileSync, readFileSync } from "node:fs";
 import { prng } from "../../src/engine/base/prng.ts";
-import { freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
+import { findFreePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { ALL_EMPTY, drawVariables, releasedNode } from "./released-settings.ts";
 import { UpBench } from "./up-bench.ts";
@@ -14,7 +14,7 @@ test.skipIf(Bun.which("openssl") === null).each([
   "a node on %s stays closed with seed %d, and with only empty variables (openssl)",
   async (name, seed) => {
     await using bench = await UpBench.open();
-    const ports = await freePorts(6);
+    const ports = await findFreePorts(6);
     await using old = await releasedNode(name, ports);
     const [cert, key] = [old.path("tls-cert"), old.path("tls-key")];
     await Bun.$`openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=a -addext subjectAltName=IP:127.0.0.1 -keyout ${key} -out ${cert}`.quiet();

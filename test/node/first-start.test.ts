@@ -8,10 +8,10 @@ import {
   DISK_MARKER_FILE,
   writeKnownDisks,
 } from "../../src/engine/node/data-disks/marks.ts";
-import { createCluster, freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
-import { portsOn } from "../../src/engine/node/directory/derived-config.ts";
+import { createCluster, findFreePorts } from "../../src/engine/node/directory/cluster-folder.ts";
+import { endpointsOn } from "../../src/engine/node/directory/derived-config.ts";
 import { EventLog } from "../../src/engine/node/events/event-log.ts";
-import { markedDiskOf } from "../../src/engine/node/join/deps.ts";
+import { claimedDiskOf } from "../../src/engine/node/join/deps.ts";
 import { anyAddress } from "../../src/engine/node/join/listen.ts";
 import { joinCluster } from "../../src/engine/node/join/newcomer.ts";
 import { startPrepared } from "../../src/engine/node/join/prepared.ts";
@@ -34,7 +34,7 @@ const RESTORED_ROW = join(import.meta.dir, "../../fixtures/formats/restored-v1/r
 async function prepared() {
   const open = new AsyncDisposableStack();
   const { path } = open.use(await emptyFolder());
-  const self = { name: "a", ...portsOn("127.0.0.1", await freePorts(6)) };
+  const self = { name: "a", ...endpointsOn("127.0.0.1", await findFreePorts(6)) };
   const { name: _, ...listen } = self;
   await createCluster(path, { nodeCount: 1, knobs: {}, placed: [{ ...self, listen }] });
   const dataDir = join(path, "disk");
@@ -74,7 +74,7 @@ test("a prepared founder does not start beside its marked data disk", async () =
 test.each([".", "a"])("no node is made at %j of an unfinished restore", async (below) => {
   await using folder = await emptyFolder();
   mkdirSync(join(folder.path, "unfinished-restore"));
-  const peers = [{ name: "a", ...portsOn("127.0.0.1", await freePorts(6)) }];
+  const peers = [{ name: "a", ...endpointsOn("127.0.0.1", await findFreePorts(6)) }];
   const dir = join(folder.path, below);
   const values = { listen: { adminToken: "5e".repeat(16) } };
   const settings = { dir, name: "a", peers, listenHost: null, votes: true, values };
@@ -99,13 +99,13 @@ test("an empty directory founds nothing beside its marked data disk", async () =
 test("a damaged mark counts, unlike another node's or one that the directory knows", async () => {
   await using bench = await prepared();
   const { node, dataDir } = bench;
-  expect(await markedDiskOf(node)).toBeNull();
+  expect(await claimedDiskOf(node)).toBeNull();
   await bench.mark("b");
-  expect(await markedDiskOf(node)).toBeNull();
+  expect(await claimedDiskOf(node)).toBeNull();
   writeFileSync(join(dataDir, DISK_MARKER_FILE), "{");
-  expect(await markedDiskOf(node)).toBe(dataDir);
+  expect(await claimedDiskOf(node)).toBe(dataDir);
   await writeKnownDisks(node.dir, [{ dir: dataDir, id: "01", isMounted: false }]);
-  expect(await markedDiskOf(node)).toBeNull();
+  expect(await claimedDiskOf(node)).toBeNull();
 });
 
 test("a restored disk with votes counts as prepared until it takes part in an election", async () => {
@@ -171,7 +171,7 @@ test("a single node founds nothing beside a restored directory, and gives that o
 
 test("an empty node that cannot reach itself by its name founds all the same", async () => {
   await using folder = await emptyFolder();
-  const self = { name: "a", ...portsOn("127.0.0.2", await freePorts(6)) };
+  const self = { name: "a", ...endpointsOn("127.0.0.2", await findFreePorts(6)) };
   const listen = { adminToken: "the-secret-of-this-test" };
   const settings = { dir: folder.path, name: "a", votes: true, listenHost: "127.0.0.1" };
   const listed = { ...settings, self, peers: [self], values: { listen } };

@@ -8,7 +8,7 @@ import { expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { loadNode, votersOf } from "../../src/engine/node/config/config.ts";
+import { initialVoters, loadNode } from "../../src/engine/node/config/config.ts";
 import { createAddedNode, planAddedNode } from "../../src/engine/node/directory/add.ts";
 import { createCluster, readCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import { liveCluster } from "../cluster/cluster.ts";
@@ -218,7 +218,7 @@ test("a half-created folder is finished with the same identity and disk, and ano
   const { nodes } = await createCluster(bench.data, { nodeCount: 2, knobs: {} });
   const [a, b] = nodes.map(({ dir }) => dir) as [string, string];
   const dir = join(bench.data, "c");
-  const voters = votersOf(await loadNode(a));
+  const voters = initialVoters(await loadNode(a));
   const add = async (): ReturnType<typeof createAddedNode> =>
     createAddedNode(await planAddedNode(nodeId("c"), dir, a, undefined), voters);
   const listed = async (): Promise<string[] | undefined> =>
@@ -235,7 +235,7 @@ test("a half-created folder is finished with the same identity and disk, and ano
   const again = await add();
   expect([again.birth, again.member.key]).toEqual([first.birth, first.member.key]);
   const made = await loadNode(dir);
-  expect([made.self.voter, votersOf(made)]).toEqual([null, voters]);
+  expect([made.self.voter, initialVoters(made)]).toEqual([null, voters]);
   await expect(planAddedNode(nodeId("c"), dir, a, "127.0.0.9")).rejects.toMatchObject({
     code: "BAD_OPTION",
     message: expect.stringContaining("was created for 127.0.0.1"),
@@ -268,7 +268,7 @@ test("in a cluster on several machines, a new node's machine must be named", asy
   });
   const { member } = await createAddedNode(
     await planAddedNode(id, dir, a, "gamma"),
-    votersOf(await loadNode(a)),
+    initialVoters(await loadNode(a)),
   );
   const here = { id, dir, sibling: a, host: null }; // of a run that planned before the folder was made for gamma
   await expect(createAddedNode(here, [])).rejects.toMatchObject({

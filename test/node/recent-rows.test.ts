@@ -3,13 +3,13 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
-import { withRecentRows } from "../../src/engine/node/replica/recent-rows.ts";
+import { withRowCache } from "../../src/engine/node/replica/recent-rows.ts";
 import { openDisk } from "../../src/engine/node/store/disk.ts";
 
 test("a remembered row, or a missing one, never outlives a commit", async () => {
   const dir = await mkdtemp(join(tmpdir(), "cairn-recent-"));
   const real = await openDisk(dir);
-  const disk = withRecentRows(real, utf8("table/"));
+  const disk = withRowCache(real, utf8("table/"));
   const key = utf8("table/k");
   const read = () => {
     using snap = disk.snapshot();

@@ -16,7 +16,7 @@ import {
   recheckStore,
   scrubStoreRows,
 } from "../../src/engine/node/store/recheck.ts";
-import { cursorRowsOn } from "../../src/engine/node/store/service-rows.ts";
+import { cursorStoreOn } from "../../src/engine/node/store/service-rows.ts";
 import { syncRows } from "../../src/engine/sync/records.ts";
 
 const ROWS = 10_000; // more than one page
@@ -55,7 +55,7 @@ const NEVER = new AbortController().signal;
 function scheduleOf(disk: Disk, timeMs = 0): ScrubSchedule {
   let monotonicMs = 0;
   const clock = { timeMs: () => timeMs, monotonicMs: () => (monotonicMs += 10_000) };
-  return new ScrubSchedule({ ...clock, notes: cursorRowsOn(disk, toNobody) }, "store", PERIOD_MS);
+  return new ScrubSchedule({ ...clock, notes: cursorStoreOn(disk, toNobody) }, "store", PERIOD_MS);
 }
 
 test("every row is rechecked once after a failed write, and none otherwise", async () => {

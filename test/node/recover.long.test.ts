@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { u64be, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Db, Op } from "../../src/engine/base/effects.ts";
 import type { NodeId } from "../../src/engine/base/ids.ts";
-import { loadNode, votersOf } from "../../src/engine/node/config/config.ts";
+import { initialVoters, loadNode } from "../../src/engine/node/config/config.ts";
 import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import { openRecovery } from "../../src/engine/node/directory/recover.ts";
 import { openDisk } from "../../src/engine/node/store/disk.ts";
@@ -40,7 +40,9 @@ async function recovered(
   await using bench = await UpBench.open();
   const { nodes } = await createCluster(bench.data, { nodeCount: 5, knobs: {} });
   const dirOf = (id: string): string => join(bench.data, id);
-  const first: Op[] = [putMap({ ...initialMap(votersOf(await loadNode(dirOf("a")))), version: 1 })];
+  const first: Op[] = [
+    putMap({ ...initialMap(initialVoters(await loadNode(dirOf("a")))), version: 1 }),
+  ];
   const firstBatch = encodeBatch(first, null);
   const second = (text: string): Op[] => [
     { op: "put", key: replicatedKeys.kv(utf8("balance")), value: utf8(text) },
@@ -138,7 +140,7 @@ async function recoveredBeside(spoil: (dir: string, hash: Uint8Array) => unknown
   await using bench = await UpBench.open();
   await createCluster(bench.data, { nodeCount: 3, knobs: {} });
   const first: Op[] = [
-    putMap({ ...initialMap(votersOf(await loadNode(join(bench.data, "b")))), version: 1 }),
+    putMap({ ...initialMap(initialVoters(await loadNode(join(bench.data, "b")))), version: 1 }),
   ];
   for (const id of ["b", "c"])
     await writeTo(join(bench.data, id), "replicated", [
@@ -201,7 +203,7 @@ test.each(changes)(
     await using bench = await UpBench.open();
     await createCluster(bench.data, { nodeCount: 3, knobs: {} });
     const node = await loadNode(join(bench.data, "b"));
-    const map = { ...initialMap(votersOf(node)), version: 1 };
+    const map = { ...initialMap(initialVoters(node)), version: 1 };
     const members = change(map.members);
     const first = encodeBatch([putMap(map)], null);
     const second = encodeBatch(

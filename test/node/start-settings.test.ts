@@ -10,7 +10,7 @@ import { loadNode } from "../../src/engine/node/config/config.ts";
 import { exposedFiles } from "../../src/engine/node/config/key-files.ts";
 import { LiveConfig } from "../../src/engine/node/config/live-config.ts";
 import { portableConfig } from "../../src/engine/node/config/portable.ts";
-import { accessOf, ownUrlOf } from "../../src/engine/node/config/security-config.ts";
+import { accessRulesOf, advertisedUrl } from "../../src/engine/node/config/security-config.ts";
 import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import {
   applySettings,
@@ -90,7 +90,7 @@ test("a token's file is read again, and a broken one leaves the token", async ()
   await using node = await prepared();
   writeFileSync(node.file, `${FIRST}\n`);
   const config = new LiveConfig(await applySettings(node.settings));
-  const access = accessOf(config.node, null);
+  const access = accessRulesOf(config.node, null);
   writeFileSync(node.file, `${SECOND}\r\n${FIRST}\r\n`);
   expect(await config.reloadTokens()).toEqual(["adminToken", "oldAdminToken"]);
   expect(Bun.TOML.parse(await portableConfig(config.node)).listen).toMatchObject({
@@ -115,7 +115,7 @@ test("the group may read a key only on a volume that is set up for it", async ()
 test("with TLS, a node that listens on one address tells clients the name in its certificate", () => {
   const node = { self: { peer: { host: "alpha" } }, listen: { peer: { host: "10.0.0.1" } } };
   const urlFor = (tls: object | null, host: string) =>
-    ownUrlOf({ ...node, tls }, { host, port: 7105 });
+    advertisedUrl({ ...node, tls }, { host, port: 7105 });
   expect(urlFor({}, "10.0.0.1")).toBe("https://alpha:7105");
   expect(urlFor({}, "10.9.9.9")).toBe("https://10.9.9.9:7105");
   expect(urlFor(null, "10.0.0.1")).toBe("http://10.0.0.1:7105");

@@ -7,7 +7,7 @@ import { readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { latencyPercentiles, median } from "../../src/cmd/bench/statistics.ts";
 import { type S3Access, S3Client } from "../../src/engine/client/s3.ts";
-import { freePorts } from "../../src/engine/node/directory/cluster-folder.ts";
+import { findFreePorts } from "../../src/engine/node/directory/cluster-folder.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { DefaultCluster } from "../compare/default-cluster.ts";
 import { COMPILED, UpBench } from "../node/up-bench.ts";
@@ -65,7 +65,7 @@ async function startMinio(nodeCount: number): Promise<Server> {
   const bench = await UpBench.open();
   const key = { accessKey: "campaign", secretKey: "campaign-secret", region: "us-east-1" };
   const isAlone = nodeCount === 1;
-  const ports = await freePorts(nodeCount);
+  const ports = await findFreePorts(nodeCount);
   const peerHost = isAlone ? undefined : process.env["MINIO_PEER_HOST"];
   const urls = ports.map((port) => `http://127.0.0.1:${port}`);
   const drives = ports.map((port, at) => {

@@ -2,7 +2,7 @@
 
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { Future, spawn, until } from "../../src/engine/host/task.ts";
-import { deleteLeftSnapshots } from "../../src/engine/node/volume/backup-snapshots.ts";
+import { deleteOrphanSnapshots } from "../../src/engine/node/volume/backup-snapshots.ts";
 import { readMirror } from "../../src/engine/sim/volume/audit.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { backupSnapshotName } from "../../src/engine/volume/layers/identity.ts";
@@ -249,7 +249,9 @@ test("a volume whose snapshots are all in use gives a backup one more, which no 
   on("s0", deleteSnapshot);
   on("more", takeSnapshot);
   expect(readOnB()).toBe(0xaa);
-  cluster.finish(b, 60_000, (node) => deleteLeftSnapshots(node, () => until((done) => done(true))));
+  cluster.finish(b, 60_000, (node) =>
+    deleteOrphanSnapshots(node, () => until((done) => done(true))),
+  );
   on(NIGHTLY, takeSnapshot);
   expect(on(NIGHTLY, since(mark))).toEqual([0]);
   cluster.kill(a);

@@ -4,9 +4,9 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { toPromise } from "../../src/engine/host/task.ts";
-import { Allocator } from "../../src/engine/node/host/allocator.ts";
+import { FallocateThread } from "../../src/engine/node/host/allocator.ts";
 import { DiskFiles } from "../../src/engine/node/host/files.ts";
-import { freshRandom } from "../../src/engine/node/host/fresh-random.ts";
+import { snapshotSafeRandom } from "../../src/engine/node/host/fresh-random.ts";
 import * as fileSystem from "../../src/engine/store/os/file-system.ts";
 
 afterEach(() => void mock.restore());
@@ -15,7 +15,7 @@ function filesThatGet(code: string) {
   const folder = mkdtempSync(join(tmpdir(), "cairn-files-"));
   const files = new DiskFiles(folder, "volumes", (error) => expect(error).toBeNull());
   spyOn(fileSystem, "fallocateError").mockReturnValue(code);
-  spyOn(Allocator.prototype, "run").mockResolvedValue(code);
+  spyOn(FallocateThread.prototype, "run").mockResolvedValue(code);
   return {
     files,
     [Symbol.dispose]() {
@@ -29,7 +29,7 @@ test("the host draws other numbers although the process's generator and clocks r
   spyOn(crypto, "getRandomValues").mockImplementation((bytes) => bytes);
   spyOn(process.hrtime, "bigint").mockReturnValue(1n);
   spyOn(Date, "now").mockReturnValue(1);
-  expect(freshRandom()).not.toBe(freshRandom());
+  expect(snapshotSafeRandom()).not.toBe(snapshotSafeRandom());
 });
 
 test.skipIf(process.platform !== "linux")("fallocate says why it has failed", () => {

@@ -7,7 +7,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { pluralized, shellQuote } from "../../engine/base/text.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
 import { followCluster } from "../../engine/client/follow.ts";
-import type { PlacedNode } from "../../engine/node/directory/cluster-folder.ts";
+import type { NodeEndpoints } from "../../engine/node/directory/cluster-folder.ts";
 import { resolveDirOption } from "../../engine/node/os/make-folder.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { type Context, command } from "../cli/spec.ts";
@@ -236,7 +236,7 @@ async function restoreAll(ctx: Restoring): Promise<void> {
   );
 }
 
-async function placedAt(list: string): Promise<PlacedNode[]> {
+async function placedAt(list: string): Promise<NodeEndpoints[]> {
   const { listenAddresses } = await import("../../engine/node/join/listen.ts");
   const { parsePeers } = await import("../../engine/node/join/settings.ts");
   const peers = parsePeers(list);

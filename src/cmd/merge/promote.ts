@@ -103,7 +103,7 @@ function isPrivate({ admin }: ClientNode): boolean {
 /** Writes the log's key into the node's directory, which may belong to another user. */
 async function putKey(dir: string, seed: Uint8Array): Promise<void> {
   const { loadNode } = await import("../../engine/node/config/config.ts");
-  const { giveLogKey } = await import("../../engine/node/config/log-key.ts");
+  const { storeLogKey } = await import("../../engine/node/config/log-key.ts");
   const node = await loadNode(dir);
-  asOwnerOf(dir, () => giveLogKey(node, seed));
+  asOwnerOf(dir, () => storeLogKey(node, seed));
 }

@@ -4,13 +4,13 @@
 import type { StartInputs } from "../../engine/node/daemon/next-start.ts";
 import type { StartSettings } from "../../engine/node/join/settings.ts";
 import { singleSettings } from "../../engine/node/join/single.ts";
-import { CONFIG_LIMIT, readTextNow } from "../../engine/node/os/read-whole.ts";
+import { CONFIG_LIMIT, readTextSync } from "../../engine/node/os/read-whole.ts";
 import { presetsOf, startSettingsOf } from "./start-options.ts";
 
 /** Whether a file can be read again. A pipe cannot, and a process that has dropped root may have lost access. */
 function canReadAgain(path: string | undefined): boolean {
   try {
-    return !path || readTextNow(path, CONFIG_LIMIT) !== null;
+    return !path || readTextSync(path, CONFIG_LIMIT) !== null;
   } catch {
     return false;
   }

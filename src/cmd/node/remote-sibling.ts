@@ -16,13 +16,13 @@ export async function fetchMemberConfig(
   timeoutMs: number,
 ): Promise<FetchedMemberConfig | null> {
   if (cluster.nodes.some(({ dir }) => dir !== null)) return null;
-  const { CONFIG_FILE, readSettings } = await import("../../engine/node/config/config.ts");
+  const { CONFIG_FILE, parseNodeSettings } = await import("../../engine/node/config/config.ts");
   const { config, witnessPolicy } = await requestCluster(cluster, "GET /members/config", timeoutMs);
   const dir = await mkdtemp(join(tmpdir(), "cairn-member-"));
   const remove = (): Promise<void> => rm(dir, { recursive: true, force: true });
   try {
     await writeFile(join(dir, CONFIG_FILE), config, { mode: 0o600 });
-    const policy = readSettings(dir, config).witnessPolicy;
+    const policy = parseNodeSettings(dir, config).witnessPolicy;
     if (policy !== null && witnessPolicy !== null && !relative(dir, policy).startsWith("..")) {
       await mkdir(dirname(policy), { recursive: true });
       await writeFile(policy, Uint8Array.fromBase64(witnessPolicy));

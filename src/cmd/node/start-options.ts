@@ -193,7 +193,7 @@ function portsOf(options: Options): ChosenPorts {
 
 /** Builds a node's start settings from options and variables. Throws BAD_OPTION or BAD_CONFIG. */
 export async function startSettingsOf(options: Options): Promise<StartSettings> {
-  const { mergeConfigValues, parsePeers, readConfigValues, storedValues, isFileGone } =
+  const { mergeConfigValues, parsePeers, readConfigValues, readStoredConfig, isFileGone } =
     await import("../../engine/node/join/settings.ts");
   const { listen, "secret-file": secretFile } = options;
   if (options.single && options.peers !== undefined)
@@ -207,7 +207,7 @@ export async function startSettingsOf(options: Options): Promise<StartSettings> 
   const judgement = judgeEmptyVariables(empty, {
     isGone: (path) => isFileGone(resolve(dir, path)),
     file,
-    stored: empty.length === 0 ? {} : await storedValues(dir),
+    stored: empty.length === 0 ? {} : await readStoredConfig(dir),
     secret: secretFile ? resolve(secretFile) : valueIn("secret-file"),
     givesAdminToken: Boolean(options["admin-token-file"] || valueIn("admin-token-file")),
   });

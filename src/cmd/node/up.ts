@@ -8,7 +8,7 @@ import { existsSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { ReadyLine } from "../../engine/node/daemon/start.ts";
-import type { Cluster, ClusterDraft } from "../../engine/node/directory/cluster-folder.ts";
+import type { Cluster, NewClusterSpec } from "../../engine/node/directory/cluster-folder.ts";
 import { PROCESS_LAYOUTS, type ProcessLayout } from "../../engine/node/log/layout.ts";
 import { makeFolder, resolveDirOption } from "../../engine/node/os/make-folder.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
@@ -331,7 +331,7 @@ async function draftOf({
   backupquorum,
   storagequorum,
   processes,
-}: ClusterOptions): Promise<ClusterDraft> {
+}: ClusterOptions): Promise<NewClusterSpec> {
   const { CLUSTER_NODES_MAX } = await import("../../engine/node/directory/cluster-folder.ts");
   if (nodeCount < 1 || nodeCount > CLUSTER_NODES_MAX)
     throw new EngineError("BAD_OPTION", `--nodes ${nodeCount}: expected 1 to ${CLUSTER_NODES_MAX}`);

@@ -65,7 +65,7 @@ export const capturePart = command({
       "../../engine/capture/node-part.ts"
     );
     const { loadSettings } = await import("../../engine/node/config/config.ts");
-    const { isLockedNow } = await import("../../engine/node/os/lock.ts");
+    const { isLockedSync } = await import("../../engine/node/os/lock.ts");
     const key = await Bun.stdin.bytes();
     if (key.length !== MASK_KEY_BYTES || (part !== "store" && part !== "data"))
       throw new EngineError(
@@ -83,7 +83,7 @@ export const capturePart = command({
           );
     // Open the store through LMDB only if the node is running, since LMDB writes to its lock files.
     const isLive = await access(dir, constants.W_OK)
-      .then(() => isLockedNow(join(dir, "lock.node")))
+      .then(() => isLockedSync(join(dir, "lock.node")))
       .catch(() => false);
     const withRows = isLive ? withOpenRows : withRowsAtRest(dir);
     await loadSettings(dir).then(

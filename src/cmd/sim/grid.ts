@@ -6,7 +6,7 @@
  */
 import { availableParallelism } from "node:os";
 import { EngineError } from "../../engine/base/errors.ts";
-import { selfCommand, selfEnvironment } from "../../engine/node/os/self.ts";
+import { helperEnvironment, selfCommand } from "../../engine/node/os/self.ts";
 import type { GridCell, GridScope } from "../../engine/sim/log/grid.ts";
 import { command } from "../cli/spec.ts";
 
@@ -179,7 +179,7 @@ async function runJob(
     stdin: "ignore",
     stdout: "pipe",
     stderr: "inherit",
-    env: selfEnvironment(),
+    env: helperEnvironment(),
   });
   const stop = (): void => child.kill();
   signal.addEventListener("abort", stop, { once: true });

@@ -4,7 +4,7 @@
  */
 import { availableParallelism } from "node:os";
 import { EngineError } from "../../engine/base/errors.ts";
-import { selfCommand, selfEnvironment } from "../../engine/node/os/self.ts";
+import { helperEnvironment, selfCommand } from "../../engine/node/os/self.ts";
 import type { SeedBounds } from "../../engine/sim/scenario/area.ts";
 import {
   joinHashes,
@@ -79,7 +79,7 @@ async function runJob(
     "--json",
     ...seedBoundOptions(bounds),
   ];
-  const env = { ...selfEnvironment(HEAP_HINT_BYTES), [JOB]: "1" };
+  const env = { ...helperEnvironment(HEAP_HINT_BYTES), [JOB]: "1" };
   const child = Bun.spawn(selfCommand(...words), {
     stdin: "ignore",
     stdout: "pipe",

@@ -5,7 +5,7 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { fetchStatuses, mustHaveAnswered, resolveCluster } from "../../engine/client/cluster.ts";
 import { readStream, SCENARIO_LIMIT } from "../../engine/node/os/read-whole.ts";
-import { selfCommand, selfEnvironment } from "../../engine/node/os/self.ts";
+import { helperEnvironment, selfCommand } from "../../engine/node/os/self.ts";
 import type { LiveCommands, LiveOutcome } from "../../repl/live.ts";
 import { completeCommandLine } from "../cli/complete.ts";
 import { helpText } from "../cli/help.ts";
@@ -129,7 +129,7 @@ async function runCommand(target: Target, typed: readonly string[]): Promise<Liv
     throw new EngineError("USAGE", `${call.spec.name}: stdin holds the commands, so name a file`);
   const output = isOnTerminal ? "inherit" : "pipe";
   const child = Bun.spawn(selfCommand(...words), {
-    env: { ...selfEnvironment(), CAIRN_CLUSTER: cluster },
+    env: { ...helperEnvironment(), CAIRN_CLUSTER: cluster },
     stdio: [isOnTerminal ? "inherit" : "ignore", output, output],
   });
   const stop = (): void => child.kill("SIGTERM");

@@ -10,7 +10,7 @@ import { gatherNodeReports } from "../../engine/client/health.ts";
 import { assessHealth } from "../../engine/health/assess.ts";
 import type { HealthState } from "../../engine/health/overview.ts";
 import { isAccessError } from "../../engine/health/reports.ts";
-import { asFailure, callAdminPort } from "../../engine/node/http/admin-client.ts";
+import { callAdminPort, catchEngineError } from "../../engine/node/http/admin-client.ts";
 import { type PollResult, pollAndDisplay } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";
 import { statusLines } from "./screen.ts";
@@ -57,7 +57,7 @@ async function overviewOf(cluster: ClientCluster, timeoutMs: number): Promise<Ov
   const answered = nodes.filter((_, at) => gathered.reports[at]?.error === null);
   for (const node of answered) {
     // A node of release 0.1.0 has no `/overview`, so a failure moves on to the next node.
-    const overview = await callAdminPort(node, "GET /overview", timeoutMs).catch(asFailure);
+    const overview = await callAdminPort(node, "GET /overview", timeoutMs).catch(catchEngineError);
     if (!(overview instanceof EngineError)) return overview;
   }
   return own;

@@ -9,7 +9,7 @@ import { createInterface } from "node:readline";
 import { Readable } from "node:stream";
 import { compareBytes } from "../../engine/base/bytes.ts";
 import { EngineError, type ErrorCode } from "../../engine/base/errors.ts";
-import { selfCommand, selfEnvironment } from "../../engine/node/os/self.ts";
+import { helperEnvironment, selfCommand } from "../../engine/node/os/self.ts";
 import { localKeys } from "../../engine/store/keys.ts";
 import { checkEachCopy } from "../cli/each-copy.ts";
 import { type Context, command } from "../cli/spec.ts";
@@ -75,7 +75,7 @@ export async function checkInChildProcess(
   dir: string,
 ): Promise<void> {
   const { signal } = ctx;
-  const env = { ...selfEnvironment(), [JOB]: "1" };
+  const env = { ...helperEnvironment(), [JOB]: "1" };
   const child = Bun.spawn(selfCommand("store", "check", dir, "--json"), {
     stdin: "ignore",
     stdout: "pipe",

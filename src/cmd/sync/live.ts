@@ -8,7 +8,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { type ClientNode, namedNode } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
 import { streamLines } from "../../engine/client/line-stream.ts";
-import { asFailure, callAdminPort } from "../../engine/node/http/admin-client.ts";
+import { callAdminPort, catchEngineError } from "../../engine/node/http/admin-client.ts";
 import type { JsonFields } from "../../engine/node/http/http-answer.ts";
 import { command } from "../cli/spec.ts";
 
@@ -177,7 +177,7 @@ const diedOr = (cause: unknown): unknown =>
 
 /** Asks a node what its unfinished sync is waiting for. Returns the error's message if it does not answer. */
 async function whatFor(node: ClientNode): Promise<string> {
-  const status = await callAdminPort(node, "GET /status", STATUS_MS).catch(asFailure);
+  const status = await callAdminPort(node, "GET /status", STATUS_MS).catch(catchEngineError);
   if (status instanceof EngineError) return status.message;
   return status.sync?.explain.slice(1).join("; ") || "`cairn debug sync status` shows its progress";
 }

@@ -6,7 +6,7 @@ import type { AnswerTo } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
 import { collectExactly } from "../client/line-stream.ts";
 import { unfinishedProblems } from "../health/unfinished.ts";
-import { callAdminPort, streamNode } from "../node/http/admin-client.ts";
+import { callAdminPort, streamAdmin } from "../node/http/admin-client.ts";
 import { secretIdOf } from "../s3/api/auth/keys.ts";
 import type { ChunkSpan } from "../s3/chunks/transfer/reader.ts";
 import { saveChunks } from "./chunks.ts";
@@ -190,7 +190,7 @@ function readSpans(
   return source.onAny((node) =>
     collectExactly(
       node,
-      streamNode(node, "POST /backup/chunks", source.timeoutMs, request),
+      streamAdmin(node, "POST /backup/chunks", source.timeoutMs, request),
       length,
     ),
   );

@@ -7,8 +7,8 @@ import { join } from "node:path";
 import { type ClientCluster, resolveCluster } from "../client/cluster.ts";
 import { CONFIG_FILE, loadNode } from "../node/config/config.ts";
 import { writeConfig } from "../node/config/write-config.ts";
-import { type Cluster, freePorts } from "../node/directory/cluster-folder.ts";
-import { portsOn } from "../node/directory/derived-config.ts";
+import { type Cluster, findFreePorts } from "../node/directory/cluster-folder.ts";
+import { endpointsOn } from "../node/directory/derived-config.ts";
 import { LOOPBACK_HOST } from "../node/os/endpoint.ts";
 import { random } from "../node/os/random.ts";
 import { CONFIG_LIMIT, readText } from "../node/os/read-whole.ts";
@@ -19,10 +19,10 @@ export async function runPrivately(
   cluster: Cluster,
   work: (running: ClientCluster) => Promise<void>,
 ): Promise<void> {
-  const ports = await freePorts(3 * cluster.nodes.length);
+  const ports = await findFreePorts(3 * cluster.nodes.length);
   const nodes = cluster.nodes.map((node, at) => ({
     ...node,
-    ...portsOn(LOOPBACK_HOST, ports.slice(3 * at)),
+    ...endpointsOn(LOOPBACK_HOST, ports.slice(3 * at)),
   }));
   const [adminToken, logToken] = [random(16).toHex(), random(16).toHex()];
   const configs = new Map<string, string>();
@@ -39,7 +39,7 @@ export async function runPrivately(
       adminToken,
       members: members.map((member, at) => ({
         ...member,
-        ...portsOn(LOOPBACK_HOST, ports.slice(3 * at)),
+        ...endpointsOn(LOOPBACK_HOST, ports.slice(3 * at)),
       })),
       knobs: {},
       settings: { listen: { logToken } },

@@ -17,16 +17,16 @@ import { SECRET_FILE } from "../node/config/cluster-secret.ts";
 import { CONFIG_FILE, LOG_KEY_FILE, loadNode, type NodeConfig } from "../node/config/config.ts";
 import { createSeedFile, readSeedFile } from "../node/config/identity-file.ts";
 import { POLICY_FILE } from "../node/config/witness-config.ts";
-import { SYSTEM_NAMES } from "../node/directory/backup.ts";
+import { FS_METADATA_NAMES } from "../node/directory/backup.ts";
 import {
   CLUSTER_FILE,
   type Cluster,
   createCluster,
+  type NodeEndpoints,
   OLD_CONFIG_FILE,
-  type PlacedNode,
   RESTORE_FOLDER,
 } from "../node/directory/cluster-folder.ts";
-import { afterRestore } from "../node/directory/recover.ts";
+import { planRestoreCommit } from "../node/directory/recover.ts";
 import { lockFile } from "../node/os/lock.ts";
 import { makeDurableFolder } from "../node/os/make-folder.ts";
 import { CONFIG_LIMIT, readText } from "../node/os/read-whole.ts";
@@ -89,7 +89,7 @@ export type RestoreOptions = {
   readonly dir: string;
   readonly nodeCount: number;
   readonly hosts: readonly string[] | undefined;
-  readonly placed?: readonly PlacedNode[] | undefined;
+  readonly placed?: readonly NodeEndpoints[] | undefined;
   /** The published copy of the log from --log-from. Unless shorter, it was checked against the backup's checkpoint. */
   readonly published?: PublishedLog | undefined;
   /** Makes the log a new one, with this origin and a random key. */
@@ -121,7 +121,7 @@ export async function mustBeRestorableDir(dir: string): Promise<void> {
   const names = await readdir(dir).catch((error: unknown) =>
     isFileMissing(error) ? [] : Promise.reject(fileError(dir, error)),
   );
-  const found = names.find((name) => name !== RESTORE_FOLDER && !SYSTEM_NAMES.includes(name));
+  const found = names.find((name) => name !== RESTORE_FOLDER && !FS_METADATA_NAMES.includes(name));
   if (found !== undefined)
     throw new EngineError(
       "NODE_EXISTS",
@@ -304,7 +304,7 @@ async function fillDisks(
   await journal.step("audits").save(restarted);
   const leap = () => {
     using snap = primary.disk.snapshot();
-    return afterRestore(primary, snap, logRows);
+    return planRestoreCommit(primary, snap, logRows);
   };
   const { batch, version, isFromClock } = leap();
   if (!isFromClock)

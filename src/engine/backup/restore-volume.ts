@@ -12,7 +12,7 @@ import { mapInOrder } from "../base/in-order.ts";
 import { tryEachNode } from "../client/ask-in-turn.ts";
 import { type ClientCluster, type ClientNode, requestEach } from "../client/cluster.ts";
 import { VolumeClient } from "../client/volume.ts";
-import { callAdminPort, streamNode } from "../node/http/admin-client.ts";
+import { callAdminPort, streamAdmin } from "../node/http/admin-client.ts";
 import { makeDurableFolder } from "../node/os/make-folder.ts";
 import { stateFolder } from "../node/up/running-clusters.ts";
 import { REPORT_TIMEOUT_MS } from "../operations/gather.ts";
@@ -210,7 +210,7 @@ async function fill(
   const write = async ({ offset, data, position }: PositionedExtent): Promise<VolumePosition> => {
     const request = { name: saved.name, query: { offset, restore }, body: data };
     const ask = async (node: ClientNode): Promise<void> => {
-      for await (const _ of streamNode(node, "PUT /volumes/:name/data", timeoutMs, request));
+      for await (const _ of streamAdmin(node, "PUT /volumes/:name/data", timeoutMs, request));
       usual = node;
     };
     const askAny = () => tryEachNode(cluster, { timeoutMs, ask, tryNext: TRANSIENT_CODES });

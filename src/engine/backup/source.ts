@@ -9,13 +9,13 @@ import { EngineError, type ErrorCode } from "../base/errors.ts";
 import type { ClientCluster, ClientNode } from "../client/cluster.ts";
 import { type NodeAnswer, requestEach } from "../client/cluster.ts";
 import { discoverCluster } from "../client/discover.ts";
-import { GC_HOLD_MS } from "../node/daemon/backup-routes.ts";
+import { GC_PAUSE_MS } from "../node/daemon/backup-routes.ts";
 import { callAdminPort } from "../node/http/admin-client.ts";
 import { random } from "../node/os/random.ts";
 import type { RouteArgs } from "../operations/admin-calls.ts";
 import { IDEMPOTENT_RETRY_CODES, mostUsefulError } from "../operations/round-robin.ts";
 
-const RENEW_MS = GC_HOLD_MS / 6;
+const RENEW_MS = GC_PAUSE_MS / 6;
 /** The timeout of a short request. A running node answers within milliseconds. */
 const ASK_MS = 3_000;
 const AGAIN_MS = 200;

@@ -7,7 +7,7 @@ import { freeBuffer } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import { mapInOrder } from "../base/in-order.ts";
 import { collectExactly } from "../client/line-stream.ts";
-import { callAdminPort, streamNode } from "../node/http/admin-client.ts";
+import { callAdminPort, streamAdmin } from "../node/http/admin-client.ts";
 import { OlderRelease } from "../operations/admin-calls.ts";
 import { isContentToken } from "../volume/layers/descent.ts";
 import { backupSnapshotName } from "../volume/layers/identity.ts";
@@ -266,7 +266,7 @@ class VolumeSaver {
       return {
         offset,
         data: await source.onAny((node) =>
-          collectExactly(node, streamNode(node, route, source.timeoutMs, request), length),
+          collectExactly(node, streamAdmin(node, route, source.timeoutMs, request), length),
         ),
       };
     };

@@ -18,10 +18,10 @@ import { hasLogKey } from "../node/config/log-key.ts";
 import type { CapturePart } from "../node/daemon/capture-route.ts";
 import { imageSettingsOf, stoppedNodeRows, stoppedNodeSetup } from "../node/directory/image.ts";
 import {
+  type DiskFreeSpace,
   externalDisksOf,
+  freeSpaceByDisk,
   stoppedNodeDisks,
-  type UsedDisk,
-  usedDisksOf,
 } from "../node/directory/image-files.ts";
 import { isBackup } from "../node/store/backup-mark.ts";
 import { fileRead } from "../node/store/file-changes.ts";
@@ -107,7 +107,7 @@ export async function sendPart(reading: NodeReading, part: CapturePart): Promise
   await attempt("its chunks and mirrors are left out", async () => {
     const { notes } = externalDisksOf(node);
     await send(notes.map((note) => problemRecord(NO_DISK, new Error(note))));
-    const disks = usedDisksOf(node);
+    const disks = freeSpaceByDisk(node);
     await attempt("some of its chunks are left out", () => sendChunks(reading, disks));
     for (const [name, folder] of mirrorFolders(disks.map(({ base }) => base))) {
       await send(
@@ -118,7 +118,7 @@ export async function sendPart(reading: NodeReading, part: CapturePart): Promise
   });
 }
 
-const diskRecord = ({ key, freeBytes }: UsedDisk): CaptureRecord =>
+const diskRecord = ({ key, freeBytes }: DiskFreeSpace): CaptureRecord =>
   factRecord("disk", { key, freeBytes });
 
 function mergeFiles({ node, mask }: NodeReading): RecordOf<"file">[] {
@@ -214,7 +214,7 @@ function* logRecords({ node, mask }: NodeReading, snap: Snapshot): Generator<Cap
 /** Lists the chunks without reading them. A chunk counts as damaged if the node has marked it so. */
 async function sendChunks(
   { withRows, send }: NodeReading,
-  disks: readonly UsedDisk[],
+  disks: readonly DiskFreeSpace[],
 ): Promise<void> {
   type Chunk = RecordOf<"chunks">["chunks"][number];
   const folders = disks.map(({ base }) => join(base, CHUNKS_FOLDER));

@@ -23,7 +23,7 @@ import type { ClusterReports } from "../health/reports.ts";
 import { CONFIG_FILE } from "../node/config/config.ts";
 import { type CapturePart, readCapturePart } from "../node/daemon/capture-route.ts";
 import type { LoggedEvent } from "../node/events/event.ts";
-import { asFailure, callAdminPort, streamNode } from "../node/http/admin-client.ts";
+import { callAdminPort, catchEngineError, streamAdmin } from "../node/http/admin-client.ts";
 import { fileError } from "../node/os/write-file.ts";
 import { OlderRelease } from "../operations/admin-calls.ts";
 import { isNoSpace, syncFolder } from "../store/os/file-system.ts";
@@ -216,7 +216,7 @@ class Source {
       if (this.merge === null) result.state = "absent";
     } catch (cause) {
       this.options.signal.throwIfAborted();
-      const error = asFailure(cause);
+      const error = catchEngineError(cause);
       const isOlder = error instanceof OlderRelease;
       if (!isOlder && !isSilence(error) && !isUntrusted(error)) throw error;
       if (!isOlder && this.isAsked) {
@@ -268,7 +268,7 @@ class Source {
     const { key, timeoutMs, signal } = this.options;
     const body = { key, part };
     if (this.isAsked)
-      return streamNode(
+      return streamAdmin(
         node,
         "POST /capture",
         timeoutMs,

@@ -10,9 +10,18 @@ import { type NodeStatus, nodeLocationSchema } from "../admin/answers.ts";
 import type { ReceivedJson } from "../admin/shape.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeConfig } from "../node/config/config.ts";
-import { tokenChanges, tokensInFile, urlOf } from "../node/config/security-config.ts";
-import { asFailure, callAdminPort, fetchAdmin, parseReply } from "../node/http/admin-client.ts";
-import { type ClusterAccess, credentialHeaders, trustCluster } from "../node/http/fetch-node.ts";
+import { tokenRotations, tokensInFile, urlOf } from "../node/config/security-config.ts";
+import {
+  callAdminPort,
+  catchEngineError,
+  fetchAdmin,
+  parseReply,
+} from "../node/http/admin-client.ts";
+import {
+  type ClusterAccess,
+  credentialHeaders,
+  useClusterAccess,
+} from "../node/http/fetch-node.ts";
 import { fieldsOf, type JsonFields } from "../node/http/http-answer.ts";
 import { CLUSTER_FILE_LIMIT, CONFIG_LIMIT, readText } from "../node/os/read-whole.ts";
 import type { AdminNode } from "../operations/admin-calls.ts";
@@ -67,7 +76,7 @@ export async function resolveCluster(given: string | undefined): Promise<ClientC
 }
 
 function trusted({ access, isUnread, ...cluster }: InFiles): ClientCluster {
-  if (access !== undefined) trustCluster(access);
+  if (access !== undefined) useClusterAccess(access);
   return cluster;
 }
 
@@ -124,7 +133,7 @@ export async function requestEach<T>(
     ask(node)
       .then(
         (value) => ({ node, value, error: null }),
-        (error: unknown) => ({ node, value: null, error: asFailure(error) }),
+        (error: unknown) => ({ node, value: null, error: catchEngineError(error) }),
       )
       .finally(() => silent.delete(node.id));
   return await Promise.all(nodes.map(answerOf)).finally(() => clearTimeout(late));
@@ -225,7 +234,7 @@ async function fromDataFolder(dir: string): Promise<InFiles | null> {
   const secured = await Promise.all(
     cluster.nodes.map(async (node) => ({ ...node, ...(await securityIn(node.dir)) })),
   );
-  const changing = secured.find((node) => tokenChanges(node).length > 0);
+  const changing = secured.find((node) => tokenRotations(node).length > 0);
   const trusting = secured.find(({ tls }) => tls?.ca) ?? secured.find(({ tls }) => tls);
   const access = { ...changing, tls: trusting?.tls ?? null };
   const nodes = secured.map((node) => ({

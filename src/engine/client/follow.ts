@@ -4,7 +4,7 @@
  */
 import { EngineError } from "../base/errors.ts";
 import { callAdminPort } from "../node/http/admin-client.ts";
-import { expectCluster, trustCluster } from "../node/http/fetch-node.ts";
+import { expectCluster, useClusterAccess } from "../node/http/fetch-node.ts";
 import { clusterFingerprint, clusterPartOf } from "../node/http/fingerprint.ts";
 import type { AdminNode } from "../operations/admin-calls.ts";
 import { type ClientCluster, clusterFromPath, resolveCluster } from "./cluster.ts";
@@ -30,7 +30,7 @@ export async function followCluster(given: string | undefined): Promise<Followed
     if (found?.access === undefined || inFiles(found) !== pinned) return;
     // Keep the old tokens if the configs have become unreadable, as after dropping root.
     if (found.isUnread === true) return;
-    trustCluster(found.access);
+    useClusterAccess(found.access);
     cluster = found;
   };
   expectCluster(() => pinned);

@@ -2,7 +2,7 @@
  * Records the start and the end of an import in the cluster (docs/design/backup.md).
  */
 import { EngineError } from "../base/errors.ts";
-import { asFailure, callAdminPort } from "../node/http/admin-client.ts";
+import { callAdminPort, catchEngineError } from "../node/http/admin-client.ts";
 import { OlderRelease } from "../operations/admin-calls.ts";
 import { IDEMPOTENT_RETRY_CODES } from "../operations/round-robin.ts";
 import { tryEachNode } from "./ask-in-turn.ts";
@@ -22,7 +22,7 @@ export function markImport(
     tryNext: IDEMPOTENT_RETRY_CODES,
     async ask(node, leftMs) {
       const reply = await callAdminPort(node, "POST /unfinished/import", leftMs, { body }).catch(
-        asFailure,
+        catchEngineError,
       );
       if (!(reply instanceof EngineError)) return reply.wasUnfinished;
       // An earlier release refuses an application's token for a route that it does not know.

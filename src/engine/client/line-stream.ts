@@ -14,7 +14,7 @@ import {
 } from "../admin/table.ts";
 import { concatBytes, freeBuffer } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import { connectionError, streamNode } from "../node/http/admin-client.ts";
+import { connectionError, streamAdmin } from "../node/http/admin-client.ts";
 import { parseErrorBody, parseObject } from "../node/http/http-answer.ts";
 import type { RouteArgs } from "../operations/admin-calls.ts";
 import type { ClientNode } from "./cluster.ts";
@@ -45,7 +45,7 @@ export async function* streamLines<R extends AdminRouteName>(
 ): AsyncGenerator<ResponseLineOf<R>> {
   const spec: RouteSpec = ROUTES[route];
   try {
-    const pieces = streamNode(node, route, timeoutMs, request, { signal, silenceMs });
+    const pieces = streamAdmin(node, route, timeoutMs, request, { signal, silenceMs });
     for await (const line of linesOf(node, pieces)) {
       const value = parseObject(line);
       const reported = parseErrorBody(value);

@@ -12,7 +12,7 @@ import type { LogSource } from "../log/format/verify.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
 import { fetchNode } from "../node/http/fetch-node.ts";
 import { boundedBody, parseErrorBody, parseObject } from "../node/http/http-answer.ts";
-import { fetchReason } from "../node/os/endpoint.ts";
+import { fetchErrorText } from "../node/os/endpoint.ts";
 import {
   type ClientCluster,
   type LogAddresses,
@@ -261,7 +261,7 @@ export async function requestLog(
     if (cause instanceof EngineError || signal?.aborted === true) throw cause;
     if (cause instanceof Error && cause.name === "TimeoutError")
       throw new EngineError("TIMEOUT", `${url}: no answer within ${timeoutMs} ms`, { cause });
-    throw new EngineError("UNAVAILABLE", `${url}: ${fetchReason(cause)}`, { cause });
+    throw new EngineError("UNAVAILABLE", `${url}: ${fetchErrorText(cause)}`, { cause });
   }
 }
 

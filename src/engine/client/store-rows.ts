@@ -4,7 +4,7 @@
 import { compareBytes, concatBytes, equalBytes, readU32be } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
-import { asFailure, streamNode } from "../node/http/admin-client.ts";
+import { catchEngineError, streamAdmin } from "../node/http/admin-client.ts";
 import { parseErrorBody, parseObject } from "../node/http/http-answer.ts";
 import { IDEMPOTENT_RETRY_CODES } from "../operations/round-robin.ts";
 import { decodeBatch } from "../store/batch.ts";
@@ -27,7 +27,7 @@ export async function* streamRowBatches(
   store: { version: number },
 ): AsyncGenerator<readonly PutOp[]> {
   let held: Uint8Array = new Uint8Array(0);
-  for await (const part of streamNode(node, "GET /backup/rows", timeoutMs, {})) {
+  for await (const part of streamAdmin(node, "GET /backup/rows", timeoutMs, {})) {
     held = concatBytes(held, part);
     while (held.length >= 4 && held.length >= 4 + readU32be(held, 0)) {
       const frame = held.subarray(4, 4 + readU32be(held, 0));
@@ -65,7 +65,7 @@ export async function readPlainKeys(
       const batches = streamRowBatches(node, timeoutMs, { version: 0 });
       return { batches, first: await batches.next() };
     },
-  }).catch(asFailure);
+  }).catch(catchEngineError);
   // A refused token may be an application's, which only a store with revisions has. The etcd API
   // accepts it.
   if (begun instanceof EngineError && begun.code === "NOT_ALLOWED") return false;

@@ -38,7 +38,7 @@ import { DiskWatch } from "./daemon/disk-watch.ts";
 import { Lifecycle } from "./daemon/lifecycle.ts";
 import { MemberWatch } from "./daemon/member-watch.ts";
 import { nodePartsOf } from "./daemon/node-parts.ts";
-import { resolveOwnNames } from "./daemon/own-names.ts";
+import { checkLoopbackNames } from "./daemon/own-names.ts";
 import { listenOnPeerPort } from "./daemon/peer-port.ts";
 import { withRelay } from "./daemon/relay-route.ts";
 import { StateSampler } from "./daemon/sampler.ts";
@@ -59,7 +59,7 @@ import { MarkRecorder } from "./events/marks.ts";
 import { ClientPorts } from "./http/client-ports.ts";
 import { withFingerprint } from "./http/fingerprint.ts";
 import type { HttpServer } from "./http/server.ts";
-import { markedDiskOf } from "./join/deps.ts";
+import { claimedDiskOf } from "./join/deps.ts";
 import { signFirstHead } from "./join/first-head.ts";
 import { startPrepared } from "./join/prepared.ts";
 import { EtcdHost, etcdUrlOf } from "./kv/host.ts";
@@ -76,7 +76,7 @@ import { random } from "./os/random.ts";
 import { openReplica, type Replica } from "./replica/replica.ts";
 import { rejectDuplicateNode } from "./replica/twin.ts";
 import { S3Host } from "./s3/host.ts";
-import { PresetStart } from "./s3/presets.ts";
+import { PresetApplier } from "./s3/presets.ts";
 import { IoActivity } from "./store/activity.ts";
 import { birthOf } from "./store/birth.ts";
 import { type Disk, openDisk } from "./store/disk.ts";
@@ -183,7 +183,7 @@ class NodeDaemon implements Daemon, AdminParts {
       reads: this.reads,
       dataDisks: this.dataDisks,
       minio: options.minio,
-      presets: new PresetStart(options.presets, this.events),
+      presets: new PresetApplier(options.presets, this.events),
       health: () => this.health(),
       log: () => this.logPort,
       mark: (name, text) => this.mark(name, text),
@@ -227,7 +227,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.lifecycle.defer(await this.clients.open());
     this.lifecycle.defer(await watchTokens(this.config, this.events));
     await rejectDuplicateNode(node);
-    await resolveOwnNames(node, this.events);
+    await checkLoopbackNames(node, this.events);
     this.members.checkPeerList();
     warnOfWeakFlush(process.platform, this.events);
 
@@ -237,7 +237,7 @@ class NodeDaemon implements Daemon, AdminParts {
 
     // A data disk claimed by a previous node directory is opened only after `startPrepared` has seen
     // its marker file.
-    const hasMarkedDisk = (await markedDiskOf(node)) !== null;
+    const hasMarkedDisk = (await claimedDiskOf(node)) !== null;
     if (!hasMarkedDisk) this.lifecycle.defer(await this.dataDisks.follow(node.data));
     const chunkLanes = this.openLanes("chunks");
     const volumeLanes = this.openLanes("volumes");

@@ -4,7 +4,7 @@
  */
 import { generateKeyPairSync, randomBytes } from "node:crypto";
 import { join } from "node:path";
-import { freePorts } from "../../../src/engine/node/directory/cluster-folder.ts";
+import { findFreePorts } from "../../../src/engine/node/directory/cluster-folder.ts";
 import { Cluster } from "../../cluster/cluster.ts";
 import { eventually } from "../../cluster/eventually.ts";
 import { times } from "../../cluster/times.ts";
@@ -24,7 +24,7 @@ export async function runKubernetes(program: string, etcd: string, podCount: num
   const { privateKey } = generateKeyPairSync("rsa", { modulusLength: 2_048 });
   await Bun.write(key, privateKey.export({ type: "pkcs1", format: "pem" }));
   await Bun.write(tokens, `${TOKEN},admin,1,system:masters\n`);
-  const [port] = await freePorts(1, []);
+  const [port] = await findFreePorts(1, []);
   const options = {
     "disable-admission-plugins": "ServiceAccount",
     "bind-address": "127.0.0.1",

@@ -6,7 +6,7 @@
 import { deepStrictEqual } from "node:assert";
 import { chmodSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { freePorts } from "../../../src/engine/node/directory/cluster-folder.ts";
+import { findFreePorts } from "../../../src/engine/node/directory/cluster-folder.ts";
 import { emptyFolder } from "../../cli/run-cairn.ts";
 import { Cluster, killProcesses } from "../../cluster/cluster.ts";
 import { eventually } from "../../cluster/eventually.ts";
@@ -21,7 +21,7 @@ const AS_USER =
     : [];
 
 async function startMember(folder: string, name: string, hosts: readonly string[]) {
-  const [api, port] = await freePorts(2, []);
+  const [api, port] = await findFreePorts(2, []);
   const at = (own?: number) => ({
     listen: `127.0.0.1:${own}`,
     connect_address: `127.0.0.1:${own}`,

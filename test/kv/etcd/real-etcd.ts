@@ -1,6 +1,6 @@
 /** Members of etcd on loopback, for the campaigns that compare with it or move from it. */
 import { join } from "node:path";
-import { freePorts } from "../../../src/engine/node/directory/cluster-folder.ts";
+import { findFreePorts } from "../../../src/engine/node/directory/cluster-folder.ts";
 import { eventually } from "../../cluster/eventually.ts";
 
 export type RealEtcd = AsyncDisposable & { readonly urls: string[]; readonly pids: number[] };
@@ -17,7 +17,7 @@ export async function startEtcd(
   count: number,
   ...options: string[]
 ): Promise<RealEtcd> {
-  const urls = (await freePorts(2 * count, [])).map((port) => `http://127.0.0.1:${port}`);
+  const urls = (await findFreePorts(2 * count, [])).map((port) => `http://127.0.0.1:${port}`);
   const peers = urls.splice(count);
   const members = peers.map((peer, at) => `n${at}=${peer}`).join();
   const children = urls.map((url, at) => {

@@ -1,6 +1,6 @@
 /** The campaign `etcd-vault`: Vault is started again on three nodes that have many of its leases, and restores them all. */
 import { join } from "node:path";
-import { freePorts } from "../../../src/engine/node/directory/cluster-folder.ts";
+import { findFreePorts } from "../../../src/engine/node/directory/cluster-folder.ts";
 import { Cluster } from "../../cluster/cluster.ts";
 import { eventually } from "../../cluster/eventually.ts";
 import { times } from "../../cluster/times.ts";
@@ -13,7 +13,7 @@ const RESTORE_MS = 1_200_000;
 /** With the program `etcd`, Vault writes its leases there, and they are imported. */
 export async function runVault(program: string, etcd: string | null, count: number) {
   await using live = await new Cluster().open();
-  const [port, clusterPort] = await freePorts(2, []);
+  const [port, clusterPort] = await findFreePorts(2, []);
   const url = `http://127.0.0.1:${port}`;
   const [config, log] = [
     join(live.bench.folder, "vault.json"),

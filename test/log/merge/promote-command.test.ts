@@ -4,7 +4,7 @@ import { copyFileSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { primaryDir } from "../../../src/engine/client/cluster.ts";
 import { loadNode } from "../../../src/engine/node/config/config.ts";
-import { withTerm } from "../../../src/engine/node/config/term-text.ts";
+import { withLogTerm } from "../../../src/engine/node/config/term-text.ts";
 import { createCluster } from "../../../src/engine/node/directory/cluster-folder.ts";
 import { statusOf } from "../../admin/made-up.ts";
 import { answer, FakeNode } from "../../cmd/fake-node.ts";
@@ -19,7 +19,7 @@ test("merge steps find the new primary while the old one is down or lost", async
   expect(await primaryDir(bench.data)).toBe(a);
   const term = { epoch: 2, primary: "b", backupquorum: 1, size: 0, root: new Uint8Array(32) };
   const path = join(b, "config.toml");
-  writeFileSync(path, withTerm(readFileSync(path, "utf8"), await loadNode(b), term));
+  writeFileSync(path, withLogTerm(readFileSync(path, "utf8"), await loadNode(b), term));
   copyFileSync(join(a, "log.key"), join(b, "log.key"));
   expect(await primaryDir(bench.data)).toBe(b);
   rmSync(a, { recursive: true });

@@ -34,7 +34,7 @@ export const consoleMutants: readonly Mutant[] = [
   {
     name: "console.keeps-any-type",
     test: ATTACHMENT,
-    edits: [[RELAY, "PLAIN_IMAGE.test(type)", "true"]],
+    edits: [[RELAY, "SAFE_IMAGE_TYPE.test(type)", "true"]],
   },
   {
     name: "console.downloads-as-stored",

@@ -4,7 +4,7 @@
 import { lstat, mkdir, open, readdir, rename, rm } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
-import { SYSTEM_NAMES } from "../../node/directory/backup.ts";
+import { FS_METADATA_NAMES } from "../../node/directory/backup.ts";
 import { lockFile } from "../../node/os/lock.ts";
 import { fileError } from "../../node/os/write-file.ts";
 import { errnoOf, isFileMissing, isNoSpace } from "../../store/os/file-system.ts";
@@ -137,7 +137,7 @@ export class DirTarget implements StorageTarget {
     const entries = await this.at(folder, (path) =>
       this.files.readdir(path, { withFileTypes: true }).catch(unlessMissing),
     );
-    return (entries ?? []).filter(({ name }) => !SYSTEM_NAMES.includes(name));
+    return (entries ?? []).filter(({ name }) => !FS_METADATA_NAMES.includes(name));
   }
 
   private stat(path: string): Promise<Awaited<ReturnType<FileSystem["lstat"]>> | null> {

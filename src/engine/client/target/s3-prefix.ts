@@ -13,7 +13,7 @@ import {
   type S3Access,
 } from "../../node/config/publish-config.ts";
 import { clientTls } from "../../node/http/fetch-node.ts";
-import { fetchReason, isLoopback } from "../../node/os/endpoint.ts";
+import { fetchErrorText, isLoopback } from "../../node/os/endpoint.ts";
 import { readStream, type SizeLimit } from "../../node/os/read-whole.ts";
 import type { S3Credentials } from "../../s3/api/auth/keys.ts";
 import { S3Client } from "../s3.ts";
@@ -110,7 +110,10 @@ export class S3Prefix {
       const at = `${this.name} at ${url.origin}`;
       throw cause instanceof Error && cause.name === "TimeoutError"
         ? new EngineError("TIMEOUT", `${at}: no answer within ${Math.round(timeoutMs)} ms`)
-        : new EngineError("UNAVAILABLE", `${at}: ${fetchReason(cause).replaceAll(url.search, "")}`);
+        : new EngineError(
+            "UNAVAILABLE",
+            `${at}: ${fetchErrorText(cause).replaceAll(url.search, "")}`,
+          );
     }
   }
 

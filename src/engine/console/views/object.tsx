@@ -4,7 +4,7 @@
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { escapeText, roundedDuration, sizeText } from "../../base/text.ts";
-import { ENCODING_HEADER, PLAIN_IMAGE, TYPE_HEADER } from "../../node/console/about.ts";
+import { ENCODING_HEADER, SAFE_IMAGE_TYPE, TYPE_HEADER } from "../../node/console/about.ts";
 import {
   callS3,
   fetchAbout,
@@ -139,7 +139,7 @@ function Preview({ ask, head }: Shown): JSX.Element {
     if (size === 0) return <p class="empty">This object is empty.</p>;
     const none = <p class="empty">There is no preview for this object.</p>;
     if (head.getResponseHeader(ENCODING_HEADER)) return none;
-    if (PLAIN_IMAGE.test(head.getResponseHeader(TYPE_HEADER) ?? ""))
+    if (SAFE_IMAGE_TYPE.test(head.getResponseHeader(TYPE_HEADER) ?? ""))
       return size > IMAGE_BYTES_MAX ? (
         none
       ) : (

@@ -42,7 +42,7 @@ function parsesTo(text: string, wanted: TomlTable): boolean {
 }
 
 /** The table under `key`, which is created if it is missing. */
-export function tableIn(root: TomlTable, key: string): TomlTable {
+export function ensureTable(root: TomlTable, key: string): TomlTable {
   if (typeof root[key] !== "object") root[key] = {};
   return root[key] as TomlTable;
 }
@@ -54,8 +54,8 @@ export function withValues(text: string, values: ConfigValues): string {
   return checkedEdit(text, lines.join("\n"), (root) => {
     for (const [section, table] of Object.entries(values))
       for (const [key, value] of Object.entries(table))
-        if (value !== undefined) tableIn(root, section)[key] = value;
-        else if (section in root) delete tableIn(root, section)[key];
+        if (value !== undefined) ensureTable(root, section)[key] = value;
+        else if (section in root) delete ensureTable(root, section)[key];
   });
 }
 

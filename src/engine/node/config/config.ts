@@ -30,8 +30,8 @@ import { readS3Config, type S3Config } from "./s3-config.ts";
 import { type NodeTokens, readTls, readTokens, type TlsFiles } from "./security-config.ts";
 import {
   choiceSchema,
-  countSchema,
   flagSchema,
+  integerSchema,
   listSchema,
   type Setting,
   TomlFile,
@@ -175,14 +175,14 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
 }
 
 /** Parses and validates the text of a config. `name` identifies the text in error messages. */
-export const readSettings = (
+export const parseNodeSettings = (
   dir: string,
   text: string,
   name = join(dir, CONFIG_FILE),
 ): NodeSettings => settingsIn(dir, new TomlFile(name, text));
 
 export const loadSettings = async (dir: string): Promise<NodeSettings> =>
-  readSettings(dir, await readConfig(dir));
+  parseNodeSettings(dir, await readConfig(dir));
 
 function settingsIn(dir: string, file: TomlFile): NodeSettings {
   const cluster = file.root.table("cluster");
@@ -193,12 +193,12 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
     defaultOrigin(clusterId),
     "default: from cluster.id",
   );
-  const epoch = cluster.takeOr("epoch", countSchema(1, Number.MAX_SAFE_INTEGER), 1);
+  const epoch = cluster.takeOr("epoch", integerSchema(1, Number.MAX_SAFE_INTEGER), 1);
   const logPublicKey = cluster.take("logKey", keySchema);
   const node = file.root.table("node");
   const name = node.take("name", nameSchema);
-  node.takeOr("pollUs", countSchema(0, 2_000), 0); // has no effect, but released configurations may set it
-  const lanes = node.takeOr("lanes", countSchema(1, LANES_MAX), defaultLanes());
+  node.takeOr("pollUs", integerSchema(0, 2_000), 0); // has no effect, but released configurations may set it
+  const lanes = node.takeOr("lanes", integerSchema(1, LANES_MAX), defaultLanes());
   const zone = node.maybe("zone", textSchema(ZONE_SYNTAX, ZONE_PATTERN));
   const tls = readTls(file.root.table("tls"), dir);
   const listening = readListen(file.root.table("listen"), tls, dir);
@@ -231,18 +231,18 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
   const storeSection = file.root.table("store");
   const historyBytes = storeSection.takeOr(
     "historyBytes",
-    countSchema(0, Number.MAX_SAFE_INTEGER),
+    integerSchema(0, Number.MAX_SAFE_INTEGER),
     HISTORY_BYTES,
   );
   const limitOf = (name: keyof EtcdLimits, least: number): number =>
-    storeSection.takeOr(name, countSchema(least, ETCD_LIMITS_MAX[name]), ETCD_LIMITS[name]);
+    storeSection.takeOr(name, integerSchema(least, ETCD_LIMITS_MAX[name]), ETCD_LIMITS[name]);
   const etcdLimits = {
     requestBytesMax: limitOf("requestBytesMax", 1_024),
     txnOpsMax: limitOf("txnOpsMax", 1),
     progressMs: limitOf("progressMs", 100),
   };
   const volumesSection = file.root.table("volumes");
-  const periodSchema = countSchema(1_000, 365 * 24 * HOUR_MS);
+  const periodSchema = integerSchema(1_000, 365 * 24 * HOUR_MS);
   const scrubPeriodsMs = {
     store: storeSection.takeOr("scrubPeriodMs", periodSchema, ROWS_SCRUB_PERIOD_MS),
     log: mergeSection.takeOr("scrubPeriodMs", periodSchema, ROWS_SCRUB_PERIOD_MS),
@@ -298,7 +298,7 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
 }
 
 /** Returns the cluster's initial Paxos voters, ranked by member number. */
-export const votersOf = ({ members }: Pick<NodeConfig, "members">): Voter[] =>
+export const initialVoters = ({ members }: Pick<NodeConfig, "members">): Voter[] =>
   members.flatMap(({ name, voter }) =>
     voter === null ? [] : [{ id: name, ...voter, rank: voter.number }],
   );
@@ -389,7 +389,7 @@ function readMember(section: TomlSection): MemberConfig {
 }
 
 function readVoter(section: TomlSection): MemberConfig["voter"] {
-  const number = section.maybe("number", countSchema(1, MEMBER_NUMBER_MAX));
+  const number = section.maybe("number", integerSchema(1, MEMBER_NUMBER_MAX));
   return number === null ? null : { number, birth: section.take("birth", hexSchema(BIRTH_BYTES)) };
 }
 
@@ -438,16 +438,16 @@ function readKnobs(
   secondaries: readonly NodeId[],
   storages: readonly NodeId[],
 ): Knobs {
-  const duration = countSchema(1, 365 * 24 * HOUR_MS);
+  const duration = integerSchema(1, 365 * 24 * HOUR_MS);
   const merge: Knobs = {
     backupquorum: section.takeOr(
       "backupquorum",
-      countSchema(0, MEMBERS_MAX),
+      integerSchema(0, MEMBERS_MAX),
       Math.min(1, secondaries.length),
     ),
     storagequorum: section.takeOr(
       "storagequorum",
-      countSchema(1, MEMBERS_MAX),
+      integerSchema(1, MEMBERS_MAX),
       Math.min(2, storages.length),
     ),
     promiseMs: section.takeOr("promiseMs", duration, 60_000),

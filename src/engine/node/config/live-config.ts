@@ -30,9 +30,9 @@ import {
   type MemberConfig,
   type NodeConfig,
 } from "./config.ts";
-import { withKeys, withMember, withoutMember } from "./member-text.ts";
+import { withMember, withMemberValues, withoutMember } from "./member-text.ts";
 import { ALL_TOKEN_NAMES } from "./security-config.ts";
-import { type TermRoles, withReachableQuorums, withTerm } from "./term-text.ts";
+import { type TermRoles, withLogTerm, withReachableQuorums } from "./term-text.ts";
 
 /** Transforms the text of `config.toml`. */
 export type EditConfig = (text: string) => string;
@@ -101,7 +101,7 @@ export class LiveConfig {
       const owner = members.find(({ name, key }) => name !== id && publicKeyText(key) === keys.key);
       if (owner !== undefined)
         throw new EngineError("NOT_ALLOWED", `the key given for ${id} belongs to ${owner.name}`);
-      return withKeys(text, id, keys, join(dir, CONFIG_FILE));
+      return withMemberValues(text, id, keys, join(dir, CONFIG_FILE));
     });
   }
 
@@ -135,7 +135,7 @@ export class LiveConfig {
   ): Promise<{ readonly text: string; readonly loaded: NodeConfig }> {
     const { dir } = this.node;
     const before = await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT);
-    const text = withTerm(before, await loadNode(dir, before), term);
+    const text = withLogTerm(before, await loadNode(dir, before), term);
     return { text, loaded: await loadNode(dir, text) };
   }
 

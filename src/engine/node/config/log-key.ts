@@ -19,11 +19,11 @@ export const hasLogKey = ({ dir }: Pick<Holder, "dir">): boolean =>
 export const logKeyOf = (holder: Holder): LogKey => ({
   isHeld: () => hasLogKey(holder),
   check: () => void readLogSeed(holder.dir, holder.merge.logPublicKey),
-  give: (seed) => void giveLogKey(holder, seed),
+  give: (seed) => void storeLogKey(holder, seed),
 });
 
 /** Stores the log's signing key if the node lacks it, and returns whether it did. A wrong key is BAD_OPTION. */
-export function giveLogKey({ dir, merge }: Holder, seed: Uint8Array): boolean {
+export function storeLogKey({ dir, merge }: Holder, seed: Uint8Array): boolean {
   const { publicKey } = keyPairOf(seed);
   if (!equalBytes(publicKey, merge.logPublicKey))
     throw new EngineError(

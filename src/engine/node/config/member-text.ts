@@ -7,7 +7,7 @@ import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { publicKeyTexts } from "../../wire/identity.ts";
 import { type Endpoint, endpointText } from "../os/endpoint.ts";
-import { checkedEdit, type TomlTable, tableIn } from "./checked-edit.ts";
+import { checkedEdit, ensureTable, type TomlTable } from "./checked-edit.ts";
 import { type MemberConfig, type NodeConfig, type Role, SERVICE_PORTS } from "./config.ts";
 import { tomlHeaderIn, tomlKeyIn } from "./toml-section.ts";
 
@@ -74,7 +74,7 @@ export function withoutMember(text: string, name: string): string {
 }
 
 /** Writes the member's keys or addresses into its section. Throws UNKNOWN_NODE, naming the file. */
-export function withKeys(
+export function withMemberValues(
   text: string,
   name: string,
   keys: Readonly<Record<string, string>>,
@@ -127,10 +127,10 @@ export function configTextFor(text: string, name: string): string {
     .join("\n");
   return checkedEdit(text, edited, (root) => {
     const { peer, admin, log } = memberIn(root, name, "the config");
-    const listen = Object.assign(tableIn(root, "listen"), { peer, admin, log });
+    const listen = Object.assign(ensureTable(root, "listen"), { peer, admin, log });
     for (const key of othersKeys) delete listen[key];
-    tableIn(root, "node")["name"] = name;
-    delete tableIn(root, "node")["zone"];
+    ensureTable(root, "node")["name"] = name;
+    delete ensureTable(root, "node")["zone"];
   });
 }
 
@@ -152,7 +152,7 @@ export function withListen(
   const line = tomlPair(service, endpointText(at));
   const edited = (own < 0 ? lines.toSpliced(after + 1, 0, line) : lines.with(own, line)).join("\n");
   return checkedEdit(text, edited, (root) => {
-    tableIn(root, "listen")[service] = endpointText(at);
+    ensureTable(root, "listen")[service] = endpointText(at);
   });
 }
 

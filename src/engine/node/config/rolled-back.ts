@@ -72,7 +72,7 @@ export async function markRollbacks(
   }
 }
 
-export const openedByRollback = (node: NodeConfig): Opening[] =>
+export const lostProtections = (node: NodeConfig): Opening[] =>
   LOSSES.filter((loss) => loss.isOpen(node))
     .map((loss) => ({
       setting: `${loss.section}.${loss.key}`,

@@ -129,7 +129,7 @@ export function readTokens(
 }
 
 /** Returns the access rules for a port at this address. They reflect later reloads of the tokens. */
-export const accessOf = (tokens: NodeTokens, at: Endpoint | null): AdminAccess => ({
+export const accessRulesOf = (tokens: NodeTokens, at: Endpoint | null): AdminAccess => ({
   get token() {
     return tokens.adminToken;
   },
@@ -150,7 +150,7 @@ export const accessOf = (tokens: NodeTokens, at: Endpoint | null): AdminAccess =
 });
 
 /** Lists the tokens that are being rotated. */
-export const tokenChanges = (tokens: Partial<NodeTokens>) =>
+export const tokenRotations = (tokens: Partial<NodeTokens>) =>
   TOKEN_NAMES.flatMap((name) => {
     const [token, old] = [tokens[name], tokens[OLD_TOKEN_NAMES[name]]];
     return token == null || old == null ? [] : { setting: OLD_TOKEN_NAMES[name], token, old };
@@ -195,7 +195,7 @@ type Serving = {
 };
 
 /** Returns the advertised URL of one of this node's ports. With TLS, the certificate names the member's host. */
-export function ownUrlOf(node: Serving, { host, port }: Endpoint): string {
+export function advertisedUrl(node: Serving, { host, port }: Endpoint): string {
   const isNamed = isWildcard(host) || (node.tls !== null && host === node.listen.peer.host);
   return urlOf(node, { host: isNamed ? node.self.peer.host : host, port });
 }

@@ -12,7 +12,7 @@ import { withRoles } from "./member-text.ts";
 export type TermRoles = Pick<LogTerm, "epoch" | "primary" | "backupquorum">;
 
 /** Writes a new log primary and epoch into `node`'s config text. Throws UNKNOWN_NODE for an unlisted primary. */
-export function withTerm(text: string, node: NodeConfig, term: TermRoles): string {
+export function withLogTerm(text: string, node: NodeConfig, term: TermRoles): string {
   if (!node.members.some(({ name }) => name === term.primary))
     throw new EngineError("UNKNOWN_NODE", `${term.primary} is not a member in config.toml yet`);
   let edited = withNumber(text, "cluster", "epoch", term.epoch);

@@ -26,7 +26,7 @@ export const textSchema = (what: string, pattern: RegExp): TomlSchema<string> =>
   what,
   parse: (value) => (typeof value === "string" && pattern.test(value) ? value : null),
 });
-export const countSchema = (least: number, most: number): TomlSchema<number> => ({
+export const integerSchema = (least: number, most: number): TomlSchema<number> => ({
   what: `a whole number from ${least} to ${most}`,
   parse: (value) =>
     typeof value === "number" && Number.isSafeInteger(value) && value >= least && value <= most

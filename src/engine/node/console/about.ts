@@ -16,4 +16,4 @@ export const SIGNED_HOST = "console";
 export const TYPE_HEADER = "x-cairn-content-type";
 export const ENCODING_HEADER = "x-cairn-content-encoding";
 /** Images that cannot hold a script. */
-export const PLAIN_IMAGE = /^image\/(png|jpeg|gif|webp|avif|bmp)$/;
+export const SAFE_IMAGE_TYPE = /^image\/(png|jpeg|gif|webp|avif|bmp)$/;

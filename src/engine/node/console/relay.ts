@@ -11,7 +11,7 @@ import {
   type S3Response,
   uriEncode,
 } from "../../s3/api/request.ts";
-import { ENCODING_HEADER, PLAIN_IMAGE, SIGNED_HOST, TYPE_HEADER } from "./about.ts";
+import { ENCODING_HEADER, SAFE_IMAGE_TYPE, SIGNED_HOST, TYPE_HEADER } from "./about.ts";
 
 const KEPT_HEADER =
   /^(content-(length|range)|accept-ranges|etag|last-modified|retry-after|x-amz-.*)$/;
@@ -60,7 +60,7 @@ function harmless({ status, headers }: ResponseHead, name: string): ResponseHead
       // Given Content-Encoding, a browser would decompress the object and save bytes that do not match
       // its proof.
       ...(encoding && { [ENCODING_HEADER]: encoding }),
-      "content-type": PLAIN_IMAGE.test(type) ? type : "application/octet-stream",
+      "content-type": SAFE_IMAGE_TYPE.test(type) ? type : "application/octet-stream",
       // Errors are sent as plain text, since a browser would hide the reason of a failed download.
       ...(status >= 400
         ? { "content-type": "text/plain; charset=utf-8" }

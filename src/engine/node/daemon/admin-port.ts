@@ -42,7 +42,7 @@ import { commit } from "../../s3/chunks/deps.ts";
 import type { LiveConfig } from "../config/live-config.ts";
 import { hasLogKey } from "../config/log-key.ts";
 import { portableConfig } from "../config/portable.ts";
-import { accessOf } from "../config/security-config.ts";
+import { accessRulesOf } from "../config/security-config.ts";
 import { witnessPolicyBytes } from "../config/witness-config.ts";
 import type { DamageRegistry } from "../damage.ts";
 import type { DataDisks } from "../data-disks/data-disks.ts";
@@ -60,7 +60,7 @@ import type { TermDriver } from "../log/term-driver.ts";
 import { random } from "../os/random.ts";
 import { overviewMetrics } from "../overview/metrics.ts";
 import { findingsRoute, overviewRoute } from "../overview/route.ts";
-import { answerPage, isPage } from "../page/files.ts";
+import { answerPage, isPageRequest } from "../page/files.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { S3Host } from "../s3/host.ts";
 import type { Disk } from "../store/disk.ts";
@@ -71,7 +71,7 @@ import { BackupRoutes } from "./backup-routes.ts";
 import { captureRoute } from "./capture-route.ts";
 import { compactRoute } from "./compact-route.ts";
 import { doctorRoute } from "./doctor-route.ts";
-import { MemberReach } from "./member-reach.ts";
+import { MemberProber } from "./member-reach.ts";
 import { settingsPartsOf } from "./member-routes.ts";
 import type { MemberWatch } from "./member-watch.ts";
 import { checkNextStart } from "./next-start.ts";
@@ -128,7 +128,7 @@ export function adminHandler(parts: AdminParts): HttpHandler {
     if (request.target.startsWith(KV_PATH))
       return parts.clients.times.timed("kv", () => dispatchAdmin(request, view));
     if (request.target === JOIN_PATH) return join(request);
-    return isPage(request) ? answerPage(request) : dispatchAdmin(request, view);
+    return isPageRequest(request) ? answerPage(request) : dispatchAdmin(request, view);
   };
 }
 
@@ -153,7 +153,7 @@ export function adminView(parts: AdminParts): AdminView {
     const access = { caller: call.caller, revisions: view.revisions };
     return handleKvRequest(call.request, askFor(call), open(parts.replica).store, access);
   };
-  const reach = new MemberReach(config.node);
+  const reach = new MemberProber(config.node);
   const readiness = new Readiness({
     ...REAL_CLOCK,
     self: config.node.self.name,
@@ -274,7 +274,7 @@ export function adminView(parts: AdminParts): AdminView {
       ...unfinishedHandlers(() => open(parts.nodeParts)),
     },
   };
-  const view: AdminView = Object.assign(accessOf(config.node, config.node.listen.admin), own);
+  const view: AdminView = Object.assign(accessRulesOf(config.node, config.node.listen.admin), own);
   return view;
 }
 

@@ -4,7 +4,7 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { type RunningDaemon, removeRunning, writeRunning } from "../config/running.ts";
-import { SPACE_EVERY_MS } from "./disk-watch.ts";
+import { SPACE_POLL_MS } from "./disk-watch.ts";
 
 export type AnnounceHooks = {
   /** Called once `running.json` is written, to start the processes that read it. */
@@ -33,7 +33,7 @@ export async function announceRunning(
   };
   let timer: Timer | undefined;
   const later = (): void => {
-    if (!hooks.isClosing()) timer = setTimeout(() => void again(), SPACE_EVERY_MS);
+    if (!hooks.isClosing()) timer = setTimeout(() => void again(), SPACE_POLL_MS);
   };
   const again = async (): Promise<void> => {
     try {

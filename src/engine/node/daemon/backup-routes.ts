@@ -26,7 +26,7 @@ import type { S3Host } from "../s3/host.ts";
 import type { Volumes } from "../volume/volumes.ts";
 
 /** How long a backup keeps garbage collection paused after it last renewed the pause. */
-export const GC_HOLD_MS = 60_000;
+export const GC_PAUSE_MS = 60_000;
 /** The most byte ranges, and bytes, that a backup may read in one request for object data. */
 export const SPAN_COUNT_MAX = 256;
 export const SPAN_BYTES_MAX = 1_024 * 1_024;
@@ -57,7 +57,7 @@ export class BackupRoutes {
     // renew its GC pause after this node restarts.
     const timer = setInterval(
       () => (parts.isClosing ? clearInterval(timer) : void this.sweep(null)),
-      GC_HOLD_MS,
+      GC_PAUSE_MS,
     ).unref();
   }
 
@@ -87,7 +87,7 @@ export class BackupRoutes {
   private async hold(body: BodyOf<"POST /backup/hold">): Promise<RouteResult<"POST /backup/hold">> {
     const { id } = body;
     if (!/^[0-9a-f]{8}$/.test(id)) throw new EngineError("USAGE", '"id" must be 8 hex digits');
-    const ms = Math.min(body.ms ?? GC_HOLD_MS, GC_HOLD_MS);
+    const ms = Math.min(body.ms ?? GC_PAUSE_MS, GC_PAUSE_MS);
     this.parts.s3.openTable().collector.hold(id, ms);
     if (ms === 0) await this.sweep(id);
     const { clusterId, self } = this.parts.config.node;

@@ -7,7 +7,7 @@ import type { BodyOf } from "../../admin/table.ts";
 import { EngineError } from "../../base/errors.ts";
 import { bytesAnswer, type HttpAnswer } from "../../http/types.ts";
 import { IdleTimeout } from "../os/idle-timeout.ts";
-import { selfCommand, selfEnvironment } from "../os/self.ts";
+import { helperEnvironment, selfCommand } from "../os/self.ts";
 
 type CaptureRequest = BodyOf<"POST /capture">;
 export type CapturePart = CaptureRequest["part"];
@@ -25,7 +25,7 @@ export async function* readCapturePart(
   // Other users can see arguments, so the key goes through stdin.
   const child = Bun.spawn(selfCommand("capture-part", dir, part), {
     ...{ stdin: Uint8Array.fromHex(key), stdout: "pipe", stderr: "ignore" },
-    ...{ env: { ...selfEnvironment(), BUN_FEATURE_FLAG_NO_ORPHANS: "1" }, signal },
+    ...{ env: { ...helperEnvironment(), BUN_FEATURE_FLAG_NO_ORPHANS: "1" }, signal },
     killSignal: "SIGKILL",
   });
   const reader = child.stdout.getReader();

@@ -13,7 +13,7 @@ import { reserveJournal } from "../store/free-space.ts";
 import { JOURNAL_FILE } from "../store/journal.ts";
 
 /** How often free disk space is checked. */
-export const SPACE_EVERY_MS = 1_000;
+export const SPACE_POLL_MS = 1_000;
 /** How often store snapshots held by dead processes are released. */
 const READERS_EVERY_MS = 60_000;
 /** The interval at which an idle node renews its cached read transaction on the log's database. */
@@ -42,7 +42,7 @@ export class DiskWatch {
     options.disk.dropCopies();
     this.poll();
     this.ends = [
-      repeatEvery(SPACE_EVERY_MS, () => this.poll()),
+      repeatEvery(SPACE_POLL_MS, () => this.poll()),
       repeatEvery(READERS_EVERY_MS, () => options.disk.clearDeadReaders()),
       repeatEvery(FOLLOW_EVERY_MS, () => options.disk.followLog()),
     ];

@@ -12,7 +12,7 @@ import { futureOf, toPromise } from "../../host/task.ts";
 import { spaceOf } from "../../store/os/file-system.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { exposedFiles } from "../config/key-files.ts";
-import { openedByRollback } from "../config/rolled-back.ts";
+import { lostProtections } from "../config/rolled-back.ts";
 import { CLIENT_PORTS } from "../config/security-config.ts";
 import { endpointText, isLoopback } from "../os/endpoint.ts";
 import { probeMember } from "../replica/twin.ts";
@@ -25,19 +25,19 @@ const PROBE_MS = 4_000;
 /** The timeout for checking files, so that a stalled disk does not hold up the response. */
 const FILES_MS = 2_000;
 
-export type RestartOutlook = Pick<SentJson<typeof machineSchema>, "start" | "takeover">;
-const NOT_KNOWN: RestartOutlook = { start: undefined, takeover: undefined };
+export type RestartChecks = Pick<SentJson<typeof machineSchema>, "start" | "takeover">;
+const NOT_KNOWN: RestartChecks = { start: undefined, takeover: undefined };
 
 type Peer = { readonly id: string; readonly address: string; readonly error: string | null };
 
 export function doctorRoute(
   node: NodeConfig,
   s3: Pick<S3Host, "accessFromSettings" | "consoleAt">,
-  outlook: () => Promise<RestartOutlook> = async () => NOT_KNOWN,
+  outlook: () => Promise<RestartChecks> = async () => NOT_KNOWN,
 ): () => Promise<RouteResult<"GET /doctor">> {
   /** The probe in flight, which concurrent requests share so that they open no extra connections. */
   let probing: Promise<Peer[]> | null = null;
-  let reading: Promise<RestartOutlook> | null = null;
+  let reading: Promise<RestartChecks> | null = null;
   return async () => {
     const receivedMs = Date.now();
     probing ??= probePeers(node).finally(() => {
@@ -68,7 +68,7 @@ export function doctorRoute(
       hasTls: node.tls !== null,
       hasLogToken: node.logToken !== null,
       allowsPlainNbd: node.nbdAllowPlain,
-      rolledBack: openedByRollback(node),
+      rolledBack: lostProtections(node),
       access: await s3.accessFromSettings(),
       ...(read.isDone ? read.result() : NOT_KNOWN),
       answeredMs: Date.now(),

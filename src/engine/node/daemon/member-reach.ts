@@ -16,7 +16,7 @@ const WAIT_MS = 700;
 /** The timeout for a DNS lookup, a handshake and one reply, even from a distant member. */
 const CALL_MS = 4_000;
 
-export class MemberReach {
+export class MemberProber {
   private readonly node: NodeConfig;
   /** The reachability probes whose results have not been returned yet, by member. */
   private readonly calls = new Map<string, Promise<Reachability>>();
@@ -31,7 +31,7 @@ export class MemberReach {
     const late = sleep(WAIT_MS, null, { ref: false });
     const resultOf = async (member: MemberConfig): Promise<[string, Reachability]> => {
       const { name } = member;
-      const call = this.calls.getOrInsertComputed(name, () => reachOf(this.node, member));
+      const call = this.calls.getOrInsertComputed(name, () => reachabilityOf(this.node, member));
       const result = await Promise.race([call, late]);
       if (result !== null) this.calls.delete(name);
       return [name, result ?? this.results.get(name) ?? "silent"];
@@ -41,7 +41,10 @@ export class MemberReach {
   }
 }
 
-export async function reachOf(node: NodeConfig, member: MemberConfig): Promise<Reachability> {
+export async function reachabilityOf(
+  node: NodeConfig,
+  member: MemberConfig,
+): Promise<Reachability> {
   const signal = AbortSignal.timeout(CALL_MS);
   const answer = await callMemberOnce(node, member, probeRequestOf(node), CALL_MS);
   if (!(answer instanceof EngineError)) return "answers";

@@ -15,7 +15,7 @@ import type { S3Host } from "../s3/host.ts";
 import type { Disk } from "../store/disk.ts";
 
 /** The daemon's components that the membership routes need. A null one is not open yet. */
-export type MemberParts = {
+export type MemberRouteDeps = {
   readonly config: LiveConfig;
   readonly s3: S3Host;
   readonly disk: Disk | null;
@@ -24,23 +24,23 @@ export type MemberParts = {
   readonly isClosing: boolean;
 };
 
-export function replicaOf({ replica, isClosing }: MemberParts): Replica {
+export function requireReplica({ replica, isClosing }: MemberRouteDeps): Replica {
   if (replica === null || isClosing)
     throw new EngineError("NOT_READY", "the node's store is not open");
   return replica;
 }
 
-export const settingsPartsOf = (parts: MemberParts): SettingsParts => ({
+export const settingsPartsOf = (parts: MemberRouteDeps): SettingsParts => ({
   get replica() {
-    return replicaOf(parts);
+    return requireReplica(parts);
   },
-  ask: (request) => taskOf(replicaOf(parts).ask(request)),
+  ask: (request) => taskOf(requireReplica(parts).ask(request)),
   inS3: (work) => work(parts.s3.openTable()),
   config: () => ({ ...parts.config.node.merge, members: roleHoldersOf(parts.config.node) }),
   entries: () => entriesOf(parts),
 });
 
-function entriesOf({ disk, log, config }: MemberParts): ClusterRoles["entries"] {
+function entriesOf({ disk, log, config }: MemberRouteDeps): ClusterRoles["entries"] {
   if (disk === null || log === null || log.scrubber.isClosed) return null;
   return log.guard(() => {
     using snap = disk.snapshot();

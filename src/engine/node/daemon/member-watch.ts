@@ -8,9 +8,9 @@ import type { NodeId } from "../../base/ids.ts";
 import { peerListCheck } from "../../operations/join/peer-list.ts";
 import type { EditConfig, LiveConfig } from "../config/live-config.ts";
 import type { EventLog, LineLogger } from "../events/event-log.ts";
-import { MemberMoves } from "../join/member-moves.ts";
+import { AddressUpdater } from "../join/member-moves.ts";
 import type { Peer } from "../join/settings.ts";
-import { type DecidedMembers, watchDecidedMembers } from "../replica/decided-members.ts";
+import { type MembershipWatch, watchDecidedMembers } from "../replica/decided-members.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Disk } from "../store/disk.ts";
 
@@ -25,8 +25,8 @@ type Parts = {
 export class MemberWatch {
   readonly checkPeerList: () => void;
   private readonly parts: Parts;
-  private decided: DecidedMembers | null = null;
-  private moves: MemberMoves | null = null;
+  private decided: MembershipWatch | null = null;
+  private moves: AddressUpdater | null = null;
 
   constructor(parts: Parts) {
     const names = parts.listed?.map(({ name }) => name);
@@ -41,7 +41,7 @@ export class MemberWatch {
     const isWhole = (): boolean => !replica.sync().synchronizing;
     const take = (edit: EditConfig): Promise<unknown> => this.relink(config.take(edit));
     const decided = watchDecidedMembers(disk, node, { isWhole, take, logLine });
-    const moves = new MemberMoves({ node, listed, events, take });
+    const moves = new AddressUpdater({ node, listed, events, take });
     this.decided = decided;
     this.moves = moves;
     moves.look();

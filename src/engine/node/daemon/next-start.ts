@@ -9,10 +9,10 @@ import type { StartRefusal, StartReport } from "../../admin/answers.ts";
 import { isFileMissing } from "../../store/os/file-system.ts";
 import { readSecret } from "../config/cluster-secret.ts";
 import { loadNode, type NodeConfig } from "../config/config.ts";
-import { WRITTEN_FILES } from "../directory/contents.ts";
+import { DATABASE_FILES } from "../directory/contents.ts";
 import { describeFailure } from "../driver.ts";
 import { readCertificate } from "../http/certificate.ts";
-import { type StartSettings, withSettings } from "../join/settings.ts";
+import { previewSettings, type StartSettings } from "../join/settings.ts";
 import { fileError } from "../os/write-file.ts";
 
 export type StartInputs = {
@@ -31,7 +31,7 @@ async function readStartFiles(node: NodeConfig): Promise<void> {
   if (node.tls !== null) await readCertificate(node.tls);
   readSecret(node.dir);
   // The running node has these files open, and would not notice a change of their owner or mode.
-  for (const path of WRITTEN_FILES.map((file) => resolve(node.dir, file)))
+  for (const path of DATABASE_FILES.map((file) => resolve(node.dir, file)))
     await access(path, constants.R_OK | constants.W_OK).catch((cause: unknown) => {
       if (!isFileMissing(cause)) throw fileError(path, cause);
     });
@@ -59,7 +59,7 @@ export async function checkNextStart(
 ): Promise<StartReport> {
   try {
     const settings = (await starting.readAgain?.()) ?? starting.settings;
-    const { node } = await withSettings(settings);
+    const { node } = await previewSettings(settings);
     await readStartFiles(node);
     const changesSettings =
       !Bun.deepEquals(contactsOf(node), contactsOf(running)) ||

@@ -8,7 +8,7 @@ import type { NodeConfig } from "../config/config.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { S3Host } from "../s3/host.ts";
 import { REAL_CLOCK } from "../task-deps.ts";
-import { reachOf } from "./member-reach.ts";
+import { reachabilityOf } from "./member-reach.ts";
 
 export type OpenDaemon = Pick<NodeParts, "run" | "events"> & {
   readonly node: NodeConfig;
@@ -30,6 +30,6 @@ export const nodePartsOf = ({ node, run, events, replica, s3 }: OpenDaemon): Nod
   },
   *probe(id) {
     const member = node.members.find(({ name }) => name === id);
-    return member === undefined ? "unresolved" : yield* futureOf(reachOf(node, member));
+    return member === undefined ? "unresolved" : yield* futureOf(reachabilityOf(node, member));
   },
 });

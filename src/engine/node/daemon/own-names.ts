@@ -5,7 +5,7 @@ import type { NodeConfig } from "../config/config.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { findLoopbackNames } from "../os/own-name.ts";
 
-export async function resolveOwnNames(node: NodeConfig, events: EventLog): Promise<void> {
+export async function checkLoopbackNames(node: NodeConfig, events: EventLog): Promise<void> {
   const { peer, admin, log, s3, nbd, etcd } = node.listen;
   const listened = [peer, admin, log, s3, nbd, etcd].flatMap((at) => at?.host ?? []);
   const others = node.members.flatMap(({ name, peer }) =>

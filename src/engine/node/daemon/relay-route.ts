@@ -13,13 +13,13 @@ import { admitCaller } from "../../http/access.ts";
 import type { HttpHead } from "../../http/head.ts";
 import type { HttpHandler, HttpRequest } from "../../http/types.ts";
 import type { NodeConfig } from "../config/config.ts";
-import { accessOf, urlOf } from "../config/security-config.ts";
+import { accessRulesOf, urlOf } from "../config/security-config.ts";
 import type { RelayedAnswer } from "../http/connection.ts";
 import { HttpExchange } from "../http/exchange.ts";
 import { clientTls, tlsTrustError } from "../http/fetch-node.ts";
 import { FINGERPRINT_HEADER, fingerprintOf, memberFingerprint } from "../http/fingerprint.ts";
 import type { ConnectionSlots } from "../os/descriptors.ts";
-import { type Endpoint, fetchReason, LOOPBACK_HOST } from "../os/endpoint.ts";
+import { type Endpoint, fetchErrorText, LOOPBACK_HOST } from "../os/endpoint.ts";
 import { bindAddressOf } from "../os/own-name.ts";
 
 const CONNECT_MS = 3_000;
@@ -68,7 +68,7 @@ async function relay(
   const far = await open(node, hop, request.signal).catch((cause: unknown) => {
     slots.giveBack();
     const url = urlOf(node, hop.at);
-    const text = `${node.self.name} cannot reach ${hop.member} at ${url}: ${fetchReason(cause)}`;
+    const text = `${node.self.name} cannot reach ${hop.member} at ${url}: ${fetchErrorText(cause)}`;
     throw tlsTrustError(url, cause) ?? new EngineError("UNAVAILABLE", text, { cause });
   });
   far.once("close", () => slots.giveBack());
@@ -83,7 +83,7 @@ function hopOf(node: NodeConfig, request: HttpRequest, path: string): Hop {
   // A signature for S3 takes the place of the token in the Authorization header.
   const header = (field: string): string | undefined =>
     (field === "authorization" ? request.header(RELAY_HEADER) : undefined) ?? request.header(field);
-  const access = accessOf(node, node.listen.admin);
+  const access = accessRulesOf(node, node.listen.admin);
   const caller = admitCaller({ header }, port === "s3" ? undefined : "submitter", access);
   if (caller === "reader" && request.method !== "GET" && request.method !== "HEAD")
     throw new EngineError("NOT_ALLOWED", "this token allows only reading: use the admin token");

@@ -23,9 +23,9 @@ import type { Disk } from "../store/disk.ts";
 import { mustRecheck, recheckStore } from "../store/recheck.ts";
 import {
   damagedFile,
+  findStoreDamage,
   resetStoreForSync,
   salvageState,
-  storeFault,
   storeFile,
 } from "../store/store-repair.ts";
 
@@ -44,7 +44,7 @@ const JOURNAL_EVERY_MS = 600_000;
 /** A flag that survives a daemon's restart: after damage was found, the next start verifies every row. */
 export type DamageFlag = { isRaised: boolean };
 
-export type GuardParts = {
+export type StoreGuardDeps = {
   readonly node: NodeConfig;
   readonly damage: DamageRegistry;
   readonly events: EventLog;
@@ -55,12 +55,12 @@ export type GuardParts = {
 };
 
 export class StoreGuard {
-  private readonly parts: GuardParts;
+  private readonly parts: StoreGuardDeps;
   private readonly stop = new AbortController();
   private replica: Replica | null = null;
   private trialTimer: Timer | undefined;
 
-  constructor(parts: GuardParts) {
+  constructor(parts: StoreGuardDeps) {
     this.parts = parts;
   }
 
@@ -76,7 +76,7 @@ export class StoreGuard {
       fileBytesOf(path) <= READ_WHOLE_BYTES_MAX;
     suspicion.isRaised = false;
     let reportedMs = performance.now();
-    const fault = await storeFault(node.dir, isWhole ? "values" : "branches", (pages) => {
+    const fault = await findStoreDamage(node.dir, isWhole ? "values" : "branches", (pages) => {
       if (performance.now() - reportedMs < PROGRESS_EVERY_MS) return;
       reportedMs = performance.now();
       events.info("checking the store", { pages });

@@ -16,7 +16,7 @@ import { CONFIG_FILE, loadSettings, type NodeSettings } from "../config/config.t
 import { watchFiles } from "../config/file-watch.ts";
 import type { StallWatch } from "../daemon/stall-watch.ts";
 import type { EventLog } from "../events/event-log.ts";
-import type { DiskUse } from "../host/lane-disks.ts";
+import type { AssignedDisk } from "../host/lane-disks.ts";
 import { repeatEvery } from "../os/beat.ts";
 import { IO_FLUSH, IO_TRANSFER, IoActivity, type IoCounters } from "../store/activity.ts";
 import { REAL_CLOCK } from "../task-deps.ts";
@@ -98,7 +98,7 @@ export class DataDisks extends DiskSet {
   }
 
   /** Describes the disks in use for one worker thread. */
-  usesOf(folder: DataFolder, lane: number): DiskUse[] {
+  usesOf(folder: DataFolder, lane: number): AssignedDisk[] {
     return this.inUse(folder).map(({ place, seenId, ...use }) => ({
       ...use,
       base: place.base,

@@ -13,7 +13,7 @@ import {
   knownDiskShape,
 } from "../../operations/disks/observation.ts";
 import { isFileMissing, syncFolder } from "../../store/os/file-system.ts";
-import { CONFIG_LIMIT, readText, readTextNow } from "../os/read-whole.ts";
+import { CONFIG_LIMIT, readText, readTextSync } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 
 export const DISK_MARKER_FILE = ".cairn-disk";
@@ -32,7 +32,7 @@ async function readJson<S extends Shape>(path: string, shape: S): Promise<Receiv
 }
 
 function readJsonNow<S extends Shape>(path: string, shape: S): ReceivedJson<S> | null {
-  const json = readTextNow(path, CONFIG_LIMIT);
+  const json = readTextSync(path, CONFIG_LIMIT);
   return json === null ? null : parseJson(path, json, shape);
 }
 

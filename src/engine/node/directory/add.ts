@@ -27,13 +27,13 @@ import { copyWitnessPolicy } from "../config/witness-config.ts";
 import { isLoopback } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
 import { replaceFile } from "../os/replace-file.ts";
-import { freePorts, HOST_PORTS, putClusterNode, readOrCreateSeed } from "./cluster-folder.ts";
-import { derivedConfig, mustBeFreeFor, portsOn } from "./derived-config.ts";
+import { FIXED_PORTS, findFreePorts, putClusterNode, readOrCreateSeed } from "./cluster-folder.ts";
+import { checkHostUsable, derivedConfig, endpointsOn } from "./derived-config.ts";
 import { createStore } from "./init.ts";
 import { wasStoreUsed } from "./replace.ts";
-import { servicePortsBeside, withServicePorts } from "./service-ports.ts";
+import { takenServicePorts, withServicePorts } from "./service-ports.ts";
 
-export type AddPlan = {
+export type NewNodePlan = {
   readonly id: NodeId;
   readonly dir: string;
   /** The directory of an existing member, from which the cluster's settings are copied. */
@@ -48,7 +48,7 @@ export async function planAddedNode(
   dir: string,
   sibling: string,
   host: string | undefined,
-): Promise<AddPlan> {
+): Promise<NewNodePlan> {
   const { clusterId, self, members } = await loadSettings(sibling);
   if (existsSync(join(dir, CONFIG_FILE))) {
     const found = await loadNode(dir);
@@ -81,7 +81,7 @@ export async function planAddedNode(
       "BAD_OPTION",
       `${self.name} runs on ${self.peer.host}, others elsewhere: name the machine of ${id} with --host`,
     );
-  if (host !== undefined) mustBeFreeFor({ self, members }, id, host);
+  if (host !== undefined) checkHostUsable({ self, members }, id, host);
   return { id, dir, sibling, host: host ?? null };
 }
 
@@ -97,7 +97,7 @@ export type AddedNodeDir = {
  * members. Throws NODE_RUNNING, and whatever planning or starting would throw.
  */
 export async function createAddedNode(
-  { id, dir, sibling, host }: AddPlan,
+  { id, dir, sibling, host }: NewNodePlan,
   voters: readonly Voter[],
 ): Promise<AddedNodeDir> {
   await mkdir(dir, { recursive: true, mode: 0o700 });
@@ -118,11 +118,11 @@ export async function createAddedNode(
       admin.port,
       log.port,
     ]);
-    taken.push(...(await servicePortsBeside(sibling)));
+    taken.push(...(await takenServicePorts(sibling)));
     const addresses =
       host === null
-        ? portsOn(known.self.peer.host, await freePorts(HOST_PORTS.length, taken))
-        : portsOn(host, HOST_PORTS);
+        ? endpointsOn(known.self.peer.host, await findFreePorts(FIXED_PORTS.length, taken))
+        : endpointsOn(host, FIXED_PORTS);
     const own: MemberConfig = { name: id, roles: ADDED_ROLES, ...addresses, ...keys, voter: null };
     const text = await derivedConfig(known, own, voters);
     // Validate now, so that a mistake does not surface only at the first start.

@@ -28,7 +28,7 @@ import { type FileLock, lockFile } from "../os/lock.ts";
 import { CONFIG_LIMIT, readStream } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import { markAsBackup } from "../store/backup-mark.ts";
-import { copyChunks } from "../store/compact.ts";
+import { copyRowBatches } from "../store/compact.ts";
 import type { Disk } from "../store/disk.ts";
 import { JOURNAL_FILE, removeJournal } from "../store/journal.ts";
 import { nodeDirContents, pathWithin } from "./contents.ts";
@@ -37,7 +37,7 @@ const MARK_FILE = "unfinished-backup";
 /** The extra disk space that the databases preallocate ahead of their writes. */
 const SPARE_BYTES = 64 * 1_024 * 1_024;
 /** What file systems and storage servers keep in the root of an empty volume. */
-export const SYSTEM_NAMES = [
+export const FS_METADATA_NAMES = [
   "lost+found",
   ".snapshot",
   ".snapshots",
@@ -59,7 +59,7 @@ export async function beginBackup(
   wantBytes: number,
 ): Promise<FileLock> {
   const mark = join(to, MARK_FILE);
-  const found = (await readdir(to)).filter((name) => !SYSTEM_NAMES.includes(name));
+  const found = (await readdir(to)).filter((name) => !FS_METADATA_NAMES.includes(name));
   if (found.length > 0 && !existsSync(mark))
     throw new EngineError(
       "NODE_EXISTS",
@@ -98,7 +98,7 @@ export function copyRows(
   rows: StoreSnapshot,
   heard: (bytes: number) => void,
 ): Promise<number> {
-  return copyChunks(rows, async (chunk) => {
+  return copyRowBatches(rows, async (chunk) => {
     await disk.write({ db, batch: [], copied: [chunk] });
     heard(chunk.length);
   });

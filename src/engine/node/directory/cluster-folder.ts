@@ -73,10 +73,10 @@ export type Cluster = {
   readonly nodes: readonly ClusterNode[];
 };
 
-export type PlacedNode = Pick<MemberConfig, "name" | "peer" | "admin" | "log"> &
+export type NodeEndpoints = Pick<MemberConfig, "name" | "peer" | "admin" | "log"> &
   Pick<ConfigDraft, "listen">;
 
-export type ClusterDraft = {
+export type NewClusterSpec = {
   readonly nodeCount: number;
   readonly knobs: Readonly<Record<string, number | string>>;
   /**
@@ -85,13 +85,13 @@ export type ClusterDraft = {
    */
   readonly hosts?: readonly string[];
   /** An alternative to `hosts`: nodes with explicit names and ports. */
-  readonly placed?: readonly PlacedNode[] | undefined;
+  readonly placed?: readonly NodeEndpoints[] | undefined;
   /** The origin of an existing log, whose key must be in the first node's directory. */
   readonly origin?: string;
   readonly settings?: ExtraSettings;
 };
 /** The ports of a node that has a machine to itself. */
-export const HOST_PORTS = [7_101, 7_102, 7_103];
+export const FIXED_PORTS = [7_101, 7_102, 7_103];
 /** The service ports of a node on its own machine. NBD has no authentication, so it stays on loopback. */
 export const hostServicePorts = (host: string): Record<ServicePort, Endpoint> => ({
   nbd: { host: isLoopback(host) ? host : LOOPBACK_HOST, port: 7_104 },
@@ -121,7 +121,7 @@ export async function readCluster(dir: string): Promise<Cluster | null> {
  * Creates all files of a cluster without starting it. Throws NODE_EXISTS if there are nodes, unless
  * an interrupted creation left them.
  */
-export async function createCluster(dir: string, draft: ClusterDraft): Promise<Cluster> {
+export async function createCluster(dir: string, draft: NewClusterSpec): Promise<Cluster> {
   const isLocal = (draft.placed ?? draft.hosts) === undefined;
   const placed = draft.placed ?? (await placeNodes(draft));
   const names = placed.map(({ name }) => name);
@@ -182,14 +182,14 @@ export async function createCluster(dir: string, draft: ClusterDraft): Promise<C
   return cluster;
 }
 
-async function placeNodes({ nodeCount, hosts }: ClusterDraft): Promise<PlacedNode[]> {
-  const ports = hosts === undefined ? await freePorts(nodeCount * 3) : null;
+async function placeNodes({ nodeCount, hosts }: NewClusterSpec): Promise<NodeEndpoints[]> {
+  const ports = hosts === undefined ? await findFreePorts(nodeCount * 3) : null;
   // Host names may resolve to different loopback addresses. Each node then binds NBD to its own
   // address.
   const loopbacks = hosts === undefined ? null : await loopbackAddressesOf(hosts);
   return Array.from({ length: nodeCount }, (_, at) => {
     const host = hosts?.[at] ?? LOOPBACK_HOST;
-    const [peer = 0, admin = 0, log = 0] = ports?.slice(at * 3) ?? HOST_PORTS;
+    const [peer = 0, admin = 0, log = 0] = ports?.slice(at * 3) ?? FIXED_PORTS;
     const on = (port: number): Endpoint => ({ host, port });
     const addresses = { peer: on(peer), admin: on(admin), log: on(log) };
     const { nbd } = hostServicePorts(loopbacks?.[at] ?? host);
@@ -267,7 +267,7 @@ function portRange(): PortRange {
  * is down. Allocating in blocks makes that ten times rarer, and separate CAIRN_PORTS ranges prevent
  * it. `taken` lists the ports of nodes that may be down. Throws USAGE or UNAVAILABLE.
  */
-export async function freePorts(
+export async function findFreePorts(
   count: number,
   taken: readonly number[] = [],
   fraction = Math.random(),

@@ -10,10 +10,10 @@ import { ROLLBACK_MARKERS } from "../config/rolled-back.ts";
 import { POLICY_FILE } from "../config/witness-config.ts";
 
 /** An empty marker file, which records that the directory has run as a single-node cluster. */
-export const SINGLE_FILE = "single";
+export const SINGLE_NODE_MARKER = "single";
 export const KEY_FILES = [IDENTITY_FILE, LOG_KEY_FILE, SECRET_FILE];
 /** The files that a running node keeps writing. Their newest modification time shows when it stopped. */
-export const WRITTEN_FILES = ["store/data.mdb", "log/data.mdb", "accepts.0", "accepts.1"];
+export const DATABASE_FILES = ["store/data.mdb", "log/data.mdb", "accepts.0", "accepts.1"];
 
 /** A node's files, grouped by how a backup treats them. The paths are relative, and need not exist. */
 type Contents = {
@@ -45,7 +45,12 @@ export function nodeDirContents({
   const certificates = inside(tls?.cert, tls?.ca, tls?.clientCert, tls?.clientCa);
   return {
     secrets: [...KEY_FILES, ...inside(...tokenFiles, tls?.key, tls?.clientKey)],
-    plain: [SINGLE_FILE, ...ROLLBACK_MARKERS, mergeFilePath(merge, "latch"), ...certificates],
+    plain: [
+      SINGLE_NODE_MARKER,
+      ...ROLLBACK_MARKERS,
+      mergeFilePath(merge, "latch"),
+      ...certificates,
+    ],
     rewritten: [
       "store",
       "accepts.0",

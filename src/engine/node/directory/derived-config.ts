@@ -17,10 +17,10 @@ import { configTextFor, memberTextOf, withListen, withMember } from "../config/m
 import { type Endpoint, endpointText, isLoopback, isWildcard } from "../os/endpoint.ts";
 import { loopbackAddressesOf } from "../os/own-name.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
-import { HOST_PORTS } from "./cluster-folder.ts";
+import { FIXED_PORTS } from "./cluster-folder.ts";
 
 /** Throws BAD_OPTION if another member already runs on `host`, or the cluster is unreachable from there. */
-export function mustBeFreeFor(
+export function checkHostUsable(
   { self, members }: Pick<NodeSettings, "self" | "members">,
   id: NodeId,
   host: string,
@@ -31,7 +31,7 @@ export function mustBeFreeFor(
       `--host ${host}: ${self.name} is on ${self.peer.host}, which cannot be reached from there`,
     );
   const taken = members.find(
-    ({ name, peer }) => name !== id && peer.host === host && peer.port === HOST_PORTS[0],
+    ({ name, peer }) => name !== id && peer.host === host && peer.port === FIXED_PORTS[0],
   );
   if (taken !== undefined)
     throw new EngineError(
@@ -40,7 +40,7 @@ export function mustBeFreeFor(
     );
 }
 
-export function portsOn(
+export function endpointsOn(
   host: string,
   [peer = 0, admin = 0, log = 0]: readonly number[],
 ): Pick<MemberConfig, "peer" | "admin" | "log"> {

@@ -155,10 +155,14 @@ export function stoppedNodeDisks(node: NodeSettings): ImageDisk[] {
   ];
 }
 
-export type UsedDisk = { readonly base: string; readonly key: string; readonly freeBytes: number };
+export type DiskFreeSpace = {
+  readonly base: string;
+  readonly key: string;
+  readonly freeBytes: number;
+};
 
 /** Lists a node's disks with their free space: the lower of `chunks/` and `volumes/`, which may be mounts. */
-export function usedDisksOf(node: NodeSettings): UsedDisk[] {
+export function freeSpaceByDisk(node: NodeSettings): DiskFreeSpace[] {
   return [node.dir, ...externalDisksOf(node).bases].map((base, at) => {
     const folders = DATA_FOLDERS.map((folder) => join(base, folder));
     const spaces = folders.map((folder) => spaceOf(existsSync(folder) ? folder : base));

@@ -19,19 +19,24 @@ import { type RankedRows, rankedRowsIn, rankedRowsOf } from "../../store/ranked.
 import {
   CONFIG_FILE,
   IDENTITY_FILE,
+  initialVoters,
   type NodeSettings,
-  readSettings,
-  votersOf,
+  parseNodeSettings,
 } from "../config/config.ts";
 import { hasLogKey } from "../config/log-key.ts";
-import { isLockedNow } from "../os/lock.ts";
-import { CLUSTER_FILE_LIMIT, CONFIG_LIMIT, readTextNow } from "../os/read-whole.ts";
+import { isLockedSync } from "../os/lock.ts";
+import { CLUSTER_FILE_LIMIT, CONFIG_LIMIT, readTextSync } from "../os/read-whole.ts";
 import { isBackup } from "../store/backup-mark.ts";
 import { JOURNAL_FILE } from "../store/journal.ts";
 import { recoverJournal } from "../store/journal-files.ts";
 import { CLUSTER_FILE, parseCluster } from "./cluster-folder.ts";
-import { WRITTEN_FILES } from "./contents.ts";
-import { fileChangedError, listNodeFiles, stoppedNodeDisks, usedDisksOf } from "./image-files.ts";
+import { DATABASE_FILES } from "./contents.ts";
+import {
+  fileChangedError,
+  freeSpaceByDisk,
+  listNodeFiles,
+  stoppedNodeDisks,
+} from "./image-files.ts";
 
 const NO_ROWS = rankedRowsOf([]);
 const DATABASES_BY_FOLDER: Readonly<Record<string, readonly Db[]>> = {
@@ -45,7 +50,7 @@ export function imageSettingsOf(node: NodeSettings): ImageSettings {
   return {
     clusterId: node.clusterId,
     memberIds: node.members.map(({ name }) => name),
-    founders: votersOf(node),
+    founders: initialVoters(node),
     merge: node.merge,
     s3,
     volumes: node.volumes,
@@ -84,7 +89,7 @@ export function readImage(paths: readonly string[]): ClusterImage {
 
 function nodeDirsIn(path: string): string[] {
   const file = join(path, CLUSTER_FILE);
-  const text = orRefused(path, () => readTextNow(file, CLUSTER_FILE_LIMIT));
+  const text = orRefused(path, () => readTextSync(file, CLUSTER_FILE_LIMIT));
   const dirs =
     text === null
       ? orRefused(path, () => unlistedDirsIn(path))
@@ -126,18 +131,18 @@ function orRefused<T>(dir: string, read: () => T): T {
 }
 
 function nodeImageOf(dir: string, opened: DisposableStack): NodeImage {
-  if (isLockedNow(join(dir, "lock.node")))
+  if (isLockedSync(join(dir, "lock.node")))
     throw new EngineError(
       "NODE_RUNNING",
       `the node in ${dir} is running; stop it, or open a file of \`cairn debug capture\``,
     );
-  const node = readSettings(dir, readTextNow(join(dir, CONFIG_FILE), CONFIG_LIMIT) ?? "");
+  const node = parseNodeSettings(dir, readTextSync(join(dir, CONFIG_FILE), CONFIG_LIMIT) ?? "");
   const { replicated, local } = stoppedNodeRows(dir, ["replicated", "local"], opened);
   if (replicated === undefined || local === undefined)
     throw new EngineError("STORE_CORRUPT", `${join(dir, "store", "data.mdb")} is missing`);
   const { log, small, accepts } = stoppedNodeRows(dir, ["log", "small", "accepts"], opened);
   const { files, notes } = listNodeFiles(node);
-  const times = WRITTEN_FILES.map((file) => changedMsOf(join(dir, file)));
+  const times = DATABASE_FILES.map((file) => changedMsOf(join(dir, file)));
   return {
     id: node.self.name,
     settings: imageSettingsOf(node),
@@ -152,7 +157,7 @@ function nodeImageOf(dir: string, opened: DisposableStack): NodeImage {
     },
     files,
     disks: stoppedNodeDisks(node),
-    freeBytes: new Map(usedDisksOf(node).map(({ key, freeBytes }) => [key, freeBytes])),
+    freeBytes: new Map(freeSpaceByDisk(node).map(({ key, freeBytes }) => [key, freeBytes])),
     setup: stoppedNodeSetup(node),
     gaps: [],
     unreached: [],

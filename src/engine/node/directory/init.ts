@@ -40,7 +40,7 @@ export async function createStore(dir: string): Promise<Uint8Array> {
 }
 
 /** Creates the store at a node's first start from options, and returns its disk ID. Throws NODE_EXISTS. */
-export async function createStartedStore(dir: string): Promise<Uint8Array> {
+export async function createStoreAtStart(dir: string): Promise<Uint8Array> {
   const disk = await openDisk(dir, { create: true });
   try {
     if (isDiskUsed(disk))

@@ -16,7 +16,7 @@ import { FINALIZE_OPS } from "../../paxos/finalized.ts";
 import { overlayOps } from "../../paxos/services/overlay.ts";
 import type { VersionJump } from "../../paxos/version-jump.ts";
 import { replicatedOf } from "../../store/versions.ts";
-import { type NodeConfig, votersOf } from "../config/config.ts";
+import { initialVoters, type NodeConfig } from "../config/config.ts";
 import { lockFile } from "../os/lock.ts";
 import { isBackup, unmarkBackup } from "../store/backup-mark.ts";
 import { birthOf } from "../store/birth.ts";
@@ -58,7 +58,7 @@ export async function recoverLoneBackup(node: NodeConfig, disk: Disk): Promise<n
   if (!isBackup(node.dir)) return null;
   {
     using snap = disk.snapshot();
-    const { members } = clusterMapInRows(votersOf(node), replicatedOf(snap));
+    const { members } = clusterMapInRows(initialVoters(node), replicatedOf(snap));
     if (members.some(({ id }) => id !== node.self.name)) return null;
   }
   const { plan, run } = planned(node, disk);
@@ -75,7 +75,7 @@ function planned(
     id: node.self.name,
     label: node.dir,
     birth: birthOf(disk, node.dir),
-    founders: votersOf(node),
+    founders: initialVoters(node),
     merge: node.merge,
   };
   const { batch, version, ...findings } = planRecovery(survivor, snap, Date.now(), rewindsLog);
@@ -93,13 +93,13 @@ function planned(
  * Builds the first commit of a cluster restored from a backup, including the extra `changes`. Every
  * node writes the same batch.
  */
-export function afterRestore(
+export function planRestoreCommit(
   node: NodeConfig,
   snap: Snapshot,
   changes: readonly Op[],
 ): VersionJump & { readonly batch: readonly Op[] } {
   const draft = new PlannedVersions(snap, `restored as cluster ${node.clusterId.toHex()}`);
-  const map = initialMap(votersOf(node));
+  const map = initialMap(initialVoters(node));
   const leap = draft.leap(Date.now(), (version) => [
     putMap({ ...map, version }),
     ...FINALIZE_OPS,

@@ -20,14 +20,14 @@ import { publicKeysOf, publicKeyTexts } from "../../wire/identity.ts";
 import {
   CONFIG_FILE,
   IDENTITY_FILE,
+  initialVoters,
   LOG_KEY_FILE,
   loadNode,
   loadSettings,
   type NodeConfig,
-  votersOf,
 } from "../config/config.ts";
 import { createSeedFile, readSeedFile } from "../config/identity-file.ts";
-import { withKeys } from "../config/member-text.ts";
+import { withMemberValues } from "../config/member-text.ts";
 import { copyWitnessPolicy } from "../config/witness-config.ts";
 import { lockFile } from "../os/lock.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
@@ -35,8 +35,8 @@ import { replaceFile, rewriteFile } from "../os/replace-file.ts";
 import { openDisk } from "../store/disk.ts";
 import { JOURNAL_FILE, removeJournal } from "../store/journal.ts";
 import { hasDamage, retireStore, storeFile } from "../store/store-repair.ts";
-import { HOST_PORTS } from "./cluster-folder.ts";
-import { derivedConfig, mustBeFreeFor, portsOn } from "./derived-config.ts";
+import { FIXED_PORTS } from "./cluster-folder.ts";
+import { checkHostUsable, derivedConfig, endpointsOn } from "./derived-config.ts";
 import { createStore, type NodeKeys } from "./init.ts";
 import { withServicePorts } from "./service-ports.ts";
 
@@ -96,7 +96,7 @@ export async function checkReplaceable(
   const [sibling] = siblings;
   const { merge, ...known } = await loadSettings(sibling ?? dir);
   if (host !== undefined) {
-    mustBeFreeFor(known, id, host);
+    checkHostUsable(known, id, host);
     // Moving to another host requires a new identity, since members accept a new address only with new
     // keys.
     const isOwn = isBegun && (!hasConfig(dir) || (await loadNode(dir)).self.peer.host === host);
@@ -189,8 +189,8 @@ async function configFrom(sibling: string, id: NodeId, options: ReplaceOptions):
       "UNKNOWN_NODE",
       `${id} is not a member in ${join(sibling, CONFIG_FILE)}: ${members.map(({ name }) => name).join(", ")}`,
     );
-  const { host, voters = votersOf(known) } = options;
-  const moved = host === undefined ? own : { ...own, ...portsOn(host, HOST_PORTS) };
+  const { host, voters = initialVoters(known) } = options;
+  const moved = host === undefined ? own : { ...own, ...endpointsOn(host, FIXED_PORTS) };
   return derivedConfig(known, moved, voters);
 }
 
@@ -204,6 +204,6 @@ export async function writeMemberKeys(
   keys: Readonly<Record<string, string>>,
 ): Promise<void> {
   const text = await readText(path, CONFIG_LIMIT);
-  const next = withKeys(text, id, keys, path);
+  const next = withMemberValues(text, id, keys, path);
   if (next !== text) await rewriteFile(path, next);
 }

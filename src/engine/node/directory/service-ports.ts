@@ -13,8 +13,8 @@ import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { rewriteFile } from "../os/replace-file.ts";
 import {
   type Cluster,
-  freePorts,
-  HOST_PORTS,
+  FIXED_PORTS,
+  findFreePorts,
   hostServicePorts,
   readCluster,
 } from "./cluster-folder.ts";
@@ -40,7 +40,7 @@ export async function withServicePorts(dir: string, text: string): Promise<strin
   const { listen, self, members, adminToken } = await loadNode(dir, text);
   const missing = SERVICE_PORTS.filter((service) => listen[service] === null);
   if (missing.length === 0) return text;
-  if (self.peer.port === HOST_PORTS[0]) {
+  if (self.peer.port === FIXED_PORTS[0]) {
     const fixed = hostServicePorts(self.peer.host);
     // The etcd port must not expose the KV store more widely than the admin port does.
     if (adminToken === null || isLoopback(listen.admin.host))
@@ -49,7 +49,10 @@ export async function withServicePorts(dir: string, text: string): Promise<strin
   }
   const taken = members.flatMap(({ peer, admin, log }) => [peer.port, admin.port, log.port]);
   try {
-    const ports = await freePorts(missing.length, [...taken, ...(await servicePortsBeside(dir))]);
+    const ports = await findFreePorts(missing.length, [
+      ...taken,
+      ...(await takenServicePorts(dir)),
+    ]);
     return missing.reduce(
       (before, service, at) =>
         withListen(before, service, { host: LOOPBACK_HOST, port: ports[at] ?? 0 }),
@@ -62,7 +65,7 @@ export async function withServicePorts(dir: string, text: string): Promise<strin
 }
 
 /** The service ports of all nodes in the data folder that contains `nodeDir`, stopped or not. */
-export async function servicePortsBeside(nodeDir: string): Promise<number[]> {
+export async function takenServicePorts(nodeDir: string): Promise<number[]> {
   const ports: number[] = [];
   for (const { dir } of (await readCluster(dirname(nodeDir)))?.nodes ?? []) {
     if (!existsSync(join(dir, CONFIG_FILE))) continue;

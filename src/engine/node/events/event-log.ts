@@ -6,10 +6,10 @@
 import type { EventFields } from "../../operations/deps.ts";
 import {
   formatEvent,
-  isAtLeast,
   type LogFormat,
   type LoggedEvent,
   type LogLevel,
+  meetsLevel,
 } from "./event.ts";
 
 /** The rate limit: how many events with the same message and subject are written in one window. */
@@ -109,7 +109,7 @@ export class EventLog {
 
   private write(event: LoggedEvent): void {
     const { write, level = "info", format = "text" } = this.options;
-    if (isAtLeast(event.level, level)) write(formatEvent(event, format));
+    if (meetsLevel(event.level, level)) write(formatEvent(event, format));
   }
 
   private eventOf(level: LogLevel, message: string, fields: EventFields): LoggedEvent {

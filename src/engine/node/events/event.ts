@@ -8,7 +8,7 @@ export const LOG_LEVELS = ["debug", "info", "warn", "error"] as const;
 export type LogLevel = (typeof LOG_LEVELS)[number];
 export type LogFormat = "text" | "json";
 
-export const isAtLeast = (level: LogLevel, lowest: LogLevel): boolean =>
+export const meetsLevel = (level: LogLevel, lowest: LogLevel): boolean =>
   LOG_LEVELS.indexOf(level) >= LOG_LEVELS.indexOf(lowest);
 
 /** One entry of the event log. Its undefined `fields` are omitted from the output. */

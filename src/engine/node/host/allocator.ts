@@ -5,7 +5,7 @@
 import type { Worker } from "node:worker_threads";
 import { startThread } from "../os/self.ts";
 
-export class Allocator {
+export class FallocateThread {
   private worker: Worker | null = null;
   private readonly waiting: ((code: string | null) => void)[] = [];
   private isClosed = false;

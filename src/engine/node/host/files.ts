@@ -41,7 +41,7 @@ import {
 } from "../../store/os/file-system.ts";
 import { descriptorShare } from "../os/descriptors.ts";
 import { IO_FLUSH, IO_TRANSFER, IoActivity } from "../store/activity.ts";
-import { Allocator } from "./allocator.ts";
+import { FallocateThread } from "./allocator.ts";
 import { readWithoutWaiting } from "./cached-read.ts";
 import { FileSystemSync } from "./file-system-sync.ts";
 import { DirtyFolders } from "./folder-names.ts";
@@ -78,7 +78,7 @@ export class DiskFiles implements Files {
   private readonly halt: (error: EngineError) => void;
   private readonly activity: IoActivity;
   private readonly open: OpenFiles;
-  private readonly allocator = new Allocator();
+  private readonly allocator = new FallocateThread();
   private readonly transfers: Semaphore;
   private readonly syncs: Semaphore;
   private readonly names: DirtyFolders;

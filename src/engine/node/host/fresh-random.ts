@@ -14,7 +14,7 @@ const loadEntropy = () =>
 let libc: ReturnType<typeof loadEntropy> | undefined;
 
 /** Returns a random integer from 1 to 2^48 that does not repeat after a VM snapshot is restored. */
-export function freshRandom(): number {
+export function snapshotSafeRandom(): number {
   if (libc === undefined) libc = loadEntropy();
   const seed = random(SEED_BYTES);
   libc?.getentropy(seed, SEED_BYTES);

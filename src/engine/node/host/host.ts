@@ -10,7 +10,7 @@ import { Future } from "../../host/task.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import type { LinkConfig } from "../link/member-links.ts";
 import { DiskFiles } from "./files.ts";
-import { freshRandom } from "./fresh-random.ts";
+import { snapshotSafeRandom } from "./fresh-random.ts";
 import type { LaneDisks } from "./lane-disks.ts";
 import { MemberCalls } from "./member-calls.ts";
 
@@ -54,7 +54,7 @@ abstract class BareHost implements Omit<Host, "files"> {
   }
 
   random(): number {
-    return freshRandom();
+    return snapshotSafeRandom();
   }
 
   timer(ms: number, _name: string, work: () => void): () => void {

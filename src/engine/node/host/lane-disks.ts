@@ -12,7 +12,7 @@ import { IO_KINDS, IoActivity, type IoCounters } from "../store/activity.ts";
 import { DiskFiles, OPEN_FILES_MAX } from "./files.ts";
 
 /** A data disk as described to a worker thread. A disk that fails and returns gets a new description. */
-export type DiskUse = Omit<DataDisk, "files" | "fail"> & {
+export type AssignedDisk = Omit<DataDisk, "files" | "fail"> & {
   /** An ID that is new each time the disk is taken into use. */
   readonly key: number;
   /** The directory that has the service's folder. */
@@ -31,7 +31,7 @@ export type LaneDiskHooks = {
 
 type Opened = { -readonly [Key in keyof DataDisk]: DataDisk[Key] } & {
   readonly files: DiskFiles;
-  use: DiskUse;
+  use: AssignedDisk;
 };
 
 /** The error codes that indicate a failed disk, as opposed to a problem with one file. */
@@ -76,7 +76,7 @@ class DataDiskFiles extends DiskFiles {
 export class LaneDisks extends Disks {
   private readonly folder: string;
   private readonly failed: (key: number, reason: string) => void;
-  private uses: readonly DiskUse[];
+  private uses: readonly AssignedDisk[];
   private hooks: LaneDiskHooks | null = null;
   private opened: readonly Opened[] = [];
   /** The files on the store's disk. They stay open until the worker stops, so that all their I/O completes. */
@@ -85,7 +85,7 @@ export class LaneDisks extends Disks {
   private readonly failedKeys = new Set<number>();
   private retry: Timer | undefined;
 
-  constructor(folder: string, uses: readonly DiskUse[], failed: LaneDisks["failed"]) {
+  constructor(folder: string, uses: readonly AssignedDisk[], failed: LaneDisks["failed"]) {
     super();
     this.folder = folder;
     this.uses = uses;
@@ -97,7 +97,7 @@ export class LaneDisks extends Disks {
     this.follow();
   }
 
-  take(uses: readonly DiskUse[]): void {
+  take(uses: readonly AssignedDisk[]): void {
     this.uses = uses;
     for (const key of this.failedKeys)
       if (!uses.some((use) => use.key === key)) this.failedKeys.delete(key);
@@ -130,7 +130,7 @@ export class LaneDisks extends Disks {
     this.set(this.opened);
   }
 
-  private openDisk(use: DiskUse, hooks: LaneDiskHooks): Opened | null {
+  private openDisk(use: AssignedDisk, hooks: LaneDiskHooks): Opened | null {
     const { base, counts, isApart, key } = use;
     const activity = new IoActivity(counts);
     // Wait for I/O from the disk's previous use, which could otherwise land in a mirror recovered

@@ -9,7 +9,7 @@ import { CALL_TIMEOUT_MS } from "../../host/host.ts";
 import { Future } from "../../host/task.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import { type Link, openLink } from "../link/link.ts";
-import { addressesOf, type LinkConfig } from "../link/member-links.ts";
+import { addressLookup, type LinkConfig } from "../link/member-links.ts";
 import { DATA_BACKOFF_MAX_MS, LinkPool } from "./link-pool.ts";
 
 /** The limit on queued bytes. It exceeds what all transfers of an S3 gateway can have in flight. */
@@ -20,7 +20,7 @@ export class MemberCalls {
   private readonly calls = new OpenCalls<Answer>(0, (_, reason) => refused("UNAVAILABLE", reason));
 
   constructor(config: LinkConfig, first: WireRequest | null = null) {
-    const addressOf = addressesOf(config);
+    const addressOf = addressLookup(config);
     this.links = new LinkPool({
       backoffMaxMs: DATA_BACKOFF_MAX_MS,
       open: (to, onLost) => {

@@ -30,7 +30,7 @@ import {
   serverTimeoutWithin,
   validateReply,
 } from "../../operations/admin-calls.ts";
-import { fetchReason } from "../os/endpoint.ts";
+import { fetchErrorText } from "../os/endpoint.ts";
 import { IdleTimeout } from "../os/idle-timeout.ts";
 import { credentialHeaders, fetchNode } from "./fetch-node.ts";
 import { boundedBody, parseErrorBody, parseObject } from "./http-answer.ts";
@@ -82,7 +82,7 @@ export async function fetchAdmin<R extends AdminRouteName>(
   } catch (cause) {
     if (!(cause instanceof Error && cause.name === "TimeoutError"))
       throw connectionError(node, isWrite(route), cause);
-    const detail = isWrite(route) ? fetchReason(cause) : `did not answer within ${timeoutMs} ms`;
+    const detail = isWrite(route) ? fetchErrorText(cause) : `did not answer within ${timeoutMs} ms`;
     throw noReplyError(node, isWrite(route), { kind: "late", detail, cause });
   }
 }
@@ -94,7 +94,7 @@ export type StreamOptions = { readonly signal: AbortSignal; readonly silenceMs: 
  * Streams a response as it arrives. The request must be safe to repeat. Throws the node's error,
  * UNAVAILABLE, or TIMEOUT if the node is silent for too long.
  */
-export async function* streamNode<R extends AdminRouteName>(
+export async function* streamAdmin<R extends AdminRouteName>(
   node: AdminNode,
   route: R,
   timeoutMs: number,
@@ -230,11 +230,11 @@ export function connectionError(
     ("code" in error && CONNECT_ERRORS.includes(String(error.code))) ||
     ("syscall" in error && (error.syscall === "getaddrinfo" || error.syscall === "connect"));
   const kind = isUnheard ? "refused" : "broken";
-  return noReplyError(node, mayHaveActed, { kind, detail: fetchReason(error), cause });
+  return noReplyError(node, mayHaveActed, { kind, detail: fetchErrorText(error), cause });
 }
 
 /** Returns a caught EngineError as a value, and rethrows any other error as a bug. */
-export function asFailure(error: unknown): EngineError {
+export function catchEngineError(error: unknown): EngineError {
   if (error instanceof EngineError) return error;
   throw error;
 }

@@ -6,7 +6,7 @@ import { X509Certificate } from "node:crypto";
 import { certificatesOf } from "../../log/format/pem.ts";
 
 export const PEM_LIMIT = { of: "a certificate or key file", bytesMax: 1_024 * 1_024 };
-export const NO_CA_BUNDLE =
+export const BAD_CA_MESSAGE =
   "is not a PEM certificate or bundle, has a damaged one, or has none that is trusted for this use";
 
 /** Extended key usages (RFC 5280 section 4.2.1.12), as DER in hex. */

@@ -9,7 +9,7 @@ import { EngineError } from "../../base/errors.ts";
 import { certificatesOf } from "../../log/format/pem.ts";
 import type { TlsFiles } from "../config/security-config.ts";
 import { readText } from "../os/read-whole.ts";
-import { NO_CA_BUNDLE, PEM_LIMIT, parseCaBundle, pemOf } from "./authorities.ts";
+import { BAD_CA_MESSAGE, PEM_LIMIT, parseCaBundle, pemOf } from "./authorities.ts";
 
 const CLIENT_USAGE = "1.3.6.1.5.5.7.3.2";
 
@@ -119,7 +119,7 @@ async function readPem<T>(
     return [text, parse(text)];
   } catch (cause) {
     if (/key$/i.test(setting)) throw refusal("is not an unencrypted PEM private key", cause);
-    throw refusal(/ca$/i.test(setting) ? NO_CA_BUNDLE : "is not a PEM certificate", cause);
+    throw refusal(/ca$/i.test(setting) ? BAD_CA_MESSAGE : "is not a PEM certificate", cause);
   }
 }
 

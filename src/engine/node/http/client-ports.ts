@@ -10,13 +10,13 @@ import { gauge, type Metric } from "../../http/metrics.ts";
 import type { HttpHandler } from "../../http/types.ts";
 import type { NodeSettings } from "../config/config.ts";
 import { watchFiles } from "../config/file-watch.ts";
-import { tokenChanges } from "../config/security-config.ts";
+import { tokenRotations } from "../config/security-config.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { ClientDescriptors, type ClientPort } from "../os/descriptors.ts";
 import { endpointText, LOOPBACK_HOST } from "../os/endpoint.ts";
 import { bindAddressOf } from "../os/own-name.ts";
 import { type Certificate, certificateFaults, readCertificate } from "./certificate.ts";
-import { clientTls, trustCluster } from "./fetch-node.ts";
+import { clientTls, useClusterAccess } from "./fetch-node.ts";
 import { RequestTimes } from "./request-times.ts";
 import { type AcceptPolicy, HTTP_LIMITS, type HttpServer, listenHttp } from "./server.ts";
 
@@ -37,7 +37,7 @@ export class ClientPorts {
 
   /** Sets up TLS before any port listens. Returns a cleanup function. Throws BAD_CONFIG. */
   async open(): Promise<() => void> {
-    trustCluster(this.node);
+    useClusterAccess(this.node);
     const reload = (): Promise<void> => {
       this.reloading = this.reloading.then(() => this.reload());
       return this.reloading;
@@ -104,7 +104,7 @@ export class ClientPorts {
       adminToken: adminToken !== null,
       readToken: readToken !== null,
       logToken: logToken !== null,
-      oldTokens: tokenChanges(this.node).map(({ setting }) => setting),
+      oldTokens: tokenRotations(this.node).map(({ setting }) => setting),
       clientCaPorts: tls?.clientCaPorts ?? [],
       listen: {
         admin: endpointText(admin),
@@ -132,7 +132,7 @@ export class ClientPorts {
         throw new EngineError("BAD_CONFIG", `tls.cert ${tls.cert}: ${added.join(", and ")}`);
     }
     this.certificate = next;
-    trustCluster(this.node, { isWatched: true });
+    useClusterAccess(this.node, { isWatched: true });
     // Cache the client certificate now, before its files can be replaced with an invalid one.
     await clientTls().catch(() => {});
     const fields = { cert: tls.cert, expires: next.expires.toISOString() };

@@ -8,11 +8,11 @@ import { createSecureContext } from "node:tls";
 import { CLUSTER_HEADER, MEMBER_HEADER, RELAY_HEADER, RELAY_PATH } from "../../admin/table.ts";
 import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { type NodeTokens, type TlsFiles, tokenChanges } from "../config/security-config.ts";
+import { type NodeTokens, type TlsFiles, tokenRotations } from "../config/security-config.ts";
 import { isLoopback, LOOPBACK_HOST } from "../os/endpoint.ts";
 import { readText } from "../os/read-whole.ts";
-import { NO_CA_BUNDLE, PEM_LIMIT, parseCaBundle, pemOf } from "./authorities.ts";
-import { EXPECTED_HEADER } from "./fingerprint.ts";
+import { BAD_CA_MESSAGE, PEM_LIMIT, parseCaBundle, pemOf } from "./authorities.ts";
+import { EXPECT_CLUSTER_HEADER } from "./fingerprint.ts";
 
 /** The codes of X.509 verification errors, such as CERT_HAS_EXPIRED. */
 const UNTRUSTED = /CERT|^UNABLE_TO_|^INVALID_(?:CA|PURPOSE)$|^PATH_LENGTH_EXCEEDED$/;
@@ -75,7 +75,7 @@ let ownName: Promise<string | null> | null = null;
  * them. With `isWatched`, the files are reread only after the next call, since the caller validates
  * changes.
  */
-export function trustCluster(access: ClusterAccess, { isWatched = false } = {}): void {
+export function useClusterAccess(access: ClusterAccess, { isWatched = false } = {}): void {
   cluster = access;
   keepMs = isWatched ? Number.POSITIVE_INFINITY : KEEP_MS;
   keptUntilMs = 0;
@@ -132,7 +132,8 @@ async function readCa(path: string): Promise<string> {
   try {
     return pemOf(parseCaBundle(await readText(path, PEM_LIMIT), "server"));
   } catch (cause) {
-    const why = cause instanceof Error && "syscall" in cause ? cause.message : `it ${NO_CA_BUNDLE}`;
+    const why =
+      cause instanceof Error && "syscall" in cause ? cause.message : `it ${BAD_CA_MESSAGE}`;
     const text = `cannot use ${path} as the certificate authority: ${why}`;
     throw new EngineError("TLS_UNTRUSTED", text, { cause });
   }
@@ -170,7 +171,7 @@ export async function fetchNode(url: string, init: BunFetchRequestInit = {}): Pr
   if (answer.status !== 403) return answer;
   const headers = new Headers(init.headers);
   const sent = headers.get("authorization");
-  const change = tokenChanges(cluster).find(({ token }) => sent === `Bearer ${token}`);
+  const change = tokenRotations(cluster).find(({ token }) => sent === `Bearer ${token}`);
   if (change === undefined) return answer;
   await answer.body?.cancel();
   headers.set("authorization", `Bearer ${change.old}`);
@@ -180,7 +181,8 @@ export async function fetchNode(url: string, init: BunFetchRequestInit = {}): Pr
 async function fetchOnce(url: string, given: BunFetchRequestInit): Promise<Response> {
   const relayed = relayHeaders(url);
   const fingerprint = expected();
-  const added = fingerprint === null ? relayed : { ...relayed, [EXPECTED_HEADER]: fingerprint };
+  const added =
+    fingerprint === null ? relayed : { ...relayed, [EXPECT_CLUSTER_HEADER]: fingerprint };
   const headers = { ...Object.fromEntries(new Headers(given.headers)), ...added };
   const init = added === null ? given : { ...given, headers };
   if (!url.startsWith("https:")) {

@@ -11,7 +11,7 @@ export const FINGERPRINT_PATH = "/.well-known/cairn";
 /** The header with a node's fingerprint: the responder's in a response, and the target's in a relayed request. */
 export const FINGERPRINT_HEADER = "x-cairn-node";
 /** The request header with the expected cluster's fingerprint. Nodes of another cluster refuse the request. */
-export const EXPECTED_HEADER = "x-cairn-expect";
+export const EXPECT_CLUSTER_HEADER = "x-cairn-expect";
 
 const digest = (data: string | Uint8Array): string => Bun.SHA256.hash(data, "hex").slice(0, 16);
 
@@ -43,7 +43,7 @@ export const fingerprintAnswer = (
 export const withFingerprint =
   (node: NodeConfig, handle: HttpHandler): HttpHandler =>
   (request) => {
-    const expected = request.header(EXPECTED_HEADER);
+    const expected = request.header(EXPECT_CLUSTER_HEADER);
     if (expected !== undefined && expected !== clusterFingerprint(node.clusterId))
       throw new EngineError("UNAVAILABLE", "the node at this address belongs to another cluster");
     return fingerprintAnswer(node, request) ?? handle(request);

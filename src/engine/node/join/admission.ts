@@ -24,14 +24,14 @@ import { hasLogKey } from "../config/log-key.ts";
 import { memberTextOf, withMember } from "../config/member-text.ts";
 import { portableConfig } from "../config/portable.ts";
 import { witnessPolicyBytes } from "../config/witness-config.ts";
-import { type MemberParts, replicaOf, settingsPartsOf } from "../daemon/member-routes.ts";
+import { type MemberRouteDeps, requireReplica, settingsPartsOf } from "../daemon/member-routes.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { parseEndpoint } from "../os/endpoint.ts";
 import { random } from "../os/random.ts";
 import { BIRTH_BYTES } from "../store/birth.ts";
 import { type AdmissionRequest, answerJoin, type JoinWelcome, sendHello } from "./exchange.ts";
 
-type Parts = MemberParts & { readonly events: EventLog };
+type Parts = MemberRouteDeps & { readonly events: EventLog };
 
 /** The `[listen]` keys that are specific to a machine, and so are not passed to a joining node. */
 const OWN_KEYS = ["peer", "admin", "log", ...SERVICE_PORTS, "etcdUrl", "console"];
@@ -63,7 +63,7 @@ export function joinRoute(parts: Parts): (request: HttpRequest) => Promise<HttpA
 
 function admitterOf(parts: Parts, entry: AdmissionRequest): Admitter {
   const { node } = parts.config;
-  const { map, chosen, birth } = replicaOf(parts);
+  const { map, chosen, birth } = requireReplica(parts);
   return {
     name: node.self.name,
     map,
@@ -78,7 +78,7 @@ function admitterOf(parts: Parts, entry: AdmissionRequest): Admitter {
     hasLogKey: () => hasLogKey(node),
     mark: (name, detail) => parts.events.debug("mark", { name, detail }),
     *ask(body) {
-      return yield* futureOf(replicaOf(parts).ask(body));
+      return yield* futureOf(requireReplica(parts).ask(body));
     },
     *askBack(admin) {
       return yield* futureOf(askBack(parts, admin));

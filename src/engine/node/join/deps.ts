@@ -38,7 +38,7 @@ const dataDiskDeps = (node: DiskSettings): DataDiskDeps => ({
 });
 
 /** Returns the path of a data disk that a previous directory of this node has claimed, or null. */
-export const markedDiskOf = (node: DiskSettings): Promise<string | null> =>
+export const claimedDiskOf = (node: DiskSettings): Promise<string | null> =>
   toPromise(findMarkedDisk(dataDiskDeps(node)));
 
 export const firstStartDeps = (

@@ -28,7 +28,7 @@ import type { NodeSettings } from "../config/config.ts";
 import { urlOf } from "../config/security-config.ts";
 import { fetchNode } from "../http/fetch-node.ts";
 import { boundedBody, type JsonFields, parseErrorBody, parseObject } from "../http/http-answer.ts";
-import { fetchReason } from "../os/endpoint.ts";
+import { fetchErrorText } from "../os/endpoint.ts";
 import { random } from "../os/random.ts";
 import type { Peer } from "./settings.ts";
 
@@ -45,7 +45,7 @@ const newcomer = {
   ...{ name: text, birth: text, peer: text, admin: text, log: text },
   ...{ key: text, cosignerKey: text, receiptKey: text },
 };
-export type NewDisk = ReceivedJson<typeof newcomer>;
+export type JoiningNode = ReceivedJson<typeof newcomer>;
 
 const empty = {
   kind: oneOf("empty"),
@@ -149,7 +149,7 @@ async function exchange(
       return unheard("refused", `cannot be asked: ${cause.message}`);
     const { name } = cause as { name?: string };
     if (name === "TimeoutError") return unheard("silent", `does not answer at ${url}`);
-    return unheard(classifyFetchError(cause), `at ${url}: ${fetchReason(cause)}`);
+    return unheard(classifyFetchError(cause), `at ${url}: ${fetchErrorText(cause)}`);
   }
 }
 

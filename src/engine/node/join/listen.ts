@@ -22,7 +22,7 @@ export const portOf = ({ port }: Endpoint, name: Port): number =>
 export type ChosenPorts = Readonly<Record<string, string>>;
 
 /** Converts port options to `[listen]` values. A bare number keeps the configured host, or gets a default one. */
-export function portValues(ports: ChosenPorts = {}, listen: TomlTable = {}): ConfigValues {
+export function portOverrides(ports: ChosenPorts = {}, listen: TomlTable = {}): ConfigValues {
   const changed: TomlTable = {};
   for (const [name, text] of Object.entries(ports)) {
     const similar = name === "nbd" ? undefined : (changed["s3"] ?? listen["s3"] ?? listen["peer"]);
@@ -81,7 +81,7 @@ export const consoleAddress = ({ listen }: Pick<NodeConfig, "listen">): Endpoint
  * Returns the config changes for `--listen`: a new host for the peer port and for all ports that shared
  * its old host, except NBD.
  */
-export async function listenValues(
+export async function listenOverrides(
   {
     listenHost,
     peers,

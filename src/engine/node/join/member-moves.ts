@@ -4,7 +4,7 @@
 import { movedMembers } from "../../operations/join/peer-list.ts";
 import type { MemberConfig, NodeConfig } from "../config/config.ts";
 import type { EditConfig } from "../config/live-config.ts";
-import { withKeys } from "../config/member-text.ts";
+import { withMemberValues } from "../config/member-text.ts";
 import { describeFailure } from "../driver.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { endpointText } from "../os/endpoint.ts";
@@ -17,7 +17,7 @@ const PAUSE_MS_MIN = 200;
 /** The longest backoff between probes, which continue indefinitely if `--peers` is out of date. */
 const PAUSE_MS_MAX = 5_000;
 
-export type MoveParts = {
+export type AddressUpdateDeps = {
   readonly node: NodeConfig;
   readonly listed: readonly Peer[];
   readonly events: EventLog;
@@ -25,12 +25,12 @@ export type MoveParts = {
 };
 
 /** Changes a member's address only after it authenticates there, so a typo or a stale list cannot cut it off. */
-export class MemberMoves {
-  private readonly parts: MoveParts;
+export class AddressUpdater {
+  private readonly parts: AddressUpdateDeps;
   private readonly closed = new AbortController();
   private following: Promise<void> | null = null;
 
-  constructor(parts: MoveParts) {
+  constructor(parts: AddressUpdateDeps) {
     this.parts = parts;
   }
 
@@ -74,7 +74,7 @@ export class MemberMoves {
         admin: endpointText(admin),
         log: endpointText(log),
       };
-      return withKeys(text, name, texts, node.dir);
+      return withMemberValues(text, name, texts, node.dir);
     };
     await take((text) => members.reduce(withAddress, text));
     for (const { name, peer } of members)

@@ -11,12 +11,12 @@ import { REGION, type S3Credentials } from "../../s3/api/auth/keys.ts";
 import type { MinioMode } from "../../s3/api/call.ts";
 import { isBucketName } from "../../s3/api/request.ts";
 import { CONFIG_FILE } from "../config/config.ts";
-import { CLUSTER_FILE, HOST_PORTS, RESTORE_FOLDER } from "../directory/cluster-folder.ts";
+import { CLUSTER_FILE, FIXED_PORTS, RESTORE_FOLDER } from "../directory/cluster-folder.ts";
 import { type Endpoint, endpointText, LOOPBACK_HOST, parseEndpoint } from "../os/endpoint.ts";
 import { KEY_FILE_LIMIT, readText } from "../os/read-whole.ts";
 import { anyAddress, NODE_PORT_NAMES, parseListenHost, portOf } from "./listen.ts";
 import { DEFAULT_NODE_NAME } from "./single.ts";
-import { minioDataIn } from "./start.ts";
+import { minioDataWarning } from "./start.ts";
 
 type Variables = Readonly<Record<string, string | undefined>>;
 type Options = Record<"address" | "console-address" | "certs-dir", string | undefined>;
@@ -62,7 +62,7 @@ export async function translateMinio(
   if (drives.length !== 1 || /^$|\{.*\.\..*\}|^https?:/.test(drive))
     refuse(`expected one drive, got "${drives.join(" ")}": for several, see docs/deployment.md`);
   const dir = nodeDirIn(drive);
-  const foreign = minioDataIn(dir);
+  const foreign = minioDataWarning(dir);
   if (foreign !== null) refuse(foreign);
   const names = Object.keys(env).filter((name) => name.startsWith("MINIO_") && env[name]);
   for (const name of names) mustAskNoProtection(name, env[name] ?? "");
@@ -163,7 +163,7 @@ function listenWords(options: Options, env: Variables): string[] {
 /** Builds the options for all ports but S3. All are given, so that unsetting a variable restores the default. */
 function otherPortWords(env: Variables): string[] {
   const host = parseListenHost(env["CAIRN_LISTEN"] || LOOPBACK_HOST);
-  const first = { host, port: HOST_PORTS[0] ?? 0 };
+  const first = { host, port: FIXED_PORTS[0] ?? 0 };
   return NODE_PORT_NAMES.filter((name) => name !== "s3").map((name) => {
     const given = env[`CAIRN_${name.toUpperCase()}_PORT`]?.replace(/^tcp:\/\/.*/, "");
     const port = Number(given || portOf(first, name));

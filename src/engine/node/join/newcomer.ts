@@ -33,14 +33,14 @@ import {
   LOG_KEY_FILE,
   loadNode,
   type NodeSettings,
-  readSettings,
+  parseNodeSettings,
 } from "../config/config.ts";
 import { createSeedFile, setSeedAside } from "../config/identity-file.ts";
 import { memberLines } from "../config/member-text.ts";
-import { accessOf } from "../config/security-config.ts";
+import { accessRulesOf } from "../config/security-config.ts";
 import { reportToSupervisor } from "../daemon/supervisor.ts";
 import { readOrCreateSeed } from "../directory/cluster-folder.ts";
-import { createStartedStore } from "../directory/init.ts";
+import { createStoreAtStart } from "../directory/init.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { ClientPorts } from "../http/client-ports.ts";
 import { endpointText, isLoopback } from "../os/endpoint.ts";
@@ -53,12 +53,12 @@ import {
   answerJoin,
   JOIN_PATH,
   type JoinHello,
+  type JoiningNode,
   type JoinWelcome,
-  type NewDisk,
   pollPeers,
   sendJoinRequest,
 } from "./exchange.ts";
-import { listenAddresses, portValues } from "./listen.ts";
+import { listenAddresses, portOverrides } from "./listen.ts";
 import {
   addressesOf,
   mergeConfigValues,
@@ -73,7 +73,7 @@ export type PeeredSettings = StartSettings & {
   readonly self: Peer;
   readonly peers: readonly Peer[];
 };
-type Disk = NewDisk & { readonly share: string };
+type Disk = JoiningNode & { readonly share: string };
 
 /** Builds a new cluster's config. The first founder by name is the log's primary, and all get the signing key. */
 function foundingConfig(disks: readonly Disk[], origin: unknown): JoinWelcome {
@@ -110,7 +110,7 @@ async function ownValues({
   const addresses = Object.entries(await listenAddresses(self, peers, listenHost));
   const listen = Object.fromEntries(addresses.map(([port, at]) => [port, endpointText(at)]));
   const own = mergeConfigValues({ node: { name: self.name }, listen }, given);
-  return mergeConfigValues(own, portValues(ports, own["listen"]));
+  return mergeConfigValues(own, portOverrides(ports, own["listen"]));
 }
 
 /**
@@ -126,7 +126,7 @@ async function draftSettings(listed: PeeredSettings): Promise<() => NodeSettings
   });
   const { config } = foundingConfig(disks, listed.values["cluster"]?.["origin"]);
   const text = withValues(config, await ownValues(listed));
-  return () => readSettings(listed.dir, text, "the settings");
+  return () => parseNodeSettings(listed.dir, text, "the settings");
 }
 
 /**
@@ -143,7 +143,7 @@ export async function joinCluster(
   draft();
   await using _lock = await lockFile(join(dir, "lock.node"), { busy: "NODE_RUNNING" });
   if (existsSync(join(dir, CONFIG_FILE))) return true;
-  const birth = (await createStartedStore(dir)).toHex();
+  const birth = (await createStoreAtStart(dir)).toHex();
   const seed = readOrCreateSeed(join(dir, IDENTITY_FILE));
   const disk = {
     name: listed.self.name,
@@ -226,7 +226,7 @@ class JoinServer {
       ["/readyz", { ...health, ready: this.newcomer.isAwaitingStart }],
     ]);
     const probed = probes.get(path);
-    const who = admitCaller(request, probed ? "anyone" : "reader", accessOf(this.node, null));
+    const who = admitCaller(request, probed ? "anyone" : "reader", accessRulesOf(this.node, null));
     if (probed === undefined)
       return errorAnswer(
         "NOT_READY",

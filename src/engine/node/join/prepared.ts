@@ -20,7 +20,7 @@ import type { Disk } from "../store/disk.ts";
 import { restoredPromises } from "../store/restored.ts";
 import { firstStartDeps } from "./deps.ts";
 
-export type FirstStart = {
+export type FirstStartOptions = {
   readonly node: NodeConfig;
   readonly disk: Disk;
   readonly events: EventLog;
@@ -32,7 +32,7 @@ export type FirstStart = {
 };
 
 /** Runs the first start, and returns whether the disk got a new ID. Throws NOT_READY if `signal` aborts it. */
-export async function startPrepared(options: FirstStart): Promise<boolean> {
+export async function startPrepared(options: FirstStartOptions): Promise<boolean> {
   const { node, disk, events, callers, signal, onWait } = options;
   // A directory of `cairn up` needs no check, since it runs where it was created.
   if (diskStageOf(disk) === "started" || (await enclosingClusterDir(node.dir)) !== null)

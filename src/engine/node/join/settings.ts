@@ -16,10 +16,10 @@ import {
   type NodeConfig,
   readConfig,
 } from "../config/config.ts";
-import { withKeys } from "../config/member-text.ts";
-import { markRollbacks, openedByRollback } from "../config/rolled-back.ts";
+import { withMemberValues } from "../config/member-text.ts";
+import { lostProtections, markRollbacks } from "../config/rolled-back.ts";
 import { parseToml } from "../config/toml-section.ts";
-import { HOST_PORTS } from "../directory/cluster-folder.ts";
+import { FIXED_PORTS } from "../directory/cluster-folder.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { type Endpoint, endpointText, parseEndpoint } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
@@ -30,10 +30,10 @@ import {
   type ChosenPorts,
   isAnyAddress,
   listenAddresses,
-  listenValues,
+  listenOverrides,
   NODE_PORT_NAMES,
   portOf,
-  portValues,
+  portOverrides,
 } from "./listen.ts";
 
 export type Peer = Pick<MemberConfig, "name" | "peer" | "admin" | "log">;
@@ -66,7 +66,7 @@ export function parsePeers(text: string): Peer[] {
   const peers = text.split(",").map((item): Peer => {
     const [, name = "", address = ""] = /^\s*([^=]*)=(.*?)\s*$/.exec(item) ?? [];
     const host = address.toLowerCase();
-    const peer = parseEndpoint(host) ?? parseEndpoint(`${host}:${HOST_PORTS[0]}`);
+    const peer = parseEndpoint(host) ?? parseEndpoint(`${host}:${FIXED_PORTS[0]}`);
     if (!NODE_ID_PATTERN.test(name) || peer === null || isAnyAddress(peer.host))
       return refuse(`${JSON.stringify(item)} is not NAME=HOST or NAME=HOST:PORT`);
     if (peer.port === 0 || portOf(peer, "etcd") > PORT_MAX)
@@ -128,26 +128,26 @@ export async function readConfigValues(path: string): Promise<ConfigValues> {
 }
 
 /** Returns the parsed `config.toml` of a directory, or no values if the file does not exist. */
-export async function storedValues(dir: string): Promise<ConfigValues> {
+export async function readStoredConfig(dir: string): Promise<ConfigValues> {
   const path = join(dir, CONFIG_FILE);
   return existsSync(path) ? (parseToml(path, await readConfig(dir)) as ConfigValues) : {};
 }
 
 /** Applies the settings to the stored config in memory. `text` is null if nothing changes. Throws as a start would. */
-export async function withSettings(
+export async function previewSettings(
   settings: StartSettings,
 ): Promise<{ node: NodeConfig; text: string | null; removed: string[] }> {
   const { dir, name, values } = settings;
   const before = await readConfig(dir);
   const stored = parseToml(join(dir, CONFIG_FILE), before) as ConfigValues;
-  const given = mergeConfigValues(await listenValues(settings, stored), values);
-  const ports = portValues(settings.ports, { ...stored["listen"], ...given["listen"] });
+  const given = mergeConfigValues(await listenOverrides(settings, stored), values);
+  const ports = portOverrides(settings.ports, { ...stored["listen"], ...given["listen"] });
   const { cluster: _, ...own } = mergeConfigValues(given, ports);
   let text = Object.keys(own).length === 0 ? before : withValues(before, own);
   // A single node's member addresses follow its listening addresses.
   const self = settings.isSingle && "listen" in ports ? settings.peers?.[0] : undefined;
   if (self !== undefined && self.name === stored["node"]?.["name"])
-    text = withKeys(text, self.name, addressesOf(self), dir);
+    text = withMemberValues(text, self.name, addressesOf(self), dir);
   const node = await loadNode(dir, text);
   if (name !== null && node.self.name !== name)
     throw new EngineError("BAD_CONFIG", `${dir} belongs to node ${node.self.name}, not to ${name}`);
@@ -159,12 +159,12 @@ export async function withSettings(
   return { node, text: text === before ? null : text, removed };
 }
 
-/** Writes the settings into `config.toml`. Throws like `withSettings`, or NODE_RUNNING, and then changes nothing. */
+/** Writes the settings into `config.toml`. Throws like `previewSettings`, or NODE_RUNNING, and then changes nothing. */
 export async function applySettings(
   settings: StartSettings,
   events?: EventLog,
 ): Promise<NodeConfig> {
-  const { node, text, removed } = await withSettings(settings);
+  const { node, text, removed } = await previewSettings(settings);
   const { values, emptyVariables = [] } = settings;
   await using _lock =
     text === null ? null : await lockFile(join(node.dir, "lock.node"), { busy: "NODE_RUNNING" });
@@ -200,7 +200,7 @@ async function warnOfEmptyVariables(
     else if (!(key in (settings.values[section] ?? {})))
       warnKept(variable, `${section}.${key}`, option);
   }
-  for (const { setting, effect, marker } of openedByRollback(node))
+  for (const { setting, effect, marker } of lostProtections(node))
     events.warn(`a rollback has removed ${setting}, so ${effect}`, {
       fix: `set it again, or delete ${marker} if that is intended`,
     });

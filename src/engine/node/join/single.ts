@@ -10,15 +10,21 @@ import { nodeId } from "../../base/ids.ts";
 import { mustBeSingleNode, singleListenHost } from "../../operations/join/single.ts";
 import type { ConfigValues, TomlTable } from "../config/checked-edit.ts";
 import { CONFIG_FILE } from "../config/config.ts";
-import { HOST_PORTS } from "../directory/cluster-folder.ts";
-import { SINGLE_FILE } from "../directory/contents.ts";
+import { FIXED_PORTS } from "../directory/cluster-folder.ts";
+import { SINGLE_NODE_MARKER } from "../directory/contents.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { type Endpoint, endpointText, LOOPBACK_HOST, parseEndpoint } from "../os/endpoint.ts";
 import { makeWritableFolder } from "../os/make-folder.ts";
 import { random } from "../os/random.ts";
 import { replaceFile } from "../os/replace-file.ts";
-import { anyAddress, isAnyAddress, listenAddresses, listenValues, portValues } from "./listen.ts";
-import { mergeConfigValues, type StartSettings, storedValues } from "./settings.ts";
+import {
+  anyAddress,
+  isAnyAddress,
+  listenAddresses,
+  listenOverrides,
+  portOverrides,
+} from "./listen.ts";
+import { mergeConfigValues, readStoredConfig, type StartSettings } from "./settings.ts";
 
 const TOKEN_FILE = "secret";
 const SECRET_BYTES = 32;
@@ -34,20 +40,20 @@ export async function singleSettings(
 ): Promise<StartSettings> {
   const { dir } = settings;
   const isNew = !existsSync(join(dir, CONFIG_FILE));
-  const stored = await storedValues(dir);
+  const stored = await readStoredConfig(dir);
   const members = [stored["member"] ?? []].flat().map((member) => member["name"]);
   mustBeSingleNode(dir, members);
   // The first `--single` start sets the default ports, even in a restored directory that has others.
-  const isFirst = isNew || !existsSync(join(dir, SINGLE_FILE));
+  const isFirst = isNew || !existsSync(join(dir, SINGLE_NODE_MARKER));
   const listenHost = singleListenHost(settings.listenHost, isFirst, anyAddress);
   const values = mergeConfigValues(isFirst ? await usualPorts(listenHost) : {}, settings.values);
   const given = { ...settings, listenHost };
   const { listen = {} } = mergeConfigValues(
     { listen: stored["listen"] ?? {} },
-    await listenValues(given, stored),
+    await listenOverrides(given, stored),
     values,
   );
-  Object.assign(listen, portValues(settings.ports, listen)["listen"]);
+  Object.assign(listen, portOverrides(settings.ports, listen)["listen"]);
   const name = settings.name ?? nodeId(String(stored["node"]?.["name"] ?? DEFAULT_NODE_NAME));
   const addressOf = (port: string): Endpoint => {
     const bound = parseEndpoint(String(listen[port]));
@@ -67,11 +73,12 @@ export async function singleSettings(
 
 /** Marks the directory as a single node's. Call it after the settings are written to the config. */
 export async function markSingle(dir: string): Promise<void> {
-  if (!existsSync(join(dir, SINGLE_FILE))) await replaceFile(join(dir, SINGLE_FILE), "", 0o644);
+  if (!existsSync(join(dir, SINGLE_NODE_MARKER)))
+    await replaceFile(join(dir, SINGLE_NODE_MARKER), "", 0o644);
 }
 
 async function usualPorts(host: string | null): Promise<ConfigValues> {
-  const self = { peer: { host: LOOPBACK_HOST, port: HOST_PORTS[0] ?? 0 } };
+  const self = { peer: { host: LOOPBACK_HOST, port: FIXED_PORTS[0] ?? 0 } };
   const addresses = Object.entries(await listenAddresses(self, [], host));
   return { listen: Object.fromEntries(addresses.map(([port, at]) => [port, endpointText(at)])) };
 }

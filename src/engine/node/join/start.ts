@@ -9,13 +9,13 @@ import { confirmCluster, movedMembers } from "../../operations/join/peer-list.ts
 import { CONFIG_FILE, type NodeConfig } from "../config/config.ts";
 import { CLUSTER_FILE, OLD_CONFIG_FILE, RESTORE_FOLDER } from "../directory/cluster-folder.ts";
 import type { EventLog } from "../events/event-log.ts";
-import { trustCluster } from "../http/fetch-node.ts";
+import { useClusterAccess } from "../http/fetch-node.ts";
 import { endpointText } from "../os/endpoint.ts";
 import { makeWritableFolder } from "../os/make-folder.ts";
 import { pause } from "../os/pause.ts";
 import { type JoinCredentials, pollPeers } from "./exchange.ts";
 import { joinCluster, type PeeredSettings } from "./newcomer.ts";
-import { applySettings, type Peer, type StartSettings, withSettings } from "./settings.ts";
+import { applySettings, type Peer, previewSettings, type StartSettings } from "./settings.ts";
 import { markSingle } from "./single.ts";
 
 /** The timeout of the peer check at startup, kept short so that a node that is down causes little delay. */
@@ -31,7 +31,7 @@ export async function prepareNode(
   signal: AbortSignal,
 ): Promise<NodeConfig | null> {
   const { dir, name, peers } = settings;
-  const foreign = minioDataIn(dir);
+  const foreign = minioDataWarning(dir);
   if (foreign !== null) events.warn(foreign, {});
   if (peers === null && (await isAbsent(join(dir, CONFIG_FILE))))
     throw new EngineError(
@@ -59,7 +59,7 @@ export async function prepareNode(
 }
 
 /** Returns a warning if this is a first start on a drive with MinIO's data, and otherwise null. */
-export const minioDataIn = (dir: string): string | null =>
+export const minioDataWarning = (dir: string): string | null =>
   existsSync(join(dir, ".minio.sys")) && !existsSync(join(dir, CONFIG_FILE))
     ? `${dir} holds MinIO's data, which Cairn does not read: start on an empty volume, and copy the objects as in docs/s3-from-minio.md`
     : null;
@@ -95,8 +95,8 @@ function mustHoldNoNodes(dir: string): void {
 /** Checks that the directory belongs to the listed cluster, before any settings are written into it. */
 async function mustBelong(listed: PeeredSettings, events: EventLog): Promise<void> {
   const { peers } = listed;
-  const { node } = await withSettings(listed);
-  trustCluster(node);
+  const { node } = await previewSettings(listed);
+  useClusterAccess(node);
   await checkPeers(node, peers, events, FIRST_CHECK_MS);
   for (const { name, peer } of listed.isSingle ? [] : movedMembers(node.members, peers))
     events.warn("--peers has a new address, which counts once the member answers there", {

@@ -19,7 +19,7 @@ import { KV_FORMAT } from "../../kv/schema.ts";
 import { allMembers, isNonVoter } from "../../paxos/cluster-map.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
 import type { NodeConfig } from "../config/config.ts";
-import { accessOf, ownUrlOf } from "../config/security-config.ts";
+import { accessRulesOf, advertisedUrl } from "../config/security-config.ts";
 import type { ClientPorts } from "../http/client-ports.ts";
 import { withFingerprint } from "../http/fingerprint.ts";
 import { HTTP_LIMITS, type HttpServer, listenHttp } from "../http/server.ts";
@@ -68,7 +68,7 @@ export function etcdUrlOf(node: NodeConfig): string | null {
   const at = node.listen.etcd;
   if (at === null) return null;
   if (node.etcdUrl !== null) return node.etcdUrl;
-  return ownUrlOf(node, at);
+  return advertisedUrl(node, at);
 }
 
 export class EtcdHost {
@@ -179,7 +179,7 @@ export class EtcdHost {
   private apiDeps(): ApiDeps {
     const { node, replica, disk, isReady } = this.parts;
     const trustsCertificates = node.tls?.clientCertAuth === true;
-    const access = accessOf(node, node.listen.etcd);
+    const access = accessRulesOf(node, node.listen.etcd);
     const advertised = node.etcdUrl === null ? [] : [new URL(node.etcdUrl).hostname];
     return {
       store: this.store,

@@ -11,7 +11,7 @@ import { toPromise } from "../../host/task.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { DataDisks } from "../data-disks/data-disks.ts";
 import { describeFailure } from "../driver.ts";
-import type { DiskUse } from "../host/lane-disks.ts";
+import type { AssignedDisk } from "../host/lane-disks.ts";
 import type { MovedChannel } from "../link/channel.ts";
 import { startThread } from "../os/self.ts";
 import type { LaneCalls, LaneKind, LaneStart, MainThreadCalls } from "./protocol.ts";
@@ -111,7 +111,7 @@ export class Lanes {
     await Promise.all(this.running.values().map((lane) => lane.close()));
   }
 
-  private disksOf(lane: number): DiskUse[] {
+  private disksOf(lane: number): AssignedDisk[] {
     return this.duty === "reads" ? [] : this.hooks.dataDisks.usesOf(this.duty, lane);
   }
 

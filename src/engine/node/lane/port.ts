@@ -5,7 +5,7 @@
 import type { Pem } from "../http/certificate.ts";
 import type { AcceptPolicy } from "../http/server.ts";
 import { type Endpoint, listenError } from "../os/endpoint.ts";
-import { releaseSocket } from "../os/move-socket.ts";
+import { detachSocket } from "../os/move-socket.ts";
 
 /** A client connection that is handed to a worker thread. `pem` is null on a port without TLS. */
 export type MovedClient = { readonly fd: number; readonly pem: Pem | null };
@@ -56,7 +56,7 @@ export class LanePort {
       this.connectionCount--;
       entrance.slots.giveBack();
     };
-    const fd = releaseSocket(socket);
+    const fd = detachSocket(socket);
     if (fd === null) ended();
     else serve({ fd, pem: entrance.certificate()?.pem ?? null }).then(ended, ended);
   }

@@ -9,7 +9,7 @@ import type { UnappliedChanges } from "../../paxos/services/large-read.ts";
 import type { SnapshotLocation } from "../../store/types.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
 import type { MemberConfig, NodeConfig } from "../config/config.ts";
-import type { DiskUse } from "../host/lane-disks.ts";
+import type { AssignedDisk } from "../host/lane-disks.ts";
 import type { MovedChannel } from "../link/channel.ts";
 
 export type LaneConfig = Pick<
@@ -24,7 +24,7 @@ export type LaneStart = {
   readonly duty: LaneKind;
   readonly number: number;
   readonly config: LaneConfig;
-  readonly disks: readonly DiskUse[];
+  readonly disks: readonly AssignedDisk[];
 };
 
 export type MainThreadCalls = {
@@ -38,7 +38,7 @@ export type MainThreadCalls = {
 export type LaneCalls = {
   /** Updates the member list. The members in `changed` have new keys or addresses, or have left. */
   setMembers(members: readonly MemberConfig[], changed: readonly NodeId[]): void;
-  setDisks(disks: readonly DiskUse[]): void;
+  setDisks(disks: readonly AssignedDisk[]): void;
   /** Takes over a peer connection. Resolves when the connection ends. */
   takeLink(link: MovedChannel): Promise<void>;
   /** Closes every socket and file, and ends the thread. */

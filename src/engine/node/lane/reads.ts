@@ -24,7 +24,7 @@ const CALLS_MAX = 2;
 
 type Reader = { readonly pipe: Pipe<LaneReadCalls>; readonly steps: Semaphore; count: number };
 
-export type ReadParts = {
+export type LaneReadDeps = {
   readonly lanes: Pick<Lanes, "first" | "laneAt">;
   readonly disk: Pick<Disk, "switching">;
   readonly replica: Pick<Replica, "unapplied" | "hold" | "pinDump">;
@@ -32,11 +32,11 @@ export type ReadParts = {
 };
 
 export class LaneReads {
-  private readonly parts: ReadParts;
+  private readonly parts: LaneReadDeps;
   private readonly readers: Reader[] = [];
   private lastId = 0;
 
-  constructor(parts: ReadParts) {
+  constructor(parts: LaneReadDeps) {
     this.parts = parts;
   }
 

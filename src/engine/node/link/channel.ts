@@ -19,7 +19,7 @@ import {
   nextHandshakeBytes,
 } from "../../wire/handshake.ts";
 import { FrameDecryptor, FrameEncryptor } from "../../wire/sealed.ts";
-import { releaseSocket } from "../os/move-socket.ts";
+import { detachSocket } from "../os/move-socket.ts";
 import { writeVectored } from "../os/write-vectored.ts";
 
 /**
@@ -156,7 +156,7 @@ export class Channel {
     const rest = this.decoder.takeRest();
     this.socket = null;
     this.finish();
-    const fd = socket && releaseSocket(socket);
+    const fd = socket && detachSocket(socket);
     return fd === null ? null : { fd, name, session, firstPayload, rest };
   }
 

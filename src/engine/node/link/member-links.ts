@@ -29,7 +29,7 @@ export const identityOf = (node: LinkConfig): LinkIdentity => ({
 });
 
 /** Returns a function that looks up a member's current address and key, or throws UNKNOWN_NODE. */
-export function addressesOf(node: LinkConfig): (to: NodeId) => LinkAddress {
+export function addressLookup(node: LinkConfig): (to: NodeId) => LinkAddress {
   const identity = identityOf(node);
   return (to) => {
     const member = node.members.find(({ name }) => name === to);
@@ -56,7 +56,7 @@ export class MemberLinks {
 
   constructor(node: NodeConfig, logLine: (peer: NodeId, reason: EngineError) => void) {
     this.self = node.self.name;
-    const addressOf = addressesOf(node);
+    const addressOf = addressLookup(node);
     const open: OpenPeer = (to, on) =>
       openLink({ ...addressOf(to), onAnswer: on.answer, onLost: on.lost });
     const noted = (peer: NodeId, reason: EngineError): void => {

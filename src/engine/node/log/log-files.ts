@@ -51,7 +51,7 @@ export function markCleanShutdown(dir: string): void {
 }
 
 /** Checks the LMDB page structure of the open log. Returns a description of any damage, or null. */
-export async function auditLog(
+export async function checkLogPages(
   dir: string,
   disk: Disk,
   pause: () => Promise<void>,
@@ -92,7 +92,7 @@ export async function beginRebuild({ dir, merge }: NodeConfig, disk: Disk): Prom
   disk.openLog({ create: true });
 }
 
-export function* setAsideRows(dir: string, from?: Uint8Array): IntactRows {
+export function* salvagedRows(dir: string, from?: Uint8Array): IntactRows {
   const file = join(dir, DAMAGED_LOG_DIR, "data.mdb");
   if (!existsSync(file)) return;
   for (const [key, stored] of intactRows(file, "log", from)) yield [key, payloadOf(stored)];

@@ -9,7 +9,7 @@ import { mergeLine, recoveredLine, slowStepLine } from "../events/merge-lines.ts
 /** How long a step must keep failing before it is reported. A restarting peer is back sooner. */
 const LASTS_MS = 3_000;
 /** A merge step that runs for this long is reported. Only hours of backlog should take longer. */
-export const LONG_RUN_MS = 30_000;
+export const SLOW_STEP_MS = 30_000;
 
 type Trouble = { readonly sinceMs: number; text: string | null };
 
@@ -33,9 +33,9 @@ export class MergeWarnings {
     return mergeLine(step, text);
   }
 
-  /** Returns the warning for a merge step that is still running after `LONG_RUN_MS`. */
+  /** Returns the warning for a merge step that is still running after `SLOW_STEP_MS`. */
   lasts(step: string, nowMs: number): string {
-    this.byStep.set(step, { sinceMs: nowMs - LONG_RUN_MS, text: "" });
-    return slowStepLine(step, LONG_RUN_MS / 1_000);
+    this.byStep.set(step, { sinceMs: nowMs - SLOW_STEP_MS, text: "" });
+    return slowStepLine(step, SLOW_STEP_MS / 1_000);
   }
 }

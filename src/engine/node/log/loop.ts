@@ -6,7 +6,7 @@ import type { StepName } from "../../assembly/assemble.ts";
 import type { MergeConfig, StepResult } from "../../log/merge/config.ts";
 import { MergeLoop, mergeRoundSteps, stepKey } from "../../operations/log/merge-loop.ts";
 import { REAL_CLOCK } from "../task-deps.ts";
-import { LONG_RUN_MS } from "./loop-trouble.ts";
+import { SLOW_STEP_MS } from "./loop-trouble.ts";
 import type { MergeRunOutcome } from "./step-process.ts";
 
 export type LoopStep = { readonly key: string; readonly name: StepName };
@@ -24,7 +24,7 @@ export type LoopOptions = {
   readonly onResult: (step: LoopStep, result: StepResult) => void;
   /** Called when a step process exits unexpectedly, with its last message. */
   readonly onTrouble: (step: LoopStep, text: string) => void;
-  /** Called when a merge step has been running for `LONG_RUN_MS`. */
+  /** Called when a merge step has been running for `SLOW_STEP_MS`. */
   readonly onLong: (step: LoopStep) => void;
   readonly signal: AbortSignal;
   /** Subscribes to hints that a storage node has new entries. A lost hint only causes a delay. */
@@ -41,7 +41,7 @@ export async function runParallel(options: LoopOptions): Promise<void> {
   /** The latest run of each step. */
   const runs = new Map<string, Promise<void>>();
   const runOnce = async (step: LoopStep, isPoll: boolean): Promise<void> => {
-    const long = setTimeout(() => options.onLong(step), LONG_RUN_MS);
+    const long = setTimeout(() => options.onLong(step), SLOW_STEP_MS);
     const result = await runAndReport(step, options, isPoll);
     clearTimeout(long);
     loop.ended(step.name, result);

@@ -10,7 +10,7 @@ import type { NodeConfig } from "../config/config.ts";
 import type { ProcessLayout } from "./layout.ts";
 import type { LoopOptions, LoopStep } from "./loop.ts";
 import { openPeerProbe, skipQuietPolls } from "./quiet-polls.ts";
-import { runInProcess, STEP_GRACE_MS, WarmProcess } from "./step-process.ts";
+import { runInSubprocess, STEP_GRACE_MS, WarmProcess } from "./step-process.ts";
 import { openSteps } from "./steps.ts";
 
 export type StepRunner = AsyncDisposable & Pick<LoopOptions, "run">;
@@ -62,6 +62,6 @@ export async function openRunner(
 
 /** A runner that starts a new process for every run of a merge step. */
 export const oneShotRunner = (node: NodeConfig): StepRunner => ({
-  run: (step) => runInProcess(wordsOf(step, node)),
+  run: (step) => runInSubprocess(wordsOf(step, node)),
   [Symbol.asyncDispose]: async () => {},
 });

@@ -11,25 +11,25 @@ import type { NodeConfig } from "../config/config.ts";
 import { NodeHost } from "../host/host.ts";
 import type { Disk } from "../store/disk.ts";
 import {
-  auditLog,
   beginRebuild,
+  checkLogPages,
   endRebuild,
   isRebuilding,
-  setAsideRows,
+  salvagedRows,
   takeLogDamageFlag,
 } from "./log-files.ts";
 
 export const logFilesOf = (node: NodeConfig, disk: Disk): LogFiles => ({
-  auditPages: () => taskOf(auditLog(node.dir, disk, () => Bun.sleep(1))),
+  auditPages: () => taskOf(checkLogPages(node.dir, disk, () => Bun.sleep(1))),
   takeSuspect: () => takeLogDamageFlag(node.dir),
   close: () => taskOf(disk.closeLog()),
   isRebuilding: () => isRebuilding(node.dir),
   beginRebuild: () => taskOf(beginRebuild(node, disk)),
-  setAsideRows: (from) => setAsideRows(node.dir, from),
+  setAsideRows: (from) => salvagedRows(node.dir, from),
   endRebuild: () => taskOf(endRebuild(node.dir)),
 });
 
-export type RunOptions = {
+export type LogRepairOptions = {
   readonly node: NodeConfig;
   readonly disk: Disk;
   /** Aborts the repair run. */
@@ -39,7 +39,10 @@ export type RunOptions = {
 };
 
 /** Runs a log repair on links of its own and closes them afterwards, so an idle node keeps no repair links. */
-export function* withRepairRun<T>(options: RunOptions, work: (run: RepairRun) => Task<T>): Task<T> {
+export function* withRepairRun<T>(
+  options: LogRepairOptions,
+  work: (run: RepairRun) => Task<T>,
+): Task<T> {
   const { node, disk, signal, isUnthrottled, halt } = options;
   const request = async () => refused("NOT_ALLOWED", "a log repair does not ask the replica");
   const host = new NodeHost({ config: node, folder: "log", request, mark() {}, halt });

@@ -7,14 +7,14 @@ import { isHintLine } from "../../base/errors.ts";
 import { tryJsonObject } from "../../base/json-text.ts";
 import type { StepResult } from "../../log/merge/config.ts";
 import { mergeEnvironment, selfCommand, writeToChild } from "../os/self.ts";
-import { STEP_TOTAL_MS } from "./steps.ts";
+import { STEP_TIMEOUT_MS } from "./steps.ts";
 
 /** How long a running merge step gets to finish at shutdown. One that waits for a dead peer would take seconds. */
 export const STEP_GRACE_MS = 300;
 /** The idle time after which a merge step's process exits. Starting it again takes about 0.1 s. */
 const IDLE_MS = 10_000;
-/** A step ends its own run after `STEP_TOTAL_MS`. A process that has not answered by now is hung. */
-const HUNG_MS = STEP_TOTAL_MS + 10_000;
+/** A step ends its own run after `STEP_TIMEOUT_MS`. A process that has not answered by now is hung. */
+const HUNG_MS = STEP_TIMEOUT_MS + 10_000;
 /** A process that is stopped or stuck never handles SIGTERM, so it is killed after this long. */
 const KILL_MS = 3_000;
 
@@ -67,7 +67,7 @@ export class WarmProcess {
 }
 
 /** Runs a step once, in a new process. */
-export async function runInProcess(words: readonly string[]): Promise<MergeRunOutcome> {
+export async function runInSubprocess(words: readonly string[]): Promise<MergeRunOutcome> {
   const started = start(words);
   const outcome = await nextOutcome(started, HUNG_MS);
   await started.child.stdin.end();

@@ -23,7 +23,7 @@ import { flagLogDamage, isRebuilding, logFileId } from "./log-files.ts";
 import { WitnessLinks } from "./witness-links.ts";
 
 /** The timeout of one run of a merge step, enough for a backlog of six million entries at 10,000 per second. */
-export const STEP_TOTAL_MS = 600_000;
+export const STEP_TIMEOUT_MS = 600_000;
 /** The delay between attempts to sign the first tree head. Electing a leader takes about a second. */
 const TRY_AGAIN_MS = 500;
 /** The least time left for another attempt to be useful: each may wait two seconds for the replicated store. */
@@ -132,7 +132,7 @@ class Steps implements StepHost {
   private async runLocked(step: StepName, options: StepOptions): Promise<StepResult> {
     const folder = join(this.node.dir, this.node.merge.folder);
     await mkdir(folder, { recursive: true });
-    const { wait = false, totalMs = STEP_TOTAL_MS, signal } = options;
+    const { wait = false, totalMs = STEP_TIMEOUT_MS, signal } = options;
     const lock = await lockFile(join(folder, `lock.${lockName(step)}`), {
       wait,
       waitMs: totalMs,
@@ -160,7 +160,7 @@ class Steps implements StepHost {
 
   private async runCore(
     step: StepName,
-    { totalMs = STEP_TOTAL_MS, signal, mark }: StepOptions,
+    { totalMs = STEP_TIMEOUT_MS, signal, mark }: StepOptions,
   ): Promise<StepResult> {
     const { node, disk } = this;
     const connect = this.witnesses.beside(this.links.connect);

@@ -26,7 +26,7 @@ import type { LiveConfig } from "../config/live-config.ts";
 import { hasLogKey, logKeyOf } from "../config/log-key.ts";
 import { urlOf } from "../config/security-config.ts";
 import { readWitnessPolicy, requireWitnessPolicy } from "../config/witness-config.ts";
-import type { RestartOutlook } from "../daemon/doctor-route.ts";
+import type { RestartChecks } from "../daemon/doctor-route.ts";
 import { startRefusalOf } from "../daemon/next-start.ts";
 import { describeFailure, openDriver } from "../driver.ts";
 import { BEAT_MS, nextBeat } from "../os/beat.ts";
@@ -99,7 +99,7 @@ export class TermDriver {
   }
 
   /** Reports whether this node could take over as the log's primary. Changes nothing. */
-  async takeover(): Promise<RestartOutlook["takeover"]> {
+  async takeover(): Promise<RestartChecks["takeover"]> {
     const { config } = this.options;
     const { epoch, self: primary, backupquorum, failover } = config.node.merge;
     const needsPolicy = this.needsWitnesses();

@@ -12,7 +12,7 @@ import type { WitnessPolicy } from "../../log/merge/config.ts";
 import { WITNESS_TIMEOUT_TEXT, WITNESS_WAIT_MS } from "../../log/merge/publish/witnessing.ts";
 import type { Answer, AnswerOf, RequestOf, WireRequest } from "../../wire/messages.ts";
 import type { OpenTransport } from "../driver.ts";
-import { fetchReason, isLoopback } from "../os/endpoint.ts";
+import { fetchErrorText, isLoopback } from "../os/endpoint.ts";
 import { readStream } from "../os/read-whole.ts";
 
 type Answered = AnswerOf<"witness.answered">;
@@ -120,7 +120,7 @@ export class WitnessLinks {
       const isRedirect = status >= 300 && status < 400;
       return answered(status, isRedirect ? utf8(headers.get("location") ?? "") : text);
     } catch (cause) {
-      const why = cause instanceof EngineError ? cause.message : fetchReason(cause);
+      const why = cause instanceof EngineError ? cause.message : fetchErrorText(cause);
       const reply = answered(0, utf8(request.signal.aborted ? WITNESS_TIMEOUT_TEXT : why));
       request.abort(); // ends an answer that is too long
       return reply;

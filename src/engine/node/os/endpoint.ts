@@ -40,7 +40,7 @@ export function listenError(endpoint: Endpoint, cause: unknown): EngineError {
 }
 
 /** The runtime's message for a failed request, without its advice to programmers. */
-export const fetchReason = (cause: unknown): string =>
+export const fetchErrorText = (cause: unknown): string =>
   (cause instanceof Error ? cause.message : String(cause)).replace(
     /\. (?:Is the computer able to access the url\?|For more information, pass `verbose: true`.*)$/s,
     "",

@@ -65,7 +65,7 @@ export async function isLocked(path: string): Promise<boolean> {
 }
 
 /** Checks synchronously whether a process holds the lock. Throws if the file cannot be read. */
-export function isLockedNow(path: string): boolean {
+export function isLockedSync(path: string): boolean {
   if (!existsSync(path)) return false;
   const fd = openSync(path, "r");
   try {

@@ -21,7 +21,7 @@ let libc: ReturnType<typeof load> | undefined;
 export type MovableSocket = Pick<Bun.Socket<unknown>, "close">;
 
 /** Duplicates a socket's descriptor and closes the socket. Null means that this failed, and the connection is lost. */
-export function releaseSocket(socket: MovableSocket): number | null {
+export function detachSocket(socket: MovableSocket): number | null {
   libc ??= load();
   if (libc === null)
     throw new EngineError("FAILED", "no C library with dup is found on this system");

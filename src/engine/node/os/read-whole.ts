@@ -47,7 +47,7 @@ export const readText = async (path: string, limit: SizeLimit): Promise<string> 
   decodeText(await readBytes(path, limit));
 
 /** Reads a text file synchronously, up to a limit. Returns null if there is no such regular file. */
-export function readTextNow(path: string, limit: SizeLimit): string | null {
+export function readTextSync(path: string, limit: SizeLimit): string | null {
   const found = existsSync(path) ? statSync(path) : null;
   if (found?.isFile() !== true) return null;
   if (found.size > limit.bytesMax) throw tooLarge(path, limit);

@@ -36,7 +36,7 @@ export function plainEnvironment(): Environment {
 }
 
 /** The environment for a helper process that neither is a node nor starts one. */
-export const selfEnvironment = (heapHintBytes = HEAP_HINT_BYTES): Environment => ({
+export const helperEnvironment = (heapHintBytes = HEAP_HINT_BYTES): Environment => ({
   ...plainEnvironment(),
   BUN_JSC_forceRAMSize: String(heapHintBytes),
 });

@@ -79,7 +79,7 @@ export async function answerFile(
   return errorAnswer("NOT_FOUND", `no such file; the ${name} is at ${PAGES[name].home}`);
 }
 
-export const isPage = ({ target }: HttpRequest): boolean => /^\/ui(?:$|[/?])/.test(target);
+export const isPageRequest = ({ target }: HttpRequest): boolean => /^\/ui(?:$|[/?])/.test(target);
 
 export async function answerPage({ method, target }: HttpRequest): Promise<HttpAnswer> {
   const { path } = splitTarget(target);

@@ -28,7 +28,7 @@ import { AFTER_ALL_NAMES, replicatedKeys } from "../../store/keys.ts";
 import { publicKeyText, publicKeyTexts } from "../../wire/identity.ts";
 import { CONFIG_FILE, type NodeConfig } from "../config/config.ts";
 import { type EditConfig, roleHoldersOf, sameKeys } from "../config/live-config.ts";
-import { withKeys, withMember, withoutMember, withRoles } from "../config/member-text.ts";
+import { withMember, withMemberValues, withoutMember, withRoles } from "../config/member-text.ts";
 import { withReachableQuorums } from "../config/term-text.ts";
 import { putClusterNode } from "../directory/cluster-folder.ts";
 import { describeFailure } from "../driver.ts";
@@ -40,14 +40,14 @@ import type { Disk } from "../store/disk.ts";
 /** A removed member stays connected for this many checks, so that it can learn of its removal. */
 const REMOVAL_GRACE_CHECKS = 5;
 
-export type DecidedHooks = {
+export type MembershipHooks = {
   /** Whether the store is complete. During a sync it is not, and cannot be trusted. */
   isWhole(): boolean;
   take(edit: EditConfig): Promise<unknown>;
   readonly logLine: LineLogger;
 };
 
-export type DecidedMembers = {
+export type MembershipWatch = {
   /**
    * Records that new keys were given for this member. An operator's keys hold until the cluster decides
    * again. Keys from a decision are compared with the store again, since a later decision may have
@@ -62,8 +62,8 @@ type Watched = Pick<NodeConfig, "members" | "self" | "dir" | "merge">;
 export function watchDecidedMembers(
   disk: Pick<Disk, "snapshot">,
   node: Watched,
-  hooks: DecidedHooks,
-): DecidedMembers {
+  hooks: MembershipHooks,
+): MembershipWatch {
   /** The members' public keys to skip: those already written to the config, or overridden by an operator. */
   const passed = new Set<string>();
   /** How many checks have seen each member as removed. */
@@ -214,7 +214,7 @@ function takenOf(
   const roles = (settingsOf(map, id).roles && known?.roles) ?? ADDED_ROLES;
   const edit: EditConfig = (text) =>
     isReplaced
-      ? withKeys(text, id, texts, join(dir, CONFIG_FILE))
+      ? withMemberValues(text, id, texts, join(dir, CONFIG_FILE))
       : withMember(text, { name: id, roles, ...address, ...texts });
   return { member: { id, ...texts }, isNew: known === undefined, edit };
 }

@@ -17,7 +17,7 @@ const copyOf = (row: VersionedRow | undefined): VersionedRow | undefined =>
   row && { value: row.value.slice(), wroteAt: row.wroteAt };
 
 /** Adds a row cache to a disk, for the keys of `replicated` that have this prefix. */
-export function withRecentRows(disk: StepDisk, prefix: Uint8Array): StepDisk {
+export function withRowCache(disk: StepDisk, prefix: Uint8Array): StepDisk {
   const rows = new Map<string, VersionedRow | undefined>();
   let commitCount = 0;
   const committed = (): void => void commitCount--;

@@ -34,7 +34,7 @@ import type { PaxosState } from "../../paxos/state.ts";
 import { acceptsKeys } from "../../store/keys.ts";
 import { DEFAULT_LIMITS, SYNC_TIMING, type SyncConfig } from "../../sync/state.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
-import { type MemberConfig, type NodeConfig, votersOf } from "../config/config.ts";
+import { initialVoters, type MemberConfig, type NodeConfig } from "../config/config.ts";
 import { CORE_TICK_BUDGET_MS, type Driver, openDriver } from "../driver.ts";
 import { MemberLinks } from "../link/member-links.ts";
 import { random } from "../os/random.ts";
@@ -49,7 +49,7 @@ import {
   holdSnapshot,
   type SnapshotLimits,
 } from "./held-snapshot.ts";
-import { withRecentRows } from "./recent-rows.ts";
+import { withRowCache } from "./recent-rows.ts";
 import { ReplicaTrace } from "./trace.ts";
 
 /** The number of recent Paxos versions that are kept when the history is trimmed. */
@@ -114,7 +114,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
     isWatched,
   });
   const links = new MemberLinks(node, hooks.linkLost);
-  const stepDisk = withRecentRows(disk, utf8("table/"));
+  const stepDisk = withRowCache(disk, utf8("table/"));
   const applied = new AppliedReplica(core, { ...stepDisk, views: () => disk.views() });
   const trace = new ReplicaTrace();
   /**
@@ -346,7 +346,7 @@ function paxosConfig(node: NodeConfig, birth: Uint8Array): PaxosConfig {
     self: node.self.name,
     birth,
     isBackup: isBackup(node.dir),
-    members: votersOf(node),
+    members: initialVoters(node),
     foundingOps: hasOneBinary ? FINALIZE_OPS : [PUT_FINALIZED],
     timing: PAXOS_TIMING,
     keepCount: KEEP_COUNT,

@@ -19,7 +19,7 @@ import type { DataDisks } from "../data-disks/data-disks.ts";
 import { type HostOptions, NodeHost } from "../host/host.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Disk } from "../store/disk.ts";
-import { commitServiceRows, cursorRowsOn } from "../store/service-rows.ts";
+import { commitServiceRows, cursorStoreOn } from "../store/service-rows.ts";
 
 type Options = Pick<HostOptions, "mark" | "halt"> &
   Pick<S3Deps, "isGateOpen" | "setServing"> & {
@@ -46,7 +46,7 @@ export class NodeS3Deps extends NodeHost implements S3Deps {
     super({ ...options, folder: "small", request: options.replica.request });
     this.settings = options.config.s3;
     this.small = smallChunksOn(options.disk, (error) => this.halt(error));
-    this.notes = cursorRowsOn(options.disk, (error) => this.halt(error));
+    this.notes = cursorStoreOn(options.disk, (error) => this.halt(error));
     this.isGateOpen = options.isGateOpen;
     this.setServing = options.setServing;
     this.replica = options.replica;

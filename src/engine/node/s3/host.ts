@@ -29,7 +29,7 @@ import type { ChunkSpan } from "../../s3/chunks/transfer/reader.ts";
 import { hasFormat3, isS3Used } from "../../s3/metadata/format.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
-import { ownUrlOf } from "../config/security-config.ts";
+import { advertisedUrl } from "../config/security-config.ts";
 import { answerConsole, type ConsoleParts } from "../console/answer.ts";
 import type { DataDisks } from "../data-disks/data-disks.ts";
 import { fingerprintAnswer } from "../http/fingerprint.ts";
@@ -47,8 +47,8 @@ import type { Disk } from "../store/disk.ts";
 import { REAL_CLOCK } from "../task-deps.ts";
 import { NodeS3Deps } from "./deps.ts";
 import { S3Lanes } from "./lanes.ts";
-import { answerForLog, isForLog } from "./log-requests.ts";
-import type { PresetStart } from "./presets.ts";
+import { answerAuditRequest, isAuditRequest } from "./log-requests.ts";
+import type { PresetApplier } from "./presets.ts";
 import { ClusterSecret } from "./secret.ts";
 
 const CONNECTIONS_MAX = 4_096;
@@ -64,7 +64,7 @@ export type S3Hooks = {
   readonly times: RequestTimes;
   readonly reads: LargeReads;
   readonly dataDisks: DataDisks;
-  readonly presets: PresetStart;
+  readonly presets: PresetApplier;
   readonly minio: GatewayOptions["minio"];
   health(): Health;
   /** Returns access to the log, or null until the log is open. */
@@ -135,7 +135,9 @@ export class S3Host {
   /** The URL of this node's S3 port, or null if it has none. */
   get url(): string | null {
     const at = this.node.listen.s3;
-    return at === null || this.port === 0 ? null : ownUrlOf(this.node, { ...at, port: this.port });
+    return at === null || this.port === 0
+      ? null
+      : advertisedUrl(this.node, { ...at, port: this.port });
   }
 
   /** Opens the console's port, if the node serves S3. Its clients are served like those of S3. */
@@ -161,7 +163,7 @@ export class S3Host {
   }
 
   get consoleUrl(): string | null {
-    return this.consoleAt && ownUrlOf(this.node, this.consoleAt);
+    return this.consoleAt && advertisedUrl(this.node, this.consoleAt);
   }
 
   open(disk: Disk, replica: Replica): void {
@@ -174,8 +176,8 @@ export class S3Host {
       mark: hooks.mark,
       halt: hooks.halt,
       answer: (request) =>
-        isForLog(request)
-          ? futureOf(answerForLog(hooks.log(), request))
+        isAuditRequest(request)
+          ? futureOf(answerAuditRequest(hooks.log(), request))
           : spawn(table.answer(request)),
       isGateOpen: () => this.server !== null && hooks.health().ready && !this.secret.isWrong(),
       setServing: (isServing) => futureOf(this.setServing(isServing)),
@@ -251,7 +253,7 @@ export class S3Host {
   /** Handles a request from another member. */
   async request(body: WireRequest): Promise<Answer> {
     if (this.table === null) return refused("NOT_READY", "the chunk store is not open");
-    if (isForLog(body)) return answerForLog(this.hooks.log(), body);
+    if (isAuditRequest(body)) return answerAuditRequest(this.hooks.log(), body);
     if (body.kind !== "chunk.secret") {
       const answer = await toPromise(this.table.answer(body));
       // The block can be freed: it is on disk, and its frame was decrypted into a buffer of its own.

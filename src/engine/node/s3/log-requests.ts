@@ -11,9 +11,10 @@ import type { LogPort } from "../log/log-routes.ts";
 
 type ForLog = RequestOf<"chunk.log-add" | "chunk.log-find">;
 
-export const isForLog = (body: WireRequest): body is ForLog => body.kind.startsWith("chunk.log-");
+export const isAuditRequest = (body: WireRequest): body is ForLog =>
+  body.kind.startsWith("chunk.log-");
 
-export async function answerForLog(port: LogPort | null, body: ForLog): Promise<Answer> {
+export async function answerAuditRequest(port: LogPort | null, body: ForLog): Promise<Answer> {
   if (port === null) return refused("NOT_READY", "the log is not open");
   const { self, storages, frontends } = port.node.merge;
   if (!(body.kind === "chunk.log-add" ? storages : frontends).includes(self))

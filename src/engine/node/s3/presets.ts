@@ -21,7 +21,7 @@ const REPORT_LOOK_MS = 1_000;
 const TIMEOUT_MS = 60_000;
 const RETRY_MS = 5_000;
 
-export class PresetStart {
+export class PresetApplier {
   private readonly presets: Presets | undefined;
   private readonly events: EventLog;
   private readonly closed = new AbortController();

@@ -4,7 +4,7 @@
  */
 import { startTls } from "../http/certificate.ts";
 import type { MovedClient } from "../lane/port.ts";
-import { adoptSocket, releaseSocket } from "../os/move-socket.ts";
+import { adoptSocket, detachSocket } from "../os/move-socket.ts";
 import { S3_LIMITS, S3Connection, type S3Handler, type S3Limits } from "./connection.ts";
 
 const CHECKS_PER_DEADLINE = 4;
@@ -60,7 +60,7 @@ export class S3Server {
       const address = (raw.remoteAddress ?? "").replace(/^::ffff:(?=\d+\.)/, "");
       const socket = pem === null ? raw : startTls(raw, { pem }, handlers)[1];
       const leave = (rest: Uint8Array): void => {
-        const moved = releaseSocket(raw);
+        const moved = detachSocket(raw);
         if (moved !== null) leaving = { fd: moved, pem, isConsole, unread: rest };
       };
       const tlsVersion = (): number | null =>

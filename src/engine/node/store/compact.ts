@@ -33,7 +33,7 @@ export type CompactionResult = {
  * Passes every row of a snapshot to `write`, in chunks, and returns the count. Throws STORE_CORRUPT
  * if a row is damaged or missing.
  */
-export async function copyChunks(
+export async function copyRowBatches(
   rows: StoreSnapshot,
   write: (chunk: Uint8Array) => Promise<void>,
 ): Promise<number> {
@@ -72,7 +72,7 @@ export async function writeCompactedCopy<Name extends string>(
     using snapshot = source.snapshot();
     let rows = 0;
     for (const name of names)
-      rows += await copyChunks(snapshot.stores[name], (chunk) => {
+      rows += await copyRowBatches(snapshot.stores[name], (chunk) => {
         onChunk();
         return copy.stores[name].commit([], 0, [chunk]);
       });

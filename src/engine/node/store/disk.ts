@@ -35,18 +35,18 @@ import {
   retryUntilNoReaders,
   writeCompactedCopy,
 } from "./compact.ts";
-import { changeFile, type FileCalls, fileCalls, insidePath } from "./file-changes.ts";
+import { changeFile, confinedPath, type FileCalls, fileCalls } from "./file-changes.ts";
 import type { Flusher } from "./flusher.ts";
 import { storeFreeBytesOf } from "./free-space.ts";
 import { JOURNAL_FILE, type JournalStore, makeJournal, openJournal } from "./journal.ts";
 import { journalExists } from "./journal-files.ts";
 import { MappedPages } from "./mapped-pages.ts";
 import {
+  ASSUMED_RANGE_ROWS,
   DiskSnapshot,
-  ENVIRONMENTS,
+  ENVIRONMENT_BY_DB,
   type EnvironmentName,
   type LmdbName,
-  RANGE_READS,
 } from "./snapshot.ts";
 
 export type DiskWrite = {
@@ -281,7 +281,7 @@ class RealDisk implements Disk {
     const read = (view: number): StoreSnapshot => {
       const found = open.get(view);
       invariant(found !== undefined, `view ${view} of ${this.dir} is read while it is open`);
-      this.pages.reading(RANGE_READS);
+      this.pages.reading(ASSUMED_RANGE_ROWS);
       return found;
     };
     return {
@@ -308,7 +308,7 @@ class RealDisk implements Disk {
     if (write.db === "accepts") return this.vote(write);
     const { db } = write;
     const done =
-      this.compacting.get(ENVIRONMENTS[db])?.then(() => this.perform(db, write)) ??
+      this.compacting.get(ENVIRONMENT_BY_DB[db])?.then(() => this.perform(db, write)) ??
       this.perform(db, write);
     const settle = (): void => {
       if (db === "replicated") this.freeSpace = null;
@@ -331,7 +331,7 @@ class RealDisk implements Disk {
   ): Promise<void> {
     for (const change of files)
       for (const file of change.change === "rename" ? [change.file, change.to] : [change.file])
-        insidePath(this.dir, file);
+        confinedPath(this.dir, file);
     const hasBatch = batch.length + copied.length + local.length > 0;
     if (hasBatch && files.length > 0) this.requireRoom(batch, files);
     invariant(local.length === 0 || db === "replicated", "local rows go beside replicated ones");
@@ -340,7 +340,7 @@ class RealDisk implements Disk {
     if (db === "replicated" && local.length === 0) this.environment("store").checkPlaces(db, batch);
     const batches = local.length === 0 ? { [db]: batch } : { [db]: batch, local };
     const commit = (): Promise<void> =>
-      this.environment(ENVIRONMENTS[db]).commit(
+      this.environment(ENVIRONMENT_BY_DB[db]).commit(
         batches,
         wroteAt,
         copied.length === 0 ? undefined : { [db]: copied },

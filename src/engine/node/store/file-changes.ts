@@ -42,7 +42,7 @@ export const fileCalls: FileCalls = {
 };
 
 /** The absolute path of a core's file. */
-export function insidePath(dir: string, file: string): string {
+export function confinedPath(dir: string, file: string): string {
   const parts = file.split("/");
   const plain = parts.every(
     (part) => part !== "" && part !== "." && part !== ".." && !part.includes("\0"),
@@ -63,7 +63,7 @@ export async function changeFile(dir: string, change: FileChange, calls: FileCal
       case "replace":
         return await replace(dir, change.file, change.bytes, calls);
       case "rename":
-        await calls.rename(insidePath(dir, change.file), insidePath(dir, change.to));
+        await calls.rename(confinedPath(dir, change.file), confinedPath(dir, change.to));
         return await syncFolders(dir, [change.file, change.to], calls);
       default:
         return unreachable(change);
@@ -86,7 +86,7 @@ async function append(
   bytes: Uint8Array,
   calls: FileCalls,
 ): Promise<void> {
-  const path = insidePath(dir, name);
+  const path = confinedPath(dir, name);
   const file = await openForAppend(dir, path, calls);
   try {
     const { size } = await file.stat();
@@ -124,7 +124,7 @@ async function replace(
   bytes: Uint8Array,
   calls: FileCalls,
 ): Promise<void> {
-  const path = insidePath(dir, name);
+  const path = confinedPath(dir, name);
   const temp = join(dirname(path), `.${basename(path)}.tmp`);
   await makeFolder(dir, path, calls);
   const file = await calls.open(temp, "w", FILE_MODE);
@@ -155,12 +155,12 @@ async function syncFolders(dir: string, files: readonly string[], calls: FileCal
 }
 
 export function fileSize(dir: string, file: string): number | null {
-  return statSync(insidePath(dir, file), { throwIfNoEntry: false })?.size ?? null;
+  return statSync(confinedPath(dir, file), { throwIfNoEntry: false })?.size ?? null;
 }
 
 /** Reads bytes `[from, to)`, clipped to the end of the file. Null if the file does not exist. */
 export function fileRead(dir: string, file: string, from: number, to: number): Uint8Array | null {
-  const path = insidePath(dir, file);
+  const path = confinedPath(dir, file);
   let fd: number;
   try {
     fd = openSync(path, "r");

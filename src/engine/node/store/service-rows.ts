@@ -26,7 +26,7 @@ export function commitServiceRows(
   return futureOf(disk.write({ db, batch }).then(() => true, failed));
 }
 
-export function cursorRowsOn(disk: Pick<Disk, "snapshot" | "write">, halt: Halt): CursorStore {
+export function cursorStoreOn(disk: Pick<Disk, "snapshot" | "write">, halt: Halt): CursorStore {
   return {
     get(key) {
       using snap = disk.snapshot();
@@ -42,4 +42,4 @@ export const scrubScheduleOn = (
   periodMs: number,
   halt: Halt,
 ): ScrubSchedule =>
-  new ScrubSchedule({ ...REAL_CLOCK, notes: cursorRowsOn(disk, halt) }, name, periodMs);
+  new ScrubSchedule({ ...REAL_CLOCK, notes: cursorStoreOn(disk, halt) }, name, periodMs);

@@ -12,14 +12,14 @@ import type { MappedPages } from "./mapped-pages.ts";
 export type EnvironmentName = "store" | "log" | "small";
 
 export type LmdbName = Exclude<Db, "accepts">;
-export const ENVIRONMENTS: Readonly<Record<LmdbName, EnvironmentName>> = {
+export const ENVIRONMENT_BY_DB: Readonly<Record<LmdbName, EnvironmentName>> = {
   replicated: "store",
   local: "store",
   log: "log",
   small: "small",
 };
 /** The assumed row count of a range without a limit. Most ranges are short. */
-export const RANGE_READS = 4;
+export const ASSUMED_RANGE_ROWS = 4;
 
 /** A snapshot of a node's databases. It opens each LMDB read transaction on first use. */
 export class DiskSnapshot implements KeyedSnapshot, Disposable {
@@ -74,7 +74,7 @@ export class DiskSnapshot implements KeyedSnapshot, Disposable {
     to: Uint8Array,
     options?: RangeOptions,
   ): Iterable<readonly [Uint8Array, Uint8Array]> {
-    this.pages.reading(options?.limit ?? RANGE_READS);
+    this.pages.reading(options?.limit ?? ASSUMED_RANGE_ROWS);
     return this.store(db)?.iterate(from, to, options) ?? [];
   }
 
@@ -104,7 +104,7 @@ export class DiskSnapshot implements KeyedSnapshot, Disposable {
       this.accepts ??= this.openAccepts();
       return this.accepts;
     }
-    const name = ENVIRONMENTS[db];
+    const name = ENVIRONMENT_BY_DB[db];
     this.opened ??= new Map();
     let found = this.opened.get(name);
     if (found === undefined) {

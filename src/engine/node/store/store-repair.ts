@@ -25,7 +25,7 @@ export const storeFile = (dir: string): string => join(dir, "store", "data.mdb")
 export const damagedFile = (dir: string): string => join(dir, "store", "damaged.mdb");
 
 /** Checks the store and returns its first fault, or null. The callback gets the number of pages read so far. */
-export async function storeFault(
+export async function findStoreDamage(
   dir: string,
   reach: AuditDepth,
   showProgress: (pages: number) => void = () => {},
@@ -50,7 +50,7 @@ export async function hasDamage(dir: string): Promise<boolean> {
     if (isDamage(error)) return true;
     throw error;
   }
-  return (await storeFault(dir, "values")) !== null;
+  return (await findStoreDamage(dir, "values")) !== null;
 }
 
 /** Takes the store's file out of use. It is kept as `store/replaced.mdb`, which nothing opens. */

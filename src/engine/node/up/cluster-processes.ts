@@ -14,16 +14,16 @@ import { readRunning } from "../config/running.ts";
 import { urlOf } from "../config/security-config.ts";
 import type { ReadyLine } from "../daemon/start.ts";
 import type { Cluster, ClusterNode } from "../directory/cluster-folder.ts";
-import { fetchNode, trustCluster } from "../http/fetch-node.ts";
+import { fetchNode, useClusterAccess } from "../http/fetch-node.ts";
 import { streamTextLines } from "../log/step-process.ts";
 import { makeFirstHead, runStep } from "../log/steps.ts";
-import { fetchReason } from "../os/endpoint.ts";
+import { fetchErrorText } from "../os/endpoint.ts";
 import { IdleTimeout } from "../os/idle-timeout.ts";
 import { lockFile } from "../os/lock.ts";
 import { daemonEnvironment, selfCommand } from "../os/self.ts";
 import { startCommand } from "../os/start-command.ts";
 import { CONSOLE_VARIABLE } from "./console-ports.ts";
-import { formatNodeLine, formatUpLine, nodeLogArgs, type UpLog } from "./node-lines.ts";
+import { formatNodeLine, formatUpLine, nodeLogArgs, type UpLogOptions } from "./node-lines.ts";
 
 /** The timeout for a silent node at startup. A node opens within a second, or reports progress on a large store. */
 const READY_MS = 60_000;
@@ -48,7 +48,7 @@ export type LocalClusterOptions = {
   readonly restart: boolean;
   /** The console port of each node, in the order of the nodes. */
   readonly consolePorts?: readonly number[];
-  readonly log: UpLog;
+  readonly log: UpLogOptions;
   /** Prints one log line. */
   readonly logLine: (text: string) => void;
 };
@@ -128,7 +128,7 @@ export class ClusterProcesses {
    */
   private async awaitReady(node: ClusterNode): Promise<void> {
     const config = await loadNode(node.dir);
-    trustCluster(config);
+    useClusterAccess(config);
     this.logUrls.set(node.id, urlOf(config, node.log));
     for (const deadline = readyDeadline(); ; ) {
       const missing = await missingOf(urlOf(config, node.admin), config.adminToken);
@@ -280,7 +280,7 @@ async function missingOf(url: string, token: string | null): Promise<string | nu
     return answer.ok ? null : text;
   } catch (error) {
     if (error instanceof EngineError) throw error; // a retry cannot fix an untrusted certificate
-    return fetchReason(error);
+    return fetchErrorText(error);
   }
 }
 

@@ -3,8 +3,8 @@
  * refuse a `config.toml` that names one. A cluster gets the same ports each time, if they are free.
  */
 import { EngineError } from "../../base/errors.ts";
-import { type Cluster, freePorts } from "../directory/cluster-folder.ts";
-import { servicePortsBeside } from "../directory/service-ports.ts";
+import { type Cluster, findFreePorts } from "../directory/cluster-folder.ts";
+import { takenServicePorts } from "../directory/service-ports.ts";
 import { type Endpoint, LOOPBACK_HOST } from "../os/endpoint.ts";
 
 export const CONSOLE_VARIABLE = "CAIRN_UP_CONSOLE_PORT";
@@ -12,11 +12,13 @@ export const CONSOLE_VARIABLE = "CAIRN_UP_CONSOLE_PORT";
 /** Picks a console port for each node, or none at all if too few are free. */
 export async function consolePorts({ nodes, id }: Cluster): Promise<number[]> {
   const taken = nodes.flatMap(({ peer, admin, log }) => [peer.port, admin.port, log.port]);
-  taken.push(...(await servicePortsBeside(nodes[0]?.dir ?? "")));
-  return freePorts(nodes.length, taken, Bun.hash.crc32(id) / 2 ** 32).catch((error: unknown) => {
-    if (error instanceof EngineError && error.code === "UNAVAILABLE") return [];
-    throw error;
-  });
+  taken.push(...(await takenServicePorts(nodes[0]?.dir ?? "")));
+  return findFreePorts(nodes.length, taken, Bun.hash.crc32(id) / 2 ** 32).catch(
+    (error: unknown) => {
+      if (error instanceof EngineError && error.code === "UNAVAILABLE") return [];
+      throw error;
+    },
+  );
 }
 
 /** Returns the console address that `cairn up` assigned to this node, or null if it did not start the node. */

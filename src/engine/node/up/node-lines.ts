@@ -4,35 +4,35 @@
  */
 import {
   formatEvent,
-  isAtLeast,
   type LogFormat,
   type LogLevel,
+  meetsLevel,
   parseEvent,
 } from "../events/event.ts";
 
-export type UpLog = { readonly level: LogLevel; readonly format: LogFormat };
+export type UpLogOptions = { readonly level: LogLevel; readonly format: LogFormat };
 
 /** Returns a node's logging options. It always logs `info` events, which show that a slow start is alive. */
-export const nodeLogArgs = ({ level }: UpLog): string[] => [
+export const nodeLogArgs = ({ level }: UpLogOptions): string[] => [
   "--log-format=json",
   `--log-level=${level === "debug" ? level : "info"}`,
 ];
 
 /** Reformats a node's log line, or returns null if it is below the level. Lines that are not events always show. */
 export function formatNodeLine(
-  { level, format }: UpLog,
+  { level, format }: UpLogOptions,
   node: string,
   line: string,
 ): string | null {
   const event = parseEvent(line);
   if (event === null)
     return format === "text" ? `${node}: ${line}` : jsonLine("error", line, { node });
-  if (!isAtLeast(event.level, level)) return null;
+  if (!meetsLevel(event.level, level)) return null;
   return formatEvent({ ...event, fields: { node, ...event.fields } }, format);
 }
 
 /** A line of `cairn up` itself: plain text, unless the log is JSON. */
-export const formatUpLine = ({ format }: UpLog, level: LogLevel, text: string): string =>
+export const formatUpLine = ({ format }: UpLogOptions, level: LogLevel, text: string): string =>
   format === "text" ? text : jsonLine(level, text, {});
 
 const jsonLine = (level: LogLevel, message: string, fields: Record<string, string>): string =>

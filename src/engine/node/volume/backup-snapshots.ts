@@ -12,7 +12,7 @@ import type { VolumeNode } from "../../volume/node.ts";
 const DELETE_MS = 2_000;
 
 /** Deletes the snapshots that ended backups left behind. Any that fails is retried by the next call. */
-export function* deleteLeftSnapshots(
+export function* deleteOrphanSnapshots(
   node: VolumeNode,
   isLeft: (hold: string, taker: string) => Task<boolean>,
 ): Task {

@@ -6,7 +6,7 @@ import { concatBytes } from "../../base/bytes.ts";
 import type { Transport } from "../../volume/nbd/output.ts";
 import { REQUEST_BYTES } from "../../volume/nbd/protocol.ts";
 import { isDisconnect } from "../../volume/nbd/request.ts";
-import { releaseSocket } from "../os/move-socket.ts";
+import { detachSocket } from "../os/move-socket.ts";
 
 /** A client that is being closed has this long to read its last replies. */
 const LINGER_MS = 2_000;
@@ -50,7 +50,7 @@ export class ClientSocket implements Transport {
   release(): number | null {
     if (this.isClosing || this.queue.length > 0) return null;
     this.isClosing = true;
-    return releaseSocket(this.socket);
+    return detachSocket(this.socket);
   }
 
   write(bytes: Uint8Array): void {

@@ -21,9 +21,9 @@ import type { LaneConfig } from "../lane/protocol.ts";
 import type { Channel } from "../link/channel.ts";
 import { openStream } from "../link/link.ts";
 import type { StreamHooks } from "../link/listener.ts";
-import { addressesOf } from "../link/member-links.ts";
+import { addressLookup } from "../link/member-links.ts";
 import { REAL_CLOCK } from "../task-deps.ts";
-import { deleteLeftSnapshots } from "./backup-snapshots.ts";
+import { deleteOrphanSnapshots } from "./backup-snapshots.ts";
 import { type Dial, NbdExports } from "./exports.ts";
 import { NodeVolumeHost } from "./host.ts";
 import { VolumeLinks } from "./links.ts";
@@ -100,7 +100,7 @@ export class VolumeLane {
       answer: (call) => answerVolumeCall(open().node, call),
       metrics: () => volumeMetrics(open().node),
       deleteLeftSnapshots: (only) =>
-        deleteLeftSnapshots(open().node, function* (hold, taker) {
+        deleteOrphanSnapshots(open().node, function* (hold, taker) {
           return (only ?? hold) === hold && (yield* main.call("isLeft", hold, taker));
         }),
       handOver: () => handOverVolumes(open().node, REAL_CLOCK),
@@ -138,7 +138,7 @@ class OpenVolumes {
 
   constructor(options: Options, main: Pipe<VolumeMainCalls>, counter: number, lane: LaneContext) {
     const { config } = options;
-    const addressOf = addressesOf(config);
+    const addressOf = addressLookup(config);
     const dial: Dial = (to, first, hooks) =>
       this.host.members().includes(to) ? openStream(addressOf(to), first, hooks) : null;
     const halt = (error: EngineError): void => {
