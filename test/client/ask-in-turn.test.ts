@@ -4,7 +4,7 @@ import { requestCluster } from "../../src/engine/client/ask-in-turn.ts";
 import { requestKv } from "../../src/engine/client/kv.ts";
 import { VolumeClient } from "../../src/engine/client/volume.ts";
 import { callAdminPort } from "../../src/engine/node/http/admin-client.ts";
-import { OlderRelease } from "../../src/engine/operations/admin-calls.ts";
+import { OldReleaseError } from "../../src/engine/operations/admin-calls.ts";
 import { statusOf } from "../admin/made-up.ts";
 import { answer, clusterOf, FakeNode } from "../cmd/fake-node.ts";
 import { UpBench } from "../node/up-bench.ts";
@@ -92,7 +92,7 @@ test.each([
   using next = new FakeNode("b", () => answer('{"volumes":[]}'));
   const error = await callAdminPort(old.client, "GET /volumes", TIMEOUT_MS).catch((error) => error);
   const listed = await new VolumeClient(clusterOf(old, next), TIMEOUT_MS).list().catch(() => null);
-  expect([error instanceof OlderRelease, listed]).toEqual([isOlder, isOlder ? [] : null]);
+  expect([error instanceof OldReleaseError, listed]).toEqual([isOlder, isOlder ? [] : null]);
 });
 
 test("a node that hangs has its share of a short timeout, not all of it", async () => {

@@ -8,7 +8,7 @@ import { type NodeStatus, nodeStatus } from "../../src/engine/admin/answers.ts";
 import { schemaErrorIn } from "../../src/engine/admin/shape.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import type { NodeAnswer } from "../../src/engine/client/cluster.ts";
-import { assessLogLoss, burnText } from "../../src/engine/operations/log/burn.ts";
+import { assessLogLoss, logLossText } from "../../src/engine/operations/log/burn.ts";
 import { type MergeView, mergeViewOf } from "../../src/engine/operations/log/view.ts";
 import { statusOf } from "../admin/made-up.ts";
 
@@ -226,7 +226,7 @@ describe("no signed entry is lost while one copy is left; the rest is fetched ag
 
   test("nothing signed is lost while one copy of it is left; the rest comes again from the storage nodes", () => {
     const view = three(70, [100, 70, 40]);
-    expect(burnText(assessLogLoss(view, primary(view), ["a"]), "a").split("\n")).toEqual([
+    expect(logLossText(assessLogLoss(view, primary(view), ["a"]), "a").split("\n")).toEqual([
       "If the disks of a were lost:",
       "  signed    nothing is lost, b has it all",
       "  unsigned  entries 70 to 99 lose their place in the order, and are merged again from the storage nodes",
@@ -234,10 +234,10 @@ describe("no signed entry is lost while one copy is left; the rest is fetched ag
       "  signing   stops: a is the primary, and the log's key was in its directory",
       "Signed entries are lost only if all of these disks are: a, b.",
     ]);
-    expect(burnText(assessLogLoss(view, primary(view), ["a", "b"]), "a")).toContain(
+    expect(logLossText(assessLogLoss(view, primary(view), ["a", "b"]), "a")).toContain(
       "  signed    entries 40 to 69 are lost\n",
     );
-    expect(burnText(assessLogLoss(view, primary(view), []), "a")).toBe(
+    expect(logLossText(assessLogLoss(view, primary(view), []), "a")).toBe(
       "Signed entries are lost only if all of these disks are: a, b.",
     );
   });

@@ -18,7 +18,7 @@ import { overviewMetrics } from "../../src/engine/node/overview/metrics.ts";
 import { httpReportSource } from "../../src/engine/node/overview/route.ts";
 import { REAL_CLOCK } from "../../src/engine/node/task-deps.ts";
 import type { AdminNode } from "../../src/engine/operations/admin-calls.ts";
-import { avoidedStores, drainObstacles } from "../../src/engine/operations/drain-obstacles.ts";
+import { drainObstacles, gatewayObstacles } from "../../src/engine/operations/drain-obstacles.ts";
 import { gatherReports } from "../../src/engine/operations/gather.ts";
 import { QUIET_METRICS, s3StatusOf, statusOf, volumeOf } from "../admin/made-up.ts";
 
@@ -463,7 +463,7 @@ test("drain waits if another member answers at the node's address", async () => 
 test("drain waits for a gateway that does not say which chunk stores it uses", async () => {
   const health = assessInDetail(await gather(all()), new Date());
   const silent = { node: "c", answer: LATE };
-  expect(avoidedStores(health, "b", [silent])).toEqual([expect.stringContaining("too late")]);
+  expect(gatewayObstacles(health, "b", [silent])).toEqual([expect.stringContaining("too late")]);
 });
 
 /** Three storage nodes with automatic failover, in these zones. */

@@ -24,7 +24,7 @@ import { createCluster, readCluster } from "../../src/engine/node/directory/clus
 import { writeMemberKeys } from "../../src/engine/node/directory/replace.ts";
 import { parseEndpoint } from "../../src/engine/node/os/endpoint.ts";
 import { lockFile } from "../../src/engine/node/os/lock.ts";
-import { ADDED_ROLES } from "../../src/engine/operations/members/roles.ts";
+import { INVITEE_ROLES } from "../../src/engine/operations/members/roles.ts";
 import { publicKeyText } from "../../src/engine/wire/identity.ts";
 
 let data: string;
@@ -374,7 +374,7 @@ describe("a member's section", () => {
   const keys = { key: textOf(7), cosignerKey: textOf(8), receiptKey: textOf(9) };
   const d: MemberText = {
     name: "d",
-    roles: ADDED_ROLES,
+    roles: INVITEE_ROLES,
     peer: "delta:1",
     log: "delta:2",
     admin: "delta:3",

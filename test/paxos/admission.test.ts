@@ -1,10 +1,10 @@
 /** What a member writes into the config of a disk that it has admitted. */
 import { expect, test } from "bun:test";
-import { votersFor } from "../../src/engine/operations/join/admission.ts";
+import { votersForJoiner } from "../../src/engine/operations/join/admission.ts";
 
 const members = [..."abc"].map((id, at) => ({ id, number: at + 1, birth: Uint8Array.of(at + 1) }));
 const birthsFrom = (version: number, isFounder: boolean) =>
-  votersFor({ map: () => ({ version, members }), isFounder }, "b", Uint8Array.of(0)).map(
+  votersForJoiner({ map: () => ({ version, members }), isFounder }, "b", Uint8Array.of(0)).map(
     ({ birth }) => birth[0],
   );
 

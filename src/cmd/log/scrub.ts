@@ -9,7 +9,7 @@ import { namedNode } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
 import { mustBeMainLog } from "../../engine/client/log.ts";
 import {
-  scrubCodeOf,
+  scrubErrorCode,
   scrubLines,
   scrubLogs,
   scrubModeOf,
@@ -44,7 +44,7 @@ export const logScrub = command({
     const rows = await runOperation(ctx, cluster, (deps) => scrubLogs(deps, named, mode));
     if (rows === null) return;
     await ctx.answer(rows, rows.flatMap(scrubLines).join("\n"));
-    const code = scrubCodeOf(rows);
+    const code = scrubErrorCode(rows);
     if (code !== null) ctx.exitWith(errorTable[code].exit);
   },
 });

@@ -10,13 +10,13 @@ import { discoverCluster } from "../../engine/client/discover.ts";
 import { mustBeMainLog } from "../../engine/client/log.ts";
 import { toPromise } from "../../engine/host/task.ts";
 import { REAL_ADMIN_DEPS } from "../../engine/node/task-deps.ts";
-import { assessLogLoss, burnedNodes, burnText } from "../../engine/operations/log/burn.ts";
+import { assessLogLoss, logLossText, parseBurnOption } from "../../engine/operations/log/burn.ts";
 import {
   fetchMergeView,
   type MergeView,
   mergeViewOf,
   type PrimaryView,
-  primaryIn,
+  requirePrimaryView,
 } from "../../engine/operations/log/view.ts";
 import { POLL_TIMEOUT_MS, pollAndDisplay } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";
@@ -184,12 +184,12 @@ export const mergeExplain = command({
     const view = await toPromise(
       fetchMergeView({ ...REAL_ADMIN_DEPS, cluster, timeoutMs: ctx.timeoutMs }),
     );
-    const merge = primaryIn(view);
+    const merge = requirePrimaryView(view);
     if (ctx.options.burn !== undefined) {
       if (ctx.options.k !== undefined)
         throw new EngineError("BAD_OPTION", "--burn and --k are mutually exclusive");
-      const burned = assessLogLoss(view, merge, burnedNodes(ctx.options.burn, view));
-      return ctx.answer(burned, burnText(burned, view.primary ?? "primary"));
+      const burned = assessLogLoss(view, merge, parseBurnOption(ctx.options.burn, view));
+      return ctx.answer(burned, logLossText(burned, view.primary ?? "primary"));
     }
     const k = ctx.options.k ?? merge.k;
     if (k > merge.standings.length)

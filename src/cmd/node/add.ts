@@ -12,7 +12,7 @@ import { taskOf } from "../../engine/host/task.ts";
 import { makeFolder, resolveDirOption } from "../../engine/node/os/make-folder.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
 import { addMember, membersBeforeAdd } from "../../engine/operations/members/add.ts";
-import { mapVoters } from "../../engine/operations/members/members-now.ts";
+import { toPaxosVoters } from "../../engine/operations/members/members-now.ts";
 import { becomeOwnerFor } from "../../engine/store/os/owner.ts";
 import { runOperation } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
@@ -90,7 +90,7 @@ export const nodeAdd = command({
     const plan = await planAddedNode(id, dir, sibling, host);
     const votes = !ctx.options["no-vote"];
     const make = () =>
-      makeFolder("--dir", dir).then(() => createAddedNode(plan, mapVoters(members)));
+      makeFolder("--dir", dir).then(() => createAddedNode(plan, toPaxosVoters(members)));
     const invited = await runOperation(ctx, cluster, (deps) =>
       addMember(deps, members, { ...plan, votes }, () => taskOf(make())),
     );

@@ -15,7 +15,7 @@ import { callAdminPort } from "../../engine/node/http/admin-client.ts";
 import { endpointText } from "../../engine/node/os/endpoint.ts";
 import { makeFolder, resolveDirOption } from "../../engine/node/os/make-folder.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
-import { type MapMember, mapVoters } from "../../engine/operations/members/members-now.ts";
+import { type MapMember, toPaxosVoters } from "../../engine/operations/members/members-now.ts";
 import {
   commitReplacement,
   confirmReplacement,
@@ -97,7 +97,7 @@ export const nodeReplace = command({
     const changed = listedIn.filter((each) => each !== null);
     becomeOwnerOf(dir, ...changed);
     becomeOwnerFor(dir, local[0] ?? dir, ...changed);
-    const options = { host, voters: mapVoters(members) };
+    const options = { host, voters: toPaxosVoters(members) };
     const { isNewIdentity, isDamaged } = await checkReplaceable(dir, id, siblings, options);
     const kept = isDamaged
       ? ` Its damaged store is kept as ${join(dir, "store", "replaced.mdb")}; delete that once ${id} is ready.`

@@ -3,7 +3,7 @@
  * (docs/operations.md). The cluster commits the roles, and every node writes them into its config.
  */
 import { discoverCluster } from "../../engine/client/discover.ts";
-import { changeRole, roleEditOf, rolesText } from "../../engine/operations/members/log-roles.ts";
+import { changeRole, parseRoleEdit, rolesText } from "../../engine/operations/members/log-roles.ts";
 import { runOperation } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
 
@@ -37,7 +37,7 @@ export const nodeRole = command({
   ],
   examples: ["cairn node role d add secondary", "cairn node role b remove storage"],
   async run(ctx) {
-    const edit = roleEditOf(ctx.args.action, ctx.args.role);
+    const edit = parseRoleEdit(ctx.args.action, ctx.args.role);
     const changed = await runOperation(ctx, await discoverCluster(ctx.cluster), (deps) =>
       changeRole(deps, ctx.args.node, edit, ctx.options["lower-quorums"]),
     );

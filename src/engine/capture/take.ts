@@ -25,7 +25,7 @@ import { type CapturePart, readCapturePart } from "../node/daemon/capture-route.
 import type { LoggedEvent } from "../node/events/event.ts";
 import { callAdminPort, catchEngineError, streamAdmin } from "../node/http/admin-client.ts";
 import { fileError } from "../node/os/write-file.ts";
-import { OlderRelease } from "../operations/admin-calls.ts";
+import { OldReleaseError } from "../operations/admin-calls.ts";
 import { isNoSpace, syncFolder } from "../store/os/file-system.ts";
 import { maskedEvent } from "./events.ts";
 import {
@@ -139,7 +139,7 @@ async function takeNodes(
   // If no node is trusted, the cause is more likely the caller's certificate authority.
   if (answers.every(({ error }) => isUntrusted(error))) mustHaveAnswered(answers);
   const sources = answers.map(({ node, value, error }, index) => {
-    const runs = error instanceof OlderRelease || isUntrusted(error);
+    const runs = error instanceof OldReleaseError || isUntrusted(error);
     // A node that has not got as far as its event log counts as down.
     if (error !== null && !runs && !isSilence(error) && error.code !== "NOT_READY") throw error;
     const events = runs
@@ -217,7 +217,7 @@ class Source {
     } catch (cause) {
       this.options.signal.throwIfAborted();
       const error = catchEngineError(cause);
-      const isOlder = error instanceof OlderRelease;
+      const isOlder = error instanceof OldReleaseError;
       if (!isOlder && !isSilence(error) && !isUntrusted(error)) throw error;
       if (!isOlder && this.isAsked) {
         if (isUntrusted(error)) this.distrust = error;

@@ -25,7 +25,7 @@ import {
 import { fieldsOf, type JsonFields } from "../node/http/http-answer.ts";
 import { CLUSTER_FILE_LIMIT, CONFIG_LIMIT, readText } from "../node/os/read-whole.ts";
 import type { AdminNode } from "../operations/admin-calls.ts";
-import { withNames } from "../operations/statuses.ts";
+import { withNodeNames } from "../operations/statuses.ts";
 import { clusterFromAddresses, environmentToken, isAddressList } from "./addresses.ts";
 import { reachableBaseUrl } from "./reach.ts";
 
@@ -149,7 +149,7 @@ export async function fetchStatuses(
     (node) => callAdminPort(node, "GET /status", timeoutMs),
     logLine,
   );
-  return withNames(answers);
+  return withNodeNames(answers);
 }
 
 /** Requests the nodes' names and addresses, which any token may do. */

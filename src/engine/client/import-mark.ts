@@ -3,7 +3,7 @@
  */
 import { EngineError } from "../base/errors.ts";
 import { callAdminPort, catchEngineError } from "../node/http/admin-client.ts";
-import { OlderRelease } from "../operations/admin-calls.ts";
+import { OldReleaseError } from "../operations/admin-calls.ts";
 import { IDEMPOTENT_RETRY_CODES } from "../operations/round-robin.ts";
 import { tryEachNode } from "./ask-in-turn.ts";
 import type { ClientCluster } from "./cluster.ts";
@@ -26,7 +26,7 @@ export function markImport(
       );
       if (!(reply instanceof EngineError)) return reply.wasUnfinished;
       // An earlier release refuses an application's token for a route that it does not know.
-      if (!(reply instanceof OlderRelease) && reply.code !== "NOT_ALLOWED") throw reply;
+      if (!(reply instanceof OldReleaseError) && reply.code !== "NOT_ALLOWED") throw reply;
       const wereAllAsked = unable.has(node.id) || unable.add(node.id).size === cluster.nodes.length;
       if (wereAllAsked && !body.hasEnded) return null;
       throw new EngineError("UNAVAILABLE", reply.message);

@@ -21,7 +21,7 @@ import { handOverDuties, stepAside } from "../operations/drain.ts";
 import { Finalizer } from "../operations/finalize.ts";
 import { RecentCallers } from "../operations/join/callers.ts";
 import type { WaitReport } from "../operations/join/wait-report.ts";
-import { entriesRefusal } from "../operations/members/settings.ts";
+import { logAddRefusal } from "../operations/members/settings.ts";
 import { pendingStep, pendingStepsOf } from "../operations/missing.ts";
 import type { NodeView } from "../operations/report.ts";
 import { Reservations } from "../operations/reservations.ts";
@@ -439,7 +439,7 @@ class NodeDaemon implements Daemon, AdminParts {
     const { guard } = core;
     const ask = async (body: DaemonRequest): Promise<DaemonAnswer> => {
       const refusal =
-        body.kind === "add" && this.replica && entriesRefusal(this.replica, node.self.name);
+        body.kind === "add" && this.replica && logAddRefusal(this.replica, node.self.name);
       if (refusal) throw new EngineError("NOT_READY", refusal);
       return core.request(CLIENT, body);
     };

@@ -26,7 +26,7 @@ export type AdminRoute = JsonRoute | "GET /metrics";
 export type AdminAnswer<R extends AdminRoute> = R extends "GET /metrics" ? string : AnswerTo<R>;
 
 /** The error for a node whose release lacks the route or a field. The request had no effect. */
-export class OlderRelease extends EngineError {}
+export class OldReleaseError extends EngineError {}
 
 /** The parts of a request besides its route. */
 export type AdminRequestParts = {

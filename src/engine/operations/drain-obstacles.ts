@@ -7,7 +7,7 @@ import type { Assessment } from "../health/assess.ts";
 import { isGaugeSet } from "../health/members.ts";
 import { LOG_PRIMARY, LOG_SECONDARIES } from "../health/quorums.ts";
 import { METRICS } from "../http/metrics.ts";
-import { OlderRelease } from "./admin-calls.ts";
+import { OldReleaseError } from "./admin-calls.ts";
 
 /** A node with less uptime counts as just started. It votes in no election for its first 1.1 s. */
 const STARTING_MS = 2_000;
@@ -64,11 +64,11 @@ export function drainObstacles(health: Assessment, id: string): string[] {
   return reasons;
 }
 
-export const isOtherNode = ({ nodes }: Assessment, id: string, other: string): boolean =>
+export const isReachedPeer = ({ nodes }: Assessment, id: string, other: string): boolean =>
   other !== id && nodes.some((node) => node.id === other && node.isReached);
 
 /** Lists the S3 gateways that still avoid a running node's chunk store, as they do until their next probe. */
-export const avoidedStores = (
+export const gatewayObstacles = (
   health: Assessment,
   id: string,
   answers: readonly {
@@ -77,10 +77,10 @@ export const avoidedStores = (
   }[],
 ): string[] =>
   answers.flatMap(({ node, answer }) => {
-    if (answer instanceof OlderRelease) return [];
+    if (answer instanceof OldReleaseError) return [];
     if (answer instanceof EngineError)
       return `${node} does not say which chunk stores it uses: ${answer.message}`;
     return answer.down
-      .filter((other) => isOtherNode(health, id, other))
+      .filter((other) => isReachedPeer(health, id, other))
       .map((other) => `${node} does not use the chunk store of ${other} yet`);
   });

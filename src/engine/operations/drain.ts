@@ -12,8 +12,8 @@ import { spawn, type Task } from "../host/task.ts";
 import type { VolumeNode } from "../volume/node.ts";
 import type { AdminNode } from "./admin-calls.ts";
 import type { AdminDeps, CommandDeps, NodeParts } from "./deps.ts";
-import { avoidedStores, drainObstacles, isOtherNode } from "./drain-obstacles.ts";
-import { assessmentOf, REPORT_TIMEOUT_MS, reportSourceOf } from "./gather.ts";
+import { drainObstacles, gatewayObstacles, isReachedPeer } from "./drain-obstacles.ts";
+import { fetchAssessment, REPORT_TIMEOUT_MS, reportSourceOf } from "./gather.ts";
 import { DrainReserver } from "./reserver.ts";
 import { IDEMPOTENT_RETRY_CODES } from "./round-robin.ts";
 import { attempt, joinTasks } from "./tasks.ts";
@@ -46,7 +46,7 @@ export const cancelledText = ({ id, wasReserved }: DrainCancelled): string =>
   wasReserved ? `the drain of ${id} is cancelled` : `${id} is not drained`;
 
 const assessed = (deps: CommandDeps): Task<Assessment> =>
-  assessmentOf(
+  fetchAssessment(
     deps,
     deps.cluster.nodes.map((node) => reportSourceOf(deps, node, REPORT_TIMEOUT_MS)),
   );
@@ -141,7 +141,7 @@ class SpareWait {
   /** Lists the obstacles to the drain, and tries to reserve the node if there are none. */
   private *obstaclesIn(health: Assessment): Task<string[]> {
     const { deps, reserver, id } = this;
-    const others = deps.cluster.nodes.filter((each) => isOtherNode(health, id, each.id));
+    const others = deps.cluster.nodes.filter((each) => isReachedPeer(health, id, each.id));
     const stores = yield* joinTasks(
       others.map(function* (each) {
         return {
@@ -150,7 +150,7 @@ class SpareWait {
         };
       }),
     );
-    const reasons = [...drainObstacles(health, id), ...avoidedStores(health, id, stores)];
+    const reasons = [...drainObstacles(health, id), ...gatewayObstacles(health, id, stores)];
     if (reasons.length === 0) reasons.push(...(yield* this.startObstacles(health)));
     const { nodes } = health;
     const held = yield* attempt(

@@ -18,13 +18,13 @@ import {
 } from "../paxos/finalized.ts";
 import { invitedNodes } from "../paxos/services/cluster.ts";
 import { finalizedS3Format, isS3Used } from "../s3/metadata/format.ts";
-import { OlderRelease } from "./admin-calls.ts";
+import { OldReleaseError } from "./admin-calls.ts";
 import type { CommandDeps, NodeParts } from "./deps.ts";
 import { callAnyNode } from "./round-robin.ts";
 import { attempt } from "./tasks.ts";
 
 /** How often a node checks whether a finalized cluster has data formats left to upgrade. */
-export const FOLLOW_FORMATS_MS = 5_000;
+export const FORMAT_CHECK_MS = 5_000;
 const PLAN =
   "Raise the cluster's data to the formats of this release. No node can go back to an earlier release afterwards.";
 
@@ -34,7 +34,7 @@ const obstacleOf = (doubt: string): string =>
 /** Implements `cairn node finalize`. Returns null if the operator declines. */
 export function* finalizeCluster(deps: CommandDeps): Task<AnswerTo<"POST /finalize"> | null> {
   const found = yield* attempt(callAnyNode(deps, "GET /finalize"));
-  if (found instanceof OlderRelease) {
+  if (found instanceof OldReleaseError) {
     const text = `finalizing needs every node to run this release: ${found.message}`;
     throw new EngineError("NOT_READY", text, { cause: found });
   }

@@ -48,7 +48,7 @@ export const reportSourceOf = (
     ) as Task<AdminAnswer<R>>,
 });
 
-export function* assessmentOf(
+export function* fetchAssessment(
   clock: WallClock,
   sources: readonly ReportSource[],
 ): Task<Assessment> {

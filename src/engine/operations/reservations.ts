@@ -12,7 +12,7 @@ import { type DrainReservation, reservationIn } from "../paxos/reservation.ts";
 import type { NodeParts } from "./deps.ts";
 
 /** How often a restarted node checks whether it can release its own drain reservation. */
-export const END_RESERVATION_MS = 250;
+export const RESERVATION_POLL_MS = 250;
 const RUN_PATTERN = /^[0-9a-f]{0,32}$/;
 
 export type ReservationParts = Pick<NodeParts, "self" | "run" | "replica" | "events" | "ask"> & {

@@ -9,7 +9,7 @@ import type { AdminRouteName, AnswerTo, JsonRoute } from "../admin/table.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import { sleep } from "../host/host.ts";
 import type { Future, Task } from "../host/task.ts";
-import { type AdminNode, isWrite, OlderRelease, type OptionalRouteArgs } from "./admin-calls.ts";
+import { type AdminNode, isWrite, OldReleaseError, type OptionalRouteArgs } from "./admin-calls.ts";
 import type { AdminCluster, AdminDeps, CommandDeps } from "./deps.ts";
 import { attempt, deadline } from "./tasks.ts";
 
@@ -79,8 +79,8 @@ export function* tryRoundRobin<Node extends AdminNode, T>(
         try {
           return yield* ask(node, leftMs());
         } catch (error) {
-          if (error instanceof OlderRelease && ifOlder !== undefined)
-            failed.push(new OlderRelease(ifOlder, error.message));
+          if (error instanceof OldReleaseError && ifOlder !== undefined)
+            failed.push(new OldReleaseError(ifOlder, error.message));
           else if (error instanceof EngineError && tryNext.includes(error.code)) failed.push(error);
           else throw error;
         }
@@ -113,7 +113,9 @@ export function mostUsefulError(failed: readonly EngineError[], name: string): E
   const last = failed.at(-1);
   if (knows !== undefined || last === undefined)
     return knows ?? new EngineError("UNAVAILABLE", `${name}: the cluster has no nodes`);
-  const Kind = failed.some((each) => each instanceof OlderRelease) ? OlderRelease : EngineError;
+  const Kind = failed.some((each) => each instanceof OldReleaseError)
+    ? OldReleaseError
+    : EngineError;
   return new Kind(last.code, failed.map(({ message }) => message).join("; "), {
     cause: last,
   });

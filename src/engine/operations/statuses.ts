@@ -25,11 +25,11 @@ export function* statusesOf(
       ? { node, value: null, error: reply }
       : { node, value: reply, error: null };
   }
-  return withNames(yield* joinTasks(nodes.map(answerOf)));
+  return withNodeNames(yield* joinTasks(nodes.map(answerOf)));
 }
 
 /** Replaces the address with the node's name, in the replies of nodes that were specified by address. */
-export function withNames<Node extends AdminNode>(
+export function withNodeNames<Node extends AdminNode>(
   answers: readonly StatusAnswer<Node>[],
 ): StatusAnswer<Node>[] {
   const members = answers.flatMap(({ value }) => value?.members ?? []);

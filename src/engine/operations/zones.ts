@@ -11,7 +11,7 @@ import { expectKind } from "../kv/api/routes.ts";
 import { allMembers, placesOf } from "../paxos/cluster-map.ts";
 import { finalizedFormatOf, ZONES_FORMAT } from "../paxos/finalized.ts";
 import type { RequestOf } from "../wire/messages.ts";
-import { OlderRelease } from "./admin-calls.ts";
+import { OldReleaseError } from "./admin-calls.ts";
 import type { CommandDeps, NodeParts } from "./deps.ts";
 import type { Finalizer } from "./finalize.ts";
 import { callAnyNode } from "./round-robin.ts";
@@ -29,7 +29,7 @@ export const zoneText = (id: string, zone: string): string =>
 /** Sets a member's zone, for `cairn node zone`. An empty string means no zone. */
 export function* setZone(deps: CommandDeps, id: string, zone: string): Task {
   const answer = yield* attempt(callAnyNode(deps, "POST /members/zone", { body: { id, zone } }));
-  if (answer instanceof OlderRelease) {
+  if (answer instanceof OldReleaseError) {
     const text = `zones need every node to run this release: ${answer.message}`;
     throw new EngineError("NOT_READY", text, { cause: answer });
   }

@@ -36,7 +36,7 @@ export const drainMutants: readonly Mutant[] = [
     edits: [["node/daemon/next-start", "node.tls !== null", "false"]],
   },
   bug("ignores-links", WAITS, [OBSTACLES, "from !== id && to !== id", "false"]),
-  bug("ignores-avoided-stores", WAITS, [DRAIN, "avoidedStores(health, id, stores)", "[]"]),
+  bug("ignores-avoided-stores", WAITS, [DRAIN, "gatewayObstacles(health, id, stores)", "[]"]),
   bug("reserves-at-once", WAITS, [DRAIN, "«reasons.length === 0» ? reserver.reserve", "true"]),
   bug("trusts-earlier-reports", "just before the reservation", [DRAIN, "!wasHeld", "false"]),
   bug("looks-only-before-handover", TAKES_BACK, [

@@ -52,8 +52,8 @@ export const foundingMutants: readonly Mutant[] = [
   seeded("newcomer-ignores-callers", [NEWCOMER, "this.listener.callers.recent()", "[]"]),
   seeded("copy-ignores-callers", [PREPARED, "callers: «this.unlisted»", "[]"]),
   seeded("copy-does-not-listen", [PREPARED, "deps.monotonicMs() >= listenedMs", "true"]),
-  seeded("newcomer-ignores-its-data-disk", [NEWCOMER, "yield* findMarkedDisk(this.deps)", "null"]),
-  seeded("copy-ignores-its-data-disk", [PREPARED, "yield* findMarkedDisk(deps)", "null"]),
+  seeded("newcomer-ignores-its-data-disk", [NEWCOMER, "yield* findClaimedDisk(this.deps)", "null"]),
+  seeded("copy-ignores-its-data-disk", [PREPARED, "yield* findClaimedDisk(deps)", "null"]),
   tested("own-mark-stops-the-founding", "node/first-start", "a damaged mark counts", [
     "yield* deps.knowsDataDisks()",
     "false",

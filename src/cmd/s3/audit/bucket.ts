@@ -11,7 +11,7 @@ import {
 import { resolveCluster } from "../../../engine/client/cluster.ts";
 import { withRetries } from "../../../engine/client/retry.ts";
 import type { S3Client } from "../../../engine/client/s3.ts";
-import { OlderRelease } from "../../../engine/operations/admin-calls.ts";
+import { OldReleaseError } from "../../../engine/operations/admin-calls.ts";
 import { type Context, command } from "../../cli/spec.ts";
 import { bucketPath, nodeOption, openS3Client, S3_ERRORS } from "../address.ts";
 
@@ -55,7 +55,7 @@ async function restart(
       body,
     });
   } catch (error) {
-    if (!(error instanceof OlderRelease)) throw error;
+    if (!(error instanceof OldReleaseError)) throw error;
     await requestAudit(client, body.bucket, { replaces: body.replaces }, "PUT");
   }
 }

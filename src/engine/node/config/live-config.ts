@@ -11,9 +11,9 @@ import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import {
-  ADDED_ROLES,
   areSameRoles,
   checkRoleChange,
+  INVITEE_ROLES,
   type RoleHolder,
   rolesAroundRemoval,
 } from "../../operations/members/roles.ts";
@@ -169,7 +169,7 @@ export class LiveConfig {
 
   /** Throws if adding this member would make the config invalid. */
   async checkAdded({ id: name, ...texts }: NewMember): Promise<void> {
-    const roles = this.node.members.find((each) => each.name === name)?.roles ?? ADDED_ROLES;
+    const roles = this.node.members.find((each) => each.name === name)?.roles ?? INVITEE_ROLES;
     await this.check((text) => withMember(text, { name, roles, ...texts }));
   }
 

@@ -29,7 +29,11 @@ import type { NodeParts } from "../../operations/deps.ts";
 import type { Finalizer } from "../../operations/finalize.ts";
 import type { RecentCallers } from "../../operations/join/callers.ts";
 import type { WaitReport } from "../../operations/join/wait-report.ts";
-import { answerAmend, answerLayout, formatObstacle } from "../../operations/members/settings.ts";
+import {
+  commitSettings,
+  formatObstacle,
+  readMemberRoles,
+} from "../../operations/members/settings.ts";
 import { Readiness } from "../../operations/readiness.ts";
 import { metricsOf, type NodeView, statusOf } from "../../operations/report.ts";
 import type { Reservations } from "../../operations/reservations.ts";
@@ -249,8 +253,8 @@ export function adminView(parts: AdminParts): AdminView {
         witnessPolicy: witnessPolicyBytes(config.node)?.toBase64() ?? null,
       }),
       "GET /members/roles": ({ query }) =>
-        toPromise(answerLayout(settingsPartsOf(parts), query.get("mayBeDown"))),
-      "POST /members/amend": ({ body }) => toPromise(answerAmend(settingsPartsOf(parts), body)),
+        toPromise(readMemberRoles(settingsPartsOf(parts), query.get("mayBeDown"))),
+      "POST /members/amend": ({ body }) => toPromise(commitSettings(settingsPartsOf(parts), body)),
       "POST /members/zone": ({ body }) =>
         toPromise(open(parts.zones).set(body.id, body.zone)).then(() => body),
       "GET /sync/trace": ({ request }) => serveTrace(request, open(parts.replica).trace),

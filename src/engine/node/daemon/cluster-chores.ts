@@ -2,9 +2,9 @@
  * Starts the periodic jobs for formats, founding, reservations and the log, and returns stop functions.
  */
 import { toPromise } from "../../host/task.ts";
-import { type Finalizer, FOLLOW_FORMATS_MS } from "../../operations/finalize.ts";
+import { type Finalizer, FORMAT_CHECK_MS } from "../../operations/finalize.ts";
 import { LOG_USE_CHECK_MS } from "../../operations/log/use-watch.ts";
-import { END_RESERVATION_MS, type Reservations } from "../../operations/reservations.ts";
+import { RESERVATION_POLL_MS, type Reservations } from "../../operations/reservations.ts";
 import { attempt } from "../../operations/tasks.ts";
 import type { EventLog } from "../events/event-log.ts";
 import type { LogHost } from "../log/log-host.ts";
@@ -14,7 +14,7 @@ import { PeriodicJobs } from "./chores.ts";
 export function startFormatChores(finalizer: Finalizer, events: EventLog): () => void {
   const chores = new PeriodicJobs(events);
   // Failures are not logged, since a node that is down can delay a format upgrade for a long time.
-  chores.repeat(FOLLOW_FORMATS_MS, "formats not raised", () =>
+  chores.repeat(FORMAT_CHECK_MS, "formats not raised", () =>
     toPromise(attempt(finalizer.follow())),
   );
   chores.repeat(BEAT_MS, "founding not ended", () => toPromise(attempt(finalizer.endFounding())));
@@ -27,7 +27,7 @@ export function startUpkeepChores(
   events: EventLog,
 ): () => void {
   const chores = new PeriodicJobs(events);
-  chores.repeat(END_RESERVATION_MS, "reservation not ended", () =>
+  chores.repeat(RESERVATION_POLL_MS, "reservation not ended", () =>
     toPromise(reservations.endOwn()),
   );
   chores.repeat(LOG_USE_CHECK_MS, "log not polled", async () => log.adjustLoop({ mayRest: true }));

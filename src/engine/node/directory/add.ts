@@ -12,7 +12,7 @@ import type { NewMember } from "../../admin/operate.ts";
 import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { ADDED_ROLES } from "../../operations/members/roles.ts";
+import { INVITEE_ROLES } from "../../operations/members/roles.ts";
 import type { PaxosMember as Voter } from "../../paxos/cluster-map.ts";
 import { publicKeysOf } from "../../wire/identity.ts";
 import {
@@ -123,7 +123,13 @@ export async function createAddedNode(
       host === null
         ? endpointsOn(known.self.peer.host, await findFreePorts(FIXED_PORTS.length, taken))
         : endpointsOn(host, FIXED_PORTS);
-    const own: MemberConfig = { name: id, roles: ADDED_ROLES, ...addresses, ...keys, voter: null };
+    const own: MemberConfig = {
+      name: id,
+      roles: INVITEE_ROLES,
+      ...addresses,
+      ...keys,
+      voter: null,
+    };
     const text = await derivedConfig(known, own, voters);
     // Validate now, so that a mistake does not surface only at the first start.
     const served = await withServicePorts(dir, text);

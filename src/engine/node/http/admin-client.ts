@@ -24,7 +24,7 @@ import {
   describeAdminNode,
   isWrite,
   noReplyError,
-  OlderRelease,
+  OldReleaseError,
   type OptionalRouteArgs,
   type RouteArgs,
   serverTimeoutWithin,
@@ -212,7 +212,7 @@ export function replyError(node: AdminNode, mayHaveActed: boolean, reply: AdminR
       ? connectionError(node, mayHaveActed, `HTTP ${status}`)
       : new EngineError("FAILED", `${describeAdminNode(node)}: HTTP ${status}`);
   return headers.has(UNKNOWN_HEADER) || OLD_REFUSAL.test(reported.message)
-    ? new OlderRelease(reported.code, `${node.id} runs an older release; upgrade it`, {
+    ? new OldReleaseError(reported.code, `${node.id} runs an older release; upgrade it`, {
         cause: reported,
       })
     : reported;

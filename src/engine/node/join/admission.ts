@@ -13,9 +13,9 @@ import {
   admitApplicant,
   assignJoinerRoles,
   getsLogKey,
-  votersFor,
+  votersForJoiner,
 } from "../../operations/join/admission.ts";
-import { ADDED_ROLES } from "../../operations/members/roles.ts";
+import { INVITEE_ROLES } from "../../operations/members/roles.ts";
 import type { FounderReport } from "../../paxos/founding.ts";
 import { parsePublicKey } from "../../wire/identity.ts";
 import { withValues } from "../config/checked-edit.ts";
@@ -121,12 +121,12 @@ async function welcomeOf(parts: Parts, entry: AdmissionRequest): Promise<JoinWel
   const { node } = parts.config;
   const { name, peer, log, admin, key, cosignerKey, receiptKey } = entry;
   const admitter = admitterOf(parts, entry);
-  const voters = votersFor(admitter, name, random(BIRTH_BYTES));
+  const voters = votersForJoiner(admitter, name, random(BIRTH_BYTES));
   let text = await portableConfig(node);
   const voterOf = (id: string) => voters.find((each) => each.id === id) ?? null;
   for (const member of node.members)
     text = withMember(text, memberTextOf({ ...member, voter: voterOf(member.name) }));
-  const roles = node.members.find((each) => each.name === name)?.roles ?? ADDED_ROLES;
+  const roles = node.members.find((each) => each.name === name)?.roles ?? INVITEE_ROLES;
   const own = voterOf(name);
   const voter = own && { number: own.number, birth: own.birth.toHex() };
   text = withMember(text, {

@@ -4,9 +4,9 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "../../base/errors.ts";
 import { futureOf, toPromise } from "../../host/task.ts";
-import { LISTEN_MS, type RecentCallers } from "../../operations/join/callers.ts";
+import { PEER_DETECT_MS, type RecentCallers } from "../../operations/join/callers.ts";
 import type { DataDiskDeps, DiskMark, FirstStartDeps } from "../../operations/join/deps.ts";
-import { findMarkedDisk } from "../../operations/join/marked-disk.ts";
+import { findClaimedDisk } from "../../operations/join/marked-disk.ts";
 import { HELLO_BYTES } from "../../wire/handshake.ts";
 import type { NodeSettings } from "../config/config.ts";
 import { readDiskMarker, readKnownDisks } from "../data-disks/marks.ts";
@@ -39,7 +39,7 @@ const dataDiskDeps = (node: DiskSettings): DataDiskDeps => ({
 
 /** Returns the path of a data disk that a previous directory of this node has claimed, or null. */
 export const claimedDiskOf = (node: DiskSettings): Promise<string | null> =>
-  toPromise(findMarkedDisk(dataDiskDeps(node)));
+  toPromise(findClaimedDisk(dataDiskDeps(node)));
 
 export const firstStartDeps = (
   node: DiskSettings,
@@ -48,7 +48,7 @@ export const firstStartDeps = (
 ): FirstStartDeps => ({
   ...dataDiskDeps(node),
   monotonicMs: REAL_CLOCK.monotonicMs,
-  listenMs: LISTEN_MS,
+  listenMs: PEER_DETECT_MS,
   mark: (name, detail) => events.debug("mark", { name, detail }),
   events,
   isStopping: () => signal.aborted,

@@ -14,7 +14,7 @@ import { futureOf, type Task, toPromise } from "../../host/task.ts";
 import { admitCaller } from "../../http/access.ts";
 import { ALIVE, type Health, healthAnswer, publicHealth } from "../../http/health.ts";
 import { errorAnswer, type HttpAnswer, type HttpRequest, splitTarget } from "../../http/types.ts";
-import { founderAt, foundersIn, foundingSeed } from "../../operations/join/founders.ts";
+import { founderSettings, foundersIn, foundingSeed } from "../../operations/join/founders.ts";
 import { Newcomer } from "../../operations/join/newcomer.ts";
 import { pendingStep } from "../../operations/missing.ts";
 import type { NoReply, PollRound } from "../../paxos/founding.ts";
@@ -82,7 +82,7 @@ function foundingConfig(disks: readonly Disk[], origin: unknown): JoinWelcome {
   const logSeed = foundingSeed("log key", shares);
   const members = disks.map(
     ({ name, peer, log, admin, key, cosignerKey, receiptKey, birth }, at) => {
-      const { number, roles } = founderAt(at);
+      const { number, roles } = founderSettings(at);
       const keys = { key, cosignerKey, receiptKey };
       return memberLines({ name, roles, peer, log, admin, ...keys, number, birth }).join("\n");
     },

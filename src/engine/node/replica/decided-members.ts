@@ -16,7 +16,7 @@ import {
   MEMBER_CHECK_MS,
   removedMembersIn,
 } from "../../operations/members/decided.ts";
-import { ADDED_ROLES } from "../../operations/members/roles.ts";
+import { INVITEE_ROLES } from "../../operations/members/roles.ts";
 import {
   anyMemberOf,
   type ClusterMap,
@@ -211,7 +211,7 @@ function takenOf(
   const isReplaced =
     address === null || (known?.voter === null && endpointText(known.peer) === address.peer);
   // A member that moved keeps its configured roles, since the cluster map does not record the primary.
-  const roles = (settingsOf(map, id).roles && known?.roles) ?? ADDED_ROLES;
+  const roles = (settingsOf(map, id).roles && known?.roles) ?? INVITEE_ROLES;
   const edit: EditConfig = (text) =>
     isReplaced
       ? withMemberValues(text, id, texts, join(dir, CONFIG_FILE))

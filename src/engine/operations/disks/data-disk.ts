@@ -22,7 +22,7 @@ import {
   type DiskPhase,
   type DiskProblem,
   type DiskUsePeriod,
-  isListedIn,
+  isDiskListed,
   nextDiskPhase,
 } from "./phase.ts";
 
@@ -90,7 +90,7 @@ export class NodeDisk {
   }
 
   get isListed(): boolean {
-    return isListedIn(this.phase);
+    return isDiskListed(this.phase);
   }
 
   get use(): DiskUsePeriod | null {

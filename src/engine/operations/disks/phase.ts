@@ -48,7 +48,7 @@ export const DISK_UNRESPONSIVE: DiskProblem = {
 /** A disk must be found empty this many times in a row, so that every worker has stopped filling it. */
 const EMPTY_CHECKS = 3;
 
-export const isListedIn = (phase: DiskPhase): boolean =>
+export const isDiskListed = (phase: DiskPhase): boolean =>
   phase.name === "unchecked" ? phase.isListed : phase.name === "serving" || phase.name === "out";
 
 /** Whether a disk is known to be lost. A stalled disk is not. */
@@ -57,7 +57,7 @@ const isLost = ({ state }: DiskProblem): boolean => state !== "stalled";
 export function nextDiskPhase(phase: DiskPhase, event: DiskEvent): DiskPhase {
   switch (event.kind) {
     case "listed":
-      return isListedIn(phase) ? phase : listed(phase);
+      return isDiskListed(phase) ? phase : listed(phase);
     case "unlisted":
       return unlisted(phase);
     case "troubled":
@@ -66,11 +66,11 @@ export function nextDiskPhase(phase: DiskPhase, event: DiskEvent): DiskPhase {
       if (!("trouble" in phase)) return phase;
       return { ...phase, trouble: { ...phase.trouble, isLasting: false } };
     case "moved":
-      if (isListedIn(phase) || !("trouble" in phase)) return phase;
+      if (isDiskListed(phase) || !("trouble" in phase)) return phase;
       return isLost(phase.trouble) ? { name: "emptied" } : phase;
     case "usable":
       invariant(!("use" in phase), "a disk has one use at a time");
-      if (isListedIn(phase)) return { name: "serving", use: event.use };
+      if (isDiskListed(phase)) return { name: "serving", use: event.use };
       return phase.name === "emptied" ? phase : { name: "emptying", use: event.use, emptyCount: 0 };
     case "searched": {
       if (phase.name !== "emptying") return phase;
@@ -104,5 +104,5 @@ function troubled(phase: DiskPhase, trouble: DiskProblem): DiskPhase {
   }
   const out: DiskPhase = { name: "out", trouble, wasLeaving: false };
   // The operator may have changed the list while the node was stopped.
-  return isListedIn(phase) ? out : unlisted(out);
+  return isDiskListed(phase) ? out : unlisted(out);
 }

@@ -23,7 +23,7 @@ import type { FounderReport } from "../../paxos/founding.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { Answer, RequestOf, WireRequest } from "../../wire/messages.ts";
 import { CHANGEABLE_ROLES } from "../members/roles.ts";
-import { answerAmend, answerLayout, type SettingsParts } from "../members/settings.ts";
+import { commitSettings, readMemberRoles, type SettingsParts } from "../members/settings.ts";
 
 export type Applicant = Omit<RequestOf<"cluster.invite">, "kind" | "rank">;
 type Address = Pick<Applicant["address"], "peer" | "admin">;
@@ -150,7 +150,11 @@ function mustBeApplicant({ name }: Admitter, { id, birth }: Applicant, found: Fo
  * Returns the voters for a joining node's config. Unless that node is a founder, its own entry gets the
  * dummy disk ID `unusedBirth`, so that it cannot vote before it has copied the store.
  */
-export function votersFor(admitter: Admitter, id: string, unusedBirth: Uint8Array): PaxosMember[] {
+export function votersForJoiner(
+  admitter: Admitter,
+  id: string,
+  unusedBirth: Uint8Array,
+): PaxosMember[] {
   const map = admitter.map();
   const isFirstMap = map.version === 0 && admitter.isFounder;
   const own = isFirstMap ? null : findVoter(map, id);
@@ -169,8 +173,8 @@ export function getsLogKey(
 
 /** Assigns a joining node's log roles. A voter gets all, since a load balancer sends entries to any node. */
 export function* assignJoinerRoles(parts: SettingsParts, id: string, votes: boolean): Task {
-  const layout = yield* answerLayout(parts, null);
+  const layout = yield* readMemberRoles(parts, null);
   if (layout.obstacle !== null && votes) return;
   const roles = votes ? [...CHANGEABLE_ROLES] : ["frontend" as const];
-  yield* answerAmend(parts, { id, votes, roles });
+  yield* commitSettings(parts, { id, votes, roles });
 }

@@ -5,7 +5,7 @@
 import type { Host } from "../../host/host.ts";
 
 /** How long to listen for members, which retry their connections at least every two seconds. */
-export const LISTEN_MS = 3_000;
+export const PEER_DETECT_MS = 3_000;
 /** How long a peer counts as running after it last connected. */
 const RECENT_MS = 5_000;
 const CALLER_COUNT_MAX = 256;
@@ -16,7 +16,7 @@ export class RecentCallers {
   private readonly listenedMs: number;
   private readonly lastCallMs = new Map<string, number>();
 
-  constructor(clock: Pick<Host, "monotonicMs">, listenMs = LISTEN_MS) {
+  constructor(clock: Pick<Host, "monotonicMs">, listenMs = PEER_DETECT_MS) {
     this.clock = clock;
     this.listenedMs = clock.monotonicMs() + listenMs;
   }

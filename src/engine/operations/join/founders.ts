@@ -13,7 +13,7 @@ export const foundersIn = <R extends FounderReport>(round: PollRound<R>, self: s
   );
 
 /** The voter number and roles of a founder, by its index in name order. The first is the log's primary. */
-export const founderAt = (index: number): { number: number; roles: Role[] } => ({
+export const founderSettings = (index: number): { number: number; roles: Role[] } => ({
   number: index + 1,
   roles: [index === 0 ? "primary" : "secondary", "storage", "frontend"],
 });

@@ -6,7 +6,7 @@ import type { Task } from "../../host/task.ts";
 import type { DataDiskDeps } from "./deps.ts";
 
 /** Returns the directory of a disk with this node's marker or an unreadable one, or null. */
-export function* findMarkedDisk(deps: DataDiskDeps): Task<string | null> {
+export function* findClaimedDisk(deps: DataDiskDeps): Task<string | null> {
   // If this directory already lists data disks, it wrote their markers itself, during an earlier start
   // attempt.
   if (yield* deps.knowsDataDisks()) return null;

@@ -15,7 +15,7 @@ import {
 import { awaitsPeerStart, type Reachability } from "../../paxos/reach.ts";
 import { RecentCallers } from "./callers.ts";
 import type { FirstStartDeps } from "./deps.ts";
-import { findMarkedDisk } from "./marked-disk.ts";
+import { findClaimedDisk } from "./marked-disk.ts";
 import { WaitReport } from "./wait-report.ts";
 
 const ROUND_MS = 250;
@@ -121,7 +121,7 @@ export class Newcomer<Said extends FounderReport, Welcome> {
         ? id !== name || reasons.birth === birth
         : id === name && "detail" in reasons;
     if (this.mayFound || ![...round].every(isFounder)) return null;
-    const signs = { callers, markedDisk: yield* findMarkedDisk(this.deps) };
+    const signs = { callers, markedDisk: yield* findClaimedDisk(this.deps) };
     const objection = whyNotFoundable(signs, "add that member to --peers, or stop it");
     this.mayFound = objection === null;
     return objection;

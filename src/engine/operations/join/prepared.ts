@@ -22,7 +22,7 @@ import { type Answer, type RequestOf, refused, type WireRequest } from "../../wi
 import { invitedDiskIn } from "../../wire/released-sentences.ts";
 import { joinTasks } from "../tasks.ts";
 import type { FirstStartDeps } from "./deps.ts";
-import { findMarkedDisk } from "./marked-disk.ts";
+import { findClaimedDisk } from "./marked-disk.ts";
 import { WaitReport } from "./wait-report.ts";
 
 const ROUND_MS = 200;
@@ -95,7 +95,7 @@ export class PreparedStart {
     const listedBirth = voters.find((each) => each.name === name)?.birth ?? new Uint8Array(0);
     const listenedMs = deps.monotonicMs() + deps.listenMs;
     for (; !deps.isStopping(); yield* deps.pause(ROUND_MS)) {
-      const markedDisk = yield* findMarkedDisk(deps);
+      const markedDisk = yield* findClaimedDisk(deps);
       const pasts = new Map(yield* joinTasks(others.map((each) => this.pastOf(each))));
       if (deps.monotonicMs() >= listenedMs) this.unlisted ??= [];
       const isFounder = deps.life() === "prepared" && equalBytes(listedBirth, deps.birth());

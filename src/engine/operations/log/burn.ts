@@ -30,7 +30,7 @@ export type LogLossReport = {
 };
 
 /** How much of the log each node has, including the entries' bytes. */
-export function copySizes(
+export function logSizeByNode(
   { nodes, primary }: MergeView,
   merge: PrimaryView,
 ): ReadonlyMap<string, number> {
@@ -47,7 +47,7 @@ export function assessLogLoss(
   merge: PrimaryView,
   burned: readonly string[],
 ): LogLossReport {
-  const sizes = [...copySizes(view, merge)];
+  const sizes = [...logSizeByNode(view, merge)];
   const signed = merge.signedSize ?? 0;
   const left = sizes.filter(([id]) => !burned.includes(id));
   const longest = Math.max(0, ...left.map(([, size]) => size));
@@ -70,7 +70,7 @@ export function assessLogLoss(
 
 const rangeOf = (from: number, to: number): Range | null => (from < to ? { from, to } : null);
 
-export function burnText(
+export function logLossText(
   {
     burned,
     keepers,
@@ -105,7 +105,7 @@ const rangeText = ({ from, to }: Range): string =>
   to === from + 1 ? `${from}` : `${from} to ${to - 1}`;
 
 /** Parses the node names of `--burn`. Throws UNKNOWN_NODE. */
-export function burnedNodes(words: string, { nodes }: MergeView): string[] {
+export function parseBurnOption(words: string, { nodes }: MergeView): string[] {
   const ids = words === "none" ? [] : [...new Set(words.split(","))];
   for (const id of ids)
     if (!nodes.some((node) => node.id === id))

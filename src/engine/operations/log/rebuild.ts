@@ -43,7 +43,7 @@ export type LogFiles = {
 };
 
 /** When to rebuild. An operator forces `always` and `or-salvage`; the latter falls back on the damaged file. */
-export type RebuildWhen = "if-safe" | "always" | "or-salvage";
+export type RebuildPolicy = "if-safe" | "always" | "or-salvage";
 
 /**
  * Chooses the member's copy from which to rebuild the log, or null to salvage the damaged file. Throws
@@ -53,7 +53,7 @@ export type RebuildWhen = "if-safe" | "always" | "or-salvage";
 export function* planRebuild(
   files: LogFiles,
   run: RepairRun,
-  when: RebuildWhen,
+  when: RebuildPolicy,
 ): Task<FetchTarget | null> {
   const { config } = run;
   const signed = newestSigned(run);

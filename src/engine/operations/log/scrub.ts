@@ -13,7 +13,7 @@ import { joinTasks } from "../tasks.ts";
 
 const ASK_EVERY_MS = 100;
 
-export type ScrubRow = {
+export type NodeScrubResult = {
   readonly node: string;
   readonly state: "intact" | "damaged" | "repaired" | "rebuilt" | "unknown";
   readonly size: number | null;
@@ -29,7 +29,7 @@ export function* scrubLogs(
   deps: CommandDeps,
   named: AdminNode | null,
   mode: ScrubMode,
-): Task<ScrubRow[] | null> {
+): Task<NodeScrubResult[] | null> {
   const { terminal, cluster } = deps;
   if (mode === "rebuild" && !(yield* terminal.confirm(rebuildPlan(named?.id)))) return null;
   const nodes = named === null ? cluster.nodes : [named];
@@ -50,9 +50,9 @@ export function scrubModeOf(
 const rebuildPlan = (name: string | undefined): string =>
   `${name} moves its log/ to log.damaged/ and fetches every signed entry from the other nodes. If none has them, it keeps what is intact.\nAn entry that is damaged here and stored nowhere else is lost, even if it has a receipt.`;
 
-function* scrubNode(deps: CommandDeps, node: AdminNode, mode: ScrubMode): Task<ScrubRow> {
+function* scrubNode(deps: CommandDeps, node: AdminNode, mode: ScrubMode): Task<NodeScrubResult> {
   const { terminal, timeoutMs } = deps;
-  const unknown: ScrubRow = {
+  const unknown: NodeScrubResult = {
     node: node.id,
     state: "unknown",
     size: null,
@@ -79,7 +79,7 @@ function* scrubNode(deps: CommandDeps, node: AdminNode, mode: ScrubMode): Task<S
   }
 }
 
-function rowOf(node: string, result: Omit<ScrubResult, "rowCount">): ScrubRow {
+function rowOf(node: string, result: Omit<ScrubResult, "rowCount">): NodeScrubResult {
   const { size, damageCount, damage, why, repair, isRepaired, isRebuilt } = result;
   const untouched = damage.length === 0 ? "intact" : "damaged";
   const state = isRebuilt ? "rebuilt" : isRepaired ? "repaired" : untouched;
@@ -95,7 +95,7 @@ export function scrubLines({
   why,
   repair,
   error,
-}: ScrubRow): string[] {
+}: NodeScrubResult): string[] {
   if (error !== null) return [`${node}: not scrubbed: ${error.code}: ${error.message}`];
   const entries = state === "damaged" ? "" : `, ${pluralized(size ?? 0, "entry", "entries")}`;
   const next = state === "damaged" ? `; run \`${repair}\`` : "";
@@ -110,7 +110,7 @@ export function scrubLines({
 }
 
 /** Returns the error code that sets the exit status of `cairn log scrub`, or null on success. */
-export function scrubCodeOf(rows: readonly ScrubRow[]): ErrorCode | null {
+export function scrubErrorCode(rows: readonly NodeScrubResult[]): ErrorCode | null {
   if (rows.some(({ state }) => state === "damaged")) return "STORE_CORRUPT";
   return rows.some(({ state, why }) => state === "unknown" || why !== null) ? "UNAVAILABLE" : null;
 }

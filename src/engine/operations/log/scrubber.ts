@@ -34,7 +34,7 @@ import {
   DAMAGED_LOG_DIR,
   type LogFiles,
   planRebuild,
-  type RebuildWhen,
+  type RebuildPolicy,
   rebuildLog,
 } from "./rebuild.ts";
 
@@ -368,7 +368,7 @@ export class LogScrubber {
     yield* exclusively(this.replaceLog(run, when));
   }
 
-  private *replaceLog(run: RepairRun, when: RebuildWhen): Task {
+  private *replaceLog(run: RepairRun, when: RebuildPolicy): Task {
     const { files, events } = this.deps;
     yield* files.close();
     const target = yield* planRebuild(files, run, when);

@@ -66,7 +66,7 @@ export function* fetchMergeView(deps: Omit<CommandDeps, "terminal">): Task<Merge
 }
 
 /** Throws UNAVAILABLE unless the primary has answered. */
-export function primaryIn({ merge, primary }: MergeView): PrimaryView {
+export function requirePrimaryView({ merge, primary }: MergeView): PrimaryView {
   if (merge !== null) return merge;
   throw new EngineError(
     "UNAVAILABLE",

@@ -8,9 +8,15 @@ import { majorityAmong } from "../../base/majority.ts";
 import type { Task } from "../../host/task.ts";
 import type { CommandDeps } from "../deps.ts";
 import { callAnyNode } from "../round-robin.ts";
-import { amendMember, fetchRoleLayout, obstacleIn, requireAmendable } from "./log-roles.ts";
-import { type MapMember, memberNamesText, membersNow, nextRank, votersIn } from "./members-now.ts";
-import { type ChangeableRole, lackingRoles } from "./roles.ts";
+import { amendMember, fetchRoleLayout, requireAmendable, whyNotAmendable } from "./log-roles.ts";
+import {
+  fetchMembers,
+  type MapMember,
+  memberNamesText,
+  nextRank,
+  votersIn,
+} from "./members-now.ts";
+import { type ChangeableRole, scarceRoles } from "./roles.ts";
 
 type Newcomer = {
   readonly id: string;
@@ -25,7 +31,7 @@ type Invited = { readonly version: number; readonly roles: readonly ChangeableRo
 
 /** Returns the current members. Throws NODE_EXISTS if `id` is already among them. */
 export function* membersBeforeAdd(deps: CommandDeps, id: string): Task<readonly MapMember[]> {
-  const members = yield* membersNow(deps);
+  const members = yield* fetchMembers(deps);
   const member = members.find((each) => each.id === id);
   if (member === undefined) return members;
   throw new EngineError("NODE_EXISTS", `${id} is already a member (number ${member.number})`);
@@ -42,8 +48,8 @@ export function* addMember<Made extends Directory>(
   const layout = yield* fetchRoleLayout(deps);
   if (!votes) requireAmendable(layout);
   const staying = layout?.members.filter(({ isLeaving }) => !isLeaving) ?? [];
-  const lacking = votes && layout !== null ? lackingRoles(staying, layout) : [];
-  const obstacle = obstacleIn(layout);
+  const lacking = votes && layout !== null ? scarceRoles(staying, layout) : [];
+  const obstacle = whyNotAmendable(layout);
   const roles = [...(obstacle === null ? lacking : []), "frontend" as const];
   if (!(yield* deps.terminal.confirm(planText(newcomer, votersIn(members), roles)))) return null;
 

@@ -4,16 +4,16 @@
 import type { VolumeAnswer } from "../../admin/answers.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
-import { OlderRelease } from "../admin-calls.ts";
+import { OldReleaseError } from "../admin-calls.ts";
 import type { CommandDeps } from "../deps.ts";
 import { callVolumeRoute } from "../mirrors.ts";
 import { attempt } from "../tasks.ts";
 
 /** All volumes. A release without volumes has none. */
-export function* volumesIn(deps: Omit<CommandDeps, "terminal">): Task<readonly VolumeAnswer[]> {
+export function* fetchVolumes(deps: Omit<CommandDeps, "terminal">): Task<readonly VolumeAnswer[]> {
   const answer = yield* attempt(callVolumeRoute(deps, "GET /volumes", {}));
   if (!(answer instanceof EngineError)) return answer.volumes;
-  if (answer instanceof OlderRelease) return [];
+  if (answer instanceof OldReleaseError) return [];
   throw answer;
 }
 
@@ -51,7 +51,11 @@ export function mayHoldLastCopy(
 }
 
 /** Describes what happens to a member's mirrors, for a confirmation prompt. Starts with a space unless empty. */
-export function mirrorsText(id: string, volumes: readonly VolumeAnswer[], fate: string): string {
+export function mirrorImpactText(
+  id: string,
+  volumes: readonly VolumeAnswer[],
+  fate: string,
+): string {
   if (volumes.length === 0) return "";
   const names = (list: readonly VolumeAnswer[]): string => list.map(({ name }) => name).join(", ");
   const needed = volumes.filter((volume) => mayHoldLastCopy(volume, id));

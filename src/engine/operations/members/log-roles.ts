@@ -8,7 +8,7 @@ import type { BodyOf } from "../../admin/table.ts";
 import { EngineError } from "../../base/errors.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
-import { OlderRelease } from "../admin-calls.ts";
+import { OldReleaseError } from "../admin-calls.ts";
 import { callAnyNode } from "../round-robin.ts";
 import { statusesOf } from "../statuses.ts";
 import { attempt } from "../tasks.ts";
@@ -20,9 +20,9 @@ import {
   type ChangeableRole,
   checkRoleChange,
   decidedRoles,
+  idsWithRole,
   type Role,
   type RoleHolder,
-  withRole,
 } from "./roles.ts";
 
 const POLL_MS = 100;
@@ -36,18 +36,18 @@ export function* fetchRoleLayout(
 ): Task<ClusterRoles | null> {
   const answer = yield* attempt(callAnyNode(deps, "GET /members/roles", { query: { mayBeDown } }));
   if (!(answer instanceof EngineError)) return answer;
-  if (answer instanceof OlderRelease) return null;
+  if (answer instanceof OldReleaseError) return null;
   throw answer;
 }
 
 /** Why the members' settings cannot be changed now, or null. */
-export const obstacleIn = (layout: ClusterRoles | null): string | null =>
+export const whyNotAmendable = (layout: ClusterRoles | null): string | null =>
   layout === null ? "a member runs an older release" : layout.obstacle;
 
 /** Returns the role layout, or throws NOT_READY if the members' settings cannot be changed now. */
 export function requireAmendable(layout: ClusterRoles | null): ClusterRoles {
   if (layout?.obstacle === null) return layout;
-  throw new EngineError("NOT_READY", obstacleIn(layout) ?? "");
+  throw new EngineError("NOT_READY", whyNotAmendable(layout) ?? "");
 }
 
 export const amendMember = (deps: NoPromptDeps, body: BodyOf<"POST /members/amend">) =>
@@ -89,7 +89,7 @@ function* until(deps: NoPromptDeps, missing: Missing): Task {
 }
 
 /** Waits until every serving member has these roles in its config. */
-export function untilApplied(deps: NoPromptDeps, changed: readonly MemberRoles[]): Task {
+export function untilRolesApplied(deps: NoPromptDeps, changed: readonly MemberRoles[]): Task {
   const hasAll = ({ members }: NodeStatus): boolean =>
     changed.every(({ id, roles }) =>
       members.some(
@@ -113,7 +113,7 @@ export function* untilBackedUp(
 ): Task {
   const statuses = [...(yield* statusesByName(deps)).values()];
   const signedSize = Math.max(0, ...statuses.map((status) => status.log?.publishedSize ?? 0));
-  const secondaries = withRole(staying, "secondary");
+  const secondaries = idsWithRole(staying, "secondary");
   const wanted = Math.min(backupquorum, secondaries.length);
   yield* until(deps, function* () {
     const now = yield* statusesByName(deps);
@@ -148,7 +148,7 @@ export const rolesText = ({ id, roles }: RoleHolder): string =>
   `${id} has ${roles.length === 0 ? "no role in the log" : `the roles ${roles.join(", ")}`}`;
 
 /** Parses the arguments of `cairn node role`. Throws USAGE. */
-export function roleEditOf(action: string, name: string): RoleEdit {
+export function parseRoleEdit(action: string, name: string): RoleEdit {
   const role = CHANGEABLE_ROLES.find((each) => each === name);
   if (action !== "add" && action !== "remove")
     throw new EngineError(
@@ -214,7 +214,7 @@ export function* changeRole(
     ...(reopens && { refusesEntries: false }),
   };
   const { version } = yield* amendMember(deps, change);
-  yield* untilApplied(deps, [changed]);
+  yield* untilRolesApplied(deps, [changed]);
   if (lowered.length > 0) deps.terminal.logLine(`lowered ${lowered.join(" and ")}`);
   return { id, roles: changed.roles, version };
 }

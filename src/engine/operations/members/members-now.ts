@@ -17,7 +17,7 @@ import { attempt } from "../tasks.ts";
 export type MapMember = ReceivedJson<typeof mapMember> & { readonly votes?: false };
 
 /** Fetches the members from the newest cluster map, as confirmed by a majority. Non-voters have `votes: false`. */
-export function* membersNow(deps: Omit<CommandDeps, "terminal">): Task<readonly MapMember[]> {
+export function* fetchMembers(deps: Omit<CommandDeps, "terminal">): Task<readonly MapMember[]> {
   const { nodes, name } = deps.cluster;
   if (nodes.length === 0) throw new EngineError("UNAVAILABLE", `${name}: there is no other node`);
   const failed: EngineError[] = [];
@@ -46,12 +46,12 @@ export function* membersNow(deps: Omit<CommandDeps, "terminal">): Task<readonly 
  * such condition, and two invitations with the same name cannot be told apart, since neither is in
  * the map.
  */
-export function* mustBeAsPlanned(
+export function* requireSameDisk(
   deps: Omit<CommandDeps, "terminal">,
   planned: readonly MapMember[],
   id: string,
 ): Task {
-  const [was, is] = [planned, yield* membersNow(deps)].map(
+  const [was, is] = [planned, yield* fetchMembers(deps)].map(
     (members) => members.find((each) => each.id === id)?.birth,
   );
   if (was !== is)
@@ -65,7 +65,7 @@ export const votersIn = (members: readonly MapMember[]): MapMember[] =>
   members.filter(({ votes }) => votes !== false);
 
 /** The voters, as a new node's config lists them. */
-export const mapVoters = (members: readonly MapMember[]): PaxosMember[] =>
+export const toPaxosVoters = (members: readonly MapMember[]): PaxosMember[] =>
   votersIn(members).map(({ id, number, rank, birth }) => ({
     id: id as NodeId,
     number,

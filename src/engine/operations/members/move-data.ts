@@ -9,11 +9,11 @@ import { sizeText } from "../../base/text.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import { NEW_MIRROR_REASON } from "../../volume/edits.ts";
-import { OlderRelease } from "../admin-calls.ts";
+import { OldReleaseError } from "../admin-calls.ts";
 import { moveMirror } from "../mirrors.ts";
 import { runJob } from "../s3-jobs.ts";
 import { filterNodes, type NoPromptDeps } from "../waiting.ts";
-import { hasMirrorOn, mayHoldLastCopy, volumesIn } from "./held-volumes.ts";
+import { fetchVolumes, hasMirrorOn, mayHoldLastCopy } from "./held-volumes.ts";
 import { statusesByName } from "./log-roles.ts";
 
 const AGAIN_MS = 200;
@@ -24,7 +24,7 @@ export const chunksText = (count: number, bytes: number): string =>
   `${count} S3 ${count === 1 ? "chunk" : "chunks"} (${sizeText(bytes)})`;
 
 /** Counts a member's chunks on the first node that can. Null if only older releases answer. */
-export function* censusOf(others: NoPromptDeps, id: string): Task<MemberChunkCount | null> {
+export function* countChunksOn(others: NoPromptDeps, id: string): Task<MemberChunkCount | null> {
   const failures: EngineError[] = [];
   for (const node of others.cluster.nodes) {
     const one = filterNodes(others, (each) => each === node);
@@ -34,13 +34,13 @@ export function* censusOf(others: NoPromptDeps, id: string): Task<MemberChunkCou
       else return result;
   }
   // Release 0.2.0 has the route, but not this job.
-  if (failures.some((error) => error instanceof OlderRelease || error.code === "USAGE"))
+  if (failures.some((error) => error instanceof OldReleaseError || error.code === "USAGE"))
     return null;
   throw failures[0] ?? new EngineError("UNAVAILABLE", "no other member is serving");
 }
 
 /** Describes the data whose last copy may be on this member, or returns null. */
-export function lastCopiesText(
+export function dataAtRiskText(
   id: string,
   census: MemberChunkCount | null,
   volumes: readonly VolumeAnswer[],
@@ -71,7 +71,7 @@ export function* moveChunks(
       if (result instanceof EngineError) return [`${node.id}: ${result.message}`];
       return result.failed > 0 ? [`${node.id} could not copy ${result.failed} chunks`] : [];
     });
-    const census = yield* censusOf(others, id);
+    const census = yield* countChunksOn(others, id);
     if (census === null) return null;
     const { short, shortBytes, last } = census;
     if (failing.length === 0 && last === 0 && (short === 0 || !isRunning)) return null;
@@ -80,7 +80,7 @@ export function* moveChunks(
     if (others.monotonicMs() >= untilMs) {
       const why = failing.join("; ") || "a member that should have them is down or full";
       const count = short > 0 ? `${chunksText(short, shortBytes)} would have too few copies` : null;
-      return `${lastCopiesText(id, census, []) ?? count ?? "some of its chunks have no intact copy elsewhere"} (${why})`;
+      return `${dataAtRiskText(id, census, []) ?? count ?? "some of its chunks have no intact copy elsewhere"} (${why})`;
     }
     yield* sleep(others, AGAIN_MS, "chunks");
   }
@@ -116,7 +116,7 @@ export function* moveMirrors(
   const zones = new Map(Object.entries(status?.paxos?.zones ?? {}));
   for (let isMoved = true; isMoved; ) {
     isMoved = false;
-    const volumes = [...(yield* volumesIn(others))];
+    const volumes = [...(yield* fetchVolumes(others))];
     for (const [at, volume] of volumes.entries()) {
       const neighboursOf = (spare: string): number =>
         volume.mirrors.filter(

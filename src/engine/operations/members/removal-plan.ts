@@ -9,17 +9,22 @@ import { majorityAmong } from "../../base/majority.ts";
 import type { Task } from "../../host/task.ts";
 import type { StatusAnswer } from "../statuses.ts";
 import { filterNodes, type NoPromptDeps } from "../waiting.ts";
-import { hasMirrorOn, mirrorsText, requireSpareMirrors, volumesIn } from "./held-volumes.ts";
-import { fetchRoleLayout, obstacleIn, plusRoles } from "./log-roles.ts";
-import { type MapMember, memberNamesText, membersNow, votersIn } from "./members-now.ts";
 import {
-  censusOf,
+  fetchVolumes,
+  hasMirrorOn,
+  mirrorImpactText,
+  requireSpareMirrors,
+} from "./held-volumes.ts";
+import { fetchRoleLayout, plusRoles, whyNotAmendable } from "./log-roles.ts";
+import { fetchMembers, type MapMember, memberNamesText, votersIn } from "./members-now.ts";
+import {
   chunksText,
-  lastCopiesText,
+  countChunksOn,
+  dataAtRiskText,
   type MemberChunkCount,
   mirrorTarget,
 } from "./move-data.ts";
-import { checkRoleChange, lackingRoles, withRole } from "./roles.ts";
+import { checkRoleChange, idsWithRole, scarceRoles } from "./roles.ts";
 
 export type RemovalRequest = {
   readonly id: string;
@@ -68,7 +73,7 @@ export function* planRemoval(
     throw new EngineError("MERGE_PRIMARY_STAYS", `${id} orders and signs the log`);
   // A node must not decide its own removal.
   const rest = filterNodes(all, (node) => node.id !== id);
-  const members = yield* membersNow(rest);
+  const members = yield* fetchMembers(rest);
   const isMember = (name: string): boolean => members.some((each) => each.id === name);
   if (!isMember(id) && known === undefined && !nodes.some((node) => node.id === id))
     throw new EngineError(
@@ -80,7 +85,7 @@ export function* planRemoval(
   const isRunning = running.some((node) => node.id === id);
 
   const layout = yield* fetchRoleLayout(others, id);
-  const obstacle = obstacleIn(layout);
+  const obstacle = whyNotAmendable(layout);
   const member = layout?.members.find((each) => each.id === id) ?? null;
   const before = layout?.members.filter((each) => each.id !== id && !each.isLeaving) ?? [];
   const candidates = before.flatMap(
@@ -99,14 +104,14 @@ export function* planRemoval(
           mayLower: lowerQuorums,
         });
 
-  const census = yield* censusOf(others, id);
-  const volumes = yield* volumesIn(others);
+  const census = yield* countChunksOn(others, id);
+  const volumes = yield* fetchVolumes(others);
   const held = volumes.filter((volume) => hasMirrorOn(volume, id));
   const isRead = isMoving && isRunning;
   const moved = held.filter((each) => isRead && mirrorTarget(each, volumes, candidates));
   const left = held.filter((each) => each.epoch > 0 && !moved.includes(each));
   if (!acceptsLoss) requireSpareMirrors(id, left);
-  const loss = lastCopiesText(id, isRead ? null : census, left);
+  const loss = dataAtRiskText(id, isRead ? null : census, left);
   if (loss !== null && !acceptsLoss)
     throw new EngineError("NODE_HAS_DATA", `${id} stays a member: ${loss}`);
   const successors = staying.filter((each) => !before.includes(each));
@@ -124,7 +129,7 @@ function inherited(
 ): MemberRoles[] {
   const after = [...staying];
   for (const [at, member] of staying.entries()) {
-    const lacking = lackingRoles(after, layout).filter((role) => leaving.roles.includes(role));
+    const lacking = scarceRoles(after, layout).filter((role) => leaving.roles.includes(role));
     const successor = plusRoles(member, lacking);
     if (member.votes && running.includes(member.id) && successor.roles.length > member.roles.length)
       after[at] = successor;
@@ -163,7 +168,7 @@ export function removalPlanText(removal: RemovalPlan): string {
       `First, ${chunksText(census.short, census.shortBytes)} are copied to other members.`,
     moved.length > 0 &&
       `Its mirrors of ${moved.map(({ name }) => name).join(", ")} are moved first.`,
-    mirrorsText(
+    mirrorImpactText(
       id,
       left,
       "move to members without one, or stay stale until there is such a member",
@@ -179,7 +184,7 @@ export function removalPlanText(removal: RemovalPlan): string {
 /** Describes what the log loses with this node. */
 function logText({ id, member, staying, isRunning, obstacle }: RemovalPlan): string {
   if (!member?.roles.some((role) => role === "storage" || role === "secondary")) return "";
-  const keeps = withRole(staying, "secondary");
+  const keeps = idsWithRole(staying, "secondary");
   const copies =
     keeps.length === 0
       ? "is signed without a copy on any other node"

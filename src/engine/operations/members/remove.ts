@@ -12,10 +12,16 @@ import { callAnyNode } from "../round-robin.ts";
 import type { StatusAnswer } from "../statuses.ts";
 import { attempt } from "../tasks.ts";
 import type { NoPromptDeps } from "../waiting.ts";
-import { requireSpareMirrors, volumesIn, volumesOn } from "./held-volumes.ts";
-import { amendMember, rolesForMap, untilApplied, untilBackedUp, untilSigned } from "./log-roles.ts";
-import { mustBeAsPlanned } from "./members-now.ts";
-import { chunksText, lastCopiesText, moveChunks, moveMirrors } from "./move-data.ts";
+import { fetchVolumes, requireSpareMirrors, volumesOn } from "./held-volumes.ts";
+import {
+  amendMember,
+  rolesForMap,
+  untilBackedUp,
+  untilRolesApplied,
+  untilSigned,
+} from "./log-roles.ts";
+import { requireSameDisk } from "./members-now.ts";
+import { chunksText, dataAtRiskText, moveChunks, moveMirrors } from "./move-data.ts";
 import {
   planRemoval,
   type RemovalPlan,
@@ -43,13 +49,13 @@ export function* removeMember(
   const removal = yield* planRemoval(deps, answers, request);
   const { others, members } = removal;
   if (!(yield* deps.terminal.confirm(removalPlanText(removal)))) return null;
-  yield* mustBeAsPlanned(others, members, id);
+  yield* requireSameDisk(others, members, id);
 
   const isMarked = yield* markLeaving(removal);
   let version: number | null = null;
   try {
     if (isMarked) yield* handOver(removal);
-    yield* mustBeAsPlanned(others, members, id);
+    yield* requireSameDisk(others, members, id);
     const body = lowerQuorums && removal.layout !== null ? { id, lowerQuorums } : { id };
     ({ version } = yield* callAnyNode(others, "POST /members/remove", { body }));
   } catch (error) {
@@ -75,7 +81,7 @@ function* markLeaving(removal: RemovalPlan): Task<boolean> {
       ...(successor.roles.includes("storage") && { refusesEntries: false }),
       mayBeDown: id,
     });
-  yield* untilApplied(others, successors);
+  yield* untilRolesApplied(others, successors);
   yield* amendMember(others, {
     id,
     isLeaving: true,
@@ -110,9 +116,9 @@ function* handOver(removal: RemovalPlan): Task {
       yield* insist(untilBackedUp(all, removal.staying, layout.backupquorum));
     if (member?.roles.includes("storage") === true) yield* insist(untilSigned(all, id));
   }
-  const left = volumesOn(yield* volumesIn(others), id);
+  const left = volumesOn(yield* fetchVolumes(others), id);
   if (!acceptsLoss) requireSpareMirrors(id, left);
-  refuse(lastCopiesText(id, null, left));
+  refuse(dataAtRiskText(id, null, left));
   // Hand over the leadership first, or removing the leader would force an election.
   const node = all.cluster.nodes.find((each) => each.id === id);
   if (!isRunning || node === undefined) return;

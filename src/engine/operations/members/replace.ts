@@ -13,7 +13,7 @@ import { callAnyNode } from "../round-robin.ts";
 import { statusesOf } from "../statuses.ts";
 import { attempt } from "../tasks.ts";
 import { filterNodes, type NoPromptDeps } from "../waiting.ts";
-import { mirrorsText, volumesIn, volumesOn } from "./held-volumes.ts";
+import { fetchVolumes, mirrorImpactText, volumesOn } from "./held-volumes.ts";
 import {
   amendMember,
   fetchRoleLayout,
@@ -22,11 +22,11 @@ import {
   STATUS_TIMEOUT_MS,
 } from "./log-roles.ts";
 import {
+  fetchMembers,
   type MapMember,
   memberNamesText,
-  membersNow,
-  mustBeAsPlanned,
   nextRank,
+  requireSameDisk,
   votersIn,
 } from "./members-now.ts";
 import type { Role } from "./roles.ts";
@@ -58,7 +58,7 @@ export type NewDisk = Omit<BodyOf<"POST /members/change">, "what" | "id" | "rank
 export function* planReplacement(deps: NoPromptDeps, id: string): Task<ReplacementPlan> {
   yield* mustBeStopped(deps, id);
   const others = without(deps, id);
-  const members = yield* membersNow(others);
+  const members = yield* fetchMembers(others);
   const member = members.find((each) => each.id === id) ?? null;
   if (member === null && !deps.cluster.nodes.some((node) => node.id === id))
     throw new EngineError(
@@ -80,9 +80,9 @@ export function* confirmReplacement(
   const others = without(deps, id);
   if (host !== undefined) requireAmendable(yield* fetchRoleLayout(others, id));
   const volumes = yield* attempt(
-    volumesIn({ ...others, timeoutMs: Math.min(deps.timeoutMs, LIST_MS) }),
+    fetchVolumes({ ...others, timeoutMs: Math.min(deps.timeoutMs, LIST_MS) }),
   );
-  const mirrors = mirrorsText(
+  const mirrors = mirrorImpactText(
     id,
     volumes instanceof EngineError ? [] : volumesOn(volumes, id),
     "are copied from the other mirrors, as far as it has lost them",
@@ -91,7 +91,7 @@ export function* confirmReplacement(
   if (!(yield* deps.terminal.confirm(planText(plan, directory) + moves + remark + mirrors)))
     return false;
   // The member may have been replaced or started while the plan waited for its answer.
-  yield* mustBeAsPlanned(others, members, id);
+  yield* requireSameDisk(others, members, id);
   yield* mustBeStopped(deps, id);
   return true;
 }

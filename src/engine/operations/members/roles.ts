@@ -14,7 +14,7 @@ export const CHANGEABLE_ROLES = ["secondary", "storage", "frontend"] as const;
 export type ChangeableRole = (typeof CHANGEABLE_ROLES)[number];
 
 /** The log roles of an invited node. Those that count towards quorums come from the cluster map once it joins. */
-export const ADDED_ROLES: readonly Role[] = ["frontend"];
+export const INVITEE_ROLES: readonly Role[] = ["frontend"];
 
 /** Each quorum, the role that it counts, and its default in a cluster with enough nodes. */
 export const QUORUMS = [
@@ -22,13 +22,13 @@ export const QUORUMS = [
   { role: "storage", setting: "storagequorum", usual: 2 },
 ] as const;
 
-export const withRole = (members: readonly RoleHolder[], role: Role): string[] =>
+export const idsWithRole = (members: readonly RoleHolder[], role: Role): string[] =>
   members.flatMap(({ id, roles }) => (roles.includes(role) ? [id] : []));
 
 /** The roles that have too few members for the log to lose one and go on. */
-export const lackingRoles = (members: readonly RoleHolder[], quorums: Quorums): ChangeableRole[] =>
+export const scarceRoles = (members: readonly RoleHolder[], quorums: Quorums): ChangeableRole[] =>
   QUORUMS.flatMap(({ role, setting, usual }) =>
-    withRole(members, role).length <= Math.max(usual, quorums[setting]) ? [role] : [],
+    idsWithRole(members, role).length <= Math.max(usual, quorums[setting]) ? [role] : [],
   );
 
 /** Applies the committed roles to a member's configured ones. A primary stays the primary. */
@@ -54,7 +54,7 @@ export type RoleChange = {
  */
 export function checkRoleChange({ before, after, quorums, mayLower }: RoleChange): string[] {
   const countIn = (members: readonly RoleHolder[], role: Role): number =>
-    withRole(members, role).length;
+    idsWithRole(members, role).length;
   for (const role of ["storage", "frontend"] as const)
     if (countIn(after, role) === 0 && countIn(before, role) > 0)
       throw new EngineError("MERGE_QUORUM_IMPOSSIBLE", `no member would have the role ${role}`);
@@ -83,7 +83,7 @@ export function rolesAroundRemoval(
 ): Pick<RoleChange, "before" | "after"> {
   if (id === self)
     throw new EngineError("NOT_ALLOWED", `${id} is this node: ask another one to remove it`);
-  if (withRole(members, "primary").includes(id))
+  if (idsWithRole(members, "primary").includes(id))
     throw new EngineError("MERGE_PRIMARY_STAYS", `${id} orders and signs the log`);
   const after = members.filter(
     (each) =>

@@ -22,9 +22,9 @@ import { clusterFormatOf } from "../../paxos/finalized.ts";
 import type { NodeParts } from "../deps.ts";
 import type { ReplicaView } from "../replica-view.ts";
 import {
-  ADDED_ROLES,
   checkRoleChange,
   decidedRoles,
+  INVITEE_ROLES,
   type Quorums,
   type RoleHolder,
 } from "./roles.ts";
@@ -36,7 +36,7 @@ export type SettingsParts = Pick<NodeParts, "replica" | "ask" | "inS3"> & {
 };
 
 /** Returns why this node must reject new log entries, or null. The merge does not fetch from former members. */
-export function entriesRefusal(replica: ReplicaView, self: NodeId): string | null {
+export function logAddRefusal(replica: ReplicaView, self: NodeId): string | null {
   if (!replica.isMember()) return `${self} is not a member of the cluster`;
   return settingsOf(replica.map(), self).refusesEntries
     ? `${self} is giving up the storage role`
@@ -53,7 +53,7 @@ function* newestMap(parts: SettingsParts): Task<ClusterMap> {
 const membersOf = (map: ClusterMap, members: readonly RoleHolder[]): MemberRoles[] =>
   allMembers(map).map(({ id }) => {
     const settings = settingsOf(map, id);
-    const configured = members.find((each) => each.id === id)?.roles ?? ADDED_ROLES;
+    const configured = members.find((each) => each.id === id)?.roles ?? INVITEE_ROLES;
     const roles = decidedRoles(configured, settings.roles ?? configured);
     return { ...settings, votes: !isNonVoter(map, id), roles };
   });
@@ -70,7 +70,10 @@ export function* formatObstacle(
   return doubt && `every member must be known to run this release, but ${doubt}`;
 }
 
-export function* answerLayout(parts: SettingsParts, mayBeDown: string | null): Task<ClusterRoles> {
+export function* readMemberRoles(
+  parts: SettingsParts,
+  mayBeDown: string | null,
+): Task<ClusterRoles> {
   const map = yield* newestMap(parts);
   const config = parts.config();
   const { backupquorum, storagequorum } = config;
@@ -84,7 +87,7 @@ export function* answerLayout(parts: SettingsParts, mayBeDown: string | null): T
   };
 }
 
-export function* answerAmend(
+export function* commitSettings(
   parts: SettingsParts,
   request: BodyOf<"POST /members/amend">,
 ): Task<AnswerTo<"POST /members/amend">> {

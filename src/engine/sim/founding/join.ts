@@ -10,11 +10,11 @@ import { invariant } from "../../base/invariant.ts";
 import { sleep, waitAtMost } from "../../host/host.ts";
 import { allOf, type Task, TaskScope, until } from "../../host/task.ts";
 import type { Events } from "../../operations/deps.ts";
-import { type Admitter, admitApplicant, votersFor } from "../../operations/join/admission.ts";
+import { type Admitter, admitApplicant, votersForJoiner } from "../../operations/join/admission.ts";
 import type { RecentCallers } from "../../operations/join/callers.ts";
 import type { FirstStartDeps } from "../../operations/join/deps.ts";
-import { founderAt, foundersIn } from "../../operations/join/founders.ts";
-import { findMarkedDisk } from "../../operations/join/marked-disk.ts";
+import { founderSettings, foundersIn } from "../../operations/join/founders.ts";
+import { findClaimedDisk } from "../../operations/join/marked-disk.ts";
 import { Newcomer } from "../../operations/join/newcomer.ts";
 import { type DiskStage, PreparedStart } from "../../operations/join/prepared.ts";
 import type { FounderReport, PollRound } from "../../paxos/founding.ts";
@@ -72,7 +72,7 @@ function keysOf(birth: Uint8Array) {
 export function configOf(disks: readonly { name: string; birth: string }[]): JoinConfig {
   const voters = disks.map(({ name, birth }, at) => ({
     id: name as NodeId,
-    number: founderAt(at).number,
+    number: founderSettings(at).number,
     birth,
   }));
   const cluster = digest(JSON.stringify(voters)).slice(0, 8).toHex();
@@ -119,7 +119,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
     try {
       const config = dir.config ?? (yield* this.joinCluster());
       // The daemon leaves a marked disk alone until the first start has seen the marker.
-      if ((yield* findMarkedDisk(this.firstStartDeps())) === null) this.useDataDisk();
+      if ((yield* findClaimedDisk(this.firstStartDeps())) === null) this.useDataDisk();
       if (dir.life !== "started") yield* this.startPrepared(config);
       this.useDataDisk();
       this.machine.openReplica();
@@ -250,7 +250,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
       const disk = Uint8Array.fromHex(birth);
       yield* admitApplicant(admitter, { id, birth: disk, ...keysOf(disk), address });
       const unused = digest(`unused ${birth}`).slice(0, 8);
-      const voters = votersFor(admitter, id, unused).map((each) => ({
+      const voters = votersForJoiner(admitter, id, unused).map((each) => ({
         id: each.id,
         number: each.number,
         birth: each.birth.toHex(),

@@ -7,7 +7,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import { majorityAmong } from "../../base/majority.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
-import { LISTEN_MS } from "../../operations/join/callers.ts";
+import { PEER_DETECT_MS } from "../../operations/join/callers.ts";
 import { kvPutRequest, kvReadRequest } from "../paxos/clients.ts";
 import { checkNoFalseOldCopy, findStuckWrite } from "../paxos/liveness.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
@@ -70,7 +70,7 @@ export function runFoundingSeed(seed: number, how: SeedOptions = {}): SeedReport
     keepCount: nextChance(rng, 0.5) ? KEEP_COUNT : 2 ** 30,
     isPrepared,
     // Listening uses up the events of a run, and matters only when every founder is lost.
-    listenMs: losesFounders ? LISTEN_MS : 0,
+    listenMs: losesFounders ? PEER_DETECT_MS : 0,
   });
   const { world } = cluster;
   world.trace.recording = false;
@@ -176,7 +176,7 @@ class FoundingPart implements SeedPart {
       world.startNode(id);
       runFor(world, nextBelow(rng, RESTART_MS), isBroken);
     }
-    runFor(world, LISTEN_MS + 2 * RESTART_MS, isBroken);
+    runFor(world, PEER_DETECT_MS + 2 * RESTART_MS, isBroken);
   }
 
   private revive(id: NodeId): void {

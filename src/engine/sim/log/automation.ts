@@ -11,7 +11,7 @@ import { parseKeySeed } from "../../log/api/promote.ts";
 import { mergeRows } from "../../log/merge/records.ts";
 import { lacksWholeLog } from "../../log/merge/repair/scrub.ts";
 import { termToFollow } from "../../operations/log/follow.ts";
-import { entriesRefusal } from "../../operations/members/settings.ts";
+import { logAddRefusal } from "../../operations/members/settings.ts";
 import { refused } from "../../wire/messages.ts";
 import type { Operations } from "../operations/operations.ts";
 import type { RunningNode } from "../operations/running-node.ts";
@@ -59,7 +59,7 @@ export class LogAutomation {
     cluster.daemonHooks = {
       refusalOf: (id, from, body) => {
         const replica = body.kind === "add" ? operations.nodeAt(id)?.replica : undefined;
-        const why = replica && entriesRefusal(replica, id);
+        const why = replica && logAddRefusal(replica, id);
         if (why) return refused("NOT_READY", why);
         const log = this.startedAt(id);
         if (body.kind === "storage.ready") log?.hint(from);

@@ -5,11 +5,11 @@
 import { EngineError, errorCodeOf } from "../../base/errors.ts";
 import { immediateTask, spawn, type Task } from "../../host/task.ts";
 import type { CommandDeps } from "../../operations/deps.ts";
-import { assessLogLoss, burnedNodes, burnText } from "../../operations/log/burn.ts";
+import { assessLogLoss, logLossText, parseBurnOption } from "../../operations/log/burn.ts";
 import { giveUpLost } from "../../operations/log/give-up.ts";
 import { type KeyDelivery, promoteLog, promotionText } from "../../operations/log/promote.ts";
-import { scrubCodeOf, scrubLines, scrubLogs, scrubModeOf } from "../../operations/log/scrub.ts";
-import { fetchMergeView, primaryIn } from "../../operations/log/view.ts";
+import { scrubErrorCode, scrubLines, scrubLogs, scrubModeOf } from "../../operations/log/scrub.ts";
+import { fetchMergeView, requirePrimaryView } from "../../operations/log/view.ts";
 import type { LogAutomation } from "../log/automation.ts";
 import { shortenHashes, stepLines } from "../log/report.ts";
 import type { MergeSim } from "../log/verbs.ts";
@@ -37,7 +37,7 @@ function scrub(sim: LogSim, words: VerbArgs): string[] {
   return runCommand(sim, words, function* (deps) {
     const rows = (yield* scrubLogs(deps, id && adminNodeOf(id), mode)) ?? [];
     const lines = rows.flatMap(scrubLines);
-    sim.world.trace.report(scrubCodeOf(rows), lines.join("; "));
+    sim.world.trace.report(scrubErrorCode(rows), lines.join("; "));
     return lines;
   });
 }
@@ -75,8 +75,8 @@ function explainBurn(sim: LogSim, words: VerbArgs): string[] | null {
   if (names === null) return null;
   return runCommand(sim, words, function* (deps) {
     const view = yield* fetchMergeView(deps);
-    const burned = assessLogLoss(view, primaryIn(view), burnedNodes(names, view));
-    return burnText(burned, view.primary ?? "primary").split("\n");
+    const burned = assessLogLoss(view, requirePrimaryView(view), parseBurnOption(names, view));
+    return logLossText(burned, view.primary ?? "primary").split("\n");
   });
 }
 

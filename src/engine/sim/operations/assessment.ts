@@ -13,7 +13,7 @@ import type { DoctorFinding } from "../../health/overview.ts";
 import { spawn, type Task } from "../../host/task.ts";
 import type { AdminAnswer } from "../../operations/admin-calls.ts";
 import {
-  assessmentOf,
+  fetchAssessment,
   type ReportRoute,
   type ReportSource,
   surveyNodes,
@@ -34,7 +34,7 @@ export const NOT_RUNNING = "it does not run";
 
 /** The assessment behind `cairn status`. */
 export const assessWorld = (operations: Operations): Assessment =>
-  atOnce(assessmentOf(operations.operator, sourcesOf(operations)));
+  atOnce(fetchAssessment(operations.operator, sourcesOf(operations)));
 
 /** The findings of `cairn doctor`, without those of NOT_SIMULATED. */
 export function findingsOfWorld(operations: Operations): DoctorFinding[] {

@@ -7,8 +7,8 @@ import { immediateTask, type Task } from "../../host/task.ts";
 import { readCounters } from "../../log/merge/storage/state.ts";
 import { checkRoleChange, rolesAroundRemoval } from "../../operations/members/roles.ts";
 import {
-  answerAmend,
-  answerLayout,
+  commitSettings,
+  readMemberRoles,
   type SettingsParts,
 } from "../../operations/members/settings.ts";
 import { allMembers } from "../../paxos/cluster-map.ts";
@@ -40,10 +40,10 @@ const inLane = (route: keyof ReturnType<typeof volumeTasks>) => (node: RunningNo
 /** The admin routes for membership. `onChange` is called before a request that may change the nodes' configs. */
 export const memberRoutes = (onChange: () => void): SimAdminHandlers<RunningNode> => ({
   "GET /members/roles": (node, { query }) =>
-    answerLayout(settingsPartsOf(node), query.get("mayBeDown")),
+    readMemberRoles(settingsPartsOf(node), query.get("mayBeDown")),
   "POST /members/amend"(node, { body }) {
     onChange();
-    return answerAmend(settingsPartsOf(node), body);
+    return commitSettings(settingsPartsOf(node), body);
   },
   *"POST /members/change"({ ask }, { body, timeoutMs }) {
     const { request, addressed } = memberChangeOf(body);

@@ -2,7 +2,7 @@
  * The verbs that change the members of a world of whole nodes. Each runs the program's command, and then
  * starts or stops the node, as the command tells its operator to.
  */
-import { changeRole, roleEditOf, rolesText } from "../../operations/members/log-roles.ts";
+import { changeRole, parseRoleEdit, rolesText } from "../../operations/members/log-roles.ts";
 import { cancelRemoval, removalCancelledText } from "../../operations/members/remove.ts";
 import type { LogAutomation } from "../log/automation.ts";
 import type { RehearsalState } from "../rehearse/verbs.ts";
@@ -63,7 +63,7 @@ export const memberVerbs: readonly Verb<MemberSim>[] = [
     run(sim, words) {
       const lowerQuorums = words.option("lower-quorums");
       const id = words.text("node");
-      const edit = roleEditOf(words.text("action"), words.text("role"));
+      const edit = parseRoleEdit(words.text("action"), words.text("role"));
       return runCommand(sim, words, function* (deps) {
         return [rolesText(yield* sim.auto.during(changeRole(deps, id, edit, lowerQuorums)))];
       });

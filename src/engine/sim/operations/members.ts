@@ -14,7 +14,7 @@ import {
   MEMBER_CHECK_MS,
   removedMembersIn,
 } from "../../operations/members/decided.ts";
-import { mapVoters } from "../../operations/members/members-now.ts";
+import { toPaxosVoters } from "../../operations/members/members-now.ts";
 import type { RemovalRequest } from "../../operations/members/removal-plan.ts";
 import { removeMember } from "../../operations/members/remove.ts";
 import {
@@ -22,7 +22,7 @@ import {
   confirmReplacement,
   planReplacement,
 } from "../../operations/members/replace.ts";
-import { ADDED_ROLES, QUORUMS, type Role, withRole } from "../../operations/members/roles.ts";
+import { INVITEE_ROLES, idsWithRole, QUORUMS, type Role } from "../../operations/members/roles.ts";
 import { statusesOf } from "../../operations/statuses.ts";
 import { invitedNodes } from "../../paxos/services/cluster.ts";
 import { publicKeysOf, publicKeyTexts } from "../../wire/identity.ts";
@@ -110,7 +110,7 @@ export class SimMembership {
     if (invited === null || isTaken()) return;
     this.prepared.delete(id);
     const sibling = s3.newest();
-    paxos.addMachine(id, mapVoters(members));
+    paxos.addMachine(id, toPaxosVoters(members));
     log.addMachine(id, sibling);
     const { hasWitnessPolicy } = paxos.world.setupOf(sibling);
     paxos.world.setups.set(id, { startedFrom: "directory", hasWitnessPolicy });
@@ -176,16 +176,16 @@ function followDecided(node: RunningNode): void {
   const invited = node.replica
     .chosen(invitedNodes)
     .filter((id) => !known.some((member) => member.id === id));
-  const before = [...known, ...invited.map((id) => ({ id, roles: ADDED_ROLES }))];
+  const before = [...known, ...invited.map((id) => ({ id, roles: INVITEE_ROLES }))];
   const changed = changedRoles(map, before);
   if (invited.length + changed.length + removed.length === 0) return;
   const after = before
     .filter(({ id }) => !removed.includes(id as NodeId))
     .map((member) => changed.find(({ id }) => id === member.id) ?? member);
   const config = log.config(self);
-  const having = (role: Role) => withRole(after, role) as NodeId[];
+  const having = (role: Role) => idsWithRole(after, role) as NodeId[];
   const quorumOf = ({ role, setting, usual }: (typeof QUORUMS)[number]): number => {
-    const isDefault = config[setting] === Math.min(usual, withRole(before, role).length);
+    const isDefault = config[setting] === Math.min(usual, idsWithRole(before, role).length);
     return Math.min(isDefault ? usual : config[setting], having(role).length);
   };
   log.takeRoster(self, {

@@ -10,7 +10,7 @@ import type { AdminCluster, CommandDeps, Terminal } from "../../operations/deps.
 import { CHECK_DISKS_MS } from "../../operations/disks/disk-set.ts";
 import { handOverDuties, handOverVolumes } from "../../operations/drain.ts";
 import { SAMPLE_EVERY_MS } from "../../operations/monitor.ts";
-import { END_RESERVATION_MS } from "../../operations/reservations.ts";
+import { RESERVATION_POLL_MS } from "../../operations/reservations.ts";
 import { attempt } from "../../operations/tasks.ts";
 import type { Drives } from "../host/drives.ts";
 import { DAEMON } from "../world/process.ts";
@@ -124,7 +124,7 @@ export class Operations {
 
   /** Starts the periodic task that releases drain reservations. Before the first drain it would only add events. */
   endReservations(): void {
-    this.repeat("reservation", END_RESERVATION_MS, ({ reservations }) => reservations.endOwn());
+    this.repeat("reservation", RESERVATION_POLL_MS, ({ reservations }) => reservations.endOwn());
   }
 
   /** Starts every node's periodic tasks that check and empty data disks. Returns the drives of the node `id`. */
