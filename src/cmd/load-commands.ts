@@ -2,7 +2,7 @@
  * Loads the commands that a command line needs. The whole registry imports about 500 modules, which
  * takes longer than most commands run, so the common groups are loaded alone.
  */
-import { withListedName } from "./cli/names.ts";
+import { withDebugPrefix } from "./cli/names.ts";
 import { leadingOptions, parseCommandLine } from "./cli/parse.ts";
 import type { CommandSpec } from "./cli/spec.ts";
 
@@ -29,7 +29,7 @@ const GROUPS: ReadonlyMap<string, LoadGroup> = new Map<string, LoadGroup>([
 /** Loads only the group of the command to run. Help and usage errors get all commands, since they name others. */
 export async function loadCommands(words: readonly string[]): Promise<readonly CommandSpec[]> {
   const first = words[leadingOptions(words).length] ?? "";
-  const group = (await GROUPS.get(first)?.())?.map(withListedName);
+  const group = (await GROUPS.get(first)?.())?.map(withDebugPrefix);
   if (group !== undefined && runsOneOf(words, group)) return group;
   return (await import("./registry.ts")).registry;
 }

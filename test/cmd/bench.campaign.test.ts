@@ -3,7 +3,7 @@
 import { expect, test } from "bun:test";
 import { runComparison } from "../../src/cmd/bench/beside.ts";
 import type { BenchNode } from "../../src/cmd/bench/cluster.ts";
-import { benchKv, type KvOptions } from "../../src/cmd/bench/kv.ts";
+import { benchKv, type KvBenchOptions } from "../../src/cmd/bench/kv.ts";
 import type { KvRate } from "../../src/cmd/bench/kv-load.ts";
 import { type MergeBench, runMergeRound } from "../../src/cmd/bench/merge.ts";
 import { benchSync } from "../../src/cmd/bench/sync.ts";
@@ -135,7 +135,7 @@ test("the peer program is stopped together with the children of its shell", asyn
 }, 20_000);
 
 const kvOptions = { seconds: 1, bytes: 256, rounds: 1, kills: 0, via: "leader", beside: undefined };
-async function kvRows(options: Partial<KvOptions>): Promise<Record<string, unknown>[]> {
+async function kvRows(options: Partial<KvBenchOptions>): Promise<Record<string, unknown>[]> {
   const rows: Record<string, unknown>[] = [];
   await benchKv({
     options: { ...kvOptions, ...options },

@@ -3,7 +3,11 @@ import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { LiveBlock } from "../../src/cmd/cli/live-block.ts";
 import { drawBar, drawMerge, paintColours } from "../../src/cmd/merge/picture.ts";
-import { explainQuorum, headLine, quorumExplanationText } from "../../src/cmd/merge/status.ts";
+import {
+  explainQuorum,
+  logStatusTitle,
+  quorumExplanationText,
+} from "../../src/cmd/merge/status.ts";
 import { type NodeStatus, nodeStatus } from "../../src/engine/admin/answers.ts";
 import { schemaErrorIn } from "../../src/engine/admin/shape.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
@@ -142,7 +146,7 @@ describe("picture", () => {
 
 describe("gate", () => {
   const lineOf = (ownSize: number, open: boolean): string =>
-    headLine(
+    logStatusTitle(
       mergeViewOf([
         answer("p", { verifiedSize: ownSize, merge: { ...merge, gate: { open, floor: 0 } } }),
         answer("s1", { verifiedSize: 24 }),

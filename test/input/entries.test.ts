@@ -2,8 +2,8 @@
 import { describe, expect, test } from "bun:test";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { type EntryForm, readEntries } from "../../src/cmd/log/entries.ts";
-import { stripByteOrderMark } from "../../src/cmd/log/text-input.ts";
+import { type EntryFormat, readEntries } from "../../src/cmd/log/entries.ts";
+import { transcodeToUtf8 } from "../../src/cmd/log/text-input.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 
 const latin1 = (text: string): Buffer => Buffer.from(text, "latin1");
@@ -12,7 +12,7 @@ const utf16be = (text: string): Buffer => utf16le(text).swap16();
 
 /** Entries are given as Latin-1, which shows every byte. */
 async function read(
-  form: EntryForm,
+  form: EntryFormat,
   content: string | Buffer,
 ): Promise<{ entries: string[]; notes: string[] }> {
   await using folder = await emptyFolder();
@@ -44,7 +44,7 @@ describe("--lines", () => {
       for (const byte of utf16le("\ufeff😀\n")) yield Uint8Array.of(byte);
     }
     const parts = await Array.fromAsync(
-      stripByteOrderMark({ name: "f", bytes: bytes(), logLine() {} }),
+      transcodeToUtf8({ name: "f", bytes: bytes(), logLine() {} }),
     );
     expect(Buffer.concat(parts).toString()).toBe("😀\n");
   });

@@ -2,13 +2,13 @@
 import { expect, test } from "bun:test";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { rulesXml } from "../../src/cmd/s3/settings.ts";
+import { rulesToXml } from "../../src/cmd/s3/settings.ts";
 import { tokensInFile } from "../../src/engine/node/config/security-config.ts";
 import { parsePolicy } from "../../src/engine/s3/api/access/policy.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 
 const lifecycle = (rule: unknown): string =>
-  rulesXml("LifecycleConfiguration", JSON.stringify({ Rules: [rule] }), "stdin");
+  rulesToXml("LifecycleConfiguration", JSON.stringify({ Rules: [rule] }), "stdin");
 
 /** Every copy of a document in which one member is null or empty, with that member's description. */
 function emptied(document: unknown, path = ""): [string, unknown][] {
@@ -57,7 +57,7 @@ test("a member of a lifecycle rule may be empty only where S3 gives that a meani
 test("a CORS rule may have empty lists of headers, and nothing else that is empty", () => {
   const rule = { AllowedOrigins: ["*"], AllowedMethods: ["GET"], ExposeHeaders: ["ETag"] };
   const cors = (each: unknown) =>
-    rulesXml("CORSConfiguration", JSON.stringify({ CORSRules: [each] }), "stdin");
+    rulesToXml("CORSConfiguration", JSON.stringify({ CORSRules: [each] }), "stdin");
   expect(acceptedOf(rule, cors)).toEqual(["ExposeHeaders=[]"]);
 });
 
@@ -75,7 +75,7 @@ test("a statement of a policy may have no conditions, and nothing else that is e
 
 test("a rule with two members of one name is refused, since only the last would count", () => {
   const text = '{"Rules": [{"Filter": {"Prefix": "tmp/"}, "Filter": {"ObjectSizeLessThan": 9}}]}';
-  expect(() => rulesXml("LifecycleConfiguration", text, "stdin")).toThrow("the same name");
+  expect(() => rulesToXml("LifecycleConfiguration", text, "stdin")).toThrow("the same name");
 });
 
 test("a comment in a token file is no token, however the file was saved", async () => {
@@ -104,6 +104,6 @@ test.each([
   ['{"Rules": [\n  {"ID": "a"},\n ]\n}', 3],
   ['{"Rules":\n []\n', 2],
 ])("the error in %j is in line %d", (text, line) => {
-  expect(() => rulesXml("LifecycleConfiguration", text, "stdin")).toThrow(`in line ${line}:`);
+  expect(() => rulesToXml("LifecycleConfiguration", text, "stdin")).toThrow(`in line ${line}:`);
   expect(() => parsePolicy(text, "docs")).toThrow(`in line ${line}.`);
 });

@@ -3,7 +3,7 @@
 import { expect, test } from "bun:test";
 import { chmodSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { presetsOf, startSettingsOf } from "../../src/cmd/node/start-options.ts";
+import { readS3Presets, startSettingsOf } from "../../src/cmd/node/start-options.ts";
 import { nextChance, prng } from "../../src/engine/base/prng.ts";
 import { withValues } from "../../src/engine/node/config/checked-edit.ts";
 import { loadNode } from "../../src/engine/node/config/config.ts";
@@ -174,8 +174,8 @@ test("a key or a mode that cannot work is refused before the directory is touche
   await using node = await prepared();
   writeFileSync(node.file, "short\n");
   const key = { "s3-access-key": "app", "s3-secret-key-file": node.file };
-  await expect(presetsOf(key)).rejects.toThrow("8 to 128 bytes");
-  await expect(presetsOf({ "s3-access-key": "app" })).rejects.toThrow("needs both");
+  await expect(readS3Presets(key)).rejects.toThrow("8 to 128 bytes");
+  await expect(readS3Presets({ "s3-access-key": "app" })).rejects.toThrow("needs both");
   await expect(startSettingsOf({ dir: ".", listen: "0.0.0.0:9000" })).rejects.toThrow(
     "without a port",
   );
@@ -189,7 +189,7 @@ test("spaces and blank lines at the end of a key's file are not part of the key"
   const files = { "s3-access-key-file": node.file, "s3-secret-key-file": node.file };
   for (const end of ["", " \n", "\n\n", "\r\n  \r\n"]) {
     writeFileSync(node.file, `longenough${end}`);
-    const { key } = await presetsOf(files);
+    const { key } = await readS3Presets(files);
     expect(key).toEqual({ accessKey: "longenough", secretKey: "longenough" });
   }
 });

@@ -15,9 +15,9 @@ import {
   obtainPassphrase,
   openRepository,
   openTargetOption,
+  runInterruptible,
   summarizeBackup,
   TARGET_ERRORS,
-  untilStopped,
 } from "./options.ts";
 import { createBackupProgress } from "./progress.ts";
 import { backupPrune } from "./prune.ts";
@@ -68,7 +68,7 @@ const backupCreate = command({
     "cairn backup create --to s3:backups/cairn --existing --json",
   ],
   run: (ctx) =>
-    untilStopped(ctx, async () => {
+    runInterruptible(ctx, async () => {
       const { BackupSource } = await import("../../engine/backup/source.ts");
       const { createBackup } = await import("../../engine/backup/create.ts");
       const startMs = performance.now();
@@ -157,7 +157,7 @@ const backupVerify = command({
   errors: TARGET_ERRORS,
   examples: ["cairn backup verify --from dir:/mnt/backup"],
   run: (ctx) =>
-    untilStopped(ctx, async () => {
+    runInterruptible(ctx, async () => {
       const { verifyRepository } = await import("../../engine/backup/repository/verify.ts");
       await using repository = await openRepository(await openTargetOption(ctx, "from"), "read");
       if (repository.numbers.length === 0)
@@ -190,7 +190,7 @@ const backupPassphrase = command({
   errors: [...TARGET_ERRORS, "BACKUP_FULL"],
   examples: ["cairn backup passphrase --from dir:/mnt/backup"],
   run: (ctx) =>
-    untilStopped(ctx, async () => {
+    runInterruptible(ctx, async () => {
       const { changePassphrase } = await import("../../engine/backup/repository/passphrase.ts");
       const target = await openTargetOption(ctx, "from");
       await becomeOwnerOfRepository(target);

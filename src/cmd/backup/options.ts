@@ -35,7 +35,7 @@ export const TARGET_ERRORS = [
 
 type TargetContext<Name extends string> = Pick<Context, "timeoutMs" | "logLine"> & {
   readonly options: Readonly<Record<Name, string | undefined>>;
-  /** Aborts the target's requests. A command that passes a signal must run inside `untilStopped`. */
+  /** Aborts the target's requests. A command that passes a signal must run inside `runInterruptible`. */
   readonly signal?: AbortSignal;
 };
 
@@ -114,7 +114,7 @@ export async function obtainPassphrase(
 }
 
 /** Runs `work`, which cleans up after itself if a signal stops it. The signal then decides the exit status. */
-export async function untilStopped(
+export async function runInterruptible(
   ctx: Pick<Context, "signal" | "logLine">,
   work: () => Promise<void>,
 ): Promise<void> {

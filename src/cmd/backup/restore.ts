@@ -18,9 +18,9 @@ import {
   fromOption,
   openTargetOption,
   openToRestore,
+  runInterruptible,
   summarizeBackup,
   TARGET_ERRORS,
-  untilStopped,
 } from "./options.ts";
 import { createBackupProgress } from "./progress.ts";
 
@@ -151,7 +151,9 @@ export const backupRestore = command({
           "USAGE",
           `--${name} ${only === undefined ? "needs" : "cannot be used with"} --only`,
         );
-    await untilStopped(ctx, () => (only === undefined ? restoreAll(ctx) : restoreOne(ctx, only)));
+    await runInterruptible(ctx, () =>
+      only === undefined ? restoreAll(ctx) : restoreOne(ctx, only),
+    );
   },
 });
 

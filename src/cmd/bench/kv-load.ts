@@ -37,7 +37,7 @@ const BACK_MS = 30_000;
 const POLL_MS = 50;
 
 /** Measures puts and reads with 1 and 64 clients. The clients are spread over `load.urls`, the leader's first. */
-export async function loadKv(load: Load): Promise<KvNumbers> {
+export async function runKvWorkloads(load: Load): Promise<KvNumbers> {
   const value = crypto.getRandomValues(new Uint8Array(load.bytes));
   const put = (url: string, key: number): Promise<void> =>
     ask(`${url}/kv/${keyOf(key)}`, { method: "PUT", body: value }, load.signal);
@@ -137,7 +137,7 @@ async function statusOf(
 }
 
 /** Kills the leader, which `up --restart` brings back. Returns the ms until another node acknowledges a write. */
-export async function killLeader(cluster: BenchCluster, signal: AbortSignal): Promise<number> {
+export async function timeFailover(cluster: BenchCluster, signal: AbortSignal): Promise<number> {
   const leader = await awaitBenchLeader(cluster, signal);
   const left = cluster.nodes.filter(({ id }) => id !== leader.id);
   const write = (node: BenchNode, withinMs = TRY_MS): Promise<void> =>

@@ -15,8 +15,8 @@ import {
   type KvNumbers,
   type KvRate,
   type KvWorkloadName,
-  killLeader,
-  loadKv,
+  runKvWorkloads,
+  timeFailover,
 } from "./kv-load.ts";
 import {
   type LatencyPercentiles,
@@ -25,13 +25,15 @@ import {
   roundToHundredths,
 } from "./statistics.ts";
 
-export type KvOptions = Readonly<Record<"seconds" | "bytes" | "rounds" | "kills", number>> & {
+export type KvBenchOptions = Readonly<Record<"seconds" | "bytes" | "rounds" | "kills", number>> & {
   readonly via: string;
   readonly beside: string | undefined;
 };
 /** One store's results in a round. `peer` names the store and client; `killedMs` has each failover time. */
 type Side = KvNumbers & { readonly peer: string; readonly killedMs: readonly number[] };
-type KvContext = Pick<Context, "signal" | "logLine" | "answer"> & { readonly options: KvOptions };
+type KvContext = Pick<Context, "signal" | "logLine" | "answer"> & {
+  readonly options: KvBenchOptions;
+};
 
 export async function benchKv(ctx: KvContext): Promise<void> {
   const { rounds, beside, ...settings } = ctx.options;
@@ -74,12 +76,12 @@ async function ownSide(ctx: KvContext, kills: number): Promise<Side> {
     beside === undefined
       ? {
           peer: "cairn, its own client",
-          ...(await loadKv({ urls, bytes, seconds, signal: ctx.signal })),
+          ...(await runKvWorkloads({ urls, bytes, seconds, signal: ctx.signal })),
         }
       : await runProgram(ctx, beside, { BENCH_NODES: urls.join(" "), BENCH_KILLS: "0" });
   const killedMs: number[] = [];
   while (killedMs.length < kills) {
-    killedMs.push(await killLeader(cluster, ctx.signal));
+    killedMs.push(await timeFailover(cluster, ctx.signal));
     ctx.logLine(
       `leader killed ${killedMs.length} of ${kills}: writes back after ${killedMs.at(-1)} ms`,
     );

@@ -21,11 +21,11 @@ import {
   roundToHundredths,
 } from "./statistics.ts";
 
-export type SyncOptions = Readonly<Record<"keys" | "bytes" | "rounds" | "seconds", number>> & {
+export type SyncBenchOptions = Readonly<Record<"keys" | "bytes" | "rounds" | "seconds", number>> & {
   readonly beside: string | undefined;
 };
 type SyncContext = Pick<Context, "signal" | "logLine" | "answer"> & {
-  readonly options: SyncOptions;
+  readonly options: SyncBenchOptions;
 };
 
 export type SyncRound = {
@@ -106,7 +106,7 @@ type PeerRound = Pick<SyncRound, "seconds" | "payloadMiBPerSecond" | "idle" | "d
 
 function runPeer(
   command: string,
-  { keys, bytes, seconds }: Omit<SyncOptions, "rounds" | "beside">,
+  { keys, bytes, seconds }: Omit<SyncBenchOptions, "rounds" | "beside">,
   signal: AbortSignal,
 ): Promise<PeerRound> {
   const env = {
@@ -179,7 +179,7 @@ const keyOf = (number: number): string => `sync/${String(number).padStart(9, "0"
 
 async function fill(
   { admin }: BenchNode,
-  { keys, bytes }: SyncOptions,
+  { keys, bytes }: SyncBenchOptions,
   signal: AbortSignal,
 ): Promise<void> {
   let next = 0;

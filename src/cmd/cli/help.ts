@@ -3,7 +3,7 @@
  * command table. It ignores the terminal's width, so it prints the same bytes everywhere.
  */
 import { errorTable, isErrorCode } from "../../engine/base/errors.ts";
-import { commandsInGroup, matchCommand, unknownCommand } from "./names.ts";
+import { commandsInGroup, matchCommand, unknownCommandError } from "./names.ts";
 import { argUsage } from "./parse.ts";
 import { type CommandSpec, commonOptions, commonOptionsOf, type OptionSpec } from "./spec.ts";
 import { formatTable } from "./table.ts";
@@ -79,7 +79,7 @@ export function helpText(topic: string, specs: readonly CommandSpec[]): string {
     return commandHelp(spec) + (group.length > 0 ? `\n\nSubcommands:\n${commandList(group)}` : "");
   if (group.length > 0)
     return `Usage: cairn ${topic} COMMAND [options]\n\nCommands:\n${commandList(group)}\n\nMore: cairn help ${topic} COMMAND`;
-  throw unknownCommand(words, shown);
+  throw unknownCommandError(words, shown);
 }
 
 /** The top-level help. It has one line for each group of commands, so that it fits on a screen. */

@@ -42,7 +42,7 @@ const spellingsOf = (spec: CommandSpec): string[][] =>
 const DEBUG = /^((paxos|sync|store|sim|bench) |(volume (diff|txns)|capture)$)/;
 
 /** Returns the command under the name that the help lists. */
-export const withListedName = (spec: CommandSpec): CommandSpec =>
+export const withDebugPrefix = (spec: CommandSpec): CommandSpec =>
   DEBUG.test(spec.name) ? underDebug(spec) : spec;
 
 /** Moves a command under `cairn debug`. Its name without `debug` remains as an alias. */
@@ -93,7 +93,7 @@ function verbsOf(group: readonly string[], specs: readonly CommandSpec[]): strin
 }
 
 /** Builds the error for an unknown or incomplete command. */
-export function unknownCommand(
+export function unknownCommandError(
   typed: readonly string[],
   specs: readonly CommandSpec[],
 ): EngineError {

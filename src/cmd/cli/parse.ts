@@ -8,7 +8,7 @@ import { parseArgs } from "node:util";
 import { cac } from "cac";
 import { EngineError } from "../../engine/base/errors.ts";
 import { nearestWord } from "../../engine/base/nearest.ts";
-import { type CommandMatch, commandsInGroup, matchCommand, unknownCommand } from "./names.ts";
+import { type CommandMatch, commandsInGroup, matchCommand, unknownCommandError } from "./names.ts";
 import {
   type ArgSpec,
   type ArgValues,
@@ -78,12 +78,12 @@ function findCommand(words: readonly string[], specs: readonly CommandSpec[]): C
   if (first === undefined) throw new EngineError("USAGE", "no command given");
   if (first.startsWith("-")) throw unknownOption(first, commonOptions, null);
   const found = matchCommand(words, specs);
-  if (found === null) throw unknownCommand(words, specs);
+  if (found === null) throw unknownCommandError(words, specs);
   const isStray =
     found.spec.args.length === 0 &&
     words[found.wordCount]?.startsWith("-") === false &&
     commandsInGroup(words.slice(0, found.wordCount), specs).length > 0;
-  if (isStray) throw unknownCommand(words, specs);
+  if (isStray) throw unknownCommandError(words, specs);
   return found;
 }
 
@@ -146,9 +146,9 @@ function fromVariable(option: OptionSpec): (string | number | boolean)[] | undef
   const name = envVariableOf(option);
   const value = option.hasVariable === true ? process.env[name] : undefined;
   if (!value) return undefined;
-  if (option.type !== "flag") return [checkForm(option, name, value)];
+  if (option.type !== "flag") return [parseOptionValue(option, name, value)];
   return ["1", "true"].includes(
-    String(checkForm({ ...option, type: ["1", "true", "0", "false"] }, name, value)),
+    String(parseOptionValue({ ...option, type: ["1", "true", "0", "false"] }, name, value)),
   )
     ? [true]
     : undefined;
@@ -165,7 +165,7 @@ function settle(
     given?.[0] ??
     (option.default === undefined
       ? undefined
-      : checkForm(option, `--${option.name}`, option.default))
+      : parseOptionValue(option, `--${option.name}`, option.default))
   );
 }
 
@@ -185,27 +185,27 @@ function readValue(
   if (value === undefined)
     throw new EngineError(
       "BAD_OPTION",
-      `${rawName} needs a value: ${rawName} ${option.value ?? formOf(option)}`,
+      `${rawName} needs a value: ${rawName} ${option.value ?? expectedText(option)}`,
     );
   if (inlineValue === false && value.length > 1 && value.startsWith("-"))
     throw new EngineError(
       "BAD_OPTION",
       `${rawName} needs a value, but ${JSON.stringify(value)} follows; if that is the value, write --${option.name}=${value}`,
     );
-  return checkForm(option, rawName, value);
+  return parseOptionValue(option, rawName, value);
 }
 
-function checkForm(option: OptionSpec, rawName: string, value: string): string | number {
-  const read = readForm(option.type, value);
+function parseOptionValue(option: OptionSpec, rawName: string, value: string): string | number {
+  const read = parseByType(option.type, value);
   if (read === null)
     throw new EngineError(
       "BAD_OPTION",
-      `${rawName} is ${JSON.stringify(value)}, expected ${formOf(option)}`,
+      `${rawName} is ${JSON.stringify(value)}, expected ${expectedText(option)}`,
     );
   if (option.type === "duration" && read === 0 && option.mayBeZero !== true)
     throw new EngineError(
       "BAD_OPTION",
-      `${rawName} is ${JSON.stringify(value)}, which would expire at once: expected ${formOf(option)}`,
+      `${rawName} is ${JSON.stringify(value)}, which would expire at once: expected ${expectedText(option)}`,
     );
   if (option.type === "duration" && Number(read) > TIMER_MS_MAX && option.isAge !== true)
     throw new EngineError(
@@ -218,7 +218,7 @@ function checkForm(option: OptionSpec, rawName: string, value: string): string |
 /** The longest delay that a timer supports: 2^31 - 1. */
 const TIMER_MS_MAX = 2_147_483_647;
 
-function readForm(type: OptionSpec["type"], value: string): string | number | null {
+function parseByType(type: OptionSpec["type"], value: string): string | number | null {
   switch (type) {
     case "count":
       return parseCount(value);
@@ -234,7 +234,7 @@ function readForm(type: OptionSpec["type"], value: string): string | number | nu
   }
 }
 
-function formOf({ type }: OptionSpec): string {
+function expectedText({ type }: OptionSpec): string {
   switch (type) {
     case "count":
       return "a whole number";

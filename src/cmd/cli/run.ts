@@ -105,7 +105,7 @@ async function runCommand(
     await spec.run(ctx);
     await stdout.write(""); // releases bytes that were held back
   } finally {
-    await heard(lastNote);
+    await awaitOutput(lastNote);
     stop.end();
   }
   return status === 0 ? (stop.status() ?? 0) : status;
@@ -136,7 +136,7 @@ function unlessClosed(error: unknown): void {
   if (!(error instanceof PipeClosed)) throw error;
 }
 
-async function heard(printing: Promise<void>): Promise<void> {
+async function awaitOutput(printing: Promise<void>): Promise<void> {
   const late = Promise.withResolvers<void>();
   const timer = setTimeout(late.resolve, FINAL_OUTPUT_MS);
   await Promise.race([printing, late.promise]);
@@ -161,7 +161,7 @@ async function report(
     await stderr.write(`error[${code}]: ${detail}\n${hintLine(hint)}\n`).catch(quiet);
     if (process.env["CAIRN_TRACE"] !== undefined) await stderr.write(withLf(stack)).catch(quiet);
   };
-  await heard(say());
+  await awaitOutput(say());
 }
 
 function describe(error: unknown): {

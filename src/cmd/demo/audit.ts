@@ -29,7 +29,7 @@ const ledgerOf = (amount: number): Uint8Array => utf8(`rent,${amount}\n`.repeat(
 export type AuditDemoReport = { readonly logIndex: number; readonly finding: string };
 
 /** Replaces the node's single-block chunk that holds `bytes` with `forged`. Returns whether it found one. */
-export async function swapChunk(
+export async function forgeChunkFile(
   dir: string,
   bytes: Uint8Array,
   forged: Uint8Array,
@@ -79,7 +79,7 @@ export async function showAudit(
 
   const endMs = performance.now() + WAIT_MS;
   for (const { id, dir } of cluster.nodes)
-    while (!(await swapChunk(dir, body, forged))) {
+    while (!(await forgeChunkFile(dir, body, forged))) {
       if (performance.now() > endMs)
         throw new EngineError("TIMEOUT", `${id} has no copy of ${path}`);
       await pause(AGAIN_MS, signal);

@@ -29,9 +29,9 @@ import { type AuditDemoReport, showAudit } from "./audit.ts";
 import { type DemoCluster, findDemoNode, findNodeKey, startDemoCluster } from "./cluster.ts";
 import { type DemoEntries, demoEntries } from "./entries.ts";
 import { type S3Report, showS3 } from "./s3.ts";
-import { disturbSteps, type StepsReport } from "./steps.ts";
+import { type StepsReport, withMergeStepFaults } from "./steps.ts";
 import { type SyncReport, showSync } from "./sync.ts";
-import { cosignersOf, keepCheckpoint, proveEntries, verifyFrontends } from "./verify.ts";
+import { cosignersOf, fetchSignedHead, proveEntries, verifyFrontends } from "./verify.ts";
 import { showVolume, type VolumeReport } from "./volume.ts";
 
 /** The timeout of each wait in the demo. Under a second is usual, but a busy machine may take many. */
@@ -166,7 +166,7 @@ async function perform(
   if (first === undefined || victim === undefined)
     throw new EngineError("UNKNOWN_NODE", "the cluster has no secondary to kill");
   const half = Math.ceil(entries.length / 2);
-  const empty = await keepCheckpoint(first, cluster.vkey, signal);
+  const empty = await fetchSignedHead(first, cluster.vkey, signal);
   show.say(
     `  ${primary} is the primary, ${secondaries.join(" and ")} are secondaries; each takes entries and serves the log.`,
   );
@@ -189,12 +189,12 @@ async function perform(
   };
   const quarter = Math.ceil(half / 2);
   await addAndSign(0, quarter);
-  const { steps, result: before } = await disturbSteps(
+  const { steps, result: before } = await withMergeStepFaults(
     cluster,
     (text) => show.say(`   ${text}`),
     () => addAndSign(quarter, half),
   );
-  const early = await keepCheckpoint(first, cluster.vkey, signal);
+  const early = await fetchSignedHead(first, cluster.vkey, signal);
   show.picture(before);
 
   show.act(`2  kill -9 ${victim} while the other ${entries.length - half} are added`);
@@ -242,7 +242,7 @@ async function perform(
     [empty.note, early.note],
     signal,
   );
-  const head = await keepCheckpoint(first, cluster.vkey, signal);
+  const head = await fetchSignedHead(first, cluster.vkey, signal);
   if (head.size !== entries.length)
     throw new EngineError(
       "DIFFERENCES",

@@ -18,7 +18,7 @@ const READS_MAX = 200;
 const READ_AGAIN_MS = 25;
 
 /** Runs `work` while the last storage node's fetcher is frozen, after killing the queue step. */
-export async function disturbSteps<T>(
+export async function withMergeStepFaults<T>(
   { nodes, keys }: DemoCluster,
   say: (text: string) => void,
   work: () => Promise<T>,

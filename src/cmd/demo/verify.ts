@@ -25,7 +25,7 @@ type Keys = {
 };
 
 /** Fetches and verifies a frontend's current checkpoint. `note` has its bytes, for later consistency checks. */
-export async function keepCheckpoint(
+export async function fetchSignedHead(
   { log }: Frontend,
   vkey: Vkey,
   signal: AbortSignal,

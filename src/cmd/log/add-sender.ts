@@ -18,7 +18,7 @@ import type { Vkey } from "../../engine/log/format/note.ts";
 import { checkInclusion } from "../../engine/log/format/proof.ts";
 import { type LogProof, parseProof, verifyProofFile } from "../../engine/log/format/proof-file.ts";
 import type { ReceiptSubject } from "../../engine/log/merge/storage/check-receipt.ts";
-import { countedEntries } from "./entries.ts";
+import { entryCountText } from "./entries.ts";
 import type { ReceiptCheck } from "./receipts.ts";
 
 /** The size limit of a batch's response. Each receipt takes about 1 KB, and each proof 2 or 3. */
@@ -144,7 +144,7 @@ export class BatchSender {
     if (kept.length > 0)
       return new EngineError(
         "TIMEOUT",
-        `${countedEntries(kept.length)} not ${this.until} within ${this.mergeMs} ms`,
+        `${entryCountText(kept.length)} not ${this.until} within ${this.mergeMs} ms`,
       );
     if (failures.size === 0) return new EngineError("UNAVAILABLE", "no storage node was asked");
     const ofRemaining = this.addresses.flatMap((address) => failures.get(address) ?? []);

@@ -21,7 +21,7 @@ import {
   type EntryBatch,
   type ReceiptLine,
 } from "./add-sender.ts";
-import { countedEntries, type EntryForm, readEntries } from "./entries.ts";
+import { type EntryFormat, entryCountText, readEntries } from "./entries.ts";
 import { logOption } from "./options.ts";
 import { openReceiptCheck } from "./receipts.ts";
 
@@ -119,7 +119,7 @@ export const logAdd = command({
       if (receipts > 0 && nowMs - notedMs >= PROGRESS_MS) {
         notedMs = nowMs; // progress is printed only when another batch has arrived
         ctx.logLine(
-          `${countedEntries(receipts)} kept, ${Math.round((receipts * 1_000) / (nowMs - startedMs))}/s`,
+          `${entryCountText(receipts)} kept, ${Math.round((receipts * 1_000) / (nowMs - startedMs))}/s`,
         );
       }
       try {
@@ -143,7 +143,7 @@ export const logAdd = command({
     const kept =
       receipts === 0
         ? "no entry is known to be kept"
-        : `${countedEntries(receipts)} kept: the receipts are on stdout`;
+        : `${entryCountText(receipts)} kept: the receipts are on stdout`;
     throw new EngineError(failure.code, `${failure.message}; ${kept}`, { cause: failure });
   },
 });
@@ -165,7 +165,7 @@ function formOf({
   readonly lines: boolean;
   readonly pem: boolean;
   readonly bundle: boolean;
-}): EntryForm {
+}): EntryFormat {
   if ([lines, pem, bundle].filter(Boolean).length > 1)
     throw new EngineError("BAD_OPTION", "--lines, --pem and --bundle are mutually exclusive");
   return lines ? "lines" : pem ? "pem" : bundle ? "bundle" : "whole";

@@ -12,7 +12,7 @@ import { BUNDLE_WIDTH } from "../../engine/log/format/entry.ts";
 import { checkConsistency } from "../../engine/log/format/proof.ts";
 import { command } from "../cli/spec.ts";
 import { parseCount } from "../cli/units.ts";
-import { countedEntries } from "./entries.ts";
+import { entryCountText } from "./entries.ts";
 import { logOption } from "./options.ts";
 import { entryLine, entryRow } from "./tail.ts";
 
@@ -62,7 +62,7 @@ export const logDiff = command({
       at = end;
     }
     ctx.logLine(
-      `${countedEntries(to - from)}: size ${from} root ${toHex(oldRoot)}, size ${to} root ${toHex(newRoot)}`,
+      `${entryCountText(to - from)}: size ${from} root ${toHex(oldRoot)}, size ${to} root ${toHex(newRoot)}`,
     );
   },
 });

@@ -12,14 +12,9 @@ import { ENTRY_BYTES_MAX, LENGTH_BYTES } from "../../engine/log/format/entry.ts"
 import { certificatesOf } from "../../engine/log/format/pem.ts";
 import { readStream, type SizeLimit } from "../../engine/node/os/read-whole.ts";
 import { fileError } from "../../engine/node/os/write-file.ts";
-import {
-  lineWarningOf,
-  mayHaveOddLines,
-  stripByteOrderMark,
-  type TextInput,
-} from "./text-input.ts";
+import { lineWarningOf, mayHaveOddLines, type TextInput, transcodeToUtf8 } from "./text-input.ts";
 
-export type EntryForm = "whole" | "lines" | "pem" | "bundle";
+export type EntryFormat = "whole" | "lines" | "pem" | "bundle";
 
 /** The size limit of a PEM file. It is read whole, so that no certificate is added from a damaged file. */
 export const PEM_LIMIT: SizeLimit = {
@@ -50,7 +45,7 @@ const COLLECT_MS = 1_000;
  */
 export async function* readEntries(
   files: readonly string[],
-  form: EntryForm,
+  form: EntryFormat,
   logLine: (text: string) => void,
 ): AsyncGenerator<Uint8Array | null> {
   for (const file of files) {
@@ -87,12 +82,12 @@ class Remarks {
 }
 
 /** Formats a count, such as `1 entry` or `2 entries`. */
-export const countedEntries = (count: number): string =>
+export const entryCountText = (count: number): string =>
   `${count} ${count === 1 ? "entry" : "entries"}`;
 
 type Bytes = AsyncIterable<Uint8Array>;
 const readers: Readonly<
-  Record<EntryForm, (input: TextInput, remarks: Remarks) => AsyncGenerator<Uint8Array | null>>
+  Record<EntryFormat, (input: TextInput, remarks: Remarks) => AsyncGenerator<Uint8Array | null>>
 > = {
   whole: readWhole,
   lines: readLines,
@@ -136,7 +131,7 @@ async function* readLines(input: TextInput, remarks: Remarks): AsyncGenerator<Ui
       );
     return line;
   };
-  for await (const part of orQuiet(stripByteOrderMark(input))) {
+  for await (const part of withIdleTicks(transcodeToUtf8(input))) {
     if (part === null) {
       yield null;
       continue;
@@ -237,7 +232,7 @@ const wholeEntry = (name: string, bytes: Bytes): Promise<Uint8Array> =>
   readStream(bytes, name, ENTRY_LIMIT);
 
 /** Yields the input's chunks, with a null after each `QUIET_MS` of silence and at least every `COLLECT_MS`. */
-async function* orQuiet(bytes: Bytes): AsyncGenerator<Uint8Array | null> {
+async function* withIdleTicks(bytes: Bytes): AsyncGenerator<Uint8Array | null> {
   const parts = bytes[Symbol.asyncIterator]();
   let nullMs = performance.now();
   try {

@@ -25,7 +25,7 @@ export type TextInput = {
 };
 
 /** The input without its byte order mark, and converted to UTF-8 if the mark says UTF-16. */
-export async function* stripByteOrderMark(input: TextInput): AsyncGenerator<Uint8Array> {
+export async function* transcodeToUtf8(input: TextInput): AsyncGenerator<Uint8Array> {
   let convert: Convert | undefined;
   for await (const part of withWholeStart(input.bytes)) {
     if (convert !== undefined) yield convert(part);

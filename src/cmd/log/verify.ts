@@ -29,7 +29,7 @@ import { fileError } from "../../engine/node/os/write-file.ts";
 import { checkEachCopy } from "../cli/each-copy.ts";
 import { retryPolicyOf } from "../cli/long-work.ts";
 import { type Context, command } from "../cli/spec.ts";
-import { countedEntries, readEntryFile } from "./entries.ts";
+import { entryCountText, readEntryFile } from "./entries.ts";
 import { logOption } from "./options.ts";
 import {
   parseCosignerOption,
@@ -243,7 +243,7 @@ async function verifyTarget(
     ctx.logLine(`${target.name}: ${done} of ${size} entries`);
   };
   try {
-    const { newest, vkey } = await awaitOlder(ctx, target, request);
+    const { newest, vkey } = await awaitCaughtUp(ctx, target, request);
     const { note } = await headOfSize(target.source, { newest, vkey, size: ctx.options.size });
     const old = request.old.map((each) => each.note);
     const report = await verifyLog(target.source, {
@@ -267,7 +267,7 @@ async function verifyTarget(
 }
 
 /** Reads the target's checkpoint. A lagging server gets until the timeout to reach the sizes given with --old. */
-async function awaitOlder(
+async function awaitCaughtUp(
   ctx: VerifyContext,
   target: VerifyTarget,
   request: VerifyRequest,
@@ -340,7 +340,7 @@ function answerReport(
       seconds,
       cosigned,
     },
-    `${name}: ${origin}, size ${size}, root ${toHex(root)}\n  ${countedEntries(size)}, ${tiles} ${tiles === 1 ? "tile" : "tiles"}, ${seconds} s${cosignedText(cosigned)}`,
+    `${name}: ${origin}, size ${size}, root ${toHex(root)}\n  ${entryCountText(size)}, ${tiles} ${tiles === 1 ? "tile" : "tiles"}, ${seconds} s${cosignedText(cosigned)}`,
   );
 }
 

@@ -10,7 +10,7 @@ export type QuorumSizes = {
   readonly positions: readonly { readonly secondary: string; readonly size: number }[];
 };
 
-export type QuorumReading = {
+export type QuorumEvaluation = {
   readonly k: number;
   /** The signable size, `desc([currentsize, …positions])[k]`. It is null if k exceeds the number of secondaries. */
   readonly size: number | null;
@@ -31,7 +31,10 @@ export type QuorumShortfall = {
 
 const desc = (sizes: readonly number[]): number[] => [...sizes].sort((a, b) => b - a);
 
-export function evaluateQuorum({ currentSize, positions }: QuorumSizes, k: number): QuorumReading {
+export function evaluateQuorum(
+  { currentSize, positions }: QuorumSizes,
+  k: number,
+): QuorumEvaluation {
   const sizes = positions.map((each) => each.size);
   const size = signableSize(currentSize, sizes, k);
   const otherReading = desc(sizes)[k] ?? null;

@@ -26,7 +26,7 @@ import { drawMerge, paintColours, paintPlain } from "./picture.ts";
 import {
   evaluateQuorum,
   nextSignableSize,
-  type QuorumReading,
+  type QuorumEvaluation,
   type QuorumShortfall,
   type QuorumSizes,
   quorumShortfall,
@@ -63,7 +63,7 @@ export const mergeStatus = command({
       );
       return ctx.answer(
         statusRow(view),
-        [headLine(view), ...drawMerge(view, { columns: PIPE_COLUMNS })].join("\n"),
+        [logStatusTitle(view), ...drawMerge(view, { columns: PIPE_COLUMNS })].join("\n"),
       );
     }
     const paint = process.env["NO_COLOR"] ? paintPlain : paintColours;
@@ -74,7 +74,7 @@ export const mergeStatus = command({
       );
       const row = statusRow(view);
       return {
-        lines: [headLine(view), ...drawMerge(view, { columns, paint })],
+        lines: [logStatusTitle(view), ...drawMerge(view, { columns, paint })],
         row,
         text: changeLine(view),
         state: JSON.stringify(row),
@@ -83,7 +83,7 @@ export const mergeStatus = command({
   },
 });
 
-export function headLine(view: MergeView): string {
+export function logStatusTitle(view: MergeView): string {
   const { origin, epoch, primary, merge } = view;
   return `log ${origin ?? "unknown"}   primary ${primary ?? "unknown"}   epoch ${epoch ?? "unknown"}${merge === null ? "" : `   ${gateText(merge, view)}`}`;
 }
@@ -214,7 +214,7 @@ type Explained = {
   readonly k: number;
   readonly backupquorum: number;
   readonly standings: PrimaryView["standings"];
-  readonly reading: QuorumReading;
+  readonly reading: QuorumEvaluation;
   /** What the secondaries lack before the next size can be signed. `all` is the same for the whole log. */
   readonly next: QuorumShortfall | null;
   readonly all: QuorumShortfall | null;
@@ -314,7 +314,7 @@ function eachTable({ each, backupquorum }: Explained): string {
   return formatTable([["K", "SIGNS NOW", "OTHER READING", "WAITS FOR, TO SIGN ALL"], ...rows]);
 }
 
-function verifiedText({ size, counted }: QuorumReading): string {
+function verifiedText({ size, counted }: QuorumEvaluation): string {
   if (size === 0) return "nothing to sign";
   if (counted.length === 0) return "no copy needed";
   return counted.length === 1

@@ -21,8 +21,8 @@ import { type Context, command } from "../cli/spec.ts";
 import { checkInChildProcess } from "../store/check.ts";
 import {
   mustHaveAllDatabases,
-  nodeFolder,
   type OpenDatabase,
+  resolveNodeDir,
   withDatabases,
 } from "../store/open.ts";
 
@@ -83,7 +83,7 @@ export const nodeBackup = command({
       throw new EngineError("USAGE", "--to is required: the directory for the backup");
     const startMs = performance.now();
     const to = resolveDirOption("--to", ctx.options.to);
-    const node = await loadNode(await nodeFolder(ctx.args.node, ctx.cluster));
+    const node = await loadNode(await resolveNodeDir(ctx.args.node, ctx.cluster));
     becomeOwnerFor(to, node.dir, process.execPath);
     await makeFolder("--to", to);
     const secret = asOwnerOf(node.dir, () => readSecret(node.dir));

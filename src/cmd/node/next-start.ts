@@ -5,7 +5,7 @@ import type { StartInputs } from "../../engine/node/daemon/next-start.ts";
 import type { StartSettings } from "../../engine/node/join/settings.ts";
 import { singleSettings } from "../../engine/node/join/single.ts";
 import { CONFIG_LIMIT, readTextSync } from "../../engine/node/os/read-whole.ts";
-import { presetsOf, startSettingsOf } from "./start-options.ts";
+import { readS3Presets, startSettingsOf } from "./start-options.ts";
 
 /** Whether a file can be read again. A pipe cannot, and a process that has dropped root may have lost access. */
 function canReadAgain(path: string | undefined): boolean {
@@ -17,14 +17,14 @@ function canReadAgain(path: string | undefined): boolean {
 }
 
 export async function previewNextStart(
-  options: Parameters<typeof presetsOf>[0],
+  options: Parameters<typeof readS3Presets>[0],
   settings: StartSettings,
   readOthers?: () => Promise<unknown>,
 ): Promise<StartInputs> {
   const files = [options.config, options["s3-access-key-file"], options["s3-secret-key-file"]];
   const readAgain = async (): Promise<StartSettings> => {
     const given = await startSettingsOf(options);
-    await (readOthers?.() ?? presetsOf(options));
+    await (readOthers?.() ?? readS3Presets(options));
     return given.isSingle ? singleSettings(given, null) : given;
   };
   const isReadable = (await readOthers?.().catch(() => null)) !== null;

@@ -18,8 +18,8 @@ import { isBackup } from "../../engine/node/store/backup-mark.ts";
 import type { OtherDisk } from "../../engine/operations/recover.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { command } from "../cli/spec.ts";
-import { nodeFolder, withDatabases } from "../store/open.ts";
-import { mirrorsIn } from "../volume/held-volumes.ts";
+import { resolveNodeDir, withDatabases } from "../store/open.ts";
+import { mirrorNamesIn } from "../volume/held-volumes.ts";
 
 const FORK_WARNING =
   "The log may fork: if a newer checkpoint was signed, other entries will be signed at the same indexes, and clients that saw that checkpoint will reject the log.";
@@ -51,7 +51,7 @@ export const nodeRecover = command({
   async run(ctx) {
     const { loadNode } = await import("../../engine/node/config/config.ts");
     const { openRecovery } = await import("../../engine/node/directory/recover.ts");
-    const dir = await nodeFolder(ctx.args.node, ctx.cluster);
+    const dir = await resolveNodeDir(ctx.args.node, ctx.cluster);
     const node = await loadNode(dir);
     const cluster = await clusterOf(dir, ctx.cluster);
     // Check access to the other nodes' directories too: one that the owner cannot open would look lost.
@@ -60,7 +60,7 @@ export const nodeRecover = command({
     await using recovery = await openRecovery(node, ctx.options["rewind-log"]);
     const { plan } = recovery;
     const unseen = await inspectOthers(dir, cluster, recovery, ctx.timeoutMs);
-    const mirrors = mirrorsIn(dir);
+    const mirrors = mirrorNamesIn(dir);
     const volumes =
       mirrors === null
         ? ""

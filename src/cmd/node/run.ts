@@ -10,7 +10,7 @@ import { type Context, command } from "../cli/spec.ts";
 import { whenAborted, whenStdinEnds } from "../cli/until-aborted.ts";
 import { versionLine } from "../cli/version.ts";
 import { logFormatOption, logLevelOf, logLevelOption } from "./log-options.ts";
-import { presetsOf, startOptions, startSettingsOf, wantsConsole } from "./start-options.ts";
+import { readS3Presets, startOptions, startSettingsOf, wantsConsole } from "./start-options.ts";
 
 export const paranoidMaxOption = {
   name: "paranoid-max",
@@ -96,7 +96,7 @@ export async function runNode(
   void Promise.race([stdinEnd, whenAborted(ctx.signal)]).then(() => stop.abort());
   try {
     const given = await startSettingsOf(ctx.options);
-    const presets = server?.presets ?? (await presetsOf(ctx.options));
+    const presets = server?.presets ?? (await readS3Presets(ctx.options));
     becomeOwnerOf(given.dir, process.execPath);
     const secrets: (string | null)[] = [];
     const events = new EventLog({

@@ -244,7 +244,7 @@ export function wantsConsole({ console, single }: Options, { values }: StartSett
 }
 
 /** The S3 key and buckets to create at startup, or undefined if there are none. Throws BAD_OPTION. */
-export async function presetsOf(options: Options): Promise<Presets | undefined> {
+export async function readS3Presets(options: Options): Promise<Presets | undefined> {
   const { KEY_FILE_LIMIT, readText } = await import("../../engine/node/os/read-whole.ts");
   const { credentialsIn } = await import("../../engine/s3/admin/keys.ts");
   const { parseBuckets } = await import("../../engine/s3/admin/presets.ts");

@@ -33,7 +33,7 @@ type S3Context = Pick<Context, "cluster" | "timeoutMs"> & {
   readonly options: { readonly node: string | undefined; readonly endpoint?: string | undefined };
 };
 
-export function httpUrl(option: string, text: string): URL {
+export function parseHttpUrl(option: string, text: string): URL {
   const url = URL.parse(text);
   if (url?.protocol === "http:" || url?.protocol === "https:") return url;
   throw new EngineError(
@@ -56,7 +56,7 @@ export async function openS3Client({ cluster, timeoutMs, options }: S3Context): 
     const access = await findGateway(await discoverCluster(cluster), options.node, timeoutMs);
     return new S3Client({ ...access, ...givenKey() }, timeoutMs);
   }
-  const { origin: url } = httpUrl("--endpoint", options.endpoint);
+  const { origin: url } = parseHttpUrl("--endpoint", options.endpoint);
   const key = givenKey();
   if (key === null)
     throw new EngineError("USAGE", "--endpoint needs CAIRN_S3_KEY=ACCESSKEY:SECRETKEY");
@@ -81,13 +81,13 @@ export function splitObjectPath(text: string): { readonly bucket: string; readon
   return { bucket, key };
 }
 
-export function objectPath(text: string): string {
+export function parseObjectArg(text: string): string {
   const { bucket, key } = splitObjectPath(text);
   if (key === "") throw new EngineError("USAGE", `${quoteIfUnsafe(text)}: expected BUCKET/KEY`);
   return `${bucket}/${key}`;
 }
 
-export function bucketPath(text: string): string {
+export function parseBucketArg(text: string): string {
   const { bucket, key } = splitObjectPath(text);
   if (key !== "")
     throw new EngineError("USAGE", `${quoteIfUnsafe(text)}: expected a bucket without a key`);

@@ -14,20 +14,20 @@ import { encodePath, uriEncode } from "../../engine/s3/api/request.ts";
 import { type Context, command } from "../cli/spec.ts";
 import {
   nodeOption,
-  objectPath,
   openS3Client,
+  parseObjectArg,
   quoteIfUnsafe,
   S3_ERRORS,
   splitObjectPath,
 } from "./address.ts";
 import { versionOption, versionQuery } from "./transfer.ts";
 import {
-  forEachName,
+  joinS3Path,
   listKeysBelow,
   parseBucketPrefix,
-  pathBelow,
   recursiveOption,
-  refuseVersion,
+  rejectVersionId,
+  transferEach,
 } from "./tree.ts";
 
 const ENCRYPTION = "x-amz-server-side-encryption";
@@ -174,25 +174,25 @@ export const s3Cp = command({
       );
     if (!ctx.options.recursive) {
       const { bucket, key } = splitObjectPath(target);
-      const from = objectPath(source);
+      const from = parseObjectArg(source);
       const name = key === "" || key.endsWith("/") ? from.slice(from.lastIndexOf("/") + 1) : "";
-      const path = objectPath(`${bucket}/${key}${name}`);
+      const path = parseObjectArg(`${bucket}/${key}${name}`);
       return copy(ctx, await openS3Client(ctx), { source: from, path, versionId });
     }
-    refuseVersion(versionId);
+    rejectVersionId(versionId);
     const [from, to] = [parseBucketPrefix(source), parseBucketPrefix(target)];
-    if (pathBelow(from).startsWith(pathBelow(to)) || pathBelow(to).startsWith(pathBelow(from)))
+    if (joinS3Path(from).startsWith(joinS3Path(to)) || joinS3Path(to).startsWith(joinS3Path(from)))
       throw new EngineError(
         "USAGE",
-        `${quoteIfUnsafe(pathBelow(from))} and ${quoteIfUnsafe(pathBelow(to))} overlap`,
+        `${quoteIfUnsafe(joinS3Path(from))} and ${quoteIfUnsafe(joinS3Path(to))} overlap`,
       );
     const client = await openS3Client(ctx);
     await client.headersOf({ method: "HEAD", path: to.bucket });
-    await forEachName(ctx, listKeysBelow(client, from), async (name) => {
+    await transferEach(ctx, listKeysBelow(client, from), async (name) => {
       // Skip the source folder's marker object if the target is the bucket's root, where its key would
       // be empty.
       if (to.prefix + name !== "")
-        await copy(ctx, client, { source: pathBelow(from, name), path: pathBelow(to, name) });
+        await copy(ctx, client, { source: joinS3Path(from, name), path: joinS3Path(to, name) });
     });
   },
 });

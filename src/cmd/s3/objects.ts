@@ -9,13 +9,13 @@ import { BYPASS_HEADER, LOCK_ENABLED_HEADER } from "../../engine/s3/api/lock/hea
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import {
-  bucketPath,
   endpointOption,
   nodeOption,
   objectArg,
-  objectPath,
   openPresigner,
   openS3Client,
+  parseBucketArg,
+  parseObjectArg,
   quoteIfUnsafe,
   S3_ERRORS,
   splitObjectPath,
@@ -24,11 +24,11 @@ import { beginAudit } from "./audit/bucket.ts";
 import { versionOption, versionQuery } from "./transfer.ts";
 import {
   type BucketPrefix,
+  joinS3Path,
   listKeyPages,
   parseBucketPrefix,
-  pathBelow,
   recursiveOption,
-  refuseVersion,
+  rejectVersionId,
 } from "./tree.ts";
 
 const EXPIRES_MS_MAX = 7 * 86_400_000;
@@ -55,7 +55,7 @@ export const bucketCreate = command({
   errors: [...S3_ERRORS, "S3_CONFLICT"],
   examples: ["cairn s3 bucket create docs"],
   async run(ctx) {
-    const bucket = bucketPath(ctx.args.bucket);
+    const bucket = parseBucketArg(ctx.args.bucket);
     const headers = {
       ...(ctx.options["public-read"] && {
         "x-amz-acl": "public-read",
@@ -109,7 +109,7 @@ export const bucketDelete = command({
   errors: [...S3_ERRORS, "S3_CONFLICT"],
   examples: ["cairn s3 bucket delete docs"],
   async run(ctx) {
-    const bucket = bucketPath(ctx.args.bucket);
+    const bucket = parseBucketArg(ctx.args.bucket);
     await (await openS3Client(ctx)).headersOf({ method: "DELETE", path: bucket });
     await ctx.answer({ bucket, deleted: true }, `deleted ${bucket}`);
   },
@@ -190,7 +190,7 @@ export const s3Head = command({
   async run(ctx) {
     const all = await (await openS3Client(ctx)).headersOf({
       method: "HEAD",
-      path: objectPath(ctx.args.object),
+      path: parseObjectArg(ctx.args.object),
       query: versionQuery(ctx.options["version-id"]),
       headers: { "x-amz-checksum-mode": "ENABLED" },
     });
@@ -255,10 +255,10 @@ export const s3Rm = command({
   examples: ["cairn s3 delete docs/readme", "cairn s3 delete docs/site --recursive --yes"],
   async run(ctx) {
     if (ctx.options.recursive) {
-      refuseVersion(ctx.options["version-id"]);
+      rejectVersionId(ctx.options["version-id"]);
       const folders = ctx.args.object.map(parseBucketPrefix);
       const client = await openS3Client(ctx);
-      const named = folders.map((folder) => quoteIfUnsafe(pathBelow(folder))).join(", ");
+      const named = folders.map((folder) => quoteIfUnsafe(joinS3Path(folder))).join(", ");
       if (!(await ctx.confirm(`Delete every object below ${named}.`))) return;
       let failedCount = 0;
       for (const folder of folders) failedCount += await deleteFolder(ctx, client, folder);
@@ -266,7 +266,7 @@ export const s3Rm = command({
         throw new EngineError("FAILED", `${failedCount} objects were not deleted`);
       return;
     }
-    const paths = ctx.args.object.map(objectPath);
+    const paths = ctx.args.object.map(parseObjectArg);
     const client = await openS3Client(ctx);
     const query = versionQuery(ctx.options["version-id"]);
     const headers = ctx.options["bypass-governance"] ? { [BYPASS_HEADER]: "true" } : {};
@@ -291,7 +291,7 @@ export const s3Presign = command({
   examples: ["cairn s3 presign docs/readme --expires 10m"],
   async run(ctx) {
     const { method, expires } = ctx.options;
-    const path = objectPath(ctx.args.object);
+    const path = parseObjectArg(ctx.args.object);
     if (expires < 1_000 || expires > EXPIRES_MS_MAX)
       throw new EngineError("BAD_OPTION", "--expires must be between 1s and 7d");
     const url = (await openPresigner(ctx)).presign({ method, path }, Math.floor(expires / 1_000));

@@ -13,10 +13,10 @@ import { jsonToXml, xmlToJson } from "../../engine/s3/api/buckets/setting-json.t
 import { S3Error } from "../../engine/s3/api/errors.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import {
-  bucketPath,
   endpointOption,
   nodeOption,
   openS3Client,
+  parseBucketArg,
   quoteIfUnsafe,
   S3_ERRORS,
 } from "./address.ts";
@@ -36,7 +36,7 @@ function parsedJson(text: string, from: string): unknown {
 }
 
 /** Converts a file of rules to S3's XML, unless it is XML already. */
-export function rulesXml(root: string, text: string, from: string): string {
+export function rulesToXml(root: string, text: string, from: string): string {
   if (text.trimStart().startsWith("<")) return text.trim();
   const rules = parsedJson(text, from);
   if (hasDuplicateKey(text, rules))
@@ -100,7 +100,7 @@ const settingCommand = ({ name, title, root, details }: Setting): CommandSpec =>
     examples: [`cairn s3 bucket ${name} docs`, `cairn s3 bucket ${name} docs ${name}.json`],
     async run(ctx) {
       const { file } = ctx.args;
-      const bucket = bucketPath(ctx.args.bucket);
+      const bucket = parseBucketArg(ctx.args.bucket);
       const target = { path: bucket, query: { [name]: "" } };
       if (file !== undefined && ctx.options.delete)
         throw new EngineError("USAGE", "give a file or --delete, not both");
@@ -114,7 +114,7 @@ const settingCommand = ({ name, title, root, details }: Setting): CommandSpec =>
         const from = file === "-" ? "stdin" : quoteIfUnsafe(file);
         if (text === "") throw new EngineError("USAGE", `${from} is empty`);
         await client.headersOf(
-          putOf(bucket, name, root === null ? text : rulesXml(root, text, from)),
+          putOf(bucket, name, root === null ? text : rulesToXml(root, text, from)),
         );
         return ctx.answer({ bucket, set: name }, `${bucket}: ${title} set`);
       }
@@ -161,7 +161,7 @@ export const bucketVersioning = command({
   examples: ["cairn s3 bucket versioning docs", "cairn s3 bucket versioning docs enabled"],
   async run(ctx) {
     const { state } = ctx.args;
-    const bucket = bucketPath(ctx.args.bucket);
+    const bucket = parseBucketArg(ctx.args.bucket);
     const wanted = STATUSES.find((each) => each.toLowerCase() === state?.toLowerCase());
     if (state !== undefined && wanted === undefined)
       throw new EngineError("USAGE", `${quoteIfUnsafe(state)}: expected enabled or suspended`);

@@ -19,19 +19,19 @@ import { type Context, command } from "../cli/spec.ts";
 import {
   nodeOption,
   objectArg,
-  objectPath,
   openS3Client,
+  parseObjectArg,
   quoteIfUnsafe,
   S3_ERRORS,
 } from "./address.ts";
 import {
-  forEachName,
+  joinS3Path,
   listKeysBelow,
   parseBucketPrefix,
-  pathBelow,
   prepareLocalPath,
   recursiveOption,
-  refuseVersion,
+  rejectVersionId,
+  transferEach,
   walkLocalFiles,
 } from "./tree.ts";
 
@@ -182,16 +182,16 @@ export const s3Put = command({
       type === undefined ? {} : { "content-type": headerValue("--content-type", type) };
     const conditions = ctx.options["if-absent"] ? { "if-none-match": "*" } : {};
     if (!ctx.options.recursive) {
-      const path = objectPath(object);
+      const path = parseObjectArg(object);
       if (file !== "-") await stat(file).catch((cause) => Promise.reject(fileError(file, cause)));
       return putFile(ctx, await openS3Client(ctx), file, { path, headers, conditions });
     }
     const folder = parseBucketPrefix(object);
     const client = await openS3Client(ctx);
     await client.headersOf({ method: "HEAD", path: folder.bucket });
-    await forEachName(ctx, walkLocalFiles(file, ctx.logLine), (name) =>
+    await transferEach(ctx, walkLocalFiles(file, ctx.logLine), (name) =>
       putFile(ctx, client, `${file}/${name}`, {
-        path: pathBelow(folder, name),
+        path: joinS3Path(folder, name),
         headers,
         conditions,
       }),
@@ -281,19 +281,19 @@ export const s3Get = command({
     const { object, file = "-" } = ctx.args;
     const versionId = ctx.options["version-id"];
     if (!ctx.options.recursive) {
-      const named = { path: objectPath(object), query: versionQuery(versionId) };
+      const named = { path: parseObjectArg(object), query: versionQuery(versionId) };
       return getFile(ctx, await openS3Client(ctx), named, file === "-" ? null : file);
     }
-    refuseVersion(versionId);
+    rejectVersionId(versionId);
     if (file === "-") throw new EngineError("USAGE", "--recursive needs a directory to write to");
     const folder = parseBucketPrefix(object);
     const client = await openS3Client(ctx);
-    await forEachName(ctx, listKeysBelow(client, folder), async (name) => {
+    await transferEach(ctx, listKeysBelow(client, folder), async (name) => {
       await mkdir(file, { recursive: true }).catch((cause) =>
         Promise.reject(fileError(file, cause)),
       );
       const place = await prepareLocalPath(file, name);
-      const path = pathBelow(folder, name);
+      const path = joinS3Path(folder, name);
       if (!path.endsWith("/")) return getFile(ctx, client, { path }, place);
       if ((await client.headersOf({ method: "HEAD", path }))["content-length"] !== "0")
         throw new EngineError(

@@ -26,10 +26,10 @@ export function parseBucketPrefix(text: string): BucketPrefix {
   return { bucket, prefix: key === "" || key.endsWith("/") ? key : `${key}/` };
 }
 
-export const pathBelow = ({ bucket, prefix }: BucketPrefix, name = ""): string =>
+export const joinS3Path = ({ bucket, prefix }: BucketPrefix, name = ""): string =>
   `${bucket}/${prefix}${name}`;
 
-export function refuseVersion(versionId: string | undefined): void {
+export function rejectVersionId(versionId: string | undefined): void {
   if (versionId !== undefined)
     throw new EngineError("USAGE", "--version-id cannot be used with --recursive");
 }
@@ -60,7 +60,7 @@ export async function* listKeysBelow(
     yield* page;
   }
   if (isEmpty && folder.prefix !== "")
-    throw new EngineError("NOT_FOUND", `no key begins with ${quoteIfUnsafe(pathBelow(folder))}`);
+    throw new EngineError("NOT_FOUND", `no key begins with ${quoteIfUnsafe(joinS3Path(folder))}`);
 }
 
 /** Yields the paths of all regular files below `dir`, relative to it. Symbolic links are not followed. */
@@ -114,7 +114,7 @@ export async function prepareLocalPath(dir: string, name: string): Promise<strin
 }
 
 /** Runs `work` for each name. It reports each failure at once, and throws FAILED at the end if any failed. */
-export async function forEachName(
+export async function transferEach(
   { logLine, signal }: Pick<Context, "logLine" | "signal">,
   names: AsyncGenerator<string>,
   work: (name: string) => Promise<void>,

@@ -11,7 +11,7 @@ import { slowWorkReporter } from "../cli/long-work.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { parseSize } from "../cli/units.ts";
-import { bucketPath, quoteIfUnsafe, splitObjectPath } from "./address.ts";
+import { parseBucketArg, quoteIfUnsafe, splitObjectPath } from "./address.ts";
 
 const BUSY = ["NOT_READY", "UNAVAILABLE", "TIMEOUT", "PAXOS_NO_QUORUM"] as const;
 
@@ -109,7 +109,7 @@ export const bucketQuota = command({
   examples: ["cairn s3 bucket quota docs 10G", "cairn s3 bucket quota docs none"],
   async run(ctx) {
     const { size } = ctx.args;
-    const bucket = bucketPath(ctx.args.bucket);
+    const bucket = parseBucketArg(ctx.args.bucket);
     const quotaBytes = parseSize(size);
     if (quotaBytes === null && size !== "none")
       throw new EngineError(

@@ -13,16 +13,16 @@ import { helperEnvironment, selfCommand } from "../../engine/node/os/self.ts";
 import { localKeys } from "../../engine/store/keys.ts";
 import { checkEachCopy } from "../cli/each-copy.ts";
 import { type Context, command } from "../cli/spec.ts";
-import { mirrorsIn } from "../volume/held-volumes.ts";
+import { mirrorNamesIn } from "../volume/held-volumes.ts";
 import { describeKey } from "./key.ts";
 import {
   DATABASES,
   databaseRows,
   mustHaveAllDatabases,
-  nodeFolders,
   type OpenDatabase,
-  readNamingFile,
+  resolveNodeDirs,
   withDatabases,
+  withFileErrors,
 } from "./open.ts";
 
 /** At most this many damaged rows are listed. All are counted. */
@@ -60,8 +60,8 @@ export const storeCheck = command({
     const { dir } = ctx.args;
     if (process.env[JOB] !== undefined && dir !== undefined)
       return checkFolder(dir, (report) => ctx.answer(report, ""));
-    const folders = await nodeFolders(dir, ctx);
-    if (folders.some((each) => mirrorsIn(each) !== null))
+    const folders = await resolveNodeDirs(dir, ctx);
+    if (folders.some((each) => mirrorNamesIn(each) !== null))
       ctx.logLine("volumes are not checked here; use `cairn volume verify NAME --deep`");
     await checkEachCopy(ctx, folders, (each) => checkInChildProcess(ctx, each));
   },
@@ -197,7 +197,7 @@ function checkDatabase(database: OpenDatabase): Checked & { readonly bytes: numb
     rows++;
     bytes += key.length + value.length;
   }
-  const count = readNamingFile(file, database.keyCount);
+  const count = withFileErrors(file, database.keyCount);
   if (count !== rows && database.isUnchanged())
     throw new EngineError(
       "STORE_CORRUPT",

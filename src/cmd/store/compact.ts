@@ -14,7 +14,7 @@ import type { CompactionResult } from "../../engine/node/store/compact.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { nodeFolder } from "./open.ts";
+import { resolveNodeDir } from "./open.ts";
 
 export const storeCompact = command({
   name: "store compact",
@@ -67,7 +67,7 @@ async function nodeNamed(given: string, cluster: string | undefined): Promise<Cl
       throw new EngineError("USAGE", "expected one node: compact one at a time");
     return node;
   }
-  const dir = await nodeFolder(given, cluster).catch((error: unknown) => {
+  const dir = await resolveNodeDir(given, cluster).catch((error: unknown) => {
     if (error instanceof EngineError && error.code === "UNKNOWN_NODE") return null;
     throw error;
   });

@@ -18,8 +18,8 @@ import { slowWorkReporter } from "../cli/long-work.ts";
 import { type AnyContext, command } from "../cli/spec.ts";
 import { describeKey } from "./key.ts";
 import { findLiveNode, liveOption, mustBeReplicated, openLiveSide } from "./live.ts";
-import { DATABASES, type Database, databaseNamed, nodeFolder, withDatabase } from "./open.ts";
-import { LIST_COUNT, parsePrefixRange, prefixOption } from "./range.ts";
+import { DATABASES, type Database, databaseNamed, resolveNodeDir, withDatabase } from "./open.ts";
+import { DEFAULT_LIST_LIMIT, parsePrefixRange, prefixOption } from "./range.ts";
 import { type DiffRow, type DiffSide, openFolderSide } from "./side.ts";
 
 type Difference = {
@@ -29,14 +29,14 @@ type Difference = {
   readonly b: DiffRow | null;
 };
 
-const sideMeans = "a node's name, its directory, or http://HOST:PORT of its admin port";
+const SIDE_HELP = "a node's name, its directory, or http://HOST:PORT of its admin port";
 
 export const storeDiff = command({
   name: "store diff",
   finishesUnread: true,
   summary: "List the keys in which two stores differ; exit 8 if there are any",
   args: [
-    { name: "a", description: sideMeans },
+    { name: "a", description: SIDE_HELP },
     { name: "b", description: "another" },
   ],
   options: [
@@ -52,7 +52,7 @@ export const storeDiff = command({
       name: "limit",
       type: "count",
       value: "N",
-      default: LIST_COUNT,
+      default: DEFAULT_LIST_LIMIT,
       description: "list at most this many differences; all are counted",
     },
     { name: "values", type: "flag", description: "show both values, as hex" },
@@ -184,7 +184,7 @@ async function withSide(
       side.close();
     }
   }
-  const dir = await nodeFolder(given, request.cluster);
+  const dir = await resolveNodeDir(given, request.cluster);
   await withDatabase(dir, request.db, (database) => work(openFolderSide(dir, database, request)));
 }
 

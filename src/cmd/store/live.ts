@@ -59,7 +59,7 @@ export function mustBeReplicated(db: string, given: string): void {
     );
 }
 
-export type LiveOptions = DiffSideOptions & {
+export type LiveSideOptions = DiffSideOptions & {
   /** The node must have reached this version. */ readonly at: number;
   readonly timeoutMs: number;
 };
@@ -71,7 +71,7 @@ export type LiveOptions = DiffSideOptions & {
  */
 export async function openLiveSide(
   node: ClientNode,
-  options: LiveOptions,
+  options: LiveSideOptions,
   of?: string,
 ): Promise<DiffSide> {
   const { bounds, hasValues, seed, at, timeoutMs } = options;
@@ -166,7 +166,7 @@ async function* rowsOf(
 
 const brokenOff = (node: ClientNode): EngineError =>
   new EngineError("UNAVAILABLE", `${node.id} at ${node.admin}: the response was cut off`);
-const noSuch = (node: ClientNode, what: string): EngineError =>
+const malformedReply = (node: ClientNode, what: string): EngineError =>
   new EngineError("FRAME_CORRUPT", `${node.id} at ${node.admin}: ${what}`);
 
 /** Reads the snapshot's newest version from the first line of the response. */
@@ -202,7 +202,7 @@ function digestsOf(
     all.length !== numbers.length ||
     all.length * DIGEST_CHARS !== digests.length
   )
-    throw noSuch(node, "invalid list of digests");
+    throw malformedReply(node, "invalid list of digests");
   return { level, nodes: numbers, digests: all };
 }
 
@@ -212,7 +212,7 @@ function rowOf(node: ClientNode, line: ResponseLineOf<"GET /store/rows">): DiffR
     hex === undefined ? null : fromHex(hex),
   );
   if (key == null || checksum == null || wroteAt === undefined || valueBytes === undefined)
-    throw noSuch(node, "invalid row");
+    throw malformedReply(node, "invalid row");
   return { key, wroteAt, checksum, valueBytes, stored: null, value };
 }
 
@@ -226,7 +226,7 @@ async function askTouched(
   const { keys, ranges } = await callAdminPort(node, "GET /store/touched", timeoutMs, { query });
   const bytesOf = (text: string | undefined): Uint8Array => {
     const key = fromHex(String(text));
-    if (key === null) throw noSuch(node, `invalid key ${JSON.stringify(text)}`);
+    if (key === null) throw malformedReply(node, `invalid key ${JSON.stringify(text)}`);
     return key;
   };
   return {

@@ -142,7 +142,7 @@ export function* databaseRows(
   const rows = snapshot.iterate(bounds.from, bounds.to, options)[Symbol.iterator]();
   try {
     for (;;) {
-      const next = readNamingFile(file, () => rows.next());
+      const next = withFileErrors(file, () => rows.next());
       if (next.done === true) return;
       yield next.value;
     }
@@ -151,7 +151,7 @@ export function* databaseRows(
   }
 }
 
-export function readNamingFile<T>(file: string, read: () => T): T {
+export function withFileErrors<T>(file: string, read: () => T): T {
   try {
     return read();
   } catch (cause) {
@@ -191,7 +191,7 @@ export const withDatabase = <T>(
  * Resolves a path or a node's name to a directory. Throws USAGE if the word could be either, since
  * the wrong store might be cleared.
  */
-export async function nodeFolder(given: string, cluster: string | undefined): Promise<string> {
+export async function resolveNodeDir(given: string, cluster: string | undefined): Promise<string> {
   const here =
     (await stat(given).catch(() => null))?.isDirectory() === true ? resolve(given) : null;
   if (given.includes("/")) {
@@ -224,12 +224,12 @@ export async function nodeFolder(given: string, cluster: string | undefined): Pr
  * The node directories at a path (all of them for a cluster's data directory), or all those of the
  * selected cluster.
  */
-export async function nodeFolders(
+export async function resolveNodeDirs(
   given: string | undefined,
   { cluster, logLine }: Pick<AnyContext, "cluster" | "logLine">,
 ): Promise<readonly string[]> {
   if (given !== undefined) {
-    const dir = await nodeFolder(given, cluster);
+    const dir = await resolveNodeDir(given, cluster);
     if (!existsSync(join(dir, "cluster.json"))) return [dir];
     return foldersOf(dir, logLine);
   }

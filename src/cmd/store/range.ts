@@ -6,7 +6,7 @@ import type { OptionSpec } from "../cli/spec.ts";
 import { parseKey, prefixRange } from "./key.ts";
 
 /** The default of --limit for listings of keys. */
-export const LIST_COUNT = "100";
+export const DEFAULT_LIST_LIMIT = "100";
 export const prefixOption = {
   name: "prefix",
   type: "string",

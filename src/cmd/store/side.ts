@@ -15,7 +15,7 @@ import {
 import { type KeyBounds, requireAllRows, scanStep } from "../../engine/store/steps.ts";
 import { checksumOf, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../../engine/store/value.ts";
 import { historyOf } from "../../engine/store/versions.ts";
-import { type OpenDatabase, readNamingFile } from "./open.ts";
+import { type OpenDatabase, withFileErrors } from "./open.ts";
 
 export type DiffRow = {
   readonly key: Uint8Array;
@@ -66,16 +66,16 @@ export function openFolderSide(
   { db, file, snapshot }: OpenDatabase,
   { bounds, hasValues, seed }: DiffSideOptions,
 ): DiffSide {
-  const last = db === "replicated" ? readNamingFile(file, () => historyOf(snapshot).last) : null;
+  const last = db === "replicated" ? withFileErrors(file, () => historyOf(snapshot).last) : null;
   let tree: DigestLevels | null = null;
   let read = 0;
   async function levels(): Promise<DigestLevels> {
     if (tree !== null) return tree;
     const steps = digestLevelsOf(snapshot, bounds, seed);
     for (
-      let next = readNamingFile(file, () => steps.next());
+      let next = withFileErrors(file, () => steps.next());
       ;
-      next = readNamingFile(file, () => steps.next())
+      next = withFileErrors(file, () => steps.next())
     ) {
       if (next.done === true) {
         tree = next.value;
@@ -90,9 +90,9 @@ export function openFolderSide(
     const stored = snapshot.stored(from, to)[Symbol.iterator]();
     try {
       for (
-        let next = readNamingFile(file, () => stored.next());
+        let next = withFileErrors(file, () => stored.next());
         next.done !== true;
-        next = readNamingFile(file, () => stored.next())
+        next = withFileErrors(file, () => stored.next())
       ) {
         const [key, value] = next.value;
         const valueBytes = value.length - STORED_HEADER_BYTES;
@@ -113,10 +113,10 @@ export function openFolderSide(
     for (const range of (await levels()).ranges(nodes)) yield* between(range);
   }
   const fill: FillBlock = (block, from = bounds.from) =>
-    readNamingFile(file, () => scanStep(snapshot, block, { from, to: bounds.to }, () => {}));
+    withFileErrors(file, () => scanStep(snapshot, block, { from, to: bounds.to }, () => {}));
   const found = (rowCount: number): void => {
     if (bounds.from === undefined && bounds.to === undefined)
-      readNamingFile(file, () => requireAllRows(snapshot, rowCount));
+      withFileErrors(file, () => requireAllRows(snapshot, rowCount));
   };
   return {
     name: dir,
@@ -127,7 +127,7 @@ export function openFolderSide(
     below: async (nodes) => (await levels()).below(nodes),
     rows,
     touchedBehind: async (after) =>
-      readNamingFile(file, () => keysChangedBetween(snapshot, after, last ?? 0)),
+      withFileErrors(file, () => keysChangedBetween(snapshot, after, last ?? 0)),
     broughtTo: null,
     close: () => {},
   };

@@ -19,13 +19,13 @@ import {
   DATABASES,
   databaseNamed,
   databaseRows,
-  nodeFolder,
-  nodeFolders,
-  readNamingFile,
+  resolveNodeDir,
+  resolveNodeDirs,
   withDatabase,
   withDatabases,
+  withFileErrors,
 } from "./open.ts";
-import { LIST_COUNT, parsePrefixRange, prefixOption } from "./range.ts";
+import { DEFAULT_LIST_LIMIT, parsePrefixRange, prefixOption } from "./range.ts";
 
 /** Rows printed per write: few writes, with bounded memory. */
 const PAGE_COUNT = 1_000;
@@ -43,8 +43,8 @@ const nodeOption = {
 const dbArg = { name: "db", description: DATABASES.join(", ") } as const;
 
 async function oneFolder(node: string | undefined, cluster: string | undefined): Promise<string> {
-  if (node !== undefined) return nodeFolder(node, cluster);
-  const [first] = await nodeFolders(undefined, { cluster, logLine: () => {} });
+  if (node !== undefined) return resolveNodeDir(node, cluster);
+  const [first] = await resolveNodeDirs(undefined, { cluster, logLine: () => {} });
   return first ?? "";
 }
 
@@ -73,7 +73,7 @@ const storeGet = command({
     const key = parseKey(db, ctx.args.key);
     const dir = await oneFolder(ctx.options.node, ctx.cluster);
     await withDatabase(dir, db, async ({ file, snapshot }) => {
-      const value = readNamingFile(file, () => snapshot.get(key));
+      const value = withFileErrors(file, () => snapshot.get(key));
       if (value === undefined)
         throw new EngineError("NOT_FOUND", `${dir}: no key ${describeKey(db, key)} in ${db}`);
       const hex = toHex(value);
@@ -103,7 +103,7 @@ const storeList = command({
       name: "limit",
       type: "count",
       value: "N",
-      default: LIST_COUNT,
+      default: DEFAULT_LIST_LIMIT,
       description: "list at most this many keys",
     },
   ],
@@ -230,10 +230,10 @@ const storeDigest = command({
       });
     const { digestSnapshot } = await import("../../engine/store/diff.ts");
     const wanted = only === undefined ? DATABASES : [only];
-    await checkEachCopy(ctx, await nodeFolders(ctx.args.dir, ctx), (dir) =>
+    await checkEachCopy(ctx, await resolveNodeDirs(ctx.args.dir, ctx), (dir) =>
       withDatabases(dir, wanted, async (databases) => {
         for (const { db, file, snapshot } of databases) {
-          const digest = toHex(readNamingFile(file, () => digestSnapshot(snapshot)));
+          const digest = toHex(withFileErrors(file, () => digestSnapshot(snapshot)));
           await ctx.answer({ dir, db, digest }, `${digest}  ${dir} ${db}`);
         }
       }),

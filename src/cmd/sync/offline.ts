@@ -4,7 +4,7 @@
  * slow, or for a node that has no provider.
  */
 import { command } from "../cli/spec.ts";
-import { nodeFolder } from "../store/open.ts";
+import { resolveNodeDir } from "../store/open.ts";
 
 export const syncOffline = command({
   name: "sync offline",
@@ -47,8 +47,8 @@ export const syncOffline = command({
     const { loadNode } = await import("../../engine/node/config/config.ts");
     const { openOfflineSync } = await import("../../engine/node/directory/offline-sync.ts");
     const [fromDir, toDir] = await Promise.all([
-      nodeFolder(ctx.args.from, ctx.cluster),
-      nodeFolder(ctx.args.to, ctx.cluster),
+      resolveNodeDir(ctx.args.from, ctx.cluster),
+      resolveNodeDir(ctx.args.to, ctx.cluster),
     ]);
     const [from, to] = await Promise.all([loadNode(fromDir), loadNode(toDir)]);
     await using sync = await openOfflineSync(from, to, ctx.options.mode);

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { VOLUME_NAME } from "../../engine/volume/map.ts";
 
 /** The names of the mirrors in a node's directory, separated by commas; null if it has none. */
-export function mirrorsIn(dir: string): string | null {
+export function mirrorNamesIn(dir: string): string | null {
   try {
     return (
       readdirSync(join(dir, "volumes"))

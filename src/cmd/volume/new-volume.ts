@@ -8,11 +8,11 @@ import { sizeText } from "../../engine/base/text.ts";
 import { WINDOW_MODE_WARNING } from "../../engine/health/findings.ts";
 import { DEFAULT_ANSWER } from "../../engine/volume/map.ts";
 import type { Context } from "../cli/spec.ts";
-import { answerOption, exclusiveOption } from "./settings.ts";
+import { answerModeOption, exclusiveOption } from "./settings.ts";
 
-export const NAME_FORM = 'up to 64 lower-case letters, digits, ".", "_" and "-"';
+export const VOLUME_NAME_HELP = 'up to 64 lower-case letters, digits, ".", "_" and "-"';
 
-export const placementOptions = [
+export const newVolumeOptions = [
   {
     name: "mirrors",
     type: "count",
@@ -31,7 +31,7 @@ export const placementOptions = [
     value: "W",
     description: "mirrors that must sync before a flush is answered (default: half, rounded up)",
   },
-  { ...answerOption, default: DEFAULT_ANSWER },
+  { ...answerModeOption, default: DEFAULT_ANSWER },
   exclusiveOption,
   {
     name: "reuse-name",

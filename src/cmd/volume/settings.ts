@@ -10,7 +10,7 @@ import { command } from "../cli/spec.ts";
 import { openVolumeClient, volumeNameArg } from "./arguments.ts";
 import { exclusiveText } from "./view.ts";
 
-export const answerOption = {
+export const answerModeOption = {
   name: "answer",
   type: ANSWER_MODES,
   value: "MODE",
@@ -32,7 +32,7 @@ export const volumeSet = command({
   details: "Clients stay attached.",
   args: [volumeNameArg],
   options: [
-    answerOption,
+    answerModeOption,
     {
       name: "write-quorum",
       type: "count",

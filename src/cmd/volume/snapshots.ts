@@ -8,7 +8,7 @@ import { VOLUME_NAME } from "../../engine/volume/map.ts";
 import { type CommandSpec, type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { openVolumeClient, volumeNameArg } from "./arguments.ts";
-import { NAME_FORM, placementOptions, reportCreated, volumeDraftOf } from "./new-volume.ts";
+import { newVolumeOptions, reportCreated, VOLUME_NAME_HELP, volumeDraftOf } from "./new-volume.ts";
 import { sizeOrDash } from "./view.ts";
 
 const snapshotArg = { name: "snapshot", description: "VOLUME:SNAPSHOT" } as const;
@@ -76,7 +76,7 @@ const create = command({
     "The snapshot has every write that was answered before the command, and is as consistent as the volume after a crash. Every node serves it read-only as nbd://HOST:PORT/VOLUME:SNAPSHOT.",
   args: [
     { name: "name", description: "the volume, or VOLUME:SNAPSHOT" },
-    { name: "snapshot", optional: true, description: NAME_FORM },
+    { name: "snapshot", optional: true, description: VOLUME_NAME_HELP },
   ],
   options: [],
   errors: [
@@ -155,8 +155,8 @@ const clone = command({
   summary: "Create a volume that starts as a snapshot of another",
   details:
     "The clone is usable at once, and takes space only for what is written to it. It reads everything else from the snapshot, which cannot be deleted until the clone is deleted or flattened.",
-  args: [snapshotArg, { name: "name", description: `the new volume: ${NAME_FORM}` }],
-  options: placementOptions,
+  args: [snapshotArg, { name: "name", description: `the new volume: ${VOLUME_NAME_HELP}` }],
+  options: newVolumeOptions,
   errors: [
     "NOT_FOUND",
     "VOLUME_EXISTS",

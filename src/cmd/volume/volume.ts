@@ -21,7 +21,7 @@ import { openVolumeClient, volumeNameArg } from "./arguments.ts";
 import { volumeAttach } from "./attach.ts";
 import { volumeFlatten } from "./flatten.ts";
 import { volumeMirrorCommands } from "./mirror.ts";
-import { NAME_FORM, placementOptions, reportCreated, volumeDraftOf } from "./new-volume.ts";
+import { newVolumeOptions, reportCreated, VOLUME_NAME_HELP, volumeDraftOf } from "./new-volume.ts";
 import { volumeResync } from "./resync.ts";
 import { volumeDetach, volumeSet } from "./settings.ts";
 import { deleteSnapshot, snapshotCommands } from "./snapshots.ts";
@@ -50,7 +50,7 @@ const create = command({
   summary: "Create a mirrored block volume",
   details:
     "The volume is thin: it takes disk space only as it is written. Every node serves it as nbd://HOST:PORT/NAME.",
-  args: [{ name: "name", description: NAME_FORM }],
+  args: [{ name: "name", description: VOLUME_NAME_HELP }],
   options: [
     {
       name: "size",
@@ -58,7 +58,7 @@ const create = command({
       value: "SIZE",
       description: "its size, a multiple of 4K (required)",
     },
-    ...placementOptions,
+    ...newVolumeOptions,
   ],
   errors: [
     "VOLUME_EXISTS",

@@ -1,7 +1,7 @@
 /** A dishonest operator, who has every disk and every key of real nodes. The audit catches each act. */
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { rmSync } from "node:fs";
-import { swapChunk } from "../../../src/cmd/demo/audit.ts";
+import { forgeChunkFile } from "../../../src/cmd/demo/audit.ts";
 import { parseLogKeyOption } from "../../../src/cmd/log/verify-input.ts";
 import { fromUtf8, utf8 } from "../../../src/engine/base/bytes.ts";
 import { auditBucket, auditErrorOf } from "../../../src/engine/client/audit/run.ts";
@@ -155,7 +155,7 @@ test("swapped bytes with right checksums pass a scrub, and fail a deep audit", a
   await live.json("s3", "bucket", "create", "swapped", "--audit");
   await put("swapped", "ledger", real);
   for (const id of live.ids)
-    await eventually(() => swapChunk(live.path(id), real, forged), Boolean);
+    await eventually(() => forgeChunkFile(live.path(id), real, forged), Boolean);
   expect((await live.run("s3", "scrub")).status).toBe(0);
   expect(await fresh("swapped", "--deep")).toBe(
     '7 error[S3_AUDIT]: "ledger" is not what record 2 stored: its bytes differ',

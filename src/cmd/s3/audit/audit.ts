@@ -11,7 +11,7 @@ import { readSavedAudit, writeSavedAudit } from "../../../engine/client/audit/st
 import { retryPolicyOf } from "../../cli/long-work.ts";
 import { ErrorWithFields, PipeClosed } from "../../cli/out.ts";
 import { type Context, command } from "../../cli/spec.ts";
-import { bucketPath, endpointOption, nodeOption, openS3Client, S3_ERRORS } from "../address.ts";
+import { endpointOption, nodeOption, openS3Client, parseBucketArg, S3_ERRORS } from "../address.ts";
 import { auditReportJson, auditReportText } from "./report.ts";
 import {
   LIVE_LOG_ERRORS,
@@ -72,7 +72,7 @@ export const s3Audit = command({
   examples: ["cairn s3 audit docs --vkey 'example.org/log+…' --state docs.audit --deep"],
   async run(ctx) {
     const { state: file, deep: isDeep, accept: acceptCode } = ctx.options;
-    const bucket = bucketPath(ctx.args.bucket);
+    const bucket = parseBucketArg(ctx.args.bucket);
     const wantedId = parseAuditIdOption(ctx.options.id);
     const trust = await readTrustOptions(ctx);
     const saved = file === undefined ? null : await readSavedAudit(file);

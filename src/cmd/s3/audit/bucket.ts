@@ -13,7 +13,7 @@ import { withRetries } from "../../../engine/client/retry.ts";
 import type { S3Client } from "../../../engine/client/s3.ts";
 import { OldReleaseError } from "../../../engine/operations/admin-calls.ts";
 import { type Context, command } from "../../cli/spec.ts";
-import { bucketPath, nodeOption, openS3Client, S3_ERRORS } from "../address.ts";
+import { nodeOption, openS3Client, parseBucketArg, S3_ERRORS } from "../address.ts";
 
 const POLL_MS = 100;
 const PROGRESS_MS = 2_000;
@@ -78,7 +78,7 @@ export const bucketAudit = command({
   errors: [...S3_ERRORS, "S3_CONFLICT", "NEEDS_ANSWER", "PAXOS_OUTCOME_UNKNOWN"],
   examples: ["cairn s3 bucket audit docs"],
   async run(ctx) {
-    const bucket = bucketPath(ctx.args.bucket);
+    const bucket = parseBucketArg(ctx.args.bucket);
     const client = await openS3Client(ctx);
     const replaces = ctx.options.restart ? (await requestAudit(client, bucket)).state.id : null;
     const warning = `Give the audit of ${bucket} a new ID. Every auditor of the old one will report that.`;

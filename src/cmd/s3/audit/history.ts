@@ -18,10 +18,10 @@ import {
   splitObjectPath,
 } from "../address.ts";
 import {
-  clusterLog,
   LIVE_LOG_ERRORS,
   liveLogOptions,
   openAuditedLog,
+  openClusterLog,
   readTrustOptions,
 } from "./trust-options.ts";
 import { uncheckedWitnessLines } from "./unchecked.ts";
@@ -74,7 +74,7 @@ export const s3History = command({
         ctx.logLine("not checked against the log: pass --log-url, and --vkey or --policy");
         return null;
       }
-      const access = await clusterLog(ctx);
+      const access = await openClusterLog(ctx);
       return { log: newestSource(access), trust: createLogTrust(access.vkey), ...retryPolicy };
     };
     const { first } = await readHistory({

@@ -18,8 +18,8 @@ import {
   endpointOption,
   nodeOption,
   objectArg,
-  objectPath,
   openS3Client,
+  parseObjectArg,
   quoteIfUnsafe,
   S3_ERRORS,
   splitObjectPath,
@@ -99,7 +99,7 @@ export const s3Proof = command({
   examples: ["cairn s3 proof docs/readme -o readme.proof"],
   async run(ctx) {
     const { output, "version-id": versionId } = ctx.options;
-    const path = objectPath(ctx.args.object);
+    const path = parseObjectArg(ctx.args.object);
     const text = await fetchProof(await openS3Client(ctx), path, ctx.timeoutMs, versionId);
     const opened = openObjectProof(text);
     withFileNameInErrors("the gateway's proof", () =>

@@ -10,7 +10,7 @@ import { newestSource } from "../../../engine/client/log-head.ts";
 import type { LogSource } from "../../../engine/log/format/verify.ts";
 import type { Context } from "../../cli/spec.ts";
 import { parseLogKeyOption, readPolicy } from "../../log/verify-input.ts";
-import { httpUrl } from "../address.ts";
+import { parseHttpUrl } from "../address.ts";
 
 export const trustOptions = [
   { name: "vkey", type: "string", value: "VKEY", description: "the log's verifier key" },
@@ -76,10 +76,10 @@ export async function readTrustOptions({
 
 type InCluster = Pick<Context, "cluster" | "timeoutMs">;
 
-export const clusterLog = ({ cluster, timeoutMs }: InCluster): Promise<LogAccess> =>
+export const openClusterLog = ({ cluster, timeoutMs }: InCluster): Promise<LogAccess> =>
   openLogAccess({ cluster, timeoutMs, options: { log: "main" } });
 
 export async function openAuditedLog(ctx: InCluster, url: string | undefined): Promise<LogSource> {
-  if (url !== undefined) return urlSource(httpUrl("--log-url", url).href, ctx.timeoutMs);
-  return newestSource(await clusterLog(ctx));
+  if (url !== undefined) return urlSource(parseHttpUrl("--log-url", url).href, ctx.timeoutMs);
+  return newestSource(await openClusterLog(ctx));
 }
