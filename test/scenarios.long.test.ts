@@ -8,7 +8,7 @@ import { basename, dirname, join } from "node:path";
 import { areas } from "../src/engine/sim/areas.ts";
 import { parseScenario } from "../src/engine/sim/scenario/grammar.ts";
 import { checkScript, titleOf } from "../src/engine/sim/scenario/script.ts";
-import { answerPipe } from "../src/repl/pipe.ts";
+import { runPipedScript } from "../src/repl/pipe.ts";
 import { simulatedSession } from "../src/repl/session.ts";
 import { onlyComputes } from "./only-computes.ts";
 
@@ -23,7 +23,8 @@ const isRewriting = process.env["REWRITE"] === "1";
 async function throughPipe(text: string): Promise<string> {
   const { session } = simulatedSession(areas, null);
   let printed = "";
-  for await (const stanza of answerPipe(new Blob([text]).stream(), session)) printed += stanza.text;
+  for await (const stanza of runPipedScript(new Blob([text]).stream(), session))
+    printed += stanza.text;
   return printed;
 }
 

@@ -34,7 +34,7 @@ export function replHost(timeoutMs?: number, onTimeout: () => void = () => {}): 
 }
 
 /** The `load` line for a scenario file. Null for anything else, such as a fixture. */
-export function loadLineOf(path: string | undefined): string | null {
+export function loadCommandFor(path: string | undefined): string | null {
   if (path === undefined || path.endsWith(".toml") || !isFile(path)) return null;
   if (!SCENARIO.test(read(path))) return null;
   return printCalls([["load", path].map((value) => ({ key: null, value }))]);

@@ -23,7 +23,7 @@ export const suggestionLines = ({ suggestions }: Fixture): string[] =>
     : ["Try, in this order:", ...suggestions.map((line) => `  ${line}`)];
 
 /** Lets the user open a fixture by typing its name or its number in the menu. */
-export function withFixtures(session: ReplSession, fixtures: readonly Fixture[]): ReplSession {
+export function withFixtureMenu(session: ReplSession, fixtures: readonly Fixture[]): ReplSession {
   const named = (text: string): Fixture | undefined =>
     fixtures.find(({ name }, at) => text === name || text === String(at + 1));
   return {

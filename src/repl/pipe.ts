@@ -24,7 +24,7 @@ export type AnsweredStanza = Stanza & {
 };
 
 /** Runs a piped script, and yields each stanza (a block of commands) with its output and its transcript text. */
-export async function* answerPipe(
+export async function* runPipedScript(
   input: AsyncIterable<Uint8Array>,
   session: {
     answer(

@@ -1,7 +1,7 @@
 /** Where the restore of a backup without the log's key gets one. */
 import { expect, test } from "bun:test";
 import { vkeyIn } from "../../src/engine/backup/log.ts";
-import { type KeySources, logWithKey } from "../../src/engine/backup/log-key.ts";
+import { type KeySources, withSigningKey } from "../../src/engine/backup/log-key.ts";
 import { RepositoryKeys } from "../../src/engine/backup/repository/keys.ts";
 import type { Manifest } from "../../src/engine/backup/repository/manifest.ts";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
@@ -26,7 +26,7 @@ const log = {
 const manifestWith = (seed?: string) =>
   ({ time: "then", log: { ...log, seed } }) as unknown as Manifest;
 const restored = (sources: Partial<KeySources>, master = 0) =>
-  logWithKey(
+  withSigningKey(
     {
       number: 1,
       manifest: manifestWith(),

@@ -5,7 +5,7 @@ import { BlobStore } from "../../src/engine/backup/repository/blobs.ts";
 import { RepositoryKeys } from "../../src/engine/backup/repository/keys.ts";
 import { writeBlobList } from "../../src/engine/backup/repository/lists.ts";
 import type { Manifest } from "../../src/engine/backup/repository/manifest.ts";
-import { prefixesOf, RowSearch } from "../../src/engine/backup/row-search.ts";
+import { RowSearch, sortPrefixes } from "../../src/engine/backup/row-search.ts";
 import { openSavedBucket } from "../../src/engine/backup/saved-bucket.ts";
 import { nextBelow, nextBytes, prng } from "../../src/engine/base/prng.ts";
 import { inlineDataOf } from "../../src/engine/s3/metadata/objects.ts";
@@ -47,7 +47,7 @@ test("a search finds exactly the rows under its prefixes, in order", async () =>
       nextBytes(rng, 1 + (seed % 3)).map((byte) => byte & 7),
     );
     const found: string[] = [];
-    await (await RowSearch.open(blobs, manifest)).each(prefixesOf(...wanted), ({ key }) =>
+    await (await RowSearch.open(blobs, manifest)).each(sortPrefixes(...wanted), ({ key }) =>
       found.push(key.toHex()),
     );
     const expected = rows.filter(({ key }) => wanted.some((prefix) => hasPrefix(key, prefix)));

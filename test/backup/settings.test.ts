@@ -1,5 +1,5 @@
 import { expect, test } from "bun:test";
-import { carriedSettings, differingSettings } from "../../src/engine/backup/settings.ts";
+import { differingSettings, settingsToRestore } from "../../src/engine/backup/settings.ts";
 
 const CONFIG = `
 [cluster]
@@ -25,7 +25,7 @@ name = "a"
 `;
 
 test("every setting is restored or named, also in a section that is added later", () => {
-  const { knobs, settings, notes } = carriedSettings({ config: CONFIG }, 3);
+  const { knobs, settings, notes } = settingsToRestore({ config: CONFIG }, 3);
   expect(knobs).toEqual({ backupquorum: 2 });
   expect(settings).toEqual({
     listen: { adminToken: "new" },
@@ -41,7 +41,7 @@ test("a setting that another node had otherwise is named", () => {
   const other = CONFIG.replace('name = "a"', 'name = "b"').replace("= 7", "= 8");
   const differing = differingSettings(CONFIG, [CONFIG, other]);
   expect(differing).toEqual(["store.historyBytes"]);
-  expect(carriedSettings({ config: CONFIG, differing }, 3).notes.at(-1)).toEndWith(
+  expect(settingsToRestore({ config: CONFIG, differing }, 3).notes.at(-1)).toEndWith(
     "values of their own for store.historyBytes",
   );
 });

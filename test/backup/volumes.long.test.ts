@@ -4,7 +4,7 @@ import { RepositoryKeys } from "../../src/engine/backup/repository/keys.ts";
 import { Repository } from "../../src/engine/backup/repository/repository.ts";
 import { saveRows } from "../../src/engine/backup/rows.ts";
 import { BackupSource } from "../../src/engine/backup/source.ts";
-import { takeSnapshots } from "../../src/engine/backup/volumes.ts";
+import { beginVolumeBackup } from "../../src/engine/backup/volumes.ts";
 import { NodeClients } from "../cluster/service-load.ts";
 import { adminPost, randomBytes } from "../s3/cluster.ts";
 import { BLOCK, CMD, MIB } from "../volume/raw-nbd.ts";
@@ -103,7 +103,7 @@ test("a backup goes on without a volume that is deleted, and starts one again th
   const { volumes } = await saveRows(source, blobs, progress(), () => {});
   const maps = volumes.filter(({ name }) => ["doomed", "early", "robbed"].includes(name));
   expect((await ask("early", { method: "DELETE" })).status).toBe(200);
-  const saveVolumes = await takeSnapshots(source, maps);
+  const saveVolumes = await beginVolumeBackup(source, maps);
   await must(live, "volume", "delete", "doomed", "--yes");
   const [taken] = await snapshotsOf("robbed");
   expect((await ask(`robbed/snapshots/${taken}`, { method: "DELETE" })).status).toBe(200);

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { gunzipSync, gzipSync } from "node:zlib";
 import type { NodeImage } from "../../src/engine/assembly/image.ts";
 import { concatBytes, u64be, utf8 } from "../../src/engine/base/bytes.ts";
-import { ALLOWED_MESSAGES, diskNotes, maskedEvent } from "../../src/engine/capture/events.ts";
+import { ALLOWED_MESSAGES, fullDiskNotes, maskedEvent } from "../../src/engine/capture/events.ts";
 import { CAPTURE_FORMAT, CAPTURE_MAGIC } from "../../src/engine/capture/format.ts";
 import { Mask } from "../../src/engine/capture/mask.ts";
 import { maskedRow } from "../../src/engine/capture/mask-store.ts";
@@ -145,7 +145,7 @@ test("of an event, only listed messages, listed fields, numbers and error codes 
 
 test("a disk that was still full is named", () => {
   const notesAfter = (...messages: string[]): string[] =>
-    diskNotes(
+    fullDiskNotes(
       messages.map((message) => maskedEvent({ time: "T", level: "error", message, fields: {} })),
     );
   expect(notesAfter("disk has room again", "disk full", "peer lost")).toHaveLength(1);

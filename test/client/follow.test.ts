@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { requestEtcd } from "../../src/engine/client/etcd.ts";
 import { followCluster } from "../../src/engine/client/follow.ts";
-import { usableUrl } from "../../src/engine/client/reach.ts";
+import { findDirectUrl } from "../../src/engine/client/reach.ts";
 import { jsonAnswer } from "../../src/engine/http/types.ts";
 import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import { clientTls, useClusterAccess } from "../../src/engine/node/http/fetch-node.ts";
@@ -62,7 +62,7 @@ test("a wildcard stands for the host that told it", async () => {
   await using ports = await portsOf(1);
   const [teller, told] = [{ admin: ports.given }, ports.given.replace("127.0.0.1", "0.0.0.0")];
   for (const fingerprint of [undefined, fingerprintOf(ports.nodes[0])])
-    expect(await usableUrl(teller, fingerprint, told)).toBe(ports.given);
+    expect(await findDirectUrl(teller, fingerprint, told)).toBe(ports.given);
 });
 
 test("a changed token is read again, but not from a missing file or another cluster's directory", async () => {

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { logAddresses } from "../../src/engine/client/cluster.ts";
 import { discoverCluster } from "../../src/engine/client/discover.ts";
 import { findGateway } from "../../src/engine/client/find-gateway.ts";
-import { reachableBaseUrl, usableUrl } from "../../src/engine/client/reach.ts";
+import { findDirectUrl, reachableBaseUrl } from "../../src/engine/client/reach.ts";
 import { S3Client } from "../../src/engine/client/s3.ts";
 import { type HttpHandler, jsonAnswer } from "../../src/engine/http/types.ts";
 import type { NodeConfig } from "../../src/engine/node/config/config.ts";
@@ -218,7 +218,8 @@ test("other programs get the same port on the given host, unless another cluster
   await using nodes = await twoNodes();
   await using strangers = await twoNodes({ clusterId: 2 });
   const teller = { admin: nodes.url("a", "admin"), token: null };
-  const usable = (url: string) => usableUrl(teller, nodes.fingerprint, url.replace(".1:", ".9:"));
+  const usable = (url: string) =>
+    findDirectUrl(teller, nodes.fingerprint, url.replace(".1:", ".9:"));
   expect(await usable(nodes.url("b", "s3"))).toBe(nodes.url("b", "s3"));
   expect(await usable(strangers.url("a", "s3"))).toBeNull();
 });

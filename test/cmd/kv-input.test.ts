@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
-import { escapeCell, keyOfCell } from "../../src/engine/client/kv.ts";
+import { escapeCell, parseEscapedKey } from "../../src/engine/client/kv.ts";
 import { COMPILED } from "../node/up-bench.ts";
 
 /** No node is asked: nothing listens there. */
@@ -44,7 +44,7 @@ test("a key as a list prints it is accepted as input, whatever bytes it has", ()
       (key) => {
         const text = textOf(key);
         expect(
-          keyOfCell(
+          parseEscapedKey(
             text === null ? escapeCell(undefined, key.toBase64()) : escapeCell(text, undefined),
           ),
         ).toEqual(new Uint8Array(key));
@@ -53,7 +53,7 @@ test("a key as a list prints it is accepted as input, whatever bytes it has", ()
     { examples: [[utf8("a\ufffd")]] },
   );
   for (const none of ["base64:x", "a\\q", "a\\", "a\ufffd"])
-    expect(() => keyOfCell(none)).toThrow(JSON.stringify(none));
+    expect(() => parseEscapedKey(none)).toThrow(JSON.stringify(none));
 });
 
 function textOf(bytes: Uint8Array): string | null {

@@ -3,7 +3,7 @@ import { afterEach, expect, mock, spyOn, test } from "bun:test";
 import * as fs from "node:fs";
 import { cpSync, existsSync, mkdirSync, readdirSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { carriedSettings } from "../../src/engine/backup/settings.ts";
+import { settingsToRestore } from "../../src/engine/backup/settings.ts";
 import { diskProblems } from "../../src/engine/health/disks.ts";
 import { toPromise } from "../../src/engine/host/task.ts";
 import { readDataConfig, withoutDataSection } from "../../src/engine/node/config/data-config.ts";
@@ -367,6 +367,6 @@ test("the list of directories is checked, and goes to no other node or cluster",
   for (const dirs of ['["/a"]', '[\n"/a",\n]']) {
     const config = `[node]\nlanes = 2\n[data]\ndirs = ${dirs}\nuseOwnDir = false\n[sync]\nmode = "full"\n`;
     expect(Object.keys(Bun.TOML.parse(withoutDataSection(config)))).toEqual(["node", "sync"]);
-    expect(carriedSettings({ config }, 3).settings).toEqual({ sync: { mode: "full" } });
+    expect(settingsToRestore({ config }, 3).settings).toEqual({ sync: { mode: "full" } });
   }
 });

@@ -10,7 +10,7 @@ import { checkScript } from "../../src/engine/sim/scenario/script.ts";
 import { areas } from "../../src/repl/areas.ts";
 import { builtInFixtures, readFixture } from "../../src/repl/fixtures.ts";
 import { TourGuide } from "../../src/repl/guide.ts";
-import { withFixtures } from "../../src/repl/menu.ts";
+import { withFixtureMenu } from "../../src/repl/menu.ts";
 import { simulatedSession } from "../../src/repl/session.ts";
 import { allTours, tourNamed } from "../../src/repl/tours.ts";
 import { onlyComputes } from "../only-computes.ts";
@@ -77,7 +77,7 @@ describe("fixtures", () => {
   const fixtures = builtInFixtures(areas);
 
   test.each(fixtures)("$name opens from the menu, and its three suggestions run", (fixture) => {
-    const session = withFixtures(newSession(), fixtures);
+    const session = withFixtureMenu(newSession(), fixtures);
     const greeting = session.answer(parseCalls(String(fixtures.indexOf(fixture) + 1)));
     expect(greeting.slice(-4)[0]).toBe("Try, in this order:");
     for (const line of greeting.slice(-3)) {

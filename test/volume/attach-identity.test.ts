@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
-import { thisAttachment } from "../../src/engine/client/attach/identity.ts";
+import { deriveAttachmentId } from "../../src/engine/client/attach/identity.ts";
 
 const FACTS = {
   socket: "/run/v.sock",
@@ -23,7 +23,7 @@ function idWith(changes: Record<string, string>): string {
     mkdirSync(dirname(join(root, path)), { recursive: true });
     writeFileSync(join(root, path), text);
   }
-  const { id } = thisAttachment(socket, { root, name, ip });
+  const { id } = deriveAttachmentId(socket, { root, name, ip });
   rmSync(root, { recursive: true });
   return id;
 }
@@ -42,7 +42,7 @@ test("clones, containers and sockets that differ in one fact have different IDs"
 });
 
 test("an ID outlasts a restart, a new lease, a new bridge and a random MAC address", () => {
-  const [first, second] = [thisAttachment("/v.sock"), thisAttachment("/v.sock")];
+  const [first, second] = [deriveAttachmentId("/v.sock"), deriveAttachmentId("/v.sock")];
   expect([second.id === first.id, second.run === first.run]).toEqual([true, false]);
   expect(idWith({ ip: "10.0.0.2", "proc/net/dev": "br0: 0\neth0: 9" })).toBe(idWith({}));
   const random = { "sys/class/net/eth0/addr_assign_type": "1\n" };

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { givenRoster, nodesOption } from "../../src/engine/client/attach/nodes.ts";
+import { formatNodesOption, rosterFromUrls } from "../../src/engine/client/attach/nodes.ts";
 import { SocketServer } from "../../src/engine/client/attach/socket-server.ts";
 import { NbdLink } from "../../src/engine/client/nbd-link.ts";
 import { until } from "../../src/engine/host/task.ts";
@@ -57,7 +57,7 @@ test.each([
   [undefined, "does not show"],
 ])("a stored address is checked, and the handshake ends softly: %s", async (fingerprint, why) => {
   using node = stoppingNode(fingerprint);
-  const roster = await givenRoster(`${node.url}#own`);
+  const roster = await rosterFromUrls(`${node.url}#own`);
   const objection = (shown: string | null) => roster.whyRejected(node.url, shown);
   const { refused } = await new Promise<LinkFailure>(
     (ended) => new NbdLink(node.url, { name: "v" }, { whyRejected: objection, opened() {}, ended }),
@@ -69,11 +69,11 @@ test("given addresses are stored with their cluster, and must agree on it", asyn
   using own = stoppingNode("own.a");
   using other = stoppingNode("other.a");
   using plain = stoppingNode();
-  expect(nodesOption(await givenRoster(`${plain.url},${own.url}`))).toBe(
+  expect(formatNodesOption(await rosterFromUrls(`${plain.url},${own.url}`))).toBe(
     `${plain.url}#own,${own.url}#own`,
   );
-  await expect(givenRoster(`${own.url},${other.url}`)).rejects.toThrow("different clusters");
-  await expect(givenRoster(`${own.url}#x,${other.url}#y`)).rejects.toThrow("two clusters");
+  await expect(rosterFromUrls(`${own.url},${other.url}`)).rejects.toThrow("different clusters");
+  await expect(rosterFromUrls(`${own.url}#x,${other.url}#y`)).rejects.toThrow("two clusters");
 });
 
 test("a removed node is refused at any address, until a newer list or a leader names it", () => {

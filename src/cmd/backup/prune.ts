@@ -2,9 +2,9 @@
  * `cairn backup prune`: removes the backups that no rule keeps (docs/backup.md).
  */
 import {
+  KV_DATA_NAME,
   type RetentionPolicy,
   type RetentionVerdict,
-  STORE_KEYS,
 } from "../../engine/backup/repository/retention.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { shellQuote, sizeText } from "../../engine/base/text.ts";
@@ -103,7 +103,9 @@ function policyIn({ options: given }: Context<typeof options>): RetentionPolicy 
     );
   const zero = names.find((name) => given[name] === 0);
   if (zero !== undefined) throw new EngineError("BAD_OPTION", `--${zero} 0: expected at least 1`);
-  const wrong = given.drop.find((name) => name !== STORE_KEYS && !/^(volume|bucket):./.test(name));
+  const wrong = given.drop.find(
+    (name) => name !== KV_DATA_NAME && !/^(volume|bucket):./.test(name),
+  );
   if (wrong !== undefined)
     throw new EngineError(
       "BAD_OPTION",

@@ -181,7 +181,7 @@ async function restoreAll(ctx: Restoring): Promise<void> {
     throw new EngineError("BAD_OPTION", `--nodes ${nodeCount}: expected 1 to ${CLUSTER_NODES_MAX}`);
   await mustBeRestorableDir(dir);
   const { planLogRestore } = await import("../../engine/backup/log-plan.ts");
-  const { logWithKey, mustBeNewOrigin } = await import("../../engine/backup/log-key.ts");
+  const { withSigningKey, mustBeNewOrigin } = await import("../../engine/backup/log-key.ts");
   const { readSeedFile } = await import("../../engine/node/config/identity-file.ts");
   const { "log-key": keyFile, "new-log-key": allowsNew, "new-log": newOrigin } = ctx.options;
   const given = keyFile === undefined ? undefined : readSeedFile(keyFile).toHex();
@@ -193,7 +193,7 @@ async function restoreAll(ctx: Restoring): Promise<void> {
   const newest = manifest.log.seed === undefined ? await repository.newestIntact(logLine) : null;
   if (newOrigin !== undefined) mustBeNewOrigin(newOrigin, manifest.log);
   const log =
-    newOrigin === undefined ? logWithKey(backup, { given, newest, allowsNew }) : manifest.log;
+    newOrigin === undefined ? withSigningKey(backup, { given, newest, allowsNew }) : manifest.log;
   const { published, size, lostEntries, witnesses, outlook } = await planLogRestore(ctx, manifest);
   const restored = await restoreCluster(
     { ...backup, manifest: { ...manifest, log } },

@@ -1,7 +1,7 @@
 /**
  * Occasional progress lines on stderr for slow work; none if it finishes within seconds.
  */
-import { LONG_RUN_TRIES, type RetryPolicy } from "../../engine/client/retry.ts";
+import { REQUEST_TRIES_MIN, type RetryPolicy } from "../../engine/client/retry.ts";
 import { throttledProgress } from "../../engine/operations/waiting.ts";
 import type { Context } from "./spec.ts";
 
@@ -17,6 +17,6 @@ export const retryPolicyOf = ({
   logLine,
 }: Pick<Context, "timeoutMs" | "logLine">): RetryPolicy => ({
   waitMs: timeoutMs,
-  triesMin: LONG_RUN_TRIES,
+  triesMin: REQUEST_TRIES_MIN,
   progress: slowWorkReporter(logLine),
 });

@@ -13,7 +13,7 @@ import {
   encodeKey,
   escapeCell,
   type KvReply,
-  keyOfCell,
+  parseEscapedKey,
   requestKv,
 } from "../../engine/client/kv.ts";
 import { TTL_SECONDS_MIN } from "../../engine/kv/leases.ts";
@@ -359,7 +359,7 @@ const scan = command({
     const { after, limit = Number.POSITIVE_INFINITY, local } = ctx.options;
     if (limit < 1) throw new EngineError("BAD_OPTION", "--limit 0: expected at least 1");
     const query = `prefix=${encodeKey(argumentBytes("the prefix", ctx.args.prefix ?? ""))}${local ? "&consistency=local" : ""}`;
-    let behind = after === undefined ? "" : `&after=${encodeKey(keyOfCell(after))}`;
+    let behind = after === undefined ? "" : `&after=${encodeKey(parseEscapedKey(after))}`;
     let headers: Record<string, string> = {};
     let mustPrintVersion = ctx.options["read-version"];
     for (let left = limit; ; ) {

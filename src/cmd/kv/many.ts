@@ -19,7 +19,7 @@ import {
 } from "../../engine/client/etcd.ts";
 import { markImport } from "../../engine/client/import-mark.ts";
 import { argumentBytes } from "../../engine/client/kv.ts";
-import { type KeyValuePair, readPlainKeys } from "../../engine/client/store-rows.ts";
+import { type KeyValuePair, readPreRevisionKeys } from "../../engine/client/store-rows.ts";
 import { textOrBase64 } from "../../engine/kv/api/line.ts";
 import { prefixSpan } from "../../engine/kv/spans.ts";
 import { callAdminPort } from "../../engine/node/http/admin-client.ts";
@@ -184,7 +184,7 @@ export const kvExport = command({
       );
       return ctx.answerBytes(utf8(lines.map((line) => `${line}\n`).join("")));
     };
-    if (await readPlainKeys(cluster, prefix, ctx.timeoutMs, print)) return;
+    if (await readPreRevisionKeys(cluster, prefix, ctx.timeoutMs, print)) return;
     let leased = 0;
     for await (const { rows } of pagesOf(cluster, prefixBounds(prefix), ctx.timeoutMs)) {
       const lasting = rows.filter(({ lease }) => lease === undefined);

@@ -4,7 +4,7 @@
 
 import { toHex } from "../../engine/base/bytes.ts";
 import { knownCosigners, openLogAccess } from "../../engine/client/log.ts";
-import { cosignedBy, newestSource, readHead } from "../../engine/client/log-head.ts";
+import { cosignedBy, freshestLogSource, readHead } from "../../engine/client/log-head.ts";
 import { noteText } from "../../engine/log/format/note.ts";
 import { command } from "../cli/spec.ts";
 import { logOption } from "./options.ts";
@@ -34,7 +34,7 @@ export const logCheckpoint = command({
   async run(ctx) {
     const access = await openLogAccess(ctx);
     const { checkpoint, note } = await readHead(
-      newestSource(access),
+      freshestLogSource(access),
       access.vkey,
       ctx.options.size,
     );

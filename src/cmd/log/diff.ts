@@ -6,7 +6,7 @@
 import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { openLogAccess } from "../../engine/client/log.ts";
-import { newestSource, readHead } from "../../engine/client/log-head.ts";
+import { freshestLogSource, readHead } from "../../engine/client/log-head.ts";
 import { ProvenTiles } from "../../engine/client/proven-tiles.ts";
 import { BUNDLE_WIDTH } from "../../engine/log/format/entry.ts";
 import { checkConsistency } from "../../engine/log/format/proof.ts";
@@ -39,7 +39,7 @@ export const logDiff = command({
   async run(ctx) {
     const from = sizeOf(ctx.args.from);
     const access = await openLogAccess(ctx);
-    const source = newestSource(access);
+    const source = freshestLogSource(access);
     const { checkpoint } = await readHead(source, access.vkey);
     const to = ctx.args.to === undefined ? checkpoint.size : sizeOf(ctx.args.to);
     if (to > checkpoint.size || from > to)

@@ -9,14 +9,14 @@ import { fromHex, toBase64, toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { HASH_BYTES, type Hash } from "../../engine/base/ids.ts";
 import {
-  clusterSource,
+  failoverLogSource,
   firstAnswer,
   type LogAccess,
   openLogAccess,
   requestLog,
   withAddressFirst,
 } from "../../engine/client/log.ts";
-import { mustHaveSize, newestSource, readHead } from "../../engine/client/log-head.ts";
+import { freshestLogSource, mustHaveSize, readHead } from "../../engine/client/log-head.ts";
 import { ProvenTiles } from "../../engine/client/proven-tiles.ts";
 import { leafHash } from "../../engine/log/format/merkle.ts";
 import { noteText } from "../../engine/log/format/note.ts";
@@ -154,7 +154,7 @@ async function leafOf(
   index: number,
   answered: string,
 ): Promise<Hash> {
-  const source = clusterSource({ addresses: withAddressFirst(answered, addresses), timeoutMs });
+  const source = failoverLogSource({ addresses: withAddressFirst(answered, addresses), timeoutMs });
   const { checkpoint } = await readHead(source, vkey);
   return (await ProvenTiles.open(source, checkpoint)).leafHash(index);
 }
@@ -164,7 +164,7 @@ async function consistency(
   oldSize: number,
   size: number | undefined,
 ): Promise<Proved> {
-  const source = newestSource(access);
+  const source = freshestLogSource(access);
   const { checkpoint, note } = await readHead(source, access.vkey, size);
   if (oldSize > checkpoint.size)
     throw new EngineError(

@@ -5,7 +5,7 @@ import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { followCluster } from "../../engine/client/follow.ts";
 import { openLogAccess } from "../../engine/client/log.ts";
-import { newestSource } from "../../engine/client/log-head.ts";
+import { freshestLogSource } from "../../engine/client/log-head.ts";
 import { parseTarget, TARGET_SYNTAX } from "../../engine/node/config/publish-config.ts";
 import { command } from "../cli/spec.ts";
 import { logOption } from "./options.ts";
@@ -70,7 +70,7 @@ export const logPublish = command({
     becomeOwnerOfTarget(target, "checkpoint");
     let notedMs = performance.now();
     const { checkpoint, previousSize, files } = await copyLog(target, {
-      source: newestSource(access),
+      source: freshestLogSource(access),
       vkey: access.vkey,
       isNewOnly: ctx.options["new-only"],
       logLine: ctx.logLine,

@@ -6,7 +6,7 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { nodeId } from "../../engine/base/ids.ts";
-import { knownKeys, type LogAccess } from "../../engine/client/log.ts";
+import { type LogAccess, localMergeConfig } from "../../engine/client/log.ts";
 import { parseNote, signaturesOf, verifyNote } from "../../engine/log/format/note.ts";
 import type { MergeConfig } from "../../engine/log/merge/config.ts";
 import {
@@ -27,7 +27,7 @@ export async function openReceiptCheck(
   { cluster }: Pick<LogAccess, "cluster">,
   notify: (text: string) => void,
 ): Promise<ReceiptCheck> {
-  const keys = await knownKeys(cluster).catch((error: unknown) => {
+  const keys = await localMergeConfig(cluster).catch((error: unknown) => {
     if (error instanceof EngineError) return null; // another user's directory: no key is known
     throw error;
   });

@@ -8,7 +8,7 @@ import { equalBytes, toBase64, toHex, tryFromUtf8 } from "../../engine/base/byte
 import { EngineError } from "../../engine/base/errors.ts";
 import { followCluster } from "../../engine/client/follow.ts";
 import { openLogAccess, quickLogAddresses } from "../../engine/client/log.ts";
-import { newestSource, readHead } from "../../engine/client/log-head.ts";
+import { freshestLogSource, readHead } from "../../engine/client/log-head.ts";
 import { type ProvenEntry, ProvenTiles } from "../../engine/client/proven-tiles.ts";
 import type { Checkpoint } from "../../engine/log/format/checkpoint.ts";
 import { BUNDLE_WIDTH } from "../../engine/log/format/entry.ts";
@@ -75,7 +75,7 @@ async function tail(ctx: TailContext, signal?: AbortSignal): Promise<void> {
   const opening = openLogAccess({ ...ctx, cluster: cluster ?? ctx.cluster });
   const access = signal === undefined ? await opening : await raceAbort(opening, signal);
   if (access === null) return;
-  let source = newestSource(access, signal);
+  let source = freshestLogSource(access, signal);
   let { checkpoint: head } = await readHead(source, access.vkey);
   let next = from ?? Math.max(0, head.size - LAST_COUNT);
   if (next > head.size && signal === undefined)
@@ -106,7 +106,7 @@ async function tail(ctx: TailContext, signal?: AbortSignal): Promise<void> {
     // The frontends may have been replaced, or have been down at the start.
     const found =
       newer === null ? await nullIfUnavailable(quickLogAddresses(access.cluster, SEARCH_MS)) : null;
-    if (found !== null) source = newestSource({ ...access, ...found }, signal);
+    if (found !== null) source = freshestLogSource({ ...access, ...found }, signal);
   }
 }
 

@@ -8,12 +8,12 @@ import { shellQuote } from "../../engine/base/text.ts";
 import {
   type ClientCluster,
   fetchStatuses,
-  mustHaveAnswered,
   type NodeAnswer,
   resolveCluster,
+  throwIfAllFailed,
 } from "../../engine/client/cluster.ts";
 import { findGateway, isSkewed } from "../../engine/client/find-gateway.ts";
-import { usableUrl } from "../../engine/client/reach.ts";
+import { findDirectUrl } from "../../engine/client/reach.ts";
 import { withRetries } from "../../engine/client/retry.ts";
 import { callAdminPort } from "../../engine/node/http/admin-client.ts";
 import { command } from "../cli/spec.ts";
@@ -53,7 +53,7 @@ async function statusesOnceReady(cluster: ClientCluster, waitMs: number): Promis
     if (answers.some(isReady) || answers.every(({ value }) => value === null)) return answers;
     throw new EngineError("NOT_READY", `no node of ${cluster.name} is ready`);
   });
-  mustHaveAnswered(last);
+  throwIfAllFailed(last);
   return last;
 }
 
@@ -77,7 +77,7 @@ export const envCommand = command({
     const { accessKey, secretKey } = other ?? first;
     const usable = async (name: string, url: Text, teller = node): Promise<Text> => {
       if (url == null || cluster.isPartial !== true) return url;
-      const found = await usableUrl(teller, status.fingerprint, url);
+      const found = await findDirectUrl(teller, status.fingerprint, url);
       if (found === null)
         ctx.logLine(`${name} leaves out ${url}, which cannot be reached from here`);
       return found;

@@ -6,7 +6,7 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { NodeAnswer } from "../../engine/client/cluster.ts";
-import { fetchStatuses, mustHaveAnswered, resolveCluster } from "../../engine/client/cluster.ts";
+import { fetchStatuses, resolveCluster, throwIfAllFailed } from "../../engine/client/cluster.ts";
 import { callAdminPort } from "../../engine/node/http/admin-client.ts";
 import { makeFolder, resolveDirOption } from "../../engine/node/os/make-folder.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
@@ -151,7 +151,7 @@ const nodeStatus = command({
         ctx.logLine(`${node.id} is not ready: ${detail}`);
       if (value?.ready) warnIfNotVoting(ctx, node.id, value);
     }
-    mustHaveAnswered(answers);
+    throwIfAllFailed(answers);
   },
 });
 

@@ -7,7 +7,7 @@ import type { JobReport } from "../../engine/admin/answers.ts";
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
 import { escapeLine, sizeText } from "../../engine/base/text.ts";
 import { requestCluster } from "../../engine/client/ask-in-turn.ts";
-import { mustHaveAnswered, requestEach, resolveCluster } from "../../engine/client/cluster.ts";
+import { requestEach, resolveCluster, throwIfAllFailed } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
 import { callAdminPort } from "../../engine/node/http/admin-client.ts";
 import type { AdminNode } from "../../engine/operations/admin-calls.ts";
@@ -55,7 +55,7 @@ export const s3Status = command({
     const header = "NODE ROLE GATE VERSION BUCKETS UPLOADS UNDER-REPLICATED TRANSFERS ENDPOINT";
     const values = answers.map(({ node, value, error }) => value ?? failureOf(node, error));
     await ctx.answer(values, formatTable([header.split(" "), ...rows]));
-    mustHaveAnswered(answers);
+    throwIfAllFailed(answers);
   },
 });
 

@@ -7,7 +7,7 @@ import { access } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { shellQuote, sizeText } from "../../engine/base/text.ts";
-import type { NodeReading } from "../../engine/capture/node-part.ts";
+import type { NodeCaptureDeps } from "../../engine/capture/node-part.ts";
 import { command } from "../cli/spec.ts";
 import { withDatabases } from "../store/open.ts";
 
@@ -61,7 +61,7 @@ export const capturePart = command({
   async run({ args: { dir, part }, answerBytes }) {
     const { encodeCaptureFrame } = await import("../../engine/capture/format.ts");
     const { MASK_KEY_BYTES, Mask } = await import("../../engine/capture/mask.ts");
-    const { problemRecord, sendPart, withRowsAtRest } = await import(
+    const { problemRecord, sendCapturePart, offlineRowReader } = await import(
       "../../engine/capture/node-part.ts"
     );
     const { loadSettings } = await import("../../engine/node/config/config.ts");
@@ -72,10 +72,10 @@ export const capturePart = command({
         "USAGE",
         `expected store or data, and ${MASK_KEY_BYTES} bytes on stdin`,
       );
-    const send: NodeReading["send"] = async (records) => {
+    const send: NodeCaptureDeps["send"] = async (records) => {
       for await (const record of records) await answerBytes(encodeCaptureFrame(0, record));
     };
-    const withOpenRows: NodeReading["withRows"] = (wanted, work) =>
+    const withOpenRows: NodeCaptureDeps["withRows"] = (wanted, work) =>
       wanted.includes("small") && !existsSync(join(dir, "small", "data.mdb"))
         ? work(new Map())
         : withDatabases(dir, wanted, (all) =>
@@ -85,9 +85,9 @@ export const capturePart = command({
     const isLive = await access(dir, constants.W_OK)
       .then(() => isLockedSync(join(dir, "lock.node")))
       .catch(() => false);
-    const withRows = isLive ? withOpenRows : withRowsAtRest(dir);
+    const withRows = isLive ? withOpenRows : offlineRowReader(dir);
     await loadSettings(dir).then(
-      (node) => sendPart({ node, mask: new Mask(key), withRows, send }, part),
+      (node) => sendCapturePart({ node, mask: new Mask(key), withRows, send }, part),
       (cause: unknown) => send([problemRecord("its state is left out", cause)]),
     );
     await send([{ kind: "end" }]);

@@ -3,7 +3,7 @@
  * a process of its own. So Ctrl-C really ends it, and it can ask for confirmation or read stdin.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { fetchStatuses, mustHaveAnswered, resolveCluster } from "../../engine/client/cluster.ts";
+import { fetchStatuses, resolveCluster, throwIfAllFailed } from "../../engine/client/cluster.ts";
 import { readStream, SCENARIO_LIMIT } from "../../engine/node/os/read-whole.ts";
 import { helperEnvironment, selfCommand } from "../../engine/node/os/self.ts";
 import type { LiveCommands, LiveOutcome } from "../../repl/live.ts";
@@ -50,7 +50,7 @@ async function runLive(ctx: AnyContext, registry: readonly CommandSpec[]): Promi
   const { isOnTerminal, completePath, print, repl } = await import("../../repl/repl.ts");
   const cluster = await resolveCluster(ctx.cluster);
   const answers = await fetchStatuses(cluster, ctx.timeoutMs || CONNECT_MS, ctx.logLine);
-  mustHaveAnswered(answers);
+  throwIfAllFailed(answers);
   const nodes = cluster.nodes.map(({ id }) => id);
   // Everything at this prompt is for debugging, so commands need no `debug` prefix.
   const specs = registry.map((spec) => ({ ...spec, name: spec.name.replace(/^debug /, "") }));
@@ -96,8 +96,8 @@ async function runLive(ctx: AnyContext, registry: readonly CommandSpec[]): Promi
     );
     return;
   }
-  const { answerPipe } = await import("../../repl/pipe.ts");
-  for await (const { lines, answer, text } of answerPipe(process.stdin, session)) {
+  const { runPipedScript } = await import("../../repl/pipe.ts");
+  for await (const { lines, answer, text } of runPipedScript(process.stdin, session)) {
     ctx.exitWith(session.status);
     await ctx.answer({ lines: lines.map((line) => line.text), answer }, text);
     if (session.hasBailed) return ctx.logLine("the script ends at its first error");

@@ -55,7 +55,7 @@ export function createReplCommand(load: () => Promise<readonly Area[]>): Command
       const { simulatedSession } = await import("../../repl/session.ts");
       const { builtInFixtures, readFixture } = await import("../../repl/fixtures.ts");
       const { isOnTerminal, repl: lineLoop } = await import("../../repl/repl.ts");
-      const { loadLineOf, replHost } = await import("../../repl/host.ts");
+      const { loadCommandFor, replHost } = await import("../../repl/host.ts");
       const host = replHost(ctx.options.timeout, () => ctx.exitWith(errorTable.TIMEOUT.exit));
       const areas = await load();
       const given = ctx.args.fixture;
@@ -63,7 +63,7 @@ export function createReplCommand(load: () => Promise<readonly Area[]>): Command
       if (given !== undefined && from.length > 0)
         throw new EngineError("USAGE", `${given} and --from both name a cluster; give one of them`);
       const { realWorldLine } = await import("../../repl/areas.ts");
-      const loadLine = from.length > 0 ? realWorldLine(from) : loadLineOf(given);
+      const loadLine = from.length > 0 ? realWorldLine(from) : loadCommandFor(given);
       const fixture =
         given === undefined || loadLine !== null ? null : await readFixture(given, areas);
       const { session, greeting } = simulatedSession(areas, fixture?.worldLine ?? loadLine, {
@@ -71,9 +71,9 @@ export function createReplCommand(load: () => Promise<readonly Area[]>): Command
         bails: bail,
       });
       if (isOnTerminal()) {
-        const { menuLines, suggestionLines, withFixtures } = await import("../../repl/menu.ts");
+        const { menuLines, suggestionLines, withFixtureMenu } = await import("../../repl/menu.ts");
         const fixtures = builtInFixtures(areas);
-        await lineLoop(withFixtures(session, fixtures), [
+        await lineLoop(withFixtureMenu(session, fixtures), [
           "`help` lists the verbs, Tab completes, `exit` or Ctrl-D quits.",
           ...greeting,
           ...(given === undefined && loadLine === null ? menuLines(fixtures) : []),
@@ -81,10 +81,13 @@ export function createReplCommand(load: () => Promise<readonly Area[]>): Command
         ]);
         return;
       }
-      const { answerPipe } = await import("../../repl/pipe.ts");
+      const { runPipedScript } = await import("../../repl/pipe.ts");
       const { failureLine } = await import("../../engine/sim/scenario/stage.ts");
       const { answerLine } = await import("../../engine/sim/scenario/grammar.ts");
-      for await (const { lines, answer, text, expected } of answerPipe(process.stdin, session)) {
+      for await (const { lines, answer, text, expected } of runPipedScript(
+        process.stdin,
+        session,
+      )) {
         // Without --bail, the exit status is set only by a parse error that the script does not expect.
         const failure = session
           .failures()

@@ -40,8 +40,8 @@ export const tour = command({
       await repl(guide, guide.greeting());
       return;
     }
-    const { answerPipe } = await import("../../repl/pipe.ts");
-    for await (const { lines, answer, text } of answerPipe(
+    const { runPipedScript } = await import("../../repl/pipe.ts");
+    for await (const { lines, answer, text } of runPipedScript(
       new Blob([chosen.text]).stream(),
       session,
     ))

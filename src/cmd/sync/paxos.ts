@@ -8,8 +8,8 @@ import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import {
   type ClientCluster,
   fetchStatuses,
-  mustHaveAnswered,
   resolveCluster,
+  throwIfAllFailed,
 } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
 import { countdown } from "../../engine/node/os/pause.ts";
@@ -62,7 +62,7 @@ const status = command({
       ]),
     );
     for (const { node, value } of answers) warnIfNotVoting(ctx, node.id, value);
-    mustHaveAnswered(answers);
+    throwIfAllFailed(answers);
   },
 });
 

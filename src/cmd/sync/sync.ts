@@ -8,10 +8,10 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import {
   fetchStatuses,
-  mustHaveAnswered,
   type NodeAnswer,
   namedNode,
   resolveCluster,
+  throwIfAllFailed,
 } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
 import { callAdminPort } from "../../engine/node/http/admin-client.ts";
@@ -40,7 +40,7 @@ const status = command({
     if (!ctx.options.watch) {
       const answers = await fetchStatuses(cluster, ctx.timeoutMs, ctx.logLine);
       await ctx.answer(statusRows(answers), statusTable(answers));
-      return mustHaveAnswered(answers);
+      return throwIfAllFailed(answers);
     }
     await pollAndDisplay(ctx, WATCH_EVERY_MS, async () => {
       const answers = await fetchStatuses(cluster, Math.min(ctx.timeoutMs, POLL_TIMEOUT_MS));
@@ -107,7 +107,7 @@ async function explainTrim(
   ctx: Pick<Context, "answer">,
   answers: readonly NodeAnswer[],
 ): Promise<void> {
-  mustHaveAnswered(answers);
+  throwIfAllFailed(answers);
   const leader = answers.find(({ value }) => value?.paxos?.trim)?.value;
   if (leader?.paxos?.trim == null)
     throw new EngineError(

@@ -17,8 +17,8 @@ import {
   socketPath,
   unmount,
 } from "../../engine/client/attach/device.ts";
-import { thisAttachment } from "../../engine/client/attach/identity.ts";
-import { givenRoster, NodeAddresses } from "../../engine/client/attach/nodes.ts";
+import { deriveAttachmentId } from "../../engine/client/attach/identity.ts";
+import { NodeAddresses, rosterFromUrls } from "../../engine/client/attach/nodes.ts";
 import { SocketServer } from "../../engine/client/attach/socket-server.ts";
 import { WATCH_MS, Watchdog } from "../../engine/client/attach/watchdog.ts";
 import { NbdLink } from "../../engine/client/nbd-link.ts";
@@ -65,7 +65,7 @@ type AttachContext = Context<typeof options, readonly [typeof volumeNameArg]>;
 
 /** Returns a list of the cluster's nodes that is kept up to date. */
 async function watchNodes(ctx: AttachContext, until: AbortSignal): Promise<Roster> {
-  if (ctx.options.nodes !== undefined) return givenRoster(ctx.options.nodes, ctx.logLine);
+  if (ctx.options.nodes !== undefined) return rosterFromUrls(ctx.options.nodes, ctx.logLine);
   const addresses = new NodeAddresses(ctx.cluster);
   await addresses.refresh();
   const { roster } = addresses;
@@ -94,7 +94,7 @@ function failoverOf(
   bufferPool: BufferPool,
 ): FailoverGateway {
   const { name } = ctx.args;
-  const client = thisAttachment(resolve(ctx.options.socket ?? socketPath(name)));
+  const client = deriveAttachmentId(resolve(ctx.options.socket ?? socketPath(name)));
   const printed = new Set<string>();
   return new FailoverGateway({
     limits: VOLUME_LIMITS,

@@ -5,7 +5,11 @@
 import { dirname, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { endDeadDeviceCommand, mountablePath } from "../../engine/client/attach/device.ts";
-import { givenRoster, NodeAddresses, nodesOption } from "../../engine/client/attach/nodes.ts";
+import {
+  formatNodesOption,
+  NodeAddresses,
+  rosterFromUrls,
+} from "../../engine/client/attach/nodes.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { selfCommand } from "../../engine/node/os/self.ts";
 import type { Context } from "../cli/spec.ts";
@@ -18,12 +22,12 @@ type UnitContext = Pick<Context, "cluster" | "answer">;
 
 /** The options that name the cluster in the systemd unit. They avoid admin URLs, which would need a token. */
 async function clusterWords(ctx: UnitContext, nodes: string | undefined): Promise<string[]> {
-  if (nodes !== undefined) return ["--nodes", nodesOption(await givenRoster(nodes))];
+  if (nodes !== undefined) return ["--nodes", formatNodesOption(await rosterFromUrls(nodes))];
   const cluster = await resolveCluster(ctx.cluster);
   if (cluster.isPartial !== true) return ["--cluster", cluster.name];
   const addresses = new NodeAddresses(ctx.cluster);
   await addresses.refresh();
-  if (addresses.silent.length === 0) return ["--nodes", nodesOption(addresses.roster)];
+  if (addresses.silent.length === 0) return ["--nodes", formatNodesOption(addresses.roster)];
   const names = addresses.silent.join(", ");
   throw new EngineError("UNAVAILABLE", `no answer from ${names}; name the nodes with --nodes`);
 }

@@ -47,7 +47,7 @@ const PRIVATE = element(
   leaf("RestrictPublicBuckets", true),
 );
 
-export type BucketCopy = RestoreDestination & {
+export type RestoredBucket = RestoreDestination & {
   readonly gateway: GatewayFailover;
   readonly name: string;
   /** Whether the new bucket gets the ACLs and the whole policy, or only the policy's Deny statements. */
@@ -55,7 +55,7 @@ export type BucketCopy = RestoreDestination & {
 };
 
 const put = (
-  { gateway, name }: BucketCopy,
+  { gateway, name }: RestoredBucket,
   setting: string,
   request: Pick<S3ClientRequest, "body" | "headers">,
 ) =>
@@ -63,13 +63,13 @@ const put = (
     client.headersOf({ ...request, method: "PUT", path: name, query: { [setting]: "" } }),
   );
 
-export const setVersioning = (copy: BucketCopy, status: string) =>
+export const setVersioning = (copy: RestoredBucket, status: string) =>
   put(copy, "versioning", { body: element("VersioningConfiguration", leaf("Status", status)) });
 
-const setLock = (copy: BucketCopy, rule: RetentionRule | null) =>
+const setLock = (copy: RestoredBucket, rule: RetentionRule | null) =>
   put(copy, "object-lock", { body: element("ObjectLockConfiguration", configurationXml(rule)) });
 
-export async function enableLock(copy: BucketCopy): Promise<void> {
+export async function enableObjectLock(copy: RestoredBucket): Promise<void> {
   await setVersioning(copy, "Enabled");
   await setLock(copy, null);
 }
@@ -80,7 +80,7 @@ export async function enableLock(copy: BucketCopy): Promise<void> {
  */
 export async function createRestoredBucket(
   { bucket }: SavedBucket,
-  copy: BucketCopy,
+  copy: RestoredBucket,
   id: string,
 ): Promise<boolean> {
   const isPublic = bucket.isPublic && copy.keepsAccess;
@@ -108,7 +108,7 @@ export async function createRestoredBucket(
   return isResumed;
 }
 
-async function isUnfinished({ gateway, name }: BucketCopy, id: string): Promise<boolean> {
+async function isUnfinished({ gateway, name }: RestoredBucket, id: string): Promise<boolean> {
   const request = { method: "GET", path: name, query: { tagging: "" } } as const;
   try {
     const tagging = await gateway.run((client) => client.xml(request, "Tagging"));
@@ -122,7 +122,7 @@ async function isUnfinished({ gateway, name }: BucketCopy, id: string): Promise<
 
 export async function restoreBucketSettings(
   { bucket, read }: SavedBucket,
-  copy: BucketCopy,
+  copy: RestoredBucket,
 ): Promise<void> {
   const { gateway, cluster, name, timeoutMs, keepsAccess } = copy;
   /** Copies one setting to the new bucket, or deletes it there if the saved bucket lacks it. */

@@ -3,7 +3,7 @@
  */
 import type { BlobStore } from "./repository/blobs.ts";
 import { damageOrRethrow, type Repository } from "./repository/repository.ts";
-import { type PruneCandidate, STORE_KEYS } from "./repository/retention.ts";
+import { KV_DATA_NAME, type PruneCandidate } from "./repository/retention.ts";
 import { savedContents } from "./rows.ts";
 
 const named = (kind: string, names: readonly string[] = []): string[] =>
@@ -27,12 +27,12 @@ export async function listPruneCandidates(
       ...named("volume", manifest?.skipped),
       ...named("volume", contents?.unfinished.volumes),
       ...named("bucket", contents?.unfinished.buckets),
-      ...(contents?.unfinished.imports.length ? [STORE_KEYS] : []),
+      ...(contents?.unfinished.imports.length ? [KV_DATA_NAME] : []),
     ];
     const holds = [
       ...(manifest?.volumes ?? []).map(({ name }) => `volume:${name}`),
       ...named("bucket", contents?.buckets),
-      ...(contents === null ? [] : [STORE_KEYS]),
+      ...(contents === null ? [] : [KV_DATA_NAME]),
     ].filter((name) => !skipped.includes(name));
     candidates.push({ number, timeMs: manifest && Date.parse(manifest.time), holds, skipped });
   }

@@ -11,7 +11,7 @@ import { secretIdOf } from "../s3/api/auth/keys.ts";
 import type { ChunkSpan } from "../s3/chunks/transfer/reader.ts";
 import { saveChunks } from "./chunks.ts";
 import { saveLog } from "./log.ts";
-import { findSeedForKey, WITHOUT_LOG_KEY } from "./log-key.ts";
+import { findSeedForKey, NO_LOG_KEY_ADVICE } from "./log-key.ts";
 import type { BackupProgress } from "./progress.ts";
 import { FullBackupCheck } from "./recheck.ts";
 import type { BlobStore } from "./repository/blobs.ts";
@@ -21,7 +21,7 @@ import { verifyRepository } from "./repository/verify.ts";
 import { saveRows } from "./rows.ts";
 import { differingSettings } from "./settings.ts";
 import type { BackupSource } from "./source.ts";
-import { takeSnapshots } from "./volumes.ts";
+import { beginVolumeBackup } from "./volumes.ts";
 
 export type CreateBackupOptions = {
   /** Volumes to leave out. */
@@ -118,7 +118,7 @@ async function save(
   ]);
   if (seed === undefined)
     logLine(
-      `warning: no node that has log.key answers, so this backup lacks it; ${WITHOUT_LOG_KEY}`,
+      `warning: no node that has log.key answers, so this backup lacks it; ${NO_LOG_KEY_ADVICE}`,
     );
 
   const rows = await saveRows(source, blobs, progress("keys and metadata"), (object) => {
@@ -136,7 +136,7 @@ async function save(
   for (const { text } of Object.values(unfinishedProblems(rows.unfinished)).flat())
     logLine(`warning: ${text}; this backup does not count as a copy of that`);
   const skipped = [...new Set([...unwanted, ...rows.unfinished.volumes])];
-  const saveVolumes = await takeSnapshots(
+  const saveVolumes = await beginVolumeBackup(
     source,
     rows.volumes.filter(({ name }) => !skipped.includes(name)),
   );

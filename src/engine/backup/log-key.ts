@@ -14,7 +14,7 @@ import { savedHead } from "./log.ts";
 import type { Manifest } from "./repository/manifest.ts";
 import type { OpenBackup } from "./repository/repository.ts";
 
-export const WITHOUT_LOG_KEY =
+export const NO_LOG_KEY_ADVICE =
   "a restore of the whole cluster takes the key from a later backup, or needs --log-key FILE or --new-log-key";
 
 /** The log's signing keys, in hex, from the node directories that this command can read. */
@@ -52,7 +52,7 @@ export type KeySources = {
 };
 
 /** Returns the saved log with its signing key filled in, or a new key if allowed. Throws BAD_OPTION or NOT_FOUND. */
-export function logWithKey(
+export function withSigningKey(
   { manifest: { log, time }, number, keys }: Omit<OpenBackup, "blobs">,
   { given, newest, allowsNew }: KeySources,
 ): Manifest["log"] {

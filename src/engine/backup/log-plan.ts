@@ -9,7 +9,7 @@ import { createLogTrust } from "../client/audit/trust.ts";
 import { queryWitnesses, stalenessErrorOf } from "../client/audit/witnesses.ts";
 import { urlSource } from "../client/log.ts";
 import { PUBLISHED_FILES } from "../client/publish/copy.ts";
-import { LONG_RUN_TRIES, retryingSource } from "../client/retry.ts";
+import { REQUEST_TRIES_MIN, retryingSource } from "../client/retry.ts";
 import { DirTarget } from "../client/target/dir-target.ts";
 import type { TargetOptions } from "../client/target/target.ts";
 import { verifyCheckpoint } from "../log/format/log-key.ts";
@@ -93,7 +93,7 @@ export async function planLogRestore(ctx: Restoring, manifest: Manifest): Promis
 }
 
 function sourceAt(ctx: Restoring, from: string): LogSource {
-  const retryPolicy = { waitMs: ctx.timeoutMs, triesMin: LONG_RUN_TRIES };
+  const retryPolicy = { waitMs: ctx.timeoutMs, triesMin: REQUEST_TRIES_MIN };
   if (/^https?:/.test(from) && URL.canParse(from))
     return retryingSource(urlSource(from, ctx.timeoutMs, ctx.signal), retryPolicy, "LOG_ENCODING");
   const path = from.replace(/^dir:/, "");

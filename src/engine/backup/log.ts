@@ -11,7 +11,7 @@ import { HASH_BYTES } from "../base/ids.ts";
 import { mapInOrder } from "../base/in-order.ts";
 import { invariant } from "../base/invariant.ts";
 import { logAddresses } from "../client/cluster.ts";
-import { newestSource } from "../client/log-head.ts";
+import { freshestLogSource } from "../client/log-head.ts";
 import { ProvenTiles } from "../client/proven-tiles.ts";
 import { growTreeOps, putEntriesOps, putLeafHashOps } from "../log/format/append.ts";
 import { type Checkpoint, signCheckpoint } from "../log/format/checkpoint.ts";
@@ -65,7 +65,7 @@ export async function saveLog(
   if (!isSigned) return { ...log, checkpoint: null, size: 0, list: [] };
   const vkey = vkeyIn(log);
   const found = await logAddresses(cluster, Math.min(timeoutMs, SILENT_NODE_MS));
-  const source = newestSource({ ...found, cluster, timeoutMs, vkey });
+  const source = freshestLogSource({ ...found, cluster, timeoutMs, vkey });
   const note = await source.read("checkpoint");
   if (note === null)
     throw new EngineError("UNAVAILABLE", "no frontend serves the log's checkpoint");

@@ -15,7 +15,7 @@ import { CONFIG_LIMIT, readText } from "../node/os/read-whole.ts";
 import { replaceFile } from "../node/os/replace-file.ts";
 import { ClusterProcesses } from "../node/up/cluster-processes.ts";
 
-export async function runPrivately(
+export async function withIsolatedCluster(
   cluster: Cluster,
   work: (running: ClientCluster) => Promise<void>,
 ): Promise<void> {

@@ -34,9 +34,9 @@ import { sealedSizeOf } from "../s3/metadata/segments.ts";
 import { prefixEnd } from "../store/keys.ts";
 import { GatewayFailover } from "./any-gateway.ts";
 import {
-  type BucketCopy,
   createRestoredBucket,
-  enableLock,
+  enableObjectLock,
+  type RestoredBucket,
   restoreBucketSettings,
   setVersioning,
 } from "./bucket-settings.ts";
@@ -84,7 +84,7 @@ export async function restoreBucket(
     for (const pass of saved.bucket.versioning === "" ? (["null"] as const) : PASSES)
       await forEachConcurrent(keysOf(saved), UPLOADS_MAX, (key) => writer.writeKey(key, pass));
     // Object Lock is enabled only after the copy, so that a failed restore can still be deleted.
-    if (saved.bucket.lock !== null) await enableLock(copy);
+    if (saved.bucket.lock !== null) await enableObjectLock(copy);
     if (saved.bucket.lock !== null || writer.hasLateTags) {
       await forEachConcurrent(keysOf(saved), UPLOADS_MAX, (key) => {
         advance(0);
@@ -174,7 +174,7 @@ function lateTagsOf(version: ObjectVersion): ObjectVersion["tags"] | null {
 }
 
 /** Gives the restored versions of a key their long tags, retentions and legal holds. */
-async function finishKey(saved: SavedBucket, { gateway, name }: BucketCopy, key: string) {
+async function finishKey(saved: SavedBucket, { gateway, name }: RestoredBucket, key: string) {
   const all = savedVersions(saved, key)
     .filter(({ isMarker, encryption }) => !isMarker && encryption?.isCustomer !== true)
     .map((each) => ({ tags: lateTagsOf(each), retention: each.retention, isHeld: each.isHeld }))
@@ -217,7 +217,7 @@ class VersionWriter {
   readonly leftOut = { count: 0, keys: [] as string[] };
   private readonly backup: OpenBackup;
   private readonly saved: SavedBucket;
-  private readonly copy: BucketCopy & { readonly isResumed: boolean };
+  private readonly copy: RestoredBucket & { readonly isResumed: boolean };
   private readonly advance: ReportBytes;
   private readonly entered = new Map<Pass, Promise<unknown>>();
 

@@ -46,7 +46,7 @@ import { hasPrefix } from "./chunk-list.ts";
 import { restoreLog } from "./log.ts";
 import type { VolumePosition } from "./merged-layers.ts";
 import { type ChunkPiece, pieceFinder } from "./pieces.ts";
-import { runPrivately } from "./private-run.ts";
+import { withIsolatedCluster } from "./private-run.ts";
 import type { BackupProgress } from "./progress.ts";
 import type { PublishedLog } from "./published-log.ts";
 import type { Manifest } from "./repository/manifest.ts";
@@ -55,8 +55,8 @@ import { type RestartedAudit, restartAudits } from "./restart-audits.ts";
 import { RestoreJournal } from "./restore-journal.ts";
 import { restoreVolume } from "./restore-volume.ts";
 import { readRows, savedContents } from "./rows.ts";
-import type { CarriedSettings } from "./settings.ts";
-import { carriedSettings } from "./settings.ts";
+import type { RestoredSettings } from "./settings.ts";
+import { settingsToRestore } from "./settings.ts";
 
 const LOCK_FILE = "lock.restore";
 const JOURNAL_FILE = "journal";
@@ -205,7 +205,7 @@ async function build(
 ): Promise<RestoredCluster> {
   const { manifest } = backup;
   const { work, journal } = building;
-  const carried = carriedSettings(manifest, options.nodeCount);
+  const carried = settingsToRestore(manifest, options.nodeCount);
   const step = journal.step("created");
   const created = step.position ?? (await createNodes(manifest, carried, { ...options, work }));
   if (step.position === undefined) await step.save(created);
@@ -231,7 +231,7 @@ async function build(
 
 async function createNodes(
   manifest: Manifest,
-  { knobs, settings }: CarriedSettings,
+  { knobs, settings }: RestoredSettings,
   { work, nodeCount, hosts, placed, newOrigin }: RestoreOptions & { readonly work: string },
 ) {
   const first = join(work, placed?.[0]?.name ?? "a");
@@ -358,7 +358,7 @@ async function fillVolumes(
     );
     return sum + bytes * Math.min(mirrors, options.nodeCount);
   }, diskReserveOf(space));
-  await runPrivately(cluster, async (running) => {
+  await withIsolatedCluster(cluster, async (running) => {
     for (const volume of manifest.volumes)
       await restoreVolume(
         blobs,

@@ -23,13 +23,13 @@ type Pages = Span & { readonly before?: Uint8Array; readonly after?: Uint8Array 
 /** With at most this many pages per wanted prefix, a range is read whole, in far fewer requests than a bisection. */
 const DENSE_PAGES = 2;
 
-export function prefixesOf(...keys: Uint8Array[]): SortedPrefixes {
+export function sortPrefixes(...keys: Uint8Array[]): SortedPrefixes {
   keys.sort(compareBytes);
   return { count: keys.length, at: (index) => keys[index] as Uint8Array };
 }
 
 /** Binary search for the first index at which the condition holds. Returns `to` if there is none. */
-export function firstWhere({ from, to }: Span, holds: (index: number) => boolean): number {
+export function bisect({ from, to }: Span, holds: (index: number) => boolean): number {
   while (from < to) {
     const middle = (from + to) >>> 1;
     if (holds(middle)) to = middle;
@@ -43,7 +43,7 @@ export function hasAnyPrefix(
   prefixes: SortedPrefixes,
   among: Span = { from: 0, to: prefixes.count },
 ): boolean {
-  const next = firstWhere(among, (at) => compareBytes(prefixes.at(at), key) > 0);
+  const next = bisect(among, (at) => compareBytes(prefixes.at(at), key) > 0);
   return next > among.from && hasPrefix(key, prefixes.at(next - 1));
 }
 
@@ -79,8 +79,8 @@ export class RowSearch {
       const [rows = []] = await Array.fromAsync(this.read({ from: middle, to: middle + 1 }));
       const [first, last] = [rows[0]?.key, rows.at(-1)?.key];
       invariant(first !== undefined && last !== undefined, "no saved page is empty");
-      const to = firstWhere(among, (at) => compareBytes(prefixes.at(at), first) >= 0);
-      const from = firstWhere(among, (at) => compareBytes(prefixEnd(prefixes.at(at)), last) > 0);
+      const to = bisect(among, (at) => compareBytes(prefixes.at(at), first) >= 0);
+      const from = bisect(among, (at) => compareBytes(prefixEnd(prefixes.at(at)), last) > 0);
       await visit({ ...pages, to: middle, after: first }, { ...among, to });
       await takeFrom(rows);
       await visit({ ...pages, from: middle + 1, before: last }, { ...among, from });

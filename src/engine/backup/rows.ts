@@ -18,7 +18,7 @@ import type { BlobStore } from "./repository/blobs.ts";
 import type { BlobId } from "./repository/keys.ts";
 import { readBlobList, writeBlobList } from "./repository/lists.ts";
 import type { Manifest } from "./repository/manifest.ts";
-import { prefixesOf, RowSearch } from "./row-search.ts";
+import { RowSearch, sortPrefixes } from "./row-search.ts";
 import type { BackupSource } from "./source.ts";
 
 const PAGE_BYTES_MEAN = 4_096;
@@ -137,7 +137,7 @@ export async function savedContents(
 ): Promise<{ readonly buckets: string[]; readonly unfinished: UnfinishedWork }> {
   const found: PutOp[] = [];
   const search = await RowSearch.open(blobs, manifest);
-  await search.each(prefixesOf(...UNFINISHED_KEYS), (row) => found.push(row));
+  await search.each(sortPrefixes(...UNFINISHED_KEYS), (row) => found.push(row));
   const buckets = found.filter(({ key }) => hasPrefix(key, prefixes.bucket));
   return {
     buckets: buckets.map(({ key }) => keyParts.name(key)),

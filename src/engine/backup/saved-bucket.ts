@@ -31,7 +31,7 @@ import type { BackupProgress, ReportBytes } from "./progress.ts";
 import { ID_BYTES } from "./repository/keys.ts";
 import type { OpenBackup } from "./repository/repository.ts";
 import { ScratchSpace } from "./repository/scratch.ts";
-import { hasAnyPrefix, prefixesOf, RowSearch, type SortedPrefixes } from "./row-search.ts";
+import { hasAnyPrefix, RowSearch, type SortedPrefixes, sortPrefixes } from "./row-search.ts";
 import { ScratchKeys, ScratchRows } from "./scratch-rows.ts";
 
 /** In the keys of object versions, the bucket's ID follows these prefixes. */
@@ -84,13 +84,13 @@ async function copyRows(
       copied.add(row);
       follow?.(row);
     });
-  await copy(prefixesOf(rowKeys.bucket(name), prefixes.secret));
+  await copy(sortPrefixes(rowKeys.bucket(name), prefixes.secret));
   const own = copied.get(rowKeys.bucket(name));
   if (own === null)
     throw new EngineError("NOT_FOUND", `backup ${number} has no bucket ${JSON.stringify(name)}`);
   const bucket = bucketRow.decode(own.value);
   const ofBucket = (starts: readonly Uint8Array[]): SortedPrefixes =>
-    prefixesOf(...starts.map((start) => concatBytes(start, u64be(bucket.id))));
+    sortPrefixes(...starts.map((start) => concatBytes(start, u64be(bucket.id))));
 
   const tails = new ScratchKeys(scratch);
   const inline = new ScratchKeys(scratch);
@@ -118,7 +118,7 @@ async function copyRows(
   const wanted = chunks.sorted();
   const findPieces = pieceFinder(blobs, manifest);
   if (wanted.count > 0)
-    await search.each(prefixesOf(prefixes.chunk), async ({ key, value }) => {
+    await search.each(sortPrefixes(prefixes.chunk), async ({ key, value }) => {
       advance(key.length + value.length);
       const pieces = await findPieces({ id: keyParts.chunk(key), ...chunkRow.decode(value) });
       if (hasAnyPrefix(key, wanted))

@@ -6,7 +6,7 @@ import { compareBytes, readU32be, writeU32be } from "../base/bytes.ts";
 import type { View } from "../paxos/services/view.ts";
 import { nextRowKey, type S3Row } from "../s3/metadata/rows.ts";
 import { ScratchArray, type ScratchSpace } from "./repository/scratch.ts";
-import { firstWhere, type SortedPrefixes } from "./row-search.ts";
+import { bisect, type SortedPrefixes } from "./row-search.ts";
 
 const BLOCK_BYTES = 1_024 * 1_024;
 /** A row's location: its block, and the offsets of its key, its value and its end. */
@@ -80,7 +80,7 @@ export class ScratchRows implements View {
 
   *range(from: Uint8Array, to: Uint8Array): ReturnType<View["range"]> {
     for (const run of this.runs) {
-      const first = firstWhere(run, (at) => compareBytes(this.rowAt(at).key, from) >= 0);
+      const first = bisect(run, (at) => compareBytes(this.rowAt(at).key, from) >= 0);
       for (let at = first; at < run.to; at++) {
         const { key, value } = this.rowAt(at);
         if (compareBytes(key, to) >= 0) break;

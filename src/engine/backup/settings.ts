@@ -14,7 +14,7 @@ const IDENTITY = /^(cluster\.|node\.name$|listen\.(peer|admin|log|nbd|s3|etcd)$)
 const LEFT_OUT =
   /^(tls\.|data\.|publish\.|node\.|listen\.(?!(admin|read|log|join)Token$)|merge\.(publish|witnessPolicy)$)/;
 
-export type CarriedSettings = {
+export type RestoredSettings = {
   /** The settings of `[merge]`. */
   readonly knobs: Readonly<Record<string, number | string>>;
   readonly settings: ExtraSettings;
@@ -41,14 +41,14 @@ export function differingSettings(saved: string, others: readonly string[]): str
   return [...new Set(names)].sort();
 }
 
-export function carriedSettings(
+export function settingsToRestore(
   {
     config,
     witnessPolicy,
     differing = [],
   }: Pick<Manifest, "config" | "witnessPolicy" | "differing">,
   nodeCount: number,
-): CarriedSettings {
+): RestoredSettings {
   const saved = settingsIn(config);
   const sections: Record<string, Record<string, number | string | boolean>> = {};
   const leftOut: string[] = [];

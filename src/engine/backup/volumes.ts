@@ -42,7 +42,7 @@ type Snapshot = {
 };
 type Layers = SavedVolume["layers"];
 
-export type VolumeOptions = {
+export type SaveVolumesOptions = {
   /** The volumes in the previous backup of this cluster. */
   readonly previous: readonly SavedVolume[];
   /** Set for a full backup, which reads each volume whole and compares it with its saved layers. */
@@ -58,10 +58,10 @@ type Taken = Snapshot | "unused" | "deleted";
  * Snapshots all volumes at nearly one moment, and returns a function that saves them. If the backup
  * fails, the nodes delete the snapshots when its lease on garbage collection ends.
  */
-export async function takeSnapshots(
+export async function beginVolumeBackup(
   source: BackupSource,
   maps: readonly VolumeMap[],
-): Promise<(blobs: BlobStore, options: VolumeOptions) => Promise<SavedVolume[]>> {
+): Promise<(blobs: BlobStore, options: SaveVolumesOptions) => Promise<SavedVolume[]>> {
   const all: { map: VolumeMap; taken: Taken }[] = [];
   for (const map of maps)
     all.push({
@@ -83,7 +83,7 @@ export async function takeSnapshots(
 type Saving = {
   readonly source: BackupSource;
   readonly blobs: BlobStore;
-  readonly options: VolumeOptions;
+  readonly options: SaveVolumesOptions;
 };
 
 /** Saves a volume, or returns null if it was deleted. If its snapshot is lost, it starts over with a new one. */

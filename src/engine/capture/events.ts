@@ -73,7 +73,7 @@ export function maskedEvent({ time, level, message, fields }: LoggedEvent): stri
 }
 
 /** Returns a note if a node's events, oldest first, leave its disk full, which the simulator does not reproduce. */
-export function diskNotes(lines: readonly string[]): string[] {
+export function fullDiskNotes(lines: readonly string[]): string[] {
   const last = lines.findLast((line) => /^\S+ \w+ disk (full|has room again)\b/.test(line));
   return last?.includes(" disk full") ? ["its real disk was full, but has room in this world"] : [];
 }

@@ -28,18 +28,18 @@ import { BLOCK_BYTES } from "../wire/volume-messages.ts";
 /** The magic bytes of a capture. The format's number follows in one byte. */
 export const CAPTURE_MAGIC = utf8("cairn capture\n");
 export const CAPTURE_FORMAT = 2;
-export const ITEMS_MAX = 2_048;
+export const RECORD_ITEMS_MAX = 2_048;
 /** The size of a token: the keyed hash that replaces a name or a log entry. */
 export const TOKEN_BYTES = 8;
 const FRAME_BYTES_MAX = 32 * 1_024 * 1_024;
 const HEADER_BYTES = 5;
 
 /** The problem text for an unreadable store. The capture's reader then ignores that node's store and journal rows. */
-export const NO_STORE = "its store is left out";
+export const STORE_OMITTED = "its store is left out";
 /** The text of a problem record, which is followed by the number of damaged rows. */
-export const DAMAGED_ROWS = "the damaged rows of its store are left out";
+export const BAD_ROWS_OMITTED = "the damaged rows of its store are left out";
 
-export const NO_DISK = "a data disk is left out";
+export const DISK_OMITTED = "a data disk is left out";
 
 const blob = bytes(FRAME_BYTES_MAX);
 const line = text(64 * 1_024);
@@ -50,10 +50,16 @@ const diskState = text(16) as Field<string> as Field<ImageDisk["state"]>;
 
 const records = messages({
   /** Begins a node's records, and discards any earlier ones for that node. */
-  node: [1, { id: text(255), wasRunning: flag, events: list(line, ITEMS_MAX) }],
+  node: [1, { id: text(255), wasRunning: flag, events: list(line, RECORD_ITEMS_MAX) }],
   rows: [
     2,
-    { db, rows: list(struct({ key: bytes(KEY_BYTES_MAX), version: u53, value: blob }), ITEMS_MAX) },
+    {
+      db,
+      rows: list(
+        struct({ key: bytes(KEY_BYTES_MAX), version: u53, value: blob }),
+        RECORD_ITEMS_MAX,
+      ),
+    },
   ],
   file: [3, { path: name, content: blob }],
   /** A node's settings. A node without them gets no simulated disk. Since format 2, `json` also lists data `disks`. */
@@ -64,10 +70,15 @@ const records = messages({
   log: [6, { treeSize: u53, storedSize: u53 }],
   chunks: [
     7,
-    { chunks: list(struct({ id: chunkId, bytes: u53, isRow: flag, isDamaged: flag }), ITEMS_MAX) },
+    {
+      chunks: list(
+        struct({ id: chunkId, bytes: u53, isRow: flag, isDamaged: flag }),
+        RECORD_ITEMS_MAX,
+      ),
+    },
   ],
   /** A mirror's run-length encoded block metadata; later runs override earlier ones. `isFirst` (re)starts a mirror. */
-  pages: [8, { isFirst: flag, pages: list(struct({ number: u53, runs: blob }), ITEMS_MAX) }],
+  pages: [8, { isFirst: flag, pages: list(struct({ number: u53, runs: blob }), RECORD_ITEMS_MAX) }],
   /** Ends the capture's section on one mirror. `kept` has the blocks of the snapshot tree, and no client data. */
   mirror: [
     9,
@@ -81,24 +92,24 @@ const records = messages({
   faults: [
     12,
     {
-      unreached: list(name, ITEMS_MAX),
-      disks: list(struct({ dir: name, state: diskState, isSeparate: flag }), ITEMS_MAX),
-      witnesses: list(struct({ isFailing: flag }), ITEMS_MAX),
+      unreached: list(name, RECORD_ITEMS_MAX),
+      disks: list(struct({ dir: name, state: diskState, isSeparate: flag }), RECORD_ITEMS_MAX),
+      witnesses: list(struct({ isFailing: flag }), RECORD_ITEMS_MAX),
       isWithheld: flag,
     },
   ],
   /** Since format 2: what `status` and `doctor` found. This record belongs to no node. */
-  findings: [13, { gists: list(line, ITEMS_MAX) }],
+  findings: [13, { gists: list(line, RECORD_ITEMS_MAX) }],
 });
 export type CaptureRecord = MessageOf<typeof records>;
 export type RecordOf<Kind> = Extract<CaptureRecord, { kind: Kind }>;
 export type CapturedRow = RecordOf<"rows">["rows"][number];
 
 /** One page of a mirror's block table, run-length encoded. `index` is a run's first block within the page. */
-export const runsRecord = record("runs of a page", {
+export const blockRunsRecord = record("runs of a page", {
   runs: list(struct({ index: u8, count: u32, kind: u8, stamp: stampField }), 256),
 });
-export type PageRun = ReturnType<typeof runsRecord.decode>["runs"][number];
+export type BlockTableRun = ReturnType<typeof blockRunsRecord.decode>["runs"][number];
 
 export function encodeCaptureFrame(node: number, content: CaptureRecord): Uint8Array {
   const frame = concatBytes(new Uint8Array(HEADER_BYTES), records.encode(content));
@@ -167,7 +178,7 @@ export function* batchForRecords<T>(
   let bytes = 0;
   for (const item of items) {
     bytes += bytesOf(item);
-    if (group.push(item) < ITEMS_MAX && bytes < FRAME_BYTES_MAX / 16) continue;
+    if (group.push(item) < RECORD_ITEMS_MAX && bytes < FRAME_BYTES_MAX / 16) continue;
     yield group;
     group = [];
     bytes = 0;

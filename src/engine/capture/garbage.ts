@@ -7,6 +7,6 @@ const STEPS_PER_COLLECTION = 24;
 let stepCount = 0;
 
 /** Forces a garbage collection every few calls. Call it after work that leaves a few megabytes of garbage. */
-export function collectPeriodically(): void {
+export function gcPeriodically(): void {
   if (++stepCount % STEPS_PER_COLLECTION === 0) Bun.gc(true);
 }

@@ -36,7 +36,7 @@ export type HashRewriter = {
 };
 
 /** The size of the placeholder for a log entry in a capture: the entry's keyed hash, in hex. */
-export const ENTRY_BYTES = 2 * TOKEN_BYTES;
+export const STAND_IN_BYTES = 2 * TOKEN_BYTES;
 export const NO_ROOT: Hash = new Uint8Array(32);
 const REGISTER_KEY_BYTES = replicatedKeys.register(new Uint8Array(8)).length;
 const NOTHING = new Uint8Array(0);
@@ -50,13 +50,13 @@ export function resizeItems(items: Uint8Array, from: number, to: number): Uint8A
   return result;
 }
 
-export const hiddenHashes = (mask: Mask): HashRewriter => ({
+export const maskingRewriter = (mask: Mask): HashRewriter => ({
   root: () => NO_ROOT,
   leaves: (hashes) => resizeItems(mask.tokens(hashes), TOKEN_BYTES, 32),
 });
 
 /** Adapts one database's snapshot and a file reader to the `Snapshot` interface that the merge's code reads. */
-export const snapshotOver = (
+export const asMergeSnapshot = (
   store: StoreSnapshot,
   fileRead: Snapshot["fileRead"] = () => null,
 ): Snapshot => ({
@@ -150,7 +150,7 @@ export function* rehashedRows(
     yield putReceipts(log, readU64be(key, key.length - 8) ?? 0, {
       ...row,
       hashes: hashes.leaves(row.hashes),
-      lengths: concatBytes(...Array(size).fill(Uint8Array.of(0, ENTRY_BYTES))),
+      lengths: concatBytes(...Array(size).fill(Uint8Array.of(0, STAND_IN_BYTES))),
       note: isReceiptRevoked(row) ? NOTHING : utf8(unsigned(lenientText(row.note), body)),
     });
   }

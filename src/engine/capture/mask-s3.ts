@@ -27,7 +27,7 @@ import {
   usageRow,
 } from "../s3/metadata/schema.ts";
 import type { RecordCodec } from "../wire/record.ts";
-import { keepUnmasked, type Mask, type MaskedRow } from "./mask.ts";
+import { keepUnmasked, type Mask, type RowMaskRule } from "./mask.ts";
 
 type Kind = keyof typeof prefixes;
 
@@ -63,7 +63,7 @@ const maskedPart = (mask: Mask, { number, size, etag, chunk }: S3Part): S3Part =
   checksum: null,
 });
 
-export function maskedS3Row(mask: Mask, key: Uint8Array): MaskedRow | null {
+export function maskedS3Row(mask: Mask, key: Uint8Array): RowMaskRule | null {
   const kind = KINDS.get(lenientText(key.slice(0, PREFIX_BYTES)));
   if (kind === undefined || key.length > KEY_SPLIT_BYTES) return null;
   const named = (from: number, tailBytes = 0): Uint8Array => {

@@ -24,8 +24,8 @@ import { putAccepted, readAccepted } from "../paxos/records.ts";
 import { changedKeysOf } from "../paxos/services/services.ts";
 import { decodeBatch, encodeBatch } from "../store/batch.ts";
 import { sha256Of } from "../store/versions.ts";
-import { hiddenHashes, rehashedRegister } from "./log-rows.ts";
-import { keepUnmasked, MASKED_VALUE_BYTES, type Mask, type MaskedRow } from "./mask.ts";
+import { maskingRewriter, rehashedRegister } from "./log-rows.ts";
+import { keepUnmasked, MASKED_VALUE_BYTES, type Mask, type RowMaskRule } from "./mask.ts";
 import { maskedS3Row } from "./mask-s3.ts";
 
 /** Whether the same store or batch has a row. */
@@ -55,7 +55,7 @@ export type StoreDb = keyof typeof PLAIN_KEYS;
 const HISTORY_HEADER_BYTES = 9;
 
 /** Converts a key to a string with one character for each byte. */
-export const keyChars = (key: Uint8Array): string => String.fromCharCode(...key);
+export const latin1Key = (key: Uint8Array): string => String.fromCharCode(...key);
 
 /** Masks a row, or returns null if it is left out. */
 export function maskedRow(
@@ -69,7 +69,7 @@ export function maskedRow(
   return row === null || masked === null ? null : { key: row.key, value: masked };
 }
 
-function maskedValue(row: MaskedRow, value: Uint8Array): Uint8Array | null {
+function maskedValue(row: RowMaskRule, value: Uint8Array): Uint8Array | null {
   try {
     return row.value?.(value) ?? null;
   } catch (error) {
@@ -79,30 +79,33 @@ function maskedValue(row: MaskedRow, value: Uint8Array): Uint8Array | null {
   }
 }
 
-function ruleFor(mask: Mask, db: StoreDb, key: Uint8Array, has: Has): MaskedRow | null {
-  const chars = keyChars(key);
+function ruleFor(mask: Mask, db: StoreDb, key: Uint8Array, has: Has): RowMaskRule | null {
+  const chars = latin1Key(key);
   if (PLAIN_KEYS[db].test(chars)) return { key, value: keepUnmasked };
   if (db === "accepts" && ACCEPTED_KEY.test(chars))
-    return { key, value: (value) => withBatch(key, value, (batch) => maskedBatch(mask, batch)) };
+    return {
+      key,
+      value: (value) => mapAcceptedBatch(key, value, (batch) => maskedBatch(mask, batch)),
+    };
   if (db !== "replicated") return null;
   if (VERSION_KEY.test(chars)) return { key, value: (value) => maskedBatch(mask, value) };
   if (chars.startsWith("log/register/"))
-    return { key, value: (value) => rehashedRegister(key, value, hiddenHashes(mask)) };
+    return { key, value: (value) => rehashedRegister(key, value, maskingRewriter(mask)) };
   if (chars.startsWith("table/")) return maskedS3Row(mask, key);
   return maskedKvRow(mask, key, /^kv\/(\w+\/|state$)/.exec(chars)?.[0] ?? "", has);
 }
 
 /** Rewrites the row of an accepted Paxos proposal, passing its batch through `change`. */
-export function withBatch(
+export function mapAcceptedBatch(
   key: Uint8Array,
   value: Uint8Array,
   change: (batch: Uint8Array) => Uint8Array,
 ): Uint8Array {
   const accepted = readAccepted(key, value);
-  return valueIn(putAccepted({ ...accepted, batch: change(accepted.batch) }));
+  return putValueOf(putAccepted({ ...accepted, batch: change(accepted.batch) }));
 }
 
-export const valueIn = (op: Op): Uint8Array => (op.op === "put" ? op.value : NO_BYTES);
+export const putValueOf = (op: Op): Uint8Array => (op.op === "put" ? op.value : NO_BYTES);
 
 /** Masks a Paxos batch, and prefixes the keyed hash of its real hash, so that the reader can relink the hash chain. */
 function maskedBatch(mask: Mask, encoded: Uint8Array): Uint8Array {
@@ -111,7 +114,7 @@ function maskedBatch(mask: Mask, encoded: Uint8Array): Uint8Array {
   const has: Has = (key) => written.has(key.toHex());
   const ops = batch.flatMap((op): Op[] => {
     if (op.op === "delRange")
-      return [op.key, op.end].every((key) => TRIMMED_KEY.test(keyChars(key))) ? [op] : [];
+      return [op.key, op.end].every((key) => TRIMMED_KEY.test(latin1Key(key))) ? [op] : [];
     const row = ruleFor(mask, "replicated", op.key, has);
     if (row === null) return [];
     const value = op.op === "put" ? maskedValue(row, op.value) : null;
@@ -122,11 +125,11 @@ function maskedBatch(mask: Mask, encoded: Uint8Array): Uint8Array {
   return concatBytes(mask.hash(sha256Of(encoded)), encodeBatch(ops, prev && mask.hash(prev)));
 }
 
-function maskedKvRow(mask: Mask, key: Uint8Array, prefix: string, has: Has): MaskedRow | null {
+function maskedKvRow(mask: Mask, key: Uint8Array, prefix: string, has: Has): RowMaskRule | null {
   const hasNumber = ["kv/value/", "kv/old/", "kv/leased/"].includes(prefix);
   const nameAt = prefix.length + (hasNumber ? 8 : 0);
   const name = key.slice(nameAt);
-  const named = (value: (value: Uint8Array) => Uint8Array): MaskedRow => ({
+  const named = (value: (value: Uint8Array) => Uint8Array): RowMaskRule => ({
     key: concatBytes(key.slice(0, nameAt), mask.name(name)),
     value,
   });
@@ -197,5 +200,5 @@ function maskedState(mask: Mask, value: Uint8Array): Uint8Array | null {
     spans: state.removal.spans.map(({ key }) => keySpan(mask.name(key))),
     from: NO_BYTES,
   };
-  return valueIn(putState({ ...state, removal }));
+  return putValueOf(putState({ ...state, removal }));
 }

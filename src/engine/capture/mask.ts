@@ -11,7 +11,7 @@ export const MASK_KEY_BYTES = 32;
 export const MASKED_VALUE_BYTES = 8;
 
 /** How to mask a row: its new key, and a function for its value. With no value, the row is dropped or deleted. */
-export type MaskedRow = {
+export type RowMaskRule = {
   readonly key: Uint8Array;
   readonly value?: (value: Uint8Array) => Uint8Array | null;
 };

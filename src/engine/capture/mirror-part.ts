@@ -46,11 +46,11 @@ import { compareStamps, laterStamp, NO_STAMP, type Stamp } from "../volume/stamp
 import { AREA_BLOCKS, END_BLOCK } from "../wire/volume-layers.ts";
 import { BLOCK_BYTES, DATA, NO_BODY, SUM_BYTES, UNKNOWN } from "../wire/volume-messages.ts";
 import {
+  type BlockTableRun,
   batchForRecords,
+  blockRunsRecord,
   type CaptureRecord,
-  type PageRun,
   type RecordOf,
-  runsRecord,
 } from "./format.ts";
 
 type PageRuns = RecordOf<"pages">["pages"][number];
@@ -190,7 +190,7 @@ class MirrorReading {
       readNow(file, at, data);
       const runs = [{ index: block % PAGE_BLOCKS, count: 1, kind: UNKNOWN, stamp }];
       if (blockSum(this.state.volume, block, data, 0) === sum) kept.push({ block, data });
-      else lost.push({ number: TREE_PAGE, runs: runsRecord.encode({ runs }) });
+      else lost.push({ number: TREE_PAGE, runs: blockRunsRecord.encode({ runs }) });
     }
     return { kept, lost };
   }
@@ -212,7 +212,7 @@ class MirrorReading {
     for (const [at, bytes] of pageFileParts(number, page))
       readNow(`${this.folder}/table.${extent}`, at, bytes);
     verifyEntrySums(number, page);
-    const runs: (PageRun & { count: number })[] = [];
+    const runs: (BlockTableRun & { count: number })[] = [];
     for (let index = 0; index < PAGE_BLOCKS; index++) {
       const kind = kindAt(page.words, index);
       const stamp = stampAt(page.words, index);
@@ -225,7 +225,7 @@ class MirrorReading {
       const sum = sumAt(page.words, index);
       this.treePlaces.set(block, { file, at: extentOffset(block), sum, stamp });
     }
-    return { number, runs: runsRecord.encode({ runs }) };
+    return { number, runs: blockRunsRecord.encode({ runs }) };
   }
 
   private *journaledPages(record: ReplayedRecord): Generator<PageRuns> {
@@ -249,7 +249,7 @@ class MirrorReading {
         if (kind === DATA) this.treePlaces.set(each, this.placeIn(record, each));
         else this.treePlaces.delete(each);
       const runs = [{ index: block % PAGE_BLOCKS, count: end - block, kind, stamp }];
-      yield { number, runs: runsRecord.encode({ runs }) };
+      yield { number, runs: blockRunsRecord.encode({ runs }) };
       block = end;
     }
   }

@@ -40,21 +40,21 @@ import { isValidStored, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../sto
 import { historyOf } from "../store/versions.ts";
 import { factRecord } from "./facts.ts";
 import {
+  BAD_ROWS_OMITTED,
   batchForRecords,
   type CaptureRecord,
-  DAMAGED_ROWS,
-  NO_DISK,
-  NO_STORE,
+  DISK_OMITTED,
   type RecordOf,
+  STORE_OMITTED,
   settingsText,
 } from "./format.ts";
-import { hiddenHashes, rehashedFiles, rehashedRows, snapshotOver } from "./log-rows.ts";
+import { asMergeSnapshot, maskingRewriter, rehashedFiles, rehashedRows } from "./log-rows.ts";
 import type { Mask } from "./mask.ts";
-import { maskedRow, type StoreDb, valueIn } from "./mask-store.ts";
+import { maskedRow, putValueOf, type StoreDb } from "./mask-store.ts";
 import { listFolderNames, mirrorFolders, mirrorRecords } from "./mirror-part.ts";
 import { numberedDisks } from "./survey.ts";
 
-export type NodeReading = {
+export type NodeCaptureDeps = {
   readonly node: NodeSettings;
   readonly mask: Mask;
   /** Runs `work` on snapshots of those of the databases that exist. */
@@ -78,8 +78,8 @@ export const problemRecord = (what: string, cause: unknown): RecordOf<"problem">
 });
 
 /** Reads a node's databases without writing anything, for a stopped node or a disk that has become read-only. */
-export const withRowsAtRest =
-  (dir: string): NodeReading["withRows"] =>
+export const offlineRowReader =
+  (dir: string): NodeCaptureDeps["withRows"] =>
   async (wanted, work) => {
     using opened = new DisposableStack();
     const found = stoppedNodeRows(dir, wanted, opened);
@@ -90,7 +90,7 @@ export const withRowsAtRest =
   };
 
 /** Sends one part of a node's capture. Anything unreadable becomes a problem record, and the rest continues. */
-export async function sendPart(reading: NodeReading, part: CapturePart): Promise<void> {
+export async function sendCapturePart(reading: NodeCaptureDeps, part: CapturePart): Promise<void> {
   const { node, send } = reading;
   const attempt = (what: string, work: () => Promise<void>): Promise<void> =>
     work().catch((cause: unknown) => send([problemRecord(what, cause)]));
@@ -100,13 +100,13 @@ export async function sendPart(reading: NodeReading, part: CapturePart): Promise
     // The merge's state files are read first: they must not be ahead of the captured signed head or of
     // any log.
     await attempt("its hand-over files are left out", async () => send(mergeFiles(reading)));
-    await attempt(NO_STORE, () => sendStore(reading));
+    await attempt(STORE_OMITTED, () => sendStore(reading));
     return send([settingsOf(reading, timeMs), factRecord("setup", stoppedNodeSetup(node))]);
   }
   await attempt("its log is left out", () => sendLog(reading));
   await attempt("its chunks and mirrors are left out", async () => {
     const { notes } = externalDisksOf(node);
-    await send(notes.map((note) => problemRecord(NO_DISK, new Error(note))));
+    await send(notes.map((note) => problemRecord(DISK_OMITTED, new Error(note))));
     const disks = freeSpaceByDisk(node);
     await attempt("some of its chunks are left out", () => sendChunks(reading, disks));
     for (const [name, folder] of mirrorFolders(disks.map(({ base }) => base))) {
@@ -121,16 +121,16 @@ export async function sendPart(reading: NodeReading, part: CapturePart): Promise
 const diskRecord = ({ key, freeBytes }: DiskFreeSpace): CaptureRecord =>
   factRecord("disk", { key, freeBytes });
 
-function mergeFiles({ node, mask }: NodeReading): RecordOf<"file">[] {
+function mergeFiles({ node, mask }: NodeCaptureDeps): RecordOf<"file">[] {
   using none = openMemoryStore().snapshot();
-  const snap = snapshotOver(none, (file, from, to) => fileRead(node.dir, file, from, to));
-  return [...rehashedFiles(snap, withoutPrivateKeys(node.merge), hiddenHashes(mask))].flatMap(
+  const snap = asMergeSnapshot(none, (file, from, to) => fileRead(node.dir, file, from, to));
+  return [...rehashedFiles(snap, withoutPrivateKeys(node.merge), maskingRewriter(mask))].flatMap(
     (each) =>
       each.change === "replace" ? { kind: "file", path: each.file, content: each.bytes } : [],
   );
 }
 
-async function sendStore(reading: NodeReading): Promise<void> {
+async function sendStore(reading: NodeCaptureDeps): Promise<void> {
   const { mask, send } = reading;
   let isSent = false;
   for (let tries = 1; !isSent; tries++)
@@ -143,7 +143,7 @@ async function sendStore(reading: NodeReading): Promise<void> {
     });
 }
 
-function settingsOf({ node, mask }: NodeReading, timeMs: number): CaptureRecord {
+function settingsOf({ node, mask }: NodeCaptureDeps, timeMs: number): CaptureRecord {
   // If the list of disks is damaged, the capture's `data` part reports that.
   const disks = numberedDisks(unlessDamaged(() => stoppedNodeDisks(node)) ?? []);
   const settings = { ...imageSettingsOf(node), clusterId: mask.hash(node.clusterId), disks };
@@ -173,26 +173,26 @@ function* storeRecords(mask: Mask, db: StoreDb, store: StoreSnapshot): Generator
     });
     yield { kind: "rows", db, rows: masked };
   }
-  const what = `${DAMAGED_ROWS}: ${damagedCount}`;
+  const what = `${BAD_ROWS_OMITTED}: ${damagedCount}`;
   if (damagedCount > 0) yield { kind: "problem", what, code: "STORE_CORRUPT", detail: "" };
 }
 
-async function sendLog(reading: NodeReading): Promise<void> {
+async function sendLog(reading: NodeCaptureDeps): Promise<void> {
   // Reread `currentsize` now: it must be no older than the other nodes' logs, and no newer than this
   // node's.
   const current = mergeFilePath(reading.node.merge, "currentsize");
   await reading.send(mergeFiles(reading).filter(({ path }) => path === current));
   await reading.withRows(["log"], (found) =>
-    reading.send(logRecords(reading, snapshotOver(needed(found, "log")))),
+    reading.send(logRecords(reading, asMergeSnapshot(needed(found, "log")))),
   );
 }
 
-function* logRecords({ node, mask }: NodeReading, snap: Snapshot): Generator<CaptureRecord> {
+function* logRecords({ node, mask }: NodeCaptureDeps, snap: Snapshot): Generator<CaptureRecord> {
   const config = withoutPrivateKeys(node.merge);
   const { forgottenSeq } = readCounters(snap, config);
-  const ops = rehashedRows(snap, config, hiddenHashes(mask), forgottenSeq);
-  for (const group of batchForRecords(ops, (op) => valueIn(op).length)) {
-    const masked = group.map((op) => ({ key: op.key, version: 0, value: valueIn(op) }));
+  const ops = rehashedRows(snap, config, maskingRewriter(mask), forgottenSeq);
+  for (const group of batchForRecords(ops, (op) => putValueOf(op).length)) {
+    const masked = group.map((op) => ({ key: op.key, version: 0, value: putValueOf(op) }));
     yield { kind: "rows", db: "log", rows: masked };
   }
   for (const key of spareNumbers(snap, config.log).map((n) => logKeys.spare(config.log, n))) {
@@ -213,7 +213,7 @@ function* logRecords({ node, mask }: NodeReading, snap: Snapshot): Generator<Cap
 
 /** Lists the chunks without reading them. A chunk counts as damaged if the node has marked it so. */
 async function sendChunks(
-  { withRows, send }: NodeReading,
+  { withRows, send }: NodeCaptureDeps,
   disks: readonly DiskFreeSpace[],
 ): Promise<void> {
   type Chunk = RecordOf<"chunks">["chunks"][number];

@@ -27,26 +27,32 @@ import { localKeys } from "../store/keys.ts";
 import { errnoOf } from "../store/os/file-system.ts";
 import { rankedRowsIn } from "../store/ranked.ts";
 import { sha256Of } from "../store/versions.ts";
-import { diskNotes } from "./events.ts";
+import { fullDiskNotes } from "./events.ts";
 import { factsIn } from "./facts.ts";
 import {
+  BAD_ROWS_OMITTED,
   CAPTURE_FORMAT,
   CAPTURE_MAGIC,
   type CapturedRow,
   type CaptureRecord,
-  DAMAGED_ROWS,
+  DISK_OMITTED,
   decodeCaptureFrame,
   FrameReader,
-  NO_DISK,
-  NO_STORE,
   parseSettings,
   type RecordOf,
+  STORE_OMITTED,
 } from "./format.ts";
-import { collectPeriodically } from "./garbage.ts";
+import { gcPeriodically } from "./garbage.ts";
 import { type HashRewriter, NO_ROOT, rehashedRegister } from "./log-rows.ts";
-import { ACCEPTED_KEY, keyChars, type StoreDb, VERSION_KEY, withBatch } from "./mask-store.ts";
+import {
+  ACCEPTED_KEY,
+  latin1Key,
+  mapAcceptedBatch,
+  type StoreDb,
+  VERSION_KEY,
+} from "./mask-store.ts";
 import { type LazyRow, type LazyValue, materialize, packedRows } from "./packed-rows.ts";
-import { imageFileOf, standInChunk, standInFiles } from "./stand-in-files.ts";
+import { imageFileOf, standInChunkBlock, standInFiles } from "./stand-in-files.ts";
 import { type BuiltLogPrefix, StandInLog, standInLeaves } from "./stand-in-log.ts";
 
 /** The size limit of the decompressed file. Opening it takes about five times as much memory. */
@@ -55,7 +61,7 @@ const HASH_BYTES = 32;
 const GZIP_START = Uint8Array.of(0x1f, 0x8b);
 const OTHER_FILE = "it does not begin like one";
 const CUT_SHORT = "it is cut short";
-const INLINE_PREFIX = keyChars(prefixes.inline);
+const INLINE_PREFIX = latin1Key(prefixes.inline);
 
 /** One node's records in a capture. Rows stay encoded until needed, as decoded ones take several times the memory. */
 type Captured = RecordOf<"node"> & {
@@ -71,10 +77,10 @@ function* rowsOf(node: Captured, db: Db): Generator<CapturedRow, undefined> {
   const isWhole =
     db === "log"
       ? allOf(node, "log").length > 0
-      : !allOf(node, "problem").some(({ what }) => what === NO_STORE);
+      : !allOf(node, "problem").some(({ what }) => what === STORE_OMITTED);
   for (const { frame } of isWhole ? node.rowFrames.filter((each) => each.db === db) : []) {
     yield* (decodeCaptureFrame(frame) as RecordOf<"rows">).rows;
-    collectPeriodically();
+    gcPeriodically();
   }
 }
 
@@ -138,7 +144,7 @@ function contentOf(frames: Uint8Array): { nodes: Captured[]; findings: string[] 
     else if (content.kind === "rows")
       nodes.get(node)?.rowFrames.push({ db: content.db, frame: new Uint8Array(frame) });
     else nodes.get(node)?.records.push(content);
-    collectPeriodically();
+    gcPeriodically();
   }
   if (!isEnded || reader.isInsideFrame) throw new Error(CUT_SHORT);
   return { nodes: [...nodes].sort(([a], [b]) => a - b).map(([, node]) => node), findings };
@@ -199,7 +205,7 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
     const { blockBytes } = settings.s3;
     const chunks = allOf(node, "chunks").flatMap((each) => each.chunks);
     const small = chunks.flatMap((chunk): LazyRow[] => {
-      const value = { length: chunk.bytes, make: () => standInChunk(chunk, 0, blockBytes) };
+      const value = { length: chunk.bytes, make: () => standInChunkBlock(chunk, 0, blockBytes) };
       return chunk.isRow ? [{ key: Uint8Array.fromHex(chunk.id), version: 0, value }] : [];
     });
     const [faults] = allOf(node, "faults");
@@ -207,7 +213,7 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
     const problems = allOf(node, "problem");
     const notesOf = (some: typeof problems): string[] => [
       ...some.map(({ what, code }) => escapeLine(`${what} (${code})`)),
-      ...diskNotes(node.events),
+      ...fullDiskNotes(node.events),
     ];
     const image = {
       ...facts,
@@ -220,7 +226,7 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
       id: settings.merge.self,
       settings,
       wasRunning: node.wasRunning,
-      lacksDamagedRows: problems.some(({ what }) => what.startsWith(DAMAGED_ROWS)),
+      lacksDamagedRows: problems.some(({ what }) => what.startsWith(BAD_ROWS_OMITTED)),
       dbs: {
         replicated: packedRows(stores.rowsOf(node, "replicated")),
         local: packedRows(stores.rowsOf(node, "local")),
@@ -238,7 +244,7 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
       // What the capture lacks of the real node. A missing disk or damaged rows do not count: the node
       // lacks them too.
       gaps: notesOf(
-        problems.filter(({ what }) => what !== NO_DISK && !what.startsWith(DAMAGED_ROWS)),
+        problems.filter(({ what }) => what !== DISK_OMITTED && !what.startsWith(BAD_ROWS_OMITTED)),
       ),
     };
     node.rowFrames.length = 0;
@@ -258,10 +264,10 @@ class StandInStores {
     this.hashes = hashes;
     const versions = nodes.flatMap((node) => [
       ...rowsOf(node, "replicated")
-        .filter(({ key }) => key[6] === 0 && VERSION_KEY.test(keyChars(key)))
+        .filter(({ key }) => key[6] === 0 && VERSION_KEY.test(latin1Key(key)))
         .map(({ key, value }) => ({ version: readU64be(key, key.length - 8) ?? 0, batch: value })),
       ...rowsOf(node, "accepts")
-        .filter(({ key }) => ACCEPTED_KEY.test(keyChars(key)))
+        .filter(({ key }) => ACCEPTED_KEY.test(latin1Key(key)))
         .map(({ key, value }) => readAccepted(key, value)),
     ]);
     for (const { batch } of versions.sort((a, b) => a.version - b.version)) this.chained(batch);
@@ -272,7 +278,7 @@ class StandInStores {
 
   rowsOf(node: Captured, db: StoreDb): Iterable<LazyRow> {
     return rowsOf(node, db).flatMap((row) => {
-      const isOfPeer = db === "accepts" && keyChars(row.key).startsWith("paxos/peer/");
+      const isOfPeer = db === "accepts" && latin1Key(row.key).startsWith("paxos/peer/");
       if (isOfPeer && this.runningBirths.includes(peerAckRow.decode(row.value).birth.toHex()))
         return [];
       const value = this.valueOf(row.key, row.value);
@@ -281,9 +287,10 @@ class StandInStores {
   }
 
   private valueOf(key: Uint8Array, value: Uint8Array): Uint8Array | LazyValue {
-    const chars = keyChars(key);
+    const chars = latin1Key(key);
     if (VERSION_KEY.test(chars)) return this.chained(value);
-    if (ACCEPTED_KEY.test(chars)) return withBatch(key, value, (batch) => this.chained(batch));
+    if (ACCEPTED_KEY.test(chars))
+      return mapAcceptedBatch(key, value, (batch) => this.chained(batch));
     if (chars.startsWith("log/register/")) return rehashedRegister(key, value, this.hashes);
     if (!chars.startsWith(INLINE_PREFIX)) return value;
     const length = readU64be(value) ?? 0;

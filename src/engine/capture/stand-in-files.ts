@@ -24,7 +24,7 @@ import {
 import { blockSum } from "../volume/runs.ts";
 import { BLOCK_BYTES, DATA } from "../wire/volume-messages.ts";
 import { factsIn } from "./facts.ts";
-import { type CaptureRecord, type RecordOf, runsRecord } from "./format.ts";
+import { blockRunsRecord, type CaptureRecord, type RecordOf } from "./format.ts";
 
 type Chunk = RecordOf<"chunks">["chunks"][number];
 type Named = readonly [path: string, file: ImageFile];
@@ -34,7 +34,7 @@ const TABLE_PAGE_BYTES = PAGE_BLOCKS * ENTRY_WORDS * 4;
 const NOTHING = new Uint8Array(0);
 
 /** A virtual file made of pieces that are generated on demand. Each is padded with zeros to `stride` bytes. */
-export function piecedFile(
+export function generatedFile(
   size: number,
   stride: number,
   pieceAt: (index: number) => Uint8Array,
@@ -56,10 +56,10 @@ export function piecedFile(
 }
 
 export const imageFileOf = (content: Uint8Array, size = content.length): ImageFile =>
-  piecedFile(size, size, () => content);
+  generatedFile(size, size, () => content);
 
 /** Generates one block of a stand-in chunk. The block of a damaged chunk fails its checksum. */
-export function standInChunk(chunk: Chunk, index: number, blockBytes: number): Uint8Array {
+export function standInChunkBlock(chunk: Chunk, index: number, blockBytes: number): Uint8Array {
   const stride = blockBytes + CHECKSUM_BYTES;
   const length = Math.min(stride, chunk.bytes - index * stride);
   return chunk.isDamaged || length <= CHECKSUM_BYTES
@@ -89,10 +89,10 @@ export function* standInFiles(
           { ...imageFileOf(NOTHING, 1), disk: OWN_DISK_KEY },
         ];
       if (isRow) continue;
-      const blockAt = (index: number): Uint8Array => standInChunk(chunk, index, blockBytes);
+      const blockAt = (index: number): Uint8Array => standInChunkBlock(chunk, index, blockBytes);
       yield onDisk([
         `${CHUNKS_FOLDER}/${chunkPath(id)}`,
-        piecedFile(bytes, blockBytes + CHECKSUM_BYTES, blockAt),
+        generatedFile(bytes, blockBytes + CHECKSUM_BYTES, blockAt),
       ]);
     }
   }
@@ -131,7 +131,7 @@ class StandInMirror {
       const blockAt = (index: number) => this.blockAt(firstPage * PAGE_BLOCKS + index);
       yield [
         `${folder}/table.${extent}`,
-        piecedFile(
+        generatedFile(
           pageCount * TABLE_PAGE_BYTES,
           TABLE_PAGE_BYTES,
           tableAt,
@@ -140,7 +140,7 @@ class StandInMirror {
       ];
       yield [
         extentFile(folder, extent, 0),
-        piecedFile(pageCount * PAGE_BYTES, BLOCK_BYTES, blockAt, rangesOf(PAGE_BYTES)),
+        generatedFile(pageCount * PAGE_BYTES, BLOCK_BYTES, blockAt, rangesOf(PAGE_BYTES)),
       ];
     }
   }
@@ -150,7 +150,7 @@ class StandInMirror {
     if (this.last?.number === number) return this.last.page;
     const page = blankPage();
     for (const encoded of this.pages.get(number) ?? [])
-      for (const { index, count, kind, stamp } of runsRecord.decode(encoded).runs)
+      for (const { index, count, kind, stamp } of blockRunsRecord.decode(encoded).runs)
         for (let at = index; at < Math.min(PAGE_BLOCKS, index + count); at++)
           setEntry(page.words, at, { ...stamp, kind });
     this.last = { number, page };

@@ -22,26 +22,26 @@ import { logKeys } from "../store/keys.ts";
 import { applyBatch, treeSnapshot } from "../store/memory.ts";
 import { type ByteTree, emptyTree } from "../store/tree.ts";
 import { batchForRecords, type CapturedRow, type RecordOf, TOKEN_BYTES } from "./format.ts";
-import { collectPeriodically } from "./garbage.ts";
+import { gcPeriodically } from "./garbage.ts";
 import {
-  ENTRY_BYTES,
+  asMergeSnapshot,
   type HashRewriter,
   rehashedFiles,
   rehashedRows,
   resizeItems,
-  snapshotOver,
+  STAND_IN_BYTES,
 } from "./log-rows.ts";
-import { imageFileOf, piecedFile } from "./stand-in-files.ts";
+import { generatedFile, imageFileOf } from "./stand-in-files.ts";
 
-const STRIDE = LENGTH_BYTES + ENTRY_BYTES;
+const STRIDE = LENGTH_BYTES + STAND_IN_BYTES;
 const STEP_COUNT = 16_384;
 
 function standInBundle(tokens: Uint8Array): Uint8Array {
   const digits = tokens.toHex();
   const bundle = new Uint8Array((tokens.length / TOKEN_BYTES) * STRIDE);
   for (let at = 0, from = 0; at < bundle.length; at += STRIDE) {
-    bundle[at + 1] = ENTRY_BYTES;
-    for (let digit = 0; digit < ENTRY_BYTES; digit++)
+    bundle[at + 1] = STAND_IN_BYTES;
+    for (let digit = 0; digit < STAND_IN_BYTES; digit++)
       bundle[at + LENGTH_BYTES + digit] = digits.charCodeAt(from++);
   }
   return bundle;
@@ -56,7 +56,7 @@ export const standInLeaves = (hidden: Uint8Array): Uint8Array => leafHashes(bund
 const garbageOf = (op: Op): number => (op.op === "put" ? 8 * op.value.length : 0);
 
 const snapshotOf = (tree: ByteTree, fileRead?: Snapshot["fileRead"]): Snapshot =>
-  snapshotOver(treeSnapshot(tree, "capture"), fileRead);
+  asMergeSnapshot(treeSnapshot(tree, "capture"), fileRead);
 
 /** A log's rows after some multiple of `STEP_COUNT` entries. `tokens` are the last batch's masked entries. */
 export type BuiltLogPrefix = {
@@ -92,7 +92,7 @@ export class StandInLog {
         continue;
       }
       this.append(from, standInBundle(tokens), storedSize);
-      collectPeriodically();
+      gcPeriodically();
       if (isWhole) shared.splice(step, shared.length, { tokens, tree: this.tree, edge: this.edge });
     }
   }
@@ -109,7 +109,7 @@ export class StandInLog {
     const hidden = snapshotOf(applyBatch(emptyTree, puts, 0));
     for (const group of batchForRecords(rehashedRows(hidden, this.config, hashes, 0), garbageOf)) {
       this.apply(group);
-      collectPeriodically();
+      gcPeriodically();
     }
     for (const { key, value: tokens } of rows)
       if (keyTagOf(key) === "w") this.apply([{ op: "put", key, value: standInBundle(tokens) }]);
@@ -123,7 +123,7 @@ export class StandInLog {
       const snap = snapshotOf(this.tree);
       const leaves = receiptHashes(snap, log, from, Math.min(nextSeq, from + STEP_COUNT));
       this.apply(indexInsertOps(snap, log, "j", leaves, from));
-      collectPeriodically();
+      gcPeriodically();
     }
     return this.tree;
   }
@@ -147,7 +147,7 @@ export class StandInLog {
       );
     };
     const stride = STEP_COUNT * ORDER_LINE_BYTES;
-    yield [orderFilePath(config), piecedFile(treeSize * ORDER_LINE_BYTES, stride, linesAt)];
+    yield [orderFilePath(config), generatedFile(treeSize * ORDER_LINE_BYTES, stride, linesAt)];
   }
 
   private append(from: number, bundle: Uint8Array, storedSize: number): void {

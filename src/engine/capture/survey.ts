@@ -10,11 +10,11 @@ import { findingSummaries, witnessPolicyDiffers } from "../health/findings.ts";
 import type { Survey, SurveyedNode } from "../health/machines.ts";
 import { DATA_FOLDERS } from "../host/disks.ts";
 import { factRecord } from "./facts.ts";
-import { type CaptureRecord, ITEMS_MAX, type RecordOf } from "./format.ts";
+import { type CaptureRecord, RECORD_ITEMS_MAX, type RecordOf } from "./format.ts";
 
 export const findingsRecord = (survey: Survey): RecordOf<"findings"> => ({
   kind: "findings",
-  gists: findingSummaries(survey).slice(0, ITEMS_MAX),
+  gists: findingSummaries(survey).slice(0, RECORD_ITEMS_MAX),
 });
 
 export function adviceRecord(survey: Survey): CaptureRecord {

@@ -15,8 +15,8 @@ import { EngineError } from "../base/errors.ts";
 import {
   type ClientCluster,
   type ClientNode,
-  mustHaveAnswered,
   requestEach,
+  throwIfAllFailed,
 } from "../client/cluster.ts";
 import { gatherNodeReports, surveyCluster } from "../client/health.ts";
 import type { ClusterReports } from "../health/reports.ts";
@@ -137,7 +137,7 @@ async function takeNodes(
   const aborted = once(signal, "abort").then(() => Promise.reject(signal.reason));
   const [answers, survey] = await Promise.race([Promise.all([pending, surveyed]), aborted]);
   // If no node is trusted, the cause is more likely the caller's certificate authority.
-  if (answers.every(({ error }) => isUntrusted(error))) mustHaveAnswered(answers);
+  if (answers.every(({ error }) => isUntrusted(error))) throwIfAllFailed(answers);
   const sources = answers.map(({ node, value, error }, index) => {
     const runs = error instanceof OldReleaseError || isUntrusted(error);
     // A node that has not got as far as its event log counts as down.

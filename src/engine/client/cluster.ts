@@ -167,7 +167,7 @@ export const fetchLocations = (
   );
 
 /** Throws if every answer is an error: a node's own error, or UNAVAILABLE if none responded. */
-export function mustHaveAnswered(answers: readonly NodeAnswer<unknown>[]): void {
+export function throwIfAllFailed(answers: readonly NodeAnswer<unknown>[]): void {
   const errors = answers.flatMap(({ error }) => error ?? []);
   if (errors.length < answers.length) return;
   throw (

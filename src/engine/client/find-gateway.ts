@@ -5,7 +5,7 @@ import { optional, orNull, text } from "../admin/shape.ts";
 import { EngineError } from "../base/errors.ts";
 import { callAdminPort, fetchAdmin, parseReply } from "../node/http/admin-client.ts";
 import { type ClientCluster, type ClientNode, namedNode, timeoutPerNode } from "./cluster.ts";
-import { reachableBaseUrl, usableUrl } from "./reach.ts";
+import { findDirectUrl, reachableBaseUrl } from "./reach.ts";
 import { withRetries } from "./retry.ts";
 import type { S3Access } from "./s3.ts";
 
@@ -68,7 +68,7 @@ async function searchOnce({ nodes, isPartial }: ClientCluster, askMs: number): P
         ...access,
         url: callee ? await reachableBaseUrl(each, callee, "s3", url) : url,
         innerUrl: url,
-        usableUrl: () => usableUrl(each, callee?.fingerprint, url),
+        usableUrl: () => findDirectUrl(each, callee?.fingerprint, url),
       };
       if (!isSkewed({ timeMs })) return { gateway };
       skewed ??= gateway;

@@ -61,11 +61,11 @@ export async function fetchClusterPin(cluster: ClientCluster): Promise<string | 
       token: nodes.find((each) => each.admin === admin)?.token ?? null,
     });
   const addresses = nodes.map(({ admin }) => admin);
-  return inFiles(cluster) ?? clusterAt(addresses, "--cluster or CAIRN_CLUSTER", refuses);
+  return inFiles(cluster) ?? majorityClusterAt(addresses, "--cluster or CAIRN_CLUSTER", refuses);
 }
 
 /** The fingerprint of the cluster that most addresses lead to, or null. `source` names their option, for errors. */
-export async function clusterAt(
+export async function majorityClusterAt(
   given: readonly string[],
   source: string,
   refuses?: (address: string) => Promise<boolean>,

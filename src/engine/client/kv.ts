@@ -56,7 +56,7 @@ export const escapeCell = (text: unknown, base64: unknown): string =>
       );
 
 /** Parses a key in the escaped form that `kv list` prints. Throws USAGE if it is malformed. */
-export function keyOfCell(cell: string): Uint8Array<ArrayBuffer> {
+export function parseEscapedKey(cell: string): Uint8Array<ArrayBuffer> {
   const [, base64] = /^base64:(.*)$/s.exec(cell) ?? [];
   if (base64 !== undefined) {
     const bytes = fromBase64(base64);

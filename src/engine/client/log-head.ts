@@ -10,7 +10,7 @@ import { noteText, parseNote, signaturesOf, type Vkey } from "../log/format/note
 import { parseProof } from "../log/format/proof-file.ts";
 import type { LogSource } from "../log/format/verify.ts";
 import {
-  clusterSource,
+  failoverLogSource,
   type LogAccess,
   mostInformativeError,
   urlSource,
@@ -27,15 +27,15 @@ const LATER_MS = 500;
  * Reads a log's files from a cluster, taking the newest checkpoint of any frontend and then preferring
  * that frontend.
  */
-export function newestSource(access: LogAccess, signal?: AbortSignal): LogSource {
+export function freshestLogSource(access: LogAccess, signal?: AbortSignal): LogSource {
   const { addresses } = access;
-  let files = clusterSource(access, signal);
+  let files = failoverLogSource(access, signal);
   return {
     async read(path) {
       if (path !== "checkpoint") return files.read(path);
       const newest = await newestHead(access, signal);
       if (newest === null) return null;
-      files = clusterSource(
+      files = failoverLogSource(
         { ...access, addresses: withAddressFirst(newest.address, addresses) },
         signal,
       );

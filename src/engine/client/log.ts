@@ -121,7 +121,7 @@ async function fetchVkey(address: string, timeoutMs: number): Promise<string> {
  * The members' keys, from a local node directory if there is one. A node is never asked for the key
  * that would verify it.
  */
-export async function knownKeys(cluster: ClientCluster | null): Promise<MergeConfig | null> {
+export async function localMergeConfig(cluster: ClientCluster | null): Promise<MergeConfig | null> {
   const { loadNode } = await import("../node/config/config.ts");
   for (const { dir } of cluster?.nodes ?? [])
     if (dir !== null && existsSync(dir)) return (await loadNode(dir)).merge;
@@ -130,7 +130,7 @@ export async function knownKeys(cluster: ClientCluster | null): Promise<MergeCon
 
 /** The keys with which the secondaries cosign. */
 export async function knownCosigners(cluster: ClientCluster | null): Promise<readonly Vkey[]> {
-  const keys = await knownKeys(cluster);
+  const keys = await localMergeConfig(cluster);
   return keys === null ? [] : cosignersOf(keys);
 }
 
@@ -183,7 +183,7 @@ export function mostInformativeError(failures: readonly EngineError[]): EngineEr
  * The log as files. Each path comes from the first frontend that has it, starting with the one that
  * last answered.
  */
-export function clusterSource(
+export function failoverLogSource(
   { addresses, timeoutMs }: Pick<LogAccess, "addresses" | "timeoutMs">,
   signal?: AbortSignal,
 ): LogSource {

@@ -45,7 +45,7 @@ export async function reachableBaseUrl(
  * Finds a direct URL for clients that cannot use the relay: the advertised `inner`, or its port on the
  * host of `teller`. Returns null unless a node of this cluster answers at one of them.
  */
-export async function usableUrl(
+export async function findDirectUrl(
   teller: RelayNode,
   fingerprint: string | undefined,
   inner: string,

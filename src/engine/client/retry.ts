@@ -14,7 +14,7 @@ const USUAL_WAIT_MS_MAX = 2_000;
 const ASKED_WAIT_MS_MAX = 120_000;
 const PASSING_STATUSES: readonly number[] = [408, 429, 500, 502, 503, 504];
 /** The minimum attempts per request in a long job such as an audit, even if `Retry-After` exceeds the timeout. */
-export const LONG_RUN_TRIES = 3;
+export const REQUEST_TRIES_MIN = 3;
 
 export type Clock = { nowMs(): number; pause(forMs: number): Promise<unknown> };
 export const REAL_CLOCK: Clock = { nowMs: () => performance.now(), pause: sleep };
@@ -63,13 +63,13 @@ export const isRefusedAs = (error: unknown, reason: S3RefusalReason): boolean =>
 export const webPageError = (): HttpRefusal =>
   new HttpRefusal({ code: "UNAVAILABLE", message: "the answer is a web page" }, { status: 503 });
 
-export function unlessWebPage<Body extends Uint8Array | null>(body: Body): Body {
+export function rejectHtmlBody<Body extends Uint8Array | null>(body: Body): Body {
   if (body !== null && /^\s*<(!doctype html|html)/i.test(lenientText(body.subarray(0, 64))))
     throw webPageError();
   return body;
 }
 
-function mayPass(error: EngineError): boolean {
+function isTransient(error: EngineError): boolean {
   // Retrying is useless: a log without a first checkpoint waits for its operator.
   if (error.code === "LOG_UNINITIALISED") return false;
   if (error instanceof HttpRefusal) return PASSING_STATUSES.includes(error.answer.status);
@@ -83,7 +83,7 @@ export async function withRetries<T>(retryPolicy: RetryPolicy, ask: () => Promis
     try {
       return await ask();
     } catch (error) {
-      if (!(error instanceof EngineError && mayPass(error))) throw error;
+      if (!(error instanceof EngineError && isTransient(error))) throw error;
       const leftMs = tries < triesMin ? ASKED_WAIT_MS_MAX : untilMs - clock.nowMs();
       // Report a bare HTTP status (FAILED) as UNAVAILABLE. An error code from the server is kept.
       const code = error.code === "FAILED" ? "UNAVAILABLE" : error.code;
@@ -103,7 +103,7 @@ export function retryingSource(
   ifMissing: ErrorCode,
 ): LogSource {
   const readOnce = async (path: string): Promise<Uint8Array | null> => {
-    const bytes = unlessWebPage(await log.read(path));
+    const bytes = rejectHtmlBody(await log.read(path));
     if (bytes !== null || !path.startsWith("tile/")) return bytes;
     const [fullPath = path] = path.split(".p/");
     if (fullPath !== path && (await log.read(fullPath)) !== null) return null;

@@ -51,7 +51,7 @@ export async function* streamRowBatches(
  * Passes the keys with this prefix to `take` without using the etcd API, which would permanently enable
  * revisions. Returns false, before any key, if the store has revisions already.
  */
-export async function readPlainKeys(
+export async function readPreRevisionKeys(
   cluster: ClientCluster,
   prefix: Uint8Array,
   timeoutMs: number,

@@ -4,7 +4,7 @@
 import { type JSX, render } from "preact";
 import { useEffect } from "preact/hooks";
 import "./console.css";
-import { resume, session, signOut } from "./api/session.ts";
+import { resumeSession, session, signOut } from "./api/session.ts";
 import { isUploadPending, uploads } from "./api/uploads.ts";
 import { dialog } from "./parts/dialog.tsx";
 import { Button } from "./parts/elements.tsx";
@@ -80,5 +80,5 @@ addEventListener(
 );
 // Stop the browser from opening a file that is dropped outside the drop zone.
 for (const name of ["dragover", "drop"]) addEventListener(name, (event) => event.preventDefault());
-await resume().catch(() => {});
+await resumeSession().catch(() => {});
 render(<Console />, document.body);

@@ -1,6 +1,6 @@
 /** What `cairn backup` keeps of revisions and leases. */
 import { expect, test } from "bun:test";
-import { runPrivately } from "../../../src/engine/backup/private-run.ts";
+import { withIsolatedCluster } from "../../../src/engine/backup/private-run.ts";
 import { listIn, requestEtcd } from "../../../src/engine/client/etcd.ts";
 import { createCluster } from "../../../src/engine/node/directory/cluster-folder.ts";
 import { backupJson, create, quickRepository } from "../../backup/backups.ts";
@@ -58,7 +58,7 @@ test("a leader that keeps leases ends none that is due", async () => {
 
 test("no lease expires while a restore runs the nodes to write its volumes", async () => {
   await using folder = await emptyFolder();
-  await runPrivately(
+  await withIsolatedCluster(
     await createCluster(folder.path, { nodeCount: 1, knobs: {} }),
     async (running) => {
       const ask = (path: string, body: object) =>

@@ -8,7 +8,7 @@ export const captureMutants: readonly Mutant[] = [
   {
     name: "capture.any-range-passes",
     test: [TESTS, "unknown rows"],
-    edits: [[STORE, "TRIMMED_KEY.test(keyChars(key))", "true"]],
+    edits: [[STORE, "TRIMMED_KEY.test(latin1Key(key))", "true"]],
   },
   {
     name: "capture.hash-of-batch-unkeyed",

@@ -5,7 +5,7 @@
 import { utf8 } from "../../../engine/base/bytes.ts";
 import { EngineError } from "../../../engine/base/errors.ts";
 import { pluralized } from "../../../engine/base/text.ts";
-import { idOption, parseAuditIdOption } from "../../../engine/client/audit/records.ts";
+import { auditIdOption, parseAuditIdOption } from "../../../engine/client/audit/records.ts";
 import { auditBucket, auditErrorOf } from "../../../engine/client/audit/run.ts";
 import { readSavedAudit, writeSavedAudit } from "../../../engine/client/audit/state-file.ts";
 import { retryPolicyOf } from "../../cli/long-work.ts";
@@ -64,7 +64,7 @@ export const s3Audit = command({
       type: "flag",
       description: "accept a governance retention that was ended before its date",
     },
-    idOption,
+    auditIdOption,
     endpointOption,
     nodeOption,
   ],

@@ -3,9 +3,9 @@
  */
 import type { TrustedLog } from "../../../engine/client/audit/follow.ts";
 import { readHistory } from "../../../engine/client/audit/history.ts";
-import { idOption, parseAuditIdOption } from "../../../engine/client/audit/records.ts";
+import { auditIdOption, parseAuditIdOption } from "../../../engine/client/audit/records.ts";
 import { createLogTrust } from "../../../engine/client/audit/trust.ts";
-import { newestSource } from "../../../engine/client/log-head.ts";
+import { freshestLogSource } from "../../../engine/client/log-head.ts";
 import type { AuditRecord } from "../../../engine/s3/audit/record.ts";
 import { retryPolicyOf } from "../../cli/long-work.ts";
 import { command } from "../../cli/spec.ts";
@@ -56,7 +56,7 @@ export const s3History = command({
   args: [
     { name: "target", description: "BUCKET, BUCKET/KEY, or BUCKET/PREFIX/ with a final slash" },
   ],
-  options: [...liveLogOptions, idOption, endpointOption, nodeOption],
+  options: [...liveLogOptions, auditIdOption, endpointOption, nodeOption],
   errors: [...S3_ERRORS, ...LIVE_LOG_ERRORS],
   examples: ["cairn s3 history docs", "cairn s3 history docs/readme --json"],
   async run(ctx) {
@@ -75,7 +75,7 @@ export const s3History = command({
         return null;
       }
       const access = await openClusterLog(ctx);
-      return { log: newestSource(access), trust: createLogTrust(access.vkey), ...retryPolicy };
+      return { log: freshestLogSource(access), trust: createLogTrust(access.vkey), ...retryPolicy };
     };
     const { first } = await readHistory({
       ...retryPolicy,

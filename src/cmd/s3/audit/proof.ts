@@ -4,7 +4,7 @@
 import { createReadStream } from "node:fs";
 import { lenientText } from "../../../engine/base/bytes.ts";
 import { EngineError } from "../../../engine/base/errors.ts";
-import { idOption, parseAuditIdOption } from "../../../engine/client/audit/records.ts";
+import { auditIdOption, parseAuditIdOption } from "../../../engine/client/audit/records.ts";
 import { withRetries } from "../../../engine/client/retry.ts";
 import type { S3Client } from "../../../engine/client/s3.ts";
 import { leafHash } from "../../../engine/log/format/merkle.ts";
@@ -144,7 +144,7 @@ export const s3Verify = command({
     { name: "bucket", type: "string", value: "NAME", description: "the bucket that it must be of" },
     { name: "key", type: "string", value: "KEY", description: "the key that it must be of" },
     ...trustOptions,
-    idOption,
+    auditIdOption,
   ],
   errors: ["S3_PROOF", "LOG_SIGNATURE", "LOG_PROOF", "LOG_ENCODING", "NOT_FOUND"],
   examples: ["cairn s3 verify readme.proof --object README.md --vkey 'example.org/log+…'"],

@@ -6,7 +6,7 @@
 import { EngineError } from "../../../engine/base/errors.ts";
 import { createLogTrust, type LogTrust } from "../../../engine/client/audit/trust.ts";
 import { type LogAccess, openLogAccess, urlSource } from "../../../engine/client/log.ts";
-import { newestSource } from "../../../engine/client/log-head.ts";
+import { freshestLogSource } from "../../../engine/client/log-head.ts";
 import type { LogSource } from "../../../engine/log/format/verify.ts";
 import type { Context } from "../../cli/spec.ts";
 import { parseLogKeyOption, readPolicy } from "../../log/verify-input.ts";
@@ -81,5 +81,5 @@ export const openClusterLog = ({ cluster, timeoutMs }: InCluster): Promise<LogAc
 
 export async function openAuditedLog(ctx: InCluster, url: string | undefined): Promise<LogSource> {
   if (url !== undefined) return urlSource(parseHttpUrl("--log-url", url).href, ctx.timeoutMs);
-  return newestSource(await openClusterLog(ctx));
+  return freshestLogSource(await openClusterLog(ctx));
 }

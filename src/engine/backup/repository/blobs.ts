@@ -12,8 +12,8 @@ import { random } from "../../node/os/random.ts";
 import { BlobIndex, type Pack, packEntries } from "./blob-index.ts";
 import type { BlobId, RepositoryKeys } from "./keys.ts";
 import {
+  BLOBS_PER_INDEX,
   DAMAGED_DIR,
-  INDEX_BLOBS,
   INDEX_DIR,
   INDEX_PATH,
   indexFile,
@@ -41,7 +41,7 @@ type Sealed = { readonly id: BlobId; readonly sealed: Uint8Array };
 
 /** Forces garbage collection after a full index file, which leaves tens of megabytes that would pile up. */
 function collectAfter(blobCount: number): void {
-  if (blobCount >= INDEX_BLOBS) Bun.gc(true);
+  if (blobCount >= BLOBS_PER_INDEX) Bun.gc(true);
 }
 
 export class BlobStore {
@@ -196,7 +196,7 @@ export class BlobStore {
     for (const pack of packs) {
       group.push(pack);
       count += pack.count;
-      if (count < INDEX_BLOBS && pack !== packs.at(-1)) continue;
+      if (count < BLOBS_PER_INDEX && pack !== packs.at(-1)) continue;
       const path = INDEX_DIR + random(16).toHex();
       const data = indexFile.encode({ packs: group.splice(0).map(listed) });
       await this.write(path, [this.keys.seal(path, data)]);

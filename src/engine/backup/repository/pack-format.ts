@@ -16,13 +16,13 @@ export const PACK_PATH = /^packs\/[0-9a-f]{2}\/([0-9a-f]{32})$/;
 export const INDEX_PATH = /^index\/[0-9a-f]{32}$/;
 export const PACK_BLOBS_MAX = 8_192;
 /** An index file is closed once it lists this many blobs. */
-export const INDEX_BLOBS = 32_768;
+export const BLOBS_PER_INDEX = 32_768;
 const LENGTH_BYTES = 4;
 
 const blobs = list(struct({ id: fixed(ID_BYTES), length: u32 }), PACK_BLOBS_MAX);
 const table = record("table of a pack", { blobs });
 export const indexFile = record("index", {
-  packs: list(struct({ name: fixed(16), size: u32, blobs }), INDEX_BLOBS),
+  packs: list(struct({ name: fixed(16), size: u32, blobs }), BLOBS_PER_INDEX),
 });
 export type PackTable = ReturnType<typeof blobs.read>;
 

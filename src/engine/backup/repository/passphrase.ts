@@ -8,12 +8,12 @@ import { EngineError } from "../../base/errors.ts";
 import type { StorageTarget } from "../../client/target/target.ts";
 import { decryptMasterKey, KEY_FILE, newKeyFile, type ScryptCost } from "./keys.ts";
 import { LOCKS_DIR, RepositoryLock } from "./lock.ts";
-import type { Passphrase } from "./repository.ts";
+import type { GetPassphrase } from "./repository.ts";
 
 /** Re-encrypts the key file with a new passphrase. Returns false if the file already has that passphrase. */
 export async function changePassphrase(
   target: StorageTarget,
-  passphrase: Passphrase,
+  passphrase: GetPassphrase,
   cost?: ScryptCost,
 ): Promise<boolean> {
   const file = await target.read(KEY_FILE);

@@ -5,7 +5,7 @@
 import { equalBytes, fromUtf8, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
-import type { BeforeRepeat, FileKind, StorageTarget } from "../../client/target/target.ts";
+import type { BeforeRetry, StorageTarget, TargetProfile } from "../../client/target/target.ts";
 import { BlobStore } from "./blobs.ts";
 import { decryptMasterKey, KEY_FILE, newKeyFile, RepositoryKeys } from "./keys.ts";
 import { LOCKS_DIR, type LockPurpose, RepositoryLock } from "./lock.ts";
@@ -15,7 +15,7 @@ import { MANIFESTS_DIR } from "./manifest.ts";
 /** This folder holds an empty file for each backup that was pruned from between two others. */
 export const PRUNED_DIR = "pruned/";
 
-export const BACKUP_FILES: FileKind = {
+export const BACKUP_FILES: TargetProfile = {
   // The largest file is a pack that ends with a full bundle of the log. This leaves room to spare.
   limit: { of: "a file of a backup", bytesMax: 64 * 1_024 * 1_024, code: "BACKUP_DAMAGED" },
   fullCode: "BACKUP_FULL",
@@ -27,7 +27,7 @@ export const BACKUP_FILES: FileKind = {
 };
 
 /** Obtains a passphrase. With `isNew`, it is the one that will protect the repository from now on. */
-export type Passphrase = (isNew: boolean) => Promise<string>;
+export type GetPassphrase = (isNew: boolean) => Promise<string>;
 
 export type OpenBackup = {
   readonly number: number;
@@ -62,7 +62,7 @@ export class Repository implements AsyncDisposable {
   static async open(
     target: StorageTarget,
     purpose: LockPurpose | null,
-    passphrase: Passphrase,
+    passphrase: GetPassphrase,
     beforeNew: () => void = () => {}, // throws to forbid creating a repository
   ): Promise<Repository> {
     const file = await target.read(KEY_FILE);
@@ -169,7 +169,7 @@ async function writeNew(
   target: StorageTarget,
   path: string,
   bytes: Uint8Array,
-  check?: BeforeRepeat,
+  check?: BeforeRetry,
 ): Promise<void> {
   if (await target.replace(path, bytes, null, check)) return;
   // The file may be from our own earlier request, whose response was lost.

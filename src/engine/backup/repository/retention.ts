@@ -14,7 +14,7 @@ const PERIODS = {
 } as const;
 
 /** The name of the key-value data in retention rules, beside `volume:NAME` and `bucket:NAME`. */
-export const STORE_KEYS = "store:keys";
+export const KV_DATA_NAME = "store:keys";
 
 export type RetentionPolicy = Readonly<Record<"last" | keyof typeof PERIODS, number>> & {
   /** The volumes and buckets whose last copy may be removed, as `KIND:NAME`. */

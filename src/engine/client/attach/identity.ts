@@ -38,7 +38,7 @@ function firstMac(root: string): string | undefined {
 }
 
 /** Derives this attachment's identity. `socket` is an absolute path, which only one local process can serve. */
-export function thisAttachment(
+export function deriveAttachmentId(
   socket: string,
   { root, name, ip }: MachineIdentity = thisMachine(),
 ): Attachment {

@@ -10,9 +10,9 @@ import { isLoopback, isWildcard } from "../../node/os/endpoint.ts";
 import { Roster, type RosterReport } from "../../volume/attach/roster.ts";
 import { type ClientCluster, type ClientNode, fetchStatuses, resolveCluster } from "../cluster.ts";
 import { withAllMembers } from "../discover.ts";
-import { clusterAt, fetchClusterPin } from "../follow.ts";
+import { fetchClusterPin, majorityClusterAt } from "../follow.ts";
 import { parseNbdUri } from "../nbd-link.ts";
-import { fingerprintAt, usableUrl } from "../reach.ts";
+import { findDirectUrl, fingerprintAt } from "../reach.ts";
 
 const ASK_MS = 2_000;
 const bare = (hostname: string): string => hostname.replace(/^\[|\]$/g, "");
@@ -38,7 +38,7 @@ async function nbdOf(
   const own = isProbed ? status.members.find(({ id }) => id === status.id)?.admin : undefined;
   const { hostname } = URL.parse(own ?? "") ?? new URL(node.admin);
   if (isWildcard(url.hostname)) url.hostname = hostname;
-  if (isProbed) return usableUrl(node, status.fingerprint, url.href);
+  if (isProbed) return findDirectUrl(node, status.fingerprint, url.href);
   return isLoopback(bare(url.hostname)) && !(await isThisMachine(hostname)) ? null : url.href;
 }
 
@@ -61,7 +61,10 @@ async function reportOf(
 }
 
 /** Parses `URL,…`. An address may name its cluster after a `#`. Throws BAD_OPTION. */
-export async function givenRoster(list: string, logLine?: (text: string) => void): Promise<Roster> {
+export async function rosterFromUrls(
+  list: string,
+  logLine?: (text: string) => void,
+): Promise<Roster> {
   const urls = list.split(",").map(parseNbdUri);
   // A wildcard address is only a warning: systemd units from 0.5.0 may have one, and must keep working.
   for (const { host } of urls.filter(({ hostname }) => isWildcard(hostname)))
@@ -70,7 +73,7 @@ export async function givenRoster(list: string, logLine?: (text: string) => void
   if (other !== undefined)
     throw new EngineError("BAD_OPTION", `--nodes names two clusters, ${named} and ${other}`);
   const roster = new Roster(urls.map(({ href }) => href.replace(/#.*/, "")));
-  roster.pin(named ?? (await clusterAt(roster.addresses(), "--nodes")));
+  roster.pin(named ?? (await majorityClusterAt(roster.addresses(), "--nodes")));
   return roster;
 }
 
@@ -78,7 +81,7 @@ export async function givenRoster(list: string, logLine?: (text: string) => void
  * Formats the node list for `--nodes`, with the cluster's fingerprint, so that a later process uses no
  * other cluster.
  */
-export function nodesOption(roster: Roster): string {
+export function formatNodesOption(roster: Roster): string {
   const suffix = roster.cluster === null ? "" : `#${roster.cluster}`;
   return roster
     .addresses()

@@ -37,7 +37,7 @@ export type TrustedLog = RetryPolicy &
 export type OpenedLog = {
   readonly head: TrustedCheckpoint;
   readonly witnesses: readonly WitnessReport[];
-  /** What the witnesses reported. The caller passes it to `compareRoots` once it has the tiles. */
+  /** What the witnesses reported. The caller passes it to `checkWitnessRoots` once it has the tiles. */
   readonly testimonies: readonly WitnessStatement[];
 };
 
@@ -90,7 +90,7 @@ export async function openLog(trusted: TrustedLog, sizeMin: number): Promise<Ope
 }
 
 /** Returns the tiles of `head`, and throws LOG_HEAD_FORK unless it extends `old`. */
-export async function tilesExtending(
+export async function openConsistentTiles(
   trusted: TrustedLog,
   head: Checkpoint,
   old: Checkpoint | null,
@@ -172,7 +172,7 @@ export class AuditFollower {
       const head = isLate ? newest : await newestHead({ ...trusted, waitMs }, newest.size + 1);
       if (head.size <= newest.size) throw notLogged(chain, claimedCount);
       if (head.doubt !== null) throw head.doubt;
-      const tiles = await tilesExtending(trusted, head, newest);
+      const tiles = await openConsistentTiles(trusted, head, newest);
       await this.readRecords();
       await this.scan(tiles, newest.size);
       newest = head;

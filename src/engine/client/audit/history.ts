@@ -5,9 +5,9 @@ import { reportRestart } from "../../s3/audit/auditor.ts";
 import { AuditChain, newChainState } from "../../s3/audit/chain.ts";
 import { AuditFindings } from "../../s3/audit/findings.ts";
 import type { AuditRecord } from "../../s3/audit/record.ts";
-import { AuditFollower, openLog, type TrustedLog, tilesExtending } from "./follow.ts";
-import { type AuditGateway, type AuditState, checkStart, fetchAuditState } from "./records.ts";
-import { compareRoots, type WitnessReport } from "./witnesses.ts";
+import { AuditFollower, openConsistentTiles, openLog, type TrustedLog } from "./follow.ts";
+import { type AuditGateway, type AuditState, checkAuditStart, fetchAuditState } from "./records.ts";
+import { checkWitnessRoots, type WitnessReport } from "./witnesses.ts";
 
 export type HistoryPlan = AuditGateway & {
   readonly wantedId: string | undefined;
@@ -29,7 +29,7 @@ export async function readHistory(plan: HistoryPlan): Promise<AuditState> {
   const follower = new AuditFollower(plan, chain);
   follower.onRecord = plan.onRecord;
   await follower.readRecords();
-  checkStart(chain, state);
+  checkAuditStart(chain, state);
   findings.throwFirst();
   const trusted = await plan.openLog();
   if (trusted === null) return state;
@@ -40,12 +40,12 @@ export async function readHistory(plan: HistoryPlan): Promise<AuditState> {
   // log's scan.
   await follower.readRecords();
   follower.onRecord = null;
-  const tiles = await tilesExtending(trusted, head, null);
-  await compareRoots(testimonies, tiles);
+  const tiles = await openConsistentTiles(trusted, head, null);
+  await checkWitnessRoots(testimonies, tiles);
   await follower.scan(tiles, 0);
   findings.throwFirst();
   await follower.awaitLeaves(trusted, head);
-  checkStart(chain, state);
+  checkAuditStart(chain, state);
   findings.throwFirst();
   return state;
 }

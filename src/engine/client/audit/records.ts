@@ -6,7 +6,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { AuditChain, ChainState } from "../../s3/audit/chain.ts";
 import { auditHash, isAuditId, parseRecord } from "../../s3/audit/record.ts";
 import type { Audit } from "../../s3/metadata/schema.ts";
-import { isS3NotFound, type RetryPolicy, unlessWebPage, withRetries } from "../retry.ts";
+import { isS3NotFound, type RetryPolicy, rejectHtmlBody, withRetries } from "../retry.ts";
 import type { S3Client, S3ClientRequest } from "../s3.ts";
 
 export type AuditGateway = RetryPolicy & { readonly bucket: string; readonly client: S3Client };
@@ -17,7 +17,7 @@ export type RecordPage = { readonly state: AuditState; readonly records: readonl
 export const ADOPTION_ADVICE =
   "a lost object holds this up until it is deleted or replaced, and `cairn s3 scrub` names it";
 
-export const idOption = {
+export const auditIdOption = {
   name: "id",
   type: "string",
   value: "HEX",
@@ -63,7 +63,7 @@ export const uncachedGet = (path: string, query: Query): S3ClientRequest => ({
 
 export const fetchAuditBytes = (gateway: AuditGateway, query: Query): Promise<Uint8Array> =>
   withRetries(gateway, () =>
-    gateway.client.bytes(uncachedGet(gateway.bucket, query)).then(unlessWebPage),
+    gateway.client.bytes(uncachedGet(gateway.bucket, query)).then(rejectHtmlBody),
   );
 
 export const fetchAuditRecords = async (gateway: AuditGateway, from: number): Promise<RecordPage> =>
@@ -83,14 +83,14 @@ export async function fetchAuditState(
 }
 
 /** Checks that the records belong to the audit that the gateway named, and adds a finding if not. */
-export function checkStart(chain: AuditChain, { id, first }: AuditState): boolean {
+export function checkAuditStart(chain: AuditChain, { id, first }: AuditState): boolean {
   if (chain.id === id && chain.first === first && chain.count > first) return true;
   chain.findings.add("records", `record ${first} is not the start of the newest audit, ${id}`);
   return false;
 }
 
 /** Why the bucket's records do not continue a saved audit, or null if they link to its last record. */
-export async function whyNotContinued(
+export async function findChainBreak(
   gateway: AuditGateway,
   { count, head }: ChainState,
 ): Promise<string | null> {

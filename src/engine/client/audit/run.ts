@@ -15,21 +15,21 @@ import { type DeepCounts, hashAllVersions } from "./deep.ts";
 import {
   AuditFollower,
   type OpenedLog,
+  openConsistentTiles,
   openLog,
   type TrustedLog,
-  tilesExtending,
 } from "./follow.ts";
 import { compareListings } from "./listing.ts";
 import {
   ADOPTION_ADVICE,
   type AuditGateway,
   type AuditState,
-  checkStart,
+  checkAuditStart,
   fetchAuditState,
-  whyNotContinued,
+  findChainBreak,
 } from "./records.ts";
 import type { SavedAudit } from "./state-file.ts";
-import { compareRoots } from "./witnesses.ts";
+import { checkWitnessRoots } from "./witnesses.ts";
 
 /** Errors of a log tile that contradicts the checkpoint. Tiles are unsigned, so a stale cache may be the cause. */
 const TILE_ERRORS: readonly ErrorCode[] = ["LOG_ROOT_MISMATCH", "LOG_ENTRY_MISMATCH"];
@@ -111,10 +111,10 @@ class Run {
     }
     const isRestarted = wantedId !== undefined && wantedId !== state.id;
     if (isRestarted) reportRestart(findings, wantedId, state.id);
-    const loss = saved && (await whyNotContinued(plan, saved));
+    const loss = saved && (await findChainBreak(plan, saved));
     const scannable = await this.openLog(isRestarted || loss !== null);
     if (scannable !== null)
-      await this.attempt(() => compareRoots(this.log?.testimonies ?? [], scannable.tiles));
+      await this.attempt(() => checkWitnessRoots(this.log?.testimonies ?? [], scannable.tiles));
     if (loss !== null) findings.add("records", loss, { evidence: `lost ${saved?.head}` });
     // Replay all records if the saved state cannot be continued, or is from a release that saved no
     // dates.
@@ -135,7 +135,10 @@ class Run {
       this.log = await openLog(plan, 0);
       if (this.log.head.doubt !== null) this.obstacles.push(this.log.head.doubt);
       const { head } = this.log;
-      return this.attempt(async () => ({ tiles: await tilesExtending(plan, head, null), from: 0 }));
+      return this.attempt(async () => ({
+        tiles: await openConsistentTiles(plan, head, null),
+        from: 0,
+      }));
     }
     const evidence = plan.saved.checkpoint;
     const old = this.savedCheckpoint(evidence);
@@ -145,7 +148,7 @@ class Run {
       if (head.doubt !== null) this.obstacles.push(head.doubt);
       const anew = async ({ code, message }: EngineError, more = ""): Promise<Scannable> => {
         findings.add("log", message, { code, evidence: evidence + more });
-        return { tiles: await tilesExtending(plan, head, null), from: 0 };
+        return { tiles: await openConsistentTiles(plan, head, null), from: 0 };
       };
       // Compare origins explicitly: a policy may trust both logs, and a new log may extend the old
       // one's entries.
@@ -162,7 +165,7 @@ class Run {
         return anew(new EngineError("LOG_HEAD_ROLLBACK", message));
       }
       try {
-        return { tiles: await tilesExtending(plan, head, old), from: old.size };
+        return { tiles: await openConsistentTiles(plan, head, old), from: old.size };
       } catch (error) {
         if (error instanceof EngineError && error.code === "LOG_HEAD_FORK") return anew(error);
         throw error;
@@ -185,7 +188,7 @@ class Run {
     const follower = new AuditFollower(plan, auditor);
     await follower.readRecords();
     auditor.catchUp();
-    if (!checkStart(auditor, state))
+    if (!checkAuditStart(auditor, state))
       this.obstacles.push(new EngineError("NOT_READY", "the audit must be begun again"));
     if (log !== null) await this.attempt(() => follower.scan(log.tiles, log.from));
     const wasReady = auditor.isReady;

@@ -17,7 +17,7 @@ import {
 import { CLOCK_SKEW_MS } from "../../s3/audit/retention.ts";
 import { keyForNote } from "../claimed-origin.ts";
 
-export const MAX_AGE_MS = 86_400_000;
+export const COSIGN_AGE_MS_MAX = 86_400_000;
 
 export type TrustedCheckpoint = Checkpoint & {
   readonly note: string;
@@ -43,7 +43,7 @@ export type LogTrust = {
 export function createLogTrust(
   given: Vkey | null,
   policy?: TrustPolicy,
-  maxAgeMs = MAX_AGE_MS,
+  maxAgeMs = COSIGN_AGE_MS_MAX,
 ): LogTrust {
   const keyFor = (note: string): LogKey => {
     const key = given === null ? policy && policyLogKey(note, policy) : keyForNote(given, note);

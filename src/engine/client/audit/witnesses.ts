@@ -117,7 +117,7 @@ export function witnessReportOn(
 }
 
 /** Throws LOG_HEAD_FORK unless the log extends each witness's checkpoint. Witnesses ahead of the log are skipped. */
-export async function compareRoots(
+export async function checkWitnessRoots(
   testimonies: readonly WitnessStatement[],
   tiles: ProvenTiles,
 ): Promise<void> {

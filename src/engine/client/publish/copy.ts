@@ -23,7 +23,7 @@ import {
 import { BUNDLE_BYTES_MAX, type LogSource } from "../../log/format/verify.ts";
 import { readHead } from "../log-head.ts";
 import { ProvenTiles } from "../proven-tiles.ts";
-import type { FileKind, StorageTarget } from "../target/target.ts";
+import type { StorageTarget, TargetProfile } from "../target/target.ts";
 
 const LOCK_FILE = ".publish.lock";
 const CHECKPOINT_HEADERS = {
@@ -35,7 +35,7 @@ const TILE_HEADERS = {
   "cache-control": "public, max-age=31536000, immutable",
 };
 
-export const PUBLISHED_FILES: FileKind = {
+export const PUBLISHED_FILES: TargetProfile = {
   limit: { of: "a file of a log", bytesMax: BUNDLE_BYTES_MAX, code: "LOG_PUBLISH_CONFLICT" },
   fullCode: "STORE_FULL",
   brokenCode: "STORE_SYNC_FAILED",

@@ -15,7 +15,7 @@ import { pause } from "../../node/os/pause.ts";
 import { replaceFile } from "../../node/os/replace-file.ts";
 import { followCluster } from "../follow.ts";
 import { type LogAccess, openLogAccess } from "../log.ts";
-import { newestSource, readHead } from "../log-head.ts";
+import { freshestLogSource, readHead } from "../log-head.ts";
 import { openTarget } from "../target/open-target.ts";
 import { copyLog, PUBLISHED_FILES } from "./copy.ts";
 
@@ -124,7 +124,7 @@ class Publisher {
     const state = this.states.get(where.name) as PublishState; // set for every target
     try {
       const access = await this.openLog();
-      const source = newestSource(access, signal);
+      const source = freshestLogSource(access, signal);
       const newest = await readHead(source, access.vkey).catch((cause: unknown) => {
         // The frontends are starting, or the log has no head yet. That is not the target's fault.
         if (cause instanceof EngineError && cause.row.retryable) return null;

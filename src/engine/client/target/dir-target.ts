@@ -9,7 +9,13 @@ import { lockFile } from "../../node/os/lock.ts";
 import { fileError } from "../../node/os/write-file.ts";
 import { errnoOf, isFileMissing, isNoSpace } from "../../store/os/file-system.ts";
 import type { FileSystem } from "./file-system.ts";
-import type { FileKind, FileRange, StorageTarget, StoredFile, TargetOptions } from "./target.ts";
+import type {
+  FileRange,
+  StorageTarget,
+  StoredFile,
+  TargetOptions,
+  TargetProfile,
+} from "./target.ts";
 
 const REAL_FILES: FileSystem = { lstat, mkdir, open, readdir, rename, rm };
 /** The errors that some network and FUSE file systems return when a folder is synced. */
@@ -23,14 +29,14 @@ const unlessMissing = (error: unknown): null => {
 export class DirTarget implements StorageTarget {
   readonly name: string;
   readonly root: string;
-  private readonly kind: FileKind;
+  private readonly kind: TargetProfile;
   private readonly targetOptions: TargetOptions;
   private readonly files: FileSystem;
   private hasWarned = false;
 
   constructor(
     { name, path }: { readonly name: string; readonly path: string },
-    kind: FileKind,
+    kind: TargetProfile,
     targetOptions: TargetOptions,
     files: FileSystem = REAL_FILES,
   ) {

@@ -4,7 +4,7 @@
 import type { PublishTarget, S3Access } from "../../node/config/publish-config.ts";
 import { DirTarget } from "./dir-target.ts";
 import { S3Target } from "./s3-target.ts";
-import type { FileKind, StorageTarget, TargetOptions } from "./target.ts";
+import type { StorageTarget, TargetOptions, TargetProfile } from "./target.ts";
 
 const FROM_ENVIRONMENT: S3Access = {
   endpoint: null,
@@ -16,7 +16,7 @@ const FROM_ENVIRONMENT: S3Access = {
 /** Opens a directory or a bucket. Throws BAD_OPTION if a bucket lacks its endpoint or key. */
 export const openTarget = (
   where: PublishTarget,
-  kind: FileKind,
+  kind: TargetProfile,
   targetOptions: TargetOptions,
   access: Partial<S3Access> = {},
 ): StorageTarget =>

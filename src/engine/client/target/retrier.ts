@@ -5,7 +5,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { pluralized } from "../../base/text.ts";
 import { pause } from "../../node/os/pause.ts";
-import type { BeforeRepeat, TargetOptions, TargetRetryOptions } from "./target.ts";
+import type { BeforeRetry, TargetOptions, TargetRetryOptions } from "./target.ts";
 
 const TIMEOUT_MS = 10 * 60_000;
 const UNANSWERED_TIMEOUT_MS = 5_000;
@@ -27,7 +27,7 @@ export type RetryableRequest<Answer> = {
   send(stretch: number): Promise<Answer>;
   /** The retryable failure in a response, or null if the response is final. */
   setbackIn(answer: Answer): RetryableFailure | null;
-  readonly beforeRepeat: BeforeRepeat | undefined;
+  readonly beforeRepeat: BeforeRetry | undefined;
 };
 
 export class Retrier {

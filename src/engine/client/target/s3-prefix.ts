@@ -38,14 +38,14 @@ export type S3Request = {
   readonly body?: Uint8Array;
 };
 
-export type Deadline = {
+export type RequestTimeouts = {
   readonly timeoutMs: number;
   /** Added to the timeout, for the bytes of a large file. */
   readonly transferMs: number;
   readonly signal: AbortSignal | undefined;
 };
 
-export class S3Prefix {
+export class S3PrefixClient {
   private readonly name: string;
   private readonly prefix: string;
   /**
@@ -76,7 +76,7 @@ export class S3Prefix {
   /** Sends one request. Errors never quote its presigned URL, which grants access to the object. */
   async send(
     request: S3Request,
-    { timeoutMs, transferMs, signal }: Deadline,
+    { timeoutMs, transferMs, signal }: RequestTimeouts,
   ): Promise<TargetReply> {
     const { method, path, body } = request;
     const signed = [...this.bucket, ...(request.isForBucket ? [] : [this.prefix + path])].join("/");

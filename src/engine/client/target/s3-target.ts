@@ -8,7 +8,7 @@ import type { PublishTarget, S3Access } from "../../node/config/publish-config.t
 import { parseXml } from "../../s3/api/body/xml.ts";
 import { retryAfterMsOf } from "../retry.ts";
 import { Retrier } from "./retrier.ts";
-import { S3Prefix, type S3Request } from "./s3-prefix.ts";
+import { S3PrefixClient, type S3Request } from "./s3-prefix.ts";
 import {
   isBucketFull,
   isTransientReply,
@@ -17,12 +17,12 @@ import {
   type TargetReply,
 } from "./s3-reply.ts";
 import type {
-  BeforeRepeat,
-  FileKind,
+  BeforeRetry,
   FileRange,
   StorageTarget,
   StoredFile,
   TargetOptions,
+  TargetProfile,
 } from "./target.ts";
 
 /** A transfer gets more time than the timeout, as if it ran at 64 KiB/s. */
@@ -33,16 +33,16 @@ const CLEANUP_MS = 3_000;
 type Sending = S3Request & {
   /** The size of the answer, if it is known. */
   readonly answerBytes?: number;
-  readonly beforeRepeat?: BeforeRepeat | undefined;
+  readonly beforeRepeat?: BeforeRetry | undefined;
 };
 
 export class S3Target implements StorageTarget {
   readonly name: string;
   private readonly prefix: string;
-  private readonly kind: FileKind;
+  private readonly kind: TargetProfile;
   private readonly targetOptions: TargetOptions;
   private readonly retrier: Retrier | null;
-  private readonly remote: S3Prefix;
+  private readonly remote: S3PrefixClient;
   /** The ETag of each whole file that `read` has returned. */
   private readonly etags = new WeakMap<Uint8Array, string>();
   /**
@@ -54,7 +54,7 @@ export class S3Target implements StorageTarget {
   /** Throws BAD_OPTION if the endpoint or the key is missing. */
   constructor(
     target: PublishTarget & { kind: "s3" },
-    kind: FileKind,
+    kind: TargetProfile,
     targetOptions: TargetOptions,
     access: S3Access,
   ) {
@@ -63,7 +63,7 @@ export class S3Target implements StorageTarget {
     this.kind = kind;
     this.targetOptions = targetOptions;
     this.retrier = targetOptions.retrying === undefined ? null : new Retrier(targetOptions);
-    this.remote = new S3Prefix(target, access, kind.limit);
+    this.remote = new S3PrefixClient(target, access, kind.limit);
   }
 
   async *list(folder: string): AsyncGenerator<StoredFile> {
@@ -116,7 +116,7 @@ export class S3Target implements StorageTarget {
     path: string,
     bytes: Uint8Array,
     old: Uint8Array | null,
-    check?: BeforeRepeat,
+    check?: BeforeRetry,
   ): Promise<boolean> {
     const etag = old === null ? undefined : this.etags.get(old);
     const condition =
@@ -132,7 +132,7 @@ export class S3Target implements StorageTarget {
   }
 
   /** Deletes an object, but never its old versions, which protect the backups against a malicious deletion. */
-  async remove(path: string, beforeRepeat?: BeforeRepeat): Promise<"freed" | "retained"> {
+  async remove(path: string, beforeRepeat?: BeforeRetry): Promise<"freed" | "retained"> {
     const request = { method: "DELETE", path, beforeRepeat } as const;
     const versionId = this.emptyVersions?.get(path);
     if (versionId !== undefined) {
@@ -160,7 +160,7 @@ export class S3Target implements StorageTarget {
     path: string,
     body: Uint8Array,
     condition: Record<string, string>,
-    beforeRepeat: BeforeRepeat | undefined,
+    beforeRepeat: BeforeRetry | undefined,
   ): Promise<TargetReply> {
     const headers = { ...this.kind.headersOf(path), ...condition };
     return this.send({ method: "PUT", path, body, headers, beforeRepeat });

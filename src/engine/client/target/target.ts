@@ -17,7 +17,7 @@ export type StoredFile = {
 export type FileRange = { readonly from: number; readonly to: number };
 
 /** The settings in which a target for backups differs from one for a published log. */
-export type FileKind = {
+export type TargetProfile = {
   readonly limit: SizeLimit;
   /** The error code for a full directory. `brokenCode` is that for an I/O error in a write. */
   readonly fullCode: ErrorCode;
@@ -47,7 +47,7 @@ export type TargetRetryOptions = {
 };
 
 /** A hook that runs before each retry of a request. It throws if retrying is no longer safe, as without the lock. */
-export type BeforeRepeat = () => Promise<void>;
+export type BeforeRetry = () => Promise<void>;
 
 export type StorageTarget = {
   readonly name: string;
@@ -65,13 +65,13 @@ export type StorageTarget = {
     path: string,
     bytes: Uint8Array,
     old: Uint8Array | null,
-    check?: BeforeRepeat,
+    check?: BeforeRetry,
   ): Promise<boolean>;
   /**
    * Removes a file durably. Returns "retained" if a versioned bucket keeps its bytes as an old version.
    * Succeeds also if the file is not there. It also runs after an abort, to release locks.
    */
-  remove(path: string, check?: BeforeRepeat): Promise<"freed" | "retained">;
+  remove(path: string, check?: BeforeRetry): Promise<"freed" | "retained">;
   /** Removes a folder, whose path has no slash at its end. A power cut may undo this. */
   removeFolder(path: string): Promise<void>;
   /** Makes all visible changes durable, including those of a process that was killed before it could sync. */

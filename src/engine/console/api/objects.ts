@@ -16,7 +16,7 @@ export type ObjectEntry = {
   readonly versionId: string | null;
   readonly isLatest: boolean;
 };
-export type Listing = {
+export type ListingScope = {
   readonly bucket: string;
   readonly prefix: string;
   readonly hasVersions?: boolean;
@@ -38,7 +38,7 @@ function entryIn(xml: XmlElement): ObjectEntry {
 }
 
 export async function listPage(
-  { bucket, prefix, hasVersions }: Listing,
+  { bucket, prefix, hasVersions }: ListingScope,
   more: StringMap,
 ): Promise<ResultPage<ObjectEntry, StringMap>> {
   const kind: StringMap = hasVersions ? { versions: "" } : { "list-type": "2" };
@@ -104,7 +104,10 @@ const isForAll = (grant: XmlElement): boolean =>
   grant.child("Grantee")?.text("URI")?.endsWith("/AllUsers") === true;
 
 /** Deletes the entries in one DeleteObjects request. If some are refused, throws an error that names the first. */
-export async function deletePage(bucket: string, entries: readonly ObjectEntry[]): Promise<void> {
+export async function deleteEntries(
+  bucket: string,
+  entries: readonly ObjectEntry[],
+): Promise<void> {
   if (entries.length === 0) return;
   const objects = entries.map(({ key, versionId }) =>
     element("Object", leaf("Key", key), leaf("VersionId", versionId)),

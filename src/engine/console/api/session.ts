@@ -37,7 +37,7 @@ export async function fetchAbout(): Promise<ConsoleInfo> {
   return about;
 }
 
-export function signedIn(): Session {
+export function requireSession(): Session {
   if (session.value === null) throw new Error("You are signed out.");
   return session.value;
 }
@@ -59,7 +59,7 @@ export async function signIn(login: Login, isKept: boolean): Promise<void> {
   session.set({ accessKey: keys.accessKey, secretKey: keys.secretKey, token, grants });
 }
 
-export async function resume(): Promise<void> {
+export async function resumeSession(): Promise<void> {
   const stored = sessionStorage.getItem(STORED);
   if (stored !== null) await signIn(JSON.parse(stored), true);
 }
@@ -73,7 +73,7 @@ export function signOut(): void {
 export async function callAdmin<T>(
   route: string,
   body?: object,
-  token = signedIn().token,
+  token = requireSession().token,
 ): Promise<T> {
   const headers = { authorization: `Bearer ${token}` };
   const sending = body && { body: JSON.stringify(body) };
@@ -84,7 +84,7 @@ export async function callAdmin<T>(
 /** Sends an S3 request. A read is retried after transient errors, and a write only if it has `timeoutMs`. */
 export async function callS3(
   call: ConsoleCall,
-  keys: S3Credentials = signedIn(),
+  keys: S3Credentials = requireSession(),
 ): Promise<XMLHttpRequest> {
   const { method = "GET", timeoutMs = method === "GET" ? READ_TIMEOUT_MS : 0 } = call;
   for (let failedMs: number | undefined; ; ) {
@@ -111,7 +111,7 @@ export async function fetchXml(call: ConsoleCall): Promise<XmlElement> {
 }
 
 /** A `catch` handler that turns a 404 into null, unless the whole bucket is missing. */
-export const unlessMissing = (error: unknown): Promise<null> =>
+export const nullIfNotFound = (error: unknown): Promise<null> =>
   error instanceof RequestFailure && error.status === 404 && error.code !== "NoSuchBucket"
     ? Promise.resolve(null)
     : Promise.reject(error);
@@ -121,11 +121,11 @@ export const putSetting = (bucket: string, name: string, body = ""): Promise<unk
   callS3({ method: "PUT", path: bucket, query: { [name]: "" }, body });
 
 export const presignedLink = (ask: UnsignedRequest, lastsS = 3_600): string =>
-  signedUrl(signedIn(), ask, nowMs(), lastsS);
+  signedUrl(requireSession(), ask, nowMs(), lastsS);
 
 /** The prefixes of a bucket that the signed-in key has grants for. They guide navigation, and enforce nothing. */
 export function grantedPrefixes(bucket: string): string[] {
-  const { grants } = signedIn();
+  const { grants } = requireSession();
   const prefixes = grants.flatMap((grant) =>
     grantsAllow([grant], null, bucket, null) ? [grant.prefix ?? ""] : [],
   );

@@ -3,16 +3,16 @@
  */
 import type { ComponentChildren, JSX } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { Button, Problem } from "./elements.tsx";
+import { Button, ErrorNotice } from "./elements.tsx";
 import { refresh, SharedState } from "./state.ts";
 
 /** The text of a form's field, which is empty for a box that is not ticked. */
-export type Fields = (name: string) => string;
-type Action = (fields: Fields) => Promise<unknown>;
+export type FormReader = (name: string) => string;
+type Action = (fields: FormReader) => Promise<unknown>;
 
 export const dialog = new SharedState<JSX.Element | null>(null);
 
-export function fieldsOf(form: HTMLFormElement | null): Fields {
+export function fieldsOf(form: HTMLFormElement | null): FormReader {
   const data = new FormData(form ?? undefined);
   return (name) => String(data.get(name) ?? "");
 }
@@ -62,7 +62,7 @@ export function Dialog(props: DialogProps): JSX.Element {
       <form class="stack" onSubmit={onSubmit}>
         <h2 id="dialog-title">{props.title}</h2>
         {props.children}
-        <Problem error={error} />
+        <ErrorNotice error={error} />
         <div class="row end">
           <Button label={props.verb ? "Cancel" : "Close"} onClick={close} />
           {props.verb && (

@@ -22,7 +22,7 @@ export const timeText = (time: string | number | null): string =>
   time === null ? "" : TIMES.format(new Date(time));
 
 /** Shows untrusted text. Control and bidirectional characters appear as their codes, and have no effect. */
-export function Name(props: {
+export function SafeText(props: {
   text: string;
   to?: ConsoleRoute | undefined;
   icon?: string;
@@ -38,10 +38,10 @@ export function Name(props: {
   );
 }
 
-export const Problem = ({ error }: { error: unknown }): JSX.Element | null =>
+export const ErrorNotice = ({ error }: { error: unknown }): JSX.Element | null =>
   error === undefined ? null : (
     <p class="note bad" role="alert">
-      <Name text={messageOf(error)} />
+      <SafeText text={messageOf(error)} />
     </p>
   );
 
@@ -51,7 +51,7 @@ export function Await<T>(props: {
   children(value: T): ComponentChildren;
 }): ComponentChildren {
   const { value, error } = props.for;
-  if (error !== undefined) return <Problem error={error} />;
+  if (error !== undefined) return <ErrorNotice error={error} />;
   return value === undefined ? <p class="muted loading">Loading…</p> : props.children(value);
 }
 
@@ -90,7 +90,7 @@ type Fact = readonly [name: string, value: string | null];
 export function PropertyList({ facts }: { facts: readonly Fact[] }): JSX.Element {
   const line = ([name, value]: Fact): JSX.Element => (
     <p key={name} class="fact">
-      <Name text={name} /> <Name text={value ?? ""} />
+      <SafeText text={name} /> <SafeText text={value ?? ""} />
     </p>
   );
   return <div>{facts.filter(([, value]) => value !== null).map(line)}</div>;
@@ -178,13 +178,13 @@ export function Breadcrumbs(
       ? folder
       : entrances.find((each) => parentPrefix(each) === folder);
     const text = name.length > 1 ? name.replace(/\/$/, "") : name;
-    return <Name text={text} to={prefix === undefined ? undefined : { bucket, prefix }} />;
+    return <SafeText text={text} to={prefix === undefined ? undefined : { bucket, prefix }} />;
   };
   return (
     <div class="row">
       <h1 class="trail grow">
         {names.map(step)}
-        {last && <Name text={last} />}
+        {last && <SafeText text={last} />}
       </h1>
       {props.children}
     </div>

@@ -12,10 +12,10 @@ import {
   fetchXml,
   grantedPrefixes,
   putSetting,
-  signedIn,
+  requireSession,
 } from "../api/session.ts";
-import { Dialog, DialogButton, type Fields } from "../parts/dialog.tsx";
-import { Await, Copyable, Field, Name, Section, Table, timeText } from "../parts/elements.tsx";
+import { Dialog, DialogButton, type FormReader } from "../parts/dialog.tsx";
+import { Await, Copyable, Field, SafeText, Section, Table, timeText } from "../parts/elements.tsx";
 import { type Loaded, navigateTo, useLoad, usePages } from "../parts/state.ts";
 
 /** Limits usage requests to one at a time. For a bucket without a quota, the node scans rows for up to a second. */
@@ -81,7 +81,7 @@ export function Buckets(): JSX.Element {
           {({ bucket, prefix, created }) => (
             <tr key={`${bucket}/${prefix}`}>
               <th>
-                <Name
+                <SafeText
                   text={prefix ? `${bucket}/${prefix}` : bucket}
                   to={{ bucket, prefix }}
                   icon="bucket"
@@ -100,7 +100,7 @@ export function Buckets(): JSX.Element {
 }
 
 function CreateBucket(): JSX.Element {
-  const create = async (field: Fields): Promise<void> => {
+  const create = async (field: FormReader): Promise<void> => {
     const bucket = field("name");
     const headers = field("lock") ? { [LOCK_ENABLED_HEADER]: "true" } : {};
     // Without a body, an existing bucket is no error.
@@ -135,7 +135,7 @@ function CreateBucket(): JSX.Element {
 
 export function Connect(): JSX.Element {
   const script = (s3: string): string => `export S3_ENDPOINT=${shellQuote(s3)}
-export AWS_ACCESS_KEY_ID=${shellQuote(signedIn().accessKey)}
+export AWS_ACCESS_KEY_ID=${shellQuote(requireSession().accessKey)}
 export AWS_SECRET_ACCESS_KEY=YOUR-SECRET-KEY
 
 aws --endpoint-url "$S3_ENDPOINT" s3 ls

@@ -4,10 +4,10 @@
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { pluralized } from "../../base/text.ts";
-import { deletePage, listSelectedPages, type ObjectEntry } from "../api/objects.ts";
+import { deleteEntries, listSelectedPages, type ObjectEntry } from "../api/objects.ts";
 import { fetchXml } from "../api/session.ts";
 import { Dialog } from "../parts/dialog.tsx";
-import { Await, Field, Name } from "../parts/elements.tsx";
+import { Await, Field, SafeText } from "../parts/elements.tsx";
 import { useLoad } from "../parts/state.ts";
 import { totalText } from "./buckets.tsx";
 
@@ -42,7 +42,7 @@ export function DeleteObjects(props: Props): JSX.Element {
       closed.signal.throwIfAborted();
       const page = listed.filter((entry) => storedMs(entry) <= (total.value?.newestMs ?? 0));
       newCount += listed.length - page.length;
-      await deletePage(bucket, page);
+      await deleteEntries(bucket, page);
       setDeleted((before) => before + page.length);
     }
     if (newCount > 0)
@@ -55,7 +55,7 @@ export function DeleteObjects(props: Props): JSX.Element {
       <ul>
         {chosen.slice(0, NAMED_MAX).map(({ key }) => (
           <li key={key}>
-            <Name text={key} />
+            <SafeText text={key} />
           </li>
         ))}
         {chosen.length > NAMED_MAX && <li>and {chosen.length - NAMED_MAX} more</li>}

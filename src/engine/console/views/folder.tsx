@@ -5,12 +5,20 @@
 import type { JSX } from "preact";
 import { useRef, useState } from "preact/hooks";
 import { sizeText } from "../../base/text.ts";
-import { type Listing, listPage, type ObjectEntry } from "../api/objects.ts";
+import { type ListingScope, listPage, type ObjectEntry } from "../api/objects.ts";
 import { callS3, grantedPrefixes } from "../api/session.ts";
 import type { StringMap } from "../api/sign.ts";
 import { enqueueUploads, listDroppedFiles } from "../api/uploads.ts";
-import { Dialog, DialogButton, type Fields, fieldsOf } from "../parts/dialog.tsx";
-import { Breadcrumbs, Button, Field, Name, Problem, Table, timeText } from "../parts/elements.tsx";
+import { Dialog, DialogButton, type FormReader, fieldsOf } from "../parts/dialog.tsx";
+import {
+  Breadcrumbs,
+  Button,
+  ErrorNotice,
+  Field,
+  SafeText,
+  Table,
+  timeText,
+} from "../parts/elements.tsx";
 import { hrefOf, navigateTo, parentPrefix, usePages } from "../parts/state.ts";
 import { BucketBadges } from "./buckets.tsx";
 import { DeleteObjects } from "./delete.tsx";
@@ -20,7 +28,7 @@ const EMPTY = "Nothing is here. Drop files or folders to upload them.";
 
 type Add = (named: [string, File][]) => void;
 
-export function Folder(listing: Listing): JSX.Element {
+export function Folder(listing: ListingScope): JSX.Element {
   const { bucket, prefix, hasVersions } = listing;
   const [folder, view] = [parentPrefix(prefix), hasVersions ? "deleted" : ""];
   const [ticked, setTicked] = useState<readonly string[]>([]);
@@ -48,7 +56,7 @@ export function Folder(listing: Listing): JSX.Element {
     const field = fieldsOf(event.currentTarget as HTMLFormElement);
     navigateTo({ view, bucket, prefix: folder + field("start") });
   };
-  const create = async (field: Fields): Promise<void> => {
+  const create = async (field: FormReader): Promise<void> => {
     const key = `${folder}${field("name").replace(/\/$/, "")}/`;
     await callS3({ method: "PUT", path: `${bucket}/${key}`, headers: { "if-none-match": "*" } });
     navigateTo({ bucket, prefix: key });
@@ -64,7 +72,7 @@ export function Folder(listing: Listing): JSX.Element {
     <tr key={key}>
       <td>{tick(`Select ${key}`, [{ key }])}</td>
       <th>
-        <Name
+        <SafeText
           text={key.slice(folder.length) || key}
           to={kind === "folder" ? { view, bucket, prefix: key } : { bucket, key }}
           icon={kind}
@@ -100,7 +108,7 @@ export function Folder(listing: Listing): JSX.Element {
         <Picker add={add} isFolder />
         <Picker add={add} isFolder={false} />
       </Breadcrumbs>
-      <Problem error={dropError} />
+      <ErrorNotice error={dropError} />
       <section class={`panel stack objects ${isOver ? "over" : ""}`}>
         <div class="row">
           <form class="grow" onSubmit={find}>

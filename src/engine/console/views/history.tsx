@@ -5,12 +5,12 @@ import type { JSX } from "preact";
 import { escapeLine, shellQuote, sizeText } from "../../base/text.ts";
 import { encodePath, uriEncode } from "../../s3/api/request.ts";
 import type { AuditRecord } from "../../s3/audit/record.ts";
-import { aclForReplacement, deletePage, listPage, type ObjectEntry } from "../api/objects.ts";
+import { aclForReplacement, deleteEntries, listPage, type ObjectEntry } from "../api/objects.ts";
 import { RequestFailure } from "../api/send.ts";
-import { callS3, fetchXml, unlessMissing } from "../api/session.ts";
+import { callS3, fetchXml, nullIfNotFound } from "../api/session.ts";
 import type { StringMap, UnsignedRequest } from "../api/sign.ts";
 import { Confirm } from "../parts/dialog.tsx";
-import { Copyable, Download, Name, Section, Table, timeText } from "../parts/elements.tsx";
+import { Copyable, Download, SafeText, Section, Table, timeText } from "../parts/elements.tsx";
 import { useLoad, usePages } from "../parts/state.ts";
 import { versioningOf } from "./delete.tsx";
 
@@ -43,12 +43,12 @@ export function Versions({ bucket, name }: Named): JSX.Element | null {
       const headers = { ...source, "x-amz-acl": await aclForReplacement(path, version, null) };
       return fetchXml({ method: "PUT", path, headers });
     };
-    const remove = (): Promise<void> => deletePage(bucket, [entry]);
+    const remove = (): Promise<void> => deleteEntries(bucket, [entry]);
     const isMarker = entry.kind === "marker";
     return (
       <tr key={version}>
         <th>
-          <Name text={time} to={isMarker ? undefined : { bucket, key: name, version }} />{" "}
+          <SafeText text={time} to={isMarker ? undefined : { bucket, key: name, version }} />{" "}
           {entry.isLatest && <span class="badge leader">current</span>}
         </th>
         <td>{isMarker ? "delete marker" : sizeText(entry.size)}</td>
@@ -77,7 +77,7 @@ export function Versions({ bucket, name }: Named): JSX.Element | null {
   ) : null;
 }
 
-export async function auditOf(bucket: string, query: StringMap = {}): Promise<Audit> {
+export async function fetchAudit(bucket: string, query: StringMap = {}): Promise<Audit> {
   const { responseText } = await callS3({ path: bucket, query: { "cairn-audit": "", ...query } });
   const lines = responseText.trimEnd().split("\n");
   const [state, ...records] = lines.map((line) => JSON.parse(line));
@@ -93,12 +93,12 @@ export function ObjectHistory({
   const proof = ask && { ...ask, query: { ...ask.query, "cairn-proof": "" } };
   const isAudited = useLoad(async () => {
     // A key that is limited to a prefix may not read the records, but it can get proofs.
-    const found = auditOf(bucket).catch((error: unknown) =>
+    const found = fetchAudit(bucket).catch((error: unknown) =>
       proof !== null && error instanceof RequestFailure && error.status === 403
         ? callS3(proof)
         : Promise.reject(error),
     );
-    return (await found.catch(unlessMissing)) !== null;
+    return (await found.catch(nullIfNotFound)) !== null;
   }, proof === null).value;
   if (!isAudited) return null;
   // The file name for the example command. An unusual name becomes FILE, since the browser changes it
@@ -124,11 +124,11 @@ export function ObjectHistory({
 
 function Records({ bucket, name }: Named): JSX.Element {
   const pages = usePages(async (before: number | undefined) => {
-    const end = before ?? (await auditOf(bucket)).count;
+    const end = before ?? (await fetchAudit(bucket)).count;
     const start = Math.max(0, end - SCANNED_RECORDS);
     const items: AuditRecord[] = [];
     for (let from = start; from < end; ) {
-      const { records } = await auditOf(bucket, { from: String(from) });
+      const { records } = await fetchAudit(bucket, { from: String(from) });
       items.push(...records.filter(({ key, seq }) => key === name && seq < end));
       from = (records.at(-1)?.seq ?? end) + 1;
     }
@@ -146,7 +146,7 @@ function Records({ bucket, name }: Named): JSX.Element {
             {CHANGES[op] ?? `Changed: ${op}`} <small>{size !== undefined && sizeText(size)}</small>
           </th>
           <td>
-            <Name text={by} />
+            <SafeText text={by} />
           </td>
           <td>{timeText(timeMs)}</td>
           <td>no. {seq}</td>

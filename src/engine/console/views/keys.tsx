@@ -6,9 +6,9 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { shellQuote } from "../../base/text.ts";
 import { type Grant, parseGrant, type S3Credentials } from "../../s3/api/auth/keys.ts";
-import { callAdmin, fetchAbout, signedIn } from "../api/session.ts";
-import { Confirm, Dialog, DialogButton, dialog, type Fields } from "../parts/dialog.tsx";
-import { Button, Copyable, Field, Name, Section, Table } from "../parts/elements.tsx";
+import { callAdmin, fetchAbout, requireSession } from "../api/session.ts";
+import { Confirm, Dialog, DialogButton, dialog, type FormReader } from "../parts/dialog.tsx";
+import { Button, Copyable, Field, SafeText, Section, Table } from "../parts/elements.tsx";
 import { useLoad, usePages } from "../parts/state.ts";
 import { TOKEN_HINT } from "./sign-in.tsx";
 
@@ -38,16 +38,16 @@ function grantLine(grant: Grant): JSX.Element {
   const rights = RIGHTS.flatMap(([letter, word]) => (grant.rights.includes(letter) ? word : []));
   return (
     <p>
-      <Name text={placeOf(grant).replace(/^\*/, "All buckets")} />{" "}
+      <SafeText text={placeOf(grant).replace(/^\*/, "All buckets")} />{" "}
       <small>{rights.join(", ")}</small>
     </p>
   );
 }
 
-export const Keys = (): JSX.Element => (signedIn().token === null ? <OwnKey /> : <AllKeys />);
+export const Keys = (): JSX.Element => (requireSession().token === null ? <OwnKey /> : <AllKeys />);
 
 function OwnKey(): JSX.Element {
-  const { accessKey, grants } = signedIn();
+  const { accessKey, grants } = requireSession();
   const hasAdminToken = useLoad(fetchAbout).value?.hasAdminToken ?? true;
   return (
     <Section title={`Your key, ${accessKey}`}>
@@ -72,7 +72,7 @@ function AllKeys(): JSX.Element {
   const row = (key: Key): JSX.Element => (
     <tr key={key.accessKey}>
       <th>
-        <Name text={key.isRoot ? "Root key" : (key.name ?? "Unnamed")} />
+        <SafeText text={key.isRoot ? "Root key" : (key.name ?? "Unnamed")} />
         <p class="muted">{key.accessKey}</p>
       </th>
       <td>{key.grants.map(parseGrant).map(grantLine)}</td>
@@ -109,7 +109,7 @@ function AllKeys(): JSX.Element {
 
 function KeyEditor({ old }: { old?: Key }): JSX.Element {
   const [grants, setGrants] = useState(old?.grants.map(parseGrant) ?? [NEW_GRANT]);
-  const save = async (field: Fields): Promise<unknown> => {
+  const save = async (field: FormReader): Promise<unknown> => {
     const body = {
       name: field("name"),
       grants: grants.map((each) => `${placeOf(each)}:${each.rights}`),

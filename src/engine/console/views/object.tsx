@@ -10,8 +10,8 @@ import {
   fetchAbout,
   fetchXml,
   nowMs,
+  nullIfNotFound,
   presignedLink,
-  unlessMissing,
 } from "../api/session.ts";
 import type { UnsignedRequest } from "../api/sign.ts";
 import { Dialog, DialogButton } from "../parts/dialog.tsx";
@@ -48,7 +48,7 @@ export function ObjectView(props: {
     path: `${bucket}/${key}`,
     query: version ? { versionId: version } : {},
   };
-  const loaded = useLoad(() => callS3({ ...ask, method: "HEAD" }).catch(unlessMissing));
+  const loaded = useLoad(() => callS3({ ...ask, method: "HEAD" }).catch(nullIfNotFound));
   const head = loaded.value;
   const folder = parentPrefix(key);
   const entry = { key, kind: "object", modified: null, versionId: null, isLatest: true } as const;

@@ -15,9 +15,9 @@ import {
   type Rule,
   type RuleDescription,
 } from "../api/rule-words.ts";
-import { callS3, putSetting, unlessMissing } from "../api/session.ts";
-import { Dialog, DialogButton, type Fields, fieldsOf } from "../parts/dialog.tsx";
-import { Await, Button, Field, Name, Problem, Section } from "../parts/elements.tsx";
+import { callS3, nullIfNotFound, putSetting } from "../api/session.ts";
+import { Dialog, DialogButton, type FormReader, fieldsOf } from "../parts/dialog.tsx";
+import { Await, Button, ErrorNotice, Field, SafeText, Section } from "../parts/elements.tsx";
 import { useLoad } from "../parts/state.ts";
 
 type Kind = {
@@ -31,7 +31,7 @@ type Kind = {
   readonly words: (rule: Rule) => RuleDescription;
   readonly form: JSX.Element;
   readonly verb: string;
-  ruleOf(field: Fields, bucket: string): Rule;
+  ruleOf(field: FormReader, bucket: string): Rule;
 };
 
 export const RULE_KINDS: readonly Kind[] = [
@@ -129,7 +129,7 @@ function RuleList(props: {
       {props.words.map(({ text, isRisky }, at) => (
         <div class={`note row ${isRisky ? "warn" : ""}`}>
           <p class="grow">
-            <Name text={text} />
+            <SafeText text={text} />
           </p>
           {props.remove && <Button label="Remove" onClick={() => props.remove?.(at)} />}
         </div>
@@ -139,7 +139,7 @@ function RuleList(props: {
 }
 
 async function settingOf(bucket: string, { name, root, list }: Kind): Promise<Rule> {
-  const answer = await callS3({ path: bucket, query: { [name]: "" } }).catch(unlessMissing);
+  const answer = await callS3({ path: bucket, query: { [name]: "" } }).catch(nullIfNotFound);
   if (answer === null) return { ...(root === null && { Version: "2012-10-17" }), [list]: [] };
   const text = answer.responseText;
   return root === null ? JSON.parse(text) : xmlToJson(readXml(text), root, SCHEMAS[root] ?? {});
@@ -207,7 +207,7 @@ function Editor({ bucket, kind, stored }: Props & { stored: string }): JSX.Eleme
         />
       </details>
       <h3>After saving</h3>
-      <Problem error={error} />
+      <ErrorNotice error={error} />
       {words && (
         <RuleList kind={kind} words={words} remove={(at) => setRules(rules.toSpliced(at, 1))} />
       )}

@@ -8,16 +8,16 @@ import {
   callAdmin,
   callS3,
   fetchXml,
+  nullIfNotFound,
   putSetting,
-  signedIn,
-  unlessMissing,
+  requireSession,
 } from "../api/session.ts";
-import { Confirm, Dialog, DialogButton, type Fields } from "../parts/dialog.tsx";
+import { Confirm, Dialog, DialogButton, type FormReader } from "../parts/dialog.tsx";
 import { Await, Breadcrumbs, Copyable, Field, PropertyList, Section } from "../parts/elements.tsx";
 import { navigateTo, useLoad } from "../parts/state.ts";
 import { totalText, useTotals } from "./buckets.tsx";
 import { versioningOf } from "./delete.tsx";
-import { auditOf } from "./history.tsx";
+import { fetchAudit } from "./history.tsx";
 import { RULE_KINDS, Rules } from "./rules.tsx";
 
 type Props = { readonly bucket: string };
@@ -69,7 +69,7 @@ function PublicAcl({ bucket }: Props): JSX.Element | null {
 function Size({ bucket }: Props): JSX.Element {
   const totals = useTotals(bucket);
   const savedBytes = totals.value?.quotaBytes;
-  const save = async (field: Fields): Promise<void> => {
+  const save = async (field: FormReader): Promise<void> => {
     const body = {
       bucket,
       quotaBytes: field("GiB") ? Math.round(Number(field("GiB")) * 2 ** 30) : null,
@@ -79,7 +79,7 @@ function Size({ bucket }: Props): JSX.Element {
     for (let isSet = false; !isSet; )
       ({ isSet } = await callAdmin<{ isSet: boolean }>("quota", body));
   };
-  const edit = signedIn().token !== null && (
+  const edit = requireSession().token !== null && (
     <DialogButton label="Set quota">
       <Dialog title="Set the quota" verb="Save" action={save}>
         <Field
@@ -141,7 +141,7 @@ function Versioning({ bucket }: Props): JSX.Element {
 }
 
 function Audit({ bucket }: Props): JSX.Element {
-  const loaded = useLoad(() => auditOf(bucket).catch(unlessMissing));
+  const loaded = useLoad(() => fetchAudit(bucket).catch(nullIfNotFound));
   const begin = (): Promise<unknown> => putSetting(bucket, "cairn-audit");
   const start = (
     <Confirm verb="Start audit" title={`Audit ${bucket}`} action={begin}>

@@ -3,9 +3,9 @@
  */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { signedIn, signIn } from "../api/session.ts";
+import { requireSession, signIn } from "../api/session.ts";
 import { useSubmit } from "../parts/dialog.tsx";
-import { Button, Field, Problem } from "../parts/elements.tsx";
+import { Button, ErrorNotice, Field } from "../parts/elements.tsx";
 import { navigateTo } from "../parts/state.ts";
 
 export const TOKEN_HINT =
@@ -18,7 +18,7 @@ export function SignIn(): JSX.Element {
       ? { token: field("token").trim() }
       : { accessKey: field("accessKey").trim(), secretKey: field("secretKey") };
     await signIn(login, field("keep") !== "");
-    const [first, ...others] = signedIn().grants;
+    const [first, ...others] = requireSession().grants;
     if (first === undefined || first.bucket === "*" || location.hash !== "") return;
     const { bucket, prefix } = first;
     if (others.every((each) => each.bucket === bucket && each.prefix === prefix))
@@ -44,7 +44,7 @@ export function SignIn(): JSX.Element {
           </>
         )}
         <Field label="Stay signed in when this tab reloads" name="keep" type="checkbox" />
-        <Problem error={error} />
+        <ErrorNotice error={error} />
         <Button label="Sign in" type="submit" class="main" disabled={isBusy} />
         <Button
           label={isAdmin ? "Use an access key" : "Use the admin token"}

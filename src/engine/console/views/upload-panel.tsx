@@ -10,7 +10,7 @@ import {
   type Upload,
   uploads,
 } from "../api/uploads.ts";
-import { Button, Name } from "../parts/elements.tsx";
+import { Button, SafeText } from "../parts/elements.tsx";
 
 const LISTED_MAX = 50;
 
@@ -70,9 +70,9 @@ export function UploadPanel(): JSX.Element | null {
       {[...running, ...failed, ...taken].slice(0, LISTED_MAX).map((upload) => (
         <div class="row">
           <p class="grow">
-            <Name text={upload.key} />
+            <SafeText text={upload.key} />
             <small class={upload.state === "failed" ? "bad" : ""}>
-              <Name text={stateText(upload)} />
+              <SafeText text={stateText(upload)} />
             </small>
           </p>
           {button("Cancel", [upload].filter(isUploadPending), cancelUpload)}
