@@ -6,7 +6,7 @@ import { EngineError, errorTable } from "../engine/base/errors.ts";
 import { nearestWord } from "../engine/base/nearest.ts";
 import { areas } from "../engine/sim/areas.ts";
 import { answerLine, type VerbCall } from "../engine/sim/scenario/grammar.ts";
-import { listLines } from "../engine/sim/scenario/help.ts";
+import { wrapList } from "../engine/sim/scenario/help.ts";
 import { Scenario } from "../engine/sim/scenario/script.ts";
 import { errorLine } from "../engine/sim/scenario/verbs.ts";
 import type { TypedLine } from "./pipe.ts";
@@ -159,9 +159,9 @@ export class LiveSession {
       firstWord,
     );
     return [
-      ...listLines("cluster", [...single, "trace"]),
+      ...wrapList("cluster", [...single, "trace"]),
       ...[...groups].flatMap(([group, members]) =>
-        listLines(`${group} …`, [...new Set(members.map((name) => name.split(" ")[1] ?? ""))]),
+        wrapList(`${group} …`, [...new Set(members.map((name) => name.split(" ")[1] ?? ""))]),
       ),
       "These are cairn's own commands, with the same options: try `help kv put`.",
       "Stepping, faults and undo need a simulated world: `cairn repl` without --live.",

@@ -9,9 +9,9 @@ import { PassThrough } from "node:stream";
 import { EngineError } from "../engine/base/errors.ts";
 import { escapeText } from "../engine/base/text.ts";
 import {
-  ANSWER_MARK,
   GrammarError,
   isContinuedLine,
+  OUTPUT_SEPARATOR,
   parseCalls,
   type VerbCall,
   withoutComment,
@@ -83,7 +83,7 @@ class LineLoop implements Disposable {
     });
     this.editor.on("history", (all: string[]) => {
       const [newest = ""] = all;
-      if (this.isSkipping || newest.trim() === ANSWER_MARK) all.shift();
+      if (this.isSkipping || newest.trim() === OUTPUT_SEPARATOR) all.shift();
       else save(newest);
       this.history = all;
     });
@@ -195,7 +195,7 @@ class LineLoop implements Disposable {
   /** The complete command that this input line ends. Null if the command continues, or the line has none. */
   private callOf(line: string): string | null {
     const typed = withoutComment(line).trim();
-    if (typed === ANSWER_MARK) this.isSkipping = true;
+    if (typed === OUTPUT_SEPARATOR) this.isSkipping = true;
     else if (line.trim() === "") this.isSkipping = false;
     if (this.isSkipping || typed === "") return null;
     const text = `${this.begun}${typed}`;

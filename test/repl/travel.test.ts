@@ -3,7 +3,7 @@ import { describe, expect, spyOn, test } from "bun:test";
 import { areas } from "../../src/engine/sim/areas.ts";
 import { svgOf } from "../../src/engine/sim/scenario/diagram-svg.ts";
 import { checkScript } from "../../src/engine/sim/scenario/script.ts";
-import { Causes } from "../../src/engine/sim/world/causes.ts";
+import { CausalLog } from "../../src/engine/sim/world/causes.ts";
 import { Checkpoint } from "../../src/engine/sim/world/checkpoint.ts";
 import { World } from "../../src/engine/sim/world/world.ts";
 import { InMemory } from "./in-memory.ts";
@@ -227,7 +227,7 @@ describe("why and diagram", () => {
   });
 
   test("old events are forgotten, and the others keep their numbers", () => {
-    const causes = new Causes({ nowMs: 0 });
+    const causes = new CausalLog({ nowMs: 0 });
     for (let n = 1; n <= 120_000; n++) causes.add(`event ${n}`, n - 1);
     expect(causes.last - causes.first).toBeLessThan(50_000);
     expect(causes.at(causes.first - 1)).toBeNull();

@@ -2,7 +2,7 @@
 import { expect } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import type { S3Settings } from "../../src/engine/s3/chunks/deps.ts";
-import { outcomeOf } from "../../src/engine/sim/s3/replies.ts";
+import { outcomeText } from "../../src/engine/sim/s3/replies.ts";
 import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 
@@ -28,7 +28,7 @@ export class Background extends S3Sim {
         this.clients.put(A, `${prefix}${from + at}`, bytes),
       );
       this.wait(asked);
-      expect(asked.filter((each) => !outcomeOf(each)?.startsWith("200"))).toEqual([]);
+      expect(asked.filter((each) => !outcomeText(each)?.startsWith("200"))).toEqual([]);
     }
     this.run(100);
   }
@@ -48,7 +48,7 @@ export class Background extends S3Sim {
     return ids.map((id) => {
       const asked = this.round(id, false, graceMs);
       this.wait([asked]);
-      return outcomeOf(asked);
+      return outcomeText(asked);
     });
   }
 

@@ -8,7 +8,7 @@ import { chunkPath, SEALED_FOLDER } from "../../src/engine/s3/chunks/storage/chu
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
 import { SimFiles } from "../../src/engine/sim/host/files.ts";
 import { smallKeysIn } from "../../src/engine/sim/s3/node.ts";
-import { outcomeOf } from "../../src/engine/sim/s3/replies.ts";
+import { outcomeText } from "../../src/engine/sim/s3/replies.ts";
 import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
 import { DAEMON } from "../../src/engine/sim/world/process.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
@@ -59,7 +59,7 @@ function bench(nodeCount = 3) {
   const put = (key: string): void => {
     const request = clients.put(A, key, 2_500);
     sim.wait([request]);
-    expect(outcomeOf(request)).toStartWith("200");
+    expect(outcomeText(request)).toStartWith("200");
   };
   const fill = (): void => {
     for (let at = 0; at < COUNT; at++) put(`k${at}`);
@@ -111,7 +111,7 @@ test("small chunks go to the data disks once the rows have format 5, and the ear
   ]);
   const get = sim.clients.get(C, "early0");
   sim.wait([get]);
-  expect([outcomeOf(get)?.slice(0, 3), node.table.store.suspects.size]).toEqual(["200", 0]);
+  expect([outcomeText(get)?.slice(0, 3), node.table.store.suspects.size]).toEqual(["200", 0]);
   sim.world.crashNode(C, "none");
   expect(sim.world.violations).toEqual([]);
 });

@@ -35,7 +35,7 @@ import {
 } from "../../src/engine/s3/metadata/schema.ts";
 import { s3Service } from "../../src/engine/s3/metadata/service.ts";
 import { countNextRows, INITIAL_USAGE, usageOf } from "../../src/engine/s3/metadata/usage.ts";
-import { referenceFault } from "../../src/engine/sim/s3/checkers.ts";
+import { checkReferences } from "../../src/engine/sim/s3/checkers.ts";
 import { type Answer, refused } from "../../src/engine/wire/messages.ts";
 import { DELETE, inBucket, Master, MEMBERS, PLAIN } from "./master.ts";
 
@@ -367,7 +367,7 @@ test("after any commands, references and counts are exact, and each key's newest
           while (items.length > 0) items.splice(0, master.run({ ...DELETE, items }).items.length);
         } else master.setVersioning(kind);
         const { rows } = master;
-        expect(referenceFault(rows)).toBeNull();
+        expect(checkReferences(rows)).toBeNull();
         expect(usageOf(rows, bucketId)).toEqual(countNextRows(rows, bucketId, "", INITIAL_USAGE));
         const newest = versionsIn(master).filter(
           ({ isLatest, head }) => isLatest && !head.isMarker,

@@ -7,7 +7,7 @@ import { PartList } from "../../src/engine/s3/metadata/manifest.ts";
 import { keyParts, PART_COUNT_MAX, prefixes } from "../../src/engine/s3/metadata/schema.ts";
 import { s3Service } from "../../src/engine/s3/metadata/service.ts";
 import { usageOf } from "../../src/engine/s3/metadata/usage.ts";
-import { referenceFault } from "../../src/engine/sim/s3/checkers.ts";
+import { checkReferences } from "../../src/engine/sim/s3/checkers.ts";
 import { DELETE_COUNT_MAX } from "../../src/engine/wire/s3-messages.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { DELETE, inBucket, Master, PLAIN } from "./master.ts";
@@ -151,13 +151,13 @@ test("uploads of 10,000 parts are completed, copied, replaced, deleted and abort
     items: ["one", "two", "copy"].map((key) => deletionOf(key)),
   });
   expectBounded();
-  expect(referenceFault(master.rows)).toBeNull();
+  expect(checkReferences(master.rows)).toBeNull();
   master.run({ kind: "abort", ...inBucket, key: "x", upload: fullUpload(master, "x").upload });
   expectBounded();
   const { upload, parts } = fullUpload(master, "y");
   master.run({ kind: "complete", ...PLAIN, key: "y", upload, parts: parts.slice(5_000, 5_001) });
   expectBounded();
-  expect(referenceFault(master.rows)).toBeNull();
+  expect(checkReferences(master.rows)).toBeNull();
   master.delete("y");
   for (const prefix of [prefixes.dropped, prefixes.part])
     for (let row = master.rows.first(prefix); row !== null; row = master.rows.first(prefix)) {

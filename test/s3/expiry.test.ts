@@ -8,7 +8,7 @@ import { commands, type S3Command } from "../../src/engine/s3/metadata/commands.
 import { DAY_MS } from "../../src/engine/s3/metadata/lifecycle.ts";
 import { listVersions } from "../../src/engine/s3/metadata/listing.ts";
 import { bucketOf } from "../../src/engine/sim/s3/cluster.ts";
-import { outcomeOf } from "../../src/engine/sim/s3/replies.ts";
+import { outcomeText } from "../../src/engine/sim/s3/replies.ts";
 import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { type Answer, refused, type WireRequest } from "../../src/engine/wire/messages.ts";
@@ -58,7 +58,7 @@ class Bucket extends S3Sim {
   yearsOff(via: NodeId): number {
     const asked = this.clients.put(via, "k", 0);
     this.wait([asked]);
-    expect(outcomeOf(asked)).toStartWith("200");
+    expect(outcomeText(asked)).toStartWith("200");
     return Math.round((this.versions()[0]!.modifiedMs - this.createdMs) / YEAR_MS) + 0;
   }
 
@@ -148,7 +148,7 @@ test("a date from before its bucket was made does not make an object or upload e
   expect(before[0]!.modifiedMs).toBeLessThan(bucket.createdMs - 300 * DAY_MS);
   const asked = bucket.expire(B);
   bucket.wait([asked]);
-  expect([outcomeOf(asked), bucket.versions()]).toEqual(["0 uploads expired", before]);
+  expect([outcomeText(asked), bucket.versions()]).toEqual(["0 uploads expired", before]);
 });
 
 test("a rule with a number of versions and no age keeps that many old versions", () => {

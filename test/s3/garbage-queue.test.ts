@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { GC_QUEUE_LAG_MAX } from "../../src/engine/s3/metadata/garbage.ts";
 import { keyParts, prefixes } from "../../src/engine/s3/metadata/schema.ts";
-import { outcomeOf } from "../../src/engine/sim/s3/replies.ts";
+import { outcomeText } from "../../src/engine/sim/s3/replies.ts";
 import { A, B, Background, C, FILE_BYTES } from "./background-bench.ts";
 import { Master, MEMBERS } from "./master.ts";
 
@@ -76,7 +76,7 @@ test("the chunk of a refused write goes in the next round, or after the next wal
   const refused = [A, B].map((via) => bench.clients.put(via, "once", FILE_BYTES, { isOnce: true }));
   bench.wait(refused);
   bench.run(1_000);
-  expect(refused.map((each) => outcomeOf(each)?.slice(0, 3)).sort()).toEqual(["200", "412"]);
+  expect(refused.map((each) => outcomeText(each)?.slice(0, 3)).sort()).toEqual(["200", "412"]);
   bench.restart(C);
   bench.run(15_000);
   bench.rounds();

@@ -4,7 +4,7 @@ import type { NodeId } from "../../src/engine/base/ids.ts";
 import { makeBlock } from "../../src/engine/s3/chunks/blocks.ts";
 import { SYNC_EVERY_BLOCKS } from "../../src/engine/s3/chunks/storage/chunks.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
-import { outcomeOf } from "../../src/engine/sim/s3/replies.ts";
+import { outcomeText } from "../../src/engine/sim/s3/replies.ts";
 import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
 import { DAEMON, type KeptOnCrash } from "../../src/engine/sim/world/process.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
@@ -51,7 +51,7 @@ function atEveryStep(size: number, fault: (sim: S3Sim) => void): void {
     const get = clients.get(C, "x");
     sim.wait([get]);
     expect(world.violations).toEqual([]);
-    expect(outcomeOf(get)).toMatch(isAnswered ? /^200/ : /^(200|404)/);
+    expect(outcomeText(get)).toMatch(isAnswered ? /^200/ : /^(200|404)/);
     for (const node of cluster.ids) {
       const stored = cluster.chunksAt(node);
       const isWhole = (id: string): boolean =>

@@ -14,7 +14,7 @@ import { auditOf } from "../../src/engine/s3/audit/trail.ts";
 import { lastS3Version, s3FormatOf } from "../../src/engine/s3/metadata/format.ts";
 import { settingOf } from "../../src/engine/s3/metadata/lifecycle.ts";
 import { presetRow, rowKeys } from "../../src/engine/s3/metadata/schema.ts";
-import { outcomeOf } from "../../src/engine/sim/s3/replies.ts";
+import { outcomeText } from "../../src/engine/sim/s3/replies.ts";
 import { A, B, Background, C } from "./background-bench.ts";
 import { randomBytes } from "./cluster.ts";
 
@@ -43,7 +43,7 @@ class Started extends Background {
         }),
       );
       this.wait(asked);
-      left = left.filter((_, at) => outcomeOf(asked[at]) !== "ok");
+      left = left.filter((_, at) => outcomeText(asked[at]) !== "ok");
       if (left.length === 0 || tries === triesMax) return left;
     }
   }
@@ -56,7 +56,7 @@ class Started extends Background {
         return JSON.stringify(yield* findStalePresets(deps, presets));
       });
       this.wait([asked]);
-      return { facts: { access: JSON.parse(outcomeOf(asked)) } };
+      return { facts: { access: JSON.parse(outcomeText(asked)) } };
     });
     return leftoverAccess({ nodes }).map(({ fix }) => /`cairn s3 (.*?)`/.exec(fix)[1]);
   }
@@ -76,7 +76,7 @@ class Started extends Background {
       return (yield* table.commit({ ...command, ...named })).error;
     });
     this.wait([asked]);
-    expect(outcomeOf(asked)).toBe("");
+    expect(outcomeText(asked)).toBe("");
   }
 
   traitsOf(name: string): string[] {

@@ -1,7 +1,7 @@
 /** Uploads, downloads and refills over long and thin links, and beside one slow store, in the simulator. */
 import { expect, test } from "bun:test";
 import { Future, immediateTask, spawn } from "../../src/engine/host/task.ts";
-import { ALL_MESSAGES } from "../../src/engine/sim/node/cluster.ts";
+import { WHOLE_NODE_WIRE } from "../../src/engine/sim/node/cluster.ts";
 import type { SimS3Request } from "../../src/engine/sim/s3/replies.ts";
 import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
 import { ScriptedPaxos } from "../../src/engine/sim/sync/scripted.ts";
@@ -16,7 +16,7 @@ const LONG = { mbitPerSecond: 400, delayMs: [50, 50] } as const;
 const THIN = { mbitPerSecond: 20 };
 
 function cluster() {
-  const paxos = new ScriptedPaxos({ ...ALL_MESSAGES, seed: 1, nodeCount: 3 });
+  const paxos = new ScriptedPaxos({ ...WHOLE_NODE_WIRE, seed: 1, nodeCount: 3 });
   const s3 = new S3Sim({ paxos, settings: {} });
   const { world } = paxos;
   const { clients } = s3;

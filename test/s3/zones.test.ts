@@ -5,7 +5,7 @@ import { isMisweighted, type Topology, zoneCount } from "../../src/engine/base/z
 import { DEFAULT_SETTINGS, type S3Deps } from "../../src/engine/s3/chunks/deps.ts";
 import { Placement, preferredNodes } from "../../src/engine/s3/chunks/placement.ts";
 import { chunkIdOf } from "../../src/engine/s3/metadata/schema.ts";
-import { outcomeOf } from "../../src/engine/sim/s3/replies.ts";
+import { outcomeText } from "../../src/engine/sim/s3/replies.ts";
 import { S3Sim } from "../../src/engine/sim/s3/simulation.ts";
 import { assignZonesRequest } from "../../src/engine/sim/seeds/zones.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
@@ -117,7 +117,7 @@ test("a write waits for the only store in another zone while that is slow, and n
   world.pauseNode(C);
   const slow = put();
   runFor(world, 3_000);
-  expect(outcomeOf(slow)).toBeNull();
+  expect(outcomeText(slow)).toBeNull();
   world.resumeNode(C);
   sim.wait([slow]);
   expect(holders()).toEqual(["abc"]);
@@ -134,7 +134,7 @@ test("a write that misses the other zone is refused while a store answers there,
     const statuses = (): Set<unknown> => {
       const puts = Array.from({ length: 12 }, put);
       sim.wait(puts);
-      return new Set(puts.map((each) => outcomeOf(each)?.slice(0, 3)));
+      return new Set(puts.map((each) => outcomeText(each)?.slice(0, 3)));
     };
     expect(statuses()).toEqual(new Set(["200", "503"]));
     expect(holders().every((each) => each.includes("e"))).toBe(lost.length === 1);

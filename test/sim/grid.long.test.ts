@@ -4,7 +4,7 @@
  */
 import { expect, test } from "bun:test";
 import { join } from "node:path";
-import { gridBoundaries, runGridCell } from "../../src/engine/sim/log/grid.ts";
+import { listCrashPoints, runCrashCase } from "../../src/engine/sim/log/grid.ts";
 import { rowsOf } from "../cmd/words-runner.ts";
 import { onlyComputes } from "../only-computes.ts";
 
@@ -36,7 +36,7 @@ test("after a crash of one node or all at sampled boundaries, the restarted run 
   expect(cells.filter(({ outcome, violation }) => outcome !== "ok" || violation !== null)).toEqual(
     [],
   );
-  const each = Math.ceil(gridBoundaries().length / EVERY);
+  const each = Math.ceil(listCrashPoints().length / EVERY);
   expect(summary).toMatchObject({
     event: "grid",
     area: "merge",
@@ -61,7 +61,7 @@ test("a grid split over several processes reports the same cells in the same ord
     at: string;
     reproduce: string;
   };
-  expect(cell).toEqual((({ at: _, ...rest }) => rest)(runGridCell(131, at, "node")) as object);
+  expect(cell).toEqual((({ at: _, ...rest }) => rest)(runCrashCase(131, at, "node")) as object);
   const replay = await grid(...reproduce.split(" ").slice(3));
   expect([event, replay.rows[0]]).toEqual(["cell", rows[30]]);
 });

@@ -1,6 +1,6 @@
 /** Slow links and counts for tests of three simulated nodes. */
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
-import { routesOf } from "../../src/engine/sim/scenario/slow-verb.ts";
+import { linksTouching } from "../../src/engine/sim/scenario/slow-verb.ts";
 import type { AnyWorld } from "../../src/engine/sim/world/any-world.ts";
 import type { LinkFaults } from "../../src/engine/sim/world/network.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
@@ -10,7 +10,7 @@ export const ALL = [A, B, C];
 export const MIB = 1_024 * 1_024;
 
 export function changeLinks(world: AnyWorld, ends: NodeId[], change: Partial<LinkFaults>): void {
-  for (const { from, to } of routesOf(ends, world.nodeIds()))
+  for (const { from, to } of linksTouching(ends, world.nodeIds()))
     world.network.changeLink(from, to, change);
 }
 

@@ -9,7 +9,7 @@ import { latchFile } from "../../src/engine/log/merge/files.ts";
 import { mayRead } from "../../src/engine/paxos/clients.ts";
 import { kvPutRequest, kvReadRequest } from "../../src/engine/sim/paxos/clients.ts";
 import { ReceiptProbe } from "../../src/engine/sim/rehearse/log.ts";
-import { routesOf } from "../../src/engine/sim/scenario/slow-verb.ts";
+import { linksTouching } from "../../src/engine/sim/scenario/slow-verb.ts";
 import { BURSTS } from "../../src/engine/sim/slow/bursts.ts";
 import { SlowCluster } from "../../src/engine/sim/slow/cluster.ts";
 import { ScriptedPaxos } from "../../src/engine/sim/sync/scripted.ts";
@@ -33,7 +33,7 @@ function store() {
 }
 
 function changeLinks(world, ends, change) {
-  for (const { from, to } of routesOf(ends, all)) world.network.changeLink(from, to, change);
+  for (const { from, to } of linksTouching(ends, all)) world.network.changeLink(from, to, change);
 }
 
 function outcomesOf(world, attempts, ms) {

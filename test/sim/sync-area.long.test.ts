@@ -6,7 +6,7 @@ import { areas } from "../../src/engine/sim/areas.ts";
 import { runPaxosSeed } from "../../src/engine/sim/paxos/seed.ts";
 import { parseCalls, parseScenario } from "../../src/engine/sim/scenario/grammar.ts";
 import { Scenario } from "../../src/engine/sim/scenario/script.ts";
-import { reproduceSeed, seedToBreak } from "../../src/engine/sim/seeds/seeds.ts";
+import { reproduceCommand, runSeedToBreak } from "../../src/engine/sim/seeds/seeds.ts";
 import { syncArea } from "../../src/engine/sim/sync/area.ts";
 import { runSyncSeed } from "../../src/engine/sim/sync/seed.ts";
 import { Stepper } from "../../src/engine/sim/world/stepper.ts";
@@ -112,20 +112,20 @@ describe("seeds", () => {
     const bounds = { nodeCount: 4, eventsMax: 300 };
     const counts: number[] = [];
     syncArea.runSeed?.(2, { ...bounds, onWorld: (world) => counts.push(world.nodeIds().length) });
-    expect([counts, reproduceSeed(syncArea, 2, bounds)]).toEqual([
+    expect([counts, reproduceCommand(syncArea, 2, bounds)]).toEqual([
       [4, 4],
       "cairn sim run --area sync --seed 2 --nodes 4 --events 300",
     ]);
   });
 
   test("a seed stops where it meets a break, and is the same run up to there", () => {
-    const stop = seedToBreak(syncArea, 2, "mark hold.active");
+    const stop = runSeedToBreak(syncArea, 2, "mark hold.active");
     expect(stop?.trace.filter((line) => line.includes("[hold.active]"))).toHaveLength(1);
     expect(stop?.queue.length).toBeGreaterThan(3);
-    expect(seedToBreak(syncArea, 2, "mark hold.active")).toEqual(stop);
-    expect(seedToBreak(syncArea, 2, "mark sync.disk-full", { eventsMax: 50 })).toBeNull();
-    expect(() => seedToBreak(syncArea, 2, "mark nothing.such")).toThrow("unknown mark");
-    expect(() => seedToBreak(syncArea, 2, "SYNC(c,joined)", { eventsMax: 500 })).toThrow(
+    expect(runSeedToBreak(syncArea, 2, "mark hold.active")).toEqual(stop);
+    expect(runSeedToBreak(syncArea, 2, "mark sync.disk-full", { eventsMax: 50 })).toBeNull();
+    expect(() => runSeedToBreak(syncArea, 2, "mark nothing.such")).toThrow("unknown mark");
+    expect(() => runSeedToBreak(syncArea, 2, "SYNC(c,joined)", { eventsMax: 500 })).toThrow(
       "conditions need a scenario",
     );
   });

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { prng } from "../../src/engine/base/prng.ts";
-import { VolumeAudit } from "../../src/engine/sim/volume/audit.ts";
+import { FinalVolumeCheck } from "../../src/engine/sim/volume/audit.ts";
 import { VolumeCluster } from "../../src/engine/sim/volume/cluster.ts";
 import { injectBitRot } from "../../src/engine/sim/volume/rot.ts";
 import { Workload } from "../../src/engine/sim/volume/workload.ts";
@@ -27,7 +27,7 @@ function newVolume(cluster: VolumeCluster, name: string, blocks: number) {
   const regions = [{ first: 0, count: 8 }];
   const setting = { cluster, map, rng: prng(1), regions, visited: { first: 100, count: 1 } };
   const workload = new Workload({ ...setting, keepsAnswered: false });
-  const audit = new VolumeAudit(cluster, map, workload, new Set());
+  const audit = new FinalVolumeCheck(cluster, map, workload, new Set());
   const write = (first: number, count: number): unknown =>
     audit.succeed({ ...workload.writeOf({ first, count }), isFua: true });
   audit.awaitWhole();

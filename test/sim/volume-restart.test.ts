@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { prng } from "../../src/engine/base/prng.ts";
-import { VolumeAudit } from "../../src/engine/sim/volume/audit.ts";
+import { FinalVolumeCheck } from "../../src/engine/sim/volume/audit.ts";
 import { VolumeCluster } from "../../src/engine/sim/volume/cluster.ts";
 import { Workload } from "../../src/engine/sim/volume/workload.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
@@ -29,7 +29,7 @@ test("segments are recycled only when the state that frees them is durable", () 
     keepsAnswered: false,
   };
   const workload = new Workload(setting);
-  const audit = new VolumeAudit(cluster, map, workload, new Set());
+  const audit = new FinalVolumeCheck(cluster, map, workload, new Set());
   const files = world.filesOf(a);
   const write = (): unknown => audit.succeed({ ...workload.writeOf(range), isFua: true });
   const isWritingState = (): boolean => files.isUnsynced("v/state.0");

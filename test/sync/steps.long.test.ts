@@ -5,7 +5,7 @@
  */
 import { describe, expect, test } from "bun:test";
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
-import type { Boundary } from "../../src/engine/sim/world/process.ts";
+import type { CrashBoundary } from "../../src/engine/sim/world/process.ts";
 import { STOP_AND_WAIT_LIMITS } from "../../src/engine/sync/state.ts";
 import { onlyComputes } from "../only-computes.ts";
 import { type Options, SyncCluster } from "./sync-cluster.ts";
@@ -50,7 +50,7 @@ for (const [profile, options] of [
   ["differences, from the top of a tree", { ...DELTA, treeRowsMax: 16 }],
 ] satisfies [string, Options][])
   describe(profile, () => {
-    const boundaries: Boundary[] = [];
+    const boundaries: CrashBoundary[] = [];
     runWith(options, ({ world }) => {
       world.onBoundary = (at) =>
         void (at.when === "after" && world.nowMs < 3_000 && boundaries.push(at));

@@ -8,7 +8,7 @@ import { nextBelow, pickRandom, prng } from "../../src/engine/base/prng.ts";
 import { PaxosCheckers } from "../../src/engine/sim/paxos/checkers.ts";
 import { kvDeleteRequest, kvPutRequest, PaxosClients } from "../../src/engine/sim/paxos/clients.ts";
 import { PaxosCluster } from "../../src/engine/sim/paxos/world.ts";
-import { watchSync } from "../../src/engine/sim/sync/watch.ts";
+import { syncCheckersFor } from "../../src/engine/sim/sync/watch.ts";
 import { diffDisks } from "../../src/engine/sim/world/disk.ts";
 import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { treeIterate } from "../../src/engine/store/tree.ts";
@@ -48,7 +48,7 @@ export function runTrimLong(nodes: 3 | 5, virtualMs: number, seed: number): Trim
   });
   const { world } = cluster;
   const checkers = new PaxosCheckers(cluster);
-  const watched = watchSync(cluster);
+  const watched = syncCheckersFor(cluster);
   const clients = new PaxosClients(cluster, checkers);
   world.check = () => checkers.check() ?? clients.check() ?? watched.check();
   cluster.startNodes();

@@ -1,6 +1,6 @@
 /** A mirror that is slow but keeps acking. Sizes and rates are a small part of the real ones. */
 import { expect, test } from "bun:test";
-import { ALL_MESSAGES } from "../../src/engine/sim/node/cluster.ts";
+import { WHOLE_NODE_WIRE } from "../../src/engine/sim/node/cluster.ts";
 import { ScriptedPaxos } from "../../src/engine/sim/sync/scripted.ts";
 import { AttachedClient } from "../../src/engine/sim/volume/attached.ts";
 import { sectorsOf } from "../../src/engine/sim/volume/connection.ts";
@@ -19,7 +19,7 @@ const THIN = { mbitPerSecond: 0.25 };
 
 /** The owner and its client are on a. */
 function volumeWith(changes: Partial<VolumeLimits> = {}, writeQuorum = 2) {
-  const paxos = new ScriptedPaxos({ ...ALL_MESSAGES, seed: 1, nodeCount: 3 });
+  const paxos = new ScriptedPaxos({ ...WHOLE_NODE_WIRE, seed: 1, nodeCount: 3 });
   const limits = { ...VOLUME_LIMITS, ...SCALED, ...changes };
   const scenario = new ScriptedVolumes({ paxos, limits });
   const { map, history } = scenario.create({

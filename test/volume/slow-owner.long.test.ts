@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { allOf } from "../../src/engine/host/task.ts";
-import { ALL_MESSAGES } from "../../src/engine/sim/node/cluster.ts";
+import { WHOLE_NODE_WIRE } from "../../src/engine/sim/node/cluster.ts";
 import { ScriptedPaxos } from "../../src/engine/sim/sync/scripted.ts";
 import { AttachedClient } from "../../src/engine/sim/volume/attached.ts";
 import { sectorsOf } from "../../src/engine/sim/volume/connection.ts";
@@ -19,7 +19,7 @@ onlyComputes();
 
 /** The leader is a. The owner is c, and a is next in line. */
 function volume(limits = VOLUME_LIMITS) {
-  const paxos = new ScriptedPaxos({ ...ALL_MESSAGES, seed: 1, nodeCount: 3 });
+  const paxos = new ScriptedPaxos({ ...WHOLE_NODE_WIRE, seed: 1, nodeCount: 3 });
   const scenario = new ScriptedVolumes({ paxos, limits });
   const draft = { name: "v", sizeBytes: 8 * MIB, answer: "window", on: [C, A, B] };
   const { map, history } = scenario.create(draft);

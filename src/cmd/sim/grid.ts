@@ -7,21 +7,21 @@
 import { availableParallelism } from "node:os";
 import { EngineError } from "../../engine/base/errors.ts";
 import { helperEnvironment, selfCommand } from "../../engine/node/os/self.ts";
-import type { GridCell, GridScope } from "../../engine/sim/log/grid.ts";
+import type { CrashCase, CrashScope } from "../../engine/sim/log/grid.ts";
 import { command } from "../cli/spec.ts";
 
 /** Crash points per child process: about five seconds of work, so little is lost when the command is stopped. */
 const CELLS_A_JOB = 48;
-const SCOPES: readonly GridScope[] = ["node", "cluster"];
+const SCOPES: readonly CrashScope[] = ["node", "cluster"];
 
 type Range = {
-  readonly scope: GridScope;
+  readonly scope: CrashScope;
   readonly from: number;
   /** The end of the range, inclusive. */
   readonly to: number;
   readonly every: number;
 };
-type CellLine = GridCell & { readonly event: "cell"; readonly reproduce: string };
+type CellLine = CrashCase & { readonly event: "cell"; readonly reproduce: string };
 
 export const simGrid = command({
   name: "sim grid",
@@ -55,11 +55,11 @@ export const simGrid = command({
     "cairn sim grid merge --scope node --from 117 --to 117",
   ],
   async run(ctx) {
-    const { gridBoundaries, boundaryText } = await import("../../engine/sim/log/grid.ts");
+    const { listCrashPoints, boundaryText } = await import("../../engine/sim/log/grid.ts");
     const { scope, from, every, to: last } = ctx.options;
     if (ctx.args.area !== "merge")
       throw new EngineError("NOT_FOUND", `grid ${ctx.args.area}: only merge has a crash grid`);
-    const at = gridBoundaries().map(boundaryText);
+    const at = listCrashPoints().map(boundaryText);
     const to = last ?? at.length;
     if (from < 1 || to < from || to > at.length || every < 1)
       throw new EngineError(
@@ -135,9 +135,9 @@ async function* cellsHere(
   at: readonly string[],
   signal: AbortSignal,
 ): AsyncIterable<CellLine> {
-  const { runGridCell } = await import("../../engine/sim/log/grid.ts");
+  const { runCrashCase } = await import("../../engine/sim/log/grid.ts");
   for (let boundary = from; boundary <= to && !signal.aborted; boundary += every) {
-    const cell = runGridCell(boundary, at[boundary - 1] ?? "", scope);
+    const cell = runCrashCase(boundary, at[boundary - 1] ?? "", scope);
     yield {
       event: "cell",
       ...cell,

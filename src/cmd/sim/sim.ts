@@ -215,8 +215,8 @@ type SeedToStop = {
 };
 
 async function seedToStop(ctx: Answering, { area, seed, bounds, what }: SeedToStop): Promise<void> {
-  const { seedToBreak } = await import("../../engine/sim/seeds/seeds.ts");
-  const stop = seedToBreak(area, seed, what, bounds);
+  const { runSeedToBreak } = await import("../../engine/sim/seeds/seeds.ts");
+  const stop = runSeedToBreak(area, seed, what, bounds);
   if (stop === null)
     throw new EngineError(
       "NOT_FOUND",
@@ -234,7 +234,7 @@ type SeedRun = SeedBounds & { readonly area: Area; readonly seed: number };
 
 async function shrink(ctx: Answering, { area, ...wanted }: SeedRun): Promise<void> {
   const { printActions, shrinkSeed } = await import("../../engine/sim/seeds/shrink.ts");
-  const { reproduceSeed } = await import("../../engine/sim/seeds/seeds.ts");
+  const { reproduceCommand } = await import("../../engine/sim/seeds/seeds.ts");
   const between = async (left: number, tries: number): Promise<void> => {
     ctx.logLine(`${left} actions, ${tries} tries`);
     await turn();
@@ -245,7 +245,7 @@ async function shrink(ctx: Answering, { area, ...wanted }: SeedRun): Promise<voi
     throw new EngineError("NOT_FOUND", `${area.name} seed ${wanted.seed} breaks no invariant`);
   const { actionCount: deedCount, actions: deeds, ...rest } = shrunk; // the released JSON keys
   const { invariant, at, tries } = rest;
-  const reproduce = `${reproduceSeed(area, wanted.seed, wanted)} --deeds ${printActions(deeds)}`;
+  const reproduce = `${reproduceCommand(area, wanted.seed, wanted)} --deeds ${printActions(deeds)}`;
   const text = `seed ${wanted.seed}: ${invariant}\n  ${deeds.length} of ${deedCount} actions are left after ${tries} tries; it breaks at event ${at.shrunk}, before at ${at.whole}\n  ${reproduce}`;
   await ctx.answer(
     { event: "shrunk", area: area.name, ...rest, deedCount, deeds, reproduce },
@@ -258,9 +258,9 @@ async function playActions(
   ctx: Answering,
   { area, deeds, ...wanted }: SeedRun & { readonly deeds: string },
 ): Promise<void> {
-  const { actionsToStop, parseActions } = await import("../../engine/sim/seeds/shrink.ts");
+  const { replayToViolation, parseActions } = await import("../../engine/sim/seeds/shrink.ts");
   const { seed } = wanted;
-  const stop = actionsToStop(area, wanted, parseActions(deeds));
+  const stop = replayToViolation(area, wanted, parseActions(deeds));
   if (stop === null) {
     await ctx.answer(
       { event: "deeds", area: area.name, seed, violation: null },

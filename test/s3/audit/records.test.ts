@@ -29,7 +29,7 @@ import {
   rowKeys,
   stampId,
 } from "../../../src/engine/s3/metadata/schema.ts";
-import { listedIn } from "../../../src/engine/sim/s3/audit.ts";
+import { listAllVersions } from "../../../src/engine/sim/s3/audit.ts";
 import { DELETE, inBucket, Master } from "../master.ts";
 
 const seedOf = (byte: number) => new Uint8Array(32).fill(byte);
@@ -233,7 +233,7 @@ test("a version is adopted once, only while it is there, and again after a resta
   ]);
   const ops = () => recordsOf(master).map(({ op, key = "" }) => `${op} ${key}`.trim());
   expect(ops()).toEqual(["start", "put b", "delete c", "adopt a", "ready"]);
-  compare(auditorOf(textsOf(master)), listedIn(master.rows, bucketId));
+  compare(auditorOf(textsOf(master)), listAllVersions(master.rows, bucketId));
   start(master, idOf(2), ID);
   expect([adopt(ID, true), adopt(idOf(2), false)]).toEqual(["OperationAborted", ""]);
   expect(ops().slice(5)).toEqual(["end", "start", "adopt a"]);
@@ -251,7 +251,7 @@ test("whatever clients do, the records add up to the listing", () => {
         else if (kind === 3) master.setVersioning(pick % 2 === 0 ? "Enabled" : "Suspended");
         else master.delete(key, kind === 4 ? "null" : stampId(stamps[pick % stamps.length]!));
       const auditor = auditorOf(textsOf(master));
-      const listing = listedIn(master.rows, bucketId);
+      const listing = listAllVersions(master.rows, bucketId);
       compare(auditor, listing);
       expect(auditor.known.all().length).toBe(listing.length);
     }),
@@ -263,7 +263,7 @@ function history() {
   const master = audited();
   master.setVersioning("Enabled");
   for (const key of ["a", "a", "b"]) master.put(key, { digests });
-  return { master, texts: textsOf(master), listing: listedIn(master.rows, bucketId) };
+  return { master, texts: textsOf(master), listing: listAllVersions(master.rows, bucketId) };
 }
 
 test("the auditor names a record that is dropped, moved, rewritten or impossible", () => {
@@ -306,7 +306,7 @@ test("a write during the listing excuses only its own version", () => {
   master.put("a", { digests });
   auditor.addRecord(textsOf(master).at(-1)!);
   compare(auditor, listing);
-  compare(auditor, listedIn(master.rows, bucketId));
+  compare(auditor, listAllVersions(master.rows, bucketId));
   expect(() =>
     compare(
       auditor,

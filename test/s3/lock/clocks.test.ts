@@ -11,7 +11,7 @@ import {
   rowKeys,
   versionIdOf,
 } from "../../../src/engine/s3/metadata/schema.ts";
-import { outcomeOf } from "../../../src/engine/sim/s3/replies.ts";
+import { outcomeText } from "../../../src/engine/sim/s3/replies.ts";
 import { S3Sim } from "../../../src/engine/sim/s3/simulation.ts";
 import { runFor } from "../../../src/engine/sim/world/steer.ts";
 import { DELETE, PLAIN } from "../master.ts";
@@ -90,7 +90,7 @@ class Vault extends S3Sim {
       }
     });
     this.wait([asked]);
-    return outcomeOf(asked);
+    return outcomeText(asked);
   }
 }
 

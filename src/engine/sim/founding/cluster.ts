@@ -22,17 +22,17 @@ import { JOIN_KINDS } from "../scenario/words.ts";
 import { ScriptedPaxos } from "../sync/scripted.ts";
 import { DAEMON } from "../world/process.ts";
 import {
-  configOf,
   type DataDisk,
-  JOIN,
+  JOIN_PROCESS,
   type JoinDirectory,
   type JoinMachine,
   JoinProcess,
+  joinConfigOf,
 } from "./join.ts";
 import { describeJoin, type JoinConfig, joinWire, shortenIds } from "./messages.ts";
 
 /** The address of a second node with a member's name. */
-export const TWIN = "x" as NodeId;
+export const TWIN_ADDRESS = "x" as NodeId;
 
 export type FoundingOptions = Omit<PaxosWorldOptions, "recording"> & {
   /** Every disk begins as a copy of the output of `node init`. */
@@ -63,14 +63,16 @@ export class FoundingCluster extends ScriptedPaxos {
     const { world } = this;
     this.listenMs = listenMs;
     const disks = this.members.map(({ id, birth }) => ({ name: id, birth: birth.toHex() }));
-    this.prepared = isPrepared ? configOf(disks) : null;
+    this.prepared = isPrepared ? joinConfigOf(disks) : null;
     for (const id of this.nodeIds) {
       this.putDirectory(id, super.birthOf(id));
       world.node(id).services.delete(DAEMON);
       this.setJoin(id, () => this.machineOf(id, id, this.peersOf(id)));
     }
     world.courier.serviceOf = ({ kind, server }) =>
-      JOIN_KINDS.includes(kind) || this.joinOf(server)?.isListening === true ? JOIN : DAEMON;
+      JOIN_KINDS.includes(kind) || this.joinOf(server)?.isListening === true
+        ? JOIN_PROCESS
+        : DAEMON;
     world.addCheck(() => this.checkDirectories() ?? this.checkMap());
   }
 
@@ -84,7 +86,7 @@ export class FoundingCluster extends ScriptedPaxos {
 
   /** The node's `join` process, or null while the node is down. */
   joinOf(id: NodeId): JoinProcess | null {
-    return (this.world.running(id, JOIN)?.core as JoinProcess | undefined) ?? null;
+    return (this.world.running(id, JOIN_PROCESS)?.core as JoinProcess | undefined) ?? null;
   }
 
   /** Whether the disk has promised a ballot or has a version. */
@@ -129,12 +131,12 @@ export class FoundingCluster extends ScriptedPaxos {
   /** Starts an empty node called `name` at another address. Its own `--peers` may list that address. */
   startTwin(name: NodeId, listsItself: boolean): void {
     const { world } = this;
-    if (!world.nodes.has(TWIN)) world.addNode(TWIN, {});
-    if (this.joinOf(TWIN) !== null) world.crashNode(TWIN);
-    this.putDirectory(TWIN, this.freshBirth(TWIN));
-    const peers = this.peersOf(name).set(name, listsItself ? TWIN : name);
-    this.setJoin(TWIN, () => this.machineOf(TWIN, name, peers));
-    world.startNode(TWIN);
+    if (!world.nodes.has(TWIN_ADDRESS)) world.addNode(TWIN_ADDRESS, {});
+    if (this.joinOf(TWIN_ADDRESS) !== null) world.crashNode(TWIN_ADDRESS);
+    this.putDirectory(TWIN_ADDRESS, this.freshBirth(TWIN_ADDRESS));
+    const peers = this.peersOf(name).set(name, listsItself ? TWIN_ADDRESS : name);
+    this.setJoin(TWIN_ADDRESS, () => this.machineOf(TWIN_ADDRESS, name, peers));
+    world.startNode(TWIN_ADDRESS);
   }
 
   /** Whether the cluster has an address for this name, so that it must refuse a second node of that name. */
@@ -227,7 +229,7 @@ export class FoundingCluster extends ScriptedPaxos {
         monotonicMs: () => this.monotonicMs(address),
         isDiskPaused: () => false,
       });
-    world.setService(address, JOIN, start as never);
+    world.setService(address, JOIN_PROCESS, start as never);
   }
 
   private machineOf(address: NodeId, name: NodeId, peers: JoinMachine["peers"]): JoinMachine {
@@ -240,7 +242,7 @@ export class FoundingCluster extends ScriptedPaxos {
       listenMs: this.listenMs,
       newBirth: () => this.freshBirth(address),
       openReplica: () => {
-        if (address !== TWIN && !this.isUp(name))
+        if (address !== TWIN_ADDRESS && !this.isUp(name))
           this.world.startProcess(name, DAEMON, this.start(name));
       },
       store: (config) => this.storeOf(name, config),
@@ -275,10 +277,10 @@ export class FoundingCluster extends ScriptedPaxos {
         return `F1 ${first} and ${id} have the configs of different clusters`;
       if (this.pastCluster !== null && config.cluster !== this.pastCluster)
         return `F5 ${id} has founded a second cluster, after the disks of the first were lost`;
-      if (id === TWIN) return "F3 a second node with a member's name was admitted";
+      if (id === TWIN_ADDRESS) return "F3 a second node with a member's name was admitted";
       if (!this.isUp(id) || this.world.running(id, DAEMON)?.stepCount !== 0) continue;
       if (this.spent.has(birth.toHex())) return `F2 ${id} runs with the birth of a lost disk`;
-      const founded = configOf(config.voters.map((each) => ({ ...each, name: each.id })));
+      const founded = joinConfigOf(config.voters.map((each) => ({ ...each, name: each.id })));
       if (hasBirth(config, birth) && founded.cluster !== config.cluster)
         return `F4 ${id} may vote without a store, among other voters than the founders`;
     }

@@ -20,7 +20,7 @@ import { type DiskStage, PreparedStart } from "../../operations/join/prepared.ts
 import type { FounderReport, PollRound } from "../../paxos/founding.ts";
 import { type Answer, refusalError, refused, type WireRequest } from "../../wire/messages.ts";
 import { type HostRequestEvent, SimHost, type SimHostOptions } from "../host/host.ts";
-import { digest } from "../paxos/world.ts";
+import { sha256OfText } from "../paxos/world.ts";
 import {
   type EnterRequest,
   type JoinAnswer,
@@ -54,7 +54,7 @@ export type JoinMachine = {
   store(config: JoinConfig): Pick<Admitter, "map" | "row" | "listed" | "isFounder">;
 };
 
-export const JOIN = "join";
+export const JOIN_PROCESS = "join";
 const HELLO_MS = 2_000;
 /** The timeout of a join request: a third of the real value, so that two members more often handle one request. */
 const ENTER_MS = 5_000;
@@ -65,22 +65,22 @@ const DATA_DIR = "/data";
 const NO_EVENTS: Events = { info() {}, warn() {}, error() {} };
 
 function keysOf(birth: Uint8Array) {
-  const key = digest(birth.toHex());
+  const key = sha256OfText(birth.toHex());
   return { key, cosignerKey: key, receiptKey: key };
 }
 
-export function configOf(disks: readonly { name: string; birth: string }[]): JoinConfig {
+export function joinConfigOf(disks: readonly { name: string; birth: string }[]): JoinConfig {
   const voters = disks.map(({ name, birth }, at) => ({
     id: name as NodeId,
     number: founderSettings(at).number,
     birth,
   }));
-  const cluster = digest(JSON.stringify(voters)).slice(0, 8).toHex();
+  const cluster = sha256OfText(JSON.stringify(voters)).slice(0, 8).toHex();
   return { cluster, voters, listed: voters.map(({ id }) => id) };
 }
 
 export class JoinProcess extends SimHost<JoinRequest> {
-  override readonly name = JOIN;
+  override readonly name = JOIN_PROCESS;
   /** The state of the first start, or null if the directory was not empty when the process started. */
   newcomer: Newcomer<FounderReport, JoinConfig> | null = null;
   private readonly machine: JoinMachine;
@@ -90,7 +90,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
   private callers: RecentCallers | null = null;
 
   constructor(machine: JoinMachine, options: Omit<SimHostOptions<JoinRequest>, "inner">) {
-    super(JOIN, { ...options, inner: { name: JOIN, step: () => [] } });
+    super(JOIN_PROCESS, { ...options, inner: { name: JOIN_PROCESS, step: () => [] } });
     this.machine = machine;
   }
 
@@ -236,7 +236,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
   }
 
   private found(round: PollRound, own: FounderReport): JoinConfig {
-    const config = configOf(foundersIn(round, this.machine.name, own));
+    const config = joinConfigOf(foundersIn(round, this.machine.name, own));
     this.mark("founding.founds", `founds cluster ${config.cluster}`);
     return config;
   }
@@ -249,7 +249,7 @@ export class JoinProcess extends SimHost<JoinRequest> {
       const address = { peer: at, log: at, admin: at };
       const disk = Uint8Array.fromHex(birth);
       yield* admitApplicant(admitter, { id, birth: disk, ...keysOf(disk), address });
-      const unused = digest(`unused ${birth}`).slice(0, 8);
+      const unused = sha256OfText(`unused ${birth}`).slice(0, 8);
       const voters = votersForJoiner(admitter, id, unused).map((each) => ({
         id: each.id,
         number: each.number,

@@ -22,10 +22,10 @@ import {
   type SeedPart,
   storesEqual,
 } from "../seeds/seed-run.ts";
-import { drawMembers } from "../sync/seed.ts";
+import { randomPaxosOptions } from "../sync/seed.ts";
 import { runFor } from "../world/steer.ts";
-import { FoundingCluster, TWIN } from "./cluster.ts";
-import { JOIN } from "./join.ts";
+import { FoundingCluster, TWIN_ADDRESS } from "./cluster.ts";
+import { JOIN_PROCESS } from "./join.ts";
 
 const SEED_EVENTS = 4_000;
 const FAULTS = [
@@ -64,7 +64,7 @@ export function runFoundingSeed(seed: number, how: SeedOptions = {}): SeedReport
   const drawnCount = nextChance(rng, 0.65) ? 3 : 5;
   const losesFounders = nextChance(rng, 0.25);
   const cluster = new FoundingCluster({
-    ...drawMembers(seed, rng, false),
+    ...randomPaxosOptions(seed, rng, false),
     nodeCount: how.nodeCount ?? drawnCount,
     spareCount: nextBelow(rng, 3),
     keepCount: nextChance(rng, 0.5) ? KEEP_COUNT : 2 ** 30,
@@ -203,7 +203,7 @@ class FoundingPart implements SeedPart {
         break;
       case "trap":
         world.crashAt({
-          process: JOIN,
+          process: JOIN_PROCESS,
           kind: "mark",
           what: pickRandom(rng, STEPS),
           keep: "random",
@@ -232,7 +232,7 @@ class FoundingPart implements SeedPart {
         const name = pickRandom(rng, nodeIds);
         if (cluster.prepared !== null || !cluster.hasAddress(name)) break;
         cluster.startTwin(name, nextChance(rng, 0.5));
-        world.network.cut(TWIN, name); // Otherwise the duplicate detects the original and exits.
+        world.network.cut(TWIN_ADDRESS, name); // Otherwise the duplicate detects the original and exits.
       }
     }
   }

@@ -7,7 +7,7 @@ import type { ClientCall } from "../world/process.ts";
 import type { MergeCheckers } from "./checkers.ts";
 import type { MergeReply } from "./world.ts";
 
-export class MergeAdds {
+export class AddTracker {
   private readonly checkers: MergeCheckers;
   private readonly open: ClientCall<MergeReply>[] = [];
 

@@ -30,8 +30,8 @@ import { runMergeSeed } from "./seed.ts";
 import { type MergeSim, mergeVerbs } from "./verbs.ts";
 import { runWitnessSeed } from "./witness-seed.ts";
 import { witnessVerbs } from "./witness-verbs.ts";
-import type { WitnessShape } from "./witnesses.ts";
-import { type MergeShape, REGISTER_NODE } from "./world.ts";
+import type { WitnessCounts } from "./witnesses.ts";
+import { type LogTopology, REGISTER_NODE } from "./world.ts";
 
 /** The largest initial log. Larger logs are built by a scenario's own rounds, or by a campaign. */
 const SIZE_MAX = 100_000;
@@ -57,7 +57,7 @@ const promotionRoles: Roles = {
   isPromotable: true,
 };
 
-function witnessShape(words: VerbArgs): WitnessShape {
+function witnessShape(words: VerbArgs): WitnessCounts {
   const count = words.count("witnesses", 3);
   const needed = words.count("needed", Math.min(2, count));
   if (needed < 1 || needed > count || count > WITNESS_COUNT_MAX)
@@ -66,7 +66,7 @@ function witnessShape(words: VerbArgs): WitnessShape {
 }
 
 /** Reads the roles and quorums of a `world` line. */
-export function shapeOf(words: VerbArgs, absent: Roles): MergeShape {
+export function readLogRoles(words: VerbArgs, absent: Roles): LogTopology {
   const storages = words.nodes("storage", absent.storage).sort();
   const [primary, ...others] = words.nodes("primary", absent.primary);
   const secondaries = words.nodes("secondaries", absent.secondaries).sort();
@@ -113,7 +113,7 @@ export function shapeOf(words: VerbArgs, absent: Roles): MergeShape {
 const makeWorld =
   (absent: Roles) =>
   (words: VerbArgs): MergeSim => {
-    const shape = shapeOf(words, absent);
+    const shape = readLogRoles(words, absent);
     const size = words.count("size", 0);
     const seed = words.count("seed", 1);
     const isBare = words.oneOf("init", ["yes", "no"], "yes") === "no";

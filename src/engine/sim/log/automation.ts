@@ -15,9 +15,9 @@ import { logAddRefusal } from "../../operations/members/settings.ts";
 import { refused } from "../../wire/messages.ts";
 import type { Operations } from "../operations/operations.ts";
 import type { RunningNode } from "../operations/running-node.ts";
-import { DAEMON, LOG } from "../world/process.ts";
+import { DAEMON, LOG_PROCESS } from "../world/process.ts";
 import { isRebuilding } from "./log-files.ts";
-import { REPAIR } from "./repair.ts";
+import { REPAIR_PROCESS } from "./repair.ts";
 import { type LogTaskLevel, RunningLog } from "./running-log.ts";
 import type { MergeCluster, MergeProcess } from "./world.ts";
 
@@ -80,7 +80,7 @@ export class LogAutomation {
   /** Whether no repair runs, so that a checkpoint can be taken. */
   get isAtRest(): boolean {
     const { world, nodeIds } = this.cluster;
-    return nodeIds.every((id) => world.running(id, REPAIR) === null);
+    return nodeIds.every((id) => world.running(id, REPAIR_PROCESS) === null);
   }
 
   /** Turns automation on or off. A merge step that is running still finishes. */
@@ -160,9 +160,9 @@ export class LogAutomation {
     if (name === DAEMON) stoppedLogs.delete(node);
     // On a real node, the log's core and its repairs are parts of the daemon.
     const log = this.startedAt(node);
-    if (name === REPAIR && end?.kind !== "done")
+    if (name === REPAIR_PROCESS && end?.kind !== "done")
       log?.fail(new EngineError("FAILED", "the repair of its log was stopped"));
-    if (name !== LOG || !this.isOn || end?.kind !== "halted") return;
+    if (name !== LOG_PROCESS || !this.isOn || end?.kind !== "halted") return;
     if (end.code === "STORE_CORRUPT") log?.scrubber.found(end.detail);
     else if (end.code !== "BROKEN_INVARIANT") log?.fail(new EngineError(end.code, end.detail));
   }

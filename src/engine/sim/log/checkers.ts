@@ -19,7 +19,7 @@ import { logKeys } from "../../store/keys.ts";
 import { treeIterate } from "../../store/tree.ts";
 import { openStored } from "../../store/value.ts";
 import { type DiskImage, DiskSnapshot } from "../world/disk.ts";
-import { witnessedBy } from "./witnesses.ts";
+import { lastCosignedTree } from "./witnesses.ts";
 import type { MergeCluster } from "./world.ts";
 
 /** The Merkle root of the log at some size, and who attested it. */
@@ -270,7 +270,7 @@ export class MergeCheckers {
       const { disk } = world.node(id);
       if (disk === this.seen.get(id)) continue;
       this.seen.set(id, disk);
-      const tree = witnessedBy(new DiskSnapshot(disk, id));
+      const tree = lastCosignedTree(new DiskSnapshot(disk, id));
       const wrong = tree.size === 0 ? null : this.wasFinal(tree, `${id} cosigned`);
       if (wrong !== null) return wrong;
     }

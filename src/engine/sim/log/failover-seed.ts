@@ -16,10 +16,10 @@ import { runFor } from "../world/steer.ts";
 import type { LogAutomation } from "./automation.ts";
 import {
   addRandomEntries,
-  drawFaults,
   healOneFault,
-  makeFault,
+  injectFault,
   promoteAtRandom,
+  randomFaultKinds,
 } from "./promotion-seed.ts";
 import type { MergeRun } from "./run.ts";
 
@@ -32,7 +32,7 @@ const LATE_MS = 2_000;
 
 export function failoverPart(run: MergeRun, auto: LogAutomation, rng: Prng): SeedPart {
   const { cluster } = run;
-  const allowed = drawFaults(rng);
+  const allowed = randomFaultKinds(rng);
   auto.turn(true);
   const act = (): void => {
     const roll = nextBelow(rng, 100);
@@ -40,7 +40,7 @@ export function failoverPart(run: MergeRun, auto: LogAutomation, rng: Prng): See
     else if (roll < 26) promoteAtRandom(cluster, rng, 1);
     else if (roll < 27) silencePrimary(run, rng);
     else if (roll < 40) healOneFault(cluster, rng);
-    else if (roll < 44 && allowed.length > 0) makeFault(cluster, rng, pickRandom(rng, allowed));
+    else if (roll < 44 && allowed.length > 0) injectFault(cluster, rng, pickRandom(rng, allowed));
   };
   const recover = (): string | null => {
     run.endFaults();

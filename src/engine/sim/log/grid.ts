@@ -5,23 +5,23 @@
  */
 import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type { Boundary } from "../world/process.ts";
+import type { CrashBoundary } from "../world/process.ts";
 import { MergeRun } from "./run.ts";
-import { type MergeShape, parseNodeIds } from "./world.ts";
+import { type LogTopology, parseNodeIds } from "./world.ts";
 
-export type GridScope = "node" | "cluster";
+export type CrashScope = "node" | "cluster";
 
-export type GridCell = {
+export type CrashCase = {
   /** The crash point's position among the run's effects and flushes, from 1. */
   readonly boundary: number;
-  readonly scope: GridScope;
+  readonly scope: CrashScope;
   /** The effect or flush after which the crash happens, for example `p queue commit log`. */
   readonly at: string;
   readonly outcome: "ok" | "not reached";
   readonly violation: { readonly invariant: string; readonly at: number } | null;
 };
 
-const SHAPE: MergeShape = {
+const SHAPE: LogTopology = {
   storages: parseNodeIds("a,b"),
   primary: parseNodeIds("p")[0] as NodeId,
   secondaries: parseNodeIds("s1,s2"),
@@ -57,9 +57,9 @@ const newRun = (): MergeRun =>
   new MergeRun({ seed: SEED, shape: SHAPE, recording: false, flushMs: [1, 1], keep: "torn" });
 
 /** Lists the possible crash points: every effect and flush of the workload when nothing crashes. */
-export function gridBoundaries(): readonly Boundary[] {
+export function listCrashPoints(): readonly CrashBoundary[] {
   const run = newRun();
-  const seen: Boundary[] = [];
+  const seen: CrashBoundary[] = [];
   run.cluster.world.onBoundary = (boundary) => {
     if (boundary.when === "after") seen.push(boundary);
   };
@@ -67,11 +67,11 @@ export function gridBoundaries(): readonly Boundary[] {
   return seen;
 }
 
-export const boundaryText = ({ node, process, kind, what }: Boundary): string =>
+export const boundaryText = ({ node, process, kind, what }: CrashBoundary): string =>
   `${node} ${process} ${kind} ${what}`.trimEnd();
 
 /** Runs the workload with a crash right after its nth effect or flush, and checks the recovery. */
-export function runGridCell(boundary: number, at: string, scope: GridScope): GridCell {
+export function runCrashCase(boundary: number, at: string, scope: CrashScope): CrashCase {
   const run = newRun();
   const { world } = run.cluster;
   world.crashAt({ nth: boundary, scope });

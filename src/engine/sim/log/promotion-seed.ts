@@ -12,7 +12,7 @@ import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { endOneFault, replayOldMessage, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { DAEMON } from "../world/process.ts";
 import { logFormatForSeed, MergeRun } from "./run.ts";
-import { type MergeCluster, type MergeShape, parseNodeIds } from "./world.ts";
+import { type LogTopology, type MergeCluster, parseNodeIds } from "./world.ts";
 
 const SEED_EVENTS = 3_000;
 const DRIFT_MS_MAX = 5_000;
@@ -26,7 +26,7 @@ export function runPromotionSeed(seed: number, how: SeedOptions = {}): SeedRepor
   const [slow, lossy] = [nextChance(rng, 0.3), nextChance(rng, 0.3)];
   const run = new MergeRun({
     seed,
-    shape: { ...drawShape(rng), ...logFormatForSeed(seed) },
+    shape: { ...randomRoles(rng), ...logFormatForSeed(seed) },
     recording: false,
     flushMs: [0, slow ? 30 : 4],
     keep: "random",
@@ -40,11 +40,11 @@ export function runPromotionSeed(seed: number, how: SeedOptions = {}): SeedRepor
 
 type Fault = (typeof FAULTS)[number];
 
-export const drawFaults = (rng: Prng): Fault[] => FAULTS.filter(() => nextChance(rng, 0.5));
+export const randomFaultKinds = (rng: Prng): Fault[] => FAULTS.filter(() => nextChance(rng, 0.5));
 
 export function promotionPart(run: MergeRun, rng: Prng): SeedPart {
   const { cluster } = run;
-  const allowed = drawFaults(rng);
+  const allowed = randomFaultKinds(rng);
   // This node learns of no promotion until the end, and so misses several terms.
   const sleeper =
     cluster.nodeIds.length > 2 && nextChance(rng, 0.3) ? pickRandom(rng, cluster.nodeIds) : null;
@@ -56,13 +56,13 @@ export function promotionPart(run: MergeRun, rng: Prng): SeedPart {
     else if (roll < 73) promoteAtRandom(cluster, rng, nextChance(rng, 0.3) ? 2 : 1);
     else if (roll < 86) void (id !== sleeper && isUp(cluster, id) && cluster.follow(id));
     else if (roll < 96) healOneFault(cluster, rng);
-    else if (allowed.length > 0) makeFault(cluster, rng, pickRandom(rng, allowed));
+    else if (allowed.length > 0) injectFault(cluster, rng, pickRandom(rng, allowed));
   };
   return { act, recover: () => run.heal() };
 }
 
 /** Draws random roles: two to four nodes can be the primary, and sometimes other nodes store and serve. */
-export function drawShape(rng: Prng): MergeShape {
+export function randomRoles(rng: Prng): LogTopology {
   const [primary, ...secondaries] = parseNodeIds("a,b,c,d").slice(0, 2 + nextBelow(rng, 3)) as [
     NodeId,
     ...NodeId[],
@@ -128,7 +128,7 @@ export function healOneFault(cluster: MergeCluster, rng: Prng): void {
   else endOneFault(world, id);
 }
 
-export function makeFault(cluster: MergeCluster, rng: Prng, kind: Fault): void {
+export function injectFault(cluster: MergeCluster, rng: Prng, kind: Fault): void {
   const { world, nodeIds, shape } = cluster;
   const id = pickRandom(rng, nodeIds);
   const steps = cluster.steps();

@@ -18,12 +18,12 @@ import type { MergeCluster, MergeProcess } from "./world.ts";
 /** The time limit is far longer than a repair takes, even if every other member is silent. */
 const LIMIT_MS = 600_000;
 
-export const REPAIR = "repair";
+export const REPAIR_PROCESS = "repair";
 
 export type RepairWork<T> = (run: RepairRun, exclusively: RunExclusive) => Task<T>;
 
 class RepairHost<T> extends SimHost {
-  override readonly name = REPAIR;
+  override readonly name = REPAIR_PROCESS;
   result: Future<T> | null = null;
   /** The state of the node's other processes. Exclusive repair work waits until `runRepair` has stopped them. */
   others: "running" | "unwanted" | "stopped" = "running";
@@ -97,7 +97,7 @@ export function startRepair<T>(
 ): { readonly host: RepairHost<T>; readonly process: MergeProcess } {
   const host = new RepairHost(cluster, id, work, isUnthrottled);
   const core = host as unknown as MergeProcess["core"];
-  return { host, process: cluster.world.startProcess(id, REPAIR, core) };
+  return { host, process: cluster.world.startProcess(id, REPAIR_PROCESS, core) };
 }
 
 /**

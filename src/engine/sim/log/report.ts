@@ -80,7 +80,7 @@ function manyTimes(line: string, count: number): string {
 // ------------------------------------------------------------------ results of steps
 
 /** The output lines for a merge step's process, whether or not it has ended. */
-export function stepLines(
+export function stepResultLines(
   { world }: ScriptedLog,
   process: MergeProcess,
   traced: readonly string[],

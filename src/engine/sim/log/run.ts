@@ -11,9 +11,9 @@ import { mergeRows, readEdge } from "../../log/merge/records.ts";
 import { healLinks, healNode } from "../seeds/seed-run.ts";
 import { DiskSnapshot } from "../world/disk.ts";
 import { runFor } from "../world/steer.ts";
-import { MergeAdds } from "./adds.ts";
+import { AddTracker } from "./adds.ts";
 import { MergeCheckers } from "./checkers.ts";
-import { MergeCluster, type MergeShape, type MergeWorldOptions, stepResultOf } from "./world.ts";
+import { type LogTopology, MergeCluster, type MergeWorldOptions, stepResultOf } from "./world.ts";
 
 /** A healed cluster must sign and publish everything it promised within this many rounds. */
 const HEALED_ROUNDS_MAX = 12;
@@ -21,20 +21,20 @@ const HEALED_ROUNDS_MAX = 12;
 const LATE_MS = 6_000;
 
 /** Two seeds in three use log format 2, set up so that an add of a few entries counts as large. */
-export const logFormatForSeed = (seed: number): Pick<MergeShape, "largeCount"> =>
+export const logFormatForSeed = (seed: number): Pick<LogTopology, "largeCount"> =>
   seed % 3 === 0 ? {} : { largeCount: 2 * (seed % 3) };
 
 export class MergeRun {
   readonly cluster: MergeCluster;
   readonly checkers: MergeCheckers;
-  private readonly adds: MergeAdds;
+  private readonly adds: AddTracker;
   private restored = false;
 
   /** Starts a cluster and makes its first head. */
   constructor(options: MergeWorldOptions) {
     this.cluster = new MergeCluster(options);
     this.checkers = new MergeCheckers(this.cluster);
-    this.adds = new MergeAdds(this.checkers);
+    this.adds = new AddTracker(this.checkers);
     this.cluster.startNodes();
     this.cluster.init();
     this.cluster.world.addCheck(() => this.adds.check() ?? this.checkers.check());

@@ -16,15 +16,15 @@ import type { Answer, WireRequest } from "../../wire/messages.ts";
 import { DiskSnapshot } from "../world/disk.ts";
 import { type ClientCall, DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
-import { MergeAdds } from "./adds.ts";
+import { AddTracker } from "./adds.ts";
 import { MergeCheckers } from "./checkers.ts";
 import {
   type LogRoster,
+  type LogTopology,
   MergeCluster,
-  type MergeIn,
+  type MergeInput,
   type MergeReply,
-  type MergeShape,
-  type Replicas,
+  type PaxosBackend,
 } from "./world.ts";
 
 /** Settings that a scenario may change. The node restarts, as after an edit of its config.toml. */
@@ -37,7 +37,7 @@ export type MergeOverrides = {
     | "cosign"]?: MergeConfig[Name];
 };
 
-type DaemonCore = Core<MergeIn, Answer, WireRequest, MergeReply>;
+type DaemonCore = Core<MergeInput, Answer, WireRequest, MergeReply>;
 
 /**
  * How long a client waits for a receipt: longer than a storage node tries to replicate the entry.
@@ -58,11 +58,11 @@ export class ScriptedLog extends MergeCluster {
   nextEntry = 0;
 
   private readonly knobs = new Map<NodeId, MergeOverrides>();
-  private readonly adds: MergeAdds;
+  private readonly adds: AddTracker;
   /** Violations that were already reported. */
   private readonly said = new Set<string>();
 
-  constructor(seed: number, shape: MergeShape, replicas?: Replicas) {
+  constructor(seed: number, shape: LogTopology, replicas?: PaxosBackend) {
     const options = {
       ...(replicas && { replicas }),
       seed,
@@ -73,7 +73,7 @@ export class ScriptedLog extends MergeCluster {
     super(options);
 
     this.checkers = new MergeCheckers(this);
-    this.adds = new MergeAdds(this.checkers);
+    this.adds = new AddTracker(this.checkers);
     for (const id of shape.secondaries) this.letLie(id);
   }
 

@@ -12,7 +12,7 @@ import { mergeRoundSteps, stepKey } from "../../operations/log/merge-loop.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { endOneFault, replayOldMessage, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { logFormatForSeed, MergeRun } from "./run.ts";
-import type { MergeCluster, MergeShape } from "./world.ts";
+import type { LogTopology, MergeCluster } from "./world.ts";
 
 /** Default length of the safety phase: enough events for a dozen rounds with faults. */
 export const SEED_EVENTS = 3_000;
@@ -56,7 +56,7 @@ export function runMergeSeed(seed: number, how: SeedOptions = {}): SeedReport {
 }
 
 /** 1 to 3 storage nodes and secondaries, 1 or 2 frontends; often one node has several roles, as `cairn up` gives them. */
-function drawShape(rng: Prng): MergeShape {
+function drawShape(rng: Prng): LogTopology {
   const name = (text: string) => text as NodeId;
   const storageCount = 1 + nextBelow(rng, 3);
   const secondaryCount = nextBelow(rng, 4);

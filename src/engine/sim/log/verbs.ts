@@ -17,7 +17,7 @@ import type { VerbArgs } from "../scenario/words.ts";
 import { type ClientCall, DAEMON } from "../world/process.ts";
 import { runFor, runNow } from "../world/steer.ts";
 import { receiptOf } from "./adds.ts";
-import { explainLines, shortenHashes, statusLines, stepLines, withTrace } from "./report.ts";
+import { explainLines, shortenHashes, statusLines, stepResultLines, withTrace } from "./report.ts";
 import type { ScriptedLog } from "./scripted.ts";
 import { type MergeProcess, type MergeReply, stepResultOf } from "./world.ts";
 
@@ -291,7 +291,7 @@ function runGroup(scenario: ScriptedLog, group: readonly StepName[]): string[] {
     const before = scenario.world.trace.position;
     const ended = scenario.runSteps(group);
     const traced = scenario.world.trace.since(before);
-    return ended.flatMap((process) => stepLines(scenario, process, traced));
+    return ended.flatMap((process) => stepResultLines(scenario, process, traced));
   });
 }
 
@@ -325,7 +325,7 @@ function backupSome(scenario: ScriptedLog, secondary: NodeId, chunks: number): s
   )
     world.step();
   world.onBoundary = outer;
-  if (process.end !== null) return stepLines(scenario, process, []);
+  if (process.end !== null) return stepResultLines(scenario, process, []);
   world.kill(process);
   const { orderSize, storedSize, verifiedSize } = mergeRows.copy(
     scenario.snapOf(secondary),
@@ -376,7 +376,7 @@ const changes = (scenario: ScriptedLog, processes: readonly MergeProcess[]): str
         stepResultOf(process)?.changed !== false ||
         stepResultOf(process)?.error !== undefined,
     )
-    .flatMap((process) => stepLines(scenario, process, []));
+    .flatMap((process) => stepResultLines(scenario, process, []));
 
 /** The node with this name among `nodes`. */
 export function findNodeInRole(nodes: readonly NodeId[], name: string, what: string): NodeId {

@@ -6,7 +6,7 @@
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { endOneFault, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
-import { drawShape, promotionPart } from "./promotion-seed.ts";
+import { promotionPart, randomRoles } from "./promotion-seed.ts";
 import { MergeRun } from "./run.ts";
 import { WITNESS_BEHAVIOURS, type Witnesses } from "./witnesses.ts";
 
@@ -16,7 +16,7 @@ const DRIFT_MS_MAX = 5_000;
 export function runWitnessSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const rng = prng(seed ^ 0x317e55);
   const count = 1 + nextBelow(rng, 3);
-  const shape = { ...drawShape(rng), witnesses: { count, needed: 1 + nextBelow(rng, count) } };
+  const shape = { ...randomRoles(rng), witnesses: { count, needed: 1 + nextBelow(rng, count) } };
   const run = new MergeRun({ seed, shape, recording: false, flushMs: [0, 4], keep: "random" });
   const { world } = run.cluster;
   const loss = nextChance(rng, 0.3) ? 0.02 : 0;

@@ -5,10 +5,10 @@ import type { Verb } from "../scenario/area.ts";
 import type { VerbArgs } from "../scenario/words.ts";
 import { findNodeInRole, type MergeSim } from "./verbs.ts";
 import {
+  lastCosignedTree,
   WITNESS_BEHAVIOURS,
   WITNESS_POLICY_KINDS,
   type Witnesses,
-  witnessedBy,
 } from "./witnesses.ts";
 
 function choice<T extends string>(words: VerbArgs, choices: readonly T[]): T {
@@ -33,7 +33,7 @@ export const witnessVerbs: readonly Verb<MergeSim>[] = [
       const id = findNodeInRole(ids, words.text("node"), "witness");
       const conduct = choice(words, WITNESS_BEHAVIOURS);
       conducts.set(id, conduct);
-      return [`${id}: ${conduct}, has cosigned ${witnessedBy(sim.scenario.snapOf(id)).size}`];
+      return [`${id}: ${conduct}, has cosigned ${lastCosignedTree(sim.scenario.snapOf(id)).size}`];
     },
   },
   {

@@ -21,7 +21,7 @@ export const WITNESS_BEHAVIOURS = ["honest", "late", "garbled"] as const;
 /** What a member's `witnessPolicy` names: the quorum, `quorum none`, or nothing. */
 export const WITNESS_POLICY_KINDS = ["quorum", "none", "unset"] as const;
 
-export type WitnessShape = { readonly count: number; readonly needed: number };
+export type WitnessCounts = { readonly count: number; readonly needed: number };
 type LogKeys = Pick<MergeConfig, "origin" | "logPublicKey" | "secondaries">;
 type Out = Effect<WireRequest, Answer>;
 type Pending = {
@@ -39,7 +39,7 @@ type State = {
 
 const ROW = utf8("witnessed");
 
-export function witnessedBy(snap: Snapshot): WitnessedTree {
+export function lastCosignedTree(snap: Snapshot): WitnessedTree {
   const raw = snap.get("local", ROW);
   return raw === undefined
     ? { size: 0, root: EMPTY_ROOT }
@@ -58,7 +58,7 @@ export class Witnesses {
   private readonly policy: TrustPolicy;
   private readonly asked: WitnessPolicy;
 
-  constructor({ count, needed }: WitnessShape, log: LogKeys, seedOf: (id: NodeId) => Uint8Array) {
+  constructor({ count, needed }: WitnessCounts, log: LogKeys, seedOf: (id: NodeId) => Uint8Array) {
     this.ids = Array.from({ length: count }, (_, at) => nodeId(`w${at + 1}`));
     this.log = log;
     this.seeds = new Map(this.ids.map((id) => [id, seedOf(id)]));
@@ -121,7 +121,7 @@ export class Witnesses {
     const { origin, logPublicKey: publicKey } = this.log;
     const offer = parseAddCheckpoint(body.body, [{ name: origin, type: 1, publicKey }]);
     if ("status" in offer) return [answer(offer.status, offer.text)];
-    const refusal = checkOffer(offer, witnessedBy(snap));
+    const refusal = checkOffer(offer, lastCosignedTree(snap));
     if (refusal !== null) return [answer(refusal.status, refusal.text)];
     const { note, checkpoint: next } = offer;
     const seed = conduct === "garbled" ? EMPTY_ROOT : (this.seeds.get(self) as Uint8Array);

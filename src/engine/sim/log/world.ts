@@ -33,20 +33,20 @@ import type { PaxosCluster } from "../paxos/world.ts";
 import type { WireCodec } from "../world/courier.ts";
 import { applyFlush, type DiskImage, DiskSnapshot } from "../world/disk.ts";
 import type { LinkFaults } from "../world/network.ts";
-import { DAEMON, type KeptOnCrash, LOG, type Process } from "../world/process.ts";
+import { DAEMON, type KeptOnCrash, LOG_PROCESS, type Process } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
 import { World } from "../world/world.ts";
 import { isRebuilding, withoutOrderFiles } from "./log-files.ts";
 import { simulatedRegister } from "./register.ts";
-import { Witnesses, type WitnessShape } from "./witnesses.ts";
+import { type WitnessCounts, Witnesses } from "./witnesses.ts";
 
-export type MergeIn = WireRequest | AddRequest | DiskSpaceNotice;
+export type MergeInput = WireRequest | AddRequest | DiskSpaceNotice;
 export type MergeReply = Answer | AddAnswer | StepResult;
-export type MergeWorld = World<MergeIn, Answer, WireRequest, MergeReply>;
-export type MergeProcess = Process<MergeIn, Answer, WireRequest, MergeReply>;
-type MergeCore = Core<MergeIn, Answer, WireRequest, MergeReply>;
+export type MergeWorld = World<MergeInput, Answer, WireRequest, MergeReply>;
+export type MergeProcess = Process<MergeInput, Answer, WireRequest, MergeReply>;
+type MergeCore = Core<MergeInput, Answer, WireRequest, MergeReply>;
 
-export type MergeShape = {
+export type LogTopology = {
   readonly storages: readonly NodeId[];
   readonly primary: NodeId;
   readonly secondaries: readonly NodeId[];
@@ -59,29 +59,29 @@ export type MergeShape = {
    * the primary.
    */
   readonly isPromotable?: boolean;
-  readonly witnesses?: WitnessShape;
+  readonly witnesses?: WitnessCounts;
   /** An add of this many entries counts as large. If this is set, every log starts in format 2. */
   readonly largeCount?: number;
   /** Whether a secondary takes over by itself. This works only in a world of whole nodes. */
   readonly failover?: "off" | "auto";
 };
-type OpenShape = { -readonly [Name in keyof MergeShape]: MergeShape[Name] };
+type OpenShape = { -readonly [Name in keyof LogTopology]: LogTopology[Name] };
 
 export const REGISTER_NODE = nodeId("paxos");
 
 export type MergeWorldOptions = {
   readonly seed: number;
-  readonly shape: MergeShape;
+  readonly shape: LogTopology;
   readonly recording: boolean;
   readonly link?: Partial<LinkFaults>;
   readonly flushMs?: readonly [number, number];
   readonly keep?: KeptOnCrash;
   /** The Paxos cluster that hosts the log and its register. Without it, the log gets a world of its own. */
-  readonly replicas?: Replicas;
+  readonly replicas?: PaxosBackend;
 };
 
 /** The Paxos cluster that the log runs on. `checkers` know what was chosen before any store has it. */
-export type Replicas = {
+export type PaxosBackend = {
   readonly paxos: PaxosCluster;
   readonly checkers: Pick<PaxosCheckers, "newest" | "valueAt">;
   /** The settings of a real cluster's nodes, which replace the generated roles and quorums. */
@@ -96,7 +96,7 @@ export type LogSettings = Omit<
 const LOG_WRITER = /^(fetch\.|backup\.|(log|queue|dist|init)$)/;
 const LOG_REQUEST = /^(storage|copy|backup|dist|log)\./;
 
-const wire: WireCodec<MergeIn, Answer, WireRequest, MergeReply> = {
+const wire: WireCodec<MergeInput, Answer, WireRequest, MergeReply> = {
   encodeRequest: (body) => requests.encode(body),
   decodeRequest: (raw) => requests.decode(raw),
   encodeAnswer: (body) => answers.encode(body as Answer),
@@ -106,7 +106,7 @@ const wire: WireCodec<MergeIn, Answer, WireRequest, MergeReply> = {
 /** Hooks through which a whole node's daemon filters the log core's requests and observes its effects. */
 export type DaemonHooks = {
   /** The answer to a request that must not reach the core, or null. */
-  refusalOf(id: NodeId, from: NodeId, body: MergeIn): Answer | null;
+  refusalOf(id: NodeId, from: NodeId, body: MergeInput): Answer | null;
   observe(id: NodeId, effect: Effect<WireRequest, MergeReply>): void;
 };
 
@@ -124,7 +124,7 @@ function rolesUnder({ primary, secondaries }: Roles, term: LogTerm): Roles {
 }
 
 /** A world in which wiping or restoring a node's directory keeps its replicated store, as if it had caught up. */
-class ReplicatedWorld extends World<MergeIn, Answer, WireRequest, MergeReply> {
+class ReplicatedWorld extends World<MergeInput, Answer, WireRequest, MergeReply> {
   override restoreFolder(id: NodeId, name: string | null): void {
     const { replicated } = this.diskOf(id).dbs;
     super.restoreFolder(id, name);
@@ -165,7 +165,7 @@ export class MergeCluster {
   /** The name of the process that has a node's storage role and its copy of the log. */
   readonly service: string;
   private readonly seed: number;
-  private readonly replicas: Replicas | undefined;
+  private readonly replicas: PaxosBackend | undefined;
   /** How often each node's daemon has started. The count is part of its boot ID. */
   private readonly boots = new Map<NodeId, number>();
   /** The config shared by all nodes. Cached, since deriving keys is slow. */
@@ -173,7 +173,7 @@ export class MergeCluster {
 
   constructor({ seed, shape, replicas, ...rest }: MergeWorldOptions) {
     this.replicas = replicas;
-    this.service = replicas === undefined ? DAEMON : LOG;
+    this.service = replicas === undefined ? DAEMON : LOG_PROCESS;
     this.seed = seed;
     this.open = { ...shape };
     const holders = [...shape.storages, shape.primary, ...shape.secondaries, ...shape.frontends];
@@ -192,7 +192,7 @@ export class MergeCluster {
       for (const id of new Set([...this.nodeIds, this.registerNode])) this.world.addNode(id, {});
     } else {
       this.world = replicas.paxos.world as unknown as MergeWorld;
-      this.world.courier.serviceOf = ({ kind }) => (LOG_REQUEST.test(kind) ? LOG : DAEMON);
+      this.world.courier.serviceOf = ({ kind }) => (LOG_REQUEST.test(kind) ? LOG_PROCESS : DAEMON);
     }
     for (const id of this.nodeIds) this.serveOn(id);
     for (const id of witnesses?.ids ?? []) {
@@ -266,7 +266,7 @@ export class MergeCluster {
   }
 
   /** The roles in the newest term that any node follows. */
-  get shape(): MergeShape {
+  get shape(): LogTopology {
     return this.open;
   }
 

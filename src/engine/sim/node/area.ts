@@ -5,7 +5,7 @@
 
 import type { NodeId } from "../../base/ids.ts";
 import { revisionVerbs } from "../kv/verbs.ts";
-import { mergeConditions, mergeTransitions, shapeOf } from "../log/area.ts";
+import { mergeConditions, mergeTransitions, readLogRoles } from "../log/area.ts";
 import { LogAutomation } from "../log/automation.ts";
 import { mergeFaultVerbs } from "../log/fault-verbs.ts";
 import { latchVerbs } from "../log/latch-verbs.ts";
@@ -13,7 +13,7 @@ import { logVerbs } from "../log/log-verbs.ts";
 import { promotionVerbs } from "../log/promotion-verbs.ts";
 import { ScriptedLog } from "../log/scripted.ts";
 import { type MergeSim, mergeVerbs } from "../log/verbs.ts";
-import type { MergeShape } from "../log/world.ts";
+import type { LogTopology } from "../log/world.ts";
 import { dataDiskVerbs } from "../operations/disk-verbs.ts";
 import { doctorVerb, healthLines } from "../operations/health-verbs.ts";
 import { machineVerbs } from "../operations/machine-verbs.ts";
@@ -35,11 +35,11 @@ import {
 } from "../scenario/area.ts";
 import { markNames } from "../scenario/mark-names.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
-import { placeInZones, ZONES_FORM, zonesOf } from "../scenario/zones.ts";
+import { placeInZones, readZonesArg, ZONES_USAGE } from "../scenario/zones.ts";
 import { runSlowSeed } from "../slow/seed.ts";
 import {
-  historyOf,
   profileNamed,
+  readHistoryArgs,
   syncConditions,
   syncExamples,
   syncTransitions,
@@ -48,11 +48,11 @@ import { type PaxosSim, paxosVerbs } from "../sync/paxos-verbs.ts";
 import { ScriptedPaxos } from "../sync/scripted.ts";
 import { syncVerbs } from "../sync/verbs.ts";
 import { SCENARIO_LIMITS, volumeConditions, volumeVerbs } from "../volume/area.ts";
-import { DRAFT_FORM, draftOf } from "../volume/operator-verbs.ts";
+import { readVolumeArgs, VOLUME_USAGE } from "../volume/operator-verbs.ts";
 import { ScriptedVolumes, type VolumeSim } from "../volume/scripted.ts";
 import { runAuditSeed } from "./audit-seed.ts";
 import { auditVerb } from "./audit-verb.ts";
-import { ALL_MESSAGES } from "./cluster.ts";
+import { WHOLE_NODE_WIRE } from "./cluster.ts";
 import { wholeNodeLogVerbs } from "./log-verbs.ts";
 import { runNodeSeed } from "./seed.ts";
 
@@ -82,13 +82,13 @@ function makeWorld(words: VerbArgs): NodeSim {
   const seed = words.count("seed", 1);
   if (nodeCount < min || nodeCount > max)
     throw words.refuse(`nodes is ${nodeCount}, expected ${min} to ${max}`);
-  const { laggards, last, keepCount } = historyOf(words, nodeCount);
-  const zones = zonesOf(words, nodeCount);
-  const volume = draftOf(words, "v", "64M", "applied");
+  const { laggards, last, keepCount } = readHistoryArgs(words, nodeCount);
+  const zones = readZonesArg(words, nodeCount);
+  const volume = readVolumeArgs(words, "v", "64M", "applied");
   const primary = words.key("primary") ?? "a";
   const sync = profileNamed("default", 2_000, "full");
   const paxos = new ScriptedPaxos({
-    ...ALL_MESSAGES,
+    ...WHOLE_NODE_WIRE,
     seed,
     nodeCount,
     keepCount,
@@ -127,9 +127,9 @@ function makeWorld(words: VerbArgs): NodeSim {
 }
 
 /** By default the roles are those of `cairn up`: every node stores and serves, and all but the primary verify. */
-function logShapeOf(words: VerbArgs, ids: readonly NodeId[], primary: string): MergeShape {
+function logShapeOf(words: VerbArgs, ids: readonly NodeId[], primary: string): LogTopology {
   const [all, secondaries] = [ids.join(), ids.filter((id) => id !== primary).join()];
-  const shape = shapeOf(words, {
+  const shape = readLogRoles(words, {
     storage: all,
     primary,
     secondaries,
@@ -231,7 +231,7 @@ export const nodeSpec: AreaSpec<NodeSim> = {
   summary: "whole nodes: the store, the log, a volume and S3 together",
   example: "world node nodes=3 keep=10",
   usages: [
-    `[nodes=3] [seed=1] [last=1] [keep=500] [laggard=c] ${ZONES_FORM} [primary=a] [secondaries=b,c] [storage=a,b,c] [frontends=a,b,c] [quorum=1] [storagequorum=2] [cosign=prefer|require] [failover=off|auto] ${DRAFT_FORM}`,
+    `[nodes=3] [seed=1] [last=1] [keep=500] [laggard=c] ${ZONES_USAGE} [primary=a] [secondaries=b,c] [storage=a,b,c] [frontends=a,b,c] [quorum=1] [storagequorum=2] [cosign=prefer|require] [failover=off|auto] ${VOLUME_USAGE}`,
   ],
   makeWorld,
   verbs: [

@@ -12,16 +12,16 @@ import { promotionPart } from "../log/promotion-seed.ts";
 import { MergeRun } from "../log/run.ts";
 import { PaxosCluster } from "../paxos/world.ts";
 import { SimulatedAudit } from "../s3/audit.ts";
-import { inBucket, NO_ATTRIBUTES } from "../s3/clients.ts";
-import { failureCodeOf, outcomeOf } from "../s3/replies.ts";
-import { drawSettings, s3Part } from "../s3/seed.ts";
+import { bucketRef, NO_ATTRIBUTES } from "../s3/clients.ts";
+import { failureCodeOf, outcomeText } from "../s3/replies.ts";
+import { randomS3Settings, s3SeedPart } from "../s3/seed.ts";
 import { S3Sim } from "../s3/simulation.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { runSeed, type SeedPart } from "../seeds/seed-run.ts";
-import { drawMembers, SyncPart } from "../sync/seed.ts";
+import { randomPaxosOptions, SyncPart } from "../sync/seed.ts";
 import { FAST_PAXOS } from "../volume/seed.ts";
 import { runFor } from "../world/steer.ts";
-import { ALL_MESSAGES, logRoles } from "./cluster.ts";
+import { defaultLogRoles, WHOLE_NODE_WIRE } from "./cluster.ts";
 import { inBursts } from "./seed.ts";
 
 const SEED_EVENTS = 8_000;
@@ -36,11 +36,11 @@ const EXPIRED: LifecycleRule = {
 export function runAuditSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const rng = prng(seed ^ 0xa0d1);
   const drawnCount = pickRandom(rng, [3, 3, 4]);
-  const members = drawMembers(seed, rng, false);
+  const members = randomPaxosOptions(seed, rng, false);
   const timing = { ...members.timing, ...FAST_PAXOS };
   const paxos = new PaxosCluster({
     ...members,
-    ...ALL_MESSAGES,
+    ...WHOLE_NODE_WIRE,
     nodeCount: how.nodeCount ?? drawnCount,
     timing,
   });
@@ -51,11 +51,11 @@ export function runAuditSeed(seed: number, how: SeedOptions = {}): SeedReport {
 function auditParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
   const { world, nodeIds } = paxos;
   const { checkers } = new SyncPart({ seed, rng, cluster: paxos, isAlone: false });
-  const s3 = new S3Sim({ paxos, settings: drawSettings(rng) });
-  const table = s3Part(s3, rng);
+  const s3 = new S3Sim({ paxos, settings: randomS3Settings(rng) });
+  const table = s3SeedPart(s3, rng);
   const log = new MergeRun({
     seed,
-    shape: logRoles(nodeIds),
+    shape: defaultLogRoles(nodeIds),
     recording: false,
     replicas: { paxos, checkers },
   });
@@ -65,8 +65,12 @@ function auditParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
   const json = JSON.stringify([EXPIRED]);
   s3.wait([
     s3.clients.operate(first, "lifecycle", function* (node) {
-      return (yield* node.commit({ kind: "configure", ...inBucket(node), name: "lifecycle", json }))
-        .error;
+      return (yield* node.commit({
+        kind: "configure",
+        ...bucketRef(node),
+        name: "lifecycle",
+        json,
+      })).error;
     }),
   ]);
   if (nextChance(rng, 0.5)) s3.wait([audit.begin(first)]);
@@ -103,7 +107,7 @@ function auditParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
       if (!isDone()) return "A-audit the relay does not finish after the faults have ended";
       const request = audit.check(first);
       s3.wait([request]);
-      return failureCodeOf(request) === null ? null : `A-audit ${outcomeOf(request)}`;
+      return failureCodeOf(request) === null ? null : `A-audit ${outcomeText(request)}`;
     },
   };
 }
@@ -115,7 +119,7 @@ function putExpired({ clients }: S3Sim, via: NodeId, key: string): void {
   clients.operate(via, `put ${key}`, function* (node) {
     return (yield* node.commit({
       kind: "put",
-      ...inBucket(node),
+      ...bucketRef(node),
       key,
       ...NO_ATTRIBUTES,
       ...data,

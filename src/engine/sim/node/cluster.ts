@@ -3,13 +3,13 @@
  * log's roles.
  */
 import type { NodeId } from "../../base/ids.ts";
-import type { MergeShape } from "../log/world.ts";
+import type { LogTopology } from "../log/world.ts";
 import type { PaxosWorldOptions } from "../paxos/world.ts";
 import { describeS3 } from "../s3/cluster.ts";
 import { describeVolume, volumeWire } from "../volume/cluster.ts";
 import { kindOf } from "../world/process.ts";
 
-export const ALL_MESSAGES: Pick<PaxosWorldOptions, "wire" | "describe"> = {
+export const WHOLE_NODE_WIRE: Pick<PaxosWorldOptions, "wire" | "describe"> = {
   wire: volumeWire,
   describe: (body) =>
     (/^(table\.|chunk\.|paxos\.(call|result)$)/.test(kindOf(body)) ? describeS3 : describeVolume)(
@@ -18,7 +18,7 @@ export const ALL_MESSAGES: Pick<PaxosWorldOptions, "wire" | "describe"> = {
 };
 
 /** The log's roles as `cairn up` assigns them: every node stores and serves, and the first is the primary. */
-export function logRoles(nodeIds: readonly NodeId[]): MergeShape {
+export function defaultLogRoles(nodeIds: readonly NodeId[]): LogTopology {
   const [primary, ...secondaries] = nodeIds as [NodeId, ...NodeId[]];
   return {
     primary,

@@ -11,16 +11,16 @@ import { type KeyDelivery, promoteLog, promotionText } from "../../operations/lo
 import { scrubErrorCode, scrubLines, scrubLogs, scrubModeOf } from "../../operations/log/scrub.ts";
 import { fetchMergeView, requirePrimaryView } from "../../operations/log/view.ts";
 import type { LogAutomation } from "../log/automation.ts";
-import { shortenHashes, stepLines } from "../log/report.ts";
+import { shortenHashes, stepResultLines } from "../log/report.ts";
 import type { MergeSim } from "../log/verbs.ts";
 import { stepResultOf } from "../log/world.ts";
 import { adminNodeOf } from "../operations/admin-transport.ts";
-import { type OperatedSim, runCommand } from "../operations/verbs.ts";
+import { type OperatorSim, runCommand } from "../operations/verbs.ts";
 import type { RehearsalState } from "../rehearse/verbs.ts";
 import type { Verb } from "../scenario/area.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 
-type LogSim = OperatedSim & {
+type LogSim = OperatorSim & {
   readonly log: MergeSim;
   readonly auto: LogAutomation;
   readonly trial: RehearsalState;
@@ -95,7 +95,9 @@ function giveUp({ log: { scenario } }: LogSim, words: VerbArgs): string[] {
           .map((each) => stepResultOf(each)?.error)
           .find((each) => each !== undefined);
         if (failure !== undefined) throw new EngineError(errorCodeOf(failure.code), failure.detail);
-        lines.push(...ended.flatMap((each) => stepLines(scenario, each, [])).map(shortenHashes));
+        lines.push(
+          ...ended.flatMap((each) => stepResultLines(scenario, each, [])).map(shortenHashes),
+        );
       }),
   });
   spawn(giving).result();

@@ -10,21 +10,21 @@ import { LogAutomation } from "../log/automation.ts";
 import { failoverPart } from "../log/failover-seed.ts";
 import { promotionPart } from "../log/promotion-seed.ts";
 import { logFormatForSeed, MergeRun } from "../log/run.ts";
-import { diskPart } from "../operations/disk-part.ts";
-import { memberPart } from "../operations/member-part.ts";
+import { diskSeedPart } from "../operations/disk-part.ts";
+import { memberSeedPart } from "../operations/member-part.ts";
 import { SimMembership } from "../operations/members.ts";
 import { Operations } from "../operations/operations.ts";
 import { OperatorPart } from "../operations/seed-part.ts";
 import { PaxosCluster } from "../paxos/world.ts";
-import { drawSettings, s3Part } from "../s3/seed.ts";
+import { randomS3Settings, s3SeedPart } from "../s3/seed.ts";
 import { S3Sim } from "../s3/simulation.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { drawClockRates, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
-import { drawMembers, SyncPart } from "../sync/seed.ts";
+import { randomPaxosOptions, SyncPart } from "../sync/seed.ts";
 import { VolumeCluster } from "../volume/cluster.ts";
-import { drawLimits, FAST_PAXOS, laneCountsOf, volumePart } from "../volume/seed.ts";
+import { FAST_PAXOS, laneCountsForSeed, randomLimits, volumeSeedPart } from "../volume/seed.ts";
 import { runFor } from "../world/steer.ts";
-import { ALL_MESSAGES, logRoles } from "./cluster.ts";
+import { defaultLogRoles, WHOLE_NODE_WIRE } from "./cluster.ts";
 
 const SEED_EVENTS = 15_000;
 /** The event budget of a seed whose log merges automatically. It is lower, since recovery takes more events. */
@@ -50,10 +50,10 @@ const changesMembers = (seed: number): boolean => seed % 12 === 9;
 export function runNodeSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const rng = prng(seed ^ 0x40de);
   const drawnCount = pickRandom(rng, [3, 3, 3, 4, 5]);
-  const members = drawMembers(seed, rng, nextChance(rng, 0.1));
+  const members = randomPaxosOptions(seed, rng, nextChance(rng, 0.1));
   const paxos = new PaxosCluster({
     ...members,
-    ...ALL_MESSAGES,
+    ...WHOLE_NODE_WIRE,
     nodeCount: how.nodeCount ?? (changesMembers(seed) ? 4 : drawnCount),
     timing: { ...members.timing, ...FAST_PAXOS },
   });
@@ -66,32 +66,36 @@ export function runNodeSeed(seed: number, how: SeedOptions = {}): SeedReport {
 function allParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
   const { world, nodeIds } = paxos;
   const store = new SyncPart({ seed, rng, cluster: paxos, isAlone: false });
-  const s3 = new S3Sim({ paxos, settings: drawSettings(rng) });
+  const s3 = new S3Sim({ paxos, settings: randomS3Settings(rng) });
   const volumes = new VolumeCluster({
     paxos,
-    limits: drawLimits(rng),
-    laneCounts: laneCountsOf(seed),
+    limits: randomLimits(rng),
+    laneCounts: laneCountsForSeed(seed),
   });
   for (const id of nodeIds) world.filesOf(id, "chunks").syncMs = [0, pickRandom(rng, [1, 8, 40])];
-  const table = s3Part(s3, rng);
+  const table = s3SeedPart(s3, rng);
   const replicas = { paxos, checkers: store.checkers };
-  const shape = { ...logRoles(nodeIds), ...logFormatForSeed(seed), failover: "auto" } as const;
+  const shape = {
+    ...defaultLogRoles(nodeIds),
+    ...logFormatForSeed(seed),
+    failover: "auto",
+  } as const;
   const log = new MergeRun({ seed, shape, recording: false, replicas });
   const operations = new Operations({ paxos, s3: s3.cluster, volumes, log: log.cluster });
   // The volume recovers first, because it ends with a power cut that the others must survive too.
-  const volume = volumePart(volumes, rng, { isAlone: false });
+  const volume = volumeSeedPart(volumes, rng, { isAlone: false });
   const auto = isLogAutomatic(seed) ? new LogAutomation(operations) : null;
   const logPart = auto === null ? promotionPart(log, rng) : failoverPart(log, auto, rng);
   const parts = [volume, store, inBursts(logPart, paxos, rng), table];
   const turns = parts.flatMap((part) => Array<SeedPart>(1 + nextBelow(rng, 4)).fill(part));
   const operator = hasOperator(seed) ? new OperatorPart(operations, s3.checkers, rng) : null;
   if (operator !== null) parts.push(operator);
-  const disks = hasDataDisks(seed) ? diskPart(operations, s3.checkers, rng) : null;
+  const disks = hasDataDisks(seed) ? diskSeedPart(operations, s3.checkers, rng) : null;
   if (disks !== null) parts.unshift(disks);
   if (auto !== null && changesMembers(seed)) {
     const checkers = [store.checkers, store.faults.checkers, log.checkers, s3.checkers];
     const members = new SimMembership(operations, auto, checkers);
-    const part = memberPart({ operations, members, s3Checkers: s3.checkers, rng }, () => {
+    const part = memberSeedPart({ operations, members, s3Checkers: s3.checkers, rng }, () => {
       volume.faults.endAll();
       for (const id of nodeIds) s3.cluster.setFull(id, false);
     });

@@ -29,8 +29,8 @@ import { doctorAnswerOf } from "./routes.ts";
 import type { RunningNode } from "./running-node.ts";
 
 /** The checks of `cairn doctor` that judge a real machine or binary. */
-export const NOT_SIMULATED: readonly string[] = ["versions", "descriptors", "key-files", "ports"];
-export const NOT_RUNNING = "it does not run";
+export const SKIPPED_CHECKS: readonly string[] = ["versions", "descriptors", "key-files", "ports"];
+export const NODE_DOWN_TEXT = "it does not run";
 
 /** The assessment behind `cairn status`. */
 export const assessWorld = (operations: Operations): Assessment =>
@@ -40,7 +40,7 @@ export const assessWorld = (operations: Operations): Assessment =>
 export function findingsOfWorld(operations: Operations): DoctorFinding[] {
   const surveyed = atOnce(surveyNodes(operations.operator, sourcesOf(operations)));
   return findingsIn(runDoctorChecks(surveyed)).filter(
-    ({ check }) => !NOT_SIMULATED.includes(check),
+    ({ check }) => !SKIPPED_CHECKS.includes(check),
   );
 }
 
@@ -59,7 +59,7 @@ const sourcesOf = (operations: Operations): ReportSource[] =>
     ...adminNodeOf(id),
     *read<R extends ReportRoute>(route: R): Task<AdminAnswer<R>> {
       const node = operations.nodeAt(id);
-      if (node === null) throw new EngineError("UNAVAILABLE", NOT_RUNNING);
+      if (node === null) throw new EngineError("UNAVAILABLE", NODE_DOWN_TEXT);
       if (node.world.node(id).paused) throw new EngineError("TIMEOUT", "it is paused");
       const answerNow = ANSWERS_NOW[route as ReportRoute];
       if (answerNow !== undefined) return answerNow(node) as AdminAnswer<R>;

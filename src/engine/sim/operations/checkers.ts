@@ -34,7 +34,7 @@ export function volumeMapsOf(operations: Operations): VolumeMap[] {
  * Watches one drain. Faults go on while its reports travel, so a member counts for a quorum if it has
  * worked at any moment of the drain. Each quorum's smallest size during that time applies.
  */
-export class DrainWatch {
+export class DrainChecker {
   private readonly operations: Operations;
   private readonly id: NodeId;
   private readonly volumeIds: readonly number[];

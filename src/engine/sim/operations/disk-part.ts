@@ -30,7 +30,7 @@ function checkDrives(id: NodeId, { byDir, known }: Drives): string | null {
 }
 
 /** The disks' part of a seed run. It must recover before the other parts do. */
-export function diskPart(operations: Operations, checkers: S3Checkers, rng: Prng): SeedPart {
+export function diskSeedPart(operations: Operations, checkers: S3Checkers, rng: Prng): SeedPart {
   const { paxos, volumes } = operations.services;
   const { world } = paxos;
   const ids = [...new Set([pickRandom(rng, paxos.nodeIds), pickRandom(rng, paxos.nodeIds)])];

@@ -10,7 +10,7 @@ import { sealedChunksIn } from "../s3/stored.ts";
 import type { Verb } from "../scenario/area.ts";
 import { nodeAmong } from "../scenario/words.ts";
 import { adminNodeOf } from "./admin-transport.ts";
-import { type OperatedSim, runCommand } from "./verbs.ts";
+import { type OperatorSim, runCommand } from "./verbs.ts";
 
 export function* useDisk(deps: CommandDeps, id: string, dir: string): Task<string[]> {
   const request = { body: { dir } };
@@ -18,7 +18,7 @@ export function* useDisk(deps: CommandDeps, id: string, dir: string): Task<strin
   return [`${id} uses ${disk.dir}`];
 }
 
-export const dataDiskVerbs: readonly Verb<OperatedSim & { readonly s3: S3Sim }>[] = [
+export const dataDiskVerbs: readonly Verb<OperatorSim & { readonly s3: S3Sim }>[] = [
   {
     name: "data-disk",
     usages: [`NODE DIR ${DRIVE_ACTIONS.join("|")}`],

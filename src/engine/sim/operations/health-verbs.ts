@@ -3,9 +3,9 @@
  */
 import { drainedNodeText, slowAdvice, slowLine } from "../../health/overview.ts";
 import type { Verb } from "../scenario/area.ts";
-import { assessWorld, findingsOfWorld, NOT_SIMULATED } from "./assessment.ts";
+import { assessWorld, findingsOfWorld, SKIPPED_CHECKS } from "./assessment.ts";
 import type { Operations } from "./operations.ts";
-import type { OperatedSim } from "./verbs.ts";
+import type { OperatorSim } from "./verbs.ts";
 
 export const problemLine = (text: string): string => `problem: ${text}`;
 
@@ -27,7 +27,7 @@ export function healthLines(operations: Operations): string[] {
   ];
 }
 
-export const doctorVerb: Verb<OperatedSim> = {
+export const doctorVerb: Verb<OperatorSim> = {
   name: "doctor",
   usages: [""],
   example: "doctor",
@@ -43,7 +43,7 @@ export const doctorVerb: Verb<OperatedSim> = {
     return [
       ...(lines.length === 0 ? ["no findings"] : lines),
       ...assessWorld(operations).overview.slow.flatMap(slowAdvice),
-      `not simulated: ${NOT_SIMULATED.join(", ")}`,
+      `not simulated: ${SKIPPED_CHECKS.join(", ")}`,
     ];
   },
 };

@@ -103,12 +103,12 @@ function wait(sim: MemberSim, words: VerbArgs): string[] {
   return [`${reached} after ${world.nowMs - startMs} ms`];
 }
 
-const NODES_FORMS = ["NODE…", "all"];
+const NODES_USAGES = ["NODE…", "all"];
 
 export const machineVerbs: readonly Verb<MemberSim>[] = [
   {
     name: "start",
-    usages: NODES_FORMS,
+    usages: NODES_USAGES,
     example: "start all",
     summary: "start nodes; one that starts from settings rejoins by itself after `lose-disk`",
     run(sim, words) {
@@ -119,14 +119,14 @@ export const machineVerbs: readonly Verb<MemberSim>[] = [
   },
   {
     name: "stop",
-    usages: NODES_FORMS,
+    usages: NODES_USAGES,
     example: "stop b",
     summary: "stop nodes as SIGTERM does: each hands its duties over first",
     run: (sim, words) => stop(sim, nodesIn(sim, words)),
   },
   {
     name: "restart",
-    usages: NODES_FORMS,
+    usages: NODES_USAGES,
     example: "restart b",
     summary: "stop nodes, and start them again",
     run(sim, words) {

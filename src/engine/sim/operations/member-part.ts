@@ -26,7 +26,7 @@ const REFUSAL = /NOT_FOUND|NODE_HAS_DATA|VOLUME_CONFLICT|MERGE_/;
 type Parts = { operations: Operations; members: SimMembership; s3Checkers: S3Checkers; rng: Prng };
 
 /** The membership part of a seed run. It must recover first, since other parts expect every node to be a member. */
-export function memberPart(parts: Parts, endFaults: () => void): SeedPart {
+export function memberSeedPart(parts: Parts, endFaults: () => void): SeedPart {
   const { operations, rng } = parts;
   const { paxos, volumes } = operations.services;
   const id = pickRandom(rng, paxos.nodeIds.slice(1));

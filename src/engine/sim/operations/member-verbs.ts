@@ -9,9 +9,9 @@ import type { RehearsalState } from "../rehearse/verbs.ts";
 import type { Verb } from "../scenario/area.ts";
 import { nodeAmong } from "../scenario/words.ts";
 import type { SimMembership } from "./members.ts";
-import { type OperatedSim, runCommand } from "./verbs.ts";
+import { type OperatorSim, runCommand } from "./verbs.ts";
 
-export type MemberSim = OperatedSim & {
+export type MemberSim = OperatorSim & {
   readonly auto: LogAutomation;
   readonly members: SimMembership;
   readonly trial: RehearsalState;

@@ -27,7 +27,7 @@ import { statusesOf } from "../../operations/statuses.ts";
 import { invitedNodes } from "../../paxos/services/cluster.ts";
 import { publicKeysOf, publicKeyTexts } from "../../wire/identity.ts";
 import type { LogAutomation } from "../log/automation.ts";
-import { digest } from "../paxos/world.ts";
+import { sha256OfText } from "../paxos/world.ts";
 import { adminNodeOf } from "./admin-transport.ts";
 import { memberRoutes } from "./member-routes.ts";
 import type { Operations } from "./operations.ts";
@@ -38,7 +38,7 @@ import type { RunningNode, SimServices } from "./running-node.ts";
 /** A checker that must be notified before a disk is lost. */
 type Checker = { diskReplaced(id: NodeId): void };
 
-const keysOf = (birth: Uint8Array) => publicKeyTexts(publicKeysOf(digest(birth.toHex())));
+const keysOf = (birth: Uint8Array) => publicKeyTexts(publicKeysOf(sha256OfText(birth.toHex())));
 
 export class SimMembership {
   /** The nodes whose disks are lost, until they are replaced or admitted again. */

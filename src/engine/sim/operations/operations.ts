@@ -21,7 +21,7 @@ import { NODE_ROUTES } from "./routes.ts";
 import { RunningNode, type SimServices } from "./running-node.ts";
 
 /** The default of a real command's `--timeout`. */
-export const COMMAND_MS = 10_000;
+export const COMMAND_TIMEOUT_MS = 10_000;
 /** A command may overrun its timeout by its last calls, but never by this much. */
 const OVERRUN_MS = 600_000;
 
@@ -141,7 +141,7 @@ export class Operations {
   start<T>(
     name: string,
     task: (deps: CommandDeps) => Task<T>,
-    timeoutMs = COMMAND_MS,
+    timeoutMs = COMMAND_TIMEOUT_MS,
   ): RunningCommand<T> {
     const { operator, transport, cluster } = this;
     return new RunningCommand((terminal) =>
@@ -150,7 +150,7 @@ export class Operations {
   }
 
   /** Lets time pass until the command has ended. Returns its result, or throws its error. */
-  finish<T>({ ended }: RunningCommand<T>, timeoutMs = COMMAND_MS): T {
+  finish<T>({ ended }: RunningCommand<T>, timeoutMs = COMMAND_TIMEOUT_MS): T {
     runFor(this.operator.world, timeoutMs + OVERRUN_MS, () => ended.isDone);
     if (!ended.isDone) throw new EngineError("TIMEOUT", "the command does not end");
     return ended.result();

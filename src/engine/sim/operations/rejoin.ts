@@ -11,7 +11,7 @@ import { type Admitter, admitApplicant, getsLogKey } from "../../operations/join
 import { attempt } from "../../operations/tasks.ts";
 import { Founder } from "../../paxos/founding.ts";
 import { publicKeysOf } from "../../wire/identity.ts";
-import { digest } from "../paxos/world.ts";
+import { sha256OfText } from "../paxos/world.ts";
 import { adminNodeOf } from "./admin-transport.ts";
 import type { Operations } from "./operations.ts";
 import type { RunningNode } from "./running-node.ts";
@@ -31,7 +31,12 @@ export function* requestAdmission(operations: Operations, id: NodeId): Task<Welc
     world.node(id).crashCount === crashCount &&
     equalBytes(paxos.birthOf(id), birth) &&
     !paxos.isUp(id);
-  const applicant = { id, birth, ...publicKeysOf(digest(birth.toHex())), address: addressOf(id) };
+  const applicant = {
+    id,
+    birth,
+    ...publicKeysOf(sha256OfText(birth.toHex())),
+    address: addressOf(id),
+  };
   while (isWaiting()) {
     yield* sleep(operations.operator, ROUND_MS, "round");
     for (const from of paxos.nodeIds) {

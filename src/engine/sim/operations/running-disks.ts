@@ -25,7 +25,11 @@ const brokenDisk = (): EngineError => new EngineError("FAILED", "cannot write: E
 export const hasData = (files: SimFiles, folder: DataFolder): boolean =>
   files.list(folder === "chunks" ? DRAFTS_FOLDER : "").length + sealedChunksIn(files).length > 0;
 
-function portsOf({ self, world, events, timer }: Node, cluster: string, drives: Drives): DiskDeps {
+function diskDepsOf(
+  { self, world, events, timer }: Node,
+  cluster: string,
+  drives: Drives,
+): DiskDeps {
   /** The node's own folders have no drive, unless they are mount points. */
   const driveAt = ({ dir }: DiskLocation): Drive | undefined => drives.byDir.get(dir);
   const filesAt = (place: DiskLocation, folder: DataFolder): SimFiles =>
@@ -82,7 +86,7 @@ export class RunningDisks extends DiskSet {
 
   constructor(node: Node, clusterId: string, services: Readonly<Record<DataFolder, Service>>) {
     const { self, world } = node;
-    super(portsOf(node, clusterId, world.drivesOf(self)));
+    super(diskDepsOf(node, clusterId, world.drivesOf(self)));
     this.drives = world.drivesOf(self);
     spawn(this.load(this.drives.known, this.drives.config)).result();
     for (const folder of DATA_FOLDERS) {

@@ -33,10 +33,10 @@ import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import type { MergeCluster } from "../log/world.ts";
 import type { PaxosCluster } from "../paxos/world.ts";
 import type { S3Cluster } from "../s3/cluster.ts";
-import type { SimulatedNode } from "../s3/node.ts";
+import type { SimS3Host } from "../s3/node.ts";
 import type { VolumeCluster } from "../volume/cluster.ts";
 import { meanDelayMs } from "../world/cpu-share.ts";
-import { DAEMON, LOG } from "../world/process.ts";
+import { DAEMON, LOG_PROCESS } from "../world/process.ts";
 import { SimMachine } from "./machine.ts";
 import { RunningDisks } from "./running-disks.ts";
 
@@ -59,7 +59,7 @@ export class RunningNode extends SimMachine implements NodeParts {
   readonly events: Events;
   readonly finalizer: Finalizer = new Finalizer(this);
   readonly zones: Zones = new Zones(this, this.finalizer);
-  readonly s3: SimulatedNode;
+  readonly s3: SimS3Host;
   readonly monitor: Monitor;
   readonly disks: RunningDisks;
   /** The damage that the log's scrubber has found and not yet repaired. */
@@ -199,7 +199,8 @@ export class RunningNode extends SimMachine implements NodeParts {
     const answer = new Future<Answer>();
     const silence = refused("UNAVAILABLE", `${to} did not answer`);
     if (this.reachOf(to) !== "answers") return answer.resolve(silence);
-    this.world.request(to, request, LOG, this.self).onAnswer = (body) => answer.resolve(body);
+    this.world.request(to, request, LOG_PROCESS, this.self).onAnswer = (body) =>
+      answer.resolve(body);
     this.timer(PROBE_MS, "call", () => answer.resolve(silence));
     return answer;
   };

@@ -18,7 +18,7 @@ import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
 import { adminNodeOf } from "./admin-transport.ts";
 import { assessWorld } from "./assessment.ts";
-import { checkHealthy, DrainWatch } from "./checkers.ts";
+import { checkHealthy, DrainChecker } from "./checkers.ts";
 import type { Operations, RunningCommand } from "./operations.ts";
 import type { RunningNode } from "./running-node.ts";
 
@@ -31,7 +31,7 @@ const CALM_MS = 2_500;
 /** Without faults, a drain passes and a node is ready within this time. */
 const HEALED_MS = 60_000;
 
-type Drain = { readonly watch: DrainWatch; readonly command: RunningCommand<unknown> };
+type Drain = { readonly watch: DrainChecker; readonly command: RunningCommand<unknown> };
 
 export class OperatorPart implements SeedPart {
   private readonly operations: Operations;
@@ -118,7 +118,7 @@ export class OperatorPart implements SeedPart {
     const { drains, operations, world } = this;
     if (drains.has(id) || drains.size >= DRAINS_MAX) return null;
     const daemon = operations.nodeAt(id);
-    const watch = new DrainWatch(operations, id);
+    const watch = new DrainChecker(operations, id);
     const before = this.drained;
     const command = this.start((deps) => drain(deps, adminNodeOf(id)), timeoutMs);
     drains.set(id, { watch, command });

@@ -15,9 +15,9 @@ import { reportError } from "../scenario/verbs.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import type { PaxosSim } from "../sync/paxos-verbs.ts";
 import { adminNodeOf } from "./admin-transport.ts";
-import { COMMAND_MS, type Operations } from "./operations.ts";
+import { COMMAND_TIMEOUT_MS, type Operations } from "./operations.ts";
 
-export type OperatedSim = Simulation & {
+export type OperatorSim = Simulation & {
   readonly store: PaxosSim;
   readonly operations: Operations;
 };
@@ -28,10 +28,10 @@ export type OperatedSim = Simulation & {
  * trace.
  */
 export function runCommand(
-  { store, operations, world }: OperatedSim,
+  { store, operations, world }: OperatorSim,
   words: VerbArgs,
   task: (deps: CommandDeps) => Task<readonly string[]>,
-  usualTimeoutMs = COMMAND_MS,
+  usualTimeoutMs = COMMAND_TIMEOUT_MS,
 ): string[] {
   const timeoutMs = words.ms("timeout", usualTimeoutMs);
   const isStarted = words.flag("start");
@@ -54,7 +54,7 @@ export function runCommand(
   });
 }
 
-export const operatorVerbs: readonly Verb<OperatedSim>[] = [
+export const operatorVerbs: readonly Verb<OperatorSim>[] = [
   {
     name: "node drain",
     usages: ["NODE [cancel] [timeout=10s] [start]"],

@@ -14,7 +14,7 @@ const HANDOVER_PERCENT = 4;
 const ASIDE_MS = 1_500;
 const OPEN_MAX = 24;
 
-export class Handovers {
+export class RandomHandovers {
   private readonly areDrawn: boolean;
   private readonly rng: Prng;
   private readonly cluster: PaxosCluster;

@@ -33,10 +33,10 @@ import {
   kvReadRequest,
   PaxosClients,
 } from "./clients.ts";
-import { Handovers } from "./handovers.ts";
+import { RandomHandovers } from "./handovers.ts";
 import { checkNoFalseOldCopy, findStuckWrite } from "./liveness.ts";
 import { RandomMemberChanges } from "./member-moves.ts";
-import { lagCountOf, PaxosCluster } from "./world.ts";
+import { applyLagForSeed, PaxosCluster } from "./world.ts";
 
 /** Default length of the safety phase: a few dozen seconds of virtual time with a dozen faults. */
 export const SEED_EVENTS = 6_000;
@@ -89,7 +89,7 @@ class PaxosPart implements SeedPart {
   readonly cluster: PaxosCluster;
   private readonly clients: PaxosClients;
   private readonly moves: RandomMemberChanges;
-  private readonly handovers: Handovers;
+  private readonly handovers: RandomHandovers;
   /** The faults that this seed may use. Drawn once, so that some seeds focus on one kind. */
   private readonly allowed: ReadonlySet<(typeof FAULTS)[number]>;
   /** A node that lost its disk, until the cluster has accepted the new one. */
@@ -110,7 +110,7 @@ class PaxosPart implements SeedPart {
       nodeCount: nodeCount ?? drawnCount,
       recording: false,
       keepCount: KEEP_COUNT,
-      lagCount: lagCountOf(seed, 8),
+      lagCount: applyLagForSeed(seed, 8),
       timing: { trimWaitMs: 1_000, requestMs: 3_000 },
       sharesRank: nextChance(this.rng, 0.3),
       flushMs: [0, slow ? 40 : 4],
@@ -127,7 +127,7 @@ class PaxosPart implements SeedPart {
     const checkers = new PaxosCheckers(this.cluster);
     this.clients = new PaxosClients(this.cluster, checkers);
     this.moves = new RandomMemberChanges(seed, this.cluster, checkers);
-    this.handovers = new Handovers(seed, this.cluster, this.clients);
+    this.handovers = new RandomHandovers(seed, this.cluster, this.clients);
     world.check = () => checkers.check() ?? this.clients.check();
     this.allowed = new Set(FAULTS.filter(() => nextChance(this.rng, 0.5)));
     this.faultShare = pickRandom(this.rng, [2, 6, 12]);

@@ -133,12 +133,12 @@ export class PaxosCluster {
     } = options;
     this.options = options;
     this.keepCount = keepCount;
-    this.clusterId = digest(`${seed}/cluster`).slice(0, 8);
-    this.log = real?.log ?? digest(`${seed}/log`).slice(0, 8);
+    this.clusterId = sha256OfText(`${seed}/cluster`).slice(0, 8);
+    this.log = real?.log ?? sha256OfText(`${seed}/log`).slice(0, 8);
     this.nodeIds =
       real?.nodeIds ?? Array.from({ length: nodeCount + spareCount }, (_, at) => nameAt(at));
     for (const [at, id] of this.nodeIds.entries())
-      this.births.set(id, digest(`${seed}/${at}/birth`).slice(0, 8));
+      this.births.set(id, sha256OfText(`${seed}/${at}/birth`).slice(0, 8));
     this.members =
       real?.members ??
       Array.from({ length: nodeCount }, (_, at) => ({
@@ -183,7 +183,7 @@ export class PaxosCluster {
 
   /** The ID of the node's next disk. */
   freshBirth(id: NodeId): Uint8Array {
-    return digest(`${this.options.seed}/${id}/${this.world.eventCount}`).slice(0, 8);
+    return sha256OfText(`${this.options.seed}/${id}/${this.world.eventCount}`).slice(0, 8);
   }
 
   /** Swaps the node's disk for the disk with the ID `next`, saved earlier or else empty. Returns the old ID. */
@@ -252,7 +252,7 @@ export class PaxosCluster {
       self,
       birth,
       members,
-      nonce: digest(`${this.options.seed}/${self}/${++this.bootCount}`).slice(0, 8),
+      nonce: sha256OfText(`${this.options.seed}/${self}/${++this.bootCount}`).slice(0, 8),
       ...profile,
     };
   }
@@ -421,11 +421,11 @@ export function keyName(key: Uint8Array): string {
 const isBallot = (value: unknown): value is Ballot =>
   typeof value === "object" && value !== null && "round" in value && "member" in value;
 
-export const digest = (text: string): Uint8Array => sha256(utf8(text));
+export const sha256OfText = (text: string): Uint8Array => sha256(utf8(text));
 
 /**
  * How many chosen versions may wait to be applied. In every fourth seed, as on a real node, that is
  * more than a trim keeps or a new leader sends ahead.
  */
-export const lagCountOf = (seed: number, usual: number): number =>
+export const applyLagForSeed = (seed: number, usual: number): number =>
   seed % 4 === 3 ? 8 * usual : usual;

@@ -5,7 +5,7 @@
 import { type NodeImage, withoutPrivateKeys } from "../../assembly/image.ts";
 import { EngineError } from "../../base/errors.ts";
 import { readWitnessFile } from "../../log/merge/publish/witness-file.ts";
-import type { WitnessShape } from "../log/witnesses.ts";
+import type { WitnessCounts } from "../log/witnesses.ts";
 import type { MergeCluster } from "../log/world.ts";
 import { worldFindingSummaries } from "../operations/assessment.ts";
 import type { Operations } from "../operations/operations.ts";
@@ -18,7 +18,7 @@ const SETTLE_MS = 5_000;
 type Parts = { readonly paxos: RealStore; readonly operations: Operations };
 
 /** Runs a throwaway world, and returns the real cluster's findings that it does not reproduce. */
-export function unreproducedIn({ paxos, operations }: Parts, gists: readonly string[]): string[] {
+export function findUnreproduced({ paxos, operations }: Parts, gists: readonly string[]): string[] {
   try {
     paxos.world.trace.recording = false;
     runFor(paxos.world, SETTLE_MS);
@@ -64,7 +64,7 @@ function lastHeard(paxos: RealStore): { areFailing: boolean[]; isWithheld: boole
  * The world has witnesses only if some of the real ones fail. An image has no policy, so the quorum
  * is the largest that the working ones meet, or one more if they did not meet the real one.
  */
-export function witnessShapeOf(paxos: RealStore): { readonly witnesses?: WitnessShape } {
+export function inferWitnesses(paxos: RealStore): { readonly witnesses?: WitnessCounts } {
   const { areFailing, isWithheld } = lastHeard(paxos);
   const workingCount = areFailing.filter((isFailing) => !isFailing).length;
   const needed = isWithheld ? workingCount + 1 : workingCount;

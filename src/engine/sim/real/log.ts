@@ -17,9 +17,9 @@ import { logKeys, replicatedKeys } from "../../store/keys.ts";
 import { lazyTreeOver, type RankedRows } from "../../store/ranked.ts";
 import { encodeStored, openStored, wroteAtOf } from "../../store/value.ts";
 import { ScriptedLog } from "../log/scripted.ts";
-import type { LogSettings, MergeIn, Replicas } from "../log/world.ts";
+import type { LogSettings, MergeInput, PaxosBackend } from "../log/world.ts";
 import { DAEMON } from "../world/process.ts";
-import { witnessShapeOf } from "./faults.ts";
+import { inferWitnesses } from "./faults.ts";
 import type { RealStore } from "./store.ts";
 
 /** The empty policy: if all real witnesses work, the simulated log runs without any. */
@@ -30,7 +30,7 @@ function hasWitnesses(paxos: RealStore): boolean {
   return needsWitnesses(register && registerRecord.decode(register.value).head);
 }
 
-function replicasOf(paxos: RealStore): Replicas {
+function replicasOf(paxos: RealStore): PaxosBackend {
   const isWitnessed = hasWitnesses(paxos);
   const settingsOf = (id: NodeId): LogSettings => {
     const { merge } = paxos.memberOf(id).settings;
@@ -89,7 +89,7 @@ export class RealLog extends ScriptedLog {
       storagequorum,
       cosign,
     };
-    super(seed, { ...shape, ...witnessShapeOf(paxos), isPromotable: true }, replicasOf(paxos));
+    super(seed, { ...shape, ...inferWitnesses(paxos), isPromotable: true }, replicasOf(paxos));
     this.needsWitnesses = hasWitnesses(paxos);
     this.logSeed = this.secret(primary, "log");
     for (const id of this.nodeIds) this.acceptOldHeads(id, this.service);
@@ -121,7 +121,7 @@ export class RealLog extends ScriptedLog {
     });
   }
 
-  private signed(body: MergeIn, config: MergeConfig): MergeIn {
+  private signed(body: MergeInput, config: MergeConfig): MergeInput {
     if ("checkpoint" in body)
       return { ...body, checkpoint: this.signedNote(body.checkpoint, config) };
     if (body.kind !== "witness.add") return body;

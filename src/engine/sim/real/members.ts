@@ -29,7 +29,7 @@ export type RealMembers = {
 };
 
 /** Derives the members from the images. Throws USAGE for nodes of different clusters, or for a duplicate. */
-export function membersOf(nodes: readonly NodeImage[]): RealMembers {
+export function membersOfImage(nodes: readonly NodeImage[]): RealMembers {
   const lastOf = ({ dbs, id }: NodeImage): number =>
     historyOf(treeSnapshot(lazyTreeOver(dbs.replicated), id)).last;
   const [first] = nodes.toSorted(

@@ -21,7 +21,7 @@ import { prefixes } from "../../s3/metadata/schema.ts";
 import { historyIn } from "../../store/versions.ts";
 import { allMaps } from "../../volume/service.ts";
 import { mapStatus } from "../../volume/status.ts";
-import { NOT_RUNNING } from "../operations/assessment.ts";
+import { NODE_DOWN_TEXT } from "../operations/assessment.ts";
 import type { RealSim } from "./simulation.ts";
 import type { NewestStore, RealStore } from "./store.ts";
 
@@ -51,7 +51,7 @@ export function problemsAtRest(sim: RealSim, known: NewestStore): string[] {
     STATUS_ROWS_MAX,
   );
   return [
-    ...down.map((id) => `node ${id} is down: ${NOT_RUNNING}`),
+    ...down.map((id) => `node ${id} is down: ${NODE_DOWN_TEXT}`),
     ...clockProblems(clocks).map(({ text }) => text),
     ...(hasQuorum ? [] : [NO_LEADER_TEXT]),
     ...(cannotSign === null ? [] : [`the log cannot sign: ${cannotSign}`]),

@@ -17,9 +17,9 @@ import { SimulatedAudit } from "../s3/audit.ts";
 import { S3Sim } from "../s3/simulation.ts";
 import { SCENARIO_LIMITS } from "../volume/area.ts";
 import { ScriptedVolumes } from "../volume/scripted.ts";
-import { injectImageFaults, startWorkingWitnesses, unreproducedIn } from "./faults.ts";
+import { findUnreproduced, injectImageFaults, startWorkingWitnesses } from "./faults.ts";
 import { RealLog } from "./log.ts";
-import { membersOf } from "./members.ts";
+import { membersOfImage } from "./members.ts";
 import { RealStore } from "./store.ts";
 
 export type RealSim = NodeSim & {
@@ -41,7 +41,7 @@ export function realSimOf(
 ): RealSim {
   const needsTrial = findings !== null && findings.length > 0;
   const unreproduced = needsTrial
-    ? unreproducedIn(simOf(nodes, seed, bytesMax), findings)
+    ? findUnreproduced(simOf(nodes, seed, bytesMax), findings)
     : findings;
   const sim = simOf(nodes, seed, bytesMax);
   return { ...sim, isMasked, unreproduced };
@@ -52,7 +52,7 @@ function simOf(
   seed: number,
   bytesMax: number,
 ): Omit<RealSim, "isMasked" | "unreproduced"> {
-  const paxos = new RealStore(membersOf(nodes), nodes, seed);
+  const paxos = new RealStore(membersOfImage(nodes), nodes, seed);
   const { world, real } = paxos;
   const s3 = new S3Sim({ paxos, settings: real.newest.s3 });
   const limits = { ...SCENARIO_LIMITS, ...real.newest.volumes };

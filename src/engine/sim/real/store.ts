@@ -21,7 +21,7 @@ import { lazyTreeOver, type RankedRows } from "../../store/ranked.ts";
 import { historyIn, storedNumber } from "../../store/versions.ts";
 import { syncRows } from "../../sync/records.ts";
 import { DEFAULT_LIMITS, SYNC_TIMING, type SyncConfig } from "../../sync/state.ts";
-import { ALL_MESSAGES } from "../node/cluster.ts";
+import { WHOLE_NODE_WIRE } from "../node/cluster.ts";
 import { storeAtRest } from "../paxos/store-at-rest.ts";
 import type { SyncProfile } from "../paxos/world.ts";
 import { ScriptedPaxos } from "../sync/scripted.ts";
@@ -56,7 +56,7 @@ export class RealStore extends ScriptedPaxos {
   constructor(real: RealMembers, nodes: readonly NodeImage[], seed: number) {
     const { founders, merge, syncMode: mode } = real.newest;
     super({
-      ...ALL_MESSAGES,
+      ...WHOLE_NODE_WIRE,
       seed,
       nodeCount: real.byId.size,
       real: { nodeIds: [...real.byId.keys()], members: founders, log: merge.log },

@@ -27,7 +27,7 @@ export type ServiceProbe = {
 };
 
 /** Clients look at their answers this often, so a shorter wait counts as no outage. */
-export const TICK_MS = 100;
+export const CLIENT_POLL_MS = 100;
 /** The pause after an acknowledged write. */
 const PACE_MS = 500;
 /** A write that waits for longer is sent to the next node too. */
@@ -69,7 +69,7 @@ export class RehearsalClient {
 
   /** The client's longest wait for an acknowledged write, including a wait that is still going on. */
   longestWaitMs(nowMs: number): number {
-    return Math.max(this.longestMs, nowMs - (this.waitsSinceMs ?? nowMs) - TICK_MS);
+    return Math.max(this.longestMs, nowMs - (this.waitsSinceMs ?? nowMs) - CLIENT_POLL_MS);
   }
 
   /** Resets the client's longest wait, so that the warm-up does not count. */

@@ -7,9 +7,9 @@ import type { NodeId } from "../../base/ids.ts";
 import type { PaxosCluster } from "../paxos/world.ts";
 
 /** Each function injects a fault, and returns the function that ends it. */
-export const FAULTS = { crash, cut, stall } as const;
-export type FaultKind = keyof typeof FAULTS;
-export const FAULT_KINDS = Object.keys(FAULTS) as readonly FaultKind[];
+export const FAULT_INJECTORS = { crash, cut, stall } as const;
+export type FaultKind = keyof typeof FAULT_INJECTORS;
+export const FAULT_KINDS = Object.keys(FAULT_INJECTORS) as readonly FaultKind[];
 
 function crash(paxos: PaxosCluster, id: NodeId): () => void {
   const { world } = paxos;

@@ -12,7 +12,7 @@ import type { ScriptedPaxos } from "../sync/scripted.ts";
 import type { PollWrite, ProbeFindings, ServiceProbe } from "./client.ts";
 
 /** The stores that may still decide what the cluster holds, newest first. With a leader, only its own does. */
-export function decidingStores(paxos: ScriptedPaxos): StoreAtRest[] {
+export function authoritativeStores(paxos: ScriptedPaxos): StoreAtRest[] {
   for (const id of paxos.nodeIds) {
     const state = paxos.stateOf(id);
     if (state === null || !paxos.isSettledAt(id)) continue;
@@ -55,7 +55,7 @@ export class KvProbe implements ServiceProbe {
   /** Records when the last copy of a chosen version is lost, since a recovery hides that by skipping versions. */
   watchVersions(): void {
     const { paxos } = this;
-    const heldVersion = decidingStores(paxos)[0]?.version ?? 0;
+    const heldVersion = authoritativeStores(paxos)[0]?.version ?? 0;
     this.lostVersionCount = Math.max(this.lostVersionCount, this.chosenVersion - heldVersion);
     for (const id of paxos.nodeIds) {
       if (paxos.isCopying(id)) continue;
@@ -66,7 +66,7 @@ export class KvProbe implements ServiceProbe {
 
   check(): ProbeFindings {
     const { service, acknowledged, lostVersionCount } = this;
-    const views = decidingStores(this.paxos).map(({ view }) => view);
+    const views = authoritativeStores(this.paxos).map(({ view }) => view);
     const has = (view: View, key: string): boolean =>
       view.get(replicatedKeys.kv(utf8(key))) !== null;
     const lostKeys = acknowledged.filter((key) => !views.some((view) => has(view, key)));

@@ -14,11 +14,11 @@ import {
   prefixes,
   rowKeys,
 } from "../../s3/metadata/schema.ts";
-import { outcomeOf } from "../s3/replies.ts";
+import { outcomeText } from "../s3/replies.ts";
 import type { S3Sim } from "../s3/simulation.ts";
 import type { ScriptedPaxos } from "../sync/scripted.ts";
 import type { PollWrite, ProbeFindings, ServiceProbe } from "./client.ts";
-import { decidingStores } from "./kv.ts";
+import { authoritativeStores } from "./kv.ts";
 
 const BUCKET = "rehearsal";
 /** Objects exceed the inline limit by this much, so that they need a disk for chunks. */
@@ -47,14 +47,14 @@ export class S3Probe implements ServiceProbe {
     if (cluster.rowsAt(via)?.has(rowKeys.bucket(BUCKET)) === false) {
       const created = clients.createBucket(via, false);
       // Creating the bucket is not a measured write, so the client goes on to its first object at once.
-      return () => (outcomeOf(created) === null ? "waiting" : "failed");
+      return () => (outcomeText(created) === null ? "waiting" : "failed");
     }
     const key = String(world.nowMs);
     const { inlineBytes, blockBytes } = cluster.settings;
     const keptBytes = Math.max(inlineBytes, Math.min(blockBytes, SMALL_CHUNK_BYTES));
     const request = clients.put(via, key, keptBytes + EXTRA_BYTES);
     return () => {
-      if (outcomeOf(request) === null) return "waiting";
+      if (outcomeText(request) === null) return "waiting";
       if ((clients.histories.get(key)?.stamp ?? 0) === 0) return "failed";
       this.acknowledged.push(key);
       return "acknowledged";
@@ -93,7 +93,7 @@ export class S3Probe implements ServiceProbe {
   }
 
   private stores(): S3Rows[] {
-    return decidingStores(this.paxos).map(({ view, version }) => new S3Rows(view, version));
+    return authoritativeStores(this.paxos).map(({ view, version }) => new S3Rows(view, version));
   }
 
   private has(rows: S3Rows, key: string): boolean {

@@ -8,9 +8,9 @@ import { pickRandom, prng } from "../../base/prng.ts";
 import type { Simulation, Verb } from "../scenario/area.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { runFor } from "../world/steer.ts";
-import { FAULT_KINDS, FAULTS } from "./fault.ts";
+import { FAULT_INJECTORS, FAULT_KINDS } from "./fault.ts";
 import { type Assumption, type RunVerdict, verdictLines } from "./verdict.ts";
-import { SERVICE_RETURN_MS, Workload, type WorkloadServices } from "./workload.ts";
+import { OUTAGE_WAIT_MS, Workload, type WorkloadServices } from "./workload.ts";
 
 /** The state of a rehearsal's run within a world. */
 export class RehearsalState {
@@ -56,7 +56,7 @@ function fault({ store, operations, trial }: TrialSim, words: VerbArgs): string[
   const { operator } = operations;
   trial.faultCount++;
   operator.after(afterMs, `fault: the ${kind} of ${id} begins`, () => {
-    const end = FAULTS[kind](store.scenario, id);
+    const end = FAULT_INJECTORS[kind](store.scenario, id);
     operator.after(forMs, `fault: the ${kind} of ${id} ends`, () => {
       trial.faultCount--;
       end();
@@ -117,7 +117,7 @@ export const rehearsalVerbs: readonly Verb<TrialSim>[] = [
       const { workload } = trial;
       if (workload === null)
         throw new EngineError("NOT_READY", "verdict: no client writes; begin with `workload on`");
-      runFor(world, SERVICE_RETURN_MS, () => trial.faultCount === 0);
+      runFor(world, OUTAGE_WAIT_MS, () => trial.faultCount === 0);
       const verdict = workload.end(trial.assumptions);
       trial.verdict = {
         ...verdict,

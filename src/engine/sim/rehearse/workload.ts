@@ -12,7 +12,7 @@ import type { S3Sim } from "../s3/simulation.ts";
 import type { PaxosSim } from "../sync/paxos-verbs.ts";
 import type { ScenarioVolume, VolumeSim } from "../volume/scripted.ts";
 import { runFor } from "../world/steer.ts";
-import { RehearsalClient, type ServiceProbe, TICK_MS } from "./client.ts";
+import { CLIENT_POLL_MS, RehearsalClient, type ServiceProbe } from "./client.ts";
 import { KvProbe } from "./kv.ts";
 import { ReceiptProbe, SigningProbe } from "./log.ts";
 import { S3Probe } from "./s3.ts";
@@ -32,7 +32,7 @@ const WARM_UP_MS = 10_000;
 /** A fault caused by the plan's last step shows within this time, since leases are shorter. */
 const AFTERMATH_MS = 2_000;
 /** A service that takes longer to return counts as staying down. A takeover or a failover takes less. */
-export const SERVICE_RETURN_MS = 30_000;
+export const OUTAGE_WAIT_MS = 30_000;
 const VOLUME_CLIENTS_MAX = 8;
 
 export class Workload {
@@ -74,7 +74,7 @@ export class Workload {
   end(assumed: readonly Assumption[]): RunVerdict {
     const { world } = this.services.store;
     const sinceMs = world.nowMs + AFTERMATH_MS;
-    this.awaitService(sinceMs, AFTERMATH_MS + SERVICE_RETURN_MS);
+    this.awaitService(sinceMs, AFTERMATH_MS + OUTAGE_WAIT_MS);
     const outages = this.clients.map((client) => ({
       service: client.probe.service,
       longestMs: client.longestWaitMs(world.nowMs),
@@ -137,7 +137,7 @@ export class Workload {
     this.followVolumes();
     for (const probe of this.volumes.values()) probe.followMap();
     for (const client of this.clients) client.tick(operator.world.nowMs);
-    this.cancel = operator.after(TICK_MS, "workload: timer tick", () => this.tick());
+    this.cancel = operator.after(CLIENT_POLL_MS, "workload: timer tick", () => this.tick());
   }
 
   /** A volume that the plan deletes loses its client, and one that it creates gets one. */
@@ -167,7 +167,7 @@ export class Workload {
     const isEachServed = (): boolean =>
       world.trace.started.length === 0 && this.clients.every((each) => isServed(each, sinceMs));
     for (const endMs = world.nowMs + limitMs; world.nowMs < endMs && !isEachServed(); )
-      runFor(world, TICK_MS);
+      runFor(world, CLIENT_POLL_MS);
   }
 
   /** Starts every node if a volume has no owner to read it, to tell unavailable data from lost data. */

@@ -22,12 +22,12 @@ import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
 import { type Area, type Condition, defineArea, type Verb } from "../scenario/area.ts";
 import { markNames } from "../scenario/mark-names.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
-import { placeInZones, ZONES_FORM, zonesOf } from "../scenario/zones.ts";
-import { foldMarks, isNeverHidden } from "../world/trace.ts";
+import { placeInZones, readZonesArg, ZONES_USAGE } from "../scenario/zones.ts";
+import { collapseMarks, isNeverHidden } from "../world/trace.ts";
 import type { S3Clients } from "./clients.ts";
 import { BUCKET, bucketOf } from "./cluster.ts";
 import { runExpirySeed } from "./expiry-seed.ts";
-import { failureCodeOf, outcomeOf, type SimS3Request } from "./replies.ts";
+import { failureCodeOf, outcomeText, type SimS3Request } from "./replies.ts";
 import { runS3Seed } from "./seed.ts";
 import { S3Sim } from "./simulation.ts";
 
@@ -49,7 +49,7 @@ function makeWorld(words: VerbArgs): S3Sim {
     },
   });
   sim.cluster.begin();
-  placeInZones(sim.world, sim.cluster.ids, zonesOf(words, nodeCount));
+  placeInZones(sim.world, sim.cluster.ids, readZonesArg(words, nodeCount));
   sim.world.trace.recording = true;
   return sim;
 }
@@ -70,7 +70,7 @@ function status({ cluster }: S3Sim): string[] {
 }
 
 const lineOf = (request: SimS3Request): string =>
-  `${request.text}: ${outcomeOf(request) ?? "waiting"}`;
+  `${request.text}: ${outcomeText(request) ?? "waiting"}`;
 
 /** Runs `act` and puts its trace before its output: every line with `trace on`, otherwise only S3's marks. */
 function withTrace(sim: S3Sim, act: () => readonly string[]): string[] {
@@ -80,7 +80,7 @@ function withTrace(sim: S3Sim, act: () => readonly string[]): string[] {
     (line, kind) => / \[table\.[a-z-]+\]$/.test(line) || isNeverHidden(kind),
   );
   const lines = act();
-  return [...(sim.tracing ? trace.since(before) : foldMarks(marks.lines)), ...lines];
+  return [...(sim.tracing ? trace.since(before) : collapseMarks(marks.lines)), ...lines];
 }
 
 /** Waits for the requests and returns their outcomes. With `isStarted`, a later verb prints them instead. */
@@ -93,8 +93,8 @@ export function awaitOutcomes(
   const ended = (each: SimS3Request): string => trace.report(failureCodeOf(each), lineOf(each));
   if (!isStarted) sim.wait(requests);
   return requests.map((each) => {
-    if (!isStarted || outcomeOf(each) !== null) return ended(each);
-    trace.started.push(() => (outcomeOf(each) === null ? null : ended(each)));
+    if (!isStarted || outcomeText(each) !== null) return ended(each);
+    trace.started.push(() => (outcomeText(each) === null ? null : ended(each)));
     return lineOf(each);
   });
 }
@@ -489,7 +489,7 @@ export const s3Conditions: readonly Condition<S3Sim>[] = [
   {
     name: "ANSWERED",
     summary: "ANSWERED: no client waits",
-    holds: ({ clients }) => clients.requests.every((request) => outcomeOf(request) !== null),
+    holds: ({ clients }) => clients.requests.every((request) => outcomeText(request) !== null),
   },
   {
     name: "OPEN",
@@ -505,7 +505,7 @@ export const s3Area: Area = defineArea<S3Sim>({
   summary: "the S3 service: gateways, leader, chunk stores, garbage and repair",
   example: "world table nodes=4",
   usages: [
-    `[nodes=3] [seed=1] [gateway=all|slaves-only] [gone-after=600000] [inline=0] ${ZONES_FORM}`,
+    `[nodes=3] [seed=1] [gateway=all|slaves-only] [gone-after=600000] [inline=0] ${ZONES_USAGE}`,
   ],
   service: "s3",
   makeWorld,

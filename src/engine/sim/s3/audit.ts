@@ -26,10 +26,10 @@ import type { S3Rows } from "../../s3/metadata/rows.ts";
 import { type Audit, type Digest, rowKeys, versionIdOf } from "../../s3/metadata/schema.ts";
 import type { Answer, RequestOf } from "../../wire/messages.ts";
 import type { MergeCluster } from "../log/world.ts";
-import { inBucket } from "./clients.ts";
+import { bucketRef } from "./clients.ts";
 import { BUCKET, bucketOf } from "./cluster.ts";
-import type { NodeAudit } from "./node.ts";
-import { failedReply, LAGGING, type SimS3Request } from "./replies.ts";
+import type { AuditHooks } from "./node.ts";
+import { AUDIT_LAGGING, failedReply, type SimS3Request } from "./replies.ts";
 import type { S3Sim } from "./simulation.ts";
 
 /** A bucket's audit key. The simulation has no cluster secret, so the key's seed is stored unencrypted. */
@@ -39,7 +39,7 @@ function keyOf(bucket: string): { id: string; sealedSeed: Uint8Array; saltKey: s
   return { id: publicKeyOf(seed).toHex(), sealedSeed: seed, saltKey: auditHash("salt") };
 }
 
-export function listedIn(rows: S3Rows, bucket: number): VersionListingEntry[] {
+export function listAllVersions(rows: S3Rows, bucket: number): VersionListingEntry[] {
   const all = {
     bucket,
     prefix: "",
@@ -67,7 +67,7 @@ function* hashVersion(table: S3Node, { version, parts, inline }: LocatedVersion)
   return hasher.finish();
 }
 
-export class SimulatedAudit implements NodeAudit {
+export class SimulatedAudit implements AuditHooks {
   private readonly sim: S3Sim;
   private readonly log: MergeCluster;
 
@@ -83,7 +83,7 @@ export class SimulatedAudit implements NodeAudit {
     return clients.operate(via, "audit on", function* (table) {
       const { error } = yield* table.commit({
         kind: "audit-start",
-        ...inBucket(table, bucket),
+        ...bucketRef(table, bucket),
         ...keyOf(bucket),
         replaces: null,
         isKeyLost: null,
@@ -155,7 +155,7 @@ export class SimulatedAudit implements NodeAudit {
       for (const [index, entry] of this.entries(via, cluster.snapOf(via)).entries())
         auditor.addLeaf(verifyAuditLeaf(entry, auditor.id), index);
       const bucket = bucketOf(rows, name);
-      if (auditor.isReady) compareVersions(auditor, listedIn(rows, bucket.id));
+      if (auditor.isReady) compareVersions(auditor, listAllVersions(rows, bucket.id));
       findings.throwFirst();
       return new Map(
         auditor.known.all().flatMap(({ key }) => {
@@ -167,9 +167,10 @@ export class SimulatedAudit implements NodeAudit {
     return clients.operate(via, "audit check", function* (table) {
       const objects = table.deps.read(checkRows);
       const { loggedCount, count } = auditor;
-      if (!auditor.isReady) return { ...LAGGING, message: "not all objects have a record yet" };
+      if (!auditor.isReady)
+        return { ...AUDIT_LAGGING, message: "not all objects have a record yet" };
       if (loggedCount < count)
-        return { ...LAGGING, message: `record ${loggedCount} is not in the log yet` };
+        return { ...AUDIT_LAGGING, message: `record ${loggedCount} is not in the log yet` };
       for (const recorded of auditor.known.all()) {
         const located = objects.get(recorded.key) as LocatedVersion;
         if (

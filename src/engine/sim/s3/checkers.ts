@@ -43,7 +43,7 @@ export const liveChunks = (rows: S3Rows): Chunk[] =>
   }));
 
 /** What is wrong with the references to chunks and manifests. The simulator checks this after every version. */
-export function referenceFault(rows: S3Rows): string | null {
+export function checkReferences(rows: S3Rows): string | null {
   const versions = [...rows.scan(prefixes.current), ...rows.scan(prefixes.older)].map(({ value }) =>
     objectRow.decode(value),
   );
@@ -115,7 +115,7 @@ export class S3Checkers {
     if (rows === null) return haveDisksChanged ? (this.checkHolders() ?? this.checkFreed()) : null;
     this.version = rows.version;
     this.chunks = liveChunks(rows);
-    const fault = referenceFault(rows);
+    const fault = checkReferences(rows);
     if (fault !== null) return `S-refs version ${rows.version} ${fault}`;
     if (!isUsageRight(rows)) return `S-usage the counts of version ${rows.version} are wrong`;
     const thin = this.chunks.find(

@@ -43,11 +43,11 @@ import {
 } from "../../s3/metadata/schema.ts";
 import type { CommitResult } from "../../s3/metadata/service.ts";
 import { BUCKET, bucketOf, type S3Cluster } from "./cluster.ts";
-import type { SimulatedNode } from "./node.ts";
+import type { SimS3Host } from "./node.ts";
 import {
-  answerOf,
-  answerToError,
   CONNECTION_REFUSED,
+  commitReply,
+  errorToReply,
   failedReply,
   NO_SUCH_KEY,
   type S3Reply,
@@ -130,7 +130,7 @@ export class S3Clients {
         size,
         cut,
         (etag, data) => {
-          const named = { ...inBucket(table, this.bucket), key, ...NO_ATTRIBUTES };
+          const named = { ...bucketRef(table, this.bucket), key, ...NO_ATTRIBUTES };
           return { kind: "put", ...named, etag, ...data, ifMatch: null, ifNoneMatch };
         },
         (done) => this.written(key, done, isOnce),
@@ -142,7 +142,7 @@ export class S3Clients {
   begin(via: NodeId, key: string): SimS3Request {
     const { bucket, uploads } = this;
     return this.request(via, `upload ${this.nameOf(key)} begin`, function* (table) {
-      const named = { ...inBucket(table, bucket), key, ...NO_ATTRIBUTES };
+      const named = { ...bucketRef(table, bucket), key, ...NO_ATTRIBUTES };
       const done = yield* table.commit({
         kind: "begin",
         conditions: null,
@@ -151,7 +151,7 @@ export class S3Clients {
         isFullObject: false,
       });
       uploads.set(key, done.stamp);
-      return answerOf(done, `200 upload ${stampText(done.stamp)}`);
+      return commitReply(done, `200 upload ${stampText(done.stamp)}`);
     });
   }
 
@@ -165,7 +165,7 @@ export class S3Clients {
         (etag, { chunk, digests }) => {
           return {
             kind: "part",
-            ...inBucket(table, this.bucket),
+            ...bucketRef(table, this.bucket),
             key,
             upload,
             number,
@@ -198,7 +198,10 @@ export class S3Clients {
   count(via: NodeId): SimS3Request {
     const { bucket } = this;
     return this.operate(via, "count", function* (table) {
-      return answerOf(yield* table.commit({ kind: "count", ...inBucket(table, bucket) }), "200");
+      return commitReply(
+        yield* table.commit({ kind: "count", ...bucketRef(table, bucket) }),
+        "200",
+      );
     });
   }
 
@@ -214,8 +217,8 @@ export class S3Clients {
     const { bucket } = this;
     const upload = this.uploads.get(key) ?? 0;
     return this.request(via, `upload ${this.nameOf(key)} abort`, function* (table) {
-      return answerOf(
-        yield* commit(table.deps, { kind: "abort", ...inBucket(table, bucket), key, upload }),
+      return commitReply(
+        yield* commit(table.deps, { kind: "abort", ...bucketRef(table, bucket), key, upload }),
         "204",
       );
     });
@@ -228,13 +231,13 @@ export class S3Clients {
     return this.request(via, `rm ${this.nameOf(key)}`, function* (table) {
       history.openDeletes++;
       const items = [deletionOf(key)];
-      const command = { ...inBucket(table, bucket), items, agreedMs: null, bypasses: null };
+      const command = { ...bucketRef(table, bucket), items, agreedMs: null, bypasses: null };
       const done = yield* table.commit({ kind: "delete", ...command });
       const { stamp } = done;
       history.openDeletes--;
       history.stamps.push(stamp);
       if (stamp > history.stamp) Object.assign(history, { stamp, isDeleted: true });
-      return answerOf(
+      return commitReply(
         { error: done.error || (done.items[0]?.error ?? "") },
         `204 stamp ${stampText(stamp)}`,
       );
@@ -282,15 +285,15 @@ export class S3Clients {
     const { bucket } = this;
     return this.request(via, `bucket create ${bucket}`, function* (table) {
       const named = { by: "", bucket, isPublic, settings: null, lock: null };
-      return answerOf(yield* table.commit({ kind: "create-bucket", ...named }), "200");
+      return commitReply(yield* table.commit({ kind: "create-bucket", ...named }), "200");
     });
   }
 
   deleteBucket(via: NodeId): SimS3Request {
     const { bucket } = this;
     return this.request(via, `bucket delete ${bucket}`, function* (table) {
-      const done = yield* table.commit({ kind: "delete-bucket", ...inBucket(table, bucket) });
-      return answerOf(done, "204");
+      const done = yield* table.commit({ kind: "delete-bucket", ...bucketRef(table, bucket) });
+      return commitReply(done, "204");
     });
   }
 
@@ -306,7 +309,7 @@ export class S3Clients {
         request.outcome = yield* work(table);
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;
-        request.outcome = answerToError(error);
+        request.outcome = errorToReply(error);
       }
     });
     return request;
@@ -414,7 +417,7 @@ export class S3Clients {
       isShared: true,
       keepsTags: true,
     };
-    const named = { ...inBucket(table, this.bucket), key, ...NO_ATTRIBUTES, etag, source };
+    const named = { ...bucketRef(table, this.bucket), key, ...NO_ATTRIBUTES, etag, source };
     const upload = this.uploads.get(key) ?? 0;
     const done = yield* table.commit(
       number === null
@@ -432,7 +435,7 @@ export class S3Clients {
       origin.checkCopies(from);
       if (number === null) this.written(key, done, false);
     }
-    return answerOf(done, `200 etag ${etag} stamp ${stampText(done.stamp)}`);
+    return commitReply(done, `200 etag ${etag} stamp ${stampText(done.stamp)}`);
   }
 
   private *store(
@@ -458,7 +461,7 @@ export class S3Clients {
       if (done.error === "") stored(done);
       if (done.error === "" && table.deps.read(({ version }) => version) < versionOf(done.stamp))
         this.first.violation ??= `S-own ${table.deps.self} answered before its replica had the write`;
-      return answerOf(done, `200 etag ${etag} stamp ${stampText(done.stamp)}`);
+      return commitReply(done, `200 etag ${etag} stamp ${stampText(done.stamp)}`);
     } finally {
       pending.close();
     }
@@ -479,7 +482,7 @@ export class S3Clients {
       joinBytes(parts.map((part) => this.bodies.get(part.etag) ?? new Uint8Array())),
     );
     const named = {
-      ...inBucket(table, this.bucket),
+      ...bucketRef(table, this.bucket),
       key,
       upload,
       ifMatch: null,
@@ -500,7 +503,7 @@ export class S3Clients {
       agreedMs: null,
     });
     if (done.error === "") this.written(key, done, false);
-    return answerOf(done, `200 etag ${etag} stamp ${stampText(done.stamp)}`);
+    return commitReply(done, `200 etag ${etag} stamp ${stampText(done.stamp)}`);
   }
 
   private *getting(table: S3Node, key: string, before: History | null): Task<S3Reply> {
@@ -550,7 +553,7 @@ export class S3Clients {
   }
 }
 
-const nodeOf = ({ deps }: S3Node): SimulatedNode => deps as SimulatedNode;
+const nodeOf = ({ deps }: S3Node): SimS3Host => deps as SimS3Host;
 
 /** Runs a transfer on the main thread if the body is small, and otherwise on a worker thread, as a real node does. */
 function withMover<T>(table: S3Node, size: number, move: (mover: ChunkMover) => Task<T>): Task<T> {
@@ -585,7 +588,7 @@ const isAudited = ({ deps }: S3Node, bucket: string): boolean =>
 export const bucketsIn = (rows: S3Rows): string[] =>
   Array.from(rows.scan(prefixes.bucket), ({ key }) => keyParts.name(key));
 
-export function inBucket(
+export function bucketRef(
   { deps }: S3Node,
   bucket = BUCKET,
 ): { by: string; bucket: string; bucketId: number } {

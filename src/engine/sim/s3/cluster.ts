@@ -19,7 +19,7 @@ import { describeBody } from "../world/describe.ts";
 import { DiskSnapshot } from "../world/disk.ts";
 import { type ClientCall, DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
-import { type NodeAudit, type NodeRequest, type SimS3Job, SimulatedNode } from "./node.ts";
+import { type AuditHooks, type NodeRequest, SimS3Host, type SimS3Job } from "./node.ts";
 import { StoredChunks } from "./stored.ts";
 
 export const BUCKET = "docs";
@@ -37,8 +37,8 @@ export class S3Cluster {
   readonly world: HostWorld<NodeRequest, Answer>;
   readonly ids: readonly NodeId[];
   readonly settings: S3Settings;
-  private readonly nodes = new Map<NodeId, SimulatedNode>();
-  private audit: NodeAudit | null = null;
+  private readonly nodes = new Map<NodeId, SimS3Host>();
+  private audit: AuditHooks | null = null;
   /** The delay of a message between a node's main thread and its worker thread. Seed runs randomise it. */
   laneDelayMs = (): number => 0;
 
@@ -51,7 +51,7 @@ export class S3Cluster {
     this.ids = paxos.nodeIds;
     this.world = paxos.addLayer<NodeRequest>("chunks", (host) => {
       const replica = paxos.coreOf(host.self);
-      const node = new SimulatedNode({
+      const node = new SimS3Host({
         ...host,
         settings: this.settings,
         replica,
@@ -89,7 +89,7 @@ export class S3Cluster {
   }
 
   /** Starts the audit relay on the running nodes, and on each node that starts later. */
-  runAudit(audit: NodeAudit): void {
+  runAudit(audit: AuditHooks): void {
     if (this.audit !== null) return;
     this.audit = audit;
     for (const [id, node] of this.nodes) {
@@ -103,7 +103,7 @@ export class S3Cluster {
   }
 
   /** A node's S3 service, or null while the node is down. */
-  nodeAt(id: NodeId): SimulatedNode | null {
+  nodeAt(id: NodeId): SimS3Host | null {
     return this.world.node(id).running.has(DAEMON) ? (this.nodes.get(id) ?? null) : null;
   }
 

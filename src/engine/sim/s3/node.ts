@@ -39,7 +39,7 @@ export type SimS3Job = { readonly kind: "job"; readonly run: (table: S3Node) => 
 export type NodeRequest = WireRequest | SimS3Job;
 
 /** Connects a node's audit relay to the simulated log, in a world that has a log. */
-export type NodeAudit = {
+export type AuditHooks = {
   startOn(table: S3Node): void;
   answer(node: NodeId, snap: Snapshot, body: RequestOf<"chunk.log-add" | "chunk.log-find">): Answer;
 };
@@ -57,7 +57,7 @@ type NodeOptions = SimHostOptions<NodeRequest> & {
   snapBetweenSteps(): Snapshot;
 };
 
-export class SimulatedNode extends SimHost<SimS3Job> implements S3Deps, LaneDeps {
+export class SimS3Host extends SimHost<SimS3Job> implements S3Deps, LaneDeps {
   readonly settings: S3Settings;
   readonly table: S3Node;
   /** The node's only lane (worker thread), which shares this host. */
@@ -74,7 +74,7 @@ export class SimulatedNode extends SimHost<SimS3Job> implements S3Deps, LaneDeps
   readonly small: SmallChunkDb;
   readonly notes: CursorStore;
   readonly replica: Replica;
-  audit: NodeAudit | null = null;
+  audit: AuditHooks | null = null;
   hasStarted = false;
   diskChanges = (): number => 0;
   private readonly tasks = new TaskScope();

@@ -28,22 +28,22 @@ const REFUSALS: Readonly<Record<string, readonly [status: number, code: ErrorCod
 
 export const failedReply = (code: ErrorCode, message: string): VerbFailure => ({ code, message });
 /** The fields of the reply to an audit that must wait for records to reach the log. */
-export const LAGGING = { code: "NOT_READY", isLagging: true } as const;
+export const AUDIT_LAGGING = { code: "NOT_READY", isLagging: true } as const;
 export const NO_SUCH_KEY = failedReply("NOT_FOUND", "404 NoSuchKey");
 export const CONNECTION_REFUSED = failedReply("UNAVAILABLE", "connection refused");
 
-export function answerOf({ error }: Pick<CommitResult, "error">, text: string): S3Reply {
+export function commitReply({ error }: Pick<CommitResult, "error">, text: string): S3Reply {
   const [status, code] = REFUSALS[error] ?? [400, "FAILED"];
   return error === "" ? text : failedReply(code, `${status} ${error}`);
 }
 
-export function answerToError({ code, row, message }: EngineError): VerbFailure {
+export function errorToReply({ code, row, message }: EngineError): VerbFailure {
   const status = code === "CHUNK_FULL" ? 507 : row.exit === 6 ? 503 : 500;
   return failedReply(code, code === "S3_AUDIT" ? `fails: ${message}` : `${status} ${code}`);
 }
 
 /** A request's outcome as text, or null while it is pending. */
-export function outcomeOf({ call, outcome }: SimS3Request): string | null {
+export function outcomeText({ call, outcome }: SimS3Request): string | null {
   if (outcome === null) return call?.state === "lost" ? "connection lost" : null;
   return typeof outcome === "string" ? outcome : outcome.message;
 }

@@ -13,7 +13,7 @@ import { healLinks, healNode, runSeed, type SeedPart } from "../seeds/seed-run.t
 import { assignZonesRequest, zonesOfSeed } from "../seeds/zones.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
-import { failureCodeOf, outcomeOf, type SimS3Request } from "./replies.ts";
+import { failureCodeOf, outcomeText, type SimS3Request } from "./replies.ts";
 import { S3Sim } from "./simulation.ts";
 
 const EVENTS_MAX = 4_000;
@@ -32,7 +32,7 @@ export function runS3Seed(seed: number, how: SeedOptions = {}): SeedReport {
     nodeCount: how.nodeCount ?? drawnCount,
     flushMs,
     keep: "random",
-    settings: drawSettings(rng),
+    settings: randomS3Settings(rng),
   });
   const { world, cluster } = sim;
   const faults = {
@@ -46,7 +46,7 @@ export function runS3Seed(seed: number, how: SeedOptions = {}): SeedReport {
     for (const to of cluster.ids) if (from !== to) world.network.setLink(from, to, faults);
   for (const id of cluster.ids) world.filesOf(id, "chunks").syncMs = flushMs;
   const begin = (): SeedPart => {
-    const part = s3Part(sim, rng);
+    const part = s3SeedPart(sim, rng);
     const zones = zonesOfSeed(seed);
     if (zones !== null)
       cluster.run(cluster.newest(), function* ({ deps }) {
@@ -57,7 +57,7 @@ export function runS3Seed(seed: number, how: SeedOptions = {}): SeedReport {
   return runSeed(world, how, { seed, rng, events: EVENTS_MAX, driftMax: 50, begin });
 }
 
-export const drawSettings = (rng: Prng): Partial<S3Settings> => ({
+export const randomS3Settings = (rng: Prng): Partial<S3Settings> => ({
   blockBytes: BLOCK_BYTES,
   inlineBytes: pickRandom(rng, [0, 8, 8, 24]),
   goneAfterMs: pickRandom(rng, [500, 3_000, 600_000]),
@@ -65,7 +65,7 @@ export const drawSettings = (rng: Prng): Partial<S3Settings> => ({
 });
 
 /** Starts the nodes, creates the bucket, and returns the S3 clients and faults of a seed run. */
-export function s3Part(sim: S3Sim, rng: Prng): SeedPart {
+export function s3SeedPart(sim: S3Sim, rng: Prng): SeedPart {
   sim.cluster.begin();
   const laneMs = pickRandom(rng, [0, 2, 40]);
   if (laneMs > 0) sim.cluster.laneDelayMs = () => nextBelow(rng, laneMs + 1);
@@ -261,6 +261,6 @@ function tidy(sim: S3Sim, byRounds: boolean): string | null {
   );
   sim.wait(gets);
   const failed = gets.find((get) => ![null, "NOT_FOUND"].includes(failureCodeOf(get)));
-  if (failed !== undefined) return `S-live ${failed.text}: ${outcomeOf(failed)}`;
+  if (failed !== undefined) return `S-live ${failed.text}: ${outcomeText(failed)}`;
   return checkers.checkClean() ?? (byRounds ? checkers.checkQueueIsEmpty() : null);
 }

@@ -13,7 +13,7 @@ import { runFor } from "../world/steer.ts";
 import { S3Checkers } from "./checkers.ts";
 import { bucketsIn, S3Clients } from "./clients.ts";
 import { S3Cluster, type S3ClusterOptions } from "./cluster.ts";
-import { outcomeOf, type SimS3Request } from "./replies.ts";
+import { outcomeText, type SimS3Request } from "./replies.ts";
 
 /** Every request is answered within this time. */
 const ANSWER_MS = 30_000;
@@ -56,7 +56,7 @@ export class S3Sim {
   }
 
   wait(requests: readonly SimS3Request[]): void {
-    runFor(this.world, ANSWER_MS, () => requests.every((each) => outcomeOf(each) !== null));
+    runFor(this.world, ANSWER_MS, () => requests.every((each) => outcomeText(each) !== null));
   }
 
   /** Runs the expiry pass on a node, and raises its commit floor, below which its chunks can no longer commit. */

@@ -95,7 +95,7 @@ export type AreaSpec<S extends Simulation> = {
 };
 
 /** A created world, with its area's verbs bound to it. */
-export type OpenSim = Simulation & {
+export type RunningSim = Simulation & {
   readonly isRestless: boolean;
   readonly show: string;
   readonly marks: readonly string[] | null;
@@ -127,7 +127,7 @@ export type Area = Pick<
 > & {
   readonly verbs: readonly VerbInfo[];
   readonly conditions: readonly Pick<Condition<Simulation>, "name" | "summary">[];
-  open(call: VerbCall): OpenSim;
+  open(call: VerbCall): RunningSim;
 };
 
 export function defineArea<S extends Simulation>(spec: AreaSpec<S>): Area {

@@ -13,7 +13,7 @@ import { type ByteTree, treeGet, treeIterate } from "../../store/tree.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 import { DB_NAMES } from "../world/disk.ts";
 import { type FrameMatch, matchesFrame, matchText } from "../world/network.ts";
-import type { OpenSim, Simulation, Verb } from "./area.ts";
+import type { RunningSim, Simulation, Verb } from "./area.ts";
 import { didYouMean, nodeAmong, type VerbArgs } from "./words.ts";
 
 type Break = {
@@ -44,7 +44,7 @@ export class Breakpoints {
   }
 }
 
-type BreakSim = Simulation & { readonly open: OpenSim; readonly breaks: Breakpoints };
+type BreakSim = Simulation & { readonly open: RunningSim; readonly breaks: Breakpoints };
 
 const KEYWORDS = ["message", "mark", "commit", "list", "delete", "off"];
 
@@ -94,7 +94,7 @@ function remove({ byNumber }: Breakpoints, words: VerbArgs): string {
 }
 
 /** The names that a breakpoint may use. */
-type Known = Pick<OpenSim, "marks" | "conditionNames" | "condition">;
+type Known = Pick<RunningSim, "marks" | "conditionNames" | "condition">;
 
 export function parseBreakpoint(world: AnyWorld, words: VerbArgs, open: Known): Break {
   const first = words.text("condition");

@@ -3,7 +3,7 @@
  * timer explains nothing, since it fires whatever happens: the chain then goes on with the last event
  * that concerns the same data and nodes.
  */
-import { type Causes, NO_CAUSE, type TracedEvent } from "../world/causes.ts";
+import { type CausalLog, NO_CAUSE, type TracedEvent } from "../world/causes.ts";
 
 /** Timers that a healthy node arms again and again, whatever its clients do. */
 export const PERIODIC_TIMER =
@@ -26,7 +26,7 @@ export const isPeriodic = (event: TracedEvent): boolean => PERIODIC_TIMER.test(t
 /** The event that explains another. `isDirect` is false if a periodic timer lies between the two. */
 export type Cause = { readonly number: number; readonly isDirect: boolean };
 
-export function causeOf(causes: Causes, event: TracedEvent, nodes: readonly string[]): Cause {
+export function causeOf(causes: CausalLog, event: TracedEvent, nodes: readonly string[]): Cause {
   let cause = causes.at(event.cause);
   let number = event.cause;
   for (; cause !== null && HANDOVER_TIMER.test(timerOf(cause)); cause = causes.at(number))
@@ -42,7 +42,7 @@ export function causeOf(causes: Causes, event: TracedEvent, nodes: readonly stri
  * that data.
  */
 function lastRelated(
-  causes: Causes,
+  causes: CausalLog,
   event: TracedEvent,
   timer: TracedEvent,
   nodes: readonly string[],

@@ -214,7 +214,7 @@ function callsOf(
 }
 
 /** Translates a CLI command into calls of simulator verbs. Any other call is returned unchanged. */
-export function verbCalls(call: VerbCall, verbs: readonly VerbInfo[]): readonly VerbCall[] {
+export function expandCommand(call: VerbCall, verbs: readonly VerbInfo[]): readonly VerbCall[] {
   const { rows, rest } = match(call, verbs);
   const calls = rows.flatMap((row) => {
     // All mappings of one command share their options.

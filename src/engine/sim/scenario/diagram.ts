@@ -5,7 +5,7 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { REGISTER } from "../../base/ids.ts";
-import { type Causes, NO_CAUSE, type TracedEvent } from "../world/causes.ts";
+import { type CausalLog, NO_CAUSE, type TracedEvent } from "../world/causes.ts";
 import { isNeverHidden } from "../world/trace.ts";
 import type { Simulation, Verb } from "./area.ts";
 import { type DiagramRow, svgOf } from "./diagram-svg.ts";
@@ -70,7 +70,7 @@ export const diagramVerb: Verb<Simulation & DiagramFiles> = {
 
 /** The last `count` messages, and at most as many notes among them. Oldest first. */
 function recentRows(
-  causes: Causes,
+  causes: CausalLog,
   nodes: readonly string[],
   count: number,
   show: readonly string[] | null,

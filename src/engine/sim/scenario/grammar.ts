@@ -22,7 +22,7 @@ export type Stanza = {
   readonly answer: readonly string[];
 };
 
-export const ANSWER_MARK = "----";
+export const OUTPUT_SEPARATOR = "----";
 /** Stands for an empty line, which would end the answer. */
 const EMPTY_ANSWER = ".";
 const KEY = /^[A-Za-z][\w.-]*$/;
@@ -69,10 +69,10 @@ export class StanzaReader {
         `an empty line is missing: a stanza has at most ${STANZA_LINES_MAX} lines`,
       );
     if (this.answer !== null) this.answer.push(line.trimEnd());
-    else if (line.trim() === ANSWER_MARK) {
+    else if (line.trim() === OUTPUT_SEPARATOR) {
       this.endLine();
       if (this.lines.length === 0)
-        throw new GrammarError(this.lineNumber, `${ANSWER_MARK} with no verb before it`);
+        throw new GrammarError(this.lineNumber, `${OUTPUT_SEPARATOR} with no verb before it`);
       this.answer = [];
     } else {
       if (this.lines.length + this.begun.length === 0) this.firstLine = this.lineNumber;
@@ -107,7 +107,7 @@ export function printScenario(stanzas: readonly Stanza[]): string {
 
 /** Prints one stanza, each line with its LF. A scenario has an empty line between stanzas. */
 export function printStanza({ lines, answer }: Stanza): string {
-  return [...lines.map(({ text }) => text), ANSWER_MARK, ...answer.map(answerLine)]
+  return [...lines.map(({ text }) => text), OUTPUT_SEPARATOR, ...answer.map(answerLine)]
     .map((line) => `${line}\n`)
     .join("");
 }

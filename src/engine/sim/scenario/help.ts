@@ -149,7 +149,7 @@ function verbIndex(offered: HelpContext): string[] {
   const isShown = ({ name }: VerbInfo): boolean =>
     SHOWN_TOO.test(name) || !offered.verbs.some(({ standsFor }) => standsFor === name);
   return Object.keys(GROUPS).flatMap((group) =>
-    listLines(
+    wrapList(
       group,
       families(
         verbsOf(offered, group)
@@ -172,8 +172,8 @@ function overview(offered: HelpContext): string[] {
       ? ["Begin with a world, which adds its own verbs:", ...worlds]
       : firstVerbLines(offered.verbs.map(({ name }) => name))),
     "`help verbs` lists every verb. `help` also takes a verb, a group or a topic.",
-    ...listLines("Groups:", groups),
-    ...listLines("Topics:", Object.keys(GENERAL_TOPICS)),
+    ...wrapList("Groups:", groups),
+    ...wrapList("Topics:", Object.keys(GENERAL_TOPICS)),
   ];
 }
 
@@ -181,7 +181,7 @@ function overview(offered: HelpContext): string[] {
 const SHOWN_TOO = /^(audit|member|diff|trim|scrub|log scrub|volume status)$/;
 
 /** A title and a list, wrapped under the list's first item. */
-export function listLines(title: string, items: readonly string[]): string[] {
+export function wrapList(title: string, items: readonly string[]): string[] {
   const lines: string[] = [];
   for (const [at, item] of items.entries()) {
     const text = at < items.length - 1 ? `${item},` : item;
@@ -244,7 +244,7 @@ function nameHelp({ verbs, areas }: HelpContext, topic: string): string[] {
     return [
       ...(area === undefined
         ? []
-        : [...areaHelp(area), ...listLines("  verbs:", [...new Set(area.verbs.map(firstWord))])]),
+        : [...areaHelp(area), ...wrapList("  verbs:", [...new Set(area.verbs.map(firstWord))])]),
       ...verbHelp(here.length > 0 ? here : named(area?.verbs ?? [], topic), topic),
       ...(topic === "world" ? areas.flatMap(areaHelp) : []),
     ];

@@ -7,7 +7,7 @@ import { EngineError, withoutSubject } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { RehearsalRunner, rehearseVerb } from "../rehearse/director.ts";
 import type { VerbFailure } from "../world/trace.ts";
-import type { Area, OpenSim } from "./area.ts";
+import type { Area, RunningSim } from "./area.ts";
 import { inlineFileArgs, stripProgramName } from "./commands.ts";
 import { completionsOf } from "./completion.ts";
 import { filePaths } from "./file-verbs.ts";
@@ -180,7 +180,7 @@ export class Scenario {
     return this.answer(callsOf([stanza]));
   }
 
-  get open(): OpenSim | null {
+  get open(): RunningSim | null {
     return this.timeline?.stage.open ?? null;
   }
 

@@ -51,7 +51,7 @@ function slowProcessors(world: AnyWorld, words: VerbArgs): string[] {
 
 function slowLinks(world: AnyWorld, words: VerbArgs): string[] {
   const route = words.route(world.nodeIds());
-  const routes = route === null ? routesOf(nodesOf(world, words), world.nodeIds()) : [route];
+  const routes = route === null ? linksTouching(nodesOf(world, words), world.nodeIds()) : [route];
   const mbit = words.count("mbit");
   words.done();
   for (const { from, to } of routes) world.network.changeLink(from, to, { mbitPerSecond: mbit });
@@ -72,7 +72,7 @@ function stickStep(world: AnyWorld, words: VerbArgs): string[] {
 }
 
 /** Returns both directions of each link that has one of `ends` at an end. */
-export const routesOf = (
+export const linksTouching = (
   ends: readonly NodeId[],
   all: readonly NodeId[],
 ): { from: NodeId; to: NodeId }[] =>

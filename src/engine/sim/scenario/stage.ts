@@ -7,13 +7,13 @@ import { EngineError } from "../../base/errors.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
 import { NO_CAUSE } from "../world/causes.ts";
 import type { VerbFailure } from "../world/trace.ts";
-import { type Area, type OpenSim, runVerb, type Verb } from "./area.ts";
+import { type Area, type RunningSim, runVerb, type Verb } from "./area.ts";
 import { Breakpoints, breakVerb } from "./breaks.ts";
-import { startsWithName, verbCalls } from "./commands.ts";
+import { expandCommand, startsWithName } from "./commands.ts";
 import { type DiagramFiles, diagramVerb } from "./diagram.ts";
 import { printCalls, type VerbCall } from "./grammar.ts";
 import { errorLine, reportError, type ScenarioSim, worldVerbs } from "./verbs.ts";
-import { COMMAND_PREFIX, focusAfter, whyVerbs } from "./why.ts";
+import { COMMAND_PREFIX, setWhyTarget, whyVerbs } from "./why.ts";
 import { VerbArgs } from "./words.ts";
 
 /** Called between events to decide whether to stop. `progress` describes how far the command is. */
@@ -53,7 +53,7 @@ export class VerbRunner {
     this.sim = { world: open.world, open, breaks: new Breakpoints() };
   }
 
-  get open(): OpenSim {
+  get open(): RunningSim {
     return this.sim.open;
   }
 
@@ -95,7 +95,7 @@ export class VerbRunner {
       causes.removeLast();
       return { answer, kept: null, isInterrupted, failure: world.trace.failure };
     }
-    focusAfter(causes, command, answer ?? []);
+    setWhyTarget(causes, command, answer ?? []);
     const violations = world.violations
       .slice(firstViolation)
       .map(({ invariant }) => reportError(world, "VIOLATION", invariant));
@@ -125,7 +125,7 @@ export class VerbRunner {
   /** Runs the verbs that a command maps to. Returns null as soon as a verb rejects its arguments. */
   private dispatch(call: VerbCall, files: DiagramFiles["files"]): readonly string[] | null {
     const answers: (readonly string[])[] = [];
-    for (const each of verbCalls(call, this.area.verbs)) {
+    for (const each of expandCommand(call, this.area.verbs)) {
       const answer = this.runVerb(each, files);
       if (answer === null) return null;
       answers.push(answer);
@@ -152,7 +152,7 @@ export class VerbRunner {
   /** Whether the call begins with the name of a verb. Throws PARSE for a command whose words are wrong. */
   knows(call: VerbCall): boolean {
     const verbs = [...generalVerbs, ...this.area.verbs];
-    return verbCalls(call, this.area.verbs).every((each) =>
+    return expandCommand(call, this.area.verbs).every((each) =>
       verbs.some(({ name }) => startsWithName(each, name)),
     );
   }
@@ -160,7 +160,7 @@ export class VerbRunner {
   /** Whether a call only reads the world. Throws PARSE if a command's arguments are invalid. */
   isReading(call: VerbCall): boolean {
     const words = call.filter(({ key }) => key !== STOP_AFTER);
-    return verbCalls(words, this.area.verbs).every((each) => this.isReadingVerb(each));
+    return expandCommand(words, this.area.verbs).every((each) => this.isReadingVerb(each));
   }
 
   private isReadingVerb([first, second]: VerbCall): boolean {

@@ -15,19 +15,19 @@ import { DB_NAMES, diffDisks } from "../world/disk.ts";
 import { type Frame, type FrameMatch, matchesFrame, matchText } from "../world/network.ts";
 import type { BoundaryKind, CrashPoint } from "../world/process.ts";
 import { type RunEnd, runFor, runNow, runUntil } from "../world/steer.ts";
-import { foldMarks, isNeverHidden, type LineFilter } from "../world/trace.ts";
-import { collectTrace, type OpenSim, type Simulation, type Verb } from "./area.ts";
+import { collapseMarks, isNeverHidden, type LineFilter } from "../world/trace.ts";
+import { collectTrace, type RunningSim, type Simulation, type Verb } from "./area.ts";
 import type { Breakpoints } from "./breaks.ts";
 import { PERIODIC_TIMER } from "./cause-of.ts";
 import { diskVerbs } from "./disk-verbs.ts";
 import { fileVerbs } from "./file-verbs.ts";
 import { breakLine } from "./grammar.ts";
 import { slowVerb } from "./slow-verb.ts";
-import { MESSAGE_LINE, messagesBefore } from "./why.ts";
+import { causalMessages, MESSAGE_LINE } from "./why.ts";
 import { nodeAmong, type VerbArgs } from "./words.ts";
 
 /** What the world verbs act on: the open simulation and its breakpoints. */
-export type ScenarioSim = Simulation & { readonly open: OpenSim; readonly breaks: Breakpoints };
+export type ScenarioSim = Simulation & { readonly open: RunningSim; readonly breaks: Breakpoints };
 
 const KEEPS = ["none", "torn", "all", "random"] as const;
 const DIFFERENCES_SHOWN_MAX = 8;
@@ -287,7 +287,7 @@ function run({ world, open, breaks }: ScenarioSim, words: VerbArgs): readonly st
     if (!isWanted(line, kind)) return false;
     shown.set(causes.last, line);
     if (!isChosen && kind === "answer")
-      for (const { number, text } of messagesBefore(causes, causes.last, firstEvent))
+      for (const { number, text } of causalMessages(causes, causes.last, firstEvent))
         shown.set(number, text);
     return false;
   });
@@ -295,7 +295,7 @@ function run({ world, open, breaks }: ScenarioSim, words: VerbArgs): readonly st
   const end: RunEnd = limitMs === null ? runUntil(world, stops) : runFor(world, limitMs, stops);
   const lines = [...shown].sort(([left], [right]) => left - right).map(([, line]) => line);
   const printed =
-    show === "all" ? world.trace.since(before) : show === "marks" ? lines : foldMarks(lines);
+    show === "all" ? world.trace.since(before) : show === "marks" ? lines : collapseMarks(lines);
   const output = [...printed, ...met.map(breakLine)];
   if (met.length > 0 || (until !== null && isMet())) return output;
   if (awaitsAnswer && end === "time")

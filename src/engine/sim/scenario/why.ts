@@ -4,7 +4,7 @@
  * by the one that asked for it.
  */
 import { EngineError } from "../../base/errors.ts";
-import { type Causes, NO_CAUSE, type TracedEvent } from "../world/causes.ts";
+import { type CausalLog, NO_CAUSE, type TracedEvent } from "../world/causes.ts";
 import type { Simulation, Verb } from "./area.ts";
 import { causeOf, isPeriodic, tokensOf } from "./cause-of.ts";
 
@@ -63,7 +63,7 @@ export const whyVerbs: readonly Verb<Simulation>[] = [
 ];
 
 /** Chooses the event that `why` explains after a command: the last that it printed, or else the last of all. */
-export function focusAfter(causes: Causes, command: number, answer: readonly string[]): void {
+export function setWhyTarget(causes: CausalLog, command: number, answer: readonly string[]): void {
   if (causes.last === command) return;
   const printed = new Set(answer.slice(-PRINTED_SEARCHED));
   const found = causes
@@ -75,7 +75,7 @@ export function focusAfter(causes: Causes, command: number, answer: readonly str
   causes.inFocus = found === undefined || found.number === command ? causes.last : found.number;
 }
 
-const lastEvent = (causes: Causes): TracedEvent | null =>
+const lastEvent = (causes: CausalLog): TracedEvent | null =>
   causes.at(causes.inFocus) ??
   causes.newestFirst().find(({ text }) => !text.startsWith(COMMAND_PREFIX)) ??
   null;
@@ -84,7 +84,7 @@ const lastEvent = (causes: Causes): TracedEvent | null =>
  * The messages that led to an event, back to the event `first`. Of several of one kind, such as the
  * blocks of a chunk, the last stands for all.
  */
-export function messagesBefore(causes: Causes, number: number, first: number): TracedEvent[] {
+export function causalMessages(causes: CausalLog, number: number, first: number): TracedEvent[] {
   const byKind = new Map<string, TracedEvent>();
   let event = causes.at(number);
   for (; event !== null && event.number >= first; event = causes.at(event.cause)) {
@@ -98,7 +98,7 @@ export function messagesBefore(causes: Causes, number: number, first: number): T
   return [...byKind.values()];
 }
 
-function numbered(causes: Causes, number: number): TracedEvent {
+function numbered(causes: CausalLog, number: number): TracedEvent {
   const event = causes.at(number);
   if (event !== null) return event;
   const kept = causes.last === 0 ? "none yet" : `${causes.first} to ${causes.last}`;
@@ -106,7 +106,7 @@ function numbered(causes: Causes, number: number): TracedEvent {
 }
 
 /** An event's chain of causes, oldest first. A re-arming timer takes one line, and a periodic one ends the chain. */
-function chainLines(causes: Causes, last: TracedEvent, nodes: readonly string[]): string[] {
+function chainLines(causes: CausalLog, last: TracedEvent, nodes: readonly string[]): string[] {
   const links: Link[] = [];
   let number = last.number;
   for (let event = causes.at(number); event !== null; event = causes.at(number)) {
@@ -129,7 +129,7 @@ function chainLines(causes: Causes, last: TracedEvent, nodes: readonly string[])
 }
 
 /** The last events that name a transaction or a chunk. */
-export function eventsAbout(causes: Causes, id: string): string[] {
+export function eventsAbout(causes: CausalLog, id: string): string[] {
   const events = causes.newestFirst().filter((event) => tokensOf(event).includes(id));
   return eventLines(events.take(EVENTS_SHOWN).toArray().reverse());
 }

@@ -11,11 +11,11 @@ import type { ClientCall } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
 import type { VerbArgs } from "./words.ts";
 
-export const ZONES_FORM = "[zones=x,y,z]";
+export const ZONES_USAGE = "[zones=x,y,z]";
 /** After this time every node has the new cluster map. */
 const SPREAD_MS = 1_000;
 
-export function zonesOf(words: VerbArgs, nodeCount: number): readonly string[] {
+export function readZonesArg(words: VerbArgs, nodeCount: number): readonly string[] {
   const zones = words.key("zones")?.split(",") ?? [];
   if (zones.length > 0 && zones.length !== nodeCount)
     throw words.refuse(

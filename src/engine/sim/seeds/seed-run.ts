@@ -10,7 +10,7 @@ import { nextBelow, type Prng, pickRandom } from "../../base/prng.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { diffDisks } from "../world/disk.ts";
 import { PERFECT_LINK } from "../world/network.ts";
-import { doActions } from "../world/tape.ts";
+import { runFaultPhase } from "../world/tape.ts";
 import type { World } from "../world/world.ts";
 
 /** The clients and faults of one service. A seed has one part, or several on the same nodes. */
@@ -51,7 +51,7 @@ export function runSeed<In, Ans, Send, Reply>(
   how.onWorld?.(world);
   try {
     const part = begin();
-    doActions({ rng, isOpen, isBroken, drift, act: () => part.act() }, how.tape);
+    runFaultPhase({ rng, isOpen, isBroken, drift, act: () => part.act() }, how.tape);
     wrong = isBroken() ? null : part.recover();
   } catch (error) {
     if (!(error instanceof BrokenInvariant || error instanceof EngineError)) throw error;

@@ -100,7 +100,7 @@ const STOP_LINES_MAX = 60;
  * Runs a seed until it first hits the breakpoint, given in the syntax of the verb `break`. Null if
  * it never does.
  */
-export function seedToBreak(
+export function runSeedToBreak(
   area: Area,
   seed: number,
   what: string,
@@ -126,7 +126,7 @@ export function seedToBreak(
 }
 
 /** Runs a seed until it violates an invariant. Returns null if it violates none. */
-export function seedToViolation(
+export function runSeedToViolation(
   area: Area,
   seed: number,
   how: SeedOptions,
@@ -171,13 +171,13 @@ function violationOf(
           seed,
           invariant: violation.invariant,
           at: violation.at,
-          reproduce: reproduceSeed(area, seed, bounds),
+          reproduce: reproduceCommand(area, seed, bounds),
         },
       ];
 }
 
 /** The command that runs this seed again. */
-export const reproduceSeed = (area: Area, seed: number, bounds: SeedBounds): string =>
+export const reproduceCommand = (area: Area, seed: number, bounds: SeedBounds): string =>
   ["cairn sim run --area", area.name, "--seed", seed, ...seedBoundOptions(bounds)].join(" ");
 
 export const seedBoundOptions = ({ nodeCount, eventsMax }: SeedBounds): string[] => [

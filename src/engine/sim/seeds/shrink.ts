@@ -6,7 +6,7 @@
 import { EngineError } from "../../base/errors.ts";
 import type { Area, SeedBounds, SeedReport } from "../scenario/area.ts";
 import { ActionRecording } from "../world/tape.ts";
-import { seedToViolation } from "./seeds.ts";
+import { runSeedToViolation } from "./seeds.ts";
 
 /** Maximum reruns of the seed. Each takes a fraction of a second. */
 const TRIES_MAX = 400;
@@ -78,12 +78,12 @@ export function runActions(area: Area, wanted: Wanted, actions: readonly number[
 }
 
 /** Replays only these actions of a seed. Returns the trace up to the violation, and the messages then in flight. */
-export function actionsToStop(
+export function replayToViolation(
   area: Area,
   wanted: Wanted,
   actions: readonly number[],
-): ReturnType<typeof seedToViolation> {
-  return seedToViolation(area, wanted.seed, {
+): ReturnType<typeof runSeedToViolation> {
+  return runSeedToViolation(area, wanted.seed, {
     ...wanted,
     tape: tapeOf(area, wanted).rewind(actions),
   });
@@ -114,7 +114,7 @@ export function printActions(actions: readonly number[]): string {
   return parts.length === 0 ? "none" : parts.join(",");
 }
 
-const DEEDS_MAX = 100_000;
+const ACTIONS_MAX = 100_000;
 
 /** Parses a list of action numbers. Throws BAD_OPTION. */
 export function parseActions(text: string): readonly number[] {
@@ -122,10 +122,10 @@ export function parseActions(text: string): readonly number[] {
   const actions = new Set<number>();
   for (const part of text.split(",")) {
     const [, first, last = first] = /^(\d{1,6})(?:\.\.(\d{1,6}))?$/.exec(part) ?? [];
-    if (first === undefined || Number(last) < Number(first) || Number(last) >= DEEDS_MAX)
+    if (first === undefined || Number(last) < Number(first) || Number(last) >= ACTIONS_MAX)
       throw new EngineError(
         "BAD_OPTION",
-        `--deeds ${text}: expected numbers and ranges below ${DEEDS_MAX}, like 3,17..20, or none`,
+        `--deeds ${text}: expected numbers and ranges below ${ACTIONS_MAX}, like 3,17..20, or none`,
       );
     for (let number = Number(first); number <= Number(last); number++) actions.add(number);
   }

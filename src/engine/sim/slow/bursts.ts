@@ -12,7 +12,7 @@ import { BLOCK_BYTES, DATA } from "../../wire/volume-messages.ts";
 import { receiptOf } from "../log/adds.ts";
 import { kvPutRequest } from "../paxos/clients.ts";
 import type { PollWrite } from "../rehearse/client.ts";
-import { outcomeOf } from "../s3/replies.ts";
+import { outcomeText } from "../s3/replies.ts";
 import { AttachedClient } from "../volume/attached.ts";
 import { type IoRequest, sectorsOf } from "../volume/connection.ts";
 import type { SlowCluster } from "./cluster.ts";
@@ -70,7 +70,8 @@ function sendUploads({ s3: { clients } }: SlowCluster, via: NodeId): PollWrite[]
   return Array.from({ length: UPLOAD_COUNT }, (_, at) => {
     const key = `large/${at}`;
     const request = clients.put(via, key, UPLOAD_BYTES);
-    return () => stateOf(outcomeOf(request) !== null, (clients.histories.get(key)?.stamp ?? 0) > 0);
+    return () =>
+      stateOf(outcomeText(request) !== null, (clients.histories.get(key)?.stamp ?? 0) > 0);
   });
 }
 

@@ -7,7 +7,7 @@ import { nextBelow, type Prng } from "../../base/prng.ts";
 import { VOLUME_LIMITS } from "../../volume/host.ts";
 import { LogAutomation } from "../log/automation.ts";
 import { ScriptedLog } from "../log/scripted.ts";
-import { ALL_MESSAGES, logRoles } from "../node/cluster.ts";
+import { defaultLogRoles, WHOLE_NODE_WIRE } from "../node/cluster.ts";
 import { Operations } from "../operations/operations.ts";
 import type { ServiceProbe } from "../rehearse/client.ts";
 import { KvProbe } from "../rehearse/kv.ts";
@@ -38,9 +38,9 @@ export class SlowCluster {
   readonly probes: readonly ServiceProbe[];
 
   constructor(seed: number, rng: Prng, answer = seed % 2 === 0 ? "window" : "applied") {
-    const shape = { ...logRoles(rotated(rng)), failover: "auto" } as const;
+    const shape = { ...defaultLogRoles(rotated(rng)), failover: "auto" } as const;
     const paxos = new ScriptedPaxos({
-      ...ALL_MESSAGES,
+      ...WHOLE_NODE_WIRE,
       seed,
       nodeCount: NODE_IDS.length,
       sync: profileNamed("default", 2_000, "full"),

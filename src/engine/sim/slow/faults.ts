@@ -5,7 +5,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import { type Prng, pickRandom } from "../../base/prng.ts";
 import { mergeRoundSteps, stepKey } from "../../operations/log/merge-loop.ts";
-import { routesOf } from "../scenario/slow-verb.ts";
+import { linksTouching } from "../scenario/slow-verb.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 import type { LinkFaults, Network } from "../world/network.ts";
 import type { SlowCluster } from "./cluster.ts";
@@ -44,7 +44,7 @@ const flushes =
 const links =
   (change: Partial<LinkFaults>): NodeFault =>
   (world, node) => {
-    for (const { from, to } of routesOf([node], world.nodeIds()))
+    for (const { from, to } of linksTouching([node], world.nodeIds()))
       world.network.changeLink(from, to, change);
   };
 
@@ -53,7 +53,7 @@ type RouteFault = (network: Network, from: NodeId, to: NodeId) => void;
 const onOneLink = (name: string, make: RouteFault): LastingFault => ({
   name,
   start({ world }, rng) {
-    const { from, to } = pickRandom(rng, routesOf(world.nodeIds(), world.nodeIds()));
+    const { from, to } = pickRandom(rng, linksTouching(world.nodeIds(), world.nodeIds()));
     make(world.network, from, to);
     make(world.network, to, from);
     return [from, to];
@@ -66,7 +66,7 @@ function stickOneStep({ world, log }: SlowCluster, rng: Prng): NodeId[] {
   return [log.primary];
 }
 
-export const THIN_NODE: LastingFault = onOneNode(
+export const LOW_BANDWIDTH_NODE: LastingFault = onOneNode(
   "one node behind 10 Mbit/s",
   links({ mbitPerSecond: 10 }),
 );
@@ -79,7 +79,7 @@ export const LASTING_FAULTS: readonly LastingFault[] = [
   onEveryNode("a tenth of a core", (world, node) => world.setCpuShare(node, 10)),
   onOneNode("one stuck disk", (world, node) => world.pauseDisk(node)),
   onOneNode("one very slow disk", flushes([3_000, 8_000, 30_000])),
-  THIN_NODE,
+  LOW_BANDWIDTH_NODE,
   onOneNode("one node with a hundredth of a core", (world, node) => world.setCpuShare(node, 1)),
   onOneNode("one paused node", (world, node) => world.pauseNode(node)),
   onOneLink("one cut link", (network, from, to) => network.cut(from, to)),

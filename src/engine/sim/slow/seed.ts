@@ -12,13 +12,13 @@ import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import { nextBelow, type Prng, pickRandom, prng } from "../../base/prng.ts";
 import { kvReadRequest } from "../paxos/clients.ts";
-import { TICK_MS } from "../rehearse/client.ts";
+import { CLIENT_POLL_MS } from "../rehearse/client.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { runFor } from "../world/steer.ts";
 import { BURSTS, type Burst, LONG_WRITES } from "./bursts.ts";
 import { SlowCluster } from "./cluster.ts";
-import { LASTING_FAULTS, type LastingFault, THIN_NODE } from "./faults.ts";
+import { LASTING_FAULTS, type LastingFault, LOW_BANDWIDTH_NODE } from "./faults.ts";
 
 /** The fault begins after about this many events. */
 const CALM_EVENTS = 1_000;
@@ -48,7 +48,7 @@ export function runSlowSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const burst = BURSTS[seed % BURSTS.length];
   invariant(fault !== undefined && burst !== undefined, "a seed selects a fault and a burst");
   const begin = (): SeedPart => ({
-    act: () => void runFor(cluster.world, TICK_MS),
+    act: () => void runFor(cluster.world, CLIENT_POLL_MS),
     recover() {
       const wrong = endure(cluster, rng, fault, burst);
       return wrong === null ? null : `${wrong}, with ${fault.name}`;
@@ -70,7 +70,7 @@ function endure(cluster: SlowCluster, rng: Prng, fault: LastingFault, burst: Bur
   const wrong =
     checkServed(cluster, anyNodeBut(struck), "P1") ??
     checkBurst(cluster, anyNodeBut(struck), anyNodeBut(struck), burst) ??
-    (fault === THIN_NODE ? checkUnpaced(cluster, anyNodeBut(struck)) : null) ??
+    (fault === LOW_BANDWIDTH_NODE ? checkUnpaced(cluster, anyNodeBut(struck)) : null) ??
     checkServedUntil(cluster, () => anyNodeBut(struck), endMs);
   if (wrong !== null) return wrong;
   for (const [role, count] of Object.entries(cluster.roleChanges())) {
@@ -110,7 +110,7 @@ function waitUntil({ world }: SlowCluster, holds: () => boolean): boolean {
   const endMs = world.nowMs + SERVED_MS;
   while (world.nowMs < endMs && world.violations.length === 0) {
     if (holds()) return true;
-    runFor(world, TICK_MS);
+    runFor(world, CLIENT_POLL_MS);
   }
   return false;
 }

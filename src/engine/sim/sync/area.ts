@@ -43,7 +43,7 @@ function makeWorld(words: VerbArgs): PaxosSim {
   const seed = words.count("seed", 1);
   // With its own `keep=`, a scenario may be about a laggard that cannot sync.
   const usualProfile = words.has("laggard") && !words.has("keep") ? "default" : "none";
-  const { laggards, last, keepCount } = historyOf(words, nodeCount);
+  const { laggards, last, keepCount } = readHistoryArgs(words, nodeCount);
   const trimWaitMs = words.ms("trim-wait", 60_000);
   const collectMs = words.ms("collect-wait", PAXOS_TIMING.collectMs);
   if (nodeCount < 1 || nodeCount > NODES_MAX)
@@ -73,7 +73,7 @@ type History = {
 };
 
 /** Reads `laggard=`, `last=` and `keep=`. The defaults of the last two make a laggard need a sync. */
-export function historyOf(words: VerbArgs, nodeCount: number): History {
+export function readHistoryArgs(words: VerbArgs, nodeCount: number): History {
   const laggards = laggardsOf(words, nodeCount);
   const givenLast = words.has("last") ? words.count("last", 1) : null;
   const isShort = laggards !== null && (givenLast ?? 0) <= laggards.at + KEEP_COUNT;

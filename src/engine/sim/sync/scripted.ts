@@ -18,9 +18,9 @@ import { type PaxosCall, PaxosCluster, type PaxosWorldOptions } from "../paxos/w
 import { reportError } from "../scenario/verbs.ts";
 import type { LineKind } from "../world/causes.ts";
 import { runFor } from "../world/steer.ts";
-import { foldMarks, isNeverHidden } from "../world/trace.ts";
+import { collapseMarks, isNeverHidden } from "../world/trace.ts";
 import type { SyncCheckers } from "./checkers.ts";
-import { watchSync } from "./watch.ts";
+import { syncCheckersFor } from "./watch.ts";
 
 /** How long a client waits: longer than a replica takes to answer. */
 const ANSWER_MS = 10_000;
@@ -57,7 +57,7 @@ export class ScriptedPaxos extends PaxosCluster {
     super({ ...options, recording: true });
     const checkers = new PaxosCheckers(this);
     this.clients = new PaxosClients(this, checkers);
-    this.watched = options.sync === undefined ? null : watchSync(this);
+    this.watched = options.sync === undefined ? null : syncCheckersFor(this);
     this.world.addCheck(
       () => checkers.check() ?? this.clients.check() ?? this.watched?.check() ?? null,
     );
@@ -187,7 +187,7 @@ export class ScriptedPaxos extends PaxosCluster {
         (MARKED.test(line) && !ORDINARY.test(line)) || SHOWN.includes(kind) || isNeverHidden(kind),
     );
     const lines = act();
-    return [...(this.tracing ? trace.since(before) : foldMarks(actions.lines)), ...lines];
+    return [...(this.tracing ? trace.since(before) : collapseMarks(actions.lines)), ...lines];
   }
 
   /** Summarises the cluster, as in `a b up at 412, leader a; c down at 12`. */

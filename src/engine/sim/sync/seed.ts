@@ -13,7 +13,7 @@ import { PaxosCheckers } from "../paxos/checkers.ts";
 import { drawConcurrency, kvDeleteRequest, kvPutRequest, PaxosClients } from "../paxos/clients.ts";
 import { checkNoFalseOldCopy, findStuckWrite } from "../paxos/liveness.ts";
 import { RandomMemberChanges } from "../paxos/member-moves.ts";
-import { lagCountOf, PaxosCluster, type PaxosWorldOptions } from "../paxos/world.ts";
+import { applyLagForSeed, PaxosCluster, type PaxosWorldOptions } from "../paxos/world.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import {
   drawClockRates,
@@ -27,7 +27,7 @@ import {
 import { runFor } from "../world/steer.ts";
 import { DiskSwap } from "./disk-swap.ts";
 import { SyncFaults } from "./faults.ts";
-import { watchSync } from "./watch.ts";
+import { syncCheckersFor } from "./watch.ts";
 
 export const SYNC_SEED_EVENTS = 8_000;
 const KEYS = Array.from({ length: 24 }, (_, n) => `key-${n}`);
@@ -48,7 +48,7 @@ export function runSyncSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const lossy = nextChance(rng, 0.4);
   const drawnCount = nextChance(rng, 0.6) ? 3 : 5;
   const cluster = new PaxosCluster({
-    ...drawMembers(seed, rng, isBasic),
+    ...randomPaxosOptions(seed, rng, isBasic),
     nodeCount: how.nodeCount ?? drawnCount,
   });
   const { world } = cluster;
@@ -69,7 +69,7 @@ export function runSyncSeed(seed: number, how: SeedOptions = {}): SeedReport {
 }
 
 /** Random settings for members that trim early and sync in small chunks. `isBasic` disables windowing and resume. */
-export function drawMembers(
+export function randomPaxosOptions(
   seed: number,
   rng: Prng,
   isBasic: boolean,
@@ -80,7 +80,7 @@ export function drawMembers(
     seed,
     recording: false,
     keepCount: 6,
-    lagCount: lagCountOf(seed, 6),
+    lagCount: applyLagForSeed(seed, 6),
     timing: { trimWaitMs: TIMING.holdWaitMs },
     sync: {
       limits: {
@@ -123,7 +123,7 @@ export class SyncPart implements SeedPart {
   constructor({ seed, rng, cluster, isAlone }: Setting) {
     const { world, nodeIds } = cluster;
     const checkers = new PaxosCheckers(cluster);
-    const watched = watchSync(cluster);
+    const watched = syncCheckersFor(cluster);
     this.rng = rng;
     this.cluster = cluster;
     this.isAlone = isAlone;

@@ -55,5 +55,5 @@ class Watched implements SyncClusterView {
   }
 }
 
-export const watchSync = (cluster: PaxosCluster): SyncCheckers =>
+export const syncCheckersFor = (cluster: PaxosCluster): SyncCheckers =>
   new SyncCheckers(new Watched(cluster));

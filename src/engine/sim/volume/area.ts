@@ -8,11 +8,11 @@ import { NODES_MAX } from "../paxos/world.ts";
 import { type Area, type Condition, defineArea } from "../scenario/area.ts";
 import { markNames } from "../scenario/mark-names.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
-import { placeInZones, ZONES_FORM, zonesOf } from "../scenario/zones.ts";
+import { placeInZones, readZonesArg, ZONES_USAGE } from "../scenario/zones.ts";
 import { clientVerbs } from "./client-verbs.ts";
 import { ioVerbs, parseSizeArg } from "./io-verbs.ts";
 import { mirrorVerb } from "./mirror-verb.ts";
-import { DRAFT_FORM, draftOf, operatorVerbs } from "./operator-verbs.ts";
+import { operatorVerbs, readVolumeArgs, VOLUME_USAGE } from "./operator-verbs.ts";
 import { ScriptedVolumes, type VolumeSim } from "./scripted.ts";
 import { runAttachSeed, runSnapshotSeed, runVolumeSeed } from "./seed.ts";
 import { snapshotVerbs } from "./snapshot-verbs.ts";
@@ -41,9 +41,9 @@ function makeWorld(words: VerbArgs): VolumeSim {
   const [, name, size = ""] = /^([^:]+):(.*)$/.exec(volume) ?? [];
   if (name === undefined && volume !== "none")
     throw words.refuse(`volume is ${volume}, expected NAME:SIZE or none`);
-  const draft = name === undefined ? null : draftOf(words, name, size);
+  const draft = name === undefined ? null : readVolumeArgs(words, name, size);
   if (draft === null) words.key("answer"); // accepted and ignored: fixtures always pass this option
-  const zones = zonesOf(words, nodeCount);
+  const zones = readZonesArg(words, nodeCount);
   words.done();
   const limits = { ...SCENARIO_LIMITS, windowBytes };
   const scenario = new ScriptedVolumes({ seed, nodeCount, recording: true, limits });
@@ -111,7 +111,7 @@ export const volumeArea: Area = defineArea<VolumeSim>({
   name: "volume",
   summary: "mirrored block volumes: transactions, flushes, takeover, resync",
   example: "world volume nodes=3 volume=v:64M",
-  usages: [`[nodes=3] [seed=1] [volume=v:64M|none] ${DRAFT_FORM} [window=64M] ${ZONES_FORM}`],
+  usages: [`[nodes=3] [seed=1] [volume=v:64M|none] ${VOLUME_USAGE} [window=64M] ${ZONES_USAGE}`],
   service: "volume",
   makeWorld,
   verbs: volumeVerbs,

@@ -9,7 +9,7 @@ import type { VolumeNode } from "../../volume/node.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { ClientHistory, WriterHistory } from "./client-history.ts";
 import type { VolumeCluster } from "./cluster.ts";
-import { type Io, type IoOutcome, type IoRequest, sectorsOf, writeOf } from "./connection.ts";
+import { type Io, type IoOutcome, type IoRequest, sectorsOf, toDiskWrite } from "./connection.ts";
 
 export type AttachedOptions = {
   readonly id: string;
@@ -183,7 +183,7 @@ export class AttachedClient implements GatewayClient {
       if (--left === 0) done(failure);
     };
     if (request.isFua) this.socket.unshift(() => this.connection?.flush(finish));
-    this.isWaiting = this.connection?.write(writeOf(request, finish)) === false;
+    this.isWaiting = this.connection?.write(toDiskWrite(request, finish)) === false;
   }
 
   private end(io: Io, outcome: IoOutcome): void {

@@ -61,7 +61,7 @@ function checkAccounts({ table, budget, host }: BlockStore): void {
 }
 
 /** The final checks of a volume's seed run. The methods throw BrokenInvariant. */
-export class VolumeAudit {
+export class FinalVolumeCheck {
   private readonly cluster: VolumeCluster;
   private readonly map: VolumeMap;
   private readonly workload: Workload;

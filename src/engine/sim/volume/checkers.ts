@@ -22,7 +22,7 @@ export function checkOwners(cluster: VolumeCluster, volume: number): string | nu
 }
 
 /** Checks that mirrors report only the damage that the run injected (V9). Crashes and full disks must cause none. */
-export function checkDamage(
+export function checkNoFalseDamage(
   marks: ReadonlyMap<string, number>,
   damaged: { readonly blocks: boolean; readonly journal: boolean },
 ): string | null {

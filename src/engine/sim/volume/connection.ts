@@ -40,7 +40,7 @@ export const sectorsOf = ({ first, count }: BlockRange): Sectors => ({
   to: (first + count) * BLOCK_SECTORS,
 });
 
-export function writeOf(
+export function toDiskWrite(
   { content, sectors, value }: WriteRequest,
   done: IoDone,
   disk?: Disk,
@@ -185,7 +185,7 @@ export class OwnerConnection implements Client {
       entered();
       if (isFua) this.flush(disk, finish);
     };
-    if (disk.write(writeOf(request, done, disk))) onAdmitted();
+    if (disk.write(toDiskWrite(request, done, disk))) onAdmitted();
     else this.onAdmitted = onAdmitted;
   }
 

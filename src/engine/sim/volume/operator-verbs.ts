@@ -24,11 +24,11 @@ import {
   type VolumeSim,
 } from "./scripted.ts";
 
-export const DRAFT_FORM = "[mirrors=3] [write-quorum=2] [answer=window|applied|durable]";
+export const VOLUME_USAGE = "[mirrors=3] [write-quorum=2] [answer=window|applied|durable]";
 
-const PLACED_FORM = `${DRAFT_FORM} [on=a,b,c] [exclusive] [--reuse-name] [start]`;
+const PLACEMENT_USAGE = `${VOLUME_USAGE} [on=a,b,c] [exclusive] [--reuse-name] [start]`;
 
-export function draftOf(
+export function readVolumeArgs(
   words: VerbArgs,
   name: string,
   size: string,
@@ -45,7 +45,7 @@ export function draftOf(
 
 const placedDraftOf = (words: VerbArgs, size: string): VolumeDraft & { reusesName: boolean } => ({
   reusesName: words.option("reuse-name"),
-  ...draftOf(words, words.text("name"), size),
+  ...readVolumeArgs(words, words.text("name"), size),
   on: words.key("on")?.split(","),
   exclusive: words.flag("exclusive") || undefined,
 });
@@ -103,7 +103,7 @@ function awaited(
 export const operatorVerbs: readonly Verb<VolumeSim>[] = [
   {
     name: "volume create",
-    usages: [`NAME [size=64M] ${PLACED_FORM}`],
+    usages: [`NAME [size=64M] ${PLACEMENT_USAGE}`],
     example: "volume create w size=16M answer=durable",
     summary: "create a volume and wait for its first owner",
     run({ scenario }, words) {
@@ -116,7 +116,7 @@ export const operatorVerbs: readonly Verb<VolumeSim>[] = [
   },
   {
     name: "volume clone",
-    usages: [`VOLUME SNAPSHOT NAME ${PLACED_FORM}`],
+    usages: [`VOLUME SNAPSHOT NAME ${PLACEMENT_USAGE}`],
     example: "volume clone v:monday w",
     summary: "create a volume that starts as a snapshot of another; its reads are not checked",
     run({ scenario }, words) {

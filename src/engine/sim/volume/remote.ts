@@ -13,7 +13,7 @@ import { attachmentTag, PROCESS_DIGITS } from "../../volume/owner/generations.ts
 import type { BlockRange } from "../../volume/runs.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import type { ClientHistory, WriterHistory } from "./client-history.ts";
-import { type IoRequest, sectorsOf, writeOf } from "./connection.ts";
+import { type IoRequest, sectorsOf, toDiskWrite } from "./connection.ts";
 import { OWN_CLUSTER, type RemoteAddresses } from "./remote-addresses.ts";
 import { type LinkOptions, SimulatedLink } from "./remote-link.ts";
 
@@ -106,7 +106,7 @@ export class RemoteClient {
         client.hasWritten = true;
       });
       client.socket.push((connection) => {
-        client.isWaiting = !connection.write(writeOf(request, done, connection));
+        client.isWaiting = !connection.write(toDiskWrite(request, done, connection));
       });
     } else if (request.kind === "flush") {
       const covered = history.answeredBy(client);

@@ -19,8 +19,8 @@ import { drawClockRates, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import { assignZonesRequest, zonesOfSeed } from "../seeds/zones.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
-import { VolumeAudit } from "./audit.ts";
-import { checkDamage, checkOwners } from "./checkers.ts";
+import { FinalVolumeCheck } from "./audit.ts";
+import { checkNoFalseDamage, checkOwners } from "./checkers.ts";
 import { VolumeCluster } from "./cluster.ts";
 import type { IoRequest } from "./connection.ts";
 import { VolumeFaults } from "./faults.ts";
@@ -48,7 +48,7 @@ export const FAST_PAXOS = {
   requestMs: 1_500,
 };
 
-export const drawLimits = (rng: Prng): VolumeLimits => ({
+export const randomLimits = (rng: Prng): VolumeLimits => ({
   ...VOLUME_LIMITS,
   pingMs: 150,
   leaseMs: pickRandom(rng, [600, 600, 2_000]),
@@ -100,7 +100,7 @@ type Extras = {
 };
 
 /** Each node's number of lanes (worker threads): one to three in every third seed, and otherwise the default. */
-export const laneCountsOf = (seed: number): number[] =>
+export const laneCountsForSeed = (seed: number): number[] =>
   seed % 3 === 0 ? [0, 1, 2, 3, 4].map((at) => 1 + ((seed / 3 + at) % 3)) : [];
 
 export function runVolumeSeed(
@@ -115,18 +115,18 @@ export function runVolumeSeed(
     nodeCount: how.nodeCount ?? drawnCount,
     recording: false,
     limits: {
-      ...drawLimits(rng),
+      ...randomLimits(rng),
       ...(extras.hasRemote && WAITING),
       ...(extras.hasLongest && ROOM_FOR_LONGEST),
     },
-    laneCounts: laneCountsOf(seed),
+    laneCounts: laneCountsForSeed(seed),
     timing: FAST_PAXOS,
     flushMs: [0, pickRandom(rng, [2, 20])],
     keep: "random",
   });
   drawClockRates(cluster.world, rng);
   const begin = (): SeedPart => {
-    const part = volumePart(cluster, rng, { isAlone: true, ...extras });
+    const part = volumeSeedPart(cluster, rng, { isAlone: true, ...extras });
     const zones = zonesOfSeed(seed);
     if (zones !== null)
       cluster.act(cluster.awakeNode(), ({ host }) =>
@@ -147,7 +147,7 @@ export function runVolumeSeed(
  * Starts the nodes, creates a volume, and returns its clients and faults. Unless `isAlone`, these
  * include power cuts.
  */
-export function volumePart(
+export function volumeSeedPart(
   cluster: VolumeCluster,
   rng: Prng,
   { isAlone, ...extras }: Extras & { readonly isAlone: boolean },
@@ -180,7 +180,7 @@ class VolumePart implements SeedPart {
   private readonly setting: Setting;
   private readonly workload: Workload;
   readonly faults: VolumeFaults;
-  private readonly audit: VolumeAudit;
+  private readonly audit: FinalVolumeCheck;
   private readonly keeper: SnapshotOperator | null;
   private readonly remote: RemoteAttachments | null;
   /** The percentage of actions that are faults. */
@@ -197,7 +197,7 @@ class VolumePart implements SeedPart {
     const keepsAnswered = map.answer === "durable" || (map.answer === "applied" && !losesPower);
     this.workload = new Workload({ ...setting, visited: VISITED, keepsAnswered });
     this.faults = new VolumeFaults({ ...setting, workload: this.workload });
-    this.audit = new VolumeAudit(cluster, map, this.workload, this.faults.rotted);
+    this.audit = new FinalVolumeCheck(cluster, map, this.workload, this.faults.rotted);
     const { workload, audit, faults } = this;
     this.keeper = setting.hasSnapshots
       ? new SnapshotOperator({ ...setting, workload, audit, faults })
@@ -247,7 +247,7 @@ class VolumePart implements SeedPart {
   private check(): string | null {
     const { cluster, map } = this.setting;
     const damaged = { blocks: this.faults.rotted.size > 0, journal: this.isJournalDamaged };
-    return checkOwners(cluster, map.id) ?? checkDamage(cluster.world.trace.marks, damaged);
+    return checkOwners(cluster, map.id) ?? checkNoFalseDamage(cluster.world.trace.marks, damaged);
   }
 
   act(): void {

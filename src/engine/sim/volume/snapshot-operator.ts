@@ -23,7 +23,7 @@ import { deleteVolume, editVolume } from "../../volume/operator.ts";
 import { type BlockRange, blocksIn, rangeText } from "../../volume/runs.ts";
 import { BLOCK_BYTES, DATA, type VolumeMap } from "../../wire/volume-messages.ts";
 import { runFor } from "../world/steer.ts";
-import { VolumeAudit } from "./audit.ts";
+import { FinalVolumeCheck } from "./audit.ts";
 import type { VolumeCluster } from "./cluster.ts";
 import { BLOCK_SECTORS, sectorsOf } from "./connection.ts";
 import type { VolumeFaults } from "./faults.ts";
@@ -33,7 +33,7 @@ import { Workload } from "./workload.ts";
 type Subject = {
   readonly map: VolumeMap;
   readonly workload: Workload;
-  readonly audit: VolumeAudit;
+  readonly audit: FinalVolumeCheck;
   readonly taken: SnapshotModel[];
 };
 export type SnapshotOperatorOptions = Omit<Subject, "taken"> & {
@@ -153,7 +153,7 @@ export class SnapshotOperator {
       const how = { regions: first.regions, visited: visitedOf(this.subjects.length) };
       const workload = new Workload({ cluster, rng, map, ...how, keepsAnswered: false });
       fill(workload, 0, content);
-      const audit = new VolumeAudit(cluster, map, workload, faults.rotted);
+      const audit = new FinalVolumeCheck(cluster, map, workload, faults.rotted);
       this.subjects.push({ map, workload, audit, taken: [] });
     }
   }

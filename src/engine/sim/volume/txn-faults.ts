@@ -7,7 +7,7 @@ import { compareStamps, type Stamp, stampText } from "../../volume/stamp.ts";
 import type { BlockRun, VolumeMessage, VolumeMessageOf } from "../../wire/volume-messages.ts";
 
 /** Selects the copies of a transaction that are sent to one mirror. A null `stamp` selects every transaction. */
-export type TxnCopies = {
+export type TxnSelector = {
   readonly volume: number;
   readonly to: NodeId;
   readonly stamp: Stamp | null;
@@ -15,9 +15,9 @@ export type TxnCopies = {
 export type HeldCopy = { readonly from: NodeId; readonly message: VolumeMessageOf<"volume.write"> };
 /** `hold` lasts until it is ended. The others apply to one copy; `pass` overrides a hold. */
 export type TxnFault = "hold" | "drop" | "corrupt" | "pass";
-type Rule = TxnCopies & { readonly treatment: TxnFault; readonly held: HeldCopy[] };
+type Rule = TxnSelector & { readonly treatment: TxnFault; readonly held: HeldCopy[] };
 
-const covers = (rule: TxnCopies, { volume, to, stamp }: TxnCopies): boolean =>
+const covers = (rule: TxnSelector, { volume, to, stamp }: TxnSelector): boolean =>
   rule.volume === volume &&
   rule.to === to &&
   (rule.stamp === null || (stamp !== null && compareStamps(rule.stamp, stamp) === 0));
@@ -28,18 +28,18 @@ export class TxnFaultFilter {
   /** The active rules, newest first. */
   private rules: Rule[] = [];
 
-  add(treatment: TxnFault, copies: TxnCopies): void {
+  add(treatment: TxnFault, copies: TxnSelector): void {
     if (treatment !== "hold" || this.heldCount(copies) === null)
       this.rules.unshift({ ...copies, treatment, held: [] });
   }
 
   /** The number of copies that are held back, or null if there is no such hold. */
-  heldCount(copies: TxnCopies): number | null {
+  heldCount(copies: TxnSelector): number | null {
     return this.holdOf(copies)?.held.length ?? null;
   }
 
   /** Ends a hold and returns what it kept, oldest first. */
-  endHold(copies: TxnCopies): readonly HeldCopy[] {
+  endHold(copies: TxnSelector): readonly HeldCopy[] {
     const hold = this.holdOf(copies);
     this.rules = this.rules.filter((rule) => rule !== hold);
     return hold?.held ?? [];
@@ -81,7 +81,7 @@ export class TxnFaultFilter {
     return { ...message, runs };
   }
 
-  private holdOf(copies: TxnCopies): Rule | undefined {
+  private holdOf(copies: TxnSelector): Rule | undefined {
     return this.rules.find((rule) => rule.treatment === "hold" && covers(rule, copies));
   }
 }

@@ -18,7 +18,7 @@ import type { VerbArgs } from "../scenario/words.ts";
 import { runFor } from "../world/steer.ts";
 import { mirrorAmong } from "./io-verbs.ts";
 import type { ScenarioVolume, ScriptedVolumes, VolumeSim } from "./scripted.ts";
-import type { TxnCopies } from "./txn-faults.ts";
+import type { TxnSelector } from "./txn-faults.ts";
 
 /** The time for a copy to arrive and for its ack to return. */
 const ROUND_TRIP_MS = 5;
@@ -28,7 +28,7 @@ type Named = {
   readonly stamp: Stamp;
   readonly id: string;
   /** The transaction's copies for the mirror named after `on`, or else for every mirror. */
-  readonly copies: readonly TxnCopies[];
+  readonly copies: readonly TxnSelector[];
 };
 
 /** Reads all arguments of `ID [on NODE] [volume=NAME]`. Null if the first is not an id. */
@@ -47,7 +47,7 @@ function named(scenario: ScriptedVolumes, words: VerbArgs, takesMirror = true): 
   return { volume, stamp, id, copies: nodes.map((to) => ({ volume: map.id, to, stamp })) };
 }
 
-const mirrorsOf = (copies: readonly TxnCopies[]): string => copies.map(({ to }) => to).join(" ");
+const mirrorsOf = (copies: readonly TxnSelector[]): string => copies.map(({ to }) => to).join(" ");
 
 /** Finds a transaction in the owner's window. Throws NOT_FOUND. */
 function inWindow({ state }: Owner, stamp: Stamp): Txn {

@@ -35,7 +35,7 @@ export type TracedEvent = {
   readonly cause: number;
 };
 
-export class Causes {
+export class CausalLog {
   /** The event that is being handled. Whatever is sent, armed or written now is caused by it. */
   current = NO_CAUSE;
   /** The number of the event that `why` explains by default. */

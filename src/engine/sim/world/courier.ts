@@ -13,7 +13,7 @@ import {
   type AgendaItem,
   DAEMON,
   kindOf,
-  LOG,
+  LOG_PROCESS,
   type Process,
   type RequestOrigin,
 } from "./process.ts";
@@ -182,7 +182,7 @@ export class FrameTransport<In, Ans, Send, Reply> {
   ): void {
     const { name, node } = server;
     for (const client of clients) {
-      if (name === DAEMON || (name === LOG && client.name !== DAEMON))
+      if (name === DAEMON || (name === LOG_PROCESS && client.name !== DAEMON))
         this.loseLink(client, node, REFUSED_AFTER_MS);
       if (name === REGISTER && node === (this.registerNode ?? client.node))
         this.loseLink(client, REGISTER, REFUSED_AFTER_MS);

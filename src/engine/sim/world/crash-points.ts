@@ -3,9 +3,9 @@
  * crash grid visits all of them; a scenario names one. This file tracks the requests and crashes
  * nothing itself.
  */
-import type { Boundary, CrashPoint } from "./process.ts";
+import type { CrashBoundary, CrashPoint } from "./process.ts";
 
-function atPoint(point: CrashPoint, at: Boundary): boolean {
+function atPoint(point: CrashPoint, at: CrashBoundary): boolean {
   return (
     (point.when ?? "after") === at.when &&
     (point.node === undefined || point.node === at.node) &&
@@ -49,7 +49,7 @@ export class CrashPoints {
   }
 
   /** Removes and returns the crash point reached at this boundary, if any. */
-  reach(here: Boundary): CrashPoint | null {
+  reach(here: CrashBoundary): CrashPoint | null {
     const at = this.points.findIndex((each) => atPoint(each.point, here) && --each.left === 0);
     return at === -1 ? null : (this.points.splice(at, 1)[0]?.point ?? null);
   }

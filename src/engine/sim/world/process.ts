@@ -12,7 +12,7 @@ import type { Frame } from "./network.ts";
 /** Name of the process that a message to a node reaches. */
 export const DAEMON = "daemon";
 /** The name of the process that runs the log's part of a whole node. It restarts alone under a new primary. */
-export const LOG = "log";
+export const LOG_PROCESS = "log";
 
 /**
  * What can be on the agenda. A frame finds its process when it arrives. `cause` is the event that
@@ -208,7 +208,7 @@ export type CrashPoint = {
  */
 export type KeptOnCrash = "none" | "torn" | "all" | "random";
 
-export type Boundary = {
+export type CrashBoundary = {
   readonly node: NodeId;
   readonly process: string;
   readonly kind: BoundaryKind;

@@ -10,7 +10,7 @@ type Action = { readonly before: Prng; readonly after: Prng };
 type Run = { readonly actions: Action[]; end: Prng };
 
 /** The fault phase of a seed run, in which random actions alternate with passing time. */
-export type SeedActions = {
+export type FaultPhase = {
   readonly rng: Prng;
   /** Whether there is time for another action. A broken invariant ends any run. */
   readonly isOpen: () => boolean;
@@ -21,7 +21,7 @@ export type SeedActions = {
 };
 
 /** Performs a seed run's random actions. With `tape`, it records or replays them. */
-export function doActions(actions: SeedActions, tape: ActionRecording | undefined): void {
+export function runFaultPhase(actions: FaultPhase, tape: ActionRecording | undefined): void {
   if (tape !== undefined) {
     tape.run(actions);
     return;
@@ -51,12 +51,12 @@ export class ActionRecording {
     return this;
   }
 
-  run(actions: SeedActions): void {
+  run(actions: FaultPhase): void {
     if (this.kept === null) this.record(actions);
     else this.play(actions, this.kept, this.runs[this.runNumber++]);
   }
 
-  private record({ rng, isOpen, isBroken, act, drift }: SeedActions): void {
+  private record({ rng, isOpen, isBroken, act, drift }: FaultPhase): void {
     const run: Run = { actions: [], end: rng };
     this.runs.push(run);
     while (isOpen() && !isBroken()) {
@@ -70,7 +70,7 @@ export class ActionRecording {
 
   /** Replays the kept actions of one run. A run that the recording never reached has none. */
   private play(
-    { rng, isBroken, act, drift }: SeedActions,
+    { rng, isBroken, act, drift }: FaultPhase,
     kept: ReadonlySet<number>,
     run: Run | undefined,
   ): void {

@@ -3,7 +3,7 @@
  * running hash of all events. Two runs of one seed must end with the same hash.
  */
 import type { ErrorCode } from "../../base/errors.ts";
-import { Causes, type LineKind } from "./causes.ts";
+import { CausalLog, type LineKind } from "./causes.ts";
 
 /** The status of a verb that did not succeed. The real command would exit with this code. */
 export type VerbFailure = { readonly code: ErrorCode; readonly message: string };
@@ -27,7 +27,7 @@ const MARKED = /^([^:\s]+: .*?) +\[([\w-]+\.[\w-]+)\]$/;
 const ALIKE_COUNT = 4;
 
 /** Collapses marks that one node repeats into the first one and a count. */
-export function foldMarks(lines: readonly string[]): string[] {
+export function collapseMarks(lines: readonly string[]): string[] {
   const counts = new Map<string, number>();
   const nameOf = (line: string): string | null => {
     const [, text = "", mark] = MARKED.exec(line) ?? [];
@@ -53,7 +53,7 @@ export class Trace {
   recording: boolean;
   /** How often each mark was hit. */
   readonly marks = new Map<string, number>();
-  readonly causes: Causes;
+  readonly causes: CausalLog;
   /** Pollers for the requests sent with `start`. Each returns its answer, or null while it is pending. */
   started: (() => string | null)[] = [];
   /** The first failure during the present verb: its own, or that of a request which was started earlier. */
@@ -67,7 +67,7 @@ export class Trace {
 
   constructor(recording: boolean, clock: { readonly nowMs: number } = { nowMs: 0 }) {
     this.recording = recording;
-    this.causes = new Causes(clock);
+    this.causes = new CausalLog(clock);
   }
 
   /** Records a line, and makes it the cause of what follows in this step. */

@@ -21,9 +21,9 @@ import { type Frame, type LinkFaults, Network, PERFECT_LINK } from "./network.ts
 import { NodeTable } from "./node-table.ts";
 import {
   type AgendaItem,
-  type Boundary,
   type BoundaryKind,
   type ClientCall,
+  type CrashBoundary,
   type CrashPoint,
   DAEMON,
   type KeptOnCrash,
@@ -35,7 +35,7 @@ import {
 } from "./process.ts";
 import { registerRequest, Stepper } from "./stepper.ts";
 import { Trace } from "./trace.ts";
-import { Writes } from "./writes.ts";
+import { WriteScheduler } from "./writes.ts";
 
 export type WorldOptions<In, Ans, Send, Reply> = {
   readonly seed: number;
@@ -84,7 +84,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
   /** The number of crash boundaries so far, which a crash grid iterates over. */
   boundaryCount = 0;
   /** Called at every possible crash point: before and after each effect and flush. */
-  onBoundary: ((boundary: Boundary) => void) | null = null;
+  onBoundary: ((boundary: CrashBoundary) => void) | null = null;
   /** Called after each event. Returns the violated invariant, or throws BrokenInvariant. */
   check: (() => string | null) | null = null;
   beforeEvent: (() => void) | null = null;
@@ -103,7 +103,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
   private readonly options: Required<Omit<WorldOptions<In, Ans, Send, Reply>, "link">>;
   /** Frames in flight, which can be inspected and moved by hand. */
   readonly courier: FrameTransport<In, Ans, Send, Reply>;
-  readonly writes: Writes<In, Ans, Send, Reply>;
+  readonly writes: WriteScheduler<In, Ans, Send, Reply>;
   readonly stepper: Stepper<In, Ans, Send, Reply>;
   private readonly alivePerId = new Map<number, Process<In, Ans, Send, Reply>>();
   private readonly parked: { atMs: number; item: AgendaItem<In, Ans> }[] = [];
@@ -125,7 +125,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.trace = new Trace(this.options.recording, this.agenda);
     this.network = new Network({ ...PERFECT_LINK, ...options.link });
     this.courier = new FrameTransport(this, this.options);
-    this.writes = new Writes(this, this.options);
+    this.writes = new WriteScheduler(this, this.options);
     this.stepper = new Stepper(this, this.options);
   }
 

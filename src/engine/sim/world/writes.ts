@@ -48,7 +48,7 @@ export type WritesHost<In, Ans, Send, Reply> = {
   fail(process: Process<In, Ans, Send, Reply>, error: unknown): void;
 };
 
-export class Writes<In, Ans, Send, Reply> {
+export class WriteScheduler<In, Ans, Send, Reply> {
   /** The bytes put into rows and appended to files. Votes are excluded, since they do not stay. */
   committedBytes = 0;
   private readonly host: WritesHost<In, Ans, Send, Reply>;
