@@ -16,7 +16,7 @@ import { realSimOf, WRITTEN_BYTES_MAX } from "../../src/engine/sim/real/simulati
 import { realStatus } from "../../src/engine/sim/real/status.ts";
 import { decodeBatch, encodeBatch } from "../../src/engine/store/batch.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
-import { sha256Of } from "../../src/engine/store/versions.ts";
+import { batchHash } from "../../src/engine/store/versions.ts";
 import { readFixture } from "../../src/repl/fixtures.ts";
 import { marksIn } from "./marks.ts";
 import { expectTroubleAndRepair, worldOf } from "./world.ts";
@@ -93,7 +93,7 @@ test("unknown rows, and known ones that do not decode, are left out of a store a
   const ops = keys.slice(0, -1).map((key) => ({ op: "put", key: utf8(key), value }) as const);
   const range = { op: "delRange", key: utf8("kv/key/marked"), end: utf8("kv/key/z") } as const;
   const before = utf8("marked-batch");
-  const batch = encodeBatch([...ops, range], sha256Of(before));
+  const batch = encodeBatch([...ops, range], batchHash(before));
   const row = masked(replicatedKeys.version(2), batch)?.value ?? batch;
   expect(decodeBatch(row.subarray(32)).batch).toEqual([]);
   expect(marksIn(row, ["marked", before, batch])).toEqual([]);
@@ -122,7 +122,7 @@ test("a name is masked alike in all its rows, and differently in each capture", 
   for (const key of keys) expect(masked(key, name)?.key.slice(-16)).toEqual(mask.name(name));
   expect(other.name(name)).not.toEqual(mask.name(name));
   expect(other.value(name, name)).not.toEqual(mask.value(name, name));
-  expect(other.tokens(sha256Of(name))).not.toEqual(mask.tokens(sha256Of(name)));
+  expect(other.tokens(batchHash(name))).not.toEqual(mask.tokens(batchHash(name)));
 });
 
 test("of an event, only listed messages, listed fields, numbers and error codes stay", () => {

@@ -25,7 +25,7 @@ import { BATCH_OPS_MAX, encodeBatch } from "../../src/engine/store/batch.ts";
 import {
   decodeRecord,
   encodeRecord,
-  holdsRecordFrom,
+  hasLaterRecord,
 } from "../../src/engine/store/journal-record.ts";
 import type { Store } from "../../src/engine/store/types.ts";
 import { delRange, hexRows, put, SortedArray, storeContract } from "../contract/store.ts";
@@ -171,7 +171,7 @@ test("a value full of headers is scanned once, not once for each header", () => 
     seenBytes += to - from;
     return subarray(from, to);
   };
-  expect(holdsRecordFrom(bytes, 0, 1_000_000)).toBe(false);
+  expect(hasLaterRecord(bytes, 0, 1_000_000)).toBe(false);
   expect(seenBytes).toBeLessThanOrEqual(bytes.length);
 });
 

@@ -18,7 +18,7 @@ import {
 import { paxosEntry, putAccepted } from "../../src/engine/paxos/records.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { acceptsKeys, localKeys, replicatedKeys } from "../../src/engine/store/keys.ts";
-import { putLastVersion, sha256Of, versionOps } from "../../src/engine/store/versions.ts";
+import { batchHash, putLastVersion, versionOps } from "../../src/engine/store/versions.ts";
 import { UpBench } from "./up-bench.ts";
 
 type Survivor = {
@@ -61,7 +61,7 @@ async function recovered(
       alsoAccepts,
     }: Survivor = id === "a" ? { accepts: "of a", round: 1 } : e;
     const ops = second(accepts);
-    const batch = encodeBatch(ops, sha256Of(firstBatch));
+    const batch = encodeBatch(ops, batchHash(firstBatch));
     const disk = await openDisk(dirOf(id), { create: false });
     await disk.write({
       db: "replicated",
@@ -76,7 +76,7 @@ async function recovered(
         db: "accepts",
         batch: [
           putAccepted(
-            paxosEntry(alsoAccepts, { round, member: 1 }, encodeBatch(ops, sha256Of(batch))),
+            paxosEntry(alsoAccepts, { round, member: 1 }, encodeBatch(ops, batchHash(batch))),
           ),
         ],
       });
@@ -148,7 +148,7 @@ async function recoveredBeside(spoil: (dir: string, hash: Uint8Array) => unknown
       putLastVersion(1),
     ]);
   rmSync(join(bench.data, "a"), { recursive: true });
-  await spoil(join(bench.data, "c"), sha256Of(encodeBatch(first, null)));
+  await spoil(join(bench.data, "c"), batchHash(encodeBatch(first, null)));
   return (await bench.run("node", "recover", "b", "--cluster", bench.data)).stderr;
 }
 
@@ -208,7 +208,7 @@ test.each(changes)(
     const first = encodeBatch([putMap(map)], null);
     const second = encodeBatch(
       [putMap({ version: 2, lastNumber: Math.max(3, members.length), members })],
-      sha256Of(first),
+      batchHash(first),
     );
     await writeTo(node.dir, "replicated", [
       ...versionOps(1, first, [putMap(map)]),

@@ -8,7 +8,7 @@ import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { type Ballot, compareBallots } from "../../src/engine/paxos/ballot.ts";
 import { storedAccepted, storedVote } from "../../src/engine/paxos/records.ts";
-import { sha256Of, ZERO_HASH } from "../../src/engine/store/versions.ts";
+import { batchHash, ZERO_HASH } from "../../src/engine/store/versions.ts";
 import type { AnswerOf } from "../../src/engine/wire/messages.ts";
 import { B, batchOf, C, type ReplicaBench, replicaOn, scopeOf } from "./replica-bench.ts";
 
@@ -22,7 +22,7 @@ const action = fc.record({
 
 /** The one batch that a ballot proposes for a version: each follows the one below of the same ballot. */
 function batchAt(ballot: Ballot, version: number): Uint8Array {
-  const prev = version === 1 ? null : sha256Of(batchAt(ballot, version - 1));
+  const prev = version === 1 ? null : batchHash(batchAt(ballot, version - 1));
   return batchOf(`${ballot.round}.${ballot.member}.${version}`, prev);
 }
 

@@ -6,7 +6,7 @@ import { describe, expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { type PaxosMember, putMap } from "../../src/engine/paxos/cluster-map.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
-import { sha256Of, ZERO_HASH } from "../../src/engine/store/versions.ts";
+import { batchHash, ZERO_HASH } from "../../src/engine/store/versions.ts";
 import type { AnswerOf } from "../../src/engine/wire/messages.ts";
 import { newDisk } from "../log/merge/core-bench.ts";
 import {
@@ -72,7 +72,7 @@ describe("a collector", () => {
   test("learns versions that a member knows as chosen before it proposes, since that member no longer reports their entries", () => {
     const bench = collecting();
     const one = batchOf("one", null);
-    hear(bench, lastOf(B, { last: 1, hash: sha256Of(one) }), B);
+    hear(bench, lastOf(B, { last: 1, hash: batchHash(one) }), B);
     hear(bench, lastOf(C), C);
     expect(bench.state.phase).toBe("collecting");
     const asked = bench.takeSent().find(({ body }) => body.kind === "paxos.recent-req");
@@ -89,7 +89,7 @@ describe("a collector", () => {
   test("takes the entry with the highest ballot, and drops those that follow a losing one", () => {
     const bench = collecting();
     const [one, other] = [batchOf("one", null), batchOf("other", null)];
-    const behind = batchOf("behind one", sha256Of(one));
+    const behind = batchOf("behind one", batchHash(one));
     const entry = (version: number, round: number, batch: Uint8Array) => ({
       version,
       ballot: { round, member: 2 },
@@ -132,7 +132,7 @@ describe("a collector", () => {
       [putMap({ version: 1, lastNumber: 5, members: members.slice(0, 4) })],
       null,
     );
-    hear(bench, lastOf(B, { last: 1, hash: sha256Of(shrunk) }), B);
+    hear(bench, lastOf(B, { last: 1, hash: batchHash(shrunk) }), B);
     const [asked] = bench.takeSent().filter(({ body }) => body.kind === "paxos.recent-req");
     bench.message(B, asked!.requestId, {
       kind: "paxos.recent",

@@ -15,7 +15,7 @@ import {
 import { viewAt } from "../../src/engine/paxos/services/view.ts";
 import { decodeBatch, encodeBatch } from "../../src/engine/store/batch.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
-import { sha256Of, ZERO_HASH } from "../../src/engine/store/versions.ts";
+import { batchHash, ZERO_HASH } from "../../src/engine/store/versions.ts";
 import type { Answer, AnswerOf, RequestOf, WireRequest } from "../../src/engine/wire/messages.ts";
 import { newDisk } from "../log/merge/core-bench.ts";
 import {
@@ -401,7 +401,7 @@ test("they delay no local read, and continue after a vote that finds no space", 
     kind: "paxos.begin",
     ...scope,
     version: 2,
-    batch: batchOf("next", sha256Of(large)),
+    batch: batchOf("next", batchHash(large)),
     reached: 1,
   });
   expect([member.answers.get(ids[0] as number)?.kind, member.timers.has("apply")]).toEqual([
@@ -422,7 +422,7 @@ test("appended rows reach the store in small commits, while other rows wait to b
     return rowCounts.map((length, at) => {
       const keys = Array.from({ length }, (_, row) => utf8(`${prefix}${at}/${row}`));
       const ops = keys.map((key) => ({ op: "put", key, value: key }) as const);
-      batch = encodeBatch(ops, batch && sha256Of(batch));
+      batch = encodeBatch(ops, batch && batchHash(batch));
       member.request(B, { kind: "paxos.begin", ...scope, version: at + 1, batch, reached: at });
       member.storeAll();
       member.request(B, { kind: "paxos.commit", ...scope, reached: at + 1 });
@@ -444,7 +444,7 @@ test("a backlog of many deletes reaches the store in several commits, and reads 
     const keys = Array.from({ length: COMMIT_OPS_MAX / 2 }, (_, row) => utf8(`k${version}/${row}`));
     const ops = keys.map((key) => ({ op: "del", key }) as const);
     const own = { op: "put", key: kept, value: Uint8Array.of(version) } as const;
-    batch = encodeBatch([...ops, own], batch && sha256Of(batch));
+    batch = encodeBatch([...ops, own], batch && batchHash(batch));
     member.request(B, { kind: "paxos.begin", ...scope, version, batch, reached: 0 });
     member.storeAll();
   }
@@ -480,7 +480,7 @@ test("slow writes share a commit if the last one was slow, and reach a fast stor
     for (let version = 1; version <= 4; version++) {
       batch = encodeBatch(
         [{ op: "put", key: utf8("k"), value: utf8("v") }],
-        batch && sha256Of(batch),
+        batch && batchHash(batch),
       );
       member.request(B, { kind: "paxos.begin", ...scope, version, batch, reached: version - 1 });
       member.storeAll();

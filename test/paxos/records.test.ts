@@ -7,7 +7,7 @@ import { loadReplica } from "../../src/engine/paxos/records.ts";
 import { initialPaxos } from "../../src/engine/paxos/state.ts";
 import { applyFlush, DiskSnapshot, emptyDisk } from "../../src/engine/sim/world/disk.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
-import { putLastVersion, sha256Of, versionOps } from "../../src/engine/store/versions.ts";
+import { batchHash, putLastVersion, versionOps } from "../../src/engine/store/versions.ts";
 import { config } from "./replica-bench.ts";
 
 const LAST = 12;
@@ -22,7 +22,7 @@ function started({ valueBytes, missing }: { valueBytes: number; missing: number 
       prev,
     );
     if (version !== missing) batch.push(...versionOps(version, encoded, []));
-    prev = sha256Of(encoded);
+    prev = batchHash(encoded);
   }
   const state = initialPaxos(config);
   loadReplica(

@@ -13,7 +13,7 @@ import { isStillSilent, silentMembers } from "../../src/engine/paxos/silence.ts"
 import { applyFlush } from "../../src/engine/sim/world/disk.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { localKeys, replicatedKeys } from "../../src/engine/store/keys.ts";
-import { sha256Of, ZERO_HASH } from "../../src/engine/store/versions.ts";
+import { batchHash, ZERO_HASH } from "../../src/engine/store/versions.ts";
 import {
   type Answer,
   type AnswerOf,
@@ -236,14 +236,14 @@ describe("numbers", () => {
 
 describe("versions", () => {
   const one = batchOf("one", null);
-  const two = batchOf("two", sha256Of(one));
+  const two = batchOf("two", batchHash(one));
 
   test("version 2 is accepted only after version 1 of the same ballot", () => {
     const bench = replicaOn();
     expect(refusal(answerTo(bench, B, begin(2, two)))).toBe("gap");
     answerTo(bench, B, begin(1, one));
     expect(refusal(answerTo(bench, B, begin(2, two, 2)))).toBe("gap");
-    expect(refusal(answerTo(bench, B, begin(2, batchOf("two", sha256Of(two)))))).toBe("gap");
+    expect(refusal(answerTo(bench, B, begin(2, batchOf("two", batchHash(two)))))).toBe("gap");
     expect(refusal(answerTo(bench, B, begin(2, two)))).toBe("paxos.accept");
   });
 
@@ -261,7 +261,7 @@ describe("versions", () => {
 
   test("a fetched version that was learned in another way meanwhile is skipped", () => {
     const bench = replicaOn();
-    answerTo(bench, B, lease(1, 2, sha256Of(two)));
+    answerTo(bench, B, lease(1, 2, batchHash(two)));
     const asked = bench.takeSent().find(({ body }) => body.kind === "paxos.recent-req");
     answerTo(bench, B, begin(1, one));
     answerTo(bench, B, { kind: "paxos.commit", ...scopeOf(B), ballot: ballot(1), reached: 1 });
@@ -319,7 +319,7 @@ describe("versions", () => {
     for (
       let [version, batch] = [1, one];
       version <= 33;
-      version++, batch = batchOf("next", sha256Of(batch))
+      version++, batch = batchOf("next", batchHash(batch))
     )
       said.push(refusal(bench.answers.get(bench.request(B, begin(version, batch)))));
     expect([said.indexOf("busy"), said.length]).toEqual([32, 33]);
@@ -342,7 +342,7 @@ describe("versions", () => {
     bench.cloning = false;
     let [batch, version] = [one, 1];
     for (; refusal(answerTo(bench, B, begin(version, batch, 1, 1))) === "paxos.accept"; version++)
-      batch = batchOf(`v${version}`, sha256Of(batch));
+      batch = batchOf(`v${version}`, batchHash(batch));
     expect(bench.takeSent()).toEqual([]);
     applyAll(bench);
     expect(bench.takeSent()).toMatchObject([{ to: B, body: { kind: "paxos.recent-req" } }]);
@@ -370,7 +370,7 @@ describe("versions", () => {
     bench.cloning = false; // thousands of entries at each of thousands of steps
     let [batch, version] = [one, 1];
     for (; refusal(answerTo(bench, B, begin(version, batch))) === "paxos.accept"; version++)
-      batch = batchOf(`v${version}`, sha256Of(batch));
+      batch = batchOf(`v${version}`, batchHash(batch));
     expect([version, bench.state.accepted.size, bench.marks.at(-1)]).toEqual([
       ACCEPTED_COUNT_MAX + 1,
       ACCEPTED_COUNT_MAX,
@@ -389,7 +389,7 @@ describe("versions", () => {
       );
     let [taken, newest] = [1, put(1, null)];
     for (; refusal(answerTo(clients, B, begin(taken, newest))) === "paxos.accept"; taken++)
-      newest = put(taken + 1, sha256Of(newest));
+      newest = put(taken + 1, batchHash(newest));
     expect(ACCEPTED_COUNT_MAX + 1 - taken).toBe(32); // left to leaders to come
     const last = answerTo(replicaOn(bench.disk), C, collect(5));
     expect(answers.decode(answers.encode(last as Answer))).toEqual(last as Answer);
@@ -401,12 +401,12 @@ describe("versions", () => {
     const bench = replicaOn();
     const chosen = (version: number, batch: Uint8Array): void => {
       answerTo(bench, B, begin(version, batch, 1, version - 1));
-      answerTo(bench, B, lease(1, version, sha256Of(batch)));
+      answerTo(bench, B, lease(1, version, batchHash(batch)));
       applyAll(bench);
     };
     const [two, three] = [
-      batchOf("two", sha256Of(one)),
-      batchOf("three", sha256Of(batchOf("two", sha256Of(one)))),
+      batchOf("two", batchHash(one)),
+      batchOf("three", batchHash(batchOf("two", batchHash(one)))),
     ];
     chosen(1, one);
     const { replicated } = bench.disk.image.dbs;
@@ -425,16 +425,18 @@ describe("versions", () => {
   test("conflicting histories stop the node, but a deposed leader's proposal does not", () => {
     const bench = replicaOn();
     answerTo(bench, B, begin(1, one));
-    answerTo(bench, B, lease(1, 1, sha256Of(one)));
+    answerTo(bench, B, lease(1, 1, batchHash(one)));
     const other = batchOf("other", null);
     expect(refusal(answerTo(bench, B, begin(1, other, 2)))).toBe("stale");
-    expect(refusal(answerTo(bench, B, begin(2, batchOf("two", sha256Of(other)), 2)))).toBe("stale");
+    expect(refusal(answerTo(bench, B, begin(2, batchOf("two", batchHash(other)), 2)))).toBe(
+      "stale",
+    );
     expect(bench.halted).toBe(null);
     applyAll(bench);
     const meeting = [
-      lease(2, 1, sha256Of(other)),
-      begin(2, batchOf("two", sha256Of(other)), 2, 1),
-      { ...collect(2, 1), hash: sha256Of(other) } as WireRequest,
+      lease(2, 1, batchHash(other)),
+      begin(2, batchOf("two", batchHash(other)), 2, 1),
+      { ...collect(2, 1), hash: batchHash(other) } as WireRequest,
     ];
     for (const body of meeting) {
       const met = replicaOn(bench.disk);
@@ -450,11 +452,11 @@ describe("versions", () => {
         { op: "delRange", key: replicatedKeys.version(1), end: replicatedKeys.version(2) },
         { op: "put", key: replicatedKeys.first(), value: u64be(2) },
       ],
-      sha256Of(one),
+      batchHash(one),
     );
     answerTo(bench, B, begin(1, one));
     answerTo(bench, B, begin(2, trim));
-    answerTo(bench, B, lease(1, 2, sha256Of(trim)));
+    answerTo(bench, B, lease(1, 2, batchHash(trim)));
     applyAll(bench);
     const recent: WireRequest = { kind: "paxos.recent-req", ...scopeOf(B), from: 1 };
     expect([
@@ -476,7 +478,7 @@ describe("versions", () => {
     bench.storeAll();
     answerTo(bench, B, begin(1, one));
     bench.fire("space");
-    answerTo(bench, B, lease(1, 2, sha256Of(two)));
+    answerTo(bench, B, lease(1, 2, batchHash(two)));
     applyAll(bench);
     expect([bench.state.applied, replicaOn(bench.disk).state.promised]).toEqual([2, ballot(1)]);
   });
@@ -571,7 +573,7 @@ describe("versions", () => {
     const bench = replicaOn();
     answerTo(bench, B, lease(1));
     answerTo(bench, B, begin(1, one));
-    const early = bench.request(B, lease(1, 1, sha256Of(one)));
+    const early = bench.request(B, lease(1, 1, batchHash(one)));
     const probed = bench.request(C, { kind: "paxos.probe", ...scopeOf(C) });
     expect([bench.state.last, bench.state.applied]).toEqual([1, 0]);
     expect([bench.answers.get(early), bench.answers.get(probed)]).toMatchObject([
@@ -579,13 +581,13 @@ describe("versions", () => {
       { last: 0, hash: ZERO_HASH },
     ]);
     applyAll(bench);
-    expect(answerTo(bench, B, lease(1, 1, sha256Of(one)))).toMatchObject({
+    expect(answerTo(bench, B, lease(1, 1, batchHash(one)))).toMatchObject({
       kind: "paxos.lease-ack",
       last: 1,
     });
     expect(answerTo(bench, C, { kind: "paxos.probe", ...scopeOf(C) })).toMatchObject({
       last: 1,
-      hash: sha256Of(one),
+      hash: batchHash(one),
     });
   });
 

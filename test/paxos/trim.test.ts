@@ -8,7 +8,7 @@ import { CLIENT } from "../../src/engine/base/ids.ts";
 import { APPLY_LAG_MAX } from "../../src/engine/paxos/history.ts";
 import type { LeaderState, PaxosState } from "../../src/engine/paxos/state.ts";
 import { trimFacts } from "../../src/engine/paxos/trim.ts";
-import { historyIn, SINGLE_DELETES_MAX } from "../../src/engine/store/versions.ts";
+import { SINGLE_DELETES_MAX, versionsIn } from "../../src/engine/store/versions.ts";
 import { newDisk } from "../log/merge/core-bench.ts";
 import { applyAll, config, replicaOn } from "./replica-bench.ts";
 
@@ -142,9 +142,9 @@ test("after a long hold the store is committed between trims, so that no single 
   for (
     let first = 1;
     bench.storeNext() || (bench.state.applied < bench.state.last && bench.fire("apply"));
-    first = historyIn(bench.snap).first
+    first = versionsIn(bench.snap).first
   )
-    erasedCounts.push(historyIn(bench.snap).first - first);
-  expect(bench.state.last - historyIn(bench.snap).first).toBeLessThan(750);
+    erasedCounts.push(versionsIn(bench.snap).first - first);
+  expect(bench.state.last - versionsIn(bench.snap).first).toBeLessThan(750);
   expect(Math.max(...erasedCounts)).toBeLessThanOrEqual(SINGLE_DELETES_MAX);
 });

@@ -16,7 +16,7 @@ import {
   readDiskFile,
   setFile,
 } from "../../src/engine/sim/world/disk.ts";
-import { lazyTreeOver, rankedRowsIn } from "../../src/engine/store/ranked.ts";
+import { lazyTreeOver, rankedRowsOfTree } from "../../src/engine/store/ranked.ts";
 import {
   type ByteTree,
   treeBytes,
@@ -31,7 +31,7 @@ test("a tree over ranked rows takes the same changes as one in memory", () => {
   const rng = prng(1);
   let plain: ByteTree = null;
   for (let at = 0; at < 600; at += 2) plain = treePut(plain, u64be(at), new Uint8Array(at % 7));
-  let laid = lazyTreeOver(rankedRowsIn(plain));
+  let laid = lazyTreeOver(rankedRowsOfTree(plain));
   for (let step = 0; step < 200; step++) {
     const at = nextBelow(rng, 620);
     const change = [

@@ -7,10 +7,10 @@ import type { Op } from "../../src/engine/base/effects.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import {
   BATCH_OPS_MAX,
-  closeBatch,
   decodeBatch,
   encodeBatch,
   encodedBatchBytes,
+  finishBatch,
   STORE_BATCH_BYTES_MAX,
 } from "../../src/engine/store/batch.ts";
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from "../../src/engine/store/limits.ts";
@@ -119,7 +119,7 @@ test("damaged bytes are refused, and only the canonical encoding is accepted", (
 
 test("oversized input is refused before it is read, and false lengths before memory is allocated", () => {
   expect(() => decodeBatch(new Uint8Array(STORE_BATCH_BYTES_MAX + 1))).toThrow("at most");
-  expect(() => decodeBatch(closeBatch(new Uint8Array(100), 20, 4))).toThrow(
+  expect(() => decodeBatch(finishBatch(new Uint8Array(100), 20, 4))).toThrow(
     "4 operations announced in 10 bytes",
   );
 });

@@ -10,7 +10,7 @@ import { mergeRows, readEdge } from "../../src/engine/log/merge/records.ts";
 import { openDisk } from "../../src/engine/node/store/disk.ts";
 import { storedAccepted, storedVote } from "../../src/engine/paxos/records.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
-import { batchOf, historyIn, replicatedOf } from "../../src/engine/store/versions.ts";
+import { batchOf, replicatedOf, versionsIn } from "../../src/engine/store/versions.ts";
 
 const END = new Uint8Array(8).fill(0xff);
 
@@ -31,7 +31,7 @@ export async function lookInto(dir: string, log: string, vkey: string) {
   try {
     using snap = disk.snapshot();
     const logId = Uint8Array.fromHex(log);
-    const { first, last } = historyIn(snap);
+    const { first, last } = versionsIn(snap);
     const edge = readEdge(snap, logId);
     const published = mergeRows.published(snap, logId);
     const greeting = snap.get("replicated", replicatedKeys.kv(utf8("greeting")));

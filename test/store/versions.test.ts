@@ -2,14 +2,14 @@
 import { expect, test } from "bun:test";
 import { concatBytes, u64be, utf8 } from "../../src/engine/base/bytes.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
-import { numberedDeletes, recentBatches } from "../../src/engine/store/versions.ts";
+import { expandRangeDelete, recentBatches } from "../../src/engine/store/versions.ts";
 
 const key = (prefix: string, number: number): Uint8Array =>
   concatBytes(utf8(prefix), u64be(number));
 
 test("a range of versions is a deletion of each", () => {
   const ops = [7, 8].map((number) => ({ op: "del" as const, key: key("paxos/", number) }));
-  expect(numberedDeletes(key("paxos/", 7), key("paxos/", 9))).toEqual(ops);
+  expect(expandRangeDelete(key("paxos/", 7), key("paxos/", 9))).toEqual(ops);
 });
 
 test.each([
@@ -22,7 +22,7 @@ test.each([
     concatBytes(utf8("a/"), new Uint8Array(8).fill(255)),
     key("a/", 9),
   ],
-])("a range that %s stays one", (_, from, end) => expect(numberedDeletes(from, end)).toBeNull());
+])("a range that %s stays one", (_, from, end) => expect(expandRangeDelete(from, end)).toBeNull());
 
 test("recent batches have at most 8,192 operations together, but one of them may have more", () => {
   const fetched = (opCount: number, prev: Uint8Array | null): number => {

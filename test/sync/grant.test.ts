@@ -8,7 +8,7 @@ import type { Op } from "../../src/engine/base/effects.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { acceptsKeys, replicatedKeys } from "../../src/engine/store/keys.ts";
 import { applyBatch } from "../../src/engine/store/memory.ts";
-import { sha256Of } from "../../src/engine/store/versions.ts";
+import { batchHash } from "../../src/engine/store/versions.ts";
 import { MIB, SYNC_TIMING, type Transfer } from "../../src/engine/sync/state.ts";
 import type { Answer, RequestOf, WireRequest } from "../../src/engine/wire/messages.ts";
 import { CLUSTER, SyncCluster } from "./sync-cluster.ts";
@@ -70,7 +70,7 @@ test("a copy resumes only if its rows are complete and of the same history", () 
   const { model } = new Asking().cluster;
   const point = {
     oldest: 18,
-    oldestHash: sha256Of(model.batches[18]!),
+    oldestHash: batchHash(model.batches[18]!),
     version: 19,
     cursor: new Uint8Array(0),
   };

@@ -4,8 +4,8 @@ import fc from "fast-check";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
 import {
+  addDigestRow,
   type DigestNode,
-  digestRow,
   digestTreeOf,
   type FoundNode,
   findNode,
@@ -43,7 +43,7 @@ test("the cached part gives the same answers as the whole tree", () => {
         const view = treeSnapshot(applyBatch(null, rows.slice(0, rowCount), 1), "rows");
         const whole = digestTreeOf(view, seed);
         const build = newDigestBuild(seed, lowest);
-        for (const [key, stored] of view.peekStored()) digestRow(build, key, stored);
+        for (const [key, stored] of view.peekStored()) addDigestRow(build, key, stored);
         const kept = newPartialTree({ treeRowsMax: 64 } as SyncConfig, build);
         for (const { level, end } of nodesOf(whole)) {
           const key = end as Uint8Array;

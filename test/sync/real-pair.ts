@@ -16,7 +16,7 @@ import { type Disk, openDisk } from "../../src/engine/node/store/disk.ts";
 import { decodeBatch, encodeBatch } from "../../src/engine/store/batch.ts";
 import { acceptsKeys, replicatedKeys } from "../../src/engine/store/keys.ts";
 import type { StoreSnapshot } from "../../src/engine/store/types.ts";
-import { historyIn, type historyOf, sha256Of } from "../../src/engine/store/versions.ts";
+import { batchHash, type versionRangeOf, versionsIn } from "../../src/engine/store/versions.ts";
 import { replayOps } from "../../src/engine/sync/records.ts";
 import {
   DEFAULT_LIMITS,
@@ -99,7 +99,7 @@ export class RealPair implements AsyncDisposable {
       return {
         epoch: 2,
         leader: leads ? Y : null,
-        ...historyIn(snap),
+        ...versionsIn(snap),
         mustSync: false,
         isSettled: leads,
         hasLeases: leads,
@@ -123,7 +123,7 @@ export class RealPair implements AsyncDisposable {
         name: "pair",
         step: (event, snap) =>
           event.kind === "request" && !isSyncRequest(event.body)
-            ? [{ kind: "answer", id: event.id, body: probeReply(id, state, historyIn(snap)) }]
+            ? [{ kind: "answer", id: event.id, body: probeReply(id, state, versionsIn(snap)) }]
             : sync.step(event, snap),
       },
       disk,
@@ -193,7 +193,7 @@ export class RealPair implements AsyncDisposable {
         });
       }
       const raw = encodeBatch([], prev);
-      prev = sha256Of(raw);
+      prev = batchHash(raw);
       await disk.write({
         db: "replicated",
         batch: [...ops, ...replayOps(version, raw, decodeBatch(raw))],
@@ -249,7 +249,7 @@ export class RealPair implements AsyncDisposable {
   }
 }
 
-function probeReply(id: NodeId, state: SyncState, own: ReturnType<typeof historyOf>): Answer {
+function probeReply(id: NodeId, state: SyncState, own: ReturnType<typeof versionRangeOf>): Answer {
   const scope = { cluster: CLUSTER, epoch: 2, birth: CLUSTER };
   const leader = id === Y ? Y : "";
   return {

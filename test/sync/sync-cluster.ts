@@ -18,7 +18,7 @@ import { decodeBatch, encodeBatch } from "../../src/engine/store/batch.ts";
 import { acceptsKeys, replicatedKeys } from "../../src/engine/store/keys.ts";
 import { applyBatch, treeSnapshot, treeStat } from "../../src/engine/store/memory.ts";
 import { type ByteTree, emptyTree } from "../../src/engine/store/tree.ts";
-import { historyOf, sha256Of } from "../../src/engine/store/versions.ts";
+import { batchHash, versionRangeOf } from "../../src/engine/store/versions.ts";
 import { lowestHeldVersion } from "../../src/engine/sync/hold.ts";
 import { hasSyncFlag, replayOps } from "../../src/engine/sync/records.ts";
 import {
@@ -123,7 +123,7 @@ export class SyncCluster implements SyncClusterView {
       treeRowsMax,
       limits = { chunkBytes: 1 << 20, chunkKeys: 6, windowChunks: 3, windowBytes: 8 << 20 },
     } = this.options;
-    const nonce = sha256Of(utf8(`${self} ${++this.boots}`)).slice(0, 8);
+    const nonce = batchHash(utf8(`${self} ${++this.boots}`)).slice(0, 8);
     return {
       cluster: CLUSTER,
       self,
@@ -181,7 +181,7 @@ export class SyncCluster implements SyncClusterView {
     const state = this.states.get(id) as SyncState;
     const { epoch, leader } = this.facts(id);
     const scope = { cluster: CLUSTER, epoch, birth: BIRTH };
-    const hash = sha256Of(this.model.batches[own.last] ?? new Uint8Array(0));
+    const hash = batchHash(this.model.batches[own.last] ?? new Uint8Array(0));
     const promised = { round: 1, member: 1 };
     return {
       kind: "paxos.probe-reply",
@@ -273,7 +273,7 @@ export class SyncCluster implements SyncClusterView {
 
   history(id: NodeId): { first: number; last: number } {
     const snap = treeSnapshot(this.world.node(id).disk.dbs.replicated, id);
-    return historyOf(snap);
+    return versionRangeOf(snap);
   }
 
   get last(): number {
@@ -290,7 +290,7 @@ export class SyncCluster implements SyncClusterView {
   /** Decides one version; nodes that are joined and not lagging apply it at once. */
   decide(ops: readonly Op[]): void {
     const version = this.last + 1;
-    const prev = version === 1 ? null : sha256Of(this.model.batches[version - 1] as Uint8Array);
+    const prev = version === 1 ? null : batchHash(this.model.batches[version - 1] as Uint8Array);
     const raw = encodeBatch(ops, prev);
     this.model.batches.push(raw);
     this.model.trees.push(

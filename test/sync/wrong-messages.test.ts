@@ -8,7 +8,7 @@ import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { decodeBatch, encodeBatch } from "../../src/engine/store/batch.ts";
-import { itemDigest } from "../../src/engine/store/digest.ts";
+import { saltedRowDigest } from "../../src/engine/store/digest.ts";
 import { encodeStored } from "../../src/engine/store/value.ts";
 import { newWalk, takeDigests, takeRows } from "../../src/engine/sync/walk.ts";
 import {
@@ -184,7 +184,7 @@ describe("keys that do not ascend are refused before anything is erased", () => 
       (key) => ({ op: "put", key: utf8(key), value: utf8("v"), wroteAt: 1 }) as const,
     );
     const items = rows.map(({ key, value, wroteAt }) =>
-      itemDigest(id, key, encodeStored(key, value, wroteAt), ROW_DIGEST_BYTES).toHex(),
+      saltedRowDigest(id, key, encodeStored(key, value, wroteAt), ROW_DIGEST_BYTES).toHex(),
     );
     const run = { after: null, end: utf8("b"), items, missing: new Map() };
     const batch = {

@@ -13,7 +13,7 @@ import { makeFolder, resolveDirOption } from "../../engine/node/os/make-folder.t
 import { startCommand } from "../../engine/node/os/start-command.ts";
 import { addMember, membersBeforeAdd } from "../../engine/operations/members/add.ts";
 import { toPaxosVoters } from "../../engine/operations/members/members-now.ts";
-import { becomeOwnerFor } from "../../engine/store/os/owner.ts";
+import { becomeOwnerForCopy } from "../../engine/store/os/owner.ts";
 import { runOperation } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
 import { parseHostName } from "./machine-name.ts";
@@ -86,7 +86,11 @@ export const nodeAdd = command({
       ctx.options.host === undefined ? undefined : parseHostName("--host", ctx.options.host);
     const { enclosingClusterDir } = await import("../../engine/node/directory/cluster-folder.ts");
     const listedIn = host === undefined ? await enclosingClusterDir(sibling) : null;
-    becomeOwnerFor(dir, remote === null ? sibling : dir, ...(listedIn === null ? [] : [listedIn]));
+    becomeOwnerForCopy(
+      dir,
+      remote === null ? sibling : dir,
+      ...(listedIn === null ? [] : [listedIn]),
+    );
     const plan = await planAddedNode(id, dir, sibling, host);
     const votes = !ctx.options["no-vote"];
     const make = () =>

@@ -15,7 +15,7 @@ import type { NodeConfig } from "../../engine/node/config/config.ts";
 import type { OmittedData } from "../../engine/node/directory/backup.ts";
 import { makeFolder, resolveDirOption } from "../../engine/node/os/make-folder.ts";
 import { localKeys } from "../../engine/store/keys.ts";
-import { asOwnerOf, becomeOwnerFor } from "../../engine/store/os/owner.ts";
+import { asOwnerOf, becomeOwnerForCopy } from "../../engine/store/os/owner.ts";
 import { slowWorkReporter } from "../cli/long-work.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { checkInChildProcess } from "../store/check.ts";
@@ -84,7 +84,7 @@ export const nodeBackup = command({
     const startMs = performance.now();
     const to = resolveDirOption("--to", ctx.options.to);
     const node = await loadNode(await resolveNodeDir(ctx.args.node, ctx.cluster));
-    becomeOwnerFor(to, node.dir, process.execPath);
+    becomeOwnerForCopy(to, node.dir, process.execPath);
     await makeFolder("--to", to);
     const secret = asOwnerOf(node.dir, () => readSecret(node.dir));
     const { mark, copied } = await withConsistentSnapshot(node, ctx, async (databases) => {
@@ -199,7 +199,7 @@ async function backupObstacle(
   wanted: number,
 ): Promise<EngineError | null> {
   const { isOldCopy } = await import("../../engine/paxos/records.ts");
-  const { historyOf } = await import("../../engine/store/versions.ts");
+  const { versionRangeOf } = await import("../../engine/store/versions.ts");
   const get = (db: string, key: Uint8Array): Uint8Array | undefined =>
     databases.find((each) => each.db === db)?.snapshot.get(key);
   if (get("local", localKeys.synchronizing()) !== undefined)
@@ -207,7 +207,7 @@ async function backupObstacle(
       "NOT_READY",
       `${dir} has an incomplete store: its sync has not finished`,
     );
-  const { last } = historyOf({ get: (key) => get("replicated", key) });
+  const { last } = versionRangeOf({ get: (key) => get("replicated", key) });
   if (isOldCopy({ get }, last))
     return new EngineError(
       "PAXOS_REGRESSED",
@@ -227,7 +227,7 @@ async function copyAll(
   const { copyRows, omittedDataOf } = await import("../../engine/node/directory/backup.ts");
   const { openDisk } = await import("../../engine/node/store/disk.ts");
   const { readEdge } = await import("../../engine/log/merge/records.ts");
-  const { historyIn } = await import("../../engine/store/versions.ts");
+  const { versionsIn } = await import("../../engine/store/versions.ts");
   const showProgress = slowWorkReporter(logLine);
   let [rows, bytes] = [0, 0];
   const disk = await openDisk(to);
@@ -239,7 +239,7 @@ async function copyAll(
       });
     using snap = disk.snapshot();
     return {
-      version: historyIn(snap).last,
+      version: versionsIn(snap).last,
       logSize: readEdge(snap, node.merge.log).size,
       rows,
       bytes,

@@ -21,7 +21,7 @@ import {
   confirmReplacement,
   planReplacement,
 } from "../../engine/operations/members/replace.ts";
-import { becomeOwnerFor, becomeOwnerOf } from "../../engine/store/os/owner.ts";
+import { becomeOwnerForCopy, becomeOwnerOf } from "../../engine/store/os/owner.ts";
 import { runOperation } from "../cli/operate.ts";
 import { command } from "../cli/spec.ts";
 import { parseHostName } from "./machine-name.ts";
@@ -96,7 +96,7 @@ export const nodeReplace = command({
     const listedIn = host === undefined ? [] : await Promise.all(siblings.map(enclosingClusterDir));
     const changed = listedIn.filter((each) => each !== null);
     becomeOwnerOf(dir, ...changed);
-    becomeOwnerFor(dir, local[0] ?? dir, ...changed);
+    becomeOwnerForCopy(dir, local[0] ?? dir, ...changed);
     const options = { host, voters: toPaxosVoters(members) };
     const { isNewIdentity, isDamaged } = await checkReplaceable(dir, id, siblings, options);
     const kept = isDamaged

@@ -14,7 +14,7 @@ import {
 } from "../../engine/store/digest-levels.ts";
 import { type KeyBounds, requireAllRows, scanStep } from "../../engine/store/steps.ts";
 import { checksumOf, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../../engine/store/value.ts";
-import { historyOf } from "../../engine/store/versions.ts";
+import { versionRangeOf } from "../../engine/store/versions.ts";
 import { type OpenDatabase, withFileErrors } from "./open.ts";
 
 export type DiffRow = {
@@ -66,7 +66,8 @@ export function openFolderSide(
   { db, file, snapshot }: OpenDatabase,
   { bounds, hasValues, seed }: DiffSideOptions,
 ): DiffSide {
-  const last = db === "replicated" ? withFileErrors(file, () => historyOf(snapshot).last) : null;
+  const last =
+    db === "replicated" ? withFileErrors(file, () => versionRangeOf(snapshot).last) : null;
   let tree: DigestLevels | null = null;
   let read = 0;
   async function levels(): Promise<DigestLevels> {

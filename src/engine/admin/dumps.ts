@@ -12,7 +12,7 @@ import { digestInSteps } from "../store/diff.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { RowBlock } from "../store/row-block.ts";
 import { scanStep } from "../store/steps.ts";
-import { historyOf } from "../store/versions.ts";
+import { versionRangeOf } from "../store/versions.ts";
 import type { ResponseLineOf } from "./table.ts";
 
 const SCANS_PER_LINE = 64;
@@ -28,7 +28,7 @@ const rowsRead: LargeRead<number, void> = {
   name: "dump.rows",
   spansOf: null,
   *run({ stored }, wanted) {
-    const version = historyOf(stored).last;
+    const version = versionRangeOf(stored).last;
     if (version < wanted)
       throw new EngineError("NOT_READY", `version ${wanted} is decided, but ${version} is stored`);
     const block = new RowBlock();
@@ -52,7 +52,7 @@ const digestRead: LargeRead<null, void> = {
   name: "dump.digest",
   spansOf: null,
   *run({ stored }) {
-    const { first, last } = historyOf(stored);
+    const { first, last } = versionRangeOf(stored);
     yield digestLine({ first, last });
     const scans = digestInSteps(stored);
     for (let count = 1; ; count++) {

@@ -12,10 +12,10 @@ import { jsonLine } from "../kv/api/line.ts";
 import { decodeBatch } from "../store/batch.ts";
 import { KEY_BYTES_MAX } from "../store/limits.ts";
 import { OverlaySnapshot } from "../store/overlay-snapshot.ts";
-import { inSteps, runToCompletion, type StoredRows } from "../store/steps.ts";
+import { runToCompletion, type StoredRows, visitInSteps } from "../store/steps.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import { checksumOf, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../store/value.ts";
-import { batchOf, historyOf, putLastVersion, versionOps } from "../store/versions.ts";
+import { batchOf, putLastVersion, versionOps, versionRangeOf } from "../store/versions.ts";
 import type { AnswerTo, ResponseLineOf } from "./table.ts";
 
 export type PinnedSnapshot = {
@@ -66,7 +66,7 @@ export async function* rowLines(
     page += `${JSON.stringify(row)}\n`;
     count++;
   };
-  for (const _ of inSteps(rows, take)) {
+  for (const _ of visitInSteps(rows, take)) {
     stepped();
     yield new TextEncoder().encode(page);
     page = "";
@@ -101,7 +101,7 @@ export async function overlayUpTo(
   upTo: number,
   signal: AbortSignal,
 ): Promise<StoreSnapshot> {
-  const after = historyOf(earlier).last;
+  const after = versionRangeOf(earlier).last;
   if (upTo <= after)
     throw new EngineError(
       "USAGE",
@@ -110,7 +110,7 @@ export async function overlayUpTo(
   const laid = new OverlaySnapshot(earlier);
   const lay = (op: Op): number => {
     const goneCount = laid.overlayOp(op);
-    if (laid.laidBytes > OVERLAY_BYTES_MAX)
+    if (laid.overlayBytes > OVERLAY_BYTES_MAX)
       throw new EngineError(
         "USAGE",
         `versions ${after} to ${upTo} write more than ${OVERLAY_BYTES_MAX} bytes`,
@@ -181,7 +181,7 @@ function* opsInSteps(
   upTo: number,
   take: (op: Op) => number,
 ): Generator<void, void> {
-  const { first, last } = historyOf(rows);
+  const { first, last } = versionRangeOf(rows);
   if (after + 1 < first)
     throw new EngineError(
       "SYNC_TRIMMED",

@@ -24,7 +24,7 @@ import {
   type NodeSet,
 } from "../store/digest-levels.ts";
 import type { StoredRows } from "../store/steps.ts";
-import { historyOf } from "../store/versions.ts";
+import { versionRangeOf } from "../store/versions.ts";
 import {
   keyParameter,
   numberParameter,
@@ -128,7 +128,7 @@ export class StoreTrees {
     const pinned = of === null ? this.store.pin() : await this.brought(of, at, signal);
     const tree = { pinned, from, to, userCount: 1, isBrought: false, idleBeats: 0 };
     try {
-      const { first, last } = historyOf(pinned.rows);
+      const { first, last } = versionRangeOf(pinned.rows);
       if (last < at)
         throw new EngineError(
           "NOT_READY",

@@ -37,13 +37,13 @@ import { encodeBatch } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import {
   chainHashAt,
-  historyIn,
-  historyOf,
   putLastVersion,
   type ReplicatedReader,
   replicatedOf,
   type VersionRange,
   versionOps,
+  versionRangeOf,
+  versionsIn,
   ZERO_HASH,
 } from "../store/versions.ts";
 import { hasSyncFlag } from "../sync/records.ts";
@@ -104,7 +104,7 @@ export function planRecovery(
       "NOT_READY",
       `${node.label} has an incomplete store: its sync has not finished`,
     );
-  const { last } = historyIn(snap);
+  const { last } = versionsIn(snap);
   if (isOldCopy(snap, last))
     throw new EngineError("PAXOS_REGRESSED", `${node.label} is an old copy of its disk`);
   const stored = clusterMapInRows(node.founders, replicatedOf(snap));
@@ -128,7 +128,7 @@ export function planRecovery(
   ]);
   for (const other of leaving) draft.decide((version) => removal(draft.view, id, other, version));
   const batch = overlayOps(draft.layer);
-  const version = historyOf(draft.rows).last;
+  const version = versionRangeOf(draft.rows).last;
   const plan = { id, last, accepted: entries.map((each) => each.version), leaving };
   return {
     plan,
@@ -234,7 +234,7 @@ export class PlannedVersions {
 
   /** Hash of the newest version. */
   get hash(): Hash {
-    return chainHashAt(this.rows, historyOf(this.rows).last) ?? ZERO_HASH;
+    return chainHashAt(this.rows, versionRangeOf(this.rows).last) ?? ZERO_HASH;
   }
 
   add(version: number, batch: Uint8Array, ops: readonly Op[]): void {
@@ -247,7 +247,7 @@ export class PlannedVersions {
   /** Adds the first version after a recovery or a restore, above any that was used before. */
   leap(timeMs: number, changesOf: (version: number) => readonly Op[]): VersionJump {
     const hasStamps = this.rows.get(replicatedKeys.serviceLast(s3Service.name)) !== undefined;
-    const leap = versionJumpFrom(historyOf(this.rows).last, timeMs, hasStamps);
+    const leap = versionJumpFrom(versionRangeOf(this.rows).last, timeMs, hasStamps);
     this.decide(
       (version) => [
         ...changesOf(version),
@@ -261,7 +261,7 @@ export class PlannedVersions {
 
   /** Adds one version, numbered at least `from`, as a leader would have proposed it. */
   decide(changesOf: (version: number) => readonly Op[], from = 0): void {
-    const history = historyOf(this.rows);
+    const history = versionRangeOf(this.rows);
     const version = Math.max(history.last + 1, from);
     const changes = changesOf(version);
     const passed = version > history.last + 1 ? skipVersions(this.rows, history, version) : [];

@@ -23,7 +23,7 @@ import { keySpan } from "../kv/spans.ts";
 import { putAccepted, readAccepted } from "../paxos/records.ts";
 import { changedKeysOf } from "../paxos/services/services.ts";
 import { decodeBatch, encodeBatch } from "../store/batch.ts";
-import { sha256Of } from "../store/versions.ts";
+import { batchHash } from "../store/versions.ts";
 import { maskingRewriter, rehashedRegister } from "./log-rows.ts";
 import { keepUnmasked, MASKED_VALUE_BYTES, type Mask, type RowMaskRule } from "./mask.ts";
 import { maskedS3Row } from "./mask-s3.ts";
@@ -122,7 +122,7 @@ function maskedBatch(mask: Mask, encoded: Uint8Array): Uint8Array {
       value === null ? { op: "del", key: row.key } : { ...op, op: "put", key: row.key, value },
     ];
   });
-  return concatBytes(mask.hash(sha256Of(encoded)), encodeBatch(ops, prev && mask.hash(prev)));
+  return concatBytes(mask.hash(batchHash(encoded)), encodeBatch(ops, prev && mask.hash(prev)));
 }
 
 function maskedKvRow(mask: Mask, key: Uint8Array, prefix: string, has: Has): RowMaskRule | null {

@@ -37,7 +37,7 @@ import { openMemoryStore, treeSnapshot } from "../store/memory.ts";
 import { lazyTreeOver } from "../store/ranked.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import { isValidStored, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../store/value.ts";
-import { historyOf } from "../store/versions.ts";
+import { versionRangeOf } from "../store/versions.ts";
 import { factRecord } from "./facts.ts";
 import {
   BAD_ROWS_OMITTED,
@@ -136,7 +136,7 @@ async function sendStore(reading: NodeCaptureDeps): Promise<void> {
   for (let tries = 1; !isSent; tries++)
     await reading.withRows(STORE_DBS, async (found) => {
       const get = (db: Db, key: Uint8Array) => unlessDamaged(() => found.get(db)?.get(key));
-      const { last } = historyOf({ get: (key) => get("replicated", key) });
+      const { last } = versionRangeOf({ get: (key) => get("replicated", key) });
       if (tries < SNAPSHOT_TRIES && isOldCopy({ get }, last)) return;
       for (const db of STORE_DBS) await send(storeRecords(mask, db, needed(found, db)));
       isSent = true;

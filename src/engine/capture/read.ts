@@ -25,8 +25,8 @@ import { inlineRow, prefixes } from "../s3/metadata/schema.ts";
 import { decodeBatch, encodeBatch } from "../store/batch.ts";
 import { localKeys } from "../store/keys.ts";
 import { errnoOf } from "../store/os/file-system.ts";
-import { rankedRowsIn } from "../store/ranked.ts";
-import { sha256Of } from "../store/versions.ts";
+import { rankedRowsOfTree } from "../store/ranked.ts";
+import { batchHash } from "../store/versions.ts";
 import { fullDiskNotes } from "./events.ts";
 import { factsIn } from "./facts.ts";
 import {
@@ -231,7 +231,7 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
         replicated: packedRows(stores.rowsOf(node, "replicated")),
         local: packedRows(stores.rowsOf(node, "local")),
         accepts: packedRows(stores.rowsOf(node, "accepts")),
-        log: rankedRowsIn(log.withRows([...rowsOf(node, "log")], hashesOf(log))),
+        log: rankedRowsOfTree(log.withRows([...rowsOf(node, "log")], hashesOf(log))),
         small: packedRows(small),
       },
       files: new Map([
@@ -306,7 +306,7 @@ class StandInStores {
           op.op === "put" ? { ...op, value: materialize(this.valueOf(op.key, op.value)) } : op,
       );
       const before = prev === null ? undefined : this.batches.get(prev.toHex());
-      return encodeBatch(ops, before === undefined ? prev : sha256Of(before));
+      return encodeBatch(ops, before === undefined ? prev : batchHash(before));
     });
   }
 }

@@ -11,7 +11,7 @@ import type { Task } from "../host/task.ts";
 import { compareBallots } from "../paxos/ballot.ts";
 import { chainsTo, isOldCopy, paxosEntry, storedAccepted } from "../paxos/records.ts";
 import { localKeys } from "../store/keys.ts";
-import { batchOf, historyOf, sha256Of } from "../store/versions.ts";
+import { batchHash, batchOf, versionRangeOf } from "../store/versions.ts";
 import { attempt } from "./tasks.ts";
 
 type Recovery = Pick<PlannedRecovery, "plan" | "voters" | "entries" | "hash">;
@@ -140,10 +140,10 @@ function chosenIn(rows: DiskRows, { entries }: Recovery): Held {
   const store = { get: (key: Uint8Array) => rows.get("replicated", key) };
   const overridden = entries.find(({ version, hash }) => {
     const batch = batchOf(store, version);
-    return batch !== undefined && !equalBytes(hash, sha256Of(batch));
+    return batch !== undefined && !equalBytes(hash, batchHash(batch));
   });
   return {
-    versions: [historyOf(store).last],
+    versions: [versionRangeOf(store).last],
     contested: overridden?.version ?? null,
     goesOn: false,
   };
@@ -156,7 +156,7 @@ function acceptedIn(rows: DiskRows, recovery: Recovery): Held {
       (each) =>
         each.version === version &&
         compareBallots(each.ballot, ballot) > 0 &&
-        !equalBytes(hash, sha256Of(each.batch)),
+        !equalBytes(hash, batchHash(each.batch)),
     ),
   );
   const goesOn = theirs.some(
@@ -182,7 +182,7 @@ function* wouldVote(disk: OtherDisk, { voters }: Recovery): Task<boolean> {
     const isIncomplete = rows.get("local", localKeys.synchronizing()) !== undefined;
     const last = isIncomplete
       ? Number.POSITIVE_INFINITY
-      : historyOf({ get: (key) => rows.get("replicated", key) }).last;
+      : versionRangeOf({ get: (key) => rows.get("replicated", key) }).last;
     const own = rows.get("local", localKeys.birth());
     return own !== undefined && equalBytes(own, birth) && !isOldCopy(rows, last);
   };

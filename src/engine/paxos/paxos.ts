@@ -11,7 +11,7 @@ import type { NodeId } from "../base/ids.ts";
 import { unreachable } from "../base/invariant.ts";
 import { decayedPeakMs, recordResponse } from "../base/progress.ts";
 import { localKeys } from "../store/keys.ts";
-import { chainHashAt, historyIn, replicatedOf, ZERO_HASH } from "../store/versions.ts";
+import { chainHashAt, replicatedOf, versionsIn, ZERO_HASH } from "../store/versions.ts";
 import { type Answer, type AnswerOf, refused, type WireRequest } from "../wire/messages.ts";
 import { onAcceptStored, onBegin, onCollect } from "./acceptor.ts";
 import { compareBallots, sameBallot } from "./ballot.ts";
@@ -279,7 +279,7 @@ function onRequest(ctx: StepContext, { id, from, body, timeoutMs }: RequestEvent
  */
 function probeReply({ state, snap }: StepContext): AnswerOf<"paxos.probe-reply"> {
   const { promised, phase, leader, leading } = state;
-  const { first, last } = historyIn(snap);
+  const { first, last } = versionsIn(snap);
   const hash = chainHashAt(replicatedOf(snap), last) ?? ZERO_HASH;
   const quorum = leading === null ? [] : [...leading.heldUntilMs.keys()].sort((a, b) => a - b);
   const synchronizing = phase === "syncing";

@@ -8,14 +8,14 @@ import { equalBytes, readU64be } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";
 import { EngineError, unlessFailed } from "../base/errors.ts";
 import type { Hash } from "../base/ids.ts";
-import { decodeBatch, type EncodedBatch } from "../store/batch.ts";
+import { type DecodedBatch, decodeBatch } from "../store/batch.ts";
 import { acceptsKeys, localKeys, replicatedKeys } from "../store/keys.ts";
 import {
+  batchHash,
   batchOf,
   chainHashAt,
-  historyIn,
   replicatedOf,
-  sha256Of,
+  versionsIn,
   ZERO_HASH,
 } from "../store/versions.ts";
 import { bytes, type Infer, u32, u53 } from "../wire/codec.ts";
@@ -63,9 +63,9 @@ export function paxosEntry(
   version: number,
   ballot: Ballot,
   batch: Uint8Array,
-  { batch: ops, prev }: EncodedBatch = decodeBatch(batch),
+  { batch: ops, prev }: DecodedBatch = decodeBatch(batch),
 ): PaxosEntry {
-  return { version, ballot, batch, hash: sha256Of(batch), prev, ops, layer: null, stored: false };
+  return { version, ballot, batch, hash: batchHash(batch), prev, ops, layer: null, stored: false };
 }
 
 /** An entry from a peer, or null if its batch does not decode. */
@@ -86,7 +86,7 @@ export const chainsTo = (entry: Pick<PaxosEntry, "prev" | "version">, hash: Hash
 export function chosenHash(state: PaxosState, snap: Snapshot, version: number): Hash | null {
   if (version === state.last) return state.lastHash;
   const waiting = unappliedAt(state, version);
-  if (waiting !== undefined) return sha256Of(waiting.batch);
+  if (waiting !== undefined) return batchHash(waiting.batch);
   return version > state.last ? null : chainHashAt(replicatedOf(snap), version);
 }
 
@@ -123,7 +123,7 @@ export function* storedAccepted(snap: Pick<Snapshot, "range">): Generator<Stored
  * STORE_CORRUPT.
  */
 export function loadReplica(state: PaxosState, snap: Snapshot): void {
-  Object.assign(state, historyIn(snap));
+  Object.assign(state, versionsIn(snap));
   state.applied = state.last;
   // A store that is being synced is inconsistent. It is reloaded and checked once the flag is
   // cleared.

@@ -35,7 +35,7 @@ import { isValidStored, STORED_HEADER_BYTES, wroteAtOf } from "./value.ts";
 export const STORE_BATCH_BYTES_MAX = 8 * 1_024 * 1_024;
 export const BATCH_OPS_MAX = 65_536;
 
-export type EncodedBatch = { readonly batch: WriteBatch; readonly prev: Hash | null };
+export type DecodedBatch = { readonly batch: WriteBatch; readonly prev: Hash | null };
 
 const MAGIC = 0x43424154; // "CBAT"
 const FORMAT = 1;
@@ -116,7 +116,7 @@ export function encodeBatch(batch: WriteBatch, prev: Hash | null): Uint8Array {
  * Adds the header (without `prev`) and CRC to the operations in `[BATCH_HEADER_BYTES, end)`, and
  * returns a copy.
  */
-export function closeBatch(bytes: Uint8Array, end: number, count: number): Uint8Array {
+export function finishBatch(bytes: Uint8Array, end: number, count: number): Uint8Array {
   writeU32be(bytes, 0, MAGIC);
   bytes[4] = FORMAT;
   bytes[5] = 0;
@@ -130,7 +130,7 @@ export const opCountIn = (bytes: Uint8Array): number =>
   readU32be(bytes, bytes[5] === HAS_PREV ? 6 + HASH_BYTES : 6);
 
 /** Decodes a batch, whose keys and values are views of `bytes`. Throws FRAME_CORRUPT. */
-export function decodeBatch(bytes: Uint8Array): EncodedBatch {
+export function decodeBatch(bytes: Uint8Array): DecodedBatch {
   const { from, prev, count } = openBatch(bytes);
   const batch: Op[] = [];
   for (let i = 0; i < count; i++) batch.push(readOp(from));

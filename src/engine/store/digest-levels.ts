@@ -5,7 +5,7 @@
  * equal rows, and each key is under one node per level. So the nodes left on each side cover every
  * row that the other side lacks, and a shared row is left on both sides or on neither.
  */
-import { type DigestNode, digestRow, finishDigest, newDigestBuild } from "./digest.ts";
+import { addDigestRow, type DigestNode, finishDigest, newDigestBuild } from "./digest.ts";
 import { nextValidKey } from "./keys.ts";
 import { type KeyBounds, scanInSteps } from "./steps.ts";
 import type { StoreSnapshot } from "./types.ts";
@@ -138,7 +138,7 @@ export function* digestLevelsOf(
 ): Generator<number, DigestLevels> {
   const build = newDigestBuild(seed);
   yield* scanInSteps(snapshot, bounds, (key, bytes, storedAt) =>
-    digestRow(build, key, bytes, storedAt),
+    addDigestRow(build, key, bytes, storedAt),
   );
   return new DigestLevels(finishDigest(build));
 }

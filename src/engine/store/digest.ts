@@ -70,7 +70,7 @@ export const newDigestBuild = (seed: number, lowest = 0): DigestBuild => ({
 });
 
 /** Adds the next row to a build, which keeps `key`. The value is in stored form at `storedAt`. */
-export function digestRow(
+export function addDigestRow(
   build: DigestBuild,
   key: Uint8Array,
   stored: Uint8Array,
@@ -120,7 +120,7 @@ export function finishDigest(build: DigestBuild, levelMin = 0): DigestNode {
 /** Builds the digest tree of a whole store from scratch. */
 export function digestTreeOf(snapshot: StoreSnapshot, seed: number): DigestNode {
   const build = newDigestBuild(seed);
-  for (const [key, stored] of snapshot.peekStored()) digestRow(build, key, stored);
+  for (const [key, stored] of snapshot.peekStored()) addDigestRow(build, key, stored);
   return finishDigest(build);
 }
 
@@ -153,7 +153,7 @@ export const rowsBetween = (
   snapshot.peekStored(after === null ? undefined : keySuccessor(after), keySuccessor(end), options);
 
 /** A short digest of one row: SHA-256 of the salt, key, checksum and version, cut to `length` bytes. */
-export function itemDigest(
+export function saltedRowDigest(
   salt: Uint8Array,
   key: Uint8Array,
   stored: Uint8Array,
@@ -311,7 +311,7 @@ function rebuild(
   if (node.level === 0) {
     const from = after === null ? undefined : keySuccessor(after);
     const to = isLast || node.end === null ? undefined : keySuccessor(node.end);
-    for (const [key, stored] of snapshot.peekStored(from, to)) digestRow(build, key, stored);
+    for (const [key, stored] of snapshot.peekStored(from, to)) addDigestRow(build, key, stored);
     return;
   }
   let before = after;

@@ -102,7 +102,7 @@ function headAt(bytes: Uint8Array, at: number, from: number, to: number): Framed
 const LATER_COUNT = 1_024;
 
 /** Whether an intact record numbered `sequence` or slightly later exists anywhere after the offset `from`. */
-export function holdsRecordFrom(bytes: Uint8Array, from: number, sequence: number): boolean {
+export function hasLaterRecord(bytes: Uint8Array, from: number, sequence: number): boolean {
   for (let at = aligned(from); at + HEADER_BYTES <= bytes.length; at += ALIGN_BYTES) {
     if (bytes[at] !== MAGIC >>> 24) continue;
     if (headAt(bytes, at, sequence, sequence + LATER_COUNT) !== null) return true;

@@ -37,7 +37,7 @@ export class OverlaySnapshot extends StoredSnapshot {
     this.count = below.rowCount();
   }
 
-  get laidBytes(): number {
+  get overlayBytes(): number {
     return treeBytes(this.overlay);
   }
 

@@ -31,7 +31,8 @@ export function rankedRowsOf(rows: readonly TreeRow[]): RankedRows {
   };
 }
 
-export const rankedRowsIn = (tree: ByteTree): RankedRows => rankedRowsOf([...treeIterate(tree)]);
+export const rankedRowsOfTree = (tree: ByteTree): RankedRows =>
+  rankedRowsOf([...treeIterate(tree)]);
 
 export const lazyTreeOver = (rows: RankedRows, from = 0, to = rows.count): ByteTree =>
   from < to ? new RankedNode(rows, from, to) : null;

@@ -4,7 +4,7 @@
  * chunk except for its last four bytes. Refilling a block overwrites its contents. Hot path.
  */
 import { compareBytes, equalBytes, readU32be, writeU32be } from "../base/bytes.ts";
-import { BATCH_HEADER_BYTES, closeBatch, PUT_STORED } from "./batch.ts";
+import { BATCH_HEADER_BYTES, finishBatch, PUT_STORED } from "./batch.ts";
 import { checkStored, isValidStored, STORED_HEADER_BYTES } from "./value.ts";
 
 /** Limits on a block of rows: its bytes (unless it has one row), its row count, and an exclusive end key. */
@@ -115,7 +115,7 @@ export class RowBlock {
   /** Returns a copy of the rows as an encoded batch. */
   encode(): Uint8Array {
     this.ensureCapacity(LENGTH_BYTES);
-    return closeBatch(this.bytes, this.used, this.count);
+    return finishBatch(this.bytes, this.used, this.count);
   }
 
   private ensureCapacity(length: number): void {

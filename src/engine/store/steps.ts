@@ -16,7 +16,7 @@ const STEP_ROWS = 512;
 const STEP_BYTES = 1_024 * 1_024;
 
 /** Passes each row to `take`. Yields the count so far after every step, and returns the total. */
-export function* inSteps(
+export function* visitInSteps(
   rows: StoredRows,
   take: (key: Uint8Array, stored: Uint8Array) => void,
 ): Generator<number, number> {
@@ -43,7 +43,7 @@ const FIRST_KEY = new Uint8Array(0);
 const block = new RowBlock();
 
 /**
- * Like `inSteps` for all rows of `[from, to)`, but without an object per value, which is twice as
+ * Like `visitInSteps` for all rows of `[from, to)`, but without an object per value, which is twice as
  * fast. Throws STORE_CORRUPT, also if a full scan finds fewer rows than the store counts.
  */
 export function* scanInSteps(

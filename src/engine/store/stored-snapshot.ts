@@ -8,7 +8,7 @@ import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 import type { BlockLimits, OnRow, RowBlock } from "./row-block.ts";
 import type { FoundRow, RangeOptions, StoreSnapshot } from "./types.ts";
-import { checkStored, keyText, openStored, viewStored, wroteAtOf } from "./value.ts";
+import { checkStored, decodeStored, keyText, viewStored, wroteAtOf } from "./value.ts";
 
 /** Checks a stored value, and returns what a read wants of it. */
 type Open<T> = (store: string, key: Uint8Array, stored: Uint8Array) => T;
@@ -16,7 +16,7 @@ type Open<T> = (store: string, key: Uint8Array, stored: Uint8Array) => T;
 const NO_VALUE = new Uint8Array(0);
 
 const openRow: Open<VersionedRow> = (store, key, stored) => ({
-  value: openStored(store, key, stored),
+  value: decodeStored(store, key, stored),
   wroteAt: wroteAtOf(stored),
 });
 
@@ -51,7 +51,7 @@ export abstract class StoredSnapshot implements StoreSnapshot {
   }
 
   get(key: Uint8Array): Uint8Array | undefined {
-    return this.read(key, openStored);
+    return this.read(key, decodeStored);
   }
 
   peek(key: Uint8Array): Uint8Array | undefined {
@@ -102,7 +102,7 @@ export abstract class StoredSnapshot implements StoreSnapshot {
     try {
       for (const row of this.rows(from, to)) {
         const key = row[0];
-        yield { key, value: openStored(this.name, key, row[1]), version: wroteAtOf(row[1]) };
+        yield { key, value: decodeStored(this.name, key, row[1]), version: wroteAtOf(row[1]) };
         this.checkOpen();
       }
     } catch (error) {
@@ -179,7 +179,7 @@ export abstract class StoredSnapshot implements StoreSnapshot {
     stored: Uint8Array,
     options: RangeOptions | undefined,
   ): Uint8Array | null {
-    const open = options?.isBorrowed === true ? viewStored : openStored;
+    const open = options?.isBorrowed === true ? viewStored : decodeStored;
     const onDamaged = options?.onDamaged;
     if (onDamaged === undefined) return open(this.name, key, stored);
     try {

@@ -64,7 +64,7 @@ export function encodeStored(key: Uint8Array, value: Uint8Array, wroteAt: number
 }
 
 /** A copy of the payload. Throws STORE_CORRUPT, naming store and key, unless the bytes are what was written under this key. */
-export const openStored = (store: string, key: Uint8Array, stored: Uint8Array): Uint8Array =>
+export const decodeStored = (store: string, key: Uint8Array, stored: Uint8Array): Uint8Array =>
   checked(store, key, stored, payloadOf);
 
 /** Verifies a stored value's checksum, and returns its payload as a view. Throws STORE_CORRUPT. */

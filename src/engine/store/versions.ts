@@ -27,24 +27,24 @@ export const replicatedOf = (snap: Snapshot): ReplicatedReader => ({
 });
 
 /** Reads the range of versions that a store holds. Throws STORE_CORRUPT if a bound is malformed. */
-export const historyOf = (rows: ReplicatedReader): VersionRange => ({
+export const versionRangeOf = (rows: ReplicatedReader): VersionRange => ({
   first: storedNumber(rows.get(replicatedKeys.first())) ?? 1,
   last: storedNumber(rows.get(replicatedKeys.last())) ?? 0,
 });
-export const historyIn = (snap: Snapshot): VersionRange => historyOf(replicatedOf(snap));
+export const versionsIn = (snap: Snapshot): VersionRange => versionRangeOf(replicatedOf(snap));
 
 /** The encoded batch of a version. */
 export const batchOf = (rows: ReplicatedReader, version: number): Uint8Array | undefined =>
   rows.get(replicatedKeys.version(version));
 
 /** The chain's hash of an encoded batch. */
-export const sha256Of = (batch: Uint8Array): Hash => sha256(batch);
+export const batchHash = (batch: Uint8Array): Hash => sha256(batch);
 
 /** The hash of a version in the history's hash chain, or null if the store lacks that version. */
 export function chainHashAt(rows: ReplicatedReader, version: number): Hash | null {
   if (version === 0) return ZERO_HASH;
   const batch = batchOf(rows, version);
-  return batch === undefined ? null : sha256Of(batch);
+  return batch === undefined ? null : batchHash(batch);
 }
 
 /**
@@ -93,7 +93,7 @@ const NUMBER_BYTES = 8;
  * if it is not such a range or is too long. The store does single deletions in the background; a
  * range must be read first, which blocks the process.
  */
-export function numberedDeletes(from: Uint8Array, end: Uint8Array): Op[] | null {
+export function expandRangeDelete(from: Uint8Array, end: Uint8Array): Op[] | null {
   const span = numberedSpan(from, end);
   if (span === null || span.count > SINGLE_DELETES_MAX) return null;
   const ops: Op[] = [];

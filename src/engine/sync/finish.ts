@@ -10,7 +10,7 @@ import { armTimer, emitAnswer, halt, mark } from "../base/effect-list.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { finishDigest } from "../store/digest.ts";
-import { historyIn, numberedSpan, SINGLE_DELETES_MAX, sha256Of } from "../store/versions.ts";
+import { batchHash, numberedSpan, SINGLE_DELETES_MAX, versionsIn } from "../store/versions.ts";
 import type { AnswerOf } from "../wire/messages.ts";
 import { abandon, closeScan, forgetTransfer } from "./abandon.ts";
 import { chunkAck } from "./begin.ts";
@@ -113,7 +113,7 @@ export function onReplayBatch(ctx: StepContext, body: AnswerOf<"sync.recent">): 
         if (op.op === "delRange") erasedCount += numberedSpan(op.key, op.end)?.count ?? 0;
       for (const op of replayOps(position + 1, raw, decoded)) ops.push(op);
       position++;
-      positionHash = sha256Of(raw);
+      positionHash = batchHash(raw);
     }
   } catch (cause) {
     if (!(cause instanceof EngineError)) throw cause;
@@ -192,7 +192,7 @@ export function stepLocalVerify(ctx: StepContext): void {
   }
   const { digest } = finishDigest(scan.build);
   closeScan(ctx);
-  const { last } = historyIn(ctx.snap);
+  const { last } = versionsIn(ctx.snap);
   if (!equalBytes(digest, verify.root)) {
     onRootMismatch(
       ctx,
@@ -260,7 +260,7 @@ export function onFinished(ctx: StepContext): void {
   const { state, snap } = ctx;
   const { requester } = state;
   const { provider, transfer } = requester;
-  const { last } = historyIn(snap);
+  const { last } = versionsIn(snap);
   requester.flag = null;
   requester.floor = last;
   requester.durable = null;

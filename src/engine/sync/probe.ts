@@ -6,7 +6,7 @@ import { readU64be } from "../base/bytes.ts";
 import { armTimer, disarmTimers, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
 import { acceptsKeys } from "../store/keys.ts";
-import { historyIn } from "../store/versions.ts";
+import { versionsIn } from "../store/versions.ts";
 import { MODE_DELTA, MODE_FULL } from "../wire/sync-messages.ts";
 import { backOff, withdrawForcedSync } from "./abandon.ts";
 import {
@@ -67,7 +67,7 @@ export function decideAfterProbe(ctx: StepContext): void {
     armTimer(ctx, "x.retry", timingOf(ctx).backoffMs);
     return;
   }
-  const own = historyIn(snap);
+  const own = versionsIn(snap);
   // Under writes the others lag slightly, so only `forcedAtVersion` is required here. Once the flag is
   // durable nothing more arrives, and they must have everything.
   if (
@@ -159,7 +159,7 @@ function newestOwn({ state, snap }: StepContext, last: number): number {
 
 function ask(ctx: StepContext, peer: NodeId): void {
   const { config, requester } = ctx.state;
-  const own = historyIn(ctx.snap);
+  const own = versionsIn(ctx.snap);
   requester.isDelta = wantsDelta(ctx, own.last);
   const resume = requester.isDelta ? null : resumePointIfAny(ctx.state);
   enterRequester(ctx.state, "requested");

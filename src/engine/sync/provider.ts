@@ -13,10 +13,10 @@ import { newSendWindow } from "../base/progress.ts";
 import { DIGEST_TOP_ONLY, newDigestBuild } from "../store/digest.ts";
 import {
   chainHashAt,
-  historyIn,
-  historyOf,
   isSkippedVersion,
   replicatedOf,
+  versionRangeOf,
+  versionsIn,
 } from "../store/versions.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { MODE_DELTA } from "../wire/sync-messages.ts";
@@ -71,7 +71,7 @@ export function onSyncReq(
     });
     return;
   }
-  const own = historyIn(snap);
+  const own = versionsIn(snap);
   const oldest = body.resume === null ? null : body.resume.oldest;
   const resumes =
     body.resume !== null &&
@@ -168,7 +168,7 @@ function whyNotProvide(ctx: StepContext, body: RequestOf<"sync.req">): string | 
   if (requester.flag !== null) return "provider-syncing";
   if (body.mode > MODE_DELTA) return "mode";
   if (isSkippedVersion(replicatedOf(snap), body.last)) return DIVERGED_REASON;
-  if (historyIn(snap).last < body.floor) return "behind";
+  if (versionsIn(snap).last < body.floor) return "behind";
   return state.transfers.size >= TRANSFERS_MAX || paxosFacts(ctx).isFull ? "busy" : null;
 }
 
@@ -236,7 +236,7 @@ function renewHold(ctx: StepContext, transfer: Transfer, ending: boolean): void 
  */
 function lowestOf(ctx: StepContext, { oldest, version, view, phase }: Transfer): number {
   if (ctx.state.config.holdsAll || (view === null && phase === "holding"))
-    return historyIn(ctx.snap).first;
+    return versionsIn(ctx.snap).first;
   return oldest ?? version;
 }
 
@@ -359,7 +359,7 @@ export function updateTransfers(ctx: StepContext): void {
     if (paxosFacts(ctx).leader !== null && transfer.epoch !== paxosFacts(ctx).epoch)
       requestHold(ctx, transfer);
     else if (transfer.phase === "holding") startStream(ctx, transfer);
-    else if (historyIn(ctx.snap).first > (transfer.oldest ?? transfer.version) + 1)
+    else if (versionsIn(ctx.snap).first > (transfer.oldest ?? transfer.version) + 1)
       abort(ctx, transfer, "trimmed");
   }
 }
@@ -371,7 +371,7 @@ export function updateTransfers(ctx: StepContext): void {
 function startStream(ctx: StepContext, transfer: Transfer): void {
   const { ack } = transfer;
   if (ack === null) return;
-  const own = historyIn(ctx.snap);
+  const own = versionsIn(ctx.snap);
   if (own.last < ack.last) {
     mark(ctx, "sync.first-later", `applied ${own.last}, the leader had ${ack.last}`);
     return;
@@ -394,7 +394,7 @@ function startStream(ctx: StepContext, transfer: Transfer): void {
  * starts as soon as a leader can grant it.
  */
 function streamUnheld(ctx: StepContext, transfer: Transfer): void {
-  if (transfer.oldest !== null && historyIn(ctx.snap).first > transfer.oldest + 1)
+  if (transfer.oldest !== null && versionsIn(ctx.snap).first > transfer.oldest + 1)
     abort(ctx, transfer, "trimmed");
   else stream(ctx, transfer, `nobody can hold: ${transfer.refusedFor ?? "nobody leads"}`);
 }
@@ -421,7 +421,7 @@ export function startSnapshot(ctx: StepContext, transfer: Transfer): void {
   transfer.viewSinceMs = ctx.monotonicMs;
   transfer.isReady = false;
   const rows = views.read(transfer.view);
-  const { first, last } = historyOf(rows);
+  const { first, last } = versionRangeOf(rows);
   transfer.version = last;
   const { keyCount: keys, liveBytes: bytes } = views.stat();
   transfer.viewFileBytes = views.fileBytes();

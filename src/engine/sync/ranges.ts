@@ -7,8 +7,8 @@ import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import type { Op } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { encodeBatch, encodedOpBytes } from "../store/batch.ts";
-import { type DigestNode, itemDigest, rowsBetween } from "../store/digest.ts";
-import { openStored, wroteAtOf } from "../store/value.ts";
+import { type DigestNode, rowsBetween, saltedRowDigest } from "../store/digest.ts";
+import { decodeStored, wroteAtOf } from "../store/value.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { RANGE_CHILDREN_MAX, ROW_DIGEST_BYTES } from "../wire/sync-messages.ts";
 import {
@@ -195,7 +195,7 @@ function listItems(
   let bytes = 0;
   if (view === null) return bytes;
   for (const [key, stored] of rowsBetween(deps.views.read(view), after, end, STAMPS)) {
-    items.set(itemDigest(id, key, stored, ROW_DIGEST_BYTES), at);
+    items.set(saltedRowDigest(id, key, stored, ROW_DIGEST_BYTES), at);
     at += ROW_DIGEST_BYTES;
     bytes += stored.length;
   }
@@ -227,7 +227,7 @@ function rowsOf(
       const op: Op = {
         op: "put",
         key,
-        value: openStored(rows.name, key, stored),
+        value: decodeStored(rows.name, key, stored),
         wroteAt: wroteAtOf(stored),
       };
       bytes += encodedOpBytes(op);

@@ -8,7 +8,7 @@ import type { Op, Snapshot } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import type { Hash } from "../base/ids.ts";
 import { sha256 } from "../base/sha256.ts";
-import { decodeBatch, type EncodedBatch } from "../store/batch.ts";
+import { type DecodedBatch, decodeBatch } from "../store/batch.ts";
 import { localKeys } from "../store/keys.ts";
 import { putLastVersion, storedNumber, versionOps, ZERO_HASH } from "../store/versions.ts";
 import { bytes, fixed, flag, type Infer, nullable, text, u53 } from "../wire/codec.ts";
@@ -118,7 +118,7 @@ export const runningDigest = (before: Hash, batch: Uint8Array): Hash =>
 export const chainHash = (...parts: readonly Uint8Array[]): Hash => sha256(joinBytes(parts));
 
 /** Decodes a version's batch. Throws PAXOS_FORK unless it chains to `hashBefore`. */
-export function decodeChained(raw: Uint8Array, version: number, hashBefore: Hash): EncodedBatch {
+export function decodeChained(raw: Uint8Array, version: number, hashBefore: Hash): DecodedBatch {
   const decoded = decodeBatch(raw);
   const prev = decoded.prev ?? ZERO_HASH;
   if (!equalBytes(prev, hashBefore))
@@ -130,7 +130,7 @@ export function decodeChained(raw: Uint8Array, version: number, hashBefore: Hash
 }
 
 /** The store operations that replay one version. */
-export const replayOps = (version: number, raw: Uint8Array, { batch }: EncodedBatch): Op[] => [
+export const replayOps = (version: number, raw: Uint8Array, { batch }: DecodedBatch): Op[] => [
   ...versionOps(version, raw, batch),
   putLastVersion(version),
 ];

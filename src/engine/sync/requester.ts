@@ -10,7 +10,7 @@ import { armTimer, disarmTimers, mark } from "../base/effect-list.ts";
 import type { WriteBatch } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { LAST_KEY } from "../store/keys.ts";
-import { historyIn } from "../store/versions.ts";
+import { versionsIn } from "../store/versions.ts";
 import type { AnswerOf } from "../wire/messages.ts";
 import { abandon, withdrawForcedSync } from "./abandon.ts";
 import { beginCopy, FIRST_KEY } from "./begin.ts";
@@ -103,7 +103,7 @@ export function onGrant(
   }
   closeTransfers(ctx, "provider-syncing");
   requester.transfer = grant.transfer;
-  requester.floor = neededVersion(state, historyIn(ctx.snap));
+  requester.floor = neededVersion(state, versionsIn(ctx.snap));
   requester.flag = {
     provider: from,
     transfer: grant.transfer,
@@ -135,7 +135,7 @@ export function onSyncFlagStored(ctx: StepContext): void {
   if (requester.phase !== "clearing") return;
   if (requester.cursor === null) requester.durable = null;
   const { flag } = requester;
-  const { last } = historyIn(ctx.snap);
+  const { last } = versionsIn(ctx.snap);
   if (flag !== null && !flag.isCleared && last > requester.floor) {
     // More versions were being written when the flag was requested; none can follow now. This store
     // may be one of the copies that chose them.
@@ -242,7 +242,7 @@ export function onWithdrawn(ctx: StepContext): void {
   requester.isForced = false;
   requester.durable = null;
   requester.cursor = null;
-  state.synced = historyIn(snap).last;
+  state.synced = versionsIn(snap).last;
   if (requester.phase === "probing") probeProviders(ctx);
 }
 

@@ -2,7 +2,7 @@
  * One bounded step of reading a store, for a scan or for a part of a digest tree. All steps share
  * one buffer.
  */
-import { type DigestBuild, digestRow } from "../store/digest.ts";
+import { addDigestRow, type DigestBuild } from "../store/digest.ts";
 import { RowBlock } from "../store/row-block.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 
@@ -29,7 +29,7 @@ export const digestStep = (
   to?: Uint8Array,
 ): Uint8Array | null =>
   view.fill(block, at, { ...SCAN_LIMITS, to }, (key, bytes, storedAt) =>
-    digestRow(build, key, bytes, storedAt),
+    addDigestRow(build, key, bytes, storedAt),
   );
 
 /** How many rows the last step read. */

@@ -7,9 +7,9 @@
 import { armTimer, disarmTimers, emitAnswer, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
 import { recordBulkAck, windowBytes } from "../base/progress.ts";
-import { digestRow, finishDigest } from "../store/digest.ts";
+import { addDigestRow, finishDigest } from "../store/digest.ts";
 import { requireAllRows } from "../store/steps.ts";
-import { batchOf, historyOf, recentBatches, replicatedOf } from "../store/versions.ts";
+import { batchOf, recentBatches, replicatedOf, versionRangeOf } from "../store/versions.ts";
 import type { AnswerOf, RequestOf, WireRequest } from "../wire/messages.ts";
 import { SYNC_RECENT_COUNT_MAX, TOP_DIGESTS_MAX } from "../wire/sync-messages.ts";
 import { packChunk } from "./packer.ts";
@@ -126,7 +126,7 @@ function sendNext(ctx: StepContext, transfer: Transfer, lo: Uint8Array, view: nu
     lo,
     transfer.limits,
     (key, bytes, storedAt) => {
-      if (build !== null) digestRow(build, key, bytes, storedAt);
+      if (build !== null) addDigestRow(build, key, bytes, storedAt);
     },
   );
   transfer.digest = runningDigest(transfer.digest, batch);
@@ -275,7 +275,7 @@ export function extendTimeout(ctx: StepContext, transfer: Transfer): void {
 /** The versions from `from` on: at most 1 MiB of them, but at least one. */
 function recent(ctx: StepContext, transfer: Transfer, from: number): AnswerOf<"sync.recent"> {
   const rows = replicatedOf(ctx.snap);
-  const { last } = historyOf(rows);
+  const { last } = versionRangeOf(rows);
   const batches = recentBatches(
     (version) => batchOf(rows, version),
     from,
@@ -295,7 +295,7 @@ function verify(ctx: StepContext, transfer: Transfer, id: number): void {
   const { views } = ctx.deps;
   const view = views.open();
   // The view may be newer than this step's snapshot.
-  transfer.scan = newScan(ctx.state.config, view, historyOf(views.read(view)).last);
+  transfer.scan = newScan(ctx.state.config, view, versionRangeOf(views.read(view)).last);
   armTimer(ctx, timerOf(transfer, "scan"), 0);
 }
 

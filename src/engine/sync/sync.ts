@@ -18,7 +18,7 @@ import { armTimer, emitAnswer, halt, mark } from "../base/effect-list.ts";
 import type { Snapshot } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { unreachable } from "../base/invariant.ts";
-import { historyIn } from "../store/versions.ts";
+import { versionsIn } from "../store/versions.ts";
 import type { Answer, WireRequest } from "../wire/messages.ts";
 import { syncRequests } from "../wire/sync-messages.ts";
 import { abandon } from "./abandon.ts";
@@ -213,7 +213,7 @@ function force(ctx: StepContext, id: number): void {
     return;
   }
   requester.isForced = true;
-  requester.forcedAtVersion = historyIn(ctx.snap).last;
+  requester.forcedAtVersion = versionsIn(ctx.snap).last;
   requester.forcedAttempts = 0;
   if (requester.phase === "joined") enterRequester(state, "probing");
   probeProviders(ctx);
@@ -445,7 +445,7 @@ function onFull(ctx: StepContext, ticket: number): void {
   requester.isFull = true;
   reload(ctx);
   // The flag was never set: back into service.
-  if (requester.flag === null) ctx.state.synced = historyIn(ctx.snap).last;
+  if (requester.flag === null) ctx.state.synced = versionsIn(ctx.snap).last;
   mark(ctx, "sync.disk-full", "no space for what the sync writes");
   if (requester.phase === "probing") {
     armTimer(ctx, "x.retry", timingOf(ctx).backoffMs);

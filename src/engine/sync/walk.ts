@@ -13,9 +13,9 @@ import {
   type DigestBuild,
   type DigestNode,
   findNode,
-  itemDigest,
   newDigestBuild,
   rowsBetween,
+  saltedRowDigest,
 } from "../store/digest.ts";
 import { LAST_KEY, nextValidKey } from "../store/keys.ts";
 import type { BlockLimits } from "../store/row-block.ts";
@@ -252,7 +252,7 @@ export function compareLocalRows(
         return false;
       }
       bytes += stored.length;
-      if (run.missing.delete(itemDigest(walk.salt, key, stored, ROW_DIGEST_BYTES).toHex())) {
+      if (run.missing.delete(saltedRowDigest(walk.salt, key, stored, ROW_DIGEST_BYTES).toHex())) {
         span = null;
         continue;
       }
@@ -298,7 +298,7 @@ export function takeRows(walk: DeltaWalk, batch: LeafBatch, raw: Uint8Array): re
     if (op.op !== "put" || op.wroteAt === undefined)
       throw wrong(`copied rows were wanted, not ${op.op}`);
     const { run, item } = batch.wanted[at] as LeafBatch["wanted"][number];
-    const digest = itemDigest(
+    const digest = saltedRowDigest(
       walk.salt,
       op.key,
       encodeStored(op.key, op.value, op.wroteAt),

@@ -39,7 +39,7 @@ export const syncMutants: readonly Mutant[] = [
       ["cursor.version >= state.requester.floor", "true"],
       ["cursor.position < requester.floor", "false"],
       ["if («last < requester.floor»)", "false"],
-      ["historyIn(snap).last < body.floor", "false"],
+      ["versionsIn(snap).last < body.floor", "false"],
     ],
   },
   {

@@ -16,7 +16,7 @@ import {
   splitTarget,
 } from "../../http/types.ts";
 import type { CollectedRead } from "../../paxos/services/large-read.ts";
-import { historyIn } from "../../store/versions.ts";
+import { versionsIn } from "../../store/versions.ts";
 import {
   type Answer,
   type RequestOf,
@@ -207,7 +207,7 @@ async function watch(
     prefix: keyIn(request.target, "prefix") ?? NO_KEY,
     after: countOf(query.get("watch"), "watch") ?? 0,
   };
-  const { first: oldest, last } = store.read(historyIn);
+  const { first: oldest, last } = store.read(versionsIn);
   if (wanted.after > last) await mustExist(wanted.after, ask);
   const first = nextWatchPage(store, wanted, oldest);
   const headers = {

@@ -17,10 +17,10 @@ import { decodeBatch } from "../../store/batch.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import {
   batchOf,
-  historyIn,
   type ReplicatedReader,
   replicatedOf,
   storedNumber,
+  versionsIn,
 } from "../../store/versions.ts";
 import { rowKeys } from "../schema.ts";
 import { errorLine, type KvLine, kvLine } from "./line.ts";
@@ -75,7 +75,7 @@ export function changesAfter<Change extends Keyed>(
   { prefix, after }: PrefixWatch,
   read: (rows: ReplicatedReader, version: number) => Changes<Change>,
 ): Reach & { readonly changes: readonly Change[] } {
-  const { first, last } = historyIn(snap);
+  const { first, last } = versionsIn(snap);
   if (after + 1 < first)
     throw new EngineError(
       "SYNC_TRIMMED",

@@ -4,7 +4,7 @@
  */
 import { utf8 } from "../../base/bytes.ts";
 import { type AdminAccess, isValidToken } from "../../http/access.ts";
-import { sha256Of } from "../../store/versions.ts";
+import { batchHash } from "../../store/versions.ts";
 import { ADMINISTRATOR, type KvCaller, matchesToken, tokenOf } from "../tokens.ts";
 import type { RevisionStore } from "./store.ts";
 
@@ -14,13 +14,13 @@ const APPLICATION_TOKEN = /^cairn_([A-Za-z0-9.-]{1,63})_[0-9a-f]{64}$/;
 
 export const formatAppToken = (name: string, secret: Uint8Array): string =>
   `cairn_${name}_${secret.toHex()}`;
-export const tokenHash = (text: string): Uint8Array => sha256Of(utf8(text));
+export const tokenHash = (text: string): Uint8Array => batchHash(utf8(text));
 
 /** Maps a certificate's common name to a token name. A long name is truncated, and its hash is appended. */
 export function certTokenName(commonName: string): string {
   const bytes = utf8(commonName);
   if (bytes.length <= NAME_BYTES_MAX) return commonName;
-  return `${commonName.replace(/[^ -~]/g, "?").slice(0, 30)}~${sha256Of(bytes).toHex().slice(0, 32)}`;
+  return `${commonName.replace(/[^ -~]/g, "?").slice(0, 30)}~${batchHash(bytes).toHex().slice(0, 32)}`;
 }
 
 export const isApplicationToken = (text: string): boolean => APPLICATION_TOKEN.test(text);

@@ -4,7 +4,7 @@
  */
 import { dataViewOf, utf8 } from "../../base/bytes.ts";
 import { invariant } from "../../base/invariant.ts";
-import { sha256Of } from "../../store/versions.ts";
+import { batchHash } from "../../store/versions.ts";
 import { KV_VALUE_BYTES_MAX } from "../../wire/paxos-messages.ts";
 import { expectKind } from "../api/routes.ts";
 import {
@@ -65,7 +65,8 @@ export const isStream = (name: MethodName): name is StreamName =>
   name === "watch" || name === "keepAlive" || name === "observe";
 
 /** Hashes bytes to a 63-bit ID, since some clients store IDs as signed integers. */
-const idOf = (bytes: Uint8Array): Int64 => int64(dataViewOf(sha256Of(bytes)).getBigUint64(0) >> 1n);
+const idOf = (bytes: Uint8Array): Int64 =>
+  int64(dataViewOf(batchHash(bytes)).getBigUint64(0) >> 1n);
 const denied = (): KvFault => new KvFault("denied");
 
 export class EtcdApi {

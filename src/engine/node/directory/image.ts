@@ -15,7 +15,7 @@ import {
 import type { Db } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { openRankedFile } from "../../store/lmdb/ranked-file.ts";
-import { type RankedRows, rankedRowsIn, rankedRowsOf } from "../../store/ranked.ts";
+import { type RankedRows, rankedRowsOf, rankedRowsOfTree } from "../../store/ranked.ts";
 import {
   CONFIG_FILE,
   IDENTITY_FILE,
@@ -186,6 +186,6 @@ export function stoppedNodeRows(
     Object.assign(found, opened.use(openRankedFile(path, names, mustBeUnchanged)).databases);
   }
   if (wanted.includes("accepts"))
-    found.accepts = rankedRowsIn(recoverJournal(join(dir, JOURNAL_FILE)).root);
+    found.accepts = rankedRowsOfTree(recoverJournal(join(dir, JOURNAL_FILE)).root);
   return found;
 }

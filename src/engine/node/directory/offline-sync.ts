@@ -18,10 +18,10 @@ import { becomeOwnerOf } from "../../store/os/owner.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
 import {
   chainHashAt,
-  historyIn,
-  historyOf,
   replicatedOf,
   type VersionRange,
+  versionRangeOf,
+  versionsIn,
   ZERO_HASH,
 } from "../../store/versions.ts";
 import { hasSyncFlag, resumePoint, syncRows } from "../../sync/records.ts";
@@ -156,7 +156,7 @@ class Source {
     this.node = node;
     this.disk = disk;
     this.rows = rows;
-    this.history = historyOf(rows);
+    this.history = versionRangeOf(rows);
     let lastView = 0;
     this.views = { ...views, open: () => ++lastView, read: () => rows, close: () => {} };
     this.snapshot = {
@@ -200,7 +200,7 @@ class OfflineCopy {
     using snap = target.disk.snapshot();
     // Reading the vote throws if the Paxos journal is damaged, which a store copy cannot repair.
     snap.get("accepts", acceptsKeys.vote());
-    const own = historyIn(snap);
+    const own = versionsIn(snap);
     const floor = syncRows.floor(snap);
     const isHalf = hasSyncFlag(snap);
     const needed = isHalf ? floor : Math.max(floor, own.last);
@@ -354,7 +354,7 @@ class OfflineCopy {
     );
     const facts = (): PaxosFacts => {
       using snap = disk.snapshot();
-      return { ...FACTS, ...historyIn(snap) };
+      return { ...FACTS, ...versionsIn(snap) };
     };
     const core = assembleSync(state, {
       views: disk.views(),

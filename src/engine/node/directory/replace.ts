@@ -15,7 +15,7 @@ import { readEdge } from "../../log/merge/records.ts";
 import type { PaxosMember as Voter } from "../../paxos/cluster-map.ts";
 import { auditDataFile } from "../../store/lmdb/audit.ts";
 import { openEnvironment } from "../../store/lmdb/store.ts";
-import { historyOf } from "../../store/versions.ts";
+import { versionRangeOf } from "../../store/versions.ts";
 import { publicKeysOf, publicKeyTexts } from "../../wire/identity.ts";
 import {
   CONFIG_FILE,
@@ -119,7 +119,7 @@ export async function wasStoreUsed(dir: string): Promise<boolean> {
   const environment = await openEnvironment(join(dir, "store"), ["replicated"]);
   try {
     using snapshot = environment.snapshot();
-    return historyOf(snapshot.stores.replicated).last > 0;
+    return versionRangeOf(snapshot.stores.replicated).last > 0;
   } finally {
     await environment.close();
   }

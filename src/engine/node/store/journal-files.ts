@@ -5,7 +5,7 @@
 import { existsSync, readFileSync } from "node:fs";
 import type { Op, WriteBatch } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
-import { decodeRecord, holdsRecordFrom, type JournalRecord } from "../../store/journal-record.ts";
+import { decodeRecord, hasLaterRecord, type JournalRecord } from "../../store/journal-record.ts";
 import { applyBatch } from "../../store/memory.ts";
 import { errnoOf } from "../../store/os/file-system.ts";
 import { type ByteTree, emptyTree, treeBytes } from "../../store/tree.ts";
@@ -59,12 +59,12 @@ export function recoverJournal(path: string): RecoveredJournal {
   }
   mustHaveGrown(`${path}.${newer.number}`, newer.bytes.length, ends);
   // only the last record can be torn, since nothing is written after it
-  if (holdsRecordFrom(newer.bytes, end, sequence + 1))
+  if (hasLaterRecord(newer.bytes, end, sequence + 1))
     throw new EngineError(
       "STORE_CORRUPT",
       `${path}.${newer.number}: record ${sequence + 1} at ${end} is damaged`,
     );
-  if (older.first === null && holdsRecordFrom(older.bytes, 0, sequence + 1))
+  if (older.first === null && hasLaterRecord(older.bytes, 0, sequence + 1))
     throw new EngineError("STORE_CORRUPT", `${path}.${older.number}: its first record is damaged`);
   if (older.first === null && mayRotateJournal(end, () => root))
     mustBeLeftWhole(`${path}.${older.number}`, older.bytes.length, newer.first);

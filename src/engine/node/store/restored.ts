@@ -6,7 +6,7 @@ import type { Snapshot } from "../../base/effects.ts";
 import type { Ballot } from "../../paxos/ballot.ts";
 import { highestPromise, storedVote } from "../../paxos/records.ts";
 import { localKeys } from "../../store/keys.ts";
-import { historyIn } from "../../store/versions.ts";
+import { versionsIn } from "../../store/versions.ts";
 import { list, struct, text, u32, u53 } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
 import type { Disk } from "./disk.ts";
@@ -20,7 +20,7 @@ const restoredRow = record("restored disk", {
 });
 
 const progressIn = (snap: Snapshot): { readonly last: number; readonly epoch: number } => ({
-  last: historyIn(snap).last,
+  last: versionsIn(snap).last,
   epoch: storedVote(snap).epoch,
 });
 

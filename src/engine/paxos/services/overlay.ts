@@ -7,7 +7,7 @@
 import { compareBytes, equalBytes, toHex } from "../../base/bytes.ts";
 import type { Op, WriteBatch } from "../../base/effects.ts";
 import { binarySearch } from "../../base/search.ts";
-import { numberedDeletes } from "../../store/versions.ts";
+import { expandRangeDelete } from "../../store/versions.ts";
 
 /** A row change, as the operation that the store will receive. */
 type OverlayRow =
@@ -107,7 +107,7 @@ const ERASED: OverlayRow = { op: "del", key: new Uint8Array(0) };
 /** The operations that write a layer to the store. */
 export function overlayOps({ rows, ranges }: RowOverlay): Op[] {
   const ops: Op[] = ranges.flatMap(
-    ({ from, end }) => numberedDeletes(from, end) ?? [{ op: "delRange", key: from, end }],
+    ({ from, end }) => expandRangeDelete(from, end) ?? [{ op: "delRange", key: from, end }],
   );
   for (const row of rows.values()) ops.push(row);
   return ops;

@@ -14,7 +14,7 @@ import { canVote } from "../../paxos/queries.ts";
 import { storedVote } from "../../paxos/records.ts";
 import { viewAt } from "../../paxos/services/view.ts";
 import type { PaxosState } from "../../paxos/state.ts";
-import { historyIn } from "../../store/versions.ts";
+import { versionsIn } from "../../store/versions.ts";
 import type { SyncConfig } from "../../sync/state.ts";
 import { SimFiles } from "../host/files.ts";
 import type { PaxosWorldOptions, SyncProfile } from "../paxos/world.ts";
@@ -92,7 +92,7 @@ export class FoundingCluster extends ScriptedPaxos {
   /** Whether the disk has promised a ballot or has a version. */
   isUsed(id: NodeId): boolean {
     const snap = this.snapOf(id);
-    return storedVote(snap).promised.round > 0 || historyIn(snap).last > 0 || this.isCopying(id);
+    return storedVote(snap).promised.round > 0 || versionsIn(snap).last > 0 || this.isCopying(id);
   }
 
   /** Whether the node votes, with a disk that the newest map names. */

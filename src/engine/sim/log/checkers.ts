@@ -17,7 +17,7 @@ import type { Quorums } from "../../operations/members/roles.ts";
 import type { RegisterRow } from "../../paxos/services/register.ts";
 import { logKeys } from "../../store/keys.ts";
 import { treeIterate } from "../../store/tree.ts";
-import { openStored } from "../../store/value.ts";
+import { decodeStored } from "../../store/value.ts";
 import { type DiskImage, DiskSnapshot } from "../world/disk.ts";
 import { lastCosignedTree } from "./witnesses.ts";
 import type { MergeCluster } from "./world.ts";
@@ -192,7 +192,7 @@ export class MergeCheckers {
         keyOf(this.log, 0),
         keyOf(this.log, Number.MAX_SAFE_INTEGER),
       )) {
-        const hashes = this.held.get(stored) ?? hexesOf(leafHashes(openStored(id, key, stored)));
+        const hashes = this.held.get(stored) ?? hexesOf(leafHashes(decodeStored(id, key, stored)));
         this.held.set(stored, hashes);
         if (hashes.has(text)) return true;
       }

@@ -7,7 +7,7 @@ import { ORDER_FILE_PATTERN } from "../../log/merge/promotion/follow.ts";
 import type { IntactRows } from "../../log/merge/repair/salvage.ts";
 import { REBUILD_FILE } from "../../operations/log/rebuild.ts";
 import { type ByteTree, emptyTree, treeIterate } from "../../store/tree.ts";
-import { openStored } from "../../store/value.ts";
+import { decodeStored } from "../../store/value.ts";
 import { type DiskImage, readDiskFile, setFile } from "../world/disk.ts";
 
 export function withoutOrderFiles(disk: DiskImage, folder: string): DiskImage {
@@ -28,7 +28,7 @@ export function withEmptyLog(disk: DiskImage, folder: string): DiskImage {
 
 export function* intactRowsOf(log: ByteTree, from?: Uint8Array): IntactRows {
   for (const [key, stored] of treeIterate(log, from)) {
-    const value = unlessDamaged(() => openStored("log", key, stored));
+    const value = unlessDamaged(() => decodeStored("log", key, stored));
     if (value !== undefined) yield [key, value];
   }
 }

@@ -21,8 +21,8 @@ import {
 import type { PaxosEntry, PaxosState } from "../../paxos/state.ts";
 import { acceptsKeys } from "../../store/keys.ts";
 import { treeIterate } from "../../store/tree.ts";
-import { keyText, openStored } from "../../store/value.ts";
-import { batchOf, historyIn, replicatedOf, sha256Of } from "../../store/versions.ts";
+import { decodeStored, keyText } from "../../store/value.ts";
+import { batchHash, batchOf, replicatedOf, versionsIn } from "../../store/versions.ts";
 import { hasSyncFlag, syncRows } from "../../sync/records.ts";
 import { type DiskImage, DiskSnapshot } from "../world/disk.ts";
 import { DAEMON } from "../world/process.ts";
@@ -158,7 +158,7 @@ export class PaxosCheckers {
 
   /** The newest version on a node's disk. */
   appliedOn(id: NodeId): number {
-    return historyIn(this.cluster.snapOf(id)).last;
+    return versionsIn(this.cluster.snapOf(id)).last;
   }
 
   /** A key's value as of a Paxos version, with the version that wrote it. */
@@ -197,13 +197,13 @@ export class PaxosCheckers {
   private holds(id: NodeId, version: number): boolean {
     const snap = this.cluster.snapOf(id);
     // The sync flag alone removes nothing: the store stays complete until its rows are cleared.
-    if (historyIn(snap).last >= version && syncRows.flag(snap)?.isCleared !== true) return true;
+    if (versionsIn(snap).last >= version && syncRows.flag(snap)?.isCleared !== true) return true;
     const wanted = this.chosen[version]?.hash;
     const row = snap.get("accepts", acceptsKeys.accepted(version));
     return (
       wanted !== undefined &&
       row !== undefined &&
-      equalBytes(sha256Of(readAccepted(acceptsKeys.accepted(version), row).batch), wanted)
+      equalBytes(batchHash(readAccepted(acceptsKeys.accepted(version), row).batch), wanted)
     );
   }
 
@@ -366,7 +366,7 @@ export class PaxosCheckers {
   }
 
   private readOnce(id: NodeId, key: Uint8Array, stored: Uint8Array): StoredAccepted {
-    const entry = readAccepted(key, openStored(`${id}/accepts`, key, stored));
+    const entry = readAccepted(key, decodeStored(`${id}/accepts`, key, stored));
     this.decodedVotes.set(stored, entry);
     return entry;
   }
@@ -379,7 +379,7 @@ export class PaxosCheckers {
     seen: Seen,
   ): string | null {
     if (before?.dbs.replicated === this.cluster.world.node(id).disk.dbs.replicated) return null;
-    const { first, last } = historyIn(snap);
+    const { first, last } = versionsIn(snap);
     if (first < seen.first || last < seen.applied)
       return `I5 ${id}: versions fell from [${seen.first}, ${seen.applied}] to [${first}, ${last}]`;
     if (first > seen.first) {
@@ -423,8 +423,8 @@ export class PaxosCheckers {
   diskReplaced(id: NodeId): void {
     const snap = this.cluster.snapOf(id);
     for (const { batch } of storedAccepted(snap))
-      this.heldBefore.add(`${id} ${toHex(sha256Of(batch))}`);
-    for (let version = this.acknowledged + 1; version <= historyIn(snap).last; version++)
+      this.heldBefore.add(`${id} ${toHex(batchHash(batch))}`);
+    for (let version = this.acknowledged + 1; version <= versionsIn(snap).last; version++)
       this.heldBefore.add(`${id} ${toHex(this.chosen[version]?.hash ?? new Uint8Array(0))}`);
     this.seen.set(id, { ...NOTHING, accepted: new Map(), disk: null });
   }

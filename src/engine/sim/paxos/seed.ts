@@ -12,7 +12,7 @@ import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/p
 import { storedAccepted } from "../../paxos/records.ts";
 import { firstVersionIn } from "../../paxos/trim.ts";
 import { decodeBatch } from "../../store/batch.ts";
-import { historyIn } from "../../store/versions.ts";
+import { versionsIn } from "../../store/versions.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import {
   endOneFault,
@@ -355,7 +355,7 @@ class PaxosPart implements SeedPart {
     // A node behind the others' trim point needs store sync, which this phase does not test.
     const first = Math.max(...nodeIds.map((id) => this.firstLeftBy(id)));
     const left = nodeIds.filter(
-      (id) => historyIn(this.cluster.snapOf(id)).last + 1 >= first && !this.isForeign(id),
+      (id) => versionsIn(this.cluster.snapOf(id)).last + 1 >= first && !this.isForeign(id),
     );
     const count = Math.min(left.length, least + nextBelow(this.rng, nodeIds.length - least + 1));
     return Array.from(
@@ -377,14 +377,14 @@ class PaxosPart implements SeedPart {
     }));
     accepted.push(...(state?.accepted.values() ?? []));
     const newest = Math.max(
-      historyIn(snap).last,
+      versionsIn(snap).last,
       state?.last ?? 0,
       ...accepted.map(({ version }) => version),
     );
     const next = newest + 1 - KEEP_COUNT; // a trim does not wait for a node that has not joined yet
     return Math.max(
       next,
-      historyIn(snap).first,
+      versionsIn(snap).first,
       state?.first ?? 1,
       ...accepted.map(({ ops }) => firstVersionIn(ops) ?? 1),
     );

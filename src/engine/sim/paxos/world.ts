@@ -31,7 +31,7 @@ import type { PaxosState } from "../../paxos/state.ts";
 import { treeSnapshot, treeStat } from "../../store/memory.ts";
 import type { ByteTree } from "../../store/tree.ts";
 import { keyText } from "../../store/value.ts";
-import { historyIn } from "../../store/versions.ts";
+import { versionsIn } from "../../store/versions.ts";
 import { hasSyncFlag } from "../../sync/records.ts";
 import type { StoreViews, SyncConfig, SyncState } from "../../sync/state.ts";
 import { type Answer, answers, requests, type WireRequest } from "../../wire/messages.ts";
@@ -331,7 +331,7 @@ export class PaxosCluster {
   isWhole(id: NodeId): boolean {
     const snap = this.snapOf(id);
     const first = Math.max(...this.nodeIds.map((other) => this.stateOf(other)?.first ?? 1));
-    return !hasSyncFlag(snap) && historyIn(snap).last + 1 >= first;
+    return !hasSyncFlag(snap) && versionsIn(snap).last + 1 >= first;
   }
 
   /**
@@ -342,7 +342,7 @@ export class PaxosCluster {
   isKnownWithout(id: NodeId, change: ClusterMap | null): boolean {
     if (change === null) return true;
     const hasIt = (snap: DiskSnapshot): boolean =>
-      !hasSyncFlag(snap) && historyIn(snap).last >= change.version;
+      !hasSyncFlag(snap) && versionsIn(snap).last >= change.version;
     return this.nodeIds.some((other) => other !== id && hasIt(this.snapOf(other)));
   }
 

@@ -5,7 +5,7 @@
 import type { ClusterImage } from "../../assembly/image.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { pluralized } from "../../base/text.ts";
-import { historyIn } from "../../store/versions.ts";
+import { versionsIn } from "../../store/versions.ts";
 import { DAEMON } from "../world/process.ts";
 import { unreproducedLines } from "./faults.ts";
 import type { RealSim } from "./simulation.ts";
@@ -59,7 +59,7 @@ function noteStart(
   else if (startedFrom === undefined)
     trial.gaps.push(`the command line of node ${id}, which was not running`);
   const isFirstStart = operations.hasNeverRun(id);
-  if (historyIn(paxos.snapOf(id)).last === 0 || (isFirstStart && running.length > 0))
+  if (versionsIn(paxos.snapOf(id)).last === 0 || (isFirstStart && running.length > 0))
     trial.filling.set(`node ${id}`, id);
 }
 

@@ -3,7 +3,7 @@
  * the image may lack (docs/reference/rehearsals.md).
  */
 import type { NodeId } from "../../base/ids.ts";
-import { historyIn } from "../../store/versions.ts";
+import { versionsIn } from "../../store/versions.ts";
 import type { Verb } from "../scenario/area.ts";
 import { NEEDS_ACCEPT_LOSS } from "../volume/operator-verbs.ts";
 import { recordLossAssumptions } from "./assumptions.ts";
@@ -102,7 +102,7 @@ export function withCaveats(verb: Verb<RealSim>): Verb<RealSim> {
       const words = given.peekAll();
       const id = words[0] as NodeId;
       const hadStore =
-        paxos.nodeIds.includes(id) && !paxos.isCopying(id) && historyIn(paxos.snapOf(id)).last > 0;
+        paxos.nodeIds.includes(id) && !paxos.isCopying(id) && versionsIn(paxos.snapOf(id)).last > 0;
       const lines = verb.run(sim, given);
       return lines && [...lines, ...caveatOf(sim, { words, id, hadStore })];
     },

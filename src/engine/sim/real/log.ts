@@ -15,7 +15,7 @@ import { headRecord } from "../../log/merge/records.ts";
 import { registerRecord } from "../../paxos/services/register.ts";
 import { logKeys, replicatedKeys } from "../../store/keys.ts";
 import { lazyTreeOver, type RankedRows } from "../../store/ranked.ts";
-import { encodeStored, openStored, wroteAtOf } from "../../store/value.ts";
+import { decodeStored, encodeStored, wroteAtOf } from "../../store/value.ts";
 import { ScriptedLog } from "../log/scripted.ts";
 import type { LogSettings, MergeInput, PaxosBackend } from "../log/world.ts";
 import { DAEMON } from "../world/process.ts";
@@ -54,7 +54,7 @@ function withHeadsSigned(rows: RankedRows, config: MergeConfig, seed: Uint8Array
   const earlier = logKeys.head(log, 0).subarray(0, -8);
   const signed = (key: Uint8Array, stored: Uint8Array): Uint8Array | undefined =>
     unlessDamaged(() => {
-      const head = headRecord.decode(openStored("log", key, stored));
+      const head = headRecord.decode(decodeStored("log", key, stored));
       const note = signCheckpoint({ origin, size: head.size, root: head.root }, seed);
       return encodeStored(key, headRecord.encode({ ...head, note }), wroteAtOf(stored));
     });

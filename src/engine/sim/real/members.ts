@@ -8,7 +8,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { treeSnapshot } from "../../store/memory.ts";
 import { lazyTreeOver } from "../../store/ranked.ts";
-import { historyOf } from "../../store/versions.ts";
+import { versionRangeOf } from "../../store/versions.ts";
 
 export type RealMember = Pick<
   NodeImage,
@@ -31,7 +31,7 @@ export type RealMembers = {
 /** Derives the members from the images. Throws USAGE for nodes of different clusters, or for a duplicate. */
 export function membersOfImage(nodes: readonly NodeImage[]): RealMembers {
   const lastOf = ({ dbs, id }: NodeImage): number =>
-    historyOf(treeSnapshot(lazyTreeOver(dbs.replicated), id)).last;
+    versionRangeOf(treeSnapshot(lazyTreeOver(dbs.replicated), id)).last;
   const [first] = nodes.toSorted(
     (a, b) => b.settings.merge.epoch - a.settings.merge.epoch || lastOf(b) - lastOf(a),
   );

@@ -18,7 +18,7 @@ import { isOldCopy } from "../../paxos/records.ts";
 import { STATUS_ROWS_MAX } from "../../s3/admin/routes.ts";
 import { S3Rows } from "../../s3/metadata/rows.ts";
 import { prefixes } from "../../s3/metadata/schema.ts";
-import { historyIn } from "../../store/versions.ts";
+import { versionsIn } from "../../store/versions.ts";
 import { allMaps } from "../../volume/service.ts";
 import { mapStatus } from "../../volume/status.ts";
 import { NODE_DOWN_TEXT } from "../operations/assessment.ts";
@@ -76,7 +76,7 @@ export const diskProblems = (
 
 function troubleOf(paxos: RealStore, id: NodeId, known: NewestStore): string | null {
   const snap = paxos.snapOf(id);
-  const { last } = historyIn(snap);
+  const { last } = versionsIn(snap);
   const member = allMembers(paxos.mapIn(known)).find((each) => each.id === id);
   if (last === 0 && !paxos.isUp(id) && !paxos.memberOf(id).hasImage)
     return "has no directory here, and would start with an empty one";
@@ -86,7 +86,7 @@ function troubleOf(paxos: RealStore, id: NodeId, known: NewestStore): string | n
   if (!equalBytes(member.birth, paxos.birthOf(id)))
     return "has no vote: its disk is not the one in the cluster map; see `help node replace`";
   if (isOldCopy(snap, last)) return "has no vote: its disk is an old copy; see `help node replace`";
-  const { first } = historyIn(paxos.snapOf(known.id));
+  const { first } = versionsIn(paxos.snapOf(known.id));
   const { version } = paxos.knownAt(id);
   if (version + 1 >= first) return null;
   return `is behind the trimmed history: it has version ${version}, and ${known.id} keeps ${first} to ${known.version}, so it must copy a store`;

@@ -18,7 +18,7 @@ import type { RegisterOwner } from "../../paxos/services/log.ts";
 import { type View, viewAt } from "../../paxos/services/view.ts";
 import { acceptsKeys, localKeys } from "../../store/keys.ts";
 import { lazyTreeOver, type RankedRows } from "../../store/ranked.ts";
-import { historyIn, storedNumber } from "../../store/versions.ts";
+import { storedNumber, versionsIn } from "../../store/versions.ts";
 import { syncRows } from "../../sync/records.ts";
 import { DEFAULT_LIMITS, SYNC_TIMING, type SyncConfig } from "../../sync/state.ts";
 import { WHOLE_NODE_WIRE } from "../node/cluster.ts";
@@ -170,7 +170,7 @@ export class RealStore extends ScriptedPaxos {
     const snap = this.snapOf(id);
     const applied = storedNumber(snap.get("accepts", acceptsKeys.applied())) ?? 0;
     const flag = { provider: "", transfer: new Uint8Array(8), isForced: false, isCleared: true };
-    const floor = Math.max(applied, historyIn(snap).last);
+    const floor = Math.max(applied, versionsIn(snap).last);
     const batch = [syncRows.putFlag(flag), syncRows.putFloor(floor)];
     this.world.changeDisk(id, (disk) => applyFlush(disk, { change: "commit", db: "local", batch }));
   }

@@ -5,7 +5,7 @@ import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { type View, viewAt } from "../../paxos/services/view.ts";
 import { replicatedKeys } from "../../store/keys.ts";
-import { historyIn } from "../../store/versions.ts";
+import { versionsIn } from "../../store/versions.ts";
 import { kvPutRequest } from "../paxos/clients.ts";
 import { type StoreAtRest, storeAtRest } from "../paxos/store-at-rest.ts";
 import type { ScriptedPaxos } from "../sync/scripted.ts";
@@ -59,7 +59,7 @@ export class KvProbe implements ServiceProbe {
     this.lostVersionCount = Math.max(this.lostVersionCount, this.chosenVersion - heldVersion);
     for (const id of paxos.nodeIds) {
       if (paxos.isCopying(id)) continue;
-      const last = paxos.stateOf(id)?.last ?? historyIn(paxos.snapOf(id)).last;
+      const last = paxos.stateOf(id)?.last ?? versionsIn(paxos.snapOf(id)).last;
       this.chosenVersion = Math.max(this.chosenVersion, last);
     }
   }

@@ -9,7 +9,7 @@ import { compareBytes, equalBytes } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { treeSnapshot } from "../../store/memory.ts";
 import { type ByteTree, type TreeNode, treeCount, treeGet, treeIterate } from "../../store/tree.ts";
-import { historyOf } from "../../store/versions.ts";
+import { versionRangeOf } from "../../store/versions.ts";
 import { lowestHeldVersion } from "../../sync/hold.ts";
 import { hasTrimHold } from "../../sync/provider.ts";
 import { type CursorRow, syncRows } from "../../sync/records.ts";
@@ -221,7 +221,7 @@ export class SyncCheckers {
 
 function readDisk(disk: DiskImage, id: NodeId, before: OnDisk | undefined): OnDisk {
   const snap = new DiskSnapshot(disk, id);
-  const { last } = historyOf(treeSnapshot(disk.dbs.replicated, id));
+  const { last } = versionRangeOf(treeSnapshot(disk.dbs.replicated, id));
   const row = syncRows.cursor(snap);
   const isSame =
     before?.row?.isDelta === true &&

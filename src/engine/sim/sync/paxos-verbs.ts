@@ -10,7 +10,7 @@ import { type KvCommand, kvRequestOf } from "../../kv/commands.ts";
 import { TTL_SECONDS_MAX, TTL_SECONDS_MIN } from "../../kv/leases.ts";
 import { historyVersion } from "../../paxos/services/services.ts";
 import { replicatedKeys } from "../../store/keys.ts";
-import { historyIn } from "../../store/versions.ts";
+import { versionsIn } from "../../store/versions.ts";
 import type { RequestOf, WireRequest } from "../../wire/messages.ts";
 import { kvPutRequest } from "../paxos/clients.ts";
 import type { PaxosCall } from "../paxos/world.ts";
@@ -526,7 +526,7 @@ const SERVICES: readonly string[] = ["cluster", "kv", "log"];
 
 function historyLines(scenario: ScriptedPaxos, node: NodeId): string[] {
   const snap = scenario.snapOf(node);
-  const { first, last } = historyIn(snap);
+  const { first, last } = versionsIn(snap);
   const lines = SERVICES.flatMap((service) => {
     const rows = [
       ...snap.range(

@@ -10,7 +10,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { type KvResult, kvRequestOf, kvResultCodec } from "../../kv/commands.ts";
 import { ballotText } from "../../paxos/ballot.ts";
 import { hasLeaseQuorum, isLeaderReady } from "../../paxos/queries.ts";
-import { historyIn } from "../../store/versions.ts";
+import { versionsIn } from "../../store/versions.ts";
 import type { Answer } from "../../wire/messages.ts";
 import { PaxosCheckers } from "../paxos/checkers.ts";
 import { kvPutRequest, PaxosClients } from "../paxos/clients.ts";
@@ -136,7 +136,7 @@ export class ScriptedPaxos extends PaxosCluster {
         (this.stateOf(leader)?.first ?? 0) > at + 1 &&
         this.isReady(this.stateOf(leader)?.last ?? 0),
     );
-    const { first } = historyIn(this.snapOf(leader));
+    const { first } = versionsIn(this.snapOf(leader));
     if (first <= at + 1)
       throw new EngineError(
         "FAILED",
@@ -198,7 +198,7 @@ export class ScriptedPaxos extends PaxosCluster {
       const where =
         state === null
           ? `down at ${this.appliedOf(id)}`
-          : `${this.world.node(id).paused ? "paused" : "up"} at ${this.world.eventCount === 0 ? historyIn(this.snapOf(id)).last : state.last}`;
+          : `${this.world.node(id).paused ? "paused" : "up"} at ${this.world.eventCount === 0 ? versionsIn(this.snapOf(id)).last : state.last}`;
       groups.set(where, [...(groups.get(where) ?? []), id]);
     }
     const leader = this.leader();

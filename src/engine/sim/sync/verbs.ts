@@ -11,7 +11,7 @@ import { sizeText } from "../../base/text.ts";
 import { acceptsKeys, replicatedKeys } from "../../store/keys.ts";
 import { KEY_BYTES_MAX } from "../../store/limits.ts";
 import { applyBatch } from "../../store/memory.ts";
-import { historyIn } from "../../store/versions.ts";
+import { versionsIn } from "../../store/versions.ts";
 import type { ProgressStatus } from "../../sync/progress.ts";
 import { syncRows } from "../../sync/records.ts";
 import type { SyncState } from "../../sync/state.ts";
@@ -56,7 +56,7 @@ export const syncVerbs: readonly Verb<PaxosSim>[] = [
       ).flatMap((id) =>
         explainSyncState(
           syncAt(scenario, id),
-          historyIn(scenario.snapOf(id)),
+          versionsIn(scenario.snapOf(id)),
           scenario.monotonicMs(id),
         ),
       );

@@ -26,7 +26,7 @@ import {
   treeIterate,
   treePut,
 } from "../../store/tree.ts";
-import { keyText, openStored, payloadOf, wroteAtOf } from "../../store/value.ts";
+import { decodeStored, keyText, payloadOf, wroteAtOf } from "../../store/value.ts";
 
 export type DiskImage = { readonly dbs: Readonly<Record<Db, ByteTree>>; readonly files: ByteTree };
 
@@ -297,7 +297,7 @@ const checked = new WeakMap<Uint8Array, Uint8Array>();
 function checkedValue(owner: string, db: Db, key: Uint8Array, stored: Uint8Array): Uint8Array {
   const known = checked.get(stored);
   if (known !== undefined && equalBytes(known, key)) return payloadOf(stored);
-  const payload = openStored(`${owner}/${db}`, key, stored);
+  const payload = decodeStored(`${owner}/${db}`, key, stored);
   checked.set(stored, key.slice());
   return payload;
 }

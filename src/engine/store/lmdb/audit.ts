@@ -15,10 +15,12 @@ import { runToCompletion } from "../steps.ts";
 import { checkStored, keyText } from "../value.ts";
 import { fileBytesOf } from "./file.ts";
 import {
-  COMMIT_AT,
+  COMMIT_ID_AT,
   checkMeta,
   compareNodes,
+  DB_RECORD_BYTES,
   DEPTH_MAX,
+  dbRecordAt,
   FLAGS_AT,
   FREE_DB_AT,
   isOverflowNode,
@@ -36,9 +38,7 @@ import {
   PAGE_COUNTS_AT,
   PAGE_HEADER_BYTES,
   PageFile,
-  RECORD_BYTES,
   RECORD_FLAGS_AT,
-  recordAt,
   rowCountIn,
   treeRootIn,
   u16,
@@ -134,8 +134,8 @@ class Audit {
     if (reach !== "names")
       this.claimed = new Uint8Array((Math.min(this.lastPage, pageMax) >> 3) + 1);
     const records = new Map<string, Uint8Array>();
-    yield* this.walk("the table of databases", recordAt(meta, MAIN_DB_AT), (leaf, node) => {
-      if (nodeFlags(leaf, node) !== NODE_DATABASE || u32(leaf, node) !== RECORD_BYTES)
+    yield* this.walk("the table of databases", dbRecordAt(meta, MAIN_DB_AT), (leaf, node) => {
+      if (nodeFlags(leaf, node) !== NODE_DATABASE || u32(leaf, node) !== DB_RECORD_BYTES)
         throw file.damaged(u64(leaf, 0), "it has a row that is not a database");
       records.set(
         new TextDecoder().decode(lmdbNodeKey(leaf, node)),
@@ -160,7 +160,7 @@ class Audit {
     if (this.lastPage > pageMax)
       throw file.damaged(this.metaPage, `it says that the last page is ${this.lastPage}`);
     const onFreed = (leaf: Uint8Array, node: number): void => this.checkFreed(leaf, node);
-    yield* this.walk("the free list", recordAt(meta, FREE_DB_AT), onFreed, compareIntegers);
+    yield* this.walk("the free list", dbRecordAt(meta, FREE_DB_AT), onFreed, compareIntegers);
   }
 
   /** Commits alternate between the two meta pages. A new file has commit 0 in both. */
@@ -186,10 +186,10 @@ class Audit {
    */
   private checkNewest(): void {
     const writtenBy = (meta: Uint8Array): number => {
-      const { page } = treeRootIn(recordAt(meta, MAIN_DB_AT));
+      const { page } = treeRootIn(dbRecordAt(meta, MAIN_DB_AT));
       if (page > u64(meta, LAST_PAGE_AT)) return 0;
       const isRead = unlessDamaged(() => this.file.read(this.header, page) ?? true);
-      return isRead && u64(this.header, 0) === page ? u64(this.header, COMMIT_AT) : 0;
+      return isRead && u64(this.header, 0) === page ? u64(this.header, COMMIT_ID_AT) : 0;
     };
     const other = writtenBy(this.older);
     if (other > writtenBy(this.meta) && other <= metaCommitId(this.meta))
@@ -226,7 +226,7 @@ class Audit {
     for (const at of this.cursor.pages((page) => this.claimUsed(page, 1), onRow !== null)) {
       const { bytes, page, count } = levels[at] as CursorLevel;
       const isLeaf = at === root.depth - 1;
-      this.checkCommit(page, u64(bytes, COMMIT_AT));
+      this.checkCommit(page, u64(bytes, COMMIT_ID_AT));
       if (isLeaf) for (let i = 0; i < count; i++) onRow?.(bytes, nodeOffset(bytes, i));
       this.checkOrder(at, isLeaf ? 0 : 1, compare);
       if (isLeaf) rowCount += count;
@@ -293,7 +293,7 @@ class Audit {
       u32(header, LOWER_AT) !== count
     )
       throw file.damaged(page, "it is not the start of the large value that is expected");
-    this.checkCommit(page, u64(header, COMMIT_AT));
+    this.checkCommit(page, u64(header, COMMIT_ID_AT));
   }
 
   /**

@@ -5,7 +5,7 @@
 import { dirname } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { fileBytesOf } from "./file.ts";
-import { canMap, noAddressSpace } from "./open.ts";
+import { addressSpaceText, canMap } from "./open.ts";
 import type { LmdbReaders } from "./readers.ts";
 import type { FileSpace } from "./space.ts";
 import type { DatabaseWrite } from "./write.ts";
@@ -100,7 +100,7 @@ export class CapacityCheck {
     if (endBytes >= this.mapBytes) this.mapBytes = this.readers.numbers().mapSize;
     return endBytes < this.mapBytes || canMap(this.dataPath, 2 * endBytes)
       ? null
-      : new EngineError("STORE_FULL", noAddressSpace(this.dir, 2 * endBytes));
+      : new EngineError("STORE_FULL", addressSpaceText(this.dir, 2 * endBytes));
   }
 
   /**

@@ -10,7 +10,7 @@ import { dirname } from "node:path";
 import { freeBuffer } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { CapacityCheck } from "./capacity.ts";
-import { commitMetFullDisk, fileBytesOf } from "./file.ts";
+import { fileBytesOf, wasDiskFull } from "./file.ts";
 import type { OpenLock } from "./lock.ts";
 import type { LmdbHandle, LmdbRootHandle } from "./read.ts";
 import type { LmdbReaders } from "./readers.ts";
@@ -191,7 +191,7 @@ export class Committer {
     const code = cause instanceof Error && "code" in cause ? cause.code : undefined;
     const what = cause instanceof Error ? cause.message : String(cause);
     if (
-      commitMetFullDisk(this.dataPath, { code, commitBytes, hasRoom: this.space.hasReservation }) &&
+      wasDiskFull(this.dataPath, { code, commitBytes, hasRoom: this.space.hasReservation }) &&
       this.stillUsable()
     )
       return new EngineError(

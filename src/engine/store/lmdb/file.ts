@@ -23,7 +23,7 @@ type FailedCommit = {
  * that fits, the EIO was a real disk error. It was also real if the data file had preallocated space,
  * unless the file size limit was hit.
  */
-export function commitMetFullDisk(
+export function wasDiskFull(
   dataPath: string,
   { code, commitBytes, hasRoom }: FailedCommit,
 ): boolean {

@@ -41,7 +41,7 @@ export function mustBeOpenable(dir: string, mapBytes: number): void {
     if (isCreating) writeFileSync(path, new Uint8Array(FIRST_BYTES));
     if (!canMap(path, 1, PROT_READ_WRITE))
       throw new EngineError("FAILED", `${dir}: its file system cannot map files into memory`);
-    if (!canMap(path, mapBytes)) throw new EngineError("FAILED", noAddressSpace(dir, mapBytes));
+    if (!canMap(path, mapBytes)) throw new EngineError("FAILED", addressSpaceText(dir, mapBytes));
   } catch (cause) {
     if (!isNoSpace(cause)) throw cause;
     throw new EngineError("STORE_FULL", `${dir}: no room to create a store's files`, { cause });
@@ -50,7 +50,7 @@ export function mustBeOpenable(dir: string, mapBytes: number): void {
   }
 }
 
-export const noAddressSpace = (dir: string, bytes: number): string =>
+export const addressSpaceText = (dir: string, bytes: number): string =>
   `${dir}: cannot reserve ${Math.ceil(bytes / 2 ** 30)} GiB of address space to map it; raise the limit (\`ulimit -v\`, or LimitAS for systemd)`;
 
 function mustBeWritable(dir: string, path: string): void {

@@ -14,7 +14,7 @@ import { STORED_HEADER_BYTES } from "../value.ts";
 export const PAGE_HEADER_BYTES = 24;
 const [PAGE_BYTES_MIN, PAGE_BYTES_MAX] = [256, 65_536];
 /** Offsets in a page's header. */
-export const COMMIT_AT = 8;
+export const COMMIT_ID_AT = 8;
 export const FLAGS_AT = 18;
 export const LOWER_AT = 20;
 const UPPER_AT = 22;
@@ -43,7 +43,7 @@ const META_MAGIC = 0xbeefc0de;
 const DATA_VERSION = 2;
 
 /** A database's record (MDB_db), and offsets in it. */
-export const RECORD_BYTES = 48;
+export const DB_RECORD_BYTES = 48;
 export const RECORD_FLAGS_AT = 4;
 const DEPTH_AT = 6;
 export const PAGE_COUNTS_AT = [8, 16, 24];
@@ -53,8 +53,8 @@ const ROOT_AT = 40;
 export const DEPTH_MAX = 32;
 
 export const metaCommitId = (meta: Uint8Array): number => u64(meta, META_COMMIT_AT);
-export const recordAt = (meta: Uint8Array, at: number): Uint8Array =>
-  meta.subarray(at, at + RECORD_BYTES);
+export const dbRecordAt = (meta: Uint8Array, at: number): Uint8Array =>
+  meta.subarray(at, at + DB_RECORD_BYTES);
 export const rowCountIn = (database: Uint8Array): number => u64(database, ROWS_AT);
 
 export type TreeRoot = { readonly page: number; readonly depth: number };

@@ -8,6 +8,7 @@ import { binarySearch } from "../../base/search.ts";
 import type { RankedRows } from "../ranked.ts";
 import { auditDataFile } from "./audit.ts";
 import {
+  dbRecordAt,
   isOverflowNode,
   LEAF,
   lmdbNodeKey,
@@ -15,7 +16,6 @@ import {
   metaCommitId,
   nodeOffset,
   PageFile,
-  recordAt,
   type TreeRoot,
   treeRootIn,
   u32,
@@ -42,7 +42,7 @@ export function openRankedFile<Name extends string>(
   const file = new PageFile(path);
   const [first, second] = file.metas();
   const meta = metaCommitId(second) > metaCommitId(first) ? second : first;
-  const table = new TreeCursor(file, path).use(treeRootIn(recordAt(meta, MAIN_DB_AT)));
+  const table = new TreeCursor(file, path).use(treeRootIn(dbRecordAt(meta, MAIN_DB_AT)));
   const guard = (): void => beforeRead();
   unreachable.register(guard, file, file);
   const databases = {} as Record<Name, RankedRows>;

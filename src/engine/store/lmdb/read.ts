@@ -126,7 +126,7 @@ type Named = { readonly name: string; readonly db: LmdbHandle };
  * A damaged value fails its checksum, but a damaged tree page makes LMDB itself fail. This maps
  * that to STORE_CORRUPT.
  */
-export function pageFailure(name: string, cause: unknown): unknown {
+export function mapLmdbError(name: string, cause: unknown): unknown {
   return cause instanceof Error && /^MDB_(?!READERS_FULL|DBS_FULL)/.test(cause.message)
     ? new EngineError("STORE_CORRUPT", `${name}: ${cause.message}`, { cause })
     : cause;
@@ -190,7 +190,7 @@ export class ReadTransaction {
         this.checkOpen();
       }
     } catch (error) {
-      throw pageFailure(name, error);
+      throw mapLmdbError(name, error);
     } finally {
       if (this.iterators.delete(iterator)) iterator.return?.();
     }
@@ -294,7 +294,7 @@ export class LmdbSnapshot extends TreeSnapshot {
     return undefined;
   }
   protected override failed(error: unknown): unknown {
-    return super.failed(pageFailure(this.name, error));
+    return super.failed(mapLmdbError(this.name, error));
   }
   override *keys(from?: Uint8Array, to?: Uint8Array): Generator<Uint8Array> {
     yield* this.transaction.keys(this, from, to);
@@ -315,7 +315,7 @@ export class LmdbSnapshot extends TreeSnapshot {
     try {
       return this.transaction.read(this.db, key) === undefined;
     } catch (error) {
-      throw pageFailure(this.name, error);
+      throw mapLmdbError(this.name, error);
     }
   }
 }

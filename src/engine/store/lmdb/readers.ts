@@ -30,7 +30,7 @@ type NativeStat = NativePages & {
   readonly free: NativePages;
 };
 
-export const pagesOf = (pages: NativePages): number =>
+export const totalPages = (pages: NativePages): number =>
   pages.treeBranchPageCount + pages.treeLeafPageCount + pages.overflowPages;
 
 export class LmdbReaders {
@@ -99,7 +99,8 @@ export class LmdbReaders {
     let pageBytes = 0;
     for (const [index, db] of this.databases.entries()) {
       const found = this.numbers(db);
-      livePages += pagesOf(found) + (index === 0 ? pagesOf(found.root) + pagesOf(found.free) : 0);
+      livePages +=
+        totalPages(found) + (index === 0 ? totalPages(found.root) + totalPages(found.free) : 0);
       usedPages = found.lastPageNumber + 1;
       pageBytes = found.pageSize;
     }

@@ -8,7 +8,9 @@ import { viewStored } from "../value.ts";
 import { isDamage } from "./audit.ts";
 import {
   BRANCH,
+  DB_RECORD_BYTES,
   DEPTH_MAX,
+  dbRecordAt,
   FLAGS_AT,
   keyEndOf,
   LEAF,
@@ -19,8 +21,6 @@ import {
   nodeOffset,
   PAGE_HEADER_BYTES,
   PageFile,
-  RECORD_BYTES,
-  recordAt,
   treeRootIn,
   u16,
   u48,
@@ -41,12 +41,12 @@ export function* intactRows(
     const metas = unlessUnreadable(() => file.metas()) ?? [];
     const table = metas
       .toSorted((a, b) => metaCommitId(b) - metaCommitId(a))
-      .map((meta) => [...reachable(file, treeRootIn(recordAt(meta, MAIN_DB_AT)).page)])
+      .map((meta) => [...reachable(file, treeRootIn(dbRecordAt(meta, MAIN_DB_AT)).page)])
       .find((rows) => rows.length > 0);
     // If the file has only one database, take it even if its name is damaged.
     const [, record] =
       table?.find(([key]) => table.length === 1 || equalBytes(key, utf8(`${name}\0`))) ?? [];
-    if (record?.length !== RECORD_BYTES) return;
+    if (record?.length !== DB_RECORD_BYTES) return;
     let last: Uint8Array = new Uint8Array(0);
     for (const [key, stored] of reachable(file, treeRootIn(record).page, from)) {
       if (compareBytes(key, from) < 0 || compareBytes(key, last) <= 0) continue;

@@ -25,11 +25,11 @@ import {
   type LmdbHandle,
   type LmdbRootHandle,
   LmdbSnapshot,
-  pageFailure,
+  mapLmdbError,
   type ReadTransaction,
   rawBytesOptions,
 } from "./read.ts";
-import { LmdbReaders, pagesOf, type WriterScope } from "./readers.ts";
+import { LmdbReaders, totalPages, type WriterScope } from "./readers.ts";
 import { type DatabaseWrite, encodeWrites } from "./write.ts";
 
 export type EnvironmentOptions = CommitOptions & {
@@ -156,7 +156,7 @@ function openAlone<Name extends string>(
     return new LmdbEnvironment(files, native, names, options).asStore();
   } catch (error) {
     void native.close().catch(() => {}); // the error of the open is the one to report
-    throw pageFailure(dir, error);
+    throw mapLmdbError(dir, error);
   }
 }
 
@@ -301,7 +301,7 @@ class LmdbEnvironment<Name extends string> {
     return {
       keyCount: found.entryCount,
       fileBytes: this.lock.fileBytes(),
-      liveBytes: pagesOf(found) * found.pageSize,
+      liveBytes: totalPages(found) * found.pageSize,
       openSnapshotCount,
     };
   }

@@ -118,7 +118,11 @@ function mustAllow(path: string, mode: number): void {
  * it is root's. Throws NOT_ALLOWED if it exists as a third user's, who could redirect what root writes
  * there.
  */
-export function becomeOwnerFor(dir: string, source: string, ...others: readonly string[]): void {
+export function becomeOwnerForCopy(
+  dir: string,
+  source: string,
+  ...others: readonly string[]
+): void {
   let at = dir;
   while (!existsSync(at)) at = dirname(at);
   const user = userOf(at);
