@@ -58,7 +58,7 @@ const simulated: Driver = async (handler, call, timeoutMs) => {
     }),
   );
   const operator = new SimMachine(world, null);
-  const task = call(transport.portsOf(operator), adminNodeOf(id), timeoutMs);
+  const task = call(transport.depsOf(operator), adminNodeOf(id), timeoutMs);
   const ended = operator.start("call", attempt(task));
   runFor(world, 2 * timeoutMs, () => ended.isDone);
   return ended.result();

@@ -160,7 +160,7 @@ test("every synchronisation mark is reached by a scenario", () => {
   const inSources = new Set(["sync.expired", "sync.drained"]);
   for (const file of new Bun.Glob("src/engine/sync/*.ts").scanSync(root))
     for (const [, name = ""] of readFileSync(join(root, file), "utf8").matchAll(
-      /mark\(\s*turn,\s+"((?:sync|hold)\.[a-z-]+)"/g,
+      /mark\(\s*ctx,\s+"((?:sync|hold)\.[a-z-]+)"/g,
     ))
       inSources.add(name);
   expect(inSources.size).toBeGreaterThan(50);
@@ -216,7 +216,7 @@ function marksInSources(): ReadonlySet<string> {
   const marks = new Set<string>();
   for (const file of new Bun.Glob("src/engine/paxos/*.ts").scanSync(root)) {
     const text = readFileSync(join(root, file), "utf8");
-    for (const [, name = ""] of text.matchAll(/mark\(\s*turn,\s+"(paxos\.[a-z-]+)"/g))
+    for (const [, name = ""] of text.matchAll(/mark\(\s*ctx,\s+"(paxos\.[a-z-]+)"/g))
       marks.add(name);
     const [, reasons = ""] = /export type Refusal =([^;]+);/.exec(text) ?? [];
     for (const [, reason = ""] of reasons.matchAll(/"([a-z-]+)"/g)) marks.add(`paxos.${reason}`);

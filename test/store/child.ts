@@ -128,7 +128,7 @@ const roles: Record<string, () => Promise<void>> = {
     await close();
   },
   /** Three writers of one store, as processes are: each finds room for its commit, and together they have too little. */
-  async checkNoRivalLeader() {
+  async rivals() {
     const rivals = [];
     for (let n = 0; n < 3; n++) rivals.push(await openEnvironment(dir, ["a"], { create: true }));
     for (let round = 0; round < 3; round++) {

@@ -196,6 +196,6 @@ export const guardMutants: readonly Mutant[] = [
   {
     name: "paxos.own-link-deposes",
     test: ["sync/own-link", "keeps its holds"],
-    edits: [["its holds. if («peer === state.config.self»)", "false"]],
+    edits: [["if («peer === state.config.self») return;", "false"]],
   },
 ];

@@ -77,7 +77,7 @@ export const paxosMutants: readonly Mutant[] = [
       [
         "paxos/acceptor",
         "state.accepted.set(entry.version, entry);",
-        '$& state.first = require("./trim.ts").firstIn(entry.ops) ?? state.first;',
+        '$& state.first = require("./trim.ts").firstVersionIn(entry.ops) ?? state.first;',
       ],
     ],
   },

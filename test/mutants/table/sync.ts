@@ -103,7 +103,7 @@ export const syncMutants: readonly Mutant[] = [
     edits: [
       [
         '«enterRequester(state, "replaying");» replayNext',
-        '$& if (cursor.position < cursor.version) state.requester.cursor = { ...cursor, position: cursor.version, positionHash: require("../store/versions.ts").hashAt(require("../store/versions.ts").replicatedOf(ctx.snap), cursor.version) ?? cursor.positionHash };',
+        '$& if (cursor.position < cursor.version) state.requester.cursor = { ...cursor, position: cursor.version, positionHash: require("../store/versions.ts").chainHashAt(require("../store/versions.ts").replicatedOf(ctx.snap), cursor.version) ?? cursor.positionHash };',
       ],
     ],
   },

@@ -32,7 +32,7 @@ export const volumeMutants: readonly Mutant[] = [
   {
     name: "volume.attach-without-sync",
     area: "volume",
-    edits: [["answer reports. «yield* until((done) => open.store.journal.sync(done));»", ";"]],
+    edits: [["yield* until((done) => open.store.journal.sync(done));", ";"]],
   },
   {
     name: "volume.copy-stamp-now",

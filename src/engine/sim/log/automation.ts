@@ -105,7 +105,7 @@ export class LogAutomation {
   }
 
   logOf(node: RunningNode): RunningLog {
-    const admin = this.operations.transport.portsOf(node);
+    const admin = this.operations.transport.depsOf(node);
     const log = this.startedAt(node.self) ?? new RunningLog(node, admin, () => this.choresOf(node));
     this.logs.set(node.self, log);
     return log;

@@ -66,7 +66,7 @@ export class AdminTransport<Node extends SimMachine> {
     Object.assign(this.handlers, handlers);
   }
 
-  portsOf(from: SimMachine): AdminDeps {
+  depsOf(from: SimMachine): AdminDeps {
     const { timer, monotonicMs, timeMs } = from;
     const admin: AdminDeps["admin"] = (node, route, timeoutMs, ...[request]) =>
       this.call(from, node, route, { ...(request as AdminRequestParts | undefined), timeoutMs });

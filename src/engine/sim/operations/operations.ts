@@ -145,7 +145,7 @@ export class Operations {
   ): RunningCommand<T> {
     const { operator, transport, cluster } = this;
     return new RunningCommand((terminal) =>
-      operator.start(name, task({ ...transport.portsOf(operator), terminal, cluster, timeoutMs })),
+      operator.start(name, task({ ...transport.depsOf(operator), terminal, cluster, timeoutMs })),
     );
   }
 
