@@ -106,7 +106,7 @@ type Journal = RestoreJournal<{
   pages: number;
   pieces: number;
   audits: readonly RestartedAudit[];
-  /** The cluster's first version, once all but the volumes is written. */
+  /** The store version at which the restored cluster starts. It is set when only the volumes remain to be written. */
   version: number;
   [volume: `volume ${string}`]: VolumePosition;
 }>;

@@ -81,7 +81,7 @@ async function withMark(
   const isMixed = older.length > 0;
   if (isMixed)
     into.logLine(`warning: nodes of an earlier release serve ${saved.name} before it is complete`);
-  // A leader of release 0.2.0 cannot store the marker.
+  // A leader of release 0.2.0 cannot mark a volume as unfinished, so none is marked while such a node may lead.
   if (isMixed && (older.length === statuses.length || older.some((each) => inferRelease(each) < 3)))
     return { ...into, isMixed };
   const nodes = answers

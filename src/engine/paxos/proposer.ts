@@ -74,7 +74,7 @@ const AHEAD_COUNT_MAX = PENDING_WRITES_MAX / 2;
 const REST_MS = 1;
 /**
  * A COMMIT waits this long for a BEGIN to piggyback on: a client that writes sequentially sends its
- * next value by then. Under load the wait is BYSTANDER_MS.
+ * next value by then. Under load the wait is LAZY_COMMIT_MS.
  */
 const PIGGYBACK_MS = 5;
 export const NOTIFY_TIMER = "tell";

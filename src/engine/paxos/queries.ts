@@ -55,8 +55,8 @@ export const newestMap = ({ leading, map }: PaxosState): ClusterMap =>
   leading?.maps.at(-1)?.map ?? map;
 
 /**
- * The map in which to look up a peer: the newest, or the chosen one for a member that is being
- * removed, whose vote the removal may need.
+ * The cluster map in which to look up a peer, normally the newest. A member that is being removed is
+ * found in the last committed map, since its removal may need its vote.
  */
 export const mapForPeer = (state: PaxosState, peer: NodeId): ClusterMap =>
   findVoter(newestMap(state), peer) === null ? state.map : newestMap(state);

@@ -48,7 +48,7 @@ export type AuditVerdict = "passed" | "unfinished" | "tampered";
 
 export type AuditReport = DeepCounts & {
   readonly verdict: AuditVerdict;
-  /** The discrepancies found. If the audit has passed, the user has accepted them with --accept. */
+  /** The discrepancies found. They fail the audit unless the user accepts them with --accept. */
   readonly findings: readonly AuditFinding[];
   /** The code that accepts these findings. Null if there are none, or the audit did not finish. */
   readonly acceptCode: string | null;

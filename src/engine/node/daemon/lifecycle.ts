@@ -34,7 +34,7 @@ export class Lifecycle {
     this.closers.push(closer);
   }
 
-  /** Aborts a start during which the node began to stop: closes what was opened since, and throws any halt error. */
+  /** Ends a startup that a shutdown interrupted. It closes what is still open, and throws if the node has halted. */
   async endEarly(): Promise<void> {
     await this.closing;
     await this.closeAll();

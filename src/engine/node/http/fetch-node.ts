@@ -72,8 +72,8 @@ let ownName: Promise<string | null> | null = null;
 
 /**
  * Makes this process's requests use a node's TLS files and tokens, unless the environment overrides
- * them. With `isWatched`, the files are reread only after the next call, since the caller validates
- * changes.
+ * them. With `isWatched`, the files stay cached until this function is called again, since the caller
+ * validates changes.
  */
 export function useClusterAccess(access: ClusterAccess, { isWatched = false } = {}): void {
   cluster = access;

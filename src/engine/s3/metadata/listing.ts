@@ -24,7 +24,7 @@ export type ListQuery = {
   /** The version or upload of the key `marker` after which the page begins, or null to skip that whole key. */
   readonly stampMarker: number | null;
   readonly countMax: number;
-  /** The page ends early once it has cost this much. */
+  /** The page ends early at this cost of reading and encoding. A tiny entry costs 1. */
   readonly costMax?: number;
 };
 

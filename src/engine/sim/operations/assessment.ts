@@ -36,7 +36,7 @@ export const NODE_DOWN_TEXT = "it does not run";
 export const assessWorld = (operations: Operations): Assessment =>
   atOnce(fetchAssessment(operations.operator, sourcesOf(operations)));
 
-/** The findings of `cairn doctor`, without those of NOT_SIMULATED. */
+/** The findings of `cairn doctor`, without those of SKIPPED_CHECKS. */
 export function findingsOfWorld(operations: Operations): DoctorFinding[] {
   const surveyed = atOnce(surveyNodes(operations.operator, sourcesOf(operations)));
   return findingsIn(runDoctorChecks(surveyed)).filter(

@@ -1,6 +1,6 @@
 /**
- * The commands that a world of whole nodes runs as the program does: the same task, on the operator's
- * machine. A refusal is the command's own error.
+ * The REPL verbs for operator commands, such as `node drain`. Each runs the real command's task on a
+ * simulated workstation, and so fails with the same errors.
  */
 
 import { EngineError } from "../../base/errors.ts";

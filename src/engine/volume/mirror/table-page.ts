@@ -111,7 +111,7 @@ export function verifyEntrySums(number: number, { words, slots }: TablePage): vo
   }
 }
 
-/** Computes an entry's check. It covers the block number and is never 0, so a zeroed sector does not read as holes. */
+/** Computes an entry's checksum. It covers the block number and is never 0, so a zeroed sector counts as damage. */
 function checkOf(words: Uint32Array, index: number, pageNumber: number): number {
   let hash = pageNumber * PAGE_BLOCKS + index + 1;
   for (let at = index * ENTRY_WORDS; at < (index + 1) * ENTRY_WORDS; at++) {

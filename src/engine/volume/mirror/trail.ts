@@ -65,7 +65,7 @@ export class TxnTrail {
   resynced: Stamp = NO_STAMP;
   private readonly limits: VolumeLimits;
   private epoch = 0; // the trail covers the transactions of this epoch only
-  private readonly parts = new Map<number, Part>(); // keyed by `seq / PART_TXNS`, rounded down
+  private readonly parts = new Map<number, Part>(); // keyed by `seq / TXNS_PER_DIGEST`, rounded down
   private bytes = 0; // the window cost of all transactions in `parts`
   /** The number of the oldest batch of transaction hashes that is still kept in full. */
   private firstKept = 0;

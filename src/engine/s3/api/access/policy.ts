@@ -113,7 +113,7 @@ class Parser {
     if (![...actions].some(applies)) throw malformedPolicy(NO_RESOURCE);
     const principals = principalsOf(Principal);
     const conditions = this.conditions(Condition);
-    // ListBuckets covers many buckets, and does not fetch the agreed time.
+    // ListBuckets does not fetch the cluster's time, so it could not evaluate such a condition.
     if (actions.has("ListAllMyBuckets") && conditions.some(({ needsTime }) => needsTime))
       throw malformedPolicy("s3:ListAllMyBuckets cannot have a condition on time.");
     return {
