@@ -59,8 +59,8 @@ test.skipIf(!hasStrace || !canSyncFileSystem(tmpdir()))(
     const ids = [1, 2, 3, 4].map((at) => chunkIdOf(1, at));
     const calls = await callsOf(`files.canSyncAtOnce = () => true; // however busy the machine is
       const drafts = ${JSON.stringify(ids)}.map((id) => chunks.stage(id));
-      chunks.ports.monotonicMs = () => 0;
-      chunks.ports.timer = () => () => {};
+      chunks.deps.monotonicMs = () => 0;
+      chunks.deps.timer = () => () => {};
       await Promise.all(drafts.map((draft) => toPromise(draft.seal(0, new Uint8Array(100_000)))));`);
     const flush = ["syncfs DIR/chunks", "fsync DIR/chunks"];
     const inChunks = calls.filter((call) => call.includes("chunks"));

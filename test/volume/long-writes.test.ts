@@ -28,7 +28,11 @@ function newOwner() {
   const peers = [1, 2].map(() => ({ holds: true, roomBytes: 1_024 * MIB }));
   const fill = (share) => {
     while (window.fits(share, LONG_BYTES))
-      window.add({ kind: DATA, first: 0, count: DATA_BLOCKS_MAX, body }, share, 0);
+      window.add(
+        { seq: window.newest + 1, kind: DATA, first: 0, count: DATA_BLOCKS_MAX, body },
+        share,
+        0,
+      );
   };
   return { window, peers, fill, writes: new OwnerWrites({ host, window, peers }, {}) };
 }
