@@ -38,8 +38,12 @@ afterAll(async () => {
 
 /** The file has the bit flipped while `work` runs. */
 function flipped<T>(at: number, bit: number, work: () => T): T {
+  return overwritten(at, (whole[at] as number) ^ (1 << bit), work);
+}
+
+function overwritten<T>(at: number, byte: number, work: () => T): T {
   const file = openSync(path, "r+");
-  writeSync(file, Uint8Array.of((whole[at] as number) ^ (1 << bit)), 0, 1, at);
+  writeSync(file, Uint8Array.of(byte), 0, 1, at);
   try {
     return work();
   } finally {
@@ -134,6 +138,18 @@ test("a flip in LMDB's own structure is found by the audit, or changes no row", 
     }
   }
   expect(found.size).toBe(6);
+});
+
+test("the audit finds a flipped sign bit in the last entry of a free list's row", () => {
+  const lists = spans.filter(({ kind, from, to }) => kind === "free" && to - from > 8);
+  expect(lists).not.toBeEmpty();
+  for (const { from } of lists)
+    expect(flipped(from + 8 * whole.readUInt32LE(from) + 7, 7, isFound)).toBe(true);
+});
+
+test("the audit finds a free list's row whose commit number has become zero", () => {
+  const { from } = spans.find(({ kind }) => kind === "free") as Span;
+  expect(overwritten(from, 0, isFound)).toBe(true);
 });
 
 test("a damaged name is refused at the open, and no empty database is made in its place", async () => {

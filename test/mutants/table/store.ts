@@ -23,6 +23,16 @@ export const storeMutants: readonly Mutant[] = [
     edits: [["treeDelRange(next, op.key, op.end)", "treeDel($&, op.end)"]],
   },
   {
+    name: "store.free-length-unchecked",
+    test: ["store/lmdb-damage", "a flipped sign bit"],
+    edits: [["if («-first > this.lastPage»)", "false"]],
+  },
+  {
+    name: "store.free-commit-unchecked",
+    test: ["store/lmdb-damage", "has become zero"],
+    edits: [["u64(key, 0) === 0", "false"]],
+  },
+  {
     name: "store.half-batch",
     test: ["store/memory", "every operation of a batch is applied"],
     edits: [["store/memory", "for (const op of «batch»)", "batch.slice(0, 1)"]],

@@ -305,12 +305,16 @@ class Audit {
       this.file.damaged(u64(leaf, 0), "it has a wrong row of the free list");
     const key = lmdbNodeKey(leaf, node);
     if (key.length !== 8 || u64(key, 0) > metaCommitId(this.meta)) throw wrong();
+    // LMDB fails every commit that reaches a row of commit 0.
+    if (u64(key, 0) === 0) throw wrong();
     this.checkNode(leaf, node);
     const list = this.file.valueOf(leaf, node, Number.POSITIVE_INFINITY);
     const entry = (i: number): number => u32(list, 8 * i) + (u32(list, 8 * i + 4) | 0) * 2 ** 32;
     if (list.length < 8 || 8 * (u64(list, 0) + 1) > list.length) throw wrong();
     for (let i = 1, count = u64(list, 0); i <= count; i++) {
       const first = entry(i);
+      // LMDB also takes a negative last entry for a length, and would hand out pages beyond the file.
+      if (-first > this.lastPage) throw wrong();
       if (first > 0) this.claim(first, 1);
       else if (first < 0 && i < count) this.claim(entry(++i), -first);
     }
