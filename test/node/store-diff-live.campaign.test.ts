@@ -165,7 +165,7 @@ test("rows that were changed, removed or added outside Paxos are found, with the
   const dir = live.ready.nodes[2]?.dir ?? "";
   // written without it: what the further side changed since is left out
   const added = await put("behind its back", "x");
-  await put("busy/1", "later");
+  await live.stored(0, await put("busy/1", "later"));
   const behind = await live.bench.run("store", "diff", "a", dir, "--at", String(removed), "--json");
   expect([behind.status, JSON.parse(behind.stdout)]).toMatchObject([
     0,
