@@ -146,7 +146,7 @@ describe("seeds", () => {
   test("every Paxos mark is reached by a scenario or these seeds, and no unknown mark is", () => {
     const met = new Set([
       ...runs.flatMap(({ marks }) => [...marks.keys()]),
-      ...marksOfStories("paxos"),
+      ...marksOfScenarios("paxos"),
     ]);
     const inSources = marksInSources();
     expect(inSources.size).toBeGreaterThan(30);
@@ -156,7 +156,7 @@ describe("seeds", () => {
 });
 
 test("every synchronisation mark is reached by a scenario", () => {
-  const met = marksOfStories("sync");
+  const met = marksOfScenarios("sync");
   const inSources = new Set(["sync.expired", "sync.drained"]);
   for (const file of new Bun.Glob("src/engine/sync/*.ts").scanSync(root))
     for (const [, name = ""] of readFileSync(join(root, file), "utf8").matchAll(
@@ -189,7 +189,7 @@ const WITHOUT_SCENARIO: readonly string[] = [
   "sync.throttled",
 ];
 
-function marksOfStories(folder: string): ReadonlySet<string> {
+function marksOfScenarios(folder: string): ReadonlySet<string> {
   const met = new Set<string>();
   for (const file of new Bun.Glob(`fixtures/scenarios/${folder}/*.txt`).scanSync(root)) {
     const scenario = new Scenario(areas);
@@ -211,14 +211,14 @@ const BY_TESTS: readonly string[] = [
   "paxos.unheard",
 ];
 
-/** `mark(turn, "paxos.name"` and every reason of a refusal. */
+/** `mark(ctx, "paxos.name"` and every reason of a refusal. */
 function marksInSources(): ReadonlySet<string> {
   const marks = new Set<string>();
   for (const file of new Bun.Glob("src/engine/paxos/*.ts").scanSync(root)) {
     const text = readFileSync(join(root, file), "utf8");
     for (const [, name = ""] of text.matchAll(/mark\(\s*ctx,\s+"(paxos\.[a-z-]+)"/g))
       marks.add(name);
-    const [, reasons = ""] = /export type Refusal =([^;]+);/.exec(text) ?? [];
+    const [, reasons = ""] = /export type PaxosRefusal =([^;]+);/.exec(text) ?? [];
     for (const [, reason = ""] of reasons.matchAll(/"([a-z-]+)"/g)) marks.add(`paxos.${reason}`);
   }
   return marks;
