@@ -1,7 +1,10 @@
-/** An owner stops at a misuse of its window or its map. */
+/** A node stops at a misuse of an owner's window or map, or of a mirror's journal. */
 import { expect, test } from "bun:test";
+import { immediateTask } from "../../src/engine/host/task.ts";
 import { BufferPool } from "../../src/engine/volume/buffer-pool.ts";
 import { VOLUME_LIMITS, type VolumeHost } from "../../src/engine/volume/host.ts";
+import { Checkpointer } from "../../src/engine/volume/mirror/checkpoint.ts";
+import { BlockStore } from "../../src/engine/volume/mirror/store.ts";
 import type { OwnerState } from "../../src/engine/volume/owner/state.ts";
 import { swapMap } from "../../src/engine/volume/owner/swap.ts";
 import { Window, type WindowShare } from "../../src/engine/volume/owner/window.ts";
@@ -42,4 +45,16 @@ test("a window detects leaked bytes when it becomes empty", () => {
 test("an owner proposes no map while another is in flight", () => {
   const owner = { proposed: { version: 2 } } as OwnerState;
   expect(() => swapMap(owner, {}).next()).toThrow("one change of its map at a time");
+});
+
+test("a checkpoint moves nothing if the journal settles without a sync", () => {
+  const journal = { end: 2, synced: 1, settle: () => immediateTask(() => true) };
+  const store = { journal, trail: { encode: () => new Uint8Array() } };
+  const checkpointer = new Checkpointer(store as never, {} as never);
+  expect(() => checkpointer.run().next()).toThrow("only durable records");
+});
+
+test("a mirror does not go back to an earlier epoch", () => {
+  const store = { position: { epoch: 2 } } as BlockStore;
+  expect(() => BlockStore.prototype.setPosition.call(store, { epoch: 1 })).toThrow("never falls");
 });
