@@ -14,7 +14,7 @@ import { checkTreeIs } from "../test/release/tested-commit.ts";
 import { checkVerbs } from "../test/release/verbs.ts";
 
 /** The commit of 0.5.0. */
-const LAST_RELEASE = "217e55bb33070a86615d30245fae4bdc4b48c8c3";
+const LAST_RELEASE = "4e1f874c217dff32fa7cab475b77e036c5b7a250";
 const CACHE = process.env["XDG_CACHE_HOME"] ?? join(homedir(), ".cache");
 const TREE = join(CACHE, "cairn-ci", `release-${LAST_RELEASE}`);
 const BINARY = join(TREE, "dist", "cairn");
