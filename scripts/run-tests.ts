@@ -1,11 +1,12 @@
 /**
  * `npm test`: runs the build, and then the linter, the type checker, the dead-code check and the tests, even if another
- * step fails. Failures are repeated at the end. The last line is always `N passed, N failed` (and `, N skipped`), where
- * each check counts as one test. The exit status is 0 only if nothing failed.
+ * step fails. It prints a line for each file, and failures in full, which are repeated at the end. The last line is
+ * always `N passed, N failed` (and `, N skipped`), where each check counts as one test. The exit status is 0 only if
+ * nothing failed.
  *
  * `--tier ci` adds `*.long.test.ts` and `*.ci.test.ts`. `--tier campaign` runs only `*.campaign.test.ts`.
- * `--forbid-skips` makes a skipped test a failure, and `--record-times` keeps what each file took. Other arguments
- * select test files by substring; of the checks only the build then runs.
+ * `--forbid-skips` makes a skipped test a failure, `--record-times` keeps what each file took, and `--verbose` prints
+ * every test. Other arguments select test files by substring; of the checks only the build then runs.
  *
  * Tests of real nodes wait much of the time. The checks and the files that call `onlyComputes` run beside them at a
  * low priority, and use the time that is left over. Once the others have ended, the rest run at the usual priority.
@@ -13,6 +14,7 @@
 import { readFileSync } from "node:fs";
 import { availableParallelism } from "node:os";
 import { parseArgs } from "node:util";
+import { reportText } from "./tests/report.ts";
 import { type Counts, type How, type Outcome, runCommand, runFile } from "./tests/run-file.ts";
 import { COMPUTING_SETTINGS, SHORT_RUN_SETTINGS } from "./tests/runtime.ts";
 import { costText, recordedTimes, recordTimes } from "./tests/times.ts";
@@ -47,6 +49,7 @@ const { values, positionals } = parseArgs({
     tier: { type: "string", default: "quick" },
     "forbid-skips": { type: "boolean", default: false },
     "record-times": { type: "boolean", default: false },
+    verbose: { type: "boolean", default: false },
   },
   allowPositionals: true,
 });
@@ -137,6 +140,5 @@ function report(name: string, outcome: Outcome): void {
   for (const count of ["passed", "failed", "skipped"] as const) total[count] += outcome[count];
   failures.push(...outcome.failures);
   times.set(name, outcome);
-  const took = `${name} took ${outcome.seconds.toFixed(1)} s, and ${outcome.cpuSeconds.toFixed(1)} s of CPU time`;
-  process.stderr.write(`\n${outcome.output.trimEnd()}\n${took}\n`);
+  process.stderr.write(reportText(name, outcome, values.verbose));
 }

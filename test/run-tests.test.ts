@@ -7,10 +7,12 @@ import { join } from "node:path";
 import { emptyFolder } from "./cli/run-cairn.ts";
 
 const RUNNER = join(import.meta.dir, "../scripts/run-tests.ts");
+const TIMES_FILE = "fixtures/test-times.txt";
 const HEAD = 'import { expect, test } from "bun:test";\n';
 const COMPUTES = `${HEAD}import { getPriority } from "node:os";\nconst onlyComputes = () => {};\nonlyComputes();\n`;
 const files: Readonly<Record<string, string>> = {
   "scripts/build-binary/build.ts": "",
+  [TIMES_FILE]: "0.4 0.3 test/bad.test.ts\n9 9 test/gone.test.ts\n",
   "test/good.test.ts": `${HEAD}test("a", () => {}); test("b", () => {});`,
   "test/bad.test.ts": `${HEAD}test("c", () => expect(1).toBe(2)); test("d", () => {});`,
   "test/left.test.ts": `${HEAD}test.skip("e", () => {}); test.todo("f"); test("g", () => {});`,
@@ -24,21 +26,26 @@ const files: Readonly<Record<string, string>> = {
     beforeAll(() => { shared = Bun.spawn(["sleep", "600"]); });
     describe("m", () => test("n (o)", () => new Promise(() => {}), 1));
     test("p", async () => { shared.kill("SIGKILL"); await shared.exited; expect(shared.signalCode).toBe("SIGKILL"); });`,
+  "test/talks.test.ts": `${HEAD}test("r", () => console.error("chatter\\nnote: mind this"));`,
+  "test/wordy.test.ts": `${HEAD}test("s", () => { for (let n = 0; n < 200; n++) console.error("line " + n); expect(1).toBe(2); }); test("t", () => {});`,
   "test/rare.campaign.test.ts": `${HEAD}test("q", () => {});`,
   "test/deep/slow.ci.test.ts": `${HEAD}test("j", () => expect(process.env["CAIRN_TIER"]).toBe("ci"));`,
 };
 
-async function run(...words: string[]): Promise<string> {
+type Ran = { readonly verdict: string; readonly printed: string; readonly recorded: string };
+
+async function run(...words: string[]): Promise<Ran> {
   await using folder = await emptyFolder();
   for (const [name, text] of Object.entries(files)) await Bun.write(join(folder.path, name), text);
   const child = Bun.spawn([process.execPath, RUNNER, ...words], {
     cwd: folder.path,
     stdin: "ignore",
     stdout: "pipe",
-    stderr: "ignore",
+    stderr: "pipe",
   });
-  const lines = (await child.stdout.text()).trimEnd().split("\n");
-  return `${lines.at(-1)} = ${await child.exited}`;
+  const [stdout, printed] = await Promise.all([child.stdout.text(), child.stderr.text()]);
+  const verdict = `${stdout.trimEnd().split("\n").at(-1)} = ${await child.exited}`;
+  return { verdict, printed, recorded: await Bun.file(join(folder.path, TIMES_FILE)).text() };
 }
 
 // The build is the first of those that passed.
@@ -63,4 +70,27 @@ const cases: readonly (readonly [readonly string[], string])[] = [
   [["nothing"], "1 passed, 1 failed = 1"],
 ];
 for (const [words, expected] of cases)
-  test(words.join(" "), async () => expect(await run(...words)).toBe(expected));
+  test(words.join(" "), async () => expect((await run(...words)).verdict).toBe(expected));
+
+test("a file that passes gets one line, and its skips and notes", async () => {
+  const { printed } = await run("good", "left", "talks");
+  expect(printed).toMatch(/^ok +[\d.]+ s +[\d.]+ s CPU {2}test\/good\.test\.ts: 2 passed$/m);
+  expect(printed).toContain("(skip) e");
+  expect(printed).toContain("note: mind this");
+  expect(printed).not.toMatch(/\(pass\)|chatter/);
+  expect((await run("talks", "--verbose")).printed).toMatch(/chatter[\s\S]*\(pass\) r/);
+});
+
+test("a failure is printed in full, without the tests that passed beside it", async () => {
+  const { printed } = await run("wordy");
+  expect(printed).toMatch(/^FAIL .* test\/wordy\.test\.ts: 1 passed, 1 failed$/m);
+  expect(printed).toMatch(/line 0\n[\s\S]*line 199\n[\s\S]*Expected: 2[\s\S]*\(fail\) s/);
+  expect(printed).not.toContain("(pass)");
+});
+
+test("--record-times records the quickest files too, and keeps those that did not run", async () => {
+  const { recorded } = await run("good", "--record-times");
+  expect(recorded).toMatch(/^ +[\d.]+ +[\d.]+ test\/good\.test\.ts$/m);
+  expect(recorded).toContain("   0.4    0.3 test/bad.test.ts\n");
+  expect(recorded).not.toContain("gone");
+});

@@ -4,17 +4,15 @@ import type { Outcome } from "./run-file.ts";
 
 const TIMES_FILE = "fixtures/test-times.txt";
 const HEADER =
-  "# The seconds and the CPU seconds of each slow file of tests, on two cores.\n" +
+  "# The seconds and the CPU seconds of each file of tests, on two cores.\n" +
   "# `npm test -- --record-times` writes the lines of the files that it runs.\n";
-/** A file that takes less is not listed. */
-const SECONDS_MIN = 5;
 const SHOWN_COUNT = 10;
 
 export type Times = ReadonlyMap<string, Pick<Outcome, "seconds" | "cpuSeconds">>;
 
 export function recordedTimes(): Times {
   const text = existsSync(TIMES_FILE) ? readFileSync(TIMES_FILE, "utf8") : "";
-  const lines = Array.from(text.matchAll(/^ *(\d+) +(\d+) (\S+)$/gm));
+  const lines = Array.from(text.matchAll(/^ *([\d.]+) +([\d.]+) (\S+)$/gm));
   return new Map(
     lines.map(([, seconds, cpuSeconds, file = ""]) => [
       file,
@@ -24,10 +22,8 @@ export function recordedTimes(): Times {
 }
 
 export function recordTimes(times: Times): void {
-  const slow = [...new Map([...recordedTimes(), ...times])].filter(
-    ([file, { seconds }]) => seconds >= SECONDS_MIN && existsSync(file),
-  );
-  writeFileSync(TIMES_FILE, HEADER + linesOf(new Map(slow)).join(""));
+  const files = [...new Map([...recordedTimes(), ...times])].filter(([file]) => existsSync(file));
+  writeFileSync(TIMES_FILE, HEADER + linesOf(new Map(files)).join(""));
 }
 
 export function costText(times: Times): string {
@@ -38,7 +34,7 @@ export function costText(times: Times): string {
 
 /** The most costly comes first. */
 function linesOf(times: Times): string[] {
-  const column = (seconds: number): string => seconds.toFixed(0).padStart(4);
+  const column = (seconds: number): string => seconds.toFixed(1).padStart(6);
   return [...times]
     .sort(([, a], [, b]) => b.cpuSeconds - a.cpuSeconds)
     .map(([file, { seconds, cpuSeconds }]) => `${column(seconds)} ${column(cpuSeconds)} ${file}\n`);
