@@ -12,9 +12,8 @@ import { runUpgrade } from "../test/node/rolling.ts";
 import { compareRequests } from "../test/release/requests.ts";
 import { checkTreeIs } from "../test/release/tested-commit.ts";
 import { checkVerbs } from "../test/release/verbs.ts";
+import { LAST_RELEASE } from "./last-release.ts";
 
-/** The commit of 0.5.0. */
-const LAST_RELEASE = "4e1f874c217dff32fa7cab475b77e036c5b7a250";
 const CACHE = process.env["XDG_CACHE_HOME"] ?? join(homedir(), ".cache");
 const TREE = join(CACHE, "cairn-ci", `release-${LAST_RELEASE}`);
 const BINARY = join(TREE, "dist", "cairn");

@@ -21,6 +21,8 @@ jobs:
       - uses: actions/checkout@v4.2.2
         with:
           persist-credentials: false
+          # Without the last release's commit, every deliberate bug would run.
+          fetch-depth: 0
       - uses: actions/setup-go@v5.5.0
         with:
           go-version: "1.26"
