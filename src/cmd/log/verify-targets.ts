@@ -43,10 +43,37 @@ export type VerifyTarget = {
   close(): Promise<void>;
 };
 
+export type OpenTarget = () => Promise<VerifyTarget>;
+
+/** Reads older heads from `own`, or else from the other copies, since a node that was down has missed some. */
+export const olderHeadSource = (own: LogSource, others: readonly OpenTarget[]): LogSource => ({
+  async read(path) {
+    const found = await own.read(path).catch((error: unknown) => {
+      if (others.length > 0 && error instanceof EngineError && error.code === "LOG_RANGE")
+        return null;
+      throw error;
+    });
+    if (found !== null) return found;
+    for (const open of others) {
+      const theirs = await readFrom(open, path).catch((error: unknown) => {
+        if (error instanceof EngineError) return null; // that copy's own check reports its faults
+        throw error;
+      });
+      if (theirs !== null) return theirs;
+    }
+    return null;
+  },
+});
+
+async function readFrom(open: OpenTarget, path: string): Promise<Uint8Array | null> {
+  const { source, close } = await open();
+  return await source.read(path).finally(close);
+}
+
 export async function findVerifyTargets(
   ctx: TargetContext,
   target: string | undefined,
-): Promise<readonly (() => Promise<VerifyTarget>)[]> {
+): Promise<readonly OpenTarget[]> {
   if (target === undefined) {
     const { addresses, unknown, vkey, cluster } = await openLogAccess(ctx, logAddresses);
     const cosigners = await knownCosigners(cluster);
@@ -72,7 +99,7 @@ export async function findVerifyTargets(
 }
 
 const nodeTargetOf =
-  (dir: string): (() => Promise<VerifyTarget>) =>
+  (dir: string): OpenTarget =>
   () =>
     nodeTarget(dir);
 const isFile = (path: string): Promise<boolean> =>

@@ -39,7 +39,12 @@ import {
   readProof,
   withFileNameInErrors,
 } from "./verify-input.ts";
-import { findVerifyTargets, type VerifyTarget } from "./verify-targets.ts";
+import {
+  findVerifyTargets,
+  type OpenTarget,
+  olderHeadSource,
+  type VerifyTarget,
+} from "./verify-targets.ts";
 
 const PROGRESS_MS = 2_000;
 
@@ -227,13 +232,17 @@ async function verifyLogs(ctx: VerifyContext, target: string | undefined): Promi
     ...(policy === undefined ? {} : { policy }),
   };
   const targets = await findVerifyTargets(ctx, target);
-  await checkEachCopy(ctx, targets, async (open) => verifyTarget(ctx, await open(), request));
+  await checkEachCopy(ctx, targets, async (open) => {
+    const others = targets.filter((each) => each !== open);
+    await verifyTarget(ctx, await open(), request, others);
+  });
 }
 
 async function verifyTarget(
   ctx: VerifyContext,
   target: VerifyTarget,
   request: VerifyRequest,
+  others: readonly OpenTarget[],
 ): Promise<void> {
   const startedMs = performance.now();
   let notedMs = startedMs;
@@ -244,7 +253,8 @@ async function verifyTarget(
   };
   try {
     const { newest, vkey } = await awaitCaughtUp(ctx, target, request);
-    const { note } = await headOfSize(target.source, { newest, vkey, size: ctx.options.size });
+    const heads = olderHeadSource(target.source, others);
+    const { note } = await headOfSize(heads, { newest, vkey, size: ctx.options.size });
     const old = request.old.map((each) => each.note);
     const report = await verifyLog(target.source, {
       ...request,
