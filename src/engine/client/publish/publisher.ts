@@ -6,12 +6,19 @@
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { EngineError, withSubject } from "../../base/errors.ts";
-import { PUBLISH_FILE, type PublishState } from "../../log/api/publish-state.ts";
+import {
+  LAST_PUBLISH_MS,
+  PUBLISH_FILE,
+  type PublishState,
+  shortCopyWarning,
+} from "../../log/api/publish-state.ts";
+import { isCount, mergeFilePath, parseLine } from "../../log/merge/files.ts";
 import type { NodeConfig } from "../../node/config/config.ts";
 import type { PublishTarget } from "../../node/config/publish-config.ts";
 import { mergeLine, recoveredLine } from "../../node/events/merge-lines.ts";
 import { type FileLock, lockFile } from "../../node/os/lock.ts";
 import { pause } from "../../node/os/pause.ts";
+import { readBytes, type SizeLimit } from "../../node/os/read-whole.ts";
 import { replaceFile } from "../../node/os/replace-file.ts";
 import { followCluster } from "../follow.ts";
 import { type LogAccess, openLogAccess } from "../log.ts";
@@ -24,17 +31,31 @@ const POLL_MS = 1_000;
 const RETRY_MS_MAX = 15_000;
 /** The timeout for one file, which may be as large as 16 MiB. */
 const REQUEST_MS = 30_000;
+const STH_LIMIT: SizeLimit = { of: "a signed head", bytesMax: 256 * 1_024 };
 
 type LineLogger = (text: string) => void;
 
-/** Publishes in the background until it is closed. */
-export function startPublisher(node: NodeConfig, logLine: LineLogger): AsyncDisposable {
-  const stop = new AbortController();
-  const running = new Publisher(node, logLine, stop.signal).keepCurrent();
+/**
+ * Publishes in the background until it is closed. Closing publishes once more, for at most `lastMs`,
+ * and warns of each target that stays short. So close it only after the last signature.
+ */
+export function startPublisher(
+  node: NodeConfig,
+  logLine: LineLogger,
+  lastMs: number = LAST_PUBLISH_MS,
+): AsyncDisposable {
+  const closing = new AbortController();
+  const cutOff = new AbortController();
+  const publisher = new Publisher(node, logLine, cutOff.signal);
+  const running = publisher.keepCurrent(closing.signal);
   return {
-    [Symbol.asyncDispose]: () => {
-      stop.abort();
-      return running;
+    async [Symbol.asyncDispose]() {
+      closing.abort();
+      await Promise.race([running, pause(lastMs, cutOff.signal)]);
+      cutOff.abort();
+      // The warning comes first, since a call on a stalled disk cannot be cut off.
+      await publisher.warnOfShortCopies();
+      await running;
     },
   };
 }
@@ -66,17 +87,33 @@ class Publisher {
       this.states.set(name, { target: name, size: null, error: null });
   }
 
-  async keepCurrent(): Promise<void> {
+  async keepCurrent(closing: AbortSignal): Promise<void> {
     const { targets } = this.node.publish;
     if (targets.length === 0) return rm(this.file, { force: true }).catch(() => {});
-    for (; !this.signal.aborted; await pause(POLL_MS, this.signal)) {
+    for (let isLast = false; !isLast; await pause(POLL_MS, closing)) {
+      isLast = closing.aborted;
       // A lock file that cannot be made, on a full disk for example, must not end the merge.
       await using lock = await this.lock().catch(() => null);
       if (lock === null) continue;
       await this.save();
       // If the directory cannot be read, each attempt reports that.
       using _pinned = await followCluster(this.node.dir).catch(() => null);
-      await Promise.all(targets.map((target) => this.follow(target)));
+      await Promise.all(targets.map((target) => this.follow(target, closing)));
+      return;
+    }
+  }
+
+  /** Compares the targets with the head that this node signed last, which a stopped frontend may have served. */
+  async warnOfShortCopies(): Promise<void> {
+    if (this.states.size === 0) return;
+    const { dir, merge } = this.node;
+    const sth = await readBytes(join(dir, mergeFilePath(merge, "sth")), STH_LIMIT).catch(
+      () => null,
+    );
+    const signedSize = sth && parseLine(sth)?.["size"];
+    for (const state of this.states.values()) {
+      const warning = isCount(signedSize) ? shortCopyWarning(state, signedSize) : null;
+      if (warning !== null) this.logLine(mergeLine("publish", warning));
     }
   }
 
@@ -103,11 +140,13 @@ class Publisher {
     });
   }
 
-  private async follow(target: PublishTarget): Promise<void> {
+  private async follow(target: PublishTarget, closing: AbortSignal): Promise<void> {
     let failedMs: number | null = null;
-    for (let waitMs = POLL_MS; !this.signal.aborted; await pause(waitMs, this.signal)) {
+    for (let waitMs = POLL_MS; !this.signal.aborted; await pause(waitMs, closing)) {
+      // An attempt that began before the close may have read an older head, so one more follows it.
+      const isLast = closing.aborted;
       const failure = await this.attempt(target);
-      if (this.signal.aborted) return;
+      if (isLast || this.signal.aborted) return;
       const nowMs = performance.now();
       if (failure !== null && failedMs === null)
         this.logLine(mergeLine("publish", `${failure.code}: ${failure.message}`));

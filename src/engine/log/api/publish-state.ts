@@ -5,6 +5,8 @@
 import type { Snapshot } from "../../base/effects.ts";
 
 export const PUBLISH_FILE = "publish.json";
+/** How long a merge loop that is ending may go on publishing. No successor signs meanwhile. */
+export const LAST_PUBLISH_MS = 3_000;
 const FILE_BYTES_MAX = 256 * 1_024;
 
 export type PublishState = {
@@ -14,6 +16,17 @@ export type PublishState = {
   /** Why the last attempt to publish to this target failed. */
   readonly error: { readonly code: string; readonly message: string } | null;
 };
+
+/** The warning for a target that lacks signed entries when its publisher ends, or null. */
+export function shortCopyWarning(
+  { target, size, error }: PublishState,
+  signedSize: number,
+): string | null {
+  if ((size ?? 0) >= signedSize) return null;
+  const has = size === null ? "is not known to have" : `has only ${size} of`;
+  const cause = error === null ? "" : ` (${error.code}: ${error.message})`;
+  return `${target} ${has} the ${signedSize} signed entries${cause}; run \`cairn log publish\` before you restore with --log-from`;
+}
 
 /** The state of each publishing target. The list is empty if the file is missing or unreadable. */
 export function readPublishStates(snap: Snapshot, folder: string): PublishState[] {

@@ -6,6 +6,7 @@
 
 import { isHintLine } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { LAST_PUBLISH_MS } from "../../log/api/publish-state.ts";
 import { describeFailure } from "../driver.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { logMergeLine } from "../events/merge-lines.ts";
@@ -17,7 +18,7 @@ const RESTART_MAX_MS = 10_000;
 /** After the merge loop has run for this long, its restart backoff is reset. */
 const HEALTHY_MS = 30_000;
 /** How long the merge loop gets to exit before it is killed. Its steps later resume from their files. */
-const CLOSE_MS = 5_000;
+const CLOSE_MS = 5_000 + LAST_PUBLISH_MS;
 
 export type MergeChild = {
   /** Hints that this storage node has new entries. Dropped if no loop is running. */
