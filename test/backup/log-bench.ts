@@ -8,6 +8,7 @@ import type { Manifest } from "../../src/engine/backup/repository/manifest.ts";
 import type { OpenBackup } from "../../src/engine/backup/repository/repository.ts";
 import { restoreCluster } from "../../src/engine/backup/restore-cluster.ts";
 import { fromUtf8, joinBytes } from "../../src/engine/base/bytes.ts";
+import { EngineError } from "../../src/engine/base/errors.ts";
 import { signCheckpoint } from "../../src/engine/log/format/checkpoint.ts";
 import { encodeBundle } from "../../src/engine/log/format/entry.ts";
 import { leafHashes, merkleRoot } from "../../src/engine/log/format/merkle.ts";
@@ -42,10 +43,14 @@ export async function publish(dir: string, entries: Entries): Promise<void> {
   await Bun.write(join(dir, "checkpoint"), noteOf(entries));
 }
 
-/** Without entries, the backup is from before the log's first checkpoint. */
-export async function backupOf(entries: Entries, master?: Master): Promise<OpenBackup> {
+/** Without entries, the backup is from before the log's first checkpoint. It shares the blobs of `after`. */
+export async function backupOf(
+  entries: Entries,
+  master?: Master,
+  after?: OpenBackup,
+): Promise<OpenBackup> {
   const keys = new RepositoryKeys(new Uint8Array(32));
-  const blobs = await BlobStore.open(new MemoryTarget(), keys);
+  const blobs = after?.blobs ?? (await BlobStore.open(new MemoryTarget(), keys));
   const listOf = async (all: Entries) =>
     writeBlobList(blobs, await Array.fromAsync(all, (each) => blobs.putContent(each)));
   const rows = Array.from(master?.storedRows() ?? [], ({ key, value }) => ({
@@ -73,28 +78,45 @@ export async function backupOf(entries: Entries, master?: Master): Promise<OpenB
     skipped: [],
   };
   await blobs.flush();
-  return { number: 1, manifest, blobs, keys };
+  return { number: (after?.number ?? 0) + 1, manifest, blobs, keys };
 }
 
 type Options = Parameters<typeof planLogRestore>[0]["options"];
 
-export async function planned(manifest: Manifest, options: Options) {
+/** A backup after the chosen one. Null stands for one whose manifest is damaged. */
+type Later = readonly (Manifest | null)[];
+
+export async function planned(backup: OpenBackup, options: Options, later: Later = []) {
+  const all = [backup.manifest, ...later];
+  const repository = {
+    numbers: all.map((_, at) => at + 1),
+    manifest: async (number: number) =>
+      all[number - 1] ??
+      Promise.reject(new EngineError("BACKUP_DAMAGED", "its manifest is damaged")),
+  };
   const notes: string[] = [];
   const logLine = (text: string): void => void notes.push(text);
   const { signal } = new AbortController();
   return {
-    ...(await planLogRestore({ timeoutMs: 60_000, logLine, signal, options }, manifest)),
+    ...(await planLogRestore({ timeoutMs: 60_000, logLine, signal, options }, backup, repository)),
     notes,
     logLine,
   };
 }
 
 /** Restores two nodes. */
-export async function restore(backup: OpenBackup, dir: string, options: Options) {
-  const plan = await planned(backup.manifest, options);
+export async function restore(
+  backup: OpenBackup,
+  dir: string,
+  options: Options,
+  later: Later = [],
+) {
+  const plan = await planned(backup, options, later);
+  const chosen = { ...backup, manifest: { ...backup.manifest, log: plan.log } };
+  const log = { newOrigin: options["new-log"], hasNewerLog: plan.logBackup !== backup.number };
   const fixed = { nodeCount: 2, hosts: undefined, timeoutMs: 60_000, progress: () => () => {} };
   return {
     ...plan,
-    ...(await restoreCluster(backup, { ...plan, ...fixed, dir, newOrigin: options["new-log"] })),
+    ...(await restoreCluster(chosen, { ...plan, ...fixed, ...log, dir })),
   };
 }

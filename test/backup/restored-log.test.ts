@@ -4,6 +4,9 @@ import { mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { mustBeNewOrigin } from "../../src/engine/backup/log-key.ts";
+import { readBlobList, writeBlobList } from "../../src/engine/backup/repository/lists.ts";
+import type { Manifest } from "../../src/engine/backup/repository/manifest.ts";
+import type { OpenBackup } from "../../src/engine/backup/repository/repository.ts";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import type { AuditReport } from "../../src/engine/client/audit/run.ts";
 import { createLogTrust } from "../../src/engine/client/audit/trust.ts";
@@ -128,7 +131,7 @@ test.each(["the same", "another"])(
 
 test("a copy that is being written is read at its first checkpoint, and its growth is noticed", async () => {
   await publish(copy, history(12));
-  const { published } = await planned((await backupOf(history(8))).manifest, {
+  const { published } = await planned(await backupOf(history(8)), {
     "log-from": `dir:${copy}`,
   });
   expect(await published?.hasGrown()).toBe(false);
@@ -150,12 +153,13 @@ test("a witness that has seen more, has another history or refuses is named", as
         : new Response(`${seen.length}\n`, { status: 409 });
     },
   });
-  const { manifest } = await backupOf(history(8));
+  const backup = await backupOf(history(8));
   const told = async (
     options = {},
     policy = `witness w ${vkeyOf("w", 4, LOG_KEY.publicKey)} ${server.url}\nquorum w\n`,
   ) => {
-    const { notes, outlook } = await planned({ ...manifest, witnessPolicy: btoa(policy) }, options);
+    const manifest = { ...backup.manifest, witnessPolicy: btoa(policy) };
+    const { notes, outlook } = await planned({ ...backup, manifest }, options);
     return [...notes, outlook].join(" ");
   };
   await publish(copy, history(12));
@@ -223,6 +227,77 @@ test("a bucket that lost a record uses no number twice, and an audit names only 
   expect(objectsIn(report)).toEqual(["gone lost"]);
   await operator.audit({ saved, acceptCode: report.acceptCode! });
   expect(restartedAudits).toEqual([{ bucket: "docs", auditId: (await operator.audit()).saved.id }]);
+});
+
+/** The manifest of a backup that was made after `first`, in the same repository. */
+const laterOf = async (first: OpenBackup, entries: Uint8Array[]): Promise<Manifest> =>
+  (await backupOf(entries, undefined, first)).manifest;
+
+test.each([
+  [0, 3],
+  [3, 37],
+  [256, 257],
+  [300, 800],
+])("an older backup of %d entries gets the %d of the newest", async (saved, newest) => {
+  const backup = await backupOf(history(saved));
+  const later = [await laterOf(backup, history(saved + 1)), await laterOf(backup, history(newest))];
+  const { logBackup, lostEntries, notes } = await restore(backup, dir, {}, later);
+  await expectLog(history(newest));
+  expect([logBackup, lostEntries]).toEqual([3, null]);
+  expect(notes[0]).toStartWith(`the log comes from backup 3, which has ${newest - saved} more`);
+});
+
+test("a later backup that is damaged, forked or of another log is passed over, and the fork is measured", async () => {
+  const backup = await backupOf(history(300));
+  const usable = await laterOf(backup, history(310));
+  const longest = await laterOf(backup, history(600));
+  const withLog = (changes: object): Manifest => ({
+    ...longest,
+    log: { ...longest.log, ...changes },
+  });
+  const ids = await Array.fromAsync(readBlobList(backup.blobs, longest.log.list));
+  const lacking = await writeBlobList(backup.blobs, ids.with(2, "0".repeat(32)));
+  const cases: [Manifest | null, string, number | null][] = [
+    [await laterOf(backup, history(600, 7)), "another history than backup 1", 290],
+    [await laterOf(backup, history(600, 299)), "another history than backup 1", 290],
+    [withLog({ list: lacking }), "is not used", 290],
+    [withLog({ key: SECRET.toHex() }), "another log", null],
+    [null, "its manifest is damaged", null],
+  ];
+  for (const [newest, warning, lostEntries] of cases) {
+    const plan = await planned(backup, {}, [usable, newest]);
+    expect(plan).toMatchObject({ logBackup: 2, size: 310, lostEntries });
+    expect(plan.notes[0]).toContain(warning);
+    expect(plan.outlook).toContain(lostEntries === null ? "may fork" : "will fork by 290 entries");
+  }
+});
+
+test("a later backup is not used if it adds nothing, contradicts the copy, or the log is a new one", async () => {
+  const backup = await backupOf(history(3));
+  const later = [await laterOf(backup, history(37))];
+  const sizeWith = async (options: object, all = later): Promise<number[]> => {
+    const { logBackup, size } = await planned(backup, options, all);
+    return [logBackup, size];
+  };
+  expect(await sizeWith({}, [await laterOf(backup, history(2))])).toEqual([1, 3]);
+  expect(await sizeWith({ "new-log": "example.org/second" })).toEqual([1, 3]);
+  for (const [entries, expected] of [
+    [history(7), [2, 37]],
+    [history(40), [2, 40]],
+    [history(7, 5), [1, 7]],
+    [history(40, 5), [1, 40]],
+  ] as const) {
+    await publish(copy, entries);
+    expect(await sizeWith({ "log-from": copy })).toEqual([...expected]);
+  }
+});
+
+test("a bucket that lacks records of a later backup's log gets a new audit", async () => {
+  const { operator, backup } = await afterLossOf("lost");
+  const later = [await laterOf(backup, operator.entries)];
+  expect((await restore(backup, dir, {}, later)).restartedAudits).toMatchObject([
+    { bucket: "docs" },
+  ]);
 });
 
 test("a plain restore restarts no audit", async () => {

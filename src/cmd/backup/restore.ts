@@ -192,9 +192,11 @@ async function restoreAll(ctx: Restoring): Promise<void> {
   const { manifest } = backup;
   const newest = manifest.log.seed === undefined ? await repository.newestIntact(logLine) : null;
   if (newOrigin !== undefined) mustBeNewOrigin(newOrigin, manifest.log);
+  const plan = await planLogRestore(ctx, backup, repository);
+  const { published, size, lostEntries, witnesses, outlook, logBackup } = plan;
+  const planned = { ...backup, manifest: { ...manifest, log: plan.log } };
   const log =
-    newOrigin === undefined ? withSigningKey(backup, { given, newest, allowsNew }) : manifest.log;
-  const { published, size, lostEntries, witnesses, outlook } = await planLogRestore(ctx, manifest);
+    newOrigin === undefined ? withSigningKey(planned, { given, newest, allowsNew }) : plan.log;
   const restored = await restoreCluster(
     { ...backup, manifest: { ...manifest, log } },
     {
@@ -203,6 +205,7 @@ async function restoreAll(ctx: Restoring): Promise<void> {
       hosts,
       placed,
       published,
+      hasNewerLog: logBackup !== backup.number,
       newOrigin,
       timeoutMs,
       logLine,
@@ -212,7 +215,14 @@ async function restoreAll(ctx: Restoring): Promise<void> {
   const summary = summarizeBackup(backup.number, backup.manifest);
   const nodes = restored.nodes.map(({ id, peer, dir }) => ({ id, host: peer.host, dir }));
   const { vkey, restartedAudits } = restored;
-  const logFacts = { vkey, lostEntries, restoredLogSize: size, witnesses, restartedAudits };
+  const logFacts = {
+    vkey,
+    lostEntries,
+    restoredLogSize: size,
+    logBackup,
+    witnesses,
+    restartedAudits,
+  };
   await ctx.answer(
     { ...summary, firstVersion: restored.version, nodes, ...logFacts },
     `restored backup ${backup.number} of ${summary.time.slice(0, 19)}Z: ${backupSummaryText(summary)}\n${formatTable([["NODE", "HOST", "FOLDER"], ...nodes.map(Object.values)])}`,

@@ -1,6 +1,6 @@
 /**
- * The log in `cairn backup restore`: opens the copy of --log-from, queries the witnesses, and reports
- * whether the log will fork (docs/reference/backup-rules.md).
+ * The log in `cairn backup restore`: opens the copy of --log-from, picks the backup to take the log
+ * from, queries the witnesses, and reports whether the log will fork (docs/reference/backup-rules.md).
  */
 import { resolve } from "node:path";
 import { EngineError } from "../base/errors.ts";
@@ -18,8 +18,10 @@ import type { LogSource } from "../log/format/verify.ts";
 import { readBytes } from "../node/os/read-whole.ts";
 import { fileError } from "../node/os/write-file.ts";
 import { savedHead, vkeyIn } from "./log.ts";
+import { type BackupList, findNewestLog, type NewestLog } from "./newer-log.ts";
 import { openPublishedLog, type PublishedLog } from "./published-log.ts";
 import type { Manifest } from "./repository/manifest.ts";
+import type { OpenBackup } from "./repository/repository.ts";
 
 const CHECKPOINT_LIMIT = { of: "a checkpoint", bytesMax: 64 * 1_024 };
 const REFUSAL_ADVICE =
@@ -31,10 +33,13 @@ type Restoring = TargetOptions & {
 };
 
 export type LogRestorePlan = {
+  /** The saved log to restore, and the number of the backup that has it. */
+  readonly log: Manifest["log"];
+  readonly logBackup: number;
   readonly published: PublishedLog | undefined;
   /** The size from which the restored log goes on. */
   readonly size: number;
-  /** How many entries the --checkpoint file covers beyond the restored log's size. Null without that option. */
+  /** How many entries --checkpoint or an unusable later backup has beyond `size`. Null without either. */
   readonly lostEntries: number | null;
   readonly witnesses: readonly { readonly name: string; readonly size: number | null }[];
   /** A sentence that says whether the log will fork. */
@@ -42,13 +47,22 @@ export type LogRestorePlan = {
 };
 
 /** Plans the log's restore before any write. Throws if the copy or the checkpoint belongs to another log. */
-export async function planLogRestore(ctx: Restoring, manifest: Manifest): Promise<LogRestorePlan> {
+export async function planLogRestore(
+  ctx: Restoring,
+  backup: OpenBackup,
+  repository: BackupList,
+): Promise<LogRestorePlan> {
   const { "log-from": from, checkpoint: file } = ctx.options;
-  const { log } = manifest;
-  const vkey = vkeyIn(log);
+  const { manifest } = backup;
+  const vkey = vkeyIn(manifest.log);
   const given = file === undefined ? null : verifyCheckpoint(await readNote(file), vkey);
   let published =
     from === undefined ? undefined : await openPublishedLog(sourceAt(ctx, from), vkey);
+  const {
+    log,
+    number: logBackup,
+    unusableSize,
+  } = await chooseLog(ctx, backup, repository, published);
   const note = published && published.head.size >= log.size ? published.note : log.checkpoint;
   const options = {
     waitMs: ctx.timeoutMs,
@@ -79,7 +93,8 @@ export async function planLogRestore(ctx: Restoring, manifest: Manifest): Promis
       ctx.logLine(`warning: the witness ${each.name} could not be asked: ${each.problem}`);
   }
 
-  const lostEntries = given && Math.max(0, given.size - size);
+  const signedSize = Math.max(size, given?.size ?? 0, unusableSize);
+  const lostEntries = given === null && signedSize === size ? null : signedSize - size;
   const witnessedSize = Math.max(0, ...testimonies.map((each) => each.size ?? 0));
   const isKept = isCurrent && !lostEntries && !isDoubted;
   const outlook = isKept
@@ -89,7 +104,23 @@ export async function planLogRestore(ctx: Restoring, manifest: Manifest): Promis
         witnessedSize > size + (lostEntries ?? 0) ? witnessedSize - size : lostEntries,
       );
   const witnesses = testimonies.map(({ name, size }) => ({ name, size }));
-  return { published, size, lostEntries, witnesses, outlook };
+  return { log, logBackup, published, size, lostEntries, witnesses, outlook };
+}
+
+/** A new log cannot fork the old one, so it keeps to the entries of the chosen backup. */
+async function chooseLog(
+  { options, logLine }: Restoring,
+  backup: OpenBackup,
+  repository: BackupList,
+  published: PublishedLog | undefined,
+): Promise<NewestLog> {
+  const { number, manifest } = backup;
+  if (options["new-log"] !== undefined) return { number, log: manifest.log, unusableSize: 0 };
+  const newest = await findNewestLog(backup, repository, published, logLine);
+  const more = pluralized(newest.log.size - manifest.log.size, "more entry", "more entries");
+  if (newest.number !== number)
+    logLine(`the log comes from backup ${newest.number}, which has ${more} than backup ${number}`);
+  return newest;
 }
 
 function sourceAt(ctx: Restoring, from: string): LogSource {

@@ -92,6 +92,8 @@ export type RestoreOptions = {
   readonly placed?: readonly NodeEndpoints[] | undefined;
   /** The published copy of the log from --log-from. Unless shorter, it was checked against the backup's checkpoint. */
   readonly published?: PublishedLog | undefined;
+  /** Whether the manifest's log was taken from a later backup, so that buckets may lack its records. */
+  readonly hasNewerLog?: boolean;
   /** Makes the log a new one, with this origin and a random key. */
   readonly newOrigin?: string | undefined;
   readonly timeoutMs: number;
@@ -266,7 +268,7 @@ async function fillDisks(
   { blobs, manifest }: OpenBackup,
   nodes: readonly NodeConfig[],
   { work, journal }: Building,
-  { progress, logLine, published, newOrigin }: RestoreOptions,
+  { progress, logLine, published, newOrigin, hasNewerLog = false }: RestoreOptions,
 ): Promise<number> {
   await using closers = new AsyncDisposableStack();
   const opened = [];
@@ -297,7 +299,7 @@ async function fillDisks(
   );
   const seed = readSeedFile(join(primary.dir, LOG_KEY_FILE));
   const logRows = await restoreLog(blobs, manifest, opened, { seed, published }, progress("log"));
-  const isPlain = published === undefined && newOrigin === undefined;
+  const isPlain = published === undefined && newOrigin === undefined && !hasNewerLog;
   const { ops, restarted } = isPlain
     ? { ops: [], restarted: [] }
     : await restartAudits(manifest, primary, progress("audits"));
