@@ -85,6 +85,28 @@ describe("each rule finds a planted mistake", () => {
       ["src/engine/s3/a.ts:5: s3 imports src/engine/log/merge/c.ts"],
     ],
     [
+      "tuning state in the core of Paxos",
+      [
+        main("../engine/paxos/core/a.ts"),
+        file(
+          "src/engine/paxos/core/a.ts",
+          'import "../ballot.ts";\nimport type { P } from "../state.ts";\n',
+        ),
+        file("src/engine/paxos/ballot.ts", ""),
+        file("src/engine/paxos/state.ts", ""),
+      ],
+      ["src/engine/paxos/core/a.ts:5: the core of Paxos imports src/engine/paxos/state.ts"],
+    ],
+    [
+      "a vote that is changed outside the core of Paxos",
+      [
+        main("../engine/paxos/a.ts", "../engine/paxos/core/b.ts"),
+        file("src/engine/paxos/a.ts", "votes.accepted.get(1);\nvotes.accepted.delete(1);\n"),
+        file("src/engine/paxos/core/b.ts", "votes.accepted.delete(1);\n"),
+      ],
+      ["src/engine/paxos/a.ts:5: changes votes or leases outside the core of Paxos"],
+    ],
+    [
       "a cycle",
       [
         main("../engine/log/a.ts"),

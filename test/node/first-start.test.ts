@@ -112,7 +112,8 @@ test("a restored disk with votes counts as prepared until it takes part in an el
   await using bench = await prepared();
   const { disk } = bench;
   const ballot = { round: 3, member: 2 };
-  const voteIn = (epoch: number) => putVote({ epoch, promised: { round: 1, member: 1 } });
+  const voteIn = (epoch: number) =>
+    putVote({ votes: { epoch, promised: { round: 1, member: 1 } } });
   const accepted = putAccepted({ version: 1, ballot, batch: new Uint8Array(0) });
   await disk.write({ db: "accepts", batch: [voteIn(4), accepted] });
   expect(diskStageOf(disk)).toBe("started");

@@ -210,7 +210,7 @@ describe("while a version is in flight", () => {
     ["much longer than before", [1, 1, 200], 32],
   ])("their wait follows the time in flight: %s", (_, times, waitMs) => {
     const bench = leader();
-    bench.state.leading!.shortestMs = null;
+    bench.state.leading!.pacing.shortestMs = null;
     for (const [at, tookMs] of times.entries()) {
       bench.request(CLIENT, put("k"));
       bench.storeAll();
@@ -240,7 +240,7 @@ test("a leader that accepts a newer ballot steps down, since its next proposal w
     batch,
     reached: 1,
   });
-  expect([bench.state.phase, bench.state.accepted.get(2)?.ballot]).toEqual([
+  expect([bench.state.phase, bench.state.votes.accepted.get(2)?.ballot]).toEqual([
     "looking",
     { round: 2, member: 2 },
   ]);
@@ -346,10 +346,11 @@ test("a write whose version is proposed again has an unknown outcome, since a si
     bench.storeAll();
   }
   expect(bench.answers.get(id)).toBeUndefined();
-  const { promised, last, lastHash } = bench.state;
+  const { last, lastHash } = bench.state;
+  const { promised } = bench.state.votes;
   bench.message(C, 0, {
     kind: "paxos.last",
-    ...scopeOf(C, bench.state.epoch),
+    ...scopeOf(C, bench.state.votes.epoch),
     ballot: promised,
     first: 1,
     last,
@@ -427,7 +428,7 @@ test("appended rows reach the store in small commits, while other rows wait to b
       member.storeAll();
       member.request(B, { kind: "paxos.commit", ...scope, reached: at + 1 });
       member.storeAll();
-      return member.state.applied;
+      return member.state.applying.applied;
     });
   };
   const rowCounts = [APPLY_APPENDED_COUNT, 1, 2, 2];
@@ -453,7 +454,7 @@ test("a backlog of many deletes reaches the store in several commits, and reads 
   while (member.storeNext()) {
     const { state, snap } = member;
     seen.push([
-      state.applied,
+      state.applying.applied,
       snap.get("replicated", kept)?.[0],
       viewAt({ state, snap }, 5).get(kept)?.value[0],
     ]);
@@ -474,7 +475,7 @@ test("slow writes share a commit if the last one was slow, and reach a fast stor
       member.fire(APPLY_TIMER);
       member.timeMs += storeMs;
       member.storeAll();
-      return member.state.applied;
+      return member.state.applying.applied;
     };
     let batch: Uint8Array | null = null;
     for (let version = 1; version <= 4; version++) {
@@ -487,7 +488,7 @@ test("slow writes share a commit if the last one was slow, and reach a fast stor
       member.request(B, { kind: "paxos.commit", ...scope, reached: version });
       wait(version === 1 ? commitMs : 0);
     }
-    const { applied } = member.state;
+    const { applied } = member.state.applying;
     wait();
     return [applied, wait()];
   };
@@ -498,7 +499,7 @@ test("slow writes share a commit if the last one was slow, and reach a fast stor
 test("a forwarded call counts as repeated even after its number is forgotten", () => {
   const member = replicaOn();
   const numbers = new Set(Array.from({ length: 36_863 }, (_, at) => 2 * at));
-  member.state.calls.set(B, [{ run: 1, numbers, forgottenUpTo: -1 }]);
+  member.state.clients.calls.set(B, [{ run: 1, numbers, forgottenUpTo: -1 }]);
   const isRepeated = (number: number): boolean => {
     const call = { ballot: { round: 1, member: 1 }, run: 1, number, from: B, body: utf8("") };
     member.marks.length = 0;
@@ -512,5 +513,5 @@ test("a forwarded call counts as repeated even after its number is forgotten", (
     false,
     true,
   ]);
-  expect(member.state.calls.get(B)?.[0]?.numbers.size).toBe(32_769);
+  expect(member.state.clients.calls.get(B)?.[0]?.numbers.size).toBe(32_769);
 });

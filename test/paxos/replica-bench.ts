@@ -51,7 +51,7 @@ export function replicaOn(
 
 /** Until everything that is known to be chosen is in the store. */
 export function applyAll(bench: ReplicaBench): void {
-  while (bench.state.applied < bench.state.last && bench.fire("apply")) bench.storeAll();
+  while (bench.state.applying.applied < bench.state.last && bench.fire("apply")) bench.storeAll();
 }
 
 /** A batch that says who made it, behind the one with this hash. */

@@ -108,7 +108,7 @@ test("a read on a member that cannot catch up with its leader is not reported as
   for (const { to, requestId, body } of bench.takeSent())
     if (body.kind === "paxos.version-req")
       bench.message(to, requestId, { kind: "paxos.version", ...scopeOf(B, 2), version: 5 });
-  expect(bench.state.due.map(({ onVersion }) => onVersion)).toEqual([5]);
+  expect(bench.state.clients.due.map(({ onVersion }) => onVersion)).toEqual([5]);
   for (let i = 0; i < 24; i++) {
     answerTo(bench, B, lease(1));
     bench.fire("sweep");
@@ -229,7 +229,7 @@ describe("numbers", () => {
       refusal(answerTo(bench, B, elect(far))),
       refusal(answerTo(bench, B, lease(far))),
     ]).toEqual(["epoch", "epoch", "epoch"]);
-    expect([bench.state.seen.round, bench.state.epoch]).toEqual([0, 0]);
+    expect([bench.state.votes.seen.round, bench.state.votes.epoch]).toEqual([0, 0]);
     expect(refusal(answerTo(bench, C, collect(2 ** 31)))).toBe("paxos.last");
   });
 });
@@ -254,9 +254,9 @@ describe("versions", () => {
     expect(bench.state.last).toBe(0);
     expect(bench.takeSent().map(({ body }) => body.kind)).toEqual(["paxos.recent-req"]);
     answerTo(bench, B, { kind: "paxos.commit", ...scopeOf(B), ballot: ballot(1), reached: 1 });
-    expect([bench.state.last, bench.state.applied]).toEqual([1, 0]); // visible at once, and in the store with what else comes
+    expect([bench.state.last, bench.state.applying.applied]).toEqual([1, 0]); // visible at once, and in the store with what else comes
     applyAll(bench);
-    expect([bench.state.last, bench.state.applied]).toEqual([1, 1]);
+    expect([bench.state.last, bench.state.applying.applied]).toEqual([1, 1]);
   });
 
   test("a fetched version that was learned in another way meanwhile is skipped", () => {
@@ -288,14 +288,14 @@ describe("versions", () => {
     answerTo(bench, B, begin(1, one));
     answerTo(bench, B, { kind: "paxos.commit", ...scopeOf(B), ballot: ballot(1), reached: 1 });
     const again = bench.request(B, begin(1, one, 7));
-    expect([bench.answers.get(again), bench.state.promised]).toEqual([undefined, ballot(7)]);
+    expect([bench.answers.get(again), bench.state.votes.promised]).toEqual([undefined, ballot(7)]);
     bench.storeAll();
     expect(bench.answers.get(again)).toMatchObject({
       kind: "paxos.accept",
       version: 1,
       ballot: ballot(7),
     });
-    const { promised, accepted } = replicaOn(bench.disk).state;
+    const { promised, accepted } = replicaOn(bench.disk).state.votes;
     expect([promised, accepted.get(1)?.ballot]).toEqual([ballot(7), ballot(7)]);
   });
 
@@ -352,7 +352,7 @@ describe("versions", () => {
     const bench = replicaOn();
     bench.cloning = false;
     for (let version = ACCEPTED_COUNT_MAX + 1; version > 0; version--)
-      bench.state.accepted.set(version, paxosEntry(version, ballot(1), one));
+      bench.state.votes.accepted.set(version, paxosEntry(version, ballot(1), one));
     const own = answerTo(bench, B, {
       kind: "paxos.return",
       ...scopeOf(B),
@@ -371,7 +371,7 @@ describe("versions", () => {
     let [batch, version] = [one, 1];
     for (; refusal(answerTo(bench, B, begin(version, batch))) === "paxos.accept"; version++)
       batch = batchOf(`v${version}`, batchHash(batch));
-    expect([version, bench.state.accepted.size, bench.marks.at(-1)]).toEqual([
+    expect([version, bench.state.votes.accepted.size, bench.marks.at(-1)]).toEqual([
       ACCEPTED_COUNT_MAX + 1,
       ACCEPTED_COUNT_MAX,
       "paxos.busy",
@@ -393,7 +393,7 @@ describe("versions", () => {
     expect(ACCEPTED_COUNT_MAX + 1 - taken).toBe(32); // left to leaders to come
     const last = answerTo(replicaOn(bench.disk), C, collect(5));
     expect(answers.decode(answers.encode(last as Answer))).toEqual(last as Answer);
-    bench.state.accepted.set(version, paxosEntry(version, ballot(1), batch)); // as a leader may, who takes all that it finds
+    bench.state.votes.accepted.set(version, paxosEntry(version, ballot(1), batch)); // as a leader may, who takes all that it finds
     expect(refusal(answerTo(bench, C, collect(5)))).toBe("behind");
   });
 
@@ -465,7 +465,7 @@ describe("versions", () => {
     ]).toEqual(["trimmed", "trimmed"]);
     bench.timeMs += 1_000;
     expect(refusal(answerTo(bench, C, collect(2)))).toBe("behind");
-    expect(bench.state.promised).toEqual(ballot(1)); // nobody is deposed for one that cannot lead
+    expect(bench.state.votes.promised).toEqual(ballot(1)); // nobody is deposed for one that cannot lead
   });
 
   test("an entry after one that found no space carries the promise, so applying it keeps the promise", () => {
@@ -480,7 +480,10 @@ describe("versions", () => {
     bench.fire("space");
     answerTo(bench, B, lease(1, 2, batchHash(two)));
     applyAll(bench);
-    expect([bench.state.applied, replicaOn(bench.disk).state.promised]).toEqual([2, ballot(1)]);
+    expect([bench.state.applying.applied, replicaOn(bench.disk).state.votes.promised]).toEqual([
+      2,
+      ballot(1),
+    ]);
   });
 
   test("a batch that does not decode is refused, and nothing is written", () => {
@@ -501,7 +504,7 @@ describe("versions", () => {
   test("a disk without a vote keeps its lease too, since the leader may count it under a newer map", () => {
     const bench = replicaOn(newDisk(), { ...config, birth: birthOf("z") });
     expect(answerTo(bench, B, lease(1))?.kind).toBe("paxos.lease-ack");
-    expect(bench.state.lease).toMatchObject({ leader: B, untilMs: bench.timeMs + 1_000 });
+    expect(bench.state.votes.lease).toMatchObject({ leader: B, untilMs: bench.timeMs + 1_000 });
   });
 
   test("a peer that was down at the start is asked what it remembers when it appears, until it answers", () => {
@@ -546,7 +549,7 @@ describe("versions", () => {
       true,
       "stranger",
     ]);
-    expect(bench.state.accepted.has(2)).toBe(false);
+    expect(bench.state.votes.accepted.has(2)).toBe(false);
     expect(replicaOn(bench.disk).state.isRegressed).toBe(true);
   });
 
@@ -575,7 +578,7 @@ describe("versions", () => {
     answerTo(bench, B, begin(1, one));
     const early = bench.request(B, lease(1, 1, batchHash(one)));
     const probed = bench.request(C, { kind: "paxos.probe", ...scopeOf(C) });
-    expect([bench.state.last, bench.state.applied]).toEqual([1, 0]);
+    expect([bench.state.last, bench.state.applying.applied]).toEqual([1, 0]);
     expect([bench.answers.get(early), bench.answers.get(probed)]).toMatchObject([
       { last: 0 },
       { last: 0, hash: ZERO_HASH },
@@ -700,11 +703,11 @@ describe("undecided requests", () => {
     const [call] = bench.takeSent();
     bench.fire("elect");
     bench.storeAll();
-    bench.message(B, 0, { kind: "paxos.ack", ...scopeOf(B, bench.state.epoch) });
+    bench.message(B, 0, { kind: "paxos.ack", ...scopeOf(B, bench.state.votes.epoch) });
     bench.fire("elect");
     bench.storeAll();
     const promised = {
-      ballot: bench.state.promised,
+      ballot: bench.state.votes.promised,
       first: 1,
       last: 0,
       hash: ZERO_HASH,
@@ -719,7 +722,7 @@ describe("undecided requests", () => {
       why: "not-leader",
       ...refusedBy,
     });
-    expect([bench.state.phase, bench.state.leader, bench.state.queue.length]).toEqual([
+    expect([bench.state.phase, bench.state.leader, bench.state.clients.queue.length]).toEqual([
       "leading",
       A,
       1,
@@ -762,7 +765,7 @@ describe("facts for the synchronisation", () => {
     expect(asked).toEqual(["paxos.probe", "paxos.probe", "paxos.return", "paxos.return"]);
     expect(replica.facts(clocks.monotonicMs)).toMatchObject({ phase: "looking", mustSync: null });
     replica.hold(7);
-    expect(replica.state.held).toBe(7);
+    expect(replica.state.applying.held).toBe(7);
   });
 
   test("a promise and votes that are being written while the store is replaced survive the replacement", () => {
@@ -773,14 +776,14 @@ describe("facts for the synchronisation", () => {
     beginSync(bench.state, services, clocks, bench.snap);
     endSync(bench.state, services, clocks, bench.snap);
     expect([
-      bench.state.promised,
+      bench.state.votes.promised,
       refusal(bench.answers.get(bench.request(B, begin(1, batchOf("other", null))))),
     ]).toEqual([ballot(5, 3), "busy"]);
     bench.storeAll();
     expect(bench.answers.get(accepted)).toMatchObject({ kind: "paxos.accept", version: 1 });
     expect([
       bench.state.isInDoubt,
-      bench.state.accepted.get(1)?.ballot,
+      bench.state.votes.accepted.get(1)?.ballot,
       refusal(answerTo(bench, B, begin(1, batchOf("other", null)))),
     ]).toEqual([false, ballot(5, 3), "promised"]);
   });
@@ -827,4 +830,45 @@ describe("facts for the synchronisation", () => {
     const probe = answerTo(bench, B, { kind: "paxos.probe", ...scopeOf(B) });
     expect(probe).toMatchObject({ kind: "paxos.probe-reply", synchronizing: true });
   });
+});
+
+test("a leader from a restored directory does not stop when a late peer returns what it proposed under a higher ballot", () => {
+  const bench = replicaOn();
+  bench.fire("elect");
+  bench.storeAll();
+  for (const peer of [B, C]) bench.message(peer, 0, { kind: "paxos.ack", ...scopeOf(peer, 1) });
+  bench.storeAll();
+  const own = ballot(1, 1);
+  const history = { first: 1, last: 0, hash: ZERO_HASH, accepted: [] };
+  bench.message(B, 0, { kind: "paxos.last", ...scopeOf(B, 2), ballot: own, ...history });
+  bench.storeAll();
+  for (const { to, requestId, body } of bench.takeSent())
+    if (to === B && body.kind === "paxos.lease")
+      bench.message(B, requestId, {
+        kind: "paxos.lease-ack",
+        ...scopeOf(B, 2),
+        ballot: own,
+        first: 1,
+        last: 0,
+      });
+  bench.message(B, 0, { kind: "paxos.accept", ...scopeOf(B, 2), ballot: own, version: 1 });
+
+  const entries = [{ version: 2, ballot: ballot(7, 1), batch: batchOf("before", ZERO_HASH) }];
+  bench.message(C, 0, {
+    kind: "paxos.own",
+    ...scopeOf(C, 2),
+    known: ballot(0, 0),
+    version: 0,
+    entries,
+  });
+  expect([bench.state.phase, bench.state.votes.promised]).toEqual(["leading", ballot(7, 1)]);
+
+  bench.request(CLIENT, {
+    kind: "kv.put",
+    key: utf8("k"),
+    value: utf8("v"),
+    ifMatch: null,
+    ifNoneMatch: false,
+  });
+  expect(bench.state.votes.accepted.get(2)?.ballot).toEqual(own);
 });

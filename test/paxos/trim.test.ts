@@ -5,8 +5,11 @@
 import { expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { CLIENT } from "../../src/engine/base/ids.ts";
+import { NO_BALLOT } from "../../src/engine/paxos/ballot.ts";
+import { openTerm } from "../../src/engine/paxos/core/collect.ts";
 import { APPLY_LAG_MAX } from "../../src/engine/paxos/history.ts";
-import type { LeaderState, PaxosState } from "../../src/engine/paxos/state.ts";
+import { type LeaderState, newLeaderState } from "../../src/engine/paxos/state/leader.ts";
+import type { PaxosState } from "../../src/engine/paxos/state.ts";
 import { trimFacts } from "../../src/engine/paxos/trim.ts";
 import { SINGLE_DELETES_MAX, versionsIn } from "../../src/engine/store/versions.ts";
 import { newDisk } from "../log/merge/core-bench.ts";
@@ -14,28 +17,27 @@ import { applyAll, config, replicaOn } from "./replica-bench.ts";
 
 const NOW = 1_000_000;
 const [B, C] = [2, 3];
+const HELD = new Map([B, C].map((number) => [number, NOW + 1]));
+
+type StateCase = Partial<Pick<PaxosState, "first" | "last"> & PaxosState["applying"]>;
+type LeaderCase = Partial<
+  Pick<LeaderState, "ownVersion" | "heldUntilMs"> & LeaderState["trimming"]
+>;
 
 function trimAt(
-  state: Partial<PaxosState>,
-  leading: Partial<LeaderState> = {},
+  { first = 1, last = 1_200, ...applying }: StateCase,
+  { ownVersion = 1, heldUntilMs = HELD, ...trimming }: LeaderCase = {},
   isAsked = false,
 ): unknown {
-  const held = new Map([B, C].map((number) => [number, NOW + 1]));
-  const leads = {
-    ownVersion: 1,
-    sinceMs: 0,
-    trimVersion: 0,
-    reached: new Map(),
-    heardAtVersion: new Map(),
-    heldUntilMs: held,
-    nearAtBytes: new Map(),
-    ...leading,
-  } as LeaderState;
-  const facts = trimFacts(
-    { ...replicaOn().state, first: 1, last: 1_200, applied: 1_200, ...state, leading: leads },
-    NOW,
-    isAsked,
+  const { state } = replicaOn();
+  const leading = newLeaderState(
+    { ...openTerm(state, NO_BALLOT, []), ownVersion, heldUntilMs },
+    0,
+    0,
   );
+  Object.assign(state.applying, { applied: 1_200 }, applying);
+  Object.assign(leading.trimming, trimming);
+  const facts = trimFacts({ ...state, first, last, leading }, NOW, isAsked);
   return facts === null ? null : [facts.next, facts.by];
 }
 
@@ -79,7 +81,7 @@ test("a new leader keeps everything for a silent member until it has chosen as m
 const MIB = 1_024 ** 2;
 const LONG = { last: 90_000, applied: 90_000, storeBytes: 400 * MIB };
 /** C left at version 200, when the leader had proposed 50 MiB. */
-const missing = (missedMiB: number): Partial<LeaderState> => ({
+const missing = (missedMiB: number): LeaderCase => ({
   reached: new Map([
     [B, LONG.last],
     [C, 200],
@@ -125,7 +127,7 @@ test("after a long hold the store is committed between trims, so that no single 
   const bench = replicaOn(newDisk(), { ...config, members: config.members.slice(0, 1) });
   bench.cloning = false;
   while (bench.state.phase !== "leading" && bench.fire("elect")) bench.storeAll();
-  bench.state.held = 1;
+  bench.state.applying.held = 1;
   const put = (): number =>
     bench.request(CLIENT, {
       kind: "kv.put",
@@ -136,12 +138,12 @@ test("after a long hold the store is committed between trims, so that no single 
     });
   for (; bench.state.last < 3 * SINGLE_DELETES_MAX; bench.storeAll()) put();
   applyAll(bench);
-  bench.state.held = null;
+  bench.state.applying.held = null;
   put();
   const erasedCounts: number[] = [];
   for (
     let first = 1;
-    bench.storeNext() || (bench.state.applied < bench.state.last && bench.fire("apply"));
+    bench.storeNext() || (bench.state.applying.applied < bench.state.last && bench.fire("apply"));
     first = versionsIn(bench.snap).first
   )
     erasedCounts.push(versionsIn(bench.snap).first - first);

@@ -46,7 +46,8 @@ function viewOver(
   layers: Partial<Record<"leaving" | "waiting", RowOverlay>> = {},
   read?: Read,
 ): View {
-  const state = { ...initialPaxos(config), ...layers };
+  const state = initialPaxos(config);
+  Object.assign(state.applying, layers);
   return viewAt({ state, snap: snapshotOf(tree, read) }, 0);
 }
 

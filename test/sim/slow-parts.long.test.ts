@@ -6,7 +6,7 @@ import { prng } from "../../src/engine/base/prng.ts";
 import { PendingRequests } from "../../src/engine/host/unanswered.ts";
 import { encodeBundle } from "../../src/engine/log/format/entry.ts";
 import { latchFile } from "../../src/engine/log/merge/files.ts";
-import { mayRead } from "../../src/engine/paxos/clients.ts";
+import { mayRead } from "../../src/engine/paxos/core/reads.ts";
 import { kvPutRequest, kvReadRequest } from "../../src/engine/sim/paxos/clients.ts";
 import { ReceiptProbe } from "../../src/engine/sim/rehearse/log.ts";
 import { linksTouching } from "../../src/engine/sim/scenario/slow-verb.ts";

@@ -71,6 +71,13 @@ const TOP = /^src\/(cmd|repl)\//;
 const WORLD = /^src\/(engine\/(node|client|backup|capture|page|console)|cmd|repl)\//;
 const BANNED_NAMES =
   /(?<![\w.])(Date\.now|new Date\(\)|Math\.random|setTimeout|setInterval|setImmediate|fetch\(|process\.(?:env|exit|exitCode|argv|execPath|hrtime|pid|stdout|stderr|stdin|cwd|chdir|kill|uptime|nextTick|memoryUsage|cpuUsage)\b|performance\.now|Bun\.(?:sleep|nanoseconds|serve|listen|connect|spawn|spawnSync|file|write|env)|crypto\.getRandomValues|randomBytes|randomUUID|console\.\w+)/g;
+const PAXOS_CORE = /^src\/engine\/paxos\/core\//;
+/** None of these files has or imports the state of pacing, applying or clients. */
+const FOR_PAXOS_CORE =
+  /^src\/engine\/(base\/(bytes|effects|ids|invariant)|store\/keys|wire\/messages|paxos\/(core\/[\w-]+|ballot|cluster-map|services\/(command|overlay)))\.ts$/;
+/** The compiler guards the core's other fields, but cannot keep a map or an entry from being changed. */
+const PAXOS_CORE_WRITE =
+  /\b(?:accepted|lasts|accepts|maps|leases|heldUntilMs)\.(?:set|delete|clear|push|shift)\(|\.stored = /g;
 const HEADER = /^\/\*\*\n( \*.*\n)+? \*\/\n/;
 const ANY_COMMENT = /^\/(\*\*|\/) \S|^\/\*\*\n/;
 const VAGUE_NAME = /(^|[/-])(utils?|helpers?|managers?|common|misc|shared)([-./]|$)/;
@@ -83,6 +90,7 @@ export function tidy(sources: readonly Source[]): Finding[] {
     ...cycles(imports),
     ...unreached(code, imports),
     ...droppedTasks(code),
+    ...paxosCoreImports(imports),
   ];
   for (const source of code)
     found.push(
@@ -90,6 +98,7 @@ export function tidy(sources: readonly Source[]): Finding[] {
       ...headers(source),
       ...defaultExports(source),
       ...testMarks(source),
+      ...paxosCoreWrites(source),
     );
   for (const source of sources) found.push(...fileNames(source), ...leftovers(source));
   return found.sort((a, b) => (a.path === b.path ? a.line - b.line : a.path < b.path ? -1 : 1));
@@ -179,6 +188,27 @@ function packageRule(
   return allowed.test(from.path)
     ? []
     : finding(`imports the package ${wanted}`, `only ${allowed.source} may`);
+}
+
+function paxosCoreImports(imports: readonly Import[]): Finding[] {
+  return imports
+    .filter(({ from, to }) => PAXOS_CORE.test(from.path) && !FOR_PAXOS_CORE.test(to ?? ""))
+    .map(({ from, line, wanted, to }) => ({
+      path: from.path,
+      line,
+      what: `the core of Paxos imports ${to ?? wanted}`,
+      remedy: "what decides a vote, a commit or a read sees only CoreState: pass a plain value in",
+    }));
+}
+
+function paxosCoreWrites({ path, text }: Source): Finding[] {
+  if (!path.startsWith("src/engine/paxos/") || PAXOS_CORE.test(path)) return [];
+  return Array.from(codeOnly(text).matchAll(PAXOS_CORE_WRITE), (match) => ({
+    path,
+    line: lineAt(text, match.index),
+    what: "changes votes or leases outside the core of Paxos",
+    remedy: "call a function of src/engine/paxos/core, which asserts the rule",
+  }));
 }
 
 function cycles(imports: readonly Import[]): Finding[] {

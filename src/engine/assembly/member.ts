@@ -8,9 +8,11 @@ import type { Core, Effect, Event, Snapshot } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { findVoter, isVoterDisk, majorityOf } from "../paxos/cluster-map.ts";
 import type { PaxosConfig } from "../paxos/config.ts";
+import { hasLeaseQuorum } from "../paxos/core/leases.ts";
+import { isLeaderReady } from "../paxos/core/reads.ts";
 import { commitP99Us } from "../paxos/gather.ts";
 import { setWatched } from "../paxos/paxos.ts";
-import { hasLeaseQuorum, isFirstTerm, isLeaderReady } from "../paxos/queries.ts";
+import { isFirstTerm } from "../paxos/queries.ts";
 import type { RegisterOwner } from "../paxos/services/log.ts";
 import type { PaxosState } from "../paxos/state.ts";
 import { lowestHeldVersion } from "../sync/hold.ts";
@@ -146,7 +148,7 @@ class Member {
     if (event.kind === "request" && event.body.kind === "paxos.lease" && event.body.leaseMs > 0)
       this.leaderP99Us = event.body.commitP99Us;
     setWatched(this.replica.state, this.options.isWatched?.() === true || waitsForStore(this.sync));
-    this.replica.state.roomBytes = this.options.roomBytes?.() ?? Number.POSITIVE_INFINITY;
+    this.replica.state.applying.roomBytes = this.options.roomBytes?.() ?? Number.POSITIVE_INFINITY;
     this.measureStore();
     const part = partForEvent(event, PARTS, partOf);
     const own = stripPartNumber(event, PARTS);
@@ -176,9 +178,10 @@ class Member {
   /** The store's size decides how much history a leader keeps. */
   private measureStore(): void {
     const { state } = this.replica;
-    if (state.leading === null || state.applied - this.measuredVersion < MEASURE_COUNT) return;
-    this.measuredVersion = state.applied;
-    state.storeBytes = this.options.views.stat().liveBytes;
+    if (state.leading === null || state.applying.applied - this.measuredVersion < MEASURE_COUNT)
+      return;
+    this.measuredVersion = state.applying.applied;
+    state.applying.storeBytes = this.options.views.stat().liveBytes;
   }
 
   private notify(
@@ -240,9 +243,9 @@ class Member {
       for (const effect of replica.endSync(event, snap))
         out[PAXOS].push(tagWithPart(effect, PAXOS, PARTS));
     const now = this.facts(event.monotonicMs);
-    if (!isSame(now, this.reported) || replica.state.applied !== this.reportedApplied) {
+    if (!isSame(now, this.reported) || replica.state.applying.applied !== this.reportedApplied) {
       this.reported = now;
-      this.reportedApplied = replica.state.applied;
+      this.reportedApplied = replica.state.applying.applied;
       this.notify({ kind: "sync.facts" }, event, snap, out);
     }
     replica.hold(lowestHeldVersion(sync, event.monotonicMs));

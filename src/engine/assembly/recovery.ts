@@ -23,12 +23,13 @@ import {
   type PaxosMember,
   putMap,
 } from "../paxos/cluster-map.ts";
-import { chainsTo, isOldCopy, paxosEntry, storedAccepted } from "../paxos/records.ts";
+import type { PaxosEntry } from "../paxos/core/state.ts";
+import { chainsTo } from "../paxos/core/votes.ts";
+import { isOldCopy, paxosEntry, storedAccepted } from "../paxos/records.ts";
 import { clusterService } from "../paxos/services/cluster.ts";
 import { addToOverlay, emptyOverlay, overlayOps } from "../paxos/services/overlay.ts";
 import { evaluate, formatOps } from "../paxos/services/services.ts";
 import { lookUpRow, type View } from "../paxos/services/view.ts";
-import type { PaxosEntry } from "../paxos/state.ts";
 import { trimVersions } from "../paxos/trim.ts";
 import { type VersionJump, versionJumpFrom } from "../paxos/version-jump.ts";
 import { gcHoldRow, rowKeys } from "../s3/metadata/schema.ts";

@@ -5,7 +5,9 @@
  */
 import type { PaxosMember } from "./cluster-map.ts";
 import { isFirstTerm } from "./queries.ts";
-import type { LeaderState, PaxosState } from "./state.ts";
+import type { ApplyingState } from "./state/applying.ts";
+import type { LeaderState } from "./state/leader.ts";
+import type { PaxosState } from "./state.ts";
 
 /** A store below this size syncs in a moment, so no extra history is kept for absent members. */
 const STORE_BYTES_MIN = 16 * 1_024 * 1_024;
@@ -13,7 +15,7 @@ const STORE_SHARE = 1 / 4;
 /** The share of free space for kept versions. With its history rows, a version takes about twice its size. */
 const FREE_SPACE_SHARE = 1 / 8;
 
-function budgetBytes({ storeBytes, roomBytes, peerFreeBytes: rooms }: PaxosState): number {
+function budgetBytes({ storeBytes, roomBytes, peerFreeBytes: rooms }: ApplyingState): number {
   if (storeBytes < STORE_BYTES_MIN) return 0;
   return Math.min(
     storeBytes * STORE_SHARE,
@@ -27,11 +29,12 @@ export function oldestKeptFor(
   leading: LeaderState,
   { number }: PaxosMember,
 ): number | null {
-  const budget = budgetBytes(state);
+  const budget = budgetBytes(state.applying);
   if (budget <= 0) return null;
-  const reached = leading.reached.get(number);
+  const reached = leading.trimming.reached.get(number);
   // A member that has never replied to this leader may need any version, until the first trim.
-  if (reached === undefined && (isFirstTerm(leading) || leading.trimVersion > 0)) return null;
+  if (reached === undefined && (isFirstTerm(leading) || leading.trimming.trimVersion > 0))
+    return null;
   const from = reached === undefined ? state.first : reached + 1;
   if (from < state.first) return null;
   return missedBytes(state, leading, number, from) <= budget ? from : null;
@@ -44,7 +47,8 @@ function missedBytes(
   member: number,
   from: number,
 ): number {
-  const { proposedBytes, ownVersion, nearAtBytes } = leading;
+  const { ownVersion } = leading;
+  const { proposedBytes, nearAtBytes } = leading.trimming;
   const nearAt = nearAtBytes.get(member);
   if (nearAt !== undefined) return proposedBytes - nearAt;
   return (proposedBytes * (last + 1 - from)) / Math.max(1, last + 1 - ownVersion);

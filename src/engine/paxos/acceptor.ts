@@ -2,7 +2,7 @@
  * The Paxos acceptor (docs/design/paxos.md). Each promise and accept is durable before its reply is
  * sent. It makes no promise while a lease that it granted may still be valid. It accepts nothing
  * below its promise, and no version whose predecessor it lacks. It reports every accepted value to
- * a collector.
+ * a collector. `core/votes.ts` has these rules, and this file the messages and the limits.
  */
 import { equalBytes } from "../base/bytes.ts";
 import { emitAnswer, halt } from "../base/effect-list.ts";
@@ -11,19 +11,24 @@ import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { type Ballot, ballotText, compareBallots, sameBallot } from "./ballot.ts";
 import { findVoter } from "./cluster-map.ts";
-import { envelope, refuse, writeVote } from "./effects.ts";
+import type { PaxosEntry } from "./core/state.ts";
+import { canVote, isUnknownDisk } from "./core/voters.ts";
 import {
-  becomeLooking,
-  isDiskBacklogged,
-  isUnknownDisk,
+  acceptEntry,
+  hasPredecessor,
+  isBelowPromise,
+  isPromiseUnstored,
   observeBallot,
-  whyAbstains,
-} from "./eligibility.ts";
+  promise,
+  raisePromise,
+} from "./core/votes.ts";
+import { envelope, refuse, writeVote } from "./effects.ts";
+import { becomeLooking, isDiskBacklogged, whyAbstains } from "./eligibility.ts";
 import { checkChainHash, commitUpTo, fetchFrom } from "./learner.ts";
-import { canVote, unappliedAt } from "./queries.ts";
-import { chainsTo, chosenHash, decodedEntry, putAccepted, putVote } from "./records.ts";
+import { unappliedAt } from "./queries.ts";
+import { chosenHash, decodedEntry, putAccepted, putVote } from "./records.ts";
 import { recordPeerAck } from "./remembered.ts";
-import type { PaxosEffect, PaxosEntry, PaxosState, StepContext } from "./state.ts";
+import type { PaxosEffect, PaxosState, StepContext } from "./state.ts";
 
 /** Limit on accepted but unapplied bytes: after a restart they must all fit in one LAST frame. */
 const ACCEPTED_BYTES_MAX = 12 * 1_024 * 1_024;
@@ -49,10 +54,10 @@ export function onCollect(
       "behind",
       `${from} has last ${body.last}, the first here is ${state.first}`,
     );
-  if (compareBallots(body.ballot, state.promised) < 0)
-    return refuse(ctx, id, "promised", `${ballotText(state.promised)} is promised`);
+  if (isBelowPromise(state, body.ballot))
+    return refuse(ctx, id, "promised", `${ballotText(state.votes.promised)} is promised`);
   // A former leader may hold more accepted versions than one LAST reply can carry.
-  if (state.accepted.has(Math.max(body.last, state.last) + ACCEPTED_COUNT_MAX + 1))
+  if (state.votes.accepted.has(Math.max(body.last, state.last) + ACCEPTED_COUNT_MAX + 1))
     return refuse(
       ctx,
       id,
@@ -61,22 +66,19 @@ export function onCollect(
     );
   if (!checkChainHash(ctx, from, body.last, body.hash)) return;
   becomeLooking(ctx);
-  state.promised = body.ballot;
+  const accepted = promise(state, body.ballot, body.last, ctx.monotonicMs);
   const asker = findVoter(state.map, from);
   if (asker !== null) recordPeerAck(state.memory, asker.number, body.birth, body.ballot, 0);
   writeVote(ctx, { kind: "vote", ballot: body.ballot }, [putVote(state)]);
-  emitAnswer(ctx, id, lastOf(ctx, body.ballot, body.last));
+  emitAnswer(ctx, id, lastOf(ctx, body.ballot, accepted));
 }
 
 /** Builds LAST, the reply to COLLECT: this member's accepted values and its newest chosen version. */
 function lastOf(
   { state, snap }: StepContext,
   ballot: Ballot,
-  askersLast: number,
+  accepted: readonly PaxosEntry[],
 ): AnswerOf<"paxos.last"> {
-  const accepted = [...state.accepted.values()]
-    .filter(({ version }) => version > askersLast)
-    .sort((a, b) => a.version - b.version);
   const { first, last } = state;
   const hash = chosenHash(state, snap, last) ?? state.lastHash;
   return {
@@ -110,19 +112,19 @@ export function onBegin(
       state.phase === "syncing" ? "synchronizing" : state.isInDoubt ? "busy" : "stranger",
       `version ${version} of ${from} is not accepted`,
     );
-  if (compareBallots(ballot, state.promised) < 0)
+  if (isBelowPromise(state, ballot))
     return refuse(
       ctx,
       id,
       "promised",
-      `${ballotText(state.promised)} is promised, version ${version} comes under ${ballotText(ballot)}`,
+      `${ballotText(state.votes.promised)} is promised, version ${version} comes under ${ballotText(ballot)}`,
     );
   commitUpTo(ctx, from, ballot, Math.min(body.reached, version - 1));
   const entry = decodedEntry(version, ballot, body.batch);
   if (entry === null)
     return refuse(ctx, id, "gap", `version ${version} of ${from} does not decode`);
   const isFollowed = state.phase === "following" && sameBallot(ballot, state.leaderBallot);
-  if (compareBallots(ballot, state.promised) > 0 && !isFollowed) becomeLooking(ctx);
+  if (compareBallots(ballot, state.votes.promised) > 0 && !isFollowed) becomeLooking(ctx);
   if (isDiskBacklogged(state))
     return refuse(ctx, id, "busy", `${state.writing.size} writes are on their way to disk`);
   if (version <= state.last) return onChosenBegin(ctx, id, from, entry);
@@ -136,8 +138,8 @@ export function onBegin(
  * Whether this entry is already being written. The leader resends until it is accepted, and a
  * stalled disk would otherwise queue a write for every resend, ahead of its vote.
  */
-function isBeingWritten({ accepted }: PaxosState, { version, ballot }: PaxosEntry): boolean {
-  const known = accepted.get(version);
+function isBeingWritten({ votes }: PaxosState, { version, ballot }: PaxosEntry): boolean {
+  const known = votes.accepted.get(version);
   return known !== undefined && !known.stored && sameBallot(known.ballot, ballot);
 }
 
@@ -162,9 +164,9 @@ function onChosenBegin(
       `version ${version} of ${from} is another than the one chosen here`,
     );
   // An ACCEPT implies a promise of its ballot, so record it as one.
-  if (compareBallots(ballot, state.promised) > 0) state.promised = ballot;
+  raisePromise(state, ballot);
   const waiting = unappliedAt(state, version);
-  const vote = compareBallots(ballot, state.storedPromise) > 0 ? [putVote(state)] : [];
+  const vote = isPromiseUnstored(state, ballot) ? [putVote(state)] : [];
   const rows = [...vote, ...(waiting === undefined ? [] : [putAccepted({ ...waiting, ballot })])];
   // The version is chosen, but reaches the store only with the next apply.
   if (rows.length > 0) writeVote(ctx, { kind: "vote", ballot }, rows);
@@ -172,7 +174,7 @@ function onChosenBegin(
 }
 
 /**
- * Version v + 1 is accepted only if v is known to be chosen or was accepted under the same ballot.
+ * Whether version v + 1 follows the v that this member has. If not, the BEGIN is refused.
  * A deposed leader may unknowingly build on another v. That proves a fork only if it claims that
  * its v is chosen.
  */
@@ -184,27 +186,21 @@ function fits(
   reached: number,
 ): boolean {
   const { state } = ctx;
+  if (hasPredecessor(state, entry)) return hasRoom(ctx, id, from, entry);
   if (entry.version === state.last + 1) {
-    if (chainsTo(entry, state.lastHash)) return hasRoom(ctx, id, from, entry);
     const text = `version ${entry.version} of ${from} does not follow the ${state.last} chosen here`;
     if (reached >= state.last) halt(ctx, "PAXOS_FORK", text);
     else refuse(ctx, id, "stale", text);
     return false;
   }
-  const before = state.accepted.get(entry.version - 1);
-  if (
-    before !== undefined &&
-    sameBallot(before.ballot, entry.ballot) &&
-    chainsTo(entry, before.hash)
-  )
-    return hasRoom(ctx, id, from, entry);
   refuse(ctx, id, "gap", `version ${entry.version} of ${from} comes before the one below it`);
-  if (before === undefined) fetchFrom(ctx, from);
+  if (!state.votes.accepted.has(entry.version - 1)) fetchFrom(ctx, from);
   return false;
 }
 
 function hasRoom(ctx: StepContext, id: number, from: NodeId, entry: PaxosEntry): boolean {
-  const { accepted, applied, unapplied, unappliedBytes } = ctx.state;
+  const { accepted } = ctx.state.votes;
+  const { applied, unapplied, unappliedBytes } = ctx.state.applying;
   const count = accepted.size + unapplied.length;
   let bytes = entry.batch.length + unappliedBytes;
   if (accepted.has(entry.version)) return true;
@@ -214,7 +210,7 @@ function hasRoom(ctx: StepContext, id: number, from: NodeId, entry: PaxosEntry):
     return true;
   refuse(ctx, id, "busy", `${count} versions above ${applied} are accepted and not applied`);
   // Fetching after the next store commit makes the leader resend at once, not at the next renewal.
-  ctx.state.fetchNext = from;
+  ctx.state.pacing.fetchNext = from;
   return false;
 }
 
@@ -231,31 +227,15 @@ export function accept(ctx: StepContext, entry: PaxosEntry, requested: number | 
           id: requested,
           body: { kind: "paxos.accept", cluster, epoch, birth, ballot, version },
         };
-  const known = state.accepted.get(entry.version);
-  if (compareBallots(entry.ballot, state.promised) > 0) state.promised = entry.ballot;
-  if (known?.stored && sameBallot(known.ballot, entry.ballot)) {
+  if (!acceptEntry(state, entry)) {
     if (reply !== null) out.push(reply); // our earlier reply was lost
     return;
   }
-  state.accepted.set(entry.version, entry);
   // Later writes may succeed after one is rejected for space, so each includes the promise until
   // that is known to be on disk.
-  const rows =
-    compareBallots(entry.ballot, state.storedPromise) > 0
-      ? [putVote(state), putAccepted(entry)]
-      : [putAccepted(entry)];
+  const rows = isPromiseUnstored(state, ballot)
+    ? [putVote(state), putAccepted(entry)]
+    : [putAccepted(entry)];
   writeVote(ctx, { kind: "accept", version, ballot, beginId: requested }, rows);
   if (reply !== null) out.push(reply);
-}
-
-/** Marks the entry as stored and returns it, unless it has been replaced since the write. */
-export function onAcceptStored(
-  { state }: StepContext,
-  version: number,
-  ballot: Ballot,
-): PaxosEntry | null {
-  const entry = state.accepted.get(version);
-  if (entry === undefined || !sameBallot(entry.ballot, ballot)) return null;
-  entry.stored = true;
-  return entry;
 }

@@ -6,8 +6,11 @@
  */
 import type { NodeId } from "../base/ids.ts";
 import { majorityOf } from "./cluster-map.ts";
-import { isLeaderReady, newestMap, otherVoters } from "./queries.ts";
-import type { LeaderState, PaxosState, StepContext } from "./state.ts";
+import { isLeaderReady } from "./core/reads.ts";
+import { newestMap } from "./core/voters.ts";
+import { otherVoters } from "./queries.ts";
+import type { LeaderState } from "./state/leader.ts";
+import type { PaxosState, StepContext } from "./state.ts";
 
 /** How often the leader sends COMMIT to bystanders: the followers that it does not ask to vote. */
 export const LAZY_COMMIT_MS = 25;
@@ -24,11 +27,11 @@ const BUSY_COUNT = 8;
 
 /** How long a version may be in flight before it is sent to all followers. */
 export const broadcastAfterMs = ({ applying }: PaxosState): number =>
-  applying === "asked" ? APPLYING_MS : LAZY_COMMIT_MS;
+  applying.stage === "asked" ? APPLYING_MS : LAZY_COMMIT_MS;
 
 /** Picks the followers that are spared from voting: those whose ACCEPT was least needed since the last renewal. */
 export function pickBystanders({ state, monotonicMs }: StepContext, leading: LeaderState): void {
-  const { awaitedCounts: helped, callers, bystanders } = leading;
+  const { awaitedCounts: helped, callers, bystanders } = leading.pacing;
   bystanders.clear();
   if (isLeaderReady(state) && Math.max(...helped.values()) >= BUSY_COUNT) {
     const others = otherVoters(state).map(({ id }) => id);
@@ -49,16 +52,18 @@ export function activateFollower(
   leading: LeaderState,
   member: NodeId,
 ): void {
-  leading.callers.set(member, monotonicMs);
-  if (!leading.bystanders.delete(member)) return;
-  leading.announced = Math.min(leading.announced, leading.announcedToBystanders);
-  leading.announceWhen = "now";
+  const { pacing } = leading;
+  pacing.callers.set(member, monotonicMs);
+  if (!pacing.bystanders.delete(member)) return;
+  pacing.announced = Math.min(pacing.announced, pacing.announcedToBystanders);
+  pacing.announceWhen = "now";
 }
 
 /** Has all followers vote again, because a follower is not answering or the membership is about to change. */
 export function clearBystanders(leading: LeaderState): void {
-  if (leading.bystanders.size > 0)
-    leading.announced = Math.min(leading.announced, leading.announcedToBystanders);
-  leading.bystanders.clear();
-  leading.awaitedCounts.clear();
+  const { pacing } = leading;
+  if (pacing.bystanders.size > 0)
+    pacing.announced = Math.min(pacing.announced, pacing.announcedToBystanders);
+  pacing.bystanders.clear();
+  pacing.awaitedCounts.clear();
 }

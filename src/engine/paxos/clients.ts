@@ -1,8 +1,8 @@
 /**
  * Client requests at a replica (docs/design/paxos.md). A write waits for the leader's next
  * proposal; a follower forwards it. It is answered once the version that it was evaluated on is
- * chosen and the receiving node has reached that version. A read is served by a leader whose leases
- * are valid, or by a follower after it has asked the leader for its version.
+ * chosen and the receiving node has reached that version. A read is queued here, and served by
+ * `reads.ts`.
  *
  * Every request is answered by its deadline: `PAXOS_NO_QUORUM` if it certainly did not happen,
  * `PAXOS_OUTCOME_UNKNOWN` if it may have, and `TIMEOUT` if the version that a read needs did not
@@ -25,20 +25,16 @@ import {
 } from "../wire/messages.ts";
 import { sameBallot } from "./ballot.ts";
 import { activateFollower } from "./bystanders.ts";
+import { type PendingRead, requeueReads } from "./core/reads.ts";
+import type { PaxosEntry } from "./core/state.ts";
 import { envelope, type PaxosRefusal, refuse, sendPaxos } from "./effects.ts";
 import { LARGE_BATCH_BYTES } from "./inflights.ts";
-import { hasLeaseQuorum, isInSuccession, isLeaderReady } from "./queries.ts";
+import { isInSuccession } from "./queries.ts";
 import type { AwaitedCall, CallOutcome, PaxosCommand } from "./services/command.ts";
 import { commandBytes, serviceOf } from "./services/services.ts";
-import { type View, viewAt } from "./services/view.ts";
 import { timeoutReason } from "./silence.ts";
-import {
-  expectSuccessor,
-  type PaxosEntry,
-  type PaxosState,
-  type PendingRead,
-  type StepContext,
-} from "./state.ts";
+import type { ClientState } from "./state/clients.ts";
+import { expectSuccessor, type PaxosState, type StepContext } from "./state.ts";
 import { tryBypassQueue } from "./urgent.ts";
 
 /** Limits on requests and bytes waiting for a proposal. Beyond them, new requests are rejected. */
@@ -61,16 +57,8 @@ const RUNS_REMEMBERED = 4;
 const QUEUED_MS_MAX = 30_000;
 /** On slow disks, a write may wait for this many flushes: its own, and those of the versions before it. */
 const WRITE_FLUSHES = 10;
-/** The limit on followers' read-version requests that wait for the leader to be ready. Each node sends only one. */
-const EARLY_REQUESTS_MAX = 32;
 const SWEEP_MS = 250;
 export const EXPIRY_TIMER = "sweep";
-/**
- * Value bytes read in one step. Hundreds of clients may each want a megabyte, and votes must get
- * through in between.
- */
-const READ_BYTES_MAX = 4 * 1_024 * 1_024;
-export const READ_TIMER = "read";
 
 /** Handles a request from a client of this node. */
 export function onClientRequest(
@@ -81,6 +69,7 @@ export function onClientRequest(
   timeoutMs = Number.POSITIVE_INFINITY,
 ) {
   const { state, monotonicMs, services } = ctx;
+  const { clients } = state;
   const call: AwaitedCall = {
     id,
     isForwarded: false,
@@ -116,10 +105,11 @@ export function onClientRequest(
     ask: body,
     outcome: null,
     onVersion,
+    isConfirmed: isLocal,
   };
-  if (state.reads.length + state.due.length >= QUEUE_COUNT_MAX)
+  if (clients.reads.length + clients.due.length >= QUEUE_COUNT_MAX)
     return giveUp(ctx, read, "PAXOS_NO_QUORUM");
-  (isLocal ? state.due : state.reads).push(read);
+  (isLocal ? clients.due : clients.reads).push(read);
   armExpiry(ctx);
 }
 
@@ -135,7 +125,7 @@ export function onForwardedCall(
 ) {
   const { state, monotonicMs, services } = ctx;
   const { leading } = state;
-  if (!isNew(state, peer, run, number)) {
+  if (!isNew(state.clients, peer, run, number)) {
     mark(ctx, "paxos.repeated-call", `call ${number} of ${peer} was taken before`);
     // A refusal would be mistaken for the reply to the original.
     return emitAnswer(ctx, id, { kind: "paxos.noted" });
@@ -165,13 +155,13 @@ export function onForwardedCall(
   });
 }
 
-const notLeading = ({ state, monotonicMs }: StepContext): PaxosRefusal =>
+export const notLeading = ({ state, monotonicMs }: StepContext): PaxosRefusal =>
   isInSuccession(state, monotonicMs) ? "resigned" : "not-leader";
 
 /**
  * Whether a forwarded call is new. A number older than all remembered ones counts as a duplicate.
  */
-function isNew({ calls }: PaxosState, peer: NodeId, run: number, number: number): boolean {
+function isNew({ calls }: ClientState, peer: NodeId, run: number, number: number): boolean {
   const runs = calls.getOrInsertComputed(peer, () => []);
   // Several of the peer's processes are tracked, because the wall clock cannot tell which started
   // later.
@@ -194,19 +184,20 @@ function isNew({ calls }: PaxosState, peer: NodeId, run: number, number: number)
 
 function admit(ctx: StepContext, command: PaxosCommand) {
   const { state } = ctx;
+  const { clients } = state;
   if (tryBypassQueue(ctx, command)) return armExpiry(ctx);
   const bytes = commandBytes(command.body);
-  if (state.queue.length >= QUEUE_COUNT_MAX || state.queueBytes + bytes > QUEUE_BYTES_MAX)
+  if (clients.queue.length >= QUEUE_COUNT_MAX || clients.queueBytes + bytes > QUEUE_BYTES_MAX)
     return giveUp(ctx, command, "PAXOS_NO_QUORUM");
-  state.queue.push(command);
-  state.queueBytes += bytes;
+  clients.queue.push(command);
+  clients.queueBytes += bytes;
   armExpiry(ctx);
 }
 
 /** Replaces the queue with what remains after proposing or forwarding. */
 export function setQueue(state: PaxosState, queue: PaxosCommand[]): void {
-  state.queue = queue;
-  state.queueBytes = queue.reduce((sum, { body }) => sum + commandBytes(body), 0);
+  state.clients.queue = queue;
+  state.clients.queueBytes = queue.reduce((sum, { body }) => sum + commandBytes(body), 0);
 }
 
 // ------------------------------------------------------------------ answers
@@ -229,8 +220,8 @@ export function respond(ctx: StepContext, call: AwaitedCall, body: Answer, versi
 /**
  * Sends COMMIT in this step, because a follower's client waits until that follower has the version.
  */
-function notifyNow({ leading }: PaxosState): void {
-  if (leading !== null) leading.announceWhen = "now";
+export function notifyNow({ leading }: PaxosState): void {
+  if (leading !== null) leading.pacing.announceWhen = "now";
 }
 
 /**
@@ -275,8 +266,8 @@ function giveUp(
  * of them happened.
  */
 export function replyToChosen(ctx: StepContext, entry: PaxosEntry): void {
-  const { outcomes } = ctx.state;
-  if (entry.batch.length >= LARGE_BATCH_BYTES) ctx.state.queueMovedMs = ctx.monotonicMs;
+  const { outcomes } = ctx.state.clients;
+  if (entry.batch.length >= LARGE_BATCH_BYTES) ctx.state.pacing.queueMovedMs = ctx.monotonicMs;
   const waiting = outcomes.get(entry.version);
   if (waiting === undefined) return;
   outcomes.delete(entry.version);
@@ -296,7 +287,7 @@ export function replyWhenChosen(
   entry: PaxosEntry,
   list: readonly CallOutcome[],
 ): void {
-  const { outcomes } = ctx.state;
+  const { outcomes } = ctx.state.clients;
   const older = outcomes.get(entry.version);
   if (older !== undefined) {
     for (const outcome of older.list) giveUp(ctx, outcome, "PAXOS_OUTCOME_UNKNOWN");
@@ -311,8 +302,9 @@ export function replyWhenChosen(
  */
 export function failNoOpReplies(ctx: StepContext): void {
   const { state } = ctx;
-  for (const read of state.reads) if (read.outcome !== null) giveUp(ctx, read, "PAXOS_NO_QUORUM");
-  state.reads = state.reads.filter(({ outcome }) => outcome === null);
+  for (const read of state.clients.reads)
+    if (read.outcome !== null) giveUp(ctx, read, "PAXOS_NO_QUORUM");
+  state.clients.reads = state.clients.reads.filter(({ outcome }) => outcome === null);
 }
 
 /** Queues the results of commands that wrote nothing. They are sent once `onVersion` is safe to read. */
@@ -322,7 +314,7 @@ export function queueNoOpReplies(
   onVersion: number,
 ): void {
   for (const { id, isForwarded, deadlineMs, queuedUntilMs, body } of outcomes)
-    state.reads.push({
+    state.clients.reads.push({
       id,
       isForwarded,
       deadlineMs,
@@ -330,106 +322,8 @@ export function queueNoOpReplies(
       ask: null,
       outcome: body,
       onVersion,
+      isConfirmed: false,
     });
-}
-
-// ------------------------------------------------------------------ reads
-
-/** Whether this node may answer reads from its own state now. */
-export function mayRead(state: PaxosState, monotonicMs: number): boolean {
-  return hasLeaseQuorum(state, monotonicMs) && isLeaderReady(state);
-}
-
-/** Answers the reads that are ready, and sends one version request to the leader for all others. */
-export function pumpReads(ctx: StepContext): void {
-  const { state, monotonicMs } = ctx;
-  if (state.leading !== null && state.leading.earlyRequests.length > 0)
-    for (const { id, from } of state.leading.earlyRequests.splice(0)) onVersionReq(ctx, id, from);
-  // Check the flag once for both lists of reads, or the first list could starve the second.
-  const mayNow = !state.isReadingLater;
-  if (mayNow && state.reads.length > 0 && state.leading !== null && mayRead(state, monotonicMs))
-    state.reads = readAll(ctx, state.reads);
-  if (state.reads.length > 0 && state.phase === "following" && state.leader !== null)
-    requestVersion(ctx, state.leader);
-  if (mayNow && state.due.length > 0) state.due = readAll(ctx, state.due);
-}
-
-/**
- * Answers, from one view, the reads whose version this node has reached. Returns the others, and
- * those beyond the byte limit of one step.
- */
-function readAll(ctx: StepContext, reads: readonly PendingRead[]): PendingRead[] {
-  const { state } = ctx;
-  const later: PendingRead[] = [];
-  const view = viewAt(ctx, state.last);
-  let bytes = 0;
-  for (const read of reads)
-    if (read.onVersion <= state.last && bytes < READ_BYTES_MAX) bytes += readNow(ctx, read, view);
-    else later.push(read);
-  if (bytes >= READ_BYTES_MAX) {
-    state.isReadingLater = true;
-    armTimer(ctx, READ_TIMER, 0);
-  }
-  return later;
-}
-
-/**
- * Asks the leader which version the waiting reads must see. A read must not join a request that is
- * already in flight. The leader may have answered before a write that this client has since seen, which
- * would break linearizability.
- */
-function requestVersion(ctx: StepContext, leader: NodeId): void {
-  const { state } = ctx;
-  if (state.versionRequest === null) {
-    const requestId = sendPaxos(ctx, leader, { kind: "paxos.version-req", ...envelope(state) });
-    state.versionRequest = { requestId, reads: state.reads.splice(0) };
-  }
-}
-
-/** Answers one read and returns the size of its value in bytes. */
-function readNow(ctx: StepContext, read: PendingRead, view: View): number {
-  const { state, services } = ctx;
-  if (read.outcome !== null) {
-    respond(ctx, read, read.outcome, Math.min(read.onVersion, state.last));
-    return 0;
-  }
-  invariant(read.ask !== null, "a read asks for something");
-  const service = serviceOf(services, read.ask);
-  invariant(service !== null, `a read of a service, not ${read.ask.kind}`);
-  const body = service.read(read.ask, view, state.last);
-  respond(ctx, read, body, state.last);
-  return body.kind === "kv.value" ? (body.value?.length ?? 0) : 0;
-}
-
-/**
- * A follower asks which version its reads must see. The leader answers under the same conditions as
- * a read.
- */
-export function onVersionReq(ctx: StepContext, id: number, from: NodeId) {
-  const { state, monotonicMs } = ctx;
-  if (state.leading === null)
-    return refuse(ctx, id, notLeading(ctx), "a member asks for a version here");
-  // A refusal would stall the follower's reads and writes until the next lease.
-  if (!mayRead(state, monotonicMs) && state.leading.earlyRequests.length < EARLY_REQUESTS_MAX)
-    return void state.leading.earlyRequests.push({ id, from });
-  if (!mayRead(state, monotonicMs))
-    return refuse(
-      ctx,
-      id,
-      "not-leader",
-      "the leases of a majority do not hold, or older values are not settled",
-    );
-  activateFollower(ctx, state.leading, from);
-  notifyNow(state);
-  emitAnswer(ctx, id, { kind: "paxos.version", ...envelope(state), version: state.last });
-}
-
-export function onReadVersion({ state }: StepContext, requestId: number, version: number): void {
-  if (state.versionRequest?.requestId !== requestId) return;
-  state.awaited = Math.max(state.awaited, version);
-  for (const read of state.versionRequest.reads)
-    state.due.push({ ...read, onVersion: Math.max(read.onVersion, version) });
-  state.versionRequest = null;
 }
 
 // ------------------------------------------------------------------ forwarding
@@ -437,21 +331,28 @@ export function onReadVersion({ state }: StepContext, requestId: number, version
 /** Forwards waiting commands to the leader, as far as the window allows. */
 export function forwardToLeader(ctx: StepContext, leader: NodeId): void {
   const { state } = ctx;
+  const { clients } = state;
   let [count, bytes] = [0, 0];
-  for (const { command, to } of state.forwards.values())
+  for (const { command, to } of clients.forwards.values())
     if (to === leader) [count, bytes] = [count + 1, bytes + commandBytes(command.body)];
-  const window = Math.min(FORWARDS_MIN + state.forwardGrowth, FORWARDS_MAX);
-  if (count >= window && !state.queue.some(({ isForwarded }) => isForwarded)) return;
+  const window = Math.min(FORWARDS_MIN + state.pacing.forwardGrowth, FORWARDS_MAX);
+  if (count >= window && !clients.queue.some(({ isForwarded }) => isForwarded)) return;
   const later: PaxosCommand[] = [];
-  for (const command of state.queue) {
+  for (const command of clients.queue) {
     if (command.isForwarded)
       refuse(ctx, command.id, "not-leader", "a call came to a member that leads no more");
     else if (count >= window || bytes >= FORWARD_BYTES_MAX) later.push(command);
     else {
       const number = state.lastRequestId + 1;
       const body = requests.encode(command.body);
-      const call = { ballot: state.leaderBallot, run: state.run, number, from: command.from, body };
-      state.forwards.set(
+      const call = {
+        ballot: state.leaderBallot,
+        run: clients.run,
+        number,
+        from: command.from,
+        body,
+      };
+      clients.forwards.set(
         sendPaxos(ctx, leader, { kind: "paxos.call", ...envelope(state), ...call }),
         {
           command,
@@ -471,16 +372,17 @@ export function onForwardResult(
   { version, body }: AnswerOf<"paxos.result">,
 ) {
   const { state } = ctx;
-  const command = state.forwards.get(requestId)?.command;
+  const { pacing, clients } = state;
+  const command = clients.forwards.get(requestId)?.command;
   if (command === undefined) return; // its client was already told that the outcome is unknown
-  state.forwards.delete(requestId);
-  if (state.queue.length > 0 && version > 0) state.forwardGrowth += FORWARDS_STEP;
-  else if (state.forwards.size === 0) state.forwardGrowth = 0;
-  if (state.forwardGrowth > 0 && version > 0) state.queueMovedMs = ctx.monotonicMs;
-  state.awaited = Math.max(state.awaited, version);
+  clients.forwards.delete(requestId);
+  if (clients.queue.length > 0 && version > 0) pacing.forwardGrowth += FORWARDS_STEP;
+  else if (clients.forwards.size === 0) pacing.forwardGrowth = 0;
+  if (pacing.forwardGrowth > 0 && version > 0) pacing.queueMovedMs = ctx.monotonicMs;
+  pacing.awaited = Math.max(pacing.awaited, version);
   const outcome = unlessFailed(() => answers.decode(body));
   if (outcome === null) return giveUp(ctx, command, "PAXOS_OUTCOME_UNKNOWN");
-  state.due.push({
+  clients.due.push({
     id: command.id,
     isForwarded: false,
     deadlineMs: command.deadlineMs,
@@ -488,6 +390,7 @@ export function onForwardResult(
     ask: null,
     outcome,
     onVersion: version,
+    isConfirmed: true,
   });
 }
 
@@ -499,12 +402,13 @@ export function onCallRefused(
   why: string,
 ): void {
   const { state } = ctx;
-  const command = state.forwards.get(requestId)?.command;
+  const { clients } = state;
+  const command = clients.forwards.get(requestId)?.command;
   if (command !== undefined) {
-    state.forwards.delete(requestId);
-    state.queue.push(command);
-    state.queueBytes += commandBytes(command.body);
-  } else if (state.versionRequest?.requestId === requestId) requeueReads(state);
+    clients.forwards.delete(requestId);
+    clients.queue.push(command);
+    clients.queueBytes += commandBytes(command.body);
+  } else if (clients.versionRequest?.requestId === requestId) requeueReads(clients);
   else return;
   if (state.leader !== from) return;
   state.leader = null; // the leader is unknown until the next lease message
@@ -515,81 +419,77 @@ export function onCallRefused(
 /** The link to a peer is lost. Forwarded commands have an unknown outcome; reads are retried. */
 export function onLinkLost(ctx: StepContext, peer: NodeId): void {
   const { state } = ctx;
-  for (const [requestId, { command, to }] of state.forwards) {
+  for (const [requestId, { command, to }] of state.clients.forwards) {
     if (to !== peer) continue;
-    state.forwards.delete(requestId);
+    state.clients.forwards.delete(requestId);
     giveUp(ctx, command, "PAXOS_OUTCOME_UNKNOWN");
   }
   if (peer !== state.leader) return;
-  state.forwardGrowth = 0;
-  requeueReads(state);
+  state.pacing.forwardGrowth = 0;
+  requeueReads(state.clients);
   state.leader = null;
-}
-
-/** Requeues the reads that were waiting for a former leader to report its version. */
-export function requeueReads(state: PaxosState): void {
-  if (state.versionRequest !== null) state.reads.unshift(...state.versionRequest.reads);
-  state.versionRequest = null;
 }
 
 // ------------------------------------------------------------------ deadlines
 
 /** Arms the deadline timer, which runs while any request waits. */
 export function armExpiry(ctx: StepContext): void {
-  if (ctx.state.isSweeping) return;
-  ctx.state.isSweeping = true;
+  if (ctx.state.clients.isSweeping) return;
+  ctx.state.clients.isSweeping = true;
   armTimer(ctx, EXPIRY_TIMER, SWEEP_MS);
 }
 
 /** Fails the requests that are past their deadline, with what is known about each. */
 export function expireRequests(ctx: StepContext): void {
   const { state, monotonicMs } = ctx;
-  state.isSweeping = false;
+  const { clients } = state;
+  clients.isSweeping = false;
   const { requestMs } = state.config.timing;
   const slackMs = Math.max(
     0,
-    WRITE_FLUSHES * decayedPeakMs(state.flushTime, monotonicMs) - requestMs,
+    WRITE_FLUSHES * decayedPeakMs(state.pacing.flushTime, monotonicMs) - requestMs,
   );
-  const movingUntilMs = state.queueMovedMs + requestMs;
+  const movingUntilMs = state.pacing.queueMovedMs + requestMs;
   const isLate = ({ deadlineMs, queuedUntilMs = 0 }: AwaitedCall): boolean =>
     deadlineMs <= monotonicMs &&
     Math.min(Math.max(deadlineMs, movingUntilMs) + slackMs, queuedUntilMs) <= monotonicMs;
-  if (state.queue.some(isLate)) {
-    for (const command of state.queue) if (isLate(command)) giveUp(ctx, command, "PAXOS_NO_QUORUM");
+  if (clients.queue.some(isLate)) {
+    for (const command of clients.queue)
+      if (isLate(command)) giveUp(ctx, command, "PAXOS_NO_QUORUM");
     setQueue(
       state,
-      state.queue.filter((command) => !isLate(command)),
+      clients.queue.filter((command) => !isLate(command)),
     );
   }
-  for (const [requestId, { command }] of state.forwards) {
+  for (const [requestId, { command }] of clients.forwards) {
     if (!isLate(command)) continue;
-    state.forwards.delete(requestId);
+    clients.forwards.delete(requestId);
     giveUp(ctx, command, "PAXOS_OUTCOME_UNKNOWN");
   }
-  for (const [version, { hash, list }] of state.outcomes) {
+  for (const [version, { hash, list }] of clients.outcomes) {
     if (!list.some(isLate)) continue;
     for (const outcome of list) if (isLate(outcome)) giveUp(ctx, outcome, "PAXOS_OUTCOME_UNKNOWN");
     const kept = list.filter((outcome) => !isLate(outcome));
-    if (kept.length === 0) state.outcomes.delete(version);
-    else state.outcomes.set(version, { hash, list: kept });
+    if (kept.length === 0) clients.outcomes.delete(version);
+    else clients.outcomes.set(version, { hash, list: kept });
   }
-  state.reads = sweepReads(ctx, state.reads, isLate);
+  clients.reads = sweepReads(ctx, clients.reads, isLate);
   // A result from the leader that is not yet visible here may be a committed write.
-  for (const read of state.due.filter(isLate))
+  for (const read of clients.due.filter(isLate))
     read.outcome === null ? giveUpRead(ctx, read) : giveUp(ctx, read, "PAXOS_OUTCOME_UNKNOWN");
-  state.due = state.due.filter((read) => !isLate(read));
-  if (state.versionRequest?.reads.some(isLate) === true) {
-    requeueReads(state);
-    state.reads = sweepReads(ctx, state.reads, isLate);
+  clients.due = clients.due.filter((read) => !isLate(read));
+  if (clients.versionRequest?.reads.some(isLate) === true) {
+    requeueReads(clients);
+    clients.reads = sweepReads(ctx, clients.reads, isLate);
   }
   if (
-    state.queue.length +
-      state.forwards.size +
-      state.outcomes.size +
-      state.reads.length +
-      state.due.length >
+    clients.queue.length +
+      clients.forwards.size +
+      clients.outcomes.size +
+      clients.reads.length +
+      clients.due.length >
       0 ||
-    state.versionRequest !== null
+    clients.versionRequest !== null
   )
     armExpiry(ctx);
 }

@@ -17,14 +17,14 @@ import type { PaxosState, PaxosWrite, StepContext } from "./state.ts";
  */
 export const envelope = ({
   config,
-  epoch,
+  votes,
 }: PaxosState): {
   readonly cluster: Uint8Array;
   readonly epoch: number;
   readonly birth: Uint8Array;
 } => ({
   cluster: config.cluster,
-  epoch,
+  epoch: votes.epoch,
   birth: config.birth,
 });
 
@@ -33,7 +33,7 @@ export function sendPaxos(
   to: NodeId,
   body: WireRequest,
 ): number {
-  if (!state.unansweredMs.has(to)) state.unansweredMs.set(to, monotonicMs);
+  if (!state.pacing.unansweredMs.has(to)) state.pacing.unansweredMs.set(to, monotonicMs);
   const requestId = ++state.lastRequestId;
   out.push({ kind: "send", to, requestId, body });
   return requestId;
@@ -60,12 +60,12 @@ export type PaxosRefusal =
 export function refuse(ctx: StepContext, id: number, why: PaxosRefusal, text: string): void {
   const { state } = ctx;
   mark(ctx, `paxos.${why}`, text);
-  const { promised, first, last } = state;
+  const { first, last } = state;
   emitAnswer(ctx, id, {
     kind: "paxos.refused",
     ...envelope(state),
     why,
-    promised,
+    promised: state.votes.promised,
     first,
     last,
     leader: state.leader ?? "",
@@ -82,17 +82,18 @@ export function writeVote(
   purpose: PaxosWrite,
   rows: WriteBatch,
 ): void {
+  const { applying } = state;
   const batch: Op[] = [];
-  if (state.applied > state.dropped && !state.isRegressed) {
+  if (applying.applied > applying.dropped && !state.isRegressed) {
     batch.push(
       {
         op: "delRange",
         key: acceptsKeys.accepted(0),
-        end: acceptsKeys.accepted(state.applied + 1),
+        end: acceptsKeys.accepted(applying.applied + 1),
       },
-      { op: "put", key: acceptsKeys.applied(), value: u64be(state.applied) },
+      { op: "put", key: acceptsKeys.applied(), value: u64be(applying.applied) },
     );
-    state.dropped = state.applied;
+    applying.dropped = applying.applied;
   }
   for (const row of rows) batch.push(row);
   flushPeerAcks(state.memory, batch);

@@ -11,19 +11,19 @@ import { replicatedKeys } from "../store/keys.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { anyMemberOf, findVoter, invitationRow, isVoterDisk, majorityOf } from "./cluster-map.ts";
 import { startCollect } from "./collector.ts";
+import { canVote, isUnknownDisk, selfOf } from "./core/voters.ts";
+import { ackCandidate, mayAck, observeBallot, raiseEpoch } from "./core/votes.ts";
 import { envelope, refuse, sendPaxos, writeVote } from "./effects.ts";
 import {
   armElection,
   becomeLooking,
   ELECT_TIMER,
-  isUnknownDisk,
-  observeBallot,
   probeVersions,
   rankSelfLast,
   whyAbstains,
 } from "./eligibility.ts";
 import { catchUpFrom } from "./lease.ts";
-import { canVote, isInSuccession, isSuccessor, otherVoters, selfOf } from "./queries.ts";
+import { isInSuccession, isSuccessor, otherVoters } from "./queries.ts";
 import { putVote } from "./records.ts";
 import { type PaxosState, type StepContext, setPaxosPhase } from "./state.ts";
 import {
@@ -52,7 +52,7 @@ const LAST_CALL = 5;
 const VAIN_ACKS_MAX = 6;
 
 const rankOf = (state: PaxosState, monotonicMs: number): number =>
-  monotonicMs < state.demotedUntilMs ? LAST_RANK : (selfOf(state)?.rank ?? LAST_RANK);
+  monotonicMs < state.pacing.demotedUntilMs ? LAST_RANK : (selfOf(state)?.rank ?? LAST_RANK);
 
 const nextOdd = (epoch: number): number => (epoch % 2 === 0 ? epoch + 1 : epoch + 2);
 
@@ -61,22 +61,26 @@ export function onElectTimer(ctx: StepContext) {
   if (state.electing !== null && state.electing.acks.size >= majorityOf(state.map)) return win(ctx);
   // No peer can reply while this member's request still waits for the local disk.
   if (state.phase !== "following" && voteWriteSinceMs(state) !== null) return awaitWinner(ctx);
-  const { acked, epoch } = state;
+  const { acked, epoch } = state.votes;
   // Shun a candidate only once per ack: a member that needs a sync never stands, so its epoch does not
   // advance.
   if (
     state.phase === "looking" &&
     acked?.epoch === epoch &&
     acked.candidate !== state.config.self &&
-    state.ignoredCandidate?.epoch !== epoch
+    state.pacing.ignoredCandidate?.epoch !== epoch
   )
-    state.ignoredCandidate = {
+    state.pacing.ignoredCandidate = {
       candidate: acked.candidate,
       epoch,
       untilMs: monotonicMs + SHUNNED_MS,
     };
   if (state.phase === "following") {
-    mark(ctx, "paxos.leader-silent", `no lease from ${state.lease?.leader ?? "anyone"} any more`);
+    mark(
+      ctx,
+      "paxos.leader-silent",
+      `no lease from ${state.votes.lease?.leader ?? "anyone"} any more`,
+    );
     becomeLooking(ctx);
   }
   if (!canVote(state)) probeVersions(ctx); // A disk without a vote learns from any member that answers.
@@ -87,7 +91,7 @@ export function onElectTimer(ctx: StepContext) {
     state.phase === "collecting"
   )
     return armElection(ctx);
-  stand(ctx, nextOdd(state.epoch));
+  stand(ctx, nextOdd(state.votes.epoch));
 }
 
 /** Requests to join once the node finds its invitation in its store, which proves that it has copied the store. */
@@ -110,7 +114,7 @@ export function requestJoin(ctx: StepContext, leader: NodeId): void {
 }
 
 /** Stands for election at once, because the resigned leader has named this member as its successor. */
-export const campaignNow = (ctx: StepContext): void => stand(ctx, nextOdd(ctx.state.epoch));
+export const campaignNow = (ctx: StepContext): void => stand(ctx, nextOdd(ctx.state.votes.epoch));
 
 /**
  * Stands for election in an epoch: writes the epoch to disk, then notifies all members. A slow disk
@@ -121,16 +125,16 @@ function stand(ctx: StepContext, epoch: number): void {
   const self = selfOf(state);
   if (self === null) return;
   const { electMs } = state.config.timing;
-  if (state.fruitlessAcks >= VAIN_ACKS_MAX) {
-    state.fruitlessAcks = 0;
+  if (state.pacing.fruitlessAcks >= VAIN_ACKS_MAX) {
+    state.pacing.fruitlessAcks = 0;
     rankSelfLast(ctx, "others ack it, and never a majority");
   }
   setPaxosPhase(ctx, "electing");
-  state.epoch = epoch;
   state.leader = null;
-  state.acked = { epoch, candidate: state.config.self };
+  ackCandidate(state, epoch, state.config.self);
   state.electing = { epoch, acks: new Map([[self.number, state.config.birth]]) };
-  if (!isDiskSlow(ctx)) writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
+  if (!isDiskSlow(ctx))
+    writeVote(ctx, { kind: "vote", ballot: state.votes.promised }, [putVote(state)]);
   for (const { id } of otherVoters(state)) requestAck(ctx, id);
   armTimer(ctx, ELECT_TIMER, roundTimeoutMs(ctx, electMs), electMs);
 }
@@ -154,6 +158,7 @@ export function onElect(
   body: RequestOf<"paxos.elect">,
 ) {
   const { state } = ctx;
+  const { votes } = state;
   const why = isUnknownDisk(state, from, body) ? "stranger" : whyAbstains(ctx);
   if (why !== null) return refuse(ctx, id, why, `no ack to ${from}`);
   if (body.last + 1 < state.first)
@@ -164,24 +169,23 @@ export function onElect(
       `${from} has last ${body.last}, the first here is ${state.first}`,
     );
   // A better candidate with a slower disk would otherwise always be an epoch late.
-  if (body.epoch < state.epoch && shouldAck(ctx, from, body)) backOff(state, body.epoch);
-  if (body.epoch < state.epoch || body.epoch % 2 === 0)
-    return refuse(ctx, id, "epoch", `${from} is at epoch ${body.epoch}, here it is ${state.epoch}`);
+  if (body.epoch < votes.epoch && shouldAck(ctx, from, body)) backOff(state, body.epoch);
+  if (body.epoch < votes.epoch || body.epoch % 2 === 0)
+    return refuse(ctx, id, "epoch", `${from} is at epoch ${body.epoch}, here it is ${votes.epoch}`);
   if (!shouldAck(ctx, from, body)) {
     refuse(ctx, id, "rank", `${from} does not rank before this member`);
     if (state.mustSync !== null) return;
     // The other members may have used their ack for that epoch, so stand in the next one.
     if (isOvertaken(ctx, body.epoch)) stand(ctx, nextOdd(body.epoch));
-    else if (state.phase === "looking" && state.acked?.epoch !== body.epoch) stand(ctx, body.epoch);
+    else if (state.phase === "looking" && votes.acked?.epoch !== body.epoch) stand(ctx, body.epoch);
     // Request the ack again: the first request may have arrived while that member's lease was valid.
     else if (state.electing?.epoch === body.epoch && isDiskSlow(ctx)) requestAck(ctx, from);
     return;
   }
   catchUpFrom(ctx, from, body.first, body.last);
   becomeLooking(ctx);
-  state.epoch = body.epoch;
-  state.acked = { epoch: body.epoch, candidate: from };
-  writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
+  ackCandidate(state, body.epoch, from);
+  writeVote(ctx, { kind: "vote", ballot: votes.promised }, [putVote(state)]);
   emitAnswer(ctx, id, { kind: "paxos.ack", ...envelope(state) });
   awaitWinner(ctx);
 }
@@ -210,17 +214,11 @@ function awaitWinner(ctx: StepContext): void {
  */
 function shouldAck(ctx: StepContext, from: NodeId, body: RequestOf<"paxos.elect">): boolean {
   const { state, monotonicMs } = ctx;
-  const { acked, config, ignoredCandidate: shunned } = state;
+  const { ignoredCandidate: shunned } = state.pacing;
   const [member, self] = [findVoter(state.map, from), selfOf(state)];
   if (member === null || self === null) return false;
   if (shunned !== null && shunned.candidate === from && shunned.untilMs > monotonicMs) return false;
-  if (
-    acked !== null &&
-    acked.epoch === body.epoch &&
-    acked.candidate !== from &&
-    acked.candidate !== config.self
-  )
-    return false;
+  if (!mayAck(state, body.epoch, from)) return false;
   if (state.mustSync !== null) return true; // a node that needs a store sync cannot lead
   if (isSuccessor(state, member, monotonicMs)) return true;
   const own = rankOf(state, monotonicMs);
@@ -231,13 +229,13 @@ export function onAck(ctx: StepContext, from: NodeId, body: AnswerOf<"paxos.ack"
   const { state } = ctx;
   const { electing } = state;
   const member = findVoter(state.map, from);
-  if (state.phase !== "collecting" && body.epoch < state.epoch) backOff(state, body.epoch);
+  if (state.phase !== "collecting" && body.epoch < state.votes.epoch) backOff(state, body.epoch);
   if (electing === null || electing.epoch !== body.epoch || member === null)
     return mark(ctx, "paxos.late-ack");
   if (!isVoterDisk(state.map, member.number, body.birth))
     return mark(ctx, "paxos.old-birth", `an ack of another disk of ${from} does not count`);
   electing.acks.set(member.number, body.birth);
-  state.fruitlessAcks++;
+  state.pacing.fruitlessAcks++;
   // After a handover clients are waiting, and no better candidate is to be expected.
   const wanted = isInSuccession(state, ctx.monotonicMs)
     ? majorityOf(state.map)
@@ -253,14 +251,14 @@ function win(ctx: StepContext): void {
   const { electing } = state;
   if (electing === null) return;
   const quorum = [...electing.acks.keys()].sort((a, b) => a - b);
-  state.epoch = electing.epoch + 1;
-  writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
+  raiseEpoch(state, electing.epoch + 1);
+  writeVote(ctx, { kind: "vote", ballot: state.votes.promised }, [putVote(state)]);
   for (const { id } of otherVoters(state))
     sendPaxos(ctx, id, { kind: "paxos.victory", ...envelope(state), quorum });
   mark(
     ctx,
     "paxos.won",
-    `won epoch ${state.epoch} with ${quorum.length} of ${state.map.members.length}`,
+    `won epoch ${state.votes.epoch} with ${quorum.length} of ${state.map.members.length}`,
   );
   startCollect(ctx);
 }
@@ -273,18 +271,18 @@ export function onVictory(
 ) {
   const { state } = ctx;
   emitAnswer(ctx, id, { kind: "paxos.noted" });
-  if (body.epoch < state.epoch) backOff(state, body.epoch);
+  if (body.epoch < state.votes.epoch) backOff(state, body.epoch);
   if (
     state.phase === "syncing" ||
     findVoter(state.map, from) === null ||
-    body.epoch <= state.epoch ||
+    body.epoch <= state.votes.epoch ||
     body.epoch % 2 === 1 ||
     whyAbstains(ctx) !== null
   )
     return mark(ctx, "paxos.late-victory");
   becomeLooking(ctx);
-  state.epoch = body.epoch;
-  writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
+  raiseEpoch(state, body.epoch);
+  writeVote(ctx, { kind: "vote", ballot: state.votes.promised }, [putVote(state)]);
   armTimer(
     ctx,
     ELECT_TIMER,
@@ -302,12 +300,12 @@ export function onElectRefused(
   const { state } = ctx;
   // The shunned candidate does get our messages. Without a third voter, each would keep refusing the
   // other.
-  if (body.why === "rank" && state.ignoredCandidate?.candidate === from)
-    state.ignoredCandidate = null;
+  if (body.why === "rank" && state.pacing.ignoredCandidate?.candidate === from)
+    state.pacing.ignoredCandidate = null;
   observeBallot(state, body.promised);
-  if (state.electing !== null && body.epoch > state.epoch) {
+  if (state.electing !== null && body.epoch > state.votes.epoch) {
     // The next attempt starts above this epoch, and writes it to disk then.
-    state.epoch = body.epoch;
+    raiseEpoch(state, body.epoch);
     becomeLooking(ctx);
   }
   catchUpFrom(ctx, from, body.first, body.last);

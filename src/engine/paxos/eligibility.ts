@@ -1,28 +1,20 @@
 /**
- * A member's eligibility: whether it may ack and promise, which peers count according to their disk
- * IDs, and how it falls back to looking for a leader (docs/design/paxos.md).
+ * A member's eligibility: whether it may ack and promise, and how it falls back to looking for a
+ * leader (docs/design/paxos.md).
  */
 import { equalBytes } from "../base/bytes.ts";
 import { armTimer, mark } from "../base/effect-list.ts";
-import { CLOCK_MARGIN } from "../base/effects.ts";
-import { type Ballot, compareBallots } from "./ballot.ts";
-import { failNoOpReplies, requeueReads } from "./clients.ts";
-import { anyMemberOf, findVoter } from "./cluster-map.ts";
+import { failNoOpReplies } from "./clients.ts";
+import { anyMemberOf } from "./cluster-map.ts";
+import { requeueReads } from "./core/reads.ts";
+import { whyNoPromise } from "./core/votes.ts";
 import { envelope, type PaxosRefusal, refuse, sendPaxos } from "./effects.ts";
-import { canVote, hasGrantedLease, newestMap, otherVoters } from "./queries.ts";
+import { otherVoters } from "./queries.ts";
 import { type PaxosState, type StepContext, setPaxosPhase } from "./state.ts";
 
 export const ELECT_TIMER = "elect";
 export const RENEW_TIMER = "renew";
 export const COLLECT_TIMER = "collect";
-
-/**
- * After a start, a member neither acks nor promises for one lease plus the margin: a lease that it
- * granted earlier is not on disk.
- */
-export function startupQuietMs({ config }: PaxosState): number {
-  return config.timing.leaseMs * (1 + CLOCK_MARGIN);
-}
 
 /**
  * Limit on writes in flight. Each vote is an unanswered request, and at 64 the leader's connection
@@ -35,23 +27,8 @@ export const isDiskBacklogged = ({ writing }: PaxosState): boolean =>
 
 /** Why this member cannot ack, promise or collect now, even for itself; or null. */
 export function whyAbstains({ state, monotonicMs }: StepContext): PaxosRefusal | null {
-  if (state.phase === "syncing") return "synchronizing";
-  if (state.isInDoubt || isDiskBacklogged(state)) return "busy";
-  if (!canVote(state)) return "stranger";
-  if (monotonicMs < state.quietUntilMs) return "quiet";
-  return hasGrantedLease(state, monotonicMs) ? "leased" : null;
-}
-
-/** Whether the sender is not a member, or has a disk ID other than the one in the cluster map. */
-export function isUnknownDisk(
-  state: PaxosState,
-  from: string,
-  sender: { readonly birth: Uint8Array; readonly last: number },
-): boolean {
-  const member = findVoter(newestMap(state), from);
-  if (member === null) return true;
-  // If the sender is further ahead, our map may be the outdated one.
-  return sender.last <= state.last && !equalBytes(member.birth, sender.birth);
+  if (state.phase !== "syncing" && isDiskBacklogged(state)) return "busy";
+  return whyNoPromise(state, monotonicMs);
 }
 
 /**
@@ -75,18 +52,14 @@ export function whyNoVote(state: PaxosState, isInvited: () => boolean): string |
     : `its disk (ID ${config.birth.toHex()}) is not the one that the members know (ID ${self.birth.toHex()})`;
 }
 
-export function observeBallot(state: PaxosState, ballot: Ballot): void {
-  if (compareBallots(ballot, state.seen) > 0) state.seen = ballot;
-}
-
 /** How long a member ranks itself last, so that others get to lead. */
 const DEMOTED_MS = 60_000;
 
 export function rankSelfLast(ctx: StepContext, why: string): void {
   const { state, monotonicMs } = ctx;
-  if (monotonicMs >= state.demotedUntilMs)
+  if (monotonicMs >= state.pacing.demotedUntilMs)
     mark(ctx, "paxos.demoted", `ranks itself last for ${DEMOTED_MS / 1_000} s: ${why}`);
-  state.demotedUntilMs = monotonicMs + DEMOTED_MS;
+  state.pacing.demotedUntilMs = monotonicMs + DEMOTED_MS;
 }
 
 /**
@@ -96,10 +69,10 @@ export function rankSelfLast(ctx: StepContext, why: string): void {
 export function becomeLooking(ctx: StepContext): void {
   const { state } = ctx;
   if (state.phase === "looking" || state.phase === "syncing") return;
-  requeueReads(state);
+  requeueReads(state.clients);
   if (state.leading !== null) {
     failNoOpReplies(ctx);
-    for (const { id } of state.leading.earlyRequests)
+    for (const { id } of state.leading.clients.earlyRequests)
       refuse(ctx, id, "not-leader", "stopped leading before it could read");
     state.leading = null;
     ctx.out.push({ kind: "disarm", timer: RENEW_TIMER });
@@ -127,8 +100,8 @@ export function armElection(ctx: StepContext): void {
   const { electMs } = state.config.timing;
   const leftMs = Math.max(
     0,
-    state.quietUntilMs - monotonicMs,
-    (state.lease?.untilMs ?? 0) - monotonicMs,
+    state.votes.quietUntilMs - monotonicMs,
+    (state.votes.lease?.untilMs ?? 0) - monotonicMs,
   );
   armTimer(ctx, ELECT_TIMER, Math.ceil(leftMs) + electMs, electMs);
 }

@@ -3,7 +3,8 @@
  * the latency of recent versions.
  */
 import { armTimer } from "../base/effect-list.ts";
-import type { LeaderState, StepContext } from "./state.ts";
+import type { LeaderState } from "./state/leader.ts";
+import type { StepContext } from "./state.ts";
 
 /**
  * While a version is in flight, new writes wait up to this long for it to finish and are then
@@ -29,19 +30,20 @@ const TOOK_COUNT = 256;
 
 export function shouldBatch(ctx: StepContext, leading: LeaderState): boolean {
   const { state, monotonicMs } = ctx;
-  const sentAtMs = leading.sentAtMs.get(leading.newest) ?? Number.NEGATIVE_INFINITY;
-  const leftMs = sentAtMs + GATHER_MS + leading.queuedMs - monotonicMs;
-  if (leading.newest === state.last || state.queueBytes >= GATHER_BYTES || leftMs <= 0)
+  const { pacing } = leading;
+  const sentAtMs = pacing.sentAtMs.get(leading.newest) ?? Number.NEGATIVE_INFINITY;
+  const leftMs = sentAtMs + GATHER_MS + pacing.queuedMs - monotonicMs;
+  if (leading.newest === state.last || state.clients.queueBytes >= GATHER_BYTES || leftMs <= 0)
     return false;
-  if (!leading.isGathering) armTimer(ctx, GATHER_TIMER, Math.ceil(leftMs));
-  leading.isGathering = true;
+  if (!pacing.isGathering) armTimer(ctx, GATHER_TIMER, Math.ceil(leftMs));
+  pacing.isGathering = true;
   return true;
 }
 
 export function onGatherTimer({ state }: StepContext): void {
   if (state.leading === null) return;
-  state.leading.isGathering = false;
-  state.leading.isResting = false;
+  state.leading.pacing.isGathering = false;
+  state.leading.pacing.isResting = false;
 }
 
 export function recordLatency(
@@ -49,13 +51,14 @@ export function recordLatency(
   leading: LeaderState,
   version: number,
 ): void {
-  const tookMs = monotonicMs - (leading.sentAtMs.get(version) ?? monotonicMs);
-  leading.took[version % TOOK_COUNT] = { atMs: monotonicMs, tookMs };
-  const shortestMs = Math.min(leading.shortestMs ?? tookMs, tookMs);
-  leading.shortestMs = shortestMs + (tookMs - shortestMs) * SHORTEST_DRIFT;
-  leading.queuedMs = Math.min(
+  const { pacing } = leading;
+  const tookMs = monotonicMs - (pacing.sentAtMs.get(version) ?? monotonicMs);
+  pacing.took[version % TOOK_COUNT] = { atMs: monotonicMs, tookMs };
+  const shortestMs = Math.min(pacing.shortestMs ?? tookMs, tookMs);
+  pacing.shortestMs = shortestMs + (tookMs - shortestMs) * SHORTEST_DRIFT;
+  pacing.queuedMs = Math.min(
     GATHER_MORE_MS_MAX,
-    Math.max(2 * (tookMs - shortestMs), leading.queuedMs / 2),
+    Math.max(2 * (tookMs - shortestMs), pacing.queuedMs / 2),
   );
 }
 
@@ -64,7 +67,7 @@ export function recordLatency(
  * microseconds. A sync provider adapts its rate to it.
  */
 export function commitP99Us(leading: LeaderState, monotonicMs: number): number {
-  const took = leading.took
+  const took = leading.pacing.took
     .filter(({ atMs }) => atMs >= monotonicMs - 1_000)
     .map(({ tookMs }) => tookMs);
   took.sort((a, b) => a - b);

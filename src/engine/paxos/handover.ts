@@ -9,19 +9,17 @@ import { CLIENT, type NodeId } from "../base/ids.ts";
 import { type RequestOf, refused } from "../wire/messages.ts";
 import { setQueue } from "./clients.ts";
 import type { PaxosMember } from "./cluster-map.ts";
+import { dropLease, leaseHolds, releaseOf } from "./core/leases.ts";
+import { selfOf } from "./core/voters.ts";
 import { envelope, refuse, sendPaxos } from "./effects.ts";
 import { campaignNow } from "./elector.ts";
 import { becomeLooking, whyAbstains } from "./eligibility.ts";
 import { commitUpTo, flagIfNeedsSync } from "./learner.ts";
 import { admitsLease } from "./lease.ts";
-import { leaseHolds, otherVoters, selfOf } from "./queries.ts";
-import {
-  expectSuccessor,
-  type Handover,
-  type LeaderState,
-  type PaxosState,
-  type StepContext,
-} from "./state.ts";
+import { otherVoters } from "./queries.ts";
+import type { ClientState } from "./state/clients.ts";
+import type { LeaderState } from "./state/leader.ts";
+import { expectSuccessor, type Handover, type PaxosState, type StepContext } from "./state.ts";
 import { roundTimeoutMs } from "./timeouts.ts";
 
 export const HANDOVER_TIMER = "handover";
@@ -45,7 +43,7 @@ export function onStepAside(
     emitAnswer(ctx, id, refused("NOT_ALLOWED", `${from} cannot make another node step aside`));
     return;
   }
-  state.demotedUntilMs = Math.max(state.demotedUntilMs, monotonicMs + forMs);
+  state.pacing.demotedUntilMs = Math.max(state.pacing.demotedUntilMs, monotonicMs + forMs);
   if (state.handover === null) armTimer(ctx, HANDOVER_TIMER, roundTimeoutMs(ctx, HANDOVER_MS));
   state.handover ??= { requestIds: [], offer: null };
   state.handover.requestIds.push(id);
@@ -58,14 +56,14 @@ export function advanceHandover(ctx: StepContext, handover: Handover): void {
   if (leading !== null && handover.offer === null) {
     const successors = successorsOf(state, leading, monotonicMs);
     // Outcomes that wait for a version or a lease would be lost with the leadership.
-    const isBusy = leading.newest > state.last || state.reads.length > 0;
+    const isBusy = leading.newest > state.last || state.clients.reads.length > 0;
     if (successors.length === 0) endHandover(ctx);
     else if (!isBusy) resign(ctx, handover, leading, successors);
     return;
   }
   const hasLeader = state.leader !== null;
   const mayGetLeader = (handover.offer?.successors.length ?? 0) > 0;
-  if (hasLeader ? !hasOpenRequests(state) : !mayGetLeader) endHandover(ctx);
+  if (hasLeader ? !hasOpenRequests(state.clients) : !mayGetLeader) endHandover(ctx);
 }
 
 export function endHandover(ctx: StepContext): void {
@@ -81,14 +79,16 @@ const hasOpenRequests = ({
   reads,
   due,
   versionRequest: request,
-}: PaxosState): boolean =>
+}: ClientState): boolean =>
   queue.length + forwards.size + reads.length + due.length > 0 || request !== null;
 
 /** Lists the followers that could take over, best first. Those spared from voting lag, so they come last. */
 function successorsOf(state: PaxosState, leading: LeaderState, monotonicMs: number): PaxosMember[] {
-  const lag = ({ id }: PaxosMember): number => Number(leading.bystanders.has(id));
+  const lag = ({ id }: PaxosMember): number => Number(leading.pacing.bystanders.has(id));
   return otherVoters(state)
-    .filter((member) => leaseHolds(leading, member, monotonicMs) && !leading.away.has(member.id))
+    .filter(
+      (member) => leaseHolds(leading, member, monotonicMs) && !leading.pacing.away.has(member.id),
+    )
     .sort((a, b) => lag(a) - lag(b) || a.rank - b.rank || a.number - b.number);
 }
 
@@ -99,16 +99,16 @@ function resign(
   successors: PaxosMember[],
 ): void {
   const { state } = ctx;
-  state.lease = null;
+  dropLease(state);
   // From here on this member serves no read under the ballot, so nobody needs its leases.
   becomeLooking(ctx);
   handover.offer = { ballot, successors, requestId: 0 };
   offer(ctx, handover.offer);
-  for (const { id, isForwarded } of state.queue)
+  for (const { id, isForwarded } of state.clients.queue)
     if (isForwarded) refuse(ctx, id, "resigned", "a forwarded write is left to the next leader");
   setQueue(
     state,
-    state.queue.filter(({ isForwarded }) => !isForwarded),
+    state.clients.queue.filter(({ isForwarded }) => !isForwarded),
   );
 }
 
@@ -122,8 +122,7 @@ function offer(ctx: StepContext, offered: NonNullable<Handover["offer"]>): void 
   const release: RequestOf<"paxos.lease"> = {
     kind: "paxos.lease",
     ...envelope(state),
-    ballot: offered.ballot,
-    leaseMs: 0,
+    ...releaseOf(state, offered.ballot),
     reached: state.last,
     hash: state.lastHash,
     first: state.first,
@@ -153,14 +152,14 @@ export function onLeaseRelease(
   const { state, monotonicMs } = ctx;
   const { ballot, first, reached, commitP99Us: successor } = body;
   if (admitsLease(ctx, id, from, body) !== true) return;
-  state.lease = null;
+  dropLease(state);
   if (state.phase !== "electing") becomeLooking(ctx);
   if (!flagIfNeedsSync(ctx, from, first)) commitUpTo(ctx, from, ballot, reached);
   expectSuccessor(ctx, successor);
   const isNamed = selfOf(state)?.number === successor;
   const isFit =
     whyAbstains(ctx) === null &&
-    monotonicMs >= state.demotedUntilMs &&
+    monotonicMs >= state.pacing.demotedUntilMs &&
     state.mustSync === null &&
     reached - state.last <= BEHIND_COUNT_MAX;
   if (isNamed && !isFit) {

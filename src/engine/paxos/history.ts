@@ -12,16 +12,17 @@ import { replicatedKeys } from "../store/keys.ts";
 import { putLastVersion, versionOps } from "../store/versions.ts";
 import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { replyToChosen } from "./clients.ts";
-import { mapInBatch } from "./cluster-map.ts";
+import { choose, continuesHistory } from "./core/commit.ts";
+import type { PaxosEntry } from "./core/state.ts";
 import { moveBeforeWrites, writeApply } from "./effects.ts";
-import { chainsTo } from "./records.ts";
 import { whyFormatTooNew } from "./services/formats.ts";
 import { addToOverlay, emptyOverlay, mergeOverlay, overlayOps } from "./services/overlay.ts";
 import { countAppended } from "./services/services.ts";
 import { mergeWaiting } from "./services/view.ts";
 import { isSmallCommitDue, takeSmallCommit } from "./space.ts";
-import type { PaxosEntry, PaxosState, StepContext } from "./state.ts";
-import { firstVersionIn, isTrimBacklogFull } from "./trim.ts";
+import type { ApplyingState } from "./state/applying.ts";
+import type { PaxosState, StepContext } from "./state.ts";
+import { isTrimBacklogFull } from "./trim.ts";
 
 /**
  * How many chosen versions may await applying in production: about a second of one client's puts. The
@@ -77,8 +78,8 @@ const UNMERGED_COUNT_MAX = 32;
 export const APPLY_TIMER = "apply";
 
 /** Whether the apply backlog can take one more version. */
-export const hasApplyCapacity = ({ config, unapplied, unappliedBytes }: PaxosState): boolean =>
-  unapplied.length < config.lagCount && unappliedBytes < LAG_BYTES_MAX;
+export const hasApplyCapacity = ({ config, applying }: PaxosState): boolean =>
+  applying.unapplied.length < config.lagCount && applying.unappliedBytes < LAG_BYTES_MAX;
 
 /** The share of the apply backlog that clients may fill while the store is full. The rest is for new leaders. */
 const FULL_SHARE = 3 / 4;
@@ -86,13 +87,17 @@ const FULL_SHARE = 3 / 4;
 const LAG_DELETES_MAX = 2 * COMMIT_OPS_MAX;
 export const hasClientCapacity = (state: PaxosState): boolean =>
   hasApplyCapacity(state) &&
-  state.deletedCount < LAG_DELETES_MAX &&
-  !(state.refusedUpTo !== null && state.unapplied.length >= state.config.lagCount * FULL_SHARE);
+  state.applying.deletedCount < LAG_DELETES_MAX &&
+  !(
+    state.applying.refusedUpTo !== null &&
+    state.applying.unapplied.length >= state.config.lagCount * FULL_SHARE
+  );
 
 /** Records a version as chosen. Returns false, and halts the node, on a broken hash chain or a newer format. */
 export function learn(ctx: StepContext, entry: PaxosEntry): boolean {
   const { state } = ctx;
-  if (entry.version !== state.last + 1 || !chainsTo(entry, state.lastHash)) {
+  const { applying } = state;
+  if (!continuesHistory(state, entry)) {
     halt(
       ctx,
       "PAXOS_FORK",
@@ -105,22 +110,18 @@ export function learn(ctx: StepContext, entry: PaxosEntry): boolean {
     halt(ctx, "STORE_FORMAT", `version ${entry.version}: ${newer}`);
     return false;
   }
-  state.last = entry.version;
-  state.lastHash = entry.hash;
-  state.accepted.delete(entry.version);
-  state.unapplied.push({ version: entry.version, ballot: entry.ballot, batch: entry.batch });
-  state.unappliedBytes += entry.batch.length;
+  const firstBefore = state.first;
+  choose(state, entry);
+  applying.unapplied.push({ version: entry.version, ballot: entry.ballot, batch: entry.batch });
+  applying.unappliedBytes += entry.batch.length;
   const comesMs =
-    ctx.monotonicMs < state.restsUntilMs ? COMES_MS_MAX : COMES_MS * state.unapplied.length;
-  state.comesUntilMs = ctx.monotonicMs + Math.min(comesMs, COMES_MS_MAX);
+    ctx.monotonicMs < applying.restsUntilMs ? COMES_MS_MAX : COMES_MS * applying.unapplied.length;
+  applying.comesUntilMs = ctx.monotonicMs + Math.min(comesMs, COMES_MS_MAX);
   const isLarge = entry.ops.length >= COMMIT_OPS_MAX / 8;
-  if (state.unmerged.push(entry) >= UNMERGED_COUNT_MAX || isLarge) mergeWaiting(state);
-  if (isLarge) state.deletedCount += entry.ops.filter(({ op }) => op === "del").length;
-  const first = firstVersionIn(entry.ops) ?? state.first;
-  state.erasedCount += first - state.first;
-  state.first = first;
-  state.appendedCount += Math.max(0, countAppended(ctx.services, entry.ops) - 1);
-  state.map = mapInBatch(entry.ops) ?? state.map;
+  if (applying.unmerged.push(entry) >= UNMERGED_COUNT_MAX || isLarge) mergeWaiting(applying);
+  if (isLarge) applying.deletedCount += entry.ops.filter(({ op }) => op === "del").length;
+  applying.erasedCount += state.first - firstBefore;
+  applying.appendedCount += Math.max(0, countAppended(ctx.services, entry.ops) - 1);
   replyToChosen(ctx, entry);
   return true;
 }
@@ -131,43 +132,45 @@ const enoughOf = (lagCount: number): number =>
 /** Applies the backlog to the store in one commit, once it is large or old enough. */
 export function applyBacklog(ctx: StepContext): void {
   const { state } = ctx;
-  if (state.applying === "asked" || state.isFull || state.unapplied.length === 0) return;
+  const { applying } = state;
+  if (applying.stage === "asked" || applying.isFull || applying.unapplied.length === 0) return;
   const isEnough =
-    state.unapplied.length >= enoughOf(state.config.lagCount) ||
-    state.unappliedBytes >= APPLY_BYTES ||
-    state.appendedCount >= APPLY_APPENDED_COUNT ||
-    state.deletedCount >= COMMIT_OPS_MAX / 2 ||
-    state.applied < state.partsUpTo ||
+    applying.unapplied.length >= enoughOf(state.config.lagCount) ||
+    applying.unappliedBytes >= APPLY_BYTES ||
+    applying.appendedCount >= APPLY_APPENDED_COUNT ||
+    applying.deletedCount >= COMMIT_OPS_MAX / 2 ||
+    applying.applied < applying.partsUpTo ||
     isTrimBacklogFull(state) ||
-    isSmallCommitDue(state);
-  if (state.applying !== "due" && !isEnough) {
+    isSmallCommitDue(applying);
+  if (applying.stage !== "due" && !isEnough) {
     const from = ctx.out.length;
-    if (state.applying === "idle") armTimer(ctx, APPLY_TIMER, APPLY_MS);
+    if (applying.stage === "idle") armTimer(ctx, APPLY_TIMER, APPLY_MS);
     moveBeforeWrites(ctx, from);
-    state.applying = "waits";
+    applying.stage = "waits";
     return;
   }
-  state.applying = "asked";
-  state.applyWaits = 0;
+  applying.stage = "asked";
+  applying.applyWaits = 0;
   const part = takeSmallCommit(state);
-  if (part !== null) state.partsUpTo = 0;
-  else if (state.applied >= state.partsUpTo) {
-    if (state.leaving.rows.size + state.leaving.ranges.length === 0)
-      state.leaving = mergeWaiting(state);
-    else mergeOverlay(state.leaving, mergeWaiting(state)); // the last commit failed for lack of space
-    state.waiting = emptyOverlay();
-    if (state.appendedCount + state.deletedCount > COMMIT_OPS_MAX) state.partsUpTo = state.last;
-  } else return void writeApply(ctx, ...nextPart(state));
-  state.erasedCount = 0;
-  state.appendedCount = 0;
-  state.deletedCount = 0;
+  if (part !== null) applying.partsUpTo = 0;
+  else if (applying.applied >= applying.partsUpTo) {
+    if (applying.leaving.rows.size + applying.leaving.ranges.length === 0)
+      applying.leaving = mergeWaiting(applying);
+    else mergeOverlay(applying.leaving, mergeWaiting(applying)); // the last commit failed for lack of space
+    applying.waiting = emptyOverlay();
+    if (applying.appendedCount + applying.deletedCount > COMMIT_OPS_MAX)
+      applying.partsUpTo = state.last;
+  } else return void writeApply(ctx, ...nextPart(applying));
+  applying.erasedCount = 0;
+  applying.appendedCount = 0;
+  applying.deletedCount = 0;
   if (part !== null) writeApply(ctx, part.upTo, part.batch);
-  else if (state.applied < state.partsUpTo) writeApply(ctx, ...nextPart(state));
+  else if (applying.applied < applying.partsUpTo) writeApply(ctx, ...nextPart(applying));
   else writeApply(ctx, state.last, wholeBacklog(state));
 }
 
 /** Builds the next partial commit of the versions up to `partsUpTo`. They all stay in `leaving` until the last part. */
-function nextPart({ unapplied, applied, partsUpTo }: PaxosState): [upTo: number, batch: Op[]] {
+function nextPart({ unapplied, applied, partsUpTo }: ApplyingState): [upTo: number, batch: Op[]] {
   const stored = emptyOverlay();
   let upTo = applied;
   for (const { version, batch } of unapplied) {
@@ -179,8 +182,8 @@ function nextPart({ unapplied, applied, partsUpTo }: PaxosState): [upTo: number,
 }
 
 function wholeBacklog(state: PaxosState): Op[] {
-  const batch: Op[] = overlayOps(state.leaving);
-  for (const { version, batch: encoded } of state.unapplied)
+  const batch: Op[] = overlayOps(state.applying.leaving);
+  for (const { version, batch: encoded } of state.applying.unapplied)
     if (version >= state.first)
       batch.push({
         op: "put",
@@ -197,16 +200,17 @@ function wholeBacklog(state: PaxosState): Op[] {
  * chosen by now.
  */
 export function applySoon(state: PaxosState): void {
-  if (state.applying === "waits") state.applying = "due";
+  if (state.applying.stage === "waits") state.applying.stage = "due";
 }
 
 export function onApplyTimer(ctx: StepContext): void {
   const { state, monotonicMs } = ctx;
-  if (state.applying !== "waits") return;
-  const waitsMax = state.isFollowed ? FOLLOWED_WAITS_MAX : APPLY_WAITS_MAX;
-  if (++state.applyWaits < waitsMax && monotonicMs < state.comesUntilMs)
+  const { applying } = state;
+  if (applying.stage !== "waits") return;
+  const waitsMax = applying.isFollowed ? FOLLOWED_WAITS_MAX : APPLY_WAITS_MAX;
+  if (++applying.applyWaits < waitsMax && monotonicMs < applying.comesUntilMs)
     armTimer(ctx, APPLY_TIMER, APPLY_MS);
-  else state.applying = "due";
+  else applying.stage = "due";
 }
 
 /** Handles a finished store commit, which was requested at `sinceMs`. */
@@ -215,12 +219,14 @@ export function onApplied(
   upTo: number,
   sinceMs: number,
 ): void {
-  state.restsUntilMs = monotonicMs + (state.config.restFactor ?? 0) * (monotonicMs - sinceMs);
-  state.applying = "idle";
-  if (state.refusedUpTo !== null) state.demotedUntilMs = 0; // the disk has free space again
-  state.refusedUpTo = null;
-  if (upTo >= state.partsUpTo) state.leaving = emptyOverlay();
-  state.applied = upTo;
-  const count = state.unapplied.findLastIndex(({ version }) => version <= upTo) + 1;
-  for (const { batch } of state.unapplied.splice(0, count)) state.unappliedBytes -= batch.length;
+  const { applying } = state;
+  applying.restsUntilMs = monotonicMs + (state.config.restFactor ?? 0) * (monotonicMs - sinceMs);
+  applying.stage = "idle";
+  if (applying.refusedUpTo !== null) state.pacing.demotedUntilMs = 0; // the disk has free space again
+  applying.refusedUpTo = null;
+  if (upTo >= applying.partsUpTo) applying.leaving = emptyOverlay();
+  applying.applied = upTo;
+  const count = applying.unapplied.findLastIndex(({ version }) => version <= upTo) + 1;
+  for (const { batch } of applying.unapplied.splice(0, count))
+    applying.unappliedBytes -= batch.length;
 }

@@ -11,8 +11,9 @@ import { adaptiveTimeout } from "../base/progress.ts";
 import { batchOf, recentBatches, replicatedOf } from "../store/versions.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { RECENT_COUNT_MAX } from "../wire/paxos-messages.ts";
-import { type Ballot, NO_BALLOT, sameBallot } from "./ballot.ts";
+import { type Ballot, NO_BALLOT } from "./ballot.ts";
 import { isNonVoter } from "./cluster-map.ts";
+import { nextCommitted } from "./core/commit.ts";
 import { envelope, moveBeforeWrites, refuse, sendPaxos } from "./effects.ts";
 import { hasApplyCapacity, learn } from "./history.ts";
 import { unappliedAt } from "./queries.ts";
@@ -29,10 +30,9 @@ const FETCH_MS = 250;
 /** Learns versions up to `reached`, as far as they were accepted under this ballot. */
 export function commitUpTo(ctx: StepContext, from: NodeId, ballot: Ballot, reached: number): void {
   const { state } = ctx;
-  while (state.last < reached && hasApplyCapacity(state)) {
-    const next = state.accepted.get(state.last + 1);
-    // An entry of an older ballot may differ from the value that was chosen.
-    if (next === undefined || !sameBallot(next.ballot, ballot)) break;
+  while (hasApplyCapacity(state)) {
+    const next = nextCommitted(state, ballot, reached);
+    if (next === null) break;
     if (!learn(ctx, next)) return;
   }
   if (state.last < reached && hasApplyCapacity(state)) fetchFrom(ctx, from); // otherwise the next message that carries `reached` resumes the fetch
@@ -40,36 +40,40 @@ export function commitUpTo(ctx: StepContext, from: NodeId, ballot: Ballot, reach
 
 export function fetchFrom(ctx: StepContext, peer: NodeId): void {
   const { state } = ctx;
-  if (state.fetching !== null) return;
+  const { pacing } = state;
+  if (pacing.fetching !== null) return;
   if (!hasApplyCapacity(state)) {
-    state.fetchNext = peer;
+    pacing.fetchNext = peer;
     return;
   }
-  state.fetchNext = null;
+  pacing.fetchNext = null;
   const from = ctx.out.length;
   const requestId = sendPaxos(ctx, peer, {
     kind: "paxos.recent-req",
     ...envelope(state),
     from: state.last + 1,
   });
-  state.fetching = { peer, requestId, sentMs: ctx.monotonicMs };
-  armTimer(ctx, FETCH_TIMER, adaptiveTimeout(FETCH_MS, state.fetchTookMs));
+  pacing.fetching = { peer, requestId, sentMs: ctx.monotonicMs };
+  armTimer(ctx, FETCH_TIMER, adaptiveTimeout(FETCH_MS, pacing.fetchTookMs));
   moveBeforeWrites(ctx, from);
 }
 
 /** Fetches the versions that a non-voter's clients await, without waiting for the leader's next COMMIT. */
 export function fetchAwaited(ctx: StepContext): void {
   const { state } = ctx;
-  if (state.awaited === 0 || state.fetching !== null) return;
-  const { awaited, leader, last, map, config } = state;
-  state.awaited = 0;
+  const { pacing } = state;
+  if (pacing.awaited === 0 || pacing.fetching !== null) return;
+  const { leader, last, map, config } = state;
+  const { awaited } = pacing;
+  pacing.awaited = 0;
   if (awaited > last && leader !== null && isNonVoter(map, config.self)) fetchFrom(ctx, leader);
 }
 
 /** Resumes a catch-up that was waiting for a store commit. */
 export function resumeFetch(ctx: StepContext): void {
-  const { fetchNext, leading } = ctx.state;
-  ctx.state.fetchNext = null;
+  const { pacing, leading } = ctx.state;
+  const { fetchNext } = pacing;
+  pacing.fetchNext = null;
   if (fetchNext !== null && leading === null) fetchFrom(ctx, fetchNext);
 }
 
@@ -79,8 +83,9 @@ export function onFetchTimer(ctx: StepContext): void {
 }
 
 function endFetch({ state, monotonicMs }: StepContext): void {
-  if (state.fetching !== null) state.fetchTookMs = monotonicMs - state.fetching.sentMs;
-  state.fetching = null;
+  const { pacing } = state;
+  if (pacing.fetching !== null) pacing.fetchTookMs = monotonicMs - pacing.fetching.sentMs;
+  pacing.fetching = null;
 }
 
 /**
@@ -123,7 +128,7 @@ export function onFetchReply(
   body: AnswerOf<"paxos.recent">,
 ) {
   const { state } = ctx;
-  if (state.fetching?.requestId === requestId) endFetch(ctx);
+  if (state.pacing.fetching?.requestId === requestId) endFetch(ctx);
   else mark(ctx, "paxos.late-recent");
   if (state.leading !== null) return; // a leader determines what is chosen itself
   for (const [at, batch] of body.batches.entries()) {
@@ -149,8 +154,8 @@ export function onFetchRefused(
   body: AnswerOf<"paxos.refused">,
 ): void {
   const { state } = ctx;
-  if (state.fetching?.requestId !== requestId) return;
-  state.fetching = null;
+  if (state.pacing.fetching?.requestId !== requestId) return;
+  state.pacing.fetching = null;
   flagIfNeedsSync(ctx, from, body.first);
 }
 

@@ -2,42 +2,41 @@
  * Leader leases (docs/design/paxos.md). A follower promises not to vote for another leader for a while,
  * and the leader serves reads locally while a majority's leases are valid. The leader counts from
  * sending, minus a margin for clock drift; the follower counts from receipt. A lease writes nothing to
- * disk. LEASE also carries the newest chosen version and its chain hash.
+ * disk. LEASE also carries the newest chosen version and its chain hash. `core/leases.ts` has these
+ * rules, and this file the messages and the timeouts.
  */
 
 import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
-import { CLOCK_MARGIN } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { decayedPeakMs, recordResponse } from "../base/progress.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
-import { type Ballot, ballotText, compareBallots, sameBallot } from "./ballot.ts";
+import { type Ballot, ballotText, sameBallot } from "./ballot.ts";
 import { pickBystanders } from "./bystanders.ts";
-import { requeueReads } from "./clients.ts";
-import { findVoter, isNonVoter, isVoterDisk, majorityOf, nonVotersOf } from "./cluster-map.ts";
-import { envelope, refuse, sendPaxos, writeVote } from "./effects.ts";
+import { isNonVoter, majorityOf, nonVotersOf } from "./cluster-map.ts";
 import {
-  becomeLooking,
-  ELECT_TIMER,
-  observeBallot,
-  RENEW_TIMER,
-  rankSelfLast,
-} from "./eligibility.ts";
+  countLeaseAck,
+  forgetOldLeases,
+  grantLease,
+  grantOwnLease,
+  leaseHolds,
+  recordLeaseSent,
+  whyNoLease,
+} from "./core/leases.ts";
+import { requeueReads } from "./core/reads.ts";
+import { isBelowPromise, observeBallot, raiseEpoch } from "./core/votes.ts";
+import { envelope, refuse, sendPaxos, writeVote } from "./effects.ts";
+import { becomeLooking, ELECT_TIMER, RENEW_TIMER, rankSelfLast } from "./eligibility.ts";
 import { commitP99Us } from "./gather.ts";
 import { hasApplyCapacity } from "./history.ts";
 import { lowestVersion } from "./inflights.ts";
 import { checkChainHash, commitUpTo, fetchFrom, flagIfNeedsSync } from "./learner.ts";
 import { resendBegins } from "./proposer.ts";
-import {
-  hasGrantedLease,
-  isMajorityPresent,
-  leaseHolds,
-  mapForPeer,
-  otherVoters,
-} from "./queries.ts";
+import { isMajorityPresent, otherVoters } from "./queries.ts";
 import { chosenHash, putVote } from "./records.ts";
 import { recordAckGap } from "./silence.ts";
 import { firstOrFreeSpace, onSpaceReport } from "./space.ts";
-import { type LeaderState, type PaxosState, type StepContext, setPaxosPhase } from "./state.ts";
+import type { LeaderState } from "./state/leader.ts";
+import { type PaxosState, type StepContext, setPaxosPhase } from "./state.ts";
 import { resetBackoff } from "./timeouts.ts";
 import { isNearlyCaughtUp } from "./trim.ts";
 
@@ -67,12 +66,13 @@ export function renewLeaderLease(ctx: StepContext) {
   const { state, monotonicMs } = ctx;
   const { leading } = state;
   if (leading === null) return;
+  const { pacing } = leading;
   const { leaseMs, renewMs } = state.config.timing;
   // Discount the time that this process was stalled: it sent no leases, and acks may be waiting unread.
-  leading.lastHeldMs += Math.max(0, monotonicMs - leading.renewedMs - 2 * renewMs);
-  leading.renewedMs = monotonicMs;
-  if (isMajorityPresent(state, monotonicMs)) leading.lastHeldMs = monotonicMs;
-  if (monotonicMs - leading.lastHeldMs > LEASES_MISSED_MAX * leaseMs) {
+  pacing.lastHeldMs += Math.max(0, monotonicMs - pacing.renewedMs - 2 * renewMs);
+  pacing.renewedMs = monotonicMs;
+  if (isMajorityPresent(state, monotonicMs)) pacing.lastHeldMs = monotonicMs;
+  if (monotonicMs - pacing.lastHeldMs > LEASES_MISSED_MAX * leaseMs) {
     mark(
       ctx,
       "paxos.minority",
@@ -99,18 +99,13 @@ export function renewLeaderLease(ctx: StepContext) {
     return becomeLooking(ctx);
   }
   resendBegins(ctx, leading);
-  for (const [requestId, sentMs] of leading.leases)
-    if (monotonicMs - sentMs > LEASES_REMEMBERED * leaseMs) leading.leases.delete(requestId);
-  state.lease = {
-    ballot: leading.ballot,
-    leader: state.config.self,
-    untilMs: monotonicMs + leaseMs,
-  };
-  leading.announced = state.last;
-  leading.announcedToBystanders = state.last;
+  forgetOldLeases(leading, LEASES_REMEMBERED * leaseMs, monotonicMs);
+  grantOwnLease(state, leading, monotonicMs);
+  pacing.announced = state.last;
+  pacing.announcedToBystanders = state.last;
   pickBystanders(ctx, leading);
   for (const { id } of otherVoters(state))
-    leading.leases.set(sendLease(ctx, leading, id), monotonicMs);
+    recordLeaseSent(leading, sendLease(ctx, leading, id), monotonicMs);
   for (const { id } of nonVotersOf(state.map)) sendLease(ctx, leading, id); // non-voters only learn who leads
   armTimer(ctx, RENEW_TIMER, renewMs);
 }
@@ -125,10 +120,11 @@ function canOthersLead(state: PaxosState, leading: LeaderState, monotonicMs: num
 
 /** Whether writes wait for this member's store, while a majority without it has applied everything. */
 function isOutpaced({ state, monotonicMs }: StepContext, leading: LeaderState): boolean {
-  if (state.queue.length === 0 || hasApplyCapacity(state)) return false;
+  if (state.clients.queue.length === 0 || hasApplyCapacity(state)) return false;
   const ahead = otherVoters(state).filter(
     (member) =>
-      leaseHolds(leading, member, monotonicMs) && leading.reached.get(member.number) === state.last,
+      leaseHolds(leading, member, monotonicMs) &&
+      leading.trimming.reached.get(member.number) === state.last,
   );
   return ahead.length >= majorityOf(state.map);
 }
@@ -160,7 +156,7 @@ function chosenFor(
   leading: LeaderState,
   to: NodeId,
 ): Pick<RequestOf<"paxos.lease">, "reached" | "hash"> {
-  const inflights = leading.inflights.get(to);
+  const inflights = leading.pacing.inflights.get(to);
   const reached = inflights === undefined ? state.last : lowestVersion(inflights) - 1;
   const hash =
     reached < state.last && reached >= state.first ? chosenHash(state, snap, reached) : null;
@@ -177,22 +173,17 @@ export function admitsLease(
   const { state, monotonicMs } = ctx;
   const { ballot } = body;
   observeBallot(state, ballot);
-  if (state.phase === "syncing" || findVoter(state.map, from) === null)
-    return refuse(ctx, id, "stranger", `no lease for ${from} here`);
-  if (state.isInDoubt) return refuse(ctx, id, "busy", "no lease before the disk was read again");
-  if (compareBallots(ballot, state.promised) < 0)
+  const why = whyNoLease(state, from, ballot, monotonicMs);
+  if (why === "stranger") return refuse(ctx, id, why, `no lease for ${from} here`);
+  if (why === "busy") return refuse(ctx, id, why, "no lease before the disk was read again");
+  if (why === "promised")
     return refuse(
       ctx,
       id,
-      "promised",
-      `${ballotText(state.promised)} is promised, ${from} leads under less`,
+      why,
+      `${ballotText(state.votes.promised)} is promised, ${from} leads under less`,
     );
-  if (
-    state.lease !== null &&
-    compareBallots(ballot, state.lease.ballot) < 0 &&
-    hasGrantedLease(state, monotonicMs)
-  )
-    return refuse(ctx, id, "leased", `a lease of ${state.lease.leader} runs`);
+  if (why !== null) return refuse(ctx, id, why, `a lease of ${state.votes.lease?.leader} runs`);
   return checkChainHash(ctx, from, body.reached, body.hash);
 }
 
@@ -213,7 +204,7 @@ export function onLease(
     ...envelope(state),
     ballot,
     first: firstOrFreeSpace(state),
-    last: state.applied,
+    last: state.applying.applied,
   });
 }
 
@@ -225,21 +216,21 @@ function follow(
   const { state, monotonicMs } = ctx;
   if (state.leading !== null || state.phase === "collecting" || state.phase === "electing")
     becomeLooking(ctx);
-  if (!sameBallot(state.leaderBallot, ballot)) requeueReads(state);
+  if (!sameBallot(state.leaderBallot, ballot)) requeueReads(state.clients);
   if (state.phase === "looking")
     mark(ctx, "paxos.follows", `follows ${from} under ballot ${ballotText(ballot)}`);
   const silenceMs = allowedSilenceMs(ctx, ballot, leaseMs);
   // Grant the lease even without a vote: the leader may already know that this disk is a voter.
-  state.lease = { ballot, leader: from, untilMs: monotonicMs + leaseMs };
+  grantLease(state, from, { ballot, leaseMs }, monotonicMs);
   state.leader = from;
   state.leaderBallot = ballot;
-  state.ignoredCandidate = null;
-  state.fruitlessAcks = 0;
+  state.pacing.ignoredCandidate = null;
+  state.pacing.fruitlessAcks = 0;
   resetBackoff(state);
   setPaxosPhase(ctx, "following");
-  if (epoch > state.epoch && epoch % 2 === 0) {
-    state.epoch = epoch;
-    writeVote(ctx, { kind: "vote", ballot: state.promised }, [putVote(state)]);
+  if (epoch > state.votes.epoch && epoch % 2 === 0) {
+    raiseEpoch(state, epoch);
+    writeVote(ctx, { kind: "vote", ballot: state.votes.promised }, [putVote(state)]);
   }
   armTimer(ctx, ELECT_TIMER, silenceMs, state.config.timing.electMs);
   if (!flagIfNeedsSync(ctx, from, first)) {
@@ -254,7 +245,9 @@ function allowedSilenceMs(
   ballot: Ballot,
   leaseMs: number,
 ): number {
-  const { lease, leaseDelay, config } = state;
+  const { config } = state;
+  const { lease } = state.votes;
+  const { leaseDelay } = state.pacing;
   const limitMs = LEASES_AWAITED_MAX * leaseMs;
   if (lease !== null && sameBallot(lease.ballot, ballot)) {
     const delayMs = monotonicMs - (lease.untilMs - leaseMs + config.timing.renewMs);
@@ -276,41 +269,35 @@ export function onLeaseAck(
   const { state } = ctx;
   const { leading } = state;
   if (isNonVoter(state.map, from)) return;
-  const sentMs = leading?.leases.get(requestId);
-  const map = mapForPeer(state, from);
-  const member = findVoter(map, from);
-  if (
-    leading === null ||
-    sentMs === undefined ||
-    member === null ||
-    !sameBallot(leading.ballot, body.ballot)
-  )
-    return mark(ctx, "paxos.late-lease-ack");
-  leading.leases.delete(requestId);
-  onSpaceReport(state, member.number, body.first);
-  leading.reached.set(member.number, Math.max(body.last, leading.reached.get(member.number) ?? 0));
-  if (!isVoterDisk(map, member.number, body.birth))
+  const ack = countLeaseAck(state, from, requestId, body);
+  if (leading === null || ack === null) return mark(ctx, "paxos.late-lease-ack");
+  const { member, isCounted } = ack;
+  onSpaceReport(state.applying, member.number, body.first);
+  leading.trimming.reached.set(
+    member.number,
+    Math.max(body.last, leading.trimming.reached.get(member.number) ?? 0),
+  );
+  if (!isCounted)
     return mark(ctx, "paxos.old-birth", `a lease of another disk of ${from} does not count`);
   recordAckGap(ctx, leading, member);
-  leading.ackedMs.set(member.number, ctx.monotonicMs);
-  leading.heardAtVersion.set(member.number, state.last);
+  leading.pacing.ackedMs.set(member.number, ctx.monotonicMs);
+  leading.trimming.heardAtVersion.set(member.number, state.last);
   if (isNearlyCaughtUp(state, body.last))
-    leading.nearAtBytes.set(member.number, leading.proposedBytes);
-  const { leaseMs } = state.config.timing;
-  const untilMs = sentMs + leaseMs * (1 - CLOCK_MARGIN);
-  leading.heldUntilMs.set(
-    member.number,
-    Math.max(untilMs, leading.heldUntilMs.get(member.number) ?? 0),
-  );
+    leading.trimming.nearAtBytes.set(member.number, leading.trimming.proposedBytes);
 }
 
 /** Handles a lost link to the leader. It is not merely slow, so the election starts as soon as its lease ends. */
 export function onLeaderLost(ctx: StepContext): void {
   const { state, monotonicMs } = ctx;
   const { leaseMs, electMs } = state.config.timing;
-  const isExtended = STALL_FACTOR * state.leaseDelay.peakMs > leaseMs;
-  if (state.phase === "following" && state.lease !== null && isExtended)
-    armTimer(ctx, ELECT_TIMER, Math.ceil(Math.max(0, state.lease.untilMs - monotonicMs)), electMs);
+  const isExtended = STALL_FACTOR * state.pacing.leaseDelay.peakMs > leaseMs;
+  if (state.phase === "following" && state.votes.lease !== null && isExtended)
+    armTimer(
+      ctx,
+      ELECT_TIMER,
+      Math.ceil(Math.max(0, state.votes.lease.untilMs - monotonicMs)),
+      electMs,
+    );
 }
 
 /** Handles COMMIT, unless its ballot is below this member's promise. */
@@ -322,11 +309,7 @@ export function onCommit(
 ) {
   const { state } = ctx;
   emitAnswer(ctx, id, { kind: "paxos.noted" });
-  if (
-    state.phase === "syncing" ||
-    state.leading !== null ||
-    compareBallots(ballot, state.promised) < 0
-  )
+  if (state.phase === "syncing" || state.leading !== null || isBelowPromise(state, ballot))
     return mark(ctx, "paxos.late-commit");
   commitUpTo(ctx, from, ballot, reached);
 }

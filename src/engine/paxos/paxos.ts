@@ -13,8 +13,8 @@ import { decayedPeakMs, recordResponse } from "../base/progress.ts";
 import { localKeys } from "../store/keys.ts";
 import { chainHashAt, replicatedOf, versionsIn, ZERO_HASH } from "../store/versions.ts";
 import { type Answer, type AnswerOf, refused, type WireRequest } from "../wire/messages.ts";
-import { onAcceptStored, onBegin, onCollect } from "./acceptor.ts";
-import { compareBallots, sameBallot } from "./ballot.ts";
+import { onBegin, onCollect } from "./acceptor.ts";
+import { sameBallot } from "./ballot.ts";
 import {
   armExpiry,
   EXPIRY_TIMER,
@@ -25,10 +25,6 @@ import {
   onForwardedCall,
   onForwardResult,
   onLinkLost,
-  onReadVersion,
-  onVersionReq,
-  pumpReads,
-  READ_TIMER,
 } from "./clients.ts";
 import type { PaxosMember } from "./cluster-map.ts";
 import {
@@ -37,6 +33,16 @@ import {
   onCollectTimer,
   onPromiseStored,
 } from "./collector.ts";
+import { hasLeaseQuorum, leaseHolds, startQuiet } from "./core/leases.ts";
+import { isLeaderReady } from "./core/reads.ts";
+import {
+  isBelowPromise,
+  markEntryStored,
+  markPromiseStored,
+  observeBallot,
+  raiseEpoch,
+  raisePromise,
+} from "./core/votes.ts";
 import { envelope, moveBeforeWrites, refuse } from "./effects.ts";
 import { onAck, onElect, onElectRefused, onElectTimer, onVictory, requestJoin } from "./elector.ts";
 import {
@@ -44,11 +50,9 @@ import {
   becomeLooking,
   COLLECT_TIMER,
   ELECT_TIMER,
-  observeBallot,
   probeVersions,
   RENEW_TIMER,
   rankSelfLast,
-  startupQuietMs,
 } from "./eligibility.ts";
 import { GATHER_TIMER, onGatherTimer } from "./gather.ts";
 import {
@@ -99,7 +103,8 @@ import {
   pumpProposals,
   sendMissedBegins,
 } from "./proposer.ts";
-import { hasLeaseQuorum, isLeaderReady, leaseHolds, otherVoters } from "./queries.ts";
+import { otherVoters } from "./queries.ts";
+import { onReadVersion, onVersionReq, pumpReads, READ_TIMER } from "./reads.ts";
 import { loadReplica, loadVotes } from "./records.ts";
 import { newestAckOf } from "./remembered.ts";
 import { checkFormats } from "./services/formats.ts";
@@ -145,7 +150,7 @@ const isAmongMany = (
 
 function take(ctx: StepContext, event: Event<WireRequest, Answer>) {
   if (event.kind === "request" || event.kind === "message")
-    ctx.state.unansweredMs.delete(event.from);
+    ctx.state.pacing.unansweredMs.delete(event.from);
   switch (event.kind) {
     case "start":
       return onStart(ctx);
@@ -179,7 +184,7 @@ function advanceAll(ctx: StepContext): void {
   pumpProposals(ctx);
   fetchAwaited(ctx);
   const from = ctx.out.length;
-  if (state.phase === "following" && state.leader !== null && state.queue.length > 0)
+  if (state.phase === "following" && state.leader !== null && state.clients.queue.length > 0)
     forwardToLeader(ctx, state.leader);
   pumpReads(ctx);
   moveBeforeWrites(ctx, from);
@@ -191,17 +196,17 @@ function advanceAll(ctx: StepContext): void {
 /** Starts the replica. It skips an unfinished election epoch, in which it may already have acked. */
 function onStart(ctx: StepContext) {
   const { state, snap, timeMs, monotonicMs } = ctx;
-  state.run = timeMs;
+  state.clients.run = timeMs;
   loadReplica(state, snap);
-  if (state.epoch % 2 === 1) state.epoch++;
-  state.quietUntilMs = monotonicMs + startupQuietMs(state);
+  if (state.votes.epoch % 2 === 1) raiseEpoch(state, state.votes.epoch + 1);
+  startQuiet(state, monotonicMs);
   if (snap.get("local", localKeys.synchronizing()) !== undefined)
     return setPaxosPhase(ctx, "syncing");
   checkFormats(ctx.services, snap);
   mark(
     ctx,
     "paxos.starts",
-    `versions ${state.first} to ${state.last}, ${state.accepted.size} accepted above`,
+    `versions ${state.first} to ${state.last}, ${state.votes.accepted.size} accepted above`,
   );
   // Sent before any other request, so that peers can discard replies from our previous process.
   announceReturn(ctx, true);
@@ -216,8 +221,8 @@ function leaps({ state }: StepContext, body: WireRequest | Answer): boolean {
   const { round } =
     "ballot" in body ? body.ballot : "promised" in body ? body.promised : { round: 0 };
   return (
-    ("epoch" in body ? body.epoch : 0) > state.epoch + LEAP_MAX ||
-    round > state.seen.round + LEAP_MAX
+    ("epoch" in body ? body.epoch : 0) > state.votes.epoch + LEAP_MAX ||
+    round > state.votes.seen.round + LEAP_MAX
   );
 }
 
@@ -240,7 +245,7 @@ function onRequest(ctx: StepContext, { id, from, body, timeoutMs }: RequestEvent
   }
   switch (body.kind) {
     case "paxos.probe":
-      state.leading?.away.delete(from);
+      state.leading?.pacing.away.delete(from);
       applySoon(state);
       return emitAnswer(ctx, id, probeReply(ctx));
     case "paxos.return":
@@ -278,7 +283,8 @@ function onRequest(ctx: StepContext, { id, from, body, timeoutMs }: RequestEvent
  * store on the strength of it.
  */
 function probeReply({ state, snap }: StepContext): AnswerOf<"paxos.probe-reply"> {
-  const { promised, phase, leader, leading } = state;
+  const { phase, leader, leading } = state;
+  const { promised } = state.votes;
   const { first, last } = versionsIn(snap);
   const hash = chainHashAt(replicatedOf(snap), last) ?? ZERO_HASH;
   const quorum = leading === null ? [] : [...leading.heldUntilMs.keys()].sort((a, b) => a - b);
@@ -362,11 +368,11 @@ function onRefused(
 function onTimer(ctx: StepContext, timer: string) {
   if (timer === EXPIRY_TIMER) return expireRequests(ctx);
   if (timer === SPACE_TIMER) {
-    ctx.state.isFull = false;
+    ctx.state.applying.isFull = false;
     return saveOldCopyFlag(ctx);
   }
   if (timer === READ_TIMER) {
-    ctx.state.isReadingLater = false;
+    ctx.state.clients.isReadingLater = false;
     return;
   }
   if (timer === HANDOVER_TIMER) return endHandover(ctx);
@@ -389,20 +395,19 @@ function onStored(ctx: StepContext, ticket: number): void {
   const { purpose, sinceMs } = write;
   if (purpose.kind !== "apply")
     recordResponse(
-      state.flushTime,
+      state.pacing.flushTime,
       Math.min(ctx.monotonicMs - sinceMs, FLUSH_MS_MAX),
       ctx.monotonicMs,
     );
-  if (purpose.kind !== "apply" && compareBallots(purpose.ballot, state.storedPromise) > 0)
-    state.storedPromise = purpose.ballot;
+  if (purpose.kind !== "apply") markPromiseStored(state, purpose.ballot);
   if (purpose.kind === "apply") {
     onApplied(ctx, purpose.upTo, sinceMs);
     resumeFetch(ctx);
   } else if (state.isInDoubt) readAgain(ctx);
   else if (purpose.kind === "accept") {
-    onAcceptStored(ctx, purpose.version, purpose.ballot);
+    markEntryStored(state, purpose.version, purpose.ballot);
     // A good moment to merge the overlay: no client is waiting for this member.
-    mergeWaiting(state);
+    mergeWaiting(state.applying);
   } else onPromiseStored(ctx, purpose.ballot);
   if (state.isInDoubt) readAgain(ctx);
 }
@@ -412,7 +417,7 @@ function onFull(ctx: StepContext, ticket: number): void {
   const { state } = ctx;
   const purpose = state.writing.get(ticket)?.purpose;
   state.writing.delete(ticket);
-  state.isFull = true;
+  state.applying.isFull = true;
   armTimer(ctx, SPACE_TIMER, SPACE_MS);
   if (purpose?.kind === "apply") onStoreFull(ctx, purpose.upTo);
   else onVotesFull(ctx);
@@ -428,19 +433,22 @@ function onFull(ctx: StepContext, ticket: number): void {
  */
 function onStoreFull(ctx: StepContext, upTo: number): void {
   const { state, monotonicMs } = ctx;
-  state.applying = "idle";
-  state.refusedUpTo ??= upTo;
+  const { applying } = state;
+  applying.stage = "idle";
+  applying.refusedUpTo ??= upTo;
   rankSelfLast(ctx, "its store is full");
-  const { leading, refusedUpTo } = state;
+  const { leading } = state;
+  const { refusedUpTo } = applying;
   if (leading === null) return;
-  const { ballot, reached } = leading;
+  const { ballot } = leading;
+  const { reached } = leading.trimming;
   const votes = ({ number, birth }: PaxosMember): boolean =>
     sameBallot(newestAckOf(state.memory, number, birth), ballot);
   const hasRoom = (member: PaxosMember): boolean =>
     leaseHolds(leading, member, monotonicMs) && (reached.get(member.number) ?? 0) >= refusedUpTo;
   if (!otherVoters(state).some((member) => hasRoom(member) && votes(member))) return;
   // If re-elected anyway, wait for further versions before stepping down again.
-  state.refusedUpTo = state.last + 1;
+  applying.refusedUpTo = state.last + 1;
   becomeLooking(ctx);
 }
 
@@ -451,10 +459,10 @@ function onStoreFull(ctx: StepContext, upTo: number): void {
 function onVotesFull(ctx: StepContext): void {
   const { state } = ctx;
   state.isInDoubt = true;
-  state.fetchNext = null;
+  state.pacing.fetchNext = null;
   // The fetch's request and timer may have followed a sync write that was also rejected.
-  state.fetching = null;
-  state.isSweeping = false; // the deadline timer may have been dropped with this write
+  state.pacing.fetching = null;
+  state.clients.isSweeping = false; // the deadline timer may have been dropped with this write
   armExpiry(ctx);
   mark(ctx, "paxos.full", "disk full: votes nothing until it has been read again");
   rankSelfLast(ctx, "its disk is full");
@@ -465,24 +473,23 @@ function onVotesFull(ctx: StepContext): void {
 function readAgain(ctx: StepContext): void {
   const { state, snap } = ctx;
   if (!state.isInDoubt || state.writing.size > 0) return;
-  const { epoch } = state;
   loadVotes(state, snap);
-  state.epoch = Math.max(epoch, state.epoch);
   state.isInDoubt = false;
 }
 
 function onLost(ctx: StepContext, peer: NodeId): void {
   const { state } = ctx;
+  const { pacing } = state;
   // Store sync has a link to its own node. A leader that loses it still leads, and keeps its trim
   // holds.
   if (peer === state.config.self) return;
-  if (state.unansweredMs.has(peer) || peer === state.leader)
-    state.unansweredMs.set(peer, Number.NEGATIVE_INFINITY);
+  if (pacing.unansweredMs.has(peer) || peer === state.leader)
+    pacing.unansweredMs.set(peer, Number.NEGATIVE_INFINITY);
   if (peer === state.leader) onLeaderLost(ctx);
-  state.leading?.inflights.delete(peer);
+  state.leading?.pacing.inflights.delete(peer);
   onLinkLost(ctx, peer);
   tryNextSuccessor(ctx, peer, null);
-  if (state.fetching?.peer === peer) state.fetching = null;
+  if (pacing.fetching?.peer === peer) pacing.fetching = null;
 }
 
 // ------------------------------------------------------------------ interface to store sync
@@ -512,32 +519,32 @@ export type ReplicaFacts = {
 };
 
 export function replicaFacts(state: PaxosState, monotonicMs: number): ReplicaFacts {
-  const { phase, leader, epoch, first, last, applied, mustSync, isRegressed } = state;
+  const { phase, leader, first, last, mustSync, isRegressed } = state;
   return {
     phase,
     leader,
-    epoch,
+    epoch: state.votes.epoch,
     round: (state.leading?.ballot ?? state.leaderBallot).round,
     first,
     last,
-    applied,
+    applied: state.applying.applied,
     isSettledLeader: isLeaderReady(state) && hasLeaseQuorum(state, monotonicMs),
     isTrimming: trimInFlight(state),
     mustSync,
     isRegressed,
-    isFull: state.isFull || state.refusedUpTo !== null,
-    flushMs: Math.round(decayedPeakMs(state.flushTime, monotonicMs)),
+    isFull: state.applying.isFull || state.applying.refusedUpTo !== null,
+    flushMs: Math.round(decayedPeakMs(state.pacing.flushTime, monotonicMs)),
   };
 }
 
 /** Sets the lowest version that running store syncs protect from trimming, or null if there are none. */
 export function setTrimHold(state: PaxosState, lowest: number | null): void {
-  state.held = lowest;
+  state.applying.held = lowest;
 }
 
 /** Records whether anyone, such as a KV watcher, is waiting for versions to be applied. */
 export function setWatched(state: PaxosState, isFollowed: boolean): void {
-  state.isFollowed = isFollowed;
+  state.applying.isFollowed = isFollowed;
 }
 
 /** Suspends the replica for a store sync: from here on it does not vote, lead or serve. */
@@ -562,18 +569,17 @@ export function endSync(
   snap: Snapshot,
 ): readonly PaxosEffect[] {
   const ctx: StepContext = { state, services, snap, timeMs, monotonicMs, out: [] };
-  const { epoch, promised } = state;
+  const { promised } = state.votes;
   checkFormats(services, snap);
   loadReplica(state, snap);
-  state.epoch = Math.max(epoch, state.epoch);
   // On a stalled disk, a vote from before the sync may still be in flight. Do not vote until it can
   // be read back.
-  if (compareBallots(promised, state.promised) > 0) state.promised = promised;
+  if (!isBelowPromise(state, promised)) raisePromise(state, promised);
   if (state.writing.size > 0) state.isInDoubt = true;
   observeBallot(state, promised);
   state.mustSync = null;
-  state.fetching = null;
-  state.fetchNext = null;
+  state.pacing.fetching = null;
+  state.pacing.fetchNext = null;
   setPaxosPhase(ctx, "looking");
   probeVersions(ctx);
   announceReturn(ctx, false);

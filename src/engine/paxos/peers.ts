@@ -13,16 +13,19 @@ import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { accept } from "./acceptor.ts";
 import { ballotText, compareBallots } from "./ballot.ts";
 import { findVoter, isNonVoter } from "./cluster-map.ts";
+import { discountVotes } from "./core/commit.ts";
+import { canVote, newestMap, selfOf } from "./core/voters.ts";
+import { isBelowPromise } from "./core/votes.ts";
 import { envelope, refuse, sendPaxos, writeVote } from "./effects.ts";
 import { becomeLooking } from "./eligibility.ts";
-import { canVote, newestMap, otherVoters, selfOf } from "./queries.ts";
+import { otherVoters } from "./queries.ts";
 import { decodedEntry } from "./records.ts";
 import { newestAckOf } from "./remembered.ts";
 import type { PaxosState, StepContext } from "./state.ts";
 
 /** The newest version that this disk holds, accepted or chosen. */
-export const newestHeldVersion = ({ last, accepted }: PaxosState): number =>
-  Math.max(last, ...accepted.keys());
+export const newestHeldVersion = ({ last, votes }: PaxosState): number =>
+  Math.max(last, ...votes.accepted.keys());
 
 /** Announces to all peers that this member is back. `isAnew` means that the process has just started. */
 export function announceReturn(ctx: StepContext, isAnew: boolean): void {
@@ -61,7 +64,7 @@ export function onPeerReturn(
   const member = findVoter(newestMap(state), from);
   if (member === null) return refuse(ctx, id, "stranger", `${from} is no member`);
   if (isAnew) endEarlierRun(state, from, member.number);
-  const own = [...state.accepted.values()]
+  const own = [...state.votes.accepted.values()]
     .filter(({ ballot }) => ballot.member === member.number)
     .sort((a, b) => a.version - b.version);
   const { round, member: by, version } = newestAckOf(state.memory, member.number, birth);
@@ -82,14 +85,9 @@ export function onPeerReturn(
  * Discards promises and accepts from the peer's previous process that have not yet decided
  * anything.
  */
-function endEarlierRun(
-  { askedBefore, lastRequestId, collecting, leading }: PaxosState,
-  from: NodeId,
-  number: number,
-): void {
-  askedBefore.set(from, lastRequestId);
-  collecting?.lasts.delete(number);
-  for (const births of leading?.accepts.values() ?? []) births.delete(number);
+function endEarlierRun(state: PaxosState, from: NodeId, number: number): void {
+  state.askedBefore.set(from, state.lastRequestId);
+  discountVotes(state, number);
 }
 
 /** Whether this replies to a request sent to the peer's previous process. */
@@ -117,17 +115,17 @@ export function onOwnVotes(
     );
   state.remindedMs.set(from, Number.POSITIVE_INFINITY);
   // Compare with the current state: the peer also remembers what this process has acked since.
-  if (compareBallots(state.promised, remembered) < 0 || newestHeldVersion(state) < newest)
+  if (compareBallots(state.votes.promised, remembered) < 0 || newestHeldVersion(state) < newest)
     regress(ctx, from, `${newest} under ${ballotText(remembered)}`);
   const self = selfOf(state);
   if (self === null || !canVote(state)) return;
   for (const { version, ballot, batch } of [...entries].sort((a, b) => a.version - b.version)) {
-    const known = state.accepted.get(version);
+    const known = state.votes.accepted.get(version);
     const isNewer = known === undefined || compareBallots(ballot, known.ballot) > 0;
     if (
       version <= state.last ||
       ballot.member !== self.number ||
-      compareBallots(ballot, state.promised) < 0 ||
+      isBelowPromise(state, ballot) ||
       !isNewer
     )
       continue;
@@ -150,7 +148,7 @@ function regress(ctx: StepContext, from: NodeId, what: string): void {
   mark(
     ctx,
     "paxos.old-copy",
-    `${from} remembers ${what}, here it is ${newestHeldVersion(state)} under ${ballotText(state.promised)}: votes no more`,
+    `${from} remembers ${what}, here it is ${newestHeldVersion(state)} under ${ballotText(state.votes.promised)}: votes no more`,
   );
   state.isRegressed = true;
   state.isToldRegressed = true;
@@ -165,7 +163,7 @@ function regress(ctx: StepContext, from: NodeId, what: string): void {
 export function saveOldCopyFlag(ctx: StepContext): void {
   const { state, snap } = ctx;
   if (!state.isToldRegressed || snap.get("accepts", acceptsKeys.regressed()) !== undefined) return;
-  writeVote(ctx, { kind: "vote", ballot: state.promised }, [
+  writeVote(ctx, { kind: "vote", ballot: state.votes.promised }, [
     { op: "put", key: acceptsKeys.regressed(), value: new Uint8Array(1) },
   ]);
 }

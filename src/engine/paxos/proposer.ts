@@ -4,7 +4,6 @@
  * versions are chosen in order. At most four new versions are in flight. Waiting writes share a
  * proposal, and may wait briefly for more (gather.ts).
  */
-import { utf8 } from "../base/bytes.ts";
 import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import type { Op } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -13,7 +12,7 @@ import { encodeBatch, encodedBatchBytes } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { type Answer, type AnswerOf, refused } from "../wire/messages.ts";
 import { accept } from "./acceptor.ts";
-import { type Ballot, ballotText, compareBallots, sameBallot } from "./ballot.ts";
+import { type Ballot, ballotText, compareBallots } from "./ballot.ts";
 import { broadcastAfterMs, clearBystanders, LAZY_COMMIT_MS } from "./bystanders.ts";
 import { armExpiry, queueNoOpReplies, replyWhenChosen, respond, setQueue } from "./clients.ts";
 import {
@@ -26,8 +25,21 @@ import {
   type PaxosMember,
   putMap,
 } from "./cluster-map.ts";
+import { openTerm } from "./core/collect.ts";
+import {
+  closeProposal,
+  countAccept,
+  newestHash,
+  nextChosen,
+  recordProposal,
+} from "./core/commit.ts";
+import { leaseHolds } from "./core/leases.ts";
+import { isLeaderReady } from "./core/reads.ts";
+import type { PaxosEntry } from "./core/state.ts";
+import { newestMap, selfOf } from "./core/voters.ts";
+import { observeBallot } from "./core/votes.ts";
 import { envelope, moveBeforeWrites, sendPaxos } from "./effects.ts";
-import { becomeLooking, observeBallot, PENDING_WRITES_MAX } from "./eligibility.ts";
+import { becomeLooking, PENDING_WRITES_MAX } from "./eligibility.ts";
 import { GATHER_TIMER, recordLatency, shouldBatch } from "./gather.ts";
 import { hasClientCapacity, learn } from "./history.ts";
 import {
@@ -37,16 +49,7 @@ import {
   LARGE_BATCH_BYTES,
   newInflights,
 } from "./inflights.ts";
-import {
-  isLeaderReady,
-  isMajorityPresent,
-  leaseHolds,
-  mapForPeer,
-  mapForVersion,
-  newestMap,
-  otherVoters,
-  selfOf,
-} from "./queries.ts";
+import { isMajorityPresent, otherVoters } from "./queries.ts";
 import { paxosEntry } from "./records.ts";
 import { recordPeerAck } from "./remembered.ts";
 import type { CallOutcome } from "./services/command.ts";
@@ -60,7 +63,8 @@ import {
   NO_SPACE_REPLY,
   opsThatFit,
 } from "./space.ts";
-import type { LeaderState, PaxosEntry, PaxosState, StepContext } from "./state.ts";
+import { type LeaderState, newLeaderState } from "./state/leader.ts";
+import type { PaxosState, StepContext } from "./state.ts";
 import { dueTrimOps, trimFacts } from "./trim.ts";
 import { tryBypassQueue } from "./urgent.ts";
 
@@ -86,52 +90,14 @@ export const BYSTANDER_TIMER = "bystanders";
  */
 export function startLeading(ctx: StepContext, ballot: Ballot, found: readonly PaxosEntry[]): void {
   const { state, monotonicMs } = ctx;
-  const leading: LeaderState = {
-    ballot,
-    name: utf8(ballotText(ballot)),
-    sinceMs: monotonicMs,
-    ownVersion: state.last + found.length + 1,
-    newest: state.last,
-    maps: [],
-    accepts: new Map(),
-    sentAtMs: new Map(),
-    heldUntilMs: new Map(),
-    ackedMs: new Map(),
-    ackGaps: new Map(),
-    inflights: new Map(),
-    leases: new Map(),
-    reached: new Map(),
-    heardAtVersion: new Map(),
-    proposedBytes: 0,
-    nearAtBytes: new Map(),
-    lastHeldMs: monotonicMs,
-    renewedMs: monotonicMs,
-    bystanders: new Set(),
-    away: new Set(),
-    awaitedCounts: new Map(),
-    callers: new Map(),
-    announced: state.last,
-    announcedToBystanders: state.last,
-    withheldVersion: 0,
-    isWithholding: false,
-    announceWhen: "never",
-    isGathering: false,
-    trimVersion: 0,
-    took: [],
-    shortestMs: null,
-    queuedMs: 0,
-    histories: new Map(),
-    memory: new Map(),
-    isResting: false,
-    earlyRequests: [],
-  };
+  const leading = newLeaderState(openTerm(state, ballot, found), state.last, monotonicMs);
   state.leading = leading;
   state.leader = state.config.self;
   state.mustSync = null; // another member supplied the missing versions
   mark(
     ctx,
     "paxos.leads",
-    `leads epoch ${state.epoch} under ballot ${ballotText(ballot)}: ${found.length} found above ${state.last}`,
+    `leads epoch ${state.votes.epoch} under ballot ${ballotText(ballot)}: ${found.length} found above ${state.last}`,
   );
   for (const entry of found) begin(ctx, leading, { ...entry, ballot, stored: false });
   const genesis = [
@@ -141,7 +107,7 @@ export function startLeading(ctx: StepContext, ballot: Ballot, found: readonly P
   propose(ctx, leading, newestMap(state).version === 0 ? genesis : [], []);
   setQueue(
     state,
-    state.queue.filter((command) => !tryBypassQueue(ctx, command)),
+    state.clients.queue.filter((command) => !tryBypassQueue(ctx, command)),
   );
 }
 
@@ -154,31 +120,23 @@ function propose(
 ): void {
   const { state } = ctx;
   const version = leading.newest + 1;
-  const prev =
-    version === 1
-      ? null
-      : version === state.last + 1
-        ? state.lastHash
-        : (state.accepted.get(version - 1)?.hash ?? null);
+  const prev = newestHash(state, leading);
   const batch: Op[] = [
     ...operations,
     { op: "put", key: replicatedKeys.proposer(), value: leading.name },
   ];
   const entry = paxosEntry(version, leading.ballot, encodeBatch(batch, prev), { batch, prev });
-  deductSpace(state, entry.batch.length);
-  leading.proposedBytes += entry.batch.length;
+  deductSpace(state.applying, entry.batch.length);
+  leading.trimming.proposedBytes += entry.batch.length;
   replyWhenChosen(ctx, entry, outcomes);
   begin(ctx, leading, entry);
 }
 
 function begin(ctx: StepContext, leading: LeaderState, entry: PaxosEntry): void {
   const { state } = ctx;
-  leading.newest = entry.version;
-  leading.accepts.set(entry.version, new Map());
-  const map = mapInBatch(entry.ops);
+  const map = recordProposal(leading, entry);
   if (map !== null) clearBystanders(leading);
   if (entry.version <= state.last + AHEAD_COUNT_MAX) sendBegins(ctx, leading, entry);
-  if (map !== null) leading.maps.push({ version: entry.version, map });
   accept(ctx, entry, null);
 }
 
@@ -189,15 +147,16 @@ function begin(ctx: StepContext, leading: LeaderState, entry: PaxosEntry): void 
  */
 function sendBegins(ctx: StepContext, leading: LeaderState, entry: PaxosEntry): void {
   const { out, state, monotonicMs } = ctx;
-  leading.sentAtMs.set(entry.version, monotonicMs);
-  leading.announced = state.last;
+  const { pacing } = leading;
+  pacing.sentAtMs.set(entry.version, monotonicMs);
+  pacing.announced = state.last;
   const from = out.length;
   for (const { id } of state.map.members) {
-    if (id === state.config.self || leading.bystanders.has(id) || leading.away.has(id)) continue;
-    if (leading.inflights.get(id)?.isBehind !== true) sendBegin(ctx, leading, id, entry);
+    if (id === state.config.self || pacing.bystanders.has(id) || pacing.away.has(id)) continue;
+    if (pacing.inflights.get(id)?.isBehind !== true) sendBegin(ctx, leading, id, entry);
   }
-  if (leading.bystanders.size > 0) {
-    leading.withheldVersion = entry.version;
+  if (pacing.bystanders.size > 0) {
+    pacing.withheldVersion = entry.version;
     passBy(ctx, leading);
   }
   moveBeforeWrites(ctx, from);
@@ -211,7 +170,7 @@ function sendBegin(
   { ballot, version, batch }: PaxosEntry,
 ): void {
   const { state, monotonicMs } = ctx;
-  const inflights = leading.inflights.getOrInsertComputed(to, newInflights);
+  const inflights = leading.pacing.inflights.getOrInsertComputed(to, newInflights);
   const isLarge = batch.length >= LARGE_BATCH_BYTES;
   if (isLarge && hasVersion(inflights, version)) return;
   if (areInflightsFull(inflights)) {
@@ -240,7 +199,7 @@ export function onBeginAnswered(
   from: NodeId,
   requestId: number,
 ): void {
-  const inflights = state.leading?.inflights.get(from);
+  const inflights = state.leading?.pacing.inflights.get(from);
   if (inflights?.begins.delete(requestId) === true) inflights.progressMs = monotonicMs;
 }
 
@@ -252,11 +211,11 @@ export function resendBegins(ctx: StepContext, leading: LeaderState): void {
   const { state, monotonicMs } = ctx;
   const answerMs = adaptiveTimeout(
     state.config.timing.renewMs,
-    decayedPeakMs(state.flushTime, monotonicMs),
+    decayedPeakMs(state.pacing.flushTime, monotonicMs),
   );
-  for (const inflights of leading.inflights.values())
+  for (const inflights of leading.pacing.inflights.values())
     expireInflights(inflights, answerMs, monotonicMs);
-  leading.away.clear();
+  leading.pacing.away.clear();
   beginFor(ctx, leading, otherVoters(state), answerMs);
 }
 
@@ -276,10 +235,10 @@ function beginFor(
     version <= Math.min(leading.newest, state.last + AHEAD_COUNT_MAX);
     version++
   ) {
-    const entry = state.accepted.get(version);
+    const entry = state.votes.accepted.get(version);
     if (
       entry === undefined ||
-      monotonicMs - (leading.sentAtMs.get(version) ?? monotonicMs) < sinceMs
+      monotonicMs - (leading.pacing.sentAtMs.get(version) ?? monotonicMs) < sinceMs
     )
       continue;
     for (const { id, number } of members)
@@ -292,20 +251,20 @@ export function sendMissedBegins(ctx: StepContext, to: NodeId): void {
   const { state } = ctx;
   const { leading } = state;
   const member = findVoter(state.map, to);
-  if (leading === null || member === null || leading.away.has(to)) return;
-  leading.heardAtVersion.set(member.number, state.last);
+  if (leading === null || member === null || leading.pacing.away.has(to)) return;
+  leading.trimming.heardAtVersion.set(member.number, state.last);
   hasCaughtUp(leading, to);
-  if (!leading.bystanders.has(to)) beginFor(ctx, leading, [member], 0);
+  if (!leading.pacing.bystanders.has(to)) beginFor(ctx, leading, [member], 0);
 }
 
 function hasCaughtUp(leading: LeaderState, follower: NodeId): void {
-  const inflights = leading.inflights.get(follower);
+  const inflights = leading.pacing.inflights.get(follower);
   if (inflights !== undefined) inflights.isBehind = false;
 }
 
 function passBy(ctx: StepContext, leading: LeaderState): void {
-  if (!leading.isWithholding) armTimer(ctx, BYSTANDER_TIMER, LAZY_COMMIT_MS);
-  leading.isWithholding = true;
+  if (!leading.pacing.isWithholding) armTimer(ctx, BYSTANDER_TIMER, LAZY_COMMIT_MS);
+  leading.pacing.isWithholding = true;
 }
 
 /**
@@ -316,22 +275,23 @@ export function onBystanderTimer(ctx: StepContext): void {
   const { state, monotonicMs } = ctx;
   const { leading } = state;
   if (leading === null) return;
-  leading.isWithholding = false;
+  const { pacing } = leading;
+  pacing.isWithholding = false;
   if (
-    leading.withheldVersion > state.last &&
-    monotonicMs - (leading.sentAtMs.get(state.last + 1) ?? monotonicMs) >= broadcastAfterMs(state)
+    pacing.withheldVersion > state.last &&
+    monotonicMs - (pacing.sentAtMs.get(state.last + 1) ?? monotonicMs) >= broadcastAfterMs(state)
   ) {
     clearBystanders(leading);
-    leading.withheldVersion = 0;
-    const present = otherVoters(state).filter(({ id }) => !leading.away.has(id));
+    pacing.withheldVersion = 0;
+    const present = otherVoters(state).filter(({ id }) => !pacing.away.has(id));
     beginFor(ctx, leading, present, 0);
-  } else if (leading.announcedToBystanders < state.last) {
-    leading.announcedToBystanders = state.last;
+  } else if (pacing.announcedToBystanders < state.last) {
+    pacing.announcedToBystanders = state.last;
     for (const { id } of otherVoters(state))
-      if (leading.bystanders.has(id)) sendCommit(ctx, leading, id);
+      if (pacing.bystanders.has(id)) sendCommit(ctx, leading, id);
     for (const { id } of nonVotersOf(state.map)) sendCommit(ctx, leading, id);
   }
-  if (leading.withheldVersion > state.last) passBy(ctx, leading);
+  if (pacing.withheldVersion > state.last) passBy(ctx, leading);
 }
 
 function sendCommit(ctx: StepContext, { ballot }: LeaderState, to: NodeId): void {
@@ -353,7 +313,7 @@ export function pumpProposals(ctx: StepContext): void {
     return;
   }
   if (state.handover?.offer === null) return;
-  while (state.queue.length > 0 && mayPropose(ctx, leading) && proposeQueue(ctx, leading));
+  while (state.clients.queue.length > 0 && mayPropose(ctx, leading) && proposeQueue(ctx, leading));
   if (!hasTrimRoom(state, leading)) return;
   const trim = dueTrimOps(ctx);
   if (trim !== null) proposeTrim(ctx, leading, trim);
@@ -414,28 +374,28 @@ function proposeQueue(ctx: StepContext, leading: LeaderState): boolean {
     now,
     viewAt(ctx, leading.newest),
     leading.newest + 1,
-    leading.histories,
+    leading.clients.histories,
     ctx.timeMs,
     {
       monotonicMs: ctx.monotonicMs,
       isTight: isMajorityLowOnSpace(state, ctx.monotonicMs),
       opsMax: opsThatFit(state, leading, ctx.monotonicMs),
-      memory: leading.memory,
+      memory: leading.clients.memory,
     },
   );
   if (isSpent) {
-    leading.isResting = true;
+    leading.pacing.isResting = true;
     armTimer(ctx, GATHER_TIMER, REST_MS);
   }
   const isLarge = encodedBatchBytes(operations, state.lastHash) > 2 * PROPOSAL_BYTES_MAX;
   if (isLarge && !isDrained) {
-    leading.histories.clear(); // this evaluation is discarded
+    leading.clients.histories.clear(); // this evaluation is discarded
     return false;
   }
   setQueue(state, later.length === 0 ? left : [...left, ...later]);
   const refusal = isAlone ? refusalOf(ctx, leading, mapInBatch(operations)) : null;
   if (refusal !== null) {
-    leading.histories.clear();
+    leading.clients.histories.clear();
     for (const outcome of outcomes) respond(ctx, outcome, refusal, leading.newest);
   } else if (operations.length > 0) propose(ctx, leading, operations, outcomes);
   else queueNoOpReplies(ctx, outcomes, leading.newest);
@@ -466,7 +426,7 @@ function refusalOf(
 
 /** Whether the next queued command must be proposed alone, as a membership change must. */
 function isNextAlone({ state, services }: StepContext): boolean {
-  const [next] = state.queue;
+  const [next] = state.clients.queue;
   return next !== undefined && serviceOf(services, next.body)?.isAlone(next.body) === true;
 }
 
@@ -476,11 +436,11 @@ function proposeTrim(
   ops: readonly Op[],
   outcomes: readonly CallOutcome[] = [],
 ): void {
-  leading.trimVersion = leading.newest + 1;
+  leading.trimming.trimVersion = leading.newest + 1;
   mark(
     ctx,
     "paxos.trim",
-    `trim [${ctx.state.first}, ${trimEnd(ops)}) is proposed as version ${leading.trimVersion}`,
+    `trim [${ctx.state.first}, ${trimEnd(ops)}) is proposed as version ${leading.trimming.trimVersion}`,
   );
   propose(ctx, leading, ops, outcomes);
 }
@@ -497,7 +457,7 @@ const trimEnd = (ops: readonly Op[]): string => {
 function mayPropose(ctx: StepContext, leading: LeaderState): boolean {
   const { state, monotonicMs } = ctx;
   if (
-    leading.isResting ||
+    leading.pacing.isResting ||
     leading.newest - state.last >= IN_FLIGHT_MAX ||
     !hasClientCapacity(state) ||
     !isMajorityPresent(state, monotonicMs)
@@ -510,16 +470,13 @@ function mayPropose(ctx: StepContext, leading: LeaderState): boolean {
 export function onAccept(ctx: StepContext, from: NodeId, body: AnswerOf<"paxos.accept">) {
   const { state } = ctx;
   const { leading } = state;
-  const member = findVoter(mapForPeer(state, from), from);
-  if (leading === null || !sameBallot(leading.ballot, body.ballot) || member === null)
-    return mark(ctx, "paxos.late-accept");
+  const member = countAccept(state, from, body);
+  if (leading === null || member === null) return mark(ctx, "paxos.late-accept");
   recordPeerAck(state.memory, member.number, body.birth, body.ballot, body.version);
-  leading.heardAtVersion.set(member.number, state.last);
+  leading.trimming.heardAtVersion.set(member.number, state.last);
   if (body.version === leading.newest) hasCaughtUp(leading, from);
-  const accepts = leading.accepts.get(body.version);
-  accepts?.set(member.number, body.birth);
-  if (accepts !== undefined)
-    leading.awaitedCounts.set(from, 1 + (leading.awaitedCounts.get(from) ?? 0));
+  if (leading.accepts.has(body.version))
+    leading.pacing.awaitedCounts.set(from, 1 + (leading.pacing.awaitedCounts.get(from) ?? 0));
   markChosen(ctx, leading);
 }
 
@@ -530,12 +487,7 @@ export function onAccept(ctx: StepContext, from: NodeId, body: AnswerOf<"paxos.a
  */
 export function markChosen(ctx: StepContext, leading: LeaderState): void {
   const { state } = ctx;
-  for (
-    let next = state.accepted.get(state.last + 1);
-    next !== undefined && next.version <= leading.newest;
-    next = state.accepted.get(state.last + 1)
-  ) {
-    if (!sameBallot(next.ballot, leading.ballot) || !isChosen(ctx, leading, next)) return;
+  for (let next = nextChosen(state, leading); next !== null; next = nextChosen(state, leading)) {
     const { version } = next;
     recordLatency(ctx, leading, version);
     if (!learn(ctx, next)) return;
@@ -544,26 +496,14 @@ export function markChosen(ctx: StepContext, leading: LeaderState): void {
     if (mapInBatch(next.ops) !== null)
       for (const { id } of otherVoters(state)) sendCommit(ctx, leading, id);
     if (state.map.nonVoters !== undefined) passBy(ctx, leading);
-    leading.accepts.delete(version);
-    leading.sentAtMs.delete(version);
-    while (leading.maps[0] !== undefined && leading.maps[0].version <= version)
-      leading.maps.shift();
+    closeProposal(leading, version);
+    leading.pacing.sentAtMs.delete(version);
     const ahead =
       version + AHEAD_COUNT_MAX <= leading.newest
-        ? state.accepted.get(version + AHEAD_COUNT_MAX)
+        ? state.votes.accepted.get(version + AHEAD_COUNT_MAX)
         : undefined;
     if (ahead !== undefined) sendBegins(ctx, leading, ahead);
   }
-}
-
-function isChosen({ state }: StepContext, leading: LeaderState, entry: PaxosEntry): boolean {
-  const map = mapForVersion(state, entry.version);
-  const self = findVoter(map, state.config.self);
-  let count =
-    entry.stored && self !== null && isVoterDisk(map, self.number, state.config.birth) ? 1 : 0;
-  for (const [number, birth] of leading.accepts.get(entry.version) ?? [])
-    if (number !== self?.number && isVoterDisk(map, number, birth)) count++;
-  return count >= majorityOf(map);
 }
 
 /**
@@ -574,24 +514,25 @@ export function notifyFollowers(ctx: StepContext): void {
   const { state } = ctx;
   const { leading } = state;
   if (leading === null) return;
-  if (leading.announced >= state.last) {
-    if (leading.announceWhen === "now") leading.announceWhen = "never";
+  const { pacing } = leading;
+  if (pacing.announced >= state.last) {
+    if (pacing.announceWhen === "now") pacing.announceWhen = "never";
     return;
   }
-  if (leading.announceWhen !== "now") {
-    if (leading.announceWhen === "never")
-      armTimer(ctx, NOTIFY_TIMER, leading.bystanders.size > 0 ? LAZY_COMMIT_MS : PIGGYBACK_MS);
-    leading.announceWhen = "soon";
+  if (pacing.announceWhen !== "now") {
+    if (pacing.announceWhen === "never")
+      armTimer(ctx, NOTIFY_TIMER, pacing.bystanders.size > 0 ? LAZY_COMMIT_MS : PIGGYBACK_MS);
+    pacing.announceWhen = "soon";
     return;
   }
-  leading.announceWhen = "never";
-  leading.announced = state.last;
+  pacing.announceWhen = "never";
+  pacing.announced = state.last;
   for (const { id } of otherVoters(state))
-    if (!leading.bystanders.has(id)) sendCommit(ctx, leading, id);
+    if (!pacing.bystanders.has(id)) sendCommit(ctx, leading, id);
 }
 
 export function onNotifyTimer({ state }: StepContext): void {
-  if (state.leading?.announceWhen === "soon") state.leading.announceWhen = "now";
+  if (state.leading?.pacing.announceWhen === "soon") state.leading.pacing.announceWhen = "now";
 }
 
 /** Handles a refusal. If the member promised a newer ballot, this leader is deposed. */
@@ -602,7 +543,7 @@ export function onBeginRefused(
 ): void {
   const { state } = ctx;
   observeBallot(state, body.promised);
-  if (body.why === "synchronizing" || body.why === "stranger") state.leading?.away.add(from);
+  if (body.why === "synchronizing" || body.why === "stranger") state.leading?.pacing.away.add(from);
   if (state.leading === null || compareBallots(body.promised, state.leading.ballot) <= 0) return;
   mark(ctx, "paxos.deposed", `${from} promised ${ballotText(body.promised)}`);
   becomeLooking(ctx);

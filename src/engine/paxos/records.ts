@@ -4,7 +4,7 @@
  * encoded batch into an entry, so every entry in the state has been hashed, and decoded unless this
  * node just encoded it.
  */
-import { equalBytes, readU64be } from "../base/bytes.ts";
+import { readU64be } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";
 import { EngineError, unlessFailed } from "../base/errors.ts";
 import type { Hash } from "../base/ids.ts";
@@ -22,10 +22,13 @@ import { bytes, type Infer, u32, u53 } from "../wire/codec.ts";
 import { record } from "../wire/record.ts";
 import { type Ballot, compareBallots, NO_BALLOT } from "./ballot.ts";
 import { type ClusterMap, decodeMap, initialMap } from "./cluster-map.ts";
+import { restoreHistory } from "./core/commit.ts";
+import type { PaxosEntry } from "./core/state.ts";
+import { chainsTo, restoreVotes } from "./core/votes.ts";
 import { unappliedAt } from "./queries.ts";
 import { loadPeerAcks } from "./remembered.ts";
 import { emptyOverlay } from "./services/overlay.ts";
-import type { PaxosEntry, PaxosState } from "./state.ts";
+import type { PaxosState } from "./state.ts";
 
 /**
  * Number of newest versions whose hash chain is checked at start. A torn or swapped store shows
@@ -43,7 +46,7 @@ const acceptedRow = record("accepted entry", {
   batch: bytes(8 * 1_024 * 1_024),
 });
 
-export const putVote = ({ epoch, promised }: PaxosState): Op => ({
+export const putVote = ({ votes: { epoch, promised } }: PaxosState): Op => ({
   op: "put",
   key: acceptsKeys.vote(),
   value: voteRow.encode({ epoch, round: promised.round, member: promised.member }),
@@ -77,10 +80,6 @@ export function decodedEntry(
   // Copied, because the frame's buffer is not ours.
   return unlessFailed(() => paxosEntry(version, ballot, batch.slice()));
 }
-
-/** Whether an entry chains to `hash`, the hash of the previous version. */
-export const chainsTo = (entry: Pick<PaxosEntry, "prev" | "version">, hash: Hash): boolean =>
-  entry.prev === null ? entry.version === 1 : entry.version > 1 && equalBytes(entry.prev, hash);
 
 /** The hash of a chosen version, applied or not. Null if it is not chosen or was trimmed. */
 export function chosenHash(state: PaxosState, snap: Snapshot, version: number): Hash | null {
@@ -123,24 +122,24 @@ export function* storedAccepted(snap: Pick<Snapshot, "range">): Generator<Stored
  * STORE_CORRUPT.
  */
 export function loadReplica(state: PaxosState, snap: Snapshot): void {
-  Object.assign(state, versionsIn(snap));
-  state.applied = state.last;
+  const { applying } = state;
+  const { first, last } = versionsIn(snap);
   // A store that is being synced is inconsistent. It is reloaded and checked once the flag is
   // cleared.
   const isMixed = snap.get("local", localKeys.synchronizing()) !== undefined;
-  state.lastHash =
-    state.last === 0 || isMixed ? ZERO_HASH : checkedChain(snap, state.first, state.last);
-  state.unapplied.length = 0;
-  state.unappliedBytes = 0;
-  state.erasedCount = 0;
-  state.appendedCount = 0;
-  state.deletedCount = 0;
-  state.partsUpTo = 0;
-  state.leaving = emptyOverlay();
-  state.waiting = emptyOverlay();
-  state.unmerged.length = 0;
-  state.applying = "idle";
-  state.map = storedMap(state, snap);
+  const lastHash = last === 0 || isMixed ? ZERO_HASH : checkedChain(snap, first, last);
+  restoreHistory(state, { first, last, lastHash, map: storedMap(state, snap) });
+  applying.applied = last;
+  applying.unapplied.length = 0;
+  applying.unappliedBytes = 0;
+  applying.erasedCount = 0;
+  applying.appendedCount = 0;
+  applying.deletedCount = 0;
+  applying.partsUpTo = 0;
+  applying.leaving = emptyOverlay();
+  applying.waiting = emptyOverlay();
+  applying.unmerged.length = 0;
+  applying.stage = "idle";
   loadPeerAcks(
     state.memory,
     state.map.members.map(({ number }) => number),
@@ -148,7 +147,7 @@ export function loadReplica(state: PaxosState, snap: Snapshot): void {
   );
   state.isRegressed =
     state.isToldRegressed || isOldCopy(snap, isMixed ? Number.POSITIVE_INFINITY : state.last);
-  state.refusedUpTo = null;
+  applying.refusedUpTo = null;
   loadVotes(state, snap);
 }
 
@@ -182,16 +181,16 @@ export function highestPromise(snap: Snapshot): Ballot {
  * promise row says.
  */
 export function loadVotes(state: PaxosState, snap: Snapshot): void {
-  Object.assign(state, storedVote(snap));
-  state.storedPromise = state.promised;
-  state.accepted.clear();
-  state.dropped = 0;
+  const vote = storedVote(snap);
+  const ballots: Ballot[] = [];
+  const entries: PaxosEntry[] = [];
   for (const { version, ballot, batch } of storedAccepted(snap)) {
-    if (compareBallots(ballot, state.promised) > 0) state.promised = ballot;
+    ballots.push(ballot);
     if (version > state.last)
-      state.accepted.set(version, { ...paxosEntry(version, ballot, batch.slice()), stored: true });
+      entries.push({ ...paxosEntry(version, ballot, batch.slice()), stored: true });
   }
-  if (compareBallots(state.seen, state.promised) < 0) state.seen = state.promised;
+  restoreVotes(state, { ...vote, ballots, entries });
+  state.applying.dropped = 0;
 }
 
 /** Verifies the hash chain backwards from `last`, and returns the hash of `last`. */

@@ -11,8 +11,11 @@ import {
   recordResponse,
 } from "../base/progress.ts";
 import { majorityOf, type PaxosMember } from "./cluster-map.ts";
-import { isLeaderReady, leaseHolds, otherVoters } from "./queries.ts";
-import type { LeaderState, PaxosState, StepContext } from "./state.ts";
+import { leaseHolds } from "./core/leases.ts";
+import { isLeaderReady } from "./core/reads.ts";
+import { otherVoters } from "./queries.ts";
+import type { LeaderState } from "./state/leader.ts";
+import type { PaxosState, StepContext } from "./state.ts";
 
 /**
  * A member counts as silent after this many lease periods. One may pass during a normal election.
@@ -30,7 +33,8 @@ export function silentMembers(
   monotonicMs: number,
   afterMs = SILENT_LEASES * state.config.timing.leaseMs,
 ): NodeId[] {
-  const { leading, unansweredMs } = state;
+  const { leading } = state;
+  const { unansweredMs } = state.pacing;
   const isSilent = (member: PaxosMember): boolean =>
     leading === null
       ? monotonicMs - (unansweredMs.get(member.id) ?? monotonicMs) >= afterMs
@@ -54,10 +58,10 @@ export function recordAckGap(
   leading: LeaderState,
   { number }: PaxosMember,
 ): void {
-  const gapMs = monotonicMs - (leading.ackedMs.get(number) ?? monotonicMs);
+  const gapMs = monotonicMs - (leading.pacing.ackedMs.get(number) ?? monotonicMs);
   if (gapMs < LATE_LEASES_MAX * state.config.timing.leaseMs)
     recordResponse(
-      leading.ackGaps.getOrInsertComputed(number, newResponseTime),
+      leading.pacing.ackGaps.getOrInsertComputed(number, newResponseTime),
       gapMs,
       monotonicMs,
     );
@@ -69,8 +73,8 @@ function isOnlyLate(
   { number }: PaxosMember,
   monotonicMs: number,
 ): boolean {
-  const gaps = leading?.ackGaps.get(number);
-  const ackedMs = leading?.ackedMs.get(number);
+  const gaps = leading?.pacing.ackGaps.get(number);
+  const ackedMs = leading?.pacing.ackedMs.get(number);
   if (gaps === undefined || ackedMs === undefined) return false;
   const { leaseMs } = config.timing;
   const allowedMs = adaptiveTimeout(leaseMs, decayedPeakMs(gaps, monotonicMs));
@@ -96,8 +100,8 @@ export const leadsMajority = (state: PaxosState, monotonicMs: number): boolean =
 export function timeoutReason(state: PaxosState, monotonicMs: number): string {
   const silent = silentMembers(state, monotonicMs, ASKED_MS);
   if (silent.length > 0) return `no answer from ${silent.join(", ")}`;
-  if (state.refusedUpTo !== null)
-    return `its store is full: ${state.unapplied.length} versions wait for room`;
+  if (state.applying.refusedUpTo !== null)
+    return `its store is full: ${state.applying.unapplied.length} versions wait for room`;
   return state.leader === null || state.leading !== null
     ? "no leader is known, though every member is responding"
     : `the leader, ${state.leader}, has not committed it yet`;

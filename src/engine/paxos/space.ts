@@ -9,11 +9,14 @@ import { decodeBatch } from "../store/batch.ts";
 import { putLastVersion, versionOps } from "../store/versions.ts";
 import { type Answer, refused } from "../wire/messages.ts";
 import { majorityOf } from "./cluster-map.ts";
-import { leaseHolds, otherVoters } from "./queries.ts";
+import { leaseHolds } from "./core/leases.ts";
+import { otherVoters } from "./queries.ts";
 import type { PaxosCommand } from "./services/command.ts";
 import { addToOverlay, emptyOverlay, overlayOps } from "./services/overlay.ts";
 import { commandBytes } from "./services/services.ts";
-import type { LeaderState, PaxosState } from "./state.ts";
+import type { ApplyingState } from "./state/applying.ts";
+import type { LeaderState } from "./state/leader.ts";
+import type { PaxosState } from "./state.ts";
 
 /** The copies of a value on disk: under its key, in its version, and for a while in the journal. */
 const COPY_COUNT = 3;
@@ -37,20 +40,20 @@ const REPORT_BELOW_BYTES = 1_024 ** 3;
 const SPACE_REPORT_BASE = 2 ** 52;
 
 /** Returns the free space that remains once all accepted versions are in the store. */
-function freeBytesLeft({ roomBytes, unappliedBytes, accepted }: PaxosState): number {
-  let bytes = unappliedBytes;
-  for (const { batch } of accepted.values()) bytes += batch.length;
-  return roomBytes - COPY_COUNT * bytes;
+function freeBytesLeft({ applying, votes }: PaxosState): number {
+  let bytes = applying.unappliedBytes;
+  for (const { batch } of votes.accepted.values()) bytes += batch.length;
+  return applying.roomBytes - COPY_COUNT * bytes;
 }
 
 /** The value of LEASE_ACK's field `first`: this member's first version, or its free space if that is low. */
 export const firstOrFreeSpace = (state: PaxosState): number =>
-  state.roomBytes < REPORT_BELOW_BYTES
+  state.applying.roomBytes < REPORT_BELOW_BYTES
     ? SPACE_REPORT_BASE + Math.max(0, freeBytesLeft(state))
     : state.first;
 
 export function onSpaceReport(
-  { peerFreeBytes: rooms }: PaxosState,
+  { peerFreeBytes: rooms }: ApplyingState,
   member: number,
   reportedBytes: number,
 ): void {
@@ -59,17 +62,17 @@ export function onSpaceReport(
 }
 
 /** Deducts a proposal from each follower's free space, until the follower reports again. */
-export function deductSpace({ peerFreeBytes: rooms }: PaxosState, bytes: number): void {
+export function deductSpace({ peerFreeBytes: rooms }: ApplyingState, bytes: number): void {
   for (const [member, room] of rooms) rooms.set(member, room - COPY_COUNT * bytes);
 }
 
 /** Returns the free space that a majority has, counting only responsive members. */
 function majorityFreeBytes(state: PaxosState, leading: LeaderState, monotonicMs: number): number {
-  if (state.peerFreeBytes.size === 0 && state.roomBytes >= REPORT_BELOW_BYTES)
+  if (state.applying.peerFreeBytes.size === 0 && state.applying.roomBytes >= REPORT_BELOW_BYTES)
     return Number.POSITIVE_INFINITY;
   const rooms = otherVoters(state)
     .filter((member) => leaseHolds(leading, member, monotonicMs))
-    .map(({ number }) => state.peerFreeBytes.get(number) ?? REPORT_BELOW_BYTES);
+    .map(({ number }) => state.applying.peerFreeBytes.get(number) ?? REPORT_BELOW_BYTES);
   return [freeBytesLeft(state), ...rooms].sort((a, b) => b - a)[majorityOf(state.map) - 1] ?? 0;
 }
 
@@ -98,7 +101,7 @@ export function admitBySpace(
   leading: LeaderState,
   monotonicMs: number,
 ): Admitted {
-  const { queue } = state;
+  const { queue } = state.clients;
   let room = majorityFreeBytes(state, leading, monotonicMs);
   if (room >= TIGHT_BYTES) return { now: queue, later: NONE, full: NONE };
   const [now, full]: [PaxosCommand[], PaxosCommand[]] = [[], []];
@@ -122,7 +125,11 @@ export const NO_SPACE_REPLY: Answer = refused(
 );
 
 /** Whether local disk space is low, and the backlog fills one small commit. */
-export const isSmallCommitDue = ({ roomBytes, unapplied, unappliedBytes }: PaxosState): boolean =>
+export const isSmallCommitDue = ({
+  roomBytes,
+  unapplied,
+  unappliedBytes,
+}: ApplyingState): boolean =>
   roomBytes < TIGHT_BYTES &&
   (unapplied.length >= LOW_SPACE_BATCH || unappliedBytes >= PART_BYTES_MAX);
 
@@ -131,14 +138,15 @@ export const isSmallCommitDue = ({ roomBytes, unapplied, unappliedBytes }: Paxos
  * returned as one small commit. Null if the whole backlog goes in one commit.
  */
 export function takeSmallCommit(state: PaxosState): { upTo: number; batch: Op[] } | null {
-  if (state.roomBytes >= TIGHT_BYTES) return null;
+  const { applying } = state;
+  if (applying.roomBytes >= TIGHT_BYTES) return null;
   const [leaving, waiting, stored] = [emptyOverlay(), emptyOverlay(), emptyOverlay()];
-  let [upTo, opCount, bytes] = [state.applied, 0, 0];
-  for (const { version, batch } of state.unapplied) {
+  let [upTo, opCount, bytes] = [applying.applied, 0, 0];
+  for (const { version, batch } of applying.unapplied) {
     const ops = decodeBatch(batch).batch;
     opCount += ops.length;
     bytes += batch.length;
-    if (upTo > state.applied && (opCount > PART_OPS_MAX || bytes > PART_BYTES_MAX))
+    if (upTo > applying.applied && (opCount > PART_OPS_MAX || bytes > PART_BYTES_MAX))
       addToOverlay(waiting, version, ops);
     else {
       upTo = version;
@@ -146,8 +154,8 @@ export function takeSmallCommit(state: PaxosState): { upTo: number; batch: Op[] 
       addToOverlay(stored, version, versionOps(version, batch, ops));
     }
   }
-  state.leaving = leaving;
-  state.waiting = waiting;
-  state.unmerged.length = 0;
+  applying.leaving = leaving;
+  applying.waiting = waiting;
+  applying.unmerged.length = 0;
   return { upTo, batch: [...overlayOps(stored), putLastVersion(upTo)] };
 }

@@ -13,10 +13,13 @@ export const voteWriteSinceMs = ({ writing }: PaxosState): number | null =>
 /** Returns the timeout of an election step. `floorMs` is the timeout on fast disks and links. */
 export function roundTimeoutMs({ state, monotonicMs }: StepContext, floorMs: number): number {
   const flushMs = Math.max(
-    decayedPeakMs(state.flushTime, monotonicMs),
+    decayedPeakMs(state.pacing.flushTime, monotonicMs),
     monotonicMs - (voteWriteSinceMs(state) ?? monotonicMs),
   );
-  return Math.max(backedOffMs(floorMs, state.lateRounds.count), adaptiveTimeout(floorMs, flushMs));
+  return Math.max(
+    backedOffMs(floorMs, state.pacing.lateRounds.count),
+    adaptiveTimeout(floorMs, flushMs),
+  );
 }
 
 /** Whether slow disks or links have lengthened the election rounds. */
@@ -28,17 +31,18 @@ export function areRoundsLong(ctx: StepContext): boolean {
 /** Whether this member's recent vote writes were slow enough to lengthen the election rounds. */
 export function isDiskSlow({ state, monotonicMs }: StepContext): boolean {
   const { electMs } = state.config.timing;
-  return adaptiveTimeout(electMs, decayedPeakMs(state.flushTime, monotonicMs)) > electMs;
+  return adaptiveTimeout(electMs, decayedPeakMs(state.pacing.flushTime, monotonicMs)) > electMs;
 }
 
 /** Lengthens the timeouts, because a message of the election in `epoch` arrived after it had timed out. */
 export function backOff(state: PaxosState, epoch: number): void {
-  const { lateRounds, phase } = state;
+  const { phase } = state;
+  const { lateRounds } = state.pacing;
   if (phase === "leading" || phase === "following" || epoch <= lateRounds.epoch) return;
-  state.lateRounds = { count: lateRounds.count + 1, epoch };
+  state.pacing.lateRounds = { count: lateRounds.count + 1, epoch };
 }
 
 /** A leader is known, so the next election begins with short timeouts. */
 export function resetBackoff(state: PaxosState): void {
-  state.lateRounds = { count: 0, epoch: state.epoch };
+  state.pacing.lateRounds = { count: 0, epoch: state.votes.epoch };
 }

@@ -6,13 +6,15 @@
  * keeps what a member has missed, within the limits of `absence.ts`. A long backlog is spread over
  * several store commits.
  */
-import { equalBytes, readU64be } from "../base/bytes.ts";
-import type { Op, WriteBatch } from "../base/effects.ts";
+import { readU64be } from "../base/bytes.ts";
+import type { Op } from "../base/effects.ts";
 import { binarySearch } from "../base/search.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { putNumber, SINGLE_DELETES_MAX } from "../store/versions.ts";
 import { oldestKeptFor } from "./absence.ts";
-import { hasLeaseQuorum, isFirstTerm, isLeaderReady } from "./queries.ts";
+import { hasLeaseQuorum } from "./core/leases.ts";
+import { isLeaderReady } from "./core/reads.ts";
+import { isFirstTerm } from "./queries.ts";
 import { historyVersion, type PaxosService } from "./services/services.ts";
 import { type View, viewAt } from "./services/view.ts";
 import { isMajorityLowOnSpace, LOW_SPACE_BATCH } from "./space.ts";
@@ -32,20 +34,11 @@ export const isNearlyCaughtUp = ({ last, config }: PaxosState, reached: number):
  * the store must then be committed first. After a hold ends, trims follow each other at once, and
  * one commit would otherwise erase the whole backlog as a range and block the node meanwhile.
  */
-export const isTrimBacklogFull = ({ erasedCount }: PaxosState): boolean =>
-  erasedCount + TRIM_COUNT_MAX > SINGLE_DELETES_MAX;
-
-const FIRST_KEY = replicatedKeys.first();
-
-/** Returns the oldest retained version that a trim in this batch sets, or null if the batch has no trim. */
-export function firstVersionIn(ops: WriteBatch): number | null {
-  for (const op of ops)
-    if (op.op === "put" && equalBytes(op.key, FIRST_KEY)) return readU64be(op.value);
-  return null;
-}
+export const isTrimBacklogFull = ({ applying }: PaxosState): boolean =>
+  applying.erasedCount + TRIM_COUNT_MAX > SINGLE_DELETES_MAX;
 
 export const trimInFlight = ({ leading, last }: PaxosState): boolean =>
-  leading !== null && leading.trimVersion > last;
+  leading !== null && leading.trimming.trimVersion > last;
 
 /** The version up to which trimming may go, and what limits it. Shown by `status` and `explain`. */
 function trimLimit(
@@ -53,7 +46,8 @@ function trimLimit(
   monotonicMs: number,
   isAsked: boolean,
 ): { readonly limit: number; readonly by: string } {
-  const { leading, last, applied, config, held, first } = state;
+  const { leading, last, config, first } = state;
+  const { applied, held } = state.applying;
   const best = { limit: last + 1 - config.keepCount, by: "keep" };
   lower(
     best,
@@ -66,7 +60,7 @@ function trimLimit(
     const { id, number } = member;
     if (!isAsked && leading !== null && id !== config.self)
       lower(best, oldestKeptFor(state, leading, member) ?? best.limit, id);
-    const reached = leading?.reached.get(number);
+    const reached = leading?.trimming.reached.get(number);
     if (reached === undefined) {
       // The member may have gone down along with the previous leader, or been that leader.
       if (
@@ -81,7 +75,8 @@ function trimLimit(
     const isJoined = (leading?.heldUntilMs.get(number) ?? 0) > monotonicMs;
     // A stopped member has lost its unapplied versions. That alone should not force a sync.
     const hasJustLeft =
-      reached + 1 >= first && (leading?.heardAtVersion.get(number) ?? 0) >= last - config.keepCount;
+      reached + 1 >= first &&
+      (leading?.trimming.heardAtVersion.get(number) ?? 0) >= last - config.keepCount;
     if ((isJoined || hasJustLeft) && isNearlyCaughtUp(state, reached)) lower(best, reached + 1, id);
   }
   if (isTrimBacklogFull(state)) lower(best, first, "commit");
@@ -133,7 +128,7 @@ export function dueTrimOps(ctx: StepContext, isAsked = false): Op[] | null {
   const { state, monotonicMs, services } = ctx;
   const { first, last, config } = state;
   if (!isAsked && last - first < config.keepCount + slackOf(config.keepCount)) return null;
-  if (state.applied < first) return null; // the usual case on a busy leader
+  if (state.applying.applied < first) return null; // the usual case on a busy leader
   const limit = trimFacts(state, monotonicMs, isAsked)?.next ?? first;
   if (limit === first) return null;
   // committed state only: what is merely proposed may never be chosen

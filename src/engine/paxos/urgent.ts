@@ -14,14 +14,15 @@ const HELD_COUNT_MAX = 256;
 export function tryBypassQueue(ctx: StepContext, command: PaxosCommand): boolean {
   const { state, services, monotonicMs } = ctx;
   const { leading } = state;
-  if (leading === null || state.reads.length >= HELD_COUNT_MAX) return false;
+  if (leading === null || state.clients.reads.length >= HELD_COUNT_MAX) return false;
   const service = serviceOf(services, command.body);
   if (service?.isUrgent?.(command.body) !== true) return false;
   // The versions that a new leader found may already have been chosen and acknowledged to clients.
   const onVersion = Math.max(state.last, leading.ownVersion);
   const [chosen, proposed] = [viewAt(ctx, onVersion), viewAt(ctx, leading.newest)];
-  const term = { monotonicMs, isTight: false, opsMax: 0, memory: leading.memory };
+  const term = { monotonicMs, isTight: false, opsMax: 0, memory: leading.clients.memory };
   const outcome = service.answerAhead?.(command, chosen, proposed, term) ?? null;
-  if (outcome !== null) state.reads.push({ ...command, ask: null, outcome, onVersion });
+  if (outcome !== null)
+    state.clients.reads.push({ ...command, ask: null, outcome, onVersion, isConfirmed: false });
   return outcome !== null;
 }

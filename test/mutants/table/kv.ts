@@ -332,7 +332,7 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.overlay-dropped-after-a-part",
     test: ["paxos/gather", "several commits"],
-    edits: [["upTo >= state.partsUpTo", "true"]],
+    edits: [["upTo >= applying.partsUpTo", "true"]],
   },
   {
     name: "kv.delete-not-marked",

@@ -6,18 +6,20 @@ export const paxosMutants: readonly Mutant[] = [
     name: "paxos.accept-below-promise",
     area: "sync",
     edits: [
-      [
-        "paxos/acceptor",
-        '«compareBallots(ballot, state.promised) < 0») return refuse(ctx, id, "promised", `',
-        "false",
-      ],
+      ["paxos/acceptor", "if («isBelowPromise(state, ballot)»)", "false"],
+      ["paxos/acceptor", "raisePromise(state, ballot);", "if (!isBelowPromise(state, ballot)) $&"],
+      ["invariant(«isBelowOwnBallot(state, entry)»", "true"],
     ],
   },
   {
     name: "paxos.minority-commit",
     area: "sync",
     edits: [
-      ["paxos/proposer", "return count >= «majorityOf(map)»", "Math.floor(map.members.length / 2)"],
+      [
+        "paxos/core/commit",
+        "return count >= «majorityOf(map)»",
+        "Math.floor(map.members.length / 2)",
+      ],
     ],
   },
   {
@@ -26,8 +28,8 @@ export const paxosMutants: readonly Mutant[] = [
     edits: [
       [
         "paxos/acceptor",
-        "if (compareBallots(entry.ballot, state.promised) > 0) state.promised = entry.ballot;",
-        "$& if (reply !== null) out.push(reply);",
+        "if («!acceptEntry(state, entry)»)",
+        "(reply !== null && out.push(reply), $&)",
       ],
     ],
   },
@@ -35,8 +37,8 @@ export const paxosMutants: readonly Mutant[] = [
     name: "paxos.keep-broken-chain",
     area: "sync",
     edits: [
-      ["paxos/acceptor", "if («chainsTo(entry, state.lastHash)») return hasRoom", "true"],
-      ["paxos/collector", "chainsTo(entry, tip)", "true"],
+      ["paxos/core/votes", "chainsTo(entry, state.lastHash)", "true"],
+      ["paxos/core/collect", "chainsTo(entry, tip)", "true"],
     ],
   },
   {
@@ -44,9 +46,9 @@ export const paxosMutants: readonly Mutant[] = [
     area: "sync",
     edits: [
       [
-        "paxos/lease",
-        "untilMs = «sentMs + leaseMs * (1 - CLOCK_MARGIN)»",
-        "ctx.monotonicMs + 2 * leaseMs",
+        "paxos/core/leases",
+        "untilMs = sentMs + «config.timing.leaseMs * (1 - CLOCK_MARGIN)»",
+        "2 * config.timing.leaseMs",
       ],
     ],
   },
@@ -58,7 +60,7 @@ export const paxosMutants: readonly Mutant[] = [
   {
     name: "paxos.absence-without-limit",
     test: ["sync/absence.test.ts", "a member that misses more than a quarter"],
-    edits: [["paxos/proposer", "leading.proposedBytes += entry.batch.length;", ";"]],
+    edits: [["paxos/proposer", "leading.trimming.proposedBytes += entry.batch.length;", ";"]],
   },
   {
     name: "paxos.absence-counts-earlier-versions",
@@ -75,16 +77,16 @@ export const paxosMutants: readonly Mutant[] = [
     area: "sync",
     edits: [
       [
-        "paxos/acceptor",
-        "state.accepted.set(entry.version, entry);",
-        '$& state.first = require("./trim.ts").firstVersionIn(entry.ops) ?? state.first;',
+        "paxos/core/votes",
+        "«votes.accepted.set(entry.version, entry);» return true",
+        '$& state.first = require("./commit.ts").firstVersionIn(entry.ops) ?? state.first;',
       ],
     ],
   },
   {
     name: "paxos.vote-before-lease-out",
     area: "sync",
-    edits: [["paxos/eligibility", "return «config.timing.leaseMs * (1 + CLOCK_MARGIN)»", "0"]],
+    edits: [["paxos/core/leases", "quietMs = «config.timing.leaseMs * (1 + CLOCK_MARGIN)»", "0"]],
   },
   {
     name: "paxos.self-vote-in-lease",
@@ -102,19 +104,22 @@ export const paxosMutants: readonly Mutant[] = [
   {
     name: "paxos.release-while-leading",
     area: "sync",
-    edits: [["paxos/handover", "«becomeLooking(ctx);» handover.offer = {", ""]],
+    edits: [
+      ["paxos/handover", "«becomeLooking(ctx);» handover.offer = {", ""],
+      ["invariant(«hasResigned»", "true"],
+    ],
   },
   {
     name: "paxos.commit-other-ballot",
     area: "sync",
-    edits: [["paxos/learner", "!«sameBallot(next.ballot, ballot)») break", "true"]],
+    edits: [["paxos/core/commit", "sameBallot(next.ballot, ballot)", "true"]],
   },
   {
     name: "paxos.read-unsettled",
     area: "sync",
     edits: [
       [
-        "paxos/clients",
+        "paxos/core/reads",
         "hasLeaseQuorum(state, monotonicMs) && «isLeaderReady(state)»",
         "($& || state.leading !== null)",
       ],
@@ -125,9 +130,9 @@ export const paxosMutants: readonly Mutant[] = [
     area: "sync",
     edits: [
       [
-        "paxos/clients",
-        "if («state.versionRequest === null») { const requestId",
-        "$& || void state.versionRequest.reads.push(...state.reads.splice(0))",
+        "paxos/reads",
+        "if («state.clients.versionRequest !== null»)",
+        "$& && state.clients.versionRequest.reads.push(...state.clients.reads.splice(0))",
       ],
     ],
   },
@@ -148,17 +153,17 @@ export const paxosMutants: readonly Mutant[] = [
     area: "sync",
     edits: [
       ["paxos/cluster-map", "return «equalBytes(member.birth, birth)»", "true"],
-      ["paxos/eligibility", "!equalBytes(member.birth, sender.birth)", "false"],
+      ["paxos/core/voters", "!equalBytes(member.birth, sender.birth)", "false"],
     ],
   },
   {
     name: "paxos.old-birth-counted",
     area: "sync",
-    edits: [["paxos/collector", "&& «counts(number, birth)»", "true"]],
+    edits: [["paxos/core/collect", "&& «counts(number, birth)»", "true"]],
   },
   {
     name: "paxos.birth-from-committed-only",
     area: "sync",
-    edits: [["paxos/collector", "? «found» : state.map", "state.map"]],
+    edits: [["paxos/core/collect", "? «found» : state.map", "state.map"]],
   },
 ];

@@ -15,7 +15,7 @@ export const s3Mutants: readonly Mutant[] = [
   {
     name: "table.answer-before-apply",
     area: "table",
-    edits: [["outcome, onVersion: «version» });", "0"]],
+    edits: [["outcome, onVersion: «version», isConfirmed", "0"]],
   },
   {
     name: "table.batch-not-seen",

@@ -23,14 +23,14 @@ export const slowMutants: readonly Mutant[] = [
   bySeed(
     "fixed-election-timer",
     [
-      "Math.max(backedOffMs(floorMs, state.lateRounds.count), adaptiveTimeout(floorMs, flushMs))",
+      "Math.max(backedOffMs(floorMs, state.pacing.lateRounds.count), adaptiveTimeout(floorMs, flushMs))",
       "floorMs",
     ],
     ["&& «voteWriteSinceMs(state) !== null»", "false"],
   ),
   bySeed("begin-resent-into-moving-link", ["hasVersion(inflights, version)", "false"]),
   bySeed("stuck-primary-keeps-log", ["this.failover.isStuck(config, sample)", "false"]),
-  bySeed("queued-write-times-out", ["state.queueMovedMs + requestMs", "0"]),
+  bySeed("queued-write-times-out", ["state.pacing.queueMovedMs + requestMs", "0"]),
   bySeed("moving-link-times-out", ["id === this.oldest", "false"]),
   bySeed("clock-not-awaited", ['boundsOf(round, "wallMs") === null && deps.isGateOpen()', "false"]),
   byTest("send-window-unbounded", "on thin links", [
@@ -40,14 +40,14 @@ export const slowMutants: readonly Mutant[] = [
   byTest("late-ack-ignored", "a late ack keeps", ["LEASES_REMEMBERED * leaseMs", "leaseMs / 2"]),
   byTest("late-ack-allows-reads", "a late ack keeps", [
     "paxos/lease",
-    "untilMs = «sentMs» +",
-    "ctx.monotonicMs",
+    "countLeaseAck(state, from, requestId, body)",
+    "(leading?.leases.has(requestId) && leading.leases.set(requestId, ctx.monotonicMs), $&)",
   ]),
   byTest("batch-resent-into-moving-link", "on thin links", ["this.transitMs(peer)", "0"]),
   byTest("client-far-ahead", "on thin links", ["this.isFarAhead()", "false"]),
   byTest("no-election-backoff", "elections back off", ["lateRounds.count + 1", "0"]),
   byTest("slow-candidate-outrun", "whose messages are slow", [
-    "body.epoch < state.epoch && shouldAck(ctx, from, body)",
+    "body.epoch < votes.epoch && shouldAck(ctx, from, body)",
     "false",
   ]),
   byTest("read-times-out-behind-values", "a read at a follower", [
@@ -59,11 +59,11 @@ export const slowMutants: readonly Mutant[] = [
     "false",
   ]),
   byTest("fixed-forward-window", "thousands of puts", [
-    "FORWARDS_MIN + state.forwardGrowth",
+    "FORWARDS_MIN + state.pacing.forwardGrowth",
     "FORWARDS_MIN",
   ]),
   byTest("forwarded-queue-times-out", "thousands of puts", [
-    "state.forwardGrowth > 0 && version > 0",
+    "pacing.forwardGrowth > 0 && version > 0",
     "false",
   ]),
   {
@@ -78,7 +78,7 @@ export const slowMutants: readonly Mutant[] = [
   },
   byTest("slow-storage-asked-first", "only the first receipt", ["paceMs(a) - paceMs(b)", "0"]),
   byTest("early-read-refused", "for the moments", [
-    "state.leading.earlyRequests.length < EARLY_REQUESTS_MAX",
+    "state.leading.clients.earlyRequests.length < EARLY_REQUESTS_MAX",
     "false",
   ]),
   byTest("successor-writes-first", "hands over in four", ["!isDiskSlow(ctx)", "true"]),
@@ -109,7 +109,7 @@ export const slowMutants: readonly Mutant[] = [
   ]),
   byTest("late-leader-deposed", "followers wait longer", ["delayMs < limitMs", "false"]),
   byTest("own-pause-counted", "followers wait longer", [
-    "monotonicMs - leading.renewedMs - 2 * renewMs",
+    "monotonicMs - pacing.renewedMs - 2 * renewMs",
     "0",
   ]),
   byTest("dead-leader-awaited", "followers wait longer", ["&& «isExtended»", "false"]),
@@ -120,7 +120,7 @@ export const slowMutants: readonly Mutant[] = [
   ]),
   byTest("lease-names-unsent", "a bounded amount", ["lowestVersion(inflights) - 1", "state.last"]),
   byTest("fetch-repeated", "a bounded amount", [
-    "adaptiveTimeout(FETCH_MS, state.fetchTookMs)",
+    "adaptiveTimeout(FETCH_MS, pacing.fetchTookMs)",
     "FETCH_MS",
   ]),
   byTest("lag-for-each-block", "does not pace", [

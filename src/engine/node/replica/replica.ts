@@ -267,7 +267,11 @@ class AppliedReplica implements AppliedStore, SnapshotProvider {
   }
 
   async moved(behind: number, withinMs: number, signal: AbortSignal): Promise<void> {
-    if (this.isClosed || signal.aborted || (this.core.state.applied > behind && !this.isWaking))
+    if (
+      this.isClosed ||
+      signal.aborted ||
+      (this.core.state.applying.applied > behind && !this.isWaking)
+    )
       return;
     const { promise, resolve: end } = Promise.withResolvers<void>();
     const resolve = (): void => end();
@@ -287,11 +291,12 @@ class AppliedReplica implements AppliedStore, SnapshotProvider {
   }
 
   private step(...[event, snap]: Parameters<MemberCore["step"]>): ReturnType<MemberCore["step"]> {
-    const { applied, phase, last } = this.core.state;
+    const { phase, last } = this.core.state;
+    const { applied } = this.core.state.applying;
     const effects = this.core.step(event, snap);
     const { state } = this.core;
     if (hindranceOf(state) === null) this.followedMs = event.monotonicMs;
-    if (this.waiting.size > 0 && (state.applied !== applied || state.phase !== phase))
+    if (this.waiting.size > 0 && (state.applying.applied !== applied || state.phase !== phase))
       this.wake(state.phase !== phase);
     if (state.last !== last) this.onChosen();
     return effects;
@@ -308,7 +313,7 @@ class AppliedReplica implements AppliedStore, SnapshotProvider {
     this.isWaking = false;
     let count = 0;
     for (const waiter of this.waiting) {
-      if (waiter.behind >= this.core.state.applied) continue;
+      if (waiter.behind >= this.core.state.applying.applied) continue;
       if (++count > WOKEN_MAX && !this.isClosed) {
         this.isWaking = true;
         setImmediate(() => setTimeout(() => this.wakeSome(), performance.now() - beganMs)); // the woken waiters finish their reads first
@@ -320,8 +325,8 @@ class AppliedReplica implements AppliedStore, SnapshotProvider {
   }
 }
 
-function hindranceOf({ phase, refusedUpTo }: PaxosState): string | null {
-  if (refusedUpTo !== null) return "its store is full";
+function hindranceOf({ phase, applying }: PaxosState): string | null {
+  if (applying.refusedUpTo !== null) return "its store is full";
   return phase === "following" || phase === "leading" ? null : "it knows no leader";
 }
 

@@ -29,16 +29,21 @@ export type View = {
   range(from: Uint8Array, to: Uint8Array, options?: KeysOnly): Iterable<FoundRow>;
 };
 
-/** The fields of a `PaxosEntry` that a view needs. `state.ts` describes them. */
+/** The fields of a `PaxosEntry` that a view needs. `core/state.ts` describes them. */
 type Entry = { readonly version: number; readonly ops: WriteBatch; layer: RowOverlay | null };
 type Unapplied = {
-  readonly last: number;
-  readonly accepted: ReadonlyMap<number, Entry>;
   readonly leaving: RowOverlay;
   readonly waiting: RowOverlay;
   readonly unmerged: Entry[];
 };
-type Source = { readonly state: Unapplied; readonly snap: Snapshot };
+type Source = {
+  readonly state: {
+    readonly last: number;
+    readonly votes: { readonly accepted: ReadonlyMap<number, Entry> };
+    readonly applying: Unapplied;
+  };
+  readonly snap: Snapshot;
+};
 
 /** A view of the state at `version`, which lies between the newest chosen and the newest proposed version. */
 export function viewAt(ctx: Source, version: number): View {
@@ -91,11 +96,11 @@ export function lookUpRow(
 
 /** Returns the overlays of the unapplied versions, newest first. */
 export function overlaysAt({ state }: Source, version: number): RowOverlay[] {
-  const layers = [state.leaving, mergeWaiting(state)].filter(
+  const layers = [state.applying.leaving, mergeWaiting(state.applying)].filter(
     ({ rows, ranges }) => rows.size + ranges.length > 0,
   );
   for (let next = state.last + 1; next <= version; next++) {
-    const entry = state.accepted.get(next);
+    const entry = state.votes.accepted.get(next);
     if (entry !== undefined) layers.push(layerOf(entry));
   }
   return layers.reverse();

@@ -10,7 +10,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { majorityAmong } from "../../base/majority.ts";
 import { type ClusterMap, findVoter } from "../../paxos/cluster-map.ts";
 import type { PaxosConfig } from "../../paxos/config.ts";
-import { canVote } from "../../paxos/queries.ts";
+import { canVote } from "../../paxos/core/voters.ts";
 import { storedVote } from "../../paxos/records.ts";
 import { viewAt } from "../../paxos/services/view.ts";
 import type { PaxosState } from "../../paxos/state.ts";

@@ -10,7 +10,9 @@ import type { Op, WriteBatch } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { type Ballot, ballotText, compareBallots, NO_BALLOT } from "../../paxos/ballot.ts";
 import { type ClusterMap, initialMap, majorityOf, mapInBatch } from "../../paxos/cluster-map.ts";
-import { hasLeaseQuorum, isLeaderReady } from "../../paxos/queries.ts";
+import { hasLeaseQuorum } from "../../paxos/core/leases.ts";
+import { isLeaderReady } from "../../paxos/core/reads.ts";
+import type { PaxosEntry } from "../../paxos/core/state.ts";
 import {
   paxosEntry,
   readAccepted,
@@ -18,7 +20,7 @@ import {
   storedAccepted,
   storedVote,
 } from "../../paxos/records.ts";
-import type { PaxosEntry, PaxosState } from "../../paxos/state.ts";
+import type { PaxosState } from "../../paxos/state.ts";
 import { acceptsKeys } from "../../store/keys.ts";
 import { treeIterate } from "../../store/tree.ts";
 import { decodeStored, keyText } from "../../store/value.ts";
@@ -266,7 +268,7 @@ export class PaxosCheckers {
   private checkHistory(id: NodeId, state: PaxosState, seen: Seen): string | null {
     if (state.last < seen.last)
       return `I5 ${id} went back from version ${seen.last} to ${state.last}`;
-    for (const { version, ballot, batch } of state.unapplied) {
+    for (const { version, ballot, batch } of state.applying.unapplied) {
       if (version <= seen.last) continue;
       const wrong = this.agree(id, paxosEntry(version, ballot, batch));
       if (wrong !== null) return wrong;
@@ -323,12 +325,12 @@ export class PaxosCheckers {
   private checkLeader(id: NodeId, state: PaxosState): string | null {
     const { leading } = state;
     if (leading === null) return null;
-    const other = this.leaders.get(state.epoch);
+    const other = this.leaders.get(state.votes.epoch);
     if (other !== undefined && other !== id)
-      return `I3 epoch ${state.epoch} is led by ${id} and by ${other}`;
-    this.leaders.set(state.epoch, id);
+      return `I3 epoch ${state.votes.epoch} is led by ${id} and by ${other}`;
+    this.leaders.set(state.votes.epoch, id);
     for (let version = state.last + 1; version <= this.acknowledged; version++) {
-      const entry = state.accepted.get(version);
+      const entry = state.votes.accepted.get(version);
       const known = this.chosen[version];
       // A node in the collect phase that missed a newer leader only believes that it leads.
       if (known !== undefined && compareBallots(known.ballot, leading.ballot) >= 0) continue;

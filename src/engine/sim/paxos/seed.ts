@@ -9,8 +9,8 @@ import { equalBytes, utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { majorityAmong } from "../../base/majority.ts";
 import { nextBelow, nextChance, type Prng, pickRandom, prng } from "../../base/prng.ts";
+import { firstVersionIn } from "../../paxos/core/commit.ts";
 import { storedAccepted } from "../../paxos/records.ts";
-import { firstVersionIn } from "../../paxos/trim.ts";
 import { decodeBatch } from "../../store/batch.ts";
 import { versionsIn } from "../../store/versions.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
@@ -375,7 +375,7 @@ class PaxosPart implements SeedPart {
       version,
       ops: decodeBatch(batch).batch,
     }));
-    accepted.push(...(state?.accepted.values() ?? []));
+    accepted.push(...(state?.votes.accepted.values() ?? []));
     const newest = Math.max(
       versionsIn(snap).last,
       state?.last ?? 0,

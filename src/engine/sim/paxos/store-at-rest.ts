@@ -17,6 +17,7 @@ export function storeAtRest(snap: Snapshot): StoreAtRest {
     addToOverlay(waiting, version, ops);
     last = version;
   }
-  const state = { last, accepted: new Map(), leaving: emptyOverlay(), waiting, unmerged: [] };
+  const applying = { leaving: emptyOverlay(), waiting, unmerged: [] };
+  const state = { last, votes: { accepted: new Map() }, applying };
   return { version: last, view: viewAt({ state, snap }, last) };
 }

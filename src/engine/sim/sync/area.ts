@@ -150,7 +150,7 @@ export const syncConditions: readonly Condition<PaxosSim>[] = [
     summary: "APPLIED(b,12): the node's store has at least that version",
     holds({ scenario }, argument) {
       const [node = "", version = "0"] = argument.split(",");
-      return (scenario.stateOf(node as NodeId)?.applied ?? 0) >= Number(version);
+      return (scenario.stateOf(node as NodeId)?.applying.applied ?? 0) >= Number(version);
     },
   },
   {

@@ -64,7 +64,7 @@ export class DiskSwap {
       birth,
     });
     this.run(() =>
-      [...(cluster.stateOf(deaf)?.accepted.values() ?? [])].some(
+      [...(cluster.stateOf(deaf)?.votes.accepted.values() ?? [])].some(
         ({ ops, stored }) => stored && mapInBatch(ops) !== null,
       ),
     );

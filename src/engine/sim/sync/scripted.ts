@@ -9,7 +9,8 @@ import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { type KvResult, kvRequestOf, kvResultCodec } from "../../kv/commands.ts";
 import { ballotText } from "../../paxos/ballot.ts";
-import { hasLeaseQuorum, isLeaderReady } from "../../paxos/queries.ts";
+import { hasLeaseQuorum } from "../../paxos/core/leases.ts";
+import { isLeaderReady } from "../../paxos/core/reads.ts";
 import { versionsIn } from "../../store/versions.ts";
 import type { Answer } from "../../wire/messages.ts";
 import { PaxosCheckers } from "../paxos/checkers.ts";
@@ -151,7 +152,7 @@ export class ScriptedPaxos extends PaxosCluster {
     return (
       leader !== null &&
       this.isSettledAt(leader) &&
-      live.every(({ id }) => (this.stateOf(id)?.applied ?? 0) >= last)
+      live.every(({ id }) => (this.stateOf(id)?.applying.applied ?? 0) >= last)
     );
   }
 
@@ -211,14 +212,16 @@ export class ScriptedPaxos extends PaxosCluster {
   }
 
   appliedOf(id: NodeId): number {
-    return this.stateOf(id)?.applied ?? this.clients.checkers.appliedOn(id);
+    return this.stateOf(id)?.applying.applied ?? this.clients.checkers.appliedOn(id);
   }
 
   /** One node's state, as a line of text. */
   nodeLine(id: NodeId): string {
     const state = this.stateOf(id);
     if (state === null) return `${id}: down at ${this.appliedOf(id)}`;
-    const { phase, epoch, promised, first, last, applied, leading, accepted } = state;
+    const { phase, first, last, leading } = state;
+    const { epoch, promised, accepted } = state.votes;
+    const { applied } = state.applying;
     const old = state.isRegressed ? ", an old copy" : "";
     const above =
       accepted.size === 0

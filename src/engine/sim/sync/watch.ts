@@ -4,7 +4,8 @@
  * versions are remembered.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { hasLeaseQuorum, isLeaderReady } from "../../paxos/queries.ts";
+import { hasLeaseQuorum } from "../../paxos/core/leases.ts";
+import { isLeaderReady } from "../../paxos/core/reads.ts";
 import type { ByteTree } from "../../store/tree.ts";
 import type { SyncState } from "../../sync/state.ts";
 import type { PaxosCluster } from "../paxos/world.ts";
