@@ -197,6 +197,7 @@ const requestRows: Rows<WireRequest> = {
     ),
   },
   "cluster.reserve": { id: name, run: name },
+  "log.pledge": { id: name, mapVersion: fc.option(fc.nat()) },
   "cluster.amend": {
     id: name,
     votes: fc.boolean(),

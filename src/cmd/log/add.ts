@@ -83,6 +83,7 @@ export const logAdd = command({
     "UNAVAILABLE",
     "TIMEOUT",
     "LOG_BUSY",
+    "LOG_KIND",
     "LOG_STORAGE_QUORUM",
     "STORE_FULL",
   ],

@@ -17,6 +17,7 @@ import { dirOption, logOption } from "./options.ts";
 import { logProof } from "./proof.ts";
 import { logPublish } from "./publish.ts";
 import { logScrub } from "./scrub.ts";
+import { logSigstore } from "./sigstore.ts";
 import { logTail } from "./tail.ts";
 import { logVerify } from "./verify.ts";
 
@@ -65,4 +66,5 @@ export const logCommands: readonly CommandSpec[] = [
   logDiff,
   logCheckpoint,
   logPublish,
+  logSigstore,
 ];

@@ -21,6 +21,7 @@ import {
 } from "../../engine/operations/join/empty-variables.ts";
 import type { Presets } from "../../engine/s3/admin/presets.ts";
 import { type Context, envVariableOf } from "../cli/spec.ts";
+import { isRekorKind, logKindOption, logOriginOption } from "./log-kind-options.ts";
 
 const text = <const Name extends string>(name: Name, value: string, description: string) =>
   ({ name, type: "string", value, description, hasVariable: true }) as const;
@@ -63,6 +64,8 @@ export const startOptions = [
   text("admin-token-file", "FILE", "an admin token that is not the secret"),
   text("read-token-file", "FILE", "the token for status and metrics"),
   text("log-token-file", "FILE", "the token for adding log entries"),
+  { ...logOriginOption, hasVariable: true },
+  { ...logKindOption, hasVariable: true },
   text("tls-cert", "FILE", "the node's certificate"),
   text("tls-key", "FILE", "its private key"),
   text("tls-ca", "FILE", "the authorities of the other nodes' certificates"),
@@ -170,6 +173,9 @@ function changesOf(typed: Options, judgement: Judgement): Change[] {
     ["node", value("zone", String, "zone")],
     ["data", value("data-dirs", folders, "dirs", "useOwnDir")],
     ["s3", value("s3-domain", String, "domain")],
+    ["cluster", value("log-origin", String, "origin")],
+    // The plain kind removes the setting, which earlier releases do not know.
+    ["log", value("log-kind", (kind) => isRekorKind(kind) || undefined, "rekor")],
     ...tokenChangesOf(options, judgement),
     ["tls", value("tls-cert", resolve, "cert", "clientCert", "clientKey")],
     ["tls", value("tls-key", resolve, "key")],

@@ -20,6 +20,7 @@ import { whenAborted, whenStdinEnds } from "../cli/until-aborted.ts";
 import { UserCommand } from "../cli/user-command.ts";
 import { createFirstVolumes, parseVolumes } from "../volume/first-volumes.ts";
 import { clientVariables } from "./env.ts";
+import { isRekorKind, logKindOption, logOriginOption } from "./log-kind-options.ts";
 import { logFormatOption, logLevelOf, logLevelOption } from "./log-options.ts";
 import { paranoidMaxOption } from "./run.ts";
 
@@ -100,6 +101,8 @@ export const upCommand = command({
       type: PROCESS_LAYOUTS,
       description: "the merge loop's process layout in a new cluster: sets merge.processes",
     },
+    logOriginOption,
+    logKindOption,
   ],
   errors: [
     "NODE_RUNNING",
@@ -303,6 +306,8 @@ async function mustBeNoNode(dir: string): Promise<void> {
 
 type Settings = Readonly<Record<"backupquorum" | "storagequorum", number | undefined>> & {
   readonly processes: ProcessLayout | undefined;
+  readonly "log-origin": string | undefined;
+  readonly "log-kind": string | undefined;
 };
 type ClusterOptions = Settings & { readonly nodes: number | undefined };
 
@@ -331,6 +336,8 @@ async function draftOf({
   backupquorum,
   storagequorum,
   processes,
+  "log-origin": origin,
+  "log-kind": kind = "plain",
 }: ClusterOptions): Promise<NewClusterSpec> {
   const { CLUSTER_NODES_MAX } = await import("../../engine/node/directory/cluster-folder.ts");
   if (nodeCount < 1 || nodeCount > CLUSTER_NODES_MAX)
@@ -350,7 +357,14 @@ async function draftOf({
     ...(storagequorum === undefined ? {} : { storagequorum }),
     ...(processes === undefined ? {} : { processes }),
   };
-  return { nodeCount, knobs };
+  const { originSchema } = await import("../../engine/node/config/config.ts");
+  if (origin !== undefined && originSchema.parse(origin) === null)
+    throw new EngineError(
+      "BAD_OPTION",
+      `--log-origin ${JSON.stringify(origin)}: expected ${originSchema.what}`,
+    );
+  const settings = isRekorKind(kind) ? { log: { rekor: true } } : {};
+  return { nodeCount, knobs, settings, ...(origin === undefined ? {} : { origin }) };
 }
 
 /** Throws if a node's directory is lost. It is not recreated, since the members must agree on a replacement. */
@@ -369,11 +383,19 @@ async function mustBeWhole({ nodes }: Cluster): Promise<void> {
   );
 }
 
-/** Throws if an option contradicts the existing cluster's merge settings, which only config.toml can change. */
+/** Throws if an option contradicts the existing cluster's settings of the log, which only config.toml can change. */
 async function checkSettings(cluster: Cluster, request: Settings): Promise<void> {
   const { loadNode } = await import("../../engine/node/config/config.ts");
+  const { "log-origin": origin, "log-kind": kind } = request;
+  if (origin !== undefined && origin !== cluster.origin)
+    throw new EngineError("BAD_OPTION", `--log-origin ${origin}: the log has ${cluster.origin}`);
   for (const { id, dir } of cluster.nodes) {
     const node = await loadNode(dir);
+    if (kind !== undefined && isRekorKind(kind) !== node.wantsRekor)
+      throw new EngineError(
+        "BAD_OPTION",
+        `--log-kind ${kind}: node ${id} has the other kind; change [log] rekor in ${dir}/config.toml`,
+      );
     const merge = { ...node.merge, processes: node.mergeProcesses };
     for (const knob of ["backupquorum", "storagequorum", "processes"] as const)
       if (request[knob] !== undefined && request[knob] !== merge[knob])

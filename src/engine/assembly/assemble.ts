@@ -45,6 +45,7 @@ import { clusterService } from "../paxos/services/cluster.ts";
 import { logService, type RegisterOwner } from "../paxos/services/log.ts";
 import { serviceOf } from "../paxos/services/services.ts";
 import { initialPaxos, type PaxosState } from "../paxos/state.ts";
+import { hasAudits } from "../s3/audit/backlog.ts";
 import { s3Service } from "../s3/metadata/service.ts";
 import type { SyncCall, SyncDeps, SyncState } from "../sync/state.ts";
 import { stepSync } from "../sync/sync.ts";
@@ -243,7 +244,7 @@ export function assembleReplica(
   const services = [
     clusterService,
     revisionedKvService,
-    logService(registers),
+    logService(registers, hasAudits),
     volumeService,
     s3Service,
   ];

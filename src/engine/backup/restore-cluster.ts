@@ -35,6 +35,7 @@ import { fileError } from "../node/os/write-file.ts";
 import type { Disk } from "../node/store/disk.ts";
 import { openDisk } from "../node/store/disk.ts";
 import { markRestored } from "../node/store/restored.ts";
+import { LOG_KIND_KEYS } from "../paxos/services/log-kind.ts";
 import { preferredNodes } from "../s3/chunks/placement.ts";
 import { diskReserveOf } from "../s3/chunks/storage/space.ts";
 import { nextRowKey } from "../s3/metadata/rows.ts";
@@ -72,9 +73,10 @@ const LEFT_BEHIND = [
   prefixes.gcHold,
 ];
 
-/** Whether a saved row is restored. An unfinished import's marker is, because its keys are. */
+/** Whether a saved row is restored. An unfinished import's marker is, because its keys are. So is the log's kind. */
 const isCarried = (key: Uint8Array): boolean =>
   hasPrefix(key, UNFINISHED_ROWS.importMarks) ||
+  LOG_KIND_KEYS.some((kept) => hasPrefix(key, kept)) ||
   !LEFT_BEHIND.some((prefix) => hasPrefix(key, prefix));
 
 /** Errors after which a restore's partial work is deleted, because it cannot be resumed or trusted. */

@@ -373,6 +373,13 @@ export const errorTable = {
     "the log was already initialised",
     "no action is needed; a second first head would fork the log",
   ),
+  LOG_KIND: row(
+    5,
+    409,
+    false,
+    "the log is a Rekor log, which takes no other entries",
+    "add entries with a Sigstore client such as cosign, and keep other entries in another cluster",
+  ),
   REGISTER_CONFLICT: row(
     5,
     409,

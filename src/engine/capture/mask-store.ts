@@ -42,6 +42,7 @@ const PLAIN_KEYS = {
       "(cluster|kv|log|table|volume)/(first|last|format)",
       "(cluster|log|table|volume)/hist/.{8}",
       "cluster/(map|finalized|reserved|(keys|address|invited|boot)/.+)",
+      "log/kind",
       "volume/(map|deleted|retired)/.*",
       "kv/gone/.{8}",
     ].join("|")})$`,

@@ -5,6 +5,7 @@
 import * as machines from "./machines.ts";
 import type { DoctorFinding, Problem } from "./overview.ts";
 import { LOG_SECONDARIES, quorumFix, quorumGist, quorumText } from "./quorums.ts";
+import { rekorFindings } from "./rekor.ts";
 
 type Survey = machines.Survey;
 type Found = machines.CheckFinding;
@@ -30,7 +31,7 @@ export function runDoctorChecks(survey: Survey): Readonly<Record<string, readonl
     descriptors: machines.checkDescriptors(survey),
     "key-files": machines.checkKeyFiles(survey),
     quorums: margins(survey),
-    log: [...shared("log"), ...refusedTakeovers(survey)],
+    log: [...shared("log"), ...refusedTakeovers(survey), ...rekorFindings(survey)],
     volumes: [...shared("volumes"), ...answerModes(survey)],
     s3: [...shared("s3"), ...heldGarbage(survey), ...machines.leftoverAccess(survey)],
     ports: [...machines.checkOpenPorts(survey), ...shared("ports")],

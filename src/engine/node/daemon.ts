@@ -21,6 +21,7 @@ import { handOverDuties, stepAside } from "../operations/drain.ts";
 import { Finalizer } from "../operations/finalize.ts";
 import { RecentCallers } from "../operations/join/callers.ts";
 import type { WaitReport } from "../operations/join/wait-report.ts";
+import type { LogKind, LogKindWatch } from "../operations/log/kind-watch.ts";
 import { logAddRefusal } from "../operations/members/settings.ts";
 import { pendingStep, pendingStepsOf } from "../operations/missing.ts";
 import type { NodeView } from "../operations/report.ts";
@@ -67,8 +68,10 @@ import { Lanes } from "./lane/lanes.ts";
 import type { LaneKind } from "./lane/protocol.ts";
 import { LaneReads } from "./lane/reads.ts";
 import type { Listener } from "./link/listener.ts";
+import { logKindWatchOf, startLogKindChore } from "./log/kind-chore.ts";
 import { LogHost } from "./log/log-host.ts";
-import { answerLog, type LogPort } from "./log/log-routes.ts";
+import type { LogPort } from "./log/log-port.ts";
+import { answerLog } from "./log/log-routes.ts";
 import { TermDriver } from "./log/term-driver.ts";
 import { endpointText } from "./os/endpoint.ts";
 import { lockFile } from "./os/lock.ts";
@@ -146,6 +149,7 @@ class NodeDaemon implements Daemon, AdminParts {
   zones: Zones | null = null;
   reservations: Reservations | null = null;
   log: LogHost | null = null;
+  logKinds: LogKindWatch | null = null;
   private logPort: LogPort | null = null;
   terms: TermDriver | null = null;
   sampler: StateSampler | null = null;
@@ -293,7 +297,7 @@ class NodeDaemon implements Daemon, AdminParts {
     await this.openEtcd(disk, replica, parts);
     const volumes = this.openVolumes(disk, volumeLanes);
     this.followCluster(replica, core, volumes, parts);
-    const log = await this.listenLog(disk, core);
+    const log = await this.listenLog(disk, core, parts);
     this.ports = { peer: listener.port, admin: admin.port, log: log.port };
     this.lifecycle.defer(() => this.s3.close()); // S3 requests must end while the replica still runs
 
@@ -434,16 +438,20 @@ class NodeDaemon implements Daemon, AdminParts {
     return replica;
   }
 
-  private async listenLog(disk: Disk, core: LogHost): Promise<HttpServer> {
+  private async listenLog(disk: Disk, core: LogHost, parts: NodeParts): Promise<HttpServer> {
     const { node } = this;
     const { guard } = core;
-    const ask = async (body: DaemonRequest): Promise<DaemonAnswer> => {
+    const kinds = logKindWatchOf(node, disk, core, parts);
+    this.logKinds = kinds;
+    this.lifecycle.defer(startLogKindChore(kinds, this.events));
+    const ask = async (body: DaemonRequest, kind: LogKind = "plain"): Promise<DaemonAnswer> => {
       const refusal =
         body.kind === "add" && this.replica && logAddRefusal(this.replica, node.self.name);
       if (refusal) throw new EngineError("NOT_READY", refusal);
+      if (body.kind === "add") kinds.mustTake(kind);
       return core.request(CLIENT, body);
     };
-    this.logPort = { node, disk, ask, guard };
+    this.logPort = { node, disk, kinds, ask, guard };
     const answer = answerLog(this.logPort);
     const { clients } = this;
     const timed: HttpHandler = (request) => clients.times.timed("log", () => answer(request));

@@ -167,6 +167,8 @@ export const replicatedKeys = {
   /** A user key of the `kv` service. The prefix keeps it apart from the service's own rows. */
   kv: under("kv/key/"),
   register: under("log/register/"),
+  /** Whether the log is a Rekor log, and the members' pledges (paxos/services/log-kind.ts). */
+  logKind: fixed("log/kind"),
   volumeMap: (name: string) => utf8(`volume/map/${name}`),
   /** The tombstone of a deleted volume, by its id. */
   volumeDeleted: numbered("volume/deleted/"),

@@ -174,6 +174,8 @@ export const paxosRequests = {
   ],
   /** Reserves a member for a planned stop, unless a member is already reserved. Earlier releases refuse it. */
   "cluster.reserve": [90, { id: name, run: runIdField }],
+  /** A member's pledge to refuse plain log entries, under the cluster map of this version. Null withdraws it. */
+  "log.pledge": [99, { id: name, mapVersion: nullable(u53) }],
   /**
    * Asks what the receiver remembers of the sender's disk. `isAnew`: the sender's process has just
    * started.

@@ -3,6 +3,36 @@ import type { Mutant } from "../mutant.ts";
 
 export const guardMutants: readonly Mutant[] = [
   {
+    name: "rekor.digest-signature-unchecked",
+    test: ["log/rekor/route", "bad input"],
+    edits: [["!verifyDigest(verifier, digest, content)", "false"]],
+  },
+  {
+    name: "rekor.envelope-signature-unchecked",
+    test: ["log/rekor/entry", "matches none of the verifiers"],
+    edits: [["verified.size < sorted.size", "false"]],
+  },
+  {
+    name: "rekor.pledge-with-entries",
+    test: ["log/rekor/kind", "keeps the log plain, and the others"],
+    edits: [["wantsRekor && «!hasEntries()»", "true"]],
+  },
+  {
+    name: "rekor.pledge-of-other-members",
+    test: ["log/rekor/kind", "before a change of members"],
+    edits: [["pledge.mapVersion === map.version", "true"]],
+  },
+  {
+    name: "rekor.pledge-forgotten",
+    test: ["log/rekor/kind", "until its pledge is withdrawn"],
+    edits: [["!isWilling && «pledged === null»", "true"]],
+  },
+  {
+    name: "rekor.bucket-audited",
+    test: ["log/rekor/kind", "exclude each other"],
+    edits: [["s3/metadata/service", "rows.isLogRekor()", "false"]],
+  },
+  {
     name: "promotion.roles-of-two-epochs",
     test: ["operations/promote", "another one has overtaken"],
     edits: [["newestEpoch > epoch", "false"]],

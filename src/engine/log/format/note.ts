@@ -69,11 +69,15 @@ export function noteText(bytes: Uint8Array): string {
 
 // ------------------------------------------------------------------ keys
 
-export function keyIdOf(name: string, type: KeyType, publicKey: Uint8Array): Uint8Array {
+/** Computes the hash whose first bytes are a key's ID. */
+export function fullKeyIdOf(name: string, type: KeyType, publicKey: Uint8Array): Uint8Array {
   const hashed =
     type === ECDSA ? publicKey : concatBytes(utf8(`${name}\n`), Uint8Array.of(type), publicKey);
-  const digest = createHash("sha256").update(hashed).digest();
-  return new Uint8Array(digest.subarray(0, KEY_ID_BYTES));
+  return createHash("sha256").update(hashed).digest();
+}
+
+export function keyIdOf(name: string, type: KeyType, publicKey: Uint8Array): Uint8Array {
+  return new Uint8Array(fullKeyIdOf(name, type, publicKey).subarray(0, KEY_ID_BYTES));
 }
 
 export function vkeyOf(name: string, type: KeyType, publicKey: Uint8Array): string {

@@ -105,6 +105,8 @@ export type NodeConfig = NodeTokens & {
   readonly mergeProcesses: ProcessLayout;
   /** The path of `[merge] witnessPolicy`. */
   readonly witnessPolicy: string | null;
+  /** The `[log] rekor` setting. The effective kind of the log is in the store. */
+  readonly wantsRekor: boolean;
   /** The `[node] zone` setting. The effective zone is in the cluster map. */
   readonly zone: string | null;
   /** How many threads may move the data of volumes and objects. */
@@ -227,6 +229,9 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
     DEFAULT_LAYOUT,
   );
   const witnessFile = mergeSection.maybe("witnessPolicy", textSchema("a path", /^[^\0]+$/));
+  const logSection = file.root.table("log");
+  const wantsRekor = logSection.maybe("rekor", flagSchema) === true;
+  logSection.end();
   const syncMode = syncSection.takeOr("mode", choiceSchema("full", "delta"), "full");
   const storeSection = file.root.table("store");
   const historyBytes = storeSection.takeOr(
@@ -283,6 +288,7 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
     merge,
     mergeProcesses,
     witnessPolicy: witnessFile === null ? null : resolve(dir, witnessFile),
+    wantsRekor,
     zone,
     lanes,
     s3,

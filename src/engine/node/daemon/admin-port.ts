@@ -29,6 +29,7 @@ import type { NodeParts } from "../../operations/deps.ts";
 import type { Finalizer } from "../../operations/finalize.ts";
 import type { RecentCallers } from "../../operations/join/callers.ts";
 import type { WaitReport } from "../../operations/join/wait-report.ts";
+import type { LogKindWatch } from "../../operations/log/kind-watch.ts";
 import {
   commitSettings,
   formatObstacle,
@@ -101,6 +102,7 @@ export type AdminParts = {
   readonly volumes: Volumes | null;
   readonly etcd: EtcdHost | null;
   readonly finalizer: Finalizer | null;
+  readonly logKinds: LogKindWatch | null;
   readonly zones: Zones | null;
   readonly reservations: Reservations | null;
   readonly members: MemberWatch;
@@ -232,11 +234,16 @@ export function adminView(parts: AdminParts): AdminView {
         events: parts.events.recent().map((each) => ({ ...each, text: describeEvent(each) })),
       }),
       "GET /peers": async () => ({ unreached: await s3.unreached() }),
-      "GET /doctor": doctorRoute(config.node, s3, async () => ({
-        start:
-          parts.options.starting && (await checkNextStart(config.node, parts.options.starting)),
-        takeover: parts.isClosing ? undefined : await parts.terms?.takeover(),
-      })),
+      "GET /doctor": doctorRoute(
+        config.node,
+        s3,
+        async () => ({
+          start:
+            parts.options.starting && (await checkNextStart(config.node, parts.options.starting)),
+          takeover: parts.isClosing ? undefined : await parts.terms?.takeover(),
+        }),
+        () => (parts.isClosing ? undefined : parts.logKinds?.status()),
+      ),
       "GET /overview": ({ request }) => overview(request),
       "GET /overview/findings": ({ request }) => findings(request),
       "GET /overview/metrics": ({ request }) =>

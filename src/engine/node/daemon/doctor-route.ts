@@ -34,6 +34,7 @@ export function doctorRoute(
   node: NodeConfig,
   s3: Pick<S3Host, "accessFromSettings" | "consoleAt">,
   outlook: () => Promise<RestartChecks> = async () => NOT_KNOWN,
+  logKind: () => SentJson<typeof machineSchema>["logKind"] = () => undefined,
 ): () => Promise<RouteResult<"GET /doctor">> {
   /** The probe in flight, which concurrent requests share so that they open no extra connections. */
   let probing: Promise<Peer[]> | null = null;
@@ -69,6 +70,7 @@ export function doctorRoute(
       hasLogToken: node.logToken !== null,
       allowsPlainNbd: node.nbdAllowPlain,
       rolledBack: lostProtections(node),
+      logKind: logKind(),
       access: await s3.accessFromSettings(),
       ...(read.isDone ? read.result() : NOT_KNOWN),
       answeredMs: Date.now(),

@@ -86,7 +86,7 @@ export type NewClusterSpec = {
   readonly hosts?: readonly string[];
   /** An alternative to `hosts`: nodes with explicit names and ports. */
   readonly placed?: readonly NodeEndpoints[] | undefined;
-  /** The origin of an existing log, whose key must be in the first node's directory. */
+  /** The log's origin. The key of an existing log must be in the first node's directory. */
   readonly origin?: string;
   readonly settings?: ExtraSettings;
 };

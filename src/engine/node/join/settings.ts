@@ -178,6 +178,11 @@ export async function applySettings(
   if (text !== null) await rewriteFile(join(node.dir, CONFIG_FILE), text);
   if (removed.length > 0)
     events?.warn("settings removed from config.toml", { keys: removed.join() });
+  const origin = values["cluster"]?.["origin"];
+  if (origin !== undefined && origin !== node.merge.origin)
+    events?.warn("the log keeps the origin that it was founded with", {
+      origin: node.merge.origin,
+    });
   if (events !== undefined) await warnOfEmptyVariables(settings, node, events);
   return node;
 }

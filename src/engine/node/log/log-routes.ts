@@ -6,11 +6,10 @@
  * entry's receipt can be derived. Hot path: a bundle is passed to the core unchanged.
  */
 
-import type { DaemonAnswer, DaemonRequest } from "../../assembly/assemble.ts";
+import type { DaemonAnswer } from "../../assembly/assemble.ts";
 import { FREED_BYTES_MIN, freeBuffer, fromUtf8, joinBytes, toHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { HASH_BYTES } from "../../base/ids.ts";
-import { bearerOf, isValidToken } from "../../http/access.ts";
 import {
   bodyOf,
   failureAnswer,
@@ -21,33 +20,28 @@ import {
   NO_STORE,
   splitTarget,
 } from "../../http/types.ts";
-import { rejectUnsupported, type WriteRoute } from "../../http/writes.ts";
+import type { WriteRoute } from "../../http/writes.ts";
 import { handleLogRead, proofText } from "../../log/api/reads.ts";
 import { ENTRY_BYTES_MAX, encodeBundle, entryCountOf } from "../../log/format/entry.ts";
 import { leafHashesInSteps } from "../../log/format/merkle.ts";
 import { LogReader } from "../../log/format/reader.ts";
-import type { AddAnswer, MergeConfig, ReceiptFormat, TreeHead } from "../../log/merge/config.ts";
-import { findEntries } from "../../log/merge/find.ts";
-import { mergeRows, readEdge } from "../../log/merge/records.ts";
+import type { AddAnswer, MergeConfig, ReceiptFormat } from "../../log/merge/config.ts";
 import { printReceipts, storedBatchAt } from "../../log/merge/storage/print.ts";
 import { ADD_COUNT_MAX } from "../../log/merge/storage/storage.ts";
 import { refusalError } from "../../wire/messages.ts";
-import type { NodeConfig } from "../config/config.ts";
 import { gzipped } from "../http/gzip.ts";
-import { atTickEnd } from "../os/tick.ts";
 import type { Disk } from "../store/disk.ts";
+import { awaitEntries, type Found, type Wait } from "./await-entries.ts";
+import { guarded, type LogPort, mustAdmitAdd, turn } from "./log-port.ts";
+import { answerRekor, REKOR_PATH } from "./rekor-route.ts";
 
 /** Maximum body size of one `add-many`. */
 const BUNDLE_BODY_BYTES_MAX = 8 * 1_024 * 1_024;
 const WAIT_MS_MAX = 30_000;
 /** Maximum entries in a request that waits for proofs. Each adds about 3 KB to the response. */
 const PROVED_COUNT_MAX = 4_096;
-/**
- * The batch sizes between yields to the event loop. A proof takes a quarter of a millisecond, and
- * finding an entry up to 30 µs.
- */
+/** The batch sizes between yields to the event loop. A proof takes a quarter of a millisecond. */
 const PROOFS_AT_ONCE = 16;
-const FOUND_AT_ONCE = 64;
 const LINES_AT_ONCE = 256;
 /** The entries processed between yields. Hashing one, or formatting its receipt, takes about a microsecond. */
 const ENTRIES_AT_ONCE = 2_048;
@@ -67,14 +61,6 @@ const PREFLIGHT: HttpAnswer = {
   body: new Uint8Array(0),
 };
 
-export type LogPort = {
-  readonly node: NodeConfig;
-  readonly disk: Disk;
-  ask(body: DaemonRequest): Promise<DaemonAnswer>;
-  /** Runs a read, unless the log is being rebuilt, and reports the damage that it meets. */
-  guard?<T>(read: () => T): T;
-};
-
 export function answerLog(port: LogPort): HttpHandler {
   return (request) => {
     const { path } = splitTarget(request.target);
@@ -82,6 +68,7 @@ export function answerLog(port: LogPort): HttpHandler {
       throw new EngineError("NOT_FOUND", `${path}: the log is below ${LOG_PATH}/`);
     const rest = path.slice(LOG_PATH.length + 1);
     if (rest === "add" || rest === "add-many") return add(port, request, rest);
+    if (rest === REKOR_PATH) return answerRekor(port, request);
     return publicRead(port, request, rest);
   };
 }
@@ -115,8 +102,6 @@ async function read(port: LogPort, request: HttpRequest, path: string): Promise<
     : runYielding({ next: () => guarded(port, () => answer.next()) });
 }
 
-const guarded = <T>(port: LogPort, work: () => T): T => port.guard?.(work) ?? work();
-
 /** Runs `steps` and yields to the event loop between batches. Each step reports its cost in entries. */
 async function runYielding<T>(steps: Iterator<number, T>): Promise<T> {
   for (let count = 0; ; ) {
@@ -128,8 +113,6 @@ async function runYielding<T>(steps: Iterator<number, T>): Promise<T> {
     await turn();
   }
 }
-
-const turn = (): Promise<void> => new Promise(atTickEnd);
 
 /** Adds a bundle. A large one is hashed, and its receipts are formatted, in slices that yield to the event loop. */
 async function addYielding(
@@ -155,28 +138,13 @@ async function addYielding(
   return { ...answer, lines: await runYielding(printing) };
 }
 
-const POLL_MS_MIN = 5;
-
-type Wait = { readonly until: "kept" | "sequenced" | "signed"; readonly timeoutMs: number };
-
 async function add(
   port: LogPort,
   request: HttpRequest,
   path: "add" | "add-many",
 ): Promise<HttpAnswer> {
   if (request.method !== "POST") return methodRefused(request.method, "POST");
-  // A web page can post to any port without the user's consent. Browsers send Sec-Fetch-Site only
-  // to loopback and over TLS, but Origin with every POST.
-  const site = request.header("sec-fetch-site");
-  if (site === undefined ? request.header("origin") !== undefined : site !== "same-origin")
-    throw new EngineError("NOT_ALLOWED", "entries are not accepted from web pages of other sites");
-  mustBeSubmitter(request, port.node);
-  rejectUnsupported(request, ADD);
-  if (!port.node.self.roles.includes("storage"))
-    throw new EngineError(
-      "NOT_FOUND",
-      `${port.node.self.name} stores no entries; ask ${port.node.merge.storages.join(", ")}`,
-    );
+  mustAdmitAdd(port.node, request, ADD);
   const { query } = splitTarget(request.target);
   const wait = readWait(query);
   const receipts = readForm(query, path, wait);
@@ -200,16 +168,6 @@ async function add(
   if (wait.until === "kept")
     return { status: 202, headers: { "content-type": type, ...NO_STORE }, body: answer.lines };
   return waited(port, request, answer, wait, type);
-}
-
-function mustBeSubmitter(request: HttpRequest, node: NodeConfig): void {
-  const { logToken, adminToken, oldLogToken, oldAdminToken } = node;
-  if (typeof logToken !== "string") return;
-  if (isValidToken(bearerOf(request), logToken, adminToken, oldLogToken, oldAdminToken)) return;
-  throw new EngineError(
-    "NOT_ALLOWED",
-    "adding entries requires `Authorization: Bearer` with the log token or the admin token",
-  );
 }
 
 function readForm(query: URLSearchParams, path: "add" | "add-many", wait: Wait): ReceiptFormat {
@@ -263,70 +221,6 @@ async function waited(
   };
 }
 
-/** Polls this node's log until it has all added entries, and returns the response lines, or null on timeout. */
-async function soughtLines(
-  port: LogPort,
-  request: HttpRequest,
-  added: AddAnswer,
-  wait: Wait,
-): Promise<Uint8Array[] | null> {
-  const { merge } = port.node;
-  const deadline = performance.now() + wait.timeoutMs;
-  for (let seenSize = -1; !request.signal.aborted; ) {
-    const size = knownSize(port.disk, merge, wait.until);
-    const found =
-      size > seenSize ? await findAll(port.disk, merge, added.hashes, wait.until) : null;
-    if (found !== null) return foundLines(port.disk, merge, added, found);
-    seenSize = size; // no search is needed until the log grows
-    const leftMs = deadline - performance.now();
-    if (leftMs <= 0) break;
-    await Bun.sleep(
-      Math.min(merge.intervalMs, leftMs, POLL_MS_MIN + (wait.timeoutMs - leftMs) / 4),
-    );
-  }
-  return null;
-}
-
-/** Returns the number of signed or sequenced entries in this node's copy of the log. */
-function knownSize(disk: Disk, merge: MergeConfig, until: Wait["until"]): number {
-  if (until === "signed") return publishedHead(disk, merge)?.size ?? 0;
-  using snap = disk.snapshot();
-  return readEdge(snap, merge.log).size; // the hash index grows in the same commits
-}
-
-function publishedHead(disk: Disk, merge: MergeConfig): TreeHead | null {
-  using snap = disk.snapshot();
-  return mergeRows.published(snap, merge.log);
-}
-
-/** The log indexes of added entries, and the tree head to prove them against, if proofs were requested. */
-type Found = { readonly indexes: readonly number[]; readonly head: TreeHead | null };
-
-/** Looks up entries in the log by leaf hash. Returns null while any is not yet sequenced or signed. */
-async function findAll(
-  disk: Disk,
-  merge: MergeConfig,
-  hashes: Uint8Array,
-  until: Wait["until"],
-): Promise<Found | null> {
-  const head = until === "signed" ? publishedHead(disk, merge) : null;
-  if (until === "signed" && head === null) return null;
-  const indexes: number[] = [];
-  for (let from = 0; from < hashes.length; from += FOUND_AT_ONCE * HASH_BYTES) {
-    if (from > 0) await turn();
-    using snap = disk.snapshot();
-    for (const index of findEntries(
-      snap,
-      merge,
-      hashes.subarray(from, from + FOUND_AT_ONCE * HASH_BYTES),
-    ).indexes) {
-      if (index === null || (head !== null && index >= head.size)) return null;
-      indexes.push(index);
-    }
-  }
-  return { indexes, head };
-}
-
 /** Builds one JSON line per added entry: its index, its receipt and, given a tree head, its inclusion proof. */
 async function foundLines(
   disk: Disk,
@@ -357,6 +251,17 @@ async function foundLines(
     parts.push(joinBytes(pieces));
   }
   return parts;
+}
+
+/** Returns the response lines once this node's log has all added entries, or null on timeout. */
+async function soughtLines(
+  port: LogPort,
+  request: HttpRequest,
+  added: AddAnswer,
+  wait: Wait,
+): Promise<Uint8Array[] | null> {
+  const found = await awaitEntries(port, request.signal, added.hashes, wait);
+  return found && foundLines(port.disk, port.node.merge, added, found);
 }
 
 function missingReceipt(added: AddAnswer, at: number): never {

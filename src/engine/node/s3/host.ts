@@ -38,7 +38,7 @@ import type { AcceptPolicy } from "../http/server.ts";
 import type { Lanes } from "../lane/lanes.ts";
 import { LanePort } from "../lane/port.ts";
 import type { MovedChannel } from "../link/channel.ts";
-import type { LogPort } from "../log/log-routes.ts";
+import type { LogPort } from "../log/log-port.ts";
 import type { Endpoint } from "../os/endpoint.ts";
 import { bindAddressOf } from "../os/own-name.ts";
 import { random } from "../os/random.ts";

@@ -7,7 +7,7 @@ import { LogReader } from "../../log/format/reader.ts";
 import { publishedCount } from "../../log/merge/find.ts";
 import { mergeRows } from "../../log/merge/records.ts";
 import { type Answer, type RequestOf, refused, type WireRequest } from "../../wire/messages.ts";
-import type { LogPort } from "../log/log-routes.ts";
+import type { LogPort } from "../log/log-port.ts";
 
 type ForLog = RequestOf<"chunk.log-add" | "chunk.log-find">;
 

@@ -153,13 +153,13 @@ const putAddress = (id: string, address: Address | null): Op => ({
 });
 
 /** Reads the cluster map from the store. The first leader wrote the config's map in its first version. */
-function mapOf(view: View): ClusterMap {
+export function mapOf(view: View): ClusterMap {
   const found = view.get(replicatedKeys.clusterMap());
   invariant(found !== null, "a cluster that decided anything has a map");
   return decodeMap(found.value);
 }
 
-const mapAnswer = ({ version, members }: ClusterMap): Answer => ({
+export const mapAnswer = ({ version, members }: ClusterMap): Answer => ({
   kind: "cluster.is",
   version,
   members,

@@ -1,10 +1,13 @@
 /**
  * The `log` service (docs/design/log.md). It replicates the log's register: the compare-and-swap record
- * of its epoch, primary and signed head. No single disk can therefore lose that record.
+ * of its epoch, primary and signed head. No single disk can therefore lose that record. It also keeps
+ * the log's kind.
  */
 import { invariant } from "../../base/invariant.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { WireRequest } from "../../wire/messages.ts";
+import { mapAnswer, mapOf } from "./cluster.ts";
+import { decidePledge, LOG_KIND_KEYS, REKOR_FORMAT } from "./log-kind.ts";
 import {
   decideRegisterWrite,
   isRegisterWrite,
@@ -26,7 +29,11 @@ export type RegisterOwner = {
 const isRegister = (body: WireRequest): boolean =>
   body.kind === "register.read" || isRegisterWrite(body);
 
-export function logService(owners: readonly RegisterOwner[]): PaxosService {
+/** Builds the service. `hasWriters` tells whether another service adds entries to the log. */
+export function logService(
+  owners: readonly RegisterOwner[],
+  hasWriters: (view: View) => boolean = () => false,
+): PaxosService {
   const rowOf = (log: Uint8Array, view: View): RegisterRow => {
     const found = view.get(replicatedKeys.register(log));
     if (found !== null) return registerRecord.decode(found.value);
@@ -35,12 +42,21 @@ export function logService(owners: readonly RegisterOwner[]): PaxosService {
   };
   return {
     name: "log",
-    format: 1,
-    handles: isRegister,
-    keysOf: (body) =>
-      isRegisterWrite(body) ? keysWrittenBy(body, replicatedKeys.register(body.log)) : [],
-    isAlone: () => false,
+    format: REKOR_FORMAT,
+    formatAt: () => 1,
+    handles: (body) => isRegister(body) || body.kind === "log.pledge",
+    keysOf(body) {
+      if (body.kind === "log.pledge") return LOG_KIND_KEYS;
+      return isRegisterWrite(body) ? keysWrittenBy(body, replicatedKeys.register(body.log)) : [];
+    },
+    // A pledge reads the rows of other services, and would not see their writes in the same proposal.
+    isAlone: (body) => body.kind === "log.pledge",
     evaluate({ body, from }, view) {
+      if (body.kind === "log.pledge") {
+        const isSigned = owners.some(({ log }) => (rowOf(log, view).head?.size ?? 0) > 0);
+        const ops = decidePledge(body, view, isSigned || hasWriters(view));
+        return { ops, outcome: mapAnswer(mapOf(view)) };
+      }
       invariant(isRegisterWrite(body), `the register is not written by ${body.kind}`);
       const row = rowOf(body.log, view);
       const decided = decideRegisterWrite(from, body, row, replicatedKeys.register(body.log));

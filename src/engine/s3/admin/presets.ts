@@ -221,7 +221,9 @@ function* applyBucket(admin: S3Admin, { name, traits }: PresetBucket, notify: Re
   if (traits.includes("audited") && deps.read((rows) => auditOf(rows, bucket.id)) === null) {
     const key = newAuditKey({ keyring: admin.keyring, random: admin.view.random });
     const first = { replaces: null, isKeyLost: null };
-    yield* commit(admin, { kind: "audit-start", ...inBucket, ...key, ...first });
+    if (deps.read((rows) => rows.isLogRekor()))
+      notify("warn", "bucket is not audited, since the log is a Rekor log", { bucket: name });
+    else yield* commit(admin, { kind: "audit-start", ...inBucket, ...key, ...first });
   }
   if (changed.length === 0) return;
   for (const opening of changed) {

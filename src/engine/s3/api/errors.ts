@@ -102,6 +102,10 @@ const LOCKED = "The version is protected by Object Lock";
 /** Maps the leader's more specific error codes to S3's codes and messages. */
 const REFUSALS: ReadonlyMap<string, readonly [S3Code, string]> = new Map(
   Object.entries({
+    LogIsRekor: [
+      "InvalidRequest",
+      "The cluster's log is a Rekor log, so no bucket can be audited.",
+    ],
     NoObjectLock: ["InvalidRequest", "Bucket is missing Object Lock Configuration"],
     LegalHold: ["AccessDenied", `${LOCKED}: it has a legal hold.`],
     GovernanceRetention: [

@@ -2,6 +2,8 @@
  * The audited buckets, and their records that are not in the log yet, for status and metrics.
  */
 import { fromUtf8 } from "../../base/bytes.ts";
+import type { View } from "../../paxos/services/view.ts";
+import { prefixEnd } from "../../store/keys.ts";
 import { RAW_CODEC, type S3Rows } from "../metadata/rows.ts";
 import { keyParts, prefixes, rowKeys } from "../metadata/schema.ts";
 import { parseRecord } from "./record.ts";
@@ -28,6 +30,12 @@ export function backlogOf(rows: S3Rows): RelayBacklog {
     if (record) times.push(record.timeMs);
   }
   return { auditBacklog, auditWaitsSinceMs: times.length === 0 ? null : Math.min(...times) };
+}
+
+/** Whether any bucket has or had an audit, whose records belong in the log. */
+export function hasAudits(view: View): boolean {
+  const [first] = view.range(prefixes.audit, prefixEnd(prefixes.audit), { isKeysOnly: true });
+  return first !== undefined;
 }
 
 export type BucketAuditInfo = {

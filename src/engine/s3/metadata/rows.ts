@@ -9,6 +9,7 @@ import { compareBytes, concatBytes } from "../../base/bytes.ts";
 import type { Op } from "../../base/effects.ts";
 import { sha256 } from "../../base/sha256.ts";
 import { type RowSpan, rowsUnder } from "../../paxos/services/large-read.ts";
+import { logKindIn } from "../../paxos/services/log-kind.ts";
 import { addToOverlay, emptyOverlay, overlayOps } from "../../paxos/services/overlay.ts";
 import { overlaid, type View } from "../../paxos/services/view.ts";
 import { prefixEnd } from "../../store/keys.ts";
@@ -61,6 +62,11 @@ export class S3Rows {
   has(key: Uint8Array): boolean {
     this.readCount++;
     return this.view.get(storedKey(key)) !== null;
+  }
+
+  /** Whether the cluster's log is a Rekor log, which takes no audit records. */
+  isLogRekor(): boolean {
+    return logKindIn(this.view).isRekor;
   }
 
   /** The version that last wrote the row. */

@@ -249,6 +249,7 @@ function applyInBucket(change: MetadataTxn, bucket: Bucket, command: InBucket): 
       });
       return {};
     case "audit-start":
+      if (rows.isLogRekor()) throw new LeaderRefusal("LogIsRekor");
       trail.start(command, change.stamp);
       if (isEmpty(rows, bucket)) trail.enter("ready");
       return {};

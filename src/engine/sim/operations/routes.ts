@@ -25,6 +25,7 @@ export const doctorAnswerOf = (node: RunningNode): SentJson<typeof machineSchema
   hasTls: false,
   hasLogToken: false,
   allowsPlainNbd: false,
+  logKind: undefined,
   rolledBack: undefined,
   access: undefined,
   ...outlookOf(node),

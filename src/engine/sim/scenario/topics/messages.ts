@@ -115,6 +115,8 @@ export const MESSAGES: Readonly<Record<string, string>> = {
   "cluster.finalize": "An operator ends an upgrade, after which no earlier release can run.",
   "cluster.place": "A node asks to record the zones and capacities of members.",
   "cluster.reserve": "A drain asks to reserve a member for a stop, unless another one is reserved.",
+  "log.pledge":
+    "A member without entries pledges to refuse plain ones. The last member's pledge makes the log a Rekor log.",
 
   "hold.req":
     "A provider asks the leader not to trim the versions that its requester will need after the copy.",
