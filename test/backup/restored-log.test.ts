@@ -15,6 +15,7 @@ import { verifyCheckpoint } from "../../src/engine/log/format/log-key.ts";
 import { parseVkey, vkeyOf } from "../../src/engine/log/format/note.ts";
 import { parsePolicy } from "../../src/engine/log/format/policy.ts";
 import { LogReader } from "../../src/engine/log/format/reader.ts";
+import { openReceiptKeys, signReceiptKeys } from "../../src/engine/log/format/receipt-keys.ts";
 import { loadNode } from "../../src/engine/node/config/config.ts";
 import { readSeedFile } from "../../src/engine/node/config/identity-file.ts";
 import { openDisk } from "../../src/engine/node/store/disk.ts";
@@ -27,7 +28,8 @@ import { signLeaf } from "../../src/engine/s3/audit/record.ts";
 import { auditOf } from "../../src/engine/s3/audit/trail.ts";
 import { auditRow, rowKeys } from "../../src/engine/s3/metadata/schema.ts";
 import { prefixEnd, replicatedKeys } from "../../src/engine/store/keys.ts";
-import { AUDIT_ID, LOG_KEY, Operator } from "../s3/audit/operator.ts";
+import { publicKeyText } from "../../src/engine/wire/identity.ts";
+import { AUDIT_ID, LOG_KEY, LOG_SEED, Operator } from "../s3/audit/operator.ts";
 import { inBucket } from "../s3/master.ts";
 import { backupOf, noteOf, planned, publish, restore, SECRET } from "./log-bench.ts";
 import { faultOf } from "./memory-target.ts";
@@ -298,6 +300,22 @@ test("a bucket that lacks records of a later backup's log gets a new audit", asy
   expect((await restore(backup, dir, {}, later)).restartedAudits).toMatchObject([
     { bucket: "docs" },
   ]);
+});
+
+test("a restored cluster vouches for the receipt keys of the saved list and of the saved members", async () => {
+  const backup = await backupOf(history(3));
+  const keyOf = (name: string): string =>
+    vkeyOf(`${LOG_KEY.name}/receipt/${name}`, 1, LOG_KEY.publicKey);
+  const receiptKeys = signReceiptKeys(
+    { origin: LOG_KEY.name, seed: LOG_SEED },
+    [],
+    [keyOf("gone")],
+  );
+  const config = `[[member]]\nname = "m"\nreceiptKey = "${publicKeyText(LOG_KEY.publicKey)}"\n`;
+  const manifest = { ...backup.manifest, config, log: { ...backup.manifest.log, receiptKeys } };
+  await restore({ ...backup, manifest }, dir, {});
+  const list = await Bun.file(join(dir, "b", "receipt-keys")).text();
+  expect(openReceiptKeys(list, LOG_KEY)).toEqual([keyOf("gone"), keyOf("m")]);
 });
 
 test("a plain restore restarts no audit", async () => {

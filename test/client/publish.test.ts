@@ -14,6 +14,8 @@ import { openTarget } from "../../src/engine/client/target/open-target.ts";
 import type { StorageTarget } from "../../src/engine/client/target/target.ts";
 import { signCheckpoint } from "../../src/engine/log/format/checkpoint.ts";
 import { cosign } from "../../src/engine/log/format/cosignature.ts";
+import { vkeyOf } from "../../src/engine/log/format/note.ts";
+import { signReceiptKeys } from "../../src/engine/log/format/receipt-keys.ts";
 import { parseTarget, readPublishConfig } from "../../src/engine/node/config/publish-config.ts";
 import { TomlFile } from "../../src/engine/node/config/toml-section.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
@@ -55,6 +57,23 @@ describe("a directory", () => {
     const extra = [...filesIn(dir).keys()].filter((path) => !filesOf(600).has(path));
     expect(extra).toEqual(["tile/1/000.p/1"]);
     expect(await publish(target, filesOf(600))).toMatchObject({ previousSize: 600, files: 0 });
+  });
+
+  test("gets the log's newest list of receipt keys, but none that the log did not sign", async () => {
+    await using folder = await emptyFolder();
+    const listOf = (count: number, seed = 4): string =>
+      signReceiptKeys(
+        { origin: LOG_KEY.origin, seed: seedOf(seed) },
+        [],
+        ["a", "b"].slice(0, count).map((name) => vkeyOf(name, 1, LOG_KEY.vkey.publicKey)),
+      );
+    const after = async (list: string): Promise<string> => {
+      await publish(dirTarget(folder.path), filesOf(1).set("receipt-keys", utf8(list)));
+      return readFileSync(join(folder.path, "receipt-keys"), "utf8");
+    };
+    expect(await after(listOf(1))).toBe(listOf(1));
+    expect(await after(listOf(2))).toBe(listOf(2));
+    expect(await after(listOf(1, 9))).toBe(listOf(2));
   });
 
   test("a foreign file among the partial tiles stays", async () => {

@@ -411,6 +411,24 @@ describe("verify a proof", () => {
   });
 });
 
+test("receipts are checked with the keys that any node serves, and looked up in the log", async () => {
+  const added = await cairn(["log", "add", "--lines", "-"], { stdin: `${LINES[7]}\n` });
+  const verify = ["log", "verify", write("receipts.jsonl", ok(added).stdout), "--json"];
+  const described = async (): Promise<string> =>
+    (await (await fetch(`${logs()[2]}/`)).json()).receiptKeys;
+  const keys = write("keys", await eventually(described, Boolean));
+  const runs = await Promise.all([
+    cairn(verify),
+    cairn([...verify, "--in", logs()[2] ?? ""]),
+    cairn([...verify, "--receipt-keys", keys, "--vkey", ready.log.vkey]),
+  ]);
+  expect(runs.flatMap((run) => rowsOf(ok(run).stdout))).toMatchObject([
+    { promise: "kept", index: 7 },
+    { promise: "kept", index: 7 },
+    { promise: "unchecked", index: null },
+  ]);
+});
+
 describe("verify a log", () => {
   type Report = { ok: boolean; target: string; size: number; root: string; entries: number };
 
@@ -683,6 +701,8 @@ describe("nodes that are gone", () => {
     expect(waited.stderr).toContain("1 entry kept");
     ok(await cairn(["log", "proof", "0"]));
     ok(await cairn(["log", "tail"]));
+    const unkept = await cairn(["log", "verify", write("unkept.jsonl", kept.stdout)]);
+    expect(failureOf(unkept)).toBeOneOf(["LOG_PROMISE_PENDING 6", "LOG_PROMISE_BROKEN 7"]);
   });
 
   test("verify: a node known only by its admin address counts as a copy, even if it reports no log address", async () => {

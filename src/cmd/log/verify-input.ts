@@ -1,9 +1,10 @@
 /**
- * The files and keys that `cairn log verify` is given: proofs, checkpoints, policies and vkeys.
+ * The files and keys that `cairn log verify` is given: proofs, receipts, checkpoints, policies and vkeys.
  * An editor, a mail program or a checkout may have changed a file's encoding and line endings.
  * These are restored, since signatures cover UTF-8 with LF only.
  */
 import { isUtf8 } from "node:buffer";
+import { createReadStream } from "node:fs";
 import { fromUtf8, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { byteOrderMarkOf, decodeText, normalizeNewlines } from "../../engine/base/text.ts";
@@ -11,10 +12,12 @@ import { isCosignerType } from "../../engine/log/format/key-types.ts";
 import { NOTE_BYTES_MAX, parseVkey, type Vkey } from "../../engine/log/format/note.ts";
 import { parsePolicy, policyText, type TrustPolicy } from "../../engine/log/format/policy.ts";
 import { type LogProof, parseProof } from "../../engine/log/format/proof-file.ts";
-import { POLICY_LIMIT, type SizeLimit } from "../../engine/node/os/read-whole.ts";
+import { POLICY_LIMIT, readStream, type SizeLimit } from "../../engine/node/os/read-whole.ts";
+import { fileError } from "../../engine/node/os/write-file.ts";
 import { readLogFile } from "./entries.ts";
 
-const PROOF_LIMIT: SizeLimit = { of: "a proof", bytesMax: 512 * 1_024 };
+const PROOF_LIMIT: SizeLimit = { of: "a proof", bytesMax: 512 * 1_024, code: "LOG_ENCODING" };
+const RECEIPTS_LIMIT: SizeLimit = { of: "a file of receipts", bytesMax: 256 * 1_024 * 1_024 };
 const CHECKPOINT_LIMIT: SizeLimit = { of: "a checkpoint", bytesMax: NOTE_BYTES_MAX };
 
 /** Reads a witness policy. `logLine` is called for each key that cannot be used. */
@@ -30,16 +33,34 @@ export async function readPolicy(
   return policy;
 }
 
-export async function readProof(file: string): Promise<LogProof> {
-  const text = await readSignedText(file, PROOF_LIMIT);
-  return withFileNameInErrors(file, () => parseProof(text));
+/** Reads a proof, or the text of a file of receipts, which begins as JSON does. A pipe is read only once. */
+export async function readProofOrReceipts(file: string): Promise<LogProof | string> {
+  const stream = createReadStream(file);
+  try {
+    const parts: AsyncIterableIterator<Uint8Array> = stream[Symbol.asyncIterator]();
+    const first: Uint8Array = (await parts.next()).value ?? new Uint8Array(0);
+    async function* whole(): AsyncGenerator<Uint8Array> {
+      yield first;
+      yield* parts;
+    }
+    if (/^\s*[{[]/.test(decodeText(first)))
+      return normalizeNewlines(decodeText(await readStream(whole(), file, RECEIPTS_LIMIT)));
+    const text = signedTextOf(file, await readStream(whole(), file, PROOF_LIMIT));
+    return withFileNameInErrors(file, () => parseProof(text));
+  } catch (cause) {
+    throw cause instanceof EngineError ? cause : fileError(file, cause);
+  }
 }
 
 export const readCheckpoint = async (file: string): Promise<Uint8Array> =>
   utf8(await readSignedText(file, CHECKPOINT_LIMIT));
 
-export async function readSignedText(file: string, limit: SizeLimit): Promise<string> {
-  const bytes = await readUnmarked(file, limit);
+export const readSignedText = async (file: string, limit: SizeLimit): Promise<string> =>
+  signedTextOf(file, await readLogFile(file, limit));
+
+function signedTextOf(file: string, read: Uint8Array): string {
+  // A file with a byte order mark is converted to UTF-8 without one.
+  const bytes = byteOrderMarkOf(read) === undefined ? read : utf8(decodeText(read));
   if (!isUtf8(bytes)) throw new EngineError("LOG_ENCODING", `${file}: not valid UTF-8`);
   const text = fromUtf8(bytes);
   const lines = normalizeNewlines(text).replace(/^\n+/, "").split("\n");
@@ -47,12 +68,6 @@ export async function readSignedText(file: string, limit: SizeLimit): Promise<st
   // end in one.
   const isPadded = /^\u2014 \S+ \S+[ \t]/m.test(text);
   return (isPadded ? lines.map((line) => line.trimEnd()) : lines).join("\n");
-}
-
-/** A file with a byte order mark is converted to UTF-8 without one. */
-async function readUnmarked(file: string, limit: SizeLimit): Promise<Uint8Array> {
-  const bytes = await readLogFile(file, limit);
-  return byteOrderMarkOf(bytes) === undefined ? bytes : utf8(decodeText(bytes));
 }
 
 /** Adds the file's name to errors about its content. */

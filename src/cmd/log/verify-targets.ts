@@ -29,7 +29,7 @@ const TILE_LIMIT: SizeLimit = {
   code: "LOG_ENCODING",
 };
 
-type TargetContext = Pick<Context, "cluster" | "timeoutMs" | "logLine"> & {
+export type TargetContext = Pick<Context, "cluster" | "timeoutMs" | "logLine"> & {
   readonly options: { readonly log: string };
 };
 

@@ -1,8 +1,8 @@
 /**
- * `cairn log verify`: checks one `.tlog-proof` offline, or a whole log (engine/log/format/verify.ts) in a
- * C2SP directory, at a URL, in a node's data directory, or on every node of a cluster. The key is
- * --vkey, or else the one that the directory, cluster or policy names. Exits with status 7 at the first
- * mismatch, and never repairs.
+ * `cairn log verify`: checks one `.tlog-proof` offline, a file of receipts (verify-receipts.ts), or a
+ * whole log (engine/log/format/verify.ts) in a C2SP directory, at a URL, in a node's data directory, or
+ * on every node of a cluster. The key is --vkey, or else the one that the directory, cluster or policy
+ * names. Exits with status 7 at the first mismatch, and never repairs.
  */
 import { stat } from "node:fs/promises";
 import { fromHex, toHex } from "../../engine/base/bytes.ts";
@@ -18,7 +18,7 @@ import { type LogKey, verifyCheckpoint } from "../../engine/log/format/log-key.t
 import { leafHash } from "../../engine/log/format/merkle.ts";
 import { noteText, type Vkey } from "../../engine/log/format/note.ts";
 import { policyLogKey, type TrustPolicy } from "../../engine/log/format/policy.ts";
-import { verifyProofFile } from "../../engine/log/format/proof-file.ts";
+import { type LogProof, verifyProofFile } from "../../engine/log/format/proof-file.ts";
 import {
   checkCosigners,
   type VerifyReport,
@@ -36,7 +36,7 @@ import {
   parseLogKeyOption,
   readCheckpoint,
   readPolicy,
-  readProof,
+  readProofOrReceipts,
   withFileNameInErrors,
 } from "./verify-input.ts";
 import {
@@ -59,9 +59,27 @@ const options = [
     name: "entry",
     type: "string",
     value: "FILE",
-    description: "for a proof: the entry that it proves",
+    description: "for a proof or receipts: the entry to check",
   },
-  { name: "hash", type: "string", value: "HEX", description: "for a proof: the entry's leaf hash" },
+  {
+    name: "hash",
+    type: "string",
+    value: "HEX",
+    description: "for a proof or receipts: that entry's leaf hash",
+  },
+  {
+    name: "in",
+    type: "string",
+    value: "URL|DIR",
+    description:
+      "for receipts: the log or copy in which to look for the entries (default: the cluster's)",
+  },
+  {
+    name: "receipt-keys",
+    type: "string",
+    value: "FILE",
+    description: "for receipts: the log's list of receipt keys; without --in, no log is read",
+  },
   {
     name: "policy",
     type: "string",
@@ -99,13 +117,13 @@ type VerifyContext = Context<
 export const logVerify = command({
   name: "log verify",
   finishesUnread: true,
-  summary: "Verify a proof offline, or recompute and verify a whole log",
+  summary: "Verify a proof or receipts, or recompute and verify a whole log",
   args: [
     {
       name: "target",
       optional: true,
       description:
-        "a .tlog-proof, a log directory, a node's directory, or a URL (default: every node of the cluster)",
+        "a .tlog-proof, a file of receipts, a log directory, a node's directory, or a URL (default: every node of the cluster)",
     },
   ],
   options,
@@ -117,12 +135,15 @@ export const logVerify = command({
     "LOG_ROOT_MISMATCH",
     "LOG_HEAD_FORK",
     "LOG_HEAD_ROLLBACK",
+    "LOG_PROMISE_BROKEN",
+    "LOG_PROMISE_PENDING",
     "STORE_CORRUPT",
     "NOT_FOUND",
   ],
   examples: [
     "cairn log verify",
     "cairn log verify first.tlog-proof --entry README.md --vkey 'example.org/log+…'",
+    "cairn log verify receipts.jsonl --in https://example.org/log --vkey 'example.org/log+…'",
     "cairn log verify ./cluster/b --old seen.checkpoint",
   ],
   async run(ctx) {
@@ -132,26 +153,44 @@ export const logVerify = command({
       const found = await stat(target).catch((cause: unknown) => {
         throw fileError(target, cause);
       });
-      if (!found.isDirectory()) return verifyProof(ctx, target);
+      if (!found.isDirectory()) return verifyFile(ctx, target);
     }
+    mustHaveNoReceiptOptions(ctx.options);
     if (ctx.options.entry !== undefined || ctx.options.hash !== undefined)
-      throw new EngineError("BAD_OPTION", "--entry and --hash apply only to a .tlog-proof");
+      throw new EngineError(
+        "BAD_OPTION",
+        "--entry and --hash apply only to a .tlog-proof or receipts",
+      );
     await verifyLogs(ctx, target);
   },
 });
 
-// ------------------------------------------------------------------ one proof
+function mustHaveNoReceiptOptions(options: VerifyContext["options"]): void {
+  if (options.in !== undefined || options["receipt-keys"] !== undefined)
+    throw new EngineError("BAD_OPTION", "--in and --receipt-keys apply only to a file of receipts");
+}
 
-async function verifyProof(ctx: VerifyContext, file: string): Promise<void> {
+// ------------------------------------------------------------------ one file
+
+async function verifyFile(ctx: VerifyContext, file: string): Promise<void> {
   const { options } = ctx;
   if (options.old.length > 0 || options.size !== undefined)
     throw new EngineError(
       "BAD_OPTION",
-      "--old and --size apply only to a whole log, not to a proof",
+      "--old and --size apply only to a whole log, not to a proof or receipts",
     );
+  const content = await readProofOrReceipts(file);
+  if (typeof content !== "string") return verifyProof(ctx, file, content);
+  const { verifyReceipts } = await import("./verify-receipts.ts");
+  const leaf = (options.entry ?? options.hash) === undefined ? null : await leafOf(options);
+  await verifyReceipts(ctx, { ...(await readTrust(ctx)), file, text: content, leaf });
+}
+
+async function verifyProof(ctx: VerifyContext, file: string, proof: LogProof): Promise<void> {
+  const { options } = ctx;
+  mustHaveNoReceiptOptions(options);
   const leaf = await leafOf(options);
   const policy = await readPolicy(options.policy, ctx.logLine);
-  const proof = await readProof(file);
   const vkey = await proofKey(ctx, proof.checkpoint, policy);
   const checkpoint = withFileNameInErrors(file, () => verifyProofFile(proof, { vkey, leaf }));
   const cosigners = options.cosigner.map(parseCosignerOption);
@@ -218,19 +257,22 @@ type VerifyRequest = {
   readonly policy?: TrustPolicy;
 };
 
-/** Verifies every copy even if an earlier one fails, and reports each failure. */
-async function verifyLogs(ctx: VerifyContext, target: string | undefined): Promise<void> {
-  const { options } = ctx;
-  const policy = await readPolicy(options.policy, ctx.logLine);
-  const old = await Promise.all(
-    options.old.map(async (file) => ({ file, note: await readCheckpoint(file) })),
-  );
-  const request = {
+async function readTrust({ options, logLine }: VerifyContext): Promise<Omit<VerifyRequest, "old">> {
+  const policy = await readPolicy(options.policy, logLine);
+  return {
     given: options.vkey === undefined ? null : parseLogKeyOption(options.vkey),
-    old,
     cosigners: options.cosigner.map(parseCosignerOption),
     ...(policy === undefined ? {} : { policy }),
   };
+}
+
+/** Verifies every copy even if an earlier one fails, and reports each failure. */
+async function verifyLogs(ctx: VerifyContext, target: string | undefined): Promise<void> {
+  const trust = await readTrust(ctx);
+  const old = await Promise.all(
+    ctx.options.old.map(async (file) => ({ file, note: await readCheckpoint(file) })),
+  );
+  const request = { ...trust, old };
   const targets = await findVerifyTargets(ctx, target);
   await checkEachCopy(ctx, targets, async (open) => {
     const others = targets.filter((each) => each !== open);

@@ -228,6 +228,11 @@ export const ROUTES = {
     body: { mode: oneOf("check", "repair", "rebuild") },
     answer: { ticket: text },
   },
+  "POST /log/receipt-keys": {
+    body: { note: orNull(text) },
+    bodyLimit: bodyUpTo(256 * KIB),
+    answer: { note: text },
+  },
   "POST /log/promote": {
     body: { epoch: uint, backupquorum: uint, key: someText },
     answer: { epoch: uint, size: uint },

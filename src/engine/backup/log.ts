@@ -11,7 +11,7 @@ import { HASH_BYTES } from "../base/ids.ts";
 import { mapInOrder } from "../base/in-order.ts";
 import { invariant } from "../base/invariant.ts";
 import { logAddresses } from "../client/cluster.ts";
-import { freshestLogSource } from "../client/log-head.ts";
+import { freshestLogSource, readReceiptKeys } from "../client/log-head.ts";
 import { ProvenTiles } from "../client/proven-tiles.ts";
 import { growTreeOps, putEntriesOps, putLeafHashOps } from "../log/format/append.ts";
 import { type Checkpoint, signCheckpoint } from "../log/format/checkpoint.ts";
@@ -92,7 +92,14 @@ export async function saveLog(
     }
   }
   const list = await writeBlobList(blobs, saved());
-  return { ...log, checkpoint: fromUtf8(note), size: head.size, list };
+  const receiptKeys = await readReceiptKeys(source, vkey);
+  return {
+    ...log,
+    checkpoint: fromUtf8(note),
+    size: head.size,
+    list,
+    ...(receiptKeys && { receiptKeys }),
+  };
 }
 
 /** Yields the entry bundles from number `first` on: the backup's, then those of a `longer` published copy. */

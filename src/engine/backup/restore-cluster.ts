@@ -13,6 +13,7 @@ import { invariant } from "../base/invariant.ts";
 import { sizeText } from "../base/text.ts";
 import type { PutOp } from "../client/store-rows.ts";
 import { UNFINISHED_ROWS, unfinishedProblems } from "../health/unfinished.ts";
+import { RECEIPT_KEYS_FILE } from "../log/format/receipt-keys.ts";
 import { SECRET_FILE } from "../node/config/cluster-secret.ts";
 import { CONFIG_FILE, LOG_KEY_FILE, loadNode, type NodeConfig } from "../node/config/config.ts";
 import { createSeedFile, readSeedFile } from "../node/config/identity-file.ts";
@@ -45,6 +46,7 @@ import { isFileMissing, isNoSpace, spaceOf, syncFolder } from "../store/os/file-
 import { restoreChunks } from "./chunk-files.ts";
 import { hasPrefix } from "./chunk-list.ts";
 import { restoreLog } from "./log.ts";
+import { restoredReceiptKeys } from "./log-key.ts";
 import type { VolumePosition } from "./merged-layers.ts";
 import { type ChunkPiece, pieceFinder } from "./pieces.ts";
 import { withIsolatedCluster } from "./private-run.ts";
@@ -253,6 +255,13 @@ async function createNodes(
   const { nodes, vkey } = await createCluster(work, draft);
   if (knobs["failover"] === "auto")
     for (const { dir } of nodes.slice(1)) createSeedFile(join(dir, LOG_KEY_FILE), logSeed);
+  if (newOrigin === undefined)
+    for (const { dir } of nodes)
+      await replaceFile(
+        join(dir, RECEIPT_KEYS_FILE),
+        restoredReceiptKeys(manifest, logSeed),
+        0o644,
+      );
   if (manifest.witnessPolicy !== undefined)
     for (const { dir } of nodes)
       await replaceFile(

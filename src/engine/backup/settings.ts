@@ -6,6 +6,7 @@
 import { POLICY_FILE } from "../node/config/witness-config.ts";
 import type { ExtraSettings } from "../node/config/write-config.ts";
 import { fieldsOf, type JsonFields } from "../node/http/http-answer.ts";
+import { parsePublicKey } from "../wire/identity.ts";
 import type { Manifest } from "./repository/manifest.ts";
 
 /** The settings for the nodes' identities and addresses. A restored cluster has its own. */
@@ -29,6 +30,15 @@ function settingsIn(config: string): Map<string, unknown> {
     Object.entries(fieldsOf(table)).map(([key, value]) => [`${section}.${key}`, value] as const),
   );
   return new Map(all.filter(([name]) => !IDENTITY.test(name)));
+}
+
+/** The receipt key of each member that a config lists. */
+export function receiptKeysIn(config: string): Record<string, Uint8Array> {
+  const { member }: JsonFields = fieldsOf(Bun.TOML.parse(config));
+  const members = Array.isArray(member) ? member.map(fieldsOf) : [];
+  return Object.fromEntries(
+    members.map(({ name, receiptKey }) => [String(name), parsePublicKey(String(receiptKey))]),
+  );
 }
 
 /** Names the settings whose value in any of the `others` configs differs from that in the `saved` config. */

@@ -444,6 +444,13 @@ export const errorTable = {
     "the operation did not finish within the timeout",
     "raise --timeout, or look for the cause in `cairn status`",
   ),
+  LOG_PROMISE_PENDING: row(
+    6,
+    503,
+    true,
+    "an entry with a receipt is not in the log yet, and its promise has not ended",
+    "check again after the time that the output names",
+  ),
   LOG_BEHIND: row(
     6,
     503,
@@ -633,6 +640,13 @@ export const errorTable = {
     false,
     "the witnesses have not cosigned the checkpoint lately",
     "the log may be an old copy; if not, check the witnesses in `cairn status`, their clocks and this machine's",
+  ),
+  LOG_PROMISE_BROKEN: row(
+    7,
+    409,
+    false,
+    "an entry is not in the log, although the time that its receipt promised has passed",
+    "check this machine's clock, and that the copy is current; then keep the receipt, the log's receipt-keys and its checkpoint as evidence, and add the entry again",
   ),
   LOG_PUBLISH_CONFLICT: row(
     7,

@@ -8,6 +8,7 @@ import { cosignedAt } from "../log/format/cosignature.ts";
 import { type LogKey, verifyCheckpoint } from "../log/format/log-key.ts";
 import { noteText, parseNote, signaturesOf, type Vkey } from "../log/format/note.ts";
 import { parseProof } from "../log/format/proof-file.ts";
+import { openReceiptKeys, RECEIPT_KEYS_FILE } from "../log/format/receipt-keys.ts";
 import type { LogSource } from "../log/format/verify.ts";
 import {
   failoverLogSource,
@@ -42,6 +43,19 @@ export function freshestLogSource(access: LogAccess, signal?: AbortSignal): LogS
       return newest.note;
     },
   };
+}
+
+/** Reads the log's list of receipt keys, and verifies it. Returns null if the source has no valid one. */
+export async function readReceiptKeys(source: LogSource, vkey: Vkey): Promise<string | null> {
+  try {
+    const bytes = await source.read(RECEIPT_KEYS_FILE);
+    if (bytes === null) return null;
+    openReceiptKeys(noteText(bytes), vkey);
+    return noteText(bytes);
+  } catch (error) {
+    if (error instanceof EngineError) return null;
+    throw error;
+  }
 }
 
 /** Fetches the largest valid checkpoint from all frontends in parallel, waiting only briefly for slow ones. */

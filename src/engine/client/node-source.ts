@@ -7,9 +7,10 @@
 import { utf8 } from "../base/bytes.ts";
 import type { Snapshot } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
-import { proofText } from "../log/api/reads.ts";
+import { proofText, storedReceiptKeys } from "../log/api/reads.ts";
 import { LogReader } from "../log/format/reader.ts";
 import { localLogSource } from "../log/format/reader-source.ts";
+import { RECEIPT_KEYS_FILE } from "../log/format/receipt-keys.ts";
 import type { LogSource } from "../log/format/verify.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
 import { withWitnessFlag } from "../log/merge/publish/witness-policy.ts";
@@ -22,6 +23,7 @@ export function nodeSource(snap: Snapshot, config: MergeConfig): LogSource {
   return {
     async read(path) {
       if (path === "checkpoint") return head;
+      if (path === RECEIPT_KEYS_FILE) return storedReceiptKeys(snap);
       const size = /^proof\?index=0&size=([1-9][0-9]*)$/.exec(path)?.[1];
       try {
         if (size === undefined) return await tiles.read(path);

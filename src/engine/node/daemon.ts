@@ -72,6 +72,7 @@ import { logKindWatchOf, startLogKindChore } from "./log/kind-chore.ts";
 import { LogHost } from "./log/log-host.ts";
 import type { LogPort } from "./log/log-port.ts";
 import { answerLog } from "./log/log-routes.ts";
+import { ReceiptKeyFile } from "./log/receipt-key-file.ts";
 import { TermDriver } from "./log/term-driver.ts";
 import { endpointText } from "./os/endpoint.ts";
 import { lockFile } from "./os/lock.ts";
@@ -152,6 +153,7 @@ class NodeDaemon implements Daemon, AdminParts {
   logKinds: LogKindWatch | null = null;
   private logPort: LogPort | null = null;
   terms: TermDriver | null = null;
+  receiptKeys: ReceiptKeyFile | null = null;
   sampler: StateSampler | null = null;
   scrubs: Scrubs | null = null;
   private diskWatch: DiskWatch | null = null;
@@ -378,6 +380,8 @@ class NodeDaemon implements Daemon, AdminParts {
     const log = new LogHost({ node, boot, disk, damage, events, marks, halt });
     this.log = log;
     this.lifecycle.defer(() => log.close());
+    this.receiptKeys = new ReceiptKeyFile(node);
+    this.lifecycle.defer(() => this.receiptKeys?.close());
     return log;
   }
 

@@ -54,6 +54,8 @@ export type Manifest = {
     readonly seed?: string | undefined;
     /** The newest signed checkpoint, or null before `log init`. */
     readonly checkpoint: string | null;
+    /** The signed list of receipt keys. Backups from before 0.7.0 lack it. */
+    readonly receiptKeys?: string;
     readonly size: number;
     readonly list: BlobList;
   };

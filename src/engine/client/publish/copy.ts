@@ -5,13 +5,14 @@
  * continues from there.
  */
 
-import { equalBytes, toHex } from "../../base/bytes.ts";
+import { equalBytes, toHex, utf8 } from "../../base/bytes.ts";
 import { EngineError, withSubject } from "../../base/errors.ts";
 import { forEachConcurrent } from "../../base/in-order.ts";
 import type { Checkpoint } from "../../log/format/checkpoint.ts";
 import { claimedTime } from "../../log/format/cosignature.ts";
 import { verifyCheckpoint } from "../../log/format/log-key.ts";
 import { noteText, parseNote, type Vkey } from "../../log/format/note.ts";
+import { RECEIPT_KEYS_FILE } from "../../log/format/receipt-keys.ts";
 import {
   hashCount,
   TILE_WIDTH,
@@ -21,7 +22,7 @@ import {
   tileWidth,
 } from "../../log/format/tile.ts";
 import { BUNDLE_BYTES_MAX, type LogSource } from "../../log/format/verify.ts";
-import { readHead } from "../log-head.ts";
+import { readHead, readReceiptKeys } from "../log-head.ts";
 import { ProvenTiles } from "../proven-tiles.ts";
 import type { StorageTarget, TargetProfile } from "../target/target.ts";
 
@@ -42,7 +43,8 @@ export const PUBLISHED_FILES: TargetProfile = {
   bucketFullCode: null,
   isPublic: true,
   draftOf: (name) => `.${name}.tmp`,
-  headersOf: (path) => (path === "checkpoint" ? CHECKPOINT_HEADERS : TILE_HEADERS),
+  headersOf: (path) =>
+    path === "checkpoint" || path === RECEIPT_KEYS_FILE ? CHECKPOINT_HEADERS : TILE_HEADERS,
 };
 
 export type CopyOptions = {
@@ -113,7 +115,20 @@ async function copyOnce(
       if (!(cause instanceof EngineError)) throw cause;
       options.logLine(`old partial tiles were not removed: ${cause.message}`);
     });
+  await copyReceiptKeys(target, options);
   return { checkpoint, previousSize: old?.size ?? null, files };
+}
+
+/** Copies the list of receipt keys, if the source has one. Another publisher's concurrent write is left. */
+async function copyReceiptKeys(
+  target: StorageTarget,
+  { source, vkey }: CopyOptions,
+): Promise<void> {
+  const note = await readReceiptKeys(source, vkey);
+  if (note === null) return;
+  const stored = await target.read(RECEIPT_KEYS_FILE);
+  if (stored === null || !equalBytes(stored, utf8(note)))
+    await target.replace(RECEIPT_KEYS_FILE, utf8(note), stored);
 }
 
 /** Removes a folder of partial tiles, unless it holds anything but those and their temporary files. */

@@ -4,7 +4,7 @@
  * that this frontend has published is served. Each tile has exactly one path, so a cache never holds it
  * twice. Entries are checked against their stored leaf hashes before they are sent.
  */
-import { fromHex, fromUtf8 } from "../../base/bytes.ts";
+import { fromHex, fromUtf8, tryFromUtf8 } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { HASH_BYTES } from "../../base/ids.ts";
@@ -22,9 +22,10 @@ import {
 import { cosignerName } from "../format/cosignature.ts";
 import { BUNDLE_WIDTH } from "../format/entry.ts";
 import { leafHashesInSteps } from "../format/merkle.ts";
-import { vkeyOf } from "../format/note.ts";
+import { NOTE_BYTES_MAX, vkeyOf } from "../format/note.ts";
 import { encodeProof } from "../format/proof-file.ts";
 import { LogReader } from "../format/reader.ts";
+import { RECEIPT_KEYS_FILE } from "../format/receipt-keys.ts";
 import { parseTilePath, type TileAddress, tileWidth } from "../format/tile.ts";
 import type { MergeConfig, TreeHead } from "../merge/config.ts";
 import { findEntries } from "../merge/find.ts";
@@ -42,6 +43,10 @@ const DECIMAL = /^(?:0|[1-9][0-9]{0,15})$/;
 export const logVkey = (config: Pick<MergeConfig, "origin" | "logPublicKey">): string =>
   vkeyOf(config.origin, 1, config.logPublicKey);
 
+/** The signed list of receipt keys that this node holds, or null. */
+export const storedReceiptKeys = (snap: Snapshot): Uint8Array | null =>
+  snap.fileRead(RECEIPT_KEYS_FILE, 0, NOTE_BYTES_MAX);
+
 type Snapshots = () => Snapshot & Disposable;
 /** Reads and verifies an entry bundle in steps, then returns the response. No snapshot spans two steps. */
 type Proving = Generator<number, HttpAnswer>;
@@ -57,7 +62,8 @@ export function handleLogRead(
     return methodRefused(request.method, "GET, HEAD");
   using snap = snapshot();
   const published = mergeRows.published(snap, config.log);
-  if (path === "") return jsonAnswer(200, logInfo(config, published));
+  if (path === "") return jsonAnswer(200, logInfo(config, published, storedReceiptKeys(snap)));
+  if (path === RECEIPT_KEYS_FILE) return receiptKeysAnswer(storedReceiptKeys(snap), config);
   if (published === null)
     throw new EngineError(
       "LOG_UNINITIALISED",
@@ -73,7 +79,16 @@ export function handleLogRead(
     : tileAnswer(tile, path, snap, config, published, snapshot);
 }
 
-function logInfo(config: MergeConfig, published: TreeHead | null): object {
+const receiptKeysAnswer = (note: Uint8Array | null, { self }: MergeConfig): HttpAnswer =>
+  note === null
+    ? notFound(`${self} has no list of receipt keys from the primary yet`)
+    : { status: 200, headers: { "content-type": TEXT, ...FRESH }, body: note };
+
+function logInfo(
+  config: MergeConfig,
+  published: TreeHead | null,
+  receiptKeys: Uint8Array | null,
+): object {
   return {
     origin: config.origin,
     vkey: logVkey(config),
@@ -84,6 +99,7 @@ function logInfo(config: MergeConfig, published: TreeHead | null): object {
         config.cosignerKeys[name] ?? new Uint8Array(HASH_BYTES),
       ),
     ),
+    receiptKeys: receiptKeys && tryFromUtf8(receiptKeys),
     publishedSize: published?.size ?? null,
     backupquorum: config.backupquorum,
   };

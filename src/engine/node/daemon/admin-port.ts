@@ -61,6 +61,7 @@ import { JOIN_PATH } from "../join/exchange.ts";
 import type { EtcdHost } from "../kv/host.ts";
 import type { Listener } from "../link/listener.ts";
 import type { LogHost } from "../log/log-host.ts";
+import type { ReceiptKeyFile } from "../log/receipt-key-file.ts";
 import type { TermDriver } from "../log/term-driver.ts";
 import { random } from "../os/random.ts";
 import { overviewMetrics } from "../overview/metrics.ts";
@@ -97,6 +98,7 @@ export type AdminParts = {
   readonly dataDisks: DataDisks;
   readonly log: LogHost | null;
   readonly terms: TermDriver | null;
+  readonly receiptKeys: ReceiptKeyFile | null;
   readonly replica: Replica | null;
   readonly reads: LargeReads;
   readonly volumes: Volumes | null;
@@ -274,6 +276,9 @@ export function adminView(parts: AdminParts): AdminView {
       "GET /log/scrub": ({ query }) => scrubs.result(query.get("ticket") ?? ""),
       "POST /log/scrub": ({ body }) =>
         jsonAnswer(202, { ticket: scrubs.start(open(parts.log, "log").scrubber, body.mode) }),
+      "POST /log/receipt-keys": async ({ body }) => ({
+        note: await open(parts.receiptKeys, "log").vouch(body.note),
+      }),
       "POST /log/promote": ({ body: { epoch, backupquorum, key } }) =>
         open(parts.terms, "log").promote({ epoch, backupquorum, key: parseKeySeed(key) }),
       ...replicaHandlers((call) =>

@@ -2,6 +2,7 @@
  * Lists what belongs to a node's directory, and what a copy of the node does with each entry.
  */
 import { relative } from "node:path";
+import { RECEIPT_KEYS_FILE } from "../../log/format/receipt-keys.ts";
 import { mergeFilePath } from "../../log/merge/files.ts";
 import { CHUNKS_FOLDER } from "../../s3/chunks/storage/chunks.ts";
 import { SECRET_FILE } from "../config/cluster-secret.ts";
@@ -47,6 +48,7 @@ export function nodeDirContents({
     secrets: [...KEY_FILES, ...inside(...tokenFiles, tls?.key, tls?.clientKey)],
     plain: [
       SINGLE_NODE_MARKER,
+      RECEIPT_KEYS_FILE,
       ...ROLLBACK_MARKERS,
       mergeFilePath(merge, "latch"),
       ...certificates,

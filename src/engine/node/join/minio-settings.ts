@@ -44,7 +44,7 @@ const PROTECTIONS: readonly (readonly [RegExp, string])[] = [
 ];
 /** Matches the node's own folders, whose names could be mistaken for buckets. */
 const OWN_FOLDER = /^(store|log|small|chunks|volumes|merge)$/;
-const OWN_FILE = /^(secret|single|identity|replacing|recheck|last-backup)$/;
+const OWN_FILE = /^(secret|single|identity|replacing|recheck|last-backup|receipt-keys)$/;
 /** Matches the placeholder files with which Git keeps an otherwise empty folder. */
 const PLACEHOLDER = /^\.(gitkeep|keep|gitignore)$/;
 

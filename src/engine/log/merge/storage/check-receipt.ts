@@ -6,12 +6,12 @@
  */
 import { fromBase64, fromHex, toHex, tryFromUtf8 } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
-import type { NodeId } from "../../../base/ids.ts";
-import { leafHash } from "../../format/merkle.ts";
+import { HASH_BYTES, type NodeId } from "../../../base/ids.ts";
+import { leafHash, merkleRoot } from "../../format/merkle.ts";
 import { type Vkey, verifyNote } from "../../format/note.ts";
 import { checkInclusion } from "../../format/proof.ts";
 import { isCount, parseLine } from "../files.ts";
-import { receiptBody, receiptKeyName } from "./receipt.ts";
+import { RECEIPT_BATCH_MAX, receiptBody, receiptKeyName } from "./receipt.ts";
 
 export type ReceiptSigner = {
   readonly origin: string;
@@ -70,6 +70,35 @@ export function checkReceiptFields(
   );
   checkInclusion({ index: batch.index, size: batch.size, leaf, root, path: batch.path });
   return { storage, leafHash: leaf, timeMs, promiseMs };
+}
+
+/** Verifies a parsed line of `receipts=batch`, and returns the receipt of each entry that it names. */
+export function checkBatchFields(
+  fields: Readonly<Record<string, unknown>>,
+  { origin, storage }: Pick<ReceiptSigner, "origin" | "storage">,
+  open: (note: string) => string,
+): Receipt[] {
+  const { timeMs, promiseMs, note, indexes, leafHashes } = fields;
+  mustBe("receipts", fields["receipts"], 1);
+  mustBe("log", fields["log"], origin);
+  if (!isCount(timeMs) || !isCount(promiseMs) || typeof note !== "string")
+    throw malformed("time, promise or note is missing");
+  const hashes = typeof leafHashes === "string" ? fromHex(leafHashes) : null;
+  const size = (hashes?.length ?? 0) / HASH_BYTES;
+  if (hashes === null || !Number.isInteger(size) || size > RECEIPT_BATCH_MAX)
+    throw malformed(`leafHashes is not the hex of up to ${RECEIPT_BATCH_MAX} hashes`);
+  if (
+    !Array.isArray(indexes) ||
+    indexes.length === 0 ||
+    !indexes.every((at) => isCount(at) && at < size)
+  )
+    throw malformed(`indexes is not a list of numbers below ${size}`);
+  const batch = { timeMs, promiseMs, size, root: merkleRoot(hashes) };
+  mustBe("note", open(note), receiptBody({ origin, self: storage }, batch));
+  return indexes.map((at: number) => {
+    const leafHash = hashes.subarray(at * HASH_BYTES, (at + 1) * HASH_BYTES);
+    return { storage, leafHash, timeMs, promiseMs };
+  });
 }
 
 type Fields = {

@@ -1,0 +1,215 @@
+/**
+ * `cairn log verify` on a file of receipts: checks that nodes of the log gave them, and whether the
+ * log has their entries. All trust comes from the log's verifier key.
+ */
+import { equalBytes, toHex } from "../../engine/base/bytes.ts";
+import { EngineError } from "../../engine/base/errors.ts";
+import type { Hash } from "../../engine/base/ids.ts";
+import { pluralized } from "../../engine/base/text.ts";
+import { resolveCluster } from "../../engine/client/cluster.ts";
+import { findLeaves } from "../../engine/client/find-leaves.ts";
+import { openLogAccess } from "../../engine/client/log.ts";
+import { freshestLogSource, readHead } from "../../engine/client/log-head.ts";
+import { noteText, parseNote, signaturesOf, type Vkey } from "../../engine/log/format/note.ts";
+import type { TrustPolicy } from "../../engine/log/format/policy.ts";
+import { parseProof, verifyProofFile } from "../../engine/log/format/proof-file.ts";
+import { openReceiptKeys, RECEIPT_KEYS_FILE } from "../../engine/log/format/receipt-keys.ts";
+import { checkCosigners } from "../../engine/log/format/verify.ts";
+import {
+  checkReceiptFile,
+  type FiledReceipt,
+  judgePromise,
+  type PromiseState,
+} from "../../engine/log/merge/storage/receipt-file.ts";
+import { RECEIPT_KEYS_LIMIT } from "../../engine/node/log/receipt-key-file.ts";
+import type { Context } from "../cli/spec.ts";
+import { parseLogKeyOption, readSignedText, withFileNameInErrors } from "./verify-input.ts";
+import { findVerifyTargets, type TargetContext, type VerifyTarget } from "./verify-targets.ts";
+
+/** The most receipts in one run. */
+const RECEIPTS_MAX = 1_000_000;
+/** The most receipts that are listed without --json. */
+const LISTED_MAX = 20;
+
+type ReceiptContext = TargetContext &
+  Pick<Context, "answer"> & {
+    readonly options: Partial<Record<"in" | "receipt-keys", string | undefined>>;
+  };
+
+export type ReceiptRequest = {
+  readonly file: string;
+  readonly text: string;
+  readonly given: Vkey | null;
+  /** The only entry whose receipts are of interest, or null for all. */
+  readonly leaf: Hash | null;
+  readonly cosigners: readonly Vkey[];
+  readonly policy?: TrustPolicy;
+};
+
+type ReceiptRow = {
+  readonly line: number;
+  readonly leafHash: string;
+  readonly storage: string;
+  readonly timeMs: number;
+  readonly deadlineMs: number;
+  readonly promise: PromiseState;
+  readonly index: number | null;
+};
+
+/** What was read of the log: when, and the indexes of the entries that it has. */
+type Reading = {
+  readonly atMs: number;
+  readonly where: string;
+  readonly indexes: ReadonlyMap<string, number>;
+};
+
+export async function verifyReceipts(ctx: ReceiptContext, request: ReceiptRequest): Promise<void> {
+  const { file } = request;
+  const target = await openLog(ctx);
+  await using closers = new AsyncDisposableStack();
+  closers.defer(async () => target?.close());
+  const list = await readKeyList(ctx, target);
+  const vkey = await logKeyFor(ctx, request, target, list.note);
+  const keys = withFileNameInErrors(list.name, () => openReceiptKeys(list.note, vkey));
+  const receipts = withFileNameInErrors(file, () => selectReceipts(request, vkey.name, keys));
+  const reading = target && (await readLog(target, { ...request, vkey }, receipts));
+  const rows = receipts.map((receipt): ReceiptRow => {
+    const { line, storage, timeMs, promiseMs } = receipt;
+    const leafHash = toHex(receipt.leafHash);
+    const index =
+      reading === null
+        ? withFileNameInErrors(`${file}: line ${line}`, () => provenIndex(receipt, request, vkey))
+        : (reading.indexes.get(leafHash) ?? null);
+    const promise = judgePromise(receipt, index, reading?.atMs ?? null);
+    return { line, leafHash, storage, timeMs, deadlineMs: timeMs + promiseMs, promise, index };
+  });
+  await report(ctx, `${file}: ${pluralized(rows.length, "genuine receipt")} of ${vkey.name}`, rows);
+  for (const [promise, code] of FAILURES) {
+    const count = rows.filter((row) => row.promise === promise).length;
+    if (count > 0)
+      throw new EngineError(
+        code,
+        `${reading?.where} lacks the entry of ${pluralized(count, "receipt")}`,
+      );
+  }
+}
+
+const FAILURES = [
+  ["broken", "LOG_PROMISE_BROKEN"],
+  ["pending", "LOG_PROMISE_PENDING"],
+] as const;
+
+/** Opens the copy of --in, or else the cluster's log. With --receipt-keys alone, no log is read. */
+async function openLog(ctx: ReceiptContext): Promise<VerifyTarget | null> {
+  const { in: where, "receipt-keys": keyFile } = ctx.options;
+  if (where !== undefined) {
+    const [open, ...more] = await findVerifyTargets(ctx, where);
+    if (open !== undefined && more.length === 0) return open();
+    throw new EngineError("BAD_OPTION", `--in ${where} is a whole cluster: pass it as --cluster`);
+  }
+  if (keyFile !== undefined) return null;
+  const access = await openLogAccess(ctx).catch((cause: unknown) => {
+    if (!(cause instanceof EngineError && cause.code === "NOT_FOUND")) throw cause;
+    const advice = "pass the log's URL or a copy as --in, or its keys as --receipt-keys";
+    throw new EngineError(cause.code, `${cause.message}; ${advice}`, { cause });
+  });
+  const { cluster, vkey } = access;
+  const source = freshestLogSource(access);
+  return { name: cluster.name, source, vkey, cosigners: [], close: async () => {} };
+}
+
+async function readKeyList(
+  { options: { "receipt-keys": file } }: ReceiptContext,
+  target: VerifyTarget | null,
+): Promise<{ readonly name: string; readonly note: string }> {
+  if (file !== undefined)
+    return { name: file, note: await readSignedText(file, RECEIPT_KEYS_LIMIT) };
+  const bytes = await target?.source.read(RECEIPT_KEYS_FILE);
+  if (bytes != null) return { name: `the receipt keys of ${target?.name}`, note: noteText(bytes) };
+  throw new EngineError(
+    "NOT_FOUND",
+    `${target?.name} has no ${RECEIPT_KEYS_FILE}, which a primary signs from release 0.7.0 on; pass a saved list as --receipt-keys`,
+  );
+}
+
+/** Picks the log's key: --vkey, else the policy's key that signed the list, else the target's or the cluster's. */
+async function logKeyFor(
+  ctx: ReceiptContext,
+  { given, policy }: ReceiptRequest,
+  target: VerifyTarget | null,
+  list: string,
+): Promise<Vkey> {
+  const isSigner = (key: Vkey): boolean => signaturesOf(parseNote(list), key).length > 0;
+  const known = given ?? policy?.logs.map(({ vkey }) => vkey).find(isSigner) ?? target?.vkey;
+  if (known != null) return known;
+  const cluster = await resolveCluster(ctx.cluster).catch(() => null);
+  if (cluster?.vkey == null)
+    throw new EngineError(
+      "USAGE",
+      "no key is known for the log: pass --vkey, or a --policy that lists it",
+    );
+  ctx.logLine(`with the key of ${cluster.name}`);
+  return parseLogKeyOption(cluster.vkey);
+}
+
+function selectReceipts(
+  { text, leaf }: ReceiptRequest,
+  origin: string,
+  keys: readonly string[],
+): FiledReceipt[] {
+  const receipts: FiledReceipt[] = [];
+  for (const receipt of checkReceiptFile(text, origin, keys)) {
+    if (leaf !== null && !equalBytes(leaf, receipt.leafHash)) continue;
+    if (receipts.push(receipt) > RECEIPTS_MAX)
+      throw new EngineError(
+        "INPUT_TOO_LARGE",
+        `more than ${RECEIPTS_MAX} receipts; split the file`,
+      );
+  }
+  if (leaf !== null && receipts.length === 0)
+    throw new EngineError("LOG_ENTRY_MISMATCH", `no receipt is for the leaf hash ${toHex(leaf)}`);
+  return receipts;
+}
+
+async function readLog(
+  { name, source }: VerifyTarget,
+  trust: ReceiptRequest & { readonly vkey: Vkey },
+  receipts: readonly FiledReceipt[],
+): Promise<Reading> {
+  // The clock is read before the checkpoint, so that a slow search cannot break a promise.
+  const atMs = Date.now();
+  const { checkpoint, note } = await readHead(source, trust.vkey);
+  checkCosigners(noteText(note), trust);
+  const hashes = new Set(receipts.map(({ leafHash }) => toHex(leafHash)));
+  const indexes = await findLeaves(source, checkpoint, hashes);
+  return { atMs, where: `${name}: the head of size ${checkpoint.size}`, indexes };
+}
+
+/** The index that a receipt's own proof shows, or null if it has none. */
+function provenIndex(receipt: FiledReceipt, request: ReceiptRequest, vkey: Vkey): number | null {
+  if (receipt.proof === null) return null;
+  const proof = parseProof(receipt.proof);
+  verifyProofFile(proof, { vkey, leaf: receipt.leafHash });
+  checkCosigners(proof.checkpoint, { ...request, vkey });
+  return proof.index;
+}
+
+const STATE_TEXTS: Readonly<Record<PromiseState, string>> = {
+  kept: "in the log",
+  pending: "still within the promise",
+  broken: "with a broken promise",
+  unchecked: "not looked up in the log",
+};
+
+function report(ctx: ReceiptContext, title: string, rows: readonly ReceiptRow[]): Promise<void> {
+  const absent = rows.filter(({ promise }) => promise === "pending" || promise === "broken");
+  const listed = absent.slice(0, LISTED_MAX).map(({ line, leafHash, promise, deadlineMs }) => {
+    const due = new Date(deadlineMs).toJSON();
+    return `line ${line}: ${leafHash} ${promise === "broken" ? "was" : "is"} due at ${due}`;
+  });
+  if (absent.length > LISTED_MAX) listed.push(`and ${absent.length - LISTED_MAX} more: see --json`);
+  const counts = [...Map.groupBy(rows, ({ promise }) => promise)].map(
+    ([promise, { length }]) => `${length} ${STATE_TEXTS[promise]}`,
+  );
+  return ctx.answer(rows, [...listed, `${title}: ${counts.join(", ")}`].join("\n"));
+}

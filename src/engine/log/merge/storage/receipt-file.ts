@@ -1,0 +1,111 @@
+/**
+ * Checks a file of receipts against the keys that the log vouches for, and judges their promises
+ * (docs/reference/log-clients.md). It takes the three forms in which the log port answers: a receipt,
+ * a receipt with an index and perhaps a proof, and a batch.
+ */
+import { fromHex } from "../../../base/bytes.ts";
+import { EngineError } from "../../../base/errors.ts";
+import { HASH_BYTES, type NodeId } from "../../../base/ids.ts";
+import { parseNote, parseVkey, signaturesOf, type Vkey, verifyNote } from "../../format/note.ts";
+import { isJsonRecord } from "../files.ts";
+import { checkBatchFields, checkReceiptFields, type Receipt } from "./check-receipt.ts";
+import { receiptKeyName } from "./receipt.ts";
+
+/** A genuine receipt, the line on which it begins, and the unverified proof that came with it. */
+export type FiledReceipt = Receipt & { readonly line: number; readonly proof: string | null };
+/** What became of a promise. It is `unchecked` if no log was read and the receipt has no proof. */
+export type PromiseState = "kept" | "pending" | "broken" | "unchecked";
+
+/** Matches between two objects, also if each is spread over several lines, as `jq` prints them. */
+const BETWEEN_OBJECTS = /(?<=\})(?=[^\S\n]*\n\s*\{)/;
+
+/** The state of a promise, given the entry's index or null, and when the log was read, if it was. */
+export function judgePromise(
+  { timeMs, promiseMs }: Receipt,
+  index: number | null,
+  readAtMs: number | null,
+): PromiseState {
+  if (index !== null) return "kept";
+  if (readAtMs === null) return "unchecked";
+  return readAtMs > timeMs + promiseMs ? "broken" : "pending";
+}
+
+/** Yields the receipts of a file. Throws LOG_ENCODING, LOG_SIGNATURE or LOG_PROOF, and names the line. */
+export function* checkReceiptFile(
+  text: string,
+  origin: string,
+  vouchedKeys: readonly string[],
+): Generator<FiledReceipt> {
+  const checker = new ReceiptChecker(origin, vouchedKeys.map(parseVkey));
+  const breaksIn = (part: string): number => part.split("\n").length - 1;
+  let next = 1;
+  for (const piece of text.split(BETWEEN_OBJECTS)) {
+    const json = piece.trimStart();
+    next += breaksIn(piece);
+    const line = next - breaksIn(json);
+    try {
+      const fields = parseObject(json);
+      const proof = typeof fields["proof"] === "string" ? fields["proof"] : null;
+      const inner = isJsonRecord(fields["receipt"]) ? fields["receipt"] : fields;
+      for (const receipt of checker.check(inner)) yield { ...receipt, line, proof };
+    } catch (cause) {
+      if (!(cause instanceof EngineError)) throw cause;
+      throw new EngineError(cause.code, `line ${line}: ${cause.message}`, { cause });
+    }
+  }
+}
+
+function parseObject(json: string): Readonly<Record<string, unknown>> {
+  try {
+    const value: unknown = JSON.parse(json);
+    if (isJsonRecord(value)) return value;
+  } catch {
+    // The error is reported below, with the text.
+  }
+  throw new EngineError(
+    "LOG_ENCODING",
+    `the text from ${JSON.stringify(json.slice(0, 40))} on is not one JSON object; expected receipts as \`cairn log add\` prints them`,
+  );
+}
+
+class ReceiptChecker {
+  private readonly origin: string;
+  private readonly keys: readonly Vkey[];
+  /** The note that was verified last. Up to 256 receipts share one. */
+  private opened: { readonly name: string; readonly note: string; readonly text: string } | null =
+    null;
+
+  constructor(origin: string, keys: readonly Vkey[]) {
+    this.origin = origin;
+    this.keys = keys;
+  }
+
+  check(fields: Readonly<Record<string, unknown>>): readonly Receipt[] {
+    const { storage, leafHash, bytes } = fields;
+    if (typeof storage !== "string")
+      throw new EngineError("LOG_ENCODING", "not a receipt: it names no storage node");
+    // The name needs no check of its own, since only a listed key's name passes.
+    const signer = { origin: this.origin, storage: storage as NodeId };
+    const open = (note: string): string => this.open(receiptKeyName(this.origin, storage), note);
+    if ("receipts" in fields) return checkBatchFields(fields, signer, open);
+    const leaf = typeof leafHash === "string" ? fromHex(leafHash) : null;
+    if (leaf?.length !== HASH_BYTES)
+      throw new EngineError("LOG_ENCODING", "not a receipt: it has no leaf hash");
+    return [checkReceiptFields(fields, { leaf, bytes: Number(bytes) }, signer, open)];
+  }
+
+  private open(name: string, note: string): string {
+    if (this.opened?.name === name && this.opened.note === note) return this.opened.text;
+    const parsed = parseNote(note);
+    const key = this.keys.find(
+      (each) => each.name === name && signaturesOf(parsed, each).length > 0,
+    );
+    if (key === undefined)
+      throw new EngineError(
+        "LOG_SIGNATURE",
+        `the receipt is not signed by any key that the log lists for ${JSON.stringify(name)}; a list from before that node joined lacks its key`,
+      );
+    this.opened = { name, note, text: verifyNote(note, key) };
+    return this.opened.text;
+  }
+}
