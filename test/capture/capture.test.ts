@@ -6,7 +6,12 @@ import { join } from "node:path";
 import { gunzipSync, gzipSync } from "node:zlib";
 import type { NodeImage } from "../../src/engine/assembly/image.ts";
 import { concatBytes, u64be, utf8 } from "../../src/engine/base/bytes.ts";
-import { ALLOWED_MESSAGES, fullDiskNotes, maskedEvent } from "../../src/engine/capture/events.ts";
+import {
+  ALLOWED_MESSAGES,
+  endsWithFullDisk,
+  maskedEvent,
+  oldLinesEndWithFullDisk,
+} from "../../src/engine/capture/events.ts";
 import { CAPTURE_FORMAT, CAPTURE_MAGIC } from "../../src/engine/capture/format.ts";
 import { Mask } from "../../src/engine/capture/mask.ts";
 import { maskedRow } from "../../src/engine/capture/mask-store.ts";
@@ -143,13 +148,16 @@ test("of an event, only listed messages, listed fields, numbers and error codes 
   ]);
 });
 
-test("a disk that was still full is named", () => {
-  const notesAfter = (...messages: string[]): string[] =>
-    fullDiskNotes(
-      messages.map((message) => maskedEvent({ time: "T", level: "error", message, fields: {} })),
-    );
-  expect(notesAfter("disk has room again", "disk full", "peer lost")).toHaveLength(1);
-  expect(notesAfter("disk full", "disk has room again")).toEqual([]);
+test("a disk that was still full is found in the events, and in the lines of an older capture", () => {
+  const isFullAfter = (...messages: string[]): boolean[] => [
+    endsWithFullDisk(
+      messages.map((message) => ({ time: "T", level: "error", message, fields: {} })),
+    ),
+    oldLinesEndWithFullDisk(messages.map((message) => `T ERROR ${message}`)),
+  ];
+  expect(isFullAfter("disk has room again", "disk full", "peer lost")).toEqual([true, true]);
+  expect(isFullAfter("disk full", "disk has room again")).toEqual([false, false]);
+  expect(isFullAfter("peer lost")).toEqual([false, false]);
 });
 
 test("every listed message is one that a node logs", () => {

@@ -6,6 +6,7 @@ import { startPublisher } from "../../src/engine/client/publish/publisher.ts";
 import { loadNode } from "../../src/engine/node/config/config.ts";
 import { createSeedFile } from "../../src/engine/node/config/identity-file.ts";
 import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
+import { mergeSentence } from "../../src/engine/node/events/merge-lines.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 import { filesOf, LOG_KEY } from "../log/format/log-files.ts";
 import { seedOf } from "../log/format/note-vectors.ts";
@@ -44,7 +45,8 @@ async function openPrimary() {
   return Object.assign(closers.move(), {
     frontend,
     lines,
-    start: (lastMs: number) => startPublisher(node, (line) => lines.push(line), lastMs),
+    start: (lastMs: number) =>
+      startPublisher(node, (line) => lines.push(mergeSentence(line)), lastMs),
     sign(size: number, servedSize = size): void {
       writeFileSync(join(dir, "merge", "sth"), `${JSON.stringify({ size })}\n`);
       frontend.size = servedSize;

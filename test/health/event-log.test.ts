@@ -9,8 +9,8 @@ import {
 import { MarkRecorder } from "../../src/engine/node/events/marks.ts";
 import {
   logMergeLine,
-  mergeLine,
-  recoveredLine,
+  mergeEventLine,
+  stepFailed,
 } from "../../src/engine/node/events/merge-lines.ts";
 import { MergeWarnings } from "../../src/engine/node/log/loop-trouble.ts";
 import { formatNodeLine } from "../../src/engine/node/up/node-lines.ts";
@@ -85,24 +85,31 @@ test("marks become events, with the volume as their subject", () => {
   const { events, taken } = open();
   const marks = new MarkRecorder(events);
   marks.mark("paxos.late-ack");
-  marks.mark("volume.mirror-stale", "vol0: c is stale from 1.2: gone");
+  marks.mark("volume.mirror-stale", { volume: "vol0", detail: "c is stale from 1.2: gone" });
+  marks.mark("volume.activated", { volume: "vol0", detail: "owns epoch 2", stale: ["b", "c"] });
+  marks.mark("volume.activated", { volume: "vol1", detail: "owns epoch 3", stale: [] });
   marks.mark("table.bad-copy", "the copy of 1.2 is damaged or missing");
   expect(taken()).toEqual([
     'WARN mirror stale volume=vol0 detail="c is stale from 1.2: gone"',
+    'INFO volume activated volume=vol0 detail="owns epoch 2"',
+    'WARN mirror stale volume=vol0 detail="b c missed the takeover"',
+    'INFO volume activated volume=vol1 detail="owns epoch 3"',
     'ERROR chunk damaged detail="the copy of 1.2 is damaged or missing"',
   ]);
 });
 
 test("the lines of the merge loop become events", () => {
   const { events, taken } = open();
-  logMergeLine(events, new MergeWarnings().lasts("queue", 31_000));
-  logMergeLine(events, recoveredLine("backup.c", 20));
-  logMergeLine(events, mergeLine("dist", "b: no answer"));
+  logMergeLine(events, mergeEventLine(new MergeWarnings().lasts("queue", 31_000)));
+  logMergeLine(events, mergeEventLine({ kind: "recovered", step: "backup.c", seconds: 20 }));
+  logMergeLine(events, mergeEventLine(stepFailed("dist", "b: no answer")));
+  logMergeLine(events, mergeEventLine(stepFailed("dist", "recovered after 1 s")));
   logMergeLine(events, "error[STORE_FULL]: no room");
   expect(taken()).toEqual([
     'WARN merge step slow step=queue detail="has been running for 30 s"',
     "INFO merge step recovered step=backup.c seconds=20",
     'WARN merge step failed step=dist detail="b: no answer"',
+    'WARN merge step failed step=dist detail="recovered after 1 s"',
     'WARN merge loop failed detail="error[STORE_FULL]: no room"',
   ]);
 });

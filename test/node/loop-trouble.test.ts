@@ -1,6 +1,7 @@
 /** What people are told of a merge loop's steps: once when a failure lasts, once when it is over, never about a blip. */
 import { expect, test } from "bun:test";
 import type { StepResult } from "../../src/engine/log/merge/config.ts";
+import { mergeSentence } from "../../src/engine/node/events/merge-lines.ts";
 import { MergeWarnings } from "../../src/engine/node/log/loop-trouble.ts";
 
 const fine: StepResult = {
@@ -23,7 +24,7 @@ test("a lasting failure is logged once, and so are a different one and the recov
     trouble.ended("dist", fine, 21_000),
     trouble.ended("dist", fine, 22_000),
   ];
-  expect(said.filter((line) => line !== null)).toEqual([
+  expect(said.filter((line) => line !== null).map(mergeSentence)).toEqual([
     "merge dist: error[NOT_READY]: b is away",
     "merge dist: error[NOT_READY]: the disk is full",
     "merge dist: recovered after 20 s",
@@ -40,6 +41,10 @@ test("a failure that passes within seconds is not logged, nor is the recovery", 
 
 test("a long run is logged, and so is its end", () => {
   const trouble = new MergeWarnings();
-  expect(trouble.lasts("queue", 31_000)).toBe("merge queue: has been running for 30 s");
-  expect(trouble.ended("queue", fine, 45_000)).toBe("merge queue: recovered after 44 s");
+  expect(mergeSentence(trouble.lasts("queue", 31_000))).toBe(
+    "merge queue: has been running for 30 s",
+  );
+  expect(mergeSentence(trouble.ended("queue", fine, 45_000)!)).toBe(
+    "merge queue: recovered after 44 s",
+  );
 });

@@ -13,7 +13,14 @@ import { primaryDir } from "../../engine/client/cluster.ts";
 import { taskOf, toPromise } from "../../engine/host/task.ts";
 import type { MergeConfig, StepResult } from "../../engine/log/merge/config.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";
-import { mergeLine } from "../../engine/node/events/merge-lines.ts";
+import {
+  MERGE_EVENTS_VARIABLE,
+  type MergeLogger,
+  mergeEventLine,
+  mergeSentence,
+  type StepNotice,
+  stepFailed,
+} from "../../engine/node/events/merge-lines.ts";
 import { PROCESS_LAYOUTS } from "../../engine/node/log/layout.ts";
 import { widenThreadPool } from "../../engine/node/os/thread-pool.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
@@ -246,7 +253,7 @@ const dist = command({
     await runSteps(ctx, () => [[{ step: "dist" }]]);
     if (ctx.options.warm || ctx.signal.aborted) return; // the loop has its own publisher
     const { publishOnce } = await import("../../engine/client/publish/publisher.ts");
-    await publishOnce(await openPrimary(ctx), ctx.logLine, ctx.signal);
+    await publishOnce(await openPrimary(ctx), mergeLoggerOf(ctx), ctx.signal);
   },
 });
 
@@ -299,8 +306,9 @@ const run = command({
       throw new EngineError("BAD_OPTION", "--rounds requires --sequential");
     const { MergeWarnings } = await import("../../engine/node/log/loop-trouble.ts");
     const troubles = new MergeWarnings();
-    const say = (text: string | null): void => {
-      if (text !== null) ctx.logLine(text);
+    const logLine = mergeLoggerOf(ctx);
+    const say = (notice: StepNotice | null): void => {
+      if (notice !== null) logLine(notice);
     };
     using parent = ctx.options.stdin ? hintsOfStdin() : null;
     const signal = parent === null ? ctx.signal : AbortSignal.any([ctx.signal, parent.ended]);
@@ -322,14 +330,14 @@ const run = command({
           printed = printed.then(() => ctx.answer(result, stepResultText(result)));
       },
       onTrouble: (step: { readonly key: string }, text: string) =>
-        ctx.logLine(mergeLine(step.key, text)),
+        logLine(stepFailed(step.key, text)),
       onLong: (step: { readonly key: string }) => say(troubles.lasts(step.key, performance.now())),
     };
     const { publishOnce, startPublisher } = await import(
       "../../engine/client/publish/publisher.ts"
     );
     {
-      await using _publisher = startPublisher(node, ctx.logLine);
+      await using _publisher = startPublisher(node, logLine);
       if (!sequential) await runParallel(options);
       for (
         let round = 0;
@@ -340,9 +348,14 @@ const run = command({
       await printed;
     }
     if (sequential && rounds !== undefined && failure !== null) throw failure;
-    if (rounds !== undefined && !signal.aborted) await publishOnce(node, ctx.logLine, signal);
+    if (rounds !== undefined && !signal.aborted) await publishOnce(node, logLine, signal);
   },
 });
+
+function mergeLoggerOf({ logLine }: Pick<Context, "logLine">): MergeLogger {
+  const format = process.env[MERGE_EVENTS_VARIABLE] === "1" ? mergeEventLine : mergeSentence;
+  return (line) => logLine(format(line));
+}
 
 /**
  * Reads `ready NODE` lines, ignoring others. The end of stdin ends the loop. An open stdin keeps

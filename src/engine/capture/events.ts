@@ -3,7 +3,12 @@
  * it is listed here. Of any other text, only error codes stay, since it may quote a user's key.
  */
 import { isErrorCode } from "../base/errors.ts";
-import { formatEvent, type LoggedEvent } from "../node/events/event.ts";
+import {
+  DISK_FULL_EVENT,
+  DISK_ROOM_EVENT,
+  formatEvent,
+  type LoggedEvent,
+} from "../node/events/event.ts";
 
 /** The events whose `detail` or `reason` names only nodes, volumes, clients' hosts, blocks, chunks and paths. */
 const EXPLAINED = [
@@ -26,7 +31,7 @@ export const ALLOWED_MESSAGES: readonly string[] = [
   ...["zone recorded", "capacities recorded", "secrets read for a backup"],
   ...["sync started", "sync in progress", "sync finished", "sync transfer failed"],
   ...["checking the store", "checking every row", "waiting for a node that can provide the store"],
-  ...["disk full", "disk has room again", "disk space low", "disk space recovered"],
+  ...[DISK_FULL_EVENT, DISK_ROOM_EVENT, "disk space low", "disk space recovered"],
   ...["disk stalled", "disk answers again", "space not freed"],
   ...["data disk has no file system of its own", "disks not reloaded", "list of disks not saved"],
   ...["log can sign", "merge stalled", "merge resumed", "merge loop failed", "merge loop exited"],
@@ -72,8 +77,16 @@ export function maskedEvent({ time, level, message, fields }: LoggedEvent): stri
   return formatEvent({ time, level, message: shown, fields: Object.fromEntries(masked) }, "text");
 }
 
-/** Returns a note if a node's events, oldest first, leave its disk full, which the simulator does not reproduce. */
-export function fullDiskNotes(lines: readonly string[]): string[] {
-  const last = lines.findLast((line) => /^\S+ \w+ disk (full|has room again)\b/.test(line));
-  return last?.includes(" disk full") ? ["its real disk was full, but has room in this world"] : [];
-}
+/** Whether a node's events, oldest first, leave its disk full. */
+export const endsWithFullDisk = (events: readonly LoggedEvent[]): boolean =>
+  events.findLast(({ message }) => message === DISK_FULL_EVENT || message === DISK_ROOM_EVENT)
+    ?.message === DISK_FULL_EVENT;
+
+/**
+ * The same for a capture of 0.6.0 or earlier, which lacks the fact `fullDisk`. The pattern is part of
+ * that format, and does not follow today's wording.
+ */
+export const oldLinesEndWithFullDisk = (lines: readonly string[]): boolean =>
+  lines
+    .findLast((line) => /^\S+ \w+ disk (full|has room again)\b/.test(line))
+    ?.includes(" disk full") === true;

@@ -30,6 +30,8 @@ const SHAPES = {
     hasWitnessPolicy: optional(flag),
     policySource: optional(openEnum<"kept" | "from-member" | "none">()),
   },
+  /** Whether the node's newest event about its disk's space says that it is full. */
+  fullDisk: { isFull: flag },
   advice: { gists: texts, hasSlowPart: optional(flag) },
 };
 type Name = keyof typeof SHAPES;

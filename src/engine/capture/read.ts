@@ -27,7 +27,7 @@ import { localKeys } from "../store/keys.ts";
 import { errnoOf } from "../store/os/file-system.ts";
 import { rankedRowsOfTree } from "../store/ranked.ts";
 import { batchHash } from "../store/versions.ts";
-import { fullDiskNotes } from "./events.ts";
+import { oldLinesEndWithFullDisk } from "./events.ts";
 import { factsIn } from "./facts.ts";
 import {
   BAD_ROWS_OMITTED,
@@ -211,9 +211,11 @@ function imagesOf(captured: readonly Captured[]): NodeImage[] {
     const [faults] = allOf(node, "faults");
     const [reported] = factsIn("diskKeys", node.records);
     const problems = allOf(node, "problem");
+    const isFull =
+      factsIn("fullDisk", node.records)[0]?.isFull ?? oldLinesEndWithFullDisk(node.events);
     const notesOf = (some: typeof problems): string[] => [
       ...some.map(({ what, code }) => escapeLine(`${what} (${code})`)),
-      ...fullDiskNotes(node.events),
+      ...(isFull ? ["its real disk was full, but has room in this world"] : []),
     ];
     const image = {
       ...facts,

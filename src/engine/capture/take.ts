@@ -27,7 +27,8 @@ import { callAdminPort, catchEngineError, streamAdmin } from "../node/http/admin
 import { fileError } from "../node/os/write-file.ts";
 import { OldReleaseError } from "../operations/admin-calls.ts";
 import { isNoSpace, syncFolder } from "../store/os/file-system.ts";
-import { maskedEvent } from "./events.ts";
+import { endsWithFullDisk, maskedEvent } from "./events.ts";
+import { factRecord } from "./facts.ts";
 import {
   CAPTURE_FORMAT,
   CAPTURE_MAGIC,
@@ -142,9 +143,7 @@ async function takeNodes(
     const runs = error instanceof OldReleaseError || isUntrusted(error);
     // A node that has not got as far as its event log counts as down.
     if (error !== null && !runs && !isSilence(error) && error.code !== "NOT_READY") throw error;
-    const events = runs
-      ? []
-      : value?.events.map((event) => maskedEvent(event as object as LoggedEvent));
+    const events = runs ? [] : value?.events.map((event) => event as object as LoggedEvent);
     return new Source(node, events ?? null, { key, timeoutMs, signal }, (record) =>
       write(index, record),
     );
@@ -187,7 +186,7 @@ class Source {
   /** The node's merge settings, or null until its store is captured. */
   merge: ImageSettings["merge"] | null = null;
   private readonly node: ClientNode;
-  private readonly events: readonly string[];
+  private readonly events: readonly LoggedEvent[];
   private readonly options: CallOptions;
   private readonly write: (record: CaptureRecord) => Promise<void>;
   /** The TLS error that rules out the admin port of a running node. */
@@ -196,7 +195,7 @@ class Source {
   /** `events` is null if the node does not answer. */
   constructor(
     node: ClientNode,
-    events: readonly string[] | null,
+    events: readonly LoggedEvent[] | null,
     options: CallOptions,
     write: Source["write"],
   ) {
@@ -241,7 +240,8 @@ class Source {
     const wasRunning = result.state === "running";
     this.merge = null;
     result.problems = [];
-    await this.write({ kind: "node", id: result.id, wasRunning, events });
+    await this.write({ kind: "node", id: result.id, wasRunning, events: events.map(maskedEvent) });
+    await this.write(factRecord("fullDisk", { isFull: endsWithFullDisk(events) }));
     if (wasRunning && distrust !== null)
       await this.notify("its report and its events are left out", distrust.code, distrust.message);
   }

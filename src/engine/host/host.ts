@@ -7,6 +7,7 @@ import type { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { Answer, WireRequest } from "../wire/messages.ts";
 import type { Files } from "./files.ts";
+import type { MarkText } from "./mark.ts";
 import { Future, type Task, until } from "./task.ts";
 
 export type Host = {
@@ -31,7 +32,7 @@ export type Host = {
    * `CALL_TIMEOUT_MS`, is a `refused` answer.
    */
   call(to: NodeId, request: WireRequest): Future<Answer>;
-  mark(name: string, text?: string): void;
+  mark(name: string, text?: MarkText): void;
   /** Stops the node. The service gets no further event. */
   halt(error: EngineError): void;
 };

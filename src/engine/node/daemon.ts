@@ -13,6 +13,7 @@ import { toHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { CLIENT, type NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
+import type { MarkText } from "../host/mark.ts";
 import { taskOf, toPromise } from "../host/task.ts";
 import type { Health, PendingStep } from "../http/health.ts";
 import type { HttpHandler } from "../http/types.ts";
@@ -529,7 +530,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.lifecycle.defer(() => log.stopLoop());
   }
 
-  mark(name: string, text?: string): void {
+  mark(name: string, text?: MarkText): void {
     this.marks.mark(name, text);
     this.sampler?.marked(name);
   }

@@ -75,7 +75,10 @@ function* passTo(node: HandoverNode, owner: Owner, successor: NodeId, drainMs: n
   const { map, epoch } = owner.state;
   yield* drain(owner, host.monotonicMs() + drainMs);
   if (node.owners.get(map.id) !== owner) return;
-  host.mark("volume.handover", `${map.name}: hands the volume over to ${successor}`);
+  host.mark("volume.handover", {
+    volume: map.name,
+    detail: `hands the volume over to ${successor}`,
+  });
   node.resign(map.id);
   const untilMs = host.monotonicMs() + host.limits.leaseMs;
   // An older release is not asked: it campaigns by itself once the lease is given up.

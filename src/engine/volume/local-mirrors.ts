@@ -434,7 +434,10 @@ export class LocalMirrors {
         open: (home) => this.open(home, volume),
       });
       this.nextMoveMs = 0;
-      host.mark("volume.mirror-moved", `${volume.name}: the mirror has moved ${way}`);
+      host.mark("volume.mirror-moved", {
+        volume: volume.name,
+        detail: `the mirror has moved ${way}`,
+      });
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       this.nextMoveMs = host.monotonicMs() + MOVE_RETRY_MS;
@@ -452,7 +455,7 @@ export class LocalMirrors {
       return host.disks.all.includes(disk) ? work() : undefined;
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
-      host.mark("volume.mirror-failed", `${name}: ${error.message}`);
+      host.mark("volume.mirror-failed", { volume: name, detail: error.message });
       return undefined;
     }
   }

@@ -156,7 +156,10 @@ export class VolumeNode {
     if (map !== null && map.epoch > 0 && this.hasPartIn(map)) this.startLaneOf(map.name);
     const owner = this.owners.get(id)?.state;
     if (owner !== undefined && map !== null && map.epoch > owner.epoch)
-      this.host.mark("volume.deposed", `${map.name}: ${map.owner} owns epoch ${map.epoch}`);
+      this.host.mark("volume.deposed", {
+        volume: map.name,
+        detail: `${map.owner} owns epoch ${map.epoch}`,
+      });
     // Until a volume's first use, other nodes may change its map too.
     const isOutdated = (newest: VolumeMap): boolean =>
       owner !== undefined &&

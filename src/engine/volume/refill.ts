@@ -40,10 +40,10 @@ export function* refill(node: RefillNode, mirror: Mirror): Task {
     end = region.end;
   }
   mirror.lacksFiles = false;
-  host.mark(
-    "volume.refilled",
-    `${mirror.volume.name}: ${total.repaired} blocks were repaired, and ${total.lost} have no good copy`,
-  );
+  host.mark("volume.refilled", {
+    volume: mirror.volume.name,
+    detail: `${total.repaired} blocks were repaired, and ${total.lost} have no good copy`,
+  });
 }
 
 /** Repairs one region, or returns null if it must be retried: a mirror that is down may have the lost blocks. */

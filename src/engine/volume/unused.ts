@@ -92,10 +92,10 @@ export class UnusedVolumes {
       const answer = yield* requestSwap(host, next);
       if (answer.kind !== "volume.map" || answer.map?.id !== id) continue;
       const nodes = answer.map.mirrors.map((row) => row.node).join(", ");
-      host.mark(
-        "volume.mirror-moved",
-        `${map.name}: was never used; its mirrors are now on ${nodes}`,
-      );
+      host.mark("volume.mirror-moved", {
+        volume: map.name,
+        detail: `was never used; its mirrors are now on ${nodes}`,
+      });
       node.learn(id, answer.map);
       node.announce();
     }

@@ -15,7 +15,7 @@ import {
 import { isCount, mergeFilePath, parseLine } from "../../log/merge/files.ts";
 import type { NodeConfig } from "../../node/config/config.ts";
 import type { PublishTarget } from "../../node/config/publish-config.ts";
-import { mergeLine, recoveredLine } from "../../node/events/merge-lines.ts";
+import { type MergeLogger, stepFailed } from "../../node/events/merge-lines.ts";
 import { type FileLock, lockFile } from "../../node/os/lock.ts";
 import { pause } from "../../node/os/pause.ts";
 import { readBytes, type SizeLimit } from "../../node/os/read-whole.ts";
@@ -33,15 +33,13 @@ const RETRY_MS_MAX = 15_000;
 const REQUEST_MS = 30_000;
 const STH_LIMIT: SizeLimit = { of: "a signed head", bytesMax: 256 * 1_024 };
 
-type LineLogger = (text: string) => void;
-
 /**
  * Publishes in the background until it is closed. Closing publishes once more, for at most `lastMs`,
  * and warns of each target that stays short. So close it only after the last signature.
  */
 export function startPublisher(
   node: NodeConfig,
-  logLine: LineLogger,
+  logLine: MergeLogger,
   lastMs: number = LAST_PUBLISH_MS,
 ): AsyncDisposable {
   const closing = new AbortController();
@@ -63,13 +61,13 @@ export function startPublisher(
 /** Publishes to each target once, and throws the first failure. Does nothing if another publisher holds the lock. */
 export const publishOnce = (
   node: NodeConfig,
-  logLine: LineLogger,
+  logLine: MergeLogger,
   signal: AbortSignal,
 ): Promise<void> => new Publisher(node, logLine, signal).once();
 
 class Publisher {
   private readonly node: NodeConfig;
-  private readonly logLine: LineLogger;
+  private readonly logLine: MergeLogger;
   private readonly signal: AbortSignal;
   private readonly file: string;
   private readonly states = new Map<string, PublishState>();
@@ -78,7 +76,7 @@ class Publisher {
   private log: LogAccess | null = null;
   private saved: Promise<void> = Promise.resolve();
 
-  constructor(node: NodeConfig, logLine: LineLogger, signal: AbortSignal) {
+  constructor(node: NodeConfig, logLine: MergeLogger, signal: AbortSignal) {
     this.node = node;
     this.logLine = logLine;
     this.signal = signal;
@@ -113,7 +111,7 @@ class Publisher {
     const signedSize = sth && parseLine(sth)?.["size"];
     for (const state of this.states.values()) {
       const warning = isCount(signedSize) ? shortCopyWarning(state, signedSize) : null;
-      if (warning !== null) this.logLine(mergeLine("publish", warning));
+      if (warning !== null) this.logLine(stepFailed("publish", warning));
     }
   }
 
@@ -149,9 +147,13 @@ class Publisher {
       if (isLast || this.signal.aborted) return;
       const nowMs = performance.now();
       if (failure !== null && failedMs === null)
-        this.logLine(mergeLine("publish", `${failure.code}: ${failure.message}`));
+        this.logLine(stepFailed("publish", `${failure.code}: ${failure.message}`));
       if (failure === null && failedMs !== null)
-        this.logLine(recoveredLine("publish", Math.round((nowMs - failedMs) / 1_000)));
+        this.logLine({
+          kind: "recovered",
+          step: "publish",
+          seconds: Math.round((nowMs - failedMs) / 1_000),
+        });
       failedMs = failure === null ? null : (failedMs ?? nowMs);
       waitMs = failure === null ? POLL_MS : Math.min(RETRY_MS_MAX, 2 * waitMs);
     }
@@ -184,7 +186,7 @@ class Publisher {
         source,
         vkey: access.vkey,
         isNewOnly: true,
-        logLine: (text) => logLine(`merge publish: ${text}`),
+        logLine: (text) => logLine(stepFailed("publish", text)),
       });
       this.copied.set(where.name, newest.note.toBase64());
       await this.update({ ...state, size: checkpoint.size, error: null });

@@ -6,6 +6,7 @@
 
 import type { EventFields } from "../../operations/deps.ts";
 import type { CollectReport } from "../../s3/chunks/garbage/collector.ts";
+import { DISK_FULL_EVENT, DISK_ROOM_EVENT } from "./event.ts";
 import type { EventLog } from "./event-log.ts";
 
 /** How long a condition must last to be logged. Shorter ones are part of a normal election. */
@@ -76,8 +77,8 @@ export class StateChangeLogger {
       ended: () => events.info("this node votes again"),
     });
     track("full", sample.isFull, {
-      began: () => events.error("disk full"),
-      ended: (seconds) => events.info("disk has room again", { seconds }),
+      began: () => events.error(DISK_FULL_EVENT),
+      ended: (seconds) => events.info(DISK_ROOM_EVENT, { seconds }),
     });
     track("signing", cannotSign !== null, {
       began: () => events.warn("log cannot sign", { reason: cannotSign }),

@@ -21,6 +21,10 @@ export type LoggedEvent = {
   readonly fields: EventFields;
 };
 
+/** The messages of the two events from which a capture learns whether the node's disk is full. */
+export const DISK_FULL_EVENT = "disk full";
+export const DISK_ROOM_EVENT = "disk has room again";
+
 /** Control characters, line separators, and the characters that reorder text on a screen. */
 const UNPRINTABLE = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]/gu;
 const BARE_VALUE = /^[\w.,:/@+%-]+$/;

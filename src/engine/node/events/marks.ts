@@ -4,6 +4,7 @@
  */
 import type { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { type MarkText, markLine } from "../../host/mark.ts";
 import type { EventLog } from "./event-log.ts";
 
 /** The consecutive failed handshakes after which a warning is logged. A killed member causes fewer. */
@@ -53,18 +54,24 @@ export class MarkRecorder {
     this.events = events;
   }
 
-  mark(name: string, text = ""): void {
+  mark(name: string, text: MarkText = ""): void {
     this.counts.set(name, (this.counts.get(name) ?? 0) + 1);
-    if (this.events.isDebugging) this.events.debug("mark", { name, detail: text || undefined });
+    if (this.events.isDebugging)
+      this.events.debug("mark", { name, detail: markLine(text) || undefined });
     const event = EVENTS.get(name);
     if (event === undefined) return;
-    // The text of a volume's trace event starts with the volume's name.
-    const [, volume, rest] = (name.startsWith("volume.") && /^(\S+): (.*)$/s.exec(text)) || [];
-    this.events.log(...event, { volume, detail: rest ?? (text || undefined) });
+    if (typeof text === "string") {
+      this.events.log(...event, { detail: text || undefined });
+      return;
+    }
+    const { volume, detail, stale = [] } = text;
+    this.events.log(...event, { volume, detail });
     // A mirror that becomes stale in a takeover has no trace event of its own.
-    const stale = name === "volume.activated" ? /; stale: (.*)$/.exec(text)?.[1] : undefined;
-    if (stale !== undefined)
-      this.events.warn("mirror stale", { volume, detail: `${stale} missed the takeover` });
+    if (stale.length > 0)
+      this.events.warn("mirror stale", {
+        volume,
+        detail: `${stale.join(" ")} missed the takeover`,
+      });
   }
 
   readonly linkLost = (peer: NodeId, reason: EngineError): void => {

@@ -1,21 +1,47 @@
 /**
- * The format of the lines that the merge loop writes to its stderr: their printers, and the parser
- * that turns them into events of the primary.
+ * What the merge loop says about its steps on stderr. A person gets a sentence. The daemon that has
+ * started the loop gets an event in JSON, and logs it as its own.
  */
+import { formatEvent, type LoggedEvent, parseEvent } from "./event.ts";
 import type { EventLog } from "./event-log.ts";
 
-export const mergeLine = (step: string, detail: string): string => `merge ${step}: ${detail}`;
-export const recoveredLine = (step: string, seconds: number): string =>
-  mergeLine(step, `recovered after ${seconds} s`);
-export const slowStepLine = (step: string, seconds: number): string =>
-  mergeLine(step, `has been running for ${seconds} s`);
+/** The daemon sets this variable for its merge loop, which then writes events instead of sentences. */
+export const MERGE_EVENTS_VARIABLE = "CAIRN_MERGE_EVENTS";
 
+export type StepNotice =
+  | { readonly kind: "failed" | "slow"; readonly step: string; readonly detail: string }
+  | { readonly kind: "recovered"; readonly step: string; readonly seconds: number };
+
+/** Writes one line. A plain text is about no step, and is written as it is. */
+export type MergeLogger = (line: StepNotice | string) => void;
+
+export const stepFailed = (step: string, detail: string): StepNotice => ({
+  kind: "failed",
+  step,
+  detail,
+});
+
+export function mergeSentence(line: StepNotice | string): string {
+  if (typeof line === "string") return line;
+  const detail = line.kind === "recovered" ? `recovered after ${line.seconds} s` : line.detail;
+  return `merge ${line.step}: ${detail}`;
+}
+
+const STEP_EVENTS: Readonly<Record<StepNotice["kind"], Pick<LoggedEvent, "level" | "message">>> = {
+  failed: { level: "warn", message: "merge step failed" },
+  slow: { level: "warn", message: "merge step slow" },
+  recovered: { level: "info", message: "merge step recovered" },
+};
+
+export function mergeEventLine(line: StepNotice | string): string {
+  if (typeof line === "string") return line;
+  const { kind, ...fields } = line;
+  return formatEvent({ time: new Date().toISOString(), ...STEP_EVENTS[kind], fields }, "json");
+}
+
+/** Logs a line of the merge loop. One that is no event is the error with which the loop ends. */
 export function logMergeLine(events: EventLog, line: string): void {
-  const [, step, detail = line] = /^merge (\S+): (.*)$/.exec(line) ?? [];
-  const seconds = /^recovered after (\d+) s$/.exec(detail)?.[1];
-  if (step === undefined) events.warn("merge loop failed", { detail });
-  else if (seconds !== undefined)
-    events.info("merge step recovered", { step, seconds: Number(seconds) });
-  else if (detail.startsWith("has been running")) events.warn("merge step slow", { step, detail });
-  else events.warn("merge step failed", { step, detail });
+  const event = parseEvent(line);
+  if (event === null || event.level === "debug") events.warn("merge loop failed", { detail: line });
+  else events.log(event.level, event.message, event.fields);
 }

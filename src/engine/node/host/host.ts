@@ -6,6 +6,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
 import type { Host } from "../../host/host.ts";
+import type { MarkText } from "../../host/mark.ts";
 import { Future } from "../../host/task.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import type { LinkConfig } from "../link/member-links.ts";
@@ -20,7 +21,7 @@ export type HostOptions = {
   readonly firstRequest?: WireRequest;
   /** Sends a request to this node's replica. */
   request(from: NodeId, body: WireRequest, timeoutMs?: number): Promise<Answer>;
-  mark(name: string, text?: string): void;
+  mark(name: string, text?: MarkText): void;
   halt(error: EngineError): void;
 };
 

@@ -9,7 +9,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { LAST_PUBLISH_MS } from "../../log/api/publish-state.ts";
 import { describeFailure } from "../driver.ts";
 import type { EventLog } from "../events/event-log.ts";
-import { logMergeLine } from "../events/merge-lines.ts";
+import { logMergeLine, MERGE_EVENTS_VARIABLE } from "../events/merge-lines.ts";
 import { mergeEnvironment, selfCommand, writeToChild } from "../os/self.ts";
 import { streamTextLines } from "./step-process.ts";
 
@@ -78,7 +78,7 @@ async function runOnce(dir: string, events: EventLog, stop: Stop): Promise<void>
     stdin: "pipe",
     stdout: "ignore",
     stderr: "pipe",
-    env: mergeEnvironment(),
+    env: { ...mergeEnvironment(), [MERGE_EVENTS_VARIABLE]: "1" },
   });
   stop.started(child);
   void forward(child, events);

@@ -6,7 +6,6 @@
 import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type { Host } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import { expectKind } from "../../kv/api/routes.ts";
 import {
@@ -29,7 +28,8 @@ export type Applicant = Omit<RequestOf<"cluster.invite">, "kind" | "rank">;
 type Address = Pick<Applicant["address"], "peer" | "admin">;
 
 /** The member that handles a join request. */
-export type Admitter = Pick<Host, "mark"> & {
+export type Admitter = {
+  mark(name: string, text?: string): void;
   readonly name: NodeId;
   /** Returns the newest cluster map that this member knows to be chosen. */
   map(): ClusterMap;

@@ -20,7 +20,8 @@ export type DataDiskDeps = {
 };
 
 export type FirstStartDeps = DataDiskDeps &
-  Pick<Host, "monotonicMs" | "mark"> & {
+  Pick<Host, "monotonicMs"> & {
+    mark(name: string, text?: string): void;
     /** How long the node listens for members before it may found a cluster. */
     readonly listenMs: number;
     /** Sleeps, and wakes early if the node is stopping. */

@@ -11,6 +11,7 @@ import { nextBelow, nextU32, type Prng } from "../../base/prng.ts";
 import { OpenCalls } from "../../host/calls.ts";
 import { type DataDisk, Disks, nodeDirDisk } from "../../host/disks.ts";
 import { CALL_TIMEOUT_MS, type Host } from "../../host/host.ts";
+import { type MarkText, markLine } from "../../host/mark.ts";
 import type { CursorStore } from "../../host/saved-cursor.ts";
 import { Future } from "../../host/task.ts";
 import { PendingRequests } from "../../host/unanswered.ts";
@@ -165,8 +166,8 @@ export abstract class SimHost<Extra = never>
     );
   }
 
-  mark(name: string, text = name): void {
-    this.emit({ kind: "mark", name, text });
+  mark(name: string, text: MarkText = name): void {
+    this.emit({ kind: "mark", name, text: markLine(text) });
   }
 
   halt({ code, message }: EngineError): void {

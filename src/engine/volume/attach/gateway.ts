@@ -385,7 +385,7 @@ export class VolumeGateway implements ConnectionHooks, UplinkHooks {
     );
   }
 
-  private mark(name: string, text: string): void {
-    this.node.host.mark(name, `${this.name}: ${text}`);
+  private mark(name: string, detail: string): void {
+    this.node.host.mark(name, { volume: this.name, detail });
   }
 }

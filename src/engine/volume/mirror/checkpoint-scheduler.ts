@@ -117,7 +117,10 @@ export class CheckpointScheduler {
     const isDone = yield* this.checkpointer.run();
     if (isDone) host.mark("volume.checkpoint", `${folder}: moved the journal to the extents`);
     else if (this.failedMs === null)
-      host.mark("volume.checkpoint-full", `${folder}: no space left for a checkpoint`);
+      host.mark("volume.checkpoint-full", {
+        volume: folder,
+        detail: "no space left for a checkpoint",
+      });
     this.failedMs = isDone ? null : host.monotonicMs();
     this.freedMs = host.monotonicMs();
     while (budget.isDiskTight() && journal.hasSpare) yield* journal.dropSpare();

@@ -211,10 +211,10 @@ export class Mirror {
     if (missing !== null)
       host.mark("volume.files-missing", `volumes/${missing} is missing or cut short`);
     if (isDamaged) {
-      host.mark(
-        "volume.journal-damaged",
-        `${volume.name}: the ${store.state.trail === null ? "trail" : "journal"} is damaged; this mirror needs a full copy`,
-      );
+      host.mark("volume.journal-damaged", {
+        volume: volume.name,
+        detail: `the ${store.state.trail === null ? "trail" : "journal"} is damaged; this mirror needs a full copy`,
+      });
       store.setPosition({ incarnation: host.random(), isJoined: false, base: NO_STAMP });
       yield* upkeep.checkpoint(); // otherwise the next start finds the same damage
     }
@@ -239,7 +239,7 @@ export class Mirror {
     // The operator may move the folder away now, which must not look like the loss of open files.
     this.close().onDone(() => this.host.files.releaseFolder(this.volume.name));
     this.failure = { reason: clipReason(error.message), atMs: this.host.monotonicMs() };
-    this.host.mark("volume.mirror-failed", `${this.volume.name}: ${error.message}`);
+    this.host.mark("volume.mirror-failed", { volume: this.volume.name, detail: error.message });
     this.answers.refuseAll(error.message);
   }
 

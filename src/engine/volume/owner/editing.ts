@@ -50,7 +50,7 @@ export function* commitEdit(owner: MapEditDeps, edit: MapEdit): Task {
   if (!(yield* committing)) throw again("its owner has changed");
   for (const peer of before)
     if (!state.peers.includes(peer)) owner.replicator.detach(peer, "it was removed");
-  host.mark("volume.edited", `${next.name}: ${textOf(edit, next)}`);
+  host.mark("volume.edited", { volume: next.name, detail: textOf(edit, next) });
   owner.changed();
   // Writes that were answered under a weaker mode get the new one's guarantee.
   if (edit.kind === "set" && edit.answer !== undefined && state.isServing())

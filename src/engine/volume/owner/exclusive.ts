@@ -105,7 +105,7 @@ export class ExclusiveGuard {
     const exclusive = before && claimExclusive(before, caller);
     if (exclusive === before || !(yield* swapMap(owner, { exclusive }))) return;
     this.hooks.disconnect((each) => isOtherProcess(each.id, caller.id));
-    owner.host.mark("volume.holder", `${name}: ${this.hostOf(caller)} writes`);
+    owner.host.mark("volume.holder", { volume: name, detail: `${this.hostOf(caller)} writes` });
   }
 
   private *releasing(host: string): Task {
@@ -114,6 +114,6 @@ export class ExclusiveGuard {
     const { exclusive, name } = owner.map;
     if (exclusive?.holder !== host) return;
     if (yield* swapMap(owner, { exclusive: pruneBindings({ ...exclusive, holder: "" }) }))
-      owner.host.mark("volume.holder", `${name}: ${host} has left`);
+      owner.host.mark("volume.holder", { volume: name, detail: `${host} has left` });
   }
 }

@@ -139,10 +139,10 @@ export class MapChanges {
     });
     if (!isDone) return;
     for (const peer of peers) {
-      owner.host.mark(
-        "volume.mirror-stale",
-        `${owner.map.name}: ${peer.node} is stale from ${stampText(peer.prefix)}: ${peer.reason}`,
-      );
+      owner.host.mark("volume.mirror-stale", {
+        volume: owner.map.name,
+        detail: `${peer.node} is stale from ${stampText(peer.prefix)}: ${peer.reason}`,
+      });
       peer.isFull = false;
       deferIfSlow(owner, peer);
       this.replicator.detach(peer, peer.reason);
@@ -166,10 +166,10 @@ export class MapChanges {
     peer.failures = 0;
     peer.dirtyBytes = 0;
     if (!peer.hasDiverged) peer.prefix = owner.stampOf(peer.applied);
-    owner.host.mark(
-      "volume.resync-done",
-      `${owner.map.name}: ${peer.node} is clean again, ${sentBytes} bytes copied`,
-    );
+    owner.host.mark("volume.resync-done", {
+      volume: owner.map.name,
+      detail: `${peer.node} is clean again, ${sentBytes} bytes copied`,
+    });
   }
 
   private *replace(peer: Peer): Task {

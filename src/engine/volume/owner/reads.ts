@@ -128,10 +128,10 @@ export class OwnerReads {
       const isLeft = (peer: Peer): boolean => !damaged.some((each) => each.peer === peer);
       if (last !== undefined && !owner.peers.some((peer) => peer.counts && isLeft(peer))) {
         for (const run of last.runs)
-          owner.host.mark(
-            "volume.block-lost",
-            `${owner.map.name}: no mirror has a good copy of ${rangeText(run)}`,
-          );
+          owner.host.mark("volume.block-lost", {
+            volume: owner.map.name,
+            detail: `no mirror has a good copy of ${rangeText(run)}`,
+          });
         this.repair(damaged, good);
         return [...good, ...last.runs];
       }
@@ -312,9 +312,9 @@ export function* repairBlocks(
   );
   if (reply.kind !== "volume.done") return false;
   counters.repaired += blocksIn(runs);
-  host.mark(
-    "volume.repaired",
-    `${map.name}: repaired ${runs.slice(0, 4).map(rangeText).join(" ")}${runs.length > 4 ? " and more" : ""} on ${peer.node}`,
-  );
+  host.mark("volume.repaired", {
+    volume: map.name,
+    detail: `repaired ${runs.slice(0, 4).map(rangeText).join(" ")}${runs.length > 4 ? " and more" : ""} on ${peer.node}`,
+  });
   return true;
 }

@@ -47,5 +47,8 @@ export function* replaceMirror(owner: OwnerState, peer: Peer, replicator: Replic
   const fresh = newMirror(map, spare, `it replaces ${reason}`);
   const mirrors = map.mirrors.map((row) => (row.node === peer.node ? fresh : row));
   if (yield* swapMap(owner, { mirrors }))
-    host.mark("volume.mirror-moved", `${map.name}: the mirror on ${peer.node} moves to ${spare}`);
+    host.mark("volume.mirror-moved", {
+      volume: map.name,
+      detail: `the mirror on ${peer.node} moves to ${spare}`,
+    });
 }

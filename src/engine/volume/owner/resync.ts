@@ -75,10 +75,10 @@ export function startResync(owner: OwnerState, peer: Peer, parts: Parts): void {
       step();
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
-      host.mark(
-        "volume.resync-failed",
-        `${map.name}: the resync of ${peer.node} failed: ${error.message}`,
-      );
+      host.mark("volume.resync-failed", {
+        volume: map.name,
+        detail: `the resync of ${peer.node} failed: ${error.message}`,
+      });
       abandonResync(owner, peer, parts.replicator, error.message);
       parts.changed();
     }
@@ -185,10 +185,10 @@ class Resyncing {
     this.parts.replicator.startAt(peer, cut);
     resync.changedBytes =
       ((yield* countChanged(owner, this.parts.reads, base, cut)) ?? 0) * BLOCK_BYTES;
-    host.mark(
-      "volume.resync-start",
-      `${map.name}: resyncs ${peer.node} from ${stampText(base)}, ${resync.changedBytes} bytes changed`,
-    );
+    host.mark("volume.resync-start", {
+      volume: map.name,
+      detail: `resyncs ${peer.node} from ${stampText(base)}, ${resync.changedBytes} bytes changed`,
+    });
     yield* this.copyAll((first) => this.scanChanged(first, hasLaterBlocks ? isBlockMissing : null));
     // Blocks that the mirror wrote in an abandoned history are still unknown.
     yield* this.caughtUp();

@@ -95,10 +95,10 @@ export class ZoneSpreader {
     if (move === null) return;
     const mirrors = [...map.mirrors, newMirror(map, move.to, spreadReason(move.from))];
     if (!(yield* swapMap(state, { mirrors }))) return;
-    host.mark(
-      "volume.mirror-moved",
-      `${map.name}: the mirror on ${move.from} moves to ${move.to}, in another zone`,
-    );
+    host.mark("volume.mirror-moved", {
+      volume: map.name,
+      detail: `the mirror on ${move.from} moves to ${move.to}, in another zone`,
+    });
     this.owner.changed();
   }
 

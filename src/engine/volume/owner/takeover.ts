@@ -229,9 +229,10 @@ function* activate(
   owner.progressMs = owner.host.monotonicMs();
   if (!(yield* swapMap(owner, { ...layers, mirrors, history, flushed: start }))) return null;
   const stale = mirrors.filter(({ isClean }) => !isClean).map(({ node }) => node);
-  owner.host.mark(
-    "volume.activated",
-    `${map.name}: owns epoch ${epoch}, starting from ${stampText(start)} on ${source.peer.node}${stale.length === 0 ? "" : `; stale: ${stale.join(" ")}`}`,
-  );
+  owner.host.mark("volume.activated", {
+    volume: map.name,
+    detail: `owns epoch ${epoch}, starting from ${stampText(start)} on ${source.peer.node}${stale.length === 0 ? "" : `; stale: ${stale.join(" ")}`}`,
+    stale,
+  });
   return clean;
 }
