@@ -126,6 +126,20 @@ test("a write waits for the only store in another zone while that is slow, and n
   expect(holders()).toEqual(["abc", "ab"]);
 });
 
+test("the only store in another zone gets a write, although it has a backlog", () => {
+  const { sim, name, put, holders } = begun(3);
+  const { world } = sim;
+  world.diskFaults(C).flushMs = 4_000;
+  for (let round = 0; round < 3; round++) {
+    sim.wait([put()]);
+    runFor(world, 1_100);
+  }
+  name("xxy");
+  world.diskFaults(C).flushMs = 0;
+  sim.wait([put()]);
+  expect(holders()).toEqual(["ab", "ab", "ab", "abc"]);
+});
+
 test("a write that misses the other zone is refused while a store answers there, and taken once none does", () => {
   for (const lost of [[D], [D, nodeId("e")]]) {
     const { sim, name, put, holders } = begun(5);

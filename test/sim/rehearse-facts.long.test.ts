@@ -32,8 +32,10 @@ function worldWith(changes = {}, image = {}, words = "") {
   });
   scenario.mustPerform(parseCalls(`world real capture ${words}`)[0]);
   return {
-    rehearse: (plan) =>
-      scenario.directorOfWorld().rehearse(plan, { runCount: 1, hasFault: false }, () => false),
+    rehearse: (plan, outageMsMax = undefined) =>
+      scenario
+        .directorOfWorld()
+        .rehearse(plan, { runCount: 1, hasFault: false, outageMsMax }, () => false),
     /** The statuses and assumptions of some steps, without the cost of clients. */
     play(plan) {
       const text = scenario.answer(parseCalls(`auto on; sleep 3s; ${plan}`)).join("\n");
@@ -51,6 +53,12 @@ test("the manual's procedures are ok, and a node that has rejoined can take over
   const report = worldWith({}, { findings: IMAGE.findings }).rehearse(plan);
   expect(report).toMatchObject({ outcome: "ok", refusals: [], unknowns: [] });
   expect(report.unchecked.join()).toContain("3 findings that only");
+});
+
+test("a pause that is near the limit is unknown if the real cluster has a slow part", () => {
+  const outcomeWith = (hasSlowPart) =>
+    worldWith({}, { hasSlowPart }).rehearse("pause a; sleep 2s; resume a", 10_000).outcome;
+  expect([outcomeWith(false), outcomeWith(true)]).toEqual(["ok", "unknown"]);
 });
 
 test("a mirror is lost with the disk that really has it", () => {

@@ -140,7 +140,13 @@ test("thousands of puts through a distant follower wait, and none fails", () => 
   const { paxos, world } = store();
   changeLinks(world, all, { delayMs: [600, 600] });
   const calls = Array.from({ length: 3_000 }, () => paxos.put(c));
-  runFor(world, 25_000);
+  let forwardedMax = 0;
+  runFor(world, 25_000, () => {
+    forwardedMax = Math.max(forwardedMax, paxos.stateOf(c).clients.forwards.size);
+    return false;
+  });
+  // A lost leader would leave the outcome of these unknown.
+  expect(forwardedMax).toBe(1_024);
   expect(new Set(calls.map(({ body }) => body?.kind))).toEqual(new Set(["kv.written"]));
 });
 

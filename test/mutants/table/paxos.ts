@@ -126,6 +126,25 @@ export const paxosMutants: readonly Mutant[] = [
     ],
   },
   {
+    name: "paxos.follower-reads-without-lease",
+    test: ["paxos/cut-off-leader", "does not read the old value"],
+    edits: [
+      [
+        "mayAnswer = «mayRead(state, monotonicMs)»",
+        'require("./core/reads.ts").isLeaderReady(state)',
+      ],
+      ["paxos/reads", "= «versionForFollower(state, monotonicMs)»", "state.last"],
+    ],
+  },
+  {
+    name: "paxos.keep-alive-without-lease",
+    test: ["paxos/cut-off-leader", "does not keep a revoked lease"],
+    edits: [
+      ["paxos/urgent", "«state.clients.reads».push", "state.clients.due"],
+      ["paxos/reads", "= «versionForRead(state, read, monotonicMs)»", "state.last"],
+    ],
+  },
+  {
     name: "paxos.read-joins-sent-request",
     area: "sync",
     edits: [

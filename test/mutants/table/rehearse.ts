@@ -22,6 +22,11 @@ export const rehearseMutants: readonly Mutant[] = [
     edits: [[REPORT, "old.count >= count", "true"]],
   },
   {
+    name: "rehearse.slow-part-forgotten",
+    test: ["sim/rehearse-facts", "a slow part"],
+    edits: [["trial.hasSlowPart = hasSlowPart;", ""]],
+  },
+  {
     name: "rehearse.older-blocks-pass",
     test: [RUNS, "read as older data"],
     edits: [["sim/rehearse/volume", "if («number === undefined»)", "true"]],

@@ -62,6 +62,10 @@ export const slowMutants: readonly Mutant[] = [
     "FORWARDS_MIN + state.pacing.forwardGrowth",
     "FORWARDS_MIN",
   ]),
+  byTest("forward-window-unbounded", "thousands of puts", [
+    "forwardGrowth, «FORWARDS_MAX»)",
+    "Infinity",
+  ]),
   byTest("forwarded-queue-times-out", "thousands of puts", [
     "pacing.forwardGrowth > 0 && version > 0",
     "false",

@@ -13,6 +13,11 @@ export const zoneMutants: readonly Mutant[] = [
     edits: [["=> «node === this.requiredTarget»", "false"]],
   },
   {
+    name: "zones.slow-zone-skipped",
+    test: ["s3/zones", "although it has a backlog"],
+    edits: [["|| «node === this.requiredTarget»", "false"]],
+  },
+  {
     name: "zones.missed-zone-committed",
     test: ["s3/zones", "a write that misses the other zone"],
     edits: [["missed !== null", "false"]],
