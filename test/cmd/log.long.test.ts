@@ -14,6 +14,7 @@ import { loadNode } from "../../src/engine/node/config/config.ts";
 import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
 import { openDisk } from "../../src/engine/node/store/disk.ts";
 import { logKeys } from "../../src/engine/store/keys.ts";
+import { shell } from "../cli/run-cairn.ts";
 import { eventually } from "../cluster/eventually.ts";
 import { naiveLeaf, naiveProof, naiveRoot } from "../log/format/naive.ts";
 import { type Ready, UpBench } from "../node/up-bench.ts";
@@ -703,6 +704,11 @@ describe("nodes that are gone", () => {
     ok(await cairn(["log", "tail"]));
     const unkept = await cairn(["log", "verify", write("unkept.jsonl", kept.stdout)]);
     expect(failureOf(unkept)).toBeOneOf(["LOG_PROMISE_PENDING 6", "LOG_PROMISE_BROKEN 7"]);
+    const backup = await shell("cairn backup create --to dir:backups --timeout 25s", {
+      folder: bench.folder,
+      env: { CAIRN_CLUSTER: bench.data, CAIRN_BACKUP_PASSPHRASE: "a passphrase for this test" },
+    });
+    expect(backup.stderr).toMatch(/warning: [bc] has \d+ log entr\w+ with a receipt/);
   });
 
   test("verify: a node known only by its admin address counts as a copy, even if it reports no log address", async () => {

@@ -4,6 +4,7 @@
 
 import type { AnswerTo } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
+import { pluralized } from "../base/text.ts";
 import { collectExactly } from "../client/line-stream.ts";
 import { unfinishedProblems } from "../health/unfinished.ts";
 import { callAdminPort, streamAdmin } from "../node/http/admin-client.ts";
@@ -99,6 +100,7 @@ async function save(
   const { keys, target } = repository;
   const cluster = source.clusterId;
   const time = new Date().toISOString();
+  const entriesBefore = source.countEntries();
   const before = await secretsOf(source);
   const [{ origin, logKey: key, config }] = before;
   // A repository holds only one cluster's backups, since a prune would mix up those of two.
@@ -165,6 +167,7 @@ async function save(
     { origin, key, seed, isSigned: rows.hasLog },
     progress("log"),
   );
+  await warnOfUnsigned(source, await entriesBefore, logLine);
   const objects = {
     buckets: rows.buckets,
     count: rows.objectCount,
@@ -178,6 +181,22 @@ async function save(
   );
   const settings = { config, differing, ...(witnessPolicy && { witnessPolicy }) };
   return { time, cluster, ...settings, secret, store: rows.store, objects, log, volumes, skipped };
+}
+
+/** Warns if entries that were accepted before the backup began are still not signed. Nodes share entries, so it names one. */
+async function warnOfUnsigned(
+  source: BackupSource,
+  before: Awaited<ReturnType<BackupSource["countEntries"]>>,
+  logLine: (text: string) => void,
+): Promise<void> {
+  if (before.values().every(({ stored, signed }) => stored <= signed)) return;
+  const [most] = [...(await source.countEntries())]
+    .map(([id, { signed }]) => ({ id, count: (before.get(id)?.stored ?? 0) - signed }))
+    .sort((a, b) => b.count - a.count);
+  if (most !== undefined && most.count > 0)
+    logLine(
+      `warning: ${most.id} has ${pluralized(most.count, "log entry", "log entries")} with a receipt that the log has not signed yet; this backup lacks such entries`,
+    );
 }
 
 function readSpans(

@@ -87,6 +87,16 @@ export class BackupSource implements AsyncDisposable {
     );
   }
 
+  /** How many log entries each node has accepted, and how many of them are signed. A silent node is left out. */
+  async countEntries(): Promise<Map<string, { readonly stored: number; readonly signed: number }>> {
+    const answers = await requestEach(this.usable, (node) =>
+      callAdminPort(node, "GET /members/roles", ASK_MS),
+    );
+    return new Map(
+      answers.flatMap(({ node, value }) => (value?.entries ? [[node.id, value.entries]] : [])),
+    );
+  }
+
   async [Symbol.asyncDispose](): Promise<void> {
     clearInterval(this.timer);
     await this.requestAll("POST /backup/hold", { body: { id: this.holdId, ms: 0 } });
