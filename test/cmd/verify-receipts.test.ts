@@ -83,12 +83,16 @@ test.each([
   });
 });
 
-test("receipts are read as jq prints them and as Windows saves them", async () => {
+test("receipts are read as jq prints them and as Windows saves them, and other text is named", async () => {
   await using folder = await emptyFolder();
   const file = join(folder.path, "receipts");
   const pretty = released.replace(/.+/g, (line) => JSON.stringify(JSON.parse(line), null, 2));
   await Bun.write(file, Buffer.from(`\ufeff\n${pretty}`.replaceAll("\n", "\r\n"), "utf16le"));
   expect((await offline(String(await readProofOrReceipts(file)))).promises).toHaveLength(6);
+  await Bun.write(file, `# saved on Monday\n${released}`);
+  expect((await offline(String(await readProofOrReceipts(file)))).message).toContain("line 1: ");
+  await Bun.write(file, "");
+  await expect(readProofOrReceipts(file)).rejects.toThrow("the file is empty");
 });
 
 /** A batch of receipts for the entries `[from, to)` of the test log. */

@@ -33,7 +33,7 @@ export async function readPolicy(
   return policy;
 }
 
-/** Reads a proof, or the text of a file of receipts, which begins as JSON does. A pipe is read only once. */
+/** Reads a proof, or the text of a file of receipts, in which lines begin as JSON does. A pipe is read only once. */
 export async function readProofOrReceipts(file: string): Promise<LogProof | string> {
   const stream = createReadStream(file);
   try {
@@ -43,7 +43,13 @@ export async function readProofOrReceipts(file: string): Promise<LogProof | stri
       yield first;
       yield* parts;
     }
-    if (/^\s*[{[]/.test(decodeText(first)))
+    if (first.length === 0)
+      throw new EngineError(
+        "LOG_ENCODING",
+        `${file}: the file is empty, expected a proof or receipts`,
+      );
+    const start = decodeText(first);
+    if (/^[ \t]*[{[]/m.test(start) && !/^c2sp\.org\//m.test(start))
       return normalizeNewlines(decodeText(await readStream(whole(), file, RECEIPTS_LIMIT)));
     const text = signedTextOf(file, await readStream(whole(), file, PROOF_LIMIT));
     return withFileNameInErrors(file, () => parseProof(text));
