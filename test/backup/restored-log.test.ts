@@ -260,7 +260,11 @@ test("a later backup that is damaged, forked or of another log is passed over, a
   const ids = await Array.fromAsync(readBlobList(backup.blobs, longest.log.list));
   const lacking = await writeBlobList(backup.blobs, ids.with(2, "0".repeat(32)));
   const cases: [Manifest | null, string, number | null][] = [
-    [await laterOf(backup, history(600, 7)), "another history than backup 1", 290],
+    [
+      await laterOf(backup, history(600).with(7, utf8("other"))),
+      "another history than backup 1",
+      290,
+    ],
     [await laterOf(backup, history(600, 299)), "another history than backup 1", 290],
     [withLog({ list: lacking }), "is not used", 290],
     [withLog({ key: SECRET.toHex() }), "another log", null],

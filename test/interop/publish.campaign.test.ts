@@ -170,3 +170,13 @@ test("a promoted node takes over a target that the old primary kept", async () =
   await eventually(states, ([dir]) => dir?.size === size && dir.error === null, WAIT_MS);
   expect(await verdict(copy)).toBe(`ok size ${size}`);
 });
+
+test("a stop of the whole cluster leaves a complete copy, which checks the receipts", async () => {
+  await ok("echo last | cairn log add --lines - --wait signed --timeout 2m > receipts.jsonl");
+  cluster.kill("SIGTERM");
+  await cluster.exited;
+  const copy = join(bench.folder, "shared");
+  expect(await verdict(copy)).toBe(`ok size ${size + 1}`);
+  const said = await ok(`cairn log verify receipts.jsonl --in ${copy} --vkey '${ready.log.vkey}'`);
+  expect(said).toContain("1 in the log");
+});

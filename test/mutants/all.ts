@@ -17,6 +17,7 @@ import { laneMutants } from "./table/lanes.ts";
 import { mergeMutants } from "./table/merge.ts";
 import { nodeMutants } from "./table/node.ts";
 import { paxosMutants } from "./table/paxos.ts";
+import { receiptMutants } from "./table/receipts.ts";
 import { rehearseMutants } from "./table/rehearse.ts";
 import { relayMutants } from "./table/relay.ts";
 import { s3Mutants } from "./table/s3.ts";
@@ -64,6 +65,7 @@ export const mutants: readonly Mutant[] = [
   ...drainMutants,
   ...unusedLogMutants,
   ...rehearseMutants,
+  ...receiptMutants,
   ...relayMutants,
   ...nodeMutants,
   ...kvMutants,

@@ -1,0 +1,51 @@
+/** Deliberate bugs in the checking of receipts, and in what keeps a stop or a restore from forking the log. */
+import type { Mutant } from "../mutant.ts";
+
+const LIST = "operations/receipt-key-list";
+const VERIFY = "cmd/verify-receipts";
+const UNUSABLE_BACKUP = ["backup/restored-log", "damaged, forked or of another log"] as const;
+
+export const receiptMutants: readonly Mutant[] = [
+  {
+    name: "receipts.unsigned-list-believed",
+    test: [LIST, "a list that the log did not sign"],
+    edits: [["«verifyNote(note, log)».startsWith(", "note"]],
+  },
+  {
+    name: "receipts.signature-unchecked",
+    test: [VERIFY, "is refused"],
+    edits: [["text: «verifyNote(note, key)»", "parsed.body"]],
+  },
+  {
+    name: "receipts.batch-root-unchecked",
+    test: [VERIFY, "is refused"],
+    edits: [
+      ['mustBe("note", open(note), receiptBody({ origin, self: storage }, batch));', "open(note);"],
+    ],
+  },
+  {
+    name: "receipts.claimed-index-believed",
+    test: [VERIFY, "is never believed"],
+    edits: [["equalBytes(await tiles.leafHash(index), Uint8Array.fromHex(hash))", "true"]],
+  },
+  {
+    name: "receipts.stop-skips-last-publish",
+    test: ["client/publisher", "during the last regular attempt"],
+    edits: [["if («isLast» || this.signal.aborted) return;", "closing.aborted"]],
+  },
+  {
+    name: "receipts.later-backup-forks-in-full-bundle",
+    test: UNUSABLE_BACKUP,
+    edits: [["await shareFullBundles(blobs, [own, newer], fullCount)", "true"]],
+  },
+  {
+    name: "receipts.later-backup-forks-in-partial-bundle",
+    test: UNUSABLE_BACKUP,
+    edits: [["startAlike(partial, bundle)", "true"]],
+  },
+  {
+    name: "receipts.later-log-keeps-audits",
+    test: ["backup/restored-log", "records of a later backup's log"],
+    edits: [["=== undefined && «!hasNewerLog»", "true"]],
+  },
+];
