@@ -72,6 +72,12 @@ test("an envelope's signatures are logged once each, in the order of their bytes
   expect(entryOf(request)).toBe(entry);
 });
 
+test("an envelope is refused if one signature matches none of the verifiers", () => {
+  expect(() => entryOf(envelopeRequest("{}", [p256, rsa], [p256]))).toThrow(
+    "none of the verifiers",
+  );
+});
+
 test("other spellings of protobuf's JSON give the same entry", () => {
   const request = p256.hashed("a");
   const { digest, signature } = request.hashedRekordRequestV002;
@@ -79,6 +85,34 @@ test("other spellings of protobuf's JSON give the same entry", () => {
   const verifier = { key_details: 5, public_key: { raw_bytes }, x509_certificate: null };
   const other = { hashed_rekord_request_v002: { signature: { ...signature, verifier }, digest } };
   expect(entryOf(other)).toBe(entryOf(request));
+});
+
+test("an RSA signature that has lost its leading zero is refused", () => {
+  const text = Array.from({ length: 10_000 }, (_, at) => `file ${at}`).find(
+    (each) => Uint8Array.fromBase64(rsa.sign(each))[0] === 0,
+  )!;
+  const content = Uint8Array.fromBase64(rsa.sign(text)).subarray(1).toBase64();
+  expect(() => entryOf(rsa.hashed(text, { content }))).toThrow("not match");
+});
+
+test("an entry that would exceed the log's limit is refused", () => {
+  // The vector's certificate gets another key and a long signature, which nothing checks.
+  const { verifier } = vectors[2]!.request.hashedRekordRequestV002!.signature;
+  const der = Buffer.from(verifier.x509Certificate!.rawBytes, "base64");
+  p256.der.copy(der, der.indexOf(p256.der.subarray(0, 26)));
+  const tagged = (tag: number, ...parts: Uint8Array[]): Buffer => {
+    const content = Buffer.concat(parts);
+    return Buffer.concat([Buffer.of(tag, 0x82, content.length >> 8, content.length), content]);
+  };
+  const algorithm = Buffer.from("300a06082a8648ce3d040302", "hex");
+  const signed = der.subarray(4, der.lastIndexOf(algorithm));
+  const rawBytes = tagged(0x30, signed, algorithm, tagged(3, new Uint8Array(30_000))).toBase64();
+  const verifiers = [{ keyDetails: p256.keyDetails, x509Certificate: { rawBytes } }];
+  const signedBy = (...signers: Signer[]): object => ({
+    dsseRequestV002: { ...envelopeRequest("{}", signers).dsseRequestV002, verifiers },
+  });
+  expect(entryOf(signedBy(p256))).toContain(rawBytes);
+  expect(() => entryOf(signedBy(p256, p256))).toThrow("at most 65535");
 });
 
 const changedPayload = envelopeRequest("{}", [ed25519]);
@@ -111,7 +145,7 @@ test.each<[string, unknown]>([
   ["at most 32768", withVerifier(keyOf(new Uint8Array(32_769)))],
   ["matches none of the envelope's", changedPayload],
   ["matches none of the envelope's", envelopeRequest("{}", [p256], [p256, rsa])],
-  ["matches none of the verifiers", envelopeRequest("{}", [p256, rsa], [p256])],
+  ["payloadType is not a string", { dsseRequestV002: { envelope: { payloadType: "\ud800" } } }],
   ["signatures is not a list of 1 to 8", envelopeRequest("{}", [], [p256])],
   ["signatures is not a list of 1 to 8", envelopeRequest("{}", Array(9).fill(p256), [p256])],
 ])("a request is refused: %s", (message, request) => {

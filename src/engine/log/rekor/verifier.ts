@@ -99,15 +99,14 @@ export function readRekorVerifier(value: unknown): RekorVerifier {
 
 /** Verifies an ECDSA or RSA signature of a digest, which has the length of the algorithm's hash. */
 export function verifyDigest(
-  { algorithm: { curve, modulusBits }, key }: RekorVerifier,
+  { algorithm: { curve }, key }: RekorVerifier,
   digest: Uint8Array,
   signature: Uint8Array,
 ): boolean {
   if (curve !== undefined) return verifyEcdsaDigest(curve, spkiOf(key), digest, signature);
-  if (8 * signature.length !== modulusBits) return false;
   try {
     return equalBytes(publicDecrypt(key, signature), concatBytes(SHA256_DIGEST_INFO, digest));
   } catch {
-    return false; // the padding is wrong
+    return false; // the length or the padding is wrong
   }
 }
