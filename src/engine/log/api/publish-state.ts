@@ -25,7 +25,7 @@ export function shortCopyWarning(
   if ((size ?? 0) >= signedSize) return null;
   const has = size === null ? "is not known to have" : `has only ${size} of`;
   const cause = error === null ? "" : ` (${error.code}: ${error.message})`;
-  return `${target} ${has} the ${signedSize} signed entries${cause}; run \`cairn log publish\` before you restore with --log-from`;
+  return `${target} ${has} the ${signedSize} signed entries${cause}; run \`cairn log publish TARGET\` before you restore with --log-from`;
 }
 
 /** The state of each publishing target. The list is empty if the file is missing or unreadable. */

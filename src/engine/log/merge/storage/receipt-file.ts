@@ -64,7 +64,7 @@ function parseObject(json: string): Readonly<Record<string, unknown>> {
   }
   throw new EngineError(
     "LOG_ENCODING",
-    `the text from ${JSON.stringify(json.slice(0, 40))} on is not one JSON object; expected receipts as \`cairn log add\` prints them`,
+    `the text from ${JSON.stringify(json.slice(0, 40))} on is not one JSON object; expected receipts as \`cairn log add FILE\` prints them`,
   );
 }
 
