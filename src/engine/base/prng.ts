@@ -43,9 +43,24 @@ export function pickRandom<T>(state: Prng, list: readonly T[]): T {
   return list[nextBelow(state, list.length)] as T;
 }
 
-/** `length` random bytes. */
+/**
+ * `length` random bytes: the low byte of each `nextU32`. The step is repeated here on local variables,
+ * because the simulator draws whole objects, and calls took a third of a slow seed's time.
+ */
 export function nextBytes(state: Prng, length: number): Uint8Array {
   const bytes = new Uint8Array(length);
-  for (let i = 0; i < length; i++) bytes[i] = nextU32(state) & 0xff;
+  let [a, b, c, d] = [state.a | 0, state.b | 0, state.c | 0, state.d | 0];
+  for (let i = 0; i < length; i++) {
+    const scaled = Math.imul(b, 5);
+    bytes[i] = Math.imul((scaled << 7) | (scaled >>> 25), 9);
+    const t = b << 9;
+    c ^= a;
+    d ^= b;
+    b ^= c;
+    a ^= d;
+    c ^= t;
+    d = (d << 11) | (d >>> 21);
+  }
+  [state.a, state.b, state.c, state.d] = [a, b, c, d >>> 0];
   return bytes;
 }

@@ -87,9 +87,10 @@ export function metricSum(
   name: MetricName | `${MetricName}_${"sum" | "count"}`,
   label?: string,
 ): number | null {
+  const [bare, labelled] = [`${name} `, `${name}{`];
   const values = text
     .split("\n")
-    .filter((line) => line.startsWith(`${name} `) || line.startsWith(`${name}{`))
+    .filter((line) => line.startsWith(bare) || line.startsWith(labelled))
     .filter((line) => label === undefined || line.includes(`="${label}`))
     .map((line) => Number.parseFloat(line.slice(line.lastIndexOf(" "))))
     .filter(Number.isFinite);
