@@ -10,6 +10,7 @@
  *
  * Tests of real nodes wait much of the time. The checks and the files that call `onlyComputes` run beside them at a
  * low priority, and use the time that is left over. Once the others have ended, the rest run at the usual priority.
+ * If they end first, the shortest of the other files take that time.
  */
 import { readFileSync } from "node:fs";
 import { availableParallelism } from "node:os";
@@ -94,7 +95,9 @@ const waitingHow: How = { prefix: [], env: values.tier === "campaign" ? {} : SHO
 await work(alone.map(fileJob), 0, waitingHow);
 await Promise.all(
   Array.from({ length: WORKER_COUNT }, (_, at) => [
-    work(lowJobs, WORKER_COUNT + at, lowHow),
+    work(lowJobs, WORKER_COUNT + at, lowHow).then(() =>
+      work(mayHelp(at) ? waitingJobs : [], WORKER_COUNT + at, waitingHow, "shortest"),
+    ),
     work(waitingJobs, at, waitingHow).then(() => work(lowJobs, at, computingHow)),
   ]).flat(),
 );
@@ -114,12 +117,23 @@ if (failures.length > 0) process.stderr.write(`\nWhat failed:\n\n${failures.join
 process.exitCode = total.failed > 0 || (values["forbid-skips"] && total.skipped > 0) ? 1 : 0;
 process.stdout.write(`${total.passed} passed, ${total.failed} failed${skips}\n`);
 
+/** Every second worker of low priority helps with the other files, but not beside a campaign's drills. */
+function mayHelp(worker: number): boolean {
+  return worker % 2 === 0 && values.tier !== "campaign";
+}
+
 /** Each worker draws ports from a range of its own, so none takes those of a cluster that is down. */
-async function work(jobs: Job[], worker: number, how: How): Promise<void> {
+async function work(
+  jobs: Job[],
+  worker: number,
+  how: How,
+  order: "longest" | "shortest" = "longest",
+): Promise<void> {
   const size = Math.floor((PORTS.end - PORTS.first) / (2 * WORKER_COUNT));
   const first = PORTS.first + worker * size;
   const env = { ...how.env, CAIRN_TIER: values.tier, CAIRN_PORTS: `${first}-${first + size - 1}` };
-  for (let job = jobs.shift(); job !== undefined; job = jobs.shift()) await job({ ...how, env });
+  const next = (): Job | undefined => (order === "longest" ? jobs.shift() : jobs.pop());
+  for (let job = next(); job !== undefined; job = next()) await job({ ...how, env });
 }
 
 function fileJob(file: string): Job {
