@@ -2,7 +2,7 @@
  * Wrong input on real processes of the compiled binary: each is refused with its code and exit status, and changes
  * nothing. What is held elsewhere: entries over 65,535 bytes and a closed stdin of `log add` (cmd/log.long.test.ts), of `up`
  * (node/commands.long.test.ts); the HTTP side of both (node/log-http.test.ts); damaged tiles and rows on disk (cmd/log.long.test.ts,
- * cmd/store.test.ts); a failed fsync of a node (node/up.ci.test.ts); the words of every option (cmd/parse.test.ts).
+ * cmd/store.test.ts); a failed fsync of a node (node/up.ci.test.ts); the words of every option (cmd/parse.long.test.ts).
  */
 
 import { afterAll, beforeAll, describe, expect, setDefaultTimeout, test } from "bun:test";

@@ -1,6 +1,6 @@
 /**
  * The commands of the program that a simulated world takes, and the verb that does the work of each.
- * `commands.ts` applies this table, and `test/repl/commands.test.ts` compares it with the registry.
+ * `commands.ts` applies this table, and `test/repl/commands.long.test.ts` compares it with the registry.
  */
 import { EngineError } from "../../base/errors.ts";
 import type { VerbService } from "./verb-info.ts";
