@@ -30,6 +30,7 @@ const roles = list(openEnum<"primary" | "secondary" | "storage" | "frontend">())
 const merge = {
   currentSize: orNull(uint),
   signedSize: orNull(uint),
+  readCount: sinceRelease(7, uint),
   positions: byName(uint),
   latch: orNull({ code: text, detail: text }),
   k: uint,

@@ -6,6 +6,7 @@ import {
   LogFailover,
   PRIMARY_DOWN_MS,
   PROMOTE_STAGGER_MS,
+  progressPoint,
   SIGNING_STALL_MS,
 } from "../../../src/engine/log/merge/promotion/failover.ts";
 
@@ -92,5 +93,47 @@ test("a primary gets more time on slow disks, and after another that signed noth
   expect(stuckAt(() => ({ flushMs: 1_000 }))).toBe(SIGNING_STALL_MS + 30_000);
   expect(stuckAt((monotonicMs) => ({ epoch: monotonicMs < 5_000 ? 1 : 2 }))).toBe(
     5_000 + 2 * SIGNING_STALL_MS,
+  );
+});
+
+/** The first moment within five minutes at which b takes over from a primary with this status, or null. */
+function deposedAt(reportAt: (monotonicMs: number) => object): number | null {
+  const failover = new LogFailover();
+  const roles = { self: "b", primary: "a", epoch: 1, secondaries: ["b", "c"], backupquorum: 1 };
+  const sample = {
+    hasQuorum: true,
+    hasWaiting: true,
+    signedSize: 7,
+    flushMs: 0,
+    isDown: () => false,
+  };
+  for (let monotonicMs = 0; monotonicMs < 300_000; monotonicMs += 100) {
+    const isOverdue = failover.isStuck(roles, { ...sample, monotonicMs });
+    if (!isOverdue && !failover.needsBaseline(monotonicMs)) continue;
+    const report = {
+      currentSize: 7,
+      size: 7,
+      readCount: 0,
+      storedSize: 7,
+      ...reportAt(monotonicMs),
+    };
+    if (!failover.hasMovedTo(progressPoint(report, 7, report.storedSize)) && isOverdue)
+      return monotonicMs;
+  }
+  return null;
+}
+
+test("a primary keeps its role while the step that its next signature needs advances", () => {
+  expect(deposedAt(() => ({}))).toBe(SIGNING_STALL_MS);
+  expect(deposedAt((ms) => ({ readCount: ms }))).toBeNull();
+  expect(deposedAt((ms) => ({ currentSize: 1e9, storedSize: ms }))).toBeNull();
+  expect(deposedAt((ms) => ({ readCount: Math.min(ms, 30_000) }))).toBe(3 * SIGNING_STALL_MS);
+});
+
+test("new entries do not hide a backup or a signer that hangs", () => {
+  const growing = (ms) => ({ readCount: ms, currentSize: 8 + ms });
+  expect(deposedAt(growing)).toBe(SIGNING_STALL_MS);
+  expect(deposedAt((ms) => ({ ...growing(ms), size: 8 + ms, storedSize: ms }))).toBe(
+    SIGNING_STALL_MS,
   );
 });

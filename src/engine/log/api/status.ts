@@ -39,6 +39,8 @@ export type LogStatus = {
 export type MergeStatus = {
   readonly currentSize: number | null;
   readonly signedSize: number | null;
+  /** How many listed entries the queue handler has passed, repeats included. It shows progress without a new size. */
+  readonly readCount: number;
   /** Each secondary's verified size. A missing or unreadable file is 0, as `dist` counts it. */
   readonly positions: Readonly<Record<string, number>>;
   readonly latch: { readonly code: string; readonly detail: string } | null;
@@ -129,6 +131,10 @@ function mergeStatus(snap: Snapshot, config: MergeConfig): MergeStatus {
   return {
     currentSize: current.kind === "ok" ? current.value.size : null,
     signedSize: sth.kind === "ok" ? sth.value.size : null,
+    readCount: config.storages.reduce(
+      (sum, storage) => sum + (readCursor(snap, config.log, storage)?.seq ?? 0),
+      0,
+    ),
     positions: Object.fromEntries(
       config.secondaries.map((secondary) => [secondary, position(secondary)]),
     ),

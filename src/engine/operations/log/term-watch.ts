@@ -3,7 +3,7 @@
  * follows each new term, runs the promote step on request, and with `failover = "auto"` starts that
  * step itself. Only the log's part of the daemon restarts; the other services do not notice.
  */
-import { EngineError, errorCodeOf } from "../../base/errors.ts";
+import { EngineError, errorCodeOf, unlessDamaged } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { shellQuote } from "../../base/text.ts";
 import { sleep } from "../../host/host.ts";
@@ -12,7 +12,7 @@ import type { PromoteRequest, PromoteResult } from "../../log/api/promote.ts";
 import type { StepResult } from "../../log/merge/config.ts";
 import { readLatch } from "../../log/merge/files.ts";
 import { isLogUpgradeDue } from "../../log/merge/log-format.ts";
-import { LogFailover } from "../../log/merge/promotion/failover.ts";
+import { LogFailover, progressPoint } from "../../log/merge/promotion/failover.ts";
 import { whyNotPromotable } from "../../log/merge/promotion/promote.ts";
 import { hasUnsignedEntries } from "../../log/merge/promotion/waiting.ts";
 import { mergeRows } from "../../log/merge/records.ts";
@@ -212,27 +212,30 @@ export class TermWatch {
       monotonicMs,
     };
     const isDue = this.failover.isDue(config, sample);
-    if (!(isDue || this.failover.isStuck(config, sample)) || this.isPromoting || !key.isHeld())
-      return;
-    background(
-      "failover",
-      isDue ? this.takeOver("log primary is down; taking over") : this.replaceStuck(signedSize),
-    );
+    const isOverdue = !isDue && this.failover.isStuck(config, sample);
+    if (this.isPromoting || !key.isHeld()) return;
+    if (isDue) background("failover", this.takeOver("log primary is down; taking over"));
+    else if (isOverdue || this.failover.needsBaseline(monotonicMs))
+      background("failover", this.watchPrimary(signedSize, isOverdue));
   }
 
   /**
-   * Takes over from a primary that responds but signs nothing. Does not if the primary halted on
-   * purpose, is run by hand, or has signed more than this node knows.
+   * Notes the progress of a primary that responds but signs nothing, and takes over once it is overdue.
+   * Does not if the primary advances, halted on purpose, is run by hand, or has signed more than this
+   * node knows.
    */
-  private *replaceStuck(signedSize: number): Task {
+  private *watchPrimary(signedSize: number, isOverdue: boolean): Task {
     const { deps } = this;
-    const { primary, epoch } = deps.config();
+    const { log, primary, epoch } = deps.config();
     const node = deps.members().find(({ id }) => id === primary);
     const status = node && (yield* attempt(deps.admin(node, "GET /status", STATUS_MS)));
     if (status === undefined || status instanceof EngineError || status.runsMerge !== true) return;
     const merge = status.log?.merge;
     if (merge?.latch !== null || (merge.signedSize ?? 0) > signedSize) return;
-    if (deps.config().epoch === epoch)
+    if (deps.config().epoch !== epoch || deps.scrubber.isClosed) return;
+    const copy = deps.read((snap) => unlessDamaged(() => mergeRows.copy(snap, log)));
+    const point = progressPoint(merge, signedSize, copy?.storedSize ?? 0);
+    if (!this.failover.hasMovedTo(point) && isOverdue)
       yield* this.takeOver("log primary signs nothing; taking over");
   }
 

@@ -30,6 +30,24 @@ export type FailoverSample = {
   isDown(member: NodeId): boolean;
 };
 
+/** The part of the primary's status that shows how far its steps are. */
+type MergeReport = {
+  readonly currentSize: number | null;
+  readonly size: number;
+  readonly readCount?: number | undefined;
+};
+
+/**
+ * A point that moves while the primary works towards its next signature. Only the last step that has
+ * work counts, so new entries do not hide a step that hangs. `storedSize` is this node's copy.
+ */
+export function progressPoint(merge: MergeReport, signedSize: number, storedSize: number): string {
+  if (merge.size > signedSize) return "dist";
+  return (merge.currentSize ?? 0) > signedSize
+    ? `backup ${storedSize}`
+    : `queue ${merge.readCount}`;
+}
+
 type Roles = Pick<MergeConfig, "self" | "primary" | "epoch" | "secondaries" | "backupquorum">;
 
 export class LogFailover {
@@ -45,6 +63,8 @@ export class LogFailover {
     readonly epoch: number;
     readonly firstEpoch: number;
     readonly size: number;
+    /** The primary's last `progressPoint`. It is absent until it is asked for, and null until it is known. */
+    point?: string | null;
   } | null = null;
   private restsUntilMs = 0;
 
@@ -89,6 +109,23 @@ export class LogFailover {
       return false;
     this.waiting = { ...this.waiting, monotonicMs };
     return true;
+  }
+
+  /** Whether to ask for the primary's progress, as a baseline for the timeout's end. True once for each wait. */
+  needsBaseline(monotonicMs: number): boolean {
+    const { waiting } = this;
+    if (waiting === null || waiting.point !== undefined) return false;
+    if (monotonicMs < waiting.monotonicMs + SIGNING_STALL_MS / 2) return false;
+    waiting.point = null;
+    return true;
+  }
+
+  /** Records the primary's `progressPoint`, and returns whether it has moved during this wait. */
+  hasMovedTo(point: string): boolean {
+    if (this.waiting === null) return true; // no entry waits any longer
+    const before = this.waiting.point ?? point;
+    this.waiting.point = point;
+    return before !== point;
   }
 
   /** Whether this node may take over now: it could sign, and the secondaries before it have had their chance. */
