@@ -86,6 +86,12 @@ function appendOps(
   const tiles = growTreeOps(snap, log, edge, hashes);
   const { size } = tiles.edge;
   const last = { index: size - 1, hash: hashes.subarray(hashes.length - 32) };
+  const lines = (): FileChange => ({
+    change: "append",
+    file: orderFilePath(config),
+    at: start * ORDER_LINE_BYTES,
+    bytes: orderLines(start, hashes),
+  });
   return {
     ops: [
       ...putLeafHashOps(snap, log, start, hashes),
@@ -95,12 +101,7 @@ function appendOps(
       putEdge(log, tiles.edge),
     ],
     files: [
-      {
-        change: "append",
-        file: orderFilePath(config),
-        at: start * ORDER_LINE_BYTES,
-        bytes: orderLines(start, hashes),
-      },
+      ...(state.orderFile === "postponed" ? [] : [lines()]),
       currentSizeFile(config, { epoch, size, last, root: edgeRoot(tiles.edge), timeMs }),
     ],
     size,
@@ -157,7 +158,7 @@ function moveCursors(
     const held =
       slices.length === 0
         ? stillHeld(state, batch, source, at, effects)
-        : heldOfDisk(state, batch, source, at, effects);
+        : heldOfNumbering(state, batch, source, at, effects);
     const isChanged = held.seqs.length !== (source.cursor?.held.seqs.length ?? 0);
     if (source.blocked || (slices.length === 0 && !isChanged)) return;
     let { born, generation, offset, seq } = source.cursor ?? {
@@ -247,10 +248,10 @@ function isGivenUp(
 }
 
 /**
- * Returns the entries still held for a retry, or none if the storage node has a new disk, since their
- * numbers belong to the lost disk. Any other node that has such an entry has listed it too.
+ * Returns the entries still held for a retry, or none if the storage node has started again, since
+ * their numbers no longer hold. Every node that still has such an entry's receipt lists it.
  */
-function heldOfDisk(
+function heldOfNumbering(
   state: QueueState,
   batch: QueueBatch,
   source: QueueSource,
@@ -260,7 +261,7 @@ function heldOfDisk(
   const held = stillHeld(state, batch, source, at, effects);
   if (source.cursor === null || source.cursor.born === source.born || held.seqs.length === 0)
     return held;
-  const text = `${source.storage}: ${held.seqs.length} entries went with the disk it lost, the first ${toHex(held.hashes[0] as Uint8Array)}`;
+  const text = `${source.storage}: ${held.seqs.length} held entries are forgotten unless it lists them again after its restart, the first ${toHex(held.hashes[0] as Uint8Array)}`;
   state.notes.push(text);
   effects.push(markEffect("queue.given-up", text));
   return { seqs: [], hashes: [] };

@@ -45,6 +45,7 @@ export const initialQueue = (
   pulling: null,
   writing: null,
   gets: new Map(),
+  orderFile: "whole",
   hasRequestedHeld: false,
   monotonicMs: 0,
   lastRequestId: 0,
@@ -153,18 +154,33 @@ function recover(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
   }
   const recovery = recoverFiles(snap, state.config, timeMs);
   if (recovery.kind === "failed") return [end(state, recovery)];
-  if (recovery.files.length > 0) {
+  const { order, current } = recovery;
+  // A new primary lacks all of `logorder`, which no step reads. So a run with other work adds one part.
+  if (
+    order !== null &&
+    state.orderFile === "filling" &&
+    (current !== null || hasLines(state, snap))
+  ) {
+    state.orderFile = "postponed";
+    state.notes.push(`${order.why}; later runs complete it`);
+  }
+  const repair = state.orderFile === "postponed" ? current : (order ?? current);
+  if (repair !== null) {
+    if (repair === order) state.orderFile = "filling";
     state.changed = true;
     state.writing = { ticket: ++state.lastTicket, table: null, size: state.size };
     return [
-      markEffect("queue.recovered", recovery.why),
-      { kind: "write", ticket: state.lastTicket, db: "log", batch: [], files: recovery.files },
+      markEffect("queue.recovered", repair.why),
+      { kind: "write", ticket: state.lastTicket, db: "log", batch: [], files: [repair.file()] },
     ];
   }
   setQueuePhase(state, "reading");
   state.sources.push(...openQueueFiles(snap, state.config, state.notes));
   return advance(state, snap, timeMs);
 }
+
+const hasLines = ({ config }: QueueState, snap: Snapshot): boolean =>
+  openQueueFiles(snap, config, []).some(({ offset, limit }) => offset < limit);
 
 type Message = Extract<Event<never, Answer>, { kind: "message" }>;
 

@@ -21,18 +21,18 @@ import { QUEUE_BATCH_COUNT_MAX } from "./read.ts";
 import type { QueueFailure } from "./state.ts";
 
 /** Lines appended by one write while `logorder` is completed. */
-const REBUILD_COUNT = 8_192;
+const REBUILD_COUNT = QUEUE_BATCH_COUNT_MAX;
 /**
  * One batch's append may be torn anywhere, so all of its lines may be invalid. The line before them
  * is checked too.
  */
 const TORN_COUNT_MAX = QUEUE_BATCH_COUNT_MAX + 1;
 
+/** The next write that a file needs. Recovery runs again once it is stored, until nothing is left to do. */
+type FileRepair = { readonly file: () => FileChange; readonly why: string };
+
 export type QueueRecovery =
-  /**
-   * `files` is the next write. Recovery runs again once it is stored, until nothing is left to do.
-   */
-  | { readonly kind: "ok"; readonly files: readonly FileChange[]; readonly why: string }
+  | { readonly kind: "ok"; readonly order: FileRepair | null; readonly current: FileRepair | null }
   | ({ readonly kind: "failed" } & QueueFailure);
 
 const foreign = (detail: string): QueueRecovery => ({
@@ -55,19 +55,20 @@ export function recoverFiles(snap: Snapshot, config: MergeConfig, timeMs: number
   if (wrong !== null) return wrong;
   const lines = goodLines(snap, config, edge.size, reader);
   if (typeof lines !== "number") return lines;
-  if (lines < edge.size || countOrderLines(snap, config).torn > 0)
-    return {
-      kind: "ok",
-      files: [orderAppend(config, reader, lines, edge.size)],
-      why: `logorder had ${lines} whole lines of ${edge.size}`,
-    };
+  const order =
+    lines < edge.size || countOrderLines(snap, config).torn > 0
+      ? {
+          file: (): FileChange => orderAppend(config, reader, lines, edge.size),
+          why: `logorder had ${lines} whole lines of ${edge.size}`,
+        }
+      : null;
   if (found.kind === "ok" && found.value.size === edge.size && found.value.epoch === config.epoch)
-    return { kind: "ok", files: [], why: "" };
+    return { kind: "ok", order, current: null };
   const why =
     found.kind === "ok"
       ? `currentsize was ${found.value.size} of epoch ${found.value.epoch}`
       : found.why;
-  return { kind: "ok", files: [currentSizeFile(config, current)], why };
+  return { kind: "ok", order, current: { file: () => currentSizeFile(config, current), why } };
 }
 
 /** Computes what the `currentsize` file should contain for the log in this snapshot. */

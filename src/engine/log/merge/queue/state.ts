@@ -28,7 +28,7 @@ export type QueueSource = {
   readonly storage: NodeId;
   /** The committed cursor, if any. Invariant: earlier lines are sequenced, duplicates, or held. */
   cursor: QueueCursor | null;
-  /** The storage node's disk ID. With the next three fields, it forms the read position in the queue file. */
+  /** The ID of the storage node's numbering. With the next three fields, it forms the read position in the queue file. */
   readonly born: string;
   readonly generation: number;
   offset: number;
@@ -141,6 +141,8 @@ export type QueueState = {
    * storage node confirms again that it lacks them.
    */
   readonly givenUp: ReadonlySet<string>;
+  /** Whether this run has added missing lines to `logorder`, and whether it leaves the rest to a later run. */
+  orderFile: "whole" | "filling" | "postponed";
   /** Whether this run has already retried the entries that no node could serve earlier. */
   hasRequestedHeld: boolean;
   /** The time of the current event. */
