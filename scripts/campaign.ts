@@ -161,6 +161,12 @@ const campaigns: readonly Campaign[] = [
     run: ([seeds]) => runSeeds("founding", seeds ?? "1000"),
   },
   {
+    name: "receipt-seeds",
+    description:
+      "1000 seeds of the log's adds among operators' actions and accidents (or: receipt-seeds N|A..B)",
+    run: ([seeds]) => runSeeds("receipt", seeds ?? "1000"),
+  },
+  {
     name: "slow-seeds",
     description: "1000 seeds in which a slow or stuck part stays (or: slow-seeds N|A..B)",
     run: ([seeds]) => runSeeds("slow", seeds ?? "1000"),

@@ -8,6 +8,7 @@ import { captureMutants } from "./table/capture.ts";
 import { consoleMutants } from "./table/console.ts";
 import { diskMutants } from "./table/disks.ts";
 import { drainMutants } from "./table/drain.ts";
+import { entryCopyMutants } from "./table/entry-copies.ts";
 import { foundingMutants } from "./table/founding.ts";
 import { guardMutants } from "./table/guards.ts";
 import { healthMutants } from "./table/health.ts";
@@ -41,6 +42,7 @@ import { zoneMutants } from "./table/zones.ts";
 export const mutants: readonly Mutant[] = [
   ...mergeMutants,
   ...bundleMutants,
+  ...entryCopyMutants,
   ...witnessMutants,
   ...paxosMutants,
   ...foundingMutants,

@@ -26,6 +26,7 @@ test("`node recover` reports the missing entries, and with --rewind-log the log 
   await add(a, "everywhere");
   await mustRun("merge", "run", "--sequential", "--rounds", "1");
   await add(a, "not on c");
+  await add(b, "in the storage role of c");
   await mustRun("merge", "fetch");
   await mustRun("merge", "backup", "--secondary", "b");
   // As a frontend, c would be sent the entry before the head. So it is not one for this run.
@@ -33,7 +34,7 @@ test("`node recover` reports the missing entries, and with --rewind-log the log 
   const text = await config.text();
   await config.write(text.replace(/(name = "c".*?roles = \[[^\]]*?), "frontend"/s, "$1"));
   await mustRun("merge", "dist");
-  expect([await sizeAt(a), await sizeAt(c)]).toEqual([2, 1]);
+  expect([await sizeAt(a), await sizeAt(c)]).toEqual([3, 1]);
   const last = (await statusOf(a))?.paxos.last ?? 0;
   await eventually(
     () => statusOf(c),
@@ -46,10 +47,10 @@ test("`node recover` reports the missing entries, and with --rewind-log the log 
 
   const plan = await bench.run("node", "recover", c.dir);
   expect(plan.stderr).toMatch(
-    /2 entries are signed, and c lacks some.*--rewind-log, to go on from size 1/s,
+    /3 entries are signed, and c lacks some.*--rewind-log, to go on from size 1/s,
   );
   expect(await mustRun("node", "recover", c.dir, "--rewind-log", "--yes")).toContain(
-    "from 2 signed entries to 1",
+    "from 3 signed entries to 1",
   );
   mkdirSync(a.dir, { mode: 0o700 });
   renameSync(join(bench.folder, "log.key"), join(a.dir, "log.key"));
@@ -68,7 +69,9 @@ test("`node recover` reports the missing entries, and with --rewind-log the log 
     ({ status }) => status === 200,
     60_000,
   );
+  // c was told that this entry is signed, which the rewind made untrue.
+  expect(await mustRun("log", "tail", "--text", "--cluster", c.dir)).toContain("storage role of c");
   expect(await mustRun("log", "verify", c.log, "--vkey", ready.log.vkey, "--json")).toMatch(
-    /"size":[23]/,
+    /"size":3/,
   );
 }, 240_000);

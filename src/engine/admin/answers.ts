@@ -320,10 +320,19 @@ export const clusterRolesSchema = {
   storagequorum: uint,
   /** Why the members' roles cannot be changed now, or null. */
   obstacle: orNull(text),
-  /** The log entries that this node has accepted, and how many of them are signed. Null if unreadable. */
-  entries: orNull({ stored: uint, signed: uint }),
+  /**
+   * The log entries that this node has accepted, and how many of them are signed. Null if unreadable.
+   * `spares` counts the large adds that it keeps for others, and `isClosed` says that it takes no more.
+   */
+  entries: orNull({
+    stored: uint,
+    signed: uint,
+    spares: sinceRelease(7, uint),
+    isClosed: sinceRelease(7, flag),
+  }),
 };
 export type ClusterRoles = ReceivedJson<typeof clusterRolesSchema>;
+export type SentRoles = SentJson<typeof clusterRolesSchema>;
 export type MemberRoles = ClusterRoles["members"][number];
 
 export const scrubResult = {

@@ -8,11 +8,12 @@
 
 import { concatBytes, equalBytes, u64be, utf8 } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";
-import { EngineError } from "../base/errors.ts";
+import { EngineError, unlessDamaged } from "../base/errors.ts";
 import type { Hash, NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
 import { revisionJumpOps } from "../kv/schema.ts";
 import type { MergeConfig } from "../log/merge/config.ts";
+import { unsettleOps } from "../log/merge/storage/numbering.ts";
 import {
   anyMemberOf,
   type ClusterMap,
@@ -83,8 +84,10 @@ export type PlannedRecovery = {
   readonly isFromClock: boolean;
   /** Set if the log has signed entries that the survivor lacks. */
   readonly logGap: LogGap | null;
-  /** All writes of the recovery, as one commit to the `replicated` database. */
+  /** The recovery itself, as one commit to the `replicated` database. */
   readonly batch: readonly Op[];
+  /** A commit to the `log` database that comes first. By itself, it only makes entries be listed again. */
+  readonly logBatch: readonly Op[];
   /** The first version that this member decides alone. */
   readonly version: number;
 };
@@ -131,6 +134,8 @@ export function planRecovery(
   const batch = overlayOps(draft.layer);
   const version = versionRangeOf(draft.rows).last;
   const plan = { id, last, accepted: entries.map((each) => each.version), leaving };
+  // Only other members can have decided a checkpoint that this node does not know.
+  const logBatch = leaving.length === 0 ? [] : unlessDamaged(() => unsettleOps(snap, node.merge));
   return {
     plan,
     voters: stored.members.filter((each) => each !== self),
@@ -139,6 +144,7 @@ export function planRecovery(
     isFromClock,
     logGap,
     batch,
+    logBatch: logBatch ?? [],
     version,
   };
 }

@@ -42,10 +42,7 @@ const logId = fixed(8);
 const name = text(32);
 const bundle = bytes(BUNDLE_BYTES_MAX + 65_537);
 const scope = { log: logId, epoch: u53 };
-/**
- * Names the disk that a storage node's sequence numbers belong to. They mean nothing on another
- * disk.
- */
+/** The ID under which a storage node's sequence numbers hold. They mean nothing under another one. */
 const born = text(64);
 const pair = struct({ number: u32, k: u32, secondaries: list(name, 64) });
 const sizeAndRoot = { size: u53, root: hash };

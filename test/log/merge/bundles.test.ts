@@ -166,8 +166,10 @@ test("an old bundle that another node has supplied is not sent again", () => {
 test("signed entries are listed one by one", () => {
   const cluster = fetched();
   cluster.add(A, ...range(0, 100));
-  settle(cluster, 100);
-  cluster.fetchAll();
+  const [a, fetcher] = [cluster.storage(A), cluster.fetcher(A)];
+  const [{ body, requestId }] = fetcher.takeSent();
+  fetcher.message(A, requestId, { ...a.answers.get(a.request(P, body)), oldestPendingSeq: 100 });
+  cluster.finish(fetcher);
   expect(linesOf(cluster)).toHaveLength(100);
 });
 

@@ -428,13 +428,14 @@ describe("what can go wrong", () => {
     for (const total of [0, 3, 50, 51, 200]) {
       const disk = diskWith(filled(50));
       const bench = fetcher(disk);
-      expect(finish(bench, total, undefined, "a.2").notes[0]).toContain("another disk");
+      const hasFewer = total < 50;
+      expect(finish(bench, total, undefined, "a.2").notes).toHaveLength(hasFewer ? 1 : 0);
       expect(fileText(disk)).toStartWith(
         `{"format":1,"log":"example.org/log","storage":"a","born":"a.2","generation":2,"firstSeq":0}\n`,
       );
       expect([linesIn(disk), bench.marks]).toEqual([
         whole(0, total),
-        ["fetch.other-disk", "fetch.new-queue"],
+        ["fetch.other-disk", ...(hasFewer ? ["fetch.regressed"] : []), "fetch.new-queue"],
       ]);
       expect(finish(fetcher(disk), total + 1, undefined, "a.2")).toMatchObject({
         notes: [],

@@ -305,7 +305,7 @@ describe("listers", () => {
       result.notes.at(-1)?.endsWith(hex(1)[0] as string),
     ]).toEqual([true, true]);
     expect(readWatermarks(cluster.snap, cluster.config.log, 2)).toEqual([
-      { storage: "a", born: "a.2", seq: 2 },
+      { storage: "a", born: cluster.storage(A).state.born, seq: 2 },
     ]);
     checkLog(cluster);
   });
@@ -601,6 +601,27 @@ describe("recovery at the start", () => {
       expect(cluster.order()).toEqual(hex(...range(0, 31)));
       checkLog(cluster);
     }
+  });
+
+  test("a long missing logorder delays no new entry, and a run without other work completes it", () => {
+    const cluster = new QueueCluster("a");
+    const count = 3 * QUEUE_BATCH_COUNT_MAX + 1;
+    cluster.add(A, ...range(0, count));
+    while (cluster.storage(A).fire("form")) cluster.storage(A).storeAll();
+    cluster.round();
+    put(cluster, "logorder", null);
+    put(cluster, "currentsize", null);
+    const sizes = () => [
+      lines(cluster).length / 96,
+      readCurrentSize(cluster.snap, cluster.config).value.size,
+    ];
+    expect(cluster.round().notes).toHaveLength(1); // a note makes the loop run the step again
+    expect(sizes()).toEqual([QUEUE_BATCH_COUNT_MAX, count]);
+    cluster.add(A, count);
+    expect(cluster.round().counts.sequenced).toBe(1);
+    expect(sizes()).toEqual([2 * QUEUE_BATCH_COUNT_MAX, count + 1]);
+    expect(cluster.round().notes).toEqual([]);
+    checkLog(cluster);
   });
 
   test("a file that is ahead of LMDB or disagrees with it is foreign: the run exits and overwrites nothing", () => {

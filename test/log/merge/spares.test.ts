@@ -44,6 +44,7 @@ test("a spare is not listed, and goes once its entries are signed", () => {
   const { cluster, a, b } = added();
   expect(a.answers.get(1).kind).toBe("added");
   expect([sparesOn(b), b.state.storedSeq]).toEqual([1, 0]);
+  cluster.fetchAll();
   a.request(P, { kind: "storage.settle", ...scope, born: "a.1", settledSeq: 100 });
   a.storeAll();
   cluster.exchange(A);

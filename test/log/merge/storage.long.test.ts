@@ -4,7 +4,7 @@ import fc from "fast-check";
 import { fromUtf8 } from "../../../src/engine/base/bytes.ts";
 import { CLIENT, type NodeId } from "../../../src/engine/base/ids.ts";
 import { encodeBundle, entryCountOf } from "../../../src/engine/log/format/entry.ts";
-import { merkleRoot, nodeHash } from "../../../src/engine/log/format/merkle.ts";
+import { leafHashes, merkleRoot, nodeHash } from "../../../src/engine/log/format/merkle.ts";
 import { verifyNote } from "../../../src/engine/log/format/note.ts";
 import type { AddAnswer, MergeConfig } from "../../../src/engine/log/merge/config.ts";
 import { PUT_WAIT_MS } from "../../../src/engine/log/merge/storage/copies.ts";
@@ -19,7 +19,6 @@ import {
   ADD_BYTES_MAX,
   initialStorage,
   stepStorage,
-  storedEntryHashes,
 } from "../../../src/engine/log/merge/storage/storage.ts";
 import { applyFlush, type DiskImage, flipBit } from "../../../src/engine/sim/world/disk.ts";
 import { logKeys } from "../../../src/engine/store/keys.ts";
@@ -63,6 +62,22 @@ const codeOf = (bench: Bench, id: number): string | undefined => {
 function list(bench: Bench, fromSeq: number, limit = 8_192): AnswerOf<"storage.listed"> {
   const id = bench.request(P, { kind: "storage.list", ...scope, fromSeq, limit });
   return bench.answers.get(id) as AnswerOf<"storage.listed">;
+}
+function listAndSettle(bench: Bench, settledSeq: number): number {
+  return bench.request(P, {
+    kind: "storage.settle",
+    ...scope,
+    born: list(bench, 0).born,
+    settledSeq,
+  });
+}
+function storedHashes({ snap }: Bench): Set<string> {
+  const rows = snap.range(
+    "log",
+    logKeys.pending(scope.log, 0),
+    logKeys.pending(scope.log, 2 ** 48),
+  );
+  return new Set([...rows].flatMap(([, row]) => hexes(leafHashes(row))));
 }
 function get(bench: Bench, hashes: Uint8Array): AnswerOf<"storage.entries"> {
   return bench.answers.get(
@@ -214,14 +229,14 @@ describe("receipts", () => {
     expect(again).toBe(one!);
     expect(linesOf(bench, second)[0]).toBe(two!);
     expect(list(bench, 0).nextSeq).toBe(3);
-    bench.request(P, { kind: "storage.settle", ...scope, born: "a.1", settledSeq: 3 });
+    listAndSettle(bench, 3);
     bench.storeAll();
     for (let i = 0; i < 40; i++) {
       bench.fire("keep");
       bench.storeAll();
     }
     expect(get(bench, hashesOf(1)).absent).toEqual([0]);
-    expect(storedEntryHashes(bench.snap, scope.log).size).toBe(0);
+    expect(storedHashes(bench).size).toBe(0);
     const later = lone({}, disk);
     const third = add(later, 1);
     later.storeAll();
@@ -503,7 +518,7 @@ describe("listing and serving", () => {
     const bench = lone();
     add(bench, 1, 2);
     bench.storeAll();
-    bench.request(P, { kind: "storage.settle", ...scope, born: "a.1", settledSeq: 2 });
+    listAndSettle(bench, 2);
     bench.storeAll();
     bench.disk.image = flipBit(bench.disk.image, "log", logKeys.pending(scope.log, 0), 99);
     add(bench, 1);
@@ -519,14 +534,14 @@ describe("listing and serving", () => {
     bench.storeAll();
     bench.disk.image = flipBit(bench.disk.image, "log", logKeys.pending(scope.log, 0), 99);
     expect(get(bench, hashesOf(1)).absent).toEqual([0]);
-    bench.request(P, { kind: "storage.settle", ...scope, born: "a.1", settledSeq: 3 });
+    listAndSettle(bench, 3);
     bench.storeAll();
     const later = lone({}, bench.disk);
     const again = add(later, 3, 1);
     later.storeAll();
     expect(list(later, 3)).toMatchObject({ hashes: hashesOf(1), lastSeq: 4 });
     expect(linesOf(later, again)[1]).not.toBe(linesOf(bench, lost)[0] as string);
-    expect(list(later, 0).hashes).toEqual(hashesOf(1, 2, 3, 1)); // a queue file that begins anew
+    expect(list(later, 0).hashes).toEqual(hashesOf(1)); // a queue file that begins anew
   });
 
   test("only the primary of the promised epoch is served, only storage nodes may put", () => {
@@ -546,8 +561,7 @@ describe("settling and admission", () => {
     const bench = lone();
     add(bench, ...range(0, 10));
     bench.storeAll();
-    const settle = (settledSeq: number): number =>
-      bench.request(P, { kind: "storage.settle", ...scope, born: "a.1", settledSeq });
+    const settle = (settledSeq: number): number => listAndSettle(bench, settledSeq);
     expect(codeOf(bench, settle(11))).toBe("LOG_RANGE");
     const id = settle(6);
     expect(bench.answers.has(id)).toBe(false);
@@ -571,42 +585,28 @@ describe("settling and admission", () => {
     ]).toEqual([true, 0]);
   });
 
-  test("a disk keeps the name of the run that first wrote to it", () => {
-    const disk = newDisk();
-    expect(list(lone({}, disk), 0).born).toBe("a.1");
-    const bench = lone({ boot: "a.2" }, disk); // nothing was written yet
-    add(bench, 1);
-    bench.storeAll();
-    expect([list(bench, 0).born, list(lone({ boot: "a.3" }, disk), 0).born]).toEqual([
-      "a.2",
-      "a.2",
-    ]);
-  });
-
-  test("entries are removed in whole batches, storageKeepMs after they were settled, and listing starts after them", () => {
+  test("entries are removed in whole batches, storageKeepMs after they were settled, and listing starts after the settled ones", () => {
     const bench = lone({ storageKeepMs: 1_600 });
     add(bench, 1, 2);
     bench.storeAll();
     add(bench, 3, 4);
     bench.storeAll();
-    bench.request(P, { kind: "storage.settle", ...scope, born: "a.1", settledSeq: 3 });
+    listAndSettle(bench, 3);
     bench.storeAll();
     for (let i = 0; i < 15; i++) bench.fire("keep");
     bench.storeAll();
-    expect(storedEntryHashes(bench.snap, scope.log).size).toBe(4);
+    expect(storedHashes(bench).size).toBe(4);
     for (let i = 0; i < 2; i++) bench.fire("keep");
     bench.storeAll();
-    expect([...storedEntryHashes(bench.snap, scope.log)].sort()).toEqual(
-      hexes(hashesOf(3, 4)).sort(),
-    );
-    expect(hexes(list(bench, 0).hashes)).toEqual(hexes(hashesOf(3, 4)));
+    expect([...storedHashes(bench)].sort()).toEqual(hexes(hashesOf(3, 4)).sort());
+    expect(hexes(list(bench, 0).hashes)).toEqual(hexes(hashesOf(4)));
   });
 
   test("entries that could not be removed on a full disk are removed by the next attempt", () => {
     const bench = lone({ storageKeepMs: 1_600 });
     add(bench, 1, 2);
     bench.storeAll();
-    bench.request(P, { kind: "storage.settle", ...scope, born: "a.1", settledSeq: 2 });
+    listAndSettle(bench, 2);
     bench.storeAll();
     for (let i = 0; i < 15; i++) bench.fire("keep");
     bench.timeMs += 1_000;
@@ -616,7 +616,7 @@ describe("settling and admission", () => {
     expect(bench.writes.length).toBe(0); // and not at once, over and over
     bench.fire("space");
     bench.storeAll();
-    expect(storedEntryHashes(bench.snap, scope.log).size).toBe(0);
+    expect(storedHashes(bench).size).toBe(0);
   });
 
   test("a full disk refuses with its error code, keeps nothing of the batch, and accepts again once there is space", () => {
@@ -646,7 +646,7 @@ describe("settling and admission", () => {
     bench.storeAll();
     bench.timeMs += 30_001;
     expect(codeOf(bench, add(bench, 2))).toBe("LOG_BUSY");
-    bench.request(P, { kind: "storage.settle", ...scope, born: "a.1", settledSeq: 1 });
+    listAndSettle(bench, 1);
     bench.storeAll();
     const id = add(bench, 2);
     bench.storeAll();
@@ -813,7 +813,7 @@ describe("three storage nodes, any interleaving", () => {
                   expect(lines[i]).toBe(receipts.get(key) ?? lines[i]!);
                   receipts.set(key, lines[i]!);
                   const holders = disks.filter((_, at) =>
-                    storedEntryHashes(benches[at]!.snap, scope.log).has(hash),
+                    storedHashes(benches[at]!).has(hash),
                   ).length;
                   expect(holders).toBeGreaterThanOrEqual(storagequorum);
                 });

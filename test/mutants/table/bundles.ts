@@ -45,7 +45,7 @@ export const bundleMutants: readonly Mutant[] = [
   {
     name: "bundles.spare-kept-in-format-1",
     test: ["log/merge/spares", "still has format 1"],
-    edits: [['"storage.spare" && «hasBundleFormat(snap)»', "true"]],
+    edits: [["leave === null && «hasBundleFormat(snap)»", "true"]],
   },
   {
     name: "bundles.spare-not-salvaged",

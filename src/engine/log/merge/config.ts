@@ -23,7 +23,7 @@ export type MergeConfig = {
   readonly epoch: number;
   /**
    * The boot ID of the node's daemon, or null if none is running. The signer's rollback check is valid
-   * for one boot, and a storage role's disk ID comes from the boot that first wrote to the disk.
+   * for one boot, and so are the storage role's sequence numbers.
    */
   readonly boot: string | null;
   readonly primary: NodeId;

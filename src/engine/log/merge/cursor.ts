@@ -17,7 +17,7 @@ const STORAGE_COUNT_MAX = 64;
 
 export type UnservedEntries = { readonly seqs: readonly number[]; readonly hashes: Uint8Array };
 export type QueueCursor = {
-  /** The ID of the storage node's disk that `seq` and `held` refer to. */
+  /** The ID of the storage node's numbering that `seq` and `held` refer to. */
   readonly born: string;
   readonly generation: number;
   /** The byte offset reached in the queue file. Earlier lines are sequenced, duplicates, or listed in `held`. */
@@ -26,7 +26,7 @@ export type QueueCursor = {
   readonly seq: number;
   readonly held: UnservedEntries;
 };
-/** A watermark: every entry that this storage node's disk listed below `seq` has been sequenced. */
+/** A watermark: every entry that this storage node listed as `born` below `seq` has been sequenced. */
 export type Watermark = { readonly storage: string; readonly born: string; readonly seq: number };
 
 export const NO_UNSERVED: UnservedEntries = { seqs: [], hashes: new Uint8Array(0) };
@@ -63,7 +63,7 @@ export const cursorForFile = (
     : null;
 
 /**
- * The highest sequence number at which a queue file of this disk may start. A file that starts
+ * The highest sequence number at which a queue file with this ID may start. A file that starts
  * later was written for a log that has since been replaced by an older one or another node's, so
  * the entries that it skips may not be in the order.
  */

@@ -3,11 +3,13 @@
  * before the store, so each part is looked up when it is needed.
  */
 
-import type { ClusterRoles } from "../../admin/answers.ts";
 import { EngineError } from "../../base/errors.ts";
 import { taskOf } from "../../host/task.ts";
-import { readCounters } from "../../log/merge/storage/state.ts";
-import type { SettingsParts } from "../../operations/members/settings.ts";
+import {
+  type SettingsParts,
+  type StoredEntries,
+  storedEntriesOf,
+} from "../../operations/members/settings.ts";
 import { type LiveConfig, roleHoldersOf } from "../config/live-config.ts";
 import type { LogHost } from "../log/log-host.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -40,11 +42,10 @@ export const settingsPartsOf = (parts: MemberRouteDeps): SettingsParts => ({
   entries: () => entriesOf(parts),
 });
 
-function entriesOf({ disk, log, config }: MemberRouteDeps): ClusterRoles["entries"] {
+function entriesOf({ disk, log, config }: MemberRouteDeps): StoredEntries {
   if (disk === null || log === null || log.scrubber.isClosed) return null;
   return log.guard(() => {
     using snap = disk.snapshot();
-    const { nextSeq, settledSeq } = readCounters(snap, config.node.merge);
-    return { stored: nextSeq, signed: settledSeq };
+    return storedEntriesOf(snap, config.node.merge);
   });
 }

@@ -23,7 +23,7 @@ import { birthOf } from "../store/birth.ts";
 import { type Disk, openDisk } from "../store/disk.ts";
 
 export type Recovery = AsyncDisposable &
-  Omit<PlannedRecovery, "batch" | "version"> & {
+  Omit<PlannedRecovery, "batch" | "logBatch" | "version"> & {
     /** Writes the recovery into the store. Returns the first store version that this member decides alone. */
     run(): Promise<number>;
   };
@@ -78,10 +78,16 @@ function planned(
     founders: initialVoters(node),
     merge: node.merge,
   };
-  const { batch, version, ...findings } = planRecovery(survivor, snap, Date.now(), rewindsLog);
+  const { batch, logBatch, version, ...findings } = planRecovery(
+    survivor,
+    snap,
+    Date.now(),
+    rewindsLog,
+  );
   return {
     ...findings,
     async run() {
+      if (logBatch.length > 0) await disk.write({ db: "log", batch: logBatch });
       await disk.write({ db: "replicated", batch });
       unmarkBackup(node.dir);
       return version;

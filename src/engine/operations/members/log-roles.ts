@@ -126,15 +126,18 @@ export function* untilBackedUp(
   });
 }
 
-/** Waits until the entries that a storage node has taken are signed. It must take no new ones. */
+/** Waits until a storage node that is leaving has adopted its spares, and all its entries are signed. */
 export function* untilSigned(deps: NoPromptDeps, id: string): Task {
   const only = filterNodes(deps, (node) => node.id === id);
   let wanted: number | undefined;
   yield* until(deps, function* () {
     const layout = yield* fetchRoleLayout(only);
     if (layout?.entries == null) return `${id} cannot read its log`;
-    const { stored, signed } = layout.entries;
-    // Entries that arrive later are only copies of entries that another storage node has.
+    const { stored, signed, spares = 0, isClosed = true } = layout.entries;
+    if (!isClosed) return `${id} still takes log entries`;
+    if (spares > 0)
+      return `${id} keeps copies of large adds that are not signed yet, ${spares} in all`;
+    // Entries that arrive later are only copies, of which the lowered quorum has enough elsewhere.
     if (wanted === undefined || layout.storagequorum === 1) wanted = stored;
     return signed >= wanted
       ? null

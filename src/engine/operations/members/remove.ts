@@ -112,9 +112,10 @@ function* handOver(removal: RemovalPlan): Task {
   refuse(yield* moveChunks(others, removal));
   if (isRunning) {
     yield* insist(moveMirrors(others, id, removal.candidates));
+    if (member?.roles.includes("storage") === true) yield* insist(untilSigned(all, id));
+    // This comes second, since the member may be the only secondary that has verified those entries.
     if (layout !== null && member?.roles.includes("secondary") === true)
       yield* insist(untilBackedUp(all, removal.staying, layout.backupquorum));
-    if (member?.roles.includes("storage") === true) yield* insist(untilSigned(all, id));
   }
   const left = volumesOn(yield* fetchVolumes(others), id);
   if (!acceptsLoss) requireSpareMirrors(id, left);

@@ -4,12 +4,17 @@
  * against the newest map, and is committed only if that map is still the newest.
  */
 
-import type { ClusterRoles, MemberRoles } from "../../admin/answers.ts";
+import type { MemberRoles, SentRoles } from "../../admin/answers.ts";
 import type { AnswerTo, BodyOf } from "../../admin/table.ts";
+import type { Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { type NodeId, nodeId } from "../../base/ids.ts";
 import type { Task } from "../../host/task.ts";
 import { expectKind } from "../../kv/api/routes.ts";
+import type { MergeConfig } from "../../log/merge/config.ts";
+import { storageLeaveOf } from "../../log/merge/storage/leaving.ts";
+import { spareNumbers } from "../../log/merge/storage/spares.ts";
+import { readCounters } from "../../log/merge/storage/state.ts";
 import {
   allMembers,
   type ClusterMap,
@@ -29,10 +34,12 @@ import {
   type RoleHolder,
 } from "./roles.ts";
 
+export type StoredEntries = SentRoles["entries"];
+
 export type SettingsParts = Pick<NodeParts, "replica" | "ask" | "inS3"> & {
   /** Returns the log quorums and member roles in the node's current config. */
   config(): Quorums & { readonly members: readonly RoleHolder[] };
-  entries(): ClusterRoles["entries"];
+  entries(): StoredEntries;
 };
 
 /** Returns why this node must reject new log entries, or null. The merge does not fetch from former members. */
@@ -41,6 +48,17 @@ export function logAddRefusal(replica: ReplicaView, self: NodeId): string | null
   return settingsOf(replica.map(), self).refusesEntries
     ? `${self} is giving up the storage role`
     : null;
+}
+
+/** What a node's storage role holds, for `GET /members/roles`. */
+export function storedEntriesOf(snap: Snapshot, config: MergeConfig): StoredEntries {
+  const { nextSeq, settledSeq } = readCounters(snap, config);
+  return {
+    stored: nextSeq,
+    signed: settledSeq,
+    spares: spareNumbers(snap, config.log).length,
+    isClosed: storageLeaveOf(snap, config) !== null,
+  };
 }
 
 /** Reads the cluster map linearizably. */
@@ -70,10 +88,7 @@ export function* formatObstacle(
   return doubt && `every member must be known to run this release, but ${doubt}`;
 }
 
-export function* readMemberRoles(
-  parts: SettingsParts,
-  mayBeDown: string | null,
-): Task<ClusterRoles> {
+export function* readMemberRoles(parts: SettingsParts, mayBeDown: string | null): Task<SentRoles> {
   const map = yield* newestMap(parts);
   const config = parts.config();
   const { backupquorum, storagequorum } = config;

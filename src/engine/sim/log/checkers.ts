@@ -12,13 +12,9 @@ import { LogReader } from "../../log/format/reader.ts";
 import type { AddAnswer, TreeHead } from "../../log/merge/config.ts";
 import { readCurrentSize, readLatch, readPosition, readSth } from "../../log/merge/files.ts";
 import { mergeRows, readEdge } from "../../log/merge/records.ts";
-import { storedEntryHashes } from "../../log/merge/storage/storage.ts";
-import type { Quorums } from "../../operations/members/roles.ts";
 import type { RegisterRow } from "../../paxos/services/register.ts";
-import { logKeys } from "../../store/keys.ts";
-import { treeIterate } from "../../store/tree.ts";
-import { decodeStored } from "../../store/value.ts";
 import { type DiskImage, DiskSnapshot } from "../world/disk.ts";
+import { hexesOf, ReceiptCopies } from "./receipt-copies.ts";
 import { lastCosignedTree } from "./witnesses.ts";
 import type { MergeCluster } from "./world.ts";
 
@@ -30,8 +26,7 @@ export class MergeCheckers {
   private readonly log: LogId;
   private registerVersion: unknown = null;
   private readonly seen = new Map<NodeId, DiskImage>();
-  /** Cache of leaf hashes for each stored row of pending entries. */
-  private readonly held = new WeakMap<Uint8Array, ReadonlySet<string>>();
+  readonly copies: ReceiptCopies;
   /** Invariant I2: the only root that may be signed for each log size, across all nodes and the whole run. */
   private readonly roots = new Map<number, AttestedRoot>();
   /** The roots of the signed heads that the register accepted (final heads), by log size. */
@@ -49,11 +44,6 @@ export class MergeCheckers {
    * signed.
    */
   private readonly heldBefore = new Map<NodeId, number>();
-  /**
-   * Entries that a storage node held before its disk was lost. Receipts that relied on them were
-   * valid.
-   */
-  private readonly keptBefore = new Map<NodeId, ReadonlySet<string>>();
   /** Each node's disk before it was last wiped or restored. */
   private readonly replaced = new Map<NodeId, DiskImage>();
   /** The leaf hashes that the primary has sequenced, as far as they have been checked. */
@@ -73,6 +63,7 @@ export class MergeCheckers {
     cluster.onFollow = (id, before, epoch) => this.followed(id, before, epoch);
     cluster.onRebuild = (id) => this.diskReplaced(id);
     this.log = cluster.config(cluster.shape.primary).log;
+    this.copies = new ReceiptCopies(cluster, this.log);
   }
 
   /** The violated invariant, or null. */
@@ -112,14 +103,7 @@ export class MergeCheckers {
           mergeRows.copy(new DiskSnapshot(before, id), this.log).verifiedSize,
         ),
       );
-    if (before !== undefined)
-      this.keptBefore.set(
-        id,
-        new Set([
-          ...(this.keptBefore.get(id) ?? []),
-          ...storedEntryHashes(new DiskSnapshot(before, id), this.log),
-        ]),
-      );
+    this.copies.lose(id);
     if (this.cluster.shape.storages.includes(id) && this.cluster.shape.storagequorum === 1)
       this.excuse(id);
     this.seen.delete(id);
@@ -135,24 +119,18 @@ export class MergeCheckers {
    * promise that they survive it. Later receipts still count.
    */
   private excuse(id: NodeId): void {
-    const { shape, world } = this.cluster;
-    const others = shape.storages.filter((each) => each !== id);
+    const others = this.cluster.shape.storages.filter((each) => each !== id);
     for (const text of this.receipts)
-      if (
-        !this.everOrdered.has(text) &&
-        !others.some((each) => this.holds(each, world.node(each).disk, text))
-      )
+      if (!this.everOrdered.has(text) && !others.some((each) => this.copies.heldBy(each).has(text)))
         this.receipts.delete(text);
   }
 
-  /** I6, at the moment a receipt reaches a client: the entry is on `storagequorum` storage disks, or in the order. */
+  /** I6, at the moment a receipt reaches a client. A seed run also checks it after every event. */
   receiptIssued(answer: AddAnswer): string | null {
-    const { hashes } = answer;
-    for (let at = 0; at < hashes.length; at += 32) {
-      const hash = hashes.slice(at, at + 32);
-      this.receipts.add(toHex(hash));
-      const wrong = this.unkept(hash);
-      if (wrong !== null) return `I6 ${wrong}`;
+    for (const hash of hexesOf(answer.hashes)) {
+      this.receipts.add(hash);
+      const wrong = this.copies.promise(hash);
+      if (wrong !== null) return wrong;
     }
     return null;
   }
@@ -161,42 +139,6 @@ export class MergeCheckers {
   receiptMissing(): string | null {
     for (const hash of this.receipts) if (!this.ordered.has(hash)) return hash;
     return null;
-  }
-
-  /** The nodes that may count towards a quorum, and its smallest size, over all past and present roles. */
-  private quorum(role: "storages" | "secondaries", setting: keyof Quorums): [NodeId[], number] {
-    const all = [this.cluster.shape, ...this.cluster.pastRosters];
-    return [
-      [...new Set(all.flatMap((each) => each[role]))],
-      Math.min(...all.map((each) => each[setting])),
-    ];
-  }
-
-  private unkept(hash: Hash): string | null {
-    const { world } = this.cluster;
-    const [storages, storagequorum] = this.quorum("storages", "storagequorum");
-    const text = toHex(hash);
-    if (this.everOrdered.has(text)) return null;
-    const holders = storages.filter(
-      (id) =>
-        this.holds(id, world.node(id).disk, text) || this.keptBefore.get(id)?.has(text) === true,
-    );
-    if (holders.length >= storagequorum) return null;
-    return `receipt of ${text.slice(0, 12)}: on ${holders.join(", ") || "no disk"}, storagequorum is ${storagequorum}`;
-  }
-
-  private holds(id: NodeId, disk: DiskImage, text: string): boolean {
-    for (const keyOf of [logKeys.pending, logKeys.spare])
-      for (const [key, stored] of treeIterate(
-        disk.dbs.log,
-        keyOf(this.log, 0),
-        keyOf(this.log, Number.MAX_SAFE_INTEGER),
-      )) {
-        const hashes = this.held.get(stored) ?? hexesOf(leafHashes(decodeStored(id, key, stored)));
-        this.held.set(stored, hashes);
-        if (hashes.has(text)) return true;
-      }
-    return false;
   }
 
   private checkNode(id: NodeId, snap: DiskSnapshot, filesChanged: boolean): string | null {
@@ -348,29 +290,29 @@ export class MergeCheckers {
     if (wrong !== null) return wrong;
     if (head.size < this.finalMax) return `I3 signed ${head.size} after ${this.finalMax}`;
     const last = this.final.get(this.finalMax);
-    if (last !== undefined && this.finalMax > 0 && !this.signerExtends(id, head, last))
+    const order = this.signedOrder(id, head);
+    if (this.finalMax > 0 && (order === null || toHex(order.rootAt(this.finalMax)) !== last))
       return `I2 signed ${head.size} does not extend ${this.finalMax}`;
-    const [secondaries, backupquorum] = this.quorum("secondaries", "backupquorum");
+    const [secondaries, backupquorum] = this.cluster.quorumEver("secondaries", "backupquorum");
     const able = secondaries.filter((each) => each !== id && this.canProduce(each, head));
     if (able.length < backupquorum)
       return `I1 signed ${head.size}: only ${able.join(", ") || "nobody"} can produce it, backupquorum is ${backupquorum}`;
+    if (order !== null) this.copies.sign(order.orderHashes(Math.max(0, this.finalMax), head.size));
     this.final.set(head.size, toHex(head.root));
     this.finalMax = head.size;
     this.finalBy.set(head.epoch, head.size);
     return null;
   }
 
-  /** Whether `head` extends the last final head. The signer's disk may have been replaced since it sent `head`. */
-  private signerExtends(id: NodeId, head: TreeHead, lastRoot: string): boolean {
-    return [this.cluster.world.diskOf(id), this.replaced.get(id)].some((disk) => {
+  /** The order that a head was signed from, or null. The signer's disk may have been replaced since. */
+  private signedOrder(id: NodeId, head: TreeHead): LogReader | null {
+    for (const disk of [this.cluster.world.diskOf(id), this.replaced.get(id)]) {
       const snap = disk === undefined ? null : new DiskSnapshot(disk, id);
-      if (snap === null || readEdge(snap, this.log).size < head.size) return false;
+      if (snap === null || readEdge(snap, this.log).size < head.size) continue;
       const reader = new LogReader(snap, this.log);
-      return (
-        equalBytes(reader.rootAt(head.size), head.root) &&
-        toHex(reader.rootAt(this.finalMax)) === lastRoot
-      );
-    });
+      if (equalBytes(reader.rootAt(head.size), head.root)) return reader;
+    }
+    return null;
   }
 
   /** Whether the node can recompute the head from its stored entries alone. */
@@ -424,10 +366,4 @@ export class MergeCheckers {
     }
     return null;
   }
-}
-
-function hexesOf(hashes: Uint8Array): ReadonlySet<string> {
-  const texts = new Set<string>();
-  for (let at = 0; at < hashes.length; at += 32) texts.add(toHex(hashes.slice(at, at + 32)));
-  return texts;
 }

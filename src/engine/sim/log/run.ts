@@ -28,6 +28,7 @@ export class MergeRun {
   readonly cluster: MergeCluster;
   readonly checkers: MergeCheckers;
   private readonly adds: AddTracker;
+  /** Whether the primary's directory was put back, after which it may rightly refuse to sign. */
   private restored = false;
 
   /** Starts a cluster and makes its first head. */
@@ -37,7 +38,8 @@ export class MergeRun {
     this.adds = new AddTracker(this.checkers);
     this.cluster.startNodes();
     this.cluster.init();
-    this.cluster.world.addCheck(() => this.adds.check() ?? this.checkers.check());
+    const { adds, checkers } = this;
+    this.cluster.world.addCheck(() => checkers.check() ?? adds.check() ?? checkers.copies.check());
   }
 
   add(storage: NodeId, entries: readonly Uint8Array[]): void {
@@ -62,7 +64,7 @@ export class MergeRun {
   /** Restores a saved copy of a node's directory. */
   restore(id: NodeId, name: string): void {
     const { world } = this.cluster;
-    this.restored = true;
+    this.restored ||= this.cluster.isPrimary(id);
     this.checkers.doubtful = true;
     world.crashNode(id);
     this.checkers.diskReplaced(id);

@@ -93,6 +93,8 @@ class MergePart implements SeedPart {
   private readonly allowed: ReadonlySet<(typeof FAULTS)[number]>;
   private restored = false;
   private wiped = false;
+  /** The node whose directory may be put back: the primary in every second seed, and else any. */
+  private readonly restorable: NodeId;
   /**
    * The storage node that will lose its disk, and the earliest event for that; null if none does.
    */
@@ -130,6 +132,7 @@ class MergePart implements SeedPart {
         ? pickRandom(this.rng, shape.secondaries)
         : null;
     this.loss = this.drawLoss();
+    this.restorable = seed % 2 === 0 ? shape.primary : pickRandom(prng(seed), this.cluster.nodeIds);
     this.cluster.world.network.faults = link;
   }
 
@@ -160,8 +163,7 @@ class MergePart implements SeedPart {
     else this.fault();
   }
 
-  private add(): void {
-    const storage = pickRandom(this.rng, this.cluster.shape.storages);
+  private add(storage = pickRandom(this.rng, this.cluster.shape.storages)): void {
     const entries = Array.from({ length: 1 + nextBelow(this.rng, 8) }, () =>
       utf8(`entry ${nextBelow(this.rng, ENTRY_COUNT)}`),
     );
@@ -204,7 +206,7 @@ class MergePart implements SeedPart {
   }
 
   private fault(): void {
-    const { world, nodeIds, shape } = this.cluster;
+    const { world, nodeIds } = this.cluster;
     const kind = pickRandom(this.rng, FAULTS);
     if (!this.allowed.has(kind)) return;
     const id = pickRandom(this.rng, nodeIds);
@@ -239,7 +241,7 @@ class MergePart implements SeedPart {
         replayOldMessage(world, this.rng, { kinds: REPLAYED, withinMs: 5_000 });
         return;
       default:
-        this.restore(shape.primary);
+        this.restore(this.restorable);
     }
   }
 
@@ -261,17 +263,19 @@ class MergePart implements SeedPart {
     this.merge.wipe(id);
   }
 
-  /** The primary's directory is saved and later restored. In a cluster of one, nothing detects that. */
-  private restore(primary: NodeId): void {
+  /** A node's directory is saved and later restored. In a cluster of one, nothing detects that. */
+  private restore(id: NodeId): void {
     const { world, shape } = this.cluster;
-    if (shape.secondaries.length === 0) return;
-    const saved = world.node(primary).saved.has("old");
-    if (!saved) {
-      world.saveFolder(primary, "old");
+    if (id === shape.primary && shape.secondaries.length === 0) return;
+    if (!world.node(id).saved.has("old")) {
+      world.saveFolder(id, "old");
       return;
     }
     if (this.restored || this.wiped || !nextChance(this.rng, 0.3)) return;
     this.restored = true;
-    this.merge.restore(primary, "old");
+    this.merge.restore(id, "old");
+    // Clients may fill the node's forgotten sequence numbers before the primary asks it again.
+    for (let left = shape.storages.includes(id) ? nextBelow(this.rng, 12) : 0; left > 0; left--)
+      this.add(id);
   }
 }

@@ -24,6 +24,7 @@ import type { FollowPlan } from "../../log/merge/promotion/follow.ts";
 import { mergeRows } from "../../log/merge/records.ts";
 import { type FollowDeps, followTerm, termToFollow } from "../../operations/log/follow.ts";
 import { mergeRoundSteps, stepKey } from "../../operations/log/merge-loop.ts";
+import type { Quorums } from "../../operations/members/roles.ts";
 import { type LogTerm, type RegisterRow, registerRecord } from "../../paxos/services/register.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { ByteTree } from "../../store/tree.ts";
@@ -154,7 +155,7 @@ export class MergeCluster {
   /** The roles and quorums of each node whose config a membership change has rewritten. */
   readonly rosters = new Map<NodeId, LogRoster>();
   /** Earlier roles and quorums. Nodes learn of a change one by one, so the checkers accept any of them. */
-  readonly pastRosters: LogRoster[] = [];
+  private readonly pastRosters: LogRoster[] = [];
   protected readonly open: OpenShape;
   /** The log term (epoch and primary) that each node follows. Empty until the first promotion. */
   private readonly terms = new Map<NodeId, LogTerm>();
@@ -242,6 +243,15 @@ export class MergeCluster {
     this.pastRosters.push({ ...this.open }, roster);
     this.rosters.set(id, roster);
     if (this.isPrimary(id)) Object.assign(this.open, roster);
+  }
+
+  /** The nodes that may count towards a quorum, and its smallest size, over all past and present roles. */
+  quorumEver(role: "storages" | "secondaries", setting: keyof Quorums): [NodeId[], number] {
+    const all = [this.shape, ...this.pastRosters];
+    return [
+      [...new Set(all.flatMap((each) => each[role]))],
+      Math.min(...all.map((each) => each[setting])),
+    ];
   }
 
   private daemonOf(id: NodeId): MergeCore {

@@ -54,6 +54,7 @@ import { runAuditSeed } from "./audit-seed.ts";
 import { auditVerb } from "./audit-verb.ts";
 import { WHOLE_NODE_WIRE } from "./cluster.ts";
 import { wholeNodeLogVerbs } from "./log-verbs.ts";
+import { runReceiptSeed } from "./receipt-seed.ts";
 import { runNodeSeed } from "./seed.ts";
 
 export type NodeSim = Simulation & {
@@ -277,6 +278,14 @@ export const auditArea: Area = {
   summary: "the same nodes; its seeds carry the changes of an audited bucket into the log",
   example: "world audit nodes=3",
   runSeed: runAuditSeed,
+};
+
+export const receiptArea: Area = {
+  ...nodeArea,
+  name: "receipt",
+  summary: "the same nodes; in its seeds the log's adds meet operators' actions and accidents",
+  example: "world receipt nodes=4",
+  runSeed: runReceiptSeed,
 };
 
 export const slowArea: Area = {

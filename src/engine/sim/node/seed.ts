@@ -77,7 +77,7 @@ function allParts(seed: number, rng: Prng, paxos: PaxosCluster): SeedPart {
   const replicas = { paxos, checkers: store.checkers };
   const shape = {
     ...defaultLogRoles(nodeIds),
-    ...logFormatForSeed(seed),
+    ...logFormatForSeed(Math.floor(seed / 12) + seed), // so that each kind of seed meets both formats
     failover: "auto",
   } as const;
   const log = new MergeRun({ seed, shape, recording: false, replicas });

@@ -4,12 +4,12 @@
 import { clusterMapJson, handleRemoveMember, memberChangeOf } from "../../admin/operate.ts";
 import { volumeTasks } from "../../admin/volumes.ts";
 import { immediateTask, type Task } from "../../host/task.ts";
-import { readCounters } from "../../log/merge/storage/state.ts";
 import { checkRoleChange, rolesAroundRemoval } from "../../operations/members/roles.ts";
 import {
   commitSettings,
   readMemberRoles,
   type SettingsParts,
+  storedEntriesOf,
 } from "../../operations/members/settings.ts";
 import { allMembers } from "../../paxos/cluster-map.ts";
 import type { SimAdminHandlers } from "./admin-transport.ts";
@@ -19,10 +19,7 @@ import type { RunningNode } from "./running-node.ts";
 function settingsPartsOf(node: RunningNode): SettingsParts {
   const { self, replica, ask, inS3, services } = node;
   const config = () => ({ ...services.log.config(self), members: membersOf(node) });
-  const entries = () => {
-    const { nextSeq, settledSeq } = readCounters(services.paxos.snapOf(self), config());
-    return { stored: nextSeq, signed: settledSeq };
-  };
+  const entries = () => storedEntriesOf(services.paxos.snapOf(self), config());
   return { replica, ask, inS3, config, entries };
 }
 

@@ -35,8 +35,11 @@ function recover(sim: RealSim, words: VerbArgs): string[] {
     merge: log.scenario.config(id),
   };
   const recovery = planRecovery(survivor, paxos.snapOf(id), log.scenario.timeMs(id), rewindsLog);
-  const { plan, logGap, batch, version } = recovery;
+  const { plan, logGap, batch, logBatch, version } = recovery;
   spawn(requireNewestDisk(recovery, surroundingsOf(sim, recovery))).result();
+  paxos.world.changeDisk(id, (disk) =>
+    applyFlush(disk, { change: "commit", db: "log", batch: logBatch }),
+  );
   paxos.world.changeDisk(id, (disk) =>
     applyFlush(disk, { change: "commit", db: "replicated", batch }),
   );

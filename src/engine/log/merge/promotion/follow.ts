@@ -89,7 +89,7 @@ function keptSize(snap: Snapshot, log: LogId, heldSize: number, { size, root }: 
   return isSame ? Math.max(size, provenSize) : provenSize;
 }
 
-/** Deletes the queue cursors and watermarks, so that a primary refetches every entry on the storage nodes. */
+/** Deletes the queue cursors and watermarks, so that a primary refetches every unsigned entry on the storage nodes. */
 const forgetOps = (log: LogId): Op[] => [
   { op: "delRange", key: logKeys.cursor(log, ""), end: logKeys.cursor(log, AFTER_ALL_NAMES) },
   {

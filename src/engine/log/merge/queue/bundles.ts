@@ -85,8 +85,8 @@ export function onBundleReply(
   }
   if (body.kind !== "storage.listed") return excludeSource(state, slice.source, badReplyText(body));
   if (body.born !== source.born || body.nextSeq < firstSeq + count)
-    return excludeSource(state, slice.source, "its disk is not the one that listed these entries");
-  // The list begins later if the node has dropped entries that were signed long ago.
+    return excludeSource(state, slice.source, "it has started again since it listed these entries");
+  // The list begins later if some of the entries are signed already.
   const { hashes, bytes, nextSeq } = body;
   bundle.found = { firstSeq: nextSeq - bytes.length, hashes, bytes: Uint32Array.from(bytes) };
   return [resetPullTimer(source)];

@@ -5,10 +5,11 @@
  * order or pulls entries.
  *
  * The next append drops a torn tail. A bad line in the middle moves the file aside, and listing
- * restarts at the file's first number. Sequence numbers belong to the disk named in the file's
- * header: a node that answers from another disk is listed from 0.
+ * restarts at the file's first number. Sequence numbers hold under the ID in the file's header. A
+ * node that answers with another ID, as after each start, is listed from its first unsigned entry.
  */
 import { concatBytes } from "../../../base/bytes.ts";
+import { markEffect } from "../../../base/effect-list.ts";
 import type { Effect, Event, FileChange, Snapshot } from "../../../base/effects.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { invariant, unreachable } from "../../../base/invariant.ts";
@@ -69,7 +70,7 @@ export type FetchState = {
   /** The end of the file as this process's previous run left it, or null. This run updates it. */
   known: QueueEnd | null;
   phase: FetchPhase;
-  /** The ID of the storage node's disk that the file describes, or null while it is unknown. */
+  /** The ID under which the storage node listed the file's entries, or null while it is unknown. */
   born: string | null;
   /** Whether the node restarted its numbering in this run. A second restart is rejected. */
   isRelisted: boolean;
@@ -278,7 +279,7 @@ function scan(state: FetchState, snap: Snapshot, size: number): boolean {
   }
 }
 
-/** A queue file's header fields. `born`, the storage node's disk ID, is null until the node reports it. */
+/** A queue file's header fields. `born`, the ID of the storage node's numbering, is null until the node reports it. */
 type Beginning = {
   readonly born: string | null;
   readonly generation: number;
@@ -427,7 +428,7 @@ function onListed(
       `${state.storage} listed ${bytes.length} entries up to ${nextSeq} of ${lastSeq}, asked from ${state.nextSeq}`,
     );
   if (state.born === null) putHeader(state, born);
-  // A new primary lists signed entries again. Their hashes are enough to skip them.
+  // A node may list signed entries again. Their hashes are enough to skip them.
   const isBundled =
     firstSeq >= listed.oldestPendingSeq && shouldBundle(snap, state.config, bytes.length);
   if (bytes.length > 0) state.ahead.push({ firstSeq, hashes, bytes, isBundled });
@@ -443,9 +444,9 @@ function onInvalidReply(state: FetchState, detail: string): FetchEffect[] {
 }
 
 /**
- * The node restarted its numbering, because its disk is new or an older copy. The same numbers now name
+ * The node has started again, perhaps on a new disk or an older copy. The same numbers may now name
  * different entries, so listing restarts too. Entries listed before are already sequenced, or are
- * listed by the other nodes that store them.
+ * listed again by the nodes that still store them.
  */
 function listAgain(
   state: FetchState,
@@ -455,21 +456,22 @@ function listAgain(
   if (state.isRelisted)
     return onInvalidReply(
       state,
-      `${storage} restarted its numbering twice in this run, now from disk ${born}`,
+      `${storage} restarted its numbering twice in this run, now as ${born}`,
     );
-  const isOther = born !== state.born;
-  const had = isOther
-    ? `another disk than the one it had listed ${nextSeq} entries of`
-    : `entries below ${lastSeq}, it had listed up to ${nextSeq}`;
-  if (nextSeq > 0) state.notes.push(`${storage} has ${had}; listed again from 0`);
+  const marks: FetchEffect[] = [];
+  if (born !== state.born)
+    marks.push(markEffect("fetch.other-disk", `${storage} lists as ${born} after ${state.born}`));
+  if (lastSeq < nextSeq) {
+    marks.push(markEffect("fetch.regressed", `${storage}: ${lastSeq} below ${nextSeq}`));
+    state.notes.push(
+      `${storage} has entries below ${lastSeq}, it had listed up to ${nextSeq}; listed again from 0`,
+    );
+  }
   state.ahead.length = 0;
   state.goalSeq = null;
   state.isRelisted = true;
-  const text = isOther
-    ? `${storage}: disk ${born} after ${state.born}`
-    : `${storage}: ${lastSeq} below ${nextSeq}`;
   return [
-    { kind: "mark", name: isOther ? "fetch.other-disk" : "fetch.regressed", text },
+    ...marks,
     ...begin(state, { born, generation: generation + 1, firstSeq: 0 }, "fetch.new-queue"),
   ];
 }

@@ -48,7 +48,7 @@ const CRC_TAIL_BYTES = crcText.length + CRC_DIGITS + endText.length;
 /** Lower bound on a line's length: it holds a hash. */
 const LINE_BYTES_MIN = 64 + CRC_TAIL_BYTES;
 
-/** A queue file's first line. `born` is the ID of the disk that assigned its sequence numbers. */
+/** A queue file's first line. `born` is the ID under which its sequence numbers hold. */
 export type QueueHeader = {
   readonly storage: string;
   readonly born: string;

@@ -272,7 +272,7 @@ function sendPut(
   const isSpare = boot !== null && backupquorum > 0 && shouldBundle(snap, state.config, count);
   if (isSpare) state.sparedTo.set(to, state.storedSeq);
   const body: WireRequest = isSpare
-    ? { kind: "storage.spare", log, epoch, boot, endSeq, bundle }
+    ? { kind: "storage.spare", log, epoch, boot: state.born, endSeq, bundle }
     : { kind: "storage.put", log, epoch, bundle };
   return [
     { kind: "send", to, requestId, body },

@@ -30,13 +30,16 @@ import {
 } from "./receipt.ts";
 import type { StorageState } from "./state.ts";
 
-/** Serves `storage.list`: the hashes and lengths of stored entries from `fromSeq` on. All ends are exclusive. */
+/**
+ * Serves `storage.list`: the hashes and lengths of stored entries from `fromSeq` on. A list from 0 begins
+ * at the first unsigned entry, since a new primary has all signed ones. All ends are exclusive.
+ */
 export function listEntries(
   state: StorageState,
   request: Pick<RequestOf<"storage.list">, "fromSeq" | "limit">,
   snap: Snapshot,
 ): AnswerOf<"storage.listed"> {
-  const from = Math.max(request.fromSeq, state.forgottenSeq);
+  const from = Math.max(request.fromSeq || state.settledSeq, state.forgottenSeq);
   const to = Math.min(state.storedSeq, from + Math.min(request.limit, LIST_COUNT_MAX));
   const count = Math.max(0, to - from);
   const hashes = new Uint8Array(count * 32);
@@ -57,6 +60,7 @@ export function listEntries(
       "STORE_CORRUPT",
       `receipt rows hold ${bytes.length} of the entries [${from}, ${to})`,
     );
+  if (from <= state.listedSeq) state.listedSeq = Math.max(state.listedSeq, to);
   const { born, storedSeq: lastSeq, settledSeq: oldestPendingSeq } = state;
   return {
     kind: "storage.listed",

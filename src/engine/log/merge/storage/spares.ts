@@ -12,6 +12,7 @@ import { logKeys } from "../../../store/keys.ts";
 import type { RequestOf } from "../../../wire/messages.ts";
 import { bundleOffsets } from "../../format/entry.ts";
 import { leafHashesAt } from "../../format/merkle.ts";
+import { storageLeaveOf } from "./leaving.ts";
 import {
   enqueueWrite,
   type QueuedWrite,
@@ -47,7 +48,7 @@ export function loadSpares(state: StorageState, snap: Snapshot): StorageEffect[]
 const lookAfter = (state: StorageState, afterMs: number): StorageEffect[] =>
   state.spares.length === 0 ? [] : [{ kind: "arm", timer: SPARE_TIMER, afterMs }];
 
-/** Identifies a sender by node and boot ID, since a restored disk reuses sequence numbers. */
+/** Identifies a sender by node and the ID of its numbering, since a restored disk reuses sequence numbers. */
 const senderOf = (from: NodeId, { boot }: { readonly boot: string }): string => `${from}/${boot}`;
 
 /** Queues the write of a peer's spare copy. It is tracked at once, since its release may overtake the write. */
@@ -82,22 +83,23 @@ export function onSpareRelease(
 
 /** Tells peers which spare copies are signed and may be deleted. If the message is lost, they adopt the copies. */
 export function releaseSpares(state: StorageState): StorageEffect[] {
-  const { settledSeq, config } = state;
-  const { log, epoch, boot } = config;
-  const body = { kind: "storage.release", log, epoch, boot: boot ?? "", settledSeq } as const;
+  const { settledSeq, born, config } = state;
+  const { log, epoch } = config;
+  const body = { kind: "storage.release", log, epoch, boot: born, settledSeq } as const;
   return [...state.sparedTo].map(([to, endSeq]) => {
     if (endSeq <= settledSeq) state.sparedTo.delete(to);
     return { kind: "send", to, requestId: ++state.lastRequestId, body };
   });
 }
 
-/** Deletes the spare copies that their senders released, and adopts one overdue copy as this node's own entries. */
+/** Deletes the spare copies that their senders released, and adopts one if it is overdue or this node is leaving. */
 export function onSpareTimer(state: StorageState, snap: Snapshot): StorageEffect[] {
   const kept = state.spares.filter(({ phase }) => phase === "kept");
   for (const spare of kept) if (spare.isReleased === true) drop(state, spare);
+  const isLeaving = storageLeaveOf(snap, state.config) !== null;
   const spare = kept.find(
     ({ phase, dueMs, lastDueMs }) =>
-      phase === "kept" && Math.min(dueMs, lastDueMs) <= state.monotonicMs,
+      phase === "kept" && (isLeaving || Math.min(dueMs, lastDueMs) <= state.monotonicMs),
   );
   if (spare === undefined || state.waitingBytes >= ADOPTED_BYTES_MAX)
     return lookAfter(state, LOOK_MS);

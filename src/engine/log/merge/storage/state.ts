@@ -167,8 +167,10 @@ export type PendingAdd = {
 export type StorageState = {
   readonly config: MergeConfig;
   phase: StoragePhase;
-  /** The disk ID: the boot ID of the daemon that first wrote to this disk. */
+  /** The ID under which the sequence numbers hold (`numbering.ts`). */
   born: string;
+  /** Every unsigned entry below this sequence number has been listed under `born`. */
+  listedSeq: number;
   /** The sequence number after the last durable entry. Invariant: forgottenSeq ≤ settledSeq ≤ storedSeq. */
   storedSeq: number;
   /** The primary has reported all entries below this sequence number as signed ("settled"). */
@@ -248,7 +250,10 @@ export const storageReply = (id: number, body: StorageReply): StorageEffect => (
   body,
 });
 
-/** The stored counters. After a restart, entries from `confirmedSeq` on count as under-replicated. */
+/**
+ * The stored counters. After a restart, entries from `confirmedSeq` on count as under-replicated.
+ * Only releases before 0.7.0 read `born` again.
+ */
 const countersRecord = record("storage counters", {
   born: text(64),
   nextSeq: u53,
@@ -260,7 +265,7 @@ export type StorageCounters = ReturnType<typeof countersRecord.decode>;
 export const encodeCounters = countersRecord.encode;
 export const decodeCounters = countersRecord.decode;
 
-/** Reads the storage role's counters. A new disk takes the daemon's boot ID as its ID. */
+/** Reads the storage role's counters, which are all 0 on a new disk. */
 export function readCounters(snap: Snapshot, config: MergeConfig): StorageCounters {
   const raw = snap.get("log", logKeys.storage(config.log));
   return raw === undefined

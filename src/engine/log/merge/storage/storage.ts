@@ -6,16 +6,15 @@
  * Invariants:
  * - Nothing is acknowledged or listed before it is durable.
  * - No receipt is sent before its entry is on `storagequorum` disks.
- * - No entry is dropped before the primary reports it signed.
+ * - No entry is dropped before the primary reports it signed, under the ID with which it was listed.
  * - One write is in flight at a time. Whatever arrives meanwhile joins the next.
  */
 import { equalBytes, toHex } from "../../../base/bytes.ts";
 import { markEffect } from "../../../base/effect-list.ts";
 import type { Event, Snapshot } from "../../../base/effects.ts";
 import { EngineError } from "../../../base/errors.ts";
-import type { LogId, NodeId } from "../../../base/ids.ts";
+import type { NodeId } from "../../../base/ids.ts";
 import { unreachable } from "../../../base/invariant.ts";
-import { logKeys } from "../../../store/keys.ts";
 import {
   type Answer,
   type AnswerOf,
@@ -26,12 +25,14 @@ import {
 import { bundleOffsets } from "../../format/entry.ts";
 import { CorruptIndexError, startRebuildOps } from "../../format/hash-index.ts";
 import { rebuiltCount } from "../../format/hash-rebuild.ts";
-import { leafHashes, leafHashesAt } from "../../format/merkle.ts";
+import { leafHashesAt } from "../../format/merkle.ts";
 import type { AddRequest, MergeConfig } from "../config.ts";
 import { hasBundleFormat } from "../log-format.ts";
 import { mergeRows } from "../records.ts";
 import { onPeerLost, onPutAnswer, onPutTimer, replicateGroup } from "./copies.ts";
 import { PREPARE_TIMER, prepareGroup, pumpGroupCommit } from "./group.ts";
+import { storageLeaveOf } from "./leaving.ts";
+import { beginNumbering, renumber } from "./numbering.ts";
 import { listEntries, readEntries, readRange } from "./reads.ts";
 import { findSeqs, receiptsAt } from "./receipt.ts";
 import {
@@ -77,6 +78,7 @@ export const initialStorage = (config: MergeConfig): StorageState => ({
   config,
   phase: "open",
   born: "",
+  listedSeq: 0,
   storedSeq: 0,
   settledSeq: 0,
   forgottenSeq: 0,
@@ -182,14 +184,11 @@ function take(
 
 /** Loads the counters. Unconfirmed entries are replicated again before they get a receipt. */
 function onStart(state: StorageState, snap: Snapshot, timeMs: number): StorageEffect[] {
-  const { born, nextSeq, settledSeq, forgottenSeq, confirmedSeq } = readCounters(
-    snap,
-    state.config,
-  );
-  state.born = born;
+  const { nextSeq, settledSeq, forgottenSeq, confirmedSeq } = readCounters(snap, state.config);
   state.storedSeq = nextSeq;
   state.settledSeq = settledSeq;
   state.forgottenSeq = forgottenSeq;
+  beginNumbering(state, state.config.boot ?? "");
   state.underReplicated = { from: confirmedSeq, to: nextSeq };
   // The role halts when it finds a damaged index, so a rebuild always begins here, at startup.
   state.isRenewing = rebuiltCount(snap, { log: state.config.log, space: "j" }) !== null;
@@ -229,8 +228,11 @@ function onRequest(state: StorageState, ask: Ask, snap: Snapshot): StorageEffect
     onSpareRelease(state, ask.from, body);
     return [storageReply(id, { kind: "storage.noted" })];
   }
-  if (body.kind === "storage.settle") return onSettle(state, id, body);
-  if (body.kind === "storage.list") return [storageReply(id, listEntries(state, body, snap))];
+  if (body.kind === "storage.settle") return onSettle(state, id, body, ask.timeMs);
+  if (body.kind === "storage.list") {
+    const marks = body.fromSeq > state.storedSeq ? [renumber(state, body.fromSeq, ask.timeMs)] : [];
+    return [...marks, storageReply(id, listEntries(state, body, snap))];
+  }
   if (body.kind === "storage.read")
     return [storageReply(id, readRange(state, body, snap, ask.timeMs))];
   if (body.kind === "storage.get" && state.isRenewing)
@@ -385,6 +387,8 @@ function onPut(
         }),
       ),
     ];
+  const leave = storageLeaveOf(snap, state.config);
+  if (leave?.ofCopies) return [storageReply(id, leave.ofCopies)];
   const offsets = offsetsOf(bundle);
   if (offsets === null)
     return [
@@ -393,7 +397,7 @@ function onPut(
         refused("LOG_ENCODING", `a put of ${bundle.length} bytes is not a valid bundle`),
       ),
     ];
-  if (body.kind === "storage.spare" && hasBundleFormat(snap))
+  if (body.kind === "storage.spare" && leave === null && hasBundleFormat(snap))
     return storeSpare(state, { id, from, count: offsets.length - 1 }, body);
   // Copy the bundle: the link frees a `storage.spare` request's bytes once it is answered.
   const own = body.kind === "storage.spare" ? bundle.slice() : bundle;
@@ -412,19 +416,23 @@ function onSettle(
   state: StorageState,
   id: number,
   { born, settledSeq }: RequestOf<"storage.settle">,
+  timeMs: number,
 ): StorageEffect[] {
+  const { self } = state.config;
+  const beyond = `${self} has listed entries below ${state.listedSeq}, asked to settle below ${settledSeq}`;
   if (born !== state.born) {
-    const text = `${state.config.self} is on disk ${state.born}, asked to settle entries below ${settledSeq} of disk ${born}`;
+    const text = `${self} lists as ${state.born}, asked to settle entries below ${settledSeq} of ${born}`;
     return [
+      ...(settledSeq > state.storedSeq ? [markEffect("storage.settle-beyond", beyond)] : []),
       markEffect("storage.settle-other-disk", text),
       storageReply(id, { kind: "storage.settled", settledSeq: state.settledSeq }),
     ];
   }
-  if (settledSeq > state.storedSeq) {
-    const text = `${state.config.self} has entries below ${state.storedSeq}, asked to settle below ${settledSeq}`;
+  if (settledSeq > state.listedSeq) {
     return [
-      markEffect("storage.settle-beyond", text),
-      storageReply(id, refused("LOG_RANGE", text, { size: state.storedSeq })),
+      markEffect("storage.settle-beyond", beyond),
+      renumber(state, settledSeq, timeMs),
+      storageReply(id, refused("LOG_RANGE", beyond, { size: state.storedSeq })),
     ];
   }
   if (settledSeq <= state.settledSeq)
@@ -470,15 +478,18 @@ function onStored(
   afterSpareWrite(state, group.spares, true);
   state.storedSeq = group.endSeq;
   state.forgottenSeq = group.forgottenSeq;
+  // The node may have begun to leave during the write, and the operator's command may not have seen it.
+  const leave = storageLeaveOf(snap, state.config);
   const effects: StorageEffect[] = group.puts.map(({ id, count }) =>
-    storageReply(id, { kind: "storage.kept", count }),
+    storageReply(id, leave?.ofCopies ?? { kind: "storage.kept", count }),
   );
+  if (leave !== null) effects.push(...group.adds.map(({ id }) => storageReply(id, leave.ofAdds)));
   if (group.settledSeq > state.settledSeq)
     effects.push(...settle(state, group.settledSeq, snap, timeMs), ...releaseSpares(state));
   for (const id of group.settles)
     effects.push(storageReply(id, { kind: "storage.settled", settledSeq: state.settledSeq }));
   if (state.oldestMs === null) state.oldestMs = oldestMs(state, snap);
-  effects.push(...replicateGroup(state, group, snap));
+  effects.push(...replicateGroup(state, leave === null ? group : { ...group, adds: [] }, snap));
   return group.endSeq > before ? [...effects, ready(state)] : effects;
 }
 
@@ -501,6 +512,7 @@ function settle(state: StorageState, seq: number, snap: Snapshot, timeMs: number
     state.settled.pop();
   state.settled.push({ seq, timeMs });
   state.settledSeq = seq;
+  state.listedSeq = Math.max(state.listedSeq, seq);
   state.oldestMs = oldestMs(state, snap);
   if (state.underReplicated.from < seq)
     state.underReplicated = {
@@ -543,19 +555,4 @@ function onFull(state: StorageState, ticket: number, timeMs: number): StorageEff
     { kind: "arm", timer: SPACE_TIMER, afterMs: SPACE_WAIT_MS },
     ...ids.map((id) => storageReply(id, no)),
   ];
-}
-
-/** Returns the lower-case hex hash of each entry on this disk. Only checkers use it, on small disks. */
-export function storedEntryHashes(snap: Snapshot, log: LogId): Set<string> {
-  const held = new Set<string>();
-  for (const keyOf of [logKeys.pending, logKeys.spare])
-    for (const [, bundle] of snap.range(
-      "log",
-      keyOf(log, 0),
-      keyOf(log, Number.MAX_SAFE_INTEGER),
-    )) {
-      const hashes = leafHashes(bundle);
-      for (let at = 0; at < hashes.length; at += 32) held.add(toHex(hashes.subarray(at, at + 32)));
-    }
-  return held;
 }

@@ -39,7 +39,8 @@ export const MARKS: Readonly<Record<string, string>> = {
   "fetch.late": "The fetcher ignores an answer or event that it no longer waits for.",
   "fetch.new-queue": "The fetcher begins a new generation of its queue file.",
   "fetch.nonsense": "The fetcher fails, because a storage node's list makes no sense.",
-  "fetch.other-disk": "A storage node has a new disk, so the fetcher lists it from the start.",
+  "fetch.other-disk":
+    "A storage node has started again, perhaps on another disk, so the fetcher lists its unsigned entries again.",
   "fetch.refused": "A storage node has refused to list its entries.",
   "fetch.regressed":
     "A storage node has fewer entries than it listed before, so the fetcher lists it from the start.",
@@ -209,17 +210,19 @@ export const MARKS: Readonly<Record<string, string>> = {
   "storage.late-kept": "A storage node ignores the answer to a copy that it no longer waits for.",
   "storage.open": "A storage node has room again, and takes new entries.",
   "storage.adopted":
-    "A spare was not released in time, so the storage node lists its entries itself.",
+    "A spare was not released in time, or its holder is leaving, so that node lists its entries itself.",
   "storage.put-lost": "A storage node has lost its link to a peer to which it was copying entries.",
   "storage.put-refused": "Another storage node has refused to keep a copy of new entries.",
   "storage.put-silent": "Another storage node has not confirmed its copy of new entries in time.",
   "storage.quorum-missed":
     "Too few storage nodes have the new entries, so the client gets no receipt.",
   "storage.refused": "A storage node refuses another node's request.",
+  "storage.renumbered":
+    "The primary knows entries that a storage node never listed, so that node has itself listed again.",
   "storage.settle-beyond":
-    "A storage node is told that more entries are signed than it has, and refuses.",
+    "A storage node is told that more entries are signed than it has listed, and refuses.",
   "storage.settle-other-disk":
-    "A storage node ignores a notice of signed entries that was meant for another disk.",
+    "A storage node ignores a notice of signed entries that was meant for its list before a restart.",
   "storage.unreadable":
     "A storage node cannot read some pending entries, and stores them anew if they come again.",
 
