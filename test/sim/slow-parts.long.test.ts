@@ -6,6 +6,7 @@ import { prng } from "../../src/engine/base/prng.ts";
 import { PendingRequests } from "../../src/engine/host/unanswered.ts";
 import { encodeBundle } from "../../src/engine/log/format/entry.ts";
 import { latchFile } from "../../src/engine/log/merge/files.ts";
+import { SIGNING_STALL_MS } from "../../src/engine/log/merge/promotion/failover.ts";
 import { mayRead } from "../../src/engine/paxos/core/reads.ts";
 import { kvPutRequest, kvReadRequest } from "../../src/engine/sim/paxos/clients.ts";
 import { ReceiptProbe } from "../../src/engine/sim/rehearse/log.ts";
@@ -244,6 +245,21 @@ test("a primary whose signing step is stuck loses its role", () => {
   expect(outcomesOf(world, [write], 10_000)).toEqual(["waiting"]);
   expect(outcomesOf(world, [write], 20_000)).toEqual(["acknowledged"]);
   expect(cluster.log.register().primary).not.toBe(primary);
+});
+
+test("a primary that needs over 20 s to copy a backlog keeps its role", () => {
+  const { cluster, world, primary } = withRolesApart();
+  const copying = { kind: "copy.where", from: "*", to: "*" };
+  world.network.hold(copying);
+  const entries = Array.from({ length: 128 }, (_, at) => new Uint8Array(60_000).fill(at));
+  world.request(primary, { kind: "add", bundle: encodeBundle(entries) }, cluster.log.service);
+  runFor(world, 1_000);
+  changeLinks(world, [primary], { mbitPerSecond: 2 });
+  for (const frame of world.network.release(copying)) world.courier.launch(frame, 0);
+  const startMs = world.nowMs;
+  runFor(world, 60_000, () => cluster.log.register().head.size > 0);
+  expect(world.nowMs - startMs).toBeGreaterThan(SIGNING_STALL_MS);
+  expect(cluster.log.register()).toMatchObject({ primary, epoch: 1, head: { size: 128 } });
 });
 
 test("a primary that has halted on purpose keeps its role while entries wait", () => {

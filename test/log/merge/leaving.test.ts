@@ -1,7 +1,9 @@
 /** A storage node that is leaving backs no further receipt, and adopts its spares. */
 import { expect, test } from "bun:test";
 import { CLIENT } from "../../../src/engine/base/ids.ts";
+import { immediateTask, spawn } from "../../../src/engine/host/task.ts";
 import { SPARE_TIMER } from "../../../src/engine/log/merge/storage/spares.ts";
+import { untilSigned } from "../../../src/engine/operations/members/log-roles.ts";
 import { storedEntriesOf } from "../../../src/engine/operations/members/settings.ts";
 import { initialMap, putMap, settingsOf } from "../../../src/engine/paxos/cluster-map.ts";
 import { applyFlush } from "../../../src/engine/sim/world/disk.ts";
@@ -80,4 +82,29 @@ test("a leaving node that the quorum still needs keeps copies, as entries of its
   cluster.exchange(A);
   expect(cluster.storage(A).answers.get(1).kind).toBe("added");
   expect(entriesOf(cluster.storage(B))).toMatchObject({ stored: 100, spares: 0 });
+});
+
+test("the command waits until the node is closed, has no spares, and all that it then holds is signed", () => {
+  const reports = [
+    { stored: 5, signed: 5, spares: 0, isClosed: false },
+    { stored: 5, signed: 5, spares: 1, isClosed: true },
+    { stored: 105, signed: 5, spares: 0, isClosed: true },
+    { stored: 105, signed: 105, spares: 0, isClosed: true },
+  ];
+  const timers = [];
+  const deps = {
+    cluster: { nodes: [{ id: B }] },
+    timeoutMs: 1_000,
+    terminal: { logLine: () => {} },
+    monotonicMs: () => 0,
+    timer: (_ms, _name, work) => timers.push(work) && (() => {}),
+    admin: (_node, route) =>
+      immediateTask(() =>
+        route === "GET /members/roles" ? { entries: reports.shift(), storagequorum: 2 } : {},
+      ),
+  };
+  const waiting = spawn(untilSigned(deps, B));
+  while (timers.length > 0) timers.shift()();
+  waiting.result();
+  expect(reports).toEqual([]);
 });

@@ -55,8 +55,21 @@ export const entryCopyMutants: readonly Mutant[] = [
     edits: [['«leave?.ofCopies» ?? { kind: "storage.kept"', "null"]],
   },
   {
+    name: "copies.add-in-flight-acknowledged",
+    test: ["log/merge/leaving", "in flight"],
+    edits: [
+      ["if («leave !== null») effects.push", "false"],
+      ["«leave === null» ? group :", "true"],
+    ],
+  },
+  {
+    name: "copies.open-node-counted",
+    test: ["log/merge/leaving", "the command waits"],
+    edits: [["layout.entries; if («!isClosed»)", "false"]],
+  },
+  {
     name: "copies.removed-node-takes-copies",
-    test: ["log/merge/leaving", "was removed"],
+    test: ["log/merge/leaving", "pass over a node"],
     edits: [["«anyMemberOf(map, id) !== null» && !settingsOf", "true"]],
   },
 ];
