@@ -42,6 +42,7 @@ async function runCatchers(bugs: readonly Mutant[]): Promise<string[]> {
     stderr: "pipe",
   });
   const output = Bun.stripANSI(await child.stderr.text());
+  await child.exited; // Only then does its CPU time count as this file's.
   expect(output).toMatch(/^Ran \d+ tests? across/m);
   const [results = ""] = output.split(/^\d+ tests? failed:$/m);
   return results.split(/(?<=^\((?:pass|fail)\) .*\n)/m);
