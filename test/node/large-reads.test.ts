@@ -208,7 +208,8 @@ test("the main thread counts keys without reading their values, also among rows 
   await bench.open();
   const waiting = emptyOverlay();
   addToOverlay(waiting, 2, [{ op: "del", key: rowKey("k1000") }]);
-  const state = { last: 2, accepted: new Map(), leaving: emptyOverlay(), waiting, unmerged: [] };
+  const applying = { leaving: emptyOverlay(), waiting, unmerged: [] };
+  const state = { last: 2, votes: { accepted: new Map() }, applying };
   using snap = bench.disk.snapshot();
   const view = overlaid(viewAt({ state, snap }, 2), emptyOverlay());
   const rows = [...view.range(rowKey("k"), rowKey("l"), { isKeysOnly: true })];

@@ -14,8 +14,7 @@ import { toPromise } from "../../src/engine/host/task.ts";
 import { termsAfter } from "../../src/engine/log/merge/promotion/follow.ts";
 import { logIdOf } from "../../src/engine/node/config/config.ts";
 import { checkFormats } from "../../src/engine/paxos/services/formats.ts";
-import { emptyOverlay } from "../../src/engine/paxos/services/overlay.ts";
-import { viewAt } from "../../src/engine/paxos/services/view.ts";
+import { storedView } from "../../src/engine/paxos/services/view.ts";
 import { Keyring } from "../../src/engine/s3/api/auth/keys.ts";
 import { dataOf, isIntact, makeBlock } from "../../src/engine/s3/chunks/blocks.ts";
 import { readManifestParts } from "../../src/engine/s3/chunks/transfer/reader.ts";
@@ -54,14 +53,7 @@ async function objectsIn(
   snap: Snapshot,
   { chunks, small }: Awaited<ReturnType<typeof openChunks>>,
 ) {
-  const state = {
-    last: 0,
-    accepted: new Map(),
-    leaving: emptyOverlay(),
-    waiting: emptyOverlay(),
-    unmerged: [],
-  };
-  const rows = new S3Rows(viewAt({ state, snap }, 0), 0);
+  const rows = new S3Rows(storedView(snap), 0);
   const textOf = async (id: string): Promise<string> => {
     let text = "";
     for (let index = 0; ; index++) {

@@ -18,8 +18,7 @@ import { TaskScope, toPromise, until } from "../../src/engine/host/task.ts";
 import { DiskFiles } from "../../src/engine/node/host/files.ts";
 import { openDisk } from "../../src/engine/node/store/disk.ts";
 import { checkFormats } from "../../src/engine/paxos/services/formats.ts";
-import { emptyOverlay } from "../../src/engine/paxos/services/overlay.ts";
-import { viewAt } from "../../src/engine/paxos/services/view.ts";
+import { storedView } from "../../src/engine/paxos/services/view.ts";
 import { VOLUME_LIMITS, type VolumeHost } from "../../src/engine/volume/host.ts";
 import { LaneContext } from "../../src/engine/volume/lanes.ts";
 import { readMirrorTree } from "../../src/engine/volume/layers/record.ts";
@@ -180,14 +179,7 @@ async function openMaps(fixture: string, undo: AsyncDisposableStack) {
   const disk = await openDisk(dir);
   undo.defer(() => disk.close());
   const snap = undo.use(disk.snapshot());
-  const state = {
-    last: 0,
-    accepted: new Map(),
-    leaving: emptyOverlay(),
-    waiting: emptyOverlay(),
-    unmerged: [],
-  };
-  return { snap, view: viewAt({ state, snap }, 0) };
+  return { snap, view: storedView(snap) };
 }
 
 test("maps of format 2 open beside those of format 1, and stop a build that reads only format 1", async () => {

@@ -9,8 +9,7 @@ import { createLogTrust } from "../../../src/engine/client/audit/trust.ts";
 import { urlSource } from "../../../src/engine/client/log.ts";
 import { S3Client, type S3ClientRequest } from "../../../src/engine/client/s3.ts";
 import { openDisk } from "../../../src/engine/node/store/disk.ts";
-import { emptyOverlay } from "../../../src/engine/paxos/services/overlay.ts";
-import { viewAt } from "../../../src/engine/paxos/services/view.ts";
+import { storedView } from "../../../src/engine/paxos/services/view.ts";
 import type { AuditFinding } from "../../../src/engine/s3/audit/findings.ts";
 import { auditHash, parseRecord, recordText } from "../../../src/engine/s3/audit/record.ts";
 import { auditOf } from "../../../src/engine/s3/audit/trail.ts";
@@ -83,14 +82,7 @@ async function editEveryStore(): Promise<void> {
   for (const id of live.ids) {
     const disk = await openDisk(live.path(id), { create: false });
     const snap = disk.snapshot();
-    const state = {
-      last: 0,
-      accepted: new Map(),
-      leaving: emptyOverlay(),
-      waiting: emptyOverlay(),
-      unmerged: [],
-    };
-    const rows = new S3Rows(viewAt({ state, snap }, 0), 0);
+    const rows = new S3Rows(storedView(snap), 0);
     for (const [name, edit] of Object.entries(EDITS))
       edit(rows, rows.get(rowKeys.bucket(name), bucketRow)!.id);
     const batch = rows.ops();
