@@ -161,10 +161,10 @@ const campaigns: readonly Campaign[] = [
     run: ([seeds]) => runSeeds("founding", seeds ?? "1000"),
   },
   {
-    name: "receipt-seeds",
+    name: "intake-seeds",
     description:
-      "1000 seeds of the log's adds among operators' actions and accidents (or: receipt-seeds N|A..B)",
-    run: ([seeds]) => runSeeds("receipt", seeds ?? "1000"),
+      "1000 seeds of the log's adds among operators' actions and accidents (or: intake-seeds N|A..B)",
+    run: ([seeds]) => runSeeds("intake", seeds ?? "1000"),
   },
   {
     name: "slow-seeds",

@@ -22,7 +22,7 @@ const SIMULATOR_FOLDERS: Readonly<Record<string, readonly string[]>> = {
   snapshot: ["volume"],
   attach: ["volume"],
   node: ["node", "operations"],
-  receipt: ["node", "log"],
+  intake: ["node", "log"],
   audit: ["node", "s3"],
   founding: ["founding"],
   slow: ["slow"],

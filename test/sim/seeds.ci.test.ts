@@ -8,7 +8,7 @@ import { testSeeds } from "./seed-sample.ts";
 onlyComputes();
 
 testSeeds({ merge: 100, promotion: 50, witness: 20, sync: 50, table: 30, expiry: 15, audit: 12 });
-testSeeds({ founding: 30, receipt: 10 });
+testSeeds({ founding: 30, intake: 10 });
 
 test("seeds are the same runs when the binary splits them among processes", async () => {
   const area = areas.find(({ name }) => name === "merge")!;

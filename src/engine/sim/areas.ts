@@ -5,7 +5,7 @@
 
 import { foundingArea } from "./founding/area.ts";
 import { logArea, mergeArea, promotionArea, witnessArea } from "./log/area.ts";
-import { auditArea, nodeArea, receiptArea, slowArea } from "./node/area.ts";
+import { auditArea, intakeArea, nodeArea, slowArea } from "./node/area.ts";
 import { expiryArea, s3Area } from "./s3/area.ts";
 import type { Area } from "./scenario/area.ts";
 import { syncArea } from "./sync/area.ts";
@@ -26,5 +26,5 @@ export const areas: readonly Area[] = [
   expiryArea,
   foundingArea,
   slowArea,
-  receiptArea,
+  intakeArea,
 ];

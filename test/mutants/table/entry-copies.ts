@@ -16,17 +16,17 @@ export const entryCopyMutants: readonly Mutant[] = [
   },
   {
     name: "copies.old-disk-keeps-its-numbers-among-nodes",
-    area: "receipt",
+    area: "intake",
     edits: [ID_OF_THE_DISK, SETTLES_UNLISTED],
   },
   {
     name: "copies.removal-ignores-spares",
-    area: "receipt",
+    area: "intake",
     edits: [["if («spares > 0») return", "false"], ADOPTS_LATE],
   },
   {
     name: "copies.leaving-node-takes-copies",
-    area: "receipt",
+    area: "intake",
     edits: [["ofCopies: «hasOthers» ? no : null", "false"]],
   },
   {

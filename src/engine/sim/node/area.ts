@@ -53,8 +53,8 @@ import { ScriptedVolumes, type VolumeSim } from "../volume/scripted.ts";
 import { runAuditSeed } from "./audit-seed.ts";
 import { auditVerb } from "./audit-verb.ts";
 import { WHOLE_NODE_WIRE } from "./cluster.ts";
+import { runIntakeSeed } from "./intake-seed.ts";
 import { wholeNodeLogVerbs } from "./log-verbs.ts";
-import { runReceiptSeed } from "./receipt-seed.ts";
 import { runNodeSeed } from "./seed.ts";
 
 export type NodeSim = Simulation & {
@@ -280,12 +280,12 @@ export const auditArea: Area = {
   runSeed: runAuditSeed,
 };
 
-export const receiptArea: Area = {
+export const intakeArea: Area = {
   ...nodeArea,
-  name: "receipt",
+  name: "intake",
   summary: "the same nodes; in its seeds the log's adds meet operators' actions and accidents",
-  example: "world receipt nodes=4",
-  runSeed: runReceiptSeed,
+  example: "world intake nodes=4",
+  runSeed: runIntakeSeed,
 };
 
 export const slowArea: Area = {

@@ -1,5 +1,5 @@
 /**
- * One seed run of the area `receipt`: whole nodes that serve only the log, which merges by itself. In
+ * One seed run of the area `intake`: whole nodes that serve only the log, which merges by itself. In
  * each episode the merge may fall behind, clients send large and single adds to any node, and one
  * operator's action or accident meets any node. The merge's invariants are checked after every event,
  * so an entry that loses a copy before it is signed (I6) is found at once.
@@ -45,7 +45,7 @@ const CLOCK_ERROR_MS = 86_400_000;
 /** The messages that a merge which is behind waits for: before the order, or before the signature. */
 const HELD_KINDS = ["storage.list", "storage.list", "backup.verify"];
 
-export function runReceiptSeed(seed: number, how: SeedOptions = {}): SeedReport {
+export function runIntakeSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const rng = prng(seed ^ 0x5ece);
   const drawnCount = pickRandom(rng, [3, 4, 4]);
   const members = randomPaxosOptions(seed, rng, false);
@@ -55,11 +55,11 @@ export function runReceiptSeed(seed: number, how: SeedOptions = {}): SeedReport 
     ...WHOLE_NODE_WIRE,
     nodeCount: how.nodeCount ?? drawnCount,
   });
-  const begin = (): SeedPart => new ReceiptPart(seed, rng, paxos);
+  const begin = (): SeedPart => new IntakePart(seed, rng, paxos);
   return runSeed(paxos.world, how, { seed, rng, events: SEED_EVENTS, driftMax: 60, begin });
 }
 
-class ReceiptPart implements SeedPart {
+class IntakePart implements SeedPart {
   private readonly rng: Prng;
   private readonly paxos: PaxosCluster;
   private readonly log: MergeRun;
