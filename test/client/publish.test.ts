@@ -76,6 +76,30 @@ describe("a directory", () => {
     expect(await after(listOf(1, 9))).toBe(listOf(2));
   });
 
+  test("keeps a signed list of receipt keys for as long as the log's list lacks one of its keys", async () => {
+    await using folder = await emptyFolder();
+    const file = join(folder.path, "receipt-keys");
+    const listOf = (names: string, seed = 4): string =>
+      signReceiptKeys(
+        { origin: LOG_KEY.origin, seed: seedOf(seed) },
+        [],
+        [...names].map((name) => vkeyOf(name, 1, LOG_KEY.vkey.publicKey)),
+      );
+    writeFileSync(file, listOf("z", 9) + listOf("ab"));
+    for (const [names, kept] of [
+      ["ac", ["ab"]],
+      ["ac", ["ab"]],
+      ["acd", ["ab"]],
+      ["a", ["acd", "ab"]],
+      ["abcd", []],
+    ] as const) {
+      await publish(dirTarget(folder.path), filesOf(1).set("receipt-keys", utf8(listOf(names))));
+      expect(readFileSync(file, "utf8")).toBe(
+        [names, ...kept].map((each) => listOf(each)).join(""),
+      );
+    }
+  });
+
   test("a foreign file among the partial tiles stays", async () => {
     await using folder = await emptyFolder();
     const target = dirTarget(folder.path);

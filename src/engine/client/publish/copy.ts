@@ -12,7 +12,7 @@ import type { Checkpoint } from "../../log/format/checkpoint.ts";
 import { claimedTime } from "../../log/format/cosignature.ts";
 import { verifyCheckpoint } from "../../log/format/log-key.ts";
 import { noteText, parseNote, type Vkey } from "../../log/format/note.ts";
-import { RECEIPT_KEYS_FILE } from "../../log/format/receipt-keys.ts";
+import { joinReceiptKeyLists, RECEIPT_KEYS_FILE } from "../../log/format/receipt-keys.ts";
 import {
   hashCount,
   TILE_WIDTH,
@@ -119,7 +119,10 @@ async function copyOnce(
   return { checkpoint, previousSize: old?.size ?? null, files };
 }
 
-/** Copies the list of receipt keys, if the source has one. Another publisher's concurrent write is left. */
+/**
+ * Copies the list of receipt keys, if the source has one. A list of the target that has other keys stays
+ * behind it, since a restored cluster may not know them. Another publisher's concurrent write is left.
+ */
 async function copyReceiptKeys(
   target: StorageTarget,
   { source, vkey }: CopyOptions,
@@ -127,8 +130,11 @@ async function copyReceiptKeys(
   const note = await readReceiptKeys(source, vkey);
   if (note === null) return;
   const stored = await target.read(RECEIPT_KEYS_FILE);
-  if (stored === null || !equalBytes(stored, utf8(note)))
-    await target.replace(RECEIPT_KEYS_FILE, utf8(note), stored);
+  const joined = utf8(
+    joinReceiptKeyLists([note, new TextDecoder().decode(stored ?? undefined)], vkey),
+  );
+  if (stored === null || !equalBytes(stored, joined))
+    await target.replace(RECEIPT_KEYS_FILE, joined, stored);
 }
 
 /** Removes a folder of partial tiles, unless it holds anything but those and their temporary files. */

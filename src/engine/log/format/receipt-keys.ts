@@ -3,7 +3,7 @@
  * key, with one verifier key a line. Its second line is never a number, so it cannot pass for a
  * checkpoint. The list only grows, because a receipt outlives the node that gave it.
  */
-import { EngineError } from "../../base/errors.ts";
+import { EngineError, unlessFailed } from "../../base/errors.ts";
 import { parseNote, parseVkey, signNote, type Vkey, verifyNote } from "./note.ts";
 
 /** The list's name in a node's directory, below the log's URL and in a published copy. */
@@ -25,7 +25,7 @@ export function signReceiptKeys(
 }
 
 /** The verifier keys that a list claims, before anything is verified. */
-export const claimedReceiptKeys = (note: string): string[] =>
+const claimedReceiptKeys = (note: string): string[] =>
   parseNote(note).body.split("\n").slice(1, -1);
 
 /** Returns the verifier keys of a list that `log` has signed. Throws LOG_SIGNATURE or LOG_ENCODING. */
@@ -39,4 +39,23 @@ export function openReceiptKeys(note: string, log: Vkey): string[] {
     if (parseVkey(key).type !== 1)
       throw new EngineError("LOG_ENCODING", `the receipt key ${key} is not of type 1`);
   return keys;
+}
+
+/** Splits a file into its lists, each of which ends with its signature. A published copy may have several. */
+export const receiptKeyListsIn = (text: string): string[] =>
+  text.split(/(?<=\n\u2014 [^\n]*\n)(?!\u2014 )/);
+
+/**
+ * Joins the lists that `log` has signed in these files, and leaves out each that adds no key to those
+ * before it. Only the primary could sign their union.
+ */
+export function joinReceiptKeyLists(files: readonly string[], log: Vkey): string {
+  const known = new Set<string>();
+  let joined = "";
+  for (const note of files.flatMap(receiptKeyListsIn)) {
+    const keys = unlessFailed(() => openReceiptKeys(note, log)) ?? [];
+    if (keys.some((key) => !known.has(key))) joined += note;
+    for (const key of keys) known.add(key);
+  }
+  return joined;
 }
