@@ -322,6 +322,35 @@ test("a restored cluster vouches for the receipt keys of the saved list and of t
   expect(openReceiptKeys(list, LOG_KEY)).toEqual([keyOf("gone"), keyOf("m")]);
 });
 
+test("a restore unites the signed receipt keys of its backup, of later ones and of the copy", async () => {
+  const keyOf = (name: string): string => vkeyOf(name, 1, LOG_KEY.publicKey);
+  const listOf = (name: string, seed = LOG_SEED): string =>
+    signReceiptKeys({ origin: LOG_KEY.name, seed }, [], [keyOf(name)]);
+  const listing = (manifest: Manifest, name: string, changes = {}): Manifest => ({
+    ...manifest,
+    log: { ...manifest.log, receiptKeys: listOf(name), ...changes },
+  });
+  const backup = await backupOf(history(3));
+  const later = [
+    listing(await laterOf(backup, history(3)), "idle"),
+    listing(await laterOf(backup, history(5)), "longer"),
+    listing(backup.manifest, "foreign", { key: SECRET.toHex() }),
+    null,
+  ];
+  await publish(copy, history(7));
+  await Bun.write(
+    join(copy, "receipt-keys"),
+    listOf("new") + listOf("forged", SECRET) + listOf("old"),
+  );
+  const manifest = listing(backup.manifest, "own");
+  const { notes } = await restore({ ...backup, manifest }, dir, { "log-from": copy }, later);
+  const list = await Bun.file(join(dir, "b", "receipt-keys")).text();
+  expect(openReceiptKeys(list, LOG_KEY)).toEqual(
+    ["own", "idle", "longer", "old", "new"].map(keyOf),
+  );
+  expect(notes.at(-1)).toContain("receipt keys in the published copy is not used");
+});
+
 test("a plain restore restarts no audit", async () => {
   const { operator, putBack } = await afterLossOf("lost");
   putBack(false);

@@ -205,6 +205,7 @@ async function restoreAll(ctx: Restoring): Promise<void> {
       hosts,
       placed,
       published,
+      receiptKeys: plan.receiptKeys,
       hasNewerLog: logBackup !== backup.number,
       newOrigin,
       timeoutMs,

@@ -8,14 +8,11 @@ import { publicKeyOf } from "../base/ed25519.ts";
 import { EngineError } from "../base/errors.ts";
 import type { ClientCluster } from "../client/cluster.ts";
 import { signCheckpoint } from "../log/format/checkpoint.ts";
-import { claimedReceiptKeys, signReceiptKeys } from "../log/format/receipt-keys.ts";
 import { LOG_KEY_FILE, originSchema } from "../node/config/config.ts";
 import { readSeedFile } from "../node/config/identity-file.ts";
-import { memberReceiptKeys } from "../operations/log/receipt-key-list.ts";
 import { savedHead } from "./log.ts";
 import type { Manifest } from "./repository/manifest.ts";
 import type { OpenBackup } from "./repository/repository.ts";
-import { receiptKeysIn } from "./settings.ts";
 
 export const NO_LOG_KEY_ADVICE =
   "a restore of the whole cluster takes the key from a later backup, or needs --log-key FILE or --new-log-key";
@@ -46,14 +43,6 @@ export function mustBeNewOrigin(origin: string, saved: Manifest["log"]): void {
     "BAD_OPTION",
     `--new-log ${JSON.stringify(origin)}: expected ${originSchema.what}, other than ${saved.origin}`,
   );
-}
-
-/** Signs the old cluster's receipt keys for the restored one, so that the receipts it gave stay checkable. */
-export function restoredReceiptKeys({ log, config }: Manifest, seed: Uint8Array): string {
-  const { origin } = log;
-  const listed = log.receiptKeys === undefined ? [] : claimedReceiptKeys(log.receiptKeys);
-  const members = memberReceiptKeys({ origin, receiptKeys: receiptKeysIn(config) });
-  return signReceiptKeys({ origin, seed }, listed, members);
 }
 
 export type KeySources = {

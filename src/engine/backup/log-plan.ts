@@ -20,6 +20,7 @@ import { fileError } from "../node/os/write-file.ts";
 import { savedHead, vkeyIn } from "./log.ts";
 import { type BackupList, findNewestLog, type NewestLog } from "./newer-log.ts";
 import { openPublishedLog, type PublishedLog } from "./published-log.ts";
+import { gatherReceiptKeys } from "./receipt-keys.ts";
 import type { Manifest } from "./repository/manifest.ts";
 import type { OpenBackup } from "./repository/repository.ts";
 
@@ -37,6 +38,8 @@ export type LogRestorePlan = {
   readonly log: Manifest["log"];
   readonly logBackup: number;
   readonly published: PublishedLog | undefined;
+  /** The verifier keys of all nodes that are known to have given receipts for this log. */
+  readonly receiptKeys: readonly string[];
   /** The size from which the restored log goes on. */
   readonly size: number;
   /** How many entries --checkpoint or an unusable later backup has beyond `size`. Null without either. */
@@ -56,8 +59,8 @@ export async function planLogRestore(
   const { manifest } = backup;
   const vkey = vkeyIn(manifest.log);
   const given = file === undefined ? null : verifyCheckpoint(await readNote(file), vkey);
-  let published =
-    from === undefined ? undefined : await openPublishedLog(sourceAt(ctx, from), vkey);
+  const copy = from === undefined ? undefined : sourceAt(ctx, from);
+  let published = copy && (await openPublishedLog(copy, vkey));
   const {
     log,
     number: logBackup,
@@ -104,7 +107,11 @@ export async function planLogRestore(
         witnessedSize > size + (lostEntries ?? 0) ? witnessedSize - size : lostEntries,
       );
   const witnesses = testimonies.map(({ name, size }) => ({ name, size }));
-  return { log, logBackup, published, size, lostEntries, witnesses, outlook };
+  const isNewLog = ctx.options["new-log"] !== undefined;
+  const receiptKeys = isNewLog
+    ? []
+    : await gatherReceiptKeys(backup, repository, copy, ctx.logLine);
+  return { log, logBackup, published, receiptKeys, size, lostEntries, witnesses, outlook };
 }
 
 /** A new log cannot fork the old one, so it keeps to the entries of the chosen backup. */

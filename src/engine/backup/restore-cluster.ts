@@ -13,7 +13,7 @@ import { invariant } from "../base/invariant.ts";
 import { sizeText } from "../base/text.ts";
 import type { PutOp } from "../client/store-rows.ts";
 import { UNFINISHED_ROWS, unfinishedProblems } from "../health/unfinished.ts";
-import { RECEIPT_KEYS_FILE } from "../log/format/receipt-keys.ts";
+import { RECEIPT_KEYS_FILE, signReceiptKeys } from "../log/format/receipt-keys.ts";
 import { SECRET_FILE } from "../node/config/cluster-secret.ts";
 import { CONFIG_FILE, LOG_KEY_FILE, loadNode, type NodeConfig } from "../node/config/config.ts";
 import { createSeedFile, readSeedFile } from "../node/config/identity-file.ts";
@@ -46,7 +46,6 @@ import { isFileMissing, isNoSpace, spaceOf, syncFolder } from "../store/os/file-
 import { restoreChunks } from "./chunk-files.ts";
 import { hasPrefix } from "./chunk-list.ts";
 import { restoreLog } from "./log.ts";
-import { restoredReceiptKeys } from "./log-key.ts";
 import type { VolumePosition } from "./merged-layers.ts";
 import { type ChunkPiece, pieceFinder } from "./pieces.ts";
 import { withIsolatedCluster } from "./private-run.ts";
@@ -96,6 +95,8 @@ export type RestoreOptions = {
   readonly placed?: readonly NodeEndpoints[] | undefined;
   /** The published copy of the log from --log-from. Unless shorter, it was checked against the backup's checkpoint. */
   readonly published?: PublishedLog | undefined;
+  /** The old cluster's receipt keys, for which the new one goes on vouching. */
+  readonly receiptKeys?: readonly string[];
   /** Whether the manifest's log was taken from a later backup, so that buckets may lack its records. */
   readonly hasNewerLog?: boolean;
   /** Makes the log a new one, with this origin and a random key. */
@@ -225,6 +226,13 @@ async function build(
   invariant(first !== undefined, "a cluster has a node");
   const { vkey } = created;
   const { origin } = first.merge;
+  const { receiptKeys = [] } = options;
+  // A restore that goes on writes the list again, since its sources may have gained keys.
+  if (receiptKeys.length > 0) {
+    const seed = readSeedFile(join(first.dir, LOG_KEY_FILE));
+    const list = signReceiptKeys({ origin, seed }, receiptKeys, []);
+    for (const { dir } of nodes) await replaceFile(join(dir, RECEIPT_KEYS_FILE), list, 0o644);
+  }
   const cluster = { dir: work, id: first.clusterId, origin, vkey, nodes: created.nodes };
   if (manifest.volumes.length > 0) await fillVolumes(backup, cluster, journal, options);
   for (const text of carried.notes) options.logLine(text);
@@ -255,13 +263,6 @@ async function createNodes(
   const { nodes, vkey } = await createCluster(work, draft);
   if (knobs["failover"] === "auto")
     for (const { dir } of nodes.slice(1)) createSeedFile(join(dir, LOG_KEY_FILE), logSeed);
-  if (newOrigin === undefined)
-    for (const { dir } of nodes)
-      await replaceFile(
-        join(dir, RECEIPT_KEYS_FILE),
-        restoredReceiptKeys(manifest, logSeed),
-        0o644,
-      );
   if (manifest.witnessPolicy !== undefined)
     for (const { dir } of nodes)
       await replaceFile(
