@@ -52,7 +52,9 @@ test("offline, every form of receipt is checked, and one with a proof counts as 
     promises: ["unchecked", "unchecked", "unchecked", "kept", "unchecked", "unchecked"],
   });
   expect((await offline(released, { leaf: leafHash(utf8("four")) })).promises).toEqual(["kept"]);
-  expect((await offline(released, { leaf: leafHash(utf8("4")) })).code).toBe("LOG_ENTRY_MISMATCH");
+  expect((await offline(released, { leaf: leafHash(utf8("4")) })).code).toBe(
+    "LOG_RECEIPT_MISMATCH",
+  );
   expect((await offline(released, { given: vkey })).code).toBe("LOG_SIGNATURE");
   const cosigners = [{ ...vkey, type: 4 as const }];
   expect((await offline(released, { cosigners })).code).toBe("LOG_SIGNATURE");
@@ -66,6 +68,8 @@ test.each([
   [2, /promise 60000/, "promise 1", "LOG_SIGNATURE"],
   [3, /"storage":"a",/, "", "LOG_ENCODING"],
   [3, /"note".*/, "", "LOG_ENCODING"],
+  [4, /"index":3/, '"index":2', "LOG_RECEIPT_MISMATCH"],
+  [4, /"index":3/, '"index":"3"', "LOG_RECEIPT_MISMATCH"],
   [4, /index 3/, "index 2", "LOG_PROOF"],
   [5, /"leafHashes":"../, '"leafHashes":"00', "LOG_ENCODING"],
   [5, /"leafHashes":"../, '"leafHashes":"', "LOG_ENCODING"],
@@ -125,10 +129,32 @@ test("a copy of the log shows which promises were kept, are pending, or were bro
     code: "LOG_PROMISE_BROKEN",
     promises: ["kept", "pending", "broken"],
   });
-  expect((await inCopy(batchOf(0, 1, 0, seedOf(12)))).code).toBe("LOG_SIGNATURE");
+  expect((await inCopy(batchOf(0, 1, 0, seedOf(12)))).code).toBe("LOG_RECEIPT_KEY");
+  expect((await inCopy(released)).code).toBe("LOG_RECEIPT_MISMATCH");
+  const indexed = (index: number): string => `{"index":${index},"receipt":${batchOf(7, 8, 0)}}`;
+  expect((await inCopy(indexed(7))).code).toBeNull();
+  expect((await inCopy(indexed(8))).message).toContain("is 8, but the log has the entry at 7");
+
+  // A copy may have several lists, each of which the log must have signed.
+  const afterList = async (seed: number): Promise<string | null> => {
+    const key = vkeyOf(`${origin}/receipt/a`, 1, publicKeyOf(seedOf(12)));
+    const older = signReceiptKeys({ origin, seed: seedOf(seed) }, [], [key]);
+    await Bun.write(join(folder.path, "receipt-keys"), list + older);
+    return (await inCopy(kept + batchOf(0, 1, 0, seedOf(12)))).code;
+  };
+  expect([await afterList(9), await afterList(4)]).toEqual(["LOG_SIGNATURE", null]);
+  expect((await verify({ in: `dir:${folder.path}` }, { text: kept })).code).toBeNull();
+  expect((await verify({ in: "127.0.0.1:1/log" }, { text: kept })).message).toContain("a URL like");
   expect((await inCopy(kept, { cosigners: [{ ...vkey, type: 4 }] })).code).toBe("LOG_SIGNATURE");
   await Bun.write(join(folder.path, "tile/0/000"), hashesOf(512).slice(256 * 32));
   expect((await inCopy(kept)).code).toBe("LOG_ROOT_MISMATCH");
+});
+
+test("the list of receipt keys may come from a URL", async () => {
+  const fetch = (): Response => new Response(Bun.file(join(FIXTURE, "receipt-keys")));
+  using server = Bun.serve({ hostname: "127.0.0.1", port: 0, fetch });
+  const options = { "receipt-keys": `${server.url}log/receipt-keys` };
+  expect((await verify(options, { text: released, given: releasedKey })).code).toBeNull();
 });
 
 test("a frontend's word on an index saves the search, but is never believed", async () => {

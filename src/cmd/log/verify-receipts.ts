@@ -5,23 +5,28 @@
 import { equalBytes, toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { Hash } from "../../engine/base/ids.ts";
-import { pluralized } from "../../engine/base/text.ts";
+import { decodeText, pluralized } from "../../engine/base/text.ts";
+import { isUrl } from "../../engine/client/addresses.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { findLeaves } from "../../engine/client/find-leaves.ts";
-import { openLogAccess } from "../../engine/client/log.ts";
+import { openLogAccess, requestLog } from "../../engine/client/log.ts";
 import { freshestLogSource, readHead } from "../../engine/client/log-head.ts";
 import { noteText, parseNote, signaturesOf, type Vkey } from "../../engine/log/format/note.ts";
 import type { TrustPolicy } from "../../engine/log/format/policy.ts";
 import { parseProof, verifyProofFile } from "../../engine/log/format/proof-file.ts";
-import { openReceiptKeys, RECEIPT_KEYS_FILE } from "../../engine/log/format/receipt-keys.ts";
-import { checkCosigners } from "../../engine/log/format/verify.ts";
+import {
+  openReceiptKeys,
+  RECEIPT_KEYS_FILE,
+  receiptKeyListsIn,
+} from "../../engine/log/format/receipt-keys.ts";
+import { BUNDLE_BYTES_MAX, checkCosigners } from "../../engine/log/format/verify.ts";
 import {
   checkReceiptFile,
   type FiledReceipt,
   judgePromise,
+  mustHaveIndex,
   type PromiseState,
 } from "../../engine/log/merge/storage/receipt-file.ts";
-import { RECEIPT_KEYS_LIMIT } from "../../engine/node/log/receipt-key-file.ts";
 import type { Context } from "../cli/spec.ts";
 import { parseLogKeyOption, readSignedText, withFileNameInErrors } from "./verify-input.ts";
 import { findVerifyTargets, type TargetContext, type VerifyTarget } from "./verify-targets.ts";
@@ -30,6 +35,8 @@ import { findVerifyTargets, type TargetContext, type VerifyTarget } from "./veri
 const RECEIPTS_MAX = 1_000_000;
 /** The most receipts that are listed without --json. */
 const LISTED_MAX = 20;
+/** The file may have several lists, and be as large as any file of a published copy. */
+const KEY_FILE_LIMIT = { of: "a file of receipt keys", bytesMax: BUNDLE_BYTES_MAX };
 
 type ReceiptContext = TargetContext &
   Pick<Context, "answer"> & {
@@ -69,8 +76,11 @@ export async function verifyReceipts(ctx: ReceiptContext, request: ReceiptReques
   await using closers = new AsyncDisposableStack();
   closers.defer(async () => target?.close());
   const list = await readKeyList(ctx, target);
-  const vkey = await logKeyFor(ctx, request, target, list.note);
-  const keys = withFileNameInErrors(list.name, () => openReceiptKeys(list.note, vkey));
+  const notes = receiptKeyListsIn(list.text);
+  const vkey = await logKeyFor(ctx, request, target, notes[0] ?? "");
+  const keys = withFileNameInErrors(list.name, () =>
+    notes.flatMap((note) => openReceiptKeys(note, vkey)),
+  );
   const receipts = withFileNameInErrors(file, () => selectReceipts(request, vkey.name, keys));
   const reading = target && (await readLog(target, { ...request, vkey }, receipts));
   const rows = receipts.map((receipt): ReceiptRow => {
@@ -80,6 +90,7 @@ export async function verifyReceipts(ctx: ReceiptContext, request: ReceiptReques
       reading === null
         ? withFileNameInErrors(`${file}: line ${line}`, () => provenIndex(receipt, request, vkey))
         : (reading.indexes.get(leafHash) ?? null);
+    withFileNameInErrors(file, () => mustHaveIndex(receipt, index));
     const promise = judgePromise(receipt, index, reading?.atMs ?? null);
     return { line, leafHash, storage, timeMs, deadlineMs: timeMs + promiseMs, promise, index };
   });
@@ -103,14 +114,14 @@ const FAILURES = [
 async function openLog(ctx: ReceiptContext): Promise<VerifyTarget | null> {
   const { in: where, "receipt-keys": keyFile } = ctx.options;
   if (where !== undefined) {
-    const [open, ...more] = await findVerifyTargets(ctx, where);
+    const [open, ...more] = await findVerifyTargets(ctx, where.replace(/^dir:/, ""));
     if (open !== undefined && more.length === 0) return open();
     throw new EngineError("BAD_OPTION", `--in ${where} is a whole cluster: pass it as --cluster`);
   }
   if (keyFile !== undefined) return null;
   const access = await openLogAccess(ctx).catch((cause: unknown) => {
     if (!(cause instanceof EngineError && cause.code === "NOT_FOUND")) throw cause;
-    const advice = "pass the log's URL or a copy as --in, or its keys as --receipt-keys";
+    const advice = `pass the log's URL or a copy as --in, or a file saved from LOG_URL/${RECEIPT_KEYS_FILE} as --receipt-keys`;
     throw new EngineError(cause.code, `${cause.message}; ${advice}`, { cause });
   });
   const { cluster, vkey } = access;
@@ -119,13 +130,21 @@ async function openLog(ctx: ReceiptContext): Promise<VerifyTarget | null> {
 }
 
 async function readKeyList(
-  { options: { "receipt-keys": file } }: ReceiptContext,
+  { options: { "receipt-keys": given }, timeoutMs }: ReceiptContext,
   target: VerifyTarget | null,
-): Promise<{ readonly name: string; readonly note: string }> {
-  if (file !== undefined)
-    return { name: file, note: await readSignedText(file, RECEIPT_KEYS_LIMIT) };
+): Promise<{ readonly name: string; readonly text: string }> {
+  if (given !== undefined && isUrl(given))
+    return { name: given, text: decodeText((await requestLog(given, { timeoutMs })).body) };
+  if (given !== undefined)
+    return { name: given, text: await readSignedText(given, KEY_FILE_LIMIT) };
   const bytes = await target?.source.read(RECEIPT_KEYS_FILE);
-  if (bytes != null) return { name: `the receipt keys of ${target?.name}`, note: noteText(bytes) };
+  if (bytes != null)
+    return { name: `the receipt keys of ${target?.name}`, text: decodeText(bytes) };
+  if ((await target?.source.read("checkpoint")) === null)
+    throw new EngineError(
+      "NOT_FOUND",
+      `${target?.name} has neither a checkpoint nor ${RECEIPT_KEYS_FILE}; --in takes the directory of a log, or a URL like http://HOST:PORT/log`,
+    );
   throw new EngineError(
     "NOT_FOUND",
     `${target?.name} has no ${RECEIPT_KEYS_FILE}, which a primary signs from release 0.7.0 on; pass a saved list as --receipt-keys`,
@@ -167,7 +186,10 @@ function selectReceipts(
       );
   }
   if (leaf !== null && receipts.length === 0)
-    throw new EngineError("LOG_ENTRY_MISMATCH", `no receipt is for the leaf hash ${toHex(leaf)}`);
+    throw new EngineError(
+      "LOG_RECEIPT_MISMATCH",
+      `no receipt is for the given entry, whose leaf hash is ${toHex(leaf)}`,
+    );
   return receipts;
 }
 

@@ -77,7 +77,7 @@ const options = [
   {
     name: "receipt-keys",
     type: "string",
-    value: "FILE",
+    value: "FILE|URL",
     description: "for receipts: the log's list of receipt keys; without --in, no log is read",
   },
   {
@@ -137,6 +137,8 @@ export const logVerify = command({
     "LOG_HEAD_ROLLBACK",
     "LOG_PROMISE_BROKEN",
     "LOG_PROMISE_PENDING",
+    "LOG_RECEIPT_KEY",
+    "LOG_RECEIPT_MISMATCH",
     "STORE_CORRUPT",
     "NOT_FOUND",
   ],

@@ -648,6 +648,20 @@ export const errorTable = {
     "an entry is not in the log, although the time that its receipt promised has passed",
     "check this machine's clock, and that the copy is current; then keep the receipt, the log's receipt-keys and its checkpoint as evidence, and add the entry again",
   ),
+  LOG_RECEIPT_KEY: row(
+    7,
+    422,
+    false,
+    "a receipt cannot be checked, because its key is not in the log's list of receipt keys",
+    "the list may be older than the node, or from a restore that did not know it; pass a list that was saved with the receipt, or that of a published copy, as --receipt-keys. Until a list has the key, the receipt proves nothing",
+  ),
+  LOG_RECEIPT_MISMATCH: row(
+    7,
+    422,
+    false,
+    "a receipt is for another log, entry or index",
+    "check that the receipts, the entry and the log belong together, and that the file was not edited",
+  ),
   LOG_PUBLISH_CONFLICT: row(
     7,
     409,

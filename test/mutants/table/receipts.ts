@@ -29,6 +29,16 @@ export const receiptMutants: readonly Mutant[] = [
     edits: [["equalBytes(await tiles.leafHash(index), Uint8Array.fromHex(hash))", "true"]],
   },
   {
+    name: "receipts.filed-index-unchecked",
+    test: [VERIFY, "is refused"],
+    edits: [["claimedIndex !== undefined && «claimedIndex !== index»", "false"]],
+  },
+  {
+    name: "receipts.publish-drops-keys",
+    test: ["client/publish", "lacks one of its keys"],
+    edits: [["«files».flatMap(receiptKeyListsIn)", "files.slice(0, 1)"]],
+  },
+  {
     name: "receipts.stop-skips-last-publish",
     test: ["client/publisher", "during the last regular attempt"],
     edits: [["if («isLast» || this.signal.aborted) return;", "closing.aborted"]],

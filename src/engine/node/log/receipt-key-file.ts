@@ -17,7 +17,7 @@ import { nextBeat } from "../os/beat.ts";
 import { readText, type SizeLimit } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 
-export const RECEIPT_KEYS_LIMIT: SizeLimit = {
+const RECEIPT_KEYS_LIMIT: SizeLimit = {
   of: "a list of receipt keys",
   bytesMax: NOTE_BYTES_MAX,
 };

@@ -11,8 +11,12 @@ import { isJsonRecord } from "../files.ts";
 import { checkBatchFields, checkReceiptFields, type Receipt } from "./check-receipt.ts";
 import { receiptKeyName } from "./receipt.ts";
 
-/** A genuine receipt, the line on which it begins, and the unverified proof that came with it. */
-export type FiledReceipt = Receipt & { readonly line: number; readonly proof: string | null };
+/** A genuine receipt, the line on which it begins, and the unverified proof and index that came with it. */
+export type FiledReceipt = Receipt & {
+  readonly line: number;
+  readonly proof: string | null;
+  readonly claimedIndex: unknown;
+};
 /** What became of a promise. It is `unchecked` if no log was read and the receipt has no proof. */
 export type PromiseState = "kept" | "pending" | "broken" | "unchecked";
 
@@ -30,7 +34,16 @@ export function judgePromise(
   return readAtMs > timeMs + promiseMs ? "broken" : "pending";
 }
 
-/** Yields the receipts of a file. Throws LOG_ENCODING, LOG_SIGNATURE or LOG_PROOF, and names the line. */
+/** Throws if a receipt came with another index than the proven one. No signature covers that claim. */
+export function mustHaveIndex({ line, claimedIndex }: FiledReceipt, index: number | null): void {
+  if (index !== null && claimedIndex !== undefined && claimedIndex !== index)
+    throw new EngineError(
+      "LOG_RECEIPT_MISMATCH",
+      `line ${line}: the index is ${JSON.stringify(claimedIndex)}, but the log has the entry at ${index}`,
+    );
+}
+
+/** Yields the receipts of a file. An error names the line. */
 export function* checkReceiptFile(
   text: string,
   origin: string,
@@ -47,7 +60,8 @@ export function* checkReceiptFile(
       const fields = parseObject(json);
       const proof = typeof fields["proof"] === "string" ? fields["proof"] : null;
       const inner = isJsonRecord(fields["receipt"]) ? fields["receipt"] : fields;
-      for (const receipt of checker.check(inner)) yield { ...receipt, line, proof };
+      for (const receipt of checker.check(inner))
+        yield { ...receipt, line, proof, claimedIndex: fields["index"] };
     } catch (cause) {
       if (!(cause instanceof EngineError)) throw cause;
       throw new EngineError(cause.code, `line ${line}: ${cause.message}`, { cause });
@@ -81,7 +95,17 @@ class ReceiptChecker {
   }
 
   check(fields: Readonly<Record<string, unknown>>): readonly Receipt[] {
-    const { storage, leafHash, bytes } = fields;
+    const { log, storage, leafHash, bytes, note } = fields;
+    if (
+      typeof log === "string" &&
+      log !== this.origin &&
+      typeof note === "string" &&
+      note.startsWith(`${log}/receipt\n`)
+    )
+      throw new EngineError(
+        "LOG_RECEIPT_MISMATCH",
+        `the receipt is of the log ${JSON.stringify(log)}, not of ${this.origin}; pass that log's --in and --vkey`,
+      );
     if (typeof storage !== "string")
       throw new EngineError("LOG_ENCODING", "not a receipt: it names no storage node");
     // The name needs no check of its own, since only a listed key's name passes.
@@ -101,10 +125,15 @@ class ReceiptChecker {
       (each) => each.name === name && signaturesOf(parsed, each).length > 0,
     );
     if (key === undefined)
-      throw new EngineError(
-        "LOG_SIGNATURE",
-        `the receipt is not signed by any key that the log lists for ${JSON.stringify(name)}; a list from before that node joined lacks its key`,
-      );
+      throw parsed.signatures.some((each) => each.name === name)
+        ? new EngineError(
+            "LOG_RECEIPT_KEY",
+            `the list of receipt keys lacks the key with which ${JSON.stringify(name)} signed`,
+          )
+        : new EngineError(
+            "LOG_SIGNATURE",
+            `the receipt has no signature of ${JSON.stringify(name)}`,
+          );
     this.opened = { name, note, text: verifyNote(note, key) };
     return this.opened.text;
   }
