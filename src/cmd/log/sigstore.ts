@@ -40,10 +40,18 @@ export const logSigstore = command({
     const { sigstoreTrustOf } = await import("../../engine/log/rekor/answers.ts");
     const url = parseLogUrl(ctx.options.url);
     const { vkey } = await openLogAccess(ctx);
+    const canBeHost = URL.parse(`http://${vkey.name}`)?.hostname === vkey.name;
+    const advice = canBeHost
+      ? `use ${vkey.name} as the host`
+      : "found the cluster again with `--log-origin HOST`, or restore a backup with `--new-log HOST`";
     if (url.hostname !== vkey.name)
       throw new EngineError(
         "BAD_OPTION",
-        `--url has the host ${url.hostname}, but the log's origin is ${vkey.name}; cosign accepts a checkpoint only if they are equal`,
+        `--url has the host ${url.hostname}, but the log's origin is ${vkey.name}; cosign accepts a checkpoint only if they are equal, so ${advice}`,
+      );
+    if (!/\/log\/?$/.test(url.pathname))
+      ctx.logLine(
+        `warning: nodes serve the log at ${url.origin}/log, so this --url works only if a proxy maps its path there`,
       );
     const trust = sigstoreTrustOf(vkey, url.href.replace(/\/$/, ""));
     if (ctx.options.output === undefined) return ctx.answer(trust, documentText(trust));

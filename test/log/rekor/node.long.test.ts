@@ -29,6 +29,10 @@ test("a Rekor log takes only Sigstore's entries, also when it is restored withou
   expect(trust.signingConfig.rekorTlogUrls).toMatchObject([{ url: log, majorApiVersion: 2 }]);
   for (const url of ["https://other.example/log", "http://user:secret@127.0.0.1/log"])
     expect((await cluster.run("log", "sigstore", "--url", url)).stderr).toContain("BAD_OPTION");
+  expect(await cluster.run("log", "sigstore", "--url", new URL(log).origin)).toMatchObject({
+    status: 0,
+    stderr: expect.stringContaining("only if a proxy maps"),
+  });
 
   await using restored = new MergingCluster();
   const bench = await UpBench.open();

@@ -8,6 +8,7 @@ import { compareBytes, concatBytes, toBase64, tryFromUtf8, utf8 } from "../../ba
 import { ENTRY_BYTES_MAX } from "../format/entry.ts";
 import { invalidRequest, listOf, messageOf, optionalBytesOf, requiredBytesOf } from "./message.ts";
 import {
+  ED25519_PH_ADVICE,
   REKOR_SHA256,
   type RekorHash,
   type RekorVerifier,
@@ -101,7 +102,7 @@ function* dsseSpec(value: unknown): Generator<void, object> {
   const verified = new Map<string, object>();
   for (const each of listOf("verifiers", request.verifiers, SIGNATURES_MAX)) {
     const verifier = readRekorVerifier(each);
-    const { hash } = verifier.algorithm;
+    const { name, hash } = verifier.algorithm;
     const digest = hash && digestOf(hash, signed);
     let isUsed = false;
     for (const signature of signatures) {
@@ -113,7 +114,10 @@ function* dsseSpec(value: unknown): Generator<void, object> {
       if (isValid) verified.set(toBase64(signature), recordedSignature(signature, verifier));
       isUsed ||= isValid;
     }
-    if (!isUsed) throw invalidRequest("a verifier matches none of the envelope's signatures");
+    if (!isUsed)
+      throw invalidRequest(
+        `a verifier of ${name} matches none of the envelope's signatures${hash === null ? `; ${ED25519_PH_ADVICE}` : ""}`,
+      );
   }
   // The entry lists each signature once, in the order of their bytes.
   const sorted = new Set(signatures.sort(compareBytes).map(toBase64));

@@ -33,6 +33,12 @@ const ALGORITHMS: readonly Algorithm[] = [
   { name: "PKIX_ED25519", number: 7, hash: null },
 ];
 
+/** The name and the number of Ed25519ph in that enum. */
+const ED25519_PH: readonly unknown[] = ["PKIX_ED25519_PH", 8];
+export const ED25519_PH_ADVICE =
+  "with an Ed25519 key, cosign signs by Ed25519ph, which this log refuses, so use a P-256 key from `cosign generate-key-pair`, or an RSA key";
+const SHOWN_CHARS_MAX = 64;
+
 /** What precedes a SHA-256 digest in an RSA signature (RFC 8017, section 9.2). */
 const SHA256_DIGEST_INFO = Uint8Array.fromHex("3031300d060960864801650304020105000420");
 const DER_BYTES_MAX = 32 * 1_024;
@@ -83,10 +89,13 @@ export function readRekorVerifier(value: unknown): RekorVerifier {
   const algorithm = ALGORITHMS.find(
     ({ name, number }) => keyDetails === name || keyDetails === number,
   );
-  if (algorithm === undefined)
+  if (algorithm === undefined) {
+    const given = JSON.stringify(keyDetails ?? null).slice(0, SHOWN_CHARS_MAX);
+    const advice = ED25519_PH.includes(keyDetails) ? `; ${ED25519_PH_ADVICE}` : "";
     throw invalidRequest(
-      `keyDetails is none of the supported algorithms: ${ALGORITHMS.map(({ name }) => name).join(", ")}`,
+      `keyDetails ${given} is none of the supported algorithms (${ALGORITHMS.map(({ name }) => name).join(", ")})${advice}`,
     );
+  }
   const field = publicKey === undefined ? "x509Certificate" : "publicKey";
   const { rawBytes } = messageOf(field, fields[field], ["rawBytes"]);
   const der = requiredBytesOf(`${field}.rawBytes`, rawBytes);
