@@ -660,7 +660,7 @@ export const errorTable = {
     422,
     false,
     "a receipt is for another log, entry or index",
-    "check that the receipts, the entry and the log belong together, and that the file was not edited",
+    "check that the receipts, the entry and the log belong together, and that the file was not edited; an index that came without a proof may also have changed in a promotion or a restore",
   ),
   LOG_PUBLISH_CONFLICT: row(
     7,
