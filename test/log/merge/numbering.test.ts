@@ -1,6 +1,8 @@
 /** A storage node's sequence numbers never stand for other entries than those that the primary saw. */
 import { expect, test } from "bun:test";
-import { readWatermarks } from "../../../src/engine/log/merge/cursor.ts";
+import { EMPTY_ROOT } from "../../../src/engine/log/format/merkle.ts";
+import { readCursor, readWatermarks } from "../../../src/engine/log/merge/cursor.ts";
+import { planFollow } from "../../../src/engine/log/merge/promotion/follow.ts";
 import { unsettleOps } from "../../../src/engine/log/merge/storage/numbering.ts";
 import { applyFlush } from "../../../src/engine/sim/world/disk.ts";
 import { newDisk } from "./core-bench.ts";
@@ -88,4 +90,15 @@ test("a primary without cursors reads only what is unsigned, and after a recover
   disk.image = applyFlush(disk.image, { change: "commit", db: "log", batch });
   cluster.boot(A, disk, "a.2");
   expect(fetchedByNewPrimary()).toBe(101);
+});
+
+test("a deposed primary forgets its cursors, since a node of an earlier release keeps its ID", () => {
+  const cluster = new QueueCluster("a");
+  cluster.add(A, 1, 2);
+  cluster.round();
+  const term = { epoch: 2, primary: A, backupquorum: 0, size: 0, root: EMPTY_ROOT };
+  const { batch } = planFollow(cluster.snap, cluster.config, { first: term, last: term });
+  cluster.primary.image = applyFlush(cluster.primary.image, { change: "commit", db: "log", batch });
+  expect(readCursor(cluster.snap, scope.log, A)).toBeNull();
+  expect(readWatermarks(cluster.snap, scope.log, 2)).toEqual([]);
 });

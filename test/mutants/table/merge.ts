@@ -170,7 +170,7 @@ export const mergeMutants: readonly Mutant[] = [
   },
   {
     name: "promotion.cursors-kept",
-    area: "promotion",
+    test: ["log/merge/numbering", "forgets its cursors"],
     edits: [["...«forgetOps(log)»", "[]"]],
   },
 ];

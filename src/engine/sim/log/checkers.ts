@@ -10,8 +10,11 @@ import type { Hash, LogId, NodeId } from "../../base/ids.ts";
 import { edgeRoot, leafHashes, merkleRoot } from "../../log/format/merkle.ts";
 import { LogReader } from "../../log/format/reader.ts";
 import type { AddAnswer, TreeHead } from "../../log/merge/config.ts";
+import { readCursor } from "../../log/merge/cursor.ts";
 import { readCurrentSize, readLatch, readPosition, readSth } from "../../log/merge/files.ts";
 import { mergeRows, readEdge } from "../../log/merge/records.ts";
+import { receiptHashes } from "../../log/merge/storage/receipt.ts";
+import { readCounters } from "../../log/merge/storage/state.ts";
 import type { RegisterRow } from "../../paxos/services/register.ts";
 import { type DiskImage, DiskSnapshot } from "../world/disk.ts";
 import { hexesOf, ReceiptCopies } from "./receipt-copies.ts";
@@ -51,6 +54,8 @@ export class MergeCheckers {
   /** Hashes that were ever in the primary's order, including in directories that were replaced. */
   private readonly everOrdered = new Set<string>();
   private orderedSize = 0;
+  /** The primary's `log` database when its cursors were last checked. */
+  private cursorsSeen: unknown = null;
   /** Published notes that were checked against the witness policy. */
   private readonly witnessed = new Set<string>();
   /** Hashes for which a client holds a receipt. */
@@ -276,6 +281,32 @@ export class MergeCheckers {
     this.orderedSize = edge.size;
     if (!equalBytes(reader.rootAt(edge.size), edgeRoot(edge)))
       return `I4 order ${edge.size}: tiles and edge disagree`;
+    return null;
+  }
+
+  /**
+   * I5: the primary's cursors pass only entries that are in the order, or held for a retry. Only seed
+   * runs check it, since an operator may give a held entry up.
+   */
+  checkCursors(): string | null {
+    const { world, shape, service } = this.cluster;
+    const disk = world.diskOf(shape.primary);
+    if (disk.dbs.log === this.cursorsSeen || !this.cluster.isPrimary(shape.primary)) return null;
+    this.cursorsSeen = disk.dbs.log;
+    for (const id of shape.storages) {
+      const cursor = readCursor(new DiskSnapshot(disk, shape.primary), this.log, id);
+      const isOfThisStart = cursor !== null && cursor.born === this.cluster.bootOf(id);
+      if (!isOfThisStart || world.running(id, service) === null) continue;
+      const snap = new DiskSnapshot(world.diskOf(id), id);
+      const { settledSeq } = readCounters(snap, { log: this.log, boot: null });
+      const passed = receiptHashes(snap, this.log, Math.min(settledSeq, cursor.seq), cursor.seq);
+      const held = hexesOf(cursor.held.hashes);
+      const skipped = hexesOf(passed).find(
+        (hash) => !this.ordered.has(hash) && !held.includes(hash),
+      );
+      if (skipped !== undefined)
+        return `I5 the cursor of ${id} has skipped ${skipped.slice(0, 12)}`;
+    }
     return null;
   }
 

@@ -7,7 +7,7 @@
 import { readU64be, toHex } from "../../base/bytes.ts";
 import type { LogId, NodeId } from "../../base/ids.ts";
 import { leafHashes } from "../../log/format/merkle.ts";
-import { decodeCounters } from "../../log/merge/storage/state.ts";
+import { readCounters } from "../../log/merge/storage/state.ts";
 import { logKeys } from "../../store/keys.ts";
 import { type ByteTree, treeIterate } from "../../store/tree.ts";
 import { decodeStored } from "../../store/value.ts";
@@ -83,8 +83,7 @@ export class ReceiptCopies {
     const tree = disk.dbs.log;
     const known = this.held.get(id);
     if (known?.tree === tree) return known.hashes;
-    const counters = new DiskSnapshot(disk, id).get("log", logKeys.storage(this.log));
-    const settledSeq = counters === undefined ? 0 : decodeCounters(counters).settledSeq;
+    const { settledSeq } = readCounters(new DiskSnapshot(disk, id), { log: this.log, boot: null });
     const hashes = new Set<string>();
     for (const keyOf of [logKeys.pending, logKeys.spare]) {
       const [from, to] = [keyOf(this.log, 0), keyOf(this.log, Number.MAX_SAFE_INTEGER)];

@@ -39,7 +39,9 @@ export class MergeRun {
     this.cluster.startNodes();
     this.cluster.init();
     const { adds, checkers } = this;
-    this.cluster.world.addCheck(() => checkers.check() ?? adds.check() ?? checkers.copies.check());
+    this.cluster.world.addCheck(
+      () => checkers.check() ?? adds.check() ?? checkers.copies.check() ?? checkers.checkCursors(),
+    );
   }
 
   add(storage: NodeId, entries: readonly Uint8Array[]): void {

@@ -327,6 +327,11 @@ export class MergeCluster {
     );
   }
 
+  /** The boot ID of a node's latest start. */
+  bootOf(id: NodeId): string {
+    return `${id}.${this.boots.get(id) ?? 0}`;
+  }
+
   epochOf(id: NodeId): number {
     return this.terms.get(id)?.epoch ?? this.replicas?.settings?.get(id)?.epoch ?? 1;
   }
@@ -422,7 +427,7 @@ export class MergeCluster {
       ...this.witnesses?.configOf(self),
       epoch: this.epochOf(self),
       self,
-      boot: `${self}.${this.boots.get(self) ?? 0}`,
+      boot: this.bootOf(self),
       logSeed: self === roles.primary ? this.secret(this.common.primary, "log") : null,
       cosignerSeed: this.secret(self, "cosigner"),
       receiptSeed: this.secret(self, "receipt"),

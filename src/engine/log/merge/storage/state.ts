@@ -266,7 +266,10 @@ export const encodeCounters = countersRecord.encode;
 export const decodeCounters = countersRecord.decode;
 
 /** Reads the storage role's counters, which are all 0 on a new disk. */
-export function readCounters(snap: Snapshot, config: MergeConfig): StorageCounters {
+export function readCounters(
+  snap: Snapshot,
+  config: Pick<MergeConfig, "log" | "boot">,
+): StorageCounters {
   const raw = snap.get("log", logKeys.storage(config.log));
   return raw === undefined
     ? { born: config.boot ?? "", nextSeq: 0, settledSeq: 0, forgottenSeq: 0, confirmedSeq: 0 }
