@@ -281,6 +281,15 @@ test("a half-removed member is a problem, and S3 cannot count on it", async () =
   ]);
 });
 
+test("an unfinished removal of the storage role is a problem, with both ways out", async () => {
+  const paxos = { closingStorages: ["c"] };
+  const leader = node("a", { status: { paxos, log: { merge: { readCount: 0 } } } });
+  const { problems } = await overviewOf(leader, ...all({ status: { paxos } }).slice(1));
+  expect(problems).toEqual([
+    expect.stringMatching(/^node c is giving up the storage role.*remove storage.*add storage`$/),
+  ]);
+});
+
 test("a node whose disk is stalled counts towards no quorum", async () => {
   const clock = spyOn(performance, "now").mockReturnValue(0);
   const facts = { last: 9, applied: 9, isFull: false };

@@ -82,6 +82,7 @@ const paxos = {
   members: sinceRelease(2, texts),
   nonVoters: sinceRelease(3, texts),
   leaving: sinceRelease(3, texts),
+  closingStorages: sinceRelease(7, texts),
   /** The zone of each member that has one. */
   zones: optional(byName(text)),
 };
@@ -322,12 +323,13 @@ export const clusterRolesSchema = {
   obstacle: orNull(text),
   /**
    * The log entries that this node has accepted, and how many of them are signed. Null if unreadable.
-   * `spares` counts the large adds that it keeps for others, and `isClosed` says that it takes no more.
+   * `spares` has the lowest and highest number of the large adds that it keeps for others, and
+   * `isClosed` says that it takes no more entries.
    */
   entries: orNull({
     stored: uint,
     signed: uint,
-    spares: sinceRelease(7, uint),
+    spares: sinceRelease(7, orNull({ first: uint, last: uint })),
     isClosed: sinceRelease(7, flag),
   }),
 };

@@ -33,6 +33,8 @@ export type ObservedCluster = {
   readonly voters: readonly string[];
   /** The members that `node remove` has marked. They get no new chunks. */
   readonly leaving: readonly string[];
+  /** The members that `node role` has marked. They take no log entries. */
+  readonly closingStorages: readonly string[];
   /** The broken links between nodes that are otherwise reachable. */
   readonly brokenLinks: readonly { readonly from: string; readonly to: string }[];
 };
@@ -88,6 +90,7 @@ export function observeCluster(reports: readonly NodeReport[]): ObservedCluster 
     nodes,
     voters: paxos?.members ?? nodes.map(({ id }) => id),
     leaving: paxos?.leaving ?? [],
+    closingStorages: paxos?.closingStorages ?? [],
     brokenLinks: reached.flatMap((from) =>
       reached.filter((to) => isBroken(from, to)).map((to) => ({ from, to })),
     ),
@@ -243,7 +246,7 @@ export const cannotReachText = (from: string, to: string): string =>
   `node ${from} cannot reach node ${to}`;
 
 export function nodeProblems(
-  { nodes, leader, leaving, brokenLinks }: ObservedCluster,
+  { nodes, leader, leaving, closingStorages, brokenLinks }: ObservedCluster,
   volumes: readonly ObservedVolume[],
   time: Date,
 ): Problem[] {
@@ -279,10 +282,17 @@ export function nodeProblems(
     const text = `node ${node} is being removed, and takes no new objects or log entries; ${fix}`;
     return { check: "health", node, text, gist: `node ${node} is being removed`, fix };
   });
+  const closings = closingStorages.map((node): Problem => {
+    const command = `cairn node role ${shellQuote(node)}`;
+    const fix = `if \`${command} remove storage\` was interrupted, run it again, or \`${command} add storage\``;
+    const gist = `node ${node} is giving up the storage role`;
+    return { check: "health", node, text: `${gist}, and takes no log entries; ${fix}`, gist, fix };
+  });
   return [
     ...states,
     ...links,
     ...removals,
+    ...closings,
     ...nodes.flatMap((node) => localProblems(node, volumes, time)),
   ];
 }

@@ -13,7 +13,13 @@ import type { Damage, Health } from "../http/health.ts";
 import { gauge, METRICS, type Metric, metric } from "../http/metrics.ts";
 import { expectKind } from "../kv/api/routes.ts";
 import type { LogStatus, MergeStatus } from "../log/api/status.ts";
-import { isNonVoter, leavingMembers, nonVotersOf, placesOf } from "../paxos/cluster-map.ts";
+import {
+  closingStorages,
+  isNonVoter,
+  leavingMembers,
+  nonVotersOf,
+  placesOf,
+} from "../paxos/cluster-map.ts";
 import type { ReplicaFacts } from "../paxos/paxos.ts";
 import { prefixEnd } from "../store/keys.ts";
 import type { Space } from "../store/os/file-system.ts";
@@ -124,6 +130,7 @@ function paxosOf(replica: ReplicaView): SentJson<typeof nodeStatus.paxos> {
     members: replica.memberIds(),
     nonVoters: nonVotersOf(replica.map()).map(({ id }) => id),
     leaving: leavingMembers(replica.map()),
+    closingStorages: closingStorages(replica.map()),
     zones: Object.fromEntries(
       placesOf(replica.map()).flatMap(({ id, zone }) => (zone === "" ? [] : [[id, zone]])),
     ),

@@ -164,6 +164,12 @@ export const placesOf = ({ places }: ClusterMap): Topology => places ?? NO_TOPOL
 export const leavingMembers = ({ settings = [] }: ClusterMap): NodeId[] =>
   settings.flatMap(({ id, isLeaving }) => (isLeaving ? [id as NodeId] : []));
 
+/** The members that stay, but have begun to give up the storage role and still have it. */
+export const closingStorages = ({ settings = [] }: ClusterMap): string[] =>
+  settings.flatMap(({ id, roles, isLeaving, refusesEntries }) =>
+    refusesEntries && !isLeaving && (roles?.includes("storage") ?? true) ? [id] : [],
+  );
+
 /** A majority of all voting members, including those that are down. */
 export const majorityOf = (map: ClusterMap): number => majorityAmong(map.members.length);
 

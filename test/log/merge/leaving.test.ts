@@ -36,11 +36,16 @@ test("a leaving node adopts its spares at its next look, and reports them until 
   const b = cluster.storage(B);
   cluster.add(A, ...LARGE);
   cluster.exchange(A);
-  expect(entriesOf(b)).toEqual({ stored: 0, signed: 0, spares: 1, isClosed: false });
+  expect(entriesOf(b)).toEqual({
+    stored: 0,
+    signed: 0,
+    spares: { first: 1, last: 1 },
+    isClosed: false,
+  });
   leave(cluster);
   b.fire(SPARE_TIMER);
   b.storeAll();
-  expect(entriesOf(b)).toEqual({ stored: 100, signed: 0, spares: 0, isClosed: true });
+  expect(entriesOf(b)).toEqual({ stored: 100, signed: 0, spares: null, isClosed: true });
 });
 
 test.each([
@@ -55,7 +60,7 @@ test.each([
     expect(cluster.storage(A).answers.has(1)).toBe(false);
     cluster.exchange(A);
     expect(cluster.storage(A).answers.get(1).kind).toBe("added");
-    expect(entriesOf(cluster.storage(B))).toMatchObject({ stored: 0, spares: 0 });
+    expect(entriesOf(cluster.storage(B))).toMatchObject({ stored: 0, spares: null });
   }
 });
 
@@ -81,15 +86,15 @@ test("a leaving node that the quorum still needs keeps copies, as entries of its
   cluster.add(A, ...LARGE);
   cluster.exchange(A);
   expect(cluster.storage(A).answers.get(1).kind).toBe("added");
-  expect(entriesOf(cluster.storage(B))).toMatchObject({ stored: 100, spares: 0 });
+  expect(entriesOf(cluster.storage(B))).toMatchObject({ stored: 100, spares: null });
 });
 
 test("the command waits until the node is closed, has no spares, and all that it then holds is signed", () => {
   const reports = [
-    { stored: 5, signed: 5, spares: 0, isClosed: false },
-    { stored: 5, signed: 5, spares: 1, isClosed: true },
-    { stored: 105, signed: 5, spares: 0, isClosed: true },
-    { stored: 105, signed: 105, spares: 0, isClosed: true },
+    { stored: 5, signed: 5, spares: null, isClosed: false },
+    { stored: 5, signed: 5, spares: { first: 1, last: 1 }, isClosed: true },
+    { stored: 105, signed: 5, spares: null, isClosed: true },
+    { stored: 105, signed: 105, spares: null, isClosed: true },
   ];
   const timers = [];
   const deps = {
@@ -103,7 +108,7 @@ test("the command waits until the node is closed, has no spares, and all that it
         route === "GET /members/roles" ? { entries: reports.shift(), storagequorum: 2 } : {},
       ),
   };
-  const waiting = spawn(untilSigned(deps, B));
+  const waiting = spawn(untilSigned(deps, B, { mustBeClosed: true }));
   while (timers.length > 0) timers.shift()();
   waiting.result();
   expect(reports).toEqual([]);

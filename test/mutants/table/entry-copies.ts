@@ -22,7 +22,12 @@ export const entryCopyMutants: readonly Mutant[] = [
   {
     name: "copies.removal-ignores-spares",
     area: "intake",
-    edits: [["if («spares > 0») return", "false"], ADOPTS_LATE],
+    edits: [["spares !== null && «spares.first <= lastSpare»", "false"], ADOPTS_LATE],
+  },
+  {
+    name: "copies.stopped-node-removed-at-once",
+    area: "intake",
+    edits: [['for (const other of «runningWith("storage")»)', "[]"]],
   },
   {
     name: "copies.leaving-node-takes-copies",
@@ -65,7 +70,7 @@ export const entryCopyMutants: readonly Mutant[] = [
   {
     name: "copies.open-node-counted",
     test: ["log/merge/leaving", "the command waits"],
-    edits: [["layout.entries; if («!isClosed»)", "false"]],
+    edits: [["mustBeClosed && «!isClosed»", "false"]],
   },
   {
     name: "copies.removed-node-takes-copies",

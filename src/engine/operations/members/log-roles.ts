@@ -126,18 +126,40 @@ export function* untilBackedUp(
   });
 }
 
-/** Waits until a storage node that is leaving has adopted its spares, and all its entries are signed. */
-export function* untilSigned(deps: NoPromptDeps, id: string): Task {
+/**
+ * Waits until no unsigned entry relies on a storage node that is marked as leaving. If it runs, that is
+ * what it holds. Otherwise it may have a copy of whatever the other storage nodes hold now.
+ */
+export function* untilCopiesSigned(deps: NoPromptDeps, id: string, layout: ClusterRoles): Task {
+  const running = yield* statusesByName(deps);
+  if (running.has(id)) return yield* untilSigned(deps, id, { mustBeClosed: true });
+  const runningWith = (role: Role): string[] =>
+    idsWithRole(layout.members, role).filter((each) => running.has(each));
+  // If too few secondaries run, nothing is signed until the change has lowered their quorum.
+  if (layout.storagequorum === 1 || runningWith("secondary").length < layout.backupquorum) return;
+  for (const other of runningWith("storage"))
+    yield* untilSigned(deps, other, { mustBeClosed: false });
+}
+
+/** Waits until all that a storage node holds now is signed, its spares included. */
+export function* untilSigned(
+  deps: NoPromptDeps,
+  id: string,
+  { mustBeClosed }: { readonly mustBeClosed: boolean },
+): Task {
   const only = filterNodes(deps, (node) => node.id === id);
+  let lastSpare: number | undefined;
   let wanted: number | undefined;
   yield* until(deps, function* () {
     const layout = yield* fetchRoleLayout(only);
     if (layout?.entries == null) return `${id} cannot read its log`;
-    const { stored, signed, spares = 0, isClosed = true } = layout.entries;
-    if (!isClosed) return `${id} still takes log entries`;
-    if (spares > 0)
-      return `${id} keeps copies of large adds that are not signed yet, ${spares} in all`;
-    // Entries that arrive later are only copies, of which the lowered quorum has enough elsewhere.
+    const { stored, signed, spares = null, isClosed = true } = layout.entries;
+    if (mustBeClosed && !isClosed) return `${id} still takes log entries`;
+    // A spare is either released once it is signed, or adopted and then counted as stored.
+    lastSpare ??= spares?.last ?? 0;
+    if (spares !== null && spares.first <= lastSpare)
+      return `${id} keeps copies of large adds that are not signed yet (see \`cairn log status\`)`;
+    // Entries that arrive later have enough copies without the node that is leaving.
     if (wanted === undefined || layout.storagequorum === 1) wanted = stored;
     return signed >= wanted
       ? null
@@ -194,13 +216,13 @@ export function* changeRole(
   const lowered = checkRoleChange({ before, after, quorums: layout, mayLower: lowerQuorums });
 
   const isLost = changed.roles.length < member.roles.length;
-  const isDrained = isLost && (yield* statusesByName(deps)).has(id);
   let { version: ifVersion } = layout;
-  if (isDrained && role === "secondary") yield* untilBackedUp(deps, after, layout.backupquorum);
-  if (isDrained && role === "storage") {
+  if (isLost && role === "secondary" && (yield* statusesByName(deps)).has(id))
+    yield* untilBackedUp(deps, after, layout.backupquorum);
+  if (isLost && role === "storage") {
     const closed = yield* amendMember(deps, { id, refusesEntries: true, ifVersion });
     ifVersion = closed.version;
-    const failure = yield* attempt(untilSigned(deps, id));
+    const failure = yield* attempt(untilCopiesSigned(deps, id, layout));
     if (failure instanceof EngineError) {
       yield* amendMember(deps, { id, refusesEntries: member.isLeaving });
       throw failure;

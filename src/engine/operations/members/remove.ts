@@ -17,8 +17,8 @@ import {
   amendMember,
   rolesForMap,
   untilBackedUp,
+  untilCopiesSigned,
   untilRolesApplied,
-  untilSigned,
 } from "./log-roles.ts";
 import { requireSameDisk } from "./members-now.ts";
 import { chunksText, dataAtRiskText, moveChunks, moveMirrors } from "./move-data.ts";
@@ -110,11 +110,11 @@ function* handOver(removal: RemovalPlan): Task {
   if (census !== null && census.short > 0)
     terminal.logLine(`copying ${chunksText(census.short, census.shortBytes)} to the other members`);
   refuse(yield* moveChunks(others, removal));
-  if (isRunning) {
-    yield* insist(moveMirrors(others, id, removal.candidates));
-    if (member?.roles.includes("storage") === true) yield* insist(untilSigned(all, id));
+  if (isRunning) yield* insist(moveMirrors(others, id, removal.candidates));
+  if (layout !== null && member !== null) {
+    if (member.roles.includes("storage")) yield* insist(untilCopiesSigned(all, id, layout));
     // This comes second, since the member may be the only secondary that has verified those entries.
-    if (layout !== null && member?.roles.includes("secondary") === true)
+    if (isRunning && member.roles.includes("secondary"))
       yield* insist(untilBackedUp(all, removal.staying, layout.backupquorum));
   }
   const left = volumesOn(yield* fetchVolumes(others), id);

@@ -46,17 +46,19 @@ export type SettingsParts = Pick<NodeParts, "replica" | "ask" | "inS3"> & {
 export function logAddRefusal(replica: ReplicaView, self: NodeId): string | null {
   if (!replica.isMember()) return `${self} is not a member of the cluster`;
   return settingsOf(replica.map(), self).refusesEntries
-    ? `${self} is giving up the storage role`
+    ? `${self} is giving up the storage role; if that lasts, see \`cairn status\``
     : null;
 }
 
 /** What a node's storage role holds, for `GET /members/roles`. */
 export function storedEntriesOf(snap: Snapshot, config: MergeConfig): StoredEntries {
   const { nextSeq, settledSeq } = readCounters(snap, config);
+  const spares = spareNumbers(snap, config.log);
+  const [first, last] = [spares[0], spares.at(-1)];
   return {
     stored: nextSeq,
     signed: settledSeq,
-    spares: spareNumbers(snap, config.log).length,
+    spares: first === undefined || last === undefined ? null : { first, last },
     isClosed: storageLeaveOf(snap, config) !== null,
   };
 }

@@ -67,7 +67,7 @@ class IntakePart implements SeedPart {
   private readonly members: SimMembership;
   /** Each node's disk after the first adds. */
   private readonly copies = new Map<NodeId, DiskImage>();
-  /** The running node that the operator is removing. */
+  /** The node that the operator is removing. */
   private leaving: NodeId | null = null;
   /** A seed has at most one accident, since two are not promised to be harmless. */
   private hadAccident = false;
@@ -119,9 +119,9 @@ class IntakePart implements SeedPart {
     this.addAtRandom();
     this.pass(nextBelow(rng, ADD_PAUSE_MS_MAX));
     const events = [
-      () => this.remove(id),
-      () => this.toggleStorage(id),
-      () => this.toggleStorage(id),
+      () => this.takeAway(id, () => this.remove(id)),
+      () => this.takeAway(id, () => this.toggleStorage(id)),
+      () => this.takeAway(id, () => this.toggleStorage(id)),
       () => this.command((deps) => this.members.add(deps, "new" as NodeId, true)),
       () => this.command((deps) => drain(deps, adminNodeOf(id))) && this.restart([id]),
       () =>
@@ -197,8 +197,17 @@ class IntakePart implements SeedPart {
     return ended.isDone && !(ended.result() instanceof EngineError);
   }
 
+  /** Runs a command that may take a node's copies away. Sometimes the operator stops the node first. */
+  private takeAway(id: NodeId, command: () => void): void {
+    const { world, nodeIds } = this.paxos;
+    if (!nodeIds.every((each) => this.isReady(each))) return;
+    if (nextChance(this.rng, 0.3)) world.crashNode(id);
+    command();
+    if (nodeIds.includes(id)) world.startNode(id);
+  }
+
   private remove(id: NodeId): void {
-    if (this.paxos.nodeIds.length <= 3 || !this.isReady(id)) return;
+    if (this.paxos.nodeIds.length <= 3) return;
     const { cluster, checkers } = this.log;
     // Any other node may inherit the storage role.
     for (const each of this.paxos.nodeIds) checkers.copies.setRetired(each, false);
@@ -212,14 +221,12 @@ class IntakePart implements SeedPart {
 
   private toggleStorage(id: NodeId): void {
     const { cluster, checkers } = this.log;
-    if (!this.isReady(id)) return;
     const action = cluster.shape.storages.includes(id) ? "remove" : "add";
     checkers.copies.setRetired(id, false);
     const isDone = this.command((deps) => changeRole(deps, id, { action, role: "storage" }, false));
     checkers.copies.setRetired(id, isDone && action === "remove");
   }
 
-  /** Whether a command would find the node running. If not, taking it away is the loss of a disk. */
   private isReady(id: NodeId): boolean {
     return this.operations.nodeAt(id) !== null && this.paxos.isWhole(id);
   }
