@@ -105,9 +105,9 @@ export class MergeLoop {
     const pollMs = result === null ? null : this.pollAfter(step, result);
     const hasFailed = result === null || result.error !== undefined;
     // Trigger the downstream steps even after a failure: the step may have written output before it
-    // failed.
-    if (hasFailed || result.changed) this.wantReadersOf(name);
+    // failed. The same holds for the run after that, since another instance may have held the lock.
     const { retryMs } = step;
+    if (hasFailed || result.changed || retryMs > RETRY_MS) this.wantReadersOf(name);
     step.retryMs = hasFailed ? Math.min(2 * retryMs, RETRY_MS_MAX) : RETRY_MS;
     step.isWanted ||= hasFailed;
     if (hasFailed) this.wait(step, "resting", retryMs);

@@ -23,8 +23,8 @@ export function defaultLogRoles(nodeIds: readonly NodeId[]): LogTopology {
   return {
     primary,
     secondaries,
-    storages: nodeIds,
-    frontends: nodeIds,
+    storages: [...nodeIds], // a copy, since a node that is added gets its roles from the cluster
+    frontends: [...nodeIds],
     backupquorum: 1,
     storagequorum: 2,
     cosign: "prefer",

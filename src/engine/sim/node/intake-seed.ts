@@ -39,6 +39,7 @@ const LARGE_COUNT = 4;
 /** A merge that is behind catches up after at most this long. Some spares are adopted by then. */
 const BEHIND_MS_MAX = 5_000;
 const ADD_PAUSE_MS_MAX = 400;
+const ELECTION_MS = 2_000;
 const COMMAND_MS = 30_000;
 const HEALED_MS = 120_000;
 const CLOCK_ERROR_MS = 86_400_000;
@@ -84,6 +85,8 @@ class IntakePart implements SeedPart {
     const s3 = new S3Sim({ paxos, settings: randomS3Settings(rng) });
     const limits = randomLimits(rng);
     const volumes = new VolumeCluster({ paxos, limits, laneCounts: laneCountsForSeed(seed) });
+    for (const id of paxos.nodeIds) paxos.world.startNode(id);
+    this.pass(ELECTION_MS);
     const shape = { ...defaultLogRoles(paxos.nodeIds), largeCount: LARGE_COUNT };
     const replicas = { paxos, checkers: store.checkers };
     const log = new MergeRun({
@@ -249,8 +252,9 @@ class IntakePart implements SeedPart {
 
   private replace(id: NodeId): void {
     this.members.deleteDirectory(id);
-    while (!this.command((deps) => this.members.replace(deps, id)) && !this.isBroken())
-      this.pass(BEHIND_MS_MAX);
+    this.pass(ELECTION_MS);
+    if (!this.command((deps) => this.members.replace(deps, id)) && !this.isBroken())
+      throw new EngineError("FAILED", `${id} is not replaced`);
     this.log.cluster.keyHolders.add(id);
   }
 
@@ -267,10 +271,7 @@ class IntakePart implements SeedPart {
     world.startNode(id);
     if (nextChance(this.rng, 0.5)) this.fallBehind();
     // Often there are more new entries than the node has forgotten.
-    for (
-      const endCount = this.entryCount + nextBelow(this.rng, this.entryCount);
-      this.entryCount < endCount;
-    )
+    for (let left = nextBelow(this.rng, Math.ceil(this.entryCount / LARGE_COUNT)); left > 0; left--)
       this.addAtRandom([id]);
     this.pass(BEHIND_MS_MAX);
     // A primary that is older than its secondaries does not sign, and its status says what to run.
