@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import { type LoopStep, runParallel } from "../../src/engine/node/log/loop.ts";
 import type { MergeRunOutcome } from "../../src/engine/node/log/step-process.ts";
+import { MergeLoop } from "../../src/engine/operations/log/merge-loop.ts";
 import { configOf, names, P } from "../log/merge/fixture.ts";
 
 const ENDINGS = {
@@ -80,3 +81,28 @@ test("dist runs again after it only finished an earlier run's checkpoint, since 
     expect([resumed, await readAfter(() => {})]).toEqual(["read", "read"]);
   });
 }, 30_000);
+
+test("the run after a failure is followed by its reader, since another instance may have written meanwhile", () => {
+  const [started, timers] = [[], []];
+  const loop = new MergeLoop(configOf(P, { storages: names("a"), intervalMs: 0 }), {
+    monotonicMs: () => 0,
+    timer: (_ms, name, work) => timers.push({ name, work }) && (() => {}),
+    start: (name) => started.push(name),
+  });
+  const idle = { changed: false, counts: {}, notes: [] };
+  const endQueue = () => loop.ended({ step: "queue" }, idle);
+  loop.start();
+  const [fetch] = started;
+  endQueue();
+  loop.ended(fetch, null);
+  endQueue();
+  const stepsAfterIdleFetch = () => {
+    timers.findLast(({ name }) => name === "fetch.a").work();
+    started.length = 0;
+    loop.ended(fetch, idle);
+    return started.map(({ step }) => step);
+  };
+  expect(stepsAfterIdleFetch()).toEqual(["queue"]);
+  endQueue();
+  expect(stepsAfterIdleFetch()).toEqual([]);
+});
