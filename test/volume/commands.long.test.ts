@@ -40,7 +40,7 @@ test("the owner has every metric that the manual lists", async () => {
   const { owner } = await cluster.whole("disk");
   const text = await (await fetch(`${cluster.admin(owner)}/metrics`)).text();
   const page = readFileSync(join(import.meta.dir, "../../docs/reference/metrics.md"), "utf8");
-  const manual = page.split(/^### /m).find((each) => each.startsWith("Metrics of volumes"))!;
+  const manual = page.split(/^## /m).find((each) => each.startsWith("Metrics of volumes"))!;
   const names = [...manual.matchAll(/`(cairn_\w+|_\w+)[`{]/g)].map(([, name]) =>
     name!.replace(/^_/, "cairn_volume_"),
   );

@@ -283,8 +283,8 @@ export function nodeProblems(
     return { check: "health", node, text, gist: `node ${node} is being removed`, fix };
   });
   const closings = closingStorages.map((node): Problem => {
-    const command = `cairn node role ${shellQuote(node)}`;
-    const fix = `if \`${command} remove storage\` was interrupted, run it again, or \`${command} add storage\``;
+    const name = shellQuote(node);
+    const fix = `if \`cairn node role ${name} remove storage\` was interrupted, run it again, or \`cairn node role ${name} add storage\``;
     const gist = `node ${node} is giving up the storage role`;
     return { check: "health", node, text: `${gist}, and takes no log entries; ${fix}`, gist, fix };
   });
