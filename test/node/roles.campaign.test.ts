@@ -188,8 +188,14 @@ test("the last copies of chunks are dropped only on request, and a running membe
   await expectObjects("a");
 });
 
+test("a stopped storage node stays while it may have a copy of unsigned entries", async () => {
+  expect(await refusal("remove", "c", "--yes", "--timeout=2s")).toMatch(
+    /^6 .*3 log entries that a has taken are not signed yet, and c may have their other copy/,
+  );
+  await must(cluster, "node", "remove", "c", "--yes", "--accept-loss", "--timeout=2s");
+});
+
 test("a removal that lowers a quorum must be asked for", async () => {
-  await must(cluster, "node", "remove", "c", "--yes");
   expect(await refusal("remove", "b", "--yes")).toMatch(/^2 .*backupquorum .* and storagequorum/);
   const body = JSON.stringify({ id: "b" });
   const direct = await fetch(`${cluster.admin("a")}/members/remove`, { method: "POST", body });

@@ -108,7 +108,7 @@ test("the command waits until the node is closed, has no spares, and all that it
         route === "GET /members/roles" ? { entries: reports.shift(), storagequorum: 2 } : {},
       ),
   };
-  const waiting = spawn(untilSigned(deps, B, { mustBeClosed: true }));
+  const waiting = spawn(untilSigned(deps, B, B));
   while (timers.length > 0) timers.shift()();
   waiting.result();
   expect(reports).toEqual([]);

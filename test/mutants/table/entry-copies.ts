@@ -70,7 +70,7 @@ export const entryCopyMutants: readonly Mutant[] = [
   {
     name: "copies.open-node-counted",
     test: ["log/merge/leaving", "the command waits"],
-    edits: [["mustBeClosed && «!isClosed»", "false"]],
+    edits: [["id === leaving && «!isClosed»", "false"]],
   },
   {
     name: "copies.removed-node-takes-copies",

@@ -132,21 +132,18 @@ export function* untilBackedUp(
  */
 export function* untilCopiesSigned(deps: NoPromptDeps, id: string, layout: ClusterRoles): Task {
   const running = yield* statusesByName(deps);
-  if (running.has(id)) return yield* untilSigned(deps, id, { mustBeClosed: true });
+  if (running.has(id)) return yield* untilSigned(deps, id, id);
   const runningWith = (role: Role): string[] =>
     idsWithRole(layout.members, role).filter((each) => running.has(each));
   // If too few secondaries run, nothing is signed until the change has lowered their quorum.
   if (layout.storagequorum === 1 || runningWith("secondary").length < layout.backupquorum) return;
-  for (const other of runningWith("storage"))
-    yield* untilSigned(deps, other, { mustBeClosed: false });
+  for (const other of runningWith("storage")) yield* untilSigned(deps, other, id);
 }
 
 /** Waits until all that a storage node holds now is signed, its spares included. */
-export function* untilSigned(
-  deps: NoPromptDeps,
-  id: string,
-  { mustBeClosed }: { readonly mustBeClosed: boolean },
-): Task {
+export function* untilSigned(deps: NoPromptDeps, id: string, leaving: string): Task {
+  const reason = id === leaving ? "" : `, and ${leaving} may have their other copy`;
+  const unsigned = `are not signed yet${reason} (see \`cairn log status\`)`;
   const only = filterNodes(deps, (node) => node.id === id);
   let lastSpare: number | undefined;
   let wanted: number | undefined;
@@ -154,16 +151,16 @@ export function* untilSigned(
     const layout = yield* fetchRoleLayout(only);
     if (layout?.entries == null) return `${id} cannot read its log`;
     const { stored, signed, spares = null, isClosed = true } = layout.entries;
-    if (mustBeClosed && !isClosed) return `${id} still takes log entries`;
+    if (id === leaving && !isClosed) return `${id} still takes log entries`;
     // A spare is either released once it is signed, or adopted and then counted as stored.
     lastSpare ??= spares?.last ?? 0;
     if (spares !== null && spares.first <= lastSpare)
-      return `${id} keeps copies of large adds that are not signed yet (see \`cairn log status\`)`;
+      return `${id} keeps copies of large adds that ${unsigned}`;
     // Entries that arrive later have enough copies without the node that is leaving.
     if (wanted === undefined || layout.storagequorum === 1) wanted = stored;
     return signed >= wanted
       ? null
-      : `${wanted - signed} log entries that ${id} has taken are not signed yet (see \`cairn log status\`)`;
+      : `${wanted - signed} log entries that ${id} has taken ${unsigned}`;
   });
 }
 
