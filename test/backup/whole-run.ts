@@ -23,9 +23,9 @@ export async function loseAndRestore(target: string, env: Environment = {}): Pro
     env,
   );
   const found = await contentsOf(cluster);
-  // The load only adds keys, entries and objects, so those of the busy backup are a prefix.
+  // The load only adds keys and objects, so those of the busy backup are a prefix.
   expect(found.keys).toEqual(expected.keys.filter(({ version }) => version <= busy.version));
-  expect(found.log.entries).toEqual(expected.log.entries.slice(0, busy.logSize));
+  expect(found.log.entries).toEqual(expected.log.entries); // the log comes from the newest backup
   const [objects = [], all = []] = [found, expected].map(
     ({ buckets }) => buckets[LOAD_BUCKET]?.versions,
   );

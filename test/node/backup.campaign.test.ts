@@ -235,6 +235,8 @@ test("a folder that is not a backup is left alone, and an interrupted backup sta
     "config.toml",
     "identity",
     "log",
+    // The node may have stopped before it had the list from the primary.
+    ...readdirSync(node).filter((name) => name === "receipt-keys"),
     "store",
   ]);
   expect(await bench.run("store", "diff", node, to)).toMatchObject({ status: 0 });
