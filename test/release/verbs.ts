@@ -11,10 +11,7 @@ import { parseScenario } from "../../src/engine/sim/scenario/grammar.ts";
  * Simulated traces may change between releases. These scenarios wait for one outcome of a race, and
  * are run with today's outcome in its place. The report lists them.
  */
-const CHANGED_OUTCOMES = [
-  // The first candidate now wins, since its claim no longer times out while Paxos elects a leader.
-  { path: "fixtures/scenarios/volume/resync-resumes.txt", was: "OWNER(c)", is: "OWNER(b)" },
-];
+const CHANGED_OUTCOMES: { path: string; was: string; is: string }[] = [];
 
 function readScenario(tree: string, path: string): string {
   const text = readFileSync(join(tree, path), "utf8");
