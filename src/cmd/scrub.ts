@@ -55,6 +55,8 @@ async function runPart(
       ...ctx,
       options: call.options,
       args: call.args,
+      words,
+      given: call.given,
       answer: (value, text) => ctx.answer([value].flat().map(tagged), text),
       exitWith: (wanted) => {
         status = wanted;

@@ -76,7 +76,7 @@ describe("the registry", () => {
       return Object.keys(options).flatMap((form) => {
         const [option = "", value] = form.split(" ");
         const real = [...spec.options, ...commonOptions].find((each) =>
-          [each.name, each.spelling].includes(option.slice(2)),
+          [each.name, ...(each.spellings ?? [])].includes(option.slice(2)),
         );
         const isSame = real !== undefined && (real.type === "flag") === (value === undefined);
         return isSame || own.includes(`${name} ${option}`) ? [] : `${name} ${form}`;

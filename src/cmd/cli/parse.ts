@@ -16,6 +16,7 @@ import {
   commonOptions,
   commonOptionsOf,
   envVariableOf,
+  type GivenOption,
   type OptionSpec,
   type OptionValues,
 } from "./spec.ts";
@@ -27,6 +28,8 @@ export type ParsedCommandLine =
       readonly spec: CommandSpec;
       readonly options: OptionValues;
       readonly args: ArgValues;
+      readonly words: readonly string[];
+      readonly given: readonly GivenOption[];
     }
   | { readonly kind: "help"; readonly topic: string }
   | { readonly kind: "version" };
@@ -52,9 +55,13 @@ export function parseCommandLine(
     return { kind: "help", topic: group.join(" ") };
   const { spec, wordCount } = findCommand(rest, specs);
   const declared = [...spec.options, ...commonOptionsOf(spec)];
-  const { options, positionals } = readOptions([...lead, ...rest.slice(wordCount)], declared, spec);
+  const { options, positionals, given } = readOptions(
+    [...lead, ...rest.slice(wordCount)],
+    declared,
+    spec,
+  );
   if (options["help"] === true) return { kind: "help", topic: spec.name };
-  return { kind: "run", spec, options, args: bindArgs(spec, positionals) };
+  return { kind: "run", spec, options, args: bindArgs(spec, positionals), words, given };
 }
 
 /** Common options may come before the command: `cairn --json merge status`. */
@@ -91,7 +98,11 @@ function findCommand(words: readonly string[], specs: readonly CommandSpec[]): C
 const isGroup = (words: readonly string[], specs: readonly CommandSpec[]): boolean =>
   commandsInGroup(words, specs).length > 0 && !specs.some(({ name }) => name === words.join(" "));
 
-type Raw = { readonly options: OptionValues; readonly positionals: readonly string[] };
+type Raw = {
+  readonly options: OptionValues;
+  readonly positionals: readonly string[];
+  readonly given: readonly GivenOption[];
+};
 
 function readOptions(
   words: readonly string[],
@@ -99,10 +110,10 @@ function readOptions(
   spec: CommandSpec,
 ): Raw {
   const config = Object.fromEntries(
-    declared.flatMap(({ name, spelling = name, short, type: form }) => {
+    declared.flatMap(({ name, spellings = [], short, type: form }) => {
       const type = form === "flag" ? ("boolean" as const) : ("string" as const);
       return [
-        [spelling, { type, multiple: true }],
+        ...spellings.map((each) => [each, { type, multiple: true }]),
         [name, { type, multiple: true, ...(short === undefined ? {} : { short }) }],
       ];
     }),
@@ -116,10 +127,13 @@ function readOptions(
   });
   const values = new Map<string, (string | number | boolean)[]>();
   const positionals: string[] = [];
+  const typed: GivenOption[] = [];
   for (const token of tokens) {
     if (token.kind === "positional") positionals.push(token.value);
     if (token.kind !== "option") continue;
-    const option = declared.find(({ name, spelling }) => [name, spelling].includes(token.name));
+    const option = declared.find(({ name, spellings = [] }) =>
+      [name, ...spellings].includes(token.name),
+    );
     if (option === undefined) throw unknownOption(token.rawName, declared, spec);
     const given = values.get(option.name) ?? [];
     if (given.length > 0 && option.many !== true && option.type !== "flag")
@@ -127,7 +141,9 @@ function readOptions(
         "BAD_OPTION",
         `${token.rawName} is given twice: ${JSON.stringify(given[0])} and ${JSON.stringify(token.value)}`,
       );
-    given.push(readValue(option, token));
+    const value = readValue(option, token);
+    given.push(value);
+    typed.push({ name: option.name, value });
     values.set(option.name, given);
   }
   return {
@@ -138,6 +154,7 @@ function readOptions(
       ]),
     ),
     positionals,
+    given: typed,
   };
 }
 

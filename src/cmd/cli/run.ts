@@ -10,6 +10,7 @@ import { confirmPlan } from "./confirm.ts";
 import { helpText } from "./help.ts";
 import { ErrorWithFields, type OutputStream, openOutput, PipeClosed } from "./out.ts";
 import { type ParsedCommandLine, parseCommandLine } from "./parse.ts";
+import { commandLineOf, Refusal } from "./refusal.ts";
 import type { AnyContext, CommandSpec } from "./spec.ts";
 import { versionLine } from "./version.ts";
 
@@ -65,7 +66,7 @@ async function performCall(
 }
 
 async function runCommand(
-  { spec, options, args }: ParsedCommandLine & { kind: "run" },
+  { spec, options, args, words, given }: ParsedCommandLine & { kind: "run" },
   { stdout, stderr }: Streams,
 ): Promise<number> {
   let status = 0;
@@ -77,6 +78,8 @@ async function runCommand(
   const ctx: AnyContext = {
     options,
     args,
+    words,
+    given,
     json,
     cluster: typeof cluster === "string" ? cluster : undefined,
     timeoutMs: Number(options["timeout"]),
@@ -152,13 +155,16 @@ async function report(
   const { exit, hint, retryable } = errorTable[code];
   process.exitCode = exit;
   const facts = error instanceof ErrorWithFields ? error.facts : {};
+  const lines = error instanceof Refusal ? error.corrections.map(commandLineOf) : [];
+  const advice =
+    lines.length === 0 ? hintLine(hint) : [hintLine("did you mean this?"), ...lines].join("\n  ");
   const quiet = (): void => {}; // with both streams gone there is only the exit status left
   const say = async (): Promise<void> => {
     if (json)
       await stdout
         .write(jsonLines({ ...facts, error: { code, message: detail, hint, exit, retryable } }))
         .catch(quiet);
-    await stderr.write(`error[${code}]: ${detail}\n${hintLine(hint)}\n`).catch(quiet);
+    await stderr.write(`error[${code}]: ${detail}\n${advice}\n`).catch(quiet);
     if (process.env["CAIRN_TRACE"] !== undefined) await stderr.write(withLf(stack)).catch(quiet);
   };
   await awaitOutput(say());

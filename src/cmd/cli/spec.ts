@@ -9,8 +9,8 @@ export type OptionType = "string" | "count" | "duration" | "size" | "flag" | rea
 export type OptionSpec = {
   /** The option's name without leading dashes, such as `no-merge`. */
   readonly name: string;
-  /** An alias from an earlier release, which still works. The help leaves it out. */
-  readonly spelling?: string;
+  /** Other names that work, of earlier releases or other tools. One letter is a short form. The help leaves them out. */
+  readonly spellings?: readonly string[];
   /** The one-letter form, such as `o` for `-o`. */
   readonly short?: string;
   /**
@@ -63,9 +63,16 @@ type ArgValue<A extends ArgSpec> = A extends { many: true }
     ? string | undefined
     : string;
 
+/** An option on the command line, under its main name. */
+export type GivenOption = { readonly name: string; readonly value: string | number | boolean };
+
 export type Context<O extends readonly OptionSpec[] = [], A extends readonly ArgSpec[] = []> = {
   readonly options: { readonly [Each in O[number] as Each["name"]]: OptionValue<Each> };
   readonly args: { readonly [Each in A[number] as Each["name"]]: ArgValue<Each> };
+  /** The typed words after `cairn`, from which a `Refusal` makes its corrections. */
+  readonly words: readonly string[];
+  /** The typed options in their order, without defaults and variables. */
+  readonly given: readonly GivenOption[];
   /** Whether --json was given. */
   readonly json: boolean;
   readonly cluster: string | undefined;

@@ -121,7 +121,7 @@ export const kvTxn = command({
   options: [
     {
       name: "if-value",
-      spelling: "expect",
+      spellings: ["expect"],
       type: "string",
       many: true,
       value: "KEY=VALUE",
@@ -129,7 +129,7 @@ export const kvTxn = command({
     },
     {
       name: "if-absent",
-      spelling: "expect-absent",
+      spellings: ["expect-absent"],
       type: "string",
       many: true,
       value: "KEY",

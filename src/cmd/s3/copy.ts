@@ -151,7 +151,7 @@ export const s3Cp = command({
     recursiveOption("copy every object below the source prefix"),
     {
       name: "if-absent",
-      spelling: "if-none-match",
+      spellings: ["if-none-match"],
       type: "flag",
       description: "fail if the key already exists",
     },

@@ -157,7 +157,7 @@ export const s3Put = command({
     recursiveOption("upload the regular files of a directory below BUCKET[/PREFIX]"),
     {
       name: "if-absent",
-      spelling: "if-none-match",
+      spellings: ["if-none-match"],
       type: "flag",
       description: "fail if the key already exists",
     },
