@@ -6,6 +6,7 @@ import { backupMutants } from "./table/backup.ts";
 import { bundleMutants } from "./table/bundles.ts";
 import { captureMutants } from "./table/capture.ts";
 import { consoleMutants } from "./table/console.ts";
+import { copierMutants } from "./table/copier.ts";
 import { diskMutants } from "./table/disks.ts";
 import { drainMutants } from "./table/drain.ts";
 import { entryCopyMutants } from "./table/entry-copies.ts";
@@ -69,6 +70,7 @@ export const mutants: readonly Mutant[] = [
   ...rehearseMutants,
   ...receiptMutants,
   ...relayMutants,
+  ...copierMutants,
   ...nodeMutants,
   ...kvMutants,
   ...laneMutants,

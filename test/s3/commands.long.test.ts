@@ -1,11 +1,12 @@
 /** `cairn s3 cp`, and `--recursive` for put, get and rm, on the compiled binary. */
 import { expect, setDefaultTimeout, test } from "bun:test";
-import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
-import { dirname, join, relative } from "node:path";
-import { copyInParts } from "../../src/cmd/s3/copy.ts";
+import { readdirSync, symlinkSync } from "node:fs";
+import { join } from "node:path";
+import { copyInParts } from "../../src/engine/client/copier/server-copy.ts";
 import { S3Client } from "../../src/engine/client/s3.ts";
 import { liveCluster } from "../cluster/cluster.ts";
 import { bytesAt, md5, randomBytes, s3Json, sdkAt, sendRaw, signRaw } from "./cluster.ts";
+import { type Tree, treeOf, writeTree } from "./trees.ts";
 
 setDefaultTimeout(90_000);
 const live = liveCluster(60_000);
@@ -14,24 +15,8 @@ const s3 = (...words: string[]) => live.bench.run("s3", ...words, "--cluster", l
 const keysIn = async (path: string): Promise<string[]> =>
   (await s3Json<{ key: string }>(live, "ls", path)).map(({ key }) => key);
 
-function makeTree(name: string, files: Record<string, string>): string {
-  const dir = join(live.bench.folder, name);
-  for (const [path, text] of Object.entries(files)) {
-    mkdirSync(dirname(join(dir, path)), { recursive: true });
-    writeFileSync(join(dir, path), text);
-  }
-  return dir;
-}
-
-/** The regular files. Links are not followed. */
-function treeOf(root: string, dir = root): Record<string, string> {
-  const entries = readdirSync(dir, { withFileTypes: true }).flatMap((entry) => {
-    const path = join(dir, entry.name);
-    if (entry.isDirectory()) return Object.entries(treeOf(root, path));
-    return entry.isFile() ? [[relative(root, path), readFileSync(path, "utf8")]] : [];
-  });
-  return Object.fromEntries(entries);
-}
+const makeTree = (name: string, files: Tree): string =>
+  writeTree(join(live.bench.folder, name), files);
 
 test("a directory survives put, cp and get, and rm deletes only its folder", async () => {
   const files = {

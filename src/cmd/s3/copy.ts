@@ -1,198 +1,205 @@
 /**
- * `cairn s3 cp`: copies objects inside the cluster. No data passes through the command.
+ * Turns two places and a command's options into work for the copier, by the aws CLI's rules for paths.
  */
-
-import type { IncomingHttpHeaders } from "node:http";
+import { statSync } from "node:fs";
 import { EngineError } from "../../engine/base/errors.ts";
-import { sizeText } from "../../engine/base/text.ts";
-import { PART_COUNT_MAX, type UploadTarget, uploadInParts } from "../../engine/client/multipart.ts";
-import { isRefusedAs } from "../../engine/client/retry.ts";
-import type { S3Client, S3ClientRequest } from "../../engine/client/s3.ts";
-import { BODY_BYTES_MAX } from "../../engine/s3/api/call.ts";
-import { isStoredHeader, tagsIn } from "../../engine/s3/api/objects/attributes.ts";
-import { encodePath, uriEncode } from "../../engine/s3/api/request.ts";
-import { type Context, command } from "../cli/spec.ts";
+import { BucketSide } from "../../engine/client/copier/bucket.ts";
+import type { CopyPlan } from "../../engine/client/copier/copier.ts";
+import { DirectorySide } from "../../engine/client/copier/directory.ts";
+import type { Content, Side, Written } from "../../engine/client/copier/side.ts";
+import { localError, statOrNull } from "../../engine/client/copier/walk.ts";
+import type { S3Client } from "../../engine/client/s3.ts";
+import { Refusal } from "../cli/refusal.ts";
+import type { AnyContext } from "../cli/spec.ts";
+import { quoteIfUnsafe } from "./address.ts";
+import { filterIn, headersIn, rejectVersionId } from "./copy-options.ts";
+import { runCopier } from "./copy-output.ts";
 import {
-  nodeOption,
-  openS3Client,
-  parseObjectArg,
-  quoteIfUnsafe,
-  S3_ERRORS,
-  splitObjectPath,
-} from "./address.ts";
-import { versionOption, versionQuery } from "./transfer.ts";
-import {
-  joinS3Path,
-  listKeysBelow,
-  parseBucketPrefix,
-  recursiveOption,
-  rejectVersionId,
-  transferEach,
-} from "./tree.ts";
+  corrected,
+  folderOf,
+  hasKeysBelow,
+  isBucket,
+  isFolderKey,
+  keyInto,
+  lastStep,
+  overlap,
+  type Place,
+  type Places,
+  type TypedPlaces,
+} from "./places.ts";
 
-const ENCRYPTION = "x-amz-server-side-encryption";
-const PART_BYTES_MIN = 256 * 1_024 * 1_024;
-/** A node sends nothing while it rewrites data, so the timeout allows for a rewrite at 5 MB/s. */
-const REWRITE_BYTES_PER_MS = 5_000;
-
-type Copy = {
-  readonly source: string;
-  readonly path: string;
-  readonly versionId?: string | undefined;
+export type CopyVerb = "put" | "get" | "cp" | "mv" | "sync" | "mirror";
+export type CopyRequest = Places & {
+  readonly verb: CopyVerb;
+  readonly typed: TypedPlaces;
+  client(): Promise<S3Client>;
 };
 
-type Plan = Copy &
-  UploadTarget & {
-    /** The source object's response to HEAD. */
-    readonly head: IncomingHttpHeaders;
-  };
+export const isSyncVerb = (verb: CopyVerb): boolean => verb === "sync" || verb === "mirror";
+const isStream = (place: Place): boolean => !isBucket(place) && place.path === "-";
+const usage = (message: string): EngineError => new EngineError("USAGE", message);
 
-/** Builds a request that copies `bytes` of the source, on condition that the source has not changed. */
-function buildCopyRequest(
-  { source, path, versionId, head }: Plan,
-  bytes: number,
-  more: Plan["headers"],
-): S3ClientRequest {
-  const version = versionId === undefined ? "" : `?versionId=${uriEncode(versionId)}`;
-  const headers = {
-    "x-amz-copy-source": encodePath(source) + version,
-    "x-amz-copy-source-if-match": head.etag ?? "",
-    ...more,
-  };
-  return { method: "PUT", path, headers, workMs: Math.ceil(bytes / REWRITE_BYTES_PER_MS) };
+export async function copyPlaces(ctx: AnyContext, request: CopyRequest): Promise<void> {
+  const { from, to, verb, typed } = request;
+  const source = quoteIfUnsafe(typed.source);
+  const found = isBucket(from) || isStream(from) ? null : statusOf(from.path);
+  // As with cp and mc, --recursive makes no difference to a single file.
+  const isTree = isSyncVerb(verb) || (ctx.options["recursive"] === true && !found?.isFile());
+  if ((isTree || verb === "mv") && (isStream(from) || isStream(to)))
+    throw usage(`${verb === "mv" ? "a move" : "a copy of many files"} cannot use stdin or stdout`);
+  if (isTree && found?.isDirectory() === false)
+    throw usage(`${source} is not a directory; \`s3 cp\` copies a single file`);
+  if (isTree) return copyTree(ctx, request);
+  if (found?.isDirectory()) throw needsRecursive(typed, "USAGE");
+  if (verb === "mv" && found?.isFile() === false) throw usage(`${source} is not a regular file`);
+  if (!isBucket(from) && !found?.isFile() && isBucket(to) && isFolderKey(to))
+    throw usage(`${source} has no file name to keep, so the target must be a whole BUCKET/KEY`);
+  return copyOne(ctx, request);
 }
 
-/** Copies by multipart upload, which unlike CopyObject inherits no metadata. Returns the copy's ETag. */
-export async function copyInParts(
-  client: S3Client,
-  plan: Plan,
-  partBytes: number,
-): Promise<string> {
-  const { source, path, versionId, head } = plan;
-  const request = {
-    method: "GET",
-    path: source,
-    query: { tagging: "", ...versionQuery(versionId) },
-  };
-  const tags = tagsIn(await client.xml(request, "Tagging"));
-  const headers = {
-    ...Object.fromEntries(
-      Object.entries(head).flatMap(([name, value]) =>
-        isStoredHeader(name) ? [[name, String(value)]] : [],
-      ),
-    ),
-    "x-amz-tagging": tags
-      .map(({ name, value }) => `${uriEncode(name)}=${uriEncode(value)}`)
-      .join("&"),
-    ...plan.headers,
-  };
-  // When an object is copied onto itself, If-Match keeps the copy from overwriting a concurrent write.
-  const guard = source === path && versionId === undefined ? { "if-match": head.etag ?? "" } : {};
-  const target = { ...plan, headers, conditions: { ...plan.conditions, ...guard } };
-  const size = Number(head["content-length"]);
-  const starts = Array.from({ length: Math.ceil(size / partBytes) }, (_, at) => at * partBytes);
-  return uploadInParts(client, target, starts, async (from, query) => {
-    const range = {
-      "x-amz-copy-source-range": `bytes=${from}-${Math.min(from + partBytes, size) - 1}`,
-    };
-    const result = await client.xml(
-      { ...buildCopyRequest(plan, partBytes, range), query },
-      "CopyPartResult",
-    );
-    return result.required("ETag");
-  });
+function statusOf(path: string): ReturnType<typeof statOrNull> {
+  try {
+    return statSync(path);
+  } catch (cause) {
+    throw localError(quoteIfUnsafe(path), cause);
+  }
 }
 
-async function copy(
-  ctx: Pick<Context, "answer" | "signal"> & {
-    readonly options: { readonly "if-absent": boolean };
-  },
-  client: S3Client,
-  named: Copy,
-): Promise<void> {
-  const { source, path, versionId } = named;
-  const head = await client.headersOf({
-    method: "HEAD",
-    path: source,
-    query: versionQuery(versionId),
-  });
-  const size = Number(head["content-length"]);
-  // Without this header, S3 stores the copy of an encrypted object in the clear.
-  const headers = head[ENCRYPTION] === undefined ? {} : { [ENCRYPTION]: String(head[ENCRYPTION]) };
-  const conditions = ctx.options["if-absent"] ? { "if-none-match": "*" } : {};
-  const plan = { ...named, head, headers, conditions, signal: ctx.signal };
-  const request = buildCopyRequest(plan, Math.min(size, BODY_BYTES_MAX), {
-    ...headers,
-    ...conditions,
-  });
-  const etag = await client.xml(request, "CopyObjectResult").then(
-    (result) => result.required("ETag"),
-    (error) => {
-      if (!isRefusedAs(error, "rewrite-too-large")) throw error;
-      return copyInParts(client, plan, Math.max(PART_BYTES_MIN, Math.ceil(size / PART_COUNT_MAX)));
-    },
+const needsRecursive = (typed: TypedPlaces, code: "USAGE" | "NOT_FOUND"): Refusal =>
+  new Refusal(
+    code,
+    `${quoteIfUnsafe(typed.source)} is a directory, which needs --recursive`,
+    typed.target === "-" ? [] : [corrected(typed, { option: "--recursive" })],
   );
-  await ctx.answer(
-    { object: path, source, size, etag },
-    `${quoteIfUnsafe(path)}: ${sizeText(size)}, ETag ${etag}`,
+
+/** What the options say about the copy and both of its sides. */
+function settingsOf(ctx: AnyContext, verb: CopyVerb) {
+  const { options, signal } = ctx;
+  const versionId = options["version-id"];
+  const compares = options["size-only"] ? "same-size" : "same-content";
+  const keeps = options["no-overwrite"] ? "all" : isSyncVerb(verb) ? compares : "none";
+  return {
+    plan: { keeps, moves: verb === "mv", deletesExtra: options["delete"] === true },
+    reading: {
+      signal,
+      versionId: typeof versionId === "string" ? versionId : undefined,
+      // A move would delete files outside the directory.
+      followsLinks: verb !== "put" && verb !== "mv" && options["no-follow-symlinks"] !== true,
+    },
+    writing: {
+      signal,
+      headers: headersIn(options),
+      guessesType: verb !== "put",
+      ifAbsent: options["if-absent"] === true || (verb === "mirror" && !options["overwrite"]),
+      isDurable: verb === "mv",
+      mayBeMissing: true,
+      removesDrafts: options["dry-run"] !== true,
+    },
+  } as const satisfies Record<string, object> & { plan: Partial<CopyPlan> };
+}
+
+async function copyTree(ctx: AnyContext, request: CopyRequest): Promise<void> {
+  const { from, to, verb, typed } = request;
+  rejectVersionId(ctx.options["version-id"]);
+  if (isBucket(from) && isBucket(to) && overlap(from, to))
+    throw usage(`${quoteIfUnsafe(typed.source)} and ${quoteIfUnsafe(typed.target)} overlap`);
+  if (!isBucket(to) && statOrNull(to.path)?.isDirectory() === false)
+    throw usage(`${quoteIfUnsafe(to.path)} is not a directory`);
+  const client = await request.client();
+  if (isBucket(to)) await mustExist(client, to.bucket);
+  const { plan, reading, writing } = settingsOf(ctx, verb);
+  const sideOf = (place: Place, options: typeof reading | typeof writing): Side =>
+    isBucket(place)
+      ? new BucketSide(client, folderOf(place), options)
+      : new DirectorySide(place.path, options);
+  const given = filterIn(ctx, isBucket(from) ? (isBucket(to) ? undefined : to.path) : from.path);
+  // The source folder's own marker has no key at the root of a bucket.
+  const hasRootMarker = !isBucket(to) || to.key !== "";
+  const accepts = (name: string): boolean => (hasRootMarker || name !== "") && given.accepts(name);
+  const sides = { source: sideOf(from, reading), target: sideOf(to, writing) };
+  const advice =
+    verb === "mirror" && writing.ifAbsent ? "; only --overwrite replaces what differs" : "";
+  await runCopier(
+    ctx,
+    { ...plan, ...sides, filter: { ...given, accepts } },
+    { hasSummary: true, advice },
+    (copier) => copier.copyTree(),
   );
 }
 
-export const s3Cp = command({
-  name: "s3 cp",
-  summary: "Copy objects inside the cluster",
-  details:
-    "A copy keeps the metadata, tags and encryption of its source, but not its ACL. For local files, use `s3 put` and `s3 get`.",
-  args: [
-    { name: "source", description: "BUCKET/KEY, with or without s3://" },
-    { name: "target", description: "BUCKET/KEY; BUCKET or BUCKET/PREFIX/ keeps the source's name" },
-  ],
-  options: [
-    recursiveOption("copy every object below the source prefix"),
-    {
-      name: "if-absent",
-      spellings: ["if-none-match"],
-      type: "flag",
-      description: "fail if the key already exists",
-    },
-    versionOption,
-    nodeOption,
-  ],
-  errors: [...S3_ERRORS, "S3_CONFLICT", "S3_QUOTA", "CHUNK_FULL"],
-  examples: [
-    "cairn s3 cp docs/readme docs/readme.old",
-    "cairn s3 cp docs/site backups/site --recursive",
-  ],
-  async run(ctx) {
-    const { source, target } = ctx.args;
-    const versionId = ctx.options["version-id"];
-    const local = [source, target].find((text) => /^[./~-]/.test(text));
-    if (local !== undefined)
-      throw new EngineError(
-        "USAGE",
-        `${quoteIfUnsafe(local)} is a local path: use \`s3 put\` or \`s3 get\``,
-      );
-    if (!ctx.options.recursive) {
-      const { bucket, key } = splitObjectPath(target);
-      const from = parseObjectArg(source);
-      const name = key === "" || key.endsWith("/") ? from.slice(from.lastIndexOf("/") + 1) : "";
-      const path = parseObjectArg(`${bucket}/${key}${name}`);
-      return copy(ctx, await openS3Client(ctx), { source: from, path, versionId });
-    }
-    rejectVersionId(versionId);
-    const [from, to] = [parseBucketPrefix(source), parseBucketPrefix(target)];
-    if (joinS3Path(from).startsWith(joinS3Path(to)) || joinS3Path(to).startsWith(joinS3Path(from)))
-      throw new EngineError(
-        "USAGE",
-        `${quoteIfUnsafe(joinS3Path(from))} and ${quoteIfUnsafe(joinS3Path(to))} overlap`,
-      );
-    const client = await openS3Client(ctx);
-    await client.headersOf({ method: "HEAD", path: to.bucket });
-    await transferEach(ctx, listKeysBelow(client, from), async (name) => {
-      // Skip the source folder's marker object if the target is the bucket's root, where its key would
-      // be empty.
-      if (to.prefix + name !== "")
-        await copy(ctx, client, { source: joinS3Path(from, name), path: joinS3Path(to, name) });
+/** Fails once for a missing bucket, instead of once for each file. A key may write without the right to ask. */
+async function mustExist(client: S3Client, bucket: string): Promise<void> {
+  await client.headersOf({ method: "HEAD", path: bucket }).catch((error: unknown) => {
+    if (!(error instanceof EngineError)) throw error;
+    if (error.code === "S3_DENIED") return;
+    if (error.code !== "NOT_FOUND") throw error;
+    const name = quoteIfUnsafe(bucket);
+    const advice = `\`cairn s3 bucket create ${name}\` makes it`;
+    throw new EngineError("NOT_FOUND", `there is no bucket ${name}; ${advice}`);
+  });
+}
+
+async function copyOne(ctx: AnyContext, request: CopyRequest): Promise<void> {
+  const { from, to, verb, typed } = request;
+  const fromName = isBucket(from) ? from.key : from.path;
+  const name = lastStep(fromName);
+  const isInto = isBucket(to)
+    ? isFolderKey(to)
+    : !isStream(to) && (to.path.endsWith("/") || statOrNull(to.path)?.isDirectory() === true);
+  if (fromName === "" || (name === "" && isInto)) throw needsRecursive(typed, "USAGE");
+  const toName = isBucket(to) ? keyInto(to, name) : isInto ? name : to.path;
+  const isSame = isBucket(from) && isBucket(to) && from.bucket === to.bucket && fromName === toName;
+  if (isSame && verb === "mv") throw usage(`${quoteIfUnsafe(typed.source)} is also the target`);
+  const filter = filterIn(ctx);
+  if (!filter.accepts(name)) return ctx.logLine(`skipped ${quoteIfUnsafe(typed.source)}: excluded`);
+  const client = await request.client();
+  const { plan, reading, writing } = settingsOf(ctx, verb);
+  const source = isBucket(from)
+    ? new BucketSide(client, { bucket: from.bucket, prefix: "" }, reading)
+    : new DirectorySide(null, reading);
+  const target = isBucket(to)
+    ? new BucketSide(client, { bucket: to.bucket, prefix: "" }, writing)
+    : isStream(to)
+      ? new StdoutSide(ctx)
+      : new DirectorySide(isInto ? to.path : null, writing);
+  const isStdoutTaken = isStream(to) && ctx.options["dry-run"] !== true;
+  const shown = { hasSummary: false, isStdoutTaken };
+  try {
+    await runCopier(ctx, { ...plan, source, target, filter }, shown, async (copier) => {
+      await copier.copyOne(fromName, toName);
+      if (copier.tally.unchanged > 0 && ctx.options["quiet"] !== true)
+        ctx.logLine(`skipped ${quoteIfUnsafe(target.placeOf(toName))}: it exists`);
     });
-  },
-});
+  } catch (error) {
+    if (!(error instanceof EngineError) || error.code !== "NOT_FOUND") throw error;
+    if (isBucket(to)) await mustExist(client, to.bucket);
+    const isFolder = isBucket(from) && !reading.versionId && (await hasKeysBelow(client, from));
+    throw isFolder ? needsRecursive(typed, "NOT_FOUND") : error;
+  }
+}
+
+class StdoutSide extends DirectorySide {
+  private readonly ctx: AnyContext;
+
+  constructor(ctx: AnyContext) {
+    super(null, { signal: ctx.signal });
+    this.ctx = ctx;
+  }
+
+  override async find(): Promise<null> {
+    return null;
+  }
+
+  override async write(
+    _: string,
+    content: Content,
+    onBytes: (count: number) => void,
+  ): Promise<Written> {
+    for await (const piece of content.pieces) {
+      this.ctx.signal.throwIfAborted();
+      await this.ctx.answerBytes(piece);
+      onBytes(piece.length);
+    }
+    return { size: content.size ?? 0 };
+  }
+}

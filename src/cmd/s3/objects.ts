@@ -3,11 +3,15 @@
  * client.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import type { S3Client } from "../../engine/client/s3.ts";
-import { element, leaf, type XmlElement } from "../../engine/s3/api/body/xml.ts";
+import { pluralized, sizeText } from "../../engine/base/text.ts";
+import { type BucketPrefix, BucketSide } from "../../engine/client/copier/bucket.ts";
+import type { Entry } from "../../engine/client/copier/side.ts";
+import { type S3Client, versionQuery } from "../../engine/client/s3.ts";
+import type { XmlElement } from "../../engine/s3/api/body/xml.ts";
 import { BYPASS_HEADER, LOCK_ENABLED_HEADER } from "../../engine/s3/api/lock/headers.ts";
-import { type Context, command } from "../cli/spec.ts";
+import { type AnyContext, type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
+import { parseCount, parseDuration } from "../cli/units.ts";
 import {
   endpointOption,
   nodeOption,
@@ -21,15 +25,15 @@ import {
   splitObjectPath,
 } from "./address.ts";
 import { beginAudit } from "./audit/bucket.ts";
-import { versionOption, versionQuery } from "./transfer.ts";
 import {
-  type BucketPrefix,
-  joinS3Path,
-  listKeyPages,
-  parseBucketPrefix,
+  filterIn,
   recursiveOption,
   rejectVersionId,
-} from "./tree.ts";
+  selectionOptions,
+  versionOption,
+} from "./copy-options.ts";
+import { runCopier } from "./copy-output.ts";
+import { folderOf, lastStep } from "./places.ts";
 
 const EXPIRES_MS_MAX = 7 * 86_400_000;
 const SIZE_WIDTH = 12;
@@ -40,6 +44,7 @@ const bucketArg = {
 
 export const bucketCreate = command({
   name: "s3 bucket create",
+  spellings: ["s3 mb"],
   summary: "Create a bucket",
   args: [bucketArg],
   options: [
@@ -49,7 +54,19 @@ export const bucketCreate = command({
       description: "let anyone list and read it, without a key",
     },
     { name: "audit", type: "flag", description: "commit every change to the log" },
-    { name: "lock", type: "flag", description: "turn on Object Lock and versioning, for good" },
+    {
+      name: "lock",
+      spellings: ["with-lock"],
+      type: "flag",
+      description: "turn on Object Lock and versioning, for good",
+    },
+    {
+      name: "ignore-existing",
+      spellings: ["p"],
+      type: "flag",
+      description: "succeed if it exists",
+    },
+    { name: "region", type: "string", value: "NAME", description: "ignored: there is one region" },
     nodeOption,
   ],
   errors: [...S3_ERRORS, "S3_CONFLICT"],
@@ -65,7 +82,13 @@ export const bucketCreate = command({
     };
     const body = "<CreateBucketConfiguration/>"; // without a body, an existing bucket is no error
     const client = await openS3Client(ctx);
-    await client.headersOf({ method: "PUT", path: bucket, headers, body });
+    try {
+      await client.headersOf({ method: "PUT", path: bucket, headers, body });
+    } catch (error) {
+      const exists = error instanceof EngineError && error.code === "S3_CONFLICT";
+      if (!exists || !ctx.options["ignore-existing"]) throw error;
+      return ctx.answer({ bucket, created: false }, `${bucket} exists, and stays as it is`);
+    }
     if (!ctx.options.audit) return ctx.answer({ bucket, created: true }, `created ${bucket}`);
     const { id } = await beginAudit(ctx, client, bucket).catch((error: unknown) => {
       ctx.logLine(`${bucket} exists but is not audited; run \`cairn s3 bucket audit ${bucket}\``);
@@ -103,14 +126,21 @@ export const bucketList = command({
 
 export const bucketDelete = command({
   name: "s3 bucket delete",
+  spellings: ["s3 rb"],
   summary: "Delete an empty bucket",
   args: [bucketArg],
-  options: [nodeOption],
+  options: [
+    { name: "force", type: "flag", description: "first delete its objects, but not old versions" },
+    nodeOption,
+  ],
   errors: [...S3_ERRORS, "S3_CONFLICT"],
   examples: ["cairn s3 bucket delete docs"],
   async run(ctx) {
     const bucket = parseBucketArg(ctx.args.bucket);
-    await (await openS3Client(ctx)).headersOf({ method: "DELETE", path: bucket });
+    const client = await openS3Client(ctx);
+    if (ctx.options.force) await deleteFolders(ctx, client, [{ bucket, prefix: "" }]);
+    if (ctx.options.force && ctx.signal.aborted) return;
+    await client.headersOf({ method: "DELETE", path: bucket });
     await ctx.answer({ bucket, deleted: true }, `deleted ${bucket}`);
   },
 });
@@ -118,9 +148,14 @@ export const bucketDelete = command({
 const timeText = (iso: string): string => iso.slice(0, 19).replace("T", " ");
 const keyIn = (xml: XmlElement, name: string): string => decodeURIComponent(xml.text(name) ?? "");
 
-type Line = { readonly name: string; readonly row: object; readonly text: string };
+type Line = {
+  readonly name: string;
+  readonly row: object;
+  readonly text: string;
+  readonly size?: number;
+};
 
-function linesOf(page: XmlElement): Line[] {
+function linesOf(page: XmlElement, formatSize: (bytes: number) => string): Line[] {
   const prefixes = page.all("CommonPrefixes").map((each) => {
     const prefix = keyIn(each, "Prefix");
     const text = `${"PREFIX".padStart(SIZE_WIDTH + 21)}  ${quoteIfUnsafe(prefix)}`;
@@ -133,9 +168,10 @@ function linesOf(page: XmlElement): Line[] {
       const isLatest = each.text("IsLatest") === "true";
       const version = versionId === null ? {} : { versionId, isLatest, isMarker: size === null };
       const row = { key, size: Number(size), modified, etag: each.text("ETag"), ...version };
-      const cells = [timeText(modified), (size ?? "deleted").padStart(SIZE_WIDTH), versionId];
+      const shown = size === null ? "deleted" : formatSize(row.size);
+      const cells = [timeText(modified), shown.padStart(SIZE_WIDTH), versionId];
       const text = [...cells.filter((cell) => cell !== null), quoteIfUnsafe(key)].join("  ");
-      return { name: key, row, text, modified, isLatest };
+      return { name: key, row, text, size: row.size, modified, isLatest };
     }),
   );
   entries.sort(
@@ -154,22 +190,32 @@ export const s3Ls = command({
   options: [
     { name: "delimiter", type: "string", value: "TEXT", description: "group keys, like folders" },
     { name: "versions", type: "flag", description: "list all versions and delete markers" },
+    recursiveOption("list every key below the prefix, which is the default"),
+    { name: "human-readable", type: "flag", description: "print sizes with units" },
+    { name: "summarize", type: "flag", description: "end with the count and the total size" },
     nodeOption,
   ],
   errors: S3_ERRORS,
   examples: ["cairn s3 list docs", "cairn s3 list docs/2026/ --delimiter / --json"],
   async run(ctx) {
     const client = await openS3Client(ctx);
-    if (ctx.args.prefix === undefined) return listBuckets(ctx, client);
-    const { bucket, key: prefix } = splitObjectPath(ctx.args.prefix);
+    const { prefix: place = "s3://" } = ctx.args;
+    if (place === "s3://") return listBuckets(ctx, client);
+    const { bucket, key: prefix } = splitObjectPath(place);
+    const formatSize = ctx.options["human-readable"] ? sizeText : String;
+    const total = { objects: 0, bytes: 0 };
     const { versions, delimiter = "" } = ctx.options;
     const kind = versions ? { versions: "" } : { "list-type": "2" };
     for (let next = {}; ; ) {
       const query = { ...kind, ...next, prefix, delimiter, "encoding-type": "url" };
       const root = versions ? "ListVersionsResult" : "ListBucketResult";
       const page = await client.xml({ method: "GET", path: bucket, query }, root);
-      for (const { row, text } of linesOf(page)) await ctx.answer(row, text);
-      if (page.text("IsTruncated") !== "true") return;
+      for (const { row, text, size } of linesOf(page, formatSize)) {
+        total.objects += size === undefined ? 0 : 1;
+        total.bytes += size ?? 0;
+        await ctx.answer(row, text);
+      }
+      if (page.text("IsTruncated") !== "true") break;
       next = versions
         ? {
             "key-marker": keyIn(page, "NextKeyMarker"),
@@ -177,6 +223,8 @@ export const s3Ls = command({
           }
         : { "continuation-token": page.required("NextContinuationToken") };
     }
+    if (ctx.options.summarize)
+      await ctx.answer(total, `${pluralized(total.objects, "object")}, ${sizeText(total.bytes)}`);
   },
 });
 
@@ -210,28 +258,29 @@ export const s3Head = command({
   },
 });
 
-/** Deletes all objects below a prefix, and returns how many could not be deleted. */
-async function deleteFolder(
-  ctx: Pick<Context, "answer" | "logLine">,
+/** Deletes the objects below the folders, as far as --exclude and --include take them. */
+async function deleteFolders(
+  ctx: AnyContext,
   client: S3Client,
-  folder: BucketPrefix,
-): Promise<number> {
-  const { bucket, prefix } = folder;
-  let failedCount = 0;
-  for await (const names of listKeyPages(client, folder)) {
-    const objects = names.map((name) => element("Object", leaf("Key", prefix + name)));
-    const body = element("Delete", ...objects);
-    const request = { method: "POST", path: bucket, query: { delete: "" }, body };
-    const result = await client.xml(request, "DeleteResult");
-    const pathOf = (each: XmlElement): string => `${bucket}/${each.required("Key")}`;
-    for (const path of result.all("Deleted").map(pathOf))
-      await ctx.answer({ object: path, deleted: true }, `deleted ${quoteIfUnsafe(path)}`);
-    for (const each of result.all("Error")) {
-      ctx.logLine(`failed: ${quoteIfUnsafe(pathOf(each))}: ${each.text("Code")}`);
-      failedCount++;
+  folders: readonly BucketPrefix[],
+): Promise<void> {
+  const { signal } = ctx;
+  const filter = filterIn(ctx);
+  const failures: EngineError[] = [];
+  for (const folder of folders) {
+    const side = new BucketSide(client, folder, { signal, mayBeMissing: true });
+    async function* whateverTheyHold(): AsyncGenerator<Entry> {
+      for await (const entry of side.list(filter)) yield { ...entry, stamp: "" };
     }
+    const plan = { source: side, target: side, filter, moves: false, deletesExtra: false };
+    await runCopier(ctx, { ...plan, keeps: "none" }, { hasSummary: false }, (copier) =>
+      copier.removeAll(side, whateverTheyHold()),
+    ).catch((error: unknown) => {
+      if (!(error instanceof EngineError) || error.code !== "FAILED") throw error;
+      failures.push(error);
+    });
   }
-  return failedCount;
+  if (failures.length > 0) throw failures[0];
 }
 
 export const s3Rm = command({
@@ -246,33 +295,39 @@ export const s3Rm = command({
     { ...versionOption, description: "delete this version for good" },
     {
       name: "bypass-governance",
+      spellings: ["bypass", "bypass-governance-retention"],
       type: "flag",
       description: "even if that version has a governance retention",
     },
+    ...selectionOptions,
     nodeOption,
   ],
   errors: [...S3_ERRORS, "S3_LOCKED", "NEEDS_ANSWER"],
   examples: ["cairn s3 delete docs/readme", "cairn s3 delete docs/site --recursive --yes"],
   async run(ctx) {
+    const isDryRun = ctx.options["dry-run"];
     if (ctx.options.recursive) {
       rejectVersionId(ctx.options["version-id"]);
-      const folders = ctx.args.object.map(parseBucketPrefix);
+      const folders = ctx.args.object.map((text) => folderOf(splitObjectPath(text)));
       const client = await openS3Client(ctx);
-      const named = folders.map((folder) => quoteIfUnsafe(joinS3Path(folder))).join(", ");
-      if (!(await ctx.confirm(`Delete every object below ${named}.`))) return;
-      let failedCount = 0;
-      for (const folder of folders) failedCount += await deleteFolder(ctx, client, folder);
-      if (failedCount > 0)
-        throw new EngineError("FAILED", `${failedCount} objects were not deleted`);
+      const named = folders.map(({ bucket, prefix }) => quoteIfUnsafe(`${bucket}/${prefix}`));
+      const which = ctx.options.exclude.length > 0 ? " that is not excluded" : "";
+      if (isDryRun || (await ctx.confirm(`Delete every object below ${named.join(", ")}${which}.`)))
+        await deleteFolders(ctx, client, folders);
       return;
     }
-    const paths = ctx.args.object.map(parseObjectArg);
+    const { accepts } = filterIn(ctx);
+    const paths = ctx.args.object.map(parseObjectArg).filter((path) => accepts(lastStep(path)));
     const client = await openS3Client(ctx);
     const query = versionQuery(ctx.options["version-id"]);
     const headers = ctx.options["bypass-governance"] ? { [BYPASS_HEADER]: "true" } : {};
     for (const path of paths) {
-      await client.headersOf({ method: "DELETE", path, query, headers });
-      await ctx.answer({ object: path, deleted: true }, `deleted ${quoteIfUnsafe(path)}`);
+      if (!isDryRun) await client.headersOf({ method: "DELETE", path, query, headers });
+      if (ctx.options.quiet) continue;
+      await ctx.answer(
+        { object: path, deleted: true, ...(isDryRun && { dryRun: true }) },
+        `${isDryRun ? "would delete" : "deleted"} ${quoteIfUnsafe(path)}`,
+      );
     }
   },
 });
@@ -283,17 +338,25 @@ export const s3Presign = command({
   args: [objectArg],
   options: [
     { name: "method", type: ["GET", "PUT"], default: "GET", description: "what the URL allows" },
-    { name: "expires", type: "duration", value: "TIME", default: "1h", description: "at most 7d" },
+    {
+      name: "expires",
+      spellings: ["expires-in", "expire"],
+      type: "string",
+      value: "TIME",
+      default: "1h",
+      description: "a duration or a number of seconds, at most 7d",
+    },
     nodeOption,
     endpointOption,
   ],
   errors: [...S3_ERRORS, "BAD_OPTION"],
   examples: ["cairn s3 presign docs/readme --expires 10m"],
   async run(ctx) {
-    const { method, expires } = ctx.options;
+    const { method, expires: span } = ctx.options;
+    const expires = parseDuration(parseCount(span) === null ? span : `${span}s`) ?? 0;
     const path = parseObjectArg(ctx.args.object);
     if (expires < 1_000 || expires > EXPIRES_MS_MAX)
-      throw new EngineError("BAD_OPTION", "--expires must be between 1s and 7d");
+      throw new EngineError("BAD_OPTION", "--expires must be a duration between 1s and 7d");
     const url = (await openPresigner(ctx)).presign({ method, path }, Math.floor(expires / 1_000));
     await ctx.answer({ url, method }, url);
   },

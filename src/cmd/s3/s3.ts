@@ -6,7 +6,6 @@ import { s3Audit } from "./audit/audit.ts";
 import { bucketAudit } from "./audit/bucket.ts";
 import { s3History } from "./audit/history.ts";
 import { s3Proof, s3Verify } from "./audit/proof.ts";
-import { s3Cp } from "./copy.ts";
 import { keyCreate, keyList, keyRevoke, keyUpdate } from "./keys.ts";
 import {
   bucketCreate,
@@ -19,7 +18,7 @@ import {
 } from "./objects.ts";
 import { s3Gc, s3Scrub, s3Status } from "./operate.ts";
 import { bucketCors, bucketLifecycle, bucketPolicy, bucketVersioning } from "./settings.ts";
-import { s3Get, s3Put } from "./transfer.ts";
+import { transferCommands } from "./transfer.ts";
 import { bucketQuota, s3Du } from "./usage.ts";
 
 export const s3Commands: readonly CommandSpec[] = [
@@ -34,9 +33,7 @@ export const s3Commands: readonly CommandSpec[] = [
   bucketAudit,
   s3Ls,
   s3Du,
-  s3Put,
-  s3Get,
-  s3Cp,
+  ...transferCommands,
   s3Head,
   s3Rm,
   s3Presign,

@@ -1,305 +1,215 @@
 /**
- * `cairn s3 put` and `cairn s3 get`. Both stream, and report progress on stderr when they take
- * long. A large or piped upload becomes a multipart upload. A download replaces its file only when
- * it is complete.
+ * `cairn s3 put`, `get`, `cp`, `mv` and `sync`, and mc's `cat`, `pipe` and `mirror`. They differ in how
+ * they read their arguments, and share one copier.
  */
-
-import { createReadStream } from "node:fs";
-import { mkdir, open, realpath, rename, rm, stat } from "node:fs/promises";
-import { dirname, join } from "node:path";
-import { joinBytes } from "../../engine/base/bytes.ts";
-import { EngineError } from "../../engine/base/errors.ts";
-import { sizeText } from "../../engine/base/text.ts";
-import { PART_COUNT_MAX, type UploadTarget, uploadInParts } from "../../engine/client/multipart.ts";
-import type { S3Client, S3ClientRequest } from "../../engine/client/s3.ts";
-import { fileError } from "../../engine/node/os/write-file.ts";
-import { headerValue } from "../../engine/s3/api/request.ts";
-import { slowWorkReporter } from "../cli/long-work.ts";
-import { type Context, command } from "../cli/spec.ts";
+import type { S3Client } from "../../engine/client/s3.ts";
+import { Refusal } from "../cli/refusal.ts";
+import type { AnyContext, CommandSpec } from "../cli/spec.ts";
+import { nodeOption, objectArg, openS3Client, S3_ERRORS, splitObjectPath } from "./address.ts";
+import { type CopyVerb, copyPlaces, isSyncVerb } from "./copy.ts";
 import {
-  nodeOption,
-  objectArg,
-  openS3Client,
-  parseObjectArg,
-  quoteIfUnsafe,
-  S3_ERRORS,
-} from "./address.ts";
-import {
-  joinS3Path,
-  listKeysBelow,
-  parseBucketPrefix,
-  prepareLocalPath,
+  contentTypeOption,
+  deleteOption,
+  headerOptions,
+  ifAbsentOption,
+  noFollowOption,
+  noOverwriteOption,
+  noProgressOption,
+  overwriteOption,
   recursiveOption,
-  rejectVersionId,
-  transferEach,
-  walkLocalFiles,
-} from "./tree.ts";
+  selectionOptions,
+  sizeOnlyOption,
+  versionOption,
+} from "./copy-options.ts";
+import { corrected, hasScheme, localPlace, type Places, readPlaces } from "./places.ts";
 
-const PART_BYTES_MIN = 16 * 1_024 * 1_024;
-const SIGNAL_WAIT_MS = 10;
+const WRITE_ERRORS = [...S3_ERRORS, "S3_CONFLICT", "S3_QUOTA", "CHUNK_FULL"];
+const SHARED_OPTIONS = [...selectionOptions, noProgressOption, nodeOption];
+const PLACE_ARGS = [
+  { name: "source", description: "a local path or s3://BUCKET/KEY" },
+  { name: "target", description: "the same; a final slash or an existing directory means into it" },
+];
 
-export const versionOption = {
-  name: "version-id",
-  type: "string",
-  value: "ID",
-  description: "this version instead of the newest",
-} as const;
-
-export const versionQuery = (id: string | undefined): Record<string, string> =>
-  id === undefined ? {} : { versionId: id };
-
-function progressOf(
-  { logLine }: Pick<Context, "logLine">,
-  total: number | null,
-): (done: number) => void {
-  const notify = slowWorkReporter(logLine);
-  const startMs = performance.now();
-  return (done) =>
-    notify(() => {
-      const rate = sizeText(Math.round((done * 1_000) / (performance.now() - startMs)));
-      const share = total ? ` of ${sizeText(total)} (${Math.floor((100 * done) / total)} %)` : "";
-      return `${sizeText(done)}${share}, ${rate}/s`;
-    });
+async function transfer(ctx: AnyContext, verb: CopyVerb, ...args: unknown[]): Promise<void> {
+  const [source = "-", target = "-"] = args.filter((word) => typeof word === "string");
+  const typed = { words: ctx.words, given: ctx.given, source, target };
+  const node = ctx.options["node"];
+  const options = { node: typeof node === "string" ? node : undefined };
+  const { cluster, timeoutMs } = ctx;
+  let opening: Promise<S3Client> | undefined;
+  const client = (): Promise<S3Client> => {
+    opening ??= openS3Client({ cluster, timeoutMs, options });
+    return opening;
+  };
+  const read = async (): Promise<Places> => {
+    const isTree = isSyncVerb(verb) || ctx.options["recursive"] === true;
+    if (verb !== "put" && verb !== "get")
+      return readPlaces(typed, { isTree, takesBare: verb === "cp", client });
+    if (hasScheme(verb === "put" ? source : target))
+      throw new Refusal(
+        "USAGE",
+        `\`s3 ${verb}\` ${verb === "put" ? "reads" : "writes"} a local file`,
+        [corrected(typed, { verb: "cp" })],
+      );
+    return verb === "put"
+      ? { from: localPlace(typed, "source"), to: splitObjectPath(target) }
+      : { from: splitObjectPath(source), to: localPlace(typed, "target") };
+  };
+  await copyPlaces(ctx, { ...(await read()), verb, typed, client });
 }
 
-/** Splits a file into one or more parts. If `signal` is aborted, it throws instead of yielding the last. */
-async function* partsOf(
-  file: string,
-  partBytes: number,
-  signal: AbortSignal,
-): AsyncGenerator<Uint8Array> {
-  let held = [] as Uint8Array[];
-  let length = 0;
-  try {
-    const source =
-      file === "-" ? process.stdin : createReadStream(file, { highWaterMark: 1 << 20 });
-    for await (const piece of source as AsyncIterable<Uint8Array>) {
-      if (length >= partBytes) {
-        yield joinBytes(held);
-        held = [];
-        length = 0;
-      }
-      held.push(piece);
-      length += piece.length;
-    }
-  } catch (cause) {
-    throw fileError(file, cause);
-  }
-  // Ctrl-C also ends the writer of a pipe, and the end of its output may be seen before the signal.
-  if (file === "-") await Bun.sleep(SIGNAL_WAIT_MS);
-  signal.throwIfAborted();
-  yield joinBytes(held);
-}
-
-async function upload(
-  client: S3Client,
-  parts: AsyncGenerator<Uint8Array>,
-  target: UploadTarget,
-  progress: (done: number) => void,
-): Promise<{ readonly etag: string; readonly size: number }> {
-  const { path, headers, conditions } = target;
-  const first: Uint8Array = (await parts.next()).value;
-  const second = await parts.next();
-  if (second.done === true) {
-    const request = { method: "PUT", path, headers: { ...headers, ...conditions }, body: first };
-    return { etag: (await client.headersOf(request)).etag ?? "", size: first.length };
-  }
-  async function* all(): AsyncGenerator<Uint8Array> {
-    yield* [first, second.value];
-    yield* parts;
-  }
-  let size = 0;
-  const etag = await uploadInParts(client, target, all(), async (body, query) => {
-    const answer = await client.headersOf({ method: "PUT", path, query, body });
-    size += body.length;
-    progress(size);
-    return answer.etag;
-  });
-  return { etag, size };
-}
-
-type Output = Pick<Context, "answer" | "answerBytes" | "logLine" | "signal">;
-
-async function putFile(
-  ctx: Output,
-  client: S3Client,
-  file: string,
-  target: Omit<UploadTarget, "signal">,
-): Promise<void> {
-  const found =
-    file === "-" ? null : await stat(file).catch((cause) => Promise.reject(fileError(file, cause)));
-  const total = found?.isFile() ? found.size : null;
-  const { signal } = ctx;
-  const partBytes = Math.max(PART_BYTES_MIN, Math.ceil((total ?? 0) / PART_COUNT_MAX));
-  const parts = partsOf(file, partBytes, signal);
-  const stop = (): void => void process.stdin.destroy();
-  if (file === "-") signal.addEventListener("abort", stop, { once: true });
-  try {
-    const progress = progressOf(ctx, total);
-    const { etag, size } = await upload(client, parts, { ...target, signal }, progress);
-    const { path } = target;
-    await ctx.answer(
-      { object: path, size, etag },
-      `${quoteIfUnsafe(path)}: ${sizeText(size)}, ETag ${etag}`,
-    );
-  } catch (error) {
-    if (!signal.aborted) throw error;
-  } finally {
-    await parts.return(null);
-  }
-}
-
-export const s3Put = command({
+const s3Put: CommandSpec = {
   name: "s3 put",
+  finishesUnread: true,
   summary: "Upload a file or stdin as an object",
-  args: [{ name: "file", description: "the file to upload, or - for stdin" }, objectArg],
+  args: [
+    { name: "file", description: "the file to upload, or - for stdin" },
+    { name: "object", description: "BUCKET/KEY; BUCKET or BUCKET/PREFIX/ keeps the file's name" },
+  ],
   options: [
     recursiveOption("upload the regular files of a directory below BUCKET[/PREFIX]"),
-    {
-      name: "if-absent",
-      spellings: ["if-none-match"],
-      type: "flag",
-      description: "fail if the key already exists",
-    },
-    {
-      name: "content-type",
-      type: "string",
-      value: "TYPE",
-      description: "the object's Content-Type",
-    },
-    nodeOption,
+    ifAbsentOption,
+    contentTypeOption,
+    ...SHARED_OPTIONS,
   ],
-  errors: [...S3_ERRORS, "S3_CONFLICT", "S3_QUOTA", "CHUNK_FULL"],
+  errors: WRITE_ERRORS,
   examples: [
     "cairn s3 put README.md docs/readme",
     "tar c src | cairn s3 put - docs/src.tar",
     "cairn s3 put site docs/site --recursive",
   ],
-  async run(ctx) {
-    const { file, object } = ctx.args;
-    const type = ctx.options["content-type"];
-    const headers =
-      type === undefined ? {} : { "content-type": headerValue("--content-type", type) };
-    const conditions = ctx.options["if-absent"] ? { "if-none-match": "*" } : {};
-    if (!ctx.options.recursive) {
-      const path = parseObjectArg(object);
-      if (file !== "-") await stat(file).catch((cause) => Promise.reject(fileError(file, cause)));
-      return putFile(ctx, await openS3Client(ctx), file, { path, headers, conditions });
-    }
-    const folder = parseBucketPrefix(object);
-    const client = await openS3Client(ctx);
-    await client.headersOf({ method: "HEAD", path: folder.bucket });
-    await transferEach(ctx, walkLocalFiles(file, ctx.logLine), (name) =>
-      putFile(ctx, client, `${file}/${name}`, {
-        path: joinS3Path(folder, name),
-        headers,
-        conditions,
-      }),
-    );
-  },
-});
+  run: (ctx) => transfer(ctx, "put", ctx.args["file"], ctx.args["object"]),
+};
 
-/** Writes to a temporary file beside a regular file and renames it. A device or pipe is written in place. */
-async function download(file: string, pieces: AsyncIterable<Uint8Array>): Promise<void> {
-  const found = await stat(file).catch(() => null);
-  const target = found === null ? file : await realpath(file);
-  const draft =
-    found?.isFile() === false ? file : join(dirname(target), `.cairn-${crypto.randomUUID()}.part`);
-  try {
-    {
-      await using out = await open(draft, "w", found === null ? 0o666 : found.mode & 0o777);
-      for await (const piece of pieces) await out.writeFile(piece);
-    }
-    if (draft !== file) await rename(draft, target);
-  } catch (cause) {
-    if (draft !== file) await rm(draft, { force: true });
-    throw cause instanceof EngineError ? cause : fileError(file, cause);
-  }
-}
-
-/** Downloads an object to `file`, or to stdout if that is null. */
-async function getFile(
-  ctx: Output,
-  client: S3Client,
-  object: Pick<S3ClientRequest, "path" | "query">,
-  file: string | null,
-): Promise<void> {
-  const response = await client.send({ method: "GET", ...object });
-  const size = Number(response.headers["content-length"]);
-  const progress = progressOf(ctx, size);
-  const { signal } = ctx;
-  const stop = (): void => void response.destroy(new Error("interrupted"));
-  signal.addEventListener("abort", stop);
-  async function* pieces(): AsyncGenerator<Uint8Array> {
-    let done = 0;
-    for await (const piece of client.pieces(response)) {
-      signal.throwIfAborted();
-      yield piece;
-      done += piece.length;
-      progress(done);
-    }
-  }
-  response.setTimeout(0); // the reader of stdout may be slow
-  try {
-    if (file === null) for await (const piece of pieces()) await ctx.answerBytes(piece);
-    else {
-      await download(file, pieces());
-      await ctx.answer(
-        { object: object.path, file, size },
-        `${quoteIfUnsafe(file)}: ${sizeText(size)}`,
-      );
-    }
-  } catch (error) {
-    response.destroy();
-    if (!signal.aborted) throw error;
-  } finally {
-    signal.removeEventListener("abort", stop);
-  }
-}
-
-export const s3Get = command({
+const s3Get: CommandSpec = {
   name: "s3 get",
+  finishesUnread: true,
   summary: "Download an object to a file or stdout",
-  details:
-    "With --recursive, nothing is written outside the directory. A key that has an empty, `.` or `..` segment, or whose path crosses a symbolic link, fails, and the others are still downloaded.",
   args: [
     objectArg,
-    { name: "file", optional: true, description: "where to write (default: stdout)" },
+    { name: "file", optional: true, description: "a file or a directory (default: stdout)" },
   ],
   options: [
     recursiveOption("download every object below BUCKET[/PREFIX] into a directory"),
     versionOption,
-    nodeOption,
+    ...SHARED_OPTIONS,
   ],
   errors: S3_ERRORS,
   examples: [
     "cairn s3 get docs/readme",
-    "cairn s3 get docs/src.tar src.tar",
+    "cairn s3 get docs/src.tar .",
     "cairn s3 get docs/site site --recursive",
   ],
+  run: (ctx) => transfer(ctx, "get", ctx.args["object"], ctx.args["file"]),
+};
+
+const s3Cp: CommandSpec = {
+  name: "s3 cp",
+  spellings: ["s3 copy"],
+  finishesUnread: true,
+  summary: "Copy files and objects to, from or between buckets",
+  details:
+    "`-` is stdin or stdout. A copy between buckets keeps the metadata, tags and encryption of its source, but not its ACL.",
+  args: PLACE_ARGS,
+  options: [
+    recursiveOption("copy everything below the source"),
+    ifAbsentOption,
+    noOverwriteOption,
+    noFollowOption,
+    versionOption,
+    ...headerOptions,
+    ...SHARED_OPTIONS,
+  ],
+  errors: WRITE_ERRORS,
+  examples: [
+    "cairn s3 cp db.sql s3://dumps/monday/",
+    "cairn s3 cp s3://docs/readme s3://docs/readme.old",
+    "cairn s3 cp s3://docs/site ./site --recursive",
+  ],
+  run: (ctx) => transfer(ctx, "cp", ctx.args["source"], ctx.args["target"]),
+};
+
+const s3Mv: CommandSpec = {
+  name: "s3 mv",
+  spellings: ["s3 move"],
+  finishesUnread: true,
+  summary: "Move files and objects to, from or between buckets",
+  details: "Each source is deleted once its copy is complete, unless it has changed meanwhile.",
+  args: PLACE_ARGS,
+  options: [
+    recursiveOption("move everything below the source, except symbolic links"),
+    ifAbsentOption,
+    noOverwriteOption,
+    ...headerOptions,
+    ...SHARED_OPTIONS,
+  ],
+  errors: WRITE_ERRORS,
+  examples: ["cairn s3 mv s3://docs/readme s3://docs/old/"],
+  run: (ctx) => transfer(ctx, "mv", ctx.args["source"], ctx.args["target"]),
+};
+
+const s3Sync: CommandSpec = {
+  name: "s3 sync",
+  finishesUnread: true,
+  summary: "Copy what is new or changed in a directory or prefix",
+  details:
+    "Files of equal size are compared by content. --delete spares what is excluded, and deletes nothing if a listing or a copy failed.",
+  args: [
+    { name: "source", description: "a directory or s3://BUCKET[/PREFIX]" },
+    { name: "target", description: "the same" },
+  ],
+  options: [
+    deleteOption,
+    sizeOnlyOption,
+    noOverwriteOption,
+    noFollowOption,
+    ...headerOptions,
+    ...SHARED_OPTIONS,
+  ],
+  errors: WRITE_ERRORS,
+  examples: [
+    "cairn s3 sync ./site s3://docs/site --delete",
+    "cairn s3 sync s3://docs ./docs --exclude '*.tmp' --dry-run",
+  ],
+  run: (ctx) => transfer(ctx, "sync", ctx.args["source"], ctx.args["target"]),
+};
+
+/** mc's `mirror` is no spelling of `sync`, because it replaces nothing without --overwrite. */
+const s3Mirror: CommandSpec = {
+  ...s3Sync,
+  name: "s3 mirror",
+  hidden: true,
+  options: [overwriteOption, ...s3Sync.options],
+  examples: ["cairn s3 mirror ./site s3://docs/site --overwrite"],
+  run: (ctx) => transfer(ctx, "mirror", ctx.args["source"], ctx.args["target"]),
+};
+
+/** `cat` is no spelling of `get`, whose second argument is a file to write. */
+const s3Cat: CommandSpec = {
+  name: "s3 cat",
+  hidden: true,
+  summary: "Print objects",
+  args: [{ ...objectArg, many: true }],
+  options: [versionOption, nodeOption],
+  errors: S3_ERRORS,
+  examples: ["cairn s3 cat docs/readme"],
   async run(ctx) {
-    const { object, file = "-" } = ctx.args;
-    const versionId = ctx.options["version-id"];
-    if (!ctx.options.recursive) {
-      const named = { path: parseObjectArg(object), query: versionQuery(versionId) };
-      return getFile(ctx, await openS3Client(ctx), named, file === "-" ? null : file);
+    for (const object of [ctx.args["object"]].flat()) {
+      await transfer(ctx, "get", object, "-");
+      if (ctx.signal.aborted) return;
     }
-    rejectVersionId(versionId);
-    if (file === "-") throw new EngineError("USAGE", "--recursive needs a directory to write to");
-    const folder = parseBucketPrefix(object);
-    const client = await openS3Client(ctx);
-    await transferEach(ctx, listKeysBelow(client, folder), async (name) => {
-      await mkdir(file, { recursive: true }).catch((cause) =>
-        Promise.reject(fileError(file, cause)),
-      );
-      const place = await prepareLocalPath(file, name);
-      const path = joinS3Path(folder, name);
-      if (!path.endsWith("/")) return getFile(ctx, client, { path }, place);
-      if ((await client.headersOf({ method: "HEAD", path }))["content-length"] !== "0")
-        throw new EngineError(
-          "NOT_ALLOWED",
-          `${quoteIfUnsafe(path)} has data, but the name of a directory`,
-        );
-    });
   },
-});
+};
+
+const s3Pipe: CommandSpec = {
+  name: "s3 pipe",
+  hidden: true,
+  summary: "Upload stdin as an object",
+  args: [objectArg],
+  options: [...headerOptions, nodeOption],
+  errors: WRITE_ERRORS,
+  examples: ["tar c src | cairn s3 pipe docs/src.tar"],
+  run: (ctx) => transfer(ctx, "put", "-", ctx.args["object"]),
+};
+
+export const transferCommands = [s3Put, s3Get, s3Cp, s3Mv, s3Sync, s3Mirror, s3Cat, s3Pipe];

@@ -1,5 +1,5 @@
 /**
- * A multipart upload, as `cairn s3 put` and `cairn s3 cp` make it. One that fails is aborted.
+ * A multipart upload, as the copier and a restore make it. One that fails is aborted.
  */
 import { element, leaf } from "../s3/api/body/xml.ts";
 import type { S3Client } from "./s3.ts";
@@ -13,27 +13,33 @@ export type UploadTarget = {
   readonly signal: AbortSignal;
 };
 
-/** Sends each of `parts` with `send`, which returns its ETag. Returns the object's ETag. */
+/** Sends each of `parts` with `send`, which returns its ETag, and up to `parallelCount` at once. Returns the object's ETag. */
 export async function uploadInParts<Part>(
   client: S3Client,
   { path, headers, conditions, signal }: UploadTarget,
   parts: Iterable<Part> | AsyncIterable<Part>,
   send: (part: Part, query: Readonly<Record<string, string>>) => Promise<string | undefined>,
+  parallelCount = 1,
 ): Promise<string> {
   const begin = { method: "POST", path, query: { uploads: "" }, headers };
   const uploadId = (await client.xml(begin, "InitiateMultipartUploadResult")).required("UploadId");
-  let count = 0;
-  let listed = "";
+  const sent: Promise<string>[] = [];
   try {
     for await (const part of parts) {
       signal.throwIfAborted();
-      const etag = await send(part, { uploadId, partNumber: String(++count) });
-      listed += element("Part", leaf("PartNumber", count), leaf("ETag", etag));
+      const number = sent.length + 1;
+      const sending = send(part, { uploadId, partNumber: String(number) }).then((etag) =>
+        element("Part", leaf("PartNumber", number), leaf("ETag", etag)),
+      );
+      sending.catch(() => {}); // its failure is thrown where it is awaited
+      sent.push(sending);
+      await sent.at(-parallelCount);
     }
-    const body = element("CompleteMultipartUpload", listed);
+    const body = element("CompleteMultipartUpload", (await Promise.all(sent)).join(""));
     const end = { method: "POST", path, query: { uploadId }, headers: conditions, body };
     return (await client.xml(end, "CompleteMultipartUploadResult")).required("ETag");
   } catch (error) {
+    await Promise.allSettled(sent);
     // Abort the upload. If that fails too, it expires on its own.
     await client.headersOf({ method: "DELETE", path, query: { uploadId } }).catch(() => {});
     throw error;

@@ -42,6 +42,14 @@ const CODES: Readonly<Record<number, ErrorCode>> = {
   507: "CHUNK_FULL",
 };
 
+/** What a status means in the answer to HEAD, which has no error document. */
+const HEAD_REASONS: Readonly<Record<number, string>> = {
+  400: "the name or the version is invalid, or the object is encrypted with a key of its owner",
+  403: "access is denied",
+  404: "it does not exist",
+  405: "that version is a delete marker",
+};
+
 export type S3Access = S3Credentials & {
   readonly url: string;
   readonly region: string;
@@ -63,6 +71,9 @@ export type S3ClientRequest = {
   /** Extra time added to the idle timeout, for a request on which the server works silently. */
   readonly workMs?: number;
 };
+
+export const versionQuery = (id: string | undefined): Record<string, string> =>
+  id === undefined ? {} : { versionId: id };
 
 export class S3Client {
   private readonly access: S3Access;
@@ -210,7 +221,7 @@ export class S3Client {
 }
 
 function refusal(
-  { path }: S3ClientRequest,
+  { method, path }: S3ClientRequest,
   response: IncomingMessage,
   error: XmlElement | null,
 ): HttpRefusal {
@@ -218,7 +229,8 @@ function refusal(
   const s3Code = error?.text("Code") ?? null;
   const status = statusCode === 200 ? leaderError(s3Code ?? "").status : statusCode;
   const message = error?.text("Message");
-  const detail = error === null ? `HTTP ${status}` : `${s3Code}: ${message}`;
+  const bare = (method === "HEAD" && HEAD_REASONS[status]) || `HTTP ${status}`;
+  const detail = error === null ? bare : `${s3Code}: ${message}`;
   const named = path === "" ? "" : `${JSON.stringify(path)}: `;
   const reason = reasonOfRefusal(s3Code, message ?? "");
   const code =

@@ -6,7 +6,7 @@ import { lenientText } from "../../../engine/base/bytes.ts";
 import { EngineError } from "../../../engine/base/errors.ts";
 import { auditIdOption, parseAuditIdOption } from "../../../engine/client/audit/records.ts";
 import { withRetries } from "../../../engine/client/retry.ts";
-import type { S3Client } from "../../../engine/client/s3.ts";
+import { type S3Client, versionQuery } from "../../../engine/client/s3.ts";
 import { leafHash } from "../../../engine/log/format/merkle.ts";
 import { verifyProofFile } from "../../../engine/log/format/proof-file.ts";
 import { fileError, writeNamedFile } from "../../../engine/node/os/write-file.ts";
@@ -24,7 +24,7 @@ import {
   S3_ERRORS,
   splitObjectPath,
 } from "../address.ts";
-import { versionOption, versionQuery } from "../transfer.ts";
+import { versionOption } from "../copy-options.ts";
 import { readTrustOptions, trustOptions } from "./trust-options.ts";
 
 /** The proof of an object with 10,000 parts takes about 800 kB. */

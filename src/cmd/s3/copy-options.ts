@@ -1,0 +1,88 @@
+/**
+ * The options of the commands that copy or delete many objects, and what they mean to the copier.
+ */
+import { resolve } from "node:path";
+import { EngineError } from "../../engine/base/errors.ts";
+import { type NameFilter, nameFilterOf } from "../../engine/client/copier/filter.ts";
+import { headerValue } from "../../engine/s3/api/request.ts";
+import type { AnyContext, Context, OptionSpec } from "../cli/spec.ts";
+
+const flag = <const Name extends string>(name: Name, description: string, ...spellings: string[]) =>
+  ({ name, spellings, type: "flag", description }) as const;
+const text = <const Name extends string>(name: Name, value: string, description: string) =>
+  ({ name, type: "string", value, description }) as const;
+
+export const recursiveOption = (description: string) =>
+  ({ ...flag("recursive", description, "R"), short: "r" }) as const;
+export const versionOption = text("version-id", "ID", "this version instead of the newest");
+export const ifAbsentOption = flag("if-absent", "fail if the target exists", "if-none-match");
+export const noOverwriteOption = flag(
+  "no-overwrite",
+  "skip what the target has",
+  "ignore-existing",
+);
+export const noFollowOption = flag("no-follow-symlinks", "skip symbolic links in a directory");
+export const sizeOnlyOption = flag("size-only", "take files of equal size to be unchanged");
+export const deleteOption = flag("delete", "delete what the source lacks", "remove");
+export const overwriteOption = flag("overwrite", "replace what differs");
+
+export const selectionOptions = [
+  { ...text("exclude", "PATTERN", "leave out the paths that match; * matches / too"), many: true },
+  { ...text("include", "PATTERN", "take them after all; the last match decides"), many: true },
+  flag("dry-run", "show what would be done, and change nothing", "dryrun"),
+  { ...flag("quiet", "print only errors", "only-show-errors"), short: "q" },
+] as const satisfies readonly OptionSpec[];
+export const noProgressOption = flag("no-progress", "show no progress");
+
+export const contentTypeOption = text("content-type", "TYPE", "the object's Content-Type");
+export const headerOptions = [
+  contentTypeOption,
+  text("cache-control", "TEXT", "its Cache-Control"),
+  text("content-encoding", "TEXT", "its Content-Encoding"),
+  text("content-disposition", "TEXT", "its Content-Disposition"),
+  text("metadata", "NAME=VALUE,…", "its own metadata"),
+  text("acl", "ACL", "its canned ACL, such as public-read"),
+  text("storage-class", "CLASS", "its storage class"),
+  text("sse", "AES256", "encrypt it on the server"),
+] as const;
+const HEADER_OF_OPTION: Readonly<Record<string, string>> = {
+  acl: "x-amz-acl",
+  "storage-class": "x-amz-storage-class",
+  sse: "x-amz-server-side-encryption",
+};
+
+/** The headers of each object that is written. */
+export function headersIn(options: AnyContext["options"]): Record<string, string> {
+  const pairs = headerOptions.flatMap(({ name }): [string, string][] => {
+    const value = options[name];
+    if (typeof value !== "string") return [];
+    return name === "metadata" ? metadataIn(value) : [[HEADER_OF_OPTION[name] ?? name, value]];
+  });
+  return Object.fromEntries(pairs.map(([name, value]) => [name, headerValue(name, value)]));
+}
+
+function metadataIn(list: string): [string, string][] {
+  return list.split(",").map((pair) => {
+    const [, name, value = ""] = /^\s*([\w.-]+)=(.*)$/s.exec(pair) ?? [];
+    if (name !== undefined) return [`x-amz-meta-${name.toLowerCase()}`, value];
+    throw new EngineError("BAD_OPTION", `--metadata ${JSON.stringify(pair)}: expected NAME=VALUE`);
+  });
+}
+
+/** The filter of --exclude and --include. A pattern may also begin with the absolute path of `localDir`. */
+export function filterIn({ given }: Pick<Context, "given">, localDir?: string): NameFilter {
+  const root = localDir === undefined ? "" : resolve(localDir).replace(/\/?$/, "/");
+  return nameFilterOf(
+    given
+      .filter(({ name }) => name === "exclude" || name === "include")
+      .map(({ name, value }) => ({
+        includes: name === "include",
+        pattern: String(value).slice(String(value).startsWith(root) ? root.length : 0),
+      })),
+  );
+}
+
+export function rejectVersionId(versionId: unknown): void {
+  if (versionId !== undefined)
+    throw new EngineError("USAGE", "--version-id cannot be used with --recursive");
+}

@@ -1,0 +1,184 @@
+/**
+ * Reads where a copy comes from and goes to. `s3://` is a bucket, a path is a path, and `-` is stdin or
+ * stdout. `s3 cp` also takes a bare BUCKET/KEY where no other reading fits.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import type { BucketPrefix } from "../../engine/client/copier/bucket.ts";
+import { statOrNull } from "../../engine/client/copier/walk.ts";
+import type { S3Client } from "../../engine/client/s3.ts";
+import { type CommandWords, Refusal } from "../cli/refusal.ts";
+import type { Context } from "../cli/spec.ts";
+import { quoteIfUnsafe, splitObjectPath } from "./address.ts";
+
+export type BucketPlace = { readonly bucket: string; readonly key: string };
+export type Place = BucketPlace | { readonly path: string };
+export type Places = { readonly from: Place; readonly to: Place };
+/** The two arguments as they were typed, and the line that has them. */
+export type TypedPlaces = Pick<Context, "words" | "given"> & {
+  readonly source: string;
+  readonly target: string;
+};
+
+const SCHEME = "s3://";
+/** Begins with what could be a bucket's name. */
+const BARE = /^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9](\/|$)/;
+
+export const isBucket = (place: Place): place is BucketPlace => "bucket" in place;
+export const hasScheme = (word: string): boolean => word.startsWith(SCHEME);
+
+/** The folder that a place names. `docs/2026` means the keys that begin with `2026/`, and so not `2026-old`. */
+export const folderOf = ({ bucket, key }: BucketPlace): BucketPrefix => ({
+  bucket,
+  prefix: key === "" || key.endsWith("/") ? key : `${key}/`,
+});
+
+/** Whether one of the two folders contains the other. */
+export function overlap(one: BucketPlace, other: BucketPlace): boolean {
+  const [a, b] = [folderOf(one).prefix, folderOf(other).prefix];
+  return one.bucket === other.bucket && (a.startsWith(b) || b.startsWith(a));
+}
+
+/** The typed line with another verb, other arguments or more options. */
+export function corrected(
+  typed: TypedPlaces,
+  change: Partial<Record<"verb" | "source" | "target" | "option", string>>,
+): CommandWords {
+  const words = [...typed.words];
+  const verbAt = words.indexOf("s3") + 1;
+  const isValue = (at: number): boolean =>
+    /^-[^=]+$/.test(words[at - 1] ?? "") && typed.given.some(({ value }) => value === words[at]);
+  const isArgument = (text: string) => (word: string, at: number) =>
+    at > verbAt && word === text && !isValue(at);
+  const sourceAt = words.findIndex(isArgument(typed.source));
+  const targetAt = words.findLastIndex(isArgument(typed.target));
+  if (change.source !== undefined) words[sourceAt] = change.source;
+  if (change.target !== undefined) words[targetAt] = change.target;
+  if (change.verb !== undefined) words[verbAt] = change.verb;
+  if (change.option !== undefined)
+    words.splice(words.includes("--") ? words.indexOf("--") : words.length, 0, change.option);
+  return words;
+}
+
+/** Reads a word that is no bucket. It refuses the address of something else, which would become a directory. */
+export function localPlace(typed: TypedPlaces, side: "source" | "target"): Place {
+  const path = typed[side];
+  if (path === "") throw new EngineError("USAGE", `the ${side} is empty`);
+  if (!/^(s3:|\w+:\/\/)/i.test(path) || statOrNull(path) !== null) return { path };
+  const [, rest] = /^s3a?:\/*(.+)$/is.exec(path) ?? [];
+  throw new Refusal(
+    "USAGE",
+    `${quoteIfUnsafe(path)} is neither a local path nor s3://BUCKET/KEY`,
+    rest === undefined ? [] : [corrected(typed, { [side]: SCHEME + rest })],
+  );
+}
+
+type Reading = {
+  readonly isTree: boolean;
+  /** Whether a bare word may be a bucket, as in the first releases of `s3 cp`. */
+  readonly takesBare: boolean;
+  client(): Promise<S3Client>;
+};
+
+/** Reads the arguments of `s3 cp`, `mv` or `sync`. A line with two readings is refused, with both spelled out. */
+export async function readPlaces(typed: TypedPlaces, reading: Reading): Promise<Places> {
+  const { source, target } = typed;
+  if (hasScheme(source) && hasScheme(target)) return inBuckets(typed);
+  if (!hasScheme(source) && !hasScheme(target)) return readWithoutScheme(typed, reading);
+  const side = hasScheme(source) ? "target" : "source";
+  const word = typed[side];
+  const local = localPlace(typed, side);
+  const usual =
+    side === "target"
+      ? { from: splitObjectPath(source), to: local }
+      : { from: local, to: splitObjectPath(target) };
+  if (!BARE.test(word) || !(await fitsBuckets(typed, side, reading))) return usual;
+  const asBucket = corrected(typed, { [side]: SCHEME + word });
+  // A download makes its directories, so any target can be a local one.
+  if (side === "target" || statOrNull(word) !== null)
+    throw new Refusal(
+      "USAGE",
+      `${quoteIfUnsafe(word)} can be a local path or a place in the bucket ${splitObjectPath(word).bucket}`,
+      [corrected(typed, { [side]: `./${word}` }), asBucket],
+    );
+  if (reading.takesBare) return inBuckets(typed);
+  throw new Refusal("NOT_FOUND", `${quoteIfUnsafe(word)} is no local file or directory`, [
+    asBucket,
+  ]);
+}
+
+const inBuckets = ({ source, target }: TypedPlaces): Record<keyof Places, BucketPlace> => ({
+  from: splitObjectPath(source),
+  to: splitObjectPath(target),
+});
+
+async function readWithoutScheme(typed: TypedPlaces, reading: Reading): Promise<Places> {
+  const { source, target } = typed;
+  const [isSourceBare, isTargetBare] = [BARE.test(source), BARE.test(target)];
+  const isUpload = source === "-" || statOrNull(source) !== null;
+  const isInBuckets =
+    isSourceBare &&
+    isTargetBare &&
+    (!isUpload || (await fitsBuckets(typed, "source", reading))) &&
+    (await hasBucket(await reading.client(), splitObjectPath(target).bucket));
+  if (isInBuckets && reading.takesBare) return inBuckets(typed);
+  const [from, to] = [{ source: SCHEME + source }, { target: SCHEME + target }];
+  const meant = [
+    ...(isUpload && isTargetBare ? [to] : []),
+    ...(isInBuckets ? [{ ...from, ...to }] : []),
+    ...(!isUpload && isSourceBare ? [from] : []),
+  ];
+  const missing = isInBuckets || !isTargetBare || isUpload || !isSourceBare ? null : target;
+  const corrections = meant.map((change) => corrected(typed, change));
+  throw missing === null
+    ? new Refusal("USAGE", "the source or the target must begin with s3://", corrections)
+    : new Refusal("NOT_FOUND", `there is no bucket ${missing.split("/")[0]}`, corrections);
+}
+
+/** Whether the line would work as a copy between buckets, as far as its bare `side` decides that. */
+async function fitsBuckets(
+  typed: TypedPlaces,
+  side: "source" | "target",
+  { isTree, client }: Reading,
+): Promise<boolean> {
+  const { from, to } = inBuckets(typed);
+  const isLocal = side === "target" || statOrNull(typed.source) !== null;
+  if (isLocal && isTree && overlap(from, to)) return false;
+  if (side === "target") return hasBucket(await client(), to.bucket);
+  if (!isLocal) return hasBucket(await client(), from.bucket);
+  if (isTree) return hasKeysBelow(await client(), from);
+  const { bucket, key } = from;
+  if (key === "" || (bucket === to.bucket && key === keyInto(to, lastStep(key)))) return false;
+  return succeeds((await client()).headersOf({ method: "HEAD", path: `${bucket}/${key}` }));
+}
+
+export const lastStep = (path: string): string => path.slice(path.lastIndexOf("/") + 1);
+export const isFolderKey = ({ key }: BucketPlace): boolean => key === "" || key.endsWith("/");
+/** The key that a single source gets. A bucket or a final slash means "into it". */
+export const keyInto = (to: BucketPlace, name: string): string =>
+  isFolderKey(to) ? to.key + name : to.key;
+
+export async function hasKeysBelow(client: S3Client, place: BucketPlace): Promise<boolean> {
+  const query = { "list-type": "2", "max-keys": "1", prefix: folderOf(place).prefix };
+  const listing = client.xml({ method: "GET", path: place.bucket, query }, "ListBucketResult");
+  return (await succeeds(listing)) && (await listing).all("Contents").length > 0;
+}
+
+/** Whether a bucket exists. An access key that may not ask knows only the buckets of its grants. */
+async function hasBucket(client: S3Client, bucket: string): Promise<boolean> {
+  if (await succeeds(client.headersOf({ method: "HEAD", path: bucket }))) return true;
+  const asking = client.bytes({ method: "GET", path: "", query: { "cairn-grants": "" } });
+  if (!(await succeeds(asking))) return false;
+  const { grants = [] } = JSON.parse(new TextDecoder().decode(await asking));
+  return grants.some((grant: { readonly bucket: unknown }) => grant.bucket === bucket);
+}
+
+/** Whether a request finds what it asks for. Throws if the cluster cannot say. */
+const succeeds = (request: Promise<unknown>): Promise<boolean> =>
+  request.then(
+    () => true,
+    (error: unknown) => {
+      const answers = ["NOT_FOUND", "S3_DENIED", "USAGE"];
+      if (error instanceof EngineError && answers.includes(error.code)) return false;
+      throw error;
+    },
+  );

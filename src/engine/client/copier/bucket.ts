@@ -1,0 +1,189 @@
+/**
+ * The objects below a prefix as a side of a copy. A large or piped upload becomes a multipart upload.
+ */
+import { joinBytes } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import { element, leaf } from "../../s3/api/body/xml.ts";
+import { PART_COUNT_MAX, type UploadTarget, uploadInParts } from "../multipart.ts";
+import { type S3Client, versionQuery } from "../s3.ts";
+import type { NameFilter } from "./filter.ts";
+import { copyObject } from "./server-copy.ts";
+import type { Content, Entry, Removal, Side, Written } from "./side.ts";
+
+const PART_BYTES_MIN = 16 * 1_024 * 1_024;
+const PARALLEL_PART_COUNT = 4;
+const UNKNOWN_TYPE = "application/octet-stream";
+
+/** `prefix` is empty or ends in a slash. */
+export type BucketPrefix = { readonly bucket: string; readonly prefix: string };
+
+export type BucketOptions = {
+  readonly signal: AbortSignal;
+  /** The version to read instead of the newest. */
+  readonly versionId?: string | undefined;
+  /** The headers of each object that is written. */
+  readonly headers?: UploadTarget["headers"];
+  /** An upload without a Content-Type gets the one of its name's extension. */
+  readonly guessesType?: boolean;
+  /** A write fails if its key exists. */
+  readonly ifAbsent?: boolean;
+  /** A prefix without keys is listed as empty. Otherwise it is an error, like a missing directory. */
+  readonly mayBeMissing?: boolean;
+};
+
+export class BucketSide implements Side {
+  private readonly client: S3Client;
+  private readonly folder: BucketPrefix;
+  private readonly options: BucketOptions;
+
+  constructor(client: S3Client, folder: BucketPrefix, options: BucketOptions) {
+    this.client = client;
+    this.folder = folder;
+    this.options = options;
+  }
+
+  /** `BUCKET/KEY` of a name. */
+  pathOf(name: string): string {
+    return `${this.folder.bucket}/${this.folder.prefix}${name}`;
+  }
+
+  placeOf(name: string): string {
+    return `s3://${this.pathOf(name)}`;
+  }
+
+  async *list(filter: NameFilter): AsyncGenerator<Entry> {
+    const { bucket: path, prefix } = this.folder;
+    let isMissing = prefix !== "" && this.options.mayBeMissing !== true;
+    for (let next: object | null = {}; next !== null; ) {
+      const query: Record<string, string> = { ...next, "list-type": "2", "encoding-type": "url" };
+      const request = { method: "GET", path, query: { ...query, prefix } };
+      const page = await this.client.xml(request, "ListBucketResult");
+      for (const each of page.all("Contents")) {
+        isMissing = false;
+        const name = decodeURIComponent(each.required("Key")).slice(prefix.length);
+        if (filter.accepts(name))
+          yield { name, size: Number(each.required("Size")), stamp: each.required("ETag") };
+      }
+      const isLast = page.required("IsTruncated") !== "true";
+      next = isLast ? null : { "continuation-token": page.required("NextContinuationToken") };
+    }
+    if (isMissing) throw new EngineError("NOT_FOUND", `no key begins with ${this.placeOf("")}`);
+  }
+
+  async find(name: string): Promise<Entry | null> {
+    const query = versionQuery(this.options.versionId);
+    try {
+      const head = await this.client.headersOf({ method: "HEAD", path: this.pathOf(name), query });
+      return { name, size: Number(head["content-length"]), stamp: head.etag ?? "" };
+    } catch (error) {
+      if (error instanceof EngineError && error.code === "NOT_FOUND") return null;
+      throw error;
+    }
+  }
+
+  async open(name: string): Promise<Content> {
+    const { signal, versionId } = this.options;
+    const query = versionQuery(versionId);
+    const response = await this.client.send({ method: "GET", path: this.pathOf(name), query });
+    response.setTimeout(0); // the reader may be slow
+    const stop = (): void => void response.destroy(new Error("interrupted"));
+    signal.addEventListener("abort", stop);
+    return {
+      size: Number(response.headers["content-length"]),
+      stamp: response.headers.etag ?? "",
+      pieces: this.client.pieces(response),
+      close: () => {
+        signal.removeEventListener("abort", stop);
+        if (!response.readableEnded) response.destroy();
+      },
+    };
+  }
+
+  async write(name: string, content: Content, onBytes: (count: number) => void): Promise<Written> {
+    const { client } = this;
+    const target = this.targetOf(name);
+    const { path, conditions } = target;
+    const [type = UNKNOWN_TYPE] = this.options.guessesType ? Bun.file(path).type.split(";") : [];
+    const headers = { ...(type !== UNKNOWN_TYPE && { "content-type": type }), ...target.headers };
+    let size = 0;
+    const put = async (body: Uint8Array, more: object): Promise<string> => {
+      const { etag = "" } = await client.headersOf({ method: "PUT", path, body, ...more });
+      size += body.length;
+      onBytes(body.length);
+      return etag;
+    };
+    const parts = partsOf(content);
+    const first: Uint8Array = (await parts.next()).value;
+    const second = await parts.next();
+    async function* all(): AsyncGenerator<Uint8Array> {
+      yield* [first, second.value];
+      yield* parts;
+    }
+    const putPart = (body: Uint8Array, query: object): Promise<string> => put(body, { query });
+    const etag = second.done
+      ? await put(first, { headers: { ...headers, ...conditions } })
+      : await uploadInParts(client, { ...target, headers }, all(), putPart, PARALLEL_PART_COUNT);
+    return { size, etag };
+  }
+
+  copyFrom(source: Side, from: string, to: string): ReturnType<typeof copyObject> | null {
+    if (!(source instanceof BucketSide) || source.client !== this.client) return null;
+    const { versionId } = source.options;
+    const copy = { ...this.targetOf(to), source: source.pathOf(from), versionId };
+    return copyObject(this.client, copy);
+  }
+
+  private targetOf(name: string): UploadTarget {
+    const { headers = {}, ifAbsent, signal } = this.options;
+    const conditions = ifAbsent ? { "if-none-match": "*" } : {};
+    return { path: this.pathOf(name), headers, conditions, signal };
+  }
+
+  /** An empty stamp deletes the object whatever it holds. */
+  async remove(entries: readonly Pick<Entry, "name" | "stamp">[]): Promise<Removal[]> {
+    const { bucket: path, prefix } = this.folder;
+    const objects = entries.map(({ name, stamp }) =>
+      element("Object", leaf("Key", prefix + name), leaf("ETag", stamp || undefined)),
+    );
+    const body = element("Delete", ...objects);
+    const request = { method: "POST", path, query: { delete: "" }, body };
+    const result = await this.client.xml(request, "DeleteResult");
+    return [...result.all("Deleted"), ...result.all("Error")].map((each) => {
+      const name = each.required("Key").slice(prefix.length);
+      const why = `${this.placeOf(name)}: ${each.text("Code")}: ${each.text("Message")}`;
+      return { name, error: each.name === "Error" ? new EngineError("FAILED", why) : null };
+    });
+  }
+
+  async etagOf({ stamp }: Entry): Promise<string> {
+    return stamp;
+  }
+
+  async partSizesOf({ name, stamp }: Entry): Promise<number[] | null> {
+    const count = Number(/-(\d+)"$/.exec(stamp)?.[1] ?? 0);
+    const sizes: number[] = [];
+    while (sizes.length < Math.min(count, PART_COUNT_MAX)) {
+      const query = { partNumber: String(sizes.length + 1) };
+      const head = await this.client.headersOf({ method: "HEAD", path: this.pathOf(name), query });
+      sizes.push(Number(head["content-length"]));
+    }
+    return count === 0 ? null : sizes;
+  }
+}
+
+/** Joins the pieces into one or more parts. */
+async function* partsOf({ size, pieces }: Content): AsyncGenerator<Uint8Array> {
+  const partBytes = Math.max(PART_BYTES_MIN, Math.ceil((size ?? 0) / PART_COUNT_MAX));
+  let held: Uint8Array[] = [];
+  let length = 0;
+  const joined = (): Uint8Array => (held.length === 1 && held[0]) || joinBytes(held);
+  for await (const piece of pieces) {
+    if (length >= partBytes) {
+      yield joined();
+      [held, length] = [[], 0];
+    }
+    held.push(piece);
+    length += piece.length;
+  }
+  yield joined();
+}

@@ -1,0 +1,251 @@
+/**
+ * The copier behind `s3 put`, `get`, `cp`, `mv` and `sync`: it lists both sides, compares them, and
+ * copies in parallel. It deletes a source only after its copy succeeded, and an extra name of the target
+ * only after everything else did.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { invariant } from "../../base/invariant.ts";
+import { type RetryPolicy, withRetries } from "../retry.ts";
+import type { NameFilter } from "./filter.ts";
+import { compareNames, type Entry, type Gap, isGap, type Side, type Written } from "./side.ts";
+
+/** Each transfer takes one slot for each `SLOT_BYTES`, and at most half of them. That bounds the memory. */
+const SLOT_COUNT = 32;
+const SLOT_BYTES = 2 * 1_024 * 1_024;
+/** How many names are listed ahead of the transfers, so that the progress has a total. */
+const LOOKAHEAD_COUNT = 50_000;
+/** The limit of S3's DeleteObjects. */
+const REMOVAL_COUNT_MAX = 1_000;
+/** After these errors, the remaining names would fail too. */
+const FATAL_CODES = ["UNAVAILABLE", "S3_QUOTA", "CHUNK_FULL", "STORE_FULL", "TLS_UNTRUSTED"];
+
+export type CopyEvent =
+  | ({ readonly kind: "copied"; readonly from: string; readonly to: string } & Written)
+  | { readonly kind: "deleted"; readonly name: string }
+  | { readonly kind: "skipped"; readonly name: string; readonly why: string }
+  | { readonly kind: "failed"; readonly error: EngineError };
+
+export type CopyPlan = {
+  readonly source: Side;
+  readonly target: Side;
+  readonly filter: NameFilter;
+  /** Which names of the target stay as they are. */
+  readonly keeps: "none" | "same-content" | "same-size" | "all";
+  /** Deletes each source after it is copied. */
+  readonly moves: boolean;
+  /** Deletes the names of the target that the source lacks. */
+  readonly deletesExtra: boolean;
+  readonly isDryRun: boolean;
+  /** The policy for each transfer of a tree. */
+  readonly retry: RetryPolicy;
+  readonly signal: AbortSignal;
+  report(event: CopyEvent): Promise<void>;
+};
+
+type Job = { readonly entry: Entry; readonly existing: Entry | null };
+
+export class Copier {
+  /** `found` counts the source's names so far, and `doneBytes` includes those that needed no copy. */
+  readonly tally = {
+    ...{ found: 0, copied: 0, unchanged: 0, deleted: 0, failed: 0 },
+    ...{ foundBytes: 0, doneBytes: 0, copiedBytes: 0 },
+  };
+  private readonly plan: CopyPlan;
+
+  constructor(plan: CopyPlan) {
+    this.plan = plan;
+  }
+
+  /** Copies one name, and throws if that fails. */
+  async copyOne(from: string, to: string): Promise<void> {
+    const { source, target, keeps, isDryRun } = this.plan;
+    this.tally.found++;
+    if (keeps === "all" && (await target.find(to)) !== null) return void this.tally.unchanged++;
+    const entry = isDryRun ? await source.find(from) : { size: null };
+    if (entry === null)
+      throw new EngineError("NOT_FOUND", `${source.placeOf(from)} does not exist`);
+    await this.finish(from, to, await this.transfer(from, to, entry.size));
+  }
+
+  /** Copies all that the filter accepts. A name that fails is reported and counted, and the others go on. */
+  async copyTree(): Promise<void> {
+    const { target, deletesExtra, signal } = this.plan;
+    const extras: Entry[] = [];
+    const gaps = new Set<string>();
+    let jobs: Job[] = [];
+    for await (const [found, other] of this.pairs()) {
+      signal.throwIfAborted();
+      const existing = other === null || isGap(other) ? null : other;
+      if (other !== null && isGap(other) && typeof other.why !== "string")
+        await this.fail(other.why);
+      if (found === null) {
+        if (deletesExtra && existing !== null) extras.push(existing);
+      } else if (isGap(found)) {
+        const { name, why } = found;
+        gaps.add(name.replace(/\/$/, ""));
+        if (typeof why === "string") await this.plan.report({ kind: "skipped", name, why });
+        else await this.fail(why);
+      } else {
+        this.tally.found++;
+        this.tally.foundBytes += found.size;
+        if (jobs.push({ entry: found, existing }) < LOOKAHEAD_COUNT) continue;
+        await this.runAll(jobs);
+        jobs = [];
+      }
+    }
+    await this.runAll(jobs);
+    if (this.tally.failed > 0) return;
+    // A folder's marker stays, since a directory's listing has no such name.
+    const absent = extras.filter(({ name }) => !isMarker(name) && !isInGap(name, gaps));
+    await this.removeAll(target, absent);
+  }
+
+  /** Deletes entries as they are listed. */
+  async removeAll(side: Side, entries: Iterable<Entry> | AsyncIterable<Entry>): Promise<void> {
+    const { isDryRun, signal, report } = this.plan;
+    const batch: Entry[] = [];
+    const flush = async (): Promise<void> => {
+      signal.throwIfAborted();
+      const taken = batch.splice(0);
+      const planned = taken.map(({ name }) => ({ name, error: null }));
+      for (const { name, error } of isDryRun ? planned : await side.remove(taken)) {
+        if (error === null) this.tally.deleted++;
+        await (error === null ? report({ kind: "deleted", name }) : this.fail(error));
+      }
+    };
+    for await (const entry of entries) if (batch.push(entry) === REMOVAL_COUNT_MAX) await flush();
+    if (batch.length > 0) await flush();
+  }
+
+  /** Joins both listings by name. The target is listed only if it matters what it has. */
+  private async *pairs(): AsyncGenerator<[Entry | Gap | null, Entry | Gap | null]> {
+    const { source, target, filter, keeps, deletesExtra } = this.plan;
+    const nextSource = readerOf(source.list(filter));
+    const isListed = keeps !== "none" || deletesExtra;
+    const nextTarget = isListed ? readerOf(target.list(filter)) : async () => null;
+    let [a, b] = [await nextSource(), await nextTarget()];
+    while (a !== null || b !== null) {
+      const order = a === null ? 1 : b === null ? -1 : compareNames(a.name, b.name);
+      yield [order <= 0 ? a : null, order >= 0 ? b : null];
+      if (order <= 0) a = await nextSource();
+      if (order >= 0) b = await nextTarget();
+    }
+  }
+
+  private async runAll(jobs: readonly Job[]): Promise<void> {
+    const fatal: unknown[] = [];
+    let freeCount = SLOT_COUNT;
+    let freed = Promise.withResolvers<void>();
+    const untilFree = async (count: number): Promise<void> => {
+      for (; freeCount < count; freed = Promise.withResolvers()) await freed.promise;
+    };
+    for (const job of jobs) {
+      const slotCount = Math.min(SLOT_COUNT / 2, 1 + Math.floor(job.entry.size / SLOT_BYTES));
+      await untilFree(slotCount);
+      if (fatal.length > 0 || this.plan.signal.aborted) break;
+      freeCount -= slotCount;
+      void this.run(job)
+        .catch((error: unknown) => this.fail(error))
+        .catch((error: unknown) => fatal.push(error))
+        .finally(() => {
+          freeCount += slotCount;
+          freed.resolve();
+        });
+    }
+    await untilFree(SLOT_COUNT);
+    this.plan.signal.throwIfAborted();
+    if (fatal.length > 0) throw fatal[0];
+  }
+
+  private async run({ entry, existing }: Job): Promise<void> {
+    const { name, size } = entry;
+    const copied = await withRetries(this.plan.retry, async () => {
+      this.plan.signal.throwIfAborted();
+      return (await this.isKept(entry, existing)) ? null : this.transfer(name, name, size);
+    });
+    if (copied !== null) return this.finish(name, name, copied);
+    this.tally.unchanged++;
+    this.tally.doneBytes += size;
+  }
+
+  private async isKept(entry: Entry, existing: Entry | null): Promise<boolean> {
+    const { source, target, keeps } = this.plan;
+    if (keeps === "none") return false;
+    // A directory's listing has no markers.
+    if (existing === null)
+      return isMarker(entry.name) && entry.size === 0 && (await target.find(entry.name)) !== null;
+    if (keeps === "all") return true;
+    if (entry.size !== existing.size) return false;
+    if (keeps === "same-size") return true;
+    const etag = await source.etagOf(entry, () => target.partSizesOf(existing));
+    return etag === (await target.etagOf(existing, () => source.partSizesOf(entry)));
+  }
+
+  /** Copies the data. `size` is null if no listing gave it. */
+  private async transfer(from: string, to: string, size: number | null): Promise<Copied> {
+    const { source, target, isDryRun } = this.plan;
+    const { tally } = this;
+    const direct = isDryRun
+      ? { size: size ?? 0, stamp: "" }
+      : await target.copyFrom?.(source, from, to);
+    if (direct) {
+      tally.doneBytes += direct.size;
+      return direct;
+    }
+    const content = await source.open(from);
+    if (size === null) tally.foundBytes += content.size ?? 0;
+    let sentBytes = 0;
+    try {
+      const written = await target.write(to, content, (count) => {
+        sentBytes += count;
+        tally.doneBytes += count;
+      });
+      return { ...written, stamp: content.stamp };
+    } catch (error) {
+      tally.doneBytes -= sentBytes;
+      throw error;
+    } finally {
+      content.close();
+    }
+  }
+
+  private async finish(from: string, to: string, { stamp, ...written }: Copied): Promise<void> {
+    const { source, moves, isDryRun, report } = this.plan;
+    if (moves && !isDryRun) {
+      const [removal] = await source.remove([{ name: from, stamp }]);
+      if (removal?.error) throw removal.error;
+    }
+    this.tally.copied++;
+    this.tally.copiedBytes += written.size;
+    await report({ kind: "copied", from, to, ...written });
+  }
+
+  /** Counts and reports the failure of one name. Throws an error that ends the whole copy. */
+  private async fail(error: unknown): Promise<void> {
+    this.plan.signal.throwIfAborted();
+    if (!(error instanceof EngineError) || FATAL_CODES.includes(error.code)) throw error;
+    this.tally.failed++;
+    await this.plan.report({ kind: "failed", error });
+  }
+}
+
+/** The result of a transfer, with the stamp of the source that was read. */
+type Copied = Written & Pick<Entry, "stamp">;
+
+export const isMarker = (name: string): boolean => name === "" || name.endsWith("/");
+
+const isInGap = (name: string, gaps: ReadonlySet<string>): boolean =>
+  name.split("/").some((_, at, steps) => gaps.has(steps.slice(0, at + 1).join("/")));
+
+/** Reads a listing one name at a time. In a wrong order, a name would seem to be missing. */
+function readerOf(listing: AsyncIterable<Entry | Gap>): () => Promise<Entry | Gap | null> {
+  const iterator = listing[Symbol.asyncIterator]();
+  let last = "";
+  return async () => {
+    const { done, value } = await iterator.next();
+    if (done) return null;
+    invariant(compareNames(last, value.name) <= 0, "a listing is in the order of its names");
+    last = value.name;
+    return value;
+  };
+}

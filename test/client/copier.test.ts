@@ -1,0 +1,129 @@
+/** The copier between two directories: what it compares, and when it may delete. */
+import { afterAll, expect, test } from "bun:test";
+import { mkdtempSync, rmSync, symlinkSync, utimesSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { EngineError } from "../../src/engine/base/errors.ts";
+import { Copier, type CopyPlan } from "../../src/engine/client/copier/copier.ts";
+import { DirectorySide } from "../../src/engine/client/copier/directory.ts";
+import { nameFilterOf } from "../../src/engine/client/copier/filter.ts";
+import { type Tree, treeOf, writeTree } from "../s3/trees.ts";
+
+const folder = mkdtempSync(join(tmpdir(), "copier-"));
+afterAll(() => rmSync(folder, { recursive: true }));
+
+/** `-x` excludes, and `+x` includes. */
+const filterOf = (...rules: string[]) =>
+  nameFilterOf(rules.map((rule) => ({ includes: rule[0] === "+", pattern: rule.slice(1) })));
+
+function benchOf(sources: Tree, targets: Tree, followsLinks = false) {
+  const root = mkdtempSync(join(folder, "case-"));
+  const [from, to] = [writeTree(join(root, "from"), sources), writeTree(join(root, "to"), targets)];
+  const { signal } = new AbortController();
+  const source = new DirectorySide(from, { signal, followsLinks });
+  const target = new DirectorySide(to, { signal, removesDrafts: true });
+  const sync = async (plan: Partial<CopyPlan> = {}) => {
+    const copier = new Copier({
+      ...{ source, target, signal, filter: filterOf(), keeps: "same-content", deletesExtra: true },
+      ...{ moves: false, isDryRun: false, retry: { waitMs: 0 }, report: async () => {}, ...plan },
+    });
+    await copier.copyTree();
+    return copier.tally;
+  };
+  return { root, from, to, source, target, sync };
+}
+
+test.each([
+  [["-*.txt"], "a/b.txt", false],
+  [["-b.txt"], "a/b.txt", true],
+  [["-*", "+*.txt"], "a.txt", true],
+  [["+*.txt", "-*"], "a.txt", false],
+  [["-a"], "a/b", true],
+  [["-?"], "🪨", false],
+  [["-[!a-c]"], "d", false],
+  [["-[]a]"], "]", false],
+  [["-[z-a]"], "m", true],
+  [["-[!]"], "[!]", false],
+  [["-a.(b"], "a.(b", false],
+  [["-*"], "a\nb", false],
+])("the rules %j decide on %j", (rules, name, isAccepted) => {
+  expect(filterOf(...rules).accepts(name)).toBe(isAccepted);
+});
+
+test("a change of equal size and time is copied, and nothing else", async () => {
+  const files = { "a/b": "new", "a-b": "same", a0: "same", "🪨": "same", "\uff5e": "same" };
+  const { from, to, sync } = benchOf(files, { ...files, "a/b": "old", extra: "" });
+  for (const dir of [from, to]) utimesSync(join(dir, "a/b"), 1, 1);
+  expect(await sync({ isDryRun: true })).toMatchObject({ copied: 1, unchanged: 4, deleted: 1 });
+  expect(treeOf(to)).toMatchObject({ "a/b": "old", extra: "" });
+  expect(await sync()).toMatchObject({ copied: 1, unchanged: 4, deleted: 1 });
+  expect(treeOf(to)).toEqual(files);
+});
+
+test("nothing is deleted after a failed copy", async () => {
+  const { to, sync } = benchOf({ "a/b": "1", c: "2" }, { a: "in the way", extra: "" });
+  expect(await sync()).toMatchObject({ failed: 1, copied: 1, deleted: 0 });
+  expect(treeOf(to)).toEqual({ a: "in the way", c: "2", extra: "" });
+});
+
+test("nothing is deleted after a listing that is cut short or out of order", async () => {
+  const files = { a: "1", b: "2", c: "3" };
+  const { to, source, sync } = benchOf(files, files);
+  const [b, c] = [(await source.find("b"))!, (await source.find("c"))!];
+  source.list = async function* () {
+    yield b;
+    throw new EngineError("UNAVAILABLE", "cut short");
+  };
+  await expect(sync()).rejects.toThrow("cut short");
+  source.list = async function* () {
+    yield* [c, b];
+  };
+  await expect(sync()).rejects.toThrow("order");
+  expect(treeOf(to)).toEqual(files);
+});
+
+test("what a skipped link or an exclusion hides is not deleted", async () => {
+  const kept = { "link/a.txt": "1", "link.txt": "2", "b.log": "3" };
+  const { from, to, sync } = benchOf({}, { ...kept, "link-not.txt": "4" });
+  for (const name of ["link", "link.txt"]) symlinkSync("unmounted", join(from, name));
+  await sync({ filter: filterOf("-*", "+*.txt") });
+  expect(treeOf(to)).toEqual(kept);
+});
+
+test("links are followed, but not in a loop", async () => {
+  const { from, to, sync } = benchOf({ "d/a": "1" }, {}, true);
+  symlinkSync("d", join(from, "e"));
+  symlinkSync("..", join(from, "d/up"));
+  await sync();
+  expect(treeOf(to)).toEqual({ "d/a": "1", "e/a": "1" });
+});
+
+test("a move keeps a source that failed or changed meanwhile", async () => {
+  const { from, target, sync } = benchOf({ "a/b": "1", busy: "2", fine: "3" }, { a: "" });
+  const write = target.write.bind(target);
+  target.write = async (...args) => {
+    const written = await write(...args);
+    if (args[0] === "busy") writeFileSync(join(from, "busy"), "2 and more");
+    return written;
+  };
+  const tally = await sync({ moves: true, keeps: "none", deletesExtra: false });
+  expect(tally).toMatchObject({ failed: 2, copied: 1 });
+  expect(treeOf(from)).toEqual({ "a/b": "1", busy: "2 and more" });
+});
+
+test("no name leads out of the target", async () => {
+  const { root, to, target } = benchOf({}, {});
+  symlinkSync(root, join(to, "link"));
+  symlinkSync(join(writeTree(root, { file: "kept" }), "file"), join(to, "file-link"));
+  const content = { size: 1, stamp: "", pieces: [Uint8Array.of(120)], close: () => {} };
+  for (const name of ["../x", "a/../../x", "/x", "link/x", "file-link"])
+    await expect(target.write(name, content, () => {})).rejects.toThrow("is not written");
+  expect(treeOf(root)).toEqual({ file: "kept" });
+});
+
+test("the draft of a running process stays, and is never copied", async () => {
+  const draft = `.cairn-${process.ppid}-${crypto.randomUUID()}.part`;
+  const { to, sync } = benchOf({ [`d/${draft}`]: "half" }, { [draft]: "half" });
+  await sync();
+  expect(treeOf(to)).toEqual({ [draft]: "half" });
+});

@@ -1,0 +1,22 @@
+/** Bugs that let the copier miss a change, delete too much, or write outside its target. */
+import type { Edit, Mutant } from "../mutant.ts";
+
+const bug = (name: string, title: string, edit: Edit): Mutant => ({
+  name: `copier.${name}`,
+  test: ["client/copier", title],
+  edits: [edit],
+});
+
+export const copierMutants: readonly Mutant[] = [
+  bug("size-decides", "a change of equal size", ['if («keeps === "same-size"»)', "true"]),
+  bug("deletes-after-failure", "after a failed copy", ["this.tally.failed > 0", "false"]),
+  bug("any-order", "out of order", ["compareNames(last, value.name) <= 0", "true"]),
+  bug("deletes-in-gap", "a skipped link", ["!isInGap(name, gaps)", "true"]),
+  bug("moves-changed-file", "a move keeps", ["stampOf(fs.statSync(path)) !== stamp", "false"]),
+  bug("dots-lead-out", "no name leads out", ['if («root !== ""» && (steps', "false"]),
+  bug("link-leads-out", "no name leads out", ["«!found.isDirectory()») throw refuse", "false"]),
+  bug("writes-through-link", "no name leads out", [
+    "«found?.isFile() === false») throw refuse",
+    "false",
+  ]),
+];

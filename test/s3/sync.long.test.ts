@@ -1,0 +1,136 @@
+/** `cairn s3 sync`, `mv` and the reading of places, on the compiled binary. */
+import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
+import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { liveCluster } from "../cluster/cluster.ts";
+import { sdkAt } from "./cluster.ts";
+import { treeOf, writeTree } from "./trees.ts";
+
+setDefaultTimeout(90_000);
+const live = liveCluster(60_000);
+const MIB = 1_024 * 1_024;
+const inWork = (...steps: string[]): string => join(live.bench.folder, "work", ...steps);
+
+/** Runs a shell line in the directory `work`. */
+async function sh(line: string) {
+  const { program, env, data } = live.bench;
+  const child = Bun.spawn(["bash", "-c", `cairn() { ${program.join(" ")} "$@"; }; ${line}`], {
+    cwd: inWork(),
+    env: { ...env, CAIRN_CLUSTER: data },
+    stderr: "pipe",
+  });
+  const [stdout, stderr] = await Promise.all([child.stdout.text(), child.stderr.text()]);
+  const corrections = stderr.match(/(?<=^ +)cairn .*/gm) ?? [];
+  return { stdout, stderr, corrections: [...corrections], status: await child.exited };
+}
+
+async function ok(line: string): Promise<string> {
+  const { status, stdout, stderr } = await sh(`set -e; ${line}`);
+  expect(status === 0 ? "" : stderr).toBe("");
+  return stdout + stderr;
+}
+
+const keysIn = async (Bucket: string): Promise<unknown[]> =>
+  (await sdkAt(live, 0).listObjectsV2({ Bucket })).Contents?.map(({ Key }) => Key) ?? [];
+
+beforeAll(async () => {
+  writeTree(inWork(), { "a.txt": "a", "docs/both": "local", "site/index.html": "<p>" });
+  const sdk = sdkAt(live, 0);
+  for (const Bucket of ["docs", "public"]) await sdk.createBucket({ Bucket });
+  for (const Key of ["both", "dir/k"]) await sdk.putObject({ Bucket: "docs", Key, Body: Key });
+});
+
+test.each([
+  ["cp s3://docs/both public/x", "cp s3://docs/both ./public/x", "cp s3://docs/both s3://public/x"],
+  ["cp docs/both s3://public", "cp ./docs/both s3://public", "cp s3://docs/both s3://public"],
+  ["cp a.txt docs/", "cp a.txt s3://docs/"],
+  ["cp docs/dir/k .", "cp s3://docs/dir/k ."],
+  ["cp s3://docs/both s3:public/x", "cp s3://docs/both s3://public/x"],
+  ["cp site s3://docs/site", "cp site s3://docs/site --recursive"],
+  ["get docs/dir out", "get docs/dir out --recursive"],
+  ["get docs/dir/ .", "get docs/dir/ . --recursive"],
+  ["put s3://docs/both s3://public", "cp s3://docs/both s3://public"],
+  ["sync --exclude site site public", "sync --exclude site site s3://public"],
+  ["sync docs/dir s3://public --delete", "sync s3://docs/dir s3://public --delete"],
+  ["mv docs/dir/k public/k", "mv s3://docs/dir/k s3://public/k", "mv s3://docs/dir/k public/k"],
+  ["put - docs/dir/"],
+  ["mv s3://docs/dir/k s3://docs/dir/"],
+  ["mv s3://docs/dir s3://docs/dir/ -r"],
+  ["mv s3://docs/both -"],
+  ["sync s3://public '' --delete"],
+  ["sync s3://docs/typo site --delete"],
+  ["sync ./typo s3://docs --delete"],
+])("`s3 %s` is refused, and changes nothing", async (line, ...meant) => {
+  const { status, corrections } = await sh(`cairn s3 ${line}`);
+  expect([2, 3]).toContain(status);
+  expect(corrections).toEqual(meant.map((each) => `cairn s3 ${each}`));
+  expect([await keysIn("docs"), await keysIn("public")]).toEqual([["both", "dir/k"], []]);
+  expect(Object.keys(treeOf(inWork())).sort()).toEqual(["a.txt", "docs/both", "site/index.html"]);
+});
+
+test("a final slash or a directory means into it, and a bare source is what exists", async () => {
+  await ok(`cairn s3 mb s3://into; cairn s3 put a.txt into/put/; cairn s3 cp a.txt s3://into
+    cairn s3 cp docs/dir/k s3://into/cp/; cairn s3 cp docs/both into/; mkdir got
+    echo piped | cairn s3 cp - s3://into/piped; cairn s3 get into/both got; cairn s3 cp s3://into/cp/k got/new/`);
+  expect(await keysIn("into")).toEqual(["a.txt", "both", "cp/k", "piped", "put/a.txt"]);
+  expect(treeOf(inWork("got"))).toEqual({ both: "both", "new/k": "dir/k" });
+  expect(await ok("cairn s3 cat into/a.txt s3://into/piped")).toBe("apiped\n");
+  await ok("cairn s3 rm s3://into -r --dryrun; cairn s3 rm into/both --dry-run");
+  expect(await keysIn("into")).toHaveLength(5);
+  await ok("cairn s3 rb s3://into --force");
+});
+
+test("uploads get their headers, and mirror replaces only with --overwrite", async () => {
+  await ok(
+    "cairn s3 mb web; cairn s3 mirror site s3://web --metadata by=me --cache-control no-store",
+  );
+  await ok("cairn s3 cp s3://web/index.html s3://web/copy --content-type a/b");
+  const head = (Key: string) => sdkAt(live, 0).headObject({ Bucket: "web", Key });
+  const kept = { Metadata: { by: "me" }, CacheControl: "no-store" };
+  expect(await head("index.html")).toMatchObject({ ...kept, ContentType: "text/html" });
+  expect(await head("copy")).toMatchObject({ ...kept, ContentType: "a/b" });
+  writeFileSync(inWork("site/index.html"), "<b>");
+  expect((await sh("cairn s3 mirror site s3://web")).stderr).toContain("--overwrite");
+  await ok("cairn s3 mv site/index.html s3://web --no-overwrite");
+  expect(await ok("cairn s3 cat web/index.html")).toBe("<p>");
+  await ok("cairn s3 mirror site s3://web --overwrite --remove");
+  expect([await ok("cairn s3 cat web/index.html"), await keysIn("web")]).toEqual([
+    "<b>",
+    ["index.html"],
+  ]);
+});
+
+test("an object of several parts is compared by content, in both directions", async () => {
+  const bytes = Buffer.alloc(17 * MIB, "x");
+  writeFileSync(join(writeTree(inWork("big"), {}), "file"), bytes);
+  await ok("cairn s3 mb parts; cat big/file | cairn s3 put - parts/file");
+  expect(await ok("cairn s3 sync big s3://parts")).toContain("1 unchanged");
+  writeFileSync(inWork("big/file"), bytes.fill("y", bytes.length - 1));
+  expect(await ok("cairn s3 sync s3://parts big --dry-run")).toContain("1 file copied");
+  expect(await ok("cairn s3 sync big s3://parts")).toContain("1 file copied");
+  expect(await ok("cairn s3 sync s3://parts big")).toContain("1 unchanged");
+});
+
+test("a killed sync leaves no half file under a real name, and the next one finishes it", async () => {
+  const small = Object.fromEntries(Array.from({ length: 200 }, (_, at) => [`d/${at}`, `${at}`]));
+  const files = { ...small, large: "new ".repeat(MIB) };
+  writeTree(inWork("whole"), files);
+  const [preload, main] = ["die-in-transfer.ts", "../../src/cmd/main.ts"].map((path) =>
+    join(import.meta.dir, path),
+  );
+  const dying = `${process.execPath} --preload ${preload} ${main} s3 sync`;
+  expect(await sh(`cairn s3 mb killed; ${dying} whole s3://killed; exit $?`)).toMatchObject({
+    status: 137,
+  });
+  expect(await keysIn("killed")).not.toContain("large");
+  await ok("cairn s3 sync whole s3://killed");
+  const target = writeTree(inWork("half"), { large: "old", extra: "" });
+  expect(await sh(`${dying} s3://killed half --delete; exit $?`)).toMatchObject({ status: 137 });
+  expect(readdirSync(target).filter((name) => name.endsWith(".part"))).toHaveLength(1);
+  expect([readFileSync(join(target, "large"), "utf8"), existsSync(join(target, "extra"))]).toEqual([
+    "old",
+    true,
+  ]);
+  await ok("cairn s3 sync s3://killed half --delete");
+  expect(treeOf(target)).toEqual(files);
+});
