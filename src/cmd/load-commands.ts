@@ -3,7 +3,7 @@
  * takes longer than most commands run, so the common groups are loaded alone.
  */
 import { withDebugPrefix } from "./cli/names.ts";
-import { leadingOptions, parseCommandLine } from "./cli/parse.ts";
+import { leadingOptions, readCommandLine } from "./cli/parse.ts";
 import type { CommandSpec } from "./cli/spec.ts";
 
 type LoadGroup = () => Promise<readonly CommandSpec[]>;
@@ -36,7 +36,7 @@ export async function loadCommands(words: readonly string[]): Promise<readonly C
 
 function runsOneOf(words: readonly string[], specs: readonly CommandSpec[]): boolean {
   try {
-    return parseCommandLine(words, specs).kind === "run";
+    return readCommandLine(words, specs).kind === "run";
   } catch {
     return false;
   }

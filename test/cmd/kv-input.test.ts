@@ -22,7 +22,7 @@ test("a closed or empty stdin is refused as a value; an empty value must be expl
   for (const from of ["< /dev/null", "<&-"])
     expect(said(`cairn kv put k ${NOWHERE} ${from}`)).toEqual([
       2,
-      "error[USAGE]: stdin is closed or empty; to write an empty value, pass ''",
+      "error[USAGE]: no value is given, and stdin is closed or empty; to write an empty value, pass ''",
     ]);
   expect(said(`cairn kv put k '' ${NOWHERE}`)).toEqual([
     6,

@@ -1,5 +1,6 @@
 /** The command tree: released spellings, the help, and what a wrong command suggests. */
 import { expect, test } from "bun:test";
+import { reportOf } from "../../src/cmd/cli/advice.ts";
 import { completeCommandLine } from "../../src/cmd/cli/complete.ts";
 import { helpText } from "../../src/cmd/cli/help.ts";
 import { matchCommand } from "../../src/cmd/cli/names.ts";
@@ -29,6 +30,16 @@ man, version`
     .map((name) => name.split(/\s/));
 
 const parse = (line: string) => parseCommandLine(line.split(" "), registry);
+
+/** The lines that are printed below the refusal of this one, without `cairn`. */
+function offeredFor(line: string): string[] {
+  try {
+    parse(line);
+  } catch (error) {
+    return reportOf(error, null).lines.map((each) => each.slice("cairn ".length));
+  }
+  throw new Error(`${line} is accepted`);
+}
 
 test("every released spelling is a whole command", () => {
   expect(RELEASED.length).toBeGreaterThan(100);
@@ -69,7 +80,7 @@ test.each([
 });
 
 test("the option with which other tools name their servers suggests --cluster", () => {
-  expect(() => parse("kv get k --endpoints a:7102")).toThrow("did you mean --cluster?");
+  expect(offeredFor("kv get k --endpoints a:7102")).toEqual(["kv get k --cluster a:7102"]);
 });
 
 test("the help leaves out other spellings, but answers for them", () => {
@@ -79,7 +90,7 @@ test("the help leaves out other spellings, but answers for them", () => {
   expect(helpText("volume snapshot", registry)).toContain("volume snapshot delete");
   expect(parse("s3 bucket --help")).toEqual({ kind: "help", topic: "s3 bucket" });
   for (const word of ["etcd", "audits", "witnesses", "fetch, queue, backup, dist"])
-    expect(helpText("", registry)).toContain(word);
+    expect(helpText("all", registry)).toContain(word);
 });
 
 test("completion offers the help's names, and goes on after any spelling", () => {
@@ -88,22 +99,80 @@ test("completion offers the help's names, and goes on after any spelling", () =>
   expect(offered("kv", "s")).toEqual(["status"]);
   expect(offered("kv", "scan", "--keys")).toEqual(["--keys-only"]);
   expect(offered("sync", "f")).toEqual(["force"]);
+  expect(offered("volumes", "l")).toEqual(["list"]);
+  expect(offered("kv", "ls", "--keys")).toEqual(["--keys-only"]);
 });
 
 test.each([
-  ["restore", "did you mean `cairn backup restore`?"],
-  ["node start", "did you mean `cairn node run`?"],
-  ["failover", "did you mean `cairn log promote`?"],
-  ["etcd", "did you mean `cairn kv`?"],
-  ["bucket list", "did you mean `cairn s3 bucket list`?"],
-  ["backup delete", "did you mean `cairn backup prune`?"],
-  ["s3 versioning docs", "did you mean `cairn s3 bucket versioning`?"],
-  [
-    "s3 bucket crate docs",
-    'unknown command "s3 bucket crate"; did you mean `cairn s3 bucket create`?',
-  ],
-  ["s3 key", "`cairn s3 key` needs a subcommand: create, list, update, delete"],
-  ["sync", "`cairn sync` needs a subcommand: status, explain"],
-])("`cairn %s` is answered with %s", (line, advice) => {
-  expect(() => parse(line)).toThrow(advice);
+  ["kv ls app/ --prefix", "kv list app/"],
+  ["kv get k -w json", "kv get k --json"],
+  ["kv --json show k", "kv get --json k"],
+  ["kv put --key a --value b", "kv put a b"],
+  ["member ls", "node list"],
+  ["volume rm -f db", "volume delete --yes db"],
+  ["s3 stat docs/k", "s3 head docs/k"],
+  ["s3 gc --dryrun=true", "s3 gc --dry-run"],
+  ["s3 gc --dry-run=false", "s3 gc"],
+])("`cairn %s` works as `cairn %s`", (line, meaning) => {
+  expect(parse(line)).toMatchObject({ words: meaning.split(" ") });
+});
+
+test.each([
+  ["restore", "backup restore"],
+  ["node start", "node run"],
+  ["failover", "log promote b --key cluster/a/log.key"],
+  ["etcd", "kv list"],
+  ["etcdctl del k --recursive", "kv delete k --prefix"],
+  ["bucket list", "s3 bucket list"],
+  ["backup delete", "backup prune"],
+  ["s3 versioning docs", "s3 bucket versioning docs"],
+  ["s3 bucket crate docs", "s3 bucket create docs"],
+  ["s3api create-bucket --bucket docs", "s3 bucket create docs"],
+  ["s3 key", "s3 key list"],
+  ["endpoint health", "status"],
+  ["volume create db 10G", "volume create db --size 10G"],
+  ["volume create db --size 10 GiB", "volume create db --size 10GiB"],
+  ["volume rollback db monday", "volume rollback db:monday"],
+  ["kv put k hello world", "kv put k 'hello world'"],
+  ["kv put k -5 --json", "kv put k --json -- -5"],
+  ["lock -n job true", "lock --wait=0 job true"],
+  ["lock job rm -f old", "lock job -- rm -f old"],
+  ["docker ps", "help all"],
+  ["volume prune", "help volume"],
+])("`cairn %s` is answered with `cairn %s`", (line, offered) => {
+  expect(offeredFor(line)).toEqual([offered]);
+});
+
+test.each([
+  "volume d db",
+  "volume select db",
+  "volume delete db monday",
+  "volume delete db --dry-run",
+  "volume delete db --snap",
+  "volume delete db --no-snapshots",
+  "kv delete a b",
+  "node remove c --accept",
+  "log rm k",
+  "s3 bucket revoke k",
+])("`cairn %s` gets no correction that would destroy something", (line) => {
+  expect(() => parse(line)).toThrow(expect.objectContaining({ corrections: [] }));
+});
+
+test("a line that fits a released command keeps its meaning, and knows its other reading", () => {
+  expect(parse("volume snapshot ls db")).toMatchObject({
+    spec: { name: "volume snapshot create" },
+    otherReading: ["volume", "snapshot", "list", "db"],
+  });
+  expect(offeredFor("log proof 3 -o json")).toEqual([
+    "log proof 3 --json",
+    "log proof 3 --output ./json",
+  ]);
+});
+
+test("`lock` warns when it takes a word from behind the program", () => {
+  const warningOf = (line: string) => (parse(line) as { warning: string | null }).warning;
+  expect(warningOf("lock job ./run --yes")).toEndWith("cairn lock job -- ./run --yes");
+  expect(warningOf("lock job git checkout -- f")).toEndWith("cairn lock job -- git checkout -- f");
+  expect(warningOf("lock job --yes ./run")).toBeNull();
+  expect(warningOf("lock job -- ./run --yes")).toBeNull();
 });

@@ -5,9 +5,9 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { parseCommandLine } from "../../src/cmd/cli/parse.ts";
+import { Refusal } from "../../src/cmd/cli/refusal.ts";
 import { type CommandSpec, command, commonOptions } from "../../src/cmd/cli/spec.ts";
 import { registry } from "../../src/cmd/registry.ts";
-import { EngineError } from "../../src/engine/base/errors.ts";
 import { hostileWords } from "./hostile-words.ts";
 
 const none = async (): Promise<void> => {};
@@ -65,8 +65,9 @@ function refusal(...words: string[]): string {
   try {
     parseCommandLine(words, specs);
   } catch (error) {
-    if (error instanceof EngineError) return `${error.code}: ${error.message}`;
-    throw error;
+    if (!(error instanceof Refusal)) throw error;
+    const corrections = error.corrections.map((each) => ` → ${each.join(" ")}`);
+    return `${error.code}: ${error.message}${corrections.join("")}`;
   }
   return "accepted";
 }
@@ -78,6 +79,8 @@ describe("every string option of every command keeps hostile values", () => {
     ))
       test(`cairn ${spec.name} --${option.name}`, () => {
         const required = spec.args.filter((arg) => arg.optional !== true).map(() => "word");
+        for (const { name, isRequired } of spec.options)
+          if (isRequired) required.push(`--${name}=1`);
         for (const value of hostileWords) {
           const ways = [
             [`--${option.name}=${value}`],
@@ -173,20 +176,26 @@ test("an argument after -- may begin with a dash", () => {
 
 const refusals: readonly (readonly [readonly string[], string])[] = [
   [[], "USAGE: no command given"],
-  [["merg"], 'USAGE: unknown command "merg"; did you mean `cairn merge`?'],
-  [["merge", "fetsh"], 'USAGE: unknown command "merge fetsh"; did you mean `cairn merge fetch`?'],
-  [["merge", "fet"], 'USAGE: unknown command "merge fet"; did you mean `cairn merge fetch`?'],
+  [["merg"], 'USAGE: unknown command "merg" → merge'],
+  [
+    ["merge", "fetsh", "a"],
+    'USAGE: unknown command "merge fetsh": `cairn merge` has fetch → merge fetch a',
+  ],
+  [
+    ["merge", "fet", "a"],
+    'USAGE: unknown command "merge fet": `cairn merge` has fetch → merge fetch a',
+  ],
   [["frobnicate"], 'USAGE: unknown command "frobnicate"'],
-  [["--storage=a", "merge"], 'USAGE: `cairn` has no option "--storage"'],
+  [["--storage=a", "merge"], 'USAGE: `cairn merge` has no option "--storage"'],
   [
     ["merge", "fetch", "a", "--storge=a"],
-    'USAGE: `cairn merge fetch` has no option "--storge"; did you mean --storage?',
+    'USAGE: `cairn merge fetch` has no option "--storge" → merge fetch a --storage=a',
   ],
   [
-    ["merge", "fetch", "a", "-q"],
-    'USAGE: `cairn merge fetch` has no option "-q"; to pass it as an argument, put it after --: `cairn merge fetch -- <first> [...rest]`',
+    ["merge", "fetch", "a", "-5"],
+    'USAGE: `cairn merge fetch` has no option "-5" → merge fetch a -- -5',
   ],
-  [["merge", "fetch", "a", "--storage"], "BAD_OPTION: --storage needs a value: --storage a string"],
+  [["merge", "fetch", "a", "--storage"], "BAD_OPTION: --storage needs a value: a string"],
   [
     ["merge", "fetch", "a", "--storage", "--json"],
     'BAD_OPTION: --storage needs a value, but "--json" follows; if that is the value, write --storage=--json',
@@ -202,22 +211,22 @@ const refusals: readonly (readonly [readonly string[], string])[] = [
   ],
   [
     ["merge", "fetch", "a", "--timeout=5x"],
-    'BAD_OPTION: --timeout is "5x", expected a duration such as 500ms, 10s or 5m',
+    'BAD_OPTION: --timeout is "5x", expected a duration such as 500ms, 10s or 1h30m',
   ],
   [
     ["merge", "fetch", "a", "--timeout", "0"],
-    'BAD_OPTION: --timeout is "0", which would expire at once: expected a duration such as 500ms, 10s or 5m',
+    'BAD_OPTION: --timeout is "0", which would expire at once: expected a duration such as 500ms, 10s or 1h30m',
   ],
   [
     ["merge", "fetch", "a", "--timeout=0.000s"],
-    'BAD_OPTION: --timeout is "0.000s", which would expire at once: expected a duration such as 500ms, 10s or 5m',
+    'BAD_OPTION: --timeout is "0.000s", which would expire at once: expected a duration such as 500ms, 10s or 1h30m',
   ],
   [
     ["merge", "fetch", "a", "--wait=never"],
     'BAD_OPTION: --wait is "never", expected one of sequenced, signed',
   ],
-  [["merge", "fetch"], "USAGE: 0 arguments given, expected `cairn merge fetch <first> [...rest]`"],
-  [["up", "x"], "USAGE: 1 argument given, expected `cairn up`"],
+  [["merge", "fetch"], "USAGE: `cairn merge fetch` needs <first>: one"],
+  [["up", "x"], 'USAGE: `cairn up` takes no arguments, so "x" is one too many'],
 ];
 for (const [words, expected] of refusals)
   test(`refused: cairn ${words.join(" ")}`, () => expect(refusal(...words)).toBe(expected));

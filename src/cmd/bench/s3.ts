@@ -4,11 +4,11 @@
  * are measured under the same conditions. Payloads are signed, and every download is compared.
  */
 import { EngineError } from "../../engine/base/errors.ts";
+import { formatSize, parseSize } from "../../engine/base/units.ts";
 import { findGateway } from "../../engine/client/find-gateway.ts";
 import { type S3Access, S3Client, type S3ClientRequest } from "../../engine/client/s3.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { formatSize, parseSize } from "../cli/units.ts";
 import { nullIfAborted } from "../cli/until-aborted.ts";
 import { latencyPercentiles, roundToHundredths } from "./statistics.ts";
 

@@ -3,12 +3,12 @@
  * prints `candidate TAB meaning` lines, then `:4`, or `:0` if file names are also valid. This is
  * the protocol of the common completion libraries. Words are compared and never expanded.
  */
-import { matchCommand, startsWithWords } from "./names.ts";
+import { commandMatches, groupOf, matchCommand, startsWithWords } from "./names.ts";
 import {
   type CommandSpec,
   command,
   commonOptions,
-  commonOptionsOf,
+  declaredOptionsOf,
   type OptionSpec,
 } from "./spec.ts";
 
@@ -37,7 +37,7 @@ export function completeCommandLine(
   const { before: typed, current } = splitAtCursor(words);
   const before = resolveAliases(typed, shown);
   const spec = matchCommand(before, shown)?.spec;
-  const declared = spec === undefined ? commonOptions : [...spec.options, ...commonOptionsOf(spec)];
+  const declared = spec === undefined ? commonOptions : declaredOptionsOf(spec);
   return matching(candidatesFor({ before, current, spec, declared, shown }), current);
 }
 
@@ -47,7 +47,9 @@ function resolveAliases(
   shown: readonly CommandSpec[],
 ): readonly string[] {
   if (words.length === 0 || nextWords(words, shown).length > 0) return words;
-  const named = matchCommand(words, shown);
+  const group = groupOf(words, shown);
+  if (group.length === words.length && nextWords(group, shown).length > 0) return group;
+  const [named = null] = commandMatches(words, shown);
   if (named !== null) return [...named.spec.name.split(" "), ...words.slice(named.wordCount)];
   const withDebug = ["debug", ...words];
   return nextWords(withDebug, shown).length > 0 ? withDebug : words;

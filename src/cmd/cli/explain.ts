@@ -36,6 +36,7 @@ export const explainCommand = command({
   ],
   options: [],
   errors: ["UNKNOWN_CODE"],
+  hints: { UNKNOWN_CODE: "leave out the code to list them all" },
   examples: ["cairn explain STORE_FULL", "cairn explain --json"],
   async run(ctx) {
     const { code: typed } = ctx.args;

@@ -2,18 +2,30 @@
  * Help for the whole program, for a group such as `merge`, and for one command, made from the
  * command table. It ignores the terminal's width, so it prints the same bytes everywhere.
  */
-import { errorTable, isErrorCode } from "../../engine/base/errors.ts";
-import { commandsInGroup, matchCommand, unknownCommandError } from "./names.ts";
-import { argUsage } from "./parse.ts";
-import { type CommandSpec, commonOptions, commonOptionsOf, type OptionSpec } from "./spec.ts";
+import { unknownCommand } from "./guesses.ts";
+import { commandMatches, commandsInGroup, groupOf } from "./names.ts";
+import { withTriedCorrections } from "./parse.ts";
+import { Refusal } from "./refusal.ts";
+import {
+  argUsage,
+  type CommandSpec,
+  commonOptions,
+  commonOptionsOf,
+  type OptionSpec,
+} from "./spec.ts";
 import { formatTable } from "./table.ts";
 
 export const TAGLINE = "a small, verifiable storage cluster in one binary";
 const COLUMNS_MAX = 100;
+const ALL_TOPIC = "all";
 const OPTIONS_TOPIC = "options";
 const EXIT_TOPIC = "exit-status";
 
-/** The top-level help, by each command's first word. A word that is not listed appears under "Other". */
+/** The commands of a first day, which the first screen of help shows. */
+export const FIRST_COMMANDS: readonly string[] =
+  "up env status kv lock s3 volume log node backup doctor repl".split(" ");
+
+/** The list of all commands, by each command's first word. A word that is not listed appears under "Other". */
 const SECTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   "Run and use a cluster": {
     demo: "See a cluster lose a node, recover and verify itself",
@@ -63,46 +75,83 @@ export const EXIT_STATUS = [
   ["130, 143", "ended by SIGINT, SIGTERM"],
 ] as const;
 
-/** Renders the help for `topic`: a group, a command, `options`, `exit-status`, or "" for the whole program. */
+/** Renders the help for `topic`: a group, a command, `all`, `options`, `exit-status`, or "" for the first screen. */
 export function helpText(topic: string, specs: readonly CommandSpec[]): string {
   const shown = specs.filter((spec) => spec.hidden !== true);
-  if (topic === "") return programHelp(shown);
+  if (topic === "") return firstScreen(shown);
+  if (topic === ALL_TOPIC) return allCommands(shown);
   if (topic === OPTIONS_TOPIC) return `Options of every command:\n${optionList(commonOptions)}`;
   if (topic === EXIT_TOPIC) return `Exit status:\n${formatTable(EXIT_STATUS, { indent: "  " })}`;
   const words = topic.split(" ");
-  const named = matchCommand(words, specs);
-  const spec = named?.wordCount === words.length ? named.spec : undefined;
-  const group = commandsInGroup(words, shown).filter(
-    ({ name }) => name.startsWith(`${topic} `) || name.startsWith(`debug ${topic} `),
+  const prefix = groupOf(words, shown);
+  const name = prefix.join(" ");
+  const group = commandsInGroup(prefix, shown).filter(
+    (each) =>
+      prefix.length === words.length &&
+      [`${name} `, `debug ${name} `].some((start) => each.name.startsWith(start)),
   );
-  if (spec !== undefined && (spec.name === topic || group.length === 0))
-    return commandHelp(spec) + (group.length > 0 ? `\n\nSubcommands:\n${commandList(group)}` : "");
+  // Words behind the command's name are its arguments, as in `cairn help kv put motd`.
+  const [named] = commandMatches(words, specs).sort((a, b) => b.wordCount - a.wordCount);
+  if (named !== undefined && (named.spec.name === name || group.length === 0))
+    return (
+      commandHelp(named.spec) + (group.length > 0 ? `\n\nSubcommands:\n${commandList(group)}` : "")
+    );
   if (group.length > 0)
-    return `Usage: cairn ${topic} COMMAND [options]\n\nCommands:\n${commandList(group)}\n\nMore: cairn help ${topic} COMMAND`;
-  throw unknownCommandError(words, shown);
+    return `Usage: cairn ${name} <command> [options]\n\nCommands:\n${commandList(group)}\n\nA command's help has examples: cairn help ${group[0]?.name}`;
+  const { message, corrections, subject } = unknownCommand(words, shown);
+  const guesses = corrections.map((guess) => ["help", ...guess]);
+  throw withTriedCorrections(new Refusal("USAGE", message, guesses, subject), shown);
 }
 
-/** The top-level help. It has one line for each group of commands, so that it fits on a screen. */
-function programHelp(specs: readonly CommandSpec[]): string {
-  const groups = Map.groupBy(specs, ({ name }) => name.replace(/ .*/, ""));
+/** One line for each of these groups that exists, with as many of its subcommands as fit. */
+function groupLines(
+  abouts: readonly (readonly [name: string, about: string])[],
+  specs: readonly CommandSpec[],
+  width: number,
+): string[] {
+  const groups = Map.groupBy(specs, firstWordOf);
+  return abouts.flatMap(([name, about]) => {
+    const members = groups.get(name);
+    return members === undefined ? [] : [groupLine(`  ${name.padEnd(width)}  ${about}`, members)];
+  });
+}
+
+const firstWordOf = ({ name }: CommandSpec): string => name.replace(/ .*/, "");
+const widthOf = (names: readonly string[]): number =>
+  Math.max(...names.map(({ length }) => length));
+
+function firstScreen(specs: readonly CommandSpec[]): string {
+  const abouts = new Map(Object.values(SECTIONS).flatMap((section) => Object.entries(section)));
+  const rows = FIRST_COMMANDS.map((name) => [name, abouts.get(name) ?? ""] as const);
+  return [
+    `cairn: ${TAGLINE}`,
+    "Usage: cairn <command> [options]",
+    groupLines(rows, specs, widthOf(FIRST_COMMANDS)).join("\n"),
+    formatTable([
+      ["To see it work:", "cairn demo"],
+      ["A command's examples:", "cairn help kv put"],
+      ["All commands:", `cairn help ${ALL_TOPIC}`],
+    ]),
+  ].join("\n\n");
+}
+
+/** The list of all commands. It has one line for each group, so that it fits on a screen. */
+function allCommands(specs: readonly CommandSpec[]): string {
+  const names = [...new Set(specs.map(firstWordOf))];
   const placed = Object.values(SECTIONS).flatMap((section) => Object.keys(section));
-  const unplaced = [...groups.keys()].filter((name) => !placed.includes(name));
+  const unplaced = names.filter((name) => !placed.includes(name));
   const sections = Object.entries({
     ...SECTIONS,
     Other: Object.fromEntries(unplaced.map((name) => [name, `${name} commands`])),
   });
-  const width = Math.max(...[...groups.keys()].map((name) => name.length));
   const lines = sections.flatMap(([title, section]) => {
-    const rows = Object.entries(section).flatMap(([name, about]) => {
-      const members = groups.get(name);
-      return members === undefined ? [] : [groupLine(`  ${name.padEnd(width)}  ${about}`, members)];
-    });
+    const rows = groupLines(Object.entries(section), specs, widthOf(names));
     return rows.length === 0 ? [] : [`${title}:`, ...rows];
   });
   return [
     `cairn: ${TAGLINE}`,
-    lines.join("\n"),
-    `Usage: cairn COMMAND [options]. More: cairn help COMMAND, cairn help ${OPTIONS_TOPIC}, cairn help ${EXIT_TOPIC}`,
+    ...lines,
+    `More: cairn help <command>, cairn help ${OPTIONS_TOPIC}, cairn help ${EXIT_TOPIC}`,
   ].join("\n");
 }
 
@@ -121,20 +170,22 @@ function groupLine(start: string, members: readonly CommandSpec[]): string {
 function commandHelp(spec: CommandSpec): string {
   const usage = `Usage: cairn ${commandUsage(spec)} [options]`;
   const args = spec.args.map((arg) => [argUsage(arg), arg.description]);
-  const codes = spec.errors
-    .filter(isErrorCode)
-    .map((code) => [code, `exit ${errorTable[code].exit}`, errorTable[code].description]);
+  const examples = spec.examples.map((line) => `  ${line}`);
+  const shared = commonOptionsOf(spec).flatMap(({ name }) => (name === "help" ? [] : `--${name}`));
+  const footer = [
+    `Shared options (cairn help ${OPTIONS_TOPIC}): ${shared.join(", ")}`,
+    ...(spec.errors.length === 0
+      ? []
+      : [`Errors (cairn explain <code>): ${spec.errors.join(", ")}`]),
+  ];
   const parts = [
     `${spec.summary}.`,
-    spec.details ?? null,
+    examples.length === 0 ? null : `Examples:\n${examples.join("\n")}`,
     usage,
     args.length === 0 ? null : `Arguments:\n${formatTable(args, { indent: "  " })}`,
     spec.options.length === 0 ? null : `Options:\n${optionList(spec.options)}`,
-    `Options of every command:\n${optionList(commonOptionsOf(spec))}`,
-    codes.length === 0 ? null : `Errors:\n${formatTable(codes, { indent: "  " })}`,
-    spec.examples.length === 0
-      ? null
-      : `Examples:\n${spec.examples.map((line) => `  ${line}`).join("\n")}`,
+    spec.details ?? null,
+    footer.join("\n"),
   ];
   return parts.filter((part) => part !== null).join("\n\n");
 }
@@ -168,6 +219,10 @@ export const describeOption = (option: OptionSpec): string =>
     ? option.description
     : `${option.description} (default ${option.default})`;
 
-/** Formats a command with its arguments, such as `log proof [entry]`. */
+/** Formats a command with its arguments and required options, such as `log proof [entry]`. */
 export const commandUsage = (spec: CommandSpec): string =>
-  [spec.name, ...spec.args.map(argUsage)].join(" ");
+  [
+    spec.name,
+    ...spec.args.map(argUsage),
+    ...spec.options.filter(({ isRequired }) => isRequired).map(optionUsage),
+  ].join(" ");

@@ -3,13 +3,12 @@
  * The page has no date, so one build always prints the same bytes.
  */
 import { commandUsage, describeOption, EXIT_STATUS, optionUsage, TAGLINE } from "./help.ts";
-import { argUsage } from "./parse.ts";
-import { type CommandSpec, command, commonOptions, type OptionSpec } from "./spec.ts";
+import { argUsage, type CommandSpec, command, commonOptions, type OptionSpec } from "./spec.ts";
 import { buildInfo } from "./version.ts";
 
 const DESCRIPTION =
-  "Results go to stdout and everything else to stderr. Durations take a unit (500ms, 10s, 5m), " +
-  "and so do sizes (64M, 1G). An error prints a code, which `cairn explain CODE` describes.";
+  "Results go to stdout and everything else to stderr. Durations take a unit (500ms, 10s, 1h30m), " +
+  "and so do sizes (64M, 10GiB, 10GB). An error prints a code, which `cairn explain CODE` describes.";
 
 const ENVIRONMENT = [
   ["CAIRN_CLUSTER", "default for --cluster"],
@@ -32,7 +31,7 @@ export function manPage(specs: readonly CommandSpec[]): string {
     ".SH NAME",
     `cairn \\- ${TAGLINE}`,
     ".SH SYNOPSIS",
-    "\\fBcairn\\fR \\fICOMMAND\\fR [\\fIoptions\\fR]",
+    "\\fBcairn\\fR \\fIcommand\\fR [\\fIoptions\\fR]",
     ".SH DESCRIPTION",
     escaped(DESCRIPTION),
     ".SH OPTIONS",

@@ -1,42 +1,19 @@
 /**
- * Resolves arguments to a command by its name or an alias, and suggests commands for unknown names.
+ * Resolves words to a command by its name, a released alias, or the usual words of other tools.
  */
-import { EngineError } from "../../engine/base/errors.ts";
-import { nearestWord } from "../../engine/base/nearest.ts";
+import { sameWordsFor } from "../../engine/base/usual-words.ts";
 import type { CommandSpec } from "./spec.ts";
-
-const GUESSES_MAX = 3;
-
-/** Maps the command words of other tools to the Cairn commands that the user may have meant. */
-const SYNONYMS: ReadonlyMap<string, readonly string[]> = new Map(
-  Object.entries({
-    add: ["create"],
-    check: ["verify", "scrub"],
-    copy: ["cp"],
-    create: ["add", "init"],
-    del: ["delete", "remove"],
-    delete: ["prune"],
-    etcd: ["kv"],
-    failover: ["promote"],
-    health: ["status"],
-    info: ["status"],
-    ls: ["list"],
-    member: ["node"],
-    remove: ["delete"],
-    rm: ["delete", "remove"],
-    set: ["put"],
-    show: ["status", "get"],
-    start: ["run", "up"],
-    stop: ["drain"],
-    upgrade: ["finalize"],
-  }),
-);
 
 export const startsWithWords = (words: readonly string[], start: readonly string[]): boolean =>
   start.every((word, index) => words[index] === word);
 
-const spellingsOf = (spec: CommandSpec): string[][] =>
-  [spec.name, ...(spec.spellings ?? [])].map((name) => name.split(" "));
+const spellingsBySpec = new WeakMap<CommandSpec, readonly (readonly string[])[]>();
+
+/** The words of a command's name and of its aliases. A search for corrections asks for them often. */
+export const spellingsOf = (spec: CommandSpec): readonly (readonly string[])[] =>
+  spellingsBySpec.getOrInsertComputed(spec, () =>
+    [spec.name, ...(spec.spellings ?? [])].map((name) => name.split(" ")),
+  );
 
 /** The commands for developers and for rare repairs. */
 const DEBUG = /^((paxos|sync|store|sim|bench) |(volume (diff|txns)|capture)$)/;
@@ -82,7 +59,7 @@ export const commandsInGroup = (
   );
 
 /** The subcommands of a group, as the help names them. */
-function verbsOf(group: readonly string[], specs: readonly CommandSpec[]): string[] {
+export function verbsOf(group: readonly string[], specs: readonly CommandSpec[]): string[] {
   const verbs = commandsInGroup(group, specs).flatMap(({ name }) => {
     const words = name.split(" ");
     const own =
@@ -92,46 +69,43 @@ function verbsOf(group: readonly string[], specs: readonly CommandSpec[]): strin
   return [...new Set(verbs)];
 }
 
-/** Builds the error for an unknown or incomplete command. */
-export function unknownCommandError(
-  typed: readonly string[],
-  specs: readonly CommandSpec[],
-): EngineError {
-  const end = typed.findIndex((word) => word.startsWith("-"));
-  const words = typed.slice(0, end === -1 ? undefined : end);
-  let depth = 0;
-  while (depth < words.length && commandsInGroup(words.slice(0, depth + 1), specs).length > 0)
-    depth++;
-  const group = words.slice(0, depth);
-  if (depth === words.length)
-    return new EngineError(
-      "USAGE",
-      `\`cairn ${group.join(" ")}\` needs a subcommand: ${verbsOf(group, specs).join(", ")}`,
-    );
-  const guesses = guessesFor(group, words.slice(depth), specs).map((each) => `\`cairn ${each}\``);
-  const advice = guesses.length === 0 ? "" : `; did you mean ${guesses.join(" or ")}?`;
-  const wanted = words.slice(0, depth + 1).join(" ");
-  return new EngineError("USAGE", `unknown command ${JSON.stringify(wanted)}${advice}`);
+/** The words that may stand at this place of a command's name for the typed one: itself, or its usual meanings. */
+function meaningsAt(
+  path: readonly string[],
+  word: string,
+  names: readonly (readonly string[])[],
+): string[] {
+  const isKnown = (each: string): boolean =>
+    names.some((name) => startsWithWords(name, [...path, each]));
+  return isKnown(word) ? [word] : sameWordsFor(word).filter(isKnown);
 }
 
-/** Suggests commands: a synonym in the same group, else the same word in another group, else a typo's correction. */
-function guessesFor(
-  group: readonly string[],
-  [word = "", next = ""]: readonly string[],
-  specs: readonly CommandSpec[],
-): string[] {
-  const verbs = verbsOf(group, specs);
-  const inGroup = (verb: string): string => [...group, verb].join(" ");
-  const synonyms = SYNONYMS.get(word) ?? [];
-  const synonym = synonyms.find((each) => verbs.includes(each));
-  if (synonym !== undefined) return [inGroup(synonym)];
-  const names = commandsInGroup(group.slice(0, 1), specs).map(({ name }) => name);
-  for (const end of [`${word} ${next}`, word, ...synonyms]) {
-    const holders = names.flatMap(
-      (name) => new RegExp(`^.* ${RegExp.escape(end)}(?= |$)`).exec(name) ?? [],
+/** The longest group with which the words begin, in Cairn's own words. */
+export function groupOf(words: readonly string[], specs: readonly CommandSpec[]): string[] {
+  const names = specs.flatMap(spellingsOf);
+  const group: string[] = [];
+  for (const word of words) {
+    const next = meaningsAt(group, word, names).find(
+      (each) => commandsInGroup([...group, each], specs).length > 0,
     );
-    if (holders.length > 0) return [...new Set(holders)].slice(0, GUESSES_MAX);
+    if (next === undefined) break;
+    group.push(next);
   }
-  const guess = nearestWord(word, group.length === 0 ? [...verbs, "help"] : verbs);
-  return guess === null ? [] : [inGroup(guess)];
+  return group;
+}
+
+/** The commands that the words may name. The one that they name in Cairn's own words comes first. */
+export function commandMatches(
+  words: readonly string[],
+  specs: readonly CommandSpec[],
+): CommandMatch[] {
+  const group = groupOf(words, specs);
+  const verbs = meaningsAt(group, words[group.length] ?? "", specs.flatMap(spellingsOf));
+  const lines = [
+    words,
+    ...verbs.map((verb) => [...group, verb]),
+    ...(verbs.length === 0 ? [group] : []),
+  ];
+  const matches = lines.flatMap((line) => matchCommand(line, specs) ?? []);
+  return matches.filter(({ spec }, at) => matches.findIndex((each) => each.spec === spec) === at);
 }

@@ -1,71 +1,187 @@
 /**
- * Parses the command line into a command, its options and its arguments. cac holds the command
- * table, matches commands and checks arity. It never sees a value, because it would turn `0012`
- * into 12: values are read by node:util's parseArgs and validated here against their declared
- * forms.
+ * Parses the command line into a command, its options and its arguments. If it refuses a line, it
+ * tries the guesses at what was meant, and the refusal carries only those that parse.
  */
-import { parseArgs } from "node:util";
-import { cac } from "cac";
 import { EngineError } from "../../engine/base/errors.ts";
-import { nearestWord } from "../../engine/base/nearest.ts";
-import { type CommandMatch, commandsInGroup, matchCommand, unknownCommandError } from "./names.ts";
+import { relatedWordsFor, sameWordsFor } from "../../engine/base/usual-words.ts";
+import { unknownCommand } from "./guesses.ts";
 import {
-  type ArgSpec,
+  type CommandMatch,
+  commandMatches,
+  commandsInGroup,
+  groupOf,
+  matchCommand,
+  spellingsOf,
+} from "./names.ts";
+import { settleOption } from "./option-values.ts";
+import { bindArguments } from "./read-arguments.ts";
+import { readOptions, refusalOf } from "./read-options.ts";
+import { type CommandWords, commandLineOf, Refusal } from "./refusal.ts";
+import {
   type ArgValues,
   type CommandSpec,
   commonOptions,
-  commonOptionsOf,
-  envVariableOf,
+  declaredOptionsOf,
   type GivenOption,
-  type OptionSpec,
   type OptionValues,
 } from "./spec.ts";
-import { parseCount, parseDuration, parseSize } from "./units.ts";
 
+export type CommandCall = {
+  readonly kind: "run";
+  readonly spec: CommandSpec;
+  readonly options: OptionValues;
+  readonly args: ArgValues;
+  /** The line in Cairn's own spelling: the command's name, and then its options and arguments. */
+  readonly words: CommandWords;
+  readonly given: readonly GivenOption[];
+  /** A warning that the line may not do what it seems to. */
+  readonly warning: string | null;
+  /** What the line means in other tools' words, if a released reading came first. */
+  readonly otherReading: CommandWords | null;
+};
 export type ParsedCommandLine =
-  | {
-      readonly kind: "run";
-      readonly spec: CommandSpec;
-      readonly options: OptionValues;
-      readonly args: ArgValues;
-      readonly words: readonly string[];
-      readonly given: readonly GivenOption[];
-    }
+  | CommandCall
   | { readonly kind: "help"; readonly topic: string }
   | { readonly kind: "version" };
 
+/** A line may have this many mistakes and still be corrected. */
+const MISTAKES_MAX = 5;
+const GUESSES_TRIED_MAX = 16;
+const CORRECTIONS_MAX = 3;
+const HELP_OPTIONS = ["--help", "-h", "-help"];
+const VERSION_OPTIONS = ["--version", "-version", "-v", "-V"];
+
 export function parseCommandLine(
-  words: readonly string[],
+  words: CommandWords,
+  specs: readonly CommandSpec[],
+): ParsedCommandLine {
+  try {
+    return readCommandLine(words, specs);
+  } catch (error) {
+    throw error instanceof Refusal ? withTriedCorrections(error, specs) : error;
+  }
+}
+
+/** Replaces a refusal's guesses by the lines that parse after the fewest changes. */
+export function withTriedCorrections(refusal: Refusal, specs: readonly CommandSpec[]): Refusal {
+  let guesses = refusal.corrections;
+  let { spec } = refusal.subject;
+  const working = new Map<string, CommandWords>();
+  for (let mistakes = 0; mistakes < MISTAKES_MAX && working.size === 0; mistakes++)
+    guesses = guesses.slice(0, GUESSES_TRIED_MAX).flatMap((guess) => {
+      try {
+        const call = readCommandLine(guess, specs);
+        const words = call.kind === "run" ? call.words : guess;
+        if (call.kind !== "help" || isHelpTopic(call.topic, specs))
+          working.set(commandLineOf(words), words);
+        return [];
+      } catch (error) {
+        if (!(error instanceof EngineError)) throw error;
+        if (!(error instanceof Refusal)) return [];
+        spec ??= error.subject.spec;
+        return error.corrections;
+      }
+    });
+  const corrections = [...working.values()].slice(0, CORRECTIONS_MAX);
+  return new Refusal(refusal.code, refusal.message, corrections, { ...refusal.subject, spec });
+}
+
+function isHelpTopic(topic: string, specs: readonly CommandSpec[]): boolean {
+  const words = topic.split(" ");
+  return (
+    topic === "" ||
+    groupOf(words, specs).length === words.length ||
+    matchCommand(words, specs) !== null
+  );
+}
+
+/** Parses a line. The corrections of a refusal are untried guesses. */
+export function readCommandLine(
+  words: CommandWords,
   specs: readonly CommandSpec[],
 ): ParsedCommandLine {
   const lead = leadingOptions(words);
   const rest = words.slice(lead.length);
-  if (lead.includes("--version") || rest[0] === "--version") return { kind: "version" };
-  if (lead.includes("--help") || lead.includes("-h"))
+  if (VERSION_OPTIONS.includes(rest[0] ?? "") && (rest[0] === "--version" || rest.length === 1))
+    return { kind: "version" };
+  if (lead.some((word) => HELP_OPTIONS.includes(word)))
     return { kind: "help", topic: rest.join(" ") };
-  if (rest[0] === "help") return { kind: "help", topic: rest.slice(1).join(" ") };
-  const group = rest.slice(
-    0,
-    Math.max(
-      0,
-      rest.findIndex((word) => word === "--help" || word === "-h"),
-    ),
+  const topic = helpTopicOf(rest, specs);
+  if (topic !== null) return { kind: "help", topic: topic.join(" ") };
+  const { moved, line } = withCommandFirst(rest, specs);
+  const options = [...lead, ...moved];
+  if (line.length === 0) throw new Refusal("USAGE", "no command given", []);
+  const readings = commandMatches(line, specs)
+    .filter((match) => !isGroupWithStrayWord(match, line, specs))
+    .map(({ spec, wordCount }) => tryReading(spec, [...options, ...line.slice(wordCount)], specs));
+  const [call, other] = readings.filter(
+    (each): each is ParsedCommandLine => !(each instanceof Refusal),
   );
-  if (group.length > 0 && (isGroup(group, specs) || matchCommand(group, specs) === null))
-    return { kind: "help", topic: group.join(" ") };
-  const { spec, wordCount } = findCommand(rest, specs);
-  const declared = [...spec.options, ...commonOptionsOf(spec)];
-  const { options, positionals, given } = readOptions(
-    [...lead, ...rest.slice(wordCount)],
-    declared,
-    spec,
+  if (call?.kind === "run" && other?.kind === "run" && matchCommand(line, specs) !== null)
+    return { ...call, otherReading: other.words };
+  if (call !== undefined) return call;
+  if (readings.length > 0) throw readings[0];
+  const { code, message, corrections, subject } = unknownCommand(line, specs);
+  throw new Refusal(
+    code,
+    message,
+    corrections.map((guess) => withOptions(guess, options)),
+    subject,
   );
-  if (options["help"] === true) return { kind: "help", topic: spec.name };
-  return { kind: "run", spec, options, args: bindArgs(spec, positionals), words, given };
+}
+
+/** Puts options into a line where they cannot become part of the command's name, or of a user's program. */
+const withOptions = (line: CommandWords, options: CommandWords): CommandWords =>
+  line.includes("--") ? line.toSpliced(line.indexOf("--"), 0, ...options) : [...line, ...options];
+
+function tryReading(
+  spec: CommandSpec,
+  words: CommandWords,
+  specs: readonly CommandSpec[],
+): ParsedCommandLine | Refusal {
+  try {
+    return readCall(spec, words, specs);
+  } catch (error) {
+    if (error instanceof Refusal) return error;
+    throw error;
+  }
+}
+
+function readCall(
+  spec: CommandSpec,
+  typed: CommandWords,
+  specs: readonly CommandSpec[],
+): ParsedCommandLine {
+  const reading = readOptions(typed, spec);
+  const { given, withSeparator } = reading;
+  const valuesOf = (wanted: string): GivenOption["value"][] =>
+    given.flatMap(({ name, value }) => (name === wanted ? [value] : []));
+  if (valuesOf("help").length > 0) return { kind: "help", topic: spec.name };
+  const declared = declaredOptionsOf(spec);
+  const options = Object.fromEntries(
+    declared.map((option) => [option.name, settleOption(option, valuesOf(option.name))]),
+  );
+  const args = bindArguments(spec, reading, specs);
+  const missing = declared.find(
+    ({ name, isRequired }) => isRequired && options[name] === undefined,
+  );
+  if (missing !== undefined)
+    throw refusalOf(
+      spec,
+      "USAGE",
+      `\`cairn ${spec.name}\` needs --${missing.name}: ${missing.description}`,
+    );
+  const name = spec.name.split(" ");
+  const warning =
+    withSeparator === null
+      ? null
+      : `warning: cairn took words from behind the program as its own. To pass them all to the program, write:\n  ${commandLineOf([...name, ...withSeparator])}`;
+  const words = [...name, ...reading.words];
+  return { kind: "run", spec, options, args, words, given, warning, otherReading: null };
 }
 
 /** Common options may come before the command: `cairn --json merge status`. */
-export function leadingOptions(words: readonly string[]): readonly string[] {
+export function leadingOptions(words: CommandWords): CommandWords {
   let count = 0;
   for (let word = words[0]; word?.startsWith("-") && word !== "--"; word = words[count]) {
     const option = commonOptions.find(
@@ -80,242 +196,55 @@ export function leadingOptions(words: readonly string[]): readonly string[] {
   return words.slice(0, count);
 }
 
-function findCommand(words: readonly string[], specs: readonly CommandSpec[]): CommandMatch {
-  const [first] = words;
-  if (first === undefined) throw new EngineError("USAGE", "no command given");
-  if (first.startsWith("-")) throw unknownOption(first, commonOptions, null);
-  const found = matchCommand(words, specs);
-  if (found === null) throw unknownCommandError(words, specs);
-  const isStray =
-    found.spec.args.length === 0 &&
-    words[found.wordCount]?.startsWith("-") === false &&
-    commandsInGroup(words.slice(0, found.wordCount), specs).length > 0;
-  if (isStray) throw unknownCommandError(words, specs);
-  return found;
+/** The topic of `help kv put`, `kv help put` or `kv --help`. Null for other lines, and for a command's own `--help`. */
+function helpTopicOf(words: CommandWords, specs: readonly CommandSpec[]): CommandWords | null {
+  const group = groupOf(words, specs);
+  const isCommand = matchCommand(words, specs) !== null;
+  if (words[group.length] === "help" && !isCommand) return words.toSpliced(group.length, 1);
+  const at = words.findIndex((word) => HELP_OPTIONS.includes(word));
+  const topic = words.slice(0, at);
+  if (at === -1) return null;
+  const isGroup = at === group.length && !specs.some(({ name }) => name === topic.join(" "));
+  return isGroup || commandMatches(topic, specs).length === 0 ? topic : null;
 }
 
-/** Whether the words name a group of commands, and not a command of that name. */
-const isGroup = (words: readonly string[], specs: readonly CommandSpec[]): boolean =>
-  commandsInGroup(words, specs).length > 0 && !specs.some(({ name }) => name === words.join(" "));
+type Reordered = { readonly moved: CommandWords; readonly line: CommandWords };
 
-type Raw = {
-  readonly options: OptionValues;
-  readonly positionals: readonly string[];
-  readonly given: readonly GivenOption[];
-};
-
-function readOptions(
-  words: readonly string[],
-  declared: readonly OptionSpec[],
-  spec: CommandSpec,
-): Raw {
-  const config = Object.fromEntries(
-    declared.flatMap(({ name, spellings = [], short, type: form }) => {
-      const type = form === "flag" ? ("boolean" as const) : ("string" as const);
-      return [
-        ...spellings.map((each) => [each, { type, multiple: true }]),
-        [name, { type, multiple: true, ...(short === undefined ? {} : { short }) }],
-      ];
-    }),
-  );
-  const { tokens } = parseArgs({
-    args: [...words],
-    options: config,
-    strict: false,
-    allowPositionals: true,
-    tokens: true,
-  });
-  const values = new Map<string, (string | number | boolean)[]>();
-  const positionals: string[] = [];
-  const typed: GivenOption[] = [];
-  for (const token of tokens) {
-    if (token.kind === "positional") positionals.push(token.value);
-    if (token.kind !== "option") continue;
-    const option = declared.find(({ name, spellings = [] }) =>
-      [name, ...spellings].includes(token.name),
-    );
-    if (option === undefined) throw unknownOption(token.rawName, declared, spec);
-    const given = values.get(option.name) ?? [];
-    if (given.length > 0 && option.many !== true && option.type !== "flag")
-      throw new EngineError(
-        "BAD_OPTION",
-        `${token.rawName} is given twice: ${JSON.stringify(given[0])} and ${JSON.stringify(token.value)}`,
-      );
-    const value = readValue(option, token);
-    given.push(value);
-    typed.push({ name: option.name, value });
-    values.set(option.name, given);
-  }
-  return {
-    options: Object.fromEntries(
-      declared.map((option) => [
-        option.name,
-        settle(option, values.get(option.name) ?? fromVariable(option)),
-      ]),
-    ),
-    positionals,
-    given: typed,
+/**
+ * Takes out the options that stand before or within the command's name, as in `backup -r DIR list`.
+ * The word behind such an option is its value, unless it continues the name.
+ */
+function withCommandFirst(words: CommandWords, specs: readonly CommandSpec[]): Reordered {
+  const isCommandWord = (word: string): boolean =>
+    [...sameWordsFor(word), ...relatedWordsFor(word)].length > 0 ||
+    specs.some((spec) => spellingsOf(spec).flat().includes(word));
+  const isNamed = (line: CommandWords): boolean => commandMatches(line, specs).length > 0;
+  const reorder = (isValue: (word: string) => boolean): Reordered => {
+    const moved: string[] = [];
+    const line = [...words];
+    while (!isNamed(line)) {
+      const at = groupOf(line, specs).length;
+      const [option = "", next = "-"] = line.slice(at);
+      if (!/^--?[a-zA-Z]/.test(option)) break;
+      const isFlag =
+        option.includes("=") ||
+        commonOptions.some(({ name, type }) => type === "flag" && option === `--${name}`);
+      moved.push(...line.splice(at, !isFlag && !next.startsWith("-") && isValue(next) ? 2 : 1));
+    }
+    return { moved, line };
   };
+  const likely = reorder((word) => !isCommandWord(word));
+  if (isNamed(likely.line)) return likely;
+  const other = reorder(() => true);
+  return isNamed(other.line) ? other : likely;
 }
 
-/** Reads an option from its environment variable. An empty variable counts as unset. */
-function fromVariable(option: OptionSpec): (string | number | boolean)[] | undefined {
-  const name = envVariableOf(option);
-  const value = option.hasVariable === true ? process.env[name] : undefined;
-  if (!value) return undefined;
-  if (option.type !== "flag") return [parseOptionValue(option, name, value)];
-  return ["1", "true"].includes(
-    String(parseOptionValue({ ...option, type: ["1", "true", "0", "false"] }, name, value)),
-  )
-    ? [true]
-    : undefined;
-}
-
-/** The final value of an option: the given value, the list of values, or the default. */
-function settle(
-  option: OptionSpec,
-  given: (string | number | boolean)[] | undefined,
-): OptionValues[string] {
-  if (option.type === "flag") return given !== undefined;
-  if (option.many === true) return (given ?? []).filter((each) => typeof each !== "boolean");
-  return (
-    given?.[0] ??
-    (option.default === undefined
-      ? undefined
-      : parseOptionValue(option, `--${option.name}`, option.default))
-  );
-}
-
-function readValue(
-  option: OptionSpec,
-  token: { rawName: string; value: string | undefined; inlineValue: boolean | undefined },
-): string | number | boolean {
-  const { rawName, value, inlineValue } = token;
-  if (option.type === "flag") {
-    if (value !== undefined)
-      throw new EngineError(
-        "BAD_OPTION",
-        `${rawName} takes no value, got ${JSON.stringify(value)}`,
-      );
-    return true;
-  }
-  if (value === undefined)
-    throw new EngineError(
-      "BAD_OPTION",
-      `${rawName} needs a value: ${rawName} ${option.value ?? expectedText(option)}`,
-    );
-  if (inlineValue === false && value.length > 1 && value.startsWith("-"))
-    throw new EngineError(
-      "BAD_OPTION",
-      `${rawName} needs a value, but ${JSON.stringify(value)} follows; if that is the value, write --${option.name}=${value}`,
-    );
-  return parseOptionValue(option, rawName, value);
-}
-
-function parseOptionValue(option: OptionSpec, rawName: string, value: string): string | number {
-  const read = parseByType(option.type, value);
-  if (read === null)
-    throw new EngineError(
-      "BAD_OPTION",
-      `${rawName} is ${JSON.stringify(value)}, expected ${expectedText(option)}`,
-    );
-  if (option.type === "duration" && read === 0 && option.mayBeZero !== true)
-    throw new EngineError(
-      "BAD_OPTION",
-      `${rawName} is ${JSON.stringify(value)}, which would expire at once: expected ${expectedText(option)}`,
-    );
-  if (option.type === "duration" && Number(read) > TIMER_MS_MAX && option.isAge !== true)
-    throw new EngineError(
-      "BAD_OPTION",
-      `${rawName} is ${JSON.stringify(value)}, above the maximum of 596h`,
-    );
-  return read;
-}
-
-/** The longest delay that a timer supports: 2^31 - 1. */
-const TIMER_MS_MAX = 2_147_483_647;
-
-function parseByType(type: OptionSpec["type"], value: string): string | number | null {
-  switch (type) {
-    case "count":
-      return parseCount(value);
-    case "duration":
-      return parseDuration(value);
-    case "size":
-      return parseSize(value);
-    case "string":
-    case "flag":
-      return value;
-    default:
-      return type.includes(value) ? value : null;
-  }
-}
-
-function expectedText({ type }: OptionSpec): string {
-  switch (type) {
-    case "count":
-      return "a whole number";
-    case "duration":
-      return "a duration such as 500ms, 10s or 5m";
-    case "size":
-      return "a size such as 4096, 64M or 1G";
-    case "string":
-    case "flag":
-      return "a string";
-    default:
-      return `one of ${type.join(", ")}`;
-  }
-}
-
-function unknownOption(
-  word: string,
-  declared: readonly OptionSpec[],
-  spec: CommandSpec | null,
-): EngineError {
-  const name = word.replace(/=.*/s, "");
-  const guess = nearestWord(
-    /^--endpoint(s|-url)$/.test(name) ? "--cluster" : name,
-    declared.map((option) => `--${option.name}`),
-  );
-  const asArgument =
-    spec === null || spec.args.length === 0
-      ? ""
-      : `; to pass it as an argument, put it after --: \`cairn ${[spec.name, "--", ...spec.args.map(argUsage)].join(" ")}\``;
-  const wayOut = guess === null ? asArgument : `; did you mean ${guess}?`;
-  return new EngineError(
-    "USAGE",
-    `\`${spec === null ? "cairn" : `cairn ${spec.name}`}\` has no option ${JSON.stringify(name)}${wayOut}`,
-  );
-}
-
-/** cac checks the arity: it gets the command's signature and the words, and matches them up. */
-function bindArgs(spec: CommandSpec, positionals: readonly string[]): ArgValues {
-  const cli = cac("cairn");
-  const mapped = spec.name.replaceAll(" ", "-"); // cac never matches a name of two words
-  let bound: ArgValues = {};
-  cli
-    .command(`${mapped} ${spec.args.map(argUsage).join(" ")}`)
-    .action((...values: (string | string[] | undefined)[]) => {
-      bound = Object.fromEntries(spec.args.map((arg, index) => [arg.name, values[index]]));
-    });
-  cli.parse(["", "", mapped], { run: false });
-  cli.args = positionals;
-  cli.options = {};
-  try {
-    cli.runMatchedCommand();
-  } catch (cause) {
-    const usage = `cairn ${[spec.name, ...spec.args.map(argUsage)].join(" ")}`;
-    throw new EngineError(
-      "USAGE",
-      `${positionals.length === 1 ? "1 argument" : `${positionals.length} arguments`} given, expected \`${usage}\``,
-      { cause },
-    );
-  }
-  return bound;
-}
-
-/** Formats an argument in cac's notation: `<file>`, `[file]` or `[...files]`. */
-export function argUsage({ name, optional, many }: ArgSpec): string {
-  const inner = many === true ? `...${name}` : name;
-  return optional === true ? `[${inner}]` : `<${inner}>`;
-}
+/** Whether a command without arguments is also a group, and is followed by what can only be a wrong verb. */
+const isGroupWithStrayWord = (
+  { spec, wordCount }: CommandMatch,
+  words: CommandWords,
+  specs: readonly CommandSpec[],
+): boolean =>
+  spec.args.length === 0 &&
+  words[wordCount]?.startsWith("-") === false &&
+  commandsInGroup(words.slice(0, wordCount), specs).length > 0;

@@ -5,12 +5,12 @@
  * error, which the runtime would otherwise print and ignore.
  */
 import { constants } from "node:os";
-import { EngineError, type ErrorCode, errorTable, hintLine } from "../../engine/base/errors.ts";
+import { errorTable, hintLine } from "../../engine/base/errors.ts";
+import { reportOf } from "./advice.ts";
 import { confirmPlan } from "./confirm.ts";
 import { helpText } from "./help.ts";
 import { ErrorWithFields, type OutputStream, openOutput, PipeClosed } from "./out.ts";
-import { type ParsedCommandLine, parseCommandLine } from "./parse.ts";
-import { commandLineOf, Refusal } from "./refusal.ts";
+import { type CommandCall, type ParsedCommandLine, parseCommandLine } from "./parse.ts";
 import type { AnyContext, CommandSpec } from "./spec.ts";
 import { versionLine } from "./version.ts";
 
@@ -25,12 +25,19 @@ export async function runCommandLine(
 ): Promise<void> {
   const stdout = openOutput(process.stdout);
   const stderr = openOutput(process.stderr);
+  let running: CommandCall | null = null;
   try {
-    const call = parseCommandLine(words, specs);
-    if (call.kind === "run") beforeRun?.(call.spec);
-    process.exitCode = await performCall(call, specs, { stdout, stderr });
+    const call = parseCommandLine(words.length === 0 ? ["help"] : words, specs);
+    if (call.kind === "run") {
+      running = call;
+      beforeRun?.(call.spec);
+    }
+    const status = await performCall(call, specs, { stdout, stderr });
+    // A bare `cairn` shows the help, and is still a usage error to a script.
+    process.exitCode = words.length === 0 ? errorTable.USAGE.exit : status;
   } catch (error) {
-    await report(error, { stdout, stderr, json: wantsJson(words) });
+    const json = running === null ? wantsJson(words) : running.options["json"] === true;
+    await report(error, running, { stdout, stderr, json });
   }
 }
 
@@ -41,7 +48,7 @@ export async function runCommandLine(
  */
 export function exitOnUnhandledErrors(words: readonly string[]): void {
   const end = async (error: unknown): Promise<never> => {
-    await report(error, {
+    await report(error, null, {
       stdout: openOutput(process.stdout),
       stderr: openOutput(process.stderr),
       json: wantsJson(words),
@@ -66,7 +73,7 @@ async function performCall(
 }
 
 async function runCommand(
-  { spec, options, args, words, given }: ParsedCommandLine & { kind: "run" },
+  { spec, options, args, words, given, warning }: CommandCall,
   { stdout, stderr }: Streams,
 ): Promise<number> {
   let status = 0;
@@ -105,6 +112,7 @@ async function runCommand(
     },
   };
   try {
+    if (warning !== null) ctx.logLine(warning);
     await spec.run(ctx);
     await stdout.write(""); // releases bytes that were held back
   } finally {
@@ -148,41 +156,26 @@ async function awaitOutput(printing: Promise<void>): Promise<void> {
 
 async function report(
   error: unknown,
+  call: CommandCall | null,
   { stdout, stderr, json }: Streams & { readonly json: boolean },
 ): Promise<void> {
   if (error instanceof PipeClosed) return;
-  const { code, detail, stack } = describe(error);
-  const { exit, hint, retryable } = errorTable[code];
+  const { code, message, hint, lines } = reportOf(error, call);
+  const { exit, retryable } = errorTable[code];
   process.exitCode = exit;
   const facts = error instanceof ErrorWithFields ? error.facts : {};
-  const lines = error instanceof Refusal ? error.corrections.map(commandLineOf) : [];
-  const advice =
-    lines.length === 0 ? hintLine(hint) : [hintLine("did you mean this?"), ...lines].join("\n  ");
+  const oneLine = `${hint ?? errorTable[code].hint} ${lines.join(" or ")}`.trim();
+  const text = [`error[${code}]: ${message}`, ...(hint === null ? [] : [hintLine(hint, lines)])];
+  if (process.env["CAIRN_TRACE"] !== undefined) text.push(Bun.inspect(error));
   const quiet = (): void => {}; // with both streams gone there is only the exit status left
   const say = async (): Promise<void> => {
     if (json)
       await stdout
-        .write(jsonLines({ ...facts, error: { code, message: detail, hint, exit, retryable } }))
+        .write(jsonLines({ ...facts, error: { code, message, hint: oneLine, exit, retryable } }))
         .catch(quiet);
-    await stderr.write(`error[${code}]: ${detail}\n${advice}\n`).catch(quiet);
-    if (process.env["CAIRN_TRACE"] !== undefined) await stderr.write(withLf(stack)).catch(quiet);
+    await stderr.write(withLf(text.join("\n"))).catch(quiet);
   };
   await awaitOutput(say());
-}
-
-function describe(error: unknown): {
-  readonly code: ErrorCode;
-  readonly detail: string;
-  readonly stack: string;
-} {
-  if (error instanceof EngineError)
-    return { code: error.code, detail: error.message, stack: Bun.inspect(error) };
-  const message = error instanceof Error ? `${error.name}: ${error.message}` : String(error);
-  return {
-    code: "FAILED",
-    detail: message.replaceAll(/\s*\n\s*/g, "; "),
-    stack: Bun.inspect(error),
-  };
 }
 
 /** Detects --json even if the words cannot be parsed. */

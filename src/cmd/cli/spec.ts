@@ -4,6 +4,8 @@
  * options and arguments. A spec file does nothing at import time, and imports engine modules that
  * load the store inside `run`.
  */
+import type { ErrorCode } from "../../engine/base/errors.ts";
+
 export type OptionType = "string" | "count" | "duration" | "size" | "flag" | readonly string[];
 
 export type OptionSpec = {
@@ -24,6 +26,8 @@ export type OptionSpec = {
   readonly default?: string;
   /** The option falls back to an environment variable, such as CAIRN_SECRET_FILE for `secret-file`. */
   readonly hasVariable?: true;
+  /** A line without this option is refused. */
+  readonly isRequired?: true;
   /** The option may be given several times. */
   readonly many?: true;
   /** Allows 0 for this duration option. A timeout of 0 is otherwise rejected. */
@@ -40,8 +44,16 @@ export type ArgSpec = {
   readonly name: string;
   readonly optional?: true;
   readonly many?: true;
+  /** The words are a program of the user's and its arguments, which belong behind `--`. */
+  readonly isProgram?: true;
   readonly description: string;
 };
+
+/** Formats an argument in cac's notation: `<file>`, `[file]` or `[...files]`. */
+export function argUsage({ name, optional, many }: ArgSpec): string {
+  const inner = many === true ? `...${name}` : name;
+  return optional === true ? `[${inner}]` : `<${inner}>`;
+}
 
 type Value<Form extends OptionType> = Form extends "flag"
   ? boolean
@@ -54,7 +66,7 @@ type OptionValue<O extends OptionSpec> = O extends { many: true }
   ? readonly Value<O["type"]>[]
   : O["type"] extends "flag"
     ? boolean
-    : O extends { default: string }
+    : O extends { default: string } | { isRequired: true }
       ? Value<O["type"]>
       : Value<O["type"]> | undefined;
 type ArgValue<A extends ArgSpec> = A extends { many: true }
@@ -69,7 +81,7 @@ export type GivenOption = { readonly name: string; readonly value: string | numb
 export type Context<O extends readonly OptionSpec[] = [], A extends readonly ArgSpec[] = []> = {
   readonly options: { readonly [Each in O[number] as Each["name"]]: OptionValue<Each> };
   readonly args: { readonly [Each in A[number] as Each["name"]]: ArgValue<Each> };
-  /** The typed words after `cairn`, from which a `Refusal` makes its corrections. */
+  /** The words after `cairn`, with the command's name first, from which a `Refusal` makes its corrections. */
   readonly words: readonly string[];
   /** The typed options in their order, without defaults and variables. */
   readonly given: readonly GivenOption[];
@@ -123,6 +135,8 @@ type Common = {
   readonly finishesUnread?: boolean;
   /** Error codes that the command may end with, besides USAGE and FAILED. */
   readonly errors: readonly string[];
+  /** Hints that replace those of the error table, where those would not help with this command. */
+  readonly hints?: Readonly<Partial<Record<ErrorCode, string>>>;
   /** Complete command lines, shown in the help and the manual page. */
   readonly examples: readonly string[];
   /** Hidden from help and completion, because it is meant for programs or another has replaced it. */
@@ -169,3 +183,9 @@ export const commonOptions: readonly OptionSpec[] = [
 /** The common options of one command, without those that it overrides. */
 export const commonOptionsOf = ({ options }: Pick<CommandSpec, "options">): readonly OptionSpec[] =>
   commonOptions.filter(({ name }) => !options.some((own) => own.name === name));
+
+/** All options of one command: its own, and then the common ones. */
+export const declaredOptionsOf = (spec: Pick<CommandSpec, "options">): readonly OptionSpec[] => [
+  ...spec.options,
+  ...commonOptionsOf(spec),
+];

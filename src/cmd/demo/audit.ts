@@ -2,6 +2,7 @@
  * The demo's last act. An operator swaps an object on every disk and fixes its checksums, so that the
  * cluster serves the forged bytes without an error. The audit catches it.
  */
+
 import { readdir, readFile, writeFile } from "node:fs/promises";
 import { basename, join } from "node:path";
 import { equalBytes, joinBytes, utf8 } from "../../engine/base/bytes.ts";
@@ -18,9 +19,9 @@ import { CHUNKS_FOLDER, SEALED_FOLDER } from "../../engine/s3/chunks/storage/chu
 import { beginAudit } from "../s3/audit/bucket.ts";
 import { fetchProof } from "../s3/audit/proof.ts";
 import { findDemoNode } from "./cluster.ts";
+import { PATIENCE_MS } from "./patience.ts";
 import type { DemoStage } from "./s3.ts";
 
-const WAIT_MS = 30_000;
 const AGAIN_MS = 50;
 const [BUCKET, KEY] = ["books", "ledger.csv"];
 /** The audited object's content. It fits in one block, but is large enough to be stored as a chunk file. */
@@ -53,17 +54,17 @@ export async function showAudit(
   const path = `${BUCKET}/${KEY}`;
   const body = ledgerOf(1_000);
   const forged = ledgerOf(9_000);
-  const client = new S3Client(await findGateway(cluster.client, writer, WAIT_MS), WAIT_MS);
+  const client = new S3Client(await findGateway(cluster.client, writer, PATIENCE_MS), PATIENCE_MS);
   show.act(`${number}  swap an object behind the cluster's back, and audit its bucket`);
   await client.headersOf({ method: "PUT", path: BUCKET });
   const { id: wantedId } = await beginAudit(
-    { logLine: show.say, timeoutMs: WAIT_MS },
+    { logLine: show.say, timeoutMs: PATIENCE_MS },
     client,
     BUCKET,
   );
   await client.headersOf({ method: "PUT", path, body });
-  const logIndex = openObjectProof(await fetchProof(client, path, WAIT_MS)).proof.index;
-  const log = urlSource(findDemoNode(cluster.nodes, writer).log, WAIT_MS, signal);
+  const logIndex = openObjectProof(await fetchProof(client, path, PATIENCE_MS)).proof.index;
+  const log = urlSource(findDemoNode(cluster.nodes, writer).log, PATIENCE_MS, signal);
   const plan = {
     bucket: BUCKET,
     client,
@@ -71,13 +72,13 @@ export async function showAudit(
     trust: createLogTrust(cluster.vkey),
     wantedId,
     isDeep: true,
-    waitMs: WAIT_MS,
+    waitMs: PATIENCE_MS,
   };
   const first = await auditBucket({ ...plan, saved: null });
   if (first.verdict !== "passed") throw auditErrorOf(first);
   show.say(`   PUT ${path} is entry ${logIndex} of the log; the audit passes`);
 
-  const endMs = performance.now() + WAIT_MS;
+  const endMs = performance.now() + PATIENCE_MS;
   for (const { id, dir } of cluster.nodes)
     while (!(await forgeChunkFile(dir, body, forged))) {
       if (performance.now() > endMs)

@@ -3,6 +3,7 @@
  * them. A node can be killed, and restarted with the command that a user would type. All processes
  * are tied to pipes from this one, so none outlives it. The directory is removed at the end.
  */
+
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -14,10 +15,9 @@ import type { Vkey } from "../../engine/log/format/note.ts";
 import type { MergeConfig } from "../../engine/log/merge/config.ts";
 import type { ReadyLine } from "../../engine/node/daemon/start.ts";
 import { whenAborted } from "../cli/until-aborted.ts";
+import { PATIENCE_MS } from "./patience.ts";
 
 const NODES = 3;
-/** How long the cluster's start is retried. It takes about a second, unless the machine is overloaded. */
-const START_MS = 60_000;
 
 type Child = Bun.Subprocess<"pipe", "ignore", "inherit" | "ignore">;
 
@@ -124,7 +124,7 @@ export function findNodeKey(keys: Readonly<Record<string, Uint8Array>>, id: stri
  * cleans up after itself.
  */
 async function withRetries<T>(start: () => Promise<T>, signal: AbortSignal): Promise<T> {
-  const deadline = performance.now() + START_MS;
+  const deadline = performance.now() + PATIENCE_MS;
   for (;;) {
     try {
       return await start();

@@ -28,14 +28,13 @@ import { repl } from "../sim/repl.ts";
 import { type AuditDemoReport, showAudit } from "./audit.ts";
 import { type DemoCluster, findDemoNode, findNodeKey, startDemoCluster } from "./cluster.ts";
 import { type DemoEntries, demoEntries } from "./entries.ts";
+import { PATIENCE_MS } from "./patience.ts";
 import { type S3Report, showS3 } from "./s3.ts";
 import { type StepsReport, withMergeStepFaults } from "./steps.ts";
 import { type SyncReport, showSync } from "./sync.ts";
 import { cosignersOf, fetchSignedHead, proveEntries, verifyFrontends } from "./verify.ts";
 import { showVolume, type VolumeReport } from "./volume.ts";
 
-/** The timeout of each wait in the demo. Under a second is usual, but a busy machine may take many. */
-const WAIT_MS = 30_000;
 /** A node that takes longer to report its status counts as silent. */
 const STATUS_MS = 5_000;
 const ASK_EVERY_MS = 50;
@@ -77,6 +76,9 @@ export const demo = command({
     "LOG_HEAD_FORK",
     "DIFFERENCES",
   ],
+  hints: {
+    TIMEOUT: "the machine may be too busy for three nodes; run the demo again when it is quieter",
+  },
   examples: ["cairn demo", "cairn demo --no-repl --json"],
   async run(ctx) {
     const { signal } = ctx;
@@ -359,11 +361,11 @@ class Show {
   private async addOne(entry: Uint8Array, id: string): Promise<void> {
     const { origin, receiptKeys } = this.cluster.keys;
     const node = findDemoNode(this.cluster.nodes, id);
-    const deadline = performance.now() + WAIT_MS;
+    const deadline = performance.now() + PATIENCE_MS;
     for (;;) {
       try {
         const { body } = await requestLog(`${node.log}/add`, {
-          timeoutMs: WAIT_MS,
+          timeoutMs: PATIENCE_MS,
           body: entry,
           signal: this.signal,
         });
@@ -387,7 +389,7 @@ class Show {
     what: string,
     isWanted: (view: MergeView, merge: PrimaryView) => boolean,
   ): Promise<MergeView> {
-    const deadline = performance.now() + WAIT_MS;
+    const deadline = performance.now() + PATIENCE_MS;
     for (;;) {
       const view = await toPromise(
         fetchMergeView({ ...REAL_ADMIN_DEPS, cluster: this.cluster.client, timeoutMs: STATUS_MS }),
@@ -396,7 +398,7 @@ class Show {
       if (performance.now() > deadline)
         throw new EngineError(
           "TIMEOUT",
-          `timed out after ${WAIT_MS} ms waiting for: ${what}; ${drawMerge(view, { columns: PIPE_COLUMNS }).join("; ")}`,
+          `timed out after ${PATIENCE_MS} ms waiting for: ${what}; ${drawMerge(view, { columns: PIPE_COLUMNS }).join("; ")}`,
         );
       await setTimeout(ASK_EVERY_MS, undefined, { signal: this.signal });
     }

@@ -13,9 +13,9 @@ import { findGateway } from "../../engine/client/find-gateway.ts";
 import { S3Client } from "../../engine/client/s3.ts";
 import { pause } from "../../engine/node/os/pause.ts";
 import { type DemoCluster, findDemoNode } from "./cluster.ts";
+import { PATIENCE_MS } from "./patience.ts";
 
 const OBJECT_BYTES = 3 * 1_024 * 1_024;
-const WAIT_MS = 30_000;
 const AGAIN_MS = 50;
 const PATH = "demo/photos/cairn.raw";
 
@@ -36,7 +36,7 @@ export type DemoStage = {
 export async function showS3(show: DemoStage, number: number, writer: string): Promise<S3Report> {
   const { cluster, signal } = show;
   const clientAt = async (id: string): Promise<S3Client> =>
-    new S3Client(await findGateway(cluster.client, id, WAIT_MS), WAIT_MS);
+    new S3Client(await findGateway(cluster.client, id, PATIENCE_MS), PATIENCE_MS);
   const body = Uint8Array.from(
     { length: OBJECT_BYTES },
     (_, at) => Math.imul(at, 0x9e3779b1) >>> 24,
@@ -48,19 +48,19 @@ export async function showS3(show: DemoStage, number: number, writer: string): P
       throw new EngineError("DIFFERENCES", `${id} returned other bytes than were written`);
   };
   const until = async <T>(what: string, poll: () => Promise<T | undefined>): Promise<T> => {
-    for (const endMs = performance.now() + WAIT_MS; performance.now() < endMs; ) {
+    for (const endMs = performance.now() + PATIENCE_MS; performance.now() < endMs; ) {
       signal.throwIfAborted();
       const found = await poll();
       if (found !== undefined) return found;
       await pause(AGAIN_MS, signal);
     }
-    throw new EngineError("TIMEOUT", `${what} did not happen within ${WAIT_MS} ms`);
+    throw new EngineError("TIMEOUT", `${what} did not happen within ${PATIENCE_MS} ms`);
   };
 
   show.act(`${number}  store an object over S3, read it at every node, and damage one copy`);
   // A node that was just restarted answers 503 until it has rejoined the cluster.
   await until("the start of every node", async () => {
-    const answers = await fetchStatuses(cluster.client, WAIT_MS);
+    const answers = await fetchStatuses(cluster.client, PATIENCE_MS);
     return answers.every(({ value }) => value?.ready) || undefined;
   });
   const client = await clientAt(writer);

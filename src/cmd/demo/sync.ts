@@ -14,16 +14,14 @@ import { encodeKey, requestKv } from "../../engine/client/kv.ts";
 import { callAdminPort } from "../../engine/node/http/admin-client.ts";
 import type { JsonFields } from "../../engine/node/http/http-answer.ts";
 import { random } from "../../engine/node/os/random.ts";
+import { IDEMPOTENT_RETRY_CODES } from "../../engine/operations/round-robin.ts";
+import { PATIENCE_MS } from "./patience.ts";
 import type { DemoStage } from "./s3.ts";
 
 /** Values are large enough for the store sync to take a visible moment. */
 const VALUE_BYTES = 16 * 1_024;
 /** Concurrent writers. They are few, because writes that share a Paxos proposal produce only one version. */
 const LANES = 4;
-/** How long to wait for the Paxos log to be trimmed. A new leader trims nothing for a minute. */
-const TRIM_MS = 120_000;
-const BACK_MS = 60_000;
-const ASK_MS = 5_000;
 const ASK_EVERY_MS = 20;
 const PAGE_COUNT = 128;
 
@@ -67,7 +65,7 @@ export async function showSync(stage: DemoStage, victim: NodeId): Promise<SyncRe
 /** Writes until the others have trimmed the version that the dead node needs next. */
 async function writePast(stage: DemoStage, others: ClientCluster, last: number): Promise<Gap> {
   const { signal } = stage;
-  const deadline = performance.now() + TRIM_MS;
+  const deadline = performance.now() + PATIENCE_MS;
   let written = 0;
   let isOver = false;
   const lane = async (): Promise<void> => {
@@ -80,17 +78,24 @@ async function writePast(stage: DemoStage, others: ClientCluster, last: number):
           path: encodeKey(utf8(`demo/${String(written++).padStart(5, "0")}`)),
           body,
         },
-        ASK_MS,
-      );
+        PATIENCE_MS,
+      ).catch((error: unknown) => {
+        // A busy machine may change its leader, and it does not matter whether this write arrived.
+        if (!(error instanceof EngineError && IDEMPOTENT_RETRY_CODES.includes(error.code)))
+          throw error;
+      });
     }
   };
   const lanes = Promise.all(Array.from({ length: LANES }, lane));
-  lanes.catch(() => {}); // awaited below
+  // Without writers nothing is trimmed, so the loop below ends with their error.
+  lanes.catch(() => {
+    isOver = true;
+  });
   try {
     for (let isReported = false; ; await setTimeout(ASK_EVERY_MS, undefined, { signal })) {
       const views = await Promise.all(others.nodes.map(paxosOf));
       const first = Math.max(...views.map((view) => view.first));
-      if (first > last + 1) {
+      if (first > last + 1 || isOver) {
         isOver = true;
         await lanes;
         return { last, first, written };
@@ -104,7 +109,7 @@ async function writePast(stage: DemoStage, others: ClientCluster, last: number):
       if (performance.now() > deadline)
         throw new EngineError(
           "TIMEOUT",
-          `timed out after ${TRIM_MS} ms waiting for versions up to ${last + 1} to be trimmed; the first is ${first}`,
+          `timed out after ${PATIENCE_MS} ms waiting for versions up to ${last + 1} to be trimmed; the first is ${first}`,
         );
     }
   } finally {
@@ -123,7 +128,7 @@ async function awaitSync(
   let from = "";
   let bytes = 0;
   for (;;) {
-    const status = await callAdminPort(node, "GET /status", ASK_MS).catch(() => null);
+    const status = await callAdminPort(node, "GET /status", PATIENCE_MS).catch(() => null);
     if (status?.sync?.synchronizing) {
       const { provider, copy } = status.sync;
       if (status.sync.phase !== phase)
@@ -138,10 +143,10 @@ async function awaitSync(
         Math.max(...(await Promise.all(others.nodes.map(paxosOf))).map((view) => view.applied))
     )
       return { from, bytes, afterMs: Math.round(performance.now() - startMs) };
-    if (performance.now() > startMs + BACK_MS)
+    if (performance.now() > startMs + PATIENCE_MS)
       throw new EngineError(
         "TIMEOUT",
-        `timed out after ${BACK_MS} ms waiting for ${node.id} to sync; it is ${phase || "silent"}`,
+        `timed out after ${PATIENCE_MS} ms waiting for ${node.id} to sync; it is ${phase || "silent"}`,
       );
     await setTimeout(ASK_EVERY_MS, undefined, { signal: stage.signal });
   }
@@ -158,7 +163,8 @@ async function sameKeys({ name, vkey, nodes }: ClientCluster): Promise<number> {
     const pages = await Promise.all(
       nodes.map(
         async (node) =>
-          (await requestKv({ name, vkey, nodes: [node] }, { method: "GET", path }, ASK_MS)).body,
+          (await requestKv({ name, vkey, nodes: [node] }, { method: "GET", path }, PATIENCE_MS))
+            .body,
       ),
     );
     const texts = pages.map((page) => new TextDecoder().decode(page));
@@ -181,7 +187,7 @@ async function sameKeys({ name, vkey, nodes }: ClientCluster): Promise<number> {
 async function paxosOf(
   node: ClientNode,
 ): Promise<Record<"first" | "last" | "applied" | "waitMs", number>> {
-  const { paxos } = await callAdminPort(node, "GET /status", ASK_MS);
+  const { paxos } = await callAdminPort(node, "GET /status", PATIENCE_MS);
   if (paxos === null) throw new EngineError("NOT_READY", `the store of ${node.id} is not open`);
   return { ...paxos, waitMs: paxos.trim?.waitMs ?? 0 };
 }

@@ -3,6 +3,7 @@
  * check over HTTP at every frontend, a proof for each entry, the cosignatures, and consistency with
  * checkpoints saved earlier.
  */
+
 import { equalBytes, toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { requestLog, urlSource } from "../../engine/client/log.ts";
@@ -12,8 +13,8 @@ import { leafHash } from "../../engine/log/format/merkle.ts";
 import { noteText, type Vkey } from "../../engine/log/format/note.ts";
 import { parseProof, verifyProofFile } from "../../engine/log/format/proof-file.ts";
 import { type VerifyReport, verifyLog } from "../../engine/log/format/verify.ts";
+import { PATIENCE_MS } from "./patience.ts";
 
-const ASK_MS = 10_000;
 const NOTE_BYTES_MAX = 128 * 1_024;
 const PROOFS_IN_FLIGHT = 8;
 
@@ -31,7 +32,7 @@ export async function fetchSignedHead(
   signal: AbortSignal,
 ): Promise<Checkpoint & { readonly note: Uint8Array }> {
   const { body } = await requestLog(`${log}/checkpoint`, {
-    timeoutMs: ASK_MS,
+    timeoutMs: PATIENCE_MS,
     bytesMax: NOTE_BYTES_MAX,
     signal,
   });
@@ -48,7 +49,7 @@ export async function verifyFrontends(
   const reports: VerifyReport[] = [];
   for (const { id, log } of frontends) {
     signal.throwIfAborted();
-    const report = await verifyLog(urlSource(log, ASK_MS), { vkey: keys.vkey, old });
+    const report = await verifyLog(urlSource(log, PATIENCE_MS), { vkey: keys.vkey, old });
     const first = reports[0]?.checkpoint ?? report.checkpoint;
     if (!sameHead(first, report.checkpoint))
       throw new EngineError(
@@ -92,7 +93,7 @@ export async function proveEntries(
       const frontend = frontends[at % frontends.length];
       const leaf = leafHash(entries[at] ?? new Uint8Array(0));
       const { body } = await requestLog(`${frontend?.log}/proof?hash=${toHex(leaf)}`, {
-        timeoutMs: ASK_MS,
+        timeoutMs: PATIENCE_MS,
         bytesMax: NOTE_BYTES_MAX,
         signal,
       });

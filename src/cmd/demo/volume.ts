@@ -12,12 +12,12 @@ import { VolumeClient } from "../../engine/client/volume.ts";
 import { BLOCK_BYTES } from "../../engine/wire/volume-messages.ts";
 import { awaitResync } from "../volume/resync.ts";
 import { type DemoCluster, findDemoNode } from "./cluster.ts";
+import { PATIENCE_MS } from "./patience.ts";
 
 const NAME = "demo";
 const SIZE_BYTES = 8 * 1_024 * 1_024;
 const PIECE_BYTES = 64 * 1_024;
 const CHANGED_BLOCKS = 128;
-const WAIT_MS = 60_000;
 
 export type VolumeReport = {
   readonly node: string;
@@ -35,9 +35,9 @@ export async function showVolume(
   number: number,
 ): Promise<VolumeReport> {
   const { cluster } = stage;
-  const volumes = new VolumeClient(cluster.client, WAIT_MS);
+  const volumes = new VolumeClient(cluster.client, PATIENCE_MS);
   const uri = `${findDemoNode(cluster.nodes, cluster.keys.primary).nbd}/${NAME}`;
-  const withRetries = { timeoutMs: WAIT_MS, logLine() {} };
+  const withRetries = { timeoutMs: PATIENCE_MS, logLine() {} };
   stage.act(
     `${number}  write to a volume on three mirrors over NBD, and kill -9 ${victim} in between`,
   );
@@ -63,7 +63,7 @@ export async function showVolume(
       ({ id, state }) => id === victim && state === "clean",
     );
   for (
-    const untilMs = performance.now() + WAIT_MS;
+    const untilMs = performance.now() + PATIENCE_MS;
     performance.now() < untilMs && (await isClean());
   )
     await Bun.sleep(20);

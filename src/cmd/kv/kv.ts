@@ -2,40 +2,29 @@
  * `cairn kv`: the replicated key-value store, whose writes a majority commits (docs/store.md).
  * Values are bytes: `get` prints them exactly, and `put` takes them from an argument or stdin.
  */
+import { existsSync, fstatSync } from "node:fs";
 import { isatty } from "node:tty";
-import { concatBytes, equalBytes, fromUtf8, tryFromUtf8, utf8 } from "../../engine/base/bytes.ts";
+import { concatBytes, equalBytes, tryFromUtf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
+import { shellQuote } from "../../engine/base/text.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { requestEtcd, UPGRADE_HELP } from "../../engine/client/etcd.ts";
 import {
   argumentBytes,
-  ESCAPING_HELP,
   encodeKey,
   escapeCell,
   type KvReply,
-  parseEscapedKey,
   requestKv,
 } from "../../engine/client/kv.ts";
 import { TTL_SECONDS_MIN } from "../../engine/kv/leases.ts";
 import { KV_VALUE_BYTES_MAX } from "../../engine/wire/paxos-messages.ts";
+import { Refusal } from "../cli/refusal.ts";
 import { type Context, command } from "../cli/spec.ts";
+import { checkOneForm, KV_ERRORS as errors, kvList, listingOptions, listKeys } from "./list.ts";
 import { deletePrefix, kvExport, kvImport, kvTxn } from "./many.ts";
 import { kvWatch } from "./watch.ts";
 
-const errors = [
-  "PAXOS_NO_QUORUM",
-  "PAXOS_OUTCOME_UNKNOWN",
-  "NOT_READY",
-  "UNAVAILABLE",
-  "TIMEOUT",
-  "NOT_FOUND",
-] as const;
 const keyArg = { name: "key", description: "up to 1,000 bytes" } as const;
-const localOption = {
-  name: "local",
-  type: "flag",
-  description: "read the local state of the first node that answers, which may be stale",
-} as const;
 const ifVersionOption = {
   name: "if-version",
   type: "count",
@@ -72,20 +61,50 @@ function pathOf(key: string): string {
 
 const get = command({
   name: "kv get",
-  summary: "Print the value of a key",
+  summary: "Print the value of a key, or list the keys with a prefix",
   args: [keyArg],
-  options: [localOption],
+  options: [
+    {
+      name: "prefix",
+      type: "flag",
+      description: "list every key that begins with KEY, as `kv list` does",
+    },
+    ...listingOptions,
+  ],
   errors,
-  examples: ["cairn kv get motd", "cairn kv get motd --json"],
+  examples: [
+    "cairn kv get motd",
+    "cairn kv get motd --json",
+    "cairn kv get users/ --prefix --keys-only",
+  ],
   async run(ctx) {
     const { key } = ctx.args;
+    const { options } = ctx;
+    if (options.prefix) return listKeys(ctx, key, options);
+    checkOneForm(options);
     const reply = await request(ctx, {
       method: "GET",
-      path: `${pathOf(key)}${ctx.options.local ? "?consistency=local" : ""}`,
+      path: `${pathOf(key)}${options.local ? "?consistency=local" : ""}`,
     });
+    const count = reply.status === 404 ? 0 : 1;
+    if (options.count) return ctx.answer({ count }, String(count));
     const readVersion = reply.header("x-cairn-read-version");
-    if (reply.status === 404)
-      throw new EngineError("NOT_FOUND", `no key ${JSON.stringify(key)} at version ${readVersion}`);
+    if (count === 0) {
+      // Many people write a prefix with a final slash or star.
+      const listings = /[/*]$/.test(key)
+        ? [
+            ctx.words
+              .map((word) => (word === key ? key.replace(/\*$/, "") : word))
+              .toSpliced(2, 0, "--prefix"),
+          ]
+        : [];
+      throw new Refusal(
+        "NOT_FOUND",
+        `no key ${JSON.stringify(key)} at version ${readVersion}`,
+        listings,
+      );
+    }
+    if (options["keys-only"]) return ctx.answer({ key }, escapeCell(key, undefined));
     const version = reply.header("x-cairn-version");
     if (ctx.json) return ctx.answer({ key, version, readVersion, ...valueField(reply.body) }, "");
     await ctx.answerBytes(reply.body);
@@ -135,9 +154,34 @@ const put = command({
       throw new EngineError("USAGE", "--if-version and --if-absent are mutually exclusive");
     if (expect !== undefined && (version !== undefined || isAbsent))
       throw new EngineError("USAGE", "--if-value excludes --if-version and --if-absent");
+    refuseDoubtfulValue(ctx.words, ctx.args);
     await write(ctx, { ...ctx.args, version, isAbsent, expect, ttl });
   },
 });
+
+/**
+ * To other tools, the value `-` means stdin and `@FILE` a file. Here they are text, so a line that
+ * fits both readings is refused. Behind `--`, a value is always text.
+ */
+function refuseDoubtfulValue(
+  words: readonly string[],
+  { value }: { readonly value: string | undefined },
+): void {
+  if (value === undefined || words.includes("--")) return;
+  const stdin = value === "-" ? fstatSync(0) : null;
+  const isStdin = stdin !== null && (stdin.isFIFO() || (stdin.isFile() && stdin.size > 0));
+  const isFile = value.startsWith("@") && existsSync(value.slice(1));
+  if (!isStdin && !isFile) return;
+  const without = words.toSpliced(words.lastIndexOf(value), 1);
+  const meaning = isFile
+    ? `the file ${shellQuote(value.slice(1))}, which you can pipe to the first line below`
+    : "stdin, which the first line below reads";
+  throw new Refusal(
+    "USAGE",
+    `the value ${JSON.stringify(value)} may mean that text, or ${meaning}`,
+    [without, [...without, "--", value]],
+  );
+}
 
 type Write = {
   readonly key: string;
@@ -149,13 +193,13 @@ type Write = {
 };
 
 async function write(
-  ctx: KvContext & Pick<Context, "answer" | "logLine">,
+  ctx: KvContext & Pick<Context, "answer" | "logLine" | "words">,
   wanted: Write,
 ): Promise<void> {
   const { key, expect, ttl } = wanted;
   const conditions = wanted.isAbsent ? { "if-none-match": "*" } : matching(wanted.version);
   const path = pathOf(key);
-  const body = await inputOf(wanted.value, ctx.logLine);
+  const body = await inputOf(wanted, ctx);
   const query = ttl === undefined ? "" : await checkedTtlQuery(ctx, Math.ceil(ttl / 1_000));
   const put = (headers: Record<string, string>, params: KvContext = ctx): Promise<KvReply> =>
     request(params, { method: "PUT", path: path + query, headers, body });
@@ -252,8 +296,8 @@ async function swap(
 }
 
 async function inputOf(
-  given: string | undefined,
-  logLine: (text: string) => void,
+  { key, value: given }: Write,
+  { logLine, words }: Pick<Context, "logLine" | "words">,
 ): Promise<Uint8Array<ArrayBuffer>> {
   if (given !== undefined) return argumentBytes("the value", given);
   if (isatty(0)) logLine("type the value, and end it with Ctrl-D");
@@ -269,8 +313,18 @@ async function inputOf(
     parts.push(part);
   }
   // Empty stdin is rejected, or a script that lost its input would erase the key's value.
-  if (bytes === 0)
-    throw new EngineError("USAGE", "stdin is closed or empty; to write an empty value, pass ''");
+  if (bytes === 0) {
+    const [, name, value] = /^([^=]+)=(.*)$/s.exec(key) ?? [];
+    const split =
+      name === undefined || value === undefined
+        ? []
+        : [words.toSpliced(words.lastIndexOf(key), 1, name, value)];
+    throw new Refusal(
+      "USAGE",
+      "no value is given, and stdin is closed or empty; to write an empty value, pass ''",
+      split,
+    );
+  }
   return new Uint8Array(concatBytes(...parts));
 }
 
@@ -313,94 +367,4 @@ function matching(version: number | undefined): Record<string, string> {
   return version === undefined ? {} : { "if-match": `"${version}"` };
 }
 
-type Row = {
-  readonly key?: string;
-  readonly keyBase64?: string;
-  readonly version: number;
-  readonly value?: string;
-  readonly valueBase64?: string;
-};
-
-/** Keys per request. */
-const PAGE_COUNT = 1_024;
-
-const WATCH_NOTICE =
-  "To miss no change, pass the version from --read-version to `kv watch --from`. After a scan of several pages, the watch may repeat some changes.";
-
-const scan = command({
-  name: "kv list",
-  spellings: ["kv scan"],
-  summary: "List keys with their versions and values, in key order",
-  details: `${ESCAPING_HELP}\n--timeout applies to each page of ${PAGE_COUNT} keys, so a long scan may take longer.\n${WATCH_NOTICE}`,
-  args: [{ name: "prefix", optional: true, description: "only keys with this prefix" }],
-  options: [
-    {
-      name: "after",
-      type: "string",
-      value: "KEY",
-      description: "start after this key, written as an earlier scan printed it",
-    },
-    { name: "limit", type: "count", value: "N", description: "list at most N keys (default: all)" },
-    { name: "keys-only", type: "flag", description: "print only the keys" },
-    {
-      name: "read-version",
-      type: "flag",
-      description: "first print the version at which the first page was read",
-    },
-    localOption,
-  ],
-  errors,
-  examples: [
-    "cairn kv list",
-    "cairn kv list users/ --limit 10 --json",
-    "cairn kv list users/ --read-version",
-  ],
-  async run(ctx) {
-    const { after, limit = Number.POSITIVE_INFINITY, local } = ctx.options;
-    if (limit < 1) throw new EngineError("BAD_OPTION", "--limit 0: expected at least 1");
-    const query = `prefix=${encodeKey(argumentBytes("the prefix", ctx.args.prefix ?? ""))}${local ? "&consistency=local" : ""}`;
-    let behind = after === undefined ? "" : `&after=${encodeKey(parseEscapedKey(after))}`;
-    let headers: Record<string, string> = {};
-    let mustPrintVersion = ctx.options["read-version"];
-    for (let left = limit; ; ) {
-      const { body, hasMore, header } = await request(ctx, {
-        method: "GET",
-        path: `?${query}${behind}&limit=${Math.min(left, PAGE_COUNT)}`,
-        headers,
-      });
-      if (mustPrintVersion) {
-        mustPrintVersion = false;
-        const readVersion = header("x-cairn-read-version");
-        await ctx.answer({ readVersion }, String(readVersion));
-        // With --local, the next page may come from a node that lags.
-        headers = { "x-cairn-min-version": String(readVersion) };
-      }
-      const page = parseRows(body);
-      const isBrief = ctx.options["keys-only"];
-      const text = page.map(
-        ({ key, keyBase64, version, value, valueBase64 }) =>
-          escapeCell(key, keyBase64) +
-          (isBrief ? "" : `\t${version}\t${escapeCell(value, valueBase64)}`),
-      );
-      const rows = isBrief ? page.map(({ key, keyBase64 }) => ({ key, keyBase64 })) : page;
-      await ctx.answer(rows, text.join("\n"));
-      left -= page.length;
-      const last = page.at(-1);
-      if (!hasMore || last === undefined) return;
-      if (left === 0) break;
-      behind = `&after=${encodeKey(keyOf(last))}`;
-    }
-    ctx.logLine(`more keys remain (--limit is ${limit}); pass the last key to --after to continue`);
-  },
-});
-
-const keyOf = ({ key = "", keyBase64 }: Row): Uint8Array =>
-  keyBase64 === undefined ? utf8(key) : Uint8Array.fromBase64(keyBase64);
-
-const parseRows = (body: Uint8Array): Row[] =>
-  fromUtf8(body)
-    .split("\n")
-    .filter((line) => line !== "")
-    .map((line) => JSON.parse(line) as Row);
-
-export const kvCommands = [get, put, cas, kvTxn, remove, scan, kvWatch, kvExport, kvImport];
+export const kvCommands = [get, put, cas, kvTxn, remove, kvList, kvWatch, kvExport, kvImport];

@@ -18,6 +18,7 @@ import { followCluster } from "../../engine/client/follow.ts";
 import { argumentBytes } from "../../engine/client/kv.ts";
 import { fieldsOf, type JsonFields } from "../../engine/node/http/http-answer.ts";
 import { IDEMPOTENT_RETRY_CODES } from "../../engine/operations/round-robin.ts";
+import { Refusal } from "../cli/refusal.ts";
 import { command } from "../cli/spec.ts";
 import { UserCommand } from "../cli/user-command.ts";
 import { prefixBounds } from "./many.ts";
@@ -189,7 +190,12 @@ export const lockCommand = command({
   finishesUnread: true,
   args: [
     { name: "name", description: "the lock, whose keys have the prefix NAME/" },
-    { name: "command", many: true, description: "the program and its arguments, after --" },
+    {
+      name: "command",
+      many: true,
+      isProgram: true,
+      description: "the program and its arguments, after --",
+    },
   ],
   options: [
     {
@@ -204,15 +210,29 @@ export const lockCommand = command({
       type: "duration",
       value: "TIME",
       mayBeZero: true,
-      description: "give up if the lock is not free within this time (default: wait for ever)",
+      description:
+        "give up if the lock is not free within this time (default: --timeout if that is given, or else wait for ever)",
     },
   ],
   errors: [...ETCD_ERRORS, "KV_LOCK_LOST", "NOT_FOUND", "BAD_OPTION"],
+  hints: {
+    TIMEOUT:
+      "to wait longer for the lock, raise --wait; `cairn status` shows whether the cluster answers",
+  },
   examples: ["cairn lock nightly -- ./report.sh", "cairn lock deploy --wait 0 -- make deploy"],
   async run(ctx) {
     const { signal, args, options } = ctx;
     const { name, command: words } = args;
-    const { ttl, wait = Number.POSITIVE_INFINITY } = options;
+    const hasTimeout = ctx.given.some((option) => option.name === "timeout");
+    const { ttl, wait = hasTimeout ? ctx.timeoutMs : Number.POSITIVE_INFINITY } = options;
+    const [program = ""] = words;
+    if (words.length === 1 && /\s/.test(program) && Bun.which(program) === null) {
+      const before = ctx.words
+        .toSpliced(ctx.words.lastIndexOf(program), 1)
+        .filter((word) => word !== "--");
+      const message = `cannot run ${JSON.stringify(program)}: it is a line for a shell, and no program`;
+      throw new Refusal("NOT_FOUND", message, [[...before, "--", "sh", "-c", program]]);
+    }
     if (name === "" || words.length === 0)
       throw new EngineError("USAGE", "expected the lock's name, then -- and a command");
     if (ttl < TTL_MS_MIN || ttl > TTL_MS_MAX)

@@ -30,6 +30,7 @@ export const logCheckpoint = command({
     "LOG_UNINITIALISED",
     "NOT_FOUND",
   ],
+  hints: { LOG_RANGE: "leave out --size for the newest checkpoint" },
   examples: ["cairn log checkpoint", "cairn log checkpoint --json"],
   async run(ctx) {
     const access = await openLogAccess(ctx);

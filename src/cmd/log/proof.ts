@@ -8,6 +8,7 @@ import { stat } from "node:fs/promises";
 import { fromHex, toBase64, toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { HASH_BYTES, type Hash } from "../../engine/base/ids.ts";
+import { parseCount } from "../../engine/base/units.ts";
 import {
   failoverLogSource,
   firstAnswer,
@@ -24,7 +25,6 @@ import { checkConsistency } from "../../engine/log/format/proof.ts";
 import { parseProof, verifyProofFile } from "../../engine/log/format/proof-file.ts";
 import { writeNamedFile } from "../../engine/node/os/write-file.ts";
 import { command } from "../cli/spec.ts";
-import { parseCount } from "../cli/units.ts";
 import { readEntryFile } from "./entries.ts";
 import { logOption } from "./options.ts";
 

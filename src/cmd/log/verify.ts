@@ -142,6 +142,10 @@ export const logVerify = command({
     "STORE_CORRUPT",
     "NOT_FOUND",
   ],
+  hints: {
+    LOG_ROOT_MISMATCH:
+      "keep this copy as evidence; `cairn log scrub --repair` repairs the copy of a node",
+  },
   examples: [
     "cairn log verify",
     "cairn log verify first.tlog-proof --entry README.md --vkey 'example.org/log+…'",

@@ -6,6 +6,7 @@
 import type { JobReport } from "../../engine/admin/answers.ts";
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
 import { escapeLine, sizeText } from "../../engine/base/text.ts";
+import { formatDuration } from "../../engine/base/units.ts";
 import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { requestEach, resolveCluster, throwIfAllFailed } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
@@ -15,7 +16,6 @@ import { type NodeJobResult, runJob } from "../../engine/operations/s3-jobs.ts";
 import { runOperation } from "../cli/operate.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { formatDuration } from "../cli/units.ts";
 
 const errors = ["NOT_READY", "UNAVAILABLE", "TIMEOUT", "PAXOS_NO_QUORUM"] as const;
 
@@ -183,6 +183,10 @@ export const s3Scrub = command({
   args: [],
   options: [],
   errors: [...errors, "CHUNK_UNREADABLE", "LOG_BUSY"],
+  hints: {
+    CHUNK_UNREADABLE:
+      "start the nodes that are down and try again, or restore the object from a backup",
+  },
   examples: ["cairn s3 scrub"],
   async run(ctx) {
     const ran = await runOperation(ctx, await discoverCluster(ctx.cluster), (deps) =>

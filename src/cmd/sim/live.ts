@@ -2,6 +2,7 @@
  * `cairn repl --live`: the REPL's prompt on a running cluster. As in a shell, each command runs as
  * a process of its own. So Ctrl-C really ends it, and it can ask for confirmation or read stdin.
  */
+
 import { EngineError } from "../../engine/base/errors.ts";
 import { fetchStatuses, resolveCluster, throwIfAllFailed } from "../../engine/client/cluster.ts";
 import { readStream, SCENARIO_LIMIT } from "../../engine/node/os/read-whole.ts";
@@ -10,6 +11,7 @@ import type { LiveCommands, LiveOutcome } from "../../repl/live.ts";
 import { completeCommandLine } from "../cli/complete.ts";
 import { helpText } from "../cli/help.ts";
 import { parseCommandLine } from "../cli/parse.ts";
+import { commandLineOf, Refusal } from "../cli/refusal.ts";
 import type { AnyContext, CommandSpec } from "../cli/spec.ts";
 
 /** The commands that make no sense at the prompt, and why. */
@@ -65,7 +67,11 @@ async function runLive(ctx: AnyContext, registry: readonly CommandSpec[]): Promi
     nodes: [
       ...new Set([...answers.flatMap(({ node, error }) => (error ? [] : [node.id])), ...nodes]),
     ],
-    help: (topic) => helpText(topic, specs).replaceAll(/(?<=^ +|: )cairn (debug )?/gm, ""),
+    help: (topic) =>
+      withCorrectionsInMessage(() => helpText(topic, specs)).replaceAll(
+        /(?<=^ +|: )cairn (debug )?/gm,
+        "",
+      ),
     completions(words) {
       const typed = words.at(-1) ?? "";
       const { candidates, slot } = completeCommandLine(words, listed);
@@ -104,6 +110,18 @@ async function runLive(ctx: AnyContext, registry: readonly CommandSpec[]): Promi
   }
 }
 
+/** The prompt prints only an error's message, so the corrected lines become part of it. */
+function withCorrectionsInMessage<T>(work: () => T): T {
+  try {
+    return work();
+  } catch (error) {
+    if (!(error instanceof Refusal)) throw error;
+    const lines = error.corrections.map((words) => `\`${commandLineOf(words)}\``);
+    const advice = lines.length === 0 ? "" : `; did you mean ${lines.join(" or ")}?`;
+    throw new EngineError(error.code, `${error.message}${advice}`, { cause: error });
+  }
+}
+
 type Target = {
   readonly ctx: AnyContext;
   readonly specs: readonly CommandSpec[];
@@ -119,7 +137,7 @@ async function runCommand(target: Target, typed: readonly string[]): Promise<Liv
     ...(ctx.timeoutMs > 0 && !hasTimeout ? [`--timeout=${ctx.timeoutMs}ms`] : []),
     ...typed,
   ];
-  const call = parseCommandLine(words, specs);
+  const call = withCorrectionsInMessage(() => parseCommandLine(words, specs));
   if (call.kind === "run" && Object.hasOwn(REFUSED, call.spec.name))
     throw new EngineError(
       "USAGE",

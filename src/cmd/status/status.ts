@@ -12,7 +12,7 @@ import type { HealthState } from "../../engine/health/overview.ts";
 import { isAccessError } from "../../engine/health/reports.ts";
 import { callAdminPort, catchEngineError } from "../../engine/node/http/admin-client.ts";
 import { type PollResult, pollAndDisplay } from "../cli/live-block.ts";
-import { command } from "../cli/spec.ts";
+import { type Context, command } from "../cli/spec.ts";
 import { statusLines } from "./screen.ts";
 
 const EXIT: Readonly<Record<HealthState, number>> = { healthy: 0, degraded: 8, unavailable: 6 };
@@ -26,10 +26,23 @@ export const statusCommand = command({
   args: [],
   options: [
     { name: "watch", type: "flag", description: "keep the screen up to date until Ctrl-C" },
+    {
+      name: "quiet",
+      short: "q",
+      type: "flag",
+      description: "print nothing, and give only the exit status",
+    },
   ],
   errors: ["UNAVAILABLE", "NOT_ALLOWED", "NOT_FOUND"],
-  examples: ["cairn status", "cairn status --watch", "cairn status --json"],
+  hints: {
+    UNAVAILABLE: "start the nodes, or check their addresses; a new cluster needs every node",
+    TIMEOUT: "check that the nodes run, or raise --timeout",
+  },
+  examples: ["cairn status", "cairn status --watch", "cairn status --quiet", "cairn status --json"],
   async run(ctx) {
+    if (ctx.options.quiet && (ctx.options.watch || ctx.json))
+      throw new EngineError("USAGE", "--quiet prints nothing, so it excludes --watch and --json");
+    if (ctx.options.quiet) return ctx.exitWith(await exitStatusOf(ctx));
     const cluster = await resolveCluster(ctx.cluster);
     if (ctx.options.watch)
       return pollAndDisplay(ctx, WATCH_EVERY_MS, () => poll(cluster, ctx.timeoutMs));
@@ -38,6 +51,19 @@ export const statusCommand = command({
     await ctx.answer(overview, statusLines(overview).join("\n"));
   },
 });
+
+/** The status with which `cairn status` would exit. */
+async function exitStatusOf({
+  cluster,
+  timeoutMs,
+}: Pick<Context, "cluster" | "timeoutMs">): Promise<number> {
+  try {
+    return EXIT[(await overviewOf(await resolveCluster(cluster), timeoutMs)).state];
+  } catch (error) {
+    if (error instanceof EngineError && error.code === "UNAVAILABLE") return error.row.exit;
+    throw error; // A wrong token or address is a mistake in the line, which the user must see.
+  }
+}
 
 /** Fetches the cluster's overview. If no node answers, throws a node's own error or UNAVAILABLE. */
 async function overviewOf(cluster: ClientCluster, timeoutMs: number): Promise<OverviewAnswer> {

@@ -55,6 +55,10 @@ export const storeCheck = command({
   ],
   options: [],
   errors: ["STORE_CORRUPT", "STORE_TRUNCATED", "NOT_ALLOWED", "NOT_FOUND", "UNKNOWN_NODE"],
+  hints: {
+    STORE_CORRUPT:
+      "start the node: it repairs `store/` and `log/` from the other nodes, or names the command to run",
+  },
   examples: ["cairn store check", "cairn store check ./cluster/b --json"],
   async run(ctx) {
     const { dir } = ctx.args;

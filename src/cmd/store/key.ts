@@ -5,8 +5,8 @@
  */
 import { concatBytes, fromHex, readU64be, toHex, u64be, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
+import { parseCount } from "../../engine/base/units.ts";
 import { keyOwner } from "../../engine/store/keys.ts";
-import { parseCount } from "../cli/units.ts";
 
 const LOG_ID_BYTES = 8;
 const NUMBER_BYTES = 8;

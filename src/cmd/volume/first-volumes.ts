@@ -2,11 +2,13 @@
  * The volumes that `cairn up` creates: those of `--volume NAME=SIZE`, or else `vol0` in a cluster
  * that has never had a volume.
  */
+
 import { EngineError } from "../../engine/base/errors.ts";
+import { parseSize } from "../../engine/base/units.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { VolumeClient } from "../../engine/client/volume.ts";
 import { checkNameAndSize, type VolumeDraft } from "../../engine/volume/map.ts";
-import { parseSize } from "../cli/units.ts";
+import { inWholeBlocks } from "./arguments.ts";
 
 const DEFAULT_VOLUME = { name: "vol0", sizeBytes: 1_024 ** 3, ifUnused: true };
 const CREATE_MS = 20_000;
@@ -15,12 +17,13 @@ const CREATE_MS = 20_000;
 export function parseVolumes(texts: readonly string[]): VolumeDraft[] {
   return texts.map((text) => {
     const [, name, size = ""] = /^([^=]*)=(.*)$/s.exec(text) ?? [];
-    const sizeBytes = parseSize(size);
-    if (name === undefined || sizeBytes === null)
+    const typedBytes = parseSize(size);
+    if (name === undefined || typedBytes === null)
       throw new EngineError(
         "BAD_OPTION",
         `invalid --volume ${JSON.stringify(text)}: expected NAME=SIZE, as in data=10G`,
       );
+    const sizeBytes = inWholeBlocks(typedBytes);
     checkNameAndSize({ name, sizeBytes });
     return { name, sizeBytes };
   });

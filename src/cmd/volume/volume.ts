@@ -17,7 +17,7 @@ import { checkNameAndSize } from "../../engine/volume/map.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { raceAbort } from "../cli/until-aborted.ts";
-import { openVolumeClient, volumeNameArg } from "./arguments.ts";
+import { inWholeBlocks, openVolumeClient, volumeNameArg } from "./arguments.ts";
 import { volumeAttach } from "./attach.ts";
 import { volumeFlatten } from "./flatten.ts";
 import { volumeMirrorCommands } from "./mirror.ts";
@@ -56,7 +56,8 @@ const create = command({
       name: "size",
       type: "size",
       value: "SIZE",
-      description: "its size, a multiple of 4K (required)",
+      isRequired: true,
+      description: "its size, such as 10G",
     },
     ...newVolumeOptions,
   ],
@@ -76,9 +77,7 @@ const create = command({
   ],
   async run(ctx) {
     const { name } = ctx.args;
-    const { size: sizeBytes } = ctx.options;
-    if (sizeBytes === undefined)
-      throw new EngineError("USAGE", "volume create: --size is required, as in --size 1G");
+    const sizeBytes = inWholeBlocks(ctx.options.size);
     checkNameAndSize({ name, sizeBytes });
     const draft = { ...volumeDraftOf(name, ctx.options), sizeBytes };
     const created = await (await openVolumeClient(ctx)).request("POST /volumes", { body: draft });
@@ -90,12 +89,13 @@ const list = command({
   name: "volume list",
   summary: "List the volumes",
   args: [],
-  options: [],
+  options: [{ name: "quiet", short: "q", type: "flag", description: "print only the names" }],
   errors: ["UNAVAILABLE"],
   examples: ["cairn volume list"],
   async run(ctx) {
     const volumes = await (await openVolumeClient(ctx)).list();
-    await ctx.answer(volumes.map(summaryOf), volumeListText(volumes));
+    const names = volumes.map(({ name }) => name).join("\n");
+    await ctx.answer(volumes.map(summaryOf), ctx.options.quiet ? names : volumeListText(volumes));
   },
 });
 
@@ -230,16 +230,15 @@ const resize = command({
       name: "size",
       type: "size",
       value: "SIZE",
-      description: "the new size, a multiple of 4K (required)",
+      isRequired: true,
+      description: "the new size, such as 20G",
     },
   ],
   errors: ["NOT_FOUND", "BAD_OPTION", "VOLUME_CONFLICT", "VOLUME_SUSPENDED", "UNAVAILABLE"],
   examples: ["cairn volume resize vol0 --size 20G"],
   async run(ctx) {
     const { name } = ctx.args;
-    const { size: sizeBytes } = ctx.options;
-    if (sizeBytes === undefined)
-      throw new EngineError("USAGE", "volume resize: --size is required, as in --size 20G");
+    const sizeBytes = inWholeBlocks(ctx.options.size);
     const client = await openVolumeClient(ctx);
     const after = await client.request("POST /volumes/:name/resize", { name, body: { sizeBytes } });
     await ctx.answer(after, `${name} has ${sizeText(after.sizeBytes)}`);

@@ -67,14 +67,14 @@ export const errorTable = {
     400,
     false,
     "the command line is incomplete or invalid",
-    "see `cairn help` and `cairn help COMMAND`",
+    "add --help to the command for its usage and examples",
   ),
   BAD_OPTION: row(
     2,
     400,
     false,
     "an option has an invalid value",
-    "`cairn help COMMAND` lists the options and their values",
+    "add --help to the command for its options and their values",
   ),
   BAD_NODE_NAME: row(
     2,
@@ -287,7 +287,7 @@ export const errorTable = {
     409,
     false,
     "another instance of the same step is running",
-    "wait for it, or pass --wait",
+    "wait until it has ended, and try again",
   ),
   VOLUME_NOT_SUSPENDED: row(
     5,
@@ -315,7 +315,7 @@ export const errorTable = {
     409,
     false,
     "a volume or snapshot of this name exists already",
-    "choose another name, which a restore takes with --as, or remove it with `cairn volume delete VOLUME`",
+    "choose another name, or remove it with `cairn volume delete VOLUME`",
   ),
   KV_CONDITION: row(
     5,
@@ -435,7 +435,7 @@ export const errorTable = {
     503,
     true,
     "a listen address is in use, or does not belong to this machine",
-    "stop the process that uses the port, or change the address in the node's config.toml or a witness's --listen",
+    "stop the process that uses the port, or choose another address",
   ),
   TIMEOUT: row(
     6,
@@ -827,9 +827,13 @@ export function unlessFailed<T>(work: () => T): T | null {
   }
 }
 
-/** The line that follows an error on stderr. A parent process skips it in its child's output. */
-export const hintLine = (hint: string): string => `hint: ${hint}`;
-export const isHintLine = (line: string): boolean => line.startsWith("hint:");
+/**
+ * What follows an error on stderr: the hint, and any commands that it offers. A parent process skips
+ * these lines in its child's output.
+ */
+export const hintLine = (hint: string, commands: readonly string[] = []): string =>
+  [`hint: ${hint}`, ...commands].join("\n  ");
+export const isHintLine = (line: string): boolean => /^(hint:| {2}cairn )/.test(line);
 
 /** An error message that begins with what it is about, such as a verb or a publishing target. */
 export const withSubject = (subject: string, detail: string): string => `${subject}: ${detail}`;

@@ -18,6 +18,9 @@ export function nearestWord(word: string, known: readonly string[]): string | nu
   return best;
 }
 
+/** Whether one letter is added, missing or wrong, or one pair is swapped. */
+export const isOneEditAway = (word: string, known: string): boolean => distance(word, known) === 1;
+
 function distance(a: string, b: string): number {
   let beforeLast: number[] = [];
   let last = Array.from({ length: b.length + 1 }, (_, column) => column);

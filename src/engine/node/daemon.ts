@@ -396,8 +396,7 @@ class NodeDaemon implements Daemon, AdminParts {
       clients: this.clients,
       keepsLeases: this.options.keepsLeases === true,
       isReady: () => this.health().ready,
-      doubtAbout: (members) => this.s3.doubtAbout(members),
-      mayUseNewest: (members) => toPromise(finalizer.mayUseNewest(members)),
+      firstUpgrade: () => toPromise(finalizer.firstKvUpgrade()),
     });
     this.etcd = etcd;
     this.lifecycle.defer(() => etcd.close());

@@ -82,10 +82,26 @@ export class Finalizer {
     return { wasFinalized: isFinalized };
   }
 
-  /** Whether the KV store may use its newest format. */
-  *mayUseNewest(members: readonly NodeId[]): Task<boolean> {
-    if (this.parts.replica.chosen(finalizedFormatOf) < ZONES_FORMAT) return false;
-    return (yield* this.doubtAbout(members, ZONES_FORMAT)) === null;
+  /**
+   * The arguments of the first `kv.upgrade`. A cluster whose format locks out older releases asks no
+   * member, so it needs only a majority. Any other throws NOT_READY unless every member answers.
+   */
+  *firstKvUpgrade(): Task<{ readonly readers: NodeId[]; readonly format: number | null }> {
+    const { replica } = this.parts;
+    const readers = allMembers(replica.map()).map(({ id }) => id);
+    const isAllowed = replica.chosen(finalizedFormatOf) >= ZONES_FORMAT;
+    if (isAllowed && replica.chosen(clusterFormatOf) >= ZONES_FORMAT)
+      return { readers, format: KV_FORMAT };
+    const doubt = yield* this.parts.inS3(({ upgrader }) =>
+      upgrader.whyNotUpgradable(readers, null),
+    );
+    if (doubt !== null)
+      throw new EngineError(
+        "NOT_READY",
+        `until its upgrade is finalized, a cluster needs every node up and on this release for its first lock, lease, token or etcd request, but ${doubt}`,
+      );
+    const isNewest = isAllowed && (yield* this.doubtAbout(readers, ZONES_FORMAT)) === null;
+    return { readers, format: isNewest ? KV_FORMAT : null };
   }
 
   /** Why the members and the invited nodes are not all known to read this release's cluster map, or null. */

@@ -51,7 +51,7 @@ export function checkNameAndSize({ name, sizeBytes }: VolumeDraft): void {
     throw invalid(`invalid volume size ${sizeBytes}: expected ${BLOCK_BYTES} bytes to 8T`);
   if (sizeBytes % BLOCK_BYTES !== 0)
     throw invalid(
-      `the size ${sizeBytes} is not a multiple of ${BLOCK_BYTES}; the next one is ${Math.ceil(sizeBytes / BLOCK_BYTES) * BLOCK_BYTES}`,
+      `the size of ${sizeBytes} bytes is not a multiple of ${BLOCK_BYTES}; add a unit, as in 10G, or take ${Math.ceil(sizeBytes / BLOCK_BYTES) * BLOCK_BYTES}`,
     );
 }
 

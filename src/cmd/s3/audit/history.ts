@@ -58,6 +58,9 @@ export const s3History = command({
   ],
   options: [...liveLogOptions, auditIdOption, endpointOption, nodeOption],
   errors: [...S3_ERRORS, ...LIVE_LOG_ERRORS],
+  hints: {
+    S3_AUDIT: "keep this output as evidence; `cairn s3 audit BUCKET` checks the whole bucket",
+  },
   examples: ["cairn s3 history docs", "cairn s3 history docs/readme --json"],
   async run(ctx) {
     const { bucket, key: wanted } = splitObjectPath(ctx.args.target);

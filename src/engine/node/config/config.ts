@@ -30,10 +30,12 @@ import { readS3Config, type S3Config } from "./s3-config.ts";
 import { type NodeTokens, readTls, readTokens, type TlsFiles } from "./security-config.ts";
 import {
   choiceSchema,
+  durationSchema,
   flagSchema,
   integerSchema,
   listSchema,
   type Setting,
+  sizeSchema,
   TomlFile,
   type TomlSchema,
   type TomlSection,
@@ -236,18 +238,18 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
   const storeSection = file.root.table("store");
   const historyBytes = storeSection.takeOr(
     "historyBytes",
-    integerSchema(0, Number.MAX_SAFE_INTEGER),
+    sizeSchema(0, Number.MAX_SAFE_INTEGER),
     HISTORY_BYTES,
   );
-  const limitOf = (name: keyof EtcdLimits, least: number): number =>
-    storeSection.takeOr(name, integerSchema(least, ETCD_LIMITS_MAX[name]), ETCD_LIMITS[name]);
+  const limitOf = (name: keyof EtcdLimits, least: number, schema = integerSchema): number =>
+    storeSection.takeOr(name, schema(least, ETCD_LIMITS_MAX[name]), ETCD_LIMITS[name]);
   const etcdLimits = {
-    requestBytesMax: limitOf("requestBytesMax", 1_024),
+    requestBytesMax: limitOf("requestBytesMax", 1_024, sizeSchema),
     txnOpsMax: limitOf("txnOpsMax", 1),
-    progressMs: limitOf("progressMs", 100),
+    progressMs: limitOf("progressMs", 100, durationSchema),
   };
   const volumesSection = file.root.table("volumes");
-  const periodSchema = integerSchema(1_000, 365 * 24 * HOUR_MS);
+  const periodSchema = durationSchema(1_000, 365 * 24 * HOUR_MS);
   const scrubPeriodsMs = {
     store: storeSection.takeOr("scrubPeriodMs", periodSchema, ROWS_SCRUB_PERIOD_MS),
     log: mergeSection.takeOr("scrubPeriodMs", periodSchema, ROWS_SCRUB_PERIOD_MS),
@@ -444,7 +446,7 @@ function readKnobs(
   secondaries: readonly NodeId[],
   storages: readonly NodeId[],
 ): Knobs {
-  const duration = integerSchema(1, 365 * 24 * HOUR_MS);
+  const duration = durationSchema(1, 365 * 24 * HOUR_MS);
   const merge: Knobs = {
     backupquorum: section.takeOr(
       "backupquorum",

@@ -7,8 +7,9 @@ import { DEFAULT_SETTINGS, type S3Settings } from "../../s3/chunks/deps.ts";
 import { INLINE_BYTES_MAX } from "../../s3/metadata/schema.ts";
 import {
   choiceSchema,
+  durationSchema,
   flagSchema,
-  integerSchema,
+  sizeSchema,
   type TomlSection,
   textSchema,
 } from "./toml-section.ts";
@@ -23,7 +24,7 @@ export type S3Config = S3Settings & {
 
 export function readS3Config(section: TomlSection): S3Config {
   const duration = (name: keyof S3Settings & `${string}Ms`, min: number): number =>
-    section.takeOr(name, integerSchema(min, YEAR_MS), DEFAULT_SETTINGS[name]);
+    section.takeOr(name, durationSchema(min, YEAR_MS), DEFAULT_SETTINGS[name]);
   const config: S3Config = {
     blockBytes: DEFAULT_SETTINGS.blockBytes,
     gateway: section.takeOr("gateway", choiceSchema("all", "slaves-only"), "all"),
@@ -32,12 +33,12 @@ export function readS3Config(section: TomlSection): S3Config {
     signatureV2: section.takeOr("signatureV2", flagSchema, true),
     inlineBytes: section.takeOr(
       "inlineBytes",
-      integerSchema(0, INLINE_BYTES_MAX),
+      sizeSchema(0, INLINE_BYTES_MAX),
       DEFAULT_SETTINGS.inlineBytes,
     ),
     rebalanceBytesPerSecond: section.takeOr(
       "rebalanceBytesPerSecond",
-      integerSchema(0, Number.MAX_SAFE_INTEGER),
+      sizeSchema(0, Number.MAX_SAFE_INTEGER),
       DEFAULT_SETTINGS.rebalanceBytesPerSecond,
     ),
     gcGraceMs: duration("gcGraceMs", 0),

@@ -3,7 +3,9 @@
  * BAD_CONFIG with the file, line and key. Each setting records where its value came from, for
  * `config show --origin`. Knows nothing about what the settings mean.
  */
+
 import { EngineError } from "../../base/errors.ts";
+import { parseDuration, parseSize } from "../../base/units.ts";
 
 /** Bounds the search for a bad line, which is quadratic. */
 const LINES_TRIED_MAX = 2_000;
@@ -33,6 +35,19 @@ export const integerSchema = (least: number, most: number): TomlSchema<number> =
       ? value
       : null,
 });
+/** A whole number, or text with a unit, which `parse` reads. A number in quotes would lack its unit. */
+const unitSchema =
+  (parse: (text: string) => number | null, example: string) =>
+  (least: number, most: number): TomlSchema<number> => {
+    const number = integerSchema(least, most);
+    return {
+      what: `${number.what}, or text such as "${example}"`,
+      parse: (value) =>
+        number.parse(typeof value === "string" && /[a-z]$/i.test(value) ? parse(value) : value),
+    };
+  };
+export const durationSchema = unitSchema(parseDuration, "10m");
+export const sizeSchema = unitSchema(parseSize, "64MiB");
 export const flagSchema: TomlSchema<boolean> = {
   what: "true or false",
   parse: (value) => (typeof value === "boolean" ? value : null),

@@ -2,7 +2,13 @@
  * The `[volumes]` section of `config.toml` (docs/configuration.md). Every setting is optional.
  */
 import { VOLUME_LIMITS, type VolumeLimits } from "../../volume/host.ts";
-import { choiceSchema, integerSchema, type TomlSchema, type TomlSection } from "./toml-section.ts";
+import {
+  choiceSchema,
+  durationSchema,
+  sizeSchema,
+  type TomlSchema,
+  type TomlSection,
+} from "./toml-section.ts";
 
 export type VolumeConfig = Pick<
   VolumeLimits,
@@ -16,8 +22,7 @@ const YEAR_MS = 365 * 86_400_000;
 
 const rateSchema = (zero: string): TomlSchema<number> => ({
   what: `0 for ${zero}, or a whole number from ${RATE_MIN} on`,
-  parse: (value) =>
-    value === 0 ? 0 : integerSchema(RATE_MIN, Number.MAX_SAFE_INTEGER).parse(value),
+  parse: (value) => (value === 0 ? 0 : sizeSchema(RATE_MIN, Number.MAX_SAFE_INTEGER).parse(value)),
 });
 
 export function readVolumeConfig(section: TomlSection): VolumeConfig {
@@ -32,7 +37,7 @@ export function readVolumeConfig(section: TomlSection): VolumeConfig {
       rateSchema("no moves"),
       VOLUME_LIMITS.spreadBytesPerSecond,
     ),
-    replaceMs: section.takeOr("replaceMs", integerSchema(0, YEAR_MS), VOLUME_LIMITS.replaceMs),
+    replaceMs: section.takeOr("replaceMs", durationSchema(0, YEAR_MS), VOLUME_LIMITS.replaceMs),
     onOutage: section.takeOr("onOutage", choiceSchema("wait", "error"), VOLUME_LIMITS.onOutage),
   };
   section.end();

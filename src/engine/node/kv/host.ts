@@ -7,7 +7,6 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { dataViewOf } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import type { NodeId } from "../../base/ids.ts";
 import type { Metric } from "../../http/metrics.ts";
 import { type HttpAnswer, type HttpRequest, splitTarget } from "../../http/types.ts";
 import type { EtcdApi } from "../../kv/etcd/api.ts";
@@ -15,7 +14,6 @@ import type { ApiDeps } from "../../kv/etcd/deps.ts";
 import { serverStopped, toEtcdError } from "../../kv/etcd/errors.ts";
 import { RevisionStore, type StoreDeps } from "../../kv/etcd/store.ts";
 import { WATCH_RETENTION_MS } from "../../kv/history.ts";
-import { KV_FORMAT } from "../../kv/schema.ts";
 import { allMembers, isNonVoter } from "../../paxos/cluster-map.ts";
 import type { LargeReads } from "../../paxos/services/large-read.ts";
 import type { NodeConfig } from "../config/config.ts";
@@ -57,10 +55,7 @@ export type EtcdParts = {
   readonly clients: ClientPorts;
   readonly keepsLeases: boolean;
   isReady(): boolean;
-  /** Returns null if these members are all known to run this release, and otherwise the reason for doubt. */
-  doubtAbout(members: readonly NodeId[]): Promise<string | null>;
-  /** Whether the cluster's upgrade is finalized, and these members can read the newest data formats. */
-  mayUseNewest(members: readonly NodeId[]): Promise<boolean>;
+  readonly firstUpgrade: StoreDeps["firstUpgrade"];
 };
 
 /** Returns the URL of this node's etcd port, or null without `listen.etcd`. */
@@ -87,7 +82,7 @@ export class EtcdHost {
       ask: replica.ask,
       chosen: replica.chosen,
       large: parts.reads,
-      firstUpgrade: () => this.firstUpgrade(),
+      firstUpgrade: parts.firstUpgrade,
       leader: () => replica.facts().leader,
       turn: () => new Promise(atTickEnd),
       randomId: () => dataViewOf(random(8)).getBigUint64(0) >> 1n || 1n,
@@ -263,17 +258,6 @@ export class EtcdHost {
         votes: !isNonVoter(map, id),
       };
     });
-  }
-
-  private async firstUpgrade(): ReturnType<StoreDeps["firstUpgrade"]> {
-    const ids = allMembers(this.parts.replica.map()).map(({ id }) => id);
-    const doubt = await this.parts.doubtAbout(ids);
-    if (doubt === null)
-      return { readers: ids, format: (await this.parts.mayUseNewest(ids)) ? KV_FORMAT : null };
-    throw new EngineError(
-      "NOT_READY",
-      `the first use of revisions, leases or tokens needs every node to run this release, but ${doubt}`,
-    );
   }
 
   private async maintain(): Promise<void> {

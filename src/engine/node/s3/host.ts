@@ -289,11 +289,6 @@ export class S3Host {
     return toPromise(unreachableMembers(host, members));
   }
 
-  /** Returns null if these members are all known to run this release, and otherwise the reason for doubt. */
-  async doubtAbout(members: readonly NodeId[]): Promise<string | null> {
-    return toPromise(this.openTable().upgrader.whyNotUpgradable(members, null));
-  }
-
   /** Returns the running S3 service. Throws NOT_READY while the node is starting or stopping. */
   openTable(): S3Node {
     if (this.table === null) throw new EngineError("NOT_READY", "the chunk store is not open");

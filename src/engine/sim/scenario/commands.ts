@@ -2,8 +2,10 @@
  * Lets a world take the program's commands as they are typed in a shell: turns their words and
  * options into calls of its verbs, by `command-table.ts`. Runs nothing.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import { decodeText } from "../../base/text.ts";
+import { sameWordsFor } from "../../base/usual-words.ts";
 import { certificatesOf } from "../../log/format/pem.ts";
 import {
   COMMANDS,
@@ -95,13 +97,32 @@ export function withCommands(verbs: readonly VerbInfo[]): VerbInfo[] {
   return [...commands, ...own];
 }
 
+/** The name for which the call's first words are the usual ones, such as `kv list` for `kv ls`. */
+function usualNameOf(call: VerbCall, names: readonly string[]): string | undefined {
+  let paths = [""];
+  for (const { key, value } of call.slice(0, 3)) {
+    if (key !== null) break;
+    const meanings = [value, ...sameWordsFor(value)];
+    paths = paths.flatMap((path) => meanings.map((word) => `${path} ${word}`.trim()));
+    const found = paths.find((path) => names.includes(path));
+    if (found !== undefined) return found;
+  }
+  return undefined;
+}
+
 /** The mappings of the longest command name that the call begins with, and the words after that name. */
 function match(
   call: VerbCall,
   verbs: readonly VerbInfo[],
 ): { rows: CommandMapping[]; rest: VerbCall } {
-  const typedNames = ({ name, spellings = [] }: CommandMapping): string[] =>
-    [name, ...spellings].filter((each) => startsWithName(call, each));
+  const namesOf = ({ name, spellings = [] }: CommandMapping): string[] => [name, ...spellings];
+  // Other tools' words count only if the call names no verb or command in Cairn's own.
+  const isOwn = [...verbs.map(({ name }) => name), ...COMMANDS.flatMap(namesOf)].some((name) =>
+    startsWithName(call, name),
+  );
+  const usual = isOwn ? undefined : usualNameOf(call, COMMANDS.flatMap(namesOf));
+  const typedNames = (row: CommandMapping): string[] =>
+    namesOf(row).filter((each) => each === usual || startsWithName(call, each));
   const named = COMMANDS.filter((row) => typedNames(row).length > 0);
   const found = rowsFor(verbs, named).flatMap(({ row }) =>
     typedNames(row).map((name) => ({ row, length: name.split(" ").length })),

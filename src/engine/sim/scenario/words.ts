@@ -2,22 +2,18 @@
  * Reads a verb's arguments: by name if the call has `name=value`, otherwise the next positional
  * word. Each reader's error says what it expected, and `done` rejects leftover arguments.
  */
+
 import { EngineError, withSubject } from "../../base/errors.ts";
 import { type NodeId, nodeId, REGISTER } from "../../base/ids.ts";
 import { nearestWord } from "../../base/nearest.ts";
+import { parseDuration } from "../../base/units.ts";
 import { answers, requests } from "../../wire/messages.ts";
 import { volumeMessages } from "../../wire/volume-messages.ts";
 import type { FrameMatch } from "../world/network.ts";
 import type { VerbCall } from "./grammar.ts";
 
-const DURATION_UNITS_MS: Readonly<Record<string, number>> = {
-  ms: 1,
-  s: 1_000,
-  m: 60_000,
-  h: 3_600_000,
-  d: 86_400_000,
-};
-const DURATION = /^(\d*\.?\d+)(ms|s|m|h|d)?$/;
+/** A word that has the shape of a duration, with or without its unit. */
+const DURATION = /^\.?\d[\d.]*(?:[a-zµμ][\d.a-zµμ]*)?$/;
 const ARROW = /^([\w*-]+)(?:→|->)([\w*-]+)$/;
 
 export type LinkRoute = { readonly from: NodeId; readonly to: NodeId };
@@ -163,13 +159,14 @@ export class VerbArgs {
   }
 
   private asMs(text: string): number {
-    const [, number = "", unit = ""] = DURATION.exec(text) ?? [];
-    const unitMs = DURATION_UNITS_MS[unit];
-    if (unitMs === undefined)
+    if (/^[\d.]+$/.test(text))
       throw this.refuse(`${text} has no unit: ${text}ms, ${text}s, ${text}m or ${text}h`);
-    const ms = Math.round(Number(number) * unitMs);
-    if (Math.abs(ms - Number(number) * unitMs) > 1e-6)
-      throw this.refuse(`${text} is not a whole number of milliseconds`);
+    // Released scenarios may write `.5s`.
+    const ms = parseDuration(text.replace(/^\./, "0."));
+    if (ms === null)
+      throw this.refuse(
+        `${text} is not a whole number of milliseconds, such as 50ms, 1.5s or 1h30m`,
+      );
     return ms;
   }
 

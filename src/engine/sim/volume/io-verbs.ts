@@ -2,7 +2,9 @@
  * The verbs of a volume's clients: write, zero, trim, read, map and flush.
  * Offsets are in bytes, and `count` is in blocks of 4 KiB. `via` is the node that the client attaches to.
  */
+
 import type { NodeId } from "../../base/ids.ts";
+import { parseSize } from "../../base/units.ts";
 import { WRITE_BLOCKS_MAX } from "../../volume/disk.ts";
 import { type BlockRange, type Extent, rangeText } from "../../volume/runs.ts";
 import {
@@ -25,10 +27,10 @@ const KIND_NAMES = ["hole", "data", "zero", "unknown"];
 
 /** Parses a size such as `4096`, `64K`, `64M` or `1G`. */
 export function parseSizeArg(words: VerbArgs, name: string, text: string): number {
-  const [, digits, unit = ""] = /^(\d{1,13})([KMGT]?)$/.exec(text) ?? [];
-  if (digits === undefined)
+  const bytes = parseSize(text.replace(/^0+(?=\d)/, ""));
+  if (bytes === null)
     throw words.refuse(`${name} is ${text}, expected bytes, such as 4096, 64K or 64M`);
-  return Number(digits) * 1_024 ** ["", "K", "M", "G", "T"].indexOf(unit);
+  return bytes;
 }
 
 export const mirrorAmong = ({ mirrors }: VolumeMap, name: string): NodeId =>

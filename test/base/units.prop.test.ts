@@ -5,14 +5,14 @@
 
 import { expect, test } from "bun:test";
 import fc from "fast-check";
+import { roundedDuration, sizeText } from "../../src/engine/base/text.ts";
 import {
   formatDuration,
   formatSize,
   parseCount,
   parseDuration,
   parseSize,
-} from "../../src/cmd/cli/units.ts";
-import { sizeText } from "../../src/engine/base/text.ts";
+} from "../../src/engine/base/units.ts";
 
 const whole = fc.oneof(fc.nat(10_000), fc.maxSafeNat());
 
@@ -104,7 +104,10 @@ for (const text of [
   "1x",
   "5S",
   "1constructor",
-  "1 s",
+  "1  s",
+  "5M",
+  "1h ",
+  "1500us",
   "1s1",
   "0.1ms",
   "9007199254740992ms",
@@ -112,7 +115,7 @@ for (const text of [
 ])
   test(`the duration ${text} is refused`, () => expect(parseDuration(text)).toBeNull());
 
-for (const text of ["64m", "1KB", "1KiB", "0.5B", "1.0001K", "9000000000T"])
+for (const text of ["64x", "1KiBB", "1G1M", "0.5B", "1.5", "9000000000T"])
   test(`the size ${text} is refused`, () => expect(parseSize(text)).toBeNull());
 
 test.each([
@@ -125,4 +128,33 @@ test.each([
   [2 ** 51, "2048 TiB"],
 ])("%p bytes are printed for people as %s", (bytes, text) => {
   expect(sizeText(bytes)).toBe(text);
+});
+
+test.each([
+  ["10GiB", 10 * 2 ** 30],
+  ["10 GiB", 10 * 2 ** 30],
+  ["10g", 10 * 2 ** 30],
+  ["512Mi", 2 ** 29],
+  ["10GB", 1e10],
+  ["1.5kB", 1_500],
+  ["1.2 MiB", 1_258_291],
+])("the size %s is %p bytes", (text, bytes) => expect(parseSize(text)).toBe(bytes));
+
+test.each([
+  ["1h30m", 5_400_000],
+  ["1h05m0s", 3_900_000],
+  ["5min", 300_000],
+  ["1w", 604_800_000],
+  ["2 days 12 hours", 216_000_000],
+  ["2000us", 2],
+  ["1y", 31_557_600_000],
+])("the duration %s is %p ms", (text, ms) => expect(parseDuration(text)).toBe(ms));
+
+test("what is printed for people is read back, as exactly as it was printed", () => {
+  fc.assert(
+    fc.property(fc.integer({ min: 1_000, max: 2 ** 50 }), (value) => {
+      expect(Math.abs(parseSize(sizeText(value))! / value - 1)).toBeLessThan(0.06);
+      expect(Math.abs(parseDuration(roundedDuration(value))! / value - 1)).toBeLessThan(0.34);
+    }),
+  );
 });

@@ -1,0 +1,72 @@
+/**
+ * What is printed below an error: corrected lines, a command's usage with an example, or the hint of
+ * the error's code.
+ */
+import { EngineError, type ErrorCode, errorTable } from "../../engine/base/errors.ts";
+import { commandUsage, FIRST_COMMANDS } from "./help.ts";
+import type { CommandCall } from "./parse.ts";
+import { type CommandWords, commandLineOf, Refusal } from "./refusal.ts";
+import type { CommandSpec } from "./spec.ts";
+
+type Advice = {
+  /** The hint, or null if the message says all there is to say. */
+  readonly hint: string | null;
+  /** Command lines that follow the hint, ready to paste. */
+  readonly lines: readonly string[];
+};
+
+type ErrorReport = Advice & { readonly code: ErrorCode; readonly message: string };
+
+/** What the operating system's refusals of a path mean, and what helps. */
+const PATH_ERRORS: Readonly<Record<string, readonly [problem: string, hint: string]>> = {
+  ENOENT: ["no such file or directory", "check the path, and that its directory exists"],
+  EISDIR: ["is a directory", "name a file"],
+  ENOTDIR: ["a part of this path is not a directory", "check the path"],
+  EEXIST: ["exists already", "choose another path, or move this one aside"],
+  EACCES: ["permission denied", "run the command as a user who may use this path"],
+  EROFS: ["the file system is read-only", "choose another path"],
+  ENAMETOOLONG: ["the name is too long", "choose a shorter path"],
+};
+
+/** Describes an error. `call` is the command that threw it, or null if none ran. */
+export function reportOf(error: unknown, call: CommandCall | null): ErrorReport {
+  if (error instanceof EngineError)
+    return { code: error.code, message: error.message, ...adviceOn(error, call) };
+  const { code = "", path } = (error ?? {}) as Partial<NodeJS.ErrnoException>;
+  const [problem, hint = null] = Object.hasOwn(PATH_ERRORS, code) ? (PATH_ERRORS[code] ?? []) : [];
+  if (problem !== undefined && path !== undefined)
+    return { code: "FAILED", message: `${path}: ${problem}`, hint, lines: [] };
+  const text = error instanceof Error ? `${error.name}: ${error.message}` : String(error);
+  const message = text.replaceAll(/\s*\n\s*/g, "; ");
+  return { code: "FAILED", message, hint: errorTable.FAILED.hint, lines: [] };
+}
+
+function adviceOn(error: EngineError, call: CommandCall | null): Advice {
+  const { code } = error;
+  const refusal = error instanceof Refusal ? error : null;
+  const isUsage = code === "USAGE" || code === "BAD_OPTION";
+  const otherReading = isUsage || code === "NOT_FOUND" ? call?.otherReading : null;
+  const corrections = [...(refusal?.corrections ?? []), ...(otherReading ? [otherReading] : [])];
+  if (corrections.length > 0)
+    return {
+      hint: corrections.length === 1 ? "try this:" : "try one of these:",
+      lines: corrections.map(commandLineOf),
+    };
+  const spec = refusal?.subject.spec ?? call?.spec;
+  if (isUsage) return spec === undefined ? commandsOf(refusal?.subject.group ?? []) : usageOf(spec);
+  // A stack trace helps only with a bug, and this error was foreseen.
+  if (code === "FAILED") return { hint: null, lines: [] };
+  return { hint: spec?.hints?.[code] ?? errorTable[code].hint, lines: [] };
+}
+
+function commandsOf(group: CommandWords): Advice {
+  if (group.length > 0)
+    return { hint: "this says what each one does:", lines: [commandLineOf(["help", ...group])] };
+  const hint = `the usual commands are ${FIRST_COMMANDS.join(", ")}. This lists them all:`;
+  return { hint, lines: ["cairn help all"] };
+}
+
+const usageOf = (spec: CommandSpec): Advice => ({
+  hint: `the usage is \`cairn ${commandUsage(spec)} [options]\`, and --help lists the options. For example:`,
+  lines: spec.examples.filter((line) => line.startsWith("cairn ")).slice(0, 1),
+});

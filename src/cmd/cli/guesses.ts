@@ -1,0 +1,108 @@
+/**
+ * Guesses what an unknown or incomplete command was meant to be. The guesses are whole lines, which
+ * the parser tries before it prints any.
+ */
+import { isOneEditAway, nearestWord } from "../../engine/base/nearest.ts";
+import { isDestructiveWord, relatedWordsFor, sameWordsFor } from "../../engine/base/usual-words.ts";
+import { commandsInGroup, groupOf, spellingsOf, startsWithWords, verbsOf } from "./names.ts";
+import { type CommandWords, Refusal } from "./refusal.ts";
+import type { CommandSpec } from "./spec.ts";
+
+/** A verb that several groups have is looked for in these first. */
+const LIKELY_GROUPS = ["kv", "s3", "volume", "backup", "node", "log"];
+
+/** Builds the refusal of an unknown or incomplete command. */
+export function unknownCommand(words: CommandWords, specs: readonly CommandSpec[]): Refusal {
+  const group = groupOf(words, specs);
+  const rest = words.slice(group.length);
+  const [word] = rest;
+  const verbs = verbsOf(group, specs);
+  const choices = `\`cairn ${group.join(" ")}\` has ${verbs.join(", ")}`;
+  if (word === undefined || word.startsWith("-")) {
+    const overview = ["list", "status"].find((verb) => verbs.includes(verb));
+    const guess = overview === undefined ? ["help", ...group] : [...group, overview, ...rest];
+    return new Refusal("USAGE", `a subcommand is missing: ${choices}`, [guess]);
+  }
+  const unknown = `unknown command ${JSON.stringify(words.slice(0, group.length + 1).join(" "))}`;
+  const message = group.length === 0 ? unknown : `${unknown}: ${choices}`;
+  return new Refusal("USAGE", message, guessesFor(group, rest, specs), { group });
+}
+
+/** Tries related words in the group, then a typing error, then the line without its group. */
+function guessesFor(
+  group: CommandWords,
+  rest: CommandWords,
+  specs: readonly CommandSpec[],
+): CommandWords[] {
+  const [word = "", next = ""] = rest;
+  const namesBucket = rest.some((each) => each.startsWith("s3://"));
+  const scope = group.length === 0 && namesBucket ? ["s3"] : group.slice(0, 1);
+  const near = commandsInGroup(scope, specs);
+  const lower = word.toLowerCase();
+  // In `create-bucket`, the verb comes first.
+  const [verb, noun] = lower.split("-");
+  const nouns = noun === undefined ? [] : [noun, ...sameWordsFor(noun)];
+  const readings = [
+    { meanings: [...relatedWordsFor(`${lower} ${next}`), `${lower} ${next}`], count: 2 },
+    {
+      meanings: [lower, ...sameWordsFor(lower), ...nouns.map((each) => `${each} ${verb}`)],
+      count: 1,
+    },
+    { meanings: relatedWordsFor(lower), count: 1 },
+  ];
+  const found =
+    readings
+      .map(({ meanings, count }) =>
+        meanings.flatMap((meant) =>
+          pathsTo(meant.split(" "), group, near).map((path) => [...path, ...rest.slice(count)]),
+        ),
+      )
+      .find((lines) => lines.length > 0) ?? [];
+  const verbs = verbsOf(group, specs);
+  const typo = likelyTypo(word, group.length === 0 ? [...verbs, "help"] : verbs);
+  if (typo !== null) found.push([...group, typo, ...rest.slice(1)]);
+  if (found.length > 0) return found;
+  // `sync` and `store` are groups for debugging, and also usual first words of other lines.
+  if (group.length === 1 && near.every(({ name }) => name.startsWith("debug "))) {
+    const others = specs.filter((spec) => !near.includes(spec));
+    return guessesFor([], [...group, ...rest], others);
+  }
+  // The line may begin with a program's name, or with a group that does not have this verb.
+  const isNextKnown = groupOf([next], specs).length > 0 || specs.some(({ name }) => name === next);
+  if (group.length === 0) return isNextKnown ? [rest.slice(1)] : [];
+  return isDestructiveWord(lower) ? [] : [rest];
+}
+
+/** The beginnings of commands' names that end with `meant`, the nearest to `group` first. */
+function pathsTo(
+  meant: CommandWords,
+  group: CommandWords,
+  specs: readonly CommandSpec[],
+): CommandWords[] {
+  const paths = specs.flatMap(spellingsOf).flatMap((name) => {
+    const at = name.findIndex((_, from) => startsWithWords(name.slice(from), meant));
+    return at === -1 || at + meant.length <= group.length ? [] : [name.slice(0, at + meant.length)];
+  });
+  // In `s3 bucket`, a verb that destroys must not find the one of `s3 key`.
+  const inGroup = paths.filter((path) => startsWithWords(path, group));
+  const allowed = inGroup.length > 0 || meant.some(isDestructiveWord) ? inGroup : paths;
+  const shortest = Math.min(...allowed.map(({ length }) => length));
+  const rank = ([first = ""]: CommandWords): number =>
+    LIKELY_GROUPS.includes(first) ? LIKELY_GROUPS.indexOf(first) : LIKELY_GROUPS.length;
+  return allowed.filter(({ length }) => length === shortest).sort((a, b) => rank(a) - rank(b));
+}
+
+/**
+ * The known word of which `word` is a misspelling, or null. Only a single slip leads to a word that
+ * destroys. Only a long word of one part may have two: `keep-yearly` is not `keep-daily`.
+ */
+export function likelyTypo(word: string, known: readonly string[]): string | null {
+  const guess = nearestWord(word, known);
+  if (guess === null || word.length < 2) return null;
+  if (isDestructiveWord(guess)) return word.length > 3 && isOneEditAway(word, guess) ? guess : null;
+  return isOneEditAway(word, guess) ||
+    guess.startsWith(word) ||
+    (word.length > 7 && !guess.includes("-"))
+    ? guess
+    : null;
+}

@@ -1,0 +1,167 @@
+/**
+ * `cairn kv list`, which `kv get --prefix` is too: the keys with a prefix, page by page (docs/store.md).
+ */
+import { fromUtf8, utf8 } from "../../engine/base/bytes.ts";
+import { EngineError } from "../../engine/base/errors.ts";
+import { resolveCluster } from "../../engine/client/cluster.ts";
+import {
+  argumentBytes,
+  ESCAPING_HELP,
+  encodeKey,
+  escapeCell,
+  parseEscapedKey,
+  requestKv,
+} from "../../engine/client/kv.ts";
+import { type Context, command } from "../cli/spec.ts";
+
+export const KV_ERRORS = [
+  "PAXOS_NO_QUORUM",
+  "PAXOS_OUTCOME_UNKNOWN",
+  "NOT_READY",
+  "UNAVAILABLE",
+  "TIMEOUT",
+  "NOT_FOUND",
+] as const;
+
+/** The options of `kv list` that `kv get` has too. */
+export const listingOptions = [
+  { name: "limit", type: "count", value: "N", description: "list at most N keys (default: all)" },
+  { name: "keys-only", type: "flag", description: "print only the keys" },
+  {
+    name: "values-only",
+    spellings: ["print-value-only"],
+    type: "flag",
+    description: "print only the values",
+  },
+  {
+    name: "count",
+    spellings: ["count-only"],
+    type: "flag",
+    description: "print only how many keys there are",
+  },
+  {
+    name: "local",
+    type: "flag",
+    description: "read the local state of the first node that answers, which may be stale",
+  },
+] as const;
+
+type Listing = Context<typeof listingOptions>["options"] & {
+  readonly after?: string | undefined;
+  readonly "read-version"?: boolean;
+};
+
+type Row = {
+  readonly key?: string;
+  readonly keyBase64?: string;
+  readonly version: number;
+  readonly value?: string;
+  readonly valueBase64?: string;
+};
+
+/** Keys per request. */
+const PAGE_COUNT = 1_024;
+
+const WATCH_NOTICE =
+  "To miss no change, pass the version from --read-version to `kv watch --from`. After a scan of several pages, the watch may repeat some changes.";
+
+export const kvList = command({
+  name: "kv list",
+  spellings: ["kv scan"],
+  summary: "List keys with their versions and values, in key order",
+  details: `${ESCAPING_HELP}\n--timeout applies to each page of ${PAGE_COUNT} keys, so a long scan may take longer.\n${WATCH_NOTICE}`,
+  args: [{ name: "prefix", optional: true, description: "only keys with this prefix" }],
+  options: [
+    {
+      name: "after",
+      type: "string",
+      value: "KEY",
+      description: "start after this key, written as an earlier scan printed it",
+    },
+    ...listingOptions,
+    {
+      name: "read-version",
+      type: "flag",
+      description: "first print the version at which the first page was read",
+    },
+  ],
+  errors: KV_ERRORS,
+  examples: [
+    "cairn kv list",
+    "cairn kv list users/ --limit 10 --json",
+    "cairn kv list users/ --count",
+    "cairn kv list users/ --read-version",
+  ],
+  run: (ctx) => listKeys(ctx, ctx.args.prefix ?? "", ctx.options),
+});
+
+/** Throws USAGE if the options ask for several forms of output. */
+export function checkOneForm(listing: Listing): void {
+  if ([listing["keys-only"], listing["values-only"], listing.count].filter(Boolean).length > 1)
+    throw new EngineError("USAGE", "pass only one of --keys-only, --values-only and --count");
+}
+
+export async function listKeys(
+  ctx: Pick<Context, "cluster" | "timeoutMs" | "answer" | "logLine">,
+  prefix: string,
+  listing: Listing,
+): Promise<void> {
+  const { after, limit = Number.POSITIVE_INFINITY, local } = listing;
+  if (limit < 1) throw new EngineError("BAD_OPTION", "--limit 0: expected at least 1");
+  checkOneForm(listing);
+  const query = `prefix=${encodeKey(argumentBytes("the prefix", prefix))}${local ? "&consistency=local" : ""}`;
+  let behind = after === undefined ? "" : `&after=${encodeKey(parseEscapedKey(after))}`;
+  let headers: Record<string, string> = {};
+  let mustPrintVersion = listing["read-version"] === true;
+  let count = 0;
+  for (;;) {
+    const path = `?${query}${behind}&limit=${Math.min(limit - count, PAGE_COUNT)}`;
+    const cluster = await resolveCluster(ctx.cluster);
+    const { body, hasMore, header } = await requestKv(
+      cluster,
+      { method: "GET", path, headers },
+      ctx.timeoutMs,
+    );
+    if (mustPrintVersion) {
+      mustPrintVersion = false;
+      const readVersion = header("x-cairn-read-version");
+      await ctx.answer({ readVersion }, String(readVersion));
+      // With --local, the next page may come from a node that lags.
+      headers = { "x-cairn-min-version": String(readVersion) };
+    }
+    const page = parseRows(body);
+    const shown = listing.count ? [] : page.map((row) => shownRow(row, listing));
+    await ctx.answer(
+      shown.map(({ row }) => row),
+      shown.map(({ text }) => `${text}\n`).join(""),
+    );
+    count += page.length;
+    const last = page.at(-1);
+    if (!hasMore || last === undefined) break;
+    if (count === limit) {
+      ctx.logLine(
+        `more keys remain (--limit is ${limit}); pass the last key to \`kv list --after\` to continue`,
+      );
+      break;
+    }
+    behind = `&after=${encodeKey(keyOf(last))}`;
+  }
+  if (listing.count) await ctx.answer({ count }, String(count));
+}
+
+function shownRow(row: Row, listing: Listing): { readonly row: object; readonly text: string } {
+  const { key, keyBase64, version, value, valueBase64 } = row;
+  const [keyText, valueText] = [escapeCell(key, keyBase64), escapeCell(value, valueBase64)];
+  if (listing["keys-only"]) return { row: { key, keyBase64 }, text: keyText };
+  if (listing["values-only"]) return { row: { value, valueBase64 }, text: valueText };
+  return { row, text: `${keyText}\t${version}\t${valueText}` };
+}
+
+const keyOf = ({ key = "", keyBase64 }: Row): Uint8Array =>
+  keyBase64 === undefined ? utf8(key) : Uint8Array.fromBase64(keyBase64);
+
+const parseRows = (body: Uint8Array): Row[] =>
+  fromUtf8(body)
+    .split("\n")
+    .filter((line) => line !== "")
+    .map((line) => JSON.parse(line) as Row);
