@@ -89,6 +89,13 @@ describe("valid configurations", () => {
     expect(settings.find(({ key }) => key === "merge.promiseMs")?.origin).toBe("default");
   });
 
+  test("a duration or size may have its unit, but a number in quotes is refused", async () => {
+    await writeFile(path(), add("merge", 'promiseMs = "1m30s"')(original) + '\n[store]\nhistoryBytes = "64 MiB"\n');
+    const node = await loadNode(join(data, "a"));
+    expect([node.merge.promiseMs, node.historyBytes]).toEqual([90_000, 64 * 2 ** 20]);
+    expect((await refusal(add("merge", 'promiseMs = "90000"'))).code).toBe("BAD_CONFIG");
+  });
+
   test("a cluster of one needs no secondary and one storage node", async () => {
     const lone = await mkdtemp(join(tmpdir(), "cairn-config-"));
     await createCluster(lone, { nodeCount: 1, knobs: {} });
