@@ -39,7 +39,7 @@ function indexPage(groups: ReadonlyMap<string, readonly CommandSpec[]>): string 
   );
   return page(
     "Commands",
-    "`cairn help COMMAND` and `cairn man` print the same reference.",
+    "`cairn help kv put` and `cairn man` print the same reference.",
     table(["Command", "Purpose"], rows),
     "## Options of every command",
     table(["Option", "Meaning"], commonOptions.map(optionRow)),
@@ -48,10 +48,12 @@ function indexPage(groups: ReadonlyMap<string, readonly CommandSpec[]>): string 
       "- The result goes to stdout, and everything else to stderr.",
       "- Control and bidirectional characters are escaped (`\\u001b`) on stderr, in tables and on a terminal. Data that goes to a pipe or a file is exact.",
       "- `--json` prints one object a line, errors included, on a terminal and in a pipe alike.",
-      "- Durations take a unit (`500ms`, `10s`, `5m`). A bare number is seconds.",
-      "- Sizes take a unit too (`64M`, `1G`, in powers of 1,024). A bare number is bytes.",
+      "- Durations are written as in Go or systemd: `500ms`, `1h30m`, `5min`, `2 weeks`. A bare number is seconds.",
+      "- In sizes, `G`, `Gi` and `GiB` are powers of 1,024, and `GB` of 1,000. A bare number is bytes. A volume's size is rounded up to whole blocks.",
+      "- The usual words of other tools work where they mean the same, such as `ls`, `rm`, `inspect`, `-o json` and `-y`. Options may also stand before the command.",
+      "- A line that can be read in two ways is refused, with both spelled out. Behind `--`, every word is an argument.",
       "- A destructive command shows its plan and asks. Without a terminal it needs `--yes`.",
-      "- An error prints `error[CODE]: message` and a hint. See [Errors](errors.md).",
+      "- An error prints `error[CODE]: message` and a hint. A usage error ends with the corrected line, or with an example. See [Errors](errors.md).",
     ].join("\n"),
     "## Exit status",
     table(

@@ -90,7 +90,10 @@ describe("valid configurations", () => {
   });
 
   test("a duration or size may have its unit, but a number in quotes is refused", async () => {
-    await writeFile(path(), add("merge", 'promiseMs = "1m30s"')(original) + '\n[store]\nhistoryBytes = "64 MiB"\n');
+    await writeFile(
+      path(),
+      `${add("merge", 'promiseMs = "1m30s"')(original)}\n[store]\nhistoryBytes = "64 MiB"\n`,
+    );
     const node = await loadNode(join(data, "a"));
     expect([node.merge.promiseMs, node.historyBytes]).toEqual([90_000, 64 * 2 ** 20]);
     expect((await refusal(add("merge", 'promiseMs = "90000"'))).code).toBe("BAD_CONFIG");

@@ -155,7 +155,10 @@ const backupVerify = command({
   args: [],
   options: [fromOption],
   errors: TARGET_ERRORS,
-  hints: { BACKUP_DAMAGED: "the output names the backups that are intact; docs/backup.md says how to go on" },
+  hints: {
+    BACKUP_DAMAGED:
+      "the output names the backups that are intact; docs/backup.md says how to go on",
+  },
   examples: ["cairn backup verify --from dir:/mnt/backup"],
   run: (ctx) =>
     runInterruptible(ctx, async () => {

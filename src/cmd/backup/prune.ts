@@ -52,7 +52,10 @@ export const backupPrune = command({
   args: [],
   options,
   errors: [...TARGET_ERRORS, "BACKUP_FULL", "NEEDS_ANSWER"],
-  hints: { BACKUP_FULL: "free a little space on the target, which a prune needs too; the backups are unharmed" },
+  hints: {
+    BACKUP_FULL:
+      "free a little space on the target, which a prune needs too; the backups are unharmed",
+  },
   examples: [
     "cairn backup prune --from dir:/mnt/backup --keep 7 --yes",
     "cairn backup prune --from dir:/mnt/backup --keep-daily 7 --keep-monthly 12 --dry-run",

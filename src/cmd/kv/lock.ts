@@ -250,7 +250,10 @@ export const lockCommand = command({
       const untilMs = performance.now() + wait;
       while (!ended.aborted && !(await contender.isFirst())) {
         if (performance.now() >= untilMs)
-          throw new EngineError("TIMEOUT", `the lock ${JSON.stringify(name)} is held by another`);
+          throw new EngineError(
+            "TIMEOUT",
+            `the lock ${JSON.stringify(name)} is held by another process`,
+          );
         await pause(POLL_MS, ended);
       }
       // This process may have been paused since it last renewed its lease.

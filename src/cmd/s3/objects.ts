@@ -4,6 +4,7 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { pluralized, sizeText } from "../../engine/base/text.ts";
+import { parseCount, parseDuration } from "../../engine/base/units.ts";
 import { type BucketPrefix, BucketSide } from "../../engine/client/copier/bucket.ts";
 import type { Entry } from "../../engine/client/copier/side.ts";
 import { type S3Client, versionQuery } from "../../engine/client/s3.ts";
@@ -11,7 +12,6 @@ import type { XmlElement } from "../../engine/s3/api/body/xml.ts";
 import { BYPASS_HEADER, LOCK_ENABLED_HEADER } from "../../engine/s3/api/lock/headers.ts";
 import { type AnyContext, type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { parseCount, parseDuration } from "../cli/units.ts";
 import {
   endpointOption,
   nodeOption,

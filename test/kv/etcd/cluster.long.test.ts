@@ -18,13 +18,12 @@ afterAll(() => {
 const MIB = "x".repeat(1_024 * 1_024);
 const revisionOf = (answer: Json): number => Number(answer["header"].revision);
 
-test("the first use is refused while a member cannot say that it reads the new rows", async () => {
+test("a new cluster serves its first request while a member is down", async () => {
   await live.stopUp();
   await live.start("a", "b");
-  expect(await at("a").put("k")).toEqual({
-    code: 14,
-    message: expect.stringContaining("c does not answer"),
-  });
+  expect((await live.run("kv", "delete", "--prefix", "none/", "--timeout", "60s")).stdout).toBe(
+    "0\n",
+  );
   await live.start("c");
 });
 
