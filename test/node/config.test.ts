@@ -127,8 +127,8 @@ describe("invalid configurations", () => {
     ["an unknown section", (text: string) => `${text}\n[ftp]\nport = 1\n`, "ftp is unknown", null],
     [
       "a word for a number",
-      add("merge", 'promiseMs = "60s"'),
-      'merge.promiseMs is "60s": expected a whole number',
+      add("merge", 'promiseMs = "soon"'),
+      'merge.promiseMs is "soon": expected a whole number',
       "promiseMs",
     ],
     ["a fraction", add("merge", "promiseMs = 1.5"), "merge.promiseMs is 1.5", "promiseMs"],

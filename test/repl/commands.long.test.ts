@@ -16,6 +16,7 @@ const errorsIn = (lines: readonly string[]) => lines.filter((line) => line.inclu
 const POINTER = /`cairn repl --live`|runs in your shell|`world off; world \w+`/;
 const commands = registry
   .filter(({ name }) => name !== "complete") // shells call it
+  .filter(({ name }) => name !== "s3 cat") // to a world, it is the usual word for `s3 get`
   .map((spec) => ({ ...spec, short: spec.name.replace(/^debug /, "") }));
 
 describe("the registry", () => {
@@ -35,6 +36,14 @@ describe("the registry", () => {
           each,
           expect.stringMatching(POINTER),
         ]);
+  });
+
+  test("the usual words of other tools work in a world too", () => {
+    const session = new InMemory("world node");
+    session.say("kv set k v");
+    expect(session.say("kv ls")).toEqual(session.say("kv list"));
+    expect(errorsIn(session.say("kv rm k; volume ls; run 1m1s"))).toEqual([]);
+    expect(session.say("kv list").join()).not.toContain("k");
   });
 
   test("every other command runs in each spelling, and takes or clearly refuses each option", () => {

@@ -198,6 +198,7 @@ export function leadingOptions(words: CommandWords): CommandWords {
 
 /** The topic of `help kv put`, `kv help put` or `kv --help`. Null for other lines, and for a command's own `--help`. */
 function helpTopicOf(words: CommandWords, specs: readonly CommandSpec[]): CommandWords | null {
+  if (!words.some((word) => word === "help" || HELP_OPTIONS.includes(word))) return null;
   const group = groupOf(words, specs);
   const isCommand = matchCommand(words, specs) !== null;
   if (words[group.length] === "help" && !isCommand) return words.toSpliced(group.length, 1);
@@ -215,6 +216,7 @@ type Reordered = { readonly moved: CommandWords; readonly line: CommandWords };
  * The word behind such an option is its value, unless it continues the name.
  */
 function withCommandFirst(words: CommandWords, specs: readonly CommandSpec[]): Reordered {
+  if (matchCommand(words, specs) !== null) return { moved: [], line: words };
   const isCommandWord = (word: string): boolean =>
     [...sameWordsFor(word), ...relatedWordsFor(word)].length > 0 ||
     specs.some((spec) => spellingsOf(spec).flat().includes(word));
