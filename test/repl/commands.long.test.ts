@@ -43,7 +43,7 @@ describe("the registry", () => {
     session.say("kv set k v");
     expect(session.say("kv ls")).toEqual(session.say("kv list"));
     expect(errorsIn(session.say("kv rm k; volume ls; run 1m1s"))).toEqual([]);
-    expect(session.say("kv list").join()).not.toContain("k");
+    expect(session.say("kv list").join()).toContain("nothing");
   });
 
   test("every other command runs in each spelling, and takes or clearly refuses each option", () => {
