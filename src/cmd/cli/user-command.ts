@@ -4,9 +4,11 @@
  * everything stays among its descendants. The command stays in our process group, and so keeps the
  * terminal.
  */
+
 import { FFIType } from "bun:ffi";
 import { readdirSync, readFileSync } from "node:fs";
 import { constants } from "node:os";
+import { monotonicMs } from "../../engine/node/os/clock.ts";
 import { fromLibc } from "../../engine/store/os/libc.ts";
 
 /** A command that does not exit on SIGTERM is killed after this time. */
@@ -78,7 +80,7 @@ export class UserCommand {
   /** Sends SIGTERM to the command's processes, and SIGKILL after `withinMs`. Later calls only shorten the wait. */
   stop(withinMs = STOP_MS): void {
     if (this.killAtMs === null) this.send("SIGTERM", "SIGCONT");
-    this.killAtMs = Math.min(this.killAtMs ?? Infinity, performance.now() + withinMs);
+    this.killAtMs = Math.min(this.killAtMs ?? Infinity, monotonicMs() + withinMs);
     this.stopped.resolve();
   }
 
@@ -112,9 +114,9 @@ export class UserCommand {
 
   private async awaitEnd(): Promise<number> {
     await Promise.race([this.child.exited, this.stopped.promise]);
-    const lingerUntilMs = performance.now() + LINGER_MS;
+    const lingerUntilMs = monotonicMs() + LINGER_MS;
     while (this.roots().length > 0) {
-      const nowMs = performance.now();
+      const nowMs = monotonicMs();
       if (this.killAtMs === null && nowMs >= lingerUntilMs) this.stop();
       if (nowMs >= (this.killAtMs ?? Infinity)) this.send("SIGKILL");
       await Bun.sleep(LOOK_EVERY_MS);
@@ -124,7 +126,7 @@ export class UserCommand {
 
   /** Kills the command after a second signal or an internal error. It loops, since a process may fork meanwhile. */
   private killAtExit(): void {
-    for (const untilMs = performance.now() + LINGER_MS; performance.now() < untilMs; ) {
+    for (const untilMs = monotonicMs() + LINGER_MS; monotonicMs() < untilMs; ) {
       this.send("SIGKILL");
       Bun.sleepSync(1);
       this.libc?.waitpid(this.child.pid, null, WNOHANG);

@@ -2,6 +2,7 @@
  * `cairn lock`: runs a command while it holds a lock in the store (docs/store.md). Each contender
  * has a leased key below the lock's name, and the oldest holds the lock, as with etcd's clients.
  */
+
 import { setTimeout as sleep } from "node:timers/promises";
 import { concatBytes, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
@@ -17,6 +18,7 @@ import {
 import { followCluster } from "../../engine/client/follow.ts";
 import { argumentBytes } from "../../engine/client/kv.ts";
 import { fieldsOf, type JsonFields } from "../../engine/node/http/http-answer.ts";
+import { monotonicMs } from "../../engine/node/os/clock.ts";
 import { IDEMPOTENT_RETRY_CODES } from "../../engine/operations/round-robin.ts";
 import { Refusal } from "../cli/refusal.ts";
 import { command } from "../cli/spec.ts";
@@ -58,7 +60,7 @@ class Contender {
 
   /** The time left until this fraction of the lease's TTL has passed. */
   leftMs(share: number): number {
-    return this.renewedMs + share * this.ttlMs - performance.now();
+    return this.renewedMs + share * this.ttlMs - monotonicMs();
   }
 
   async enter(): Promise<void> {
@@ -73,7 +75,7 @@ class Contender {
     const key = concatBytes(this.prefix, utf8(BigInt(lease).toString(16))).toBase64();
     [this.lease, this.key] = [lease, key];
     // Renew at once, to record a send time from which the TTL can safely be counted.
-    await this.renew(performance.now() + options.timeoutMs, false);
+    await this.renew(monotonicMs() + options.timeoutMs, false);
     const success = [{ request_put: { key, lease } }, { request_range: { key } }];
     const answer = await requestEtcd(cluster, "kv/txn", { success }, options);
     const [own] = listIn(fieldsOf(listIn(answer, "responses")[1]?.["response_range"]), "kvs");
@@ -89,9 +91,9 @@ class Contender {
   /** Renews the lease until `signal` is aborted. Resolves to why the lock is lost, or null. */
   async keep(signal: AbortSignal): Promise<string | null> {
     for (;;) {
-      await pause(this.leftMs(RENEW_SHARE), signal);
+      await this.waitFor(RENEW_SHARE, signal);
       const done = new AbortController();
-      const late = pause(this.leftMs(TERM_SHARE), AbortSignal.any([signal, done.signal]));
+      const late = this.waitFor(TERM_SHARE, AbortSignal.any([signal, done.signal]));
       if (signal.aborted) return null;
       const why = await Promise.race([
         late.then(() => "its lease could not be renewed in time"),
@@ -111,10 +113,16 @@ class Contender {
     );
   }
 
+  /** Waits until this fraction of the TTL has passed. It polls, since timers stand still during a suspend. */
+  private async waitFor(share: number, signal: AbortSignal): Promise<void> {
+    while (!signal.aborted && this.leftMs(share) > 0)
+      await pause(Math.min(POLL_MS, this.leftMs(share)), signal);
+  }
+
   private async keepTrying(signal: AbortSignal): Promise<string | null> {
     while (!signal.aborted)
       try {
-        await this.renew(performance.now() + this.leftMs(TERM_SHARE), true);
+        await this.renew(monotonicMs() + this.leftMs(TERM_SHARE), true);
         break;
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;
@@ -127,13 +135,13 @@ class Contender {
   /** Renews the lease. Each node's timeout is short in case it is partitioned, and grows in case all are slow. */
   private renew(untilMs: number, hasKey: boolean): Promise<void> {
     const shareMs = Math.max(500, ANSWER_SHARE * this.ttlMs);
-    const startMs = performance.now();
+    const startMs = monotonicMs();
     return tryEachNode(this.cluster, {
-      timeoutMs: Math.max(1, untilMs - performance.now()),
+      timeoutMs: Math.max(1, untilMs - monotonicMs()),
       tryNext: IDEMPOTENT_RETRY_CODES,
       ifOlder: "UNAVAILABLE",
       ask: async (node, leftMs) => {
-        const sentMs = performance.now();
+        const sentMs = monotonicMs();
         const withinMs = Math.ceil(Math.min(leftMs, shareMs + sentMs - startMs));
         const [renewed, found] = await Promise.all([
           postEtcd(node, "lease/keepalive", { ID: this.lease }, withinMs),
@@ -245,11 +253,11 @@ export const lockCommand = command({
     try {
       await contender.enter();
       const lost = new AbortController();
-      const keeping = contender.keep(over.signal).then((why) => why !== null && lost.abort(why));
+      void contender.keep(over.signal).then((why) => why !== null && lost.abort(why));
       const ended = AbortSignal.any([signal, lost.signal]);
-      const untilMs = performance.now() + wait;
+      const untilMs = monotonicMs() + wait;
       while (!ended.aborted && !(await contender.isFirst())) {
-        if (performance.now() >= untilMs)
+        if (monotonicMs() >= untilMs)
           throw new EngineError(
             "TIMEOUT",
             `the lock ${JSON.stringify(name)} is held by another process`,
@@ -257,7 +265,7 @@ export const lockCommand = command({
         await pause(POLL_MS, ended);
       }
       // This process may have been paused since it last renewed its lease.
-      if (contender.leftMs(TERM_SHARE) <= 0) await Promise.race([keeping, sleep(POLL_MS)]);
+      while (!ended.aborted && contender.leftMs(TERM_SHARE) <= 0) await pause(POLL_MS, ended);
       if (!ended.aborted) {
         const status = await runHolding(words, contender, signal, lost.signal);
         if (!ended.aborted) ctx.exitWith(status);

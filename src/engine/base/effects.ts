@@ -115,7 +115,7 @@ export type Clocks = {
   readonly timeMs: number;
   /**
    * Monotonic milliseconds of this process, read when the event is stepped. Leases are measured
-   * with it.
+   * with it. Unlike timers, it goes on while the machine is suspended (`clock.ts`).
    */
   readonly monotonicMs: number;
 };

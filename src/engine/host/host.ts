@@ -15,6 +15,7 @@ export type Host = {
   /** The service's folder in the node's directory. */
   readonly files: Files;
   members(): readonly NodeId[];
+  /** The clock of leases. Unlike timers, it goes on while the machine is suspended. */
   monotonicMs(): number;
   /** The wall clock. Never compared for safety. */
   timeMs(): number;

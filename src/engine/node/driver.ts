@@ -4,10 +4,12 @@
  * drivers. It makes no protocol decisions, and does nothing after the first failed write. Hot path:
  * events and effects are passed on without copying or serialising a body.
  */
+
 import type { Clocks, Core, Db, Effect, EventBody } from "../base/effects.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { BrokenInvariant, unreachable } from "../base/invariant.ts";
+import { monotonicMs } from "./os/clock.ts";
 import { afterNextTick, atTickEnd } from "./os/tick.ts";
 import type { Disk, DiskWrite } from "./store/disk.ts";
 
@@ -186,7 +188,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     const id = ++this.lastRequestId;
     this.waiters.set(id, {
       body,
-      untilMs: performance.now() + this.requestMs + (timeoutMs ?? 0),
+      untilMs: monotonicMs() + this.requestMs + (timeoutMs ?? 0),
       resolve,
       reject,
     });
@@ -217,7 +219,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
 
   /** Rejects requests whose deadline has passed, which frees their slots. */
   private expire(): void {
-    const nowMs = performance.now();
+    const nowMs = monotonicMs();
     for (const [id, { body, untilMs, reject }] of this.waiters) {
       if (untilMs > nowMs) continue;
       this.waiters.delete(id);
@@ -278,10 +280,10 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
           if (token !== undefined && !this.fired(event, token)) continue;
           if (event.kind === "request" && next?.kind === "request")
             event.more = this.joins(event.body) && this.joins(next.body); // lets the core batch this request with the next
-          event.monotonicMs = performance.now(); // the time of delivery, not of arrival: a lease may have expired in between
+          event.monotonicMs = monotonicMs(); // the time of delivery, not of arrival: a lease may have expired in between
           this.take(this.core.step(event, snap));
           if (this.turnMs === null) continue;
-          this.spend(performance.now() - event.monotonicMs);
+          this.spend(monotonicMs() - event.monotonicMs);
           if (!this.isSpent || event.more === true) continue;
           this.queue = round.slice(at).concat(this.queue);
           return;

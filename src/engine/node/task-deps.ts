@@ -2,12 +2,14 @@
  * The real dependencies of the tasks in `operations` (docs/design/operations.md): the runtime's clocks
  * and timers, and HTTP to the admin ports.
  */
+
 import { futureOf } from "../host/task.ts";
 import type { AdminDeps, Clock } from "../operations/deps.ts";
 import { fetchAdmin, parseAdminReply } from "./http/admin-client.ts";
+import { monotonicMs } from "./os/clock.ts";
 
 export const REAL_CLOCK: Clock = {
-  monotonicMs: () => performance.now(),
+  monotonicMs,
   timeMs: () => Date.now(),
   timer(ms, _name, work) {
     const timer = setTimeout(work, ms);

@@ -10,6 +10,7 @@ import type { MarkText } from "../../host/mark.ts";
 import { Future } from "../../host/task.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import type { LinkConfig } from "../link/member-links.ts";
+import { monotonicMs } from "../os/clock.ts";
 import { DiskFiles } from "./files.ts";
 import { snapshotSafeRandom } from "./fresh-random.ts";
 import type { LaneDisks } from "./lane-disks.ts";
@@ -47,7 +48,7 @@ abstract class BareHost implements Omit<Host, "files"> {
   }
 
   monotonicMs(): number {
-    return performance.now();
+    return monotonicMs();
   }
 
   timeMs(): number {

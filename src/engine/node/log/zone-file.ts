@@ -3,6 +3,7 @@
  * directly, and to the signer, which runs in another process, through the file `merge/elsewhere`. Every
  * node keeps that file, so a new primary has it from its first run.
  */
+
 import { readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { OTHER_ZONES_FILE, otherZonesLine } from "../../log/merge/files.ts";
@@ -10,6 +11,7 @@ import { MemberProbe } from "../../operations/log/member-probe.ts";
 import { RemoteZoneWatch } from "../../operations/log/other-zones.ts";
 import type { ClusterMap } from "../../paxos/cluster-map.ts";
 import type { NodeConfig } from "../config/config.ts";
+import { monotonicMs } from "../os/clock.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import type { LogHost } from "./log-host.ts";
 
@@ -27,7 +29,7 @@ export class ZoneFile {
     this.probe = new MemberProbe(log.connect);
     this.zones = new RemoteZoneWatch({
       config: () => node.merge,
-      monotonicMs: () => performance.now(),
+      monotonicMs,
       probe: this.probe,
       status: () => log.status(),
     });

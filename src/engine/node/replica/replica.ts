@@ -37,6 +37,7 @@ import type { Answer, WireRequest } from "../../wire/messages.ts";
 import { initialVoters, type MemberConfig, type NodeConfig } from "../config/config.ts";
 import { CORE_TICK_BUDGET_MS, type Driver, openDriver } from "../driver.ts";
 import { MemberLinks } from "../link/member-links.ts";
+import { monotonicMs } from "../os/clock.ts";
 import { random } from "../os/random.ts";
 import { isBackup } from "../store/backup-mark.ts";
 import { BIRTH_BYTES, birthOf } from "../store/birth.ts";
@@ -143,7 +144,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
     driver.request(from, body, timeoutMs);
   const view = replicaView({
     core,
-    monotonicMs: () => performance.now(),
+    monotonicMs,
     read(work) {
       using snap = stepDisk.snapshot();
       return work(snap);
@@ -203,7 +204,7 @@ class AppliedReplica implements AppliedStore, SnapshotProvider {
   /** One group of watchers was woken, and the next is waiting for its turn. */
   private isWaking = false;
   /** When this replica last had a leader and free space, and so could apply new versions. */
-  private followedMs = performance.now();
+  private followedMs = monotonicMs();
   private pinned = 0;
   private isClosed = false;
 
@@ -224,7 +225,7 @@ class AppliedReplica implements AppliedStore, SnapshotProvider {
   }
 
   stuck(): string | null {
-    return performance.now() - this.followedMs > STUCK_MS ? hindranceOf(this.core.state) : null;
+    return monotonicMs() - this.followedMs > STUCK_MS ? hindranceOf(this.core.state) : null;
   }
 
   pin(limits = COMPARISON_LIMITS): PinnedSnapshot {
@@ -244,7 +245,7 @@ class AppliedReplica implements AppliedStore, SnapshotProvider {
 
   hold(limits: SnapshotLimits): PinnedSnapshot {
     this.mustBeWhole();
-    const held = holdSnapshot(this.disk.views(), limits, () => performance.now());
+    const held = holdSnapshot(this.disk.views(), limits, monotonicMs);
     const stepped = (): void => {
       this.mustBeOpen();
       held.stepped();
@@ -309,14 +310,14 @@ class AppliedReplica implements AppliedStore, SnapshotProvider {
 
   /** Wakes the longest-waiting watchers first. */
   private wakeSome(): void {
-    const beganMs = performance.now();
+    const beganMs = monotonicMs();
     this.isWaking = false;
     let count = 0;
     for (const waiter of this.waiting) {
       if (waiter.behind >= this.core.state.applying.applied) continue;
       if (++count > WOKEN_MAX && !this.isClosed) {
         this.isWaking = true;
-        setImmediate(() => setTimeout(() => this.wakeSome(), performance.now() - beganMs)); // the woken waiters finish their reads first
+        setImmediate(() => setTimeout(() => this.wakeSome(), monotonicMs() - beganMs)); // the woken waiters finish their reads first
         return;
       }
       this.waiting.delete(waiter);

@@ -3,10 +3,12 @@
  * machine. Its timers are items of the world's agenda, so it adds no event to a world that does not
  * use it. They wait while the node is paused, and never fire once the daemon has ended.
  */
+
 import type { NodeId } from "../../base/ids.ts";
 import { Future, spawn, type Task } from "../../host/task.ts";
 import type { Clock } from "../../operations/deps.ts";
 import type { PaxosWorld } from "../paxos/world.ts";
+import { monotonicMsOf } from "../world/clocks.ts";
 import { withMark } from "../world/trace.ts";
 
 export const OPERATOR = "operator" as NodeId;
@@ -29,7 +31,10 @@ export class SimMachine implements Clock {
     return this.process === null || this.world.alive(this.process) !== null;
   }
 
-  readonly monotonicMs = (): number => this.world.nowMs * this.clockRate;
+  readonly monotonicMs = (): number =>
+    this.process === null
+      ? this.world.nowMs
+      : monotonicMsOf(this.world.node(this.self), this.world.nowMs);
 
   readonly timeMs = (): number => {
     const { world } = this;

@@ -26,6 +26,7 @@ import { treeIterate } from "../../store/tree.ts";
 import { decodeStored, keyText } from "../../store/value.ts";
 import { batchHash, batchOf, replicatedOf, versionsIn } from "../../store/versions.ts";
 import { hasSyncFlag, syncRows } from "../../sync/records.ts";
+import { monotonicMsOf } from "../world/clocks.ts";
 import { type DiskImage, DiskSnapshot } from "../world/disk.ts";
 import { DAEMON } from "../world/process.ts";
 import type { PaxosCluster } from "./world.ts";
@@ -131,7 +132,7 @@ export class PaxosCheckers {
       if (
         state &&
         isLeaderReady(state) &&
-        hasLeaseQuorum(state, nowMs * this.cluster.world.node(id).clockRate)
+        hasLeaseQuorum(state, monotonicMsOf(this.cluster.world.node(id), nowMs))
       )
         return `I13 ${id} may still read on its leases, and ${newest?.id} leads under ${ballotText(newest?.ballot ?? NO_BALLOT)}`;
     }

@@ -38,6 +38,7 @@ import { type Answer, answers, requests, type WireRequest } from "../../wire/mes
 import type { SimHostOptions } from "../host/host.ts";
 import { HostWorld } from "../host/world.ts";
 import { healNode } from "../seeds/seed-run.ts";
+import { monotonicMsOf } from "../world/clocks.ts";
 import type { WireCodec } from "../world/courier.ts";
 import { describeBody } from "../world/describe.ts";
 import { DiskSnapshot } from "../world/disk.ts";
@@ -174,7 +175,7 @@ export class PaxosCluster {
 
   /** The node's monotonic clock. */
   monotonicMs(id: NodeId): number {
-    return this.world.nowMs * this.world.node(id).clockRate;
+    return monotonicMsOf(this.world.node(id), this.world.nowMs);
   }
 
   birthOf(id: NodeId): Uint8Array {
@@ -225,7 +226,7 @@ export class PaxosCluster {
           files: world.filesOf(id, folder),
           rng: world.rng,
           members: () => allMembers(core.state.map).map((member) => member.id),
-          monotonicMs: () => world.nowMs * node.clockRate,
+          monotonicMs: () => monotonicMsOf(node, world.nowMs),
           isDiskPaused: () => node.faults.paused,
           flushMs: () => node.faults.flushMs,
         }) as DaemonCore,

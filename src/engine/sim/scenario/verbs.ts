@@ -226,10 +226,22 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
     },
   },
   {
+    name: "suspend",
+    usages: ["NODE"],
+    example: "suspend b",
+    summary: "freeze a node and its timers, as a machine that goes to sleep",
+    run({ world }, words) {
+      const node = words.node("node");
+      words.done();
+      world.pauseNode(node, true);
+      return [`${node}: suspended`];
+    },
+  },
+  {
     name: "resume",
     usages: ["NODE"],
     example: "resume b",
-    summary: "resume a paused node",
+    summary: "resume a paused or suspended node",
     run({ world }, words) {
       const node = words.node("node");
       words.done();

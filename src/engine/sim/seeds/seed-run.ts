@@ -36,6 +36,9 @@ export type SeedPlan = {
   begin(): SeedPart;
 };
 
+/** In one of this many seeds, every pause is a suspend. */
+const SMALL_SITE_EVERY = 8;
+
 export function runSeed<In, Ans, Send, Reply>(
   world: World<In, Ans, Send, Reply>,
   how: SeedOptions,
@@ -49,6 +52,7 @@ export function runSeed<In, Ans, Send, Reply>(
   };
   let wrong: string | null;
   how.onWorld?.(world);
+  world.arePausesSuspends = seed % SMALL_SITE_EVERY === 0;
   try {
     const part = begin();
     runFaultPhase({ rng, isOpen, isBroken, drift, act: () => part.act() }, how.tape);

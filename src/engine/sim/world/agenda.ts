@@ -41,6 +41,15 @@ export class Agenda<T extends { readonly kind: string }> {
     if (isWork(entry.what)) this.workCount--;
   }
 
+  /** Moves the matching entries to a later time, and keeps their order. */
+  postpone(matches: (what: T) => boolean, byMs: number): void {
+    const entries = this.heap.filter(({ what, cancelled }) => !cancelled && matches(what));
+    for (const entry of entries.sort((a, b) => a.seq - b.seq)) {
+      this.cancel(entry);
+      this.pushAt(entry.atMs + byMs, entry.what);
+    }
+  }
+
   /** The earliest entry that is not cancelled, without removing it. */
   peek(): AgendaEntry<T> | undefined {
     while (this.heap[0]?.cancelled === true) this.take();

@@ -44,7 +44,7 @@ export interface AnyWorld {
   crashNode(id: NodeId, keep?: KeptOnCrash): void;
   /** Ends one process of a node; throws NOT_FOUND where it does not run. */
   killByName(id: NodeId, name: string, keep?: KeptOnCrash): void;
-  pauseNode(id: NodeId): void;
+  pauseNode(id: NodeId, isSuspend?: boolean): void;
   resumeNode(id: NodeId): void;
   setStuckProcess(id: NodeId, name: string | null): void;
   crashAt(point: CrashPoint): void;

@@ -35,6 +35,8 @@ export class NodeTable<In, Ans, Send, Reply> {
       cpuPercent: 100,
       stuckProcess: null,
       paused: false,
+      suspendedAtMs: null,
+      sleptMs: 0,
       hasDirectory: true,
       crashCount: 0,
     });

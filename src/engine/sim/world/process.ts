@@ -163,6 +163,10 @@ export type SimNode<In, Ans, Send, Reply> = {
   cpuPercent: number;
   /** Whether the node is frozen, as by SIGSTOP. Its events wait until it resumes. */
   paused: boolean;
+  /** Since when the paused node is suspended, or null. Its timers stand still meanwhile. */
+  suspendedAtMs: number | null;
+  /** The total time of the node's earlier suspends. */
+  sleptMs: number;
   /** The name of a process that is frozen, even after a restart, while the rest of the node runs. */
   stuckProcess: string | null;
   /** Nothing starts on a node whose directory was deleted. */

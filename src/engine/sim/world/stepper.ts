@@ -2,12 +2,14 @@
  * Runs one step of a simulated core and its effects (duties 1, 2, 5, 6, 8 and 10). Effects run in
  * the order listed, and those after a write wait until it is durable. Each one is a crash boundary.
  */
+
 import type { Effect, EventBody } from "../../base/effects.ts";
 import type { ErrorCode } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { unreachable } from "../../base/invariant.ts";
 import { nextBelow, type Prng } from "../../base/prng.ts";
 import type { Agenda } from "./agenda.ts";
+import { monotonicMsOf } from "./clocks.ts";
 import type { FrameTransport } from "./courier.ts";
 import { DiskSnapshot, flushesOf } from "./disk.ts";
 import {
@@ -78,7 +80,7 @@ export class Stepper<In, Ans, Send, Reply> {
     try {
       const clocks = {
         timeMs: this.host.epochMs + this.host.agenda.nowMs + node.clockSkewMs,
-        monotonicMs: this.host.agenda.nowMs * node.clockRate,
+        monotonicMs: monotonicMsOf(node, this.host.agenda.nowMs),
       };
       effects = process.core.step(Object.assign(event, clocks), snapshot);
     } catch (error) {

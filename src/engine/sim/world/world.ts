@@ -5,6 +5,7 @@
  * one-shot steps) share its disk, as real ones share a directory. Never reads a clock or inspects a
  * message: bodies pass through the wire codec as bytes.
  */
+
 import type { Core, EventBody } from "../../base/effects.ts";
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
@@ -13,6 +14,7 @@ import { type Prng, prng } from "../../base/prng.ts";
 import { Agenda, type AgendaEntry } from "./agenda.ts";
 import type { AnyWorld, Violation } from "./any-world.ts";
 import { type LineKind, NO_CAUSE } from "./causes.ts";
+import { postponeTimers } from "./clocks.ts";
 import { FrameTransport, type WireCodec } from "./courier.ts";
 import { nextRunMs } from "./cpu-share.ts";
 import { CrashPoints } from "./crash-points.ts";
@@ -99,6 +101,8 @@ export class World<In, Ans, Send = In, Reply = Ans>
   readonly onCall: ((frame: Frame) => void)[] = [];
   /** The wall clock at virtual time 0. */
   epochMs = EPOCH_MS;
+  /** Whether a pause is a suspend unless its caller says otherwise. Some seeds set it. */
+  arePausesSuspends = false;
 
   private readonly options: Required<Omit<WorldOptions<In, Ans, Send, Reply>, "link">>;
   /** Frames in flight, which can be inspected and moved by hand. */
@@ -254,13 +258,20 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.kill(process, keep);
   }
 
-  /** Freezes a node, as SIGSTOP does. Peers notice only silence. */
-  pauseNode(id: NodeId): void {
+  /** Freezes a node, as SIGSTOP does. Peers notice only silence. A suspend also stops the node's timers. */
+  pauseNode(id: NodeId, isSuspend = this.arePausesSuspends): void {
     this.node(id).paused = true;
+    if (isSuspend) this.node(id).suspendedAtMs ??= this.nowMs;
   }
 
   resumeNode(id: NodeId): void {
-    this.node(id).paused = false;
+    const node = this.node(id);
+    const sleptMs = this.nowMs - (node.suspendedAtMs ?? this.nowMs);
+    for (const process of sleptMs > 0 ? this.live() : [])
+      if (process.node === id) postponeTimers(process, sleptMs, this.agenda, this.parked);
+    node.sleptMs += sleptMs;
+    node.suspendedAtMs = null;
+    node.paused = false;
     this.unparkAll();
   }
 
