@@ -100,6 +100,7 @@ export function onSyncReq(
     limits,
     oldest: resumes ? oldest : null,
     phase: "holding",
+    grantedMs: ctx.monotonicMs,
     epoch: -1,
     holdSentMs: new Map(),
     heldFromMs: null,
@@ -144,11 +145,7 @@ export function onSyncReq(
     resumes,
     limits,
   });
-  armTimer(
-    ctx,
-    timerOf(transfer, "hold"),
-    paxosFacts(ctx).leader === null ? timingOf(ctx).leaderlessMs : timingOf(ctx).holdAnswerMs,
-  );
+  armTimer(ctx, timerOf(transfer, "hold"), timingOf(ctx).leaderlessMs);
   // This timer also fires if the hold is granted but this node does not catch up.
   armTimer(ctx, timerOf(transfer, "expire"), timingOf(ctx).expireMs);
   requestHold(ctx, transfer);
@@ -488,7 +485,11 @@ export function onTransferTimeout(
   if (what === "hold") {
     const canNobodyHold =
       paxosFacts(ctx).leader === null || UNSETTLED.includes(transfer.refusedFor ?? "");
+    const { holdAnswerMs, holdRetryMs } = timingOf(ctx);
     if (canNobodyHold) streamUnheld(ctx, transfer);
+    // The leader may yet turn out to be gone, and the requester to be the missing voter.
+    else if (ctx.monotonicMs - transfer.grantedMs < holdAnswerMs)
+      armTimer(ctx, timerOf(transfer, "hold"), holdRetryMs);
     else abort(ctx, transfer, "busy");
     return;
   }

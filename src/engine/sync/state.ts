@@ -296,6 +296,7 @@ export type Transfer = {
   /** `id` in hex, for map keys and timer names. */
   readonly name: string;
   readonly requester: NodeId;
+  readonly grantedMs: number;
   /** The version that the requester needs at least. */
   readonly floor: number;
   /** The ID of the hold with which the leader suspends trimming for this transfer. */
