@@ -42,7 +42,7 @@ class Connection implements Disposable {
     this.socket.on("error", () => {}).on("close", () => this.wake());
   }
 
-  /** Throws unless the status is 2xx. The error's cause is that status. */
+  /** Throws unless the status is 2xx. */
   async ask(raw: Raw): Promise<Buffer> {
     const head = headOf({ ...raw, headers: { ...raw.headers, connection: "keep-alive" } });
     this.socket.write(Buffer.concat([Buffer.from(head), Buffer.from(raw.body)]));
@@ -50,9 +50,7 @@ class Connection implements Disposable {
       const reply = this.take();
       if (reply !== null && reply.status < 300) return reply.body;
       if (reply !== null)
-        throw new Error(`${raw.method} ${raw.path}: ${reply.status} ${reply.body}`, {
-          cause: reply.status,
-        });
+        throw new Error(`${raw.method} ${raw.path}: ${reply.status} ${reply.body}`);
       if (this.socket.destroyed) throw new Error(`${raw.method} ${raw.path}: connection closed`);
       await new Promise<void>((resolve) => {
         this.wake = resolve;
@@ -153,15 +151,7 @@ export class ServiceLoad {
     using clients = new NodeClients(cluster, on[0]!);
     await clients.s3("PUT", `/${LOAD_BUCKET}`);
     const volume = { name: LOAD_VOLUME, sizeBytes: VOLUME_BYTES, on };
-    // The first request opens the volume links, and gets a retryable 503 if that takes over a second.
-    const created = await eventually(
-      () =>
-        clients.admin("POST", "/volumes", JSON.stringify(volume)).catch((error: Error) => error),
-      (answer) => !(answer instanceof Error && answer.cause === 503),
-      60_000,
-      String,
-    );
-    if (created instanceof Error) throw created;
+    await clients.admin("POST", "/volumes", JSON.stringify(volume));
     using disk = await clients.attach(LOAD_VOLUME);
     await load.blocks.fill(disk);
     return load;

@@ -62,7 +62,7 @@ export function* createVolume(
   const before = maps.find(({ name }) => name === draft.name);
   if (restore !== undefined && before && (yield* isRestoring({ node, timeoutMs }, before, restore)))
     return null;
-  const presences = yield* node.releases.survey();
+  const presences = yield* node.releases.surveyForChange(timeoutMs);
   const { places } = host.layout();
   const map = placed(
     {
@@ -188,7 +188,7 @@ export function* editVolume(
   const { host } = node;
   const untilMs = host.monotonicMs() + timeoutMs;
   const first = yield* findMap(node, name);
-  const presences = yield* node.releases.survey();
+  const presences = yield* node.releases.surveyForChange(timeoutMs);
   checkEdit(node, first, edit, presences);
   if (edit.kind === "resize") yield* checkLayerSupport(node, "a larger size");
   for (let map = first; ; map = yield* findMap(node, name)) {

@@ -5,6 +5,7 @@
  */
 
 import type { NodeId } from "../base/ids.ts";
+import { DEAD_LINK_MS } from "../host/link-watch.ts";
 import { type Task, TaskScope } from "../host/task.ts";
 import { isFromFirstVolumeRelease } from "../wire/released-sentences.ts";
 import type { VolumeMessage, VolumeMessageOf } from "../wire/volume-messages.ts";
@@ -20,7 +21,8 @@ export const PROBE_VOLUME_ID = 0;
 export const TXN_HASH_PROTOCOL = 1;
 const LANES_LEVEL = 2;
 const BINDINGS_LEVEL = 3;
-const LEVEL = BINDINGS_LEVEL;
+const RECEIPTS_LEVEL = 4;
+const LEVEL = RECEIPTS_LEVEL;
 
 export const isUp = (presence: Presence | undefined): boolean =>
   presence === "current" || presence === "old";
@@ -88,6 +90,11 @@ export class PeerReleases {
     return this.of(node) !== null && (this.levels.get(node) ?? 0) >= LANES_LEVEL;
   }
 
+  /** Whether a peer is known to send no receipts on its volume links. An unknown peer is probed. */
+  lacksReceipts(node: NodeId): boolean {
+    return this.of(node) !== null && (this.levels.get(node) ?? 0) < RECEIPTS_LEVEL;
+  }
+
   /** Whether a node, as an owner, is known to tell `cairn volume attach` clients apart by their IDs. */
   readsBindings(node: NodeId): boolean {
     return node === this.host.self || (this.levels.get(node) ?? 0) >= BINDINGS_LEVEL;
@@ -107,9 +114,9 @@ export class PeerReleases {
   }
 
   /** Probes a node's state, bypassing the cache. */
-  *probe(node: NodeId): Task<Presence> {
+  *probe(node: NodeId, withinMs = this.host.limits.leaseMs / 2): Task<Presence> {
     const question = { kind: "volume.command", volume: PROBE_VOLUME_ID, json: "{}" } as const;
-    const reply = yield* this.calls.reply(node, question, this.host.limits.leaseMs / 2);
+    const reply = yield* this.calls.reply(node, question, withinMs);
     const isOld = reply.kind === "volume.failed" && isFromFirstVolumeRelease(reply.reason);
     if (node !== this.host.self && (isOld || reply.kind === "volume.result"))
       this.heardMs = this.host.monotonicMs();
@@ -129,9 +136,17 @@ export class PeerReleases {
   }
 
   /** Probes these nodes, or every member, concurrently. */
-  *survey(nodes = this.host.members()): Task<ReadonlyMap<string, Presence>> {
-    const found = yield* this.tasks.all(nodes.map((node) => this.probe(node)));
+  *survey(nodes = this.host.members(), withinMs?: number): Task<ReadonlyMap<string, Presence>> {
+    const found = yield* this.tasks.all(nodes.map((node) => this.probe(node, withinMs)));
     return new Map(nodes.map((node, at) => [node, found[at] ?? "down"]));
+  }
+
+  /**
+   * Probes every member for an operator's change. A slow one gets as long as on any link, but half of
+   * the command's time is left for the change itself.
+   */
+  surveyForChange(timeoutMs: number): Task<ReadonlyMap<string, Presence>> {
+    return this.survey(this.host.members(), Math.min(DEAD_LINK_MS, timeoutMs / 2));
   }
 
   /** Whether the node had space for a mirror of this size at its last probe. True if it never reported its space. */
