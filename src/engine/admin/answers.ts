@@ -283,7 +283,12 @@ export const machineSchema = {
   // The node's wall clock when the request arrived and when it answered, as in NTP.
   receivedMs: number,
   answeredMs: number,
-  peers: list({ id: text, address: text, error: orNull(text) }),
+  peers: list({
+    id: text,
+    address: text,
+    error: orNull(text),
+    dropsLargePackets: sinceRelease(7, flag),
+  }),
   exposedFiles: list({ path: text, mode: text }),
   /** The client ports that are not on loopback. */
   openPorts: list({ name: text, address: text }),

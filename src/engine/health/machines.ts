@@ -82,7 +82,15 @@ export function checkReachability({ nodes, health }: Survey): CheckFinding[] {
       gist: cannotReachText(from, id),
       fix: `check name resolution and firewalls between them, and compare the [[member]] ${id} in ${from}'s config.toml with listen.peer in ${id}'s; if either runs on a disk that was replaced or removed, stop it and move its directory aside`,
     }));
-  return [...silent, ...broken];
+  const narrow = links
+    .filter(({ peer }) => peer.dropsLargePackets === true)
+    .map(({ from, peer: { id, address } }) => ({
+      node: from,
+      problem: `its small packets reach ${id} at ${address}, but large ones are dropped`,
+      gist: `the link from node ${from} to node ${id} drops large packets`,
+      fix: "lower the MTU of both machines to that of the tunnel between them, or let its ICMP messages through",
+    }));
+  return [...silent, ...broken, ...narrow];
 }
 
 /** Compares each node's clock with the median, or with this machine's if there are fewer than three. */

@@ -8,6 +8,7 @@
  * `PAXOS_OUTCOME_UNKNOWN` if it may have, and `TIMEOUT` if the version that a read needs did not
  * arrive.
  */
+
 import { equalBytes } from "../base/bytes.ts";
 import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import { unlessFailed } from "../base/errors.ts";
@@ -29,6 +30,7 @@ import { type PendingRead, requeueReads } from "./core/reads.ts";
 import type { PaxosEntry } from "./core/state.ts";
 import { envelope, type PaxosRefusal, refuse, sendPaxos } from "./effects.ts";
 import { LARGE_BATCH_BYTES } from "./inflights.ts";
+import { reportLostForward } from "./large-probe.ts";
 import { isInSuccession } from "./queries.ts";
 import type { AwaitedCall, CallOutcome, PaxosCommand } from "./services/command.ts";
 import { commandBytes, serviceOf } from "./services/services.ts";
@@ -461,11 +463,14 @@ export function expireRequests(ctx: StepContext): void {
       clients.queue.filter((command) => !isLate(command)),
     );
   }
-  for (const [requestId, { command }] of clients.forwards) {
+  let lostBytes = 0;
+  for (const [requestId, { command, to }] of clients.forwards) {
     if (!isLate(command)) continue;
     clients.forwards.delete(requestId);
     giveUp(ctx, command, "PAXOS_OUTCOME_UNKNOWN");
+    if (to === state.leader) lostBytes = Math.max(lostBytes, commandBytes(command.body));
   }
+  if (state.leader !== null) reportLostForward(ctx, state.leader, lostBytes);
   for (const [version, { hash, list }] of clients.outcomes) {
     if (!list.some(isLate)) continue;
     for (const outcome of list) if (isLate(outcome)) giveUp(ctx, outcome, "PAXOS_OUTCOME_UNKNOWN");

@@ -8,7 +8,7 @@
 
 import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
-import { decayedPeakMs, recordResponse } from "../base/progress.ts";
+import { decayedPeakMs, recordResponse, transferMs } from "../base/progress.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { type Ballot, ballotText, sameBallot } from "./ballot.ts";
 import { pickBystanders } from "./bystanders.ts";
@@ -29,6 +29,7 @@ import { becomeLooking, ELECT_TIMER, RENEW_TIMER, rankSelfLast } from "./eligibi
 import { commitP99Us } from "./gather.ts";
 import { hasApplyCapacity } from "./history.ts";
 import { lowestVersion } from "./inflights.ts";
+import { endLargeProbe, sendLargeProbe } from "./large-probe.ts";
 import { checkChainHash, commitUpTo, fetchFrom, flagIfNeedsSync } from "./learner.ts";
 import { resendBegins } from "./proposer.ts";
 import { isMajorityPresent, otherVoters } from "./queries.ts";
@@ -36,7 +37,7 @@ import { chosenHash, putVote } from "./records.ts";
 import { recordAckGap } from "./silence.ts";
 import { firstOrFreeSpace, onSpaceReport } from "./space.ts";
 import type { LeaderState } from "./state/leader.ts";
-import { type PaxosState, type StepContext, setPaxosPhase } from "./state.ts";
+import { type StepContext, setPaxosPhase } from "./state.ts";
 import { resetBackoff } from "./timeouts.ts";
 import { isNearlyCaughtUp } from "./trim.ts";
 
@@ -56,7 +57,7 @@ const LEASES_AWAITED_MAX = 4;
  */
 const STALL_FACTOR = 16;
 
-/** A disk that takes this long for one write counts as hung. */
+/** A disk that takes this long for one write counts as hung, and so does a leader for one version. */
 const HUNG_MS = 10_000;
 /** A leader steps down after a write stalls this long if only its own disk delays clients, before they time out. */
 const OUTPACED_MS = 2_500;
@@ -80,22 +81,10 @@ export function renewLeaderLease(ctx: StepContext) {
     );
     return becomeLooking(ctx);
   }
-  const [oldest] = state.writing.values();
-  if (
-    oldest !== undefined &&
-    monotonicMs - oldest.sinceMs > HUNG_MS &&
-    canOthersLead(state, leading, monotonicMs)
-  ) {
-    // Leases need no disk, so renewing them would keep the others from leading.
-    rankSelfLast(ctx, `its disk has not stored anything for ${HUNG_MS / 1_000} s`);
-    return becomeLooking(ctx);
-  }
-  if (
-    oldest !== undefined &&
-    monotonicMs - oldest.sinceMs > OUTPACED_MS &&
-    isOutpaced(ctx, leading)
-  ) {
-    rankSelfLast(ctx, "writes wait for its disk, and for no other");
+  const hindrance = whyOthersShouldLead(ctx, leading);
+  if (hindrance !== null) {
+    // Leases are small and need no disk, so renewing them would keep the others from leading.
+    rankSelfLast(ctx, hindrance);
     return becomeLooking(ctx);
   }
   resendBegins(ctx, leading);
@@ -110,12 +99,28 @@ export function renewLeaderLease(ctx: StepContext) {
   armTimer(ctx, RENEW_TIMER, renewMs);
 }
 
-/** Whether a majority without this member is responding. */
-function canOthersLead(state: PaxosState, leading: LeaderState, monotonicMs: number): boolean {
-  return (
-    otherVoters(state).filter((member) => leaseHolds(leading, member, monotonicMs)).length >=
-    majorityOf(state.map)
-  );
+/** Why this leader does no work that a majority without it could do, or null. */
+function whyOthersShouldLead(ctx: StepContext, leading: LeaderState): string | null {
+  const { state, monotonicMs } = ctx;
+  const responding = otherVoters(state).filter((each) => leaseHolds(leading, each, monotonicMs));
+  const dropsLarge = endLargeProbe(ctx, leading, HUNG_MS);
+  if (responding.length < majorityOf(state.map)) return null;
+  if (dropsLarge) return "its links drop large packets";
+  const [oldest] = state.writing.values();
+  const writingMs = monotonicMs - (oldest?.sinceMs ?? monotonicMs);
+  if (writingMs > HUNG_MS) return `its disk has not stored anything for ${HUNG_MS / 1_000} s`;
+  if (writingMs > OUTPACED_MS && isOutpaced(ctx, leading))
+    return "writes wait for its disk, and for no other";
+  return isVersionOverdue(ctx, leading)
+    ? `it has committed nothing for ${HUNG_MS / 1_000} s, though the others answer`
+    : null;
+}
+
+/** Whether the oldest version in flight has taken longer than any working disk and link would. */
+function isVersionOverdue({ state, monotonicMs }: StepContext, { pacing }: LeaderState): boolean {
+  const sentMs = pacing.sentAtMs.get(state.last + 1) ?? monotonicMs;
+  const bytes = state.votes.accepted.get(state.last + 1)?.batch.length ?? 0;
+  return monotonicMs - Math.max(sentMs, pacing.progressMs) > HUNG_MS + transferMs(bytes);
 }
 
 /** Whether writes wait for this member's store, while a majority without it has applied everything. */
@@ -300,7 +305,7 @@ export function onLeaderLost(ctx: StepContext): void {
     );
 }
 
-/** Handles COMMIT, unless its ballot is below this member's promise. */
+/** Handles COMMIT, unless its ballot is below this member's promise. From a follower, it reports lost writes. */
 export function onCommit(
   ctx: StepContext,
   id: number,
@@ -309,6 +314,8 @@ export function onCommit(
 ) {
   const { state } = ctx;
   emitAnswer(ctx, id, { kind: "paxos.noted" });
+  if (state.leading !== null && sameBallot(state.leading.ballot, ballot))
+    return sendLargeProbe(ctx, state.leading, from);
   if (state.phase === "syncing" || state.leading !== null || isBelowPromise(state, ballot))
     return mark(ctx, "paxos.late-commit");
   commitUpTo(ctx, from, ballot, reached);

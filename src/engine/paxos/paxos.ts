@@ -357,6 +357,7 @@ function onRefused(
   requestId: number,
   body: AnswerOf<"paxos.refused">,
 ): void {
+  ctx.state.leading?.pacing.largeProbe?.unanswered.delete(requestId);
   onCallRefused(ctx, from, requestId, body.why);
   tryNextSuccessor(ctx, from, requestId);
   onFetchRefused(ctx, from, requestId, body);

@@ -498,6 +498,7 @@ export function markChosen(ctx: StepContext, leading: LeaderState): void {
     if (state.map.nonVoters !== undefined) passBy(ctx, leading);
     closeProposal(leading, version);
     leading.pacing.sentAtMs.delete(version);
+    leading.pacing.progressMs = ctx.monotonicMs;
     const ahead =
       version + AHEAD_COUNT_MAX <= leading.newest
         ? state.votes.accepted.get(version + AHEAD_COUNT_MAX)
@@ -544,6 +545,8 @@ export function onBeginRefused(
   const { state } = ctx;
   observeBallot(state, body.promised);
   if (body.why === "synchronizing" || body.why === "stranger") state.leading?.pacing.away.add(from);
+  if (body.why === "busy" && state.leading !== null)
+    state.leading.pacing.progressMs = ctx.monotonicMs;
   if (state.leading === null || compareBallots(body.promised, state.leading.ballot) <= 0) return;
   mark(ctx, "paxos.deposed", `${from} promised ${ballotText(body.promised)}`);
   becomeLooking(ctx);

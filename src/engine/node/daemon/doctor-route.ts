@@ -15,20 +15,16 @@ import { exposedFiles } from "../config/key-files.ts";
 import { lostProtections } from "../config/rolled-back.ts";
 import { CLIENT_PORTS } from "../config/security-config.ts";
 import { endpointText, isLoopback } from "../os/endpoint.ts";
-import { probeMember } from "../replica/twin.ts";
 import type { S3Host } from "../s3/host.ts";
 import { isNearlyFull } from "../store/disk.ts";
 import { REAL_CLOCK } from "../task-deps.ts";
+import { type ProbedPeer, probePeer } from "./peer-probe.ts";
 
-/** The timeout for probing a peer: a connection, a handshake and one reply, on a busy machine. */
-const PROBE_MS = 4_000;
 /** The timeout for checking files, so that a stalled disk does not hold up the response. */
 const FILES_MS = 2_000;
 
 export type RestartChecks = Pick<SentJson<typeof machineSchema>, "start" | "takeover">;
 const NOT_KNOWN: RestartChecks = { start: undefined, takeover: undefined };
-
-type Peer = { readonly id: string; readonly address: string; readonly error: string | null };
 
 export function doctorRoute(
   node: NodeConfig,
@@ -37,7 +33,7 @@ export function doctorRoute(
   logKind: () => SentJson<typeof machineSchema>["logKind"] = () => undefined,
 ): () => Promise<RouteResult<"GET /doctor">> {
   /** The probe in flight, which concurrent requests share so that they open no extra connections. */
-  let probing: Promise<Peer[]> | null = null;
+  let probing: Promise<ProbedPeer[]> | null = null;
   let reading: Promise<RestartChecks> | null = null;
   return async () => {
     const receivedMs = Date.now();
@@ -78,13 +74,9 @@ export function doctorRoute(
   };
 }
 
-const probePeers = (node: NodeConfig): Promise<Peer[]> =>
+const probePeers = (node: NodeConfig): Promise<ProbedPeer[]> =>
   Promise.all(
     node.members
       .filter(({ name }) => name !== node.self.name)
-      .map(async (member) => ({
-        id: member.name,
-        address: endpointText(member.peer),
-        error: await probeMember(node, member, PROBE_MS),
-      })),
+      .map((member) => probePeer(node, member)),
   );

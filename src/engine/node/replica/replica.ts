@@ -33,7 +33,7 @@ import { overlaysAt } from "../../paxos/services/view.ts";
 import type { PaxosState } from "../../paxos/state.ts";
 import { acceptsKeys } from "../../store/keys.ts";
 import { DEFAULT_LIMITS, SYNC_TIMING, type SyncConfig } from "../../sync/state.ts";
-import type { Answer, WireRequest } from "../../wire/messages.ts";
+import type { Answer, RequestOf, WireRequest } from "../../wire/messages.ts";
 import { initialVoters, type MemberConfig, type NodeConfig } from "../config/config.ts";
 import { CORE_TICK_BUDGET_MS, type Driver, openDriver } from "../driver.ts";
 import { MemberLinks } from "../link/member-links.ts";
@@ -338,7 +338,7 @@ function readAccepts(disk: Disk): void {
 }
 
 /** Builds a Paxos probe, which any member answers in any state. */
-export const probeRequestOf = ({ clusterId }: NodeConfig): WireRequest => ({
+export const probeRequestOf = ({ clusterId }: NodeConfig): RequestOf<"paxos.probe"> => ({
   kind: "paxos.probe",
   cluster: clusterId.slice(0, CLUSTER_BYTES),
   epoch: 0,

@@ -28,6 +28,10 @@ type LeaderPacing = {
   /** When the leader last found that a majority had recently acked its leases. */
   lastHeldMs: number;
   renewedMs: number;
+  /** When a version was last chosen, or refused by a disk that would refuse another leader too. */
+  progressMs: number;
+  /** The large probe that is under way, and its unanswered requests (`large-probe.ts`). */
+  largeProbe: { readonly sentMs: number; readonly unanswered: Set<number> } | null;
   /** Followers that a proposal is not sent to at once (`bystanders.ts`). */
   readonly bystanders: Set<NodeId>;
   /** Members that refused to vote since the last renewal. Another BEGIN would be refused too. */
@@ -98,6 +102,8 @@ export const newLeaderState = (term: Term, last: number, monotonicMs: number): L
     inflights: new Map(),
     lastHeldMs: monotonicMs,
     renewedMs: monotonicMs,
+    progressMs: monotonicMs,
+    largeProbe: null,
     bystanders: new Set(),
     away: new Set(),
     awaitedCounts: new Map(),

@@ -17,6 +17,8 @@ export type LinkFaults = {
   readonly corrupt: number;
   /** The link's bandwidth. If it is unset or 0, a frame's size costs no time. */
   readonly mbitPerSecond?: number;
+  /** Larger frames are lost, as in a tunnel with a small MTU. */
+  readonly frameBytesMax?: number;
 };
 
 export const PERFECT_LINK: LinkFaults = { delayMs: [1, 1], loss: 0, repeat: 0, corrupt: 0 };
@@ -193,6 +195,7 @@ export class Network {
       return { fate: "held" };
     }
     const faults = this.linkOf(frame.from, frame.to);
+    if (frame.bytes.length > (faults.frameBytesMax ?? Infinity)) return { fate: "lost" };
     if (faults.loss > 0 && nextChance(rng, faults.loss)) return { fate: "lost" };
     if (faults.corrupt > 0 && nextChance(rng, faults.corrupt)) return { fate: "corrupt" };
     const queuedMs = faults.mbitPerSecond ? this.queues.add(frame, faults.mbitPerSecond, nowMs) : 0;

@@ -118,6 +118,8 @@ export const MARKS: Readonly<Record<string, string>> = {
   "paxos.leader-silent": "A follower's lease has run out, so it looks for a new leader.",
   "paxos.leads": "The election's winner has promises from a majority, and begins to lead.",
   "paxos.leased": "A member refuses another would-be leader while its present lease runs.",
+  "paxos.large-probe":
+    "The leader tests its links with a large message, because a follower's large write got no answer.",
   "paxos.minority": "The leader stands down, because no majority has renewed its lease.",
   "paxos.must-sync": "A member needs versions that a peer has trimmed, so it must copy a store.",
   "paxos.newer-members":
