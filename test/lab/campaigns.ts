@@ -70,6 +70,12 @@ export function labCampaigns(
       },
     },
     {
+      name: "router",
+      description:
+        "every service serves within 30 s of a router forgetting all connections, in a lab; needs nftables",
+      run: () => outcomeOf(runChecked("router-run.ts", "")),
+    },
+    {
       name: "soak",
       description: "an hour of checked load on all services, in a lab (or: soak MINUTES)",
       async run([minutes = "60"]) {

@@ -16,6 +16,8 @@ import { awaitThat, type LabNode, lab, must, NODES } from "./lab.ts";
 /** A client is served once this many rounds in a row have succeeded. */
 const SERVED_ROUNDS = 3;
 const RETRY_MS = 2_000;
+/** A round that takes this long has waited for a fault to end. */
+const STALLED_MS = 4_000;
 
 type Worker = {
   readonly service: string;
@@ -24,7 +26,12 @@ type Worker = {
   /** The rounds that have succeeded since the last failure. */
   streak: number;
   servedAtMs: number;
+  /** When a round last succeeded that was slow, or followed a failure. */
+  recoveredAtMs: number;
+  hasFailed: boolean;
 };
+/** Further clients that count as those of a node, by the name of their service. */
+type MoreClients = (via: LabNode, history: History) => Record<string, LoadClient>;
 type Tally = { rounds: number; failures: number; longestMs: number; lastFailure?: string };
 
 export class CheckedLoad {
@@ -37,7 +44,7 @@ export class CheckedLoad {
   private wrong: string | null = null;
   private isStopped = false;
 
-  private constructor(pauseMs: number) {
+  private constructor(pauseMs: number, more: MoreClients) {
     const promised: Promised = new Map();
     this.workers = NODES.flatMap((via) =>
       Object.entries({
@@ -46,22 +53,25 @@ export class CheckedLoad {
         s3: s3Client(via, this.history),
         volume: volumeClient(via, this.history),
         log: logClient(via, promised),
+        ...more(via, this.history),
       }).map(([service, client]) => ({
         service,
         via,
         client,
         streak: 0,
         servedAtMs: performance.now(),
+        recoveredAtMs: 0,
+        hasFailed: false,
       })),
     );
     this.running = Promise.all(this.workers.map((worker) => this.run(worker, pauseMs)));
   }
 
   /** Each client rests for `pauseMs` between two rounds, on average. */
-  static async start(pauseMs: number): Promise<CheckedLoad> {
+  static async start(pauseMs: number, more: MoreClients = () => ({})): Promise<CheckedLoad> {
     await must("cairn", "s3", "bucket", "create", LOAD_BUCKET);
     await must("cairn", "volume", "create", LOAD_VOLUME, "--size", String(VOLUME_BYTES));
-    return new CheckedLoad(pauseMs);
+    return new CheckedLoad(pauseMs, more);
   }
 
   /** Throws if an answer was wrong, or a node has stopped by itself. */
@@ -85,6 +95,14 @@ export class CheckedLoad {
       throw new Error(
         `no steady service of ${waiting.map(nameOf).join(", ")}: ${this.report(nodes)}`,
       );
+  }
+
+  /** For each service, how long after `sinceMs` its last client recovered from a failure or a stall. */
+  recoveriesMs(sinceMs: number): [service: string, ms: number][] {
+    return [...Map.groupBy(this.workers, ({ service }) => service)].map(([service, group]) => [
+      service,
+      Math.max(0, ...group.map(({ recoveredAtMs }) => recoveredAtMs - sinceMs)),
+    ]);
   }
 
   /** The clients that have finished no round for so long. */
@@ -154,11 +172,15 @@ export class CheckedLoad {
     tally.rounds++;
     tally.longestMs = Math.max(tally.longestMs, performance.now() - startMs);
     if (failure === null) {
+      if (worker.hasFailed || performance.now() - startMs > STALLED_MS)
+        worker.recoveredAtMs = performance.now();
+      worker.hasFailed = false;
       worker.streak++;
       worker.servedAtMs = performance.now();
       return true;
     }
     worker.streak = 0;
+    worker.hasFailed = true;
     tally.failures++;
     const text = `${nameOf(worker)}: ${failure.message.replaceAll("\n", " ")}`;
     tally.lastFailure = text.replace(/<\?xml.*<Message>|<\/Message>.*|,"hint".*/g, "");

@@ -12,6 +12,8 @@ USAGE='usage: lab VERB ...     NODE is a, b or c, and NODES is a list such as a,
   cpu NODES PERCENT|max   give each machine that share of one core
   link NODES NODES [rtt=MS] [mbit=N] [loss=PERCENT] [queue=MS] [cut]
                           shape both directions of the links between them; no option restores them
+  forget NODES [PID...]   drop every packet of their open links to other nodes, as a router that has
+                          restarted, and of all connections of these processes of the workstation
   sent NODES NODES        print the bytes that have arrived from the first at the second'
 CPU_PERIOD_US=100000
 STUCK_MS=1000000000
@@ -69,6 +71,20 @@ do_cpu() {
   done
 }
 
+# The rule names each connection by its ports, so new ones pass. It needs nftables.
+# Packets are dropped where they arrive, since TCP would notice a drop on its own machine.
+do_forget() {
+  local pid each ends=$({
+    in_network "$node" ss -Htn state established '( sport = :7101 or dport = :7101 )'
+    for pid in "$@"; do ss -Htnp state established | grep "pid=$pid," || true; done
+  } | awk '$3 !~ /^127\./ { sub(/.*:/, "", $3); sub(/.*:/, "", $4); print $3 " . " $4 "\n" $4 " . " $3 }')
+  [ -n "$ends" ] || return 0
+  local rule="iif != lo tcp sport . tcp dport { $(sort -u <<< "$ends" | paste -sd,) } drop"
+  local table="table inet router { chain in { type filter hook input priority 0; $rule; }; }"
+  nft "$table"
+  for each in a b c; do in_network $each nft "$table"; done
+}
+
 # Shapes the direction from $1 to $2.
 shape() {
   local from=$1 to=$2 rtt=0 mbit=0 loss=0 queue=100 option
@@ -94,7 +110,7 @@ do_sent() { total=$((total + $(awk "/$2-$1:/ { print \$2 }" "/proc/$(holder "$2"
 
 [ $# -ge 2 ] || usage
 case $1 in
-  start | stop | kill | pid | on | flush | cpu)
+  start | stop | kill | pid | on | flush | cpu | forget)
     for node in $(list "$2"); do
       machine=$MACHINES/${HOST[$node]}
       "do_$1" "${@:3}"

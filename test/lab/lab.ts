@@ -93,6 +93,9 @@ export const lab = {
       `queue=${queueMs}`,
     ),
   cut: (one: Nodes, other: Nodes) => control("link", one, other, "cut"),
+  /** The open connections between nodes, and those of these clients, drop everything from now on. */
+  forget: (nodes: Nodes, clientPids: readonly number[] = []) =>
+    control("forget", nodes, ...clientPids),
   sentBytes: (from: Nodes, to: Nodes): Promise<number> => control("sent", from, to).then(Number),
 
   address: (id: LabNode, port: keyof typeof PORTS): string => `${HOSTS[id]}:${PORTS[port]}`,

@@ -39,16 +39,37 @@ async function attach(via: LabNode): Promise<RawNbd> {
   return disk.go(LOAD_VOLUME);
 }
 
-function blocksOf(first: number, bytes: Buffer): Map<string, Buffer | null> {
+/** Connects to the socket of a `cairn volume attach`. */
+export async function attachAt(path: string): Promise<RawNbd> {
+  const socket = connect({ path });
+  const disk = new RawNbd({
+    write: (bytes) => void socket.write(bytes),
+    setReading: (isOn) => void (isOn ? socket.resume() : socket.pause()),
+    destroy: () => void socket.destroy(),
+  });
+  socket
+    .on("data", (bytes: Buffer) => disk.receive(bytes))
+    .on("error", () => {})
+    .on("close", () => disk.end());
+  await disk.greet();
+  return disk.go("");
+}
+
+function blocksOf(volume: string, first: number, bytes: Buffer): Map<string, Buffer | null> {
   const blocks = new Map<string, Buffer | null>();
   for (let at = 0; at < bytes.length; at += BLOCK) {
     const block = bytes.subarray(at, at + BLOCK);
-    blocks.set(`block-${first + at / BLOCK}`, block.equals(ZEROES) ? null : block);
+    blocks.set(`${volume}-block-${first + at / BLOCK}`, block.equals(ZEROES) ? null : block);
   }
   return blocks;
 }
 
-export function volumeClient(via: LabNode, history: History): LoadClient {
+export function volumeClient(
+  via: LabNode,
+  history: History,
+  volume = LOAD_VOLUME,
+  open = () => attach(via),
+): LoadClient {
   let attached: RawNbd | null = null;
 
   function close(): void {
@@ -58,7 +79,7 @@ export function volumeClient(via: LabNode, history: History): LoadClient {
 
   /** An I/O error is a wrong answer, because a volume waits through an outage. */
   async function withDisk(work: (disk: RawNbd) => Promise<void>): Promise<void> {
-    attached ??= await inTime(attach(via)).catch(unserved);
+    attached ??= await inTime(open()).catch(unserved);
     try {
       await inTime(work(attached));
     } catch (error) {
@@ -70,12 +91,14 @@ export function volumeClient(via: LabNode, history: History): LoadClient {
 
   const read = (first: number, count: number): Promise<void> =>
     withDisk((disk) =>
-      history.read(async () => blocksOf(first, await disk.read(first * BLOCK, count * BLOCK))),
+      history.read(async () =>
+        blocksOf(volume, first, await disk.read(first * BLOCK, count * BLOCK)),
+      ),
     );
 
   const write = (first: number, bytes: Buffer): Promise<void> =>
     withDisk((disk) =>
-      history.write(blocksOf(first, bytes), async () => {
+      history.write(blocksOf(volume, first, bytes), async () => {
         await disk.write(first * BLOCK, bytes);
         await disk.flush();
       }),
