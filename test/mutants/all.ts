@@ -1,4 +1,5 @@
 /** Every deliberate bug. */
+
 import type { Mutant } from "./mutant.ts";
 import { attachMutants } from "./table/attach.ts";
 import { auditMutants } from "./table/audit.ts";
@@ -30,6 +31,7 @@ import { scrubMutants } from "./table/scrubs.ts";
 import { settingsMutants } from "./table/settings.ts";
 import { slowMutants } from "./table/slow.ts";
 import { slowDataMutants } from "./table/slow-data.ts";
+import { smallSiteMutants } from "./table/small-sites.ts";
 import { snapshotMutants } from "./table/snapshot.ts";
 import { storeMutants } from "./table/store.ts";
 import { syncMutants } from "./table/sync.ts";
@@ -78,6 +80,7 @@ export const mutants: readonly Mutant[] = [
   ...zoneMutants,
   ...slowMutants,
   ...slowDataMutants,
+  ...smallSiteMutants,
   ...wallMutants,
   ...consoleMutants,
 ];

@@ -354,7 +354,7 @@ test("a reader that leaves last lets go of the volume, also after a move", () =>
   expect(b.answer()).toEqual(["flush"]);
 });
 
-test("behind one address, a silent node is left for another, and for itself only after a minute", () => {
+test("behind one address, a silent node is left for another, and for itself once its link counts as dead", () => {
   const bench = new Bench({}, ["balancer"]);
   const objections = () =>
     ["own.a", "own.b", "other.a"].map(
@@ -365,7 +365,9 @@ test("behind one address, a silent node is left for another, and for itself only
   bench.write(1, 1);
   bench.pass(2_000);
   expect([bench.links.length, objections()]).toEqual([2, [true, false, true]]);
-  bench.pass(58_000);
+  bench.pass(7_000);
+  expect(objections()).toEqual([true, false, true]);
+  bench.pass(1_000);
   expect(objections()).toEqual([false, false, true]);
 });
 

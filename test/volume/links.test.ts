@@ -1,8 +1,11 @@
-/** The frames in which the volume links carry pings and their acks. */
-import { expect, test } from "bun:test";
+/** The frames in which the volume links carry pings and their acks, and how they notice a dead path. */
+
+import { afterEach, expect, jest, spyOn, test } from "bun:test";
 import { concatBytes } from "../../src/engine/base/bytes.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import type { Channel } from "../../src/engine/node/link/channel.ts";
+import type { StreamHooks } from "../../src/engine/node/link/listener.ts";
+import { REAL_CLOCK } from "../../src/engine/node/task-deps.ts";
 import { VolumeLinks } from "../../src/engine/node/volume/links.ts";
 import { type VolumeMessage, volumeMessages } from "../../src/engine/wire/volume-messages.ts";
 
@@ -34,6 +37,7 @@ async function exchange(takesBeats: boolean): Promise<[string[], VolumeMessage[]
     receive: (_: unknown, message: VolumeMessage) => receive(message),
     lost() {},
     takesBeats: () => takesBeats,
+    lacksReceipts: () => true,
     delegates: () => false,
   });
   const all = Promise.withResolvers<void>();
@@ -61,4 +65,54 @@ test("the pings of one turn take one frame, and so do their acks", async () => {
 test("a node of an older release gets each ping by itself", async () => {
   const kinds = ["volume.ping", "volume.ack"].flatMap((kind) => VOLUMES.map(() => kind));
   expect(await exchange(false)).toEqual([kinds, acks]);
+});
+
+afterEach(() => {
+  jest.useRealTimers();
+  jest.restoreAllMocks();
+});
+
+/** Node a pings b each second for 25 s. Returns how often it has dialled. */
+function dialCount({ bytesPerSecond = 0, lacksReceipts = false }): number {
+  jest.useFakeTimers();
+  spyOn(REAL_CLOCK, "monotonicMs").mockImplementation(() => Date.now());
+  const dialled: { receivedBytes: number }[] = [];
+  const hooks = {
+    ...{ receive() {}, lost() {}, takesBeats: () => false, delegates: () => false },
+    lacksReceipts: () => lacksReceipts,
+    dial(_: unknown, near: StreamHooks): Channel {
+      const far = {
+        receivedBytes: 0,
+        close() {},
+        send: ([frame]: Uint8Array[]) => near.frame(frame!),
+      };
+      dialled.push(far);
+      receiver.accept(a, far as unknown as Channel);
+      const channel = { queuedBytes: () => 0, send: () => false, close() {}, fail: near.closed };
+      return channel as unknown as Channel;
+    },
+  };
+  const [sender, receiver]: [VolumeLinks, VolumeLinks] = [
+    new VolumeLinks(a, hooks),
+    new VolumeLinks(b, hooks),
+  ];
+  for (let second = 0; second < 25; second++) {
+    sender.send(b, { ...ping, volume: 1 });
+    dialled.at(-1)!.receivedBytes += bytesPerSecond;
+    jest.advanceTimersByTime(1_000);
+  }
+  for (const links of [sender, receiver]) links.close();
+  return dialled.length;
+}
+
+test("a link on which nothing arrives is dialled again", () => {
+  expect(dialCount({})).toBe(3);
+});
+
+test("a link stays while any bytes arrive, even if they complete no frame", () => {
+  expect(dialCount({ bytesPerSecond: 1 })).toBe(1);
+});
+
+test("a link to a release without receipts stays", () => {
+  expect(dialCount({ lacksReceipts: true })).toBe(1);
 });

@@ -2,10 +2,12 @@
  * One connection to an NBD server, in TLS for `nbds://`. It trusts what the other clients of a cluster
  * trust, and shows the same certificate. Hot path.
  */
+
 import { isIP } from "node:net";
 import { checkServerIdentity } from "node:tls";
 import { readU32be, readU64be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
+import { IDLE_LINK_MS } from "../host/link-watch.ts";
 import { clientTls } from "../node/http/fetch-node.ts";
 import { ClientSocket } from "../node/volume/client-socket.ts";
 import type {
@@ -29,7 +31,6 @@ const CONNECT_MS = 3_000;
 const FINGERPRINT_MS = 5_000;
 /** The handshake's timeout must exceed the 15 s that a node may wait for the volume's owner. */
 const HANDSHAKE_MS = 30_000;
-const KEEPALIVE_MS = 15_000;
 const IO_ERRORS: readonly IoError[] = ["EPERM", "ENOSPC", "ESHUTDOWN"];
 
 type Socket = Bun.Socket<unknown>;
@@ -170,7 +171,7 @@ export class NbdLink implements ExportLink {
       return;
     }
     socket.setNoDelay(true);
-    socket.setKeepAlive(true, KEEPALIVE_MS);
+    socket.setKeepAlive(true, IDLE_LINK_MS);
     const { whyRejected } = this.hooks;
     const judge = (fingerprint: string | null): string | null => {
       this.limit(HANDSHAKE_MS);

@@ -3,10 +3,12 @@
  * Volumes, S3 chunks and log repair do no I/O in any other way. `node/host` is the real
  * implementation and `sim/host` the simulated one (docs/design/host.md).
  */
+
 import type { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { Answer, WireRequest } from "../wire/messages.ts";
 import type { Files } from "./files.ts";
+import { DEAD_LINK_MS } from "./link-watch.ts";
 import type { MarkText } from "./mark.ts";
 import { Future, type Task, until } from "./task.ts";
 
@@ -38,7 +40,7 @@ export type Host = {
   halt(error: EngineError): void;
 };
 
-export const CALL_TIMEOUT_MS = 10_000;
+export const CALL_TIMEOUT_MS = DEAD_LINK_MS;
 
 /** Waits for `ms`. A wait of 0 only yields to other work. */
 export const sleep = (host: Pick<Host, "timer">, ms: number, name: string): Task =>

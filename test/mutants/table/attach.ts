@@ -107,7 +107,7 @@ export const attachMutants: readonly Mutant[] = [
     "(shown ?? node) === this.last.server",
     "false",
   ]),
-  decided("dead-link-kept", "behind one address", ["this.silentMs < CALL_TIMEOUT_MS_MAX", "true"]),
+  decided("dead-link-kept", "behind one address", ["this.silentMs < DEAD_LINK_MS", "true"]),
   decided("first-cluster-unpinned", "behind one address", ["dialer.roster.pin(shown);", ";"]),
   decided("stranger-refuses-client", "speaks wrongly", ["this.last.generation === 0", "true"]),
   decided("stopping-node-reset", "soft disconnect", [

@@ -5,7 +5,6 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { OpenCalls } from "../../host/calls.ts";
-import { CALL_TIMEOUT_MS } from "../../host/host.ts";
 import { Future } from "../../host/task.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import { type Link, openLink } from "../link/link.ts";
@@ -26,7 +25,7 @@ export class MemberCalls {
       open: (to, onLost) => {
         const link = openLink({
           ...addressOf(to),
-          limits: { queueBytesMax: QUEUE_BYTES_MAX, answerMs: CALL_TIMEOUT_MS },
+          limits: { queueBytesMax: QUEUE_BYTES_MAX },
           onAnswer: (id, answer) => this.calls.end(id, answer),
           onLost,
         });

@@ -10,6 +10,7 @@
 import { concatBytes, freeBuffer, putBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
+import { IDLE_LINK_MS } from "../../host/link-watch.ts";
 import { FRAME_BYTES_MAX, FrameDecoder } from "../../wire/frame.ts";
 import {
   advanceHandshake,
@@ -29,8 +30,6 @@ import { writeVectored } from "../os/write-vectored.ts";
 const GATHERED = new Uint8Array(64 * 1_024);
 /** How long a socket may take to send its goodbye before it is closed. */
 const LINGER_MS = 1_000;
-/** TCP keepalive time, so that a connection to a machine that lost power ends. */
-const KEEPALIVE_MS = 15_000;
 
 /** The socket methods that a channel uses. A write may be partial; `drain` then signals free buffer space. */
 export type ChannelSocket = Pick<
@@ -91,6 +90,8 @@ export type ChannelHooks = {
 export class Channel {
   /** The peer's name, for error messages. */
   readonly name: string;
+  /** The bytes read from the socket so far. */
+  receivedBytes = 0;
   /** The socket, which is null before it connects and after it closes. */
   private socket: ChannelSocket | null = null;
   private limits: ChannelLimits;
@@ -178,7 +179,7 @@ export class Channel {
       return;
     }
     socket.setNoDelay(true);
-    socket.setKeepAlive(true, KEEPALIVE_MS);
+    socket.setKeepAlive(true, IDLE_LINK_MS);
     this.flush();
   }
 
@@ -301,6 +302,7 @@ export class Channel {
 
   /** Consumes received bytes. Returns false if it still refers to `chunk`. */
   take(chunk: Uint8Array): boolean {
+    this.receivedBytes += chunk.length;
     let rest = chunk;
     while (rest.length > 0 && this.handshake !== null && !this.isOver)
       rest = this.shake(this.handshake, rest);

@@ -9,7 +9,7 @@
 import { readU64be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { PendingRequests } from "../../host/unanswered.ts";
+import { DEAD_LINK_MS, LinkWatch } from "../../host/link-watch.ts";
 import { FRAME_BYTES_MAX } from "../../wire/frame.ts";
 import {
   EPHEMERAL_SEED_BYTES,
@@ -19,6 +19,7 @@ import {
 } from "../../wire/handshake.ts";
 import { type Answer, answers, requests, type WireRequest } from "../../wire/messages.ts";
 import { random } from "../os/random.ts";
+import { REAL_CLOCK } from "../task-deps.ts";
 import {
   CHANNEL_LIMITS,
   Channel,
@@ -47,7 +48,7 @@ export type LinkLimits = ChannelLimits & {
 
 const LINK_LIMITS: LinkLimits = {
   ...CHANNEL_LIMITS,
-  answerMs: 10_000,
+  answerMs: DEAD_LINK_MS,
   queueBytesMax: 4 * FRAME_BYTES_MAX,
 };
 
@@ -167,15 +168,14 @@ class OpenLink implements Link {
   private readonly options: LinkOptions;
   private readonly limits: LinkLimits;
   private readonly channel: Channel;
-  private readonly unanswered: PendingRequests;
+  private readonly watch: LinkWatch;
   /** Requests without a deadline, in the order sent. */
   private readonly untimed = new Set<number>();
-  private timer: NodeJS.Timeout | undefined;
 
   constructor(options: LinkOptions) {
     this.options = options;
     this.limits = { ...LINK_LIMITS, ...options.limits };
-    this.unanswered = new PendingRequests(this.limits.answerMs);
+    this.watch = new LinkWatch(REAL_CLOCK, (id) => this.timeOut(id), this.limits.answerMs);
     this.channel = new Channel({
       name: `${options.to} at ${options.host}:${options.port}`,
       limits: this.limits,
@@ -186,7 +186,7 @@ class OpenLink implements Link {
         frame: (payload) => this.take(payload),
         drained: () => undefined,
         closed: (reason) => {
-          clearTimeout(this.timer);
+          this.watch.stop();
           options.onLost(
             reason ?? new EngineError("UNAVAILABLE", `${this.channel.name}: closed the link`),
           );
@@ -206,10 +206,7 @@ class OpenLink implements Link {
     }
     const isCopied = this.channel.send(pieces); // send first, so that the peer works while we record the deadline
     if (mayTakeLong(body)) this.wait(requestId);
-    else {
-      this.unanswered.add(requestId, performance.now());
-      this.watch();
-    }
+    else this.watch.sentRequest(requestId);
     return isCopied;
   }
 
@@ -218,7 +215,7 @@ class OpenLink implements Link {
   }
 
   close(): void {
-    clearTimeout(this.timer);
+    this.watch.stop();
     this.untimed.clear();
     this.channel.close();
   }
@@ -235,36 +232,14 @@ class OpenLink implements Link {
     // no open request: this is the second answer to a request that was sent twice
     if (
       answer === null ||
-      !(
-        this.unanswered.answer(answer.requestId, performance.now()) ||
-        this.untimed.delete(answer.requestId)
-      )
+      !(this.watch.gotAnswer(answer.requestId) || this.untimed.delete(answer.requestId))
     )
       return;
     this.options.onAnswer(answer.requestId, answer.body);
   }
 
-  /** Arms the timeout of the oldest pending request. Replies do not reset the timer, which rechecks when it fires. */
-  private watch(): void {
-    if (this.timer !== undefined) return;
-    const { oldest } = this.unanswered;
-    if (oldest === undefined) return;
-    this.timer = setTimeout(
-      () => this.onTimer(),
-      this.unanswered.leftMs(oldest, performance.now()),
-    );
-  }
-
-  private onTimer(): void {
-    this.timer = undefined;
-    const { oldest } = this.unanswered;
-    if (oldest === undefined || this.unanswered.leftMs(oldest, performance.now()) > 0) this.watch();
-    else
-      this.channel.fail(
-        new EngineError(
-          "TIMEOUT",
-          `${this.channel.name}: request ${oldest} was not answered within ${this.limits.answerMs} ms`,
-        ),
-      );
+  private timeOut(requestId: number): void {
+    const detail = `request ${requestId} was not answered within ${this.limits.answerMs} ms`;
+    this.channel.fail(new EngineError("TIMEOUT", `${this.channel.name}: ${detail}`));
   }
 }

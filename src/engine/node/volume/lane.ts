@@ -162,6 +162,7 @@ class OpenVolumes {
         main.notify("send", to, message);
         return true;
       },
+      lacksReceipts: (peer) => releases?.lacksReceipts(peer) === true,
       takesBeats: (peer) => this.node.releases.of(peer) === "current",
     });
     const pass: NodeVolumeHost["pass"] = (...words) => main.notify("pass", ...words);

@@ -1,12 +1,15 @@
 /**
  * The volume links of a worker thread: one encrypted connection to each peer that it sends to, apart
- * from those of Paxos, so no vote waits behind block data. Messages go one way. A node of an older
- * release closes the connection at its first frame, and so counts as unreachable. The pings of one tick
- * share a frame, and so do their acks: sealing a frame costs more than handling a ping. Hot path.
+ * from those of Paxos, so no vote waits behind block data. Messages go one way, and only receipts
+ * come back (`host/link-watch.ts`). A node of an older release closes the connection at its first
+ * frame, and so counts as unreachable. The pings of one tick share a frame, and so do their acks:
+ * sealing a frame costs more than handling a ping. Hot path.
  */
+
 import { freeBuffer } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { LinkWatch, RECEIPT_MS } from "../../host/link-watch.ts";
 import { BufferPool } from "../../volume/buffer-pool.ts";
 import {
   type VolumeMessage,
@@ -16,12 +19,15 @@ import {
 import { DATA_BACKOFF_MAX_MS, LinkPool } from "../host/link-pool.ts";
 import type { Channel } from "../link/channel.ts";
 import type { StreamHooks } from "../link/listener.ts";
+import { REAL_CLOCK } from "../task-deps.ts";
 
 /** The limit on bytes queued for a peer, above which its link is closed. Flow control normally stays far below it. */
 const QUEUE_BYTES_MAX = 128 * 1_024 * 1_024;
 const BACKLOG_BYTES = 256 * 1_024;
 /** The size of the encoding buffer, which exceeds an owner's largest batch of small writes. */
 const BATCH_BYTES = 1_280 * 1_024;
+/** The frame of a receipt. Releases up to 0.6.0 send none, and ignore it. */
+const RECEIPT = Uint8Array.of(1);
 
 export type LinkHooks = {
   /** Opens a connection to a peer. Throws UNKNOWN_NODE. */
@@ -30,19 +36,24 @@ export type LinkHooks = {
   lost(peer: NodeId): void;
   /** Whether the peer is known to understand batched pings and acks (`volume.beats`). */
   takesBeats(peer: NodeId): boolean;
+  /** Whether the peer is known to run a release that sends no receipts. */
+  lacksReceipts(peer: NodeId): boolean;
   /** Sends a message through the first worker if the peer may accept only one link. Returns whether it did. */
   delegates(to: NodeId, message: VolumeMessage): boolean;
 };
 
+type Outgoing = { readonly channel: Channel; readonly watch: LinkWatch; close(): void };
+type Incoming = { readonly channel: Channel; confirmedBytes: number };
 type Beats = { pings: VolumeMessageOf<"volume.ping">[]; acks: VolumeMessageOf<"volume.ack">[] };
 
 export class VolumeLinks {
   readonly bufferPool = new BufferPool(false);
   private readonly self: NodeId;
   private readonly hooks: LinkHooks;
-  private readonly outgoing: LinkPool<Channel>;
+  private readonly outgoing: LinkPool<Outgoing>;
   /** The incoming connections, keyed by the peer and its worker's number. */
-  private readonly incoming = new Map<string, Channel>();
+  private readonly incoming = new Map<string, Incoming>();
+  private readonly receiptTimer = setInterval(() => this.sendReceipts(), RECEIPT_MS).unref();
   private readonly unreported = new Set<NodeId>();
   private readonly payloads = new WeakMap<VolumeMessage, Uint8Array>();
   private toSelf: VolumeMessage[] = [];
@@ -58,10 +69,7 @@ export class VolumeLinks {
     this.hooks = hooks;
     this.outgoing = new LinkPool({
       backoffMaxMs: DATA_BACKOFF_MAX_MS,
-      open: (to, lost) => {
-        const closed = (): void => lost(new EngineError("UNAVAILABLE", `${to} closed the link`));
-        return hooks.dial(to, { frame() {}, drained() {}, closed });
-      },
+      open: (to, lost) => this.open(to, lost),
       lost: (to) => this.reportLost(to),
     });
   }
@@ -89,12 +97,12 @@ export class VolumeLinks {
   }
 
   isBacklogged(to: NodeId): boolean {
-    return (this.outgoing.existing(to)?.queuedBytes() ?? 0) > BACKLOG_BYTES;
+    return (this.outgoing.existing(to)?.channel.queuedBytes() ?? 0) > BACKLOG_BYTES;
   }
 
   partialBytes(from: NodeId): number {
     let bytes = 0;
-    for (const [key, channel] of this.incoming)
+    for (const [key, { channel }] of this.incoming)
       if (key.startsWith(`${from} `)) bytes += channel.partialBytes();
     return bytes;
   }
@@ -102,8 +110,8 @@ export class VolumeLinks {
   /** Accepts a link from one of a peer's worker threads, and closes that worker's previous link. */
   accept(from: NodeId, channel: Channel, lane = 0): StreamHooks {
     const key = `${from} ${lane}`;
-    this.incoming.get(key)?.close();
-    this.incoming.set(key, channel);
+    this.incoming.get(key)?.channel.close();
+    this.incoming.set(key, { channel, confirmedBytes: 0 });
     this.outgoing.heard(from);
     return {
       frame: (payload) => {
@@ -126,14 +134,44 @@ export class VolumeLinks {
 
   close(): void {
     this.isClosed = true;
+    clearInterval(this.receiptTimer);
     this.outgoing.close();
   }
 
+  private open(to: NodeId, lost: (reason: EngineError) => void): Outgoing {
+    const watch = new LinkWatch(REAL_CLOCK, () => {
+      if (this.hooks.lacksReceipts(to)) watch.gotReceipt();
+      else channel.fail(null);
+    });
+    const channel = this.hooks.dial(to, {
+      frame: () => watch.gotReceipt(),
+      drained() {},
+      closed() {
+        watch.stop();
+        lost(new EngineError("UNAVAILABLE", `the link to ${to} has ended`));
+      },
+    });
+    const close = (): void => {
+      watch.stop();
+      channel.close();
+    };
+    return { channel, watch, close };
+  }
+
+  private sendReceipts(): void {
+    for (const link of this.incoming.values()) {
+      if (link.channel.receivedBytes > link.confirmedBytes) link.channel.send([RECEIPT]);
+      link.confirmedBytes = link.channel.receivedBytes;
+    }
+  }
+
   private transmit(to: NodeId, message: VolumeMessage): void {
-    const channel = this.outgoing.linkTo(to);
-    if (channel instanceof EngineError) this.reportLost(to);
-    else if (channel.queuedBytes() > QUEUE_BYTES_MAX) this.cut([to]);
+    const link = this.outgoing.linkTo(to);
+    if (link instanceof EngineError) this.reportLost(to);
+    else if (link.channel.queuedBytes() > QUEUE_BYTES_MAX) this.cut([to]);
     else {
+      const { channel, watch } = link;
+      watch.sentOneWay();
       const isBatch = message.kind === "volume.write" && message.runs.length > 1;
       if (isBatch) this.batch ??= new Uint8Array(BATCH_BYTES);
       const pieces = volumeMessages.encodePieces(
@@ -147,6 +185,8 @@ export class VolumeLinks {
         this.bufferPool.holdAll(message);
         this.batch = undefined;
       } else if (pieces.length === 1 && !isBatch) freeBuffer(pieces[0] as Uint8Array);
+      // Asking now starts the probe of an unknown release, which then ends before the link is judged.
+      if (this.hooks.lacksReceipts(to)) watch.gotReceipt();
     }
   }
 

@@ -32,7 +32,7 @@ const GROUPS: Readonly<Record<string, string>> = {
   time: "step run sleep wait continue break undo redo goto commands schedule",
   messages: "deliver drop dup delay hold release",
   faults:
-    "crash start stop restart pause resume partition heal slow clock disk flip folder file forge liar lose-disk mirror corrupt damage space data-disk fault",
+    "crash start stop restart pause suspend resume partition heal restart-router slow clock disk flip folder file forge liar lose-disk mirror corrupt damage space data-disk fault",
   session: "world story save load rehearse help",
 };
 const COLUMNS_MAX = 80;

@@ -188,6 +188,19 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
     },
   },
   {
+    name: "restart-router",
+    usages: ["[NODE]"],
+    example: "restart-router b",
+    summary:
+      "make the open connections of a node, or of all, drop everything in silence; new ones work",
+    run({ world }, words) {
+      const nodes = words.peek("node") === null ? world.nodeIds() : [words.node("node")];
+      words.done();
+      world.forgetConnections(nodes);
+      return [`the connections of ${nodes.join(" ")} are forgotten`];
+    },
+  },
+  {
     name: "crash",
     usages: [
       "NODE [NODE …] [process=NAME] [keep=none|torn|all|random]",

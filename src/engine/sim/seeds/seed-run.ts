@@ -6,10 +6,12 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
-import { nextBelow, type Prng, pickRandom } from "../../base/prng.ts";
+import { nextBelow, nextChance, type Prng, pickRandom } from "../../base/prng.ts";
+import { DEAD_LINK_MS, IDLE_LINK_MS } from "../../host/link-watch.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { diffDisks } from "../world/disk.ts";
 import { PERFECT_LINK } from "../world/network.ts";
+import { runFor } from "../world/steer.ts";
 import { runFaultPhase } from "../world/tape.ts";
 import type { World } from "../world/world.ts";
 
@@ -36,8 +38,12 @@ export type SeedPlan = {
   begin(): SeedPart;
 };
 
-/** In one of this many seeds, every pause is a suspend. */
+/** In one of this many seeds, every pause is a suspend, and routers forget their connections. */
 const SMALL_SITE_EVERY = 8;
+/** In such a seed, the chance that a router forgets before an action. */
+const FORGET_CHANCE = 0.01;
+/** The longest life of a forgotten link, which is first used just before TCP would end it, on a slow clock. */
+const REDIAL_MS = 1.05 * (IDLE_LINK_MS + 2 * DEAD_LINK_MS);
 
 export function runSeed<In, Ans, Send, Reply>(
   world: World<In, Ans, Send, Reply>,
@@ -51,11 +57,21 @@ export function runSeed<In, Ans, Send, Reply>(
     for (let left = nextBelow(rng, driftMax); left > 0 && !isBroken() && world.step(endMs); left--);
   };
   let wrong: string | null;
+  let hasForgotten = false;
   how.onWorld?.(world);
-  world.arePausesSuspends = seed % SMALL_SITE_EVERY === 0;
+  const isSmallSite = seed % SMALL_SITE_EVERY === 0;
+  world.arePausesSuspends = isSmallSite;
   try {
     const part = begin();
-    runFaultPhase({ rng, isOpen, isBroken, drift, act: () => part.act() }, how.tape);
+    const act = (): void => {
+      if (isSmallSite && nextChance(rng, FORGET_CHANCE)) {
+        world.forgetConnections(world.nodeIds().filter(() => nextChance(rng, 0.7)));
+        hasForgotten = true;
+      }
+      part.act();
+    };
+    runFaultPhase({ rng, isOpen, isBroken, drift, act }, how.tape);
+    if (hasForgotten) awaitRedials(world);
     wrong = isBroken() ? null : part.recover();
   } catch (error) {
     if (!(error instanceof BrokenInvariant || error instanceof EngineError)) throw error;
@@ -65,6 +81,12 @@ export function runSeed<In, Ans, Send, Reply>(
   const { eventCount, trace, violations } = world;
   const violation = violations[0] ?? null;
   return { seed, events: eventCount, traceHash: trace.hash, violation, marks: trace.marks };
+}
+
+/** No healing brings a forgotten connection back, so the nodes get the time to find the last dead link. */
+function awaitRedials<In, Ans, Send, Reply>(world: World<In, Ans, Send, Reply>): void {
+  for (const { id, paused } of world.nodes.values()) if (paused) world.resumeNode(id);
+  runFor(world, REDIAL_MS, () => world.violations.length > 0);
 }
 
 /** Makes each node's clock run up to 3% fast or slow. */

@@ -27,6 +27,8 @@ export type SyncClusterView = {
   isPaused(id: NodeId): boolean;
   /** Whether the node may grant a hold against trimming: it is a settled leader with a majority's leases. */
   mayGrant(id: NodeId): boolean;
+  /** The total time for which the node was suspended. */
+  sleptMs(id: NodeId): number;
   /** The oldest Paxos version that remains after the latest chosen trim. */
   chosenFirst(): number;
   /** `replicated` as it was at a version, where that is known. */
@@ -202,9 +204,11 @@ export class SyncCheckers {
       if (!this.cluster.mayGrant(id))
         return `I7 hold ${hold.name} was granted by a leader without a majority's leases`;
     }
+    // A hold ends by a timer, which stands still during a suspend.
+    const sleptMs = this.cluster.sleptMs(id);
     for (const hold of state.holds.values())
       if (
-        monotonicMs - hold.renewedMs > hold.leaseMs * 1.05 &&
+        monotonicMs - hold.renewedMs > (hold.leaseMs + sleptMs) * 1.05 &&
         monotonicMs - (this.pausedMs.get(id) ?? -1_000) > 100
       )
         return `I7 hold ${hold.name} was renewed ${monotonicMs - hold.renewedMs} ms ago`;

@@ -35,6 +35,10 @@ class Watched implements SyncClusterView {
   isPaused(id: NodeId): boolean {
     return this.cluster.world.node(id).paused;
   }
+  sleptMs(id: NodeId): number {
+    return this.cluster.world.node(id).sleptMs;
+  }
+
   mayGrant(id: NodeId): boolean {
     const state = this.cluster.stateOf(id);
     return state !== null && isLeaderReady(state) && hasLeaseQuorum(state, this.monotonicMs(id));

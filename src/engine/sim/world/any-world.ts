@@ -46,6 +46,7 @@ export interface AnyWorld {
   killByName(id: NodeId, name: string, keep?: KeptOnCrash): void;
   pauseNode(id: NodeId, isSuspend?: boolean): void;
   resumeNode(id: NodeId): void;
+  forgetConnections(nodes: readonly NodeId[]): void;
   setStuckProcess(id: NodeId, name: string | null): void;
   crashAt(point: CrashPoint): void;
   /** Points requested with `crashAt` that have not been reached. */

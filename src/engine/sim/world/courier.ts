@@ -3,12 +3,13 @@
  * them on arrival, and notifies processes of lost links (duty 7). The host, not this file, steps a
  * core when a frame arrives.
  */
+
 import { type NodeId, REGISTER } from "../../base/ids.ts";
 import { invariant, unreachable } from "../../base/invariant.ts";
 import type { Prng } from "../../base/prng.ts";
 import { MESSAGE_BYTES_MAX } from "../../wire/sealed.ts";
 import type { Agenda, AgendaEntry } from "./agenda.ts";
-import type { Frame, Network } from "./network.ts";
+import type { Frame, FrameFate, Network } from "./network.ts";
 import {
   type AgendaItem,
   DAEMON,
@@ -17,6 +18,7 @@ import {
   type Process,
   type RequestOrigin,
 } from "./process.ts";
+import { Router } from "./router.ts";
 import type { Trace } from "./trace.ts";
 
 /** Encodes and decodes the bodies of requests and answers. */
@@ -34,6 +36,7 @@ export type FrameTransportHost<In, Ans, Send, Reply> = {
   readonly trace: Trace;
   readonly rng: Prng;
   alive(id: number): Process<In, Ans, Send, Reply> | null;
+  live(): Iterable<Process<In, Ans, Send, Reply>>;
   running(id: NodeId, name: string): Process<In, Ans, Send, Reply> | null;
   /** Removes a frame that waits for a paused node. False if it is not waiting. */
   unpark(frame: Frame): boolean;
@@ -54,6 +57,7 @@ export class FrameTransport<In, Ans, Send, Reply> {
   private readonly options: FrameTransportOptions<In, Ans, Send, Reply>;
   /** The frames in flight by number, in the order in which they were sent. */
   private readonly inFlight = new Map<number, AgendaEntry<AgendaItem<In, Ans>>>();
+  private readonly router: Router;
   private lastFrameId = 0;
   /** The node that serves the log's register (signed head) to all. If null, each node uses its own. */
   registerNode: NodeId | null = null;
@@ -66,6 +70,35 @@ export class FrameTransport<In, Ans, Send, Reply> {
   ) {
     this.host = host;
     this.options = options;
+    const { agenda, trace } = host;
+    this.router = new Router({
+      nowMs: () => agenda.nowMs,
+      after(process, ms, work) {
+        const line = `${host.alive(process)?.node}: timer link`;
+        const entry = agenda.push(ms, {
+          kind: "task",
+          process,
+          line,
+          work,
+          cause: trace.causes.current,
+        });
+        return () => agenda.cancel(entry);
+      },
+      lose: (client, server) => this.loseLink(host.alive(client), server, 0),
+    });
+  }
+
+  /** Has the router of these nodes forget their connections to other nodes, and the frames on them. */
+  forgetConnections(nodes: readonly NodeId[]): void {
+    for (const { id, node, links } of this.host.live())
+      for (const server of links)
+        if (
+          server !== node &&
+          server !== REGISTER &&
+          [node, server].some((end) => nodes.includes(end))
+        )
+          this.router.forget(id, server);
+    for (const { frame } of this.frames()) if (this.router.drops(frame)) this.pluck(frame);
   }
 
   sendRequest(
@@ -201,7 +234,9 @@ export class FrameTransport<In, Ans, Send, Reply> {
 
   private transmit(client: Process<In, Ans, Send, Reply>, frame: Frame): void {
     invariant(frame.bytes.length <= MESSAGE_BYTES_MAX, "a message fits into one frame of a link");
-    const fate = this.host.network.route(frame, this.host.rng, this.host.agenda.nowMs);
+    const fate: FrameFate = this.router.drops(frame)
+      ? { fate: "lost" }
+      : this.host.network.route(frame, this.host.rng, this.host.agenda.nowMs);
     if (fate.fate !== "arrives" && this.host.trace.recording)
       this.host.trace.say(`${this.lineOf(frame)}  (${fate.fate})`);
     switch (fate.fate) {

@@ -15,10 +15,11 @@ const SHARED_QUEUE_MS = 50;
 const BYTES_PER_MS_AT_ONE_MBIT = 125;
 
 /** Names a frame's connection. A real node has separate ones for volumes, for chunks and for each `LinkPurpose`. */
-function connectionOf({ client, toward, kind }: Frame): string {
-  const purpose = /^(volume|chunk)\./.exec(kind)?.[1] ?? linkPurposeOf(kind);
-  return `${client} ${toward} ${purpose}`;
-}
+export const connectionKindOf = (kind: string): string =>
+  /^(volume|chunk)\./.exec(kind)?.[1] ?? linkPurposeOf(kind);
+
+const connectionOf = ({ client, toward, kind }: Frame): string =>
+  `${client} ${toward} ${connectionKindOf(kind)}`;
 
 export class LinkQueues {
   /** The total bytes of the frames sent over rate-limited links. */

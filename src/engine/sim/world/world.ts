@@ -275,6 +275,10 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.unparkAll();
   }
 
+  forgetConnections(nodes: readonly NodeId[]): void {
+    this.courier.forgetConnections(nodes);
+  }
+
   /** Freezes the node's process of this name, including later instances. Null unfreezes it. */
   setStuckProcess(id: NodeId, name: string | null): void {
     this.node(id).stuckProcess = name;

@@ -3,6 +3,7 @@
  * passes its clients' requests to one node, and keeps each write until it is flushed. When that node
  * fails it goes on through another, so a client sees only a pause. Hot path.
  */
+import { DEAD_LINK_MS } from "../../host/link-watch.ts";
 import { BLOCK_BYTES, DATA } from "../../wire/volume-messages.ts";
 import type { BufferPool } from "../buffer-pool.ts";
 import type { IoError } from "../disk.ts";
@@ -110,8 +111,8 @@ export class FailoverGateway implements ConnectionHooks, FinderHooks {
     if (this.isResumed && this.joining.size > 0) this.measure();
     if (this.isIdle) this.reset();
     if (this.isIdle || this.failure !== null) return;
-    // After the longest timeout, retry the same node too, since only the connection may be dead.
-    const wantsOther = this.link !== null && this.silentMs < CALL_TIMEOUT_MS_MAX;
+    // Once the link counts as dead, dial the same node too, since only the connection may be lost.
+    const wantsOther = this.link !== null && this.silentMs < DEAD_LINK_MS;
     if (this.link !== null && this.silentMs < this.timeoutMs) this.finder.stop();
     else this.finder.search(this.clockMs, wantsOther);
     if (this.clockMs - this.requests.keptSinceMs >= limits.syncMs) this.flush();
