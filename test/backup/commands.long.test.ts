@@ -63,6 +63,41 @@ test("status and the metrics show the age of the last backup, and no file shows 
     );
 });
 
+test("restic's lines work: a plain path, a passphrase file, its verbs and latest", async () => {
+  copyOf("plain");
+  writeFileSync(path("passphrase"), `${PASSPHRASE}\n`);
+  const run = (...words: string[]) =>
+    backup([...words, "-p", path("passphrase"), "--cluster", live.bench.data, "--json"], {
+      CAIRN_BACKUP_PASSPHRASE: "the file wins",
+    });
+  const answer = async (...words: string[]) => JSON.parse((await run(...words)).stdout);
+  const repo = ["-r", path("plain")];
+  expect(await answer("create", path("plain"))).toMatchObject({ backup: 2 });
+  expect(await answer("snapshots", "--to", path("plain"), "--latest", "1")).toMatchObject({
+    backup: 2,
+  });
+  expect(await answer("check", ...repo, "--read-data")).toMatchObject({ intact: [1, 2] });
+  expect(await answer("restore", "latest", ...repo, "--target", path("2"))).toMatchObject({
+    backup: 2,
+  });
+  expect(await answer("restore", path("plain"), "1", "--to", path("1"))).toMatchObject({
+    backup: 1,
+  });
+  const refused = await Promise.all([
+    run("create", ...repo, path("work")),
+    run("forget", ...repo, "1", "--keep-last", "1", "--yes"),
+    run("forget", ...repo, "--keep-within", "30min", "--yes"),
+    run("restore", ...repo, "1", "--backup", "2", "--dir", path("work")),
+  ]);
+  expect(refused.map(({ status }) => status)).toEqual([2, 2, 2, 2]);
+  expect(await answer("forget", ...repo, "--keep-within", "1y2m", "-n")).toMatchObject({
+    kept: [1, 2],
+  });
+  expect(await answer("forget", ...repo, "-l", "1", "--prune", "--yes")).toMatchObject({
+    kept: [2],
+  });
+});
+
 test("bad input gets an error that names its cause", async () => {
   const from = ["--from", dir("first")];
   mkdirSync(path("used"));
@@ -72,7 +107,7 @@ test("bad input gets an error that names its cause", async () => {
     backup(["list", ...from], { CAIRN_BACKUP_PASSPHRASE: "" }).then(failureOf),
     backup(["create", "--to", copyOf("foreign"), "--cluster", other.bench.data]).then(failureOf),
     failure("create", "--to", dir("used")),
-    failure("create", "--to", "/no/kind"),
+    failure("create", "--to", "sftp:host:/repo"),
     failure("create", "--to", "dir:~/backups"),
     backup(["create", "--to", dir("absent"), "--cluster", live.bench.data], {
       CAIRN_BACKUP_PASSPHRASE: "\ufffd",
@@ -93,11 +128,11 @@ test("bad input gets an error that names its cause", async () => {
       /^2 USAGE: cannot prompt for the passphrase: set CAIRN_BACKUP_PASSPHRASE/,
       /^2 BAD_OPTION: .* holds the backups of cairn\//,
       /^2 BAD_OPTION: .* is not empty: it contains "file"/,
-      /^2 BAD_OPTION: --to "\/no\/kind": expected dir:PATH/,
+      /^2 BAD_OPTION: "sftp:host:\/repo": expected a directory/,
       /^2 BAD_OPTION: .* did not expand ~/,
       /^2 USAGE: the passphrase is not valid UTF-8/,
       /^3 NOT_FOUND: .* has no backups/,
-      /^2 BAD_OPTION: --keep 0/,
+      /^2 BAD_OPTION: --keep-last 0/,
       /^2 BAD_OPTION: --drop "docs": expected volume:NAME/,
       /^5 NODE_EXISTS: .* is not empty/,
       /^3 NOT_FOUND: .* has no backup 9; the newest is 1/,

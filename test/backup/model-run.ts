@@ -6,7 +6,12 @@ import { deepStrictEqual } from "node:assert";
 import { existsSync } from "node:fs";
 import { cp, rm } from "node:fs/promises";
 import { join } from "node:path";
-import { openRepository, openTargetOption } from "../../src/cmd/backup/options.ts";
+import {
+  openBackupTarget,
+  openRepository,
+  passphraseFrom,
+  repositoryIn,
+} from "../../src/cmd/backup/options.ts";
 import { restoreCluster } from "../../src/engine/backup/restore-cluster.ts";
 import { restoreVolume } from "../../src/engine/backup/restore-volume.ts";
 import {
@@ -248,8 +253,8 @@ function canGoBack(name: string, now: Model, then: Model): boolean {
 /** Does what `backup restore` does, but writes the volumes to a node in this process, which is much cheaper. */
 async function restoreInside(from: string, number: number, restored: InnerCluster): Promise<void> {
   const how = { timeoutMs: TIMEOUT_MS, logLine: quiet, progress: () => quiet };
-  const target = await openTargetOption({ ...how, options: { from } }, "from");
-  await using repository = await openRepository(target, "read");
+  const target = await openBackupTarget(how, repositoryIn(from));
+  await using repository = await openRepository(target, "read", await passphraseFrom(undefined));
   const backup = await repository.openBackup(number);
   const { dir } = restored;
   await restoreCluster(

@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
 import { existsSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
-import { openTargetOption } from "../../src/cmd/backup/options.ts";
+import { openBackupTarget, repositoryIn } from "../../src/cmd/backup/options.ts";
 import type { BackupProgress } from "../../src/engine/backup/progress.ts";
 import { type OpenBackup, Repository } from "../../src/engine/backup/repository/repository.ts";
 import { restoreBucket } from "../../src/engine/backup/restore-bucket.ts";
@@ -54,7 +54,7 @@ beforeAll(async () => {
   const from = await quickRepository(join(live.bench.folder, "backups"));
   await create(live, from);
   const { signal } = new AbortController();
-  const target = await openTargetOption({ ...new Run(), options: { from }, signal }, "from");
+  const target = await openBackupTarget({ ...new Run(), signal }, repositoryIn(from));
   const repository = await Repository.open(target, null, async () => PASSPHRASE);
   backup = await repository.openBackup(undefined);
 });

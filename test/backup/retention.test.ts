@@ -50,6 +50,28 @@ test("each rule keeps the newest backup of its last periods that have one", () =
   expect(kept(backups, { daily: 1, weekly: 3, monthly: 3 })).toEqual([2, 4, 7, 8]);
 });
 
+test("hours and years count like days, and a span reaches back from the newest backup", () => {
+  const backups = at(
+    "2024-12-31T23:00",
+    "2025-12-15T12:00",
+    "2026-01-15T12:00",
+    "2026-01-15T12:01",
+    "2026-02-15T10:59",
+    "2026-02-15T11:00",
+    "2026-02-15T11:59",
+    "2026-02-15T12:00",
+  );
+  const month = { months: 1, hours: 0 };
+  expect(kept(backups, { hourly: 3 })).toEqual([5, 7, 8]);
+  expect(kept(backups, { yearly: 2 })).toEqual([2, 8]);
+  expect(kept(backups, { within: { months: 0, hours: 1 } })).toEqual([7, 8]);
+  expect(kept(backups, { within: month })).toEqual([4, 5, 6, 7, 8]);
+  expect(kept(backups, { "within-daily": month })).toEqual([4, 8]);
+  expect(
+    kept([...backups, { ...at("2030-01-01T00:00")[0]!, number: 9 }], { "within-daily": month }),
+  ).toEqual([4, 8, 9]);
+});
+
 test("a rule with periods to spare also keeps the oldest backup", () => {
   const backups = at("2026-01-01T01:00", "2026-01-02T01:00", "2026-01-03T01:00");
   expect([kept(backups, { monthly: 1 }), kept(backups, { monthly: 2 })]).toEqual([[3], [1, 3]]);

@@ -5,16 +5,18 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { followCluster } from "../../engine/client/follow.ts";
-import { TARGET_SYNTAX } from "../../engine/node/config/publish-config.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import {
   backupSummaryText,
   becomeOwnerOfRepository,
   fromOption,
-  obtainPassphrase,
+  openBackupTarget,
   openRepository,
-  openTargetOption,
+  passphraseFrom,
+  passwordFileOption,
+  repositoryArg,
+  repositoryIn,
   runInterruptible,
   summarizeBackup,
   TARGET_ERRORS,
@@ -28,10 +30,11 @@ const backupCreate = command({
   finishesUnread: true,
   summary: "Back up the whole cluster while it serves",
   details:
-    "Saves keys, the log and its key, objects, volumes and settings. Only what the target lacks is stored.\nThe passphrase comes from CAIRN_BACKUP_PASSPHRASE or a prompt. An s3: target takes its endpoint and key from AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.",
-  args: [],
+    "Saves keys, the log and its key, objects, volumes and settings. Only what the target lacks is stored.\nA bucket takes its endpoint and key from AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.",
+  args: [repositoryArg],
   options: [
-    { ...fromOption, name: "to", description: `where to store it: ${TARGET_SYNTAX}` },
+    { ...fromOption, name: "to", spellings: ["from", "repo", "r"] },
+    passwordFileOption,
     {
       name: "existing",
       type: "flag",
@@ -64,21 +67,23 @@ const backupCreate = command({
     "VOLUME_SUSPENDED",
   ],
   examples: [
-    "cairn backup create --to dir:/mnt/backup",
-    "cairn backup create --to s3:backups/cairn --existing --json",
+    "cairn backup create /mnt/backup",
+    "cairn backup create s3://backups/cairn --existing --password-file /etc/cairn/passphrase",
   ],
   run: (ctx) =>
     runInterruptible(ctx, async () => {
       const { BackupSource } = await import("../../engine/backup/source.ts");
       const { createBackup } = await import("../../engine/backup/create.ts");
       const startMs = performance.now();
-      const target = await openTargetOption(ctx, "to");
+      const target = await openBackupTarget(ctx, repositoryIn(ctx.options.to, ctx.args.repository));
+      const passphrase = await passphraseFrom(ctx.options["password-file"]);
+
       using _pinned = await followCluster(ctx.cluster);
       await using source = await BackupSource.open(ctx);
       const { readLocalLogSeeds } = await import("../../engine/backup/log-key.ts");
       const localSeeds = readLocalLogSeeds(source.cluster);
       let isNewRepository = false;
-      await using repository = await openRepository(target, "create", () => {
+      await using repository = await openRepository(target, "create", passphrase, () => {
         const text = `${target.name} has no repository`;
         if (ctx.options.existing)
           throw new EngineError(
@@ -112,19 +117,29 @@ const backupCreate = command({
 
 const backupList = command({
   name: "backup list",
+  spellings: ["backup snapshots"],
   summary: "List the backups in a target, oldest first",
-  args: [],
-  options: [fromOption],
+  args: [repositoryArg],
+  options: [
+    fromOption,
+    passwordFileOption,
+    { name: "latest", type: "count", value: "N", description: "only the N newest" },
+  ],
   errors: TARGET_ERRORS.filter((code) => code !== "BACKUP_LOCKED"),
-  examples: ["cairn backup list --from dir:/mnt/backup"],
+  examples: ["cairn backup list /mnt/backup"],
   async run(ctx) {
     const { damageOrRethrow } = await import("../../engine/backup/repository/repository.ts");
     const { options, timeoutMs, logLine } = ctx;
-    const target = await openTargetOption({ options, timeoutMs, logLine }, "from");
-    const repository = await openRepository(target, null);
+    const target = await openBackupTarget(
+      { timeoutMs, logLine },
+      repositoryIn(ctx.options.from, ctx.args.repository),
+    );
+    const passphrase = await passphraseFrom(ctx.options["password-file"]);
+
+    const repository = await openRepository(target, null, passphrase);
     const rows = [] as ReturnType<typeof summarizeBackup>[];
     const faults = [] as string[];
-    for (const number of repository.numbers)
+    for (const number of repository.numbers.slice(-(options.latest ?? 0)))
       await repository.manifest(number).then(
         (manifest) => rows.push(summarizeBackup(number, manifest)),
         (error: unknown) => faults.push(damageOrRethrow(error).message),
@@ -151,19 +166,29 @@ const backupList = command({
 
 const backupVerify = command({
   name: "backup verify",
+  spellings: ["backup check"],
   summary: "Read every file in a target, and check that each backup is complete",
-  args: [],
-  options: [fromOption],
+  args: [repositoryArg],
+  options: [
+    fromOption,
+    passwordFileOption,
+    { name: "read-data", type: "flag", description: "read all data, which is the default" },
+  ],
   errors: TARGET_ERRORS,
   hints: {
     BACKUP_DAMAGED:
       "the output names the backups that are intact; docs/backup.md says how to go on",
   },
-  examples: ["cairn backup verify --from dir:/mnt/backup"],
+  examples: ["cairn backup verify /mnt/backup"],
   run: (ctx) =>
     runInterruptible(ctx, async () => {
       const { verifyRepository } = await import("../../engine/backup/repository/verify.ts");
-      await using repository = await openRepository(await openTargetOption(ctx, "from"), "read");
+      const target = await openBackupTarget(
+        ctx,
+        repositoryIn(ctx.options.from, ctx.args.repository),
+      );
+      const passphrase = await passphraseFrom(ctx.options["password-file"]);
+      await using repository = await openRepository(target, "read", passphrase);
       if (repository.numbers.length === 0)
         throw new EngineError("NOT_FOUND", `${repository.target.name} has no finished backup`);
       const found = await verifyRepository(repository, createBackupProgress(ctx));
@@ -188,19 +213,31 @@ const NEW_PASSPHRASE_VARIABLE = "CAIRN_BACKUP_NEW_PASSPHRASE";
 const backupPassphrase = command({
   name: "backup passphrase",
   summary: "Change the passphrase of the backups in a target",
-  details: `The old passphrase comes from CAIRN_BACKUP_PASSPHRASE and the new one from ${NEW_PASSPHRASE_VARIABLE}, or each from a prompt. If the command is interrupted, run it again.\nOnly the file \`key\` changes. An earlier copy of that file still opens every backup with the old passphrase.`,
-  args: [],
-  options: [fromOption],
+  details: `If the command is interrupted, run it again.\nOnly the file \`key\` changes. An earlier copy of that file still opens every backup with the old passphrase.`,
+  args: [repositoryArg],
+  options: [
+    fromOption,
+    passwordFileOption,
+    {
+      name: "new-password-file",
+      type: "string",
+      value: "FILE",
+      description: `the same for the new one (default: ${NEW_PASSPHRASE_VARIABLE})`,
+    },
+  ],
   errors: [...TARGET_ERRORS, "BACKUP_FULL"],
-  examples: ["cairn backup passphrase --from dir:/mnt/backup"],
+  examples: ["cairn backup passphrase /mnt/backup"],
   run: (ctx) =>
     runInterruptible(ctx, async () => {
       const { changePassphrase } = await import("../../engine/backup/repository/passphrase.ts");
-      const target = await openTargetOption(ctx, "from");
-      await becomeOwnerOfRepository(target);
-      const changed = await changePassphrase(target, (isNew) =>
-        isNew ? obtainPassphrase(true, NEW_PASSPHRASE_VARIABLE) : obtainPassphrase(false),
+      const target = await openBackupTarget(
+        ctx,
+        repositoryIn(ctx.options.from, ctx.args.repository),
       );
+      const old = await passphraseFrom(ctx.options["password-file"]);
+      const next = await passphraseFrom(ctx.options["new-password-file"], NEW_PASSPHRASE_VARIABLE);
+      await becomeOwnerOfRepository(target);
+      const changed = await changePassphrase(target, (isNew) => (isNew ? next(true) : old(false)));
       await ctx.answer(
         { changed },
         `${target.name} ${changed ? "now" : "already"} has the new passphrase`,

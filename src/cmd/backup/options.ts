@@ -1,24 +1,44 @@
 /**
- * What the `backup` commands share: the option that names a target, the passphrase, and how a backup
+ * What the `backup` commands share: how a repository is named, the passphrase, and how a backup
  * is described.
  */
 
 import type { LockPurpose } from "../../engine/backup/repository/lock.ts";
 import type { Manifest } from "../../engine/backup/repository/manifest.ts";
-import type { Repository } from "../../engine/backup/repository/repository.ts";
+import type { GetPassphrase, Repository } from "../../engine/backup/repository/repository.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { pluralized } from "../../engine/base/text.ts";
+import { localError } from "../../engine/client/copier/walk.ts";
 import type { StorageTarget } from "../../engine/client/target/target.ts";
-import { parseTarget, TARGET_SYNTAX } from "../../engine/node/config/publish-config.ts";
+import { type PublishTarget, parseTarget } from "../../engine/node/config/publish-config.ts";
+import { readText } from "../../engine/node/os/read-whole.ts";
 import type { Context, OptionSpec } from "../cli/spec.ts";
 
 const PASSPHRASE_VARIABLE = "CAIRN_BACKUP_PASSPHRASE";
 
+const REPOSITORY_SYNTAX = "a directory, or s3://BUCKET/PREFIX";
+const PASSPHRASE_LIMIT = { of: "a passphrase", bytesMax: 65_536 };
+
+export const repositoryArg = {
+  name: "repository",
+  optional: true,
+  description: `where the backups are: ${REPOSITORY_SYNTAX}`,
+} as const;
+
 export const fromOption = {
   name: "from",
+  spellings: ["to", "repo", "r"],
   type: "string",
-  value: "TARGET",
-  description: `where the backups are: ${TARGET_SYNTAX}`,
+  value: "REPOSITORY",
+  description: "the repository, as an option",
+} as const satisfies OptionSpec;
+
+export const passwordFileOption = {
+  name: "password-file",
+  spellings: ["passphrase-file", "p"],
+  type: "string",
+  value: "FILE",
+  description: `read the passphrase from this file (default: ${PASSPHRASE_VARIABLE}, then a prompt)`,
 } as const satisfies OptionSpec;
 
 export const TARGET_ERRORS = [
@@ -33,30 +53,37 @@ export const TARGET_ERRORS = [
   "STORE_FORMAT",
 ];
 
-type TargetContext<Name extends string> = Pick<Context, "timeoutMs" | "logLine"> & {
-  readonly options: Readonly<Record<Name, string | undefined>>;
+type TargetContext = Pick<Context, "timeoutMs" | "logLine"> & {
   /** Aborts the target's requests. A command that passes a signal must run inside `runInterruptible`. */
   readonly signal?: AbortSignal;
 };
 
-export async function openTargetOption<Name extends string>(
-  { options, timeoutMs, logLine, signal }: TargetContext<Name>,
-  option: Name,
-): Promise<StorageTarget> {
-  const name = options[option];
+/** Reads the one repository that the options and arguments name. */
+export function repositoryIn(...places: readonly (string | undefined)[]): PublishTarget {
+  const [name, other] = places.filter((place) => place !== undefined);
   if (name === undefined)
-    throw new EngineError("USAGE", `--${option} is required: ${TARGET_SYNTAX}`);
-  const target = parseTarget(name, process.cwd());
+    throw new EngineError("USAGE", `the repository is missing: ${REPOSITORY_SYNTAX}`);
+  const quoted = JSON.stringify(name);
+  if (other !== undefined)
+    throw new EngineError(
+      "USAGE",
+      `both ${quoted} and ${JSON.stringify(other)} name the repository; a backup always holds the whole cluster, and only the --keep options of \`backup prune\` remove one`,
+    );
+  // Any other word with a colon before its first slash is an address, as in restic and scp.
+  const full = /^([^/]*:|-$)/.test(name) ? name.replace(/^local:/, "dir:") : `dir:${name}`;
+  const target = parseTarget(full, process.cwd());
+  const endpoint = /^s3:https?:/.test(name) ? ", with the endpoint in AWS_ENDPOINT_URL" : "";
   if (target === null)
-    throw new EngineError(
-      "BAD_OPTION",
-      `--${option} ${JSON.stringify(name)}: expected ${TARGET_SYNTAX}`,
-    );
-  if (name.startsWith("dir:~"))
-    throw new EngineError(
-      "BAD_OPTION",
-      `--${option} ${JSON.stringify(name)}: the shell did not expand ~; use $HOME`,
-    );
+    throw new EngineError("BAD_OPTION", `${quoted}: expected ${REPOSITORY_SYNTAX}${endpoint}`);
+  if (full.startsWith("dir:~"))
+    throw new EngineError("BAD_OPTION", `${quoted}: the shell did not expand ~; use $HOME`);
+  return target;
+}
+
+export async function openBackupTarget(
+  { timeoutMs, logLine, signal }: TargetContext,
+  target: PublishTarget,
+): Promise<StorageTarget> {
   const { openTarget } = await import("../../engine/client/target/open-target.ts");
   const { BACKUP_FILES } = await import("../../engine/backup/repository/repository.ts");
   return openTarget(target, BACKUP_FILES, { timeoutMs, logLine, signal, retrying: {} });
@@ -73,33 +100,49 @@ export async function becomeOwnerOfRepository(target: StorageTarget): Promise<vo
  * Opens the repository for a restore, which writes only a lock file to it. Keeps root's rights, since
  * the destination may need them.
  */
-export async function openToRestore(target: StorageTarget): Promise<Repository> {
+export async function openToRestore(
+  target: StorageTarget,
+  passphrase: GetPassphrase,
+): Promise<Repository> {
   const { makeFolderAsOwner } = await import("../../engine/client/target/owner.ts");
   const { KEY_FILE } = await import("../../engine/backup/repository/keys.ts");
   const { LOCKS_DIR } = await import("../../engine/backup/repository/lock.ts");
   const { Repository } = await import("../../engine/backup/repository/repository.ts");
   makeFolderAsOwner(target, KEY_FILE, LOCKS_DIR);
-  return Repository.open(target, "read", obtainPassphrase);
+  return Repository.open(target, "read", passphrase);
 }
 
 export async function openRepository(
   target: StorageTarget,
   purpose: LockPurpose | null,
+  passphrase: GetPassphrase,
   beforeNew?: () => void,
 ): Promise<Repository> {
   const { Repository } = await import("../../engine/backup/repository/repository.ts");
   if (purpose !== null) await becomeOwnerOfRepository(target);
-  return Repository.open(target, purpose, obtainPassphrase, beforeNew);
+  return Repository.open(target, purpose, passphrase, beforeNew);
 }
 
-export async function obtainPassphrase(
-  isNew: boolean,
+/** Reads the passphrase's file at once, since the command may give up root's rights before it needs it. */
+export async function passphraseFrom(
+  file: string | undefined,
   variable = PASSPHRASE_VARIABLE,
-): Promise<string> {
-  const given = process.env[variable];
-  if (given) return given;
+): Promise<GetPassphrase> {
+  if (file === undefined) return async (isNew) => process.env[variable] || prompt(isNew, variable);
+  const text = await readText(file, PASSPHRASE_LIMIT).catch((cause: unknown) =>
+    Promise.reject(localError(file, cause)),
+  );
+  if (text.trim() === "") throw new EngineError("BAD_OPTION", `${file} holds no passphrase`);
+  return async () => text.trim();
+}
+
+async function prompt(isNew: boolean, variable: string): Promise<string> {
+  const option = variable === PASSPHRASE_VARIABLE ? "--password-file" : "--new-password-file";
   if (!process.stdin.isTTY || !process.stderr.isTTY)
-    throw new EngineError("USAGE", `cannot prompt for the passphrase: set ${variable}`);
+    throw new EngineError(
+      "USAGE",
+      `cannot prompt for the passphrase: set ${variable}, or pass ${option} FILE`,
+    );
   const { password, isCancel } = await import("@clack/prompts");
   const ask = async (message: string): Promise<string> => {
     const answer = await password({ message, output: process.stderr });

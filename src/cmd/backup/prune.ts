@@ -2,32 +2,49 @@
  * `cairn backup prune`: removes the backups that no rule keeps (docs/backup.md).
  */
 import {
+  type CalendarSpan,
   KV_DATA_NAME,
+  PERIOD_NAMES,
   type RetentionPolicy,
   type RetentionVerdict,
 } from "../../engine/backup/repository/retention.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { shellQuote, sizeText } from "../../engine/base/text.ts";
-import { type Context, command } from "../cli/spec.ts";
+import { type Context, command, type OptionSpec, type OptionValues } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { fromOption, openRepository, openTargetOption, TARGET_ERRORS } from "./options.ts";
+import {
+  fromOption,
+  openBackupTarget,
+  openRepository,
+  passphraseFrom,
+  passwordFileOption,
+  repositoryArg,
+  repositoryIn,
+  TARGET_ERRORS,
+} from "./options.ts";
+
+const countOption = (name: string, spellings: readonly string[], description: string) =>
+  ({ name, spellings, type: "count", value: "N", description }) as const;
+const spanOption = (name: string, description: string) =>
+  ({ name, type: "string", value: "SPAN", description }) as const;
+
+/** Each option's name is `keep-` and that of its rule. */
+const keepOptions: readonly OptionSpec[] = [
+  countOption("keep-last", ["keep", "l"], "keep the N newest backups"),
+  countOption("keep-hourly", ["H"], "keep the newest of each of the last N hours that have one"),
+  countOption("keep-daily", ["d"], "the same for days"),
+  countOption("keep-weekly", ["w"], "the same for weeks, from Monday"),
+  countOption("keep-monthly", ["m"], "the same for months"),
+  countOption("keep-yearly", [], "the same for years"),
+  spanOption("keep-within", "keep all within this span before the newest, such as 1y6m2d12h"),
+  ...PERIOD_NAMES.map((name) =>
+    spanOption(`keep-within-${name}`, `only the ${name} ones of those`),
+  ),
+];
 
 const options = [
   fromOption,
-  { name: "keep", type: "count", value: "N", description: "keep the N newest backups" },
-  {
-    name: "keep-daily",
-    type: "count",
-    value: "N",
-    description: "keep the newest backup of each of the last N days that have one",
-  },
-  {
-    name: "keep-weekly",
-    type: "count",
-    value: "N",
-    description: "the same for weeks, from Monday",
-  },
-  { name: "keep-monthly", type: "count", value: "N", description: "the same for months" },
+  passwordFileOption,
   {
     name: "drop",
     type: "string",
@@ -40,16 +57,23 @@ const options = [
     type: "flag",
     description: "let the last copy of every deleted volume and bucket go",
   },
-  { name: "dry-run", type: "flag", description: "check and show the plan, but remove nothing" },
+  { name: "prune", type: "flag", description: "free the data too, which is the default" },
+  {
+    name: "dry-run",
+    spellings: ["n"],
+    type: "flag",
+    description: "check and show the plan, but remove nothing",
+  },
 ] as const;
 
-export const backupPrune = command({
+const spec = command({
   name: "backup prune",
+  spellings: ["backup forget"],
   finishesUnread: true,
   summary: "Remove old backups, and the data that only they need",
   details:
     "A backup stays if any --keep option keeps it, or if it has the last copy of a volume or bucket. Days are those of UTC.",
-  args: [],
+  args: [repositoryArg],
   options,
   errors: [...TARGET_ERRORS, "BACKUP_FULL", "NEEDS_ANSWER"],
   hints: {
@@ -57,19 +81,24 @@ export const backupPrune = command({
       "free a little space on the target, which a prune needs too; the backups are unharmed",
   },
   examples: [
-    "cairn backup prune --from dir:/mnt/backup --keep 7 --yes",
-    "cairn backup prune --from dir:/mnt/backup --keep-daily 7 --keep-monthly 12 --dry-run",
+    "cairn backup prune /mnt/backup --keep-last 7 --yes",
+    "cairn backup prune /mnt/backup --keep-daily 7 --keep-monthly 12 --dry-run",
   ],
   async run(ctx) {
     const { listPruneCandidates } = await import("../../engine/backup/candidates.ts");
     const { planPrune, prune } = await import("../../engine/backup/repository/prune.ts");
     const { applyRetention } = await import("../../engine/backup/repository/retention.ts");
-    const policy = policyIn(ctx);
+    const policy = policyIn(ctx.options);
     const { options, timeoutMs, logLine } = ctx;
     const dryRun = options["dry-run"];
     // A prune is safe to interrupt at any step, so a signal simply ends the process.
-    const target = await openTargetOption({ options, timeoutMs, logLine }, "from");
-    await using repository = await openRepository(target, dryRun ? "read" : "prune");
+    const target = await openBackupTarget(
+      { timeoutMs, logLine },
+      repositoryIn(ctx.options.from, ctx.args.repository),
+    );
+    const passphrase = await passphraseFrom(ctx.options["password-file"]);
+
+    await using repository = await openRepository(target, dryRun ? "read" : "prune", passphrase);
     const blobs = await repository.openBlobs();
     const nowMs = Math.min(Date.now(), repository.lock?.takenMs ?? Date.now());
     const verdicts = applyRetention(await listPruneCandidates(repository, blobs), policy, nowMs);
@@ -98,15 +127,32 @@ export const backupPrune = command({
   },
 });
 
-function policyIn({ options: given }: Context<typeof options>): RetentionPolicy {
-  const names = ["keep", "keep-daily", "keep-weekly", "keep-monthly"] as const;
-  if (names.every((name) => given[name] === undefined))
+export const backupPrune = { ...spec, options: [...keepOptions, ...options] };
+
+/** Reads a span as restic writes it, where `m` is a month. */
+function spanOf(option: string, text: string): CalendarSpan {
+  const count = (unit: string): number => Number(new RegExp(`(\\d+)${unit}`).exec(text)?.[1] ?? 0);
+  if (!/^(\d{1,5}([ymwdh])(?!.*\2))+$/.test(text) || !/[1-9]/.test(text))
+    throw new EngineError(
+      "BAD_OPTION",
+      `--${option} ${JSON.stringify(text)}: expected years, months, days and hours, such as 30d or 1y6m2d12h`,
+    );
+  const hours = count("h") + 24 * (count("d") + 7 * count("w"));
+  return { months: 12 * count("y") + count("m"), hours };
+}
+
+function policyIn(given: Context<typeof options>["options"] & OptionValues): RetentionPolicy {
+  const rules = keepOptions.flatMap(({ name }) => {
+    const value = given[name];
+    if (value === 0) throw new EngineError("BAD_OPTION", `--${name} 0: expected at least 1`);
+    const limit = typeof value === "string" ? spanOf(name, value) : value;
+    return limit === undefined ? [] : [[name.slice("keep-".length), limit]];
+  });
+  if (rules.length === 0)
     throw new EngineError(
       "USAGE",
-      "--keep, --keep-daily, --keep-weekly or --keep-monthly is required: which backups stay",
+      "say which backups stay, with --keep-last, --keep-daily or another --keep option",
     );
-  const zero = names.find((name) => given[name] === 0);
-  if (zero !== undefined) throw new EngineError("BAD_OPTION", `--${zero} 0: expected at least 1`);
   const wrong = given.drop.find(
     (name) => name !== KV_DATA_NAME && !/^(volume|bucket):./.test(name),
   );
@@ -115,8 +161,7 @@ function policyIn({ options: given }: Context<typeof options>): RetentionPolicy 
       "BAD_OPTION",
       `--drop ${JSON.stringify(wrong)}: expected volume:NAME or bucket:NAME`,
     );
-  const [last = 0, daily = 0, weekly = 0, monthly = 0] = names.map((name) => given[name]);
-  return { last, daily, weekly, monthly, dropped: given.drop, dropsDeleted: given["drop-deleted"] };
+  return { ...Object.fromEntries(rules), dropped: given.drop, dropsDeleted: given["drop-deleted"] };
 }
 
 const timeOf = ({ timeMs }: RetentionVerdict): string =>

@@ -16,8 +16,12 @@ import { parseHostNames } from "../node/machine-name.ts";
 import {
   backupSummaryText,
   fromOption,
-  openTargetOption,
+  openBackupTarget,
   openToRestore,
+  passphraseFrom,
+  passwordFileOption,
+  repositoryArg,
+  repositoryIn,
   runInterruptible,
   summarizeBackup,
   TARGET_ERRORS,
@@ -35,15 +39,18 @@ const EXCLUSIVE_OPTIONS = [
 ] as const;
 
 const options = [
-  fromOption,
+  { ...fromOption, spellings: ["repo", "r"] },
+  passwordFileOption,
+  { name: "backup", type: "string", value: "N|latest", description: "the backup, as an option" },
   {
-    name: "backup",
-    type: "count",
-    value: "N",
-    description: "the number of the backup (default: the newest)",
+    name: "to",
+    type: "string",
+    value: "PLACE",
+    description: "--dir, or the repository if nothing else names one",
   },
   {
     name: "dir",
+    spellings: ["target", "t"],
     type: "string",
     value: "DIR",
     description: "a new or empty directory for the nodes' directories",
@@ -109,7 +116,31 @@ const options = [
     description: "take the name of a deleted volume whose clients may still reconnect",
   },
 ] as const;
-type Restoring = Context<typeof options>;
+const args = [
+  repositoryArg,
+  { name: "backup", optional: true, description: "its number, or latest (the default)" },
+] as const;
+type Restoring = Context<typeof options, typeof args>;
+
+/** Reads what to restore and where to. The two arguments may come in either order, and each alone. */
+async function requestIn({ options: given, args: { repository, backup } }: Restoring) {
+  const isBackup = (word = ""): boolean => /^(latest|\d+)$/.test(word);
+  const words = [repository, backup].filter((word) => word !== undefined);
+  const places = [given.from, ...words.filter((word) => !isBackup(word))];
+  const isToTheDir = places.some(isGiven) && given.dir === undefined && given.only === undefined;
+  const [wanted = "latest", other] = [given.backup, ...words.filter(isBackup)].filter(isGiven);
+  if (!isBackup(wanted) || other !== undefined)
+    throw new EngineError(
+      "BAD_OPTION",
+      `${JSON.stringify(other ?? wanted)}: expected one backup, by its number or as latest`,
+    );
+  return {
+    place: repositoryIn(...places, isToTheDir ? undefined : given.to),
+    number: wanted === "latest" ? undefined : Number(wanted),
+    dir: isToTheDir ? given.to : given.dir,
+    passphrase: await passphraseFrom(given["password-file"]),
+  };
+}
 
 const isGiven = (value: unknown): boolean => value !== undefined && value !== false;
 
@@ -119,7 +150,7 @@ export const backupRestore = command({
   summary: "Restore a whole cluster, or one volume or bucket",
   details:
     "With --dir, it creates a new cluster of any size, and needs no running one. With --only, it adds to the running cluster. Neither overwrites anything.",
-  args: [],
+  args,
   options,
   errors: [
     ...TARGET_ERRORS,
@@ -136,10 +167,10 @@ export const backupRestore = command({
     "DIFFERENCES",
   ],
   examples: [
-    "cairn backup restore --from dir:/mnt/backup --dir ./restored",
-    "cairn backup restore --from dir:/mnt/backup --dir ./restored --log-from /srv/www/log",
-    "cairn backup restore --from s3:backups/cairn --dir ./restored --hosts alpha,beta,gamma",
-    "cairn backup restore --from dir:/mnt/backup --only volume:data --as data-monday",
+    "cairn backup restore /mnt/backup --dir ./restored",
+    "cairn backup restore /mnt/backup --dir ./restored --log-from /srv/www/log",
+    "cairn backup restore s3://backups/cairn --dir ./restored --hosts alpha,beta,gamma",
+    "cairn backup restore /mnt/backup 7 --only volume:data --as data-monday",
   ],
   async run(ctx) {
     const { only } = ctx.options;
@@ -163,9 +194,10 @@ async function restoreAll(ctx: Restoring): Promise<void> {
   const { mustBeRestorableDir, restoreCluster } = await import(
     "../../engine/backup/restore-cluster.ts"
   );
-  if (ctx.options.dir === undefined)
+  const request = await requestIn(ctx);
+  if (request.dir === undefined)
     throw new EngineError("USAGE", "--dir or --only is required: where to restore to");
-  const dir = resolveDirOption("--dir", ctx.options.dir);
+  const dir = resolveDirOption("--dir", request.dir);
   const hosts =
     ctx.options.hosts === undefined
       ? undefined
@@ -186,8 +218,9 @@ async function restoreAll(ctx: Restoring): Promise<void> {
   const { "log-key": keyFile, "new-log-key": allowsNew, "new-log": newOrigin } = ctx.options;
   const given = keyFile === undefined ? undefined : readSeedFile(keyFile).toHex();
   becomeOwnerOf(dir, process.execPath);
-  await using repository = await openToRestore(await openTargetOption(ctx, "from"));
-  const backup = await repository.openBackup(ctx.options.backup);
+  const target = await openBackupTarget(ctx, request.place);
+  await using repository = await openToRestore(target, request.passphrase);
+  const backup = await repository.openBackup(request.number);
   const { timeoutMs, logLine } = ctx;
   const { manifest } = backup;
   const newest = manifest.log.seed === undefined ? await repository.newestIntact(logLine) : null;
@@ -265,7 +298,8 @@ async function restoreOne(ctx: Restoring, only: string): Promise<void> {
       "BAD_OPTION",
       `--only ${JSON.stringify(only)}: expected volume:NAME or bucket:NAME`,
     );
-  const target = await openTargetOption(ctx, "from");
+  const request = await requestIn(ctx);
+  const target = await openBackupTarget(ctx, request.place);
   using _pinned = await followCluster(ctx.cluster);
   const into = {
     cluster: await discoverCluster(ctx.cluster),
@@ -274,8 +308,8 @@ async function restoreOne(ctx: Restoring, only: string): Promise<void> {
     progress: createBackupProgress(ctx),
     logLine: ctx.logLine,
   };
-  await using repository = await openToRestore(target);
-  const backup = await repository.openBackup(ctx.options.backup);
+  await using repository = await openToRestore(target, request.passphrase);
+  const backup = await repository.openBackup(request.number);
   const { savedContents } = await import("../../engine/backup/rows.ts");
   const { damageOrRethrow } = await import("../../engine/backup/repository/repository.ts");
   // Damage to the store's saved rows is ignored here, since a volume can be restored without them.

@@ -1,22 +1,32 @@
 /**
  * Decides which backups a prune keeps (docs/backup.md). The order of backups is that of their numbers,
- * which no clock can change. Their times only say which day, week and month each belongs to.
+ * which no clock can change. Their times only say which hour, day, week, month and year each belongs to.
  */
-const DAY_MS = 86_400_000;
+const HOUR_MS = 3_600_000;
+const DAY_MS = 24 * HOUR_MS;
 /** A backup that is dated further ahead than this shows that one of two clocks is wrong. */
 const AHEAD_MS_MAX = DAY_MS;
 
 /** The number of the period that a time is in, in UTC. A week begins on Monday. */
 const PERIODS = {
+  hourly: (ms: number): number => Math.floor(ms / HOUR_MS),
   daily: (ms: number): number => Math.floor(ms / DAY_MS),
   weekly: (ms: number): number => Math.floor((ms / DAY_MS + 3) / 7),
   monthly: (ms: number): number => 12 * new Date(ms).getUTCFullYear() + new Date(ms).getUTCMonth(),
+  yearly: (ms: number): number => new Date(ms).getUTCFullYear(),
 } as const;
+type Period = keyof typeof PERIODS;
+export const PERIOD_NAMES = Object.keys(PERIODS) as readonly Period[];
+
+export type CalendarSpan = { readonly months: number; readonly hours: number };
 
 /** The name of the key-value data in retention rules, beside `volume:NAME` and `bucket:NAME`. */
 export const KV_DATA_NAME = "store:keys";
 
-export type RetentionPolicy = Readonly<Record<"last" | keyof typeof PERIODS, number>> & {
+/** restic's rules: a number of backups or periods, or a span before the newest backup. */
+type Rules = Record<"last" | Period, number> & Record<"within" | `within-${Period}`, CalendarSpan>;
+
+export type RetentionPolicy = Readonly<Partial<Rules>> & {
   /** The volumes and buckets whose last copy may be removed, as `KIND:NAME`. */
   readonly dropped: readonly string[];
   /** Whether to allow removing the last copy of anything that was deleted before the newest backup. */
@@ -49,19 +59,19 @@ export function applyRetention(
   nowMs: number,
 ): RetentionVerdict[] {
   const dated = inOrderOfTime(backups, nowMs + AHEAD_MS_MAX);
-  const counters = (["daily", "weekly", "monthly"] as const).map((rule) => ({
-    rule,
-    left: policy[rule],
-    period: Number.NaN,
-  }));
+  const counters = countersOf(policy, Math.min(nowMs, [...dated.values()].at(-1) ?? nowMs));
   const [oldest] = dated.keys();
   const ruled = backups.toReversed().map((backup, age) => {
-    const rules = age < policy.last ? ["last"] : [];
+    const rules = age < (policy.last ?? 0) ? ["last"] : [];
     const timeMs = dated.get(backup);
     const open = counters.filter(({ left }) => left > 0);
     for (const counter of open) {
       if (timeMs === undefined) break;
-      const period = PERIODS[counter.rule](timeMs);
+      if (timeMs <= counter.afterMs) {
+        counter.left = 0;
+        continue;
+      }
+      const period = counter.unit === null ? backup.number : PERIODS[counter.unit](timeMs);
       // As in restic, a rule that has not used up its count also keeps the oldest backup.
       if (period === counter.period && backup !== oldest) continue;
       counter.period = period;
@@ -85,6 +95,23 @@ export function applyRetention(
       return { ...backup, lastCopies, isKept: backup.isKept || lastCopies.length > 0 };
     })
     .reverse();
+}
+
+/** Makes a counter for each rule by time. It keeps a backup of each of `left` more periods after `afterMs`. */
+function countersOf(policy: RetentionPolicy, newestMs: number) {
+  const counted = PERIOD_NAMES.map((unit) => ({
+    ...{ rule: unit, unit },
+    ...{ left: policy[unit] ?? 0, afterMs: -Infinity },
+  }));
+  const spanned = [null, ...PERIOD_NAMES].flatMap((unit) => {
+    const rule = unit === null ? "within" : (`within-${unit}` as const);
+    const span = policy[rule];
+    if (span === undefined) return [];
+    const start = new Date(newestMs);
+    const afterMs = start.setUTCMonth(start.getUTCMonth() - span.months) - span.hours * HOUR_MS;
+    return [{ rule, unit, left: Infinity, afterMs }];
+  });
+  return [...counted, ...spanned].map((counter) => ({ ...counter, period: Number.NaN }));
 }
 
 /** The times of the longest sequence of backups in which time never goes back, oldest first. */
