@@ -20,7 +20,7 @@ async function sh(line: string) {
     stderr: "pipe",
   });
   const [stdout, stderr] = await Promise.all([child.stdout.text(), child.stderr.text()]);
-  const corrections = stderr.match(/(?<=^ +)cairn .*/gm) ?? [];
+  const corrections = stderr.split("hint: try")[1]?.match(/(?<=^ +)cairn .*/gm) ?? [];
   return { stdout, stderr, corrections: [...corrections], status: await child.exited };
 }
 
@@ -53,6 +53,9 @@ test.each([
   ["sync --exclude site site public", "sync --exclude site site s3://public"],
   ["sync docs/dir s3://public --delete", "sync s3://docs/dir s3://public --delete"],
   ["mv docs/dir/k public/k", "mv s3://docs/dir/k s3://public/k", "mv s3://docs/dir/k public/k"],
+  ["cp a.txt myminio/docs/", "cp a.txt s3://docs/"],
+  ["cp docs/dir/k new/", "cp s3://docs/dir/k new/"],
+  ["cp missing.txt docs/"],
   ["put - docs/dir/"],
   ["mv s3://docs/dir/k s3://docs/dir/"],
   ["mv s3://docs/dir s3://docs/dir/ -r"],
@@ -78,6 +81,14 @@ test("a final slash or a directory means into it, and a bare source is what exis
   await ok("cairn s3 rm s3://into -r --dryrun; cairn s3 rm into/both --dry-run");
   expect(await keysIn("into")).toHaveLength(5);
   await ok("cairn s3 rb s3://into --force");
+});
+
+test("a key that may not ask for buckets still downloads, and still meets both readings", async () => {
+  const limited = `eval "$(cairn s3 key create --grant 'docs/dir/*:r' --grant 'public/in/*:w')"
+    export CAIRN_S3_KEY=$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY; cairn s3 cp s3://docs/dir/k`;
+  await ok(`${limited} limited/k`);
+  expect(treeOf(inWork("limited"))).toEqual({ k: "dir/k" });
+  expect((await sh(`${limited} public/in/k`)).corrections).toHaveLength(2);
 });
 
 test("uploads get their headers, and mirror replaces only with --overwrite", async () => {

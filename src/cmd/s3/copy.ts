@@ -17,6 +17,7 @@ import { runCopier } from "./copy-output.ts";
 import {
   corrected,
   folderOf,
+  hasBucket,
   hasKeysBelow,
   isBucket,
   isFolderKey,
@@ -46,7 +47,7 @@ export async function copyPlaces(ctx: AnyContext, request: CopyRequest): Promise
   // As with cp and mc, --recursive makes no difference to a single file.
   const isTree = isSyncVerb(verb) || (ctx.options["recursive"] === true && !found?.isFile());
   if ((isTree || verb === "mv") && (isStream(from) || isStream(to)))
-    throw usage(`${verb === "mv" ? "a move" : "a copy of many files"} cannot use stdin or stdout`);
+    throw usage(isTree ? "a copy of many files needs a directory" : "a move cannot use a pipe");
   if (isTree && found?.isDirectory() === false)
     throw usage(`${source} is not a directory; \`s3 cp\` copies a single file`);
   if (isTree) return copyTree(ctx, request);
@@ -129,14 +130,10 @@ async function copyTree(ctx: AnyContext, request: CopyRequest): Promise<void> {
 
 /** Fails once for a missing bucket, instead of once for each file. A key may write without the right to ask. */
 async function mustExist(client: S3Client, bucket: string): Promise<void> {
-  await client.headersOf({ method: "HEAD", path: bucket }).catch((error: unknown) => {
-    if (!(error instanceof EngineError)) throw error;
-    if (error.code === "S3_DENIED") return;
-    if (error.code !== "NOT_FOUND") throw error;
-    const name = quoteIfUnsafe(bucket);
-    const advice = `\`cairn s3 bucket create ${name}\` makes it`;
-    throw new EngineError("NOT_FOUND", `there is no bucket ${name}; ${advice}`);
-  });
+  if ((await hasBucket(client, bucket)) !== false) return;
+  const name = quoteIfUnsafe(bucket);
+  const advice = `\`cairn s3 bucket create ${name}\` makes it`;
+  throw new EngineError("NOT_FOUND", `there is no bucket ${name}; ${advice}`);
 }
 
 async function copyOne(ctx: AnyContext, request: CopyRequest): Promise<void> {

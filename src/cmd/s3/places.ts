@@ -2,10 +2,12 @@
  * Reads where a copy comes from and goes to. `s3://` is a bucket, a path is a path, and `-` is stdin or
  * stdout. `s3 cp` also takes a bare BUCKET/KEY where no other reading fits.
  */
+import { fromUtf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { BucketPrefix } from "../../engine/client/copier/bucket.ts";
 import { statOrNull } from "../../engine/client/copier/walk.ts";
 import type { S3Client } from "../../engine/client/s3.ts";
+import type { Grant } from "../../engine/s3/api/auth/keys.ts";
 import { type CommandWords, Refusal } from "../cli/refusal.ts";
 import type { Context } from "../cli/spec.ts";
 import { quoteIfUnsafe, splitObjectPath } from "./address.ts";
@@ -113,42 +115,53 @@ const inBuckets = ({ source, target }: TypedPlaces): Record<keyof Places, Bucket
 
 async function readWithoutScheme(typed: TypedPlaces, reading: Reading): Promise<Places> {
   const { source, target } = typed;
-  const [isSourceBare, isTargetBare] = [BARE.test(source), BARE.test(target)];
   const isUpload = source === "-" || statOrNull(source) !== null;
+  const client = await reading.client();
   const isInBuckets =
-    isSourceBare &&
-    isTargetBare &&
-    (!isUpload || (await fitsBuckets(typed, "source", reading))) &&
-    (await hasBucket(await reading.client(), splitObjectPath(target).bucket));
+    BARE.test(source) &&
+    BARE.test(target) &&
+    (await fitsBuckets(typed, "source", reading)) &&
+    (await hasBucket(client, splitObjectPath(target).bucket)) !== false;
   if (isInBuckets && reading.takesBare) return inBuckets(typed);
-  const [from, to] = [{ source: SCHEME + source }, { target: SCHEME + target }];
-  const meant = [
-    ...(isUpload && isTargetBare ? [to] : []),
-    ...(isInBuckets ? [{ ...from, ...to }] : []),
-    ...(!isUpload && isSourceBare ? [from] : []),
-  ];
-  const missing = isInBuckets || !isTargetBare || isUpload || !isSourceBare ? null : target;
-  const corrections = meant.map((change) => corrected(typed, change));
-  throw missing === null
-    ? new Refusal("USAGE", "the source or the target must begin with s3://", corrections)
-    : new Refusal("NOT_FOUND", `there is no bucket ${missing.split("/")[0]}`, corrections);
+  const side = isUpload ? "target" : "source";
+  const remote = await existingBucketPlace(client, typed[side]);
+  const corrections = [
+    ...(isInBuckets ? [{ source: SCHEME + source, target: SCHEME + target }] : []),
+    ...(remote === null ? [] : [{ [side]: remote }]),
+  ].map((change) => corrected(typed, change));
+  const hasPath = !BARE.test(target) || !(isUpload || BARE.test(source));
+  if (hasPath || (isUpload && remote !== null) || isInBuckets)
+    throw new Refusal("USAGE", "the source or the target must begin with s3://", corrections);
+  const missing = remote === SCHEME + source ? target : typed[side];
+  const message = `${quoteIfUnsafe(missing)} is ${missing === source ? "no local file, and " : ""}in no bucket`;
+  throw new Refusal("NOT_FOUND", `${message}; a bucket is written s3://BUCKET/KEY`, corrections);
+}
+
+/** The word with `s3://`, if its bucket exists. mc writes the name of a server before the bucket's. */
+async function existingBucketPlace(client: S3Client, word: string): Promise<string | null> {
+  for (const rest of [word, word.replace(/^\w[\w-]*\//, "")])
+    if (BARE.test(rest) && (await hasBucket(client, splitObjectPath(rest).bucket)) !== false)
+      return SCHEME + rest;
+  return null;
 }
 
 /** Whether the line would work as a copy between buckets, as far as its bare `side` decides that. */
 async function fitsBuckets(
   typed: TypedPlaces,
   side: "source" | "target",
-  { isTree, client }: Reading,
+  reading: Reading,
 ): Promise<boolean> {
   const { from, to } = inBuckets(typed);
-  const isLocal = side === "target" || statOrNull(typed.source) !== null;
-  if (isLocal && isTree && overlap(from, to)) return false;
-  if (side === "target") return hasBucket(await client(), to.bucket);
-  if (!isLocal) return hasBucket(await client(), from.bucket);
-  if (isTree) return hasKeysBelow(await client(), from);
+  const { isTree } = reading;
+  const client = await reading.client();
+  if (side === "source" && statOrNull(typed.source) === null)
+    return (await hasBucket(client, from.bucket)) !== false;
+  if (isTree && overlap(from, to)) return false;
+  if (side === "target") return (await hasBucket(client, to.bucket)) ?? mayWrite(client, to.bucket);
+  if (isTree) return hasKeysBelow(client, from);
   const { bucket, key } = from;
   if (key === "" || (bucket === to.bucket && key === keyInto(to, lastStep(key)))) return false;
-  return succeeds((await client()).headersOf({ method: "HEAD", path: `${bucket}/${key}` }));
+  return (await succeeds(client.headersOf({ method: "HEAD", path: `${bucket}/${key}` }))) === true;
 }
 
 export const lastStep = (path: string): string => path.slice(path.lastIndexOf("/") + 1);
@@ -160,25 +173,28 @@ export const keyInto = (to: BucketPlace, name: string): string =>
 export async function hasKeysBelow(client: S3Client, place: BucketPlace): Promise<boolean> {
   const query = { "list-type": "2", "max-keys": "1", prefix: folderOf(place).prefix };
   const listing = client.xml({ method: "GET", path: place.bucket, query }, "ListBucketResult");
-  return (await succeeds(listing)) && (await listing).all("Contents").length > 0;
+  return (await succeeds(listing)) === true && (await listing).all("Contents").length > 0;
 }
 
-/** Whether a bucket exists. An access key that may not ask knows only the buckets of its grants. */
-async function hasBucket(client: S3Client, bucket: string): Promise<boolean> {
-  if (await succeeds(client.headersOf({ method: "HEAD", path: bucket }))) return true;
-  const asking = client.bytes({ method: "GET", path: "", query: { "cairn-grants": "" } });
-  if (!(await succeeds(asking))) return false;
-  const { grants = [] } = JSON.parse(new TextDecoder().decode(await asking));
-  return grants.some((grant: { readonly bucket: unknown }) => grant.bucket === bucket);
+/** Whether a bucket exists, or null if the access key may not ask. */
+export const hasBucket = (client: S3Client, bucket: string): Promise<boolean | null> =>
+  succeeds(client.headersOf({ method: "HEAD", path: bucket }));
+
+/** Whether the access key's grants allow writing to a bucket of that name. */
+async function mayWrite(client: S3Client, name: string): Promise<boolean> {
+  const answer = await client.bytes({ method: "GET", path: "", query: { "cairn-grants": "" } });
+  const { grants = [] }: { grants?: Grant[] } = JSON.parse(fromUtf8(answer));
+  return grants.some(({ bucket, rights }) => [name, "*"].includes(bucket) && rights.includes("w"));
 }
 
-/** Whether a request finds what it asks for. Throws if the cluster cannot say. */
-const succeeds = (request: Promise<unknown>): Promise<boolean> =>
+/** Whether a request finds what it asks for, or null if it is denied. */
+const succeeds = (request: Promise<unknown>): Promise<boolean | null> =>
   request.then(
     () => true,
     (error: unknown) => {
-      const answers = ["NOT_FOUND", "S3_DENIED", "USAGE"];
-      if (error instanceof EngineError && answers.includes(error.code)) return false;
+      const code = error instanceof EngineError ? error.code : null;
+      if (code === "NOT_FOUND" || code === "USAGE") return false;
+      if (code === "S3_DENIED") return null;
       throw error;
     },
   );

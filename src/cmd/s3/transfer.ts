@@ -24,6 +24,9 @@ import {
 import { corrected, hasScheme, localPlace, type Places, readPlaces } from "./places.ts";
 
 const WRITE_ERRORS = [...S3_ERRORS, "S3_CONFLICT", "S3_QUOTA", "CHUNK_FULL"];
+const COPY_HINTS = {
+  S3_CONFLICT: "choose another name, or leave out --if-absent to replace it",
+};
 const SHARED_OPTIONS = [...selectionOptions, noProgressOption, nodeOption];
 const PLACE_ARGS = [
   { name: "source", description: "a local path or s3://BUCKET/KEY" },
@@ -73,6 +76,7 @@ const s3Put: CommandSpec = {
     ...SHARED_OPTIONS,
   ],
   errors: WRITE_ERRORS,
+  hints: COPY_HINTS,
   examples: [
     "cairn s3 put README.md docs/readme",
     "tar c src | cairn s3 put - docs/src.tar",
@@ -121,6 +125,7 @@ const s3Cp: CommandSpec = {
     ...SHARED_OPTIONS,
   ],
   errors: WRITE_ERRORS,
+  hints: COPY_HINTS,
   examples: [
     "cairn s3 cp db.sql s3://dumps/monday/",
     "cairn s3 cp s3://docs/readme s3://docs/readme.old",
@@ -144,6 +149,7 @@ const s3Mv: CommandSpec = {
     ...SHARED_OPTIONS,
   ],
   errors: WRITE_ERRORS,
+  hints: COPY_HINTS,
   examples: ["cairn s3 mv s3://docs/readme s3://docs/old/"],
   run: (ctx) => transfer(ctx, "mv", ctx.args["source"], ctx.args["target"]),
 };
@@ -168,8 +174,8 @@ const s3Sync: CommandSpec = {
   ],
   errors: WRITE_ERRORS,
   examples: [
-    "cairn s3 sync ./site s3://docs/site --delete",
-    "cairn s3 sync s3://docs ./docs --exclude '*.tmp' --dry-run",
+    "cairn s3 sync ./site s3://docs/site",
+    "cairn s3 sync s3://docs ./docs --exclude '*.tmp' --delete --dry-run",
   ],
   run: (ctx) => transfer(ctx, "sync", ctx.args["source"], ctx.args["target"]),
 };

@@ -3,9 +3,10 @@
  */
 import { joinBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
+import { UNSIGNED_PAYLOAD } from "../../s3/api/auth/sigv4.ts";
 import { element, leaf } from "../../s3/api/body/xml.ts";
 import { PART_COUNT_MAX, type UploadTarget, uploadInParts } from "../multipart.ts";
-import { type S3Client, versionQuery } from "../s3.ts";
+import { type S3Client, type S3ClientRequest, versionQuery } from "../s3.ts";
 import type { NameFilter } from "./filter.ts";
 import { copyObject } from "./server-copy.ts";
 import type { Content, Entry, Removal, Side, Written } from "./side.ts";
@@ -106,8 +107,18 @@ export class BucketSide implements Side {
     const [type = UNKNOWN_TYPE] = this.options.guessesType ? Bun.file(path).type.split(";") : [];
     const headers = { ...(type !== UNKNOWN_TYPE && { "content-type": type }), ...target.headers };
     let size = 0;
-    const put = async (body: Uint8Array, more: object): Promise<string> => {
-      const { etag = "" } = await client.headersOf({ method: "PUT", path, body, ...more });
+    const put = async (body: Uint8Array, more: Partial<S3ClientRequest>): Promise<string> => {
+      // The store computes the MD5 anyway, so signing that spares both ends a SHA-256 of the data.
+      const headers = { ...more.headers, "content-md5": Bun.MD5.hash(body, "base64") };
+      const request = {
+        ...more,
+        method: "PUT",
+        path,
+        body,
+        headers,
+        payloadHash: UNSIGNED_PAYLOAD,
+      };
+      const { etag = "" } = await client.headersOf(request);
       size += body.length;
       onBytes(body.length);
       return etag;
@@ -119,7 +130,8 @@ export class BucketSide implements Side {
       yield* [first, second.value];
       yield* parts;
     }
-    const putPart = (body: Uint8Array, query: object): Promise<string> => put(body, { query });
+    const putPart = (body: Uint8Array, query: Record<string, string>): Promise<string> =>
+      put(body, { query });
     const etag = second.done
       ? await put(first, { headers: { ...headers, ...conditions } })
       : await uploadInParts(client, { ...target, headers }, all(), putPart, PARALLEL_PART_COUNT);

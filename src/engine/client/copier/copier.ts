@@ -213,7 +213,8 @@ export class Copier {
     const { source, moves, isDryRun, report } = this.plan;
     if (moves && !isDryRun) {
       const [removal] = await source.remove([{ name: from, stamp }]);
-      if (removal?.error) throw removal.error;
+      if (removal?.error)
+        throw new EngineError("FAILED", `copied, but not deleted: ${removal.error.message}`);
     }
     this.tally.copied++;
     this.tally.copiedBytes += written.size;

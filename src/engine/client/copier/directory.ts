@@ -133,7 +133,8 @@ export class DirectorySide implements Side {
       new EngineError("FAILED", `${root}${name} is not written: ${why}`);
     if (root !== "" && (steps.includes("") || /(^|\/)\.\.?(\/|$)|\0/.test(name)))
       throw refuse(`the key is not a plain path inside ${root}`);
-    fs.mkdirSync(root || dirname(name), { recursive: true });
+    if (!fs.existsSync(root || dirname(name)))
+      fs.mkdirSync(root || dirname(name), { recursive: true });
     if (root === "") return statOrNull(name);
     let path = root;
     for (const step of steps) {
@@ -152,7 +153,7 @@ export class DirectorySide implements Side {
       const path = this.placeOf(name);
       try {
         if (stampOf(fs.statSync(path)) !== stamp)
-          throw new EngineError("FAILED", `${path} is not deleted: it has changed meanwhile`);
+          throw new EngineError("FAILED", `${path} has changed meanwhile`);
         fs.unlinkSync(path);
         return { name, error: null };
       } catch (cause) {

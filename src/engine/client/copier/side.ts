@@ -57,6 +57,4 @@ export const isGap = (found: Entry | Gap): found is Gap => "why" in found;
 
 /** Orders names by their UTF-8 bytes, as S3 lists keys. */
 export const compareNames = (a: string, b: string): number =>
-  /[\ud800-\udfff]/.test(a + b)
-    ? compareBytes(utf8(a), utf8(b))
-    : Number(a > b) - Number(a < b);
+  /[\ud800-\udfff]/.test(a + b) ? compareBytes(utf8(a), utf8(b)) : Number(a > b) - Number(a < b);
