@@ -140,6 +140,16 @@ test("the only store in another zone gets a write, although it has a backlog", (
   expect(holders()).toEqual(["ab", "ab", "ab", "abc"]);
 });
 
+test("the only store in another zone gets a write after a download found it slow", () => {
+  const { sim, name, put, holders } = begun(3);
+  name("xxy");
+  sim.cluster.nodeAt(A)?.table.mover.router.failed(C, true);
+  sim.wait([put()]);
+  sim.cluster.nodeAt(A)?.table.mover.router.failed(C);
+  sim.wait([put()]);
+  expect(holders()).toEqual(["abc", "ab"]);
+});
+
 test("a write that misses the other zone is refused while a store answers there, and taken once none does", () => {
   for (const lost of [[D], [D, nodeId("e")]]) {
     const { sim, name, put, holders } = begun(5);

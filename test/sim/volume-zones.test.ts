@@ -122,3 +122,23 @@ test("a move to a node that goes down is given up", () => {
   runFor(world, 50_000);
   expect([mirrors(), cluster.isWhole(disk.id)]).toEqual(["abc", true]);
 });
+
+test("a new owner waits longer for the only mirror in a second zone", () => {
+  const { name, create, cluster, world, mapOf } = begun(5, { spreadBytesPerSecond: 0 });
+  name("xxxxy");
+  const disk = create([a, nodeId("b"), c, e]);
+  disk.write(0, 1, 7);
+  runFor(world, 1_000);
+  const attaches = { kind: "volume.attach", to: e };
+  world.network.hold(attaches);
+  cluster.kill(a);
+  const hasClaimed = () => mapOf("v").epoch > 1;
+  expect(runFor(world, 20_000, hasClaimed)).toBe("met");
+  runFor(world, 1_500);
+  world.network.release(attaches);
+  runFor(world, 2_000);
+  expect(cluster.activeOwner(disk.id)?.state.peerOf(e)).toMatchObject({
+    isClean: true,
+    lastResync: null,
+  });
+});

@@ -1,6 +1,7 @@
 /** A mirror that is slow but keeps acking. Sizes and rates are a small part of the real ones. */
 import { expect, test } from "bun:test";
 import { WHOLE_NODE_WIRE } from "../../src/engine/sim/node/cluster.ts";
+import { placeInZones } from "../../src/engine/sim/scenario/zones.ts";
 import { ScriptedPaxos } from "../../src/engine/sim/sync/scripted.ts";
 import { AttachedClient } from "../../src/engine/sim/volume/attached.ts";
 import { sectorsOf } from "../../src/engine/sim/volume/connection.ts";
@@ -106,4 +107,41 @@ test("a slow mirror is resynced at once when the volume needs it", () => {
   writeFor(1_000);
   expect(state.peerOf(C)?.resync).not.toBeNull();
   msUntil(world, () => state.isServing());
+});
+
+test.each(["link", "disk", "pauses"])(
+  "the only mirror in a second zone stays clean despite its slow %s",
+  (part) => {
+    const { world, writeFor } = volumeWith();
+    placeInZones(world, ALL, ["x", "x", "y"]);
+    if (part === "link") changeLinks(world, [C], THIN);
+    if (part === "disk") world.diskFaults(C).flushMs = 1_500;
+    for (let round = 0; round < 4; round++) {
+      if (part === "pauses") world.pauseNode(C);
+      writeFor(2_500);
+      if (part === "pauses") world.resumeNode(C);
+      expect(writeFor(2_500)).toBeGreaterThan(0);
+    }
+    expect(markCount(world, "volume.mirror-stale")).toBe(0);
+  },
+);
+
+test("the only mirror in a second zone becomes stale once its disk is stuck", () => {
+  const { world, writeFor, stale } = volumeWith();
+  placeInZones(world, ALL, ["x", "x", "y"]);
+  world.pauseDisk(C);
+  writeFor(8_000);
+  expect(stale()).toEqual([]);
+  writeFor(4_000);
+  expect([stale(), writeFor(5_000)]).toEqual([[C], 1]);
+});
+
+test("a slow mirror is resynced under load once the volume needs its zone", () => {
+  const { world, writeFor, stale } = volumeWith();
+  changeLinks(world, [C], THIN);
+  writeFor(8_000);
+  expect(stale()).toEqual([C]);
+  placeInZones(world, ALL, ["x", "x", "y"]);
+  writeFor(15_000);
+  expect(stale()).toEqual([]);
 });

@@ -41,6 +41,16 @@ export function countInZone(places: Topology, nodes: readonly string[], id: stri
 export const zoneCount = (places: Topology, nodes: readonly string[]): number =>
   new Set(nodes.map((node) => zoneOf(places, node))).size;
 
+/**
+ * The last copy in a second zone is never given up for being slow. It is given up if its node refuses
+ * or is silent, or once it has made no progress for this long.
+ */
+export const ZONE_STALL_MS = 10_000;
+
+/** Whether `nodes` share one zone, and `id` is in another. It is false in a cluster without zones. */
+export const addsSecondZone = (places: Topology, nodes: readonly string[], id: string): boolean =>
+  hasZones(places) && zoneCount(places, nodes) === 1 && countInZone(places, nodes, id) === 0;
+
 /** Returns a member's placement weight: its capacity, or the mean of the others' if none is recorded. */
 export function weightOf(places: Topology, id: string): number {
   const own = topologyOf(places, id).capacityBytes;

@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import { utf8 } from "../../../src/engine/base/bytes.ts";
 import { CLIENT, type NodeId } from "../../../src/engine/base/ids.ts";
+import { ZONE_STALL_MS } from "../../../src/engine/base/zones.ts";
 import { growTreeOps, putLeafHashOps } from "../../../src/engine/log/format/append.ts";
 import { EMPTY_EDGE, merkleRoot } from "../../../src/engine/log/format/merkle.ts";
 import {
@@ -10,10 +11,7 @@ import {
   positionFile,
 } from "../../../src/engine/log/merge/files.ts";
 import { chooseSignSize, quorumFormula } from "../../../src/engine/log/merge/publish/choose.ts";
-import {
-  SECONDARY_STALL_MS,
-  StalledSecondaries,
-} from "../../../src/engine/log/merge/publish/laggards.ts";
+import { StalledSecondaries } from "../../../src/engine/log/merge/publish/laggards.ts";
 import { putEdge } from "../../../src/engine/log/merge/records.ts";
 import { initialStorage, stepStorage } from "../../../src/engine/log/merge/storage/storage.ts";
 import {
@@ -73,6 +71,29 @@ test("a receipt waits for a zone that has come back meanwhile, until that keeps 
   }
 });
 
+test("a receipt waits longer for the last node in another zone, until that is silent or has stalled", () => {
+  const { bench, asked, keep, answer } = added([C, D]);
+  bench.fire("put.1");
+  for (let round = 0; round < 4; round++) bench.fire("put.2");
+  expect([asked(), answer()]).toEqual(["cd", undefined]);
+  keep(D);
+  expect(answer()).toBe("added");
+
+  const stalled = added([D]);
+  const startMs = stalled.bench.timeMs;
+  for (let round = 0; round < 9; round++) stalled.bench.fire("put.1");
+  expect([stalled.asked(), stalled.bench.timeMs - startMs]).toEqual(["db", ZONE_STALL_MS]);
+  stalled.bench.request(CLIENT, { kind: "add", bundle: bundle(2) });
+  stalled.bench.storeAll();
+  stalled.bench.fire("put.4");
+  expect(stalled.asked()).toBe("dbdb");
+
+  const silent = added([D]);
+  Object.assign(silent.bench.state.config, { elsewhere: [] });
+  silent.bench.fire("put.1");
+  expect(silent.asked()).toBe("db");
+});
+
 test("no more is signed than a secondary in another zone has verified", () => {
   const config = configOf(P, { secondaries: [B, C, D], backupquorum: 1 });
   const { log } = config;
@@ -112,7 +133,7 @@ test("no more is signed than a secondary in another zone has verified", () => {
 test("a secondary is given up once it has stood behind for too long, and counts again when it moves", () => {
   const laggards = new StalledSecondaries();
   expect(laggards.among({ b: 5, c: 5 }, 5, 0)).toEqual([]);
-  expect(laggards.among({ b: 5, c: 5 }, 9, 10 * SECONDARY_STALL_MS)).toEqual([]);
-  expect(laggards.among({ b: 7, c: 5 }, 9, 11 * SECONDARY_STALL_MS)).toEqual(["c"]);
-  expect(laggards.among({ b: 9, c: 6 }, 9, 12 * SECONDARY_STALL_MS)).toEqual([]);
+  expect(laggards.among({ b: 5, c: 5 }, 9, 10 * ZONE_STALL_MS)).toEqual([]);
+  expect(laggards.among({ b: 7, c: 5 }, 9, 11 * ZONE_STALL_MS)).toEqual(["c"]);
+  expect(laggards.among({ b: 9, c: 6 }, 9, 12 * ZONE_STALL_MS)).toEqual([]);
 });

@@ -33,6 +33,21 @@ export const zoneMutants: readonly Mutant[] = [
     edits: [["Math.min(quorum, inTwo ?? quorum)", "quorum"]],
   },
   {
+    name: "zones.slow-mirror-dropped",
+    area: "slow",
+    edits: [["this.isSecondZone(peer) && this.isWorking(peer)", "false"]],
+  },
+  {
+    name: "zones.slow-store-counts-as-down",
+    test: ["s3/zones", "after a download found it slow"],
+    edits: [["|| «this.slow.has(node)»", "false"]],
+  },
+  {
+    name: "zones.slow-storage-node-replaced",
+    test: ["log/merge/zones", "waits longer for the last node"],
+    edits: [["if («isAwaitedForZone(state, requestId)»)", "false"]],
+  },
+  {
     name: "zones.mirror-moves-unpaced",
     test: ["sim/volume-zones", "existing mirrors spread"],
     edits: [["volume/owner/resync", "nodeToReplace(row) !== null", "false"]],

@@ -190,7 +190,7 @@ export class S3Host {
     // A worker thread's call may arrive after the store is closed, so each looks the service up again.
     const forLanes: MainChunkCalls = {
       sourcesOf: (id) => this.openTable().mover.router.sourcesOf(id),
-      failed: (node) => this.table?.placement.failed(node),
+      failed: (node, isSlow) => this.table?.placement.failed(node, isSlow),
       answerWithoutFiles: (body) => this.openTable().store.answerWithoutFiles(body),
     };
     const ends = this.openLanes().openChunks(forLanes, fail);

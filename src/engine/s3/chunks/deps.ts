@@ -186,6 +186,6 @@ export type TransferContext = {
 export type ChunkRouter = {
   /** The nodes that hold a chunk, in the order in which to ask them. */
   sourcesOf(id: ChunkId): Task<readonly NodeId[]>;
-  /** Reports that a store has failed or is slow. */
-  failed(node: NodeId): void;
+  /** Reports that a store has failed, or is only slow. */
+  failed(node: NodeId, isSlow?: boolean): void;
 };

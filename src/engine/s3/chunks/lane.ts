@@ -88,7 +88,7 @@ export class ChunkLane {
       *sourcesOf(id) {
         return yield* main.call("sourcesOf", id);
       },
-      failed: (node) => main.notify("failed", node),
+      failed: (node, isSlow) => main.notify("failed", node, isSlow),
     };
     this.mover = new ChunkMover(deps, router, deps.laneCount);
     main.serve(this.functions());

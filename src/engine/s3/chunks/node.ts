@@ -95,7 +95,7 @@ export class S3Node {
         const row = deps.read((rows) => rows.get(rowKeys.chunk(id), chunkRow));
         return placement.sources(row?.holders ?? deps.members());
       },
-      failed: (node) => placement.failed(node),
+      failed: (node, isSlow) => placement.failed(node, isSlow),
     };
     this.deps = deps;
     this.placement = placement;

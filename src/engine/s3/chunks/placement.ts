@@ -7,6 +7,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import { LatencyByName } from "../../base/recent-times.ts";
 import {
+  addsSecondZone,
   countInZone,
   NO_TOPOLOGY,
   spreadOverZones,
@@ -55,6 +56,8 @@ export class Placement {
   private readonly deps: S3Deps;
   /** Stores that failed or were slow, with the time of the first failure. */
   private readonly downSinceMs = new Map<NodeId, number>();
+  /** Those of `downSinceMs` that were only slow. They still get a write that needs their zone. */
+  private readonly slow = new Set<NodeId>();
   /** Stores that answered their last probe, but are low on space. */
   private readonly lowOnSpace = new Set<NodeId>();
 
@@ -128,7 +131,9 @@ export class Placement {
   }
 
   /** Marks a store as down. It is avoided until it answers a probe. */
-  failed(node: NodeId): void {
+  failed(node: NodeId, isSlow = false): void {
+    if (!isSlow) this.slow.delete(node);
+    else if (!this.isDown(node)) this.slow.add(node);
     if (!this.downSinceMs.has(node)) this.downSinceMs.set(node, this.deps.monotonicMs());
   }
 
@@ -171,10 +176,10 @@ export class Placement {
   targets(id: ChunkId): NodeId[] {
     const order = this.order(id);
     const best = order.slice(0, this.copyCount);
-    // A copy in a second zone takes priority over avoiding nearly full stores and the dedicated leader.
-    const [elsewhere] = this.upElsewhere(best, order);
-    if (elsewhere !== undefined) best.splice(-1, 1, elsewhere);
     const up = best.filter((node) => !this.isDown(node));
+    // A second zone takes priority over avoiding slow or nearly full stores and the dedicated leader.
+    const [elsewhere] = this.upElsewhere(up, order);
+    if (elsewhere !== undefined) return [...up.slice(0, this.copyCount - 1), elsewhere];
     return up.length >= this.ackCount ? up : best;
   }
 
@@ -211,11 +216,12 @@ export class Placement {
     return byScore(this.deps.places(), holders, id).sort((a, b) => rankOf(a) - rankOf(b));
   }
 
-  /** If all `holders` are in one zone, returns the `nodes` that are up in another zone. */
+  /** If all `holders` are in one zone, returns the `nodes` in another zone that are up, or only slow. */
   private upElsewhere(holders: readonly NodeId[], nodes: readonly NodeId[]): NodeId[] {
     const places = this.deps.places();
-    if (holders.length < ACK_COUNT || zoneCount(places, holders) > 1) return [];
-    return nodes.filter((node) => !this.isDown(node) && countInZone(places, holders, node) === 0);
+    if (holders.length < ACK_COUNT) return [];
+    const works = (node: NodeId): boolean => !this.isDown(node) || this.slow.has(node);
+    return nodes.filter((node) => works(node) && addsSecondZone(places, holders, node));
   }
 
   private *pingBriefly(node: NodeId, roomy: NodeId[]): Task<void> {

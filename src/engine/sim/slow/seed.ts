@@ -7,6 +7,7 @@
  *   P4  where every node is slow, every service goes on after the loss of any one amid a burst
  *   P5  that node returns, finishes a store sync, and serves
  *   P6  one node behind thin links does not go on pacing a volume
+ *   P7  unless it is the only one in a second zone: then its mirror stays clean
  */
 import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
@@ -15,6 +16,7 @@ import { kvReadRequest } from "../paxos/clients.ts";
 import { CLIENT_POLL_MS } from "../rehearse/client.ts";
 import type { SeedOptions, SeedReport } from "../scenario/area.ts";
 import { runSeed, type SeedPart } from "../seeds/seed-run.ts";
+import { assignZonesRequest } from "../seeds/zones.ts";
 import { runFor } from "../world/steer.ts";
 import { BURSTS, type Burst, LONG_WRITES } from "./bursts.ts";
 import { SlowCluster } from "./cluster.ts";
@@ -47,17 +49,24 @@ export function runSlowSeed(seed: number, how: SeedOptions = {}): SeedReport {
   // The numbers of faults and of bursts are coprime, so each fault meets each burst.
   const burst = BURSTS[seed % BURSTS.length];
   invariant(fault !== undefined && burst !== undefined, "a seed selects a fault and a burst");
+  const hasZones = Math.floor(seed / LASTING_FAULTS.length) % 2 === 1;
   const begin = (): SeedPart => ({
     act: () => void runFor(cluster.world, CLIENT_POLL_MS),
     recover() {
-      const wrong = endure(cluster, rng, fault, burst);
+      const wrong = endure(cluster, rng, fault, burst, hasZones);
       return wrong === null ? null : `${wrong}, with ${fault.name}`;
     },
   });
   return runSeed(cluster.world, how, { seed, rng, events: CALM_EVENTS, driftMax: 100, begin });
 }
 
-function endure(cluster: SlowCluster, rng: Prng, fault: LastingFault, burst: Burst): string | null {
+function endure(
+  cluster: SlowCluster,
+  rng: Prng,
+  fault: LastingFault,
+  burst: Burst,
+  hasZones: boolean,
+): string | null {
   const { world } = cluster;
   const anyNodeBut = (others: readonly NodeId[]): NodeId =>
     pickRandom(
@@ -66,11 +75,15 @@ function endure(cluster: SlowCluster, rng: Prng, fault: LastingFault, burst: Bur
     );
   const before = cluster.roleChanges();
   const struck = fault.start(cluster, rng);
+  const far = hasZones && struck.length === 1 ? struck[0] : undefined;
+  if (far !== undefined) setApart(cluster, far, anyNodeBut(struck));
+  const checkPace = (via: NodeId): string | null =>
+    far === undefined ? checkUnpaced(cluster, via) : checkZoneKept(cluster, via, far);
   const endMs = world.nowMs + LASTING_MS;
   const wrong =
     checkServed(cluster, anyNodeBut(struck), "P1") ??
     checkBurst(cluster, anyNodeBut(struck), anyNodeBut(struck), burst) ??
-    (fault === LOW_BANDWIDTH_NODE ? checkUnpaced(cluster, anyNodeBut(struck)) : null) ??
+    (fault === LOW_BANDWIDTH_NODE ? checkPace(anyNodeBut(struck)) : null) ??
     checkServedUntil(cluster, () => anyNodeBut(struck), endMs);
   if (wrong !== null) return wrong;
   for (const [role, count] of Object.entries(cluster.roleChanges())) {
@@ -173,6 +186,31 @@ function checkUnpaced(cluster: SlowCluster, via: NodeId): string | null {
     if (tookMs >= limitMs) return `P6 long writes through ${via} take ${tookMs} ms`;
   }
   return null;
+}
+
+/** Puts `far` into a zone of its own, and the other nodes into another. */
+function setApart(cluster: SlowCluster, far: NodeId, via: NodeId): void {
+  const { world } = cluster;
+  const ids = world.nodeIds();
+  const zones = ids.map((id) => (id === far ? "far" : "near"));
+  const request = assignZonesRequest(ids, zones);
+  let call = world.request(via, request);
+  waitUntil(cluster, () => {
+    if (call.body?.kind === "refused") call = world.request(via, request);
+    return call.body !== null;
+  });
+}
+
+/** Checks that long writes, which wait for the mirror on `far`, do not make it stale. */
+function checkZoneKept(cluster: SlowCluster, via: NodeId, far: NodeId): string | null {
+  const { volumes, volume } = cluster;
+  const isClean = (): boolean =>
+    volumes.cluster.activeOwner(volume.map.id)?.state.peerOf(far)?.isClean !== false;
+  const attempts = LONG_WRITES.send(cluster, via);
+  const isDone = (): boolean => attempts.every((attempt) => attempt() === "acknowledged");
+  waitUntil(cluster, () => !isClean() || isDone());
+  if (!isClean()) return `P7 the mirror on ${far}, the only one in its zone, is stale`;
+  return isDone() ? null : `P7 long writes through ${via} do not succeed`;
 }
 
 function checkKept({ probes }: SlowCluster): string | null {

@@ -4,31 +4,25 @@
  * without a mirror's ack only once a committed map calls it stale.
  */
 
-import { adaptiveTimeout, decayedPeakMs } from "../../base/progress.ts";
 import type { Task } from "../../host/task.ts";
 import { type MirrorRow, reasonWhenClean } from "../map.ts";
 import { stampText } from "../stamp.ts";
 import { FlushRecord } from "./flush-record.ts";
-import { deferIfSlow, isBottleneck, SLOW_MIRROR_REASON } from "./pacing.ts";
+import { deferIfSlow } from "./pacing.ts";
 import type { Peer } from "./peer.ts";
 import { dueForReplacement, replaceMirror } from "./replacing.ts";
 import type { Replicator } from "./replicator.ts";
 import { abandonResync } from "./resync.ts";
 import type { OwnerState } from "./state.ts";
 import { swapMap } from "./swap.ts";
-
-/** The lag allowed for a mirror whose link is known to be broken. A merely silent mirror gets longer. */
-const DOWN_MS = 50;
-/** The timeout for an idle mirror's silence, as a multiple of `lagMs`. */
-const IDLE_FACTOR = 4;
-/** The timeout for a sync of a mirror's disk, as a multiple of `lagMs`. */
-const SYNC_FACTOR = 20;
+import { MirrorJudge } from "./trouble.ts";
 
 export class MapChanges {
   private readonly owner: OwnerState;
   private readonly replicator: Replicator;
   private readonly changed: () => void;
   private readonly flushRecord: FlushRecord;
+  private readonly judge: MirrorJudge;
   private isReplacing = false;
 
   constructor(owner: OwnerState, replicator: Replicator, changed: () => void) {
@@ -36,6 +30,7 @@ export class MapChanges {
     this.replicator = replicator;
     this.changed = changed;
     this.flushRecord = new FlushRecord(owner);
+    this.judge = new MirrorJudge(owner, replicator);
   }
 
   /** Abandons failing resyncs, and starts the next change of the volume's map that is due. */
@@ -43,8 +38,9 @@ export class MapChanges {
     const { owner } = this;
     if (owner.phase !== "active" || owner.isStopping) return;
     for (const peer of owner.peers) {
-      const trouble = peer.resync === null || peer.isJoining ? null : this.troubleOf(peer);
+      const trouble = peer.resync === null || peer.isJoining ? null : this.judge.troubleOf(peer);
       if (trouble !== null) abandonResync(owner, peer, this.replicator, trouble);
+      if (peer.deferredMs > 0 && this.judge.isSecondZone(peer)) peer.deferredMs = 0;
     }
     const change = owner.proposed === null ? this.next() : null;
     if (change !== null) owner.tasks.run(change, this.changed);
@@ -54,7 +50,8 @@ export class MapChanges {
     const { owner } = this;
     const { peers, host, map } = owner;
     const joining = peers.find(
-      ({ resync, pacingMs }) => resync?.phase === "done" && pacingMs === 0,
+      (peer) =>
+        peer.resync?.phase === "done" && (peer.pacingMs === 0 || this.judge.isSecondZone(peer)),
     );
     if (joining !== undefined) return this.makeClean(joining);
     if (!peers.some((peer) => peer.counts)) {
@@ -78,7 +75,7 @@ export class MapChanges {
     const clean = owner.peers.filter((peer) => peer.isClean);
     const short = clean.filter((peer) => peer.hasDiverged);
     const troubled =
-      short.length > 0 ? short : clean.filter((peer) => this.troubleOf(peer) !== null);
+      short.length > 0 ? short : clean.filter((peer) => this.judge.troubleOf(peer) !== null);
     if (troubled.length === 0) return [];
     const staying = clean.filter((peer) => peer.isReadable && !troubled.includes(peer));
     // The owner no longer has the transactions that a diverged mirror lacks, so it must not wait for a
@@ -90,39 +87,10 @@ export class MapChanges {
     return safe.length >= needed ? troubled : [];
   }
 
-  private troubleOf(peer: Peer): string | null {
-    const { lagMs } = this.owner.host.limits;
-    if (peer.isFull) return "no space left";
-    if (peer.isDown && (peer.lagMs >= DOWN_MS || peer.silentMs >= lagMs))
-      return peer.reason || "it is unreachable";
-    // Writes wait for a mirror that is behind, so it has no work that could lag.
-    const allowedMs = this.allowedLagMs(peer);
-    if (peer.silentMs >= Math.max(allowedMs, peer.isBehind ? 0 : IDLE_FACTOR * lagMs))
-      return "it does not answer";
-    if (peer.lagMs >= allowedMs) return `it acked no write for ${allowedMs} ms`;
-    if (isBottleneck(peer)) return SLOW_MIRROR_REASON;
-    return peer.syncLagMs >= SYNC_FACTOR * lagMs
-      ? `its disk finished no sync for ${SYNC_FACTOR * lagMs} ms`
-      : null;
-  }
-
-  /** Returns a mirror's lag limit. It follows the other mirrors' latency, so that none goes stale if all are slow. */
-  private allowedLagMs(peer: Peer): number {
-    const { host, peers } = this.owner;
-    const others = peers.filter((other) => other !== peer && other.counts);
-    const tookMs = Math.max(
-      0,
-      ...others.map(({ ackTime }) => decayedPeakMs(ackTime, host.monotonicMs())),
-    );
-    // Other traffic may share its link, so large batches get more time unless clients wait for them.
-    const transitMs = peer.pacingMs > 0 ? 0 : this.replicator.transitMs(peer);
-    return adaptiveTimeout(host.limits.lagMs, tookMs) + transitMs;
-  }
-
   private *makeStale(peers: readonly Peer[]): Task {
     const { owner } = this;
     const reasons = peers.map((peer) =>
-      peer.hasDiverged ? peer.reason : (this.troubleOf(peer) ?? ""),
+      peer.hasDiverged ? peer.reason : (this.judge.troubleOf(peer) ?? ""),
     );
     // These mirrors leave the quorums now: Paxos may commit the change long before the owner knows.
     for (const peer of peers) peer.isLeaving = true;

@@ -5,6 +5,7 @@
  */
 
 import { invariant } from "../../base/invariant.ts";
+import { addsSecondZone } from "../../base/zones.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
@@ -41,6 +42,10 @@ const JOIN_MS = 5_000;
 /** Activates the epoch, and returns the mirrors that stay clean, or null if another owner came first. */
 export function* takeOver(owner: OwnerState): Task<readonly AttachedMirror[] | null> {
   const { host } = owner;
+  const isSecondZone = ({ node }: Peer): boolean => {
+    const answering = answersOf(owner).map(({ peer }) => peer.node);
+    return addsSecondZone(host.layout().places, answering, node);
+  };
   for (let enoughMs: number | null = null; ; ) {
     yield* sleep(
       host,
@@ -54,7 +59,8 @@ export function* takeOver(owner: OwnerState): Task<readonly AttachedMirror[] | n
     if (enoughMs === null) continue;
     const isAwaited = (peer: Peer): boolean =>
       peer.link === 0 && !peer.isDown && (peer.isClean || owner.isForced);
-    const graceMs = owner.isForced ? host.limits.leaseMs + STRAGGLER_MS : STRAGGLER_MS;
+    const isLong = owner.isForced || owner.peers.filter(isAwaited).some(isSecondZone);
+    const graceMs = isLong ? host.limits.leaseMs + STRAGGLER_MS : STRAGGLER_MS;
     if (owner.peers.some(isAwaited) && host.monotonicMs() - enoughMs < graceMs) continue;
     const compared = yield* withTables(owner, yield* withTrails(owner, answersOf(owner)));
     const answers = withSides(owner, compared);

@@ -2,9 +2,7 @@
  * Finds the secondaries that answer but verify nothing, as with a full disk. The signer stops waiting
  * for such a secondary, even if it is the only one in another zone (docs/design/log.md).
  */
-
-/** How long a lagging secondary may make no progress before it counts as stalled. Below the log's stall timeout. */
-export const SECONDARY_STALL_MS = 10_000;
+import { ZONE_STALL_MS } from "../../../base/zones.ts";
 
 export class StalledSecondaries {
   /** The position of each lagging secondary, and the time since which it has not moved. */
@@ -23,7 +21,7 @@ export class StalledSecondaries {
       }),
     );
     return [...this.standing]
-      .filter(([, { sinceMs }]) => monotonicMs - sinceMs >= SECONDARY_STALL_MS)
+      .filter(([, { sinceMs }]) => monotonicMs - sinceMs >= ZONE_STALL_MS)
       .map(([id]) => id);
   }
 }

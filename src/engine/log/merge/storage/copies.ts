@@ -20,6 +20,7 @@ import {
   transferMs,
 } from "../../../base/progress.ts";
 import { binarySearch } from "../../../base/search.ts";
+import { ZONE_STALL_MS } from "../../../base/zones.ts";
 import { logKeys } from "../../../store/keys.ts";
 import { runToCompletion } from "../../../store/steps.ts";
 import {
@@ -349,8 +350,24 @@ function advance(
   return [...answerAdds(state, ready, kept, snap), ...sendToOthers(state, wanting, snap)];
 }
 
+/**
+ * Whether to go on waiting for a late put, because its node answers pings and is the last one in
+ * another zone. A node that has stalled before gets no further time until it confirms a put.
+ */
+function isAwaitedForZone(state: StorageState, requestId: number): boolean {
+  const put = state.puts.get(requestId);
+  if (put === undefined || state.failing.has(put.to)) return false;
+  if (state.monotonicMs - put.sentMs >= ZONE_STALL_MS) return false;
+  return put.lots.some((firstSeq) => {
+    const lot = state.lots.get(firstSeq);
+    const wanted = lot === undefined ? [] : wantedElsewhere(state.config, lot);
+    return wanted.length === 1 && wanted[0] === put.to;
+  });
+}
+
 export function onPutTimer(state: StorageState, timer: string, snap: Snapshot): StorageEffect[] {
   const requestId = Number(timer.slice(putTimer(0).length - 1));
+  if (isAwaitedForZone(state, requestId)) return [{ kind: "arm", timer, afterMs: PUT_WAIT_MS }];
   recordPutTime(state, requestId);
   const put = state.puts.get(requestId);
   return [

@@ -120,7 +120,7 @@ export class BlockReader {
       const any = whenAny([...waiting.values()]);
       if (source === undefined) yield* any;
       else if (!(yield* waitAtMost(deps, this.slowMs(sources[next + 1] ?? source), any)))
-        this.failed(source);
+        this.failed(source, true);
       for (const [node, call] of waiting) {
         if (!call.isDone) continue;
         waiting.delete(node);
@@ -162,9 +162,9 @@ export class BlockReader {
     return adaptiveTimeout(SLOW_MS, decayedPeakMs(paces.of(next).readTime, deps.monotonicMs()));
   }
 
-  private failed(node: NodeId): void {
+  private failed(node: NodeId, isSlow = false): void {
     if (node !== this.parts.deps.self) this.avoided.add(node);
-    this.parts.router.failed(node);
+    this.parts.router.failed(node, isSlow);
   }
 }
 

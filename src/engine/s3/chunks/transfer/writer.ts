@@ -201,7 +201,7 @@ export class ChunkWriter {
     const { deps } = this;
     deps.mark("table.slow-store", `${target.node} is too slow for ${chunkName(this.id)}`);
     target.pace.wasLate(this.startedMs, deps.monotonicMs());
-    this.router.failed(target.node);
+    this.router.failed(target.node, true);
     this.drop(target, "TIMEOUT");
   }
 
