@@ -1,7 +1,11 @@
 /** Certificates and tokens of real nodes: client certificates, reloads, CA bundles, and a token's old value. */
 
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
+import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
+import { connect, type Socket } from "node:net";
+import { connect as connectTls } from "node:tls";
+import { RELAY_HEADER } from "../../src/engine/admin/table.ts";
 import { checkOpenPorts } from "../../src/engine/health/machines.ts";
 import { certificateFaults } from "../../src/engine/node/http/certificate.ts";
 import { fetchNode, useClusterAccess } from "../../src/engine/node/http/fetch-node.ts";
@@ -31,6 +35,11 @@ function edit(cluster: Cluster, id: string, change: (text: string) => string): v
   const path = cluster.path(id, "config.toml");
   writeFileSync(path, change(readFileSync(path, "utf8")));
 }
+
+/** Requests after which a port keeps its connection open. */
+const TRACE = "GET /sync/trace HTTP/1.1\r\nhost: localhost\r\n\r\n";
+const HEALTH = "GET /health HTTP/1.1\r\nhost: localhost\r\n\r\n";
+const OPEN_DISK = Buffer.from("IHAVEOPT\0\0\0\x01\0\0\0\x04disk", "latin1");
 
 const hasTools = ["openssl", "curl", "nbdinfo"].every((tool) => Bun.which(tool) !== null);
 
@@ -158,6 +167,53 @@ describe.skipIf(!hasTools)("with tls.clientCa (needs openssl, curl and nbdinfo)"
       expect((await sh(curl)).status).not.toBe(0);
     }
   });
+
+  test("doctor finds a refused certificate that the next start would serve", async () => {
+    await sh("cp elsewhere.crt a/tls.crt; cp elsewhere.key a/tls.key");
+    const doctor = await byAddress(USER, "doctor");
+    await sh("cp renewed.crt a/tls.crt; cp renewed.key a/tls.key");
+    expect(doctor.stdout).toMatch(/could not start again.*it is not for 127.0.0.1/);
+  });
+
+  test("the connections of a removed authority end on every port, and the others stay", async () => {
+    const file = (name: string): Buffer => readFileSync(`${cluster.bench.data}/${name}`);
+    await sh(`cp ca.crt first.crt; cat other.crt >> ca.crt`);
+    const open = async (port: string, who: string): Promise<Socket> => {
+      const socket = connect(Number(at(port).split(":")[1]), "127.0.0.1");
+      if (port === "nbd") {
+        await once(socket, "data");
+        socket.write(Buffer.from("00000003" + "49484156454f5054" + "00000005" + "00000000", "hex"));
+        await once(socket, "data");
+      }
+      const identity = { cert: file(`${who}.crt`), key: file(`${who}.key`) };
+      const secure = connectTls({
+        socket,
+        host: "127.0.0.1",
+        ca: file("first.crt"),
+        ...identity,
+        allowPartialTrustChain: true,
+      });
+      secure.on("error", () => {});
+      secure.write(port === "nbd" ? OPEN_DISK : port === "admin" ? TRACE : HEALTH);
+      await Promise.race([once(secure, "data"), once(secure, "close")]).catch(() => {});
+      return secure.resume();
+    };
+    const ports = ["admin", "s3", "nbd"];
+    const openAll = (who: string) => Promise.all(ports.map((port) => open(port, who)));
+    const areOpen = (sockets: Socket[]): boolean[] => sockets.map((each) => !each.destroyed);
+    const foreign = await eventually(
+      () => openAll("foreign"),
+      (sockets) => areOpen(sockets).every(Boolean),
+    );
+    const staying = await openAll("user");
+    await sh("cp first.crt ca.crt");
+    await eventually(
+      () => areOpen(foreign),
+      (states) => !states.includes(true),
+    );
+    expect(areOpen(staying)).toEqual([true, true, true]);
+    for (const each of staying) each.destroy();
+  }, 60_000);
 });
 
 test("a certificate that is not valid yet, or that tls.ca did not sign, has a fault", () => {
@@ -212,4 +268,46 @@ test("a token is changed node by node, and commands work with either value meanw
   const doctor = await shell(`cairn doctor --cluster ${cluster.path("b")}`);
   expect(doctor.stdout).toContain("still accepts listen.oldAdminToken");
   expect((await shell(`cairn config show --dir ${cluster.path("b")}`)).stdout).not.toContain(OLD);
+}, 120_000);
+
+test("every stream of a removed token ends, and those of its successor go on", async () => {
+  const [OLD, NEW] = ["old-admin-token-0123", "new-admin-token-0123"];
+  await using cluster = await new Cluster().open(["--nodes", "1"]);
+  await cluster.stopUp();
+  const old = `oldAdminToken = "${OLD}"\n`;
+  edit(cluster, "a", (text) =>
+    text.replace("[listen]\n", `[listen]\nadminToken = "${NEW}"\n${old}`),
+  );
+  await cluster.startAll();
+  const [admin, etcd] = [cluster.admin("a"), cluster.node("a").etcd];
+  const watch = JSON.stringify({ create_request: { key: btoa("k") } });
+  const open = async (token: string): Promise<string[]> => {
+    const authorization = `Bearer ${token}`;
+    const requests: [string, RequestInit][] = [
+      [`${admin}/kv/?watch=0`, { headers: { authorization } }],
+      [`${admin}/sync/trace`, { headers: { authorization } }],
+      [`${etcd}/v3/watch`, { headers: { authorization }, method: "POST", body: watch }],
+      // Only the relay judges this token.
+      [
+        `${admin}/via/a/admin/sync/trace`,
+        { headers: { authorization: `Bearer ${NEW}`, [RELAY_HEADER]: authorization } },
+      ],
+    ];
+    const states = requests.map(() => "open");
+    for (const [at, [url, init]] of requests.entries()) {
+      const response = await fetch(url, init);
+      expect([url, response.status]).toEqual([url, 200]);
+      const end = (): void => void (states[at] = "ended");
+      response.text().then(end, end);
+    }
+    return states;
+  };
+  const [ofOld, ofNew] = [await open(OLD), await open(NEW)];
+  expect(ofOld).not.toContain("ended");
+  edit(cluster, "a", (text) => text.replace(old, ""));
+  await eventually(
+    () => ofOld,
+    (states) => !states.includes("open"),
+  );
+  expect(ofNew).not.toContain("ended");
 }, 120_000);

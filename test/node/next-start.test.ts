@@ -6,6 +6,7 @@ import { previewNextStart } from "../../src/cmd/node/next-start.ts";
 import { nodeRun } from "../../src/cmd/node/run.ts";
 import { startSettingsOf } from "../../src/cmd/node/start-options.ts";
 import { checkNextStart } from "../../src/engine/node/daemon/next-start.ts";
+import { ClientPorts } from "../../src/engine/node/http/client-ports.ts";
 import { releasedNode } from "./released-settings.ts";
 import { settle } from "./started-with.ts";
 
@@ -15,7 +16,7 @@ async function started(dir: string, ...words: string[]) {
   const { node } = await settle(dir, {}, [...NO_TLS, ...words]);
   const { options } = parseCommandLine(["node", "run", "--dir", dir, ...words], [nodeRun]);
   const starting = await previewNextStart(options, await startSettingsOf(options));
-  return () => checkNextStart(node, starting);
+  return () => checkNextStart(node, starting, new ClientPorts(node, undefined as never, () => {}));
 }
 
 test.each([

@@ -1,12 +1,15 @@
 /** Who may do what under policies, ACLs and copies between buckets. Every signed request is sent with both signature versions. */
 import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
+import { once } from "node:events";
 import { appendFileSync, writeFileSync } from "node:fs";
+import { connect } from "node:net";
 import { join } from "node:path";
 import type { BucketCannedACL, ObjectCannedACL } from "@aws-sdk/client-s3";
 import { liveCluster } from "../cluster/cluster.ts";
 import { statusOf } from "../node/up-bench.ts";
 import {
   adminPost,
+  headOf,
   type Keys,
   outcomeOf,
   s3Json,
@@ -571,4 +574,19 @@ test("signatureV2 = false refuses headers, links and forms of Version 2", async 
   ]);
   const form = { key: "k", policy: "e30=", AWSAccessKeyId: keys.accessKey, signature: "x" };
   expect(await postForm("strict", form)).toBe(400);
+});
+
+test("an upload is refused if its key is revoked while the body arrives", async () => {
+  const keys = await adminPost<Keys>(live, "/s3/keys", { grants: ["*:rw"] });
+  const root = sdkAt(live, 0);
+  await root.createBucket({ Bucket: "revoked" });
+  const url = live.node(0).s3;
+  const raw = signRaw(url, keys, { method: "PUT", path: "/revoked/k", body: "late" });
+  const socket = connect(Number(new URL(url).port), "127.0.0.1");
+  socket.write(headOf({ ...raw, headers: { ...raw.headers, expect: "100-continue" } }));
+  expect(String(await once(socket, "data"))).toContain("100 Continue");
+  await adminPost(live, "/s3/revoke", { accessKey: keys.accessKey });
+  socket.write(raw.body);
+  expect((await socket.toArray()).join("")).toContain("InvalidAccessKeyId");
+  expect(await outcomeOf(root.headObject({ Bucket: "revoked", Key: "k" }))).toStartWith("404");
 });

@@ -129,13 +129,13 @@ test("a new owner waits longer for the only mirror in a second zone", () => {
   const disk = create([a, nodeId("b"), c, e]);
   disk.write(0, 1, 7);
   runFor(world, 1_000);
-  const attaches = { kind: "volume.attach", to: e };
+  const attaches = { kind: "volume.attach", from: "*", to: e };
   world.network.hold(attaches);
   cluster.kill(a);
   const hasClaimed = () => mapOf("v").epoch > 1;
   expect(runFor(world, 20_000, hasClaimed)).toBe("met");
   runFor(world, 1_500);
-  world.network.release(attaches);
+  for (const frame of world.network.release(attaches)) world.courier.launch(frame, 0);
   runFor(world, 2_000);
   expect(cluster.activeOwner(disk.id)?.state.peerOf(e)).toMatchObject({
     isClean: true,

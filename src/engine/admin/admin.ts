@@ -132,6 +132,7 @@ export function dispatchAdmin(
     isApplicationToken(secret) &&
     !isValidToken(secret, view.token, view.old?.token);
   const who = isApplication ? "application" : admitCaller(request, spec.who, view);
+  if (!isApplication) request.keepAdmitted?.(() => admitCaller(request, spec.who, view));
   // Reject a request meant for another cluster with UNAVAILABLE, so that the client tries its other
   // nodes.
   if ((request.header(CLUSTER_HEADER) ?? view.cluster) !== view.cluster)

@@ -21,6 +21,8 @@ export type HttpRequest = {
   certificateName?(): string | null;
   /** Disables the response timeout for as long as the client stays connected. Call it after reading the body. */
   keepWaiting?(): void;
+  /** Repeats `admit` about once a second while the request lasts, and cuts the connection if it throws. */
+  keepAdmitted?(admit: () => unknown): void;
   /** Aborted when the client disconnects or times out. */
   readonly signal: AbortSignal;
 };

@@ -371,6 +371,7 @@ class NodeDaemon implements Daemon, AdminParts {
       dataDisks: this.dataDisks,
     });
     this.lanes.push(lanes);
+    this.clients.onTrust((trust) => lanes.trustClients(trust));
     this.lifecycle.defer(() => lanes.close());
     return lanes;
   }

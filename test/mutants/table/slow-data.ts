@@ -67,7 +67,7 @@ export const slowDataMutants: readonly Mutant[] = [
     "false",
   ]),
   mirror("resync-not-deferred", "stays stale under load", ["peer.deferredMs === 0", "true"]),
-  mirror("slow-mirror-flaps", "stays stale under load", ["&& «pacingMs === 0»", "true"]),
+  mirror("slow-mirror-flaps", "stays stale under load", ["(«peer.pacingMs === 0» ||", "true"]),
   mirror("own-mirror-sets-pace", "no mirror becomes stale", [
     "Math.max(FASTER_COUNT_MIN, map.writeQuorum)",
     "map.writeQuorum",
@@ -101,7 +101,7 @@ export const slowDataMutants: readonly Mutant[] = [
   owner("stuck-message-keeps-stream", "a long message", ["partialBytes !== before", "true"]),
   owner("replay-floods-link", "its lost writes", ["this.round.bytes >= limitBytes", "false"]),
   owner("batch-gets-no-transfer-time", "crowded for a moment", [
-    "this.replicator.transitMs(peer)",
+    "0 : «this.replicator.transitMs(peer)»",
     "0",
   ]),
   owner("slow-commit-deposes-owner", "a working leader", ["owner.proposed === map", "false"]),

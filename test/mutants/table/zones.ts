@@ -48,6 +48,11 @@ export const zoneMutants: readonly Mutant[] = [
     edits: [["if («isAwaitedForZone(state, requestId)»)", "false"]],
   },
   {
+    name: "zones.takeover-leaves-zone-behind",
+    test: ["sim/volume-zones", "a new owner waits longer"],
+    edits: [["owner.peers.filter(isAwaited).some(isSecondZone)", "false"]],
+  },
+  {
     name: "zones.mirror-moves-unpaced",
     test: ["sim/volume-zones", "existing mirrors spread"],
     edits: [["volume/owner/resync", "nodeToReplace(row) !== null", "false"]],

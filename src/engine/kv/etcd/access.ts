@@ -32,7 +32,7 @@ export type KvCredentials = {
 };
 
 /** Authenticates a caller, or returns null. A secret takes precedence over a certificate. */
-function callerNow(
+export function callerNow(
   { secret, certificateName }: KvCredentials,
   access: AdminAccess,
   store: RevisionStore,

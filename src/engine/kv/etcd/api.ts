@@ -17,7 +17,7 @@ import {
 import { TTL_SECONDS_MAX, TTL_SECONDS_MIN } from "../leases.ts";
 import { type KvCaller, mayAccess, mayPerform } from "../tokens.ts";
 import { refuseWatch, type WatchStream } from "../watches.ts";
-import { authenticateKv, isApplicationToken, type KvCredentials } from "./access.ts";
+import { authenticateKv, callerNow, isApplicationToken, type KvCredentials } from "./access.ts";
 import { EtcdDelegate } from "./delegate.ts";
 import type { ApiDeps, ApiStream, ResponseSink } from "./deps.ts";
 import { ELECTION_METHODS, observeElection } from "./election.ts";
@@ -165,7 +165,7 @@ export class EtcdApi {
         opened.caller ??= await this.admit(credentials);
         const { caller } = opened;
         await store.open();
-        if (this.isRevoked(opened)) throw denied();
+        if (this.hasLostAccess(opened)) throw denied();
         if (name === "keepAlive")
           for (const response of await this.renew(requests, caller)) outlet.send(response);
         else
@@ -195,10 +195,17 @@ export class EtcdApi {
     for (const opened of this.streams) {
       const { outlet, needsLeader } = opened;
       if (isCutOff && needsLeader) outlet.fail(noLeader());
-      else if (this.isRevoked(opened)) outlet.fail(toEtcdError(denied()));
+      else if (this.hasLostAccess(opened)) outlet.fail(toEtcdError(denied()));
     }
   }
 
+  /** Whether a new stream with the same credentials would be refused now. */
+  private hasLostAccess(opened: Opened): boolean {
+    if (opened.caller?.grants !== null) return this.isRevoked(opened);
+    return callerNow(opened.credentials, this.deps.access, this.deps.store)?.grants !== null;
+  }
+
+  /** Whether an application's token has been revoked. This is cheap enough to ask before each event. */
   private isRevoked({ caller }: Opened): boolean {
     return caller !== null && !this.deps.store.isCurrent(caller);
   }

@@ -241,7 +241,8 @@ export function adminView(parts: AdminParts): AdminView {
         s3,
         async () => ({
           start:
-            parts.options.starting && (await checkNextStart(config.node, parts.options.starting)),
+            parts.options.starting &&
+            (await checkNextStart(config.node, parts.options.starting, clients)),
           takeover: parts.isClosing ? undefined : await parts.terms?.takeover(),
         }),
         () => (parts.isClosing ? undefined : parts.logKinds?.status()),

@@ -12,8 +12,11 @@ import { loadNode, type NodeConfig } from "../config/config.ts";
 import { DATABASE_FILES } from "../directory/contents.ts";
 import { describeFailure } from "../driver.ts";
 import { readCertificate } from "../http/certificate.ts";
+import type { ClientPorts } from "../http/client-ports.ts";
 import { previewSettings, type StartSettings } from "../join/settings.ts";
 import { fileError } from "../os/write-file.ts";
+
+type ServedPorts = Pick<ClientPorts, "mustAddNoFault">;
 
 export type StartInputs = {
   readonly settings: StartSettings;
@@ -27,8 +30,9 @@ export function startRefusalOf(error: unknown): StartRefusal {
 }
 
 /** Checks the TLS files, the cluster secret and access to the data files. Throws what a start would. */
-async function readStartFiles(node: NodeConfig): Promise<void> {
-  if (node.tls !== null) await readCertificate(node.tls);
+async function readStartFiles(node: NodeConfig, ports: ServedPorts): Promise<void> {
+  // A start only warns of a certificate's faults, but no client could then connect.
+  if (node.tls !== null) ports.mustAddNoFault(await readCertificate(node.tls), node);
   readSecret(node.dir);
   // The running node has these files open, and would not notice a change of their owner or mode.
   for (const path of DATABASE_FILES.map((file) => resolve(node.dir, file)))
@@ -56,11 +60,12 @@ const placementOf = ({ data, zone, merge }: NodeConfig): unknown => [
 export async function checkNextStart(
   running: NodeConfig,
   starting: StartInputs,
+  ports: ServedPorts,
 ): Promise<StartReport> {
   try {
     const settings = (await starting.readAgain?.()) ?? starting.settings;
     const { node } = await previewSettings(settings);
-    await readStartFiles(node);
+    await readStartFiles(node, ports);
     const changesSettings =
       !Bun.deepEquals(contactsOf(node), contactsOf(running)) ||
       !Bun.deepEquals(placementOf(node), placementOf(await loadNode(running.dir)));

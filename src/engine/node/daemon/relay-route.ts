@@ -84,7 +84,10 @@ function hopOf(node: NodeConfig, request: HttpRequest, path: string): Hop {
   const header = (field: string): string | undefined =>
     (field === "authorization" ? request.header(RELAY_HEADER) : undefined) ?? request.header(field);
   const access = accessRulesOf(node, node.listen.admin);
-  const caller = admitCaller({ header }, port === "s3" ? undefined : "submitter", access);
+  const admit = (): string =>
+    admitCaller({ header }, port === "s3" ? undefined : "submitter", access);
+  const caller = admit();
+  request.keepAdmitted?.(admit);
   if (caller === "reader" && request.method !== "GET" && request.method !== "HEAD")
     throw new EngineError("NOT_ALLOWED", "this token allows only reading: use the admin token");
   if (caller === "reader" && port === "log" && !WITHOUT_ENTRIES.test(target))

@@ -1,6 +1,6 @@
 /**
  * The TLS certificate of a node's client ports (docs/security.md). Each new connection takes the
- * current one, so a reload closes no port and no connection.
+ * current one, so a reload closes no port.
  */
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { isIP } from "node:net";
@@ -26,6 +26,8 @@ export type Certificate = {
   readonly isTrusted: boolean;
   /** The variant of this certificate for the ports that require client certificates. */
   readonly mutual?: Certificate;
+  /** The authorities that sign clients' certificates, each as PEM text. */
+  readonly clientAuthorities?: readonly string[];
 };
 
 /** Loads the TLS certificate and key. Throws BAD_CONFIG, whose message never quotes a file's contents. */
@@ -50,7 +52,8 @@ export async function readCertificate(files: TlsFiles): Promise<Certificate> {
     requestCert: true,
     rejectUnauthorized: true,
   };
-  return { ...certificate, mutual: { ...certificate, pem: options } };
+  const clientAuthorities = clientCa.map(String);
+  return { ...certificate, clientAuthorities, mutual: { ...certificate, pem: options } };
 }
 
 /** Why clients that connect to these hosts would reject the certificate. */
@@ -68,7 +71,7 @@ export function certificateFaults(
   ];
 }
 
-const isSigned = (chain: Chain, authorities: readonly X509Certificate[]): boolean =>
+export const isSigned = (chain: Chain, authorities: readonly X509Certificate[]): boolean =>
   chain.some((each) =>
     authorities.some(
       (by) => by.raw.equals(each.raw) || (each.checkIssued(by) && each.verify(by.publicKey)),
@@ -121,22 +124,6 @@ async function readPem<T>(
     if (/key$/i.test(setting)) throw refusal("is not an unencrypted PEM private key", cause);
     throw refusal(/ca$/i.test(setting) ? BAD_CA_MESSAGE : "is not a PEM certificate", cause);
   }
-}
-
-/**
- * Starts TLS as the server on an accepted socket. Returns the two sockets that replace it: the
- * listener's handlers go on seeing the encrypted bytes on `raw`. Both start with null as data.
- */
-export function startTls<Data, Binary extends Bun.BinaryType>(
-  socket: Bun.Socket<Data | null>,
-  { pem }: Pick<Certificate, "pem">,
-  handlers: Bun.SocketHandler<Data | null, Binary>,
-): [raw: Bun.Socket<Data | null>, secure: Bun.Socket<Data | null>] {
-  // The runtime's types lack `isServer`, which its own `node:tls` uses.
-  const options = { tls: pem, isServer: true, socket: handlers as Bun.SocketHandler<Data | null> };
-  const sockets = socket.upgradeTLS(options);
-  for (const each of sockets) each.data = null;
-  return sockets;
 }
 
 /** The ALPN protocol list (RFC 7301). HTTP/1.1 is preferred; gRPC clients offer only HTTP/2. */

@@ -19,6 +19,13 @@ import { type Certificate, certificateFaults, readCertificate } from "./certific
 import { clientTls, useClusterAccess } from "./fetch-node.ts";
 import { RequestTimes } from "./request-times.ts";
 import { type AcceptPolicy, HTTP_LIMITS, type HttpServer, listenHttp } from "./server.ts";
+import { type ClientTrust, trustClients } from "./tls-sessions.ts";
+
+/** The hosts that a node's certificate must name. */
+function certifiedHosts({ members, self }: NodeSettings): string[] {
+  const isSingle = members.length === 1 && self.admin.host === LOOPBACK_HOST;
+  return isSingle ? [] : [self.admin.host, self.log.host];
+}
 
 export class ClientPorts {
   readonly times = new RequestTimes();
@@ -26,6 +33,8 @@ export class ClientPorts {
   private readonly events: EventLog;
   private readonly descriptors: ClientDescriptors;
   private certificate: Certificate | null = null;
+  /** Tells each thread with connections of clients about their reloaded authorities. */
+  private readonly trustListeners = [trustClients];
   /** Serialises certificate reloads, so that the last one wins. */
   private reloading = Promise.resolve();
 
@@ -56,6 +65,10 @@ export class ClientPorts {
     });
     process.on("SIGHUP", reload);
     return close;
+  }
+
+  onTrust(listener: (trust: ClientTrust) => void): void {
+    this.trustListeners.push(listener);
   }
 
   entrance(port: ClientPort): AcceptPolicy {
@@ -118,20 +131,29 @@ export class ClientPorts {
     return { security, descriptors: this.descriptors.status() };
   }
 
+  /** Throws BAD_CONFIG if clients would refuse `next` under these settings for a fault that the served one lacks. */
+  mustAddNoFault(next: Certificate, node: NodeSettings): void {
+    const served = this.certificate;
+    const known = served === null ? [] : certificateFaults(served, certifiedHosts(this.node));
+    const faults = certificateFaults(next, certifiedHosts(node));
+    const added = faults.filter((fault) => !known.includes(fault));
+    if (added.length > 0)
+      throw new EngineError("BAD_CONFIG", `tls.cert ${node.tls?.cert}: ${added.join(", and ")}`);
+  }
+
   /** Loads the TLS certificate. A fault such as expiry is a warning at startup, but a reload may add no new fault. */
   private async load(): Promise<void> {
-    const { tls, self } = this.node;
+    const { tls } = this.node;
     if (tls === null) return;
     const [old, next] = [this.certificate, await readCertificate(tls)];
-    const isSingle = this.node.members.length === 1 && self.admin.host === LOOPBACK_HOST;
-    const hosts = isSingle ? [] : [self.admin.host, self.log.host];
-    const faults = certificateFaults(next, hosts);
-    if (old !== null && old.expires > new Date()) {
-      const added = faults.filter((fault) => !certificateFaults(old, hosts).includes(fault));
-      if (added.length > 0)
-        throw new EngineError("BAD_CONFIG", `tls.cert ${tls.cert}: ${added.join(", and ")}`);
-    }
+    const faults = certificateFaults(next, certifiedHosts(this.node));
+    if (old !== null && old.expires > new Date()) this.mustAddNoFault(next, this.node);
     this.certificate = next;
+    const [before, authorities] = [old?.clientAuthorities, next.clientAuthorities];
+    if (before !== undefined && authorities !== undefined) {
+      const hasShrunk = before.some((each) => !authorities.includes(each));
+      for (const listener of this.trustListeners) listener({ authorities, hasShrunk });
+    }
     useClusterAccess(this.node, { isWatched: true });
     // Cache the client certificate now, before its files can be replaced with an invalid one.
     await clientTls().catch(() => {});

@@ -55,6 +55,7 @@ export class HttpExchange implements HttpRequest {
   private reservedBytes = 0;
   private gone: AbortController | null = null;
   private isOver = false;
+  private admit: (() => unknown) | null = null;
 
   constructor(head: HttpHead, connection: Carrier, host: ExchangeHost) {
     this.head = head;
@@ -148,6 +149,21 @@ export class HttpExchange implements HttpRequest {
     if (this.isOver || this.connection.isHalfClosed) return;
     this.isStream = true;
     this.connection.expect(Number.POSITIVE_INFINITY);
+  }
+
+  keepAdmitted(admit: () => unknown): void {
+    this.admit = admit;
+  }
+
+  /** Whether a new request with the same credentials would be refused now. */
+  hasLostAccess(): boolean {
+    try {
+      this.admit?.();
+      return false;
+    } catch (error) {
+      if (error instanceof EngineError) return true;
+      throw error;
+    }
   }
 
   stopStream(): void {

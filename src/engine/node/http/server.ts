@@ -19,10 +19,11 @@ import {
 import { repeatEvery } from "../os/beat.ts";
 import { type ConnectionSlots, UNLIMITED_SLOTS } from "../os/descriptors.ts";
 import { type Endpoint, listenError } from "../os/endpoint.ts";
-import { type Certificate, certificateNameOf, startTls, withHttp2 } from "./certificate.ts";
+import { type Certificate, certificateNameOf, withHttp2 } from "./certificate.ts";
 import { type ConnectionHost, HttpConnection, headText } from "./connection.ts";
 import type { ConnectionLimits } from "./exchange.ts";
 import { Http2Socket, isHttp2 } from "./http2-socket.ts";
+import { startTls } from "./tls-sessions.ts";
 
 export type HttpLimits = ConnectionLimits & {
   readonly connectionsMax: number;

@@ -12,6 +12,7 @@ import type { NodeConfig } from "../config/config.ts";
 import type { DataDisks } from "../data-disks/data-disks.ts";
 import { describeFailure } from "../driver.ts";
 import type { AssignedDisk } from "../host/lane-disks.ts";
+import type { ClientTrust } from "../http/tls-sessions.ts";
 import type { MovedChannel } from "../link/channel.ts";
 import { startThread } from "../os/self.ts";
 import type { LaneCalls, LaneKind, LaneStart, MainThreadCalls } from "./protocol.ts";
@@ -104,6 +105,10 @@ export class Lanes {
   relink(changed: readonly NodeId[]): void {
     for (const { pipe } of this.running.values())
       pipe.notify("setMembers", this.node.members, changed);
+  }
+
+  trustClients(trust: ClientTrust): void {
+    for (const { pipe } of this.running.values()) pipe.notify("trustClients", trust);
   }
 
   async close(): Promise<void> {

@@ -11,6 +11,7 @@ import type { SnapshotLocation } from "../../store/types.ts";
 import type { Answer, WireRequest } from "../../wire/messages.ts";
 import type { MemberConfig, NodeConfig } from "../config/config.ts";
 import type { AssignedDisk } from "../host/lane-disks.ts";
+import type { ClientTrust } from "../http/tls-sessions.ts";
 import type { MovedChannel } from "../link/channel.ts";
 
 export type LaneConfig = Pick<
@@ -39,6 +40,7 @@ export type MainThreadCalls = {
 export type LaneCalls = {
   /** Updates the member list. The members in `changed` have new keys or addresses, or have left. */
   setMembers(members: readonly MemberConfig[], changed: readonly NodeId[]): void;
+  trustClients(trust: ClientTrust): void;
   setDisks(disks: readonly AssignedDisk[]): void;
   /** Takes over a peer connection. Resolves when the connection ends. */
   takeLink(link: MovedChannel): Promise<void>;

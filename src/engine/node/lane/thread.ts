@@ -10,6 +10,7 @@ import { refused } from "../../wire/messages.ts";
 import { LANES_MAX } from "../config/lanes-config.ts";
 import type { LaneHostOptions } from "../host/host.ts";
 import { LaneDisks } from "../host/lane-disks.ts";
+import { trustClients } from "../http/tls-sessions.ts";
 import { Connections } from "../link/listener.ts";
 import { allowedPeersOf, identityOf } from "../link/member-links.ts";
 import { IDLE_CHECK_MS, idleHeapShrinker, REAL_IDLE_DEPS } from "./idle.ts";
@@ -55,6 +56,7 @@ main.serve<LaneCalls>({
     volumes?.cutLinks(changed);
     s3?.cutLinks(changed);
   },
+  trustClients,
   setDisks: (disks) => hosting.disks.take(disks),
   takeLink: (link) => links.adopt(link),
   async close() {

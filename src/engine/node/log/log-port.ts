@@ -33,6 +33,7 @@ export function mustAdmitAdd(node: NodeConfig, request: HttpRequest, route: Writ
   if (site === undefined ? request.header("origin") !== undefined : site !== "same-origin")
     throw new EngineError("NOT_ALLOWED", "entries are not accepted from web pages of other sites");
   mustBeSubmitter(request, node);
+  request.keepAdmitted?.(() => mustBeSubmitter(request, node));
   rejectUnsupported(request, route);
   if (!node.self.roles.includes("storage"))
     throw new EngineError(

@@ -2,7 +2,7 @@
  * The S3 clients that one thread serves. It makes a connection of each socket that it is handed, with
  * TLS if the port has a certificate, checks their deadlines, and ends them when the port closes.
  */
-import { startTls } from "../http/certificate.ts";
+import { startTls } from "../http/tls-sessions.ts";
 import type { MovedClient } from "../lane/port.ts";
 import { adoptSocket, detachSocket } from "../os/move-socket.ts";
 import { S3_LIMITS, S3Connection, type S3Handler, type S3Limits } from "./connection.ts";

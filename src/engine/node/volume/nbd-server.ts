@@ -12,7 +12,7 @@ import {
   Handshake,
   type HandshakeProgress,
 } from "../../volume/nbd/handshake.ts";
-import { startTls } from "../http/certificate.ts";
+import { startTls } from "../http/tls-sessions.ts";
 import type { MovedClient } from "../lane/port.ts";
 import { adoptSocket } from "../os/move-socket.ts";
 import { REAL_CLOCK } from "../task-deps.ts";

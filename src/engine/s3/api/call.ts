@@ -156,7 +156,7 @@ export class S3Call {
   }
 
   async commit(command: S3Command): Promise<CommitResult> {
-    this.checkConnected();
+    this.checkMayCommit();
     return this.checked(await toPromise(this.services.table.commit(command)));
   }
 
@@ -179,10 +179,18 @@ export class S3Call {
     return parseXml(await this.payload(bytesMax).bytes(), root);
   }
 
-  /** Throws if the client has disconnected. It may have rewritten the key since, and this write would undo that. */
-  checkConnected(): void {
+  /**
+   * Throws if the client has disconnected: it may have rewritten the key since, and this write would
+   * undo that. It also throws if the access key was revoked while the body arrived.
+   */
+  checkMayCommit(): void {
     if (this.request.isGone())
       throw new S3Error("RequestTimeout", "The client closed the connection.");
+    const { services, caller } = this;
+    if (caller.key === null) return;
+    const { accessKey } = caller.key;
+    if (services.table.deps.read((rows) => services.keyring.find(rows, accessKey)) === null)
+      throw new S3Error("InvalidAccessKeyId", undefined, { fields: { AWSAccessKeyId: accessKey } });
   }
 
   /** Throws if the leader refused the command. */

@@ -41,6 +41,8 @@ const OVERHEAD_MAX = 1.1;
 const CHATTER_BYTES = 256 * 1_024;
 /** The time limit for the burst of long writes: half of what it would take over a link of 10 Mbit/s. */
 const UNPACED_MS = 6_700;
+/** A write that is this late makes an ordinary mirror stale. */
+const LATE_MS = 1_200;
 
 export function runSlowSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const rng = prng(seed ^ 0x5107);
@@ -201,11 +203,16 @@ function setApart(cluster: SlowCluster, far: NodeId, via: NodeId): void {
   });
 }
 
-/** Checks that long writes, which wait for the mirror on `far`, do not make it stale. */
+/** Checks that neither a late write nor a burst of long ones makes the mirror on `far` stale. */
 function checkZoneKept(cluster: SlowCluster, via: NodeId, far: NodeId): string | null {
-  const { volumes, volume } = cluster;
+  const { world, volumes, volume } = cluster;
   const isClean = (): boolean =>
     volumes.cluster.activeOwner(volume.map.id)?.state.peerOf(far)?.isClean !== false;
+  const writes = { kind: "volume.write", from: "*", to: far };
+  world.network.hold(writes);
+  for (const probe of cluster.probes) probe.write(via);
+  runFor(world, LATE_MS);
+  for (const frame of world.network.release(writes)) world.courier.launch(frame, 0);
   const attempts = LONG_WRITES.send(cluster, via);
   const isDone = (): boolean => attempts.every((attempt) => attempt() === "acknowledged");
   waitUntil(cluster, () => !isClean() || isDone());

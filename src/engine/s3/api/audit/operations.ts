@@ -123,7 +123,7 @@ export async function getProof(call: S3Call): Promise<S3Response> {
     const { proof } = await toPromise(services.log.find([leafHash(leaf)], true));
     if (proof !== "")
       return textResponse(objectProofText({ record, parts, leaf: fromUtf8(leaf), proof }));
-    call.checkConnected();
+    call.checkMayCommit();
     await toPromise(sleep(deps, PROOF_POLL_MS, "proof"));
   }
   services.log.rotateNodes();

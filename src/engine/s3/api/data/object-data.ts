@@ -93,7 +93,7 @@ export async function storeData(
     };
     const data = { chunk, inline, digests: isAudited ? taken.digests : null };
     const committing = pending.commit(chunk, () => {
-      call.checkConnected();
+      call.checkMayCommit();
       return command(data, summary);
     });
     const done = call.checked(await toPromise(committing));

@@ -1,0 +1,73 @@
+/**
+ * Starts TLS on the connections of every client port, and ends those whose client certificate has lost
+ * its authority (docs/reference/access.md). Each thread has its own connections.
+ */
+import { X509Certificate } from "node:crypto";
+import { type Certificate, isSigned } from "./certificate.ts";
+
+type Session = Pick<Bun.Socket<unknown>, "getPeerCertificate" | "terminate">;
+type PeerCertificate = { readonly raw?: Uint8Array; readonly issuerCertificate?: PeerCertificate };
+
+const CHAIN_LENGTH_MAX = 8;
+
+/** The open connections on which the client must show a certificate. */
+const sessions = new Set<Session>();
+/** The clients' authorities as PEM text, once they have changed. A connection may predate the change. */
+let currentCa: string | null = null;
+
+/**
+ * Starts TLS as the server on an accepted socket. Returns the two sockets that replace it: the
+ * listener's handlers go on seeing the encrypted bytes on `raw`. Both start with null as data.
+ */
+export function startTls<Data, Binary extends Bun.BinaryType>(
+  socket: Bun.Socket<Data | null>,
+  { pem }: Pick<Certificate, "pem">,
+  given: Bun.SocketHandler<Data | null, Binary>,
+): [raw: Bun.Socket<Data | null>, secure: Bun.Socket<Data | null>] {
+  const isMutual = "requestCert" in pem;
+  const tls = isMutual && currentCa !== null ? { ...pem, ca: currentCa } : pem;
+  const handlers: typeof given = {
+    ...given,
+    close(closed, error) {
+      sessions.delete(closed);
+      return given.close?.(closed, error);
+    },
+  };
+  // The runtime's types lack `isServer`, which its own `node:tls` uses.
+  const options = { tls, isServer: true, socket: handlers as Bun.SocketHandler<Data | null> };
+  const sockets = socket.upgradeTLS(options);
+  for (const each of sockets) each.data = null;
+  if (isMutual) sessions.add(sockets[1]);
+  return sockets;
+}
+
+/** The authorities of clients' certificates after a reload, each as PEM text. */
+export type ClientTrust = { readonly authorities: readonly string[]; readonly hasShrunk: boolean };
+
+/** Takes up new authorities. If one has gone, it ends the connections that no other one vouches for. */
+export function trustClients({ authorities, hasShrunk }: ClientTrust): void {
+  currentCa = authorities.join("");
+  if (!hasShrunk) return;
+  const trusted = authorities.map((text) => new X509Certificate(text));
+  for (const session of [...sessions]) {
+    const [leaf, ...rest] = chainOf(session);
+    if (leaf === undefined || !isSigned([leaf, ...rest], trusted)) session.terminate();
+  }
+}
+
+/** Returns the client's certificate and those above it, as far as each has signed the one before. */
+function chainOf(session: Session): X509Certificate[] {
+  const chain: X509Certificate[] = [];
+  // The runtime's types lack the argument, which asks for the whole chain.
+  const read = session.getPeerCertificate as (
+    isAbbreviated: boolean,
+  ) => PeerCertificate | undefined;
+  let peer = read.call(session, false);
+  while (peer?.raw !== undefined && chain.length < CHAIN_LENGTH_MAX) {
+    const next = new X509Certificate(peer.raw);
+    if (chain.at(-1)?.verify(next.publicKey) === false) break;
+    chain.push(next);
+    peer = peer.issuerCertificate;
+  }
+  return chain;
+}
