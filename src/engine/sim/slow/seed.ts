@@ -205,9 +205,10 @@ function setApart(cluster: SlowCluster, far: NodeId, via: NodeId): void {
 
 /** Checks that neither a late write nor a burst of long ones makes the mirror on `far` stale. */
 function checkZoneKept(cluster: SlowCluster, via: NodeId, far: NodeId): string | null {
-  const { world, volumes, volume } = cluster;
-  const isClean = (): boolean =>
-    volumes.cluster.activeOwner(volume.map.id)?.state.peerOf(far)?.isClean !== false;
+  const { world } = cluster;
+  const staleCount = (): number => world.trace.marks.get("volume.mirror-stale") ?? 0;
+  const countBefore = staleCount();
+  const isClean = (): boolean => staleCount() === countBefore;
   const writes = { kind: "volume.write", from: "*", to: far };
   world.network.hold(writes);
   for (const probe of cluster.probes) probe.write(via);
@@ -216,7 +217,7 @@ function checkZoneKept(cluster: SlowCluster, via: NodeId, far: NodeId): string |
   const attempts = LONG_WRITES.send(cluster, via);
   const isDone = (): boolean => attempts.every((attempt) => attempt() === "acknowledged");
   waitUntil(cluster, () => !isClean() || isDone());
-  if (!isClean()) return `P7 the mirror on ${far}, the only one in its zone, is stale`;
+  if (!isClean()) return `P7 the mirror on ${far}, the only one in its zone, became stale`;
   return isDone() ? null : `P7 long writes through ${via} do not succeed`;
 }
 
