@@ -19,6 +19,7 @@ import { kvMutants } from "./table/kv.ts";
 import { laneMutants } from "./table/lanes.ts";
 import { mergeMutants } from "./table/merge.ts";
 import { nodeMutants } from "./table/node.ts";
+import { openAccessMutants } from "./table/open-access.ts";
 import { paxosMutants } from "./table/paxos.ts";
 import { receiptMutants } from "./table/receipts.ts";
 import { rehearseMutants } from "./table/rehearse.ts";
@@ -78,6 +79,7 @@ export const mutants: readonly Mutant[] = [
   ...laneMutants,
   ...diskMutants,
   ...zoneMutants,
+  ...openAccessMutants,
   ...slowMutants,
   ...slowDataMutants,
   ...smallSiteMutants,

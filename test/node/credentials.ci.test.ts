@@ -297,7 +297,9 @@ test("every stream of a removed token ends, and those of its successor go on", a
     for (const [at, [url, init]] of requests.entries()) {
       const response = await fetch(url, init);
       expect([url, response.status]).toEqual([url, 200]);
-      const end = (): void => void (states[at] = "ended");
+      const end = (): void => {
+        states[at] = "ended";
+      };
       response.text().then(end, end);
     }
     return states;

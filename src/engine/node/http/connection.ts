@@ -156,7 +156,7 @@ export class HttpConnection {
 
   /** Closes the connection if its deadline has passed, or its request's token has been removed. */
   checkDeadlines(nowMs: number): void {
-    if (this.exchange?.hasLostAccess() === true) return this.cut();
+    if (this.exchange?.hasLostAccess() === true) return void this.cut();
     if (nowMs < this.deadlineMs) return;
     if (this.exchange?.isReading === true) this.exchange.tooSlow();
     // A reset would discard the part of the last response that the kernel has yet to deliver.

@@ -25,7 +25,8 @@ export function startTls<Data, Binary extends Bun.BinaryType>(
   given: Bun.SocketHandler<Data | null, Binary>,
 ): [raw: Bun.Socket<Data | null>, secure: Bun.Socket<Data | null>] {
   const isMutual = "requestCert" in pem;
-  const tls = isMutual && currentCa !== null ? { ...pem, ca: currentCa } : pem;
+  const tls: Bun.TLSOptions = { ...pem };
+  if (isMutual && currentCa !== null) tls.ca = currentCa;
   const handlers: typeof given = {
     ...given,
     close(closed, error) {
