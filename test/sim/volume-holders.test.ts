@@ -80,23 +80,36 @@ test("an attachment holds a volume from any address, and no other does from its 
 });
 
 test("a restart gets the volume back, and cuts off the process before it", () => {
-  const { join } = exclusiveVolume();
-  const old = join(tag(1, 1, 7), "one");
+  const { cluster, join } = exclusiveVolume();
+  const old = join(tag(1, 1, 7), "one", c);
   expect(old.write()).toBe("ok");
-  const restarted = join(tag(1, 2), "one", c);
-  expect([restarted.write(), old.client.isAlive]).toEqual(["ok", false]);
+  cluster.kill(c);
+  const [restarted, twin] = [join(tag(1, 2), "one"), join(tag(1, 3), "one")];
+  runFor(cluster.world, 7_000);
+  expect([restarted.write(), twin.client.isAlive]).toEqual(["ok", false]);
   expect([join(tag(1, 1, 8), "one").write(), restarted.write()]).toEqual(["EPERM", "ok"]);
 });
 
-test("a clone waits while the holder is connected from another address", () => {
+test.each(["one", "two"])("a clone waits at %s while the holder is connected", (address) => {
   const { cluster, join } = exclusiveVolume();
   const holder = join(tag(1), "one", c);
   holder.write();
-  const clone = join(tag(1, 2), "two");
+  const clone = join(tag(1, 2), address);
+  runFor(cluster.world, 10_000);
   expect([clone.client.isReady, holder.write()]).toEqual([false, "ok"]);
   cluster.kill(c);
-  runFor(cluster.world, 5_000);
+  runFor(cluster.world, 7_000);
   expect(clone.write()).toBe("ok");
+});
+
+test("a holder keeps its volume while it moves to another node, and the owner changes", () => {
+  const { cluster, join } = exclusiveVolume();
+  join(tag(1), "one", a).write();
+  const clone = join(tag(1, 2), "one");
+  runFor(cluster.world, 10_000);
+  cluster.kill(a);
+  runFor(cluster.world, 5_000);
+  expect([clone.client.isReady, join(tag(1, 1, 2), "one", c).write()]).toEqual([false, "ok"]);
 });
 
 test("clients without an ID go by their address, and an attachment takes over their hold", () => {

@@ -41,6 +41,11 @@ test("clones, containers and sockets that differ in one fact have different IDs"
   expect(new Set(ids).size).toBe(ids.length);
 });
 
+test("a given name takes the place of the machine's facts", () => {
+  const ids = ["db", "db", "web", undefined].map((name) => deriveAttachmentId("/v.sock", name).id);
+  expect([ids[0] === ids[1], new Set(ids).size]).toEqual([true, 3]);
+});
+
 test("an ID outlasts a restart, a new lease, a new bridge and a random MAC address", () => {
   const [first, second] = [deriveAttachmentId("/v.sock"), deriveAttachmentId("/v.sock")];
   expect([second.id === first.id, second.run === first.run]).toEqual([true, false]);

@@ -1,6 +1,14 @@
 /** `cairn volume attach` on real nodes, with libnbd's tools as its clients. */
 import { afterAll, expect, setDefaultTimeout, test } from "bun:test";
-import { existsSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import {
+  existsSync,
+  readFileSync,
+  realpathSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
 import { eventually } from "../cluster/eventually.ts";
 import { attachTo } from "./attached.ts";
@@ -91,6 +99,22 @@ test("an unknown volume is refused, and a file at the socket's path is left alon
   writeFileSync(file, "mine");
   await expect(attachTo(cluster, "kept")).rejects.toThrow("BAD_OPTION");
   expect(readFileSync(file, "utf8")).toBe("mine");
+});
+
+test("the units mount at the real path of a directory behind a link", async () => {
+  const real = realpathSync(cluster.path("a"));
+  symlinkSync(real, cluster.path("a", "link"));
+  const words = [
+    "volume",
+    "attach",
+    "disk",
+    "--units",
+    cluster.path("a", "link/new/data"),
+    "--json",
+  ];
+  const { stdout } = await cluster.bench.run(...words, "--cluster", cluster.admin("a"));
+  rmSync(cluster.path("a", "link"));
+  expect(JSON.stringify(JSON.parse(stdout).units)).toContain(`Where=${real}/new/data`);
 });
 
 test("the units name the mount as systemd does, and hold addresses instead of a token", async () => {

@@ -2,9 +2,9 @@
  * `cairn node unit`: prints a systemd service that runs a node with this binary. It only prints;
  * installing and enabling the unit is left to the operator.
  */
-import { existsSync, statSync } from "node:fs";
+import { existsSync, realpathSync, statSync } from "node:fs";
 import { userInfo } from "node:os";
-import { dirname, isAbsolute, join, resolve } from "node:path";
+import { basename, dirname, isAbsolute, join, resolve } from "node:path";
 import { parseEnv } from "node:util";
 import { utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
@@ -84,6 +84,13 @@ export const unitNameOf = (dir: string): string =>
     .replace(/^\.|[^\w:./]+/g, (text) => utf8(text).toHex().replace(/../g, "\\x$&"))
     .replaceAll("/", "-");
 
+/** Resolves the links in a path, whose last parts need not exist yet. systemd names mounts by their real paths. */
+export function realPathOf(given: string): string {
+  const path = resolve(given);
+  if (existsSync(path)) return realpathSync(path);
+  return join(realPathOf(dirname(path)), basename(path));
+}
+
 /** The mount units that the path may lie on. systemd ignores those that do not exist. */
 const mountsOf = (path: string): string[] =>
   dirname(path) === path ? [] : [...mountsOf(dirname(path)), `${unitNameOf(path)}.mount`];
@@ -92,7 +99,7 @@ const mountsOf = (path: string): string[] =>
 function unitText(dir: string, user: string, disks: readonly string[], env: string | null): string {
   const words = selfCommand("node", "run", "--dir", dir);
   // `WantsMountsFor` would say the same, but only from systemd 256 on.
-  const mounts = [...new Set(disks.flatMap((disk) => mountsOf(resolve(disk))))].join(" ");
+  const mounts = [...new Set(disks.flatMap((disk) => mountsOf(realPathOf(disk))))].join(" ");
   const wanted = mounts === "" ? "" : `Wants=${mounts}\nAfter=${mounts}\n`;
   // `EnvironmentFile` does not accept quotes.
   const environment = env === null ? "" : `EnvironmentFile=${escaped(env)}\n`;
@@ -100,7 +107,7 @@ function unitText(dir: string, user: string, disks: readonly string[], env: stri
 Description=Cairn storage node
 Wants=network-online.target
 After=network-online.target
-RequiresMountsFor=${quoteUnitWord(dir)}
+RequiresMountsFor=${[...new Set([dir, realPathOf(dir)])].map(quoteUnitWord).join(" ")}
 ${wanted}
 [Service]
 # A start ends when the node serves, or has waited 5 s for other nodes. Copying a store takes longer.

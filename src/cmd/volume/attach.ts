@@ -32,6 +32,7 @@ import { VOLUME_NAME } from "../../engine/volume/map.ts";
 import type { ExportRefusal } from "../../engine/volume/nbd/handshake.ts";
 import { attachmentTag } from "../../engine/volume/owner/generations.ts";
 import { type Context, command } from "../cli/spec.ts";
+import { realPathOf } from "../node/unit.ts";
 import { volumeNameArg } from "./arguments.ts";
 import { printUnits } from "./mount-units.ts";
 
@@ -53,6 +54,12 @@ const options = [
     type: "string",
     value: "URL,…",
     description: "the nodes' NBD addresses, which need no token (default: ask the cluster)",
+  },
+  {
+    name: "identity",
+    type: "string",
+    value: "NAME",
+    description: "hold an exclusive volume under this name, which outlasts a recreated container",
   },
   {
     name: "units",
@@ -94,7 +101,10 @@ function failoverOf(
   bufferPool: BufferPool,
 ): FailoverGateway {
   const { name } = ctx.args;
-  const client = deriveAttachmentId(resolve(ctx.options.socket ?? socketPath(name)));
+  const client = deriveAttachmentId(
+    resolve(ctx.options.socket ?? socketPath(name)),
+    ctx.options.identity,
+  );
   const printed = new Set<string>();
   return new FailoverGateway({
     limits: VOLUME_LIMITS,
@@ -131,6 +141,8 @@ async function opened(
   const cancel = failover.join(resolve);
   if (ctx.signal.aborted) resolve(null);
   ctx.signal.addEventListener("abort", () => resolve(null));
+  const text = `${ctx.args.name}: still waiting for the cluster, or for the holder, if that has this attachment's ID`;
+  using _late = setTimeout(() => ctx.logLine(text), ASK_AGAIN_MS);
   const outcome = await promise.finally(cancel);
   if (outcome === null || !("refused" in outcome)) return outcome;
   const code = outcome.isTemporary ? "BAD_OPTION" : "NOT_FOUND";
@@ -247,12 +259,17 @@ export const volumeAttach = command({
   ],
   async run(ctx) {
     const { name } = ctx.args;
-    const { socket, units } = ctx.options;
+    const { socket, units, identity } = ctx.options;
     if (!VOLUME_NAME.test(name))
       throw new EngineError("NOT_FOUND", `no volume named ${JSON.stringify(name)}`);
     if (units !== undefined && socket !== undefined)
       throw new EngineError("USAGE", "volume attach: give --socket or --units, not both");
-    if (units !== undefined) return printUnits(ctx, name, resolve(units), ctx.options.nodes);
+    if (identity === "" || (identity !== undefined && units !== undefined))
+      throw new EngineError(
+        "USAGE",
+        "volume attach: --identity needs a name, and excludes --units",
+      );
+    if (units !== undefined) return printUnits(ctx, name, realPathOf(units), ctx.options.nodes);
     // Ignore SIGHUP: a mount or a virtual machine outlives the terminal that started this command.
     process.on("SIGHUP", () => {});
     if (socket === undefined) await prepareDevices();

@@ -38,8 +38,12 @@ export const holderMutants: readonly Mutant[] = [
     "isOtherProcess(each.id, caller.id)",
     "false",
   ]),
-  simulated("restart-waits", "a restart", [EXCLUSIVE, "caller.host === other.host", "false"]),
-  simulated("clone-joins", "a clone waits", [EXCLUSIVE, "this.mayBeClone(caller, each)", "false"]),
+  simulated("clone-joins", "a clone waits", [EXCLUSIVE, "this.mayHolderLive()", "false"]),
+  simulated("clone-overtakes-move", "while it moves", [
+    EXCLUSIVE,
+    "this.absentMs < returnMs",
+    "false",
+  ]),
   simulated("old-tag-is-id", "without an ID", [
     "volume/owner/generations",
     '!generation.startsWith("0")',

@@ -37,18 +37,22 @@ function firstMac(root: string): string | undefined {
   return card && factAt(card, "address");
 }
 
-/** Derives this attachment's identity. `socket` is an absolute path, which only one local process can serve. */
+const factsOf = ({ root, name, ip }: MachineIdentity): string[] => [
+  factAt(root, "etc/machine-id"),
+  factAt(root, "sys/class/dmi/id/product_uuid"),
+  name,
+  firstMac(root) ?? ip,
+];
+
+/**
+ * Derives this attachment's identity from its socket's absolute path, and from the machine or else the
+ * operator's name for it. Two containers may get the same ID, so the owner lets only one process write.
+ */
 export function deriveAttachmentId(
   socket: string,
-  { root, name, ip }: MachineIdentity = thisMachine(),
+  machine: MachineIdentity | string = thisMachine(),
 ): Attachment {
-  const facts = [
-    factAt(root, "etc/machine-id"),
-    factAt(root, "sys/class/dmi/id/product_uuid"),
-    name,
-    firstMac(root) ?? ip,
-    socket,
-  ];
+  const facts = [...(typeof machine === "string" ? [machine] : factsOf(machine)), socket];
   return {
     id: createHash("sha256").update(JSON.stringify(facts)).digest("hex").slice(0, ID_DIGITS),
     run: randomBytes(PROCESS_DIGITS / 2).toString("hex"),

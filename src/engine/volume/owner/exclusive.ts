@@ -17,6 +17,9 @@ import { attachmentOf, isOtherProcess } from "./generations.ts";
 import type { OwnerState } from "./state.ts";
 import { awaitIdleMap, swapMap } from "./swap.ts";
 
+/** A holder that has lost its connection has this many lease periods to return, before a new process may replace it. */
+const RETURN_LEASES = 3;
+
 export type AccessVerdict = "go" | "wait" | "refuse";
 
 export type ExclusiveHooks = {
@@ -31,6 +34,8 @@ export class ExclusiveGuard {
   /** Caches the exclusive state under which each connection was last allowed to write. */
   private readonly writers = new WeakMap<VolumeCaller, ExclusiveState>();
   private changeCount = 0; // changes of the holder that are in progress
+  /** For how long this owner has served clients without a connection of the holder's process. */
+  private absentMs = 0;
 
   constructor(owner: OwnerState, hooks: ExclusiveHooks) {
     this.owner = owner;
@@ -56,7 +61,13 @@ export class ExclusiveGuard {
     if (this.changeCount > 0 || (proposed ?? map).exclusive !== exclusive) return "wait";
     if (exclusive === undefined || this.writers.get(caller) === exclusive) return "go";
     if (!admitsWriter(exclusive, caller)) return "refuse";
-    return [...this.hooks.callers()].some((each) => this.mayBeClone(caller, each)) ? "wait" : "go";
+    return this.isNewProcess(caller) && this.mayHolderLive() ? "wait" : "go";
+  }
+
+  /** Counts time in which clients were served. */
+  tick(elapsedMs: number): void {
+    if (this.owner.map.exclusive === undefined) return;
+    this.absentMs = this.isHolderConnected() ? 0 : this.absentMs + elapsedMs;
   }
 
   mayWrite(caller: VolumeCaller): AccessVerdict {
@@ -74,7 +85,10 @@ export class ExclusiveGuard {
 
   /** Whether the writes of `caller` cannot start until `other`, the volume's holder, has disconnected. */
   waitsFor(caller: VolumeCaller, other: VolumeCaller): boolean {
-    return this.holds(other) && (!this.holds(caller) || this.mayBeClone(caller, other));
+    return (
+      this.holds(other) &&
+      (!this.holds(caller) || (this.isNewProcess(caller) && !this.isNewProcess(other)))
+    );
   }
 
   /** Releases the volume if this host, which has closed its last connection, holds it. */
@@ -82,12 +96,28 @@ export class ExclusiveGuard {
     if (this.owner.map.exclusive?.holder === host) this.change(this.releasing(host));
   }
 
-  /** Whether `caller` may be a cloned machine: it has the ID of the connected holder `other`, at another address. */
-  private mayBeClone(caller: VolumeCaller, other: VolumeCaller): boolean {
+  /** Whether `caller` has the holder's ID but is another process: a restart, or a clone or container beside it. */
+  private isNewProcess(caller: VolumeCaller): boolean {
+    return this.isHoldingRun(caller) === false;
+  }
+
+  /** Whether `caller` is the holder's process. It is undefined for a caller that lacks the holder's ID. */
+  private isHoldingRun({ id }: VolumeCaller): boolean | undefined {
     const { exclusive } = this.owner.map;
-    if (exclusive === undefined || caller.host === other.host) return false;
-    const holdingRun = holdingAttachment(exclusive)?.run;
-    return isOtherProcess(caller.id, other.id) && attachmentOf(other.id)?.run === holdingRun;
+    const [holder, own] = [exclusive && holdingAttachment(exclusive), attachmentOf(id)];
+    return own === null || holder?.id !== own.id ? undefined : holder.run === own.run;
+  }
+
+  private isHolderConnected(): boolean {
+    return this.hooks
+      .callers()
+      .values()
+      .some((each) => this.isHoldingRun(each) === true);
+  }
+
+  private mayHolderLive(): boolean {
+    const returnMs = RETURN_LEASES * this.owner.host.limits.leaseMs;
+    return this.absentMs < returnMs || this.isHolderConnected();
   }
 
   private change(task: Task): void {
@@ -104,6 +134,7 @@ export class ExclusiveGuard {
     const { exclusive: before, name } = owner.map;
     const exclusive = before && claimExclusive(before, caller);
     if (exclusive === before || !(yield* swapMap(owner, { exclusive }))) return;
+    this.absentMs = 0;
     this.hooks.disconnect((each) => isOtherProcess(each.id, caller.id));
     owner.host.mark("volume.holder", { volume: name, detail: `${this.hostOf(caller)} writes` });
   }

@@ -125,6 +125,7 @@ export class Gateways {
   tick(elapsedMs: number): void {
     const { leaseMs, resendMs } = this.owner.host.limits;
     this.releaseLeavers();
+    if (this.sessions.isOpen) this.exclusive.tick(elapsedMs);
     for (const known of this.known.values()) {
       known.silentMs += elapsedMs;
       this.pongIfArriving(known);
