@@ -47,13 +47,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.node }} is short of CPU time."
-      # An election raises the epoch by two.
+      # The median, since a node that restarts counts one more, and one that is cut off counts none.
       - alert: CairnElectionsFrequent
-        expr: min by (job) (delta(cairn_paxos_epoch[1h])) / 2 > 10
+        expr: quantile by (job) (0.5, increase(cairn_paxos_leader_changes_total[1h])) > 10
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The cluster has held over ten elections in an hour. Run `cairn doctor`."
+          summary: "The cluster has elected over ten leaders in an hour. Run `cairn doctor`."
       # These two suit a nightly backup. Remove the second for a cluster that needs no backups.
       - alert: CairnBackupOverdue
         expr: min by (job) (cairn_backup_age_seconds) > 36 * 3600

@@ -10,9 +10,9 @@ tests:
       - { series: 'cairn_cluster_slow_part_seconds{job="slow",kind="link"}', values: 0.3+0x60 }
       - { series: 'cairn_cluster_slow_part_seconds{job="far",kind="link"}', values: 0.08+0x60 }
       - { series: 'cairn_cluster_slow_part_seconds{job="brief",kind="disk"}', values: _x55 1+0x5 }
-      - { series: 'cairn_paxos_epoch{job="slow",instance="a"}', values: 2+2x60 }
-      - { series: 'cairn_paxos_epoch{job="upgraded",instance="a"}', values: 2+2x5 12+0x54 }
-      - { series: 'cairn_paxos_epoch{job="upgraded",instance="new"}', values: 0+0x30 90+0x29 }
+      - { series: 'cairn_paxos_leader_changes_total{job="slow",instance="a"}', values: 1+1x60 }
+      - { series: 'cairn_paxos_epoch{job="outage",instance="a"}', values: 2+0x30 90+0x29 }
+      - { series: 'cairn_paxos_leader_changes_total{job="outage",instance="a"}', values: 1+0x30 2+0x29 }
     promql_expr_test:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 60m

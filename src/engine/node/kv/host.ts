@@ -28,7 +28,7 @@ import { random } from "../os/random.ts";
 import { atTickEnd } from "../os/tick.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Disk } from "../store/disk.ts";
-import { kvMetrics, metricsAsEtcd } from "./metrics.ts";
+import { kvMetrics, leaderMetric, metricsAsEtcd } from "./metrics.ts";
 
 /** The interval of the leader's maintenance, and so the longest delay in expiring a lease. */
 const MAINTAIN_MS = BEAT_MS;
@@ -137,7 +137,7 @@ export class EtcdHost {
   }
 
   metrics(): Metric[] {
-    return kvMetrics(this.store);
+    return [leaderMetric(this.leaders.count), ...kvMetrics(this.store)];
   }
 
   async close(): Promise<void> {
@@ -268,9 +268,10 @@ export class EtcdHost {
     for (let hasMore = false; !closed.signal.aborted; ) {
       if (!hasMore) await nextBeat(MAINTAIN_MS, closed.signal);
       hasMore = false;
-      const { leader } = replica.facts();
-      if (leader !== null && leader !== this.leaders.last) {
-        this.leaders.last = leader;
+      const { leader, round } = replica.facts();
+      const term = `${leader} ${round}`;
+      if (leader !== null && term !== this.leaders.last) {
+        this.leaders.last = term;
         this.leaders.count++;
       }
       try {

@@ -10,6 +10,13 @@ import type { Replica } from "../replica/replica.ts";
 const counter = (name: string, help: string, value: number): Metric =>
   metric("counter", name, help, [{ value }]);
 
+export const leaderMetric = (count: number): Metric =>
+  counter(
+    "cairn_paxos_leader_changes_total",
+    "Elected leaders that this node has seen. Failed elections do not count.",
+    count,
+  );
+
 export function kvMetrics(store: RevisionStore): Metric[] {
   // The state is null while the store has no revisions, or cannot be read. Other metrics say why.
   const state = unlessFailed(() => store.state());
