@@ -49,6 +49,8 @@ class Started extends Background {
   }
 
   /** The first command of each fix by `doctor`, for nodes with these settings. */
+  fixes: string[] = [];
+
   advice(...settings: [buckets: string, accessKey?: string][]): string[] {
     const nodes = settings.map(([buckets, accessKey]) => {
       const presets = { key: accessKey ? { accessKey } : null, buckets: parseBuckets(buckets) };
@@ -58,7 +60,8 @@ class Started extends Background {
       this.wait([asked]);
       return { facts: { access: JSON.parse(outcomeText(asked)) } };
     });
-    return leftoverAccess({ nodes }).map(({ fix }) => /`cairn s3 (.*?)`/.exec(fix)[1]);
+    this.fixes = leftoverAccess({ nodes }).map(({ fix }) => fix);
+    return this.fixes.map((fix) => /`cairn s3 (.*?)`/.exec(fix)[1]);
   }
 
   rows(read) {
@@ -209,6 +212,18 @@ test("access that the settings no longer name is reported until it is ended or a
   sim.commit({ kind: "configure", name: "policy", json: null }, "site");
   sim.commit({ kind: "configure", name: "cors", json: "[]" }, "site");
   expect(sim.advice([""])).toEqual([]);
+});
+
+test("the advice for a key names the variable first, if the settings have no key at all", () => {
+  const sim = new Started();
+  sim.start([A], "site:public:cors");
+  for (const accessKey of ["app", "next"]) sim.start([A], "", { ...KEY, accessKey });
+  sim.advice([""]);
+  expect(sim.fixes[0]).toMatch(
+    /CAIRN_S3_ACCESS_KEY.*empty by mistake.*revoke app.*cannot be undone/,
+  );
+  sim.advice(["", "next"]);
+  expect(sim.fixes[0]).toStartWith("run `cairn s3 key revoke app`");
 });
 
 test("a key without a name, as 0.5.0 made it, is reported if it was replaced or is the sample", () => {

@@ -46,7 +46,7 @@ export function* findStalePresets(
         if (!named.has(found.id) && leftovers.length < LEFTOVERS_MAX) leftovers.push(found);
     });
   yield* scan(prefixes.accessKey, (name, value) =>
-    keyFromSettings(name, value, current?.createdMs ?? 0),
+    keyFromSettings(name, value, key === null ? null : (current?.createdMs ?? 0)),
   );
   yield* scan(prefixes.preset, (name, value) => deps.read((rows) => openingsOf(rows, name, value)));
   return { leftovers, named: [...named] };
@@ -54,20 +54,29 @@ export function* findStalePresets(
 
 /**
  * Reports a key that came from settings. 0.5.0 did not name such keys, so they are recognised by a
- * chosen ID, full rights, and being older than their successor.
+ * chosen ID, full rights, and being older than their successor. `successorMs` is null if the
+ * settings name no key, which may only mean that a variable has lost its value.
  */
-function keyFromSettings(accessKey: string, value: Uint8Array, successorMs: number): StalePreset[] {
+function keyFromSettings(
+  accessKey: string,
+  value: Uint8Array,
+  successorMs: number | null,
+): StalePreset[] {
   const { name, grants, createdMs, isRevoked } = keyRow.decode(value);
   const looksPreset =
     name === null && grants.includes(ALL_RIGHTS) && !GENERATED_KEY.test(accessKey);
-  const isLikely = looksPreset && (createdMs < successorMs || accessKey === SAMPLE_KEY);
+  const isLikely = looksPreset && (createdMs < (successorMs ?? 0) || accessKey === SAMPLE_KEY);
   if (isRevoked || !(isLikely || name === PRESET_KEY_NAME)) return [];
   const word = `${accessKey.startsWith("-") ? "-- " : ""}${shellQuote(accessKey)}`;
+  const caution =
+    successorMs === null
+      ? "the settings name no key now: if CAIRN_S3_ACCESS_KEY or its option is empty by mistake, set it again. If no application uses the key, "
+      : "";
   return [
     {
       id: `key ${accessKey}`,
       problem: `the access key ${accessKey} ${isLikely ? "may be" : "is"} from earlier settings, and still works`,
-      fix: `run \`cairn s3 key revoke ${word}\`, or keep it with \`cairn s3 key update --name NAME ${word}\``,
+      fix: `${caution}run \`cairn s3 key revoke ${word}\`, which cannot be undone, or keep it with \`cairn s3 key update --name NAME ${word}\``,
     },
   ];
 }
