@@ -267,6 +267,26 @@ test("a small chunk keeps its row while no disk takes its file", () => {
   expect([rowCount(), idsOn(own), idsOn(more)]).toEqual([1, [], []]);
 });
 
+test("small chunks keep their rows rather than take the second half of the inodes", () => {
+  const { sim, own, more, attach, settle } = bench();
+  sim.wait(Array.from({ length: 5 }, (_, at) => sim.clients.put(A, `small${at}`, 500)));
+  for (const files of [own, more]) {
+    const space = files.space();
+    files.space = () => ({
+      ...space,
+      totalInodes: 1_000,
+      freeInodes: 502 - 2 * idsOn(files).length,
+    });
+  }
+  attach();
+  sim.useQueue();
+  runFor(sim.world, 1_000);
+  settle();
+  const rowCount = smallKeysIn(sim.cluster.snapOf(C), new Uint8Array(1)).length;
+  expect(rowCount).toBeWithin(1, 4);
+  expect(rowCount + idsOn(own).length + idsOn(more).length).toBe(5);
+});
+
 test("chunks pass over a disk that is low on inodes, and leave the last ones alone", () => {
   const { own, more, attach, fill } = bench();
   const leave = (files: SimFiles, freeInodes: number): void => {

@@ -7,6 +7,7 @@ import type { NodeId } from "../../../base/ids.ts";
 import { sleep } from "../../../host/host.ts";
 import { SavedCursor } from "../../../host/saved-cursor.ts";
 import { forEachTask, type Task, type TaskMutex } from "../../../host/task.ts";
+import type { Space } from "../../../store/os/file-system.ts";
 import { text } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
 import type { ChunkId } from "../../metadata/schema.ts";
@@ -21,6 +22,20 @@ const WIDTH = { files: 4, rows: 32 };
 
 /** The stored digest of the disks on which the last pass found no misplaced chunk. */
 const settledRow = record("settled disks", { disks: text(16) });
+
+/**
+ * How many rows may become files. They are safe where they are, so they leave half of each disk's inodes
+ * to new chunks. A file may need a second inode for its folder.
+ */
+const rowsThatFit = (spaces: readonly Space[]): number =>
+  spaces.reduce(
+    (sum, { freeInodes = 0, totalInodes = 0 }) =>
+      sum +
+      (totalInodes === 0
+        ? Number.POSITIVE_INFINITY
+        : Math.max(0, Math.floor((freeInodes - totalInodes / 2) / 2))),
+    0,
+  );
 
 export class DiskMigrator {
   private readonly deps: S3Deps;
@@ -74,8 +89,13 @@ export class DiskMigrator {
   }
 
   private *moveRows(): Task {
-    for (const ids of this.store.small.pages())
+    let leftCount = rowsThatFit(this.deps.chunkSpaces());
+    for (const page of this.store.small.pages()) {
+      const ids = page.slice(0, leftCount);
+      if (ids.length === 0) return;
+      leftCount -= ids.length;
       yield* this.moveAll(ids, WIDTH.rows, (id) => this.moveRow(id));
+    }
   }
 
   private *moveAll(ids: readonly ChunkId[], width: number, move: (id: ChunkId) => Task): Task {
