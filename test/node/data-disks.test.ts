@@ -67,6 +67,13 @@ test("a node with one disk writes no mark and no list", async () => {
   expect(disks.usesOf("chunks", 0)).toMatchObject([{ base: here.at("node"), isApart: false }]);
 });
 
+test("disks are listed in the order of the settings, as for a stopped node, whichever came first", async () => {
+  await using here = await machine();
+  await here.start(["two"]);
+  const listed = (await here.start(["one", "two"])).status().slice(2);
+  expect(listed.map(({ dir }) => dir)).toEqual([here.at("one"), here.at("two")]);
+});
+
 test("a directory that has lost its mark is not filled, also after a start, until it is accepted", async () => {
   await using here = await machine();
   const first = await here.start(["one"]);
@@ -113,8 +120,8 @@ test("a second name for a disk, or a copy of it, is not used", async () => {
   await here.start(["one"], { dir: "other" });
   cpSync(here.at("one"), here.at("two"), { recursive: true });
   expect(statesOf(await here.start(["two", "one"], { dir: "other" }))).toEqual([
-    "ok",
     expect.stringContaining(`the same disk as ${here.at("one")}`),
+    "ok",
   ]);
 });
 

@@ -53,6 +53,7 @@ export class DiskSet {
   /** The state that was last sent to the workers and written to `disks.json`. */
   private readonly reported = { chunks: "", volumes: "", known: "" };
   private saving = new Future<void>().resolve();
+  private dirs: readonly string[] = []; // `[data] dirs`
   private lastKey = 0;
   private isStopped = false;
 
@@ -85,6 +86,7 @@ export class DiskSet {
 
   /** Applies the configured disk list. A disk that was removed from it is emptied, or abandoned if it is lost. */
   list({ dirs, useOwnDir }: DataConfig): void {
+    this.dirs = dirs;
     for (const dir of dirs)
       if (!this.disks.some(({ place }) => place.dir === dir)) this.add(dataPlace(dir), null);
     for (const disk of this.disks) {
@@ -149,9 +151,16 @@ export class DiskSet {
     throw new EngineError("NOT_ALLOWED", `${node} cannot use ${shown.dir}: ${shown.reason}`);
   }
 
-  /** Each disk's status, or none if the node keeps everything on the disk of its directory. */
+  /**
+   * Each disk's status, or none if the node keeps everything on the disk of its directory. The node's
+   * own folders come first, then `[data] dirs` in their order, by which a capture numbers them.
+   */
   status(): DiskOverview[] {
-    const disks = this.shown();
+    const rankOf = ({ place }: NodeDisk): number => {
+      if (place.isOwn) return -1;
+      return this.dirs.includes(place.dir) ? this.dirs.indexOf(place.dir) : this.dirs.length;
+    };
+    const disks = this.shown().toSorted((a, b) => rankOf(a) - rankOf(b));
     const isPlain = disks.every(({ isSeparate, trouble }) => !isSeparate && trouble === null);
     return isPlain ? [] : disks.map((disk) => this.overviewOf(disk));
   }
