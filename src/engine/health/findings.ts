@@ -2,6 +2,7 @@
  * What `cairn doctor` and the page advise (docs/operations.md): the problems of the health model, and
  * what is wrong with the machines and settings, each with its fix. Pure.
  */
+import type { AnswerTo } from "../admin/table.ts";
 import * as machines from "./machines.ts";
 import type { DoctorFinding, Problem } from "./overview.ts";
 import { LOG_SECONDARIES, quorumFix, quorumGist, quorumText } from "./quorums.ts";
@@ -93,13 +94,24 @@ export function witnessPolicyDiffers(
 }
 
 function takeoverObstacle(node: machines.SurveyedNode, survey: Survey): string | null {
-  const { refusal, reachesWitnesses } = node.facts?.takeover ?? {};
+  return successorObstacle(node.facts?.takeover, {
+    hasOtherPolicy: witnessPolicyDiffers(node, survey, "quorum"),
+    areReachable: survey.nodes.some(({ facts }) => facts?.takeover?.reachesWitnesses),
+  });
+}
+
+/** Returns why a node with this report could not sign as the log's primary, or null. */
+export function successorObstacle(
+  takeover: AnswerTo<"GET /doctor">["takeover"],
+  witnesses: { readonly hasOtherPolicy: boolean; readonly areReachable: boolean },
+): string | null {
+  const { refusal, reachesWitnesses } = takeover ?? {};
   if (refusal != null) return refusal.text;
-  if (witnessPolicyDiffers(node, survey, "quorum"))
-    return "its witness policy has other keys or another quorum";
+  if (witnesses.hasOtherPolicy) return "its witness policy has other keys or another quorum";
   // If no node reaches the witnesses, that is reported separately, and not blamed on this node.
-  const areReachable = survey.nodes.some(({ facts }) => facts?.takeover?.reachesWitnesses);
-  return reachesWitnesses === false && areReachable ? "it reaches too few of its witnesses" : null;
+  return reachesWitnesses === false && witnesses.areReachable
+    ? "it reaches too few of its witnesses"
+    : null;
 }
 
 /** Finds secondaries that could not take over the log. Skips those with neither automatic failover nor its key. */

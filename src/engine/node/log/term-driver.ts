@@ -167,6 +167,7 @@ export class TermDriver {
           admin: urlOf(node, admin),
           token: node.adminToken,
         })),
+      witnesses: () => taskOf(this.ownWitnesses()),
       checkTerm: (term) => taskOf(config.checkTerm(term).then(() => {})),
       whileStopped: (work) => taskOf(this.whileStopped(work)),
       cutLog: (batch) =>
@@ -185,6 +186,13 @@ export class TermDriver {
         ),
       isStopping: () => this.stop.signal.aborted,
     };
+  }
+
+  private async ownWitnesses(): Promise<{ quorumHash: string; areReachable: boolean } | null> {
+    const policy = readWitnessPolicy(this.options.config.node);
+    if (policy?.problem !== null) return null;
+    const areReachable = await this.witnesses.reachesQuorum(policy);
+    return { quorumHash: policyFingerprints(policy).quorum, areReachable };
   }
 
   private async whileStopped<T>(work: Task<T>): Promise<T> {

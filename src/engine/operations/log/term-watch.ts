@@ -6,6 +6,7 @@
 import { EngineError, errorCodeOf, unlessDamaged } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { shellQuote } from "../../base/text.ts";
+import { successorObstacle } from "../../health/findings.ts";
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import type { PromoteRequest, PromoteResult } from "../../log/api/promote.ts";
@@ -21,7 +22,7 @@ import type { LogTerm } from "../../paxos/services/register.ts";
 import type { AdminNode } from "../admin-calls.ts";
 import type { AdminDeps, Events } from "../deps.ts";
 import type { ReplicaView } from "../replica-view.ts";
-import { attempt, deadline } from "../tasks.ts";
+import { attempt, deadline, joinTasks } from "../tasks.ts";
 import { type FollowDeps, followTerm, termToFollow } from "./follow.ts";
 import type { MemberProbe } from "./member-probe.ts";
 import type { LogScrubber } from "./scrubber.ts";
@@ -55,6 +56,8 @@ export type TermDeps = FollowDeps &
     readonly dir: string;
     /** The members' admin ports, in the order in which they are asked to take over. */
     members(): readonly AdminNode[];
+    /** The hash of this node's witness quorum, and whether it reaches that. It is null without a policy. */
+    witnesses(): Task<{ readonly quorumHash: string; readonly areReachable: boolean } | null>;
     /** Runs the promote step, unless the node could not take the role afterwards. */
     runPromoteStep(backupquorum: number): Task<StepResult>;
     /** Commits the log's format upgrade (`PUT_BUNDLE_FORMAT`), without stopping its other writers. */
@@ -144,13 +147,35 @@ export class TermWatch {
     const running: readonly string[] = secondaries.filter((id) => !replica.isStillSilent(id));
     const up = deps.members().filter(({ id }) => running.includes(id));
     if (up.length <= backupquorum) return; // the successor could not sign without this node
+    const successors = yield* this.withWorkingWitnesses(up);
     const leftMs = deadline(deps, HAND_OVER_MS);
-    for (const node of up) {
+    for (const node of successors) {
       const body = { epoch, backupquorum };
       const done = yield* attempt(deps.admin(node, "POST /log/promote", leftMs(), { body }));
       if (!(done instanceof EngineError)) return events.info("log handed over", { to: node.id });
       events.info("log not handed over", { to: node.id, detail: done.message });
     }
+  }
+
+  /** Leaves out the secondaries whose checkpoints would lack this node's witnesses. A promotion cannot tell. */
+  private *withWorkingWitnesses(nodes: readonly AdminNode[]): Task<readonly AdminNode[]> {
+    const { deps } = this;
+    const own = yield* deps.witnesses();
+    if (own === null) return nodes;
+    const { quorumHash, areReachable } = own;
+    function* ifFit(node: AdminNode): Task<AdminNode[]> {
+      const facts = yield* attempt(deps.admin(node, "GET /doctor", STATUS_MS));
+      const takeover = facts instanceof EngineError ? undefined : facts.takeover;
+      const hasOtherPolicy = (takeover?.policyHashes?.quorum ?? quorumHash) !== quorumHash;
+      const detail =
+        facts instanceof EngineError
+          ? facts.message
+          : successorObstacle(takeover, { hasOtherPolicy, areReachable });
+      if (detail === null) return [node];
+      deps.events.info("log not handed over", { to: node.id, detail });
+      return [];
+    }
+    return (yield* joinTasks(nodes.map(ifFit))).flat();
   }
 
   /** Throws if this node cannot be the primary: its log is damaged, signing is halted, or it has no valid key. */

@@ -197,6 +197,8 @@ export class RunningLog {
         give: () => cluster.keyHolders.add(self),
       },
       members: () => cluster.nodeIds.map(adminNodeOf),
+      // The nodes of a world share their witnesses.
+      witnesses: () => immediateTask(() => null),
       raiseFormat: () => immediateTask(() => cluster.raiseFormat(self)),
       runPromoteStep: (backupquorum) => this.runPromoteStep(backupquorum),
       background: (name, task) => node.start(name, this.haltingOnError(task)),
