@@ -173,7 +173,9 @@ export const guardMutants: readonly Mutant[] = [
   {
     name: "admin.read-token-writes",
     test: ["admin/admin", "each token reaches"],
-    edits: [["admitCaller(request, «spec.who», view)", 'specOf(resource?.routes.get("GET")).who']],
+    edits: [
+      [": admitCaller(request, «spec.who», view)", 'specOf(resource?.routes.get("GET")).who'],
+    ],
   },
   {
     name: "table.if-match-ignored",

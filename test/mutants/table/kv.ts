@@ -182,12 +182,12 @@ export const kvMutants: readonly Mutant[] = [
   {
     name: "kv.revoked-token-renews",
     test: [API, "revoked token's streams"],
-    edits: [["if («this.isRevoked(opened)») throw", "false"]],
+    edits: [["if («this.hasLostAccess(opened)») throw", "false"]],
   },
   {
     name: "kv.revoked-token-stays",
     test: [API, "revoked token's streams"],
-    edits: [["else if («this.isRevoked(opened)»)", "false"]],
+    edits: [["else if («this.hasLostAccess(opened)»)", "false"]],
   },
   {
     name: "kv.token-of-same-name",
