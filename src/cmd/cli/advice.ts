@@ -2,7 +2,9 @@
  * What is printed below an error: corrected lines, a command's usage with an example, or the hint of
  * the error's code.
  */
+
 import { EngineError, type ErrorCode, errorTable } from "../../engine/base/errors.ts";
+import { pathErrorOf } from "../../engine/node/os/path-errors.ts";
 import { commandUsage, FIRST_COMMANDS } from "./help.ts";
 import type { CommandCall } from "./parse.ts";
 import { type CommandWords, commandLineOf, Refusal } from "./refusal.ts";
@@ -17,25 +19,15 @@ type Advice = {
 
 type ErrorReport = Advice & { readonly code: ErrorCode; readonly message: string };
 
-/** What the operating system's refusals of a path mean, and what helps. */
-const PATH_ERRORS: Readonly<Record<string, readonly [problem: string, hint: string]>> = {
-  ENOENT: ["no such file or directory", "check the path, and that its directory exists"],
-  EISDIR: ["is a directory", "name a file"],
-  ENOTDIR: ["a part of this path is not a directory", "check the path"],
-  EEXIST: ["exists already", "choose another path, or move this one aside"],
-  EACCES: ["permission denied", "run the command as a user who may use this path"],
-  EROFS: ["the file system is read-only", "choose another path"],
-  ENAMETOOLONG: ["the name is too long", "choose a shorter path"],
-};
-
 /** Describes an error. `call` is the command that threw it, or null if none ran. */
 export function reportOf(error: unknown, call: CommandCall | null): ErrorReport {
   if (error instanceof EngineError)
     return { code: error.code, message: error.message, ...adviceOn(error, call) };
-  const { code = "", path } = (error ?? {}) as Partial<NodeJS.ErrnoException>;
-  const [problem, hint = null] = Object.hasOwn(PATH_ERRORS, code) ? (PATH_ERRORS[code] ?? []) : [];
-  if (problem !== undefined && path !== undefined)
-    return { code: "FAILED", message: `${path}: ${problem}`, hint, lines: [] };
+  const known = pathErrorOf(error);
+  if (known !== null) {
+    const { path = "the path" } = error as NodeJS.ErrnoException;
+    return { code: "FAILED", message: `${path}: ${known.problem}`, hint: known.hint, lines: [] };
+  }
   const text = error instanceof Error ? `${error.name}: ${error.message}` : String(error);
   const message = text.replaceAll(/\s*\n\s*/g, "; ");
   return { code: "FAILED", message, hint: errorTable.FAILED.hint, lines: [] };

@@ -141,7 +141,10 @@ function readValue(
     const guesses = mayBeArgument(value, spec) ? [[long, value]] : [];
     throw refuse(`${rawName} takes no value, got ${JSON.stringify(value)}`, ...guesses);
   }
-  if (value === undefined) throw refuse(`${rawName} needs a value: ${expectedText(option)}`);
+  if (value === undefined)
+    throw refuse(
+      `${rawName} needs a value: ${option.type === "string" ? (option.value ?? "a string") : expectedText(option)}`,
+    );
   if (inlineValue === false && value.length > 1 && value.startsWith("-"))
     throw refuse(
       `${rawName} needs a value, but ${JSON.stringify(value)} follows; if that is the value, write ${long}=${value}`,

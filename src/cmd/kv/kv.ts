@@ -143,6 +143,7 @@ const put = command({
       name: "ttl",
       type: "duration",
       value: "TIME",
+      isAge: true,
       description: "delete the key after this time, at least 2s, unless it is written again",
     },
   ],

@@ -58,7 +58,7 @@ export type OptionalRouteArgs<R extends AdminRouteName> =
 
 export const isWrite = (route: AdminRouteName): boolean => !route.startsWith("GET ");
 export const describeAdminNode = ({ id, admin }: Pick<AdminNode, "id" | "admin">): string =>
-  `${id} at ${admin}`;
+  admin.endsWith(`//${id}`) ? admin : `${id} at ${admin}`;
 
 /** Returns the timeout to send to a node: shorter than the caller's own, so that the reply arrives in time. */
 export const serverTimeoutWithin = (timeoutMs: number): number =>

@@ -18,13 +18,28 @@ afterAll(() => {
 const MIB = "x".repeat(1_024 * 1_024);
 const revisionOf = (answer: Json): number => Number(answer["header"].revision);
 
-test("a new cluster serves its first request while a member is down", async () => {
+test("a new cluster serves its first etcd request and locked bucket while a member is down", async () => {
   await live.stopUp();
   await live.start("a", "b");
   expect((await live.run("kv", "delete", "--prefix", "none/", "--timeout", "60s")).stdout).toBe(
     "0\n",
   );
+  const locked = await live.run("s3", "bucket", "create", "locked", "--lock", "--timeout", "60s");
+  expect(locked).toMatchObject({ status: 0 });
   await live.start("c");
+});
+
+test("a command that is given the etcd port says that it needs the admin port", async () => {
+  for (const words of [["status"], ["kv", "get", "k"]]) {
+    const { stderr } = await live.bench.run(
+      ...words,
+      "--cluster",
+      live.node("a").etcd,
+      "--timeout",
+      "2s",
+    );
+    expect(stderr).toContain("not how an admin port answers");
+  }
 });
 
 test("seeded requests and watches get the answers that etcd 3.7 gave", async () => {

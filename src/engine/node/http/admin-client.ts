@@ -40,6 +40,8 @@ const ANSWER_BYTES_MAX = 16 * 1_024 * 1_024;
 const ERROR_BYTES_MAX = 64 * 1_024;
 /** Error codes of a connection that was never made, so the request was not received. */
 const CONNECT_ERRORS = ["ConnectionRefused", "ECONNREFUSED", "FailedToOpenSocket"];
+/** With these statuses, a node's etcd, S3 and log ports and most other servers answer a request for the admin port. */
+const OTHER_PORT_STATUSES = [400, 403, 404, 501];
 /** Matches how releases up to 0.3.0 reject an unknown route or field. Later releases set a header instead. */
 const OLD_REFUSAL =
   /^(?:unknown (?:path|field) |\S+: (?:there are (?:GET )?\/|the volume routes are ))/;
@@ -186,8 +188,8 @@ export function parseReply<S extends Shape>(
     (isWrite(route) && (fields === null || reply.status >= 300))
   )
     throw replyError(node, isWrite(route), reply);
-  if (fields === null)
-    throw connectionError(node, false, `HTTP ${reply.status} with no JSON object`);
+  if (fields === null || OTHER_PORT_STATUSES.includes(reply.status))
+    throw connectionError(node, false, foreignReplyText(reply.status));
   return validateReply(describeAdminNode(node), route, shape, fields);
 }
 
@@ -203,6 +205,11 @@ export function parseAdminReply<R extends AdminRoute>(
   return new TextDecoder().decode(reply.body) as AdminAnswer<R>;
 }
 
+const foreignReplyText = (status: number): string =>
+  OTHER_PORT_STATUSES.includes(status)
+    ? `HTTP ${status}, which is not how an admin port answers; commands need that port, and not those of etcd, S3 or the log`
+    : `HTTP ${status} with no answer of a node`;
+
 /** Converts a failed admin reply into an error. A proxy's 502 to 504 counts as a broken connection. */
 export function replyError(node: AdminNode, mayHaveActed: boolean, reply: AdminReply): EngineError {
   const { status, headers, body } = reply;
@@ -210,7 +217,7 @@ export function replyError(node: AdminNode, mayHaveActed: boolean, reply: AdminR
   if (reported === null)
     return status >= 502 && status <= 504
       ? connectionError(node, mayHaveActed, `HTTP ${status}`)
-      : new EngineError("FAILED", `${describeAdminNode(node)}: HTTP ${status}`);
+      : new EngineError("FAILED", `${describeAdminNode(node)}: ${foreignReplyText(status)}`);
   return headers.has(UNKNOWN_HEADER) || OLD_REFUSAL.test(reported.message)
     ? new OldReleaseError(reported.code, `${node.id} runs an older release; upgrade it`, {
         cause: reported,

@@ -2,9 +2,11 @@
  * Writes an output file named by the user. An existing regular file is replaced whole, following
  * symlinks. A device or pipe is written to, never replaced.
  */
+
 import { lstat, realpath, stat, writeFile } from "node:fs/promises";
 import { resolve } from "node:path";
 import { EngineError, errorCodeOf } from "../../base/errors.ts";
+import { pathErrorOf } from "./path-errors.ts";
 import { replaceFile } from "./replace-file.ts";
 
 /** Writes an output file. Throws STORE_FULL, STORE_SYNC_FAILED, or the result of `fileError`. */
@@ -42,7 +44,7 @@ export function fileError(file: string, cause: unknown): EngineError {
       : "FAILED";
   return new EngineError(
     errorCodeOf(code),
-    `${file}: ${cause instanceof Error ? cause.message : String(cause)}`,
+    `${file}: ${pathErrorOf(cause)?.problem ?? (cause instanceof Error ? cause.message : String(cause))}`,
     { cause },
   );
 }

@@ -14,6 +14,7 @@ import {
   AUTOMATIC_FORMAT,
   finalizedS3Format,
   hasFormat3,
+  locksOutOlderReleases,
   S3_FORMAT,
   s3FormatOf,
 } from "../metadata/format.ts";
@@ -98,7 +99,10 @@ export class FormatUpgrader {
   private *upgrade(wanted: number): Task<string | null> {
     const { deps } = this;
     const readers = deps.members();
-    const { faults, common } = yield* this.poll(readers, wanted, null);
+    // A cluster whose format locks out older releases need not ask, so a member may be down.
+    const { faults, common }: Poll = deps.read(locksOutOlderReleases)
+      ? { faults: [], common: S3_FORMAT }
+      : yield* this.poll(readers, wanted, null);
     if (faults.length === 0) {
       const format = Math.max(wanted, Math.min(common, deps.read(finalizedS3Format)));
       const { error } = yield* commit(deps, { kind: "upgrade", format, readers });

@@ -47,6 +47,10 @@ export function finalizedS3Format(rows: S3Rows): number {
   return release >= GARBAGE_FORMAT ? S3_FORMAT : release >= ZONES_FORMAT ? 4 : 0;
 }
 
+/** Whether the cluster's own format stops every release that cannot read the newest S3 rows. */
+export const locksOutOlderReleases = (rows: S3Rows): boolean =>
+  (rows.get(replicatedKeys.serviceFormat("cluster"), formatRow) ?? 0) >= GARBAGE_FORMAT;
+
 /** Returns the Paxos version that last changed the S3 metadata. */
 export const lastS3Version = (rows: S3Rows): number =>
   rows.writtenAt(replicatedKeys.serviceLast("table")) ?? 0;
