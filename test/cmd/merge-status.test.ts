@@ -163,19 +163,18 @@ describe("gate", () => {
 });
 
 describe("explain", () => {
-  test("both readings of the quorum formula, and what is missing for the next size", () => {
+  test("the quorum formula, and what is missing for the next size", () => {
     expect(quorumExplanationText(explainQuorum("p", primary(view), 2), NOW_MS).split("\n")).toEqual(
       [
         "currentsize 100 p     position.s1 90     position.s2 70     position.s3 40 (31 s old)     backupquorum = 2",
-        "  effective      desc([100, 90, 70, 40])[2]  = 70   2 secondaries verified it: s1, s2",
-        "  other reading  desc([90, 70, 40])[2]       = 40   without the primary in the list: one more copy than configured; not used",
+        "  effective  desc([100, 90, 70, 40])[2] = 70   2 secondaries verified it: s1, s2",
         "signed 70. To sign 90, s2 must verify 20 more (or s3 50). To sign 100, s1 must verify 10 more and s2 must verify 30 more (or s3 60).",
         "",
-        "K    SIGNS NOW  OTHER READING  WAITS FOR, TO SIGN ALL",
-        "0    100        90             nobody",
-        "1    90         70             1 of s1 (10 to go), s2 (30 to go), s3 (60 to go)",
-        "2 *  70         40             2 of s1 (10 to go), s2 (30 to go), s3 (60 to go)",
-        "3    40         -              3 of s1 (10 to go), s2 (30 to go), s3 (60 to go)",
+        "K    SIGNS NOW  WAITS FOR, TO SIGN ALL",
+        "0    100        nobody",
+        "1    90         1 of s1 (10 to go), s2 (30 to go), s3 (60 to go)",
+        "2 *  70         2 of s1 (10 to go), s2 (30 to go), s3 (60 to go)",
+        "3    40         3 of s1 (10 to go), s2 (30 to go), s3 (60 to go)",
       ],
     );
   });

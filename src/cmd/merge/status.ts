@@ -272,18 +272,7 @@ export function quorumExplanationText(explained: Explained, nowMs: number): stri
       `position.${secondary} ${size}${size < currentSize ? ageOf(timeMs) : ""}`,
   );
   const inForce = k === backupquorum ? "effective" : "hypothetical";
-  const readings = formatTable(
-    [
-      [inForce, reading.formula, `= ${reading.size}`, ` ${verifiedText(reading)}`],
-      [
-        "other reading",
-        reading.otherFormula,
-        `= ${reading.otherReading ?? "none"}`,
-        " without the primary in the list: one more copy than configured; not used",
-      ],
-    ],
-    { indent: "  " },
-  );
+  const formula = `  ${inForce}  ${reading.formula} = ${reading.size}   ${verifiedText(reading)}`;
   const waits = [
     next === null ? "Nothing waits." : quorumShortfallText(next),
     ...(all === null || all.size === next?.size ? [] : [quorumShortfallText(all)]),
@@ -294,7 +283,7 @@ export function quorumExplanationText(explained: Explained, nowMs: number): stri
       ...positions,
       `backupquorum = ${k}${k === backupquorum ? "" : ` (effective: ${backupquorum})`}`,
     ].join("     "),
-    readings,
+    formula,
     `signed ${signedSize ?? "nothing yet"}. ${waits.join(" ")}`,
     "",
     eachTable(explained),
@@ -303,15 +292,14 @@ export function quorumExplanationText(explained: Explained, nowMs: number): stri
 }
 
 function eachTable({ each, backupquorum }: Explained): string {
-  const rows = each.map(({ k, size, otherReading, waits }) => [
+  const rows = each.map(({ k, size, waits }) => [
     `${k}${k === backupquorum ? " *" : ""}`,
     size,
-    otherReading ?? "-",
     waits === null
       ? "nobody"
       : `${waits.missingCount} of ${waits.behind.map(({ secondary, toGo }) => `${secondary} (${toGo} to go)`).join(", ")}`,
   ]);
-  return formatTable([["K", "SIGNS NOW", "OTHER READING", "WAITS FOR, TO SIGN ALL"], ...rows]);
+  return formatTable([["K", "SIGNS NOW", "WAITS FOR, TO SIGN ALL"], ...rows]);
 }
 
 function verifiedText({ size, counted }: QuorumEvaluation): string {

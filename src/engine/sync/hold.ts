@@ -49,7 +49,7 @@ export function updateTrimHolds(ctx: StepContext): void {
       mark(
         ctx,
         "hold.new-leader",
-        `leads in epoch ${epoch}: nothing is trimmed for ${waitMs} ms, holds may live`,
+        `trims nothing for ${waitMs} ms, since holds of the last leader may still run`,
       );
   }
   if (!isTrimming)
@@ -205,6 +205,21 @@ function whyNoHold(ctx: StepContext, askedIn: number): string | null {
   return facts.isLowOnSpace ? "disk-pressure" : null;
 }
 
+const REFUSAL_TEXTS: ReadonlyMap<string, string> = new Map([
+  ["not-leader", "it is not the leader"],
+  ["stale-epoch", "the request is of an earlier term"],
+  ["unsettled", "it has only just been elected"],
+  ["no-leases", "it has no majority"],
+  ["disk-pressure", "its disk is nearly full"],
+  ["too-many", "it has too many holds"],
+  ["unknown", "it does not know this hold"],
+  ["limit", "this hold has lasted too long"],
+]);
+
+/** Why a node refuses a hold, for people. */
+export const holdRefusalText = (reason: string): string =>
+  REFUSAL_TEXTS.get(reason) ?? `of this: ${reason}`;
+
 function refuse(
   ctx: StepContext,
   id: number,
@@ -212,7 +227,11 @@ function refuse(
   reason: string,
   from: NodeId,
 ): void {
-  mark(ctx, "hold.refused", `no hold for ${from}: ${reason}`);
+  mark(
+    ctx,
+    "hold.refused",
+    `cannot pause trimming for ${from}, because ${holdRefusalText(reason)}`,
+  );
   emitAnswer(ctx, id, {
     kind: "hold.refused",
     ...syncHeader(ctx),

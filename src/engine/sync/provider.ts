@@ -4,6 +4,7 @@
  * had. It sends chunks as the requester's acknowledgements allow, and keeps the hold through the
  * grace period. It never writes, and drops a silent requester after a timeout.
  */
+
 import { equalBytes, utf8 } from "../base/bytes.ts";
 import { armTimer, disarmTimers, emitAnswer, mark } from "../base/effect-list.ts";
 import { CLOCK_MARGIN } from "../base/effects.ts";
@@ -20,6 +21,7 @@ import {
 } from "../store/versions.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { MODE_DELTA } from "../wire/sync-messages.ts";
+import { holdRefusalText } from "./hold.ts";
 import { lowestLevelFor } from "./partial-tree.ts";
 import { type ProviderPhase, providerTransitions } from "./phases.ts";
 import { adjustLimit, isAdjustDue } from "./rate.ts";
@@ -287,7 +289,11 @@ export function onHoldRefused(
 ): void {
   transfer.holdSentMs.delete(requestId);
   transfer.refusedFor = body.reason;
-  mark(ctx, "hold.was-refused", `no hold: ${body.reason}`);
+  mark(
+    ctx,
+    "hold.was-refused",
+    `the node that it asked cannot pause trimming, because ${holdRefusalText(body.reason)}`,
+  );
   // Unknown holds and temporary refusals are retried. Any other refusal ends the transfer when the
   // lease runs out.
   if (

@@ -211,16 +211,10 @@ export function explainLines(scenario: ScriptedLog, k: number): string[] {
   const worthless = standings.flatMap(({ secondary, why }) =>
     why === null ? [] : [`position.${secondary} counts for nothing: ${why}`],
   );
-  const sizes = standings.map((each) => each.size).sort((a, b) => b - a);
   const inForce =
     k > standings.length
       ? `backupquorum ${k}, secondaries ${standings.length}`
       : quorumFormula(choice);
-  const other =
-    choice.otherReading === null
-      ? `desc([${sizes.join(", ")}])[${k}]: none`
-      : `desc([${sizes.join(", ")}])[${k}] = ${choice.otherReading}`;
-  const width = Math.max(inForce.length, other.length);
   const missing = standings
     .filter(({ secondary }) => choice.behind.includes(secondary))
     .map(({ secondary, size }) => `${secondary} ${currentSize - size}`);
@@ -232,8 +226,7 @@ export function explainLines(scenario: ScriptedLog, k: number): string[] {
     [`currentsize ${currentSize} ${primary}`, ...positions, `backupquorum = ${k}`].join("     "),
     ...(choice.currentWhy === null ? [] : [choice.currentWhy]),
     ...worthless,
-    `  effective       ${inForce.padEnd(width)}     ${k > standings.length ? "impossible" : `${choice.counted.length} secondaries verified it`}`,
-    `  other reading   ${other.padEnd(width)}     without the primary in the list: one more copy than configured; not used`,
+    `  effective  ${inForce}   ${k > standings.length ? "impossible" : `${choice.counted.length} secondaries verified it`}`,
     `signed ${scenario.signedSize ?? "nothing"}.${toSign}`,
   ].map(shortenHashes);
 }

@@ -345,7 +345,11 @@ export class S3Clients {
     return this.operate(via, text, function* (table) {
       if (cluster.nodeAt(via)?.isServing === false) return CONNECTION_REFUSED;
       served.set(via, (served.get(via) ?? 0) + 1);
-      if (!table.deps.isGateOpen()) return failedReply("UNAVAILABLE", "503 the gate is shut");
+      if (!table.deps.isGateOpen())
+        return failedReply(
+          "UNAVAILABLE",
+          `503: ${via} has no leader or is catching up, so it does not serve S3`,
+        );
       // Nodes here default to local reads, which a write must ignore.
       yield* awaitFreshness(table.deps, {
         isRead: mode !== null,

@@ -15,10 +15,16 @@ export function describeBody(body: unknown): string {
   const fields = Object.entries(body).filter(
     ([name]) => !OMITTED.has(name) && !(kind === body[name as never]),
   );
-  return [kind, ...fields.map(([name, value]) => `${name}=${describeValue(value)}`)]
+  return [kind, ...fields.map(([name, value]) => `${name}=${describeField(name, value)}`)]
     .filter((word) => word !== "")
     .join(" ");
 }
+
+/** A hold's ID is shown as its marks show it. Of other bytes, only the length or a hash's start is shown. */
+const describeField = (name: string, value: unknown): string =>
+  name === "hold" && value instanceof Uint8Array
+    ? toHex(value.subarray(0, 2))
+    : describeValue(value);
 
 function describeValue(value: unknown): string {
   if (value === null || value === undefined) return "-";

@@ -67,7 +67,9 @@ export function recoverFiles(snap: Snapshot, config: MergeConfig, timeMs: number
   const why =
     found.kind === "ok"
       ? `currentsize was ${found.value.size} of epoch ${found.value.epoch}`
-      : found.why;
+      : found.kind === "missing"
+        ? `currentsize starts at ${edge.size}`
+        : found.why;
   return { kind: "ok", order, current: { file: () => currentSizeFile(config, current), why } };
 }
 
