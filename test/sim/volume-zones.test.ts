@@ -36,8 +36,8 @@ function begun(nodeCount: number, limits: Partial<VolumeLimits> = {}) {
       cluster.act(a, ({ host }) => host.ask(assignZonesRequest(cluster.nodeIds, zones)));
       runFor(world, 500);
     },
-    create(on?: NodeId[]) {
-      const { map } = scenario.create({ name: "v", sizeBytes, on });
+    create(on?: NodeId[], writeQuorum?: number) {
+      const { map } = scenario.create({ name: "v", sizeBytes, on, writeQuorum });
       runFor(world, 10_000, () => cluster.isWhole(map.id));
       return direct(cluster, map.id);
     },
@@ -126,7 +126,7 @@ test("a move to a node that goes down is given up", () => {
 test("a new owner waits longer for the only mirror in a second zone", () => {
   const { name, create, cluster, world, mapOf } = begun(5, { spreadBytesPerSecond: 0 });
   name("xxxxy");
-  const disk = create([a, nodeId("b"), c, e]);
+  const disk = create([a, nodeId("b"), c, e], 3);
   disk.write(0, 1, 7);
   runFor(world, 1_000);
   const attaches = { kind: "volume.attach", from: "*", to: e };
