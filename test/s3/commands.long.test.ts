@@ -2,6 +2,8 @@
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { readdirSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
+import { BucketSide } from "../../src/engine/client/copier/bucket.ts";
+import { nameFilterOf } from "../../src/engine/client/copier/filter.ts";
 import { copyInParts } from "../../src/engine/client/copier/server-copy.ts";
 import { S3Client } from "../../src/engine/client/s3.ts";
 import { liveCluster } from "../cluster/cluster.ts";
@@ -136,6 +138,18 @@ test("a copy in parts keeps the data, headers and tags, and never undoes a write
   expect(failure).toMatchObject({ code: "S3_CONFLICT" });
   expect(await bytesAt(sdk, Bucket, "from")).toHaveLength(3);
   expect((await sdk.listMultipartUploads({ Bucket })).Uploads).toBeUndefined();
+});
+
+test("a move or --delete spares an object that was replaced meanwhile", async () => {
+  const [sdk, Bucket] = [sdkAt(live, 0), "replaced"];
+  const client = new S3Client({ ...live.ready.s3, url: live.node(1).s3 }, 30_000);
+  const side = new BucketSide(client, { bucket: Bucket, prefix: "" }, new AbortController());
+  await sdk.createBucket({ Bucket });
+  for (const Key of ["busy", "calm"]) await sdk.putObject({ Bucket, Key, Body: "old" });
+  const entries = await Array.fromAsync(side.list(nameFilterOf([])));
+  await sdk.putObject({ Bucket, Key: "busy", Body: "new" });
+  expect((await side.remove(entries)).map(({ error }) => error === null)).toEqual([true, false]);
+  expect(await keysIn(Bucket)).toEqual(["busy"]);
 });
 
 test("rm goes through every page, and reports the keys that it may not delete", async () => {

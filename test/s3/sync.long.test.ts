@@ -126,7 +126,7 @@ test("a killed sync leaves no half file under a real name, and the next one fini
   const small = Object.fromEntries(Array.from({ length: 200 }, (_, at) => [`d/${at}`, `${at}`]));
   const files = { ...small, large: "new ".repeat(MIB) };
   writeTree(inWork("whole"), files);
-  const [preload, main] = ["die-in-transfer.ts", "../../src/cmd/main.ts"].map((path) =>
+  const [preload, main] = ["child-dies.ts", "../../src/cmd/main.ts"].map((path) =>
     join(import.meta.dir, path),
   );
   const dying = `${process.execPath} --preload ${preload} ${main} s3 sync`;

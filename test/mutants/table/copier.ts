@@ -19,4 +19,9 @@ export const copierMutants: readonly Mutant[] = [
     "«found?.isFile() === false») throw refuse",
     "false",
   ]),
+  {
+    name: "copier.deletes-replaced-object",
+    test: ["s3/commands", "spares an object that was replaced"],
+    edits: [["stamp || undefined", "undefined"]],
+  },
 ];

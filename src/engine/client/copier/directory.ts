@@ -102,10 +102,11 @@ export class DirectorySide implements Side {
       }
       if (ifAbsent && found !== null) throw new EngineError("S3_CONFLICT", `${path} exists`);
       const target = found?.isFile() ? fs.realpathSync(path) : path;
+      const mode = found === null ? 0o666 : found.mode & 0o777;
       // A device or a pipe is written in place.
       if (found?.isFile() !== false) draft = join(dirname(target), newDraftName());
       {
-        await using out = await open(draft || path, draft ? "wx" : "w", found?.mode ?? 0o666);
+        await using out = await open(draft || path, draft ? "wx" : "w", mode);
         for await (const piece of content.pieces) {
           signal.throwIfAborted();
           if (draft === "") await out.writeFile(piece);
