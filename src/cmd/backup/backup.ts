@@ -5,6 +5,7 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { sizeText } from "../../engine/base/text.ts";
 import { followCluster } from "../../engine/client/follow.ts";
+import { Refusal } from "../cli/refusal.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import {
@@ -20,6 +21,7 @@ import {
   runInterruptible,
   summarizeBackup,
   TARGET_ERRORS,
+  TARGET_HINTS,
 } from "./options.ts";
 import { createBackupProgress } from "./progress.ts";
 import { backupPrune } from "./prune.ts";
@@ -248,11 +250,33 @@ const backupPassphrase = command({
     }),
 });
 
-export const backupCommands = [
+/** restic's first step, which has no counterpart. */
+const backupInit = command({
+  name: "backup init",
+  hidden: true,
+  summary: "Explain that the first backup begins a repository",
+  args: [repositoryArg],
+  options: [fromOption, passwordFileOption],
+  errors: [],
+  examples: ["cairn backup init /mnt/backup"],
+  async run({ words }) {
+    throw new Refusal("USAGE", "a repository needs no `init`, because its first backup begins it", [
+      words.with(words.indexOf("init"), "create"),
+    ]);
+  },
+});
+
+const commands = [
   backupCreate,
   backupList,
   backupVerify,
   backupPrune,
   backupRestore,
   backupPassphrase,
+  backupInit,
 ];
+
+export const backupCommands = commands.map((spec) => ({
+  ...spec,
+  hints: { ...TARGET_HINTS, ...spec.hints },
+}));

@@ -53,6 +53,11 @@ export const TARGET_ERRORS = [
   "STORE_FORMAT",
 ];
 
+export const TARGET_HINTS = {
+  NOT_FOUND: "check the name or path, and that the repository's disk is mounted",
+  S3_DENIED: "check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and that key's rights on the bucket",
+};
+
 type TargetContext = Pick<Context, "timeoutMs" | "logLine"> & {
   /** Aborts the target's requests. A command that passes a signal must run inside `runInterruptible`. */
   readonly signal?: AbortSignal;

@@ -216,7 +216,7 @@ export const errorTable = {
     403,
     false,
     "the passphrase is not the one that these backups were made with",
-    "check CAIRN_BACKUP_PASSPHRASE; nothing can be restored without the passphrase",
+    "check CAIRN_BACKUP_PASSPHRASE or --password-file; nothing can be restored without the passphrase",
   ),
   IDENTITY_MODE: row(
     4,

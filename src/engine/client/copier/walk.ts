@@ -19,7 +19,8 @@ export const stampOf = ({ ino, size, mtimeMs }: Stats): string => `${ino} ${size
 export function localError(path: string, cause: unknown): EngineError {
   if (cause instanceof EngineError) return cause;
   const { code, message } = fileError(path, cause);
-  const [, reason] = getSystemErrorMap().get(Number(Object(cause).errno)) ?? [];
+  const [name, usual] = getSystemErrorMap().get(Number(Object(cause).errno)) ?? [];
+  const reason = name === "EISDIR" ? "is a directory" : usual;
   return new EngineError(code, reason === undefined ? message : `${path}: ${reason}`, { cause });
 }
 

@@ -69,6 +69,8 @@ export const serverErrorText = (reply: TargetReply): string =>
 export function targetErrorOf(request: string, reply: TargetReply, region: string): EngineError {
   const { status, headers } = reply;
   const detail = `${request}: HTTP ${status} ${serverErrorText(reply)}`.trim();
+  if (s3CodeOf(reply) === "NoSuchBucket")
+    return new EngineError("NOT_FOUND", `${request}: NoSuchBucket: create the bucket first`);
   if (status === 404) return new EngineError("NOT_FOUND", detail);
   if (status === 429 || status >= 500 || isTransientReply(reply))
     return new EngineError("UNAVAILABLE", detail);
