@@ -85,6 +85,19 @@ describe("tokens", () => {
     expect((await node.call("leases", {}, as(secretOf("new"))))["leases"]).toEqual([{ ID: "7" }]);
   });
 
+  test("the streams of a removed admin token end, and begin no further watch", async () => {
+    const node = new Node();
+    const { access } = node.api.deps;
+    const admin = as(access.token!);
+    const [busy, quiet] = [node.stream("watch", admin), node.stream("watch", admin)];
+    for (const each of [busy, quiet]) await each.ask({ create_request: prefix("shop/") });
+    Object.assign(access, { token: "another" });
+    await busy.ask({ create_request: prefix("other/") });
+    expect(busy.got.slice(1)).toEqual([{ code: 7 }]);
+    node.api.checkStreams();
+    expect(quiet.got.slice(1)).toEqual([{ code: 7 }]);
+  });
+
   test("a revoked token's streams end, also if its name is used again", async () => {
     const node = new Node();
     const [busy, quiet] = [node.stream("watch", SHOP), node.stream("watch", SHOP)];

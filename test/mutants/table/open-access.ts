@@ -6,19 +6,23 @@ const byTest = (name: string, test: [string, string], edit: Edit): Mutant => ({
   test,
   edits: [edit],
 });
-const TOKEN: [string, string] = ["node/credentials", "every stream of a removed token"];
+const PARTS = "node/open-access";
 
 export const openAccessMutants: readonly Mutant[] = [
-  byTest("request-outlives-token", TOKEN, ["this.exchange?.hasLostAccess() === true", "false"]),
-  byTest("etcd-stream-outlives-token", TOKEN, ["opened.caller?.grants !== null", "true"]),
   byTest(
-    "connection-outlives-authority",
-    ["node/credentials", "the connections of a removed authority"],
-    ["!hasShrunk", "true"],
+    "request-outlives-token",
+    [PARTS, "a waiting request is cut"],
+    ["this.exchange?.hasLostAccess() === true", "false"],
   ),
   byTest(
+    "etcd-stream-outlives-token",
+    ["kv/etcd/api", "a removed admin token"],
+    ["opened.caller?.grants !== null", "true"],
+  ),
+  byTest("connection-outlives-authority", [PARTS, "a removed authority"], ["!hasShrunk", "true"]),
+  byTest(
     "upload-outlives-key",
-    ["s3/access", "its key is revoked while"],
+    [PARTS, "only while its key exists"],
     ["s3/api/call", "caller.key === null", "true"],
   ),
 ];
