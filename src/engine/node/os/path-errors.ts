@@ -1,4 +1,6 @@
-/** The operating system's refusals of a path, in plain words: what each means, and what helps. */
+/**
+ * The operating system's refusals of a path, in plain words: what each means, and what helps.
+ */
 export type PathError = { readonly problem: string; readonly hint: string };
 
 const PATH_ERRORS: ReadonlyMap<unknown, PathError> = new Map(
