@@ -82,7 +82,10 @@ function check(example: Words, { words, expected }: Bent): void {
   const { message, hint, lines } = reportOf(refusal, null);
   expect(`${message} ${hint}`).not.toMatch(/\bCOMMAND\b|CAIRN_TRACE/);
   expect(lines.length).toBeGreaterThan(0);
-  const meanings = lines.map((line) => meaningOf(wordsOf(line)));
+  const meanings = lines
+    .filter((line) => !line.includes(" etcdctl "))
+    .flatMap((line) => line.split(" && "))
+    .map((line) => meaningOf(wordsOf(line)));
   if (expected === "corrected") expect(meanings).toContainEqual(meaningOf(example));
   const { corrections } = refusal as Refusal;
   const destructive = (line: Words) =>

@@ -36,7 +36,7 @@ function offeredFor(line: string): string[] {
   try {
     parse(line);
   } catch (error) {
-    return reportOf(error, null).lines.map((each) => each.slice("cairn ".length));
+    return reportOf(error, null).lines.map((each) => each.replace(/^cairn /, ""));
   }
   throw new Error(`${line} is accepted`);
 }
@@ -79,8 +79,18 @@ test.each([
   expect(parse(line)).toMatchObject({ options });
 });
 
-test("the option with which other tools name their servers suggests --cluster", () => {
-  expect(offeredFor("kv get k --endpoints a:7102")).toEqual(["kv get k --cluster a:7102"]);
+test.each([
+  ["kv get k --endpoints a:7105", "etcdctl get k --endpoints a:7105"],
+  ["kv get k --rev=3", 'eval "$(cairn env)" && etcdctl get k --rev=3'],
+  ["kv get a c", 'eval "$(cairn env)" && etcdctl get a c'],
+  ["lease grant 60", 'eval "$(cairn env)" && etcdctl lease grant 60'],
+  ["--endpoint-url http://a:9000 s3 ls", "aws --endpoint-url http://a:9000 s3 ls"],
+])("`cairn %s` is answered with a client that takes it", (line, offered) => {
+  expect(offeredFor(line)).toEqual([offered]);
+});
+
+test("several names get a command each, which asks even if the line had --yes", () => {
+  expect(offeredFor("volume rm a b --yes")).toEqual(["volume delete a && cairn volume delete b"]);
 });
 
 test("the help leaves out other spellings, but answers for them", () => {
@@ -129,7 +139,12 @@ test.each([
   ["s3 bucket crate docs", "s3 bucket create docs"],
   ["s3api create-bucket --bucket docs", "s3 bucket create docs"],
   ["s3 key", "s3 key list"],
-  ["endpoint health", "status"],
+  ["endpoint health --cluster", "status"],
+  ["get nodes -o wide", "node list"],
+  ["create volume db --size 1G", "volume create db --size 1G"],
+  ["backup stats", "backup list"],
+  ["kv get k --host a:7102", "kv get k --cluster a:7102"],
+  ["lock job", "lock job -- sleep infinity"],
   ["volume create db 10G", "volume create db --size 10G"],
   ["volume create db --size 10 GiB", "volume create db --size 10GiB"],
   ["volume rollback db monday", "volume rollback db:monday"],
@@ -146,7 +161,6 @@ test.each([
 test.each([
   "volume d db",
   "volume select db",
-  "volume delete db monday",
   "volume delete db --dry-run",
   "volume delete db --snap",
   "volume delete db --no-snapshots",
@@ -156,6 +170,7 @@ test.each([
   "s3 bucket revoke k",
 ])("`cairn %s` gets no correction that would destroy something", (line) => {
   expect(() => parse(line)).toThrow(expect.objectContaining({ corrections: [] }));
+  expect(offeredFor(line).join()).not.toContain("etcdctl");
 });
 
 test("a line that fits a released command keeps its meaning, and knows its other reading", () => {

@@ -172,3 +172,28 @@ test("rm goes through every page, and reports the keys that it may not delete", 
   expect([status, stderr]).toEqual([1, expect.stringContaining("pages/k0: AccessDenied")]);
   expect(await keysIn(Bucket)).toEqual(["k0"]);
 });
+
+test("several sources go into one folder, unless two would get one name", async () => {
+  const root = makeTree("several", { "a/one": "1", "a/two": "2", "b/one": "3" });
+  const files = (...names: string[]) => names.map((name) => join(root, name));
+  await s3Json(live, "bucket", "create", "several");
+  expect((await s3("mv", ...files("a/one", "b/one"), "s3://several/")).status).toBe(2);
+  expect((await s3("mv", ...files("a/one", "a/two"), "s3://several/key")).status).toBe(2);
+  expect(await keysIn("several")).toEqual([]);
+  await s3Json(live, "mv", ...files("a/one", "a/two"), "s3://several/in/");
+  expect(await keysIn("several")).toEqual(["in/one", "in/two"]);
+  expect(treeOf(root)).toEqual({ "b/one": "3" });
+});
+
+test("rm refuses an --include that would select everything, and says that a folder stays", async () => {
+  await s3Json(live, "bucket", "create", "picked");
+  await s3Json(live, "put", makeTree("picked", { a1: "", a2: "" }), "picked/v", "-r");
+  const refused = await s3("rm", "picked/v", "-r", "--yes", "--include", "*2");
+  expect(refused).toMatchObject({
+    status: 2,
+    stderr: expect.stringContaining("--exclude '*' --include '*2'"),
+  });
+  for (const path of ["picked/v", "picked/v/", "picked/v/*"])
+    expect((await s3("rm", path)).stderr).toContain("the objects below picked/v/ stay");
+  expect(await keysIn("picked")).toEqual(["v/a1", "v/a2"]);
+});

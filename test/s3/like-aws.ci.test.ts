@@ -23,7 +23,7 @@ const path = fc
 /** Texts of equal size are equal, since the aws CLI compares sizes and times. */
 const text = fc.nat(2).map((size) => "x".repeat(size));
 const tree = fc.dictionary(path, text, { minKeys: 4, maxKeys: 12, noNullPrototype: true });
-const pattern = one("*", "*.txt", "d/*", "d*", "*/d/*", "?.*", "[a-b]*", "[!d]*", "d", "[[]x]");
+const pattern = one("*", "*.txt", "d/*", "d*", "*/d/*", "?.*", "[a-b]*", "[!d]*", "d0", "[[]x]");
 const line = fc.record({
   verb: one("sync", "sync", "sync --delete", "sync --delete", "cp", "cp", "mv"),
   isTree: fc.boolean(),
@@ -76,7 +76,10 @@ async function outcomeOf(program: "aws" | "cairn", seed: number) {
   const words = [
     ...(route === "remove" ? ["rm", from] : [...drawn!.verb.split(" "), from, to]),
     ...(isTree && (!isSync || route === "remove") ? ["--recursive"] : []),
-    ...filters.flat(),
+    // Cairn refuses an --include before the first --exclude, which has no effect.
+    ...filters
+      .filter((_, at) => filters.slice(0, at + 1).some(([rule]) => rule === "--exclude"))
+      .flat(),
   ];
   const command =
     program === "aws"

@@ -39,13 +39,11 @@ function adviceOn(error: EngineError, call: CommandCall | null): Advice {
   const isUsage = code === "USAGE" || code === "BAD_OPTION";
   const otherReading = isUsage || code === "NOT_FOUND" ? call?.otherReading : null;
   const corrections = [...(refusal?.corrections ?? []), ...(otherReading ? [otherReading] : [])];
-  if (corrections.length > 0)
-    return {
-      hint: corrections.length === 1 ? "try this:" : "try one of these:",
-      lines: corrections.map(commandLineOf),
-    };
-  const spec = refusal?.subject.spec ?? call?.spec;
-  if (isUsage) return spec === undefined ? commandsOf(refusal?.subject.group ?? []) : usageOf(spec);
+  const lines = [...(refusal?.details.shellLines ?? []), ...corrections.map(commandLineOf)];
+  if (lines.length > 0)
+    return { hint: lines.length === 1 ? "try this:" : "try one of these:", lines };
+  const spec = refusal?.details.spec ?? call?.spec;
+  if (isUsage) return spec === undefined ? commandsOf(refusal?.details.group ?? []) : usageOf(spec);
   // A stack trace helps only with a bug, and this error was foreseen.
   if (code === "FAILED") return { hint: null, lines: [] };
   return { hint: spec?.hints?.[code] ?? errorTable[code].hint, lines: [] };

@@ -19,9 +19,15 @@ export function unknownCommand(words: CommandWords, specs: readonly CommandSpec[
   const verbs = verbsOf(group, specs);
   const choices = `\`cairn ${group.join(" ")}\` has ${verbs.join(", ")}`;
   if (word === undefined || word.startsWith("-")) {
-    const overview = ["list", "status"].find((verb) => verbs.includes(verb));
-    const guess = overview === undefined ? ["help", ...group] : [...group, overview, ...rest];
-    return new Refusal("USAGE", `a subcommand is missing: ${choices}`, [guess]);
+    // With options, the line may be restic's `backup`, which creates one.
+    const usual = [
+      ["list", "status"].find((verb) => verbs.includes(verb)),
+      ...(word !== undefined && verbs.includes("create") ? ["create"] : []),
+    ];
+    const guesses = usual.map((verb) =>
+      verb === undefined ? ["help", ...group] : [...group, verb, ...rest],
+    );
+    return new Refusal("USAGE", `a subcommand is missing: ${choices}`, guesses, { group });
   }
   const unknown = `unknown command ${JSON.stringify(words.slice(0, group.length + 1).join(" "))}`;
   const message = group.length === 0 ? unknown : `${unknown}: ${choices}`;
@@ -35,17 +41,16 @@ function guessesFor(
   specs: readonly CommandSpec[],
 ): CommandWords[] {
   const [word = "", next = ""] = rest;
+  const swapped = withNounFirst(group, rest, specs);
+  if (swapped.length > 0) return swapped;
   const namesBucket = rest.some((each) => each.startsWith("s3://"));
   const scope = group.length === 0 && namesBucket ? ["s3"] : group.slice(0, 1);
   const near = commandsInGroup(scope, specs);
   const lower = word.toLowerCase();
-  // In `create-bucket`, the verb comes first.
-  const [verb, noun] = lower.split("-");
-  const nouns = noun === undefined ? [] : [noun, ...sameWordsFor(noun)];
   const readings = [
     { meanings: [...relatedWordsFor(`${lower} ${next}`), `${lower} ${next}`], count: 2 },
     {
-      meanings: [lower, ...sameWordsFor(lower), ...nouns.map((each) => `${each} ${verb}`)],
+      meanings: [lower, ...sameWordsFor(lower)],
       count: 1,
     },
     { meanings: relatedWordsFor(lower), count: 1 },
@@ -71,6 +76,29 @@ function guessesFor(
   const isNextKnown = groupOf([next], specs).length > 0 || specs.some(({ name }) => name === next);
   if (group.length === 0) return isNextKnown ? [rest.slice(1)] : [];
   return isDestructiveWord(lower) ? [] : [rest];
+}
+
+/** Turns kubectl's order around: `get nodes`, `create volume db` and `s3 delete-bucket docs` name the verb first. */
+function withNounFirst(
+  group: CommandWords,
+  rest: CommandWords,
+  specs: readonly CommandSpec[],
+): CommandWords[] {
+  const [first = "", ...others] = rest;
+  const [verb = "", noun = "", ...args] = [...first.split("-"), ...others];
+  const named = groupOf([...group, noun], specs);
+  const [path] =
+    named.length > group.length
+      ? [named]
+      : [noun, ...sameWordsFor(noun)]
+          .flatMap((each) => pathsTo([each], group, specs))
+          .filter((each) => commandsInGroup(each, specs).length > 0);
+  if (path === undefined || first.split("-").length > 2) return [];
+  const meanings = [verb, ...sameWordsFor(verb), ...(verb === "get" ? ["status", "list"] : [])];
+  return meanings
+    .filter((each) => verbsOf(path, specs).includes(each))
+    .slice(0, 1)
+    .map((each) => [...path, each, ...args]);
 }
 
 /** The beginnings of commands' names that end with `meant`, the nearest to `group` first. */

@@ -98,9 +98,9 @@ export function helpText(topic: string, specs: readonly CommandSpec[]): string {
     );
   if (group.length > 0)
     return `Usage: cairn ${name} <command> [options]\n\nCommands:\n${commandList(group)}\n\nA command's help has examples: cairn help ${group[0]?.name}`;
-  const { message, corrections, subject } = unknownCommand(words, shown);
+  const { message, corrections, details } = unknownCommand(words, shown);
   const guesses = corrections.map((guess) => ["help", ...guess]);
-  throw withTriedCorrections(new Refusal("USAGE", message, guesses, subject), shown);
+  throw withTriedCorrections(new Refusal("USAGE", message, guesses, details), shown);
 }
 
 /** One line for each of these groups that exists, with as many of its subcommands as fit. */

@@ -2,6 +2,7 @@
  * Parses the command line into a command, its options and its arguments. If it refuses a line, it
  * tries the guesses at what was meant, and the refusal carries only those that parse.
  */
+
 import { EngineError } from "../../engine/base/errors.ts";
 import { relatedWordsFor, sameWordsFor } from "../../engine/base/usual-words.ts";
 import { unknownCommand } from "./guesses.ts";
@@ -14,6 +15,7 @@ import {
   spellingsOf,
 } from "./names.ts";
 import { settleOption } from "./option-values.ts";
+import { otherClientFor } from "./other-clients.ts";
 import { bindArguments } from "./read-arguments.ts";
 import { readOptions, refusalOf } from "./read-options.ts";
 import { type CommandWords, commandLineOf, Refusal } from "./refusal.ts";
@@ -58,14 +60,18 @@ export function parseCommandLine(
   try {
     return readCommandLine(words, specs);
   } catch (error) {
-    throw error instanceof Refusal ? withTriedCorrections(error, specs) : error;
+    if (!(error instanceof Refusal)) throw error;
+    const other = otherClientFor(words);
+    if (other === null) throw withTriedCorrections(error, specs);
+    const message = `${error.message}; ${other.name} works on a cluster too, and takes this line`;
+    throw new Refusal(error.code, message, [], { shellLines: [other.line] });
   }
 }
 
 /** Replaces a refusal's guesses by the lines that parse after the fewest changes. */
 export function withTriedCorrections(refusal: Refusal, specs: readonly CommandSpec[]): Refusal {
   let guesses = refusal.corrections;
-  let { spec } = refusal.subject;
+  let { spec } = refusal.details;
   const working = new Map<string, CommandWords>();
   for (let mistakes = 0; mistakes < MISTAKES_MAX && working.size === 0; mistakes++)
     guesses = guesses.slice(0, GUESSES_TRIED_MAX).flatMap((guess) => {
@@ -78,12 +84,12 @@ export function withTriedCorrections(refusal: Refusal, specs: readonly CommandSp
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;
         if (!(error instanceof Refusal)) return [];
-        spec ??= error.subject.spec;
+        spec ??= error.details.spec;
         return error.corrections;
       }
     });
   const corrections = [...working.values()].slice(0, CORRECTIONS_MAX);
-  return new Refusal(refusal.code, refusal.message, corrections, { ...refusal.subject, spec });
+  return new Refusal(refusal.code, refusal.message, corrections, { ...refusal.details, spec });
 }
 
 function isHelpTopic(topic: string, specs: readonly CommandSpec[]): boolean {
@@ -121,12 +127,12 @@ export function readCommandLine(
     return { ...call, otherReading: other.words };
   if (call !== undefined) return call;
   if (readings.length > 0) throw readings[0];
-  const { code, message, corrections, subject } = unknownCommand(line, specs);
+  const { code, message, corrections, details } = unknownCommand(line, specs);
   throw new Refusal(
     code,
     message,
     corrections.map((guess) => withOptions(guess, options)),
-    subject,
+    details,
   );
 }
 
@@ -238,7 +244,11 @@ function withCommandFirst(words: CommandWords, specs: readonly CommandSpec[]): R
   const likely = reorder((word) => !isCommandWord(word));
   if (isNamed(likely.line)) return likely;
   const other = reorder(() => true);
-  return isNamed(other.line) ? other : likely;
+  if (isNamed(other.line)) return other;
+  // A group without a verb keeps its options, from which the verb is guessed.
+  const isBareGroup =
+    likely.line.length > 0 && groupOf(likely.line, specs).length === likely.line.length;
+  return isBareGroup ? { moved: [], line: [...likely.line, ...likely.moved] } : likely;
 }
 
 /** Whether a command without arguments is also a group, and is followed by what can only be a wrong verb. */

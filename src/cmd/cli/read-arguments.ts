@@ -6,7 +6,7 @@ import { cac } from "cac";
 import { pluralized } from "../../engine/base/text.ts";
 import { parseByType } from "./option-values.ts";
 import { type OptionReading, refusalOf } from "./read-options.ts";
-import { type CommandWords, Refusal } from "./refusal.ts";
+import { type CommandWords, commandLineOf, Refusal } from "./refusal.ts";
 import { type ArgValues, argUsage, type CommandSpec } from "./spec.ts";
 import { onlyReads } from "./usual-options.ts";
 
@@ -49,6 +49,15 @@ function wrongCount(
   if (missing !== undefined) {
     // `volume status` without a name asks for all volumes.
     const guesses = onlyReads(spec) && positionals.length === 0 ? withVerb("list") : [];
+    // Without a program, `etcdctl lock` holds the lock until it is interrupted.
+    if (missing.isProgram)
+      guesses.push([
+        ...spec.name.split(" "),
+        ...words.filter((word) => word !== "--"),
+        "--",
+        "sleep",
+        "infinity",
+      ]);
     const message = `\`cairn ${spec.name}\` needs ${argUsage(missing)}: ${missing.description}`;
     return new Refusal("USAGE", message, guesses, { spec });
   }
@@ -59,7 +68,21 @@ function wrongCount(
   const { corrections } = refusalOf(spec, "USAGE", message, surplusGuesses(spec, reading));
   // `volume list db` asks for one volume.
   const others = spec.name.endsWith(" list") ? withVerb("status") : [];
-  return new Refusal("USAGE", message, [...others, ...corrections], { spec });
+  return new Refusal("USAGE", message, [...others, ...corrections], {
+    spec,
+    shellLines: corrections.length === 0 ? oneLineEach(spec, reading) : [],
+  });
+}
+
+/** Runs a command that takes one name for each of several. Each asks for its own confirmation. */
+function oneLineEach(spec: CommandSpec, { words, positionals }: OptionReading): string[] {
+  if (spec.options.some(({ isRequired }) => isRequired)) return [];
+  if (spec.args.length !== 1 || !["name", "bucket"].includes(spec.args[0]?.name ?? "")) return [];
+  const options = words.filter(
+    (word, at) => word !== "--yes" && !positionals.some(({ index }) => index === at),
+  );
+  const lines = positionals.map(({ value }) => [...spec.name.split(" "), ...options, value]);
+  return [lines.map(commandLineOf).join(" && ")];
 }
 
 /** Guesses what a surplus argument belongs to: an option, or the word before it. */

@@ -9,7 +9,7 @@ import { likelyTypo } from "./guesses.ts";
 import { expectedText, parseOptionValue } from "./option-values.ts";
 import { type CommandWords, Refusal } from "./refusal.ts";
 import { type CommandSpec, declaredOptionsOf, type GivenOption, type OptionSpec } from "./spec.ts";
-import { optionGuesses, respelled } from "./usual-options.ts";
+import { onlyReads, optionGuesses, respelled } from "./usual-options.ts";
 
 /** An argument, and its place among the words. */
 export type Positional = { readonly value: string; readonly index: number };
@@ -144,6 +144,7 @@ function readValue(
   if (value === undefined)
     throw refuse(
       `${rawName} needs a value: ${option.type === "string" ? (option.value ?? "a string") : expectedText(option)}`,
+      ...(onlyReads(spec) ? [[]] : []),
     );
   if (inlineValue === false && value.length > 1 && value.startsWith("-"))
     throw refuse(

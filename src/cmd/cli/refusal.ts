@@ -9,23 +9,28 @@ import type { CommandSpec } from "./spec.ts";
 /** The words of a command line after `cairn`. */
 export type CommandWords = readonly string[];
 
-/** What the parser has understood of a line: its command, or only its group. Without a correction, their help is offered. */
-type RefusalSubject = { readonly spec?: CommandSpec | undefined; readonly group?: CommandWords };
+type RefusalDetails = {
+  /** The line's command, or else its group, if the parser found one. Without a correction, its help is offered. */
+  readonly spec?: CommandSpec | undefined;
+  readonly group?: CommandWords;
+  /** Corrections that need a shell: several commands, a redirection or another program. */
+  readonly shellLines?: readonly string[];
+};
 
 export class Refusal extends EngineError {
   /** Lines that the user may have meant. None destroys more than the typed line would. */
   readonly corrections: readonly CommandWords[];
-  readonly subject: RefusalSubject;
+  readonly details: RefusalDetails;
 
   constructor(
     code: ErrorCode,
     message: string,
     corrections: readonly CommandWords[],
-    subject: RefusalSubject = {},
+    details: RefusalDetails = {},
   ) {
     super(code, message);
     this.corrections = corrections;
-    this.subject = subject;
+    this.details = details;
   }
 }
 

@@ -23,7 +23,7 @@ const SAME_OPTIONS = wordTable({
 
 /** Spellings whose meaning is close, or differs between tools. Each option that the command has is offered. */
 const RELATED_OPTIONS = wordTable({
-  "endpoints, endpoint, endpoint-url, url, server, host, H, addr, address": ["cluster"],
+  "endpoint, url, server, host, H, addr, address": ["cluster"],
   "n, nb, nonblock, no-wait": ["dry-run", "limit", "nodes", "wait=0"],
   "w, E": ["wait"],
   "r, R, recursive, recurse": ["prefix"],
@@ -35,6 +35,8 @@ const RELATED_OPTIONS = wordTable({
   "expire, expires, expires-in, expiry, ex": ["ttl", "expires"],
   "nx, if-not-exists, no-clobber": ["if-absent"],
   "consistency=s": ["local"],
+  "modify-index=0": ["if-absent"],
+  "modify-index": ["if-version"],
   stale: ["local"],
   "j, pretty": ["json"],
 });
@@ -44,15 +46,17 @@ const JSON_FORMATS = ["json", "jsonl", "ndjson"];
 const TEXT_FORMATS = ["text", "table", "simple", "plain", "wide"];
 /** These options change only what other tools show, so a line without them does the same. */
 const DISPLAY_OPTIONS = `
-  v verbose debug q quiet silent progress no-progress only-show-errors color no-color human-readable
-  no-cli-pager region`
+  v verbose debug q quiet silent P progress no-progress only-show-errors color no-color human-readable
+  no-cli-pager`
   .trim()
   .split(/\s+/);
-/** The last words of commands that change nothing, from which any option may be left out. */
-const READING_VERBS = ["list", "status", "get", "head", "du", "watch", "tail", "doctor", "version"];
+/** The last words of commands that give an overview. Without an unknown option, they only show more. */
+const OVERVIEW_VERBS = ["list", "status", "head", "du", "tail", "doctor", "version"];
 
-export const onlyReads = ({ name }: CommandSpec): boolean =>
-  READING_VERBS.includes(name.replace(/.* /, ""));
+const showsOverview = ({ name }: CommandSpec): boolean =>
+  OVERVIEW_VERBS.includes(name.replace(/.* /, ""));
+export const onlyReads = (spec: CommandSpec): boolean =>
+  showsOverview(spec) || / (get|watch)$/.test(spec.name);
 
 /** An option that the command does not declare, and where it stands. */
 export type UnknownOption = {
@@ -155,6 +159,8 @@ export function optionGuesses({ spec, words, index }: UnknownOption): CommandWor
   const meant = related.length > 0 || typo === null ? related : [typo];
   if (meant.length > 0) return meant.map((each) => replaced(joined(each, inline)));
   if (FORMAT_OPTIONS.includes(name) && onlyReads(spec)) return [replacedWithValue("--json")];
-  if (!DISPLAY_OPTIONS.includes(name) && !onlyReads(spec)) return [];
-  return [replaced(), replacedWithValue()];
+  // Consul's --cas says nothing that its --modify-index does not.
+  const isImplied = name === "cas" && words.some((word) => partsOf(word).name === "modify-index");
+  if (isImplied || DISPLAY_OPTIONS.includes(name)) return [replaced()];
+  return name === "region" || showsOverview(spec) ? [replacedWithValue(), replaced()] : [];
 }

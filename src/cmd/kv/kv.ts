@@ -18,7 +18,7 @@ import {
 } from "../../engine/client/kv.ts";
 import { TTL_SECONDS_MIN } from "../../engine/kv/leases.ts";
 import { KV_VALUE_BYTES_MAX } from "../../engine/wire/paxos-messages.ts";
-import { Refusal } from "../cli/refusal.ts";
+import { commandLineOf, Refusal } from "../cli/refusal.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { checkOneForm, KV_ERRORS as errors, kvList, listingOptions, listKeys } from "./list.ts";
 import { deletePrefix, kvExport, kvImport, kvTxn } from "./many.ts";
@@ -174,14 +174,10 @@ function refuseDoubtfulValue(
   const isFile = value.startsWith("@") && existsSync(value.slice(1));
   if (!isStdin && !isFile) return;
   const without = words.toSpliced(words.lastIndexOf(value), 1);
-  const meaning = isFile
-    ? `the file ${shellQuote(value.slice(1))}, which you can pipe to the first line below`
-    : "stdin, which the first line below reads";
-  throw new Refusal(
-    "USAGE",
-    `the value ${JSON.stringify(value)} may mean that text, or ${meaning}`,
-    [without, [...without, "--", value]],
-  );
+  const source = isFile ? ` < ${shellQuote(value.slice(1))}` : "";
+  const message = `the value ${JSON.stringify(value)} may mean ${isFile ? "a file" : "stdin"}, or that text`;
+  const shellLines = [commandLineOf(without) + source];
+  throw new Refusal("USAGE", message, [[...without, "--", value]], { shellLines });
 }
 
 type Write = {

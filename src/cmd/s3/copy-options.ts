@@ -1,10 +1,12 @@
 /**
  * The options of the commands that copy or delete many objects, and what they mean to the copier.
  */
+
 import { resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { type NameFilter, nameFilterOf } from "../../engine/client/copier/filter.ts";
 import { headerValue } from "../../engine/s3/api/request.ts";
+import { Refusal } from "../cli/refusal.ts";
 import type { AnyContext, Context, OptionSpec } from "../cli/spec.ts";
 
 const flag = <const Name extends string>(name: Name, description: string, ...spellings: string[]) =>
@@ -70,14 +72,31 @@ function metadataIn(list: string): [string, string][] {
 }
 
 /** The filter of --exclude and --include. A pattern may also begin with the absolute path of `localDir`. */
-export function filterIn({ given }: Pick<Context, "given">, localDir?: string): NameFilter {
+export function filterIn(
+  { given, words }: Pick<Context, "given" | "words">,
+  localDir?: string,
+): NameFilter {
+  if (given.find(({ name }) => name === "exclude" || name === "include")?.name === "include") {
+    const at = words.findIndex((word) => /^--include(=|$)/.test(word));
+    const isExcludeAll = (word: string, place: number): boolean =>
+      word === "--exclude=*" ||
+      (word === "--exclude" && words[place + 1] === "*") ||
+      (word === "*" && words[place - 1] === "--exclude");
+    const others = words.filter((word, place) => !isExcludeAll(word, place));
+    const message =
+      "everything is included at first, so --include has an effect only after --exclude";
+    throw new Refusal("USAGE", message, [others.toSpliced(at, 0, "--exclude", "*")]);
+  }
   const root = localDir === undefined ? "" : resolve(localDir).replace(/\/?$/, "/");
   return nameFilterOf(
     given
       .filter(({ name }) => name === "exclude" || name === "include")
       .map(({ name, value }) => ({
         includes: name === "include",
-        pattern: String(value).slice(String(value).startsWith(root) ? root.length : 0),
+        pattern:
+          root !== "" && String(value).startsWith(root)
+            ? `./${String(value).slice(root.length)}`
+            : String(value),
       })),
   );
 }

@@ -136,5 +136,7 @@ function summaryText(tally: Tally, plan: Plan, isDryRun: boolean, spentMs: numbe
     ...(plan.keeps === "none" ? [] : [`${unchanged} unchanged`]),
     ...(plan.deletesExtra ? [`${deleted} deleted`] : []),
   ].join(", ");
-  return isDryRun ? `dry run: ${counts}` : `${counts} in ${(spentMs / 1_000).toFixed(1)} s`;
+  return isDryRun
+    ? `dry run, so nothing was changed; it would end with ${counts}`
+    : `${counts} in ${(spentMs / 1_000).toFixed(1)} s`;
 }

@@ -143,6 +143,7 @@ async function copyOne(ctx: AnyContext, request: CopyRequest): Promise<void> {
   const isInto = isBucket(to)
     ? isFolderKey(to)
     : !isStream(to) && (to.path.endsWith("/") || statOrNull(to.path)?.isDirectory() === true);
+  if (isBucket(from) && fromName === "") await mustExist(await request.client(), from.bucket);
   if (fromName === "" || (name === "" && isInto)) throw needsRecursive(typed, "USAGE");
   const toName = isBucket(to) ? keyInto(to, name) : isInto ? name : to.path;
   const isSame = isBucket(from) && isBucket(to) && from.bucket === to.bucket && fromName === toName;

@@ -33,7 +33,7 @@ import {
   versionOption,
 } from "./copy-options.ts";
 import { runCopier } from "./copy-output.ts";
-import { folderOf, lastStep } from "./places.ts";
+import { folderOf, hasKeysBelow, lastStep } from "./places.ts";
 
 const EXPIRES_MS_MAX = 7 * 86_400_000;
 const SIZE_WIDTH = 12;
@@ -309,6 +309,7 @@ export const s3Rm = command({
     if (ctx.options.recursive) {
       rejectVersionId(ctx.options["version-id"]);
       const folders = ctx.args.object.map((text) => folderOf(splitObjectPath(text)));
+      filterIn(ctx); // Wrong patterns are refused before the question.
       const client = await openS3Client(ctx);
       const named = folders.map(({ bucket, prefix }) => quoteIfUnsafe(`${bucket}/${prefix}`));
       const which = ctx.options.exclude.length > 0 ? " that is not excluded" : "";
@@ -324,6 +325,11 @@ export const s3Rm = command({
     for (const path of paths) {
       if (!isDryRun) await client.headersOf({ method: "DELETE", path, query, headers });
       if (ctx.options.quiet) continue;
+      const folder = splitObjectPath(path.replace(/\*$/, ""));
+      if (paths.length === 1 && (await hasKeysBelow(client, folder)))
+        ctx.logLine(
+          `warning: the objects below ${quoteIfUnsafe(`${folder.bucket}/${folderOf(folder).prefix}`)} stay; only --recursive deletes a folder`,
+        );
       await ctx.answer(
         { object: path, deleted: true, ...(isDryRun && { dryRun: true }) },
         `${isDryRun ? "would delete" : "deleted"} ${quoteIfUnsafe(path)}`,

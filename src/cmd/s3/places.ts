@@ -137,9 +137,9 @@ async function readWithoutScheme(typed: TypedPlaces, reading: Reading): Promise<
   throw new Refusal("NOT_FOUND", `${message}; a bucket is written s3://BUCKET/KEY`, corrections);
 }
 
-/** The word with `s3://`, if its bucket exists. mc writes the name of a server before the bucket's. */
+/** The word with `s3://`, if its bucket exists. mc and rclone write the name of a server before the bucket's. */
 async function existingBucketPlace(client: S3Client, word: string): Promise<string | null> {
-  for (const rest of [word, word.replace(/^\w[\w-]*\//, "")])
+  for (const rest of [word, word.replace(/^\w[\w-]*[/:]/, "")])
     if (BARE.test(rest) && (await hasBucket(client, splitObjectPath(rest).bucket)) !== false)
       return SCHEME + rest;
   return null;

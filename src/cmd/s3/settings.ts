@@ -2,6 +2,7 @@
  * `cairn s3 bucket versioning`, `policy`, `lifecycle` and `cors`. Rules are shown in the JSON of the
  * aws CLI, and taken in that or in S3's XML.
  */
+
 import { EngineError } from "../../engine/base/errors.ts";
 import { hasDuplicateKey, jsonErrorLine } from "../../engine/base/json-text.ts";
 import { decodeText } from "../../engine/base/text.ts";
@@ -11,6 +12,7 @@ import { parseXml, type XmlElement } from "../../engine/s3/api/body/xml.ts";
 import { SCHEMAS } from "../../engine/s3/api/body/xml-schemas.ts";
 import { jsonToXml, xmlToJson } from "../../engine/s3/api/buckets/setting-json.ts";
 import { S3Error } from "../../engine/s3/api/errors.ts";
+import { Refusal } from "../cli/refusal.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import {
   endpointOption,
@@ -162,9 +164,17 @@ export const bucketVersioning = command({
   async run(ctx) {
     const { state } = ctx.args;
     const bucket = parseBucketArg(ctx.args.bucket);
-    const wanted = STATUSES.find((each) => each.toLowerCase() === state?.toLowerCase());
-    if (state !== undefined && wanted === undefined)
-      throw new EngineError("USAGE", `${quoteIfUnsafe(state)}: expected enabled or suspended`);
+    const statusOf = (word = ""): string | undefined =>
+      STATUSES.find((each) => [word, `${word}d`, `${word}ed`].includes(each.toLowerCase()));
+    const wanted = statusOf(state?.toLowerCase());
+    if (state !== undefined && wanted === undefined) {
+      // mc names the state first.
+      const swapped = ctx.words.map((word) =>
+        word === bucket ? state : word === state ? bucket : word,
+      );
+      const message = `${quoteIfUnsafe(state)}: expected enabled or suspended`;
+      throw new Refusal("USAGE", message, statusOf(bucket) === undefined ? [] : [swapped]);
+    }
     const client = await openS3Client(ctx);
     if (wanted !== undefined)
       await client.headersOf(

@@ -2,6 +2,8 @@
  * `cairn s3 put`, `get`, `cp`, `mv` and `sync`, and mc's `cat`, `pipe` and `mirror`. They differ in how
  * they read their arguments, and share one copier.
  */
+import { EngineError } from "../../engine/base/errors.ts";
+import { statOrNull } from "../../engine/client/copier/walk.ts";
 import type { S3Client } from "../../engine/client/s3.ts";
 import { Refusal } from "../cli/refusal.ts";
 import type { AnyContext, CommandSpec } from "../cli/spec.ts";
@@ -21,7 +23,15 @@ import {
   sizeOnlyOption,
   versionOption,
 } from "./copy-options.ts";
-import { corrected, hasScheme, localPlace, type Places, readPlaces } from "./places.ts";
+import {
+  corrected,
+  hasScheme,
+  isFolderKey,
+  lastStep,
+  localPlace,
+  type Places,
+  readPlaces,
+} from "./places.ts";
 
 const WRITE_ERRORS = [...S3_ERRORS, "S3_CONFLICT", "S3_QUOTA", "CHUNK_FULL"];
 const COPY_HINTS = {
@@ -29,9 +39,33 @@ const COPY_HINTS = {
 };
 const SHARED_OPTIONS = [...selectionOptions, noProgressOption, nodeOption];
 const PLACE_ARGS = [
-  { name: "source", description: "a local path or s3://BUCKET/KEY" },
-  { name: "target", description: "the same; a final slash or an existing directory means into it" },
-];
+  {
+    name: "place",
+    many: true,
+    description:
+      "the sources and then the target, each a local path or s3://BUCKET/KEY; a final slash or an existing directory means into it",
+  },
+] as const;
+
+/** Copies or moves each source. Several go into one folder, under names that must differ. */
+async function transferEach(ctx: AnyContext, verb: CopyVerb): Promise<void> {
+  const sources = [ctx.args["place"] ?? []].flat();
+  const target = sources.pop();
+  const usage = (message: string): EngineError => new EngineError("USAGE", message);
+  if (target === undefined || sources.length === 0)
+    throw usage("a source and a target are needed");
+  if (sources.length > 1) {
+    const isFolder = hasScheme(target)
+      ? isFolderKey(splitObjectPath(target))
+      : target.endsWith("/") || statOrNull(target)?.isDirectory();
+    if (!isFolder)
+      throw usage("several sources need a folder as their target: end it with a slash");
+    if (ctx.options["recursive"] === true) throw usage("--recursive takes one source");
+    if (new Set(sources.map(lastStep)).size < sources.length)
+      throw usage("two sources have the same name, so one would replace the other");
+  }
+  for (const source of sources) if (!ctx.signal.aborted) await transfer(ctx, verb, source, target);
+}
 
 async function transfer(ctx: AnyContext, verb: CopyVerb, ...args: unknown[]): Promise<void> {
   const [source = "-", target = "-"] = args.filter((word) => typeof word === "string");
@@ -131,7 +165,7 @@ const s3Cp: CommandSpec = {
     "cairn s3 cp s3://docs/readme s3://docs/readme.old",
     "cairn s3 cp s3://docs/site ./site --recursive",
   ],
-  run: (ctx) => transfer(ctx, "cp", ctx.args["source"], ctx.args["target"]),
+  run: (ctx) => transferEach(ctx, "cp"),
 };
 
 const s3Mv: CommandSpec = {
@@ -151,7 +185,7 @@ const s3Mv: CommandSpec = {
   errors: WRITE_ERRORS,
   hints: COPY_HINTS,
   examples: ["cairn s3 mv s3://docs/readme s3://docs/old/"],
-  run: (ctx) => transfer(ctx, "mv", ctx.args["source"], ctx.args["target"]),
+  run: (ctx) => transferEach(ctx, "mv"),
 };
 
 const s3Sync: CommandSpec = {

@@ -1,10 +1,12 @@
 /**
  * The commands for snapshots and clones of volumes (docs/volumes.md).
  */
+
 import { EngineError } from "../../engine/base/errors.ts";
 import type { VolumeClient } from "../../engine/client/volume.ts";
 import type { SnapshotStatus } from "../../engine/volume/layers/operator.ts";
 import { VOLUME_NAME } from "../../engine/volume/map.ts";
+import { commandLineOf, Refusal } from "../cli/refusal.ts";
 import { type CommandSpec, type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { openVolumeClient, volumeNameArg } from "./arguments.ts";
@@ -169,7 +171,16 @@ const clone = command({
   ],
   examples: ["cairn volume clone vol0:monday test"],
   async run(ctx) {
-    const names = parsed(ctx.args.snapshot);
+    const { snapshot: source, name } = ctx.args;
+    if (!source.includes(":")) {
+      const take = commandLineOf(["volume", "snapshot", "create", source, name]);
+      const clone = commandLineOf(
+        ctx.words.with(ctx.words.indexOf(source, 2), `${source}:${name}`),
+      );
+      const message = `a clone starts from VOLUME:SNAPSHOT, and ${JSON.stringify(source)} names no snapshot`;
+      throw new Refusal("USAGE", message, [], { shellLines: [`${take} && ${clone}`] });
+    }
+    const names = parsed(source);
     const draft = volumeDraftOf(ctx.args.name, ctx.options);
     await reportCreated(
       ctx,

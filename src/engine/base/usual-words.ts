@@ -48,6 +48,8 @@ const RELATED_WORDS = wordTable({
   "delete, rm, del, remove": ["prune"],
   "destroy, drop, unset": ["delete", "remove"],
   "df, usage": ["status", "du"],
+  "status, stats": ["status", "list"],
+  version: ["versioning"],
   ps: ["node list"],
   "keys, find, range, tree": ["list"],
   "get, inspect, stat": ["status", "get"],

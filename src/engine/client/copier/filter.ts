@@ -1,7 +1,10 @@
 /**
  * The rules of `--exclude` and `--include`, as the aws CLI reads them. A pattern matches the whole path
- * below the source, `*` also matches slashes, and the last rule that matches decides.
+ * below the source, `*` also matches slashes, and the last rule that matches decides. Forms of
+ * rsync and rclone, which match nothing in the aws CLI, are read as those read them.
  */
+import { EngineError } from "../../base/errors.ts";
+
 export type FilterRule = { readonly includes: boolean; readonly pattern: string };
 
 export type NameFilter = {
@@ -11,13 +14,44 @@ export type NameFilter = {
 };
 
 export function nameFilterOf(rules: readonly FilterRule[]): NameFilter {
-  const compiled = rules.map((rule) => ({ ...rule, regExp: regExpOf(rule.pattern) }));
+  const compiled = rules.flatMap(({ includes, pattern: typed }) =>
+    withAlternatives(typed)
+      .flatMap(formsOf)
+      .map((pattern) => ({ includes, pattern, regExp: regExpOf(pattern) })),
+  );
   const finalExcludes = compiled.slice(compiled.findLastIndex(({ includes }) => includes) + 1);
   return {
     accepts: (name) => compiled.findLast(({ regExp }) => regExp.test(name))?.includes ?? true,
     rejectsAllBelow: (folder) =>
       finalExcludes.some(({ pattern, regExp }) => pattern.endsWith("*") && regExp.test(folder)),
   };
+}
+
+const ALTERNATIVES_MAX = 256;
+
+/** The pattern itself, and what each `{a,b}` in it stands for. */
+function withAlternatives(pattern: string): string[] {
+  const patterns = [pattern];
+  for (const each of patterns) {
+    const [, before, list, after] = /^(.*?)\{([^{}]*,[^{}]*)\}(.*)$/s.exec(each) ?? [];
+    if (list !== undefined)
+      patterns.push(...list.split(",").map((word) => `${before}${word}${after}`));
+    if (patterns.length > ALTERNATIVES_MAX)
+      throw new EngineError(
+        "BAD_OPTION",
+        `${JSON.stringify(pattern)} has more than ${ALTERNATIVES_MAX} alternatives`,
+      );
+  }
+  return patterns;
+}
+
+/** A name without wildcards also means all that is in a folder of that name: at any depth, unless `/` or `./` is before it. */
+function formsOf(pattern: string): string[] {
+  const relative = pattern.replace(/^\.?\//, "");
+  const folder = relative.replace(/\/$/, "");
+  const isFolder = folder !== relative || !/[*?[]/.test(folder);
+  const below = isFolder ? [`${folder}/*`, ...(relative === pattern ? [`*/${folder}/*`] : [])] : [];
+  return [...new Set([pattern, relative, ...below])];
 }
 
 function regExpOf(pattern: string): RegExp {

@@ -1,9 +1,11 @@
 /**
  * Lists the files below a directory in the order of S3's keys, and names the drafts of downloads.
  */
+
 import { type Dirent, lstatSync, readdirSync, rmSync, type Stats, statSync } from "node:fs";
 import { getSystemErrorMap } from "node:util";
 import { EngineError } from "../../base/errors.ts";
+import { pathErrorOf } from "../../node/os/path-errors.ts";
 import { fileError } from "../../node/os/write-file.ts";
 import type { NameFilter } from "./filter.ts";
 import { compareNames, type Entry, type Gap } from "./side.ts";
@@ -19,8 +21,8 @@ export const stampOf = ({ ino, size, mtimeMs }: Stats): string => `${ino} ${size
 export function localError(path: string, cause: unknown): EngineError {
   if (cause instanceof EngineError) return cause;
   const { code, message } = fileError(path, cause);
-  const [name, usual] = getSystemErrorMap().get(Number(Object(cause).errno)) ?? [];
-  const reason = name === "EISDIR" ? "is a directory" : usual;
+  const [, usual] = getSystemErrorMap().get(Number(Object(cause).errno)) ?? [];
+  const reason = pathErrorOf(cause)?.problem ?? usual;
   return new EngineError(code, reason === undefined ? message : `${path}: ${reason}`, { cause });
 }
 
@@ -62,7 +64,13 @@ export function* walk(
         yield { name, why: "not a regular file" };
       else if (filter.accepts(name)) yield { name, size: found.size, stamp: stampOf(found) };
     } catch (cause) {
-      yield { name, why: localError(root + name, cause) };
+      // The runtime has replaced the bytes that are not UTF-8, so the name finds no file.
+      const isUndecodable = name.includes("\ufffd") && Object(cause).code === "ENOENT";
+      const why = new EngineError(
+        "USAGE",
+        `${root + name}: a key must be UTF-8, and this name is not`,
+      );
+      yield { name, why: isUndecodable ? why : localError(root + name, cause) };
     }
   }
 }

@@ -1,0 +1,44 @@
+/**
+ * Some lines ask for what only etcdctl or the aws CLI does. Both work on a cluster, so such a line is
+ * answered with theirs.
+ */
+import { shellQuote } from "../../engine/base/text.ts";
+import type { CommandWords } from "./refusal.ts";
+
+const ETCDCTL_VERBS: ReadonlyMap<string, string> = new Map([
+  ..."get put del watch lease compaction elect".split(" ").map((verb) => [verb, verb] as const),
+  ["delete", "del"],
+]);
+/** The verbs and options that `cairn kv` lacks. */
+const ETCDCTL_ONLY =
+  /^(lease|compaction|elect|--(endpoints|rev|lease|prev-kv|from-key|sort-by|order|ignore-value|ignore-lease|hex)(=.*)?)$/s;
+const AWS_VERBS = "ls cp mv rm sync mb rb presign".split(" ");
+
+const shellLine = (words: CommandWords): string => words.map(shellQuote).join(" ");
+
+/** The line of another client that does what a refused line asks for, or null. */
+export function otherClientFor(
+  words: CommandWords,
+): { readonly name: string; readonly line: string } | null {
+  const etcdLine = words.filter((word, at) => at !== words.indexOf("kv") && word !== "etcdctl");
+  const verbAt = etcdLine.findIndex((word) => ETCDCTL_VERBS.has(word));
+  const verb = ETCDCTL_VERBS.get(etcdLine[verbAt] ?? "");
+  const isKv = verb !== undefined && (verbAt === 0 || etcdLine[0]?.startsWith("-") === true);
+  // A range is offered only for reading: two keys to delete may not mean all keys between them.
+  const isRange =
+    verb === "get" && etcdLine.length === 3 && !etcdLine.some((word) => word.startsWith("-"));
+  if (
+    isKv &&
+    !words.includes("s3") &&
+    (isRange || etcdLine.some((word) => ETCDCTL_ONLY.test(word)))
+  ) {
+    const line = shellLine(["etcdctl", ...etcdLine.with(verbAt, verb)]);
+    // etcdctl refuses an option whose variable is set too.
+    const hasAddress = words.some((word) => word.startsWith("--endpoints"));
+    return { name: "etcdctl", line: hasAddress ? line : `eval "$(cairn env)" && ${line}` };
+  }
+  const isAws = words.includes("s3") && AWS_VERBS.includes(words[words.indexOf("s3") + 1] ?? "");
+  return isAws && words.some((word) => /^--endpoint-url(=|$)/.test(word))
+    ? { name: "aws", line: shellLine(["aws", ...words]) }
+    : null;
+}
