@@ -20,6 +20,8 @@ const shellLine = (words: CommandWords): string => words.map(shellQuote).join(" 
 export function otherClientFor(
   words: CommandWords,
 ): { readonly name: string; readonly line: string } | null {
+  // The other clients would not address the cluster that the line names.
+  if (words.some((word) => /^--cluster(=|$)/.test(word))) return null;
   const etcdLine = words.filter((word, at) => at !== words.indexOf("kv") && word !== "etcdctl");
   const verbAt = etcdLine.findIndex((word) => ETCDCTL_VERBS.has(word));
   const verb = ETCDCTL_VERBS.get(etcdLine[verbAt] ?? "");

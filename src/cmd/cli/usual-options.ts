@@ -110,6 +110,13 @@ export function respelled(unknown: UnknownOption): CommandWords | null {
   if (TEXT_FORMATS.includes(format)) return words.toSpliced(index, count);
   const main = mainNameOf(name, spec);
   if (main !== null) return replaced(joined(main, inline));
+  // A command that can hide its progress shows it anyway.
+  if (
+    ["P", "progress"].includes(name) &&
+    inline === undefined &&
+    mainNameOf("no-progress", spec) !== null
+  )
+    return replaced();
   // An argument may have its name before it, as in `--name db`. With one argument, also after it.
   const position = spec.args.findIndex((arg) => arg.name === name);
   if (position === argumentsBefore || (position === 0 && spec.args.length === 1)) {

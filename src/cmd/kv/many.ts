@@ -4,6 +4,7 @@
  */
 
 import { isUtf8 } from "node:buffer";
+import { existsSync } from "node:fs";
 import { concatBytes, fromBase64, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { tryEachNode } from "../../engine/client/ask-in-turn.ts";
@@ -351,7 +352,9 @@ export const kvImport = command({
     }
     if ((url ?? ca ?? cert ?? key) !== undefined)
       throw new EngineError("USAGE", "pass either a file, or --from-etcd and its options");
-    const { file = "-" } = ctx.args;
+    const { file: typed = "-" } = ctx.args;
+    // Consul writes `@FILE`.
+    const file = typed.startsWith("@") && !existsSync(typed) ? typed.slice(1) : typed;
     const cluster = await resolveCluster(ctx.cluster);
     const input = await (file === "-"
       ? readStream(Bun.stdin.stream(), "stdin", IMPORT_LIMIT)

@@ -125,10 +125,13 @@ async function readWithoutScheme(typed: TypedPlaces, reading: Reading): Promise<
   if (isInBuckets && reading.takesBare) return inBuckets(typed);
   const side = isUpload ? "target" : "source";
   const remote = await existingBucketPlace(client, typed[side]);
+  const lacksRecursive = !reading.isTree && statOrNull(source)?.isDirectory() === true;
   const corrections = [
     ...(isInBuckets ? [{ source: SCHEME + source, target: SCHEME + target }] : []),
     ...(remote === null ? [] : [{ [side]: remote }]),
-  ].map((change) => corrected(typed, change));
+  ].map((change) =>
+    corrected(typed, { ...change, ...(lacksRecursive && { option: "--recursive" }) }),
+  );
   const hasPath = !BARE.test(target) || !(isUpload || BARE.test(source));
   if (hasPath || (isUpload && remote !== null) || isInBuckets)
     throw new Refusal("USAGE", "the source or the target must begin with s3://", corrections);

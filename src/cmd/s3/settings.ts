@@ -12,7 +12,6 @@ import { parseXml, type XmlElement } from "../../engine/s3/api/body/xml.ts";
 import { SCHEMAS } from "../../engine/s3/api/body/xml-schemas.ts";
 import { jsonToXml, xmlToJson } from "../../engine/s3/api/buckets/setting-json.ts";
 import { S3Error } from "../../engine/s3/api/errors.ts";
-import { Refusal } from "../cli/refusal.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import {
   endpointOption,
@@ -152,6 +151,13 @@ export const bucketCors = settingCommand({
 
 const VERSIONING_ROOT = "VersioningConfiguration";
 const STATUSES = ["Enabled", "Suspended"];
+/** The status that a word such as `enabled` or `suspend` names. */
+const statusOf = (word: string): string | undefined =>
+  STATUSES.find((each) =>
+    [each, each.replace(/d$/, ""), each.replace(/ed$/, "")].some(
+      (form) => form.toLowerCase() === word.toLowerCase(),
+    ),
+  );
 
 export const bucketVersioning = command({
   name: "s3 bucket versioning",
@@ -162,19 +168,15 @@ export const bucketVersioning = command({
   errors: [...S3_ERRORS, "S3_CONFLICT"],
   examples: ["cairn s3 bucket versioning docs", "cairn s3 bucket versioning docs enabled"],
   async run(ctx) {
-    const { state } = ctx.args;
-    const bucket = parseBucketArg(ctx.args.bucket);
-    const statusOf = (word = ""): string | undefined =>
-      STATUSES.find((each) => [word, `${word}d`, `${word}ed`].includes(each.toLowerCase()));
-    const wanted = statusOf(state?.toLowerCase());
-    if (state !== undefined && wanted === undefined) {
-      // mc names the state first.
-      const swapped = ctx.words.map((word) =>
-        word === bucket ? state : word === state ? bucket : word,
-      );
-      const message = `${quoteIfUnsafe(state)}: expected enabled or suspended`;
-      throw new Refusal("USAGE", message, statusOf(bucket) === undefined ? [] : [swapped]);
-    }
+    const { bucket: first, state: second } = ctx.args;
+    // mc names the state first.
+    const isSwapped =
+      second !== undefined && statusOf(first) !== undefined && statusOf(second) === undefined;
+    const bucket = parseBucketArg(isSwapped ? second : first);
+    const state = isSwapped ? first : second;
+    const wanted = statusOf(state ?? "");
+    if (state !== undefined && wanted === undefined)
+      throw new EngineError("USAGE", `${quoteIfUnsafe(state)}: expected enabled or suspended`);
     const client = await openS3Client(ctx);
     if (wanted !== undefined)
       await client.headersOf(

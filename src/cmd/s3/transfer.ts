@@ -52,8 +52,7 @@ async function transferEach(ctx: AnyContext, verb: CopyVerb): Promise<void> {
   const sources = [ctx.args["place"] ?? []].flat();
   const target = sources.pop();
   const usage = (message: string): EngineError => new EngineError("USAGE", message);
-  if (target === undefined || sources.length === 0)
-    throw usage("a source and a target are needed");
+  if (target === undefined || sources.length === 0) throw usage("a source and a target are needed");
   if (sources.length > 1) {
     const isFolder = hasScheme(target)
       ? isFolderKey(splitObjectPath(target))
