@@ -266,16 +266,26 @@ export class World<In, Ans, Send = In, Reply = Ans>
 
   resumeNode(id: NodeId): void {
     const node = this.node(id);
-    const sleptMs = this.nowMs - (node.suspendedAtMs ?? this.nowMs);
-    for (const process of sleptMs > 0 ? this.live() : [])
-      if (process.node === id) postponeTimers(process, sleptMs, this.agenda, this.parked);
-    node.sleptMs += sleptMs;
+    this.countSleep(id);
     node.suspendedAtMs = null;
     node.paused = false;
     this.unparkAll();
   }
 
+  /** Postpones a suspended node's timers by its sleep so far. A timer that is set now waits only for the rest. */
+  private countSleep(id: NodeId): void {
+    const node = this.node(id);
+    if (node.suspendedAtMs === null) return;
+    const sleptMs = this.nowMs - node.suspendedAtMs;
+    for (const process of sleptMs > 0 ? this.live() : [])
+      if (process.node === id) postponeTimers(process, sleptMs, this.agenda, this.parked);
+    node.sleptMs += sleptMs;
+    node.suspendedAtMs = this.nowMs;
+  }
+
   forgetConnections(nodes: readonly NodeId[]): void {
+    // The router sets timers for its clients, also for those that sleep.
+    for (const id of this.nodes.keys()) this.countSleep(id);
     this.courier.forgetConnections(nodes);
   }
 
