@@ -1,9 +1,11 @@
 /** What becomes of a request whose node breaks off or hangs: nothing is done twice, and a node that says nothing leaves time for the next. */
+
 import { expect, spyOn, test } from "bun:test";
 import { requestCluster } from "../../src/engine/client/ask-in-turn.ts";
 import { requestKv } from "../../src/engine/client/kv.ts";
 import { VolumeClient } from "../../src/engine/client/volume.ts";
 import { callAdminPort } from "../../src/engine/node/http/admin-client.ts";
+import { REAL_ADMIN_DEPS } from "../../src/engine/node/task-deps.ts";
 import { OldReleaseError } from "../../src/engine/operations/admin-calls.ts";
 import { statusOf } from "../admin/made-up.ts";
 import { answer, clusterOf, FakeNode } from "../cmd/fake-node.ts";
@@ -99,7 +101,7 @@ test("a node that hangs has its share of a short timeout, not all of it", async 
   using hung = new FakeNode("a", () => "");
   using gone = new FakeNode("b", () => "");
   gone.stopListening();
-  using clock = spyOn(performance, "now").mockReturnValue(0); // the shares are those of a machine that loses no time
+  using clock = spyOn(REAL_ADMIN_DEPS, "monotonicMs").mockReturnValue(0); // the shares are those of a machine that loses no time
   const asked = requestKv(clusterOf(hung, gone), { method: "GET", path: "k" }, 600);
   expect(await asked.catch(({ message }) => message)).toStartWith(
     `a at ${hung.client.admin} did not answer within 300 ms; b at`,

@@ -12,7 +12,10 @@ tests:
       - { series: 'cairn_cluster_slow_part_seconds{job="brief",kind="disk"}', values: _x55 1+0x5 }
       - { series: 'cairn_paxos_leader_changes_total{job="slow",instance="a"}', values: 1+1x60 }
       - { series: 'cairn_paxos_epoch{job="outage",instance="a"}', values: 2+0x30 90+0x29 }
-      - { series: 'cairn_paxos_leader_changes_total{job="outage",instance="a"}', values: 1+0x30 2+0x29 }
+      - {
+          series: 'cairn_paxos_leader_changes_total{job="outage",instance="a"}',
+          values: 1+0x30 2+0x29,
+        }
     promql_expr_test:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 60m

@@ -265,6 +265,7 @@ export class SyncCluster implements SyncClusterView {
     return this.states.get(id) as SyncState;
   }
 
+  sleptMs = (id: NodeId): number => this.world.node(id).sleptMs;
   isUp = (id: NodeId): boolean => this.world.running(id, DAEMON) !== null;
   /** In the quorum: up, unflagged, and not looking for a provider. */
   isJoined = (id: NodeId): boolean =>
