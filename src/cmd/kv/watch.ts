@@ -53,7 +53,7 @@ export const kvWatch = command({
     const { limit = Number.POSITIVE_INFINITY } = ctx.options;
     if (limit < 1) throw new EngineError("BAD_OPTION", "--limit 0: expected at least 1");
     using cluster = await followCluster(ctx.cluster);
-    const from = ctx.options.from ?? (await newestVersion(cluster, ctx.timeoutMs));
+    const from = ctx.options.from ?? (await newestVersion(cluster, prefix, ctx.timeoutMs));
     let count = 0;
     const watch = {
       prefix,
@@ -69,8 +69,14 @@ export const kvWatch = command({
   },
 });
 
-async function newestVersion(cluster: ClientCluster, timeoutMs: number): Promise<number> {
-  const reply = await requestKv(cluster, { method: "GET", path: "?limit=1" }, timeoutMs);
+/** Lists within the prefix, since the token may allow no other keys. */
+async function newestVersion(
+  cluster: ClientCluster,
+  prefix: Uint8Array,
+  timeoutMs: number,
+): Promise<number> {
+  const path = `?prefix=${encodeKey(prefix)}&limit=1`;
+  const reply = await requestKv(cluster, { method: "GET", path }, timeoutMs);
   return reply.header("x-cairn-read-version") ?? 0;
 }
 

@@ -154,6 +154,13 @@ describe.skipIf(Bun.which("openssl") === null)(
       expect(ran.stdout, ran.stderr).toBe("held\n4\n");
     });
 
+    test("kv watch needs no right outside its prefix", async () => {
+      const as = `CAIRN_CA=ca.crt CAIRN_TOKEN=${shop} CAIRN_CLUSTER=${https(live.admin("a"))} cairn`;
+      const ran = await sh(`${as} kv watch shop/ --limit 1 &
+        while kill -0 $! 2> /dev/null; do cairn kv put shop/w v > /dev/null; done; wait $!`);
+      expect(ran.stdout, ran.stderr).toStartWith("put\tshop/w\t");
+    });
+
     test("revoking a token ends its watches", async () => {
       const stream = await client(shop).watch(prefix("shop/"));
       const version = (await admin("PUT", "/kv/shop/d", shop)).headers.get("x-cairn-version");
