@@ -7,9 +7,9 @@ import { connect, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 import { RELAY_HEADER } from "../../src/engine/admin/table.ts";
 import { checkOpenPorts } from "../../src/engine/health/machines.ts";
-import { certificateFaults } from "../../src/engine/node/http/certificate.ts";
+import { certificateFaults, readCertificate } from "../../src/engine/node/http/certificate.ts";
 import { fetchNode, useClusterAccess } from "../../src/engine/node/http/fetch-node.ts";
-import { shell } from "../cli/run-cairn.ts";
+import { emptyFolder, shell } from "../cli/run-cairn.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
 
@@ -25,6 +25,8 @@ here=subjectAltName=IP:127.0.0.1
 certify node ca 30 $here; certify renewed ca 60 $here; certify expired ca -1 $here
 certify elsewhere ca 30 subjectAltName=DNS:elsewhere.example; certify foreign other 30 $here
 certify server ca 30 "$here\\nextendedKeyUsage=serverAuth"
+certify stale ca -1 basicConstraints=CA:true; certify orphan stale 30 $here; cat stale.crt >> orphan.crt
+certify client ca 30 "$here\\nextendedKeyUsage=clientAuth"; certify bare ca 30 basicConstraints=CA:false
 certify user ca 30 extendedKeyUsage=clientAuth; certify lapsed ca -1 extendedKeyUsage=clientAuth
 for who in nobody user foreign lapsed; do mkdir $who; cat ca.crt root.crt > $who/ca-cert.pem; done
 for who in user foreign lapsed; do cp $who.crt $who/client-cert.pem; cp $who.key $who/client-key.pem; done
@@ -151,6 +153,9 @@ describe.skipIf(!hasTools)("with tls.clientCa (needs openssl, curl and nbdinfo)"
     ["elsewhere", "it is not for 127.0.0.1", "node"],
     ["foreign", "tls.clientCa did not sign", "node"],
     ["server", "is not for clients", "node"],
+    ["orphan", "an authority in its chain has expired", "node"],
+    ["client", "lacks serverAuth", "node"],
+    ["bare", "not in a subjectAltName", "node"],
     ["renewed", "certificate loaded", "renewed"],
   ])("SIGHUP with the certificate %s says that %s", async (name, said, served) => {
     const before = cluster.output("a").length;
@@ -218,10 +223,48 @@ describe.skipIf(!hasTools)("with tls.clientCa (needs openssl, curl and nbdinfo)"
 
 test("a certificate that is not valid yet, or that tls.ca did not sign, has a fault", () => {
   const soon = new Date(Date.now() + 3_600_000);
-  const leaf = { validFromDate: soon, validToDate: soon };
-  expect(certificateFaults({ leaf, isTrusted: false } as never, [])).toEqual([
+  const leaf = { validFromDate: soon, validToDate: soon, subjectAltName: "DNS:a" };
+  expect(certificateFaults({ leaf, issuers: [leaf], isTrusted: false } as never, [])).toEqual([
     "it is not valid yet",
+    "an authority in its chain is not valid yet",
     "tls.ca did not sign it",
+  ]);
+});
+
+test.skipIf(!hasTools)("a chain has a fault only where a client's path has one", async () => {
+  await using empty = await emptyFolder();
+  const folder = empty.path;
+  const made = await shell(
+    `set -e; mkdir a b; ${CERTIFY}
+    openssl req -new -key ca.key -subj /CN=ca |
+      openssl x509 -req -CA root.crt -CAkey root.key -days -1 -extfile <(echo basicConstraints=CA:true) -out old.crt`,
+    { folder },
+  );
+  expect(made.status, made.stderr).toBe(0);
+  const faultsOf = async (chain: string[], ca: string | null, host = "127.0.0.1") => {
+    const [cert, key] = [`${folder}/chain.pem`, `${folder}/${chain[0]}.key`];
+    writeFileSync(cert, chain.map((name) => readFileSync(`${folder}/${name}.crt`)).join(""));
+    const files = {
+      cert,
+      key,
+      clientCert: cert,
+      clientKey: key,
+      clientCa: null,
+      clientCaPorts: [],
+    };
+    return certificateFaults(await readCertificate({ ...files, ca: ca && `${folder}/${ca}.crt` }), [
+      host,
+    ]);
+  };
+  const expired = ["an authority in its chain has expired"];
+  expect(await faultsOf(["node", "ca", "root"], "root")).toEqual([]);
+  expect(await faultsOf(["node", "old"], "root")).toEqual(expired);
+  expect(await faultsOf(["node", "old"], null)).toEqual(expired);
+  expect(await faultsOf(["node", "old", "ca"], "root")).toEqual([]);
+  expect(await faultsOf(["node", "old"], "ca")).toEqual([]);
+  expect(await faultsOf(["foreign", "ca"], "root")).toEqual(["tls.ca did not sign it"]);
+  expect(await faultsOf(["node"], "ca", "node")).toEqual([
+    expect.stringContaining("subjectAltName"),
   ]);
 });
 

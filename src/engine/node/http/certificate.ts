@@ -11,6 +11,7 @@ import type { TlsFiles } from "../config/security-config.ts";
 import { readText } from "../os/read-whole.ts";
 import { BAD_CA_MESSAGE, PEM_LIMIT, parseCaBundle, pemOf } from "./authorities.ts";
 
+const SERVER_USAGE = "1.3.6.1.5.5.7.3.1";
 const CLIENT_USAGE = "1.3.6.1.5.5.7.3.2";
 
 type Chain = readonly [X509Certificate, ...X509Certificate[]];
@@ -22,6 +23,8 @@ export type Certificate = {
   readonly pem: Pem;
   readonly expires: Date;
   readonly leaf: X509Certificate;
+  /** The certificates above the leaf that a client checks too. */
+  readonly issuers: readonly X509Certificate[];
   /** Whether the certificate is trusted. It is false if `tls.ca` did not sign it. */
   readonly isTrusted: boolean;
   /** The variant of this certificate for the ports that require client certificates. */
@@ -36,10 +39,13 @@ export async function readCertificate(files: TlsFiles): Promise<Certificate> {
   const client = await readPair(files, "clientCert", "clientKey");
   const [ca, clientCa] = [await readCa(files, "ca"), await readCa(files, "clientCa")];
   const [leaf] = chain;
-  const isTrusted = ca === null || isSigned(chain, ca);
-  const certificate = { pem, expires: leaf.validToDate, leaf, isTrusted };
+  const path = pathOf(chain, ca ?? []);
+  const isTrusted = ca === null || path.some((each) => isAmong(each, ca));
+  // Without tls.ca, clients may know a way around any certificate above the leaf's own issuer.
+  const issuers = path.slice(1, ca === null ? 2 : undefined);
+  const certificate = { pem, expires: leaf.validToDate, leaf, issuers, isTrusted };
   if (clientCa === null) return certificate;
-  const isForClients = client.chain[0].keyUsage?.includes(CLIENT_USAGE) !== false;
+  const isForClients = allows(client.chain[0], CLIENT_USAGE);
   if (files.clientCaPorts.includes("admin") && !(isForClients && isSigned(client.chain, clientCa)))
     throw new EngineError(
       "BAD_CONFIG",
@@ -58,24 +64,53 @@ export async function readCertificate(files: TlsFiles): Promise<Certificate> {
 
 /** Why clients that connect to these hosts would reject the certificate. */
 export function certificateFaults(
-  { leaf, isTrusted }: Certificate,
+  { leaf, issuers, isTrusted }: Certificate,
   hosts: readonly string[],
 ): string[] {
-  const names = (host: string): boolean =>
-    (isIP(host) === 0 ? leaf.checkHost(host) : leaf.checkIP(host)) !== undefined;
+  const names = (host: string, subject: "default" | "never" = "default"): boolean =>
+    (isIP(host) === 0 ? leaf.checkHost(host, { subject }) : leaf.checkIP(host)) !== undefined;
+  const needsCommonName =
+    !leaf.subjectAltName || hosts.some((host) => names(host) && !names(host, "never"));
+  const isForServers = [leaf, ...issuers].every((each) => allows(each, SERVER_USAGE));
   return [
-    ...(leaf.validToDate <= new Date() ? ["it has expired"] : []),
-    ...(leaf.validFromDate > new Date() ? ["it is not valid yet"] : []),
+    ...(hasExpired(leaf) ? ["it has expired"] : []),
+    ...(isEarly(leaf) ? ["it is not valid yet"] : []),
+    ...(issuers.some(hasExpired) ? ["an authority in its chain has expired"] : []),
+    ...(issuers.some(isEarly) ? ["an authority in its chain is not valid yet"] : []),
+    ...(isForServers ? [] : ["an extendedKeyUsage in its chain lacks serverAuth"]),
     ...[...new Set(hosts)].filter((host) => !names(host)).map((host) => `it is not for ${host}`),
+    ...(needsCommonName ? ["its host is not in a subjectAltName, which Go clients require"] : []),
     ...(isTrusted ? [] : ["tls.ca did not sign it"]),
   ];
 }
 
+const hasExpired = ({ validToDate }: X509Certificate): boolean => validToDate <= new Date();
+const isEarly = ({ validFromDate }: X509Certificate): boolean => validFromDate > new Date();
+const allows = ({ keyUsage }: X509Certificate, usage: string): boolean =>
+  keyUsage?.includes(usage) !== false;
+const isAmong = ({ raw }: X509Certificate, list: readonly X509Certificate[]): boolean =>
+  list.some((each) => each.raw.equals(raw));
+const isIssuedBy = (subject: X509Certificate, by: X509Certificate): boolean =>
+  subject.checkIssued(by) && subject.verify(by.publicKey);
+
+/** The path from the leaf towards an authority. Like a client, it prefers authorities and valid issuers. */
+function pathOf(chain: Chain, authorities: readonly X509Certificate[]): X509Certificate[] {
+  const path = [chain[0]];
+  for (let [last] = chain; !isAmong(last, authorities); path.push(last)) {
+    const found = [...authorities, ...chain].filter(
+      (by) => !isAmong(by, path) && isIssuedBy(last, by),
+    );
+    const next = found.find((by) => !hasExpired(by) && !isEarly(by)) ?? found[0];
+    if (next === undefined) break;
+    last = next;
+  }
+  return path;
+}
+
+/** Whether an authority vouches for any certificate of the chain. It ignores dates, since it can refuse a start. */
 export const isSigned = (chain: Chain, authorities: readonly X509Certificate[]): boolean =>
-  chain.some((each) =>
-    authorities.some(
-      (by) => by.raw.equals(each.raw) || (each.checkIssued(by) && each.verify(by.publicKey)),
-    ),
+  chain.some(
+    (each) => isAmong(each, authorities) || authorities.some((by) => isIssuedBy(each, by)),
   );
 
 async function readPair(
