@@ -7,14 +7,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { concatBytes, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { tryEachNode } from "../../engine/client/ask-in-turn.ts";
-import type { ClientCluster } from "../../engine/client/cluster.ts";
-import {
-  ETCD_ERRORS,
-  listIn,
-  postEtcd,
-  requestEtcd,
-  UPGRADE_HELP,
-} from "../../engine/client/etcd.ts";
+import type { ClientCluster, ClientNode } from "../../engine/client/cluster.ts";
+import { ETCD_ERRORS, listIn, postEtcd, UPGRADE_HELP } from "../../engine/client/etcd.ts";
 import { followCluster } from "../../engine/client/follow.ts";
 import { argumentBytes } from "../../engine/client/kv.ts";
 import { fieldsOf, type JsonFields } from "../../engine/node/http/http-answer.ts";
@@ -40,22 +34,29 @@ const SUSPENDING = ["SIGTSTP", "SIGTTIN", "SIGTTOU"] as const;
 const pause = (ms: number, signal: AbortSignal): Promise<void> =>
   sleep(Math.max(0, ms), undefined, { signal }).catch(() => {});
 
+const lostError = (name: string, why: string): EngineError =>
+  new EngineError("KV_LOCK_LOST", `the lock ${JSON.stringify(name)} is lost: ${why}`);
+
 class Contender {
   /** The fencing token: the revision that created this contender's key. */
   fence = 0;
   private readonly cluster: ClientCluster;
+  private readonly name: string;
   private readonly prefix: Uint8Array;
   private readonly ttlMs: number;
-  private readonly asking: { readonly timeoutMs: number; readonly mayRepeat: true };
+  private readonly timeoutMs: number;
+  /** The address of the node that answered last, which is asked first. */
+  private preferred = "";
   private lease: string | null = null;
   private key = "";
   private renewedMs = 0;
 
   constructor(cluster: ClientCluster, name: string, ttlMs: number, timeoutMs: number) {
     this.cluster = cluster;
+    this.name = name;
     this.prefix = argumentBytes("the name", `${name}/`);
     this.ttlMs = ttlMs;
-    this.asking = { timeoutMs, mayRepeat: true };
+    this.timeoutMs = timeoutMs;
   }
 
   /** The time left until this fraction of the lease's TTL has passed. */
@@ -63,29 +64,53 @@ class Contender {
     return this.renewedMs + share * this.ttlMs - monotonicMs();
   }
 
-  async enter(): Promise<void> {
-    const { cluster, asking: options } = this;
-    const granted = await requestEtcd(
-      cluster,
-      "lease/grant",
-      { TTL: Math.ceil(this.ttlMs / 1_000) },
-      options,
-    );
+  /**
+   * Waits until this contender holds the lock under a fresh lease, or `signal` is aborted. Failed
+   * requests are repeated while the lease lives. Once it has ended, the contender queues again.
+   */
+  async awaitTurn(untilMs: number, signal: AbortSignal): Promise<void> {
+    for (let isQueued = false; !signal.aborted; await pause(POLL_MS, signal)) {
+      let why = "is held by another process";
+      try {
+        if (!isQueued) await this.enter();
+        isQueued = true;
+        const isFirst = await this.isFirst();
+        if (this.leftMs(RENEW_SHARE) <= 0) await this.renew(this.timeoutMs, true);
+        // This process may have been paused since it sent the renewal.
+        if (isFirst && this.leftMs(TERM_SHARE) > 0) return;
+        if (isFirst) why = "was not taken: its lease could not be renewed in time";
+      } catch (error) {
+        if (!(error instanceof EngineError)) throw error;
+        const isLost = error.code === "KV_LOCK_LOST";
+        const hasEnded = this.lease === null || this.leftMs(1) <= 0;
+        if (isLost && !hasEnded) throw lostError(this.name, error.message);
+        if (!isLost && !(isQueued && IDEMPOTENT_RETRY_CODES.includes(error.code))) throw error;
+        why = `was not taken: ${error.message}`;
+        if (hasEnded) await this.leave();
+        isQueued &&= !hasEnded;
+      }
+      if (monotonicMs() >= untilMs)
+        throw new EngineError("TIMEOUT", `the lock ${JSON.stringify(this.name)} ${why}`);
+    }
+  }
+
+  private async enter(): Promise<void> {
+    const granted = await this.request("lease/grant", { TTL: Math.ceil(this.ttlMs / 1_000) });
     const lease = String(granted["ID"]);
     const key = concatBytes(this.prefix, utf8(BigInt(lease).toString(16))).toBase64();
     [this.lease, this.key] = [lease, key];
     // Renew at once, to record a send time from which the TTL can safely be counted.
-    await this.renew(monotonicMs() + options.timeoutMs, false);
+    await this.renew(this.timeoutMs, false);
     const success = [{ request_put: { key, lease } }, { request_range: { key } }];
-    const answer = await requestEtcd(cluster, "kv/txn", { success }, options);
+    const answer = await this.request("kv/txn", { success });
     const [own] = listIn(fieldsOf(listIn(answer, "responses")[1]?.["response_range"]), "kvs");
     this.fence = Number(own?.["create_revision"]);
   }
 
-  async isFirst(): Promise<boolean> {
+  private async isFirst(): Promise<boolean> {
     const oldest = { sort_target: "CREATE", sort_order: "ASCEND", limit: 1, keys_only: true };
     const body = { ...prefixBounds(this.prefix), ...oldest };
-    return this.isOwn(await requestEtcd(this.cluster, "kv/range", body, this.asking));
+    return this.isOwn(await this.request("kv/range", body));
   }
 
   /** Renews the lease until `signal` is aborted. Resolves to why the lock is lost, or null. */
@@ -107,10 +132,9 @@ class Contender {
   /** Gives up the lock or the place in its queue. If that fails, the lease expires by itself. */
   async leave(): Promise<void> {
     if (this.lease === null) return;
-    const timeoutMs = Math.min(this.asking.timeoutMs, ANSWER_SHARE * this.ttlMs + 1_000);
-    await requestEtcd(this.cluster, "lease/revoke", { ID: this.lease }, { timeoutMs }).catch(
-      () => {},
-    );
+    const timeoutMs = Math.min(this.timeoutMs, ANSWER_SHARE * this.ttlMs + 1_000);
+    await this.request("lease/revoke", { ID: this.lease }, timeoutMs).catch(() => {});
+    this.lease = null;
   }
 
   /** Waits until this fraction of the TTL has passed. It polls, since timers stand still during a suspend. */
@@ -122,7 +146,7 @@ class Contender {
   private async keepTrying(signal: AbortSignal): Promise<string | null> {
     while (!signal.aborted)
       try {
-        await this.renew(monotonicMs() + this.leftMs(TERM_SHARE), true);
+        await this.renew(this.leftMs(TERM_SHARE), true);
         break;
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;
@@ -132,26 +156,46 @@ class Contender {
     return null;
   }
 
-  /** Renews the lease. Each node's timeout is short in case it is partitioned, and grows in case all are slow. */
-  private renew(untilMs: number, hasKey: boolean): Promise<void> {
-    const shareMs = Math.max(500, ANSWER_SHARE * this.ttlMs);
+  private renew(timeoutMs: number, hasKey: boolean): Promise<void> {
+    return this.askAnyNode(timeoutMs, async (node, withinMs) => {
+      const sentMs = monotonicMs();
+      const [renewed, found] = await Promise.all([
+        postEtcd(node, "lease/keepalive", { ID: this.lease }, withinMs),
+        hasKey ? postEtcd(node, "kv/range", { key: this.key }, withinMs) : null,
+      ]);
+      if (fieldsOf(renewed["result"])["TTL"] === undefined) {
+        this.lease = null;
+        throw new EngineError("KV_LOCK_LOST", "its lease has ended");
+      }
+      if (found !== null && !this.isOwn(found))
+        throw new EngineError("KV_LOCK_LOST", "its key was deleted");
+      this.renewedMs = sentMs;
+    });
+  }
+
+  private request(path: string, body: object, timeoutMs = this.timeoutMs): Promise<JsonFields> {
+    return this.askAnyNode(timeoutMs, (node, withinMs) => postEtcd(node, path, body, withinMs));
+  }
+
+  /** Sends an idempotent request. Each node's timeout is short in case it hangs, and grows in case all are slow. */
+  private askAnyNode<T>(
+    timeoutMs: number,
+    ask: (node: ClientNode, withinMs: number) => Promise<T>,
+  ): Promise<T> {
+    const rank = ({ admin }: ClientNode): number => (admin === this.preferred ? 0 : 1);
+    const nodes = this.cluster.nodes.toSorted((a, b) => rank(a) - rank(b));
+    const shareMs = Math.max(500, Math.min(ANSWER_SHARE * this.ttlMs, timeoutMs / nodes.length));
     const startMs = monotonicMs();
-    return tryEachNode(this.cluster, {
-      timeoutMs: Math.max(1, untilMs - monotonicMs()),
+    const cluster = { ...this.cluster, nodes };
+    return tryEachNode(cluster, {
+      timeoutMs: Math.max(1, timeoutMs),
       tryNext: IDEMPOTENT_RETRY_CODES,
       ifOlder: "UNAVAILABLE",
       ask: async (node, leftMs) => {
-        const sentMs = monotonicMs();
-        const withinMs = Math.ceil(Math.min(leftMs, shareMs + sentMs - startMs));
-        const [renewed, found] = await Promise.all([
-          postEtcd(node, "lease/keepalive", { ID: this.lease }, withinMs),
-          hasKey ? postEtcd(node, "kv/range", { key: this.key }, withinMs) : null,
-        ]);
-        if (fieldsOf(renewed["result"])["TTL"] === undefined)
-          throw new EngineError("KV_LOCK_LOST", "its lease has ended");
-        if (found !== null && !this.isOwn(found))
-          throw new EngineError("KV_LOCK_LOST", "its key was deleted");
-        this.renewedMs = sentMs;
+        const withinMs = Math.ceil(Math.min(leftMs, shareMs + monotonicMs() - startMs));
+        const answer = await ask(node, withinMs);
+        this.preferred = node.admin;
+        return answer;
       },
     });
   }
@@ -247,30 +291,15 @@ export const lockCommand = command({
       throw new EngineError("BAD_OPTION", `--ttl is ${ttl} ms: expected 2s to 24h`);
     using cluster = await followCluster(ctx.cluster);
     const contender = new Contender(cluster, name, ttl, ctx.timeoutMs);
-    const lostError = (why: string): EngineError =>
-      new EngineError("KV_LOCK_LOST", `the lock ${JSON.stringify(name)} is lost: ${why}`);
     const over = new AbortController();
     try {
-      await contender.enter();
+      await contender.awaitTurn(monotonicMs() + wait, signal);
+      if (signal.aborted) return;
       const lost = new AbortController();
       void contender.keep(over.signal).then((why) => why !== null && lost.abort(why));
-      const ended = AbortSignal.any([signal, lost.signal]);
-      const untilMs = monotonicMs() + wait;
-      while (!ended.aborted && !(await contender.isFirst())) {
-        if (monotonicMs() >= untilMs)
-          throw new EngineError(
-            "TIMEOUT",
-            `the lock ${JSON.stringify(name)} is held by another process`,
-          );
-        await pause(POLL_MS, ended);
-      }
-      // This process may have been paused since it last renewed its lease.
-      while (!ended.aborted && contender.leftMs(TERM_SHARE) <= 0) await pause(POLL_MS, ended);
-      if (!ended.aborted) {
-        const status = await runHolding(words, contender, signal, lost.signal);
-        if (!ended.aborted) ctx.exitWith(status);
-      }
-      if (lost.signal.aborted) throw lostError(lost.signal.reason);
+      const status = await runHolding(words, contender, signal, lost.signal);
+      if (lost.signal.aborted) throw lostError(name, lost.signal.reason);
+      if (!signal.aborted) ctx.exitWith(status);
     } finally {
       over.abort();
       await contender.leave();

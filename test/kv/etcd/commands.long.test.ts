@@ -1,5 +1,6 @@
 /** `cairn lock`, expiring keys and the commands for many keys, where a transcript cannot show them. */
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
+import { once } from "node:events";
 import { shell } from "../../cli/run-cairn.ts";
 import { Cluster } from "../../cluster/cluster.ts";
 import { b64, Client } from "./client.ts";
@@ -38,6 +39,41 @@ test("a command is stopped if its key is deleted", async () => {
     expect.stringContaining("its key was deleted"),
   ]);
 });
+
+const untilQueued = (name: string, count: number): string =>
+  `until [ $(cairn kv scan ${name}/ | wc -l) = ${count} ]; do sleep 0.05; done`;
+
+test("a waiter whose lease has ended queues again, but not one whose key was deleted", async () => {
+  const ran = await sh(`cairn lock Q -- sh -c 'touch q; ${waitFor("q-end")}' & ${waitFor("q")}
+    cairn lock Q -- echo deleted & ${untilQueued("Q", 2)}
+    cairn kv delete $(cairn kv scan Q/ | sort -nk2 | tail -1 | cut -f1) > /dev/null; wait $!; echo $?
+    cairn lock Q --ttl 2s -- echo ran & ${untilQueued("Q", 2)}
+    kill -STOP $!; ${untilQueued("Q", 1)}; kill -CONT $!
+    touch q-end; wait $!; echo $?; wait`);
+  expect(ran.stdout, ran.stderr).toBe("5\nran\n0\n");
+});
+
+test.each(["lease/grant", "kv/txn", "kv/range"])(
+  "a contender goes on at the next node if one hangs from %s on",
+  async (path) => {
+    let isHung = false;
+    await using proxy = Bun.serve({
+      hostname: "127.0.0.1",
+      port: 0,
+      idleTimeout: 0,
+      async fetch(request) {
+        const { pathname } = new URL(request.url);
+        isHung ||= pathname === `/v3/${path}`;
+        if (isHung) await once(request.signal, "abort");
+        return fetch(new Request(live.admin("a") + pathname, request));
+      },
+    });
+    const ran = await sh(
+      `cairn lock ${path} --cluster ${proxy.url.origin},${live.admin("a")} -- echo ran`,
+    );
+    expect([ran.stdout, ran.status, isHung], ran.stderr).toEqual(["ran\n", 0, true]);
+  },
+);
 
 /** A daemon in a session of its own, whose parent has exited. It writes its ID to the file `name`. */
 const orphan = (name: string, first = ":"): string =>
