@@ -7,6 +7,9 @@ export type Reply = (head: string) => string | null | Promise<string | null>;
 export class FakeNode implements Disposable {
   /** `PUT /kv/%6b` */
   readonly asked: string[] = [];
+  /** Connections that the network has forgotten: what arrives on them is lost. */
+  private readonly forgotten = new Set<object>();
+  private readonly accepted: object[] = [];
   readonly client: ClientNode;
   private readonly server: Bun.TCPSocketListener;
 
@@ -15,7 +18,9 @@ export class FakeNode implements Disposable {
       hostname: "127.0.0.1",
       port: 0,
       socket: {
+        open: (socket) => void this.accepted.push(socket),
         data: async (socket, data) => {
+          if (this.forgotten.has(socket)) return;
           const head = data.toString("latin1");
           const [, request] = /^([A-Z]+ \S+) HTTP/.exec(head) ?? [];
           if (request === undefined) return; // a body on its own
@@ -33,6 +38,11 @@ export class FakeNode implements Disposable {
       dir: null,
       token: null,
     };
+  }
+
+  /** The open connections go silent, as behind a router that has restarted. New ones work. */
+  forgetConnections(): void {
+    for (const socket of this.accepted) this.forgotten.add(socket);
   }
 
   /** New connections are refused; those that are there stay. */

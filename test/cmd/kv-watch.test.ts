@@ -86,3 +86,22 @@ test("after a proxy's 502, a watch or a read goes on, and a write has an unknown
   );
   await expect(requestCluster(cluster, "POST /drain", TIMEOUT_MS)).rejects.toMatchObject(unknown);
 });
+
+test("a watch dials anew, since the pooled connections may be dead", async () => {
+  using node = new FakeNode("a", (head) =>
+    head.includes("watch") ? stream(change(6)) : answer("{}", { "x-cairn-read-version": 5 }),
+  );
+  const cluster = clusterOf(node);
+  await requestKv(cluster, { method: "GET", path: "k" }, TIMEOUT_MS);
+  node.forgetConnections();
+  const notes: string[] = [];
+  const watching = streamKvChanges(cluster, {
+    prefix: new Uint8Array(0),
+    from: 5,
+    timeoutMs: 3_000,
+    signal: new AbortController().signal,
+    logLine: (text) => notes.push(text),
+  });
+  expect([(await watching.next()).value, notes]).toEqual([change(6), []]);
+  await watching.return(undefined);
+});

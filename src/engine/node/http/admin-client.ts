@@ -114,6 +114,8 @@ export async function* streamAdmin<R extends AdminRouteName>(
       following ? null : timeoutMs,
       {
         signal,
+        // Whatever broke the last stream may have killed the pooled connections too, so dial anew.
+        ...(following && { keepalive: false }),
       },
     );
     const { ok, status, headers } = response;
