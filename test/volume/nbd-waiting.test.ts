@@ -71,3 +71,28 @@ test("a volume is not refused at once while the node cannot read its store", () 
   expect(foundIfReadableAt(3_000)).toMatchObject({ name: "data@a" });
   expect(foundIfReadableAt(20_000)).toMatchObject({ isTemporary: true });
 });
+
+test("a client that is not admitted hears of a suspended volume only if no owner answers", () => {
+  const refusalWith = (stream: object | null): object => {
+    const clock = new Clock();
+    const map = { id: 1, name: "data", epoch: 0, exclusive: { holder: "", detached: [] } };
+    const node = {
+      host: Object.assign(clock, { self: "a", monotonicMs: () => clock.nowMs }),
+      mapOf: () => map,
+      gatewayOf: () => ({
+        join: () => ({ state: "joining", close() {} }),
+        uplink: { stream, open() {} },
+      }),
+    };
+    const exports = new NbdExports(node as unknown as VolumeNode, () => null, String);
+    const opened = spawn(
+      exports.open({ map } as never, {} as never, { id: "10.0.0.1:5000" } as never),
+    );
+    clock.run();
+    return opened.result();
+  };
+  expect([refusalWith(null), refusalWith({})]).toEqual([
+    { refused: expect.stringContaining("but is suspended"), isTemporary: true },
+    { refused: expect.stringMatching(/but its owner has not.*same identity/), isTemporary: true },
+  ]);
+});

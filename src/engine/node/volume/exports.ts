@@ -196,11 +196,16 @@ export class NbdExports {
         this.session(socket.id, socket, granted, terms, attachTo(connection));
       return { served: granted, serve, cancel: () => connection.close() };
     }
+    const hasOwner = gateway.uplink.stream !== null;
     connection.close();
     if (node.mapOf(id) === undefined) return unknown(`${name} was deleted`);
-    return this.isStopping
-      ? STOPPING
-      : notNow(`${name} exists, but is suspended; see \`cairn volume status ${name}\``);
+    if (this.isStopping) return STOPPING;
+    const why = !hasOwner
+      ? "is suspended, or its owner cannot be reached"
+      : served.map.exclusive === undefined
+        ? "its owner has not admitted this client yet"
+        : "its owner has not admitted this client yet: another process with the same identity may hold it";
+    return notNow(`${name} exists, but ${why}; see \`cairn volume status ${name}\``);
   }
 
   /** Serves a client that a node of release 0.2.0 relays. Closes the link if this node is not the owner. */
