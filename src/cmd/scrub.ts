@@ -3,7 +3,7 @@
  */
 import { EngineError, errorTable } from "../engine/base/errors.ts";
 import { parseCommandLine } from "./cli/parse.ts";
-import { type AnyContext, type CommandSpec, command } from "./cli/spec.ts";
+import { type AnyContext, type CommandSpec, command, contextWith } from "./cli/spec.ts";
 import { openVolumeClient } from "./volume/arguments.ts";
 
 /** Exit statuses by priority: lost data, then a difference, then a part that could not be checked. */
@@ -31,19 +31,18 @@ export const scrubCommand = (specs: () => readonly CommandSpec[]): CommandSpec =
       const failures: number[] = [];
       for (const words of parts) {
         const status = await runPart(ctx, words, specs());
-        if (status === null) return;
         if (status !== 0) failures.push(status);
       }
       ctx.exitWith(BY_WEIGHT.find((each) => failures.includes(each)) ?? failures[0] ?? 0);
     },
   });
 
-/** Runs one scrub command in this process. Returns its exit status, or null after a signal. */
+/** Runs one scrub command in this process. Returns its exit status. */
 async function runPart(
   ctx: AnyContext,
   words: readonly string[],
   specs: readonly CommandSpec[],
-): Promise<number | null> {
+): Promise<number> {
   const call = parseCommandLine(words, specs);
   if (call.kind !== "run") throw new EngineError("FAILED", `${words.join(" ")} is no command`);
   const scrub = words.filter((word) => !word.startsWith("--")).join(" ");
@@ -51,22 +50,25 @@ async function runPart(
   let status = 0;
   ctx.logLine(`${scrub}:`);
   try {
-    await call.spec.run({
-      ...ctx,
-      options: call.options,
-      args: call.args,
-      words,
-      given: call.given,
-      answer: (value, text) => ctx.answer([value].flat().map(tagged), text),
-      exitWith: (wanted) => {
-        status = wanted;
-      },
-    });
+    await call.spec.run(
+      contextWith(ctx, {
+        options: call.options,
+        args: call.args,
+        words,
+        // No scrub needs cleaning up, and some never read this. So a signal ends the process at once.
+        signal: new AbortController().signal,
+        given: call.given,
+        answer: (value: object, text: string) => ctx.answer([value].flat().map(tagged), text),
+        exitWith: (wanted: number) => {
+          status = wanted;
+        },
+      }),
+    );
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
     const { code, message } = error;
     await ctx.answer(tagged({ error: { code, message } }), `error[${code}]: ${message}`);
     status = errorTable[code].exit;
   }
-  return ctx.signal.aborted ? null : status;
+  return status;
 }

@@ -65,6 +65,30 @@ test("log tail --follow: moves to another node at once, and a signal ends a read
   expect([await child.exited, await child.stderr.text()]).toEqual([143, ""]);
 });
 
+test.each(["log add -", "log tail", "scrub"])("%s: the first signal ends it", async (command) => {
+  using hung = new FakeNode("a", (head) =>
+    /^GET \/(health|volumes)[ ?]/.test(head) ? answer('{"volumes":[]}') : "",
+  );
+  const { child } = start(command.split(" "), [hung]);
+  await eventually(
+    () => hung.asked,
+    (asked) => asked.some((each) => !/health|volumes/.test(each)),
+  );
+  child.kill("SIGTERM");
+  expect([await child.exited, await child.stderr.text()]).toEqual([
+    143,
+    expect.not.stringContaining("error"),
+  ]);
+});
+
+test("no command spreads its context, which would read `signal`", async () => {
+  const cwd = join(import.meta.dir, "../../src/cmd");
+  const spreading: string[] = [];
+  for (const path of new Bun.Glob("**/*.ts").scanSync({ cwd }))
+    if (/\.\.\.ctx(?![.\w])/.test(await Bun.file(join(cwd, path)).text())) spreading.push(path);
+  expect(spreading).toEqual([]);
+});
+
 test("merge fetch: --timeout cuts off a run that waits for a storage node", async () => {
   const folder = await mkdtemp(join(tmpdir(), "cairn-hung-"));
   const { nodes } = await createCluster(join(folder, "data"), { nodeCount: 2, knobs: {} });

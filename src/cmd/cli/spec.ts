@@ -113,6 +113,16 @@ export type Context<O extends readonly OptionSpec[] = [], A extends readonly Arg
   exitWith(status: number): void;
 };
 
+/** Copies a context with changes. A spread would read `signal`, after which a signal no longer ends the command. */
+export const contextWith = <C extends object, Changes extends object>(
+  ctx: C,
+  changes: Changes,
+): Omit<C, keyof Changes> & Changes =>
+  Object.create(Object.prototype, {
+    ...Object.getOwnPropertyDescriptors(ctx),
+    ...Object.getOwnPropertyDescriptors(changes),
+  });
+
 export type OptionValues = Readonly<
   Record<string, string | number | boolean | undefined | readonly (string | number)[]>
 >;

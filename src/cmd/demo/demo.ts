@@ -21,7 +21,7 @@ import {
   type PrimaryView,
 } from "../../engine/operations/log/view.ts";
 import { LiveBlock } from "../cli/live-block.ts";
-import { command } from "../cli/spec.ts";
+import { command, contextWith } from "../cli/spec.ts";
 import { drawMerge, paintColours, paintPlain } from "../merge/picture.ts";
 import { evaluateQuorum } from "../merge/quorum.ts";
 import { repl } from "../sim/repl.ts";
@@ -101,7 +101,7 @@ export const demo = command({
       "\nNow the same protocol by hand, on a simulated cluster. For guided tours, run `cairn tour`.",
     );
     signal.addEventListener("abort", () => process.stdin.destroy(), { once: true });
-    await repl.run({ ...ctx, options: { from: [] }, args: { fixture: "merge-three" } });
+    await repl.run(contextWith(ctx, { options: { from: [] }, args: { fixture: "merge-three" } }));
   },
 });
 

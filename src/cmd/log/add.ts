@@ -13,7 +13,7 @@ import { openLogAccess } from "../../engine/client/log.ts";
 import { bundleOffsets, encodeBundle, LENGTH_BYTES } from "../../engine/log/format/entry.ts";
 import { leafHashesAt } from "../../engine/log/format/merkle.ts";
 import { fileError } from "../../engine/node/os/write-file.ts";
-import { command } from "../cli/spec.ts";
+import { command, contextWith } from "../cli/spec.ts";
 import {
   type AddWaitLevel,
   type BatchResult,
@@ -101,7 +101,7 @@ export const logAdd = command({
     if (ctx.args.file.filter((file) => file === "-").length > 1)
       throw new EngineError("USAGE", "stdin (-) can be given only once");
     const { timeout } = ctx.options;
-    const access = await openLogAccess({ ...ctx, timeoutMs: timeout ?? RECEIPT_MS });
+    const access = await openLogAccess(contextWith(ctx, { timeoutMs: timeout ?? RECEIPT_MS }));
     if (proofDir !== undefined)
       await mkdir(proofDir, { recursive: true }).catch((cause: unknown) => {
         throw fileError(proofDir, cause);

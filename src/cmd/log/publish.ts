@@ -7,7 +7,7 @@ import { followCluster } from "../../engine/client/follow.ts";
 import { openLogAccess } from "../../engine/client/log.ts";
 import { freshestLogSource } from "../../engine/client/log-head.ts";
 import { parseTarget, TARGET_SYNTAX } from "../../engine/node/config/publish-config.ts";
-import { command } from "../cli/spec.ts";
+import { command, contextWith } from "../cli/spec.ts";
 import { logOption } from "./options.ts";
 
 const PROGRESS_MS = 2_000;
@@ -65,7 +65,7 @@ export const logPublish = command({
       { endpoint },
     );
     using cluster = await followCluster(ctx.cluster);
-    const access = await openLogAccess({ ...ctx, cluster });
+    const access = await openLogAccess(contextWith(ctx, { cluster }));
     const { becomeOwnerOfTarget } = await import("../../engine/client/target/owner.ts");
     becomeOwnerOfTarget(target, "checkpoint");
     let notedMs = performance.now();

@@ -15,7 +15,7 @@ import { BUNDLE_WIDTH } from "../../engine/log/format/entry.ts";
 import type { Vkey } from "../../engine/log/format/note.ts";
 import type { LogSource } from "../../engine/log/format/verify.ts";
 import { pause } from "../../engine/node/os/pause.ts";
-import { type Context, command } from "../cli/spec.ts";
+import { type Context, command, contextWith } from "../cli/spec.ts";
 import { nullIfAborted, raceAbort } from "../cli/until-aborted.ts";
 import { logOption } from "./options.ts";
 
@@ -72,7 +72,7 @@ async function tail(ctx: TailContext, signal?: AbortSignal): Promise<void> {
   const { from, text } = ctx.options;
   const isOver = (): boolean => signal?.aborted === true;
   using cluster = signal && (await followCluster(ctx.cluster));
-  const opening = openLogAccess({ ...ctx, cluster: cluster ?? ctx.cluster });
+  const opening = openLogAccess(contextWith(ctx, { cluster: cluster ?? ctx.cluster }));
   const access = signal === undefined ? await opening : await raceAbort(opening, signal);
   if (access === null) return;
   let source = freshestLogSource(access, signal);

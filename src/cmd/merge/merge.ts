@@ -24,7 +24,13 @@ import {
 import { PROCESS_LAYOUTS } from "../../engine/node/log/layout.ts";
 import { widenThreadPool } from "../../engine/node/os/thread-pool.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
-import { type CommandSpec, type Context, command, type OptionSpec } from "../cli/spec.ts";
+import {
+  type CommandSpec,
+  type Context,
+  command,
+  contextWith,
+  type OptionSpec,
+} from "../cli/spec.ts";
 import { dirOption, logOption } from "../log/options.ts";
 import { mergePromote } from "./promote.ts";
 
@@ -427,7 +433,7 @@ const giveUp = command({
   async run(ctx) {
     const node = await openPrimary(ctx);
     const { giveUpLost } = await import("../../engine/operations/log/give-up.ts");
-    const waiting = { ...ctx, options: { ...ctx.options, wait: true, warm: false } };
+    const waiting = contextWith(ctx, { options: { ...ctx.options, wait: true, warm: false } });
     await toPromise(
       giveUpLost({
         config: node.merge,

@@ -4,7 +4,7 @@
 import { invariant } from "../../engine/base/invariant.ts";
 import { widenThreadPool } from "../../engine/node/os/thread-pool.ts";
 import { parseCommandLine } from "../cli/parse.ts";
-import { command } from "../cli/spec.ts";
+import { command, contextWith } from "../cli/spec.ts";
 import { nodeRun, type RunContext, runNode } from "./run.ts";
 
 const address = { type: "string", value: "[HOST]:PORT" } as const;
@@ -46,6 +46,6 @@ export const serverCommand = command({
     invariant(call.kind === "run", "the translation is a command");
     const { hasNoConsole } = translation;
     const options = { ...(call.options as RunContext["options"]), hasNoConsole };
-    await runNode({ ...ctx, options }, translation, read);
+    await runNode(contextWith(ctx, { options }), translation, read);
   },
 });
