@@ -4,7 +4,12 @@ import { join } from "node:path";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { factsIn } from "../../src/engine/capture/facts.ts";
 import { encodeCaptureFrame } from "../../src/engine/capture/format.ts";
-import { faultsRecord, findingsRecord, machineRecords } from "../../src/engine/capture/survey.ts";
+import {
+  adviceRecord,
+  faultsRecord,
+  findingsRecord,
+  machineRecords,
+} from "../../src/engine/capture/survey.ts";
 import { assessInDetail } from "../../src/engine/health/assess.ts";
 import { findingsIn, runDoctorChecks } from "../../src/engine/health/findings.ts";
 import { QUIET_METRICS, statusOf, volumeOf } from "../admin/made-up.ts";
@@ -195,4 +200,14 @@ test.each([
   }
   expect(factsIn("setup", machineRecords(b, survey, "auto"))[0].takeoverRefusal).toBe(code);
   expect(findingsRecord(survey).gists.filter((gist) => gist.includes("take over"))).toEqual(gists);
+});
+
+test("a link that drops large packets is a problem for a rehearsal, and no mere advice", () => {
+  const survey = markedSurvey();
+  const peers = [{ id: "b", address: "beta:7101", error: null, dropsLargePackets: true }];
+  survey.nodes[0].facts = { ...survey.nodes[0].facts, peers };
+  const gist = "the link from node a to node b drops large packets";
+  const [advice] = factsIn("advice", [adviceRecord(survey)]);
+  expect(findingsRecord(survey).gists).toContain(gist);
+  expect(advice.gists).not.toContain(gist);
 });

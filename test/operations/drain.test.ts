@@ -105,6 +105,7 @@ class MadeUpCluster {
 }
 
 const OLDER = { run: undefined, reserved: undefined, pid: 2 };
+const narrowTo = (id: string): object => ({ peers: [{ id, dropsLargePackets: true }] });
 const refusal = (code: EngineError["code"]): EngineError => new EngineError(code, `a ${code}`);
 
 test("a drain reserves its node, and has it hand over", () => {
@@ -129,6 +130,14 @@ test.each<[string, (cluster: MadeUpCluster) => unknown]>([
   ],
   ["a cannot reach c", (cluster) => cluster.cutLinkFromAToC()],
   [
+    "the link from node a to node c drops large packets",
+    ({ answers }) => (answers["a GET /doctor"] = narrowTo("c")),
+  ],
+  [
+    "c does not say whether its links carry large packets",
+    ({ answers }) => (answers["c GET /doctor"] = refusal("TIMEOUT")),
+  ],
+  [
     "a does not use the chunk store of c yet",
     ({ answers }) => (answers["a GET /s3/status"] = s3StatusOf("a", { down: ["c"] })),
   ],
@@ -141,7 +150,14 @@ test.each<[string, (cluster: MadeUpCluster) => unknown]>([
 
 test("a node that cannot tell whether it could start again is drained", () => {
   const cluster = new MadeUpCluster();
-  cluster.answers["GET /doctor"] = refusal("TIMEOUT");
+  cluster.answers["b GET /doctor"] = refusal("TIMEOUT");
+  expect(cluster.drainB()).toMatchObject({ id: "b" });
+});
+
+test("a node is drained although its own links drop large packets", () => {
+  const cluster = new MadeUpCluster();
+  cluster.answers["GET /doctor"] = narrowTo("b");
+  cluster.answers["b GET /doctor"] = narrowTo("a");
   expect(cluster.drainB()).toMatchObject({ id: "b" });
 });
 

@@ -506,7 +506,7 @@ test("a forwarded call counts as repeated even after its number is forgotten", (
     member.request(B, { kind: "paxos.call", ...scopeOf(B, 2), ...call });
     return member.marks.includes("paxos.repeated-call");
   };
-  expect([99_999, 0, 8_190, 8_191, 8_191].map(isRepeated)).toEqual([
+  expect([99_999, 2, 8_190, 8_191, 8_191].map(isRepeated)).toEqual([
     false,
     true,
     true,

@@ -17,6 +17,8 @@ function begin() {
     for (const { from, to } of linksTouching([id], world.nodeIds()))
       world.network.changeLink(from, to, { frameBytesMax: 1_400 });
   };
+  const narrowOneWay = (from: typeof a, to: typeof a): void =>
+    void world.network.changeLink(from, to, { frameBytesMax: 1_400 });
   const put = (via: typeof a) => paxos.request(via, kvPutRequest("k", new Uint8Array(2_000)));
   /** Repeats a large put for a minute, and returns how long it took until one succeeded. */
   const servedAfterMs = (via: typeof a): number => {
@@ -28,7 +30,7 @@ function begin() {
     }
     return Infinity;
   };
-  return { paxos, world, narrow, put, servedAfterMs };
+  return { paxos, world, narrow, narrowOneWay, put, servedAfterMs };
 }
 
 test("a leader whose own version reaches nobody stands down", () => {
@@ -53,7 +55,43 @@ test("a follower behind such a link does not depose the leader", () => {
   const wonCount = world.trace.marks.get("paxos.won");
   narrow(c);
   expect(servedAfterMs(c)).toBe(Infinity);
+  expect(world.trace.marks.get("paxos.won")).toBe(wonCount);
+});
+
+test("a leader that can send large packets, but not receive them, stands down", () => {
+  const { paxos, world, narrowOneWay, servedAfterMs } = begin();
+  for (const id of [b, c]) narrowOneWay(id, a);
+  expect(servedAfterMs(c)).toBeLessThan(25_000);
+  expect([paxos.leader(), world.violations]).toEqual([b, []]);
+});
+
+test("a leader with one such link keeps its majority, and stays", () => {
+  const { world, narrowOneWay, servedAfterMs } = begin();
+  const wonCount = world.trace.marks.get("paxos.won");
+  narrowOneWay(c, a);
+  expect(servedAfterMs(c)).toBe(Infinity);
   expect(world.trace.marks.get("paxos.large-probe")).toBeGreaterThan(1);
+  expect(world.trace.marks.get("paxos.won")).toBe(wonCount);
+});
+
+test("a leader stays if the links between the others drop large packets too", () => {
+  const { world, narrowOneWay, servedAfterMs } = begin();
+  const wonCount = world.trace.marks.get("paxos.won");
+  for (const id of [b, c]) narrowOneWay(id, a);
+  narrowOneWay(b, c);
+  expect([servedAfterMs(c), servedAfterMs(b)]).toEqual([Infinity, Infinity]);
+  expect(world.trace.marks.get("paxos.won")).toBe(wonCount);
+});
+
+test("a leader whose links are only slow passes the probe", () => {
+  const { world, narrowOneWay, put } = begin();
+  const wonCount = world.trace.marks.get("paxos.won");
+  for (const { from, to } of linksTouching([a], world.nodeIds()))
+    world.network.changeLink(from, to, { delayMs: [100, 100], mbitPerSecond: 1 });
+  narrowOneWay(c, a);
+  put(c);
+  runFor(world, 30_000);
+  expect(world.trace.marks.get("paxos.large-probe")).toBe(1);
   expect(world.trace.marks.get("paxos.won")).toBe(wonCount);
 });
 

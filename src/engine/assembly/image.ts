@@ -132,7 +132,7 @@ export type ClusterImage = Disposable & {
   readonly nodes: readonly NodeImage[];
   /** Summaries of what `status` and `doctor` found. Null for a capture of format 1, which lacks them. */
   readonly findings: readonly string[] | null;
-  /** The subset of `findings` that only `doctor` reports. They do not affect a service. */
+  /** The subset of `findings` that only `doctor` reports, and that affect no service. */
   readonly advice: readonly string[];
   /** Whether `status` named a slow disk, link or node. */
   readonly hasSlowPart?: boolean;

@@ -7,7 +7,12 @@
 import { diskKeyOf, type ImageDisk, type NodeSetup } from "../assembly/image.ts";
 import { errorCodeOf } from "../base/errors.ts";
 import { findingSummaries, witnessPolicyDiffers } from "../health/findings.ts";
-import type { Survey, SurveyedNode } from "../health/machines.ts";
+import {
+  narrowLinkText,
+  narrowPeersOf,
+  type Survey,
+  type SurveyedNode,
+} from "../health/machines.ts";
 import { DATA_FOLDERS } from "../host/disks.ts";
 import { factRecord } from "./facts.ts";
 import { type CaptureRecord, RECORD_ITEMS_MAX, type RecordOf } from "./format.ts";
@@ -17,8 +22,11 @@ export const findingsRecord = (survey: Survey): RecordOf<"findings"> => ({
   gists: findingSummaries(survey).slice(0, RECORD_ITEMS_MAX),
 });
 
+/** Lists the findings that affect no service. A link that drops large packets does, though `status` misses it. */
 export function adviceRecord(survey: Survey): CaptureRecord {
   const problems = new Set(survey.health.problems.map(({ gist }) => gist));
+  for (const { id, facts } of survey.nodes)
+    for (const to of narrowPeersOf(facts)) problems.add(narrowLinkText(id, to));
   const gists = findingSummaries(survey).filter((gist) => !problems.has(gist));
   return factRecord("advice", { gists, hasSlowPart: survey.health.overview.slow.length > 0 });
 }

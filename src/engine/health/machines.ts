@@ -87,11 +87,18 @@ export function checkReachability({ nodes, health }: Survey): CheckFinding[] {
     .map(({ from, peer: { id, address } }) => ({
       node: from,
       problem: `its small packets reach ${id} at ${address}, but large ones are dropped`,
-      gist: `the link from node ${from} to node ${id} drops large packets`,
+      gist: narrowLinkText(from, id),
       fix: "lower the MTU of both machines to that of the tunnel between them, or let its ICMP messages through",
     }));
   return [...silent, ...broken, ...narrow];
 }
+
+export const narrowLinkText = (from: string, to: string): string =>
+  `the link from node ${from} to node ${to} drops large packets`;
+
+/** The members to which a node's large packets, unlike its small ones, do not get through. */
+export const narrowPeersOf = (facts: SurveyedNode["facts"]): string[] =>
+  (facts?.peers ?? []).filter((peer) => peer.dropsLargePackets === true).map(({ id }) => id);
 
 /** Compares each node's clock with the median, or with this machine's if there are fewer than three. */
 export function checkClocks({ nodes }: Survey): CheckFinding[] {

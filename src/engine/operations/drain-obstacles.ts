@@ -4,6 +4,7 @@
 import type { AnswerTo } from "../admin/table.ts";
 import { EngineError } from "../base/errors.ts";
 import type { Assessment } from "../health/assess.ts";
+import { narrowLinkText, narrowPeersOf } from "../health/machines.ts";
 import { isGaugeSet } from "../health/members.ts";
 import { LOG_PRIMARY, LOG_SECONDARIES } from "../health/quorums.ts";
 import { METRICS } from "../http/metrics.ts";
@@ -66,6 +67,20 @@ export function drainObstacles(health: Assessment, id: string): string[] {
 
 export const isReachedPeer = ({ nodes }: Assessment, id: string, other: string): boolean =>
   other !== id && nodes.some((node) => node.id === other && node.isReached);
+
+/** Lists the links between the remaining nodes that drop large packets. Like broken ones, they carry no quorum. */
+export const narrowLinkObstacles = (
+  id: string,
+  node: string,
+  facts: AnswerTo<"GET /doctor"> | EngineError,
+): string[] => {
+  if (facts instanceof OldReleaseError) return [];
+  if (facts instanceof EngineError)
+    return [`${node} does not say whether its links carry large packets: ${facts.message}`];
+  return narrowPeersOf(facts)
+    .filter((to) => to !== id)
+    .map((to) => narrowLinkText(node, to));
+};
 
 /** Lists the S3 gateways that still avoid a running node's chunk store, as they do until their next probe. */
 export const gatewayObstacles = (

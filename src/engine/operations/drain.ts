@@ -12,7 +12,12 @@ import { spawn, type Task } from "../host/task.ts";
 import type { VolumeNode } from "../volume/node.ts";
 import type { AdminNode } from "./admin-calls.ts";
 import type { AdminDeps, CommandDeps, NodeParts } from "./deps.ts";
-import { drainObstacles, gatewayObstacles, isReachedPeer } from "./drain-obstacles.ts";
+import {
+  drainObstacles,
+  gatewayObstacles,
+  isReachedPeer,
+  narrowLinkObstacles,
+} from "./drain-obstacles.ts";
 import { fetchAssessment, REPORT_TIMEOUT_MS, reportSourceOf } from "./gather.ts";
 import { DrainReserver } from "./reserver.ts";
 import { IDEMPOTENT_RETRY_CODES } from "./round-robin.ts";
@@ -99,6 +104,7 @@ class SpareWait {
   private readonly untilMs: number;
   private noted = "";
   private isStartChecked = false;
+  private areLinksChecked = false;
 
   constructor(deps: CommandDeps, id: string) {
     this.deps = deps;
@@ -138,6 +144,21 @@ class SpareWait {
     return refusal == null ? [] : [`${id} could not start again: ${refusal.text}`];
   }
 
+  /** Has the remaining nodes probe their links with large packets. That can take seconds, so one pass is enough. */
+  private *linkObstacles(others: readonly AdminNode[]): Task<string[]> {
+    const { deps, id } = this;
+    if (this.areLinksChecked) return [];
+    const found = yield* joinTasks(
+      others.map(function* (each) {
+        const facts = yield* attempt(deps.admin(each, "GET /doctor", DOCTOR_MS));
+        return narrowLinkObstacles(id, each.id, facts);
+      }),
+    );
+    const reasons = found.flat();
+    this.areLinksChecked = reasons.length === 0;
+    return reasons;
+  }
+
   /** Lists the obstacles to the drain, and tries to reserve the node if there are none. */
   private *obstaclesIn(health: Assessment): Task<string[]> {
     const { deps, reserver, id } = this;
@@ -152,6 +173,7 @@ class SpareWait {
     );
     const reasons = [...drainObstacles(health, id), ...gatewayObstacles(health, id, stores)];
     if (reasons.length === 0) reasons.push(...(yield* this.startObstacles(health)));
+    if (reasons.length === 0) reasons.push(...(yield* this.linkObstacles(others)));
     const { nodes } = health;
     const held = yield* attempt(
       reasons.length === 0 ? reserver.reserve(nodes) : reserver.obstacle(nodes),

@@ -30,7 +30,7 @@ import { type PendingRead, requeueReads } from "./core/reads.ts";
 import type { PaxosEntry } from "./core/state.ts";
 import { envelope, type PaxosRefusal, refuse, sendPaxos } from "./effects.ts";
 import { LARGE_BATCH_BYTES } from "./inflights.ts";
-import { reportLostForward } from "./large-probe.ts";
+import { answerLargeProbe, onForwardLost, PROBE_CALL_NUMBER } from "./large-probe.ts";
 import { isInSuccession } from "./queries.ts";
 import type { AwaitedCall, CallOutcome, PaxosCommand } from "./services/command.ts";
 import { commandBytes, serviceOf } from "./services/services.ts";
@@ -127,6 +127,7 @@ export function onForwardedCall(
 ) {
   const { state, monotonicMs, services } = ctx;
   const { leading } = state;
+  if (number === PROBE_CALL_NUMBER) return answerLargeProbe(ctx, id);
   if (!isNew(state.clients, peer, run, number)) {
     mark(ctx, "paxos.repeated-call", `call ${number} of ${peer} was taken before`);
     // A refusal would be mistaken for the reply to the original.
@@ -470,7 +471,7 @@ export function expireRequests(ctx: StepContext): void {
     giveUp(ctx, command, "PAXOS_OUTCOME_UNKNOWN");
     if (to === state.leader) lostBytes = Math.max(lostBytes, commandBytes(command.body));
   }
-  if (state.leader !== null) reportLostForward(ctx, state.leader, lostBytes);
+  if (state.leader !== null) onForwardLost(ctx, state.leader, lostBytes);
   for (const [version, { hash, list }] of clients.outcomes) {
     if (!list.some(isLate)) continue;
     for (const outcome of list) if (isLate(outcome)) giveUp(ctx, outcome, "PAXOS_OUTCOME_UNKNOWN");

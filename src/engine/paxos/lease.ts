@@ -103,7 +103,7 @@ export function renewLeaderLease(ctx: StepContext) {
 function whyOthersShouldLead(ctx: StepContext, leading: LeaderState): string | null {
   const { state, monotonicMs } = ctx;
   const responding = otherVoters(state).filter((each) => leaseHolds(leading, each, monotonicMs));
-  const dropsLarge = endLargeProbe(ctx, leading, HUNG_MS);
+  const dropsLarge = endLargeProbe(ctx, leading);
   if (responding.length < majorityOf(state.map)) return null;
   if (dropsLarge) return "its links drop large packets";
   const [oldest] = state.writing.values();

@@ -64,6 +64,7 @@ import {
   tryNextSuccessor,
 } from "./handover.ts";
 import { APPLY_TIMER, applyBacklog, applySoon, onApplied, onApplyTimer } from "./history.ts";
+import { countProbeAnswer } from "./large-probe.ts";
 import {
   FETCH_TIMER,
   fetchAwaited,
@@ -316,6 +317,7 @@ function onMessage(ctx: StepContext, from: NodeId, requestId: number, body: Answ
       "paxos.earlier-run",
       `${body.kind} of ${from} answers what its earlier run was asked`,
     );
+  countProbeAnswer(ctx, requestId);
   switch (body.kind) {
     case "paxos.probe-reply":
       observeBallot(state, body.promised);
@@ -357,7 +359,6 @@ function onRefused(
   requestId: number,
   body: AnswerOf<"paxos.refused">,
 ): void {
-  ctx.state.leading?.pacing.largeProbe?.unanswered.delete(requestId);
   onCallRefused(ctx, from, requestId, body.why);
   tryNextSuccessor(ctx, from, requestId);
   onFetchRefused(ctx, from, requestId, body);

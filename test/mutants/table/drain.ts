@@ -36,6 +36,7 @@ export const drainMutants: readonly Mutant[] = [
     edits: [["node/daemon/next-start", "node.tls !== null", "false"]],
   },
   bug("ignores-links", WAITS, [OBSTACLES, "from !== id && to !== id", "false"]),
+  bug("ignores-narrow-links", WAITS, [DRAIN, "found.flat()", "[]"]),
   bug("ignores-avoided-stores", WAITS, [DRAIN, "gatewayObstacles(health, id, stores)", "[]"]),
   bug("reserves-at-once", WAITS, [DRAIN, "«reasons.length === 0» ? reserver.reserve", "true"]),
   bug("trusts-earlier-reports", "just before the reservation", [DRAIN, "!wasHeld", "false"]),

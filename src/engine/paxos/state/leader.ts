@@ -1,12 +1,14 @@
 /**
  * A leader's state, which ends with its term. The core sees only the fields of `Term`.
  */
+
 import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { ResponseTime } from "../../base/progress.ts";
 import { ballotText } from "../ballot.ts";
 import type { Term } from "../core/state.ts";
 import type { Inflights } from "../inflights.ts";
+import type { LargeProbe } from "./pacing.ts";
 
 export type LeaderState = Readonly<Term> & {
   /** The ballot as text, which each version records. */
@@ -30,8 +32,8 @@ type LeaderPacing = {
   renewedMs: number;
   /** When a version was last chosen, or refused by a disk that would refuse another leader too. */
   progressMs: number;
-  /** The large probe that is under way, and its unanswered requests (`large-probe.ts`). */
-  largeProbe: { readonly sentMs: number; readonly unanswered: Set<number> } | null;
+  /** The large probe that is under way (`large-probe.ts`). */
+  largeProbe: LargeProbe | null;
   /** Followers that a proposal is not sent to at once (`bystanders.ts`). */
   readonly bystanders: Set<NodeId>;
   /** Members that refused to vote since the last renewal. Another BEGIN would be refused too. */

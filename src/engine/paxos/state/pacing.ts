@@ -5,6 +5,14 @@
 import type { NodeId } from "../../base/ids.ts";
 import { newResponseTime, type ResponseTime } from "../../base/progress.ts";
 
+/** A test of the links to other voters with large packets (`large-probe.ts`). */
+export type LargeProbe = {
+  readonly sentMs: number;
+  readonly unanswered: Set<number>;
+  /** How many more answers make a majority. */
+  missingCount: number;
+};
+
 export type PacingState = {
   /** Elections won in a row whose COLLECT did not finish. */
   failedCollects: number;
@@ -30,6 +38,8 @@ export type PacingState = {
   queueMovedMs: number;
   /** The growth of the window of forwarded commands since it was last idle. */
   forwardGrowth: number;
+  /** This follower's last probe of the other followers, until a majority has answered it. */
+  followerProbe: LargeProbe | null;
   /** The request in flight for chosen versions that this node lacks. */
   fetching: { readonly peer: NodeId; readonly requestId: number; readonly sentMs: number } | null;
   /** How long the last fetch took, or had taken when it timed out. */
@@ -60,6 +70,7 @@ export const newPacingState = (): PacingState => ({
   leaseDelay: newResponseTime(),
   queueMovedMs: Number.NEGATIVE_INFINITY,
   forwardGrowth: 0,
+  followerProbe: null,
   fetching: null,
   fetchTookMs: 0,
   fetchNext: null,

@@ -3,7 +3,7 @@
  * cluster. HTTP and signatures are not part of it.
  */
 
-import { EngineError } from "../../base/errors.ts";
+import { EngineError, unlessFailed } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
 import { entryCountOf } from "../../log/format/entry.ts";
@@ -169,9 +169,11 @@ export function describeS3(unknown: unknown): string {
     case "table.done":
       return `table.done stamp=${stampText(body.stamp)} ${body.error}`.trimEnd();
     case "paxos.call":
-      return `paxos.call ${describeS3(requests.decode(body.body))}`;
-    case "paxos.result":
-      return `paxos.result ${describeS3(answers.decode(body.body))}`;
+    case "paxos.result": {
+      const codec = body.kind === "paxos.call" ? requests : answers;
+      const inner = unlessFailed(() => codec.decode(body.body));
+      return `${body.kind} ${inner === null ? "(padding)" : describeS3(inner)}`;
+    }
     case "paxos.begin":
       return `paxos.begin version=${body.version} batch=${JSON.stringify(batchText(body.batch))}`;
     case "chunk.log-add":
