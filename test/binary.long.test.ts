@@ -26,7 +26,7 @@ describe("hostile values reach the command as they were typed", () => {
     test(JSON.stringify(value), async () => {
       const option = await cairn(["explain", `--timeout=${value}`, "--json"]);
       expect(JSON.parse(option.stdout).error.message).toBe(
-        `--timeout is ${JSON.stringify(value)}, expected a duration such as 500ms, 10s or 5m`,
+        `--timeout is ${JSON.stringify(value)}, expected a duration such as 500ms, 10s or 1h30m`,
       );
       const argument = await cairn(["explain", "--json", "--", value]);
       expect(JSON.parse(argument.stdout).error.message).toStartWith(

@@ -91,7 +91,7 @@ for (const [name, plant] of Object.entries({
     const ran = await run(`set -e; ${SET_UP}; ${WITH_CHUNK}
       rm -rf copy; mkdir -p private; echo confidential > private/file; ${plant}
       cairn node backup $C/a --to copy`);
-    expect(ran.stderr).toMatch(/EACCES|chown -R/);
+    expect(ran.stderr).toMatch(/permission denied|chown -R/);
     expect((await run("grep -rl confidential copy; ls copy/config.toml")).stdout).toBe("");
   });
 

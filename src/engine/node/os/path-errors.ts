@@ -14,7 +14,7 @@ const PATH_ERRORS: ReadonlyMap<unknown, PathError> = new Map(
     EEXIST: { problem: "exists already", hint: "choose another path, or move this one aside" },
     EACCES: {
       problem: "permission denied",
-      hint: "run the command as a user who may use this path",
+      hint: "check the owner and the mode of this path",
     },
     EROFS: { problem: "the file system is read-only", hint: "choose another path" },
     ENAMETOOLONG: { problem: "the name is too long", hint: "choose a shorter path" },
