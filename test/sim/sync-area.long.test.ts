@@ -204,6 +204,7 @@ function marksOfScenarios(folder: string): ReadonlySet<string> {
 const BY_TESTS: readonly string[] = [
   "paxos.bad-batch",
   "paxos.foreign",
+  "paxos.large-probe", // needs a link that drops large packets, as in `large-packets.test.ts`
   "paxos.own-early",
   "paxos.shows-less",
   "paxos.stale",
