@@ -153,6 +153,7 @@ test.each([
   ["kv put k -5 --json", "kv put k --json -- -5"],
   ["lock -n job true", "lock --wait=0 job true"],
   ["lock job rm -f old", "lock job -- rm -f old"],
+  ["lock job apt -y upgrade", "lock job -- apt -y upgrade"],
   ["docker ps", "help all"],
   ["volume prune", "help volume"],
 ])("`cairn %s` is answered with `cairn %s`", (line, offered) => {
