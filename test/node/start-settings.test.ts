@@ -44,14 +44,23 @@ test("a list of peers is the same in any order and spelling", () => {
     "a=[::1]:8101,b=beta:7101,c=10.0.0.3:7101",
   );
   for (const [text, why] of [
-    ["alpha,beta", "is not NAME=HOST"],
-    ["a=http://alpha", "is not NAME=HOST"],
-    ["a=0.0.0.0", "is not NAME=HOST"],
+    ["alpha,,beta", "is not HOST"],
+    ["a=http://alpha", "is not HOST"],
+    ["a=0.0.0.0", "is not HOST"],
+    ["=alpha", "with a name that matches"],
+    [`${"x".repeat(33)}.example.com`, "with a name that matches"],
+    ["db.one.example,db.two.example", "two nodes are called db"],
     ["a=alpha,a=beta", "two nodes are called a"],
     ["a=alpha,b=alpha:7103", "ports must be 6 apart"],
     ["a=alpha:65533", "do not fit"],
   ])
     expect(() => parsePeers(text)).toThrow(why);
+});
+
+test("a peer without a name is called after its address", () => {
+  expect(peersText(parsePeers("Beta.example.com,alpha,alpha:8101,10.0.0.3,fd00::1,c=gamma"))).toBe(
+    "10-0-0-3=10.0.0.3:7101,alpha=alpha:7101,alpha-8101=alpha:8101,beta=beta.example.com:7101,c=gamma:7101,fd00-1=[fd00::1]:7101",
+  );
 });
 
 test("a token in a variable may end with the line end of the file that it came from", async () => {

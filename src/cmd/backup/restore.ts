@@ -70,7 +70,7 @@ const options = [
   {
     name: "peers",
     type: "string",
-    value: "NAME=HOST[:PORT],…",
+    value: "[NAME=]HOST[:PORT],…",
     description: "restore as the nodes that `node run` starts with this list",
   },
   {

@@ -39,7 +39,7 @@ export const startOptions = [
   text("name", "NAME", "which of the peers this node is"),
   text(
     "peers",
-    "NAME=HOST[:PORT],…",
+    "[NAME=]HOST[:PORT],…",
     "every node, for an empty directory to found or join their cluster",
   ),
   text(

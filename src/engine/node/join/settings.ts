@@ -3,6 +3,7 @@
  * are written into `config.toml` at each start, so that commands and child processes see them too.
  */
 import { existsSync, statSync } from "node:fs";
+import { isIP } from "node:net";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { NODE_ID_PATTERN, type NodeId, nodeId } from "../../base/ids.ts";
@@ -58,17 +59,28 @@ export type StartSettings = {
 
 const PORT_MAX = 65_535;
 
-/** Parses `--peers`, written as `NAME=HOST[:PORT],…`. Throws BAD_OPTION. */
+/** The name of a node that `--peers` lists only by its address: `alpha` for alpha.example.com, or `10-0-0-1`. */
+function nameAfter({ host, port }: Endpoint): string {
+  const name = isIP(host) === 0 ? host.replace(/\..*/, "") : host.replace(/[.:]+/g, "-");
+  return `${name.replace(/^-/, "")}${port === FIXED_PORTS[0] ? "" : `-${port}`}`;
+}
+
+/** Parses `--peers`, written as `[NAME=]HOST[:PORT],…`. Throws BAD_OPTION. */
 export function parsePeers(text: string): Peer[] {
   const refuse = (why: string): never => {
     throw new EngineError("BAD_OPTION", `--peers ${JSON.stringify(text)}: ${why}`);
   };
   const peers = text.split(",").map((item): Peer => {
-    const [, name = "", address = ""] = /^\s*([^=]*)=(.*?)\s*$/.exec(item) ?? [];
-    const host = address.toLowerCase();
+    const [, given, address = ""] = /^\s*(?:([^=]*)=)?(.*?)\s*$/.exec(item) ?? [];
+    const host = (isIP(address) === 6 ? `[${address}]` : address).toLowerCase();
     const peer = parseEndpoint(host) ?? parseEndpoint(`${host}:${FIXED_PORTS[0]}`);
-    if (!NODE_ID_PATTERN.test(name) || peer === null || isAnyAddress(peer.host))
-      return refuse(`${JSON.stringify(item)} is not NAME=HOST or NAME=HOST:PORT`);
+    if (peer === null || isAnyAddress(peer.host))
+      return refuse(`${JSON.stringify(item)} is not HOST, NAME=HOST or NAME=HOST:PORT`);
+    const name = given ?? nameAfter(peer);
+    if (!NODE_ID_PATTERN.test(name))
+      refuse(
+        `${JSON.stringify(item)} is not NAME=HOST with a name that matches ${NODE_ID_PATTERN}`,
+      );
     if (peer.port === 0 || portOf(peer, "etcd") > PORT_MAX)
       refuse(`a node takes ${NODE_PORT_NAMES.length} ports, which do not fit from ${peer.port} on`);
     const at = (port: "admin" | "log"): Endpoint => ({ ...peer, port: portOf(peer, port) });
@@ -77,7 +89,8 @@ export function parsePeers(text: string): Peer[] {
   if (peers.length > MEMBERS_COUNT_MAX) refuse(`expected up to ${MEMBERS_COUNT_MAX} nodes`);
   for (const [at, { name, peer }] of peers.entries())
     for (const other of peers.slice(0, at)) {
-      if (other.name === name) refuse(`two nodes are called ${name}`);
+      if (other.name === name)
+        refuse(`two nodes are called ${name}; write NAME=HOST with different names`);
       if (
         other.peer.host === peer.host &&
         Math.abs(other.peer.port - peer.port) < NODE_PORT_NAMES.length
