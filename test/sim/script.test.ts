@@ -146,7 +146,7 @@ describe("verbs of the world", () => {
       "ask b",
     );
     expect(asked).toEqual(["a=4"]);
-    const lost = last("drop storage.ready a→b next=2", "run 40ms");
+    const lost = last("drop storage.ready a→b next=2", "run 40ms show=all");
     expect(lost.filter((line) => line.endsWith("(lost)")).length).toBe(2);
   });
 

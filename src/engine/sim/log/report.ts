@@ -38,7 +38,7 @@ export function withTrace(scenario: ScriptedLog, act: () => readonly string[]): 
   const before = trace.position;
   const lines = act();
   const isShown = (line: string, kind: LineKind): boolean =>
-    scenario.tracing || MARKED.test(line) || ENDINGS.includes(kind) || isNeverHidden(kind);
+    trace.isVerbose || MARKED.test(line) || ENDINGS.includes(kind) || isNeverHidden(kind);
   return merged(trace.since(before, isShown), lines).map(shortenHashes);
 }
 

@@ -52,8 +52,6 @@ export class ScriptedLog extends MergeCluster {
   readonly checkers: MergeCheckers;
   /** Secondaries that report false roots. */
   readonly liars = new Set<NodeId>();
-  /** Whether verbs print every message, timer and flush, or only actions and marks. */
-  tracing = false;
   /** Number of the next generated entry. */
   nextEntry = 0;
 

@@ -131,18 +131,6 @@ export const mergeVerbs: readonly Verb<MergeSim>[] = [
       return explainLines(scenario, k);
     },
   },
-  {
-    name: "trace",
-    usages: ["on", "off"],
-    example: "trace on",
-    summary: "print every message, timer and flush, or only actions and marks",
-    run({ scenario }, words) {
-      const isOn = words.either("on", "off");
-      words.done();
-      scenario.tracing = isOn;
-      return [scenario.tracing ? "every message is shown" : "actions and marks are shown"];
-    },
-  },
 ];
 
 // ------------------------------------------------------------------ entries
@@ -341,6 +329,7 @@ function runRounds(scenario: ScriptedLog, words: VerbArgs): string[] {
   if (rounds < 1 || rounds > ROUNDS_MAX)
     throw words.refuse(`rounds is ${rounds}, expected 1 to ${ROUNDS_MAX}`);
   const lines: string[] = [];
+  let last = { number: 0, text: "" };
   for (let number = 1; number <= rounds; number++) {
     const changed =
       mode === "sequence"
@@ -348,6 +337,13 @@ function runRounds(scenario: ScriptedLog, words: VerbArgs): string[] {
             withTrace(scenario, () => changes(scenario, scenario.runSteps(group))),
           )
         : sideBySide(scenario);
+    if (changed.length > 0 && changed.join("\n") === last.text) {
+      if (number > last.number + 1) lines.pop();
+      const numbers = number > last.number + 1 ? `${last.number + 1} to ${number}` : number;
+      lines.push(`${numbers}: the same as round ${last.number}`);
+      continue;
+    }
+    last = { number, text: changed.join("\n") };
     lines.push(...changed.map((line) => `${number}: ${line}`));
   }
   return lines.length === 0 ? ["nothing changed"] : lines;

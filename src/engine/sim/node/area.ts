@@ -75,7 +75,7 @@ const NODE_COUNTS = { min: 3, max: 7 };
 /** These verbs would change the members, a whole disk or the register without the other services knowing. */
 const LEFT_OUT = ["member", "folder", "register", "log init"];
 /** These verbs are replaced: `trace` and `ANSWERED` cover all services, and whole nodes run the real commands. */
-const REPLACED = ["trace", "ANSWERED", "log scrub", "lose-disk"];
+const REPLACED = ["ANSWERED", "log scrub", "lose-disk"];
 
 function makeWorld(words: VerbArgs): NodeSim {
   const { min, max } = NODE_COUNTS;
@@ -196,20 +196,6 @@ const answered: Condition<NodeSim> = {
   holds: (sim) => conditions.every((each) => each.name !== "ANSWERED" || each.holds(sim, "")),
 };
 
-const trace: Verb<NodeSim> = {
-  name: "trace",
-  usages: ["on|off"],
-  example: "trace on",
-  summary:
-    "show every message during a verb of the store, the log or S3, or only its marks and outcome",
-  run({ store, log, s3 }, words) {
-    const isOn = words.either("on", "off");
-    words.done();
-    for (const part of [store.scenario, log.scenario, s3]) part.tracing = isOn;
-    return [isOn ? "every message is shown" : "marks and outcomes are shown"];
-  },
-};
-
 function status({
   store,
   log: { scenario: log },
@@ -248,7 +234,6 @@ export const nodeSpec: AreaSpec<NodeSim> = {
     ...rehearsalVerbs,
     auditVerb,
     ...wholeNodeLogVerbs,
-    trace,
   ],
   conditions: [...conditions.filter(isTaken), answered],
   status,

@@ -23,7 +23,7 @@ import { type Area, type Condition, defineArea, type Verb } from "../scenario/ar
 import { markNames } from "../scenario/mark-names.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { placeInZones, readZonesArg, ZONES_USAGE } from "../scenario/zones.ts";
-import { collapseMarks, isNeverHidden } from "../world/trace.ts";
+import { withFoldedTrace } from "../world/fold.ts";
 import type { S3Clients } from "./clients.ts";
 import { BUCKET, bucketOf } from "./cluster.ts";
 import { runExpirySeed } from "./expiry-seed.ts";
@@ -74,13 +74,7 @@ const lineOf = (request: SimS3Request): string =>
 
 /** Runs `act` and puts its trace before its output: every line with `trace on`, otherwise only S3's marks. */
 function withTrace(sim: S3Sim, act: () => readonly string[]): string[] {
-  const { trace } = sim.world;
-  const before = trace.position;
-  using marks = trace.follow(
-    (line, kind) => / \[table\.[a-z-]+\]$/.test(line) || isNeverHidden(kind),
-  );
-  const lines = act();
-  return [...(sim.tracing ? trace.since(before) : collapseMarks(marks.lines)), ...lines];
+  return withFoldedTrace(sim.world.trace, (line) => / \[table\.[a-z-]+\]$/.test(line), act);
 }
 
 /** Waits for the requests and returns their outcomes. With `isStarted`, a later verb prints them instead. */
@@ -463,18 +457,6 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
       words.done();
       cluster.setFull(node, isFull);
       return [`${node}: ${isFull ? "no room" : "room"} for chunks`];
-    },
-  },
-  {
-    name: "trace",
-    usages: ["on|off"],
-    example: "trace on",
-    summary: "show every message of a request, or only its marks and outcome",
-    run(sim, words) {
-      const isOn = words.either("on", "off");
-      words.done();
-      sim.tracing = isOn;
-      return [isOn ? "every message is shown" : "marks and outcomes are shown"];
     },
   },
 ];

@@ -27,8 +27,6 @@ export class S3Sim {
   readonly clients: S3Clients;
   private readonly others = new Map<string, S3Clients>();
   readonly checkers: S3Checkers;
-  /** Whether verbs print every message, or only marks and outcomes. */
-  tracing = false;
 
   constructor(options: S3ClusterOptions) {
     this.cluster = new S3Cluster(options);

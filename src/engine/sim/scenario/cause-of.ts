@@ -16,12 +16,14 @@ const DATA_ID = /^\d+\.\d+(\/\d+)?$/;
 const UNDELIVERED = /^\S+ → \S+ +(\w+)\..* {2}\([^()]+\)$/;
 const SEARCHED_MAX = 5_000;
 
-const timerOf = ({ text }: TracedEvent): string => /^\S+: timer (\S+)$/.exec(text)?.[1] ?? "";
+const timerOf = ({ text }: Pick<TracedEvent, "text">): string =>
+  /^\S+: timer (\S+)$/.exec(text)?.[1] ?? "";
 /** Splits an event's text into tokens. A ballot looks like a transaction ID, so it stays joined to its label. */
 export const tokensOf = ({ text }: TracedEvent): string[] =>
   text.split(/(?<!ballot)[\s,:[\]()"]+|\bid=/);
 
-export const isPeriodic = (event: TracedEvent): boolean => PERIODIC_TIMER.test(timerOf(event));
+export const isPeriodic = (event: Pick<TracedEvent, "text">): boolean =>
+  PERIODIC_TIMER.test(timerOf(event));
 
 /** The event that explains another. `isDirect` is false if a periodic timer lies between the two. */
 export type Cause = { readonly number: number; readonly isDirect: boolean };

@@ -12,6 +12,7 @@ import { Breakpoints, breakVerb } from "./breaks.ts";
 import { expandCommand, startsWithName } from "./commands.ts";
 import { type DiagramFiles, diagramVerb } from "./diagram.ts";
 import { printCalls, type VerbCall } from "./grammar.ts";
+import { runVerbs } from "./run-verb.ts";
 import { errorLine, reportError, type ScenarioSim, worldVerbs } from "./verbs.ts";
 import { COMMAND_PREFIX, setWhyTarget, whyVerbs } from "./why.ts";
 import { VerbArgs } from "./words.ts";
@@ -35,6 +36,7 @@ const EVENTS_PER_POLL = 16;
 export const generalVerbs: readonly Verb<ScenarioSim & DiagramFiles>[] = [
   breakVerb,
   ...worldVerbs,
+  ...runVerbs,
   ...whyVerbs,
   diagramVerb,
 ];

@@ -14,16 +14,13 @@ import { crashPointText } from "../world/crash-points.ts";
 import { DB_NAMES, diffDisks } from "../world/disk.ts";
 import { type Frame, type FrameMatch, matchesFrame, matchText } from "../world/network.ts";
 import type { BoundaryKind, CrashPoint } from "../world/process.ts";
-import { type RunEnd, runFor, runNow, runUntil } from "../world/steer.ts";
-import { collapseMarks, isNeverHidden, type LineFilter } from "../world/trace.ts";
+import { runNow } from "../world/steer.ts";
 import { collectTrace, type RunningSim, type Simulation, type Verb } from "./area.ts";
 import type { Breakpoints } from "./breaks.ts";
 import { PERIODIC_TIMER } from "./cause-of.ts";
 import { diskVerbs } from "./disk-verbs.ts";
 import { fileVerbs } from "./file-verbs.ts";
-import { breakLine } from "./grammar.ts";
 import { slowVerb } from "./slow-verb.ts";
-import { causalMessages, MESSAGE_LINE } from "./why.ts";
 import { nodeAmong, type VerbArgs } from "./words.ts";
 
 /** What the world verbs act on: the open simulation and its breakpoints. */
@@ -31,8 +28,6 @@ export type ScenarioSim = Simulation & { readonly open: RunningSim; readonly bre
 
 const KEEPS = ["none", "torn", "all", "random"] as const;
 const DIFFERENCES_SHOWN_MAX = 8;
-/** A bare `run` waits this long for an answer, which is longer than any timeout of a request. */
-const ANSWER_MS_MAX = 60_000;
 
 export const worldVerbs: readonly Verb<ScenarioSim>[] = [
   {
@@ -64,21 +59,6 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
         for (let i = 0; i < count && world.step(); i++);
       });
     },
-  },
-  {
-    name: "run",
-    usages: ["[50ms] [until=COND] [show=all|marks|none|WHAT,…]"],
-    example: "run 50ms until=signed(100)",
-    summary:
-      "advance time: for a duration, until a condition holds, or else until a breakpoint, until the started requests are answered, or until only periodic timers remain; it prints the answer of a started request, after the messages that led to it; show=sync,sync.chunk,commits selects marks, messages and commits to print",
-    run: (sim, words) => run(sim, words),
-  },
-  {
-    name: "continue",
-    usages: ["[50ms] [until=COND] [show=all|marks|none|WHAT,…]"],
-    example: "continue 50ms",
-    summary: "go on after a breakpoint; the same as `run`",
-    run: (sim, words) => run(sim, words),
   },
   {
     name: "deliver",
@@ -284,81 +264,6 @@ export const reportError = (
   code: string,
   detail: string,
 ): string => errorLine(code, trace.report(errorCodeOf(code), detail));
-
-function run({ world, open, breaks }: ScenarioSim, words: VerbArgs): readonly string[] {
-  const forMs = words.duration();
-  const until = words.key("until");
-  const isChosen = words.has("show");
-  const isBare = forMs === null && until === null && breaks.byNumber.size === 0;
-  const awaitsAnswer = isBare && open.isWaiting();
-  const show = words.key("show") ?? (awaitsAnswer && open.show === "all" ? "marks" : open.show);
-  words.done();
-  const isMet = until === null ? () => awaitsAnswer && !open.isWaiting() : open.condition(until);
-  if (isBare && !awaitsAnswer && open.isRestless)
-    throw words.refuse("the cluster never goes idle: give a duration, as in `run 5s`, or until=");
-  const watched = breaks.watch();
-  let met: readonly string[] = [];
-  const stops = (): boolean => {
-    met = watched();
-    return met.length > 0 || isMet();
-  };
-  const [beforeMs, before] = [world.nowMs, world.trace.position];
-  const { causes } = world.trace;
-  const firstEvent = causes.last + 1;
-  const isWanted = isShown(show);
-  /** The lines to print, by event number. */
-  const shown = new Map<number, string>();
-  using _ = world.trace.follow((line, kind) => {
-    if (!isWanted(line, kind)) return false;
-    shown.set(causes.last, line);
-    if (!isChosen && kind === "answer")
-      for (const { number, text } of causalMessages(causes, causes.last, firstEvent))
-        shown.set(number, text);
-    return false;
-  });
-  const limitMs = awaitsAnswer && open.isRestless ? ANSWER_MS_MAX : forMs;
-  const end: RunEnd = limitMs === null ? runUntil(world, stops) : runFor(world, limitMs, stops);
-  const lines = [...shown].sort(([left], [right]) => left - right).map(([, line]) => line);
-  const printed =
-    show === "all" ? world.trace.since(before) : show === "marks" ? lines : collapseMarks(lines);
-  const output = [...printed, ...met.map(breakLine)];
-  if (met.length > 0 || (until !== null && isMet())) return output;
-  if (awaitsAnswer && end === "time")
-    return [...output, reportError(world, "TIMEOUT", `no answer in ${ANSWER_MS_MAX} ms`)];
-  const busy = `still busy after ${world.nowMs - beforeMs} ms of virtual time`;
-  if (until !== null) {
-    const why =
-      end === "bound"
-        ? busy
-        : end === "time"
-          ? `${forMs} ms have passed`
-          : "nothing is left to happen";
-    return [...output, reportError(world, "TIMEOUT", `${until} does not hold: ${why}`)];
-  }
-  return end === "bound" ? [...output, reportError(world, "TIMEOUT", busy)] : output;
-}
-
-const MARK = / \[([\w-]+)\.([\w-]+)\]$/;
-const ORDINARY = /^(late-|unheard$)/;
-
-/**
- * The filter for `show=` other than `all`: `none`, `marks`, or a list. A list may hold areas of
- * marks (without the routine ones for late messages), names of marks, kinds of messages, and
- * `commits`. Crashes and halts are always shown, except with `none`.
- */
-function isShown(show: string): LineFilter {
-  if (show === "all" || show === "none") return () => false;
-  if (show === "marks") return (line, kind) => MARK.test(line) || isNeverHidden(kind);
-  const wanted = new Set(show.split(","));
-  return (line, kind) => {
-    if (isNeverHidden(kind)) return true;
-    const [, area = "", name = ""] = MARK.exec(line) ?? [];
-    if ((wanted.has(area) && !ORDINARY.test(name)) || wanted.has(`${area}.${name}`)) return true;
-    return (
-      wanted.has(MESSAGE_LINE.exec(line)?.[1] ?? "") || (wanted.has("commits") && kind === "commit")
-    );
-  };
-}
 
 export function queueLines(world: AnyWorld, showsPeriodic = true): string[] {
   const whenText = (atMs: number): string =>

@@ -337,18 +337,6 @@ export const paxosVerbs: readonly Verb<PaxosSim>[] = [
       return [diffAll(scenario)];
     },
   },
-  {
-    name: "trace",
-    usages: ["on", "off"],
-    example: "trace on",
-    summary: "print every message, timer and flush, or only actions and marks",
-    run({ scenario }, words) {
-      const isOn = words.either("on", "off");
-      words.done();
-      scenario.tracing = isOn;
-      return [scenario.tracing ? "every message is shown" : "actions and marks are shown"];
-    },
-  },
 ];
 
 export function readNodeArg(

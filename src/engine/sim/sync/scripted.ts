@@ -18,8 +18,8 @@ import { kvPutRequest, PaxosClients } from "../paxos/clients.ts";
 import { type PaxosCall, PaxosCluster, type PaxosWorldOptions } from "../paxos/world.ts";
 import { reportError } from "../scenario/verbs.ts";
 import type { LineKind } from "../world/causes.ts";
+import { withFoldedTrace } from "../world/fold.ts";
 import { runFor } from "../world/steer.ts";
-import { collapseMarks, isNeverHidden } from "../world/trace.ts";
 import type { SyncCheckers } from "./checkers.ts";
 import { syncCheckersFor } from "./watch.ts";
 
@@ -43,8 +43,6 @@ export type StartedRequest = { readonly text: string; readonly call: PaxosCall }
 
 export class ScriptedPaxos extends PaxosCluster {
   readonly clients: PaxosClients;
-  /** Whether verbs print every message, timer and flush, or only actions and marks. */
-  tracing = false;
   /** The client requests that were sent with `start`, until `answers` reports their results. */
   readonly requests: StartedRequest[] = [];
   /** The checkers of store sync, if this world has it. */
@@ -181,14 +179,11 @@ export class ScriptedPaxos extends PaxosCluster {
   // ── output ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
   withTrace(act: () => readonly string[]): string[] {
-    const { trace } = this.world;
-    const before = trace.position;
-    using actions = trace.follow(
-      (line, kind) =>
-        (MARKED.test(line) && !ORDINARY.test(line)) || SHOWN.includes(kind) || isNeverHidden(kind),
+    return withFoldedTrace(
+      this.world.trace,
+      (line, kind) => (MARKED.test(line) && !ORDINARY.test(line)) || SHOWN.includes(kind),
+      act,
     );
-    const lines = act();
-    return [...(this.tracing ? trace.since(before) : collapseMarks(actions.lines)), ...lines];
   }
 
   /** Summarises the cluster, as in `a b up at 412, leader a; c down at 12`. */

@@ -13,9 +13,10 @@ import { type MirrorStatus, ownerStatus } from "../../volume/status.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import type { FilesCopy } from "../host/files.ts";
 import { reportError } from "../scenario/verbs.ts";
+import { withFoldedTrace } from "../world/fold.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
-import { isNeverHidden, type LineFilter, withMark } from "../world/trace.ts";
+import { withMark } from "../world/trace.ts";
 import { AttachedClient } from "./attached.ts";
 import { checkOwners } from "./checkers.ts";
 import { ClientHistory } from "./client-history.ts";
@@ -164,10 +165,7 @@ export class ScriptedVolumes {
 
   /** Runs `act`, and puts the volume events and crashes that it caused before its output. */
   shown(act: () => readonly string[]): string[] {
-    const isShown: LineFilter = (line, kind) => VOLUME_MARK.test(line) || isNeverHidden(kind);
-    using seen = this.cluster.world.trace.follow(isShown);
-    const result = act();
-    return [...seen.lines, ...result];
+    return withFoldedTrace(this.cluster.world.trace, (line) => VOLUME_MARK.test(line), act);
   }
 
   /** Sends a request on the client's connection, or on a new one if that has ended. */

@@ -22,35 +22,10 @@ export const isNeverHidden = (kind: LineKind): boolean =>
 export const withMark = (text: string, mark: string): string =>
   `${text.padEnd(MARK_COLUMN - 1)} [${mark}]`;
 
-const MARKED = /^([^:\s]+: .*?) +\[([\w-]+\.[\w-]+)\]$/;
-/** A mark that one node repeats this many times in one answer is collapsed. */
-const ALIKE_COUNT = 4;
-
-/** Collapses marks that one node repeats into the first one and a count. */
-export function collapseMarks(lines: readonly string[]): string[] {
-  const counts = new Map<string, number>();
-  const nameOf = (line: string): string | null => {
-    const [, text = "", mark] = MARKED.exec(line) ?? [];
-    return mark === undefined ? null : `${text.slice(0, text.indexOf(":"))} ${mark}`;
-  };
-  for (const line of lines) {
-    const name = nameOf(line);
-    if (name !== null) counts.set(name, (counts.get(name) ?? 0) + 1);
-  }
-  const seen = new Set<string>();
-  return lines.flatMap((line) => {
-    const name = nameOf(line);
-    const count = name === null ? 0 : (counts.get(name) ?? 0);
-    if (name === null || count < ALIKE_COUNT) return [line];
-    if (seen.has(name)) return [];
-    seen.add(name);
-    const [, text = "", mark = ""] = MARKED.exec(line) ?? [];
-    return [withMark(`${text}, and ${count - 1} more like it`, mark)];
-  });
-}
-
 export class Trace {
   recording: boolean;
+  /** Whether verbs print every line, as after `trace on`. */
+  isVerbose = false;
   /** How often each mark was hit. */
   readonly marks = new Map<string, number>();
   readonly causes: CausalLog;
