@@ -22,6 +22,7 @@ import { runMinio } from "../test/interop/minio-run.ts";
 import { etcdCampaigns } from "../test/kv/etcd/campaigns.ts";
 import { labCampaigns } from "../test/lab/campaigns.ts";
 import { runArm64 } from "../test/node/arm64-run.ts";
+import { runInstall } from "../test/node/install/guest-run.ts";
 import { runLanes } from "../test/node/lanes-run.ts";
 import { runLeaderRestarts, runUpgrade } from "../test/node/rolling.ts";
 import { auditSpeed } from "../test/s3/audit/speed-run.ts";
@@ -235,6 +236,16 @@ const campaigns: readonly Campaign[] = [
     description:
       "a linux-arm64 node under QEMU serves KV, S3, NBD and the log; needs qemu-user and libstdc++6-arm64-cross",
     run: () => outcomeOf(runArm64()),
+  },
+  {
+    name: "node-install",
+    description:
+      "node install under systemd in a Debian guest; needs root, qemu and mmdebstrap: node-install EARLIER-BINARY [DIR], where DIR keeps the download",
+    async run([earlier, root]) {
+      if (earlier === undefined)
+        return { isOk: false, says: ["name the earlier release's binary"] };
+      return outcomeOf(runInstall(earlier, root));
+    },
   },
   {
     name: "s3-load",

@@ -37,14 +37,18 @@ export class DebianGuest {
     this.root = root;
   }
 
-  async install(): Promise<void> {
+  /** `programs` are the files to copy, by their paths in the guest. */
+  async install(
+    programs: Record<string, string> = { "usr/local/bin/cairn": BINARY },
+  ): Promise<void> {
     const { root } = this;
     if (!existsSync(root))
       await tool("mmdebstrap", "--variant=essential", `--include=${PACKAGES}`, "bookworm", root);
     const copy = this.path("copy");
     await tool("cp", "-a", root, copy);
     for (const [path, text] of Object.entries(FILES)) writeFileSync(join(copy, path), text);
-    await tool("install", BINARY, join(copy, "usr/local/bin/cairn"));
+    for (const [path, from] of Object.entries(programs))
+      await tool("install", from, join(copy, path));
     await tool("chroot", copy, "systemctl", "enable", "shell", "systemd-networkd");
     await tool("mkfs.ext4", "-q", "-d", copy, this.path("image"), "8G");
   }

@@ -17,6 +17,7 @@ import { nodeAdd } from "./add.ts";
 import { nodeBackup } from "./backup.ts";
 import { nodeDrain } from "./drain.ts";
 import { nodeFinalize } from "./finalize.ts";
+import { nodeInstall, nodeUninstall } from "./install/install.ts";
 import { parseHostNames } from "./machine-name.ts";
 import { nodeProbe } from "./probe.ts";
 import { nodeRecover } from "./recover.ts";
@@ -176,6 +177,8 @@ function statusRow({ node, value, error }: NodeAnswer, behind: readonly string[]
 }
 
 export const nodeCommands = [
+  nodeInstall,
+  nodeUninstall,
   nodeInit,
   nodeRun,
   nodeStatus,

@@ -20,7 +20,7 @@ export const paranoidMaxOption = {
   description: "with --paranoid: refuse to start if the store is larger than this",
 } as const;
 
-const runOptions = [
+export const runOptions = [
   ...startOptions,
   {
     name: "no-merge",

@@ -1,6 +1,6 @@
 /**
  * `cairn node unit`: prints a systemd service that runs a node with this binary. It only prints;
- * installing and enabling the unit is left to the operator.
+ * `cairn node install` also installs and starts it.
  */
 import { existsSync, realpathSync, statSync } from "node:fs";
 import { userInfo } from "node:os";
@@ -19,7 +19,7 @@ export const nodeUnit = command({
   name: "node unit",
   summary: "Print a systemd unit that runs a node",
   details:
-    "Run it on the node's machine: the unit holds the paths of this binary and of --dir.\nFor a start from settings, put the variables of `node run` into the file of --env-file. The node then replaces itself if its directory is lost. The directory may be empty, but must belong to the user.",
+    "`cairn node install` writes this unit and does the rest of the set-up too.\nRun it on the node's machine: the unit holds the paths of this binary and of --dir.\nFor a start from settings, put the variables of `node run` into the file of --env-file. The node then replaces itself if its directory is lost. The directory may be empty, but must belong to the user.",
   args: [],
   options: [
     {
@@ -50,11 +50,7 @@ export const nodeUnit = command({
   async run(ctx) {
     const dir = resolveDirOption("--dir", ctx.options.dir);
     const user = ctx.options.user ?? String(existsSync(dir) ? statSync(dir).uid : userInfo().uid);
-    if (!USER.test(user))
-      throw new EngineError(
-        "BAD_OPTION",
-        `--user ${JSON.stringify(user)} is not a user name or ID`,
-      );
+    mustBeUser(user);
     const given = ctx.options["env-file"];
     const envFile = given === undefined ? null : resolveDirOption("--env-file", given);
     // The environment file may be readable only by root, or may not exist yet.
@@ -72,10 +68,16 @@ export const nodeUnit = command({
     // An unreadable config is ignored here. The node reports it when it starts.
     const configured = (await loadSettings(dir).catch(() => null))?.data.dirs ?? [];
     const disks = variables["CAIRN_DATA_DIRS"]?.split(",").filter(isAbsolute) ?? configured;
-    const unit = unitText(dir, user, disks, envFile);
+    const words = selfCommand("node", "run", "--dir", dir);
+    const unit = unitText({ words, dir, user, disks, envFile });
     await ctx.answer({ dir, user, unit }, unit);
   },
 });
+
+export function mustBeUser(user: string): void {
+  if (!USER.test(user))
+    throw new EngineError("BAD_OPTION", `--user ${JSON.stringify(user)} is not a user name or ID`);
+}
 
 /** Turns a path into a unit name, as `systemd-escape --path` does. */
 export const unitNameOf = (dir: string): string =>
@@ -95,14 +97,22 @@ export function realPathOf(given: string): string {
 const mountsOf = (path: string): string[] =>
   dirname(path) === path ? [] : [...mountsOf(dirname(path)), `${unitNameOf(path)}.mount`];
 
+type UnitParts = {
+  /** The command line that runs the node. */
+  readonly words: readonly string[];
+  readonly dir: string;
+  readonly user: string;
+  readonly disks: readonly string[];
+  readonly envFile: string | null;
+};
+
 /** Renders the systemd unit. It waits for the data disks to be mounted, but starts the node even if one is missing. */
-function unitText(dir: string, user: string, disks: readonly string[], env: string | null): string {
-  const words = selfCommand("node", "run", "--dir", dir);
+export function unitText({ words, dir, user, disks, envFile }: UnitParts): string {
   // `WantsMountsFor` would say the same, but only from systemd 256 on.
   const mounts = [...new Set(disks.flatMap((disk) => mountsOf(realPathOf(disk))))].join(" ");
   const wanted = mounts === "" ? "" : `Wants=${mounts}\nAfter=${mounts}\n`;
   // `EnvironmentFile` does not accept quotes.
-  const environment = env === null ? "" : `EnvironmentFile=${escaped(env)}\n`;
+  const environment = envFile === null ? "" : `EnvironmentFile=${escaped(envFile)}\n`;
   return `[Unit]
 Description=Cairn storage node
 Wants=network-online.target

@@ -117,7 +117,7 @@ async function ownValues({
  * Builds provisional settings from `--peers`, with placeholder keys. They serve to contact the other
  * nodes, and to reject a bad setting before the cluster is founded. Throws BAD_CONFIG.
  */
-async function draftSettings(listed: PeeredSettings): Promise<() => NodeSettings> {
+export async function draftSettings(listed: PeeredSettings): Promise<() => NodeSettings> {
   const disks = listed.peers.map((peer): Disk => {
     const seed = createHash("sha256").update(peer.name).digest();
     const birth = seed.subarray(0, BIRTH_BYTES).toHex();

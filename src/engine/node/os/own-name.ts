@@ -85,7 +85,7 @@ async function sourceTowards(address: string): Promise<string[]> {
   }
 }
 
-async function addressesOf(host: string): Promise<string[]> {
+export async function addressesOf(host: string): Promise<string[]> {
   const found = lookup(host, { all: true }).catch(() => []);
   const all = await Promise.race([found, sleep(LOOKUP_MS, [], { ref: false })]);
   return all.map(({ address }) => address);

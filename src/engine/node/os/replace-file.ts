@@ -8,6 +8,8 @@ import { basename, dirname, join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { errnoOf, isNoSpace, syncFolder } from "../../store/os/file-system.ts";
 
+type Ownership = Pick<Stats, "uid" | "gid" | "mode">;
+
 /**
  * Replaces a file atomically and durably, with the owner and permissions of `old` if given. Throws
  * STORE_FULL or STORE_SYNC_FAILED, naming the file. Other errors, such as a missing directory, pass
@@ -17,7 +19,7 @@ export async function replaceFile(
   path: string,
   bytes: string | Uint8Array,
   mode: number,
-  old: Stats | null = null,
+  old: Ownership | null = null,
 ): Promise<void> {
   try {
     await replaced(path, bytes, mode, old);
@@ -41,7 +43,7 @@ async function replaced(
   path: string,
   bytes: string | Uint8Array,
   mode: number,
-  old: Stats | null,
+  old: Ownership | null,
 ): Promise<void> {
   const temp = join(dirname(path), `.${basename(path)}.tmp`);
   // Root may write in another user's directory, where this name could be a link to any file.
@@ -59,7 +61,7 @@ async function replaced(
 }
 
 /** Copies the old file's owner and mode. If that is not permitted, the file stays private to this user. */
-async function takeAfter(file: FileHandle, { uid, gid, mode }: Stats): Promise<void> {
+async function takeAfter(file: FileHandle, { uid, gid, mode }: Ownership): Promise<void> {
   try {
     await file.chown(uid, gid);
   } catch (cause) {

@@ -1,0 +1,203 @@
+/**
+ * Performs the steps of `cairn node install`, and tells the operator what comes next.
+ */
+import { chownSync, mkdirSync, readFileSync } from "node:fs";
+import { dirname } from "node:path";
+import { EngineError } from "../../../engine/base/errors.ts";
+import { unreachable } from "../../../engine/base/invariant.ts";
+import { shellQuote } from "../../../engine/base/text.ts";
+import { FIXED_PORTS } from "../../../engine/node/directory/cluster-folder.ts";
+import { endpointText } from "../../../engine/node/os/endpoint.ts";
+import { replaceFile } from "../../../engine/node/os/replace-file.ts";
+import { isSingle, SECRET_PATH } from "../../../engine/operations/install/choices.ts";
+import type { InstallStep } from "../../../engine/operations/install/steps.ts";
+import { commandLineOf } from "../../cli/refusal.ts";
+import { envVariableOf } from "../../cli/spec.ts";
+import { type InstallContext, serviceOptions } from "./options.ts";
+import type { InstallPlan } from "./plan.ts";
+import {
+  hasSystemd,
+  isServing,
+  runTool,
+  serviceProperties,
+  tryTool,
+  UNIT_PATH,
+} from "./service.ts";
+import { idsOf, machineName } from "./survey.ts";
+import { askPeers } from "./trial.ts";
+
+const POLL_MS = 500;
+/** The options that are not for the other machines. */
+const OWN_OPTIONS = /^(name|listen|zone|data-dirs|no-vote|secret-file|dry-run|json)$/;
+
+type Action = readonly [text: string, perform: () => unknown];
+
+function actionOf(step: InstallStep, plan: InstallPlan, timeoutMs: number): Action {
+  const { dir, user } = plan.found;
+  const ids = (): { uid: number; gid: number } => {
+    const found = idsOf(user);
+    if (found === null) throw new EngineError("FAILED", `useradd has not created the user ${user}`);
+    return found;
+  };
+  const write = (path: string, bytes: string | Uint8Array, mode: number, isUsers = false) => {
+    mkdirSync(dirname(path), { recursive: true });
+    return replaceFile(path, bytes, mode, isUsers ? { ...ids(), mode } : null);
+  };
+  switch (step.kind) {
+    case "drain": {
+      const words = ["node", "drain", plan.trial.node.self.name, "--cluster", dir];
+      const drain = (): void => {
+        try {
+          runTool(process.execPath, ...words, "--timeout", `${timeoutMs}ms`);
+        } catch (cause) {
+          const text = `nothing has changed, since ${(cause as Error).message}\nTo go on without a drain, first run \`systemctl stop cairn\``;
+          throw new EngineError("NOT_READY", text, { cause });
+        }
+      };
+      return ["wait until the cluster can do without this node", drain];
+    }
+    case "user": {
+      const words = ["--system", "--user-group", "--home-dir", dir, "--shell", "/usr/sbin/nologin"];
+      return [`create the user ${user}`, () => runTool("useradd", ...words, user)];
+    }
+    case "directory": {
+      const create = (): void => {
+        const { uid, gid } = ids();
+        mkdirSync(dirname(dir), { recursive: true });
+        mkdirSync(dir, { recursive: true, mode: 0o700 });
+        chownSync(dir, uid, gid);
+      };
+      return [`create ${dir} for ${user}`, create];
+    }
+    case "binary": {
+      const [path = ""] = plan.wanted.words;
+      return [
+        `copy this binary to ${path}`,
+        () => write(path, readFileSync(process.execPath), 0o755),
+      ];
+    }
+    case "write": {
+      const { path } = step;
+      const [text, mode] = [plan.wanted.files.get(path) ?? "", path === UNIT_PATH ? 0o644 : 0o600];
+      return [`write ${path}`, () => write(path, text, mode, plan.service.tokens.has(path))];
+    }
+    case "daemon-reload":
+      return ["have systemd read the unit", () => runTool("systemctl", "daemon-reload")];
+    case "enable":
+      return ["start the service at boot", () => runTool("systemctl", "enable", "cairn")];
+    case "restart":
+      // `awaitService` reports a failed start, with the node's own words.
+      return ["start the service", () => tryTool("systemctl", "restart", "cairn")];
+    default:
+      return unreachable(step);
+  }
+}
+
+/** Waits for the node to serve if it can, and returns what it waits for otherwise. Throws NOT_READY. */
+async function awaitService(ctx: InstallContext, plan: InstallPlan): Promise<string | null> {
+  const replies = [...(await askPeers(plan.trial, plan.others)).values()];
+  const answering = replies.filter(({ kind }) => kind === "member" || kind === "empty");
+  const joins = plan.found.member === null && replies.some(({ kind }) => kind === "member");
+  const isAlone = plan.trial.node.members.length === 1;
+  const canServe =
+    plan.steps.some(({ kind }) => kind === "drain") ||
+    joins ||
+    (replies.length > 0 ? answering.length === replies.length : isAlone);
+  for (const untilMs = performance.now() + ctx.timeoutMs; ; await Bun.sleep(POLL_MS)) {
+    if (isServing(plan.found.dir)) return null;
+    const { ActiveState, MainPID, StatusText = "" } = serviceProperties();
+    if (MainPID === "0") {
+      const lines = tryTool(..."journalctl -u cairn -o cat -n 12".split(" "));
+      throw new EngineError(
+        "NOT_READY",
+        `the service is ${ActiveState}, and its node has ended:\n${lines}`,
+      );
+    }
+    if (
+      plan.found.member === null &&
+      answering.length === 0 &&
+      replies.some(({ kind }) => kind === "refused")
+    )
+      throw new EngineError(
+        "NOT_ALLOWED",
+        `the node is installed, but ${StatusText}. Run this line again, and it asks for that secret`,
+      );
+    if (!canServe) return StatusText;
+    if (performance.now() >= untilMs)
+      throw new EngineError(
+        "NOT_READY",
+        `the node is installed and goes on, but does not serve yet: ${StatusText}`,
+      );
+  }
+}
+
+/** The command that runs the node without systemd, with its variables as options. */
+function runWords({ wanted }: InstallPlan): string[] {
+  const options = serviceOptions.flatMap((option) => {
+    const value = wanted.variables[envVariableOf(option)];
+    if (!value) return [];
+    if (option.type !== "flag") return [`--${option.name}`, value];
+    return ["1", "true"].includes(value) ? `--${option.name}` : [];
+  });
+  return [...wanted.words, ...options];
+}
+
+/** The line for the other machines, or null if this one was given no peers. */
+function othersLine({ given }: InstallContext, { others }: InstallPlan): string | null {
+  if (others.length === 0 || !given.some(({ name }) => name === "peers")) return null;
+  const words = given.flatMap(({ name, value }) => {
+    if (OWN_OPTIONS.test(name) || name === "timeout") return [];
+    if (value === true) return `--${name}`;
+    return value === "" ? `--${name}=` : [`--${name}`, String(value)];
+  });
+  return `sudo ${commandLineOf(["node", "install", ...words])}`;
+}
+
+function loginLine({ trial, wanted }: InstallPlan): string {
+  const { admin } = trial.node.self;
+  const host = isSingle(wanted.variables) ? machineName() : admin.host;
+  const isUsual = admin.port === FIXED_PORTS[1] && !host.includes(":");
+  return commandLineOf(["login", isUsual ? host : endpointText({ ...admin, host })]);
+}
+
+export async function performInstall(ctx: InstallContext, plan: InstallPlan): Promise<void> {
+  const { dir, user } = plan.found;
+  const { name } = plan.trial.node.self;
+  const actions = plan.steps.map((step) => actionOf(step, plan, ctx.timeoutMs));
+  const result = { name, dir, user, steps: plan.steps };
+  if (ctx.options["dry-run"])
+    return ctx.answer(
+      result,
+      actions.map(([text]) => `would ${text}`).join("\n") || "nothing to change",
+    );
+  // Under a stricter umask, the node's user could not run the binary or reach its secret.
+  process.umask(0o022);
+  for (const [text, perform] of actions) {
+    ctx.logLine(text);
+    await perform();
+  }
+  if (actions.length === 0) ctx.logLine("nothing to change");
+  const command = hasSystemd() ? null : runWords(plan);
+  const run = command?.map(shellQuote).join(" ") ?? null;
+  const waitsFor = command === null ? await awaitService(ctx, plan) : null;
+  const [others, login] = [othersLine(ctx, plan), loginLine(plan)];
+  const isServing = command === null && waitsFor === null;
+  const secretFile = plan.wanted.variables["CAIRN_SECRET_FILE"] ?? null;
+  // The output of a script often ends up in a log.
+  const isShown = plan.newSecret !== null && process.stdout.isTTY;
+  const text = [
+    run === null
+      ? `${name} ${isServing ? "serves" : `is installed, and waits: ${waitsFor}`}`
+      : `${name} is set up, but this machine has no systemd. Have a supervisor run this as root or ${user}, in place of any node that runs:\n  ${run}`,
+    others !== null &&
+      `Unless you have, run this on ${plan.others.map(({ peer }) => peer.host).join(", ")}:\n  ${others}`,
+    `To use the cluster from any machine:\n  ${login}`,
+    isShown
+      ? `When asked for the secret or the token, paste this. It is also in ${SECRET_PATH}:\n  ${plan.newSecret}`
+      : secretFile !== null && `The secret is in ${secretFile}.`,
+  ];
+  await ctx.answer(
+    { ...result, isServing, waitsFor, command, run, others, login, secretFile },
+    text.filter(Boolean).join("\n\n"),
+  );
+}

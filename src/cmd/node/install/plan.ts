@@ -1,0 +1,239 @@
+/**
+ * Gathers the facts for `cairn node install`, and has `operations/install` decide on them. Every
+ * refusal happens here, before anything has changed.
+ */
+import { existsSync, readFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { EngineError } from "../../../engine/base/errors.ts";
+import { NODE_ID_PATTERN } from "../../../engine/base/ids.ts";
+import { loadSettings, type NodeSettings } from "../../../engine/node/config/config.ts";
+import { consoleAddress } from "../../../engine/node/join/listen.ts";
+import { type Peer, parsePeers } from "../../../engine/node/join/settings.ts";
+import { lockOwner } from "../../../engine/node/os/lock.ts";
+import { random } from "../../../engine/node/os/random.ts";
+import { selfCommand } from "../../../engine/node/os/self.ts";
+import {
+  changedVariables,
+  closingVariables,
+  isSingle,
+  judgeSecret,
+  ownPeer,
+  SECRET_PATH,
+  type SecretFacts,
+  type Variables,
+} from "../../../engine/operations/install/choices.ts";
+import {
+  type InstallStep,
+  installSteps,
+  type WantedState,
+} from "../../../engine/operations/install/steps.ts";
+import type { PollRound } from "../../../engine/paxos/founding.ts";
+import { envVariableOf } from "../../cli/spec.ts";
+import { unitText } from "../unit.ts";
+import { askSecret, type Given, readGiven } from "./given.ts";
+import { type InstallContext, serviceOptions } from "./options.ts";
+import {
+  hasSystemd,
+  isSameFile,
+  isServing,
+  readSmallFile,
+  serviceState,
+  UNIT_PATH,
+  variablesIn,
+  withVariables,
+} from "./service.ts";
+import { ENV_PATH, machineName, matchPeer, type Survey, surveyMachine } from "./survey.ts";
+import {
+  askPeers,
+  mustBeFree,
+  mustBeReadable,
+  type ServiceSettings,
+  type Trial,
+  trySettings,
+} from "./trial.ts";
+
+const BINARY_PATH = "/usr/local/bin/cairn";
+const SECRET_BYTES = 32;
+const SECRET_FORM = /^[\x21-\x7e]{16,256}$/;
+
+export type InstallPlan = {
+  readonly found: Survey;
+  readonly wanted: WantedState;
+  readonly steps: readonly InstallStep[];
+  readonly service: ServiceSettings;
+  readonly trial: Trial;
+  readonly others: readonly Peer[];
+  /** The secret, if the operator may not have it yet. */
+  readonly newSecret: string | null;
+};
+
+/** The service's settings after these changes. A secret that is in force stays where it is. */
+function serviceOf(
+  found: Survey,
+  given: Given,
+  changes: Variables,
+  secret: string,
+): ServiceSettings {
+  const before = { ...found.variables, ...changes };
+  const isUsed = found.member === null || before["CAIRN_PEERS"] !== undefined;
+  const isNamed = Boolean(before["CAIRN_SECRET_FILE"] || before["CAIRN_SECRET"]);
+  const writesSecret = secret !== found.secret || (isUsed && !isNamed);
+  const envText = withVariables(found.envText, {
+    ...changes,
+    ...(writesSecret && { CAIRN_SECRET_FILE: SECRET_PATH, CAIRN_SECRET: "" }),
+  });
+  const emptied = serviceOptions
+    .filter((option) => {
+      const value = changes[envVariableOf(option)];
+      return value === undefined ? found.unit?.words.includes(`--${option.name}=`) : value === "";
+    })
+    .map(({ name }) => name);
+  const tokens = new Map(given.tokens);
+  if (writesSecret) tokens.set(SECRET_PATH, secret);
+  return { dir: found.dir, envText, variables: variablesIn(envText), emptied, tokens };
+}
+
+/** The name that this node has in the settings, or null if it needs none. */
+async function ownName(
+  found: Survey,
+  given: Variables,
+  peers: readonly Peer[],
+): Promise<string | null> {
+  const stored = found.variables["CAIRN_NAME"];
+  const wanted = given["CAIRN_NAME"] ?? found.member?.name;
+  if (peers.length > 0) {
+    const known = peers.find(({ name }) => name === stored)?.name;
+    return ownPeer(await Promise.all(peers.map(matchPeer)), wanted ?? known).name;
+  }
+  const isNew = found.member === null && isSingle(given);
+  const usual = NODE_ID_PATTERN.test(machineName()) ? machineName() : "a";
+  return isNew ? (wanted ?? stored ?? usual) : null;
+}
+
+export async function planInstall(ctx: InstallContext): Promise<InstallPlan> {
+  if (selfCommand().length > 1)
+    throw new EngineError(
+      "FAILED",
+      "only the compiled binary can install itself: `npm run build` makes it",
+    );
+  const given = await readGiven(ctx);
+  const found = await surveyMachine(ctx.options);
+  const listed = given.variables["CAIRN_PEERS"] ?? (found.variables["CAIRN_PEERS"] || undefined);
+  const peers = listed === undefined ? [] : parsePeers(listed);
+  const self = await ownName(found, given.variables, peers);
+  const others = peers.filter(({ name }) => name !== self);
+  const first = listed && parsePeers(listed.replace(/,.*/s, ""))[0];
+  const changes = changedVariables(found, given.variables, self);
+
+  const judge = async (
+    secret: string,
+    source: SecretFacts["source"],
+  ): Promise<[string, PollRound]> => {
+    if (source === "given" && !SECRET_FORM.test(secret))
+      throw new EngineError(
+        "BAD_OPTION",
+        "the secret must be 16 to 256 visible characters, without spaces",
+      );
+    const trial = await trySettings(serviceOf(found, given, changes, secret));
+    const round = await askPeers(trial, others);
+    const isFirst = !first || first.name === self;
+    if (judgeSecret(found, { secret, source, round, isFirst }) === "use") return [secret, round];
+    const running = others.find(({ name }) => round.get(name)?.kind === "refused");
+    const where = running
+      ? `it is in ${SECRET_PATH} on ${running.peer.host}, whose node runs`
+      : `the same line makes it on ${first ? first.peer.host : "the first machine"}, so begin there`;
+    if (!ctx.options["dry-run"]) return judge(await askSecret(ctx, where), "given");
+    ctx.logLine(`would ask for the cluster's secret: ${where}`);
+    return [secret, round];
+  };
+  const source = given.secret !== null ? "given" : found.secret !== null ? "stored" : "made";
+  const atHand = given.secret ?? found.secret ?? random(SECRET_BYTES).toHex();
+  const [secret, round] = await judge(atHand, source);
+
+  const joinsOpenCluster = [...round.values()].some(({ kind }) => kind === "member");
+  const named = Object.keys({ ...found.variables, ...changes });
+  const closing = closingVariables(found, named, joinsOpenCluster);
+  const service = serviceOf(found, given, { ...changes, ...closing }, secret);
+  const trial = await trySettings(service);
+  const wanted = wantedState(found, service, trial.node);
+  const newSecret =
+    found.member === null && source !== "given" && secret === atHand ? secret : null;
+  const steps = await stepsTowards(found, wanted, service, trial);
+  return { found, wanted, steps, service, trial, others, newSecret };
+}
+
+function wantedState(found: Survey, service: ServiceSettings, node: NodeSettings): WantedState {
+  const { dir, user, unit } = found;
+  const { variables, envText } = service;
+  const files = new Map([...service.tokens].map(([path, token]) => [path, `${token}\n`]));
+  const envFile = unit?.envFile ?? (envText === "" ? null : ENV_PATH);
+  if (
+    unit?.envFile === null &&
+    envFile !== null &&
+    ![null, envText].includes(readSmallFile(envFile))
+  )
+    throw new EngineError(
+      "BAD_CONFIG",
+      `${UNIT_PATH} does not use ${envFile}, which has other settings: move that file away`,
+    );
+  if (envFile !== null) files.set(envFile, envText);
+  if (unit?.isEdited) {
+    if (
+      envText !== found.envText ||
+      service.emptied.some((name) => !unit.words.includes(`--${name}=`))
+    )
+      throw new EngineError(
+        "BAD_OPTION",
+        `${UNIT_PATH} was edited by hand, so only its binary can be upgraded: change the settings yourself, or move your edits into a drop-in`,
+      );
+    return { words: unit.words, variables: {}, files, unitPath: UNIT_PATH };
+  }
+  const words = [
+    BINARY_PATH,
+    "node",
+    "run",
+    "--dir",
+    dir,
+    ...service.emptied.map((name) => `--${name}=`),
+  ];
+  if (existsSync(dirname(UNIT_PATH)))
+    files.set(UNIT_PATH, unitText({ words, dir, user, disks: node.data.dirs, envFile }));
+  const own = Object.entries(variables).filter(([name]) => name.startsWith("CAIRN_"));
+  return { words, variables: Object.fromEntries(own), files, unitPath: UNIT_PATH };
+}
+
+async function stepsTowards(
+  found: Survey,
+  wanted: WantedState,
+  settings: ServiceSettings,
+  { node, ports }: Trial,
+): Promise<InstallStep[]> {
+  const { dir, user, hasUser, hasDirectory } = found;
+  const [binary = BINARY_PATH] = wanted.words;
+  const service = hasSystemd() ? serviceState(binary) : null;
+  const pid = await lockOwner(join(dir, "lock.node"));
+  if (pid !== null && service?.process === null)
+    throw new EngineError(
+      "NODE_RUNNING",
+      `process ${pid} runs a node in ${dir}, outside cairn.service`,
+    );
+  // A running node holds the ports of its present settings.
+  const isRunning = pid !== null || service?.process != null;
+  const present = await loadSettings(dir).catch(() => node);
+  const held = isRunning ? [...Object.values(present.listen), consoleAddress(present)] : [];
+  mustBeFree(ports.filter(({ port }) => !held.some((each) => each?.port === port)));
+  const paths = Object.entries(settings.variables).filter(([name]) =>
+    /_(FILE|CONFIG|CERT|KEY|CA)$/.test(name),
+  );
+  mustBeReadable(
+    dir,
+    user,
+    paths.flatMap(([, path]) => (settings.tokens.has(path) || !existsSync(path) ? [] : path)),
+  );
+  const hasBinary =
+    isSameFile(process.execPath, binary) ||
+    (existsSync(binary) && readFileSync(binary).equals(readFileSync(process.execPath)));
+  const files = new Map([...wanted.files.keys()].map((path) => [path, readSmallFile(path)]));
+  const canDrain = service?.process != null && node.members.length >= 3 && isServing(dir);
+  return installSteps({ hasUser, hasDirectory, hasBinary, files, service, canDrain }, wanted);
+}

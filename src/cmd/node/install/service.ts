@@ -1,0 +1,129 @@
+/**
+ * The systemd service of `cairn node install`: reading its unit and environment file, and asking
+ * systemd about it.
+ */
+import { existsSync, readFileSync, statSync } from "node:fs";
+import { EngineError } from "../../../engine/base/errors.ts";
+import { CONFIG_LIMIT, readTextSync } from "../../../engine/node/os/read-whole.ts";
+import type { Variables } from "../../../engine/operations/install/choices.ts";
+import type { ServiceState } from "../../../engine/operations/install/steps.ts";
+import { unitText } from "../unit.ts";
+
+export const UNIT_PATH = "/etc/systemd/system/cairn.service";
+const ASSIGNMENT = /^\s*(\w+)\s*=\s*(["']?)(.*?)\2\s*$/;
+/** The lines of a unit that depend on the machine's mounts, and comments. */
+const VARYING_LINE = /^(#|$|RequiresMountsFor=|(Wants|After)=.*\.mount$)/;
+/** Commands that are run here see none of the caller's settings. */
+const CHILD_ENVIRONMENT = Object.entries(process.env).filter(([name]) => !/^CAIRN_/.test(name));
+
+export type InstalledUnit = {
+  /** The words of `ExecStart`, beginning with the binary. */
+  readonly words: readonly string[];
+  readonly dir: string;
+  readonly user: string;
+  readonly envFile: string | null;
+  /** Whether it has more than `node unit` and `node install` write. Such a unit is never replaced. */
+  readonly isEdited: boolean;
+};
+
+export const hasSystemd = (): boolean => existsSync("/run/systemd/system");
+export const readSmallFile = (path: string): string | null => readTextSync(path, CONFIG_LIMIT);
+
+/** Runs a program to its end, and returns its output. Throws FAILED, with that output. */
+export function runTool(...words: string[]): string {
+  const [program = "", ...rest] = words;
+  const path = Bun.which(program, { PATH: `${process.env["PATH"]}:/usr/sbin:/sbin` });
+  if (path === null) throw new EngineError("FAILED", `this machine has no program ${program}`);
+  const env = Object.fromEntries(CHILD_ENVIRONMENT);
+  const { success, stdout, stderr } = Bun.spawnSync([path, ...rest], { env });
+  if (success) return stdout.toString().trim();
+  throw new EngineError("FAILED", `${words.join(" ")} failed: ${stderr.toString().trim()}`);
+}
+
+/** Like `runTool`, but returns null for a failure. */
+export function tryTool(...words: string[]): string | null {
+  try {
+    return runTool(...words);
+  } catch {
+    return null;
+  }
+}
+
+export const isServing = (dir: string): boolean =>
+  tryTool(process.execPath, "node", "probe", "--cluster", dir) !== null;
+
+/** Reads lines of the form NAME=VALUE. The last one of a name counts. */
+export const variablesIn = (text: string): Variables =>
+  Object.fromEntries(
+    text.split("\n").flatMap((line) => {
+      const [, name, , value = ""] = ASSIGNMENT.exec(line) ?? [];
+      return name === undefined ? [] : [[name, value]];
+    }),
+  );
+
+/** Sets variables in the text of an environment file, or removes those that are empty. Other lines stay. */
+export function withVariables(text: string, changes: Variables): string {
+  const stored = variablesIn(text);
+  const changed = Object.entries(changes).filter(([name, value]) => value !== (stored[name] ?? ""));
+  if (changed.length === 0) return text;
+  const kept = (text.match(/^.*\n|^.+$/gm) ?? []).filter(
+    (line) => !changed.some(([name]) => name === ASSIGNMENT.exec(line)?.[1]),
+  );
+  const added = changed.flatMap(([name, value]) => {
+    if (/['\p{Cc}]/u.test(value))
+      throw new EngineError("BAD_OPTION", `${name} cannot contain ' or a control character`);
+    return value === "" ? [] : `${name}='${value}'`;
+  });
+  return [...kept, ...added].map((line) => line.replace(/\n?$/, "\n")).join("");
+}
+
+/** Reads a unit that `node unit` printed. Throws BAD_CONFIG for one that names no directory. */
+export function parseUnit(text: string): InstalledUnit {
+  const last = (key: string): string | undefined =>
+    [...text.matchAll(new RegExp(`^${key}=[-:]?(.*)$`, "gm"))].at(-1)?.[1]?.replaceAll("%%", "%");
+  const words = (last("ExecStart")?.match(/"(?:\\"|[^"])*"|\S+/g) ?? []).map((word) =>
+    word.replace(/^"(.*)"$/, "$1").replaceAll('\\"', '"'),
+  );
+  const dir = words[4];
+  if (words.slice(1, 4).join(" ") !== "node run --dir" || dir === undefined)
+    throw new EngineError(
+      "BAD_CONFIG",
+      `${UNIT_PATH} does not come from \`cairn node unit\`: move it away, and give the node's directory with --dir`,
+    );
+  const unit = { words, dir, user: last("User") ?? "0", envFile: last("EnvironmentFile") ?? null };
+  const usual = unitText({ ...unit, disks: [] }).split("\n");
+  const isEdited =
+    words.slice(5).some((word) => !/^--[\w-]+=$/.test(word)) ||
+    text.split("\n").some((line) => !VARYING_LINE.test(line) && !usual.includes(line));
+  return { ...unit, isEdited };
+}
+
+export const serviceProperties = (): Variables =>
+  variablesIn(
+    runTool(
+      ..."systemctl show cairn -p MainPID,ActiveState,StatusText".split(" "),
+      ..."-p UnitFileState,NeedDaemonReload,LoadState".split(" "),
+    ),
+  );
+
+export function isSameFile(one: string, other: string): boolean {
+  const [a, b] = [one, other].map((path) => statSync(path, { throwIfNoEntry: false }));
+  return a !== undefined && a.dev === b?.dev && a.ino === b.ino;
+}
+
+export function serviceState(binary: string): ServiceState {
+  const { MainPID, UnitFileState, NeedDaemonReload, LoadState } = serviceProperties();
+  const read = (name: string): string[] =>
+    readFileSync(`/proc/${MainPID}/${name}`, "utf8").split("\0").slice(0, -1);
+  return {
+    isEnabled: UnitFileState === "enabled",
+    needsReload: NeedDaemonReload === "yes" || LoadState !== "loaded",
+    process: !existsSync(`/proc/${MainPID}/exe`)
+      ? null
+      : {
+          hasBinary: isSameFile(`/proc/${MainPID}/exe`, binary),
+          words: read("cmdline"),
+          variables: Object.fromEntries(read("environ").map((each) => each.split(/=(.*)/s))),
+        },
+  };
+}

@@ -1,0 +1,114 @@
+/**
+ * Reads what `cairn node install` needs to know of this machine, and changes nothing.
+ */
+import { existsSync, readdirSync, statSync } from "node:fs";
+import { hostname, networkInterfaces } from "node:os";
+import { join, resolve } from "node:path";
+import { EngineError } from "../../../engine/base/errors.ts";
+import { shellQuote } from "../../../engine/base/text.ts";
+import { CONFIG_FILE } from "../../../engine/node/config/config.ts";
+import { tokensInFile } from "../../../engine/node/config/security-config.ts";
+import { type Peer, readStoredConfig } from "../../../engine/node/join/settings.ts";
+import { isLoopback } from "../../../engine/node/os/endpoint.ts";
+import { resolveDirOption } from "../../../engine/node/os/make-folder.ts";
+import { addressesOf } from "../../../engine/node/os/own-name.ts";
+import {
+  DEFAULT_DIR,
+  type FoundNode,
+  type ListedPeer,
+  SECRET_PATH,
+  SETTINGS_DIR,
+} from "../../../engine/operations/install/choices.ts";
+import { mustBeUser } from "../unit.ts";
+import {
+  type InstalledUnit,
+  parseUnit,
+  readSmallFile,
+  tryTool,
+  UNIT_PATH,
+  variablesIn,
+} from "./service.ts";
+
+export const ENV_PATH = `${SETTINGS_DIR}/env`;
+
+export type Survey = FoundNode & {
+  readonly unit: InstalledUnit | null;
+  readonly envText: string;
+  readonly user: string;
+  readonly hasUser: boolean;
+  /** Whether the directory exists and belongs to the user. */
+  readonly hasDirectory: boolean;
+};
+
+/** Looks a user up. A numeric one needs no entry. */
+export function idsOf(user: string): { uid: number; gid: number } | null {
+  const numeric = /^\d+$/.test(user) ? user : null;
+  const [uid, gid] = ["-u", "-g"].map((which) => tryTool("id", which, user) ?? numeric);
+  return uid == null ? null : { uid: Number(uid), gid: Number(gid) };
+}
+
+export async function surveyMachine(asked: {
+  readonly dir: string | undefined;
+  readonly user: string | undefined;
+}): Promise<Survey> {
+  const unitText = readSmallFile(UNIT_PATH);
+  const unit = unitText === null ? null : parseUnit(unitText);
+  const envFile = unit === null ? ENV_PATH : unit.envFile;
+  const envText = (envFile && readSmallFile(envFile)) ?? "";
+  const variables = variablesIn(envText);
+  const usual = unit?.dir ?? (variables["CAIRN_DIR"] || DEFAULT_DIR);
+  const dir = resolveDirOption("--dir", asked.dir ?? usual);
+  const { node, cluster, listen = {} } = await readStoredConfig(dir);
+  const member = node ? { name: String(node["name"]), cluster: String(cluster?.["id"]) } : null;
+  const owner = statSync(dir, { throwIfNoEntry: false })?.uid;
+  const ownerName = member && (tryTool("id", "-un", String(owner)) ?? String(owner));
+  const user = asked.user ?? unit?.user ?? ownerName ?? "cairn";
+  mustBeUser(user);
+  if (unit !== null && (dir !== unit.dir || user !== unit.user))
+    throw new EngineError(
+      "BAD_OPTION",
+      `this machine's service runs in ${unit.dir} as ${unit.user}, not in ${dir} as ${user}: to change that, first run \`cairn node uninstall\``,
+    );
+  const ids = idsOf(user);
+  const entries =
+    owner === undefined ? [] : readdirSync(dir).filter((name) => name !== "lost+found");
+  const inner = entries.find((name) => existsSync(join(dir, name, CONFIG_FILE)));
+  if (member === null && inner !== undefined)
+    throw new EngineError(
+      "NODE_EXISTS",
+      `${dir} holds the directory of a node: to install that one, give --dir ${shellQuote(join(dir, inner))}`,
+    );
+  const isOwned = owner !== undefined && owner === ids?.uid;
+  if (entries.length > 0 && !isOwned && unit === null)
+    throw new EngineError(
+      "BAD_OPTION",
+      `${dir} is not empty, and does not belong to ${user}: give its owner as --user, or an empty directory as --dir`,
+    );
+  const inFile = (path: unknown): string | undefined => {
+    const tokens = path ? tokensInFile(resolve(dir, String(path))) : "";
+    return typeof tokens === "string" ? undefined : tokens[0];
+  };
+  const secret = [
+    inFile(variables["CAIRN_SECRET_FILE"]),
+    variables["CAIRN_SECRET"],
+    ...["joinToken", "adminToken"].map((key) => inFile(listen[`${key}File`]) ?? listen[key]),
+    inFile(SECRET_PATH),
+  ].find(Boolean);
+  return {
+    ...{ dir, unit, hasUnit: unit !== null, envText, variables, member, user },
+    secret: secret === undefined ? null : String(secret),
+    hasUser: ids !== null,
+    hasDirectory: isOwned || entries.length > 0,
+  };
+}
+
+export const machineName = (): string => hostname().toLowerCase().replace(/\..*/, "");
+
+export async function matchPeer({ name, peer: { host } }: Peer): Promise<ListedPeer> {
+  if (host.replace(/\..*/, "") === machineName()) return { name, host, match: "name" };
+  const own = Object.values(networkInterfaces()).flatMap((all) => all ?? []);
+  const isOwn = (await addressesOf(host)).some(
+    (each) => isLoopback(each) || own.some(({ address }) => address === each),
+  );
+  return { name, host, match: isOwn ? "address" : null };
+}

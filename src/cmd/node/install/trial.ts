@@ -1,0 +1,94 @@
+/**
+ * Tries a service's settings before `cairn node install` writes them: reads them as `node run` would,
+ * binds their ports, and asks the peers. Nothing here changes the machine.
+ */
+import { accessSync, constants, existsSync } from "node:fs";
+import { join } from "node:path";
+import { EngineError } from "../../../engine/base/errors.ts";
+import { CONFIG_FILE, type NodeSettings } from "../../../engine/node/config/config.ts";
+import { useClusterAccess } from "../../../engine/node/http/fetch-node.ts";
+import { pollPeers } from "../../../engine/node/join/exchange.ts";
+import { consoleAddress } from "../../../engine/node/join/listen.ts";
+import { draftSettings } from "../../../engine/node/join/newcomer.ts";
+import { type Peer, previewSettings } from "../../../engine/node/join/settings.ts";
+import { singleSettings } from "../../../engine/node/join/single.ts";
+import { type Endpoint, listenError } from "../../../engine/node/os/endpoint.ts";
+import type { Variables } from "../../../engine/operations/install/choices.ts";
+import type { PollRound } from "../../../engine/paxos/founding.ts";
+import { asOwnerOf } from "../../../engine/store/os/owner.ts";
+import { settleOption } from "../../cli/option-values.ts";
+import { type RunContext, runOptions } from "../run.ts";
+import { readS3Presets, startSettingsOf, wantsConsole } from "../start-options.ts";
+
+export type ServiceSettings = {
+  readonly dir: string;
+  /** The text of the environment file, and the variables in it. */
+  readonly envText: string;
+  readonly variables: Variables;
+  /** The options that are passed empty, since an empty variable would not remove every setting. */
+  readonly emptied: readonly string[];
+  /** The tokens that are yet to be written, by the path of their file. */
+  readonly tokens: ReadonlyMap<string, string>;
+};
+
+export type Trial = { readonly node: NodeSettings; readonly ports: readonly Endpoint[] };
+
+/** Reads the settings as the service would, and replaces this process's own variables for that. */
+export async function trySettings(service: ServiceSettings): Promise<Trial> {
+  const { dir, variables, emptied, tokens } = service;
+  for (const name of Object.keys(process.env)) if (/^CAIRN_/.test(name)) delete process.env[name];
+  Object.assign(process.env, variables, { CAIRN_DIR: dir });
+  for (const [name, path] of Object.entries(variables)) {
+    if (!tokens.has(path)) continue;
+    delete process.env[name];
+    process.env[name.replace(/_FILE$/, "")] = tokens.get(path);
+  }
+  const options = Object.fromEntries(
+    runOptions.map((each) => [
+      each.name,
+      settleOption(each, emptied.includes(each.name) ? [""] : []),
+    ]),
+  ) as RunContext["options"];
+  const given = await startSettingsOf(options);
+  await readS3Presets(options);
+  const settings = given.isSingle ? await singleSettings(given, null) : given;
+  const { name, peers } = settings;
+  const self = peers?.find((each) => each.name === name);
+  const node =
+    existsSync(join(dir, CONFIG_FILE)) || peers === null || self === undefined
+      ? (await previewSettings(settings)).node
+      : (await draftSettings({ ...settings, peers, self }))();
+  const console = wantsConsole(options, settings) ? consoleAddress(node) : null;
+  const ports = Object.values({ ...node.listen, console: node.listen.console ?? console });
+  return { node, ports: ports.filter((each) => each != null) };
+}
+
+/** Checks that the directory's owner can read these files. Throws BAD_OPTION. */
+export function mustBeReadable(dir: string, user: string, paths: readonly string[]): void {
+  for (const path of paths)
+    asOwnerOf(dir, () => {
+      try {
+        accessSync(path, constants.R_OK);
+      } catch (cause) {
+        throw new EngineError("BAD_OPTION", `the node's user ${user} cannot read ${path}`, {
+          cause,
+        });
+      }
+    });
+}
+
+/** Throws CANNOT_LISTEN if one of the addresses is taken, or is not this machine's. */
+export function mustBeFree(ports: readonly Endpoint[]): void {
+  for (const at of ports)
+    try {
+      Bun.listen({ hostname: at.host, port: at.port, socket: { data() {} } }).stop(true);
+    } catch (cause) {
+      throw listenError(at, cause);
+    }
+}
+
+/** Asks the peers whether they take the node's secret. */
+export function askPeers({ node }: Trial, peers: readonly Peer[]): Promise<PollRound> {
+  useClusterAccess(node);
+  return pollPeers(node, peers);
+}

@@ -1,0 +1,69 @@
+/**
+ * The steps of `cairn node install`: the difference between a machine and what it should be. Nothing
+ * records how far an install got, so the next one finishes it by finding what is still different.
+ */
+import type { Variables } from "./choices.ts";
+
+export type InstallStep =
+  | { readonly kind: "write"; readonly path: string }
+  | { readonly kind: "drain" | "user" | "directory" | "binary" }
+  | { readonly kind: "daemon-reload" | "enable" | "restart" };
+
+/** How a node's process was started, or is to be. */
+export type Launch = { readonly words: readonly string[]; readonly variables: Variables };
+
+export type ServiceState = {
+  readonly isEnabled: boolean;
+  /** Whether systemd has yet to read the unit that is on disk. */
+  readonly needsReload: boolean;
+  /** The running process. `hasBinary` says that it runs the file that is now installed. */
+  readonly process: (Launch & { readonly hasBinary: boolean }) | null;
+};
+
+export type MachineState = {
+  readonly hasUser: boolean;
+  readonly hasDirectory: boolean;
+  readonly hasBinary: boolean;
+  /** The text of each wanted file that exists, by path. */
+  readonly files: ReadonlyMap<string, string | null>;
+  /** The state of the service, or null without systemd. */
+  readonly service: ServiceState | null;
+  /** Whether the node serves in a cluster that can go on without it. */
+  readonly canDrain: boolean;
+};
+
+export type WantedState = Launch & {
+  /** The files by path, in the order in which they are written. */
+  readonly files: ReadonlyMap<string, string>;
+  readonly unitPath: string;
+};
+
+export function installSteps(machine: MachineState, wanted: WantedState): InstallStep[] {
+  const { service } = machine;
+  const paths = [...wanted.files.keys()].filter(
+    (path) => machine.files.get(path) !== wanted.files.get(path),
+  );
+  const running = service?.process;
+  const isCurrent =
+    machine.hasBinary &&
+    running?.hasBinary === true &&
+    running.words.join("\0") === wanted.words.join("\0") &&
+    Object.entries(wanted.variables).every(([name, value]) => running.variables[name] === value);
+  const when = (isNeeded: boolean, kind: Exclude<InstallStep["kind"], "write">): InstallStep[] =>
+    isNeeded ? [{ kind }] : [];
+  return [
+    // The drain comes first, so that nothing has changed if the cluster cannot spare the node.
+    ...when(running != null && !isCurrent && machine.canDrain, "drain"),
+    ...when(!machine.hasUser, "user"),
+    ...when(!machine.hasDirectory, "directory"),
+    ...when(!machine.hasBinary, "binary"),
+    ...paths.map((path): InstallStep => ({ kind: "write", path })),
+    ...(service === null
+      ? []
+      : [
+          ...when(service.needsReload || paths.includes(wanted.unitPath), "daemon-reload"),
+          ...when(!service.isEnabled, "enable"),
+          ...when(!isCurrent, "restart"),
+        ]),
+  ];
+}

@@ -1,0 +1,131 @@
+/** `cairn node install` on four machines without systemd, which are namespaces (machines.sh). */
+import { expect, test } from "bun:test";
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { shellQuote } from "../../../src/engine/base/text.ts";
+import { emptyFolder, shell } from "../../cli/run-cairn.ts";
+
+const UNSHARE = "unshare --net --mount --pid --fork --kill-child --mount-proc";
+const canRun =
+  ["ip", "jq", "useradd", "script"].every((tool) => Bun.which(tool) !== null) &&
+  Bun.spawnSync([...UNSHARE.split(" "), "true"]).success;
+
+const PEERS = "--peers alpha,beta,gamma";
+const SECRET = "alpha/etc/cairn/secret";
+const OTHER = "CAIRN_SECRET=another-secret-than-theirs";
+const NODE = "--cluster /var/lib/cairn";
+
+/** A command, its exit status and a pattern of its output. A bare command only prepares the next. */
+const STEPS: readonly (string | readonly [string, number, RegExp])[] = [
+  [`refused alpha ${PEERS} --dry-run`, 0, /^would create the user cairn\n(would .*\n?){5}$/],
+  ["refused alpha", 2, /holds no node yet: give --peers/],
+  [`refused alpha ${PEERS} --name omega`, 2, /omega, which is not among the peers/],
+  ["refused alpha --peers 10.1.1.1,10.1.1.2", 2, /which of the peers 10-1-1-1, 10-1-1-2 it is/],
+  [`refused alpha ${PEERS} --s3-buckets A_B`, 2, /A_B/],
+  [`refused alpha ${PEERS} --listen 10.1.1.1`, 6, /this machine has no such address/],
+  [`CAIRN_SECRET=short refused alpha ${PEERS}`, 2, /16 to 256/],
+  // Only the first machine makes a secret, and shows it only on a terminal.
+  [`refused beta ${PEERS}`, 2, /makes it on alpha, so begin there/],
+  [
+    `(umask 077; install_on alpha ${PEERS}) | tee out`,
+    0,
+    /on beta, gamma:\n {2}sudo cairn node install --peers alpha,beta,gamma\n.*cairn login alpha\n/s,
+  ],
+  [`grep -cf ${SECRET} out alpha/etc/cairn/env`, 1, /^out:0\n.*:0$/],
+  [`on alpha "script -qec './cairn node install' /dev/null" | grep -cf ${SECRET}`, 0, /^1$/],
+  [
+    "on alpha stat -c %U:%a /etc/cairn{,/secret,/env} /var/lib/cairn /usr/local/bin/cairn | xargs",
+    0,
+    /^root:755 cairn:600 root:600 cairn:700 root:755$/,
+  ],
+  [`refused alpha ${PEERS}`, 0, /^nothing to change/],
+  // Gamma gets a secret of its own, which the next install mends.
+  `${OTHER} install_on gamma ${PEERS}`,
+  "start alpha",
+  [`${OTHER} refused beta ${PEERS}`, 4, /alpha at \S+ has another secret/],
+  [`refused delta --peers delta,alpha`, 2, /is in \/etc\/cairn\/secret on alpha/],
+  [
+    `CAIRN_SECRET=$(< ${SECRET}) refused delta ${PEERS} --name alpha`,
+    6,
+    /another process has that port/,
+  ],
+  [
+    `install_on gamma < ${SECRET}`,
+    0,
+    /^this node needs .*\nwrite \/etc\/cairn\/secret\ngamma is set up/,
+  ],
+  [
+    `rm out; (eventually grep Secret out; tr '\\n' '\\r' < ${SECRET}) | on beta "script -qfec './cairn node install ${PEERS}' /dev/null" > out`,
+    0,
+    /^$/,
+  ],
+  [`grep -cf ${SECRET} out; cmp ${SECRET} beta/etc/cairn/secret`, 0, /^0$/],
+  "start beta; start gamma",
+  [`eventually on gamma ./cairn doctor ${NODE}`, 0, /^$/],
+  [`on beta ./cairn kv put motd hello ${NODE}`, 0, /^\d+$/],
+  [`grep -lsf ${SECRET} /proc/[0-9]*/{cmdline,environ} *.log | grep .`, 1, /^$/],
+  [`refused beta ${PEERS}`, 0, /^nothing to change/],
+  ["refused beta --dir /srv/other", 2, /runs in \/var\/lib\/cairn as cairn/],
+  ["touch key; chmod 600 key; refused beta --config key", 2, /user cairn cannot read/],
+  // A later machine first has the directory of another cluster.
+  "on delta './cairn node init --dir /var/lib/old --hosts delta'",
+  [
+    `refused delta ${PEERS},delta --dir /var/lib/old`,
+    5,
+    /holds the directory of a node: .* --dir \/var\/lib\/old\/a/,
+  ],
+  [
+    `refused delta ${PEERS},a=delta --dir /var/lib/old/a --secret-file ${SECRET}`,
+    5,
+    /belongs to another cluster than alpha, beta, gamma/,
+  ],
+  [`refused delta ${PEERS},a=delta --dir /var/lib/old/a`, 5, /may belong to another cluster/],
+  `install_on delta ${PEERS},delta --secret-file - < ${SECRET}`,
+  "start delta",
+  [
+    `eventually on delta ./cairn kv get motd ${NODE} && eventually on delta ./cairn doctor ${NODE}`,
+    0,
+    /^$/,
+  ],
+  // Settings stay until an empty option removes them.
+  ["install_on delta --zone 'rack-1' --json | jq -r .run", 0, /--zone rack-1/],
+  [
+    "install_on delta --zone= && install_on delta --json | jq -r .run",
+    0,
+    /--zone= (?!.*--zone)[^\n]*$/,
+  ],
+  [
+    "on delta ./cairn node uninstall && ls delta/etc/systemd/system delta/var/lib/cairn",
+    0,
+    /system:\n\n.*config\.toml/s,
+  ],
+  ["install_on delta", 0, /^write \/etc\/systemd\/system\/cairn.service\ndelta is set up/],
+  ["echo Nice=5 >> delta/etc/systemd/system/cairn.service; refused delta", 0, /^nothing to change/],
+  ["refused delta --zone rack-2", 2, /was edited by hand/],
+];
+
+test.skipIf(!canRun)(
+  "machines become a closed cluster, and a refused install changes nothing (needs root, iproute2 and jq)",
+  async () => {
+    await using folder = await emptyFolder();
+    const lines = STEPS.map((step) =>
+      typeof step === "string" ? `{ ${step}; } >&2` : `check ${shellQuote(step[0])}`,
+    );
+    const machines = readFileSync(join(import.meta.dir, "machines.sh"), "utf8");
+    writeFileSync(join(folder.path, "script"), [machines, ...lines].join("\n"));
+    const { stdout, stderr, status } = await shell(`PATH=$PATH:/usr/sbin ${UNSHARE} bash script`, {
+      folder: folder.path,
+    });
+    const records = stdout.split("\x1e").slice(1);
+    const checks = STEPS.filter((step) => typeof step !== "string");
+    const wrong = checks.flatMap(([line, wanted, pattern], at) => {
+      const [got, output = ""] = records[at]?.split("\x1f") ?? [];
+      const isRight =
+        got === String(wanted) && pattern.test(output) && !output.includes("has changed");
+      return isRight ? [] : `${line}\n${got}: ${output}`;
+    });
+    expect(wrong, stderr).toEqual([]);
+    expect(status).toBe(0);
+  },
+  400_000,
+);
