@@ -208,6 +208,8 @@ for (const [values, cause] of [
   ["s3.buckets={Upper}", "buckets"],
   ["removedNodes={cairn-2}", "cairn-2 is in removedNodes"],
   ["tls.clientCaPorts={nbd}", "needs tls.secretName"],
+  ["service.name=cairn-nodes", "the name of another Service"],
+  ["service.name=cairn-outside,outside.type=NodePort", "the name of another Service"],
   ["restore.enabled=true", "needs backup.target"],
   ["backup.enabled=true,backup.secretName=s,backup.target=dir:/backups", "needs backup.claimName"],
   ["monitoring.podMonitor=true,tokens.read=false", "needs tokens.read"],

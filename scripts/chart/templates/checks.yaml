@@ -16,6 +16,11 @@
 {{- end }}
 {{- end }}
 
+{{- $service := include "cairn.serviceName" . }}
+{{- if or (eq $service (print $name "-nodes")) (and (.Values.outside).type (eq $service (print $name "-outside"))) }}
+{{- fail (printf "service.name=%s is the name of another Service of this release" $service) }}
+{{- end }}
+
 {{- if and .Values.tls.clientCaPorts (not .Values.tls.secretName) }}
 {{- fail "tls.clientCaPorts needs tls.secretName" }}
 {{- end }}
