@@ -1,10 +1,13 @@
-# On a tag, builds the binaries, the chart and the image, and drafts a release with their checksums.
+# On a tag, builds the binaries, the install script, the chart and the image, and drafts a release.
 name: Release
 on:
   push:
     tags: ["v*"]
 permissions:
   contents: read
+env:
+  # The host of a registry that takes this workflow's token, from the repository's variables.
+  REGISTRY: ${{ vars.REGISTRY }}
 defaults:
   run:
     shell: bash
@@ -23,16 +26,17 @@ jobs:
         run: test "$GITHUB_REF_NAME" = "v$(jq -r .version package.json)"
       - run: npm ci
       - run: npm run build -- --target all
-      - name: Package the chart
+      - name: Add the install script and the chart, which know this release's addresses
         run: |
-          helm package scripts/chart --destination dist
-          cd dist
-          sha256sum "cairn-${GITHUB_REF_NAME#v}.tgz" >> SHA256SUMS
+          npx bun scripts/build-binary/release-files.ts dist \
+            "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download/$GITHUB_REF_NAME" \
+            "${REGISTRY:?set this variable in the repository}/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}"
       - uses: actions/upload-artifact@v4.6.2
         with:
           name: dist
           path: |
             dist/cairn-*
+            dist/install.sh
             dist/SHA256SUMS
           if-no-files-found: error
   image:
@@ -66,8 +70,8 @@ jobs:
         env:
           GH_TOKEN: ${{ github.token }}
         run: |
-          image="ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}-$ARCH"
-          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
+          image="$REGISTRY/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}-$ARCH"
+          docker login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
           docker tag cairn "$image"
           docker push "$image"
   release:
@@ -86,8 +90,8 @@ jobs:
       - run: sha256sum --check SHA256SUMS
       - name: Give both images one name, and draft the release
         run: |
-          image="ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}"
-          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
+          image="$REGISTRY/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}"
+          docker login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
           docker buildx imagetools create --tag "$image" "$image-x64" "$image-arm64"
           gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --draft --verify-tag \
-            --notes "CHANGELOG.md lists the changes. The image is $image." cairn-* SHA256SUMS
+            --notes "CHANGELOG.md lists the changes. The image is $image." cairn-* install.sh SHA256SUMS

@@ -1,6 +1,6 @@
 # The chart's settings. docs/reference/chart.md has the exact rules.
 
-# There is no published image. Build one from scripts/containers/Containerfile.
+# A release's chart names that release's image. In a checkout, build one from scripts/containers/Containerfile.
 image: cairn
 imagePullPolicy: IfNotPresent
 imagePullSecrets: []
