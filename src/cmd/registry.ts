@@ -3,6 +3,8 @@
  * its specs; adding a group takes one import and one line here.
  */
 
+import { loginCommands } from "./access/login.ts";
+import { tlsCommands } from "./access/tls.ts";
 import { backupCommands } from "./backup/backup.ts";
 import { benchCommands } from "./bench/bench.ts";
 import { completeCommand } from "./cli/complete.ts";
@@ -46,6 +48,7 @@ import { volumeCommands } from "./volume/volume.ts";
 export const registry: readonly CommandSpec[] = [
   upCommand,
   serverCommand,
+  ...loginCommands,
   envCommand,
   demo,
   statusCommand,
@@ -69,6 +72,7 @@ export const registry: readonly CommandSpec[] = [
   witnessRun,
   configShow,
   secretRotate,
+  ...tlsCommands,
   withLiveOption(repl, () => registry),
   rehearse,
   captureCommand,

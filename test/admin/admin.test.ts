@@ -116,7 +116,7 @@ test("the read token gets exactly these routes", () => {
     ([, spec]) => "who" in spec && spec.who !== "application",
   );
   expect(open.map(([route]) => route.replace("GET ", "")).join(" ")).toBe(
-    "/health /livez /readyz /status /metrics /events /peers /unfinished /doctor /overview /overview/findings /overview/metrics /members /volumes /volumes/:name /s3/status",
+    "/authority /health /livez /readyz /status /metrics /events /peers /unfinished /doctor /overview /overview/findings /overview/metrics /members /volumes /volumes/:name /s3/status",
   );
 });
 

@@ -31,7 +31,8 @@ test("the list of all commands fits on a screen and has every group", () => {
   const help = helpText("all", registry);
   expect(help.split("\n").length).toBeLessThanOrEqual(32);
   expect(help.split("\n").filter((line) => line.length > 100)).toEqual([]);
-  for (const { name } of shown) expect(help).toContain(`\n  ${name.split(" ")[0]} `);
+  const listed = help.match(/(?<=^ {2})\w+(, \w+)*/gm).flatMap((names) => names.split(", "));
+  for (const { name } of shown) expect(listed).toContain(name.split(" ")[0]);
   expect(help).not.toContain("complete ");
 });
 

@@ -197,6 +197,7 @@ const requestRows: Rows<WireRequest> = {
     ),
   },
   "cluster.reserve": { id: name, run: name },
+  "cluster.authority": { next: fc.option(fc.record({ secretId: name, salt: name })) },
   "log.pledge": { id: name, mapVersion: fc.option(fc.nat()) },
   "cluster.amend": {
     id: name,

@@ -23,7 +23,7 @@ const EXIT_TOPIC = "exit-status";
 
 /** The commands of a first day, which the first screen of help shows. */
 export const FIRST_COMMANDS: readonly string[] =
-  "up env status kv lock s3 volume log node backup doctor repl".split(" ");
+  "up login env status kv s3 volume log node backup doctor repl".split(" ");
 
 /** The list of all commands, by each command's first word. A word that is not listed appears under "Other". */
 const SECTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
@@ -31,6 +31,7 @@ const SECTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     demo: "See a cluster lose a node, recover and verify itself",
     up: "Run a cluster on this machine",
     server: "Run one node in the place of MinIO",
+    login: "Save the way to a cluster, so that commands find it",
     env: "Print the exports that lead clients to a cluster",
     status: "Show the nodes and all four services on one screen",
     log: "Transparency log, with witnesses",
@@ -49,6 +50,7 @@ const SECTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     backup: "Back up and restore the whole cluster",
     config: "Read a node's settings",
     secret: "Replace the cluster secret",
+    tls: "Show or replace the cluster's own certificate authority",
     merge: "The log's merge, step by step",
     debug: "Look inside, simulate and measure",
   },
@@ -56,11 +58,10 @@ const SECTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     tour: "Guided tours of the protocols: start here",
     repl: "Step a simulated cluster by hand",
     explain: "Explain an error code",
-    completion: "Print the completion script for bash, zsh or fish",
-    man: "Print the manual page",
-    version: "Print the version",
   },
 };
+/** The commands that every program has. They share one line. */
+const USUAL_COMMANDS = ["completion", "man", "version"];
 
 export const EXIT_STATUS = [
   [0, "success"],
@@ -139,7 +140,7 @@ function firstScreen(specs: readonly CommandSpec[]): string {
 function allCommands(specs: readonly CommandSpec[]): string {
   const names = [...new Set(specs.map(firstWordOf))];
   const placed = Object.values(SECTIONS).flatMap((section) => Object.keys(section));
-  const unplaced = names.filter((name) => !placed.includes(name));
+  const unplaced = names.filter((name) => ![...placed, ...USUAL_COMMANDS].includes(name));
   const sections = Object.entries({
     ...SECTIONS,
     Other: Object.fromEntries(unplaced.map((name) => [name, `${name} commands`])),
@@ -151,6 +152,7 @@ function allCommands(specs: readonly CommandSpec[]): string {
   return [
     `cairn: ${TAGLINE}`,
     ...lines,
+    `  ${USUAL_COMMANDS.join(", ")}`,
     `More: cairn help <command>, cairn help ${OPTIONS_TOPIC}, cairn help ${EXIT_TOPIC}`,
   ].join("\n");
 }

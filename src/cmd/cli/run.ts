@@ -4,14 +4,18 @@
  * process.exit is called only for a signal that the command does not handle, and for an unhandled
  * error, which the runtime would otherwise print and ignore.
  */
+
 import { constants } from "node:os";
 import { errorTable, hintLine } from "../../engine/base/errors.ts";
+import { escapeLine } from "../../engine/base/text.ts";
+import { isDestructiveWord } from "../../engine/base/usual-words.ts";
+import { onImpliedCluster } from "../../engine/client/implied-cluster.ts";
 import { reportOf } from "./advice.ts";
 import { confirmPlan } from "./confirm.ts";
 import { helpText } from "./help.ts";
 import { ErrorWithFields, type OutputStream, openOutput, PipeClosed } from "./out.ts";
 import { type CommandCall, type ParsedCommandLine, parseCommandLine } from "./parse.ts";
-import type { AnyContext, CommandSpec } from "./spec.ts";
+import type { AnyContext, CommandSpec, GivenOption } from "./spec.ts";
 import { versionLine } from "./version.ts";
 
 /** How long the final output waits for a stalled reader before the process exits anyway. */
@@ -113,6 +117,7 @@ async function runCommand(
   };
   try {
     if (warning !== null) ctx.logLine(warning);
+    if (mayDestroy(spec, given)) onImpliedCluster((text) => ctx.logLine(`on ${escapeLine(text)}`));
     await spec.run(ctx);
     await stdout.write(""); // releases bytes that were held back
   } finally {
@@ -121,6 +126,10 @@ async function runCommand(
   }
   return status === 0 ? (stop.status() ?? 0) : status;
 }
+
+const mayDestroy = (spec: CommandSpec, given: readonly GivenOption[]): boolean =>
+  spec.errors.includes("NEEDS_ANSWER") ||
+  [...spec.name.split(" "), ...given.map(({ name }) => name)].some(isDestructiveWord);
 
 /** The first signal aborts a command that uses `signal`. A second one, or the first for any other command, exits. */
 function watchSignals(): { signal(): AbortSignal; status(): number | null; end(): void } {

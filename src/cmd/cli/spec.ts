@@ -176,8 +176,9 @@ export const commonOptions: readonly OptionSpec[] = [
   {
     name: "cluster",
     type: "string",
-    value: "DIR|FILE|URL,…",
-    description: "the cluster to use (default: CAIRN_CLUSTER, then the newest running `up`)",
+    value: "NAME|DIR|URL,…",
+    description:
+      "a login, or a cluster's files or addresses (default: CAIRN_CLUSTER, a running `up`, the current login, this machine's node)",
   },
   {
     name: "timeout",

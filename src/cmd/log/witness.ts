@@ -15,7 +15,13 @@ import { parseLogKeyOption } from "./verify-input.ts";
 
 /** A witness's name must be valid in a verifier key and in a policy file, where `none` is reserved. */
 const NAME = /^(?!none$)[A-Za-z0-9][\w./:-]{0,199}$/;
-const NO_AUTHORITIES = { ca: null, clientCa: null, clientCaPorts: [], clientCertAuth: false };
+const NO_AUTHORITIES = {
+  auto: null,
+  ca: null,
+  clientCa: null,
+  clientCaPorts: [],
+  clientCertAuth: false,
+};
 
 const text = <const Name extends string>(name: Name, value: string, description: string) =>
   ({ name, type: "string", value, description }) as const;

@@ -2,6 +2,7 @@
  * `cairn env`: prints the shell variables that lead clients to a running cluster. `cairn up --run`
  * sets the same ones. A node's answers are quoted, since a shell evaluates the output.
  */
+
 import { EngineError } from "../../engine/base/errors.ts";
 import { invariant } from "../../engine/base/invariant.ts";
 import { shellQuote } from "../../engine/base/text.ts";
@@ -16,6 +17,8 @@ import { findGateway, isSkewed } from "../../engine/client/find-gateway.ts";
 import { findDirectUrl } from "../../engine/client/reach.ts";
 import { withRetries } from "../../engine/client/retry.ts";
 import { callAdminPort } from "../../engine/node/http/admin-client.ts";
+import { clusterPartOf } from "../../engine/node/http/fingerprint.ts";
+import { exportedVariables, trustVariables } from "../access/client-variables.ts";
 import { command } from "../cli/spec.ts";
 
 /** The timeout of a status request. A running node answers within milliseconds. */
@@ -61,7 +64,7 @@ export const envCommand = command({
   name: "env",
   summary: "Print a cluster's addresses and keys as exports for a shell",
   details:
-    'Run `eval "$(cairn env)"`. The addresses are those of the first node that is ready, but S3 goes to a node whose clock is right. An address that cannot be reached from here is left empty. The S3 key is the root key, so keep the output secret.',
+    'Run `eval "$(cairn env)"`. The addresses are those of the first node that is ready, but S3 goes to a node whose clock is right. An address that cannot be reached from here is left empty. With a login or --tls auto, it also gives aws, etcdctl and curl the authority and the token. NBD_TLS_DIR is for the `tls-certificates` of an NBD URI, and the `dir` of QEMU. The S3 key is the root key, so keep the output secret.',
   args: [],
   options: [],
   errors: ["NOT_FOUND", "NOT_READY", "NOT_ALLOWED", "UNAVAILABLE"],
@@ -96,9 +99,15 @@ export const envCommand = command({
     );
     // A token that was given in a URL is not part of CAIRN_CLUSTER, so it needs its own variable.
     if (cluster.isPartial === true && node.token !== null) variables["CAIRN_TOKEN"] = node.token;
+    if (cluster.isLogin === true || status.security?.authority != null) {
+      const id = clusterPartOf(status.fingerprint ?? "").replace(/\W/g, "");
+      Object.assign(variables, await trustVariables(cluster, id, s3 ?? ""));
+    }
     const lines = Object.entries(variables).map(
       ([name, value]) => `export ${name}=${shellQuote(value)}`,
     );
+    const stale = exportedVariables().filter((name) => !(name in variables));
+    if (stale.length > 0) lines.push(`unset ${stale.join(" ")}`);
     await ctx.answer(variables, lines.join("\n"));
   },
 });

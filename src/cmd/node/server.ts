@@ -1,11 +1,13 @@
 /**
  * `cairn server`: runs a single node from MinIO's command line (docs/s3-from-minio.md).
  */
+
 import { invariant } from "../../engine/base/invariant.ts";
 import { widenThreadPool } from "../../engine/node/os/thread-pool.ts";
 import { parseCommandLine } from "../cli/parse.ts";
 import { command, contextWith } from "../cli/spec.ts";
 import { nodeRun, type RunContext, runNode } from "./run.ts";
+import { autoTlsOptions } from "./start-options.ts";
 
 const address = { type: "string", value: "[HOST]:PORT" } as const;
 
@@ -32,6 +34,7 @@ export const serverCommand = command({
       value: "DIR",
       description: "MinIO's folder, in which a certificate is refused",
     },
+    ...autoTlsOptions,
     { name: "quiet", type: "flag", description: "log only warnings and errors" },
   ],
   errors: nodeRun.errors,

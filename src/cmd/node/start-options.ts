@@ -28,6 +28,15 @@ const text = <const Name extends string>(name: Name, value: string, description:
 
 const PORT_NAMES = [...NODE_PORT_NAMES, "console"] as const;
 
+export const autoTlsOptions = [
+  text(
+    "tls",
+    "auto|off",
+    "with auto, the cluster is its own authority and renews its certificates",
+  ),
+  text("tls-names", "NAME,…", "further host names and addresses for that certificate"),
+] as const;
+
 export const startOptions = [
   { ...text("dir", "DIR", "the node's directory"), default: "." },
   {
@@ -66,7 +75,8 @@ export const startOptions = [
   text("log-token-file", "FILE", "the token for adding log entries"),
   { ...logOriginOption, hasVariable: true },
   { ...logKindOption, hasVariable: true },
-  text("tls-cert", "FILE", "the node's certificate"),
+  ...autoTlsOptions,
+  text("tls-cert", "FILE", "instead of --tls: a certificate from an authority of yours"),
   text("tls-key", "FILE", "its private key"),
   text("tls-ca", "FILE", "the authorities of the other nodes' certificates"),
   text("tls-client-ca", "FILE", "the authorities whose client certificates are required"),
@@ -157,6 +167,23 @@ function tokenChangesOf(options: Options, { verdicts, isSecretForJoining }: Judg
   ].map((table) => ["listen", table]);
 }
 
+const AUTO_TLS_KEYS = ["auto", "names", "lifetimeMs"];
+const OWN_TLS_KEYS = ["cert", "key", "ca"];
+const CLIENT_TLS_KEYS = ["clientCa", "clientCaPorts", "clientCertAuth", "clientCert", "clientKey"];
+
+const removalOf = (keys: readonly string[]): TomlTable =>
+  Object.fromEntries(keys.map((key) => [key, undefined]));
+
+/** The changes by which one way to get a certificate takes the place of the other. */
+function tlsModeValues({ tls: mode, "tls-cert": cert }: Options): TomlTable {
+  if (mode && cert)
+    throw new EngineError("BAD_OPTION", `--tls ${mode} and --tls-cert exclude each other`);
+  if (mode === "auto") return { ...removalOf(OWN_TLS_KEYS), auto: true };
+  if (mode === "off") return removalOf([...AUTO_TLS_KEYS, ...OWN_TLS_KEYS, ...CLIENT_TLS_KEYS]);
+  if (mode) throw new EngineError("BAD_OPTION", `--tls is "${mode}", expected auto or off`);
+  return mode === "" || cert ? removalOf(AUTO_TLS_KEYS) : {};
+}
+
 function changesOf(typed: Options, judgement: Judgement): Change[] {
   const options = { ...typed };
   for (const { option, fate } of judgement.verdicts) if (fate !== "kept") options[option] = "";
@@ -164,7 +191,7 @@ function changesOf(typed: Options, judgement: Judgement): Change[] {
   const value = (name: TextName, read: (text: string) => unknown, ...keys: string[]): TomlTable => {
     const given = givenIn(options, name);
     if (given === undefined) return {};
-    if (given === "") return Object.fromEntries(keys.map((key) => [key, undefined]));
+    if (given === "") return removalOf(keys);
     return { [keys[0] ?? name]: read(given) };
   };
   const folders = (list: string): string[] =>
@@ -177,6 +204,8 @@ function changesOf(typed: Options, judgement: Judgement): Change[] {
     // The plain kind removes the setting, which earlier releases do not know.
     ["log", value("log-kind", (kind) => isRekorKind(kind) || undefined, "rekor")],
     ...tokenChangesOf(options, judgement),
+    ["tls", tlsModeValues(options)],
+    ["tls", value("tls-names", (list) => list.split(",").map((name) => name.trim()), "names")],
     ["tls", value("tls-cert", resolve, "cert", "clientCert", "clientKey")],
     ["tls", value("tls-key", resolve, "key")],
     ["tls", value("tls-ca", resolve, "ca")],

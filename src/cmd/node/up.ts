@@ -14,6 +14,7 @@ import { makeFolder, resolveDirOption } from "../../engine/node/os/make-folder.t
 import { startCommand } from "../../engine/node/os/start-command.ts";
 import { formatUpLine } from "../../engine/node/up/node-lines.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
+import { exportedVariables } from "../access/client-variables.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { whenAborted, whenStdinEnds } from "../cli/until-aborted.ts";
@@ -263,7 +264,7 @@ async function dataFolder({
   data: given,
   ...options
 }: ClusterOptions & { readonly data: string | undefined }): Promise<string> {
-  const { stateFolder } = await import("../../engine/node/up/running-clusters.ts");
+  const { stateFolder } = await import("../../engine/node/os/state-folder.ts");
   const fresh = `${new Date().toISOString().slice(0, 19).replaceAll(/[-:]/g, "")}-${process.pid}`;
   const dir =
     given === undefined
@@ -415,6 +416,7 @@ async function runCommand(
   signal: AbortSignal,
 ): Promise<number> {
   // Point the command at this cluster, and not at another that is running or named in the environment.
+  for (const name of exportedVariables()) delete process.env[name];
   const env = {
     ...clientVariables(
       dir,

@@ -15,7 +15,7 @@ export const secretRotate = command({
   name: "secret rotate",
   summary: "Replace the cluster secret, and with it the root key of S3",
   details:
-    "Access keys and encrypted objects keep working. The old root key becomes an ordinary key, until you revoke it. A node that is down takes up the new secret when it returns. If the command is interrupted, nothing is lost: run it again.",
+    "Access keys and encrypted objects keep working. The old root key becomes an ordinary key, until you revoke it. A node that is down takes up the new secret when it returns. The authority of --tls auto stays, so after a leak run `cairn tls rotate` as well. If the command is interrupted, nothing is lost: run it again.",
   args: [],
   options: [
     {
@@ -39,7 +39,7 @@ export const secretRotate = command({
     const acceptsLoss = ctx.options["accept-loss"];
     const cluster = await resolveCluster(ctx.cluster);
     const loss = acceptsLoss
-      ? " If the old secret is lost, its access keys and encrypted objects stay unreadable for good."
+      ? " If the old secret is lost, its access keys and encrypted objects stay unreadable for good, and --tls auto gets another authority."
       : "";
     if (!(await ctx.confirm(`Replace the cluster secret and the root key of S3.${loss}`))) return;
     const [node, rotated] = await tryEachNode(cluster, {

@@ -2,6 +2,7 @@
  * `cairn volume attach --units`: prints a systemd service that attaches a volume, and a unit that
  * mounts it. Both are wrapped in a shell script that installs them, and nothing is installed here.
  */
+
 import { dirname, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { endDeadDeviceCommand, mountablePath } from "../../engine/client/attach/device.ts";
@@ -11,6 +12,7 @@ import {
   rosterFromUrls,
 } from "../../engine/client/attach/nodes.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
+import { caPath } from "../../engine/node/http/fetch-node.ts";
 import { selfCommand } from "../../engine/node/os/self.ts";
 import type { Context } from "../cli/spec.ts";
 import { quoteUnitWord, unitNameOf } from "../node/unit.ts";
@@ -42,7 +44,9 @@ export async function printUnits(
   const [service, mount] = [`cairn-volume-${name}.service`, `${unitNameOf(dir)}.mount`];
   const words = selfCommand("volume", "attach", name, ...(await clusterWords(ctx, nodes)));
   const variables = TLS_VARIABLES.flatMap((each) => {
-    const path = process.env[each];
+    // A unit that names a node's directory finds the authority there.
+    const path =
+      process.env[each] || (each === "CAIRN_CA" && words.includes("--nodes") && caPath());
     return path ? `Environment=${quoteUnitWord(`${each}=${resolve(path)}`)}\n` : [];
   });
   const units = {

@@ -139,6 +139,7 @@ export function dispatchAdmin(
     throw new EngineError("UNAVAILABLE", "the node at this address belongs to another cluster");
   if (who === "admin" || who === "reader") return dispatch(ADMINISTRATOR);
   if (route === "GET /readyz") return view.readiness().then(publicHealth).then(healthAnswer);
+  if (route === "GET /authority") return dispatch(ADMINISTRATOR);
   if (spec.who === "anyone")
     return healthAnswer(publicHealth(route === "GET /livez" ? ALIVE : view.health()));
   if (who !== "application") return jsonAnswer(200, submitterStatus(view.status()));

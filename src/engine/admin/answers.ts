@@ -179,6 +179,8 @@ export const nodeStatus = {
     listen: { s3: orNull(text) },
     oldTokens: sinceRelease(3, texts),
     clientCaPorts: sinceRelease(3, texts),
+    /** The state of the cluster's own TLS authority on this node, or null without `tls.auto`. */
+    authority: sinceRelease(7, orNull(oneOf("provisional", "rotating", "settled"))),
   }),
   descriptors: sinceRelease(2, { limit: number, clients: number, clientsMax: number }),
   secret: sinceRelease(3, {

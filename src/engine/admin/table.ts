@@ -77,6 +77,7 @@ const someCount = optional(uint);
 const scan = { first: someCount, last: someCount, read: someCount };
 const memberKeys = { key: someText, cosignerKey: someText, receiptKey: someText };
 const token = { name: text, grants: texts, certificate: flag, isRotating: someFlag };
+const authority = { cluster: text, certificate: text, isRotating: flag };
 const usage = { count: uint, bytes: number };
 const newVolume = {
   name: someText,
@@ -113,6 +114,9 @@ export const ROUTES = {
     answer: { revision: uint, more: flag },
   },
   "POST /tokens/revoke": { body: { name: text }, answer: {} },
+
+  "GET /authority": { who: "anyone", query: ["nonce"], answer: { ...authority, proofs: texts } },
+  "POST /authority/rotate": { body: { finish: someFlag }, answer: authority },
 
   "GET /health": { who: "anyone", hasHead: true, answer: {} },
   "GET /livez": { who: "anyone", hasHead: true, answer: {} },

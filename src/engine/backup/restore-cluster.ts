@@ -41,7 +41,7 @@ import { preferredNodes } from "../s3/chunks/placement.ts";
 import { diskReserveOf } from "../s3/chunks/storage/space.ts";
 import { nextRowKey } from "../s3/metadata/rows.ts";
 import { chunkRow, keyParts, prefixes, rowKeys } from "../s3/metadata/schema.ts";
-import { prefixEnd } from "../store/keys.ts";
+import { prefixEnd, replicatedKeys } from "../store/keys.ts";
 import { isFileMissing, isNoSpace, spaceOf, syncFolder } from "../store/os/file-system.ts";
 import { restoreChunks } from "./chunk-files.ts";
 import { hasPrefix } from "./chunk-list.ts";
@@ -74,10 +74,10 @@ const LEFT_BEHIND = [
   prefixes.gcHold,
 ];
 
-/** Whether a saved row is restored. An unfinished import's marker is, because its keys are. So is the log's kind. */
+/** Whether a saved row is restored. An unfinished import's marker is, because its keys are. So are the log's kind and the source of the TLS authority. */
 const isCarried = (key: Uint8Array): boolean =>
   hasPrefix(key, UNFINISHED_ROWS.importMarks) ||
-  LOG_KIND_KEYS.some((kept) => hasPrefix(key, kept)) ||
+  [...LOG_KIND_KEYS, replicatedKeys.authority()].some((kept) => hasPrefix(key, kept)) ||
   !LEFT_BEHIND.some((prefix) => hasPrefix(key, prefix));
 
 /** Errors after which a restore's partial work is deleted, because it cannot be resumed or trusted. */

@@ -14,7 +14,7 @@ import { type ClientCluster, type ClientNode, requestEach } from "../client/clus
 import { VolumeClient } from "../client/volume.ts";
 import { callAdminPort, streamAdmin } from "../node/http/admin-client.ts";
 import { makeDurableFolder } from "../node/os/make-folder.ts";
-import { stateFolder } from "../node/up/running-clusters.ts";
+import { stateFolder } from "../node/os/state-folder.ts";
 import { REPORT_TIMEOUT_MS } from "../operations/gather.ts";
 import { defaultQuorum } from "../volume/map.ts";
 import { restoreIdOf } from "../volume/restoring.ts";

@@ -90,6 +90,8 @@ export function settingsToRestore(
     );
   if (saved.has("tls.cert"))
     notes.push("the old cluster used TLS and this one does not: set up [tls] before you start it");
+  if (saved.get("tls.auto") === true)
+    notes.push("start the nodes with --tls auto, and they have the old cluster's authority again");
   if (differing.length > 0)
     notes.push(
       `the settings are those of one node; others had values of their own for ${differing.join(", ")}`,

@@ -41,7 +41,7 @@ const PLAIN_KEYS = {
       "paxos/(first|last|proposer|passed-over)",
       "(cluster|kv|log|table|volume)/(first|last|format)",
       "(cluster|log|table|volume)/hist/.{8}",
-      "cluster/(map|finalized|reserved|(keys|address|invited|boot)/.+)",
+      "cluster/(map|finalized|reserved|authority|(keys|address|invited|boot)/.+)",
       "log/kind",
       "volume/(map|deleted|retired)/.*",
       "kv/gone/.{8}",

@@ -34,11 +34,15 @@ export async function clusterFromAddresses(text: string) {
     const token = tokenInUrl(url) ?? environmentToken();
     return { id: url.host, admin: url.origin, log: null, dir: null, token };
   });
+  const origins = nodes.map(({ admin }) => admin).filter((each) => each.startsWith("https:"));
+  const token = nodes[0]?.token ?? null;
+  const lookup = token === null ? undefined : { origins, token, path: null };
   return {
+    access: origins.length === 0 ? undefined : { tls: null, lookup },
     name: nodes.map(({ admin }) => admin).join(","), // the text may hold a token
     vkey: null,
     nodes,
-    logToken: nodes[0]?.token ?? null,
+    logToken: token,
     isPartial: true,
   };
 }
@@ -48,7 +52,11 @@ export async function clusterFromAddresses(text: string) {
  * answers plain HTTP. The probe carries no token.
  */
 async function schemeOf(endpoints: readonly string[]): Promise<"http" | "https"> {
-  if (endpoints.length === 0 || caPath() !== null) return "https";
+  return caPath() === null && (await speaksPlainHttp(endpoints)) ? "http" : "https";
+}
+
+/** Whether the first of these ports to answer has no TLS. */
+export async function speaksPlainHttp(endpoints: readonly string[]): Promise<boolean> {
   const done = new AbortController();
   const signal = AbortSignal.any([done.signal, AbortSignal.timeout(PROBE_MS)]);
   const probes = endpoints.map((each) =>
@@ -57,7 +65,7 @@ async function schemeOf(endpoints: readonly string[]): Promise<"http" | "https">
   const answer = await Promise.any(probes).catch(() => null);
   done.abort();
   // A port with TLS answers plain HTTP with 400.
-  return answer === null || answer.status === 400 ? "https" : "http";
+  return answer !== null && answer.status !== 400;
 }
 
 function tokenInUrl({ password, origin }: URL): string | null {

@@ -1,6 +1,6 @@
 /**
  * Finds the cluster for a client command: `--cluster DIR|FILE|URL,…`, then CAIRN_CLUSTER, then the
- * newest running `up`. Also asks all of its nodes at once.
+ * newest running `up`, the login, and this machine's node. Also asks all of its nodes at once.
  */
 
 import { existsSync } from "node:fs";
@@ -24,9 +24,13 @@ import {
 } from "../node/http/fetch-node.ts";
 import { fieldsOf, type JsonFields } from "../node/http/http-answer.ts";
 import { CLUSTER_FILE_LIMIT, CONFIG_LIMIT, readText } from "../node/os/read-whole.ts";
+import { autoTlsPaths } from "../node/tls/auto-files.ts";
 import type { AdminNode } from "../operations/admin-calls.ts";
 import { withNodeNames } from "../operations/statuses.ts";
 import { clusterFromAddresses, environmentToken, isAddressList } from "./addresses.ts";
+import { noteImpliedCluster } from "./implied-cluster.ts";
+import { localNodeDir } from "./local-node.ts";
+import { accessOfLogin, currentLoginName, hasLogin, readLogin, readLogins } from "./logins.ts";
 import { reachableBaseUrl } from "./reach.ts";
 
 /** A node as a client sees it. Unknown fields are null. */
@@ -44,10 +48,14 @@ export type ClientCluster = {
   readonly logToken?: string | null;
   /** The nodes were given by address, so there may be others (`discover.ts`). */
   readonly isPartial?: boolean;
+  readonly isLogin?: boolean;
 };
 
 /** A cluster that was read from local files. `isUnread` is set if some node's config was unreadable. */
-type InFiles = ClientCluster & { readonly access?: ClusterAccess; readonly isUnread?: boolean };
+type InFiles = ClientCluster & {
+  readonly access?: ClusterAccess | undefined;
+  readonly isUnread?: boolean;
+};
 
 export type NodeAnswer<T = NodeStatus> = { readonly node: ClientNode } & (
   | { readonly value: T; readonly error: null }
@@ -61,18 +69,48 @@ export async function resolveCluster(given: string | undefined): Promise<ClientC
       "BAD_OPTION",
       "--cluster is empty, expected DIR|FILE|URL,… (is a shell variable unset?)",
     );
-  if (given !== undefined)
-    return isAddressList(given) && !existsSync(given)
-      ? clusterFromAddresses(given)
-      : trusted(await clusterFromPath(resolve(given)));
+  return trusted(await (given === undefined ? impliedCluster() : namedCluster(given)));
+}
+
+async function namedCluster(given: string): Promise<InFiles> {
+  if (isAddressList(given) && !existsSync(given)) return clusterFromAddresses(given);
+  const isNodeFolder = ["config.toml", "cluster.json"].some((each) =>
+    existsSync(join(given, each)),
+  );
+  return hasLogin(given) && !isNodeFolder ? fromLogin(given) : clusterFromPath(resolve(given));
+}
+
+async function impliedCluster(): Promise<InFiles> {
   const { newestCluster } = await import("../node/up/running-clusters.ts");
-  const dir = await newestCluster();
-  if (dir === null)
-    throw new EngineError(
-      "NOT_FOUND",
-      "no `cairn up` is running here: name a cluster with --cluster or CAIRN_CLUSTER",
-    );
-  return trusted(await clusterFromPath(dir));
+  const running = await newestCluster();
+  if (running !== null) return clusterFromPath(running);
+  const login = await currentLoginName();
+  if (login !== null) return fromLogin(login);
+  const dir = await localNodeDir();
+  noteImpliedCluster(`the cluster of this machine's node in ${dir}`);
+  return clusterFromPath(dir);
+}
+
+export const clusterOfUrls = (
+  name: string,
+  urls: readonly string[],
+  token: string | null,
+): ClientCluster => ({
+  name,
+  vkey: null,
+  nodes: urls.map((admin) => ({ id: new URL(admin).host, admin, log: null, dir: null, token })),
+  logToken: token,
+  isPartial: true,
+});
+
+async function fromLogin(name: string): Promise<InFiles> {
+  const login = await readLogin(name);
+  noteImpliedCluster(`the cluster ${name} at ${login.addresses.join(", ")}`);
+  // CAIRN_TOKEN goes before the saved token, unless it is that of another login, as after `cairn env`.
+  const given = environmentToken();
+  const isSaved = given !== null && (await readLogins()).some(({ token }) => token === given);
+  const cluster = clusterOfUrls(name, login.addresses, (isSaved ? null : given) ?? login.token);
+  return { ...cluster, isLogin: true, access: accessOfLogin(login) };
 }
 
 function trusted({ access, isUnread, ...cluster }: InFiles): ClientCluster {
@@ -274,16 +312,18 @@ async function securityIn(
     const found = file === null ? "" : tokensInFile(resolve(dir, file));
     return typeof found === "string" ? null : found;
   };
-  const clientCert = path("clientCert") ?? path("cert");
-  const clientKey = path("clientKey") ?? path("key");
+  const { cert, key, ca } =
+    fieldsOf(config["tls"])["auto"] === true
+      ? autoTlsPaths(dir)
+      : { cert: path("cert"), key: path("key"), ca: path("ca") };
+  const [clientCert, clientKey] = [path("clientCert") ?? cert, path("clientKey") ?? key];
   return {
     isUnread: config["listen"] === undefined,
     adminToken: inFile("adminToken")?.[0] ?? setting("listen", "adminToken"),
     logToken: inFile("logToken")?.[0] ?? setting("listen", "logToken"),
     oldAdminToken: inFile("adminToken")?.[1] ?? setting("listen", "oldAdminToken"),
     oldLogToken: inFile("logToken")?.[1] ?? setting("listen", "oldLogToken"),
-    tls:
-      clientCert === null || clientKey === null ? null : { clientCert, clientKey, ca: path("ca") },
+    tls: clientCert === null || clientKey === null ? null : { clientCert, clientKey, ca },
   };
 }
 

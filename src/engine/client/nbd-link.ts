@@ -8,7 +8,7 @@ import { checkServerIdentity } from "node:tls";
 import { readU32be, readU64be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { IDLE_LINK_MS } from "../host/link-watch.ts";
-import { clientTls } from "../node/http/fetch-node.ts";
+import { clientTls, lookUpAuthority } from "../node/http/fetch-node.ts";
 import { ClientSocket } from "../node/volume/client-socket.ts";
 import type {
   ExportLink,
@@ -161,6 +161,7 @@ export class NbdLink implements ExportLink {
   }
 
   private distrust({ message }: Error): void {
+    void lookUpAuthority(); // the authority may have been replaced, and the next link then trusts it
     const refused = `TLS failed; check CAIRN_CA, CAIRN_CERT and CAIRN_KEY: ${message}`;
     this.end({ refused, isTemporary: true, isMisconfigured: true });
   }

@@ -40,7 +40,7 @@ const SKEW_MS_MAX = 1_000;
 /** With fewer file descriptors, a node admits only a few hundred clients. */
 const DESCRIPTORS_MIN = 4_096;
 const CLIENTS_SHARE_MAX = 0.8;
-const TLS_FIX = "set cert and key in [tls] on every node (docs/security.md)";
+const TLS_FIX = "start every node with --tls auto (docs/security.md)";
 
 const isOlder = ({ status, error }: SurveyedNode): boolean =>
   status !== null && error?.code === "NOT_FOUND";
@@ -205,7 +205,12 @@ export function leftoverAccess({ nodes }: Survey): CheckFinding[] {
 
 export function checkOpenPorts({ nodes, health }: Survey): CheckFinding[] {
   return nodes.flatMap(({ id: node, facts, status }) => {
-    const { certificateExpires, clientCaPorts = [], oldTokens = [] } = status?.security ?? {};
+    const {
+      certificateExpires,
+      clientCaPorts = [],
+      oldTokens = [],
+      authority,
+    } = status?.security ?? {};
     const open = facts?.openPorts.filter(({ name }) => !clientCaPorts.includes(name)) ?? [];
     const found = open.flatMap(({ name, address }) =>
       weaknesses(name, facts).map(([weakness, fix]) => ({
@@ -228,6 +233,13 @@ export function checkOpenPorts({ nodes, health }: Survey): CheckFinding[] {
         problem: `it still accepts listen.${setting}`,
         gist: `node ${node} still accepts an old token`,
         fix: "once every client has the new token, remove that setting",
+      });
+    if (authority === "rotating")
+      found.push({
+        node,
+        problem: "the previous TLS authority still vouches for it",
+        gist: "a rotation of the TLS authority is not finished",
+        fix: "once every client has the output of `cairn tls ca`, run `cairn tls rotate --finish`",
       });
     // An expired certificate is reported by the health model instead.
     const leftMs = Date.parse(String(certificateExpires)) - Date.parse(health.overview.time);

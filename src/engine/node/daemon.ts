@@ -35,6 +35,7 @@ import { removeRunning } from "./config/running.ts";
 import { urlOf } from "./config/security-config.ts";
 import { type AdminParts, adminHandler } from "./daemon/admin-port.ts";
 import { announceRunning } from "./daemon/announce.ts";
+import { startAuthorityChore } from "./daemon/authority-routes.ts";
 import { startFormatChores, startUpkeepChores } from "./daemon/cluster-chores.ts";
 import { DiskWatch } from "./daemon/disk-watch.ts";
 import { Lifecycle } from "./daemon/lifecycle.ts";
@@ -425,6 +426,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.lifecycle.defer(startZoneChores({ node, zone, zones, replica, log, volumes, events }));
     const reservations = new Reservations({ ...parts, isReady });
     this.reservations = reservations;
+    this.lifecycle.defer(startAuthorityChore(this, parts, events));
     this.lifecycle.defer(startUpkeepChores(reservations, log, events));
   }
 
@@ -541,7 +543,7 @@ class NodeDaemon implements Daemon, AdminParts {
       replica === null
         ? this.missing
         : [...this.missing, ...this.stalls.missing(), ...pendingStepsOf(replica)];
-    const missing = steps.length > 0 ? steps : this.s3.missing();
+    const missing = steps.length > 0 ? steps : [...this.s3.missing(), ...this.clients.missing()];
     if (missing.length === 0) this.s3.onNodeReady();
     const damage = this.damage.list();
     return { ready: missing.length === 0, missing, ...(damage.length > 0 ? { damage } : {}) };

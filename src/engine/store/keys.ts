@@ -162,6 +162,8 @@ export const replicatedKeys = {
   invitation: (id: string) => utf8(`cluster/invited/${id}`),
   /** The member that a drain has reserved (paxos/reservation.ts). */
   reservation: fixed("cluster/reserved"),
+  /** From which secret the TLS authority is derived (paxos/services/authority.ts). */
+  authority: fixed("cluster/authority"),
   /** The key of a node's boot number. Incrementing it ends a drain's reservation of the node. */
   boot: (node: string) => utf8(`cluster/boot/${node}`),
   /** A user key of the `kv` service. The prefix keeps it apart from the service's own rows. */

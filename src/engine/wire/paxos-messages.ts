@@ -70,6 +70,8 @@ export const memberSettings = {
 export const zone = text(63);
 /** The ID of one run of a node's process. It is empty for a node that is down. */
 export const runIdField = text(32);
+/** The ID of the cluster secret and the salt from which a TLS authority's key is derived. */
+export const authorityFields = { secretId: text(32), salt: text(32) };
 const kvKey = bytes(KV_KEY_BYTES_MAX);
 const kvValue = bytes(ETCD_VALUE_BYTES_MAX);
 /** `ifMatch`: the version that the key must have, 0 for any there is. `ifNoneMatch`: there must be no such key. */
@@ -174,6 +176,8 @@ export const paxosRequests = {
   ],
   /** Reserves a member for a planned stop, unless a member is already reserved. Earlier releases refuse it. */
   "cluster.reserve": [90, { id: name, run: runIdField }],
+  /** Begins a rotation of the TLS authority, or finishes it if `next` is null. Earlier releases refuse it. */
+  "cluster.authority": [98, { next: nullable(struct(authorityFields)) }],
   /** A member's pledge to refuse plain log entries, under the cluster map of this version. Null withdraws it. */
   "log.pledge": [99, { id: name, mapVersion: nullable(u53) }],
   /**

@@ -1,9 +1,11 @@
 /**
  * Finds the files with secrets in a node's directory that other users can get at.
  */
+
 import { type Stats, statSync } from "node:fs";
 import { join } from "node:path";
 import { KEY_FILES } from "../directory/contents.ts";
+import { autoTlsPaths } from "../tls/auto-files.ts";
 import { CONFIG_FILE, type NodeConfig } from "./config.ts";
 import { forbiddenModeOf } from "./identity-file.ts";
 
@@ -24,6 +26,7 @@ export function exposedFiles(dir: string, node: NodeConfig | null): ExposedFile[
     files.push({ path: join(dir, CONFIG_FILE), forbidden: OTHERS });
   for (const path of new Set([
     ...(node?.tls ? [node.tls.key, node.tls.clientKey] : []),
+    autoTlsPaths(dir).seeds,
     ...(node?.tokenFiles ?? []),
   ]))
     files.push({ path, forbidden: OTHERS });

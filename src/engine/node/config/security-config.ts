@@ -3,14 +3,18 @@
  * the `[tls]` section. The certificate files are only named here, so a directory can be prepared
  * before it has them.
  */
+
 import { readFileSync, statSync } from "node:fs";
+import { isIP } from "node:net";
 import { resolve } from "node:path";
 import { decodeText } from "../../base/text.ts";
 import type { AdminAccess } from "../../http/access.ts";
 import type { ClientPort } from "../os/descriptors.ts";
 import { type Endpoint, endpointText, isWildcard } from "../os/endpoint.ts";
+import { autoTlsPaths } from "../tls/auto-files.ts";
 import {
   choiceSchema,
+  durationSchema,
   flagSchema,
   listSchema,
   type TomlSection,
@@ -35,8 +39,17 @@ export type NodeTokens = {
 
 export const CLIENT_PORTS = ["admin", "log", "s3", "nbd", "etcd"] as const;
 
+/** The settings of a node that issues its own certificate. */
+export type AutoTls = {
+  /** The names that the certificate has besides those of the node's addresses and its machine. */
+  readonly names: readonly string[];
+  readonly lifetimeMs: number;
+};
+
 /** Absolute paths of PEM files. */
 export type TlsFiles = {
+  /** Set if the node itself writes `cert`, `key` and `ca`. */
+  readonly auto: AutoTls | null;
   readonly cert: string;
   readonly key: string;
   /** The CA certificates that this node trusts when it connects to other nodes. */
@@ -156,13 +169,47 @@ export const tokenRotations = (tokens: Partial<NodeTokens>) =>
     return token == null || old == null ? [] : { setting: OLD_TOKEN_NAMES[name], token, old };
   });
 
+const DAY_MS = 86_400_000;
+const NAMES_COUNT_MAX = 100;
+/** Twice the longest lifetime is the longest validity that Apple's systems accept, which is 825 days. */
+const lifetimeSchema = durationSchema(6_000, 400 * DAY_MS);
+
+/** Returns a host name or an IP address as a certificate has it, or null if it is neither. */
+export function certifiableName(text: string): string | null {
+  const name = text.toLowerCase().replace(/^\[(.*)\]$|\.$/, "$1");
+  if (isIP(name) === 6) return URL.parse(`http://[${name}]`)?.hostname.slice(1, -1) ?? null;
+  const isName = /^(\*\.)?([\w-]{1,63}\.)*[\w-]{1,63}$/.test(name) && name.length <= 253;
+  return isName ? name : null;
+}
+
+function readAutoTls(section: TomlSection): AutoTls | null {
+  const isOn = section.maybe("auto", flagSchema) ?? false;
+  const names = section.maybe(
+    "names",
+    listSchema({
+      what: "a host name or an IP address, without a port",
+      parse: (value) => (typeof value === "string" ? certifiableName(value) : null),
+    }),
+  );
+  const lifetimeMs = section.maybe("lifetimeMs", lifetimeSchema);
+  if (!isOn && (names ?? lifetimeMs) !== null)
+    section.refuse(names === null ? "lifetimeMs" : "names", "needs tls.auto (--tls auto)");
+  if (names !== null && names.length > NAMES_COUNT_MAX)
+    section.refuse("names", `has ${names.length} names, expected up to ${NAMES_COUNT_MAX}`);
+  return isOn ? { names: names ?? [], lifetimeMs: lifetimeMs ?? 90 * DAY_MS } : null;
+}
+
 /** Reads the `[tls]` section. Returns null if it is missing or empty. */
 export function readTls(section: TomlSection, dir: string): TlsFiles | null {
   const pathOf = (name: string): string | null => {
     const path = section.maybe(name, pathSchema);
     return path === null ? null : resolve(dir, path);
   };
-  const [cert, key, ca] = [pathOf("cert"), pathOf("key"), pathOf("ca")];
+  const auto = readAutoTls(section);
+  const given = { cert: pathOf("cert"), key: pathOf("key"), ca: pathOf("ca") };
+  for (const [name, path] of Object.entries(given))
+    if (auto !== null && path !== null) section.refuse(name, "and tls.auto exclude each other");
+  const { cert, key, ca } = auto === null ? given : autoTlsPaths(dir);
   const [clientCert, clientKey] = [pathOf("clientCert"), pathOf("clientKey")];
   const clientCa = pathOf("clientCa");
   const ports = section.maybe("clientCaPorts", listSchema(choiceSchema(...CLIENT_PORTS)));
@@ -181,7 +228,7 @@ export function readTls(section: TomlSection, dir: string): TlsFiles | null {
     return section.refuse(cert === null ? "cert" : "key", "is missing: TLS needs cert and key");
   const client = { clientCert: clientCert ?? cert, clientKey: clientKey ?? key };
   const clientCaPorts = clientCa === null ? [] : (ports ?? CLIENT_PORTS);
-  return { cert, key, ca, ...client, clientCa, clientCaPorts, clientCertAuth };
+  return { auto, cert, key, ca, ...client, clientCa, clientCaPorts, clientCertAuth };
 }
 
 /** The URL of an HTTP port of any member. A cluster uses TLS on all nodes or on none. */

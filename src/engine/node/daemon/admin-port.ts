@@ -73,6 +73,7 @@ import type { Disk } from "../store/disk.ts";
 import { mustBeClearable } from "../store/recheck.ts";
 import { REAL_CLOCK } from "../task-deps.ts";
 import type { Volumes } from "../volume/volumes.ts";
+import { authorityHandlers } from "./authority-routes.ts";
 import { BackupRoutes } from "./backup-routes.ts";
 import { captureRoute } from "./capture-route.ts";
 import { compactRoute } from "./compact-route.ts";
@@ -288,6 +289,7 @@ export function adminView(parts: AdminParts): AdminView {
       ...volumeHandlers((call) => open(parts.volumes, "volume service").answer(call)),
       ...s3Handlers(s3, { id: config.node.self.name, fingerprint: fingerprintOf(config.node) }),
       ...backups.handlers,
+      ...authorityHandlers(config.node, parts, () => open(parts.nodeParts)),
       ...unfinishedHandlers(() => open(parts.nodeParts)),
     },
   };

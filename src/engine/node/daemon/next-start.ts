@@ -32,7 +32,10 @@ export function startRefusalOf(error: unknown): StartRefusal {
 /** Checks the TLS files, the cluster secret and access to the data files. Throws what a start would. */
 async function readStartFiles(node: NodeConfig, ports: ServedPorts): Promise<void> {
   // A start only warns of a certificate's faults, but no client could then connect.
-  if (node.tls !== null) ports.mustAddNoFault(await readCertificate(node.tls), node);
+  // Under `tls.auto`, a start makes any file of its own that is missing or unfit.
+  const isYetToIssue = node.tls?.auto != null && node.tls.clientCa === null;
+  if (node.tls !== null && !isYetToIssue)
+    ports.mustAddNoFault(await readCertificate(node.tls), node);
   readSecret(node.dir);
   // The running node has these files open, and would not notice a change of their owner or mode.
   for (const path of DATABASE_FILES.map((file) => resolve(node.dir, file)))

@@ -1,7 +1,8 @@
 /**
  * Lists what belongs to a node's directory, and what a copy of the node does with each entry.
  */
-import { relative } from "node:path";
+
+import { dirname, relative } from "node:path";
 import { RECEIPT_KEYS_FILE } from "../../log/format/receipt-keys.ts";
 import { mergeFilePath } from "../../log/merge/files.ts";
 import { CHUNKS_FOLDER } from "../../s3/chunks/storage/chunks.ts";
@@ -9,6 +10,7 @@ import { SECRET_FILE } from "../config/cluster-secret.ts";
 import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, type NodeConfig } from "../config/config.ts";
 import { ROLLBACK_MARKERS } from "../config/rolled-back.ts";
 import { POLICY_FILE } from "../config/witness-config.ts";
+import { AUTO_TLS_FOLDER } from "../tls/auto-files.ts";
 
 /** An empty marker file, which records that the directory has run as a single-node cluster. */
 export const SINGLE_NODE_MARKER = "single";
@@ -42,7 +44,9 @@ export function nodeDirContents({
   tokenFiles,
 }: Pick<NodeConfig, "dir" | "merge" | "tls" | "tokenFiles">): Contents {
   const inside = (...paths: (string | null | undefined)[]): string[] =>
-    [...new Set(paths)].flatMap((path) => (path && pathWithin(dir, path)) || []);
+    [...new Set(paths)]
+      .flatMap((path) => (path && pathWithin(dir, path)) || [])
+      .filter((path) => dirname(path) !== AUTO_TLS_FOLDER);
   const certificates = inside(tls?.cert, tls?.ca, tls?.clientCert, tls?.clientCa);
   return {
     secrets: [...KEY_FILES, ...inside(...tokenFiles, tls?.key, tls?.clientKey)],
@@ -76,6 +80,7 @@ export function nodeDirContents({
       "log.rebuild",
       "replacing",
       "recheck",
+      AUTO_TLS_FOLDER,
     ],
   };
 }

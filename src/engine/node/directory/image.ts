@@ -65,7 +65,8 @@ export function imageSettingsOf(node: NodeSettings): ImageSettings {
  */
 export function stoppedNodeSetup(node: NodeSettings): NodeSetup {
   const { dir, tls, witnessPolicy } = node;
-  const needed = [join(dir, IDENTITY_FILE), tls?.cert, tls?.key, tls?.ca, witnessPolicy];
+  const tlsFiles = tls === null || tls.auto !== null ? [] : [tls.cert, tls.key, tls.ca];
+  const needed = [join(dir, IDENTITY_FILE), ...tlsFiles, witnessPolicy];
   return {
     startRefusal: needed.every((path) => !path || existsSync(path)) ? null : undefined,
     hasWitnessPolicy: witnessPolicy !== null,

@@ -144,7 +144,7 @@ async function readCa(files: TlsFiles, name: "ca" | "clientCa"): Promise<X509Cer
 }
 
 async function readPem<T>(
-  setting: keyof TlsFiles,
+  setting: Exclude<keyof TlsFiles, "auto">,
   path: string,
   parse: (text: string) => T,
 ): Promise<[text: string, parsed: T]> {

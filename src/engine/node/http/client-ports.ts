@@ -3,23 +3,33 @@
  * descriptors, and one TLS certificate, which is read again on SIGHUP and when its files change.
  */
 
+import { existsSync } from "node:fs";
 import type { nodeStatus } from "../../admin/answers.ts";
 import type { SentJson } from "../../admin/shape.ts";
 import { EngineError } from "../../base/errors.ts";
+import { invariant } from "../../base/invariant.ts";
+import type { PendingStep } from "../../http/health.ts";
 import { gauge, type Metric } from "../../http/metrics.ts";
 import type { HttpHandler } from "../../http/types.ts";
+import type { AuthoritySeeds } from "../../operations/authority.ts";
+import { pendingStep } from "../../operations/missing.ts";
 import type { NodeSettings } from "../config/config.ts";
 import { watchFiles } from "../config/file-watch.ts";
-import { tokenRotations } from "../config/security-config.ts";
+import { type AutoTls, tokenRotations } from "../config/security-config.ts";
+import { PeriodicJobs } from "../daemon/chores.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { ClientDescriptors, type ClientPort } from "../os/descriptors.ts";
 import { endpointText, LOOPBACK_HOST } from "../os/endpoint.ts";
 import { bindAddressOf } from "../os/own-name.ts";
+import { CertificateIssuer } from "../tls/issuer.ts";
 import { type Certificate, certificateFaults, readCertificate } from "./certificate.ts";
 import { clientTls, useClusterAccess } from "./fetch-node.ts";
 import { RequestTimes } from "./request-times.ts";
 import { type AcceptPolicy, HTTP_LIMITS, type HttpServer, listenHttp } from "./server.ts";
 import { type ClientTrust, trustClients } from "./tls-sessions.ts";
+
+const authorityStateOf = (seeds: AuthoritySeeds | null): "provisional" | "rotating" | "settled" =>
+  seeds === null ? "provisional" : seeds.length > 1 ? "rotating" : "settled";
 
 /** The hosts that a node's certificate must name. */
 function certifiedHosts({ members, self }: NodeSettings): string[] {
@@ -27,7 +37,12 @@ function certifiedHosts({ members, self }: NodeSettings): string[] {
   return isSingle ? [] : [self.admin.host, self.log.host];
 }
 
+/** How often a node looks whether its own certificate is due, unless its lifetime is very short. */
+const RENEWAL_CHECK_MS = 30_000;
+
 export class ClientPorts {
+  /** Issues the node's certificate, if it has `tls.auto`. */
+  issuer: CertificateIssuer | null = null;
   readonly times = new RequestTimes();
   private readonly node: NodeSettings;
   private readonly events: EventLog;
@@ -35,8 +50,8 @@ export class ClientPorts {
   private certificate: Certificate | null = null;
   /** Tells each thread with connections of clients about their reloaded authorities. */
   private readonly trustListeners = [trustClients];
-  /** Serialises certificate reloads, so that the last one wins. */
-  private reloading = Promise.resolve();
+  /** Serialises renewals and reloads of the certificate, so that the last one wins. */
+  private changing: Promise<unknown> = Promise.resolve();
 
   constructor(node: NodeSettings, events: EventLog, mark: (name: string) => void) {
     this.node = node;
@@ -47,17 +62,17 @@ export class ClientPorts {
   /** Sets up TLS before any port listens. Returns a cleanup function. Throws BAD_CONFIG. */
   async open(): Promise<() => void> {
     useClusterAccess(this.node);
-    const reload = (): Promise<void> => {
-      this.reloading = this.reloading.then(() => this.reload());
-      return this.reloading;
-    };
+    const reload = (): Promise<void> => this.inTurn(() => this.reload());
     const { tls } = this.node;
+    const stopRenewals = tls?.auto ? await this.startRenewals(tls.auto) : null;
+    const issued = tls?.auto ? [tls.cert, tls.ca] : [];
     const files = tls && [tls.cert, tls.key, tls.ca, tls.clientCert, tls.clientKey, tls.clientCa];
-    const unwatch =
-      files && (await watchFiles(() => files.filter((each) => each !== null), reload));
+    const watched = (files ?? []).flatMap((each) => (issued.includes(each) ? null : each) ?? []);
+    const unwatch = watched.length === 0 ? null : await watchFiles(() => watched, reload);
     const close = (): void => {
       process.off("SIGHUP", reload);
       unwatch?.();
+      stopRenewals?.();
     };
     await this.load().catch((error: unknown) => {
       close();
@@ -65,6 +80,22 @@ export class ClientPorts {
     });
     process.on("SIGHUP", reload);
     return close;
+  }
+
+  /** Serves a certificate of the authority that the cluster has confirmed. */
+  adopt(seeds: AuthoritySeeds): Promise<void> {
+    return this.inTurn(async () => {
+      const { issuer } = this;
+      invariant(issuer !== null, "only a node with tls.auto follows the authority");
+      if (await issuer.renew(seeds)) await this.reload();
+      issuer.adopted = seeds;
+    });
+  }
+
+  /** Lists what TLS still needs: clients cannot trust the certificate of a provisional authority. */
+  missing(): PendingStep[] {
+    const detail = "TLS waits for the cluster's authority, which follows from the cluster secret";
+    return this.issuer?.adopted === null ? [pendingStep("cluster", "authority", 95, detail)] : [];
   }
 
   onTrust(listener: (trust: ClientTrust) => void): void {
@@ -119,6 +150,7 @@ export class ClientPorts {
       logToken: logToken !== null,
       oldTokens: tokenRotations(this.node).map(({ setting }) => setting),
       clientCaPorts: tls?.clientCaPorts ?? [],
+      authority: this.issuer && authorityStateOf(this.issuer.adopted),
       listen: {
         admin: endpointText(admin),
         log: endpointText(log),
@@ -139,6 +171,29 @@ export class ClientPorts {
     const added = faults.filter((fault) => !known.includes(fault));
     if (added.length > 0)
       throw new EngineError("BAD_CONFIG", `tls.cert ${node.tls?.cert}: ${added.join(", and ")}`);
+  }
+
+  private inTurn(change: () => Promise<void>): Promise<void> {
+    const done = this.changing.then(change);
+    this.changing = done.catch(() => {});
+    return done;
+  }
+
+  /** Issues the node's certificate if it is due, now and from time to time. Returns a function that stops that. */
+  private async startRenewals(auto: AutoTls): Promise<() => void> {
+    const issuer = await CertificateIssuer.open(this.node, auto);
+    this.issuer = issuer;
+    // A node with a full disk starts with the certificate that it has.
+    await issuer.renew().catch((error: unknown) => {
+      if (!existsSync(this.node.tls?.ca ?? "")) throw error;
+    });
+    const jobs = new PeriodicJobs(this.events);
+    const renew = async (): Promise<void> => {
+      if (await issuer.renew()) await this.reload();
+    };
+    const everyMs = Math.min(RENEWAL_CHECK_MS, auto.lifetimeMs / 12);
+    jobs.repeat(everyMs, "certificate not renewed", () => this.inTurn(renew));
+    return () => jobs.close();
   }
 
   /** Loads the TLS certificate. A fault such as expiry is a warning at startup, but a reload may add no new fault. */

@@ -3,6 +3,7 @@
  * against CAIRN_CA or the cluster's `tls.ca`, shows a client certificate to a port that asks for one,
  * and keeps tokens away from HTTP proxies.
  */
+
 import { X509Certificate } from "node:crypto";
 import { createSecureContext } from "node:tls";
 import { CLUSTER_HEADER, MEMBER_HEADER, RELAY_HEADER, RELAY_PATH } from "../../admin/table.ts";
@@ -11,6 +12,9 @@ import { EngineError } from "../../base/errors.ts";
 import { type NodeTokens, type TlsFiles, tokenRotations } from "../config/security-config.ts";
 import { isLoopback, LOOPBACK_HOST } from "../os/endpoint.ts";
 import { readText } from "../os/read-whole.ts";
+import { replaceFile } from "../os/replace-file.ts";
+import { stateFolder } from "../os/state-folder.ts";
+import type { AuthorityFinding } from "../tls/authority-proof.ts";
 import { BAD_CA_MESSAGE, PEM_LIMIT, parseCaBundle, pemOf } from "./authorities.ts";
 import { EXPECT_CLUSTER_HEADER } from "./fingerprint.ts";
 
@@ -20,7 +24,17 @@ const NEEDS_CERTIFICATE = "a client certificate: set CAIRN_CERT and CAIRN_KEY";
 /** How long certificate files are cached. They are renewed in place, so they must be reread. */
 const KEEP_MS = 1_000;
 
+/** How a process that has a token finds the cluster's own authority, if the one that it knows does not fit. */
+export type AuthorityLookup = {
+  /** The admin ports to ask. */
+  readonly origins: readonly string[];
+  readonly token: string;
+  /** The file with the authority that was proven last, if it is kept. */
+  readonly path: string | null;
+};
+
 export type ClusterAccess = Partial<NodeTokens> & {
+  readonly lookup?: AuthorityLookup | undefined;
   readonly tls:
     | (Pick<TlsFiles, "ca" | "clientCert" | "clientKey"> & { readonly cert?: string })
     | null;
@@ -31,6 +45,9 @@ type ClientTls = Identity & {
   allowPartialTrustChain?: true;
   rejectUnauthorized: true;
 };
+
+/** With `isUnverified` the server's certificate is not checked, so the request may carry no secret in clear. */
+type NodeRequest = BunFetchRequestInit & { readonly isUnverified?: boolean };
 
 /** How a request identifies itself to an admin port. A node of another cluster refuses it. */
 export type AdminCredentials = {
@@ -69,6 +86,9 @@ let keepMs = KEEP_MS;
 let keptUntilMs = 0;
 let expected = (): string | null => null;
 let ownName: Promise<string | null> | null = null;
+/** The authority that a node has proven to this process, as PEM. It takes the place of the lookup's file. */
+let proven: string | null = null;
+let search: { readonly findings: Promise<AuthorityFinding[]>; untilMs: number } | null = null;
 
 /**
  * Makes this process's requests use a node's TLS files and tokens, unless the environment overrides
@@ -76,6 +96,7 @@ let ownName: Promise<string | null> | null = null;
  * validates changes.
  */
 export function useClusterAccess(access: ClusterAccess, { isWatched = false } = {}): void {
+  if (!Bun.deepEquals(access.lookup, cluster.lookup)) [proven, search] = [null, null];
   cluster = access;
   keepMs = isWatched ? Number.POSITIVE_INFINITY : KEEP_MS;
   keptUntilMs = 0;
@@ -87,7 +108,49 @@ export function expectCluster(fingerprint: () => string | null): void {
   expected = fingerprint;
 }
 
-export const caPath = (): string | null => process.env["CAIRN_CA"] || (cluster.tls?.ca ?? null);
+/** CAIRN_CA, unless `cairn env` has set it for some cluster and this one has a way to its own authority. */
+export function givenCaPath(): string | null {
+  const path = process.env["CAIRN_CA"] || null;
+  const hasOwnWay = cluster.lookup !== undefined || cluster.tls?.ca != null;
+  return hasOwnWay && path?.startsWith(`${stateFolder()}/`) ? null : path;
+}
+
+export const caPath = (): string | null =>
+  givenCaPath() ?? cluster.tls?.ca ?? cluster.lookup?.path ?? null;
+
+/**
+ * Asks the cluster for its authority, and trusts that from now on if the token proves it. Returns what
+ * the nodes have answered, which is nothing if CAIRN_CA pins the authority.
+ */
+export function lookUpAuthority(): Promise<AuthorityFinding[]> {
+  const { lookup } = cluster;
+  if (lookup === undefined || givenCaPath() !== null) return Promise.resolve([]);
+  if (search !== null && performance.now() < search.untilMs) return search.findings;
+  const own = { findings: askForAuthority(lookup), untilMs: Number.POSITIVE_INFINITY };
+  search = own;
+  return own.findings.finally(() => {
+    own.untilMs = performance.now() + KEEP_MS;
+  });
+}
+
+async function askForAuthority(lookup: AuthorityLookup): Promise<AuthorityFinding[]> {
+  const { fetchProvenAuthority } = await import("../tls/authority-proof.ts");
+  const identity = await ownIdentity();
+  const done = new AbortController();
+  const asked = lookup.origins.map((origin) =>
+    fetchProvenAuthority(origin, lookup.token, identity, done.signal),
+  );
+  const certificate = await Promise.any(
+    asked.map(async (each) => (await each).certificate ?? Promise.reject()),
+  ).catch(() => null);
+  done.abort();
+  if (certificate !== null && cluster.lookup?.token === lookup.token) {
+    proven = certificate;
+    // The file serves later commands, which can also ask again themselves.
+    if (lookup.path !== null) await replaceFile(lookup.path, certificate, 0o600).catch(() => {});
+  }
+  return await Promise.all(asked);
+}
 
 /**
  * Returns this process's TLS client options. Every certificate in the CA file is a trust anchor.
@@ -95,11 +158,11 @@ export const caPath = (): string | null => process.env["CAIRN_CA"] || (cluster.t
  */
 export function clientTls(): Promise<ClientTls> {
   const [ca, cert, key] = [caPath(), process.env["CAIRN_CERT"], process.env["CAIRN_KEY"]];
-  const paths = JSON.stringify([ca, cert, key, cluster.tls?.clientCert]);
+  const paths = JSON.stringify([ca, proven, cert, key, cluster.tls?.clientCert]);
   const last = loaded?.paths === paths ? loaded.tls : null;
   if (last !== null && performance.now() < keptUntilMs) return last;
   const load = async (): Promise<ClientTls> => ({
-    ...(ca === null ? {} : { ca: await readCa(ca), allowPartialTrustChain: true }),
+    ...withAnchors(proven ?? (ca && (await readCa(ca)))),
     ...(await (cert ? readIdentity(cert, key || cert) : nodeIdentity(last))),
     rejectUnauthorized: true,
   });
@@ -108,6 +171,15 @@ export function clientTls(): Promise<ClientTls> {
   keptUntilMs = performance.now() + keepMs;
   return loaded.tls;
 }
+
+/** The client certificate for a request that does not verify its server, and so needs no authority. */
+async function ownIdentity(): Promise<Identity> {
+  const { cert, key } = await clientTls().catch((): Identity => ({}));
+  return cert === undefined || key === undefined ? {} : { cert, key };
+}
+
+const withAnchors = (ca: string | null): Pick<ClientTls, "ca" | "allowPartialTrustChain"> =>
+  ca === null ? {} : { ca, allowPartialTrustChain: true };
 
 /**
  * Returns the TLS options for a URL. A single node connects to itself at 127.0.0.1, which no public CA
@@ -166,8 +238,8 @@ async function nodeIdentity(last: Promise<Identity> | null): Promise<Identity> {
  * `fetch` throws. While a token is being changed, a node that refuses the new value is asked again with
  * the old one.
  */
-export async function fetchNode(url: string, init: BunFetchRequestInit = {}): Promise<Response> {
-  const answer = await fetchOnce(url, init);
+export async function fetchNode(url: string, init: NodeRequest = {}): Promise<Response> {
+  const answer = await fetchOnce(url, init).catch((error) => afterDistrust(url, init, error));
   if (answer.status !== 403) return answer;
   const headers = new Headers(init.headers);
   const sent = headers.get("authorization");
@@ -178,7 +250,24 @@ export async function fetchNode(url: string, init: BunFetchRequestInit = {}): Pr
   return fetchOnce(url, { ...init, headers });
 }
 
-async function fetchOnce(url: string, given: BunFetchRequestInit): Promise<Response> {
+/** Repeats a request that was not sent for lack of trust, if the cluster proves its authority. */
+async function afterDistrust(url: string, init: NodeRequest, error: unknown): Promise<Response> {
+  if (!(error instanceof EngineError && error.code === "TLS_UNTRUSTED")) throw error;
+  const findings = await lookUpAuthority();
+  const { origin } = new URL(url);
+  const lack = findings[cluster.lookup?.origins.indexOf(origin) ?? -1]?.lack;
+  if (lack === "early")
+    throw new EngineError("UNAVAILABLE", "it has not joined a cluster yet", { cause: error });
+  if (findings.some(({ certificate }) => certificate !== undefined)) return fetchOnce(url, init);
+  if (lack !== "unproven") throw error;
+  throw new EngineError(
+    "TLS_UNTRUSTED",
+    `${origin} cannot prove its certificate by this token, which was not sent: the token is wrong or an application's, or the address leads to another cluster`,
+    { cause: error },
+  );
+}
+
+async function fetchOnce(url: string, given: NodeRequest): Promise<Response> {
   const relayed = relayHeaders(url);
   const fingerprint = expected();
   const added =
@@ -193,7 +282,9 @@ async function fetchOnce(url: string, given: BunFetchRequestInit): Promise<Respo
       isLoopback(URL.parse(url)?.hostname.replace(/^\[|\]$/g, "") ?? "");
     return fetch(url, isDirect ? { ...init, proxy: false } : init);
   }
-  const tls = await clientTlsFor(url);
+  const tls = given.isUnverified
+    ? { ...(await ownIdentity()), rejectUnauthorized: false }
+    : await clientTlsFor(url);
   try {
     return await fetch(url, { ...init, tls });
   } catch (cause) {
@@ -219,6 +310,6 @@ export function tlsTrustError(url: string, cause: unknown): EngineError | null {
   const why =
     cause.code === "ERR_TLS_CERT_ALTNAME_INVALID"
       ? `is not for ${hostname}`
-      : `is not trusted by ${caPath() ?? "the public authorities"}: ${cause.message}`;
+      : `is not trusted by ${caPath() ?? (proven ? "the cluster's authority" : "the public authorities")}: ${cause.message}`;
   return new EngineError("TLS_UNTRUSTED", `the certificate of ${origin} ${why}`, { cause });
 }

@@ -2,6 +2,7 @@
  * A member's side of `POST /join` (docs/design/founding.md): it has the cluster admit an empty disk,
  * in the place of a member's lost one or as a new member, and gives it the config.
  */
+
 import { equalBytes, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { nodeId } from "../../base/ids.ts";
@@ -26,12 +27,13 @@ import { portableConfig } from "../config/portable.ts";
 import { witnessPolicyBytes } from "../config/witness-config.ts";
 import { type MemberRouteDeps, requireReplica, settingsPartsOf } from "../daemon/member-routes.ts";
 import type { EventLog } from "../events/event-log.ts";
+import type { ClientPorts } from "../http/client-ports.ts";
 import { parseEndpoint } from "../os/endpoint.ts";
 import { random } from "../os/random.ts";
 import { BIRTH_BYTES } from "../store/birth.ts";
 import { type AdmissionRequest, answerJoin, type JoinWelcome, sendHello } from "./exchange.ts";
 
-type Parts = MemberRouteDeps & { readonly events: EventLog };
+type Parts = MemberRouteDeps & { readonly events: EventLog; readonly clients: ClientPorts };
 
 /** The `[listen]` keys that are specific to a machine, and so are not passed to a joining node. */
 const OWN_KEYS = ["peer", "admin", "log", ...SERVICE_PORTS, "etcdUrl", "console"];
@@ -155,5 +157,6 @@ async function welcomeOf(parts: Parts, entry: AdmissionRequest): Promise<JoinWel
     config,
     logSeed: logSeed?.toHex() ?? null,
     witnessPolicy: witnessPolicyBytes(node)?.toBase64() ?? null,
+    authority: parts.clients.issuer?.adopted?.slice(),
   };
 }

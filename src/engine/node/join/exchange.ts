@@ -7,11 +7,13 @@ import { createHmac } from "node:crypto";
 import {
   flag,
   oneOf,
+  optional,
   orNull,
   type ReceivedJson,
   type Shape,
   schemaErrorIn,
   text,
+  texts,
 } from "../../admin/shape.ts";
 import { utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -61,7 +63,13 @@ export type JoinHello = ReceivedJson<typeof empty> | ReceivedJson<typeof member>
 const entry = { kind: oneOf("enter"), ...newcomer, votes: flag };
 export type AdmissionRequest = ReceivedJson<typeof entry>;
 /** The reply to an admitted node. `config` omits the settings that are specific to a machine. */
-const welcome = { config: text, logSeed: orNull(text), witnessPolicy: orNull(text) };
+const welcome = {
+  config: text,
+  logSeed: orNull(text),
+  witnessPolicy: orNull(text),
+  /** The seeds of the cluster's own TLS authority, if the member has adopted them. */
+  authority: optional(texts),
+};
 export type JoinWelcome = ReceivedJson<typeof welcome>;
 
 export type JoinCredentials = Pick<
@@ -133,6 +141,8 @@ async function exchange(
         keepalive: false,
         redirect: "error",
         proxy: false,
+        // Such nodes have no common authority before they are one cluster, and the seal proves the peer.
+        isUnverified: node.tls?.auto != null,
       });
       const bytes = await boundedBody(response, url, ANSWER_BYTES_MAX);
       if (response.headers.has(JOIN_HEADER)) continue;

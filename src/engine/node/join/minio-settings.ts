@@ -28,6 +28,8 @@ export type MinioTranslation = {
   readonly warnings: readonly string[];
 };
 
+type TlsOptions = { readonly [name in "tls" | "tls-names"]?: string | undefined };
+
 const S3_PORT = 9_000;
 const KNOWN =
   /^MINIO_((ROOT_USER|ROOT_PASSWORD|ACCESS_KEY|SECRET_KEY)(_FILE)?|(CONSOLE_)?ADDRESS|(API|CONSOLE)_PORT_NUMBER|SITE_REGION|REGION(_NAME)?|DOMAIN|BROWSER|DEFAULT_BUCKETS|API_CORS_ALLOW_ORIGIN|SCHEME)$/;
@@ -55,7 +57,7 @@ function refuse(why: string): never {
 /** Translates a MinIO command line and environment into Cairn's options. Throws BAD_OPTION. */
 export async function translateMinio(
   drives: readonly string[],
-  options: Options & { readonly quiet: boolean },
+  options: Options & TlsOptions & { readonly quiet: boolean },
   env: Variables,
 ): Promise<MinioTranslation> {
   const [drive = ""] = drives;
@@ -66,7 +68,7 @@ export async function translateMinio(
   if (foreign !== null) refuse(foreign);
   const names = Object.keys(env).filter((name) => name.startsWith("MINIO_") && env[name]);
   for (const name of names) mustAskNoProtection(name, env[name] ?? "");
-  if (!env["CAIRN_TLS_CERT"]) rejectMinioTls(options["certs-dir"], env);
+  if (!env["CAIRN_TLS_CERT"] && options.tls !== "auto") rejectMinioTls(options["certs-dir"], env);
   const ignored = names.filter((name) => !KNOWN.test(name)).sort();
   if (env["CAIRN_S3_ACCESS_KEY"]) ignored.push("CAIRN_S3_ACCESS_KEY");
   const warnings = ignored.length > 0 ? [`these variables have no effect: ${ignored.join()}`] : [];
@@ -82,6 +84,8 @@ export async function translateMinio(
   const origins = checked("MINIO_API_CORS_ALLOW_ORIGIN", "one * per origin", /^(?!.*\*[^,]*\*)/);
   const words = ["node", "run", "--single", `--dir=${dir}`, ...listenWords(options, env)];
   words.push(`--s3-domain=${domain?.toLowerCase() ?? ""}`);
+  for (const name of ["tls", "tls-names"] as const)
+    if (options[name] !== undefined) words.push(`--${name}=${options[name]}`);
   if (options.quiet) words.push("--log-level=warn");
   const buckets = bucketsOf(env, warnings);
   const folders = bucketFoldersIn(dir, warnings);
@@ -125,7 +129,7 @@ function entriesOf(folder: string): string[] | null {
  * below /root, and Bitnami's in /certs.
  */
 function rejectMinioTls(given: string | undefined, env: Variables): void {
-  const fix = "set CAIRN_TLS_CERT, CAIRN_TLS_KEY and CAIRN_TLS_CA";
+  const fix = "set CAIRN_TLS_CERT, CAIRN_TLS_KEY and CAIRN_TLS_CA, or CAIRN_TLS=auto";
   if (/^https$/i.test(env["MINIO_SCHEME"] ?? "")) refuse(`MINIO_SCHEME asks for TLS: ${fix}`);
   const usual = [`${env["HOME"]}/.minio/certs`, "/root/.minio/certs", "/certs"];
   for (const folder of given ? [given] : usual) {

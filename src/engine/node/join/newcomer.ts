@@ -26,6 +26,7 @@ import {
   publicKeyTexts,
 } from "../../wire/identity.ts";
 import { type ConfigValues, withValues } from "../config/checked-edit.ts";
+import { replaceSecret } from "../config/cluster-secret.ts";
 import {
   CONFIG_FILE,
   defaultOrigin,
@@ -48,6 +49,7 @@ import { lockFile } from "../os/lock.ts";
 import { bindAddressOf } from "../os/own-name.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import { BIRTH_BYTES } from "../store/birth.ts";
+import { seedsIn, writeSeeds } from "../tls/auto-files.ts";
 import { firstStartDeps, watchHandshakes } from "./deps.ts";
 import {
   answerJoin,
@@ -73,10 +75,12 @@ export type PeeredSettings = StartSettings & {
   readonly self: Peer;
   readonly peers: readonly Peer[];
 };
+/** What makes a node a member. A founder also has the cluster secret, from which the first TLS authority follows. */
+type Welcome = JoinWelcome & { readonly secret?: Uint8Array };
 type Disk = JoiningNode & { readonly share: string };
 
 /** Builds a new cluster's config. The first founder by name is the log's primary, and all get the signing key. */
-function foundingConfig(disks: readonly Disk[], origin: unknown): JoinWelcome {
+function foundingConfig(disks: readonly Disk[], origin: unknown): Welcome {
   const shares = disks.map(({ share }) => share);
   const id = foundingSeed("cluster", shares);
   const logSeed = foundingSeed("log key", shares);
@@ -95,7 +99,8 @@ function foundingConfig(disks: readonly Disk[], origin: unknown): JoinWelcome {
     },
     merge: { failover: "auto" },
   });
-  return { config, logSeed: logSeed.toHex(), witnessPolicy: null };
+  const secret = foundingSeed("cluster secret", shares);
+  return { config, logSeed: logSeed.toHex(), witnessPolicy: null, secret };
 }
 
 /** Returns the config values that are specific to this node: its name, listen addresses and start options. */
@@ -166,7 +171,7 @@ export async function joinCluster(
 
 /** Serves the admin port of an empty node, and carries its requests to the others. */
 class JoinServer {
-  readonly newcomer: Newcomer<JoinHello | NoReply, JoinWelcome>;
+  readonly newcomer: Newcomer<JoinHello | NoReply, Welcome>;
   private readonly listed: PeeredSettings;
   private readonly disk: Disk;
   private readonly draft: () => NodeSettings;
@@ -186,7 +191,7 @@ class JoinServer {
     this.disk = disk;
     this.draft = draft;
     this.node = draft();
-    this.newcomer = new Newcomer<JoinHello | NoReply, JoinWelcome>(
+    this.newcomer = new Newcomer<JoinHello | NoReply, Welcome>(
       {
         ...firstStartDeps(this.node, events, signal),
         // A single node on loopback is unreachable from other machines, so it need not wait for their
@@ -226,7 +231,10 @@ class JoinServer {
       ["/readyz", { ...health, ready: this.newcomer.isAwaitingStart }],
     ]);
     const probed = probes.get(path);
-    const who = admitCaller(request, probed ? "anyone" : "reader", accessRulesOf(this.node, null));
+    const audience = probed || path === "/authority" ? "anyone" : "reader";
+    const who = admitCaller(request, audience, accessRulesOf(this.node, null));
+    if (probed === undefined && who === "anonymous")
+      return errorAnswer("NOT_READY", "this node is not a member yet");
     if (probed === undefined)
       return errorAnswer(
         "NOT_READY",
@@ -265,13 +273,17 @@ class JoinServer {
 /** Writes the files of an admitted node. The config comes last, so after a crash the node still counts as new. */
 async function writeJoinedNode(
   listed: PeeredSettings,
-  { config, logSeed, witnessPolicy }: JoinWelcome,
+  { config, logSeed, witnessPolicy, authority = [], secret }: Welcome,
 ): Promise<void> {
   const { dir } = listed;
   const text = withValues(config, await ownValues(listed));
   setSeedAside(join(dir, LOG_KEY_FILE));
   if (logSeed !== null) createSeedFile(join(dir, LOG_KEY_FILE), Uint8Array.fromHex(logSeed));
-  const policy = (await loadNode(dir, text)).witnessPolicy;
+  const { witnessPolicy: policy, tls } = await loadNode(dir, text);
+  // With these, the node's first certificate as a member is one that clients trust.
+  const seeds = seedsIn(authority);
+  if (tls?.auto && seeds !== null) await writeSeeds(dir, seeds);
+  if (tls?.auto && secret instanceof Uint8Array) await replaceSecret(dir, secret, []);
   if (policy !== null && witnessPolicy !== null && !relative(dir, policy).startsWith("..")) {
     await mkdir(dirname(policy), { recursive: true });
     await replaceFile(policy, Uint8Array.fromBase64(witnessPolicy), 0o644);

@@ -165,7 +165,8 @@ export class ClusterSecret implements KeyringSource {
   private async step(table: S3Node, round: number): Promise<void> {
     const { deps } = table;
     if (this.isWrong()) await this.search(table);
-    if (this.held === null && this.node.listen.s3 !== null) await this.fetchFirst(table);
+    const isNeeded = this.node.listen.s3 !== null || this.node.tls?.auto != null;
+    if (this.held === null && isNeeded) await this.fetchFirst(table);
     const keyring = this.keyring();
     if (keyring === null) return;
     if (keyring.id !== this.storedId) {

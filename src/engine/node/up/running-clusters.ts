@@ -4,25 +4,11 @@
  * ignored and removed.
  */
 import { mkdir, readdir, rm } from "node:fs/promises";
-import { homedir } from "node:os";
-import { isAbsolute, join } from "node:path";
+import { join } from "node:path";
 import { processStartId } from "../os/process-mark.ts";
 import { CLUSTER_FILE_LIMIT, readText } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
-
-/**
- * `$XDG_STATE_HOME/cairn`, or else `~/.local/state/cairn`. The XDG specification says to ignore a
- * relative value.
- */
-export function stateFolder(): string {
-  const configured = process.env["XDG_STATE_HOME"];
-  return join(
-    configured !== undefined && isAbsolute(configured)
-      ? configured
-      : join(homedir(), ".local/state"),
-    "cairn",
-  );
-}
+import { stateFolder } from "../os/state-folder.ts";
 
 const runningFolder = (): string => join(stateFolder(), "running");
 

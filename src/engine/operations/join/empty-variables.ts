@@ -13,6 +13,7 @@ export const SECURITY_OPTIONS = {
   "secret-file": ["listen", "adminToken"],
   "read-token-file": ["listen", "readToken"],
   "log-token-file": ["listen", "logToken"],
+  tls: ["tls", "auto"],
   "tls-cert": ["tls", "cert"],
   "tls-key": ["tls", "key"],
   "tls-ca": ["tls", "ca"],
@@ -89,6 +90,7 @@ function verdictOn(
   if (key === undefined || file[key] !== undefined) return [];
   if (key in file || tokenIn(file, setting) !== undefined)
     return [{ ...empty, section, key, fate: "overridden" }];
-  const isRollback = key === pathKey && start.isGone(String(stored[key]));
+  const value = stored[key];
+  const isRollback = key === pathKey && typeof value === "string" && start.isGone(value);
   return [{ ...empty, section, key, fate: isRollback ? "rolled-back" : "kept" }];
 }

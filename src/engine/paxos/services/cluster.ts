@@ -7,6 +7,7 @@
  * `cluster.amend`, `cluster.move`, `cluster.place` and `cluster.finalize` raise the service's format,
  * so their sender first makes sure that every member reads it.
  */
+
 import { equalBytes, fromUtf8 } from "../../base/bytes.ts";
 import type { Op } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
@@ -34,6 +35,7 @@ import {
 } from "../cluster-map.ts";
 import { clusterFormatOf, PUT_FINALIZED, RELEASE_FORMAT, ZONES_FORMAT } from "../finalized.ts";
 import { bootNumberOf, putReservation, reservationIn } from "../reservation.ts";
+import { decideAuthority } from "./authority.ts";
 import type { PaxosCommand } from "./command.ts";
 import { type CommandResult, type PaxosService, prefixStripper } from "./services.ts";
 import type { View } from "./view.ts";
@@ -50,7 +52,12 @@ type Write =
   | Invite
   | Renew
   | RequestOf<
-      "cluster.boot" | "cluster.forget" | "cluster.finalize" | "cluster.place" | "cluster.reserve"
+      | "cluster.boot"
+      | "cluster.forget"
+      | "cluster.finalize"
+      | "cluster.place"
+      | "cluster.reserve"
+      | "cluster.authority"
     >;
 
 const isWrite = (body: WireRequest): body is Write =>
@@ -63,6 +70,7 @@ const isWrite = (body: WireRequest): body is Write =>
   body.kind === "cluster.finalize" ||
   body.kind === "cluster.place" ||
   body.kind === "cluster.reserve" ||
+  body.kind === "cluster.authority" ||
   body.kind === "cluster.invite";
 
 export const clusterService: PaxosService = {
@@ -90,6 +98,7 @@ export const clusterService: PaxosService = {
     if (body.kind === "cluster.finalize") return finalize(body.readers, map, view);
     if (body.kind === "cluster.place") return place(body, map, view, version);
     if (body.kind === "cluster.reserve") return reserve(body, map, view);
+    if (body.kind === "cluster.authority") return decideAuthority(body, view, mapAnswer(map));
     return forget(body.id, map, view);
   },
   read: (_, view) => mapAnswer(mapOf(view)),
@@ -113,6 +122,8 @@ function keysOf(body: Write): Uint8Array[] {
       ];
     case "cluster.boot":
       return [replicatedKeys.boot(body.id)];
+    case "cluster.authority":
+      return [replicatedKeys.authority()];
     case "cluster.reserve":
       return [replicatedKeys.reservation(), replicatedKeys.boot(body.id)];
     case "cluster.renew":

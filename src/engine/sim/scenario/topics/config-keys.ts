@@ -28,6 +28,9 @@ export const CONFIG_KEYS: Readonly<Record<string, readonly string[]>> = {
     "oldJoinToken",
   ],
   tls: [
+    "auto",
+    "names",
+    "lifetimeMs",
     "cert",
     "key",
     "ca",

@@ -1,0 +1,67 @@
+/**
+ * The variables with which aws, etcdctl, curl and NBD clients trust a cluster and send its token.
+ * Only a login or a cluster with its own authority gets them: etcdctl refuses a variable beside the
+ * same option, which scripts for other clusters pass.
+ */
+import { mkdir } from "node:fs/promises";
+import { basename, dirname, join } from "node:path";
+import { getCACertificates } from "node:tls";
+import type { ClientCluster } from "../../engine/client/cluster.ts";
+import { caPath, clientTls, lookUpAuthority } from "../../engine/node/http/fetch-node.ts";
+import { replaceFile } from "../../engine/node/os/replace-file.ts";
+import { stateFolder } from "../../engine/node/os/state-folder.ts";
+import { AUTHORITY_FILE } from "../../engine/node/tls/auto-files.ts";
+
+/** The variable that lists the others, so that the next `cairn env` can take them back. */
+const LIST_VARIABLE = "CAIRN_EXPORTED";
+const KNOWN =
+  /^(AWS_(ENDPOINT_URL|CA_BUNDLE)|ETCDCTL_(USER|CACERT)|CURL_CA_BUNDLE|CAIRN_(TOKEN|CA)|NBD_TLS_DIR)$/;
+
+/** The variables that an earlier `cairn env` has set for the trust and the token of its cluster. */
+export function exportedVariables(): string[] {
+  const listed = process.env[LIST_VARIABLE]?.split(",").filter((name) => KNOWN.test(name));
+  return listed === undefined ? [] : [...listed, LIST_VARIABLE];
+}
+
+/** Writes the files for other programs, and returns the authority's own and one that has the public authorities too. */
+async function authorityFiles(pem: string, id: string): Promise<{ own: string; bundle: string }> {
+  const folder = join(stateFolder(), "authorities", id);
+  const bundle = join(folder, "bundle.pem");
+  const known = caPath();
+  const own = known !== null && basename(known) === AUTHORITY_FILE ? known : null;
+  const others = new Set([...getCACertificates("system"), ...getCACertificates("bundled")]);
+  try {
+    await mkdir(folder, { recursive: true, mode: 0o700 });
+    await replaceFile(bundle, [pem, ...others, ""].join("\n"), 0o644);
+    if (own === null) await replaceFile(join(folder, AUTHORITY_FILE), pem, 0o644);
+  } catch (error) {
+    // A container may have no home to write to.
+    if (known === null) throw error;
+    return { own: known, bundle: known };
+  }
+  return { own: own ?? join(folder, AUTHORITY_FILE), bundle };
+}
+
+/** `id` is the cluster's part of the fingerprint, and `s3` the endpoint of S3. */
+export async function trustVariables(
+  { nodes }: ClientCluster,
+  id: string,
+  s3: string,
+): Promise<Record<string, string>> {
+  await lookUpAuthority(); // during a rotation, this adds the new authority to a login
+  const [{ token = null, admin = "" } = {}] = nodes;
+  const pem = admin.startsWith("https:") ? (await clientTls()).ca : undefined;
+  const files = pem === undefined ? null : await authorityFiles(pem, id);
+  const variables = {
+    ...(s3 !== "" && { AWS_ENDPOINT_URL: s3 }),
+    ...(token !== null && { CAIRN_TOKEN: token, ETCDCTL_USER: `root:${token}` }),
+    ...(files !== null && {
+      CAIRN_CA: files.own,
+      ETCDCTL_CACERT: files.own,
+      NBD_TLS_DIR: dirname(files.own),
+      AWS_CA_BUNDLE: files.bundle,
+      CURL_CA_BUNDLE: files.bundle,
+    }),
+  };
+  return { ...variables, [LIST_VARIABLE]: Object.keys(variables).join() };
+}

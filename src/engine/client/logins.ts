@@ -1,0 +1,101 @@
+/**
+ * A user's saved logins (docs/reference/access.md). Each is a private folder with a cluster's
+ * addresses and token, and with its authority as a file that other programs can read too.
+ */
+import { existsSync } from "node:fs";
+import { mkdir, readdir, rm } from "node:fs/promises";
+import { join } from "node:path";
+import { flag, orNull, type ReceivedJson, schemaErrorIn, text, texts } from "../admin/shape.ts";
+import { EngineError } from "../base/errors.ts";
+import type { ClusterAccess } from "../node/http/fetch-node.ts";
+import { parseObject } from "../node/http/http-answer.ts";
+import { CONFIG_LIMIT, readBytes, readText } from "../node/os/read-whole.ts";
+import { replaceFile } from "../node/os/replace-file.ts";
+import { stateFolder } from "../node/os/state-folder.ts";
+import { AUTHORITY_FILE } from "../node/tls/auto-files.ts";
+
+const LOGIN_FILE = "login.json";
+/** The file with the chosen login's name. No login's name begins with a dot. */
+const CURRENT_FILE = ".current";
+export const LOGIN_NAME = /^\w[\w.-]{0,252}$/;
+
+const savedLogin = {
+  /** The URLs of admin ports. */
+  addresses: texts,
+  token: orNull(text),
+  /** Whether the user gave the authority, which is then never replaced by one that the cluster proves. */
+  isPinned: flag,
+};
+export type Login = ReceivedJson<typeof savedLogin> & { readonly name: string };
+
+const loginsFolder = (): string => join(stateFolder(), "logins");
+export const loginFolder = (name: string): string => join(loginsFolder(), name);
+export const hasLogin = (name: string): boolean =>
+  LOGIN_NAME.test(name) && existsSync(join(loginFolder(name), LOGIN_FILE));
+
+export async function loginNames(): Promise<string[]> {
+  return (await readdir(loginsFolder()).catch(() => [])).filter(hasLogin).sort();
+}
+
+/** Throws NOT_FOUND unless a login has this name. */
+async function mustHaveLogin(name: string): Promise<void> {
+  if (hasLogin(name)) return;
+  const names = await loginNames();
+  const known = names.length === 0 ? "there are none" : `the logins are ${names.join(", ")}`;
+  throw new EngineError("NOT_FOUND", `no login is called ${JSON.stringify(name)}; ${known}`);
+}
+
+/** Reads a login. Throws NOT_FOUND, or BAD_CONFIG, whose message never quotes the file. */
+export async function readLogin(name: string): Promise<Login> {
+  await mustHaveLogin(name);
+  const path = join(loginFolder(name), LOGIN_FILE);
+  const fields = parseObject(await readBytes(path, CONFIG_LIMIT));
+  const login = { ...fields, name } as Login;
+  if (schemaErrorIn(savedLogin, fields) !== null || login.addresses.length === 0)
+    throw new EngineError("BAD_CONFIG", `${path} is damaged: log in again`);
+  return login;
+}
+
+/** Reads all logins that are intact. */
+export async function readLogins(): Promise<Login[]> {
+  const all = await Promise.all(
+    (await loginNames()).map((name) => readLogin(name).catch(() => [])),
+  );
+  return all.flat();
+}
+
+/** Saves a login with its authority as PEM, or without one if public authorities vouch for the cluster. */
+export async function saveLogin(
+  { name, ...saved }: Login,
+  authority: string | null,
+): Promise<void> {
+  await mkdir(loginFolder(name), { recursive: true, mode: 0o700 });
+  const path = join(loginFolder(name), AUTHORITY_FILE);
+  await (authority === null ? rm(path, { force: true }) : replaceFile(path, authority, 0o600));
+  await replaceFile(join(loginFolder(name), LOGIN_FILE), `${JSON.stringify(saved)}\n`, 0o600);
+}
+
+export async function currentLoginName(): Promise<string | null> {
+  const name = await readText(join(loginsFolder(), CURRENT_FILE), CONFIG_LIMIT).catch(() => "");
+  return hasLogin(name.trim()) ? name.trim() : null;
+}
+
+export async function chooseLogin(name: string): Promise<void> {
+  await mustHaveLogin(name);
+  await replaceFile(join(loginsFolder(), CURRENT_FILE), `${name}\n`, 0o600);
+}
+
+/** Removes a login. No other becomes the current one, since commands would then change their cluster unnoticed. */
+export async function deleteLogin(name: string): Promise<void> {
+  await mustHaveLogin(name);
+  await rm(loginFolder(name), { recursive: true });
+}
+
+export function accessOfLogin({ name, addresses, token, isPinned }: Login): ClusterAccess {
+  const path = join(loginFolder(name), AUTHORITY_FILE);
+  const origins = isPinned ? [] : addresses.filter((each) => each.startsWith("https:"));
+  return {
+    tls: null,
+    lookup: { origins, token: token ?? "", path: existsSync(path) ? path : null },
+  };
+}
