@@ -62,11 +62,7 @@ export function statusOf(id: string, changes: object = {}, release = 3): Json {
     },
     ...since(2, {
       damage: [],
-      security: {
-        ...security,
-        ...since(3, { oldTokens: [], clientCaPorts: [] }),
-        ...since(7, { authority: null }),
-      },
+      security: { ...security, ...since(3, { oldTokens: [], clientCaPorts: [] }) },
       descriptors: { limit: 65_536, clients: 0, clientsMax: 60_000 },
     }),
     ...since(3, {

@@ -180,7 +180,7 @@ export const nodeStatus = {
     oldTokens: sinceRelease(3, texts),
     clientCaPorts: sinceRelease(3, texts),
     /** The state of the cluster's own TLS authority on this node, or null without `tls.auto`. */
-    authority: sinceRelease(7, orNull(oneOf("provisional", "rotating", "settled"))),
+    authority: optional(orNull(oneOf("provisional", "rotating", "settled"))),
   }),
   descriptors: sinceRelease(2, { limit: number, clients: number, clientsMax: number }),
   secret: sinceRelease(3, {
