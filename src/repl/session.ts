@@ -38,7 +38,10 @@ export function simulatedSession(
 ): { session: ReplSession; greeting: readonly string[] } {
   const scenario = new Scenario(areas, { keepsCheckpoints: true, ...host });
   const session: ReplSession = {
-    name: "cairn",
+    get name() {
+      const step = scenario.currentStep;
+      return step === null ? "cairn" : `[${step}] cairn`;
+    },
     answer: (calls) => scenario.answer(calls),
     failures: () => scenario.failures,
     completions: (words) => scenario.completions(words),

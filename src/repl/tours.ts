@@ -17,6 +17,7 @@ import snapshot from "../../fixtures/tours/snapshot.txt";
 import staleMirror from "../../fixtures/tours/stale-mirror.txt";
 import storeSync from "../../fixtures/tours/store-sync.txt";
 import volumeResend from "../../fixtures/tours/volume-resend.txt";
+import whatif from "../../fixtures/tours/whatif.txt";
 import { EngineError } from "../engine/base/errors.ts";
 import { nearestWord } from "../engine/base/nearest.ts";
 import { parseScenario, type VerbCall } from "../engine/sim/scenario/grammar.ts";
@@ -44,6 +45,7 @@ const TEXTS: Readonly<Record<string, string>> = {
   "slow-disk": slowDisk,
   "lock-fence": lockFence,
   "store-sync": storeSync,
+  whatif,
   founding,
   merge,
   "slow-secondary": slowSecondary,

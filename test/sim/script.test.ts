@@ -354,7 +354,7 @@ describe("help and completion come from the tables", () => {
       "at=arm",
     ]);
     expect(scenario.completions(["crash", "a", "keep=t"])).toEqual(["keep=torn"]);
-    expect(scenario.completions(["run", "until="])).toEqual(["until=heard("]);
+    expect(scenario.completions(["run", "until="])).toEqual(["until=heard(", "until=step("]);
     expect(scenario.completions(["break", "me"])).toEqual(["message"]);
     expect(scenario.completions(["break", "message", "storage.r"])).toEqual([
       "storage.read",

@@ -81,7 +81,7 @@ describe("verbs", () => {
 
   test("help lists the phases, and what may be waited for", () => {
     expect(last(WORLD, "help states").filter((line) => line.startsWith("paxos"))).toHaveLength(6);
-    expect(last(WORLD, "help conditions")).toHaveLength(8);
+    expect(last(WORLD, "help conditions")).toHaveLength(9);
   });
 });
 

@@ -2,6 +2,7 @@
  * The area `founding` for scenarios and seed runs: empty nodes that found a cluster, join it and
  * replace its lost disks.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { NODES_MAX } from "../paxos/world.ts";
@@ -10,6 +11,7 @@ import { markNames } from "../scenario/mark-names.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { profileNamed, syncConditions, syncExamples } from "../sync/area.ts";
 import { type PaxosSim, paxosVerbs } from "../sync/paxos-verbs.ts";
+import { syncSubject } from "../whatif/subjects.ts";
 import { runNow } from "../world/steer.ts";
 import { FoundingCluster } from "./cluster.ts";
 import { runFoundingSeed } from "./seed.ts";
@@ -129,6 +131,7 @@ export const foundingArea: Area = defineArea<FoundingSim>({
   status: ({ scenario }) => [scenario.statusLine()],
   examples: syncExamples,
   marks: markNames(["founding", "paxos", "sync", "hold"]),
+  subjects: ({ scenario }) => [syncSubject(scenario)],
   isRestless: true,
   show: "founding",
   runSeed: runFoundingSeed,

@@ -50,6 +50,7 @@ import { syncVerbs } from "../sync/verbs.ts";
 import { SCENARIO_LIMITS, volumeConditions, volumeVerbs } from "../volume/area.ts";
 import { readVolumeArgs, VOLUME_USAGE } from "../volume/operator-verbs.ts";
 import { ScriptedVolumes, type VolumeSim } from "../volume/scripted.ts";
+import { logSubject, s3Subject, syncSubject, volumeSubject } from "../whatif/subjects.ts";
 import { runAuditSeed } from "./audit-seed.ts";
 import { auditVerb } from "./audit-verb.ts";
 import { WHOLE_NODE_WIRE } from "./cluster.ts";
@@ -240,6 +241,12 @@ export const nodeSpec: AreaSpec<NodeSim> = {
   transitions: { ...syncTransitions, ...mergeTransitions },
   examples: syncExamples,
   marks: markNames(),
+  subjects: ({ store, log, volumes, s3, auto }) => [
+    syncSubject(store.scenario),
+    logSubject(log.scenario, () => auto.isOn),
+    s3Subject(s3),
+    volumeSubject(volumes.scenario),
+  ],
   isPlain: ({ volumes: { scenario }, s3: { cluster }, auto, operations, trial }) =>
     trial.isAtRest &&
     auto.isAtRest &&

@@ -5,6 +5,7 @@
  */
 
 import { assembleReplica, type ReplicaCore } from "../../assembly/assemble.ts";
+import type { ClientPort } from "../../assembly/image.ts";
 import {
   assembleMember,
   isBatchable,
@@ -23,6 +24,8 @@ import { type Ballot, ballotText } from "../../paxos/ballot.ts";
 import { EXPIRY_TIMER } from "../../paxos/clients.ts";
 import { allMembers, type ClusterMap, type PaxosMember } from "../../paxos/cluster-map.ts";
 import { PAXOS_TIMING, type PaxosConfig, type PaxosTiming } from "../../paxos/config.ts";
+import { hasLeaseQuorum } from "../../paxos/core/leases.ts";
+import { isLeaderReady } from "../../paxos/core/reads.ts";
 import { RENEW_TIMER } from "../../paxos/eligibility.ts";
 import { APPLY_LAG_MAX } from "../../paxos/history.ts";
 import type { RegisterOwner } from "../../paxos/services/log.ts";
@@ -357,6 +360,20 @@ export class PaxosCluster {
 
   startNodes(): void {
     for (const id of this.nodeIds) this.world.startNode(id);
+  }
+
+  /** Whether the node stands for a real node whose disk was not captured. */
+  hasUnseenDisk(_id: NodeId): boolean {
+    return false;
+  }
+
+  nodesWithPort(_port: ClientPort): readonly NodeId[] {
+    return this.nodeIds;
+  }
+
+  isSettledAt(id: NodeId): boolean {
+    const state = this.stateOf(id);
+    return state !== null && isLeaderReady(state) && hasLeaseQuorum(state, this.monotonicMs(id));
   }
 
   /** The running node that leads under the newest ballot, or null. It may not have settled yet. */

@@ -24,6 +24,7 @@ export type ServiceProbe = {
   isReadable?(checksAll: boolean): boolean;
   /** Compares what was acknowledged with what is there. It may let time pass. */
   check(): ProbeFindings;
+  close?(): void;
 };
 
 /** Clients look at their answers this often, so a shorter wait counts as no outage. */

@@ -1,6 +1,7 @@
 /**
  * The store in a rehearsal: a new key for each write, and the versions that were chosen before.
  */
+
 import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { type View, viewAt } from "../../paxos/services/view.ts";
@@ -8,11 +9,12 @@ import { replicatedKeys } from "../../store/keys.ts";
 import { versionsIn } from "../../store/versions.ts";
 import { kvPutRequest } from "../paxos/clients.ts";
 import { type StoreAtRest, storeAtRest } from "../paxos/store-at-rest.ts";
+import type { PaxosCluster } from "../paxos/world.ts";
 import type { ScriptedPaxos } from "../sync/scripted.ts";
 import type { PollWrite, ProbeFindings, ServiceProbe } from "./client.ts";
 
 /** The stores that may still decide what the cluster holds, newest first. With a leader, only its own does. */
-export function authoritativeStores(paxos: ScriptedPaxos): StoreAtRest[] {
+export function authoritativeStores(paxos: PaxosCluster): StoreAtRest[] {
   for (const id of paxos.nodeIds) {
     const state = paxos.stateOf(id);
     if (state === null || !paxos.isSettledAt(id)) continue;

@@ -189,7 +189,10 @@ function tableLines({ services }: RehearsalReport): string[] {
       ? "-"
       : outageText({ service, longestMs: withoutPlan.longestOutageMs, ...withoutPlan }),
   ]);
-  const all = [["SERVICE", "LONGEST OUTAGE", "WITHOUT THE PLAN"], ...rows];
+  return alignColumns([["SERVICE", "LONGEST OUTAGE", "WITHOUT THE PLAN"], ...rows]);
+}
+
+export function alignColumns(all: readonly (readonly string[])[]): string[] {
   const widthOf = (column: number): number =>
     Math.max(...all.map((row) => row[column]?.length ?? 0));
   return all.map((row) =>

@@ -14,9 +14,9 @@ import {
   prefixes,
   rowKeys,
 } from "../../s3/metadata/schema.ts";
+import type { PaxosCluster } from "../paxos/world.ts";
 import { outcomeText } from "../s3/replies.ts";
 import type { S3Sim } from "../s3/simulation.ts";
-import type { ScriptedPaxos } from "../sync/scripted.ts";
 import type { PollWrite, ProbeFindings, ServiceProbe } from "./client.ts";
 import { authoritativeStores } from "./kv.ts";
 
@@ -29,10 +29,10 @@ const SAMPLED_CHUNKS = 1_000;
 export class S3Probe implements ServiceProbe {
   readonly service = "s3";
   private readonly s3: S3Sim;
-  private readonly paxos: ScriptedPaxos;
+  private readonly paxos: PaxosCluster;
   private readonly acknowledged: string[] = [];
 
-  constructor(s3: S3Sim, paxos: ScriptedPaxos) {
+  constructor(s3: S3Sim, paxos: PaxosCluster) {
     this.s3 = s3;
     this.paxos = paxos;
   }

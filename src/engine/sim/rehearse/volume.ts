@@ -4,7 +4,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import { cleanNodes, wasActivated } from "../../volume/map.ts";
 import { BLOCK_BYTES, DATA, DATA_BLOCKS_MAX, type VolumeMap } from "../../wire/volume-messages.ts";
-import type { ScriptedPaxos } from "../sync/scripted.ts";
+import type { PaxosCluster } from "../paxos/world.ts";
 import { AttachedClient } from "../volume/attached.ts";
 import { ClientHistory } from "../volume/client-history.ts";
 import { type Io, type IoRequest, sectorsOf } from "../volume/connection.ts";
@@ -20,7 +20,7 @@ export class VolumeProbe implements ServiceProbe {
   readonly service: string;
   private readonly volume: ScenarioVolume;
   private readonly scenario: ScriptedVolumes;
-  private readonly paxos: ScriptedPaxos;
+  private readonly paxos: PaxosCluster;
   /** A client history that ignores violations, since `check` compares the reads with `acknowledged`. */
   private readonly history = new ClientHistory(() => {});
   private connection: AttachedClient | null = null;
@@ -32,7 +32,7 @@ export class VolumeProbe implements ServiceProbe {
   /** The number of the newest acknowledged write to each block. */
   private readonly acknowledged = new Map<number, number>();
 
-  constructor(scenario: ScriptedVolumes, paxos: ScriptedPaxos, volume: ScenarioVolume) {
+  constructor(scenario: ScriptedVolumes, paxos: PaxosCluster, volume: ScenarioVolume) {
     this.service = `volume ${volume.map.name}`;
     this.scenario = scenario;
     this.paxos = paxos;

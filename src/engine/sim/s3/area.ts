@@ -23,6 +23,7 @@ import { type Area, type Condition, defineArea, type Verb } from "../scenario/ar
 import { markNames } from "../scenario/mark-names.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { placeInZones, readZonesArg, ZONES_USAGE } from "../scenario/zones.ts";
+import { s3Subject } from "../whatif/subjects.ts";
 import { withFoldedTrace } from "../world/fold.ts";
 import type { S3Clients } from "./clients.ts";
 import { BUCKET, bucketOf } from "./cluster.ts";
@@ -241,7 +242,17 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
       const isOnce = words.flag("if-none-match");
       const cut = words.has("cut") ? words.count("cut", 0, size) : null;
       const clients = clientsIn(sim, words);
-      return request(sim, words, (via) => clients.put(via, key, size, { cut, isOnce }));
+      return request(sim, words, (via) => {
+        const sent: S3Sim["lastPut"] = { bucket: clients.bucket, key, etag: null };
+        sim.lastPut = sent;
+        return clients.put(via, key, size, {
+          cut,
+          isOnce,
+          onCommit: (etag) => {
+            sent.etag = etag;
+          },
+        });
+      });
     },
   },
   {
@@ -506,9 +517,11 @@ export const s3Area: Area = defineArea<S3Sim>({
     crash: "crash c at=commit:small when=after",
     diff: "diff a b db=replicated",
     flip: "flip b db=replicated key=7461626c652f622f646f6373",
+    whatif: "whatif crash gateway during put x 2500",
     break: "break message paxos.call b→a",
   },
   marks: markNames(["table", "paxos"]),
+  subjects: (sim) => [s3Subject(sim)],
   isPlain: ({ cluster }) => cluster.ids.every((id) => cluster.nodeAt(id)?.isAtRest ?? true),
   isRestless: true,
   show: "table",

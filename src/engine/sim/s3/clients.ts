@@ -118,7 +118,7 @@ export class S3Clients {
     via: NodeId,
     key: string,
     size: number,
-    how: { cut?: number | null; isOnce?: boolean } = {},
+    how: { cut?: number | null; isOnce?: boolean; onCommit?(etag: string): void } = {},
   ): SimS3Request {
     const { cut = null, isOnce = false } = how;
     const history = this.historyOf(key);
@@ -130,6 +130,7 @@ export class S3Clients {
         size,
         cut,
         (etag, data) => {
+          how.onCommit?.(etag);
           const named = { ...bucketRef(table, this.bucket), key, ...NO_ATTRIBUTES };
           return { kind: "put", ...named, etag, ...data, ifMatch: null, ifNoneMatch };
         },

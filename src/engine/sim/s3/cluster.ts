@@ -35,6 +35,7 @@ export type S3ClusterOptions = { readonly settings: Partial<S3Settings> } & (
 
 export class S3Cluster {
   readonly world: HostWorld<NodeRequest, Answer>;
+  readonly paxos: PaxosCluster;
   readonly ids: readonly NodeId[];
   readonly settings: S3Settings;
   private readonly nodes = new Map<NodeId, SimS3Host>();
@@ -48,6 +49,7 @@ export class S3Cluster {
         ? options.paxos
         : new PaxosCluster({ ...options, recording: false, describe: describeS3 });
     this.settings = { ...DEFAULT_SETTINGS, inlineBytes: 0, ...settings };
+    this.paxos = paxos;
     this.ids = paxos.nodeIds;
     this.world = paxos.addLayer<NodeRequest>("chunks", (host) => {
       const replica = paxos.coreOf(host.self);

@@ -27,6 +27,8 @@ export class S3Sim {
   readonly clients: S3Clients;
   private readonly others = new Map<string, S3Clients>();
   readonly checkers: S3Checkers;
+  /** The object that the last `put` sent. It has an ETag once its gateway tries to commit it. */
+  lastPut: { readonly bucket: string; readonly key: string; etag: string | null } | null = null;
 
   constructor(options: S3ClusterOptions) {
     this.cluster = new S3Cluster(options);

@@ -3,8 +3,10 @@
  * its verbs, conditions and status, and how to run one seed. `defineArea` hides the simulation's type,
  * so that one list can hold every area.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import type { RunVerdict } from "../rehearse/verdict.ts";
+import type { Subject } from "../whatif/subject.ts";
 import type { AnyWorld, Violation } from "../world/any-world.ts";
 import type { ActionRecording } from "../world/tape.ts";
 import { withCommands } from "./commands.ts";
@@ -83,6 +85,8 @@ export type AreaSpec<S extends Simulation> = {
   isWaiting?(sim: S): boolean;
   /** The result of the last `verdict` command, in an area that supports rehearsals. */
   verdict?(sim: S): RunVerdict | null;
+  /** The world's services, for `steps` and `whatif`. One whose design includes another's steps comes first. */
+  subjects?(sim: S): readonly Subject[];
   /** Defaults for fixture files, which follow a real cluster where a `world` line has a simpler default. */
   readonly fixtureDefaults?: Readonly<Record<string, string>>;
   /** The area's nodes always have something in flight, so a run needs an explicit end. */
@@ -100,6 +104,7 @@ export type RunningSim = Simulation & {
   readonly show: string;
   readonly marks: readonly string[] | null;
   readonly conditionNames: readonly string[];
+  readonly subjects: readonly Subject[];
   /** The area's own state, for checkpoints. */
   readonly memory: object;
   isPlain(): boolean;
@@ -130,11 +135,17 @@ export type Area = Pick<
   open(call: VerbCall): RunningSim;
 };
 
+/** Every world has this condition, which `steps/progress.ts` tests. */
+const STEP_CONDITION = {
+  name: "step",
+  summary: "step(8) or step(snapshot): a design has taken this step; `steps` lists them",
+};
+
 export function defineArea<S extends Simulation>(spec: AreaSpec<S>): Area {
   return {
     ...spec,
     verbs: withCommands(spec.verbs.map((verb) => ({ service: spec.service, ...verb }))),
-    conditions: spec.conditions.filter(({ isHidden }) => isHidden !== true),
+    conditions: [...spec.conditions.filter(({ isHidden }) => isHidden !== true), STEP_CONDITION],
     open(call) {
       const words = new VerbArgs(`world ${spec.name}`, call);
       const sim = spec.makeWorld(words);
@@ -145,6 +156,7 @@ export function defineArea<S extends Simulation>(spec: AreaSpec<S>): Area {
         show: spec.show ?? "all",
         marks: spec.marks ?? null,
         conditionNames: spec.conditions.map(({ name }) => name),
+        subjects: spec.subjects?.(sim) ?? [],
         memory: sim,
         isPlain: () => spec.isPlain?.(sim) ?? false,
         isWaiting: () => spec.isWaiting?.(sim) ?? sim.world.trace.started.length > 0,

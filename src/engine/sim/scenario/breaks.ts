@@ -4,12 +4,14 @@
  * drop, duplicate or delay that message, or crash a node at that point. Breakpoints are checked
  * only during a run, and stop it once per occurrence.
  */
+
 import { fromHex, utf8 } from "../../base/bytes.ts";
 import type { Db } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nearestWord } from "../../base/nearest.ts";
 import { type ByteTree, treeGet, treeIterate } from "../../store/tree.ts";
+import type { StepWatcher } from "../steps/progress.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 import { DB_NAMES } from "../world/disk.ts";
 import { type FrameMatch, matchesFrame, matchText } from "../world/network.ts";
@@ -44,14 +46,19 @@ export class Breakpoints {
   }
 }
 
-type BreakSim = Simulation & { readonly open: RunningSim; readonly breaks: Breakpoints };
+type BreakSim = Simulation & {
+  readonly open: RunningSim;
+  readonly breaks: Breakpoints;
+  readonly steps: StepWatcher;
+};
 
-const KEYWORDS = ["message", "mark", "commit", "list", "delete", "off"];
+const KEYWORDS = ["step", "message", "mark", "commit", "list", "delete", "off"];
 
 export const breakVerb: Verb<BreakSim> = {
   name: "break",
   usages: [
     "COND",
+    "step STEP",
     "message KIND [b→a]",
     "mark NAME",
     "commit NODE [db=NAME] [key=KEY]",
@@ -61,7 +68,7 @@ export const breakVerb: Verb<BreakSim> = {
   ],
   example: "break message backup.verify p→s1",
   summary:
-    "make `run` stop when a condition becomes true, before a message arrives, at a mark, or after a commit (of KEY or KEY*); list numbers the breakpoints, delete removes one, off all. Only `run` stops, so start clients first, as in `kv put k v start`",
+    "make `run` stop when a condition becomes true, after a step, before a message arrives, at a mark, or after a commit (of KEY or KEY*); list numbers the breakpoints, delete removes one, off all. Only `run` stops, so start clients first, as in `kv put k v start`",
   run(sim, words) {
     const { breaks } = sim;
     const first = words.next(/^(list|delete|off)$/) ?? (words.isEmpty ? "list" : null);
@@ -72,7 +79,7 @@ export const breakVerb: Verb<BreakSim> = {
       return breaks.lines();
     }
     if (first === "delete") return [remove(breaks, words)];
-    const added = parseBreakpoint(sim.world, words, sim.open);
+    const added = parseBreakpoint(sim.world, words, sim.open, sim.steps);
     words.done();
     added.watch(); // reject an invalid condition now rather than at every run
     breaks.byNumber.set(++breaks.lastNumber, added);
@@ -96,8 +103,18 @@ function remove({ byNumber }: Breakpoints, words: VerbArgs): string {
 /** The names that a breakpoint may use. */
 type Known = Pick<RunningSim, "marks" | "conditionNames" | "condition">;
 
-export function parseBreakpoint(world: AnyWorld, words: VerbArgs, open: Known): Break {
+export function parseBreakpoint(
+  world: AnyWorld,
+  words: VerbArgs,
+  open: Known,
+  steps: StepWatcher,
+): Break {
   const first = words.text("condition");
+  const step = first === "step" ? words.text("step") : /^step\((.*)\)$/i.exec(first)?.[1];
+  if (step !== undefined) {
+    const text = `step ${step}`;
+    return { text, watch: () => describeHit(text, steps.condition(step, { countsTaken: false })) };
+  }
   if (first === "message") return onMessage(world, words.frames(world.nodeIds()));
   if (first === "mark") return onMark(world, knownMark(world, words, open));
   if (first === "commit") return onCommit(world, words);

@@ -27,7 +27,7 @@ export class Checkpoints {
     const before = this.nearest(position);
     const work = stage.sim.world.eventCount + position;
     if (before !== undefined && work - before.work < SHARE * work) return;
-    if (!stage.open.isPlain()) return;
+    if (!stage.isPlain) return;
     const checkpoint = new Checkpoint(stage.sim, before?.checkpoint);
     const at = this.kept.filter((each) => each.position <= position).length;
     this.kept.splice(at, 0, { stage, position, work, checkpoint });

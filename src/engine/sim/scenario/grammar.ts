@@ -1,8 +1,8 @@
 /**
  * The scenario format, shared by files, the REPL, pipes and tests (docs/repl.md). Each stanza has
  * comments and verbs, a `----` line, and the expected output. `parse(print(x))` equals x, and printing
- * preserves comments and verbs as they were read. Knows no verbs: a call is a list of words that the
- * runner interprets.
+ * preserves comments and verbs as they were read. A call is a list of words that the runner
+ * interprets. The only verb known here is `whatif`, which takes the rest of its line.
  */
 import { EngineError } from "../../base/errors.ts";
 
@@ -158,7 +158,8 @@ export function parseCalls(line: string, lineNumber = 1): VerbCall[] {
   while (at < line.length) {
     if (/\s/.test(line[at] as string)) at++;
     else if (line[at] === ";" && endsWord(line, at + 1)) {
-      calls.push([]);
+      if (takesRestOfLine(calls.at(-1) ?? [])) calls.at(-1)?.push(SEPARATOR);
+      else calls.push([]);
       at++;
     } else {
       const { word, end } = readWord(line, at, lineNumber);
@@ -174,9 +175,29 @@ export function parseCalls(line: string, lineNumber = 1): VerbCall[] {
   return calls;
 }
 
-export function printCalls(calls: readonly VerbCall[]): string {
-  return calls.map((call) => call.map(printWord).join(" ")).join("; ");
+/** A `;` among the words of a call that takes other verbs. */
+const SEPARATOR: Word = { key: null, value: ";" };
+
+const takesRestOfLine = ([first, second]: VerbCall): boolean =>
+  first?.value === "whatif" && second?.value !== "open";
+
+/** The verbs among a call's arguments. They may also be given as one word in quotes. */
+export function splitAtSeparators(words: VerbCall): VerbCall[] {
+  const [only] = words;
+  if (words.length === 1 && only?.key === null && /\S\s/.test(only.value))
+    return parseCalls(only.value);
+  const calls: Word[][] = [[]];
+  for (const word of words)
+    if (word === SEPARATOR) calls.push([]);
+    else calls.at(-1)?.push(word);
+  return calls.filter((call) => call.length > 0);
 }
+
+export function printCalls(calls: readonly VerbCall[]): string {
+  return calls.map((call) => call.map(printSpaced).join("").trimStart()).join("; ");
+}
+
+const printSpaced = (word: Word): string => (word === SEPARATOR ? ";" : ` ${printWord(word)}`);
 
 function printWord({ key, value }: Word): string {
   const plain = /^[^\s"';#\\]+$/.test(value) && (key !== null || !value.includes("="));

@@ -2,8 +2,11 @@
  * The REPL's `help`, and the message for a verb that does not fit. Both are made from the verb
  * tables. Every word that Tab offers is a topic. Runs nothing.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import { nearestWord } from "../../base/nearest.ts";
+import type { Design } from "../steps/designs.ts";
+import { stepLines } from "../steps/progress.ts";
 import type { Area } from "./area.ts";
 import { COMMAND_WORDS, COMMANDS } from "./command-table.ts";
 import { LIVE_HINT, startsWithName } from "./commands.ts";
@@ -21,6 +24,8 @@ export type HelpContext = {
   /** The area of the current world. */
   readonly area: Area | null;
   readonly nodes: readonly string[];
+  /** The designs of the current world, or else all. */
+  readonly designs: readonly Design[];
   /** The paths that `cat` can print on a node. */
   filesOf(node: string): readonly string[];
 };
@@ -28,11 +33,11 @@ export type HelpContext = {
 /** The verbs of each group. The other verbs of an area go to their service, or else to `cluster`. */
 const GROUPS: Readonly<Record<string, string>> = {
   ...Object.fromEntries([...SERVICES, "cluster"].map((group) => [group, ""])),
-  look: "status queue trace why events diagram diff ls cat",
+  look: "status steps queue trace why events diagram diff ls cat",
   time: "step run sleep wait continue break undo redo goto commands schedule",
   messages: "deliver drop dup delay hold release",
   faults:
-    "crash start stop restart pause suspend resume partition heal restart-router slow clock disk flip folder file forge liar lose-disk mirror corrupt damage space data-disk fault",
+    "crash start stop restart pause suspend resume partition heal restart-router slow clock disk flip folder file forge liar lose-disk mirror corrupt damage space data-disk fault whatif when outcome",
   session: "world story save load rehearse help",
 };
 const COLUMNS_MAX = 80;
@@ -55,6 +60,7 @@ const GENERAL_TOPICS: Readonly<Record<string, (offered: HelpContext) => readonly
   service: (offered) => SERVICES.flatMap((group) => groupHelp(offered, group)),
   syntax: () => SYNTAX,
   conditions: (offered) => forEachArea(offered, ({ conditions }) => conditions.map(summaryLine)),
+  steps: ({ designs }) => designs.flatMap((design) => stepLines(design)),
   states: (offered) => forEachArea(offered, stateLines),
   tour: () => ["leave the REPL and run `cairn tour` for guided tours of the protocols"],
   exit: () => ["leave the REPL; `quit` and Ctrl-D do the same"],

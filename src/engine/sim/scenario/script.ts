@@ -3,9 +3,12 @@
  * and produce one output. The first verb creates the world. An error is printed as output and the
  * scenario continues; only a line that cannot be parsed stops it.
  */
+
 import { EngineError, withoutSubject } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
-import { RehearsalRunner, rehearseVerb } from "../rehearse/director.ts";
+import { type PlanStepReader, RehearsalRunner, rehearseVerb } from "../rehearse/director.ts";
+import { DESIGNS } from "../steps/designs.ts";
+import { WhatIfRunner, whatIfVerb } from "../whatif/whatif.ts";
 import type { VerbFailure } from "../world/trace.ts";
 import type { Area, RunningSim } from "./area.ts";
 import { inlineFileArgs, stripProgramName } from "./commands.ts";
@@ -69,6 +72,7 @@ const scenarioVerbs: readonly VerbInfo[] = [
   },
   ...timelineVerbs,
   rehearseVerb,
+  whatIfVerb,
   {
     name: "save",
     usages: ["FILE [force]"],
@@ -102,6 +106,7 @@ export class Scenario {
   private readonly host: ScenarioHost;
   private timeline: Timeline | null = null;
   private director: RehearsalRunner | null = null;
+  private asker: WhatIfRunner | null = null;
   /** A hash of what `save` last wrote to each path. */
   private readonly saved = new Map<string, number | bigint>();
 
@@ -166,14 +171,28 @@ export class Scenario {
     const { timeline } = this;
     invariant(timeline !== null, "a rehearsal has a world");
     if (this.director?.timeline !== timeline)
-      this.director = new RehearsalRunner(timeline, {
-        prepared: (call) => this.prepared(call),
-        whatIsWrong: (call) =>
-          scenarioVerbs.some(({ name }) => name === call[0]?.value)
-            ? `${call[0]?.value} acts on the session, and cannot be a step of a plan`
-            : explainBadCall(this.offered, call),
-      });
+      this.director = new RehearsalRunner(timeline, this.planReader);
     return this.director;
+  }
+
+  private askerOf(timeline: Timeline): WhatIfRunner {
+    if (this.asker?.timeline !== timeline) this.asker = new WhatIfRunner(timeline, this.planReader);
+    return this.asker;
+  }
+
+  private get planReader(): PlanStepReader {
+    return {
+      prepared: (call) => this.prepared(call),
+      whatIsWrong: (call) =>
+        scenarioVerbs.some(({ name }) => name === call[0]?.value)
+          ? `${call[0]?.value} acts on the session, and cannot be a step of a plan`
+          : explainBadCall(this.offered, call),
+    };
+  }
+
+  /** The latest step of the design that is under way, as in `sync step 8`, or null. */
+  get currentStep(): string | null {
+    return this.timeline?.stage.sim.steps.current ?? null;
   }
 
   answerStanza(stanza: Stanza): string[] {
@@ -208,7 +227,8 @@ export class Scenario {
       nodes.flatMap((id) =>
         id === name && this.open ? filePaths(this.open.world.diskOf(id)) : [],
       );
-    return { verbs: this.verbs(), areas: this.areas, area: this.area, nodes, filesOf };
+    const designs = this.open?.subjects.map(({ design }) => design) ?? DESIGNS;
+    return { verbs: this.verbs(), areas: this.areas, area: this.area, nodes, designs, filesOf };
   }
 
   private answerOne(call: VerbCall, watch: CommandMonitor): readonly string[] {
@@ -264,7 +284,9 @@ export class Scenario {
     const { answer, failure } =
       name === "rehearse"
         ? this.directorOfWorld().answer(rest, shouldStop)
-        : this.timeline.perform(call, shouldStop, this.host.files ?? null);
+        : name === "whatif"
+          ? this.askerOf(this.timeline).answer(rest, shouldStop)
+          : this.timeline.perform(call, shouldStop, this.host.files ?? null);
     if (failure !== null) this.failures.push(failure);
     if (answer !== null) return answer;
     throw new EngineError("PARSE", explainBadCall(this.offered, call));

@@ -3,8 +3,12 @@
  * ones. A command can be interrupted between two events. It is then kept with `stop-after=N`, which
  * stops a replay at the same event.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
+import { StepWatcher } from "../steps/progress.ts";
+import { Trial } from "../whatif/trial.ts";
+import { trialVerbs } from "../whatif/verbs.ts";
 import { NO_CAUSE } from "../world/causes.ts";
 import type { VerbFailure } from "../world/trace.ts";
 import { type Area, type RunningSim, runVerb, type Verb } from "./area.ts";
@@ -39,6 +43,7 @@ export const generalVerbs: readonly Verb<ScenarioSim & DiagramFiles>[] = [
   ...runVerbs,
   ...whyVerbs,
   diagramVerb,
+  ...trialVerbs,
 ];
 
 /** Interrupts a verb. It is not an EngineError, so that no verb mistakes it for its own failure. */
@@ -50,9 +55,20 @@ export class VerbRunner {
 
   /** Creates the area's world from `words`, the arguments after `world AREA`. */
   constructor(area: Area, words: VerbCall) {
-    const open = area.open(words);
+    const own = area.open(words);
+    const steps = new StepWatcher(
+      own.world,
+      own.subjects.map(({ design }) => design),
+    );
+    const open = withStepCondition(own, steps);
+    const trial = new Trial(open, steps, (call) => this.mustDispatch(call));
     this.area = area;
-    this.sim = { world: open.world, open, breaks: new Breakpoints() };
+    this.sim = { world: open.world, open, breaks: new Breakpoints(), steps, trial };
+  }
+
+  /** Whether a checkpoint can be taken now. */
+  get isPlain(): boolean {
+    return this.sim.trial.isAtRest && this.open.isPlain();
   }
 
   get open(): RunningSim {
@@ -124,6 +140,12 @@ export class VerbRunner {
     }
   }
 
+  /** Runs a verb of a fault, in the middle of the present command. */
+  private mustDispatch(call: VerbCall): void {
+    if (this.dispatch(call, null) === null)
+      throw new EngineError("PARSE", `${printCalls([call])}: no verb takes these words`);
+  }
+
   /** Runs the verbs that a command maps to. Returns null as soon as a verb rejects its arguments. */
   private dispatch(call: VerbCall, files: DiagramFiles["files"]): readonly string[] | null {
     const answers: (readonly string[])[] = [];
@@ -139,7 +161,8 @@ export class VerbRunner {
   private runVerb(call: VerbCall, files: DiagramFiles["files"]): readonly string[] | null {
     const [first, second, ...rest] = call;
     const name = first?.value ?? "";
-    const { open } = this.sim;
+    const { open, trial } = this.sim;
+    if (name === "when") return trial.arm(call.slice(1), (verb) => this.knows(verb));
     const long =
       second === undefined || second.key !== null
         ? null
@@ -175,6 +198,17 @@ export class VerbRunner {
     );
   }
 }
+
+/** Adds the condition `step(8)` to those of a world. */
+const withStepCondition = (open: RunningSim, watcher: StepWatcher): RunningSim => ({
+  ...open,
+  condition(text) {
+    const argument = /^step\((.*)\)$/i.exec(text)?.[1];
+    return argument === undefined
+      ? open.condition(text)
+      : watcher.condition(argument, { countsTaken: true });
+  },
+});
 
 function stopAfterOf(call: VerbCall): number {
   const words = call.filter(({ key }) => key === STOP_AFTER);

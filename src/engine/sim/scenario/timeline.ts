@@ -96,7 +96,7 @@ export class Timeline {
    */
   aside<T>(work: (stage: VerbRunner) => T, shouldStop: ShouldStop): T | null {
     const { stage } = this;
-    if (this.checkpoints !== null && stage.open.isPlain()) {
+    if (this.checkpoints !== null && stage.isPlain) {
       const checkpoint = new Checkpoint(stage.sim);
       using _ = { [Symbol.dispose]: () => checkpoint.restore() };
       return work(stage);

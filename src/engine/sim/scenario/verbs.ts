@@ -3,12 +3,15 @@
  * generated from it. These verbs control time, messages, nodes and links, and never interpret a
  * message.
  */
+
 import type { Db } from "../../base/effects.ts";
 import { EngineError, errorCodeOf } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { pluralized } from "../../base/text.ts";
 import { keyOwner } from "../../store/keys.ts";
 import { keyText } from "../../store/value.ts";
+import type { StepWatcher } from "../steps/progress.ts";
+import type { Trial } from "../whatif/trial.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 import { crashPointText } from "../world/crash-points.ts";
 import { DB_NAMES, diffDisks } from "../world/disk.ts";
@@ -23,8 +26,13 @@ import { fileVerbs } from "./file-verbs.ts";
 import { slowVerb } from "./slow-verb.ts";
 import { nodeAmong, type VerbArgs } from "./words.ts";
 
-/** What the world verbs act on: the open simulation and its breakpoints. */
-export type ScenarioSim = Simulation & { readonly open: RunningSim; readonly breaks: Breakpoints };
+/** What the world verbs act on: the open simulation, and what watches it. */
+export type ScenarioSim = Simulation & {
+  readonly open: RunningSim;
+  readonly breaks: Breakpoints;
+  readonly steps: StepWatcher;
+  readonly trial: Trial;
+};
 
 const KEEPS = ["none", "torn", "all", "random"] as const;
 const DIFFERENCES_SHOWN_MAX = 8;

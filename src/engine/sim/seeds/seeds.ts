@@ -3,12 +3,15 @@
  * shows whether two campaigns were identical. A failure is reported with the command that
  * reproduces it. The caller supplies the time.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import type { Area, SeedBounds, SeedOptions, SeedReport } from "../scenario/area.ts";
 import { parseBreakpoint } from "../scenario/breaks.ts";
 import { parseCalls } from "../scenario/grammar.ts";
 import { queueLines } from "../scenario/verbs.ts";
 import { VerbArgs } from "../scenario/words.ts";
+import { DESIGNS } from "../steps/designs.ts";
+import { StepWatcher } from "../steps/progress.ts";
 import type { AnyWorld } from "../world/any-world.ts";
 
 /** The seeds in `[from, to)`. */
@@ -112,7 +115,8 @@ export function runSeedToBreak(
   const known = { marks: area.marks ?? null, conditionNames: [], condition: noCondition };
   let stop: SeedStop | null = null;
   const onWorld = (world: AnyWorld): void => {
-    const isHit = parseBreakpoint(world, new VerbArgs("break", words), known).watch();
+    const steps = new StepWatcher(world, DESIGNS);
+    const isHit = parseBreakpoint(world, new VerbArgs("break", words), known, steps).watch();
     const { check } = world;
     world.trace.recording = true;
     world.check = () => {

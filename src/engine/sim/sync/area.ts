@@ -1,6 +1,7 @@
 /**
  * The area `sync` for scenarios and seed runs: a simulated cluster of symmetric Paxos replicas.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { PAXOS_TIMING } from "../../paxos/config.ts";
@@ -24,6 +25,7 @@ import {
 } from "../scenario/area.ts";
 import { markNames } from "../scenario/mark-names.ts";
 import { didYouMean, type VerbArgs } from "../scenario/words.ts";
+import { paxosSubject, syncSubject } from "../whatif/subjects.ts";
 import { type PaxosSim, paxosVerbs } from "./paxos-verbs.ts";
 import { type Laggards, ScriptedPaxos } from "./scripted.ts";
 import { runSyncSeed } from "./seed.ts";
@@ -226,6 +228,7 @@ export const syncExamples = {
   crash: "crash a at=answer",
   diff: "diff a b db=replicated",
   flip: "flip b db=replicated key=6b762f6b65792f6b",
+  whatif: "whatif crash leader during kv put k v",
   break: "break message paxos.begin a→b",
 };
 
@@ -244,6 +247,7 @@ export const syncArea: Area = defineArea<PaxosSim>({
   transitions: syncTransitions,
   examples: syncExamples,
   marks: markNames(["paxos", "sync", "hold"]),
+  subjects: ({ scenario }) => [syncSubject(scenario), paxosSubject(scenario)],
   isPlain: () => true,
   fixtureDefaults: { profile: "default" },
   isRestless: true,

@@ -3,13 +3,11 @@
  * tracks client requests to their replies. A verb's output lists actions, marks and outcomes or,
  * with `trace on`, every message.
  */
-import type { ClientPort } from "../../assembly/image.ts";
 import { fromUtf8 } from "../../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { type KvResult, kvRequestOf, kvResultCodec } from "../../kv/commands.ts";
 import { ballotText } from "../../paxos/ballot.ts";
-import { hasLeaseQuorum } from "../../paxos/core/leases.ts";
 import { isLeaderReady } from "../../paxos/core/reads.ts";
 import { versionsIn } from "../../store/versions.ts";
 import type { Answer } from "../../wire/messages.ts";
@@ -61,15 +59,6 @@ export class ScriptedPaxos extends PaxosCluster {
       () => checkers.check() ?? this.clients.check() ?? this.watched?.check() ?? null,
     );
     this.world.addCheck(() => this.maintain());
-  }
-
-  /** Whether the node stands for a real node whose disk was not captured. */
-  hasUnseenDisk(_id: NodeId): boolean {
-    return false;
-  }
-
-  nodesWithPort(_port: ClientPort): readonly NodeId[] {
-    return this.nodeIds;
   }
 
   /** The timer of a real node (node/kv/host.ts): whoever believes that it leads expires leases. */
@@ -158,11 +147,6 @@ export class ScriptedPaxos extends PaxosCluster {
   diskReplaced(id: NodeId): void {
     this.clients.checkers.diskReplaced(id);
     this.watched?.diskReplaced(id);
-  }
-
-  isSettledAt(id: NodeId): boolean {
-    const state = this.stateOf(id);
-    return state !== null && isLeaderReady(state) && hasLeaseQuorum(state, this.monotonicMs(id));
   }
 
   /** Sends a write of a new generated key. */

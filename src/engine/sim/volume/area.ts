@@ -9,6 +9,7 @@ import { type Area, type Condition, defineArea } from "../scenario/area.ts";
 import { markNames } from "../scenario/mark-names.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { placeInZones, readZonesArg, ZONES_USAGE } from "../scenario/zones.ts";
+import { volumeSubject } from "../whatif/subjects.ts";
 import { clientVerbs } from "./client-verbs.ts";
 import { ioVerbs, parseSizeArg } from "./io-verbs.ts";
 import { mirrorVerb } from "./mirror-verb.ts";
@@ -127,9 +128,11 @@ export const volumeArea: Area = defineArea<VolumeSim>({
     crash: "crash b keep=torn",
     diff: "diff a b db=replicated",
     flip: "flip b db=replicated key=766f6c756d652f6c617374",
+    whatif: "whatif crash owner during write v; read v",
     break: "break message volume.write a→b",
   },
   marks: markNames(["volume", "paxos"]),
+  subjects: ({ scenario }) => [volumeSubject(scenario)],
   isPlain: ({ scenario }) => scenario.cluster.isAtRest && !scenario.isWaiting,
   isWaiting: ({ scenario }) => scenario.isWaiting,
   fixtureDefaults: { answer: "applied" },

@@ -63,6 +63,7 @@ export function describeVolume(body: unknown): string {
 
 export class VolumeCluster {
   readonly world: HostWorld<DaemonMessage, Answer>;
+  readonly paxos: PaxosCluster;
   readonly nodeIds: readonly NodeId[];
   readonly gate = new TxnFaultFilter();
   readonly limits: VolumeLimits;
@@ -75,6 +76,7 @@ export class VolumeCluster {
       "paxos" in options
         ? options.paxos
         : new PaxosCluster({ ...options, wire: volumeWire, describe: describeVolume });
+    this.paxos = paxos;
     this.limits = limits;
     this.laneCounts = laneCounts;
     this.nodeIds = paxos.nodeIds;

@@ -105,12 +105,12 @@ export const ioVerbs: readonly Verb<VolumeSim>[] = [
   {
     name: "write",
     usages: [
-      "VOLUME [at=0] [fill=aa] [count=1] [fua] [client=1] [via=NODE]",
-      "VOLUME [at=0] [fill=aa] bytes=512 [fua] [client=1] [via=NODE]",
+      "VOLUME [at=0] [fill=aa] [count=1] [fua] [start] [client=1] [via=NODE]",
+      "VOLUME [at=0] [fill=aa] bytes=512 [fua] [start] [client=1] [via=NODE]",
     ],
     example: "write v at=4096 fill=aa count=2",
     summary:
-      "fill blocks of 4 KiB, or sectors of 512 bytes, with one byte; fua waits until they are durable",
+      "fill blocks of 4 KiB, or sectors of 512 bytes, with one byte; fua waits until they are durable, and start does not wait",
     run({ scenario }, words) {
       const volume = scenario.volume(words.text("volume"));
       const sectors = writtenSectors(words, volume.map);
@@ -120,8 +120,7 @@ export const ioVerbs: readonly Verb<VolumeSim>[] = [
       const value = Number.parseInt(fill.repeat(4), 16);
       const request = { content: DATA, sectors, value, isFua: words.flag("fua") };
       const label = `write [${sectors.from * SECTOR_BYTES}, ${sectors.to * SECTOR_BYTES})`;
-      const asker = { ...clientOf(scenario, words), label };
-      words.done();
+      const asker = { ...clientOf(scenario, words), label, isStarted: words.endsWithStart() };
       return scenario.ask(volume, asker, { kind: "write", ...request }, () => "ok");
     },
   },

@@ -41,6 +41,7 @@ export type IoRequester = {
   readonly client: string;
   readonly via: NodeId | null;
   readonly label: string;
+  readonly isStarted?: boolean;
 };
 
 /** A verb waits this long for an answer, which is less than any timeout of the protocol. */
@@ -171,7 +172,7 @@ export class ScriptedVolumes {
   /** Sends a request on the client's connection, or on a new one if that has ended. */
   ask(
     volume: ScenarioVolume,
-    { client, via, label }: IoRequester,
+    { client, via, label, isStarted = false }: IoRequester,
     request: IoRequest,
     describe: (outcome: IoOutcome) => string,
   ): string[] {
@@ -193,13 +194,11 @@ export class ScriptedVolumes {
       const { error } = outcome;
       const failure = error === "closed" ? "the connection was closed" : error;
       const took = world.nowMs > startMs ? `, after ${world.nowMs - startMs} ms` : "";
-      return world.trace.report(
-        failure === null ? null : "FAILED",
-        `${label}: ${failure ?? describe(outcome)}${took}`,
-      );
+      const code = failure === null ? null : "FAILED";
+      return `${world.trace.report(code, `${label}: ${failure ?? describe(outcome)}`)}${took}`;
     };
     const lines = this.shown(() => {
-      runFor(world, ANSWER_MS, () => io.outcome !== null);
+      if (!isStarted) runFor(world, ANSWER_MS, () => io.outcome !== null);
       return [io.outcome === null ? `${label}: no answer yet` : text(io.outcome)];
     });
     io.onEnd = () => {

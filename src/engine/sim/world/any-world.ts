@@ -26,6 +26,10 @@ export interface AnyWorld {
   check: (() => string | null) | null;
   /** Called before every event. It may throw, which leaves the world between two events. */
   beforeEvent: (() => void) | null;
+  /** Called after every event. It may inject a fault, and even let time pass. */
+  betweenEvents: (() => void) | null;
+  /** Called after each effect and flush, which is given as `KIND:WHAT`. */
+  afterEffect: ((node: NodeId, effect: string) => void) | null;
   nodeIds(): readonly NodeId[];
   /** Names of the live processes of a node. Throws UNKNOWN_NODE. */
   runningOn(id: NodeId): readonly string[];
@@ -39,6 +43,10 @@ export interface AnyWorld {
   skewClock(id: NodeId, byMs: number): number;
   step(): boolean;
   nextMs(): number | null;
+  /** The message whose arrival is the next event, or null. */
+  nextFrame(): Frame | null;
+  /** Adds an event that belongs to no node. The trace shows it as `line`. */
+  after(ms: number, line: string, work: () => void): void;
   advanceTo(atMs: number): void;
   startNode(id: NodeId): void;
   crashNode(id: NodeId, keep?: KeptOnCrash): void;

@@ -19,6 +19,8 @@ const ROUTINE_MESSAGES: ReadonlyMap<string, string> = new Map([
   ["chunk.ping", "ping"],
 ]);
 
+export const isRoutineMessage = (kind: string): boolean => ROUTINE_MESSAGES.has(kind);
+
 /** What alike lines share: a node and its mark, a route and a kind of message, or else all but the numbers. */
 export function shapeOf(line: string): string {
   const marked = MARKED.exec(line);

@@ -35,7 +35,8 @@ export function runFor(world: AnyWorld, ms: number, met: () => boolean = () => f
     return !isMet && (world.nextMs() ?? Number.POSITIVE_INFINITY) <= endMs;
   });
   if (isMet) return "met";
-  if (end === "quiet") world.advanceTo(endMs);
+  // A fault between two events may have let more time pass.
+  if (end === "quiet") world.advanceTo(Math.max(endMs, world.nowMs));
   return end === "quiet" ? "time" : end;
 }
 

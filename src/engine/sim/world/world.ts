@@ -90,6 +90,8 @@ export class World<In, Ans, Send = In, Reply = Ans>
   /** Called after each event. Returns the violated invariant, or throws BrokenInvariant. */
   check: (() => string | null) | null = null;
   beforeEvent: (() => void) | null = null;
+  betweenEvents: (() => void) | null = null;
+  afterEffect: ((node: NodeId, effect: string) => void) | null = null;
   /** Called before every event. It throws if the world must not go on, such as beyond its memory limit. */
   guard: (() => void) | null = null;
   /** These hooks are called when a process has started, and when one has ended. */
@@ -351,6 +353,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.trace.recordAnswers();
     for (const listener of this.afterEvent) listener();
     this.runCheck();
+    this.betweenEvents?.();
     causes.current = outside;
     return true;
   }
@@ -365,6 +368,16 @@ export class World<In, Ans, Send = In, Reply = Ans>
   /** The virtual time of the next event, or null. */
   nextMs(): number | null {
     return this.due()?.atMs ?? null;
+  }
+
+  nextFrame(): Frame | null {
+    const item = this.due()?.what;
+    return item?.kind === "frame" ? item.frame : null;
+  }
+
+  after(ms: number, line: string, work: () => void): void {
+    const cause = this.trace.causes.current;
+    this.agenda.push(ms, { kind: "task", process: null, line, work, cause });
   }
 
   get settled(): boolean {
@@ -549,6 +562,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     when: "before" | "after",
   ): boolean {
     if (when === "after") this.boundaryCount++;
+    if (when === "after") this.afterEffect?.(process.node, `${kind}:${what}`);
     if (this.crashPoints.count === 0 && this.onBoundary === null) return process.end !== null;
     const here = { node: process.node, process: process.name, kind, what, when };
     this.onBoundary?.(here);

@@ -39,6 +39,7 @@ const OF_SERVICES: readonly Row[] = [
 const GENERAL: readonly Row[] = [
   ["run 5s", "let time pass, or `run until=CONDITION`"],
   ["crash NODE", "cut a node's power; `start NODE` starts it again"],
+  ["whatif F during V", "try the fault F at each of the `steps` of the verbs V"],
   ["why", "follow the last event back to its causes"],
   ["undo", "take back the last command"],
   ["step", "run one event"],

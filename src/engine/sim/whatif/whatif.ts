@@ -1,0 +1,254 @@
+/**
+ * The verb `whatif` of a session (docs/design/simulator.md). It plays some verbs once to find the places
+ * for a fault, and then once for each place. Every run leaves the world as it was.
+ */
+import { EngineError, type ErrorCode } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import type { PlanStepReader } from "../rehearse/director.ts";
+import { lossText } from "../rehearse/verdict.ts";
+import { parseCalls, printCalls, type VerbCall } from "../scenario/grammar.ts";
+import type { ShouldStop, VerbOutcome, VerbRunner } from "../scenario/stage.ts";
+import type { Timeline } from "../scenario/timeline.ts";
+import type { VerbInfo } from "../scenario/verb-info.ts";
+import { VerbArgs } from "../scenario/words.ts";
+import type { Design } from "../steps/designs.ts";
+import type { Frame } from "../world/network.ts";
+import { castFault, kindNamedBy, type Question, readQuestion, rolesIn } from "./question.ts";
+import { tableLines, type WhatIfReport, type WhatIfRow } from "./table.ts";
+
+export const whatIfVerb: VerbInfo = {
+  name: "whatif",
+  usages: ["FAULT during VERBS [each=step|message] [--json]", "open NUMBER"],
+  example: "whatif crash secondary during round adds=a:1",
+  summary:
+    "play the rest of the line once for each of its `steps`, or each message, with the fault at that place, and show how each run ended; reads at the end of the line come after the `outcome`, and the world stays as it is. FAULT is any verbs, such as `crash a; start a`, `partition a` or a bare `drop`, and may name a role: requester, provider, leader, follower, primary, secondary, storage, frontend, owner, mirror, gateway, sender or receiver; open goes to the world of a row",
+};
+
+/** Only this many messages get a row. */
+const MESSAGES_MAX = 200;
+/** The error codes that mean the question is invalid, wherever the fault comes. */
+const BAD_INPUT: readonly ErrorCode[] = ["PARSE", "UNKNOWN_NODE", "BAD_NODE_NAME", "BAD_OPTION"];
+const READ = /^((kv|s3) )?(get|read|head|list)\b/;
+
+/** A place for the fault: right after a step, or before a message. */
+type Place = {
+  readonly number: number;
+  readonly name: string;
+  readonly frame: Frame | null;
+  readonly roles: ReadonlyMap<string, NodeId>;
+};
+
+/** What the verbs do without a fault. */
+type Survey = {
+  /** The design that the verbs run, or null. */
+  readonly design: Design | null;
+  readonly steps: readonly Place[];
+  readonly messages: readonly Place[];
+};
+
+type Answer = Pick<VerbOutcome, "answer" | "failure">;
+
+export class WhatIfRunner {
+  readonly timeline: Timeline;
+  private readonly reader: PlanStepReader;
+  /** The commands that lead to each row of the last table, by its number. */
+  private rows = new Map<number, readonly VerbCall[]>();
+  private baseCount = 0;
+
+  constructor(timeline: Timeline, reader: PlanStepReader) {
+    this.timeline = timeline;
+    this.reader = reader;
+  }
+
+  answer(call: VerbCall, shouldStop: ShouldStop): Answer {
+    if (call[0]?.value === "open")
+      return {
+        answer: this.open(new VerbArgs("whatif open", call.slice(1)), shouldStop),
+        failure: null,
+      };
+    const typed = readQuestion(call);
+    const { prepared, whatIsWrong } = this.reader;
+    const question = {
+      ...typed,
+      fault: typed.fault.map(prepared),
+      verbs: typed.verbs.map(prepared),
+    };
+    for (const verb of [...question.fault, ...question.verbs])
+      if (!this.timeline.stage.knows(verb)) throw new EngineError("PARSE", whatIsWrong(verb));
+    if (!this.timeline.stage.sim.trial.isAtRest)
+      throw new EngineError(
+        "NOT_READY",
+        "whatif: the fault of `when` is under way; end it with `outcome`",
+      );
+    const isLook = (verb: VerbCall): boolean =>
+      this.timeline.stage.isReading(verb) || READ.test(printCalls([verb]));
+    const { verbs } = question;
+    const count = verbs.findLastIndex((verb) => !isLook(verb)) + 1 || verbs.length;
+    const report = this.ask(
+      { ...question, verbs: verbs.slice(0, count) },
+      verbs.slice(count),
+      shouldStop,
+    );
+    if (report === null) return { answer: ["interrupted before the first run"], failure: null };
+    const isBroken = report.rows.some(({ broken }) => broken.length > 0);
+    return {
+      answer: question.isJson ? [JSON.stringify(report)] : tableLines(report),
+      failure: isBroken ? { code: "DIFFERENCES", message: "an invariant is broken" } : null,
+    };
+  }
+
+  /** `looks` are verbs that run after the outcome. */
+  private ask(
+    question: Question,
+    looks: readonly VerbCall[],
+    shouldStop: ShouldStop,
+  ): WhatIfReport | null {
+    const { timeline } = this;
+    const survey = timeline.aside((stage) => this.survey(stage, question, shouldStop), shouldStop);
+    if (survey === null) return null;
+    const design = question.isByMessage ? null : survey.design;
+    const kind = kindNamedBy(question.fault);
+    const found = design === null ? survey.messages : survey.steps;
+    const places = found.filter(({ frame }) => kind === null || frame?.kind === kind);
+    if (places.length === 0)
+      throw new EngineError(
+        "NOT_FOUND",
+        `whatif: \`${printCalls(question.verbs)}\` takes no step and sends no ${kind ?? "message"}, so the fault has no place`,
+      );
+
+    const shape = { design: survey.design, lookCount: looks.length };
+    const base = timeline.done;
+    const nodes = timeline.stage.sim.world.nodeIds();
+    const rows: WhatIfRow[] = [];
+    const kept = new Map<number, readonly VerbCall[]>();
+    for (const place of places.slice(0, MESSAGES_MAX)) {
+      const { number, name } = place;
+      const fault = question.fault.map((verb) => castFault(verb, { ...place, nodes }));
+      const where = design === null ? `message ${number}` : `step ${design.name},${number}`;
+      const [when = [], outcome = []] = parseCalls(`when ${where}; outcome`);
+      const words = fault.length === 1 ? fault.flat() : [{ key: null, value: printCalls(fault) }];
+      const calls = [[...when, ...words], ...question.verbs, outcome, ...looks];
+      const stops: ShouldStop = (progress) =>
+        shouldStop(() => `run ${rows.length + 1} of ${places.length}: ${progress()}`);
+      const played = timeline.aside((stage) => this.play(stage, calls, shape, stops), stops);
+      if (played === null) break;
+      rows.push({ number, name, ...played, commands: printCalls(calls) });
+      kept.set(number, [...base, ...calls]);
+    }
+    [this.rows, this.baseCount] = [kept, base.length];
+    const holders = (role: string) => [
+      ...new Set(places.flatMap(({ roles }) => roles.get(role) ?? [])),
+    ];
+    return {
+      design: design?.name ?? null,
+      roles: Object.fromEntries(rolesIn(question.fault).map((role) => [role, holders(role)])),
+      placeCount: places.length,
+      rows: rows.sort((a, b) => a.number - b.number),
+    };
+  }
+
+  /** Plays the verbs without a fault, and notes each step and message. Returns null if interrupted. */
+  private survey(stage: VerbRunner, { verbs }: Question, stops: ShouldStop): Survey | null {
+    const { trial, steps: watcher } = stage.sim;
+    const before = watcher.designs.map(({ takenAt }) => new Map(takenAt));
+    const steps = watcher.designs.map(() => new Map<number, Place>());
+    const messages: Place[] = [];
+    /** The first node that had each role. It stands in at places where no node has the role yet. */
+    const firstRoles = new Map<string, NodeId>();
+    const rolesNow = (): Map<string, NodeId> => {
+      const roles = trial.roles();
+      for (const [role, id] of roles) if (!firstRoles.has(role)) firstRoles.set(role, id);
+      return roles;
+    };
+    trial.observer = (frame) => {
+      for (const [at, { design, takenAt }] of watcher.designs.entries())
+        for (const [number, time] of takenAt) {
+          if (time === before[at]?.get(number) || steps[at]?.has(number)) continue;
+          const name = design.steps[number - 1]?.name ?? "";
+          steps[at]?.set(number, { number, name, frame: null, roles: rolesNow() });
+        }
+      if (frame === null) return;
+      const roles = rolesNow().set("sender", frame.from).set("receiver", frame.to);
+      const name = `${frame.from}→${frame.to} ${frame.kind}`;
+      messages.push({ number: messages.length + 1, name, frame, roles });
+    };
+    if (verbs.some((call) => this.perform(stage, call, stops).isInterrupted)) return null;
+    trial.awaitQuiet();
+    const at = watcher.designs.findIndex(({ design }, at) =>
+      steps[at]?.keys().some((number) => number >= (design.begunAt ?? 1)),
+    );
+    const filled = (place: Place): Place => ({
+      ...place,
+      roles: new Map([...firstRoles, ...place.roles]),
+    });
+    return {
+      design: watcher.designs[at]?.design ?? null,
+      steps: [...(steps[at]?.values() ?? [])].map(filled),
+      messages: messages.map(filled),
+    };
+  }
+
+  /** Plays the commands of one row. Returns null if interrupted. */
+  private play(
+    stage: VerbRunner,
+    calls: readonly VerbCall[],
+    { design, lookCount }: { design: Design | null; lookCount: number },
+    stops: ShouldStop,
+  ): Pick<WhatIfRow, "ending" | "errors" | "answers" | "pauses" | "broken"> | null {
+    const { world, trial } = stage.sim;
+    const firstViolation = world.violations.length;
+    const results: VerbOutcome[] = [];
+    for (const call of calls) {
+      results.push(this.perform(stage, call, stops));
+      if (results.at(-1)?.isInterrupted) return null;
+    }
+    const { endings = {}, pauses = [], losses = [], refusal = null } = trial.last ?? {};
+    if (refusal?.code === "UNKNOWN_NODE")
+      throw new EngineError(
+        refusal.code,
+        `${refusal.message}, and \`help whatif\` lists the roles`,
+      );
+    if (refusal !== null && BAD_INPUT.includes(refusal.code))
+      throw new EngineError(refusal.code, refusal.message);
+    const looks = results.splice(results.length - lookCount);
+    const failures = [refusal, ...results.map(({ failure }) => failure)];
+    const violations = world.violations.slice(firstViolation).map(({ invariant }) => invariant);
+    return {
+      ending: design === null ? "" : (endings[design.name] ?? `the ${design.name} never begins`),
+      errors: failures.flatMap((each) => (each === null || each.code === "VIOLATION" ? [] : each)),
+      answers: looks.flatMap(({ answer }) => answer?.at(-1) ?? []),
+      pauses,
+      broken: [...violations.slice(0, 1), ...losses.map(lossText)],
+    };
+  }
+
+  /** Runs one verb, and throws if its words are wrong. */
+  private perform(stage: VerbRunner, call: VerbCall, stops: ShouldStop): VerbOutcome {
+    const outcome = stage.perform(call, stops);
+    const { answer, failure } = outcome;
+    if (answer === null) throw new EngineError("PARSE", this.reader.whatIsWrong(call));
+    if (failure !== null && BAD_INPUT.includes(failure.code))
+      throw new EngineError(failure.code, failure.message);
+    return outcome;
+  }
+
+  private open(words: VerbArgs, shouldStop: ShouldStop): readonly string[] {
+    words.next(/^(step|message|row)$/);
+    const number = words.count("number");
+    words.done();
+    const calls = this.rows.get(number);
+    if (calls === undefined)
+      throw new EngineError(
+        "NOT_FOUND",
+        `whatif open: no row ${number}; ${this.rows.size === 0 ? "ask with `whatif FAULT during VERBS` first" : "the first column of the table has the numbers"}`,
+      );
+    if (!this.timeline.become(calls, shouldStop))
+      return [`interrupted; \`whatif open ${number}\` continues`];
+    const { baseCount } = this;
+    return [
+      `played ${printCalls(calls.slice(baseCount))}`,
+      ...this.timeline.stage.open.status(),
+      `\`goto ${baseCount + 1}\` goes to where only the fault is armed, and \`goto ${baseCount}\` leaves this run`,
+    ];
+  }
+}
