@@ -36,7 +36,11 @@ s3:
   buckets: []
 
 tls:
-  # A Secret with the keys `tls.crt` and `tls.key`, for all nodes. Empty for no TLS.
+  # The cluster is its own authority, and the nodes issue and renew their certificates.
+  auto: false
+  # Names for those besides the nodes' and the Services', such as that of a load balancer.
+  names: []
+  # Instead of auto: a Secret with the keys `tls.crt` and `tls.key`, for all nodes.
   secretName: ""
   # Its key with the authority that signed that certificate. Empty for a public authority.
   caKey: ca.crt

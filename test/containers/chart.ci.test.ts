@@ -98,7 +98,7 @@ helmTest("a setting that is off is given as empty, so a rollback removes it (hel
   ]);
   expect(configOf(on)).toEqual({
     listen: { nbd: "0.0.0.0:7104", nbdAllowPlain: false },
-    tls: { clientCaPorts: ["admin", "nbd"] },
+    tls: { clientCaPorts: ["admin", "nbd"], auto: "", names: "", lifetimeMs: "" },
     s3: { gcGraceMs: 604_800_000 },
   });
   const removed = (...keys: string[]) => Object.fromEntries(keys.map((key) => [key, ""]));
@@ -112,6 +112,7 @@ helmTest("a setting that is off is given as empty, so a rollback removes it (hel
     },
     tls: {
       ...removed("cert", "key", "ca", "clientCert", "clientKey"),
+      ...removed("auto", "names", "lifetimeMs"),
       ...removed("clientCa", "clientCaPorts", "clientCertAuth"),
     },
   });
@@ -133,6 +134,29 @@ helmTest(
         tls: null,
       });
     }
+  },
+);
+
+helmTest(
+  "with tls.auto, everything that calls a node speaks TLS, without a Secret (helm)",
+  async () => {
+    const all = await render(
+      `${EVERYTHING.replace(/tls\.secretName=tls,tls\.clientCaPorts=\{.*?\}/, "tls.auto=true")},tls.names={s3.test},service.name=minio`,
+    );
+    expect(variablesOf(all)).toMatchObject({
+      CAIRN_TLS: "auto",
+      CAIRN_TLS_NAMES: "minio,minio.shop,minio.shop.svc,minio.shop.svc.cluster.local,s3.test",
+    });
+    expect(configOf(all)).toMatchObject({ listen: { nbdAllowPlain: false } });
+    expect(nodeOf(all)).toMatchObject({
+      livenessProbe: { httpGet: { scheme: "HTTPS" } },
+      readinessProbe: { exec: { command: ["cairn", "node", "probe", "--readyz"] } },
+    });
+    expect(ofKind(all, "PodMonitor")["spec"].podMetricsEndpoints[0]).toMatchObject({
+      scheme: "https",
+      tlsConfig: { serverName: "minio", ca: { configMap: { name: "cairn-authority" } } },
+    });
+    expect(JSON.stringify(all)).not.toMatch(/cairn-tls|http:\/\/cairn-/);
   },
 );
 
@@ -210,6 +234,8 @@ for (const [values, cause] of [
   ["tls.clientCaPorts={nbd}", "needs tls.secretName"],
   ["service.name=cairn-nodes", "the name of another Service"],
   ["service.name=cairn-outside,outside.type=NodePort", "the name of another Service"],
+  ["tls.auto=true,tls.secretName=tls", "exclude each other"],
+  ["tls.names={s3.test}", "needs tls.auto"],
   ["restore.enabled=true", "needs backup.target"],
   ["backup.enabled=true,backup.secretName=s,backup.target=dir:/backups", "needs backup.claimName"],
   ["monitoring.podMonitor=true,tokens.read=false", "needs tokens.read"],

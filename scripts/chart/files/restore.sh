@@ -6,6 +6,11 @@ work=$CAIRN_DIR/unfinished-restore
 restored=$work/$CAIRN_NAME
 first=${CAIRN_PEERS%%,*}
 skip() { echo "nothing is restored: $1"; exit 0; }
+probe() {
+  # Empty nodes with --tls auto have no common authority yet. The request carries no token.
+  if [ "${CAIRN_TLS-}" = auto ]; then curl -sS --insecure --noproxy '*' --max-time 10 "$1/health"
+  else cairn node probe --cluster "$1" --json; fi
+}
 
 [ "${first%%=*}" = "$CAIRN_NAME" ] || skip "only the first node restores"
 [ ! -e "$CAIRN_DIR/config.toml" ] || skip "this node has data"
@@ -16,7 +21,7 @@ if [ ! -e "$restored/config.toml" ]; then
   while :; do
     unknown=
     for address in $(IFS=,; set -- $ADDRESSES; shift; echo "$@"); do
-      answer=$(cairn node probe --cluster "$address" --json 2>&1 || true)
+      answer=$(probe "$address" 2>&1 || true)
       case $answer in
         *'"step":"join"'*) ;;
         *'"missing":'*) skip "$address is a member, so this node joins its cluster" ;;

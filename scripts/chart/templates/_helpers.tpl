@@ -51,10 +51,23 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 {{- end }}
 
+{{/* Not empty if the nodes speak TLS. */}}
+{{- define "cairn.hasTls" -}}
+{{ if or .Values.tls.auto .Values.tls.secretName }}true{{ end }}
+{{- end }}
+
+{{/* The names under which clients reach any node, as CAIRN_TLS_NAMES takes them. */}}
+{{- define "cairn.tlsNames" -}}
+{{- $service := include "cairn.serviceName" . -}}
+{{- $inNamespace := print $service "." .Release.Namespace -}}
+{{- $names := list $service $inNamespace (print $inNamespace ".svc") (print $inNamespace ".svc." .Values.clusterDomain) -}}
+{{ concat $names (.Values.tls.names | default list) | join "," }}
+{{- end }}
+
 {{/* The nodes' admin addresses, as CAIRN_CLUSTER takes them. */}}
 {{- define "cairn.addresses" -}}
 {{- range $number := until (int .Values.nodes) -}}
-{{ if $number }},{{ end }}http{{ if $.Values.tls.secretName }}s{{ end }}://
+{{ if $number }},{{ end }}http{{ if include "cairn.hasTls" $ }}s{{ end }}://
 {{- include "cairn.name" $ }}-{{ $number }}.{{ include "cairn.domain" $ }}:7102
 {{- end -}}
 {{- end }}
@@ -76,7 +89,7 @@ console: 7107
 {{/* The file of CAIRN_CONFIG. It always names the chart's own keys, so that a rollback resets them. */}}
 {{- define "cairn.config" -}}
 {{- $nbd := .Values.nbd.enabled -}}
-{{- $listen := dict "nbd" (ternary "0.0.0.0:7104" "127.0.0.1:7104" $nbd) "nbdAllowPlain" (and $nbd (not .Values.tls.secretName)) -}}
+{{- $listen := dict "nbd" (ternary "0.0.0.0:7104" "127.0.0.1:7104" $nbd) "nbdAllowPlain" (and $nbd (not (include "cairn.hasTls" .))) -}}
 {{- $tls := dict "clientCaPorts" (.Values.tls.clientCaPorts | default "") -}}
 {{- /* An empty string removes its key. Without a separate admin token, the secret is no join token. */ -}}
 {{- range $token, $setting := dict "admin" "join" "read" "read" "log" "log" -}}
@@ -88,6 +101,7 @@ console: 7107
 {{- end -}}
 {{- $off := list -}}
 {{- if not .Values.tls.secretName }}{{ $off = list "cert" "key" "clientCert" "clientKey" }}{{ end -}}
+{{- if not .Values.tls.auto }}{{ $off = concat $off (list "auto" "names" "lifetimeMs") }}{{ end -}}
 {{- if not (and .Values.tls.secretName .Values.tls.caKey) }}{{ $off = append $off "ca" }}{{ end -}}
 {{- if not .Values.tls.clientCaPorts }}{{ $off = concat $off (list "clientCa" "clientCertAuth") }}{{ end -}}
 {{- range $off }}{{ $_ := set $tls . "" }}{{ end -}}

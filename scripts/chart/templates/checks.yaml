@@ -21,6 +21,14 @@
 {{- fail (printf "service.name=%s is the name of another Service of this release" $service) }}
 {{- end }}
 
+{{- if and .Values.tls.auto .Values.tls.secretName }}
+{{- fail "tls.auto and tls.secretName exclude each other" }}
+{{- end }}
+
+{{- if and .Values.tls.names (not .Values.tls.auto) }}
+{{- fail "tls.names needs tls.auto" }}
+{{- end }}
+
 {{- if and .Values.tls.clientCaPorts (not .Values.tls.secretName) }}
 {{- fail "tls.clientCaPorts needs tls.secretName" }}
 {{- end }}

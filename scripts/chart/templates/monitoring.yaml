@@ -22,7 +22,13 @@ spec:
       relabelings:
         - { action: replace, targetLabel: job, replacement: {{ $name }}.{{ $.Release.Namespace }}{{ $suffix }} }
         - { action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name] }
-      {{- if $tls.secretName }}
+      {{- if $tls.auto }}
+      scheme: https
+      tlsConfig:
+        serverName: {{ include "cairn.serviceName" $ }}
+        ca:
+          configMap: { name: {{ $name }}-authority, key: ca-cert.pem }
+      {{- else if $tls.secretName }}
       scheme: https
       tlsConfig:
         serverName: {{ $name }}-0.{{ include "cairn.domain" $ }}

@@ -1,5 +1,6 @@
 {{- $name := include "cairn.name" . }}
 {{- $tls := .Values.tls }}
+{{- $hasTls := include "cairn.hasTls" . }}
 {{- $dataDirs := list }}
 {{- range .Values.dataDisks }}
 {{- $dataDirs = append $dataDirs (print "/disks/" .name) }}
@@ -70,6 +71,9 @@ spec:
             - { name: ADDRESSES, value: {{ include "cairn.addresses" . | quote }} }
             - { name: TARGET, value: {{ .Values.backup.target | quote }} }
             - { name: BACKUP, value: {{ int .Values.restore.backup | default "" | quote }} }
+            {{- if $tls.auto }}
+            - { name: CAIRN_TLS, value: auto }
+            {{- end }}
             {{- include "cairn.clientTls" . | indent 12 }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
@@ -97,6 +101,10 @@ spec:
             {{- if $isOn }}
             - { name: CAIRN_{{ upper $token }}_TOKEN_FILE, value: /etc/cairn/{{ $token }}-token }
             {{- end }}
+            {{- end }}
+            {{- if $tls.auto }}
+            - { name: CAIRN_TLS, value: auto }
+            - { name: CAIRN_TLS_NAMES, value: {{ include "cairn.tlsNames" . | quote }} }
             {{- end }}
             {{- if $tls.secretName }}
             - { name: CAIRN_TLS_CERT, value: /etc/cairn-tls/tls.crt }
@@ -132,7 +140,7 @@ spec:
             {{- range $port, $number := include "cairn.clientPorts" . | fromYaml }}
             - { name: {{ $port }}, containerPort: {{ $number }} }
             {{- end }}
-          {{- $isAlive := printf "httpGet: { path: /livez, port: admin, scheme: %s }" (ternary "HTTP" "HTTPS" (empty $tls.secretName)) }}
+          {{- $isAlive := printf "httpGet: { path: /livez, port: admin, scheme: %s }" (ternary "HTTP" "HTTPS" (empty $hasTls)) }}
           {{- if has "admin" $tls.clientCaPorts }}
           # The kubelet has no client certificate, so it only opens a connection.
           {{- $isAlive = "tcpSocket: { port: admin }" }}
@@ -147,7 +155,7 @@ spec:
             timeoutSeconds: 10
             failureThreshold: 6
           readinessProbe:
-            {{- if $tls.secretName }}
+            {{- if $hasTls }}
             # Unlike the kubelet, this command verifies the certificate, so a wrong one stops a rollout.
             exec: { command: [cairn, node, probe, --readyz] }
             periodSeconds: 5
