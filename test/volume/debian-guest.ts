@@ -29,10 +29,15 @@ WantedBy=multi-user.target
 export class DebianGuest {
   private readonly folder: string;
   private readonly root: string;
+  private readonly namespace: readonly string[];
   private qemu: Bun.Subprocess<"pipe"> | null = null;
 
-  /** The system is downloaded into `root`, unless that exists. */
-  constructor(folder: string, root = join(folder, "root")) {
+  /**
+   * The system is downloaded into `root`, unless that exists. `namespace` is a command that enters a
+   * network namespace, whose `tap0` then leads to the guest at 10.0.2.15.
+   */
+  constructor(folder: string, root = join(folder, "root"), namespace: readonly string[] = []) {
+    this.namespace = namespace;
     this.folder = folder;
     this.root = root;
   }
@@ -56,13 +61,16 @@ export class DebianGuest {
   async boot(): Promise<void> {
     const kernel =
       "root=/dev/vda rw console=ttyS0 systemd.journald.forward_to_console=1 quiet mitigations=off";
+    const nic =
+      this.namespace.length === 0 ? "user,ipv6=off" : "tap,ifname=tap0,script=no,downscript=no";
     writeFileSync(this.path("shell"), "");
     this.qemu = Bun.spawn(
       [
+        ...this.namespace,
         ..."qemu-system-x86_64 -accel tcg -cpu Nehalem -m 1536 -display none -no-reboot".split(" "),
         ...["-kernel", join(this.root, "vmlinuz"), "-initrd", join(this.root, "initrd.img")],
         ...["-append", kernel, "-drive", `file=${this.path("image")},format=raw,if=virtio`],
-        ...["-nic", "user,model=virtio,ipv6=off"],
+        ...["-nic", `${nic},model=virtio`],
         ...["-serial", `file:${this.path("console")}`, "-serial", "stdio"],
       ],
       { stdin: "pipe", stdout: Bun.file(this.path("shell")) },

@@ -1,22 +1,20 @@
 /**
  * The campaign `node-install`: `cairn node install` under real systemd, in a Debian guest. The two
- * other nodes of its cluster run in the same guest, on other loopback addresses.
+ * other nodes of its cluster run outside, in a network namespace that the guest is plugged into.
  */
 import { deepEqual, equal, match, notEqual } from "node:assert/strict";
 import { BINARY, emptyFolder } from "../../cli/run-cairn.ts";
 import { say } from "../../lab/lab.ts";
 import { DebianGuest } from "../../volume/debian-guest.ts";
 
-const PEERS = "guest,b=127.0.0.2,c=127.0.0.3";
+const PEERS = "10.0.2.15,b=10.0.2.2,c=10.0.2.2:8101";
 /** The merge's processes would take most of the emulated CPU. */
 const FIRST_LINE = `--peers ${PEERS} --no-merge`;
 const UNIT = "/etc/systemd/system/cairn.service";
 const PID = "systemctl show -P MainPID cairn";
 
-const otherNode = (name: string): string => `mkdir /srv/${name}
-sed '/CAIRN_NAME/d' /etc/cairn/env > /etc/${name}.env; echo CAIRN_NAME=${name} >> /etc/${name}.env
-cairn node unit --dir /srv/${name} --env-file /etc/${name}.env > /etc/systemd/system/${name}.service
-systemctl enable --no-block --now ${name}`;
+const NETWORK = `ip link set lo up && ip tuntap add tap0 mode tap && ip address add 10.0.2.2/24 dev tap0 &&
+ip link set tap0 up && echo ready && exec cat`;
 
 /** The two ways in which the last release's manual sets a service up, with the node's directory. */
 const RECIPES = [
@@ -53,15 +51,15 @@ async function mustChangeNothing(guest: DebianGuest, options: string): Promise<v
   equal(await guest.run(PID), before);
 }
 
-async function found(guest: DebianGuest): Promise<void> {
+async function found(guest: DebianGuest, startOthers: (secret: string) => void): Promise<void> {
   const { waitsFor } = await install(guest, FIRST_LINE);
   match(waitsFor ?? "", /needs every node/);
   equal(await guest.run(`stat -c %U /proc/$(${PID})/status`), "cairn");
   await guest.run("! grep -qsf /etc/cairn/secret /proc/[0-9]*/cmdline /proc/[0-9]*/environ");
   await mustChangeNothing(guest, FIRST_LINE);
   say(`the first install waits (${waitsFor}), and the second changed nothing`);
-  for (const name of ["b", "c"]) await guest.run(otherNode(name));
-  await guest.until("cairn node probe --cluster /var/lib/cairn");
+  startOthers(await guest.run("cat /etc/cairn/secret"));
+  await guest.until("cairn node probe");
   await guest.run(kv("put motd hello"));
   await mustChangeNothing(guest, FIRST_LINE);
   await guest.run("! journalctl | grep -qf /etc/cairn/secret");
@@ -77,7 +75,7 @@ async function change(guest: DebianGuest): Promise<void> {
   say("a new setting and a new binary each led to a drain and a restart");
   await guest.shutDown();
   await guest.boot();
-  await guest.until("cairn node probe --cluster /var/lib/cairn");
+  await guest.until("cairn node probe");
   equal(await guest.run(kv("get motd")), "hello");
   await mustChangeNothing(guest, "");
   say("the node came back after a reboot");
@@ -89,7 +87,6 @@ async function remove(guest: DebianGuest): Promise<void> {
   equal(await guest.run("find /etc/systemd -name cairn.service"), "");
   deepEqual(await install(guest), serving("write", "daemon-reload", "enable", "restart"));
   equal(await guest.run(kv("get motd")), "hello");
-  await guest.run("systemctl disable --now b c");
   say("the service was removed, and came back with its data");
 }
 
@@ -113,13 +110,30 @@ systemctl daemon-reload; systemctl enable --now cairn`);
 
 export async function runInstall(earlier: string, root: string | undefined): Promise<string[]> {
   await using folder = await emptyFolder();
-  await using guest = new DebianGuest(folder.path, root);
+  await using network = Bun.spawn(["unshare", "--net", "sh", "-c", NETWORK], { stdin: "pipe" });
+  equal((await network.stdout.getReader().read()).done, false);
+  const enter = ["nsenter", `--target=${network.pid}`, "--net"];
+  await using others = new AsyncDisposableStack();
+  const startOthers = (CAIRN_SECRET: string): void => {
+    for (const name of ["b", "c"]) {
+      const own = `--name ${name} --dir ${name} --peers ${PEERS} --tls auto`.split(" ");
+      const options = {
+        cwd: folder.path,
+        env: { ...process.env, CAIRN_SECRET },
+        stdout: "ignore",
+        stderr: "ignore",
+      } as const;
+      others.use(Bun.spawn([...enter, BINARY, "node", "run", "--no-merge", ...own], options));
+    }
+  };
+  await using guest = new DebianGuest(folder.path, root, enter);
   await guest.install({ "opt/new": BINARY, "opt/old": earlier });
   await guest.boot();
   await guest.run("printf '127.0.0.1 localhost\\n127.0.1.1 guest\\n' > /etc/hosts");
-  await found(guest);
+  await found(guest, startOthers);
   await change(guest);
   await remove(guest);
+  await others.disposeAsync();
   for (const recipe of RECIPES) await upgrade(guest, recipe);
   return ["the service was installed, changed, rebooted, removed and upgraded, and lost no key"];
 }

@@ -1,4 +1,4 @@
-/** `cairn node install` on four machines without systemd, which are namespaces (machines.sh). */
+/** `cairn node install` on machines without systemd, which are namespaces (machines.sh). */
 import { expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -62,6 +62,7 @@ const STEPS: readonly (string | readonly [string, number, RegExp])[] = [
   [`grep -cf ${SECRET} out; cmp ${SECRET} beta/etc/cairn/secret`, 0, /^0$/],
   "start beta; start gamma",
   [`eventually on gamma ./cairn doctor ${NODE}`, 0, /^$/],
+  [`on zeta "./cairn login alpha < ${SECRET} && ./cairn doctor"`, 0, /./],
   [`on beta ./cairn kv put motd hello ${NODE}`, 0, /^\d+$/],
   [`grep -lsf ${SECRET} /proc/[0-9]*/{cmdline,environ} *.log | grep .`, 1, /^$/],
   [`refused beta ${PEERS}`, 0, /^nothing to change/],
@@ -77,7 +78,7 @@ const STEPS: readonly (string | readonly [string, number, RegExp])[] = [
   [
     `refused delta ${PEERS},a=delta --dir /var/lib/old/a --secret-file ${SECRET}`,
     5,
-    /belongs to another cluster than alpha, beta, gamma/,
+    /holds node a, and its cluster has another secret/,
   ],
   [`refused delta ${PEERS},a=delta --dir /var/lib/old/a`, 5, /may belong to another cluster/],
   `install_on delta ${PEERS},delta --secret-file - < ${SECRET}`,
@@ -102,6 +103,11 @@ const STEPS: readonly (string | readonly [string, number, RegExp])[] = [
   ["install_on delta", 0, /^write \/etc\/systemd\/system\/cairn.service\ndelta is set up/],
   ["echo Nice=5 >> delta/etc/systemd/system/cairn.service; refused delta", 0, /^nothing to change/],
   ["refused delta --zone rack-2", 2, /was edited by hand/],
+  // A machine that joins a cluster without TLS gets neither that nor a log token.
+  `${OTHER} install_on eta --peers eta --tls off --log-token-file=`,
+  "start eta; eventually on eta ./cairn node probe",
+  [`${OTHER} install_on zeta --peers eta,zeta`, 0, /--secret-file \S+\n.*login http:\/\/zeta/s],
+  ["grep TLS zeta/etc/cairn/env || grep LOG_TOKEN zeta/etc/cairn/env", 1, /^$/],
 ];
 
 test.skipIf(!canRun)(

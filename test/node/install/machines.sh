@@ -4,17 +4,18 @@ set -euo pipefail
 ip link set lo up
 cp "$(command -v cairn)" cairn
 chmod 755 .
+HOSTS="alpha beta gamma delta eta zeta"
 number=1
-for host in alpha beta gamma delta; do
+for host in $HOSTS; do
   number=$((number + 1))
   mkdir -p "$host"/{etc/systemd/system,var/lib,bin}
   cp /etc/{passwd,group,login.defs,nsswitch.conf} "$host/etc"
   echo "127.0.0.$number $host" >> hosts
 done
-for host in alpha beta gamma delta; do cp hosts "$host/etc"; done
+for host in $HOSTS; do cp hosts "$host/etc"; done
 
 on() { # HOST COMMAND
-  unshare --mount --uts sh -ec "mount --bind $1/etc /etc; mount --bind $1/var /var
+  HOME=$PWD/$1 unshare --mount --uts sh -ec "mount --bind $1/etc /etc; mount --bind $1/var /var
     mount --bind $1/bin /usr/local/bin; mount -t tmpfs none /run; hostname $1; exec bash -c \"\$0\"" "${*:2}"
 }
 install_on() { # HOST OPTION…
@@ -23,7 +24,7 @@ install_on() { # HOST OPTION…
 # Runs the line that the install prints.
 start() { # HOST
   on "$1" "exec $(install_on "$1" --json 2> /dev/null | jq -r .run)" > "$1.log" 2>&1 &
-  eventually "[ -s $1/var/lib/cairn/lock.node ] && (: < /dev/tcp/$(grep "$1" hosts | cut -d ' ' -f 1)/7102)"
+  eventually "[ -s $1/var/lib/cairn/lock.node ] && (: < /dev/tcp/$(grep -w "$1" hosts | cut -d ' ' -f 1)/7102)"
 }
 # Describes what an install may change.
 state() { # HOST
@@ -47,7 +48,8 @@ check() {
 
 # Repeats the command until it succeeds, for at most a minute.
 eventually() {
-  for _ in $(seq 300); do
+  local until=$((SECONDS + 60))
+  while ((SECONDS < until)); do
     eval "$*" > /dev/null 2>&1 && return
     sleep 0.2
   done

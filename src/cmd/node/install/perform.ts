@@ -157,7 +157,8 @@ function loginLine({ trial, wanted }: InstallPlan): string {
   const { admin } = trial.node.self;
   const host = isSingle(wanted.variables) ? machineName() : admin.host;
   const isUsual = admin.port === FIXED_PORTS[1] && !host.includes(":");
-  return commandLineOf(["login", isUsual ? host : endpointText({ ...admin, host })]);
+  const address = isUsual ? host : endpointText({ ...admin, host });
+  return commandLineOf(["login", trial.node.tls === null ? `http://${address}` : address]);
 }
 
 export async function performInstall(ctx: InstallContext, plan: InstallPlan): Promise<void> {

@@ -27,7 +27,6 @@ import {
   installSteps,
   type WantedState,
 } from "../../../engine/operations/install/steps.ts";
-import type { PollRound } from "../../../engine/paxos/founding.ts";
 import { envVariableOf } from "../../cli/spec.ts";
 import { unitText } from "../unit.ts";
 import { askSecret, type Given, readGiven } from "./given.ts";
@@ -45,6 +44,7 @@ import {
 import { ENV_PATH, machineName, matchPeer, type Survey, surveyMachine } from "./survey.ts";
 import {
   askPeers,
+  lacksAutoTls,
   mustBeFree,
   mustBeReadable,
   type ServiceSettings,
@@ -72,7 +72,7 @@ function serviceOf(
   found: Survey,
   given: Given,
   changes: Variables,
-  secret: string,
+  secret: string | null,
 ): ServiceSettings {
   const before = { ...found.variables, ...changes };
   const isUsed = found.member === null || before["CAIRN_PEERS"] !== undefined;
@@ -89,7 +89,7 @@ function serviceOf(
     })
     .map(({ name }) => name);
   const tokens = new Map(given.tokens);
-  if (writesSecret) tokens.set(SECRET_PATH, secret);
+  if (writesSecret && secret !== null) tokens.set(SECRET_PATH, secret);
   return { dir: found.dir, envText, variables: variablesIn(envText), emptied, tokens };
 }
 
@@ -123,43 +123,41 @@ export async function planInstall(ctx: InstallContext): Promise<InstallPlan> {
   const self = await ownName(found, given.variables, peers);
   const others = peers.filter(({ name }) => name !== self);
   const first = listed && parsePeers(listed.replace(/,.*/s, ""))[0];
-  const changes = changedVariables(found, given.variables, self);
+  const chosen = changedVariables(found, given.variables, self);
+  const named = Object.keys({ ...found.variables, ...chosen });
+  const changes = { ...chosen, ...closingVariables(found, named, await lacksAutoTls(others)) };
 
-  const judge = async (
-    secret: string,
+  const settle = async (
+    secret: string | null,
     source: SecretFacts["source"],
-  ): Promise<[string, PollRound]> => {
-    if (source === "given" && !SECRET_FORM.test(secret))
+  ): Promise<InstallPlan> => {
+    if (source === "given" && !SECRET_FORM.test(secret ?? ""))
       throw new EngineError(
         "BAD_OPTION",
         "the secret must be 16 to 256 visible characters, without spaces",
       );
-    const trial = await trySettings(serviceOf(found, given, changes, secret));
+    const service = serviceOf(found, given, changes, secret);
+    const trial = await trySettings(service);
     const round = await askPeers(trial, others);
     const isFirst = !first || first.name === self;
-    if (judgeSecret(found, { secret, source, round, isFirst }) === "use") return [secret, round];
-    const running = others.find(({ name }) => round.get(name)?.kind === "refused");
-    const where = running
-      ? `it is in ${SECRET_PATH} on ${running.peer.host}, whose node runs`
-      : `the same line makes it on ${first ? first.peer.host : "the first machine"}, so begin there`;
-    if (!ctx.options["dry-run"]) return judge(await askSecret(ctx, where), "given");
-    ctx.logLine(`would ask for the cluster's secret: ${where}`);
-    return [secret, round];
+    if (judgeSecret(found, { secret, source, round, isFirst }) === "ask") {
+      const running = others.find(({ name }) => round.get(name)?.kind === "refused");
+      const where = running
+        ? `it is in ${SECRET_PATH} on ${running.peer.host}, whose node runs`
+        : `the same line makes it on ${first ? first.peer.host : "the first machine"}, so begin there`;
+      if (!ctx.options["dry-run"]) return settle(await askSecret(ctx, where), "given");
+      ctx.logLine(`would ask for the cluster's secret: ${where}`);
+    }
+    const wanted = wantedState(found, service, trial.node);
+    const steps = await stepsTowards(found, wanted, service, trial);
+    const newSecret = found.member === null && source !== "given" ? secret : null;
+    return { found, wanted, steps, service, trial, others, newSecret };
   };
-  const source = given.secret !== null ? "given" : found.secret !== null ? "stored" : "made";
-  const atHand = given.secret ?? found.secret ?? random(SECRET_BYTES).toHex();
-  const [secret, round] = await judge(atHand, source);
-
-  const joinsOpenCluster = [...round.values()].some(({ kind }) => kind === "member");
-  const named = Object.keys({ ...found.variables, ...changes });
-  const closing = closingVariables(found, named, joinsOpenCluster);
-  const service = serviceOf(found, given, { ...changes, ...closing }, secret);
-  const trial = await trySettings(service);
-  const wanted = wantedState(found, service, trial.node);
-  const newSecret =
-    found.member === null && source !== "given" && secret === atHand ? secret : null;
-  const steps = await stepsTowards(found, wanted, service, trial);
-  return { found, wanted, steps, service, trial, others, newSecret };
+  if (given.secret !== null) return settle(given.secret, "given");
+  // A member on loopback may have no secret, and needs none without --peers.
+  if (found.secret !== null || (found.member !== null && peers.length === 0))
+    return settle(found.secret, "stored");
+  return settle(random(SECRET_BYTES).toHex(), "made");
 }
 
 function wantedState(found: Survey, service: ServiceSettings, node: NodeSettings): WantedState {

@@ -6,19 +6,21 @@ import { accessSync, constants, existsSync } from "node:fs";
 import { join } from "node:path";
 import { EngineError } from "../../../engine/base/errors.ts";
 import { CONFIG_FILE, type NodeSettings } from "../../../engine/node/config/config.ts";
-import { useClusterAccess } from "../../../engine/node/http/fetch-node.ts";
-import { pollPeers } from "../../../engine/node/join/exchange.ts";
+import { fetchNode, useClusterAccess } from "../../../engine/node/http/fetch-node.ts";
+import { classifyFetchError, pollPeers } from "../../../engine/node/join/exchange.ts";
 import { consoleAddress } from "../../../engine/node/join/listen.ts";
 import { draftSettings } from "../../../engine/node/join/newcomer.ts";
 import { type Peer, previewSettings } from "../../../engine/node/join/settings.ts";
 import { singleSettings } from "../../../engine/node/join/single.ts";
-import { type Endpoint, listenError } from "../../../engine/node/os/endpoint.ts";
+import { type Endpoint, endpointText, listenError } from "../../../engine/node/os/endpoint.ts";
 import type { Variables } from "../../../engine/operations/install/choices.ts";
 import type { PollRound } from "../../../engine/paxos/founding.ts";
 import { asOwnerOf } from "../../../engine/store/os/owner.ts";
 import { settleOption } from "../../cli/option-values.ts";
 import { type RunContext, runOptions } from "../run.ts";
 import { readS3Presets, startSettingsOf, wantsConsole } from "../start-options.ts";
+
+const PROBE_MS = 2_000;
 
 export type ServiceSettings = {
   readonly dir: string;
@@ -91,4 +93,21 @@ export function mustBeFree(ports: readonly Endpoint[]): void {
 export function askPeers({ node }: Trial, peers: readonly Peer[]): Promise<PollRound> {
   useClusterAccess(node);
   return pollPeers(node, peers);
+}
+
+/** Whether peers run, and none of them with `--tls auto`. The requests carry no secret. */
+export async function lacksAutoTls(peers: readonly Peer[]): Promise<boolean> {
+  const hasAutoTls = ({ admin }: Peer): Promise<boolean | null> =>
+    fetchNode(`https://${endpointText(admin)}/authority`, {
+      isUnverified: true,
+      proxy: false,
+      keepalive: false,
+      signal: AbortSignal.timeout(PROBE_MS),
+    }).then(
+      // A node that is not a member yet does not know the authority.
+      ({ status }) => status === 200 || status === 503,
+      (cause) => (classifyFetchError(cause) === "refused" ? false : null),
+    );
+  const answers = await Promise.all(peers.map(hasAutoTls));
+  return answers.includes(false) && !answers.includes(true);
 }

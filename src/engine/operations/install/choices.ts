@@ -74,7 +74,7 @@ export function changedVariables(
 
 export type SecretFacts = {
   /** The secret with which the peers were asked, and where it comes from. */
-  readonly secret: string;
+  readonly secret: string | null;
   readonly source: "given" | "stored" | "made";
   /** The replies of the other peers. */
   readonly round: PollRound;
