@@ -178,7 +178,6 @@ function statusRow({ node, value, error }: NodeAnswer, behind: readonly string[]
 
 export const nodeCommands = [
   nodeInstall,
-  nodeUninstall,
   nodeInit,
   nodeRun,
   nodeStatus,
@@ -193,5 +192,6 @@ export const nodeCommands = [
   nodeRecover,
   nodeBackup,
   nodeUnit,
+  nodeUninstall,
   nodeUseDisk,
 ];

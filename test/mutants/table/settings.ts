@@ -13,6 +13,19 @@ const CLOSED = "a restart neither opens what an operator has closed";
 const SECRET = "a new secret replaces the old one";
 
 export const settingsMutants: readonly Mutant[] = [
+  tested("install-makes-many-secrets", "node/install/decisions", "makes one secret", [
+    "operations/install/choices",
+    "facts.isFirst",
+    "true",
+  ]),
+  tested("install-mixes-clusters", "node/install/decisions", "not brought into another cluster", [
+    "secret !== found.secret",
+    "false",
+  ]),
+  tested("install-without-drain", "node/install/decisions", "finishes whatever earlier ones", [
+    "machine.canDrain",
+    "false",
+  ]),
   tested("server-drives-ignored", "node/minio-settings", "several drives", [
     "drives.length !== 1",
     "false",

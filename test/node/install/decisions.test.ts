@@ -4,6 +4,7 @@ import fc from "fast-check";
 import { parseUnit, variablesIn, withVariables } from "../../../src/cmd/node/install/service.ts";
 import { unitText } from "../../../src/cmd/node/unit.ts";
 import {
+  changedVariables,
   closingVariables,
   type FoundNode,
   judgeSecret,
@@ -46,7 +47,7 @@ class Machine {
     };
     const state: MachineState = {
       hasUser: made.has("user"),
-      hasDirectory: made.has("directory"),
+      directories: made.has("directory") ? [] : ["/d"],
       hasBinary: this.binary === binary,
       files,
       canDrain: true,
@@ -165,6 +166,19 @@ test("only a new node gets TLS and a log token, and only if the operator has not
     { variables: { CAIRN_NAME: "a" } },
   ])
     expect(closingVariables({ ...NEW, ...before }, [], false)).toEqual({});
+});
+
+test("a given setting replaces the stored ones that it excludes", () => {
+  const after = (stored: Record<string, string>, given: Record<string, string>) =>
+    changedVariables({ ...NEW, hasUnit: true, variables: stored }, given, "a");
+  const own = { CAIRN_TLS_CERT: "/c", CAIRN_TLS_KEY: "/k" };
+  expect(after({ CAIRN_TLS: "auto" }, own)).toEqual({ ...own, CAIRN_TLS: "", CAIRN_NAME: "a" });
+  expect(after(own, { CAIRN_TLS: "auto" })).toMatchObject({
+    CAIRN_TLS_CERT: "",
+    CAIRN_TLS_KEY: "",
+  });
+  expect(after({ CAIRN_TLS: "auto" }, {})).toEqual({ CAIRN_NAME: "a" });
+  expect(after({ CAIRN_SINGLE: "1" }, { CAIRN_PEERS: "a,b" })).toMatchObject({ CAIRN_SINGLE: "0" });
 });
 
 test("a machine finds itself by its name, or else by an address that only one peer has", () => {

@@ -104,8 +104,11 @@ const STEPS: readonly (string | readonly [string, number, RegExp])[] = [
   ["echo Nice=5 >> delta/etc/systemd/system/cairn.service; refused delta", 0, /^nothing to change/],
   ["refused delta --zone rack-2", 2, /was edited by hand/],
   // A machine that joins a cluster without TLS gets neither that nor a log token.
-  `${OTHER} install_on eta --peers eta --tls off --log-token-file=`,
-  "start eta; eventually on eta ./cairn node probe",
+  // Its first node is a single one, with a secret and a data disk that only root could use.
+  "(umask 077; mkdir eta/etc/cairn eta/var/disk; echo another-secret-than-theirs > eta/etc/cairn/secret)",
+  "install_on eta --single --listen 127.0.0.6 --tls off --log-token-file= --data-dirs /var/disk",
+  "start eta; eventually on eta ./cairn node probe; eventually [ -e eta/var/disk/.cairn-disk ]",
+  ["install_on eta --peers eta,zeta --json | jq -r .run", 0, /^(?!.*--single).*--peers eta,zeta/s],
   [`${OTHER} install_on zeta --peers eta,zeta`, 0, /--secret-file \S+\n.*login http:\/\/zeta/s],
   ["grep TLS zeta/etc/cairn/env || grep LOG_TOKEN zeta/etc/cairn/env", 1, /^$/],
 ];

@@ -1,7 +1,7 @@
 /**
  * Performs the steps of `cairn node install`, and tells the operator what comes next.
  */
-import { chownSync, mkdirSync, readFileSync } from "node:fs";
+import { chmodSync, chownSync, mkdirSync, readFileSync, statSync } from "node:fs";
 import { dirname } from "node:path";
 import { EngineError } from "../../../engine/base/errors.ts";
 import { unreachable } from "../../../engine/base/invariant.ts";
@@ -27,6 +27,8 @@ import { idsOf, machineName } from "./survey.ts";
 import { askPeers } from "./trial.ts";
 
 const POLL_MS = 500;
+const OTHERS_ENTER = 0o001;
+const GROUP_ENTERS = 0o010;
 /** The options that are not for the other machines. */
 const OWN_OPTIONS = /^(name|listen|zone|data-dirs|no-vote|secret-file|dry-run|json)$/;
 
@@ -39,9 +41,17 @@ function actionOf(step: InstallStep, plan: InstallPlan, timeoutMs: number): Acti
     if (found === null) throw new EngineError("FAILED", `useradd has not created the user ${user}`);
     return found;
   };
-  const write = (path: string, bytes: string | Uint8Array, mode: number, isUsers = false) => {
+  const write = (path: string, bytes: string | Uint8Array, mode: number): Promise<void> => {
     mkdirSync(dirname(path), { recursive: true });
-    return replaceFile(path, bytes, mode, isUsers ? { ...ids(), mode } : null);
+    if (!plan.service.tokens.has(path)) return replaceFile(path, bytes, mode);
+    const owner = ids();
+    const folder = statSync(dirname(path));
+    // The operator may have made the folder for root alone. Only the node's group then gets through.
+    if ((folder.mode & OTHERS_ENTER) === 0 && folder.uid !== owner.uid) {
+      chownSync(dirname(path), folder.uid, owner.gid);
+      chmodSync(dirname(path), folder.mode | GROUP_ENTERS);
+    }
+    return replaceFile(path, bytes, mode, { ...owner, mode });
   };
   switch (step.kind) {
     case "drain": {
@@ -61,13 +71,14 @@ function actionOf(step: InstallStep, plan: InstallPlan, timeoutMs: number): Acti
       return [`create the user ${user}`, () => runTool("useradd", ...words, user)];
     }
     case "directory": {
+      const { path } = step;
       const create = (): void => {
         const { uid, gid } = ids();
-        mkdirSync(dirname(dir), { recursive: true });
-        mkdirSync(dir, { recursive: true, mode: 0o700 });
-        chownSync(dir, uid, gid);
+        mkdirSync(dirname(path), { recursive: true });
+        mkdirSync(path, { recursive: true, mode: 0o700 });
+        chownSync(path, uid, gid);
       };
-      return [`create ${dir} for ${user}`, create];
+      return [`make ${path} a directory of ${user}`, create];
     }
     case "binary": {
       const [path = ""] = plan.wanted.words;
@@ -79,7 +90,7 @@ function actionOf(step: InstallStep, plan: InstallPlan, timeoutMs: number): Acti
     case "write": {
       const { path } = step;
       const [text, mode] = [plan.wanted.files.get(path) ?? "", path === UNIT_PATH ? 0o644 : 0o600];
-      return [`write ${path}`, () => write(path, text, mode, plan.service.tokens.has(path))];
+      return [`write ${path}`, () => write(path, text, mode)];
     }
     case "daemon-reload":
       return ["have systemd read the unit", () => runTool("systemctl", "daemon-reload")];

@@ -41,7 +41,15 @@ import {
   variablesIn,
   withVariables,
 } from "./service.ts";
-import { ENV_PATH, machineName, matchPeer, type Survey, surveyMachine } from "./survey.ts";
+import {
+  ENV_PATH,
+  entriesOf,
+  machineName,
+  matchPeer,
+  ownerOf,
+  type Survey,
+  surveyMachine,
+} from "./survey.ts";
 import {
   askPeers,
   lacksAutoTls,
@@ -206,7 +214,7 @@ async function stepsTowards(
   settings: ServiceSettings,
   { node, ports }: Trial,
 ): Promise<InstallStep[]> {
-  const { dir, user, hasUser, hasDirectory } = found;
+  const { dir, user, uid } = found;
   const [binary = BINARY_PATH] = wanted.words;
   const service = hasSystemd() ? serviceState(binary) : null;
   const pid = await lockOwner(join(dir, "lock.node"));
@@ -231,7 +239,18 @@ async function stepsTowards(
   const hasBinary =
     isSameFile(process.execPath, binary) ||
     (existsSync(binary) && readFileSync(binary).equals(readFileSync(process.execPath)));
-  const files = new Map([...wanted.files.keys()].map((path) => [path, readSmallFile(path)]));
+  const textOf = (path: string): string | null =>
+    settings.tokens.has(path) && ownerOf(path) !== uid ? null : readSmallFile(path);
+  const files = new Map([...wanted.files.keys()].map((path) => [path, textOf(path)]));
+  // A data disk that is missing, or that a member knows already, may just not be mounted.
+  const known = found.member === null ? [] : present.data.dirs;
+  const disks = node.data.dirs.filter((path) => existsSync(path) && !known.includes(path));
+  const directories = [dir, ...disks].filter(
+    (path) => ownerOf(path) !== uid && entriesOf(path).length === 0,
+  );
   const canDrain = service?.process != null && node.members.length >= 3 && isServing(dir);
-  return installSteps({ hasUser, hasDirectory, hasBinary, files, service, canDrain }, wanted);
+  return installSteps(
+    { hasUser: uid !== null, directories, hasBinary, files, service, canDrain },
+    wanted,
+  );
 }

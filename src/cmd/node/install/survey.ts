@@ -35,10 +35,15 @@ export type Survey = FoundNode & {
   readonly unit: InstalledUnit | null;
   readonly envText: string;
   readonly user: string;
-  readonly hasUser: boolean;
-  /** Whether the directory exists and belongs to the user. */
-  readonly hasDirectory: boolean;
+  /** The user's ID, or null if there is no such user yet. */
+  readonly uid: number | null;
 };
+
+export const ownerOf = (path: string): number | undefined =>
+  statSync(path, { throwIfNoEntry: false })?.uid;
+
+export const entriesOf = (dir: string): string[] =>
+  existsSync(dir) ? readdirSync(dir).filter((name) => name !== "lost+found") : [];
 
 /** Looks a user up. A numeric one needs no entry. */
 export function idsOf(user: string): { uid: number; gid: number } | null {
@@ -60,7 +65,7 @@ export async function surveyMachine(asked: {
   const dir = resolveDirOption("--dir", asked.dir ?? usual);
   const { node, cluster, listen = {} } = await readStoredConfig(dir);
   const member = node ? { name: String(node["name"]), cluster: String(cluster?.["id"]) } : null;
-  const owner = statSync(dir, { throwIfNoEntry: false })?.uid;
+  const owner = ownerOf(dir);
   const ownerName = member && (tryTool("id", "-un", String(owner)) ?? String(owner));
   const user = asked.user ?? unit?.user ?? ownerName ?? "cairn";
   mustBeUser(user);
@@ -70,16 +75,14 @@ export async function surveyMachine(asked: {
       `this machine's service runs in ${unit.dir} as ${unit.user}, not in ${dir} as ${user}: to change that, first run \`cairn node uninstall\``,
     );
   const ids = idsOf(user);
-  const entries =
-    owner === undefined ? [] : readdirSync(dir).filter((name) => name !== "lost+found");
+  const entries = entriesOf(dir);
   const inner = entries.find((name) => existsSync(join(dir, name, CONFIG_FILE)));
   if (member === null && inner !== undefined)
     throw new EngineError(
       "NODE_EXISTS",
       `${dir} holds the directory of a node: to install that one, give --dir ${shellQuote(join(dir, inner))}`,
     );
-  const isOwned = owner !== undefined && owner === ids?.uid;
-  if (entries.length > 0 && !isOwned && unit === null)
+  if (entries.length > 0 && owner !== ids?.uid && unit === null)
     throw new EngineError(
       "BAD_OPTION",
       `${dir} is not empty, and does not belong to ${user}: give its owner as --user, or an empty directory as --dir`,
@@ -97,8 +100,7 @@ export async function surveyMachine(asked: {
   return {
     ...{ dir, unit, hasUnit: unit !== null, envText, variables, member, user },
     secret: secret === undefined ? null : String(secret),
-    hasUser: ids !== null,
-    hasDirectory: isOwned || entries.length > 0,
+    uid: ids?.uid ?? null,
   };
 }
 

@@ -50,7 +50,7 @@ export function ownPeer(peers: readonly ListedPeer[], wanted: string | undefined
   );
 }
 
-/** Returns the variables to set, without those for the secret and TLS. `self` is null without peers. */
+/** Returns the variables to set, without the secret's and the defaults. `self` is null without peers. */
 export function changedVariables(
   found: FoundNode,
   given: Variables,
@@ -63,7 +63,12 @@ export function changedVariables(
       `${found.dir} holds no node yet: give --peers with every machine of the cluster, or --single`,
     );
   const grows = "CAIRN_PEERS" in given && isSingle(found.variables) && !isSingle(given);
+  // One way to get a certificate takes the place of the other.
+  const other = given["CAIRN_TLS"] ? /^CAIRN_TLS_(CERT|KEY|CA)$/ : /^CAIRN_TLS(_NAMES)?$/;
+  const switches = Boolean(given["CAIRN_TLS"] || given["CAIRN_TLS_CERT"]);
+  const replaced = Object.keys(found.variables).filter((name) => switches && other.test(name));
   return {
+    ...Object.fromEntries(replaced.map((name) => [name, ""])),
     ...given,
     ...(self !== null && { CAIRN_NAME: self }),
     ...(grows && { CAIRN_SINGLE: "0" }),

@@ -5,8 +5,8 @@
 import type { Variables } from "./choices.ts";
 
 export type InstallStep =
-  | { readonly kind: "write"; readonly path: string }
-  | { readonly kind: "drain" | "user" | "directory" | "binary" }
+  | { readonly kind: "directory" | "write"; readonly path: string }
+  | { readonly kind: "drain" | "user" | "binary" }
   | { readonly kind: "daemon-reload" | "enable" | "restart" };
 
 /** How a node's process was started, or is to be. */
@@ -22,9 +22,10 @@ export type ServiceState = {
 
 export type MachineState = {
   readonly hasUser: boolean;
-  readonly hasDirectory: boolean;
+  /** The directories that the user has yet to get. */
+  readonly directories: readonly string[];
   readonly hasBinary: boolean;
-  /** The text of each wanted file that exists, by path. */
+  /** The text of each wanted file by its path, or null if it is missing or has the wrong owner. */
   readonly files: ReadonlyMap<string, string | null>;
   /** The state of the service, or null without systemd. */
   readonly service: ServiceState | null;
@@ -49,13 +50,15 @@ export function installSteps(machine: MachineState, wanted: WantedState): Instal
     running?.hasBinary === true &&
     running.words.join("\0") === wanted.words.join("\0") &&
     Object.entries(wanted.variables).every(([name, value]) => running.variables[name] === value);
-  const when = (isNeeded: boolean, kind: Exclude<InstallStep["kind"], "write">): InstallStep[] =>
-    isNeeded ? [{ kind }] : [];
+  const when = (
+    isNeeded: boolean,
+    kind: Exclude<InstallStep["kind"], "directory" | "write">,
+  ): InstallStep[] => (isNeeded ? [{ kind }] : []);
   return [
     // The drain comes first, so that nothing has changed if the cluster cannot spare the node.
     ...when(running != null && !isCurrent && machine.canDrain, "drain"),
     ...when(!machine.hasUser, "user"),
-    ...when(!machine.hasDirectory, "directory"),
+    ...machine.directories.map((path): InstallStep => ({ kind: "directory", path })),
     ...when(!machine.hasBinary, "binary"),
     ...paths.map((path): InstallStep => ({ kind: "write", path })),
     ...(service === null
