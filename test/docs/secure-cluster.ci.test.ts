@@ -1,5 +1,5 @@
 /**
- * Runs the commands of "Deploy with TLS and tokens" in docs/deployment.md on three machines, which
+ * Runs the commands of "Deploy with TLS and tokens" in docs/reference/by-hand.md on three machines, which
  * are namespaces (machines.sh). Then it checks who gets in and who does not.
  */
 import { expect, test } from "bun:test";
@@ -97,7 +97,7 @@ const quoted = (text: string): string => `'${text.replaceAll("'", "'\\''")}'`;
 test.skipIf(!canRun)(
   "a cluster set up from the manual serves over TLS, and refuses wrong tokens and certificates (needs root, unshare, ip, openssl, curl, aws, nbdinfo)",
   async () => {
-    const page = readFileSync(join(MANUAL_ROOT, "docs/deployment.md"), "utf8");
+    const page = readFileSync(join(MANUAL_ROOT, "docs/reference/by-hand.md"), "utf8");
     const section = page.split(/^## /m).find((each) => each.startsWith("Deploy with TLS")) ?? "";
     await using folder = await emptyFolder();
     const script = [

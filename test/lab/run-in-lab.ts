@@ -1,6 +1,6 @@
 /**
  * Runs a script in a new lab: three machines and a workstation, set up with the commands of "Deploy
- * with TLS and tokens" in docs/deployment.md. The lab has its own PID, network and mount namespaces,
+ * with TLS and tokens" in docs/reference/by-hand.md. The lab has its own PID, network and mount namespaces,
  * so it reaches nothing else, and all its processes end with the script.
  */
 import {
@@ -45,7 +45,7 @@ export type LabOptions = {
 };
 
 function setupScript({ settings = [] }: LabOptions): string {
-  const page = readFileSync(join(MANUAL_ROOT, "docs/deployment.md"), "utf8");
+  const page = readFileSync(join(MANUAL_ROOT, "docs/reference/by-hand.md"), "utf8");
   const section = page.split(/^## /m).find((each) => each.startsWith("Deploy with TLS")) ?? "";
   const [create, certify, openNbd, install, connect = ""] = fencedBlocks(section, "sh");
   return [

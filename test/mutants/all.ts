@@ -3,6 +3,7 @@
 import type { Mutant } from "./mutant.ts";
 import { attachMutants } from "./table/attach.ts";
 import { auditMutants } from "./table/audit.ts";
+import { authorityMutants } from "./table/authority.ts";
 import { backupMutants } from "./table/backup.ts";
 import { bundleMutants } from "./table/bundles.ts";
 import { captureMutants } from "./table/capture.ts";
@@ -80,6 +81,7 @@ export const mutants: readonly Mutant[] = [
   ...diskMutants,
   ...zoneMutants,
   ...openAccessMutants,
+  ...authorityMutants,
   ...slowMutants,
   ...slowDataMutants,
   ...smallSiteMutants,

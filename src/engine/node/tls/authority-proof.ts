@@ -37,7 +37,7 @@ const proofOf = async (
   { cluster, certificate }: Omit<Offer, "proofs">,
 ): Promise<string> =>
   createHmac("sha256", await keyOf(token, cluster))
-    .update(`${nonce}\n${certificate}`)
+    .update([nonce, certificate].join("\n"))
     .digest("hex");
 
 /** Adds the proofs for a client's nonce to an offer. Throws USAGE. */
