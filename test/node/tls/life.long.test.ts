@@ -105,7 +105,7 @@ test("no backup, capture or log has the authority's key, and a restore has the s
   const repository = [file("saved/backups"), "--password-file", file("passphrase")];
   await live.ok("backup", "create", "--to", ...repository);
   await live.ok("debug", "capture", "--to", file("saved/cluster.capture"), "--yes");
-  await live.ok("node", "backup", live.path("b"), file("node-backup"));
+  await live.ok("node", "backup", live.path("b"), "--to", file("node-backup"));
   const contentsOf = (folder) =>
     readdirSync(file(folder), { recursive: true, withFileTypes: true })
       .filter((each) => each.isFile())
