@@ -72,3 +72,48 @@ test("a backup is restored only while every node says that it is empty", async (
   await start("a");
   expect(await motd()).toBe("saved");
 }, 300_000);
+
+test("with --tls auto, the pods' probe, backup and restore need no certificate file (curl)", async () => {
+  await using live = await new SettingsCluster().reserve(NAMES);
+  const addresses = NAMES.map((name) => live.admin(name).replace("http", "https")).join();
+  const env = {
+    PATH: `${ROOT}/dist:${process.env["PATH"]}`,
+    CAIRN_BACKUP_PASSPHRASE: "the passphrase of this test",
+    TARGET: `dir:${live.path("backups")}`,
+  };
+  const job = (line: string): Promise<string> =>
+    $`sh -c ${line}`.env({ ...env, CAIRN_CLUSTER: addresses, CAIRN_TOKEN: SECRET }).text();
+  const begin = (...names: string[]): void => {
+    for (const name of names) live.begin(name, NAMES, { tls: "auto" });
+  };
+  const succeeds = (...words: string[]): Promise<unknown> =>
+    eventually(
+      () => live.bench.run(...words),
+      ({ status }) => status === 0,
+      120_000,
+    );
+  const ready = async (): Promise<void> => {
+    for (const name of NAMES)
+      await succeeds("node", "probe", "--readyz", "--cluster", live.path(name));
+    await succeeds("status", "--cluster", live.path("a"));
+  };
+  const init = (): Promise<string> => {
+    mkdirSync(live.path("a"), { recursive: true });
+    const own = { CAIRN_NAME: "a", CAIRN_DIR: live.path("a"), CAIRN_PEERS: live.peers(NAMES) };
+    return $`timeout 120 sh ${ROOT}/scripts/chart/files/restore.sh`
+      .env({ ...env, ...own, CAIRN_TLS: "auto", ADDRESSES: addresses, BACKUP: "" })
+      .text();
+  };
+
+  begin(...NAMES);
+  await ready();
+  await job('cairn kv put motd saved && cairn backup create --to "$TARGET"');
+  await live.loseDisk("a");
+  expect(await init()).toContain("is a member");
+  for (const name of ["b", "c"]) await live.loseDisk(name);
+  begin("b", "c");
+  expect(await init()).toContain("restored backup 1");
+  begin("a");
+  await ready();
+  expect((await job("cairn kv get motd")).trim()).toBe("saved");
+}, 400_000);
