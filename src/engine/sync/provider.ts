@@ -147,7 +147,7 @@ export function onSyncReq(
     resumes,
     limits,
   });
-  armTimer(ctx, timerOf(transfer, "hold"), timingOf(ctx).leaderlessMs);
+  armTimer(ctx, timerOf(transfer, "hold"), timingOf(ctx).holdRetryMs);
   // This timer also fires if the hold is granted but this node does not catch up.
   armTimer(ctx, timerOf(transfer, "expire"), timingOf(ctx).expireMs);
   requestHold(ctx, transfer);

@@ -47,10 +47,9 @@ export type SyncTiming = {
   /** How long a provider waits for the leader to grant a transfer's first trim hold. */
   readonly holdAnswerMs: number;
   /**
-   * How long a provider waits for a leader before it streams without a trim hold. It outlasts an
-   * election, but is short, since the requester may be the missing voter.
+   * The pause between two requests for a trim hold. If nobody can grant one after it, the provider
+   * streams without, since the requester may be the missing voter.
    */
-  readonly leaderlessMs: number;
   readonly holdRetryMs: number;
   readonly holdRenewMs: number;
   /** How long a trim hold lasts without renewal. The provider counts from sending, and the leader from receipt. */
@@ -74,7 +73,6 @@ export const SYNC_TIMING: SyncTiming = {
   expireMs: 60_000,
   stallMs: 5_000,
   holdAnswerMs: 10_000,
-  leaderlessMs: 4_000,
   holdRetryMs: 1_000,
   holdRenewMs: 10_000,
   holdLeaseMs: 30_000,
