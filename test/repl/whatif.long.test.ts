@@ -4,7 +4,7 @@ import { areas } from "../../src/engine/sim/areas.ts";
 import { parseCalls, printCalls } from "../../src/engine/sim/scenario/grammar.ts";
 import { runScript } from "../../src/engine/sim/scenario/script.ts";
 import { DESIGNS } from "../../src/engine/sim/steps/designs.ts";
-import type { WhatIfReport } from "../../src/engine/sim/whatif/table.ts";
+import { tableLines, type WhatIfReport } from "../../src/engine/sim/whatif/table.ts";
 import { pausesText } from "../../src/engine/sim/whatif/trial.ts";
 import { areas as replAreas } from "../../src/repl/areas.ts";
 import { readFixture } from "../../src/repl/fixtures.ts";
@@ -89,6 +89,18 @@ test("with a planted bug, the table names the step and the invariant", async () 
   expect(session.scenario.open?.world.violations).toEqual([]);
   session.say("whatif open 11");
   expect(session.scenario.open?.world.violations[0]?.invariant).toStartWith("I10 ");
+});
+
+test("a row folds only with the first row of its group, however pauses creep", () => {
+  const rows = [1_000, 1_900, 2_800].map((longestMs, at) => ({
+    ...{ number: at + 1, name: `s${at + 1}`, ending: "done", commands: "" },
+    ...{ errors: [], answers: [], broken: [] },
+    pauses: [{ service: "kv", longestMs, staysDown: false }],
+  }));
+  expect(tableLines({ design: "sync", roles: {}, placeCount: 3, rows }).slice(2, -1)).toEqual([
+    "1-2 s1 … s2  kv 1.9 s       done",
+    "3 s3         kv 2.8 s       done",
+  ]);
 });
 
 test("an interrupted table has the finished rows, and the world is unchanged", () => {

@@ -7,6 +7,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
 import { StepWatcher } from "../steps/progress.ts";
+import { castFault, rolesIn } from "../whatif/question.ts";
 import { Trial } from "../whatif/trial.ts";
 import { trialVerbs } from "../whatif/verbs.ts";
 import { NO_CAUSE } from "../world/causes.ts";
@@ -35,6 +36,7 @@ export type VerbOutcome = {
 };
 
 const STOP_AFTER = "stop-after";
+const NODE_FAULTS = ["crash", "stop", "restart", "pause", "suspend", "partition", "lose-disk"];
 const EVENTS_PER_POLL = 16;
 
 export const generalVerbs: readonly Verb<ScenarioSim & DiagramFiles>[] = [
@@ -149,12 +151,19 @@ export class VerbRunner {
   /** Runs the verbs that a command maps to. Returns null as soon as a verb rejects its arguments. */
   private dispatch(call: VerbCall, files: DiagramFiles["files"]): readonly string[] | null {
     const answers: (readonly string[])[] = [];
-    for (const each of expandCommand(call, this.area.verbs)) {
+    for (const each of expandCommand(this.withRolesCast(call), this.area.verbs)) {
       const answer = this.runVerb(each, files);
       if (answer === null) return null;
       answers.push(answer);
     }
     return answers.flat();
+  }
+
+  /** Lets a fault name a role, as it may in `whatif`. */
+  private withRolesCast(call: VerbCall): VerbCall {
+    if (!NODE_FAULTS.includes(call[0]?.value ?? "") || rolesIn([call]).length === 0) return call;
+    const { world, trial } = this.sim;
+    return castFault(call, { nodes: world.nodeIds(), roles: trial.roles(), frame: null });
   }
 
   /** Two-word area verbs take precedence over one-word verbs. An area may add usages to a general verb. */

@@ -71,10 +71,7 @@ export function castFault(verb: VerbCall, { nodes, roles, frame }: Casting): Ver
     const id = roles.get(word);
     if (id !== undefined) return id;
     const known = [...roles].map(([role, node]) => `${role} (${node})`).join(", ");
-    throw new EngineError(
-      "PARSE",
-      `whatif: no node is the ${word} here; there are ${known || "no roles"}`,
-    );
+    throw new EngineError("PARSE", `no node is the ${word} here; there are ${known || "no roles"}`);
   };
   const [name = plain(""), ...given] = verb;
   // In `volume mirror remove`, the second word belongs to the verb's name.

@@ -58,6 +58,16 @@ function areEqual(left: WhatIfRow, right: WhatIfRow): boolean {
   );
 }
 
+/** Groups the rows, each with the first that it equals. Equality of pauses is not transitive. */
+function foldRows(rows: readonly WhatIfRow[]): [first: WhatIfRow, equal: WhatIfRow[]][] {
+  const groups = new Map<WhatIfRow, WhatIfRow[]>();
+  for (const row of rows) {
+    const first = groups.keys().find((each) => areEqual(each, row)) ?? row;
+    groups.set(first, [...(groups.get(first) ?? []), row]);
+  }
+  return [...groups];
+}
+
 /** Formats ascending numbers, as in `1-3,7`. */
 function rangesText(numbers: readonly number[]): string {
   const firsts = numbers.filter((number) => !numbers.includes(number - 1));
@@ -76,7 +86,7 @@ function cellsOf(first: WhatIfRow, equal: readonly WhatIfRow[]): string[] {
 }
 
 export function tableLines({ design, roles, placeCount, rows }: WhatIfReport): string[] {
-  const groups = [...Map.groupBy(rows, (row) => rows.find((each) => areEqual(each, row)) ?? row)];
+  const groups = foldRows(rows);
   const noun = design === null ? "message" : "step";
   const header = [
     design === null ? "BEFORE MESSAGE" : "AFTER STEP",
