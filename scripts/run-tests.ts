@@ -12,8 +12,9 @@
  * low priority, and use the time that is left over. Once the others have ended, the rest run at the usual priority.
  * If they end first, the shortest of the other files take that time.
  */
-import { readFileSync } from "node:fs";
-import { availableParallelism } from "node:os";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { availableParallelism, tmpdir } from "node:os";
+import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { reportText } from "./tests/report.ts";
 import { type Counts, type How, type Outcome, runCommand, runFile } from "./tests/run-file.ts";
@@ -121,6 +122,11 @@ process.stdout.write(`${total.passed} passed, ${total.failed} failed${skips}\n`)
 function mayHelp(worker: number): boolean {
   return worker % 2 === 0 && values.tier !== "campaign";
 }
+
+// A command that is given no cluster must not find a login of the developer's.
+const stateHome = mkdtempSync(join(tmpdir(), "cairn-state-"));
+process.env["XDG_STATE_HOME"] = stateHome;
+process.on("exit", () => rmSync(stateHome, { recursive: true, force: true }));
 
 /** Each worker draws ports from a range of its own, so none takes those of a cluster that is down. */
 async function work(

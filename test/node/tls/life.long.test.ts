@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { issueNodeCertificate } from "../../../src/engine/node/tls/x509.ts";
 import { eventually } from "../../cluster/eventually.ts";
 import { SECRET } from "../../cluster/from-settings.ts";
+import { UpBench } from "../up-bench.ts";
 import { TlsCluster } from "./cluster.ts";
 
 setDefaultTimeout(180_000);
@@ -38,6 +39,7 @@ test("a login sends no token to a cluster without TLS, unless the address says h
 
 test("a running cluster turns TLS on one node at a time, and its nodes have one authority", async () => {
   for (const name of "cba") {
+    await live.ok("node", "drain", name, "--cluster", live.path(name));
     await live.signal(name, "SIGTERM");
     live.secure(name);
     await live.passes("/readyz", name);
@@ -65,6 +67,20 @@ test("a command that destroys names its cluster, and a token alone finds the aut
   expect((await live.bench.run("kv", "put", "x", "1")).stderr).toBe("");
   expect((await live.bench.run("kv", "delete", "x")).stderr).toStartWith("on the cluster prod");
   await live.ok("kv", "get", "motd", "--cluster", live.admin("b").replace("//", `//:${SECRET}@`));
+});
+
+test("the exports of one login do not reach another cluster", async () => {
+  const exported = JSON.parse(await live.ok("env", "--json"));
+  const run = (variables, ...words) =>
+    Bun.spawnSync([...live.bench.program, ...words], { env: { ...live.bench.env, ...variables } });
+  expect(readFileSync(exported.ETCDCTL_CACERT, "utf8")).toBe(first);
+  expect(run({ CAIRN_TOKEN: "another-secret-0123456789" }, "kv", "get", "motd").exitCode).toBe(4);
+  await using other = await UpBench.open();
+  await other.up("--nodes", "1");
+  const { stdout } = run(exported, "env", "--cluster", other.data);
+  expect(String(stdout)).toContain(`unset ${exported.CAIRN_EXPORTED.replaceAll(",", " ")}`);
+  const refused = run(exported, "login", "http://127.0.0.1:1");
+  expect(String(refused.stderr)).toContain("no token was given");
 });
 
 test("the login works while its node is down, which returns with an expired certificate", async () => {

@@ -16,7 +16,7 @@ import { replaceFile } from "../os/replace-file.ts";
 import { stateFolder } from "../os/state-folder.ts";
 import type { AuthorityFinding } from "../tls/authority-proof.ts";
 import { BAD_CA_MESSAGE, PEM_LIMIT, parseCaBundle, pemOf } from "./authorities.ts";
-import { EXPECT_CLUSTER_HEADER } from "./fingerprint.ts";
+import { EXPECT_CLUSTER_HEADER, TLS_REQUIRED_HEADER } from "./fingerprint.ts";
 
 /** The codes of X.509 verification errors, such as CERT_HAS_EXPIRED. */
 const UNTRUSTED = /CERT|^UNABLE_TO_|^INVALID_(?:CA|PURPOSE)$|^PATH_LENGTH_EXCEEDED$/;
@@ -240,6 +240,7 @@ async function nodeIdentity(last: Promise<Identity> | null): Promise<Identity> {
  */
 export async function fetchNode(url: string, init: NodeRequest = {}): Promise<Response> {
   const answer = await fetchOnce(url, init).catch((error) => afterDistrust(url, init, error));
+  if (answer.headers.has(TLS_REQUIRED_HEADER)) return (await overTls(url, init)) ?? answer;
   if (answer.status !== 403) return answer;
   const headers = new Headers(init.headers);
   const sent = headers.get("authorization");
@@ -248,6 +249,19 @@ export async function fetchNode(url: string, init: NodeRequest = {}): Promise<Re
   await answer.body?.cancel();
   headers.set("authorization", `Bearer ${change.old}`);
   return fetchOnce(url, { ...init, headers });
+}
+
+/**
+ * Repeats a request of a node without TLS, or of a command on its directory, for a member that has
+ * turned on `tls.auto` already. A drain needs that member's report. Returns null for any other request.
+ */
+async function overTls(url: string, init: NodeRequest): Promise<Response | null> {
+  const { tls, adminToken } = cluster;
+  if (tls !== null || !adminToken || !new Headers(init.headers).has("authorization")) return null;
+  const secured = url.replace(/^http:/, "https:");
+  const lookup = { origins: [new URL(secured).origin], token: adminToken, path: null };
+  const [{ certificate: ca } = {}] = await askForAuthority(lookup);
+  return ca === undefined ? null : fetchOnce(secured, { ...init, tls: { ca } });
 }
 
 /** Repeats a request that was not sent for lack of trust, if the cluster proves its authority. */
@@ -284,7 +298,7 @@ async function fetchOnce(url: string, given: NodeRequest): Promise<Response> {
   }
   const tls = given.isUnverified
     ? { ...(await ownIdentity()), rejectUnauthorized: false }
-    : await clientTlsFor(url);
+    : { ...(await clientTlsFor(url)), ...given.tls };
   try {
     return await fetch(url, { ...init, tls });
   } catch (cause) {

@@ -12,6 +12,8 @@ export const FINGERPRINT_PATH = "/.well-known/cairn";
 export const FINGERPRINT_HEADER = "x-cairn-node";
 /** The request header with the expected cluster's fingerprint. Nodes of another cluster refuse the request. */
 export const EXPECT_CLUSTER_HEADER = "x-cairn-expect";
+/** The response header by which a port with TLS refuses plain HTTP. */
+export const TLS_REQUIRED_HEADER = "x-cairn-tls-required";
 
 const digest = (data: string | Uint8Array): string => Bun.SHA256.hash(data, "hex").slice(0, 16);
 

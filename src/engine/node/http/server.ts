@@ -22,6 +22,7 @@ import { type Endpoint, listenError } from "../os/endpoint.ts";
 import { type Certificate, certificateNameOf, withHttp2 } from "./certificate.ts";
 import { type ConnectionHost, HttpConnection, headText } from "./connection.ts";
 import type { ConnectionLimits } from "./exchange.ts";
+import { TLS_REQUIRED_HEADER } from "./fingerprint.ts";
 import { Http2Socket, isHttp2 } from "./http2-socket.ts";
 import { startTls } from "./tls-sessions.ts";
 
@@ -88,7 +89,8 @@ export async function listenHttp(
 const TLS_HANDSHAKE = 22;
 
 function plainRefusal(): Uint8Array {
-  const answer = errorAnswer("USAGE", "this port requires TLS: use https://");
+  const refusal = errorAnswer("USAGE", "this port requires TLS: use https://");
+  const answer = { ...refusal, headers: { ...refusal.headers, [TLS_REQUIRED_HEADER]: "1" } };
   return Buffer.concat([Buffer.from(headText(answer, answer.body.length, true)), answer.body]);
 }
 
