@@ -61,6 +61,11 @@ if (!Object.hasOwn(TIERS, values.tier)) {
   process.exit(2);
 }
 
+// A command that is given no cluster must not find a login of the developer's.
+const stateHome = mkdtempSync(join(tmpdir(), "cairn-state-"));
+process.env["XDG_STATE_HOME"] = stateHome;
+process.on("exit", () => rmSync(stateHome, { recursive: true, force: true }));
+
 const total: Counts = { passed: 0, failed: 0, skipped: 0 };
 const failures: string[] = [];
 const times = new Map<string, Outcome>();
@@ -122,11 +127,6 @@ process.stdout.write(`${total.passed} passed, ${total.failed} failed${skips}\n`)
 function mayHelp(worker: number): boolean {
   return worker % 2 === 0 && values.tier !== "campaign";
 }
-
-// A command that is given no cluster must not find a login of the developer's.
-const stateHome = mkdtempSync(join(tmpdir(), "cairn-state-"));
-process.env["XDG_STATE_HOME"] = stateHome;
-process.on("exit", () => rmSync(stateHome, { recursive: true, force: true }));
 
 /** Each worker draws ports from a range of its own, so none takes those of a cluster that is down. */
 async function work(

@@ -8,7 +8,7 @@ import { followCluster } from "../../src/engine/client/follow.ts";
 import { findDirectUrl } from "../../src/engine/client/reach.ts";
 import { jsonAnswer } from "../../src/engine/http/types.ts";
 import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
-import { clientTls, useClusterAccess } from "../../src/engine/node/http/fetch-node.ts";
+import { clientTls, useClusterAccess } from "../../src/engine/node/http/client-trust.ts";
 import { fingerprintOf, withFingerprint } from "../../src/engine/node/http/fingerprint.ts";
 import { HTTP_LIMITS, listenHttp } from "../../src/engine/node/http/server.ts";
 import { emptyFolder, shell } from "../cli/run-cairn.ts";

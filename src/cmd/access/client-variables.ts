@@ -7,7 +7,7 @@ import { mkdir } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import { getCACertificates } from "node:tls";
 import type { ClientCluster } from "../../engine/client/cluster.ts";
-import { caPath, clientTls, lookUpAuthority } from "../../engine/node/http/fetch-node.ts";
+import { caPath, clientTls, lookUpAuthority } from "../../engine/node/http/client-trust.ts";
 import { replaceFile } from "../../engine/node/os/replace-file.ts";
 import { stateFolder } from "../../engine/node/os/state-folder.ts";
 import { AUTHORITY_FILE } from "../../engine/node/tls/auto-files.ts";

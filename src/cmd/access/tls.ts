@@ -3,7 +3,7 @@
  */
 import { requestCluster } from "../../engine/client/ask-in-turn.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { lookUpAuthority } from "../../engine/node/http/fetch-node.ts";
+import { lookUpAuthority } from "../../engine/node/http/client-trust.ts";
 import { command } from "../cli/spec.ts";
 
 const NO_AUTHORITY =

@@ -12,7 +12,7 @@ import {
   rosterFromUrls,
 } from "../../engine/client/attach/nodes.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
-import { caPath } from "../../engine/node/http/fetch-node.ts";
+import { caPath } from "../../engine/node/http/client-trust.ts";
 import { selfCommand } from "../../engine/node/os/self.ts";
 import type { Context } from "../cli/spec.ts";
 import { quoteUnitWord, unitNameOf } from "../node/unit.ts";

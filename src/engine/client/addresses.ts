@@ -3,7 +3,7 @@
  * commas. Its token comes from the URL or from CAIRN_TOKEN. Errors never quote a token.
  */
 import { EngineError } from "../base/errors.ts";
-import { caPath } from "../node/http/fetch-node.ts";
+import { caPath, clusterAccess } from "../node/http/client-trust.ts";
 import { parseEndpoint } from "../node/os/endpoint.ts";
 
 /** The timeout for probing whether an address speaks HTTP or HTTPS. */
@@ -36,9 +36,9 @@ export async function clusterFromAddresses(text: string) {
   });
   const origins = nodes.map(({ admin }) => admin).filter((each) => each.startsWith("https:"));
   const token = nodes[0]?.token ?? null;
-  const lookup = token === null ? undefined : { origins, token, path: null };
+  const lookup = token === null || origins.length === 0 ? null : { origins, token, path: null };
   return {
-    access: origins.length === 0 ? undefined : { tls: null, lookup },
+    access: lookup === null ? undefined : { ...clusterAccess(), lookup },
     name: nodes.map(({ admin }) => admin).join(","), // the text may hold a token
     vkey: null,
     nodes,

@@ -17,11 +17,8 @@ import {
   fetchAdmin,
   parseReply,
 } from "../node/http/admin-client.ts";
-import {
-  type ClusterAccess,
-  credentialHeaders,
-  useClusterAccess,
-} from "../node/http/fetch-node.ts";
+import { type ClusterAccess, useClusterAccess } from "../node/http/client-trust.ts";
+import { credentialHeaders } from "../node/http/fetch-node.ts";
 import { fieldsOf, type JsonFields } from "../node/http/http-answer.ts";
 import { CLUSTER_FILE_LIMIT, CONFIG_LIMIT, readText } from "../node/os/read-whole.ts";
 import { autoTlsPaths } from "../node/tls/auto-files.ts";

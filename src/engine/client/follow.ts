@@ -4,7 +4,8 @@
  */
 import { EngineError } from "../base/errors.ts";
 import { callAdminPort } from "../node/http/admin-client.ts";
-import { expectCluster, useClusterAccess } from "../node/http/fetch-node.ts";
+import { useClusterAccess } from "../node/http/client-trust.ts";
+import { expectCluster } from "../node/http/fetch-node.ts";
 import { clusterFingerprint, clusterPartOf } from "../node/http/fingerprint.ts";
 import type { AdminNode } from "../operations/admin-calls.ts";
 import { type ClientCluster, clusterFromPath, resolveCluster } from "./cluster.ts";

@@ -3,7 +3,7 @@
  * sent, tries the token, and learns the other members' addresses.
  */
 import { RELAY_PATH } from "../admin/table.ts";
-import { clientTls, givenCaPath, useClusterAccess } from "../node/http/fetch-node.ts";
+import { clientTls, givenCaPath, useClusterAccess } from "../node/http/client-trust.ts";
 import { speaksPlainHttp } from "./addresses.ts";
 import { requestCluster } from "./ask-in-turn.ts";
 import { type ClientCluster, clusterOfUrls, fetchLocations } from "./cluster.ts";

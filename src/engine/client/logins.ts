@@ -7,7 +7,7 @@ import { mkdir, readdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { flag, orNull, type ReceivedJson, schemaErrorIn, text, texts } from "../admin/shape.ts";
 import { EngineError } from "../base/errors.ts";
-import type { ClusterAccess } from "../node/http/fetch-node.ts";
+import type { ClusterAccess } from "../node/http/client-trust.ts";
 import { parseObject } from "../node/http/http-answer.ts";
 import { CONFIG_LIMIT, readBytes, readText } from "../node/os/read-whole.ts";
 import { replaceFile } from "../node/os/replace-file.ts";

@@ -8,7 +8,7 @@ import { checkServerIdentity } from "node:tls";
 import { readU32be, readU64be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { IDLE_LINK_MS } from "../host/link-watch.ts";
-import { clientTls, lookUpAuthority } from "../node/http/fetch-node.ts";
+import { clientTls, lookUpAuthority } from "../node/http/client-trust.ts";
 import { ClientSocket } from "../node/volume/client-socket.ts";
 import type {
   ExportLink,

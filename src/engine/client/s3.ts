@@ -9,7 +9,8 @@ import { pipeline } from "node:stream/promises";
 import { HOST_HEADER, RELAY_PATH } from "../admin/table.ts";
 import { joinBytes, utf8 } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
-import { clientTlsFor, relayHeaders, tlsTrustError } from "../node/http/fetch-node.ts";
+import { clientTlsFor } from "../node/http/client-trust.ts";
+import { relayHeaders, tlsTrustError } from "../node/http/fetch-node.ts";
 import type { S3Credentials } from "../s3/api/auth/keys.ts";
 import {
   ALGORITHM,

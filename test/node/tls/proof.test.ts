@@ -1,6 +1,7 @@
 /** What a command with a token tells an impostor, and which authority it then trusts. */
 import { afterEach, expect, test } from "bun:test";
-import { fetchNode, useClusterAccess } from "../../../src/engine/node/http/fetch-node.ts";
+import { useClusterAccess } from "../../../src/engine/node/http/client-trust.ts";
+import { fetchNode } from "../../../src/engine/node/http/fetch-node.ts";
 import { withProofs } from "../../../src/engine/node/tls/authority-proof.ts";
 import { authorityBundleOf, issueNodeCertificate } from "../../../src/engine/node/tls/x509.ts";
 import { authoritySeedOf, validityAt } from "../../../src/engine/operations/authority.ts";

@@ -12,7 +12,7 @@ import {
   type PublishTarget,
   type S3Access,
 } from "../../node/config/publish-config.ts";
-import { clientTls } from "../../node/http/fetch-node.ts";
+import { clientTls } from "../../node/http/client-trust.ts";
 import { fetchErrorText, isLoopback } from "../../node/os/endpoint.ts";
 import { readStream, type SizeLimit } from "../../node/os/read-whole.ts";
 import type { S3Credentials } from "../../s3/api/auth/keys.ts";

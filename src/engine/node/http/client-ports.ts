@@ -23,7 +23,7 @@ import { endpointText, LOOPBACK_HOST } from "../os/endpoint.ts";
 import { bindAddressOf } from "../os/own-name.ts";
 import { CertificateIssuer } from "../tls/issuer.ts";
 import { type Certificate, certificateFaults, readCertificate } from "./certificate.ts";
-import { clientTls, useClusterAccess } from "./fetch-node.ts";
+import { clientTls, useClusterAccess } from "./client-trust.ts";
 import { RequestTimes } from "./request-times.ts";
 import { type AcceptPolicy, HTTP_LIMITS, type HttpServer, listenHttp } from "./server.ts";
 import { type ClientTrust, trustClients } from "./tls-sessions.ts";

@@ -9,7 +9,7 @@ import { confirmCluster, movedMembers } from "../../operations/join/peer-list.ts
 import { CONFIG_FILE, type NodeConfig } from "../config/config.ts";
 import { CLUSTER_FILE, OLD_CONFIG_FILE, RESTORE_FOLDER } from "../directory/cluster-folder.ts";
 import type { EventLog } from "../events/event-log.ts";
-import { useClusterAccess } from "../http/fetch-node.ts";
+import { useClusterAccess } from "../http/client-trust.ts";
 import { endpointText } from "../os/endpoint.ts";
 import { makeWritableFolder } from "../os/make-folder.ts";
 import { pause } from "../os/pause.ts";

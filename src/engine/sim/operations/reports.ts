@@ -66,6 +66,7 @@ export const simulatedStatus = (node: RunningNode): SentJson<typeof nodeStatus> 
     listen: { s3: SIMULATED },
     oldTokens: [],
     clientCaPorts: [],
+    authority: null,
   },
   descriptors: { limit: 0, clients: 0, clientsMax: 0 },
   secret: { id: null, isAgreed: true, isWrong: false, unreadableKeys: 0 },
