@@ -164,6 +164,18 @@ export function* untilSigned(deps: NoPromptDeps, id: string, leaving: string): T
   });
 }
 
+/** Waits until a storage node that was leaving takes entries again. One that does not answer reopens when it returns. */
+export function untilReopened(deps: NoPromptDeps, id: string): Task {
+  const only = { ...filterNodes(deps, (node) => node.id === id), timeoutMs: STATUS_TIMEOUT_MS };
+  return until(deps, function* () {
+    const layout = yield* attempt(fetchRoleLayout(only));
+    if (layout instanceof EngineError) return null;
+    const { roles = [], isLeaving } = layout?.members.find((each) => each.id === id) ?? {};
+    const isDue = roles.includes("storage") && !isLeaving && layout?.entries?.isClosed === true;
+    return isDue ? `${id} does not take log entries yet` : null;
+  });
+}
+
 type RoleEdit = { readonly action: "add" | "remove"; readonly role: ChangeableRole };
 
 export const rolesText = ({ id, roles }: RoleHolder): string =>
@@ -222,6 +234,7 @@ export function* changeRole(
     const failure = yield* attempt(untilCopiesSigned(deps, id, layout));
     if (failure instanceof EngineError) {
       yield* amendMember(deps, { id, refusesEntries: member.isLeaving });
+      yield* attempt(untilReopened(deps, id));
       throw failure;
     }
   }

@@ -18,6 +18,7 @@ import {
   rolesForMap,
   untilBackedUp,
   untilCopiesSigned,
+  untilReopened,
   untilRolesApplied,
 } from "./log-roles.ts";
 import { requireSameDisk } from "./members-now.ts";
@@ -36,8 +37,11 @@ export const removalCancelledText = (id: string): string =>
   `${id} stays a member, and takes new data again`;
 
 /** Cancels a member's removal, for `--cancel`. */
-export const cancelRemoval = (deps: NoPromptDeps, id: string): Task<{ readonly version: number }> =>
-  amendMember(deps, { id, isLeaving: false, refusesEntries: false });
+export function* cancelRemoval(deps: NoPromptDeps, id: string): Task<{ readonly version: number }> {
+  const amended = yield* amendMember(deps, { id, isLeaving: false, refusesEntries: false });
+  yield* attempt(untilReopened(deps, id));
+  return amended;
+}
 
 /** Removes a member, given the nodes' `/status` replies. Returns null if the operator declines. */
 export function* removeMember(
