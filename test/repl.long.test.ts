@@ -68,7 +68,10 @@ describe("in a pipe", () => {
   test("an unknown verb gives exit status 2 at the end, and the other lines still run", async () => {
     const { stdout, status } = await run(["repl"], "world toy nodes=a,b\n\nhelo\n\nask b\n");
     expect([stdout.split("\n\n").slice(1), status]).toEqual([
-      ["helo\n----\nerror[PARSE]: unknown verb helo; did you mean `help`?", "ask b\n----\na=1\n"],
+      [
+        "helo\n----\nerror[PARSE]: unknown verb helo; did you mean `help`?\ntry this: help",
+        "ask b\n----\na=1\n",
+      ],
       2,
     ]);
   });

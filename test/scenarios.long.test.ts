@@ -5,9 +5,9 @@
 import { expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
-import { areas } from "../src/engine/sim/areas.ts";
 import { parseScenario } from "../src/engine/sim/scenario/grammar.ts";
 import { checkScript, titleOf } from "../src/engine/sim/scenario/script.ts";
+import { areas } from "../src/repl/areas.ts";
 import { runPipedScript } from "../src/repl/pipe.ts";
 import { simulatedSession } from "../src/repl/session.ts";
 import { onlyComputes } from "./only-computes.ts";

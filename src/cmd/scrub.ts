@@ -2,12 +2,10 @@
  * `cairn scrub`: runs the scrubs of the log, the objects and each volume, one after the other.
  */
 import { EngineError, errorTable } from "../engine/base/errors.ts";
+import { worstStatus } from "../engine/operations/worst-status.ts";
 import { parseCommandLine } from "./cli/parse.ts";
 import { type AnyContext, type CommandSpec, command, contextWith } from "./cli/spec.ts";
 import { openVolumeClient } from "./volume/arguments.ts";
-
-/** Exit statuses by priority: lost data, then a difference, then a part that could not be checked. */
-const BY_WEIGHT = [errorTable.STORE_CORRUPT.exit, errorTable.DIFFERENCES.exit];
 
 /** Builds `cairn scrub`. The list of commands is passed as a function, because it includes this command. */
 export const scrubCommand = (specs: () => readonly CommandSpec[]): CommandSpec =>
@@ -33,7 +31,7 @@ export const scrubCommand = (specs: () => readonly CommandSpec[]): CommandSpec =
         const status = await runPart(ctx, words, specs());
         if (status !== 0) failures.push(status);
       }
-      ctx.exitWith(BY_WEIGHT.find((each) => failures.includes(each)) ?? failures[0] ?? 0);
+      ctx.exitWith(worstStatus(failures));
     },
   });
 

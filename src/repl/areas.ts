@@ -12,6 +12,7 @@ import { areas as simulated } from "../engine/sim/areas.ts";
 import { realArea } from "../engine/sim/real/area.ts";
 import type { Area } from "../engine/sim/scenario/area.ts";
 import { printCalls } from "../engine/sim/scenario/grammar.ts";
+import { builtInFixtures } from "./fixtures.ts";
 
 /** A pseudo-path for the built-in capture that the tour `repair` opens. */
 const TOUR_PATH = "@broken";
@@ -26,7 +27,10 @@ function openImage(paths: readonly string[]): ClusterImage {
   return readCapture(file);
 }
 
-export const areas: readonly Area[] = [...simulated, realArea(openImage)];
+export const areas: readonly Area[] = [
+  ...simulated.map((area) => ({ ...area, fixtures: builtInFixtures([area]) })),
+  realArea(openImage),
+];
 
 export const realWorldLine = (paths: readonly string[]): string =>
   printCalls([["world", "real", ...paths].map((value) => ({ key: null, value }))]);

@@ -16,16 +16,8 @@ import { EngineError } from "../engine/base/errors.ts";
 import { nearestWord } from "../engine/base/nearest.ts";
 import { tomlErrorLine, tomlKeyIn } from "../engine/node/config/toml-section.ts";
 import { FIXTURE_LIMIT, readText } from "../engine/node/os/read-whole.ts";
-import { type Area, verbKeysOf } from "../engine/sim/scenario/area.ts";
+import { type Area, type Fixture, verbKeysOf } from "../engine/sim/scenario/area.ts";
 import { printCalls, type VerbCall } from "../engine/sim/scenario/grammar.ts";
-
-export type Fixture = {
-  readonly name: string;
-  readonly about: string;
-  readonly worldLine: string;
-  /** The first commands to try, in order. */
-  readonly suggestions: readonly string[];
-};
 
 type Table = Readonly<Record<string, unknown>>;
 

@@ -1,9 +1,9 @@
 /**
  * The way into the REPL on a terminal: the list of built-in fixtures, which the user opens by
- * number or name, and the first commands that each suggests.
+ * number.
  */
+import type { Fixture } from "../engine/sim/scenario/area.ts";
 import { parseCalls, printCalls } from "../engine/sim/scenario/grammar.ts";
-import type { Fixture } from "./fixtures.ts";
 import type { ReplSession } from "./session.ts";
 
 export function menuLines(fixtures: readonly Fixture[]): string[] {
@@ -17,25 +17,13 @@ export function menuLines(fixtures: readonly Fixture[]): string[] {
   ];
 }
 
-export const suggestionLines = ({ suggestions }: Fixture): string[] =>
-  suggestions.length === 0
-    ? []
-    : ["Try, in this order:", ...suggestions.map((line) => `  ${line}`)];
-
-/** Lets the user open a fixture by typing its name or its number in the menu. */
+/** Lets the user open a fixture by its number in the menu, and completes the names. */
 export function withFixtureMenu(session: ReplSession, fixtures: readonly Fixture[]): ReplSession {
-  const named = (text: string): Fixture | undefined =>
-    fixtures.find(({ name }, at) => text === name || text === String(at + 1));
   return {
     ...session,
     answer(calls) {
-      const typed = printCalls(calls);
-      const fixture = named(typed.replace(/^(help|world) /, ""));
-      if (fixture === undefined) return session.answer(calls);
-      if (typed.startsWith("help "))
-        return [fixture.about, `  ${fixture.worldLine}`, ...suggestionLines(fixture)];
-      const printed = session.answer(parseCalls(fixture.worldLine));
-      return session.failures().length > 0 ? printed : [...printed, ...suggestionLines(fixture)];
+      const fixture = fixtures.find((_, at) => printCalls(calls) === String(at + 1));
+      return session.answer(fixture === undefined ? calls : parseCalls(`open ${fixture.name}`));
     },
     completions(words) {
       const verbs = session.completions(words);

@@ -11,6 +11,7 @@ import {
   type Stanza,
   StanzaReader,
   type VerbCall,
+  withoutCorrections,
 } from "../engine/sim/scenario/grammar.ts";
 import { beforeExit } from "./session.ts";
 
@@ -40,7 +41,11 @@ export async function* runPipedScript(
       line.kind === "verbs" ? { text: line.text, calls: beforeExit(line.calls) } : [],
     );
     const calls = lines.flatMap((line) => line.calls);
-    const answered = { ...stanza, answer: await session.answer(calls, lines) };
+    const answer = await session.answer(calls, lines);
+    // A scenario with recorded output must print itself.
+    const isRecorded =
+      stanza.answer.length > 0 && withoutCorrections(stanza.answer).length === stanza.answer.length;
+    const answered = { ...stanza, answer: isRecorded ? withoutCorrections(answer) : answer };
     const text = `${isFirst ? "" : "\n"}${printStanza(answered)}`;
     isFirst = false;
     return { ...answered, text, expected: stanza.answer };

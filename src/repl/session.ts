@@ -36,7 +36,7 @@ export function simulatedSession(
   worldLine: string | null,
   host: ScenarioHost = {},
 ): { session: ReplSession; greeting: readonly string[] } {
-  const scenario = new Scenario(areas, { keepsCheckpoints: true, ...host });
+  const scenario = new Scenario(areas, { keepsCheckpoints: true, corrects: true, ...host });
   const session: ReplSession = {
     get name() {
       const step = scenario.currentStep;

@@ -70,7 +70,7 @@ for (const k of [0, 1, 2])
     });
     if (k === 2)
       expect(dist.steps[0]?.notes).toContain(
-        "desc([14, 14, 10])[2] = 10, nothing to sign, waits for c (4 to go)",
+        "nothing to sign, waits for c (4 to go): desc([14, 14, 10])[2] = 10",
       );
     process.kill(pid, "SIGCONT");
     await cluster.round();

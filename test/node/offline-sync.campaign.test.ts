@@ -115,7 +115,10 @@ test("a stopped node gets the store of a running one, keeps its local rows, and 
   expect(half.to.isHalf || half.to.last === JSON.parse(dry.stdout).from.last).toBeTrue(); // or it was quicker than the signal
 
   const copied = await live.bench.run("sync", "offline", "a", "c", "--yes", "--json");
-  expect([copied.status, copied.stderr]).toEqual([0, expect.stringContaining("root equal")]);
+  expect([copied.status, copied.stderr]).toEqual([
+    0,
+    expect.stringContaining("the same root hash"),
+  ]);
   expect(JSON.parse(copied.stdout)).toMatchObject({
     chunks: expect.any(Number),
     version: JSON.parse(dry.stdout).from.last,
@@ -189,7 +192,10 @@ test("an interrupted run starts over, a damaged target is copied again, and a da
   await environment.commit({ local: [flag] });
   await environment.close();
   const copied = await live.bench.run("sync", "offline", "a", "c", "--yes");
-  expect([copied.status, copied.stderr]).toEqual([0, expect.stringContaining("root equal")]);
+  expect([copied.status, copied.stderr]).toEqual([
+    0,
+    expect.stringContaining("the same root hash"),
+  ]);
 
   damage(2);
   const mended = await live.bench.run("sync", "offline", "a", "c", "--yes", "--mode", "delta");

@@ -166,7 +166,7 @@ describe("commands", () => {
     for (const part of [
       "a: intact, 0 entries",
       "1 damaged, 1 repaired",
-      "4096 repaired",
+      "1 of 16384 blocks differ or are damaged on a, b, c; 1 repaired",
       "log: primary b, epoch 2",
     ])
       expect(said).toContain(part);

@@ -173,7 +173,7 @@ describe("verbs of the world", () => {
       )[0],
     ).toMatch(/^a=([8-9]|1\d)$/);
     expect(last("partition a,b")).toEqual([
-      "error[PARSE]: partition: expected two groups or more, `a,b c`, or a route, `b→a`",
+      "error[PARSE]: partition: expected groups of nodes, `a,b c`, or a route, `b→a`",
     ]);
   });
 

@@ -71,7 +71,8 @@ export function createReplCommand(load: () => Promise<readonly Area[]>): Command
         bails: bail,
       });
       if (isOnTerminal()) {
-        const { menuLines, suggestionLines, withFixtureMenu } = await import("../../repl/menu.ts");
+        const { menuLines, withFixtureMenu } = await import("../../repl/menu.ts");
+        const { suggestionLines } = await import("../../engine/sim/scenario/help.ts");
         const fixtures = builtInFixtures(areas);
         await lineLoop(withFixtureMenu(session, fixtures), [
           "`help` lists the verbs, Tab completes, `exit` or Ctrl-D quits.",

@@ -2,35 +2,28 @@
  * `cairn volume verify` and `cairn volume diff`: compare the mirrors of a volume region by region,
  * while it is in use.
  */
-import { EngineError } from "../../engine/base/errors.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { VolumeClient } from "../../engine/client/volume.ts";
+import {
+  addRegion,
+  comparisonLines,
+  hasFindings,
+  lossOf,
+  type MirrorComparison,
+  newComparison,
+} from "../../engine/volume/comparison.ts";
 import { AREA_BLOCKS } from "../../engine/wire/volume-layers.ts";
 import { BLOCK_BYTES } from "../../engine/wire/volume-messages.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { volumeNameArg } from "./arguments.ts";
 import { createProgressLine } from "./view.ts";
 
-const RANGES_MAX = 1_000;
-const RANGES_SHOWN_MAX = 10;
 const deepOption = {
   name: "deep",
   type: "flag",
   description: "read every block and check it, instead of comparing stored checksums",
 } as const;
 
-export type MirrorComparison = {
-  blocks: number;
-  differ: number;
-  repaired: number;
-  /** The first 1,000 byte ranges that differ. */
-  ranges: { offset: number; bytes: number }[];
-  /** Blocks of which no compared mirror has a good copy. */
-  lost: number;
-  mirrors: string[];
-  /** Mirrors that were not clean or not reachable. */
-  skipped: string[];
-};
 type How = {
   readonly deep: boolean;
   readonly repair?: boolean;
@@ -44,15 +37,7 @@ export async function compareMirrors(
   logLine: (text: string) => void,
 ): Promise<MirrorComparison> {
   const { sizeBytes } = await client.status(name);
-  const total: MirrorComparison = {
-    blocks: sizeBytes / BLOCK_BYTES,
-    differ: 0,
-    repaired: 0,
-    ranges: [],
-    lost: 0,
-    mirrors: [],
-    skipped: [],
-  };
+  const total = newComparison(sizeBytes);
   using shown = createProgressLine(logLine);
   for (let [first, end] = [0, total.blocks]; first < end; ) {
     const done = Math.min(sizeBytes, (first % AREA_BLOCKS) * BLOCK_BYTES);
@@ -61,18 +46,7 @@ export async function compareMirrors(
       name,
       body: { ...how, first },
     });
-    for (const range of region.differing) {
-      const offset = (range.first % AREA_BLOCKS) * BLOCK_BYTES;
-      const bytes = range.count * BLOCK_BYTES;
-      const last = total.ranges.at(-1);
-      total.differ += range.count;
-      if (last !== undefined && last.offset + last.bytes === offset) last.bytes += bytes;
-      else if (total.ranges.length < RANGES_MAX) total.ranges.push({ offset, bytes });
-    }
-    total.repaired += region.repaired;
-    total.lost += region.lost;
-    total.skipped = [...new Set([...total.skipped, ...region.skipped])];
-    total.mirrors = region.mirrors.filter((mirror) => !total.skipped.includes(mirror));
+    addRegion(total, region);
     [first, end] = [region.next, region.end ?? end]; // an older release does not report `end`
   }
   return total;
@@ -83,21 +57,8 @@ async function report(
   name: string,
   found: MirrorComparison,
 ): Promise<void> {
-  const { blocks, differ, repaired, ranges, mirrors, skipped } = found;
-  const lines = [
-    differ === 0
-      ? `${name}: ${blocks} blocks are equal on ${mirrors.join(", ")}`
-      : `${name}: ${differ} of ${blocks} blocks differ or are damaged on ${mirrors.join(", ")}${repaired > 0 ? `; ${repaired} repaired` : ""}`,
-    ...ranges
-      .slice(0, RANGES_SHOWN_MAX)
-      .map(({ offset, bytes }) => `  [${offset}, ${offset + bytes})`),
-    ...(ranges.length > RANGES_SHOWN_MAX ? ["  and more; --json lists them"] : []),
-    ...(skipped.length > 0
-      ? [`not compared, because stale or unreachable: ${skipped.join(", ")}`]
-      : []),
-  ];
-  await ctx.answer(found, lines.join("\n"));
-  if (differ > repaired || skipped.length > 0) ctx.exitWith(8);
+  await ctx.answer(found, comparisonLines(name, found).join("\n"));
+  if (hasFindings(found)) ctx.exitWith(8);
 }
 
 export const volumeVerify = command({
@@ -123,11 +84,8 @@ export const volumeVerify = command({
     const client = new VolumeClient(await resolveCluster(ctx.cluster), ctx.timeoutMs);
     const found = await compareMirrors(client, name, { deep: deep || repair, repair }, ctx.logLine);
     await report(ctx, name, found);
-    if (repair && found.lost > 0)
-      throw new EngineError(
-        "VOLUME_BLOCK_LOST",
-        `${name}: ${found.lost} blocks could not be repaired`,
-      );
+    const loss = repair ? lossOf(name, found) : null;
+    if (loss !== null) throw loss;
   },
 });
 

@@ -167,7 +167,11 @@ export function flagIfNeedsSync(ctx: StepContext, peer: NodeId, first: number): 
   const { state } = ctx;
   if (state.last + 1 >= first) return false;
   if (state.mustSync === null)
-    mark(ctx, "paxos.must-sync", `last ${state.last}, ${peer} has first ${first}: not recoverable`);
+    mark(
+      ctx,
+      "paxos.must-sync",
+      `cannot catch up from version ${state.last}: ${peer} has trimmed all before ${first}`,
+    );
   state.mustSync = peer;
   return true;
 }

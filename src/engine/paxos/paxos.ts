@@ -4,12 +4,14 @@
  * advances: the write queue, reads, updates for followers, and apply. The functions at the end
  * exchange plain values with store sync, through assembly/.
  */
+
 import { equalBytes } from "../base/bytes.ts";
 import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import type { Clocks, Event, Snapshot } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { unreachable } from "../base/invariant.ts";
 import { decayedPeakMs, recordResponse } from "../base/progress.ts";
+import { pluralized } from "../base/text.ts";
 import { localKeys } from "../store/keys.ts";
 import { chainHashAt, replicatedOf, versionsIn, ZERO_HASH } from "../store/versions.ts";
 import { type Answer, type AnswerOf, refused, type WireRequest } from "../wire/messages.ts";
@@ -207,7 +209,7 @@ function onStart(ctx: StepContext) {
   mark(
     ctx,
     "paxos.starts",
-    `versions ${state.first} to ${state.last}, ${state.votes.accepted.size} accepted above`,
+    `has versions ${state.first} to ${state.last}, and ${pluralized(state.votes.accepted.size, "undecided proposal")}`,
   );
   // Sent before any other request, so that peers can discard replies from our previous process.
   announceReturn(ctx, true);

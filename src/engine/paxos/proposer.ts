@@ -4,10 +4,12 @@
  * versions are chosen in order. At most four new versions are in flight. Waiting writes share a
  * proposal, and may wait briefly for more (gather.ts).
  */
+
 import { armTimer, emitAnswer, mark } from "../base/effect-list.ts";
 import type { Op } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { adaptiveTimeout, decayedPeakMs } from "../base/progress.ts";
+import { pluralized } from "../base/text.ts";
 import { encodeBatch, encodedBatchBytes } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { type Answer, type AnswerOf, refused } from "../wire/messages.ts";
@@ -97,7 +99,7 @@ export function startLeading(ctx: StepContext, ballot: Ballot, found: readonly P
   mark(
     ctx,
     "paxos.leads",
-    `leads epoch ${state.votes.epoch} under ballot ${ballotText(ballot)}: ${found.length} found above ${state.last}`,
+    `leads epoch ${state.votes.epoch} under ballot ${ballotText(ballot)}, with ${pluralized(found.length, "proposal")} to finish after version ${state.last}`,
   );
   for (const entry of found) begin(ctx, leading, { ...entry, ballot, stored: false });
   const genesis = [

@@ -204,7 +204,11 @@ export function stepLocalVerify(ctx: StepContext): void {
     startOver(ctx, `the copy ends at ${last}, below the floor ${requester.floor}`);
     return;
   }
-  mark(ctx, "sync.verified", `root equal to ${requester.provider} at ${last}`);
+  mark(
+    ctx,
+    "sync.verified",
+    `its copy has the same root hash as ${requester.provider} at version ${last}`,
+  );
   const batch = [syncRows.dropFlag(), syncRows.dropCursor(), syncRows.putFloor(last)];
   write(ctx, "finish", { db: "local", batch });
 }
@@ -270,7 +274,7 @@ export function onFinished(ctx: StepContext): void {
   requester.avoidsDelta = false;
   requester.failures.clear();
   state.synced = last;
-  mark(ctx, "sync.flag-off", `flag off at ${last}`);
+  mark(ctx, "sync.flag-off", `the copy is complete at version ${last}, so the flag is off`);
   if (provider !== null && transfer !== null)
     sendSync(
       ctx,

@@ -111,7 +111,7 @@ export function onHoldReq(
     mark(
       ctx,
       "hold.active",
-      `hold ${name.slice(0, 4)} ACTIVE for ${from}, lowest ${lowest}, lease ${leaseMs} ms`,
+      `pauses trimming at version ${lowest} for ${from}, on a lease of ${leaseMs} ms (hold ${name.slice(0, 4)} ACTIVE)`,
     );
   } else before.renewedMs = monotonicMs;
   armTimer(ctx, timerOf(name), leaseMs);
@@ -150,7 +150,11 @@ export function onHoldRenew(
   if (body.lowest > hold.lowest) hold.lowest = body.lowest;
   if (body.ending && hold.phase === "active") {
     enterHold(hold, "grace");
-    mark(ctx, "hold.grace", `hold ${hold.name.slice(0, 4)} GRACE, ${hold.leaseMs} ms left`);
+    mark(
+      ctx,
+      "hold.grace",
+      `will resume trimming within ${hold.leaseMs} ms (hold ${hold.name.slice(0, 4)} GRACE)`,
+    );
   }
   armTimer(ctx, timerOf(hold.name), hold.leaseMs);
   emitAnswer(ctx, id, {
@@ -176,7 +180,11 @@ export function onHoldRelease(
     enterHold(hold, "released");
     ctx.state.holds.delete(hold.name);
     disarmTimers(ctx, timerOf(hold.name));
-    mark(ctx, "hold.released", `hold ${hold.name.slice(0, 4)} RELEASED: ${body.reason}`);
+    mark(
+      ctx,
+      "hold.released",
+      `ends a pause of trimming (hold ${hold.name.slice(0, 4)} RELEASED: ${body.reason})`,
+    );
   }
   emitAnswer(ctx, id, { kind: "sync.noted", ...syncHeader(ctx), transfer: body.hold });
 }

@@ -98,7 +98,7 @@ export function decideAfterProbe(ctx: StepContext): void {
     }
     enterRequester(state, "joined");
     disarmTimers(ctx, "x.retry");
-    mark(ctx, "sync.feasible", `last ${own.last}: the rest is recovered by Paxos`);
+    mark(ctx, "sync.feasible", `can catch up from version ${own.last} through Paxos`);
     return;
   }
   requester.isVoteless = !ctx.deps.votes(state.config.self, state.config.birth);
@@ -137,7 +137,7 @@ export function decideAfterProbe(ctx: StepContext): void {
     mark(
       ctx,
       "sync.infeasible",
-      `last ${own.last}, ${best.peer} has first ${first}: not recoverable`,
+      `must copy a whole store: it is at version ${own.last}, and ${best.peer} has trimmed all before ${first}`,
     );
   ask(ctx, best.peer);
 }

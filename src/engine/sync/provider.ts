@@ -387,7 +387,7 @@ function startStream(ctx: StepContext, transfer: Transfer): void {
     own.first === ack.first,
     `first version ${own.first} here, ${ack.first} at the leader that holds it`,
   );
-  stream(ctx, transfer, `first ${own.first}, as the leader says`);
+  stream(ctx, transfer, `starts to send its store, with the history from version ${own.first} on`);
   releaseLeft(ctx, transfer.requester);
 }
 
@@ -399,7 +399,12 @@ function startStream(ctx: StepContext, transfer: Transfer): void {
 function streamUnheld(ctx: StepContext, transfer: Transfer): void {
   if (transfer.oldest !== null && versionsIn(ctx.snap).first > transfer.oldest + 1)
     abort(ctx, transfer, "trimmed");
-  else stream(ctx, transfer, `nobody can hold: ${transfer.refusedFor ?? "nobody leads"}`);
+  else
+    stream(
+      ctx,
+      transfer,
+      `starts to send its store, although no leader can pause trimming (${transfer.refusedFor ?? "nobody leads"})`,
+    );
 }
 
 function stream(ctx: StepContext, transfer: Transfer, why: string): void {
@@ -451,7 +456,7 @@ export function startSnapshot(ctx: StepContext, transfer: Transfer): void {
     limits: transfer.limits,
   };
   transfer.start = { kind: "sync.start", ...syncHeader(ctx), ...about };
-  mark(ctx, "sync.snapshot", `snapshot at ${last}`);
+  mark(ctx, "sync.snapshot", `takes a snapshot at version ${last}`);
   sendStart(ctx, transfer, transfer.start);
 }
 
@@ -506,7 +511,7 @@ export function onTransferTimeout(
   mark(
     ctx,
     `sync.${what === "expire" ? "expired" : "drained"}`,
-    `${what === "expire" ? "nothing heard of" : "enough time for"} ${transfer.requester}`,
+    `${what === "expire" ? "has heard nothing from" : "has allowed enough time for the catch-up of"} ${transfer.requester}`,
   );
   closeTransfer(ctx, transfer, what === "expire" ? "expired" : "drained");
 }

@@ -230,7 +230,11 @@ export function onCleared(ctx: StepContext): void {
   // The clear is recorded even if the transfer was abandoned meanwhile.
   requester.flag = { ...requester.flag, isCleared: true };
   requester.isCleared = true;
-  mark(ctx, "sync.cleared", `flag and floor ${requester.floor} durable, then every key cleared`);
+  mark(
+    ctx,
+    "sync.cleared",
+    `notes on disk that it is copying, then clears its store (floor ${requester.floor})`,
+  );
   beginCopy(ctx);
 }
 

@@ -146,7 +146,7 @@ function sendNext(ctx: StepContext, transfer: Transfer, lo: Uint8Array, view: nu
   transfer.inFlight.set(number, chunk);
   transfer.sentBytes += batch.length;
   spendAllowance(ctx.state.rate, batch.length);
-  if (chunk.last) mark(ctx, "sync.last-chunk", `chunk ${number} is the last`);
+  if (chunk.last) mark(ctx, "sync.last-chunk", `sends chunk ${number}, which is the last`);
   sendChunk(ctx, transfer, chunk, batch);
 }
 
@@ -221,7 +221,11 @@ function drain(ctx: StepContext, transfer: Transfer): void {
   dropView(ctx, transfer);
   transfer.heardMs = ctx.monotonicMs;
   transfer.steps++;
-  mark(ctx, "sync.draining", `${transfer.requester} has all of ${transfer.version}`);
+  mark(
+    ctx,
+    "sync.draining",
+    `${transfer.requester} has confirmed its copy of version ${transfer.version}`,
+  );
   startHoldGrace(ctx, transfer);
   armTimer(ctx, timerOf(transfer, "drain"), timingOf(ctx).drainMs);
 }

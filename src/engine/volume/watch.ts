@@ -150,7 +150,7 @@ export class OwnerWatch {
     const isForced = forcedAbove !== null && this.forcedAbove !== null;
     if (isWon) {
       this.forcedAbove = null;
-      host.mark("volume.claimed", `${map.name}: claims epoch ${epoch}`);
+      host.mark("volume.claimed", `${map.name}: claims ownership in epoch ${epoch}`);
     }
     this.node.claimed(map.id, answer.map?.id === map.id ? answer.map : null, { isWon, isForced });
   }

@@ -206,7 +206,7 @@ function file({ scenario }: MergeSim, words: VerbArgs): string[] {
   const old = readDiskFile(scenario.world.diskOf(node), path);
   const [find, put, text] = [words.key("find"), words.key("put"), words.key("text")];
   const isCut = words.has("cut");
-  const cut = words.count("cut", 0);
+  const cut = words.size("cut", 0);
   const isRemove = words.flag("remove");
   words.done();
   if (text === null && old === undefined)

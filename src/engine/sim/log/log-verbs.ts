@@ -98,7 +98,13 @@ export const logVerbs: readonly Verb<MergeSim>[] = [
     run({ scenario }, words) {
       const named = words.rest();
       const ids = named.length > 0 ? named : keepersOf(scenario);
-      return ids.map((id) => `${id}: ${verdict(scenario, id)}`);
+      const lines = ids.map((id) => `${id}: ${verdict(scenario, id)}`);
+      // The real command asks the nodes. Where none runs, its user names their directories.
+      const { world } = scenario;
+      const down = keepersOf(scenario).filter((id) => world.running(id, DAEMON) === null);
+      if (named.length > 0 || down.length === 0 || down.length === ids.length) return lines;
+      const caveat = `down, so only the disk could be read: ${down.join(" ")}`;
+      return [...lines, world.trace.report("UNAVAILABLE", caveat)];
     },
   },
   {

@@ -5,6 +5,7 @@
  */
 
 import type { NodeId } from "../../base/ids.ts";
+import { pluralized } from "../../base/text.ts";
 import type { StepResult } from "../../log/merge/config.ts";
 import { parseFailureDetail } from "../../log/merge/failure-text.ts";
 import { readCurrentSize, readLatch, readPosition } from "../../log/merge/files.ts";
@@ -107,15 +108,18 @@ export function stepResultLines(
 
 function outcome(primary: NodeId, { step, target, counts, changed, error }: StepResult): string[] {
   const count = (name: string): number => counts[name] ?? 0;
+  const entries = (name: string): string => pluralized(count(name), "entry", "entries");
   switch (step) {
     case "fetch":
-      return error !== undefined ? [] : [`queue.${target} +${count("fetched")}`];
+      return error !== undefined
+        ? []
+        : [`${primary}: fetched ${entries("fetched")} into queue.${target}`];
     case "queue": {
       const held = count("held") === 0 ? "" : `, ${count("held")} held`;
       return error !== undefined
         ? []
         : [
-            `${primary}: ${count("sequenced")} sequenced, ${count("repeats")} repeats${held}, currentsize ${count("size")}`,
+            `${primary}: ${entries("sequenced")} put in order, ${pluralized(count("repeats"), "duplicate")} skipped${held}, currentsize ${count("size")}`,
           ];
     }
     case "promote":
@@ -157,6 +161,9 @@ export function statusLine(scenario: ScriptedLog): string {
     ...nodes,
     `signed ${scenario.signedSize ?? "nothing"}`,
     `epoch ${scenario.config(scenario.primary).epoch}`,
+    ...(isUp(scenario.primary)
+      ? []
+      : [`nothing is merged while the primary ${scenario.primary} is down`]),
   ].join(", ");
 }
 

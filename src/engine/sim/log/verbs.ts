@@ -154,7 +154,7 @@ function add(scenario: ScriptedLog, words: VerbArgs): string[] {
   const isGenerated = words.has("count");
   const count = words.count("count", 0);
   const from = words.count("from", scenario.nextEntry);
-  const bytes = words.count("bytes", 0);
+  const bytes = words.size("bytes", 0);
   const texts = [...words.rest(), words.key("text") ?? []].flat().map(utf8);
   if (count > ENTRIES_MAX) throw words.refuse(`count is ${count}, at most ${ENTRIES_MAX}`);
   const certificates = pem === null ? [] : [...certificatesOf(pem.replaceAll("|", "\n"))];

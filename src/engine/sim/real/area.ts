@@ -6,7 +6,6 @@ import type { ClusterImage } from "../../assembly/image.ts";
 import { mergeVerbs } from "../log/verbs.ts";
 import { nodeSpec } from "../node/area.ts";
 import { type Area, defineArea, type Verb } from "../scenario/area.ts";
-import { parseSizeArg } from "../volume/io-verbs.ts";
 import { watchAssumptions } from "./assumptions.ts";
 import { withCaveats } from "./caveats.ts";
 import { type RealSim, realSimOf, WRITTEN_BYTES_MAX } from "./simulation.ts";
@@ -32,11 +31,7 @@ export function realArea(openImage: (paths: readonly string[]) => ClusterImage):
     usages: ["PATH… [seed=1] [memory=1G]", "from=PATH [seed=1] [memory=1G]"],
     makeWorld(words) {
       const seed = words.count("seed", 1);
-      const bytesMax = parseSizeArg(
-        words,
-        "memory",
-        words.key("memory") ?? String(WRITTEN_BYTES_MAX),
-      );
+      const bytesMax = words.asSize("memory", words.key("memory") ?? String(WRITTEN_BYTES_MAX));
       const paths = [words.text("from"), ...words.rest()];
       words.done();
       const image = openImage(paths);

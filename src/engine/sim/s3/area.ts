@@ -33,7 +33,7 @@ import { runS3Seed } from "./seed.ts";
 import { S3Sim } from "./simulation.ts";
 
 export const BLOCK_BYTES = 1_000;
-const OBJECT_BYTES_MAX = 1_000_000;
+const OBJECT_BYTES_MAX = 1_024 * 1_024;
 const LOAD_COUNT_MAX = 1_000;
 
 function makeWorld(words: VerbArgs): S3Sim {
@@ -44,7 +44,7 @@ function makeWorld(words: VerbArgs): S3Sim {
     nodeCount,
     settings: {
       blockBytes: BLOCK_BYTES,
-      inlineBytes: words.count("inline", 0, INLINE_BYTES_MAX),
+      inlineBytes: words.size("inline", 0, INLINE_BYTES_MAX),
       gateway: words.oneOf("gateway", ["all", "slaves-only"], "all"),
       goneAfterMs: words.ms("gone-after", DEFAULT_SETTINGS.goneAfterMs),
     },
@@ -60,14 +60,15 @@ function status({ cluster }: S3Sim): string[] {
     const node = cluster.nodeAt(id);
     if (node === null) return "down";
     const gate = node.isServing
-      ? `gate ${cluster.isGateOpen(id) ? "open" : "shut"}`
+      ? `${cluster.isGateOpen(id) ? "" : "not "}serving S3`
       : "port closed";
     return `at version ${cluster.versionAt(id)}, ${gate}`;
   };
   const groups = [...Map.groupBy(cluster.ids, stateOf)].map(
     ([text, ids]) => `${ids.join(" ")} ${text}`,
   );
-  return [`leader ${cluster.leader() ?? "none"}; ${groups.join("; ")}`];
+  const leader = cluster.leader();
+  return [`${leader === null ? "no leader" : `leader ${leader}`}; ${groups.join("; ")}`];
 }
 
 const lineOf = (request: SimS3Request): string =>
@@ -143,7 +144,7 @@ function bucket(sim: S3Sim, words: VerbArgs): string[] {
   });
 }
 
-const sizeIn = (words: VerbArgs): number => words.count("bytes", undefined, OBJECT_BYTES_MAX);
+const sizeIn = (words: VerbArgs): number => words.size("bytes", undefined, OBJECT_BYTES_MAX);
 
 /** The node that the command names, or else all running nodes. */
 function nodesIn({ cluster }: S3Sim, words: VerbArgs): readonly NodeId[] {
@@ -152,6 +153,15 @@ function nodesIn({ cluster }: S3Sim, words: VerbArgs): readonly NodeId[] {
     ? cluster.ids.filter((id) => cluster.nodeAt(id))
     : [nodeAmong(cluster.ids, name)];
 }
+
+/** Fails a job for all nodes if some are down, as the real commands do. */
+function leftOutLines({ cluster, world }: S3Sim): string[] {
+  const down = cluster.ids.filter((id) => cluster.nodeAt(id) === null);
+  if (down.length === 0) return [];
+  return [world.trace.report("UNAVAILABLE", `down, and left out: ${down.join(" ")}`)];
+}
+
+const namesNode = (words: VerbArgs): boolean => (words.peek("node") ?? "start") !== "start";
 
 function firstChunkOf({ cluster }: S3Sim, bucket: string, key: string): ChunkId {
   const rows = cluster.rowsAt(cluster.newest());
@@ -240,7 +250,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
       const key = keyIn(words);
       const size = sizeIn(words);
       const isOnce = words.flag("if-none-match");
-      const cut = words.has("cut") ? words.count("cut", 0, size) : null;
+      const cut = words.has("cut") ? words.size("cut", 0, size) : null;
       const clients = clientsIn(sim, words);
       return request(sim, words, (via) => {
         const sent: S3Sim["lastPut"] = { bucket: clients.bucket, key, etag: null };
@@ -369,7 +379,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
     summary: "PUT so many objects at once, spread over the nodes that listen, then GET them",
     run(sim, words) {
       const count = words.count("count", undefined, LOAD_COUNT_MAX);
-      const size = words.count("bytes", undefined, 10 * BLOCK_BYTES);
+      const size = words.size("bytes", undefined, 10 * BLOCK_BYTES);
       words.done();
       return load(sim, count, size);
     },
@@ -408,6 +418,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
     summary:
       "expire uploads, raise commit floors, and delete garbage, by default without a grace period",
     run(sim, words) {
+      const isForAll = !namesNode(words);
       const ids = nodesIn(sim, words);
       const graceMs = words.ms("grace", 0);
       words.done();
@@ -418,6 +429,7 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
       return withTrace(sim, () => [
         ...everywhere(expire).filter((_, at) => counts.get(ids[at]) !== 0),
         ...everywhere((id) => sim.collect(id, false, graceMs)),
+        ...(isForAll ? leftOutLines(sim) : []),
       ]);
     },
   },
@@ -427,15 +439,17 @@ export const s3Verbs: readonly Verb<S3Sim>[] = [
     example: "scrub",
     summary: "read every copy of the objects, and repair what is damaged or lacking",
     run(sim, words) {
+      const isForAll = !namesNode(words);
       const ids = nodesIn(sim, words);
       const isStarted = words.endsWithStart();
-      return withTrace(sim, () =>
-        awaitOutcomes(
+      return withTrace(sim, () => [
+        ...awaitOutcomes(
           sim,
           ids.map((id) => sim.scrub(id)),
           isStarted,
         ),
-      );
+        ...(isForAll && !isStarted ? leftOutLines(sim) : []),
+      ]);
     },
   },
   {

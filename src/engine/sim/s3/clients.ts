@@ -240,7 +240,7 @@ export class S3Clients {
       if (stamp > history.stamp) Object.assign(history, { stamp, isDeleted: true });
       return commitReply(
         { error: done.error || (done.items[0]?.error ?? "") },
-        `204 stamp ${stampText(stamp)}`,
+        `204 deleted at version ${stampText(stamp)}`,
       );
     });
   }
@@ -440,7 +440,7 @@ export class S3Clients {
       origin.checkCopies(from);
       if (number === null) this.written(key, done, false);
     }
-    return commitReply(done, `200 etag ${etag} stamp ${stampText(done.stamp)}`);
+    return commitReply(done, `200 etag ${etag}, committed at version ${stampText(done.stamp)}`);
   }
 
   private *store(
@@ -466,7 +466,7 @@ export class S3Clients {
       if (done.error === "") stored(done);
       if (done.error === "" && table.deps.read(({ version }) => version) < versionOf(done.stamp))
         this.first.violation ??= `S-own ${table.deps.self} answered before its replica had the write`;
-      return commitReply(done, `200 etag ${etag} stamp ${stampText(done.stamp)}`);
+      return commitReply(done, `200 etag ${etag}, committed at version ${stampText(done.stamp)}`);
     } finally {
       pending.close();
     }
@@ -508,7 +508,7 @@ export class S3Clients {
       agreedMs: null,
     });
     if (done.error === "") this.written(key, done, false);
-    return commitReply(done, `200 etag ${etag} stamp ${stampText(done.stamp)}`);
+    return commitReply(done, `200 etag ${etag}, committed at version ${stampText(done.stamp)}`);
   }
 
   private *getting(table: S3Node, key: string, before: History | null): Task<S3Reply> {

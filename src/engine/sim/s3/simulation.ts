@@ -76,7 +76,7 @@ export class S3Sim {
       const options = { graceMs, isDryRun: false };
       yield* isStale ? table.collector.pass(report, options) : table.collect(report, options);
       const { live, pending, deleted } = report;
-      return `${live.chunks} live, ${pending.chunks} pending, ${deleted.chunks} deleted`;
+      return `${pluralized(live.chunks, "live chunk")}, ${pending.chunks} pending, ${deleted.chunks} deleted`;
     });
   }
 

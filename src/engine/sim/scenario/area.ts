@@ -117,6 +117,15 @@ export type RunningSim = Simulation & {
   condition(text: string): () => boolean;
 };
 
+/** A ready-made world. */
+export type Fixture = {
+  readonly name: string;
+  readonly about: string;
+  readonly worldLine: string;
+  /** The first commands to try, in order. */
+  readonly suggestions: readonly string[];
+};
+
 export type Area = Pick<
   AreaSpec<Simulation>,
   | "name"
@@ -132,6 +141,8 @@ export type Area = Pick<
 > & {
   readonly verbs: readonly VerbInfo[];
   readonly conditions: readonly Pick<Condition<Simulation>, "name" | "summary">[];
+  /** The built-in fixtures of this area, which `open` takes. */
+  readonly fixtures?: readonly Fixture[];
   open(call: VerbCall): RunningSim;
 };
 

@@ -27,6 +27,13 @@ const textOf = ({ key, value }: Word): string => (key === null ? value : `${key}
 export const startsWithName = (call: VerbCall, name: string): boolean =>
   name.split(" ").every((word, at) => call[at]?.key === null && call[at].value === word);
 
+/** The verbs with the longest name that the call begins with. */
+export function longestVerbs(call: VerbCall, verbs: readonly VerbInfo[]): VerbInfo[] {
+  const named = verbs.filter(({ name }) => startsWithName(call, name));
+  const longest = Math.max(...named.map(({ name }) => name.length));
+  return named.filter(({ name }) => name.length === longest);
+}
+
 /** Strips the `cairn` and `debug` that a shell needs, and turns a request for help into `help`. */
 export function stripProgramName(typed: VerbCall): VerbCall {
   let call = typed;

@@ -3,7 +3,7 @@
  * of it comes from the tables that generate the help. Runs nothing.
  */
 import { type Area, verbKeysOf } from "./area.ts";
-import { type HelpContext, topicsOf } from "./help.ts";
+import { fixturesOf, type HelpContext, topicsOf } from "./help.ts";
 import { explainedWords } from "./topics/explain.ts";
 import type { VerbInfo } from "./verb-info.ts";
 import { BOUNDARY_KINDS } from "./verbs.ts";
@@ -29,6 +29,7 @@ function candidates(offered: HelpContext, words: readonly string[], typed: strin
   if (first === "cairn" || first === "debug") return candidates(offered, words.slice(1), typed);
   if (first === "help" && words.length > 2) return nextWords(words.slice(1, -1));
   if (first === "help") return [...topicsOf(offered), ...(typed === "" ? [] : explainedWords())];
+  if (first === "open") return fixturesOf(areas).map(({ name }) => name);
   if (first === "world")
     return words.length === 2
       ? areas.map(({ name }) => name)

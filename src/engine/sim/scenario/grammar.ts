@@ -264,3 +264,8 @@ export class GrammarError extends EngineError {
 /** The line of an answer that reports a breakpoint which was hit. */
 export const breakLine = (text: string): string => `break: ${text}`;
 export const isBreakLine = (line: string): boolean => line.startsWith(breakLine(""));
+
+/** The line that the REPL prints after a refusal. It is advice, and no part of a scenario's output. */
+export const correctionLine = (meant: string): string => `try this: ${meant}`;
+export const withoutCorrections = (lines: readonly string[]): string[] =>
+  lines.filter((line) => !line.startsWith(correctionLine("")));

@@ -7,12 +7,13 @@ import { EngineError } from "../../base/errors.ts";
 import { nearestWord } from "../../base/nearest.ts";
 import type { Design } from "../steps/designs.ts";
 import { stepLines } from "../steps/progress.ts";
-import type { Area } from "./area.ts";
+import type { Area, Fixture } from "./area.ts";
 import { COMMAND_WORDS, COMMANDS } from "./command-table.ts";
-import { LIVE_HINT, startsWithName } from "./commands.ts";
+import { LIVE_HINT, longestVerbs } from "./commands.ts";
 import type { VerbCall } from "./grammar.ts";
 import { explainedWords, explainWord } from "./topics/explain.ts";
 import { firstVerbLines } from "./topics/first-verbs.ts";
+import { USUAL_VERBS } from "./topics/usual-verbs.ts";
 import { SERVICES, type VerbInfo } from "./verb-info.ts";
 import { BOUNDARY_KINDS } from "./verbs.ts";
 import { didYouMean } from "./words.ts";
@@ -38,7 +39,7 @@ const GROUPS: Readonly<Record<string, string>> = {
   messages: "deliver drop dup delay hold release",
   faults:
     "crash start stop restart pause suspend resume partition heal restart-router slow clock disk flip folder file forge liar lose-disk mirror corrupt damage space data-disk fault whatif when outcome",
-  session: "world story save load rehearse help",
+  session: "open world story save load rehearse help",
 };
 const COLUMNS_MAX = 80;
 /** The most subcommands that help joins into one item such as `kv put|get`. */
@@ -47,6 +48,7 @@ const FAMILY_MAX = 9;
 const SYNTAX: readonly string[] = [
   "kv put k 'two words'   quotes and backslashes work as in a shell",
   "crash a; run 2s        `; ` separates verbs; a final `;` or `\\` continues a line",
+  "pause b c              a verb for one node takes several or all; a fault, also a role",
   "run 1.5s  # a comment  a duration has a unit: ms, s, m or h",
   "drop paxos.begin a->b  a route is a→b, a->b or a -> b; * matches anything",
   "cairn s3 list docs     commands take their options; `cairn` and `debug` are optional",
@@ -59,6 +61,7 @@ const GENERAL_TOPICS: Readonly<Record<string, (offered: HelpContext) => readonly
   all: (offered) => Object.keys(GROUPS).flatMap((group) => groupHelp(offered, group)),
   service: (offered) => SERVICES.flatMap((group) => groupHelp(offered, group)),
   syntax: () => SYNTAX,
+  fixtures: ({ areas }) => fixtureLines(areas),
   conditions: (offered) => forEachArea(offered, ({ conditions }) => conditions.map(summaryLine)),
   steps: ({ designs }) => designs.flatMap((design) => stepLines(design)),
   states: (offered) => forEachArea(offered, stateLines),
@@ -80,7 +83,7 @@ export function helpOn(offered: HelpContext, call: VerbCall): readonly string[] 
   const topics = words.map((_, at) => words.slice(0, words.length - at).join(" "));
   if (first === "world" && second !== undefined) topics.splice(-1, 1, second);
   for (const topic of topics)
-    for (const source of [generalHelp, nameHelp, conditionHelp, wordHelp]) {
+    for (const source of [generalHelp, nameHelp, fixtureHelp, conditionHelp, wordHelp]) {
       const lines = source(offered, topic);
       if (lines.length > 0) return lines;
     }
@@ -95,38 +98,68 @@ export function helpOn(offered: HelpContext, call: VerbCall): readonly string[] 
   );
 }
 
+export const fixturesOf = (areas: readonly Area[]): Fixture[] =>
+  areas.flatMap(({ fixtures = [] }) => fixtures);
+
+export const fixtureLines = (areas: readonly Area[]): string[] =>
+  fixturesOf(areas).map(({ name, about }) => summaryLine({ name, summary: about }));
+
+export const suggestionLines = ({ suggestions }: Fixture): string[] =>
+  suggestions.length === 0
+    ? []
+    : ["Try, in this order:", ...suggestions.map((line) => `  ${line}`)];
+
+const fixtureHelp = ({ areas }: HelpContext, topic: string): string[] =>
+  fixturesOf(areas)
+    .filter(({ name }) => name === topic)
+    .flatMap((fixture) => [fixture.about, `  ${fixture.worldLine}`, ...suggestionLines(fixture)]);
+
+/** The line that replaces the present world by one of this area. */
+export function openingOf({ name, fixtures: [fixture] = [] }: Area): string {
+  return fixture === undefined ? `world off; world ${name}` : `open ${fixture.name}`;
+}
+
+/** The first area that has a verb which this world lacks. */
+export function homeOf({ verbs, areas }: HelpContext, call: VerbCall): Area | undefined {
+  const name = call[0]?.value ?? "";
+  if (longestVerbs(call, verbs).length > 0) return undefined;
+  const offering = areas.toSorted(
+    (a, b) => Number(!a.fixtures?.length) - Number(!b.fixtures?.length),
+  );
+  return (
+    offering.find((area) => longestVerbs(call, area.verbs).length > 0) ??
+    offering.find((area) => named(verbs, name).length === 0 && named(area.verbs, name).length > 0)
+  );
+}
+
 /** Whether some world has a verb that starts with this word. */
 export const isVerb = ({ verbs, areas }: HelpContext, name: string): boolean =>
   named([...verbs, ...areas.flatMap((area) => area.verbs)], name).length > 0;
 
 /** Explains why no verb accepted a call. */
-export function explainBadCall({ verbs, areas }: HelpContext, call: VerbCall): string {
+export function explainBadCall(offered: HelpContext, call: VerbCall): string {
+  const { verbs } = offered;
   const name = call[0]?.value ?? "";
-  const longest = (among: readonly VerbInfo[]): string =>
-    among
-      .map((verb) => (startsWithName(call, verb.name) ? verb.name : ""))
-      .reduce((best, each) => (each.length > best.length ? each : best), "");
-  const known = verbs.filter((verb) => verb.name === longest(verbs));
+  const known = longestVerbs(call, verbs);
   if (known.length > 0)
     return `${known[0]?.name}: expected ${known.flatMap((verb) => usages(verb).map((usage) => `\`${usage}\``)).join(" or ")}`;
   const family = new Set(named(verbs, name).map((verb) => verb.name.slice(name.length + 1)));
-  const home =
-    areas.find((area) => longest(area.verbs) !== "") ??
-    areas.find((area) => family.size === 0 && named(area.verbs, name).length > 0);
+  const home = homeOf(offered, call);
   const isCommand = COMMAND_WORDS.includes(name);
   const others = isCommand ? `; for any other command, ${LIVE_HINT}` : "";
   if (home !== undefined) {
-    const verb = longest(home.verbs);
+    const verb = longestVerbs(call, home.verbs)[0]?.name ?? "";
     const lack = COMMANDS.find((row) => row.name === verb && row.leavesOut)?.leavesOut;
     if (lack !== undefined)
-      return `${verb} is not simulated in this world: ${LIVE_HINT}; \`world off; world ${home.name}\` has it without ${lack}`;
-    return `unknown verb ${verb || name} in this world; \`world off; world ${home.name}\` starts one that has it${verb === "" ? others : ""}`;
+      return `${verb} is not simulated in this world: ${LIVE_HINT}; \`${openingOf(home)}\` has it without ${lack}`;
+    return `unknown verb ${verb || name} in this world; \`${openingOf(home)}\` starts one that has it${verb === "" ? others : ""}`;
   }
   const guess = didYouMean(call[1]?.value ?? "", [...family]);
   if (family.size > 0) return `${name}: expected one of ${[...family].join(", ")}${others}${guess}`;
   if (["cairn", "tour", "repl", "up"].includes(name))
     return `\`${name === "cairn" ? name : `cairn ${name}`}\` runs in your shell: type \`exit\` first`;
   if (isCommand) return `${name} is not simulated: ${LIVE_HINT}`;
+  if (USUAL_VERBS.has(name)) return `unknown verb ${name}`;
   if (name.includes(";"))
     return `unknown verb ${name}: a space must follow the \`;\` between two verbs`;
   return `unknown verb ${name}${advice(name, verbs.map(firstWord), "")}`;

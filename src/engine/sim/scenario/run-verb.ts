@@ -9,6 +9,7 @@ import { isNeverHidden, type LineFilter } from "../world/trace.ts";
 import type { Verb } from "./area.ts";
 import { isPeriodic } from "./cause-of.ts";
 import { breakLine } from "./grammar.ts";
+import { MESSAGES } from "./topics/messages.ts";
 import { reportError, type ScenarioSim } from "./verbs.ts";
 import { causalMessages, MESSAGE_LINE } from "./why.ts";
 import type { VerbArgs } from "./words.ts";
@@ -21,6 +22,9 @@ const QUIET_MS = 35_000;
 const SCREEN_LINES = 20;
 
 const MARK = / \[([\w-]+)\.([\w-]+)\]$/;
+/** Matches the marks of late messages and of undecided elections, which only `show=` prints. */
+const ROUTINE_MARK =
+  /\.late-[\w-]+\]$|\[paxos\.(unheard|stranger|rank|quiet|epoch|synchronizing)\]$/;
 const ORDINARY = /^(late-|unheard$)/;
 
 export const runVerbs: readonly Verb<ScenarioSim>[] = [
@@ -137,11 +141,11 @@ function followOutput(
   /** The lines to print, by event number. */
   const shown = new Map<number, string>();
   const follower = trace.follow((line, kind) => {
-    if (!isWanted(line, kind)) return false;
+    if (!isWanted(line, kind) || (chosen === null && ROUTINE_MARK.test(line))) return false;
     shown.set(causes.last, line);
     if (chosen === null && kind === "answer")
       for (const { number, text } of causalMessages(causes, causes.last, firstEvent))
-        shown.set(number, text);
+        shown.set(number, explained(text));
     return false;
   });
   const lines = (): string[] => {
@@ -152,6 +156,14 @@ function followOutput(
     return hasMessages ? withMessages(trace.since(position), wanted) : foldRepeats(wanted, true);
   };
   return { ...follower, lines };
+}
+
+/** Puts what a message is for before its kind and fields. */
+function explained(line: string): string {
+  const [, route = "", body = ""] = /^(\S+ → \S+ +)(.*)$/.exec(line) ?? [];
+  const sentence = MESSAGES[MESSAGE_LINE.exec(line)?.[1] ?? ""];
+  if (sentence === undefined) return line;
+  return `${route}${sentence.replace(/^./, (first) => first.toLowerCase()).slice(0, -1)} [${body}]`;
 }
 
 /** Every event but the routine ones if that fits a screen, and otherwise the marks. A last line counts the rest. */

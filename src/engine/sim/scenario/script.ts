@@ -13,6 +13,7 @@ import type { VerbFailure } from "../world/trace.ts";
 import type { Area, RunningSim } from "./area.ts";
 import { inlineFileArgs, stripProgramName } from "./commands.ts";
 import { completionsOf } from "./completion.ts";
+import { correctionLines, isRefusal } from "./corrections.ts";
 import { filePaths } from "./file-verbs.ts";
 import {
   answerLine,
@@ -23,8 +24,10 @@ import {
   printScenario,
   type Stanza,
   type VerbCall,
+  withoutCorrections,
 } from "./grammar.ts";
 import { explainBadCall, type HelpContext, helpOn, isVerb } from "./help.ts";
+import { openFixture } from "./open-verb.ts";
 import { savedStanza } from "./saved.ts";
 import { failureLine, generalVerbs, toVerbFailure } from "./stage.ts";
 import { Timeline, timelineVerbs } from "./timeline.ts";
@@ -52,6 +55,8 @@ export type ScenarioHost = {
   watch?(): CommandMonitor;
   /** Makes `undo` fast. Without checkpoints, it replays everything. */
   readonly keepsCheckpoints?: boolean;
+  /** Whether a refusal is followed by a line that works. */
+  readonly corrects?: boolean;
   /** Whether a verb that fails skips the rest of its stanza. */
   readonly bails?: boolean;
 };
@@ -64,6 +69,12 @@ const UNWATCHED: CommandMonitor = {
 
 /** The verbs that act on the session and not on its world. */
 const scenarioVerbs: readonly VerbInfo[] = [
+  {
+    name: "open",
+    usages: ["[FIXTURE]"],
+    example: "open",
+    summary: "replace this session by a ready-made cluster; alone, list them",
+  },
   {
     name: "world",
     usages: ["AREA key=value…", "off"],
@@ -143,7 +154,10 @@ export class Scenario {
     for (const stanza of stanzas) {
       const answer = loaded.replay(callsOf([stanza]), watch);
       if (answer === null) return [`interrupted; ${path} is not loaded`];
-      if (stanza.answer.length > 0 && answer.join("\n") !== stanza.answer.join("\n"))
+      if (
+        stanza.answer.length > 0 &&
+        answer.join("\n") !== withoutCorrections(stanza.answer).join("\n")
+      )
         differing.push(stanza.lineNumber);
     }
     const { timeline } = loaded;
@@ -232,11 +246,25 @@ export class Scenario {
   }
 
   private answerOne(call: VerbCall, watch: CommandMonitor): readonly string[] {
+    const [failureCount, doneCount] = [this.failures.length, this.timeline?.done.length];
+    let answer: readonly string[];
     try {
-      return this.perform(call, watch);
+      answer = this.perform(call, watch);
     } catch (error) {
-      return this.fail(toVerbFailure(error));
+      answer = this.fail(toVerbFailure(error));
     }
+    const { timeline } = this;
+    const failure = this.failures[failureCount];
+    // A verb that has changed the world was understood.
+    if (this.host.corrects !== true || timeline === null || timeline.done.length !== doneCount)
+      return answer;
+    if (failure === undefined || !isRefusal(failure) || answer.at(-1) !== failureLine(failure))
+      return answer;
+    const shouldStop = (progress: () => string): boolean => watch.shouldStop(progress);
+    return [
+      ...answer,
+      ...correctionLines(this.offered, timeline, stripProgramName(call), shouldStop),
+    ];
   }
 
   private fail(failure: VerbFailure): readonly string[] {
@@ -266,6 +294,8 @@ export class Scenario {
     const call = this.prepared(typed);
     const [{ value: name = "" } = { value: "" }, ...rest] = call;
     if (name === "help") return helpOn(this.offered, rest);
+    const opened = openFixture(this.areas, call, (line) => this.replaceWorld(line));
+    if (opened !== null) return opened;
     if (name === "world") return this.makeWorld(call);
     // An area may have a `load` of its own, which begins with a count.
     const isAreas =
@@ -344,6 +374,11 @@ export class Scenario {
     const knows = ({ verbs }: Area): boolean =>
       verbs.some((verb) => verb.name.split(" ", 1)[0] === wanted);
     return (this.areas.find(knows) ?? this.areas[0])?.example ?? "world AREA";
+  }
+
+  private replaceWorld(worldLine: VerbCall): readonly string[] {
+    this.timeline = null;
+    return this.makeWorld(worldLine);
   }
 
   private makeWorld(call: VerbCall): readonly string[] {
@@ -450,7 +485,7 @@ export function checkScript(name: string, text: string, areas: readonly Area[]):
   const differences: string[] = [];
   const answered = stanzas.map((stanza): Stanza => {
     const answer = scenario.answerStanza(stanza);
-    if (answer.join("\n") !== stanza.answer.join("\n"))
+    if (answer.join("\n") !== withoutCorrections(stanza.answer).join("\n"))
       differences.push(...difference(name, stanza, answer));
     return { ...stanza, answer };
   });

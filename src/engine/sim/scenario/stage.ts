@@ -4,8 +4,9 @@
  * stops a replay at the same event.
  */
 
-import { EngineError } from "../../base/errors.ts";
+import { EngineError, errorTable } from "../../base/errors.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
+import { worstStatus } from "../../operations/worst-status.ts";
 import { StepWatcher } from "../steps/progress.ts";
 import { castFault, rolesIn } from "../whatif/question.ts";
 import { Trial } from "../whatif/trial.ts";
@@ -17,6 +18,7 @@ import { Breakpoints, breakVerb } from "./breaks.ts";
 import { expandCommand, startsWithName } from "./commands.ts";
 import { type DiagramFiles, diagramVerb } from "./diagram.ts";
 import { printCalls, type VerbCall } from "./grammar.ts";
+import { forEachNode } from "./node-lists.ts";
 import { runVerbs } from "./run-verb.ts";
 import { errorLine, reportError, type ScenarioSim, worldVerbs } from "./verbs.ts";
 import { COMMAND_PREFIX, setWhyTarget, whyVerbs } from "./why.ts";
@@ -36,7 +38,8 @@ export type VerbOutcome = {
 };
 
 const STOP_AFTER = "stop-after";
-const NODE_FAULTS = ["crash", "stop", "restart", "pause", "suspend", "partition", "lose-disk"];
+const NODE_FAULTS =
+  "crash stop restart pause suspend resume partition heal disk clock slow lose-disk".split(" ");
 const EVENTS_PER_POLL = 16;
 
 export const generalVerbs: readonly Verb<ScenarioSim & DiagramFiles>[] = [
@@ -150,12 +153,18 @@ export class VerbRunner {
 
   /** Runs the verbs that a command maps to. Returns null as soon as a verb rejects its arguments. */
   private dispatch(call: VerbCall, files: DiagramFiles["files"]): readonly string[] | null {
+    const { trace } = this.sim.world;
     const answers: (readonly string[])[] = [];
-    for (const each of expandCommand(this.withRolesCast(call), this.area.verbs)) {
+    const failures: VerbFailure[] = [];
+    for (const each of this.expand(this.withRolesCast(call))) {
       const answer = this.runVerb(each, files);
       if (answer === null) return null;
       answers.push(answer);
+      if (trace.failure !== null) failures.push(trace.failure);
+      trace.failure = null;
     }
+    const statuses = failures.map(({ code }): number => errorTable[code].exit);
+    trace.failure = failures[statuses.indexOf(worstStatus(statuses))] ?? null;
     return answers.flat();
   }
 
@@ -164,6 +173,21 @@ export class VerbRunner {
     if (!NODE_FAULTS.includes(call[0]?.value ?? "") || rolesIn([call]).length === 0) return call;
     const { world, trial } = this.sim;
     return castFault(call, { nodes: world.nodeIds(), roles: trial.roles(), frame: null });
+  }
+
+  /** The calls of verbs that a typed call stands for: one for each of its nodes, with commands translated. */
+  private expand(call: VerbCall): VerbCall[] {
+    const { verbs } = this.area;
+    return forEachNode(call, [...generalVerbs, ...verbs], (word) => this.nodesOf(word)).flatMap(
+      (each) => expandCommand(each, verbs),
+    );
+  }
+
+  private nodesOf(word: string): readonly string[] | null {
+    const nodes: readonly string[] = this.sim.world.nodeIds();
+    const names = word.split(",");
+    if (names.every((name) => nodes.includes(name))) return names;
+    return word === "all" ? nodes : null;
   }
 
   /** Two-word area verbs take precedence over one-word verbs. An area may add usages to a general verb. */
@@ -186,15 +210,13 @@ export class VerbRunner {
   /** Whether the call begins with the name of a verb. Throws PARSE for a command whose words are wrong. */
   knows(call: VerbCall): boolean {
     const verbs = [...generalVerbs, ...this.area.verbs];
-    return expandCommand(call, this.area.verbs).every((each) =>
-      verbs.some(({ name }) => startsWithName(each, name)),
-    );
+    return this.expand(call).every((each) => verbs.some(({ name }) => startsWithName(each, name)));
   }
 
   /** Whether a call only reads the world. Throws PARSE if a command's arguments are invalid. */
   isReading(call: VerbCall): boolean {
     const words = call.filter(({ key }) => key !== STOP_AFTER);
-    return expandCommand(words, this.area.verbs).every((each) => this.isReadingVerb(each));
+    return this.expand(words).every((each) => this.isReadingVerb(each));
   }
 
   private isReadingVerb([first, second]: VerbCall): boolean {

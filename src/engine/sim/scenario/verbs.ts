@@ -23,7 +23,7 @@ import type { Breakpoints } from "./breaks.ts";
 import { PERIODIC_TIMER } from "./cause-of.ts";
 import { diskVerbs } from "./disk-verbs.ts";
 import { fileVerbs } from "./file-verbs.ts";
-import { slowVerb } from "./slow-verb.ts";
+import { linksTouching, slowVerb } from "./slow-verb.ts";
 import { nodeAmong, type VerbArgs } from "./words.ts";
 
 /** What the world verbs act on: the open simulation, and what watches it. */
@@ -156,20 +156,27 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
   },
   {
     name: "partition",
-    usages: ["b→a", "a,b c [d …]", "a,b | c [| d …]"],
+    usages: ["b→a", "a,b [c …]", "a,b | c [| d …]"],
     example: "partition a b",
-    summary: "cut one direction of a link, or all links between groups of nodes",
+    summary:
+      "cut one direction of a link, or all links between groups of nodes; one group is cut off from the rest",
     run: ({ world }, words) => partition(world, words),
   },
   {
     name: "heal",
-    usages: ["[b→a]"],
+    usages: ["[b→a|all]", "NODE"],
     example: "heal",
     summary:
-      "repair one direction of a link, or remove every cut, delay and drop, including pending ones",
+      "repair one direction of a link or the links of a node, or remove every cut, delay and drop, including pending ones",
     run({ world }, words) {
       const route = words.route(world.nodeIds());
+      const named = route !== null || words.flag("all") ? null : words.optional("node");
       words.done();
+      if (named !== null) {
+        for (const { from, to } of linksTouching([knownNode(world, named)], world.nodeIds()))
+          world.network.heal(from, to);
+        return [`the links of ${named} are whole`];
+      }
       if (route === null) world.network.heal();
       else world.network.heal(route.from, route.to);
       return [route === null ? "all links are whole" : `${route.from}→${route.to} is whole`];
@@ -191,13 +198,13 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
   {
     name: "crash",
     usages: [
-      "NODE [NODE …] [process=NAME] [keep=none|torn|all|random]",
+      "NODE [process=NAME] [keep=none|torn|all|random]",
       "NODE at=KIND[:WHAT] [when=before|after] [nth=N] [process=NAME] [keep=none|torn|all|random]",
       "off",
     ],
     example: "crash p at=commit:log when=after",
     summary:
-      "cut the power of nodes or kill one process, now or at a point (send, answer, commit, append, replace, mark, …); off clears such points",
+      "cut the power of a node or kill one process, now or at a point (send, answer, commit, append, replace, mark, …); off clears such points",
     run: ({ world }, words) => crash(world, words),
   },
   {
@@ -384,8 +391,9 @@ function partition(world: AnyWorld, words: VerbArgs): string[] {
     .filter(Boolean)
     .map((group) => group.split(",").map((name) => knownNode(world, name)));
   words.done();
-  if (groups.length < 2)
-    throw words.refuse("expected two groups or more, `a,b c`, or a route, `b→a`");
+  const rest = world.nodeIds().filter((id) => !groups[0]?.includes(id));
+  if (groups.length === 1 && rest.length > 0) groups.push(rest);
+  if (groups.length < 2) throw words.refuse("expected groups of nodes, `a,b c`, or a route, `b→a`");
   for (const group of groups)
     for (const other of groups)
       if (group !== other)
@@ -403,7 +411,7 @@ function crash(world: AnyWorld, words: VerbArgs): string[] {
   }
   const node = knownNode(world, words.text("node"));
   const at = words.key("at");
-  const others = at === null ? words.rest().map((name) => knownNode(world, name)) : [];
+  for (const name of at === null ? words.peekAll() : []) knownNode(world, name);
   const process = words.key("process");
   const keep = words.oneOf("keep", KEEPS, "none");
   const when = words.oneOf("when", ["before", "after"], "after");
@@ -411,9 +419,8 @@ function crash(world: AnyWorld, words: VerbArgs): string[] {
   words.done();
   if (at === null) {
     return collectTrace(world, () => {
-      for (const each of new Set([node, ...others]))
-        if (process === null) world.crashNode(each, keep);
-        else world.killByName(each, process, keep);
+      if (process === null) world.crashNode(node, keep);
+      else world.killByName(node, process, keep);
     });
   }
   const [kind = "", ...what] = at.split(":");

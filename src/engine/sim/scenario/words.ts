@@ -6,7 +6,7 @@
 import { EngineError, withSubject } from "../../base/errors.ts";
 import { type NodeId, nodeId, REGISTER } from "../../base/ids.ts";
 import { nearestWord } from "../../base/nearest.ts";
-import { parseDuration } from "../../base/units.ts";
+import { parseDuration, parseSize } from "../../base/units.ts";
 import { answers, requests } from "../../wire/messages.ts";
 import { volumeMessages } from "../../wire/volume-messages.ts";
 import type { FrameMatch } from "../world/network.ts";
@@ -134,6 +134,21 @@ export class VerbArgs {
       throw this.refuse(`${name} is ${value}, expected a count`);
     if (Number(value) > max) throw this.refuse(`${name} is ${value}, at most ${max}`);
     return Number(value);
+  }
+
+  /** A number of bytes, with or without a unit. It is read where `count` reads a count. */
+  size(name: string, absent?: number, max = Number.MAX_SAFE_INTEGER): number {
+    const value = absent === undefined ? this.text(name) : this.key(name);
+    const bytes = value === null ? (absent as number) : this.asSize(name, value);
+    if (bytes > max) throw this.refuse(`${name} is ${value}, at most ${max}`);
+    return bytes;
+  }
+
+  asSize(name: string, text: string): number {
+    const bytes = parseSize(text.replace(/^0+(?=\d)/, ""));
+    if (bytes === null)
+      throw this.refuse(`${name} is ${text}, expected bytes, such as 4096, 64K or 64M`);
+    return bytes;
   }
 
   /** `name=` as a duration such as `1.5s`, or as a count of milliseconds. */

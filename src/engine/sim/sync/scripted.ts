@@ -10,6 +10,7 @@ import { type KvResult, kvRequestOf, kvResultCodec } from "../../kv/commands.ts"
 import { ballotText } from "../../paxos/ballot.ts";
 import { isLeaderReady } from "../../paxos/core/reads.ts";
 import { versionsIn } from "../../store/versions.ts";
+import { syncRows } from "../../sync/records.ts";
 import type { Answer } from "../../wire/messages.ts";
 import { PaxosCheckers } from "../paxos/checkers.ts";
 import { kvPutRequest, PaxosClients } from "../paxos/clients.ts";
@@ -174,20 +175,27 @@ export class ScriptedPaxos extends PaxosCluster {
   statusLine(): string {
     const groups = new Map<string, NodeId[]>();
     for (const id of this.nodeIds) {
-      const state = this.stateOf(id);
-      const where =
-        state === null
-          ? `down at ${this.appliedOf(id)}`
-          : `${this.world.node(id).paused ? "paused" : "up"} at ${this.world.eventCount === 0 ? versionsIn(this.snapOf(id)).last : state.last}`;
+      const where = this.conditionText(id);
       groups.set(where, [...(groups.get(where) ?? []), id]);
     }
     const leader = this.leader();
-    return [...groups]
-      .map(
-        ([where, ids]) =>
-          `${ids.join(" ")} ${where}${leader !== null && ids.includes(leader) ? `, leader ${leader}` : ""}`,
-      )
-      .join("; ");
+    const texts = [...groups].map(
+      ([where, ids]) =>
+        `${ids.join(" ")} ${where}${leader !== null && ids.includes(leader) ? `, leader ${leader}` : ""}`,
+    );
+    const isRunning = this.world.eventCount > 0 && this.nodeIds.some((id) => this.isUp(id));
+    return [...texts, ...(leader === null && isRunning ? ["no leader"] : [])].join("; ");
+  }
+
+  private conditionText(id: NodeId): string {
+    const state = this.stateOf(id);
+    const isCopying = syncRows.flag(this.snapOf(id)) !== null;
+    if (state === null)
+      return isCopying ? "down with a partial copy of the store" : `down at ${this.appliedOf(id)}`;
+    const { paused } = this.world.node(id);
+    if (isCopying) return `${paused ? "paused while " : ""}copying, cannot vote`;
+    const last = this.world.eventCount === 0 ? versionsIn(this.snapOf(id)).last : state.last;
+    return `${paused ? "paused" : "up"} at ${last}`;
   }
 
   appliedOf(id: NodeId): number {

@@ -11,7 +11,7 @@ import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { placeInZones, readZonesArg, ZONES_USAGE } from "../scenario/zones.ts";
 import { volumeSubject } from "../whatif/subjects.ts";
 import { clientVerbs } from "./client-verbs.ts";
-import { ioVerbs, parseSizeArg } from "./io-verbs.ts";
+import { ioVerbs } from "./io-verbs.ts";
 import { mirrorVerb } from "./mirror-verb.ts";
 import { operatorVerbs, readVolumeArgs, VOLUME_USAGE } from "./operator-verbs.ts";
 import { ScriptedVolumes, type VolumeSim } from "./scripted.ts";
@@ -35,7 +35,7 @@ function makeWorld(words: VerbArgs): VolumeSim {
   if (nodeCount < 1 || nodeCount > NODES_MAX)
     throw words.refuse(`nodes is ${nodeCount}, expected 1 to ${NODES_MAX}`);
   const seed = words.count("seed", 1);
-  const windowBytes = parseSizeArg(words, "window", words.key("window") ?? "64M");
+  const windowBytes = words.asSize("window", words.key("window") ?? "64M");
   if (windowBytes < WINDOW_BYTES_MIN)
     throw words.refuse(`window is ${windowBytes} bytes, expected 512K or more`);
   const volume = words.key("volume") ?? "v:64M";

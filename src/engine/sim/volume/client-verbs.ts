@@ -14,7 +14,6 @@ import type { VolumeStatus } from "../../volume/status.ts";
 import type { Verb } from "../scenario/area.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { runFor } from "../world/steer.ts";
-import { parseSizeArg } from "./io-verbs.ts";
 import {
   type ScenarioVolume,
   type ScriptedVolumes,
@@ -164,7 +163,7 @@ export const clientVerbs: readonly Verb<VolumeSim>[] = [
     summary: "make a volume larger; a client connects again with its next request",
     run({ scenario }, words) {
       const volume = scenario.volume(words.text("volume"));
-      const sizeBytes = parseSizeArg(words, "the size", words.text("size"));
+      const sizeBytes = words.asSize("the size", words.text("size"));
       return edit(scenario, words, volume, { kind: "resize", sizeBytes });
     },
   },

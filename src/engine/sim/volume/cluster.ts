@@ -225,7 +225,8 @@ export class VolumeCluster {
           const answer = pending.result();
           if (answer.kind !== "volume.map") return;
           const isWon = answer.map?.session === map.session;
-          if (isWon) host.mark("volume.claimed", `${map.name}: claims epoch ${map.epoch}`);
+          if (isWon)
+            host.mark("volume.claimed", `${map.name}: claims ownership in epoch ${map.epoch}`);
           node.claimed(volume, answer.map, { isWon, isForced: false });
         });
       },

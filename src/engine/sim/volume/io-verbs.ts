@@ -4,7 +4,6 @@
  */
 
 import type { NodeId } from "../../base/ids.ts";
-import { parseSize } from "../../base/units.ts";
 import { WRITE_BLOCKS_MAX } from "../../volume/disk.ts";
 import { type BlockRange, type Extent, rangeText } from "../../volume/runs.ts";
 import {
@@ -26,13 +25,6 @@ import type { IoRequester, ScriptedVolumes, VolumeSim } from "./scripted.ts";
 const KIND_NAMES = ["hole", "data", "zero", "unknown"];
 
 /** Parses a size such as `4096`, `64K`, `64M` or `1G`. */
-export function parseSizeArg(words: VerbArgs, name: string, text: string): number {
-  const bytes = parseSize(text.replace(/^0+(?=\d)/, ""));
-  if (bytes === null)
-    throw words.refuse(`${name} is ${text}, expected bytes, such as 4096, 64K or 64M`);
-  return bytes;
-}
-
 export const mirrorAmong = ({ mirrors }: VolumeMap, name: string): NodeId =>
   nodeAmong(
     mirrors.map(({ node }) => node as NodeId),
@@ -49,7 +41,7 @@ function checkSpan(words: VerbArgs, map: VolumeMap, at: number, bytes: number, u
 }
 
 export function readRangeArgs(words: VerbArgs, map: VolumeMap, blocksMax: number): BlockRange {
-  const at = parseSizeArg(words, "at", words.key("at") ?? "0");
+  const at = words.asSize("at", words.key("at") ?? "0");
   const count = words.count("count", 1, blocksMax);
   checkSpan(words, map, at, count * BLOCK_BYTES, BLOCK_BYTES);
   return { first: at / BLOCK_BYTES, count };
@@ -57,8 +49,8 @@ export function readRangeArgs(words: VerbArgs, map: VolumeMap, blocksMax: number
 
 function writtenSectors(words: VerbArgs, map: VolumeMap): Sectors {
   if (!words.has("bytes")) return sectorsOf(readRangeArgs(words, map, WRITE_BLOCKS_MAX));
-  const at = parseSizeArg(words, "at", words.key("at") ?? "0");
-  const bytes = words.count("bytes", 0, (WRITE_BLOCKS_MAX - 1) * BLOCK_BYTES);
+  const at = words.asSize("at", words.key("at") ?? "0");
+  const bytes = words.size("bytes", 0, (WRITE_BLOCKS_MAX - 1) * BLOCK_BYTES);
   checkSpan(words, map, at, bytes, SECTOR_BYTES);
   return { from: at / SECTOR_BYTES, to: (at + bytes) / SECTOR_BYTES };
 }

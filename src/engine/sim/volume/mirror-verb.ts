@@ -7,7 +7,6 @@ import type { FilesCopy, SimFiles } from "../host/files.ts";
 import type { Verb } from "../scenario/area.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { runNow } from "../world/steer.ts";
-import { parseSizeArg } from "./io-verbs.ts";
 import { injectBitRot } from "./rot.ts";
 import type { ScriptedVolumes, VolumeSim } from "./scripted.ts";
 
@@ -63,7 +62,7 @@ const actions: Readonly<Record<string, Action>> = {
       return `${id}: the disk of its mirrors is full`;
     },
   room({ cluster }, id, words) {
-    const bytes = parseSizeArg(words, "the room", words.text("size"));
+    const bytes = words.asSize("the room", words.text("size"));
     return () => {
       mirrorFilesOf(cluster, id).leaveFree(cluster.limits.reserveBytes + bytes);
       return `${id}: the disk of its mirrors has ${bytes} bytes above the reserve`;
@@ -93,7 +92,7 @@ const actions: Readonly<Record<string, Action>> = {
       return `${id}: its faults have ended`;
     },
   rot(scenario, id, words) {
-    const offset = parseSizeArg(words, "the offset", words.text("offset"));
+    const offset = words.asSize("the offset", words.text("offset"));
     const { name, sizeBytes } = scenario.volume(words.key("volume")).map;
     if (offset >= sizeBytes)
       throw words.refuse(`${offset} is outside ${name}, which has ${sizeBytes} bytes`);

@@ -5,18 +5,25 @@
 import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
 import type { CompareResult } from "../../volume/commands.ts";
+import {
+  addRegion,
+  comparisonLines,
+  hasFindings,
+  lossOf,
+  type MirrorComparison,
+  newComparison,
+} from "../../volume/comparison.ts";
 import { cloneSnapshot, flattenVolume } from "../../volume/layers/operator.ts";
 import { ANSWER_MODES, type VolumeDraft } from "../../volume/map.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { createVolume, deleteVolume, recoverVolume } from "../../volume/operator.ts";
 import { commandOwner } from "../../volume/owner-calls.ts";
-import { type BlockRange, blocksIn, rangeText } from "../../volume/runs.ts";
-import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
+import type { VolumeMap } from "../../wire/volume-messages.ts";
 import type { Verb } from "../scenario/area.ts";
+import { reportError } from "../scenario/verbs.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { runFor } from "../world/steer.ts";
-import type { Trace } from "../world/trace.ts";
-import { mirrorAmong, parseSizeArg } from "./io-verbs.ts";
+import { mirrorAmong } from "./io-verbs.ts";
 import {
   type ScenarioVolume,
   type ScriptedVolumes,
@@ -36,7 +43,7 @@ export function readVolumeArgs(
 ): VolumeDraft {
   return {
     name,
-    sizeBytes: parseSizeArg(words, "the size", size),
+    sizeBytes: words.asSize("the size", size),
     mirrors: words.has("mirrors") ? words.count("mirrors") : undefined,
     writeQuorum: words.has("write-quorum") ? words.count("write-quorum") : undefined,
     answer: words.oneOf("answer", ANSWER_MODES, usualAnswer),
@@ -54,38 +61,30 @@ export const NEEDS_ACCEPT_LOSS = "the real command needs --accept-loss, which is
 
 type Comparing = { readonly mirrors: readonly string[] | null; readonly repairs: boolean };
 
-/** Reads the data of the whole volume on each mirror, and returns the result as one line. */
-function* compare(node: VolumeNode, map: VolumeMap, how: Comparing, trace: Trace): Task<string> {
-  const differing: BlockRange[] = [];
-  let repaired = 0;
-  let lost = 0;
-  let mirrors = "";
+/** Reads the data of the whole volume on each mirror. */
+function* compare(node: VolumeNode, map: VolumeMap, how: Comparing): Task<MirrorComparison> {
+  const total = newComparison(map.sizeBytes);
   for (let [first, end] = [0, 1]; first < end; ) {
     const command = { kind: "compare", first, isDeep: true, ...how } as const;
-    const part = (yield* commandOwner(node, map.name, command, SETTLE_MS / 2)) as CompareResult;
-    differing.push(...part.differing);
-    repaired += part.repaired;
-    lost += part.lost;
-    mirrors = part.mirrors.join(" ");
-    [first, end] = [part.next, part.end];
+    const region = (yield* commandOwner(node, map.name, command, SETTLE_MS / 2)) as CompareResult;
+    addRegion(total, region);
+    [first, end] = [region.next, region.end];
   }
-  if (differing.length === 0) return `${mirrors}: equal`;
-  const counts = [
-    `${blocksIn(differing) * BLOCK_BYTES} bytes differ in ${differing.map(rangeText).join(" ")}`,
-    ...(how.repairs ? [`${repaired * BLOCK_BYTES} repaired`] : []),
-    ...(lost > 0 ? [`${lost * BLOCK_BYTES} without a good copy`] : []),
-  ];
-  const code = blocksIn(differing) > repaired ? "DIFFERENCES" : null;
-  return trace.report(code, `${mirrors}: ${counts.join(", ")}`);
+  return total;
 }
 
 function compared(scenario: ScriptedVolumes, volume: ScenarioVolume, how: Comparing): string[] {
+  const { cluster } = scenario;
   const { self } = scenario.ownerOf(volume).state.host;
-  return scenario.shown(() => [
-    scenario.cluster.finish(self, SETTLE_MS, (node) =>
-      compare(node, volume.map, how, scenario.cluster.world.trace),
-    ),
-  ]);
+  const { name } = volume.map;
+  return scenario.shown(() => {
+    const found = cluster.finish(self, SETTLE_MS, (node) => compare(node, volume.map, how));
+    const lines = comparisonLines(name, found);
+    const loss = how.repairs ? lossOf(name, found) : null;
+    if (loss !== null) return [...lines, reportError(cluster.world, loss.code, loss.message)];
+    if (hasFindings(found)) cluster.world.trace.report("DIFFERENCES", lines.join("; "));
+    return lines;
+  });
 }
 
 /** Lets time pass until the condition holds or `SETTLE_MS` is over, and shows the volume. */
@@ -246,8 +245,11 @@ export const operatorVerbs: readonly Verb<VolumeSim>[] = [
       if (name !== "*") return compared(scenario, scenario.volume(name), how);
       return [...scenario.volumes].flatMap(([each, volume]) =>
         scenario.cluster.activeOwner(volume.map.id) === undefined
-          ? `volume ${each}: left out, since it has no owner`
-          : [`volume ${each}:`, ...compared(scenario, volume, how)],
+          ? scenario.cluster.world.trace.report(
+              scenario.mapOf(volume).epoch === 0 ? null : "VOLUME_SUSPENDED",
+              `volume ${each}: left out, since it has no owner`,
+            )
+          : compared(scenario, volume, how),
       );
     },
   },

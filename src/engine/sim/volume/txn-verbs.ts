@@ -192,7 +192,7 @@ export const txnVerbs: readonly Verb<VolumeSim>[] = [
       return txn.copies.map((copies) => {
         if (gate.endHold(copies).length > 0) return `dropped ${txn.id} on its way to ${copies.to}`;
         gate.add("drop", copies);
-        return `the next copy of ${txn.id} to ${copies.to} will be lost`;
+        return `the next copy of transaction ${txn.id} to ${copies.to} will be lost`;
       });
     },
   },

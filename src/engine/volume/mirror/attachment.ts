@@ -43,7 +43,7 @@ export type OpenMirror = {
 };
 
 const STATUS_TEXT: Readonly<Record<AckStatus, string>> = {
-  applied: "applied",
+  applied: "is written",
   already: "was applied before; nothing written",
   stale: "lost to newer blocks; nothing written",
   badsum: "refused: a checksum does not match",
@@ -308,7 +308,10 @@ export class Attachment {
     const status = this.fence(run);
     const { host } = this.mirror.store;
     if (status !== "applied" || host.isTracing)
-      host.mark(`volume.${status}`, `${stampText(run)} ${rangeText(run)} ${STATUS_TEXT[status]}`);
+      host.mark(
+        `volume.${status}`,
+        `transaction ${stampText(run)} ${rangeText(run)} ${STATUS_TEXT[status]}`,
+      );
     return status;
   }
 

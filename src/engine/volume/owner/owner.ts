@@ -239,7 +239,10 @@ export class Owner {
     for (const peer of state.peers) if (peer.holds) upTo = Math.min(upTo, peer.applied);
     if (upTo > window.released) {
       if (host.isTracing)
-        host.mark("volume.released", `releases the window up to ${state.epoch}.${upTo}`);
+        host.mark(
+          "volume.released",
+          `frees the transactions up to ${state.epoch}.${upTo}, which need no resend`,
+        );
       window.release(upTo);
     }
     this.answers.settle();

@@ -226,7 +226,10 @@ export class OwnerWrites {
       if (other.edges === "merged") other.edges = "unread";
     }
     if (host.isTracing)
-      host.mark("volume.admitted", `${stampText(run)} ${rangeText(run)} enters the window`);
+      host.mark(
+        "volume.admitted",
+        `keeps transaction ${stampText(run)}, bytes ${rangeText(run)}, until every mirror acks it`,
+      );
     replicator.plan(need !== "lease");
     answers.when(need, run.seq, (error) => {
       txn.isAnswered = true;

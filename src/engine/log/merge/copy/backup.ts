@@ -295,7 +295,7 @@ function onVerified(state: BackupState, sender: CopySender, timeMs: number): Bac
     ];
   }
   if (state.position === sender.size) return [done(state, null)];
-  const text = `position.${sender.peer} ${state.position} -> ${sender.size}`;
+  const text = `${sender.peer} has verified its copy: position.${sender.peer} ${state.position} -> ${sender.size}`;
   return [
     { kind: "mark", name: "backup.position", text },
     record(state, { size: sender.size, root }, timeMs, true),

@@ -171,7 +171,7 @@ function serve(
       mergeRows.putCopy(log, { ...sizes, verifiedSize: head.size, verifiedRoot: head.root }),
     );
   return [
-    { kind: "mark", name: "dist.serves", text: `serves ${head.size}` },
+    { kind: "mark", name: "dist.serves", text: `serves the checkpoint of size ${head.size}` },
     commitCopy(state, batch),
     replyToSender(from.id, { kind: "dist.published", size: head.size }),
   ];

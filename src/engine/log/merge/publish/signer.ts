@@ -244,16 +244,9 @@ function choosing(state: DistState, snap: Snapshot, timeMs: number): DistEffect[
       size > head.size
         ? `${size} is below ${state.floor}, the longest a secondary verified`
         : `waits for ${forWhom.join(" or ")}`;
-    if (waits) state.notes.push(`${quorumFormula(choice)}, nothing to sign, ${why}`);
-    const mark: DistEffect[] = waits
-      ? [
-          {
-            kind: "mark",
-            name: "sign.quorum-waits",
-            text: `${quorumFormula(choice)}, nothing to sign, ${why}`,
-          },
-        ]
-      : [];
+    const text = `nothing to sign, ${why}: ${quorumFormula(choice)}`;
+    if (waits) state.notes.push(text);
+    const mark: DistEffect[] = waits ? [{ kind: "mark", name: "sign.quorum-waits", text }] : [];
     return [...mark, ...releaseHead(state, head, snap, timeMs)];
   }
   const root = new LogReader(snap, config.log).rootAt(size);
@@ -264,7 +257,7 @@ function choosing(state: DistState, snap: Snapshot, timeMs: number): DistEffect[
     snap,
     timeMs,
     "sign.chosen",
-    quorumFormula(choice),
+    `the quorum has verified size ${size}: ${quorumFormula(choice)}`,
   );
 }
 
@@ -450,7 +443,11 @@ function onSwapped(state: DistState, snap: Snapshot, timeMs: number): DistEffect
   state.head = candidate;
   return [
     { kind: "disarm", timer: "swap" },
-    { kind: "mark", name: "sign.signed", text: `signed ${from} -> ${candidate.size}` },
+    {
+      kind: "mark",
+      name: "sign.signed",
+      text: `signs a checkpoint: size ${from} -> ${candidate.size}`,
+    },
     ...releaseHead(state, candidate, snap, timeMs),
   ];
 }

@@ -301,7 +301,7 @@ function begin(
     {
       kind: "mark",
       name: why,
-      text: `queue.${state.storage}: generation ${generation} from ${firstSeq}`,
+      text: `starts the file queue.${state.storage} at entry ${firstSeq} (generation ${generation})`,
     },
   ];
 }

@@ -5,9 +5,11 @@
  * same files always give the same batch. Hot path: hashes are compared in place, and the index is
  * queried once per slice, for hashes found nowhere else.
  */
+
 import { markEffect } from "../../../base/effect-list.ts";
 import type { Snapshot } from "../../../base/effects.ts";
 import { invariant } from "../../../base/invariant.ts";
+import { pluralized } from "../../../base/text.ts";
 import { ENTRY_BYTES_MAX } from "../../format/entry.ts";
 import { findHashes } from "../../format/hash-index.ts";
 import { LogReader } from "../../format/reader.ts";
@@ -198,7 +200,10 @@ function readSlice(
   };
   if (state.repeatCount > repeats)
     effects.push(
-      markEffect("queue.repeat", `queue.${source.storage}: ${state.repeatCount - repeats} repeats`),
+      markEffect(
+        "queue.repeat",
+        `skips ${pluralized(state.repeatCount - repeats, "duplicate")} in queue.${source.storage}`,
+      ),
     );
   if (isBundle) {
     const count = lines.bundledCount;

@@ -1,0 +1,83 @@
+/**
+ * Gives every verb the same ways to name nodes. Where its usage has one node, `b c`, `b,c` and `all`
+ * repeat the verb for each. `at=`, `via=`, `node=` and `--node` all say where a request goes.
+ */
+import { verbKeysOf } from "./area.ts";
+import { longestVerbs } from "./commands.ts";
+import type { VerbCall, Word } from "./grammar.ts";
+import type { VerbInfo } from "./verb-info.ts";
+import { withFreeTextArgs } from "./words.ts";
+
+/** The nodes that a word stands for, or null if it names something else. */
+export type NodesOfWord = (word: string) => readonly string[] | null;
+
+const TARGET_KEYS = ["at", "via", "node"];
+const TARGET_KEY = /\b(at|via|node)=(?:NODE|b)\b/;
+/** Matches a usage in which the word after the node may itself look like the name of a node. */
+const TEXT_FOLLOWS = /NODE\]? \[?(NODE|TEXT|ZONE|DIR|FILE|FOLDER|KEY|PATH)/;
+
+/** The calls that a call with several nodes stands for. Any other call is returned alone. */
+export function forEachNode(
+  call: VerbCall,
+  verbs: readonly VerbInfo[],
+  nodesOf: NodesOfWord,
+): VerbCall[] {
+  const named = longestVerbs(call, verbs);
+  const served = verbs.filter(({ name }) => named.some(({ standsFor }) => standsFor === name));
+  const forms = named.flatMap(({ usages }) => usages);
+  const [, key] =
+    TARGET_KEY.exec([...named, ...served].flatMap(({ usages }) => usages).join()) ?? [];
+  const length = named[0]?.name.split(" ").length ?? 0;
+  // In `kv put k via=b`, the last word is the value.
+  const args = withFreeTextArgs(
+    call.slice(length),
+    forms,
+    [...named, ...served].flatMap(verbKeysOf),
+  );
+  const isText = args.some((word, at) => word !== call[length + at]);
+  const calls = forEachArgument(call, length, forms, nodesOf);
+  return key === undefined || isText
+    ? calls
+    : calls.flatMap((each) => forEachTarget(each, key, nodesOf));
+}
+
+function forEachArgument(
+  call: VerbCall,
+  nameLength: number,
+  forms: readonly string[],
+  nodesOf: NodesOfWord,
+): VerbCall[] {
+  const words = call.filter(({ key }) => key === null).slice(nameLength);
+  for (const form of forms.toReversed()) {
+    const slots = form.split(" ").filter((slot) => !slot.includes("="));
+    const place = slots.findIndex((slot) => /(^\[?|\|)NODE(?!S)/.test(slot));
+    const first = words[place];
+    if (first === undefined || slots[place - 1]?.includes("--")) continue;
+    if (first.value === "all" && forms.some((each) => /(^|\|)all\b/.test(each))) continue;
+    const end = words.findIndex(({ value }, at) => at >= place && nodesOf(value) === null);
+    const run = words.slice(place, end < 0 ? undefined : end);
+    const listed = forms.some((each) => TEXT_FOLLOWS.test(each)) ? run.slice(0, 1) : run;
+    const nodes = new Set(listed.flatMap(({ value }) => nodesOf(value) ?? []));
+    if (nodes.size === 0) continue;
+    const groups = slots[place]?.includes("…") ? [[...nodes]] : [...nodes].map((id) => [id]);
+    return groups.map((ids) =>
+      call.flatMap((word): Word[] => {
+        if (word === first) return ids.map((value) => ({ key: null, value }));
+        return listed.includes(word) ? [] : [word];
+      }),
+    );
+  }
+  return [call];
+}
+
+function forEachTarget(call: VerbCall, key: string, nodesOf: NodesOfWord): VerbCall[] {
+  const isOption = (word?: Word): boolean => word?.key === null && word.value === "--node";
+  const at = call.findIndex(
+    (word, place) =>
+      (TARGET_KEYS.includes(word.key ?? "") || isOption(call[place - 1])) &&
+      nodesOf(word.value) !== null,
+  );
+  const from = isOption(call[at - 1]) ? at - 1 : at;
+  const nodes = at < 0 ? null : nodesOf(call[at]?.value ?? "");
+  return nodes?.map((value) => call.toSpliced(from, at + 1 - from, { key, value })) ?? [call];
+}

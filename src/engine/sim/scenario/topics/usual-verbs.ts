@@ -1,0 +1,40 @@
+/**
+ * The words that people bring from debuggers and other simulators, and what the REPL has for them.
+ * They are refused with a correction.
+ */
+import { wordTable } from "../../../base/usual-words.ts";
+
+/** The lines that do the work of each word. `$` stands for the arguments. */
+export const USUAL_VERBS = wordTable({
+  "kill, stop, down, fail, poweroff, shutdown": ["crash $"],
+  "restart, reboot, bounce": ["crash $; start $"],
+  "revive, recover, boot": ["start $"],
+  "isolate, cut, disconnect, split": ["partition $"],
+  "reconnect, connect, unpartition": ["heal $"],
+  freeze: ["pause $"],
+  "unpause, thaw": ["resume $"],
+  "wait, sleep, tick, advance, go, c, finish": ["run $", "run"],
+  "next, n, s": ["step $"],
+  "back, rewind": ["undo"],
+  "fixtures, worlds, use, switch": ["open"],
+  reset: ["goto 1"],
+  "leader, nodes, state, show, info, who, doctor, health": ["status"],
+  "skew, time": ["clock $"],
+  wipe: ["folder $ wipe"],
+  "lose, duplicate": ["drop $"],
+  "messages, inflight": ["queue"],
+  "explain, bt, backtrace": ["merge explain", "sync explain", "why"],
+  "sign, publish": ["merge dist"],
+  backupquorum: ["knob backupquorum $"],
+  "set, config": ["knob $"],
+  "list, ls": ["objects"],
+  failover: ["log promote $", "owner $", "handover"],
+});
+
+/** The usual names of arguments, and the ones that verbs have for them. */
+export const USUAL_KEYS = wordTable({
+  "size, length, len": ["bytes"],
+  offset: ["at"],
+  "data, value": ["fill", "text"],
+  "n, times": ["count", "next"],
+});
