@@ -30,5 +30,8 @@ export function withFixtureMenu(session: ReplSession, fixtures: readonly Fixture
       if (verbs.length > 0 || words.length > 1) return verbs;
       return fixtures.map(({ name }) => name).filter((name) => name.startsWith(words[0] ?? ""));
     },
+    get name() {
+      return session.name;
+    },
   };
 }

@@ -8,6 +8,7 @@ import { tableLines, type WhatIfReport } from "../../src/engine/sim/whatif/table
 import { pausesText } from "../../src/engine/sim/whatif/trial.ts";
 import { areas as replAreas } from "../../src/repl/areas.ts";
 import { readFixture } from "../../src/repl/fixtures.ts";
+import { withFixtureMenu } from "../../src/repl/menu.ts";
 import { simulatedSession } from "../../src/repl/session.ts";
 import { importSwitched, switchOn } from "../mutants/switched.ts";
 import { onlyComputes } from "../only-computes.ts";
@@ -116,7 +117,7 @@ test("an interrupted table has the finished rows, and the world is unchanged", (
 });
 
 test("the prompt shows the step while a design is under way", () => {
-  const { session } = simulatedSession(areas, SYNC_BEHIND);
+  const session = withFixtureMenu(simulatedSession(areas, SYNC_BEHIND).session, []);
   const promptAfter = (line: string): string => session.answer(parseCalls(line)) && session.name;
   expect(promptAfter("start c; run until=step(ack)")).toBe("[sync step 11] cairn");
   expect(promptAfter("run until=step(17)")).toBe("cairn");
