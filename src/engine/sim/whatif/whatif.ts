@@ -84,8 +84,10 @@ export class WhatIfRunner {
       this.timeline.stage.isReading(verb) || READ.test(printCalls([verb]));
     const { verbs } = question;
     const count = verbs.findLastIndex((verb) => !isLook(verb)) + 1 || verbs.length;
+    // `outcome` lets the work end, so a bare `run` before it would only add routine traffic.
+    const endsWithRun = count > 1 && printCalls(verbs.slice(count - 1, count)) === "run";
     const report = this.ask(
-      { ...question, verbs: verbs.slice(0, count) },
+      { ...question, verbs: verbs.slice(0, endsWithRun ? count - 1 : count) },
       verbs.slice(count),
       shouldStop,
     );
