@@ -47,7 +47,7 @@ const ACK_WAIT = 4;
 const LAST_CALL = 5;
 /**
  * After this many acks without a majority, a candidate demotes itself. It lacks a link to a needed
- * member, and a lower-priority candidate may have them all.
+ * member, and a lower-priority candidate may have them all. A member that has given it so many shuns it.
  */
 const VAIN_ACKS_MAX = 6;
 
@@ -57,7 +57,7 @@ const rankOf = (state: PaxosState, monotonicMs: number): number =>
 const nextOdd = (epoch: number): number => (epoch % 2 === 0 ? epoch + 1 : epoch + 2);
 
 export function onElectTimer(ctx: StepContext) {
-  const { state, monotonicMs } = ctx;
+  const { state } = ctx;
   if (state.electing !== null && state.electing.acks.size >= majorityOf(state.map)) return win(ctx);
   // No peer can reply while this member's request still waits for the local disk.
   if (state.phase !== "following" && voteWriteSinceMs(state) !== null) return awaitWinner(ctx);
@@ -70,11 +70,7 @@ export function onElectTimer(ctx: StepContext) {
     acked.candidate !== state.config.self &&
     state.pacing.ignoredCandidate?.epoch !== epoch
   )
-    state.pacing.ignoredCandidate = {
-      candidate: acked.candidate,
-      epoch,
-      untilMs: monotonicMs + SHUNNED_MS,
-    };
+    shun(ctx, acked.candidate, epoch);
   if (state.phase === "following") {
     mark(
       ctx,
@@ -92,6 +88,11 @@ export function onElectTimer(ctx: StepContext) {
   )
     return armElection(ctx);
   stand(ctx, nextOdd(state.votes.epoch));
+}
+
+function shun({ state, monotonicMs }: StepContext, candidate: NodeId, epoch: number): void {
+  state.pacing.ignoredCandidate = { candidate, epoch, untilMs: monotonicMs + SHUNNED_MS };
+  state.pacing.repeatedAcks = 0;
 }
 
 /** Requests to join once the node finds its invitation in its store, which proves that it has copied the store. */
@@ -184,6 +185,9 @@ export function onElect(
   }
   catchUpFrom(ctx, from, body.first, body.last);
   becomeLooking(ctx);
+  // A candidate that hears nobody stands again before the wait for its victory ends.
+  state.pacing.repeatedAcks = votes.acked?.candidate === from ? state.pacing.repeatedAcks + 1 : 1;
+  if (state.pacing.repeatedAcks >= VAIN_ACKS_MAX) shun(ctx, from, body.epoch);
   ackCandidate(state, body.epoch, from);
   writeVote(ctx, { kind: "vote", ballot: votes.promised }, [putVote(state)]);
   emitAnswer(ctx, id, { kind: "paxos.ack", ...envelope(state) });

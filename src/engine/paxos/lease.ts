@@ -231,6 +231,7 @@ function follow(
   state.leaderBallot = ballot;
   state.pacing.ignoredCandidate = null;
   state.pacing.fruitlessAcks = 0;
+  state.pacing.repeatedAcks = 0;
   resetBackoff(state);
   setPaxosPhase(ctx, "following");
   if (epoch > state.votes.epoch && epoch % 2 === 0) {

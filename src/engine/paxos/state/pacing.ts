@@ -20,6 +20,8 @@ export type PacingState = {
   demotedUntilMs: number;
   /** Acks received since there last was a leader, none of which led to a majority. */
   fruitlessAcks: number;
+  /** Acks given in a row to one candidate since there last was a leader. */
+  repeatedAcks: number;
   /** How many elections have timed out too early since the last leader, and the newest one's epoch. */
   lateRounds: { readonly count: number; readonly epoch: number };
   /** A candidate that we acked but that never led: our replies probably do not reach it. */
@@ -63,6 +65,7 @@ export const newPacingState = (): PacingState => ({
   failedCollects: 0,
   demotedUntilMs: 0,
   fruitlessAcks: 0,
+  repeatedAcks: 0,
   lateRounds: { count: 0, epoch: 0 },
   ignoredCandidate: null,
   succession: null,
