@@ -10,7 +10,7 @@ import { shellQuote } from "../../src/engine/base/text.ts";
 import { BINARY, emptyFolder, shell } from "../cli/run-cairn.ts";
 
 const UNSHARE = "unshare --net --mount --pid --fork --kill-child --mount-proc";
-const TOOLS = ["aws", "certutil", "chromium", "curl", "etcdctl", "ip", "jq", "qemu-img"];
+const TOOLS = ["aws", "certutil", "chromium", "curl", "etcdctl", "ip", "jq", "qemu-img", "rclone"];
 const canRun =
   TOOLS.every((tool) => Bun.which(tool) !== null) &&
   Bun.spawnSync([...UNSHARE.split(" "), "ip", "link", "add", "type", "veth"]).success;
@@ -48,11 +48,13 @@ const CHECKS: readonly (readonly [string, boolean, string])[] = [
     false,
     "CERTIFICATE_VERIFY_FAILED",
   ],
+  ["rclone lsd :s3,env_auth,provider=Other: --s3-endpoint $S3_ENDPOINT", true, "docs"],
   ["etcdctl get motd", true, "hello"],
   ['curl -fsS --oauth2-bearer "$CAIRN_TOKEN" "$ADMIN_URL/kv/motd"', true, "hello"],
   [`${CLEAN} curl -sS https://alpha:7102/health`, false, "certificate"],
   ['curl -sS -d entry "$LOG_URL/add"', true, "NOT_ALLOWED"],
   ['cairn log verify "$LOG_URL" --vkey "$LOG_VKEY"', true, ""],
+  ["on_node gamma 'CAIRN_TOKEN=another cairn kv get motd'", false, "the token is wrong"],
   ["cairn volume create disk --size 16M", true, ""],
   [`on_node beta 'eval "$(cairn env)"; ${QEMU("$NBD_TLS_DIR")}'`, true, "16 MiB"],
   ["on_node gamma 'cairn kv get motd && cairn doctor'", true, "hello"],

@@ -1,27 +1,33 @@
 /**
- * The variables with which aws, etcdctl, curl and NBD clients trust a cluster and send its token.
+ * The variables with which aws, etcdctl, curl, Go's programs and NBD clients trust a cluster and send its token.
  * Only a login or a cluster with its own authority gets them: etcdctl refuses a variable beside the
  * same option, which scripts for other clusters pass.
  */
+import { X509Certificate } from "node:crypto";
 import { mkdir } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import { getCACertificates } from "node:tls";
+import { EXPORTED_VARIABLE } from "../../engine/client/addresses.ts";
 import type { ClientCluster } from "../../engine/client/cluster.ts";
 import { caPath, clientTls, lookUpAuthority } from "../../engine/node/http/client-trust.ts";
 import { replaceFile } from "../../engine/node/os/replace-file.ts";
 import { stateFolder } from "../../engine/node/os/state-folder.ts";
-import { AUTHORITY_FILE } from "../../engine/node/tls/auto-files.ts";
+import { AUTHORITY_FILE, AUTHORITY_NAME } from "../../engine/node/tls/auto-files.ts";
 
-/** The variable that lists the others, so that the next `cairn env` can take them back. */
-const LIST_VARIABLE = "CAIRN_EXPORTED";
 const KNOWN =
-  /^(AWS_(ENDPOINT_URL|CA_BUNDLE)|ETCDCTL_(USER|CACERT)|CURL_CA_BUNDLE|CAIRN_(TOKEN|CA)|NBD_TLS_DIR)$/;
+  /^(AWS_ENDPOINT_URL|(AWS|CURL|REQUESTS)_CA_BUNDLE|SSL_CERT_FILE|ETCDCTL_(USER|CACERT)|CAIRN_(TOKEN|CA)|NBD_TLS_DIR)$/;
 
 /** The variables that an earlier `cairn env` has set for the trust and the token of its cluster. */
 export function exportedVariables(): string[] {
-  const listed = process.env[LIST_VARIABLE]?.split(",").filter((name) => KNOWN.test(name));
-  return listed === undefined ? [] : [...listed, LIST_VARIABLE];
+  const listed = process.env[EXPORTED_VARIABLE]?.split(",").filter((name) => KNOWN.test(name));
+  return listed === undefined ? [] : [...listed, EXPORTED_VARIABLE];
 }
+
+const isClusterAuthority = (pem: string): boolean =>
+  new X509Certificate(pem).subject.startsWith(`CN=${AUTHORITY_NAME} `);
+
+/** Whether a variable has no value of the user's own, such as the authorities of a company. */
+const isFree = (name: string): boolean => !process.env[name] || exportedVariables().includes(name);
 
 /** Writes the files for other programs, and returns the authority's own and one that has the public authorities too. */
 async function authorityFiles(pem: string, id: string): Promise<{ own: string; bundle: string }> {
@@ -29,7 +35,9 @@ async function authorityFiles(pem: string, id: string): Promise<{ own: string; b
   const bundle = join(folder, "bundle.pem");
   const known = caPath();
   const own = known !== null && basename(known) === AUTHORITY_FILE ? known : null;
-  const others = new Set([...getCACertificates("system"), ...getCACertificates("bundled")]);
+  // The system's list follows SSL_CERT_FILE, which may still name a bundle with a retired authority.
+  const system = getCACertificates("system").filter((each) => !isClusterAuthority(each));
+  const others = new Set([...system, ...getCACertificates("bundled")]);
   try {
     await mkdir(folder, { recursive: true, mode: 0o700 });
     await replaceFile(bundle, [pem, ...others, ""].join("\n"), 0o644);
@@ -59,9 +67,13 @@ export async function trustVariables(
       CAIRN_CA: files.own,
       ETCDCTL_CACERT: files.own,
       NBD_TLS_DIR: dirname(files.own),
-      AWS_CA_BUNDLE: files.bundle,
       CURL_CA_BUNDLE: files.bundle,
+      ...(isFree("SSL_CERT_FILE") && { SSL_CERT_FILE: files.bundle }),
+      // aws reads either variable, and rclone 1.60 fails if its own one is set.
+      [isFree("REQUESTS_CA_BUNDLE") && isFree("AWS_CA_BUNDLE")
+        ? "REQUESTS_CA_BUNDLE"
+        : "AWS_CA_BUNDLE"]: files.bundle,
     }),
   };
-  return { ...variables, [LIST_VARIABLE]: Object.keys(variables).join() };
+  return { ...variables, [EXPORTED_VARIABLE]: Object.keys(variables).join() };
 }

@@ -3,7 +3,7 @@
  */
 
 import { EngineError } from "../../engine/base/errors.ts";
-import { environmentToken, isUrl } from "../../engine/client/addresses.ts";
+import { chosenToken, isUrl } from "../../engine/client/addresses.ts";
 import { logIn } from "../../engine/client/log-in.ts";
 import {
   chooseLogin,
@@ -19,7 +19,6 @@ import { newestCluster } from "../../engine/node/up/running-clusters.ts";
 import { Refusal } from "../cli/refusal.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { exportedVariables } from "./client-variables.ts";
 
 const ADMIN_PORT = 7_102;
 
@@ -36,8 +35,7 @@ function originOf(address: string): string {
 
 async function tokenFrom(file: string | undefined): Promise<string> {
   const { localError } = await import("../../engine/client/copier/walk.ts");
-  // What `cairn env` has exported is the token of the cluster before this one.
-  const given = exportedVariables().includes("CAIRN_TOKEN") ? null : environmentToken();
+  const given = chosenToken();
   let text: string;
   if (file === "-" || (file === undefined && !process.stdin.isTTY && given === null))
     text = new TextDecoder().decode(await readStream(process.stdin, "stdin", KEY_FILE_LIMIT));

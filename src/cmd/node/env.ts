@@ -85,9 +85,22 @@ export const envCommand = command({
         ctx.logLine(`${name} leaves out ${url}, which cannot be reached from here`);
       return found;
     };
+    const reachableNbd = async (): Promise<Text> => {
+      if (cluster.isPartial !== true) return status.addresses.nbd;
+      const probes = answers.filter(isReady).map(({ node: teller, value }) => {
+        const url = value?.addresses.nbd;
+        return url && findDirectUrl(teller, status.fingerprint, url);
+      });
+      const found = (await Promise.all(probes)).find(Boolean);
+      if (!found && status.addresses.nbd != null)
+        ctx.logLine(
+          `NBD_URI leaves out ${status.addresses.nbd}, which cannot be reached from here`,
+        );
+      return found;
+    };
     const [log, nbd, s3, ...etcd] = await Promise.all([
       usable("LOG_URL", node.log ?? status.addresses.log),
-      usable("NBD_URI", status.addresses.nbd),
+      reachableNbd(),
       usable("S3_ENDPOINT", other?.innerUrl ?? first.url),
       ...answers.map((each) => usable("ETCDCTL_ENDPOINTS", each.value?.addresses.etcd, each.node)),
     ]);

@@ -54,6 +54,9 @@ export const secretRotate = command({
     });
     const { rootKey, oldRootKeys } = rotated;
     ctx.logLine(`the secret is replaced, and the root key is now ${rootKey}`);
+    ctx.logLine(
+      "the admin token stays, and so does the secret that the nodes start with: docs/security.md#change-a-token changes those",
+    );
     for (const oldRootKey of oldRootKeys)
       ctx.logLine(
         `an old root key still works, and its secret yields it: once its users have another, run \`cairn s3 key delete ${oldRootKey}\``,

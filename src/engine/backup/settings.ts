@@ -13,7 +13,7 @@ import type { Manifest } from "./repository/manifest.ts";
 const IDENTITY = /^(cluster\.|node\.name$|listen\.(peer|admin|log|nbd|s3|etcd)$)/;
 /** These settings would let a test restore reach the old cluster's files, clients or witnesses. */
 const LEFT_OUT =
-  /^(tls\.|data\.|publish\.|node\.|listen\.(?!(admin|read|log|join)Token$)|merge\.(publish|witnessPolicy)$)/;
+  /^(tls\.(?!auto$)|data\.|publish\.|node\.|listen\.(?!(admin|read|log|join)Token$)|merge\.(publish|witnessPolicy)$)/;
 
 export type RestoredSettings = {
   /** The settings of `[merge]`. */
@@ -91,7 +91,9 @@ export function settingsToRestore(
   if (saved.has("tls.cert"))
     notes.push("the old cluster used TLS and this one does not: set up [tls] before you start it");
   if (saved.get("tls.auto") === true)
-    notes.push("start the nodes with --tls auto, and they have the old cluster's authority again");
+    notes.push(
+      "the TLS authority is the one that the cluster had at this backup; if that has leaked since, run `cairn tls rotate`",
+    );
   if (differing.length > 0)
     notes.push(
       `the settings are those of one node; others had values of their own for ${differing.join(", ")}`,

@@ -21,6 +21,17 @@ export function environmentToken(): string | null {
   return token;
 }
 
+/** The variable in which `cairn env` lists what it has set for the trust and the token of its cluster. */
+export const EXPORTED_VARIABLE = "CAIRN_EXPORTED";
+
+/** CAIRN_TOKEN, unless it is still the one that `cairn env` has set, perhaps for another cluster. */
+export function chosenToken(): string | null {
+  const token = environmentToken();
+  const isExported =
+    EXPORTED_VARIABLE in process.env && process.env["ETCDCTL_USER"] === `root:${token}`;
+  return isExported ? null : token;
+}
+
 export async function clusterFromAddresses(text: string) {
   const addresses = text.split(",");
   const scheme = await schemeOf(addresses.filter((each) => parseEndpoint(each) !== null));

@@ -24,10 +24,10 @@ import { CLUSTER_FILE_LIMIT, CONFIG_LIMIT, readText } from "../node/os/read-whol
 import { autoTlsPaths } from "../node/tls/auto-files.ts";
 import type { AdminNode } from "../operations/admin-calls.ts";
 import { withNodeNames } from "../operations/statuses.ts";
-import { clusterFromAddresses, environmentToken, isAddressList } from "./addresses.ts";
+import { chosenToken, clusterFromAddresses, environmentToken, isAddressList } from "./addresses.ts";
 import { noteImpliedCluster } from "./implied-cluster.ts";
 import { localNodeDir } from "./local-node.ts";
-import { accessOfLogin, currentLoginName, hasLogin, readLogin, readLogins } from "./logins.ts";
+import { accessOfLogin, currentLoginName, hasLogin, readLogin } from "./logins.ts";
 import { reachableBaseUrl } from "./reach.ts";
 
 /** A node as a client sees it. Unknown fields are null. */
@@ -85,7 +85,9 @@ async function impliedCluster(): Promise<InFiles> {
   if (login !== null) return fromLogin(login);
   const dir = await localNodeDir();
   noteImpliedCluster(`the cluster of this machine's node in ${dir}`);
-  return clusterFromPath(dir);
+  const [cluster, token] = [await clusterFromPath(dir), chosenToken()];
+  if (token === null) return cluster;
+  return { ...cluster, logToken: token, nodes: cluster.nodes.map((node) => ({ ...node, token })) };
 }
 
 export const clusterOfUrls = (
@@ -103,10 +105,7 @@ export const clusterOfUrls = (
 async function fromLogin(name: string): Promise<InFiles> {
   const login = await readLogin(name);
   noteImpliedCluster(`the cluster ${name} at ${login.addresses.join(", ")}`);
-  // CAIRN_TOKEN goes before the saved token, unless it is that of another login, as after `cairn env`.
-  const given = environmentToken();
-  const isSaved = given !== null && (await readLogins()).some(({ token }) => token === given);
-  const cluster = clusterOfUrls(name, login.addresses, (isSaved ? null : given) ?? login.token);
+  const cluster = clusterOfUrls(name, login.addresses, chosenToken() ?? login.token);
   return { ...cluster, isLogin: true, access: accessOfLogin(login) };
 }
 

@@ -91,11 +91,28 @@ export async function deleteLogin(name: string): Promise<void> {
   await rm(loginFolder(name), { recursive: true });
 }
 
+/** Serialises this process's changes of a login, since several nodes may answer at once. */
+let securing = Promise.resolve();
+
+/** Moves an address of a login to HTTPS, so that its token is no longer sent there in clear text. */
+function secureAddress(name: string, origin: string, authority: string): Promise<void> {
+  const change = async (): Promise<void> => {
+    const login = await readLogin(name);
+    const plain = origin.replace(/^https:/, "http:");
+    const addresses = login.addresses.map((each) => (each === plain ? origin : each));
+    await saveLogin({ ...login, addresses }, authority);
+  };
+  // If the login cannot be written, the next command tries again.
+  securing = securing.then(change).catch(() => {});
+  return securing;
+}
+
 export function accessOfLogin({ name, addresses, token, isPinned }: Login): ClusterAccess {
   const path = join(loginFolder(name), AUTHORITY_FILE);
   const origins = isPinned ? [] : addresses.filter((each) => each.startsWith("https:"));
   return {
     tls: null,
+    onSecured: (origin, authority) => secureAddress(name, origin, authority),
     lookup: { origins, token: token ?? "", path: existsSync(path) ? path : null },
   };
 }

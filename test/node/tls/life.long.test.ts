@@ -44,6 +44,8 @@ test("a running cluster turns TLS on one node at a time, and its nodes have one 
     live.secure(name);
     await live.passes("/readyz", name);
   }
+  expect(await live.ok("kv", "get", "motd")).toContain("hello");
+  expect(await live.ok("login", "list")).toContain(live.admin("a"));
   await live.logIn();
   first = await live.ok("tls", "ca");
   expect(await live.trustedBy(first)).toBe("abc");
@@ -75,6 +77,14 @@ test("the exports of one login do not reach another cluster", async () => {
     Bun.spawnSync([...live.bench.program, ...words], { env: { ...live.bench.env, ...variables } });
   expect(readFileSync(exported.ETCDCTL_CACERT, "utf8")).toBe(first);
   expect(run({ CAIRN_TOKEN: "another-secret-0123456789" }, "kv", "get", "motd").exitCode).toBe(4);
+  // A token that the user gives counts, also beside the exports and if another login has it.
+  writeFileSync(file("ca.pem"), first);
+  const token = (await live.ok("token", "create", "shop", "--grant", "kv:shop/*:rw")).trim();
+  const words = ["login", live.admin("a"), "--name", "shop", "--ca", file("ca.pem")];
+  expect(run({ CAIRN_TOKEN: token }, ...words).exitCode).toBe(0);
+  expect(run({ ...exported, CAIRN_CLUSTER: "shop" }, "kv", "get", "motd").exitCode).toBe(4);
+  expect(run({ ...exported, CAIRN_TOKEN: token }, "kv", "get", "motd").exitCode).toBe(4);
+  await live.ok("login", "use", "prod");
   await using other = await UpBench.open();
   await other.up("--nodes", "1");
   const { stdout } = run(exported, "env", "--cluster", other.data);
@@ -141,7 +151,7 @@ test("no backup, capture or log has the authority's key, and a restore has the s
   await live.ok("backup", "restore", "--from", ...repository, ...placed);
   for (const name of "abc") {
     renameSync(file(`restored/${name}`), live.path(name));
-    live.secure(name);
+    live.begin(name, "abc");
   }
   rmSync(file("restored"), { recursive: true });
   await live.passes("/health", ..."abc");

@@ -123,7 +123,7 @@ export class NodeAddresses {
     if (this.silent.length === 0 && roster.addresses().length === 0)
       throw new EngineError(
         "BAD_CONFIG",
-        "no node offers NBD to this machine: set `nbd` under [listen], or name published ports with --nodes",
+        "no node offers NBD to this machine: set `nbd` under [listen], as `cairn node install --nbd-port 0.0.0.0:7104` does, or name published ports with --nodes",
       );
   }
 

@@ -27,6 +27,8 @@ type AuthorityLookup = {
 
 export type ClusterAccess = Partial<NodeTokens> & {
   readonly lookup?: AuthorityLookup | undefined;
+  /** Saves that the port at this `https:` origin has turned on TLS, with this authority. */
+  readonly onSecured?: (origin: string, authority: string) => Promise<void>;
   readonly tls:
     | (Pick<TlsFiles, "ca" | "clientCert" | "clientKey"> & { readonly cert?: string })
     | null;

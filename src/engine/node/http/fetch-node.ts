@@ -81,16 +81,23 @@ export async function fetchNode(url: string, init: NodeRequest = {}): Promise<Re
 }
 
 /**
- * Repeats a request of a node without TLS, or of a command on its directory, for a member that has
- * turned on `tls.auto` already. A drain needs that member's report. Returns null for any other request.
+ * Repeats a request for a member that has turned on `tls.auto`. A node without TLS and a command on its
+ * directory need that until all have done so, and a login needs it once. Returns null for any other caller.
  */
 async function overTls(url: string, init: NodeRequest): Promise<Response | null> {
-  const { tls, adminToken } = clusterAccess();
-  if (tls !== null || !adminToken || !new Headers(init.headers).has("authorization")) return null;
+  const { tls, adminToken, lookup, onSecured } = clusterAccess();
+  const token = onSecured === undefined ? adminToken : lookup?.token;
+  if (tls !== null || !token || !new Headers(init.headers).has("authorization")) return null;
   const secured = url.replace(/^http:/, "https:");
-  const lookup = { origins: [new URL(secured).origin], token: adminToken, path: null };
-  const [{ certificate: ca } = {}] = await askForAuthority(lookup);
-  return ca === undefined ? null : fetchOnce(secured, { ...init, tls: { ca } });
+  const { origin } = new URL(secured);
+  const [{ certificate: ca } = {}] = await askForAuthority({
+    origins: [origin],
+    token,
+    path: null,
+  });
+  if (ca === undefined) return null;
+  await onSecured?.(origin, ca);
+  return fetchOnce(secured, { ...init, tls: { ca } });
 }
 
 /** Repeats a request that was not sent for lack of trust, if the cluster proves its authority. */
@@ -133,6 +140,11 @@ async function fetchOnce(url: string, given: NodeRequest): Promise<Response> {
   } catch (cause) {
     // The runtime reports a rejected TLS client with the same errors as a broken connection.
     if (cause instanceof Error && "code" in cause) {
+      if (
+        cause.code === "ECONNREFUSED" &&
+        (process.env["HTTPS_PROXY"] || process.env["https_proxy"])
+      )
+        cause.message = "the node or the proxy in HTTPS_PROXY has refused the connection";
       if (cause.code === "EPROTO")
         cause.message = `the port does not speak TLS, or requires ${NEEDS_CERTIFICATE}`;
       if (cause.code === "ECONNRESET" && process.env["CAIRN_CERT"])
@@ -152,7 +164,9 @@ export function tlsTrustError(url: string, cause: unknown): EngineError | null {
     return new EngineError("TLS_UNTRUSTED", `${origin} requires ${NEEDS_CERTIFICATE}`, { cause });
   const why =
     cause.code === "ERR_TLS_CERT_ALTNAME_INVALID"
-      ? `is not for ${hostname}`
-      : `is not trusted by ${trustedName()}: ${cause.message}`;
+      ? `is not for ${hostname}; a node with --tls auto takes further names in --tls-names`
+      : ["CERT_HAS_EXPIRED", "CERT_NOT_YET_VALID"].includes(String(cause.code))
+        ? `is not valid at ${new Date().toISOString()}, by this machine's clock: ${cause.message}`
+        : `is not trusted by ${trustedName()}: ${cause.message}`;
   return new EngineError("TLS_UNTRUSTED", `the certificate of ${origin} ${why}`, { cause });
 }

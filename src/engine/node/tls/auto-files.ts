@@ -11,6 +11,8 @@ import { replaceFile } from "../os/replace-file.ts";
 export const AUTO_TLS_FOLDER = "tls-auto";
 /** QEMU and libnbd look for an authority under this name. */
 export const AUTHORITY_FILE = "ca-cert.pem";
+/** The start of an authority's common name. */
+export const AUTHORITY_NAME = "Cairn authority";
 const SEEDS_FILE = "authority.key";
 /** The node's certificate and key share a file, so that one rename replaces both. */
 const NODE_FILE = "node.pem";

@@ -2,12 +2,14 @@
  * Makes the X.509 certificates (RFC 5280) of the cluster's own authority. Signatures are deterministic
  * (RFC 6979) and an authority's dates are fixed, so every node makes the same authority from a seed.
  */
+
 import { createHash, generateKeyPairSync, X509Certificate } from "node:crypto";
 import { isIP } from "node:net";
 import { p256 } from "@noble/curves/nist.js";
 import { AsnConvert, OctetString } from "@peculiar/asn1-schema";
 import * as asn from "@peculiar/asn1-x509";
 import type { AuthoritySeeds, Validity } from "../../operations/authority.ts";
+import { AUTHORITY_NAME } from "./auto-files.ts";
 
 const ECDSA_WITH_SHA256 = new asn.AlgorithmIdentifier({ algorithm: "1.2.840.10045.4.3.2" });
 const COMMON_NAME = "2.5.4.3";
@@ -29,7 +31,7 @@ function authorityOf(seed: string): Authority {
   const publicKey = Uint8Array.fromHex(
     P256_KEY_PREFIX + p256.getPublicKey(secretKey, false).toHex(),
   );
-  const name = `Cairn authority ${keyIdOf({ publicKey }).toHex().slice(0, 12)}`;
+  const name = `${AUTHORITY_NAME} ${keyIdOf({ publicKey }).toHex().slice(0, 12)}`;
   return { name, publicKey, secretKey };
 }
 
