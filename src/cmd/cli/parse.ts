@@ -5,7 +5,7 @@
 
 import { EngineError } from "../../engine/base/errors.ts";
 import { relatedWordsFor, sameWordsFor } from "../../engine/base/usual-words.ts";
-import { unknownCommand } from "./guesses.ts";
+import { likelyTypo, unknownCommand } from "./guesses.ts";
 import {
   type CommandMatch,
   commandMatches,
@@ -13,6 +13,7 @@ import {
   groupOf,
   matchCommand,
   spellingsOf,
+  verbsOf,
 } from "./names.ts";
 import { settleOption } from "./option-values.ts";
 import { otherClientFor } from "./other-clients.ts";
@@ -251,12 +252,18 @@ function withCommandFirst(words: CommandWords, specs: readonly CommandSpec[]): R
   return isBareGroup ? { moved: [], line: [...likely.line, ...likely.moved] } : likely;
 }
 
-/** Whether a command without arguments is also a group, and is followed by what can only be a wrong verb. */
-const isGroupWithStrayWord = (
+/** Whether a command is also a group, and is followed by what is rather a verb than its argument. */
+function isGroupWithStrayWord(
   { spec, wordCount }: CommandMatch,
   words: CommandWords,
   specs: readonly CommandSpec[],
-): boolean =>
-  spec.args.length === 0 &&
-  words[wordCount]?.startsWith("-") === false &&
-  commandsInGroup(words.slice(0, wordCount), specs).length > 0;
+): boolean {
+  const [group, [word = "-", next = "-"]] = [words.slice(0, wordCount), words.slice(wordCount)];
+  if (word.startsWith("-") || commandsInGroup(group, specs).length === 0) return false;
+  if (spec.args.length !== 1 || spec.name !== group.join(" ")) return spec.args.length === 0;
+  const verbs = verbsOf(group, specs);
+  return (
+    sameWordsFor(word).some((each) => verbs.includes(each)) ||
+    (!next.startsWith("-") && likelyTypo(word, verbs) !== null)
+  );
+}

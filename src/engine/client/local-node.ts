@@ -1,13 +1,12 @@
 /**
  * Finds the node that is installed on this machine, for a command that is given no cluster.
  */
+
 import { access, constants } from "node:fs/promises";
 import { join } from "node:path";
 import { EngineError } from "../base/errors.ts";
 import { CONFIG_LIMIT, readText } from "../node/os/read-whole.ts";
-
-const UNIT_FILE = "/etc/systemd/system/cairn.service";
-const USUAL_DIR = "/var/lib/cairn";
+import { DEFAULT_DIR, UNIT_PATH } from "../operations/install/choices.ts";
 
 const problemWith = (path: string): Promise<string | null> =>
   access(path, constants.R_OK).then(
@@ -17,8 +16,8 @@ const problemWith = (path: string): Promise<string | null> =>
 
 /** Returns the directory of this machine's node. Throws NOT_FOUND, which says what stands in the way. */
 export async function localNodeDir(): Promise<string> {
-  const unit = await readText(UNIT_FILE, CONFIG_LIMIT).catch(() => "");
-  const dir = /^ExecStart=.* --dir (\/\S+)/m.exec(unit)?.[1] ?? USUAL_DIR;
+  const unit = await readText(UNIT_PATH, CONFIG_LIMIT).catch(() => "");
+  const dir = /^ExecStart=.* --dir (\/\S+)/m.exec(unit)?.[1] ?? DEFAULT_DIR;
   const problem = await problemWith(join(dir, "config.toml"));
   if (problem === null) return dir;
   const why =

@@ -50,7 +50,7 @@ const STEPS: readonly (string | readonly [string, number, RegExp])[] = [
     /another process has that port/,
   ],
   [
-    `install_on gamma < ${SECRET}`,
+    `cat ${SECRET} | install_on gamma`,
     0,
     /^this node needs .*\nwrite \/etc\/cairn\/secret\ngamma is set up/,
   ],
@@ -101,6 +101,12 @@ const STEPS: readonly (string | readonly [string, number, RegExp])[] = [
     /system:\n\n.*config\.toml/s,
   ],
   ["install_on delta", 0, /^write \/etc\/systemd\/system\/cairn.service\ndelta is set up/],
+  // A restore leaves root's files, and the service's user gets them.
+  [
+    "chown -R 0:0 delta/var/lib/cairn; install_on delta > /dev/null 2>&1; find delta/var/lib/cairn -uid 0",
+    0,
+    /^$/,
+  ],
   ["echo Nice=5 >> delta/etc/systemd/system/cairn.service; refused delta", 0, /^nothing to change/],
   ["refused delta --zone rack-2", 2, /was edited by hand/],
   // A machine that joins a cluster without TLS gets neither that nor a log token.
@@ -111,6 +117,13 @@ const STEPS: readonly (string | readonly [string, number, RegExp])[] = [
   ["install_on eta --peers eta,zeta --json | jq -r .run", 0, /^(?!.*--single).*--peers eta,zeta/s],
   [`${OTHER} install_on zeta --peers eta,zeta`, 0, /--secret-file \S+\n.*login http:\/\/zeta/s],
   ["grep TLS zeta/etc/cairn/env || grep LOG_TOKEN zeta/etc/cairn/env", 1, /^$/],
+  // It becomes a single node instead, with a redirected secret, and opens NBD.
+  [
+    `install_on zeta --single --tls auto --listen 127.0.0.7 --nbd-port 0.0.0.0:7304 < ${SECRET}`,
+    0,
+    /anyone who reaches 0.0.0.0:7304(?!.*--peers).*--single/s,
+  ],
+  [`cmp ${SECRET} zeta/etc/cairn/secret`, 0, /^$/],
 ];
 
 test.skipIf(!canRun)(

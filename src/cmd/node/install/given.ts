@@ -1,6 +1,7 @@
 /**
  * What the operator gives `cairn node install`, as the service's variables and tokens.
  */
+import { fstatSync, readSync } from "node:fs";
 import { resolve } from "node:path";
 import { EngineError } from "../../../engine/base/errors.ts";
 import { decodeText } from "../../../engine/base/text.ts";
@@ -9,6 +10,7 @@ import { SETTINGS_DIR, type Variables } from "../../../engine/operations/install
 import { type Context, envVariableOf, type OptionSpec } from "../../cli/spec.ts";
 import { serviceOptions } from "./options.ts";
 
+const STDIN = 0;
 /** The tokens that a variable may hold. Each gets a file, so that the settings can be shown. */
 const TOKENS = ["admin-token", "read-token", "log-token", "s3-secret-key"];
 
@@ -29,7 +31,7 @@ function absolute({ value }: OptionSpec, text: string): string {
 export async function readGiven(ctx: Pick<Context, "given">): Promise<Given> {
   const variables: Record<string, string> = {};
   const tokens = new Map<string, string>();
-  let secret = process.env["CAIRN_SECRET"]?.trim() || null;
+  let secret = process.env["CAIRN_SECRET"]?.trim() || secretInRedirection();
   for (const option of serviceOptions) {
     const variable = envVariableOf(option);
     const typed = ctx.given.find(({ name }) => name === option.name)?.value;
@@ -46,6 +48,18 @@ export async function readGiven(ctx: Pick<Context, "given">): Promise<Given> {
     tokens.set(`${SETTINGS_DIR}/${name}`, token);
   }
   return { variables, tokens, secret };
+}
+
+export const SECRET_FORM = /^[\x21-\x7e]{16,256}$/;
+
+/** The secret in a file that is redirected to stdin. Stdin may be a running script, so nothing is consumed. */
+function secretInRedirection(): string | null {
+  const stat = fstatSync(STDIN);
+  if (!stat.isFile() || stat.size > KEY_FILE_LIMIT.bytesMax) return null;
+  const bytes = new Uint8Array(stat.size);
+  readSync(STDIN, bytes, 0, bytes.length, 0);
+  const text = decodeText(bytes).trim();
+  return SECRET_FORM.test(text) ? text : null;
 }
 
 /** Returns the first token of a file, or of stdin for `-`. */

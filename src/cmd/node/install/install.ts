@@ -2,12 +2,14 @@
  * `cairn node install` and `cairn node uninstall`: set a machine up as a node under systemd, and remove
  * that service again (docs/reference/installing.md).
  */
+
 import { rmSync } from "node:fs";
 import { EngineError } from "../../../engine/base/errors.ts";
+import { UNIT_PATH } from "../../../engine/operations/install/choices.ts";
 import { commandLineOf } from "../../cli/refusal.ts";
 import { type Context, command } from "../../cli/spec.ts";
 import { dryRunOption, ownOptions, serviceOptions } from "./options.ts";
-import { hasSystemd, parseUnit, readSmallFile, runTool, UNIT_PATH } from "./service.ts";
+import { hasSystemd, parseUnit, readSmallFile, runTool } from "./service.ts";
 
 function mustBeRoot({ words, options }: Context<[typeof dryRunOption]>): void {
   if (process.geteuid?.() !== 0 && !options["dry-run"])

@@ -1,29 +1,23 @@
 /**
  * Performs the steps of `cairn node install`, and tells the operator what comes next.
  */
+
 import { chmodSync, chownSync, mkdirSync, readFileSync, statSync } from "node:fs";
-import { dirname } from "node:path";
+import { dirname, join } from "node:path";
 import { EngineError } from "../../../engine/base/errors.ts";
 import { unreachable } from "../../../engine/base/invariant.ts";
 import { shellQuote } from "../../../engine/base/text.ts";
 import { FIXED_PORTS } from "../../../engine/node/directory/cluster-folder.ts";
-import { endpointText } from "../../../engine/node/os/endpoint.ts";
+import { endpointText, isLoopback } from "../../../engine/node/os/endpoint.ts";
 import { replaceFile } from "../../../engine/node/os/replace-file.ts";
-import { isSingle, SECRET_PATH } from "../../../engine/operations/install/choices.ts";
+import { isSingle, SECRET_PATH, UNIT_PATH } from "../../../engine/operations/install/choices.ts";
 import type { InstallStep } from "../../../engine/operations/install/steps.ts";
 import { commandLineOf } from "../../cli/refusal.ts";
 import { envVariableOf } from "../../cli/spec.ts";
 import { type InstallContext, serviceOptions } from "./options.ts";
 import type { InstallPlan } from "./plan.ts";
-import {
-  hasSystemd,
-  isServing,
-  runTool,
-  serviceProperties,
-  tryTool,
-  UNIT_PATH,
-} from "./service.ts";
-import { idsOf, machineName } from "./survey.ts";
+import { hasSystemd, isServing, runTool, serviceProperties, tryTool } from "./service.ts";
+import { entriesOf, idsOf, machineName } from "./survey.ts";
 import { askPeers } from "./trial.ts";
 
 const POLL_MS = 500;
@@ -76,6 +70,9 @@ function actionOf(step: InstallStep, plan: InstallPlan, timeoutMs: number): Acti
         const { uid, gid } = ids();
         mkdirSync(dirname(path), { recursive: true });
         mkdirSync(path, { recursive: true, mode: 0o700 });
+        // The directory itself comes last, so that the next install finishes an interrupted one.
+        for (const name of entriesOf(path))
+          runTool("chown", "-hR", `${uid}:${gid}`, join(path, name));
         chownSync(path, uid, gid);
       };
       return [`make ${path} a directory of ${user}`, create];
@@ -189,6 +186,11 @@ export async function performInstall(ctx: InstallContext, plan: InstallPlan): Pr
     await perform();
   }
   if (actions.length === 0) ctx.logLine("nothing to change");
+  const { listen, tls } = plan.trial.node;
+  if (listen.nbd !== null && !isLoopback(listen.nbd.host) && !tls?.clientCaPorts.includes("nbd"))
+    ctx.logLine(
+      `warning: anyone who reaches ${endpointText(listen.nbd)} can read and write every volume; restrict it with a firewall, or with --tls-client-ca`,
+    );
   const command = hasSystemd() ? null : runWords(plan);
   const run = command?.map(shellQuote).join(" ") ?? null;
   const waitsFor = command === null ? await awaitService(ctx, plan) : null;

@@ -2,6 +2,7 @@
  * Gathers the facts for `cairn node install`, and has `operations/install` decide on them. Every
  * refusal happens here, before anything has changed.
  */
+
 import { existsSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { EngineError } from "../../../engine/base/errors.ts";
@@ -20,6 +21,7 @@ import {
   ownPeer,
   SECRET_PATH,
   type SecretFacts,
+  UNIT_PATH,
   type Variables,
 } from "../../../engine/operations/install/choices.ts";
 import {
@@ -29,7 +31,7 @@ import {
 } from "../../../engine/operations/install/steps.ts";
 import { envVariableOf } from "../../cli/spec.ts";
 import { unitText } from "../unit.ts";
-import { askSecret, type Given, readGiven } from "./given.ts";
+import { askSecret, type Given, readGiven, SECRET_FORM } from "./given.ts";
 import { type InstallContext, serviceOptions } from "./options.ts";
 import {
   hasSystemd,
@@ -37,7 +39,6 @@ import {
   isServing,
   readSmallFile,
   serviceState,
-  UNIT_PATH,
   variablesIn,
   withVariables,
 } from "./service.ts";
@@ -62,7 +63,6 @@ import {
 
 const BINARY_PATH = "/usr/local/bin/cairn";
 const SECRET_BYTES = 32;
-const SECRET_FORM = /^[\x21-\x7e]{16,256}$/;
 
 export type InstallPlan = {
   readonly found: Survey;
@@ -95,7 +95,8 @@ function serviceOf(
       const value = changes[envVariableOf(option)];
       return value === undefined ? found.unit?.words.includes(`--${option.name}=`) : value === "";
     })
-    .map(({ name }) => name);
+    .map(({ name }) => name)
+    .filter((name) => name !== "peers"); // the list is not stored, so there is nothing to remove
   const tokens = new Map(given.tokens);
   if (writesSecret && secret !== null) tokens.set(SECRET_PATH, secret);
   return { dir: found.dir, envText, variables: variablesIn(envText), emptied, tokens };
@@ -126,7 +127,8 @@ export async function planInstall(ctx: InstallContext): Promise<InstallPlan> {
     );
   const given = await readGiven(ctx);
   const found = await surveyMachine(ctx.options);
-  const listed = given.variables["CAIRN_PEERS"] ?? (found.variables["CAIRN_PEERS"] || undefined);
+  const stored = isSingle(given.variables) ? undefined : found.variables["CAIRN_PEERS"];
+  const listed = given.variables["CAIRN_PEERS"] ?? (stored || undefined);
   const peers = listed === undefined ? [] : parsePeers(listed);
   const self = await ownName(found, given.variables, peers);
   const others = peers.filter(({ name }) => name !== self);
@@ -156,6 +158,8 @@ export async function planInstall(ctx: InstallContext): Promise<InstallPlan> {
       if (!ctx.options["dry-run"]) return settle(await askSecret(ctx, where), "given");
       ctx.logLine(`would ask for the cluster's secret: ${where}`);
     }
+    if (source === "made" && !process.stdin.isTTY && !ctx.options["dry-run"])
+      ctx.logLine("making a new secret; to pipe one in instead, give --secret-file -");
     const wanted = wantedState(found, service, trial.node);
     const steps = await stepsTowards(found, wanted, service, trial);
     const newSecret = found.member === null && source !== "given" ? secret : null;
@@ -246,7 +250,7 @@ async function stepsTowards(
   const known = found.member === null ? [] : present.data.dirs;
   const disks = node.data.dirs.filter((path) => existsSync(path) && !known.includes(path));
   const directories = [dir, ...disks].filter(
-    (path) => ownerOf(path) !== uid && entriesOf(path).length === 0,
+    (path) => ownerOf(path) !== uid && (path === dir || entriesOf(path).length === 0),
   );
   const canDrain = service?.process != null && node.members.length >= 3 && isServing(dir);
   return installSteps(

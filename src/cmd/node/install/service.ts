@@ -5,11 +5,10 @@
 import { existsSync, readFileSync, statSync } from "node:fs";
 import { EngineError } from "../../../engine/base/errors.ts";
 import { CONFIG_LIMIT, readTextSync } from "../../../engine/node/os/read-whole.ts";
-import type { Variables } from "../../../engine/operations/install/choices.ts";
+import { UNIT_PATH, type Variables } from "../../../engine/operations/install/choices.ts";
 import type { ServiceState } from "../../../engine/operations/install/steps.ts";
 import { unitText } from "../unit.ts";
 
-export const UNIT_PATH = "/etc/systemd/system/cairn.service";
 const ASSIGNMENT = /^\s*(\w+)\s*=\s*(["']?)(.*?)\2\s*$/;
 /** The lines of a unit that depend on the machine's mounts, and comments. */
 const VARYING_LINE = /^(#|$|RequiresMountsFor=|(Wants|After)=.*\.mount$)/;

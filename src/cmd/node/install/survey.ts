@@ -1,6 +1,7 @@
 /**
  * Reads what `cairn node install` needs to know of this machine, and changes nothing.
  */
+
 import { existsSync, readdirSync, statSync } from "node:fs";
 import { hostname, networkInterfaces } from "node:os";
 import { join, resolve } from "node:path";
@@ -18,16 +19,10 @@ import {
   type ListedPeer,
   SECRET_PATH,
   SETTINGS_DIR,
+  UNIT_PATH,
 } from "../../../engine/operations/install/choices.ts";
 import { mustBeUser } from "../unit.ts";
-import {
-  type InstalledUnit,
-  parseUnit,
-  readSmallFile,
-  tryTool,
-  UNIT_PATH,
-  variablesIn,
-} from "./service.ts";
+import { type InstalledUnit, parseUnit, readSmallFile, tryTool, variablesIn } from "./service.ts";
 
 export const ENV_PATH = `${SETTINGS_DIR}/env`;
 
@@ -82,10 +77,12 @@ export async function surveyMachine(asked: {
       "NODE_EXISTS",
       `${dir} holds the directory of a node: to install that one, give --dir ${shellQuote(join(dir, inner))}`,
     );
-  if (entries.length > 0 && owner !== ids?.uid && unit === null)
+  // Root's directory in the place of a service's is a restored one, which the install hands over.
+  const isRestored = unit !== null && member !== null && owner === 0;
+  if (entries.length > 0 && owner !== ids?.uid && !isRestored)
     throw new EngineError(
       "BAD_OPTION",
-      `${dir} is not empty, and does not belong to ${user}: give its owner as --user, or an empty directory as --dir`,
+      `${dir} is not empty, and does not belong to ${user}: run \`chown -R ${user}: ${shellQuote(dir)}\`, or give its owner as --user, or an empty directory as --dir`,
     );
   const inFile = (path: unknown): string | undefined => {
     const tokens = path ? tokensInFile(resolve(dir, String(path))) : "";

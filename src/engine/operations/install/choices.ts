@@ -7,6 +7,7 @@ import { checkSameCluster, type PollRound } from "../../paxos/founding.ts";
 
 export const SETTINGS_DIR = "/etc/cairn";
 export const SECRET_PATH = `${SETTINGS_DIR}/secret`;
+export const UNIT_PATH = "/etc/systemd/system/cairn.service";
 export const DEFAULT_DIR = "/var/lib/cairn";
 
 /** Variables of `node run`, by name. */
@@ -46,7 +47,7 @@ export function ownPeer(peers: readonly ListedPeer[], wanted: string | undefined
     "BAD_OPTION",
     wanted === undefined
       ? `cannot tell by this machine's name and addresses which of the peers ${names} it is: add it to --peers, or give --name`
-      : `this node is called ${wanted}, which is not among the peers ${names}`,
+      : `this node is called ${wanted}, which is not among the peers ${names}; a restored directory has the names that its restore got in --peers`,
   );
 }
 
@@ -72,6 +73,7 @@ export function changedVariables(
     ...given,
     ...(self !== null && { CAIRN_NAME: self }),
     ...(grows && { CAIRN_SINGLE: "0" }),
+    ...(isSingle(given) && !("CAIRN_PEERS" in given) && { CAIRN_PEERS: "" }),
     ...(!found.hasUnit &&
       (found.dir !== DEFAULT_DIR || "CAIRN_DIR" in all) && { CAIRN_DIR: found.dir }),
   };
@@ -118,7 +120,10 @@ export function judgeSecret(found: FoundNode, facts: SecretFacts): "use" | "ask"
     return "use";
   if (strangeness !== null) refuse(strangeness.reason);
   if (found.secret !== null && secret !== found.secret)
-    refuse("its cluster has another secret than the given one");
+    throw new EngineError(
+      found.hasUnit ? "NOT_ALLOWED" : "NODE_EXISTS",
+      `${dir} holds node ${member.name}, and its cluster has another secret than the given one; docs/security.md#change-a-token says how to change that`,
+    );
   // A service that is installed already must be upgradable whatever its peers say.
   if (isRefused && !found.hasUnit)
     refuse(`it may belong to another cluster: ${refusals.join("; ")}`);
