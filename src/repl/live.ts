@@ -5,7 +5,7 @@
 import { EngineError, errorTable } from "../engine/base/errors.ts";
 import { nearestWord } from "../engine/base/nearest.ts";
 import { areas } from "../engine/sim/areas.ts";
-import { answerLine, type VerbCall } from "../engine/sim/scenario/grammar.ts";
+import { answerLine } from "../engine/sim/scenario/grammar.ts";
 import { wrapList } from "../engine/sim/scenario/help.ts";
 import { Scenario } from "../engine/sim/scenario/script.ts";
 import { errorLine } from "../engine/sim/scenario/verbs.ts";
@@ -87,7 +87,7 @@ export class LiveSession {
   }
 
   /** The output of all the calls, for a transcript. */
-  async answer(_calls: readonly VerbCall[], typed: readonly TypedLine[]): Promise<string[]> {
+  async answer(typed: readonly TypedLine[]): Promise<string[]> {
     const parts: (readonly string[])[] = [];
     for (const line of typed)
       if (!this.hasBailed) await this.play(line, (lines) => parts.push(lines));

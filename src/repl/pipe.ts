@@ -7,13 +7,14 @@
  */
 import { SCENARIO_LIMIT, tooLarge } from "../engine/node/os/read-whole.ts";
 import {
+  callGroupsOf,
   printStanza,
   type Stanza,
   StanzaReader,
   type VerbCall,
   withoutCorrections,
 } from "../engine/sim/scenario/grammar.ts";
-import { beforeExit } from "./session.ts";
+import { beforeExit, type ReplSession } from "./session.ts";
 
 /** An input line as it was typed, and its parsed commands up to any `exit`. */
 export type TypedLine = { readonly text: string; readonly calls: readonly VerbCall[] };
@@ -27,12 +28,9 @@ export type AnsweredStanza = Stanza & {
 /** Runs a piped script, and yields each stanza (a block of commands) with its output and its transcript text. */
 export async function* runPipedScript(
   input: AsyncIterable<Uint8Array>,
-  session: {
-    answer(
-      calls: readonly VerbCall[],
-      lines: readonly TypedLine[],
-    ): readonly string[] | Promise<readonly string[]>;
-  },
+  session:
+    | Pick<ReplSession, "answerLines">
+    | { answer(lines: readonly TypedLine[]): Promise<readonly string[]> },
 ): AsyncIterable<AnsweredStanza> {
   const reader = new StanzaReader();
   let isFirst = true;
@@ -40,8 +38,11 @@ export async function* runPipedScript(
     const lines = stanza.lines.flatMap((line) =>
       line.kind === "verbs" ? { text: line.text, calls: beforeExit(line.calls) } : [],
     );
-    const calls = lines.flatMap((line) => line.calls);
-    const answer = await session.answer(calls, lines);
+    const verbs = lines.map((line) => ({ kind: "verbs" as const, ...line }));
+    const answer =
+      "answerLines" in session
+        ? session.answerLines(callGroupsOf({ ...stanza, lines: verbs }))
+        : await session.answer(lines);
     // A scenario with recorded output must print itself.
     const isRecorded =
       stanza.answer.length > 0 && withoutCorrections(stanza.answer).length === stanza.answer.length;

@@ -13,6 +13,8 @@ export type ReplSession = {
   readonly name: string;
   /** Runs the commands, and returns their combined output as non-empty lines. */
   answer(calls: readonly VerbCall[]): readonly string[];
+  /** The same for the lines of a script. */
+  answerLines(lines: readonly (readonly VerbCall[])[]): readonly string[];
   /** The errors of the commands that failed in the last call of `answer`. */
   failures(): readonly VerbFailure[];
   /** Completions for the last word. */
@@ -43,6 +45,7 @@ export function simulatedSession(
       return step === null ? "cairn" : `[${step}] cairn`;
     },
     answer: (calls) => scenario.answer(calls),
+    answerLines: (lines) => scenario.answerLines(lines),
     failures: () => scenario.failures,
     completions: (words) => scenario.completions(words),
   };

@@ -4,15 +4,21 @@ import { allTours } from "../../src/repl/tours.ts";
 import { cairn } from "../cli/run-cairn.ts";
 import { openScreen } from "./screen.ts";
 
-test("off a terminal, `cairn tour` lists the tours and plays each to its end", async () => {
+test("off a terminal, `cairn tour` lists the tours", async () => {
   const listed = (await cairn(["tour", "--json"])).stdout.trimEnd().split("\n");
   expect(listed.map((line) => JSON.parse(line).name)).toEqual(allTours().map(({ name }) => name));
   expect(listed.length).toBeGreaterThanOrEqual(8);
-  for (const { name, text } of allTours())
-    expect(await cairn(["tour", name])).toEqual({ stdout: text, stderr: "", status: 0 });
   const { status, stderr } = await cairn(["tour", "paxos"]);
   expect([status, stderr]).toEqual([3, expect.stringContaining("`cairn tour paxos-write`")]);
 }, 60_000);
+
+test.each(allTours())(
+  "off a terminal, `cairn tour $name` plays to its end",
+  async ({ name, text }) => {
+    expect(await cairn(["tour", name])).toEqual({ stdout: text, stderr: "", status: 0 });
+  },
+  60_000,
+);
 
 test("on a terminal: a tour, completion, Ctrl-C during `run 100h`, undo, redo, save and load", async () => {
   await using screen = await openScreen(["tour", "leader-dies"]);

@@ -1,7 +1,7 @@
 /** Every verb takes nodes and sizes in the same ways, and a refused line ends with one that works. */
 import { expect, test } from "bun:test";
 import { parseCalls } from "../../src/engine/sim/scenario/grammar.ts";
-import { Scenario } from "../../src/engine/sim/scenario/script.ts";
+import { runScript, Scenario } from "../../src/engine/sim/scenario/script.ts";
 import { areas } from "../../src/repl/areas.ts";
 import { onlyComputes } from "../only-computes.ts";
 
@@ -90,9 +90,15 @@ test("a word that may be text is not taken for a further node", () => {
 
 test.each([
   ["paxos-three", "kill a", "crash a"],
-  ["paxos-three", "restart b", "crash b; start b"],
+  ["paxos-three", "bounce b", "crash b; start b"],
+  ["paxos-three", "kill a; kv put k v; run", "crash a; kv put k v; run"],
+  ["table-four", "cut b,c,d -> a", "partition b,c,d -> a"],
+  ["sync-behind", "drop sync.ack", "drop sync.chunk-ack next=1"],
+  ["sync-behind", "slow a disk 4s", "slow disk a 4s"],
+  ["volume-three", "drop ack from b", "drop volume.ack b->* next=1"],
+  ["volume-three", "write v 0 8K", "write v at=0 bytes=8K"],
+  ["volume-three", "disk b eio", "disk b fail"],
   ["paxos-three", "run 5", "run 5s"],
-  ["paxos-three", "run until LEADING(a)", "run until=LEADING(a)"],
   ["paxos-three", "run 1s;status", "run 1s; status"],
   ["paxos-three", "put k v", "kv put k v"],
   ["paxos-three", "drop accept", "drop paxos.accept next=1"],
@@ -104,7 +110,6 @@ test.each([
   ["merge-three", "whatif crash n1", "whatif crash secondary during log add count=1; round"],
   ["merge-three", "disk full n3", "disk n3 full"],
   ["merge-three", "dist", "merge dist"],
-  ["merge-three", "crash a", "crash n1"],
   ["volume-three", "write v size=8K", "write v bytes=8K"],
   ["table-four", "put x", "put x 2500"],
 ])("in %s, `%s` is corrected to `%s`, and nothing has happened", (fixture, typed, meant) => {
@@ -114,6 +119,74 @@ test.each([
   expect(say("status; queue all; commands")).toEqual(before);
   say(meant);
   expect(isRefused()).toBe(false);
+});
+
+test.each([
+  ["table-four", "disconnect", "usage: partition b→a"],
+  ["sync-behind", "run until chunk 4", "CHUNK(c,4)"],
+  ["merge-three", "merge fetch n2", "usage: merge fetch [storage=NODE] [start]"],
+  ["merge-three", "crash a", "the nodes are n1, n2, n3"],
+])("in %s, `%s` has no clear meaning, so nothing is guessed", (fixture, typed, advice) => {
+  const answer = open(`open ${fixture}`).say(typed).join("\n");
+  expect(answer).toContain(advice);
+  expect(answer).not.toContain("try this");
+});
+
+test.each([
+  ["table-four", "isolate b c", "partition b; partition c"],
+  ["table-four", "crash all", "crash a b c d"],
+  ["table-four", "partition b,c -> a", "partition b→a; partition c→a"],
+  ["table-four; put x 100", "ls", "objects"],
+  ["sync-behind", "restart a b", "crash a b; start a b"],
+  ["paxos-three", "reboot leader", "crash a; start a"],
+  ["paxos-three", "run until LEADING(a)", "run until=LEADING(a)"],
+  ["paxos-three", "whatif drop any during kv put k v", "whatif drop during kv put k v"],
+  ["volume-three; write v", "diff all", "volume verify v"],
+  ["merge-three; crash n1", "merge promote n2; status", "log promote n2; status"],
+])("in %s, `%s` does what `%s` does", (fixture, typed, same) => {
+  const { say, scenario } = open(`open ${fixture}`);
+  expect([say(typed), scenario.failures]).toEqual([open(`open ${fixture}`).say(same), []]);
+});
+
+test("`until` takes the name of a step or a mark, and says when that came", () => {
+  const sync = open("open sync-behind; start c").say("run until snapshot");
+  expect(sync.findLast((line) => line.endsWith("]"))).toEndWith("[sync.snapshot]");
+  const { say } = open("open volume-three; crash c; write v; run 30s; start c");
+  expect(say("run until=resync show=marks").slice(-2)).toEqual([
+    expect.stringContaining("[volume.resync-start]"),
+    expect.stringMatching(/^resync holds after \d/),
+  ]);
+});
+
+test("a line goes on after an outcome, and ends at a verb that is not understood", () => {
+  const { say } = open("open paxos-three");
+  expect(say("kv get k; crash z; kv put k v").slice(1)).toEqual([
+    expect.stringContaining("UNKNOWN_NODE"),
+    "not run: kv put k v",
+  ]);
+  expect(say("kv get k")).toEqual([expect.stringContaining("not found")]);
+});
+
+test("a script's next line runs, and so does a line that was recorded as going on", () => {
+  const played = (stanza: string) => runScript(`world sync\n\n${stanza}`, areas);
+  const typed = played("crash z; crash a\ncrash b\n");
+  expect(typed).toEndWith("not run: crash a\nb: crashed\n");
+  expect(runScript(typed, areas)).toBe(typed);
+  expect(played("crash z; crash a\n----\nerror\na: crashed\n")).toEndWith("\na: crashed\n");
+});
+
+test("the advice of a new primary without a signed head works", () => {
+  const { say } = open("open merge-three; log add text=hi; crash n1; log promote n2");
+  expect(say("merge fetch").join()).toContain("`cairn merge dist` reads it");
+  expect(say("merge dist; merge fetch").at(-1)).toContain("1 entry put in order");
+});
+
+test("what takes long says how long", () => {
+  const { say } = open("open sync-behind");
+  expect(say("whatif drop sync.chunk-ack during start c").join()).toMatch(
+    /takes [45]\.\d s longer/,
+  );
+  expect(say("slow disk a 4s; kv put k v").at(-1)).toMatch(/version 37, after \d{4} ms$/);
 });
 
 test.each(["open volume-three", "volume-three", "world volume-three", "world off; volume-three"])(

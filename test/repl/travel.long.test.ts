@@ -187,7 +187,7 @@ describe("files", () => {
   });
 
   test("a long run is saved without its output", () => {
-    const session = new InMemory("world sync; run 130s; save s.txt");
+    const session = new InMemory("world sync; run 130s show=all; save s.txt");
     expect(session.files.get("s.txt")).toEndWith("\nrun 130s show=none\n----\n");
   });
 

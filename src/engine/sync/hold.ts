@@ -111,7 +111,7 @@ export function onHoldReq(
     mark(
       ctx,
       "hold.active",
-      `pauses trimming at version ${lowest} for ${from}, on a lease of ${leaseMs} ms (hold ${name.slice(0, 4)} ACTIVE)`,
+      `pauses trimming at version ${lowest} for ${from}, on a lease of ${leaseMs} ms`,
     );
   } else before.renewedMs = monotonicMs;
   armTimer(ctx, timerOf(name), leaseMs);
@@ -153,7 +153,7 @@ export function onHoldRenew(
     mark(
       ctx,
       "hold.grace",
-      `will resume trimming within ${hold.leaseMs} ms (hold ${hold.name.slice(0, 4)} GRACE)`,
+      `will resume trimming within ${hold.leaseMs} ms, which lets the copy from ${hold.provider} catch up`,
     );
   }
   armTimer(ctx, timerOf(hold.name), hold.leaseMs);
@@ -180,11 +180,7 @@ export function onHoldRelease(
     enterHold(hold, "released");
     ctx.state.holds.delete(hold.name);
     disarmTimers(ctx, timerOf(hold.name));
-    mark(
-      ctx,
-      "hold.released",
-      `ends a pause of trimming (hold ${hold.name.slice(0, 4)} RELEASED: ${body.reason})`,
-    );
+    mark(ctx, "hold.released", `ends the pause of trimming for ${from} (${body.reason})`);
   }
   emitAnswer(ctx, id, { kind: "sync.noted", ...syncHeader(ctx), transfer: body.hold });
 }

@@ -233,7 +233,7 @@ export function onCleared(ctx: StepContext): void {
   mark(
     ctx,
     "sync.cleared",
-    `notes on disk that it is copying, then clears its store (floor ${requester.floor})`,
+    `notes on disk that it is copying, then clears its store; the copy must reach version ${requester.floor}`,
   );
   beginCopy(ctx);
 }

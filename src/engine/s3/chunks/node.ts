@@ -16,7 +16,7 @@
  * commits nothing and sends nothing from here.
  */
 
-import { EngineError } from "../../base/errors.ts";
+import { EngineError, withoutSubject } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { waitAtMost } from "../../host/host.ts";
 import { Future, spawn, spawnQueued, type Task } from "../../host/task.ts";
@@ -270,7 +270,10 @@ export class S3Node {
       } catch (error) {
         // No quorum, a store sync, a full disk: the next period tries again.
         if (!(error instanceof EngineError)) throw error;
-        deps.mark("table.work-postponed", error.message);
+        deps.mark(
+          "table.work-postponed",
+          `postpones its upkeep: ${withoutSubject(deps.self, error.message)}`,
+        );
       }
     });
   }
@@ -289,7 +292,10 @@ export class S3Node {
       else deps.mark("table.serves-again", "opens its S3 port");
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
-      deps.mark("table.work-postponed", error.message);
+      deps.mark(
+        "table.work-postponed",
+        `postpones its upkeep: ${withoutSubject(deps.self, error.message)}`,
+      );
     }
   }
 

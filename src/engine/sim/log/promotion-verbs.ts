@@ -11,7 +11,7 @@ export const promotionVerbs: readonly Verb<MergeSim>[] = [
     usages: ["NODE [quorum=N] [start]"],
     example: "merge promote b",
     summary:
-      "let a secondary fetch the signed head and take the next epoch, without the checks of `log promote`; nodes change their roles only with `follow`",
+      "make a secondary the primary, and let the running nodes follow it, without the real command's checks; with start, they change their roles only at `follow`",
     run({ scenario }, words) {
       const node = findNodeInRole(scenario.nodesByRole, words.text("node"), "node");
       const backupquorum = words.count("quorum", scenario.config(node).backupquorum);

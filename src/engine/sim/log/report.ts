@@ -132,9 +132,10 @@ function outcome(primary: NodeId, { step, target, counts, changed, error }: Step
       return changed ? [] : [`position.${target} stays ${count("position")}`];
     default: {
       if (error !== undefined && !changed) return [];
-      const cosigned = count("cosigned") === 0 ? "" : `, ${count("cosigned")} cosigned`;
+      const cosigned =
+        count("cosigned") === 0 ? "" : ` with ${pluralized(count("cosigned"), "cosignature")}`;
       return [
-        `${primary}: ${changed ? "signed" : "still signed"} ${count("signed")}${cosigned}, ${count("published")} of ${count("frontends")} frontends serve it`,
+        `${primary}: ${changed ? "signed" : "still signed"} size ${count("signed")}${cosigned}, ${count("published")} of ${count("frontends")} frontends serve it`,
       ];
     }
   }
@@ -224,11 +225,14 @@ export function explainLines(scenario: ScriptedLog, k: number): string[] {
       : quorumFormula(choice);
   const missing = standings
     .filter(({ secondary }) => choice.behind.includes(secondary))
-    .map(({ secondary, size }) => `${secondary} ${currentSize - size}`);
+    .map(
+      ({ secondary, size }) =>
+        `${secondary} lacks ${pluralized(currentSize - size, "entry", "entries")}`,
+    );
   const toSign =
     choice.missingCount === 0 || k > standings.length
       ? ""
-      : ` To sign ${currentSize}, ${choice.missingCount} must verify more: ${missing.join(", ")}.`;
+      : ` To sign size ${currentSize}, ${pluralized(choice.missingCount, "more secondary", "more secondaries")} must verify it: ${missing.join(", ")}.`;
   return [
     [`currentsize ${currentSize} ${primary}`, ...positions, `backupquorum = ${k}`].join("     "),
     ...(choice.currentWhy === null ? [] : [choice.currentWhy]),

@@ -25,6 +25,7 @@ import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { placeInZones, readZonesArg, ZONES_USAGE } from "../scenario/zones.ts";
 import { s3Subject } from "../whatif/subjects.ts";
 import { withFoldedTrace } from "../world/fold.ts";
+import { delayText } from "../world/trace.ts";
 import type { S3Clients } from "./clients.ts";
 import { BUCKET, bucketOf } from "./cluster.ts";
 import { runExpirySeed } from "./expiry-seed.ts";
@@ -86,7 +87,11 @@ export function awaitOutcomes(
   isStarted: boolean,
 ): string[] {
   const { trace } = sim.world;
-  const ended = (each: SimS3Request): string => trace.report(failureCodeOf(each), lineOf(each));
+  const startMs = sim.world.nowMs;
+  // Requests that are awaited together end together, so only a single one is timed.
+  const took = (): string => (requests.length > 1 ? "" : delayText(sim.world.nowMs - startMs));
+  const ended = (each: SimS3Request): string =>
+    `${trace.report(failureCodeOf(each), lineOf(each))}${took()}`;
   if (!isStarted) sim.wait(requests);
   return requests.map((each) => {
     if (!isStarted || outcomeText(each) !== null) return ended(each);
@@ -507,6 +512,20 @@ export const s3Conditions: readonly Condition<S3Sim>[] = [
   { ...leads, name: "MASTER", isHidden: true },
 ];
 
+/** Where S3 is the only service, `ls` lists objects. With a node, it lists files as in every world. */
+const lsVerb: Verb<S3Sim> = {
+  name: "ls",
+  usages: ["[BUCKET[/PREFIX]] [via=b]"],
+  example: "ls docs",
+  summary: "list the first 50 objects of a bucket, or of those with a prefix",
+  run(sim, words) {
+    if (sim.cluster.ids.some((id) => id === words.peek("path"))) return null;
+    const [name = null, ...prefix] = words.optional("path")?.split("/") ?? [];
+    const clients = sim.clientsOf(bucketNamed(sim, name));
+    return request(sim, words, (via) => clients.list(via, prefix.join("/"), ""));
+  },
+};
+
 export const s3Area: Area = defineArea<S3Sim>({
   name: "table",
   summary: "the S3 service: gateways, leader, chunk stores, garbage and repair",
@@ -516,7 +535,7 @@ export const s3Area: Area = defineArea<S3Sim>({
   ],
   service: "s3",
   makeWorld,
-  verbs: s3Verbs,
+  verbs: [...s3Verbs, lsVerb],
   conditions: s3Conditions,
   status,
   examples: {

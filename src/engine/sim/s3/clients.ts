@@ -240,7 +240,7 @@ export class S3Clients {
       if (stamp > history.stamp) Object.assign(history, { stamp, isDeleted: true });
       return commitReply(
         { error: done.error || (done.items[0]?.error ?? "") },
-        `204 deleted at version ${stampText(stamp)}`,
+        `204 deleted in Paxos version ${versionOf(stamp)}`,
       );
     });
   }
@@ -440,7 +440,10 @@ export class S3Clients {
       origin.checkCopies(from);
       if (number === null) this.written(key, done, false);
     }
-    return commitReply(done, `200 etag ${etag}, committed at version ${stampText(done.stamp)}`);
+    return commitReply(
+      done,
+      `200 etag ${etag}, committed in Paxos version ${versionOf(done.stamp)}`,
+    );
   }
 
   private *store(
@@ -466,7 +469,10 @@ export class S3Clients {
       if (done.error === "") stored(done);
       if (done.error === "" && table.deps.read(({ version }) => version) < versionOf(done.stamp))
         this.first.violation ??= `S-own ${table.deps.self} answered before its replica had the write`;
-      return commitReply(done, `200 etag ${etag}, committed at version ${stampText(done.stamp)}`);
+      return commitReply(
+        done,
+        `200 etag ${etag}, committed in Paxos version ${versionOf(done.stamp)}`,
+      );
     } finally {
       pending.close();
     }
@@ -508,7 +514,10 @@ export class S3Clients {
       agreedMs: null,
     });
     if (done.error === "") this.written(key, done, false);
-    return commitReply(done, `200 etag ${etag}, committed at version ${stampText(done.stamp)}`);
+    return commitReply(
+      done,
+      `200 etag ${etag}, committed in Paxos version ${versionOf(done.stamp)}`,
+    );
   }
 
   private *getting(table: S3Node, key: string, before: History | null): Task<S3Reply> {

@@ -22,6 +22,8 @@ const timerOf = ({ text }: Pick<TracedEvent, "text">): string =>
 export const tokensOf = ({ text }: TracedEvent): string[] =>
   text.split(/(?<!ballot)[\s,:[\]()"]+|\bid=/);
 
+export const isTimer = (event: Pick<TracedEvent, "text">): boolean => timerOf(event) !== "";
+
 export const isPeriodic = (event: Pick<TracedEvent, "text">): boolean =>
   PERIODIC_TIMER.test(timerOf(event));
 

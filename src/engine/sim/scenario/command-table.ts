@@ -119,6 +119,7 @@ const promote: CommandMapping = {
   args: "NODE",
   example: "b",
   options: { "--backupquorum K": "quorum=$", "--key FILE": "" },
+  after: () => "run 100ms show=none; follow",
 };
 
 const isWhole = (args: readonly string[], isStarted: boolean): boolean =>
@@ -234,7 +235,6 @@ const log: readonly CommandMapping[] = [
     name: "log promote",
     verb: "merge promote",
     summary: "make a secondary the primary, and let the running nodes follow it",
-    after: () => "run 100ms show=none; follow",
     leavesOut: "the real command's checks",
   },
   {

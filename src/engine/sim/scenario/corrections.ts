@@ -1,6 +1,7 @@
 /**
  * Guesses what a refused line meant. The session tries the guesses in order on a copy of its world,
- * and offers the first that is understood.
+ * and offers the first that is understood. A guess only spells the typed words in another way: it never
+ * drops or replaces one. If none works, the verb's usage is shown.
  */
 import { EngineError } from "../../base/errors.ts";
 import { nearestWord } from "../../base/nearest.ts";
@@ -11,12 +12,12 @@ import { verbKeysOf } from "./area.ts";
 import { COMMAND_WORDS } from "./command-table.ts";
 import { longestVerbs } from "./commands.ts";
 import { completionsOf } from "./completion.ts";
-import { correctionLine, parseCalls, printCalls, type VerbCall } from "./grammar.ts";
+import { correctionLine, parseCalls, printCalls, usageLine, type VerbCall } from "./grammar.ts";
 import { type HelpContext, homeOf } from "./help.ts";
 import type { ShouldStop, VerbRunner } from "./stage.ts";
 import type { Timeline } from "./timeline.ts";
 import { USUAL_KEYS, USUAL_VERBS } from "./topics/usual-verbs.ts";
-import { messageKinds } from "./words.ts";
+import { messageKinds, nearestName } from "./words.ts";
 
 /** Each repair changes a line in one way, given the names of the world's nodes. */
 const REPAIRS: readonly ((line: string, node: string) => string)[] = [
@@ -24,7 +25,13 @@ const REPAIRS: readonly ((line: string, node: string) => string)[] = [
   (line) => line.replaceAll(/ (for|from|and|to|the|node|by|of|with)(?= )/g, ""),
   (line) => line.replace(/ (\d+) (ms|s|m|h|sec|seconds?|min|minutes?)$/, " $1$2"),
   (line) => line.replace(/ \+(?=\d)/, " ").replace(/ -(?=\d)/, " back "),
-  (line) => line.replace(/^drop (?!.*next=).*/, "$& next=1"),
+  (line, node) =>
+    line
+      .replace(new RegExp(`^(drop \\S+) from (${node})$`), "$1 $2->*")
+      .replace(/^drop (?!.*next=).*/, "$& next=1"),
+  (line) => line.replace(/^((?:write|read) \S+) (\d\w*) (\d\w*)$/, "$1 at=$2 bytes=$3"),
+  (line) => line.replace(/^(disk \S+) (eio|errors?)$/, "$1 fail"),
+  (line, node) => line.replace(new RegExp(`^(\\S+) (${node}) ([a-z]{3,})`), "$1 $3 $2"),
   (line) => line.replace(/^(run|continue) (?:until|to)[ =](?:step ?)?(\w+)$/, "$1 until=step($2)"),
   (line) => line.replace(/^break (?:at )?(?:step ?)?(\w+)$/, "break step $1"),
   (line, node) => line.replace(new RegExp(`^(\\S+) (\\S+) (${node})$`), "$1 $3 $2"),
@@ -35,15 +42,26 @@ const GUESSES_MAX = 100;
 /** Matches the guesses that act on the session, and so cannot be tried on a copy of its world. */
 const SESSION_LINE = /^(undo|goto 1|help|open)$/;
 
+/** A verb that was refused, and the verbs of its line that were therefore skipped. */
+type Refused = {
+  readonly call: VerbCall;
+  readonly failure: VerbFailure;
+  readonly skipped: readonly VerbCall[];
+};
+
+/** Whether a verb was not understood. */
+export const isMisread = (failure: VerbFailure | null | undefined): boolean =>
+  ["PARSE", "UNKNOWN_NODE", "BAD_NODE_NAME"].includes(failure?.code ?? "");
+
 /** Whether a verb failed because of its words, and not because of the cluster's state. */
 export const isRefusal = (failure: VerbFailure | null | undefined): boolean =>
-  ["PARSE", "UNKNOWN_NODE", "BAD_NODE_NAME", "NOT_FOUND"].includes(failure?.code ?? "");
+  isMisread(failure) || failure?.code === "NOT_FOUND";
 
-/** The line that follows a refusal, if a guess works. The session stays as it is. */
+/** The advice that follows a refusal. The session stays as it is. */
 export function correctionLines(
   offered: HelpContext,
   timeline: Timeline,
-  call: VerbCall,
+  { call, failure, skipped }: Refused,
   shouldStop: ShouldStop,
 ): string[] {
   const question = questionIn(offered, printCalls([call]));
@@ -64,7 +82,28 @@ export function correctionLines(
   const firstUnderstood = (stage: VerbRunner): VerbCall[] | undefined =>
     guesses.find((calls) => calls.length > 0 && calls.every((each) => isUnderstood(stage, each)));
   const found = guesses.length === 0 ? null : timeline.aside(firstUnderstood, shouldStop);
-  return found ? [correctionLine(printCalls(found))] : [];
+  if (found) return [correctionLine(printCalls([...found, ...skipped]))];
+  return failure.code === "PARSE" ? usageLines(offered, call) : [];
+}
+
+/** The usage and example of the verb that was meant, and of each condition that the call names. */
+function usageLines({ verbs, area }: HelpContext, call: VerbCall): string[] {
+  const [meant = call] = [call, ...usualLines(wordsOf(call), 1).flatMap(callsIn)].filter(
+    (each) => longestVerbs(each, verbs).length > 0,
+  );
+  const named = call.slice(1).map(({ value }) => value.replace(/\(.*/s, "").toLowerCase());
+  const conditions = (area?.conditions ?? []).filter(({ name }) =>
+    named.includes(name.toLowerCase()),
+  );
+  return longestVerbs(meant, verbs)
+    .flatMap(({ name, usages, example }) => [
+      ...usages.map((form) => `${name} ${form}`.trim()),
+      ...(example === name ? [] : [`for example, ${example}`]),
+      ...(usages.join().includes("COND") ? conditions : []).map(
+        (each) => `the condition ${each.name}: ${each.summary}`,
+      ),
+    ])
+    .map(usageLine);
 }
 
 /** The `whatif` line that a refused one stands for, or else its example. It takes too long to be tried. */
@@ -94,7 +133,7 @@ function guessesFor(offered: HelpContext, call: VerbCall): VerbCall[][] {
     ...REPAIRS.map((repair) => repair(line, node)),
   ];
   const repaired = [...lines, ...reworded].flatMap(withRepairs);
-  const completed = lines.flatMap(callsIn).flatMap((each) => nearExample(offered, each));
+  const completed = lines.flatMap(callsIn).flatMap((each) => completedCalls(offered, each));
   const guesses = new Set([...repaired, ...completed]);
   guesses.delete(typed);
   return [...guesses].slice(0, GUESSES_MAX).map(callsIn);
@@ -135,14 +174,12 @@ function otherVerbs(offered: HelpContext, call: VerbCall): string[] {
     const isNamed = (name: string, meant: string): boolean =>
       length === 1 ? name === meant || name.endsWith(` ${meant}`) : name === `${words[0]} ${meant}`;
     const found = meanings.flatMap((meant) => names.filter((name) => isNamed(name, meant)));
-    const family = length === 1 ? names.filter((name) => name === `${word} status`) : [];
     return [
       ...usualLines(words, length).filter(
         (line) => length === 1 || line.startsWith(`${words[0]} `),
       ),
       ...(length === 2 && names.includes(word) ? [`${word} ${rest}`] : []),
       ...[...found, ...(near === null ? [] : [near])].map((name) => `${name} ${rest}`),
-      ...family,
     ].map((line) => line.trim());
   });
 }
@@ -194,47 +231,40 @@ const isFor = (key: string, value: string): boolean =>
   (key === "bytes" && /^\d/.test(value)) ||
   (key === "until" && value.includes("("));
 
-/** The words that Tab would offer and that are close to `value`. A condition keeps its argument, or gets a node. */
+/** The words that Tab would offer and that are close to `value`. A condition keeps its argument. */
 function choicesLike(
   value: string,
   prefix: string,
   choices: readonly string[],
-  { area, nodes }: HelpContext,
+  { area }: HelpContext,
 ): string[] {
-  const [, name = "", argument = `(${nodes[0]})`] = /^([^(]*)(\(.*)?$/s.exec(value) ?? [];
-  const stem = name.slice(0, 4).toLowerCase();
+  const [, name = "", argument = "("] = /^([^(]*)(\(.*)?$/s.exec(value) ?? [];
   const stems = choices
     .filter((each) => each.startsWith(prefix))
     .map((each) => each.slice(prefix.length));
   const marks = area?.marks ?? [];
   const parts = [...stems, ...marks].filter((each) => each.endsWith(`.${name}`));
-  const like = stems.filter((each) => stem.length === 4 && each.toLowerCase().startsWith(stem));
+  const like = stems.filter((each) => each.replace("(", "").toLowerCase() === name.toLowerCase());
   const isOwn = (kind: string): boolean => kind.startsWith(`${area?.name}.`);
-  const near = name.length > 2 ? nearestWord(name, stems) : null;
+  const near = name.length > 2 ? nearestName(name, stems) : null;
   return [...parts.filter(isOwn), ...parts, near ?? [], ...like]
     .flat()
     .map((each) => `${prefix}${each.replace(/\($/, () => argument)}`);
 }
 
-/** The call completed from its verb's example, or cut short, and at last the example itself. */
-function nearExample({ verbs, nodes }: HelpContext, call: VerbCall): string[] {
+/** The call with what it lacks taken from its verb's example: the first argument, or the last ones. */
+function completedCalls({ verbs, nodes }: HelpContext, call: VerbCall): string[] {
   const words = wordsOf(call);
-  return longestVerbs(call, verbs).flatMap(({ name, example, usages }) => {
-    // Examples are written for the default nodes of a kind of world.
-    const own = (word: string): string =>
-      /^([a-dp]|s1)$/.test(word) && !nodes.includes(word) ? (nodes[0] ?? word) : word;
-    const model = wordsOf(callsIn(example)[0] ?? []).map(own);
+  return longestVerbs(call, verbs).flatMap(({ name, example }) => {
+    const model = wordsOf(callsIn(example)[0]?.filter(({ key }) => key === null) ?? []);
     const first = name.split(" ").length;
-    // The example of `break message` is no model for `break delete`.
-    const isOtherUsage = usages.some((form) => form.startsWith(`${words[first]} `));
-    if (isOtherUsage && words[first] !== model[first]) return [];
-    const longer = model.map((_, at) => [...words, ...model.slice(words.length, at + 1)]);
-    const withFirst = words.toSpliced(first, 0, model[first] ?? "");
-    const replaced = words.map((word, at) => words.with(at, model[at] ?? word)).slice(first);
-    const shorter = words.map((_, at) => words.slice(0, at)).slice(first + 1);
-    const others = [...shorter.toReversed(), model, [name]];
-    return [...longer, ...replaced.toReversed(), withFirst, ...others].map((each) =>
-      each.join(" "),
-    );
+    // A size or the name of a volume can be assumed, but not a node, a message or a condition.
+    const isAssumable = (word: string): boolean =>
+      /^(\d\w*|v)$/.test(word) && !nodes.includes(word);
+    const [opening = "", last] = [model[first], model.slice(words.length)];
+    return [
+      ...(words.length > first && last.every(isAssumable) ? [[...words, ...last]] : []),
+      ...(opening === "v" && words[first] !== "v" ? [words.toSpliced(first, 0, opening)] : []),
+    ].map((each) => each.join(" "));
   });
 }

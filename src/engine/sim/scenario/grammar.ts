@@ -267,5 +267,20 @@ export const isBreakLine = (line: string): boolean => line.startsWith(breakLine(
 
 /** The line that the REPL prints after a refusal. It is advice, and no part of a scenario's output. */
 export const correctionLine = (meant: string): string => `try this: ${meant}`;
+/** The advice that follows a refusal if no correction is known. */
+export const usageLine = (text: string): string => `usage: ${text}`;
 export const withoutCorrections = (lines: readonly string[]): string[] =>
-  lines.filter((line) => !line.startsWith(correctionLine("")));
+  lines.filter((line) => !line.startsWith(correctionLine("")) && !line.startsWith(usageLine("")));
+
+/** The line that names the verbs which were skipped after one that was not understood. */
+export const skippedLine = (skipped: string): string => `not run: ${skipped}`;
+
+/**
+ * A stanza's calls, in the groups that end at a verb which is not understood. These are its lines,
+ * unless its recorded output skips nothing: earlier releases went on, and their scenarios still do.
+ */
+export function callGroupsOf({ lines, answer }: Stanza): (readonly VerbCall[])[] {
+  const groups = lines.flatMap((line) => (line.kind === "verbs" ? [line.calls] : []));
+  const goesOn = answer.length > 0 && !answer.some((line) => line.startsWith(skippedLine("")));
+  return goesOn ? groups.flat().map((call) => [call]) : groups;
+}

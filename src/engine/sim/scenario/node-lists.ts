@@ -1,10 +1,12 @@
 /**
  * Gives every verb the same ways to name nodes. Where its usage has one node, `b c`, `b,c` and `all`
- * repeat the verb for each. `at=`, `via=`, `node=` and `--node` all say where a request goes.
+ * repeat the verb for each, as `b,c→a` does for each route.
+ * `at=`, `via=`, `node=` and `--node` all say where a request goes.
  */
 import { verbKeysOf } from "./area.ts";
 import { longestVerbs } from "./commands.ts";
-import type { VerbCall, Word } from "./grammar.ts";
+import { parseCalls, printCalls, type VerbCall, type Word } from "./grammar.ts";
+import { SAME_VERBS } from "./topics/usual-verbs.ts";
 import type { VerbInfo } from "./verb-info.ts";
 import { withFreeTextArgs } from "./words.ts";
 
@@ -16,6 +18,37 @@ const TARGET_KEY = /\b(at|via|node)=(?:NODE|b)\b/;
 /** Matches a usage in which the word after the node may itself look like the name of a node. */
 const TEXT_FOLLOWS = /NODE\]? \[?(NODE|TEXT|ZONE|DIR|FILE|FOLDER|KEY|PATH)/;
 
+const ROUTE = /^(.*?)(\S+?) ?(?:→|->) ?(\S+)(.*)$/s;
+
+/** The calls that `isolate b` or `restart b c` stands for. Any other call is returned alone. */
+export function inOwnVerbs(
+  call: VerbCall,
+  verbs: readonly VerbInfo[],
+  nodesOf: NodesOfWord,
+): VerbCall[] {
+  const [name, ...args] = call;
+  const same = SAME_VERBS.get(name?.value ?? "");
+  if (same === undefined || args.length === 0 || args.some(({ key }) => key !== null))
+    return [call];
+  if (longestVerbs(call, verbs).length > 0) return [call];
+  const nodes = args.flatMap(({ value }) => nodesOf(value) ?? value);
+  return same.flatMap((verb) =>
+    nodes.map((node) => [verb, node].map((value) => ({ key: null, value }))),
+  );
+}
+
+/** The calls that a route between lists stands for, such as `b,c→a`, or null if there is none. */
+function forEachRoute(call: VerbCall, nodesOf: NodesOfWord): VerbCall[] | null {
+  const [, before, from = "", to = "", after] = ROUTE.exec(printCalls([call])) ?? [];
+  const [senders, receivers] = [nodesOf(from) ?? [], nodesOf(to) ?? []];
+  const routes = senders.flatMap((one) =>
+    receivers.filter((other) => other !== one).map((other) => `${one}→${other}`),
+  );
+  return routes.length < 2
+    ? null
+    : routes.flatMap((route) => parseCalls(`${before}${route}${after}`));
+}
+
 /** The calls that a call with several nodes stands for. Any other call is returned alone. */
 export function forEachNode(
   call: VerbCall,
@@ -25,6 +58,8 @@ export function forEachNode(
   const named = longestVerbs(call, verbs);
   const served = verbs.filter(({ name }) => named.some(({ standsFor }) => standsFor === name));
   const forms = named.flatMap(({ usages }) => usages);
+  const routed = forms.some((form) => form.includes("→")) ? forEachRoute(call, nodesOf) : null;
+  if (routed !== null) return routed;
   const [, key] =
     TARGET_KEY.exec([...named, ...served].flatMap(({ usages }) => usages).join()) ?? [];
   const length = named[0]?.name.split(" ").length ?? 0;
@@ -53,7 +88,7 @@ function forEachArgument(
     const place = slots.findIndex((slot) => /(^\[?|\|)NODE(?!S)/.test(slot));
     const first = words[place];
     if (first === undefined || slots[place - 1]?.includes("--")) continue;
-    if (first.value === "all" && forms.some((each) => /(^|\|)all\b/.test(each))) continue;
+    if (first.value === "all" && forms.some((each) => /^([^=]*\|)?all\b/.test(each))) continue;
     const end = words.findIndex(({ value }, at) => at >= place && nodesOf(value) === null);
     const run = words.slice(place, end < 0 ? undefined : end);
     const listed = forms.some((each) => TEXT_FOLLOWS.test(each)) ? run.slice(0, 1) : run;

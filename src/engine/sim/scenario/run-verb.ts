@@ -7,7 +7,7 @@ import { foldRepeats, routineCounts, routineNounOf, shapeOf } from "../world/fol
 import { type RunEnd, runFor, runUntil } from "../world/steer.ts";
 import { isNeverHidden, type LineFilter } from "../world/trace.ts";
 import type { Verb } from "./area.ts";
-import { isPeriodic } from "./cause-of.ts";
+import { isTimer } from "./cause-of.ts";
 import { breakLine } from "./grammar.ts";
 import { MESSAGES } from "./topics/messages.ts";
 import { reportError, type ScenarioSim } from "./verbs.ts";
@@ -33,7 +33,7 @@ export const runVerbs: readonly Verb<ScenarioSim>[] = [
     usages: ["[50ms] [until=COND] [show=all|marks|none|WHAT,…]"],
     example: "run 50ms until=signed(100)",
     summary:
-      "advance time: for a duration, until a condition holds, or else until a breakpoint, until the started requests are answered, or until only routine traffic is left; it folds what repeats; show=all prints everything, and show=sync,sync.chunk,commits selects marks, messages and commits",
+      "advance time: for a duration, until a condition, a step or a mark, or else until a breakpoint, until the started requests are answered, or until only routine traffic is left; it folds what repeats; show=all prints everything, and show=sync,sync.chunk,commits selects marks, messages and commits",
     run,
   },
   {
@@ -60,7 +60,8 @@ export const runVerbs: readonly Verb<ScenarioSim>[] = [
 function run(sim: ScenarioSim, words: VerbArgs): readonly string[] {
   const { world, open, breaks } = sim;
   const forMs = words.duration();
-  const until = words.key("until");
+  const isSpaced = words.peekAll().length === 2 && words.flag("until");
+  const until = isSpaced ? words.text("condition") : words.key("until");
   const chosen = words.key("show") ?? (world.trace.isVerbose ? "all" : null);
   words.done();
   const isOpenEnded = forMs === null && until === null;
@@ -89,8 +90,13 @@ function run(sim: ScenarioSim, words: VerbArgs): readonly string[] {
   if (met.length > 0) return [...lines, ...met.map(breakLine)];
   if (awaitsAnswer && end === "time") return timedOut(`no answer in ${ANSWER_MS_MAX} ms`);
   // The answer to a request is the outcome.
-  if ((awaitsAnswer || until === "ANSWERED") && isMet()) return lines;
-  if (until !== null && isMet()) return endsWith(`${until} holds after ${took}`);
+  if (until === "ANSWERED" && isMet()) return lines;
+  if (awaitsAnswer && isMet())
+    return endsWith(
+      `stopped at the answer, after ${took}; another \`run\` lets the cluster settle`,
+    );
+  if (until !== null && isMet())
+    return chosen === "none" ? lines : [...lines, `${until} holds after ${took}`];
   const why = {
     bound: `still busy after ${world.nowMs - beforeMs} ms of virtual time`,
     time: until === null ? `ran for ${took}` : `${forMs} ms have passed`,
@@ -158,17 +164,17 @@ function followOutput(
   return { ...follower, lines };
 }
 
-/** Puts what a message is for before its kind and fields. */
+/** Says what a message is for, in place of its fields. */
 function explained(line: string): string {
-  const [, route = "", body = ""] = /^(\S+ → \S+ +)(.*)$/.exec(line) ?? [];
-  const sentence = MESSAGES[MESSAGE_LINE.exec(line)?.[1] ?? ""];
+  const [, route = "", kind = ""] = /^(\S+ → \S+ +)(\S+)/.exec(line) ?? [];
+  const sentence = MESSAGES[kind];
   if (sentence === undefined) return line;
-  return `${route}${sentence.replace(/^./, (first) => first.toLowerCase()).slice(0, -1)} [${body}]`;
+  return `${route}${sentence.replace(/^./, (first) => first.toLowerCase()).slice(0, -1)} [${kind}]`;
 }
 
-/** Every event but the routine ones if that fits a screen, and otherwise the marks. A last line counts the rest. */
+/** Every event but timers and routine messages if that fits a screen, and otherwise the marks. A last line counts the rest. */
 function withMessages(all: readonly string[], marks: readonly string[]): string[] {
-  const events = all.filter((text) => routineNounOf(text) === null && !isPeriodic({ text }));
+  const events = all.filter((text) => routineNounOf(text) === null && !isTimer({ text }));
   const folded = foldRepeats(events);
   const fits = folded.length <= SCREEN_LINES;
   const others = fits ? [] : [`${events.length - marks.length} other events`];

@@ -1,7 +1,7 @@
 /**
  * Runs scenarios, the same way for files, the REPL, pipes and tests. A stanza's verbs run in order
  * and produce one output. The first verb creates the world. An error is printed as output and the
- * scenario continues; only a line that cannot be parsed stops it.
+ * scenario continues. A verb that is not understood ends its line, and bad syntax ends the scenario.
  */
 
 import { EngineError, withoutSubject } from "../../base/errors.ts";
@@ -13,16 +13,19 @@ import type { VerbFailure } from "../world/trace.ts";
 import type { Area, RunningSim } from "./area.ts";
 import { inlineFileArgs, stripProgramName } from "./commands.ts";
 import { completionsOf } from "./completion.ts";
-import { correctionLines, isRefusal } from "./corrections.ts";
+import { correctionLines, isMisread, isRefusal } from "./corrections.ts";
 import { filePaths } from "./file-verbs.ts";
 import {
   answerLine,
+  callGroupsOf,
   isBreakLine,
   linesIn,
   parseCalls,
   parseScenario,
+  printCalls,
   printScenario,
   type Stanza,
+  skippedLine,
   type VerbCall,
   withoutCorrections,
 } from "./grammar.ts";
@@ -126,13 +129,18 @@ export class Scenario {
     this.host = host;
   }
 
-  /** The answer to all verbs of a stanza, as lines that are never empty. Ctrl-C skips the rest. */
+  /** The answer to the verbs of one line. */
   answer(calls: readonly VerbCall[]): string[] {
+    return this.answerLines([calls]);
+  }
+
+  /** The answer to several lines of verbs, as lines that are never empty. Ctrl-C skips the rest. */
+  answerLines(lines: readonly (readonly VerbCall[])[]): string[] {
     const answers: (readonly string[])[] = [];
     this.failures = [];
-    for (const call of calls) {
+    for (const [call, rest] of callsInTurn(lines)) {
       using watch = this.host.watch?.() ?? UNWATCHED;
-      answers.push(this.answerOne(call, watch));
+      answers.push(this.answerOne(call, watch, rest));
       const { stop } = watch;
       if (stop?.kind === "user") break;
       if (stop?.kind === "timeout") {
@@ -152,7 +160,7 @@ export class Scenario {
     });
     const differing: number[] = [];
     for (const stanza of stanzas) {
-      const answer = loaded.replay(callsOf([stanza]), watch);
+      const answer = loaded.replay(callGroupsOf(stanza), watch);
       if (answer === null) return [`interrupted; ${path} is not loaded`];
       if (
         stanza.answer.length > 0 &&
@@ -210,7 +218,7 @@ export class Scenario {
   }
 
   answerStanza(stanza: Stanza): string[] {
-    return this.answer(callsOf([stanza]));
+    return this.answerLines(callGroupsOf(stanza));
   }
 
   get open(): RunningSim | null {
@@ -245,7 +253,8 @@ export class Scenario {
     return { verbs: this.verbs(), areas: this.areas, area: this.area, nodes, designs, filesOf };
   }
 
-  private answerOne(call: VerbCall, watch: CommandMonitor): readonly string[] {
+  /** Runs one verb. If it is not understood, `rest` is emptied, since it would answer another question. */
+  private answerOne(call: VerbCall, watch: CommandMonitor, rest: VerbCall[]): readonly string[] {
     const [failureCount, doneCount] = [this.failures.length, this.timeline?.done.length];
     let answer: readonly string[];
     try {
@@ -256,14 +265,18 @@ export class Scenario {
     const { timeline } = this;
     const failure = this.failures[failureCount];
     // A verb that has changed the world was understood.
-    if (this.host.corrects !== true || timeline === null || timeline.done.length !== doneCount)
-      return answer;
+    if (timeline?.done.length !== doneCount) return answer;
     if (failure === undefined || !isRefusal(failure) || answer.at(-1) !== failureLine(failure))
       return answer;
+    const skipped = isMisread(failure) ? rest.splice(0) : [];
+    const refused = { call: stripProgramName(call), failure, skipped };
     const shouldStop = (progress: () => string): boolean => watch.shouldStop(progress);
     return [
       ...answer,
-      ...correctionLines(this.offered, timeline, stripProgramName(call), shouldStop),
+      ...(skipped.length === 0 ? [] : [skippedLine(printCalls(skipped))]),
+      ...(this.host.corrects === true && timeline !== null
+        ? correctionLines(this.offered, timeline, refused, shouldStop)
+        : []),
     ];
   }
 
@@ -273,11 +286,11 @@ export class Scenario {
   }
 
   /** Runs calls on behalf of another command. Returns null if that command is interrupted. */
-  private replay(calls: readonly VerbCall[], watch: CommandMonitor): string[] | null {
+  private replay(lines: readonly (readonly VerbCall[])[], watch: CommandMonitor): string[] | null {
     const answers: (readonly string[])[] = [];
-    for (const call of calls) {
+    for (const [call, rest] of callsInTurn(lines)) {
       if (watch.shouldStop(() => `replaying ${call[0]?.value}`)) return null;
-      answers.push(this.answerOne(call, watch));
+      answers.push(this.answerOne(call, watch, rest));
     }
     return watch.stop === null ? answers.flat().map(answerLine) : null;
   }
@@ -335,7 +348,7 @@ export class Scenario {
     const fresh = new Scenario(this.areas);
     const stanzas: Stanza[] = [];
     for (const call of calls) {
-      const answer = fresh.replay([call], watch);
+      const answer = fresh.replay([[call]], watch);
       if (answer === null) return [`interrupted; ${path} is not written`];
       stanzas.push(savedStanza(call, answer, fresh.failures.splice(0).map(failureLine)));
     }
@@ -404,6 +417,12 @@ export class Scenario {
     const where = home === undefined ? "" : `; ${requested} runs in \`world ${home.name}\``;
     return `world ${requested}: expected one of ${this.areas.map(({ name }) => name).join(", ")}${where}; \`help world\` shows their keys`;
   }
+}
+
+/** Yields each call with the rest of its line. Whoever empties that rest skips it. */
+function* callsInTurn(lines: readonly (readonly VerbCall[])[]): Iterable<[VerbCall, VerbCall[]]> {
+  for (const rest of lines.map((calls) => [...calls]))
+    for (let call = rest.shift(); call !== undefined; call = rest.shift()) yield [call, rest];
 }
 
 const commandsText = (count: number): string => `${count} command${count === 1 ? "" : "s"}`;

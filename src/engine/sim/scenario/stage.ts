@@ -18,7 +18,7 @@ import { Breakpoints, breakVerb } from "./breaks.ts";
 import { expandCommand, startsWithName } from "./commands.ts";
 import { type DiagramFiles, diagramVerb } from "./diagram.ts";
 import { printCalls, type VerbCall } from "./grammar.ts";
-import { forEachNode } from "./node-lists.ts";
+import { forEachNode, inOwnVerbs, type NodesOfWord } from "./node-lists.ts";
 import { runVerbs } from "./run-verb.ts";
 import { errorLine, reportError, type ScenarioSim, worldVerbs } from "./verbs.ts";
 import { COMMAND_PREFIX, setWhyTarget, whyVerbs } from "./why.ts";
@@ -39,7 +39,9 @@ export type VerbOutcome = {
 
 const STOP_AFTER = "stop-after";
 const NODE_FAULTS =
-  "crash stop restart pause suspend resume partition heal disk clock slow lose-disk".split(" ");
+  "crash stop restart reboot isolate pause suspend resume partition heal disk clock slow lose-disk".split(
+    " ",
+  );
 const EVENTS_PER_POLL = 16;
 
 export const generalVerbs: readonly Verb<ScenarioSim & DiagramFiles>[] = [
@@ -178,9 +180,11 @@ export class VerbRunner {
   /** The calls of verbs that a typed call stands for: one for each of its nodes, with commands translated. */
   private expand(call: VerbCall): VerbCall[] {
     const { verbs } = this.area;
-    return forEachNode(call, [...generalVerbs, ...verbs], (word) => this.nodesOf(word)).flatMap(
-      (each) => expandCommand(each, verbs),
-    );
+    const all = [...generalVerbs, ...verbs];
+    const nodesOf: NodesOfWord = (word) => this.nodesOf(word);
+    return inOwnVerbs(call, all, nodesOf)
+      .flatMap((each) => forEachNode(each, all, nodesOf))
+      .flatMap((each) => expandCommand(each, verbs));
   }
 
   private nodesOf(word: string): readonly string[] | null {
@@ -230,14 +234,23 @@ export class VerbRunner {
   }
 }
 
-/** Adds the condition `step(8)` to those of a world. */
+/** Adds the condition `step(8)` to those of a world, and the bare names of steps and marks. */
 const withStepCondition = (open: RunningSim, watcher: StepWatcher): RunningSim => ({
   ...open,
   condition(text) {
-    const argument = /^step\((.*)\)$/i.exec(text)?.[1];
-    return argument === undefined
-      ? open.condition(text)
-      : watcher.condition(argument, { countsTaken: true });
+    if (open.conditionNames.includes(text)) return open.condition(text);
+    const isStep = watcher.designs.some(({ design }) =>
+      design.steps.some(({ name }) => name === text),
+    );
+    const step = isStep ? text : /^step\((.*)\)$/i.exec(text)?.[1];
+    if (step !== undefined) return watcher.condition(step, { countsTaken: true });
+    // `resync` stands for `volume.resync-start`, `volume.resync-done` and so on.
+    const marks = (open.marks ?? []).filter((mark) => `.${mark}-`.includes(`.${text}-`));
+    if (marks.length === 0) return open.condition(text);
+    const count = (): number =>
+      marks.reduce((sum, mark) => sum + (open.world.trace.marks.get(mark) ?? 0), 0);
+    const before = count();
+    return () => count() > before;
   },
 });
 

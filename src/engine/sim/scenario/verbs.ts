@@ -159,7 +159,7 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
     usages: ["b→a", "a,b [c …]", "a,b | c [| d …]"],
     example: "partition a b",
     summary:
-      "cut one direction of a link, or all links between groups of nodes; one group is cut off from the rest",
+      "cut one direction of a link, or all links between groups of nodes; one group is cut off from the rest, as with `isolate`",
     run: ({ world }, words) => partition(world, words),
   },
   {
@@ -211,7 +211,7 @@ export const worldVerbs: readonly Verb<ScenarioSim>[] = [
     name: "start",
     usages: ["NODE"],
     example: "start a",
-    summary: "start a node from the state on its disk",
+    summary: "start a node from the state on its disk; `reboot` crashes it first",
     run({ world }, words) {
       const node = words.node("node");
       words.done();

@@ -266,9 +266,21 @@ function kindsLike(kind: string): readonly string[] {
     : [...new Set(messageKinds().map((each) => each.replace(/\..*/, ".…")))];
 }
 
+/** The known name that a typed one stands for. Names such as `sync.ack` are compared without their area. */
+export function nearestName(name: string, known: readonly string[]): string | null {
+  const area = /^\w+\./.exec(name)?.[0] ?? "";
+  const tails = known
+    .filter((each) => each.startsWith(area))
+    .map((each) => each.slice(area.length));
+  if (area === "" || tails.length === 0) return nearestWord(name, known);
+  const tail = name.slice(area.length);
+  const found = nearestWord(tail, tails) ?? tails.find((each) => each.endsWith(`-${tail}`));
+  return found === undefined ? null : `${area}${found}`;
+}
+
 /** `; did you mean X?`, or nothing if no known name is near. */
 export function didYouMean(name: string, known: readonly string[]): string {
-  const guess = nearestWord(name, known) ?? nearestWord(name.toUpperCase(), known);
+  const guess = nearestName(name, known) ?? nearestWord(name.toUpperCase(), known);
   return guess === null ? "" : `; did you mean ${guess}?`;
 }
 

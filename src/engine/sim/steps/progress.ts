@@ -18,6 +18,8 @@ export class DesignProgress {
   readonly takenAt = new Map<number, number>();
   /** The node that has each role. */
   readonly cast = new Map<string, NodeId>();
+  /** The virtual time at which the last step was last taken, or null if it never was. */
+  endedMs: number | null = null;
   /** Matches any cue, since nearly all effects are none. */
   private readonly cues: RegExp;
 
@@ -41,10 +43,13 @@ export class DesignProgress {
     return this.takenAt.get(number) ?? 0;
   }
 
-  notice(node: NodeId, effect: string): void {
+  notice(node: NodeId, effect: string, nowMs: number): void {
     if (!this.cues.test(effect)) return;
-    for (const [at, step] of this.design.steps.entries())
-      if (step.cue.test(effect) && this.admits(step, node)) this.take(at + 1, step, node);
+    for (const [at, step] of this.design.steps.entries()) {
+      if (!step.cue.test(effect) || !this.admits(step, node)) continue;
+      this.take(at + 1, step, node);
+      if (at + 1 === this.design.steps.length) this.endedMs = nowMs;
+    }
   }
 
   private admits({ by, notBy, needs, opens }: DesignStep, node: NodeId): boolean {
@@ -71,7 +76,7 @@ export class StepWatcher {
   constructor(world: AnyWorld, designs: readonly Design[]) {
     this.designs = designs.map((design) => new DesignProgress(design));
     world.afterEffect = (node, effect) => {
-      for (const each of this.designs) each.notice(node, effect);
+      for (const each of this.designs) each.notice(node, effect, world.nowMs);
     };
   }
 

@@ -18,6 +18,7 @@ import type { Simulation, Verb } from "../scenario/area.ts";
 import type { VerbArgs } from "../scenario/words.ts";
 import { diffDisks } from "../world/disk.ts";
 import { runNow } from "../world/steer.ts";
+import { delayText } from "../world/trace.ts";
 import { answerText, type ScriptedPaxos } from "./scripted.ts";
 
 export type PaxosSim = Simulation & { readonly scenario: ScriptedPaxos };
@@ -450,11 +451,15 @@ export function requestOutcomeLines(
   call: PaxosCall,
   isWaiting: boolean,
 ): string[] {
-  if (isWaiting) return [answerText(scenario, text, scenario.wait(call))];
+  const startMs = scenario.world.nowMs;
+  const ended = (): string =>
+    `${answerText(scenario, text, call)}${delayText(scenario.world.nowMs - startMs)}`;
+  if (isWaiting) {
+    scenario.wait(call);
+    return [ended()];
+  }
   scenario.requests.push({ text, call });
-  scenario.world.trace.started.push(() =>
-    call.state === "waiting" ? null : answerText(scenario, text, call),
-  );
+  scenario.world.trace.started.push(() => (call.state === "waiting" ? null : ended()));
   scenario.world.trace.recordAnswers();
   runNow(scenario.world);
   return [];

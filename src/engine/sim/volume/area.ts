@@ -13,7 +13,7 @@ import { volumeSubject } from "../whatif/subjects.ts";
 import { clientVerbs } from "./client-verbs.ts";
 import { ioVerbs } from "./io-verbs.ts";
 import { mirrorVerb } from "./mirror-verb.ts";
-import { operatorVerbs, readVolumeArgs, VOLUME_USAGE } from "./operator-verbs.ts";
+import { diffAllVerb, operatorVerbs, readVolumeArgs, VOLUME_USAGE } from "./operator-verbs.ts";
 import { ScriptedVolumes, type VolumeSim } from "./scripted.ts";
 import { runAttachSeed, runSnapshotSeed, runVolumeSeed } from "./seed.ts";
 import { snapshotVerbs } from "./snapshot-verbs.ts";
@@ -115,7 +115,7 @@ export const volumeArea: Area = defineArea<VolumeSim>({
   usages: [`[nodes=3] [seed=1] [volume=v:64M|none] ${VOLUME_USAGE} [window=64M] ${ZONES_USAGE}`],
   service: "volume",
   makeWorld,
-  verbs: volumeVerbs,
+  verbs: [...volumeVerbs, diffAllVerb],
   conditions: volumeConditions,
   status: ({ scenario }) => scenario.statusLines(),
   examples: {

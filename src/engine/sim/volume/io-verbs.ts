@@ -61,14 +61,14 @@ function clientOf({ cluster }: ScriptedVolumes, words: VerbArgs): Omit<IoRequest
   return { client, via: via === null ? null : nodeAmong(cluster.nodeIds, via) };
 }
 
-/** Describes data, as in `aa x 4096, 00 x 8192`. Data that no verb wrote is shown by its hash. */
+/** Describes data, as in `4096 bytes of 0xaa, 512 bytes of 0x00`. Data that no verb wrote is shown by its hash. */
 export function contentText(data: Uint8Array): string {
   const runs: string[] = [];
   for (let from = 0, to = 1; from < data.length; from = to++) {
     while (to < data.length && data[to] === data[from]) to++;
     if (runs.length > data.length / SECTOR_BYTES)
       return `${data.length} bytes with SHA-256 ${Bun.SHA256.hash(data, "hex").slice(0, 16)}…`;
-    runs.push(`${data.subarray(from, from + 1).toHex()} x ${to - from}`);
+    runs.push(`${to - from} bytes of 0x${data.subarray(from, from + 1).toHex()}`);
   }
   return runs.join(", ");
 }

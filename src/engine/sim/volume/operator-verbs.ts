@@ -19,7 +19,7 @@ import type { VolumeNode } from "../../volume/node.ts";
 import { createVolume, deleteVolume, recoverVolume } from "../../volume/operator.ts";
 import { commandOwner } from "../../volume/owner-calls.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
-import type { Verb } from "../scenario/area.ts";
+import { runVerb, type Verb } from "../scenario/area.ts";
 import { reportError } from "../scenario/verbs.ts";
 import { nodeAmong, type VerbArgs } from "../scenario/words.ts";
 import { runFor } from "../world/steer.ts";
@@ -274,3 +274,13 @@ export const operatorVerbs: readonly Verb<VolumeSim>[] = [
     },
   },
 ];
+
+/** Where volumes are the only service, `diff all` compares them and not the stores. */
+export const diffAllVerb: Verb<VolumeSim> = {
+  name: "diff",
+  usages: ["all"],
+  example: "diff all",
+  summary: "compare the data of all clean mirrors of every volume",
+  run: (sim, words) =>
+    words.flag("all") ? runVerb(operatorVerbs, sim, "verify", [{ key: null, value: "*" }]) : null,
+};

@@ -37,7 +37,7 @@ export function readQuestion(call: VerbCall): Question {
   if (!["step", "message"].includes(each))
     throw options.refuse(`each is ${each}, expected step or message`);
   const at = (rest ?? []).findIndex((word) => textOf(word) === "during");
-  const fault = splitAtSeparators(rest?.slice(0, Math.max(0, at)) ?? []);
+  const fault = splitAtSeparators(rest?.slice(0, Math.max(0, at)) ?? []).map(withoutAny);
   const verbs = splitAtSeparators(rest?.slice(at + 1) ?? []);
   if (fault.length === 0 || verbs.length === 0)
     throw options.refuse("expected `whatif FAULT during VERBS`; `help whatif` has an example");
@@ -45,6 +45,10 @@ export function readQuestion(call: VerbCall): Question {
     actsOnMessage(verb) || verb.some(({ value }) => OF_MESSAGE.test(value));
   return { fault, verbs, isJson, isByMessage: each === "message" || fault.some(namesMessage) };
 }
+
+/** `drop any` and `drop any message` are a bare `drop`. */
+const withoutAny = (verb: VerbCall): VerbCall =>
+  actsOnMessage(verb) ? verb.filter(({ value }) => !/^(any|\*|messages?)$/.test(value)) : verb;
 
 /** Whether a verb acts on one message. `next=`, a transaction or a bare route make it a lasting rule. */
 function actsOnMessage([name, first, ...rest]: VerbCall): boolean {

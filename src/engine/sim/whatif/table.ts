@@ -4,7 +4,7 @@
 import type { NodeId } from "../../base/ids.ts";
 import { escapeLine, pluralized } from "../../base/text.ts";
 import { alignColumns } from "../rehearse/report.ts";
-import type { Outage } from "../rehearse/verdict.ts";
+import { type Outage, secondsText } from "../rehearse/verdict.ts";
 import type { VerbFailure } from "../world/trace.ts";
 import { pausesText } from "./trial.ts";
 
@@ -14,6 +14,8 @@ export type WhatIfRow = {
   readonly name: string;
   /** How the design's work ended. It is empty if the verbs run no design. */
   readonly ending: string;
+  /** How much later a store sync ended than without the fault, or null if one of the two never ended. */
+  readonly laterMs: number | null;
   /** The errors of the fault and the verbs. */
   readonly errors: readonly VerbFailure[];
   /** The last line of each verb that reads the result. */
@@ -43,6 +45,8 @@ function endedText({ ending, errors, answers }: WhatIfRow): string {
   return escapeLine(parts.join("; ") || "every verb succeeds");
 }
 
+const isLate = ({ laterMs }: WhatIfRow): boolean => (laterMs ?? 0) >= ALIKE_MS;
+
 function areEqual(left: WhatIfRow, right: WhatIfRow): boolean {
   const isMatched = (pauses: readonly Outage[], others: readonly Outage[]): boolean =>
     pauses.every(({ service, staysDown, longestMs }) => {
@@ -52,6 +56,8 @@ function areEqual(left: WhatIfRow, right: WhatIfRow): boolean {
     });
   return (
     endedText(left) === endedText(right) &&
+    isLate(left) === isLate(right) &&
+    Math.abs((left.laterMs ?? 0) - (right.laterMs ?? 0)) < ALIKE_MS &&
     left.broken.join() === right.broken.join() &&
     left.pauses.length === right.pauses.length &&
     isMatched(left.pauses, right.pauses)
@@ -82,7 +88,9 @@ function cellsOf(first: WhatIfRow, equal: readonly WhatIfRow[]): string[] {
     return { ...pause, longestMs: Math.max(...same.map(({ longestMs }) => longestMs)) };
   });
   const names = [...new Set([first.name, equal.at(-1)?.name])].join(" … ");
-  return [`${numbers} ${names}`, pausesText(longest), endedText(first)];
+  const laterMs = Math.max(...equal.map((row) => row.laterMs ?? 0));
+  const late = isLate(first) ? `; the sync takes ${secondsText(laterMs)} longer` : "";
+  return [`${numbers} ${names}`, pausesText(longest), `${endedText(first)}${late}`];
 }
 
 export function tableLines({ design, roles, placeCount, rows }: WhatIfReport): string[] {

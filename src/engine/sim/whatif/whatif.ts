@@ -11,7 +11,7 @@ import type { ShouldStop, VerbOutcome, VerbRunner } from "../scenario/stage.ts";
 import type { Timeline } from "../scenario/timeline.ts";
 import type { VerbInfo } from "../scenario/verb-info.ts";
 import { VerbArgs } from "../scenario/words.ts";
-import type { Design } from "../steps/designs.ts";
+import { type Design, SYNC_DESIGN } from "../steps/designs.ts";
 import type { Frame } from "../world/network.ts";
 import { castFault, kindNamedBy, type Question, readQuestion, rolesIn } from "./question.ts";
 import { tableLines, type WhatIfReport, type WhatIfRow } from "./table.ts";
@@ -42,11 +42,21 @@ type Place = {
 type Survey = {
   /** The design that the verbs run, or null. */
   readonly design: Design | null;
+  readonly syncEndedMs: number | null;
   readonly steps: readonly Place[];
   readonly messages: readonly Place[];
 };
 
 type Answer = Pick<VerbOutcome, "answer" | "failure">;
+
+/**
+ * When a store sync ended, or null if none did after `sinceMs`. The other designs serve clients, so a
+ * delay of theirs shows as a pause.
+ */
+function syncEndOf({ sim }: VerbRunner, sinceMs: number): number | null {
+  const endedMs = sim.steps.designs.find(({ design }) => design === SYNC_DESIGN)?.endedMs ?? null;
+  return endedMs !== null && endedMs > sinceMs ? endedMs : null;
+}
 
 export class WhatIfRunner {
   readonly timeline: Timeline;
@@ -118,7 +128,7 @@ export class WhatIfRunner {
         `whatif: \`${printCalls(question.verbs)}\` takes no step and sends no ${kind ?? "message"}, so the fault has no place`,
       );
 
-    const shape = { design: survey.design, lookCount: looks.length };
+    const shape = { ...survey, lookCount: looks.length };
     const base = timeline.done;
     const nodes = timeline.stage.sim.world.nodeIds();
     const rows: WhatIfRow[] = [];
@@ -155,6 +165,7 @@ export class WhatIfRunner {
     const before = watcher.designs.map(({ takenAt }) => new Map(takenAt));
     const steps = watcher.designs.map(() => new Map<number, Place>());
     const messages: Place[] = [];
+    const startMs = stage.sim.world.nowMs;
     /** The first node that had each role. It stands in at places where no node has the role yet. */
     const firstRoles = new Map<string, NodeId>();
     const rolesNow = (): Map<string, NodeId> => {
@@ -185,6 +196,7 @@ export class WhatIfRunner {
     });
     return {
       design: watcher.designs[at]?.design ?? null,
+      syncEndedMs: syncEndOf(stage, startMs),
       steps: [...(steps[at]?.values() ?? [])].map(filled),
       messages: messages.map(filled),
     };
@@ -194,11 +206,11 @@ export class WhatIfRunner {
   private play(
     stage: VerbRunner,
     calls: readonly VerbCall[],
-    { design, lookCount }: { design: Design | null; lookCount: number },
+    { design, syncEndedMs, lookCount }: Survey & { lookCount: number },
     stops: ShouldStop,
-  ): Pick<WhatIfRow, "ending" | "errors" | "answers" | "pauses" | "broken"> | null {
+  ): Pick<WhatIfRow, "ending" | "laterMs" | "errors" | "answers" | "pauses" | "broken"> | null {
     const { world, trial } = stage.sim;
-    const firstViolation = world.violations.length;
+    const [firstViolation, startMs] = [world.violations.length, world.nowMs];
     const results: VerbOutcome[] = [];
     for (const call of calls) {
       results.push(this.perform(stage, call, stops));
@@ -215,7 +227,9 @@ export class WhatIfRunner {
     const looks = results.splice(results.length - lookCount);
     const failures = [refusal, ...results.map(({ failure }) => failure)];
     const violations = world.violations.slice(firstViolation).map(({ invariant }) => invariant);
+    const endedMs = syncEndOf(stage, startMs);
     return {
+      laterMs: endedMs === null || syncEndedMs === null ? null : endedMs - syncEndedMs,
       ending: design === null ? "" : (endings[design.name] ?? `the ${design.name} never begins`),
       errors: failures.flatMap((each) => (each === null || each.code === "VIOLATION" ? [] : each)),
       answers: looks.flatMap(({ answer }) => answer?.at(-1) ?? []),

@@ -22,6 +22,12 @@ export const isNeverHidden = (kind: LineKind): boolean =>
 export const withMark = (text: string, mark: string): string =>
   `${text.padEnd(MARK_COLUMN - 1)} [${mark}]`;
 
+/** A request that takes less long is not worth timing. */
+const NOTICEABLE_MS = 500;
+
+/** What follows the answer to a request that took this long: `, after 4012 ms`, or nothing. */
+export const delayText = (ms: number): string => (ms < NOTICEABLE_MS ? "" : `, after ${ms} ms`);
+
 export class Trace {
   recording: boolean;
   /** Whether verbs print every line, as after `trace on`. */

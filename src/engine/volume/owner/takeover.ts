@@ -237,7 +237,7 @@ function* activate(
   const stale = mirrors.filter(({ isClean }) => !isClean).map(({ node }) => node);
   owner.host.mark("volume.activated", {
     volume: map.name,
-    detail: `is the owner in epoch ${epoch}, from transaction ${stampText(start)} on ${source.peer.node}${stale.length === 0 ? "" : `; stale mirrors: ${stale.join(" ")}`}`,
+    detail: `is the owner in epoch ${epoch} and continues from ${source.peer.node}'s copy, which ends at transaction ${stampText(start)}${stale.length === 0 ? "" : `; stale mirrors: ${stale.join(" ")}`}`,
     stale,
   });
   return clean;

@@ -257,7 +257,7 @@ function choosing(state: DistState, snap: Snapshot, timeMs: number): DistEffect[
     snap,
     timeMs,
     "sign.chosen",
-    `the quorum has verified size ${size}: ${quorumFormula(choice)}`,
+    `chooses size ${size}, which ${choice.counted.join(", ") || "no secondary"} verified; backupquorum is ${choice.k}`,
   );
 }
 

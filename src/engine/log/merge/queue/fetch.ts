@@ -301,7 +301,7 @@ function begin(
     {
       kind: "mark",
       name: why,
-      text: `starts the file queue.${state.storage} at entry ${firstSeq} (generation ${generation})`,
+      text: `starts the file queue.${state.storage} at entry ${firstSeq}${generation > 1 ? ` (generation ${generation})` : ""}`,
     },
   ];
 }

@@ -122,7 +122,11 @@ function onStart(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
   // Wait for the first head, of size 0: entries without any head would look as if the head had been
   // lost.
   if (state.size === 0 && readSth(snap, state.config).kind === "missing") {
-    state.notes.push("the log has no first head yet: `cairn log init` makes it");
+    state.notes.push(
+      state.config.epoch > 1
+        ? "this new primary has not read the signed head yet: `cairn merge dist` reads it"
+        : "the log has no first head yet: `cairn log init` makes it",
+    );
     return [markEffect("queue.uninitialised", "waits for the first head"), end(state, null)];
   }
   return recover(state, snap, timeMs);

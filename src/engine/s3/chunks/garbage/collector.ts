@@ -311,7 +311,7 @@ export class ChunkCollector {
       report[fate].bytes += bytes;
       if (isDeleted) {
         saved.set({ stored: plus(saved.value.stored, { chunks: 1, bytes }, -1) });
-        deps.mark("table.collected", `${state} chunk ${chunkName(id)} is deleted`);
+        deps.mark("table.collected", `deletes chunk ${chunkName(id)}, which no object uses`);
       } else if (fate !== "held")
         kept.push({ ...each, sinceMs: fate === "pending" ? null : sinceMs });
     }

@@ -5,7 +5,7 @@
  * Every age is measured by a time that a majority of the clocks has reached.
  */
 
-import { EngineError } from "../../../base/errors.ts";
+import { EngineError, withoutSubject } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { sleep } from "../../../host/host.ts";
 import type { Task } from "../../../host/task.ts";
@@ -124,7 +124,10 @@ function* passedMs(deps: S3Deps, clock: AgreedClock): Task<number> {
     return yield* clock.passedMs();
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
-    deps.mark("table.work-postponed", error.message);
+    deps.mark(
+      "table.work-postponed",
+      `postpones its upkeep: ${withoutSubject(deps.self, error.message)}`,
+    );
     return 0;
   }
 }

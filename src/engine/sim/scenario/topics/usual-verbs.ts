@@ -1,8 +1,14 @@
 /**
  * The words that people bring from debuggers and other simulators, and what the REPL has for them.
- * They are refused with a correction.
+ * Those with the same meaning work, and the others are refused with a correction.
  */
 import { wordTable } from "../../../base/usual-words.ts";
+
+/** The verbs that run for each node after one of these words, unless the world has such a verb itself. */
+export const SAME_VERBS = wordTable({
+  isolate: ["partition"],
+  "restart, reboot": ["crash", "start"],
+});
 
 /** The lines that do the work of each word. `$` stands for the arguments. */
 export const USUAL_VERBS = wordTable({
@@ -20,6 +26,8 @@ export const USUAL_VERBS = wordTable({
   reset: ["goto 1"],
   "leader, nodes, state, show, info, who, doctor, health": ["status"],
   "skew, time": ["clock $"],
+  corrupt: ["flip $"],
+  merge: ["merge run $"],
   wipe: ["folder $ wipe"],
   "lose, duplicate": ["drop $"],
   "messages, inflight": ["queue"],
