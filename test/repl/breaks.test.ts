@@ -37,7 +37,8 @@ test.each([
   ["volume", "mark volume.resent", "volume.resend"],
   ["table", "mark table.repared", "table.repaired"],
 ])("world %s: `break %s` is refused with %s", (world, what, meant) => {
-  const [refusal, ...list] = new InMemory(`world ${world}`).say(`break ${what}; break`);
+  const session = new InMemory(`world ${world}`);
+  const [refusal, ...list] = [...session.say(`break ${what}`), ...session.say("break")];
   expect(refusal).toStartWith("error[");
   expect(refusal).toEndWith(`; did you mean ${meant}?`);
   expect(list).toEqual(["no breaks"]);

@@ -44,7 +44,6 @@ test.each([true, false])("so does a live one (%p)", async (bails) => {
   const run = async ([, word]) => ({ lines: [], status: ran.push(word) === 2 ? 3 : 0 });
   const session = new LiveSession({ names: ["kv"], nodes: [], run }, bails);
   await session.answer(
-    [],
     ["kv 1; kv 2; kv 3", "kv 4"].map((text) => ({ text, calls: parseCalls(text) })),
   );
   expect([ran.length, session.status, session.hasBailed]).toEqual([bails ? 2 : 4, 3, bails]);

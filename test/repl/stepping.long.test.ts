@@ -11,7 +11,8 @@ test.each([
   ["volume answer=applied", "drop 1.1 on b; drop 1.1 on c; write v"],
 ])("world %s: after `%s`, a bare run ends with the answer", (world, request) => {
   const said = new InMemory(`world ${world}; ${request}`).say("run");
-  expect(said.at(-1)).toMatch(/^client( 1)?: /);
+  expect(said.at(-2)).toMatch(/^client( 1)?: /);
+  expect(said.at(-1)).toStartWith("stopped at the answer");
   expect(said.length).toBeLessThan(15);
 });
 

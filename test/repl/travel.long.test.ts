@@ -126,7 +126,9 @@ describe("the list of commands", () => {
       "2  crash a  (undone)",
       "3  crash b  (undone)",
     ]);
-    expect(session.say("crash c; redo; goto 3; goto 0; status")).toEqual([
+    expect(
+      ["crash c; redo; goto 3", "goto 0", "status"].flatMap((line) => session.say(line)),
+    ).toEqual([
       "c: crashed",
       "error[NOT_FOUND]: nothing to redo",
       "error[PARSE]: goto 3: expected 1 to 2; `commands` lists them",
@@ -151,7 +153,7 @@ describe("files", () => {
     const before = session.state;
     session.files.set("none.txt", "status\n").set("open.txt", 'world sync\nkv get "k\n');
     session.files.set("long.txt", "world sync\nrun 100h\n");
-    expect(session.say("load gone.txt; load none.txt; load open.txt")).toEqual([
+    expect(["gone", "none", "open"].flatMap((name) => session.say(`load ${name}.txt`))).toEqual([
       "error[NOT_FOUND]: cannot read gone.txt",
       "error[PARSE]: none.txt: not a scenario, since no `world` line makes a world",
       expect.stringMatching(/^error\[PARSE\]: open.txt: line 2: a quote/),
@@ -220,7 +222,7 @@ describe("why and diagram", () => {
   });
 
   test("the register's messages are drawn on the lane of its node", () => {
-    const session = new InMemory("world promotion; crash a; merge promote b");
+    const session = new InMemory("world promotion; crash a; merge promote b start; run 100ms");
     const [head = "", ...rows] = session.say("diagram show=register.promote");
     expect(head.trim().split(/ +/)).toEqual(["a", "b", "c", "paxos"]);
     expect(rows.at(-1)).toMatch(/│ +├─+>│ {2}register.promote/);

@@ -164,12 +164,13 @@ function followOutput(
   return { ...follower, lines };
 }
 
-/** Says what a message is for, in place of its fields. */
+/** Says what a message is for, in place of its fields. Only the content of a proposal stays. */
 function explained(line: string): string {
   const [, route = "", kind = ""] = /^(\S+ → \S+ +)(\S+)/.exec(line) ?? [];
   const sentence = MESSAGES[kind];
   if (sentence === undefined) return line;
-  return `${route}${sentence.replace(/^./, (first) => first.toLowerCase()).slice(0, -1)} [${kind}]`;
+  const [batch = ""] = / batch=(".*"|\S+)/.exec(line) ?? [];
+  return `${route}${sentence.replace(/^./, (first) => first.toLowerCase()).slice(0, -1)} [${kind}${batch}]`;
 }
 
 /** Every event but timers and routine messages if that fits a screen, and otherwise the marks. A last line counts the rest. */

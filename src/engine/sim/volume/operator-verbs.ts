@@ -281,6 +281,9 @@ export const diffAllVerb: Verb<VolumeSim> = {
   usages: ["all"],
   example: "diff all",
   summary: "compare the data of all clean mirrors of every volume",
-  run: (sim, words) =>
-    words.flag("all") ? runVerb(operatorVerbs, sim, "verify", [{ key: null, value: "*" }]) : null,
+  run(sim, words) {
+    if (!words.flag("all")) return null;
+    words.done();
+    return runVerb(operatorVerbs, sim, "verify", [{ key: null, value: "*" }]);
+  },
 };
