@@ -114,6 +114,11 @@ test("what a verb did before it was refused is kept, and `undo` replays it", () 
 test("a break condition that matches no node is refused", () => {
   const scenario = new Scenario(areas);
   expect(
-    scenario.answer(parseCalls("world sync; break LEADING(z); run 1s show=none; break")).slice(1),
+    scenario
+      .answerLines([
+        parseCalls("world sync; break LEADING(z)"),
+        parseCalls("run 1s show=none; break"),
+      ])
+      .slice(1),
   ).toEqual(["error[UNKNOWN_NODE]: unknown node z; the nodes are a, b, c", "no breaks"]);
 });
