@@ -91,7 +91,7 @@ test("a word that may be text is not taken for a further node", () => {
 test.each([
   ["paxos-three", "kill a", "crash a"],
   ["paxos-three", "bounce b", "crash b; start b"],
-  ["paxos-three", "kill a; kv put k v; run", "crash a; kv put k v; run"],
+  ["paxos-three", "kill a; put k v; run", "crash a; kv put k v; run"],
   ["table-four", "cut b,c,d -> a", "partition b,c,d -> a"],
   ["sync-behind", "drop sync.ack", "drop sync.chunk-ack next=1"],
   ["sync-behind", "slow a disk 4s", "slow disk a 4s"],

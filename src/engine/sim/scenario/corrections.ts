@@ -79,10 +79,18 @@ export function correctionLines(
       throw error;
     }
   };
-  const firstUnderstood = (stage: VerbRunner): VerbCall[] | undefined =>
-    guesses.find((calls) => calls.length > 0 && calls.every((each) => isUnderstood(stage, each)));
-  const found = guesses.length === 0 ? null : timeline.aside(firstUnderstood, shouldStop);
-  if (found) return [correctionLine(printCalls([...found, ...skipped]))];
+  const firstUnderstood = (stage: VerbRunner, among: VerbCall[][]): VerbCall[] | undefined =>
+    among.find((calls) => calls.length > 0 && calls.every((each) => isUnderstood(stage, each)));
+  const correctedLine = (stage: VerbRunner): VerbCall[] | undefined => {
+    // The arguments of a later verb may depend on what would have run, so only its name is checked.
+    const later = (each: VerbCall): VerbCall[] =>
+      longestVerbs(each, offered.verbs).length > 0
+        ? [each]
+        : (firstUnderstood(stage, guessesFor(offered, each)) ?? [each]);
+    return firstUnderstood(stage, guesses)?.concat(skipped.flatMap(later));
+  };
+  const found = guesses.length === 0 ? null : timeline.aside(correctedLine, shouldStop);
+  if (found) return [correctionLine(printCalls(found))];
   return failure.code === "PARSE" ? usageLines(offered, call) : [];
 }
 
