@@ -103,7 +103,7 @@ test("S3 stays down while a chunk is only on a stopped node, and has lost it wit
 test("what a step leaves out of its real command is listed as not checked, or refuses it", () => {
   const { type, rehearse } = session("world real @broken; run 3s");
   expect(type("s3 scrub").at(-1)).toContain("stand-ins for the objects");
-  const { unchecked, refusals } = rehearse("s3 scrub; log scrub a; log promote b --backupquorum 1");
+  const { unchecked, refusals } = rehearse("scrub a; log scrub a; log promote b --backupquorum 1");
   expect(unchecked.slice(1)).toEqual([
     expect.stringContaining("stand-ins for the objects"),
     expect.stringContaining("stand-ins for the log"),
