@@ -134,6 +134,7 @@ test.each([
 
 test.each([
   ["table-four", "isolate b c", "partition b; partition c"],
+  ["volume-three", "diff a all", "diff a a; diff a b; diff a c"],
   ["table-four", "crash all", "crash a b c d"],
   ["table-four", "partition b,c -> a", "partition b→a; partition c→a"],
   ["table-four; put x 100", "ls", "objects"],

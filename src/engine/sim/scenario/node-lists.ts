@@ -76,6 +76,8 @@ export function forEachNode(
     : calls.flatMap((each) => forEachTarget(each, key, nodesOf));
 }
 
+const slotsOf = (form: string): string[] => form.split(" ").filter((slot) => !slot.includes("="));
+
 function forEachArgument(
   call: VerbCall,
   nameLength: number,
@@ -84,11 +86,12 @@ function forEachArgument(
 ): VerbCall[] {
   const words = call.filter(({ key }) => key === null).slice(nameLength);
   for (const form of forms.toReversed()) {
-    const slots = form.split(" ").filter((slot) => !slot.includes("="));
+    const slots = slotsOf(form);
     const place = slots.findIndex((slot) => /(^\[?|\|)NODE(?!S)/.test(slot));
     const first = words[place];
     if (first === undefined || slots[place - 1]?.includes("--")) continue;
-    if (first.value === "all" && forms.some((each) => /^([^=]*\|)?all\b/.test(each))) continue;
+    const takesAll = (each: string): boolean => /(^|\|)all\b/.test(slotsOf(each)[place] ?? "");
+    if (first.value === "all" && forms.some(takesAll)) continue;
     const end = words.findIndex(({ value }, at) => at >= place && nodesOf(value) === null);
     const run = words.slice(place, end < 0 ? undefined : end);
     const listed = forms.some((each) => TEXT_FOLLOWS.test(each)) ? run.slice(0, 1) : run;
