@@ -106,7 +106,7 @@ test("a stopped node gets the store of a running one, keeps its local rows, and 
   // killed on the way: the store says that it is half a copy, and the next run finishes it
   const cut = live.bench.spawn("sync", "offline", "a", "c", "--yes");
   for await (const chunk of cut.stderr)
-    if (new TextDecoder().decode(chunk).includes("every key cleared")) break;
+    if (new TextDecoder().decode(chunk).includes("then clears its store")) break;
   cut.kill("SIGKILL");
   await cut.exited;
   const half = JSON.parse(
@@ -156,7 +156,7 @@ test("of two stores that hardly differ only the difference is copied", async () 
   );
   expect([copied.status, copied.stderr]).toEqual([
     0,
-    expect.not.stringContaining("every key cleared"),
+    expect.not.stringContaining("then clears its store"),
   ]);
   const { bytes } = JSON.parse(copied.stdout) as { bytes: number };
   expect(bytes).toBeGreaterThan(0);
