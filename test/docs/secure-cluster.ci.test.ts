@@ -3,7 +3,7 @@
  * are namespaces (machines.sh). Then it checks who gets in and who does not.
  */
 import { expect, test } from "bun:test";
-import { readFileSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { fencedBlocks, MANUAL_ROOT } from "../../scripts/docs/pages.ts";
 import { BINARY, emptyFolder, shell } from "../cli/run-cairn.ts";
@@ -97,7 +97,11 @@ const quoted = (text: string): string => `'${text.replaceAll("'", "'\\''")}'`;
 test.skipIf(!canRun)(
   "a cluster set up from the manual serves over TLS, and refuses wrong tokens and certificates (needs root, unshare, ip, openssl, curl, aws, nbdinfo)",
   async () => {
-    const page = readFileSync(join(MANUAL_ROOT, "docs/reference/by-hand.md"), "utf8");
+    // The manual of 0.6.0 has the recipe on the second page.
+    const paths = ["docs/reference/by-hand.md", "docs/deployment.md"].map((path) =>
+      join(MANUAL_ROOT, path),
+    );
+    const page = readFileSync(paths.find(existsSync), "utf8");
     const section = page.split(/^## /m).find((each) => each.startsWith("Deploy with TLS")) ?? "";
     await using folder = await emptyFolder();
     const script = [

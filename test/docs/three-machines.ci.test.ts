@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { fencedBlocks, MANUAL_ROOT } from "../../scripts/docs/pages.ts";
+import { fencedBlocks, ROOT } from "../../scripts/docs/pages.ts";
 import { shellQuote } from "../../src/engine/base/text.ts";
 import { BINARY, emptyFolder, shell } from "../cli/run-cairn.ts";
 
@@ -82,10 +82,10 @@ const CHECKS: readonly (readonly [string, boolean, string])[] = [
 test.skipIf(!canRun)(
   `the manual's four lines give a cluster that doctor passes and real clients trust (needs root, unshare, ${TOOLS.join(", ")})`,
   async () => {
-    const page = readFileSync(join(MANUAL_ROOT, "docs/deployment.md"), "utf8");
+    const page = readFileSync(join(ROOT, "docs/deployment.md"), "utf8");
     const section = page.split(/^## /m)[1] ?? "";
     const [typed = ""] = fencedBlocks(section, "text");
-    expect(readFileSync(join(MANUAL_ROOT, "README.md"), "utf8")).toContain(typed);
+    expect(readFileSync(join(ROOT, "README.md"), "utf8")).toContain(typed);
     const lines = [...typed.matchAll(/^(\w+)\$ +(.*)/gm)];
     expect(lines).toHaveLength(4);
     await using folder = await emptyFolder();

@@ -96,7 +96,7 @@ const awaitHealthy = (cluster: Cluster): Promise<unknown> =>
  * stand in for systemd. Unless `earlier` is older than 0.3.0, it then goes back and upgrades again. At last it finalizes.
  */
 export async function runUpgrade(earlier: string): Promise<string[]> {
-  const manual = readFileSync(join(import.meta.dir, "../../docs/operations.md"), "utf8");
+  const manual = readFileSync(join(import.meta.dir, "../../docs/reference/by-hand.md"), "utf8");
   const lines = /## Upgrade\n.*?```sh\n(.*?)\n *```/s.exec(manual)![1]!.trim().split(/\n */);
   await using cluster = await openCluster([earlier]);
   const load = await ServiceLoad.prepare(cluster);

@@ -54,9 +54,13 @@ test("renewals, a replaced node, new secrets and a long stop fail no request", a
   live.secure("c", { config });
   await live.passes("/readyz", "c");
   expect(await live.trustedBy(ca)).toBe("abc");
+  await eventually(
+    () => serials.size,
+    (size) => size > 3,
+    60_000,
+  );
   done.abort();
   await Promise.all(clients);
   expect(errors).toEqual([]);
-  expect(serials.size).toBeGreaterThan(3);
   console.log(`note: ${count} rounds of requests through ${serials.size} certificates of one node`);
 }, 300_000);
