@@ -162,7 +162,10 @@ test("a forced synchronisation can be followed, and ends with equal stores", asy
   const plan = await live.bench.run("sync", "force", "c");
   expect([plan.status, plan.stderr]).toEqual([2, expect.stringContaining("NEEDS_ANSWER")]);
   const forced = await live.bench.run("sync", "force", "c", "--yes", "--json", "--timeout", "30s");
-  expect([forced.status, forced.stderr]).toEqual([0, expect.stringContaining("then clears its store")]);
+  expect([forced.status, forced.stderr]).toEqual([
+    0,
+    expect.stringContaining("then clears its store"),
+  ]);
   const last = await appliedOf(0);
   expect(JSON.parse(forced.stdout)).toMatchObject({ id: "c", floor: last });
   await eventually(
