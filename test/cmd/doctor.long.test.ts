@@ -4,6 +4,7 @@ import { expect, setDefaultTimeout, test } from "bun:test";
 import { chmodSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { DoctorFinding } from "../../src/engine/health/overview.ts";
+import { memoryLimit } from "../../src/engine/node/os/memory-limit.ts";
 import { cairn, emptyFolder, shell } from "../cli/run-cairn.ts";
 import { liveCluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
@@ -66,6 +67,32 @@ test("a healthy cluster has no findings, and every margin is shown", async () =>
     "can lose: Paxos 1, log primary 0, log secondaries 1, log storage 1, S3 1, volume vol0 1",
   );
   expect(stdout).toEndWith("checked a, b, c\n");
+});
+
+test("each node's memory limit is shown, and a low one is a warning but no finding", async () => {
+  const { bytes, source } = memoryLimit();
+  const metrics = await (await fetch(`${live.node(0).admin}/metrics`)).text();
+  expect(metrics).toContain(`\ncairn_memory_limit_bytes ${bytes}\n`);
+  let limit: Json | undefined = { bytes: 256 * 2 ** 20, source: "cgroup" };
+  await using proxy = proxyWith((path, body) =>
+    path === "/doctor" ? { ...body, memoryLimit: limit } : body,
+  );
+  const cluster = [live.node(0).admin, live.node(1).admin, proxy.url.origin].join(",");
+  const { stdout, status } = await cairn(["doctor", "--cluster", cluster]);
+  expect(stdout).toMatch(/^memory limit: a .*, b .*, c 256 MiB \(cgroup\)$/m);
+  expect(stdout).toMatch(/^warning: c: may use only 256 MiB, .*\n {2}fix: raise .* to 512 MiB/m);
+  expect(status).toBe(0);
+
+  const reported = async (): Promise<Json[]> =>
+    JSON.parse((await cairn(["doctor", "--json", "--cluster", cluster])).stdout).memory;
+  limit = { bytes: 512 * 2 ** 20, source: "machine" };
+  expect(await reported()).toEqual([
+    { node: "a", limitBytes: bytes, source, warning: null },
+    { node: "b", limitBytes: bytes, source, warning: null },
+    { node: "c", limitBytes: 512 * 2 ** 20, source: "machine", warning: null },
+  ]);
+  limit = undefined; // as in an earlier release
+  expect(await reported()).toHaveLength(2);
 });
 
 test("a key file that others can read", async () => {

@@ -5,10 +5,10 @@
  */
 
 import { EngineError } from "../../engine/base/errors.ts";
-import { escapeLine } from "../../engine/base/text.ts";
+import { escapeLine, sizeText } from "../../engine/base/text.ts";
 import { resolveCluster } from "../../engine/client/cluster.ts";
 import { discoverCluster } from "../../engine/client/discover.ts";
-import type { Survey } from "../../engine/health/machines.ts";
+import type { NodeMemory, Survey } from "../../engine/health/machines.ts";
 import {
   type DoctorFinding,
   FINALIZE_REMINDER,
@@ -37,13 +37,14 @@ type Report = {
   readonly awaitsFinalize: boolean;
   /** Slow components are not findings, because the cluster still works. */
   readonly slow: readonly SlowPart[];
+  readonly memory: readonly NodeMemory[];
 };
 
 export const doctor = command({
   name: "doctor",
   summary: "Check the nodes and their machines, and say what to fix",
   details:
-    "Reports every problem that `cairn status` lists. Also checks the links between each pair of nodes, clocks, versions, descriptor limits, key file modes, quorum margins, unprotected ports, and whether each node could start again and take over the log. Names slow disks, links and nodes, which are not findings.\nExits with 0 if it finds nothing, and 8 otherwise. A read-only token is enough.",
+    "Reports every problem that `cairn status` lists. Also checks the links between each pair of nodes, clocks, versions, descriptor limits, key file modes, quorum margins, unprotected ports, and whether each node could start again and take over the log. Shows memory limits, and names low ones and slow disks, links and nodes, which are not findings.\nExits with 0 if it finds nothing, and 8 otherwise. A read-only token is enough.",
   args: [],
   options: [],
   errors: ["NOT_FOUND"],
@@ -66,6 +67,7 @@ async function examine(
     "../../engine/health/findings.ts"
   );
   const { quorumOverview } = await import("../../engine/health/assess.ts");
+  const { memoryOfNodes } = await import("../../engine/health/machines.ts");
   let surveyed: Survey;
   try {
     // If the given nodes refuse to name the others, the survey finds out why.
@@ -86,6 +88,7 @@ async function examine(
       findings,
       awaitsFinalize: false,
       slow: [],
+      memory: [],
       unsure: [],
     };
   }
@@ -114,12 +117,13 @@ async function examine(
     findings,
     awaitsFinalize: health.overview.awaitsFinalize,
     slow: health.overview.slow,
+    memory: memoryOfNodes(surveyed),
     successors: failoverCandidates(surveyed),
   };
 }
 
 function reportText(
-  { nodes, checks, quorums, findings, awaitsFinalize, slow, successors }: Report,
+  { nodes, checks, quorums, findings, awaitsFinalize, slow, successors, memory }: Report,
   unsure: readonly string[],
 ): string {
   const rows = checks.map((name) => {
@@ -132,13 +136,20 @@ function reportText(
       ? `${name} 1 (${successors.join(" or ")} takes over)`
       : `${name} ${unsure.includes(name) ? "unknown" : margin < 0 ? "lost" : margin}`,
   );
+  const limits = memory.map((each) => `${each.node} ${sizeText(each.limitBytes)} (${each.source})`);
   const paragraphs = [
     formatTable(rows),
     ...(margins.length === 0 ? [] : [escapeLine(`can lose: ${margins.join(", ")}`)]),
+    ...(limits.length === 0 ? [] : [escapeLine(`memory limit: ${limits.join(", ")}`)]),
     ...findings.map(({ check, node, problem, fix }) =>
       [`${check}: ${node === null ? "" : `${node}: `}${problem}`, `  fix: ${fix}`]
         .map(escapeLine)
         .join("\n"),
+    ),
+    ...memory.flatMap(({ node, warning }) =>
+      warning === null
+        ? []
+        : `warning: ${escapeLine(node)}: ${warning.problem}\n  fix: ${warning.fix}`,
     ),
     ...slow.map((part) => slowAdvice(part).map(escapeLine).join("\n")),
     ...(awaitsFinalize ? [FINALIZE_REMINDER] : []),

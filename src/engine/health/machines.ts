@@ -5,7 +5,7 @@
 import type { NodeStatus } from "../admin/answers.ts";
 import type { AnswerTo } from "../admin/table.ts";
 import type { EngineError } from "../base/errors.ts";
-import { shellQuote } from "../base/text.ts";
+import { shellQuote, sizeText } from "../base/text.ts";
 import type { Assessment } from "./assess.ts";
 import { wrongClockText } from "./clocks.ts";
 import { cannotReachText } from "./members.ts";
@@ -39,6 +39,8 @@ export type CheckFinding = Omit<DoctorFinding, "check"> & Pick<Problem, "gist">;
 const SKEW_MS_MAX = 1_000;
 /** With fewer file descriptors, a node admits only a few hundred clients. */
 const DESCRIPTORS_MIN = 4_096;
+/** The memory with which a node serves as many clients as it admits. */
+const MEMORY_BYTES_MIN = 512 * 1_024 * 1_024;
 const CLIENTS_SHARE_MAX = 0.8;
 const TLS_FIX = "start every node with --tls auto (docs/security.md)";
 
@@ -172,6 +174,28 @@ export function checkDescriptors({ nodes }: Survey): CheckFinding[] {
     return problem === null ? [] : { node: id, problem, gist, fix };
   });
 }
+
+export type NodeMemory = {
+  readonly node: string;
+  readonly limitBytes: number;
+  readonly source: string;
+  /** The warning about a limit that is too low, or null. It is no finding, since a light load fits. */
+  readonly warning: Pick<DoctorFinding, "problem" | "fix"> | null;
+};
+
+export const memoryOfNodes = ({ nodes }: Survey): NodeMemory[] =>
+  nodes.flatMap(({ id, facts }) => {
+    if (facts?.memoryLimit === undefined) return [];
+    const { bytes, source } = facts.memoryLimit;
+    const needed = sizeText(MEMORY_BYTES_MIN);
+    const problem = `may use only ${sizeText(bytes)}, so it can be killed under load`;
+    const fix =
+      source === "cgroup"
+        ? `raise the memory limit of its container, pod or unit (MemoryMax, MemoryHigh) to ${needed} or more, and restart it`
+        : `give its machine more memory, so that the node has ${needed} or more`;
+    const warning = bytes < MEMORY_BYTES_MIN ? { problem, fix } : null;
+    return { node: id, limitBytes: bytes, source, warning };
+  });
 
 export const checkKeyFiles = ({ nodes }: Survey): CheckFinding[] =>
   nodes.flatMap(({ id, exposed }) =>

@@ -63,6 +63,7 @@ import type { Listener } from "../link/listener.ts";
 import type { LogHost } from "../log/log-host.ts";
 import type { ReceiptKeyFile } from "../log/receipt-key-file.ts";
 import type { TermDriver } from "../log/term-driver.ts";
+import { memoryLimit } from "../os/memory-limit.ts";
 import { random } from "../os/random.ts";
 import { overviewMetrics } from "../overview/metrics.ts";
 import { findingsRoute, overviewRoute } from "../overview/route.ts";
@@ -322,6 +323,7 @@ function processStatus(parts: AdminParts): ProcessStatus {
 
 const processMetrics = ({ marks, damage }: AdminParts): Metric[] => [
   gauge(METRICS.memoryBytes, "Resident memory of the node's process.", process.memoryUsage.rss()),
+  gauge("cairn_memory_limit_bytes", "The most memory that the node may use.", memoryLimit().bytes),
   ...damage.metrics(),
   metric(
     "counter",

@@ -15,6 +15,7 @@ import { exposedFiles } from "../config/key-files.ts";
 import { lostProtections } from "../config/rolled-back.ts";
 import { CLIENT_PORTS } from "../config/security-config.ts";
 import { endpointText, isLoopback } from "../os/endpoint.ts";
+import { memoryLimit } from "../os/memory-limit.ts";
 import type { S3Host } from "../s3/host.ts";
 import { isNearlyFull } from "../store/disk.ts";
 import { REAL_CLOCK } from "../task-deps.ts";
@@ -65,6 +66,7 @@ export function doctorRoute(
       hasTls: node.tls !== null,
       hasLogToken: node.logToken !== null,
       allowsPlainNbd: node.nbdAllowPlain,
+      memoryLimit: memoryLimit(),
       rolledBack: lostProtections(node),
       logKind: logKind(),
       access: await s3.accessFromSettings(),

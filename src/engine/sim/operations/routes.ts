@@ -26,6 +26,7 @@ export const doctorAnswerOf = (node: RunningNode): SentJson<typeof machineSchema
   hasTls: false,
   hasLogToken: false,
   allowsPlainNbd: false,
+  memoryLimit: { bytes: 0, source: "machine" },
   logKind: undefined,
   rolledBack: undefined,
   access: undefined,
