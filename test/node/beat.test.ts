@@ -1,7 +1,16 @@
 /** What lets an idle thread sleep: one timer for its periodic work, and a smaller heap after each time of work. */
 import { afterEach, beforeEach, expect, jest, test } from "bun:test";
 import { IDLE_CHECK_MS, idleHeapShrinker } from "../../src/engine/node/lane/idle.ts";
-import { BEAT_MS, nextBeat, repeatEvery } from "../../src/engine/node/os/beat.ts";
+import {
+  afterRest,
+  BEAT_MS,
+  CALM_MS,
+  endRest,
+  nextBeat,
+  noteCalm,
+  REST_MS,
+  repeatEvery,
+} from "../../src/engine/node/os/beat.ts";
 
 beforeEach(() => void jest.useFakeTimers());
 afterEach(() => void jest.useRealTimers());
@@ -50,6 +59,33 @@ test("a wait for the next round ends with it or with its signal, and leaves no t
   const aborted = nextBeat(60_000, stop.signal);
   stop.abort();
   await Promise.all([aborted, nextBeat(60_000, stop.signal)]);
+  expect(jest.getTimerCount()).toBe(0);
+});
+
+test("a resting node puts off its upkeep, but no watch, and catches up at the first beat after it wakes", () => {
+  const [upkeep, watch, late] = [jest.fn(), jest.fn(), jest.fn()];
+  const ends = [repeatEvery(1_000, upkeep, "upkeep"), repeatEvery(1_000, watch)];
+  const runsIn = (ms: number): number[] => {
+    jest.clearAllMocks();
+    jest.advanceTimersByTime(ms);
+    return [upkeep, watch, late].map(({ mock }) => mock.calls.length);
+  };
+  expect(runsIn(2 * REST_MS)).toEqual([20, 20, 0]);
+  noteCalm();
+  expect(runsIn(CALM_MS - 1_000)).toEqual([4, 4, 0]);
+  runsIn(1_000);
+  expect(runsIn(3 * REST_MS)).toEqual([3, 30, 0]);
+
+  while (runsIn(BEAT_MS)[0] === 0);
+  runsIn(BEAT_MS);
+  afterRest(late);
+  expect(runsIn(2_000)).toEqual([0, 2, 0]);
+  endRest();
+  expect(runsIn(BEAT_MS)).toEqual([1, 0, 1]);
+  expect(runsIn(REST_MS)).toEqual([10, 10, 0]);
+  afterRest(late);
+  expect(late).toHaveBeenCalledTimes(1);
+  for (const end of ends) end();
   expect(jest.getTimerCount()).toBe(0);
 });
 

@@ -1,5 +1,7 @@
 /** Which step the merge loop runs after which. The steps answer as the test says: what they do has its own tests. */
 import { expect, test } from "bun:test";
+import type { StepName } from "../../src/engine/assembly/assemble.ts";
+import type { NodeId } from "../../src/engine/base/ids.ts";
 import { type LoopStep, runParallel } from "../../src/engine/node/log/loop.ts";
 import type { MergeRunOutcome } from "../../src/engine/node/log/step-process.ts";
 import { MergeLoop } from "../../src/engine/operations/log/merge-loop.ts";
@@ -81,6 +83,32 @@ test("dist runs again after it only finished an earlier run's checkpoint, since 
     expect([resumed, await readAfter(() => {})]).toEqual(["read", "read"]);
   });
 }, 30_000);
+
+test("an idle loop polls its own node rarely if there is no other, and a hint starts a fetch at once", () => {
+  const longestPollMs = (storages: readonly NodeId[]): number => {
+    const fetch = { step: "fetch", storage: P } as const;
+    const started: StepName[] = [];
+    let [nowMs, timer] = [0, { ms: 0, work() {} }];
+    const loop = new MergeLoop(configOf(P, { storages }), {
+      monotonicMs: () => (nowMs += 1_000),
+      timer(ms, _name, work) {
+        timer = { ms, work };
+        return () => {};
+      },
+      start: (name) => started.push(name),
+    });
+    loop.start();
+    for (let poll = 0; poll < 20; poll++) {
+      timer.work();
+      loop.ended(fetch, { step: "fetch", log: "main", changed: false, counts: {}, notes: [] });
+    }
+    started.length = 0;
+    loop.hint(P);
+    expect(started).toEqual([fetch]);
+    return timer.ms;
+  };
+  expect([longestPollMs([P]), longestPollMs([P, ...names("a")])]).toEqual([10_000, 1_000]);
+});
 
 test("the run after a failure is followed by its reader, since another instance may have written meanwhile", () => {
   const [started, timers] = [[], []];

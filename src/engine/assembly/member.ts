@@ -10,6 +10,7 @@ import { findVoter, isVoterDisk, majorityOf } from "../paxos/cluster-map.ts";
 import type { PaxosConfig } from "../paxos/config.ts";
 import { hasLeaseQuorum } from "../paxos/core/leases.ts";
 import { isLeaderReady } from "../paxos/core/reads.ts";
+import { RENEW_TIMER } from "../paxos/eligibility.ts";
 import { commitP99Us } from "../paxos/gather.ts";
 import { setWatched } from "../paxos/paxos.ts";
 import { isFirstTerm } from "../paxos/queries.ts";
@@ -61,6 +62,8 @@ export type MemberOptions = {
 const MEASURE_COUNT = 128;
 const PAXOS = 0;
 const SYNC = 1;
+/** The name under which a driver sees the timer of lease renewals. */
+export const MEMBER_RENEW_TIMER = `${PAXOS}.${RENEW_TIMER}`;
 type Effects = readonly [paxos: MemberEffect[], sync: MemberEffect[]];
 const PARTS = 2;
 /** The request ID of an internal notification to store sync, whose reply is discarded. */

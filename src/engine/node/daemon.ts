@@ -76,6 +76,7 @@ import type { LogPort } from "./log/log-port.ts";
 import { answerLog } from "./log/log-routes.ts";
 import { ReceiptKeyFile } from "./log/receipt-key-file.ts";
 import { TermDriver } from "./log/term-driver.ts";
+import { endRest } from "./os/beat.ts";
 import { endpointText } from "./os/endpoint.ts";
 import { lockFile } from "./os/lock.ts";
 import { random } from "./os/random.ts";
@@ -533,6 +534,7 @@ class NodeDaemon implements Daemon, AdminParts {
   }
 
   mark(name: string, text?: MarkText): void {
+    endRest();
     this.marks.mark(name, text);
     this.sampler?.marked(name);
   }

@@ -9,6 +9,7 @@ import type { Clocks, Core, Db, Effect, EventBody } from "../base/effects.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { BrokenInvariant, unreachable } from "../base/invariant.ts";
+import { afterRest } from "./os/beat.ts";
 import { monotonicMs } from "./os/clock.ts";
 import { afterNextTick, atTickEnd } from "./os/tick.ts";
 import type { Disk, DiskWrite } from "./store/disk.ts";
@@ -67,6 +68,8 @@ export type DriverOptions<Request, Answer, Send, Reply> = {
   readonly requestMs?: number;
   /** The time budget for long steps in one event-loop iteration. Further events wait for the next. */
   readonly turnMs?: number;
+  /** The core's timer that may be late while the node rests, as it is in a paused process. */
+  readonly upkeepTimer?: string;
 };
 
 export type Driver<Request, Reply> = {
@@ -121,6 +124,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   private readonly unanswered: (body: Request, cause: EngineError) => EngineError;
   private readonly requestMs: number;
   private readonly turnMs: number | null;
+  private readonly upkeepTimer: string | undefined;
   /** The time spent on long steps in this event-loop iteration. */
   private busyMs = 0;
   private readonly end: (ending: DriverExit<Reply>) => void;
@@ -164,6 +168,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     this.unanswered = options.unanswered ?? ((_, cause) => cause);
     this.requestMs = options.requestMs ?? REQUEST_MS;
     this.turnMs = options.turnMs ?? null;
+    this.upkeepTimer = options.upkeepTimer;
     this.transport = options.connect({
       message: (from, requestId, body) =>
         this.push({ kind: "message", timeMs: Date.now(), monotonicMs: 0, from, requestId, body }),
@@ -485,8 +490,9 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   private arm(timer: string, afterMs: number, order: number): void {
     if (this.timerOrders.get(timer) !== order) return; // a later arm or disarm was listed while this one waited for its write
     this.clear(timer);
-    const fire = (): void =>
+    const push = (): void =>
       this.push({ kind: "timer", timeMs: Date.now(), monotonicMs: 0, timer }, order);
+    const fire = timer === this.upkeepTimer ? () => afterRest(push) : push;
     this.timers.set(timer, {
       token: order,
       cancel: afterMs === 0 ? soon(fire) : later(fire, Math.min(afterMs, TIMER_MS_MAX)),

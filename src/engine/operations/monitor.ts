@@ -63,6 +63,8 @@ export type MonitorSample = {
   /** On the primary: why the log cannot sign. */
   readonly cannotSign: string | null;
   readonly isStalled: boolean;
+  /** Whether the node has no peer to watch, leads, and has no version or log entry under way. */
+  readonly isCalm: boolean;
 };
 
 /** A sample of the log. A `point` is the position of pending work, or null if there is none. */
@@ -91,7 +93,9 @@ export class Monitor {
     if (log !== null) this.mergeStall.sample(log.point, monotonicMs);
     const { self, primary } = this.parts.merge();
     const cannotSign = self === primary ? (log?.signing.reason ?? null) : null;
-    return { ...seen, cannotSign, isStalled: log?.isStalled === true };
+    const isAlone = this.parts.configured().length === 1;
+    const isCalm = isAlone && seen.leader === self && diskPoint === null && log?.point === null;
+    return { ...seen, cannotSign, isStalled: log?.isStalled === true, isCalm };
   }
 
   /** The current metrics. Reading them takes no sample, and so changes nothing. */

@@ -3,16 +3,18 @@
  */
 import { describeFailure } from "../driver.ts";
 import type { EventLog } from "../events/event-log.ts";
-import { nextBeat } from "../os/beat.ts";
+import { type JobKind, nextBeat } from "../os/beat.ts";
 import { pause } from "../os/pause.ts";
 
 const RETRY_MS = 1_000;
 
 export class PeriodicJobs {
   private readonly events: EventLog;
+  private readonly kind: JobKind;
   private readonly closed = new AbortController();
 
-  constructor(events: EventLog) {
+  constructor(events: EventLog, kind: JobKind = "upkeep") {
+    this.kind = kind;
     this.events = events;
   }
 
@@ -28,7 +30,8 @@ export class PeriodicJobs {
   private async run(everyMs: number, warning: string, work: () => Promise<unknown>): Promise<void> {
     const { signal } = this.closed;
     for (let failures = 0; ; ) {
-      await (failures > 0 ? pause(Math.max(everyMs, RETRY_MS), signal) : nextBeat(everyMs, signal));
+      if (failures > 0) await pause(Math.max(everyMs, RETRY_MS), signal);
+      else await nextBeat(everyMs, signal, this.kind);
       if (signal.aborted) return;
       try {
         await work();

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import type { DiskSpace } from "../../operations/report.ts";
 import { spaceOf } from "../../store/os/file-system.ts";
 import type { EventLog } from "../events/event-log.ts";
-import { BEAT_MS, repeatEvery } from "../os/beat.ts";
+import { BEAT_MS, endRest, repeatEvery } from "../os/beat.ts";
 import type { Disk } from "../store/disk.ts";
 import { reserveJournal } from "../store/free-space.ts";
 import { JOURNAL_FILE } from "../store/journal.ts";
@@ -44,7 +44,7 @@ export class DiskWatch {
     this.ends = [
       repeatEvery(SPACE_POLL_MS, () => this.poll()),
       repeatEvery(READERS_EVERY_MS, () => options.disk.clearDeadReaders()),
-      repeatEvery(FOLLOW_EVERY_MS, () => options.disk.followLog()),
+      repeatEvery(FOLLOW_EVERY_MS, () => options.disk.followLog(), "upkeep"),
     ];
   }
 
@@ -58,6 +58,7 @@ export class DiskWatch {
     this.isLowOnSpace = disk.isLowOnSpace();
     this.space = { ...spaceOf(dir), isFull: disk.storeRoomBytes() <= 0 };
     const low = disk.isNearlyFull();
+    if (low) endRest(); // writes are admitted by figures that upkeep refreshes
     if (low === this.isSpaceLow) return;
     if (low)
       events.error("disk space low", {

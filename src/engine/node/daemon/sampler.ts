@@ -1,5 +1,5 @@
 /**
- * Samples a running node's state twice a second, for its metrics and its event log.
+ * Samples a running node's state twice a second, for its metrics and its event log, and to let it rest.
  */
 
 import type { Timings } from "../../admin/answers.ts";
@@ -10,7 +10,7 @@ import { timingMetrics } from "../../operations/report.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { StateChangeLogger } from "../events/changes.ts";
 import type { EventLog } from "../events/event-log.ts";
-import { repeatEvery } from "../os/beat.ts";
+import { endRest, noteCalm, repeatEvery } from "../os/beat.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { S3Host } from "../s3/host.ts";
 import type { Disk } from "../store/disk.ts";
@@ -51,7 +51,7 @@ export class StateSampler {
       isStoreStalled: () => stalls.isStalled("store"),
     });
     this.changes = new StateChangeLogger(events);
-    this.endSamples = repeatEvery(SAMPLE_EVERY_MS, () => this.sample());
+    this.endSamples = repeatEvery(SAMPLE_EVERY_MS, () => this.sample(), "upkeep");
   }
 
   marked(name: string): void {
@@ -61,6 +61,7 @@ export class StateSampler {
   close(): void {
     this.isClosed = true;
     this.endSamples();
+    endRest();
   }
 
   metrics(): readonly Metric[] {
@@ -87,9 +88,12 @@ export class StateSampler {
     const monotonicMs = this.uptimeMs;
     const { round, applied } = replica.facts();
     const { synchronizing, provider } = replica.sync();
+    const sample = this.monitor.sample(monotonicMs);
+    if (sample.isCalm) noteCalm();
+    else endRest();
     this.changes.take(
       {
-        ...this.monitor.sample(monotonicMs),
+        ...sample,
         members: replica.memberIds(),
         round,
         sync: synchronizing

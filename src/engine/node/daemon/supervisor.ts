@@ -36,7 +36,7 @@ export function reportToSupervisor(health: () => Health): () => void {
     const message = `${isStarted ? "READY=1\n" : ""}STATUS=${escapeLine(status)}\n`;
     if (message !== sent && send(message)) sent = message;
   };
-  return repeatEvery(BEAT_MS, look);
+  return repeatEvery(BEAT_MS, look, "upkeep");
 }
 
 /** Opens systemd's notification socket. The returned function sends a message, and returns false on failure. */

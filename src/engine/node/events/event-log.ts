@@ -3,7 +3,9 @@
  * each event, and keeps the newest for `/events`. A message is a fixed phrase. What varies goes in
  * the fields, and the first field names the subject (a peer, a volume).
  */
+
 import type { EventFields } from "../../operations/deps.ts";
+import { endRest } from "../os/beat.ts";
 import {
   formatEvent,
   type LogFormat,
@@ -69,6 +71,7 @@ export class EventLog {
   readonly logLine: LineLogger = (text, level = "warn") => this.log(level, text, {});
 
   log(level: Exclude<LogLevel, "debug">, message: string, fields: EventFields): void {
+    endRest();
     const event = this.eventOf(level, message, fields);
     const own = `${event.message}\n${Object.values(event.fields)[0]}`;
     const key = this.windows.has(own) || this.windows.size < SUBJECTS_MAX ? own : level;

@@ -10,6 +10,7 @@ import type { MarkText } from "../../host/mark.ts";
 import { Future } from "../../host/task.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import type { LinkConfig } from "../link/member-links.ts";
+import { afterRest } from "../os/beat.ts";
 import { monotonicMs } from "../os/clock.ts";
 import { DiskFiles } from "./files.ts";
 import { snapshotSafeRandom } from "./fresh-random.ts";
@@ -59,14 +60,18 @@ abstract class BareHost implements Omit<Host, "files"> {
     return snapshotSafeRandom();
   }
 
-  timer(ms: number, _name: string, work: () => void): () => void {
-    const run = (): unknown => this.isOver || work();
+  timer(ms: number, name: string, work: () => void): () => void {
+    let isCancelled = false;
+    const run = (): unknown => this.isOver || isCancelled || work();
     if (ms === 0) {
       const immediate = setImmediate(run);
       return () => clearImmediate(immediate);
     }
-    const timer = setTimeout(run, ms).unref();
-    return () => clearTimeout(timer);
+    const timer = setTimeout(name === "period" ? () => afterRest(run) : run, ms).unref();
+    return () => {
+      isCancelled = true;
+      clearTimeout(timer);
+    };
   }
 
   ask(request: WireRequest, timeoutMs?: number): Future<Answer> {

@@ -187,7 +187,7 @@ export class ClientPorts {
     await issuer.renew().catch((error: unknown) => {
       if (!existsSync(this.node.tls?.ca ?? "")) throw error;
     });
-    const jobs = new PeriodicJobs(this.events);
+    const jobs = new PeriodicJobs(this.events, "watch");
     const renew = async (): Promise<void> => {
       if (await issuer.renew()) await this.reload();
     };

@@ -16,7 +16,7 @@ import {
   type HttpHandler,
   type HttpRequest,
 } from "../../http/types.ts";
-import { repeatEvery } from "../os/beat.ts";
+import { endRest, repeatEvery } from "../os/beat.ts";
 import { type ConnectionSlots, UNLIMITED_SLOTS } from "../os/descriptors.ts";
 import { type Endpoint, listenError } from "../os/endpoint.ts";
 import { type Certificate, certificateNameOf, withHttp2 } from "./certificate.ts";
@@ -174,6 +174,7 @@ class HttpService implements HttpServer, ConnectionHost {
   // ---------------------------------------------------------------- what connections ask
 
   async answer(request: HttpRequest): Promise<HttpAnswer> {
+    if (request.method !== "GET") endRest();
     try {
       const answer = await this.handle(request);
       const bytes = bodyBytesOf(answer);

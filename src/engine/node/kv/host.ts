@@ -21,7 +21,7 @@ import { accessRulesOf, advertisedUrl } from "../config/security-config.ts";
 import type { ClientPorts } from "../http/client-ports.ts";
 import { withFingerprint } from "../http/fingerprint.ts";
 import { HTTP_LIMITS, type HttpServer, listenHttp } from "../http/server.ts";
-import { BEAT_MS, nextBeat, repeatEvery } from "../os/beat.ts";
+import { BEAT_MS, type JobKind, nextBeat, repeatEvery } from "../os/beat.ts";
 import { endpointText } from "../os/endpoint.ts";
 import { bindAddressOf } from "../os/own-name.ts";
 import { random } from "../os/random.ts";
@@ -265,8 +265,10 @@ export class EtcdHost {
     const { store, closed } = this;
     const self = node.self.name;
     const url = etcdUrlOf(node) ?? "";
+    let kind: JobKind = "watch";
     for (let hasMore = false; !closed.signal.aborted; ) {
-      if (!hasMore) await nextBeat(MAINTAIN_MS, closed.signal);
+      if (!hasMore) await nextBeat(MAINTAIN_MS, closed.signal, kind);
+      kind = "watch";
       hasMore = false;
       const { leader, round } = replica.facts();
       const term = `${leader} ${round}`;
@@ -275,7 +277,11 @@ export class EtcdHost {
         this.leaders.count++;
       }
       try {
-        if (closed.signal.aborted || !replica.hasQuorum() || store.state() === null) continue;
+        if (closed.signal.aborted || !replica.hasQuorum()) continue;
+        const state = store.state();
+        // Leases expire without a write, and watches read without one.
+        if (!state?.leaseCount && store.watches.count === 0) kind = "upkeep";
+        if (state === null) continue;
         await store.keepWatched();
         if (replica.facts().isSettledLeader)
           hasMore = await store.maintain(node.historyBytes, keepsLeases);

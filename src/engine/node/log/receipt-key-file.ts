@@ -60,7 +60,7 @@ export class ReceiptKeyFile {
   private async keepCurrent(): Promise<void> {
     const { list } = this;
     const { signal } = this.stop;
-    for (let waitMs = LOOK_MS; !signal.aborted; await nextBeat(waitMs, signal)) {
+    for (let waitMs = LOOK_MS; !signal.aborted; await nextBeat(waitMs, signal, "upkeep")) {
       // The primary may be down or of an earlier release, and the disk full. Status reports those.
       if (!list.isCurrent) await this.inTurn(list.refresh()).catch(() => {});
       waitMs = list.isCurrent ? LOOK_MS : Math.min(RETRY_MS_MAX, waitMs + LOOK_MS);

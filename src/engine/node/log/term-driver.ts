@@ -29,7 +29,7 @@ import { readWitnessPolicy, requireWitnessPolicy } from "../config/witness-confi
 import type { RestartChecks } from "../daemon/doctor-route.ts";
 import { startRefusalOf } from "../daemon/next-start.ts";
 import { describeFailure, openDriver } from "../driver.ts";
-import { BEAT_MS, nextBeat } from "../os/beat.ts";
+import { BEAT_MS, isResting, nextBeat } from "../os/beat.ts";
 import { pause } from "../os/pause.ts";
 import type { Disk } from "../store/disk.ts";
 import { REAL_ADMIN_DEPS } from "../task-deps.ts";
@@ -134,13 +134,13 @@ export class TermDriver {
     }
   }
 
-  /** Waits until the next check for a new log primary. Without failover, only a store commit can bring one. */
+  /** Waits until the next check for a new log primary. Without failover or peers, only a commit can bring one. */
   private async untilNews(): Promise<void> {
     const { signal } = this.stop;
-    if (this.probe !== null) return pause(TERM_CHECK_MS, signal);
+    if (this.probe !== null && !isResting()) return pause(TERM_CHECK_MS, signal);
     const { replica } = this.options;
     for (let waitedMs = 0; waitedMs < QUIET_LOOK_MS && !signal.aborted; waitedMs += BEAT_MS) {
-      await nextBeat(BEAT_MS, signal);
+      await nextBeat(BEAT_MS, signal, "upkeep");
       const { applied } = replica.facts();
       if (applied === this.lookedAt) continue;
       this.lookedAt = applied;

@@ -129,7 +129,7 @@ export function watchDecidedMembers(
   };
   let isPolling = false;
   let trouble = ""; // reported once, not every second
-  const endLooks = repeatEvery(MEMBER_CHECK_MS, async () => {
+  const look = async (): Promise<void> => {
     if (isPolling) return;
     isPolling = true;
     try {
@@ -144,7 +144,7 @@ export function watchDecidedMembers(
       trouble = detail;
     }
     isPolling = false;
-  });
+  };
   return {
     told(id, isDecided) {
       const row = read(disk, (snap) => snap.get("replicated", replicatedKeys.memberKeys(id)));
@@ -153,7 +153,7 @@ export function watchDecidedMembers(
       if (isDecided) passed.delete(key);
       else passed.add(key);
     },
-    close: endLooks,
+    close: repeatEvery(MEMBER_CHECK_MS, look, "upkeep"),
   };
 }
 

@@ -11,6 +11,7 @@ import type { Tracer } from "../../admin/trace.ts";
 import {
   assembleMember,
   isBatchable,
+  MEMBER_RENEW_TIMER,
   type MemberCore,
   type MemberRequest,
 } from "../../assembly/member.ts";
@@ -133,6 +134,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
     mark: hooks.mark,
     joins: isBatchable,
     turnMs: CORE_TICK_BUDGET_MS,
+    upkeepTimer: MEMBER_RENEW_TIMER, // only a node without peers rests, and its lease goes to nobody
     unanswered,
   });
   driver.start();

@@ -29,6 +29,7 @@ import {
 import type { Answer } from "../../wire/messages.ts";
 import { ensureSecret, readSecret, replaceSecret } from "../config/cluster-secret.ts";
 import type { NodeConfig } from "../config/config.ts";
+import { afterRest } from "../os/beat.ts";
 
 const ROUND_MS = 500;
 /** While an access key may be undecryptable, the keys are rechecked after this many polling rounds. */
@@ -97,6 +98,7 @@ export class ClusterSecret implements KeyringSource {
         if (!(error instanceof EngineError)) throw error;
       }
       await sleep(ROUND_MS, undefined, { ref: false });
+      await new Promise<void>(afterRest);
     }
   }
 

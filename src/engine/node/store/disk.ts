@@ -27,6 +27,7 @@ import { mirrorEnvironment } from "../../store/mirrored.ts";
 import { canCreateFiles, diskFreeBytes, type Space, spaceOf } from "../../store/os/file-system.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
 import type { StoreViews } from "../../sync/state.ts";
+import { endRest } from "../os/beat.ts";
 import { atTickEnd } from "../os/tick.ts";
 import {
   type CompactionResult,
@@ -305,6 +306,7 @@ class RealDisk implements Disk {
 
   write(write: DiskWrite): Promise<void> {
     this.checkOpen();
+    endRest();
     if (write.db === "accepts") return this.vote(write);
     const { db } = write;
     const done =

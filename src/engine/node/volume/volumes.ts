@@ -69,7 +69,7 @@ export class Volumes {
     this.tallies = newSharedCounters(this.laneCount);
     this.mapCounter = this.readMapCounter();
     this.first = this.open(lanes.first);
-    this.endMapWatch = repeatEvery(MAPS_MS, () => this.watchMaps());
+    this.endMapWatch = repeatEvery(MAPS_MS, () => this.watchMaps(), "upkeep");
   }
 
   /** `nbd://host:port`, `nbds://` with TLS, or null without `listen.nbd`. */

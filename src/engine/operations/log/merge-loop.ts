@@ -16,6 +16,8 @@ const RETRY_MS_MAX = 2_000;
  * hint when it has new entries.
  */
 const IDLE_MS_MAX = 1_000;
+/** The limit on a single node, whose hints cross no network. */
+const ALONE_IDLE_MS_MAX = 10_000;
 /** How often to retry frontends and witnesses that lack the newest head. */
 const REPUBLISH_MS = 1_000;
 /** How often an idle log with witnesses checks for an edited policy and for stale cosignatures. */
@@ -154,9 +156,11 @@ export class MergeLoop {
 
   /** The delay until this step runs again unprompted, or null for never. */
   private pollAfter(step: ScheduledStep, { changed, counts, notes }: StepResult): number | null {
-    const { intervalMs, frontends } = this.config;
+    const { intervalMs, frontends, storages, secondaries, self } = this.config;
     if (step.name.step === "fetch") {
-      step.idleMs = changed ? intervalMs : Math.min(2 * step.idleMs, IDLE_MS_MAX);
+      const isAlone = [...storages, ...secondaries, ...frontends].every((id) => id === self);
+      const limitMs = isAlone ? ALONE_IDLE_MS_MAX : IDLE_MS_MAX;
+      step.idleMs = changed ? intervalMs : Math.min(2 * step.idleMs, limitMs);
       return step.idleMs;
     }
     if (step.name.step === "backup") return BACKUP_POLL_MS;
