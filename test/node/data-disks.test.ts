@@ -11,6 +11,7 @@ import { TomlFile } from "../../src/engine/node/config/toml-section.ts";
 import { StallWatch } from "../../src/engine/node/daemon/stall-watch.ts";
 import { DataDisks } from "../../src/engine/node/data-disks/data-disks.ts";
 import { DISK_MARKER_FILE, DISKS_FILE } from "../../src/engine/node/data-disks/marks.ts";
+import { PROBE_FILE } from "../../src/engine/node/data-disks/observe.ts";
 import { EventLog } from "../../src/engine/node/events/event-log.ts";
 import { LaneDisks } from "../../src/engine/node/host/lane-disks.ts";
 import { copyChunkFiles } from "../../src/engine/node/s3/chunk-backup.ts";
@@ -310,6 +311,22 @@ test("a lane writes nothing below a mount point that has just lost its disk", as
   const written = files.write("v/state.0", 0, new Uint8Array(1));
   await until(() => written.isDone || failures.length > 0);
   expect([lane.all.length, readdirSync(here.at("one"))]).toEqual([1, []]);
+});
+
+test("an idle disk gets no test write, and one that is read or named by the operator does", async () => {
+  await using bench = await withLane();
+  const { here, disks, files } = bench;
+  const probe = here.at("one", PROBE_FILE);
+  await checked(disks, 10);
+  rmSync(probe);
+  expect([await checked(disks, 30), existsSync(probe)]).toEqual([["ok"], false]);
+  await toPromise(disks.accept(here.at("one")));
+  rmSync(probe);
+
+  mkdirSync(probe); // from now on, the test write fails
+  expect(await checked(disks, 30)).toEqual(["ok"]);
+  files.size("v/f");
+  expect(await checked(disks, 10)).toEqual([expect.stringMatching(/^failed: EISDIR/)]);
 });
 
 test("a failed sync takes its disk out, is never done, and does not stop the node", async () => {

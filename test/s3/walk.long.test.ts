@@ -181,3 +181,17 @@ test("rebalancing is not repeated by a restart, and follows each walk", () => {
   bench.world.skewClock(D, 3_600_000);
   bench.until(() => bench.cluster.chunksAt(D).ids().length > before + 3);
 });
+
+test("a node with a data disk takes no further sample until S3 changes, and one without does", () => {
+  const bench = new Background();
+  bench.fill("k", 8);
+  const touchedInPeriod = (): number => bench.filesTouched(C, () => bench.run(610_000)).size;
+  touchedInPeriod();
+  expect(touchedInPeriod()).toBe(8);
+  const { deps } = bench.at(C).table;
+  const disks = deps.chunkDisks().map((disk) => ({ ...disk, isApart: true }));
+  deps.chunkDisks = () => disks;
+  expect(touchedInPeriod()).toBe(0);
+  bench.fill("new", 1);
+  expect(touchedInPeriod()).toBe(9);
+}, 120_000);

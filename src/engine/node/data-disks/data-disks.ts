@@ -17,8 +17,14 @@ import { watchFiles } from "../config/file-watch.ts";
 import type { StallWatch } from "../daemon/stall-watch.ts";
 import type { EventLog } from "../events/event-log.ts";
 import type { AssignedDisk } from "../host/lane-disks.ts";
-import { repeatEvery } from "../os/beat.ts";
-import { IO_FLUSH, IO_TRANSFER, IoActivity, type IoCounters } from "../store/activity.ts";
+import { isResting, repeatEvery } from "../os/beat.ts";
+import {
+  begunCallsOf,
+  IO_FLUSH,
+  IO_TRANSFER,
+  IoActivity,
+  type IoCounters,
+} from "../store/activity.ts";
 import { REAL_CLOCK } from "../task-deps.ts";
 import { createDiskMarker, DISK_MARKER_FILE, readKnownDisks, writeKnownDisks } from "./marks.ts";
 import {
@@ -44,8 +50,8 @@ async function removeMark(dir: string): Promise<void> {
 
 export class DataDisks extends DiskSet {
   private readonly stalls: StallWatch;
-  /** The I/O counters of each thread on each disk. */
-  private readonly counts = new Map<string, IoCounters>();
+  /** The I/O counters, by disk and thread. */
+  private readonly counts = new Map<string, Map<string, IoCounters>>();
 
   constructor(node: Node, events: EventLog, stalls: StallWatch) {
     const nodeDir = resolve(node.dir);
@@ -65,6 +71,7 @@ export class DataDisks extends DiskSet {
             probeDisk(place).catch(ignoreDiskFull),
           ),
         ),
+      callCount: (place) => this.callCount(place),
       holdsData: (place) => taskOf(holdsData(place)),
       draftsIn: (place) => taskOf(listChunkDrafts(place)),
       removeDraft: (_, path) => taskOf(rm(path, { force: true })),
@@ -89,7 +96,9 @@ export class DataDisks extends DiskSet {
       () => config,
       () => this.reload(),
     );
-    const endChecks = repeatEvery(CHECK_DISKS_MS, () => void toPromise(this.check()));
+    const endChecks = repeatEvery(CHECK_DISKS_MS, () => {
+      if (!isResting() || !this.isPlain) void toPromise(this.check());
+    });
     return () => {
       endWatch();
       endChecks();
@@ -133,11 +142,18 @@ export class DataDisks extends DiskSet {
     ];
   }
 
+  private callCount(place: DiskLocation): number {
+    let count = 0;
+    for (const [thread, counts] of this.counts.get(labelOf(place)) ?? [])
+      if (thread !== "main") count += begunCallsOf(counts);
+    return count;
+  }
+
   private countsOf(thread: string, place: DiskLocation): IoCounters {
     const label = labelOf(place);
-    return this.counts.getOrInsertComputed(`${thread} ${label}`, () =>
-      this.stalls.countsFor(label),
-    );
+    return this.counts
+      .getOrInsert(label, new Map())
+      .getOrInsertComputed(thread, () => this.stalls.countsFor(label));
   }
 
   private async reload(): Promise<void> {

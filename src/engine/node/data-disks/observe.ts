@@ -124,7 +124,7 @@ export async function listChunkDrafts({ base, folders }: DiskLocation): Promise<
   return names.filter(isDraftName).map((name) => join(drafts, name));
 }
 
-/** Writes a probe file, to detect an idle disk that has failed or stalled. System errors are thrown. */
+/** Writes a probe file, to detect that a disk which is only read has failed. System errors are thrown. */
 export async function probeDisk({ dir }: DiskLocation): Promise<void> {
   const { O_WRONLY, O_CREAT, O_NOFOLLOW } = constants;
   await using file = await open(join(dir, PROBE_FILE), O_WRONLY | O_CREAT | O_NOFOLLOW, 0o600);

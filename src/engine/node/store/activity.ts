@@ -17,6 +17,10 @@ const FLUSH_US = 2 * IO_KINDS.length;
 export const newIoCounters = (): IoCounters =>
   new Int32Array(new SharedArrayBuffer((FLUSH_US + 1) * Int32Array.BYTES_PER_ELEMENT));
 
+/** The number of calls that have begun, of all kinds. It wraps around. */
+export const begunCallsOf = (counts: IoCounters): number =>
+  IO_KINDS.reduce<number>((sum, kind) => sum + Atomics.load(counts, 2 * kind), 0);
+
 export class IoActivity {
   private readonly counts: IoCounters;
   private taken = { count: 0, us: 0 };

@@ -26,7 +26,7 @@ import {
   nextDiskPhase,
 } from "./phase.ts";
 
-/** A disk gets a test write once in this many health checks. */
+/** A disk gets a test write once in this many health checks, unless it has been idle since the last. */
 const PROBE_EVERY = 10;
 /** The free space for chunks below which a disk counts as full. */
 const FULL_BYTES = 1_024 * 1_024;
@@ -44,6 +44,8 @@ export type DiskDeps = Pick<Clock, "timer"> & {
   removeMark(place: DiskLocation): Task;
   /** Tests a disk with a write and a sync. A disk that is merely full passes. */
   probe(place: DiskLocation): Task;
+  /** A number that changes whenever a worker thread uses the disk. */
+  callCount(place: DiskLocation): number;
   holdsData(place: DiskLocation): Task<boolean>;
   draftsIn(place: DiskLocation): Task<readonly string[]>;
   removeDraft(place: DiskLocation, draft: string): Task;
@@ -77,6 +79,7 @@ export class NodeDisk {
   private readonly owner: DiskOwner;
   private checking = new Future<void>().resolve();
   private checkCount = 0;
+  private probedCallCount = 0;
 
   constructor(owner: DiskOwner, place: DiskLocation, slot: number, known: KnownDisk | null) {
     this.owner = owner;
@@ -231,10 +234,18 @@ export class NodeDisk {
     if (this.trouble?.isLasting === true) return;
     const wasInUse = this.use !== null;
     yield* this.counted(isApart ? this.keepMarked(observed) : this.unmark());
-    if (isApart && (!wasInUse || ++this.checkCount % PROBE_EVERY === 0))
+    if (isApart && (!wasInUse || this.takeProbeTurn() || isAccepted))
       yield* this.counted(deps.probe(place));
     if (!wasInUse) yield* this.enter(isApart);
     else if (!this.isListed) yield* this.checkEmpty();
+  }
+
+  /** Whether this check includes a test write. An idle disk gets none, so that it can spin down. */
+  private takeProbeTurn(): boolean {
+    if (++this.checkCount % PROBE_EVERY !== 0) return false;
+    const before = this.probedCallCount;
+    this.probedCallCount = this.owner.deps.callCount(this.place);
+    return this.probedCallCount !== before;
   }
 
   private twinTrouble(): DiskProblem | null {

@@ -161,8 +161,12 @@ export class DiskSet {
       return this.dirs.includes(place.dir) ? this.dirs.indexOf(place.dir) : this.dirs.length;
     };
     const disks = this.shown().toSorted((a, b) => rankOf(a) - rankOf(b));
-    const isPlain = disks.every(({ isSeparate, trouble }) => !isSeparate && trouble === null);
-    return isPlain ? [] : disks.map((disk) => this.overviewOf(disk));
+    return this.isPlain ? [] : disks.map((disk) => this.overviewOf(disk));
+  }
+
+  /** Whether the node has only its own folders, on the disk of its directory, and they work. */
+  get isPlain(): boolean {
+    return this.shown().every(({ isSeparate, trouble }) => !isSeparate && trouble === null);
   }
 
   private shown(): NodeDisk[] {

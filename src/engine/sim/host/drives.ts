@@ -20,6 +20,8 @@ export class Drive {
   device = 0;
   mark: DiskMarker | null = null;
   fault: "failed" | "stalled" | null = null;
+  /** The writes, syncs and other asynchronous calls that have reached the disk. */
+  callCount = 0;
   /** If this is a bare mount point, the disk that belongs there. */
   unmounted: Drive | null = null;
 }

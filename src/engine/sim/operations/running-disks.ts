@@ -69,6 +69,7 @@ function diskDepsOf(
         for (const folder of place.folders) drive.files[folder].cutPower("all", world.rng);
       }),
     probe: (place) => write(place, () => {}),
+    callCount: (place) => driveAt(place)?.callCount ?? 0,
     holdsData: (place) =>
       immediateTask(() => place.folders.some((folder) => hasData(filesAt(place, folder), folder))),
     draftsIn: (place) =>
@@ -124,6 +125,7 @@ export class RunningDisks extends DiskSet {
       later: (name, rangeMs, work) =>
         service.files.process.later(name, rangeMs, () => {
           if (!service.disks.all.includes(disk)) return;
+          drive.callCount++;
           if (drive.fault === "failed") fail(brokenDisk());
           else work();
         }),

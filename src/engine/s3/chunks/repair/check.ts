@@ -2,7 +2,8 @@
  * Finds the copies that a node lacks after its disks or the members have changed, at full speed, and
  * goes on after a restart. A node whose disks are the same checks only a sample of its chunks, after
  * its start and every ten minutes. A copy that is missing there counts as a change of the disks.
- * One that a reader or the scrubber finds missing begins the check too.
+ * One that a reader or the scrubber finds missing begins the check too. A node with data disks takes
+ * no further sample while S3 is unchanged, so that they can spin down.
  */
 
 import { SavedCursor } from "../../../host/saved-cursor.ts";
@@ -10,6 +11,7 @@ import { forEachTask, type Task } from "../../../host/task.ts";
 import { flag, nullable, struct, text } from "../../../wire/codec.ts";
 import { record } from "../../../wire/record.ts";
 import { chunkId } from "../../../wire/s3-messages.ts";
+import { lastS3Version } from "../../metadata/format.ts";
 import {
   bootOf,
   type Chunk,
@@ -69,6 +71,7 @@ export class MissingCopyCheck {
   /** The disk change counter at the start of the latest check, and of the latest complete check. */
   private readonly changes = { begun: 0, checked: 0 };
   private sampledMs = -SAMPLE_MS; // when the last sample was checked
+  private sampledVersion = -1; // the last version of S3 at that time
   private goneSeen = ""; // the last result of `goneText`
   /** Whether a missing copy was found that no running check will reach. */
   private hasSeenLoss = false;
@@ -148,7 +151,7 @@ export class MissingCopyCheck {
 
   private *beginIfDue(): Task {
     const { deps, repairer } = this.parts;
-    const isSampleDue = deps.monotonicMs() - this.sampledMs >= SAMPLE_MS;
+    const isSampleDue = this.isSampleDue();
     if (isSampleDue) yield* readBarrier(deps);
     const was = this.saved.value;
     const changes = deps.diskChanges();
@@ -172,9 +175,19 @@ export class MissingCopyCheck {
     }
     if (areDisksNew && was.disks !== "")
       this.late = { floors: deps.read(commitFloors), dueMs: deps.monotonicMs() + RETRY_MS };
-    if (isSampleDue) this.sampledMs = deps.monotonicMs();
+    if (isSampleDue) {
+      this.sampledMs = deps.monotonicMs();
+      this.sampledVersion = deps.read(lastS3Version);
+    }
     this.changes.begun = changes;
     this.goneSeen = gone;
+  }
+
+  private isSampleDue(): boolean {
+    const { deps } = this.parts;
+    if (deps.monotonicMs() - this.sampledMs < SAMPLE_MS) return false;
+    const hasDataDisk = deps.chunkDisks().some(({ isApart }) => isApart);
+    return !hasDataDisk || deps.read(lastS3Version) !== this.sampledVersion;
   }
 
   /** Whether no running disk check will still reach this chunk. */
