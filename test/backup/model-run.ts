@@ -267,7 +267,10 @@ async function restoreInside(from: string, number: number, restored: InnerCluste
     await restoreVolume(backup.blobs, volume, into, { position: undefined, save: async () => {} });
 }
 
-/** Returns the seed's steps. If it fails, the error lists them. Every sixteenth seed has three nodes. */
+/**
+ * Returns the seed's steps. If it fails, the error lists them. Every sixteenth seed has three nodes. A
+ * process runs one seed at a time, since a backup pins its whole process to one cluster.
+ */
 export async function runModel(seed: number): Promise<readonly string[]> {
   process.env["CAIRN_BACKUP_PASSPHRASE"] = PASSPHRASE;
   await using folder = await emptyFolder();
@@ -278,6 +281,13 @@ export async function runModel(seed: number): Promise<readonly string[]> {
   return model.scenario;
 }
 
+async function runModelApart(seed: number): Promise<readonly string[]> {
+  const child = Bun.spawn([process.execPath, import.meta.path, String(seed)], { stderr: "pipe" });
+  const [steps, failure] = await Promise.all([child.stdout.text(), child.stderr.text()]);
+  if ((await child.exited) !== 0) throw new Error(failure);
+  return JSON.parse(steps);
+}
+
 /** Runs several seeds at a time, because each mostly waits for elections. */
 export async function runModelSeeds(first: number, last: number) {
   const failures: string[] = [];
@@ -286,7 +296,7 @@ export async function runModelSeeds(first: number, last: number) {
   const work = async (): Promise<void> => {
     while (next <= last) {
       const seed = next++;
-      const failure = await runModel(seed).then(
+      const failure = await runModelApart(seed).then(
         (scenario) => void steps.push(...scenario),
         (error: Error) => error.message,
       );
@@ -300,4 +310,9 @@ export async function runModelSeeds(first: number, last: number) {
   );
   const summary = `${last - first + 1} seeds, ${failures.length} failed; in the others: ${counts.join(", ")}`;
   return { isOk: failures.length === 0, says: [summary, ...failures] };
+}
+
+if (import.meta.main) {
+  await Bun.write(Bun.stdout, JSON.stringify(await runModel(Number(process.argv[2]))));
+  process.exit();
 }

@@ -6,7 +6,7 @@
 import { expect, test } from "bun:test";
 import { runModel } from "./model-run.ts";
 
-test.concurrent.each([2, 5, 10])(
+test.each([2, 5, 10])(
   "every backup that remains restores what the cluster held, with seed %d",
   async (seed) => {
     expect(await runModel(seed)).toContainEqual(expect.stringMatching(/^restore /));
