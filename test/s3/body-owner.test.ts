@@ -1,12 +1,10 @@
 /** A request's body stays with its connection, which checks the count of every reader. */
+
 import { expect, test } from "bun:test";
-import {
-  type ClientRequest,
-  S3_LIMITS,
-  S3Connection,
-} from "../../src/engine/node/s3/connection.ts";
+import { S3_LIMITS, S3Connection } from "../../src/engine/node/s3/connection.ts";
+import type { ClientRequest } from "../../src/engine/node/s3/exchange.ts";
 import { checkStoredSize } from "../../src/engine/s3/api/data/intake.ts";
-import { readBody } from "./port.ts";
+import { readBody, roomyBacklog } from "./port.ts";
 
 /** A chunked request whose body `abcde` came with its head. */
 function arrived(): ClientRequest {
@@ -15,7 +13,13 @@ function arrived(): ClientRequest {
     request = given;
     return new Promise<null>(() => {});
   };
-  const options = { tlsVersion: () => null, socket: {}, handler: { answer }, limits: S3_LIMITS };
+  const options = {
+    tlsVersion: () => null,
+    socket: {},
+    handler: { answer },
+    limits: S3_LIMITS,
+    backlog: roomyBacklog(),
+  };
   new S3Connection(options as never).take(
     Buffer.from(
       "PUT /b/k HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\r\n2\r\nab\r\n3\r\ncde\r\n0\r\n\r\n",

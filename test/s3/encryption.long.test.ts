@@ -1,8 +1,10 @@
 /** Server-side encryption on three real nodes, through the AWS SDK. */
+
 import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { GetObjectCommandInput, S3 } from "@aws-sdk/client-s3";
+import { joinBytes } from "../../src/engine/base/bytes.ts";
 import type { S3Call } from "../../src/engine/s3/api/call.ts";
 import { Decryptor, Encryptor } from "../../src/engine/s3/api/data/cipher.ts";
 import { dataKeyOf, newDataKey, wrapDataKey } from "../../src/engine/s3/api/data/encryption.ts";
@@ -279,10 +281,9 @@ test("a customer key from another machine needs TLS, at the node or at a proxy",
 
 test("a segment that is changed, moved or from another chunk does not decrypt", () => {
   const [id, data] = [chunkIdOf(1, 1), randomBytes(2 * SEGMENT)];
-  const [first, second] = [...new Encryptor(SECRET, id, randomBytes).add(data)] as [
-    Uint8Array,
-    Uint8Array,
-  ];
+  const pieces = new Encryptor(SECRET, id, randomBytes).add(data);
+  const sealed = joinBytes(Array.from(pieces, (piece) => new Uint8Array(piece)));
+  const [first, second] = [sealed.slice(0, sealed.length / 2), sealed.slice(sealed.length / 2)];
   const open = (segment: Uint8Array, of = id) =>
     new Decryptor(SECRET, [{ id: of, size: data.length, from: 0, to: 9 }]).open(segment);
   expect(open(first)).toEqual(data.subarray(0, 9));

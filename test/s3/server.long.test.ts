@@ -1,22 +1,33 @@
 /** The S3 port with short deadlines: what it cuts off, and what it must not. */
+
 import { expect, test } from "bun:test";
 import { connect, type Socket } from "node:net";
-import type { ClientRequest, ClientResponse } from "../../src/engine/node/s3/connection.ts";
+import { Backlog, newSharedBacklog } from "../../src/engine/node/s3/backlog.ts";
+import type { ClientResponse } from "../../src/engine/node/s3/connection.ts";
 import { S3_LIMITS, type S3Limits } from "../../src/engine/node/s3/connection.ts";
+import type { ClientRequest } from "../../src/engine/node/s3/exchange.ts";
 import { S3Error } from "../../src/engine/s3/api/errors.ts";
-import { listenS3, readBody } from "./port.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { listenS3, readBody, roomyBacklog } from "./port.ts";
 
 const PIECE_BYTES = 256 * 1_024;
 
 async function serve(
   limits: Partial<S3Limits>,
   answer: (request: ClientRequest) => Promise<ClientResponse>,
+  backlog = roomyBacklog(),
 ) {
   const handler = { answer, failed: () => {} };
-  const server = await listenS3({ host: "127.0.0.1", port: 0 }, handler, {
-    ...S3_LIMITS,
-    ...limits,
-  });
+  const server = await listenS3(
+    { host: "127.0.0.1", port: 0 },
+    handler,
+    {
+      ...S3_LIMITS,
+      ...limits,
+    },
+    undefined,
+    backlog,
+  );
   return {
     open: (text: string): Socket => {
       const socket = connect(server.port, "127.0.0.1").on("error", () => {});
@@ -219,4 +230,60 @@ test("a client that closes its sending side gets the whole response, and then th
   const short = await answerTo(put("/a", "content-length: 2", "x"));
   expect(statusesAndBodies(short)).toEqual(["400", "[IncompleteBody]"]);
   expect(await answerTo("GET /b/k HT")).toBe("");
+});
+
+test("a full backlog answers large bodies with SlowDown before small ones, and empties again", async () => {
+  const backlog = new Backlog(newSharedBacklog(10_000));
+  const goOn = Promise.withResolvers<void>();
+  await using server = await serve(
+    {},
+    (request) => goOn.promise.then(() => upload(request)),
+    backlog,
+  );
+  const put = (length: number, sent: number): Socket =>
+    server.open(
+      `PUT /b/k HTTP/1.1\r\nhost: h\r\nconnection: close\r\ncontent-length: ${length}\r\n\r\n${"x".repeat(sent)}`,
+    );
+  const holds = (bytes: number) =>
+    eventually(
+      async () => backlog.bytes,
+      (now) => now === bytes,
+    );
+  const large = put(99_000, 7_000);
+  await holds(7_000);
+  expect(await untilClosed(put(99_000, 1_000))).toContain("<Code>SlowDown<");
+  const small = put(3_000, 1);
+  await holds(10_000);
+  expect(await untilClosed(put(1, 1))).toContain("<Code>SlowDown<");
+  goOn.resolve();
+  large.write("x".repeat(92_000));
+  small.destroy();
+  expect(await untilClosed(large)).toStartWith("HTTP/1.1 200");
+  await holds(0);
+});
+
+test("the unsent end of a piece can be taken back, and its buffer reused", async () => {
+  const data = Buffer.alloc(32 * 2 ** 20, "0123456789a");
+  const buffer = Buffer.alloc(PIECE_BYTES);
+  const blocked = Promise.withResolvers<number>();
+  let at = 0;
+  const rest = {
+    async next() {
+      const length = data.copy(buffer, 0, at);
+      at += length;
+      return length === 0 ? null : buffer.subarray(0, length);
+    },
+    blocked(takeBack: () => number) {
+      const bytes = takeBack();
+      at -= bytes;
+      buffer.fill("!");
+      if (bytes > 0) blocked.resolve(bytes);
+    },
+    close() {},
+  };
+  const headers = { "content-length": String(data.length) };
+  await using server = await serve({}, async () => ({ status: 200, headers, rest }));
+  const text = untilClosed(server.open(GET));
+  expect(bodyOf(await text) === data.toString("latin1")).toBe(true);
+  expect(await blocked.promise).toBeGreaterThan(0);
 });

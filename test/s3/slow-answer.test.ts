@@ -1,11 +1,13 @@
 /** Long copies and overtaken completions, through the gateway and a real connection, on timers that the test fires. */
+
 import { afterAll, expect, test } from "bun:test";
 import { once } from "node:events";
 import { connect } from "node:net";
 import { S3 } from "@aws-sdk/client-s3";
 import { S3Client } from "../../src/engine/client/s3.ts";
 import { Future } from "../../src/engine/host/task.ts";
-import { type ClientRequest, S3_LIMITS } from "../../src/engine/node/s3/connection.ts";
+import { S3_LIMITS } from "../../src/engine/node/s3/connection.ts";
+import type { ClientRequest } from "../../src/engine/node/s3/exchange.ts";
 import { Keyring } from "../../src/engine/s3/api/auth/keys.ts";
 import { type GatewayOptions, S3Gateway } from "../../src/engine/s3/api/gateway.ts";
 import type { S3Command } from "../../src/engine/s3/metadata/commands.ts";

@@ -3,15 +3,15 @@ import { expect, test } from "bun:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { TransferSlots } from "../../src/engine/s3/api/data/transfers.ts";
 
-test("when many write slots come free at once, their waiters go on over several turns", async () => {
+test("when many commit slots come free at once, their waiters go on over several turns", async () => {
   const timer = (_afterMs: number, _name: string, fire: () => void) => {
     const handle = setImmediate(fire);
     return () => clearImmediate(handle);
   };
-  const transfers = new TransferSlots({ transferCount: 600, sharers: 1, deps: { timer } });
-  const held = await Promise.all(Array.from({ length: 256 }, () => transfers.takeWrite()));
+  const transfers = new TransferSlots({ transferCount: 600, deps: { timer } });
+  const held = await Promise.all(Array.from({ length: 256 }, () => transfers.takeCommit()));
   let count = 0;
-  const waiting = held.map(() => transfers.takeWrite().then(() => count++));
+  const waiting = held.map(() => transfers.takeCommit().then(() => count++));
   await nextTurn();
   expect(count).toBe(0);
   for (const release of held) release();

@@ -100,9 +100,9 @@ export const FREED_BYTES_MIN = 64 * 1_024;
  * up to a hundred megabytes and then cause a long pause. Afterwards the array and every view of it
  * are empty.
  */
-export function freeBuffer(bytes: Uint8Array): void {
+export function freeBuffer(bytes: Uint8Array, bytesMin = FREED_BYTES_MIN): void {
   // The length is checked first, because reading `.buffer` of a short array is slow (see `dataViewOf`).
-  if (bytes.byteOffset + bytes.length < FREED_BYTES_MIN) return;
+  if (bytes.byteOffset + bytes.length < bytesMin) return;
   const { buffer } = bytes;
   if (buffer instanceof ArrayBuffer) buffer.transfer(0);
 }

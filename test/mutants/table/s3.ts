@@ -3,6 +3,26 @@ import type { Mutant } from "../mutant.ts";
 
 export const s3Mutants: readonly Mutant[] = [
   {
+    name: "table.reused-block-still-queued",
+    test: ["s3/server", "the unsent end of a piece can be taken back"],
+    edits: [
+      [
+        "this.unsent = «new Uint8Array(unsent.subarray(0, unsent.length - bytes))»",
+        "unsent.subarray(0, unsent.length - bytes)",
+      ],
+    ],
+  },
+  {
+    name: "table.block-reused-before-its-answers",
+    test: ["s3/reused-buffers", "every byte that 24 clients get"],
+    edits: [["if (live.length < this.ackCount) arrived?.();", "this.spare.release(block); $&"]],
+  },
+  {
+    name: "table.dropped-block-skipped",
+    test: ["s3/reused-buffers", "every byte that 24 clients get"],
+    edits: [["this.givenBytes -= unusedBytes;", ";"]],
+  },
+  {
     name: "table.ack-before-fsync",
     area: "table",
     edits: [

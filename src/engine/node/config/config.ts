@@ -23,7 +23,7 @@ import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { BIRTH_BYTES } from "../store/birth.ts";
 import { readDataConfig } from "./data-config.ts";
 import { readSeedFile } from "./identity-file.ts";
-import { defaultLanes, LANES_MAX } from "./lanes-config.ts";
+import { defaultChunkLanes, defaultLanes, LANES_MAX } from "./lanes-config.ts";
 import { type PublishConfig, readPublishConfig } from "./publish-config.ts";
 import { readRunning } from "./running.ts";
 import { readS3Config, type S3Config } from "./s3-config.ts";
@@ -113,6 +113,8 @@ export type NodeConfig = NodeTokens & {
   readonly zone: string | null;
   /** How many threads may move the data of volumes and objects. */
   readonly lanes: number;
+  /** The most worker threads for S3's chunks. */
+  readonly chunkLanes: number;
   readonly s3: S3Config;
   readonly volumes: VolumeConfig;
   /** The `[data]` section as it was when the node started. */
@@ -202,6 +204,7 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
   const node = file.root.table("node");
   const name = node.take("name", nameSchema);
   node.takeOr("pollUs", integerSchema(0, 2_000), 0); // has no effect, but released configurations may set it
+  const hasLanes = node.has("lanes");
   const lanes = node.takeOr("lanes", integerSchema(1, LANES_MAX), defaultLanes());
   const zone = node.maybe("zone", textSchema(ZONE_SYNTAX, ZONE_PATTERN));
   const tls = readTls(file.root.table("tls"), dir);
@@ -293,6 +296,7 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
     wantsRekor,
     zone,
     lanes,
+    chunkLanes: hasLanes ? lanes : defaultChunkLanes(s3.transitBytes),
     s3,
     volumes,
     data,

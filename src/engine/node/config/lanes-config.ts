@@ -9,3 +9,12 @@ const DEFAULT_LANES_MAX = 8;
 /** The default number of worker threads: the cores allowed by affinity and quota, less one for the main thread. */
 export const defaultLanes = (): number =>
   Math.max(1, Math.min(DEFAULT_LANES_MAX, availableParallelism() - 1));
+
+/** A worker for chunks needs about this much of the budget for data in transit to be worth its own memory. */
+const TRANSIT_BYTES_PER_LANE = 64 * 1_024 * 1_024;
+/** The default number of workers for chunks: one for each core, since a large transfer leaves the main thread idle. */
+export const defaultChunkLanes = (transitBytes: number, cores = availableParallelism()): number =>
+  Math.max(
+    1,
+    Math.min(DEFAULT_LANES_MAX, cores, Math.floor(transitBytes / TRANSIT_BYTES_PER_LANE)),
+  );

@@ -5,6 +5,7 @@
 
 import { DEFAULT_SETTINGS, type S3Settings } from "../../s3/chunks/deps.ts";
 import { INLINE_BYTES_MAX } from "../../s3/metadata/schema.ts";
+import { memoryLimit } from "../os/memory-limit.ts";
 import {
   choiceSchema,
   durationSchema,
@@ -15,11 +16,20 @@ import {
 } from "./toml-section.ts";
 
 const YEAR_MS = 365 * 86_400_000;
+const MIB = 1_024 * 1_024;
+const TRANSIT_BYTES_MIN = 16 * MIB;
+const DEFAULT_TRANSIT_BYTES_MAX = 1_024 * MIB;
+
+/** The default budget for data in transit: a third of the memory that the node may use. */
+export const defaultTransitBytes = (memoryBytes: number): number =>
+  Math.max(TRANSIT_BYTES_MIN, Math.min(DEFAULT_TRANSIT_BYTES_MAX, Math.floor(memoryBytes / 3)));
 
 export type S3Config = S3Settings & {
   readonly reads: "linearizable" | "local";
   readonly domain: string | null;
   readonly signatureV2: boolean;
+  /** The memory for the uploads and downloads of this node's clients. */
+  readonly transitBytes: number;
 };
 
 export function readS3Config(section: TomlSection): S3Config {
@@ -40,6 +50,12 @@ export function readS3Config(section: TomlSection): S3Config {
       "rebalanceBytesPerSecond",
       sizeSchema(0, Number.MAX_SAFE_INTEGER),
       DEFAULT_SETTINGS.rebalanceBytesPerSecond,
+    ),
+    transitBytes: section.takeOr(
+      "transitBytes",
+      sizeSchema(TRANSIT_BYTES_MIN, Number.MAX_SAFE_INTEGER),
+      defaultTransitBytes(memoryLimit().bytes),
+      "default: from the memory limit",
     ),
     gcGraceMs: duration("gcGraceMs", 0),
     goneAfterMs: duration("goneAfterMs", 1_000),

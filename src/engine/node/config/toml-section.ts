@@ -147,6 +147,11 @@ export class TomlSection {
     return fallback;
   }
 
+  /** Whether the file sets a key that has not been taken yet. */
+  has(key: string): boolean {
+    return this.left.has(key);
+  }
+
   maybe<T>(key: string, schema: TomlSchema<T>): T | null {
     if (!this.left.has(key)) return null;
     const raw = this.left.get(key);

@@ -97,7 +97,8 @@ export class Lanes {
 
   /** Returns a worker, starting it if needed, or null if it is over the limit or may no longer start. */
   laneAt(number: number): Lane | null {
-    const mayStart = !this.isClosing && number < this.node.lanes;
+    const countMax = this.duty === "chunks" ? this.node.chunkLanes : this.node.lanes;
+    const mayStart = !this.isClosing && number < countMax;
     return this.running.get(number) ?? (mayStart ? this.start(number) : null);
   }
 
@@ -121,8 +122,9 @@ export class Lanes {
   }
 
   private start(number: number): Lane {
-    const { dir, clusterId, self, members, seed, s3, volumes, nbdAllowPlain, lanes } = this.node;
-    const config = { dir, clusterId, self, members, seed, s3, volumes, nbdAllowPlain, lanes };
+    const { dir, clusterId, self, members, seed, s3, volumes, nbdAllowPlain } = this.node;
+    const counts = { lanes: this.node.lanes, chunkLanes: this.node.chunkLanes };
+    const config = { dir, clusterId, self, members, seed, s3, volumes, nbdAllowPlain, ...counts };
     const { duty, hooks } = this;
     const lane = new Lane({ duty, number, config, disks: this.disksOf(number) }, hooks);
     this.running.set(number, lane);

@@ -16,7 +16,16 @@ import type { MovedChannel } from "../link/channel.ts";
 
 export type LaneConfig = Pick<
   NodeConfig,
-  "dir" | "clusterId" | "self" | "members" | "seed" | "s3" | "volumes" | "nbdAllowPlain" | "lanes"
+  | "dir"
+  | "clusterId"
+  | "self"
+  | "members"
+  | "seed"
+  | "s3"
+  | "volumes"
+  | "nbdAllowPlain"
+  | "lanes"
+  | "chunkLanes"
 >;
 
 /** The kind of work that a worker thread does. Each has only one, so a blocked disk does not stall the others. */

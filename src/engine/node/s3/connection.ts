@@ -5,15 +5,21 @@
  * complete. One deadline runs at a time. A plain connection whose handler declines a request leaves
  * this thread, with all that it has received of that request. Hot path.
  */
+
 import { STATUS_CODES } from "node:http";
-import { joinBytes } from "../../base/bytes.ts";
+import { freeBuffer } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
-import { BodyReader } from "../../http/body.ts";
-import { type HeadRules, type HttpHead, parseHead } from "../../http/head.ts";
-import { isSmallBody, type ResponseHead } from "../../s3/api/data/plans.ts";
-import { S3Error } from "../../s3/api/errors.ts";
+import { type HeadRules, parseHead } from "../../http/head.ts";
+import type { ResponseHead } from "../../s3/api/data/plans.ts";
 import { type ClientSocket, httpDate, joinHeadAndBody } from "../http/connection.ts";
+import { type Backlog, backlogFullResponse } from "./backlog.ts";
+import {
+  type ClientPeer,
+  type ClientRequest,
+  Exchange,
+  type ExchangeConnection,
+} from "./exchange.ts";
 
 export type S3Limits = typeof S3_LIMITS;
 export const S3_LIMITS = {
@@ -28,35 +34,24 @@ export const S3_LIMITS = {
   lingerMs: 10_000,
 };
 
-export type ClientRequest = {
-  readonly method: string;
-  readonly target: string;
-  readonly headers: ReadonlyMap<string, string>;
-  readonly address: string;
-  readonly isSecure: boolean;
-  readonly tlsVersion: number | null;
-  /** Whether the head announces a small body, or none. */
-  readonly isSmall: boolean;
-  /** Called when the client has left. */
-  onGone: () => void;
-  isGone(): boolean;
-  /** Sends part of the body early, with `head` the first time. The final response then supplies only its body. */
-  sendAhead(head: ResponseHead, text: string): void;
-  /** The piece of the body that begins at `offset`, or null if the body ends exactly there. */
-  read(offset: number): Promise<Uint8Array | null>;
-  /** The whole body, if it is small and all of it has arrived. It can still be read afterwards. */
-  peekArrived(): Uint8Array | null;
-};
-
 export type ClientResponse = {
   readonly status: number;
   readonly headers: Readonly<Record<string, string>>;
   readonly body?: string | Uint8Array | undefined;
+  /** Streams the bytes after `body`. */
+  readonly rest?: ResponseStream;
+};
+
+export type ResponseStream = {
+  /** Called once all earlier bytes are sent, and may reuse them. If it throws, the connection is reset. */
+  next(): Promise<Uint8Array | null>;
   /**
-   * Streams the bytes after `body`. `next` is called once all earlier bytes are sent, and may reuse
-   * them. If it throws, the connection is reset. `close` is always called.
+   * Called when the client has no room. Until `next` is called again, `takeBack` withdraws the unsent
+   * end of the last piece and returns its length. The connection then no longer refers to that piece.
    */
-  readonly rest?: { next(): Promise<Uint8Array | null>; close(): void };
+  blocked?(takeBack: () => number): void;
+  /** Always called at the end. */
+  close(): void;
 };
 
 export type S3Handler = {
@@ -66,10 +61,9 @@ export type S3Handler = {
   failed(error: unknown): void;
 };
 
-export type ConnectionOptions = {
+export type ConnectionOptions = ClientPeer & {
   readonly socket: ClientSocket;
-  readonly address: string;
-  tlsVersion(): number | null;
+  readonly backlog: Backlog;
   readonly handler: S3Handler;
   readonly limits: S3Limits;
   /** Hands the socket to another thread, which must process `unread` first. */
@@ -86,18 +80,21 @@ const HEAD_RULES: HeadRules = {
   comma: ",",
   ignoresExpectations: true,
 };
-const NO_LIMIT = { bytesMax: Number.MAX_SAFE_INTEGER, tooLarge: "HTTP_BODY_TOO_LARGE" } as const;
 /** The limit on buffered request bytes that the S3 gateway has not consumed. Above it, the socket is paused. */
 const UNREAD_BYTES_MAX = 64 * 1_024;
 /** A response body up to this size is copied after the head and sent in the same write. */
 const JOINED_BYTES_MAX = 64 * 1_024;
+/** The bytes of a withdrawn piece that stay queued, so that the socket reports when it has room. */
+const KEPT_BYTES = 1_024;
+/** Received buffers from this size on are freed at once. A crowd of clients would outrun the garbage collector. */
+const FREED_BYTES_MIN = 16 * 1_024;
 const NEVER = Number.POSITIVE_INFINITY;
 const HEAD_END = Buffer.from("\r\n\r\n");
 const CONTINUE = Buffer.from("HTTP/1.1 100 Continue\r\n\r\n");
 const NOTHING = Buffer.alloc(0);
 const NO_FIELD = /[^\t -~\x80-\xff]/;
 
-export class S3Connection {
+export class S3Connection implements ExchangeConnection {
   private readonly options: ConnectionOptions;
   /** The connection's state. While it `lingers`, the last response has been sent and input is discarded. */
   private phase: "open" | "lingers" | "over" = "open";
@@ -105,6 +102,8 @@ export class S3Connection {
   private exchange: Exchange | null = null;
   /** The raw bytes of the current request, kept while it may still be handed to another thread. */
   private received: Buffer[] | null = null;
+  /** The current request's bytes in the node's backlog, or null if it is not counted there. */
+  private backlogBytes: number | null = null;
   private unsent: Uint8Array = NOTHING;
   private whenTaken: (() => void) | null = null;
   private isPaused = false;
@@ -118,14 +117,22 @@ export class S3Connection {
 
   take(bytes: Buffer): void {
     const { exchange } = this;
-    if (this.phase !== "open") return;
+    if (this.phase !== "open") {
+      this.free(bytes);
+      return;
+    }
     this.received?.push(bytes);
+    if (this.backlogBytes !== null && exchange?.isSmall === false) {
+      this.backlogBytes += bytes.length;
+      this.options.backlog.add(bytes.length);
+    }
     const left = exchange === null ? bytes : bytes.subarray(exchange.take(bytes));
     if (left.length > 0) {
       if (exchange === null && this.inbox.length === 0)
         this.deadlineMs = Math.min(this.deadlineMs, performance.now() + this.options.limits.headMs);
       this.inbox = this.inbox.length === 0 ? left : Buffer.concat([this.inbox, left]);
     }
+    if (exchange?.isDiscarding === true && left.length === 0) this.free(bytes);
     if (exchange === null) this.next();
     else if (exchange.isDiscarding && exchange.isWhole) this.finish();
     this.regulate();
@@ -186,7 +193,6 @@ export class S3Connection {
     else this.cut();
   }
 
-  /** Called by the current request when the gateway has consumed a piece of the body, or waits for one. */
   reading(isWaiting: boolean, sendsContinue: boolean): void {
     if (sendsContinue) this.write(CONTINUE);
     this.expect(isWaiting ? this.options.limits.progressMs : NEVER);
@@ -204,17 +210,30 @@ export class S3Connection {
     this.write(exchange.takesChunks ? chunkOf(text) : Buffer.from(text));
   }
 
-  private expect(withinMs: number): void {
-    this.deadlineMs = performance.now() + withinMs;
+  leaveBacklog(): void {
+    if (this.backlogBytes !== null) this.options.backlog.add(-this.backlogBytes);
+    this.backlogBytes = null;
   }
 
-  private regulate(): void {
-    const unreadBytes = this.inbox.length + (this.exchange?.unreadBytes ?? 0);
-    const isFull = this.exchange !== null && unreadBytes > UNREAD_BYTES_MAX;
+  free(bytes: Uint8Array): void {
+    const isLarge = bytes.length >= FREED_BYTES_MIN;
+    if (isLarge && bytes.buffer !== this.inbox.buffer) freeBuffer(bytes, FREED_BYTES_MIN);
+  }
+
+  regulate(): void {
+    const { exchange } = this;
+    const isFull =
+      exchange !== null &&
+      ((exchange.isHeld && !exchange.isWhole) ||
+        this.inbox.length + exchange.unreadBytes > UNREAD_BYTES_MAX);
     if (isFull === this.isPaused || this.phase === "over") return;
     this.isPaused = isFull;
     if (isFull) this.options.socket.pause();
     else this.options.socket.resume();
+  }
+
+  private expect(withinMs: number): void {
+    this.deadlineMs = performance.now() + withinMs;
   }
 
   private next(): void {
@@ -240,7 +259,8 @@ export class S3Connection {
     const after = this.inbox.subarray(end + HEAD_END.length);
     this.exchange = exchange;
     this.received = [this.inbox];
-    this.inbox = after.length === 0 ? NOTHING : after.subarray(exchange.take(after));
+    const bodyBytes = after.length === 0 ? 0 : exchange.take(after);
+    this.inbox = bodyBytes === after.length ? NOTHING : after.subarray(bodyBytes);
     this.expect(NEVER);
     this.serve(exchange).catch((error: unknown) => {
       this.options.handler.failed(error);
@@ -258,9 +278,16 @@ export class S3Connection {
   }
 
   private async serve(exchange: Exchange): Promise<void> {
-    const answering = this.options.handler.answer(exchange);
+    const answering = this.enterBacklog(exchange)
+      ? this.options.handler.answer(exchange)
+      : Promise.resolve(backlogFullResponse());
     if (answering !== null && !exchange.isSmall) this.received = null;
-    const response = answering === null ? null : await answering;
+    let response: ClientResponse | null;
+    try {
+      response = answering === null ? null : await answering;
+    } finally {
+      this.leaveBacklog();
+    }
     if (response === null) return exchange.isAnswerBegun ? this.cut() : this.leave();
     this.received = null;
     const isLast = exchange.isLast || this.isClosing;
@@ -282,6 +309,15 @@ export class S3Connection {
     this.regulate();
   }
 
+  /** Counts the memory that a request's body takes before its turn. Returns false if the backlog is full. */
+  private enterBacklog({ bodyBytes, isSmall, unreadBytes }: Exchange): boolean {
+    if (bodyBytes === 0) return true;
+    const bytes = isSmall ? (bodyBytes ?? 0) : unreadBytes;
+    const hasRoom = this.options.backlog.admit(bytes, isSmall);
+    if (hasRoom) this.backlogBytes = bytes;
+    return hasRoom;
+  }
+
   private async respond(method: string, response: ClientResponse, isLast: boolean): Promise<void> {
     const { status, body = NOTHING, rest } = response;
     const first = typeof body === "string" ? Buffer.from(body) : body;
@@ -291,20 +327,37 @@ export class S3Connection {
       : response.headers;
     const sent = hasBody && method !== "HEAD" ? first : NOTHING;
     const isJoined = sent.length <= JOINED_BYTES_MAX;
-    await this.send(joinHeadAndBody(headText(status, headers, isLast), isJoined ? sent : NOTHING));
-    for (let piece: Uint8Array | null = isJoined ? NOTHING : sent; piece !== null; ) {
-      await this.send(piece);
-      if (this.phase !== "open") return;
-      piece = rest === undefined ? null : await rest.next();
+    const head = joinHeadAndBody(headText(status, headers, isLast), isJoined ? sent : NOTHING);
+    await this.send(head, rest, 0);
+    if (!isJoined) await this.send(sent);
+    while (rest !== undefined && this.phase === "open") {
+      const piece = await rest.next();
+      if (piece === null) return;
+      const taken = this.send(piece, rest, piece.length);
+      if (taken !== null) await taken;
     }
+  }
+
+  /** Withdraws up to `bytesMax` from the end of the unsent bytes, copies the others, and returns how many went. */
+  private takeBack(bytesMax: number): number {
+    const { unsent } = this;
+    const bytes = Math.max(0, Math.min(bytesMax, unsent.length - KEPT_BYTES));
+    this.unsent = new Uint8Array(unsent.subarray(0, unsent.length - bytes));
+    return bytes;
   }
 
   private leave(): void {
     const { received, options } = this;
     invariant(received !== null && !options.tlsVersion(), "a declined request can be repeated");
     if (this.phase !== "open") return;
-    if (this.unsent.length > 0) this.cut();
-    else options.leave(Buffer.concat(received));
+    if (this.unsent.length > 0) {
+      this.cut();
+      return;
+    }
+    const unread = Buffer.concat(received);
+    this.over();
+    for (const bytes of received) this.free(bytes);
+    options.leave(unread);
   }
 
   /** Moves on to the next request. */
@@ -329,14 +382,18 @@ export class S3Connection {
     this.expect(this.options.limits.lingerMs);
   }
 
-  /** Writes bytes. Returns null if the socket accepted them all, and otherwise a promise to await. */
-  private send(bytes: Uint8Array): Promise<void> | null {
+  /**
+   * Writes bytes. Returns null if the socket accepted them all, and otherwise a promise to await. The
+   * last `streamBytes` of them are a piece of `stream`.
+   */
+  private send(bytes: Uint8Array, stream?: ResponseStream, streamBytes = 0): Promise<void> | null {
     this.write(bytes);
     this.expect(this.unsent.length === 0 ? NEVER : this.options.limits.stallMs);
     if (this.unsent.length === 0) return null;
-    return new Promise((resolve) => {
-      this.whenTaken = resolve;
-    });
+    const { promise, resolve } = Promise.withResolvers<void>();
+    this.whenTaken = resolve;
+    stream?.blocked?.(() => this.takeBack(streamBytes));
+    return promise;
   }
 
   private write(bytes: Uint8Array): void {
@@ -351,151 +408,6 @@ export class S3Connection {
     this.whenTaken = null;
     this.expect(NEVER);
     whenTaken();
-  }
-}
-
-/**
- * One S3 request and its buffered body. Readers pass their offset, so that skipped bytes cause an error
- * instead of a truncated body.
- */
-class Exchange implements ClientRequest {
-  readonly method: string;
-  readonly target: string;
-  readonly headers: ReadonlyMap<string, string>;
-  readonly address: string;
-  readonly isSecure: boolean;
-  readonly tlsVersion: number | null;
-  readonly isSmall: boolean;
-  isAnswerBegun = false;
-  onGone = (): void => {};
-  unreadBytes = 0;
-  /** The response is out, and the rest of the body is thrown away. */
-  isDiscarding = false;
-  private readonly head: HttpHead;
-  private readonly connection: S3Connection;
-  private readonly body: BodyReader;
-  /** The buffered pieces of the body, or null once they are no longer needed. */
-  private pieces: Uint8Array[] | null = [];
-  /** The bytes that `read` has given out. Invariant: `pieces` begin at this offset. */
-  private givenBytes = 0;
-  private wasPeeked = false;
-  private isContinuePending: boolean;
-  private failure: "late" | "broken" | null = null;
-  private hasLeft = false;
-  private wake: (() => void) | null = null;
-
-  constructor(head: HttpHead, connection: S3Connection, options: ConnectionOptions) {
-    this.method = head.method;
-    this.target = head.target;
-    this.headers = head.fields.headers;
-    this.address = options.address;
-    this.tlsVersion = options.tlsVersion();
-    this.isSecure = this.tlsVersion !== null;
-    this.isSmall = isSmallBody(head.fields.bodyBytes);
-    this.head = head;
-    this.connection = connection;
-    this.isContinuePending = head.fields.wantsContinue;
-    this.body = new BodyReader(head.fields.bodyBytes, NO_LIMIT, (piece) => {
-      if (this.pieces?.push(piece) !== undefined) this.unreadBytes += piece.length;
-    });
-  }
-
-  get isWhole(): boolean {
-    return this.body.isDone;
-  }
-
-  get isAwaited(): boolean {
-    return this.wake !== null;
-  }
-
-  /** Whether the connection closes after this request, as it must if the body is withheld or has no findable end. */
-  get isLast(): boolean {
-    const isWithheld = this.isContinuePending && !this.isWhole;
-    return this.head.fields.isLast || isWithheld || this.failure !== null;
-  }
-
-  get takesChunks(): boolean {
-    return this.head.fields.minor > 0;
-  }
-
-  sendAhead(head: ResponseHead, text: string): void {
-    this.connection.sendAhead(this, head, text);
-  }
-
-  isGone(): boolean {
-    return this.hasLeft;
-  }
-
-  peekArrived(): Uint8Array | null {
-    const { pieces, body } = this;
-    if (pieces === null || !body.isDone || this.isContinuePending) return null;
-    if (!isSmallBody(body.bytesSoFar)) return null;
-    const whole = pieces.length === 1 ? (pieces[0] as Uint8Array) : joinBytes(pieces);
-    invariant(whole.length === body.bytesSoFar, "a body is peeked at before it is read");
-    this.wasPeeked = true;
-    return whole;
-  }
-
-  async read(offset: number): Promise<Uint8Array | null> {
-    if (this.wasPeeked && offset === this.body.bytesSoFar) return null;
-    invariant(offset === this.givenBytes, "a reader has every byte of the body before its offset");
-    for (;;) {
-      const piece = this.pieces?.shift() ?? null;
-      const isWaiting = piece === null && !this.isWhole && this.failure === null;
-      const sendsContinue = this.isContinuePending;
-      this.isContinuePending = false;
-      this.unreadBytes -= piece?.length ?? 0;
-      this.givenBytes += piece?.length ?? 0;
-      if (this.pieces === null) throw new S3Error("IncompleteBody");
-      this.connection.reading(isWaiting, sendsContinue);
-      if (piece !== null) return piece;
-      if (this.isWhole) {
-        invariant(offset === this.body.bytesSoFar, "a reader ends with all that was received");
-        return null;
-      }
-      if (!isWaiting)
-        throw new S3Error(this.failure === "late" ? "RequestTimeout" : "IncompleteBody");
-      await new Promise<void>((resolve) => {
-        this.wake = resolve;
-      });
-    }
-  }
-
-  /** Consumes received bytes, and returns how many belong to the body. After a failure, it discards all of them. */
-  take(bytes: Uint8Array): number {
-    if (this.failure !== null) return bytes.length;
-    try {
-      const taken = this.body.push(bytes);
-      this.notify();
-      return taken;
-    } catch (error) {
-      if (!(error instanceof EngineError)) throw error;
-      this.fail("broken");
-      return bytes.length;
-    }
-  }
-
-  fail(why: "late" | "broken"): void {
-    if (!this.isWhole) this.failure ??= why;
-    this.notify();
-  }
-
-  discard(): void {
-    this.pieces = null;
-    this.unreadBytes = 0;
-    this.notify();
-  }
-
-  leave(): void {
-    this.hasLeft = true;
-    this.fail("broken");
-    this.onGone();
-  }
-
-  private notify(): void {
-    const { wake } = this;
-    this.wake = null;
-    wake?.();
   }
 }
 

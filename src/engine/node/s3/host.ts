@@ -20,6 +20,7 @@ import { S3Admin, s3Metrics } from "../../s3/admin/routes.ts";
 import { startAudits } from "../../s3/api/audit/work.ts";
 import { loadChecksums } from "../../s3/api/body/checksums.ts";
 import { readRawSpans } from "../../s3/api/data/jobs.ts";
+import { divideTransitBudget } from "../../s3/api/data/transit.ts";
 import { type GatewayOptions, S3Gateway } from "../../s3/api/gateway.ts";
 import type { S3Request, S3Response } from "../../s3/api/request.ts";
 import { SMALL_CHUNK_BYTES } from "../../s3/chunks/deps.ts";
@@ -45,6 +46,7 @@ import { random } from "../os/random.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Disk } from "../store/disk.ts";
 import { REAL_CLOCK } from "../task-deps.ts";
+import { Backlog, newSharedBacklog } from "./backlog.ts";
 import { NodeS3Deps } from "./deps.ts";
 import { S3Lanes } from "./lanes.ts";
 import { answerAuditRequest, isAuditRequest } from "./log-requests.ts";
@@ -80,6 +82,7 @@ export class S3Host {
   private readonly hooks: S3Hooks;
   private readonly gateway: S3Gateway;
   readonly admin: S3Admin;
+  private readonly backlog: Backlog;
   private lanes: S3Lanes | null = null;
   private server: LanePort | null = null;
   private port = 0;
@@ -92,6 +95,8 @@ export class S3Host {
   constructor(node: NodeConfig, hooks: S3Hooks) {
     this.node = node;
     this.hooks = hooks;
+    const { backlogBytes } = divideTransitBudget(node.s3.transitBytes, node.chunkLanes);
+    this.backlog = new Backlog(newSharedBacklog(backlogBytes));
     this.secret = new ClusterSecret(node, random, (text) => hooks.logLine(text));
     this.gateway = new S3Gateway({
       ...node.s3,
@@ -117,7 +122,7 @@ export class S3Host {
 
   /** Opens the S3 port, before the store is open. */
   async listen(lanes: Lanes): Promise<void> {
-    this.lanes = new S3Lanes(lanes, {
+    this.lanes = new S3Lanes(lanes, this.backlog, {
       answer: (request, isConsole) =>
         isConsole && this.console !== null
           ? answerConsole(request, this.console.parts)
@@ -265,9 +270,11 @@ export class S3Host {
 
   metrics(): readonly Metric[] {
     const { table, gateway, server } = this;
-    return table === null
-      ? []
-      : s3Metrics(table, gateway, server !== null, this.hooks.health().ready);
+    if (table === null) return [];
+    return [
+      ...s3Metrics(table, gateway, server !== null, this.hooks.health().ready),
+      ...this.backlog.metrics(),
+    ];
   }
 
   /** Whether the member's chunk store did not answer its last ping. */

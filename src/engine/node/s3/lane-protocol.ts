@@ -16,6 +16,7 @@ import type {
 import { S3Error, type S3ErrorData } from "../../s3/api/errors.ts";
 import type { IoByteCounts } from "../../s3/chunks/lane.ts";
 import type { NewChunk } from "../../s3/chunks/transfer/writer.ts";
+import type { SharedBacklog } from "./backlog.ts";
 import type { S3Client } from "./server.ts";
 
 /** A value or an `S3Error`, as sent between threads, where only an `EngineError` can be thrown. */
@@ -60,6 +61,8 @@ export type S3MainCalls = {
 
 export type S3LaneCalls = Omit<LaneJobs, "parseList"> & {
   parseList(root: XmlListRoot, body: Uint8Array): Promise<S3Outcome<XmlList | string>>;
+  /** Lets the worker serve clients. It is the first call. */
+  openClients(backlog: SharedBacklog): void;
   /** Starts the chunk store. It must be called before any job. */
   openChunks(traffic: IoByteCounts): void;
   closeChunks(): void;
@@ -77,5 +80,5 @@ export type S3LaneCalls = Omit<LaneJobs, "parseList"> & {
   sendAhead(request: number, head: ResponseHead, text: string): void;
   /** Sends the response to a client's request. `head` is a `ResponseHead` as JSON. */
   respond(request: number, head: string, body?: string | Uint8Array): void;
-  download(request: number, head: string, plan: ReadPlan): Promise<void>;
+  download(request: number, head: string, plan: ReadPlan): Promise<S3Outcome<void>>;
 };

@@ -10,11 +10,12 @@ import type { Pipe } from "../../host/pipe.ts";
 import { type Future, spawn, toPromise } from "../../host/task.ts";
 import { loadChecksums } from "../../s3/api/body/checksums.ts";
 import { parseListInWorker } from "../../s3/api/body/long-lists.ts";
+import { Download } from "../../s3/api/data/download.ts";
 import type { DataPath } from "../../s3/api/data/intake.ts";
 import { hashSpans, readRawSpans, storeBody } from "../../s3/api/data/jobs.ts";
-import { openDataStream } from "../../s3/api/data/outflow.ts";
 import type { ReadPlan, ResponseHead } from "../../s3/api/data/plans.ts";
 import { TransferSlots } from "../../s3/api/data/transfers.ts";
+import { divideTransitBudget, TransitBudget } from "../../s3/api/data/transit.ts";
 import { S3Error } from "../../s3/api/errors.ts";
 import { type S3Settings, SMALL_CHUNK_BYTES } from "../../s3/chunks/deps.ts";
 import {
@@ -28,7 +29,9 @@ import { LaneHost, type LaneHostOptions } from "../host/host.ts";
 import type { LaneConfig } from "../lane/protocol.ts";
 import type { ThreadChannel } from "../lane/thread-channel.ts";
 import { random } from "../os/random.ts";
-import type { ClientRequest, ClientResponse, S3Handler } from "./connection.ts";
+import { Backlog } from "./backlog.ts";
+import type { ClientResponse, ResponseStream, S3Handler } from "./connection.ts";
+import type { ClientRequest } from "./exchange.ts";
 import {
   type PackedRequestHead,
   type S3LaneCalls,
@@ -46,7 +49,13 @@ type Open = {
   readonly response: PromiseWithResolvers<ClientResponse>;
   hasJob: boolean;
 };
-type Chunks = { readonly deps: NodeLaneDeps; readonly lane: ChunkLane; readonly path: DataPath };
+type Chunks = {
+  readonly deps: NodeLaneDeps;
+  readonly lane: ChunkLane;
+  readonly path: DataPath;
+  readonly uploads: TransitBudget;
+  readonly downloads: TransitBudget;
+};
 
 class NodeLaneDeps extends LaneHost implements LaneDeps {
   readonly settings: S3Settings;
@@ -58,7 +67,7 @@ class NodeLaneDeps extends LaneHost implements LaneDeps {
   own: ((request: WireRequest) => Future<Answer>) | null = null;
 
   constructor(options: Options, number: number, traffic: IoByteCounts) {
-    const { s3, lanes } = options.config;
+    const { s3, chunkLanes: lanes } = options.config;
     super(
       { ...options, firstRequest: { kind: "chunk.read", id: HANDOFF_CHUNK_ID, index: 1 } },
       lanes,
@@ -79,23 +88,36 @@ export class S3Lane {
   private readonly main: Pipe<S3MainCalls>;
   private readonly open = new Map<number, Open>();
   private lastRequest = 0;
-  private readonly servers = new S3Servers((isConsole) => this.newHandler(isConsole));
+  private servers: S3Servers | null = null;
   private chunks: Chunks | null = null;
   private checksums: Promise<void> | null = null;
 
   constructor(channel: ThreadChannel, options: Options, number: number) {
     this.main = channel.pipe("s3");
     this.main.serve<S3LaneCalls>({
+      openClients: (backlog) => {
+        this.servers = new S3Servers(
+          (isConsole) => this.newHandler(isConsole),
+          new Backlog(backlog),
+        );
+      },
       openChunks: (traffic) => {
         const deps = new NodeLaneDeps(options, number, traffic);
         const lane = new ChunkLane(deps, channel.pipe("chunks"));
         const { mover } = lane;
         deps.own = (request) => spawn(lane.answer(request));
-        this.chunks = { deps, lane, path: { mover, transfers: new TransferSlots(mover), random } };
+        const limits = divideTransitBudget(options.config.s3.transitBytes, deps.laneCount);
+        this.chunks = {
+          deps,
+          lane,
+          path: { mover, transfers: new TransferSlots(mover), random },
+          uploads: new TransitBudget(deps, limits.uploads),
+          downloads: new TransitBudget(deps, limits.downloads),
+        };
       },
       closeChunks: () => this.chunks?.deps.close(),
-      serve: (client) => this.servers.current.serve(client),
-      closeClients: (graceMs) => this.servers.close(graceMs),
+      serve: (client) => this.openServers().current.serve(client),
+      closeClients: (graceMs) => this.openServers().close(graceMs),
       read: (id, offset) =>
         wrapS3Outcome(this.contained(() => this.openOf(id).request.read(offset))),
       store: (id, source, plan, chunk) =>
@@ -103,16 +125,18 @@ export class S3Lane {
           this.contained(async () => {
             this.checksums ??= loadChecksums();
             await this.checksums;
-            return storeBody(this.path, this.startJob(id), source, plan, chunk);
+            const { path, uploads } = this.openChunks();
+            return storeBody(path, uploads, this.startJob(id), source, plan, chunk);
           }),
         ),
       sendAhead: (id, head, text) => this.openOf(id).request.sendAhead(head, text),
       respond: (id, head, body) => this.respond(id, head, { body }),
-      download: (id, head, plan) => this.contained(() => this.download(id, head, plan)),
-      hash: (plan, sizes) => hashSpans(this.path, plan, sizes),
+      download: (id, head, plan) =>
+        wrapS3Outcome(this.contained(() => this.download(id, head, plan))),
+      hash: (plan, sizes) => hashSpans(this.openChunks().path, plan, sizes),
       parseList: (root, body) =>
         wrapS3Outcome(this.contained(async () => parseListInWorker(root, body))),
-      readWhole: (spans) => readRawSpans(this.path.mover, spans),
+      readWhole: (spans) => readRawSpans(this.openChunks().path.mover, spans),
     });
   }
 
@@ -132,12 +156,17 @@ export class S3Lane {
 
   async end(): Promise<void> {
     this.chunks?.deps.close();
-    await this.servers.close(0);
+    await this.servers?.close(0);
   }
 
-  private get path(): DataPath {
+  private openChunks(): Chunks {
     invariant(this.chunks !== null, "a lane's chunk store is open before its first job");
-    return this.chunks.path;
+    return this.chunks;
+  }
+
+  private openServers(): S3Servers {
+    invariant(this.servers !== null, "a lane has the backlog before its first client");
+    return this.servers;
   }
 
   private openOf(request: number): Open {
@@ -184,22 +213,21 @@ export class S3Lane {
 
   private async download(id: number, head: string, plan: ReadPlan): Promise<void> {
     this.startJob(id);
-    const end = this.path.transfers.begin();
-    const close = (): void => {
-      end();
-      this.main.notify("ended", id);
+    const { path, downloads } = this.openChunks();
+    const download = new Download(path, downloads, plan);
+    const rest: ResponseStream = {
+      next: () => download.next(),
+      blocked: (takeBack) => download.blocked(takeBack),
+      close: () => {
+        download.close();
+        this.main.notify("ended", id);
+      },
     };
     try {
-      const read = openDataStream(this.path, plan);
-      let last: Uint8Array | null = null;
-      const next = async (): Promise<Uint8Array | null> => {
-        if (last !== null) this.chunks?.lane.chunks.spare.release(last);
-        last = await read();
-        return last;
-      };
-      this.respond(id, head, { body: (await next()) ?? undefined, rest: { next, close } });
+      await download.open();
+      this.respond(id, head, { rest });
     } catch (error) {
-      end();
+      download.close();
       throw error;
     }
   }

@@ -14,7 +14,9 @@ import type { LaneChunkCalls, MainChunkCalls } from "../../s3/chunks/lane.ts";
 import type { ChunkWorker, ChunkWorkers } from "../../s3/chunks/storage/store.ts";
 import type { Lane, Lanes } from "../lane/lanes.ts";
 import type { MovedChannel } from "../link/channel.ts";
-import type { ClientRequest, S3Handler } from "./connection.ts";
+import type { Backlog } from "./backlog.ts";
+import type { S3Handler } from "./connection.ts";
+import type { ClientRequest } from "./exchange.ts";
 import {
   type PackedRequestHead,
   type S3LaneCalls,
@@ -45,12 +47,15 @@ export class S3Lanes implements LaneJobs {
    * delete theirs.
    */
   private mayStartMore = false;
-  private readonly servers = new S3Servers((isConsole) => this.newHandler(isConsole));
+  private readonly backlog: Backlog;
+  private readonly servers: S3Servers;
 
-  constructor(lanes: Lanes, hooks: GatewayHooks) {
+  constructor(lanes: Lanes, backlog: Backlog, hooks: GatewayHooks) {
+    this.backlog = backlog;
+    this.servers = new S3Servers((isConsole) => this.newHandler(isConsole), backlog);
     this.lanes = lanes;
     this.hooks = hooks;
-    this.joined = [new JoinedLane(lanes.first, hooks)];
+    this.joined = [new JoinedLane(lanes.first, backlog, hooks)];
   }
 
   /** Opens the chunk store of the first worker thread. */
@@ -132,7 +137,7 @@ export class S3Lanes implements LaneJobs {
     const lane =
       this.mayStartMore && chunks !== null ? this.lanes.laneAt(this.joined.length) : null;
     if (lane === null || chunks === null) return null;
-    const joined = new JoinedLane(lane, this.hooks);
+    const joined = new JoinedLane(lane, this.backlog, this.hooks);
     this.joined.push(joined);
     chunks.ends.push(joined.openChunks(chunks.main));
     return joined;
@@ -168,10 +173,11 @@ class JoinedLane {
   private readonly hooks: GatewayHooks;
   private readonly open = new Map<number, Open>();
 
-  constructor(lane: Lane, hooks: GatewayHooks) {
+  constructor(lane: Lane, backlog: Backlog, hooks: GatewayHooks) {
     this.lane = lane;
     this.hooks = hooks;
     this.pipe = lane.channel.pipe("s3");
+    this.pipe.notify("openClients", backlog.shared);
     this.pipe.serve<S3MainCalls>({
       request: (id, head, body) => this.answer(id, JSON.parse(head) as PackedRequestHead, body),
       gone: (id) => {
@@ -220,7 +226,7 @@ class JoinedLane {
           store: (...job) => toPromise(pipe.call("store", id, ...job)).then(unwrapS3Outcome),
           download: (head, plan, ended) => {
             open.ended = ended;
-            return toPromise(pipe.call("download", id, textOf(head), plan));
+            return toPromise(pipe.call("download", id, textOf(head), plan)).then(unwrapS3Outcome);
           },
         },
       },

@@ -2,9 +2,12 @@
  * The S3 clients that one thread serves. It makes a connection of each socket that it is handed, with
  * TLS if the port has a certificate, checks their deadlines, and ends them when the port closes.
  */
+
 import { startTls } from "../http/tls-sessions.ts";
 import type { MovedClient } from "../lane/port.ts";
+import { markTransferable } from "../lane/thread-channel.ts";
 import { adoptSocket, detachSocket } from "../os/move-socket.ts";
+import type { Backlog } from "./backlog.ts";
 import { S3_LIMITS, S3Connection, type S3Handler, type S3Limits } from "./connection.ts";
 
 const CHECKS_PER_DEADLINE = 4;
@@ -12,8 +15,8 @@ const CHECKS_PER_DEADLINE = 4;
 export type S3Client = MovedClient & {
   /** Whether the client connected to the console's port. */
   readonly isConsole: boolean;
-  /** The bytes already received, starting with the request that another thread declined. */
-  readonly unread?: Uint8Array;
+  /** The bytes already received, starting with the request that another thread declined. They are in the backlog. */
+  unread?: Uint8Array | undefined;
   /** Whether the connection must close after its pending request, because the port has closed. */
   readonly isLast?: boolean;
 };
@@ -39,18 +42,27 @@ export class S3Server {
   isClosed = false;
   private readonly newHandler: NewHandler;
   private readonly limits: S3Limits;
+  private readonly backlog: Backlog;
   private readonly connections = new Map<S3Connection, Promise<void>>();
   private checker: Timer | null = null;
 
   /** Each connection gets a handler of its own. */
-  constructor(newHandler: NewHandler, limits: S3Limits) {
+  constructor(newHandler: NewHandler, limits: S3Limits, backlog: Backlog) {
+    this.backlog = backlog;
     this.newHandler = newHandler;
     this.limits = limits;
   }
 
   /** Serves a client's socket. Resolves to null when it closes, or to the client if it moves to another thread. */
-  async serve({ fd, pem, isConsole, unread, isLast }: S3Client): Promise<S3Client | null> {
-    const { limits, connections } = this;
+  async serve(client: S3Client): Promise<S3Client | null> {
+    const { fd, pem, isConsole, isLast } = client;
+    const { limits, connections, backlog } = this;
+    const takeUnread = (): Uint8Array | undefined => {
+      const { unread } = client;
+      client.unread = undefined; // the caller keeps `client` for as long as the connection lasts
+      backlog.add(-(unread?.length ?? 0));
+      return unread;
+    };
     const handler = this.newHandler(isConsole);
     let leaving: S3Client | null = null;
     const { promise, resolve } = Promise.withResolvers<void>();
@@ -61,11 +73,14 @@ export class S3Server {
       const socket = pem === null ? raw : startTls(raw, { pem }, handlers)[1];
       const leave = (rest: Uint8Array): void => {
         const moved = detachSocket(raw);
-        if (moved !== null) leaving = { fd: moved, pem, isConsole, unread: rest };
+        if (moved === null) return;
+        leaving = { fd: moved, pem, isConsole, unread: rest };
+        backlog.add(rest.length);
+        markTransferable(rest);
       };
       const tlsVersion = (): number | null =>
         pem === null ? null : Number(socket.getTLSVersion().slice("TLSv".length));
-      const options = { socket, address, tlsVersion, handler, limits, leave };
+      const options = { socket, address, tlsVersion, handler, limits, backlog, leave };
       const connection = new S3Connection(options);
       const ended = (): void => {
         connections.delete(connection);
@@ -74,11 +89,13 @@ export class S3Server {
       socket.data = { connection, ended };
       connections.set(connection, promise);
       this.checkDeadlines();
+      const unread = takeUnread();
       if (unread !== undefined)
         connection.take(Buffer.from(unread.buffer, unread.byteOffset, unread.length));
       if (this.isClosed || isLast === true) connection.stop();
     };
     if (await adoptSocket<Served, "buffer">(fd, { ...handlers, open }, true)) await promise;
+    else takeUnread();
     return leaving;
   }
 
@@ -110,17 +127,19 @@ export class S3Server {
 export class S3Servers {
   current: S3Server;
   private readonly newHandler: NewHandler;
+  private readonly backlog: Backlog;
   /** The closed servers whose requests are still finishing. */
   private readonly draining = new Set<S3Server>();
 
-  constructor(newHandler: NewHandler) {
+  constructor(newHandler: NewHandler, backlog: Backlog) {
     this.newHandler = newHandler;
-    this.current = new S3Server(newHandler, S3_LIMITS);
+    this.backlog = backlog;
+    this.current = new S3Server(newHandler, S3_LIMITS, backlog);
   }
 
   async close(graceMs: number): Promise<void> {
     const servers = [...this.draining.add(this.current)];
-    this.current = new S3Server(this.newHandler, S3_LIMITS);
+    this.current = new S3Server(this.newHandler, S3_LIMITS, this.backlog);
     await Promise.all(servers.map((server) => server.close(graceMs)));
     for (const server of servers) this.draining.delete(server);
   }

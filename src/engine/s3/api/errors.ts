@@ -123,6 +123,10 @@ export function leaderError(code: string): S3Error {
   return new S3Error(Object.hasOwn(CODES, code) ? (code as S3Code) : "InternalError");
 }
 
+/** The error for a request that finds a queue full. */
+export const slowDown = (): S3Error =>
+  new S3Error("SlowDown", undefined, { headers: { "retry-after": "1" } });
+
 export const notImplemented = (what: string): S3Error =>
   new S3Error("NotImplemented", `${what} is not implemented.`);
 

@@ -35,6 +35,18 @@ export function makeBlock(
     putBytes(block, at, piece);
     at += piece.length;
   }
+  return finishBlock(id, index, block, length);
+}
+
+/** Appends the checksum to the `length` bytes of data at the start of a buffer, and returns that block. */
+export function finishBlock(
+  id: ChunkId,
+  index: number,
+  buffer: Uint8Array,
+  length: number,
+): Uint8Array {
+  const blockLength = length + CHECKSUM_BYTES;
+  const block = buffer.length === blockLength ? buffer : buffer.subarray(0, blockLength);
   const sum = checksumOf(id, index, block.subarray(0, length));
   writeU32be(block, length, Number(sum >> 32n));
   writeU32be(block, length + 4, Number(sum & 0xffff_ffffn));
@@ -53,14 +65,17 @@ export function isIntact(id: ChunkId, index: number, block: Uint8Array): boolean
 
 export type ChunkRef = { readonly id: ChunkId; readonly size: number };
 
+/** The length of one block of a chunk, with its checksum. */
+export const blockLengthOf = (size: number, index: number, blockBytes: number): number =>
+  Math.min(blockBytes, size - index * blockBytes) + CHECKSUM_BYTES;
+
 export function isValidBlock(
   { id, size }: ChunkRef,
   index: number,
   block: Uint8Array,
   blockBytes: number,
 ): boolean {
-  const length = Math.min(blockBytes, size - index * blockBytes) + CHECKSUM_BYTES;
-  return block.length === length && isIntact(id, index, block);
+  return block.length === blockLengthOf(size, index, blockBytes) && isIntact(id, index, block);
 }
 
 /** Checks a block that has arrived for storing. Throws FRAME_CORRUPT. */

@@ -21,6 +21,7 @@ import { type CommandTimes, encodeDated } from "../metadata/dated.ts";
 import { nextRowKey, type S3Row, type S3Rows } from "../metadata/rows.ts";
 import type { ChunkId } from "../metadata/schema.ts";
 import type { CommitResult } from "../metadata/service.ts";
+import type { BlockPool } from "./transfer/block-pool.ts";
 import type { StoreSpeeds } from "./transfer/store-paces.ts";
 
 export type S3Settings = {
@@ -173,6 +174,12 @@ export type MoverDeps = Pick<Host, "self" | "call" | "timer" | "monotonicMs" | "
   readonly settings: Pick<S3Settings, "blockBytes">;
 };
 
+export type CachedBlocks = {
+  readonly spare: BlockPool;
+  /** Reads a block of this node's copy, unverified, if that needs no wait for a disk. */
+  readCached(id: ChunkId, index: number, length: number): Uint8Array | null;
+};
+
 /** The state that all chunk writers and readers of one thread share. */
 export type TransferContext = {
   readonly deps: MoverDeps;
@@ -180,6 +187,9 @@ export type TransferContext = {
   readonly paces: StoreSpeeds;
   /** The queue in which uploads take turns once their links are congested. */
   readonly uploads: TransferQueue;
+  readonly spare: BlockPool;
+  /** This node's chunk files, or null on the main thread. */
+  readonly files: CachedBlocks | null;
 };
 
 /** The chunk locations and store health, which only the main thread knows. */

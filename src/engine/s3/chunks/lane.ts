@@ -90,7 +90,14 @@ export class ChunkLane {
       },
       failed: (node, isSlow) => main.notify("failed", node, isSlow),
     };
-    this.mover = new ChunkMover(deps, router, deps.laneCount);
+    this.mover = new ChunkMover(deps, router, deps.laneCount, {
+      spare: this.chunks.spare,
+      readCached: (id, index, length) => {
+        const block = this.chunks.readCached(id, index, length);
+        countTraffic(deps.traffic, READ_SLOT, block?.length ?? 0);
+        return block;
+      },
+    });
     main.serve(this.functions());
   }
 

@@ -99,7 +99,7 @@ export class S3Node {
     };
     this.deps = deps;
     this.placement = placement;
-    this.mover = new ChunkMover(deps, router, 1);
+    this.mover = new ChunkMover(deps, router, 1, null);
     this.store = new ChunkStore(deps, lanes, this.mover);
     this.upgrader = new FormatUpgrader(deps);
     this.clock = new AgreedClock(deps);

@@ -2,7 +2,7 @@
  * AES-256-GCM for object data, in the segments of `s3/metadata/segments.ts`, and for data keys. Every
  * nonce is random. A segment is bound to its chunk and its place there.
  */
-import { createCipheriv, createDecipheriv } from "node:crypto";
+import { type CipherGCM, createCipheriv, createDecipheriv } from "node:crypto";
 import { freeBuffer, joinBytes, utf8 } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { ChunkSpan } from "../../chunks/transfer/reader.ts";
@@ -68,8 +68,9 @@ export class Encryptor {
   private readonly key: Uint8Array;
   private readonly id: ChunkId;
   private readonly random: Random;
-  private readonly held = new Uint8Array(SEGMENT_DATA_BYTES);
-  private heldBytes = 0;
+  /** The cipher of the open segment, and the bytes that it still takes. */
+  private cipher: CipherGCM | null = null;
+  private leftBytes = 0;
   private index = 0;
 
   constructor(key: Uint8Array, id: ChunkId, random: Random) {
@@ -78,24 +79,33 @@ export class Encryptor {
     this.id = id;
   }
 
-  /** Buffers data, and yields each encrypted segment that it completes. */
+  /** Encrypts more data. Each piece that it yields is valid until the next one is asked for. */
   *add(data: Uint8Array): Generator<Uint8Array> {
     for (let at = 0; at < data.length; ) {
-      const piece = data.subarray(at, at + SEGMENT_DATA_BYTES - this.heldBytes);
-      this.held.set(piece, this.heldBytes);
-      this.heldBytes += piece.length;
+      if (this.cipher === null) {
+        const nonce = this.random(NONCE_BYTES);
+        const context = utf8(`${this.id}/${this.index++}`);
+        this.cipher = createCipheriv(CIPHER, this.key, nonce).setAAD(context);
+        this.leftBytes = SEGMENT_DATA_BYTES;
+        yield nonce;
+      }
+      const piece = data.subarray(at, at + this.leftBytes);
       at += piece.length;
-      if (this.heldBytes === SEGMENT_DATA_BYTES) yield this.flush();
+      this.leftBytes -= piece.length;
+      const text = this.cipher.update(piece);
+      yield text;
+      freeBuffer(text, SEGMENT_DATA_BYTES);
+      if (this.leftBytes === 0) yield* this.flush();
     }
   }
 
-  /** Encrypts the buffered remainder, which may be empty. */
-  flush(): Uint8Array {
-    const data = this.held.subarray(0, this.heldBytes);
-    this.heldBytes = 0;
-    return data.length === 0
-      ? data
-      : seal(this.key, `${this.id}/${this.index++}`, data, this.random);
+  /** Ends the open segment, if there is one. */
+  *flush(): Generator<Uint8Array> {
+    const { cipher } = this;
+    if (cipher === null) return;
+    this.cipher = null;
+    cipher.final();
+    yield cipher.getAuthTag();
   }
 }
 
@@ -123,10 +133,10 @@ export class Decryptor {
     this.spans = spans;
   }
 
-  /** Decrypts the next segments. Throws CHUNK_UNREADABLE. */
-  open(segments: Uint8Array): Uint8Array {
+  /** Decrypts the next segments into `into`, which may be the same array. Throws CHUNK_UNREADABLE. */
+  open(segments: Uint8Array, into: Uint8Array = new Uint8Array(segments.length)): Uint8Array {
     const { id, from, to } = this.spans[this.spanAt] as ChunkSpan;
-    const pieces: Uint8Array[] = [];
+    let length = 0;
     for (let at = 0; at < segments.length; at += SEGMENT_BYTES) {
       const position = from + this.doneBytes;
       const index = Math.floor(position / SEGMENT_DATA_BYTES);
@@ -138,10 +148,12 @@ export class Decryptor {
         );
       const start = index * SEGMENT_DATA_BYTES;
       const piece = data.subarray(position - start, to - start);
-      pieces.push(piece);
+      into.set(piece, length);
+      length += piece.length;
       this.doneBytes += piece.length;
+      freeBuffer(data, SEGMENT_DATA_BYTES);
     }
     if (from + this.doneBytes === to) [this.spanAt, this.doneBytes] = [this.spanAt + 1, 0];
-    return joinBytes(pieces);
+    return into.subarray(0, length);
   }
 }

@@ -40,7 +40,6 @@ export class BodyIngest {
   private readonly hasher: PieceHasher | null;
   private writer: ChunkWriter | null = null;
   private encryptor: Encryptor | null = null;
-  private sentBytes = 0;
   /** The first bytes are held back until it is clear that they are too many to be inline. */
   private readonly held: Uint8Array[] = [];
   private inlineBytesLeft: number;
@@ -53,15 +52,10 @@ export class BodyIngest {
     this.inlineBytesLeft = plan.inlineBytesMax;
   }
 
-  /** The number of blocks sent to the chunk stores. The last block is sent only by `finish`. */
-  get sentBlocks(): number {
-    return Math.max(0, Math.ceil(this.sentBytes / this.path.mover.deps.settings.blockBytes) - 1);
-  }
-
   /** Streams the source's data in, and returns once the source has verified it. */
   async read(source: BodySource): Promise<BodyDigests> {
     const digested = await source.pipe((data) => this.take(data), this.plan.algorithm);
-    if (this.encryptor !== null) await this.send(this.encryptor.flush());
+    if (this.encryptor !== null) await this.sendEncrypted(this.encryptor.flush());
     return digested;
   }
 
@@ -81,31 +75,33 @@ export class BodyIngest {
     this.writer = null;
   }
 
+  /** Takes a piece of the body, which its source may reuse afterwards. */
   private async take(data: Uint8Array): Promise<void> {
     const { held, plan, path } = this;
     this.hasher?.update(data);
-    if (data.length > 0) held.push(data);
     this.inlineBytesLeft -= data.length;
-    if (this.inlineBytesLeft >= 0) return;
-    for (const piece of held.splice(0)) {
-      this.writer ??= path.mover.openWriter(await this.open());
-      if (plan.key !== null)
-        this.encryptor ??= new Encryptor(plan.key, this.writer.id, path.random);
-      for (const segment of this.encryptor?.add(piece) ?? [piece]) await this.send(segment);
+    if (data.length === 0) return;
+    if (this.inlineBytesLeft >= 0) return void held.push(new Uint8Array(data));
+    if (this.writer === null) {
+      this.writer = path.mover.openWriter(await this.open());
+      this.encryptor = plan.key && new Encryptor(plan.key, this.writer.id, path.random);
+      for (const piece of held.splice(0)) await this.store(piece);
+    }
+    await this.store(data);
+  }
+
+  private store(data: Uint8Array): Promise<void> {
+    return this.encryptor === null ? this.send(data) : this.sendEncrypted(this.encryptor.add(data));
+  }
+
+  private async sendEncrypted(pieces: Iterable<Uint8Array>): Promise<void> {
+    for (const piece of pieces) {
+      await this.send(piece);
     }
   }
 
-  private async send(data: Uint8Array): Promise<void> {
-    const { writer, sentBlocks } = this;
-    if (writer === null || data.length === 0) return;
-    this.sentBytes += data.length;
-    if (this.sentBlocks === sentBlocks) return toPromise(writer.write(data));
-    const release = await this.path.transfers.takeWrite();
-    try {
-      await toPromise(writer.write(data));
-      await toPromise(writer.drain());
-    } finally {
-      release();
-    }
+  private send(data: Uint8Array): Promise<void> {
+    invariant(this.writer !== null, "a chunk is open before its data is sent");
+    return toPromise(this.writer.write(data));
   }
 }

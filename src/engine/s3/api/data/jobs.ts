@@ -11,59 +11,120 @@ import type { NewChunk } from "../../chunks/transfer/writer.ts";
 import type { Digest } from "../../metadata/schema.ts";
 import { formFileSource, MultipartForm } from "../body/form.ts";
 import { type BodySource, Payload, pipeAndHash } from "../body/payload.ts";
-import { S3Error } from "../errors.ts";
+import { S3Error, slowDown } from "../errors.ts";
 import type { S3Request } from "../request.ts";
 import { BodyIngest, type DataPath } from "./intake.ts";
-import { openDataStream, type PieceReader } from "./outflow.ts";
+import { Outflow, type PieceReader } from "./outflow.ts";
 import type { IngestedBody, IngestPlan, ReadPlan, SourcePlan } from "./plans.ts";
+import type { Transfer, TransitBudget } from "./transit.ts";
 
 /** Spans that `readRawSpans` reads at the same time. */
 const SPAN_WIDTH = 8;
 
-type Client = Pick<S3Request, "read" | "isGone">;
+/** An upload holds up to this many blocks: those that it fills and sends, their copies for links, and a socket's read. */
+const PLACE_BLOCKS = 8;
+/** A slow upload holds the block that it fills, and the socket's read that wakes it. */
+const SEAT_BLOCKS = 1.5;
+/** A short upload holds one block, and its data this many times. */
+const SHORT_UPLOAD_COPIES = 3;
+
+/** The client of an upload, in the thread that has its connection. */
+export type UploadClient = Pick<S3Request, "read" | "isGone"> & {
+  /** The length of the body with any framing, or null if it was not announced. */
+  readonly bodyBytes: number | null;
+  /** The bytes that have arrived and are not read yet. */
+  readonly unreadBytes: number;
+  /** Whether a read waits for the client. */
+  readonly isAwaited: boolean;
+  /** Reports that the budget for data in transit counts this request from now on. */
+  admitted(): void;
+  /** Takes nothing more from the socket until the next `read`. */
+  hold(): void;
+  /** Frees the memory of the last piece that was read, unless other bytes share it. */
+  recycle(piece: Uint8Array): void;
+  /** Makes the pending read and all later ones throw this error. */
+  refuse(error: S3Error): void;
+};
 
 export async function storeBody(
   path: DataPath,
-  client: Client,
+  budget: TransitBudget,
+  client: UploadClient,
   source: SourcePlan,
   plan: IngestPlan,
   chunk: NewChunk,
 ): Promise<IngestedBody> {
+  const { blockBytes } = path.mover.deps.settings;
+  const size = source.kind === "object" ? null : client.bodyBytes;
+  const shortBytes = blockBytes + SHORT_UPLOAD_COPIES * (size ?? Number.POSITIVE_INFINITY);
+  const transfer = budget.begin({
+    size,
+    placeBytes: Math.min(PLACE_BLOCKS * blockBytes, shortBytes),
+    seatBytes: SEAT_BLOCKS * blockBytes,
+    canResume: false,
+    evict: () => client.refuse(slowDown()),
+  });
+  using cleanUp = new DisposableStack();
+  cleanUp.defer(() => budget.end(transfer));
+  await takeTurn(budget, transfer, client, 0, 0);
+  client.admitted();
+  cleanUp.defer(path.transfers.begin());
   const intake = new BodyIngest(path, plan, async () => chunk);
-  const end = path.transfers.begin();
-  let release = (): void => {};
-  try {
-    const digested = await intake.read(sourceOf(path, client, source));
-    release = await path.transfers.takeWrite();
-    return await intake.finish(digested);
-  } finally {
-    intake.abandon();
-    release();
-    end();
+  cleanUp.defer(() => intake.abandon());
+  if (source.kind === "object") {
+    const outflow = cleanUp.use(new Outflow(path, source.read));
+    const next = async (): Promise<Uint8Array | null> => {
+      await budget.proceed(transfer, 0, blockBytes);
+      if (client.isGone()) throw new S3Error("RequestTimeout", "The client closed the connection.");
+      return outflow.next();
+    };
+    return await intake.finish(await intake.read(copyOf(next, source.bytesMax)));
   }
+  const request = { headers: source.headers, read: readerInTurns(budget, transfer, client) };
+  const body =
+    source.kind === "body"
+      ? new Payload(request, source.options)
+      : formFileSource(new MultipartForm(request, source), source.checks);
+  return await intake.finish(await intake.read(body));
 }
 
-function sourceOf(path: DataPath, client: Client, plan: SourcePlan): BodySource {
-  if (plan.kind === "object")
-    return copyOf(openDataStream(path, plan.read), plan.bytesMax, () => client.isGone());
-  const request = { headers: plan.headers, read: (offset: number) => client.read(offset) };
-  return plan.kind === "body"
-    ? new Payload(request, plan.options)
-    : formFileSource(new MultipartForm(request, plan), plan.checks);
+/** Waits until an upload may move data. Its client's further bytes stay in the kernel meanwhile. */
+function takeTurn(
+  budget: TransitBudget,
+  transfer: Transfer,
+  client: UploadClient,
+  movedBytes: number,
+  heldBytes: number,
+): Promise<void> | null {
+  const placed = budget.proceed(transfer, movedBytes, heldBytes);
+  if (placed !== null) client.hold();
+  return placed;
 }
 
-/** Wraps the data of a copy as a source, which fails once the client has disconnected. */
-function copyOf(next: PieceReader, bytesMax: number, isGone: () => boolean): BodySource {
-  const read = (): Promise<Uint8Array | null> => {
-    if (isGone()) throw new S3Error("RequestTimeout", "The client closed the connection.");
-    return next();
-  };
-  return {
-    algorithm: null,
-    plan: () => null,
-    pipe: (sink, used) => pipeAndHash(read, sink, used, bytesMax),
+/** Returns a reader of the client's body that gives a piece only while the upload has a place. */
+function readerInTurns(
+  budget: TransitBudget,
+  transfer: Transfer,
+  client: UploadClient,
+): S3Request["read"] {
+  let piece: Uint8Array | null = null;
+  return async (offset) => {
+    if (piece !== null) client.recycle(piece);
+    const reading = client.read(offset);
+    if (client.isAwaited) budget.awaitClient(transfer);
+    piece = await reading;
+    const bytes = piece?.length ?? 0;
+    const placed = takeTurn(budget, transfer, client, bytes, bytes + client.unreadBytes);
+    if (placed !== null) await placed;
+    return piece;
   };
 }
+
+const copyOf = (next: PieceReader, bytesMax: number): BodySource => ({
+  algorithm: null,
+  plan: () => null,
+  pipe: (sink, used) => pipeAndHash(next, sink, used, bytesMax),
+});
 
 /** Hashes a stream in pieces of these sizes, or as a whole if `sizes` is empty. */
 export async function hashStream(next: PieceReader, sizes: readonly number[]): Promise<Digest[]> {
@@ -77,8 +138,8 @@ export async function hashSpans(
   plan: ReadPlan,
   sizes: readonly number[],
 ): Promise<Digest[]> {
-  const end = path.transfers.begin();
-  return hashStream(openDataStream(path, plan), sizes).finally(end);
+  using outflow = new Outflow(path, plan);
+  return await hashStream(outflow.next, sizes);
 }
 
 /** Reads ranges of chunks into one buffer, without decrypting them. */

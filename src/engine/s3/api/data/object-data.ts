@@ -82,7 +82,7 @@ export async function storeData(
       taken = await intake.finish(digested);
     } else {
       taken = await laneOf(call.request).store(job, plan, await open());
-      release = await transfers.takeWrite();
+      release = await transfers.takeCommit();
     }
     checkStoredSize(taken, dataKey !== null);
     const { chunk, inline, size } = taken;

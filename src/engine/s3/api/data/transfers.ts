@@ -1,37 +1,35 @@
 /**
- * Bounds the data that one thread has in flight. A transfer takes a slot for each block, and none
- * while it waits for its client, so slow clients hold up nobody. An upload also takes one to commit.
+ * Bounds the small bodies and the commits that the main thread has in flight. A transfer takes no slot
+ * while it waits for its client, so slow clients hold up nobody. Larger bodies are in `transit.ts`.
  */
 
 import { Semaphore } from "../../../base/semaphore.ts";
 import type { MoverDeps } from "../../chunks/deps.ts";
 import type { ChunkMover } from "../../chunks/transfer/mover.ts";
-import { S3Error } from "../errors.ts";
+import { slowDown } from "../errors.ts";
 
 const READS_MAX = 256;
 const SHORT_UPLOADS_MAX = 256;
-const WRITES_MAX = 256;
-const WRITES_PER_TURN = 8;
+const COMMITS_MAX = 256;
+const COMMITS_PER_TURN = 8;
 const WAITING_UPLOADS_MAX = 1_024;
 
 export type ReleaseSlot = () => void;
-type Counter = Pick<ChunkMover, "transferCount" | "sharers"> & {
+type Counter = Pick<ChunkMover, "transferCount"> & {
   readonly deps: Pick<MoverDeps, "timer">;
 };
 
 export class TransferSlots {
   /** The read slots. A started transfer cannot be refused, so only the connection limit bounds their queue. */
-  private readonly reads: Semaphore;
-  private readonly writes: Semaphore;
-  /** Limits the uploads of at most one block. They do not wait behind the blocks of longer ones. */
+  private readonly reads = new Semaphore(READS_MAX);
+  private readonly commits = new Semaphore(COMMITS_MAX);
+  /** Limits the uploads of at most one block. They do not wait behind the commits of longer ones. */
   private readonly shortUploads = new Semaphore(SHORT_UPLOADS_MAX);
-  private readonly turn = new Semaphore(WRITES_PER_TURN);
+  private readonly turn = new Semaphore(COMMITS_PER_TURN);
   private readonly counter: Counter;
 
   constructor(counter: Counter) {
     this.counter = counter;
-    this.reads = new Semaphore(Math.ceil(READS_MAX / counter.sharers));
-    this.writes = new Semaphore(Math.ceil(WRITES_MAX / counter.sharers));
   }
 
   async takeRead(): Promise<ReleaseSlot> {
@@ -41,20 +39,19 @@ export class TransferSlots {
 
   /** Takes a slot for an upload of at most one block. Throws SlowDown if too many are waiting. */
   async takeShortUpload(): Promise<ReleaseSlot> {
-    if (this.shortUploads.waitingCount >= WAITING_UPLOADS_MAX)
-      throw new S3Error("SlowDown", undefined, { headers: { "retry-after": "1" } });
+    if (this.shortUploads.waitingCount >= WAITING_UPLOADS_MAX) throw slowDown();
     await this.shortUploads.take();
     return this.shortUploads.release;
   }
 
-  /** Takes a write slot. When many become free at once, waiters resume a few at a time, so that other work can run. */
-  async takeWrite(): Promise<ReleaseSlot> {
-    await this.writes.take();
-    if (this.counter.transferCount > WRITES_MAX) {
+  /** Takes a slot to commit. When many become free at once, waiters resume a few at a time, so that other work can run. */
+  async takeCommit(): Promise<ReleaseSlot> {
+    await this.commits.take();
+    if (this.counter.transferCount > COMMITS_MAX) {
       await this.turn.take();
       this.counter.deps.timer(1, "turn", this.turn.release);
     }
-    return this.writes.release;
+    return this.commits.release;
   }
 
   /** Counts a transfer until the returned function is called. With more transfers, each reads ahead less. */

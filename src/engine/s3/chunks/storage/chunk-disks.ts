@@ -79,6 +79,15 @@ export class ChunkDisks {
     return null;
   }
 
+  /** Reads a block of this length if the page cache has it, and otherwise returns null. */
+  readCached(id: ChunkId, index: number, length: number): Uint8Array | null {
+    for (const { chunks } of this.orderOf(id)) {
+      const block = chunks.readCached(id, index, length);
+      if (block !== null) return block;
+    }
+    return null;
+  }
+
   /** The stored size of the copy that a reader finds, or 0 without one. */
   bytesOf(id: ChunkId): number {
     for (const each of this.orderOf(id)) {

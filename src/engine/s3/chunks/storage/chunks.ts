@@ -144,6 +144,22 @@ export class DiskChunks {
     }
   }
 
+  /** Reads a block of this length if the page cache has it. It leaves every failure to `read`. */
+  readCached(id: ChunkId, index: number, length: number): Uint8Array | null {
+    const { files } = this.deps;
+    const path = chunkPath(id);
+    const block = this.spare.take(length);
+    try {
+      if (files.readCached(path, index * this.stride, block, 0, length) === length) return block;
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+    } finally {
+      files.release(path);
+    }
+    this.spare.release(block);
+    return null;
+  }
+
   /** Bytes on disk; 0 if this node has no such chunk. */
   bytesOf(id: ChunkId): number {
     return this.deps.files.size(chunkPath(id));

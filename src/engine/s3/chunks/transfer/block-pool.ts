@@ -1,12 +1,12 @@
 /**
- * A pool of block buffers for downloads. A new buffer costs page faults and zeroing, about as much as
- * the read itself. Hot path.
+ * A pool of block buffers. A new buffer costs page faults and zeroing, about as much as reading a
+ * block. Hot path.
  */
-import { freeBuffer } from "../../../base/bytes.ts";
+import { FREED_BYTES_MIN, freeBuffer } from "../../../base/bytes.ts";
 import type { Host } from "../../../host/host.ts";
 
-/** The most buffers in the pool: as many as the transfers of a node have in flight. */
-const SPARE_COUNT_MAX = 64;
+/** The most buffers in the pool: as many as one transfer has in flight. */
+const SPARE_COUNT_MAX = 32;
 /** The pool is emptied once no buffer has been returned for this long. */
 const KEEP_MS = 1_000;
 
@@ -23,9 +23,9 @@ export class BlockPool {
     this.blockLength = blockLength;
   }
 
-  /** Returns a buffer. It may hold another object's data, so the caller must fill all of it. */
+  /** Returns a buffer. It may hold another object's data, so the caller must fill all that it uses. */
   take(length: number): Uint8Array {
-    if (length !== this.blockLength) return new Uint8Array(length);
+    if (length !== this.blockLength || length < FREED_BYTES_MIN) return new Uint8Array(length);
     const block = this.spare.pop() ?? new Uint8Array(length);
     this.lent.set(block.buffer, block);
     return block;

@@ -4,7 +4,9 @@
  */
 import type { NodeId } from "../../../base/ids.ts";
 import { TransferQueue } from "../../../host/transfer-queue.ts";
-import type { ChunkRouter, MoverDeps } from "../deps.ts";
+import { CHECKSUM_BYTES } from "../blocks.ts";
+import type { CachedBlocks, ChunkRouter, MoverDeps } from "../deps.ts";
+import { BlockPool } from "./block-pool.ts";
 import { ChunkReader, type ChunkSpan } from "./reader.ts";
 import { StoreSpeeds } from "./store-paces.ts";
 import { TransferWindow, WINDOW_BLOCKS_MAX } from "./transfer-window.ts";
@@ -18,16 +20,20 @@ export class ChunkMover {
   readonly router: ChunkRouter;
   readonly paces = new StoreSpeeds();
   readonly uploads: TransferQueue;
+  readonly spare: BlockPool;
+  readonly files: CachedBlocks | null;
   /** The number of threads among which the node's limits on blocks in flight are divided. */
-  readonly sharers: number;
+  private readonly sharers: number;
   /** Uploads and downloads in progress. */
   transferCount = 0;
 
-  constructor(deps: MoverDeps, router: ChunkRouter, sharers: number) {
+  constructor(deps: MoverDeps, router: ChunkRouter, sharers: number, files: CachedBlocks | null) {
     this.deps = deps;
     this.router = router;
     this.uploads = new TransferQueue(deps, BLOCKS_IN_FLIGHT * deps.settings.blockBytes);
     this.sharers = sharers;
+    this.files = files;
+    this.spare = files?.spare ?? new BlockPool(deps, deps.settings.blockBytes + CHECKSUM_BYTES);
   }
 
   openWriter(chunk: NewChunk): ChunkWriter {

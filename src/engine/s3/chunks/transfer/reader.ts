@@ -20,7 +20,7 @@ import {
   rowKeys,
   type S3Part,
 } from "../../metadata/schema.ts";
-import { type ChunkRef, dataOf, isValidBlock } from "../blocks.ts";
+import { blockLengthOf, type ChunkRef, dataOf, isValidBlock } from "../blocks.ts";
 import type { TransferContext } from "../deps.ts";
 import type { TransferWindow } from "./transfer-window.ts";
 
@@ -168,11 +168,18 @@ export class BlockReader {
   }
 }
 
+/** A block that a reader needs, and the nodes that have its chunk. */
+type PlannedBlock = {
+  readonly span: ChunkSpan;
+  readonly index: number;
+  readonly holders: Future<readonly NodeId[]>;
+};
+
 export class ChunkReader {
   private readonly parts: TransferContext;
   private readonly blocks: BlockReader;
   private readonly window: TransferWindow;
-  private readonly planned: Generator<Task<Uint8Array>>; // the block reads that have not started
+  private readonly planned: Generator<PlannedBlock, void>; // the block reads that have not started
   private readonly ahead: Future<Uint8Array>[] = []; // the block reads in flight, in order
 
   constructor(
@@ -189,10 +196,18 @@ export class ChunkReader {
 
   /** The next piece of data, or null after the last. Throws UNAVAILABLE or CHUNK_UNREADABLE. */
   *next(): Task<Uint8Array | null> {
+    // Blocks in the page cache are not read ahead: each then stays in the CPU's cache until it is sent.
+    if (this.ahead.length === 0 && this.parts.files !== null) {
+      const { done, value } = this.planned.next();
+      if (done === true) return null;
+      const cached = this.cachedPiece(value, yield* value.holders);
+      if (cached !== null) return cached;
+      this.ahead.push(spawn(this.piece(value)));
+    }
     while (this.ahead.length < this.window.blockCount) {
       const { done, value } = this.planned.next();
       if (done === true) break;
-      this.ahead.push(spawn(value));
+      this.ahead.push(spawn(this.piece(value)));
     }
     const first = this.ahead.shift();
     return first === undefined ? null : yield* first;
@@ -201,7 +216,7 @@ export class ChunkReader {
   private *plan(
     spans: readonly ChunkSpan[],
     firstSources?: readonly NodeId[],
-  ): Generator<Task<Uint8Array>> {
+  ): Generator<PlannedBlock, void> {
     const { blockBytes } = this.parts.deps.settings;
     for (const span of spans) {
       const holders =
@@ -209,21 +224,30 @@ export class ChunkReader {
           ? new Future<readonly NodeId[]>().resolve(firstSources)
           : spawn(this.parts.router.sourcesOf(span.id));
       for (let index = Math.floor(span.from / blockBytes); index * blockBytes < span.to; index++)
-        yield this.piece(span, index, holders);
+        yield { span, index, holders };
     }
   }
 
-  private *piece(
-    span: ChunkSpan,
-    index: number,
-    holders: Future<readonly NodeId[]>,
-  ): Task<Uint8Array> {
-    const { deps } = this.parts;
-    const sources = yield* holders;
-    const askedMs = deps.monotonicMs();
-    const block = yield* this.blocks.read(span, index, sources);
+  private cachedPiece(planned: PlannedBlock, sources: readonly NodeId[]): Uint8Array | null {
+    const { deps, files } = this.parts;
+    const { span, index } = planned;
+    const { blockBytes } = deps.settings;
+    if (files === null || sources[0] !== deps.self) return null;
+    const block = files.readCached(span.id, index, blockLengthOf(span.size, index, blockBytes));
+    const isGood = block !== null && isValidBlock(span, index, block, blockBytes);
+    return isGood ? this.wantedPartOf(block, planned) : null;
+  }
+
+  private *piece(planned: PlannedBlock): Task<Uint8Array> {
+    const sources = yield* planned.holders;
+    const askedMs = this.parts.deps.monotonicMs();
+    const block = yield* this.blocks.read(planned.span, planned.index, sources);
     this.window.arrived(askedMs);
-    const start = index * deps.settings.blockBytes;
+    return this.wantedPartOf(block, planned);
+  }
+
+  private wantedPartOf(block: Uint8Array, { span, index }: PlannedBlock): Uint8Array {
+    const start = index * this.parts.deps.settings.blockBytes;
     return dataOf(block).subarray(Math.max(span.from - start, 0), span.to - start);
   }
 }

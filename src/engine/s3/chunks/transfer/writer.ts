@@ -4,7 +4,6 @@
  * A store that fails or falls behind is dropped; the write fails when too few are left.
  */
 
-import { freeBuffer, joinBytes } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { NodeId } from "../../../base/ids.ts";
 import { invariant } from "../../../base/invariant.ts";
@@ -13,8 +12,14 @@ import { waitAtMost } from "../../../host/host.ts";
 import { Future, type Task, until } from "../../../host/task.ts";
 import type { TransferQueue } from "../../../host/transfer-queue.ts";
 import { type Chunk, type ChunkId, chunkName } from "../../metadata/schema.ts";
-import { makeBlock } from "../blocks.ts";
-import type { ChunkRouter, MoverDeps, TransferContext } from "../deps.ts";
+import { CHECKSUM_BYTES, finishBlock } from "../blocks.ts";
+import {
+  type ChunkRouter,
+  type MoverDeps,
+  SMALL_CHUNK_BYTES,
+  type TransferContext,
+} from "../deps.ts";
+import type { BlockPool } from "./block-pool.ts";
 import type { StoreSpeed } from "./store-paces.ts";
 import type { TransferWindow } from "./transfer-window.ts";
 
@@ -28,8 +33,7 @@ const LAG_SHARE = 0.5;
 const CONGESTED_MS = 1_000;
 /** An upload on congested links keeps its place in the queue for this many blocks: a usual part. */
 const TICKET_BLOCKS = 32;
-/** A block's pieces are joined at this count. A slow client sends many, each costing more memory than its data. */
-const PIECE_COUNT_MAX = 512;
+const NO_BUFFER = new Uint8Array(0);
 
 /** A newly allocated chunk: its ID, the nodes to write it to, and how many of them must acknowledge it. */
 export type NewChunk = {
@@ -61,8 +65,10 @@ export class ChunkWriter {
   private readonly uploads: TransferQueue;
   /** This upload's place in `uploads`, or null while it has met no congested link. */
   private ticket: number | null = null;
-  private pieces: Uint8Array[] = []; // the data of the next block
-  private heldBytes = 0; // the bytes in `pieces`
+  private readonly spare: BlockPool;
+  /** The next block. Only its first `heldBytes` are this chunk's: the rest may be another client's data. */
+  private buffer: Uint8Array = NO_BUFFER;
+  private heldBytes = 0;
   private size = 0; // the bytes of the chunk so far
   private index = 0; // the index of the next block
   private readonly startedMs: number;
@@ -71,7 +77,7 @@ export class ChunkWriter {
   private changed = new Future<void>(); // resolves at the next answer of a store
 
   constructor(
-    { deps, router, paces, uploads }: TransferContext,
+    { deps, router, paces, uploads, spare }: TransferContext,
     chunk: NewChunk,
     window: TransferWindow,
   ) {
@@ -83,6 +89,7 @@ export class ChunkWriter {
     this.requiredTarget = chunk.requiredTarget;
     this.window = window;
     this.uploads = uploads;
+    this.spare = spare;
     this.targets = chunk.targets.map((node) => ({
       node,
       pace: paces.of(node),
@@ -93,27 +100,23 @@ export class ChunkWriter {
     for (const target of this.targets) if (this.isSkipped(target)) this.dropSlow(target);
   }
 
-  /** Appends data, which the caller must not change afterwards. Waits while the window is full. */
+  /** Appends a copy of the data. Waits while the window is full. */
   *write(data: Uint8Array): Task<void> {
     const { blockBytes } = this.deps.settings;
     for (let rest = data; rest.length > 0; ) {
       // A full block is held until more data comes, because it may be the last one.
       if (this.heldBytes === blockBytes) {
-        yield* this.drain();
+        yield* this.drainTo(0, this.window);
         if (this.ticket === null && this.window.slowestMs < CONGESTED_MS) this.send(false);
         else yield* this.sendQueued();
       }
       const piece = rest.subarray(0, blockBytes - this.heldBytes);
-      if (this.pieces.push(piece) > PIECE_COUNT_MAX) this.pieces = [joinBytes(this.pieces)];
+      this.makeRoom(this.heldBytes + piece.length);
+      this.buffer.set(piece, this.heldBytes);
       this.heldBytes += piece.length;
       this.size += piece.length;
       rest = rest.subarray(piece.length);
     }
-  }
-
-  /** Waits until the window has room for another block. */
-  *drain(): Task<void> {
-    yield* this.drainTo(0, this.window);
   }
 
   /** Sends the last block, and waits until enough copies are durable. Throws CHUNK_FULL or UNAVAILABLE. */
@@ -132,6 +135,19 @@ export class ChunkWriter {
   abandon(): void {
     this.deps.mark("table.abandoned", `chunk ${chunkName(this.id)} is abandoned`);
     for (const target of this.live()) this.drop(target, "abandoned");
+    this.spare.release(this.buffer);
+    this.buffer = NO_BUFFER;
+  }
+
+  /** Grows the next block's buffer to hold `bytes` of data. A small chunk takes no whole block. */
+  private makeRoom(bytes: number): void {
+    const { buffer, heldBytes } = this;
+    if (bytes + CHECKSUM_BYTES <= buffer.length) return;
+    const { blockBytes } = this.deps.settings;
+    const doubled = Math.max(bytes, 2 * heldBytes);
+    const isSmall = this.index === 0 && doubled <= Math.min(blockBytes, SMALL_CHUNK_BYTES);
+    this.buffer = this.spare.take((isSmall ? doubled : blockBytes) + CHECKSUM_BYTES);
+    if (heldBytes > 0) this.buffer.set(buffer.subarray(0, heldBytes));
   }
 
   private live(): Target[] {
@@ -161,8 +177,8 @@ export class ChunkWriter {
   private send(isLast: boolean, arrived?: () => void): void {
     const { id } = this;
     const index = this.index++;
-    const block = makeBlock(id, index, this.pieces, this.heldBytes);
-    this.pieces = [];
+    const block = finishBlock(id, index, this.buffer, this.heldBytes);
+    this.buffer = NO_BUFFER;
     this.heldBytes = 0;
     const live = this.live();
     const sentMs = this.deps.monotonicMs();
@@ -176,7 +192,7 @@ export class ChunkWriter {
         target.pending--;
         target.pace.hasFailed = answer.kind === "refused";
         if (target.failure !== null) target.pace.droppedCount--;
-        if (--unanswered === 0) freeBuffer(block);
+        if (--unanswered === 0) this.spare.release(block);
         if (live.length - unanswered === this.ackCount) {
           this.window.arrived(sentMs);
           arrived?.();

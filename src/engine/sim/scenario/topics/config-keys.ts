@@ -70,6 +70,7 @@ export const CONFIG_KEYS: Readonly<Record<string, readonly string[]>> = {
     "domain",
     "signatureV2",
     "inlineBytes",
+    "transitBytes",
     "gcGraceMs",
     "rebalanceBytesPerSecond",
     "goneAfterMs",

@@ -1,0 +1,203 @@
+/**
+ * The budget for object data in transit (docs/design/s3.md). A transfer moves data only while it has a
+ * place. If others wait for one, it gives its place up when its client is slow or its turn has lasted
+ * long, and keeps no more than one block. That block needs a seat.
+ */
+import type { MoverDeps } from "../../chunks/deps.ts";
+import { slowDown } from "../errors.ts";
+
+const MIB = 1_024 * 1_024;
+/** A client is slow once the wait for one block of its data, or for room for one, has taken this long. */
+export const SLOW_CLIENT_MS = 50;
+/** An upload that finds no seat may be refused once that wait has taken this long. */
+export const SEATLESS_MS = 250;
+/** A transfer keeps its place this long while others wait. */
+export const TURN_MS = 2_000;
+/** Transfers of up to this size have a queue of their own. */
+const SHORT_BYTES = MIB;
+/** The limit on waiting transfers. Without it, clients that leave and come back could add any number. */
+export const WAITING_COUNT_MAX = 4_096;
+
+/** The bytes for the places and for the seats of one direction. */
+export type TransitLimits = { readonly placeBytes: number; readonly seatBytes: number };
+
+/** Divides a node's budget. The `backlog` is for all threads, and the other parts are for each lane. */
+export function divideTransitBudget(bytes: number, laneCount: number) {
+  const share = (sixteenths: number): number => Math.floor((bytes * sixteenths) / 16 / laneCount);
+  return {
+    backlogBytes: Math.floor(bytes / 4),
+    uploads: { placeBytes: share(4), seatBytes: share(6) },
+    downloads: { placeBytes: share(1), seatBytes: share(1) },
+  };
+}
+
+export type TransferNeeds = {
+  /** The size of the whole transfer, or null if it is not known. */
+  readonly size: number | null;
+  /** The most bytes that it holds while it moves data. */
+  readonly placeBytes: number;
+  /** The bytes that it holds while it waits for its client. */
+  readonly seatBytes: number;
+  /** Whether `evict` leaves the transfer able to go on, as it does a download. */
+  readonly canResume: boolean;
+  /** Drops all that the transfer holds. It is called between two pieces of data. */
+  evict(): void;
+};
+
+/** A transfer's state. Only its `TransitBudget` changes it. */
+export type Transfer = {
+  readonly needs: TransferNeeds;
+  /** When the transfer got its place, or null while it has none. */
+  placedMs: number | null;
+  hasSeat: boolean;
+  /** How long it has waited for its client since it last moved a whole block, and the bytes since then. */
+  waitedMs: number;
+  movedBytes: number;
+  /** When the present wait for its client began, or null. */
+  idleMs: number | null;
+};
+
+type Waiter = { readonly transfer: Transfer; readonly heldBytes: number; wake(): void };
+type Deps = Pick<MoverDeps, "monotonicMs" | "timer" | "settings">;
+
+export class TransitBudget {
+  usedPlaceBytes = 0;
+  usedSeatBytes = 0;
+  private readonly deps: Deps;
+  private readonly limits: TransitLimits;
+  private readonly short: Waiter[] = [];
+  private readonly long: Waiter[] = [];
+  private isShortNext = true;
+  /** The transfers that have a place and wait for their clients. */
+  private readonly idle = new Set<Transfer>();
+  private isWatching = false;
+
+  constructor(deps: Deps, limits: TransitLimits) {
+    this.deps = deps;
+    this.limits = limits;
+  }
+
+  get waitingCount(): number {
+    return this.short.length + this.long.length;
+  }
+
+  /** Registers a transfer, which must `proceed` before it moves data, and `end`. Throws SlowDown. */
+  begin(needs: TransferNeeds): Transfer {
+    if (this.waitingCount >= WAITING_COUNT_MAX) throw slowDown();
+    return { needs, placedMs: null, hasSeat: false, waitedMs: 0, movedBytes: 0, idleMs: null };
+  }
+
+  /**
+   * Returns null if the transfer may move more data, and otherwise a promise of its next place. It has
+   * moved `movedBytes` since the last call, and would hold `heldBytes` besides its block while it waits.
+   */
+  proceed(transfer: Transfer, movedBytes: number, heldBytes: number): Promise<void> | null {
+    const nowMs = this.deps.monotonicMs();
+    this.endWait(transfer, movedBytes, nowMs);
+    if (transfer.placedMs !== null) {
+      if (this.waitingCount === 0 || nowMs - transfer.placedMs < TURN_MS) return null;
+      if (transfer.needs.canResume) transfer.needs.evict();
+      // Half of the seats are kept for slow clients.
+      else if (!this.seat(transfer, this.limits.seatBytes / 2 - heldBytes)) return null;
+      this.unplace(transfer);
+    }
+    if (this.waitingCount === 0 && this.place(transfer)) return null;
+    const { promise, resolve } = Promise.withResolvers<void>();
+    const isShort = (transfer.needs.size ?? Number.POSITIVE_INFINITY) <= SHORT_BYTES;
+    (isShort ? this.short : this.long).push({ transfer, heldBytes, wake: resolve });
+    this.usedSeatBytes += heldBytes;
+    this.arrange();
+    return promise;
+  }
+
+  /** Notes that a transfer waits for its client. It may lose its place until it proceeds. */
+  awaitClient(transfer: Transfer): void {
+    transfer.idleMs = this.deps.monotonicMs();
+    if (transfer.placedMs === null) return;
+    this.idle.add(transfer);
+    this.arrange();
+  }
+
+  /** Frees all that a transfer has. It must not be waiting for a place. */
+  end(transfer: Transfer): void {
+    this.unplace(transfer);
+    if (transfer.hasSeat) this.usedSeatBytes -= transfer.needs.seatBytes;
+    transfer.hasSeat = false;
+    this.arrange();
+  }
+
+  private endWait(transfer: Transfer, movedBytes: number, nowMs: number): void {
+    this.idle.delete(transfer);
+    transfer.waitedMs += nowMs - (transfer.idleMs ?? nowMs);
+    transfer.idleMs = null;
+    transfer.movedBytes += movedBytes;
+    if (transfer.movedBytes < this.deps.settings.blockBytes) return;
+    transfer.movedBytes = 0;
+    transfer.waitedMs = 0;
+  }
+
+  /** Takes the places of slow clients, and gives the free ones to the two queues in turn. */
+  private arrange(): void {
+    if (this.waitingCount === 0) return;
+    const nowMs = this.deps.monotonicMs();
+    this.displaceSlow(nowMs);
+    for (;;) {
+      const { short, long } = this;
+      const queue = long.length === 0 || (this.isShortNext && short.length > 0) ? short : long;
+      const [first] = queue;
+      if (first === undefined || !this.place(first.transfer)) break;
+      queue.shift();
+      this.isShortNext = queue === long;
+      this.usedSeatBytes -= first.heldBytes;
+      first.wake();
+    }
+    if (this.isWatching || this.idle.size === 0 || this.waitingCount === 0) return;
+    this.isWatching = true;
+    this.deps.timer(SLOW_CLIENT_MS / 2, "transit", () => {
+      this.isWatching = false;
+      this.arrange();
+    });
+  }
+
+  /** Moves slow clients to seats. Uploads that find none may keep half of the places, and the others are refused. */
+  private displaceSlow(nowMs: number): void {
+    let keptBytes = 0;
+    for (const transfer of this.idle) {
+      const { needs } = transfer;
+      const waitedMs = transfer.waitedMs + nowMs - (transfer.idleMs ?? nowMs);
+      if (waitedMs < SLOW_CLIENT_MS) continue;
+      const isSeated = transfer.hasSeat || this.seat(transfer, this.limits.seatBytes);
+      if (!isSeated && !needs.canResume) {
+        if (waitedMs < SEATLESS_MS) continue;
+        keptBytes += needs.placeBytes;
+        if (keptBytes <= this.limits.placeBytes / 2) continue;
+      }
+      this.unplace(transfer);
+      if (!isSeated) needs.evict();
+    }
+  }
+
+  /** Gives a transfer a place if one is free. One transfer may always move, however small the budget is. */
+  private place(transfer: Transfer): boolean {
+    const usedBytes = this.usedPlaceBytes + transfer.needs.placeBytes;
+    if (this.usedPlaceBytes > 0 && usedBytes > this.limits.placeBytes) return false;
+    this.usedPlaceBytes = usedBytes;
+    transfer.placedMs = this.deps.monotonicMs();
+    return true;
+  }
+
+  private unplace(transfer: Transfer): void {
+    this.idle.delete(transfer);
+    if (transfer.placedMs !== null) this.usedPlaceBytes -= transfer.needs.placeBytes;
+    transfer.placedMs = null;
+  }
+
+  /** Gives a transfer a seat if they then take at most `bytesMax`. It keeps the seat, so no later one ousts it. */
+  private seat(transfer: Transfer, bytesMax: number): boolean {
+    const usedBytes = this.usedSeatBytes + (transfer.hasSeat ? 0 : transfer.needs.seatBytes);
+    if (usedBytes > bytesMax) return false;
+    this.usedSeatBytes = usedBytes;
+    transfer.hasSeat = true;
+    return true;
+  }
+}
