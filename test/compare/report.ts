@@ -24,6 +24,8 @@ const ratiosOf = ({ unit, ours, theirs }: Comparison): number[] =>
 const ratioOf = (row: Comparison): number => median(ratiosOf(row));
 const ratioText = (ratio: number): string =>
   ratio < 100 ? ratio.toPrecision(2) : ratio.toFixed(0);
+const rangeText = (row: Comparison): string =>
+  [Math.min, Math.max].map((pick) => ratioText(pick(...ratiosOf(row)))).join(" to ");
 const rateText = (rates: readonly number[], unit: string): string =>
   Number(median(rates).toPrecision(3)).toLocaleString("en-US") + unit;
 const tableOf = ([head = [], ...rows]: string[][]): string =>
@@ -36,8 +38,7 @@ export const fullTable = (rows: readonly Comparison[]): string =>
   tableOf([
     ["Work", "Cairn", "Other product", "Its result", "Ratio (range)"],
     ...rows.map((row) => {
-      const range = [Math.min, Math.max].map((pick) => ratioText(pick(...ratiosOf(row))));
-      const ratio = `${ratioText(ratioOf(row))} (${range.join(" to ")})`;
+      const ratio = `${ratioText(ratioOf(row))} (${rangeText(row)})`;
       const { work, unit, product, ours, theirs } = row;
       return [work, rateText(ours, unit), product, rateText(theirs, unit), ratio];
     }),
@@ -45,7 +46,7 @@ export const fullTable = (rows: readonly Comparison[]): string =>
 
 export const shortTable = (rows: readonly Comparison[]): string =>
   tableOf([
-    ["Work", "Cairn", "Compared with another product"],
+    ["Work", "Cairn", "Compared with another product (range)"],
     ...rows
       .filter(({ work }) => !MINOR.test(work))
       .map((row) => [
@@ -53,7 +54,7 @@ export const shortTable = (rows: readonly Comparison[]): string =>
         rateText(row.ours, row.unit),
         row.unit === " ms"
           ? `${rateText(row.theirs, row.unit)} in ${row.product}`
-          : `${ratioText(ratioOf(row))} × ${row.product}`,
+          : `${ratioText(ratioOf(row))} × ${row.product} (${rangeText(row)})`,
       ]),
   ]);
 

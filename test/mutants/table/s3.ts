@@ -14,12 +14,17 @@ export const s3Mutants: readonly Mutant[] = [
   },
   {
     name: "table.block-reused-before-its-answers",
-    test: ["s3/reused-buffers", "every byte that 24 clients get"],
+    test: ["s3/block-reuse", "keep their own bytes"],
     edits: [["if (live.length < this.ackCount) arrived?.();", "this.spare.release(block); $&"]],
   },
   {
+    name: "table.cached-block-not-verified",
+    test: ["s3/block-reuse", "a damaged block in the page cache"],
+    edits: [["isValidBlock(span, index, block, blockBytes)", "true"]],
+  },
+  {
     name: "table.dropped-block-skipped",
-    test: ["s3/reused-buffers", "every byte that 24 clients get"],
+    test: ["s3/block-reuse", "keep their own bytes"],
     edits: [["this.givenBytes -= unusedBytes;", ";"]],
   },
   {
