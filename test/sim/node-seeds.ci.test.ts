@@ -3,4 +3,4 @@ import { testSeeds } from "./seed-sample.ts";
 
 onlyComputes();
 
-testSeeds({ node: 40 });
+testSeeds({ node: 24 });

@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import { areas } from "../../src/engine/sim/areas.ts";
 
-/** These run twice, after the sample, when the runtime has compiled the code. */
-const REPEATED = [51, 52, 53, 54, 55, 56];
+/** These run again after the sample, when the runtime has compiled the code. */
+const REPEATED = [1, 2, 3, 4, 5, 6];
 
 export function testSeeds(counts: Readonly<Record<string, number>>): void {
   for (const [name, count] of Object.entries(counts)) {

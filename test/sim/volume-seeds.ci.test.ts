@@ -3,4 +3,4 @@ import { testSeeds } from "./seed-sample.ts";
 
 onlyComputes();
 
-testSeeds({ volume: 250, snapshot: 30, attach: 25 });
+testSeeds({ volume: 140, snapshot: 30, attach: 25 });
