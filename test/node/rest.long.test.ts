@@ -1,12 +1,22 @@
-/** When a real node rests, and what ends its rest. The nodes run in this process, whose beat they share. */
-import { expect, spyOn, test } from "bun:test";
+/** When a real node rests, and what ends its rest. The first node runs in this process, and on its beat. */
+import { expect, jest, spyOn, test } from "bun:test";
 import { loadNode } from "../../src/engine/node/config/config.ts";
 import { startDaemon } from "../../src/engine/node/daemon.ts";
 import { createCluster } from "../../src/engine/node/directory/cluster-folder.ts";
-import { BEAT_MS, CALM_MS, isResting, nextBeat } from "../../src/engine/node/os/beat.ts";
+import { EventLog } from "../../src/engine/node/events/event-log.ts";
+import {
+  BEAT_MS,
+  CALM_MS,
+  isResting,
+  nextBeat,
+  noteCalm,
+  repeatEvery,
+} from "../../src/engine/node/os/beat.ts";
+import { openDisk } from "../../src/engine/node/store/disk.ts";
 import { PAXOS_TIMING } from "../../src/engine/paxos/config.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 import { eventually } from "../cluster/eventually.ts";
+import { COMPILED } from "./up-bench.ts";
 
 const WAIT_MS = 60_000;
 
@@ -14,14 +24,14 @@ async function cluster(nodeCount: number) {
   const stack = new AsyncDisposableStack();
   const folder = stack.use(await emptyFolder());
   const { nodes } = await createCluster(folder.path, { nodeCount, knobs: {} });
-  const admins: string[] = [];
-  for (const { dir } of nodes) {
-    const options = { merge: false, version: "test", logLine() {} };
-    const daemon = await startDaemon(await loadNode(dir), options);
-    stack.defer(() => daemon.close());
-    admins.push(daemon.ready.admin);
+  for (const { dir } of nodes.slice(1)) {
+    const words = [...COMPILED, "node", "run", "--dir", dir, "--no-merge", "--stdin"];
+    stack.use(Bun.spawn(words, { stdin: "pipe", stdout: "ignore", stderr: "ignore" }));
   }
-  const admin = admins[0]!;
+  const options = { merge: false, version: "test", logLine() {} };
+  const daemon = await startDaemon(await loadNode(nodes[0]!.dir), options);
+  stack.defer(() => daemon.close());
+  const { admin } = daemon.ready;
   await eventually(
     () => fetch(`${admin}/health`),
     ({ ok }) => ok,
@@ -57,6 +67,24 @@ test("a single node rests without renewing its lease, serves reads meanwhile, an
   expect(await restsAtBeats(2)).toEqual([false, false]);
   expect(await (await fetch(key)).text()).toBe("two");
 }, 120_000);
+
+test("a write to the store ends a rest, and so does a logged event", async () => {
+  await using folder = await emptyFolder();
+  const disk = await openDisk(folder.path);
+  const events = new EventLog({ write() {} });
+  const wakes = [() => disk.write({ db: "local", batch: [] }), () => events.info("disk added")];
+  jest.useFakeTimers();
+  const end = repeatEvery(BEAT_MS, () => {});
+  for (const wake of wakes) {
+    noteCalm();
+    while (!isResting()) jest.advanceTimersByTime(BEAT_MS);
+    await wake();
+    expect(isResting()).toBe(false);
+  }
+  end();
+  jest.useRealTimers();
+  await disk.close();
+});
 
 test("a node with a peer never rests", async () => {
   await using _ = await cluster(2);
