@@ -73,24 +73,32 @@ test("each node's memory limit is shown, and a low one is a warning but no findi
   const { bytes, source } = memoryLimit();
   const metrics = await (await fetch(`${live.node(0).admin}/metrics`)).text();
   expect(metrics).toContain(`\ncairn_memory_limit_bytes ${bytes}\n`);
+  let transitBytes = 85 * 2 ** 20;
   let limit: Json | undefined = { bytes: 256 * 2 ** 20, source: "cgroup" };
   await using proxy = proxyWith((path, body) =>
-    path === "/doctor" ? { ...body, memoryLimit: limit } : body,
+    path === "/doctor" ? { ...body, memoryLimit: limit, transitBytes } : body,
   );
   const cluster = [live.node(0).admin, live.node(1).admin, proxy.url.origin].join(",");
   const { stdout, status } = await cairn(["doctor", "--cluster", cluster]);
-  expect(stdout).toMatch(/^memory limit: a .*, b .*, c 256 MiB \(cgroup\)$/m);
+  expect(stdout).toMatch(
+    /^memory limit: a .*, b .*, c 256 MiB \(cgroup; 85 MiB for S3 transfers\)$/m,
+  );
   expect(stdout).toMatch(/^warning: c: may use only 256 MiB, .*\n {2}fix: raise .* to 512 MiB/m);
   expect(status).toBe(0);
 
   const reported = async (): Promise<Json[]> =>
     JSON.parse((await cairn(["doctor", "--json", "--cluster", cluster])).stdout).memory;
   limit = { bytes: 512 * 2 ** 20, source: "machine" };
-  expect(await reported()).toEqual([
+  expect(await reported()).toMatchObject([
     { node: "a", limitBytes: bytes, source, warning: null },
     { node: "b", limitBytes: bytes, source, warning: null },
     { node: "c", limitBytes: 512 * 2 ** 20, source: "machine", warning: null },
   ]);
+  transitBytes = 2 ** 30;
+  expect((await reported())[2]).toMatchObject({
+    transitBytes,
+    warning: { fix: expect.stringContaining("transitBytes") },
+  });
   limit = undefined; // as in an earlier release
   expect(await reported()).toHaveLength(2);
 });

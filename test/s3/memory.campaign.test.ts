@@ -4,7 +4,7 @@ import { existsSync, mkdirSync, readFileSync, rmdirSync, writeFileSync } from "n
 import { join } from "node:path";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
-import type { Request } from "../requests/http-client.ts";
+import { joined, type Request } from "../requests/http-client.ts";
 import { Rng } from "../requests/rng.ts";
 import { signed } from "../requests/s3-signing.ts";
 import { type Interruption, type Transferred, transfer } from "./crowd.ts";
@@ -88,6 +88,25 @@ test.each([10, 100])("%d uploads at once are all stored", async (count) => {
 
 test("each upload of a crowd is stored or told to retry", async () => {
   expectStoredOrToldToRetry(await crowd("uploads of 1 MiB", CROWD, (at) => put(at, MIB)));
+});
+
+test("each form of a crowd is stored or told to retry", async () => {
+  const policy = {
+    Effect: "Allow",
+    Principal: "*",
+    Action: "s3:PutObject",
+    Resource: "arn:aws:s3:::crowd/form",
+  };
+  const document = Buffer.from(JSON.stringify({ Version: "2012-10-17", Statement: [policy] }));
+  expect((await send({ method: "PUT", path: "/crowd?policy", body: document })).status).toBe(204);
+  const field = (name: string) =>
+    `--edge\r\ncontent-disposition: form-data; name="${name}"\r\n\r\n`;
+  const fields = [field("key"), "form\r\n", field("success_action_status"), "200\r\n"];
+  const body = joined(...fields, field("file"), object.subarray(0, 2 * MIB), "\r\n--edge--\r\n");
+  const headers = { "content-type": "multipart/form-data; boundary=edge" };
+  const post = () =>
+    transfer(new URL(live.node(0).s3), { method: "POST", path: "/crowd", headers, body });
+  expectStoredOrToldToRetry(await crowd("forms of 2 MiB", 1_000, post));
 });
 
 test("a crowd of stalled uploads holds up no other request", async () => {

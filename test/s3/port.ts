@@ -8,7 +8,7 @@ import type { S3Handler, S3Limits } from "../../src/engine/node/s3/connection.ts
 import type { ClientRequest } from "../../src/engine/node/s3/exchange.ts";
 import { S3Server } from "../../src/engine/node/s3/server.ts";
 
-export const roomyBacklog = (): Backlog => new Backlog(newSharedBacklog(2 ** 30));
+export const roomyBacklog = (): Backlog => new Backlog(newSharedBacklog(2 ** 30), () => {});
 
 export async function readBody(request: ClientRequest): Promise<Buffer> {
   const pieces: Uint8Array[] = [];

@@ -108,7 +108,7 @@ test.each(SEEDS)(
     await Promise.all(Array.from({ length: 24 }, (_, number) => client(number)));
     const metrics = async () => (await fetch(`${live.admin(0)}/metrics`)).text();
     await eventually(metrics, (text) =>
-      ["cairn_s3_transfers", "cairn_s3_backlog_bytes"].every((name) =>
+      ["cairn_s3_transfers", "cairn_s3_transfers_waiting", "cairn_s3_backlog_bytes"].every((name) =>
         text.includes(`\n${name} 0\n`),
       ),
     );

@@ -233,11 +233,11 @@ test("a client that closes its sending side gets the whole response, and then th
 });
 
 test("a full backlog answers large bodies with SlowDown before small ones, and empties again", async () => {
-  const backlog = new Backlog(newSharedBacklog(10_000));
+  const backlog = new Backlog(newSharedBacklog(10_000), () => {});
   const goOn = Promise.withResolvers<void>();
   await using server = await serve(
     {},
-    (request) => goOn.promise.then(() => upload(request)),
+    (request) => goOn.promise.then(() => request.admitted()).then(() => upload(request)),
     backlog,
   );
   const put = (length: number, sent: number): Socket =>
@@ -286,4 +286,19 @@ test("the unsent end of a piece can be taken back, and its buffer reused", async
   const text = untilClosed(server.open(GET));
   expect(bodyOf(await text) === data.toString("latin1")).toBe(true);
   expect(await blocked.promise).toBeGreaterThan(0);
+});
+
+test("a body that is read before it is admitted counts too, and may fill the backlog only alone", async () => {
+  const backlog = new Backlog(newSharedBacklog(2 ** 20), () => {});
+  await using server = await serve({}, upload, backlog);
+  const post = async (): Promise<string> => {
+    const socket = server.open(
+      "POST /b HTTP/1.1\r\nhost: h\r\nconnection: close\r\nexpect: 100-continue\r\ncontent-length: 2000000\r\n\r\n",
+    );
+    socket.once("data", () => socket.write("x".repeat(2_000_000)));
+    return untilClosed(socket);
+  };
+  expect(await post()).toContain("HTTP/1.1 200");
+  backlog.add(0.75 * 2 ** 20);
+  expect(await post()).toEndWith("SlowDown");
 });

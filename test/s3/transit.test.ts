@@ -23,7 +23,18 @@ function budgetWith(places: number, seats: number) {
     return () => {};
   };
   const deps = { monotonicMs: () => nowMs, timer, settings: { blockBytes: BLOCK } };
-  const budget = new TransitBudget(deps, { placeBytes: places * MIB, seatBytes: seats * BLOCK });
+  const seen = { waiting: 0, refused: 0 };
+  const observer = {
+    addWaiting(count: number) {
+      seen.waiting += count;
+    },
+    refused: () => void seen.refused++,
+  };
+  const budget = new TransitBudget(
+    deps,
+    { placeBytes: places * MIB, seatBytes: seats * BLOCK },
+    observer,
+  );
   const pass = async (ms: number): Promise<void> => {
     for (const endMs = nowMs + ms; nowMs < endMs; ) {
       nowMs += Math.min(5, endMs - nowMs);
@@ -60,7 +71,7 @@ function budgetWith(places: number, seats: number) {
     client.proceed();
     return client;
   };
-  return { budget, pass, start, timerCount: () => timers.length };
+  return { budget, seen, pass, start, timerCount: () => timers.length };
 }
 
 test("transfers beyond the places wait in order, and short ones take every second place", () => {
@@ -118,13 +129,14 @@ test("without a seat, a slow download drops its block at once, and a slow upload
 });
 
 test("slow uploads without a seat keep half of the places", async () => {
-  const { start, pass } = budgetWith(4, 0);
+  const { start, pass, seen } = budgetWith(4, 0);
   const slow = [start(), start(), start(), start()];
   for (const each of slow) each.stall();
   const others = [start(), start(), start()];
   await pass(10 * SEATLESS_MS);
   expect(slow.map(({ evictions }) => evictions)).toEqual([0, 0, 1, 1]);
   expect(others.map(({ hasPlace }) => hasPlace)).toEqual([true, true, false]);
+  expect(seen).toEqual({ waiting: 1, refused: 2 });
 });
 
 test("a long transfer takes turns with those that wait, but leaves half of the seats to slow clients", async () => {

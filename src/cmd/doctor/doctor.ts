@@ -136,7 +136,10 @@ function reportText(
       ? `${name} 1 (${successors.join(" or ")} takes over)`
       : `${name} ${unsure.includes(name) ? "unknown" : margin < 0 ? "lost" : margin}`,
   );
-  const limits = memory.map((each) => `${each.node} ${sizeText(each.limitBytes)} (${each.source})`);
+  const limits = memory.map(
+    (each) =>
+      `${each.node} ${sizeText(each.limitBytes)} (${each.source}; ${sizeText(each.transitBytes)} for S3 transfers)`,
+  );
   const paragraphs = [
     formatTable(rows),
     ...(margins.length === 0 ? [] : [escapeLine(`can lose: ${margins.join(", ")}`)]),

@@ -299,6 +299,8 @@ export const machineSchema = {
   allowsPlainNbd: flag,
   /** The most memory that the node may use, and whether its `cgroup` or its `machine` sets that. */
   memoryLimit: sinceRelease(7, { bytes: number, source: text }),
+  /** The node's budget for S3's data in transit. */
+  transitBytes: sinceRelease(7, number),
   /** The security settings that were removed because their variable was empty and their file missing. */
   rolledBack: optional(list({ setting: text, effect: text, marker: text })),
   /** Access keys and public buckets left over from earlier settings, and the IDs that the current settings name. */

@@ -179,6 +179,7 @@ export type NodeMemory = {
   readonly node: string;
   readonly limitBytes: number;
   readonly source: string;
+  readonly transitBytes: number;
   /** The warning about a limit that is too low, or null. It is no finding, since a light load fits. */
   readonly warning: Pick<DoctorFinding, "problem" | "fix"> | null;
 };
@@ -187,15 +188,27 @@ export const memoryOfNodes = ({ nodes }: Survey): NodeMemory[] =>
   nodes.flatMap(({ id, facts }) => {
     if (facts?.memoryLimit === undefined) return [];
     const { bytes, source } = facts.memoryLimit;
-    const needed = sizeText(MEMORY_BYTES_MIN);
-    const problem = `may use only ${sizeText(bytes)}, so it can be killed under load`;
-    const fix =
-      source === "cgroup"
-        ? `raise the memory limit of its container, pod or unit (MemoryMax, MemoryHigh) to ${needed} or more, and restart it`
-        : `give its machine more memory, so that the node has ${needed} or more`;
-    const warning = bytes < MEMORY_BYTES_MIN ? { problem, fix } : null;
-    return { node: id, limitBytes: bytes, source, warning };
+    const memory = { node: id, limitBytes: bytes, source, transitBytes: facts.transitBytes ?? 0 };
+    return { ...memory, warning: memoryWarningOf(memory) };
   });
+
+function memoryWarningOf(memory: Omit<NodeMemory, "warning">): NodeMemory["warning"] {
+  const { limitBytes, source, transitBytes } = memory;
+  const needed = sizeText(MEMORY_BYTES_MIN);
+  if (limitBytes < MEMORY_BYTES_MIN)
+    return {
+      problem: `may use only ${sizeText(limitBytes)}, so it can be killed under load`,
+      fix:
+        source === "cgroup"
+          ? `raise the memory limit of its container, pod or unit (MemoryMax, MemoryHigh) to ${needed} or more, and restart it`
+          : `give its machine more memory, so that the node has ${needed} or more`,
+    };
+  if (transitBytes <= limitBytes / 2) return null;
+  return {
+    problem: `lets S3 transfers take ${sizeText(transitBytes)} of its ${sizeText(limitBytes)}, so it can be killed under load`,
+    fix: "remove [s3] transitBytes from its config.toml if it is there, and restart it",
+  };
+}
 
 export const checkKeyFiles = ({ nodes }: Survey): CheckFinding[] =>
   nodes.flatMap(({ id, exposed }) =>

@@ -55,7 +55,7 @@ export function readS3Config(section: TomlSection): S3Config {
       "transitBytes",
       sizeSchema(TRANSIT_BYTES_MIN, Number.MAX_SAFE_INTEGER),
       defaultTransitBytes(memoryLimit().bytes),
-      "default: from the memory limit",
+      "default: from this process's memory limit",
     ),
     gcGraceMs: duration("gcGraceMs", 0),
     goneAfterMs: duration("goneAfterMs", 1_000),

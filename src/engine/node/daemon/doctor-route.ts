@@ -67,6 +67,7 @@ export function doctorRoute(
       hasLogToken: node.logToken !== null,
       allowsPlainNbd: node.nbdAllowPlain,
       memoryLimit: memoryLimit(),
+      transitBytes: node.s3.transitBytes,
       rolledBack: lostProtections(node),
       logKind: logKind(),
       access: await s3.accessFromSettings(),

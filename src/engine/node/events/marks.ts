@@ -39,6 +39,7 @@ const EVENTS = new Map<string, readonly ["info" | "warn" | "error", string]>([
   ["table.bad-copy", ["error", "chunk damaged"]],
   ["table.repaired", ["info", "chunk repaired"]],
   ["table.repair-failed", ["warn", "chunk repair failed"]],
+  ["table.slow-down", ["warn", "S3 clients told to slow down"]],
   ["table.master-withdraws", ["info", "S3 port closed on the leader"]],
   ["table.serves-again", ["info", "S3 port open again"]],
 ]);

@@ -12,6 +12,7 @@ import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { type HeadRules, parseHead } from "../../http/head.ts";
 import type { ResponseHead } from "../../s3/api/data/plans.ts";
+import { slowDown } from "../../s3/api/errors.ts";
 import { type ClientSocket, httpDate, joinHeadAndBody } from "../http/connection.ts";
 import { type Backlog, backlogFullResponse } from "./backlog.ts";
 import {
@@ -122,16 +123,14 @@ export class S3Connection implements ExchangeConnection {
       return;
     }
     this.received?.push(bytes);
-    if (this.backlogBytes !== null && exchange?.isSmall === false) {
-      this.backlogBytes += bytes.length;
-      this.options.backlog.add(bytes.length);
-    }
-    const left = exchange === null ? bytes : bytes.subarray(exchange.take(bytes));
+    const bodyBytes = exchange?.take(bytes) ?? 0;
+    const left = bodyBytes === 0 ? bytes : bytes.subarray(bodyBytes);
     if (left.length > 0) {
       if (exchange === null && this.inbox.length === 0)
         this.deadlineMs = Math.min(this.deadlineMs, performance.now() + this.options.limits.headMs);
       this.inbox = this.inbox.length === 0 ? left : Buffer.concat([this.inbox, left]);
     }
+    if (exchange?.isSmall === false) this.growBacklog(exchange, bodyBytes);
     if (exchange?.isDiscarding === true && left.length === 0) this.free(bytes);
     if (exchange === null) this.next();
     else if (exchange.isDiscarding && exchange.isWhole) this.finish();
@@ -316,6 +315,16 @@ export class S3Connection implements ExchangeConnection {
     const hasRoom = this.options.backlog.admit(bytes, isSmall);
     if (hasRoom) this.backlogBytes = bytes;
     return hasRoom;
+  }
+
+  /** Counts further bytes of a request that is not admitted yet, such as a form whose fields are being read. */
+  private growBacklog(exchange: Exchange, bytes: number): void {
+    if (this.backlogBytes === null) return;
+    if (this.options.backlog.admit(bytes, false, this.backlogBytes)) this.backlogBytes += bytes;
+    else {
+      this.leaveBacklog();
+      exchange.refuse(slowDown());
+    }
   }
 
   private async respond(method: string, response: ClientResponse, isLast: boolean): Promise<void> {

@@ -28,7 +28,7 @@ export type ClientRequest = UploadClient & {
   /** Sends part of the body early, with `head` the first time. The final response then supplies only its body. */
   sendAhead(head: ResponseHead, text: string): void;
   /** The piece of the body that begins at `offset`, or null if the body ends exactly there. */
-  read(offset: number): Promise<Uint8Array | null>;
+  read(offset: number, bytesMax?: number): Promise<Uint8Array | null>;
   /** The whole body, if it is small and all of it has arrived. It can still be read afterwards. */
   peekArrived(): Uint8Array | null;
 };
@@ -131,12 +131,12 @@ export class Exchange implements ClientRequest {
     return whole;
   }
 
-  async read(offset: number): Promise<Uint8Array | null> {
+  async read(offset: number, bytesMax = Number.POSITIVE_INFINITY): Promise<Uint8Array | null> {
     if (this.wasPeeked && offset === this.body.bytesSoFar) return null;
     invariant(offset === this.givenBytes, "a reader has every byte of the body before its offset");
     for (;;) {
       if (this.refusal !== null) throw this.refusal;
-      const piece = this.pieces?.shift() ?? null;
+      const piece = this.shiftPiece(bytesMax);
       const isWaiting = piece === null && !this.isWhole && this.failure === null;
       const sendsContinue = this.isContinuePending;
       this.isContinuePending = false;
@@ -173,7 +173,7 @@ export class Exchange implements ClientRequest {
 
   refuse(error: S3Error): void {
     this.refusal = error;
-    this.notify();
+    this.discard();
   }
 
   /** Consumes received bytes, and returns how many belong to the body. After a failure, it discards all of them. */
@@ -207,6 +207,13 @@ export class Exchange implements ClientRequest {
     this.hasLeft = true;
     this.fail("broken");
     this.onGone();
+  }
+
+  private shiftPiece(bytesMax: number): Uint8Array | null {
+    const piece = this.pieces?.shift() ?? null;
+    if (piece === null || piece.length <= bytesMax) return piece;
+    this.pieces?.unshift(piece.subarray(bytesMax));
+    return piece.subarray(0, bytesMax);
   }
 
   private notify(): void {

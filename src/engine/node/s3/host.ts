@@ -8,6 +8,7 @@ import { freeBuffer } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
+import type { Host } from "../../host/host.ts";
 import { futureOf, spawn, toPromise } from "../../host/task.ts";
 import type { Health, PendingStep } from "../../http/health.ts";
 import type { Metric } from "../../http/metrics.ts";
@@ -71,7 +72,7 @@ export type S3Hooks = {
   health(): Health;
   /** Returns access to the log, or null until the log is open. */
   log(): LogPort | null;
-  mark(name: string, text?: string): void;
+  mark: Host["mark"];
   logLine(text: string): void;
   halt(error: EngineError): void;
 };
@@ -96,7 +97,7 @@ export class S3Host {
     this.node = node;
     this.hooks = hooks;
     const { backlogBytes } = divideTransitBudget(node.s3.transitBytes, node.chunkLanes);
-    this.backlog = new Backlog(newSharedBacklog(backlogBytes));
+    this.backlog = new Backlog(newSharedBacklog(backlogBytes), hooks.mark);
     this.secret = new ClusterSecret(node, random, (text) => hooks.logLine(text));
     this.gateway = new S3Gateway({
       ...node.s3,

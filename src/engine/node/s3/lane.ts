@@ -42,6 +42,8 @@ import { S3Servers } from "./server.ts";
 
 /** After this many small requests in a row, a non-TLS connection moves back to the main thread. */
 const SMALL_RUN_MAX = 8;
+/** The main thread gets a body in pieces of this size, so that it takes little of a form's file with the fields. */
+const MAIN_PIECE_BYTES = 32 * 1_024;
 
 type Options = LaneHostOptions & { readonly config: LaneConfig };
 type Open = {
@@ -49,6 +51,7 @@ type Open = {
   readonly response: PromiseWithResolvers<ClientResponse>;
   hasJob: boolean;
 };
+type Clients = { readonly backlog: Backlog; readonly servers: S3Servers };
 type Chunks = {
   readonly deps: NodeLaneDeps;
   readonly lane: ChunkLane;
@@ -88,38 +91,37 @@ export class S3Lane {
   private readonly main: Pipe<S3MainCalls>;
   private readonly open = new Map<number, Open>();
   private lastRequest = 0;
-  private servers: S3Servers | null = null;
+  private clients: Clients | null = null;
   private chunks: Chunks | null = null;
   private checksums: Promise<void> | null = null;
 
   constructor(channel: ThreadChannel, options: Options, number: number) {
     this.main = channel.pipe("s3");
     this.main.serve<S3LaneCalls>({
-      openClients: (backlog) => {
-        this.servers = new S3Servers(
-          (isConsole) => this.newHandler(isConsole),
-          new Backlog(backlog),
-        );
+      openClients: (shared) => {
+        const backlog = new Backlog(shared, options.mark);
+        const servers = new S3Servers((isConsole) => this.newHandler(isConsole), backlog);
+        this.clients = { backlog, servers };
       },
       openChunks: (traffic) => {
         const deps = new NodeLaneDeps(options, number, traffic);
         const lane = new ChunkLane(deps, channel.pipe("chunks"));
         const { mover } = lane;
         deps.own = (request) => spawn(lane.answer(request));
+        const { backlog } = this.openClients();
         const limits = divideTransitBudget(options.config.s3.transitBytes, deps.laneCount);
         this.chunks = {
           deps,
           lane,
           path: { mover, transfers: new TransferSlots(mover), random },
-          uploads: new TransitBudget(deps, limits.uploads),
-          downloads: new TransitBudget(deps, limits.downloads),
+          uploads: new TransitBudget(deps, limits.uploads, backlog),
+          downloads: new TransitBudget(deps, limits.downloads, backlog),
         };
       },
       closeChunks: () => this.chunks?.deps.close(),
-      serve: (client) => this.openServers().current.serve(client),
-      closeClients: (graceMs) => this.openServers().close(graceMs),
-      read: (id, offset) =>
-        wrapS3Outcome(this.contained(() => this.openOf(id).request.read(offset))),
+      serve: (client) => this.openClients().servers.current.serve(client),
+      closeClients: (graceMs) => this.openClients().servers.close(graceMs),
+      read: (id, offset) => wrapS3Outcome(this.contained(() => this.readForMain(id, offset))),
       store: (id, source, plan, chunk) =>
         wrapS3Outcome(
           this.contained(async () => {
@@ -156,7 +158,7 @@ export class S3Lane {
 
   async end(): Promise<void> {
     this.chunks?.deps.close();
-    await this.servers?.close(0);
+    await this.clients?.servers.close(0);
   }
 
   private openChunks(): Chunks {
@@ -164,15 +166,22 @@ export class S3Lane {
     return this.chunks;
   }
 
-  private openServers(): S3Servers {
-    invariant(this.servers !== null, "a lane has the backlog before its first client");
-    return this.servers;
+  private openClients(): Clients {
+    invariant(this.clients !== null, "a lane has the backlog before its first client");
+    return this.clients;
   }
 
   private openOf(request: number): Open {
     const open = this.open.get(request);
     invariant(open !== undefined, "a job is for a request that has no response yet");
     return open;
+  }
+
+  private async readForMain(id: number, offset: number): Promise<Uint8Array | null> {
+    const { request } = this.openOf(id);
+    const piece = await request.read(offset, MAIN_PIECE_BYTES);
+    request.hold();
+    return piece;
   }
 
   private startJob(request: number): ClientRequest {

@@ -123,9 +123,11 @@ export function leaderError(code: string): S3Error {
   return new S3Error(Object.hasOwn(CODES, code) ? (code as S3Code) : "InternalError");
 }
 
-/** The error for a request that finds a queue full. */
+/** The error for a request that finds a queue of transfers full. */
 export const slowDown = (): S3Error =>
-  new S3Error("SlowDown", undefined, { headers: { "retry-after": "1" } });
+  new S3Error("SlowDown", "Reduce your request rate. This node has too many transfers waiting.", {
+    headers: { "retry-after": "1" },
+  });
 
 export const notImplemented = (what: string): S3Error =>
   new S3Error("NotImplemented", `${what} is not implemented.`);

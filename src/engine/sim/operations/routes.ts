@@ -27,6 +27,7 @@ export const doctorAnswerOf = (node: RunningNode): SentJson<typeof machineSchema
   hasLogToken: false,
   allowsPlainNbd: false,
   memoryLimit: { bytes: 0, source: "machine" },
+  transitBytes: 0,
   logKind: undefined,
   rolledBack: undefined,
   access: undefined,

@@ -57,6 +57,9 @@ export type Transfer = {
   idleMs: number | null;
 };
 
+/** Is told of waiting and refused transfers, for the metrics and the event log. */
+export type TransitObserver = { addWaiting(count: number): void; refused(): void };
+
 type Waiter = { readonly transfer: Transfer; readonly heldBytes: number; wake(): void };
 type Deps = Pick<MoverDeps, "monotonicMs" | "timer" | "settings">;
 
@@ -65,6 +68,7 @@ export class TransitBudget {
   usedSeatBytes = 0;
   private readonly deps: Deps;
   private readonly limits: TransitLimits;
+  private readonly observer: TransitObserver;
   private readonly short: Waiter[] = [];
   private readonly long: Waiter[] = [];
   private isShortNext = true;
@@ -72,7 +76,8 @@ export class TransitBudget {
   private readonly idle = new Set<Transfer>();
   private isWatching = false;
 
-  constructor(deps: Deps, limits: TransitLimits) {
+  constructor(deps: Deps, limits: TransitLimits, observer: TransitObserver) {
+    this.observer = observer;
     this.deps = deps;
     this.limits = limits;
   }
@@ -83,7 +88,10 @@ export class TransitBudget {
 
   /** Registers a transfer, which must `proceed` before it moves data, and `end`. Throws SlowDown. */
   begin(needs: TransferNeeds): Transfer {
-    if (this.waitingCount >= WAITING_COUNT_MAX) throw slowDown();
+    if (this.waitingCount >= WAITING_COUNT_MAX) {
+      this.observer.refused();
+      throw slowDown();
+    }
     return { needs, placedMs: null, hasSeat: false, waitedMs: 0, movedBytes: 0, idleMs: null };
   }
 
@@ -106,6 +114,7 @@ export class TransitBudget {
     const isShort = (transfer.needs.size ?? Number.POSITIVE_INFINITY) <= SHORT_BYTES;
     (isShort ? this.short : this.long).push({ transfer, heldBytes, wake: resolve });
     this.usedSeatBytes += heldBytes;
+    this.observer.addWaiting(1);
     this.arrange();
     return promise;
   }
@@ -147,6 +156,7 @@ export class TransitBudget {
       const [first] = queue;
       if (first === undefined || !this.place(first.transfer)) break;
       queue.shift();
+      this.observer.addWaiting(-1);
       this.isShortNext = queue === long;
       this.usedSeatBytes -= first.heldBytes;
       first.wake();
@@ -171,6 +181,7 @@ export class TransitBudget {
         if (waitedMs < SEATLESS_MS) continue;
         keptBytes += needs.placeBytes;
         if (keptBytes <= this.limits.placeBytes / 2) continue;
+        this.observer.refused();
       }
       this.unplace(transfer);
       if (!isSeated) needs.evict();
