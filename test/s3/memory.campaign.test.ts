@@ -123,11 +123,10 @@ test("a crowd of stalled uploads holds up no other request", async () => {
 });
 
 test("a crowd of stalled downloads holds up no other request, and each ends whole", async () => {
-  const count = 1_000; // each fills some MiB of the kernel's buffers on loopback
-  const stop = standstill(count, 1, async () => {
+  const stop = standstill(CROWD, 1, async () => {
     expect((await put("large", 2 * MIB)).status).toBe(200);
     expect(await get()).toMatchObject({ isRight: true, bytes: object.length });
   });
-  const results = await crowd("stalled downloads", count, () => get(stop));
+  const results = await crowd("stalled downloads", CROWD, () => get(stop));
   expect(results.filter(({ isRight, bytes }) => !isRight || bytes < object.length)).toEqual([]);
 });

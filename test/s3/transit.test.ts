@@ -35,9 +35,9 @@ function budgetWith(places: number, seats: number) {
     { placeBytes: places * MIB, seatBytes: seats * BLOCK },
     observer,
   );
-  const pass = async (ms: number): Promise<void> => {
+  const pass = async (ms: number, stepMs = 5): Promise<void> => {
     for (const endMs = nowMs + ms; nowMs < endMs; ) {
-      nowMs += Math.min(5, endMs - nowMs);
+      nowMs += Math.min(stepMs, endMs - nowMs);
       const due = timers.filter(({ atMs }) => atMs <= nowMs);
       timers = timers.filter(({ atMs }) => atMs > nowMs);
       for (const { fire } of due) fire();
@@ -48,6 +48,7 @@ function budgetWith(places: number, seats: number) {
     const client = {
       evictions: 0,
       isQueued: false,
+      isStalled: false,
       transfer: budget.begin({
         size,
         placeBytes: MIB,
@@ -60,12 +61,16 @@ function budgetWith(places: number, seats: number) {
       },
       proceed(movedBytes = 0, heldBytes = 0): void {
         const placed = budget.proceed(client.transfer, movedBytes, heldBytes);
+        client.isStalled = false;
         client.isQueued = placed !== null;
         void placed?.then(() => {
           client.isQueued = false;
         });
       },
-      stall: () => budget.awaitClient(client.transfer),
+      stall(): void {
+        client.isStalled = true;
+        budget.awaitClient(client.transfer);
+      },
       end: () => budget.end(client.transfer),
     };
     client.proceed();
@@ -93,7 +98,9 @@ test("a slow client keeps its place while nobody waits, and then moves to a seat
   slow.stall();
   await pass(10 * TURN_MS);
   expect([slow.hasPlace, timerCount()]).toEqual([true, 0]);
-  expect(start().hasPlace).toBe(true);
+  const next = start();
+  await pass(SLOW_CLIENT_MS);
+  expect(next.hasPlace).toBe(true);
   expect([slow.hasPlace, slow.transfer.hasSeat, slow.evictions]).toEqual([false, true, 0]);
 });
 
@@ -111,6 +118,14 @@ test("a client that sends a byte at a time is slow, and one that sends whole blo
     }
     expect([first.hasPlace, second.hasPlace]).toEqual([keepsPlace, !keepsPlace]);
   }
+});
+
+test("a long turn of the thread does not make a client slow", async () => {
+  const { start, pass } = budgetWith(1, 1);
+  const [first] = [start(), start()];
+  first.stall();
+  await pass(1_000, 1_000);
+  expect(first.hasPlace).toBe(true);
 });
 
 test("without a seat, a slow download drops its block at once, and a slow upload is refused later", async () => {
@@ -189,7 +204,7 @@ test.each([1, 2, 3, 4, 5, 6, 7, 8])(
         if (isRefused || state.left === 0 || nextChance(rng, 0.002)) {
           client.end();
           open.delete(client);
-        } else if (client.transfer.idleMs === null) client.stall();
+        } else if (!client.isStalled) client.stall();
         else if (nextChance(rng, state.pace)) {
           state.left--;
           client.proceed(BLOCK, nextBelow(rng, BLOCK));
@@ -207,7 +222,7 @@ test.each([1, 2, 3, 4, 5, 6, 7, 8])(
 
 test("the default budget follows the memory limit, its parts add up, and lanes follow it", () => {
   const budgets = [32, 384, 64 * 1_024].map((mib) => defaultTransitBytes(mib * MIB) / MIB);
-  expect(budgets).toEqual([16, 128, 1_024]);
+  expect(budgets).toEqual([16, 128, 640]);
   expect(budgets.map((mib) => defaultChunkLanes(mib * MIB, 16))).toEqual([1, 2, 8]);
   expect(defaultChunkLanes(512 * MIB, 2)).toBe(2);
   const { backlogBytes, uploads, downloads } = divideTransitBudget(128 * MIB, 2);

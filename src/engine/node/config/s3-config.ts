@@ -18,7 +18,7 @@ import {
 const YEAR_MS = 365 * 86_400_000;
 const MIB = 1_024 * 1_024;
 const TRANSIT_BYTES_MIN = 16 * MIB;
-const DEFAULT_TRANSIT_BYTES_MAX = 1_024 * MIB;
+const DEFAULT_TRANSIT_BYTES_MAX = 640 * MIB;
 
 /** The default budget for data in transit: a third of the memory that the node may use. */
 export const defaultTransitBytes = (memoryBytes: number): number =>

@@ -2,6 +2,7 @@
  * Hosts S3 in a worker thread: its clients' connections, its chunk files and its links. It passes the
  * head of each request to the main thread, which decides, and runs the jobs that come back.
  */
+
 import { freeBuffer } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
@@ -29,6 +30,7 @@ import { LaneHost, type LaneHostOptions } from "../host/host.ts";
 import type { LaneConfig } from "../lane/protocol.ts";
 import type { ThreadChannel } from "../lane/thread-channel.ts";
 import { random } from "../os/random.ts";
+import { limitUnsentBytes } from "../os/unsent-limit.ts";
 import { Backlog } from "./backlog.ts";
 import type { ClientResponse, ResponseStream, S3Handler } from "./connection.ts";
 import type { ClientRequest } from "./exchange.ts";
@@ -42,6 +44,8 @@ import { S3Servers } from "./server.ts";
 
 /** After this many small requests in a row, a non-TLS connection moves back to the main thread. */
 const SMALL_RUN_MAX = 8;
+/** The kernel queues about one block for a client beyond what is in flight. */
+const UNSENT_BYTES_MAX = 256 * 1_024;
 /** The main thread gets a body in pieces of this size, so that it takes little of a form's file with the fields. */
 const MAIN_PIECE_BYTES = 32 * 1_024;
 
@@ -119,7 +123,10 @@ export class S3Lane {
         };
       },
       closeChunks: () => this.chunks?.deps.close(),
-      serve: (client) => this.openClients().servers.current.serve(client),
+      serve: (client) => {
+        limitUnsentBytes(client.fd, UNSENT_BYTES_MAX);
+        return this.openClients().servers.current.serve(client);
+      },
       closeClients: (graceMs) => this.openClients().servers.close(graceMs),
       read: (id, offset) => wrapS3Outcome(this.contained(() => this.readForMain(id, offset))),
       store: (id, source, plan, chunk) =>

@@ -9,6 +9,8 @@ import { slowDown } from "../errors.ts";
 const MIB = 1_024 * 1_024;
 /** A client is slow once the wait for one block of its data, or for room for one, has taken this long. */
 export const SLOW_CLIENT_MS = 50;
+/** Waits are counted in ticks. A busy thread has fewer of them, and so does not take its own delay for a client's. */
+const TICK_MS = 25;
 /** An upload that finds no seat may be refused once that wait has taken this long. */
 export const SEATLESS_MS = 250;
 /** A transfer keeps its place this long while others wait. */
@@ -50,11 +52,9 @@ export type Transfer = {
   /** When the transfer got its place, or null while it has none. */
   placedMs: number | null;
   hasSeat: boolean;
-  /** How long it has waited for its client since it last moved a whole block, and the bytes since then. */
+  /** How long it has kept others waiting for its client since it last moved a block, and the bytes since then. */
   waitedMs: number;
   movedBytes: number;
-  /** When the present wait for its client began, or null. */
-  idleMs: number | null;
 };
 
 /** Is told of waiting and refused transfers, for the metrics and the event log. */
@@ -92,7 +92,7 @@ export class TransitBudget {
       this.observer.refused();
       throw slowDown();
     }
-    return { needs, placedMs: null, hasSeat: false, waitedMs: 0, movedBytes: 0, idleMs: null };
+    return { needs, placedMs: null, hasSeat: false, waitedMs: 0, movedBytes: 0 };
   }
 
   /**
@@ -101,7 +101,7 @@ export class TransitBudget {
    */
   proceed(transfer: Transfer, movedBytes: number, heldBytes: number): Promise<void> | null {
     const nowMs = this.deps.monotonicMs();
-    this.endWait(transfer, movedBytes, nowMs);
+    this.endWait(transfer, movedBytes);
     if (transfer.placedMs !== null) {
       if (this.waitingCount === 0 || nowMs - transfer.placedMs < TURN_MS) return null;
       if (transfer.needs.canResume) transfer.needs.evict();
@@ -121,7 +121,6 @@ export class TransitBudget {
 
   /** Notes that a transfer waits for its client. It may lose its place until it proceeds. */
   awaitClient(transfer: Transfer): void {
-    transfer.idleMs = this.deps.monotonicMs();
     if (transfer.placedMs === null) return;
     this.idle.add(transfer);
     this.arrange();
@@ -135,10 +134,8 @@ export class TransitBudget {
     this.arrange();
   }
 
-  private endWait(transfer: Transfer, movedBytes: number, nowMs: number): void {
+  private endWait(transfer: Transfer, movedBytes: number): void {
     this.idle.delete(transfer);
-    transfer.waitedMs += nowMs - (transfer.idleMs ?? nowMs);
-    transfer.idleMs = null;
     transfer.movedBytes += movedBytes;
     if (transfer.movedBytes < this.deps.settings.blockBytes) return;
     transfer.movedBytes = 0;
@@ -148,8 +145,7 @@ export class TransitBudget {
   /** Takes the places of slow clients, and gives the free ones to the two queues in turn. */
   private arrange(): void {
     if (this.waitingCount === 0) return;
-    const nowMs = this.deps.monotonicMs();
-    this.displaceSlow(nowMs);
+    this.displaceSlow();
     for (;;) {
       const { short, long } = this;
       const queue = long.length === 0 || (this.isShortNext && short.length > 0) ? short : long;
@@ -163,18 +159,18 @@ export class TransitBudget {
     }
     if (this.isWatching || this.idle.size === 0 || this.waitingCount === 0) return;
     this.isWatching = true;
-    this.deps.timer(SLOW_CLIENT_MS / 2, "transit", () => {
+    this.deps.timer(TICK_MS, "transit", () => {
       this.isWatching = false;
+      for (const transfer of this.idle) transfer.waitedMs += TICK_MS;
       this.arrange();
     });
   }
 
   /** Moves slow clients to seats. Uploads that find none may keep half of the places, and the others are refused. */
-  private displaceSlow(nowMs: number): void {
+  private displaceSlow(): void {
     let keptBytes = 0;
     for (const transfer of this.idle) {
-      const { needs } = transfer;
-      const waitedMs = transfer.waitedMs + nowMs - (transfer.idleMs ?? nowMs);
+      const { needs, waitedMs } = transfer;
       if (waitedMs < SLOW_CLIENT_MS) continue;
       const isSeated = transfer.hasSeat || this.seat(transfer, this.limits.seatBytes);
       if (!isSeated && !needs.canResume) {
