@@ -56,6 +56,8 @@ export type Files = {
   provision(file: string, at: number, bytes: number): Future<boolean>;
   /** Punches a hole, whose content is undefined. Returns false if the file system does not support that. */
   punch(file: string, at: number, bytes: number): Future<boolean>;
+  /** Asks the system to begin writing a file's data to the disk, so that its sync is short. It promises nothing. */
+  startWriteback(file: string): void;
   /** Makes a file's content, and the names in its folder, durable. */
   sync(file: string): Future<void>;
   /** Like `sync` for several files, and much cheaper if they are many. Skips missing files. */

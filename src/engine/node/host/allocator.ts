@@ -1,6 +1,6 @@
 /**
- * fallocate(2) off the event loop. The runtime has no asynchronous form of it, so a thread makes the
- * calls, one after the other. It starts with the first one.
+ * fallocate(2) and sync_file_range(2) off the event loop. The runtime has no asynchronous form of them,
+ * so a thread makes the calls, one after the other. It starts with the first one.
  */
 import type { Worker } from "node:worker_threads";
 import { startThread } from "../os/self.ts";
@@ -10,8 +10,13 @@ export class FallocateThread {
   private readonly waiting: ((code: string | null) => void)[] = [];
   private isClosed = false;
 
-  /** Runs fallocate on the helper thread, and returns its error code or null. `fd` must stay open until then. */
-  run(fd: number, mode: "allocate" | "punch", at: number, bytes: number): Promise<string | null> {
+  /** Runs a call on the helper thread, and returns its error code or null. `fd` must stay open until then. */
+  run(
+    fd: number,
+    mode: "allocate" | "punch" | "writeback",
+    at: number,
+    bytes: number,
+  ): Promise<string | null> {
     this.worker ??= this.start();
     this.worker.postMessage([fd, mode, at, bytes]);
     return new Promise((resolve) => this.waiting.push(resolve));

@@ -54,6 +54,8 @@ import { WriteStalls } from "./write-stalls.ts";
 export const OPEN_FILES_MAX = 1_024;
 /** The concurrency limit for reads and writes, and separately for syncs. Each needs a thread and a descriptor. */
 const AT_ONCE_MAX = 16;
+/** Beyond this many early writebacks in flight, further ones are left to the sync. */
+const WRITEBACKS_MAX = 4;
 /** From this many files on, one syncfs replaces their syncs. */
 const SYNCFS_FILES_MIN = 64;
 /** The concurrent fsyncs of one `syncAll`, kept low to leave pool threads for the journals. */
@@ -89,6 +91,7 @@ export class DiskFiles implements Files {
     spaceOf(existsSync(this.root) ? this.root : this.nodeDir),
   );
   private readonly stalls = new WriteStalls();
+  private writebackCount = 0;
   private isClosed = false;
 
   constructor(
@@ -260,6 +263,17 @@ export class DiskFiles implements Files {
       return code !== "ENOTSUP";
     });
     return this.futureOf(punching, (cause) => this.unlessMissing(file, cause));
+  }
+
+  startWriteback(file: string): void {
+    const opened = this.open.get(file);
+    if (opened === undefined || this.writebackCount >= WRITEBACKS_MAX) return;
+    opened.users++;
+    this.writebackCount++;
+    void this.allocator.run(opened.fd, "writeback", 0, 0).then(() => {
+      this.writebackCount--;
+      this.open.leave(opened);
+    });
   }
 
   sync(file: string): Future<void> {

@@ -267,6 +267,8 @@ export class SimFiles implements Files {
     this.name([from, null], [to, inode]);
   }
 
+  startWriteback(): void {}
+
   release(): void {}
 
   remove(file: string): void {

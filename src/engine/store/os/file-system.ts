@@ -75,6 +75,23 @@ export function fallocateError(
 export const fallocate = (...words: Parameters<typeof fallocateError>): boolean =>
   fallocateError(...words) === null;
 
+const SYNC_FILE_RANGE_WRITE = 2;
+const loadWriteback = () =>
+  fromLibc({
+    sync_file_range: {
+      args: [FFIType.i32, FFIType.i64, FFIType.i64, FFIType.u32],
+      returns: FFIType.i32,
+    },
+  });
+let writeback: ReturnType<typeof loadWriteback> | undefined;
+
+/** Begins to write a file's dirty pages, and blocks if the disk's queue is full. The next sync reports any error. */
+export function beginWriteback(fd: number): null {
+  if (writeback === undefined) writeback = loadWriteback();
+  writeback?.sync_file_range(fd, 0, 0, SYNC_FILE_RANGE_WRITE);
+  return null;
+}
+
 const SEEK_DATA = 3;
 const SEEK_HOLE = 4;
 

@@ -22,6 +22,8 @@ export const DRAFTS_FOLDER = "tmp";
 export const DAMAGED_FOLDER = "damaged";
 /** A long chunk is synced as it grows, so that its last fsync stays short. */
 export const SYNC_EVERY_BLOCKS = 128;
+/** The disk is given a chunk's blocks while the rest arrives, and not all at its end. */
+const WRITEBACK_EVERY_BLOCKS = 8;
 
 export type ChunkDeps = Pick<S3Deps, "files" | "halt" | "monotonicMs" | "timer"> & {
   readonly settings: Pick<S3Deps["settings"], "blockBytes">;
@@ -283,6 +285,7 @@ export class ChunkDraft implements SealSteps {
       throw new EngineError("UNAVAILABLE", `${path} was removed`);
     if (!(yield* files.write(path, index * chunks.stride, block))) throw diskFull();
     this.hasData = true;
+    if ((index + 1) % WRITEBACK_EVERY_BLOCKS === 0) files.startWriteback(path);
     if ((index + 1) % SYNC_EVERY_BLOCKS === 0 && !(yield* files.syncData(path))) throw diskFull();
   }
 
