@@ -223,8 +223,8 @@ test.each([1, 2, 3, 4, 5, 6, 7, 8])(
 test("the default budget follows the memory limit, its parts add up, and lanes follow it", () => {
   const budgets = [32, 384, 64 * 1_024].map((mib) => defaultTransitBytes(mib * MIB) / MIB);
   expect(budgets).toEqual([16, 128, 640]);
-  expect(budgets.map((mib) => defaultChunkLanes(mib * MIB, 16))).toEqual([1, 2, 8]);
-  expect(defaultChunkLanes(512 * MIB, 2)).toBe(2);
+  expect(budgets.map((mib) => defaultChunkLanes(mib * MIB, false, 16))).toEqual([1, 2, 8]);
+  expect([false, true].map((shares) => defaultChunkLanes(512 * MIB, shares, 2))).toEqual([2, 1]);
   const { backlogBytes, uploads, downloads } = divideTransitBudget(128 * MIB, 2);
   const ofLane = [uploads, downloads].flatMap(Object.values).reduce((sum, each) => sum + each);
   expect(backlogBytes + 2 * ofLane).toBe(128 * MIB);

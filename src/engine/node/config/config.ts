@@ -296,7 +296,12 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
     wantsRekor,
     zone,
     lanes,
-    chunkLanes: hasLanes ? lanes : defaultChunkLanes(s3.transitBytes),
+    chunkLanes: hasLanes
+      ? lanes
+      : defaultChunkLanes(
+          s3.transitBytes,
+          members.some((other) => other.name !== self.name && other.peer.host === self.peer.host),
+        ),
     s3,
     volumes,
     data,

@@ -12,9 +12,16 @@ export const defaultLanes = (): number =>
 
 /** A worker for chunks needs about this much of the budget for data in transit to be worth its own memory. */
 const TRANSIT_BYTES_PER_LANE = 64 * 1_024 * 1_024;
-/** The default number of workers for chunks: one for each core, since a large transfer leaves the main thread idle. */
-export const defaultChunkLanes = (transitBytes: number, cores = availableParallelism()): number =>
-  Math.max(
-    1,
-    Math.min(DEFAULT_LANES_MAX, cores, Math.floor(transitBytes / TRANSIT_BYTES_PER_LANE)),
-  );
+
+/**
+ * The default number of workers for chunks. A large transfer leaves the main thread idle, so they get
+ * its core too, unless other members run on the same machine.
+ */
+export function defaultChunkLanes(
+  transitBytes: number,
+  sharesMachine: boolean,
+  cores = availableParallelism(),
+): number {
+  const affordable = Math.floor(transitBytes / TRANSIT_BYTES_PER_LANE);
+  return Math.max(1, Math.min(DEFAULT_LANES_MAX, sharesMachine ? cores - 1 : cores, affordable));
+}

@@ -172,7 +172,7 @@ export class FolderCopy {
       ...{ list: null, listLater: null, size: null, identity: null, nextData: null, space: null },
       ...{ read: null, readNow: null, readCached: null, release: null, releaseFolder: null },
       ...{ sync: null, syncAll: null, syncData: null, syncNames: null },
-      ...{ syncAtOnce: null, canSyncAtOnce: null },
+      ...{ syncAtOnce: null, canSyncAtOnce: null, startWriteback: null },
     } satisfies Record<keyof Files, unknown>;
     const calls = Object.entries(notes).map(([name, note]) => {
       const call = (files[name as keyof Files] as (...words: never[]) => unknown).bind(files);
