@@ -6,8 +6,9 @@ import type { ClientRequest } from "../../src/engine/node/s3/exchange.ts";
 import { checkStoredSize } from "../../src/engine/s3/api/data/intake.ts";
 import { readBody, roomyBacklog } from "./port.ts";
 
-/** A chunked request whose body `abcde` came with its head. */
-function arrived(): ClientRequest {
+/** A chunked request whose whole body came with its head. */
+function arrived(chunks: readonly string[] = ["ab", "cde"]): ClientRequest {
+  const framed = chunks.map((chunk) => `${chunk.length.toString(16)}\r\n${chunk}\r\n`);
   let request!: ClientRequest;
   const answer = (given: ClientRequest) => {
     request = given;
@@ -22,7 +23,7 @@ function arrived(): ClientRequest {
   };
   new S3Connection(options as never).take(
     Buffer.from(
-      "PUT /b/k HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\r\n2\r\nab\r\n3\r\ncde\r\n0\r\n\r\n",
+      `PUT /b/k HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\r\n${framed.join("")}0\r\n\r\n`,
     ),
   );
   return request;
@@ -33,6 +34,19 @@ test("a body that another thread has a copy of can be read from its start, or fr
   expect(Buffer.from(request.peekArrived()!).toString()).toBe("abcde");
   expect(await request.read(5)).toBeNull();
   expect((await readBody(request)).toString()).toBe("abcde");
+});
+
+test("a buffer is freed only after the last of its pieces, also if short ones lie between them", async () => {
+  const chunks = ["a".repeat(20_000), "b", "c".repeat(20_000)];
+  const request = arrived(chunks);
+  let [offset, piece] = [0, new Uint8Array(0)];
+  for (const chunk of chunks) {
+    piece = (await request.read(offset))!;
+    expect(Buffer.from(piece).toString() === chunk).toBe(true);
+    offset += piece.length;
+    request.recycle(piece);
+  }
+  expect(piece).toHaveLength(0);
 });
 
 test("a reader that has missed a piece gets an error, and not the rest", async () => {

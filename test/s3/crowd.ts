@@ -18,7 +18,8 @@ export function transfer(
   interruption: Interruption | null = null,
   wanted: Buffer | null = null,
 ): Promise<Transferred> {
-  const all = { host: url.host, ...headers, "content-length": body?.length ?? 0 };
+  const length = headers?.["transfer-encoding"] ? {} : { "content-length": body?.length ?? 0 };
+  const all = { host: url.host, ...headers, ...length };
   const lines = Object.entries({ ...all, connection: "close" }).map((line) => line.join(": "));
   const socket = connect(Number(url.port), url.hostname);
   const result: Transferred = { status: 0, bytes: 0, isRight: true, text: "" };

@@ -6,7 +6,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { appendFileSync } from "node:fs";
 import { Cluster } from "../cluster/cluster.ts";
 import { eventually } from "../cluster/eventually.ts";
-import type { Request } from "../requests/http-client.ts";
+import { joined, type Request } from "../requests/http-client.ts";
 import { KIB, Rng } from "../requests/rng.ts";
 import { type Signature, signed } from "../requests/s3-signing.ts";
 import { md5 } from "./cluster.ts";
@@ -70,6 +70,18 @@ async function download(rng: Rng, path: string, object: Buffer): Promise<void> {
   if (!stop.isCut) expect(got.bytes).toBe(wanted.length);
 }
 
+/** Frames a request's body in HTTP chunks, of which long and short ones arrive together. */
+function inChunks(rng: Rng, request: Request): Request {
+  const parts: (string | Buffer)[] = [];
+  for (let rest = request.body!; rest.length > 0; ) {
+    const chunk = rest.subarray(0, rng.pick([2, 20 * KIB, 70 * KIB]));
+    parts.push(`${chunk.length.toString(16)}\r\n`, chunk, "\r\n");
+    rest = rest.subarray(chunk.length);
+  }
+  const headers = { ...request.headers, "transfer-encoding": "chunked" };
+  return { ...request, headers, body: joined(...parts, "0\r\n\r\n") };
+}
+
 async function upload(rng: Rng, path: string): Promise<void> {
   const data = rng.bytes(1 + rng.sizeAround([64 * KIB, 256 * KIB, 512 * KIB, MIB]));
   const how = rng.pick<Signature>(["hashed", "signed chunks", "unsigned chunks and trailer"]);
@@ -86,7 +98,8 @@ async function upload(rng: Rng, path: string): Promise<void> {
     rng,
   );
   const stop = interruptionOf(rng, data.length);
-  const { status } = await patiently(() => transfer(url, request, stop));
+  const framed = rng.below(2) === 0 ? request : inChunks(rng, request);
+  const { status } = await patiently(() => transfer(url, framed, stop));
   expect(status).toBe(stop.isCut ? 0 : isSpoilt ? 400 : 200);
   if (status !== 200) return expect((await send({ method: "GET", path })).status).toBe(404);
   const copy = { ...rng.pick([{}, ENCRYPTED]), "x-amz-copy-source": path };

@@ -18,6 +18,11 @@ export const s3Mutants: readonly Mutant[] = [
     edits: [["if (live.length < this.ackCount) arrived?.();", "this.spare.release(block); $&"]],
   },
   {
+    name: "table.shared-buffer-freed",
+    test: ["s3/body-owner", "freed only after the last of its pieces"],
+    edits: [["node/s3/exchange", "isShared !== true", "true"]],
+  },
+  {
     name: "table.cached-block-not-verified",
     test: ["s3/block-reuse", "a damaged block in the page cache"],
     edits: [["isValidBlock(span, index, block, blockBytes)", "true"]],

@@ -20,6 +20,7 @@ import {
   type ClientRequest,
   Exchange,
   type ExchangeConnection,
+  FREED_BYTES_MIN,
 } from "./exchange.ts";
 
 export type S3Limits = typeof S3_LIMITS;
@@ -87,8 +88,6 @@ const UNREAD_BYTES_MAX = 64 * 1_024;
 const JOINED_BYTES_MAX = 64 * 1_024;
 /** The bytes of a withdrawn piece that stay queued, so that the socket reports when it has room. */
 const KEPT_BYTES = 1_024;
-/** Received buffers from this size on are freed at once. A crowd of clients would outrun the garbage collector. */
-const FREED_BYTES_MIN = 16 * 1_024;
 const NEVER = Number.POSITIVE_INFINITY;
 const HEAD_END = Buffer.from("\r\n\r\n");
 const CONTINUE = Buffer.from("HTTP/1.1 100 Continue\r\n\r\n");

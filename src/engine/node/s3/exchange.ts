@@ -11,6 +11,8 @@ import type { UploadClient } from "../../s3/api/data/jobs.ts";
 import { isSmallBody, type ResponseHead } from "../../s3/api/data/plans.ts";
 import { S3Error } from "../../s3/api/errors.ts";
 
+/** Received buffers from this size on are freed at once. A crowd of clients would outrun the garbage collector. */
+export const FREED_BYTES_MIN = 16 * 1_024;
 const NO_LIMIT = { bytesMax: Number.MAX_SAFE_INTEGER, tooLarge: "HTTP_BODY_TOO_LARGE" } as const;
 
 export type ClientRequest = UploadClient & {
@@ -168,7 +170,10 @@ export class Exchange implements ClientRequest {
   }
 
   recycle(piece: Uint8Array): void {
-    if (this.pieces?.[0]?.buffer !== piece.buffer) this.connection.free(piece);
+    if (piece.length < FREED_BYTES_MIN) return;
+    // Short pieces are copies, so a later one may share the buffer although the next does not.
+    const isShared = this.pieces?.some((later) => later.buffer === piece.buffer);
+    if (isShared !== true) this.connection.free(piece);
   }
 
   refuse(error: S3Error): void {
