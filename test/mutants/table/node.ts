@@ -66,7 +66,7 @@ const operated: readonly Mutant[] = [
   },
   {
     name: "node.remove.drops-last-mirror",
-    area: "node",
+    test: ["node/last-copy", "may hold the last copy"],
     edits: [["epoch > 0 && «isAlone» && clean", "false"]],
   },
 ];
