@@ -80,7 +80,7 @@ test.skipIf(Bun.which("cosign") === null || PYTHON === undefined)(
     const verifyBlob = ["cosign", "verify-blob", ...VERIFY, "app.tar", "--bundle"];
     for (const verifier of [verifyBlob, python]) {
       const { status, stderr } = await runIn(folder, [...verifier, "damaged.json"]);
-      expect([status, stderr]).toEqual([1, expect.stringMatching(/root/)]);
+      expect([status, stderr]).toEqual([1, expect.stringContaining("root")]);
     }
   },
   300_000,
