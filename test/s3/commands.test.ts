@@ -1,4 +1,5 @@
 /** The leader's rules for the row format, shared data, batches of deletes and quotas. */
+
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import type { Op } from "../../src/engine/base/effects.ts";
@@ -36,6 +37,7 @@ import {
 import { s3Service } from "../../src/engine/s3/metadata/service.ts";
 import { countNextRows, INITIAL_USAGE, usageOf } from "../../src/engine/s3/metadata/usage.ts";
 import { checkReferences } from "../../src/engine/sim/s3/checkers.ts";
+import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { type Answer, refused } from "../../src/engine/wire/messages.ts";
 import { DELETE, inBucket, Master, MEMBERS, PLAIN } from "./master.ts";
 
@@ -201,8 +203,19 @@ test("only a finalized cluster without an older member gets the newest format by
   expect(formatAfter([PUT_FINALIZED], newest)).toBe(S3_FORMAT);
   // 0.5.0 has finalized this one, and a member still runs it.
   expect(formatAfter([{ ...PUT_FINALIZED, value: Uint8Array.of(4) }], [5, 4])).toBe(5);
+  expect(formatAfter([{ ...PUT_FINALIZED, value: Uint8Array.of(5) }], newest)).toBe(5);
   expect(formatAfter([PUT_FINALIZED], [4, ZONES_FORMAT])).toBe(4);
   expect(formatAfter([{ ...PUT_FINALIZED, value: Uint8Array.of(ZONES_FORMAT) }], newest)).toBe(4);
+});
+
+test("a cluster that locks out 0.5.0 but not 0.6.0 asks its members before it writes users", () => {
+  const master = new Master();
+  const key = replicatedKeys.serviceFormat("cluster");
+  addToOverlay(master.layer, 0, [{ op: "put", key, value: Uint8Array.of(5) }]);
+  const upgrader = upgraderOf(master, { a: [6, 6], b: [5, 5], c: "down" });
+  spawn(upgrader.require(5)).result();
+  expect(() => spawn(upgrader.require(6)).result()).toThrow("b runs an older one");
+  expect(s3FormatOf(master.rows)).toBe(5);
 });
 
 test("a doubt about the release names each member that is older or silent", () => {

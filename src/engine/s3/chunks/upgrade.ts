@@ -12,9 +12,9 @@ import { type Future, forEachTask, spawn, type Task } from "../../host/task.ts";
 import { RELEASE_FORMAT } from "../../paxos/finalized.ts";
 import {
   AUTOMATIC_FORMAT,
+  assuredS3Format,
   finalizedS3Format,
   hasFormat3,
-  locksOutOlderReleases,
   S3_FORMAT,
   s3FormatOf,
 } from "../metadata/format.ts";
@@ -100,9 +100,9 @@ export class FormatUpgrader {
     const { deps } = this;
     const readers = deps.members();
     // A cluster whose format locks out older releases need not ask, so a member may be down.
-    const { faults, common }: Poll = deps.read(locksOutOlderReleases)
-      ? { faults: [], common: S3_FORMAT }
-      : yield* this.poll(readers, wanted, null);
+    const assured = deps.read(assuredS3Format);
+    const { faults, common }: Poll =
+      assured >= wanted ? { faults: [], common: assured } : yield* this.poll(readers, wanted, null);
     if (faults.length === 0) {
       const format = Math.max(wanted, Math.min(common, deps.read(finalizedS3Format)));
       const { error } = yield* commit(deps, { kind: "upgrade", format, readers });

@@ -18,6 +18,7 @@ import {
   u53,
 } from "../../wire/codec.ts";
 import { AUDIT_ITEMS_MAX, chunkId, DELETE_COUNT_MAX } from "../../wire/s3-messages.ts";
+import { identityWrites } from "./identities.ts";
 import { partList } from "./manifest.ts";
 import {
   aclName,
@@ -217,6 +218,8 @@ export const commands = messages({
   collected: [41, { node: nodeName, below: u53 }],
   /** Records which of `public` and `cors` the node settings gave a bucket. An empty list removes the record. */
   preset: [42, { name: bucketName, openings }],
+  /** Writes users, groups and named policies, unless they have changed since the sender read `revision`. */
+  identities: [43, { by: accessKey, revision: u53, writes: identityWrites }],
 });
 
 export type S3Command = MessageOf<typeof commands>;

@@ -3,7 +3,7 @@
  * which it cannot read (paxos/services/formats.ts). So the format is raised by a command of its own, once every
  * member reads it, and until then the leader refuses every command that would write a newer row.
  */
-import { GARBAGE_FORMAT, ZONES_FORMAT } from "../../paxos/finalized.ts";
+import { GARBAGE_FORMAT, IDENTITIES_FORMAT, ZONES_FORMAT } from "../../paxos/finalized.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import type { RecordCodec } from "../../wire/record.ts";
 import type { S3Command } from "./commands.ts";
@@ -18,7 +18,9 @@ import {
 } from "./schema.ts";
 
 /** The newest format that this build reads. docs/design/s3.md lists what each one adds. */
-export const S3_FORMAT = 5;
+export const S3_FORMAT = 6;
+/** The first metadata format that has users, groups, named policies and service accounts. */
+export const USERS_FORMAT = 6;
 /** The first metadata format that has a garbage queue, and stores small chunks on the data disks. */
 export const GC_QUEUE_FORMAT = 5;
 /** The first metadata format that records the access given by `--s3-buckets`, and lets a key's secret change. */
@@ -41,15 +43,21 @@ export const s3FormatOf = (rows: S3Rows): number => rows.get(FORMAT_KEY, formatR
 
 export const hasFormat3 = (rows: S3Rows): boolean => s3FormatOf(rows) >= AUTOMATIC_FORMAT;
 
-/** Returns the highest S3 metadata format that `node finalize` has permitted, or 0. */
-export function finalizedS3Format(rows: S3Rows): number {
-  const release = rows.get(replicatedKeys.finalized(), formatRow) ?? 0;
-  return release >= GARBAGE_FORMAT ? S3_FORMAT : release >= ZONES_FORMAT ? 4 : 0;
+/** The newest S3 metadata format that a release reads, by the format of its `cluster` service. 0 stands for 3 or less. */
+function s3FormatOfRelease(release: number): number {
+  if (release >= IDENTITIES_FORMAT) return USERS_FORMAT;
+  return release >= GARBAGE_FORMAT ? GC_QUEUE_FORMAT : release >= ZONES_FORMAT ? 4 : 0;
 }
 
-/** Whether the cluster's own format stops every release that cannot read the newest S3 rows. */
-export const locksOutOlderReleases = (rows: S3Rows): boolean =>
-  (rows.get(replicatedKeys.serviceFormat("cluster"), formatRow) ?? 0) >= GARBAGE_FORMAT;
+/** Returns the highest S3 metadata format that `node finalize` has permitted, or 0. */
+export const finalizedS3Format = (rows: S3Rows): number =>
+  s3FormatOfRelease(rows.get(replicatedKeys.finalized(), formatRow) ?? 0);
+
+/** Returns an S3 metadata format that every member reads, since the cluster's own format stops the others; or 0. */
+export function assuredS3Format(rows: S3Rows): number {
+  const release = rows.get(replicatedKeys.serviceFormat("cluster"), formatRow) ?? 0;
+  return release >= GARBAGE_FORMAT ? s3FormatOfRelease(release) : 0;
+}
 
 /** Returns the Paxos version that last changed the S3 metadata. */
 export const lastS3Version = (rows: S3Rows): number =>
@@ -80,6 +88,7 @@ export const parseUploadId = (id: string): number | null => parseStampId(id.repl
 /** Returns the lowest metadata format in which this command is allowed, or 0 if any will do. */
 export function formatNeededBy(command: S3Command): number {
   if (command.kind === "collected") return GC_QUEUE_FORMAT;
+  if (command.kind === "identities") return USERS_FORMAT;
   if (command.kind === "preset") return PRESET_FORMAT;
   return needsFormat4(command) ? 4 : needsFormat3(command) ? 3 : 0;
 }

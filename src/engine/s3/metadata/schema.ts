@@ -267,13 +267,36 @@ export const upgradedRow = record("upgrade", { version: u53 });
 export const grants = list(text(1_200), GRANT_COUNT_MAX);
 export const KEY_NAME_BYTES_MAX = 128;
 export const keyName = text(KEY_NAME_BYTES_MAX);
+export const POLICY_BYTES_MAX = 20 * 1_024;
+export const INLINE_POLICY_BYTES_MAX = 4 * 1_024;
+/** The most policies that a user or a group has, and the most groups that a user is in. */
+export const ATTACHED_COUNT_MAX = 100;
+export const identityName = text(128);
+export const identityNames = list(identityName, ATTACHED_COUNT_MAX);
+/** What makes an access key a user or a service account. A revoked key with these fields was deleted. */
+const identity = struct({
+  /** Distinguishes a user from an earlier one of the same name. A service account has its parent's, or 0. */
+  generation: u53,
+  isDisabled: flag,
+  policies: identityNames,
+  groups: identityNames,
+  /** The access key whose rights a service account has, or null for a user. */
+  parent: nullable(identityName),
+  /** The policy that narrows those rights. */
+  inlinePolicy: nullable(text(INLINE_POLICY_BYTES_MAX)),
+  expiresMs: nullable(u53),
+  description: text(1_024),
+});
+export type Identity = ReturnType<typeof identity.read>;
 export const keyRow = record("access key", {
   sealed: bytes(256),
   grants,
   createdMs: u53,
   isRevoked: flag,
   name: addedField(1, keyName),
+  identity: addedField(2, identity),
 });
+export type KeyRow = ReturnType<typeof keyRow.decode>;
 /** The most earlier secrets that are kept. Each rotation of the cluster secret adds one. */
 export const OLDER_SECRETS_MAX = 1_000;
 export const secretId = text(32);
@@ -335,6 +358,7 @@ export const prefixes = {
   garbage: prefixOf("G"),
   collected: prefixOf("C"),
   preset: prefixOf("P"),
+  identity: prefixOf("I"),
 } as const;
 
 /** Ends an object key inside a row key. Object keys contain no NUL, so the order is kept. */

@@ -60,7 +60,13 @@ export function setSecret({ rows, timeMs }: MetadataTxn, command: CommandOf<"set
     throw new LeaderRefusal("PreconditionFailed");
   rows.put(rowKeys.secret(), secretRow.encode(command));
   if (oldRoot === null || rows.has(rowKeys.accessKey(oldRoot.accessKey))) return;
-  const row = keyRow.encode({ ...oldRoot, createdMs: timeMs, isRevoked: false, name: null });
+  const row = keyRow.encode({
+    ...oldRoot,
+    createdMs: timeMs,
+    isRevoked: false,
+    name: null,
+    identity: null,
+  });
   rows.put(rowKeys.accessKey(oldRoot.accessKey), row);
 }
 

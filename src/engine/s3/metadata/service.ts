@@ -14,6 +14,7 @@ import type { CommandOf, S3Command } from "./commands.ts";
 import { dateOf, decodeDated } from "./dated.ts";
 import { AUTOMATIC_FORMAT, formatNeededBy, raiseFormat, S3_FORMAT, s3FormatOf } from "./format.ts";
 import { advanceGcCursor } from "./garbage.ts";
+import { isKeyEnded, writeIdentities } from "./identities.ts";
 import { ruleText } from "./locks.ts";
 import {
   adoptVersions,
@@ -114,7 +115,7 @@ export const s3Service: PaxosService = {
 
 function apply(change: MetadataTxn, command: S3Command): Outcome {
   const { rows, stamp, timeMs } = change;
-  if ("by" in command && rows.get(rowKeys.accessKey(command.by), keyRow)?.isRevoked === true)
+  if ("by" in command && isKeyEnded(rows, command.by))
     throw new LeaderRefusal("InvalidAccessKeyId");
   if (formatNeededBy(command) > s3FormatOf(rows)) throw new LeaderRefusal("ServiceUnavailable");
   switch (command.kind) {
@@ -163,7 +164,8 @@ function apply(change: MetadataTxn, command: S3Command): Outcome {
     case "create-key": {
       const key = rowKeys.accessKey(command.accessKey);
       if (rows.has(key)) throw new LeaderRefusal("InvalidAccessKeyId");
-      rows.put(key, keyRow.encode({ ...command, createdMs: timeMs, isRevoked: false }));
+      const row = { ...command, createdMs: timeMs, isRevoked: false, identity: null };
+      rows.put(key, keyRow.encode(row));
       return {};
     }
     case "update-key": {
@@ -177,9 +179,12 @@ function apply(change: MetadataTxn, command: S3Command): Outcome {
     case "revoke-key": {
       const key = rowKeys.accessKey(command.accessKey);
       const found = rows.get(key, keyRow) ?? { grants: [], createdMs: 0, name: null };
-      rows.put(key, keyRow.encode({ ...found, sealed: NO_VALUE, isRevoked: true }));
+      rows.put(key, keyRow.encode({ ...found, sealed: NO_VALUE, isRevoked: true, identity: null }));
       return {};
     }
+    case "identities":
+      writeIdentities(rows, stamp, command);
+      return {};
     case "set-secret":
       setSecret(change, command);
       return {};

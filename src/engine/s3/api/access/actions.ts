@@ -67,8 +67,15 @@ const ON_BUCKETS = {
   GetReplicationConfiguration: "a",
 } as const;
 
-/** MinIO's extra actions, and Cairn's action for proofs. No wildcard matches them, so they affect no older policy. */
-const BY_NAME_ONLY = { HeadBucket: null, ListAllMyBuckets: null, GetObjectProof: "r" } as const;
+/** The actions that were added later. No wildcard of a bucket's policy matches them, so they affect no older one. */
+const BY_NAME_ONLY = {
+  HeadBucket: null,
+  ListAllMyBuckets: null,
+  GetObjectProof: "r",
+  PutBucketNotification: "a",
+  ListenBucketNotification: "l",
+  ListenNotification: "l",
+} as const;
 
 export type Action = keyof typeof ON_OBJECTS | keyof typeof ON_BUCKETS | keyof typeof BY_NAME_ONLY;
 export const REQUIRED_RIGHT: Readonly<Record<Action, Right | null>> = {

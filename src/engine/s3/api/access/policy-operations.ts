@@ -3,14 +3,14 @@
  */
 
 import { tryFromUtf8 } from "../../../base/bytes.ts";
-import { rowKeys } from "../../metadata/schema.ts";
+import { POLICY_BYTES_MAX, rowKeys } from "../../metadata/schema.ts";
 import { element, leaf, malformedXml, xmlResponse } from "../body/xml.ts";
 import type { S3Call, SettingCall } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import { flagIn } from "../lock/headers.ts";
 import { NO_CONTENT, ok } from "../objects/attributes.ts";
 import { type S3Response, uriEncode } from "../request.ts";
-import { isPublicPolicy, POLICY_BYTES_MAX, parsePolicy, rejectNoOpActions } from "./policy.ts";
+import { isPublicPolicy, parsePolicy, rejectNoOpActions } from "./policy.ts";
 import {
   ACCESS_BLOCKS,
   ACLS_OFF,
@@ -30,6 +30,7 @@ import {
  */
 export const UNKNOWN_KEYS_HEADER = "x-cairn-unknown-keys";
 const UNKNOWN_KEYS_LISTED = 10;
+const EVENT_ACTIONS = ["PutBucketNotification", "ListenBucketNotification", "ListenNotification"];
 
 export function getPolicy(call: S3Call): S3Response {
   const body = call.read((rows) => policyTextOf(rows, call.bucket));
@@ -61,6 +62,9 @@ export async function putPolicy(call: S3Call): Promise<S3Response> {
     throw new S3Error("AccessDenied", "The bucket blocks public policies.");
   if (policy.some(({ actions }) => actions.has("GetObjectProof")))
     await call.requireFormat(5, "the action s3:GetObjectProof");
+  for (const action of EVENT_ACTIONS)
+    if (policy.some(({ actions }) => actions.has(action)))
+      await call.requireFormat(6, `the action s3:${action}`);
   const latest = policy.flatMap(({ conditions }) => conditions).find((it) => it.needsFormat5);
   if (latest !== undefined) await call.requireFormat(5, `the condition key ${latest.key}`);
   if (policy.some(({ needsFormat4 }) => needsFormat4))

@@ -19,7 +19,6 @@ import {
 } from "./conditions.ts";
 import { lengthAfterStar, type Matcher, wildcard } from "./patterns.ts";
 
-export const POLICY_BYTES_MAX = 20 * 1_024;
 /** The limit on the text after a wildcard. It bounds one match, which a DeleteObjects repeats for 1,000 keys. */
 const SEARCHED_LENGTH_MAX = 1_024;
 const NO_RESOURCE = "Action does not apply to any resource(s) in statement";
