@@ -54,6 +54,7 @@ test("a variable that asks for protection, or has a wrong value, is refused by n
     MINIO_SCHEME: "https",
     MINIO_STORAGE_CLASS_STANDARD: "EC:2",
     MINIO_VOLUMES: "/disk{1...4}",
+    MINIO_ARGS: "/a /b /c /d",
     MINIO_CONFIG_ENV_FILE: "/etc/minio.env",
     MINIO_ROOT_PASSWORD: "short",
     MINIO_BROWSER: "perhaps",
@@ -118,6 +119,49 @@ test("empty folders are buckets, unless they are the node's own", async () => {
   expect(await folders()).toEqual(["files"]);
   mkdirSync(join(bench.data, "secret"));
   await expect(folders()).rejects.toThrow("the node needs the name");
+});
+
+test("a variable names the drive, unless the command line's already holds a node", async () => {
+  await using bench = await UpBench.open();
+  const volumes = { MINIO_VOLUMES: ABSENT, MINIO_ENDPOINTS: "/third" };
+  for (const drives of [[bench.data], []])
+    expect((await translated(volumes, {}, drives)).words).toContain(`--dir=${ABSENT}`);
+  expect((await translated({ ...volumes, MINIO_ARGS: "/first" })).words).toContain("--dir=/first");
+  await expect(translated({}, {}, [])).rejects.toThrow("name a directory");
+  mkdirSync(bench.data, { recursive: true });
+  writeFileSync(join(bench.data, "config.toml"), "");
+  expect(await translated(volumes, {}, [bench.data])).toMatchObject({
+    words: expect.arrayContaining([`--dir=${bench.data}`]),
+    warnings: [`MINIO_VOLUMES has no effect, since ${bench.data} already holds a node`],
+  });
+  const same = await translated({ MINIO_VOLUMES: `${bench.data}/` }, {}, [bench.data]);
+  expect(same.warnings).toEqual([]);
+});
+
+test("the variables of MinIO's image count only if their files exist", async () => {
+  await using bench = await UpBench.open();
+  const image = {
+    MINIO_ROOT_USER_FILE: "access_key",
+    MINIO_SECRET_KEY_FILE: "secret_key",
+    MINIO_KMS_SECRET_KEY_FILE: "kms_master_key",
+    MINIO_CONFIG_ENV_FILE: "config.env",
+  };
+  expect((await translated(image)).warnings).toEqual([]);
+  const before = process.cwd();
+  process.chdir(bench.folder);
+  using _ = { [Symbol.dispose]: () => process.chdir(before) };
+  writeFileSync("access_key", "carl");
+  expect((await translated(image)).presets.key?.accessKey).toBe("carl");
+  writeFileSync("kms_master_key", "key");
+  await expect(translated(image)).rejects.toThrow("asks for encryption");
+});
+
+test("a domain may have a port, and a URL in its place has no effect", async () => {
+  expect((await translated({ MINIO_DOMAIN: "s3.test:80" })).words).toContain("--s3-domain=s3.test");
+  expect(await translated({ MINIO_DOMAIN: "http://s3.test" })).toMatchObject({
+    words: expect.arrayContaining(["--s3-domain="]),
+    warnings: [expect.stringContaining("MINIO_DOMAIN is a URL")],
+  });
 });
 
 test("a restored node is found, unless the drive has another use or the restore is unfinished", async () => {

@@ -18,7 +18,12 @@ export const serverCommand = command({
   details:
     "Needs MINIO_ROOT_USER and MINIO_ROOT_PASSWORD. Only S3 and the console listen beyond loopback. docs/reference/server.md lists the other variables.",
   args: [
-    { name: "dir", many: true, description: "one directory, whose empty folders become buckets" },
+    {
+      name: "dir",
+      many: true,
+      optional: true,
+      description: "one directory, whose empty folders become buckets. MINIO_VOLUMES wins over it",
+    },
   ],
   options: [
     { name: "address", ...address, description: "where S3 listens (default: :9000)" },
@@ -38,6 +43,10 @@ export const serverCommand = command({
     { name: "quiet", type: "flag", description: "log only warnings and errors" },
   ],
   errors: nodeRun.errors,
+  hints: {
+    NOT_ALLOWED:
+      "the directory's owner must own all that is in it, so name buckets in MINIO_DEFAULT_BUCKETS instead of making folders as root",
+  },
   examples: ["cairn server ./data --console-address :9001"],
   async run(ctx) {
     widenThreadPool();

@@ -66,6 +66,10 @@ export const settingsMutants: readonly Mutant[] = [
     "yield* applyKey(admin, { accessKey, secretKey }, () => {});",
     ";",
   ]),
+  tested("server-leaves-its-node", "node/minio-settings", "a variable names the drive", [
+    "used === undefined || resolve(used) === resolve(dir)",
+    "true",
+  ]),
   tested("server-live-too-early", "s3/gate", "from the first time", [
     'check === "live" && «!this.isStarting»',
     "true",

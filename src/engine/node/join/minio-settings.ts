@@ -32,7 +32,7 @@ type TlsOptions = { readonly [name in "tls" | "tls-names"]?: string | undefined 
 
 const S3_PORT = 9_000;
 const KNOWN =
-  /^MINIO_((ROOT_USER|ROOT_PASSWORD|ACCESS_KEY|SECRET_KEY)(_FILE)?|(CONSOLE_)?ADDRESS|(API|CONSOLE)_PORT_NUMBER|SITE_REGION|REGION(_NAME)?|DOMAIN|BROWSER|DEFAULT_BUCKETS|API_CORS_ALLOW_ORIGIN|SCHEME)$/;
+  /^MINIO_((ROOT_USER|ROOT_PASSWORD|ACCESS_KEY|SECRET_KEY)(_FILE)?|(CONSOLE_)?ADDRESS|(API|CONSOLE)_PORT_NUMBER|SITE_REGION|REGION(_NAME)?|DOMAIN|BROWSER|DEFAULT_BUCKETS|API_CORS_ALLOW_ORIGIN|SCHEME|ARGS|VOLUMES|ENDPOINTS)$/;
 const ON = /^(1|t|true|on|enabled)$/i;
 const OFF = /^(0|f|false|off|no|disabled)$/i;
 /** MinIO's security settings: a pattern for `NAME=VALUE`, and a description of the feature that it requests. */
@@ -41,9 +41,19 @@ const PROTECTIONS: readonly (readonly [RegExp, string])[] = [
   [/^MINIO_(IDENTITY|POLICY_(PLUGIN|OPA)|IAM_(OPA|JWKS))_/, "access control by another service"],
   [/^MINIO_AUDIT_/, "an audit log in another service"],
   [/^MINIO_WORM=/, "a lock on every object"],
-  [/^MINIO_(DISTRIBUTED_|STORAGE_CLASS_\w+=EC:[1-9]|VOLUMES=.*(\.\.\.|\S \S))/, "several drives"],
+  [/^MINIO_(DISTRIBUTED_|STORAGE_CLASS_\w+=EC:[1-9])/, "several drives"],
   [/^MINIO_CONFIG(_ENV_FILE)?=/, "the settings in a file of MinIO's"],
 ];
+const SECRETS_FOLDER = "/run/secrets";
+/** The variables that MinIO's image defines. Each counts only if its file exists. */
+const IMAGE_FILES: Variables = {
+  MINIO_ROOT_USER_FILE: "access_key",
+  MINIO_ROOT_PASSWORD_FILE: "secret_key",
+  MINIO_ACCESS_KEY_FILE: "access_key",
+  MINIO_SECRET_KEY_FILE: "secret_key",
+  MINIO_KMS_SECRET_KEY_FILE: "kms_master_key",
+  MINIO_CONFIG_ENV_FILE: "config.env",
+};
 /** Matches the node's own folders, whose names could be mistaken for buckets. */
 const OWN_FOLDER = /^(store|log|small|chunks|volumes|merge)$/;
 const OWN_FILE = /^(secret|single|identity|replacing|recheck|last-backup|receipt-keys)$/;
@@ -58,12 +68,11 @@ function refuse(why: string): never {
 export async function translateMinio(
   drives: readonly string[],
   options: Options & TlsOptions & { readonly quiet: boolean },
-  env: Variables,
+  variables: Variables,
 ): Promise<MinioTranslation> {
-  const [drive = ""] = drives;
-  if (drives.length !== 1 || /^$|\{.*\.\..*\}|^https?:/.test(drive))
-    refuse(`expected one drive, got "${drives.join(" ")}": for several, see docs/deployment.md`);
-  const dir = nodeDirIn(drive);
+  const env = withoutAbsentFiles(variables);
+  const warnings: string[] = [];
+  const dir = chosenDir(drives, env, warnings);
   const foreign = minioDataWarning(dir);
   if (foreign !== null) refuse(foreign);
   const names = Object.keys(env).filter((name) => name.startsWith("MINIO_") && env[name]);
@@ -71,13 +80,16 @@ export async function translateMinio(
   if (!env["CAIRN_TLS_CERT"] && options.tls !== "auto") rejectMinioTls(options["certs-dir"], env);
   const ignored = names.filter((name) => !KNOWN.test(name)).sort();
   if (env["CAIRN_S3_ACCESS_KEY"]) ignored.push("CAIRN_S3_ACCESS_KEY");
-  const warnings = ignored.length > 0 ? [`these variables have no effect: ${ignored.join()}`] : [];
+  const isDomainUrl = /^https?:\/\//i.test(env["MINIO_DOMAIN"] ?? "");
+  if (isDomainUrl) warnings.push("MINIO_DOMAIN is a URL instead of a domain, and has no effect");
+  if (ignored.length > 0) warnings.push(`these variables have no effect: ${ignored.join()}`);
   const checked = (name: string, expected: string, ...forms: RegExp[]): string | undefined => {
     const value = env[name] || undefined;
     if (value === undefined || forms.some((form) => form.test(value))) return value;
     return refuse(`${name} is ${JSON.stringify(value)}, expected ${expected}`);
   };
-  const domain = checked("MINIO_DOMAIN", "one domain", /^[a-z0-9.-]+$/i) ?? env["CAIRN_S3_DOMAIN"];
+  const host = isDomainUrl ? null : checked("MINIO_DOMAIN", "one domain", /^[a-z0-9.-]+(:\d+)?$/i);
+  const domain = host?.replace(/:\d+$/, "") ?? env["CAIRN_S3_DOMAIN"];
   const region = ["MINIO_REGION", "MINIO_SITE_REGION", "MINIO_REGION_NAME"]
     .map((name) => checked(name, "a region", /^[\w-]+$/))
     .find(Boolean);
@@ -96,6 +108,37 @@ export async function translateMinio(
     mode: { region: region ?? REGION, origins: (origins ?? "*").toLowerCase().split(/\s*,\s*/) },
     warnings,
   };
+}
+
+/** Returns the path of a file that a `_FILE` variable names. Docker's secrets come first. */
+function secretPathOf(file: string): string {
+  const secret = resolve(SECRETS_FOLDER, file);
+  return existsSync(secret) ? secret : file;
+}
+
+const withoutAbsentFiles = (env: Variables): Variables =>
+  Object.fromEntries(
+    Object.entries(env).filter(
+      ([name, file = ""]) => file !== IMAGE_FILES[name] || existsSync(secretPathOf(file)),
+    ),
+  );
+
+/** Chooses the node's directory. As in MinIO, a variable wins over the command line, unless a node already lives there. */
+function chosenDir(typed: readonly string[], env: Variables, warnings: string[]): string {
+  const name = ["MINIO_ARGS", "MINIO_VOLUMES", "MINIO_ENDPOINTS"].find((each) => env[each]);
+  if (name === undefined && typed.length === 0)
+    throw new EngineError("USAGE", "name a directory, on the command line or in MINIO_VOLUMES");
+  const drives = name === undefined ? typed : (env[name]?.match(/\S+/g) ?? []);
+  const [drive = ""] = drives;
+  if (drives.length !== 1 || /^$|\{.*\.\..*\}|^https?:/.test(drive))
+    refuse(
+      `expected one drive${name ? ` in ${name}` : ""}, got "${drives.join(" ")}": for several, see docs/deployment.md`,
+    );
+  const dir = nodeDirIn(drive);
+  const used = typed.map(nodeDirIn).find((each) => existsSync(join(each, CONFIG_FILE)));
+  if (used === undefined || resolve(used) === resolve(dir)) return dir;
+  warnings.push(`${name} has no effect, since ${used} already holds a node`);
+  return used;
 }
 
 /** Returns the node's directory on a MinIO-style drive: the drive, or the subfolder that a restore created. */
@@ -176,17 +219,17 @@ function otherPortWords(env: Variables): string[] {
   });
 }
 
-/** Reads MinIO's root credentials. As in MinIO, `_FILE` variables win, and the legacy names are a fallback. */
+/** Reads MinIO's root credentials. As in MinIO, `_FILE` variables win, and the legacy names are a fallback. The secrets of its image come last. */
 async function rootUserOf(env: Variables): Promise<S3Credentials> {
   const isSet = (name: string): boolean => Boolean(env[name] || env[`${name}_FILE`]);
   const newer = ["MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"] as const;
   const older = ["MINIO_ACCESS_KEY", "MINIO_SECRET_KEY"] as const;
   const names = !newer.some(isSet) && older.some(isSet) ? older : newer;
   const read = async (name: string): Promise<string> => {
-    const file = env[`${name}_FILE`];
+    const usual = join(SECRETS_FOLDER, IMAGE_FILES[`${name}_FILE`] ?? "");
+    const file = env[`${name}_FILE`] || (!env[name] && existsSync(usual) && usual);
     if (!file) return env[name]?.trim() || refuse(`${name} is not set, and has no default`);
-    const secret = resolve("/run/secrets", file);
-    return (await readText(existsSync(secret) ? secret : file, KEY_FILE_LIMIT)).trim();
+    return (await readText(secretPathOf(file), KEY_FILE_LIMIT)).trim();
   };
   try {
     const key = { accessKey: await read(names[0]), secretKey: await read(names[1]) };
