@@ -29,6 +29,7 @@ import { s3Mutants } from "./table/s3.ts";
 import { backgroundMutants } from "./table/s3-background.ts";
 import { expiryMutants } from "./table/s3-expiry.ts";
 import { lockMutants } from "./table/s3-lock.ts";
+import { minioMutants } from "./table/s3-minio.ts";
 import { scrubMutants } from "./table/scrubs.ts";
 import { settingsMutants } from "./table/settings.ts";
 import { slowMutants } from "./table/slow.ts";
@@ -59,6 +60,7 @@ export const mutants: readonly Mutant[] = [
   ...holderMutants,
   ...auditMutants,
   ...lockMutants,
+  ...minioMutants,
   ...backgroundMutants,
   ...expiryMutants,
   ...volumeMutants,

@@ -219,6 +219,11 @@ test.skipIf(!HAS_MC)("mc: mirror -a, anonymous set, ilm rule add, tags", () =>
     mc tag set a/minio team=ops
     mc tag list b/minio | grep ops
     mc stat a/minio
+    mc cp --quiet --tags keep=yes --attr owner=ann source/a+b a/minio/kept/k
+    mc mirror -a --quiet a/minio/kept b/mirrored/kept
+    test "$(mc find c/mirrored --tags keep=yes --metadata owner=ann)" = c/mirrored/kept/k
+    mc rm --force --purge a/minio/kept
+    test -z "$(mc ls --versions b/minio/kept/)"
     mc rb --force c/minio c/mirrored`),
 );
 

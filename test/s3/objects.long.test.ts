@@ -145,7 +145,9 @@ test("the SDK's paginator comes to the end of an upload's parts, also if there a
       if (found.push(Parts.map(({ PartNumber = 0 }) => PartNumber)) > 4) break;
     return found;
   };
-  expect(await pages()).toEqual([[], []]);
+  expect(await pages()).toEqual([[], [], []]);
+  const first = await a.listParts({ ...upload, PartNumberMarker: "0" });
+  expect(Number(first.NextPartNumberMarker)).toBe(0);
   for (const PartNumber of [1, 2, 5]) await a.uploadPart({ ...upload, PartNumber, Body: "part" });
   expect(await pages()).toEqual([[1, 2], [5], []]);
   await a.abortMultipartUpload(upload);

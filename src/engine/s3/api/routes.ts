@@ -44,6 +44,7 @@ import {
 } from "./lock/operations.ts";
 import { getBucketTagging, putBucketTagging } from "./objects/attributes.ts";
 import { putObject, uploadPart } from "./objects/copy.ts";
+import { FORCE_HEADER } from "./objects/forced-delete.ts";
 import { abortUpload, completeUpload, createUpload, listParts } from "./objects/multipart.ts";
 import { getObject, getObjectAttributes, getObjectTagging } from "./objects/object-read.ts";
 import {
@@ -71,7 +72,7 @@ export type S3Route = {
   readonly run: (call: S3Call) => S3Response | Promise<S3Response>;
   /** The query parameters among `SELECTORS`, such as `versionId`, that the route supports. */
   readonly parameters: readonly string[];
-  /** The conditional headers that the route honours. */
+  /** The conditional headers, and those of MinIO's extensions, that the route honours. */
   readonly conditions: readonly string[];
 };
 
@@ -97,7 +98,7 @@ const ON_ETAG = "if-match if-none-match";
 const ON_VERSION = `${ON_ETAG} if-modified-since if-unmodified-since`;
 const OF_READ = `${ON_VERSION} range if-range`;
 const OF_COPY = `x-amz-copy-source ${ON_VERSION.replaceAll("if-", "x-amz-copy-source-if-")}`;
-const OF_DELETE = "if-match x-amz-if-match-size x-amz-if-match-last-modified-time";
+const OF_DELETE = `if-match x-amz-if-match-size x-amz-if-match-last-modified-time ${FORCE_HEADER}`;
 
 type Step = readonly [Action, S3Route["run"]];
 
@@ -121,7 +122,7 @@ export const ROUTES: ReadonlyMap<string, S3Route> = new Map(
     "GET /?cairn-grants": route("GetGrants", "key", getGrants),
     "GET /bucket?cairn-usage": route("GetBucketUsage", "key", getUsage),
     "PUT /bucket": named("CreateBucket", createBucket),
-    "DELETE /bucket": named("DeleteBucket", deleteBucket),
+    "DELETE /bucket": named("DeleteBucket", deleteBucket, "", FORCE_HEADER),
     "HEAD /bucket": route("HeadBucket", "any", headBucket),
     "GET /bucket": route("ListObjects", "ListBucket", listBucket),
     "GET /bucket?versions": route("ListObjectVersions", "ListBucketVersions", listBucketVersions),

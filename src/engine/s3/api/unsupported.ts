@@ -9,17 +9,19 @@ import type { S3Request } from "./request.ts";
 /** The ID of the one account, which owns every bucket and object. */
 export const OWNER_ID = "cairn";
 
-const OBJECT_SUBRESOURCES = `acl attributes cairn-proof legal-hold renameObject restore retention
-  select select-type tagging torrent`;
+const OBJECT_SUBRESOURCES = `acl annotation attributes cairn-proof lambdaArn legal-hold renameObject
+  restore retention select select-type tagging torrent`;
 const BUCKET_SUBRESOURCES = `abac accelerate analytics cairn-audit cairn-grants cairn-usage cors
-  delete encryption events intelligent-tiering inventory lifecycle location logging
+  delete encryption intelligent-tiering inventory lifecycle location logging
   metadataConfiguration metadataInventoryTable metadataJournalTable metadataTable metrics
   notification object-lock ownershipControls policy policyStatus publicAccessBlock replication
   requestPayment session uploads versioning versions website`;
+const MINIO_SUBRESOURCES = `events minio-inventory qos qos-metrics replication-check
+  replication-metrics replication-reset replication-reset-cancel replication-reset-status`;
 const OF_OBJECTS: ReadonlySet<string> = new Set(OBJECT_SUBRESOURCES.split(/\s+/));
-/** The parameters that name an operation, with or without a route. `events` is MinIO's. */
+/** The parameters that name an operation, with or without a route. */
 export const SUBRESOURCES: ReadonlySet<string> = OF_OBJECTS.union(
-  new Set(BUCKET_SUBRESOURCES.split(/\s+/)),
+  new Set(`${BUCKET_SUBRESOURCES} ${MINIO_SUBRESOURCES}`.split(/\s+/)),
 );
 /** The query parameters that narrow an operation to one version, part or upload. */
 export const SELECTOR_PARAMS = ["versionId", "partNumber", "uploadId", "max-directory-buckets"];
@@ -46,7 +48,12 @@ const FEATURES =
 const ONLY_VALUES: ReadonlyMap<string, string> = new Map([
   ["x-amz-bucket-namespace", "global"],
   ["x-amz-confirm-remove-self-bucket-access", "false"],
+  ["x-amz-meta-snowball-auto-extract", "false"],
 ]);
+
+/** Whether a header asks for an extension of MinIO. A forced creation needs none: it succeeds or fails as usual. */
+const isMinioExtension = (name: string, value: string): boolean =>
+  name.startsWith("x-minio-") && name !== "x-minio-force-create" && !/^(false)?$/i.test(value);
 
 /** Matches the conditional, range and copy source headers. Each is refused unless the route supports it. */
 const CONDITION = /^(x-amz-(.*-)?)?if-|^(content-|x-amz-copy-source-)?range$|^x-amz-copy-source$/;
@@ -62,7 +69,7 @@ export function refuseUnsupported(
   if (isWrite && !/^(?:chunked|identity)$/i.test(headers.get("transfer-encoding") ?? "identity"))
     throw notImplemented("A Transfer-Encoding other than chunked");
   for (const [name, value] of headers) {
-    if (CONDITION.test(name)) {
+    if (CONDITION.test(name) || isMinioExtension(name, value)) {
       if (!honoured.includes(name) && (isWrite || !OPTIONAL_IN_READS.includes(name)))
         throw notImplemented(`The header ${name} in this operation`);
     } else if (name.startsWith("x-amz-") && value !== "") {

@@ -39,6 +39,8 @@ export class MultipartForm {
   /** The form's fields, by lower-case name. */
   readonly fields = new Map<string, string>();
   filename = "";
+  /** The Content-Type of the file's part, or empty. */
+  fileType = "";
   private readonly request: BodyRequest;
   private readonly delimiter: Uint8Array;
   private buffered: Uint8Array;
@@ -65,6 +67,7 @@ export class MultipartForm {
       if (name === undefined || this.fields.has(name)) throw new S3Error("MalformedPOSTRequest");
       if (name === "file") {
         this.filename = parameterIn(head, "filename")?.replace(/^.*[/\\]/, "") ?? "";
+        this.fileType = /^content-type:(.*)/im.exec(head)?.[1]?.trim() ?? "";
         return;
       }
       this.fields.set(name, await this.textUntil(this.delimiter));

@@ -19,6 +19,8 @@ import { type S3Call, XML_BYTES_MAX } from "../call.ts";
 import { notImplemented, type S3Code, S3Error } from "../errors.ts";
 import { flagIn, LOCK_ENABLED_HEADER } from "../lock/headers.ts";
 import { bucketTagsIn, NO_CONTENT, OWNER, ok } from "../objects/attributes.ts";
+import { isForced } from "../objects/forced-delete.ts";
+import { deleteByForce } from "../objects/object-write.ts";
 import { isBucketName, parseS3Count, type S3Response } from "../request.ts";
 
 const BUCKETS_PAGE = 10_000;
@@ -123,6 +125,7 @@ export async function createBucket(call: S3Call): Promise<S3Response> {
 }
 
 export async function deleteBucket(call: S3Call): Promise<S3Response> {
+  if (isForced(call)) await deleteByForce(call);
   await call.commit({ kind: "delete-bucket", ...call.inBucket });
   return NO_CONTENT();
 }

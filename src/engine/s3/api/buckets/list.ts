@@ -26,6 +26,8 @@ import {
   rowKeys,
   versionIdOf,
 } from "../../metadata/schema.ts";
+import { Permissions } from "../access/permissions.ts";
+import { yieldToLoop } from "../body/long-lists.ts";
 import { documentResponse, element, escapeXml, isoTime, leaf, xmlDocument } from "../body/xml.ts";
 import type { S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
@@ -34,8 +36,11 @@ import { uploadXml } from "../objects/multipart.ts";
 import { checkVersionId } from "../objects/object-read.ts";
 import { encodePath, parseS3Count, type S3Response } from "../request.ts";
 import { type ListBudget, PAGE_COST_MAX } from "./list-budget.ts";
+import { metadataXml } from "./listed-metadata.ts";
 
 const PAGE_MAX = 1_000;
+/** An entry with metadata costs about this many plain ones, since it is decoded and authorised. */
+const METADATA_COST = 4;
 const OWNER_XML = element("Owner", OWNER);
 
 /** The parameters of one listing page. */
@@ -46,6 +51,8 @@ type PageRequest = {
   readonly query: ListQuery;
   /** The XML that the main thread has already written for this page, and the query for the remaining entries. */
   readonly begun: { readonly written: Written; readonly rest: ListQuery } | null;
+  /** Writes further elements of an object. A request that has it stays on the main thread. */
+  readonly describe?: (entry: ListedObject) => string;
 };
 
 /** The XML of some entries and common prefixes, and how many they are together. */
@@ -97,8 +104,8 @@ class Listing {
     return this.lastTime.text;
   }
 
-  object(key: string, head: ObjectHead): string {
-    return `<Key>${this.keyText(key)}</Key><LastModified>${this.time(head.modifiedMs)}</LastModified><ETag>&quot;${head.etag}&quot;</ETag><Size>${head.size}</Size><StorageClass>${storageClassOf(head)}</StorageClass>`;
+  object(entry: ListedObject, head: ObjectHead): string {
+    return `<Key>${this.keyText(entry.key)}</Key><LastModified>${this.time(head.modifiedMs)}</LastModified><ETag>&quot;${head.etag}&quot;</ETag><Size>${head.size}</Size><StorageClass>${storageClassOf(head)}</StorageClass>${this.request.describe?.(entry) ?? ""}`;
   }
 
   /** Writes a page's common elements. ListObjects v1 clears `isPrefixEncoded`: its clients do not decode the prefix. */
@@ -139,8 +146,8 @@ export function listBucket(call: S3Call): S3Response | Promise<S3Response> {
   return respond(call, "objects", queryOf(call, "max-keys", marker ?? "", null));
 }
 
-const objectXml = (listing: Listing, { key, row }: ListedObject): string =>
-  `<Contents>${listing.object(key, decodeHead(row.value))}${listing.hasOwner ? OWNER_XML : ""}</Contents>`;
+const objectXml = (listing: Listing, entry: ListedObject): string =>
+  `<Contents>${listing.object(entry, decodeHead(entry.row.value))}${listing.hasOwner ? OWNER_XML : ""}</Contents>`;
 
 function objectsXml(listing: Listing, page: WrittenPage<ListedObject>): string {
   const { request } = listing;
@@ -185,11 +192,12 @@ export function listBucketVersions(call: S3Call): S3Response | Promise<S3Respons
   return respond(call, "versions", queryOf(call, "max-keys", marker, stamp));
 }
 
-function versionXml(listing: Listing, { key, head, isLatest }: ListedVersion): string {
+function versionXml(listing: Listing, entry: ListedVersion): string {
+  const { key, head, isLatest } = entry;
   const version = `<VersionId>${versionIdOf(head)}</VersionId><IsLatest>${isLatest}</IsLatest>${OWNER_XML}`;
   return head.isMarker
     ? `<DeleteMarker>${listing.key("Key", key)}<LastModified>${listing.time(head.modifiedMs)}</LastModified>${version}</DeleteMarker>`
-    : `<Version>${listing.object(key, head)}${version}</Version>`;
+    : `<Version>${listing.object(entry, head)}${version}</Version>`;
 }
 
 function versionsXml(listing: Listing, page: WrittenPage<ListedVersion>): string {
@@ -333,6 +341,26 @@ const pageRead: LargeRead<PageRequest, Uint8Array> = {
 
 export const READS = [pageRead];
 
+/**
+ * Responds with a page that has each object's metadata. Only the main thread can authorise that, so the
+ * page waits for its budget, is authorised again, and may be shorter than the client allows.
+ */
+async function respondWithMetadata(call: S3Call, request: PageRequest): Promise<S3Response> {
+  const { kind, query } = request;
+  const { listBudget } = call.services;
+  while (listBudget.isSpent) await yieldToLoop(call);
+  const permissions = new Permissions(call);
+  const action = kind === "versions" ? "ListBucketVersions" : "ListBucket";
+  permissions.require({ action, key: call.query.get("prefix") });
+  const isByVersion = kind === "versions" && call.bucket.versioning !== "";
+  const describe = (entry: ListedObject): string => metadataXml(permissions, entry, isByVersion);
+  return call.read((rows) => {
+    const page = KINDS[kind].list(rows, { ...query, costMax: PAGE_COST_MAX / METADATA_COST });
+    listBudget.spend(page.cost * METADATA_COST);
+    return documentResponse(documentOf({ ...request, describe }, page, rows));
+  });
+}
+
 /** Responds with a listing page. Both threads read the metadata version on which the request was authorised. */
 function respond(
   call: S3Call,
@@ -340,6 +368,8 @@ function respond(
   query: ListQuery,
 ): S3Response | Promise<S3Response> {
   const request = { kind, bucketName: call.bucketName, given: call.query, query, begun: null };
+  if (kind !== "uploads" && call.query.get("metadata") === "true")
+    return respondWithMetadata(call, request);
   const begun = call.read((rows) => beginPage(request, rows, call.services.listBudget));
   if (typeof begun === "string") return documentResponse(begun);
   return collectRead(call.services.large(pageRead, begun)).then(({ result }) =>

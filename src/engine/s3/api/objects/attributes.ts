@@ -133,6 +133,10 @@ export function tagsIn(tagging: XmlElement, countMax = OBJECT_TAGS_MAX): NameVal
   return checkedTags(set.all("Tag").map(tagIn), countMax);
 }
 
+/** Encodes tags as the header `x-amz-tagging` has them. */
+export const taggingText = (tags: NameValues): string =>
+  tags.map(({ name, value }) => `${uriEncode(name)}=${uriEncode(value)}`).join("&");
+
 export const tagXml = ({ name, value }: NameValues[number]): string =>
   element("Tag", leaf("Key", name), leaf("Value", value));
 

@@ -308,8 +308,10 @@ export function listParts(call: S3Call): S3Response {
     rows.page(rowKeys.partsOf(id), rowKeys.part(id, marker + 1), countMax + 1),
   );
   const parts = found.slice(0, countMax).map(({ value }) => partRow.decode(value));
-  // Some SDKs require a next marker on a first page. JavaScript's asks again for as long as it gets one.
-  const markerOfEmptyPage = query.get("part-number-marker") ? null : 0;
+  // Some SDKs require a next marker on a first page, which MinIO's for Java asks for with the marker 0.
+  // JavaScript's sends the text back for as long as it gets one, so "00" lets it end.
+  const given = query.get("part-number-marker") ?? "";
+  const markerOfEmptyPage = given === "" || given === "0" ? `0${given}` : null;
   return xmlResponse(
     "ListPartsResult",
     leaf("Bucket", call.bucketName),

@@ -29,6 +29,7 @@ import {
   expirationHeader,
   storageClassOf,
   taggingResponse,
+  taggingText,
   unquoteEtag,
 } from "./attributes.ts";
 
@@ -140,8 +141,12 @@ function objectHeaders(call: S3Call, { version, isCurrent }: Found): Record<stri
   for (const { name, value } of version.headers) headers[name] = value;
   const allows = (action: Action): boolean =>
     new Permissions(call).allows({ action, key: call.key, versionId: call.query.get("versionId") });
-  if (version.tags.length > 0 && allows("GetObjectTagging"))
+  if (version.tags.length > 0 && allows("GetObjectTagging")) {
     headers["x-amz-tagging-count"] = String(version.tags.length);
+    // This is MinIO's extension, with which `mc mirror --preserve` reads the tags.
+    if (call.headers.get("x-amz-tagging-directive") === "ACCESS")
+      headers["x-amz-tagging"] = taggingText(version.tags);
+  }
   if (version.isReduced) headers["x-amz-storage-class"] = storageClassOf(version);
   if (isCurrent) Object.assign(headers, expirationHeader(call, version));
   if (call.bucket.lock !== null) Object.assign(headers, lockHeaders(version, allows));

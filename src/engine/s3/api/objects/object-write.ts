@@ -4,6 +4,7 @@
  */
 
 import { utf8 } from "../../../base/bytes.ts";
+import { DELETE_COUNT_MAX } from "../../../wire/s3-messages.ts";
 import { NO_RESULT } from "../../metadata/change.ts";
 import { type Deletion, deletionOf } from "../../metadata/commands.ts";
 import { findVersion } from "../../metadata/objects.ts";
@@ -29,6 +30,7 @@ import {
   unquoteEtag,
   writeConditions,
 } from "./attributes.ts";
+import { forcedDeletions, isForced } from "./forced-delete.ts";
 import { checkVersionId } from "./object-read.ts";
 
 /** The limit on the total length of the object keys in one delete command, which blocks the leader as it runs. */
@@ -120,11 +122,25 @@ export async function deleteObject(call: S3Call): Promise<S3Response> {
     headers.get("x-amz-if-match-size"),
     headers.get("x-amz-if-match-last-modified-time"),
   );
+  if (isForced(call)) {
+    if ((item.versionId ?? item.ifMatch ?? item.ifSize ?? item.ifModifiedS) !== null)
+      throw new S3Error("InvalidArgument", "A forced delete takes no version and no condition.");
+    await deleteByForce(call);
+    return NO_CONTENT();
+  }
   const [result] = await deleteAll(call, new Permissions(call), [item]);
   if (result?.error !== "") throw leaderError(result?.error ?? "");
   if (result.versionId !== "") call.responseHeaders["x-amz-version-id"] = result.versionId;
   if (result.isMarker) call.responseHeaders["x-amz-delete-marker"] = "true";
   return NO_CONTENT();
+}
+
+/** Deletes every version at and below the request's key, or in its bucket. */
+export async function deleteByForce(call: S3Call): Promise<void> {
+  const permissions = new Permissions(call);
+  const results = await deleteAll(call, permissions, await forcedDeletions(call, permissions));
+  const failed = results.find(({ error }) => error !== "");
+  if (failed !== undefined) throw leaderError(failed.error);
 }
 
 function deletionIn(permissions: Permissions, object: XmlListItem): Deletion | S3Error {
@@ -163,7 +179,8 @@ async function deleteAll(
     let length = 0;
     const end = rest.findIndex(({ key }, at) => {
       length += key.length;
-      return length > COMMAND_KEYS_LENGTH_MAX || bypassing[results.length + at] !== bypasses;
+      const isFull = length > COMMAND_KEYS_LENGTH_MAX || at === DELETE_COUNT_MAX;
+      return isFull || bypassing[results.length + at] !== bypasses;
     });
     const items = end < 0 ? rest : rest.slice(0, end);
     try {

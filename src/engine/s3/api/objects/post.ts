@@ -145,6 +145,9 @@ export async function postObject(call: S3Call): Promise<S3Response> {
     tagging === undefined
       ? headersOf(fields)
       : withTags(headersOf(fields), tagsIn(parseXml(utf8(tagging), "Tagging")));
+  // S3 ignores the type that the browser sends with the file, and MinIO stores it.
+  if (call.services.minio !== undefined && !given.has("content-type"))
+    given.set("content-type", headerValue("content-type", form.fileType));
   if (!new Permissions(call, { headers: given }).allowsNewObject(key))
     throw new S3Error("AccessDenied");
   refuseUnsupported({ method: "POST", headers: given }, []);

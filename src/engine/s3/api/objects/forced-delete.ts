@@ -1,0 +1,69 @@
+/**
+ * MinIO's forced delete: every version of a key and of the keys below it, or of a whole bucket. All
+ * versions are listed and authorised first, so a refusal deletes nothing.
+ */
+import { type Deletion, deletionOf } from "../../metadata/commands.ts";
+import { type ListQuery, listVersions } from "../../metadata/listing.ts";
+import { versionIdOf } from "../../metadata/schema.ts";
+import type { Permissions } from "../access/permissions.ts";
+import { ALGORITHM } from "../auth/sigv4.ts";
+import { yieldToLoop } from "../body/long-lists.ts";
+import type { S3Call } from "../call.ts";
+import { S3Error } from "../errors.ts";
+import { flagIn } from "../lock/headers.ts";
+
+export const FORCE_HEADER = "x-minio-force-delete";
+export const FORCED_VERSIONS_MAX = 10_000;
+/** The cost of the versions that are listed and authorised in one event-loop iteration. */
+const SLICE_COST = 500;
+
+/** Whether a delete is forced. The header must be signed, or the holder of a presigned URL could add it. */
+export function isForced({ headers, query, caller: { signature } }: S3Call): boolean {
+  if (!flagIn(headers, FORCE_HEADER)) return false;
+  if (signature === null) return true;
+  const signed =
+    signature.place === "REST-HEADER"
+      ? /SignedHeaders=([^,\s]*),\s*Signature=\w+$/.exec(headers.get("authorization") ?? "")?.[1]
+      : query.get("X-Amz-SignedHeaders");
+  if (signature.version === ALGORITHM && signed?.split(";").includes(FORCE_HEADER)) return true;
+  throw new S3Error("AccessDenied", `The header ${FORCE_HEADER} must be signed.`);
+}
+
+/** Lists what a forced delete removes. Old versions come first, so that an interruption uncovers none. */
+export async function forcedDeletions(call: S3Call, permissions: Permissions): Promise<Deletion[]> {
+  const { bucket, key: target } = call;
+  const deletions: Deletion[] = [];
+  const collect = async (prefix: string, isOneKey: boolean): Promise<void> => {
+    const limits = { countMax: FORCED_VERSIONS_MAX, costMax: SLICE_COST };
+    let from: Pick<ListQuery, "marker" | "stampMarker"> = { marker: "", stampMarker: null };
+    for (;;) {
+      const query = { bucket: bucket.id, prefix, delimiter: "", ...from, ...limits };
+      const { entries, next } = call.read((rows) => listVersions(rows, query));
+      for (const { key, head } of entries) {
+        if (isOneKey && key !== prefix) return;
+        const id = versionIdOf(head);
+        const versionId = bucket.versioning === "" ? null : id;
+        permissions.require({ action: "DeleteObject", key, versionId });
+        checkMayAdd(call, deletions.length);
+        deletions.push(deletionOf(key, id));
+      }
+      if (next === null) return;
+      from = { marker: next.marker, stampMarker: next.entry?.head.stamp ?? null };
+      await yieldToLoop(call);
+    }
+  };
+  const isFolder = target === "" || target.endsWith("/");
+  if (!isFolder) await collect(target, true);
+  await collect(isFolder ? target : `${target}/`, false);
+  return deletions.reverse();
+}
+
+function checkMayAdd({ bucket }: S3Call, count: number): void {
+  if (bucket.lock !== null)
+    throw new S3Error("InvalidRequest", "A bucket with Object Lock allows no forced delete.");
+  if (count === FORCED_VERSIONS_MAX)
+    throw new S3Error(
+      "InvalidRequest",
+      `A forced delete removes at most ${FORCED_VERSIONS_MAX} versions. List and delete them instead, as mc rm --recursive --versions does.`,
+    );
+}
