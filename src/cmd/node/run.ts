@@ -3,6 +3,7 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import type { ReadyLine } from "../../engine/node/daemon/start.ts";
+import type { EventLog } from "../../engine/node/events/event-log.ts";
 import type { MinioTranslation } from "../../engine/node/join/minio-settings.ts";
 import { widenThreadPool } from "../../engine/node/os/thread-pool.ts";
 import { becomeOwnerOf } from "../../engine/store/os/owner.ts";
@@ -124,7 +125,7 @@ export async function runNode(
       listed: settings.peers ?? undefined,
       presets,
       starting: await previewNextStart(ctx.options, settings, translate),
-      minio: server?.mode,
+      minio: server && { ...server.mode, onPublicAcl: firstAclWarner(events) },
       console: wantsConsole(ctx.options, settings) ? consoleAddress(node) : undefined,
       leavesZone: "zone" in (settings.values["node"] ?? {}),
       paranoidBytesMax: ctx.options.paranoid ? ctx.options["paranoid-max"] : undefined,
@@ -163,4 +164,17 @@ export async function runNode(
     // Reading stdin keeps the process alive, even if the node failed to start.
     process.stdin.pause();
   }
+}
+
+/** Returns a function that warns of the first public ACL that it is told of. */
+function firstAclWarner(events: EventLog): (bucket: string, acl: string) => void {
+  let hasWarned = false;
+  return (bucket, acl) => {
+    if (hasWarned) return;
+    hasWarned = true;
+    events.warn(
+      "a client sets a public ACL, which MinIO ignores and Cairn honours; CAIRN_S3_PUBLIC_ACLS=off ignores it too",
+      { bucket, acl },
+    );
+  };
 }

@@ -24,5 +24,6 @@ export const minioMutants: readonly Mutant[] = [
     "isOneKey && key !== prefix",
     "false",
   ]),
+  bug("acls-stay-on", "public ACLs are in force", ["services.minio?.ignoresAcls !== true", "true"]),
   bug("force-unsigned", "must be signed", ['signed?.split(";").includes(FORCE_HEADER)', "true"]),
 ];

@@ -105,7 +105,13 @@ export async function translateMinio(
     words,
     hasNoConsole: OFF.test(checked("MINIO_BROWSER", "on or off", ON, OFF) ?? "on"),
     presets: { key: await rootUserOf(env), buckets, server: { folders } },
-    mode: { region: region ?? REGION, origins: (origins ?? "*").toLowerCase().split(/\s*,\s*/) },
+    mode: {
+      region: region ?? REGION,
+      origins: (origins ?? "*").toLowerCase().split(/\s*,\s*/),
+      serviceHost:
+        env["KUBERNETES_SERVICE_HOST"] && domain ? `minio.${domain.toLowerCase()}` : null,
+      ignoresAcls: OFF.test(checked("CAIRN_S3_PUBLIC_ACLS", "on or off", ON, OFF) ?? "on"),
+    },
     warnings,
   };
 }

@@ -35,8 +35,16 @@ export const BODY_BYTES_MAX = 5 * 1_024 ** 3;
 
 import type { ListBudget } from "./buckets/list-budget.ts";
 
-/** The MinIO settings of `cairn server`: the region to report, and the origins allowed without CORS rules. */
-export type MinioMode = { readonly region: string; readonly origins: readonly string[] };
+/** The MinIO settings of `cairn server`. */
+export type MinioMode = {
+  readonly region: string;
+  /** The origins that are allowed without CORS rules. */
+  readonly origins: readonly string[];
+  /** The host below the domain that names no bucket, but the service on Kubernetes. */
+  readonly serviceHost: string | null;
+  readonly ignoresAcls: boolean;
+  onPublicAcl?(bucket: string, acl: string): void;
+};
 
 /** The services that an S3 operation can use, including the main thread's data path. */
 export type S3Services = DataPath & {

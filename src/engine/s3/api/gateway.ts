@@ -100,7 +100,7 @@ export class S3Gateway {
     let response: S3Response;
     let isListing = false;
     try {
-      const target = parseTarget(request, this.options.domain);
+      const target = parseTarget(request, this.options.domain, this.options.minio?.serviceHost);
       const starting = this.isStarting ? this.options.table() : null;
       if (starting !== null) await this.waitWhile(starting, () => this.openServices() === null);
       const check = healthCheckIn(request, target);

@@ -4,6 +4,7 @@
  */
 
 import { element, leaf, parseXml, type XmlElement, xmlResponse } from "../body/xml.ts";
+import { effectiveAcl, reportAcl } from "../buckets/public-acls.ts";
 import { type S3Call, XML_BYTES_MAX } from "../call.ts";
 import { notImplemented, S3Error } from "../errors.ts";
 import { OWNER, ok } from "../objects/attributes.ts";
@@ -46,7 +47,7 @@ export function getAcl(call: S3Call): S3Response {
     key === ""
       ? call.read((rows) => bucketAclOf(rows, bucket))
       : objectAclOf(bucket, targetVersion(call).version);
-  const groups = GRANTS[isIgnored ? "private" : acl].map((grant) => {
+  const groups = GRANTS[isIgnored ? "private" : effectiveAcl(call, bucket, acl)].map((grant) => {
     const [uri, permission] = grant.split(" ");
     return grantXml("Group", leaf("URI", uri), permission);
   });
@@ -91,6 +92,7 @@ async function requestedAcl(call: S3Call): Promise<Acl> {
   // Otherwise a key that may only write could read any object, by publishing it.
   if (key !== "" && acl !== "private") permissions.requireMayPublish(target);
   call.read((rows) => checkNewAcl(rows, call.bucket, acl));
+  reportAcl(call, acl);
   return acl;
 }
 

@@ -7,6 +7,7 @@ import { findVersion } from "../../metadata/objects.ts";
 import type { S3Rows } from "../../metadata/rows.ts";
 import type { Bucket, NameValues } from "../../metadata/schema.ts";
 import { grantsAllow, type Right } from "../auth/keys.ts";
+import { effectiveAcl } from "../buckets/public-acls.ts";
 import type { S3Call } from "../call.ts";
 import { S3Error } from "../errors.ts";
 import { BYPASS_HEADER, flagIn, lockActionsOf } from "../lock/headers.ts";
@@ -185,12 +186,14 @@ export class Permissions {
     if (effect === "allow") return true;
     // A public ACL exposes only the current version of an object.
     const isPublished = action === "GetObject" && found.isCurrent;
-    return isPublished && this.mayReadUnder(objectAclOf(this.bucket, found.version));
+    const acl = effectiveAcl(this.call, this.bucket, objectAclOf(this.bucket, found.version));
+    return isPublished && this.mayReadUnder(acl);
   }
 
   /** Whether the bucket's ACL allows the action. */
   private isAllowedByAcl({ action, versionId = null }: AccessCheck): boolean {
-    const acl = this.read((rows) => bucketAclOf(rows, this.bucket));
+    const stored = this.read((rows) => bucketAclOf(rows, this.bucket));
+    const acl = effectiveAcl(this.call, this.bucket, stored);
     if (!this.mayReadUnder(acl)) return false;
     if (action === "ListBucket" || REQUIRED_RIGHT[action] === null) return true;
     const isWrite = ["PutObject", "DeleteObject", "AbortMultipartUpload"].includes(action);

@@ -6,6 +6,7 @@ import { expiryOf, lifecycleOf, settingOf } from "../../metadata/lifecycle.ts";
 import type { Attributes, NameValues, ObjectVersion } from "../../metadata/schema.ts";
 import { aclIn, storedAcl } from "../access/settings.ts";
 import { element, leaf, malformedXml, type XmlElement, xmlResponse } from "../body/xml.ts";
+import { reportAcl } from "../buckets/public-acls.ts";
 import type { S3Call, SettingCall } from "../call.ts";
 import { notImplemented, S3Error } from "../errors.ts";
 import { parseLocks } from "../lock/headers.ts";
@@ -72,11 +73,13 @@ export function attributesIn(call: S3Call, headers = call.headers): Attributes {
   if (!isReduced && storageClass !== "STANDARD") throw new S3Error("InvalidStorageClass");
   const tagging = headers.get("x-amz-tagging");
   const tags = Array.from(new URLSearchParams(tagging ?? ""), ([name, value]) => ({ name, value }));
+  const acl = storedAcl(bucket, aclIn(headers));
+  reportAcl(call, acl);
   return {
     isReduced,
     headers: storedHeaders(headers),
     tags: checkedTags(tags, OBJECT_TAGS_MAX),
-    acl: storedAcl(bucket, aclIn(headers)),
+    acl,
     ...parseLocks(headers, call),
   };
 }
