@@ -23,6 +23,8 @@ export const CONTENT_HEADERS = [
 ];
 /** This header is mere metadata here, since only a website endpoint would follow it. */
 const REDIRECT_HEADER = "x-amz-website-redirect-location";
+/** The mark by which `s3 import` knows its own copies. It is stored with an object, but never copied. */
+export const IMPORT_HEADER = "x-cairn-import";
 const META_PREFIX = "x-amz-meta-";
 const METADATA_BYTES_MAX = 2_048;
 const HEADERS_BYTES_MAX = 8_192;
@@ -44,7 +46,7 @@ function storedHeaders(given: ReadonlyMap<string, string>): NameValues {
   const headers: { name: string; value: string }[] = [];
   let [metadataBytes, allBytes] = [0, 0];
   for (const [name, raw] of given) {
-    if (!isStoredHeader(name)) continue;
+    if (!isStoredHeader(name) && name !== IMPORT_HEADER) continue;
     const isMetadata = name.startsWith(META_PREFIX);
     const value = name === "content-encoding" ? withoutChunked(raw) : raw;
     if (value === "" && !isMetadata) continue;

@@ -27,7 +27,7 @@ import {
 import { type ObjectRange, type ObjectSums, prepareRead, storeData } from "../data/object-data.ts";
 import { REWRITE_TOO_LARGE, S3Error } from "../errors.ts";
 import { copySourceOf, type S3Response } from "../request.ts";
-import { attributesIn, writeConditions } from "./attributes.ts";
+import { attributesIn, isStoredHeader, writeConditions } from "./attributes.ts";
 import { partTargetOf, receivePart, storePart } from "./multipart.ts";
 import {
   checksumXml,
@@ -159,7 +159,9 @@ function copyObject(call: S3Call): Promise<S3Response> {
       ...call.inBucket,
       key,
       ...given,
-      headers: hasNewHeaders ? given.headers : version.headers,
+      headers: hasNewHeaders
+        ? given.headers
+        : version.headers.filter(({ name }) => isStoredHeader(name)),
       tags: hasNewTags ? given.tags : version.tags,
       ...conditions,
       agreedMs: null,
