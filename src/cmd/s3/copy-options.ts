@@ -27,11 +27,16 @@ export const noFollowOption = flag("no-follow-symlinks", "skip symbolic links in
 export const sizeOnlyOption = flag("size-only", "take files of equal size to be unchanged");
 export const deleteOption = flag("delete", "delete what the source lacks", "remove");
 export const overwriteOption = flag("overwrite", "replace what differs");
+export const dryRunOption = flag(
+  "dry-run",
+  "show what would be done, and change nothing",
+  "dryrun",
+);
 
 export const selectionOptions = [
   { ...text("exclude", "PATTERN", "leave out the paths that match; * matches / too"), many: true },
   { ...text("include", "PATTERN", "take them after all; the last match decides"), many: true },
-  flag("dry-run", "show what would be done, and change nothing", "dryrun"),
+  dryRunOption,
   { ...flag("quiet", "print only errors", "only-show-errors"), short: "q" },
 ] as const satisfies readonly OptionSpec[];
 export const noProgressOption = flag("no-progress", "show no progress");

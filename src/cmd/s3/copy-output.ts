@@ -17,7 +17,7 @@ import { retryPolicyOf, slowWorkReporter } from "../cli/long-work.ts";
 import type { AnyContext } from "../cli/spec.ts";
 import { escapeLine, quoteIfUnsafe } from "./address.ts";
 
-const REDRAW_MS = 250;
+export const REDRAW_MS = 250;
 const BAR_WIDTH = 20;
 
 type Plan = Omit<CopyPlan, "report" | "retry" | "signal" | "isDryRun">;
@@ -85,7 +85,7 @@ export async function runCopier(
 }
 
 const pathIn = (side: Side, name: string): string =>
-  side instanceof BucketSide ? side.pathOf(name) : side.placeOf(name);
+  side instanceof BucketSide ? side.shownPathOf(name) : side.placeOf(name);
 
 function resultOf(
   event: CopyEvent & { readonly kind: "copied" | "deleted" },
@@ -115,10 +115,12 @@ function resultOf(
 
 type Tally = Copier["tally"];
 
-const shareOf = ({ doneBytes, foundBytes }: Tally): number =>
+type Bytes = Pick<Tally, "doneBytes" | "foundBytes">;
+
+const shareOf = ({ doneBytes, foundBytes }: Bytes): number =>
   foundBytes === 0 ? 0 : Math.min(1, doneBytes / foundBytes);
 
-const barOf = (tally: Tally): string =>
+export const barOf = (tally: Bytes): string =>
   "█".repeat(Math.floor(BAR_WIDTH * shareOf(tally))).padEnd(BAR_WIDTH, "░");
 
 function progressText(tally: Tally, spentMs: number): string {

@@ -8,6 +8,7 @@ import type { CopyPlan } from "../../engine/client/copier/copier.ts";
 import { DirectorySide } from "../../engine/client/copier/directory.ts";
 import type { Content, Side, Written } from "../../engine/client/copier/side.ts";
 import { localError, statOrNull } from "../../engine/client/copier/walk.ts";
+import { isSameBucket, OtherStore } from "../../engine/client/other-store.ts";
 import type { S3Client } from "../../engine/client/s3.ts";
 import { Refusal } from "../cli/refusal.ts";
 import type { AnyContext } from "../cli/spec.ts";
@@ -15,6 +16,7 @@ import { quoteIfUnsafe } from "./address.ts";
 import { filterIn, headersIn, rejectVersionId } from "./copy-options.ts";
 import { runCopier } from "./copy-output.ts";
 import {
+  type BucketPlace,
   corrected,
   folderOf,
   hasBucket,
@@ -48,6 +50,9 @@ export async function copyPlaces(ctx: AnyContext, request: CopyRequest): Promise
   const isTree = isSyncVerb(verb) || (ctx.options["recursive"] === true && !found?.isFile());
   if ((isTree || verb === "mv") && (isStream(from) || isStream(to)))
     throw usage(isTree ? "a copy of many files needs a directory" : "a move cannot use a pipe");
+  // Other stores may ignore the condition that keeps a move from deleting a changed object.
+  if (verb === "mv" && isBucket(from) && from.store !== undefined)
+    throw usage("another store is only read, so it cannot be the source of a move");
   if (isTree && found?.isDirectory() === false)
     throw usage(`${source} is not a directory; \`s3 cp\` copies a single file`);
   if (isTree) return copyTree(ctx, request);
@@ -102,16 +107,16 @@ function settingsOf(ctx: AnyContext, verb: CopyVerb) {
 async function copyTree(ctx: AnyContext, request: CopyRequest): Promise<void> {
   const { from, to, verb, typed } = request;
   rejectVersionId(ctx.options["version-id"]);
-  if (isBucket(from) && isBucket(to) && overlap(from, to))
+  if (isBucket(from) && isBucket(to) && overlap(from, to) && (await isOneStore(ctx, request, to)))
     throw usage(`${quoteIfUnsafe(typed.source)} and ${quoteIfUnsafe(typed.target)} overlap`);
   if (!isBucket(to) && statOrNull(to.path)?.isDirectory() === false)
     throw usage(`${quoteIfUnsafe(to.path)} is not a directory`);
-  const client = await request.client();
-  if (isBucket(to)) await mustExist(client, to.bucket);
+  const clientOf = await clientsOf(ctx, request);
+  if (isBucket(to)) await mustExist(clientOf(to), to.bucket);
   const { plan, reading, writing } = settingsOf(ctx, verb);
   const sideOf = (place: Place, options: typeof reading | typeof writing): Side =>
     isBucket(place)
-      ? new BucketSide(client, folderOf(place), options)
+      ? new BucketSide(clientOf(place), folderOf(place), options)
       : new DirectorySide(place.path, options);
   const given = filterIn(ctx, isBucket(from) ? (isBucket(to) ? undefined : to.path) : from.path);
   // The source folder's own marker has no key at the root of a bucket.
@@ -128,10 +133,38 @@ async function copyTree(ctx: AnyContext, request: CopyRequest): Promise<void> {
   );
 }
 
+/** Returns the function that gives a place's client: the cluster's, or one for another store. */
+async function clientsOf(
+  ctx: AnyContext,
+  request: CopyRequest,
+): Promise<(place: BucketPlace) => S3Client> {
+  const own = await request.client();
+  return ({ store, bucket }) =>
+    store === undefined ? own : new OtherStore(store, bucket, ctx.timeoutMs);
+}
+
+/** Whether two places in buckets of the same name are in one store. A URL may lead to this cluster. */
+async function isOneStore(
+  ctx: AnyContext,
+  request: CopyRequest,
+  to: BucketPlace,
+): Promise<boolean> {
+  const { from } = request;
+  if (!isBucket(from) || from.store === to.store) return true;
+  if (ctx.options["dry-run"] === true) return false;
+  const clientOf = await clientsOf(ctx, request);
+  return isSameBucket(clientOf(from), clientOf(to), `${to.bucket}/${folderOf(to).prefix}`);
+}
+
 /** Fails once for a missing bucket, instead of once for each file. A key may write without the right to ask. */
 async function mustExist(client: S3Client, bucket: string): Promise<void> {
   if ((await hasBucket(client, bucket)) !== false) return;
   const name = quoteIfUnsafe(bucket);
+  if (client instanceof OtherStore)
+    throw new EngineError(
+      "NOT_FOUND",
+      `${client.url} has no bucket ${name}; create it there first`,
+    );
   const advice = `\`cairn s3 bucket create ${name}\` makes it`;
   throw new EngineError("NOT_FOUND", `there is no bucket ${name}; ${advice}`);
 }
@@ -143,20 +176,25 @@ async function copyOne(ctx: AnyContext, request: CopyRequest): Promise<void> {
   const isInto = isBucket(to)
     ? isFolderKey(to)
     : !isStream(to) && (to.path.endsWith("/") || statOrNull(to.path)?.isDirectory() === true);
-  if (isBucket(from) && fromName === "") await mustExist(await request.client(), from.bucket);
+  if (isBucket(from) && fromName === "")
+    await mustExist((await clientsOf(ctx, request))(from), from.bucket);
   if (fromName === "" || (name === "" && isInto)) throw needsRecursive(typed, "USAGE");
   const toName = isBucket(to) ? keyInto(to, name) : isInto ? name : to.path;
   const isSame = isBucket(from) && isBucket(to) && from.bucket === to.bucket && fromName === toName;
-  if (isSame && verb === "mv") throw usage(`${quoteIfUnsafe(typed.source)} is also the target`);
+  if (
+    isSame &&
+    (verb === "mv" || (from.store !== to.store && (await isOneStore(ctx, request, to))))
+  )
+    throw usage(`${quoteIfUnsafe(typed.source)} is also the target`);
   const filter = filterIn(ctx);
   if (!filter.accepts(name)) return ctx.logLine(`skipped ${quoteIfUnsafe(typed.source)}: excluded`);
-  const client = await request.client();
+  const clientOf = await clientsOf(ctx, request);
   const { plan, reading, writing } = settingsOf(ctx, verb);
   const source = isBucket(from)
-    ? new BucketSide(client, { bucket: from.bucket, prefix: "" }, reading)
+    ? new BucketSide(clientOf(from), { bucket: from.bucket, prefix: "" }, reading)
     : new DirectorySide(null, reading);
   const target = isBucket(to)
-    ? new BucketSide(client, { bucket: to.bucket, prefix: "" }, writing)
+    ? new BucketSide(clientOf(to), { bucket: to.bucket, prefix: "" }, writing)
     : isStream(to)
       ? new StdoutSide(ctx)
       : new DirectorySide(isInto ? to.path : null, writing);
@@ -170,8 +208,9 @@ async function copyOne(ctx: AnyContext, request: CopyRequest): Promise<void> {
     });
   } catch (error) {
     if (!(error instanceof EngineError) || error.code !== "NOT_FOUND") throw error;
-    if (isBucket(to)) await mustExist(client, to.bucket);
-    const isFolder = isBucket(from) && !reading.versionId && (await hasKeysBelow(client, from));
+    if (isBucket(to)) await mustExist(clientOf(to), to.bucket);
+    const isFolder =
+      isBucket(from) && !reading.versionId && (await hasKeysBelow(clientOf(from), from));
     throw isFolder ? needsRecursive(typed, "NOT_FOUND") : error;
   }
 }

@@ -1,6 +1,6 @@
 /**
  * Reads where a copy comes from and goes to. `s3://` is a bucket, a path is a path, and `-` is stdin or
- * stdout. `s3 cp` also takes a bare BUCKET/KEY where no other reading fits.
+ * stdout. A URL is a bucket of another store. `s3 cp` also takes a bare BUCKET/KEY where no other reading fits.
  */
 import { fromUtf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
@@ -12,7 +12,12 @@ import { type CommandWords, Refusal } from "../cli/refusal.ts";
 import type { Context } from "../cli/spec.ts";
 import { quoteIfUnsafe, splitObjectPath } from "./address.ts";
 
-export type BucketPlace = { readonly bucket: string; readonly key: string };
+export type BucketPlace = {
+  readonly bucket: string;
+  readonly key: string;
+  /** The endpoint of another store than this cluster. */
+  readonly store?: string;
+};
 export type Place = BucketPlace | { readonly path: string };
 export type Places = { readonly from: Place; readonly to: Place };
 /** The two arguments as they were typed, and the line that has them. */
@@ -74,6 +79,20 @@ export function localPlace(typed: TypedPlaces, side: "source" | "target"): Place
   );
 }
 
+/** Splits the URL of another store into its endpoint and the rest, which is not decoded. */
+export function splitStoreUrl(url: string): { readonly store: string; readonly path: string } {
+  const [, store, path = ""] = /^(https?:\/\/[^/@?#\s]+)(?:\/(.*))?$/s.exec(url) ?? [];
+  if (store !== undefined) return { store, path };
+  // The message leaves out the URL, which may hold a password.
+  throw new EngineError("USAGE", "another store is an http:// or https:// URL without credentials");
+}
+
+function inOtherStore(url: string): BucketPlace {
+  const { store, path } = splitStoreUrl(url);
+  if (path === "") throw new EngineError("USAGE", `${quoteIfUnsafe(url)} names no bucket`);
+  return { ...splitObjectPath(path), store };
+}
+
 type Reading = {
   readonly isTree: boolean;
   /** Whether a bare word may be a bucket, as in the first releases of `s3 cp`. */
@@ -88,7 +107,7 @@ export async function readPlaces(typed: TypedPlaces, reading: Reading): Promise<
   if (!hasScheme(source) && !hasScheme(target)) return readWithoutScheme(typed, reading);
   const side = hasScheme(source) ? "target" : "source";
   const word = typed[side];
-  const local = localPlace(typed, side);
+  const local = /^https?:\/\//.test(word) ? inOtherStore(word) : localPlace(typed, side);
   const usual =
     side === "target"
       ? { from: splitObjectPath(source), to: local }

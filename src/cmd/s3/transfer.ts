@@ -192,9 +192,13 @@ const s3Sync: CommandSpec = {
   finishesUnread: true,
   summary: "Copy what is new or changed in a directory or prefix",
   details:
-    "Files of equal size are compared by content. --delete spares what is excluded, and deletes nothing if a listing or a copy failed.",
+    "Files of equal size are compared by content. --delete spares what is excluded, and deletes nothing if a listing or a copy failed. Another store's key is AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.",
   args: [
-    { name: "source", description: "a directory or s3://BUCKET[/PREFIX]" },
+    {
+      name: "source",
+      description:
+        "a directory, s3://BUCKET[/PREFIX], or https://HOST/BUCKET[/PREFIX] in another store",
+    },
     { name: "target", description: "the same" },
   ],
   options: [
@@ -209,6 +213,7 @@ const s3Sync: CommandSpec = {
   examples: [
     "cairn s3 sync ./site s3://docs/site",
     "cairn s3 sync s3://docs ./docs --exclude '*.tmp' --delete --dry-run",
+    "cairn s3 sync s3://docs https://s3.example.com/docs",
   ],
   run: (ctx) => transfer(ctx, "sync", ctx.args["source"], ctx.args["target"]),
 };

@@ -69,7 +69,7 @@ export function rejectHtmlBody<Body extends Uint8Array | null>(body: Body): Body
   return body;
 }
 
-function isTransient(error: EngineError): boolean {
+export function isTransient(error: EngineError): boolean {
   // Retrying is useless: a log without a first checkpoint waits for its operator.
   if (error.code === "LOG_UNINITIALISED") return false;
   if (error instanceof HttpRefusal) return PASSING_STATUSES.includes(error.answer.status);

@@ -140,7 +140,7 @@ export class S3Client {
     const relayed = this.relayPath === "" ? {} : { ...relayHeaders(url), [HOST_HEADER]: this.host };
     const path = this.relayPath + target;
     const options = { method: params.method, path, headers: { ...headers, ...length, ...relayed } };
-    const tls = url.startsWith("https:") ? await clientTlsFor(url) : null;
+    const tls = url.startsWith("https:") ? await this.tls() : null;
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       const sent =
         tls === null
@@ -190,6 +190,10 @@ export class S3Client {
   /** Sends a request and returns the whole body, whose size is limited. */
   async bytes(request: S3ClientRequest): Promise<Uint8Array> {
     return this.whole(await this.send(request));
+  }
+
+  protected tls(): Promise<object> {
+    return clientTlsFor(this.access.url);
   }
 
   private async document(response: IncomingMessage, ...roots: string[]): Promise<XmlElement> {

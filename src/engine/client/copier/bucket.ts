@@ -6,8 +6,11 @@ import { EngineError } from "../../base/errors.ts";
 import { UNSIGNED_PAYLOAD } from "../../s3/api/auth/sigv4.ts";
 import { element, leaf } from "../../s3/api/body/xml.ts";
 import { PART_COUNT_MAX, type UploadTarget, uploadInParts } from "../multipart.ts";
+import { OtherStore } from "../other-store.ts";
 import { type S3Client, type S3ClientRequest, versionQuery } from "../s3.ts";
 import type { NameFilter } from "./filter.ts";
+import { listVersions } from "./listing.ts";
+import { copyBetweenStores, partSizesOf } from "./remote-copy.ts";
 import { copyObject } from "./server-copy.ts";
 import type { Content, Entry, Removal, Side, Written } from "./side.ts";
 
@@ -43,30 +46,27 @@ export class BucketSide implements Side {
     this.options = options;
   }
 
-  /** `BUCKET/KEY` of a name. */
-  pathOf(name: string): string {
+  /** A name as results show it: `BUCKET/KEY`, or the URL of an object in another store. */
+  shownPathOf(name: string): string {
+    return this.placeOf(name).replace(/^s3:\/\//, "");
+  }
+
+  private pathOf(name: string): string {
     return `${this.folder.bucket}/${this.folder.prefix}${name}`;
   }
 
   placeOf(name: string): string {
-    return `s3://${this.pathOf(name)}`;
+    return `${this.client instanceof OtherStore ? this.client.url : "s3:/"}/${this.pathOf(name)}`;
   }
 
   async *list(filter: NameFilter): AsyncGenerator<Entry> {
-    const { bucket: path, prefix } = this.folder;
+    const { bucket, prefix } = this.folder;
     let isMissing = prefix !== "" && this.options.mayBeMissing !== true;
-    for (let next: object | null = {}; next !== null; ) {
-      const query: Record<string, string> = { ...next, "list-type": "2", "encoding-type": "url" };
-      const request = { method: "GET", path, query: { ...query, prefix } };
-      const page = await this.client.xml(request, "ListBucketResult");
-      for (const each of page.all("Contents")) {
-        isMissing = false;
-        const name = decodeURIComponent(each.required("Key")).slice(prefix.length);
-        if (filter.accepts(name))
-          yield { name, size: Number(each.required("Size")), stamp: each.required("ETag") };
-      }
-      const isLast = page.required("IsTruncated") !== "true";
-      next = isLast ? null : { "continuation-token": page.required("NextContinuationToken") };
+    const listing = { client: this.client, bucket, hasVersions: false };
+    for await (const { key, size, etag } of listVersions(listing, prefix)) {
+      isMissing = false;
+      const name = key.slice(prefix.length);
+      if (filter.accepts(name)) yield { name, size, stamp: etag };
     }
     if (isMissing) throw new EngineError("NOT_FOUND", `no key begins with ${this.placeOf("")}`);
   }
@@ -138,11 +138,21 @@ export class BucketSide implements Side {
     return { size, etag };
   }
 
-  copyFrom(source: Side, from: string, to: string): ReturnType<typeof copyObject> | null {
-    if (!(source instanceof BucketSide) || source.client !== this.client) return null;
-    const { versionId } = source.options;
-    const copy = { ...this.targetOf(to), source: source.pathOf(from), versionId };
-    return copyObject(this.client, copy);
+  copyFrom(
+    source: Side,
+    from: string,
+    to: string,
+    onBytes: (count: number) => void,
+  ): ReturnType<typeof copyObject> | null {
+    if (!(source instanceof BucketSide)) return null;
+    const { client } = this;
+    const [path, { versionId }, target] = [source.pathOf(from), source.options, this.targetOf(to)];
+    return source.client === client
+      ? copyObject(client, { ...target, source: path, versionId })
+      : copyBetweenStores(
+          { client: source.client, path, versionId },
+          { ...target, client, onBytes },
+        );
   }
 
   private targetOf(name: string): UploadTarget {
@@ -158,7 +168,8 @@ export class BucketSide implements Side {
       element("Object", leaf("Key", prefix + name), leaf("ETag", stamp || undefined)),
     );
     const body = element("Delete", ...objects);
-    const request = { method: "POST", path, query: { delete: "" }, body };
+    const headers = { "content-md5": Bun.MD5.hash(body, "base64") };
+    const request = { method: "POST", path, query: { delete: "" }, headers, body };
     const result = await this.client.xml(request, "DeleteResult");
     return [...result.all("Deleted"), ...result.all("Error")].map((each) => {
       const name = each.required("Key").slice(prefix.length);
@@ -171,15 +182,8 @@ export class BucketSide implements Side {
     return stamp;
   }
 
-  async partSizesOf({ name, stamp }: Entry): Promise<number[] | null> {
-    const count = Number(/-(\d+)"$/.exec(stamp)?.[1] ?? 0);
-    const sizes: number[] = [];
-    while (sizes.length < Math.min(count, PART_COUNT_MAX)) {
-      const query = { partNumber: String(sizes.length + 1) };
-      const head = await this.client.headersOf({ method: "HEAD", path: this.pathOf(name), query });
-      sizes.push(Number(head["content-length"]));
-    }
-    return count === 0 ? null : sizes;
+  partSizesOf({ name, stamp, size }: Entry): Promise<number[] | null> {
+    return partSizesOf({ client: this.client, path: this.pathOf(name) }, stamp, size);
   }
 }
 

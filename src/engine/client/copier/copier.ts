@@ -7,7 +7,15 @@ import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { type RetryPolicy, withRetries } from "../retry.ts";
 import type { NameFilter } from "./filter.ts";
-import { compareNames, type Entry, type Gap, isGap, type Side, type Written } from "./side.ts";
+import {
+  type Content,
+  compareNames,
+  type Entry,
+  type Gap,
+  isGap,
+  type Side,
+  type Written,
+} from "./side.ts";
 
 /** Each transfer takes one slot for each `SLOT_BYTES`, and at most half of them. That bounds the memory. */
 const SLOT_COUNT = 32;
@@ -65,6 +73,16 @@ export class Copier {
     if (entry === null)
       throw new EngineError("NOT_FOUND", `${source.placeOf(from)} does not exist`);
     await this.finish(from, to, await this.transfer(from, to, entry.size));
+  }
+
+  /** Brings one name of a tree up to date, as `copyTree` would. Throws if it cannot copy it. */
+  async syncOne(name: string): Promise<void> {
+    const { source, target, filter, deletesExtra } = this.plan;
+    if (!filter.accepts(name)) return;
+    const [entry, existing] = await Promise.all([source.find(name), target.find(name)]);
+    if (entry !== null) await this.run({ entry, existing });
+    else if (existing !== null && deletesExtra && !isMarker(name))
+      await this.removeAll(target, [existing]);
   }
 
   /** Copies all that the filter accepts. A name that fails is reported and counted, and the others go on. */
@@ -185,27 +203,28 @@ export class Copier {
   private async transfer(from: string, to: string, size: number | null): Promise<Copied> {
     const { source, target, isDryRun } = this.plan;
     const { tally } = this;
-    const direct = isDryRun
-      ? { size: size ?? 0, stamp: "" }
-      : await target.copyFrom?.(source, from, to);
-    if (direct) {
-      tally.doneBytes += direct.size;
-      return direct;
-    }
-    const content = await source.open(from);
-    if (size === null) tally.foundBytes += content.size ?? 0;
     let sentBytes = 0;
+    const onBytes = (count: number): void => {
+      sentBytes += count;
+      tally.doneBytes += count;
+    };
+    let content: Content | undefined;
     try {
-      const written = await target.write(to, content, (count) => {
-        sentBytes += count;
-        tally.doneBytes += count;
-      });
-      return { ...written, stamp: content.stamp };
+      const direct = isDryRun
+        ? { size: size ?? 0, stamp: "" }
+        : await target.copyFrom?.(source, from, to, onBytes);
+      if (direct) {
+        onBytes(direct.size - sentBytes);
+        return direct;
+      }
+      content = await source.open(from);
+      if (size === null) tally.foundBytes += content.size ?? 0;
+      return { ...(await target.write(to, content, onBytes)), stamp: content.stamp };
     } catch (error) {
       tally.doneBytes -= sentBytes;
       throw error;
     } finally {
-      content.close();
+      content?.close();
     }
   }
 

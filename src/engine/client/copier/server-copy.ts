@@ -4,13 +4,13 @@
 
 import type { IncomingHttpHeaders } from "node:http";
 import { BODY_BYTES_MAX } from "../../s3/api/call.ts";
-import { isStoredHeader, tagsIn } from "../../s3/api/objects/attributes.ts";
+import { isStoredHeader, tagIn } from "../../s3/api/objects/attributes.ts";
 import { encodePath, uriEncode } from "../../s3/api/request.ts";
 import { PART_COUNT_MAX, type UploadTarget, uploadInParts } from "../multipart.ts";
 import { isRefusedAs } from "../retry.ts";
 import { type S3Client, type S3ClientRequest, versionQuery } from "../s3.ts";
 
-const ENCRYPTION = "x-amz-server-side-encryption";
+export const ENCRYPTION = "x-amz-server-side-encryption";
 const PART_BYTES_MIN = 256 * 1_024 * 1_024;
 /** A node sends nothing while it rewrites data, so the timeout allows for a rewrite at 5 MB/s. */
 const REWRITE_BYTES_PER_MS = 5_000;
@@ -27,12 +27,25 @@ type Plan = Copy &
     readonly head: IncomingHttpHeaders;
   };
 
-const storedHeadersOf = (head: IncomingHttpHeaders): Plan["headers"] =>
+export const storedHeadersOf = (head: IncomingHttpHeaders): Plan["headers"] =>
   Object.fromEntries(
     Object.entries(head).flatMap(([name, value]) =>
       isStoredHeader(name) ? [[name, String(value)]] : [],
     ),
   );
+
+/** Reads an object's tags, in the form of the header `x-amz-tagging`. */
+export async function taggingOf(
+  object: Pick<Copy, "path" | "versionId"> & { readonly client: S3Client },
+): Promise<string> {
+  const query = { tagging: "", ...versionQuery(object.versionId) };
+  const tagging = await object.client.xml({ method: "GET", path: object.path, query }, "Tagging");
+  const tags = tagging.all("TagSet").flatMap((set) => set.all("Tag").map(tagIn));
+  return tags
+    .map(({ name, value }) => `${uriEncode(name)}=${uriEncode(value)}`)
+    .sort()
+    .join("&");
+}
 
 /** Builds a request that copies `bytes` of the source, on condition that the source has not changed. */
 function buildCopyRequest(
@@ -56,17 +69,9 @@ export async function copyInParts(
   partBytes: number,
 ): Promise<string> {
   const { source, path, versionId, head } = plan;
-  const request = {
-    method: "GET",
-    path: source,
-    query: { tagging: "", ...versionQuery(versionId) },
-  };
-  const tags = tagsIn(await client.xml(request, "Tagging"));
   const headers = {
     ...storedHeadersOf(head),
-    "x-amz-tagging": tags
-      .map(({ name, value }) => `${uriEncode(name)}=${uriEncode(value)}`)
-      .join("&"),
+    "x-amz-tagging": await taggingOf({ client, path: source, versionId }),
     ...plan.headers,
   };
   // When an object is copied onto itself, If-Match keeps the copy from overwriting a concurrent write.

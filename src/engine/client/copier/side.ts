@@ -43,8 +43,13 @@ export type Side = {
   open(name: string): Promise<Content>;
   /** Stores the content. The name shows nothing of it until all is there. */
   write(name: string, content: Content, onBytes: (count: number) => void): Promise<Written>;
-  /** Copies without moving the data through this process, or returns null if this source does not allow that. */
-  copyFrom?(source: Side, from: string, to: string): Promise<Written & Pick<Entry, "stamp">> | null;
+  /** Copies an object with all its attributes, or returns null if the source is no bucket. */
+  copyFrom?(
+    source: Side,
+    from: string,
+    to: string,
+    onBytes: (count: number) => void,
+  ): Promise<Written & Pick<Entry, "stamp">> | null;
   /** Deletes each entry, unless its stamp has changed. */
   remove(entries: readonly Pick<Entry, "name" | "stamp">[]): Promise<Removal[]>;
   /** The entry's ETag. A side that must compute it divides the data as `partSizes` says. */

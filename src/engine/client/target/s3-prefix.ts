@@ -135,8 +135,8 @@ type Resolved = S3Credentials & {
 };
 
 /** Fills in the endpoint, key and region from the environment. With no default endpoint, data cannot go astray. */
-function resolveAccess(
-  { name, bucket }: PublishTarget & { kind: "s3" },
+export function resolveAccess(
+  { name, bucket }: { readonly name: string; readonly bucket: string },
   access: S3Access,
 ): Resolved {
   const wrong = (what: string): EngineError =>
@@ -166,7 +166,7 @@ function resolveAccess(
 }
 
 /** The TLS options for an S3 target, which may be a public service: trusts the public CAs and the cluster's. */
-async function targetTls(): Promise<Bun.TLSOptions> {
+export async function targetTls(): Promise<Bun.TLSOptions> {
   const tls = await clientTls();
   return tls.ca === undefined ? tls : { ...tls, ca: [tls.ca, ...getCACertificates()] };
 }
