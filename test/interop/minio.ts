@@ -18,6 +18,7 @@ export async function startMinio(folder: string) {
           HOME: folder,
           MINIO_ROOT_USER: USER,
           MINIO_ROOT_PASSWORD: PASSWORD,
+          MINIO_KMS_SECRET_KEY: `test:${"A".repeat(43)}=`,
           MINIO_UPDATE: "off",
           MINIO_BROWSER: "off",
         },

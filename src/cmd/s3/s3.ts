@@ -6,6 +6,7 @@ import { s3Audit } from "./audit/audit.ts";
 import { bucketAudit } from "./audit/bucket.ts";
 import { s3History } from "./audit/history.ts";
 import { s3Proof, s3Verify } from "./audit/proof.ts";
+import { s3Import } from "./import.ts";
 import { keyCreate, keyList, keyRevoke, keyUpdate } from "./keys.ts";
 import {
   bucketCreate,
@@ -34,6 +35,7 @@ export const s3Commands: readonly CommandSpec[] = [
   s3Ls,
   s3Du,
   ...transferCommands,
+  s3Import,
   s3Head,
   s3Rm,
   s3Presign,

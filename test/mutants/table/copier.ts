@@ -24,4 +24,14 @@ export const copierMutants: readonly Mutant[] = [
     test: ["s3/commands", "spares an object that was replaced"],
     edits: [["stamp || undefined", "undefined"]],
   },
+  {
+    name: "copier.import-replaces-foreign",
+    test: ["s3/import/history", "what no import wrote is never removed"],
+    edits: [["return «plan.foreign.length > 0» ?", "false"]],
+  },
+  {
+    name: "copier.import-grants-named-key",
+    test: ["s3/import/history", "grants a named key nothing"],
+    edits: [["«!isMinio» || settings.policy", "true"]],
+  },
 ];

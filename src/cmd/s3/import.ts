@@ -1,0 +1,156 @@
+/**
+ * `cairn s3 import`: moves the buckets and identities of another S3 store into the cluster
+ * (docs/s3-from-minio.md).
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { pluralized, sizeText } from "../../engine/base/text.ts";
+import { requestCluster } from "../../engine/client/ask-in-turn.ts";
+import { resolveCluster } from "../../engine/client/cluster.ts";
+import { OtherStore, unlessRefused } from "../../engine/client/other-store.ts";
+import { withRetries } from "../../engine/client/retry.ts";
+import { attempt, type ImportJob } from "../../engine/client/s3-import/job.ts";
+import { S3Error } from "../../engine/s3/api/errors.ts";
+import { LiveBlock } from "../cli/live-block.ts";
+import { retryPolicyOf, slowWorkReporter } from "../cli/long-work.ts";
+import { type Context, command } from "../cli/spec.ts";
+import {
+  escapeLine,
+  nodeOption,
+  openS3Client,
+  parseBucketArg,
+  quoteIfUnsafe,
+  S3_ERRORS,
+} from "./address.ts";
+import { dryRunOption, noProgressOption } from "./copy-options.ts";
+import { barOf, REDRAW_MS } from "./copy-output.ts";
+import { splitStoreUrl } from "./places.ts";
+
+export const s3Import = command({
+  name: "s3 import",
+  finishesUnread: true,
+  summary: "Copy the buckets and users of a running MinIO or another S3 store",
+  details:
+    "It copies objects with their versions, tags, locks and encryption, then each bucket's settings, and last MinIO's users, groups, policies and service accounts. The source's key is AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and its region AWS_REGION. The source is only read. Run the command again to go on or to catch up. It ends by comparing both sides.",
+  args: [
+    { name: "url", description: "the source's S3 address" },
+    { name: "bucket", many: true, optional: true, description: "only these buckets, and no users" },
+  ],
+  options: [dryRunOption, noProgressOption, nodeOption],
+  errors: [...S3_ERRORS, "BAD_OPTION", "DIFFERENCES"],
+  hints: {
+    S3_DENIED: "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to the source's root key",
+    DIFFERENCES: "if the source still takes writes, stop them and run this again",
+  },
+  examples: [
+    "cairn s3 import http://minio.example.com:9000 --dry-run",
+    "cairn s3 import http://minio.example.com:9000 docs site",
+  ],
+  async run(ctx) {
+    const { timeoutMs, options } = ctx;
+    const { store, path } = splitStoreUrl(ctx.args.url);
+    if (path !== "") throw new EngineError("USAGE", "the URL has a path; name buckets after it");
+    const named = ctx.args.bucket.map(parseBucketArg);
+    const bar = new LiveBlock(process.stderr);
+    const logLine = (line: string): void => {
+      bar.clear();
+      ctx.logLine(line);
+    };
+    const retry = retryPolicyOf({ timeoutMs, logLine });
+    const source = new OtherStore(store, named[0] ?? "", timeoutMs);
+    const { isMinio, origins } = await withRetries(retry, () => bucketsOf(source, named));
+    const counts = { change: 0, difference: 0, note: 0 };
+    const isDryRun = options["dry-run"];
+    const job: ImportJob = {
+      ...{ source, target: await openS3Client(ctx), isMinio, isDryRun, retry },
+      ...quotaCalls(ctx),
+      tally: { found: 0, foundBytes: 0, copied: 0, doneBytes: 0, removed: 0, updated: 0, equal: 0 },
+      report(kind, subject, text) {
+        counts[kind]++;
+        bar.clear();
+        const label = kind === "change" ? (isDryRun ? "would " : "") : `${kind}: `;
+        const line = `${quoteIfUnsafe(subject)}: ${label}${escapeLine(text)}`;
+        return ctx.answer({ kind, subject, text }, line);
+      },
+    };
+    const notify = slowWorkReporter(logLine);
+    const timer = setInterval(() => {
+      if (options["no-progress"]) return;
+      if (bar.isTerminal) bar.show([`${barOf(job.tally)} ${progressText(job)}`]);
+      else notify(() => progressText(job));
+    }, REDRAW_MS);
+    try {
+      const { BucketImporter } = await import("../../engine/client/s3-import/bucket.ts");
+      for (const [bucket, origin] of origins) {
+        const ofBucket = { ...job, source: new OtherStore(store, bucket, timeoutMs) };
+        const importer = new BucketImporter(ofBucket, bucket, origin);
+        await attempt(job, bucket, "the bucket was not imported", () => importer.run());
+      }
+    } catch (error) {
+      logLine("the import is unfinished: run the same command again to go on");
+      if (!(error instanceof S3Error)) throw error;
+      throw new EngineError("FAILED", `the source's answer is not valid: ${error.message}`);
+    } finally {
+      clearInterval(timer);
+      bar.clear();
+    }
+    if (!isMinio) await job.report("note", store, "access keys and objects' ACLs are not read");
+    const { found, foundBytes, doneBytes, removed, updated, equal } = job.tally;
+    const [copied, bytes] = isDryRun ? [found, foundBytes] : [job.tally.copied, doneBytes];
+    const differences = counts.difference;
+    const summary = `${pluralized(copied, "version")} copied (${sizeText(bytes)}), ${removed} removed, ${pluralized(updated, "change")} of tags or locks`;
+    await ctx.answer(
+      { kind: "summary", dryRun: isDryRun, copied, bytes, removed, updated, equal, differences },
+      isDryRun
+        ? `dry run, so nothing was changed; it would end with ${summary}`
+        : `${summary}; both sides have ${pluralized(equal, "version")} in ${pluralized(origins.size, "bucket")}`,
+    );
+    if (differences > 0)
+      throw new EngineError(
+        "DIFFERENCES",
+        `the sides have ${pluralized(differences, "difference")}`,
+      );
+  },
+});
+
+const progressText = ({ tally }: ImportJob): string =>
+  `${tally.copied} of ${tally.found} versions copied, ${sizeText(tally.doneBytes)} of ${sizeText(tally.foundBytes)}, ${tally.equal} compared`;
+
+/** The buckets to import, each with a text that identifies it: its creation time, or else its address. */
+async function bucketsOf(source: OtherStore, named: readonly string[]) {
+  const request = { method: "GET", path: "" };
+  const listing = source.url.includes("{bucket}")
+    ? Promise.resolve(null)
+    : source.xml(request, "ListAllMyBucketsResult");
+  const list = await (named.length === 0 ? listing : unlessRefused(listing));
+  if (list === null && named.length === 0)
+    throw new EngineError("USAGE", "a URL with {bucket} needs the names of the buckets");
+  const all = new Map(
+    (list?.child("Buckets")?.all("Bucket") ?? []).map((each) => [
+      each.text("Name") ?? "",
+      each.text("CreationDate") ?? source.url,
+    ]),
+  );
+  const origins = new Map(named.map((name) => [name, all.get(name) ?? source.url]));
+  const first = named.length === 0 ? request : { method: "HEAD", path: named[0] ?? "" };
+  const { server } = await source.headersOf(first);
+  // A proxy may replace the Server header, but MinIO also names itself as the owner.
+  const isMinio = server === "MinIO" || list?.child("Owner")?.text("DisplayName") === "minio";
+  return { isMinio, origins: named.length === 0 ? all : origins };
+}
+
+function quotaCalls(
+  ctx: Pick<Context, "cluster" | "timeoutMs">,
+): Pick<ImportJob, "quotaOf" | "setQuota"> {
+  return {
+    async quotaOf(bucket) {
+      const query = { bucket, prefix: "", from: "" };
+      const cluster = await resolveCluster(ctx.cluster);
+      return (await requestCluster(cluster, "GET /s3/usage", ctx.timeoutMs, { query })).quotaBytes;
+    },
+    async setQuota(bucket, quotaBytes) {
+      const [cluster, body] = [await resolveCluster(ctx.cluster), { bucket, quotaBytes }];
+      for (let isSet = false; !isSet; )
+        ({ isSet } = await requestCluster(cluster, "POST /s3/quota", ctx.timeoutMs, { body }));
+    },
+  };
+}

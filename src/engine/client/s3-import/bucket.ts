@@ -1,0 +1,196 @@
+/**
+ * Imports one bucket: it surveys both sides, copies, sets the settings, and compares
+ * (docs/design/import.md).
+ */
+import { EngineError } from "../../base/errors.ts";
+import { forEachConcurrent } from "../../base/in-order.ts";
+import { pluralized, sizeText } from "../../base/text.ts";
+import { UNKNOWN_KEYS_HEADER } from "../../s3/api/access/policy-operations.ts";
+import { element, leaf } from "../../s3/api/body/xml.ts";
+import { configurationXml } from "../../s3/api/lock/operations.ts";
+import { isSameBucket } from "../other-store.ts";
+import { withRetries } from "../retry.ts";
+import { attempt, type ImportJob } from "./job.ts";
+import { ObjectImporter } from "./objects.ts";
+import {
+  adaptSettings,
+  type BucketSettings,
+  changedSettings,
+  readIfAny,
+  readSettings,
+  type SettingName,
+} from "./settings.ts";
+
+const PARALLEL_KEY_COUNT = 32;
+const VERSIONING_ON = element("VersioningConfiguration", leaf("Status", "Enabled"));
+const LOCK_WITHOUT_DEFAULT = element("ObjectLockConfiguration", configurationXml(null));
+const PUBLIC_GRANT = /\/groups\/global\/(All|Authenticated)Users/;
+
+export class BucketImporter {
+  private readonly job: ImportJob;
+  private readonly bucket: string;
+  private readonly origin: string;
+  /** The settings of the bucket in Cairn, or null while it does not exist. */
+  private present: BucketSettings | null = null;
+  private wanted: BucketSettings = {};
+  private readonly lifted = new Map<SettingName, Promise<void>>();
+
+  /** `origin` identifies the source bucket. */
+  constructor(job: ImportJob, bucket: string, origin: string) {
+    this.job = job;
+    this.bucket = bucket;
+    this.origin = origin;
+  }
+
+  /** Throws if the bucket has to stay as it is. */
+  async run(): Promise<void> {
+    const { job, bucket } = this;
+    await this.readBothSides();
+    const isShared = await this.survey();
+    if (!job.isDryRun) await this.prepare();
+    const objects = this.objects();
+    await forEachConcurrent(objects.keys(), PARALLEL_KEY_COUNT, (key) => objects.update(key));
+    for (const [loss, count] of objects.losses)
+      await job.report("note", bucket, `${loss} in ${pluralized(count, "version")}`);
+    await this.setSettings(objects.showsOldVersion);
+    if (job.isMinio && !isShared) await attempt(job, bucket, "quota", () => this.setQuota());
+    await forEachConcurrent(objects.keys(), PARALLEL_KEY_COUNT, (key) => objects.compare(key));
+  }
+
+  private async readBothSides(): Promise<void> {
+    const { job, bucket: path } = this;
+    const { wanted, notes } = adaptSettings(await readSettings(job, job.source, path), job.isMinio);
+    this.wanted = wanted;
+    for (const note of notes) await job.report("note", path, note);
+    const [sourceAcl, targetAcl] = await Promise.all(
+      [job.source, job.target].map((side) => readIfAny(job, side, { path, query: { acl: "" } })),
+    );
+    if (typeof targetAcl === "string") this.present = await readSettings(job, job.target, path);
+    if (this.present && !job.isDryRun && (await isSameBucket(job.source, job.target, `${path}/`)))
+      throw new EngineError("USAGE", "the source is this very bucket");
+    const [wasPublic, isPublic] = [sourceAcl, targetAcl].map((acl) => PUBLIC_GRANT.test(acl ?? ""));
+    if (isPublic && !wasPublic)
+      throw new EngineError("S3_CONFLICT", "it is public in Cairn, and private in the source");
+    if (wasPublic && !isPublic)
+      await job.report("difference", path, "its public ACL is not copied");
+  }
+
+  /** Counts the work. Returns whether the bucket in Cairn holds objects that are not the source's. */
+  private async survey(): Promise<boolean> {
+    const { job, bucket } = this;
+    const objects = this.objects();
+    const found = { keys: 0, writes: 0, bytes: 0, removals: 0, foreignKey: "" };
+    await forEachConcurrent(objects.keys(), PARALLEL_KEY_COUNT, async (histories) => {
+      const { writes, removals, foreign } = await objects.survey(histories);
+      found.keys += Math.sign(histories.source.length);
+      found.writes += writes.length;
+      for (const { size } of writes) found.bytes += size;
+      found.removals += removals.length;
+      if (foreign.length > 0) found.foreignKey ||= histories.key;
+    });
+    if (found.keys === 0 && found.removals > 0)
+      throw new EngineError("S3_CONFLICT", "the source is empty, and its copies are not removed");
+    // The source's policy could expose the objects of others, and its lifecycle rules could delete them.
+    const changed = changedSettings(this.wanted, this.present ?? {});
+    if (found.foreignKey !== "" && changed.length > 0)
+      throw new EngineError(
+        "S3_CONFLICT",
+        `in Cairn it has other settings (${changed.join(", ")}), and objects that no import wrote, such as ${JSON.stringify(found.foreignKey)}`,
+      );
+    job.tally.found += found.writes;
+    job.tally.foundBytes += found.bytes;
+    if (this.present === null) await job.report("change", bucket, "create the bucket");
+    if (found.writes > 0)
+      await job.report(
+        "change",
+        bucket,
+        `copy ${pluralized(found.writes, "version")} (${sizeText(found.bytes)})`,
+      );
+    return found.foreignKey !== "";
+  }
+
+  /** Gives the bucket what the copies need, and takes away what would expose or expire them. */
+  private async prepare(): Promise<void> {
+    const { job, bucket: path, wanted } = this;
+    if (this.present === null)
+      await withRetries(job.retry, () => job.target.headersOf({ method: "PUT", path }));
+    this.present ??= {};
+    const { present } = this;
+    for (const name of changedSettings(wanted, present)) {
+      if (name === "versioning" && present[name] === undefined) await this.put(name, VERSIONING_ON);
+      if (name === "object-lock" && present[name] === undefined)
+        await this.put(name, LOCK_WITHOUT_DEFAULT);
+      if ((name === "policy" || name === "lifecycle") && present[name] !== undefined)
+        await this.put(name, undefined);
+    }
+  }
+
+  /** Lifts the settings under which a copy would replace a version, or get a retention that it never had. */
+  private async beforeWrite(isRetained: boolean): Promise<void> {
+    const lift = (name: SettingName, body: string): Promise<void> =>
+      this.lifted.getOrInsertComputed(name, () => {
+        // Without a setting of the source, the present one is put back.
+        this.wanted[name] ??= this.present?.[name] ?? body;
+        return this.put(name, body);
+      });
+    if (this.present?.versioning?.includes("Suspended")) await lift("versioning", VERSIONING_ON);
+    if (!isRetained && this.present?.["object-lock"]?.includes("DefaultRetention"))
+      await lift("object-lock", LOCK_WITHOUT_DEFAULT);
+  }
+
+  private async setSettings(showsOldVersion: boolean): Promise<void> {
+    const { job, bucket, wanted } = this;
+    let obstacle = showsOldVersion
+      ? "it would expose a version that the source has replaced"
+      : null;
+    for (const name of changedSettings(wanted, this.present ?? {})) {
+      const isSet = await attempt(job, bucket, `its setting ${name} was not copied`, async () => {
+        if (name === "policy" && obstacle !== null) throw new EngineError("FAILED", obstacle);
+        if (!job.isDryRun) await this.put(name, wanted[name]);
+        await job.report("change", bucket, `${name in wanted ? "set" : "remove"} ${name}`);
+      });
+      if (!isSet && name === "publicAccessBlock") obstacle = "the public access block is missing";
+    }
+  }
+
+  private async setQuota(): Promise<void> {
+    const { job, bucket } = this;
+    const request = { path: "minio/admin/v3/get-bucket-quota", query: { bucket } };
+    const { size, quota } = JSON.parse((await readIfAny(job, job.source, request)) ?? "{}");
+    const quotaBytes: number = size || quota;
+    if (!quotaBytes || (this.present !== null && quotaBytes === (await job.quotaOf(bucket))))
+      return;
+    if (!job.isDryRun) await job.setQuota(bucket, quotaBytes);
+    await job.report("change", bucket, `set a quota of ${sizeText(quotaBytes)}`);
+  }
+
+  /** Sets a setting, or deletes it if `body` is undefined. */
+  private async put(name: SettingName, body: string | undefined): Promise<void> {
+    const { job, bucket: path, present } = this;
+    // MinIO's usual policies have actions without effect, which only this header lets pass.
+    const headers = name === "policy" && job.isMinio ? { [UNKNOWN_KEYS_HEADER]: "true" } : {};
+    const request = body === undefined ? { method: "DELETE" } : { method: "PUT", body, headers };
+    await withRetries(job.retry, () =>
+      job.target.headersOf({ ...request, path, query: { [name]: "" } }),
+    );
+    if (present === null) return;
+    if (body === undefined) delete present[name];
+    else present[name] = body;
+  }
+
+  private objects(): ObjectImporter {
+    const { job, bucket, present, origin } = this;
+    const sideOf = (client: ImportJob["source"], { versioning }: BucketSettings) => ({
+      client,
+      bucket,
+      hasVersions: versioning !== undefined,
+      retry: job.retry,
+    });
+    return new ObjectImporter(job, {
+      source: sideOf(job.source, this.wanted),
+      target: present && sideOf(job.target, present),
+      origin,
+      beforeWrite: (isRetained) => this.beforeWrite(isRetained),
+    });
+  }
+}

@@ -1,0 +1,112 @@
+/**
+ * Reads the settings of a bucket on both sides, and finds those that an import has to change.
+ */
+import { lenientText } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import { element, leaf } from "../../s3/api/body/xml.ts";
+import { HttpRefusal, withRetries } from "../retry.ts";
+import type { S3Client, S3ClientRequest } from "../s3.ts";
+import { canonical, type ImportJob } from "./job.ts";
+
+/**
+ * The sub-resources, in the order in which they are set. The public access block precedes the policy
+ * that it restrains. Cairn refuses those that it lacks, which lists them as differences.
+ */
+export const SETTING_NAMES = [
+  ...["versioning", "object-lock", "encryption", "tagging", "cors", "lifecycle"],
+  ...["publicAccessBlock", "policy", "notification", "replication", "website", "logging"],
+] as const;
+export type SettingName = (typeof SETTING_NAMES)[number];
+/** The document of each setting that a bucket has. */
+export type BucketSettings = Partial<Record<SettingName, string>>;
+
+/** The settings that follow the source when it drops them. The others may be the operator's own additions. */
+const DROPPED: readonly SettingName[] = ["tagging", "lifecycle", "policy"];
+/** The elements that say nothing about a setting's effect. */
+const IDLE_ELEMENT = /^(@.*|ID|ExpiryUpdatedAt|BucketKeyEnabled)$/;
+const OWN_ENCRYPTION = element(
+  "ServerSideEncryptionConfiguration",
+  element("Rule", element("ApplyServerSideEncryptionByDefault", leaf("SSEAlgorithm", "AES256"))),
+);
+
+/** Reads a document. Returns null if it is absent, or if the store has no such thing. A denial is an error. */
+export const readIfAny = (
+  { retry }: ImportJob,
+  client: S3Client,
+  request: Pick<S3ClientRequest, "path" | "query">,
+): Promise<string | null> =>
+  withRetries(retry, () => client.bytes({ ...request, method: "GET" })).then(
+    lenientText,
+    (error: unknown) => {
+      if (error instanceof HttpRefusal && [404, 405, 501].includes(error.answer.status))
+        return null;
+      throw error;
+    },
+  );
+
+export async function readSettings(
+  job: ImportJob,
+  client: S3Client,
+  path: string,
+): Promise<BucketSettings> {
+  const settings: BucketSettings = {};
+  for (const name of SETTING_NAMES) {
+    const text = await readIfAny(job, client, { path, query: { [name]: "" } });
+    if (text !== null && meaningOf(name, text) !== null) settings[name] = text;
+  }
+  return settings;
+}
+
+/** Adapts the source's settings so that they have no more effect in Cairn, and says what that changed. */
+export function adaptSettings(
+  settings: BucketSettings,
+  isMinio: boolean,
+): { readonly wanted: BucketSettings; readonly notes: readonly string[] } {
+  const [wanted, notes]: [BucketSettings, string[]] = [{ ...settings }, []];
+  if (settings.encryption !== undefined) wanted.encryption = OWN_ENCRYPTION;
+  if (settings.encryption?.includes("aws:kms"))
+    notes.push("its default encryption uses a key of Cairn instead of the KMS");
+  if (!isMinio || settings.policy === undefined) return { wanted, notes };
+  // MinIO asks a bucket's policy only about anonymous requests. Cairn would grant a named key its rights.
+  const policy = JSON.parse(settings.policy);
+  const all: { Effect?: string; Principal?: { AWS?: unknown } }[] = [policy.Statement].flat();
+  const kept = all
+    .filter(({ Principal }) => [Principal?.AWS ?? Principal].flat().includes("*"))
+    .map((statement) => ({ ...statement, Principal: { AWS: ["*"] } }));
+  if (kept.length < all.length)
+    notes.push("its policy's statements for named users are left out, as MinIO ignores them");
+  if (kept.some(({ Effect }) => Effect === "Deny"))
+    notes.push("a Deny in its policy binds users too, and in MinIO only anonymous requests");
+  if (kept.length > 0) wanted.policy = JSON.stringify({ ...policy, Statement: kept });
+  else delete wanted.policy;
+  return { wanted, notes };
+}
+
+export const changedSettings = (wanted: BucketSettings, present: BucketSettings): SettingName[] =>
+  SETTING_NAMES.filter(
+    (name) =>
+      (wanted[name] !== undefined || DROPPED.includes(name)) &&
+      meaningOf(name, wanted[name]) !== meaningOf(name, present[name]),
+  );
+
+/** A text that is equal for the documents of two stores if they mean the same, or null for an empty one. */
+function meaningOf(name: SettingName, text: string | undefined): string | null {
+  if (text === undefined || text.trim() === "") return null;
+  try {
+    const meant = name === "policy" ? JSON.parse(text) : pruned(Bun.XML.parse(text));
+    return meant === null ? null : canonical(meant);
+  } catch (cause) {
+    throw new EngineError("FAILED", `its setting ${name} cannot be parsed`, { cause });
+  }
+}
+
+/** Drops the elements that are empty, false or idle, which each store writes in its own way. */
+function pruned(value: unknown): unknown {
+  if (typeof value === "string")
+    return /^(\s*|false)$/.test(value) ? null : value.replace(/(T\d\d:\d\d:\d\d)\.0+Z$/, "$1Z");
+  const members = Object.entries(value ?? {})
+    .map(([name, each]) => [name, IDLE_ELEMENT.test(name) ? null : pruned(each)] as const)
+    .filter(([, each]) => each !== null);
+  if (members.length === 0) return null;
+  return Array.isArray(value) ? members.map(([, each]) => each) : Object.fromEntries(members);
+}

@@ -1,0 +1,270 @@
+/** `cairn s3 import` and `sync` between a real MinIO and a real node. The tests build on each other. */
+import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
+import { type AddressInfo, connect, createServer } from "node:net";
+import type * as sdk from "@aws-sdk/client-s3";
+import { PASSWORD, startMinio, USER } from "../../interop/minio.ts";
+import { type Ready, UpBench } from "../../node/up-bench.ts";
+import { clientOf, MIB, ODD_KEY, objectsOf, putInParts, startS3, versionsOf } from "./stores.ts";
+
+setDefaultTimeout(120_000);
+const lacksTools = ["minio", "mc"].some((tool) => !Bun.which(tool));
+const closers = new AsyncDisposableStack();
+const FAR = new Date("2099-01-01");
+const REPORT = { Bucket: "docs", Key: "report", ContentType: "text/plain" };
+let bench: UpBench;
+let ready: Ready;
+let minio: Awaited<ReturnType<typeof startMinio>>;
+let [old, own] = [] as unknown as [sdk.S3, sdk.S3];
+/** MinIO's address behind a relay, which shows each request to `onRequest`. */
+let relayed: string;
+let onRequest = (_line: string): void => {};
+const methods = new Set<string>();
+
+async function mc(script: string): Promise<void> {
+  const env = {
+    PATH: process.env["PATH"],
+    MC_CONFIG_DIR: `${bench.folder}/mc`,
+    MC_HOST_old: minio.endpoint.replace("//", `//${USER}:${PASSWORD}@`),
+  };
+  const child = Bun.spawn(["bash", "-ec", script], { env, cwd: bench.folder, stderr: "pipe" });
+  expect(await child.exited, await child.stderr.text()).toBe(0);
+}
+
+const s3 = (...words: string[]) => startS3(bench, minio.env, ...words);
+
+async function runImport(...words: string[]) {
+  const { status, stdout, stderr } = await s3("import", relayed, "--json", ...words);
+  const rows = stdout.split("\n").flatMap((line) => (line === "" ? [] : [JSON.parse(line)]));
+  const textsOf = (wanted: string): string[] =>
+    rows.filter(({ kind }) => kind === wanted).map(({ subject, text }) => `${subject}: ${text}`);
+  const summary = rows.find(({ kind }) => kind === "summary");
+  expect(summary, stdout + stderr).toBeDefined();
+  const [changes, differences, notes] = ["change", "difference", "note"].map(textsOf);
+  return { status, summary, changes, differences, notes };
+}
+
+async function expectEqualBuckets(): Promise<void> {
+  for (const bucket of ["docs", "vault", "paused"])
+    expect(await versionsOf(own, bucket)).toEqual(await versionsOf(old, bucket));
+  expect(await objectsOf(own, "site")).toEqual(await objectsOf(old, "site"));
+}
+
+const anonymousStatus = async (path: string): Promise<number> =>
+  (await fetch(`${ready.nodes[0]!.s3}/${path}`, { method: "HEAD" })).status;
+
+beforeAll(async () => {
+  if (lacksTools) return;
+  bench = closers.use(await UpBench.open());
+  minio = closers.use(await startMinio(bench.folder));
+  ({ ready } = await bench.up("--nodes", "1", "--no-merge"));
+  old = clientOf(minio.endpoint, USER, PASSWORD);
+  own = clientOf(ready.nodes[0]!.s3, ready.s3.accessKey, ready.s3.secretKey);
+  const relay = createServer((near) => {
+    const far = connect(Number(new URL(minio.endpoint).port), "127.0.0.1");
+    near.on("data", (bytes) => {
+      const [line, method] = /^([A-Z]+) \S+/.exec(bytes.toString("latin1")) ?? [];
+      if (line === undefined) return;
+      methods.add(method!);
+      onRequest(line);
+    });
+    near.on("error", () => far.destroy()).pipe(far);
+    far.on("error", () => near.destroy()).pipe(near);
+  });
+  await new Promise<void>((resolve) => relay.listen(0, "127.0.0.1", resolve));
+  closers.defer(() => void relay.close());
+  relayed = `http://127.0.0.1:${(relay.address() as AddressInfo).port}`;
+
+  for (const Bucket of ["docs", "site", "paused"]) await old.createBucket({ Bucket });
+  await old.createBucket({ Bucket: "vault", ObjectLockEnabledForBucket: true });
+  await old.putObject({ ...REPORT, Body: "from before versioning" });
+  await old.putObject({ Bucket: "vault", Key: "free", Body: "from before the default" });
+  await mc(`mc version enable old/docs; mc version enable old/paused
+    echo text > small; mc cp --attr 'by=Müller €' small old/docs/wide
+    mc anonymous set download old/site; mc tag set old/site 'team=web'; mc quota set old/site --size 1GiB
+    mc retention set --default compliance 30d old/vault; mc encrypt set sse-s3 old/vault
+    mc ilm rule add old/docs --expire-days 30 --tags 'a=b&c=d' --size-gt 1KiB`);
+  await old.putObject({ ...REPORT, Body: "two", Tagging: "a=b c&d=", Metadata: { by: "me" } });
+  await old.deleteObject(REPORT);
+  await old.putObject({ ...REPORT, Body: "two", ServerSideEncryption: "AES256" });
+  await putInParts(old, { ...REPORT, CacheControl: "no-cache" }, [6 * MIB, 5 * MIB, 7]);
+  await old.putObject({ ...REPORT, Key: "large", Body: new Uint8Array(3 * MIB).fill(3) });
+  await old.putObject({ ...REPORT, Key: "kms", Body: "kms", ServerSideEncryption: "aws:kms" });
+  await old.putObject({ ...REPORT, Key: "zip", Body: Bun.gzipSync("z"), ContentEncoding: "gzip" });
+  await old.putObject({ ...REPORT, Key: ODD_KEY, Body: new Uint8Array(0) });
+  await old.deleteObject({ ...REPORT, Key: ODD_KEY });
+  for (let at = 0; at < 48; at++) await old.putObject({ ...REPORT, Key: `n${at % 2}`, Body: "n" });
+  for (const Key of ["index.html", "gone", "folder/"])
+    await old.putObject({ Bucket: "site", Key, Body: Key.endsWith("/") ? "" : Key });
+  await old.putObject({ Bucket: "site", Key: "summed", Body: "s", ChecksumAlgorithm: "SHA256" });
+  await old.putObject({ Bucket: "vault", Key: "by-default", Body: "locked" });
+  await old.putObject({
+    ...{ Bucket: "vault", Key: "held", Body: "kept", ContentMD5: Bun.MD5.hash("kept", "base64") },
+    ...{ ObjectLockMode: "GOVERNANCE", ObjectLockRetainUntilDate: FAR },
+    ObjectLockLegalHoldStatus: "ON",
+  });
+  await old.putObject({ Bucket: "paused", Key: "k", Body: "kept" });
+  await mc("mc version suspend old/paused");
+  await old.putObject({ Bucket: "paused", Key: "k", Body: "null" });
+});
+afterAll(() => closers.disposeAsync());
+
+test.skipIf(lacksTools)("a dry run changes nothing (needs minio and mc)", async () => {
+  const { status, summary, changes } = await runImport("--dry-run");
+  expect([status, summary.copied]).toEqual([0, 68]);
+  expect(changes).toContain("site: set policy");
+  expect((await own.listBuckets()).Buckets).toEqual([]);
+});
+
+test.skipIf(lacksTools)(
+  "an import that is killed while the source takes writes ends equal (needs minio and mc)",
+  async () => {
+    const writes: Promise<unknown>[] = [];
+    const first = s3("import", relayed);
+    onRequest = (line) => {
+      if (!line.startsWith("GET /docs/n")) return;
+      if (writes.length === 20) return first.child.kill("SIGKILL");
+      const place = { ...REPORT, Key: `n${writes.length % 3}` };
+      writes.push(
+        writes.length % 5 ? old.putObject({ ...place, Body: line }) : old.deleteObject(place),
+      );
+    };
+    await first;
+    onRequest = () => {};
+    expect(first.child.signalCode).toBe("SIGKILL");
+    await Promise.all(writes);
+    await expect(own.getBucketLifecycleConfiguration(REPORT)).rejects.toThrow();
+
+    const { status, differences, notes } = await runImport();
+    expect([status, differences]).toEqual([0, []]);
+    expect(notes!.filter((note) => !note.startsWith("docs: "))).toEqual([]);
+    await expectEqualBuckets();
+    for (const [read, Bucket] of [
+      ["getBucketVersioning", "paused"],
+      ["getObjectLockConfiguration", "vault"],
+      ["getBucketTagging", "site"],
+    ] as const) {
+      const [ours, theirs] = await Promise.all([own, old].map((side) => side[read]({ Bucket })));
+      expect({ ...ours, $metadata: null }).toEqual({ ...theirs, $metadata: null });
+    }
+    expect((await own.getBucketLifecycleConfiguration(REPORT)).Rules).toHaveLength(1);
+    await own.getBucketEncryption({ Bucket: "vault" });
+    const summed = await own.headObject({ Bucket: "site", Key: "summed", ChecksumMode: "ENABLED" });
+    expect(summed.ChecksumSHA256).toBe(Bun.SHA256.hash("s", "base64"));
+    expect(JSON.parse((await s3("du", "site", "--json")).stdout).quotaBytes).toBe(1_024 * MIB);
+    expect([await anonymousStatus("site/gone"), await anonymousStatus("docs/large")]).toEqual([
+      200, 403,
+    ]);
+    expect(await runImport()).toMatchObject({
+      status: 0,
+      changes: [],
+      summary: { copied: 0, updated: 0, removed: 0 },
+    });
+  },
+);
+
+test.skipIf(lacksTools)("another run catches up (needs minio and mc)", async () => {
+  const { Versions, DeleteMarkers } = await old.listObjectVersions({ ...REPORT, Prefix: "report" });
+  for (const { VersionId } of [Versions![1]!, DeleteMarkers![0]!])
+    await old.deleteObject({ ...REPORT, VersionId });
+  await old.putObjectTagging({ ...REPORT, Tagging: { TagSet: [{ Key: "new", Value: "a+b" }] } });
+  await old.deleteObjectTagging({ ...REPORT, VersionId: Versions![2]!.VersionId });
+  await old.deleteObject({ Bucket: "site", Key: "gone" });
+  await old.putObject({
+    Bucket: "site",
+    Key: "index.html",
+    Body: "index.html",
+    Metadata: { a: "b" },
+  });
+  await old.putObject({ Bucket: "paused", Key: "k", Body: "null again" });
+  await old.deleteBucketPolicy({ Bucket: "site" });
+  // This version has no retention, though Cairn's bucket has a default by now.
+  await mc(`mc retention clear --default old/vault; mc cp small old/vault/late
+    mc retention set --default compliance 30d old/vault
+    mc legalhold set old/vault/free; mc retention set governance 2d old/vault/free`);
+  const { status, differences, summary } = await runImport();
+  expect([status, differences]).toEqual([0, []]);
+  expect(summary).toMatchObject({ copied: 3, removed: 4, updated: 4 });
+  await expectEqualBuckets();
+  expect(await anonymousStatus("site/index.html")).toBe(403);
+  const { ObjectLockConfiguration } = await own.getObjectLockConfiguration({ Bucket: "vault" });
+  expect(ObjectLockConfiguration?.Rule?.DefaultRetention?.Days).toBe(30);
+  expect((await own.getBucketVersioning({ Bucket: "paused" })).Status).toBe("Suspended");
+});
+
+test.skipIf(lacksTools)(
+  "what others wrote in Cairn stays, and stays private (needs minio and mc)",
+  async () => {
+    await own.putObject({ Bucket: "site", Key: "index.html", Body: "after the move" });
+    const { Versions } = await own.listObjectVersions({ ...REPORT, Prefix: "large" });
+    const CopySource = `docs/large?versionId=${Versions![0]!.VersionId}`;
+    await own.copyObject({ Bucket: "docs", Key: "large", CopySource });
+    await old.putObject({ Bucket: "site", Key: "late", Body: "late" });
+    await old.createBucket({ Bucket: "emptied" });
+    await old.putObject({ Bucket: "emptied", Key: "k", Body: "k" });
+    const before = await versionsOf(own, "docs");
+    const shared = await runImport("site", "docs", "emptied");
+    expect(shared).toMatchObject({ status: 8, summary: { copied: 2, removed: 0 } });
+    expect(shared.differences!.map((text) => text.split(":")[0])).toEqual([
+      "site/index.html",
+      "docs/large",
+    ]);
+    expect(await versionsOf(own, "docs")).toEqual(before);
+
+    await old.deleteObject({ Bucket: "emptied", Key: "k" });
+    await mc("mc anonymous set download old/site");
+    expect((await runImport("site", "emptied")).differences).toEqual([
+      expect.stringContaining("other settings (policy)"),
+      expect.stringContaining("the source is empty"),
+    ]);
+    expect(await anonymousStatus("site/index.html")).toBe(403);
+    const kept = await own.getObject({ Bucket: "site", Key: "index.html" });
+    expect(await kept.Body!.transformToString()).toBe("after the move");
+    expect([...methods].sort()).toEqual(["GET", "HEAD"]);
+  },
+);
+
+test.skipIf(lacksTools)(
+  "a version that Cairn refuses is listed, and the one before it is not made public (needs minio and mc)",
+  async () => {
+    const place = { Bucket: "refused", Key: "k" };
+    await mc("mc mb --with-versioning old/refused; mc anonymous set download old/refused");
+    await own.createBucket(place);
+    await s3("bucket", "quota", "refused", "1K");
+    for (const Body of ["withdrawn", "x".repeat(2_000)]) await old.putObject({ ...place, Body });
+    const { status, differences } = await runImport("refused");
+    expect([status, differences]).toEqual([
+      8,
+      [expect.stringContaining("QuotaExceeded"), expect.stringContaining("policy was not copied")],
+    ]);
+    expect(await anonymousStatus("refused/k")).toBe(403);
+  },
+);
+
+test.skipIf(lacksTools)(
+  "`sync` copies to another store and back (needs minio and mc)",
+  async () => {
+    await Promise.all([old, own].map((side) => side.createBucket({ Bucket: "copy" })));
+    await old.putObject({ Bucket: "copy", Key: "extra", Body: "extra" });
+    const there = `${minio.endpoint}/copy`;
+    for (const [from, to, side] of [
+      ["s3://docs", there, old],
+      [there, "s3://copy", own],
+    ] as const) {
+      expect(await s3("sync", from, to, "--delete")).toMatchObject({ status: 0 });
+      expect(await objectsOf(side, "copy")).toEqual(await objectsOf(own, "docs"));
+      expect((await s3("sync", from, to)).stderr).toStartWith("0 files copied");
+    }
+  },
+);
+
+test.skipIf(lacksTools)("a bucket is not copied onto itself (needs minio and mc)", async () => {
+  const env = { AWS_ACCESS_KEY_ID: ready.s3.accessKey, AWS_SECRET_ACCESS_KEY: ready.s3.secretKey };
+  const self = ready.nodes[0]!.s3;
+  const synced = await startS3(bench, env, "sync", "s3://docs", `${self}/docs/below`);
+  expect([synced.status, synced.stderr]).toEqual([2, expect.stringContaining("overlap")]);
+  const imported = await startS3(bench, env, "import", self, "docs");
+  expect([imported.status, imported.stdout]).toEqual([8, expect.stringContaining("very bucket")]);
+  expect(
+    (await own.listMultipartUploads({ Bucket: "docs", Prefix: "below" })).Uploads,
+  ).toBeUndefined();
+});
