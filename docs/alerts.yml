@@ -100,6 +100,22 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The witness {{ $labels.witness }} does not cosign. Run `cairn log status`."
+      - alert: CairnPublishFailing
+        expr: cairn_log_publish_failing == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The log is not copied to {{ $labels.target }}. Run `cairn log status`."
+      - alert: CairnSubscriberBehind
+        expr: min by (job, bucket, type, name) (cairn_s3_subscriber_lag_seconds) > 300
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.type }} {{ $labels.name }} of {{ $labels.bucket }} is over 5 minutes behind. Run `cairn doctor`."
+      - alert: CairnSubscriberMissedChanges
+        expr: max by (job, bucket, type, name) (max_over_time(cairn_s3_subscriber_missed[1h])) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The {{ $labels.type }} {{ $labels.name }} of {{ $labels.bucket }} has missed changes, and must compare everything again."
       - alert: CairnObjectsLost
         expr: cairn_chunks_lost > 0
         labels: { severity: critical }

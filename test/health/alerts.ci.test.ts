@@ -9,9 +9,12 @@ import { tool } from "../volume/volume-cluster.ts";
 
 const RULES = join(import.meta.dir, "../../docs/alerts.yml");
 const DASHBOARD = join(import.meta.dir, "../../scripts/chart/files/dashboard.json");
-const RULE_TESTS = ["alerts.test.yml", "backup-alerts.test.yml", "slow-alerts.test.yml"].map(
-  (name) => join(import.meta.dir, name),
-);
+const RULE_TESTS = [
+  "alerts.test.yml",
+  "backup-alerts.test.yml",
+  "slow-alerts.test.yml",
+  "feed-alerts.test.yml",
+].map((name) => join(import.meta.dir, name));
 const promtoolTest = test.skipIf(Bun.which("promtool") === null);
 const namesIn = (path: string, pattern: RegExp): string[] =>
   [...new Set(readFileSync(path, "utf8").match(pattern))].sort();
@@ -41,7 +44,7 @@ promtoolTest(
     expect(metrics).toContain('\ncairn_request_errors_total{service="kv"} 0\n');
     const absentOf = (path: string): string[] =>
       namesIn(path, /cairn_\w+/g).filter((name) => !new RegExp(`^${name}[ {]`, "m").test(metrics));
-    // It has no backup, no TLS, no data disks and no witnesses.
+    // It has no backup, no TLS, no data disks, no targets to publish to, no witnesses and no subscribers.
     // It has a slow part only on a busy machine.
     const slow = "cairn_cluster_slow_part_seconds";
     expect(metrics).toContain(`# TYPE ${slow} gauge`);
@@ -50,7 +53,10 @@ promtoolTest(
       "cairn_certificate_expiry_timestamp_seconds",
       "cairn_data_disk_free_inodes",
       "cairn_data_disk_inodes",
+      "cairn_log_publish_failing",
       "cairn_log_witness_failing",
+      "cairn_s3_subscriber_lag_seconds",
+      "cairn_s3_subscriber_missed",
     ]);
     expect(absentOf(DASHBOARD)).toEqual(["cairn_backup_age_seconds"]);
     const { folder } = cluster.bench;

@@ -362,6 +362,35 @@ test("changes to audited buckets show while they wait for the log, and are a pro
   expect(problems).toEqual([expect.stringContaining("oldest for 2 minutes")]);
 });
 
+test("a subscriber's backlog shows at once, and is a problem after a minute or with a gap", async () => {
+  const behind = async (waitedMs: number, missed = 0) => {
+    const lag = { backlog: 7, waitsSinceMs: 1_000_000 - waitedMs, missed, failure: "it is away" };
+    const s3 = { subscribers: [{ bucket: "docs", type: "webhook", name: "main", ...lag }] };
+    return assessHealth(await gather(all({ s3 })), new Date(1_000_000));
+  };
+  expect((await behind(59_000)).services.s3).toMatchObject({
+    state: "healthy",
+    summary: expect.stringContaining("7 changes waiting for subscribers"),
+  });
+  expect(await behind(130_000)).toMatchObject({
+    state: "degraded",
+    problems: ["the webhook main of docs is 7 changes behind, the oldest by 2 minutes: it is away"],
+  });
+  expect((await behind(0, 1)).problems).toEqual([expect.stringContaining("has missed 1 change,")]);
+});
+
+test("a target to which the log cannot be published is a problem", async () => {
+  const error = { code: "S3_DENIED", message: "refused" };
+  const publish = [
+    { target: "dir:fine", size: 1, error: null },
+    { target: "s3:logs", size: 0, error },
+  ];
+  const primary = node("a", { status: { log: { merge: { publish } } } });
+  const { services, problems } = await overviewOf(primary, node("b"), node("c"));
+  expect(services.log.state).toBe("degraded");
+  expect(problems).toEqual(["the log is not copied to s3:logs: S3_DENIED: refused"]);
+});
+
 test("a mirror that is stale or cannot be read does not count towards the write quorum", async () => {
   const withMirror = (c: object): Source[] => all({ volumes: [volumeOf("data", {}, { c })] });
   expect(await obstaclesTo("b", ...withMirror({}))).toEqual([]);

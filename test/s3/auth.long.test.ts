@@ -70,6 +70,11 @@ const NEEDS: Readonly<Record<string, string>> = {
   "GET /bucket/key?cairn-proof": "r",
   "GET /bucket?cairn-audit": "l",
   "PUT /bucket?cairn-audit": "a",
+  "PUT /bucket?notification": "a",
+  "GET /bucket?events": "l",
+  ...Object.fromEntries(
+    ["PUT", "GET", "POST", "DELETE"].map((method) => [`${method} /bucket?cairn-subscription`, "a"]),
+  ),
 };
 const REFUSED = /^(AccessDenied|InvalidAccessKeyId|Signature|RequestTimeTooSkewed|Authorization)/;
 
@@ -121,7 +126,8 @@ const TAMPERINGS: Readonly<Record<string, (raw: Raw) => Raw>> = {
 };
 
 test("the table of this test names every route", () => {
-  const special = ["POST /bucket", "OPTIONS /bucket", "OPTIONS /bucket/key"];
+  // Listening to all buckets needs a right on any one of them, which test/s3/feed checks.
+  const special = ["GET /?events", "POST /bucket", "OPTIONS /bucket", "OPTIONS /bucket/key"];
   expect([...Object.keys(NEEDS), ...special].sort()).toEqual([...ROUTES.keys()].sort());
 });
 

@@ -184,12 +184,11 @@ test.skipIf(!HAS_MC)("mc: mb --with-lock, retention, legalhold", () =>
     mc cat b/vault/large | cmp - source/large`),
 );
 
-test.skipIf(!HAS_MC)("mc: ready, and the errors of admin and watch", () =>
+test.skipIf(!HAS_MC)("mc: ready, and the error of admin", () =>
   passes(`
     mc alias set a $A $AWS_ACCESS_KEY_ID $AWS_SECRET_ACCESS_KEY
     mc ready a
-    { mc admin user list a 2>&1 || true; } | grep "does not have MinIO's admin API"
-    { mc watch a 2>&1 || true; } | grep 'is not supported'`),
+    { mc admin user list a 2>&1 || true; } | grep "does not have MinIO's admin API"`),
 );
 
 test.skipIf(!HAS_MC)("mc: mirror -a, anonymous set, ilm rule add, tags", () =>

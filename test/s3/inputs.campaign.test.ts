@@ -322,7 +322,7 @@ const IMPLEMENTED = new RegExp(
     "(Get|Put)(BucketAcl|ObjectAcl|BucketVersioning)|(Get|Put|Delete)(ObjectTagging|PublicAccessBlock)",
     "(Get|Put|Delete)Bucket(Cors|Encryption|Lifecycle(Configuration)?|OwnershipControls|Policy|Tagging)",
     "GetBucket(Location|Logging|PolicyStatus|Replication|RequestPayment|Website)",
-    "GetBucket(Accelerate|Notification)(Configuration)?",
+    "GetBucketAccelerateConfiguration|(Get|Put)BucketNotification(Configuration)?",
     "(Get|Put)Object(LockConfiguration|Retention|LegalHold)",
   ].join("|")})$`,
 );

@@ -378,11 +378,9 @@ test("a call to STS is refused in the form that its clients parse", async () => 
   expect((await raw({ method: "GET", path: "/", headers })).status).toBe(200);
 });
 
-test("MinIO's admin API and notifications are refused by name, unless a bucket is called minio", async () => {
+test("MinIO's admin API is refused by name, unless a bucket is called minio", async () => {
   const said = async (path: string) => (await raw({ method: "GET", path })).text;
   expect(await said("/minio/admin/v3/info")).toContain("MinIO's admin API");
-  for (const query of ["events=a", "events=a&events=b"])
-    expect(await said(`/${Bucket}?${query}`)).toContain("no bucket notifications");
   await a.createBucket({ Bucket: "minio" });
   for (const Key of ["admin/v3/info", "health/live"]) {
     await a.putObject({ Bucket: "minio", Key, Body: "an object" });

@@ -28,7 +28,7 @@ export const configShow = command({
     const isShown = ctx.options.origin;
     const shown = settings.map(({ key, value, origin }) => ({
       key,
-      value: /(Token|secretKey)$/.test(key) ? '"…"' : value,
+      value: /(Token|secretKey|^webhook.*endpoint)$/.test(key) ? '"…"' : value,
       origin,
     }));
     const rows = shown.map(({ key, value, origin }) => ({

@@ -442,6 +442,18 @@ export const s3Status = {
   auditBacklog: optional(uint),
   auditWaitsSinceMs: optional(orNull(number)),
   audited: optional(list({ name: text, records: uint, unlogged: uint })),
+  /** The webhooks and subscriptions that are furthest behind. Releases before 0.7.0 have none. */
+  subscribers: optional(
+    list({
+      bucket: text,
+      type: text,
+      name: text,
+      backlog: uint,
+      waitsSinceMs: orNull(number),
+      missed: uint,
+      failure: orNull(text),
+    }),
+  ),
 };
 
 export const accessKey = {

@@ -88,6 +88,10 @@ export function settingsToRestore(
     notes.push(
       `merge.witnessPolicy is not restored, so that a trial cannot take the witnesses to another history: checkpoints lack their cosignatures until you set it${witnessPolicy === undefined ? "" : `; each node has the policy as ${POLICY_FILE}`}`,
     );
+  if (saved.has("webhook.0"))
+    notes.push(
+      "[[webhook]] is not restored, so that a trial sends no events: they wait until you set it",
+    );
   if (saved.has("tls.cert"))
     notes.push("the old cluster used TLS and this one does not: set up [tls] before you start it");
   if (saved.get("tls.auto") === true)

@@ -1,7 +1,8 @@
 /**
  * Masks the rows of the S3 service for a capture (docs/design/capture.md). Every field is copied by
  * name, so the compiler flags each new one. Access keys, groups, named policies, the cluster
- * secret, the settings other than lifecycle rules, and the rows of very long object keys are left out.
+ * secret, the feed of changes, the settings other than lifecycle rules, and the rows of very long
+ * object keys are left out.
  */
 import { concatBytes, fromUtf8, lenientText, u64be, utf8 } from "../base/bytes.ts";
 import { publicKeyOf } from "../base/ed25519.ts";
@@ -145,6 +146,11 @@ export function maskedS3Row(mask: Mask, key: Uint8Array): RowMaskRule | null {
     case "preset":
     case "secret":
     case "tail":
+    case "feed":
+    case "change":
+    case "webhook":
+    case "subscription":
+    case "listener":
       return null;
   }
 }

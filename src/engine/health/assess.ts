@@ -46,6 +46,7 @@ import { refillText } from "./refill.ts";
 import type { ClusterReports, S3Counts } from "./reports.ts";
 import { assessSigning } from "./signing.ts";
 import { slowParts } from "./slow-parts.ts";
+import { subscriberProblems } from "./subscribers.ts";
 import { unfinishedProblems } from "./unfinished.ts";
 import { assessZones } from "./zones.ts";
 
@@ -296,6 +297,15 @@ function assessLog(
     const text = `the witness ${each.name} does not cosign: ${each.error}`;
     problems.push({ check: "log", node: null, text, gist: "a witness does not cosign", fix });
   }
+  const unpublished = merge?.publish?.filter(({ error }) => error !== null) ?? [];
+  for (const { target, error } of unpublished)
+    problems.push({
+      check: "log",
+      node: null,
+      text: `the log is not copied to ${target}: ${error?.code}: ${error?.message}`,
+      gist: `the log is not copied to ${target}`,
+      fix: "repair the target, or remove it from `[merge] publish`; `cairn log status` shows how far it has got",
+    });
   if (signing.state !== "ok") {
     const text = `the log cannot sign: ${signing.reason}`;
     const promotion = down.includes(primary)
@@ -325,7 +335,11 @@ function assessLog(
   const upCount = secondaries.filter((id) => !down.includes(id)).length;
   const isDamaged = nodes.some((node) => isGaugeSet(node, METRICS.damaged, "log"));
   return {
-    state: stateOf(quorums, down.length > 0 || isDamaged || failing.length > 0, lacksReport(seen)),
+    state: stateOf(
+      quorums,
+      down.length > 0 || isDamaged || failing.length + unpublished.length > 0,
+      lacksReport(seen),
+    ),
     summary: `${signed}, primary ${primary}, ${upCount} of ${secondaries.length} secondaries up`,
     problems,
     overview,
@@ -422,6 +436,10 @@ function s3Of({ nodes }: ObservedCluster, s3: S3Counts, now: Date): S3Overview {
     auditBacklog,
     auditWaitMs: Math.max(0, now.getTime() - (auditWaitsSinceMs ?? now.getTime())),
     audited: s3.audited,
+    subscribers: s3.subscribers.map(({ waitsSinceMs, ...lag }) => ({
+      ...lag,
+      waitMs: Math.max(0, now.getTime() - (waitsSinceMs ?? now.getTime())),
+    })),
   };
 }
 
@@ -478,9 +496,14 @@ function assessS3(
 ): Verdict {
   if (seen.leader === null) return NO_QUORUM;
   const { lostChunks = 0, missingCopies = 0, underReplicated = 0 } = s3 ?? {};
-  const { auditBacklog = 0, auditWaitMs = 0 } = s3 ?? {};
+  const { auditBacklog = 0, auditWaitMs = 0, subscribers = [] } = s3 ?? {};
+  const unsent = subscribers.reduce((sum, { backlog }) => sum + backlog, 0);
   const unlogged = `${pluralized(auditBacklog, "change")} to audited buckets not in the log yet`;
-  const problems = [...lostQuorums(quorums), ...secretProblems(seen)];
+  const problems = [
+    ...lostQuorums(quorums),
+    ...secretProblems(seen),
+    ...subscriberProblems(subscribers),
+  ];
   const add = (gist: string, text: string, fix: string): void =>
     void problems.push({ check: "s3", node: null, text, gist, fix });
   if (lostChunks > 0)
@@ -533,6 +556,7 @@ function assessS3(
       `${pluralized(gateways, "gateway")} serving`,
       ...(lostChunks > 0 ? ["objects lost"] : []),
       ...(auditBacklog > 0 ? [unlogged] : []),
+      ...(unsent > 0 ? [`${pluralized(unsent, "change")} waiting for subscribers`] : []),
     ].join(", "),
     problems,
   };

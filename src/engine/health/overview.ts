@@ -263,6 +263,22 @@ export type S3Overview = {
   readonly auditWaitMs: number;
   /** The first 100 audited buckets, or null if the queried node runs an earlier release. */
   readonly audited: readonly AuditedBucket[] | null;
+  /** The 100 webhooks and subscriptions that are furthest behind. */
+  readonly subscribers: readonly SubscriberOverview[];
+};
+
+export type SubscriberOverview = {
+  readonly bucket: string;
+  /** `webhook` or `subscription`. */
+  readonly type: string;
+  readonly name: string;
+  /** The changes that wait for it. `waitMs` is the age of the oldest. */
+  readonly backlog: number;
+  readonly waitMs: number;
+  /** The changes that were dropped before it got them, until it is told of the gap. */
+  readonly missed: number;
+  /** Why the last request to a webhook failed. */
+  readonly failure: string | null;
 };
 
 export type AuditedBucket = {

@@ -28,6 +28,7 @@ export type S3Counts = Readonly<
   readonly auditWaitsSinceMs: number | null;
   readonly isGcHeld: boolean;
   readonly audited: readonly AuditedBucket[] | null;
+  readonly subscribers: NonNullable<AnswerTo<"GET /s3/status">["subscribers"]>;
   /** For each zone, the number of chunks that exist only there. Null if they are not counted. */
   readonly confined: Readonly<Record<string, number>> | null;
 };

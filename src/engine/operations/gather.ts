@@ -163,6 +163,7 @@ function* s3CountsOf({ source, release }: Ready): Task<S3Counts | null> {
     ...counts,
     confined: s3Status.confined ?? null,
     audited: s3Status.audited ?? null,
+    subscribers: s3Status.subscribers ?? [],
   } as S3Counts;
 }
 

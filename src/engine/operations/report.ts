@@ -171,7 +171,7 @@ export function metricsOf({
       help: "Entries that a secondary has verified.",
       samples: positions.map(([secondary, value]) => ({ labels: { secondary }, value })),
     },
-    ...(log?.merge === undefined ? [] : witnessMetrics(log.merge)),
+    ...(log?.merge === undefined ? [] : [...witnessMetrics(log.merge), publishMetric(log.merge)]),
     ...(replica === null ? [] : paxosMetrics(replica)),
   ];
 }
@@ -230,6 +230,14 @@ const witnessMetrics = ({ witnesses, withheld }: MergeStatus): readonly Metric[]
     })),
   },
 ];
+
+const publishMetric = ({ publish }: MergeStatus): Metric =>
+  metric(
+    "gauge",
+    "cairn_log_publish_failing",
+    "On the primary: 1 if the last attempt to copy the log to a target failed.",
+    publish.map(({ target, error }) => ({ labels: { target }, value: Number(error !== null) })),
+  );
 
 const spaceMetrics = (space: DiskSpace): readonly Metric[] => [
   gauge(METRICS.diskFull, "1 while the store has no room for puts.", space.isFull),

@@ -42,6 +42,7 @@ import {
   textSchema,
 } from "./toml-section.ts";
 import { readVolumeConfig, type VolumeConfig } from "./volume-config.ts";
+import { readWebhooks, type WebhookConfig } from "./webhook-config.ts";
 
 export const CONFIG_FILE = "config.toml";
 export const IDENTITY_FILE = "identity";
@@ -120,6 +121,7 @@ export type NodeConfig = NodeTokens & {
   /** The `[data]` section as it was when the node started. */
   readonly data: DataConfig;
   readonly publish: PublishConfig;
+  readonly webhooks: readonly WebhookConfig[];
   /**
    * What this node requests when it must copy another node's store: everything, or only the
    * differences (docs/design/store-sync.md).
@@ -263,6 +265,7 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
   const volumes = readVolumeConfig(volumesSection);
   const data = readDataConfig(file.root.table("data"), dir);
   const publish = readPublishConfig(dir, mergeSection, file.root.table("publish"));
+  const webhooks = readWebhooks(file.root.tables("webhook"));
   for (const section of [file.root, cluster, node, mergeSection, syncSection]) section.end();
 
   const keysOf = (pick: (member: MemberConfig) => Uint8Array): Record<string, Uint8Array> =>
@@ -306,6 +309,7 @@ function settingsIn(dir: string, file: TomlFile): NodeSettings {
     volumes,
     data,
     publish,
+    webhooks,
     syncMode,
     historyBytes,
     etcdLimits,

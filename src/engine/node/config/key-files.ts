@@ -22,7 +22,8 @@ export function exposedFiles(dir: string, node: NodeConfig | null): ExposedFile[
     const stat = statOf(path);
     return stat === null ? [] : { path, forbidden: forbiddenModeOf(path, stat.gid) };
   });
-  if ((node?.adminToken ?? node?.logToken ?? node?.publish.s3.secretKey ?? null) !== null)
+  const secret = node?.adminToken ?? node?.logToken ?? node?.publish.s3.secretKey ?? null;
+  if (secret !== null || node?.webhooks.some(({ authToken }) => authToken !== null))
     files.push({ path: join(dir, CONFIG_FILE), forbidden: OTHERS });
   for (const path of new Set([
     ...(node?.tls ? [node.tls.key, node.tls.clientKey] : []),

@@ -2,6 +2,7 @@
  * Translates MinIO's options, variables and folders for `node run --single` (docs/reference/server.md).
  * It writes nothing, so a refusal leaves the directory as it was.
  */
+
 import { existsSync, readdirSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { EngineError } from "../../base/errors.ts";
@@ -11,6 +12,7 @@ import { REGION, type S3Credentials } from "../../s3/api/auth/keys.ts";
 import type { MinioMode } from "../../s3/api/call.ts";
 import { isBucketName } from "../../s3/api/request.ts";
 import { CONFIG_FILE } from "../config/config.ts";
+import { WEBHOOK_VARIABLES, webhooksFromVariables } from "../config/webhook-config.ts";
 import { CLUSTER_FILE, FIXED_PORTS, RESTORE_FOLDER } from "../directory/cluster-folder.ts";
 import { type Endpoint, endpointText, LOOPBACK_HOST, parseEndpoint } from "../os/endpoint.ts";
 import { KEY_FILE_LIMIT, readText } from "../os/read-whole.ts";
@@ -78,7 +80,8 @@ export async function translateMinio(
   const names = Object.keys(env).filter((name) => name.startsWith("MINIO_") && env[name]);
   for (const name of names) mustAskNoProtection(name, env[name] ?? "");
   if (!env["CAIRN_TLS_CERT"] && options.tls !== "auto") rejectMinioTls(options["certs-dir"], env);
-  const ignored = names.filter((name) => !KNOWN.test(name)).sort();
+  webhooksFromVariables(env); // the node reads them itself, but only after it has prepared its directory
+  const ignored = names.filter((name) => !KNOWN.test(name) && !WEBHOOK_VARIABLES.test(name)).sort();
   if (env["CAIRN_S3_ACCESS_KEY"]) ignored.push("CAIRN_S3_ACCESS_KEY");
   const isDomainUrl = /^https?:\/\//i.test(env["MINIO_DOMAIN"] ?? "");
   if (isDomainUrl) warnings.push("MINIO_DOMAIN is a URL instead of a domain, and has no effect");

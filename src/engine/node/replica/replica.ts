@@ -81,7 +81,7 @@ export type Replica = ReplicaView &
     hold(): PinnedSnapshot;
     /** Pins a store snapshot for a full dump, which may take any time while it makes progress. */
     pinDump(): PinnedSnapshot;
-    /** Sets the one listener that is called, within the core's step, when a version is chosen. */
+    /** Adds a listener that is called, within the core's step, when a version is chosen. */
     onChosen(listener: () => void): void;
     /** Drops the links to members whose keys or addresses have changed. The next send reconnects. */
     cutLinks(members: readonly NodeId[]): void;
@@ -171,9 +171,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
       }),
     hold: () => applied.hold(CLIENT_READ_LIMITS),
     pinDump: () => applied.pin(dumpLimits(() => disk.storeRoomBytes())),
-    onChosen: (listener) => {
-      applied.onChosen = listener;
-    },
+    onChosen: (listener) => void applied.onChosen.push(listener),
     // The disk is closed once the driver has ended.
     voteless: () => (isRunning ? view.voteless() : null),
     cutLinks: (members) => links.cut(members),
@@ -199,7 +197,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
 class AppliedReplica implements AppliedStore, SnapshotProvider {
   /** The core, wrapped so that every step is observed. */
   readonly watched: MemberCore;
-  onChosen = (): void => {};
+  readonly onChosen: (() => void)[] = [];
   private readonly core: MemberCore;
   private readonly disk: Pick<Disk, "snapshot" | "views">;
   private readonly waiting = new Set<{ behind: number; resolve(): void }>();
@@ -301,7 +299,7 @@ class AppliedReplica implements AppliedStore, SnapshotProvider {
     if (hindranceOf(state) === null) this.followedMs = event.monotonicMs;
     if (this.waiting.size > 0 && (state.applying.applied !== applied || state.phase !== phase))
       this.wake(state.phase !== phase);
-    if (state.last !== last) this.onChosen();
+    if (state.last !== last) for (const listener of this.onChosen) listener();
     return effects;
   }
 

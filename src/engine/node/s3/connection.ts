@@ -88,6 +88,8 @@ const UNREAD_BYTES_MAX = 64 * 1_024;
 const JOINED_BYTES_MAX = 64 * 1_024;
 /** The bytes of a withdrawn piece that stay queued, so that the socket reports when it has room. */
 const KEPT_BYTES = 1_024;
+/** The most bytes of an early response that may wait for the client. */
+const AHEAD_BYTES_MAX = 1_024 * 1_024;
 const NEVER = Number.POSITIVE_INFINITY;
 const HEAD_END = Buffer.from("\r\n\r\n");
 const CONTINUE = Buffer.from("HTTP/1.1 100 Continue\r\n\r\n");
@@ -199,6 +201,8 @@ export class S3Connection implements ExchangeConnection {
 
   /** Sends the start of a response early. An HTTP/1.0 client learns of the body's end when the connection closes. */
   sendAhead(exchange: Exchange, { status, headers }: ResponseHead, text: string): void {
+    // Nothing slows such a response down, so a client that does not read it is cut off.
+    if (this.unsent.length > AHEAD_BYTES_MAX) this.cut();
     const framing = exchange.takesChunks ? { "transfer-encoding": "chunked" } : {};
     if (!exchange.isAnswerBegun)
       this.write(

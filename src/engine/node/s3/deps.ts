@@ -22,7 +22,7 @@ import type { Disk } from "../store/disk.ts";
 import { commitServiceRows, cursorStoreOn } from "../store/service-rows.ts";
 
 type Options = Pick<HostOptions, "mark" | "halt"> &
-  Pick<S3Deps, "isGateOpen" | "setServing"> & {
+  Pick<S3Deps, "isGateOpen" | "setServing" | "webhooks"> & {
     readonly config: NodeConfig;
     readonly disk: Disk;
     readonly dataDisks: DataDisks;
@@ -37,6 +37,7 @@ export class NodeS3Deps extends NodeHost implements S3Deps {
   readonly notes: CursorStore;
   readonly isGateOpen: S3Deps["isGateOpen"];
   readonly setServing: S3Deps["setServing"];
+  readonly webhooks: S3Deps["webhooks"];
   rowReadCount = 0;
   private readonly replica: Replica;
   private readonly dataDisks: DataDisks;
@@ -49,6 +50,7 @@ export class NodeS3Deps extends NodeHost implements S3Deps {
     this.notes = cursorStoreOn(options.disk, (error) => this.halt(error));
     this.isGateOpen = options.isGateOpen;
     this.setServing = options.setServing;
+    this.webhooks = options.webhooks;
     this.replica = options.replica;
     this.dataDisks = options.dataDisks;
     this.answer = options.answer;

@@ -32,6 +32,7 @@ import { hasFormat3, isS3Used } from "../../s3/metadata/format.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { advertisedUrl } from "../config/security-config.ts";
+import { webhooksFromVariables } from "../config/webhook-config.ts";
 import { answerConsole, type ConsoleParts } from "../console/answer.ts";
 import type { DataDisks } from "../data-disks/data-disks.ts";
 import { fingerprintAnswer } from "../http/fingerprint.ts";
@@ -53,6 +54,7 @@ import { S3Lanes } from "./lanes.ts";
 import { answerAuditRequest, isAuditRequest } from "./log-requests.ts";
 import type { PresetApplier } from "./presets.ts";
 import { ClusterSecret } from "./secret.ts";
+import { openWebhooks } from "./webhooks.ts";
 
 const CONNECTIONS_MAX = 4_096;
 const UPGRADE_RETRY_MS = 5_000;
@@ -84,6 +86,7 @@ export class S3Host {
   private readonly gateway: S3Gateway;
   readonly admin: S3Admin;
   private readonly backlog: Backlog;
+  private readonly webhooks: NodeS3Deps["webhooks"];
   private lanes: S3Lanes | null = null;
   private server: LanePort | null = null;
   private port = 0;
@@ -98,6 +101,7 @@ export class S3Host {
     this.hooks = hooks;
     const { backlogBytes } = divideTransitBudget(node.s3.transitBytes, node.chunkLanes);
     this.backlog = new Backlog(newSharedBacklog(backlogBytes), hooks.mark);
+    this.webhooks = openWebhooks([...node.webhooks, ...webhooksFromVariables(process.env)]);
     this.secret = new ClusterSecret(node, random, (text) => hooks.logLine(text));
     this.gateway = new S3Gateway({
       ...node.s3,
@@ -185,6 +189,7 @@ export class S3Host {
         isAuditRequest(request)
           ? futureOf(answerAuditRequest(hooks.log(), request))
           : spawn(table.answer(request)),
+      webhooks: this.webhooks,
       isGateOpen: () => this.server !== null && hooks.health().ready && !this.secret.isWrong(),
       setServing: (isServing) => futureOf(this.setServing(isServing)),
     });
@@ -204,8 +209,10 @@ export class S3Host {
     this.deps = deps;
     this.table = table;
     const settling = table.every(SETTLE_MS, () => table.diskMigrator.run());
-    for (const work of [...table.start(), settling, ...startAudits(this.gateway.servicesOf(table))])
+    const audits = startAudits(this.gateway.servicesOf(table));
+    for (const work of [...table.start(), settling, ...audits, ...table.startFeed()])
       toPromise(work).catch(fail);
+    replica.onChosen(() => table.feed.wake());
     this.upgradeRows(table).catch((error) => this.failed(error));
     this.secret.follow(table).catch((error) => this.failed(error));
     hooks.presets.run(this.admin, hooks.health).catch(fail);

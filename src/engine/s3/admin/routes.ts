@@ -20,11 +20,13 @@ import {
   backlogOf,
   type RelayBacklog,
 } from "../audit/backlog.ts";
+import type { S3Deps } from "../chunks/deps.ts";
 import { type CollectReport, emptyGcReport } from "../chunks/garbage/collector.ts";
 import type { ExpiryReport } from "../chunks/garbage/expiry.ts";
 import type { S3Node } from "../chunks/node.ts";
 import { emptyCensus, type HolderCensus } from "../chunks/repair/rebalance.ts";
 import { newRepairReport, type RepairReport } from "../chunks/repair/repair.ts";
+import { type SubscriberLag, subscriberLags } from "../feed/read.ts";
 import type { S3Rows } from "../metadata/rows.ts";
 import { prefixes, rowKeys } from "../metadata/schema.ts";
 
@@ -67,6 +69,7 @@ type Counts = RelayBacklog &
   Record<"version" | "buckets" | "uploads" | "underReplicated", number> & {
     isGcHeld: boolean;
     audited: BucketAuditInfo[];
+    subscribers: SubscriberLag[];
     confined: Record<string, number> | null;
   };
 type S3Status = { [Name in keyof Counts]: Counts[Name] | undefined } & {
@@ -87,6 +90,7 @@ const UNCOUNTED: Record<keyof Counts, undefined> = {
   isGcHeld: undefined,
   confined: undefined,
   audited: undefined,
+  subscribers: undefined,
   auditBacklog: undefined,
   auditWaitsSinceMs: undefined,
 };
@@ -203,6 +207,7 @@ export function s3StatusOf(table: S3Node, { url, health, isSecretWrong }: Gatewa
     confined: confined && Object.fromEntries(confined),
     ...backlogOf(rows),
     audited: auditedBuckets(rows),
+    subscribers: subscriberLags(rows),
   });
   return {
     id: deps.self,
@@ -217,6 +222,37 @@ export function s3StatusOf(table: S3Node, { url, health, isSecretWrong }: Gatewa
     suspects: store.suspects.size,
     down: deps.members().filter((node) => placement.isDown(node)),
   };
+}
+
+function subscriberMetrics(lags: readonly SubscriberLag[], deps: S3Deps): Metric[] {
+  const nowMs = lags.length === 0 ? 0 : deps.timeMs();
+  const gaugeOf = (name: string, help: string, of: (lag: SubscriberLag) => number): Metric =>
+    metric(
+      "gauge",
+      name,
+      help,
+      lags.map((lag) => ({
+        labels: { bucket: lag.bucket, type: lag.type, name: lag.name },
+        value: of(lag),
+      })),
+    );
+  return [
+    gaugeOf(
+      "cairn_s3_subscriber_backlog",
+      "Changes that wait for a webhook or a subscription.",
+      (lag) => lag.backlog,
+    ),
+    gaugeOf(
+      "cairn_s3_subscriber_lag_seconds",
+      "The age of the oldest of them.",
+      (lag) => Math.max(0, nowMs - (lag.waitsSinceMs ?? nowMs)) / 1_000,
+    ),
+    gaugeOf(
+      "cairn_s3_subscriber_missed",
+      "Changes that were dropped before it got them, until it is told.",
+      (lag) => lag.missed,
+    ),
+  ];
 }
 
 export function s3Metrics(
@@ -248,6 +284,7 @@ export function s3Metrics(
       "Records of audited buckets that are not in the log yet.",
       isReady ? [{ value: table.deps.read(backlogOf).auditBacklog }] : [],
     ),
+    ...subscriberMetrics(isReady ? table.deps.read(subscriberLags) : [], table.deps),
     metric("counter", METRICS.chunkIoBytes, "Bytes that the chunk store took and gave.", [
       { labels: { direction: "written" }, value: traffic.writtenBytes },
       { labels: { direction: "read" }, value: traffic.readBytes },

@@ -54,6 +54,7 @@ const CODES = {
   NoSuchLifecycleConfiguration: [404, "The lifecycle configuration does not exist."],
   NoSuchObjectLockConfiguration: [404, "The version does not have this lock."],
   NoSuchPublicAccessBlockConfiguration: [404, "The bucket has no public access block."],
+  NoSuchSubscription: [404, "The bucket has no subscription of this name."],
   NoSuchTagSet: [404, "The bucket has no tags."],
   NoSuchUpload: [404, "The specified multipart upload does not exist."],
   NoSuchVersion: [404, "The specified version does not exist."],
@@ -71,6 +72,7 @@ const CODES = {
   ServiceUnavailable: [503, "The service is not available. Retry the request."],
   SignatureDoesNotMatch: [403, "The signature does not match. Check your key and signing method."],
   SlowDown: [503, "Reduce your request rate."],
+  TooManySubscribers: [409, "The limit on webhooks, subscriptions or listeners is reached."],
   XAmzContentSHA256Mismatch: [400, "The body does not match x-amz-content-sha256."],
 } as const satisfies Record<string, readonly [status: number, message: string]>;
 
@@ -131,10 +133,6 @@ export const slowDown = (): S3Error =>
 
 export const notImplemented = (what: string): S3Error =>
   new S3Error("NotImplemented", `${what} is not implemented.`);
-
-/** The error for a request to listen for bucket notifications (MinIO's `?events`). */
-export const noNotifications = (): S3Error =>
-  new S3Error("NotImplemented", "Cairn has no bucket notifications, which `mc watch` listens for.");
 
 /** Converts a thrown error into an S3 error for the client. Returns null if the error is a bug. */
 export function asS3Error(error: unknown): S3Error | null {

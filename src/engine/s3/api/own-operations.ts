@@ -11,7 +11,7 @@ import type { S3Response } from "./request.ts";
 /** A bucket's usage. Unless `isComplete`, the counts are lower bounds. */
 export type BucketTotals = Omit<UsagePage, "next"> & { readonly isComplete: boolean };
 
-const jsonResponse = (value: object): S3Response => ({
+export const jsonResponse = (value: object): S3Response => ({
   status: 200,
   headers: { "content-type": "application/json", "cache-control": "no-store" },
   body: JSON.stringify(value),

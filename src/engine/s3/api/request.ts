@@ -6,7 +6,7 @@
 import { utf8 } from "../../base/bytes.ts";
 import { OBJECT_KEY_BYTES_MAX } from "../metadata/schema.ts";
 import type { ReadPlan, RequestLane, ResponseHead } from "./data/plans.ts";
-import { noNotifications, S3Error } from "./errors.ts";
+import { S3Error } from "./errors.ts";
 
 export type S3Request = {
   readonly method: string;
@@ -85,17 +85,20 @@ export function checkKey(key: string): string {
 export const isBucketName = (name: string): boolean =>
   /^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$/.test(name) && !/\.\.|\.-|-\.|^\d+(\.\d+){3}$/.test(name);
 
+/** The only parameter that may be repeated. A parsed query joins its values with the separator. */
+export const REPEATED_PARAMETER = "events";
+export const REPEAT_SEPARATOR = "\n";
+
 export function parseQuery(text: string): Map<string, string> {
   const query = new Map<string, string>();
   for (const pair of text.split("&")) {
     if (pair === "") continue;
     const [raw = "", ...rest] = pair.replaceAll("+", "%20").split("=");
     const name = uriDecode(raw);
-    if (query.has(name))
-      throw name === "events"
-        ? noNotifications()
-        : new S3Error("InvalidArgument", `${name} is given twice.`);
-    query.set(name, uriDecode(rest.join("=")));
+    const [earlier, value] = [query.get(name), uriDecode(rest.join("="))];
+    if (earlier !== undefined && name !== REPEATED_PARAMETER)
+      throw new S3Error("InvalidArgument", `${name} is given twice.`);
+    query.set(name, earlier === undefined ? value : earlier + REPEAT_SEPARATOR + value);
   }
   return query;
 }

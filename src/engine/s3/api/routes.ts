@@ -2,6 +2,7 @@
  * The one table of S3 operations: method, level and sub-resource, the access that each needs, and
  * the query parameters and conditions that it honours. A request that matches no row is refused.
  */
+
 import type { SettingName } from "../metadata/schema.ts";
 import { getAcl, putBucketAcl, putObjectAcl } from "./access/acl-operations.ts";
 import type { Action } from "./access/actions.ts";
@@ -33,7 +34,15 @@ import { getLifecycle, putLifecycle } from "./buckets/lifecycle.ts";
 import { listBucket, listBucketUploads, listBucketVersions } from "./buckets/list.ts";
 import type { S3Call } from "./call.ts";
 import { getBucketEncryption, putBucketEncryption } from "./data/encryption.ts";
-import { noNotifications, notImplemented, S3Error } from "./errors.ts";
+import { notImplemented, S3Error } from "./errors.ts";
+import { listen } from "./events/listen.ts";
+import { getNotification, putNotification } from "./events/rules.ts";
+import {
+  acknowledge,
+  deleteSubscription,
+  putSubscription,
+  readSubscription,
+} from "./events/subscriptions.ts";
 import {
   getLegalHold,
   getLockConfiguration,
@@ -190,9 +199,29 @@ export const ROUTES: ReadonlyMap<string, S3Route> = new Map(
       getEmptySetting("AccelerateConfiguration"),
     ),
     "GET /bucket?logging": named("GetBucketLogging", getEmptySetting("BucketLoggingStatus")),
-    "GET /bucket?notification": named(
-      "GetBucketNotification",
-      getEmptySetting("NotificationConfiguration"),
+    "GET /bucket?notification": named("GetBucketNotification", getNotification),
+    "PUT /bucket?notification": named("PutBucketNotification", putNotification),
+    "GET /?events": route("ListenNotification", "key", listen),
+    "GET /bucket?events": route("ListenBucketNotification", "key", listen),
+    "PUT /bucket?cairn-subscription": route(
+      "PutSubscription",
+      "PutBucketNotification",
+      putSubscription,
+    ),
+    "GET /bucket?cairn-subscription": route(
+      "ReadSubscription",
+      "PutBucketNotification",
+      readSubscription,
+    ),
+    "POST /bucket?cairn-subscription": route(
+      "AcknowledgeChanges",
+      "PutBucketNotification",
+      acknowledge,
+    ),
+    "DELETE /bucket?cairn-subscription": route(
+      "DeleteSubscription",
+      "PutBucketNotification",
+      deleteSubscription,
     ),
     "GET /bucket?object-lock": named("GetBucketObjectLockConfiguration", getLockConfiguration),
     "PUT /bucket?object-lock": named("PutBucketObjectLockConfiguration", putLockConfiguration),
@@ -264,7 +293,7 @@ export function routeOf(method: string, { bucket, key, query }: RequestTarget): 
   for (const [name, value] of query) {
     if (name === resource || found?.parameters.includes(name)) continue;
     if (isRefusedParameter({ method, isObject: key !== "" }, name, value))
-      throw name === "events" ? noNotifications() : notImplemented(`${base}?${name}`);
+      throw notImplemented(`${base}?${name}`);
   }
   if (found === undefined) throw new S3Error("MethodNotAllowed");
   return found;

@@ -39,6 +39,8 @@ export type S3Settings = {
   readonly rebalanceBytesPerSecond: number;
   /** A node begins to read all its chunks this often. */
   readonly scrubPeriodMs: number;
+  /** The most changes that a bucket's feed keeps for a subscriber that is behind. */
+  readonly changesKept: number;
   readonly blockBytes: number; // the data in each block of a chunk but the last
 };
 
@@ -50,6 +52,7 @@ export const DEFAULT_SETTINGS: S3Settings = {
   inlineBytes: 4_096,
   rebalanceBytesPerSecond: 16 * 1_024 * 1_024,
   scrubPeriodMs: SCRUB_PERIOD_MS,
+  changesKept: 1_000_000,
   blockBytes: 256 * 1_024,
 };
 
@@ -73,11 +76,16 @@ export type ChunkDiskInfo = Pick<DataDisk, "name" | "isApart" | "isEmptying"> & 
   readonly seenId?: string | null;
 };
 
+/** Posts a body to a webhook. The future gets null if the webhook has taken it, and otherwise the reason. */
+export type Webhook = (body: string) => Future<string | null>;
+
 /** The data path's dependencies. `files` is on the small chunks' disk, and `call` also reaches the local store. */
 export type S3Deps = Host & {
   readonly settings: S3Settings;
   readonly small: SmallChunkDb;
   readonly notes: CursorStore;
+  /** The webhooks of this node's settings, by name. */
+  readonly webhooks: ReadonlyMap<string, Webhook>;
   /** Runs `work` on this node's replica of the S3 metadata. Throws NOT_READY during a store sync. */
   read<T>(work: (rows: S3Rows) => T): T;
   /** The total number of metadata rows read so far, for metrics. The simulator does not count them. */

@@ -21,6 +21,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { waitAtMost } from "../../host/host.ts";
 import { Future, spawn, spawnQueued, type Task } from "../../host/task.ts";
 import { type Answer, refused, type WireRequest } from "../../wire/messages.ts";
+import { FEED_TURN_MS, FeedWorker } from "../feed/worker.ts";
 import type { S3Command } from "../metadata/commands.ts";
 import { formatNeededBy, hasFormat3, isS3Used } from "../metadata/format.ts";
 import { chunkRow, rowKeys } from "../metadata/schema.ts";
@@ -71,6 +72,7 @@ export class S3Node {
   readonly collector: ChunkCollector;
   readonly upgrader: FormatUpgrader;
   readonly clock: AgreedClock;
+  readonly feed: FeedWorker;
   readonly manifests = new ManifestCache();
   /** The report of the newest garbage collection, or null before the first. */
   lastCollect: CollectReport | null = null;
@@ -103,6 +105,7 @@ export class S3Node {
     this.store = new ChunkStore(deps, lanes, this.mover);
     this.upgrader = new FormatUpgrader(deps);
     this.clock = new AgreedClock(deps);
+    this.feed = new FeedWorker(deps);
     this.sessions = new ChunkIdAllocator(deps);
     this.repairer = new Repairer(this);
     this.collector = new ChunkCollector(deps, this.repairer, this.store);
@@ -235,6 +238,11 @@ export class S3Node {
         ),
       ),
     ];
+  }
+
+  /** Starts the background work of the feed of changes. Its futures reject only on a bug. */
+  startFeed(): Future<void>[] {
+    return [this.every(FEED_TURN_MS, () => this.feed.turn()), this.feed.failed];
   }
 
   private readonly isGone = (node: NodeId): boolean => this.placement.isGone(node);

@@ -48,6 +48,8 @@ export class MetadataTxn {
   readonly rows: S3Rows;
   readonly stamp: number;
   readonly timeMs: number;
+  /** The name of the command's bucket, or empty. */
+  readonly bucketName: string;
   /** The usage counts of the command's bucket. */
   readonly meter: UsageMeter;
   readonly trail: AuditTrail;
@@ -56,7 +58,13 @@ export class MetadataTxn {
   /** How many more chunks this command may free. The limit bounds every node's work per command. */
   private dropBudget = FREED_CHUNKS_MAX;
 
-  constructor(rows: S3Rows, stamp: number, timeMs: number, cause: ChangeOrigin) {
+  constructor(
+    rows: S3Rows,
+    stamp: number,
+    timeMs: number,
+    cause: ChangeOrigin & { bucket: string },
+  ) {
+    this.bucketName = cause.bucket;
     this.meter = new UsageMeter(rows, cause.bucketId);
     this.trail = new AuditTrail(rows, cause, timeMs);
     this.rows = rows;

@@ -3,6 +3,7 @@
  * chunks, and carries only the data of an inline object. `by` is the access key that asked, so that the leader can
  * refuse a key that the sending node does not yet know to be revoked; it is empty for a node's own work.
  */
+
 import {
   addedField,
   bytes,
@@ -18,6 +19,16 @@ import {
   u53,
 } from "../../wire/codec.ts";
 import { AUDIT_ITEMS_MAX, chunkId, DELETE_COUNT_MAX } from "../../wire/s3-messages.ts";
+import {
+  eventRules,
+  progressFields,
+  SUBSCRIBERS_MAX,
+  SWEPT_COUNT_MAX,
+  subscriberKind,
+  subscriberName,
+  subscriberRef,
+  WEBHOOKS_MAX,
+} from "../feed/schema.ts";
 import { identityWrites } from "./identities.ts";
 import { partList } from "./manifest.ts";
 import {
@@ -220,6 +231,23 @@ export const commands = messages({
   preset: [42, { name: bucketName, openings }],
   /** Writes users, groups and named policies, unless they have changed since the sender read `revision`. */
   identities: [43, { by: accessKey, revision: u53, writes: identityWrites }],
+  /** Replaces a bucket's notification rules, which are grouped by the webhook that they name. */
+  "set-webhooks": [
+    60,
+    {
+      ...inBucket,
+      webhooks: list(struct({ name: subscriberName, rules: eventRules }), WEBHOOKS_MAX),
+    },
+  ],
+  /** Adds a subscription or a listener to a bucket's feed, or with `bucketId` 0 to that of all buckets. */
+  subscribe: [61, { ...inBucket, type: subscriberKind, name: subscriberName }],
+  unsubscribe: [62, { items: list(struct(subscriberRef), SWEPT_COUNT_MAX) }],
+  "feed-ack": [
+    63,
+    { items: list(struct({ ...subscriberRef, ...progressFields }), SUBSCRIBERS_MAX) },
+  ],
+  /** Removes some of the changes that no subscriber needs, or that lie before the newest `keptCount`. */
+  "feed-trim": [64, { feeds: list(u53, SWEPT_COUNT_MAX), keptCount: u53 }],
 });
 
 export type S3Command = MessageOf<typeof commands>;

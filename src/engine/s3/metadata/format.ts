@@ -21,6 +21,8 @@ import {
 export const S3_FORMAT = 6;
 /** The first metadata format that has users, groups, named policies and service accounts. */
 export const USERS_FORMAT = 6;
+/** The first metadata format that has the feed of changes. */
+export const FEED_FORMAT = 6;
 /** The first metadata format that has a garbage queue, and stores small chunks on the data disks. */
 export const GC_QUEUE_FORMAT = 5;
 /** The first metadata format that records the access given by `--s3-buckets`, and lets a key's secret change. */
@@ -85,9 +87,18 @@ export function uploadIdOf(rows: S3Rows, stamp: number): string {
 
 export const parseUploadId = (id: string): number | null => parseStampId(id.replace(/^u/, ""));
 
+const FEED_COMMANDS = new Set<S3Command["kind"]>([
+  "set-webhooks",
+  "subscribe",
+  "unsubscribe",
+  "feed-ack",
+  "feed-trim",
+]);
+
 /** Returns the lowest metadata format in which this command is allowed, or 0 if any will do. */
 export function formatNeededBy(command: S3Command): number {
   if (command.kind === "collected") return GC_QUEUE_FORMAT;
+  if (FEED_COMMANDS.has(command.kind)) return FEED_FORMAT;
   if (command.kind === "identities") return USERS_FORMAT;
   if (command.kind === "preset") return PRESET_FORMAT;
   return needsFormat4(command) ? 4 : needsFormat3(command) ? 3 : 0;

@@ -5,6 +5,7 @@
  */
 
 import { hasAuditRecord } from "../audit/trail.ts";
+import { recordChange } from "../feed/write.ts";
 import { type KeyResult, type MetadataTxn, NO_RESULT } from "./change.ts";
 import type { CommandOf, CopySource, Deletion } from "./commands.ts";
 import {
@@ -133,6 +134,7 @@ export function addVersion(
   key: string,
   content: Content,
   digests: readonly Digest[] | null,
+  event: string,
 ): KeyResult {
   const { rows, stamp, timeMs } = change;
   const isNull = bucket.versioning !== "Enabled";
@@ -153,6 +155,7 @@ export function addVersion(
   };
   version.auditSeq = change.trail.recordVersion("put", key, version, digests);
   link(change, bucket.id, key, { version, isCurrent: !content.isMarker });
+  recordChange(change, bucket, event, key, version);
   const isNamed = !isNull || content.isMarker;
   return { versionId: isNamed ? versionIdOf(version) : "", isMarker: content.isMarker };
 }
@@ -224,6 +227,7 @@ export function putObject(
       ...newLocks(bucket, command, command.agreedMs),
     },
     command.digests,
+    source === null ? "s3:ObjectCreated:Put" : "s3:ObjectCreated:Copy",
   );
 }
 
@@ -287,7 +291,7 @@ function deleteObject(
   const isConditional = (item.ifMatch ?? item.ifSize ?? item.ifModifiedS) !== null;
   if (found === null && isConditional) return NO_RESULT;
   if (versionId === null && bucket.versioning !== "")
-    return addVersion(change, bucket, key, MARKER, null);
+    return addVersion(change, bucket, key, MARKER, null, "s3:ObjectRemoved:DeleteMarkerCreated");
   if (found === null) return versionId === null ? NO_RESULT : { versionId, isMarker: false };
   const lock = blockingLock(found.version, release);
   if (lock !== null) return lock;
@@ -307,17 +311,27 @@ function deleteObject(
     found.version,
     isBypassed ? "retention bypassed" : undefined,
   );
+  recordChange(change, bucket, "s3:ObjectRemoved:Delete", key, found.version);
   return versionId === null ? NO_RESULT : { versionId, isMarker };
 }
 
+const UPDATE_EVENTS = {
+  tag: "s3:ObjectCreated:PutTagging",
+  untag: "s3:ObjectCreated:DeleteTagging",
+  retain: "s3:ObjectCreated:PutRetention",
+  hold: "s3:ObjectCreated:PutLegalHold",
+  "set-acl": "s3:ObjectAcl:Put",
+} as const;
+
 /** Changes attributes of a version in place, unless `changes` refuses. Its stamp and time stay. */
 function updateVersion(
-  { rows, trail }: MetadataTxn,
+  change: MetadataTxn,
   bucket: Bucket,
   { kind, key, versionId }: CommandOf<"tag" | "set-acl" | "retain" | "hold">,
   changes: (version: ObjectVersion) => Partial<Attributes>,
   detail?: string,
 ): KeyResult {
+  const { rows, trail } = change;
   const found = findVersion(rows, bucket, key, versionId);
   if (found === null) throw new LeaderRefusal(versionId === null ? "NoSuchKey" : "NoSuchVersion");
   if (found.version.isMarker) throw new LeaderRefusal("MethodNotAllowed");
@@ -325,6 +339,8 @@ function updateVersion(
   checkLockable(bucket, version);
   rows.put(rowOf(bucket.id, key, found), objectRow.encode(version));
   trail.recordChange(kind, key, version, detail);
+  const isUntagged = kind === "tag" && version.tags.length === 0;
+  recordChange(change, bucket, UPDATE_EVENTS[isUntagged ? "untag" : kind], key, version);
   return { versionId: bucket.versioning === "" ? "" : versionIdOf(version), isMarker: false };
 }
 

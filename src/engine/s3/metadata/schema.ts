@@ -358,6 +358,11 @@ export const prefixes = {
   garbage: prefixOf("G"),
   collected: prefixOf("C"),
   preset: prefixOf("P"),
+  feed: prefixOf("F"),
+  change: prefixOf("E"),
+  webhook: prefixOf("W"),
+  subscription: prefixOf("S"),
+  listener: prefixOf("L"),
   identity: prefixOf("I"),
 } as const;
 

@@ -3,12 +3,21 @@
  * each sees the earlier ones of its proposal, so conditional writes are linearizable. A command is
  * all or nothing. Reads do not pass through here: `table.read` only waits for a version.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import { invariant, unreachable } from "../../base/invariant.ts";
 import type { CommandResult, PaxosService } from "../../paxos/services/services.ts";
 import { CLOCK_VERSIONS_FROM } from "../../paxos/version-jump.ts";
 import { type AnswerOf, refused } from "../../wire/messages.ts";
 import { advanceLogCursors } from "../audit/trail.ts";
+import { ALL_BUCKETS } from "../feed/schema.ts";
+import {
+  advanceCursors,
+  dropSubscribers,
+  setWebhooks,
+  subscribe,
+  trimFeeds,
+} from "../feed/write.ts";
 import { isCommittable, MetadataTxn, NO_RESULT } from "./change.ts";
 import type { CommandOf, S3Command } from "./commands.ts";
 import { dateOf, decodeDated } from "./dated.ts";
@@ -50,7 +59,10 @@ import { advanceUsageCount, usageOf } from "./usage.ts";
 
 export type CommitResult = AnswerOf<"table.done">;
 type Outcome = Partial<Pick<CommitResult, "error" | "versionId" | "isMarker" | "items">>;
-type InBucket = Extract<S3Command, { bucketId: number; bucket: string }>;
+type InBucket = Exclude<
+  Extract<S3Command, { bucketId: number; bucket: string }>,
+  { kind: "subscribe" }
+>;
 
 const WRITES = [prefixes.bucket];
 /** The length of `table/` and the letter of a row's kind. The change history keeps only that letter. */
@@ -89,7 +101,11 @@ export const s3Service: PaxosService = {
       const { command, dating } = decodeDated(body.body);
       const dateMs = dateOf(dating, timeMs);
       const bucketId = "bucketId" in command ? command.bucketId : 0;
-      const cause = { bucketId, by: "by" in command ? command.by : "" };
+      const cause = {
+        bucketId,
+        by: "by" in command ? command.by : "",
+        bucket: "bucket" in command ? command.bucket : "",
+      };
       const change = new MetadataTxn(new S3Rows(view, version), stamp, dateMs, cause);
       const outcome = { ...done, timeMs: dateMs, ...apply(change, command) };
       if (!change.meter.settle()) throw new LeaderRefusal("QuotaExceeded");
@@ -194,6 +210,22 @@ function apply(change: MetadataTxn, command: S3Command): Outcome {
     case "audit-logged":
       advanceLogCursors(rows, command);
       return {};
+    case "subscribe": {
+      const { type, bucket, bucketId: feed, name } = command;
+      if (feed !== ALL_BUCKETS && rows.get(rowKeys.bucket(bucket), bucketRow)?.id !== feed)
+        throw new LeaderRefusal("NoSuchBucket");
+      subscribe(change, { type, feed, name, rules: [] });
+      return {};
+    }
+    case "unsubscribe":
+      dropSubscribers(rows, command);
+      return {};
+    case "feed-ack":
+      advanceCursors(rows, command);
+      return {};
+    case "feed-trim":
+      trimFeeds(rows, command);
+      return {};
     case "preset":
       if (command.openings.length === 0) rows.delete(rowKeys.preset(command.name));
       else rows.put(rowKeys.preset(command.name), presetRow.encode(command));
@@ -252,6 +284,10 @@ function applyInBucket(change: MetadataTxn, bucket: Bucket, command: InBucket): 
         op: "configure",
         detail: command.json === null ? `${command.name} removed` : command.name,
       });
+      return {};
+    case "set-webhooks":
+      setWebhooks(change, command);
+      trail.record({ op: "configure", detail: "notification" });
       return {};
     case "audit-start":
       if (rows.isLogRekor()) throw new LeaderRefusal("LogIsRekor");

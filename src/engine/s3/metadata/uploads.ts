@@ -120,6 +120,7 @@ export function completeUpload(
       ...newLocks(bucket, { retention, isHeld }, command.agreedMs),
     },
     command.digests,
+    "s3:ObjectCreated:CompleteMultipartUpload",
   );
   const answer = { bucket: bucket.id, key, etag, checksum, ...result, stamp, timeMs };
   rows.put(rowKeys.completed(upload), completedRow.encode(answer));

@@ -76,6 +76,7 @@ export class SimS3Host extends SimHost<SimS3Job> implements S3Deps, LaneDeps {
   readonly replica: Replica;
   audit: AuditHooks | null = null;
   hasStarted = false;
+  webhooks: S3Deps["webhooks"] = new Map();
   diskChanges = (): number => 0;
   private readonly tasks = new TaskScope();
 

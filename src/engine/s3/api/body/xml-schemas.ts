@@ -40,6 +40,12 @@ export const SCHEMAS: XmlSchema = {
       AbortIncompleteMultipartUpload: texts("DaysAfterInitiation"),
     },
   },
+  NotificationConfiguration: {
+    QueueConfiguration: {
+      ...texts("Id Event Queue"),
+      Filter: { S3Key: { FilterRule: texts("Name Value") } },
+    },
+  },
   ObjectLockConfiguration: {
     ObjectLockEnabled: {},
     Rule: { DefaultRetention: texts("Mode Days Years") },

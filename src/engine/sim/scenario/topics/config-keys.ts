@@ -72,6 +72,7 @@ export const CONFIG_KEYS: Readonly<Record<string, readonly string[]>> = {
     "inlineBytes",
     "transitBytes",
     "gcGraceMs",
+    "changesKept",
     "rebalanceBytesPerSecond",
     "goneAfterMs",
     "uploadExpiryMs",

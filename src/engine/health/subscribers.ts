@@ -1,0 +1,30 @@
+/**
+ * Judges the webhooks and subscriptions of S3's feed of changes. A short wait is normal. A long one,
+ * or a gap, is a problem that names the subscriber.
+ */
+import { pluralized } from "../base/text.ts";
+import type { Problem, SubscriberOverview } from "./overview.ts";
+
+const WAIT_MS_MAX = 60_000;
+const NAMED_COUNT_MAX = 10;
+const FIX = 'see "When a subscriber is behind" in docs/reference/events.md';
+
+export function subscriberProblems(subscribers: readonly SubscriberOverview[]): Problem[] {
+  const behind = subscribers.filter(({ waitMs, missed }) => waitMs > WAIT_MS_MAX || missed > 0);
+  return behind
+    .slice(0, NAMED_COUNT_MAX)
+    .map(({ type, name, bucket, backlog, waitMs, missed, failure }) => {
+      const lag =
+        missed > 0
+          ? `has missed ${pluralized(missed, "change")}, and ${backlog} more wait`
+          : `is ${pluralized(backlog, "change")} behind, the oldest by ${pluralized(Math.floor(waitMs / 60_000), "minute")}`;
+      const text = `the ${type} ${name} of ${bucket} ${lag}${failure === null ? "" : `: ${failure}`}`;
+      return {
+        check: "s3",
+        node: null,
+        text,
+        gist: `the ${type} ${name} of ${bucket} is behind`,
+        fix: FIX,
+      };
+    });
+}

@@ -1,0 +1,93 @@
+/**
+ * Reads a feed: its subscribers, the changes after a cursor, and how far each subscriber is behind.
+ */
+import type { S3Rows } from "../metadata/rows.ts";
+import { prefixes } from "../metadata/schema.ts";
+import {
+  type Change,
+  changeRow,
+  type Feed,
+  feedKeys,
+  feedRow,
+  SUBSCRIBER_KINDS,
+  type Subscriber,
+  type SubscriberKind,
+  type SubscriberRef,
+  subscriberRow,
+} from "./schema.ts";
+
+/** The event that stands for changes which a subscriber will never get. It must compare everything again. */
+export const GAP_EVENT = "cairn:Gap";
+const PAGE_COUNT = 256;
+const PAGE_BYTES = 128 * 1_024;
+const LISTED_COUNT_MAX = 100;
+
+export type NumberedChange = Change & { readonly seq: number };
+
+export const feedOf = (rows: S3Rows, feed: number): Feed | null =>
+  rows.get(feedKeys.head(feed), feedRow);
+
+/** The subscribers of these kinds, of one feed or of all. */
+export const subscribersIn = (
+  rows: S3Rows,
+  feed: number | null,
+  types: readonly SubscriberKind[] = SUBSCRIBER_KINDS,
+): Subscriber[] =>
+  types.flatMap((type) =>
+    Array.from(
+      rows.scan(feed === null ? prefixes[type] : feedKeys.subscribersOf(type, feed)),
+      (row) => subscriberRow.decode(row.value),
+    ),
+  );
+
+/** The subscriber's row, or null if it is gone or another has taken its name. */
+export function currentSubscriber(rows: S3Rows, ref: SubscriberRef): Subscriber | null {
+  const found = rows.get(feedKeys.subscriber(ref), subscriberRow);
+  return found?.id === ref.id ? found : null;
+}
+
+export const gapIn = (bucket: string, bucketId: number, stamp: number, timeMs: number): Change => ({
+  ...{ event: GAP_EVENT, bucket, bucketId, stamp, timeMs, by: "cairn" },
+  ...{ key: "", versionId: "", size: 0, etag: "", headers: [] },
+});
+
+/** Reads a page of the changes from `cursor` on. One gap takes the place of those that are no longer kept. */
+export function changesFrom(rows: S3Rows, feed: number, cursor: number): NumberedChange[] {
+  const head = feedOf(rows, feed);
+  if (head === null || cursor >= head.count) return [];
+  const from = Math.max(cursor, head.first);
+  const changes = rows
+    .page(feedKeys.changesOf(feed), feedKeys.change(feed, from), PAGE_COUNT, PAGE_BYTES)
+    .map(({ value }, at) => ({ ...changeRow.decode(value), seq: from + at }));
+  if (cursor >= head.first) return changes;
+  const { stamp = 0, timeMs = 0 } = changes[0] ?? {};
+  return [{ ...gapIn(head.bucket, feed, stamp, timeMs), seq: head.first - 1 }];
+}
+
+export type SubscriberLag = {
+  readonly bucket: string;
+  readonly type: string;
+  readonly name: string;
+  /** The changes that wait for the subscriber, and when the oldest of them was made. */
+  readonly backlog: number;
+  readonly waitsSinceMs: number | null;
+  /** The changes that were dropped before it got them, and of which it has not been told yet. */
+  readonly missed: number;
+  readonly failure: string | null;
+};
+
+/** The lag of the 100 webhooks and subscriptions that are furthest behind. */
+export function subscriberLags(rows: S3Rows): SubscriberLag[] {
+  const lags = subscribersIn(rows, null, ["webhook", "subscription"]).map(
+    ({ type, feed, name, cursor, failure }): SubscriberLag => {
+      const { bucket = "", first = 0, count = 0 } = feedOf(rows, feed) ?? {};
+      const from = Math.max(cursor, first);
+      const waitsSinceMs = rows.get(feedKeys.change(feed, from), changeRow)?.timeMs ?? null;
+      const counts = { backlog: count - from, missed: from - cursor };
+      return { bucket, type, name, ...counts, waitsSinceMs, failure: failure || null };
+    },
+  );
+  const sinceMs = (lag: SubscriberLag): number =>
+    lag.missed > 0 ? 0 : (lag.waitsSinceMs ?? Number.MAX_SAFE_INTEGER);
+  return lags.sort((a, b) => sinceMs(a) - sinceMs(b)).slice(0, LISTED_COUNT_MAX);
+}

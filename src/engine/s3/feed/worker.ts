@@ -1,0 +1,148 @@
+/**
+ * A node's background work for the feed. The leader runs a delivery for each webhook, saves their
+ * cursors, ends abandoned subscribers and trims the feeds. Every node wakes its waiting readers.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { Future, spawn, type Task } from "../../host/task.ts";
+import { commit, type S3Deps } from "../chunks/deps.ts";
+import { DAY_MS } from "../metadata/lifecycle.ts";
+import type { S3Rows } from "../metadata/rows.ts";
+import { bucketRow, keyParts, prefixes, rowKeys } from "../metadata/schema.ts";
+import { Delivery } from "./delivery.ts";
+import { feedOf, subscribersIn } from "./read.ts";
+import { feedKeys, feedRow, SUBSCRIBERS_MAX, type Subscriber, SWEPT_COUNT_MAX } from "./schema.ts";
+import { keptFrom } from "./write.ts";
+
+/** The period of `turn`. */
+export const FEED_TURN_MS = 1_000;
+/** A listener that has not renewed its row for this long is gone. */
+export const LISTENER_LEASE_MS = 60_000;
+/** The delay from a commit to its readers, in which further commits gather. */
+const WAKE_MS = 10;
+const TRIMS_PER_TURN_MAX = 64;
+
+const nameOf = ({ type, feed, name, id }: Subscriber): string => `${type} ${feed} ${id} ${name}`;
+
+export class FeedWorker {
+  /** Rejects if a delivery meets a bug. */
+  readonly failed = new Future<void>();
+  /** The number of listeners that this node serves. */
+  listenerCount = 0;
+  private readonly deps: S3Deps;
+  private deliveries = new Map<string, Delivery>();
+  /** When this leader first saw each subscriber that may be abandoned in its present state. */
+  private silentSinceMs = new Map<string, number>();
+  private readonly readers = new Set<() => void>();
+  private isWaking = false;
+
+  constructor(deps: S3Deps) {
+    this.deps = deps;
+  }
+
+  /** Reports that this replica has a new version. It only shortens waits. Hot path. */
+  wake(): void {
+    const count = this.readers.size + this.deliveries.size;
+    if (this.isWaking || count === 0) return;
+    this.isWaking = true;
+    // Each reader and delivery then reads a few rows, so many of them are woken less often.
+    this.deps.timer(Math.max(WAKE_MS, count / 4), "feed", () => {
+      this.isWaking = false;
+      for (const reader of [...this.readers]) reader();
+      for (const delivery of this.deliveries.values()) this.start(delivery);
+    });
+  }
+
+  /** Waits until this replica has a new version, but no longer than `ms`. */
+  nextVersion(ms: number): Future<void> {
+    const woken = new Future<void>();
+    const reader = (): void => {
+      cancel();
+      this.readers.delete(reader);
+      woken.resolve();
+    };
+    const cancel = this.deps.timer(ms, "feed", reader);
+    this.readers.add(reader);
+    return woken;
+  }
+
+  *turn(): Task {
+    const { deps } = this;
+    const isLeader = deps.leader() === deps.self;
+    if (!isLeader || deps.read((rows) => rows.first(prefixes.feed)) === null) {
+      this.deliveries.clear();
+      this.silentSinceMs.clear();
+      return;
+    }
+    const subscribers = deps.read((rows) => subscribersIn(rows, null));
+    yield* this.deliver(subscribers.filter(({ type }) => type === "webhook"));
+    const items = deps.read((rows) => this.abandoned(rows, subscribers)).slice(0, SWEPT_COUNT_MAX);
+    if (items.length > 0) yield* commit(deps, { kind: "unsubscribe", items });
+    const keptCount = deps.settings.changesKept;
+    for (let count = 0; count < TRIMS_PER_TURN_MAX; count++) {
+      const feeds = deps.read((rows) => trimmableFeeds(rows, keptCount));
+      if (feeds.length === 0) break;
+      yield* commit(deps, { kind: "feed-trim", feeds, keptCount });
+    }
+  }
+
+  /** Runs a delivery for each of these webhooks, and commits how far they have got. */
+  private *deliver(webhooks: readonly Subscriber[]): Task {
+    const before = this.deliveries;
+    this.deliveries = new Map();
+    const items = webhooks.flatMap((stored) => {
+      const delivery = before.get(nameOf(stored)) ?? new Delivery(this.deps, stored);
+      this.deliveries.set(nameOf(stored), delivery);
+      this.start(delivery);
+      const { cursor, failure } = delivery;
+      return cursor > stored.cursor || failure !== stored.failure
+        ? { ...stored, cursor, failure }
+        : [];
+    });
+    if (items.length > 0) yield* commit(this.deps, { kind: "feed-ack", items });
+  }
+
+  private start(delivery: Delivery): void {
+    const run = spawn(delivery.run());
+    run.onDone(() => {
+      try {
+        run.result();
+      } catch (error) {
+        // The store is being synchronised, or the node stops. The next turn tries again.
+        if (!(error instanceof EngineError)) this.failed.reject(error);
+      }
+    });
+  }
+
+  /** The listeners whose lease has run out, and the subscribers of deleted buckets that are done. */
+  private abandoned(rows: S3Rows, subscribers: readonly Subscriber[]): Subscriber[] {
+    const [before, nowMs] = [this.silentSinceMs, this.deps.monotonicMs()];
+    this.silentSinceMs = new Map();
+    const isSilent = (subscriber: Subscriber, state: number | null, forMs: number): boolean => {
+      const name = `${state} ${nameOf(subscriber)}`;
+      const sinceMs = before.get(name) ?? nowMs;
+      this.silentSinceMs.set(name, sinceMs);
+      return nowMs - sinceMs >= forMs;
+    };
+    return subscribers.filter((each) => {
+      if (each.type === "listener")
+        return isSilent(each, rows.writtenAt(feedKeys.subscriber(each)), LISTENER_LEASE_MS);
+      const head = feedOf(rows, each.feed);
+      if (head === null || rows.get(rowKeys.bucket(head.bucket), bucketRow)?.id === each.feed)
+        return false;
+      // A webhook still gets the last changes of a deleted bucket. Nobody can read its subscriptions.
+      const isDone = each.type === "subscription" || each.cursor === head.count;
+      return isDone || isSilent(each, each.cursor, DAY_MS);
+    });
+  }
+}
+
+function trimmableFeeds(rows: S3Rows, keptCount: number): number[] {
+  const subscribers = Map.groupBy(subscribersIn(rows, null), ({ feed }) => feed);
+  return rows
+    .page(prefixes.feed, prefixes.feed, 4 * SUBSCRIBERS_MAX)
+    .flatMap(({ key, value }) => {
+      const [feed, head] = [keyParts.number(key), feedRow.decode(value)];
+      return keptFrom(head, subscribers.get(feed) ?? [], keptCount) > head.first ? feed : [];
+    })
+    .slice(0, SWEPT_COUNT_MAX);
+}
