@@ -3,7 +3,7 @@ import { afterAll, beforeAll, describe, expect, setDefaultTimeout, test } from "
 import { chownSync, readdirSync } from "node:fs";
 import { $ } from "bun";
 import { MinioService, PASSWORD, ROOT_USER, USER } from "./minio-service.ts";
-import { canRunContainers } from "./podman.ts";
+import { buildImage, canRunContainers } from "./podman.ts";
 
 const healthcheck = "curl -f http://localhost:9000/minio/health/live";
 const PLAIN = { command: ["server", "/data"], environment: ROOT_USER };
@@ -163,5 +163,36 @@ describe.skipIf(!canRunContainers || !Bun.which("mc"))("(root, podman, runc, mc)
     await minio.up({ environment: { ...environment, ...moved }, volumes });
     expect(await minio.openPorts()).toEqual([8_000, 8_100, 8_200, 8_400, 8_500, 9_000]);
     await $`${minio.podman} exec minio cairn log add --wait signed /etc/hosts`.quiet();
+  });
+
+  const mc = (...words: string[]) => $`${minio.podman} exec minio mc ${words}`.quiet().nothrow();
+
+  test("without mc, the image answers its health check, and says how to get the rest", async () => {
+    const environment = { ...ROOT_USER, MINIO_ADDRESS: ":4400" };
+    await minio.up({ ...PLAIN, environment, healthcheck: "mc ready local" });
+    expect(await buckets(4_400)).toEqual([]);
+    for (const line of ["mb local/files", "ready other"]) {
+      const { exitCode, stderr } = await mc(...line.split(" "));
+      expect([exitCode, `${stderr}`]).toEqual([127, expect.stringContaining("--build-arg MC=mc")]);
+    }
+  });
+
+  // This test replaces the image, so it comes last.
+  test("a supplied mc has the alias `local`, also with Docker's secrets, until a script changes it", async () => {
+    await buildImage(minio.folder, Bun.which("mc")!);
+    const password = "odd:pass@word/$1";
+    const secrets = Object.entries({ access_key: USER, secret_key: password }).map(
+      ([name, value]) => `${minio.write(name, `${value}\n`)}:/run/secrets/${name}`,
+    );
+    for (const service of [
+      { environment: { ...ROOT_USER, MINIO_ROOT_PASSWORD: password } },
+      { environment: {}, volumes: secrets },
+    ]) {
+      await minio.up({ ...PLAIN, ...service, healthcheck: "mc ready local" });
+      expect((await mc("mb", "local/files")).exitCode).toBe(0);
+      expect(await minio.s3("minio:9000/", `'${USER}:${password}'`)).toContain("<Name>files<");
+    }
+    await mc("alias", "set", "local", "http://localhost:9000", "ann", "wrong-secret", "--api=s3v4");
+    expect(`${(await mc("ls", "local")).stderr}`).toMatch(/access key/i);
   });
 });

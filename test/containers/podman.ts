@@ -4,7 +4,7 @@ import { $ } from "bun";
 
 const ROOT = join(import.meta.dir, "../..");
 const LIBSTDCXX = "/usr/lib/x86_64-linux-gnu/libstdc++.so.6";
-const PROGRAMS = ["install", "ln", "chmod", "env", "grep", "mkdir", "sleep", "curl"];
+const PROGRAMS = ["install", "ln", "chmod", "env", "grep", "mkdir", "mv", "sleep", "curl"];
 
 export const canRunContainers: boolean =
   process.getuid?.() === 0 && ["podman", "runc", "catatonit"].every((tool) => Bun.which(tool));
@@ -15,8 +15,8 @@ export const podmanIn = (folder: string): string[] => [
   ...["--runtime=runc", "--cgroup-manager=cgroupfs", "--events-backend=none"],
 ];
 
-/** Builds `cairn` on `localhost/base`, which is made of this machine's own programs and libraries. */
-export async function buildImage(folder: string): Promise<void> {
+/** Builds `cairn` on `localhost/base`, which is made of this machine's own programs and libraries. `mc` is a program to add. */
+export async function buildImage(folder: string, mc?: string): Promise<void> {
   const podman = podmanIn(folder);
   const base = join(folder, "base.tar");
   const programs = [
@@ -31,5 +31,9 @@ export async function buildImage(folder: string): Promise<void> {
   await $`tar -chf ${base} --hard-dereference --no-recursion ${[...files]}`.quiet();
   await $`${podman} import --change ENV=PATH=/usr/local/bin:/usr/bin:/bin ${base} localhost/base`.quiet();
   const file = join(ROOT, "scripts/containers/Containerfile");
-  await $`${podman} build --format docker --isolation chroot --pull-never --layers=false --build-arg BASE=localhost/base -t cairn -f ${file} ${ROOT}/dist`.quiet();
+  const context = mc === undefined ? `${ROOT}/dist` : join(folder, "context");
+  if (mc !== undefined)
+    await $`mkdir -p ${context} && cp ${ROOT}/dist/cairn ${context} && install -m 644 ${mc} ${context}/mc`;
+  const more = mc === undefined ? [] : ["--build-arg", "MC=mc"];
+  await $`${podman} build --format docker --isolation chroot --pull-never --layers=false --build-arg BASE=localhost/base ${more} -t cairn -f ${file} ${context}`.quiet();
 }
